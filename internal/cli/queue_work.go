@@ -111,8 +111,12 @@ func (c *cli) work(ctx context.Context, options worker.Options) (err error) {
 	if c.output == "json" {
 		return errors.Join(c.print(result, nil), err)
 	}
-	fmt.Fprintf(c.stderr, "%s: %s accepted, %s released, %s rejected\n", options.Queue,
+	summary := fmt.Sprintf("%s accepted, %s released, %s rejected",
 		formatCount(result.Accepted), formatCount(result.Released), formatCount(result.Rejected))
+	if result.Unconfirmed > 0 {
+		summary += fmt.Sprintf(", %s unconfirmed and possibly delivered again", formatCount(result.Unconfirmed))
+	}
+	fmt.Fprintf(c.stderr, "%s: %s\n", options.Queue, summary)
 	return err
 }
 

@@ -144,6 +144,37 @@ func TestWorkStopsACommandWhoseLockIsLost(t *testing.T) {
 	s.awaitCounts("jobs", "ready=1")
 }
 
+// A restart of the leader frees the record at once, so its command must not run on until the lock would expire.
+func TestWorkStopsACommandWhoseLeaderIsGone(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.do("queue create jobs --lock-duration 4s --backoff 0")
+	s.mustRun("a\n", "produce", "jobs")
+	dir := t.TempDir()
+	wait := s.start(t.Context(), workArgs("--max 1", "touch "+dir+"/started; sleep 600")...)
+	awaitFile(t, filepath.Join(dir, "started"))
+	leader, err := s.cluster.Leader("jobs", 0)
+	s.check(err)
+	s.check(s.cluster.Stop(leader))
+	s.check(s.cluster.Restart(leader))
+	r := wait()
+	hasCause := strings.Contains(r.stderr, "so the command was stopped: ")
+	if !hasCause || !strings.Contains(r.stderr, "1 unconfirmed") {
+		t.Errorf("%+v", r)
+	}
+	s.awaitCounts("jobs", "ready=1")
+}
+
+func TestWorkFetchesNoMoreThanItsLimit(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.do("queue create jobs --backoff 0")
+	s.mustRun("a\nb\nc\nd\n", "produce", "jobs")
+	for range 4 {
+		if r := s.work("--max 1 -j 4", "echo $MOLDAU_RECORD_ATTEMPT"); r.stdout != "1\n" {
+			t.Errorf("%+v", r)
+		}
+	}
+}
+
 func TestWorkConsumesOnlyDeclaredTopics(t *testing.T) {
 	s := newQueueShell(t, 1)
 	s.do("topic create payments")

@@ -64,7 +64,7 @@ const (
 func (w *worker) stopWhenIdle(client *admin.Client) {
 	var emptySince time.Time // the first of the consecutive checks that found no record
 	for sleep(w.polling, min(max(w.Idle/4, idleCheckMin), idleCheckMax)) {
-		if w.isRunning() {
+		if w.runningCommands() > 0 {
 			continue
 		}
 		hasReady, err := client.HasReadyRecords(w.polling, w.Queue, w.Topics)

@@ -13,8 +13,10 @@ import (
 )
 
 const (
-	// fetchWait is short because a runner asks one broker at a time, so that it locks only one record.
-	fetchWait = 50 * time.Millisecond
+	// A runner asks one broker at a time, so that it locks only one record. Its wait is therefore short,
+	// unless other idle runners cover the other brokers meanwhile.
+	fetchWaitPerIdleRunner = 50 * time.Millisecond
+	fetchWaitMax           = 500 * time.Millisecond
 	// leadersMaxAge limits the time until a runner notices added partitions.
 	leadersMaxAge = 5 * time.Second
 	retryBackoff  = 250 * time.Millisecond
@@ -33,19 +35,28 @@ func (r *runner) poll() (*delivery, error) {
 		}
 		s := r.nextSession()
 		if s == nil {
-			sleep(r.polling, fetchWait)
+			sleep(r.polling, r.fetchWait())
 			continue
 		}
 		wait := time.Duration(0)
 		if asked >= len(r.sessions) {
-			wait = fetchWait
+			wait = r.fetchWait()
 		}
 		d, err := r.fetchFrom(s, wait)
+		if d != nil && time.Now().After(d.lockExpiry) { // another consumer may have the record by now
+			r.closeSession(s)
+			d = nil
+		}
 		if d != nil || err != nil {
 			return d, err
 		}
 	}
 	return nil, nil
+}
+
+func (r *runner) fetchWait() time.Duration {
+	idleRunners := r.Concurrency - r.runningCommands()
+	return min(time.Duration(idleRunners)*fetchWaitPerIdleRunner, fetchWaitMax)
 }
 
 func (r *runner) fetchFrom(s *session, wait time.Duration) (*delivery, error) {
@@ -54,7 +65,7 @@ func (r *runner) fetchFrom(s *session, wait time.Duration) (*delivery, error) {
 	if isSessionLost(err) {
 		return nil, nil
 	}
-	if err != nil && s.epoch == 0 {
+	if err != nil && !s.isOpen() {
 		// A broker that hangs gets at most a fifth of the runner's time.
 		s.retryAt = time.Now().Add(max(retryBackoff, 4*time.Since(sent)))
 	}

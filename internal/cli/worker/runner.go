@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/admin"
@@ -25,7 +27,7 @@ type runner struct {
 	client    *kgo.Client
 	known     map[int32]*session // by broker, including former leaders
 	sessions  []*session         // with the current leaders
-	turn      int                // the index of the session that was used last
+	turn      int                // selects the session that was used last; runners start at different ones
 	refreshAt time.Time          // when to find the leaders again
 }
 
@@ -36,51 +38,50 @@ func (w *worker) runCommands() error {
 	if err != nil {
 		return err
 	}
-	r := &runner{worker: w, client: client, known: map[int32]*session{}}
+	r := &runner{worker: w, client: client, known: map[int32]*session{}, turn: int(rand.Int32())}
 	defer r.close()
 	<-w.joining.Done()
-	for {
+	for w.reserve() {
 		d, err := r.poll()
 		if d == nil || err != nil {
 			return err
-		}
-		if time.Now().After(d.lockExpiry) { // the response was late, and another consumer may have the record
-			continue
 		}
 		if !w.begin() {
 			return nil
 		}
 		status, err := r.process(d)
-		if status == noAck {
-			w.end(noAck)
+		w.end(r.settle(d, status))
+		if err != nil {
 			return err
 		}
-		w.end(r.settle(d, status))
 	}
+	return nil
 }
 
 func (r *runner) close() {
 	var closing sync.WaitGroup
 	for _, s := range r.known {
-		closing.Go(func() {
-			if err := s.close(); err != nil {
-				r.warnf("cannot close the session with broker %d: %v", s.broker, admin.Translate(err))
-			}
-		})
+		closing.Go(func() { r.closeSession(s) })
 	}
 	closing.Wait()
 	r.client.Close()
 }
 
+func (r *runner) closeSession(s *session) {
+	if err := s.close(); err != nil {
+		r.warnf("cannot close the session with broker %d: %v", s.broker, admin.Translate(err))
+	}
+}
+
 // The reasons for which a command is stopped.
 var (
-	errTimeout     = errors.New("the command exceeded its timeout")
-	errLockExpired = errors.New("the lock could not be renewed, so the command was stopped")
-	errShutdown    = errors.New("the command did not finish within the grace period")
+	errTimeout  = errors.New("the command exceeded its timeout")
+	errLockLost = errors.New("the lock could not be renewed, so the command was stopped")
+	errShutdown = errors.New("the command did not finish within the grace period")
 )
 
 // process runs the command for a record, and returns the acknowledgement to send. With noAck, the record
-// is not at fault and the runner must stop.
+// is not at fault. With an error, the runner must stop.
 func (r *runner) process(d *delivery) (kgo.AckStatus, error) {
 	ctx, stop := context.WithCancelCause(context.Background())
 	var watchers sync.WaitGroup
@@ -96,10 +97,10 @@ func (r *runner) process(d *delivery) (kgo.AckStatus, error) {
 		return noAck, fmt.Errorf("cannot run the command, so %s stays in the queue: %w", describe(d), err)
 	case stopped != nil: // the exit status of a command that was told to stop does not mean that it is done
 		r.warnf("%s: %v", describe(d), stopped)
-		if errors.Is(stopped, errShutdown) {
-			return noAck, nil
+		if errors.Is(stopped, errTimeout) {
+			return kgo.AckRelease, nil
 		}
-		return kgo.AckRelease, nil
+		return noAck, nil
 	case exit.Success():
 		return kgo.AckAccept, nil
 	case CannotRun(exit.ExitCode()):
@@ -153,8 +154,8 @@ const (
 	renewalIntervalMax = 10 * time.Second
 )
 
-// holdLock renews the lock until ctx ends. It fails once the lock has expired, because another consumer
-// may then be working on the record.
+// holdLock renews the lock until ctx ends. It fails once the lock has expired or is known to be gone,
+// because another consumer may then be working on the record.
 func (d *delivery) holdLock(ctx context.Context) error {
 	for {
 		interval := min(d.lockDuration/renewalsPerLock, time.Until(d.lockExpiry)/2, renewalIntervalMax)
@@ -163,16 +164,31 @@ func (d *delivery) holdLock(ctx context.Context) error {
 		}
 		sent := time.Now()
 		if !sent.Before(d.lockExpiry) {
-			return errLockExpired
+			return errLockLost
 		}
-		if d.session.acknowledge(d.from, d.Offset, kgo.AckRenew, d.lockExpiry.Sub(sent)) == nil {
+		err := d.session.acknowledge(d.from, d.Offset, kgo.AckRenew, d.lockExpiry.Sub(sent))
+		switch {
+		case err == nil:
 			d.lockExpiry = sent.Add(d.lockDuration)
+		case !d.session.isOpen() || isLockGone(err):
+			return fmt.Errorf("%w: %w", errLockLost, admin.TranslateFor(err, d.Topic))
 		}
 	}
 }
 
-// settle sends the final acknowledgement. It returns status if the broker confirms it, and else noAck.
+// isLockGone reports whether the error of an acknowledgement means that the member holds no lock. After
+// other errors, such as a timeout of the leader's write, it holds the lock until that expires.
+func isLockGone(err error) bool {
+	return errors.Is(err, kerr.InvalidRecordState) || errors.Is(err, kerr.NotLeaderForPartition)
+}
+
+// settle sends the final acknowledgement, or hands the record back for noAck. It returns status if the
+// broker confirms it, and else noAck.
 func (r *runner) settle(d *delivery, status kgo.AckStatus) kgo.AckStatus {
+	if status == noAck {
+		r.closeSession(d.session)
+		return noAck
+	}
 	if err := d.session.acknowledge(d.from, d.Offset, status, ackTimeout); err != nil {
 		r.warnf("%s: the %v is not confirmed, so the record may be delivered again: %v",
 			describe(d), status, admin.TranslateFor(err, d.Topic))

@@ -17,8 +17,10 @@ import (
 )
 
 const (
-	// fetchTimeout is how long a broker that hangs can hold up a runner.
-	fetchTimeout = 5 * time.Second
+	// fetchTimeout is how long a broker that hangs can hold up a runner. It grows up to fetchTimeoutMax
+	// while fetches are slow, because a record whose download is cut short spends a delivery.
+	fetchTimeout    = 5 * time.Second
+	fetchTimeoutMax = 30 * time.Second
 	// fetchBytesMax does not apply to the first batch, which is the only one that a runner needs.
 	fetchBytesMax   = 1 << 20
 	recordLimitMode = 1 // KIP-1206
@@ -43,7 +45,7 @@ type delivery struct {
 	session *session
 
 	lockDuration time.Duration
-	lockExpiry   time.Time // no later than the broker's
+	lockExpiry   time.Time // unless the session or the leadership ends first
 }
 
 // session is a share session with one broker (KIP-932). It is not safe for concurrent use.
@@ -55,14 +57,17 @@ type session struct {
 	broker     int32
 	queue      string
 	member     string
-	epoch      int32       // of the next request; 0 opens the session
-	partitions []partition // that the broker leads
-	retryAt    time.Time   // after a failure
+	epoch      int32         // of the next request; 0 opens the session
+	partitions []partition   // that the broker leads
+	retryAt    time.Time     // after a failure
+	timeout    time.Duration // of the next fetch, in addition to its wait
 }
 
 func newSession(client *kgo.Client, broker int32, queue string) *session {
-	return &session{client: client, broker: broker, queue: queue, member: rand.Text()}
+	return &session{client: client, broker: broker, queue: queue, member: rand.Text(), timeout: fetchTimeout}
 }
+
+func (s *session) isOpen() bool { return s.epoch != 0 }
 
 // fetch locks one record. It returns nil if there is none within wait. With a delivery, the error is
 // that of another partition.
@@ -74,13 +79,15 @@ func (s *session) fetch(wait time.Duration) (*delivery, error) {
 	req.MaxRecords = 1
 	req.BatchSize = 1
 	req.ShareAcquireMode = recordLimitMode
-	if s.epoch == 0 {
+	if !s.isOpen() {
 		for _, p := range s.partitions {
 			addPartition(req, p)
 		}
 	}
 	sent := time.Now()
-	resp, err := s.send(req, wait+fetchTimeout)
+	resp, err := s.send(req, wait+s.timeout)
+	nextTimeout := min(max(2*time.Since(sent), fetchTimeout), fetchTimeoutMax)
+	s.timeout = max(s.timeout, nextTimeout)
 	if err != nil {
 		s.epoch = 0
 		return nil, err
@@ -100,6 +107,7 @@ func (s *session) fetch(wait time.Duration) (*delivery, error) {
 		locked = cmp.Or(locked, d)
 	}
 	if locked != nil {
+		s.timeout = nextTimeout // only a download shows that a shorter one is enough
 		locked.lockDuration = time.Duration(resp.AcquisitionLockTimeoutMillis) * time.Millisecond
 		locked.lockExpiry = sent.Add(locked.lockDuration)
 	}
@@ -135,7 +143,7 @@ var errSessionLost = errors.New("the connection to the broker was lost")
 
 // acknowledge returns nil once the broker has confirmed the acknowledgement.
 func (s *session) acknowledge(p partition, offset int64, status kgo.AckStatus, timeout time.Duration) error {
-	if s.epoch == 0 {
+	if !s.isOpen() {
 		return errSessionLost
 	}
 	req := kmsg.NewPtrShareFetchRequest()
@@ -158,7 +166,7 @@ func (s *session) acknowledge(p partition, offset int64, status kgo.AckStatus, t
 
 // close ends the session, which returns a locked record without making it a dead letter.
 func (s *session) close() error {
-	if s.epoch == 0 {
+	if !s.isOpen() {
 		return nil
 	}
 	s.epoch = finalEpoch

@@ -120,11 +120,21 @@ type worker struct {
 	mu struct {
 		sync.Mutex
 		result     Result
-		started    int64
-		running    int
+		reserved   int64                // calls of reserve
+		started    int64                // commands
+		running    int                  // commands
 		lastActive time.Time            // the end of a command
 		warned     map[string]time.Time // when each recent warning was written
 	}
+}
+
+// reserve reports whether a runner may fetch another record. A record that is fetched beyond Max would
+// spend a delivery without running.
+func (w *worker) reserve() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.mu.reserved++
+	return w.Max == 0 || w.mu.reserved <= w.Max
 }
 
 // begin reports whether a command may start. If so, the caller must call end.
@@ -160,10 +170,10 @@ func (w *worker) end(status kgo.AckStatus) {
 	}
 }
 
-func (w *worker) isRunning() bool {
+func (w *worker) runningCommands() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.mu.running > 0
+	return w.mu.running
 }
 
 func (w *worker) stopIfInactiveFor(d time.Duration) {

@@ -35,8 +35,9 @@ type runner struct {
 	writing                    share.Version // 0 if no write is in flight
 	isChecking                 bool
 
-	retryAt    time.Time // no write starts before it
-	nextUpkeep time.Time
+	retryAt         time.Time // no write starts before it
+	nextUpkeep      time.Time
+	nextObservation time.Time // of the log end, for a group with a delay
 }
 
 // run loads the share partition and maintains it. It returns when the share partition is closed.
@@ -122,8 +123,11 @@ func (r *runner) observeArrivals(now time.Time) (next time.Time, ok bool) {
 	if delay == 0 {
 		return time.Time{}, false
 	}
-	r.update(r.observeLog)
-	return now.Add(max(share.ArrivalPrecision(delay), observeIntervalMin)), true
+	if !now.Before(r.nextObservation) { // each one that finds new records causes a write
+		r.update(r.observeLog)
+		r.nextObservation = now.Add(max(share.ArrivalPrecision(delay), observeIntervalMin))
+	}
+	return r.nextObservation, true
 }
 
 // tick ends the locks and waits that are due, and returns the time of the next one.
@@ -137,6 +141,7 @@ func (sp *sharePartition) tick() (deadline time.Time, ok bool) {
 
 func (r *runner) reconfigure() {
 	settings := r.resolveConfig()
+	r.nextObservation = time.Time{}
 	r.update(func(state *share.Partition, now time.Time) {
 		r.mu.config = settings
 		r.observeLog(state, now)
