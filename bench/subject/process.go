@@ -39,8 +39,8 @@ func (p *Process) start(command *exec.Cmd) error {
 // Kill kills the process and waits for it to exit.
 func (p *Process) Kill() { p.child.Kill() }
 
-// Stop sends SIGTERM, which run-kafka forwards, and kills the process if it has not exited after 40
-// seconds.
+// Stop sends SIGTERM, which the wrapper of Apache Kafka passes on to its JVM. It kills the process if
+// that has not exited after 40 seconds.
 func (p *Process) Stop() {
 	if !p.child.Terminate(40 * time.Second) {
 		p.Kill()

@@ -153,7 +153,8 @@ func (p *topicPage) describe(
 	index int32, state *metadata.Partition,
 ) kmsg.DescribeTopicPartitionsResponseTopicPartition {
 	leader := state.Leader
-	if p.handlers.leaderCode(p.im, p.c, state) != errcode.None {
+	isLeaderUnavailable := p.handlers.leaderCode(p.im, p.c, state) != errcode.None
+	if isLeaderUnavailable {
 		leader = ident.NoBroker // unlike in Metadata, without an error code
 	}
 	return kmsg.DescribeTopicPartitionsResponseTopicPartition{

@@ -330,7 +330,7 @@ type Status struct {
 	// one in its trust store, which may keep old authorities. Each is zero without that store.
 	Expiry, TrustExpiry time.Time
 	Failure             string // why the last reload failed, or ""
-	PrincipalChange     string // a warning that a reload has changed the node's principal, or ""
+	PrincipalWarning    string // a warning that a reload has changed the node's principal, or ""
 }
 
 // Status returns the state of each listener that uses TLS, sorted by name.
@@ -349,7 +349,7 @@ func (m *Manager) Status() []Status {
 		if failure := l.failure.Load(); failure != nil {
 			s.Failure = *failure
 		}
-		s.PrincipalChange = l.principalChange()
+		s.PrincipalWarning = l.principalChange()
 		all = append(all, s)
 	}
 	slices.SortFunc(all, func(a, b Status) int { return cmp.Compare(a.Listener, b.Listener) })

@@ -372,13 +372,13 @@ func TestReloadWarnsWhileNodeHasAnotherPrincipal(t *testing.T) {
 		h.Reload(h.config)
 		h.expectServed(forNodes, next, "")
 		h.expectLogged("now gives this node the principal User:CN=other", 1)
-		if h.status(forNodes).PrincipalChange == "" || h.status(forClients).PrincipalChange != "" {
+		if h.status(forNodes).PrincipalWarning == "" || h.status(forClients).PrincipalWarning != "" {
 			t.Errorf("only the listener for nodes must warn: %+v", h.Status())
 		}
 
 		h.replace(keyStore, renewed)
 		h.Reload(h.config)
-		if warning := h.status(forNodes).PrincipalChange; warning != "" {
+		if warning := h.status(forNodes).PrincipalWarning; warning != "" {
 			t.Errorf("the original subject causes the warning %q", warning)
 		}
 	})

@@ -42,8 +42,8 @@ func (m *Manager) Warnings() (warnings []string) {
 			warnings = append(warnings,
 				fmt.Sprintf("listener %s cannot reload its TLS stores: %s", s.Listener, s.Failure))
 		}
-		if s.PrincipalChange != "" {
-			warnings = append(warnings, s.PrincipalChange)
+		if s.PrincipalWarning != "" {
+			warnings = append(warnings, s.PrincipalWarning)
 		}
 		if !s.Expiry.IsZero() && s.Expiry.Sub(m.env.Clock.Now()) < expiryWarning {
 			warnings = append(warnings,

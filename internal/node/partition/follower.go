@@ -106,7 +106,7 @@ func (p *Partition) handleFetchLocked(
 	switch {
 	case a.Kind == replica.Retry:
 		return a, notifications{}
-	case a.Kind == replica.Verified: // a log from lost metadata has turned out to match the leader's
+	case a.Kind == replica.Verified: // the log predates a loss of the cluster's metadata, and matches the leader's
 		p.unverified.Store(false)
 		return a, notifications{}
 	case a.Kind == replica.AwaitSnapshot: // the next records are only in the remote log

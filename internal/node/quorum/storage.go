@@ -113,6 +113,7 @@ func (s *storage) fail(err error) error {
 	return s.err
 }
 
+// last returns the index of the last entry. Entry i is at offset i-1, so that equals the log end offset.
 func (s *storage) last() uint64 { return uint64(s.log.End()) }
 
 // InitialState implements raft.Storage.

@@ -57,7 +57,9 @@ type conn struct {
 	waiting atomic.Int32 // responses queued or being written
 	writing sync.WaitGroup
 
-	coldBurst coldBurst // owned by the goroutine that is sending
+	// coldBurst counts the bytes that were sent from the disk and not from the page cache. The
+	// goroutine that is sending owns it.
+	coldBurst coldBurst
 
 	usedAt        atomic.Int64 // Unix nanoseconds of the last request or response
 	mutedUntil    atomic.Int64 // Unix nanoseconds before which no further request is served; 0 for none

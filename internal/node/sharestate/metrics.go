@@ -13,7 +13,7 @@ func (c *Client) WriteBlockingMetrics(w *metric.Writer) {
 	var stored int
 	c.opt.Coordinator.Each(func(_ int32, s *sharestate.States) { stored += s.Len() })
 	w.IntGauge("moldau_share_states", "Share partitions whose state this broker coordinates", stored)
-	c.writePositions(w)
+	c.writeSharePartitionGauges(w)
 	w.IntGauge("moldau_share_state_requests_unsent",
 		"Requests waiting to be sent to a share coordinator on another broker", c.queues.Len())
 	w.Counter("moldau_share_state_retries_total",

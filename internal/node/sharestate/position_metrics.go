@@ -8,9 +8,9 @@ import (
 	"github.com/moldau/moldau/internal/kit/metric"
 )
 
-// writePositions reports every share partition that this broker coordinates. A leader reports only those
+// writeSharePartitionGauges reports every share partition that this broker coordinates. A leader reports only those
 // that are in use, which does not show a queue whose consumers have stopped.
-func (c *Client) writePositions(w *metric.Writer) {
+func (c *Client) writeSharePartitionGauges(w *metric.Writer) {
 	var positions []sharestate.Position
 	c.opt.Coordinator.Each(func(_ int32, s *sharestate.States) { positions = append(positions, s.Positions()...) })
 	im := c.opt.Image()

@@ -148,7 +148,7 @@ func (c *Codecs) Decompress(dst []byte, codec Codec, src []byte, limit int64) ([
 	d := c.decompressor(codec, src)
 	defer c.releaseDecompressor(d)
 	start := len(dst)
-	err := d.reset(codec, src, false /* strict */)
+	err := d.reset(codec, src, false /* portableOnly */)
 	for err == nil {
 		var chunk []byte
 		chunk, err = d.next()

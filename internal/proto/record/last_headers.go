@@ -14,7 +14,7 @@ import (
 func (b Batch) LastHeaders(c *Codecs, n int32) iter.Seq2[Excerpt, error] {
 	return func(yield func(Excerpt, error) bool) {
 		var s stream
-		s.open(c, b, false /* strict */)
+		s.open(c, b, false /* portableOnly */)
 		defer s.close()
 		var it rawRecord
 		for i := range b.Count() {

@@ -49,7 +49,7 @@ type lz4Frame struct {
 }
 
 // begin parses the frame header and returns the bytes after it.
-func (f *lz4Frame) begin(src []byte, strict bool) ([]byte, error) {
+func (f *lz4Frame) begin(src []byte, portableOnly bool) ([]byte, error) {
 	// The header has four bytes of magic, the flags, the block descriptor, an optional content size
 	// of eight bytes, and one byte of checksum.
 	if len(src) < 7 || binary.LittleEndian.Uint32(src) != lz4Magic {
@@ -73,7 +73,7 @@ func (f *lz4Frame) begin(src []byte, strict bool) ([]byte, error) {
 	switch {
 	case flags&lz4FixedFlags != lz4Version1, !isValidDescriptor, checksum != src[end]:
 		return nil, errLZ4Header
-	case strict && flags&lz4Independent == 0:
+	case portableOnly && flags&lz4Independent == 0:
 		return nil, errLZ4Linked
 	}
 	return src[end+1:], nil
@@ -94,7 +94,7 @@ func (d *decompressor) nextLZ4Block() ([]byte, error) {
 	}
 	n := int(header &^ lz4Uncompressed)
 	switch {
-	case n > f.blockMax, n == 0 && d.strict: // the Java client takes an empty block for the end
+	case n > f.blockMax, n == 0 && d.portableOnly: // the Java client takes an empty block for the end
 		return nil, errLZ4Block
 	case n > len(d.src):
 		return nil, io.ErrUnexpectedEOF
@@ -113,7 +113,7 @@ func (d *decompressor) nextLZ4Block() ([]byte, error) {
 		}
 		// liblz4 requires a block to end in five literals, and the Go decoder does not.
 		chunk = buf[:n]
-		if d.strict && !bytes.HasSuffix(block, chunk[max(0, n-lz4LastLiterals):]) {
+		if d.portableOnly && !bytes.HasSuffix(block, chunk[max(0, n-lz4LastLiterals):]) {
 			return nil, errLZ4Block
 		}
 	}
@@ -135,9 +135,9 @@ func (d *decompressor) endLZ4Frame() error {
 	switch {
 	case f.flags&lz4ContentChecksum != 0 && !d.consumeChecksum(f.checksum.sum()):
 		return errLZ4Checksum
-	case d.strict && f.declared != 0 && f.declared != f.decoded:
+	case d.portableOnly && f.declared != 0 && f.declared != f.decoded:
 		return errLZ4Checksum
-	case d.strict && len(d.src) > 0: // the Java client ignores them, and librdkafka fails
+	case d.portableOnly && len(d.src) > 0: // the Java client ignores them, and librdkafka fails
 		return errLZ4Trailing
 	}
 	f.ended = true

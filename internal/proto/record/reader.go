@@ -66,7 +66,7 @@ type Excerpt struct {
 func (b Batch) Excerpts(c *Codecs, limits Limits) iter.Seq2[Excerpt, error] {
 	return func(yield func(Excerpt, error) bool) {
 		var s stream
-		s.open(c, b, false /* strict */)
+		s.open(c, b, false /* portableOnly */)
 		defer s.close()
 		var it rawRecord
 		for i := range b.Count() {
@@ -134,7 +134,7 @@ func (b Batch) forEachOrdered(c *Codecs, fn func(Record)) error {
 // are only skimmed: values and headers may be left undecoded, and very long keys are shortened.
 func (b Batch) forEach(c *Codecs, whole bool, fn func(rawRecord) bool) error {
 	var s stream
-	s.open(c, b, false /* strict */)
+	s.open(c, b, false /* portableOnly */)
 	defer s.close()
 	var it rawRecord
 	for i := range b.Count() {

@@ -26,7 +26,7 @@ func (b Batch) rewrite(
 		buffered := c.bufferedWriter(w)
 		defer c.releaseBufferedWriter(buffered)
 		var s stream
-		s.open(c, b, false /* strict */)
+		s.open(c, b, false /* portableOnly */)
 		defer s.close()
 		for i := int32(0); i < b.Count() && s.err == nil; i++ {
 			head := s.readHead()

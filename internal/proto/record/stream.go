@@ -32,15 +32,15 @@ type stream struct {
 }
 
 // open starts to read the records of b. The caller must call close. An error is reported by the
-// first read. strict rejects compressed frames that some mainstream consumer could not read.
-func (s *stream) open(c *Codecs, b Batch, strict bool) {
+// first read. portableOnly rejects compressed frames that some mainstream consumer could not read.
+func (s *stream) open(c *Codecs, b Batch, portableOnly bool) {
 	*s = stream{codecs: c, recordBytesMax: math.MaxInt32, budget: math.MaxInt64}
 	if b.Codec() == Uncompressed {
 		s.bytes = b.payload()
 		return
 	}
 	s.source = c.decompressor(b.Codec(), b.payload())
-	if err := s.source.reset(b.Codec(), b.payload(), strict); err != nil {
+	if err := s.source.reset(b.Codec(), b.payload(), portableOnly); err != nil {
 		s.fail(fmt.Errorf("decompress %v: %w", b.Codec(), err))
 	}
 }

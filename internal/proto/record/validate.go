@@ -228,7 +228,7 @@ func (p *Policy) checkRecords(b Batch, now moldau.Timestamp) (Batch, *Rejection)
 // again so that every consumer can read it.
 func (p *Policy) validateRecords(b Batch, v *recordValidator) (reencode bool, err error) {
 	var s stream
-	s.open(p.Codecs, b, true /* strict */)
+	s.open(p.Codecs, b, true /* portableOnly */)
 	defer s.close()
 	if b.Codec() == Uncompressed {
 		return false, v.checkAll(&s, b.Count())

@@ -112,8 +112,8 @@ func certificateBags(certs []*x509.Certificate, trusted bool) []bag {
 	return bags
 }
 
-// libraryKey decrypts an EncryptedPrivateKeyInfo with the library.
-func libraryKey(der []byte, password string) (crypto.PrivateKey, error) {
+// decryptWithPKCS12Library decrypts an EncryptedPrivateKeyInfo with the library.
+func decryptWithPKCS12Library(der []byte, password string) (crypto.PrivateKey, error) {
 	// The library returns a key only together with some certificate.
 	template := &x509.Certificate{SerialNumber: big.NewInt(1)}
 	certificate, err := x509.CreateCertificate(nil, template, template, placeholderKey().Public(), placeholderKey())

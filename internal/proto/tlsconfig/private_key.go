@@ -34,7 +34,7 @@ func decryptKey(der []byte, password string) (crypto.PrivateKey, error) {
 		return decryptLegacyKey(der, encrypted.Algorithm, password)
 	}
 	plaintext, err := decryptPBES2(encrypted.Algorithm, encrypted.Ciphertext, password)
-	if errors.Is(err, errCipher) { // the library also has scrypt
+	if errors.Is(err, errCipher) { // package pkcs8 also supports scrypt
 		key, libraryErr := pkcs8.ParsePKCS8PrivateKey(der, []byte(password))
 		if libraryErr == nil {
 			return key, nil
@@ -58,7 +58,7 @@ func decryptKey(der []byte, password string) (crypto.PrivateKey, error) {
 
 // decryptLegacyKey decodes a key that is encrypted with a scheme of PKCS#12, such as PBE-SHA1-3DES.
 func decryptLegacyKey(der []byte, algorithm pkix.AlgorithmIdentifier, password string) (crypto.PrivateKey, error) {
-	key, err := libraryKey(der, password)
+	key, err := decryptWithPKCS12Library(der, password)
 	switch {
 	case err == nil:
 		return key, nil

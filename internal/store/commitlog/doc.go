@@ -15,7 +15,7 @@
 //	partition.metadata       topic ID
 //	moldau.resume            resume points, which shorten recovery of the active segment
 //	moldau.txnsizes          sizes of the transaction indexes
-//	moldau.untrimmed         exists while a log with several segments has its first one
+//	moldau.untrimmed         present until the first segment is deleted, so that its loss is noticed
 //	moldau.damaged           present while the log is known to be corrupt
 //	moldau.repaired          present once an offline repair has discarded records
 //

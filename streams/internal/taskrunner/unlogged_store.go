@@ -18,7 +18,7 @@ func (t *Task) inputOffsetSum() (sum moldau.Offset) {
 
 // offsetSum returns a number that grows with each record that is processed from a partition. If the
 // task reads the records of each upstream task (a lane) separately, it is the sum of the positions
-// in all lanes.
+// in all lanes. p.lanes holds how far each lane is ahead of position.
 func offsetSum(position moldau.Offset, p inputProgress) moldau.Offset {
 	sum := position * moldau.Offset(max(1, len(p.lanes)))
 	for _, ahead := range p.lanes {

@@ -27,20 +27,21 @@ func (q rabbitQueue) withChannel(use func(*amqp.Channel) error) error {
 
 func (q rabbitQueue) prepare(context.Context) error {
 	return q.withChannel(func(channel *amqp.Channel) error {
-		const durable = true
-		_, err := channel.QueueDeclare(q.name, durable, false, false, false, amqp.Table{"x-queue-type": "quorum"})
+		_, err := channel.QueueDeclare(q.name, true /* durable */, false /* autoDelete */, false, /* exclusive */
+			false /* noWait */, amqp.Table{"x-queue-type": "quorum"})
 		return err
 	})
 }
 
 func (q rabbitQueue) produce(ctx context.Context, value []byte, more func() bool) error {
 	return q.withChannel(func(channel *amqp.Channel) error {
-		if err := channel.Confirm(false); err != nil {
+		if err := channel.Confirm(false /* noWait */); err != nil {
 			return err
 		}
 		message := amqp.Publishing{DeliveryMode: amqp.Persistent, Body: value}
 		return confirmInOrder(more, func() (func() error, error) {
-			confirmation, err := channel.PublishWithDeferredConfirmWithContext(ctx, "", q.name, false, false, message)
+			confirmation, err := channel.PublishWithDeferredConfirmWithContext(ctx, "" /* exchange */, q.name,
+				false /* mandatory */, false /* immediate */, message)
 			await := func() error {
 				if !confirmation.Wait() {
 					return errors.New("the broker has rejected a record")
@@ -54,15 +55,16 @@ func (q rabbitQueue) produce(ctx context.Context, value []byte, more func() bool
 
 func (q rabbitQueue) consume(ctx context.Context, acknowledged *atomic.Int64) error {
 	return q.withChannel(func(channel *amqp.Channel) error {
-		if err := channel.Qos(prefetch, 0, false); err != nil {
+		if err := channel.Qos(prefetch, 0 /* bytes */, false /* global */); err != nil {
 			return err
 		}
-		deliveries, err := channel.ConsumeWithContext(ctx, q.name, "", false, false, false, false, nil)
+		deliveries, err := channel.ConsumeWithContext(ctx, q.name, "" /* consumer */, false, /* autoAck */
+			false /* exclusive */, false /* noLocal */, false /* noWait */, nil)
 		if err != nil {
 			return err
 		}
 		for delivery := range deliveries {
-			if err := delivery.Ack(false); err != nil {
+			if err := delivery.Ack(false /* multiple */); err != nil {
 				return err
 			}
 			acknowledged.Add(1)
