@@ -147,7 +147,7 @@ func TestWorkStopsACommandWhoseLockIsLost(t *testing.T) {
 // A restart of the leader frees the record at once, so its command must not run on until the lock would expire.
 func TestWorkStopsACommandWhoseLeaderIsGone(t *testing.T) {
 	s := newQueueShell(t, 1)
-	s.do("queue create jobs --lock-duration 4s --backoff 0")
+	s.do("queue create jobs --backoff 0")
 	s.mustRun("a\n", "produce", "jobs")
 	dir := t.TempDir()
 	wait := s.start(t.Context(), workArgs("--max 1", "touch "+dir+"/started; sleep 600")...)

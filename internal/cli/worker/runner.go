@@ -150,15 +150,15 @@ const (
 	// renewalsPerLock leaves time to repeat a renewal that fails. The attempts get closer towards the expiry.
 	renewalsPerLock    = 4
 	renewalIntervalMin = 50 * time.Millisecond
-	// renewalIntervalMax keeps the client from closing the connection as idle, which would end the session.
-	renewalIntervalMax = 10 * time.Second
+	// renewalIntervalMax limits how long a command runs on after its lock has ended with its leader.
+	renewalIntervalMax = time.Second
 )
 
 // holdLock renews the lock until ctx ends. It fails once the lock has expired or is known to be gone,
 // because another consumer may then be working on the record.
 func (d *delivery) holdLock(ctx context.Context) error {
 	for {
-		interval := min(d.lockDuration/renewalsPerLock, time.Until(d.lockExpiry)/2, renewalIntervalMax)
+		interval := min(d.session.lockDuration/renewalsPerLock, time.Until(d.lockExpiry)/2, renewalIntervalMax)
 		if !sleep(ctx, max(interval, renewalIntervalMin)) {
 			return nil
 		}
@@ -169,7 +169,7 @@ func (d *delivery) holdLock(ctx context.Context) error {
 		err := d.session.acknowledge(d.from, d.Offset, kgo.AckRenew, d.lockExpiry.Sub(sent))
 		switch {
 		case err == nil:
-			d.lockExpiry = sent.Add(d.lockDuration)
+			d.lockExpiry = sent.Add(d.session.lockDuration)
 		case !d.session.isOpen() || isLockGone(err):
 			return fmt.Errorf("%w: %w", errLockLost, admin.TranslateFor(err, d.Topic))
 		}

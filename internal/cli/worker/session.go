@@ -40,12 +40,10 @@ type partition struct {
 // delivery is a record that a session has locked.
 type delivery struct {
 	*kgo.Record
-	attempt int16
-	from    partition
-	session *session
-
-	lockDuration time.Duration
-	lockExpiry   time.Time // unless the session or the leadership ends first
+	attempt    int16
+	from       partition
+	session    *session
+	lockExpiry time.Time // unless the session or the leadership ends first
 }
 
 // session is a share session with one broker (KIP-932). It is not safe for concurrent use.
@@ -61,6 +59,8 @@ type session struct {
 	partitions []partition   // that the broker leads
 	retryAt    time.Time     // after a failure
 	timeout    time.Duration // of the next fetch, in addition to its wait
+
+	lockDuration time.Duration // of the last response; the group's config can change at any time
 }
 
 func newSession(client *kgo.Client, broker int32, queue string) *session {
@@ -108,8 +108,7 @@ func (s *session) fetch(wait time.Duration) (*delivery, error) {
 	}
 	if locked != nil {
 		s.timeout = nextTimeout // only a download shows that a shorter one is enough
-		locked.lockDuration = time.Duration(resp.AcquisitionLockTimeoutMillis) * time.Millisecond
-		locked.lockExpiry = sent.Add(locked.lockDuration)
+		locked.lockExpiry = sent.Add(s.lockDuration)
 	}
 	return locked, err
 }
@@ -195,6 +194,9 @@ func (s *session) send(req *kmsg.ShareFetchRequest, timeout time.Duration) (*kms
 	resp, err := req.RequestWith(ctx, s.client.Broker(int(s.broker)))
 	if err != nil {
 		return nil, err
+	}
+	if resp.AcquisitionLockTimeoutMillis > 0 {
+		s.lockDuration = time.Duration(resp.AcquisitionLockTimeoutMillis) * time.Millisecond
 	}
 	return resp, kerr.ErrorForCode(resp.ErrorCode)
 }
