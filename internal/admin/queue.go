@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -23,6 +24,7 @@ const (
 	backoffKey         = "moldau.share.backoff.ms"
 	backoffMaxKey      = "moldau.share.backoff.max.ms"
 	delayKey           = "moldau.share.delay.ms"
+	acquireModeKey     = "moldau.share.acquire.mode"
 	orderKey           = "moldau.share.order"
 	deadLetterTopicKey = "errors.deadletterqueue.topic.name"
 	deadLetterCopyKey  = "errors.deadletterqueue.copy.record.enable"
@@ -43,6 +45,9 @@ type Queue struct {
 	Topics          []string      `json:"topics"` // declared, subscribed to, or with state
 	DeadLetterTopic string        `json:"deadLetterTopic,omitempty"`
 	Configs         []ConfigEntry `json:"configs"` // those set on the group
+	// The limits in effect, whether they are set on the group or inherited. They are 0 if unknown.
+	Attempts       int64 `json:"attempts"`
+	LockDurationMs int64 `json:"lockDurationMs"`
 }
 
 // FindQueue returns the queue of a share group, which must exist. It needs DESCRIBE and
@@ -52,7 +57,10 @@ func (cl *Client) FindQueue(ctx context.Context, name string) (Queue, error) {
 	if err != nil {
 		return q, err
 	}
-	q.Configs, err = cl.groupConfigs(ctx, name)
+	effective, err := cl.effectiveGroupConfigs(ctx, name)
+	q.Configs = ownConfigs(effective)
+	q.Attempts = configInt(effective, attemptsKey)
+	q.LockDurationMs = configInt(effective, lockDurationKey)
 	q.DeadLetterTopic = configValue(q.Configs, deadLetterTopicKey)
 	q.Topics = sortedSet(q.Topics, q.declaredTopics())
 	return q, err
@@ -136,9 +144,19 @@ func (cl *Client) startedPartitions(ctx context.Context, group string) (kadm.Sha
 
 // groupConfigs returns the configs that are set on a group itself.
 func (cl *Client) groupConfigs(ctx context.Context, group string) ([]ConfigEntry, error) {
-	configs, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeGroupConfig, group, nil, false)
+	effective, err := cl.effectiveGroupConfigs(ctx, group)
+	return ownConfigs(effective), err
+}
+
+// effectiveGroupConfigs returns all configs of a group, including the inherited ones.
+func (cl *Client) effectiveGroupConfigs(ctx context.Context, group string) ([]ConfigEntry, error) {
+	return cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeGroupConfig, group, nil, true /* all */)
+}
+
+// ownConfigs returns those of a group's configs that are not inherited.
+func ownConfigs(effective []ConfigEntry) []ConfigEntry {
 	isInherited := func(c ConfigEntry) bool { return c.Source != sourceNames[kmsg.ConfigSourceGroupConfig] }
-	return slices.DeleteFunc(configs, isInherited), err
+	return slices.DeleteFunc(slices.Clone(effective), isInherited)
 }
 
 // configValue returns the value of a key, or "" if it has none.
@@ -149,6 +167,15 @@ func configValue(configs []ConfigEntry, key string) string {
 		}
 	}
 	return ""
+}
+
+// configInt returns the value of a numeric key, or 0 if it has none.
+func configInt(configs []ConfigEntry, key string) int64 {
+	n, err := strconv.ParseInt(strings.TrimSpace(configValue(configs, key)), 10, 64)
+	if err != nil {
+		return 0
+	}
+	return n
 }
 
 // configList returns the elements of a key whose value is a list.

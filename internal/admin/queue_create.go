@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -18,26 +17,6 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// QueueSpec describes a queue to create. A zero field selects the broker's default unless it names another.
-type QueueSpec struct {
-	Name            string
-	Topic           string // default: Name
-	DeadLetterTopic string // default: "dlq." and Name
-	Partitions      int32  // of both topics
-	Replication     int16  // of both topics
-	TopicConfigs    map[string]*string
-
-	Attempts     int // deliveries of a record before it becomes a dead letter
-	LockDuration time.Duration
-	Backoff      time.Duration // before the second delivery; it grows with each further one
-	BackoffMax   time.Duration
-	Delay        time.Duration // before the first delivery
-	OrderByKey   bool
-
-	// UseExisting allows topics and a share group that exist already to become parts of the queue.
-	UseExisting bool
-}
-
 // CreatedQueue is the result of CreateQueue.
 type CreatedQueue struct {
 	Name            string `json:"name"`
@@ -47,6 +26,8 @@ type CreatedQueue struct {
 	Existed         bool   `json:"existed"` // all parts existed, so nothing was changed
 	// HasEarlierRecords means that a new group has got a dead-letter topic with records, which it ignores.
 	HasEarlierRecords bool `json:"hasEarlierRecords,omitempty"`
+	// IsCompacted means that compaction may remove records of the topic before they are finished.
+	IsCompacted bool `json:"isCompacted,omitempty"`
 }
 
 const (
@@ -63,20 +44,19 @@ const (
 // set or the position of a group. The group's configs are written before the topics. They mark the
 // queue as begun, so that a repeated call completes it instead of taking its topics for someone else's.
 func (cl *Client) CreateQueue(ctx context.Context, spec QueueSpec) (CreatedQueue, error) {
-	spec.Topic = cmp.Or(spec.Topic, spec.Name)
-	spec.DeadLetterTopic = cmp.Or(spec.DeadLetterTopic, "dlq."+spec.Name)
-	created := CreatedQueue{Name: spec.Name, Topic: spec.Topic, DeadLetterTopic: spec.DeadLetterTopic}
 	plan, err := cl.planQueue(ctx, spec)
 	if err != nil {
-		return created, err
+		return CreatedQueue{}, err
 	}
+	spec = plan.spec
+	created := CreatedQueue{Name: spec.Name, Topic: spec.Topic, DeadLetterTopic: spec.DeadLetterTopic}
 	if err := cl.passDeadLetters(ctx, plan.earlier); err != nil {
 		return created, err
 	}
 	created.HasEarlierRecords = plan.earlier.unread() > 0
 	if len(plan.configs) > 0 {
 		if err := cl.alterGroupConfigs(ctx, spec.Name, plan.configs); err != nil {
-			return created, err
+			return created, cl.explainRange(ctx, spec, err)
 		}
 	}
 	if err := cl.createOwnTopics(ctx, spec.Name, plan); err != nil {
@@ -92,7 +72,14 @@ func (cl *Client) CreateQueue(ctx context.Context, spec QueueSpec) (CreatedQueue
 	}
 	created.Partitions = len(topic.Partitions)
 	created.Existed = len(plan.configs) == 0 && len(plan.topics) == 0 && plan.isStarted
+	created.IsCompacted = cl.isCompacted(ctx, spec.Topic)
 	return created, nil
+}
+
+// isCompacted reports whether a topic is known to be compacted.
+func (cl *Client) isCompacted(ctx context.Context, topic string) bool {
+	configs, err := cl.topicConfigs(ctx, []string{topic}, "cleanup.policy")
+	return err == nil && strings.Contains(configs[topic]["cleanup.policy"], "compact")
 }
 
 // createOwnTopics notes the ID of each topic after creating it. A failure in between leaves a topic
@@ -123,6 +110,7 @@ func incomplete(queue string, err error) error {
 
 // queuePlan holds the parts of a queue that do not exist yet.
 type queuePlan struct {
+	spec      QueueSpec // with the names of both topics
 	configs   map[string]*string
 	topics    []topicSpec
 	isStarted bool // the group has a position in the topic, or members that will get it one
@@ -140,19 +128,25 @@ type topicSpec struct {
 }
 
 func (cl *Client) planQueue(ctx context.Context, spec QueueSpec) (plan queuePlan, err error) {
-	if err := spec.checkNames(); err != nil {
-		return plan, err
+	if spec.Name == "" {
+		return plan, errors.New("the name of the queue is empty")
 	}
 	_, err = cl.findShareGroup(ctx, spec.Name)
 	isNew := errors.Is(err, kerr.GroupIDNotFound)
 	if err != nil && !isNew {
 		return plan, err
 	}
-	current, err := cl.groupConfigs(ctx, spec.Name)
+	effective, err := cl.effectiveGroupConfigs(ctx, spec.Name)
 	if err != nil {
 		return plan, err
 	}
-	plan.configs, err = missingConfigs(spec, current)
+	current := ownConfigs(effective)
+	spec = spec.withTopicNames(current)
+	plan.spec = spec
+	if err := spec.checkTopicNames(); err != nil {
+		return plan, err
+	}
+	plan.configs, err = spec.missingConfigs(effective)
 	if err != nil {
 		return plan, err
 	}
@@ -223,59 +217,6 @@ func (cl *Client) findEarlierLetters(ctx context.Context, spec QueueSpec) (DeadL
 		return DeadLetterRanges{}, err
 	}
 	return ranges, nil
-}
-
-func (s QueueSpec) checkNames() error {
-	if s.Name == "" {
-		return errors.New("the name of the queue is empty")
-	}
-	if s.Topic == s.DeadLetterTopic {
-		return fmt.Errorf("topic %s cannot be its own dead-letter topic", s.Topic)
-	}
-	return cmp.Or(ident.CheckTopicName(s.Topic), ident.CheckTopicName(s.DeadLetterTopic))
-}
-
-func (s QueueSpec) groupConfigs() map[string]string {
-	configs := map[string]string{
-		offsetResetKey:     "earliest",
-		isolationKey:       "read_committed",
-		deadLetterTopicKey: s.DeadLetterTopic,
-		deadLetterCopyKey:  "true",
-	}
-	for key, n := range map[string]int64{
-		attemptsKey:     int64(s.Attempts),
-		lockDurationKey: s.LockDuration.Milliseconds(),
-		backoffKey:      s.Backoff.Milliseconds(),
-		backoffMaxKey:   s.BackoffMax.Milliseconds(),
-		delayKey:        s.Delay.Milliseconds(),
-	} {
-		if n != 0 {
-			configs[key] = strconv.FormatInt(n, 10)
-		}
-	}
-	if s.OrderByKey {
-		configs[orderKey] = "key"
-	}
-	return configs
-}
-
-// missingConfigs returns the configs that the group lacks. It fails if one has another value.
-func missingConfigs(spec QueueSpec, current []ConfigEntry) (map[string]*string, error) {
-	wanted := spec.groupConfigs()
-	missing := map[string]*string{}
-	for _, key := range slices.Sorted(maps.Keys(wanted)) {
-		switch value := configValue(current, key); value {
-		case wanted[key]:
-		case "":
-			missing[key] = new(wanted[key])
-		default:
-			return nil, &Error{
-				Message: fmt.Sprintf("group %s already has %s=%s, not %s", spec.Name, key, value, wanted[key]),
-				Hint:    fmt.Sprintf("change it with: moldau config set group %s %s=%s", spec.Name, key, wanted[key]),
-			}
-		}
-	}
-	return missing, nil
 }
 
 // checkQueueGroup fails if a group of the queue's name is in the way, and reports whether it has members.

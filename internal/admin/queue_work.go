@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // TopicsToConsume returns the requested topics of a queue, or all that it declares. It fails if the queue
@@ -76,4 +77,26 @@ func (cl *Client) HasReadyRecords(ctx context.Context, queue string, topics []st
 		}
 	}
 	return hasReady, nil
+}
+
+// AttemptLimit returns how often a queue delivers a record. It needs DESCRIBE_CONFIGS on the group.
+func (cl *Client) AttemptLimit(ctx context.Context, queue string) (int64, error) {
+	keys := []string{attemptsKey}
+	configs, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeGroupConfig, queue, keys, true /* all */)
+	return configInt(configs, attemptsKey), err
+}
+
+// ExplainQueueJoin rewords err if it means that a member of a consumer group has tried to join a queue.
+func (cl *Client) ExplainQueueJoin(ctx context.Context, group string, err error) error {
+	if !errors.Is(err, kerr.InconsistentGroupProtocol) {
+		return err
+	}
+	if _, findErr := cl.findShareGroup(ctx, group); findErr != nil {
+		return err
+	}
+	return &Error{
+		Message: fmt.Sprintf("%s is a queue, not a consumer group", group),
+		Hint:    fmt.Sprintf("consume it with: moldau queue work %s -- cat; or only look, without --group", group),
+		Err:     err,
+	}
 }

@@ -78,7 +78,8 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions, topics []strin
 	if !m.drained() { // with nothing to read, do not join: it would cause two rebalances
 		m.client.AddConsumeTopics(topics...)
 	}
-	return ignoreIfInterrupted(ctx, m.run(ctx))
+	err = m.run(ctx)
+	return ignoreIfInterrupted(ctx, m.client.admin.ExplainQueueJoin(ctx, o.group, err))
 }
 
 // leaveGroupAndClose leaves the group and closes the client. It does not hang if the last poll

@@ -40,6 +40,14 @@ type jsonHeader struct {
 
 // appendJSONRecord appends r as one line of JSON.
 func appendJSONRecord(dst []byte, r *kgo.Record) ([]byte, error) {
+	j, err := newJSONRecord(r)
+	if err != nil {
+		return dst, err
+	}
+	return appendJSONLine(dst, j)
+}
+
+func newJSONRecord(r *kgo.Record) (jsonRecord, error) {
 	j := jsonRecord{
 		Topic:     r.Topic,
 		Partition: &r.Partition,
@@ -56,11 +64,15 @@ func appendJSONRecord(dst []byte, r *kgo.Record) ([]byte, error) {
 		}
 		text, err := marshalUnescaped(headers)
 		if err != nil {
-			return dst, err
+			return j, err
 		}
 		j.Headers = text
 	}
-	line, err := marshalUnescaped(j)
+	return j, nil
+}
+
+func appendJSONLine(dst []byte, v any) ([]byte, error) {
+	line, err := marshalUnescaped(v)
 	return append(append(dst, line...), '\n'), err
 }
 

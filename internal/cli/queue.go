@@ -18,18 +18,16 @@ func newQueue(c *cli) *cobra.Command {
   moldau queue work emails -- ./send-email
   moldau queue describe emails
   moldau queue redrive emails --rate 50`,
-		newQueueCreate(c), newQueueList(c), newQueueDescribe(c), newQueueWork(c), newQueueRedrive(c),
-		newQueueDelete(c))
+		newQueueCreate(c), newQueueList(c), newQueueDescribe(c), newQueueWork(c), newQueueDeadLetters(c),
+		newQueueRedrive(c), newQueueDelete(c))
 }
-
-const (
-	defaultBackoff    = 5 * time.Second
-	defaultBackoffMax = 5 * time.Minute
-)
 
 func newQueueCreate(c *cli) *cobra.Command {
 	var spec admin.QueueSpec
 	var configs []string
+	var attempts int
+	var backoff, backoffMax, lockDuration, delay time.Duration
+	var orderByKey bool
 	cmd := &cobra.Command{
 		Use:   "create NAME",
 		Short: "Create a topic, a share group with backoff, and a dead-letter topic",
@@ -38,8 +36,9 @@ The group starts at the earliest offset, skips aborted transactions, waits longe
 before each redelivery, and copies failed records to the dead-letter topic, which
 keeps them without a time limit.
 
-The command can be repeated, and then completes what is missing. It changes no
-config that is set, and uses existing topics or groups only with --use-existing.`,
+The command can be repeated, and then completes what is missing. It compares only
+the flags that are given with an existing queue, changes no config that is set, and
+uses existing topics or groups only with --use-existing.`,
 		Example: `  moldau queue create emails
   moldau queue create payments -p 6 --order-by-key --attempts 8 --backoff 2s
   moldau queue create invoices --topic orders --use-existing`,
@@ -50,9 +49,12 @@ config that is set, and uses existing topics or groups only with --use-existing.
 			if err != nil {
 				return err
 			}
-			if !cmd.Flags().Changed("backoff-max") {
-				spec.BackoffMax = max(spec.BackoffMax, spec.Backoff)
-			}
+			spec.Attempts = ifGiven(cmd, "attempts", attempts)
+			spec.Backoff = ifGiven(cmd, "backoff", backoff)
+			spec.BackoffMax = ifGiven(cmd, "backoff-max", backoffMax)
+			spec.LockDuration = ifGiven(cmd, "lock-duration", lockDuration)
+			spec.Delay = ifGiven(cmd, "delay", delay)
+			spec.OrderByKey = ifGiven(cmd, "order-by-key", orderByKey)
 			if err := checkQueueFlags(cmd, spec); err != nil {
 				return err
 			}
@@ -65,6 +67,11 @@ config that is set, and uses existing topics or groups only with --use-existing.
 			if err != nil {
 				return err
 			}
+			if created.IsCompacted {
+				fmt.Fprintf(c.stderr, "warning: topic %s is compacted, which can remove an unfinished record "+
+					"once a later one has its key; use cleanup.policy=delete if every record must be delivered\n",
+					created.Topic)
+			}
 			return c.print(created, func(w io.Writer) { writeCreatedQueue(w, created) })
 		},
 	}
@@ -73,15 +80,16 @@ config that is set, and uses existing topics or groups only with --use-existing.
 	flags.Int32VarP(&spec.Partitions, "partitions", "p", 0, "number of partitions (default: the broker's)")
 	flags.Int16VarP(&spec.Replication, "replication-factor", "r", 0, "replicas per partition (default: the broker's)")
 	flags.StringArrayVarP(&configs, "config", "c", nil, "config of the topic as key=value (repeatable)")
-	flags.IntVar(&spec.Attempts, "attempts", 0,
+	flags.IntVar(&attempts, "attempts", 0,
 		"deliveries of a record before it becomes a dead letter (default: the broker's, usually 5)")
-	flags.DurationVar(&spec.Backoff, "backoff", defaultBackoff,
+	flags.DurationVar(&backoff, "backoff", admin.DefaultBackoff,
 		"wait before the second delivery, which doubles for each further one; 0 turns it off")
-	flags.DurationVar(&spec.BackoffMax, "backoff-max", defaultBackoffMax, "longest wait before a redelivery")
-	flags.DurationVar(&spec.LockDuration, "lock-duration", 0,
+	flags.DurationVar(&backoffMax, "backoff-max", admin.DefaultBackoffMax,
+		"longest wait before a redelivery; a longer --backoff raises the default")
+	flags.DurationVar(&lockDuration, "lock-duration", 0,
 		"time that a consumer has to acknowledge or renew a record (default: the broker's, usually 30s)")
-	flags.DurationVar(&spec.Delay, "delay", 0, "wait before the first delivery of each record")
-	flags.BoolVar(&spec.OrderByKey, "order-by-key", false,
+	flags.DurationVar(&delay, "delay", 0, "wait before the first delivery of each record")
+	flags.BoolVar(&orderByKey, "order-by-key", false,
 		"deliver a record only after the previous one with its key is finished")
 	flags.StringVar(&spec.Topic, "topic", "", "name of the topic (default NAME)")
 	flags.StringVar(&spec.DeadLetterTopic, "dead-letter-topic", "", "name of the dead-letter topic (default dlq.NAME)")
@@ -89,29 +97,38 @@ config that is set, and uses existing topics or groups only with --use-existing.
 	return cmd
 }
 
-// checkQueueFlags rejects the values that a QueueSpec would take for a default.
+// ifGiven returns the value of a flag, or nil if the command line lacks it.
+func ifGiven[T any](cmd *cobra.Command, flag string, value T) *T {
+	if !cmd.Flags().Changed(flag) {
+		return nil
+	}
+	return &value
+}
+
+// queueDurationMax is the most whole hours that a config with 32 bits of milliseconds can hold.
+const queueDurationMax = 596 * time.Hour
+
+// checkQueueFlags rejects the values that no broker allows, or that a QueueSpec would take for a default.
 func checkQueueFlags(cmd *cobra.Command, spec admin.QueueSpec) error {
 	for name, value := range map[string]int64{
 		"partitions":         int64(spec.Partitions),
 		"replication-factor": int64(spec.Replication),
-		"attempts":           int64(spec.Attempts),
 	} {
 		if cmd.Flags().Changed(name) && value < 1 {
 			return usagef("--%s must be at least 1", name)
 		}
 	}
-	for name, value := range map[string]time.Duration{
-		"backoff":       spec.Backoff,
-		"backoff-max":   spec.BackoffMax,
-		"lock-duration": spec.LockDuration,
-		"delay":         spec.Delay,
+	for name, value := range map[string]*time.Duration{
+		"backoff":     spec.Backoff,
+		"backoff-max": spec.BackoffMax,
+		"delay":       spec.Delay,
 	} {
-		if value != 0 && value < time.Millisecond {
-			return usagef("--%s must be at least 1ms", name)
+		if value == nil || *value == 0 {
+			continue
 		}
-	}
-	if spec.BackoffMax < spec.Backoff {
-		return usagef("--backoff-max must be at least --backoff, which is %v", spec.Backoff)
+		if *value < time.Millisecond || *value > queueDurationMax {
+			return usagef("--%s must be 0, or between 1ms and %.0fh", name, queueDurationMax.Hours())
+		}
 	}
 	return nil
 }

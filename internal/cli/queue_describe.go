@@ -111,6 +111,8 @@ func writeQueue(w io.Writer, q admin.QueueDescription) {
 		"queue", q.Name,
 		"topics", orDash(strings.Join(q.Topics, ", ")),
 		"dead-letter topic", orDash(q.DeadLetterTopic),
+		"attempts", formatCount(q.Attempts),
+		"lock duration", (time.Duration(q.LockDurationMs) * time.Millisecond).String(),
 		"members", strconv.Itoa(q.Members),
 		"ready", formatTotal(q, q.Ready),
 		"in flight", formatTotal(q, q.InFlight),

@@ -222,6 +222,7 @@ func TestQueueCreate(t *testing.T) {
 		"share.auto.offset.reset earliest", "share.delivery.count.limit 3", "moldau.share.backoff.ms 2000",
 		"moldau.share.delay.ms 3600000", "moldau.share.order key", "share.record.lock.duration.ms 20000",
 		"errors.deadletterqueue.copy.record.enable true", "retention.ms -1",
+		"moldau.share.acquire.mode record_limit",
 	} {
 		if !strings.Contains(configs, want) {
 			t.Errorf("no %q in %s", want, configs)
@@ -237,7 +238,7 @@ func TestQueueCreate(t *testing.T) {
 	s.do("group seek readers --topic taken --to start")
 	topics := s.do("topic list")
 	for line, want := range map[string]string{
-		"jobs":                                 "moldau config set group jobs moldau.share.backoff.ms=5000",
+		"jobs --backoff 5s":                    "moldau config set group jobs moldau.share.backoff.ms=5000",
 		"jobs --backoff 2s -p 3":               "partitions=2, not 3",
 		"jobs --backoff 2s -c retention.ms=5":  "retention.ms=604800000, not 5",
 		"jobs --backoff 2s --topic taken":      "consumes jobs instead of taken",
@@ -247,7 +248,12 @@ func TestQueueCreate(t *testing.T) {
 		"other --dead-letter-topic dlq.jobs":   "topic dlq.jobs already exists",
 		"other --dead-letter-topic other":      "its own dead-letter topic",
 		"other --dead-letter-topic unprefixed": "dlq.",
-		"other --attempts 1000":                "share.delivery.count.limit",
+		"jobs --delay 0":                       "moldau.share.delay.ms=3600000, not 0",
+		"jobs --order-by-key=false":            "moldau.share.order=key, not none",
+		"other --attempts 1":                   "--attempts must be between 2 and 10",
+		"other --attempts 20":                  "--attempts must be between 2 and 10",
+		"other --lock-duration 5m":             "--lock-duration must be between 1s and 1m0s",
+		"other --backoff-max 1s":               "at least --backoff, which is 5s",
 		"other -r 5":                           "replication factor",
 		"a/b":                                  "a character other than",
 	} {
@@ -321,7 +327,7 @@ func TestQueueDelete(t *testing.T) {
 	s := newQueueShell(t, 1)
 	s.do("queue create jobs")
 	s.do("queue create audit --topic jobs --use-existing")
-	s.refuses("queue create audit --use-existing", "consumes jobs instead of audit")
+	s.refuses("queue create audit --topic audit --use-existing", "consumes jobs instead of audit")
 	s.mustRun("a\n", "produce", "jobs")
 	s.refuses("queue delete jobs", "1 unfinished record")
 	s.settle("jobs", "jobs", 1, kgo.AckReject)

@@ -31,7 +31,7 @@ the record's lock while it runs. Its exit status decides what happens to the rec
   0         accepted
   65        rejected: it becomes a dead letter at once (see --reject-status)
   126, 127  the command could not be run: the record stays in the queue, and work fails
-  other     released: it is delivered again after the backoff, up to the limit of attempts
+  other     released: it is delivered again after the backoff, or is dead after its last attempt
 
 The environment has MOLDAU_QUEUE, and MOLDAU_RECORD_ followed by TOPIC, PARTITION,
 OFFSET, TIMESTAMP (Unix milliseconds), ATTEMPT, KEY, KEY_BASE64 and HEADERS (JSON).
@@ -113,6 +113,9 @@ func (c *cli) work(ctx context.Context, options worker.Options) (err error) {
 	}
 	summary := fmt.Sprintf("%s accepted, %s released, %s rejected",
 		formatCount(result.Accepted), formatCount(result.Released), formatCount(result.Rejected))
+	if result.Exhausted > 0 {
+		summary += fmt.Sprintf(", %s dead after the last attempt", formatCount(result.Exhausted))
+	}
 	if result.Unconfirmed > 0 {
 		summary += fmt.Sprintf(", %s unconfirmed and possibly delivered again", formatCount(result.Unconfirmed))
 	}

@@ -41,13 +41,22 @@ func TestWorkAcknowledgesByExitStatus(t *testing.T) {
 	r := s.work("--max 6", `echo $MOLDAU_RECORD_OFFSET.$MOLDAU_RECORD_ATTEMPT; eval "$(cat)"`)
 	deliveries := slices.Sorted(strings.FieldsSeq(r.stdout))
 	if r.code != exitOK || strings.Join(deliveries, " ") != "0.1 1.1 2.1 2.2 3.1 3.2" ||
-		!strings.Contains(r.stderr, "jobs: 1 accepted, 4 released, 1 rejected") {
+		!strings.Contains(r.stderr, "jobs: 1 accepted, 2 released, 1 rejected, 2 dead after the last attempt") {
 		t.Errorf("%+v", r)
+	}
+	for _, want := range []string{
+		"offset 2 of jobs-0 (attempt 1 of 2): exit status 1; released",
+		"offset 2 of jobs-0 (attempt 2 of 2): exit status 1; no attempt is left, so the record is now dead",
+	} {
+		if !strings.Contains(r.stderr, want) {
+			t.Errorf("no %q in %s", want, r.stderr)
+		}
 	}
 	// A command that exits with 0 because it was told to stop has not done its work.
 	s.mustRun("sleep 600 & wait\n", "produce", "jobs")
 	r = s.work("--max 2 --command-timeout 50ms", `trap 'exit 0' TERM; eval "$(cat)"`)
-	if r.code != exitOK || strings.Count(r.stderr, "exceeded its timeout") != 2 {
+	if r.code != exitOK || strings.Count(r.stderr, "exceeded its timeout") != 2 ||
+		!strings.Contains(r.stderr, "1 dead after") {
 		t.Errorf("%+v", r)
 	}
 	s.awaitCounts("jobs", "dead=4")

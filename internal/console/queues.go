@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/moldau/moldau/internal/admin"
-	"github.com/moldau/moldau/internal/proto/dlq"
 )
 
 // The time for which a page reads a dead-letter topic. Beyond that, it shows an upper bound.
@@ -52,26 +51,11 @@ func restrictToDeadLetters(ctx context.Context, cl *admin.Client, queue string, 
 		}
 		out, ok := match(r)
 		if isOwn {
-			out.Origin = &letterOrigin{
-				Topic:     origin.Topic,
-				Partition: origin.Partition,
-				Offset:    int64(origin.Offset),
-				Attempts:  origin.DeliveryCount,
-				Rejected:  origin.Message == dlq.Rejected,
-			}
+			out.Origin = admin.NewLetterOrigin(origin)
 		}
 		return out, ok
 	}
 	return nil
-}
-
-// letterOrigin says where a dead letter came from, and why.
-type letterOrigin struct {
-	Topic     string `json:"topic"`
-	Partition int32  `json:"partition"`
-	Offset    int64  `json:"offset"`
-	Attempts  int16  `json:"attempts"`
-	Rejected  bool   `json:"rejected"` // otherwise it has used up its attempts
 }
 
 type redriveQuery struct {

@@ -62,7 +62,7 @@ type record struct {
 	Headers   []header `json:"headers"`
 	Truncated bool     `json:"truncated"`
 
-	Origin *letterOrigin `json:"origin,omitempty"` // only with recordQuery.Queue
+	Origin *admin.LetterOrigin `json:"origin,omitempty"` // only with recordQuery.Queue
 }
 
 type header struct {

@@ -50,7 +50,9 @@ func (w *worker) runCommands() error {
 			return nil
 		}
 		status, err := r.process(d)
-		w.end(r.settle(d, status))
+		status = r.settle(d, status)
+		isExhausted := r.reportFailure(d, status)
+		w.end(status, isExhausted)
 		if err != nil {
 			return err
 		}
@@ -81,7 +83,7 @@ var (
 )
 
 // process runs the command for a record, and returns the acknowledgement to send. With noAck, the record
-// is not at fault. With an error, the runner must stop.
+// is not at fault. Otherwise a command that fails sets d.failure. With an error, the runner must stop.
 func (r *runner) process(d *delivery) (kgo.AckStatus, error) {
 	ctx, stop := context.WithCancelCause(context.Background())
 	var watchers sync.WaitGroup
@@ -96,33 +98,30 @@ func (r *runner) process(d *delivery) (kgo.AckStatus, error) {
 	case err != nil:
 		return noAck, fmt.Errorf("cannot run the command, so %s stays in the queue: %w", describe(d), err)
 	case stopped != nil: // the exit status of a command that was told to stop does not mean that it is done
-		r.warnf("%s: %v", describe(d), stopped)
 		if errors.Is(stopped, errTimeout) {
+			d.failure = stopped.Error()
 			return kgo.AckRelease, nil
 		}
+		r.warnf("%s: %v", describe(d), stopped)
 		return noAck, nil
 	case exit.Success():
 		return kgo.AckAccept, nil
 	case CannotRun(exit.ExitCode()):
 		return noAck, fmt.Errorf("the command cannot be run (%v), so %s stays in the queue", exit, describe(d))
 	case slices.Contains(r.RejectStatuses, exit.ExitCode()):
-		r.warnf("%s: %v; rejected", describe(d), exit)
+		d.failure = exit.String()
 		return kgo.AckReject, nil
 	case r.interrupted.Err() != nil: // a service manager may have sent its signal to the command as well
 		r.warnf("%s: %v during the shutdown; returned to the queue", describe(d), exit)
 		return noAck, nil
 	}
-	r.warnf("%s: %v; released", describe(d), exit)
+	d.failure = exit.String()
 	return kgo.AckRelease, nil
 }
 
 // CannotRun reports whether status is one with which a shell, env or docker says that a program is
 // missing or not executable.
 func CannotRun(status int) bool { return status == 126 || status == 127 }
-
-func describe(d *delivery) string {
-	return fmt.Sprintf("offset %d of %s-%d (attempt %d)", d.Offset, d.Topic, d.Partition, d.attempt)
-}
 
 // awaitLimit returns the reason to stop the command, or nil once ctx has ended.
 func (r *runner) awaitLimit(ctx context.Context) error {

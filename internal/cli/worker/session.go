@@ -44,6 +44,9 @@ type delivery struct {
 	from       partition
 	session    *session
 	lockExpiry time.Time // unless the session or the leadership ends first
+
+	failure      string // how its command has failed, if the record is at fault
+	attemptLimit int64  // of the queue; 0 if unknown
 }
 
 // session is a share session with one broker (KIP-932). It is not safe for concurrent use.

@@ -20,6 +20,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -52,6 +53,9 @@ type Result struct {
 	Accepted int64 `json:"accepted"`
 	Released int64 `json:"released"`
 	Rejected int64 `json:"rejected"`
+	// Exhausted deliveries have failed on the last attempt, so their records are dead. They count as
+	// Released if the queue's limit cannot be read.
+	Exhausted int64 `json:"exhausted"`
 	// Unconfirmed deliveries have no acknowledgement that the broker confirmed, and may be repeated.
 	Unconfirmed int64 `json:"unconfirmed"`
 }
@@ -117,6 +121,8 @@ type worker struct {
 	joining     context.Context    // ends once the coordinator has answered
 	stopJoining context.CancelFunc
 
+	isLimitDenied atomic.Bool // the user may not read the limit of attempts
+
 	mu struct {
 		sync.Mutex
 		result     Result
@@ -153,17 +159,19 @@ func (w *worker) begin() bool {
 }
 
 // end counts a delivery. status is the acknowledgement that the broker has confirmed, or noAck.
-func (w *worker) end(status kgo.AckStatus) {
+func (w *worker) end(status kgo.AckStatus, isExhausted bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.mu.running--
 	w.mu.lastActive = time.Now()
-	switch status {
-	case kgo.AckAccept:
+	switch {
+	case isExhausted:
+		w.mu.result.Exhausted++
+	case status == kgo.AckAccept:
 		w.mu.result.Accepted++
-	case kgo.AckRelease:
+	case status == kgo.AckRelease:
 		w.mu.result.Released++
-	case kgo.AckReject:
+	case status == kgo.AckReject:
 		w.mu.result.Rejected++
 	default:
 		w.mu.result.Unconfirmed++

@@ -42,6 +42,9 @@ func (p *Partition) Acquire(now time.Time, member Member, mode Mode, sc *Scan) A
 	if sc.examination != examinationOf(p.config) {
 		return Acquisition{}
 	}
+	if p.config.ForcesRecordLimit {
+		mode = RecordLimit
+	}
 	p.examine(sc)
 	a := p.choose(mode, sc)
 	if a.Records == 0 {

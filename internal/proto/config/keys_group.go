@@ -17,6 +17,9 @@ var groupKeys = []keyDef{
 			"deletes no others."},
 	{"moldau.queue.topics", TypeList, "", anyValue, clusterWide, implemented,
 		"Topics that moldau queue work consumes for this share group; it does not restrict other consumers."},
+	{"moldau.share.acquire.mode", TypeString, "client", oneOf("client", "record_limit"), clusterWide, implemented,
+		"With record_limit, no fetch of this share group locks more records than it asks for, whatever " +
+			"the acquire mode of the client."},
 	{"moldau.share.backoff.max.ms", TypeInt, "300000", atLeast(0), clusterWide, implemented,
 		"Longest wait before this share group delivers a record again, in milliseconds; at least the first wait."},
 	{"moldau.share.backoff.ms", TypeInt, "0", atLeast(0), clusterWide, implemented,

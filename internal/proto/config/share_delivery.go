@@ -17,6 +17,8 @@ type ShareDelivery struct {
 	LocksMax      int32 // per partition
 	MayRenew      bool
 	DeliveryLimit int16
+	// ForcesRecordLimit gives every fetch the acquire mode record_limit, which some clients cannot ask for.
+	ForcesRecordLimit bool
 	// HasDeadLetterTopic is true if the group names one, whether or not it can be used.
 	HasDeadLetterTopic bool
 
@@ -58,6 +60,7 @@ func ResolveShareDelivery(l Layers) ShareDelivery {
 		LocksMax:           int32(bounded("partition.max.record.locks")),
 		MayRenew:           r.boolean("share.renew.acknowledge.enable"),
 		DeliveryLimit:      int16(bounded("delivery.count.limit")),
+		ForcesRecordLimit:  r.get("moldau.share.acquire.mode") == "record_limit",
 		HasDeadLetterTopic: trim(l.Resource["errors.deadletterqueue.topic.name"]) != "",
 		Backoff:            backoff,
 		BackoffMax:         max(backoff, r.ms("moldau.share.backoff.max.ms")),

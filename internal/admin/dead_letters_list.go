@@ -1,0 +1,79 @@
+package admin
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau/internal/proto/dlq"
+)
+
+// LetterOrigin says where a dead letter came from, and why.
+type LetterOrigin struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Offset    int64  `json:"offset"`
+	Attempts  int16  `json:"attempts"`
+	Rejected  bool   `json:"rejected"` // otherwise it has used up its attempts
+}
+
+// NewLetterOrigin returns the part of an origin that is shown to users.
+func NewLetterOrigin(origin dlq.Origin) *LetterOrigin {
+	return &LetterOrigin{
+		Topic:     origin.Topic,
+		Partition: origin.Partition,
+		Offset:    int64(origin.Offset),
+		Attempts:  origin.DeliveryCount,
+		Rejected:  origin.Message == dlq.Rejected,
+	}
+}
+
+// visitScanBudget limits the search for duplicates that precedes each part of a listing.
+const visitScanBudget = 5 * time.Second
+
+// VisitDeadLetters calls visit for the dead letters in the ranges that belong to their queue, by partition
+// and offset, until it returns false. It omits duplicates, except those that are far apart in a long topic.
+// It needs READ on the dead-letter topic.
+func (cl *Client) VisitDeadLetters(
+	ctx context.Context, rest DeadLetterRanges, visit func(Record, *LetterOrigin) bool,
+) error {
+	for rest.unread() > 0 {
+		scan := newLetterScan(rest, visitScanBudget, countRecordsMin)
+		if err := scan.run(ctx, cl); err != nil {
+			return err
+		}
+		wantsMore, err := cl.visitScanned(ctx, scan, visit)
+		if err != nil || !wantsMore {
+			return err
+		}
+		rest = scan.DeadLetterRanges
+	}
+	return nil
+}
+
+// visitScanned reads the whole records of the dead letters that a scan has found.
+func (cl *Client) visitScanned(
+	ctx context.Context, scan *letterScan, visit func(Record, *LetterOrigin) bool,
+) (wantsMore bool, err error) {
+	offsets := map[int32][]int64{}
+	for _, letter := range scan.letters() {
+		offsets[letter.partition] = append(offsets[letter.partition], letter.offset)
+	}
+	wantsMore = true
+	for _, partition := range slices.Sorted(maps.Keys(offsets)) {
+		found := offsets[partition]
+		span := OffsetRange{Start: found[0], End: found[len(found)-1] + 1}
+		err := cl.readRange(ctx, scan.Topic.Topic, partition, &span, wholeRecords, func(r Record) bool {
+			_, isFound := slices.BinarySearch(found, int64(r.Offset))
+			if origin, isOwn := DeadLetterOrigin(r, scan.Queue); isFound && isOwn {
+				wantsMore = visit(r, NewLetterOrigin(origin))
+			}
+			return wantsMore
+		})
+		if err != nil || !wantsMore {
+			return false, err
+		}
+	}
+	return true, nil
+}

@@ -1,0 +1,106 @@
+package cli
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/admin"
+)
+
+func newQueueDeadLetters(c *cli) *cobra.Command {
+	var limit int64
+	cmd := &cobra.Command{
+		Use:   "dead-letters NAME",
+		Short: "List the records of a queue that are dead and have not been redriven",
+		Long: `Prints a line for each record that 'moldau queue describe' counts as dead: where its
+original is, why it is dead, and the start of its key and value. Redriven records and
+those of other queues are left out, although they are in the dead-letter topic.
+
+With -o json, each line is the whole dead letter as 'moldau consume' prints it, and
+the field "origin".`,
+		Example: `  moldau queue dead-letters emails --max 10
+  moldau queue dead-letters emails -o json`,
+		Args:              argsBetween(1, 1),
+		ValidArgsFunction: c.completeQueues,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if cmd.Flags().Changed("max") && limit < 1 {
+				return usagef("--max must be at least 1")
+			}
+			return c.listDeadLetters(cmd.Context(), args[0], limit)
+		},
+	}
+	cmd.Flags().Int64VarP(&limit, "max", "n", 0, "stop after this many records (default: all)")
+	return cmd
+}
+
+func (c *cli) listDeadLetters(ctx context.Context, name string, limit int64) error {
+	cl, err := c.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	q, err := cl.admin.FindQueue(ctx, name)
+	if err != nil {
+		return err
+	}
+	ranges, err := cl.admin.FindDeadLetters(ctx, q)
+	if err != nil {
+		return err
+	}
+	out := bufio.NewWriter(c.stdout)
+	var printed int64
+	var writeErr error
+	err = cl.admin.VisitDeadLetters(ctx, ranges, func(r admin.Record, origin *admin.LetterOrigin) bool {
+		var line []byte
+		line, writeErr = c.formatDeadLetter(q.DeadLetterTopic, r, origin)
+		if writeErr == nil {
+			_, writeErr = out.Write(line)
+		}
+		printed++
+		return writeErr == nil && printed != limit
+	})
+	flushErr := out.Flush()
+	if err == nil && printed == 0 && c.output != "json" {
+		fmt.Fprintln(c.stderr, name, "has no dead letters")
+	}
+	return cmp.Or(admin.TranslateFor(err, q.DeadLetterTopic), writeErr, flushErr)
+}
+
+// jsonDeadLetter is one line of `queue dead-letters -o json`.
+type jsonDeadLetter struct {
+	jsonRecord
+	Origin *admin.LetterOrigin `json:"origin"`
+}
+
+func (c *cli) formatDeadLetter(topic string, r admin.Record, origin *admin.LetterOrigin) ([]byte, error) {
+	if c.output != "json" {
+		reason := "failed"
+		if origin.Rejected {
+			reason = "rejected"
+		}
+		return fmt.Appendf(nil, "offset %d of %s-%d, %s at attempt %d: key %.40q, value %.100q\n",
+			origin.Offset, origin.Topic, origin.Partition, reason, origin.Attempts, r.Key, r.Value), nil
+	}
+	letter := &kgo.Record{
+		Topic:     topic,
+		Partition: r.Partition,
+		Offset:    int64(r.Offset),
+		Timestamp: time.UnixMilli(int64(r.Timestamp)),
+		Key:       r.Key,
+		Value:     r.Value,
+	}
+	for _, h := range r.Headers {
+		letter.Headers = append(letter.Headers, kgo.RecordHeader{Key: string(h.Key), Value: h.Value})
+	}
+	j, err := newJSONRecord(letter)
+	if err != nil {
+		return nil, err
+	}
+	return appendJSONLine(nil, jsonDeadLetter{jsonRecord: j, Origin: origin})
+}
