@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
@@ -62,6 +63,19 @@ func TestWorkAcknowledgesByExitStatus(t *testing.T) {
 	s.awaitCounts("jobs", "dead=4")
 	if r := s.work("--idle 1ms -o json", "true"); r.code != exitOK || !strings.Contains(r.stdout, `"accepted": 0`) {
 		t.Errorf("an empty queue: %+v", r)
+	}
+}
+
+func TestQueueCommandsWithoutPermissionForLimits(t *testing.T) {
+	s := newQueueShell(t, 1,
+		"authorizer.class.name="+config.StandardAuthorizer, "allow.everyone.if.no.acl.found=true")
+	s.do("queue create jobs --attempts 2 --backoff 0")
+	s.mustRun("a\n", "produce", "jobs")
+	s.do("acl add --principal * --operation all --group jobs --cluster")
+	s.do("acl add --principal * --deny --operation describe-configs --group jobs --cluster")
+	s.refuses("queue create other --attempts 20", "--attempts is out of range")
+	if r := s.work("--max 2", "false"); r.code != exitOK || !strings.Contains(r.stderr, "2 released") {
+		t.Errorf("%+v", r)
 	}
 }
 

@@ -14,7 +14,13 @@ import (
 // guidePrelude defines what the Python code of the guide to queues uses. The jobs of the batch take twice
 // as long as a lock lasts. The job "end" follows in a batch of its own.
 const guidePrelude = `
-import sys, time
+import sys, time, confluent_kafka
+class CheckedConsumer(confluent_kafka.ShareConsumer):
+    def poll(self, timeout):
+        messages = super().poll(timeout)
+        assert len(messages) <= 1, f"a poll has returned {len(messages)} records"
+        return messages
+confluent_kafka.ShareConsumer = CheckedConsumer
 address = sys.argv[1]
 def send(value):
     if value == b"end":
