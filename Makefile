@@ -165,13 +165,8 @@ mutate: ## check that the tests catch each deliberate bug in test/mutant
 docs: ## regenerate docs/reference from the code
 	$(GO) test -count=1 -run 'Reference$$' ./internal/lint -rewrite
 
-# Nothing runs this code, so it is compiled without optimization, which takes half the time. vet also
-# type-checks the tests; `make lint` runs its other analyzers.
-CROSS = $(GO) vet -gcflags='all=-N -l -dwarf=false' -buildtag -unsafeptr ./cmd/... ./internal/...
-cross: ## check that the code compiles for macOS, Windows and linux/arm64
-	GOOS=darwin GOARCH=arm64 $(CROSS)
-	GOOS=windows GOARCH=amd64 $(CROSS)
-	GOOS=linux GOARCH=arm64 $(CROSS)
+cross: ## type-check the code and its tests for macOS, Windows and linux/arm64
+	cd test && $(GO) run ./cross .. darwin/arm64 windows/amd64 linux/arm64
 
 clean: ## remove bin/
 	rm -rf bin
