@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"math"
 	"slices"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/proto/dlq"
@@ -124,7 +126,7 @@ func (r *redrive) republish(ctx context.Context, l deadLetter) error {
 	if r.DryRun {
 		return nil
 	}
-	copied, err := r.readCopy(ctx, l)
+	copied, codec, err := r.readCopy(ctx, l)
 	if err != nil {
 		return err
 	}
@@ -134,18 +136,28 @@ func (r *redrive) republish(ctx context.Context, l deadLetter) error {
 	}
 	copied.Topic = l.topic
 	copied.Partition = l.sourcePartition % int32(len(details[l.topic].Partitions))
-	if err := r.openProducer(); err != nil {
+	// The original may have fitted only because it was compressed.
+	err = r.produce(ctx, *copied, codec)
+	if errors.Is(err, kerr.MessageTooLarge) && codec != record.Zstd {
+		err = r.produce(ctx, *copied, record.Zstd) // the dead-letter topic may have changed the codec
+	}
+	return TranslateError(err, l.topic, "")
+}
+
+func (r *redrive) produce(ctx context.Context, copied kgo.Record, codec record.Codec) error {
+	producer, err := r.openProducer(codec)
+	if err != nil {
 		return err
 	}
-	defer context.AfterFunc(ctx, r.producer.Close)() // a record in flight ignores its context
-	return TranslateError(r.producer.ProduceSync(ctx, copied).FirstErr(), l.topic, "")
+	defer context.AfterFunc(ctx, producer.Close)() // a record in flight ignores its context
+	return producer.ProduceSync(ctx, &copied).FirstErr()
 }
 
 func wholeRecords(b record.Batch, c *record.Codecs) iter.Seq2[record.Excerpt, error] {
 	return b.Excerpts(c, record.Limits{RecordBytes: math.MaxInt32, Headers: math.MaxInt32})
 }
 
-func (r *redrive) readCopy(ctx context.Context, l deadLetter) (copied *kgo.Record, err error) {
+func (r *redrive) readCopy(ctx context.Context, l deadLetter) (copied *kgo.Record, codec record.Codec, err error) {
 	decode := wholeRecords
 	if r.BoundedMemory {
 		decode = boundedRecords
@@ -161,6 +173,7 @@ func (r *redrive) readCopy(ctx context.Context, l deadLetter) (copied *kgo.Recor
 		if err != nil || found.LeaderEpoch != l.epoch {
 			return true
 		}
+		codec = found.Codec
 		copied = &kgo.Record{Key: bytes.Clone(found.Key), Value: bytes.Clone(found.Value)}
 		for _, h := range headers {
 			copied.Headers = append(copied.Headers, kgo.RecordHeader{Key: string(h.Key), Value: bytes.Clone(h.Value)})
@@ -171,27 +184,46 @@ func (r *redrive) readCopy(ctx context.Context, l deadLetter) (copied *kgo.Recor
 		err = fmt.Errorf("the dead letter at offset %d of %s-%d %s",
 			l.offset, r.queue.DeadLetterTopic, l.partition, problem)
 	}
-	return copied, err
+	return copied, codec, err
 }
 
 // republishBytesMax is the most that the Kafka client can send. The topic's own limit still applies.
 const republishBytesMax = 1 << 30
 
-func (r *redrive) openProducer() (err error) {
-	if r.producer != nil {
-		return nil
+// openProducer returns the producer that compresses with codec, and creates it if necessary.
+func (r *redrive) openProducer(codec record.Codec) (*kgo.Client, error) {
+	if r.producers[codec] != nil {
+		return r.producers[codec], nil
 	}
-	r.producer, err = kgo.NewClient(append(slices.Clip(r.client.kafka.Opts()),
+	producer, err := kgo.NewClient(append(slices.Clip(r.client.kafka.Opts()),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerLinger(0),
 		kgo.RecordDeliveryTimeout(failoverTimeout),
+		kgo.ProducerBatchCompression(compressionOf(codec)),
 		kgo.ProducerBatchMaxBytes(republishBytesMax),
 		kgo.BrokerMaxWriteBytes(republishBytesMax))...)
-	return err
+	r.producers[codec] = producer
+	return producer, err
 }
 
-func (r *redrive) closeProducer() {
-	if r.producer != nil {
-		r.producer.Close()
+func compressionOf(codec record.Codec) kgo.CompressionCodec {
+	switch codec {
+	case record.Gzip:
+		return kgo.GzipCompression()
+	case record.Snappy:
+		return kgo.SnappyCompression()
+	case record.LZ4:
+		return kgo.Lz4Compression()
+	case record.Zstd:
+		return kgo.ZstdCompression()
+	}
+	return kgo.NoCompression()
+}
+
+func (r *redrive) closeProducers() {
+	for _, producer := range r.producers {
+		if producer != nil {
+			producer.Close()
+		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"golang.org/x/time/rate"
 
+	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -69,7 +70,7 @@ func (cl *Client) Redrive(ctx context.Context, name string, o RedriveOptions) (R
 		return RedriveResult{}, err
 	}
 	r := newRedrive(cl, q, o)
-	defer r.closeProducer()
+	defer r.closeProducers()
 	r.ranges, err = cl.FindDeadLetters(ctx, q)
 	if err == nil {
 		err = r.run(ctx)
@@ -80,12 +81,12 @@ func (cl *Client) Redrive(ctx context.Context, name string, o RedriveOptions) (R
 // redrive is the state of one call of Redrive.
 type redrive struct {
 	RedriveOptions
-	client   *Client
-	queue    Queue
-	ranges   DeadLetterRanges // each starts at the committed position
-	limiter  *rate.Limiter
-	producer *kgo.Client // nil until a record is republished
-	result   RedriveResult
+	client    *Client
+	queue     Queue
+	ranges    DeadLetterRanges // each starts at the committed position
+	limiter   *rate.Limiter
+	producers [record.Zstd + 1]*kgo.Client // by codec; nil until a record is republished with it
+	result    RedriveResult
 }
 
 // batchesPerSecond is the least number of steps over which a second's records are spread.

@@ -29,6 +29,7 @@ func boundedRecords(b record.Batch, c *record.Codecs) iter.Seq2[record.Excerpt, 
 type Record struct {
 	Partition   int32
 	LeaderEpoch ident.LeaderEpoch // of its batch
+	Codec       record.Codec      // of its batch
 	record.Excerpt
 }
 
@@ -68,11 +69,17 @@ func (cl *Client) visitDecoded(
 		if filter.isVisible(batch) {
 			for r, err := range decode(batch, &cl.codecs) {
 				err = cmp.Or(err, ctx.Err())
+				found := Record{
+					Partition:   q.partition,
+					LeaderEpoch: batch.LeaderEpoch(),
+					Codec:       batch.Codec(),
+					Excerpt:     r,
+				}
 				switch {
 				case err != nil:
 					return next, err
 				case int64(r.Offset) < next:
-				case visit(Record{Partition: q.partition, LeaderEpoch: batch.LeaderEpoch(), Excerpt: r}):
+				case visit(found):
 					next = int64(r.Offset) + 1
 				default:
 					return int64(r.Offset), nil

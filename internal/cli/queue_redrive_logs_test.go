@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"strings"
 	"testing"
@@ -80,6 +81,30 @@ func TestBoundedRedriveMakesProgress(t *testing.T) {
 		t.Errorf("redrove %d records, want 2", redriven)
 	}
 	s.awaitCounts("jobs", "ready=2")
+}
+
+func TestRepublishOfARecordThatFitsOnlyCompressed(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.do("queue create jobs -c max.message.bytes=12000")
+	random := make([]byte, 8000)
+	rand.Read(random)
+	value := fmt.Sprintf("%x", random)
+	producer := s.client(kgo.ProducerBatchCompression(kgo.ZstdCompression()))
+	s.check(producer.ProduceSync(t.Context(), &kgo.Record{Topic: "jobs", Value: []byte(value)}).FirstErr())
+	s.settle("jobs", "jobs", 1, kgo.AckReject)
+	s.awaitCounts("jobs", "dead=1")
+	s.do("topic trim-prefix jobs --before end")
+	s.redrives("jobs --republish", admin.RedriveResult{Republished: 1})
+
+	// The console's options, and a copy that has lost its codec.
+	s.do("topic alter dlq.jobs -c compression.type=uncompressed -c max.message.bytes=100000")
+	s.settle("jobs", "jobs", 1, kgo.AckReject)
+	s.awaitCounts("jobs", "dead=1")
+	s.do("topic trim-prefix jobs --before end")
+	options := admin.RedriveOptions{BatchSize: 100, Republish: true, BoundedMemory: true}
+	_, err := admin.NewClient(s.client()).Redrive(t.Context(), "jobs", options)
+	s.check(err)
+	s.receives("jobs", "jobs", value)
 }
 
 func TestRedriveOnACompactedTopic(t *testing.T) {
