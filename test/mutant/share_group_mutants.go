@@ -5,8 +5,8 @@ var shareGroupMutants = []mutant{
 	{
 		name:    "share-state-reset-on-load",
 		bug:     "a new group coordinator discards the acknowledgements of a share group",
-		oldText: "add(schema.CreateShare, id, partition,",
-		newText: "add(schema.InitializeShare, id, partition,",
+		oldText: "Op:    schema.CreateShare,",
+		newText: "Op:    schema.InitializeShare,",
 		tests:   []string{"TestShareStateUnderFaults"},
 	},
 	{

@@ -30,7 +30,7 @@ func (gs *Groups) OnTopicsDeleted(now time.Time, to rsm.Ticket, im *metadata.Ima
 // tick.
 func (gs *Groups) scheduleTopicCleanup(now time.Time) {
 	for _, g := range gs.sorted() {
-		if g.hasDeletedTopic(gs.cluster) {
+		if g.lagsBehindTopics(gs.cluster) {
 			g.sweepAt = now
 			gs.timers.Schedule(g)
 		}
@@ -84,9 +84,10 @@ func (o *offsets) areOfDeletedTopic(im *metadata.Image, tp moldau.TopicPartition
 	return !isLive(o.byPartition)
 }
 
-// hasDeletedTopic reports whether the group has offsets or share partitions of a deleted topic.
-func (g *group) hasDeletedTopic(im *metadata.Image) bool {
-	return g.offsets.hasDeletedTopic(im) || g.sharePartitions.hasDeletedTopic(im)
+// lagsBehindTopics reports whether the group has offsets of a deleted topic, or outdated share
+// partitions.
+func (g *group) lagsBehindTopics(im *metadata.Image) bool {
+	return g.offsets.hasDeletedTopic(im) || g.hasOutdatedShares(im)
 }
 
 func (o *offsets) hasDeletedTopic(im *metadata.Image) bool {

@@ -27,6 +27,7 @@ type Groups struct {
 	timers          rsm.DeadlineQueue[*group]
 	nextExpiryCheck time.Time       // when to scan for expired offsets
 	cluster         *metadata.Image // latest metadata image; empty after a load
+	stateLeaders    stateLeaders    // when the share groups last had their state verified
 	// lastRemoval is the offset of the latest record that removed a group. A reply that says that a
 	// group does not exist depends on it.
 	lastRemoval moldau.Offset
@@ -62,6 +63,7 @@ func (gs *Groups) OnMetadataUpdate(now time.Time, im *metadata.Image) {
 	first := gs.cluster.Offset() == noOffset
 	gs.cluster = im
 	if first {
+		gs.stateLeaders = stateLeadersOf(im)
 		gs.adoptTopics()
 		gs.scheduleTopicCleanup(now)
 	}
@@ -147,7 +149,7 @@ func (gs *Groups) Tick(now time.Time) Output {
 		gs.nextExpiryCheck = now.Add(gs.cfg.OffsetRetentionCheck)
 		for _, g := range gs.sorted() {
 			at, ok := g.earliestExpiry(gs.cfg.OffsetRetention)
-			if (ok && !now.Before(at)) || g.hasDeletedTopic(gs.cluster) {
+			if (ok && !now.Before(at)) || g.lagsBehindTopics(gs.cluster) {
 				g.sweepAt = now
 				gs.timers.Schedule(g)
 			}
@@ -230,7 +232,7 @@ func (op *groupOp) handleTimeouts() {
 	if !op.sweepAt.IsZero() && !op.now.Before(op.sweepAt) {
 		op.sweepAt = time.Time{}
 		op.deleteExpiredOffsets()
-		op.dropDeletedShareTopics()
+		op.followShareTopics()
 	}
 }
 

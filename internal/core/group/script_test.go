@@ -319,6 +319,8 @@ func (h *harness) request(w commandArgs, to rsm.Ticket) Output {
 			list = append(list, w.partition(word))
 		}
 		return h.m.DeleteOffsets(h.now, to, group, list)
+	case "share-check":
+		return h.m.CheckShareGroups(h.now, to, h.cluster)
 	case "topics-deleted":
 		return h.m.OnTopicsDeleted(h.now, to, h.cluster)
 	case "describe":

@@ -196,6 +196,7 @@ func (op *shareOp) maybeBumpEpoch(changed bool) {
 // missing although an earlier operation subscribed to it was therefore created during the
 // subscription, and the group must receive all of its records.
 func (op *shareOp) addSubscribedPartitions() {
+	op.followShareTopics()
 	var earlier []string
 	if s := op.shareGroup(); s != nil {
 		earlier, _ = s.subscribedTopics()

@@ -15,6 +15,7 @@ import (
 // of that state which the share coordinator has yet to confirm. It is stored in one record, which
 // outlives a deleted group until the state is deleted too. The zero value is empty.
 type sharePartitions struct {
+	// topics can include deleted topics; see followShareTopics.
 	topics map[ident.TopicID]*sharedTopic
 	// deleting holds the names of the topics whose state is being deleted. Such a topic can be in
 	// topics again, and its partitions are then initialized after the deletion.
@@ -112,19 +113,6 @@ func (p *sharePartitions) addMissing(topic *metadata.Topic, first moldau.Offset)
 func (p *sharePartitions) startDeletion(topic ident.TopicID) {
 	p.deleting[topic] = p.topics[topic].name
 	delete(p.topics, topic)
-}
-
-// hasDeletedTopic reports whether im lacks one of the topics.
-func (p *sharePartitions) hasDeletedTopic(im *metadata.Image) bool {
-	ids := slices.Concat(sortedTopics(p.topics), sortedTopics(p.deleting))
-	return slices.ContainsFunc(ids, func(id ident.TopicID) bool { return im.TopicByID(id) == nil })
-}
-
-// dropDeletedTopics forgets the topics that im lacks. The share coordinator deletes their state by
-// itself (C-43).
-func (p *sharePartitions) dropDeletedTopics(im *metadata.Image) {
-	maps.DeleteFunc(p.topics, func(id ident.TopicID, _ *sharedTopic) bool { return im.TopicByID(id) == nil })
-	maps.DeleteFunc(p.deleting, func(id ident.TopicID, _ string) bool { return im.TopicByID(id) == nil })
 }
 
 func newSharedTopic(name string, originalPartitions int32) *sharedTopic {

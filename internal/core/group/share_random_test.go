@@ -326,6 +326,7 @@ func (w *shareWorld) changeTopic(name string) {
 		w.setTopic(name, 0)
 		w.commit(w.m.OnTopicsDeleted(w.now, 1, w.cluster))
 	}
+	w.commit(w.m.CheckShareGroups(w.now, 1, w.cluster))
 }
 
 // converge checks that without faults a member gets all partitions, and that deleting the group

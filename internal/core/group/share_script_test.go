@@ -20,6 +20,7 @@ import (
 //	share-describe GROUP, share-partitions GROUP
 //	share-alter GROUP TOPIC-PARTITION=OFFSET…
 //	share-delete GROUP TOPIC…
+//	share-check
 //	share-finish GROUP TASK [TOPIC-PARTITION…]
 //	    Report the results of the task with that number. The requests for the named partitions fail.
 func (h *harness) shareRequest(w commandArgs, to rsm.Ticket) Output {

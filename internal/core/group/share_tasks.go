@@ -28,6 +28,9 @@ import (
 type ShareTask struct {
 	Group    string
 	Requests []schema.ShareRequest
+	// Verifications is the number of requests at the end of Requests that concern initialized
+	// partitions. If one of them creates state, the earlier state was lost.
+	Verifications int
 }
 
 const (
@@ -48,9 +51,12 @@ type shareTasks struct {
 	nextAt  time.Time     // when to start the next task; zero if none is scheduled
 	backoff time.Duration // before nextAt; 0 if the latest task succeeded
 	// unverified means that the state of the initialized partitions may be missing. It is set after
-	// a load, because a restore or an import need not have copied both logs at the same instant.
+	// a load, because a restore or an import need not have copied both logs at the same instant,
+	// and after each change of the stateLeaders.
 	unverified bool
-	waiting    []waitingReply // ordered by deadline
+	// isStale means that state may have been lost since the running task started.
+	isStale bool
+	waiting []waitingReply // ordered by deadline
 }
 
 // waitingReply is a reply that is held until the delivery state has been changed.
@@ -60,6 +66,18 @@ type waitingReply struct {
 }
 
 func (t *shareTasks) isActive() bool { return t.running != nil || len(t.waiting) > 0 }
+
+func (t *shareTasks) requireVerification() {
+	t.unverified = true
+	t.isStale = true
+}
+
+// schedule makes a task due, unless one follows anyway.
+func (t *shareTasks) schedule(now time.Time) {
+	if t.nextAt.IsZero() {
+		t.nextAt = now
+	}
+}
 
 func (t *shareTasks) forEachDeadline(fn func(time.Time)) {
 	fn(t.nextAt)
@@ -115,28 +133,25 @@ func (op *groupOp) advanceShareTasks() {
 func (op *groupOp) startShareTask() {
 	tasks := &op.shareTasks
 	tasks.running = nil
+	tasks.isStale = false
 	if !op.hasMetadata() {
 		tasks.nextAt = op.now.Add(shareRetryMax)
 		return
 	}
-	op.dropDeletedShareTopics()
-	requests := op.shareRequests()
+	op.followShareTopics()
+	verifications := op.shareVerifications()
+	requests := append(op.shareRequests(), verifications...)
 	if len(requests) == 0 {
 		*tasks = shareTasks{waiting: tasks.waiting}
 		return
 	}
-	tasks.running = &ShareTask{Group: op.id, Requests: requests}
+	tasks.running = &ShareTask{Group: op.id, Requests: requests, Verifications: len(verifications)}
 	tasks.nextAt = op.now.Add(shareTaskTimeout)
 	op.out.Effects = append(op.out.Effects, tasks.running)
 }
 
-func (op *groupOp) dropDeletedShareTopics() {
-	if op.hasMetadata() && op.currentSharePartitions().hasDeletedTopic(op.cluster) {
-		op.changeSharePartitions(func(p *sharePartitions) { p.dropDeletedTopics(op.cluster) })
-	}
-}
-
-// shareRequests returns the requests for the changes in progress. All of their topics must exist.
+// shareRequests returns the requests for the changes in progress. It must follow
+// followShareTopics.
 func (op *groupOp) shareRequests() (requests []schema.ShareRequest) {
 	add := func(kind schema.ShareOp, topic ident.TopicID, partition int32, start schema.ShareStart) {
 		requests = append(requests, schema.ShareRequest{
@@ -161,10 +176,27 @@ func (op *groupOp) shareRequests() (requests []schema.ShareRequest) {
 			start := t.initializing[partition]
 			add(initializationOf(start), id, partition, start)
 		}
-		if op.shareTasks.unverified {
-			for _, partition := range slices.Sorted(maps.Keys(t.initialized)) {
-				add(schema.CreateShare, id, partition, schema.ShareStart{Offset: lostStateStart})
-			}
+	}
+	return requests
+}
+
+// shareVerifications returns the requests that create the state of the initialized partitions
+// again, if it may be missing.
+func (op *groupOp) shareVerifications() (requests []schema.ShareRequest) {
+	if !op.shareTasks.unverified {
+		return nil
+	}
+	p := op.currentSharePartitions()
+	for _, id := range sortedTopics(p.topics) {
+		if p.isDeleting(id) || op.cluster.TopicByID(id) == nil {
+			continue
+		}
+		for _, partition := range slices.Sorted(maps.Keys(p.topics[id].initialized)) {
+			requests = append(requests, schema.ShareRequest{
+				Op:    schema.CreateShare,
+				Key:   schema.ShareKey{Group: op.id, Topic: id, Partition: partition},
+				State: schema.NewShareState(lostStateStart),
+			})
 		}
 	}
 	return requests
@@ -212,7 +244,7 @@ func (op *shareOp) finishTask(task *ShareTask, codes []errcode.Code) {
 		tasks.backoff = min(max(2*tasks.backoff, shareRetryMin), shareRetryMax)
 	} else {
 		tasks.backoff = 0
-		tasks.unverified = false
+		tasks.unverified = tasks.isStale
 	}
 	tasks.nextAt = op.now.Add(tasks.backoff)
 }

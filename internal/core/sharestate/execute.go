@@ -188,15 +188,21 @@ func (c command) initialize(logEnd moldau.Offset) outcome {
 		next.SnapshotEpoch = c.state.SnapshotEpoch
 	}
 	record := snapshot(c.now, c.Key, next)
-	return outcome{record: &record, sync: true}
+	return outcome{result: schema.ShareResult{Created: c.state == nil}, record: &record, sync: true}
 }
 
 // keepsState reports whether an initialization only asks for the state to exist, or repeats the one
 // that created it.
+//
+// The group epoch and start offset can also be those of an earlier group, whose state a restore has
+// left behind. Only a duplicate of the same request therefore keeps progress. Any other repetition
+// precedes the assignment of the partition.
 func (c command) keepsState() bool {
 	previous := c.state.Initializer
 	isRepetition := previous.Generation != 0 && c.state.StateEpoch == c.StateEpoch && previous.Start == c.State.Start
-	return isRepetition || c.Op == schema.CreateShare
+	hasProgress := c.state.State.Start != previous.Start || len(c.state.State.Batches) > 0
+	isDuplicate := c.Token == previous.Token
+	return c.Op == schema.CreateShare || (isRepetition && (isDuplicate || !hasProgress))
 }
 
 // delete replaces the state with a record that only holds the token, so that a delayed initialization

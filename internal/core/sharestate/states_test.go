@@ -191,15 +191,27 @@ func TestRepeatedInitializationKeepsProgress(t *testing.T) {
 	h := newHarness(t)
 	h.expect(errcode.None, h.request(schema.InitializeShare, 0, 3))
 	epoch := h.open(1)
+	repetition := h.request(schema.InitializeShare, 1, 3) // by the next group coordinator
+	h.expect(errcode.None, repetition)
 	h.expect(errcode.None, h.write(1, epoch, 10))
 	h.reload()
-	h.expect(errcode.None, h.request(schema.InitializeShare, 1, 3)) // by the next group coordinator
+	h.expect(errcode.None, repetition)
 	h.expect(errcode.None, h.request(schema.CreateShare, 1, 0))
 	h.expect(errcode.None, h.write(1, epoch, 11))
 
 	reset := h.request(schema.InitializeShare, 1, 3)
 	reset.StateEpoch = 1
 	h.expect(errcode.None, reset)
+	h.expectStart(3)
+}
+
+// A restore can leave state without its group. The next group of that name has the same epochs.
+func TestInitializationReplacesTheProgressOfAnEarlierGroup(t *testing.T) {
+	h := newHarness(t)
+	h.expect(errcode.None, h.request(schema.InitializeShare, 0, 3))
+	h.expect(errcode.None, h.write(1, h.open(1), 10))
+	h.reload()
+	h.expect(errcode.None, h.request(schema.InitializeShare, 1, 3))
 	h.expectStart(3)
 }
 

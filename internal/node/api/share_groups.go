@@ -89,6 +89,7 @@ func (h *Handlers) finishShareTask(index int32, task *group.ShareTask, results [
 			"group", task.Group, "share_partition", task.Requests[failed].Key.String(),
 			"error", codes[failed], "cause", results[failed].Message)
 	}
+	h.warnOfLostShareState(task, results)
 	im := h.image()
 	h.Groups.Do(index, coordinator.Command[*group.Groups, group.Record]{
 		Internal: true,
@@ -98,4 +99,18 @@ func (h *Handlers) finishShareTask(index int32, task *group.ShareTask, results [
 		},
 		Done: func(any, error) {}, // the coordinator, or its successor, repeats an unfinished task
 	})
+}
+
+func (h *Handlers) warnOfLostShareState(task *group.ShareTask, results []schema.ShareResult) {
+	var lost []schema.ShareKey
+	for i := len(results) - task.Verifications; i < len(results); i++ {
+		if results[i].Created {
+			lost = append(lost, task.Requests[i].Key)
+		}
+	}
+	if len(lost) > 0 {
+		h.Logger.Warn("the delivery state of a share group was lost and has been created again; all records of "+
+			"the affected partitions will be delivered again, unless you skip them with moldau group seek",
+			"group", task.Group, "partitions", len(lost), "first_share_partition", lost[0].String())
+	}
 }

@@ -512,6 +512,7 @@ func (b *Broker) serve(context.Context) error {
 	tasks.Every("producer expiry", b.config.ProducerExpiryCheckInterval, b.logs.ExpireProducers)
 	tasks.Every("hanging transactions", b.hangingTxnMargin(), b.abortHanging)
 	tasks.Every("resume share partitions", share.ResumeInterval, func() { b.shares.Resume(tasks.Context()) })
+	tasks.Go("check share groups", b.checkShareGroups)
 	tasks.Go("crash recovery", func(ctx context.Context) { b.txnRecovery.Run(ctx, b.markers) })
 	b.leaveOnStop() // before the logs close, so that clients see no storage errors
 	return nil

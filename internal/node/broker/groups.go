@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"time"
 
 	"github.com/moldau/moldau/internal/core/group"
@@ -43,6 +44,13 @@ func (b *Broker) newGroupCoordinator() *api.GroupCoordinator {
 // deleteTopicOffsets makes the group coordinators of this broker delete the offsets of the topics
 // that are no longer in im. A coordinator that is still loading does so by itself.
 func (b *Broker) deleteTopicOffsets(im *metadata.Image) {
+	b.submitToGroups(im, (*group.Groups).OnTopicsDeleted)
+}
+
+// submitToGroups passes an image to a method of each group coordinator on this broker.
+func (b *Broker) submitToGroups(
+	im *metadata.Image, method func(*group.Groups, time.Time, rsm.Ticket, *metadata.Image) group.Output,
+) {
 	offsets := im.Topic(ident.OffsetsTopic)
 	if offsets == nil {
 		return
@@ -52,10 +60,22 @@ func (b *Broker) deleteTopicOffsets(im *metadata.Image) {
 			Internal: true,
 			Access:   coordinator.MostlyReads,
 			Execute: func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
-				return g.OnTopicsDeleted(now, ticket, im)
+				return method(g, now, ticket, im)
 			},
-			Done: func(any, error) {}, // the periodic check for expired offsets is the fallback
+			Done: func(any, error) {}, // a load and the periodic check for expired offsets are the fallback
 		})
+	}
+}
+
+// checkShareGroups passes new metadata to the group coordinators of this broker until ctx ends, once
+// the cluster uses share groups. It waits for an image to be published, because that routes the
+// requests to the share coordinators.
+func (b *Broker) checkShareGroups(ctx context.Context) {
+	isDue := func(im *metadata.Image) bool { return im.Topic(ident.ShareTopic) != nil }
+	for b.cluster.Await(ctx, isDue) == nil {
+		checked := b.cluster.Image()
+		b.submitToGroups(checked, (*group.Groups).CheckShareGroups)
+		isDue = func(im *metadata.Image) bool { return im.Offset() > checked.Offset() }
 	}
 }
 

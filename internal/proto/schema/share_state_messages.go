@@ -38,7 +38,8 @@ type ShareRequest struct {
 	// the group coordinator, and that of the topic's partition for its leader.
 	Token FencingToken
 	// StateEpoch is, for a write, the state epoch that was read. For InitializeShare it is the group
-	// epoch: a request with the group epoch and start offset of the previous one is a repetition.
+	// epoch: a request with the group epoch and start offset of the previous one is a repetition,
+	// unless it is another request and the state has progressed.
 	StateEpoch int32
 	State      ShareState
 }
@@ -54,6 +55,8 @@ type ShareResult struct {
 	//   - The error of an unavailable coordinator. The request may still take effect.
 	Code    errcode.Code
 	Message string // explains Code
+	// Created means that an initialization found no state.
+	Created bool
 
 	// The remaining fields are the result of ReadShare and SummarizeShare.
 
@@ -72,7 +75,7 @@ type ShareResults []ShareResult
 
 const (
 	shareRequestSizeMin = 48
-	shareResultSizeMin  = 21
+	shareResultSizeMin  = 22
 )
 
 func (rs *ShareRequests) fields(c *codec) {
@@ -89,6 +92,7 @@ func (rs *ShareResults) fields(c *codec) {
 	array(c, (*[]ShareResult)(rs), shareResultSizeMin, func(r *ShareResult) {
 		c.int16((*int16)(&r.Code))
 		c.string(&r.Message)
+		c.bool(&r.Created)
 		int32Field(c, &r.StateEpoch)
 		int32Field(c, &r.LeaderEpoch)
 		r.State.fields(c)
