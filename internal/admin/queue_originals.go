@@ -206,6 +206,10 @@ func (r *redrive) openProducer(codec record.Codec) (*kgo.Client, error) {
 	return producer, err
 }
 
+// zstdLevel is the encoder's "better compression". Its default level leaves data without repetitions
+// uncompressed, unlike the encoders of other clients.
+const zstdLevel = 3
+
 func compressionOf(codec record.Codec) kgo.CompressionCodec {
 	switch codec {
 	case record.Gzip:
@@ -215,7 +219,7 @@ func compressionOf(codec record.Codec) kgo.CompressionCodec {
 	case record.LZ4:
 		return kgo.Lz4Compression()
 	case record.Zstd:
-		return kgo.ZstdCompression()
+		return kgo.ZstdCompression().WithLevel(zstdLevel)
 	}
 	return kgo.NoCompression()
 }

@@ -89,7 +89,7 @@ func TestRepublishOfARecordThatFitsOnlyCompressed(t *testing.T) {
 	random := make([]byte, 8000)
 	rand.Read(random)
 	value := fmt.Sprintf("%x", random)
-	producer := s.client(kgo.ProducerBatchCompression(kgo.ZstdCompression()))
+	producer := s.client(kgo.ProducerBatchCompression(kgo.ZstdCompression().WithLevel(3)))
 	s.check(producer.ProduceSync(t.Context(), &kgo.Record{Topic: "jobs", Value: []byte(value)}).FirstErr())
 	s.settle("jobs", "jobs", 1, kgo.AckReject)
 	s.awaitCounts("jobs", "dead=1")
