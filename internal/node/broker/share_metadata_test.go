@@ -89,9 +89,10 @@ func TestShareStateReturnsAfterItsTopicIsDeleted(t *testing.T) {
 // The group coordinator stays where it is, so no load of the group notices the loss.
 func TestShareStateReturnsAfterItsOnlyDiskIsLost(t *testing.T) {
 	withShareGroup(t, func(c shareGroupTest) {
-		c.awaitProgress() // creates __consumer_offsets
-		victim := c.otherThan(c.leader(ident.OffsetsTopic, 0), c.controller())[0]
-		c.createStateTopicOn(victim)
+		survivor := c.controller()
+		victim := c.otherThan(survivor)[0]
+		c.createTopicOn(survivor, ident.OffsetsTopic)
+		c.createTopicOn(victim, ident.ShareTopic)
 		c.alterOffsets(1)
 		c.awaitProgress("1+2", "1+2", "1+2")
 		c.kill(victim)
@@ -101,11 +102,11 @@ func TestShareStateReturnsAfterItsOnlyDiskIsLost(t *testing.T) {
 	})
 }
 
-// createStateTopicOn creates __share_group_state with one replica, and allows unclean elections.
-func (c shareGroupTest) createStateTopicOn(id ident.BrokerID) {
+// createTopicOn creates a topic with one replica, and allows unclean elections.
+func (c shareGroupTest) createTopicOn(id ident.BrokerID, name string) {
 	c.t.Helper()
 	topic := kmsg.NewCreateTopicsRequestTopic()
-	topic.Topic = ident.ShareTopic
+	topic.Topic = name
 	topic.NumPartitions = -1
 	topic.ReplicationFactor = -1
 	topic.ReplicaAssignment = []kmsg.CreateTopicsRequestTopicReplicaAssignment{{Replicas: []int32{int32(id)}}}
@@ -113,7 +114,7 @@ func (c shareGroupTest) createStateTopicOn(id ident.BrokerID) {
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.Topics = append(req.Topics, topic)
 	if code := errcode.Code(c.request(req).(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode); code != errcode.None {
-		c.t.Fatalf("create %s: %v", ident.ShareTopic, code)
+		c.t.Fatalf("create %s: %v", name, code)
 	}
-	c.awaitISR(ident.ShareTopic, 0, 1)
+	c.awaitISR(name, 0, 1)
 }
