@@ -86,7 +86,6 @@ func TestShareStateReturnsAfterItsTopicIsDeleted(t *testing.T) {
 	})
 }
 
-// The group coordinator stays where it is, so no load of the group notices the loss.
 func TestShareStateReturnsAfterItsOnlyDiskIsLost(t *testing.T) {
 	withShareGroup(t, func(c shareGroupTest) {
 		survivor := c.controller()
