@@ -104,12 +104,17 @@ test-flights: ## compare a year of examples/flights with DuckDB, on Moldau and A
 test-console: ## test every flow of the web console in headless Chromium
 	cd test && MOLDAU_TEST_CONSOLE=1 $(GO) test -v -count=1 -timeout 20m ./console
 
+# These packages start no goroutines, so the race detector would only slow them down.
+SEQUENTIAL = /internal/(core|sim|lint|admin/placement|proto/(config|schema|wire))($$|/)
+CONCURRENT = $(shell $(GO) list ./... | grep -Ev '$(SEQUENTIAL)')
 # The tests of streams instantiate so many generic types that optimizing them takes minutes.
 UNOPTIMIZED = -gcflags='./streams=-N -l -dwarf=false'
 RACEFLAGS ?= -short
+# With more than one thread, the race detector of Go 1.26 can crash in a test that uses virtual time
+# (golang.org/issue/78156). It compares happens-before relations, so it also finds races on one.
 race: export RAPID_SEED ?= 1
 race: ## run the short tests with the race detector, or all with RACEFLAGS= (needs a C compiler)
-	CGO_ENABLED=1 $(TEST) -race $(UNOPTIMIZED) $(RACEFLAGS) -timeout 30m ./...
+	@CGO_ENABLED=1 $(TEST) -race -cpu 1 $(UNOPTIMIZED) $(RACEFLAGS) -timeout 30m $(CONCURRENT)
 
 bench: ## benchmark Moldau against Apache Kafka and the hardware limit
 	$(GO) run ./bench start $(filter -quick,$(BENCHFLAGS))
@@ -163,13 +168,8 @@ mutate: ## check that the tests catch each deliberate bug in test/mutant
 docs: ## regenerate docs/reference from the code
 	$(GO) test -count=1 -run 'Reference$$' ./internal/lint -rewrite
 
-# Nothing runs this code, so it is compiled without optimization, which takes half the time. vet also
-# type-checks the tests; `make lint` runs its other analyzers.
-CROSS = $(GO) vet -gcflags='all=-N -l -dwarf=false' -buildtag -unsafeptr ./cmd/... ./internal/...
-cross: ## check that the code compiles for macOS, Windows and linux/arm64
-	GOOS=darwin GOARCH=arm64 $(CROSS)
-	GOOS=windows GOARCH=amd64 $(CROSS)
-	GOOS=linux GOARCH=arm64 $(CROSS)
+cross: ## type-check the code and its tests for macOS, Windows and linux/arm64
+	cd test && $(GO) run ./cross .. darwin/arm64 windows/amd64 linux/arm64
 
 clean: ## remove bin/
 	rm -rf bin

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -18,26 +17,6 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// QueueSpec describes a queue to create. A zero field selects the broker's default unless it names another.
-type QueueSpec struct {
-	Name            string
-	Topic           string // default: Name
-	DeadLetterTopic string // default: "dlq." and Name
-	Partitions      int32  // of both topics
-	Replication     int16  // of both topics
-	TopicConfigs    map[string]*string
-
-	Attempts     int // deliveries of a record before it becomes a dead letter
-	LockDuration time.Duration
-	Backoff      time.Duration // before the second delivery; it grows with each further one
-	BackoffMax   time.Duration
-	Delay        time.Duration // before the first delivery
-	OrderByKey   bool
-
-	// UseExisting allows topics and a share group that exist already to become parts of the queue.
-	UseExisting bool
-}
-
 // CreatedQueue is the result of CreateQueue.
 type CreatedQueue struct {
 	Name            string `json:"name"`
@@ -45,6 +24,10 @@ type CreatedQueue struct {
 	Partitions      int    `json:"partitions"`
 	DeadLetterTopic string `json:"deadLetterTopic"`
 	Existed         bool   `json:"existed"` // all parts existed, so nothing was changed
+	// HasEarlierRecords means that a new group has got a dead-letter topic with records, which it ignores.
+	HasEarlierRecords bool `json:"hasEarlierRecords,omitempty"`
+	// IsCompacted means that compaction may remove records of the topic before they are finished.
+	IsCompacted bool `json:"isCompacted,omitempty"`
 }
 
 const (
@@ -58,25 +41,26 @@ const (
 // starts at the earliest offset and copies its dead letters.
 //
 // It checks everything before its first change, and never alters an existing topic, a config that is
-// set or the position of a group. The group's configs are written first. They mark the queue as begun,
-// so that a repeated call completes it instead of taking its topics for someone else's.
+// set or the position of a group. The group's configs are written before the topics. They mark the
+// queue as begun, so that a repeated call completes it instead of taking its topics for someone else's.
 func (cl *Client) CreateQueue(ctx context.Context, spec QueueSpec) (CreatedQueue, error) {
-	spec.Topic = cmp.Or(spec.Topic, spec.Name)
-	spec.DeadLetterTopic = cmp.Or(spec.DeadLetterTopic, "dlq."+spec.Name)
-	created := CreatedQueue{Name: spec.Name, Topic: spec.Topic, DeadLetterTopic: spec.DeadLetterTopic}
 	plan, err := cl.planQueue(ctx, spec)
 	if err != nil {
+		return CreatedQueue{}, err
+	}
+	spec = plan.spec
+	created := CreatedQueue{Name: spec.Name, Topic: spec.Topic, DeadLetterTopic: spec.DeadLetterTopic}
+	if err := cl.passDeadLetters(ctx, plan.earlier); err != nil {
 		return created, err
 	}
+	created.HasEarlierRecords = plan.earlier.unread() > 0
 	if len(plan.configs) > 0 {
 		if err := cl.alterGroupConfigs(ctx, spec.Name, plan.configs); err != nil {
-			return created, err
+			return created, cl.explainRange(ctx, spec, err)
 		}
 	}
-	for _, t := range plan.topics {
-		if err := cl.createTopic(ctx, t, cl.kadm.CreateTopics); err != nil {
-			return created, incomplete(spec.Name, err)
-		}
+	if err := cl.createOwnTopics(ctx, spec.Name, plan); err != nil {
+		return created, incomplete(spec.Name, err)
 	}
 	cl.AwaitPropagation(ctx)
 	topic, err := cl.awaitTopic(ctx, spec.Topic)
@@ -88,7 +72,32 @@ func (cl *Client) CreateQueue(ctx context.Context, spec QueueSpec) (CreatedQueue
 	}
 	created.Partitions = len(topic.Partitions)
 	created.Existed = len(plan.configs) == 0 && len(plan.topics) == 0 && plan.isStarted
+	created.IsCompacted = cl.isCompacted(ctx, spec.Topic)
 	return created, nil
+}
+
+// isCompacted reports whether a topic is known to be compacted.
+func (cl *Client) isCompacted(ctx context.Context, topic string) bool {
+	configs, err := cl.topicConfigs(ctx, []string{topic}, "cleanup.policy")
+	return err == nil && strings.Contains(configs[topic]["cleanup.policy"], "compact")
+}
+
+// createOwnTopics notes the ID of each topic after creating it. A failure in between leaves a topic
+// that DeleteQueue keeps.
+func (cl *Client) createOwnTopics(ctx context.Context, queue string, plan queuePlan) error {
+	ids := plan.createdTopics
+	for _, t := range plan.topics {
+		id, err := cl.createTopic(ctx, t, cl.kadm.CreateTopics)
+		if err != nil {
+			return err
+		}
+		ids = append(ids, id.String())
+		noted := map[string]*string{createdTopicsKey: new(strings.Join(ids, ","))}
+		if err := cl.alterGroupConfigs(ctx, queue, noted); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func incomplete(queue string, err error) error {
@@ -101,9 +110,14 @@ func incomplete(queue string, err error) error {
 
 // queuePlan holds the parts of a queue that do not exist yet.
 type queuePlan struct {
+	spec      QueueSpec // with the names of both topics
 	configs   map[string]*string
 	topics    []topicSpec
 	isStarted bool // the group has a position in the topic, or members that will get it one
+
+	createdTopics []string // the IDs from earlier calls
+	// earlier is what the dead-letter topic held before the group existed.
+	earlier DeadLetterRanges
 }
 
 type topicSpec struct {
@@ -114,14 +128,25 @@ type topicSpec struct {
 }
 
 func (cl *Client) planQueue(ctx context.Context, spec QueueSpec) (plan queuePlan, err error) {
-	if err := spec.checkNames(); err != nil {
+	if spec.Name == "" {
+		return plan, errors.New("the name of the queue is empty")
+	}
+	_, err = cl.findShareGroup(ctx, spec.Name)
+	isNew := errors.Is(err, kerr.GroupIDNotFound)
+	if err != nil && !isNew {
 		return plan, err
 	}
-	current, err := cl.groupConfigs(ctx, spec.Name)
+	effective, err := cl.effectiveGroupConfigs(ctx, spec.Name)
 	if err != nil {
 		return plan, err
 	}
-	plan.configs, err = missingConfigs(spec, current)
+	current := ownConfigs(effective)
+	spec = spec.withTopicNames(current)
+	plan.spec = spec
+	if err := spec.checkTopicNames(); err != nil {
+		return plan, err
+	}
+	plan.configs, err = spec.missingConfigs(effective)
 	if err != nil {
 		return plan, err
 	}
@@ -134,68 +159,67 @@ func (cl *Client) planQueue(ctx context.Context, spec QueueSpec) (plan queuePlan
 			Hint: "add --use-existing to change it",
 		}
 	}
-	plan.isStarted, err = cl.checkQueueGroup(ctx, spec, mayUseExisting)
+	hasMembers, err := cl.checkQueueGroup(ctx, spec, mayUseExisting)
 	if err != nil {
 		return plan, err
 	}
+	started, err := cl.startedPartitions(ctx, spec.Name)
+	if err != nil {
+		return plan, err
+	}
+	plan.isStarted = hasMembers || len(started[spec.Topic]) > 0
+	if err := plan.declareTopic(spec, configList(current, topicsKey), slices.Sorted(maps.Keys(started))); err != nil {
+		return plan, err
+	}
+	plan.createdTopics = configList(current, createdTopicsKey)
 	plan.topics, err = cl.missingTopics(ctx, spec, mayUseExisting)
+	if err == nil && isNew {
+		plan.earlier, err = cl.findEarlierLetters(ctx, spec)
+	}
 	return plan, err
 }
 
-func (s QueueSpec) checkNames() error {
-	if s.Name == "" {
-		return errors.New("the name of the queue is empty")
+// declareTopic adds the topic to those that the group declares. It fails if the queue consumes only
+// others, unless the topic was named in order to add it.
+func (p *queuePlan) declareTopic(spec QueueSpec, declared, started []string) error {
+	if slices.Contains(declared, spec.Topic) {
+		return nil
 	}
-	if s.Topic == s.DeadLetterTopic {
-		return fmt.Errorf("topic %s cannot be its own dead-letter topic", s.Topic)
+	consumed := declared
+	if len(declared) == 0 {
+		consumed = started
 	}
-	return cmp.Or(ident.CheckTopicName(s.Topic), ident.CheckTopicName(s.DeadLetterTopic))
-}
-
-func (s QueueSpec) groupConfigs() map[string]string {
-	configs := map[string]string{
-		offsetResetKey:     "earliest",
-		isolationKey:       "read_committed",
-		deadLetterTopicKey: s.DeadLetterTopic,
-		deadLetterCopyKey:  "true",
-	}
-	for key, n := range map[string]int64{
-		attemptsKey:     int64(s.Attempts),
-		lockDurationKey: s.LockDuration.Milliseconds(),
-		backoffKey:      s.Backoff.Milliseconds(),
-		backoffMaxKey:   s.BackoffMax.Milliseconds(),
-		delayKey:        s.Delay.Milliseconds(),
-	} {
-		if n != 0 {
-			configs[key] = strconv.FormatInt(n, 10)
+	isAddition := len(consumed) > 0 && !slices.Contains(consumed, spec.Topic)
+	isOnPurpose := spec.UseExisting && spec.Topic != spec.Name
+	if isAddition && !isOnPurpose {
+		return &Error{
+			Message: fmt.Sprintf("queue %s already exists, and consumes %s instead of %s",
+				spec.Name, strings.Join(consumed, ", "), spec.Topic),
+			Hint: "name its topic with --topic; with --use-existing, another topic is added to the queue",
 		}
 	}
-	if s.OrderByKey {
-		configs[orderKey] = "key"
-	}
-	return configs
+	p.configs[topicsKey] = new(strings.Join(append(declared, spec.Topic), ","))
+	return nil
 }
 
-// missingConfigs returns the configs that the group lacks. It fails if one has another value.
-func missingConfigs(spec QueueSpec, current []ConfigEntry) (map[string]*string, error) {
-	wanted := spec.groupConfigs()
-	missing := map[string]*string{}
-	for _, key := range slices.Sorted(maps.Keys(wanted)) {
-		switch value := configValue(current, key); value {
-		case wanted[key]:
-		case "":
-			missing[key] = new(wanted[key])
-		default:
-			return nil, &Error{
-				Message: fmt.Sprintf("group %s already has %s=%s, not %s", spec.Name, key, value, wanted[key]),
-				Hint:    fmt.Sprintf("change it with: moldau config set group %s %s=%s", spec.Name, key, wanted[key]),
-			}
-		}
+// findEarlierLetters returns the ranges of the dead-letter topic, unless the group exists. It looks for
+// the group last, so that the ranges cannot hold a dead letter of a consumer that has just created it.
+func (cl *Client) findEarlierLetters(ctx context.Context, spec QueueSpec) (DeadLetterRanges, error) {
+	topic, err := cl.findTopic(ctx, spec.DeadLetterTopic)
+	if topic == nil {
+		return DeadLetterRanges{}, err
 	}
-	return missing, nil
+	ranges, err := cl.FindDeadLetters(ctx, Queue{Name: spec.Name, DeadLetterTopic: spec.DeadLetterTopic})
+	if err != nil {
+		return DeadLetterRanges{}, err
+	}
+	if _, err := cl.findShareGroup(ctx, spec.Name); !errors.Is(err, kerr.GroupIDNotFound) {
+		return DeadLetterRanges{}, err
+	}
+	return ranges, nil
 }
 
-// checkQueueGroup fails if a group of the queue's name is in the way, and returns queuePlan.isStarted.
+// checkQueueGroup fails if a group of the queue's name is in the way, and reports whether it has members.
 func (cl *Client) checkQueueGroup(ctx context.Context, spec QueueSpec, mayUseExisting bool) (bool, error) {
 	groups, err := cl.ListGroups(ctx, nil, nil)
 	if err != nil {
@@ -213,20 +237,7 @@ func (cl *Client) checkQueueGroup(ctx context.Context, spec QueueSpec, mayUseExi
 	case !mayUseExisting:
 		return false, &Error{Message: fmt.Sprintf("share group %s already exists", spec.Name), Hint: useExistingHint}
 	}
-	started, err := cl.startedPartitions(ctx, spec.Name)
-	if err != nil {
-		return false, err
-	}
-	isStarted := len(started[spec.Topic]) > 0
-	addsTopicOnPurpose := spec.UseExisting && spec.Topic != spec.Name
-	if !isStarted && len(started) > 0 && !addsTopicOnPurpose {
-		return false, &Error{
-			Message: fmt.Sprintf("queue %s already exists, and consumes %s instead of %s",
-				spec.Name, strings.Join(slices.Sorted(maps.Keys(started)), ", "), spec.Topic),
-			Hint: "name its topic with --topic; with --use-existing, another topic is added to the queue",
-		}
-	}
-	return isStarted || groups[i].State != "Empty", nil
+	return groups[i].State != "Empty", nil
 }
 
 // missingTopics returns the topics to create, after the broker has validated them. It fails if an
@@ -265,7 +276,7 @@ func (cl *Client) missingTopics(ctx context.Context, spec QueueSpec, mayUseExist
 		missing = slices.Insert(missing, 0, deadLetters) // before any record can fail
 	}
 	for _, t := range missing {
-		if err := cl.createTopic(ctx, t, cl.kadm.ValidateCreateTopics); err != nil {
+		if _, err := cl.createTopic(ctx, t, cl.kadm.ValidateCreateTopics); err != nil {
 			return nil, err
 		}
 	}
@@ -300,11 +311,12 @@ func (cl *Client) checkTopic(ctx context.Context, t topicSpec, mayExist bool) (*
 	if len(t.configs) == 0 {
 		return existing, nil
 	}
-	configs, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, t.name, slices.Sorted(maps.Keys(t.configs)), true)
+	keys := slices.Sorted(maps.Keys(t.configs))
+	configs, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, t.name, keys, true)
 	if err != nil {
 		return nil, err
 	}
-	for _, key := range slices.Sorted(maps.Keys(t.configs)) {
+	for _, key := range keys {
 		if value := configValue(configs, key); value != *t.configs[key] {
 			return nil, differs(key, value, *t.configs[key])
 		}
@@ -315,10 +327,10 @@ func (cl *Client) checkTopic(ctx context.Context, t topicSpec, mayExist bool) (*
 // topicCreator is kadm's CreateTopics or ValidateCreateTopics.
 type topicCreator func(context.Context, int32, int16, map[string]*string, ...string) (kadm.CreateTopicResponses, error)
 
-func (cl *Client) createTopic(ctx context.Context, t topicSpec, create topicCreator) error {
+func (cl *Client) createTopic(ctx context.Context, t topicSpec, create topicCreator) (ident.TopicID, error) {
 	responses, err := create(ctx, cmp.Or(t.partitions, -1), cmp.Or(t.replication, -1), t.configs, t.name)
 	r := responses[t.name]
-	return TranslateError(cmp.Or(err, r.Err), t.name, r.ErrMessage)
+	return ident.TopicID(r.ID), TranslateError(cmp.Or(err, r.Err), t.name, r.ErrMessage)
 }
 
 // awaitTopic returns the metadata of a topic that may just have been created.

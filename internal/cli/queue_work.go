@@ -11,14 +11,13 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/cli/worker"
 )
 
 // exitDataError is EX_DATAERR of sysexits.h.
 const exitDataError = 65
 
-// concurrencyMax is the largest size that a broker can allow for a share group.
+// concurrencyMax is half of the share sessions that a broker allows by default.
 const concurrencyMax = 1000
 
 func newQueueWork(c *cli) *cobra.Command {
@@ -32,7 +31,7 @@ the record's lock while it runs. Its exit status decides what happens to the rec
   0         accepted
   65        rejected: it becomes a dead letter at once (see --reject-status)
   126, 127  the command could not be run: the record stays in the queue, and work fails
-  other     released: it is delivered again after the backoff, up to the limit of attempts
+  other     released: it is delivered again after the backoff, or is dead after its last attempt
 
 The environment has MOLDAU_QUEUE, and MOLDAU_RECORD_ followed by TOPIC, PARTITION,
 OFFSET, TIMESTAMP (Unix milliseconds), ATTEMPT, KEY, KEY_BASE64 and HEADERS (JSON).
@@ -65,7 +64,7 @@ On SIGINT or SIGTERM, work takes no more records and lets the running commands f
 	flags.DurationVar(&options.Grace, "grace", 25*time.Second,
 		"time that running commands have to finish after a signal")
 	flags.Int64Var(&options.Max, "max", 0, "exit after this many deliveries (default: no limit)")
-	flags.DurationVar(&options.Idle, "idle", 0, "exit once no record has arrived for this long (default: never)")
+	flags.DurationVar(&options.Idle, "idle", 0, "exit once no record has been ready for this long (default: never)")
 	flags.StringSliceVar(&options.Topics, "topic", nil, "topics to consume (default: those of the queue)")
 	return cmd
 }
@@ -112,32 +111,23 @@ func (c *cli) work(ctx context.Context, options worker.Options) (err error) {
 	if c.output == "json" {
 		return errors.Join(c.print(result, nil), err)
 	}
-	fmt.Fprintf(c.stderr, "%s: %s accepted, %s released, %s rejected\n", options.Queue,
+	summary := fmt.Sprintf("%s accepted, %s released, %s rejected",
 		formatCount(result.Accepted), formatCount(result.Released), formatCount(result.Rejected))
+	if result.Exhausted > 0 {
+		summary += fmt.Sprintf(", %s dead after the last attempt", formatCount(result.Exhausted))
+	}
+	if result.Unconfirmed > 0 {
+		summary += fmt.Sprintf(", %s unconfirmed and possibly delivered again", formatCount(result.Unconfirmed))
+	}
+	fmt.Fprintf(c.stderr, "%s: %s\n", options.Queue, summary)
 	return err
 }
 
-// topicsToWork fails if the queue does not exist. Joining would create a group without dead letters.
 func (c *cli) topicsToWork(ctx context.Context, options worker.Options) ([]string, error) {
 	cl, err := c.connect(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer cl.Close()
-	q, err := cl.admin.FindQueueTopics(ctx, options.Queue)
-	if err != nil {
-		return nil, err
-	}
-	topics := options.Topics
-	if len(topics) == 0 {
-		topics = q.Topics
-	}
-	if len(topics) == 0 {
-		return nil, &admin.Error{
-			Message: fmt.Sprintf("queue %s has no topic that you may describe", options.Queue),
-			Hint:    "name it with --topic",
-		}
-	}
-	_, err = cl.admin.TopicDetails(ctx, topics...)
-	return topics, err
+	return cl.admin.TopicsToConsume(ctx, options.Queue, options.Topics)
 }

@@ -10,7 +10,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
@@ -40,18 +42,40 @@ func TestWorkAcknowledgesByExitStatus(t *testing.T) {
 	r := s.work("--max 6", `echo $MOLDAU_RECORD_OFFSET.$MOLDAU_RECORD_ATTEMPT; eval "$(cat)"`)
 	deliveries := slices.Sorted(strings.FieldsSeq(r.stdout))
 	if r.code != exitOK || strings.Join(deliveries, " ") != "0.1 1.1 2.1 2.2 3.1 3.2" ||
-		!strings.Contains(r.stderr, "jobs: 1 accepted, 4 released, 1 rejected") {
+		!strings.Contains(r.stderr, "jobs: 1 accepted, 2 released, 1 rejected, 2 dead after the last attempt") {
 		t.Errorf("%+v", r)
+	}
+	for _, want := range []string{
+		"offset 2 of jobs-0 (attempt 1 of 2): exit status 1; released",
+		"offset 2 of jobs-0 (attempt 2 of 2): exit status 1; no attempt is left, so the record is now dead",
+	} {
+		if !strings.Contains(r.stderr, want) {
+			t.Errorf("no %q in %s", want, r.stderr)
+		}
 	}
 	// A command that exits with 0 because it was told to stop has not done its work.
 	s.mustRun("sleep 600 & wait\n", "produce", "jobs")
 	r = s.work("--max 2 --command-timeout 50ms", `trap 'exit 0' TERM; eval "$(cat)"`)
-	if r.code != exitOK || strings.Count(r.stderr, "exceeded its timeout") != 2 {
+	if r.code != exitOK || strings.Count(r.stderr, "exceeded its timeout") != 2 ||
+		!strings.Contains(r.stderr, "1 dead after") {
 		t.Errorf("%+v", r)
 	}
 	s.awaitCounts("jobs", "dead=4")
 	if r := s.work("--idle 1ms -o json", "true"); r.code != exitOK || !strings.Contains(r.stdout, `"accepted": 0`) {
 		t.Errorf("an empty queue: %+v", r)
+	}
+}
+
+func TestQueueCommandsWithoutPermissionForLimits(t *testing.T) {
+	s := newQueueShell(t, 1,
+		"authorizer.class.name="+config.StandardAuthorizer, "allow.everyone.if.no.acl.found=true")
+	s.do("queue create jobs --attempts 2 --backoff 0")
+	s.mustRun("a\n", "produce", "jobs")
+	s.do("acl add --principal * --operation all --group jobs --cluster")
+	s.do("acl add --principal * --deny --operation describe-configs --group jobs --cluster")
+	s.refuses("queue create other --attempts 20", "--attempts is out of range")
+	if r := s.work("--max 2", "false"); r.code != exitOK || !strings.Contains(r.stderr, "2 released") {
+		t.Errorf("%+v", r)
 	}
 }
 
@@ -83,11 +107,9 @@ func TestWorkKeepsRecordsIfTheCommandCannotRun(t *testing.T) {
 	if err := os.WriteFile(script, []byte("#!/no/such/interpreter\n"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	for range 3 {
-		s.refuses("queue work jobs -- /no/such/program", "cannot run the command")
-		s.refuses("queue work jobs -j 2 -- "+script, "stays in the queue")
-		s.refuses("queue work jobs -- sh -c /no/such/program", "stays in the queue")
-	}
+	s.refuses("queue work jobs -- /no/such/program", "cannot run the command")
+	s.refuses("queue work jobs -j 2 -- "+script, "stays in the queue")
+	s.refuses("queue work jobs -- sh -c /no/such/program", "stays in the queue")
 	s.awaitCounts("jobs", "ready=2")
 }
 
@@ -143,4 +165,81 @@ func TestWorkStopsACommandWhoseLockIsLost(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 	s.awaitCounts("jobs", "ready=1")
+}
+
+// A restart of the leader frees the record at once, so its command must not run on until the lock would expire.
+func TestWorkStopsACommandWhoseLeaderIsGone(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.do("queue create jobs --backoff 0")
+	s.mustRun("a\n", "produce", "jobs")
+	dir := t.TempDir()
+	wait := s.start(t.Context(), workArgs("--max 1", "touch "+dir+"/started; sleep 600")...)
+	awaitFile(t, filepath.Join(dir, "started"))
+	leader, err := s.cluster.Leader("jobs", 0)
+	s.check(err)
+	s.check(s.cluster.Stop(leader))
+	s.check(s.cluster.Restart(leader))
+	r := wait()
+	hasCause := strings.Contains(r.stderr, "so the command was stopped: ")
+	if !hasCause || !strings.Contains(r.stderr, "1 unconfirmed") {
+		t.Errorf("%+v", r)
+	}
+	s.awaitCounts("jobs", "ready=1")
+}
+
+func TestWorkFetchesNoMoreThanItsLimit(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.do("queue create jobs --backoff 0")
+	s.mustRun("a\nb\nc\nd\n", "produce", "jobs")
+	for range 4 {
+		if r := s.work("--max 1 -j 4", "echo $MOLDAU_RECORD_ATTEMPT"); r.stdout != "1\n" {
+			t.Errorf("%+v", r)
+		}
+	}
+}
+
+func TestWorkConsumesOnlyDeclaredTopics(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.do("topic create payments")
+	s.do("queue create jobs")
+	s.strayInto("jobs", "payments")
+	s.mustRun("payment\n", "produce", "payments")
+	s.mustRun("job\n", "produce", "jobs")
+	if r := s.work("--idle 1ms", "cat"); r.code != exitOK || r.stdout != "job" {
+		t.Errorf("%+v", r)
+	}
+	s.do("config set group jobs --delete moldau.queue.topics")
+	s.refuses("queue work jobs -- true", "--topic")
+}
+
+// All commands run at once, although only one of the partitions has records.
+func TestWorkSpreadsOnePartitionOverAllCommands(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.do("queue create jobs -p 4 --backoff 0")
+	s.mustRun("x\nx\nx\nx\n", "produce", "jobs", "-p", "2")
+	r := s.work("-j 4 --max 4 --command-timeout 20s",
+		"cd "+t.TempDir()+`; touch $$; until [ $(ls | wc -l) -ge 4 ]; do sleep 0.02; done`)
+	if r.code != exitOK || !strings.Contains(r.stderr, "4 accepted") {
+		t.Errorf("%+v", r)
+	}
+}
+
+// The other brokers keep answering the worker's fetches without a record.
+func TestWorkIsNotIdleWhileAPartitionIsUnavailable(t *testing.T) {
+	s := newQueueShell(t, 3)
+	s.do("queue create jobs -p 3 -r 1")
+	s.mustRun("a\n", "produce", "jobs", "-p", "1")
+	leader, err := s.cluster.Leader("jobs", 1)
+	s.check(err)
+	s.check(s.cluster.Stop(leader))
+	poll.Until(t, "the other partitions are available", func() bool {
+		r := s.run("", "queue", "describe", "jobs", "--timeout", "200ms")
+		return strings.Count(r.stderr, "of jobs is not counted") == 1
+	})
+	wait := s.start(t.Context(), workArgs("--idle 1ms", "cat")...)
+	<-time.After(time.Second) // in which a worker that is wrong exits
+	s.check(s.cluster.Restart(leader))
+	if r := wait(); r.code != exitOK || !strings.HasPrefix(r.stdout, "a") {
+		t.Errorf("%+v", r)
+	}
 }

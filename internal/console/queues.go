@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/moldau/moldau/internal/admin"
-	"github.com/moldau/moldau/internal/proto/dlq"
 )
 
 // The time for which a page reads a dead-letter topic. Beyond that, it shows an upper bound.
@@ -52,26 +51,11 @@ func restrictToDeadLetters(ctx context.Context, cl *admin.Client, queue string, 
 		}
 		out, ok := match(r)
 		if isOwn {
-			out.Origin = &letterOrigin{
-				Topic:     origin.Topic,
-				Partition: origin.Partition,
-				Offset:    int64(origin.Offset),
-				Attempts:  origin.DeliveryCount,
-				Rejected:  origin.Message == dlq.Rejected,
-			}
+			out.Origin = admin.NewLetterOrigin(origin)
 		}
 		return out, ok
 	}
 	return nil
-}
-
-// letterOrigin says where a dead letter came from, and why.
-type letterOrigin struct {
-	Topic     string `json:"topic"`
-	Partition int32  `json:"partition"`
-	Offset    int64  `json:"offset"`
-	Attempts  int16  `json:"attempts"`
-	Rejected  bool   `json:"rejected"` // otherwise it has used up its attempts
 }
 
 type redriveQuery struct {
@@ -93,6 +77,8 @@ const (
 	// redriveTime leaves time within requestTimeout to finish the last batch.
 	redriveTime  = 10 * time.Second
 	redriveBatch = 100
+	// redriveReadBudget lets each request save some progress, however long the dead-letter topic is.
+	redriveReadBudget = redriveTime / 5
 )
 
 // redrive works for at most redriveTime. The next request continues where it has stopped.
@@ -115,13 +101,14 @@ func (c *Console) redrive(ctx context.Context, s *session, q redriveQuery) (any,
 		SkipGone:      q.SkipGone,
 		DryRun:        q.DryRun,
 		Patience:      2 * time.Second,
+		ReadBudget:    redriveReadBudget,
 		BoundedMemory: true,
 	})
+	if errors.Is(err, context.DeadlineExceeded) && result.Read > 0 {
+		err = nil // Remaining says how far it has come
+	}
 	if err != nil && result.Handled() == 0 {
 		return nil, err
-	}
-	if errors.Is(err, context.DeadlineExceeded) {
-		err = nil // Remaining says how far it has come
 	}
 	return redriveOutcome{RedriveResult: result, Error: describeError(err)}, nil
 }

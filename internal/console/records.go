@@ -62,7 +62,7 @@ type record struct {
 	Columns   []string `json:"columns,omitempty"`
 	Line      string   `json:"line,omitempty"` // the JSON form of the record, unless it is truncated
 
-	Origin *letterOrigin `json:"origin,omitempty"` // only with recordQuery.Queue
+	Origin *admin.LetterOrigin `json:"origin,omitempty"` // only with recordQuery.Queue
 }
 
 type header struct {

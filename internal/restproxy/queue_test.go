@@ -9,6 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/moldau/moldau/internal/admin"
 )
 
@@ -46,7 +49,7 @@ func acknowledgements(action string, deliveries ...testDelivery) string {
 
 func TestLocksOutliveTheNodeThatReceived(t *testing.T) {
 	c := startCluster(t, 1)
-	c.createQueue(admin.QueueSpec{Name: "q", Partitions: 1, Backoff: time.Millisecond})
+	c.createQueue(admin.QueueSpec{Name: "q", Partitions: 1, Backoff: new(time.Millisecond)})
 	c.produce("q", 0, "a", "b")
 	other := startProxy(t, c.brokers.Addrs()[0])
 	first := other.expectDelivery("a", 1)
@@ -102,8 +105,29 @@ func TestReceiveFindsAddedPartitions(t *testing.T) {
 	c.expectDelivery("a", 1)
 }
 
+func TestReceiveLeavesUndeclaredTopicsAlone(t *testing.T) {
+	c := startCluster(t, 1)
+	c.createQueue(admin.QueueSpec{Name: "q", Partitions: 1})
+	c.createQueue(admin.QueueSpec{Name: "other", Partitions: 1})
+	request := kmsg.NewPtrAlterShareGroupOffsetsRequest()
+	request.GroupID = "q"
+	request.Topics = []kmsg.AlterShareGroupOffsetsRequestTopic{{
+		Topic:      "other",
+		Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{Partition: 0, StartOffset: 0}},
+	}}
+	resp, err := request.RequestWith(t.Context(), c.kafka)
+	must(t, err)
+	must(t, kerr.ErrorForCode(resp.ErrorCode))
+	c.produce("other", 0, "foreign")
+	c.produce("q", 0, "a")
+	c.expectDelivery("a", 1)
+	if got := c.receive("wait_ms=0"); len(got) > 0 {
+		t.Errorf("received %+v", got)
+	}
+}
+
 func checkWorkersOnAllNodesGetEachRecordOnce(t *testing.T, c *testCluster) {
-	c.createQueue(admin.QueueSpec{Name: "q", Partitions: 3, LockDuration: time.Minute})
+	c.createQueue(admin.QueueSpec{Name: "q", Partitions: 3, LockDuration: new(time.Minute)})
 	const total = 90
 	for i := range total {
 		c.produce("q", int32(i%3), fmt.Sprint("v", i))

@@ -42,17 +42,17 @@ func (c *client) queueTopics(ctx context.Context, name string, ageMax time.Durat
 		return c.queue.topics, nil
 	}
 	c.queue = knownQueue{}
-	q, err := c.admin.FindQueueTopics(ctx, name)
+	topics, err := c.admin.QueueTopics(ctx, name)
 	switch {
 	case errors.Is(err, kerr.GroupIDNotFound):
 		return nil, errorf(codeUnknownGroup, "queue %.250q does not exist; create it with: moldau queue create", name)
 	case err != nil:
 		return nil, err
-	case len(q.Topics) == 0:
+	case len(topics) == 0:
 		return nil, errorf(codeUnknownTopic, "queue %.250q has no topic that this user may read", name)
 	}
-	c.queue = knownQueue{name: name, topics: q.Topics, foundAt: time.Now()}
-	return q.Topics, nil
+	c.queue = knownQueue{name: name, topics: topics, foundAt: time.Now()}
+	return topics, nil
 }
 
 // member is the ID under which one request locks records. It is random, so that the receipt of an earlier

@@ -171,7 +171,7 @@ func TestReferencesHaveKafkasHeaders(t *testing.T) {
 		expected(1, "9", "5", "Offset delivery count exceeded the threshold."),
 	}
 	if got := f.letters(); !reflect.DeepEqual(got, want) {
-		t.Errorf("got %q, want %q", got, want)
+		t.Errorf("got %v, want %v", got, want)
 	}
 }
 
@@ -304,6 +304,27 @@ func TestLargeRecordsAreCopiedCompressed(t *testing.T) {
 			if size := len(f.batches[1].Records); size > 2*len(source)+1000 {
 				t.Errorf("%s, %v: a batch of %d bytes has a dead letter of %d", name, codec, len(source), size)
 			}
+		}
+	}
+}
+
+func TestCopiesKeepTheirCodec(t *testing.T) {
+	for _, c := range []struct {
+		compressionType string
+		valueBytes      int
+		want            record.Codec
+	}{
+		{"producer", 1000, record.Zstd},
+		{"snappy", 1000, record.Snappy},
+		{"uncompressed", 1000, record.Uncompressed},
+		{"snappy", 100_000, record.Zstd},
+		{"uncompressed", 100_000, record.Zstd},
+	} {
+		f := newFixture(t, rejected(0, 0))
+		f.Destination.CompressionType = c.compressionType
+		f.copyAll(build(t, 0, record.Zstd, record.Record{Value: make([]byte, c.valueBytes)}))
+		if got := f.batches[0].Records.Codec(); got != c.want {
+			t.Errorf("%+v: got %v", c, got)
 		}
 	}
 }

@@ -188,15 +188,21 @@ func (c command) initialize(logEnd moldau.Offset) outcome {
 		next.SnapshotEpoch = c.state.SnapshotEpoch
 	}
 	record := snapshot(c.now, c.Key, next)
-	return outcome{record: &record, sync: true}
+	return outcome{result: schema.ShareResult{Created: c.state == nil}, record: &record, sync: true}
 }
 
 // keepsState reports whether an initialization only asks for the state to exist, or repeats the one
 // that created it.
+//
+// The group epoch and start offset can also be those of an earlier group, whose state a restore has
+// left behind. Only a duplicate of the same request therefore keeps progress. Any other repetition
+// precedes the assignment of the partition.
 func (c command) keepsState() bool {
 	previous := c.state.Initializer
 	isRepetition := previous.Generation != 0 && c.state.StateEpoch == c.StateEpoch && previous.Start == c.State.Start
-	return isRepetition || c.Op == schema.CreateShare
+	hasProgress := c.state.State.Start != previous.Start || len(c.state.State.Batches) > 0
+	isDuplicate := c.Token == previous.Token
+	return c.Op == schema.CreateShare || (isRepetition && (isDuplicate || !hasProgress))
 }
 
 // delete replaces the state with a record that only holds the token, so that a delayed initialization
@@ -255,11 +261,14 @@ func (c command) write() outcome {
 	} else {
 		record = *c.update(c.State)
 	}
-	if max(countBatches(c.State), countBatches(apply(c.state, record).State)) > BatchesMax {
+	after := &apply(c.state, record).State
+	if max(countBatches(c.State), countBatches(*after)) > BatchesMax {
 		return reject(errcode.InvalidRequest, "the state would have more than %d state batches", BatchesMax)
 	}
 	// If a crash lost the first start offset, the leader would choose a later one and skip records.
-	return outcome{record: &record, sync: c.state.State.Start == schema.NoStartOffset}
+	isFirst := c.state.State.Start == schema.NoStartOffset
+	// If it lost a redrive, the records would be neither deliverable nor counted as dead.
+	return outcome{record: &record, sync: isFirst || reopens(&c.state.State, after)}
 }
 
 func countBatches(s schema.ShareState) int { return len(s.Batches) + len(s.Redriven) }

@@ -19,6 +19,8 @@ const (
 	// upkeepInterval is how often a share partition looks for what no event announces: deleted
 	// records, a reset of the group's offsets, and the end of its use.
 	upkeepInterval = 10 * time.Second
+	// observeIntervalMin limits how often a share partition with a delay looks for new records.
+	observeIntervalMin = 100 * time.Millisecond
 	// unloadAfter is how long an idle share partition stays in memory.
 	unloadAfter = time.Minute
 )
@@ -33,8 +35,9 @@ type runner struct {
 	writing                    share.Version // 0 if no write is in flight
 	isChecking                 bool
 
-	retryAt    time.Time // no write starts before it
-	nextUpkeep time.Time
+	retryAt         time.Time // no write starts before it
+	nextUpkeep      time.Time
+	nextObservation time.Time // of the log end, for a group with a delay
 }
 
 // run loads the share partition and maintains it. It returns when the share partition is closed.
@@ -97,6 +100,9 @@ func (r *runner) step() time.Time {
 		r.startCheck()
 	}
 	next := r.nextUpkeep
+	if at, ok := r.observeArrivals(now); ok && at.Before(next) {
+		next = at
+	}
 	if deadline, ok := r.tick(); ok && deadline.Before(next) {
 		next = deadline
 	}
@@ -110,6 +116,20 @@ func (r *runner) step() time.Time {
 	return next
 }
 
+// observeArrivals notes when records arrive, also while no member fetches, so that their delay does
+// not depend on their timestamps. It returns when to call it again, or false without a delay.
+func (r *runner) observeArrivals(now time.Time) (next time.Time, ok bool) {
+	delay := r.settings().Delay
+	if delay == 0 {
+		return time.Time{}, false
+	}
+	if !now.Before(r.nextObservation) { // each one that finds new records causes a write
+		r.update(r.observeLog)
+		r.nextObservation = now.Add(max(share.ArrivalPrecision(delay), observeIntervalMin))
+	}
+	return r.nextObservation, true
+}
+
 // tick ends the locks and waits that are due, and returns the time of the next one.
 func (sp *sharePartition) tick() (deadline time.Time, ok bool) {
 	sp.update(func(state *share.Partition, now time.Time) {
@@ -121,8 +141,10 @@ func (sp *sharePartition) tick() (deadline time.Time, ok bool) {
 
 func (r *runner) reconfigure() {
 	settings := r.resolveConfig()
+	r.nextObservation = time.Time{}
 	r.update(func(state *share.Partition, now time.Time) {
 		r.mu.config = settings
+		r.observeLog(state, now)
 		state.Configure(now, settings)
 	})
 }

@@ -23,7 +23,7 @@ func newSingleUseSession(req *Request) *session {
 	const hashedMembers = 1 << 63 // the members of kept sessions are numbered from 1
 	hash := sha256.Sum256([]byte(req.Member))
 	s := &session{
-		group:  req.Group,
+		key:    sessionKey{req.Group, req.Member},
 		member: share.Member(binary.BigEndian.Uint64(hash[:]) | hashedMembers),
 		// A client first asks without waiting. An idle one then repeats short waits, which must be cheap.
 		skipsResetCheck: req.Fetch != nil && req.Fetch.MaxWait > 0,
