@@ -219,10 +219,37 @@ func TestSchemaImportFromTopic(t *testing.T) {
 	if want := "a 1 5 true\na 3 7 false\nbroken 1 9 false\nloose 1 8 false\nsecret 1 10 false\n"; got != want {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
+	s.expect("", "delete loose --permanent", exitOK) // its record has no GUID
+	s.expect("", "import --topic old_schemas --drop-rules", exitOK, "imported 1 version")
 	s.expect("", "show b", exitOK, "00010203-0405-0607-0809-0a0b0c0d0e0f")
 	s.request("GET", "/config", "", "FULL")
 	s.expect(`"double"`, "register new -", exitOK, "ID 41")
 
 	s.expect("", "import --topic old_schemas --drop-rules --to-context legacy --source-bootstrap-server "+s.bootstrap, exitOK)
 	s.expect(`"double"`, "register :.legacy:new -", exitOK, "ID 41")
+}
+
+func TestRepeatedSchemaImportOfALiveSource(t *testing.T) {
+	source, target := newSchemaShell(t), newSchemaShell(t)
+	source.expect(`"int"`, "register a -", exitOK)
+	busy := startRegistryProxy(t, source.url, func(_ http.ResponseWriter, r *http.Request) bool {
+		if r.URL.Query().Has("fetchMaxId") {
+			source.request("POST", "/subjects/b/versions", `{"schema":"\"long\""}`, `"id":2`)
+		}
+		return true
+	})
+	target.expect("", "import "+busy, exitOK, "imported 1 version")
+	target.request("GET", "/schemas/ids/1?fetchMaxId=true", "", `"maxId":2`)
+	target.expect("", "import "+source.url, exitOK, "imported 1 version")
+
+	// The same schema may return to a permanently deleted ID, and another one stops the whole import.
+	target.expect("", "delete b --permanent", exitOK)
+	target.expect("", "import "+source.url, exitOK, "imported 1 version")
+	target.expect(`"float"`, "register own -", exitOK, "ID 3")
+	target.expect("", "delete own --permanent", exitOK)
+	source.request("PUT", "/mode/d", `{"mode":"IMPORT"}`, "IMPORT")
+	source.request("POST", "/subjects/d/versions?unparsed=true", `{"id":3,"schema":"{"}`, `"id":3`)
+	source.expect(`"double"`, "register c -", exitOK, "ID 4")
+	target.expect("", "import "+source.url, exitFailed, "nothing was imported", "ID 3 was deleted permanently")
+	target.expect("", "show --id 4", exitFailed)
 }

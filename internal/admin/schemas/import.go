@@ -1,12 +1,12 @@
 package schemas
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"net/http"
 	"reflect"
 	"slices"
@@ -39,8 +39,6 @@ type ImportResult struct {
 const (
 	importMode   = "IMPORT"
 	readOnlyMode = "READONLY"
-	// placeholderSubject holds an ID for a moment, so that the registry counts it as used.
-	placeholderSubject = "__moldau_import"
 )
 
 // Import copies a snapshot into the registry, with its IDs and version numbers. It changes nothing if
@@ -53,7 +51,11 @@ func (c *Client) Import(ctx context.Context, source *Snapshot, opt ImportOptions
 	if err != nil {
 		return ImportResult{}, err
 	}
-	if err := checkConflicts(source, target); err != nil {
+	deletedGUIDs, err := c.readTombstones(ctx)
+	if err != nil {
+		return ImportResult{}, fmt.Errorf("list the permanently deleted IDs: %w", err)
+	}
+	if err := checkConflicts(source, target, deletedGUIDs); err != nil {
 		return ImportResult{}, err
 	}
 	im := &importer{client: c, opt: opt, source: source, target: target}
@@ -81,7 +83,41 @@ type contextID struct {
 
 func (v Version) contextID() contextID { return contextID{contextOf(v.Subject), v.ID} }
 
-func checkConflicts(source, target *Snapshot) error {
+// readTombstones returns the GUIDs that the permanently deleted IDs had.
+func (c *Client) readTombstones(ctx context.Context) (map[contextID]string, error) {
+	type tombstone struct {
+		Context string `json:"context"`
+		ID      int32  `json:"id"`
+		GUID    string `json:"guid"`
+	}
+	tombstones, err := getAll(ctx, c, "/schemas/tombstones?", itself[tombstone])
+	if err != nil {
+		return nil, err
+	}
+	guids := make(map[contextID]string)
+	for _, t := range tombstones {
+		guids[contextID{contextOf(":" + t.Context + ":"), t.ID}] = t.GUID
+	}
+	return guids, nil
+}
+
+// hasGUID reports whether the registry would give v that GUID. Older sources report none.
+func (v Version) hasGUID(guid string) bool {
+	own := v.GUID
+	if own == "" {
+		var m struct {
+			Tags       map[string][]string
+			Properties map[string]string
+			Sensitive  []string
+		}
+		_ = json.Unmarshal(v.Metadata, &m) // it may be missing, and the registry rejects a malformed one
+		words := schemaformat.MetadataWords(m.Tags, m.Properties, m.Sensitive)
+		own = fmt.Sprintf("%x", schemaformat.GUID(v.Text, v.References, words...))
+	}
+	return strings.EqualFold(strings.ReplaceAll(own, "-", ""), strings.ReplaceAll(guid, "-", ""))
+}
+
+func checkConflicts(source, target *Snapshot, deletedGUIDs map[contextID]string) error {
 	byID := make(map[contextID]Version)
 	for _, v := range target.sorted() {
 		byID[v.contextID()] = v
@@ -95,6 +131,9 @@ func checkConflicts(source, target *Snapshot) error {
 		} else if own, exists := byID[v.contextID()]; exists && !isSameSchema(source, v, target, own) {
 			conflicts = append(conflicts, fmt.Sprintf("ID %d is a schema of subject %q here, but another one of "+
 				"subject %q in the source", v.ID, own.Subject, v.Subject))
+		} else if guid, exists := deletedGUIDs[v.contextID()]; exists && !v.hasGUID(guid) {
+			conflicts = append(conflicts, fmt.Sprintf("ID %d was deleted permanently here, but is another schema of "+
+				"subject %q in the source", v.ID, v.Subject))
 		}
 	}
 	if len(conflicts) == 0 {
@@ -206,7 +245,7 @@ func (im *importer) copyVersion(ctx context.Context, v Version, item string) err
 	v.RuleSet = nil
 	// The source's clients may understand what our parser does not.
 	_, parseErr := im.source.parse(v)
-	path := fmt.Sprintf("%s?force=%t", versionsPath(v.Subject), parseErr != nil)
+	path := fmt.Sprintf("%s?unparsed=%t", versionsPath(v.Subject), parseErr != nil)
 	if err := im.write(ctx, http.MethodPost, path, v); err != nil {
 		return err
 	}
@@ -238,23 +277,13 @@ func (im *importer) dropRules(ruleSet json.RawMessage, item string) error {
 // reserveIDs makes the registry continue above the highest ID that the source has used. Records may
 // still carry an ID whose schema was deleted permanently, and must not be read with another schema.
 func (im *importer) reserveIDs(ctx context.Context) error {
-	isInSource := make(map[contextID]bool)
-	for _, v := range im.source.versions {
-		isInSource[v.contextID()] = true
-	}
 	for _, context := range slices.Sorted(maps.Keys(im.source.highestIDs)) {
 		id := im.source.highestIDs[context]
-		if im.opt.DryRun || id <= im.target.highestIDs[context] {
+		if id <= im.target.highestIDs[context] {
 			continue
 		}
-		if isInSource[contextID{context, id}] && id < math.MaxInt32 {
-			id++ // that version has failed, and a later import needs its ID
-		}
-		subject := context + placeholderSubject
-		err := im.write(ctx, http.MethodPost, versionsPath(subject), Version{ID: id, Schema: Schema{Text: `"null"`}})
-		if err == nil {
-			_, err = im.client.Delete(ctx, subject, 0 /* number */, true /* permanent */)
-		}
+		path := "/contexts" + segment(cmp.Or(context, ":.:")) + "/schemas/max-id"
+		err := im.write(ctx, http.MethodPut, path, map[string]int32{"maxId": id})
 		if err := im.record(fmt.Sprintf("reserve the IDs up to %d", id), err); err != nil {
 			return err
 		}

@@ -143,6 +143,17 @@ func (r *Registry) SchemaOrTombstone(context string, id int32) *schema.RegistryS
 	return s
 }
 
+// Tombstones iterates over what is left of the permanently deleted schemas, by context and ID.
+func (r *Registry) Tombstones() iter.Seq[*schema.RegistrySchema] {
+	return func(yield func(*schema.RegistrySchema) bool) {
+		for _, s := range r.schemas.all() {
+			if s.Text == "" && !yield(s) {
+				return
+			}
+		}
+	}
+}
+
 // SchemaOf returns the schema of a version.
 func (r *Registry) SchemaOf(v *schema.RegistryVersion) *schema.RegistrySchema {
 	return r.Schema(ContextOf(v.Subject), v.ID)

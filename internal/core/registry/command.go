@@ -18,14 +18,16 @@ import (
 
 // Command is a change of the registry. Exactly one of its pointers is set. Nodes exchange it as JSON.
 type Command struct {
-	// Subject is the subject, or for SetConfig and SetMode any scope of settings.
+	// Subject is the subject, for SetConfig and SetMode any scope of settings, and for ReserveIDs
+	// that of a context.
 	Subject string `json:"subject"`
 	// BytesMax is the size beyond which the registry must not grow.
-	BytesMax  int64      `json:"bytes_max"`
-	Register  *Register  `json:"register,omitempty"`
-	Delete    *Delete    `json:"delete,omitempty"`
-	SetConfig *SetConfig `json:"set_config,omitempty"`
-	SetMode   *SetMode   `json:"set_mode,omitempty"`
+	BytesMax   int64       `json:"bytes_max"`
+	Register   *Register   `json:"register,omitempty"`
+	Delete     *Delete     `json:"delete,omitempty"`
+	SetConfig  *SetConfig  `json:"set_config,omitempty"`
+	SetMode    *SetMode    `json:"set_mode,omitempty"`
+	ReserveIDs *ReserveIDs `json:"reserve_ids,omitempty"`
 }
 
 // Result is the outcome of a Command.
@@ -35,6 +37,9 @@ type Result struct {
 	Version *schema.RegistryVersion `json:"version,omitempty"`
 	// Deleted lists the versions that Delete has deleted.
 	Deleted []int32 `json:"deleted,omitempty"`
+	// Referrer is a version that has caused ReferenceExists. The message omits it, because the client may
+	// not be allowed to see it.
+	Referrer *schema.RegistryVersion `json:"referrer,omitempty"`
 }
 
 // Code is an error code of Confluent's REST API. Its first three digits are the HTTP status.
@@ -118,6 +123,8 @@ func Decide(im *metadata.Image, c *Command, now time.Time) (Result, []schema.Rec
 		err = d.setConfig(c.SetConfig)
 	case c.SetMode != nil:
 		err = d.setMode(c.SetMode)
+	case c.ReserveIDs != nil:
+		err = d.reserveIDs(c.ReserveIDs)
 	default:
 		err = Errorf(Unavailable, "the active controller does not know this request; upgrade it")
 	}
@@ -125,7 +132,7 @@ func Decide(im *metadata.Image, c *Command, now time.Time) (Result, []schema.Rec
 		err = d.checkSize(c)
 	}
 	if err != nil {
-		return Result{Error: err}, nil
+		return Result{Error: err, Referrer: d.result.Referrer}, nil
 	}
 	return d.result, d.records
 }

@@ -3,6 +3,7 @@ package registry
 import (
 	"slices"
 
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -28,10 +29,12 @@ func (d *decision) delete(c *Delete) *Error {
 	for _, v := range versions {
 		deleted[v] = true
 	}
+	search := d.newReferrerSearch(c.Permanent, deleted)
 	for _, v := range versions {
-		if user := d.referrer(v, c.Permanent, deleted); user != nil {
-			return Errorf(ReferenceExists, "version %d of subject %q refers to version %d of subject %q; "+
-				"delete it first, in the same way", user.Version, user.Subject, v.Version, v.Subject)
+		d.result.Referrer = search.find(v)
+		if d.result.Referrer != nil {
+			return Errorf(ReferenceExists, "another schema refers to version %d of subject %q; "+
+				"delete that one first, in the same way", v.Version, v.Subject)
 		}
 		d.result.Deleted = append(d.result.Deleted, v.Version)
 	}
@@ -83,14 +86,36 @@ func (d *decision) versionToDelete(c *Delete) ([]*schema.RegistryVersion, *Error
 	return []*schema.RegistryVersion{v}, nil
 }
 
-// referrer returns a version that refers to v and is not among ignored, or nil.
-func (d *decision) referrer(v *schema.RegistryVersion, withDeleted bool, ignored versionSet) *schema.RegistryVersion {
-	for s := range d.state.Referrers(v) {
-		for user := range d.state.Uses(s) {
-			if !ignored[user] && (withDeleted || !user.Deleted) {
+// referrerSearch finds the versions that refer to others. A schema can refer to a thousand versions and
+// have any number of uses, so it remembers the schemas without a use that counts.
+type referrerSearch struct {
+	state       *metadata.Registry
+	withDeleted bool
+	ignored     versionSet
+	isUnused    map[*schema.RegistrySchema]bool
+}
+
+func (d *decision) newReferrerSearch(withDeleted bool, ignored versionSet) *referrerSearch {
+	return &referrerSearch{
+		state:       d.state,
+		withDeleted: withDeleted,
+		ignored:     ignored,
+		isUnused:    make(map[*schema.RegistrySchema]bool),
+	}
+}
+
+// find returns a version that refers to v and is not ignored, or nil.
+func (rs *referrerSearch) find(v *schema.RegistryVersion) *schema.RegistryVersion {
+	for s := range rs.state.Referrers(v) {
+		if rs.isUnused[s] {
+			continue
+		}
+		for user := range rs.state.Uses(s) {
+			if !rs.ignored[user] && (rs.withDeleted || !user.Deleted) {
 				return user
 			}
 		}
+		rs.isUnused[s] = true
 	}
 	return nil
 }

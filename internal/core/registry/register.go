@@ -145,8 +145,9 @@ func (d *decision) nextVersion() (int32, *Error) {
 // removeReplacedVersions removes the soft-deleted versions of a schema that is registered again. It
 // keeps those that other schemas refer to, which could otherwise no longer be read.
 func (d *decision) removeReplacedVersions(id int32) {
+	search := d.newReferrerSearch(true /* withDeleted */, nil /* ignored */)
 	for v := range d.state.VersionsWithID(d.subject, id) {
-		if v.Deleted && d.referrer(v, true /* withDeleted */, nil /* ignored */) == nil {
+		if v.Deleted && search.find(v) == nil {
 			d.add(removalOf(v))
 		}
 	}
@@ -210,5 +211,22 @@ func (d *decision) importSchema(r *Register) *Error {
 	next := max(d.im.NextSchemaID(context), int64(r.ID)+1)
 	d.add(&schema.RegistrySchema{Context: context, ID: r.ID, GUID: r.GUID, SchemaContent: r.Content})
 	d.add(d.im.SetNextSchemaID(context, next))
+	return nil
+}
+
+// ReserveIDs makes the new schemas of a context get higher IDs than Last. It leaves the lower ones free
+// for an import, because the other registry may have schemas for them that were not copied yet.
+type ReserveIDs struct {
+	Last int32 `json:"last"`
+}
+
+func (d *decision) reserveIDs(r *ReserveIDs) *Error {
+	if EffectiveMode(d.state, d.subject).isReadOnly() {
+		return readOnly(d.subject)
+	}
+	context := metadata.ContextOf(d.subject)
+	if next := int64(r.Last) + 1; next > d.im.NextSchemaID(context) {
+		d.add(d.im.SetNextSchemaID(context, next))
+	}
 	return nil
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/moldau/moldau/internal/node/httpserver"
 	"github.com/moldau/moldau/internal/node/prelogin"
 	"github.com/moldau/moldau/internal/node/quota"
+	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/tlsconfig"
 )
 
@@ -35,12 +36,14 @@ type call struct {
 	principal        string
 	origin           prelogin.Origin
 	state            *metadata.Registry // this node's, and current after refresh
+	isRefreshed      bool
 
 	startedAt time.Time
 	waited    time.Duration // is not charged to the client's quota
 	ctx       context.Context
 	cancel    func() // nil until the first wait
 	heldBytes int64  // the call's part of Server.bodyBytes
+	textBytes int64  // the part of heldBytes that is for a printed schema
 }
 
 func newCall(s *Server, r *http.Request) *call {
@@ -92,7 +95,8 @@ func (c *call) wait(block func(context.Context) error) error {
 	return err
 }
 
-// inTurn calls work, which may take a second of CPU time, when it is the client's turn.
+// inTurn calls work, which may take a second of CPU time, when it is the client's turn. A parsed schema
+// takes tens of times the memory of its text, and must not outlive the turn.
 func (c *call) inTurn(work func() error) error {
 	owner := c.principal
 	if owner == tlsconfig.Anonymous {
@@ -106,13 +110,22 @@ func (c *call) inTurn(work func() error) error {
 }
 
 // refresh makes c.state include every change that was acknowledged before the request.
-func (c *call) refresh() error {
+func (c *call) refresh() error { return c.refreshWithin(requestTimeout) }
+
+func (c *call) refreshWithin(timeout time.Duration) error {
+	if c.isRefreshed {
+		return nil
+	}
 	return c.wait(func(ctx context.Context) error {
+		ctx, cancel := env.WithTimeout(ctx, c.opt.Clock, timeout)
+		defer cancel()
 		im, err := c.opt.Store.Current(ctx)
-		if err == nil {
-			c.state = im.Registry()
+		if err != nil {
+			return err
 		}
-		return err
+		c.state = im.Registry()
+		c.isRefreshed = true
+		return nil
 	})
 }
 
@@ -166,8 +179,8 @@ func paginate[T any](c *call, items []T) []T {
 const (
 	// bodyBytesMax leaves room for the largest schema, escaped as a JSON string.
 	bodyBytesMax = 4 << 20
-	// allBodiesBytesMax limits the bodies of all requests, apart from the first chunk of each, so that large
-	// requests cannot keep out ordinary ones.
+	// allBodiesBytesMax limits the bodies of all requests and the schemas that were printed for them, apart
+	// from the first chunk of each, so that large requests cannot keep out ordinary ones.
 	allBodiesBytesMax = 32 << 20
 	bodyChunkBytes    = 16 << 10
 )
@@ -209,8 +222,8 @@ func (c *call) readBody() ([]byte, error) {
 	var chunks [][]byte
 	err := c.wait(func(context.Context) error {
 		for size := 0; size <= bodyBytesMax; size += len(chunks[len(chunks)-1]) {
-			if size > 0 && !c.holdChunk() {
-				return errors.New("too many large requests are in progress")
+			if size > 0 && !c.hold(bodyChunkBytes) {
+				return errTooManyLargeRequests
 			}
 			chunk, err := io.ReadAll(io.LimitReader(c.request.Body, bodyChunkBytes))
 			if err != nil {
@@ -229,8 +242,52 @@ func (c *call) readBody() ([]byte, error) {
 	return slices.Concat(chunks...), nil
 }
 
-// holdChunk counts one more chunk of the body, and reports whether there is room for it.
-func (c *call) holdChunk() bool {
-	c.heldBytes += bodyChunkBytes
-	return c.bodyBytes.Add(bodyChunkBytes) <= allBodiesBytesMax
+var errTooManyLargeRequests = errors.New("too many large requests are in progress")
+
+// hold counts more bytes until the request ends, and reports whether there is room for them.
+func (c *call) hold(bytes int64) bool {
+	c.heldBytes += bytes
+	return c.bodyBytes.Add(bytes) <= allBodiesBytesMax
+}
+
+// holdText counts a printed schema, which replaces any earlier one. A tiny request can yield a large text.
+func (c *call) holdText(text string) error {
+	growth := int64(len(text)) - bodyChunkBytes - c.textBytes
+	if growth <= 0 {
+		return nil
+	}
+	c.textBytes += growth
+	if !c.hold(growth) {
+		return errTooManyLargeRequests
+	}
+	return nil
+}
+
+// filterVersions returns the versions for which keep is true. keep may decode the metadata, sort the
+// references and compare the text. That takes seconds for a large subject, so only the first batch of
+// versions needs no turn.
+func (c *call) filterVersions(
+	versions []*schema.RegistryVersion, keep func(*schema.RegistryVersion) bool,
+) (kept []*schema.RegistryVersion, err error) {
+	// A cost of one stands for a byte of JSON to decode, and a batch takes some milliseconds.
+	const (
+		batchCost        = 256 << 10
+		referenceCost    = 256
+		textBytesPerCost = 64
+	)
+	filterBatch := func() error {
+		for cost := 0; cost < batchCost && len(versions) > 0; versions = versions[1:] {
+			s := c.state.SchemaOf(versions[0])
+			cost += len(s.Metadata) + len(s.References)*referenceCost + len(s.Text)/textBytesPerCost
+			if keep(versions[0]) {
+				kept = append(kept, versions[0])
+			}
+		}
+		return nil
+	}
+	err = filterBatch()
+	for err == nil && len(versions) > 0 {
+		err = c.inTurn(filterBatch)
+	}
+	return kept, err
 }

@@ -3,7 +3,6 @@ package registry
 import (
 	"cmp"
 	"errors"
-	"maps"
 	"slices"
 	"strings"
 
@@ -55,6 +54,11 @@ func (c *call) decodeSchemaRequest() (*schemaRequest, error) {
 	case len(req.References) > referencesMax:
 		return nil, registry.Errorf(registry.InvalidSchema, "the schema has more than %d references", referencesMax)
 	}
+	if isLarge := c.heldBytes > 0; isLarge && req.Metadata != nil { // it is later encoded without a turn
+		if err := c.inTurn(func() error { return checkMetadata(req.Metadata.Encode()) }); err != nil {
+			return nil, err
+		}
+	}
 	return req, req.RuleSet.check()
 }
 
@@ -67,9 +71,15 @@ type candidate struct {
 	// hasMetadata is false if the request has none, and then matches a version with any.
 	hasMetadata bool
 	normalize   bool
-	version     int32                // if not 0, no other version matches
-	parsed      *schemaformat.Schema // set by parse
-	normalized  string               // set by parse if the candidate is compared in that form
+	version     int32 // if not 0, no other version matches
+
+	// These are set by parse.
+	isParsed bool
+	// source is the schema as it was sent. Printing can drop what is wrong with it.
+	source schemaformat.Source
+	// fingerprint has the normalized form only if matchesNormalized is set.
+	fingerprint       fingerprint
+	matchesNormalized bool
 }
 
 // newCandidate completes a request from the subject's latest version and its config.
@@ -103,7 +113,11 @@ func checkContent(content *schema.SchemaContent) error {
 	if content.Text == "" {
 		return registry.Errorf(registry.InvalidSchema, "the request has no schema")
 	}
-	if len(content.Metadata) > metadataBytesMax {
+	return checkMetadata(content.Metadata)
+}
+
+func checkMetadata(encoded string) error {
+	if len(encoded) > metadataBytesMax {
 		return registry.Errorf(registry.InvalidSchema, "the metadata has more than %d bytes", metadataBytesMax)
 	}
 	return nil
@@ -135,34 +149,41 @@ func (c *call) pinReferences(subject string, references []schema.SchemaReference
 // parse replaces the candidate's text with the one to store. It tolerates the mistakes that an imported
 // schema may have, so that its producers can find it. It must be called in a turn.
 func (c *call) parse(n *candidate) error {
-	parsed, err := schemaformat.ParseStored(sourceOf(n.subject, &n.content), c.resolve)
+	n.source = sourceOf(n.subject, &n.content)
+	parsed, err := schemaformat.ParseStored(n.source, c.resolve)
 	if err != nil {
 		return invalidSchema(err)
 	}
-	n.parsed = parsed
+	n.isParsed = true
 	n.content.Text = parsed.Text()
-	if n.normalize || parsed.IsFromDescriptor() {
-		if n.normalized, err = parsed.Normalized(); err != nil {
+	n.matchesNormalized = n.normalize || parsed.IsFromDescriptor()
+	var normalized string
+	if n.matchesNormalized {
+		if normalized, err = parsed.Normalized(); err != nil {
 			return invalidSchema(err)
 		}
 	}
+	n.fingerprint = fingerprintOf(parsed.Text(), normalized)
 	if n.normalize {
-		n.content.Text = n.normalized
+		n.content.Text = normalized
 		n.content.References = sortedReferences(n.content.References)
 	}
-	return nil
+	return c.holdText(n.content.Text)
 }
 
 // validate rejects a parsed candidate that may not become a new version. It must be called in a turn.
 func (c *call) validate(n *candidate) error {
-	source := sourceOf(n.subject, &n.content)
-	for _, ref := range source.References {
+	for _, ref := range n.source.References {
 		if v := c.state.Version(ref.Subject, ref.Version); v == nil || v.Deleted {
 			return registry.Errorf(registry.InvalidSchema, "reference %q: version %d of subject %q is deleted",
 				ref.Name, ref.Version, ref.Subject)
 		}
 	}
-	_, err := schemaformat.Parse(source, c.resolve)
+	if _, err := schemaformat.Parse(n.source, c.resolve); err != nil || n.source.Text == n.content.Text {
+		return invalidSchema(err)
+	}
+	// The printed text can exceed a limit that the request keeps.
+	_, err := schemaformat.Parse(sourceOf(n.subject, &n.content), c.resolve)
 	return invalidSchema(err)
 }
 
@@ -183,6 +204,24 @@ func (c *call) resolve(ref schemaformat.Reference) (schemaformat.Source, error) 
 		return schemaformat.Source{}, errors.New("it is not registered")
 	}
 	return sourceOf(v.Subject, &c.state.SchemaOf(v).SchemaContent), nil
+}
+
+// hiddenReference returns a subject that the client may not read and to which a schema refers, directly or
+// not, or "". The client can learn that name anyway. The schema must have been parsed in the same turn.
+func (c *call) hiddenReference(subject string, content *schema.SchemaContent) string {
+	isVisited := make(map[*schema.RegistryVersion]bool)
+	for queue := sourceOf(subject, content).References; len(queue) > 0; queue = queue[1:] {
+		v := c.state.Version(queue[0].Subject, queue[0].Version)
+		if isVisited[v] {
+			continue
+		}
+		isVisited[v] = true
+		if !c.canSee(v.Subject) {
+			return v.Subject
+		}
+		queue = append(queue, sourceOf(v.Subject, &c.state.SchemaOf(v).SchemaContent).References...)
+	}
+	return ""
 }
 
 // sourceOf returns a schema of a subject with references that name their contexts.
@@ -208,13 +247,7 @@ func guidOf(content *schema.SchemaContent) ident.UUID {
 	}
 	var words []string
 	if m := registry.DecodeMetadata(content.Metadata); m != nil {
-		for _, path := range slices.Sorted(maps.Keys(m.Tags)) {
-			words = append(append(words, path), m.Tags[path]...)
-		}
-		for _, name := range slices.Sorted(maps.Keys(m.Properties)) {
-			words = append(words, name, m.Properties[name])
-		}
-		words = append(words, m.Sensitive...)
+		words = schemaformat.MetadataWords(m.Tags, m.Properties, m.Sensitive)
 	}
 	return schemaformat.GUID(content.Text, references, words...)
 }

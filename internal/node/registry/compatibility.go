@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -28,24 +29,27 @@ func directionsOf(level string) ([]schemaformat.Direction, bool) {
 	return nil, level == "NONE"
 }
 
-// predecessors returns the versions with which a candidate must be compatible, latest first.
-func (c *call) predecessors(n *candidate) []*schema.RegistryVersion {
-	versions := c.inGroupOf(n, registry.Versions(c.state, n.subject, false /* withDeleted */))
-	slices.Reverse(versions)
-	if strings.HasSuffix(n.config.Level, transitiveSuffix) {
-		return versions
+// checkPredecessors checks a parsed candidate against the versions that its level names, latest first.
+func (c *call) checkPredecessors(n *candidate) (problems []string, err error) {
+	versions, err := c.inGroupOf(n, registry.Versions(c.state, n.subject, false /* withDeleted */))
+	if err != nil {
+		return nil, err
 	}
-	return versions[:min(len(versions), 1)]
+	slices.Reverse(versions)
+	if !strings.HasSuffix(n.config.Level, transitiveSuffix) {
+		versions = versions[:min(len(versions), 1)]
+	}
+	return c.check(n, versions)
 }
 
-// inGroupOf removes the versions that are in another compatibility group than the candidate.
-func (c *call) inGroupOf(n *candidate, versions []*schema.RegistryVersion) []*schema.RegistryVersion {
+// inGroupOf returns the versions that are in the candidate's compatibility group.
+func (c *call) inGroupOf(n *candidate, versions []*schema.RegistryVersion) ([]*schema.RegistryVersion, error) {
 	if n.config.Group == nil {
-		return versions
+		return versions, nil
 	}
 	group := propertiesOf(&n.content)[*n.config.Group]
-	return slices.DeleteFunc(versions, func(v *schema.RegistryVersion) bool {
-		return propertiesOf(&c.state.SchemaOf(v).SchemaContent)[*n.config.Group] != group
+	return c.filterVersions(versions, func(v *schema.RegistryVersion) bool {
+		return propertiesOf(&c.state.SchemaOf(v).SchemaContent)[*n.config.Group] == group
 	})
 }
 
@@ -71,6 +75,7 @@ func (c *call) check(n *candidate, versions []*schema.RegistryVersion) (problems
 	return nil, nil
 }
 
+// compare parses the candidate anew, so that a request that waits for its next turn holds only text.
 func (c *call) compare(
 	n *candidate, v *schema.RegistryVersion, directions []schemaformat.Direction,
 ) (problems []string, err error) {
@@ -78,14 +83,28 @@ func (c *call) compare(
 	if err != nil {
 		return nil, err
 	}
+	next, err := schemaformat.ParseStored(n.source, c.resolve)
+	if err != nil {
+		return nil, invalidSchema(err)
+	}
 	for _, direction := range directions {
-		found, err := schemaformat.Check(previous, n.parsed, direction, schemaformat.Policy(n.config.Policy))
+		found, err := schemaformat.Check(previous, next, direction, schemaformat.Policy(n.config.Policy))
 		if err != nil {
 			return nil, invalidSchema(err)
 		}
 		for _, problem := range found {
 			problems = append(problems, fmt.Sprintf("%s (version %d)", problem, v.Version))
 		}
+	}
+	if len(problems) == 0 {
+		return nil, nil
+	}
+	// The problems name fields and values, which may be those of a referenced schema.
+	previousContent := &c.state.SchemaOf(v).SchemaContent
+	hidden := cmp.Or(c.hiddenReference(n.subject, &n.content), c.hiddenReference(v.Subject, previousContent))
+	if hidden != "" {
+		return []string{fmt.Sprintf("the details need the permission DESCRIBE on topic %q (version %d)",
+			topicOf(hidden), v.Version)}, nil
 	}
 	return slices.Compact(problems), nil
 }
@@ -122,7 +141,7 @@ func (c *call) findProblems(subject string, req *schemaRequest) ([]string, error
 		if known != nil || err != nil {
 			return nil, err
 		}
-		return c.check(n, c.predecessors(n))
+		return c.checkPredecessors(n)
 	}
 	number, err := parseVersion(c.args[1])
 	if err != nil {
@@ -141,5 +160,9 @@ func (c *call) findProblems(subject string, req *schemaRequest) ([]string, error
 	if err := c.inTurn(func() error { return c.parse(n) }); err != nil {
 		return nil, err
 	}
-	return c.check(n, c.inGroupOf(n, versions))
+	versions, err = c.inGroupOf(n, versions)
+	if err != nil {
+		return nil, err
+	}
+	return c.check(n, versions)
 }

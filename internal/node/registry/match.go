@@ -51,30 +51,47 @@ func (c *call) lookUp() (any, error) {
 //  3. The two are equal once both are printed in the same way. Another registry has printed an imported
 //     text, and only some clients ask for normalization.
 func (c *call) findMatch(n *candidate, deleted bool) (*schema.RegistryVersion, error) {
-	versions := slices.DeleteFunc(slices.Collect(c.state.Versions(n.subject)), func(v *schema.RegistryVersion) bool {
-		return v.Deleted != deleted || !matchesApartFromText(n, v, c.state.SchemaOf(v))
+	all := slices.Collect(c.state.Versions(n.subject))
+	versions, err := c.filterVersions(all, func(v *schema.RegistryVersion) bool {
+		return v.Deleted == deleted && matchesApartFromText(n, v, c.state.SchemaOf(v))
 	})
+	if err != nil {
+		return nil, err
+	}
 	slices.Reverse(versions)
-	hasText := func(v *schema.RegistryVersion) bool { return c.state.SchemaOf(v).Text == n.content.Text }
-	if n.parsed == nil && !slices.ContainsFunc(versions, hasText) {
+	if v, err := c.findText(versions, n.content.Text); v != nil || err != nil {
+		return v, err
+	}
+	if !n.isParsed {
 		if err := c.inTurn(func() error { return c.parse(n) }); err != nil {
 			return nil, err
 		}
+		if v, err := c.findText(versions, n.content.Text); v != nil || err != nil {
+			return v, err
+		}
 	}
-	if i := slices.IndexFunc(versions, hasText); i >= 0 {
-		return versions[i], nil
-	}
-	want := fingerprintOf(n.parsed.Text(), n.normalized)
+	want := n.fingerprint
 	for _, v := range versions {
 		got, err := c.fingerprintOfVersion(v)
 		if err != nil {
 			return nil, err
 		}
-		if got.text == want.text || (n.normalized != "" && got.normalized == want.normalized) {
+		if got.text == want.text || (n.matchesNormalized && got.normalized == want.normalized) {
 			return v, nil
 		}
 	}
 	return nil, nil
+}
+
+// findText returns the first of versions whose schema has the text, or nil.
+func (c *call) findText(versions []*schema.RegistryVersion, text string) (*schema.RegistryVersion, error) {
+	found, err := c.filterVersions(versions, func(v *schema.RegistryVersion) bool {
+		return c.state.SchemaOf(v).Text == text
+	})
+	if len(found) == 0 || err != nil {
+		return nil, err
+	}
+	return found[0], nil
 }
 
 // matchesApartFromText ignores the order of the references, on which no client's data depends.

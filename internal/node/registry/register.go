@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/registry"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/schemaformat"
@@ -81,7 +83,7 @@ func (c *call) checkAndAdd(n *candidate) (*schema.RegistryVersion, error) {
 	if err := registry.CheckRegisterMode(c.state, n.subject, 0 /* id */); err != nil {
 		return nil, err
 	}
-	problems, err := c.check(n, c.predecessors(n))
+	problems, err := c.checkPredecessors(n)
 	if err != nil {
 		return nil, err
 	}
@@ -104,7 +106,7 @@ func (c *call) checkAndAdd(n *candidate) (*schema.RegistryVersion, error) {
 }
 
 // importVersion stores a schema of another registry with its numbers, and with its text as it is. With
-// force=true the schema need not be one that this registry can parse, because its clients may.
+// unparsed=true the schema need not be one that this registry can parse, because its clients may.
 func (c *call) importVersion(subject string, req *schemaRequest) (*schema.RegistryVersion, error) {
 	// All subjects of a context share its IDs, so the owner of one must not choose them.
 	if err := c.requireOnCluster(access.Alter); err != nil {
@@ -151,15 +153,22 @@ func (c *call) checkImport(subject string, command *registry.Register) error {
 		return err
 	}
 	return c.inTurn(func() error {
-		parsed, err := schemaformat.ParseStored(sourceOf(subject, content), c.resolve)
-		if err != nil && command.Force {
+		source := sourceOf(subject, content)
+		parsed, err := schemaformat.ParseStored(source, c.resolve)
+		if err == nil && parsed.IsFromDescriptor() { // it is stored as text, which must not lack an option
+			parsed, err = schemaformat.Parse(source, c.resolve)
+		}
+		if err != nil && c.flag("unparsed") {
 			return nil
 		}
 		if err != nil {
-			return invalidSchema(fmt.Errorf("%w; add force=true to import it anyway", err))
+			return invalidSchema(fmt.Errorf("%w; add unparsed=true to import it anyway", err))
 		}
 		if parsed.IsFromDescriptor() {
 			content.Text = parsed.Text()
+			if err := c.holdText(content.Text); err != nil {
+				return err
+			}
 		}
 		old := c.state.SchemaOf(&schema.RegistryVersion{Subject: subject, ID: command.ID})
 		if old == nil || old.Text == content.Text {
@@ -171,4 +180,47 @@ func (c *call) checkImport(subject string, command *registry.Register) error {
 		}
 		return nil
 	})
+}
+
+type maxIDJSON struct {
+	MaxID int32 `json:"maxId"`
+}
+
+// putMaxID makes the new schemas of a context get higher IDs than maxId. An import can still use the others.
+func (c *call) putMaxID() (any, error) {
+	if err := c.requireOnCluster(access.Alter); err != nil {
+		return nil, err
+	}
+	var req maxIDJSON
+	if err := c.decodeBody(&req); err != nil {
+		return nil, err
+	}
+	if req.MaxID <= 0 {
+		return nil, registry.Errorf(registry.BadRequest, "the request needs a positive maxId")
+	}
+	command := &registry.Command{
+		Subject:    metadata.JoinSubject(c.context, ""),
+		ReserveIDs: &registry.ReserveIDs{Last: req.MaxID},
+	}
+	_, err := c.execute(command, fmt.Sprintf("reserve the IDs up to %d", req.MaxID))
+	return req, err
+}
+
+// listTombstones returns the permanently deleted IDs of all contexts, which an import must not use again.
+func (c *call) listTombstones() (any, error) {
+	type tombstone struct {
+		Context string `json:"context"`
+		ID      int32  `json:"id"`
+		GUID    string `json:"guid"`
+	}
+	if err := c.requireOnCluster(access.Describe); err != nil {
+		return nil, err
+	}
+	if err := c.refresh(); err != nil {
+		return nil, err
+	}
+	convert := func(s *schema.RegistrySchema) tombstone {
+		return tombstone{s.Context, s.ID, registry.FormatGUID(s.GUID)}
+	}
+	return streamList(paginate(c, slices.Collect(c.state.Tombstones())), convert), nil
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/metadata"
@@ -62,11 +63,22 @@ func (c *call) describeInFormat(v *schema.RegistryVersion) (versionJSON, error) 
 		if err != nil {
 			return err
 		}
+		if isResolved {
+			if hidden := c.hiddenReference(v.Subject, &c.state.SchemaOf(v).SchemaContent); hidden != "" {
+				return c.deny(access.Describe, hidden)
+			}
+		}
 		out.Schema, err = parsed.Format(format)
-		return invalidSchema(err)
+		if err != nil {
+			return invalidSchema(err)
+		}
+		return c.holdText(out.Schema)
 	})
 	return out, err
 }
+
+// hintTimeout is how long a known ID waits for the controller if the parameter "subject" does not have it.
+const hintTimeout = 2 * time.Second
 
 // findByID returns the schema that the path and the parameter "subject" name.
 func (c *call) findByID() (*schema.RegistrySchema, error) {
@@ -81,13 +93,20 @@ func (c *call) findByID() (*schema.RegistrySchema, error) {
 	if s := c.schemaInScope(hint, int32(id)); s != nil {
 		return s, nil
 	}
-	// Contexts share IDs, so an outdated state could yield the wrong schema, and not only none.
-	if err := c.refresh(); err != nil {
+	// Contexts share IDs, so an outdated state could yield the wrong schema, and not only none. Without
+	// the controller, a known ID is served only if there is no other context to search.
+	context, name := metadata.SplitSubject(hint)
+	searchesOthers := context == metadata.DefaultContext && name != ""
+	isAmbiguous := searchesOthers && len(c.state.Contexts()) > 1
+	if known := c.state.Schema(context, int32(id)); known != nil && !isAmbiguous {
+		if c.refreshWithin(hintTimeout) != nil {
+			return known, nil
+		}
+	} else if err := c.refresh(); err != nil {
 		return nil, err
 	}
-	context, name := metadata.SplitSubject(hint)
 	scopes := []string{hint}
-	if context == metadata.DefaultContext && name != "" {
+	if searchesOthers {
 		for _, other := range c.state.Contexts()[1:] {
 			scopes = append(scopes, metadata.JoinSubject(other, name))
 		}
@@ -112,35 +131,58 @@ func (c *call) schemaInScope(scope string, id int32) *schema.RegistrySchema {
 	return nil
 }
 
-// visibleVersion returns a version that has one of the schemas and that the client may read. It prefers
-// the subject that the request names.
-func (c *call) visibleVersion(schemas ...*schema.RegistrySchema) (*schema.RegistryVersion, error) {
+// findVisible returns a version that the client may read and that has one of the schemas that find returns.
+// It denies only from the current state, because the client may just have added the schema to its subject.
+func (c *call) findVisible(find func() ([]*schema.RegistrySchema, error)) (*schema.RegistryVersion, error) {
+	for {
+		schemas, err := find()
+		if err != nil {
+			return nil, err
+		}
+		v, denied := c.visibleVersion(schemas)
+		if v != nil {
+			return v, nil
+		}
+		if c.isRefreshed {
+			_ = c.deny(access.Describe, denied) // audits the denial; its message would reveal the subject
+			return nil, registry.Errorf(registry.Forbidden,
+				"%s needs the permission DESCRIBE on a topic that has this schema", c.principal)
+		}
+		if err := c.refresh(); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// visibleVersion returns a version that has one of the schemas and that the client may read, or else a
+// subject that it may not read. It prefers the subject that the request names.
+func (c *call) visibleVersion(schemas []*schema.RegistrySchema) (_ *schema.RegistryVersion, denied string) {
 	hint := registry.QualifySubject(c.context, c.query.Get("subject"))
-	var denied string
 	for _, s := range schemas {
 		for v := range c.state.VersionsWithID(hint, s.ID) {
 			if c.state.SchemaOf(v) == s && c.canSee(v.Subject) {
-				return v, nil
+				return v, ""
 			}
 		}
 		for v := range c.state.Uses(s) {
 			if c.canSee(v.Subject) {
-				return v, nil
+				return v, ""
 			}
 			denied = v.Subject
 		}
 	}
-	_ = c.require(access.Describe, denied) // audits the denial; its message would reveal the subject
-	return nil, registry.Errorf(registry.Forbidden, "%s needs the permission DESCRIBE on a topic that has this schema",
-		c.principal)
+	return nil, denied
+}
+
+func (c *call) findVisibleByID() (*schema.RegistryVersion, error) {
+	return c.findVisible(func() ([]*schema.RegistrySchema, error) {
+		s, err := c.findByID()
+		return []*schema.RegistrySchema{s}, err
+	})
 }
 
 func (c *call) describeByID() (versionJSON, error) {
-	s, err := c.findByID()
-	if err != nil {
-		return versionJSON{}, err
-	}
-	v, err := c.visibleVersion(s)
+	v, err := c.findVisibleByID()
 	if err != nil {
 		return versionJSON{}, err
 	}
@@ -169,13 +211,11 @@ func (c *call) usesOfSchema() ([]*schema.RegistryVersion, error) {
 	if err := c.refresh(); err != nil {
 		return nil, err
 	}
-	s, err := c.findByID()
+	visible, err := c.findVisibleByID()
 	if err != nil {
 		return nil, err
 	}
-	if _, err := c.visibleVersion(s); err != nil {
-		return nil, err
-	}
+	s := c.state.SchemaOf(visible)
 	withDeleted := c.flag("deleted")
 	isHidden := func(v *schema.RegistryVersion) bool { return (v.Deleted && !withDeleted) || !c.canSee(v.Subject) }
 	return slices.DeleteFunc(slices.Collect(c.state.Uses(s)), isHidden), nil
@@ -233,11 +273,7 @@ func (c *call) findByGUID(mustBeCurrent bool) ([]*schema.RegistrySchema, error) 
 }
 
 func (c *call) getSchemaByGUID() (any, error) {
-	schemas, err := c.findByGUID(false /* mustBeCurrent */)
-	if err != nil {
-		return nil, err
-	}
-	v, err := c.visibleVersion(schemas...)
+	v, err := c.findVisible(func() ([]*schema.RegistrySchema, error) { return c.findByGUID(false /* mustBeCurrent */) })
 	if err != nil {
 		return nil, err
 	}

@@ -264,7 +264,8 @@ func TestImport(t *testing.T) {
 	n.fails(post, withSchema(record("z"), `"id":9,"version":6`), registry.NotPermitted)
 	n.fails(post, withSchema(record("z"), `"id":8,"version":5`), registry.NotPermitted)
 	n.fails(post, withSchema("{", `"id":7,"version":2`), registry.InvalidSchema)
-	n.ok(post+"?force=true", withSchema("{", `"id":7,"version":2`))
+	n.fails(post+"?force=true", withSchema("{", `"id":7,"version":2`), registry.InvalidSchema)
+	n.ok(post+"?unparsed=true", withSchema("{", `"id":7,"version":2`))
 	n.fails("GET /schemas/ids/8", "", registry.SchemaNotFound)
 
 	// A producer finds its schema although another registry has printed it (Aiven-Open/karapace#89).
@@ -280,6 +281,8 @@ func TestImport(t *testing.T) {
 	n.ok("PUT /mode/b", `{"mode":"IMPORT"}`)
 	n.ok("POST /subjects/b/versions", withSchema(record("x"), `"id":1`), numbers(1, 1))
 	n.fails("POST /subjects/b/versions", withSchema(record("w"), `"id":10`), registry.NotPermitted)
+	n.fails("POST /subjects/b/versions?unparsed=true", withSchema("{", `"id":10`), registry.NotPermitted)
+	n.ok("GET /schemas/tombstones", "", `[{"context":".","id":4,"guid":"`, `"id":10`)
 	n.ok("POST /subjects/b/versions?force=true", withSchema(record("w"), `"id":10`))
 	n.register("a", avro("y", "z?"), 1, 11)
 
@@ -366,6 +369,7 @@ func TestPermissions(t *testing.T) {
 		"DELETE /subjects/mine-key", "POST /subjects/secret-value",
 		"POST /compatibility/subjects/secret-value/versions",
 		"POST /subjects/:.c:mine-value/versions", "GET /config/secret-value", "PUT /config", "PUT /mode/:.c:",
+		"GET /schemas/tombstones", "PUT /schemas/max-id",
 	} {
 		n.fails(request, avro("x"), registry.Forbidden)
 	}

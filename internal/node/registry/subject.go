@@ -119,6 +119,16 @@ func (c *call) require(op access.Operation, subject string) error {
 	if c.opt.Require(c.action(op, access.Topic, topicOf(subject)), c.requestName()) {
 		return nil
 	}
+	return c.forbidden(op, subject)
+}
+
+// deny is like require for a subject that canSee has refused. It fails even if the ACLs have changed since.
+func (c *call) deny(op access.Operation, subject string) error {
+	c.opt.Require(c.action(op, access.Topic, topicOf(subject)), c.requestName())
+	return c.forbidden(op, subject)
+}
+
+func (c *call) forbidden(op access.Operation, subject string) error {
 	return registry.Errorf(registry.Forbidden, "%s needs the permission %s on topic %q for subject %q",
 		c.principal, op, topicOf(subject), subject)
 }

@@ -78,17 +78,21 @@ func (c *call) getVersionByMetadata() (any, error) {
 	if len(versions) == 0 {
 		return nil, registry.NoSubject(subject)
 	}
-	for _, v := range slices.Backward(versions) {
+	versions, err = c.filterVersions(versions, func(v *schema.RegistryVersion) bool {
 		properties := propertiesOf(&c.state.SchemaOf(v).SchemaContent)
 		hasValue := func(key, want string) bool {
 			value, ok := properties[key]
 			return ok && value == want
 		}
-		if slices.EqualFunc(keys, values, hasValue) {
-			return c.describeInFormat(v)
-		}
+		return slices.EqualFunc(keys, values, hasValue)
+	})
+	if err != nil {
+		return nil, err
 	}
-	return nil, registry.Errorf(registry.SchemaNotFound, "no version of subject %q has that metadata", subject)
+	if len(versions) == 0 {
+		return nil, registry.Errorf(registry.SchemaNotFound, "no version of subject %q has that metadata", subject)
+	}
+	return c.describeInFormat(versions[len(versions)-1])
 }
 
 func propertiesOf(content *schema.SchemaContent) map[string]string {
@@ -137,5 +141,9 @@ func (c *call) deleteVersions(number int32) ([]int32, error) {
 	command := &registry.Delete{Version: number, Permanent: c.flag("permanent")}
 	change := fmt.Sprintf("delete, permanent=%t", command.Permanent)
 	result, err := c.execute(&registry.Command{Subject: subject, Delete: command}, change)
+	if user := result.Referrer; user != nil && c.canSee(user.Subject) {
+		return nil, registry.Errorf(registry.ReferenceExists, "%v: version %d of subject %q",
+			err, user.Version, user.Subject)
+	}
 	return result.Deleted, err
 }

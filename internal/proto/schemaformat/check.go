@@ -25,7 +25,8 @@ const (
 	// Strict assumes that a document may have any property that its schema allows.
 	Strict Policy = "STRICT"
 	// Lenient assumes that documents have only declared properties, and that readers ignore those
-	// that they do not know. Optional properties can then be added and removed.
+	// that they do not know. Optional properties can then be added and removed. A schema for the
+	// additional properties counts as their declaration.
 	Lenient Policy = "LENIENT"
 )
 

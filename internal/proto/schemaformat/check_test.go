@@ -216,6 +216,25 @@ func TestLenientPolicyStillChecksTypesAndRequiredProperties(t *testing.T) {
 	}
 }
 
+func TestLenientPolicyChecksTheValuesOfMaps(t *testing.T) {
+	t.Parallel()
+	mapOf := func(values string) string { return `{"type":"object","additionalProperties":` + values + `}` }
+	const text, integer = `{"type":"string"}`, `{"type":"integer"}`
+	for _, row := range [][3]string{
+		{mapOf(text), mapOf(integer), "-"},
+		{mapOf(integer), mapOf(`{"type":"number"}`), "B"},
+		{mapOf(text), mapOf(text + `,"properties":{"a":` + integer + `}`), "-"},
+		{mapOf(text), mapOf(text + `,"properties":{"a":` + text + `}`), "BF"},
+		{mapOf(text), mapOf("false"), "BF"},
+		{mapOf("true"), mapOf(`false,"properties":{"a":` + text + `}`), "BF"},
+		{mapOf("{}"), mapOf(`{},"properties":{"a":` + text + `}`), "BF"},
+	} {
+		p := pair{Type: JSON, Old: row[0], New: row[1], Verdict: row[2]}
+		p.Config.CompatibilityPolicy = Lenient
+		p.check(t)
+	}
+}
+
 func TestChangesInReferences(t *testing.T) {
 	t.Parallel()
 	const proto3 = `syntax = "proto3"; package p; `

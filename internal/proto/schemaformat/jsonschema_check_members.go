@@ -16,19 +16,30 @@ func (c shapeChecker) compareObjects(reader, writer *shape, at *path) (problems 
 		}
 		problems = c.merge(problems, c.compareProperty(name, reader, writer, at.child(name)))
 	}
-	if !c.isLenient {
-		for _, name := range writer.properties.names {
-			if !c.spend(1 + len(name)/bytesPerStep) {
-				return nil
-			}
-			if reader.properties.shapes[name] == nil {
-				written := writer.properties.shapes[name]
-				problems = c.merge(problems, c.compareRemoved(c.undeclared(reader, name), written, at.child(name)))
-			}
+	for _, name := range writer.properties.names {
+		if !c.spend(1 + len(name)/bytesPerStep) {
+			return nil
 		}
+		if reader.properties.shapes[name] != nil {
+			continue
+		}
+		if allowed := c.undeclared(reader, name); c.heeds(allowed) {
+			problems = c.merge(problems, c.compareRemoved(allowed, writer.properties.shapes[name], at.child(name)))
+		}
+	}
+	if c.heeds(reader.additional) && c.heeds(writer.additional) {
 		problems = c.merge(problems, c.compareAdditional("properties", reader, writer, at.child(anyKey)))
 	}
 	return c.merge(problems, c.compareDependents(reader, writer, at))
+}
+
+// heeds reports whether the policy checks what an object allows for undeclared properties. Lenient
+// ignores whether an object is open or closed, but not a schema, such as that of a map's values.
+func (c shapeChecker) heeds(allowed *shape) bool {
+	if !c.isLenient {
+		return true
+	}
+	return allowed != nil && allowed.target().kind != anyShape && allowed.target().kind != noShape
 }
 
 // compareProperty checks a property that the reader declares.
@@ -43,7 +54,7 @@ func (c shapeChecker) compareProperty(name string, reader, writer *shape, at *pa
 		if allowed == nil && property.target().kind == anyShape {
 			return nil
 		}
-		if !c.isLenient {
+		if c.heeds(allowed) {
 			problems = c.merge(problems, c.compareAdded(property, allowed, at))
 		}
 	}

@@ -15,6 +15,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"unicode/utf8"
 )
@@ -159,9 +161,8 @@ func (s *Schema) Format(format string) (string, error) {
 }
 
 // GUID returns the identifier that other registries compute for a stored text: the MD5 of the text,
-// of each reference's name, subject and version, and of the strings of the metadata. Those are each
-// tag path followed by its tags, each property followed by its value, and the sensitive names, all
-// sorted. Different schemas can have one GUID, so it cannot decide whether two are equal.
+// of each reference's name, subject and version, and of the [MetadataWords]. Different schemas can
+// have one GUID, so it cannot decide whether two are equal.
 func GUID(text string, references []Reference, metadata ...string) [16]byte {
 	b := []byte(text)
 	for _, r := range references {
@@ -173,6 +174,20 @@ func GUID(text string, references []Reference, metadata ...string) [16]byte {
 		b = append(b, s...)
 	}
 	return md5.Sum(b)
+}
+
+// MetadataWords returns the strings of a schema's metadata for [GUID]: each tag path followed by its
+// tags, each property followed by its value, and the sensitive names, all sorted.
+func MetadataWords(tags map[string][]string, properties map[string]string, sensitive []string) (words []string) {
+	sortedSet := func(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
+	for _, path := range slices.Sorted(maps.Keys(tags)) {
+		words = append(words, path)
+		words = append(words, sortedSet(tags[path])...)
+	}
+	for _, name := range slices.Sorted(maps.Keys(properties)) {
+		words = append(words, name, properties[name])
+	}
+	return append(words, sortedSet(sensitive)...)
 }
 
 func printModel(m model, normalize bool) (string, error) {
