@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/twmb/avro"
@@ -82,6 +83,10 @@ type node struct {
 	name     string  // as the branch of a union
 	logical  string  // empty unless the logical type is known and valid
 	children []*node // the fields, the branches, or the one type of the items or values
+
+	// These keep the cost of a value independent of the size of its enum or union.
+	indexes map[string]int   // of the symbols, or of the branches by their full and their simple names
+	kinds   map[jsonKind]int // the number of branches of each kind
 }
 
 // newNode converts s, which is in the given namespace. named has the types that are defined so far.
@@ -115,7 +120,34 @@ func newNode(s *avro.SchemaNode, namespace string, named map[string]*node) (*nod
 		}
 		n.children = append(n.children, converted)
 	}
+	switch s.Type {
+	case "enum":
+		n.indexSymbols()
+	case "union":
+		n.indexBranches()
+	}
 	return n, nil
+}
+
+func (n *node) indexSymbols() {
+	n.indexes = make(map[string]int, len(n.Symbols))
+	for i, symbol := range n.Symbols {
+		n.indexes[symbol] = i
+	}
+}
+
+// indexBranches prefers a full name to a simple one, and an earlier branch to a later one.
+func (n *node) indexBranches() {
+	n.indexes = map[string]int{}
+	n.kinds = map[jsonKind]int{}
+	for i, branch := range slices.Backward(n.children) {
+		simpleName := branch.name[strings.LastIndex(branch.name, ".")+1:]
+		n.indexes[simpleName] = i
+		n.kinds[branch.kind()]++
+	}
+	for i, branch := range slices.Backward(n.children) {
+		n.indexes[branch.name] = i
+	}
 }
 
 func findNamed(name, namespace string, named map[string]*node) (*node, error) {
@@ -166,19 +198,4 @@ func (n *node) plainKind() jsonKind {
 		return arrayKind
 	}
 	return objectKind
-}
-
-// branchNamed returns the index of a union's branch, or -1.
-func (n *node) branchNamed(name string) int {
-	for i, branch := range n.children {
-		if branch.name == name {
-			return i
-		}
-	}
-	for i, branch := range n.children {
-		if strings.HasSuffix(branch.name, "."+name) {
-			return i
-		}
-	}
-	return -1
 }

@@ -142,8 +142,8 @@ func appendStringOrSymbol(dst []byte, n *node, s string) ([]byte, error) {
 	if n.Type == "string" {
 		return appendString(dst, s), nil
 	}
-	index := slices.Index(n.Symbols, s)
-	if index < 0 {
+	index, ok := n.indexes[s]
+	if !ok {
 		return nil, fmt.Errorf("%.40q is not a symbol of %s", s, n.name)
 	}
 	return binary.AppendVarint(dst, int64(index)), nil
@@ -199,8 +199,11 @@ func (e *encoder) parseBytes(n *node, v any) ([]byte, error) {
 		return b, nil
 	}
 	text := fmt.Sprint(v)
+	hasCodePoints := e.isAvroJSON && kindOf(v) == stringKind
 	switch {
-	case e.isAvroJSON && kindOf(v) == stringKind:
+	case hasCodePoints && n.logical == "decimal":
+		return parseDecimalBytes(text, n.SchemaNode)
+	case hasCodePoints:
 		return parseCodePoints(text)
 	case n.logical == "decimal":
 		return parseDecimal(text, n.SchemaNode)
@@ -292,7 +295,7 @@ type choice struct {
 func choices(union *node, v any) (list []choice) {
 	if members, ok := v.(map[string]any); ok && len(members) == 1 {
 		for name, inner := range members {
-			if index := union.branchNamed(name); index >= 0 {
+			if index, isBranch := union.indexes[name]; isBranch {
 				list = append(list, choice{index, inner})
 			}
 		}

@@ -224,15 +224,14 @@ func (p *printer) printUnion(n *node, depth int) {
 func isAmbiguous(union, branch *node, text []byte) bool {
 	if members, isObject := bytes.CutPrefix(text, []byte(`{"`)); isObject {
 		firstKey, _, _ := bytes.Cut(members, []byte(`"`))
-		if union.branchNamed(string(firstKey)) >= 0 {
+		if _, isBranch := union.indexes[string(firstKey)]; isBranch {
 			return true
 		}
 	}
-	kind := kindOfText(text)
-	return slices.ContainsFunc(union.children, func(other *node) bool {
-		isUnusual := kind != branch.kind() && other.Type != "null" // such as "NaN"
-		return other != branch && (other.kind() == kind || isUnusual)
-	})
+	if kind := kindOfText(text); kind == branch.kind() {
+		return union.kinds[kind] > 1
+	}
+	return len(union.children)-union.kinds[nullKind] > 1 // the text is unusual, such as "NaN"
 }
 
 func kindOfText(text []byte) jsonKind {

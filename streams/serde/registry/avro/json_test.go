@@ -102,6 +102,12 @@ func TestJSONInput(t *testing.T) {
 	}{
 		{decimal, `"5.0000"`, false, "0401f4"},
 		{decimal, `"12"`, true, "043132"},
+		{decimal, `"270.07"`, true, "do not fit decimal(9,2)"},
+		{decimal, `""`, true, "do not fit decimal(9,2)"},
+		{decimal, `270.07`, true, "04697f"},
+		{decimal, `";\u009a\u00c9\u00ff"`, true, "083b9ac9ff"},
+		{decimal, `";\u009a\u00ca\u0000"`, true, "do not fit decimal(9,2)"},
+		{twoRecords, `{"B":{"x":1}}`, false, "0202"},
 		{decimal, `1.005`, false, "does not fit decimal(9,2)"},
 		{decimal, `10000000`, false, "does not fit decimal(9,2)"},
 		{decimal, `1e999999`, false, "not a valid decimal"},

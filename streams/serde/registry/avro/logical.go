@@ -127,6 +127,20 @@ func parseDecimal(text string, s *avro.SchemaNode) ([]byte, error) {
 	return twosComplement(unscaled, s.Size), nil
 }
 
+// parseDecimalBytes reads a decimal of type s in Avro's JSON encoding, which has a character for each byte.
+func parseDecimalBytes(text string, s *avro.SchemaNode) ([]byte, error) {
+	b, err := parseCodePoints(text)
+	if err != nil {
+		return nil, err
+	}
+	unscaled, err := formatDecimal(b, 0 /* scale */)
+	if err != nil || len(b) == 0 || len(strings.TrimPrefix(unscaled, "-")) > s.Precision {
+		return nil, fmt.Errorf("the bytes %.40q do not fit decimal(%d,%d); write its digits as a number, "+
+			"without quotes", text, s.Precision, s.Scale)
+	}
+	return b, nil
+}
+
 // twosComplement returns n in as few big-endian bytes as possible, but in at least sizeMin.
 func twosComplement(n *big.Int, sizeMin int) []byte {
 	magnitude := n
