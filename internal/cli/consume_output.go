@@ -149,7 +149,14 @@ func (p *recordPrinter) append(ctx context.Context, dst []byte, r *kgo.Record) (
 
 func (p *recordPrinter) decodeAndFilter(ctx context.Context, r *kgo.Record) (recordjson.Record, error) {
 	record := p.decoder.Decode(ctx, r)
-	if err := record.RegistryError(); err != nil && (p.isRequested || !p.filter.IsEmpty()) {
+	var err error
+	switch {
+	case !p.filter.IsEmpty(): // a group would commit a record that the filter has not seen
+		err = record.SchemaError()
+	case p.isRequested:
+		err = record.RegistryError()
+	}
+	if err != nil {
 		return record, &admin.Error{
 			Message: err.Error(),
 			Hint:    registryHint + ", or choose formats without a schema, as in --key-format raw --value-format raw",

@@ -54,6 +54,18 @@ func TestProduceAndConsumeWithSchemas(t *testing.T) {
 		t.Errorf("the group continues with %q", got)
 	}
 
+	// So it does for an unknown schema, and for data that does not fit its schema.
+	for topic, value := range map[string]string{"unknown": "\x00\x00\x00\x00\x63x", "unfit": "\x00\x00\x00\x00\x01x"} {
+		s.mustRun("", "topic", "create", topic, "-p", "1")
+		s.mustRun(value+"\n", "produce", topic)
+		if r := s.run("", consume(topic, "-g", topic, "--filter", ".value.total > 9")...); r.code != exitFailed {
+			t.Errorf("%s: %+v", topic, r)
+		}
+		if got := s.mustRun("", consume(topic, "-g", topic, "-f", "%v")...); got != value {
+			t.Errorf("%s: the group continues with %q", topic, got)
+		}
+	}
+
 	s.mustRun(s.mustRun("", consume("t", "-o", "json")...), "produce", "exact", "--json")
 	s.mustRun(s.mustRun("", consume("t", "-o", "json", "-d")...), "produce", "decoded", "--json")
 	want := s.mustRun("", consume("t", "-f", "%k %v %T")...)

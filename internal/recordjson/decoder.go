@@ -25,9 +25,7 @@ type Decoder struct {
 	// look as if each record had another schema ID. 0 means no limit.
 	FailedLookupsMax int
 
-	// Large integers look as if they had schema IDs. Their failures must not use up the lookups of other
-	// data.
-	lookups, integerLookups lookups
+	lookups lookups
 }
 
 // Decode decodes the key and the value of r. Data that does not fit its format is left as Base64,
@@ -58,6 +56,20 @@ func (r Record) RegistryError() error {
 	return nil
 }
 
+// schemaError says why data that has a schema ID is not decoded.
+type schemaError struct{ error }
+
+func (e schemaError) Unwrap() error { return e.error }
+
+// SchemaError returns the error of a key or value that has a schema ID and is not decoded, for whatever
+// reason, or nil. A filter cannot see its fields.
+func (r Record) SchemaError() error {
+	if err, ok := errors.AsType[schemaError](errors.Join(r.Key.Err, r.Value.Err)); ok {
+		return err
+	}
+	return nil
+}
+
 func (d *Decoder) decode(ctx context.Context, c serde.Context, format Format, b []byte) Field {
 	if b == nil {
 		return Field{}
@@ -69,7 +81,7 @@ func (d *Decoder) decode(ctx context.Context, c serde.Context, format Format, b 
 	case format.isAuto():
 		return d.detect(ctx, c, b)
 	case format.HasSchema():
-		return d.decodeWithSchema(ctx, c, b)
+		return d.decodeWithSchema(ctx, c, b, allowance{failuresMax: d.FailedLookupsMax})
 	}
 	return decodePlain(format, b)
 }
@@ -93,7 +105,11 @@ func (d *Decoder) detectUnwindowed(ctx context.Context, c serde.Context, b []byt
 	if _, ok := registry.SchemaIDOf(c, b); !ok || d.Schemas == nil {
 		return Detect(b)
 	}
-	f := d.decodeWithSchema(ctx, c, b)
+	a := allowance{failuresMax: d.FailedLookupsMax}
+	if len(b) == Int64.fixedBytes() {
+		a = allowance{failuresMax: integerLookupsMax, isForIntegers: true, isForKeys: c.Key}
+	}
+	f := d.decodeWithSchema(ctx, c, b, a)
 	if f.Err == nil || errors.Is(f.Err, serde.ErrTemporary) {
 		return f
 	}
@@ -137,30 +153,26 @@ func IsText(b []byte) bool {
 
 func undecoded(b []byte, err error) Field { return Field{Bytes: b, Format: Base64, Err: err} }
 
-func (d *Decoder) decodeWithSchema(ctx context.Context, c serde.Context, b []byte) Field {
+func (d *Decoder) decodeWithSchema(ctx context.Context, c serde.Context, b []byte, a allowance) Field {
 	id, ok := registry.SchemaIDOf(c, b)
 	if !ok {
 		return undecoded(b, errors.New("the data has no schema ID"))
 	}
 	if d.Schemas == nil {
-		return undecoded(b, ErrNoRegistry)
-	}
-	lookups, failuresMax := &d.lookups, d.FailedLookupsMax
-	if len(b) == Int64.fixedBytes() {
-		lookups, failuresMax = &d.integerLookups, integerLookupsMax
+		return undecoded(b, schemaError{ErrNoRegistry})
 	}
 	key := lookupKey{topic: c.Topic, isKey: c.Key, id: id}
-	if err := lookups.earlierFailure(key, failuresMax); err != nil {
-		return undecoded(b, err)
+	if err := d.lookups.earlierFailure(key, a); err != nil {
+		return undecoded(b, schemaError{err})
 	}
 	t, err := d.Schemas.ToJSON(ctx, c, b)
-	lookups.note(key, t.Type != "", err)
+	d.lookups.note(key, a, t.Type != "", err)
 	if err != nil {
-		return undecoded(b, err)
+		return undecoded(b, schemaError{err})
 	}
 	text, err := compact(t.JSON)
 	if err != nil {
-		return undecoded(b, fmt.Errorf("read data of schema %s: %w", id, err))
+		return undecoded(b, schemaError{fmt.Errorf("read data of schema %s: %w", id, err)})
 	}
 	return Field{
 		Bytes:   b,

@@ -197,6 +197,21 @@ func TestIntegersDoNotUseUpLookups(t *testing.T) {
 	}
 }
 
+func TestIntegersDoNotHideSchemasOfEightBytes(t *testing.T) {
+	schemas, _ := startRegistry(t)
+	decoder := Decoder{Schemas: schemas}
+	decoder.Decode(t.Context(), &kgo.Record{Key: []byte{0, 0, 0, 0, 1, 0}})
+	for i := range int64(40) {
+		decoder.Decode(t.Context(), &kgo.Record{Key: []byte(int64Bytes((i + 9) << 24))})
+	}
+	// The schema has been loaded for keys, and not yet for values.
+	data := []byte("\x00\x00\x00\x00\x01\x02\x02k")
+	r := decoder.Decode(t.Context(), &kgo.Record{Key: data, Value: data})
+	if r.Key.Format != Avro || r.Value.Format != Avro {
+		t.Errorf("the key is %s, and the value %s", r.Key.Format, r.Value.Format)
+	}
+}
+
 func TestProtobufIsBounded(t *testing.T) {
 	schemas, server := startRegistry(t)
 	text := `syntax = "proto3"; message Wide { repeated Wide all = 1;`

@@ -3,6 +3,7 @@ package recordjson
 import (
 	"context"
 	"errors"
+	"maps"
 	"sync"
 	"time"
 
@@ -51,6 +52,13 @@ type lookupKey struct {
 	id    string
 }
 
+// allowance is a limit on failed lookups. Large integers look as if they had schema IDs, so they have their
+// own. Otherwise they would use up the lookups of other data, and integer keys those of their values.
+type allowance struct {
+	failuresMax              int // 0 means no limit
+	isForIntegers, isForKeys bool
+}
+
 // lookups remembers the recent outcomes of asking for schemas, so that a failure is not repeated for
 // each record.
 type lookups struct {
@@ -58,31 +66,39 @@ type lookups struct {
 		sync.Mutex
 		since       time.Time
 		outcomes    map[lookupKey]error // nil if the schema was loaded
-		failures    int
+		failures    map[allowance]int
 		unavailable error // why the registry is not asked for further schemas
 	}
 }
 
 // earlierFailure returns the reason not to ask the registry for a schema, or nil.
-func (l *lookups) earlierFailure(key lookupKey, failuresMax int) error {
+func (l *lookups) earlierFailure(key lookupKey, a allowance) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if time.Since(l.mu.since) > lookupsMaxAge || len(l.mu.outcomes) >= lookupsSizeMax {
-		l.mu.since = time.Now()
-		l.mu.outcomes = map[lookupKey]error{}
-		l.mu.failures = 0
-		l.mu.unavailable = nil
+		l.forgetFailuresLocked()
 	}
 	if err, ok := l.mu.outcomes[key]; ok {
 		return err
 	}
-	if l.mu.unavailable == nil && failuresMax > 0 && l.mu.failures >= failuresMax {
+	if l.mu.unavailable == nil && a.failuresMax > 0 && l.mu.failures[a] >= a.failuresMax {
 		return errTooManyFailures
 	}
 	return l.mu.unavailable
 }
 
-func (l *lookups) note(key lookupKey, isLoaded bool, err error) {
+// forgetFailuresLocked keeps the loaded schemas if there is room, so that new failures cannot lock them out.
+func (l *lookups) forgetFailuresLocked() {
+	maps.DeleteFunc(l.mu.outcomes, func(_ lookupKey, err error) bool { return err != nil })
+	if l.mu.outcomes == nil || len(l.mu.outcomes) > lookupsSizeMax/2 {
+		l.mu.outcomes = map[lookupKey]error{}
+	}
+	l.mu.since = time.Now()
+	l.mu.failures = map[allowance]int{}
+	l.mu.unavailable = nil
+}
+
+func (l *lookups) note(key lookupKey, a allowance, isLoaded bool, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if isLoaded {
@@ -93,7 +109,7 @@ func (l *lookups) note(key lookupKey, isLoaded bool, err error) {
 		return // other data of this schema can be decoded
 	}
 	l.mu.outcomes[key] = err
-	l.mu.failures++
+	l.mu.failures[a]++
 	if errors.Is(err, serde.ErrTemporary) && !registry.IsForbidden(err) {
 		l.mu.unavailable = err
 	}
