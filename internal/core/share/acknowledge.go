@@ -30,6 +30,9 @@ type Acknowledgements struct {
 	// IsClosing is true for the last request of a session. Clients use it to release the records that
 	// they have not processed, so its releases have the effect of CloseMember.
 	IsClosing bool
+	// NeedsLocks makes a finished offset an error, like any other that the member does not hold. A worker
+	// without a session has no other way to learn that its lock has ended.
+	NeedsLocks bool
 }
 
 // Check returns INVALID_REQUEST if the acknowledgements are malformed (G-54).
@@ -84,7 +87,8 @@ func (a Acknowledgement) runs(yield func(Acknowledgement) bool) {
 //   - INVALID_REQUEST: they are malformed, or reach beyond the records in flight.
 //   - INVALID_RECORD_STATE: the member does not hold a lock, or the group allows no renewal.
 //
-// Finished offsets below the start offset are ignored, as are offsets without a record.
+// Finished offsets below the start offset are ignored, as are offsets without a record, unless
+// a.NeedsLocks is set.
 func (p *Partition) Acknowledge(now time.Time, member Member, a Acknowledgements) (Version, errcode.Code) {
 	p.Tick(now)
 	if code := p.checkAcknowledgements(member, a); code != errcode.None {
@@ -118,12 +122,16 @@ func (p *Partition) checkAcknowledgements(member Member, a Acknowledgements) err
 			}
 			return errcode.InvalidRequest
 		}
+		if a.NeedsLocks && b.First < p.start {
+			return errcode.InvalidRecordState
+		}
 		for run := range b.runs {
 			isAllowed := run.Types[0] != Renew || p.config.MayRenew
 			for s := range p.within(run.First, run.Last+1) {
 				isRepeated := s.first == previous
 				isValid := isAllowed && !isRepeated && s.isHeldBy(member)
-				if !isValid && !s.isSkipped() {
+				isIgnored := s.isSkipped() && !a.NeedsLocks
+				if !isValid && !isIgnored {
 					return errcode.InvalidRecordState
 				}
 			}

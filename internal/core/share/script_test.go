@@ -262,8 +262,9 @@ func (s *script) waits(v Version) string {
 
 func (s *script) acknowledge(args []string) string {
 	a := Acknowledgements{
-		MayRenew:  !slices.Contains(args, "no-renew"),
-		IsClosing: slices.Contains(args, "closing"),
+		MayRenew:   !slices.Contains(args, "no-renew"),
+		IsClosing:  slices.Contains(args, "closing"),
+		NeedsLocks: slices.Contains(args, "needs-locks"),
 	}
 	names := []string{"gap", "accept", "release", "reject", "renew", "unknown"}
 	for _, arg := range args[1:] {

@@ -12,6 +12,7 @@ import (
 	"github.com/moldau/moldau/internal/node/logreader"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // writeTimeout limits how long a response waits for the share coordinator. franz-go drops a
@@ -141,9 +142,10 @@ func (op *Operation) resolve(id PartitionID) (*partition.Partition, errcode.Code
 
 func (op *Operation) acknowledge(r *Result, batches []share.Acknowledgement) {
 	acks := share.Acknowledgements{
-		Batches:   batches,
-		MayRenew:  op.request.MayRenew,
-		IsClosing: op.request.Epoch == FinalEpoch,
+		Batches:    batches,
+		MayRenew:   op.request.MayRenew,
+		IsClosing:  op.request.Epoch == FinalEpoch,
+		NeedsLocks: op.request.Epoch == wire.NoShareSession,
 	}
 	r.Replica, r.AckCode = op.resolve(r.PartitionID)
 	r.AckCode = cmp.Or(r.AckCode, acks.Check())
