@@ -14,6 +14,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"testing"
 	"time"
 
@@ -80,6 +81,17 @@ func TestProduceWithSchemas(t *testing.T) {
 		`"subject":"t-p.M"`)
 	e.expect(422, v3, fmt.Sprintf(named, "JSONSCHEMA", "RECORD_NAME", `{}`), "no record name")
 	e.with("Sec-Fetch-Site", "cross-site").expect(403, "POST /queues/q/receive", "")
+}
+
+func TestAvroThatWasReadCanBeProduced(t *testing.T) {
+	e, _ := startBroker(t)
+	avro := e.as("application/vnd.kafka.avro.v2+json")
+	const body = `{"value_schema":"{\"type\":\"array\",\"items\":\"bytes\"}","records":[{"value":[%s]}]}`
+	avro.expect(200, "POST /topics/t", fmt.Sprintf(body, `"\u00ff"`))
+	avro.expect(200, "POST /topics/t?avro_form=readable", fmt.Sprintf(body, `"/w=="`))
+	avro.expect(400, "POST /topics/t?avro_from=readable", fmt.Sprintf(body, `"/w=="`))
+	e.expectValues("/topics/t/records", "[/w==] [/w==]")
+	e.expect(404, "GET /topics/t/records?position=~"+strings.Repeat("A", 30_000), "", "40402")
 }
 
 // securedBroker has TLS, SCRAM, OAuth and ACLs. Its PLAINTEXT listener is for the administrator.

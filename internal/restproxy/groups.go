@@ -1,11 +1,14 @@
 package restproxy
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
+	"strings"
 
 	"github.com/go-json-experiment/json/jsontext"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -68,19 +71,67 @@ func (rq *request) listOffsets() error {
 	return nil
 }
 
+// commitBytesMax admits any page. JSON takes up to six bytes for each byte of its last record.
+const commitBytesMax = 7 * admin.RecordBytesMax
+
+// commitRequest has all members of the response to a read, so that this can be posted as it is.
+type commitRequest struct {
+	Offsets  list[groupOffset] `json:"offsets"`
+	Position string            `json:"position"` // only its tag counts
+	Records  jsontext.Value    `json:"records"`  // ignored
+}
+
+func (rq *request) readCommitRequest() (req commitRequest, err error) {
+	body, err := rq.readBodyUpTo(commitBytesMax)
+	if err != nil {
+		return req, err
+	}
+	err = rq.compute(rq.ctx, func() error {
+		start, end := findRecords(body)
+		kept := len(body) - (end - start)
+		if kept > bodyBytesMax {
+			return errorf(codeTooLarge, "the body exceeds %d bytes without its records", bodyBytesMax)
+		}
+		if start < end {
+			body = slices.Concat(body[:start], []byte("0"), body[end:])
+		}
+		return cmp.Or(rq.reserve(bodyCopies*kept), unmarshal(body, &req))
+	})
+	return req, err
+}
+
+// findRecords locates the value of the member "records", or returns an empty range. Producers have chosen
+// that JSON, so it can have repeated names and lone surrogates.
+func findRecords(body []byte) (start, end int) {
+	d := newSplitter(bytes.NewBuffer(body))
+	if token, err := d.ReadToken(); err != nil || token.Kind() != '{' {
+		return 0, 0
+	}
+	for {
+		name, err := d.ReadValue()
+		if err != nil {
+			return 0, 0
+		}
+		isRecords := string(name) == `"records"`
+		value, err := d.ReadValue()
+		if err != nil {
+			return 0, 0
+		}
+		if isRecords {
+			end = int(d.InputOffset())
+			return end - len(value), end
+		}
+	}
+}
+
 // commit stores offsets for a group without members. Repeating it does no harm.
 func (rq *request) commit() error {
 	group := rq.r.PathValue("group")
 	if err := cmp.Or(rq.authorize(access.Read, access.Group, group), rq.requireJSON()); err != nil {
 		return err
 	}
-	var body struct {
-		Offsets list[groupOffset] `json:"offsets"`
-		// These are ignored, so that the response to a read can be posted as it is.
-		Records  jsontext.Value `json:"records"`
-		Position string         `json:"position"`
-	}
-	if err := rq.decodeBody(&body); err != nil {
+	body, err := rq.readCommitRequest()
+	if err != nil {
 		return err
 	}
 	if len(body.Offsets) == 0 {
@@ -91,7 +142,7 @@ func (rq *request) commit() error {
 	}
 	ctx, cancel := context.WithTimeout(rq.ctx, operationTimeout)
 	defer cancel()
-	offsets, err := rq.checkOffsets(ctx, body.Offsets)
+	offsets, err := rq.checkOffsets(ctx, body)
 	if err != nil {
 		return err
 	}
@@ -103,10 +154,13 @@ func (rq *request) commit() error {
 	return nil
 }
 
-// checkOffsets finds the mistakes for which a broker would commit only some of the offsets.
-func (rq *request) checkOffsets(ctx context.Context, offsets []groupOffset) (checked kadm.Offsets, err error) {
+// checkOffsets finds the mistakes for which a broker would commit only some of the offsets, or those
+// of an earlier topic.
+func (rq *request) checkOffsets(ctx context.Context, req commitRequest) (checked kadm.Offsets, err error) {
 	topics := map[string]topic{}
-	for i, o := range offsets {
+	_, tag, _ := strings.Cut(req.Position, "@")
+	isTagCurrent := tag == ""
+	for i, o := range req.Offsets {
 		if o.Topic == "" || o.Partition == nil || o.Offset == nil || *o.Offset < 0 {
 			return nil, badRequest("offsets[%d] needs a topic, a partition and an offset that is not negative", i)
 		}
@@ -122,6 +176,7 @@ func (rq *request) checkOffsets(ctx context.Context, offsets []groupOffset) (che
 		if err := topics[o.Topic].checkPartition(partition); err != nil {
 			return nil, within(fmt.Sprintf("offsets[%d]", i), err)
 		}
+		isTagCurrent = isTagCurrent || tag == topicTag(topics[o.Topic].id)
 		if _, isRepeated := checked.Lookup(o.Topic, partition); isRepeated {
 			return nil, unprocessable("offsets[%d] repeats a partition", i)
 		}
@@ -132,6 +187,10 @@ func (rq *request) checkOffsets(ctx context.Context, offsets []groupOffset) (che
 			LeaderEpoch: -1,
 			Metadata:    o.Metadata,
 		})
+	}
+	if !isTagCurrent {
+		return nil, errorf(codeOutOfRange, "the position is that of another topic, or the topic was deleted and "+
+			"created again; nothing was committed")
 	}
 	return checked, nil
 }

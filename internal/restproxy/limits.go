@@ -13,6 +13,8 @@ import (
 const (
 	// memoryMax limits the memory that requests reserve. One user may have half of it.
 	memoryMax = 256 << 20
+	// deliveryMemory is added to memoryMax for records that are locked, and so have spent a delivery.
+	deliveryMemory = memoryMax / 2
 	// throttleWaitMax is the longest that a request waits for its user's quota instead of failing.
 	throttleWaitMax = time.Second
 )
@@ -64,15 +66,15 @@ func (l *limits) addWaiting(rq *request) {
 	}
 }
 
-// reserve sets the memory of a request to a number of bytes. It does not wait for memory, because requests
-// that hold some would wait for each other.
-func (l *limits) reserve(rq *request, bytes int) error {
+// reserve sets the memory of a request to a number of bytes, unless that takes all requests beyond limit. It
+// does not wait for memory, because requests that hold some would wait for each other.
+func (l *limits) reserve(rq *request, bytes, limit int) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	growth := bytes - rq.reserved
-	isFull := l.mu.memory.Size()+growth > memoryMax
-	isOverShare := rq.user != tlsconfig.Anonymous && l.mu.memory.SizeOf(rq.user)+growth > memoryMax/2
-	if isFull || isOverShare {
+	isFull := l.mu.memory.Size()+growth > limit
+	isOverShare := rq.user != tlsconfig.Anonymous && l.mu.memory.SizeOf(rq.user)+growth > limit/2
+	if growth > 0 && (isFull || isOverShare) {
 		return errorf(codeUnavailable, "other requests are using the memory of this node's REST proxy; try again")
 	}
 	l.mu.memory.Add(rq, rq.user, bytes)
@@ -86,6 +88,7 @@ func (l *limits) remove(rq *request) {
 	defer l.mu.Unlock()
 	l.mu.waiting.Remove(rq)
 	l.mu.memory.Remove(rq)
+	rq.reserved = 0
 }
 
 func (l *limits) usage() (waiting, bytes int) {

@@ -2,6 +2,8 @@ package restproxy
 
 import (
 	"context"
+	"encoding/base64"
+	"encoding/binary"
 	"encoding/hex"
 	"fmt"
 	"maps"
@@ -14,13 +16,24 @@ import (
 
 // position holds the next offset to read, by partition. Its text is like "0:17,1:4@9f3a61c0", where the
 // optional suffix is the tag of the topic.
+//
+// A position must fit in a URL or a header, so that of many partitions is packed: packedPrefix is followed
+// by base64 of one varint for each partition from 0 on, the difference to the previous offset.
 type position map[int32]int64
+
+const (
+	packedPrefix        = "~"
+	packedPartitionsMin = 100
+)
 
 // topicTag tells a topic from an earlier one of its name, whose offsets would skip records.
 func topicTag(id [16]byte) string { return hex.EncodeToString(id[:4]) }
 
 // parsePosition takes the text without the tag.
 func parsePosition(text string) (position, error) {
+	if packed, ok := strings.CutPrefix(text, packedPrefix); ok {
+		return unpackPosition(packed)
+	}
 	p := position{}
 	for entry := range strings.SplitSeq(text, ",") {
 		before, after, _ := strings.Cut(entry, ":")
@@ -35,9 +48,44 @@ func parsePosition(text string) (position, error) {
 	return p, nil
 }
 
+func unpackPosition(text string) (position, error) {
+	damaged := unprocessable("the position is not one that a read has returned")
+	b, err := base64.RawURLEncoding.DecodeString(text)
+	if err != nil || len(b) == 0 {
+		return nil, damaged
+	}
+	p := position{}
+	var offset int64
+	for len(b) > 0 {
+		difference, size := binary.Varint(b)
+		offset += difference
+		if size <= 0 || offset < 0 {
+			return nil, damaged
+		}
+		p[int32(len(p))] = offset
+		b = b[size:]
+	}
+	return p, nil
+}
+
+// pack requires that p has all partitions from 0 to its last.
+func (p position) pack() string {
+	var b []byte
+	var previous int64
+	for partition := range int32(len(p)) {
+		b = binary.AppendVarint(b, p[partition]-previous)
+		previous = p[partition]
+	}
+	return packedPrefix + base64.RawURLEncoding.EncodeToString(b)
+}
+
 func (p position) format(tag string) string {
+	partitions := slices.Sorted(maps.Keys(p))
+	if len(p) >= packedPartitionsMin && int(partitions[len(p)-1]) == len(p)-1 {
+		return p.pack() + "@" + tag
+	}
 	var entries []string
-	for _, partition := range slices.Sorted(maps.Keys(p)) {
+	for _, partition := range partitions {
 		entries = append(entries, fmt.Sprintf("%d:%d", partition, p[partition]))
 	}
 	return strings.Join(entries, ",") + "@" + tag

@@ -2,6 +2,7 @@ package restproxy
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/base64"
 	"fmt"
@@ -44,12 +45,15 @@ func (e encoder) encode(v jsontext.Value) ([]byte, error) {
 	return b, err
 }
 
-// encodeJSON removes whitespace, so that equal keys are equal bytes. Numbers keep all their digits.
+// encodeJSON removes whitespace and needless escapes, so that equal keys are equal bytes. Numbers keep all
+// their digits, and objects their order.
 func encodeJSON(v jsontext.Value) ([]byte, error) {
-	if v.Kind() == '"' || !bytes.ContainsAny(v, " \t\r\n") {
+	has := func(c byte) bool { return bytes.IndexByte(v, c) >= 0 } // much faster than ContainsAny
+	mayHaveSpace := v.Kind() != '"' && (has(' ') || has('\n') || has('\t') || has('\r'))
+	if !mayHaveSpace && !has('\\') {
 		return v, nil
 	}
-	err := v.Compact()
+	err := v.Format()
 	return v, err
 }
 
@@ -133,6 +137,15 @@ type producer struct {
 	now     time.Time // the default timestamp
 	bytes   int       // of the records in memory
 	formats map[formatChoice]resolution
+	turn    turn
+}
+
+// beginProduce checks the permission, and reads the parameters.
+func (rq *request) beginProduce() error {
+	q := rq.query()
+	rq.isAvroReadable = q.choice("avro_form", "standard", "readable") == "readable"
+	q.text("async", "") // clients of Strimzi's bridge send it, and get the outcome all the same
+	return cmp.Or(rq.authorizeWrite(), q.finish())
 }
 
 func (rq *request) authorizeWrite() error {
@@ -170,13 +183,20 @@ func (rq *request) newProducer(ctx context.Context) (*producer, error) {
 	return p, nil
 }
 
-// build converts a record, and chooses its partition.
+// build converts a record, and chooses its partition. It is for use within compute.
 func (p *producer) build(ctx context.Context, d draft) (r *kgo.Record, err error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
 	if p.bytes > encodedBytesMax {
 		return nil, errorf(codeTooLarge, "the encoded records exceed %d bytes; send fewer at a time", encodedBytesMax)
+	}
+	if p.turn.isOver() {
+		if err := p.rq.reserve(max(p.rq.reserved, p.bytes)); err != nil {
+			return nil, err
+		}
+		p.rq.withoutCPU(ctx, func() {})
+		p.turn = turn{}
 	}
 	r = &kgo.Record{Topic: p.topic.name, Partition: p.keyless, Timestamp: p.now}
 	if r.Key, err = d.keyEncoder.encode(d.key); err != nil {

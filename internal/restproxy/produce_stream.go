@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -17,6 +18,9 @@ const (
 	streamIdleMax = 5 * time.Minute
 	// streamBatchBytes limits the records that are read while the previous ones are being written.
 	streamBatchBytes = 1 << 20
+	// streamBufferBytes is what a stream may buffer while it is idle. A larger record has transferTimeout
+	// to arrive, like any body, and its buffer is freed afterwards.
+	streamBufferBytes = 64 << 10
 )
 
 // newSplitter returns a decoder that only finds the ends of values, so that a repeated name or invalid
@@ -75,6 +79,7 @@ func (rq *request) produceStream() error {
 		if rq.send(lines) != nil {
 			return nil
 		}
+		rq.freeMemory()
 	}
 }
 
@@ -106,11 +111,14 @@ func (rq *request) produceArrived(s *recordStream, isFirst bool) (lines []byte, 
 type recordStream struct {
 	rq      *request
 	reading sync.WaitGroup
-	// memory is the reservation of the reader, which runs beside the request.
-	memory  *request
+	// The reader runs beside the request, and so has its own reservations.
+	bufferMemory, queueMemory *request
+
 	decoder *jsontext.Decoder
-	read    int64 // bytes of the body
-	largest int   // the most bytes that the decoder has had to buffer
+	start   int64  // the offset in the body at which the decoder has begun
+	unread  []byte // what the previous decoder has left
+	read    int64  // bytes that the decoder has got
+	largest int    // the most bytes that the decoder has had to buffer
 
 	changed *sync.Cond
 	mu      struct {
@@ -122,7 +130,11 @@ type recordStream struct {
 }
 
 func startRecordStream(rq *request) *recordStream {
-	s := &recordStream{rq: rq, memory: &request{proxy: rq.proxy, login: rq.login}}
+	s := &recordStream{
+		rq:           rq,
+		bufferMemory: &request{proxy: rq.proxy, login: rq.login},
+		queueMemory:  &request{proxy: rq.proxy, login: rq.login},
+	}
 	s.changed = sync.NewCond(&s.mu)
 	s.decoder = newSplitter(s)
 	s.reading.Go(func() {
@@ -135,9 +147,8 @@ func startRecordStream(rq *request) *recordStream {
 
 func (s *recordStream) readValues() error {
 	for {
-		s.setDeadline(time.Now().Add(streamIdleMax))
-		if s.hasFailed() { // stop may have set its deadline first
-			return nil
+		if err := s.allow(streamIdleMax); err != nil {
+			return err
 		}
 		text, err := s.decoder.ReadValue()
 		if e, ok := errors.AsType[*apiError](err); ok {
@@ -146,33 +157,72 @@ func (s *recordStream) readValues() error {
 		if err == io.EOF {
 			return err
 		}
+		if e, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
+			e.ByteOffset += s.start
+		}
 		if err != nil {
 			return syntaxError(err)
 		}
-		s.add(text.Clone())
+		if err := s.add(text.Clone()); err != nil {
+			return err
+		}
+		if s.largest > streamBufferBytes {
+			s.replaceDecoder()
+		}
 	}
 }
 
+// allow sets the time for the following reads. It fails if the stream has ended, because stop may have set
+// its deadline first.
+func (s *recordStream) allow(d time.Duration) error {
+	s.setDeadline(time.Now().Add(d))
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.err
+}
+
+// replaceDecoder frees the buffer of a large value.
+func (s *recordStream) replaceDecoder() {
+	s.start += s.decoder.InputOffset()
+	s.unread = slices.Concat(s.decoder.UnreadBuffer(), s.unread)
+	s.decoder = newSplitter(s)
+	s.read = 0
+	s.largest = 0
+}
+
 // Read implements io.Reader for the decoder, which buffers a whole value and never shrinks its buffer.
-func (s *recordStream) Read(b []byte) (int, error) {
+func (s *recordStream) Read(b []byte) (n int, err error) {
 	buffered := int(s.read - s.decoder.InputOffset())
 	if buffered > bodyBytesMax {
 		return 0, errorf(codeTooLarge, "a record exceeds %d bytes", bodyBytesMax)
 	}
+	if s.largest <= streamBufferBytes && buffered > streamBufferBytes {
+		if err := s.allow(transferTimeout); err != nil {
+			return 0, err
+		}
+	}
 	s.largest = max(s.largest, buffered)
-	s.mu.Lock()
-	queued := s.mu.bytes
-	s.mu.Unlock()
-	if err := s.memory.reserve(bodyCopies*s.largest + queued); err != nil {
+	if err := s.bufferMemory.reserve(bodyCopies * s.largest); err != nil {
 		return 0, err
 	}
-	n, err := s.rq.r.Body.Read(b)
+	if len(s.unread) > 0 {
+		n = copy(b, s.unread)
+		s.unread = s.unread[n:]
+	} else {
+		n, err = s.rq.r.Body.Read(b[:min(len(b), streamBufferBytes)]) // this limits s.unread
+	}
 	s.read += int64(n)
 	return n, err
 }
 
 // add waits until there is room for another value.
-func (s *recordStream) add(text jsontext.Value) {
+func (s *recordStream) add(text jsontext.Value) error {
+	s.mu.Lock()
+	queued := s.mu.bytes
+	s.mu.Unlock()
+	if err := s.queueMemory.reserve(queued + len(text) + recordOverhead); err != nil {
+		return err
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.entries = append(s.mu.entries, v3Entry{text: text})
@@ -181,10 +231,12 @@ func (s *recordStream) add(text jsontext.Value) {
 	for s.mu.bytes >= streamBatchBytes && s.mu.err == nil {
 		s.changed.Wait()
 	}
+	return nil
 }
 
 // take waits for values, and returns them with their size. After the last one it returns io.EOF.
 func (s *recordStream) take() (entries []v3Entry, size int, err error) {
+	defer s.queueMemory.freeMemory()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for len(s.mu.entries) == 0 && s.mu.err == nil {
@@ -209,18 +261,13 @@ func (s *recordStream) fail(err error) {
 	s.changed.Broadcast()
 }
 
-func (s *recordStream) hasFailed() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.mu.err != nil
-}
-
 // stop interrupts the reader and waits for it, because a body must not be read after its handler returns.
 func (s *recordStream) stop() {
 	s.fail(context.Canceled)
 	s.setDeadline(time.Unix(1, 0))
 	s.reading.Wait()
-	s.rq.proxy.limits.remove(s.memory)
+	s.rq.proxy.limits.remove(s.bufferMemory)
+	s.rq.proxy.limits.remove(s.queueMemory)
 }
 
 func (s *recordStream) setDeadline(t time.Time) {

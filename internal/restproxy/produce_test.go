@@ -49,6 +49,7 @@ func TestProduceKeepsEveryByte(t *testing.T) {
 	tests := []struct{ media, record, want string }{
 		{v2JSON, `{"key":"k","value":{"n": 12345678901234567890.10}}`,
 			`"key":"\"k\"","value":"{\"n\":12345678901234567890.10}"`},
+		{v2JSON, `{"key":"\u00e9\/","value":["\u0041\u000a",1.0E2]}`, `"key":"\"é/\"","value":"[\"A\\n\",1.0E2]"`},
 		{v2JSON, `{"key":null,"value":null}`, `"key":null,"value":null`},
 		{v2Binary, `{"key":"","value":"\/w=="}`, `"key":"","valueBase64":"/w=="`},
 		{v2Text, `{"value":"\u00e9","timestamp":0}`, `"timestamp":0,"key":null,"value":"é"`},
@@ -63,9 +64,9 @@ func TestProduceKeepsEveryByte(t *testing.T) {
 	}
 	c.expect(200, produceV3, `{"partition_id":1,"timestamp":"2021-02-05T19:14:42.5+01:00",
 		"headers":[{"name":"h","value":"eA=="}],"key":{"type":"STRING","data":"k"},"value":{"type":"JSON","data":[1]}}`,
-		`{"error_code":200,"cluster_id":"c","topic_name":"t","partition_id":1,"offset":6,`+
+		`{"error_code":200,"cluster_id":"c","topic_name":"t","partition_id":1,"offset":7,`+
 			`"timestamp":"2021-02-05T18:14:42.5Z","key":{"type":"STRING","size":1},"value":{"type":"JSON","size":3}}`)
-	c.expect(200, raw+"6", "", `"timestamp":1612548882500,"key":"k","value":"[1]","headers":[{"key":"h","value":"x"}]`)
+	c.expect(200, raw+"7", "", `"timestamp":1612548882500,"key":"k","value":"[1]","headers":[{"key":"h","value":"x"}]`)
 }
 
 func TestBadRequestsWriteNothing(t *testing.T) {
@@ -177,6 +178,15 @@ func TestStreamAnswersEachRecordAsItArrives(t *testing.T) {
 	send(`{"partition_id":9} {"partition_id":0}`)
 	expectLine(`40402`)
 	expectLine(`"offset":1`)
+	large := `{"partition_id":0,"value":{"type":"STRING","data":"` + strings.Repeat("x", 8*streamBufferBytes) + `"}}`
+	send(large + large + `{"partition_id":0}`)
+	expectLine(`"offset":2`)
+	expectLine(`"offset":3`)
+	expectLine(`"offset":4`)
+	poll.Until(t, "the idle stream has freed its memory", func() bool {
+		_, bytes := c.proxy.limits.usage()
+		return bytes < streamBufferBytes
+	})
 	send(`{"value":{"type":"STRING","data":"` + strings.Repeat("x", 2*bodyBytesMax+1024))
 	poll.Until(t, "the oversized record has ended the stream", func() bool { return !lines.Scan() })
 

@@ -84,7 +84,7 @@ func v2Format(media string) (string, error) {
 
 // produceV2 writes nothing unless it can convert all records.
 func (rq *request) produceV2() error {
-	if err := rq.authorizeWrite(); err != nil {
+	if err := rq.beginProduce(); err != nil {
 		return err
 	}
 	format, err := v2Format(rq.contentType())

@@ -63,7 +63,7 @@ func (rq *request) produceV3() error {
 	if cluster := rq.r.PathValue("cluster"); cluster != rq.proxy.opt.ClusterID {
 		return errorf(http.StatusNotFound, "the ID of this cluster is %s, not %.60q", rq.proxy.opt.ClusterID, cluster)
 	}
-	if err := rq.authorizeWrite(); err != nil {
+	if err := rq.beginProduce(); err != nil {
 		return err
 	}
 	if err := rq.requireJSON(); err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/proto/tlsconfig"
 )
 
 type testDelivery struct {
@@ -67,6 +68,31 @@ func TestLocksOutliveTheNodeThatReceived(t *testing.T) {
 	c.expect(422, acknowledgeQ, acknowledgements("accept", testDelivery{Receipt: "x"}))
 	c.expect(400, "POST /queues/q/receive", `{"max_records":5}`)
 	c.expect(404, "POST /queues/missing/receive", "", "moldau queue create")
+}
+
+func TestAFinishedRecordHasNoLock(t *testing.T) {
+	c := startCluster(t, 1)
+	c.createQueue(admin.QueueSpec{Name: "q", Partitions: 1, Backoff: new(time.Millisecond)})
+	c.produce("q", 0, "a", "b")
+	stale := c.expectDelivery("a", 1)
+	c.expectDelivery("b", 1)
+	c.expect(200, acknowledgeQ, acknowledgements("release", stale))
+	c.expect(200, acknowledgeQ, acknowledgements("accept", c.expectDelivery("a", 2)))
+	for _, action := range []string{"renew", "release", "reject", "accept"} {
+		c.expect(409, acknowledgeQ, acknowledgements(action, stale))
+	}
+}
+
+func TestLackOfMemorySpendsNoDelivery(t *testing.T) {
+	c := startCluster(t, 1)
+	c.createQueue(admin.QueueSpec{Name: "q", Partitions: 1})
+	value := strings.Repeat("x", 2*receiveBytes)
+	c.produce("q", 0, value)
+	other := &request{proxy: c.proxy, login: login{user: tlsconfig.Anonymous}}
+	must(t, other.reserve(memoryMax))
+	c.expect(503, "POST /queues/q/receive?wait_ms=0", "", "memory")
+	must(t, other.reserve(memoryMax-receiveBytes))
+	c.expectDelivery(value, 1)
 }
 
 func TestOneEndedLockDoesNotFailTheOthers(t *testing.T) {

@@ -1,6 +1,7 @@
 package restproxy
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"net/http"
@@ -172,7 +173,7 @@ func (r *reader) stream() error {
 		if r.rq.send(append(event, "\n\n"...)) != nil || time.Now().After(end) {
 			return nil
 		}
-		_ = r.rq.reserve(0) // freeing memory cannot fail
+		r.rq.freeMemory()
 		if err = r.authorize(); err == nil {
 			body, err = r.next(keepAliveInterval)
 		}
@@ -277,23 +278,41 @@ func (r *reader) collect(ctx context.Context, s source, p *kmsg.FetchResponseTop
 	if p.ErrorCode != 0 || len(p.RecordBatches) == 0 {
 		return s.failure(p.ErrorCode)
 	}
-	return r.rq.compute(ctx, func() error {
-		var formatErr error
-		next, err := r.rq.client.admin.VisitFetched(ctx, p, offset, func(record admin.Record) bool {
-			if r.page.count == r.recordsMax || len(r.page.text) >= pageBytesMax {
-				return false
-			}
-			var text []byte
-			if text, formatErr = formatRecord(ctx, r.decoder, r.name, record); formatErr != nil {
-				return false
-			}
-			r.page.add(text)
-			return true
+	for {
+		isPaused := false
+		err := r.rq.compute(ctx, func() (err error) {
+			isPaused, err = r.fill(ctx, p)
+			return err
 		})
-		r.position[s.partition] = next
-		if formatErr != nil {
-			return formatErr
+		if err != nil || !isPaused {
+			return err
 		}
-		return err
-	})
+		if err := r.rq.reserve(len(r.page.text)); err != nil {
+			return err
+		}
+	}
+}
+
+// fill adds records to the page for one turn, and reports whether it needs another.
+func (r *reader) fill(ctx context.Context, p *kmsg.FetchResponseTopicPartition) (isPaused bool, err error) {
+	var t turn
+	var formatErr error
+	visit := func(record admin.Record) bool {
+		if r.page.count == r.recordsMax || len(r.page.text) >= pageBytesMax {
+			return false
+		}
+		isPaused = t.isOver()
+		if isPaused {
+			return false
+		}
+		var text []byte
+		text, formatErr = formatRecord(ctx, r.decoder, r.name, record)
+		if formatErr != nil {
+			return false
+		}
+		r.page.add(text)
+		return true
+	}
+	r.position[p.Partition], err = r.rq.client.admin.VisitFetched(ctx, p, r.position[p.Partition], visit)
+	return isPaused, cmp.Or(formatErr, err)
 }

@@ -6,7 +6,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
+	"net/url"
 	"strings"
 	"testing"
 	"time"
@@ -89,6 +91,35 @@ func TestPositionOfADeletedTopicIsRejected(t *testing.T) {
 	must(t, err)
 	c.expect(200, "POST /topics/t", `{"records":[{"value":1},{"value":2}]}`)
 	c.expect(409, "GET /topics/t/records?position="+old.Position, "", "created again")
+	page := fmt.Sprintf(`{"position":%q,"offsets":[{"topic":"t","partition":0,"offset":1}]}`, old.Position)
+	c.expect(409, "POST /groups/g/offsets", page, "created again")
+	c.expect(200, "GET /groups/g/offsets", "", `"offsets":[]`)
+}
+
+func TestAnyPageCanBeCommitted(t *testing.T) {
+	c := startCluster(t, 1)
+	c.produce("t", 0, `{"a":1,"a":2}`, `["\ud800"]`, strings.Repeat("\n", bodyBytesMax/2))
+	page := c.expect(200, "GET /topics/t/records", "", `{"a":1,"a":2}`, `["\ud800"]`, `"offset":2`)
+	c.expect(200, "POST /groups/g/offsets", page, `"offset":3`)
+	c.expect(400, "POST /groups/g/offsets",
+		`{"records":[],"offsets":[{"topic":"t","partition":0,"offset":1,"offset":2}]}`)
+}
+
+func TestPositionOfManyPartitionsFitsInAHeader(t *testing.T) {
+	want := position{}
+	for partition := range int32(5000) {
+		want[partition] = 1e12 + int64(partition%7)*1e6
+	}
+	text, _, _ := strings.Cut(want.format("tag"), "@")
+	got, err := parsePosition(text)
+	if size := len(url.QueryEscape(text)); err != nil || !maps.Equal(got, want) || size > 30<<10 {
+		t.Errorf("%d bytes are read as %d partitions, with the error %v", size, len(got), err)
+	}
+	for _, damaged := range []string{"~", "~AQ", "~gA", "~!"} {
+		if p, err := parsePosition(damaged); err == nil {
+			t.Errorf("%s is read as %v", damaged, p)
+		}
+	}
 }
 
 func TestReadPassesAbortedUndecodableAndHugeRecords(t *testing.T) {

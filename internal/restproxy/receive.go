@@ -23,6 +23,8 @@ const (
 	receiveRecordsMax = 500
 	// receiveWaitMin gives a leader time to load the state of a queue that has been idle.
 	receiveWaitMin = 250 * time.Millisecond
+	// receiveBytes is reserved before a request locks records. Long polls hold it, so it is less than a page.
+	receiveBytes = 256 << 10
 	// queueAgeMax is how long a client remembers the topics of a queue.
 	queueAgeMax = 5 * time.Second
 	// recordLimitMode makes a ShareFetch lock no more records than it asks for (KIP-1206).
@@ -110,8 +112,9 @@ func (rq *request) receive() error {
 	if err := pollLeaders(ctx, r, wait); err != nil {
 		return err
 	}
-	rq.proxy.limits.remove(rq) // ending the request now would spend a delivery of its records
-	return r.deliver(rq.ctx)
+	// Ending the request now would spend a delivery of its records, so only its connection can do that.
+	rq.proxy.limits.remove(rq)
+	return r.deliver(rq.r.Context())
 }
 
 // sources implements poller.
@@ -142,6 +145,10 @@ func (r *receiver) sources(ctx context.Context) (sources []source, err error) {
 
 // fetch implements poller. If ctx ends during the wait, the connection closes and the leader locks nothing.
 func (r *receiver) fetch(ctx context.Context, leader int32, sources []source, wait time.Duration) (bool, error) {
+	r.rq.freeMemory() // so that each fetch checks the limit
+	if err := r.rq.reserve(receiveBytes); err != nil {
+		return false, err
+	}
 	req := kmsg.NewPtrShareFetchRequest()
 	req.GroupID = &r.queue
 	req.MemberID = r.member.id()
@@ -240,7 +247,7 @@ func (r *receiver) deliver(ctx context.Context) error {
 	for {
 		err := r.rq.compute(ctx, func() error { return r.fill(ctx, &p) })
 		if err == nil {
-			err = r.rq.reserve(len(p.text))
+			err = r.rq.proxy.limits.reserve(r.rq, len(p.text), memoryMax+deliveryMemory)
 		}
 		if err != nil && !hasBegun {
 			return err
@@ -268,12 +275,13 @@ func (r *receiver) deliver(ctx context.Context) error {
 	return nil
 }
 
-// fill moves records from r.locked to the page until that is full.
+// fill moves records from r.locked to the page until that is full or the turn is over.
 func (r *receiver) fill(ctx context.Context, p *page) error {
-	for len(r.locked) > 0 && len(p.text) < pageBytesMax {
+	var t turn
+	for len(r.locked) > 0 {
 		l := &r.locked[0]
 		fetched := &kmsg.FetchResponseTopicPartition{Partition: l.partition, RecordBatches: l.batches}
-		isFull := false
+		isPaused := false
 		var err error
 		l.next, err = r.rq.client.admin.VisitFetched(ctx, fetched, l.next, func(record admin.Record) bool {
 			offset := int64(record.Offset)
@@ -283,18 +291,19 @@ func (r *receiver) fill(ctx context.Context, p *page) error {
 			if i < 0 || offset < l.ranges[i].FirstOffset {
 				return i >= 0
 			}
-			isFull = len(p.text) >= pageBytesMax
-			if !isFull {
+			isPaused = len(p.text) >= pageBytesMax || t.isOver()
+			if !isPaused {
 				p.add(r.formatDelivery(ctx, l.topic, record, l.ranges[i].DeliveryCount))
 			}
-			return !isFull
+			return !isPaused
 		})
 		if err != nil {
 			return fmt.Errorf("read %v: %w", l.source, err)
 		}
-		if !isFull {
-			r.locked = r.locked[1:]
+		if isPaused {
+			return nil
 		}
+		r.locked = r.locked[1:]
 	}
 	return nil
 }

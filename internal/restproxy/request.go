@@ -31,6 +31,8 @@ const (
 	operationTimeout = 20 * time.Second
 	// transferTimeout limits the time to receive a body, and to send one part of a response.
 	transferTimeout = 30 * time.Second
+	// turnDuration is how long a request converts records before it lets others have the CPU.
+	turnDuration = 10 * time.Millisecond
 )
 
 // request is one HTTP request, with the resources that it holds.
@@ -41,6 +43,9 @@ type request struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 	login
+
+	// isAvroReadable means that Avro data to produce has the form that a read returns.
+	isAvroReadable bool
 
 	client   *client // nil unless borrowed
 	reserved int     // bytes of memory
@@ -119,7 +124,29 @@ func (rq *request) compute(ctx context.Context, work func() error) error {
 	return work()
 }
 
-func (rq *request) reserve(bytes int) error { return rq.proxy.limits.reserve(rq, bytes) }
+// turn measures the work on records within compute. Their size says little about it, because a schema can
+// expand a few bytes to a megabyte.
+type turn struct{ start time.Time }
+
+// isOver is called before each record. The first call starts the turn, so each turn makes progress.
+func (t *turn) isOver() bool {
+	if t.start.IsZero() {
+		t.start = time.Now()
+		return false
+	}
+	return time.Since(t.start) > turnDuration
+}
+
+// withoutCPU is for use within compute. It lets other requests have the CPU before it returns.
+func (rq *request) withoutCPU(ctx context.Context, wait func()) {
+	rq.proxy.cpu.Release()
+	defer func() { _ = rq.proxy.cpu.Acquire(context.WithoutCancel(ctx), rq.user) }() // only ctx can fail it
+	wait()
+}
+
+func (rq *request) reserve(bytes int) error { return rq.proxy.limits.reserve(rq, bytes, memoryMax) }
+
+func (rq *request) freeMemory() { _ = rq.reserve(0) } // only growth can fail
 
 func (rq *request) authorize(op access.Operation, resource access.Resource, name string) error {
 	if rq.proxy.opt.Authorize(rq.r, op, resource, name, false /* quiet */) {
@@ -157,17 +184,26 @@ func (rq *request) decodeBody(v any) error {
 	return rq.compute(rq.ctx, func() error { return unmarshal(body, v) })
 }
 
-// readBody reserves memory as the body arrives, so that a Content-Length alone takes little.
+// readBody also reserves the memory for converting the body.
 func (rq *request) readBody() ([]byte, error) {
+	body, err := rq.readBodyUpTo(bodyBytesMax)
+	if err != nil {
+		return nil, err
+	}
+	return body, rq.reserve(bodyCopies * len(body))
+}
+
+// readBodyUpTo reserves memory as the body arrives, so that a Content-Length alone takes little.
+func (rq *request) readBodyUpTo(bytesMax int) ([]byte, error) {
 	const firstBytes, growth = 64 << 10, 8
-	tooLarge := errorf(codeTooLarge, "the body exceeds %d bytes; send fewer records at a time", bodyBytesMax)
+	tooLarge := errorf(codeTooLarge, "the body exceeds %d bytes; send fewer records at a time", bytesMax)
 	if encoding := rq.r.Header.Get("Content-Encoding"); encoding != "" && encoding != "identity" {
 		return nil, errorf(http.StatusUnsupportedMediaType, "the Content-Encoding %.40q is not supported", encoding)
 	}
-	if rq.r.ContentLength > bodyBytesMax {
+	if rq.r.ContentLength > int64(bytesMax) {
 		return nil, tooLarge
 	}
-	capacityMax := bodyBytesMax + 1 // the last read finds the end
+	capacityMax := bytesMax + 1 // the last read finds the end
 	if rq.r.ContentLength >= 0 {
 		capacityMax = int(rq.r.ContentLength) + 1
 	}
@@ -183,10 +219,10 @@ func (rq *request) readBody() ([]byte, error) {
 		n, err := rq.r.Body.Read(body[len(body):cap(body)])
 		body = body[:len(body)+n]
 		switch {
-		case len(body) > bodyBytesMax:
+		case len(body) > bytesMax:
 			return nil, tooLarge
 		case errors.Is(err, io.EOF):
-			return body, rq.reserve(bodyCopies * len(body))
+			return body, nil
 		case err != nil:
 			return nil, badRequest("cannot read the body: %v", err)
 		}

@@ -103,11 +103,11 @@ func (s decodingSchemas) ToJSON(ctx context.Context, c serde.Context, b []byte) 
 	if s.loaded[id] {
 		return s.Schemas.ToJSON(ctx, c, b)
 	}
-	s.rq.proxy.cpu.Release()
-	defer func() { _ = s.rq.proxy.cpu.Acquire(context.WithoutCancel(ctx), s.rq.user) }() // only ctx can fail it
-	err = s.rq.withRegistry(ctx, func() (err error) {
-		t, err = s.Schemas.ToJSON(ctx, c, b)
-		return err
+	s.rq.withoutCPU(ctx, func() {
+		err = s.rq.withRegistry(ctx, func() (err error) {
+			t, err = s.Schemas.ToJSON(ctx, c, b)
+			return err
+		})
 	})
 	s.loaded[id] = t.Type != ""
 	return t, err
@@ -188,7 +188,7 @@ func (p *producer) resolveSchema(ctx context.Context, c formatChoice) (f resolve
 		return f, errorf(codeUnknownSchema, "this node has no schema registry; "+
 			"choose a format without a schema, or set moldau.schema.registry.listener")
 	}
-	selector := registry.Selector{Version: c.version, AvroJSON: true}
+	selector := registry.Selector{Version: c.version, AvroJSON: !p.rq.isAvroReadable}
 	if c.hasID {
 		selector.ID = strconv.Itoa(c.id)
 	} else if selector.Subject, err = c.subjectIn(p.topic.name); err != nil {

@@ -91,6 +91,9 @@ func (b *Broker) serveBoundAPI(ln net.Listener, address string, route httpserver
 		Prelogin: b.prelogin,
 		TLS:      b.httpTLS(),
 		Default:  route,
+		// The position of a reader grows with the partitions of its topic. A client that has not logged
+		// in can buffer as much in a TLS handshake.
+		HeaderBytesMax: 32 << 10,
 	})
 	b.onStop(server.Close)
 }

@@ -12,6 +12,7 @@
 package httpserver
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -42,6 +43,8 @@ type Options struct {
 	TLS func() TLSContext
 	// Default serves the paths that no mounted route matches.
 	Default Route
+	// HeaderBytesMax limits the URL and the headers of a request. Zero selects 16 KiB.
+	HeaderBytesMax int
 }
 
 // TLSContext is one version of the listener's key store and trust store.
@@ -89,7 +92,7 @@ func Start(ln net.Listener, opt Options) *Server {
 		ReadTimeout:    defaultReadTimeout,
 		WriteTimeout:   defaultWriteTimeout,
 		IdleTimeout:    idleTimeout,
-		MaxHeaderBytes: headerBytesMax,
+		MaxHeaderBytes: cmp.Or(opt.HeaderBytesMax, headerBytesMax),
 	}
 	var tlsConfig func() *tls.Config
 	if opt.TLS != nil {
