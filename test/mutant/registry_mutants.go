@@ -26,8 +26,8 @@ var registryMutants = []mutant{
 	{
 		name:    "registry-ids-of-silent-voter",
 		bug:     "a new controller gives out schema IDs that only a silent voter knows",
-		oldText: "idGap = controller.SchemaIDGap(md.random())",
-		newText: "idGap = 0",
+		oldText: "idGap += controller.SchemaIDGap(md.random())",
+		newText: "idGap += 0",
 		tests:   []string{"TestSchemaIDsAfterARollbackOfAVoter"},
 	},
 	{

@@ -54,7 +54,7 @@ func skipLostHistory(im *metadata.Image, sender *metadata.Broker, encoded []byte
 		recs = append(recs, &schema.ProducerIDs{Broker: sender.ID, Epoch: sender.Epoch, Next: h.NextProducerID})
 	}
 	if h.SkipSchemaIDs {
-		recs = append(recs, im.SkipSchemaIDs(metadata.LostSchemaIDs))
+		recs = append(recs, im.SkipLostSchemaIDs())
 	}
 	for _, used := range h.Epochs {
 		t := im.TopicByID(used.Topic)

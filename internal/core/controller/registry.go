@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"math"
 	"slices"
 	"time"
 
@@ -29,7 +30,7 @@ func ChangeRegistry(
 	}
 	result, recs := registry.Decide(im, c, now)
 	if idGap > 0 && AssignsSchemaID(c, recs) {
-		skip := []schema.Record{im.SkipSchemaIDs(idGap)}
+		skip := im.SkipSchemaIDs(idGap)
 		skipped, _ := im.Apply(im.Offset(), im.Epoch(), skip)
 		result, recs = registry.Decide(skipped, c, now)
 		if result.Error == nil {
@@ -55,6 +56,23 @@ func AssignsSchemaID(c *registry.Command, recs []schema.Record) bool {
 func SchemaIDGap(random uint64) int64 {
 	const gapMin, gapMax = 1_000, 10_000
 	return gapMin + int64(random%(gapMax-gapMin))
+}
+
+// LostSchemaIDGap returns how many IDs to skip before the first one after a loss of metadata, and 0 at
+// other times. A cluster can go back to the same state repeatedly, as when one backup is restored twice,
+// and nothing records which IDs the other histories have used. The gap is therefore random and wide. It is
+// a fraction of the remaining IDs, so that these last for about a hundred losses.
+func LostSchemaIDGap(im *metadata.Image, random uint64) int64 {
+	if !im.HasLostSchemaIDs() {
+		return 0
+	}
+	var highest int64
+	for _, context := range im.Registry().Contexts() {
+		highest = max(highest, im.NextSchemaID(context))
+	}
+	const fraction, widthMin = 16, 1_000_000
+	width := max((math.MaxInt32-highest)/fraction, widthMin)
+	return 1 + int64(random%uint64(width))
 }
 
 // CheckRegistryLevel returns an error while a node cannot read the records of the schema registry.

@@ -89,7 +89,6 @@ const (
 	offsetStride      = 1 << 32 // broker epochs are offsets of the metadata log
 	leaderEpochStride = 1 << 18
 	producerIDStride  = 1 << 40
-	schemaIDStride    = 2 * metadata.LostSchemaIDs
 )
 
 // Start returns the end of the recovered metadata log before its first new entry.
@@ -124,7 +123,7 @@ func (r *Recovery) Records(s *Survivor, founder ident.DirectoryID) iter.Seq[sche
 	epochs := ident.LeaderEpoch(r.skip(leaderEpochStride, founder))
 	next := s.Image.NextProducerID() + ident.ProducerID(r.skip(producerIDStride, founder))
 	changes := []schema.Record{&schema.ProducerIDs{Broker: ident.NoBroker, Epoch: -1, Next: next}}
-	changes = append(changes, s.Image.SkipSchemaIDs(r.skip(schemaIDStride, founder)))
+	changes = append(changes, s.Image.SkipLostSchemaIDs())
 	changes = append(changes, SetSeat(s.Image, s.ID, Unrecorded)...)
 	for _, v := range r.FormerVoters {
 		changes = append(changes, SetSeat(s.Image, v.ID, Reserved)...)

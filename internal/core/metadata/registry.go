@@ -267,23 +267,44 @@ func (im *Image) SetNextSchemaID(context string, next int64) schema.Record {
 	return &schema.RegistryContext{Context: context, Counter: next - im.skippedSchemaIDs()}
 }
 
-// skippedIDsKey is a config of RegistryResource. Earlier releases replicate a config without reading
-// it, so any cluster can skip IDs, whether or not it knows of a registry.
-const skippedIDsKey = "skipped.ids"
+// The configs of RegistryResource. Earlier releases replicate a config without reading it, so any
+// cluster can skip IDs, whether or not it knows of a registry.
+const (
+	skippedIDsKey = "skipped.ids"
+	// resumedIDsKey holds the value that skippedIDsKey had when the latest ID was given out.
+	resumedIDsKey = "skipped.ids.resumed"
+)
 
-// LostSchemaIDs is the number of schema IDs to skip when metadata may have been lost. It is several times
-// what a registry of the default size holds, and an ID has room for two thousand such losses.
-const LostSchemaIDs = 1_000_000
+// lostSchemaIDs is several times the number of IDs that a registry of the default size holds.
+const lostSchemaIDs = 1_000_000
 
-// SkipSchemaIDs returns the record that advances the next schema ID of every context by n. Records and
-// clients may still have the IDs from lost metadata, which must never get another meaning.
-func (im *Image) SkipSchemaIDs(n int64) schema.Record {
-	total := strconv.FormatInt(im.skippedSchemaIDs()+n, 10)
-	return &schema.Config{ResourceType: schema.RegistryResource, Name: skippedIDsKey, Value: &total}
+// SkipLostSchemaIDs returns the record that advances the next schema ID of every context after metadata
+// may have been lost. Records and clients may still have the IDs from that metadata, which must not get
+// another meaning. HasLostSchemaIDs is true after it.
+func (im *Image) SkipLostSchemaIDs() schema.Record {
+	return setRegistryCounter(skippedIDsKey, im.skippedSchemaIDs()+lostSchemaIDs)
 }
 
-func (im *Image) skippedSchemaIDs() int64 {
-	text := im.Config(Resource{Type: schema.RegistryResource})[skippedIDsKey]
+// HasLostSchemaIDs reports whether metadata may have been lost since the latest schema ID was given out.
+func (im *Image) HasLostSchemaIDs() bool {
+	return im.skippedSchemaIDs() != im.registryCounter(resumedIDsKey)
+}
+
+// SkipSchemaIDs returns the records that advance the next schema ID of every context by n, just before
+// one is given out. HasLostSchemaIDs is false after them.
+func (im *Image) SkipSchemaIDs(n int64) []schema.Record {
+	total := im.skippedSchemaIDs() + n
+	return []schema.Record{setRegistryCounter(skippedIDsKey, total), setRegistryCounter(resumedIDsKey, total)}
+}
+
+func (im *Image) skippedSchemaIDs() int64 { return im.registryCounter(skippedIDsKey) }
+
+func (im *Image) registryCounter(key string) int64 {
+	text := im.Config(Resource{Type: schema.RegistryResource})[key]
 	n, _ := strconv.ParseInt(text, 10, 64) // 0 if it is not set
 	return n
+}
+
+func setRegistryCounter(key string, n int64) schema.Record {
+	return &schema.Config{ResourceType: schema.RegistryResource, Name: key, Value: new(strconv.FormatInt(n, 10))}
 }

@@ -53,9 +53,9 @@ func (md *Metadata) ServeRegistry(req RegistryRequest, now time.Time, done func(
 	md.Change(func(head *metadata.Image) (recs []schema.Record) {
 		epoch := md.activeEpoch.load()
 		status := md.Quorum()
-		var idGap int64
+		idGap := controller.LostSchemaIDGap(head, md.random())
 		if epoch != md.schemaIDEpoch && status.Responding() < len(status.Voters) {
-			idGap = controller.SchemaIDGap(md.random())
+			idGap += controller.SchemaIDGap(md.random())
 		}
 		result, recs = controller.ChangeRegistry(head, req.Command, md.VoterVersions(), idGap, now)
 		if controller.AssignsSchemaID(req.Command, recs) {

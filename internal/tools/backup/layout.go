@@ -141,7 +141,7 @@ func (p Plan) rewrite(recs []schema.Record, s skip) (kept []schema.Record, hoste
 		kept = append(kept, rec)
 	}
 	im, _ := metadata.Empty().Apply(0 /* offset */, 0 /* epoch */, recs)
-	return append(kept, ids, im.SkipSchemaIDs(s.schemaIDs)), hosted
+	return append(kept, ids, im.SkipLostSchemaIDs()), hosted
 }
 
 // listsThrottledReplicas reports whether c throttles the replicas of a reassignment. A restore ends

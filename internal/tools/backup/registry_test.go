@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 
@@ -32,7 +33,7 @@ func (h *harness) registerSchema(b *broker.Broker, primitive string) int32 {
 
 func TestSchemasAreRestored(t *testing.T) {
 	if testing.Short() {
-		t.Skip("restores two brokers")
+		t.Skip("restores three brokers")
 	}
 	const withRegistry = config.RegistryListenerKey + "=127.0.0.1:0"
 	h := newHarness(t, withRegistry)
@@ -50,9 +51,16 @@ func TestSchemasAreRestored(t *testing.T) {
 		t.Errorf("the schema had the ID %d, and now has %d", during, id)
 	}
 	h.restore(unused.Manifest, "/unused", Layout{})
-	for _, b := range []*broker.Broker{restored, h.start("/unused", withRegistry)} {
-		if id := h.registerSchema(b, "string"); id <= lost {
+	h.restore(used.Manifest, "/again", Layout{})
+	var ids []int32
+	for _, b := range []*broker.Broker{restored, h.start("/again", withRegistry), h.start("/unused", withRegistry)} {
+		id := h.registerSchema(b, "string")
+		if id <= lost {
 			t.Errorf("a new schema has the ID %d, but IDs up to %d were used after the backup", id, lost)
 		}
+		ids = append(ids, id)
+	}
+	if slices.Max(ids)-slices.Min(ids) < 1000 { // by chance, once in billions of runs
+		t.Errorf("the restored clusters continue with the IDs %d", ids)
 	}
 }

@@ -28,14 +28,13 @@ import (
 type skip struct {
 	leaderEpochs ident.LeaderEpoch
 	producerIDs  ident.ProducerID
-	schemaIDs    int64
 }
 
 // leaderEpochsSkippedMin is the number of leader epochs that are skipped for a new backup.
 const leaderEpochsSkippedMin = 10_000
 
-// skipAt returns the skip for a restore at the given time. It grows by one leader epoch and one
-// schema ID per second, and one producer ID per millisecond, which is faster than a cluster uses them. A
+// skipAt returns the skip for a restore at the given time. It grows by one leader epoch per
+// second and one producer ID per millisecond, which is faster than a cluster uses them. A
 // second restore therefore also skips the values that the first restored cluster has issued.
 func (m *Manifest) skipAt(now time.Time) skip {
 	const ageMax = 10 * 365 * 24 * time.Hour // a wrong clock must not exhaust the leader epochs
@@ -43,7 +42,6 @@ func (m *Manifest) skipAt(now time.Time) skip {
 	return skip{
 		leaderEpochs: leaderEpochsSkippedMin + ident.LeaderEpoch(age/time.Second),
 		producerIDs:  ident.ProducerID(max(now.UnixMilli(), m.CreatedMs)),
-		schemaIDs:    metadata.LostSchemaIDs + int64(age/time.Second),
 	}
 }
 
