@@ -40,7 +40,7 @@ func compileExpression(text string) (*gojq.Code, error) {
 	}
 	query, err := gojq.Parse(text)
 	if e, ok := errors.AsType[*gojq.ParseError](err); ok {
-		return nil, fmt.Errorf("at %d: %w", e.Offset, err)
+		return nil, fmt.Errorf("at %d: %w%s", e.Offset, err, syntaxHint(text, e.Token))
 	}
 	if err != nil {
 		return nil, err
@@ -53,7 +53,25 @@ func compileExpression(text string) (*gojq.Code, error) {
 	}
 	return gojq.Compile(query,
 		gojq.WithFunction("_compare", 3, 3, compare),
+		gojq.WithFunction("_fromdate", 0, 0, fromDate),
 		gojq.WithFunction("_operand", 0, 0, operand))
+}
+
+// syntaxHint translates an unexpected token that comes from another language. It may return "".
+func syntaxHint(text, token string) string {
+	isAnyOf := func(tokens string) bool { return slices.Contains(strings.Fields(tokens), token) }
+	has := func(operator string) bool { return strings.Contains(text, operator) }
+	switch {
+	case isAnyOf("& AND OR") || (token == "|" && has("||")):
+		return `; join conditions with "and" and "or"`
+	case isAnyOf("' ` ‘ ’ “ ”"):
+		return `; a string has double quotes, as in .value.status == "PAID"`
+	case token == "!":
+		return `; negate a condition with (CONDITION | not)`
+	case isAnyOf("= >") && (has("===") || has("!==") || has("<>")):
+		return "; compare with == or !="
+	}
+	return ""
 }
 
 // checkRoot rejects a path that no record has, such as .total for .value.total. It would silently be null.
@@ -112,6 +130,9 @@ func tolerateErrors(q *gojq.Query) {
 }
 
 func restrictOperator(q *gojq.Query) error {
+	if err := checkConstantDate(q); err != nil {
+		return err
+	}
 	if err := restrict(q.Left, q.Right); err != nil {
 		return err
 	}
@@ -171,6 +192,10 @@ func restrictTerm(t *gojq.Term) error {
 }
 
 func restrictCall(f *gojq.Func) error {
+	if f.Name == "fromdate" && len(f.Args) == 0 {
+		f.Name = "_fromdate"
+		return nil
+	}
 	if slices.Contains(strings.Fields(functions), f.Name) {
 		return restrict(f.Args...)
 	}

@@ -57,9 +57,41 @@ func TestExpressions(t *testing.T) {
 	}
 }
 
+func TestTimesInExpressions(t *testing.T) {
+	for text, want := range map[string]string{
+		"2026-01-01T00:00:00Z":           "0",
+		"2026-01-01T00:00:00.000Z":       "0",
+		"2026-01-01T00:00:00.123Z":       "0.123",
+		"2026-01-01T00:00:00.123456789Z": "0.123456",
+		"2026-01-01T01:00:00.5+01:00":    "0.5",
+		"2026-01-01T01:00:00+0100":       "0",
+		"2026-01-01T00:00:00.250":        "0.25",
+		"2026-01-01":                     "0",
+		"soon":                           "",
+	} {
+		expression := "(.value.at | fromdate) == 176722560" + want
+		if want == "" {
+			expression = "(.value.at | fromdate) == null"
+		}
+		r := new(Decoder).Decode(t.Context(), &kgo.Record{Value: fmt.Appendf(nil, `{"at":%q}`, text)})
+		if !must(must(NewFilter(expression, "")).Match(t.Context(), r)) {
+			t.Errorf("%s does not pass %s", text, expression)
+		}
+	}
+}
+
 func TestRejectedExpressions(t *testing.T) {
 	for text, want := range map[string]string{
 		`.value.a ==`:                    "at 11",
+		`.key == 1 && .offset > 1`:       `with "and"`,
+		`.key == 1 || .offset > 1`:       `with "and"`,
+		`.key == 1 AND .offset > 1`:      `with "and"`,
+		`.key == 'PAID'`:                 "double quotes",
+		`.key == “PAID”`:                 "double quotes",
+		`!.value.paid`:                   "| not",
+		`.key === 1`:                     "== or !=",
+		`.key <> 1`:                      "== or !=",
+		`now > ("today" | fromdate)`:     "needs a time",
 		`.value.a = 1`:                   "compare with ==",
 		`value.a == 1`:                   "starts with a dot",
 		`.offset > 1 and .total > 1`:     "write .value.total",

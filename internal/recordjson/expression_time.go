@@ -1,0 +1,40 @@
+package recordjson
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/itchyny/gojq"
+)
+
+var errNotATime = errors.New(`fromdate needs a time such as "2026-01-01T15:04:05Z" or "2026-01-01"`)
+
+// fromDate replaces jq's fromdate, which rejects the times of Avro and Protobuf. It returns seconds
+// since 1970, to the microsecond. A time without a zone is taken as UTC.
+func fromDate(v any, _ []any) any {
+	text, _ := v.(string)
+	const local = "2006-01-02T15:04:05" // Parse accepts a fraction after the seconds
+	for _, layout := range []string{time.RFC3339, local + "Z0700", local, time.DateOnly} {
+		t, err := time.Parse(layout, text)
+		if err == nil {
+			return float64(t.UnixMicro()) / 1e6
+		}
+	}
+	return errNotATime
+}
+
+// checkConstantDate rejects "yesterday" | fromdate, which would silently be null for every record.
+func checkConstantDate(q *gojq.Query) error {
+	if q.Op != gojq.OpPipe || q.Left.Term == nil || q.Right.Term == nil {
+		return nil
+	}
+	text, function := q.Left.Term.Str, q.Right.Term.Func
+	if text == nil || !isConstant(q.Left) || function == nil || function.Name != "fromdate" {
+		return nil
+	}
+	if err, failed := fromDate(text.Str, nil).(error); failed {
+		return fmt.Errorf("%w, not %q", err, text.Str)
+	}
+	return nil
+}
