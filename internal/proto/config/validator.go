@@ -172,6 +172,8 @@ func enumeration(allowed []string, equal func(a, b string) bool) validator {
 	}}
 }
 
+const topicNameStrategy = "io.confluent.kafka.serializers.subject.TopicNameStrategy"
+
 // Validators for individual keys.
 var (
 	notEmpty = validator{"not empty", func(_ Type, value string) error {
@@ -189,6 +191,13 @@ var (
 	deadLetterTopic = validator{"not an internal topic", func(_ Type, value string) error {
 		if strings.HasPrefix(value, "__") {
 			return errors.New("must not start with two underscores")
+		}
+		return nil
+	}}
+	subjectNameStrategy = validator{"TopicNameStrategy", func(_ Type, value string) error {
+		if value != topicNameStrategy && value != "TopicNameStrategy" {
+			return errors.New("only TopicNameStrategy is supported; to validate against another subject, " +
+				"make TOPIC-key or TOPIC-value its alias")
 		}
 		return nil
 	}}
