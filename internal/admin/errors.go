@@ -171,7 +171,7 @@ func hintFor(code errcode.Code, message string) string {
 		(strings.Contains(message, "collide") || strings.Contains(message, "'.' and '_'")):
 		return "choose a name that differs from existing topics by more than '.' and '_'"
 	case code == errcode.InvalidRecord && strings.Contains(message, "schema"):
-		return SchemaRequiredHint
+		return "a topic with schema validation requires a schema of its subject; see: moldau schema list"
 	case code == errcode.InvalidRecord && strings.Contains(strings.ToLower(message), "key"):
 		return KeyRequiredHint
 	}
@@ -180,9 +180,6 @@ func hintFor(code errcode.Code, message string) string {
 
 // KeyRequiredHint is the hint for a record that was rejected because it has no key.
 const KeyRequiredHint = "compacted topics require a key; use --key or --key-separator"
-
-// SchemaRequiredHint is the hint for a record that was rejected because of its schema ID.
-const SchemaRequiredHint = "a topic with schema validation requires a schema of its subject; see: moldau schema list"
 
 func topicPrefix(topic string) string {
 	if topic == "" {

@@ -252,15 +252,7 @@ func (p *lineProducer) onDelivery(ctx context.Context, l line, r *kgo.Record, er
 		p.mu.failed++
 	}
 	if p.mu.err == nil {
-		err = admin.TranslateFor(err, p.topic)
-		var hinted *admin.Error
-		if errors.As(err, &hinted) && errors.Is(err, kerr.InvalidRecord) {
-			hinted.Hint = admin.SchemaRequiredHint // kgo does not expose the broker's error message
-			if r.Key == nil {
-				hinted.Hint = admin.KeyRequiredHint + "; or " + hinted.Hint
-			}
-		}
-		p.mu.err = withLocation(l.location(), err)
+		p.mu.err = withLocation(l.location(), admin.TranslateFor(err, p.topic))
 	}
 }
 

@@ -21,9 +21,10 @@ func newSchema(c *cli) *cobra.Command {
 		`  moldau schema register orders-value order.avsc
   moldau schema list
   moldau schema diff orders-value
+  moldau schema config orders-value --compatibility FULL
   moldau schema import http://old-registry:8081`,
 		newSchemaList(c), newSchemaShow(c), newSchemaDiff(c), newSchemaCheck(c), newSchemaRegister(c),
-		newSchemaDelete(c), newSchemaImport(c))
+		newSchemaConfig(c), newSchemaDelete(c), newSchemaImport(c))
 }
 
 // schemaRunner is the body of a command that needs the registry.
@@ -44,7 +45,7 @@ func (c *cli) withSchemaClient(run schemaRunner) func(*cobra.Command, []string) 
 		if err != nil {
 			return err
 		}
-		return run(cmd.Context(), cl, args)
+		return schemas.WithHint(run(cmd.Context(), cl, args))
 	}
 }
 

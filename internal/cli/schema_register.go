@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/admin/schemas"
 	"github.com/moldau/moldau/internal/proto/schemaformat"
 )
@@ -133,7 +134,8 @@ func newSchemaCheck(c *cli) *cobra.Command {
 		Use:   "check SUBJECT FILE",
 		Short: "Check whether a subject would accept a schema",
 		Long: `Check the schema in FILE, or in standard input for "-", against the subject's compatibility level
-without registering it. The exit code is 1 if it is invalid or incompatible.`,
+without registering it. The exit code is 1 if it is invalid or incompatible. A new subject
+accepts any valid schema, and the output then says that nothing was compared.`,
 		Example: `  moldau schema check orders-value order.avsc
   moldau schema check orders-value order.json --type json -o json`,
 		Args: argsBetween(2, 2),
@@ -147,7 +149,10 @@ without registering it. The exit code is 1 if it is invalid or incompatible.`,
 				return err
 			}
 			err = c.print(verdict, func(w io.Writer) {
-				if verdict.IsCompatible {
+				if verdict.NotCompared != "" {
+					fmt.Fprintf(w, "the schema is valid, but nothing was compared in subject %s: %s\n",
+						args[0], verdict.NotCompared)
+				} else if verdict.IsCompatible {
 					fmt.Fprintf(w, "subject %s would accept the schema\n", args[0])
 				}
 				for _, message := range verdict.Messages {
@@ -155,7 +160,8 @@ without registering it. The exit code is 1 if it is invalid or incompatible.`,
 				}
 			})
 			if !verdict.IsCompatible {
-				err = errors.Join(err, fmt.Errorf("subject %s would reject the schema", args[0]))
+				message := fmt.Sprintf("subject %s would reject the schema", args[0])
+				err = errors.Join(err, &admin.Error{Message: message, Hint: verdict.Hint()})
 			}
 			return err
 		}),

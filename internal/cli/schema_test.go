@@ -91,10 +91,76 @@ func TestSchemaCommands(t *testing.T) {
 
 	s.expect("", "delete a/b?c latest --permanent", exitOK, "permanently deleted 1 version of subject a/b?c: 2")
 	s.expect("", "delete a/b?c", exitOK, "soft-deleted 1 version of subject a/b?c: 1")
+	s.expect("", "delete a/b?c", exitFailed, "already soft-deleted", "add --permanent")
+	s.expect("", "delete a/b?c 1", exitFailed, "version 1 of", "add --permanent")
+	s.expect(second, "check a/b?c -", exitOK, "nothing was compared", "is new")
 	s.expect("", "list a --deleted", exitOK, "1 (deleted)")
 	s.expect("", "show --id 1", exitOK, "Order")
 	s.expect("", "delete a/b?c --permanent", exitOK)
 	s.expect("", "show --id 1", exitFailed, "not found")
+}
+
+func TestSchemaConfig(t *testing.T) {
+	s := newSchemaShell(t)
+	s.expect("", "config", exitOK, "BACKWARD", "STRICT", "READWRITE")
+	s.expect(`"int"`, "register a -", exitOK)
+	s.expect(`"string"`, "register a -", exitFailed, "moldau schema config")
+	s.expect(`"string"`, "check typo -", exitOK, "nothing was compared", "is new")
+	s.expect("", "config typo", exitOK, "no versions")
+	s.expect("", "config a --compatibility sideways", exitUsage, "FULL_TRANSITIVE")
+	s.expect("", "config a --compatibility none --mode readonly", exitOK, "NONE", "READONLY")
+	s.expect(`"string"`, "check a - -o json", exitOK, `"not_compared": "the compatibility level is NONE"`)
+	s.expect(`"string"`, "register a -", exitFailed, "--mode READWRITE")
+	s.expect("", "config a --policy lenient --mode readwrite", exitOK, "NONE", "LENIENT", "READWRITE")
+	s.expect(`"string"`, "register a -", exitOK, "version 2")
+	s.expect("", "config a --mode import", exitFailed, "add --force")
+	s.expect("", "config a --mode import --force", exitOK, "IMPORT")
+	s.expect("", "config --compatibility FULL -o json", exitOK, `"compatibility": "FULL"`)
+	s.expect("", "config a --reset --mode readonly", exitUsage)
+	for range 2 {
+		s.expect("", "config a --reset", exitOK, "FULL", "STRICT", "READWRITE")
+	}
+	s.expect("", "config :.staging: --compatibility forward", exitOK)
+	s.expect("", "config :.staging:a", exitOK, "FORWARD")
+	s.expect("", "config b --alias a", exitOK, "alias")
+	s.expect("", "show b", exitOK, "string")
+	s.expect("", "config b --alias=", exitOK, "no versions")
+}
+
+func TestInvalidSchemaFiles(t *testing.T) {
+	s := newSchemaShell(t)
+	const order = `syntax = "proto3"; import "acme/money.proto"; message Order { acme.Money total = 1; }`
+	const repeated = `syntax = "proto3"; message M { int32 a = 1; int32 b = 1; }`
+	for _, command := range []string{"register", "check"} {
+		s.expect(order, command+" a -", exitFailed, `the import "acme/money.proto"`, "--reference")
+		s.expect(avroRecord("Order", `{"name":"m","type":"Money"}`), command+" a -", exitFailed, "--reference")
+		s.expect(`{"$ref":"money.json"}`, command+" a - --type json", exitFailed, "money.json", "--reference")
+		s.expect(repeated, command+" a -", exitFailed, "same tag")
+	}
+}
+
+func TestProduceToValidatedTopics(t *testing.T) {
+	s := newSchemaShell(t)
+	const strategy = "confluent.value.subject.name.strategy=io.confluent.kafka.serializers.subject."
+	s.mustRun("", "topic", "create", "values", "-p", "1", "-c", "confluent.value.schema.validation=true",
+		"-c", strategy+"TopicNameStrategy")
+	s.mustRun("", "topic", "create", "keys", "-p", "1", "-c", "confluent.key.schema.validation=true",
+		"-c", "confluent.key.subject.name.strategy=TopicNameStrategy")
+	s.mustRun("", "topic", "create", "compacted", "-p", "1", "-c", "cleanup.policy=compact")
+	for _, c := range []struct{ args, want, unwanted string }{
+		{"produce values", "--value-schema", "compacted topics"},
+		{"produce keys --key k", "--key-schema", "--value-schema"},
+		{"produce compacted", "require a key", "schema"},
+		{"topic create other -c " + strategy + "RecordNameStrategy", "only TopicNameStrategy", "unknown"},
+	} {
+		r := s.run("hi\n", strings.Fields(c.args)...)
+		if r.code == exitOK || !strings.Contains(r.stderr, c.want) || strings.Contains(r.stderr, c.unwanted) {
+			t.Errorf("%s: exit code %d, want %q and not %q in\n%s", c.args, r.code, c.want, c.unwanted, r.stderr)
+		}
+	}
+	s.expect(avroRecord("Order", `{"name":"id","type":"long"},{"name":"total","type":"double"}`),
+		"register values-value -", exitOK)
+	s.mustRun(`{"id":7,"total":270.07}`, "produce", "values", "--value-schema", "latest")
 }
 
 func TestSchemaImportFromURL(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/sr"
 
+	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/proto/schemaformat"
 )
 
@@ -101,6 +102,8 @@ const (
 	codeSubjectNotFound    = 40401
 	codeSubjectSoftDeleted = 40404
 	codeVersionSoftDeleted = 40406
+	codeInvalidSchema      = 42201
+	codeNotPermitted       = 42205
 )
 
 // getAll reads a list page by page, because a registry may cut it off without saying so. It ends at
@@ -162,13 +165,29 @@ func (c *Client) VersionByID(ctx context.Context, id int32) (Version, error) {
 type Verdict struct {
 	IsCompatible bool     `json:"is_compatible"`
 	Messages     []string `json:"messages"`
+	// NotCompared says why a compatible schema was compared with no version. It is empty otherwise.
+	NotCompared string `json:"not_compared,omitempty"`
 }
 
 // Check applies the subject's compatibility level to a schema, as registering it would.
 func (c *Client) Check(ctx context.Context, subject string, s Schema, normalize bool) (v Verdict, err error) {
 	path := fmt.Sprintf("/compatibility%s?verbose=true&normalize=%t", versionsPath(subject), normalize)
 	err = c.do(ctx, http.MethodPost, path, s, &v)
+	if err == nil && v.IsCompatible {
+		v.NotCompared = c.whyNotCompared(ctx, subject)
+	}
 	return v, err
+}
+
+// whyNotCompared ignores errors, because a user who may check a schema need not be allowed to read more.
+func (c *Client) whyNotCompared(ctx context.Context, subject string) string {
+	if c.IsNew(ctx, subject) {
+		return "the subject is new"
+	}
+	if settings, err := c.Settings(ctx, subject); err == nil && settings.Level == "NONE" {
+		return "the compatibility level is NONE"
+	}
+	return ""
 }
 
 // Register adds a schema to a subject unless it is there, and returns its version.
@@ -195,6 +214,13 @@ func (c *Client) Delete(ctx context.Context, subject string, number int32, perma
 	}
 	err := c.do(ctx, http.MethodDelete, path, nil, into)
 	wasDeleted := hasCode(err, codeSubjectSoftDeleted) || hasCode(err, codeVersionSoftDeleted)
+	if wasDeleted && !permanent {
+		return nil, &admin.Error{
+			Message: describeDeleted(subject, number) + " is already soft-deleted",
+			Hint:    "to delete it for good, add --permanent",
+			Err:     err,
+		}
+	}
 	if !permanent || (err != nil && !wasDeleted) {
 		return numbers, err
 	}
@@ -203,4 +229,11 @@ func (c *Client) Delete(ctx context.Context, subject string, number int32, perma
 	}
 	err = c.do(ctx, http.MethodDelete, path+"?permanent=true", nil, into)
 	return numbers, err
+}
+
+func describeDeleted(subject string, number int32) string {
+	if number > 0 {
+		return fmt.Sprintf("version %d of subject %q", number, subject)
+	}
+	return fmt.Sprintf("subject %q", subject)
 }

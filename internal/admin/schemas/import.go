@@ -198,14 +198,14 @@ func (im *importer) record(item string, err error) error {
 // inImportMode restores the mode only if run succeeds. Until then, the source has IDs that the
 // registry would give to other schemas.
 func (im *importer) inImportMode(ctx context.Context, run func() error) error {
-	const resume = `PUT /mode with {"mode":"READWRITE"}`
+	const resume = "moldau schema config --mode READWRITE"
 	previous := im.target.modes[""]
 	if err := im.write(ctx, http.MethodPut, "/mode?force=true", modeBody{importMode}); err != nil {
 		return fmt.Errorf("switch the registry to IMPORT mode: %w", err)
 	}
 	err := run()
 	if err == nil && previous == importMode {
-		im.warnf("the registry was in IMPORT mode and still is; to let it accept new schemas, send %s", resume)
+		im.warnf("the registry was in IMPORT mode and still is; to let it accept new schemas, run: %s", resume)
 		return nil
 	}
 	if err == nil {
@@ -213,7 +213,7 @@ func (im *importer) inImportMode(ctx context.Context, run func() error) error {
 	}
 	if err != nil {
 		hint := "the registry stays in IMPORT mode and accepts no new schemas; repeat the import, " +
-			"and then send " + resume
+			"and then run: " + resume
 		return &admin.Error{Message: err.Error(), Hint: hint, Err: err}
 	}
 	return nil

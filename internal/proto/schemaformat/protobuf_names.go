@@ -247,9 +247,21 @@ func (l *protoLoader) resolveType(scope string, name *string, user string) {
 	}
 	isFound := l.resolve(scope, name, func(kind symbolKind) bool { return kind != extensionSymbol })
 	if !isFound && l.validate && l.err == nil {
-		l.fail(fmt.Errorf("%.600s: unknown type %.200q: define it, or import it and add a reference for that import",
-			qualify(scope, user), *name))
+		l.fail(fmt.Errorf("%.600s: unknown type %.200q: %s", qualify(scope, user), *name, l.remedyForUnknownType()))
 	}
+}
+
+func (l *protoLoader) remedyForUnknownType() string {
+	var missing []string
+	for _, path := range l.file.descriptor.GetDependency() {
+		if l.schema.files[path] == nil {
+			missing = append(missing, fmt.Sprintf("%.200q", path))
+		}
+	}
+	if len(missing) == 0 {
+		return "define it, or import it and add a reference for that import"
+	}
+	return fmt.Sprintf("add a reference for the import %.1000s", strings.Join(missing, " or "))
 }
 
 func (l *protoLoader) resolveOptions(scope string, options protoOptions) {

@@ -1,0 +1,56 @@
+package schemas
+
+import (
+	"errors"
+	"net/http"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/sr"
+
+	"github.com/moldau/moldau/internal/admin"
+)
+
+// forceRemedy ends the rejection of the mode IMPORT, in the terms of the REST API.
+const forceRemedy = "; add force=true to do so"
+
+// WithHint adds the remedy on the command line to a rejection by the registry. It returns other
+// errors, and those that have a hint, unchanged.
+func WithHint(err error) error {
+	rejection, isRejection := errors.AsType[*sr.ResponseError](err)
+	_, hasHint := errors.AsType[*admin.Error](err)
+	if !isRejection || hasHint {
+		return err
+	}
+	hinted := &admin.Error{Message: err.Error(), Err: err}
+	switch {
+	case rejection.StatusCode == http.StatusConflict:
+		hinted.Hint = incompatibleHint
+	case rejection.ErrorCode == codeInvalidSchema:
+		hinted.Hint = referenceHint(rejection.Message)
+	case strings.HasSuffix(rejection.Message, forceRemedy):
+		hinted.Message = strings.TrimSuffix(hinted.Message, forceRemedy)
+		hinted.Hint = "to do so anyway, add --force"
+	case rejection.ErrorCode == codeNotPermitted && strings.Contains(rejection.Message, " mode"):
+		hinted.Hint = "show or change the mode with: moldau schema config [SUBJECT] [--mode READWRITE]"
+	}
+	return hinted
+}
+
+// Hint returns the remedy for a negative verdict.
+func (v Verdict) Hint() string {
+	if hint := referenceHint(strings.Join(v.Messages, " ")); hint != "" {
+		return hint
+	}
+	return incompatibleHint
+}
+
+const incompatibleHint = "correct the schema, or see the level and policy with: moldau schema config SUBJECT"
+
+// referenceHint returns a hint if message says that a schema lacks a reference, and "" otherwise.
+func referenceHint(message string) string {
+	if !strings.Contains(message, "a reference") && !strings.Contains(message, "missing reference") {
+		return ""
+	}
+	return "register the other schema first, and add --reference NAME=SUBJECT:VERSION, " +
+		"where NAME is the path of the import, the full name of the Avro type, or the $ref"
+}
