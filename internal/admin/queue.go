@@ -102,7 +102,8 @@ func (q Queue) mayConsume(topic string) bool {
 
 func (q Queue) startsAtEarliest() bool { return configValue(q.Configs, offsetResetKey) == "earliest" }
 
-var errQueuesDisabled = &Error{
+// ErrQueuesDisabled means that the brokers do not serve the requests of share groups.
+var ErrQueuesDisabled = &Error{
 	Message: "queues are not enabled: a broker runs a release without them, or the feature share.version is 0",
 	Hint:    "upgrade all brokers, which enables them unless an operator has disabled the feature",
 	Err:     kerr.UnsupportedVersion,
@@ -122,7 +123,7 @@ func (cl *Client) findShareGroup(ctx context.Context, name string) (kadm.Describ
 	}
 	isUnsupported := errors.Is(err, kerr.UnsupportedVersion) || (err != nil && cl.lacksShareGroups(ctx))
 	if isUnsupported {
-		return kadm.DescribedShareGroup{}, errQueuesDisabled
+		return kadm.DescribedShareGroup{}, ErrQueuesDisabled
 	}
 	if err != nil {
 		return kadm.DescribedShareGroup{}, GroupError(name, err)

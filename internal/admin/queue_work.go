@@ -23,25 +23,12 @@ func (cl *Client) TopicsToConsume(ctx context.Context, queue string, requested [
 	if err != nil {
 		return nil, err
 	}
-	topics, err := q.selectTopics(requested)
+	topics, err := q.SelectTopics(requested)
 	if err != nil {
 		return nil, err
 	}
 	_, err = cl.TopicDetails(ctx, topics...)
 	return topics, err
-}
-
-// QueueTopics returns the topics that a queue declares, or those in use if it appears to declare none. It
-// is for consumers that cannot name topics.
-func (cl *Client) QueueTopics(ctx context.Context, queue string) ([]string, error) {
-	q, err := cl.findQueueAsConsumer(ctx, queue)
-	if err != nil {
-		return nil, err
-	}
-	if declared := q.declaredTopics(); len(declared) > 0 {
-		return declared, nil
-	}
-	return q.Topics, nil
 }
 
 // findQueueAsConsumer omits the configs if the user may not describe them.
@@ -57,7 +44,8 @@ func (cl *Client) findQueueAsConsumer(ctx context.Context, queue string) (Queue,
 	return q, err
 }
 
-func (q Queue) selectTopics(requested []string) ([]string, error) {
+// SelectTopics applies the rules of TopicsToConsume to the name, the configs and the topics in use of q.
+func (q Queue) SelectTopics(requested []string) ([]string, error) {
 	declared := q.declaredTopics()
 	for _, topic := range requested {
 		if len(declared) > 0 && !slices.Contains(declared, topic) {

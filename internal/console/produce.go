@@ -67,7 +67,7 @@ func (c *Console) produce(ctx context.Context, s *session, req newRecord) (any, 
 	if err := producer.ProduceSync(ctx, r).FirstErr(); ctx.Err() != nil && err != nil {
 		return nil, errors.New("the broker has not responded; the record may or may not have been written")
 	} else if err != nil {
-		return nil, admin.TranslateFor(err, req.Name)
+		return nil, s.admin.ExplainInvalidRecord(ctx, req.Name, admin.TranslateFor(err, req.Name))
 	}
 	return map[string]any{"partition": r.Partition, "offset": r.Offset}, nil
 }

@@ -178,7 +178,7 @@ func findSchema(ctx context.Context, cl *sr.Client, id, preferred string) (sr.Su
 	if err != nil {
 		return sr.SubjectVersion{}, invalidf("invalid schema ID %.40q", id)
 	}
-	versions, err := cl.SchemaVersionsByID(ctx, number)
+	versions, err := cl.SchemaVersionsByID(sr.WithParams(ctx, sr.Subject(preferred)), number) // it selects the context
 	if err != nil {
 		return sr.SubjectVersion{}, registryError(err)
 	}

@@ -207,9 +207,8 @@ func (e *Encoder) writer(ctx context.Context, name string, s registry.Selector) 
 	if e.Schemas == nil {
 		return nil, ErrNoRegistry
 	}
-	if s.Subject == "" {
-		s.Subject = e.Topic + "-" + name
-	}
+	s.ReaderSubject = e.Topic + "-" + name
+	s.Subject = cmp.Or(s.Subject, s.ReaderSubject)
 	if w, ok := e.writers[s]; ok {
 		return w, nil
 	}

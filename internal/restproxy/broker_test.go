@@ -1,6 +1,7 @@
 package restproxy
 
 import (
+	"bufio"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -9,6 +10,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"os"
@@ -20,12 +22,16 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/kit/pki"
 	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/recordjson"
 	"github.com/moldau/moldau/internal/testkit/cluster"
+	"github.com/moldau/moldau/streams/serde/registry"
 )
 
 // startBroker runs a broker that serves the proxy and the schema registry itself.
@@ -91,7 +97,66 @@ func TestAvroThatWasReadCanBeProduced(t *testing.T) {
 	avro.expect(200, "POST /topics/t?avro_form=readable", fmt.Sprintf(body, `"/w=="`))
 	avro.expect(400, "POST /topics/t?avro_from=readable", fmt.Sprintf(body, `"/w=="`))
 	e.expectValues("/topics/t/records", "[/w==] [/w==]")
+	const decimal = `{"type":"bytes","logicalType":"decimal","precision":9,"scale":2}`
+	quoted := fmt.Sprintf(`{"value_schema":%q,"records":[{"value":"9.5"}]}`, decimal)
+	avro.expect(422, "POST /topics/d", quoted, "avro_form=readable", "37473.81")
+	avro.expect(200, "POST /topics/d?avro_form=readable", quoted)
+	e.expectValues("/topics/d/records", "9.5")
 	e.expect(404, "GET /topics/t/records?position=~"+strings.Repeat("A", 30_000), "", "40402")
+}
+
+func TestReadersFindTheSchemaThatWasWritten(t *testing.T) {
+	e, info := startBroker(t)
+	subjects := endpoint{t: t, url: info.Registry, client: e.client}
+	register := func(subject, field string, id int) {
+		schema := fmt.Sprintf(`{"type":"record","name":"R","fields":[{"name":%q,"type":"long"}]}`, field)
+		subjects.expect(200, "POST /subjects/"+subject+"/versions", fmt.Sprintf(`{"schema":%q}`, schema),
+			fmt.Sprintf(`"id":%d`, id))
+	}
+	register("temp", "celsius", 1)
+	register(":.old:bill", "cents", 1)
+	register(":.old:fee", "dollars", 2)
+	register(":.old:moved-value", "cents", 1)
+	produce := func(status int, topic, choice, field string, parts ...string) {
+		t.Helper()
+		e.expect(status, "POST /v3/clusters/"+info.ClusterID+"/topics/"+topic+"/records",
+			fmt.Sprintf(`{"value":{%s,"data":{%q:42}}}`, choice, field), parts...)
+	}
+	produce(422, "t", `"subject":":.old:bill"`, "cents", "readers would not find", "t-value")
+	produce(422, "t", `"subject":":.old:bill","schema_id":1`, "cents", "readers would not find")
+	produce(422, "t", `"subject":":.old:fee"`, "dollars", "readers would not find")
+	produce(200, "t", `"subject":"temp"`, "celsius")
+	e.expectValues("/topics/t/records", "map[celsius:42]")
+	produce(422, "moved", `"subject":"temp"`, "celsius", "readers would not find")
+	produce(422, "moved", `"schema_id":1`, "celsius")
+	produce(200, "moved", `"subject":":.old:bill"`, "cents")
+	e.expectValues("/topics/moved/records", "map[cents:42]")
+
+	schemas, err := recordjson.NewSchemas(registry.Config{URLs: []string{info.Registry}})
+	must(t, err)
+	ofCommand := recordjson.Encoder{Topic: "t", Schemas: schemas}
+	ofCommand.Value = recordjson.Encoding{Format: recordjson.Registry, Schema: registry.Selector{Subject: ":.old:bill"}}
+	err = ofCommand.EncodeText(t.Context(), &kgo.Record{Value: []byte(`{"cents":42}`)})
+	if !strings.Contains(fmt.Sprint(err), "readers would not find") {
+		t.Errorf("encoding as the command line does has the result %v", err)
+	}
+}
+
+func TestRejectionsNameTheSubject(t *testing.T) {
+	e, info := startBroker(t)
+	kafka, err := kgo.NewClient(kgo.SeedBrokers(info.Bootstrap))
+	must(t, err)
+	defer kafka.Close()
+	configs := map[string]*string{"confluent.value.schema.validation": new("true")}
+	_, err = kadm.NewClient(kafka).CreateTopic(t.Context(), 1, 1, configs, "t")
+	must(t, err)
+	e.as(v2Binary).expect(422, "POST /topics/t", `{"records":[{"value":null},{"value":"AAAAAAcA"},{"value":"eA=="}]}`,
+		"another record for partition 0", "ID 7, which is not registered for subject t-value", "has no schema ID")
+
+	err = admin.NewClient(kafka).ExplainInvalidRecord(t.Context(), "t", admin.TranslateFor(kerr.InvalidRecord, "t"))
+	if !strings.HasSuffix(err.Error(), "topic requires that each value has the schema ID of a version of subject t-value") {
+		t.Error(err)
+	}
 }
 
 // securedBroker has TLS, SCRAM, OAuth and ACLs. Its PLAINTEXT listener is for the administrator.
@@ -174,8 +239,12 @@ func TestSecuredCluster(t *testing.T) {
 	alice.expect(403, "POST /topics/new", body)
 	alice.expect(403, "POST /queues/q/receive", "")
 	alice.expect(403, "POST /groups/g/offsets", `{"offsets":[{"topic":"t","partition":0,"offset":1}]}`)
-	alice.expect(403, "POST /v3/clusters/"+alice.clusterID()+"/topics/t/records",
-		`{"value":{"type":"AVRO","schema":"\"int\"","subject":"other-value","data":1}}`)
+	v3 := "POST /v3/clusters/" + alice.clusterID() + "/topics/t/records"
+	alice.expect(403, v3, `{"value":{"type":"AVRO","schema":"\"int\"","subject":"other-value","data":1}}`)
+	denial := alice.expect(403, v3, `{"value":{"subject":"other-value","data":1}}`, "User:alice")
+	if strings.Contains(denial, "temporary") || strings.Contains(denial, registryURL) {
+		t.Errorf("a missing ACL has the message %s", denial)
+	}
 
 	if runtime.GOOS == "linux" { // the brokers see the proxy at 127.0.0.1, which the ACL allows
 		dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}
@@ -185,11 +254,38 @@ func TestSecuredCluster(t *testing.T) {
 		elsewhere.expect(403, "GET /topics/t/records", "")
 	}
 
+	events := alice.with("Accept", mediaEvents).openLines("GET /topics/t/records?from=latest", nil)
+	stream, writer := io.Pipe()
+	defer writer.Close()
+	go io.WriteString(writer, "{}") //nolint:errcheck // the response tells
+	results := alice.openLines(v3, stream)
+	expectLineBefore(t, results, `"error_code":200`, "40101")
+
 	change := kadm.UpsertSCRAM{User: "alice", Mechanism: kadm.ScramSha256, Iterations: 4096, Password: "new"}
 	_, err = b.admin.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{change})
 	must(t, err)
 	alice.expect(401, produce, body)
-	b.basic("alice", "new").expect(200, produce, body)
+	b.basic("alice", "new").expect(200, produce, `{"records":[{"value":"secret"}]}`)
+	expectLineBefore(t, events, "40101", "secret")
+	go io.WriteString(writer, "{}") //nolint:errcheck // the response tells
+	expectLineBefore(t, results, "40101", `"error_code":200`)
+}
+
+func (e endpoint) openLines(request string, body io.Reader) *bufio.Scanner {
+	resp, err := e.open(e.t.Context(), request, body)
+	must(e.t, err)
+	e.t.Cleanup(func() { _ = resp.Body.Close() })
+	return bufio.NewScanner(resp.Body)
+}
+
+func expectLineBefore(t *testing.T, lines *bufio.Scanner, want, unwanted string) {
+	t.Helper()
+	for lines.Scan() && !strings.Contains(lines.Text(), unwanted) {
+		if strings.Contains(lines.Text(), want) {
+			return
+		}
+	}
+	t.Fatalf("got the line %q and %v before one with %s", lines.Text(), lines.Err(), want)
 }
 
 func (e endpoint) clusterID() string {

@@ -124,16 +124,21 @@ func (c *client) OnBrokerThrottle(_ kgo.BrokerMetadata, d time.Duration, _ bool)
 }
 
 // prepareToProduce replaces a Kafka client that has outdated facts about a topic.
-func (c *client) prepareToProduce(t topic) error {
+func (c *client) prepareToProduce(ctx context.Context, t topic) error {
 	current := topicVersion{id: t.id, partitions: len(t.leaders), batchBytesMax: c.batchBytesMax(t.name)}
 	known, isKnown := c.produced[t.name]
 	isOutdated := isKnown && known != current
 	isFull := !isKnown && len(c.produced) >= producedTopicsMax
-	if isOutdated || isFull {
+	// A Kafka client asks any broker that it knows for its producer ID, and this node while it knows none.
+	wouldAskAnyBroker := len(c.produced) == 0 && len(c.kafka.DiscoveredBrokers()) > 0
+	if isOutdated || isFull || wouldAskAnyBroker {
 		c.disconnect()
 		if err := c.connect(); err != nil {
 			return err
 		}
+	}
+	if len(c.produced) == 0 {
+		_, _, _ = c.kafka.ProducerID(ctx) // producing repeats the request, or reports its error
 	}
 	c.produced[t.name] = current
 	return nil

@@ -6,14 +6,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
 
 	"github.com/go-json-experiment/json/jsontext"
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/core/access"
 )
@@ -30,21 +32,51 @@ func newGroupOffset(topic string, partition int32, offset int64, metadata string
 	return groupOffset{topic, new(jsonInt32(partition)), new(jsonInt64(offset)), metadata}
 }
 
+// offsetFetchByName is an OffsetFetch whose response has the names of the topics, and not their IDs.
+type offsetFetchByName struct{ *kmsg.OffsetFetchRequest }
+
+// MaxVersion implements kmsg.Request.
+func (offsetFetchByName) MaxVersion() int16 { return 9 }
+
 // committedOffsets waits for the offsets of open transactions, as a consumer does.
 func (c *client) committedOffsets(ctx context.Context, group string) (offsets []groupOffset, err error) {
-	fetched, err := kadm.NewClient(c.kafka).FetchOffsets(kadm.RequireStable(ctx), group)
+	fetched := kmsg.NewOffsetFetchRequestGroup()
+	fetched.Group = group
+	req := kmsg.NewPtrOffsetFetchRequest()
+	req.Groups = []kmsg.OffsetFetchRequestGroup{fetched}
+	req.RequireStable = true
+	resp, err := askCoordinator(ctx, c, group, offsetFetchByName{req}, offsetFetchFailure)
 	if errors.Is(err, kerr.GroupIDNotFound) {
 		return nil, nil
 	}
-	if err = cmp.Or(err, fetched.Error()); err != nil {
-		return nil, admin.GroupError(group, err)
+	if err != nil {
+		return nil, err
 	}
-	for _, o := range fetched.Sorted() {
-		if o.At >= 0 {
-			offsets = append(offsets, newGroupOffset(o.Topic, o.Partition, o.At, o.Metadata))
+	for _, t := range resp.Groups[0].Topics {
+		for _, p := range t.Partitions {
+			metadata := ""
+			if p.Metadata != nil {
+				metadata = *p.Metadata
+			}
+			if p.Offset >= 0 {
+				offsets = append(offsets, newGroupOffset(t.Topic, p.Partition, p.Offset, metadata))
+			}
 		}
 	}
+	slices.SortFunc(offsets, func(a, b groupOffset) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(*a.Partition, *b.Partition))
+	})
 	return offsets, nil
+}
+
+func offsetFetchFailure(resp *kmsg.OffsetFetchResponse) error {
+	code := resp.Groups[0].ErrorCode
+	for _, t := range resp.Groups[0].Topics {
+		for _, p := range t.Partitions {
+			code = cmp.Or(code, p.ErrorCode)
+		}
+	}
+	return kerr.ErrorForCode(code)
 }
 
 func (rq *request) listOffsets() error {
@@ -142,21 +174,34 @@ func (rq *request) commit() error {
 	}
 	ctx, cancel := context.WithTimeout(rq.ctx, operationTimeout)
 	defer cancel()
-	offsets, err := rq.checkOffsets(ctx, body)
+	req := kmsg.NewPtrOffsetCommitRequest()
+	req.Group = group
+	req.Topics, err = rq.checkOffsets(ctx, body)
 	if err != nil {
 		return err
 	}
-	results, err := kadm.NewClient(rq.client.kafka).CommitOffsets(ctx, group, offsets)
-	if err = cmp.Or(err, results.Error()); err != nil {
-		return admin.GroupError(group, err)
+	if _, err := askCoordinator(ctx, rq.client, group, req, offsetCommitFailure); err != nil {
+		return err
 	}
 	rq.respond(http.StatusOK, map[string]any{"offsets": body.Offsets})
 	return nil
 }
 
+func offsetCommitFailure(resp *kmsg.OffsetCommitResponse) error {
+	var code int16
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			code = cmp.Or(code, p.ErrorCode)
+		}
+	}
+	return kerr.ErrorForCode(code)
+}
+
 // checkOffsets finds the mistakes for which a broker would commit only some of the offsets, or those
 // of an earlier topic.
-func (rq *request) checkOffsets(ctx context.Context, req commitRequest) (checked kadm.Offsets, err error) {
+func (rq *request) checkOffsets(ctx context.Context, req commitRequest) (_ []kmsg.OffsetCommitRequestTopic, err error) {
+	checked := map[string]kmsg.OffsetCommitRequestTopic{}
+	seen := map[moldau.TopicPartition]bool{}
 	topics := map[string]topic{}
 	_, tag, _ := strings.Cut(req.Position, "@")
 	isTagCurrent := tag == ""
@@ -177,20 +222,26 @@ func (rq *request) checkOffsets(ctx context.Context, req commitRequest) (checked
 			return nil, within(fmt.Sprintf("offsets[%d]", i), err)
 		}
 		isTagCurrent = isTagCurrent || tag == topicTag(topics[o.Topic].id)
-		if _, isRepeated := checked.Lookup(o.Topic, partition); isRepeated {
+		key := moldau.TopicPartition{Topic: o.Topic, Partition: partition}
+		if seen[key] {
 			return nil, unprocessable("offsets[%d] repeats a partition", i)
 		}
-		checked.Add(kadm.Offset{
-			Topic:       o.Topic,
+		seen[key] = true
+		committed := kmsg.OffsetCommitRequestTopicPartition{
 			Partition:   partition,
-			At:          int64(*o.Offset),
+			Offset:      int64(*o.Offset),
 			LeaderEpoch: -1,
-			Metadata:    o.Metadata,
-		})
+			Metadata:    &o.Metadata,
+		}
+		checked[o.Topic] = kmsg.OffsetCommitRequestTopic{
+			Topic:      o.Topic,
+			TopicID:    topics[o.Topic].id,
+			Partitions: append(checked[o.Topic].Partitions, committed),
+		}
 	}
 	if !isTagCurrent {
 		return nil, errorf(codeOutOfRange, "the position is that of another topic, or the topic was deleted and "+
 			"created again; nothing was committed")
 	}
-	return checked, nil
+	return slices.Collect(maps.Values(checked)), nil
 }

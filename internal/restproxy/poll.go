@@ -112,7 +112,7 @@ func groupByLeader(sources []source) (leaders []int32, byLeader map[int32][]sour
 	return leaders, byLeader, err
 }
 
-// ask sends a request to a leader once.
+// ask sends a request to a leader or a coordinator once.
 func (c *client) ask(ctx context.Context, leader int32, req kmsg.Request) (kmsg.Response, error) {
 	resp, err := c.kafka.Broker(int(leader)).Request(ctx, req)
 	if err == nil || ctx.Err() != nil || errors.Is(err, kerr.SaslAuthenticationFailed) {

@@ -99,6 +99,14 @@ func (p position) offsets(topic string) (offsets []groupOffset) {
 	return offsets
 }
 
+// lookup returns nil for a partition without an offset.
+func (p position) lookup(partition int32) *int64 {
+	if offset, ok := p[partition]; ok {
+		return &offset
+	}
+	return nil
+}
+
 func (p position) missing(partitions []int32) []int32 {
 	return slices.DeleteFunc(slices.Clone(partitions), func(partition int32) bool {
 		_, ok := p[partition]
@@ -107,7 +115,7 @@ func (p position) missing(partitions []int32) []int32 {
 }
 
 // locate gives each partition an offset: the group's if it has one, or else the one for r.from.
-func (r *reader) locate(ctx context.Context, partitions []int32) error {
+func (r *reader) locate(ctx context.Context, t topic, partitions []int32) error {
 	if r.group != "" && len(r.position.missing(partitions)) > 0 {
 		committed, err := r.rq.client.committedOffsets(ctx, r.group)
 		if err != nil {
@@ -123,23 +131,23 @@ func (r *reader) locate(ctx context.Context, partitions []int32) error {
 	}
 	// The end is the answer for a time after the last record. It is read first, so that no record that
 	// arrives in between is skipped.
-	var ends admin.Offsets
-	missing := map[string][]int32{r.name: r.position.missing(partitions)}
-	if len(missing[r.name]) == 0 {
+	var ends position
+	missing := r.position.missing(partitions)
+	if len(missing) == 0 {
 		return nil
 	}
 	if r.from >= 0 {
 		var err error
-		if ends, err = r.rq.client.admin.ListOffsets(ctx, missing, admin.TimestampLatest, r.isolation); err != nil {
+		if ends, err = r.rq.client.awaitOffsets(ctx, t, missing, admin.TimestampLatest, r.isolation); err != nil {
 			return err
 		}
 	}
-	found, err := r.rq.client.admin.ListOffsets(ctx, missing, r.from, r.isolation)
+	found, err := r.rq.client.awaitOffsets(ctx, t, missing, r.from, r.isolation)
 	if err != nil {
 		return err
 	}
-	maps.Copy(r.position, ends[r.name])
-	maps.Copy(r.position, found[r.name])
+	maps.Copy(r.position, ends)
+	maps.Copy(r.position, found)
 	if len(r.position.missing(partitions)) > 0 {
 		return errorf(codeUnavailable, "the leaders have not reported an offset for all partitions of %s", r.name)
 	}

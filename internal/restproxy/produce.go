@@ -14,6 +14,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/core/access"
 )
@@ -163,7 +164,7 @@ func (rq *request) newProducer(ctx context.Context) (*producer, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := rq.client.prepareToProduce(t); err != nil {
+	if err := rq.client.prepareToProduce(ctx, t); err != nil {
 		return nil, err
 	}
 	p := &producer{
@@ -260,7 +261,36 @@ func (p *producer) write(ctx context.Context, records []*kgo.Record) ([]*apiErro
 			failures[i] = produceFailure(r, cause)
 		}
 	}
+	p.explainRejections(records, failures)
 	return failures, nil
+}
+
+// explainRejections names the records that schema ID validation rejects, and with them their batches. The
+// Kafka client drops the leader's message.
+func (p *producer) explainRejections(records []*kgo.Record, failures []*apiError) {
+	problems := map[int]string{}      // by index
+	byPartition := map[int32]string{} // the first problem
+	for i, r := range records {
+		if failures[i] == nil || failures[i].Code != codeRejected {
+			continue
+		}
+		var headers []moldau.Header
+		for _, h := range r.Headers {
+			headers = append(headers, moldau.Header{Key: []byte(h.Key), Value: h.Value})
+		}
+		problems[i] = p.rq.proxy.opt.CheckSchemaIDs(r.Topic, r.Key, r.Value, headers)
+		byPartition[r.Partition] = cmp.Or(byPartition[r.Partition], problems[i])
+	}
+	for i, problem := range problems {
+		partition := records[i].Partition
+		switch {
+		case problem != "":
+			failures[i] = errorf(codeRejected, "%s", problem)
+		case byPartition[partition] != "":
+			failures[i] = errorf(codeRejected, "another record for partition %d was rejected, and this one with it: %s",
+				partition, byPartition[partition])
+		}
+	}
 }
 
 func produceFailure(r *kgo.Record, cause error) *apiError {

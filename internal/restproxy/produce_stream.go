@@ -2,6 +2,7 @@ package restproxy
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -94,7 +95,7 @@ func (rq *request) produceArrived(s *recordStream, isFirst bool) (lines []byte, 
 			return nil, nil, err
 		}
 	}
-	if err := rq.authorizeWrite(); err != nil {
+	if err := cmp.Or(rq.checkLogin(), rq.authorizeWrite()); err != nil {
 		return nil, nil, err
 	}
 	if err := rq.reserve(bodyCopies * size); err != nil {

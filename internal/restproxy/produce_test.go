@@ -216,6 +216,7 @@ func TestQuotasApplyAcrossConnections(t *testing.T) {
 func TestThreeNodes(t *testing.T) {
 	c := startCluster(t, 3)
 	checkReadAndCommitOnAnyNode(t, c)
+	checkUninvolvedBrokersAreNotAsked(t, c)
 	checkWorkersOnAllNodesGetEachRecordOnce(t, c)
 	checkProduceDuringAFailoverRepeatsNothing(t, c)
 	checkAnUnavailablePartitionIsNotTakenForEmpty(t, c)

@@ -16,6 +16,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/kit/fair"
 	"github.com/moldau/moldau/internal/kit/metric"
@@ -38,11 +39,15 @@ type Options struct {
 	// Login returns the principal of a request, and the credentials that the HTTP server has verified.
 	// They have no mechanism if the client is anonymous.
 	Login func(*http.Request) (principal string, credentials saslclient.Config)
+	// IsLoginValid checks the credentials of a request again. An error means that it cannot do so now.
+	IsLoginValid func(*http.Request) (bool, error)
 	// Authorize checks the ACLs for the client of a request. The brokers check them too, but they see the
 	// address of this node instead of the client's. A quiet denial is not audited.
 	Authorize func(r *http.Request, op access.Operation, resource access.Resource, name string, quiet bool) bool
 	// BatchBytesMax returns max.message.bytes of a topic.
 	BatchBytesMax func(topic string) int32
+	// CheckSchemaIDs returns why the schema ID validation of a topic rejects a record, or "".
+	CheckSchemaIDs func(topic string, key, value []byte, headers []moldau.Header) string
 	// Registry returns a transport to the schema registry that acts for a principal at a host, or nil
 	// if there is no registry.
 	Registry func(principal, host string) http.RoundTripper

@@ -150,6 +150,24 @@ func TestReceiveLeavesUndeclaredTopicsAlone(t *testing.T) {
 	if got := c.receive("wait_ms=0"); len(got) > 0 {
 		t.Errorf("received %+v", got)
 	}
+	c.expect(422, "POST /queues/q/receive?topic=other", "", "consumes q, not other")
+
+	undeclare := kmsg.NewPtrIncrementalAlterConfigsRequest()
+	undeclare.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig,
+		ResourceName: "q",
+		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{
+			{Name: "moldau.queue.topics", Op: kmsg.IncrementalAlterConfigOpDelete},
+		},
+	}}
+	_, err = undeclare.RequestWith(t.Context(), c.kafka)
+	must(t, err)
+	c.expect(422, "POST /queues/q/receive", "", "the parameter topic")
+	c.expect(404, "POST /queues/q/receive?topic=q,missing", "", "missing")
+	c.produce("q", 0, "b")
+	if got := c.receive("topic=q&max_records=9&wait_ms=30000"); len(got) != 1 || got[0].Record.Value != "b" {
+		t.Errorf("received %+v", got)
+	}
 }
 
 func checkWorkersOnAllNodesGetEachRecordOnce(t *testing.T, c *testCluster) {

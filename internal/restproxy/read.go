@@ -20,7 +20,7 @@ const (
 	readRecordsDefault = 500
 	// pageBytesMax limits the JSON of the records in a response, except for the last one.
 	pageBytesMax = 4 << 20
-	// eventStreamMax limits a stream of events. The client then reconnects, and so logs in again.
+	// eventStreamMax limits a stream of events. The client then reconnects.
 	eventStreamMax = 5 * time.Minute
 	// keepAliveInterval is the longest pause between events. Proxies close silent connections.
 	keepAliveInterval = 15 * time.Second
@@ -148,6 +148,9 @@ func (r *reader) next(wait time.Duration) ([]byte, error) {
 	if err := pollLeaders(ctx, r, wait); err != nil {
 		return nil, err
 	}
+	if err := cmp.Or(r.rq.checkLogin(), r.authorize()); err != nil { // both can change during the wait
+		return nil, err
+	}
 	body := append(r.page.text, `],"position":`...)
 	body = appendJSON(body, r.position.format(r.tag))
 	body = append(body, `,"offsets":`...)
@@ -174,9 +177,7 @@ func (r *reader) stream() error {
 			return nil
 		}
 		r.rq.freeMemory()
-		if err = r.authorize(); err == nil {
-			body, err = r.next(keepAliveInterval)
-		}
+		body, err = r.next(keepAliveInterval)
 	}
 	event := appendJSON([]byte("event: failure\ndata: "), r.rq.explain(err))
 	_ = r.rq.send(append(event, "\n\n"...)) // the client has gone
@@ -209,7 +210,7 @@ func (r *reader) sources(ctx context.Context) (sources []source, err error) {
 		}
 		sources = append(sources, source{&t, partition})
 	}
-	if err := r.locate(ctx, partitions); err != nil {
+	if err := r.locate(ctx, t, partitions); err != nil {
 		return nil, err
 	}
 	r.from = admin.TimestampEarliest // for partitions that are added from now on

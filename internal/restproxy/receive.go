@@ -4,10 +4,10 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/base64"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -25,37 +25,9 @@ const (
 	receiveWaitMin = 250 * time.Millisecond
 	// receiveBytes is reserved before a request locks records. Long polls hold it, so it is less than a page.
 	receiveBytes = 256 << 10
-	// queueAgeMax is how long a client remembers the topics of a queue.
-	queueAgeMax = 5 * time.Second
 	// recordLimitMode makes a ShareFetch lock no more records than it asks for (KIP-1206).
 	recordLimitMode = 1
 )
-
-// knownQueue is the queue that a client has used last.
-type knownQueue struct {
-	name    string
-	topics  []string
-	foundAt time.Time
-}
-
-// queueTopics returns the topics of a queue as they were at most ageMax ago.
-func (c *client) queueTopics(ctx context.Context, name string, ageMax time.Duration) ([]string, error) {
-	if c.queue.name == name && time.Since(c.queue.foundAt) < ageMax {
-		return c.queue.topics, nil
-	}
-	c.queue = knownQueue{}
-	topics, err := c.admin.QueueTopics(ctx, name)
-	switch {
-	case errors.Is(err, kerr.GroupIDNotFound):
-		return nil, errorf(codeUnknownGroup, "queue %.250q does not exist; create it with: moldau queue create", name)
-	case err != nil:
-		return nil, err
-	case len(topics) == 0:
-		return nil, errorf(codeUnknownTopic, "queue %.250q has no topic that this user may read", name)
-	}
-	c.queue = knownQueue{name: name, topics: topics, foundAt: time.Now()}
-	return topics, nil
-}
 
 // member is the ID under which one request locks records. It is random, so that the receipt of an earlier
 // delivery cannot acknowledge a later one.
@@ -67,6 +39,7 @@ func (m member) id() *string { return new(base64.RawURLEncoding.EncodeToString(m
 type receiver struct {
 	rq         *request
 	queue      string
+	requested  []string // topics; empty for those of the queue
 	member     member
 	recordsMax int32
 	decoder    *recordjson.Decoder
@@ -91,6 +64,9 @@ func (rq *request) receive() error {
 		queue:      rq.r.PathValue("queue"),
 		recordsMax: int32(q.integer("max_records", 1, 1, receiveRecordsMax)),
 		decoder:    rq.decoder(q),
+	}
+	if topics := q.text("topic", ""); topics != "" {
+		r.requested = strings.Split(topics, ",")
 	}
 	wait := max(q.wait(), receiveWaitMin)
 	if err := q.finish(); err != nil {
@@ -119,7 +95,10 @@ func (rq *request) receive() error {
 
 // sources implements poller.
 func (r *receiver) sources(ctx context.Context) (sources []source, err error) {
-	names, err := r.rq.client.queueTopics(ctx, r.queue, queueAgeMax)
+	if err := r.rq.checkLogin(); err != nil {
+		return nil, err
+	}
+	names, err := r.rq.client.queueTopics(ctx, r.queue, r.requested, queueAgeMax)
 	if err != nil {
 		return nil, err
 	}
@@ -130,7 +109,8 @@ func (r *receiver) sources(ctx context.Context) (sources []source, err error) {
 		}
 		var t topic
 		t, err = r.rq.client.findTopic(ctx, name, false /* mayCreate */)
-		if err != nil && toAPIError(err).Code != codeUnknownTopic { // a member may subscribe to a missing topic
+		mayBeMissing := len(r.requested) == 0 // a deleted topic must not stop the others of its queue
+		if err != nil && (!mayBeMissing || toAPIError(err).Code != codeUnknownTopic) {
 			return nil, err
 		}
 		for _, partition := range t.partitions() {
@@ -217,10 +197,11 @@ func shareFailure(queue string, leader int32, code int16) error {
 // does (G-50).
 func (r *receiver) joinAndLeave(ctx context.Context) error {
 	c := r.rq.client
-	topics, err := c.queueTopics(ctx, r.queue, 0 /* ageMax */) // joining would restore a deleted queue
+	topics, err := c.queueTopics(ctx, r.queue, r.requested, 0 /* ageMax */) // joining would restore a deleted queue
 	if err != nil {
 		return err
 	}
+	uncancelled := context.WithoutCancel(ctx) // a member must not stay behind
 	const joinEpoch, leaveEpoch = 0, -1
 	for _, epoch := range []int32{joinEpoch, leaveEpoch} {
 		req := kmsg.NewPtrShareGroupHeartbeatRequest()
@@ -228,15 +209,15 @@ func (r *receiver) joinAndLeave(ctx context.Context) error {
 		req.MemberID = *r.member.id()
 		req.MemberEpoch = epoch
 		req.SubscribedTopicNames = topics
-		resp, err := req.RequestWith(context.WithoutCancel(ctx), c.kafka) // a member must not stay behind
-		if err == nil {
-			err = kerr.ErrorForCode(resp.ErrorCode)
-		}
-		if err != nil {
-			return admin.GroupError(r.queue, err)
+		if _, err := askCoordinator(uncancelled, c, r.queue, req, heartbeatFailure); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+func heartbeatFailure(r *kmsg.ShareGroupHeartbeatResponse) error {
+	return kerr.ErrorForCode(r.ErrorCode)
 }
 
 // deliver sends all locked records. It sends them in parts, because compressed ones can be of any size.

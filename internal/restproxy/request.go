@@ -148,6 +148,19 @@ func (rq *request) reserve(bytes int) error { return rq.proxy.limits.reserve(rq,
 
 func (rq *request) freeMemory() { _ = rq.reserve(0) } // only growth can fail
 
+// checkLogin fails if the password has changed, the user was deleted or the token has expired since the
+// request began. The brokers do not notice that, because the Kafka connections have logged in already.
+func (rq *request) checkLogin() error {
+	isValid, err := rq.proxy.opt.IsLoginValid(rq.r)
+	if err != nil {
+		return errorf(codeUnavailable, "the credentials cannot be checked now; try again")
+	}
+	if !isValid {
+		return errorf(codeUnauthenticated, "the credentials of this request are no longer valid")
+	}
+	return nil
+}
+
 func (rq *request) authorize(op access.Operation, resource access.Resource, name string) error {
 	if rq.proxy.opt.Authorize(rq.r, op, resource, name, false /* quiet */) {
 		return nil

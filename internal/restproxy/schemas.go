@@ -1,6 +1,7 @@
 package restproxy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +20,7 @@ import (
 	"github.com/moldau/moldau/internal/recordjson"
 	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/streams/serde/registry"
+	"github.com/moldau/moldau/streams/serde/registry/avro"
 )
 
 const (
@@ -188,8 +190,13 @@ func (p *producer) resolveSchema(ctx context.Context, c formatChoice) (f resolve
 		return f, errorf(codeUnknownSchema, "this node has no schema registry; "+
 			"choose a format without a schema, or set moldau.schema.registry.listener")
 	}
-	selector := registry.Selector{Version: c.version, AvroJSON: !p.rq.isAvroReadable}
+	selector := registry.Selector{
+		Version:       c.version,
+		ReaderSubject: p.topic.name + "-" + c.part,
+		AvroJSON:      !p.rq.isAvroReadable,
+	}
 	if c.hasID {
+		selector.Subject = cmp.Or(c.subject, selector.ReaderSubject)
 		selector.ID = strconv.Itoa(c.id)
 	} else if selector.Subject, err = c.subjectIn(p.topic.name); err != nil {
 		return f, err
@@ -203,27 +210,36 @@ func (p *producer) resolveSchema(ctx context.Context, c formatChoice) (f resolve
 	if err != nil {
 		return f, registryFailure(err)
 	}
-	f = resolvedFormat{name: w.Type, schemaID: &w.ID, subject: selector.Subject, version: w.Version}
+	f = resolvedFormat{name: w.Type, schemaID: &w.ID, version: w.Version}
+	if !c.hasID {
+		f.subject = selector.Subject
+	}
 	if f.name == "JSON" {
 		f.name = "JSONSCHEMA"
 	}
 	if c.format != "" && c.format != f.name {
 		return f, errorf(codeInvalidSchema, "schema %d has the type %s, not %s", w.ID, f.name, c.format)
 	}
-	f.encoder = func(v jsontext.Value) ([]byte, error) {
-		if len(v) > schemaDataBytesMax {
-			return nil, errorf(codeTooLarge, "data for a schema must not exceed %d bytes", schemaDataBytesMax)
-		}
-		b, err := encodeJSON(v)
-		if err == nil {
-			b, err = w.FromJSON(b)
-		}
-		if err != nil {
-			return nil, errorf(codeSchemaMismatch, "%v", err)
-		}
-		return b, nil
-	}
+	f.encoder = func(v jsontext.Value) ([]byte, error) { return encodeWithSchema(w, v) }
 	return f, nil
+}
+
+func encodeWithSchema(w *registry.JSONWriter, v jsontext.Value) ([]byte, error) {
+	if len(v) > schemaDataBytesMax {
+		return nil, errorf(codeTooLarge, "data for a schema must not exceed %d bytes", schemaDataBytesMax)
+	}
+	b, err := encodeJSON(v)
+	if err == nil {
+		b, err = w.FromJSON(b)
+	}
+	if errors.Is(err, avro.ErrAmbiguousString) {
+		return nil, errorf(codeSchemaMismatch, "%v; to send values in the form that a read returns, "+
+			"add ?avro_form=readable to the URL", err)
+	}
+	if err != nil {
+		return nil, errorf(codeSchemaMismatch, "%v", err)
+	}
+	return b, nil
 }
 
 func (c formatChoice) check() error {
@@ -315,6 +331,8 @@ func registryFailure(err error) *apiError {
 	code := codeInvalidSchema
 	switch {
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
+		code = codeUnavailable
+	case !isResponse && errors.Is(err, serde.ErrTemporary):
 		code = codeUnavailable
 	case !isResponse:
 	case response.StatusCode == http.StatusNotFound:

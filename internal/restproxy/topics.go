@@ -52,7 +52,7 @@ func (c *client) findTopic(ctx context.Context, name string, mayCreate bool) (to
 }
 
 func (c *client) metadata(ctx context.Context, req *kmsg.MetadataRequest) (*kmsg.MetadataResponse, error) {
-	resp, err := c.kafka.SeedBrokers()[0].RetriableRequest(ctx, req)
+	resp, err := c.askLocal(ctx, req)
 	if err != nil {
 		return nil, err
 	}
@@ -137,16 +137,16 @@ func (rq *request) describeTopic() error {
 	if err != nil {
 		return err
 	}
-	all := map[string][]int32{name: t.partitions()}
-	starts, _ := rq.client.admin.ListOffsets(ctx, all, admin.TimestampEarliest, admin.ReadUncommitted)
-	ends, _ := rq.client.admin.ListOffsets(ctx, all, admin.TimestampLatest, admin.ReadUncommitted)
+	all := t.partitions()
+	starts, _ := rq.client.listOffsets(ctx, t, all, admin.TimestampEarliest, admin.ReadUncommitted)
+	ends, _ := rq.client.listOffsets(ctx, t, all, admin.TimestampLatest, admin.ReadUncommitted)
 	var partitions []partitionDescription
-	for _, p := range all[name] {
+	for _, p := range all {
 		partitions = append(partitions, partitionDescription{
 			Partition: p,
 			Leader:    t.leaders[p],
-			Start:     starts.Lookup(name, p),
-			End:       ends.Lookup(name, p),
+			Start:     starts.lookup(p),
+			End:       ends.lookup(p),
 		})
 	}
 	rq.respond(http.StatusOK, map[string]any{"name": name, "partitions": partitions})

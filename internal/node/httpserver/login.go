@@ -43,7 +43,8 @@ type clientKey struct{}
 // client is the authenticated sender of a request.
 type client struct {
 	principal   string
-	credentials saslclient.Config // zero unless it has logged in with Basic or Bearer
+	credentials saslclient.Config   // zero unless it has logged in with Basic or Bearer
+	sasl        *sasl.Authenticator // has accepted the credentials
 }
 
 // Principal returns the client of a request that a Server has passed to a handler, such as User:alice.
@@ -60,6 +61,18 @@ func Principal(r *http.Request) string {
 func Credentials(r *http.Request) (credentials saslclient.Config, ok bool) {
 	c, _ := r.Context().Value(clientKey{}).(client)
 	return c.credentials, c.credentials.Mechanism != ""
+}
+
+// IsLoginValid reports whether the Basic or Bearer credentials of a request, if it has any, would still be
+// accepted. A handler that outlasts a password change or a token must ask. It is usually cheap. An error
+// means that they cannot be checked now.
+func IsLoginValid(r *http.Request) (bool, error) {
+	c, _ := r.Context().Value(clientKey{}).(client)
+	if c.credentials.Mechanism == "" {
+		return true, nil
+	}
+	user, err := c.sasl.CheckRepeated(r.Context(), prelogin.HTTPOrigin(r), c.credentials)
+	return "User:"+user == c.principal, err
 }
 
 // authenticate returns the client of r. The connection of a known user then counts as that user's
@@ -85,7 +98,7 @@ func (s *Server) authenticate(r *http.Request, login Login) (client, error) {
 	} else if !login.Anonymous {
 		return client{}, errUnauthenticated
 	}
-	return client{principal: principal, credentials: credentials}, nil
+	return client{principal: principal, credentials: credentials, sasl: login.SASL}, nil
 }
 
 // credentialsOf returns the contents of r's Authorization header, if l enables its scheme. A malformed

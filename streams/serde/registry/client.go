@@ -200,7 +200,19 @@ func requestError(err error, format string, args ...any) error {
 	case status == http.StatusNotFound && response.ErrorCode/100 == status, // the registry's own codes are 404xx
 		status == http.StatusBadRequest, status == http.StatusConflict, status == http.StatusUnprocessableEntity:
 		return fmt.Errorf("%s: HTTP %d: %w", action, status, err)
+	case status == http.StatusUnauthorized, status == http.StatusForbidden:
+		return fmt.Errorf("%s: HTTP %d: %w", action, status, accessError{err})
+	case response.ErrorCode != 0: // a registry has answered, so the URL is not the cause
+		return fmt.Errorf("%s: %w: HTTP %d: %w", action, serde.ErrTemporary, status, err)
 	default:
 		return fmt.Errorf("%s: %w: HTTP %d from %s: %w", action, serde.ErrTemporary, status, response.URL, err)
 	}
 }
+
+// accessError is a wrong login or a missing permission. It matches serde.ErrTemporary so that no record is
+// skipped, but its text does not say so, because waiting will not help.
+type accessError struct{ error }
+
+func (e accessError) Unwrap() error { return e.error }
+
+func (accessError) Is(target error) bool { return target == serde.ErrTemporary }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"reflect"
 	"sync"
 
 	"github.com/twmb/franz-go/pkg/sr"
@@ -45,7 +46,8 @@ type subjectSchema struct {
 
 type typedCodec struct {
 	JSONCodec
-	kind sr.SchemaType
+	kind   sr.SchemaType
+	schema Schema
 }
 
 // Transcoded is a key or value as JSON.
@@ -100,6 +102,9 @@ type Selector struct {
 	ID      string // a number or a GUID
 	Subject string // with an ID, it only chooses among the registry's contexts
 	Version int    // 0 means the latest
+	// ReaderSubject is the subject with which readers look up the ID in the data, such as TOPIC-value. Each
+	// context has its own IDs, so Writer fails unless they find this schema. Empty skips that check.
+	ReaderSubject string
 	// Message is the name of a Protobuf message, with or without its package. The default is the first.
 	Message string
 	// AvroJSON selects the JSON encoding of Avro's specification instead of the form that ToJSON
@@ -131,12 +136,32 @@ func (t *Transcoder) Writer(ctx context.Context, s Selector) (*JSONWriter, error
 	if err != nil {
 		return nil, err
 	}
+	if err := t.checkReaders(ctx, s, w.id, codec); err != nil {
+		return nil, err
+	}
 	w.ID = int(w.id.number)
 	w.Type = codec.kind.String()
 	if w.encode, err = codec.Writer(s); err != nil {
 		return nil, fmt.Errorf("write with schema %v: %w", w.id, err)
 	}
 	return w, nil
+}
+
+// checkReaders fails if readers would resolve id to no schema, or to another one than that of written.
+func (t *Transcoder) checkReaders(ctx context.Context, s Selector, id schemaID, written *typedCodec) error {
+	if id.isGUID || s.ReaderSubject == "" || s.ReaderSubject == s.Subject {
+		return nil
+	}
+	read, err := t.codecByID(ctx, subjectSchema{s.ReaderSubject, id})
+	if err != nil && !isDenied(err) {
+		return err
+	}
+	if err == nil && read.kind == written.kind && reflect.DeepEqual(read.schema, written.schema) {
+		return nil
+	}
+	return fmt.Errorf("readers would not find schema %v of subject %s, because in their context that ID means "+
+		"another schema or none; register the schema in subject %s, and write with that",
+		id, s.Subject, s.ReaderSubject)
 }
 
 // FromJSON encodes text in Confluent's wire format.
@@ -188,7 +213,7 @@ func (t *Transcoder) newCodec(kind sr.SchemaType, s Schema, id schemaID) (*typed
 	if err != nil {
 		return nil, fmt.Errorf("load schema %v: %w", id, err)
 	}
-	return &typedCodec{codec, kind}, nil
+	return &typedCodec{codec, kind, s}, nil
 }
 
 func (t *Transcoder) newJSONSchemaCodec(s Schema) (JSONCodec, error) {

@@ -203,6 +203,8 @@ func (e *encoder) parseBytes(n *node, v any) ([]byte, error) {
 	switch {
 	case hasCodePoints && n.logical == "decimal":
 		return parseDecimalBytes(text, n.SchemaNode)
+	case hasCodePoints && n.logical == "duration":
+		return parseDurationBytes(text)
 	case hasCodePoints:
 		return parseCodePoints(text)
 	case n.logical == "decimal":

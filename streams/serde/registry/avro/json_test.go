@@ -101,8 +101,13 @@ func TestJSONInput(t *testing.T) {
 		want         string // the payload, or a part of the error
 	}{
 		{decimal, `"5.0000"`, false, "0401f4"},
-		{decimal, `"12"`, true, "043132"},
-		{decimal, `"270.07"`, true, "do not fit decimal(9,2)"},
+		{decimal, `"12"`, true, "if these bytes are meant, their value 125.94"},
+		{decimal, `125.94`, true, "043132"},
+		{decimal, `"1e"`, true, "043165"},
+		{decimal, `"270.07"`, true, "looks like a number"},
+		{decimal, `"-1e2"`, true, "looks like a number"},
+		{`["null",` + decimal + `]`, `{"bytes":"9.5"}`, true, "looks like a number"},
+		{`{"type":"fixed","name":"F","size":12,"logicalType":"duration"}`, `"P1M2DT3.000S"`, true, "looks like a duration"},
 		{decimal, `""`, true, "do not fit decimal(9,2)"},
 		{decimal, `270.07`, true, "04697f"},
 		{decimal, `";\u009a\u00c9\u00ff"`, true, "083b9ac9ff"},

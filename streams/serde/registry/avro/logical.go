@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/big"
+	"strconv"
 	"strings"
 	"time"
 
@@ -127,11 +128,33 @@ func parseDecimal(text string, s *avro.SchemaNode) ([]byte, error) {
 	return twosComplement(unscaled, s.Size), nil
 }
 
+// ErrAmbiguousString is wrapped if data for [registry.Selector.AvroJSON] has the text of a decimal or a
+// duration where that encoding has one character for each byte. It would be stored as a different value.
+var ErrAmbiguousString = errors.New("in Avro's JSON encoding this string stands for bytes")
+
+func looksLikeNumber(text string) bool {
+	_, err := strconv.ParseFloat(text, 64)
+	return !errors.Is(err, strconv.ErrSyntax) && strings.Trim(text, "0123456789.eE+-") == ""
+}
+
+// parseDurationBytes reads a duration in Avro's JSON encoding. Its shortest text has twelve characters too.
+func parseDurationBytes(text string) ([]byte, error) {
+	if _, err := parseDuration(text); err == nil {
+		return nil, fmt.Errorf("%.40q looks like a duration, but %w", text, ErrAmbiguousString)
+	}
+	return parseCodePoints(text)
+}
+
 // parseDecimalBytes reads a decimal of type s in Avro's JSON encoding, which has a character for each byte.
 func parseDecimalBytes(text string, s *avro.SchemaNode) ([]byte, error) {
 	b, err := parseCodePoints(text)
 	if err != nil {
 		return nil, err
+	}
+	if looksLikeNumber(text) {
+		value, _ := formatDecimal(b, s.Scale) // it is empty for thousands of digits
+		return nil, fmt.Errorf("%.40q looks like a number, but %w; write the number without quotes, "+
+			"or, if these bytes are meant, their value %.100s", text, ErrAmbiguousString, value)
 	}
 	unscaled, err := formatDecimal(b, 0 /* scale */)
 	if err != nil || len(b) == 0 || len(strings.TrimPrefix(unscaled, "-")) > s.Precision {

@@ -1,0 +1,50 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// ExplainInvalidRecord adds what a topic requires of its records to an error that wraps INVALID_RECORD,
+// because the Kafka client drops the broker's message. It returns any other error unchanged. Without
+// DESCRIBE_CONFIGS on the topic, it lists all that a topic can require.
+func (cl *Client) ExplainInvalidRecord(ctx context.Context, topic string, err error) error {
+	translated, ok := errors.AsType[*Error](err)
+	if !ok || !errors.Is(err, kerr.InvalidRecord) {
+		return err
+	}
+	const policyKey = "cleanup.policy"
+	const keysKey, valuesKey = "confluent.key.schema.validation", "confluent.value.schema.validation"
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	all, _ := cl.topicConfigs(ctx, []string{topic}, policyKey, keysKey, valuesKey) // then the topic is omitted
+	configs, isKnown := all[topic]
+	var rules []string
+	if !isKnown || strings.Contains(configs[policyKey], "compact") {
+		rules = append(rules, "each record has a key, because of compaction")
+	}
+	const schemaRule = "each %[1]s has the schema ID of a version of subject %[2]s-%[1]s"
+	if !isKnown || strings.EqualFold(configs[keysKey], "true") {
+		rules = append(rules, fmt.Sprintf(schemaRule, "key", topic))
+	}
+	if !isKnown || strings.EqualFold(configs[valuesKey], "true") {
+		rules = append(rules, fmt.Sprintf(schemaRule, "value", topic))
+	}
+	if len(rules) == 0 {
+		return err
+	}
+	verb := "may require"
+	if isKnown {
+		verb = "requires"
+	}
+	return &Error{
+		Message: fmt.Sprintf("%v: the topic %s that %s", err, verb, strings.Join(rules, ", and that ")),
+		Hint:    translated.Hint,
+		Err:     err,
+	}
+}

@@ -1,0 +1,142 @@
+package restproxy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/admin"
+)
+
+// The Kafka client sends a lookup to any broker, also to one that hangs and has nothing to do with the request.
+// So the proxy asks this node for leaders and coordinators, and then addresses them itself.
+
+// routingRetryMax is how long a request is repeated while its leader or coordinator changes.
+const routingRetryMax = 2 * brokerTimeout
+
+// askLocal sends a request to this node.
+func (c *client) askLocal(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	return c.kafka.SeedBrokers()[0].RetriableRequest(ctx, req)
+}
+
+// retryRouted repeats try while it fails because a broker is unreachable or does not have its role.
+func retryRouted(ctx context.Context, try func() error) error {
+	for start := time.Now(); ; {
+		err := try()
+		_, isOwn := errors.AsType[*apiError](err)
+		isTransient := isOwn || kerr.IsRetriable(err)
+		if !isTransient || toAPIError(err).Code != codeUnavailable {
+			return err
+		}
+		if time.Since(start) >= routingRetryMax || sleep(ctx, retryBackoff) != nil {
+			return err
+		}
+	}
+}
+
+// askCoordinator sends a request to the coordinator of a group, and returns the response of the first
+// attempt for which failure finds no error.
+func askCoordinator[R kmsg.Response](
+	ctx context.Context, c *client, group string, req kmsg.Request, failure func(R) error,
+) (resp R, err error) {
+	find := kmsg.NewPtrFindCoordinatorRequest()
+	find.CoordinatorKeys = []string{group}
+	err = retryRouted(ctx, func() error {
+		answer, err := c.askLocal(ctx, find)
+		if err != nil {
+			return err
+		}
+		coordinator := answer.(*kmsg.FindCoordinatorResponse).Coordinators[0]
+		if err := kerr.ErrorForCode(coordinator.ErrorCode); err != nil {
+			return err
+		}
+		if answer, err = c.ask(ctx, coordinator.NodeID, req); err != nil {
+			return err
+		}
+		resp = answer.(R)
+		return failure(resp)
+	})
+	if err != nil {
+		return resp, admin.GroupError(group, err)
+	}
+	return resp, nil
+}
+
+// listOffsets asks the leaders once for the first offset of each partition at or after a timestamp. It omits
+// the partitions that have none, and returns what it has found even with an error.
+func (c *client) listOffsets(
+	ctx context.Context, t topic, partitions []int32, timestamp int64, isolation int8,
+) (position, error) {
+	var sources []source
+	for _, partition := range partitions {
+		sources = append(sources, source{&t, partition})
+	}
+	leaders, byLeader, failure := groupByLeader(sources)
+	answers := make([]kmsg.Response, len(leaders))
+	failures := make([]error, len(leaders))
+	var asking sync.WaitGroup
+	for i, leader := range leaders {
+		req := newListOffsetsRequest(byLeader[leader], timestamp, isolation)
+		asking.Go(func() { answers[i], failures[i] = c.ask(ctx, leader, req) })
+	}
+	asking.Wait()
+	found := position{}
+	for i, answer := range answers {
+		if failures[i] != nil {
+			failure = cmp.Or(failure, failures[i])
+			continue
+		}
+		for _, listed := range answer.(*kmsg.ListOffsetsResponse).Topics {
+			for _, p := range listed.Partitions {
+				failure = cmp.Or(failure, source{&t, p.Partition}.failure(p.ErrorCode))
+				if p.ErrorCode == 0 && p.Offset >= 0 {
+					found[p.Partition] = p.Offset
+				}
+			}
+		}
+	}
+	return found, failure
+}
+
+// newListOffsetsRequest takes partitions of one topic.
+func newListOffsetsRequest(sources []source, timestamp int64, isolation int8) *kmsg.ListOffsetsRequest {
+	listed := kmsg.ListOffsetsRequestTopic{Topic: sources[0].topic.name}
+	for _, s := range sources {
+		p := kmsg.NewListOffsetsRequestTopicPartition()
+		p.Partition = s.partition
+		p.Timestamp = timestamp
+		listed.Partitions = append(listed.Partitions, p)
+	}
+	req := kmsg.NewPtrListOffsetsRequest()
+	req.IsolationLevel = isolation
+	req.Topics = []kmsg.ListOffsetsRequestTopic{listed}
+	return req
+}
+
+// awaitOffsets is like listOffsets, but follows changes of the leaders.
+func (c *client) awaitOffsets(
+	ctx context.Context, t topic, partitions []int32, timestamp int64, isolation int8,
+) (found position, err error) {
+	id := t.id
+	isFirst := true
+	err = retryRouted(ctx, func() (err error) {
+		if !isFirst {
+			if t, err = c.findTopic(ctx, t.name, false /* mayCreate */); err != nil {
+				return err
+			}
+		}
+		isFirst = false
+		if t.id != id || t.checkPartition(slices.Max(partitions)) != nil {
+			return errorf(codeOutOfRange, "%s was deleted and created again; start without a position", t.name)
+		}
+		found, err = c.listOffsets(ctx, t, partitions, timestamp, isolation)
+		return err
+	})
+	return found, err
+}
