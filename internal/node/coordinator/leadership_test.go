@@ -144,6 +144,7 @@ func TestBelowMinISR(t *testing.T) {
 			t.Errorf("write: got %+v", o)
 		}
 		time.Sleep(time.Hour)
+		synctest.Wait() // a retry that is due now would fail the commands of its round
 		if o := h.read(get("a")); o.response != "1" {
 			t.Errorf("read: got %+v", o)
 		}
