@@ -101,9 +101,10 @@ test-flights: ## compare a year of examples/flights with DuckDB, on Moldau and A
 test-console: ## test every flow of the web console in headless Chromium
 	cd test && MOLDAU_TEST_CONSOLE=1 $(GO) test -v -count=1 -timeout 20m ./console
 
-# These packages start no goroutines, so the race detector would only slow them down.
-SEQUENTIAL = /internal/(core|sim|lint|admin/placement|proto/(config|schema|wire))($$|/)
-CONCURRENT = $(shell $(GO) list ./... | grep -Ev '$(SEQUENTIAL)')
+# The race detector skips the packages that start no goroutines, and those that only drive other packages.
+SEQUENTIAL = internal/(core|sim|lint|admin/placement|proto/(config|schema|wire))
+DRIVERS    = bench|examples|streams/internal/(batchtest|conformance)
+CONCURRENT = $(shell $(GO) list ./... | grep -Ev '/moldau/($(SEQUENTIAL)|$(DRIVERS))($$|/)')
 # The tests of streams instantiate so many generic types that optimizing them takes minutes.
 UNOPTIMIZED = -gcflags='./streams=-N -l -dwarf=false'
 RACEFLAGS ?= -short
