@@ -169,9 +169,8 @@ func (c command) initialize(logEnd moldau.Offset) outcome {
 		StateEpoch:    c.StateEpoch,
 		CreatedAt:     moldau.Timestamp(c.now.UnixMilli()),
 		Initializer: schema.ShareInitializer{
-			Token: c.Token,
-			// Group epochs start over when a group is deleted, but log offsets do not.
-			Generation: int32(logEnd%math.MaxInt32) + 1,
+			Token:      c.Token,
+			Generation: newGeneration(logEnd, c.now),
 			Start:      c.State.Start,
 		},
 	}
@@ -189,6 +188,14 @@ func (c command) initialize(logEnd moldau.Offset) outcome {
 	}
 	record := snapshot(c.now, c.Key, next)
 	return outcome{result: schema.ShareResult{Created: c.state == nil}, record: &record, sync: true}
+}
+
+// newGeneration returns a positive number that differs from those of earlier initializations. Group
+// epochs start over when a group is deleted, and offsets when this log is lost. The time alone repeats
+// within a millisecond.
+func newGeneration(logEnd moldau.Offset, now time.Time) int32 {
+	sum := uint64(logEnd) + uint64(now.UnixMilli())
+	return int32(sum%math.MaxInt32) + 1
 }
 
 // keepsState reports whether an initialization only asks for the state to exist, or repeats the one
