@@ -516,6 +516,10 @@ func TestDeposedCoordinatorServesNoStableOffsets(t *testing.T) {
 		}
 		deposed := c.leader(ident.OffsetsTopic, 0)
 		c.isolate(deposed)
+		// Later on, the broker knows that it is cut off, and turns its clients away for that reason alone.
+		if offset, err := fetchFrom(deposed); err == nil {
+			c.t.Errorf("the coordinator returned %d, although it cannot know that it still leads", offset)
+		}
 		c.await("there is a new coordinator", func() bool { return c.leader(ident.OffsetsTopic, 0) != deposed })
 		successor := c.leader(ident.OffsetsTopic, 0)
 		commitOffset(c.t, clientOf(successor), 7)
