@@ -96,7 +96,7 @@ func (r *rawConn) fetchBatch(offset int64) (served bool, throttle time.Duration)
 }
 
 // TestThrottledConsumersMakeProgress uses batches that are larger than the whole burst, which Apache
-// Kafka never serves (KO-27). Three consumers share the quota and ignore their throttle times.
+// Kafka never serves. Three consumers share the quota and ignore their throttle times.
 func TestThrottledConsumersMakeProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1)
@@ -157,7 +157,7 @@ func TestControllerMutationQuota(t *testing.T) {
 				},
 			}
 		}
-		const exceeded = "THROTTLING_QUOTA_EXCEEDED 19s" // KO-28
+		const exceeded = "THROTTLING_QUOTA_EXCEEDED 19s"
 		for i, step := range []struct {
 			clientID string
 			req      kmsg.Request

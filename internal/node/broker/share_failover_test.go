@@ -88,7 +88,7 @@ func TestUnsentShareFetchSpendsNoDelivery(t *testing.T) {
 		b.disconnect()
 		c.expectDuration(4*time.Second, func() { a.expectResponse("") })
 		c.await("health names the cause", func() bool {
-			time.Sleep(time.Second)
+			<-time.After(time.Second)
 			return strings.Contains(c.page(leader, "/healthz"), "cannot load or store their state")
 		})
 

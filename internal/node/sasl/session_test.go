@@ -68,7 +68,7 @@ func (s *testSession) isServed(at time.Time) bool {
 	return !handled
 }
 
-// TestSessionEndsWithTheToken checks KO-21: connections.max.reauth.ms is not set.
+// TestSessionEndsWithTheToken runs without connections.max.reauth.ms.
 func TestSessionEndsWithTheToken(t *testing.T) {
 	s := newTestSession(newTestAuthenticator(t))
 	s.handshake(1, config.OAuthBearer)
