@@ -1,7 +1,6 @@
 package record
 
 import (
-	"fmt"
 	"io"
 	"iter"
 	"slices"
@@ -12,21 +11,7 @@ import (
 // LastHeaders is like Excerpts, but yields only the offset, the timestamp and the last n headers of
 // each record, whatever its size. A header's key and value are each cut to 64 KiB.
 func (b Batch) LastHeaders(c *Codecs, n int32) iter.Seq2[Excerpt, error] {
-	return func(yield func(Excerpt, error) bool) {
-		var s stream
-		s.open(c, b, false /* portableOnly */)
-		defer s.close()
-		var it rawRecord
-		for i := range b.Count() {
-			if err := s.readLastHeaders(&it, n); err != nil {
-				yield(Excerpt{}, fmt.Errorf("%w: %v: record %d: %w", ErrUnreadable, b, i, err))
-				return
-			}
-			if !yield(Excerpt{Record: b.record(&it)}, nil) {
-				return
-			}
-		}
-	}
+	return b.excerpts(c, func(s *stream, raw *rawRecord) (bool, error) { return false, s.readLastHeaders(raw, n) })
 }
 
 // readLastHeaders decodes the deltas and the last n headers of the next record into raw.

@@ -64,13 +64,20 @@ type Excerpt struct {
 
 // Excerpts is like Records, but its memory use is bounded whatever the batch contains.
 func (b Batch) Excerpts(c *Codecs, limits Limits) iter.Seq2[Excerpt, error] {
+	return b.excerpts(c, func(s *stream, raw *rawRecord) (bool, error) { return s.readLimited(raw, limits) })
+}
+
+// An excerptReader decodes some parts of the next record into raw, and skips the others.
+type excerptReader func(s *stream, raw *rawRecord) (tooLarge bool, err error)
+
+func (b Batch) excerpts(c *Codecs, read excerptReader) iter.Seq2[Excerpt, error] {
 	return func(yield func(Excerpt, error) bool) {
 		var s stream
 		s.open(c, b, false /* portableOnly */)
 		defer s.close()
 		var it rawRecord
 		for i := range b.Count() {
-			tooLarge, err := s.readLimited(&it, limits)
+			tooLarge, err := read(&s, &it)
 			if err != nil {
 				yield(Excerpt{}, fmt.Errorf("%w: %v: record %d: %w", ErrUnreadable, b, i, err))
 				return
