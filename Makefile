@@ -30,7 +30,7 @@ export CGO_ENABLED ?= 0
 export GOFLAGS := $(shell $(GO) env GOFLAGS) -gcflags=all=-dwarf=false
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo lint check test test-interop test-registry test-rest test-s3 test-flights test-keycloak test-deploy test-mirror test-console release race bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
+.PHONY: help build demo lint check test test-interop test-registry test-rest test-s3 test-flights test-keycloak test-deploy test-mirror test-integrations test-console release race bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -97,6 +97,9 @@ test-deploy: ## validate the files in deploy/ and run their configuration (needs
 
 test-mirror: ## follow the guide for moving from Apache Kafka with MirrorMaker 2
 	cd test && MOLDAU_TEST_MIRROR=1 $(GO) test -v -count=1 -run '^TestMirrorMaker$$' ./migration
+
+test-integrations: ## follow the guides for Kafka Connect, Flink, Spark and Storm, with kills (needs PostgreSQL)
+	cd test && MOLDAU_TEST_INTEGRATIONS=1 $(GO) test -v -count=1 -timeout 1h ./integrations
 
 test-flights: ## compare a year of examples/flights with DuckDB, on Moldau and Apache Kafka, with kills
 	cd test && MOLDAU_TEST_FLIGHTS=365 $(GO) test -v -count=1 -timeout 1h ./flights
