@@ -188,6 +188,11 @@ var importRules = []importRule{
 		reason: "the tests of every layer import these packages",
 	},
 	{
+		layer:     "internal/testkit/machine",
+		mayImport: "internal/kit/env",
+		reason:    "the tests of package broker import it, so it must not import that package",
+	},
+	{
 		layer:     "internal/testkit/cluster",
 		mayImport: "internal/kit internal/node/broker internal/proto/config internal/store/objectstore " + testKit,
 		reason:    "a test cluster starts whole brokers and otherwise acts as a client",

@@ -2,7 +2,6 @@ package api
 
 import (
 	"math"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -11,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/testkit/race"
 )
 
 // commitRequest returns a commit by a non-member for partitions of topic t.
@@ -52,12 +52,6 @@ func TestOffsetRetentionDoesNotOverflow(t *testing.T) {
 	}
 }
 
-// raceEnabled reports whether the race detector is on, which causes additional allocations.
-func raceEnabled() bool {
-	info, ok := debug.ReadBuildInfo()
-	return ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
-}
-
 func TestOffsetCommitAllocations(t *testing.T) {
 	h := newHarness(t)
 	h.createTopic("t", 10)
@@ -67,7 +61,7 @@ func TestOffsetCommitAllocations(t *testing.T) {
 		if _, err := h.start(req).Await(nil); err != nil {
 			t.Fatal(err)
 		}
-	}); n > 55 && !raceEnabled() { // includes the harness; one allocation per offset would exceed it
+	}); n > 55 && !race.IsEnabled() { // includes the harness; one allocation per offset would exceed it
 		t.Errorf("%v allocations for a commit of ten offsets", n)
 	}
 }

@@ -15,14 +15,14 @@ func TestBadDiskIsNotElected(t *testing.T) {
 	const good, bad, behind = ident.BrokerID(2), ident.BrokerID(3), ident.BrokerID(4)
 	faults := map[string]func(c *testCluster, old *memfs.FS){
 		"older copy": func(c *testCluster, old *memfs.FS) {
-			c.node(bad).disk = old
+			c.node(bad).Disk = old
 		},
 		"older copy and reboot": func(c *testCluster, old *memfs.FS) {
-			c.node(bad).disk = old
-			c.node(bad).boots++
+			c.node(bad).Disk = old
+			c.node(bad).Reboot()
 		},
 		"missing segment": func(c *testCluster, _ *memfs.FS) {
-			if err := c.node(bad).disk.Remove("/data/t-0/00000000000000000000.log"); err != nil {
+			if err := c.node(bad).Disk.Remove("/data/t-0/00000000000000000000.log"); err != nil {
 				c.t.Fatal(err)
 			}
 		},
@@ -34,7 +34,7 @@ func TestBadDiskIsNotElected(t *testing.T) {
 					c := startBrokersOnlyCluster(t)
 					c.createTopic("t", 1, 3, "min.insync.replicas=2", flush)
 					c.produce("t", "a")
-					old := c.node(bad).disk.Crash(memfs.All, 0)
+					old := c.node(bad).Disk.Crash(memfs.All, 0)
 					c.produce("t", "b")
 					c.stop(behind)
 					c.awaitISR("t", 0, 2)

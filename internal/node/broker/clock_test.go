@@ -49,7 +49,7 @@ func withClockCluster(t *testing.T, test func(clockCluster)) {
 		for _, n := range c.nodes {
 			clock := &skewedClock{Clock: env.Real().Clock}
 			c.clocks = append(c.clocks, clock)
-			n.adapt = func(e *env.Env) { e.Clock = clock }
+			n.Adapt = func(e *env.Env) { e.Clock = clock }
 		}
 		c.start(c.ids()...)
 		c.awaitBrokers(3)

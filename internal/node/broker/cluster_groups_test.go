@@ -104,7 +104,7 @@ func TestCorruptCoordinatorLogIsNotSkipped(t *testing.T) {
 		const offset, encoded = 0x4142434445464748, "ABCDEFGH"
 		commitOffset(c.t, c.client(), offset)
 		state := c.serving()[0].cluster.Image().Topic(ident.OffsetsTopic).Partitions[0]
-		disk := c.node(state.Replicas[1]).disk
+		disk := c.node(state.Replicas[1]).Disk
 		name := "/data/__consumer_offsets-0/00000000000000000000.log"
 		content, err := env.ReadFile(disk, name, 1<<20)
 		c.check(err)

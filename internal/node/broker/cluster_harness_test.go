@@ -8,8 +8,6 @@ import (
 	"net"
 	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -25,6 +23,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/objectstore"
+	"github.com/moldau/moldau/internal/testkit/machine"
 	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/internal/testkit/process"
 )
@@ -34,41 +33,24 @@ const clusterDeadline = time.Minute
 
 const clientHost = "10.0.1.1"
 
-// testCluster runs whole nodes in this process, on an in-memory network and in-memory disks. It works
-// in real time and inside testing/synctest. Its methods must be called by the test's goroutine. The
-// logs of all nodes are printed if the test fails.
+// testCluster connects machines of package machine by an in-memory network, and reads the state of
+// their brokers directly. It works in real time and inside testing/synctest. Its methods must be called
+// by the test's goroutine. The logs of all nodes are printed if the test fails.
 type testCluster struct {
 	t     *testing.T
 	net   *memnet.Network
 	nodes []*testNode // node i+1 is on host 10.0.0.(i+1)
-	runs  sync.WaitGroup
 }
 
 // testNode is one machine of a testCluster.
 type testNode struct {
+	*machine.Machine[Broker]
 	host   string
-	disk   *memfs.FS
 	config []string          // key=value for the next start; a later element overrides an earlier one
 	store  objectstore.Store // replaces the configured remote store; may be nil
-	adapt  func(*env.Env)    // changes the environment of the next start; may be nil
 	log    process.Output
-	boots  int
-	run    *nodeRun // nil while the node is down
 
 	expectsPanic bool // the test makes the node recover from one
-}
-
-func (n *testNode) bootID() string { return fmt.Sprint("boot-", n.boots) }
-
-// nodeRun is one process of a node.
-type nodeRun struct {
-	process *memnet.Process
-	cancel  context.CancelFunc
-	killed  chan struct{}
-	ready   chan struct{}          // closed after broker is first set
-	broker  atomic.Pointer[Broker] // replaced when the node rejoins its cluster within the process
-	ended   chan struct{}          // closed after err is set
-	err     error
 }
 
 // startCluster starts a new cluster of n nodes and waits until each knows that all are active.
@@ -102,13 +84,18 @@ func newCluster(t *testing.T, n int, overrides ...string) *testCluster {
 func (c *testCluster) addNode(overrides ...string) ident.BrokerID {
 	id := ident.BrokerID(len(c.nodes) + 1)
 	host := fmt.Sprintf("10.0.0.%d", id)
-	c.nodes = append(c.nodes, &testNode{host: host, config: append([]string{
-		"log.dirs=/data", "listeners=PLAINTEXT://" + host + ":9092", "moldau.http.listener=" + host + ":9644",
+	n := &testNode{host: host}
+	n.config = append([]string{
+		"log.dirs=" + machine.DataDir, "listeners=PLAINTEXT://" + host + ":9092", "moldau.http.listener=" + host + ":9644",
 		"offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3",
 		"group.initial.rebalance.delay.ms=0",
 		"log.cleaner.dedupe.buffer.size=2097152",
-	}, overrides...)})
-	c.wipe(id)
+	}, overrides...)
+	var err error
+	if n.Machine, err = machine.New[Broker](fmt.Sprint("node ", id), &n.log); err != nil {
+		c.t.Fatal(err)
+	}
+	c.nodes = append(c.nodes, n)
 	return id
 }
 
@@ -117,8 +104,8 @@ func (c *testCluster) close() {
 		c.kill(id)
 	}
 	c.net.Heal()
-	c.runs.Wait()
 	for i, n := range c.nodes {
+		n.Wait()
 		if strings.Contains(n.log.String(), "panicked") != n.expectsPanic { // the server and the coordinators recover
 			c.t.Errorf("node %d has recovered from a panic: %v", i+1, !n.expectsPanic)
 		}
@@ -132,6 +119,15 @@ func (c *testCluster) close() {
 
 func (c *testCluster) node(id ident.BrokerID) *testNode { return c.nodes[id-1] }
 
+// runningNode is like node, but fails the test if the node is down.
+func (c *testCluster) runningNode(id ident.BrokerID) *testNode {
+	c.t.Helper()
+	if !c.node(id).IsUp() {
+		c.t.Fatalf("node %d is down", id)
+	}
+	return c.node(id)
+}
+
 func (c *testCluster) ids() (ids []ident.BrokerID) {
 	for i := range c.nodes {
 		ids = append(ids, ident.BrokerID(i+1))
@@ -141,16 +137,14 @@ func (c *testCluster) ids() (ids []ident.BrokerID) {
 
 // running returns the nodes that have been launched and not stopped.
 func (c *testCluster) running() []ident.BrokerID {
-	return slices.DeleteFunc(c.ids(), func(id ident.BrokerID) bool { return c.node(id).run == nil })
+	return slices.DeleteFunc(c.ids(), func(id ident.BrokerID) bool { return !c.node(id).IsUp() })
 }
 
 // serving returns the nodes that have finished starting.
 func (c *testCluster) serving() (all []*Broker) {
-	for _, id := range c.running() {
-		select {
-		case <-c.node(id).run.ready:
-			all = append(all, c.node(id).run.broker.Load())
-		default:
+	for _, n := range c.nodes {
+		if b := n.Server(); b != nil {
+			all = append(all, b)
 		}
 	}
 	return all
@@ -160,47 +154,20 @@ func (c *testCluster) serving() (all []*Broker) {
 func (c *testCluster) launch(id ident.BrokerID) {
 	c.t.Helper()
 	n := c.node(id)
-	settings, err := config.Load(config.Sources{Flags: n.config, Files: nodeFiles{n.disk}})
-	if err != nil || n.run != nil {
+	settings, err := config.Load(config.Sources{Flags: n.config, Files: nodeFiles{n.Disk}})
+	if err != nil || n.IsUp() {
 		c.t.Fatalf("node %d is running or has an invalid configuration: %v", id, err)
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	run := &nodeRun{
-		process: c.net.NewProcess(n.host),
-		cancel:  cancel,
-		killed:  make(chan struct{}),
-		ready:   make(chan struct{}),
-		ended:   make(chan struct{}),
-	}
-	n.run = run
-	e := env.Real()
-	boot := n.bootID()
 	store := n.store
-	e.FS = n.disk
-	e.Net = run.process
-	e.BootID = func() string { return boot }
-	if n.adapt != nil {
-		n.adapt(&e)
-	}
-	logger := slog.New(slog.NewTextHandler(runLog{&n.log, run.killed}, nil))
-	c.runs.Go(func() {
-		defer close(run.ended)
+	n.Launch(c.net.NewProcess(n.host), func(ctx context.Context, e env.Env, l *slog.Logger, ready func(*Broker)) error {
 		opt := Options{
 			Env:         e,
-			Logger:      logger,
+			Logger:      l,
 			Static:      settings.Static(),
 			Resolver:    settings.Resolver(),
 			ObjectStore: store,
 		}
-		run.err = runWithRejoins(ctx, opt, func(b *Broker) {
-			previous := run.broker.Swap(b)
-			if previous == nil {
-				close(run.ready)
-			}
-		})
-		if run.err != nil {
-			logger.Error("the node has exited", "error", run.err)
-		}
+		return runWithRejoins(ctx, opt, ready)
 	})
 }
 
@@ -208,7 +175,7 @@ func (c *testCluster) launch(id ident.BrokerID) {
 func (c *testCluster) start(ids ...ident.BrokerID) {
 	c.t.Helper()
 	for _, id := range ids {
-		if c.node(id).run == nil {
+		if !c.node(id).IsUp() {
 			c.launch(id)
 		}
 	}
@@ -220,67 +187,50 @@ func (c *testCluster) start(ids ...ident.BrokerID) {
 // broker returns a node that has been launched, once it is serving.
 func (c *testCluster) broker(id ident.BrokerID) *Broker {
 	c.t.Helper()
-	run := c.node(id).run
-	select {
-	case <-run.ready:
-	case <-run.ended:
-		c.t.Fatalf("node %d has exited: %v", id, run.err)
-	case <-time.After(clusterDeadline):
-		c.t.Fatalf("node %d did not start", id)
+	ctx, cancel := context.WithTimeout(context.Background(), clusterDeadline)
+	defer cancel()
+	b, err := c.runningNode(id).Process().AwaitReady(ctx)
+	if err != nil {
+		c.t.Fatal(err)
 	}
-	return run.broker.Load()
+	return b
 }
 
 // awaitExit waits until a node has ended by itself, and returns its error.
 func (c *testCluster) awaitExit(id ident.BrokerID) error {
 	c.t.Helper()
-	run := c.node(id).run
-	select {
-	case <-run.ended:
-	case <-time.After(clusterDeadline):
-		c.t.Fatalf("node %d did not exit", id)
+	ctx, cancel := context.WithTimeout(context.Background(), clusterDeadline)
+	defer cancel()
+	err := c.runningNode(id).AwaitExit(ctx)
+	if errors.Is(err, machine.ErrStillRunning) {
+		c.t.Fatal(err)
 	}
-	run.cancel()
-	c.node(id).run = nil
-	return run.err
+	return err
 }
 
 // stop shuts a node down as SIGTERM does.
 func (c *testCluster) stop(id ident.BrokerID) {
 	c.t.Helper()
-	c.node(id).run.cancel()
+	c.runningNode(id).Process().Terminate()
 	if err := c.awaitExit(id); err != nil {
 		c.t.Fatalf("node %d: %v", id, err)
 	}
 }
 
 // kill ends a node as SIGKILL does: its sockets close, and its disk keeps everything written.
-func (c *testCluster) kill(id ident.BrokerID) { c.crash(id, memfs.All, 0) }
+func (c *testCluster) kill(id ident.BrokerID) { c.runningNode(id).Kill() }
 
 // powerOff is like kill, but the machine reboots and loses the data that was not synced.
 func (c *testCluster) powerOff(id ident.BrokerID) {
-	c.crash(id, memfs.None, 0)
-	c.node(id).boots++
-}
-
-// crash cuts the process off from the network and leaves it to shut down on a disk that no later run
-// uses.
-func (c *testCluster) crash(id ident.BrokerID, keep memfs.Keep, seed uint64) {
-	n := c.node(id)
-	close(n.run.killed)
-	n.run.process.Kill()
-	n.disk = n.disk.Crash(keep, seed)
-	n.run.cancel()
-	n.run = nil
+	c.runningNode(id).Crash(memfs.None, 0 /* seed */)
+	c.node(id).Reboot()
 }
 
 // wipe gives a node that is down an empty disk.
 func (c *testCluster) wipe(id ident.BrokerID) {
-	disk := memfs.New()
-	if err := errors.Join(disk.MkdirAll("/data"), disk.SyncDir("/")); err != nil {
+	if err := c.node(id).Wipe(); err != nil {
 		c.t.Fatal(err)
 	}
-	c.node(id).disk = disk
 }
 
 // isolate blocks the traffic between a node and all other nodes, until net.Heal. Clients still reach it.
@@ -450,19 +400,4 @@ func (c *testCluster) leader(topic string, partition int32) (leader ident.Broker
 		return slices.Contains(c.running(), leader)
 	})
 	return leader
-}
-
-// runLog drops what a process logs after it was killed.
-type runLog struct {
-	to     *process.Output
-	killed <-chan struct{}
-}
-
-func (l runLog) Write(p []byte) (int, error) {
-	select {
-	case <-l.killed:
-		return len(p), nil
-	default:
-		return l.to.Write(p)
-	}
 }

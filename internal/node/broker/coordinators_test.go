@@ -156,7 +156,7 @@ func testCoordinatorsSurviveFullDisk(t *testing.T) {
 	c := newCluster(t, 1, "group.min.session.timeout.ms=1", "offsets.topic.num.partitions=1",
 		"transaction.state.log.num.partitions=1")
 	disk, full := newFillableDisk(t)
-	c.node(1).disk = disk
+	c.node(1).Disk = disk
 	c.start(1)
 	b, cl := c.broker(1), c.client()
 	createTopic(t, cl, "orders", 1)

@@ -29,7 +29,7 @@ func TestLongestLogLeadsAfterClusterPowerLoss(t *testing.T) {
 		for _, id := range c.ids() {
 			if id == survivor {
 				c.kill(id)
-				c.node(id).boots++
+				c.node(id).Reboot()
 			} else {
 				c.powerOff(id)
 			}

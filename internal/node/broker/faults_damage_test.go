@@ -37,7 +37,7 @@ func (r *diskRun) damageDisk() {
 	})
 	if r.rand.IntN(4) == 0 {
 		r.logf("node %d: reboot", r.faulty)
-		r.node(r.faulty).boots++
+		r.node(r.faulty).Reboot()
 	}
 }
 
@@ -46,9 +46,9 @@ func (r *diskRun) editDisk(edit func(offlineDisk)) { r.editDiskOf(r.faulty, edit
 // editDiskOf gives a node that is down an edited and synced copy of its disk.
 func (r *diskRun) editDiskOf(id ident.BrokerID, edit func(offlineDisk)) {
 	n := r.node(id)
-	d := offlineDisk{r.faultRun, n.disk.Crash(memfs.All, 0)}
+	d := offlineDisk{r.faultRun, n.Disk.Crash(memfs.All, 0)}
 	edit(d)
-	n.disk = d.fs.Crash(memfs.All, 0)
+	n.Disk = d.fs.Crash(memfs.All, 0)
 }
 
 func (r *diskRun) volumes() []string {
@@ -148,7 +148,7 @@ func (r *diskRun) corruptFiles(d offlineDisk) {
 func (r *diskRun) repairLogs(d offlineDisk) {
 	mode := pickOne(r.rand, []logtool.RepairMode{logtool.RepairTruncate, logtool.RepairSkipCorrupt})
 	for _, dir := range append(slices.Clone(r.logDirs), r.metadataLog()) {
-		lost, err := repairLogDir(d.fs, dir, r.node(r.faulty).bootID(), mode)
+		lost, err := repairLogDir(d.fs, dir, r.node(r.faulty).BootID(), mode)
 		r.logf("log repair %s in mode %v: %d offsets lost, error: %v", dir, mode, lost, err)
 	}
 }
@@ -223,7 +223,7 @@ func groupBy(names []string, keyOf func(string) string) map[string][]string {
 // hasOlderMetadata reports whether the faulty node still has a metadata log, but not the one of before.
 func (r *diskRun) hasOlderMetadata(before *memfs.FS) bool {
 	old := offlineDisk{r.faultRun, before.Crash(memfs.All, 0)}
-	damaged := offlineDisk{r.faultRun, r.node(r.faulty).disk}
+	damaged := offlineDisk{r.faultRun, r.node(r.faulty).Disk}
 	if len(damaged.files(r.metadataLog())) == 0 {
 		return false
 	}

@@ -3,6 +3,7 @@
 package broker
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -100,7 +101,7 @@ func (r *diskRun) injectDiskRound() {
 		r.work(12 * time.Second)
 	}
 
-	before := r.node(r.faulty).disk
+	before := r.node(r.faulty).Disk
 	r.damageDisk()
 	lostMetadata := slices.Contains(r.voters, r.faulty) && r.hasOlderMetadata(before)
 	for _, id := range r.shuffled(outage) {
@@ -148,27 +149,24 @@ func (r *diskRun) copyDisk() {
 		defer r.launchIfStopped(r.faulty)
 	}
 	r.logf("node %d: copy the disk", r.faulty)
-	r.copies[r.faulty] = append(r.copies[r.faulty], r.node(r.faulty).disk.Crash(memfs.All, 0))
+	r.copies[r.faulty] = append(r.copies[r.faulty], r.node(r.faulty).Disk.Crash(memfs.All, 0))
 }
 
 // takeDown ends a node in a way that loses no acknowledged write, unless its disk is the faulty one.
 func (r *diskRun) takeDown(id ident.BrokerID) {
-	run := r.node(id).run
-	select {
-	case <-run.ready:
-		r.stopped[id] = run.broker.Load()
-	default:
+	if b := r.node(id).Server(); b != nil {
+		r.stopped[id] = b
 	}
 	switch choice := r.rand.IntN(5); {
 	case choice < 2:
 		r.logf("node %d: stop", id)
-		run.cancel()
+		r.node(id).Process().Terminate()
 		r.reap(id)
 	case choice == 2 && (r.synced || id == r.faulty):
 		keep := pickOne(r.rand, memfs.Keeps)
 		r.logf("node %d: power loss that keeps %v", id, keep)
-		r.crash(id, keep, r.rand.Uint64())
-		r.node(id).boots++
+		r.runningNode(id).Crash(keep, r.rand.Uint64())
+		r.node(id).Reboot()
 	default:
 		r.logf("node %d: kill", id)
 		r.kill(id)
@@ -177,7 +175,7 @@ func (r *diskRun) takeDown(id ident.BrokerID) {
 
 // maybeRestartFaultyNode checks that a second start does not forget what the first has found.
 func (r *diskRun) maybeRestartFaultyNode() {
-	if r.node(r.faulty).run == nil || r.rand.IntN(4) > 0 {
+	if !r.node(r.faulty).IsUp() || r.rand.IntN(4) > 0 {
 		return
 	}
 	r.takeDown(r.faulty)
@@ -188,14 +186,7 @@ func (r *diskRun) maybeRestartFaultyNode() {
 // metadataOffsets returns the last committed offset of the metadata log that each node has known.
 func (r *diskRun) metadataOffsets(ids []ident.BrokerID) (offsets []moldau.Offset) {
 	for _, id := range ids {
-		b := r.stopped[id]
-		if run := r.node(id).run; run != nil {
-			select {
-			case <-run.ready:
-				b = run.broker.Load()
-			default:
-			}
-		}
+		b := cmp.Or(r.node(id).Server(), r.stopped[id])
 		offsets = append(offsets, b.cluster.Committed().Offset())
 	}
 	return offsets

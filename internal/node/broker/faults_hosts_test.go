@@ -55,10 +55,10 @@ func startHostRun(t *testing.T, seed uint64) *hostRun {
 		clock := &jumpingClock{Clock: env.Real().Clock, start: time.Now()}
 		r.clocks[id] = clock
 		r.proxies[n.host] = &proxyFaults{}
-		n.adapt = func(e *env.Env) {
+		n.Adapt = func(e *env.Env) {
 			e.Clock = clock
 			e.Net = proxiedNet{e.Net, r.proxies}
-			n.disk.Now = clock.wallTime
+			n.Disk.Now = clock.wallTime
 		}
 	}
 	r.repair()

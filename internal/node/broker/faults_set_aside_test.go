@@ -119,7 +119,7 @@ func (r *diskRun) checkPreserved() {
 // readSegments returns the content of the partitions' segment files and of all objects.
 func (r *faultRun) readSegments() (all [][]byte) {
 	for _, n := range r.nodes {
-		d := offlineDisk{r, n.disk.Crash(memfs.All, 0)}
+		d := offlineDisk{r, n.Disk.Crash(memfs.All, 0)}
 		for _, file := range d.files("/data") {
 			_, err := ident.ParseTopicPartition(path.Base(path.Dir(file)))
 			if err == nil && path.Ext(file) == ".log" {

@@ -239,7 +239,7 @@ func (r *faultRun) disturbNode(id ident.BrokerID) {
 	switch choice := r.rand.IntN(8); {
 	case choice < 2:
 		r.logf("node %d: stop", id)
-		r.node(id).run.cancel()
+		r.node(id).Process().Terminate()
 		r.reap(id)
 	case choice < 4:
 		r.logf("node %d: full disk", id)
@@ -283,8 +283,8 @@ func (r *faultRun) losePower(ids ...ident.BrokerID) {
 	for _, id := range ids {
 		keep := pickOne(r.rand, memfs.Keeps)
 		r.logf("node %d: power loss that keeps %v", id, keep)
-		r.crash(id, keep, r.rand.Uint64())
-		r.node(id).boots++
+		r.runningNode(id).Crash(keep, r.rand.Uint64())
+		r.node(id).Reboot()
 	}
 }
 
@@ -352,18 +352,16 @@ func (r *faultRun) launchStopped() {
 
 func (r *faultRun) launchIfStopped(id ident.BrokerID) {
 	n := r.node(id)
-	if n.run != nil {
-		select {
-		case <-n.run.ended:
-			r.reap(id)
-		default:
+	if n.IsUp() {
+		if !n.Process().HasEnded() {
 			return
 		}
+		r.reap(id)
 	}
 	r.logf("node %d: start", id)
 	r.disks[id] = &diskFaults{slow: r.slowDisks, blocked: make(chan chan struct{}), crashed: make(chan struct{})}
-	n.disk.SetHook(r.disks[id].beforeOp)
-	n.disk.Now = time.Now
+	n.Disk.SetHook(r.disks[id].beforeOp)
+	n.Disk.Now = time.Now
 	r.launch(id)
 }
 

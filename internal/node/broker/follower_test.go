@@ -193,7 +193,7 @@ func TestFollowersDoNotWaitForLongPolls(t *testing.T) {
 func hookDisks(hook *atomic.Pointer[func(ident.BrokerID, memfs.Op) error]) func(*testCluster) {
 	return func(c *testCluster) {
 		for _, id := range c.ids() {
-			c.node(id).disk.SetHook(func(op memfs.Op) error {
+			c.node(id).Disk.SetHook(func(op memfs.Op) error {
 				if fn := hook.Load(); fn != nil {
 					return (*fn)(id, op)
 				}
@@ -234,12 +234,12 @@ func TestWritesContinueWithoutAFullDisk(t *testing.T) {
 	const capacity = 16 << 20
 	prepare := func(c *testCluster) {
 		for _, n := range c.nodes {
-			n.disk.Capacity = capacity
+			n.Disk.Capacity = capacity
 		}
 	}
 	withReplicatedTopic(t, prepare, []string{"min.insync.replicas=1"}, func(c *replicatedTopic) {
 		fill := func(id ident.BrokerID) {
-			c.check(env.WriteFile(c.node(id).disk, "/data", "filler", make([]byte, capacity*15/16)))
+			c.check(env.WriteFile(c.node(id).Disk, "/data", "filler", make([]byte, capacity*15/16)))
 			c.await("the disk is full", func() bool {
 				return c.replica(id).LogDir().Space().Level == partition.SpaceFull
 			})
@@ -255,7 +255,7 @@ func TestWritesContinueWithoutAFullDisk(t *testing.T) {
 		if !slices.Equal(state.ISR, []ident.BrokerID{c.second}) || took > 15*time.Second {
 			c.t.Errorf("the writes took %v, and the partition is %+v", took, state)
 		}
-		c.check(errors.Join(c.node(c.first).disk.Remove("/data/filler"), c.node(c.third).disk.Remove("/data/filler")))
+		c.check(errors.Join(c.node(c.first).Disk.Remove("/data/filler"), c.node(c.third).Disk.Remove("/data/filler")))
 		c.awaitIdentical()
 		c.expectRecords("t", "a", "b", "c")
 	})
@@ -276,7 +276,7 @@ func TestFollowerRestartsAtLogStart(t *testing.T) {
 		c.check(err)
 		c.check(deleted.Error())
 		c.powerOff(c.second)
-		starts, err := logdir.ReadOffsets(c.node(c.second).disk, "/data", logdir.LogStarts)
+		starts, err := logdir.ReadOffsets(c.node(c.second).Disk, "/data", logdir.LogStarts)
 		if err != nil || starts[moldau.TopicPartition{Topic: "t"}] != 3 {
 			c.t.Errorf("a follower has the durable log start offsets %v, want 3: %v", starts, err)
 		}

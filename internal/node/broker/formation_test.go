@@ -58,7 +58,7 @@ func (c *testCluster) expectFailure(id ident.BrokerID, want string) {
 
 func (c *testCluster) expectUnformatted(id ident.BrokerID) {
 	c.t.Helper()
-	if _, err := logdir.Inspect(c.node(id).disk, "/data"); err == nil {
+	if _, err := logdir.Inspect(c.node(id).Disk, "/data"); err == nil {
 		c.t.Fatalf("the log directory of node %d is formatted", id)
 	}
 }
@@ -173,13 +173,13 @@ func TestFormationSurvivesPowerLoss(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					c := newCluster(t, 3)
 					for _, id := range c.ids() {
-						c.node(id).disk.SyncTime = time.Second
+						c.node(id).Disk.SyncTime = time.Second
 						c.launch(id)
 					}
 					<-time.After(time.Duration(syncs)*time.Second + 3*time.Second/2)
 					for _, id := range victims {
 						c.powerOff(id)
-						c.node(id).disk.SyncTime = 0
+						c.node(id).Disk.SyncTime = 0
 					}
 					c.start(1, 2, 3)
 					c.expectOneCluster()
@@ -194,7 +194,7 @@ func TestFormationSurvivesPowerLoss(t *testing.T) {
 func TestWipedVoterRejoins(t *testing.T) {
 	for name, wipe := range map[string]func(c *testCluster){
 		"disk":         func(c *testCluster) { c.wipe(1) },
-		"metadata log": func(c *testCluster) { _ = c.node(1).disk.RemoveAll("/data/moldau-metadata") },
+		"metadata log": func(c *testCluster) { _ = c.node(1).Disk.RemoveAll("/data/moldau-metadata") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -319,11 +319,11 @@ func TestInterruptedJoinLeavesNoBrokerBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 0)
 		c.start(c.addNode())
-		c.node(c.addNode(joinNode1)).disk.SyncTime = time.Second
+		c.node(c.addNode(joinNode1)).Disk.SyncTime = time.Second
 		c.launch(2)
 		c.awaitImages("the ID is reserved", func(im *metadata.Image) bool { return im.BrokerCount() == 2 })
-		c.crash(2, memfs.None, 0)
-		c.node(2).disk.SyncTime = 0
+		c.runningNode(2).Crash(memfs.None, 0)
+		c.node(2).Disk.SyncTime = 0
 		c.start(2)
 		id, n := c.broker(2).config.NodeID, c.broker(2).cluster.Image().BrokerCount()
 		if id != 2 || n != 2 {
@@ -440,13 +440,13 @@ func TestNodeOfAnEarlierCluster(t *testing.T) {
 			for _, id := range c.ids() {
 				c.kill(id)
 			}
-			old := c.node(3).disk
+			old := c.node(3).Disk
 			for _, id := range c.ids() {
 				c.wipe(id)
 			}
 			c.start(1, 2, 3)
 			c.kill(3)
-			c.node(3).disk = old
+			c.node(3).Disk = old
 			c.expectFailure(3, "wrong cluster ID")
 			c.createTopic("t", 1, 2)
 		})
@@ -461,7 +461,7 @@ func TestDuplicateOfAVoter(t *testing.T) {
 			"listeners=PLAINTEXT://10.0.0.4:9092,CONTROLLER://10.0.0.4:9093", "moldau.http.listener=")...)
 		c.expectFailure(twin, "duplicate node ID")
 		c.expectUnformatted(twin)
-		c.node(twin).disk = c.node(2).disk.Crash(memfs.All, 0)
+		c.node(twin).Disk = c.node(2).Disk.Crash(memfs.All, 0)
 		c.expectFailure(twin, "duplicate node ID")
 		c.awaitVoters(1, 2, 3)
 		c.awaitBrokers(3)
@@ -491,7 +491,7 @@ func TestSingleNodeBecomesOneOfThreeVoters(t *testing.T) {
 		c.produce("t", "a")
 		directory := c.broker(3).place.Self.Directory
 		c.stop(3)
-		if err := first.disk.Remove("/data/moldau-metadata/formation.json"); err != nil {
+		if err := first.Disk.Remove("/data/moldau-metadata/formation.json"); err != nil {
 			t.Fatal(err)
 		}
 		first.config = first.config[:len(first.config)-1]

@@ -53,7 +53,7 @@ func TestKAFKA16297DirectoryFailsDuringPromotion(t *testing.T) {
 		var failing, armed atomic.Pointer[string]
 		prepare := func(c *testCluster) {
 			configureAll("log.dirs=/data/a,/data/b", "metadata.log.dir=/data/m")(c)
-			c.node(1).disk.SetHook(func(op memfs.Op) error {
+			c.node(1).Disk.SetHook(func(op memfs.Op) error {
 				if op.Kind == "rename" && strings.HasSuffix(op.Name, "-future") {
 					failing.Store(armed.Load())
 				}

@@ -24,7 +24,7 @@ func runWithFillableTopic(t *testing.T, topic string, test func(c *coordinatorTe
 		c := &coordinatorTest{versions: kversion.V3_8_0(), testCluster: newCluster(t, 3,
 			"offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1")}
 		for _, n := range c.nodes {
-			n.disk.SetHook(func(op memfs.Op) error {
+			n.Disk.SetHook(func(op memfs.Op) error {
 				if full.Load() && op.Kind == "write" && strings.HasPrefix(op.Name, "/data/"+topic) {
 					return syscall.ENOSPC
 				}

@@ -174,7 +174,7 @@ func TestPreviousEpoch(t *testing.T) {
 			{"kill", c.kill, true},
 			{"power loss", c.powerOff, false},
 			{"kill after the recovery from a power loss", c.kill, true},
-			{"reboot after a kill", func(id ident.BrokerID) { c.kill(id); c.node(id).boots++ }, false},
+			{"reboot after a kill", func(id ident.BrokerID) { c.kill(id); c.node(id).Reboot() }, false},
 			{"new log directory", func(id ident.BrokerID) {
 				c.kill(id)
 				c.node(id).config = append(c.node(id).config, "log.dirs=/data,/more")

@@ -27,7 +27,7 @@ func TestOnlyPublicProvidersSupplyVisibleConfigs(t *testing.T) {
 			"config.providers.private.param.allowed.paths=/secret",
 			"config.providers.unlimited"+class,
 			"config.providers.unlimited.param.moldau.public=true")
-		disk := c.node(1).disk
+		disk := c.node(1).Disk
 		c.check(errors.Join(disk.MkdirAll("/public"), disk.MkdirAll("/secret")))
 		c.check(env.WriteFile(disk, "/public", "retention", []byte("123456")))
 		c.check(env.WriteFile(disk, "/secret", "pin", []byte("987654")))

@@ -31,7 +31,7 @@ func (c *testCluster) offline(id ident.BrokerID) Options {
 		c.t.Fatal(err)
 	}
 	e := env.Real()
-	e.FS = n.disk
+	e.FS = n.Disk
 	e.Net = c.net.NewProcess(n.host)
 	return Options{Env: e, Logger: slog.New(slog.DiscardHandler), Static: settings.Static()}
 }
@@ -257,7 +257,7 @@ func TestRecoverWithoutASmallFile(t *testing.T) {
 				c.killAll()
 				c.wipe(2)
 				c.wipe(3)
-				if err := c.node(1).disk.Remove("/data/moldau-metadata/" + name); err != nil {
+				if err := c.node(1).Disk.Remove("/data/moldau-metadata/" + name); err != nil {
 					t.Fatal(err)
 				}
 				c.recoverQuorum(1)
@@ -295,9 +295,9 @@ func TestRecoverSurvivesACrashAtEveryWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startWithRecord(t)
 		c.killAll()
-		disk := c.node(1).disk
+		disk := c.node(1).Disk
 		for n, finished := 0, false; !finished; n++ {
-			c.node(1).disk = disk.Crash(memfs.All, 0)
+			c.node(1).Disk = disk.Crash(memfs.All, 0)
 			finished = c.recoverUntilCrash(1, n)
 			c.recoverQuorum(1)
 			c.wipe(2)
@@ -483,7 +483,7 @@ func (c *testCluster) electWithoutWaiting(topic string) {
 func (c *testCluster) recoverUntilCrash(id ident.BrokerID, n int) (finished bool) {
 	node := c.node(id)
 	changes := 0
-	node.disk.SetHook(func(op memfs.Op) error {
+	node.Disk.SetHook(func(op memfs.Op) error {
 		if op.Changes() {
 			changes++
 		}
@@ -493,6 +493,6 @@ func (c *testCluster) recoverUntilCrash(id ident.BrokerID, n int) (finished bool
 		return nil
 	})
 	_, err := Recover(c.context(), c.offline(id), false)
-	node.disk = node.disk.Crash(memfs.None, 0)
+	node.Disk = node.Disk.Crash(memfs.None, 0)
 	return err == nil
 }

@@ -49,7 +49,7 @@ func TestCrashWhileACheckpointReplacesTheMetadataLog(t *testing.T) {
 		}
 		<-time.After(5 * time.Second) // the leader drops the messages that it has queued for the node
 		reached, killed := make(chan struct{}, 1), make(chan struct{})
-		c.node(3).disk.SetHook(func(op memfs.Op) error {
+		c.node(3).Disk.SetHook(func(op memfs.Op) error {
 			if len(reached) == 0 && op.Kind == "create" && strings.Contains(op.Name, cluster.MetadataDir) &&
 				strings.HasSuffix(op.Name, ".log") {
 				reached <- struct{}{} // the old segments are gone

@@ -158,7 +158,7 @@ func TestStoredUserReplacesAStaticOne(t *testing.T) {
 		time.Sleep(time.Second)
 		early := c.connect(1).mustLogin(scramLogin("bob", "old")) // the node has no metadata yet
 		c.start(2, 3)
-		<-c.node(1).run.ready
+		c.start(1)
 		if early.isServed() {
 			t.Error("a login from before the metadata was loaded is still served")
 		}

@@ -25,7 +25,7 @@ const firstSegment = "/data/t-0/00000000000000000000.log"
 // corrupt flips a bit of a value in the first segment of a node.
 func (rt *replicatedTopic) corrupt(id ident.BrokerID, value string) {
 	rt.t.Helper()
-	disk := rt.node(id).disk
+	disk := rt.node(id).Disk
 	content, err := env.ReadFile(disk, firstSegment, 1<<20)
 	rt.check(err)
 	at := bytes.Index(content, []byte(value))
@@ -37,7 +37,7 @@ func (rt *replicatedTopic) corrupt(id ident.BrokerID, value string) {
 
 // entries returns the names in a directory of a node that begin with prefix.
 func (rt *replicatedTopic) entries(id ident.BrokerID, dir, prefix string) (names []string) {
-	all, err := rt.node(id).disk.ReadDir(dir)
+	all, err := rt.node(id).Disk.ReadDir(dir)
 	rt.check(err)
 	for _, e := range all {
 		if strings.HasPrefix(e.Name(), prefix) {
@@ -60,10 +60,10 @@ func (rt *replicatedTopic) awaitRepaired(id ident.BrokerID) {
 func TestRepairAfterRestart(t *testing.T) {
 	for name, damage := range map[string]func(*replicatedTopic){
 		"corrupt batch":     func(c *replicatedTopic) { c.corrupt(c.first, "one") },
-		"missing segment":   func(c *replicatedTopic) { c.check(c.node(c.first).disk.Remove(firstSegment)) },
-		"missing directory": func(c *replicatedTopic) { c.check(c.node(c.first).disk.RemoveAll("/data/t-0")) },
+		"missing segment":   func(c *replicatedTopic) { c.check(c.node(c.first).Disk.Remove(firstSegment)) },
+		"missing directory": func(c *replicatedTopic) { c.check(c.node(c.first).Disk.RemoveAll("/data/t-0")) },
 		"unreadable topic ID": func(c *replicatedTopic) {
-			c.check(env.WriteFile(c.node(c.first).disk, "/data/t-0", "partition.metadata", []byte("?")))
+			c.check(env.WriteFile(c.node(c.first).Disk, "/data/t-0", "partition.metadata", []byte("?")))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -89,12 +89,12 @@ func TestCorruptCheckpointStopsTheNode(t *testing.T) {
 		const name = "log-start-offset-checkpoint"
 		c.produce("t", "one", "two")
 		c.stop(c.first)
-		disk := c.node(c.first).disk
+		disk := c.node(c.first).Disk
 		text, err := env.ReadFile(disk, "/data/"+name, 1000)
 		c.check(err)
 		c.check(env.WriteFile(disk, "/data", name, bytes.Replace(text, []byte("t 0 0"), []byte("t 0 1"), 1)))
 		c.expectFailure(c.first, name+": row 2: checksum mismatch")
-		c.check(c.node(c.first).disk.Remove("/data/" + name))
+		c.check(c.node(c.first).Disk.Remove("/data/" + name))
 		c.start(c.first)
 		c.awaitIdentical()
 		c.expectRecords("t", "one", "two")
@@ -107,7 +107,7 @@ func TestOfflineRepairIsReplaced(t *testing.T) {
 		c.produce("t", "one", "two", "three")
 		c.stop(c.first)
 		c.corrupt(c.first, "two")
-		repairSkippingCorrupt(c.t, c.node(c.first).disk)
+		repairSkippingCorrupt(c.t, c.node(c.first).Disk)
 		c.start(c.first)
 		c.awaitRepaired(c.first)
 	})
@@ -162,7 +162,7 @@ func TestUnreadableRecordsMoveLeadership(t *testing.T) {
 	withReplicatedTopic(t, nil, nil, func(c *replicatedTopic) {
 		large := strings.Repeat("x", 500<<10) // longer than a header read, even when compressed
 		c.produce("t", large)
-		f, err := c.node(c.first).disk.Open(firstSegment)
+		f, err := c.node(c.first).Disk.Open(firstSegment)
 		c.check(err)
 		size, err := f.Size()
 		c.check(errors.Join(err, f.Truncate(size-1), f.Close()))
@@ -244,7 +244,7 @@ func TestRepairAfterDiskReplacement(t *testing.T) {
 			return c.state().Directory(c.first) == b.logs.DirectoryID(p) && !listsMoves(c, c.first)
 		})
 		c.stop(c.first)
-		c.check(c.node(c.first).disk.RemoveAll("/extra"))
+		c.check(c.node(c.first).Disk.RemoveAll("/extra"))
 		c.start(c.first)
 		c.awaitIdentical()
 	})
@@ -257,7 +257,7 @@ func TestRepairAvoidsVanishedDirectory(t *testing.T) {
 			c.produce("t", "one")
 			b := c.broker(c.first)
 			p := c.replica(c.first)
-			disk := c.node(c.first).disk
+			disk := c.node(c.first).Disk
 			c.await("the replica is in /extra", func() bool {
 				return b.logs.MoveReplica(p, "/extra") == errcode.None && !isMoving(b)
 			})

@@ -24,7 +24,7 @@ import (
 // setAside returns "cause: values" for each directory in which a node has set aside records of a topic.
 func (c *testCluster) setAside(id ident.BrokerID, topic string) (all []string) {
 	c.t.Helper()
-	disk := c.node(id).disk
+	disk := c.node(id).Disk
 	strays, err := logdir.Strays(disk, "/data")
 	if err != nil {
 		c.t.Fatal(err)
@@ -87,14 +87,14 @@ func TestRecordsThatTheLeaderLacksAreSetAside(t *testing.T) {
 				c.createTopic("t", 1, 3, "min.insync.replicas=3",
 					fmt.Sprint("unclean.leader.election.enable=", test.unclean))
 				c.produce("t", "a")
-				old := []*memfs.FS{c.node(3).disk.Crash(memfs.All, 0), c.node(4).disk.Crash(memfs.All, 0)}
+				old := []*memfs.FS{c.node(3).Disk.Crash(memfs.All, 0), c.node(4).Disk.Crash(memfs.All, 0)}
 				c.produce("t", "b", "c")
 				time.Sleep(time.Second)
 				test.end(c, good)
 				c.kill(3)
 				c.kill(4)
-				c.node(3).disk = old[0]
-				c.node(4).disk = old[1]
+				c.node(3).Disk = old[0]
+				c.node(4).Disk = old[1]
 				c.start(3)
 				if !test.unclean {
 					c.start(4)
@@ -147,13 +147,13 @@ func TestDeletedTopicsAreFreed(t *testing.T) {
 				c.start(1)
 				c.createTopic("other", 1, 1)
 				if test.remove != "" {
-					if err := c.node(id).disk.RemoveAll(test.remove); err != nil {
+					if err := c.node(id).Disk.RemoveAll(test.remove); err != nil {
 						t.Fatal(err)
 					}
 				}
 				c.start(id)
 				c.expectSetAside(id, "t", test.want...)
-				if logdir.HasRecords(c.node(id).disk, "/data/t-0") {
+				if logdir.HasRecords(c.node(id).Disk, "/data/t-0") {
 					t.Error("the log of the deleted topic is still in place")
 				}
 			})
@@ -170,7 +170,7 @@ func TestLogOfAnotherTopicIsSetAside(t *testing.T) {
 		c.createTopic("t", 1, 3)
 		c.produce("t", "a")
 		c.stop(id)
-		if err := commitlog.WriteTopicID(c.node(id).disk, "/data/t-0", ident.TopicID{1}); err != nil {
+		if err := commitlog.WriteTopicID(c.node(id).Disk, "/data/t-0", ident.TopicID{1}); err != nil {
 			t.Fatal(err)
 		}
 		c.start(id)
@@ -185,11 +185,11 @@ func (c *testCluster) loseHistory(lost func()) {
 	c.t.Helper()
 	c.stop(3)
 	time.Sleep(time.Second)
-	old := c.node(2).disk.Crash(memfs.All, 0)
+	old := c.node(2).Disk.Crash(memfs.All, 0)
 	lost()
 	c.kill(1)
 	c.kill(2)
-	c.node(2).disk = old
+	c.node(2).Disk = old
 	c.start(2, 3)
 }
 
@@ -294,7 +294,7 @@ func TestReusedLeaderEpochsDoNotHideDivergence(t *testing.T) {
 				c.start(1)
 				c.awaitISR("t", 0, 3)
 				c.expectSetAside(1, "t", "lost-history: x y")
-				page, err := logdir.ReadPage(c.node(1).disk, "/data/t-0", logdir.Cursor{}, 1<<20)
+				page, err := logdir.ReadPage(c.node(1).Disk, "/data/t-0", logdir.Cursor{}, 1<<20)
 				var got string
 				for rest := page.Batches; len(rest) > 0 && err == nil; {
 					var b record.Batch
@@ -322,7 +322,7 @@ func testSoleReplicaOfLostHistory(t *testing.T, hasMark bool) {
 	c := startCluster(t, 1)
 	c.createTopic("t", 1, 1)
 	c.stop(1)
-	old := c.node(1).disk.Crash(memfs.All, 0)
+	old := c.node(1).Disk.Crash(memfs.All, 0)
 	var usedIDs ident.ProducerID
 	for _, value := range []string{"a", "b", "c"} {
 		c.start(1)
@@ -330,14 +330,14 @@ func testSoleReplicaOfLostHistory(t *testing.T, hasMark bool) {
 		usedIDs = c.broker(1).cluster.Image().NextProducerID()
 		c.stop(1)
 	}
-	replaceMetadata(t, c.node(1).disk, old)
+	replaceMetadata(t, c.node(1).Disk, old)
 	if hasMark {
 		c.start(1)
 		c.awaitImages("the producer IDs are skipped", func(im *metadata.Image) bool {
 			return im.NextProducerID() >= usedIDs
 		})
 	} else {
-		if err := c.node(1).disk.Remove("/data/" + logdir.HistoryName); err != nil {
+		if err := c.node(1).Disk.Remove("/data/" + logdir.HistoryName); err != nil {
 			t.Fatal(err)
 		}
 		c.start(1)

@@ -225,7 +225,7 @@ func TestShareResponseThatTheBrokerBreaksOffSpendsNoDelivery(t *testing.T) {
 		ahead.conn = a.conn
 		ahead.send(ahead.newFetch(time.Second))
 		a.send(a.newFetch(time.Second))
-		c.node(1).disk.SetHook(func(op memfs.Op) error {
+		c.node(1).Disk.SetHook(func(op memfs.Op) error {
 			if op.Kind == "read" && strings.Contains(op.Name, "/t-0/") {
 				return errors.New("the read has failed")
 			}
@@ -235,7 +235,7 @@ func TestShareResponseThatTheBrokerBreaksOffSpendsNoDelivery(t *testing.T) {
 		if _, err := a.conn.Read(make([]byte, 1)); err == nil {
 			c.t.Fatal("the response was sent")
 		}
-		c.node(1).disk.SetHook(nil)
+		c.node(1).Disk.SetHook(nil)
 		<-time.After(time.Second)
 		c.stop(1)
 		c.start(1)

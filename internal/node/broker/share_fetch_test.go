@@ -383,7 +383,7 @@ func TestShareFetchReadsTieredStorage(t *testing.T) {
 
 func TestShareFetchReadsACompactedTopic(t *testing.T) {
 	withShareFetch(t, 1, []string{"log.cleaner.backoff.ms=100"}, func(c *shareFetchTest) {
-		c.node(1).disk.Now = time.Now
+		c.node(1).Disk.Now = time.Now
 		c.createTopic("compacted", 1, 1, "cleanup.policy=compact", "segment.ms=100", "min.cleanable.dirty.ratio=0")
 		c.resetGroup("compacted", 0)
 		producer := c.client(kgo.DefaultProduceTopic("compacted"))

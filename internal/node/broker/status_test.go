@@ -77,7 +77,7 @@ func TestMetricsOfACluster(t *testing.T) {
 		if !strings.HasPrefix(page, "healthy\n") || !strings.Contains(page, fmt.Sprintf("broker %d is down", victim)) {
 			t.Errorf("/healthz of the leader: %s", page)
 		}
-		c.check(c.node(victim).disk.RemoveAll("/data/t-0"))
+		c.check(c.node(victim).Disk.RemoveAll("/data/t-0"))
 		c.start(victim)
 		c.awaitRepaired(victim)
 		c.awaitMetric("moldau_replica_repairs_total", 1)

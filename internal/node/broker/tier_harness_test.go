@@ -54,7 +54,7 @@ func newTieredCluster(t *testing.T, bucket *memstore.Store, nodes int, configs .
 		"moldau.remote.storage.deletion.grace.ms=0", // most tests expect an exact bucket right after a restart
 	}, configs...)...)}
 	for _, n := range c.nodes {
-		n.store, n.disk.Now = c.store, time.Now
+		n.store, n.Disk.Now = c.store, time.Now
 	}
 	c.store.SetHook(func(op memstore.Op) error {
 		if err := checkDeletion(bucket, op); err != nil {

@@ -36,7 +36,7 @@ func withArchive(t *testing.T, nodes int, test func(*tieredCluster)) {
 func (c *tieredCluster) clone() *tieredCluster {
 	clone := newTieredCluster(c.t, c.bucket, len(c.nodes))
 	for i, n := range c.nodes {
-		clone.nodes[i].disk = n.disk.Crash(memfs.All, 0)
+		clone.nodes[i].Disk = n.Disk.Crash(memfs.All, 0)
 	}
 	clone.values = slices.Clone(c.values)
 	return clone

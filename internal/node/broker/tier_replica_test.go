@@ -35,7 +35,7 @@ func TestTierOnlyReplicaContinuesFromTheRemoteLog(t *testing.T) {
 	for name, lose := range map[string]func(*tieredCluster, ident.BrokerID, string){
 		"emptied disk": func(c *tieredCluster, id ident.BrokerID, _ string) { c.wipe(id) },
 		"deleted files": func(c *tieredCluster, id ident.BrokerID, dir string) {
-			if err := c.node(id).disk.RemoveAll(dir); err != nil {
+			if err := c.node(id).Disk.RemoveAll(dir); err != nil {
 				c.t.Fatal(err)
 			}
 		},
@@ -84,7 +84,7 @@ func TestTierOnlyReplicaAbortsTheTransactionAtTheRemoteEnd(t *testing.T) {
 		}
 		c.await("the upload", func() bool { return c.remoteLog().End() == 2 })
 		c.stop(1)
-		if err := c.node(1).disk.RemoveAll("/data/t-0"); err != nil {
+		if err := c.node(1).Disk.RemoveAll("/data/t-0"); err != nil {
 			c.t.Fatal(err)
 		}
 		c.setHook(nil)
@@ -103,7 +103,7 @@ func TestTierAllReplicasLoseTheirFiles(t *testing.T) {
 		c.awaitTiered()
 		for _, id := range c.ids() {
 			c.stop(id)
-			if err := c.node(id).disk.RemoveAll("/data/t-0"); err != nil {
+			if err := c.node(id).Disk.RemoveAll("/data/t-0"); err != nil {
 				c.t.Fatal(err)
 			}
 		}

@@ -240,7 +240,7 @@ func TestTierWaitsForOpenTransactions(t *testing.T) {
 		// Aborted records must stay hidden in a partition that is recovered from the bucket.
 		c.alter("unclean.leader.election.enable=true")
 		c.stop(1)
-		if err := c.node(1).disk.RemoveAll("/data/t-0"); err != nil {
+		if err := c.node(1).Disk.RemoveAll("/data/t-0"); err != nil {
 			c.t.Fatal(err)
 		}
 		c.start(1)

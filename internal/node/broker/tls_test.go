@@ -92,7 +92,7 @@ func (c *tlsCluster) issue(name string, validity time.Duration, hosts ...string)
 }
 
 func (c *tlsCluster) writeFile(id ident.BrokerID, name string, content []byte) {
-	c.check(env.WriteFile(c.node(id).disk, "/", name, content))
+	c.check(env.WriteFile(c.node(id).Disk, "/", name, content))
 }
 
 func (c *tlsCluster) awaitReload() { <-time.After(2 * reloadInterval) }

@@ -100,7 +100,7 @@ func (c *testCluster) lastFollower(voters []ident.BrokerID) ident.BrokerID {
 func TestVoterReturnsWithItsVolume(t *testing.T) {
 	forEachTopology(t, func(c *testCluster, voters []ident.BrokerID) {
 		c.stop(3)
-		volume := c.node(3).disk
+		volume := c.node(3).Disk
 		c.wipe(3)
 		c.start(3)
 		c.awaitVoters(voters...)
@@ -108,7 +108,7 @@ func TestVoterReturnsWithItsVolume(t *testing.T) {
 		c.produce("t", "b")
 
 		c.stop(3)
-		c.node(3).disk = volume
+		c.node(3).Disk = volume
 		c.start(3)
 		c.expectPage(3, "/healthz", "this node should be a voter")
 		c.awaitVoters(voters...)
@@ -131,12 +131,12 @@ func TestSoleReplicasReturnWithTheVolume(t *testing.T) {
 		c.produce("t", "a")
 		owner := c.leader("t", 0)
 		c.stop(owner)
-		volume := c.node(owner).disk
+		volume := c.node(owner).Disk
 		c.wipe(owner)
 		c.start(owner)
 		settle()
 		c.stop(owner)
-		c.node(owner).disk = volume
+		c.node(owner).Disk = volume
 		c.start(owner)
 		c.produce("t", "b")
 		c.expectRecords("t", "a", "b")
@@ -153,7 +153,7 @@ func TestInterruptedReplacement(t *testing.T) {
 			forEachTopology(t, func(c *testCluster, voters []ident.BrokerID) {
 				id := c.lastFollower(voters)
 				c.kill(id)
-				first := c.node(id).disk
+				first := c.node(id).Disk
 				c.wipe(id)
 				c.launch(id)
 				c.await("the old disk is removed", func() bool {
@@ -167,7 +167,7 @@ func TestInterruptedReplacement(t *testing.T) {
 
 				c.wipe(id)
 				if disk == "first" {
-					c.node(id).disk = first
+					c.node(id).Disk = first
 				}
 				c.start(id)
 				c.awaitVoters(voters...)

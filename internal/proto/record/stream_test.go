@@ -20,6 +20,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/testkit/race"
 )
 
 func compressed(t testing.TB, codec Codec, plain []byte) []byte {
@@ -207,7 +208,7 @@ func zerosBatch(count, keyBytes, valueBytes int) Batch {
 
 // Validation, recompression, timestamp lookup and compaction do not hold a record in memory.
 func TestHugeRecordsAreStreamed(t *testing.T) {
-	if raceEnabled() {
+	if race.IsEnabled() {
 		t.Skip("pools do not retain decoders")
 	}
 	b := zerosBatch(2, 40<<20, 60<<20)

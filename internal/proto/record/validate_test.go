@@ -3,7 +3,6 @@ package record
 import (
 	"bytes"
 	"math"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -12,16 +11,11 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/testkit/race"
 )
 
 func lenientPolicy() *Policy {
 	return &Policy{TimestampBeforeMaxMs: math.MaxInt64, TimestampAfterMaxMs: 3_600_000, Codecs: new(Codecs)}
-}
-
-// raceEnabled reports whether the race detector is on, under which sync.Pool drops items at random.
-func raceEnabled() bool {
-	info, ok := debug.ReadBuildInfo()
-	return ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
 }
 
 // A valid batch is accepted in place and without allocations, regardless of its record count.
@@ -37,7 +31,7 @@ func TestValidateInPlace(t *testing.T) {
 		if &got[0] != &b[0] || !bytes.Equal(b, before) {
 			t.Errorf("%v: a good batch was copied or changed", codec)
 		}
-		if n := testing.AllocsPerRun(100, func() { _, _ = Validate(b, testNow, 9, p) }); n != 0 && !raceEnabled() {
+		if n := testing.AllocsPerRun(100, func() { _, _ = Validate(b, testNow, 9, p) }); n != 0 && !race.IsEnabled() {
 			t.Errorf("%v: Validate allocates %v times", codec, n)
 		}
 	}

@@ -4,8 +4,8 @@
 // Package moldautest offers it to users. [StartBroker] runs a single broker, for a test that inspects
 // its files or chooses its environment. Such brokers form a cluster through their configs.
 //
-// The tests of package broker cannot import this package, because it imports theirs. They have a
-// cluster of their own on an in-memory network, which also works in virtual time.
+// Package machine runs the brokers of a Cluster. The tests of package broker use it directly: they
+// cannot import this package, because it imports theirs.
 package cluster
 
 import (
@@ -27,8 +27,7 @@ const Timeout = 2 * time.Minute
 // Cluster is a running cluster. Its brokers have the IDs 1, 2 and so on. Its methods are safe for
 // concurrent use.
 type Cluster struct {
-	nodes     []*node
-	processes sync.WaitGroup // includes killed processes that have not ended yet
+	nodes []*node
 }
 
 // Options configures a Cluster.
@@ -81,14 +80,20 @@ func (c *Cluster) start(o Options) error {
 	return c.CreateTopics(o.Topics...)
 }
 
-// launch starts the nodes and waits until they serve clients and know each other.
+// launch starts the nodes and waits until they serve clients and know each other. It fails
+// as soon as any of them exits, because the others may be waiting for that one.
 func (c *Cluster) launch(nodes []*node) error {
+	var waiters sync.WaitGroup
+	defer waiters.Wait()
 	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	defer cancel()
 	errs := make(chan error, len(nodes))
 	for _, n := range nodes {
-		p := n.launch(&c.processes)
-		c.processes.Go(func() { errs <- p.awaitReady(ctx) })
+		p := n.launch()
+		waiters.Go(func() {
+			_, err := p.AwaitReady(ctx)
+			errs <- err
+		})
 	}
 	for range nodes {
 		if err := <-errs; err != nil {
@@ -101,9 +106,13 @@ func (c *Cluster) launch(nodes []*node) error {
 // Close kills the brokers and waits until their goroutines have ended.
 func (c *Cluster) Close() {
 	for _, n := range c.nodes {
-		n.close()
+		n.Kill()
 	}
-	c.processes.Wait()
+	for _, n := range c.nodes {
+		n.Wait()
+		n.client.release()
+		n.controller.release()
+	}
 }
 
 // Addrs returns the host:port of each broker, in the order of their IDs. A broker keeps its address
@@ -131,7 +140,7 @@ func (c *Cluster) Kill(id int) error {
 	if err != nil {
 		return err
 	}
-	n.kill()
+	n.Kill()
 	return nil
 }
 
@@ -141,7 +150,9 @@ func (c *Cluster) Stop(id int) error {
 	if err != nil {
 		return err
 	}
-	return n.stop()
+	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
+	defer cancel()
+	return n.Stop(ctx)
 }
 
 // Restart kills the brokers, starts them with their data and waits until they serve clients. It fails
@@ -156,7 +167,7 @@ func (c *Cluster) Restart(ids ...int) error {
 		nodes = append(nodes, n)
 	}
 	for _, n := range nodes {
-		n.kill()
+		n.Kill()
 	}
 	if up := len(c.running()) + len(nodes); up <= len(c.nodes)/2 {
 		return fmt.Errorf("cannot restart with %d of %d brokers: pass the IDs of a majority to Restart",
@@ -174,7 +185,7 @@ func (c *Cluster) node(id int) (*node, error) {
 
 // running returns the nodes that are up.
 func (c *Cluster) running() []*node {
-	return slices.DeleteFunc(slices.Clone(c.nodes), func(n *node) bool { return !n.isRunning() })
+	return slices.DeleteFunc(slices.Clone(c.nodes), func(n *node) bool { return !n.IsUp() })
 }
 
 // await calls try until it returns nil, and returns its last error after the timeout.

@@ -16,7 +16,7 @@ type sockets struct {
 	net env.Net
 	mu  struct {
 		sync.Mutex
-		open map[io.Closer]bool // nil after closeAll
+		open map[io.Closer]bool // nil after Kill
 	}
 }
 
@@ -80,8 +80,8 @@ func (s *sockets) isClosed() bool {
 	return s.mu.open == nil
 }
 
-// closeAll closes the open sockets and prevents new ones.
-func (s *sockets) closeAll() {
+// Kill closes the open sockets and prevents new ones.
+func (s *sockets) Kill() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for socket := range s.mu.open {

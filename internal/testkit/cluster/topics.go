@@ -73,7 +73,7 @@ func (c *Cluster) Leader(topic string, partition int) (int, error) {
 		previous := leader
 		leader = 0
 		for _, p := range partitionsOf(m, topic) {
-			if int(p.Partition) == partition && p.Leader > 0 && c.nodes[p.Leader-1].isRunning() {
+			if int(p.Partition) == partition && p.Leader > 0 && c.nodes[p.Leader-1].IsUp() {
 				leader = int(p.Leader)
 			}
 		}
@@ -89,7 +89,7 @@ func (c *Cluster) AwaitInSync() error {
 		for _, topic := range m.Topics {
 			for _, p := range topic.Partitions {
 				if slices.ContainsFunc(p.Replicas, func(id int32) bool {
-					return slices.Contains(p.ISR, id) != c.nodes[id-1].isRunning()
+					return slices.Contains(p.ISR, id) != c.nodes[id-1].IsUp()
 				}) {
 					return false
 				}
