@@ -54,14 +54,20 @@ func nodeWithout(im *metadata.Image, voters VoterVersions, feature string, level
 	return nil
 }
 
+// SupportsLevel reports whether a node's build supports the cluster's level of moldau.version.
+// announced is the level in its Hello. Any other node must not become the active controller, because it
+// would ignore the rules of that level. It may have been down while the level was raised.
+func SupportsLevel(im *metadata.Image, announced int16) bool {
+	supported := max(announced, moldauSecurityVersion) // builds below level 3 announce nothing
+	return im.Feature(moldauVersionFeature) <= supported
+}
+
 // OutdatedNodeWarning describes a node that runs although its build lacks the cluster's level of
 // moldau.version. announced is the level in its Hello. The result is empty for any other node.
 func OutdatedNodeWarning(im *metadata.Image, id ident.BrokerID, announced int16) string {
-	level := im.Feature(moldauVersionFeature)
-	supported := max(announced, moldauSecurityVersion) // builds below level 3 announce nothing
-	if level <= supported {
+	if SupportsLevel(im, announced) {
 		return ""
 	}
 	return fmt.Sprintf("node %d was started with a build that lacks level %d of %s, which the cluster uses; "+
-		"restart it with the current build", id, level, moldauVersionFeature)
+		"restart it with the current build", id, im.Feature(moldauVersionFeature), moldauVersionFeature)
 }

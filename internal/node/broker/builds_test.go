@@ -1,7 +1,10 @@
 package broker
 
 import (
+	"bytes"
+	"context"
 	"fmt"
+	"net"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -10,22 +13,79 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
+
+func (c *testCluster) raiseMoldauVersion(client *kgo.Client, level int16) {
+	c.t.Helper()
+	update := kmsg.NewPtrUpdateFeaturesRequest()
+	update.FeatureUpdates = []kmsg.UpdateFeaturesRequestFeatureUpdate{
+		{Feature: "moldau.version", MaxVersionLevel: level, UpgradeType: 1},
+	}
+	if resp, err := update.RequestWith(c.context(), client); err != nil || resp.ErrorCode != 0 {
+		c.t.Fatalf("UpdateFeatures returns %+v, %v", resp, err)
+	}
+}
+
+// level3Net makes a node announce level 3 of moldau.version in its Hello requests.
+type level3Net struct{ env.Net }
+
+func (n level3Net) Dial(ctx context.Context, address string) (net.Conn, error) {
+	conn, err := n.Net.Dial(ctx, address)
+	if err != nil {
+		return nil, err
+	}
+	return level3Conn{conn}, nil
+}
+
+type level3Conn struct{ net.Conn }
+
+func (c level3Conn) Write(p []byte) (int, error) {
+	current := fmt.Appendf(nil, `"version":%d`, wire.MoldauVersionMax)
+	return c.Conn.Write(bytes.ReplaceAll(p, current, []byte(`"version":3`)))
+}
+
+// A voter returns with an old build after the level has risen. It still completes a majority, but wins
+// neither an election nor a transfer. Each voter takes that role, because their IDs decide who is first.
+func TestOutdatedControllerVotesButDoesNotLead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startDedicatedControllers(t)
+		c.awaitVoters(1, 2, 3)
+		c.raiseMoldauVersion(c.client(kgo.SeedBrokers("10.0.0.4:9092")), 4)
+		for old := ident.BrokerID(1); old <= 3; old++ {
+			c.stop(old)
+			c.node(old).Adapt = func(e *env.Env) { e.Net = level3Net{e.Net} }
+			c.start(old)
+			for _, takeDown := range []func(ident.BrokerID){c.stop, c.kill, c.stop, c.kill} {
+				settle()
+				previous := c.controller()
+				takeDown(previous)
+				if c.controller() == old {
+					t.Fatalf("the outdated node %d has become the active controller", old)
+				}
+				c.start(previous)
+			}
+			settle()
+			c.stop(old)
+			c.node(old).Adapt = nil
+			c.start(old)
+			settle()
+		}
+		if c.countLogged("its build is too old to lead") == 0 {
+			t.Error("no node has logged the outdated candidate")
+		}
+	})
+}
 
 func TestHealthNamesAControllerBelowTheClustersLevel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startDedicatedControllers(t)
 		c.awaitVoters(1, 2, 3)
 		client := c.client(kgo.SeedBrokers("10.0.0.4:9092"))
-		update := kmsg.NewPtrUpdateFeaturesRequest()
-		update.FeatureUpdates = []kmsg.UpdateFeaturesRequestFeatureUpdate{
-			{Feature: "moldau.version", MaxVersionLevel: 4, UpgradeType: 1},
-		}
-		if resp, err := update.RequestWith(c.context(), client); err != nil || resp.ErrorCode != 0 {
-			t.Fatalf("UpdateFeatures returns %+v, %v", resp, err)
-		}
+		c.raiseMoldauVersion(client, 4)
 		settle()
 
 		active := c.activeController()

@@ -73,6 +73,7 @@ func NewMetadata() *Metadata {
 func (md *Metadata) Open(o quorum.Options) (*quorum.Quorum, error) {
 	o.Machine = md
 	o.History = md // lets the quorum tell apart diverged logs that have the same offsets and epochs
+	o.MayLead = md.supportsLevel
 	md.self = o.Self
 	md.publisher.env = o.Env
 	md.rand = o.Env.Rand

@@ -25,6 +25,14 @@ func (md *Metadata) VoterVersions() controller.VoterVersions {
 	return versions
 }
 
+// supportsLevel reports whether the build of another node supports the cluster's level of
+// moldau.version. A node that has not connected yet is assumed to. It cannot ask for a vote without
+// connecting, and each connection announces the build.
+func (md *Metadata) supportsLevel(id ident.BrokerID) bool {
+	announced, ok := md.nodeVersions.Load(id)
+	return !ok || controller.SupportsLevel(md.Committed(), announced.(int16))
+}
+
 // BuildWarnings names the nodes whose builds lack the cluster's level of moldau.version. The active
 // controller checks all replicas of the metadata log. Any other node checks only the active
 // controller, because the others need not connect to it again after their upgrade.

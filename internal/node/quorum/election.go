@@ -25,6 +25,7 @@ type election struct {
 	campaignAt    time.Duration // without a leader
 	preVotes      int           // campaigns since there was a leader
 	rounds        int           // changes of the term or the vote since there was a leader
+	warnedOfUnfit bool          // a candidate that may not lead was logged since there was a leader
 }
 
 // runElectionTimers sends heartbeats, forgets a silent leader, and campaigns.
@@ -77,6 +78,7 @@ func (q *Quorum) observeRole() {
 	switch {
 	case st.Lead != raft.None:
 		e.preVotes, e.rounds = 0, 0
+		e.warnedOfUnfit = false
 	case st.GetTerm() != e.term || st.GetVote() != e.vote:
 		// An election is under way, and its votes must be synced. Each further round waits twice as
 		// long, so that one completes even on slow disks.
@@ -122,6 +124,20 @@ func (q *Quorum) forgetLeader() {
 		f.leader = nil
 	}
 	q.observeRole()
+}
+
+func (q *Quorum) mayLead(v Voter) bool { return q.o.MayLead == nil || q.o.MayLead(v.ID) }
+
+// warnOfUnfitCandidate logs an ignored candidate, once per election. If no other running voter has all
+// of that candidate's entries, the quorum has no leader until one returns or the candidate is upgraded.
+func (q *Quorum) warnOfUnfitCandidate(candidate Voter) {
+	e := &q.election
+	if e.lead != raft.None || e.warnedOfUnfit {
+		return
+	}
+	e.warnedOfUnfit = true
+	q.o.Logger.Warn("a voter gets no vote because its build is too old to lead the metadata quorum; "+
+		"restart it with the current build", "candidate", candidate.ID)
 }
 
 // handleExit reacts to the exit of another voter's process.
@@ -189,15 +205,17 @@ func (q *Quorum) finishTransfer(err error) {
 	}
 }
 
-// successor returns the live voter that has the most entries, or raft.None if there is none or this
-// replica does not lead.
+// successor returns the live voter that has the most entries among those that may lead. It returns
+// raft.None if there is none or this replica does not lead.
 func (q *Quorum) successor() (best uint64) {
 	if !q.leading {
 		return raft.None
 	}
 	var most uint64
 	q.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) { // in order of IDs
-		if id != q.id && q.isAlive(id) && pr.Match > most {
+		voter, _ := q.replica(id)
+		isEligible := id != q.id && q.isAlive(id) && q.mayLead(voter)
+		if isEligible && pr.Match > most {
 			best, most = id, pr.Match
 		}
 	})

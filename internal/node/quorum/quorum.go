@@ -126,6 +126,10 @@ type Options struct {
 	// seconds. A step that blocks too is then given up on sooner. It must be safe for concurrent use.
 	IsDiskHung func() bool
 
+	// MayLead, if set, reports whether another voter is fit to lead. One that is not gets no votes from
+	// this replica and is not offered the leadership, but still votes and follows. It must not block.
+	MayLead func(ident.BrokerID) bool
+
 	// Applied lists changes that the node is known to have applied before. They tell a replica that was
 	// killed that its last entries are committed, so that no leader overwrites them unnoticed.
 	Applied []schema.Position

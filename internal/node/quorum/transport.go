@@ -127,6 +127,11 @@ func (q *Quorum) stepMessage(from Voter, m *pb.Message) error {
 	fromLeader := m.GetTerm() >= st.GetTerm() &&
 		slices.Contains([]pb.MessageType{pb.MsgApp, pb.MsgHeartbeat, pb.MsgSnap}, m.GetType())
 	switch {
+	case m.GetType() == pb.MsgPreVote || m.GetType() == pb.MsgVote:
+		if !q.mayLead(from) {
+			q.warnOfUnfitCandidate(from)
+			return nil
+		}
 	case m.GetType() == pb.MsgAppResp && !m.GetReject() && m.GetIndex() > q.storage.last():
 		return nil // from a replica of another history whose release does not say so
 	case !fromLeader:
