@@ -17,13 +17,14 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// DeadLetterRanges is the part of a dead-letter topic that has not been redriven for one queue. It may
-// also hold the dead letters of other queues, and records that are no dead letters.
+// DeadLetterRanges is the part of a dead-letter topic that has not been redriven, that is, offered to
+// its queue again. A queue is a share group. The part may also hold the dead letters of other queues,
+// and records that are no dead letters.
 type DeadLetterRanges struct {
 	Queue     string
 	Topic     kadm.TopicDetail
 	Offsets   map[int32]OffsetRange // by partition
-	positions map[int32]int64       // of the RedriveGroup
+	positions map[int32]int64       // committed by the RedriveGroup, which records the progress of redrives
 }
 
 // FindDeadLetters returns the ranges that hold the current dead letters of a queue. It needs DESCRIBE
@@ -99,8 +100,8 @@ type deadLetter struct {
 type original struct {
 	source
 	sourceOffset moldau.Offset
-	timestamp    moldau.Timestamp // if isCopy
-	isCopy       bool
+	timestamp    moldau.Timestamp // valid if isCopy
+	isCopy       bool             // the dead letter has the key, value and headers of the original
 }
 
 type source struct {
@@ -124,9 +125,9 @@ func lastHeaders(b record.Batch, c *record.Codecs) iter.Seq2[record.Excerpt, err
 type letterScan struct {
 	DeadLetterRanges // advances past the records that have been read
 	deadline         time.Time
-	recordsMin       int64  // are read whatever the deadline
-	onRecord         func() // may be nil
-	latest           map[original]deadLetter
+	recordsMin       int64                     // this many records are read even after the deadline
+	onRecord         func()                    // may be nil
+	latest           map[original]deadLetter   // the last dead letter of each original
 	reached          map[int32]redrivePosition // after the last record read in each partition
 	read             int64
 	duplicates       int64
@@ -229,7 +230,7 @@ func (cl *Client) countDeadLetters(ctx context.Context, q Queue, budget time.Dur
 		return nil, err
 	}
 	scan := newLetterScan(ranges, budget, countRecordsMin)
-	_ = scan.run(ctx, cl) // what it cannot read is counted as unread
+	_ = scan.run(ctx, cl) // after an error, the rest of the ranges counts as unread
 	return &DeadLetterCount{Records: int64(len(scan.latest)) + scan.unread(), IsUpperBound: scan.unread() > 0}, nil
 }
 

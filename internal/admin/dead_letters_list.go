@@ -58,7 +58,7 @@ func (cl *Client) visitScanned(
 ) (wantsMore bool, err error) {
 	offsets := map[int32][]int64{}
 	for _, letter := range scan.letters() {
-		offsets[letter.partition] = append(offsets[letter.partition], letter.offset)
+		offsets[letter.partition] = append(offsets[letter.partition], letter.offset) // ascending
 	}
 	wantsMore = true
 	for _, partition := range slices.Sorted(maps.Keys(offsets)) {

@@ -47,7 +47,7 @@ func (cl *Client) PlanDecommission(ctx context.Context, nodes []int32) (*Decommi
 			d.Running = append(d.Running, id)
 		case slices.ContainsFunc(fenced, func(b BrokerInfo) bool { return b.ID == id }):
 			d.Unregister = append(d.Unregister, id)
-		case voter >= 0: // a dedicated controller
+		case voter >= 0: // a dedicated controller, which has no replicas to drain
 			if q.Members[voter].isLive() {
 				d.Running = append(d.Running, id)
 			}
@@ -91,7 +91,7 @@ const votersMin = 3
 // not choose the nodes in ineligible, which cannot become voters.
 func replaceVoters(q Quorum, leaving, ineligible []int32) (add, remove []int32, err error) {
 	add, remove = []int32{}, []int32{}
-	before := 0                   // the voters now
+	before := 0                   // the voters before the change
 	after := 0                    // the voters after the change
 	live := 0                     // those of them that respond
 	for _, m := range q.Members { // voters come first

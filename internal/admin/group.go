@@ -136,7 +136,8 @@ func (cl *Client) DescribeMembers(ctx context.Context, name string) (GroupDescri
 	return g, assigned, nil
 }
 
-// describeHeartbeatGroup is DescribeMembers for a name that is not that of a classic group.
+// describeHeartbeatGroup describes a group that is not a classic one, and thus a consumer group
+// (KIP-848) or a share group (KIP-932).
 func (cl *Client) describeHeartbeatGroup(ctx context.Context, name string) (GroupDescription, Assignments, error) {
 	g, assigned, err := cl.describeConsumerProtocolGroup(ctx, name)
 	if errors.Is(err, kerr.GroupIDNotFound) {
@@ -217,7 +218,8 @@ func (cl *Client) measureLag(ctx context.Context, g *GroupDescription, assigned 
 		partitions[topic] = slices.Sorted(maps.Keys(both))
 	}
 	starts, _ := cl.ListOffsets(ctx, partitions, TimestampEarliest, ReadUncommitted)
-	// An application may delete the records that it has committed since the first fetch.
+	// The committed offsets are fetched again after the log start offsets. An application may have
+	// committed and deleted records since the first fetch, and those must not count as deleted unread.
 	if responses, err = cl.kadm.FetchOffsets(ctx, g.Name); err != nil {
 		return GroupError(g.Name, err)
 	}
@@ -267,7 +269,7 @@ func (cl *Client) addUnconsumedPartitions(ctx context.Context, g *GroupDescripti
 			unconsumed[p.Topic] = append(unconsumed[p.Topic], p.Partition)
 		}
 	})
-	// a missing end offset is shown as unknown
+	// After an error, the missing end offsets are shown as unknown.
 	ends, _ := cl.ListOffsets(ctx, unconsumed, TimestampLatest, ReadUncommitted)
 	for topic, partitions := range unconsumed {
 		for _, p := range partitions {
@@ -303,7 +305,8 @@ func (cl *Client) lagSeconds(
 		return new(0.0)
 	}
 	// The first batch is usually enough, unless it is a transaction marker.
-	for _, bytesMax := range []int32{1, fetchBytesMax} {
+	const firstBatchOnly = 1 // a broker returns one batch even if it exceeds the limit
+	for _, bytesMax := range []int32{firstBatchOnly, fetchBytesMax} {
 		var timestamp *moldau.Timestamp
 		query := fetchQuery{
 			topic:     at.Topic,

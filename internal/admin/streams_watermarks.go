@@ -26,8 +26,8 @@ type OperatorWatermark struct {
 }
 
 // A task commits two entries for an operator in its offset metadata: the watermark under the operator's
-// name, and under a hash of that name the partition that holds it back, as the topic's CRC-32 and the
-// partition's number.
+// name, and under the CRC-32 of that name the partition that holds it back. The upper 32 bits of that
+// value are the CRC-32 of the topic, and the lower ones the partition's number.
 const (
 	watermarkEntryPrefix = "!"
 	heldByEntryFormat    = "?%08x"
@@ -62,7 +62,8 @@ func watermarksIn(entries map[string]int64, partition int32, topics map[uint32]s
 			continue
 		}
 		w := OperatorWatermark{Operator: operator, Partition: partition}
-		if at := time.UnixMilli(millis).UTC(); millis >= 0 && at.Year() <= 9999 { // the limit of JSON
+		const lastYearInJSON = 9999
+		if at := time.UnixMilli(millis).UTC(); millis >= 0 && at.Year() <= lastYearInJSON {
 			w.Time = &at
 		}
 		heldBy := entries[fmt.Sprintf(heldByEntryFormat, crc32.ChecksumIEEE([]byte(operator)))]
@@ -77,20 +78,26 @@ func watermarksIn(entries map[string]int64, partition int32, topics map[uint32]s
 // parseOffsetEntries returns the map in offset metadata that has the format of Kafka Streams: base64 of
 // the version 2, the partition time, a count, and that many names and 64-bit values.
 func parseOffsetEntries(metadata string) map[string]int64 {
-	const headerBytes = 1 + 8 + 4
+	const (
+		versionWithEntries = 2
+		countBytes         = 4
+		headerBytes        = 1 + 8 + countBytes
+		nameLengthBytes    = 4
+		valueBytes         = 8
+	)
 	b, err := base64.StdEncoding.DecodeString(metadata)
-	if err != nil || len(b) < headerBytes || b[0] != 2 {
+	if err != nil || len(b) < headerBytes || b[0] != versionWithEntries {
 		return nil
 	}
 	entries := make(map[string]int64)
-	count := binary.BigEndian.Uint32(b[headerBytes-4:])
-	for b = b[headerBytes:]; count > 0 && len(b) >= 4; count-- {
-		size := int64(binary.BigEndian.Uint32(b))
-		if size > int64(len(b)-4-8) { // an entry is a 4-byte length, the name and an 8-byte value
+	count := binary.BigEndian.Uint32(b[headerBytes-countBytes:])
+	for b = b[headerBytes:]; count > 0 && len(b) >= nameLengthBytes; count-- {
+		nameEnd := nameLengthBytes + int64(binary.BigEndian.Uint32(b))
+		if nameEnd+valueBytes > int64(len(b)) {
 			break
 		}
-		entries[string(b[4:4+size])] = int64(binary.BigEndian.Uint64(b[4+size:]))
-		b = b[4+size+8:]
+		entries[string(b[nameLengthBytes:nameEnd])] = int64(binary.BigEndian.Uint64(b[nameEnd:]))
+		b = b[nameEnd+valueBytes:]
 	}
 	return entries
 }

@@ -28,6 +28,12 @@ const clientID = "moldau-bench"
 // responseBytesMax is the maximum size of a response.
 const responseBytesMax = 128 << 20
 
+// lengthBytes and correlationIDBytes are the sizes of the first two fields of a response.
+const (
+	lengthBytes        = 4
+	correlationIDBytes = 4
+)
+
 // Conn is one connection to one broker. It is used by one goroutine, or by one that writes and one
 // that reads.
 type Conn struct {
@@ -36,8 +42,8 @@ type Conn struct {
 	format        *kmsg.RequestFormatter
 	versions      map[int16]int16 // highest version supported by the broker, by API key
 	correlationID int32           // of the most recent request
-	out, in       []byte
-	stop          func() bool
+	out, in       []byte          // reused for the request and the response
+	stop          func() bool     // cancels interruptOnDone
 }
 
 // Connect dials the broker at address and negotiates API versions. Once ctx is done, all I/O on the
@@ -75,7 +81,8 @@ func (c Cluster) Connect(ctx context.Context, address string) (*Conn, error) {
 // interruptOnDone makes all I/O on the connection fail once ctx is done.
 func (c *Conn) interruptOnDone(ctx context.Context) {
 	nc := c.Conn
-	c.stop = context.AfterFunc(ctx, func() { _ = nc.SetDeadline(time.Unix(1, 0)) })
+	longAgo := time.Unix(1, 0)
+	c.stop = context.AfterFunc(ctx, func() { _ = nc.SetDeadline(longAgo) })
 }
 
 // useBlockingIO switches the connection to blocking system calls, so that the Go poller's wake-up
@@ -132,13 +139,13 @@ func (c *Conn) receive(id int32, resp kmsg.Response) error {
 	if c.in, err = readFrame(c.Conn, c.in); err != nil {
 		return fmt.Errorf("read %s response from %s: %w", name, c.address, err)
 	}
-	if len(c.in) < 4 || int32(binary.BigEndian.Uint32(c.in)) != id {
+	if len(c.in) < correlationIDBytes || int32(binary.BigEndian.Uint32(c.in)) != id {
 		return fmt.Errorf("read %s response from %s: correlation id does not match request %d", name, c.address, id)
 	}
-	body := c.in[4:]
+	body := c.in[correlationIDBytes:]
 	// ApiVersions responses always use header v0, so that any client can parse them (KIP-511).
 	if resp.IsFlexible() && resp.Key() != (&kmsg.ApiVersionsRequest{}).Key() {
-		if len(body) == 0 || body[0] != 0 {
+		if len(body) == 0 || body[0] != 0 { // the number of tagged fields
 			return fmt.Errorf("read %s response from %s: unexpected tagged fields in the header", name, c.address)
 		}
 		body = body[1:]
@@ -156,13 +163,13 @@ func (c *Conn) receive(id int32, resp kmsg.Response) error {
 
 // readFrame reads one frame into buf, which grows as needed, and returns it without its length.
 func readFrame(r io.Reader, buf []byte) ([]byte, error) {
-	if cap(buf) < 4 {
-		buf = make([]byte, 4, 512)
+	if cap(buf) < lengthBytes {
+		buf = make([]byte, lengthBytes, 512)
 	}
-	if _, err := io.ReadFull(r, buf[:4]); err != nil {
+	if _, err := io.ReadFull(r, buf[:lengthBytes]); err != nil {
 		return buf, err
 	}
-	n := int(binary.BigEndian.Uint32(buf[:4]))
+	n := int(binary.BigEndian.Uint32(buf[:lengthBytes]))
 	if n > responseBytesMax {
 		return buf, fmt.Errorf("response of %d bytes exceeds the limit of %d: is this a Kafka broker?",
 			n, responseBytesMax)
@@ -204,7 +211,7 @@ func (c Cluster) CreateTopic(ctx context.Context, name string, partitions int, c
 	t := kmsg.NewCreateTopicsRequestTopic()
 	t.Topic = name
 	t.NumPartitions = int32(partitions)
-	t.ReplicationFactor = -1
+	t.ReplicationFactor = -1 // the broker's default
 	for k, v := range config {
 		kv := kmsg.NewCreateTopicsRequestTopicConfig()
 		kv.Name, kv.Value = k, &v
@@ -334,7 +341,7 @@ const (
 // leader.
 func (c *Conn) listOffsets(topic string, partitions []int32, timestamp int64) (map[int32]int64, error) {
 	r := kmsg.NewPtrListOffsetsRequest()
-	r.ReplicaID = -1
+	r.ReplicaID = -1 // a consumer
 	t := kmsg.NewListOffsetsRequestTopic()
 	t.Topic = topic
 	for _, n := range partitions {

@@ -26,7 +26,8 @@ const (
 	packedPartitionsMin = 100
 )
 
-// topicTag tells a topic from an earlier one of its name, whose offsets would skip records.
+// topicTag abbreviates a topic ID. It tells a topic from an earlier one of its name, whose offsets would
+// skip records.
 func topicTag(id [16]byte) string { return hex.EncodeToString(id[:4]) }
 
 // parsePosition takes the text without the tag.
@@ -81,6 +82,7 @@ func (p position) pack() string {
 
 func (p position) format(tag string) string {
 	partitions := slices.Sorted(maps.Keys(p))
+	// Only a position without gaps can be packed, so its last partition must be len(p)-1.
 	if len(p) >= packedPartitionsMin && int(partitions[len(p)-1]) == len(p)-1 {
 		return p.pack() + "@" + tag
 	}
@@ -114,7 +116,8 @@ func (p position) missing(partitions []int32) []int32 {
 	})
 }
 
-// locate gives each partition an offset: the group's if it has one, or else the one for r.from.
+// locate gives each partition without an offset one: the group's if it has one, or else the result of
+// ListOffsets for the timestamp r.from.
 func (r *reader) locate(ctx context.Context, t topic, partitions []int32) error {
 	if r.group != "" && len(r.position.missing(partitions)) > 0 {
 		committed, err := r.rq.client.committedOffsets(ctx, r.group)
@@ -129,14 +132,14 @@ func (r *reader) locate(ctx context.Context, t topic, partitions []int32) error 
 			}
 		}
 	}
-	// The end is the answer for a time after the last record. It is read first, so that no record that
-	// arrives in between is skipped.
-	var ends position
 	missing := r.position.missing(partitions)
 	if len(missing) == 0 {
 		return nil
 	}
-	if r.from >= 0 {
+	// The end is the answer for a time after the last record. It is read first, so that no record that
+	// arrives between the two requests is skipped.
+	var ends position
+	if r.from >= 0 { // a time, and not the earliest or latest offset
 		var err error
 		if ends, err = r.rq.client.awaitOffsets(ctx, t, missing, admin.TimestampLatest, r.isolation); err != nil {
 			return err

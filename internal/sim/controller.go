@@ -30,7 +30,7 @@ func (n *node) maybeStartTicking() {
 		}
 		n.sim.controllers[epoch] = n
 		n.sim.count(controllerElections)
-		n.sim.maybeTriggerFault(n.machine)
+		n.sim.maybeTriggerFault(n.machine) // a node that has just been elected is a good target
 		n.tickController()
 	}
 }
@@ -55,12 +55,14 @@ func (n *node) serveController(request kmsg.Request, respond func(kmsg.Response)
 func (n *node) askController(request kmsg.Request, done func(kmsg.Response)) {
 	leader, _ := n.quorum.WatchLeader()
 	if leader == nil {
-		n.after(50*time.Millisecond, func() { done(nil) })
+		const noLeaderBackoff = 50 * time.Millisecond
+		n.after(noLeaderBackoff, func() { done(nil) })
 		return
 	}
 	var delay time.Duration
-	_, ok := request.(*kmsg.AlterPartitionRequest)
-	if ok && n.sim.injecting && n.scheduler.chance(n.sim.plan.proposalDelayRate) {
+	_, isISRProposal := request.(*kmsg.AlterPartitionRequest)
+	if isISRProposal && n.sim.injecting && n.scheduler.chance(n.sim.plan.proposalDelayRate) {
+		// The proposal may arrive after its sender has given up on it.
 		delay = n.scheduler.between(0, n.sim.plan.timeouts.request*3/2)
 	}
 	call(n.process, n.sim.machines[leader.ID], rpc[kmsg.Response]{

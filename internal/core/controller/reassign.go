@@ -30,8 +30,8 @@ func AlterPartitionReassignments(
 			rp := kmsg.NewAlterPartitionAssignmentsResponseTopicPartition()
 			rp.Partition = p.Partition
 			tp := moldau.TopicPartition{Topic: topic.Topic, Partition: p.Partition}
-			alterReassignment(batch, tp, p.Replicas, req.AllowReplicationFactorChange).writeTo(&rp.ErrorCode,
-				&rp.ErrorMessage)
+			apiErr := alterReassignment(batch, tp, p.Replicas, req.AllowReplicationFactorChange)
+			apiErr.writeTo(&rp.ErrorCode, &rp.ErrorMessage) // nil means success
 			rt.Partitions = append(rt.Partitions, rp)
 		}
 		resp.Topics = append(resp.Topics, rt)
@@ -68,7 +68,7 @@ func alterReassignment(
 		}
 		c.reassign(target)
 	}
-	if !batch.claim(t, tp.Partition) {
+	if isFirstMention := batch.claim(t, tp.Partition); !isFirstMention {
 		return apiErrorf(errcode.InvalidRequest, "%v is in the request more than once", tp)
 	}
 	c.commit()
@@ -105,8 +105,9 @@ func (c *partitionChange) cancelReassignment(tp moldau.TopicPartition) *apiError
 	return nil
 }
 
-// isSafeToKeepOnly reports whether the other replicas can be dropped. One of the best replicas must
-// remain, and so must a second copy of the committed records if the min ISR asks for it.
+// isSafeToKeepOnly reports whether the other replicas can be dropped. One of the best candidates for
+// leader must remain, which come from the ISR and the eligible leader replicas (ELR, KIP-966). So must a
+// second copy of the committed records, if the min ISR asks for it.
 func (c *partitionChange) isSafeToKeepOnly(kept []ident.BrokerID) bool {
 	best := union(c.isr, filter(c.ELR, c.isAvailable))
 	if len(best) == 0 {

@@ -7,8 +7,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// Cause says why records that a broker has to discard are set aside instead. The functions of this
-// file make that decision for every discard. The values are stored in files.
+// Cause says why records that a broker has to remove from a log are set aside, that is, moved to a
+// directory from which an operator can export them. The functions of this file choose between that
+// and deletion for every removal. The values are stored in files.
 type Cause string
 
 const (
@@ -52,8 +53,8 @@ func (c Cause) Describe() string {
 	return "the cluster metadata neither knows this log nor shows that it was deleted"
 }
 
-// Discard is the fate of the records that a truncation or restart removes from a log. The zero value
-// frees all of them.
+// Discard is the decision about the records that a truncation or restart removes from a log. The zero
+// value deletes all of them.
 type Discard struct {
 	Cause Cause
 	From  moldau.Offset // the records from here to the log end must be set aside first
@@ -70,29 +71,31 @@ func TailOf(log Log, from moldau.Offset) Tail {
 	return Tail{From: max(from, log.Start()), End: log.End(), LastEpoch: log.EpochAt(log.End() - 1)}
 }
 
-// JudgeTail decides what becomes of records that the leader does not have.
+// JudgeTail decides whether to set aside records that the leader does not have. l is this broker's
+// knowledge of the partition.
 //
 // The high watermark proves only that records are committed, never that they are not. That proof
 // comes from the elections since they were written: a leader from the ISR has been running, so it
-// has every committed record whatever its disk would say after a restart.
+// has every committed record, even those that its disk would lose in a restart.
 //
 // l.Elections has the last leader epoch of each kind of election from outside the ISR. One counts
 // if it is later than the epoch of the records. An unclean one has the operator's consent to a
 // loss.
 func JudgeTail(t Tail, l Local) Discard {
+	writtenIn := max(t.LastEpoch, 0) // 0 in l.Elections means that there was no such election
 	var cause Cause
 	switch {
 	case t.From >= t.End:
 		return Discard{}
 	case l.Unverified: // the log was written under lost metadata
 		cause = LostHistory
-	case l.Elections.Unclean > max(t.LastEpoch, 0):
+	case l.Elections.Unclean > writtenIn:
 		return Discard{}
 	case t.From < l.Committed:
 		cause = Committed
-	case l.Elections.Recovery > max(t.LastEpoch, 0):
+	case l.Elections.Recovery > writtenIn: // no replica was known to have all committed records
 		cause = PossiblyCommitted
-	case l.Elections.OutsideISR > max(t.LastEpoch, 0):
+	case l.Elections.OutsideISR > writtenIn:
 		cause = Unconfirmed
 	default:
 		return Discard{}
@@ -100,15 +103,15 @@ func JudgeTail(t Tail, l Local) Discard {
 	return Discard{Cause: cause, From: t.From}
 }
 
-// JudgeRemoteRestart decides what becomes of a log that restarts at the end of a remote segment. The
+// JudgeRemoteRestart decides whether to set aside a log that restarts after a remote segment. The
 // remote log is committed, so it explains the loss of any record that the same history has replaced.
 //
 // Without an unclean election, it differs from committed records only if it was taken from another
 // cluster. The whole log is then kept, because two copies of a cluster share leader epochs until one
 // finds the other, so the epochs do not show where the histories part.
 func JudgeRemoteRestart(log Log, l Local) Discard {
-	if l.Unverified {
-		return JudgeTail(TailOf(log, 0), l)
+	if l.Unverified { // the log was written under lost metadata
+		return JudgeTail(TailOf(log, 0 /* from */), l)
 	}
 	end := min(l.Committed, log.End())
 	if end <= log.Start() || l.Remote.Len() == 0 {
@@ -126,10 +129,11 @@ func JudgeRemoteRestart(log Log, l Local) Discard {
 	return Discard{Cause: Replaced, From: log.Start()}
 }
 
-// JudgeUnassigned decides what becomes of a log that the current metadata im does not assign to the
-// broker. The broker has used the log up to the metadata change at used. If im includes that change,
-// it once had the assignment, so the topic was deleted or the replica was moved. If that is unknown,
-// it is enough that the broker has seen the deletion itself.
+// JudgeUnassigned decides whether to set aside a log that the current metadata im does not assign to
+// the broker. The broker has used the log up to the metadata change at used. If im includes that
+// change (Continues), it once had the assignment, so the topic was deleted or the replica was moved.
+// If im lacks it (Contradicts), the cluster has lost metadata. If that is unknown, it is enough that
+// the broker has seen the deletion itself.
 func JudgeUnassigned(im *metadata.Image, used schema.Position, sawDeletion bool) Cause {
 	switch im.Lineage(used) {
 	case metadata.Continues:
@@ -143,13 +147,13 @@ func JudgeUnassigned(im *metadata.Image, used schema.Position, sawDeletion bool)
 	return UnknownLog
 }
 
-// JudgeReplaced decides what becomes of a damaged log once its replacement is in sync. The last
-// readable record of the damaged log has lastEpoch and lies below end.
+// JudgeReplaced decides whether to set aside the end of a damaged log once its replacement is in sync.
+// The last readable record of the damaged log has lastEpoch and lies below end.
 func JudgeReplaced(replacement Log, lastEpoch ident.LeaderEpoch, end moldau.Offset, l Local) Discard {
 	_, shared := replacement.EpochEnd(lastEpoch)
-	if shared < 0 {
+	if shared < 0 { // the replacement cannot tell where that epoch ends
 		shared = replacement.End()
 	}
-	l.Committed = 0 // it is that of the replacement
+	l.Committed = 0 // it describes the replacement, and proves nothing about the damaged log
 	return JudgeTail(Tail{From: shared, End: end, LastEpoch: lastEpoch}, l)
 }

@@ -25,6 +25,7 @@
 // The state is a sorted list of spans, which are ranges of offsets with equal state. It covers all
 // offsets, from the finished ones below the start offset to those that the log does not have yet.
 // A record must be examined before it is acquired: that skips transaction markers, aborted records
-// and compacted offsets, and finds its key and the end of its delay. Only records in the window are
-// examined, which bounds the number of spans. After a load, they are examined again.
+// and compacted offsets, and finds its key and the time before which it must not be delivered. Only
+// a limited window of records is examined, which bounds the number of spans. After a load, they are
+// examined again.
 package share

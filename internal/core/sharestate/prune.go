@@ -20,8 +20,8 @@ const (
 	pruneBytes = 4 << 20
 )
 
-// deletedRetention is the least time for which the token of a deletion is kept. It far exceeds the
-// time for which a broker retries a request.
+// deletedRetention is the least time for which a deleted state keeps its last record, which fences
+// delayed requests. It far exceeds the time for which a broker retries a request.
 const deletedRetention = 5 * time.Minute
 
 // pruning is the state of the pruning of a log. It is not persistent: a new coordinator starts over.
@@ -52,6 +52,7 @@ func liveBytes(v *schema.ShareValue) int {
 	return estimateBytes(v)
 }
 
+// deadline returns the time of the next step of a pruning, or false if the log needs none.
 func (p *pruning) deadline() (time.Time, bool) {
 	excess := p.logBytes - 2*p.liveBytes
 	if p.running || excess >= pruneBytes {
@@ -60,7 +61,9 @@ func (p *pruning) deadline() (time.Time, bool) {
 	return p.last.Add(pruneInterval), excess > 0
 }
 
-// prune takes the next step of a pruning, and starts one if it is due.
+// prune takes the next step of a pruning, and starts one if it is due. Each step writes one snapshot,
+// and the last one deletes the old records. The effects of an Output wait until the offset After is
+// committed, or for nothing if it is -1.
 func (s *States) prune(now time.Time) Output {
 	p := &s.pruning
 	if at, ok := p.deadline(); !ok || now.Before(at) {
@@ -82,7 +85,7 @@ func (s *States) prune(now time.Time) Output {
 		}
 		record := snapshot(now, key, *state)
 		if !exists(state) && now.Sub(time.UnixMilli(int64(state.CreatedAt))).Abs() >= deletedRetention {
-			record.Value = nil
+			record.Value = nil // a tombstone
 		}
 		return Output{Records: []schema.ShareRecord{record}, After: -1}
 	}

@@ -31,7 +31,7 @@ import (
 
 func addPartitionsToTxn(h *Handlers, c *server.Call, req *kmsg.AddPartitionsToTxnRequest) server.Pending {
 	resp := kmsg.NewPtrAddPartitionsToTxnResponse()
-	txnVersion := int16(0)
+	txnVersion := int16(0) // a client sends this request only under the protocol before KIP-890
 	if c.Version >= addPartitionsBrokerVersion {
 		if !h.authorizeCluster(c, access.ClusterAction) {
 			resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
@@ -93,7 +93,7 @@ func (h *Handlers) newAddPartitionsOp(
 			Version:    txnVersion,
 		},
 	}
-	if c.Internal() { // one waiting transaction must not hold up the others in a broker's request
+	if c.Internal() { // another broker batches transactions, and one that waits must not hold up the others
 		op.add.MaxMarkerWait = transactions.BatchedMarkerWait
 	}
 	fromBroker := c.Version >= addPartitionsBrokerVersion

@@ -48,7 +48,7 @@ func txnOffsetCommit(h *Handlers, c *server.Call, req *kmsg.TxnOffsetCommitReque
 		Retention:     -1, // the broker's default
 		Transactional: true,
 	}
-	if c.Version >= 3 {
+	if hasMembership := c.Version >= 3; hasMembership {
 		op.commit.Member = req.MemberID
 		op.commit.Generation = req.Generation
 		op.commit.Instance = req.InstanceID
@@ -147,9 +147,9 @@ func (op *txnOffsetCommitOp) run(closed <-chan struct{}) {
 		return
 	}
 	epoch := p.Epoch()
-	guard, needed := p.StartCoordinatorVerification(op.producer.ID, op.producer.Epoch)
+	guard, needsVerification := p.StartCoordinatorVerification(op.producer.ID, op.producer.Epoch)
 	addsPartition := op.version >= implicitAddOffsetsVersion
-	if needed && (addsPartition || !p.Settings().SkipTxnVerification) {
+	if needsVerification && (addsPartition || !p.Settings().SkipTxnVerification) {
 		code = op.addOrVerifyPartition(moldau.TopicPartition{Topic: ident.OffsetsTopic, Partition: index}, closed)
 	}
 	if code != errcode.None {

@@ -23,9 +23,9 @@ import (
 	"github.com/moldau/moldau/internal/testkit/history"
 )
 
-// faultHistory is what the clients of a faultRun observed, and the cluster's final state. Package
-// history judges the records, transactions and offsets. This file adds what needs the replicas, or
-// knowledge of retention and compaction.
+// faultHistory holds the observations of a faultRun's clients, and the cluster's final state. Package
+// history checks the records, transactions and offsets. This file adds the checks that need the
+// replicas, or knowledge of retention and compaction.
 type faultHistory struct {
 	mu           sync.Mutex
 	violations   []string
@@ -123,7 +123,8 @@ func (r *faultRun) readReplicas(h *faultHistory) {
 	h.endedAt = time.Now()
 }
 
-// readReplica returns what a read_committed consumer would get from a replica, and its end offset.
+// readReplica returns the records of a replica that a read_committed consumer would get, and its end
+// offset.
 func readReplica(p *partition.Partition) ([]faultRecord, moldau.Offset, error) {
 	if p == nil || p.Log() == nil {
 		return nil, 0, errors.New("the replica is not online")
@@ -257,7 +258,7 @@ func (h *faultHistory) checkProducer(tp moldau.TopicPartition) {
 	h.checkRules("the producer", events, rules...)
 }
 
-// checkConsumers compares the final log with what the consumer without a group and the group have read.
+// checkConsumers compares the final log with the reads of the group and of the standalone consumer.
 func (h *faultHistory) checkConsumers(tp moldau.TopicPartition) {
 	read := h.read[tp]
 	final := h.finalLog(tp)

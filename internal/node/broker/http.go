@@ -19,8 +19,8 @@ import (
 // httpListenerKey is the config key for the address of the HTTP listener.
 const httpListenerKey = "moldau.http.listener"
 
-// bindHTTP binds the HTTP listener, if one is configured, and mounts the status pages. Until
-// openStatus, they only say what the node is waiting for.
+// bindHTTP binds the HTTP listener, if one is configured, and mounts the status pages. Until the
+// node's components have started, the pages only name the step that it is waiting for.
 func (b *Broker) bindHTTP() error {
 	if b.config.HTTPListener == "" {
 		return nil

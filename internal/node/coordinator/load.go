@@ -140,6 +140,8 @@ func (ld *loader[M, R]) replay(m M, batches []byte) error {
 				ld.recordUnreadable(fmt.Errorf("batch at offset %d: %w", b.BaseOffset(), err))
 				break
 			}
+			// known is false for a record that cannot be replayed. Decode may return a substitute for
+			// a damaged record, and then both known and err are set.
 			rec, known, err := ld.kind.Decode(r.Key, r.Value)
 			if err != nil {
 				ld.recordUnreadable(fmt.Errorf("record at offset %d: %w", r.Offset, err))

@@ -49,7 +49,7 @@ func (s *partitionSet) add(t wire.FetchTopic, requested wire.FetchPartition) *Pa
 		RequestedID:       t.ID,
 		set:               s,
 		slot:              len(s.order),
-		sentHighWatermark: -1,
+		sentHighWatermark: -1, // nothing has been sent yet
 		sentLogStart:      -1,
 	}
 	p.watch = partition.NewWatch(&s.ready, p)
@@ -117,8 +117,8 @@ func (s *partitionSet) buildIndex() {
 	s.order = kept
 }
 
-// watch registers with every bound replica, so that later changes add its partition to the ready
-// list.
+// watch registers with the local replica of each partition that has one, so that later changes add
+// the partition to the ready list.
 func (s *partitionSet) watch() {
 	if s.watching {
 		return

@@ -19,7 +19,7 @@ func (s *Server) WriteMetrics(w *metric.Writer) {
 		float64(s.bodyBytes.Load()))
 	w.Gauge("moldau_registry_request_bytes_limit", "Memory of large requests beyond which further ones get 503",
 		allBodiesBytesMax)
-	for _, class := range []int{2, 4, 5} {
+	for _, class := range []int{2, 4, 5} { // the first digit of the status
 		w.Counter("moldau_registry_responses_total", "Responses of the schema registry, by class of HTTP status",
 			s.responses[class].Load(), "status", fmt.Sprint(class, "xx"))
 	}
@@ -27,7 +27,7 @@ func (s *Server) WriteMetrics(w *metric.Writer) {
 		"Compatibility checks that were repeated because another node changed the subject", s.staleChecks.Load())
 }
 
-// Warnings reports a registry that is nearly full.
+// Warnings reports a registry that is more than 90% full.
 func (s *Server) Warnings() []string {
 	size := s.opt.Store.Local().Registry().Bytes()
 	if size <= s.opt.BytesMax-s.opt.BytesMax/10 {

@@ -56,8 +56,8 @@ func newRoutes() (routes []route) {
 	return routes
 }
 
-// splitPath ignores empty segments, which clients send if their base URL ends with a slash. ServeMux
-// would redirect those requests, and subjects such as ".." too.
+// splitPath ignores empty segments, which clients send if their base URL ends with a slash. The routes
+// do not use http.ServeMux, which would redirect those requests, and subjects such as ".." too.
 func splitPath(path string) []string {
 	return strings.FieldsFunc(path, func(r rune) bool { return r == '/' })
 }
@@ -82,7 +82,8 @@ func unescape(segment string) string {
 	return text
 }
 
-// dispatch calls the handler of the request's route.
+// dispatch calls the handler of the request's route. A path may start with /contexts/NAME, which selects
+// a namespace of subjects and schema IDs.
 func (c *call) dispatch(responseHeader http.Header) (response any, err error) {
 	segments := splitPath(c.request.URL.EscapedPath())
 	if len(segments) >= 2 && segments[0] == "contexts" {
@@ -108,7 +109,7 @@ func (c *call) dispatch(responseHeader http.Header) (response any, err error) {
 			allowed = append(allowed, r.method)
 		}
 	}
-	if len(allowed) == 0 { // serializers ask for /associations, and rely on this response
+	if len(allowed) == 0 { // serializers ask for /associations, which is not implemented, and expect a 404
 		return nil, registry.Errorf(registry.NotFound, "the schema registry has no such endpoint")
 	}
 	responseHeader.Set("Allow", strings.Join(allowed, ", "))

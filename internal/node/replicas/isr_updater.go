@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// isrPollInterval is how often partitions with an unsettled ISR are asked for a proposal.
+	// isrPollInterval is how often a partition whose ISR may soon need a change is asked for a proposal.
 	isrPollInterval = 50 * time.Millisecond
 	// isrBatchMax is the most partitions in one AlterPartition request.
 	isrBatchMax = 2000
@@ -157,11 +157,13 @@ func (u *ISRUpdater) send(ctx context.Context, batch []ISRChange) {
 	}
 	var shrunk, handedOver []*partition.Partition // a leader hands over by leaving the ISR itself
 	for i, code := range AnswerISRChanges(batch, resp) {
+		// NEW_LEADER_ELECTED means that the proposal was accepted, and has ended this leadership.
 		if code != errcode.None && code != errcode.NewLeaderElected {
 			u.Failures.Add(1)
 			continue
 		}
-		members, kept := batch[i].Proposal.InSync, 0
+		members := batch[i].Proposal.InSync
+		kept := 0 // members that were in the ISR before
 		for _, m := range members {
 			if slices.Contains(before[i], m.ID) {
 				kept++

@@ -1,5 +1,5 @@
-// Package offsetmeta has what tools and the streams library must agree on about the metadata that a
-// streams application commits with its offsets.
+// Package offsetmeta defines the metadata that a streams application commits with its offsets, as far
+// as both the tools and the streams library need it.
 //
 // The format is that of Kafka Streams: base64 of a version byte and the 8-byte partition time. In
 // version 2, a 4-byte count and that many entries follow, each with a 4-byte length, a name and an
@@ -14,8 +14,8 @@ import (
 )
 
 // CheckpointPrefix starts the names of the entries that tie the offset to the application's state.
-// They come last and are not counted, so that Kafka Streams drops them instead of committing them
-// again with later offsets.
+// Together they are the checkpoint. They come last and are not counted, so that Kafka Streams drops
+// them instead of committing them again with later offsets.
 const CheckpointPrefix = "="
 
 // MarkerEntry names an entry which shows that the entries about the offset's own partition were
@@ -24,7 +24,7 @@ const CheckpointPrefix = "="
 const MarkerEntry = CheckpointPrefix + "p"
 
 const (
-	headerBytes     = 1 + 8
+	headerBytes     = 1 + 8 // the version and the partition time
 	countBytes      = 4
 	nameLengthBytes = 4
 	valueBytes      = 8
@@ -64,7 +64,7 @@ func Accept(metadata string) string {
 	if b == nil {
 		b = binary.BigEndian.AppendUint64([]byte{1}, math.MaxUint64) // version 1, with the time unknown
 	}
-	if len(b) < headerBytes+countBytes {
+	if len(b) < headerBytes+countBytes { // there are no entries
 		return base64.StdEncoding.EncodeToString(b)
 	}
 	kept := append([]byte(nil), b[:headerBytes+countBytes]...)

@@ -29,7 +29,7 @@ type Range struct {
 // It may be called from any goroutine; the result is valid if the log was not truncated below end.
 func (l *Log) ExportRange(from, end moldau.Offset) (*Range, error) {
 	for {
-		v := l.view.Load()
+		v := l.view.Load() // an immutable list of the segments
 		r := new(Range)
 		err := l.fillRange(r, v, from, end)
 		if err == nil {
@@ -39,7 +39,8 @@ func (l *Log) ExportRange(from, end moldau.Offset) (*Range, error) {
 		if !errors.Is(err, errDropped) {
 			return nil, fmt.Errorf("export offsets %d to %d of log %v: %w", from, end, l.partition, wrapNoFiles(err))
 		}
-		if v == l.view.Load() { // only closing the log drops a segment without a new view
+		// A segment of the list is gone. Try the newer list, which exists unless the log was closed.
+		if v == l.view.Load() {
 			return nil, fmt.Errorf("export log %v: %w", l.partition, ErrClosed)
 		}
 	}
@@ -64,7 +65,7 @@ func (l *Log) fillRange(r *Range, v *view, from, end moldau.Offset) error {
 			return err
 		}
 		for _, a := range aborted {
-			if a.Last >= at && a.Last < region.Next {
+			if a.Last >= at && a.Last < region.Next { // Last is the offset of the abort marker
 				r.Aborted = append(r.Aborted, a)
 			}
 		}

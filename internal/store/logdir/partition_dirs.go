@@ -54,7 +54,8 @@ func (d *Directory) PartitionDir(tp moldau.TopicPartition) string {
 }
 
 // DeletePartition durably renames the directory of tp to a unique name ending in -delete, and
-// removes tp from the manifest (L-52). The log must be closed.
+// removes tp from the manifest, the file that lists the directory's partitions (L-52). The log must be
+// closed.
 //
 // It returns the new path, or "" if there was no directory. The caller removes that path with
 // FS.RemoveAll after file.delete.delay.ms, even if an error is returned too. The call may be

@@ -47,7 +47,7 @@ type VerifyOptions struct {
 	// ShutdownKind classifies the last shutdown if it was unclean. It determines whether invalid
 	// data at the end is a torn write.
 	ShutdownKind commitlog.ShutdownKind
-	// DurableAt is as in commitlog.Options.
+	// DurableAt, if not nil, returns the offset below which the log was synced when a batch was written.
 	DurableAt func(record.Batch) moldau.Offset
 	// Records also decodes the records of every batch, to find Unreadable and BadMaxTimestamp.
 	Records bool
@@ -107,7 +107,8 @@ type logVerifier struct {
 
 func (v *logVerifier) add(f Finding) { v.report.Findings = append(v.report.Findings, f) }
 
-// addFileFinding adds a finding that concerns a whole file.
+// addFileFinding adds a finding that concerns a whole file. In a finding, From and To are byte
+// positions, Offset is the first lost offset and Next the first after the loss. -1 means none.
 func (v *logVerifier) addFileFinding(kind Kind, file, format string, args ...any) {
 	v.add(Finding{
 		Kind:        kind,
@@ -123,6 +124,7 @@ func (v *logVerifier) addFileFinding(kind Kind, file, format string, args ...any
 // isTrusted reports whether recovery trusts the data below offset o without scanning it.
 func (v *logVerifier) isTrusted(o moldau.Offset) bool { return v.opt.Clean || o <= v.opt.RecoveryPoint }
 
+// verifySegment checks one segment. next is the base offset of the following one, or math.MaxInt64.
 func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset) error {
 	f, err := v.opt.FS.Open(s.Path)
 	if err != nil {
@@ -131,7 +133,7 @@ func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset)
 	defer f.Close()
 	last := next == math.MaxInt64
 	var bad []commitlog.CorruptRange
-	misdated := 0
+	misdated := 0 // batches with a wrong max timestamp
 	check := newIndexChecker(v.opt.FS, s)
 	v.aborted.markers = nil
 	end, epoch, err := v.inspector.Segment(f, s.Size, s.Base, v.epoch, func(pos int64, b record.Batch) error {
@@ -165,7 +167,7 @@ func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset)
 			return err
 		}
 		switch {
-		case damage.Next >= 0:
+		case damage.Next >= 0: // a valid batch follows in this segment
 		case !last:
 			damage.Next = next
 		case v.opt.RecoveryPoint > damage.Offset:
@@ -210,7 +212,9 @@ func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset)
 			epoch:       v.epoch,
 		})
 	}
-	if len(bad) == 0 && v.isTrusted(min(next, end+1)) && (!last || v.opt.Clean) {
+	// Recovery rebuilds the indexes of the segments that it scans, so those may be incomplete.
+	keepsIndexes := v.isTrusted(min(next, end+1)) && (!last || v.opt.Clean)
+	if len(bad) == 0 && keepsIndexes {
 		v.verifyIndexes(s, check)
 	}
 	return nil
