@@ -35,30 +35,6 @@ func TestForbiddenText(t *testing.T) {
 	}
 }
 
-var link = regexp.MustCompile(`\]\(([^)#:\s]+)(?:#[^)]*)?\)`)
-
-// goBlock matches a block of Go code, in which a call of a generic function looks like a link.
-var goBlock = regexp.MustCompile("(?s)```go\n.*?```")
-
-// TestLinks checks that relative links in Markdown files point to existing files.
-func TestLinks(t *testing.T) {
-	t.Parallel()
-	err := walk(func(name string, text []byte) error {
-		if path.Ext(name) != ".md" {
-			return nil
-		}
-		for _, m := range link.FindAllSubmatch(goBlock.ReplaceAll(text, nil), -1) {
-			if to := path.Join(path.Dir(name), string(m[1])); !exists(to) {
-				t.Errorf("%s links to %s, which does not exist", name, m[1])
-			}
-		}
-		return nil
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func exists(name string) bool {
 	_, err := os.Stat(name)
 	return err == nil

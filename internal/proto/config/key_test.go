@@ -252,10 +252,15 @@ func TestWriteMarkdown(t *testing.T) {
 	if WriteMarkdown(&first) != nil || WriteMarkdown(&second) != nil || first.String() != second.String() {
 		t.Fatal("the output is not deterministic")
 	}
+	_, ignored, _ := strings.Cut(first.String(), "\n## Keys without effect\n")
 	for _, scope := range scopes {
 		for _, k := range Keys(scope) {
 			if !strings.Contains(first.String(), "| `"+k.Name+"` | ") || !strings.Contains(first.String(), k.Doc) {
 				t.Errorf("%s is not in the documentation", k.Name)
+			}
+			row := "| `" + k.Name + "` | " + scope.String() + " | "
+			if strings.Contains(ignored, row) == k.Effect {
+				t.Errorf("%s has Effect=%t, but is listed otherwise", k.Name, k.Effect)
 			}
 		}
 	}

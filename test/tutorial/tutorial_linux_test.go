@@ -1,0 +1,133 @@
+package tutorial
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau/internal/testkit/poll"
+	"github.com/moldau/moldau/internal/testkit/process"
+)
+
+func TestDocuments(t *testing.T) {
+	if testing.Short() {
+		t.Skip("compiles programs and kills brokers")
+	}
+	root, err := process.ModuleRoot()
+	if err != nil {
+		t.Fatal(err)
+	}
+	downloadModules(t, root)
+	environment := readerEnvironment(t, root)
+
+	t.Run("quick start", func(t *testing.T) {
+		_, section, _ := strings.Cut(readFile(t, root, "README.md"), "\n## Quick start\n")
+		section, _, _ = strings.Cut(section, "\n## ")
+		follow(t, startShell(t, root, environment), parseSteps(t, section))
+	})
+	t.Run("tutorial", func(t *testing.T) {
+		follow(t, startShell(t, root, environment), parseSteps(t, readFile(t, root, "docs/start/tutorial.md")))
+	})
+}
+
+// downloadModules fills the module cache, because the shell has no network. The reader runs go mod
+// tidy, which needs more modules than a build, so this runs it on a copy of go.mod.
+func downloadModules(t *testing.T, root string) {
+	dir := t.TempDir()
+	for _, name := range []string{"go.mod", "go.sum"} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(readFile(t, root, name)), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	runGo(t, root, "mod", "tidy", "-modfile", filepath.Join(dir, "go.mod"))
+}
+
+// readerEnvironment returns the variables of a new user who shares only Go's caches and settings with
+// the real one.
+func readerEnvironment(t *testing.T, root string) []string {
+	home := t.TempDir()
+	environment := process.Environment()
+	for _, name := range []string{"GOCACHE", "GOMODCACHE", "GOENV"} {
+		environment = append(environment, name+"="+runGo(t, root, "env", name))
+	}
+	return append(environment,
+		"HOME="+home,
+		"XDG_CONFIG_HOME="+filepath.Join(home, ".config"),
+		"TMPDIR="+t.TempDir(),
+		"GOPATH="+filepath.Join(home, "go"),
+		"GOBIN="+filepath.Join(home, "go", "bin"),
+		"MOLDAU_LOG_DIRS="+filepath.Join(home, "moldau-data"), // instead of the one in the clone
+		"GOPROXY=off",
+		"GONOSUMDB=*",
+		"GIT_CONFIG_COUNT=1", // go install asks git for the version, but the clone may have another owner
+		"GIT_CONFIG_KEY_0=safe.directory",
+		"GIT_CONFIG_VALUE_0=*",
+		"LC_ALL=C",
+	)
+}
+
+func follow(t *testing.T, sh *shell, steps []step) {
+	defer func() {
+		if t.Failed() {
+			logs, _ := sh.run("tail -n 30 *.log")
+			t.Log(logs)
+		}
+	}()
+	for _, s := range steps {
+		began := time.Now()
+		switch {
+		case s.fileName != "":
+			sh.mustRun(fmt.Sprintf("cat >%s <<'END OF FILE'\n%sEND OF FILE\n", s.fileName, s.text))
+		case s.isBackground:
+			// The reader waits for the first line of output.
+			sh.mustRun(fmt.Sprintf("{\n%s} >~/terminal.log &\nuntil [ -s ~/terminal.log ]; do\n"+
+				"kill -0 $! || break; sleep 0.1\ndone", s.text))
+		case s.isRepeated:
+			schedule := poll.Every(200 * time.Millisecond).For(time.Minute)
+			schedule.UntilNoError(t, "the output is as shown", func() error { return runCommands(sh, s) })
+		default:
+			sh.check(runCommands(sh, s))
+		}
+		firstLine, _, _ := strings.Cut(s.text, "\n")
+		t.Logf("%4.1f s  %s", time.Since(began).Seconds(), firstLine)
+	}
+}
+
+// runCommands runs the commands of a step once, and compares the result with the document.
+func runCommands(sh *shell, s step) error {
+	printed, succeeded := sh.run(s.text)
+	if succeeded == s.mustFail {
+		return fmt.Errorf("success is %t for:\n%s\nThe commands printed:\n%s", succeeded, s.text, printed)
+	}
+	if s.output != "" && !matchesOutput(s.output, printed) {
+		return fmt.Errorf("wrong output of:\n%s\nThe commands printed:\n%s\nThe document shows:\n%s",
+			s.text, printed, s.output)
+	}
+	return nil
+}
+
+func runGo(t *testing.T, dir string, args ...string) string {
+	t.Helper()
+	var stderr strings.Builder
+	command := exec.Command("go", args...)
+	command.Dir = dir
+	command.Stderr = &stderr
+	output, err := command.Output()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s%s", command, err, output, &stderr)
+	}
+	return strings.TrimSpace(string(output))
+}
+
+func readFile(t *testing.T, root, name string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(root, name))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
