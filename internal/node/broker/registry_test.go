@@ -238,6 +238,11 @@ func TestSchemaIDsAfterARollbackOfTheMetadataLog(t *testing.T) {
 func TestSchemaIDsAfterARollbackOfAVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, withRegistry)
+		// Node 3 will stop. If it were the controller, the lost history would skip a random number of IDs too.
+		for c.controller() == 3 {
+			c.stop(3)
+			c.start(3)
+		}
 		c.registerSchema(1, "first", 3)
 		var lost registryAnswer
 		c.loseHistory(func() { lost = c.registerSchema(1, "a", 1) })
