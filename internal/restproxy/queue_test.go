@@ -206,3 +206,20 @@ func checkWorkersOnAllNodesGetEachRecordOnce(t *testing.T, c *testCluster) {
 		}
 	}
 }
+
+func TestReceivesCountAsShareSessions(t *testing.T) {
+	c := startCluster(t, 1, "group.share.max.share.sessions=1", "group.share.max.size=1")
+	c.createQueue(admin.QueueSpec{Name: "q", Partitions: 1})
+	c.produce("q", 0, "a", "b")
+	for _, value := range []string{`"value":"a"`, `"value":"b"`} { // a finished receive has no session
+		c.expect(200, "POST /queues/q/receive", "", value)
+	}
+	open := kmsg.NewPtrShareFetchRequest()
+	open.GroupID = new("q")
+	open.MemberID = new("other")
+	open.MaxRecords = 1
+	resp, err := open.RequestWith(t.Context(), c.kafka.Broker(1))
+	must(t, err)
+	must(t, kerr.ErrorForCode(resp.ErrorCode))
+	c.expect(503, "POST /queues/q/receive?wait_ms=0", "", "group.share.max.share.sessions")
+}

@@ -15,7 +15,8 @@ package api
 // offsets, and are not split by batch_size. An acknowledgement at a former leader gets
 // NOT_LEADER_OR_FOLLOWER. A session cannot have many more partitions than the cluster. A connection
 // has at most 16 sessions. If all sessions are in use, the principal and address with the most lose one.
-// With the epoch -2147483648 a request uses no session, and its locks outlive the connection.
+// With the epoch -2147483648 a request counts as a session only while it runs, and its locks outlive
+// the connection.
 
 import (
 	"time"
@@ -57,8 +58,10 @@ func shareFetch(h *Handlers, c *server.Call, req *kmsg.ShareFetchRequest) server
 	f := &shareFetchOp{handlers: h, listener: c.Listener}
 	request.Fetch = h.shareFetchLimits(c, req)
 	throttle := f.applyQuota(c, request)
-	if request.Epoch == share.OpeningEpoch {
+	if request.Epoch == share.OpeningEpoch || request.Epoch == wire.NoShareSession {
 		request.Owner = c.Peer.Principal + " " + c.Peer.Remote
+	}
+	if request.Epoch == share.OpeningEpoch {
 		connection := request.Connection
 		c.OnClose(func() { h.Shares.Disconnect(connection) })
 	}

@@ -10,7 +10,7 @@ const sessionsPerConnectionMax = 16
 
 // findSession returns the session that a request continues or opens.
 func (m *Manager) findSession(req *Request) (*session, errcode.Code) {
-	key := sessionKey{req.Group, req.Member}
+	key := sessionKey{group: req.Group, member: req.Member}
 	if req.Epoch == OpeningEpoch {
 		return m.openSession(key, req)
 	}
@@ -61,14 +61,22 @@ func (m *Manager) openSessionLocked(key sessionKey, req *Request) (s, evicted *s
 		m.removeSessionLocked(evicted)
 	}
 	if s == nil {
-		m.mu.lastMember++
-		s = &session{key: key, member: m.mu.lastMember}
-		s.mu.entries = make(map[PartitionID]*entry)
+		s = m.newSessionLocked(key)
 		m.mu.sessions[key] = s
 	}
 	s.connection = req.Connection
 	m.mu.owned.Add(s, req.Owner, 1 /* size */)
 	return s, evicted
+}
+
+func (m *Manager) newSessionLocked(key sessionKey) *session {
+	if key.singleUse != nil {
+		return newSingleUseSession(key)
+	}
+	m.mu.lastMember++
+	s := &session{key: key, member: m.mu.lastMember}
+	s.mu.entries = make(map[PartitionID]*entry)
+	return s
 }
 
 // chooseVictimLocked returns the oldest session of the owner that has the most, or nil unless that

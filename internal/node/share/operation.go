@@ -92,6 +92,7 @@ func (m *Manager) Begin(req *Request) (*Operation, errcode.Code) {
 		return nil, code
 	}
 	if code := s.advance(req, partitionsMax); code != errcode.None {
+		m.removeIfSingleUse(s)
 		return nil, code
 	}
 	op := &Operation{manager: m, session: s, request: req, results: make(map[PartitionID]*Result)}
@@ -245,6 +246,7 @@ func (op *Operation) Finish() {
 	if op.fetch != nil {
 		op.fetch.finish()
 	}
+	op.manager.removeIfSingleUse(op.session)
 }
 
 // Refund follows Finish if the broker cannot complete the response. Its records spend no delivery.

@@ -28,7 +28,10 @@ type PartitionID struct {
 	Index int32
 }
 
-type sessionKey struct{ group, member string }
+type sessionKey struct {
+	group, member string
+	singleUse     *Request // the only request of the session, or nil
+}
 
 // session is the share session of one member (G-53). It belongs to the connection that last opened
 // it.
@@ -204,6 +207,9 @@ func (s *session) releaseIfEnded() {
 		s.mu.entries = nil
 	}
 	s.mu.Unlock()
+	if s.key.singleUse != nil { // the member's locks do not belong to the session
+		return
+	}
 	for _, sp := range used {
 		sp.updateAndStore(func(state *share.Partition, now time.Time) { release(state, now, s.member) })
 	}

@@ -9,21 +9,28 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// sessionFor returns the session in which a request runs.
+// sessionFor returns the session in which a request runs. A request without one gets a single-use session.
+// That of a fetch counts against the limits on sessions until the request ends, because it waits and holds
+// partitions like any other. An acknowledgement is always admitted, or else its locks would expire.
 func (m *Manager) sessionFor(req *Request) (*session, errcode.Code) {
-	if req.Epoch == wire.NoShareSession {
-		return newSingleUseSession(req), errcode.None
+	if req.Epoch != wire.NoShareSession {
+		return m.findSession(req)
 	}
-	return m.findSession(req)
+	key := sessionKey{group: req.Group, member: req.Member, singleUse: req}
+	if req.Fetch == nil {
+		return newSingleUseSession(key), errcode.None
+	}
+	return m.openSession(key, req)
 }
 
-// newSingleUseSession returns the session of a request that has none. The Manager does not keep it, so
-// nothing but an acknowledgement or their expiry ends its locks.
-func newSingleUseSession(req *Request) *session {
-	const hashedMembers = 1 << 63 // the members of kept sessions are numbered from 1
+// newSingleUseSession returns a session whose locks belong to the member ID. Nothing but an acknowledgement
+// or their expiry ends them.
+func newSingleUseSession(key sessionKey) *session {
+	const hashedMembers = 1 << 63 // the members of other sessions are numbered from 1
+	req := key.singleUse
 	hash := sha256.Sum256([]byte(req.Member))
 	s := &session{
-		key:    sessionKey{req.Group, req.Member},
+		key:    key,
 		member: share.Member(binary.BigEndian.Uint64(hash[:]) | hashedMembers),
 		// A client first asks without waiting. An idle one then repeats short waits, which must be cheap.
 		skipsResetCheck: req.Fetch != nil && req.Fetch.MaxWait > 0,
@@ -31,4 +38,14 @@ func newSingleUseSession(req *Request) *session {
 	s.mu.nextEpoch = req.Epoch
 	s.mu.entries = make(map[PartitionID]*entry)
 	return s
+}
+
+// removeIfSingleUse frees the place of a session that ends with its request.
+func (m *Manager) removeIfSingleUse(s *session) {
+	if s.key.singleUse == nil {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.removeSessionLocked(s)
 }
