@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -110,16 +111,16 @@ func (rq *request) acknowledge() error {
 	}
 	ctx, cancel := context.WithTimeout(rq.ctx, operationTimeout)
 	defer cancel()
-	for _, group := range groups {
-		rq.settle(ctx, queue, group)
-	}
+	rq.settleAll(ctx, queue, groups)
 	var resp acknowledgeResponse
 	var failures []*apiError
 	for _, a := range body.Acknowledgements {
 		resp.Results = append(resp.Results, acknowledgementResult{a.Receipt, a.failure})
-		failures = append(failures, a.failure)
+		if a.failure != nil {
+			failures = append(failures, a.failure)
+		}
 	}
-	resp.Failure = summarize(failures, "acknowledgements")
+	resp.Failure = summarize(failures, len(resp.Results), "acknowledgements")
 	rq.respondToFailure(resp.Failure, resp)
 	return nil
 }
@@ -156,45 +157,90 @@ func groupAcknowledgements(all []acknowledgement) (groups [][]*acknowledgement, 
 	return groups, nil
 }
 
-// settle sends acknowledgements of one member in one partition, and notes their failures. A leader applies
-// all or none, so a lock that has ended makes it necessary to send them one by one.
-func (rq *request) settle(ctx context.Context, queue string, group []*acknowledgement) {
-	err := rq.sendAcknowledgements(ctx, queue, group)
-	if err == nil {
-		return
+// settleAll asks the leaders in parallel, so that one which hangs lets no lock at another one expire.
+func (rq *request) settleAll(ctx context.Context, queue string, groups [][]*acknowledgement) {
+	type routedGroup struct {
+		source source
+		group  []*acknowledgement
 	}
-	failure := toAPIError(err)
-	for i, a := range group {
-		if failure.Code == codeLockEnded && len(group) > 1 {
-			rq.settle(ctx, queue, group[i:i+1])
-		} else {
-			a.failure = failure
+	byLeader := map[int32][]routedGroup{}
+	for _, group := range groups {
+		s, err := rq.findSource(ctx, group[0].receipt)
+		if err != nil {
+			failAll(group, err)
+			continue
 		}
+		byLeader[s.leader()] = append(byLeader[s.leader()], routedGroup{s, group})
+	}
+	var settling sync.WaitGroup
+	for _, led := range byLeader {
+		settling.Go(func() {
+			var unavailable error // each further request would wait for the leader again
+			for _, r := range led {
+				if unavailable == nil {
+					unavailable = rq.settle(ctx, queue, r.source, r.group)
+				} else {
+					failAll(r.group, unavailable)
+				}
+			}
+		})
+	}
+	settling.Wait()
+}
+
+func failAll(group []*acknowledgement, err error) {
+	for _, a := range group {
+		a.failure = toAPIError(err)
 	}
 }
 
-func (rq *request) sendAcknowledgements(ctx context.Context, queue string, group []*acknowledgement) error {
-	first := group[0].receipt
-	if err := rq.authorize(access.Read, access.Topic, first.topic); err != nil {
+// findSource returns the partition of a receipt, if it has a leader and the user may read it.
+func (rq *request) findSource(ctx context.Context, r receipt) (source, error) {
+	if err := rq.authorize(access.Read, access.Topic, r.topic); err != nil {
+		return source{}, err
+	}
+	t, err := rq.client.findTopic(ctx, r.topic, false /* mayCreate */)
+	if err != nil {
+		return source{}, err
+	}
+	if t.id != r.topicID || t.checkPartition(r.partition) != nil {
+		return source{}, errorf(codeUnknownTopic, "the receipt belongs to an earlier topic with the name %s", t.name)
+	}
+	s := source{&t, r.partition}
+	if s.leader() < 0 {
+		return source{}, errorf(codeUnavailable, "%v has no leader", s)
+	}
+	return s, nil
+}
+
+// settle sends acknowledgements of one member in one partition, and notes their failures. A leader applies
+// all or none, so a lock that has ended makes it necessary to send them one by one. It returns an error
+// only if the leader has not responded.
+func (rq *request) settle(ctx context.Context, queue string, s source, group []*acknowledgement) error {
+	answer, err := rq.client.askLeader(ctx, []source{s}, newAcknowledgeRequest(queue, group))
+	if err != nil {
+		failAll(group, within("the acknowledgement may not have taken effect", err))
 		return err
 	}
-	t, err := rq.client.findTopic(ctx, first.topic, false /* mayCreate */)
-	if err != nil {
-		return err
+	failure := acknowledgementFailure(queue, s, answer.(*kmsg.ShareAcknowledgeResponse))
+	if failure == nil {
+		return nil
 	}
-	if t.id != first.topicID || t.checkPartition(first.partition) != nil {
-		return errorf(codeUnknownTopic, "the receipt belongs to an earlier topic with the name %s", t.name)
+	if len(group) == 1 || toAPIError(failure).Code != codeLockEnded {
+		failAll(group, failure)
+		return nil
 	}
-	leader := t.leaders[first.partition]
-	if leader < 0 {
-		return errorf(codeUnavailable, "%v has no leader", source{&t, first.partition})
+	for i := range group {
+		if err := rq.settle(ctx, queue, s, group[i:i+1]); err != nil {
+			failAll(group[i+1:], err)
+			return err
+		}
 	}
-	answer, err := rq.client.ask(ctx, leader, newAcknowledgeRequest(queue, group))
-	if err != nil {
-		return within("the acknowledgement may not have taken effect", err)
-	}
-	resp := answer.(*kmsg.ShareAcknowledgeResponse)
-	if err := shareFailure(queue, leader, resp.ErrorCode); err != nil {
+	return nil
+}
+
+func acknowledgementFailure(queue string, s source, resp *kmsg.ShareAcknowledgeResponse) error {
+	if err := shareFailure(queue, s.leader(), resp.ErrorCode); err != nil {
 		return err
 	}
 	code := resp.Topics[0].Partitions[0].ErrorCode
@@ -202,7 +248,7 @@ func (rq *request) sendAcknowledgements(ctx context.Context, queue string, group
 		return errorf(codeLockEnded, "the lock has ended: it expired, the record was acknowledged before, "+
 			"or its partition has a new leader; or the queue allows no renewal")
 	}
-	return source{&t, first.partition}.failure(code)
+	return s.failure(code)
 }
 
 func newAcknowledgeRequest(queue string, group []*acknowledgement) *kmsg.ShareAcknowledgeRequest {

@@ -162,9 +162,10 @@ func TestRejectionsNameTheSubject(t *testing.T) {
 // securedBroker has TLS, SCRAM, OAuth and ACLs. Its PLAINTEXT listener is for the administrator.
 type securedBroker struct {
 	endpoint
-	admin  *kadm.Client
-	tls    *tls.Config
-	signer jose.Signer
+	admin       *kadm.Client
+	tls         *tls.Config
+	registryURL string
+	signer      jose.Signer
 }
 
 func startSecuredBroker(t *testing.T) *securedBroker {
@@ -194,7 +195,7 @@ func startSecuredBroker(t *testing.T) *securedBroker {
 		"moldau.sasl.initial.users=alice:a,bob:b",
 		"authorizer.class.name="+config.StandardAuthorizer,
 		"super.users=User:ANONYMOUS")
-	b := &securedBroker{endpoint: e, tls: &tls.Config{RootCAs: x509.NewCertPool()}}
+	b := &securedBroker{endpoint: e, registryURL: info.Registry, tls: &tls.Config{RootCAs: x509.NewCertPool()}}
 	b.tls.RootCAs.AppendCertsFromPEM(ca.CertPEM)
 	b.client.Transport = &http.Transport{TLSClientConfig: b.tls}
 	signingKey := jose.SigningKey{Algorithm: jose.ES256, Key: jose.JSONWebKey{Key: key, KeyID: "k"}}
@@ -269,6 +270,31 @@ func TestSecuredCluster(t *testing.T) {
 	expectLineBefore(t, events, "40101", "secret")
 	go io.WriteString(writer, "{}") //nolint:errcheck // the response tells
 	expectLineBefore(t, results, "40101", `"error_code":200`)
+}
+
+func TestBearerLoginAtTheRegistry(t *testing.T) {
+	b := startSecuredBroker(t)
+	_, err := b.admin.CreateACLs(t.Context(), kadm.NewACLs().Topics("t").ResourcePatternType(kadm.ACLPatternLiteral).
+		Allow("User:alice").AllowHosts("*").Operations(kadm.OpAll))
+	must(t, err)
+	b.url = b.registryURL
+	const register, lookUp, body = "POST /subjects/t-value/versions", "GET /schemas/ids/1", `{"schema":"\"int\""}`
+	alice := b.bearer("alice", time.Hour)
+	alice.expect(200, register, body, `"id":1`)
+	alice.expect(200, lookUp, "", "int")
+	alice.expect(403, "POST /subjects/other-value/versions", body)
+	b.bearer("bob", time.Hour).expect(403, register, body)
+	b.bearer("bob", time.Hour).expect(403, lookUp, "")
+	b.expect(401, lookUp, "")
+	b.bearer("alice", -time.Hour).expect(401, lookUp, "")
+	b.with("Authorization", "Bearer x.y.z").expect(401, lookUp, "")
+
+	stranger, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	must(t, err)
+	forged := jose.SigningKey{Algorithm: jose.ES256, Key: jose.JSONWebKey{Key: stranger, KeyID: "k"}}
+	b.signer, err = jose.NewSigner(forged, nil)
+	must(t, err)
+	b.bearer("alice", time.Hour).expect(401, lookUp, "")
 }
 
 func (e endpoint) openLines(request string, body io.Reader) *bufio.Scanner {

@@ -18,37 +18,26 @@ const (
 	// brokerTimeout limits a connection attempt, and a response beyond the wait that was asked for.
 	brokerTimeout = 5 * time.Second
 	retryBackoff  = 100 * time.Millisecond
-	// producedTopicsMax limits the topics whose partitions a client tracks.
-	producedTopicsMax = 128
-	// batchBytesMin is the lowest limit that the Kafka client accepts.
-	batchBytesMin = 512
 )
 
 // login identifies the requests that may use the same client. It includes the secret, so that a client
 // never serves a request on the strength of another one's token.
 type login struct{ user, host, mechanism, username, password, token string }
 
-// client is a Kafka client of the pool. It is not safe for concurrent use.
+// client is a Kafka client of the pool. One request at a time uses it, which may ask several brokers at once.
 type client struct {
 	login  login
 	opt    *Options
 	limits *limits
 	expiry *time.Timer // while it is idle
 
-	kafka *kgo.Client // nil if disconnected
+	kafka *kgo.Client // nil until it is connected
 	admin *admin.Client
 	// direction is that of the current request. The Kafka client's goroutines read it.
 	direction atomic.Int32
 
-	produced map[string]topicVersion
+	producer *producerEpoch // of the last produce request, or nil
 	queue    knownQueue
-}
-
-// topicVersion is what a Kafka producer assumes about a topic until it has failed, or for minutes.
-type topicVersion struct {
-	id            [16]byte
-	partitions    int
-	batchBytesMax int32
 }
 
 // connect creates the Kafka client, which opens connections as it needs them.
@@ -64,11 +53,6 @@ func (c *client) connect() error {
 		kgo.RetryTimeout(brokerTimeout),
 		kgo.RetryBackoffFn(func(int) time.Duration { return retryBackoff }),
 		kgo.MetadataMinAge(retryBackoff),
-		kgo.ManualFlushing(), // so that the records of a request share their batches
-		kgo.MaxBufferedRecords(recordsMax),
-		kgo.RecordPartitioner(kgo.ManualPartitioner()),
-		kgo.ProducerBatchCompression(kgo.NoCompression()),
-		kgo.ProducerBatchMaxBytesFn(c.batchBytesMax),
 	}
 	if c.login.mechanism != "" {
 		credentials := saslclient.Config{
@@ -89,14 +73,7 @@ func (c *client) connect() error {
 	}
 	c.kafka = kafka
 	c.admin = admin.NewClient(kafka)
-	c.produced = map[string]topicVersion{}
 	return nil
-}
-
-// disconnect closes the Kafka client, which fails the records that it still has.
-func (c *client) disconnect() {
-	c.kafka.Close()
-	c.kafka = nil
 }
 
 func (c *client) dial(ctx context.Context, network, address string) (net.Conn, error) {
@@ -114,32 +91,7 @@ func (c *client) dial(ctx context.Context, network, address string) (net.Conn, e
 	return connector.Dial(ctx, network, address)
 }
 
-func (c *client) batchBytesMax(topic string) int32 {
-	return min(max(c.opt.BatchBytesMax(topic), batchBytesMin), encodedBytesMax)
-}
-
 // OnBrokerThrottle implements kgo.HookBrokerThrottle.
 func (c *client) OnBrokerThrottle(_ kgo.BrokerMetadata, d time.Duration, _ bool) {
 	c.limits.noteThrottle(quotaKey{c.login.user, direction(c.direction.Load())}, d)
-}
-
-// prepareToProduce replaces a Kafka client that has outdated facts about a topic.
-func (c *client) prepareToProduce(ctx context.Context, t topic) error {
-	current := topicVersion{id: t.id, partitions: len(t.leaders), batchBytesMax: c.batchBytesMax(t.name)}
-	known, isKnown := c.produced[t.name]
-	isOutdated := isKnown && known != current
-	isFull := !isKnown && len(c.produced) >= producedTopicsMax
-	// A Kafka client asks any broker that it knows for its producer ID, and this node while it knows none.
-	wouldAskAnyBroker := len(c.produced) == 0 && len(c.kafka.DiscoveredBrokers()) > 0
-	if isOutdated || isFull || wouldAskAnyBroker {
-		c.disconnect()
-		if err := c.connect(); err != nil {
-			return err
-		}
-	}
-	if len(c.produced) == 0 {
-		_, _, _ = c.kafka.ProducerID(ctx) // producing repeats the request, or reports its error
-	}
-	c.produced[t.name] = current
-	return nil
 }

@@ -15,7 +15,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/kit/saslclient"
@@ -85,16 +84,15 @@ func startCluster(t *testing.T, brokers int, configs ...string) *testCluster {
 
 func startProxy(t *testing.T, address string) endpoint {
 	p := New(Options{
-		ClusterID:      "c",
-		Advertised:     address,
-		Local:          address,
-		RequestsMax:    8,
-		Login:          func(*http.Request) (string, saslclient.Config) { return tlsconfig.Anonymous, saslclient.Config{} },
-		IsLoginValid:   func(*http.Request) (bool, error) { return true, nil },
-		CheckSchemaIDs: func(string, []byte, []byte, []moldau.Header) string { return "" },
-		Authorize:      func(*http.Request, access.Operation, access.Resource, string, bool) bool { return true },
-		BatchBytesMax:  func(string) int32 { return 1 << 20 },
-		Registry:       func(string, string) http.RoundTripper { return nil },
+		ClusterID:     "c",
+		Advertised:    address,
+		Local:         address,
+		RequestsMax:   8,
+		Login:         func(*http.Request) (string, saslclient.Config) { return tlsconfig.Anonymous, saslclient.Config{} },
+		IsLoginValid:  func(*http.Request) (bool, error) { return true, nil },
+		Authorize:     func(*http.Request, access.Operation, access.Resource, string, bool) bool { return true },
+		BatchBytesMax: func(string) int32 { return 1 << 20 },
+		Registry:      func(string, string) http.RoundTripper { return nil },
 	})
 	server := httptest.NewServer(p)
 	t.Cleanup(func() {

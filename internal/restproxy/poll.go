@@ -2,13 +2,11 @@ package restproxy
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/admin"
 )
@@ -21,13 +19,16 @@ const (
 	fetchBytesMax = 1 << 20
 )
 
-// source is a partition to fetch from.
+// source is a partition that a request reads or writes.
 type source struct {
 	topic     *topic
 	partition int32
 }
 
 func (s source) String() string { return fmt.Sprintf("partition %d of %s", s.partition, s.topic.name) }
+
+// leader is negative if there is none.
+func (s source) leader() int32 { return s.topic.leaders[s.partition] }
 
 // failure returns the error for a code in the response to a fetch.
 func (s source) failure(code int16) error {
@@ -45,8 +46,8 @@ func (s source) failure(code int16) error {
 type poller interface {
 	// sources returns the partitions with their current leaders.
 	sources(ctx context.Context) ([]source, error)
-	// fetch asks one leader, and reports whether the request has something to respond with.
-	fetch(ctx context.Context, leader int32, sources []source, wait time.Duration) (bool, error)
+	// fetch asks the common leader of the sources, and reports whether the request has something to respond with.
+	fetch(ctx context.Context, sources []source, wait time.Duration) (bool, error)
 }
 
 // pollLeaders asks the leaders in turn until one has records or wait has passed. It asks one at a time, because
@@ -71,7 +72,7 @@ func pollLeaders(ctx context.Context, p poller, wait time.Duration) error {
 			if isFirst {
 				turn = 0
 			}
-			isDone, err := p.fetch(ctx, leader, byLeader[leader], turn)
+			isDone, err := p.fetch(ctx, byLeader[leader], turn)
 			switch {
 			case isDone:
 				return nil
@@ -99,7 +100,7 @@ func groupByLeader(sources []source) (leaders []int32, byLeader map[int32][]sour
 	byLeader = map[int32][]source{}
 	for _, i := range rand.Perm(len(sources)) {
 		s := sources[i]
-		leader := s.topic.leaders[s.partition]
+		leader := s.leader()
 		if leader < 0 {
 			err = errorf(codeUnavailable, "%v has no leader", s)
 			continue
@@ -110,13 +111,4 @@ func groupByLeader(sources []source) (leaders []int32, byLeader map[int32][]sour
 		byLeader[leader] = append(byLeader[leader], s)
 	}
 	return leaders, byLeader, err
-}
-
-// ask sends a request to a leader or a coordinator once.
-func (c *client) ask(ctx context.Context, leader int32, req kmsg.Request) (kmsg.Response, error) {
-	resp, err := c.kafka.Broker(int(leader)).Request(ctx, req)
-	if err == nil || ctx.Err() != nil || errors.Is(err, kerr.SaslAuthenticationFailed) {
-		return resp, err
-	}
-	return nil, errorf(codeUnavailable, "broker %d is unavailable: %v", leader, admin.Translate(err))
 }

@@ -82,7 +82,7 @@ func (p *pool) removeIdleLocked(i int) *client {
 	return c
 }
 
-// put takes a client back. It drops one that has been disconnected.
+// put takes a client back. It drops one that has failed to connect.
 func (p *pool) put(c *client) {
 	p.mu.Lock()
 	p.mu.busy--

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
-	"sync"
 	"time"
 
 	"github.com/go-json-experiment/json/jsontext"
@@ -25,11 +24,11 @@ const (
 	encodedBytesMax = 2 * bodyBytesMax
 	// The memory of a record and of a header, apart from their contents.
 	recordOverhead, headerOverhead = 512, 64
-	// timestampMax is the last millisecond that the Kafka client can represent, in the year 2262.
+	// timestampMax is the last millisecond that clients with 64-bit nanoseconds can read, in the year 2262.
 	timestampMax = math.MaxInt64 / int64(time.Millisecond)
 )
 
-// An encoder converts a JSON value other than null to the bytes of a key or value.
+// An encoder converts a JSON value other than null to the bytes of a key or value. It may overwrite the JSON.
 type encoder func(jsontext.Value) ([]byte, error)
 
 func isNull(v jsontext.Value) bool { return len(v) == 0 || v.Kind() == 'n' }
@@ -77,7 +76,7 @@ func encodeBinary(v jsontext.Value) ([]byte, error) {
 	if !bytes.HasSuffix(text, []byte("=")) {
 		encoding = base64.RawStdEncoding
 	}
-	b, err := encoding.AppendDecode(nil, text)
+	b, err := encoding.AppendDecode(text[:0], text) // the output never catches up with the input
 	if err != nil {
 		return nil, unprocessable("%v", err)
 	}
@@ -91,7 +90,7 @@ type header struct {
 	Value jsontext.Value `json:"value"` // base64
 }
 
-func parseHeaders(text jsontext.Value) ([]kgo.RecordHeader, error) {
+func parseHeaders(text jsontext.Value) ([]moldau.Header, error) {
 	if isNull(text) {
 		return nil, nil
 	}
@@ -102,15 +101,15 @@ func parseHeaders(text jsontext.Value) ([]kgo.RecordHeader, error) {
 	if len(headers) >= admin.RecordHeadersMax {
 		return nil, errorf(codeTooLarge, "a record must have fewer than %d headers", admin.RecordHeadersMax)
 	}
-	parsed := make([]kgo.RecordHeader, len(headers))
+	parsed := make([]moldau.Header, len(headers))
 	for i, h := range headers {
 		switch {
 		case (h.Key == nil) == (h.Name == nil):
 			return nil, badRequest("a header needs either a key or a name")
 		case h.Key != nil:
-			parsed[i].Key = *h.Key
+			parsed[i].Key = []byte(*h.Key)
 		default:
-			parsed[i].Key = *h.Name
+			parsed[i].Key = []byte(*h.Name)
 		}
 		var err error
 		if parsed[i].Value, err = encoder(encodeBinary).encode(h.Value); err != nil {
@@ -133,10 +132,11 @@ type producer struct {
 	rq          *request
 	topic       topic
 	partitioner kgo.TopicPartitioner
+	keyed       kgo.Record // the argument of the partitioner, which is reused
 	// keyless is the partition of all records without a key, which thus keep their order.
 	keyless int32
-	now     time.Time // the default timestamp
-	bytes   int       // of the records in memory
+	now     moldau.Timestamp // the default timestamp
+	bytes   int              // of the records in memory
 	formats map[formatChoice]resolution
 	turn    turn
 }
@@ -164,13 +164,10 @@ func (rq *request) newProducer(ctx context.Context) (*producer, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := rq.client.prepareToProduce(ctx, t); err != nil {
-		return nil, err
-	}
 	p := &producer{
 		rq:          rq,
 		topic:       t,
-		now:         time.Now(),
+		now:         moldau.Timestamp(time.Now().UnixMilli()),
 		partitioner: kgo.StickyKeyPartitioner(nil /* Kafka's hash */).ForTopic(name),
 		formats:     map[formatChoice]resolution{},
 	}
@@ -185,141 +182,53 @@ func (rq *request) newProducer(ctx context.Context) (*producer, error) {
 }
 
 // build converts a record, and chooses its partition. It is for use within compute.
-func (p *producer) build(ctx context.Context, d draft) (r *kgo.Record, err error) {
-	if err := ctx.Err(); err != nil {
-		return nil, err
-	}
+func (p *producer) build(ctx context.Context, d draft) (r outgoing, err error) {
 	if p.bytes > encodedBytesMax {
-		return nil, errorf(codeTooLarge, "the encoded records exceed %d bytes; send fewer at a time", encodedBytesMax)
+		return r, errorf(codeTooLarge, "the encoded records exceed %d bytes; send fewer at a time", encodedBytesMax)
 	}
 	if p.turn.isOver() {
+		if err := ctx.Err(); err != nil {
+			return r, err
+		}
 		if err := p.rq.reserve(max(p.rq.reserved, p.bytes)); err != nil {
-			return nil, err
+			return r, err
 		}
 		p.rq.withoutCPU(ctx, func() {})
 		p.turn = turn{}
 	}
-	r = &kgo.Record{Topic: p.topic.name, Partition: p.keyless, Timestamp: p.now}
+	r.partition = p.keyless
+	r.Timestamp = p.now
 	if r.Key, err = d.keyEncoder.encode(d.key); err != nil {
-		return nil, within("key", err)
+		return r, within("key", err)
 	}
 	if r.Value, err = d.valueEncoder.encode(d.value); err != nil {
-		return nil, within("value", err)
+		return r, within("value", err)
 	}
 	if r.Headers, err = parseHeaders(d.headers); err != nil {
-		return nil, within("headers", err)
+		return r, within("headers", err)
 	}
 	if d.timestamp != nil {
 		if *d.timestamp < 0 || *d.timestamp > timestampMax {
-			return nil, unprocessable("the timestamp must be in the years 1970 to 2262, and a number is milliseconds")
+			return r, unprocessable("the timestamp must be in the years 1970 to 2262, and a number is milliseconds")
 		}
-		r.Timestamp = time.UnixMilli(*d.timestamp)
+		r.Timestamp = moldau.Timestamp(*d.timestamp)
 	}
 	switch {
 	case d.partition != nil:
-		r.Partition = *d.partition
+		r.partition = *d.partition
 	case r.Key != nil:
-		r.Partition = int32(p.partitioner.Partition(r, len(p.topic.leaders)))
+		p.keyed.Key = r.Key
+		r.partition = int32(p.partitioner.Partition(&p.keyed, len(p.topic.leaders)))
 	}
 	p.bytes += recordOverhead + len(r.Key) + len(r.Value) + len(d.headers) + headerOverhead*len(r.Headers)
-	return r, p.topic.checkPartition(r.Partition)
+	return r, p.topic.checkPartition(r.partition)
 }
 
-// write produces records with acks=all, and returns the outcome of each. The others get their offsets.
-// Retries within a call neither repeat nor reorder records.
-func (p *producer) write(ctx context.Context, records []*kgo.Record) ([]*apiError, error) {
-	c := p.rq.client
-	if err := p.rq.reserve(max(p.rq.reserved, 2*p.bytes)); err != nil { // the records and their batches
-		return nil, err
-	}
-	var pending sync.WaitGroup
-	causes := map[*kgo.Record]error{}
-	finish := func(r *kgo.Record, err error) { // the client makes one call at a time
-		if err != nil {
-			causes[r] = err
-		}
-		pending.Done()
-	}
-	pending.Add(len(records))
-	for _, r := range records {
-		c.kafka.Produce(context.Background(), r, finish)
-	}
-	if err := c.kafka.Flush(ctx); err != nil {
-		c.disconnect()
-	}
-	pending.Wait()
-	p.rq.proxy.produced.Add(int64(len(records) - len(causes)))
-	failures := make([]*apiError, len(records))
-	if len(causes) == 0 {
-		return failures, nil
-	}
-	if c.kafka != nil {
-		c.disconnect() // its producer ID or its view of the topic may be unusable
-	}
-	for i, r := range records {
-		if cause := causes[r]; cause != nil {
-			failures[i] = produceFailure(r, cause)
-		}
-	}
-	p.explainRejections(records, failures)
-	return failures, nil
-}
-
-// explainRejections names the records that schema ID validation rejects, and with them their batches. The
-// Kafka client drops the leader's message.
-func (p *producer) explainRejections(records []*kgo.Record, failures []*apiError) {
-	problems := map[int]string{}      // by index
-	byPartition := map[int32]string{} // the first problem
-	for i, r := range records {
-		if failures[i] == nil || failures[i].Code != codeRejected {
-			continue
-		}
-		var headers []moldau.Header
-		for _, h := range r.Headers {
-			headers = append(headers, moldau.Header{Key: []byte(h.Key), Value: h.Value})
-		}
-		problems[i] = p.rq.proxy.opt.CheckSchemaIDs(r.Topic, r.Key, r.Value, headers)
-		byPartition[r.Partition] = cmp.Or(byPartition[r.Partition], problems[i])
-	}
-	for i, problem := range problems {
-		partition := records[i].Partition
-		switch {
-		case problem != "":
-			failures[i] = errorf(codeRejected, "%s", problem)
-		case byPartition[partition] != "":
-			failures[i] = errorf(codeRejected, "another record for partition %d was rejected, and this one with it: %s",
-				partition, byPartition[partition])
-		}
-	}
-}
-
-func produceFailure(r *kgo.Record, cause error) *apiError {
-	e := toAPIError(admin.TranslateFor(cause, r.Topic))
-	switch {
-	case e.Code == codeUnavailable:
-		return errorf(e.Code, "partition %d has not confirmed the record, which may still be written: %v",
-			r.Partition, e)
-	case e.Code == codeRejected:
-		return errorf(e.Code, "%v; this or another record for partition %d is the cause", e, r.Partition)
-	}
-	return e
-}
-
-// summarize returns the failure that decides the status of a request with several outcomes, or nil. A
-// client that checks only the status must not take a partial failure for a success.
-func summarize(failures []*apiError, noun string) *apiError {
-	var first *apiError
-	count := 0
-	for _, f := range failures {
-		if f != nil {
-			count++
-		}
-		if first == nil {
-			first = f
-		}
-	}
-	if first == nil {
+// summarize returns the failure that decides the status of a request with total outcomes, or nil if there are
+// no failures. A client that checks only the status must not take a partial failure for a success.
+func summarize(failures []*apiError, total int, noun string) *apiError {
+	if len(failures) == 0 {
 		return nil
 	}
-	return within(fmt.Sprintf("%d of %d %s failed", count, len(failures), noun), first)
+	return within(fmt.Sprintf("%d of %d %s failed", len(failures), total, noun), failures[0])
 }

@@ -2,14 +2,18 @@ package restproxy
 
 import (
 	"bufio"
+	"context"
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"net/http"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -67,6 +71,21 @@ func TestProduceKeepsEveryByte(t *testing.T) {
 		`{"error_code":200,"cluster_id":"c","topic_name":"t","partition_id":1,"offset":7,`+
 			`"timestamp":"2021-02-05T18:14:42.5Z","key":{"type":"STRING","size":1},"value":{"type":"JSON","size":3}}`)
 	c.expect(200, raw+"7", "", `"timestamp":1612548882500,"key":"k","value":"[1]","headers":[{"key":"h","value":"x"}]`)
+}
+
+func TestBase64OfAnyLengthIsDecodedInPlace(t *testing.T) {
+	for length := range 200 {
+		want := make([]byte, length)
+		for i := range want {
+			want[i] = byte(i*37 + length)
+		}
+		for _, encoding := range []*base64.Encoding{base64.StdEncoding, base64.RawStdEncoding} {
+			got, err := encodeBinary(fmt.Appendf(nil, "%q", encoding.EncodeToString(want)))
+			if err != nil || !slices.Equal(got, want) {
+				t.Fatalf("got %x, %v; want %x", got, err, want)
+			}
+		}
+	}
 }
 
 func TestBadRequestsWriteNothing(t *testing.T) {
@@ -158,6 +177,61 @@ func TestAFailedRecordFailsItsRequestOnly(t *testing.T) {
 	c.expect(200, "GET /topics/k", "", `"partition":1,"leader":1,"start_offset":0,"end_offset":10`)
 }
 
+// Each request has three batches. The first of them is written, and its response is lost.
+func TestALostResponseRepeatsNoRecord(t *testing.T) {
+	c := startCluster(t, 1)
+	var losesResponse atomic.Bool
+	c.replaceDialer(c.brokers.Addrs()[0], func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, network, address)
+		return &lossyConn{Conn: conn, losesResponse: &losesResponse}, err
+	})
+	large := `{"value":"` + strings.Repeat("x", 600<<10) + `"}`
+	body := `{"records":[` + large + "," + large + "," + large + `]}`
+	for _, last := range []string{`"offset":2,`, `"offset":5,`} {
+		losesResponse.Store(true)
+		c.expect(200, "POST /topics/t/partitions/0", body, last)
+		if losesResponse.Load() {
+			t.Fatal("no response was lost")
+		}
+	}
+	c.expect(200, "GET /topics/t", "", `"end_offset":6`)
+}
+
+// lossyConn fails once instead of returning the response to a large request.
+type lossyConn struct {
+	net.Conn
+	losesResponse *atomic.Bool
+	hasSentLarge  atomic.Bool
+}
+
+func (c *lossyConn) Write(b []byte) (int, error) {
+	c.hasSentLarge.Store(len(b) > 100<<10)
+	return c.Conn.Write(b)
+}
+
+func (c *lossyConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if c.hasSentLarge.Load() && c.losesResponse.Swap(false) {
+		return 0, io.ErrUnexpectedEOF
+	}
+	return n, err
+}
+
+func TestProducerEpochsAreNotUsedTwice(t *testing.T) {
+	c := startCluster(t, 1)
+	producer, err := c.proxy.clients.get(t.Context(), login{})
+	must(t, err)
+	defer c.proxy.clients.put(producer)
+	seen := map[producerEpoch]bool{}
+	for range 1 << 16 {
+		next, err := producer.nextProducerEpoch(t.Context())
+		if err != nil || seen[next] || next.epoch < 0 {
+			t.Fatalf("got %v and %v after %d epochs", next, err, len(seen))
+		}
+		seen[next] = true
+	}
+}
+
 func TestStreamAnswersEachRecordAsItArrives(t *testing.T) {
 	c := startCluster(t, 1)
 	reader, writer := io.Pipe()
@@ -218,6 +292,7 @@ func TestThreeNodes(t *testing.T) {
 	checkReadAndCommitOnAnyNode(t, c)
 	checkUninvolvedBrokersAreNotAsked(t, c)
 	checkWorkersOnAllNodesGetEachRecordOnce(t, c)
+	checkRequestsLeaveAFrozenLeader(t, c)
 	checkProduceDuringAFailoverRepeatsNothing(t, c)
 	checkAnUnavailablePartitionIsNotTakenForEmpty(t, c)
 }

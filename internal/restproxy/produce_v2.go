@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/go-json-experiment/json/jsontext"
-	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 type v2Request struct {
@@ -116,7 +115,7 @@ func (rq *request) produceV2() error {
 	if err != nil {
 		return err
 	}
-	var records []*kgo.Record
+	var records []outgoing
 	err = rq.compute(ctx, func() error {
 		records, err = body.build(ctx, p, partition, keys.encoder, values.encoder)
 		return err
@@ -124,16 +123,21 @@ func (rq *request) produceV2() error {
 	if err != nil {
 		return err
 	}
-	failures, err := p.write(ctx, records)
-	if err != nil {
+	if err := p.write(ctx, records); err != nil {
 		return err
+	}
+	var failures []*apiError
+	for i := range records {
+		if records[i].failure != nil {
+			failures = append(failures, records[i].failure)
+		}
 	}
 	resp := v2Response{
 		KeySchemaID:   keys.schemaID,
 		ValueSchemaID: values.schemaID,
-		Failure:       summarize(failures, "records"),
+		Failure:       summarize(failures, len(records), "records"),
 	}
-	rq.respondWithText(rq.statusAfter(resp.Failure), resp.encode(records, failures))
+	rq.respondWithText(rq.statusAfter(resp.Failure), resp.encode(records))
 	return nil
 }
 
@@ -173,8 +177,8 @@ func (req *v2Request) check(format string, partition *int32) error {
 
 func (req *v2Request) build(
 	ctx context.Context, p *producer, partition *int32, keys, values encoder,
-) (records []*kgo.Record, err error) {
-	records = make([]*kgo.Record, len(req.Records))
+) (records []outgoing, err error) {
+	records = make([]outgoing, len(req.Records))
 	for i, r := range req.Records {
 		records[i], err = p.build(ctx, draft{
 			key:          req.at(r.Key),
@@ -193,20 +197,21 @@ func (req *v2Request) build(
 }
 
 // encode writes the offsets itself, because reflection would take a sixth of the time of a request.
-func (resp v2Response) encode(records []*kgo.Record, failures []*apiError) []byte {
+func (resp v2Response) encode(records []outgoing) []byte {
 	const bytesPerRecord = 80
 	b := append(make([]byte, 0, bytesPerRecord*(len(records)+1)), `{"offsets":[`...)
-	for i, r := range records {
+	for i := range records {
+		r := &records[i]
 		if i > 0 {
 			b = append(b, ',')
 		}
-		if f := failures[i]; f != nil {
+		if f := r.failure; f != nil {
 			b = fmt.Appendf(b, `{"partition":null,"offset":null,"error_code":%d,"error":%s}`,
 				f.Code, appendJSON(nil, f.Message))
 			continue
 		}
-		b = strconv.AppendInt(append(b, `{"partition":`...), int64(r.Partition), 10)
-		b = strconv.AppendInt(append(b, `,"offset":`...), r.Offset, 10)
+		b = strconv.AppendInt(append(b, `{"partition":`...), int64(r.partition), 10)
+		b = strconv.AppendInt(append(b, `,"offset":`...), int64(r.Offset), 10)
 		b = append(b, `,"error_code":null,"error":null}`...)
 	}
 	otherMembers := appendJSON(nil, resp)[len("{"):]

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/go-json-experiment/json/jsontext"
-	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 type v3Record struct {
@@ -53,7 +52,7 @@ type v3Entry struct {
 	text         jsontext.Value
 	parsed       v3Record
 	keys, values resolvedFormat
-	record       *kgo.Record
+	record       outgoing
 	failure      *apiError
 }
 
@@ -106,26 +105,26 @@ func (rq *request) produceEntries(entries []v3Entry) (lines []byte, failure *api
 	if err := p.buildEntries(ctx, entries); err != nil {
 		return nil, nil, err
 	}
-	var records []*kgo.Record
+	var records []outgoing
 	for i := range entries {
 		if entries[i].failure == nil {
 			records = append(records, entries[i].record)
 		}
 	}
-	failures, err := p.write(ctx, records)
-	if err != nil {
+	if err := p.write(ctx, records); err != nil {
 		return nil, nil, err
 	}
 	for i := range entries {
 		e := &entries[i]
 		if e.failure == nil {
-			e.failure = failures[0]
-			failures = failures[1:]
+			e.record = records[0]
+			e.failure = e.record.failure
+			records = records[1:]
 		}
 		if failure == nil {
 			failure = e.failure
 		}
-		lines = append(appendJSON(lines, e.outcome(rq.proxy.opt.ClusterID)), "\r\n"...)
+		lines = append(appendJSON(lines, e.outcome(rq.proxy.opt.ClusterID, p.topic.name)), "\r\n"...)
 	}
 	return lines, failure, nil
 }
@@ -209,17 +208,17 @@ func (e *v3Entry) draft() draft {
 	return d
 }
 
-func (e *v3Entry) outcome(clusterID string) any {
+func (e *v3Entry) outcome(clusterID, topic string) any {
 	if e.failure != nil {
 		return e.failure
 	}
 	return v3Result{
 		Code:      http.StatusOK,
 		ClusterID: clusterID,
-		Topic:     e.record.Topic,
-		Partition: e.record.Partition,
-		Offset:    e.record.Offset,
-		Timestamp: e.record.Timestamp.UTC().Truncate(time.Millisecond),
+		Topic:     topic,
+		Partition: e.record.partition,
+		Offset:    int64(e.record.Offset),
+		Timestamp: time.UnixMilli(int64(e.record.Timestamp)).UTC(),
 		Key:       e.keys.summarize(e.record.Key),
 		Value:     e.values.summarize(e.record.Value),
 	}

@@ -16,11 +16,11 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/kit/fair"
 	"github.com/moldau/moldau/internal/kit/metric"
 	"github.com/moldau/moldau/internal/kit/saslclient"
+	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/tlsconfig"
 )
 
@@ -46,8 +46,6 @@ type Options struct {
 	Authorize func(r *http.Request, op access.Operation, resource access.Resource, name string, quiet bool) bool
 	// BatchBytesMax returns max.message.bytes of a topic.
 	BatchBytesMax func(topic string) int32
-	// CheckSchemaIDs returns why the schema ID validation of a topic rejects a record, or "".
-	CheckSchemaIDs func(topic string, key, value []byte, headers []moldau.Header) string
 	// Registry returns a transport to the schema registry that acts for a principal at a host, or nil
 	// if there is no registry.
 	Registry func(principal, host string) http.RoundTripper
@@ -66,6 +64,7 @@ type Proxy struct {
 	// largeRecords lets one large record at a time be decoded with a schema, which takes much memory.
 	largeRecords *fair.Turns
 	schemaCaches schemaCaches
+	builders     sync.Pool // of *record.Builder
 
 	running context.Context
 	stop    context.CancelCauseFunc
@@ -86,6 +85,7 @@ func New(opt Options) *Proxy {
 		registryCalls: fair.NewTurns(registryCallsMax),
 		largeRecords:  fair.NewTurns(1),
 	}
+	p.builders.New = func() any { return record.NewBuilder(0 /* base offset */) }
 	p.clients = newPool(&p.opt, p.limits)
 	p.running, p.stop = context.WithCancelCause(context.Background())
 	p.handler = p.routes()

@@ -218,7 +218,7 @@ func (r *reader) sources(ctx context.Context) (sources []source, err error) {
 }
 
 // fetch implements poller.
-func (r *reader) fetch(ctx context.Context, leader int32, sources []source, wait time.Duration) (bool, error) {
+func (r *reader) fetch(ctx context.Context, sources []source, wait time.Duration) (bool, error) {
 	fetched := kmsg.FetchRequestTopic{Topic: r.name, TopicID: sources[0].topic.id}
 	for _, s := range sources {
 		p := kmsg.NewFetchRequestTopicPartition()
@@ -233,7 +233,7 @@ func (r *reader) fetch(ctx context.Context, leader int32, sources []source, wait
 	req.MaxBytes = fetchBytesMax
 	req.IsolationLevel = r.isolation
 	req.Topics = []kmsg.FetchRequestTopic{fetched}
-	answer, err := r.rq.client.ask(ctx, leader, req)
+	answer, err := r.rq.client.askLeader(ctx, sources, req)
 	if err != nil {
 		return false, err
 	}

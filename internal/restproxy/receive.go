@@ -124,7 +124,7 @@ func (r *receiver) sources(ctx context.Context) (sources []source, err error) {
 }
 
 // fetch implements poller. If ctx ends during the wait, the connection closes and the leader locks nothing.
-func (r *receiver) fetch(ctx context.Context, leader int32, sources []source, wait time.Duration) (bool, error) {
+func (r *receiver) fetch(ctx context.Context, sources []source, wait time.Duration) (bool, error) {
 	r.rq.freeMemory() // so that each fetch checks the limit
 	if err := r.rq.reserve(receiveBytes); err != nil {
 		return false, err
@@ -147,12 +147,12 @@ func (r *receiver) fetch(ctx context.Context, leader int32, sources []source, wa
 			Partitions: []kmsg.ShareFetchRequestTopicPartition{{Partition: s.partition}},
 		})
 	}
-	answer, err := r.rq.client.ask(ctx, leader, req)
+	answer, err := r.rq.client.askLeader(ctx, sources, req)
 	if err != nil {
 		return false, err
 	}
 	resp := answer.(*kmsg.ShareFetchResponse)
-	if err := shareFailure(r.queue, leader, resp.ErrorCode); err != nil {
+	if err := shareFailure(r.queue, sources[0].leader(), resp.ErrorCode); err != nil {
 		return false, err
 	}
 	r.lockDuration = resp.AcquisitionLockTimeoutMillis
@@ -187,6 +187,8 @@ func shareFailure(queue string, leader int32, code int16) error {
 	switch code {
 	case 0:
 		return nil
+	case kerr.ShareSessionLimitReached.Code:
+		return errorf(codeUnavailable, "broker %d has reached group.share.max.share.sessions", leader)
 	case kerr.ShareSessionNotFound.Code:
 		return errorf(codeUnavailable, "broker %d must be upgraded before it can serve queues over HTTP", leader)
 	}

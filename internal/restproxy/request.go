@@ -208,7 +208,6 @@ func (rq *request) readBody() ([]byte, error) {
 
 // readBodyUpTo reserves memory as the body arrives, so that a Content-Length alone takes little.
 func (rq *request) readBodyUpTo(bytesMax int) ([]byte, error) {
-	const firstBytes, growth = 64 << 10, 8
 	tooLarge := errorf(codeTooLarge, "the body exceeds %d bytes; send fewer records at a time", bytesMax)
 	if encoding := rq.r.Header.Get("Content-Encoding"); encoding != "" && encoding != "identity" {
 		return nil, errorf(http.StatusUnsupportedMediaType, "the Content-Encoding %.40q is not supported", encoding)
@@ -223,7 +222,7 @@ func (rq *request) readBodyUpTo(bytesMax int) ([]byte, error) {
 	var body []byte
 	for {
 		if len(body) == cap(body) {
-			capacity := min(max(growth*len(body), firstBytes), capacityMax)
+			capacity := nextCapacity(len(body), capacityMax)
 			if err := rq.reserve(capacity); err != nil {
 				return nil, err
 			}
@@ -240,6 +239,17 @@ func (rq *request) readBodyUpTo(bytesMax int) ([]byte, error) {
 			return nil, badRequest("cannot read the body: %v", err)
 		}
 	}
+}
+
+// nextCapacity returns the size for a buffer that is full at length bytes. The sizes are counted down from
+// the final one, so that the last step copies only a small part of the body.
+func nextCapacity(length, final int) int {
+	const firstBytesMax, growth = 64 << 10, 8
+	capacity := final
+	for capacity > max(growth*length, firstBytesMax) {
+		capacity = (capacity + growth - 1) / growth
+	}
+	return capacity
 }
 
 // writeHeader begins the response.

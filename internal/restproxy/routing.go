@@ -17,12 +17,76 @@ import (
 // The Kafka client sends a lookup to any broker, also to one that hangs and has nothing to do with the request.
 // So the proxy asks this node for leaders and coordinators, and then addresses them itself.
 
-// routingRetryMax is how long a request is repeated while its leader or coordinator changes.
-const routingRetryMax = 2 * brokerTimeout
+const (
+	// routingRetryMax is how long a request is repeated while its leader or coordinator changes.
+	routingRetryMax = 2 * brokerTimeout
+	// roleCheckInterval is how often a request that waits for a broker checks that the broker still has its role.
+	roleCheckInterval = 500 * time.Millisecond
+)
 
 // askLocal sends a request to this node.
 func (c *client) askLocal(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	return c.kafka.SeedBrokers()[0].RetriableRequest(ctx, req)
+}
+
+// ask sends a request to a leader or a coordinator once. A broker that hangs loses its role long before the
+// request times out, so ask gives up as soon as isReplaced reports that.
+func (c *client) ask(
+	ctx context.Context, broker int32, req kmsg.Request, isReplaced func(context.Context) bool,
+) (kmsg.Response, error) {
+	asking, stop := context.WithCancel(ctx)
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	defer stop()
+	watching.Go(func() {
+		for sleep(asking, roleCheckInterval) == nil {
+			if isReplaced(asking) {
+				stop()
+			}
+		}
+	})
+	resp, err := c.kafka.Broker(int(broker)).Request(asking, req)
+	switch {
+	case err == nil, ctx.Err() != nil, errors.Is(err, kerr.SaslAuthenticationFailed):
+		return resp, err
+	case asking.Err() != nil:
+		return nil, errorf(codeUnavailable, "broker %d has lost its role without responding", broker)
+	}
+	return nil, errorf(codeUnavailable, "broker %d is unavailable: %v", broker, admin.Translate(err))
+}
+
+// askLeader sends a request once to the common leader of some partitions, and waits while it leads any of them.
+func (c *client) askLeader(ctx context.Context, sources []source, req kmsg.Request) (kmsg.Response, error) {
+	leader := sources[0].leader()
+	return c.ask(ctx, leader, req, func(ctx context.Context) bool {
+		current := map[string]topic{}
+		for _, s := range sources {
+			t, isKnown := current[s.topic.name]
+			if !isKnown {
+				var err error
+				if t, err = c.findTopic(ctx, s.topic.name, false /* mayCreate */); err != nil {
+					return false
+				}
+				current[t.name] = t
+			}
+			if t.checkPartition(s.partition) == nil && t.leaders[s.partition] == leader {
+				return false
+			}
+		}
+		return true
+	})
+}
+
+// findCoordinator asks this node for the coordinator of a group.
+func (c *client) findCoordinator(ctx context.Context, group string) (int32, error) {
+	req := kmsg.NewPtrFindCoordinatorRequest()
+	req.CoordinatorKeys = []string{group}
+	answer, err := c.askLocal(ctx, req)
+	if err != nil {
+		return 0, err
+	}
+	found := answer.(*kmsg.FindCoordinatorResponse).Coordinators[0]
+	return found.NodeID, kerr.ErrorForCode(found.ErrorCode)
 }
 
 // retryRouted repeats try while it fails because a broker is unreachable or does not have its role.
@@ -45,18 +109,16 @@ func retryRouted(ctx context.Context, try func() error) error {
 func askCoordinator[R kmsg.Response](
 	ctx context.Context, c *client, group string, req kmsg.Request, failure func(R) error,
 ) (resp R, err error) {
-	find := kmsg.NewPtrFindCoordinatorRequest()
-	find.CoordinatorKeys = []string{group}
 	err = retryRouted(ctx, func() error {
-		answer, err := c.askLocal(ctx, find)
+		coordinator, err := c.findCoordinator(ctx, group)
 		if err != nil {
 			return err
 		}
-		coordinator := answer.(*kmsg.FindCoordinatorResponse).Coordinators[0]
-		if err := kerr.ErrorForCode(coordinator.ErrorCode); err != nil {
-			return err
-		}
-		if answer, err = c.ask(ctx, coordinator.NodeID, req); err != nil {
+		answer, err := c.ask(ctx, coordinator, req, func(ctx context.Context) bool {
+			current, err := c.findCoordinator(ctx, group)
+			return err == nil && current != coordinator
+		})
+		if err != nil {
 			return err
 		}
 		resp = answer.(R)
@@ -83,7 +145,7 @@ func (c *client) listOffsets(
 	var asking sync.WaitGroup
 	for i, leader := range leaders {
 		req := newListOffsetsRequest(byLeader[leader], timestamp, isolation)
-		asking.Go(func() { answers[i], failures[i] = c.ask(ctx, leader, req) })
+		asking.Go(func() { answers[i], failures[i] = c.askLeader(ctx, byLeader[leader], req) })
 	}
 	asking.Wait()
 	found := position{}

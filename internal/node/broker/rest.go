@@ -5,9 +5,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
-	"github.com/moldau/moldau/internal/core/registry"
 	"github.com/moldau/moldau/internal/kit/metric"
 	"github.com/moldau/moldau/internal/kit/saslclient"
 	"github.com/moldau/moldau/internal/node/httpserver"
@@ -39,7 +37,6 @@ type RESTOptions struct {
 	IsLoginValid      func(*http.Request) (bool, error)
 	Authorize         func(*http.Request, access.Operation, access.Resource, string, bool) bool
 	BatchBytesMax     func(topic string) int32
-	CheckSchemaIDs    func(topic string, key, value []byte, headers []moldau.Header) string
 	Registry          func(principal, host string) http.RoundTripper
 }
 
@@ -56,11 +53,10 @@ func (b *Broker) serveREST(newProxy func(RESTOptions) RESTProxy) (err error) {
 			credentials, _ := httpserver.Credentials(r) // an anonymous client has none
 			return httpserver.Principal(r), credentials
 		},
-		IsLoginValid:   httpserver.IsLoginValid,
-		Authorize:      b.authorizeRequest,
-		BatchBytesMax:  func(topic string) int32 { return b.dynamic.Topic(b.cluster.Image(), topic).MaxMessageBytes },
-		CheckSchemaIDs: b.checkSchemaIDs,
-		Registry:       b.registryTransport,
+		IsLoginValid:  httpserver.IsLoginValid,
+		Authorize:     b.authorizeRequest,
+		BatchBytesMax: func(topic string) int32 { return b.dynamic.Topic(b.cluster.Image(), topic).MaxMessageBytes },
+		Registry:      b.registryTransport,
 	}
 	o.Advertised, o.Local, o.TLS = b.accessTo(c.Listener)
 	proxy := newProxy(o)
@@ -111,12 +107,6 @@ func (b *Broker) authorizeRequest(
 		return b.guard.Authorizer.Authorize(a).Allowed
 	}
 	return b.guard.Require(a, r.URL.Path)
-}
-
-// checkSchemaIDs returns why the leaders of a topic reject a record, as far as this node knows, or "".
-func (b *Broker) checkSchemaIDs(topic string, key, value []byte, headers []moldau.Header) string {
-	fields := b.dynamic.Topic(b.cluster.Image(), topic).Schemas
-	return registry.NewValidator(b.registryClient.Local().Registry(), topic, fields).Inspect(key, value, headers)
 }
 
 func (b *Broker) writeRESTMetrics(w *metric.Writer) {
