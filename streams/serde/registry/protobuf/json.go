@@ -20,7 +20,7 @@ import (
 )
 
 // NewJSONCodec returns the conversions of schema s for a [registry.Transcoder], in Protobuf's JSON
-// mapping.
+// mapping. A confluent.type.Decimal is a JSON number.
 func NewJSONCodec(s registry.Schema) (registry.JSONCodec, error) {
 	file, err := compile(s)
 	if err != nil {
@@ -43,6 +43,8 @@ func NewFileJSONCodec(file protoreflect.FileDescriptor) (registry.JSONCodec, err
 	for linked := range files.RangeFiles {
 		c.widths.add(linked.Messages())
 	}
+	_, err := files.FindDescriptorByName(decimalName)
+	c.hasDecimals = err == nil
 	return registry.JSONCodec{ToJSON: c.toJSON, Writer: c.writer}, nil
 }
 
@@ -59,9 +61,10 @@ func registerWithImports(files *protoregistry.Files, file protoreflect.FileDescr
 }
 
 type jsonCodec struct {
-	file   protoreflect.FileDescriptor
-	types  *dynamicpb.Types // for extensions and the content of an Any
-	widths widths
+	file        protoreflect.FileDescriptor
+	types       *dynamicpb.Types // for extensions and the content of an Any
+	widths      widths
+	hasDecimals bool
 }
 
 // depthMax limits the nesting of messages, as Protobuf's Java library does.
@@ -89,6 +92,9 @@ func (c jsonCodec) toJSON(payload []byte) (text []byte, message string, err erro
 	}
 	resolver := &limitedTypes{Types: c.types, remaining: anyBytesMax / (len(payload) + 1)}
 	text, err = protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true, Resolver: resolver}.Marshal(m)
+	if err == nil && c.hasDecimals {
+		text, err = replaceDecimals(text, descriptor, decimalToNumber)
+	}
 	return text, string(descriptor.FullName()), err
 }
 
@@ -120,7 +126,12 @@ func (c jsonCodec) writer(s registry.Selector) (func([]byte) ([]byte, error), er
 	}
 	descriptor := messageAt(c.file, path, false /* countEntries */)
 	unmarshal := protojson.UnmarshalOptions{Resolver: c.types, RecursionLimit: depthMax}
-	return func(text []byte) ([]byte, error) {
+	return func(text []byte) (_ []byte, err error) {
+		if c.hasDecimals {
+			if text, err = replaceDecimals(text, descriptor, numberToDecimal); err != nil {
+				return nil, err
+			}
+		}
 		m := dynamicpb.NewMessage(descriptor)
 		if err := unmarshal.Unmarshal(text, m); err != nil {
 			return nil, err
