@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -43,6 +44,7 @@ type recordViewer struct {
 	columns        []*recordjson.Expression
 	largeDecodes   *fair.Turns
 	user           string
+	undecoded      atomic.Int64 // as in recordPage
 }
 
 func (c *Console) newRecordViewer(s *session, q recordQuery) (_ *recordViewer, err error) {
@@ -110,6 +112,10 @@ func (v *recordViewer) match(ctx context.Context, r admin.Record) (record, bool,
 	passes, err := v.search.Match(ctx, decoded)
 	if passes {
 		passes, err = v.applyExpressions(ctx, decoded, &out)
+	}
+	isUndecoded := decoded.Key.Err != nil || decoded.Value.Err != nil
+	if !passes && isUndecoded {
+		v.undecoded.Add(1)
 	}
 	if !passes || err != nil {
 		return record{}, false, err

@@ -47,7 +47,9 @@ type recordPage struct {
 	Remaining map[int32]admin.OffsetRange `json:"remaining"`
 	Ends      map[int32]int64             `json:"ends"`
 	Scanned   int64                       `json:"scanned"`
-	Warnings  []string                    `json:"warnings"` // about partitions that could not be read
+	// Undecoded counts the scanned records that a filter has omitted without seeing their decoded key or value.
+	Undecoded int64    `json:"undecoded"`
+	Warnings  []string `json:"warnings"` // about partitions that could not be read
 }
 
 type record struct {
@@ -130,6 +132,7 @@ func (c *Console) readRecords(ctx context.Context, s *session, q recordQuery) (a
 	page.Records = result.Matches
 	page.Remaining = result.Remaining
 	page.Scanned = result.Scanned
+	page.Undecoded = viewer.undecoded.Load()
 	return page, nil
 }
 

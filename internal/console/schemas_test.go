@@ -48,3 +48,27 @@ func TestFilterFailsWithoutRegistry(t *testing.T) {
 	b.expect(400, "POST /api/topic/records", `{"name":"t","from":"start","filter":".value.a"}`)
 	b.expect(200, "POST /api/topic/records", `{"name":"t","from":"start","filter":".value.a","valueFormat":"raw"}`)
 }
+
+func TestFiltersCountUndecodedRecords(t *testing.T) {
+	b := startBroker(t, "moldau.schema.registry.listener=127.0.0.1:0")
+	b.post("topic/create", newTopic{Name: "t", Partitions: 1}, nil)
+	b.expect(200, "POST /api/schema/register", `{"name":"t-value","type":"AVRO","text":"\"boolean\""}`)
+	const matching, other, unknownSchema, misfit = "00 00000001 01", "00 00000001 00", "00 00000009 01", "00 00000001 0707"
+	for _, value := range []string{matching, other, unknownSchema, misfit} {
+		b.post("topic/produce", newRecord{Name: "t", Value: input{Format: "hex", Text: value}}, nil)
+	}
+	for _, c := range []struct {
+		filter, search    string
+		listed, undecoded int
+	}{
+		{listed: 4},
+		{filter: ".value == true", listed: 1, undecoded: 2},
+		{search: "true", listed: 1, undecoded: 2},
+	} {
+		var page recordPage
+		b.post("topic/records", recordQuery{Name: "t", From: "start", Filter: c.filter, Search: c.search}, &page)
+		if len(page.Records) != c.listed || int(page.Undecoded) != c.undecoded {
+			t.Errorf("%+v: %d records are listed, and %d counted as undecoded", c, len(page.Records), page.Undecoded)
+		}
+	}
+}
