@@ -173,13 +173,13 @@ func hintFor(code errcode.Code, message string) string {
 	case code == errcode.InvalidRecord && strings.Contains(message, "schema"):
 		return "a topic with schema validation requires a schema of its subject; see: moldau schema list"
 	case code == errcode.InvalidRecord && strings.Contains(strings.ToLower(message), "key"):
-		return KeyRequiredHint
+		return keyRequiredHint
 	}
 	return errorTexts[code].hint
 }
 
-// KeyRequiredHint is the hint for a record that was rejected because it has no key.
-const KeyRequiredHint = "compacted topics require a key; use --key or --key-separator"
+// keyRequiredHint is the hint for a record that was rejected because it has no key.
+const keyRequiredHint = "compacted topics require a key; use --key or --key-separator"
 
 func topicPrefix(topic string) string {
 	if topic == "" {

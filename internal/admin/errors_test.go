@@ -23,7 +23,7 @@ func TestTranslateError(t *testing.T) {
 			"choose a name that differs from existing topics by more than '.' and '_'"},
 		{kerr.InvalidRecord, "bad offset", "topic orders rejected the record: bad offset (INVALID_RECORD)", ""},
 		{kerr.InvalidRecord, "a Key is missing",
-			"topic orders rejected the record: a Key is missing (INVALID_RECORD)", KeyRequiredHint},
+			"topic orders rejected the record: a Key is missing (INVALID_RECORD)", keyRequiredHint},
 		{kerr.InvalidConfig, "Unknown topic config name: foo",
 			"invalid config for topic orders: Unknown topic config name: foo (INVALID_CONFIG)",
 			"list valid keys and values with: moldau config docs"},

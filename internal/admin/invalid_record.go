@@ -14,8 +14,7 @@ import (
 // because the Kafka client drops the broker's message. It returns any other error unchanged. Without
 // DESCRIBE_CONFIGS on the topic, it lists all that a topic can require.
 func (cl *Client) ExplainInvalidRecord(ctx context.Context, topic string, err error) error {
-	translated, ok := errors.AsType[*Error](err)
-	if !ok || !errors.Is(err, kerr.InvalidRecord) {
+	if !errors.Is(err, kerr.InvalidRecord) {
 		return err
 	}
 	const policyKey = "cleanup.policy"
@@ -24,16 +23,17 @@ func (cl *Client) ExplainInvalidRecord(ctx context.Context, topic string, err er
 	defer cancel()
 	all, _ := cl.topicConfigs(ctx, []string{topic}, policyKey, keysKey, valuesKey) // then the topic is omitted
 	configs, isKnown := all[topic]
-	var rules []string
+	var rules, hints []string
 	if !isKnown || strings.Contains(configs[policyKey], "compact") {
 		rules = append(rules, "each record has a key, because of compaction")
+		hints = append(hints, keyRequiredHint)
 	}
-	const schemaRule = "each %[1]s has the schema ID of a version of subject %[2]s-%[1]s"
-	if !isKnown || strings.EqualFold(configs[keysKey], "true") {
-		rules = append(rules, fmt.Sprintf(schemaRule, "key", topic))
-	}
-	if !isKnown || strings.EqualFold(configs[valuesKey], "true") {
-		rules = append(rules, fmt.Sprintf(schemaRule, "value", topic))
+	for _, part := range []struct{ name, configKey string }{{"key", keysKey}, {"value", valuesKey}} {
+		if !isKnown || strings.EqualFold(configs[part.configKey], "true") {
+			const rule = "each %[1]s has the schema ID of a version of subject %[2]s-%[1]s"
+			rules = append(rules, fmt.Sprintf(rule, part.name, topic))
+			hints = append(hints, fmt.Sprintf("write the %[1]s as JSON and use --%[1]s-schema latest", part.name))
+		}
 	}
 	if len(rules) == 0 {
 		return err
@@ -44,7 +44,7 @@ func (cl *Client) ExplainInvalidRecord(ctx context.Context, topic string, err er
 	}
 	return &Error{
 		Message: fmt.Sprintf("%v: the topic %s that %s", err, verb, strings.Join(rules, ", and that ")),
-		Hint:    translated.Hint,
+		Hint:    strings.Join(hints, "; "),
 		Err:     err,
 	}
 }

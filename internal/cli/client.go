@@ -42,6 +42,7 @@ type target struct {
 	addresses []string
 	connector admin.Connector
 	login     saslclient.Config // from which the connector has its SASL mechanism
+	registry  []string          // the URLs that the context has
 }
 
 // target returns the seed brokers and the security settings. The flags override the credentials of
@@ -51,6 +52,7 @@ func (c *cli) target() (t target, err error) {
 	if err != nil {
 		return t, err
 	}
+	t.registry = chosen.Registry
 	s := c.credentials.over(chosen.credentials)
 	s.CommandConfig = cmp.Or(s.CommandConfig, c.env.get("MOLDAU_COMMAND_CONFIG"))
 	properties, err := s.readProperties(c.env)

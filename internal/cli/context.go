@@ -26,6 +26,7 @@ type contextFile struct {
 // namedContext holds the connection settings of one cluster.
 type namedContext struct {
 	Bootstrap []string `json:"bootstrap"`
+	Registry  []string `json:"registry,omitempty"` // URLs; empty for the registry of the brokers
 	credentials
 }
 
@@ -173,9 +174,9 @@ func newContextSet(c *cli) *cobra.Command {
 		// The first context that is created becomes the current one.
 		Use:   "set NAME --bootstrap-server host:port,…",
 		Short: "Create or update a context",
-		Long: `Store the brokers and the --command-config, --tls and --sasl flags under a name, replacing what
-the context held before. The context refers to the files and holds no passwords or keys.
---bootstrap-server may be omitted if the properties file has bootstrap.servers.`,
+		Long: `Store the brokers and the --registry, --command-config, --tls and --sasl flags under a name,
+replacing what the context held before. The context refers to the files and holds no passwords
+or keys. --bootstrap-server may be omitted if the properties file has bootstrap.servers.`,
 		Example: `  moldau context set prod --bootstrap-server k1:9092,k2:9092
   moldau context set local -b 127.0.0.1:9092
   moldau context set secure -b k1:9092 --tls-ca ca.pem --sasl-username alice --sasl-password-file alice.txt
@@ -204,11 +205,15 @@ the context held before. The context refers to the files and holds no passwords 
 			if err != nil {
 				return err
 			}
+			registryURLs := splitList(c.registry)
+			if err := checkStoredRegistry(registryURLs); err != nil {
+				return err
+			}
 			file, err := c.readContexts()
 			if err != nil {
 				return err
 			}
-			file.Contexts[args[0]] = namedContext{addresses, stored}
+			file.Contexts[args[0]] = namedContext{Bootstrap: addresses, Registry: registryURLs, credentials: stored}
 			if len(file.Contexts) == 1 {
 				file.Current = args[0]
 			}

@@ -1,18 +1,15 @@
 package cli
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/recordjson"
@@ -197,37 +194,12 @@ func (c *cli) produce(cmd *cobra.Command, o produceOptions, topic string, files 
 		fmt.Fprintln(c.stderr, "reading one record per line; press Ctrl-D to finish")
 	}
 	err = p.run(cmd.Context(), c.stdin, files, c.timeout)
-	if hinted, ok := errors.AsType[*admin.Error](err); ok && errors.Is(err, kerr.InvalidRecord) {
-		hinted.Hint = invalidRecordHint(cmd.Context(), cl.admin, topic)
-	}
+	err = cl.admin.ExplainInvalidRecord(cmd.Context(), topic, err)
 	if c.output == "json" {
 		return errors.Join(err, json.NewEncoder(c.stdout).Encode(p.summary()))
 	}
 	fmt.Fprintln(c.stderr, p.summary())
 	return err
-}
-
-// invalidRecordHint says what the config of a topic requires of a record, because kgo does not expose
-// the broker's error message. If the config cannot be read, it lists all possible causes.
-func invalidRecordHint(ctx context.Context, cl *admin.Client, topic string) string {
-	const schemaHint = "schema validation requires a %[1]s with a schema of subject %[2]s-%[1]s; " +
-		"write it as JSON and use --%[1]s-schema latest"
-	causes := []struct{ key, value, hint string }{
-		{"confluent.value.schema.validation", "true", fmt.Sprintf(schemaHint, "value", topic)},
-		{"confluent.key.schema.validation", "true", fmt.Sprintf(schemaHint, "key", topic)},
-		{"cleanup.policy", "compact", admin.KeyRequiredHint},
-	}
-	configs, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, topic, nil /* keys */, true /* all */)
-	var hints []string
-	for _, cause := range causes {
-		isSet := slices.ContainsFunc(configs, func(c admin.ConfigEntry) bool {
-			return c.Key == cause.key && c.Value != nil && strings.Contains(strings.ToLower(*c.Value), cause.value)
-		})
-		if isSet || err != nil {
-			hints = append(hints, cause.hint)
-		}
-	}
-	return strings.Join(hints, "; or ")
 }
 
 // withCreateTopicHint replaces the hint of an unknown-topic error with how to create the topic.

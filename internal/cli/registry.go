@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/url"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/moldau/moldau/internal/admin"
@@ -19,9 +20,8 @@ import (
 
 const registryHint = "name the registry with --registry URL or MOLDAU_REGISTRY"
 
-// registryConfig returns how to reach the schema registry: at the URLs of --registry or
-// MOLDAU_REGISTRY, or else at the cluster's brokers. The error wraps recordjson.ErrNoRegistry if they
-// serve none.
+// registryConfig returns how to reach the schema registry: at the URLs that the user has named, or else
+// at the cluster's brokers. The error wraps recordjson.ErrNoRegistry if they serve none.
 //
 // A URL may contain a user and a password. Without them, the credentials for the brokers are used, but
 // only for a broker's host, and only with TLS if the brokers have it.
@@ -31,7 +31,7 @@ func (c *cli) registryConfig(ctx context.Context) (registry.Config, error) {
 	if err != nil {
 		return config, err
 	}
-	urls := splitList(cmp.Or(c.registry, c.env.get("MOLDAU_REGISTRY")))
+	urls := c.namedRegistry(t)
 	isDiscovered := len(urls) == 0
 	if isDiscovered {
 		if urls, err = c.discoverRegistry(ctx); err != nil {
@@ -40,9 +40,9 @@ func (c *cli) registryConfig(ctx context.Context) (registry.Config, error) {
 	}
 	mayLogIn := true
 	for _, text := range urls {
-		u, err := url.Parse(text)
-		if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
-			return config, usagef("invalid registry URL %q; expected one like http://host:8081", redact.URL(text))
+		u, err := parseRegistryURL(text)
+		if err != nil {
+			return config, err
 		}
 		if u.User != nil {
 			config.Username = u.User.Username()
@@ -62,6 +62,38 @@ func (c *cli) registryConfig(ctx context.Context) (registry.Config, error) {
 		config.Token = t.login.Tokens()
 	}
 	return config, nil
+}
+
+// namedRegistry returns the URLs from the first of these sources that has any: --registry, the context of
+// --context, MOLDAU_REGISTRY, any other context.
+func (c *cli) namedRegistry(t target) []string {
+	ofContext := strings.Join(t.registry, ",")
+	if c.context != "" {
+		return splitList(cmp.Or(c.registry, ofContext, c.env.get("MOLDAU_REGISTRY")))
+	}
+	return splitList(cmp.Or(c.registry, c.env.get("MOLDAU_REGISTRY"), ofContext))
+}
+
+func parseRegistryURL(text string) (*url.URL, error) {
+	u, err := url.Parse(text)
+	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
+		return nil, usagef("invalid registry URL %q; expected one like http://host:8081", redact.URL(text))
+	}
+	return u, nil
+}
+
+// checkStoredRegistry checks the URLs for a context.
+func checkStoredRegistry(urls []string) error {
+	for _, text := range urls {
+		u, err := parseRegistryURL(text)
+		if err != nil {
+			return err
+		}
+		if u.User != nil {
+			return usagef("a context holds no passwords; put a registry URL with a login in MOLDAU_REGISTRY")
+		}
+	}
+	return nil
 }
 
 func (t target) hasHost(host string) bool {

@@ -134,7 +134,7 @@ func newSchemaCheck(c *cli) *cobra.Command {
 		Use:   "check SUBJECT FILE",
 		Short: "Check whether a subject would accept a schema",
 		Long: `Check the schema in FILE, or in standard input for "-", against the subject's compatibility level
-without registering it. The exit code is 1 if it is invalid or incompatible. A new subject
+and mode, without registering it. The exit code is 1 if registering it would fail. A new subject
 accepts any valid schema, and the output then says that nothing was compared.`,
 		Example: `  moldau schema check orders-value order.avsc
   moldau schema check orders-value order.json --type json -o json`,
@@ -152,14 +152,14 @@ accepts any valid schema, and the output then says that nothing was compared.`,
 				if verdict.NotCompared != "" {
 					fmt.Fprintf(w, "the schema is valid, but nothing was compared in subject %s: %s\n",
 						args[0], verdict.NotCompared)
-				} else if verdict.IsCompatible {
+				} else if verdict.IsAccepted() {
 					fmt.Fprintf(w, "subject %s would accept the schema\n", args[0])
 				}
 				for _, message := range verdict.Messages {
 					fmt.Fprintln(w, message)
 				}
 			})
-			if !verdict.IsCompatible {
+			if !verdict.IsAccepted() {
 				message := fmt.Sprintf("subject %s would reject the schema", args[0])
 				err = errors.Join(err, &admin.Error{Message: message, Hint: verdict.Hint()})
 			}

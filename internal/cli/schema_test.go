@@ -109,12 +109,16 @@ func TestSchemaConfig(t *testing.T) {
 	s.expect("", "config typo", exitOK, "no versions")
 	s.expect("", "config a --compatibility sideways", exitUsage, "FULL_TRANSITIVE")
 	s.expect("", "config a --compatibility none --mode readonly", exitOK, "NONE", "READONLY")
-	s.expect(`"string"`, "check a - -o json", exitOK, `"not_compared": "the compatibility level is NONE"`)
+	s.expect(`"string"`, "check a -", exitFailed, "READONLY allows no new version", "--mode READWRITE")
+	s.expect(`"int"`, "check a - -o json", exitOK, `"not_compared": "the compatibility level is NONE"`)
 	s.expect(`"string"`, "register a -", exitFailed, "--mode READWRITE")
 	s.expect("", "config a --policy lenient --mode readwrite", exitOK, "NONE", "LENIENT", "READWRITE")
 	s.expect(`"string"`, "register a -", exitOK, "version 2")
 	s.expect("", "config a --mode import", exitFailed, "add --force")
 	s.expect("", "config a --mode import --force", exitOK, "IMPORT")
+	s.expect(`"long"`, "check a - -o json", exitFailed, `"rejecting_mode": "IMPORT"`)
+	s.expect(`"int"`, "check a -", exitOK)
+	s.expect(`"int"`, "register a -", exitOK, "version 1")
 	s.expect("", "config --compatibility FULL -o json", exitOK, `"compatibility": "FULL"`)
 	s.expect("", "config a --reset --mode readonly", exitUsage)
 	for range 2 {
@@ -125,6 +129,21 @@ func TestSchemaConfig(t *testing.T) {
 	s.expect("", "config b --alias a", exitOK, "alias")
 	s.expect("", "show b", exitOK, "string")
 	s.expect("", "config b --alias=", exitOK, "no versions")
+}
+
+func TestContextStoresTheRegistry(t *testing.T) {
+	s, other := newSchemaShell(t), newSchemaShell(t)
+	other.expect(`"int"`, "register elsewhere -", exitOK)
+	s.mustRun("", "context", "set", "c", "-b", s.bootstrap, "--registry", other.url)
+	s.expect("", "list --context c", exitOK, "elsewhere")
+	s.expect("", "list --context c --registry "+s.url, exitOK, "no subjects")
+	s.expect("", "list", exitOK, "no subjects")
+	for _, invalid := range []string{"http://user:secret@host:8081", "host:8081"} {
+		r := s.run("", "context", "set", "c", "-b", s.bootstrap, "--registry", invalid)
+		if r.code != exitUsage || strings.Contains(r.stderr, "secret") {
+			t.Errorf("%s: exit code %d and %s", invalid, r.code, r.stderr)
+		}
+	}
 }
 
 func TestInvalidSchemaFiles(t *testing.T) {

@@ -167,27 +167,42 @@ type Verdict struct {
 	Messages     []string `json:"messages"`
 	// NotCompared says why a compatible schema was compared with no version. It is empty otherwise.
 	NotCompared string `json:"not_compared,omitempty"`
+	// RejectingMode is the subject's mode if that admits no new version, and the schema would be one.
+	RejectingMode string `json:"rejecting_mode,omitempty"`
 }
 
-// Check applies the subject's compatibility level to a schema, as registering it would.
+// IsAccepted reports whether registering the schema would succeed.
+func (v Verdict) IsAccepted() bool { return v.IsCompatible && v.RejectingMode == "" }
+
+// Check applies the subject's compatibility level and mode to a schema, as registering it would. A user who
+// may check a schema need not be allowed to read the settings, and then gets the verdict of the level alone.
 func (c *Client) Check(ctx context.Context, subject string, s Schema, normalize bool) (v Verdict, err error) {
-	path := fmt.Sprintf("/compatibility%s?verbose=true&normalize=%t", versionsPath(subject), normalize)
-	err = c.do(ctx, http.MethodPost, path, s, &v)
-	if err == nil && v.IsCompatible {
-		v.NotCompared = c.whyNotCompared(ctx, subject)
+	query := fmt.Sprintf("?normalize=%t", normalize)
+	err = c.do(ctx, http.MethodPost, "/compatibility"+versionsPath(subject)+query+"&verbose=true", s, &v)
+	if err != nil || !v.IsCompatible {
+		return v, err
+	}
+	settings, err := c.Settings(ctx, subject)
+	if err != nil && statusOf(err) != http.StatusForbidden && !isAbsent(err) {
+		return v, err
+	}
+	switch {
+	case c.IsNew(ctx, subject):
+		v.NotCompared = "the subject is new"
+	case settings.Level == "NONE":
+		v.NotCompared = "the compatibility level is NONE"
+	}
+	if settings.Mode != importMode && !strings.HasPrefix(settings.Mode, readOnlyMode) {
+		return v, nil
+	}
+	// In any mode, registering a version that the subject has returns its ID.
+	err = c.do(ctx, http.MethodPost, "/subjects"+segment(subject)+query, s, new(any))
+	if statusOf(err) == http.StatusNotFound {
+		v.RejectingMode = settings.Mode
+		v.Messages = append(v.Messages, fmt.Sprintf("the mode %s allows no new version", settings.Mode))
+		return v, nil
 	}
 	return v, err
-}
-
-// whyNotCompared ignores errors, because a user who may check a schema need not be allowed to read more.
-func (c *Client) whyNotCompared(ctx context.Context, subject string) string {
-	if c.IsNew(ctx, subject) {
-		return "the subject is new"
-	}
-	if settings, err := c.Settings(ctx, subject); err == nil && settings.Level == "NONE" {
-		return "the compatibility level is NONE"
-	}
-	return ""
 }
 
 // Register adds a schema to a subject unless it is there, and returns its version.

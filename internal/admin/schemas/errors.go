@@ -31,20 +31,26 @@ func WithHint(err error) error {
 		hinted.Message = strings.TrimSuffix(hinted.Message, forceRemedy)
 		hinted.Hint = "to do so anyway, add --force"
 	case rejection.ErrorCode == codeNotPermitted && strings.Contains(rejection.Message, " mode"):
-		hinted.Hint = "show or change the mode with: moldau schema config [SUBJECT] [--mode READWRITE]"
+		hinted.Hint = modeHint
 	}
 	return hinted
 }
 
 // Hint returns the remedy for a negative verdict.
 func (v Verdict) Hint() string {
+	if v.RejectingMode != "" {
+		return modeHint
+	}
 	if hint := referenceHint(strings.Join(v.Messages, " ")); hint != "" {
 		return hint
 	}
 	return incompatibleHint
 }
 
-const incompatibleHint = "correct the schema, or see the level and policy with: moldau schema config SUBJECT"
+const (
+	incompatibleHint = "correct the schema, or see the level and policy with: moldau schema config SUBJECT"
+	modeHint         = "show or change the mode with: moldau schema config [SUBJECT] [--mode READWRITE]"
+)
 
 // referenceHint returns a hint if message says that a schema lacks a reference, and "" otherwise.
 func referenceHint(message string) string {
