@@ -31,7 +31,8 @@ const (
 
 // TestRollingUpgrade replaces three nodes of the previous build one by one, while clients write in
 // transactions and a group copies their records. In each mix of builds, every node leads partitions,
-// transactions commit and retention deletes records. Queues are refused until the last node is upgraded.
+// transactions commit and retention deletes records. Queues and schemas are refused until the last node is
+// upgraded.
 //
 // MOLDAU_TEST_PREVIOUS_BINARY names a binary of previousCommit, which saves building it.
 func TestRollingUpgrade(t *testing.T) {
@@ -52,16 +53,18 @@ func TestRollingUpgrade(t *testing.T) {
 	active := c.activeController()
 	for _, i := range []int{(active + 1) % 3, active, (active + 2) % 3} {
 		c.expectQueuesRefused()
+		c.expectSchemasRefused()
 		t.Logf("upgrading node %d", i+1)
 		n := c.nodes[i]
 		n.Stop(t)
 		n.Binary = ""
-		n.Restart(t)
+		n.Restart(t, c.newRegistryConfig())
 		n.AwaitReady(t)
 		c.expectProgress(load)
 	}
 
 	c.expectQueuesWork()
+	c.expectSchemasWork()
 	load.finish(c)
 	for _, n := range c.nodes {
 		c.await("a node without warnings", func(context.Context) error {
@@ -80,6 +83,8 @@ type rollingCluster struct {
 	options []kgo.Opt // of every client
 	client  *kgo.Client
 	admin   *kadm.Client
+	// registries are the URLs of the upgraded nodes.
+	registries []string
 }
 
 func startRollingCluster(t *testing.T, binary string) *rollingCluster {
