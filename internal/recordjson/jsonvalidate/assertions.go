@@ -141,7 +141,7 @@ func (v *validation) appendCanonical(dst []byte, value any) []byte {
 func (v *validation) exact(number json.Number) *big.Rat {
 	_, exponent, _ := strings.Cut(strings.ToLower(string(number)), "e")
 	if len(number) > 1000 || len(strings.TrimLeft(exponent, "+-0")) > 3 {
-		v.fail(fmt.Errorf("the number %.40s has too many digits", number))
+		v.abort(fmt.Errorf("the number %.40s has too many digits", number))
 	}
 	r := new(big.Rat)
 	if v.spend(2 + len(number)/8 + 20*len(exponent)) {
@@ -199,7 +199,7 @@ func (v *validation) matches(pattern, text string) bool {
 	}
 	p := v.set.patterns.get(pattern)
 	if p.err != nil {
-		v.fail(fmt.Errorf("the pattern %.80q of its schema is not supported: %w", pattern, p.err))
+		v.abort(fmt.Errorf("the pattern %.80q of its schema is not supported: %w", pattern, p.err))
 		return false
 	}
 	return v.spend(p.size*len(text)/16) && p.compiled.MatchString(text)

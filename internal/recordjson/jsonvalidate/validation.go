@@ -43,23 +43,22 @@ func (v *violation) Error() string {
 // evaluated holds the names of the properties, or the indexes of the items, that a schema has checked.
 type evaluated map[string]bool
 
-func (v *validation) fail(err error) *violation {
-	v.err = cmp.Or(v.err, err)
-	return &violation{}
-}
+// abort ends the validation without a verdict. The first cause counts.
+func (v *validation) abort(cause error) { v.err = cmp.Or(v.err, cause) }
 
 // spend reports whether the validation may go on.
 func (v *validation) spend(steps int) bool {
 	v.budget -= steps
 	if v.budget < 0 {
-		v.fail(errTooComplex)
+		v.abort(errTooComplex)
 	}
 	return v.err == nil
 }
 
 func (v *validation) check(n *node, value any) (evaluated, *violation) {
 	if len(v.scope) > depthMax || !v.spend(1+len(n.keys)) {
-		return nil, v.fail(errTooComplex)
+		v.abort(errTooComplex)
+		return nil, &violation{}
 	}
 	if n.value == false {
 		return nil, violated("is not allowed")
@@ -139,7 +138,8 @@ func (v *validation) checkReference(n *node, keyword string, value any, seen eva
 	v.spend(len(reference) / 4)
 	target := v.set.resolve(n.resource, reference)
 	if target == nil {
-		return v.fail(fmt.Errorf("its schema has no target for the reference %.80q", reference))
+		v.abort(fmt.Errorf("its schema has no target for the reference %.80q", reference))
+		return &violation{}
 	}
 	if keyword != "$ref" && v.spend(len(v.scope)) {
 		target = v.dynamicTarget(target, reference)
