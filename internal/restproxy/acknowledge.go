@@ -243,6 +243,9 @@ func acknowledgementFailure(queue string, s source, resp *kmsg.ShareAcknowledgeR
 	if err := shareFailure(queue, s.leader(), resp.ErrorCode); err != nil {
 		return err
 	}
+	if len(resp.Topics) == 0 || len(resp.Topics[0].Partitions) == 0 {
+		return errorf(codeUnavailable, "the response of the leader omits %v", s)
+	}
 	code := resp.Topics[0].Partitions[0].ErrorCode
 	if code == kerr.InvalidRecordState.Code || code == kerr.InvalidRequest.Code {
 		return errorf(codeLockEnded, "the lock has ended: it expired, the record was acknowledged before, "+

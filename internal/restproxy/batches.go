@@ -264,7 +264,9 @@ func (q *batchQueue) noteResult(topic string, result *kmsg.ProduceResponseTopicP
 	q.abandon(errorf(code, "another record for partition %d was rejected, and this one with it: %s",
 		q.partition, textOf(result.ErrorRecords[0].ErrorMessage)))
 	for _, invalid := range result.ErrorRecords {
-		records[invalid.RelativeOffset].failure = errorf(code, "%s", textOf(invalid.ErrorMessage))
+		if i := int(invalid.RelativeOffset); 0 <= i && i < len(records) {
+			records[i].failure = errorf(code, "%s", textOf(invalid.ErrorMessage))
+		}
 	}
 }
 
