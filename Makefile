@@ -124,6 +124,7 @@ bench: ## benchmark Moldau against Apache Kafka and the hardware limit
 	$(GO) run ./bench start $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench compaction $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench logins $(filter -quick,$(BENCHFLAGS))
+	$(GO) run ./bench apply $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench groups $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench queues $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench cold $(filter -quick,$(BENCHFLAGS))

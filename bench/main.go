@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 
+	"github.com/moldau/moldau/bench/apply"
 	"github.com/moldau/moldau/bench/cluster"
 	"github.com/moldau/moldau/bench/cold"
 	"github.com/moldau/moldau/bench/compaction"
@@ -82,6 +83,11 @@ func benchmarks() []benchmark {
 			name:    "logins",
 			summary: "logins and produce requests during a flood of failing logins",
 			run:     logins.Run,
+		},
+		{
+			name:    "apply",
+			summary: "moldau apply with an unchanged file of 3,000 topics",
+			run:     apply.Run,
 		},
 	}
 }

@@ -189,7 +189,7 @@ func (cl *Client) ExplainActions(ctx context.Context, actions []access.Action) (
 			index = index.Add(a)
 		}
 	}
-	policy, policyErr := cl.authorizerPolicy(ctx)
+	policy, policyErr := cl.AuthorizerPolicy(ctx)
 	for _, a := range actions {
 		d := policy.Decide(&index, a)
 		e := explain(a, d)
@@ -255,8 +255,8 @@ func hostNotes(acls []access.ACL, a access.Action, d access.Decision) (notes []s
 	return notes
 }
 
-// authorizerPolicy reads the authorizer's settings from one broker.
-func (cl *Client) authorizerPolicy(ctx context.Context) (p access.Policy, err error) {
+// AuthorizerPolicy reads the authorizer's settings from one broker.
+func (cl *Client) AuthorizerPolicy(ctx context.Context) (p access.Policy, err error) {
 	brokers, err := cl.kadm.BrokerMetadata(ctx)
 	if err != nil {
 		return p, Translate(err)

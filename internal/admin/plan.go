@@ -70,7 +70,7 @@ func (cl *Client) PlanBalance(ctx context.Context, tolerance float64) (*Plan, er
 	if err != nil {
 		return nil, err
 	}
-	if err := cl.checkAllTopicsVisible(ctx); err != nil {
+	if err := cl.CheckAllTopicsVisible(ctx); err != nil {
 		return nil, err
 	}
 	targets, err := placement.Balance(s.brokers, s.partitions, tolerance)
@@ -85,7 +85,7 @@ func (cl *Client) PlanDrain(ctx context.Context, brokers []int32) (*Plan, error)
 	if err != nil {
 		return nil, err
 	}
-	if err := cl.checkAllTopicsVisible(ctx); err != nil {
+	if err := cl.CheckAllTopicsVisible(ctx); err != nil {
 		return nil, err
 	}
 	targets, err := placement.Repair(s.brokers, s.partitions)

@@ -21,6 +21,11 @@ const (
 	followerReplicasKey = "follower.replication.throttled.replicas"
 )
 
+// IsThrottleConfig reports whether a key is one that a reassignment sets for its duration.
+func IsThrottleConfig(key string) bool {
+	return key == leaderRateKey || key == followerRateKey || key == leaderReplicasKey || key == followerReplicasKey
+}
+
 // throttledReplicas holds the two lists of one topic, each as "partition:broker,…".
 type throttledReplicas struct{ leaders, followers string }
 

@@ -181,7 +181,11 @@ func configInt(configs []ConfigEntry, key string) int64 {
 
 // configList returns the elements of a key whose value is a list.
 func configList(configs []ConfigEntry, key string) []string {
-	return strings.FieldsFunc(configValue(configs, key), func(r rune) bool { return r == ',' || r == ' ' })
+	return splitConfigList(configValue(configs, key))
+}
+
+func splitConfigList(value string) []string {
+	return strings.FieldsFunc(value, func(r rune) bool { return r == ',' || r == ' ' })
 }
 
 // alterGroupConfigs sets the configs of a group in one step. A nil value deletes its key.

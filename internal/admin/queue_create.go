@@ -71,7 +71,7 @@ func (cl *Client) CreateQueue(ctx context.Context, spec QueueSpec) (CreatedQueue
 		return created, incomplete(spec.Name, err)
 	}
 	created.Partitions = len(topic.Partitions)
-	created.Existed = len(plan.configs) == 0 && len(plan.topics) == 0 && plan.isStarted
+	created.Existed = plan.isEmpty()
 	created.IsCompacted = cl.isCompacted(ctx, spec.Topic)
 	return created, nil
 }
@@ -119,6 +119,8 @@ type queuePlan struct {
 	// earlier is what the dead-letter topic held before the group existed.
 	earlier DeadLetterRanges
 }
+
+func (p *queuePlan) isEmpty() bool { return len(p.configs) == 0 && len(p.topics) == 0 && p.isStarted }
 
 type topicSpec struct {
 	name        string

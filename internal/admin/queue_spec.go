@@ -51,9 +51,13 @@ func (s QueueSpec) withTopicNames(current []ConfigEntry) QueueSpec {
 		s.Topic = cmp.Or(s.Topic, declared[0])
 	}
 	s.Topic = cmp.Or(s.Topic, s.Name)
-	s.DeadLetterTopic = cmp.Or(s.DeadLetterTopic, configValue(current, deadLetterTopicKey), "dlq."+s.Name)
+	s.DeadLetterTopic = cmp.Or(s.DeadLetterTopic, configValue(current, deadLetterTopicKey),
+		DefaultDeadLetterTopic(s.Name))
 	return s
 }
+
+// DefaultDeadLetterTopic returns the dead-letter topic of a new queue that names none.
+func DefaultDeadLetterTopic(queue string) string { return "dlq." + queue }
 
 func (s QueueSpec) checkTopicNames() error {
 	if s.Topic == s.DeadLetterTopic {
@@ -64,7 +68,14 @@ func (s QueueSpec) checkTopicNames() error {
 
 // givenConfigs returns the group configs that the caller has asked for.
 func (s QueueSpec) givenConfigs() map[string]string {
-	configs := map[string]string{deadLetterTopicKey: s.DeadLetterTopic}
+	configs := s.GroupConfigs()
+	configs[deadLetterTopicKey] = s.DeadLetterTopic
+	return configs
+}
+
+// GroupConfigs returns the configs that stand for the given attempts, durations and order.
+func (s QueueSpec) GroupConfigs() map[string]string {
+	configs := map[string]string{}
 	for key, d := range map[string]*time.Duration{
 		lockDurationKey: s.LockDuration,
 		backoffKey:      s.Backoff,

@@ -235,7 +235,7 @@ func (cl *Client) UnregisterBroker(ctx context.Context, broker int32, force bool
 		}
 	}
 	if !force {
-		if err := cmp.Or(checkUnused(broker, meta.Topics, q), cl.checkAllTopicsVisible(ctx)); err != nil {
+		if err := cmp.Or(checkUnused(broker, meta.Topics, q), cl.CheckAllTopicsVisible(ctx)); err != nil {
 			return err
 		}
 	}

@@ -66,6 +66,24 @@ func (cl *Client) ListQuotas(ctx context.Context, filter QuotaEntity, exact bool
 
 // AlterQuotas sets and removes quotas of one entity, atomically.
 func (cl *Client) AlterQuotas(ctx context.Context, entity QuotaEntity, set map[string]float64, remove []string) error {
+	if err := sendQuotaChange(ctx, cl.kadm.AlterClientQuotas, entity, set, remove); err != nil {
+		return err
+	}
+	cl.AwaitPropagation(ctx)
+	return nil
+}
+
+// CheckQuotas returns the error that AlterQuotas would, and changes nothing.
+func (cl *Client) CheckQuotas(ctx context.Context, entity QuotaEntity, set map[string]float64, remove []string) error {
+	return sendQuotaChange(ctx, cl.kadm.ValidateAlterClientQuotas, entity, set, remove)
+}
+
+// quotaSender is kadm's AlterClientQuotas or ValidateAlterClientQuotas.
+type quotaSender func(context.Context, []kadm.AlterClientQuotaEntry) (kadm.AlteredClientQuotas, error)
+
+func sendQuotaChange(
+	ctx context.Context, send quotaSender, entity QuotaEntity, set map[string]float64, remove []string,
+) error {
 	var entry kadm.AlterClientQuotaEntry
 	for entityType, name := range entity {
 		entry.Entity = append(entry.Entity, kadm.ClientQuotaEntityComponent{Type: entityType, Name: name})
@@ -76,15 +94,12 @@ func (cl *Client) AlterQuotas(ctx context.Context, entity QuotaEntity, set map[s
 	for _, key := range remove {
 		entry.Ops = append(entry.Ops, kadm.AlterClientQuotaOp{Key: key, Remove: true})
 	}
-	altered, err := cl.kadm.AlterClientQuotas(ctx, []kadm.AlterClientQuotaEntry{entry})
+	altered, err := send(ctx, []kadm.AlterClientQuotaEntry{entry})
 	if err != nil {
 		return Translate(err)
 	}
 	if len(altered) == 0 {
 		return nil
-	}
-	if altered[0].Err == nil {
-		cl.AwaitPropagation(ctx)
 	}
 	return translateAlterError(altered[0].Err, altered[0].ErrMessage)
 }

@@ -51,7 +51,7 @@ func (cl *Client) CheckRestart(ctx context.Context, node int32) (RestartCheck, e
 	c.checkQuorum(s.quorum, s.down)
 	c.checkPartitions(s.meta.Topics, minISR, s.down)
 	if len(c.Reasons) == 0 {
-		err = s.client.checkAllTopicsVisible(ctx)
+		err = s.client.CheckAllTopicsVisible(ctx)
 		c.Safe = err == nil
 	}
 	return c, err

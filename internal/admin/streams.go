@@ -31,6 +31,13 @@ const (
 // internalTopicSuffix matches the part of an internal topic's name after the application ID.
 var internalTopicSuffix = regexp.MustCompile(`^-.+-(changelog|repartition|subscription-registration-topic|subscription-response-topic|SUBSCRIPTION-(?:REGISTRATION|RESPONSE)-\d{10}-topic)$`)
 
+// IsStreamsTopic reports whether a topic is named like a changelog or repartition topic of any
+// application. The name is all that is left once the group of a stopped application has expired.
+func IsStreamsTopic(topic string) bool {
+	start := strings.Index(topic, "-")
+	return start > 0 && internalTopicSuffix.MatchString(topic[start:])
+}
+
 // topicKind classifies a topic as "input", "repartition" or "changelog" for the application name.
 func topicKind(name, topic string) string {
 	rest, hasPrefix := strings.CutPrefix(topic, name)

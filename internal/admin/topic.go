@@ -156,12 +156,12 @@ func (cl *Client) topicMetadata(ctx context.Context, names ...string) (kadm.Topi
 	return details, Translate(err)
 }
 
-// checkAllTopicsVisible returns an error unless the user may describe every topic. Metadata omits
+// CheckAllTopicsVisible returns an error unless the user may describe every topic. Metadata omits
 // the others silently, so a conclusion about all replicas of a broker would be wrong.
 //
 // No request lists the hidden topics, so it asks for each name that an ACL treats specially, and
 // for "*", which stands for all other names. A broker authorizes a name before it looks it up.
-func (cl *Client) checkAllTopicsVisible(ctx context.Context) error {
+func (cl *Client) CheckAllTopicsVisible(ctx context.Context) error {
 	acls, err := cl.ListACLs(ctx)
 	if errors.Is(err, kerr.SecurityDisabled) {
 		return nil

@@ -34,7 +34,8 @@ setting with its source, followed by warnings and errors. The exit status is 1 i
 is an error. An unknown key, which is only a warning for serve, is an error here.
 
 Passwords are hidden, and a value from a config provider is shown as its placeholder.
-The command reads the key stores and trust stores, but opens no ports and no log directories.`,
+The command reads the key stores, the trust stores and moldau.apply.file, but opens no ports
+and no log directories.`,
 		Example: `  moldau config check --config server.properties
   KAFKA_NUM_PARTITIONS=3 moldau config check --set log.dirs=/var/lib/moldau -o json`,
 		Args: argsBetween(0, 0),
@@ -70,6 +71,8 @@ func checkConfig(flags *configFlags, env environ) configReport {
 				"correct the errors and run the check again")
 	}
 	report.Errors = append(report.Errors, settings.UnknownKeys()...)
+	report.addErrors(err)
+	_, err = loadStartupFile(settings.Static()[config.ApplyFileKey], env.get(config.CreateTopicsVariable), env)
 	report.addErrors(err)
 	for _, s := range settings.All() {
 		report.Settings = append(report.Settings, checkedSetting{s.Key, s.Shown(), s.Where()})

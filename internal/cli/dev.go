@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -35,6 +36,7 @@ type devOptions struct {
 	portSet bool
 	dir     string
 	set     []string
+	apply   string
 }
 
 // newDev returns the command that runs a local cluster.
@@ -51,6 +53,7 @@ The data is removed on exit unless --dir is given. The environment does not conf
 the brokers; use --set, which applies to all of them. Topics with
 remote.storage.enable=true move their segments to the subdirectory "remote".`,
 		Example: `  moldau dev --brokers 3
+  moldau dev --apply shop.yaml
   moldau dev --dir ./dev-data --port 19092 --set num.partitions=6`,
 		Args: argsBetween(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -68,6 +71,7 @@ remote.storage.enable=true move their segments to the subdirectory "remote".`,
 	cmd.Flags().IntVar(&o.port, "port", 9092,
 		"port of the first broker; 0 picks free ports, as does the default if it is in use")
 	cmd.Flags().StringVar(&o.dir, "dir", "", "data directory (default: a temporary directory that is removed on exit)")
+	cmd.Flags().StringVar(&o.apply, "apply", "", applyFlagUsage)
 	cmd.Flags().StringArrayVar(&o.set, "set", nil, "set a config of all brokers as key=value (repeatable)")
 	return cmd
 }
@@ -100,22 +104,33 @@ func (c *cli) runDev(ctx context.Context, o devOptions) (err error) {
 	if err != nil {
 		return usagef("%v", err)
 	}
+	startupFile := cmp.Or(o.apply, options[0].Static[config.ApplyFileKey])
+	manifest, err := loadStartupFile(startupFile, "" /* createTopics */, c.env)
+	if err != nil {
+		return err
+	}
 	c.tuneGC(ctx)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	ready := make(chan broker.Info, o.brokers)
+	ready := make(chan *broker.Broker, o.brokers)
 	ended := make(chan error, o.brokers)
 	for _, opt := range options {
-		go func() { ended <- broker.Run(ctx, opt, func(b *broker.Broker) { ready <- b.Info() }) }()
+		go func() { ended <- broker.Run(ctx, opt, func(b *broker.Broker) { ready <- b }) }()
 	}
 	var infos []broker.Info
 	for running := o.brokers; running > 0; {
 		select {
-		case info := <-ready:
-			infos = append(infos, info)
-			if len(infos) == o.brokers {
-				c.printDevReady(infos, o.dir, temporary)
+		case b := <-ready:
+			infos = append(infos, b.Info())
+			if len(infos) < o.brokers {
+				continue
 			}
+			if failure := applyToDevCluster(ctx, manifest, b, options[0].Logger); failure != nil {
+				err = errors.Join(err, failure)
+				cancel()
+				continue
+			}
+			c.printDevReady(infos, o.dir, temporary)
 		case failure := <-ended:
 			running--
 			err = errors.Join(err, failure)

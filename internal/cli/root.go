@@ -31,6 +31,7 @@ const (
 	exitOK     = 0
 	exitFailed = 1
 	exitUsage  = 2
+	exitDrift  = 3 // of apply --check
 )
 
 // environ holds key=value pairs in the format of os.Environ. The last entry for a key wins.
@@ -88,6 +89,9 @@ func Run(ctx context.Context, version string, args, env []string, stdin io.Reade
 	if err == nil {
 		return exitOK
 	}
+	if errors.Is(err, errDrift) {
+		return exitDrift
+	}
 	var usage *usageError
 	if !*started || errors.As(err, &usage) {
 		fmt.Fprintf(stderr, "%s: %v\n", cmd.CommandPath(), err)
@@ -144,6 +148,8 @@ contains the broker and tools that work with any Kafka-compatible cluster.`,
 		withoutClientFlags(newImport(c)),
 		newBackup(c),
 		newTier(c),
+		newApply(c),
+		newExport(c),
 		newTopic(c),
 		newConsumerGroup(c),
 		newQueue(c),

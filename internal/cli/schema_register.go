@@ -2,12 +2,10 @@ package cli
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -48,9 +46,12 @@ func (c *cli) readSchemaFile(path string, o schemaFileOptions) (s schemas.Schema
 	}
 	s.Type = schemaformat.Type(strings.ToUpper(o.language))
 	if s.Type == "" {
-		s.Type, err = detectSchemaType(path, s.Text)
+		s.Type = schemas.DetectType(path, s.Text)
 	}
-	return s, err
+	if s.Type == "" {
+		return s, usagef("cannot tell the language of %s; specify --type", path)
+	}
+	return s, nil
 }
 
 func (c *cli) readSchemaText(path string) (string, error) {
@@ -78,26 +79,6 @@ func parseSchemaReference(text string) (r schemaformat.Reference, err error) {
 	}
 	number, err := parseSchemaVersion(target[colon+1:])
 	return schemaformat.Reference{Name: name, Subject: target[:colon], Version: number}, err
-}
-
-// detectSchemaType refuses to guess where a text, such as {"type":"string"}, has two meanings.
-func detectSchemaType(path, text string) (schemaformat.Type, error) {
-	var root map[string]any
-	isObject := json.Unmarshal([]byte(text), &root) == nil
-	isJSON := json.Valid([]byte(text))
-	switch extension := strings.ToLower(filepath.Ext(path)); {
-	case extension == ".proto":
-		return schemaformat.Protobuf, nil
-	case extension == ".avsc":
-		return schemaformat.Avro, nil
-	case root["$schema"] != nil || root["type"] == "object":
-		return schemaformat.JSON, nil
-	case root["type"] == "record" || root["type"] == "enum" || (isJSON && !isObject):
-		return schemaformat.Avro, nil
-	case !isJSON && strings.Contains(text, "message "):
-		return schemaformat.Protobuf, nil
-	}
-	return "", usagef("cannot tell the language of %s; specify --type", path)
 }
 
 func newSchemaRegister(c *cli) *cobra.Command {

@@ -25,6 +25,7 @@ import (
 func newServe(c *cli) *cobra.Command {
 	var flags configFlags
 	var join []string
+	var applyFile string
 	cmd := &cobra.Command{
 		Use:   "serve",
 		Short: "Run a broker",
@@ -56,6 +57,9 @@ all nodes the same controller.quorum.voters and start them in any order.`,
 			if len(join) > 0 {
 				flags.set = append(flags.set, config.JoinKey+"="+strings.Join(join, ","))
 			}
+			if applyFile != "" {
+				flags.set = append(flags.set, config.ApplyFileKey+"="+applyFile)
+			}
 			sources, err := flags.sources(c.env)
 			if err != nil {
 				return usagef("%v", err)
@@ -70,6 +74,7 @@ all nodes the same controller.quorum.voters and start them in any order.`,
 		},
 	}
 	flags.register(cmd)
+	cmd.Flags().StringVar(&applyFile, "apply", "", applyFlagUsage)
 	cmd.Flags().StringSliceVar(&join, "join", nil,
 		"join the cluster of the node at host:port; needed only at the first start")
 	return cmd
@@ -86,7 +91,7 @@ func (c *cli) serve(ctx context.Context, settings *config.Settings, ready func(*
 		logger.Warn(w)
 	}
 	c.tuneGC(ctx)
-	return broker.Run(ctx, broker.Options{
+	return c.runWithStartupFile(ctx, broker.Options{
 		Env:          env.Real(),
 		Logger:       logger,
 		Static:       settings.Static(),

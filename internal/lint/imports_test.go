@@ -369,6 +369,11 @@ var importRules = []importRule{
 		reason:  "only the REST proxy needs strict and fast JSON; Go 1.27 has this as encoding/json/v2",
 	},
 	{
+		imports: "go.yaml.in/yaml",
+		onlyIn:  "internal/admin/apply",
+		reason:  "only the files of moldau apply are YAML",
+	},
+	{
 		imports: "github.com/spf13/cobra",
 		onlyIn:  "internal/cli",
 		reason:  "only the CLI parses command lines",

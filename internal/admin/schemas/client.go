@@ -92,6 +92,12 @@ func statusOf(err error) int {
 	return 0
 }
 
+// IsNotFound reports whether the registry has answered that it lacks the subject or version.
+func IsNotFound(err error) bool { return statusOf(err) == http.StatusNotFound }
+
+// IsUnavailable reports whether the registry has failed for a reason of its own.
+func IsUnavailable(err error) bool { return statusOf(err) >= http.StatusInternalServerError }
+
 func hasCode(err error, code int) bool {
 	rejection, ok := errors.AsType[*sr.ResponseError](err)
 	return ok && rejection.ErrorCode == code
@@ -214,6 +220,19 @@ func (c *Client) Register(ctx context.Context, subject string, s Schema, normali
 		err = c.do(ctx, http.MethodPost, "/subjects"+segment(subject)+query, s, &v)
 	}
 	return v, err
+}
+
+// Find returns the version of a subject that has a schema, or nil. The registry decides what is equal.
+func (c *Client) Find(ctx context.Context, subject string, s Schema) (*Version, error) {
+	var v Version
+	err := c.do(ctx, http.MethodPost, "/subjects"+segment(subject), s, &v)
+	if statusOf(err) == http.StatusNotFound {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &v, nil
 }
 
 // Delete deletes one version, or all if number is 0, and returns the numbers. A permanent deletion

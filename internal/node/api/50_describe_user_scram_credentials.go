@@ -3,15 +3,22 @@ package api
 // DescribeUserScramCredentials (key 50), version 0
 //
 // Behaviour: Returns the mechanisms and iteration counts of the named users, or of all users if the
-// request names none. It never returns salts or keys. Users of the static config are not listed.
+// request names none. It never returns keys. Users of the static config are not listed.
+// Differs from Apache: With a private tagged field, a client that has ALTER permission on the cluster
+// can learn whether a credential has a given password.
 
 import (
+	"crypto/hmac"
+	"encoding/json"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 func describeUserScramCredentials(
@@ -65,5 +72,26 @@ func describeUserScramCredentials(
 		}
 		resp.Results = append(resp.Results, r)
 	}
+	question := wire.TaggedField(&req.UnknownTags, wire.ComparePasswordTag)
+	if question != nil && h.isAuthorizedOnCluster(c, access.Alter) {
+		if answer, err := comparePassword(im, question); err == nil { // a malformed field is ignored
+			resp.UnknownTags.Set(wire.ComparePasswordTag, answer)
+		}
+	}
 	return resp
+}
+
+// comparePassword answers the question in the field wire.ComparePasswordTag.
+func comparePassword(im *metadata.Image, encoded []byte) ([]byte, error) {
+	var question wire.PasswordQuestion
+	if err := json.Unmarshal(encoded, &question); err != nil {
+		return nil, err
+	}
+	var answer wire.PasswordAnswer
+	if stored := im.ScramCredential(question.User, question.Mechanism); stored != nil {
+		answer.Salt = stored.Salt
+		answer.Iterations = stored.Iterations
+		answer.Matches = hmac.Equal(stored.StoredKey, question.StoredKey)
+	}
+	return json.Marshal(answer)
 }

@@ -29,7 +29,7 @@ func alterUserScramCredentials(h *Handlers, c *server.Call, req *kmsg.AlterUserS
 			"ALTER permission on the cluster is required"), c.Version)
 	}
 	// A dedicated controller uses this request to announce the users in its static config.
-	if declaration, ok := controller.ParseUserDeclaration(req); ok && c.Principal == selfPrincipal {
+	if declaration, ok := controller.ParseUserDeclaration(req); ok && c.Principal == SelfPrincipal {
 		return changeMetadata(h, c, func(head *metadata.Image) (kmsg.Response, []schema.Record) {
 			return req.ResponseKind(), declaration.Records(head)
 		})

@@ -141,7 +141,7 @@ func (h *Handlers) openEnvelope(c *server.Call, req *kmsg.EnvelopeRequest) (*enc
 	client := &server.Peer{
 		Listener:                &server.Listener{Name: from.Listener, Kind: onBoth},
 		Remote:                  c.Remote,
-		Principal:               selfPrincipal,
+		Principal:               SelfPrincipal,
 		ForwarderConfig:         from.Config,
 		ForwarderRejection:      from.Rejection,
 		ForwarderConfirmedUsers: from.ConfirmedUsers,
@@ -184,7 +184,7 @@ func (h *Handlers) newEnvelope(c *server.Call, req kmsg.Request) *kmsg.EnvelopeR
 	}
 	formatter := kmsg.NewRequestFormatter(kmsg.FormatterClientID(clientID))
 	e.RequestData = formatter.AppendRequest(nil, req, 0 /* correlationID */)[sizeLen:]
-	if c == nil || c.Principal == selfPrincipal {
+	if c == nil || c.Principal == SelfPrincipal {
 		return e
 	}
 	var p kmsg.DefaultPrincipalData

@@ -181,9 +181,9 @@ func (h *Handlers) forwarderEnv(c *server.Call) (controller.Env, error) {
 	return e, nil
 }
 
-// selfPrincipal is the principal of the requests that a node makes on its own behalf. It needs no
+// SelfPrincipal is the principal of the requests that a node makes on its own behalf. It needs no
 // permissions. No client can have it, because every other principal has the form type:name.
-const selfPrincipal = "self"
+const SelfPrincipal = "self"
 
 // ServeLocal handles a request of this node itself, without a connection. req must have a served
 // key and version. An error means that the outcome is unknown.
@@ -198,7 +198,7 @@ func (h *Handlers) ServeLocal(ctx context.Context, req kmsg.Request) (kmsg.Respo
 		Version: version,
 		Body:    req.AppendTo(nil),
 		Arrived: h.Env.Clock.Now(),
-		Peer:    &server.Peer{Listener: &server.Listener{Kind: onBoth}, Principal: selfPrincipal},
+		Peer:    &server.Peer{Listener: &server.Listener{Kind: onBoth}, Principal: SelfPrincipal},
 	}).Await(ctx.Done())
 	if err != nil {
 		return nil, errors.Join(context.Cause(ctx), err)

@@ -11,7 +11,7 @@ import (
 // quotaClient returns the identity under which the caller's quotas are looked up. ok is false if no
 // quota can apply: the cluster has none, or the caller is a node.
 func (h *Handlers) quotaClient(c *server.Call) (client quota.Client, ok bool) {
-	if !h.Quotas.Enabled() || c.Internal() || c.Principal == selfPrincipal {
+	if !h.Quotas.Enabled() || c.Internal() || c.Principal == SelfPrincipal {
 		return client, false
 	}
 	return quota.Client{Principal: c.Principal, ClientID: c.ClientID}, true

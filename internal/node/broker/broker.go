@@ -67,6 +67,8 @@ type Options struct {
 	NewConsole func(ConsoleOptions) (Console, error)
 	// NewRESTProxy is the same for the HTTP access to records.
 	NewRESTProxy func(RESTOptions) RESTProxy
+	// StartupTask runs once the node, which must be a broker, serves clients. It may be nil.
+	StartupTask StartupTask
 	// ObjectStore, if not nil, takes the place of the store that moldau.remote.storage.url names. The
 	// broker does not close it.
 	ObjectStore objectstore.Store
@@ -90,6 +92,7 @@ type Broker struct {
 	static        map[string]string  // form may replace it, to add the node ID
 	dynamic       cluster.Config     // resolves dynamic configs
 	resolver      *config.Resolver   // may be nil
+	startupTask   StartupTask        // may be nil
 	lostRetention []retentionSetting // retention configs in metadata that the cluster has lost
 	startedAt     time.Time
 	clock         *cluster.Clock    // env.Cluster; unused on a dedicated controller
@@ -249,6 +252,7 @@ func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 		objects:        opt.ObjectStore,
 		lostRetention:  opt.lostRetention,
 		resolver:       opt.Resolver,
+		startupTask:    opt.StartupTask,
 	}
 	var err error
 	if b.config, err = config.ResolveBroker(opt.Static); err != nil {
@@ -284,6 +288,7 @@ func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 	close(b.router.clientsOpen)
 	b.startupTime = b.env.Clock.Now().Sub(b.startedAt)
 	b.stage.Store(int32(status.Serving))
+	b.runStartupTask()
 	return b, nil
 }
 

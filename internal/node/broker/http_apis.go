@@ -17,7 +17,11 @@ func (b *Broker) newRegistry() *registry.Server {
 	if b.config.HTTPAPIs.RegistryListener == "" {
 		return nil
 	}
-	return registry.New(registry.Options{
+	return registry.New(b.registryOptions())
+}
+
+func (b *Broker) registryOptions() registry.Options {
+	return registry.Options{
 		Clock:      b.env.Clock,
 		Store:      b.registryClient,
 		Authorizer: b.guard.Authorizer,
@@ -25,7 +29,7 @@ func (b *Broker) newRegistry() *registry.Server {
 		Audit:      b.audit,
 		Quotas:     b.quotas,
 		BytesMax:   b.config.HTTPAPIs.RegistryBytesMax,
-	})
+	}
 }
 
 // bindRegistry binds the port of the schema registry, if there is one, so that the broker can report it.

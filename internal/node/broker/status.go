@@ -13,14 +13,15 @@ import (
 // openStatus switches to the complete status pages, which need all components.
 func (b *Broker) openStatus() {
 	pages := status.New(status.Options{
-		Source:     statusSource{b},
-		Storage:    b.logs,
-		Components: b.reporting,
-		Version:    b.version,
-		StartedAt:  b.startedAt,
-		Now:        b.env.Clock.Now,
-		Waiting:    b.waiting,
-		Health:     b.health.Status,
+		Source:       statusSource{b},
+		Storage:      b.logs,
+		Components:   b.reporting,
+		Version:      b.version,
+		StartedAt:    b.startedAt,
+		Now:          b.env.Clock.Now,
+		Waiting:      b.waiting,
+		AwaitingTask: b.startupTaskReason,
+		Health:       b.health.Status,
 	})
 	b.statusPages.Store(&pages)
 }
@@ -68,6 +69,9 @@ func (b *Broker) reportingComponents() (c status.Components) {
 	c.Add(b.sasl.authenticators)
 	c.Add(b.audit)
 	c.Add(b.quotas)
+	if b.startupTask != nil {
+		c.Add(b.startupTask)
+	}
 	return c
 }
 

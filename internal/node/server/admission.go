@@ -25,6 +25,11 @@ func (s *Server) admit(nc net.Conn, l Listener) {
 	} else {
 		s.addClient(c)
 	}
+	s.startServing(c)
+}
+
+// startServing starts the reader of a connection that addConnLocked has added.
+func (s *Server) startServing(c *conn) {
 	s.metrics.ConnectionsAccepted.Add(1)
 	s.metrics.Connections.Add(1)
 	s.opt.Env.Go("server connection", func() { // ends when the connection does; Close closes it and waits
@@ -52,9 +57,13 @@ func (s *Server) register(c *conn) error {
 	if err := s.checkAddressLocked(c); err != nil {
 		return err
 	}
+	s.addConnLocked(c)
+	return nil
+}
+
+func (s *Server) addConnLocked(c *conn) {
 	s.mu.conns[c] = struct{}{}
 	s.tasks.Add(1)
-	return nil
 }
 
 func (s *Server) checkAddressLocked(c *conn) error {

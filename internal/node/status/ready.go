@@ -43,6 +43,9 @@ func (e *endpoints) notReadyReasons() []string {
 	if reason := e.sicknessReason(); reason != "" {
 		return []string{reason}
 	}
+	if reason := e.AwaitingTask(); reason != "" {
+		return []string{reason}
+	}
 	if e.caughtUp.Load() {
 		return nil
 	}

@@ -83,6 +83,8 @@ type Options struct {
 	Now        func() time.Time // the broker's clock
 	// Waiting says what a starting node is waiting for, or returns "". It may be nil.
 	Waiting func() string
+	// AwaitingTask says what a node that serves clients still has to set up, or returns "". It may be nil.
+	AwaitingTask func() string
 	// Health returns the broker's view of its own and the other brokers' health. It may be nil.
 	Health func() *health.Status
 }
@@ -94,6 +96,9 @@ func New(opt Options) http.Handler {
 	}
 	if opt.Health == nil {
 		opt.Health = func() *health.Status { return new(health.Status) }
+	}
+	if opt.AwaitingTask == nil {
+		opt.AwaitingTask = func() string { return "" }
 	}
 	e := &endpoints{Options: opt}
 	mux := http.NewServeMux()

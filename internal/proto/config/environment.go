@@ -9,6 +9,13 @@ import (
 
 const clusterIDKey = "moldau.cluster.id"
 
+// The sources of what a broker applies at startup. The command line reads them, because applying needs a
+// Kafka client.
+const (
+	ApplyFileKey         = "moldau.apply.file"
+	CreateTopicsVariable = "KAFKA_CREATE_TOPICS"
+)
+
 var (
 	// serviceLink matches the variables that Kubernetes defines in every pod for each Service of
 	// the namespace, except for NAME_PORT, which is recognized by its value.
@@ -29,7 +36,8 @@ func (l *loader) environmentSettings(environ []string) []Setting {
 	for _, pair := range environ {
 		variable, value, ok := strings.Cut(pair, "=")
 		isForOthers := isServiceLink(variable, value) || slices.Contains(toolVariables, variable)
-		isReadElsewhere := launcherVariable.MatchString(variable) || isImageSecret(variable)
+		isReadElsewhere := launcherVariable.MatchString(variable) || isImageSecret(variable) ||
+			variable == CreateTopicsVariable
 		if !ok || isForOthers || isReadElsewhere {
 			continue
 		}

@@ -1,0 +1,185 @@
+package apply
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/core/access"
+)
+
+// accessPlanner plans ACLs and users, and keeps the caller from locking itself out.
+type accessPlanner struct {
+	*planner
+	acls   []access.ACL  // that exist
+	policy access.Policy // zero if the caller may not read it
+	// checkMayAlter returns an error if the caller may not change ACLs and users. Their requests have no
+	// mode that only validates.
+	checkMayAlter func() error
+}
+
+func (p *planner) planAccess(ctx context.Context) error {
+	hasACLs := len(p.manifest.acls) > 0 || p.prunes(pruneACLs)
+	a := &accessPlanner{planner: p}
+	a.checkMayAlter = sync.OnceValue(func() error { return p.cluster.checkMayAlter(ctx) })
+	if !hasACLs && !p.prunes(pruneUsers) {
+		return a.planUsers(ctx)
+	}
+	var err error
+	a.acls, err = p.cluster.admin().ListACLs(ctx)
+	isEnforced := !errors.Is(err, kerr.SecurityDisabled)
+	if err != nil && isEnforced {
+		return fmt.Errorf("list the ACLs: %w", err)
+	}
+	var policyErr error
+	a.policy, policyErr = p.cluster.admin().AuthorizerPolicy(ctx)
+	if policyErr != nil && p.prunes(pruneUsers) {
+		return fmt.Errorf("read super.users, who must not be pruned: %w", policyErr)
+	}
+	switch {
+	case isEnforced:
+		a.planACLCreations()
+		a.planACLDeletions()
+	case len(p.manifest.acls) > 0:
+		p.addImpossible(p.manifest.acls[0].at, err)
+	}
+	return a.planUsers(ctx)
+}
+
+func (c Cluster) checkMayAlter(ctx context.Context) error {
+	req := kmsg.NewPtrDescribeClusterRequest()
+	req.IncludeClusterAuthorizedOperations = true
+	resp, err := req.RequestWith(ctx, c.Kafka)
+	if err == nil && !permits(resp.ClusterAuthorizedOperations, access.Alter) {
+		err = admin.TranslateError(kerr.ClusterAuthorizationFailed, "" /* topic */, "ALTER permission is required")
+	}
+	return admin.Translate(err)
+}
+
+func (a *accessPlanner) planACLCreations() {
+	isPresent := map[access.ACL]bool{}
+	var before access.Index
+	for _, acl := range a.acls {
+		isPresent[acl] = true
+		if acl.Resource == access.Cluster {
+			before = before.Add(acl)
+		}
+	}
+	var created []access.ACL
+	var changes []*Change
+	for _, declared := range a.manifest.acls {
+		if !isPresent[declared.ACL] {
+			isPresent[declared.ACL] = true
+			created = append(created, declared.ACL)
+			changes = append(changes, &Change{Action: Create, Kind: "acl", Name: declared.String(), at: declared.at})
+		}
+	}
+	for i, acl := range created {
+		if !a.options.isStartup && a.mayLockOut(acl, before, created) {
+			changes[i].Risks = []Risk{{Text: "it may take away your own permission to change ACLs"}}
+		}
+	}
+	a.addACLStep(changes, created, a.cluster.admin().CreateACLs)
+}
+
+// mayLockOut reports whether one of the created ACLs may keep the caller from listing or changing ACLs.
+// before holds those of the cluster resource that exist.
+func (a *accessPlanner) mayLockOut(acl access.ACL, before access.Index, created []access.ACL) bool {
+	if acl.Resource != access.Cluster || slices.Contains(a.policy.SuperUsers, a.callerPrincipal()) {
+		return false
+	}
+	if acl.Permission == access.Deny {
+		mayApply := a.cluster.Username == "" || a.appliesToCaller(acl)
+		return mayApply && slices.Contains([]access.Operation{access.All, access.Alter, access.Describe}, acl.Operation)
+	}
+	// With allow.everyone.if.no.acl.found, the first ACL of the cluster excludes all whom it does not name.
+	alter := access.Action{
+		Principal: a.callerPrincipal(),
+		Operation: access.Alter,
+		Resource:  access.Cluster,
+		Name:      access.ClusterName,
+	}
+	isOpen := a.policy.AllowIfNoACL && a.policy.Decide(&before, alter).Reason == access.NoACL
+	keepsCaller := func(other access.ACL) bool { return a.appliesToCaller(other) && makesAdministrator(other) }
+	return isOpen && !slices.ContainsFunc(created, keepsCaller)
+}
+
+// callerPrincipal matches no ACL if the caller's name is unknown.
+func (a *accessPlanner) callerPrincipal() string { return "User:" + a.cluster.Username }
+
+func (a *accessPlanner) appliesToCaller(acl access.ACL) bool {
+	return acl.Principal == a.callerPrincipal() || acl.Principal == access.WildcardPrincipal
+}
+
+// makesAdministrator reports whether an ACL allows changing ACLs.
+func makesAdministrator(acl access.ACL) bool {
+	allowsAlter := acl.Operation == access.Alter || acl.Operation == access.All
+	return acl.Resource == access.Cluster && acl.Permission == access.Allow && allowsAlter
+}
+
+// protectedPrincipals returns those who may be the caller: its own, or else every administrator's.
+func (a *accessPlanner) protectedPrincipals() (principals []string) {
+	if a.cluster.Username != "" {
+		principals = []string{a.callerPrincipal()}
+	}
+	for _, acl := range a.acls {
+		mayBeCaller := a.cluster.Username == "" || a.appliesToCaller(acl)
+		if mayBeCaller && makesAdministrator(acl) {
+			principals = append(principals, acl.Principal)
+		}
+	}
+	return principals
+}
+
+func (a *accessPlanner) planACLDeletions() {
+	isDeclared := map[access.ACL]bool{}
+	for _, declared := range a.manifest.acls {
+		isDeclared[declared.ACL] = true
+	}
+	protected := a.protectedPrincipals()
+	var deleted []access.ACL
+	var changes []*Change
+	for _, acl := range a.acls {
+		isInScope := a.mayPrune(pruneACLs, strings.TrimPrefix(acl.Principal, "User:"))
+		switch {
+		case isDeclared[acl], !isInScope, !canDeclare(acl):
+		case acl.Permission == access.Allow && slices.Contains(protected, acl.Principal):
+			a.notef(position{}, "the ACL %s is kept, because you may depend on it; see: moldau acl delete", acl)
+		default:
+			deleted = append(deleted, acl)
+			changes = append(changes, &Change{Action: Delete, Kind: "acl", Name: acl.String(), isPruned: true})
+		}
+	}
+	a.addACLStep(changes, deleted, a.cluster.admin().DeleteACLs)
+}
+
+// canDeclare reports whether a file can have an ACL. Kafka also stores ACLs that match nothing, and those
+// of delegation tokens.
+func canDeclare(acl access.ACL) bool {
+	_, hostErr := parseHost(acl.Host)
+	principal, principalErr := parsePrincipal(acl.Principal)
+	isValid := hostErr == nil && principalErr == nil && principal == acl.Principal
+	hasOperation := acl.Operation == access.All || slices.Contains(acl.Resource.Operations(), acl.Operation)
+	isCluster := acl.Resource == access.Cluster && acl.Pattern == access.Literal
+	isNamed := resourceFieldOf(acl) != "" && !hasLiteralAsterisk(acl)
+	return isValid && hasOperation && (isCluster || isNamed)
+}
+
+// addACLStep changes ACLs in one request, so that no ALLOW takes effect without the DENY that limits it.
+func (a *accessPlanner) addACLStep(
+	changes []*Change, acls []access.ACL, send func(context.Context, []access.ACL) error,
+) {
+	a.addStep(changes, func(ctx context.Context, validateOnly bool) []error {
+		if validateOnly {
+			return []error{a.checkMayAlter()} // once is enough
+		}
+		return slices.Repeat([]error{send(ctx, acls)}, len(acls))
+	})
+}

@@ -1,0 +1,176 @@
+package apply
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/moldau/moldau/internal/admin"
+)
+
+// planQueues creates or completes queues, and updates the attempts, durations and order of the others.
+// planTopics updates their topics.
+func (p *planner) planQueues(ctx context.Context) error {
+	var groups []resource
+	for _, q := range p.manifest.queues {
+		groups = append(groups, groupResource(q.spec.Name))
+	}
+	described, err := p.cluster.readConfigs(ctx, groups)
+	if err != nil {
+		return err
+	}
+	for _, q := range p.manifest.queues {
+		if err := p.planQueue(ctx, q, described[groupResource(q.spec.Name)]); err != nil {
+			p.mistakes.addf(q.at, "queue %s: %w", q.spec.Name, err)
+		}
+	}
+	return nil
+}
+
+func (p *planner) planQueue(ctx context.Context, q queue, current describedConfigs) error {
+	if backoff, limit := q.spec.Backoff, q.spec.BackoffMax; backoff != nil && limit != nil && *limit < *backoff {
+		return errors.New("backoffMax must be at least backoff")
+	}
+	spec := q.creationSpec()
+	createsTopic := p.topics[q.topic.name] == nil
+	if createsTopic {
+		spec = withTopicProperties(spec, q.topic)
+	}
+	isComplete, err := p.cluster.admin().CheckQueue(ctx, spec)
+	if err != nil || current.err != nil {
+		return cmp.Or(err, current.err)
+	}
+	consumed := admin.ParseQueueConfigs(spec.Name, current.own).Topics
+	if len(consumed) > 0 && !slices.Contains(consumed, q.topic.name) {
+		return fmt.Errorf("it consumes the topic %s, not %s", strings.Join(consumed, ", "), q.topic.name)
+	}
+	c := &Change{Action: Update, Kind: "queue", Name: spec.Name, at: q.at}
+	update := p.compareConfigs(c, groupResource(spec.Name), q.settings(), current.only(q.settings()), noRisk)
+	if isComplete {
+		p.addConfigUpdates([]configUpdate{update})
+		return nil
+	}
+	if err := p.checkNewDeadLetterTopic(q); err != nil {
+		return err
+	}
+	c.Action = Create
+	c.Details = []string{"topic: " + q.topic.name}
+	if createsTopic {
+		c.Details = append(c.Details, q.topic.details()...)
+	}
+	for _, s := range update.set {
+		c.Details = append(c.Details, s.String())
+	}
+	spec.Backoff = q.spec.Backoff // the default of backoffMax depends on it
+	p.addChange(c, func(ctx context.Context, validateOnly bool) error {
+		// The configs come first, so that no consumer of the new queue sees other limits.
+		err := p.cluster.updateConfigs(ctx, []configUpdate{update}, validateOnly)[0]
+		if err != nil || validateOnly {
+			return err
+		}
+		return p.cluster.createQueue(ctx, spec)
+	})
+	return nil
+}
+
+func (q queue) deadLetterTopic() string {
+	return cmp.Or(q.spec.DeadLetterTopic, admin.DefaultDeadLetterTopic(q.spec.Name))
+}
+
+// checkNewDeadLetterTopic returns an error if the plan creates the dead-letter topic before the queue,
+// and the queue could then not use it.
+func (p *planner) checkNewDeadLetterTopic(q queue) error {
+	i := slices.IndexFunc(p.manifest.topics, func(t topic) bool { return t.name == q.deadLetterTopic() })
+	if i < 0 || p.topics[q.deadLetterTopic()] != nil {
+		return nil
+	}
+	declared := p.manifest.topics[i]
+	values := map[string]string{}
+	for _, s := range declared.configs {
+		values[s.key] = s.value
+	}
+	const enableKey = "errors.deadletterqueue.group.enable"
+	if values[enableKey] != "true" || cmp.Or(values[cleanupPolicyKey], "delete") != "delete" {
+		return fmt.Errorf("its dead-letter topic at %s needs the configs %s: true and %s: delete",
+			declared.at, enableKey, cleanupPolicyKey)
+	}
+	return nil
+}
+
+// creationSpec returns the parts of the queue that cannot be updated.
+func (q queue) creationSpec() admin.QueueSpec {
+	return admin.QueueSpec{
+		Name:            q.spec.Name,
+		Topic:           q.topic.name,
+		DeadLetterTopic: q.spec.DeadLetterTopic,
+		UseExisting:     true,
+	}
+}
+
+func withTopicProperties(spec admin.QueueSpec, t topic) admin.QueueSpec {
+	spec.Partitions = t.partitions
+	spec.Replication = t.replicationFactor
+	spec.TopicConfigs = map[string]*string{}
+	for _, s := range t.configs {
+		spec.TopicConfigs[s.key] = &s.value
+	}
+	return spec
+}
+
+// createQueue completes a queue that another client is creating at the same time.
+func (c Cluster) createQueue(ctx context.Context, spec admin.QueueSpec) error {
+	for round := 1; ; round++ {
+		c.admin().AwaitPropagation(ctx) // CreateQueue must see the topics and configs so far
+		_, err := c.admin().CreateQueue(ctx, spec)
+		isOvertaken := errors.Is(err, kerr.TopicAlreadyExists) || errors.Is(err, kerr.UnknownTopicOrPartition)
+		if !isOvertaken || round == roundsMax {
+			return err
+		}
+		if err := sleep(ctx, roundDelay); err != nil {
+			return err
+		}
+	}
+}
+
+// only returns the configs as if none were set but those with the keys of settings.
+func (d describedConfigs) only(settings []setting) describedConfigs {
+	own := map[string]string{}
+	for _, s := range settings {
+		if value, isSet := d.own[s.key]; isSet {
+			own[s.key] = value
+		}
+	}
+	d.own = own
+	return d
+}
+
+func (p *planner) planGroups(ctx context.Context) error {
+	var groups []resource
+	for _, g := range p.manifest.groups {
+		groups = append(groups, groupResource(g.name))
+	}
+	described, err := p.cluster.readConfigs(ctx, groups)
+	if err != nil {
+		return err
+	}
+	var updates []configUpdate
+	for _, g := range p.manifest.groups {
+		current := described[groupResource(g.name)]
+		if current.err != nil {
+			p.mistakes.add(g.at, admin.GroupError(g.name, current.err))
+			continue
+		}
+		if q := admin.ParseQueueConfigs(g.name, current.own); len(q.Topics) > 0 {
+			current = current.only(g.configs) // the others make it a queue, and must not be pruned
+		}
+		c := &Change{Action: Update, Kind: "group", Name: g.name, at: g.at}
+		updates = append(updates, p.compareConfigs(c, groupResource(g.name), g.configs, current, noRisk))
+	}
+	p.addConfigUpdates(updates)
+	return nil
+}

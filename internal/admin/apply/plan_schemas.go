@@ -1,0 +1,248 @@
+package apply
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/admin/schemas"
+	"github.com/moldau/moldau/internal/proto/schemaformat"
+)
+
+// subjectPlanner plans subjects after those that they refer to.
+type subjectPlanner struct {
+	*planner
+	registry *schemas.Client
+	declared map[string]subject
+	progress map[string]subjectProgress
+	// versions holds the version that has the declared schema, for the subjects that have it already.
+	versions map[string]int32
+}
+
+type subjectProgress int
+
+const (
+	notVisited subjectProgress = iota
+	visiting                   // its references are being planned
+	visited
+)
+
+func (p *planner) planSubjects(ctx context.Context) error {
+	if len(p.manifest.subjects) == 0 {
+		return nil
+	}
+	registry, err := p.cluster.Registry(ctx)
+	if err != nil {
+		p.mistakes.add(p.manifest.subjects[0].at, err)
+		return nil
+	}
+	sp := &subjectPlanner{
+		planner:  p,
+		registry: registry,
+		declared: map[string]subject{},
+		progress: map[string]subjectProgress{},
+		versions: map[string]int32{},
+	}
+	for _, s := range p.manifest.subjects {
+		sp.declared[s.name] = s
+	}
+	for _, s := range p.manifest.subjects {
+		sp.visit(ctx, s)
+	}
+	return nil
+}
+
+func (sp *subjectPlanner) visit(ctx context.Context, s subject) {
+	if sp.progress[s.name] != notVisited {
+		return
+	}
+	sp.progress[s.name] = visiting
+	for _, r := range s.schema.References {
+		if target, isDeclared := sp.declared[r.Subject]; isDeclared {
+			sp.visit(ctx, target)
+		}
+	}
+	if err := sp.planSubject(ctx, s); err != nil {
+		sp.mistakes.addf(s.at, "subject %s: %w", s.name, err)
+	}
+	sp.progress[s.name] = visited
+}
+
+// resolveReferences gives each reference without a version that of the declared schema, or else the
+// latest. It leaves schemas.Latest where the plan has yet to register the declared schema.
+func (sp *subjectPlanner) resolveReferences(ctx context.Context, s schemas.Schema) (schemas.Schema, error) {
+	s.References = slices.Clone(s.References)
+	for i, r := range s.References {
+		_, isDeclared := sp.declared[r.Subject]
+		switch {
+		case r.Version != schemas.Latest:
+		case sp.progress[r.Subject] == visiting:
+			return s, fmt.Errorf("the references to %s form a cycle", r.Subject)
+		case isDeclared:
+			s.References[i].Version = cmp.Or(sp.versions[r.Subject], schemas.Latest)
+		default:
+			latest, err := sp.registry.Version(ctx, r.Subject, schemas.Latest)
+			if err != nil {
+				return s, fmt.Errorf("reference %s: %w", r.Name, err)
+			}
+			s.References[i].Version = latest.Number
+		}
+	}
+	return s, nil
+}
+
+func hasPendingReference(s schemas.Schema) bool {
+	return slices.ContainsFunc(s.References, func(r schemaformat.Reference) bool { return r.Version == schemas.Latest })
+}
+
+func (sp *subjectPlanner) planSubject(ctx context.Context, s subject) error {
+	schema, err := sp.resolveReferences(ctx, s.schema)
+	if err != nil {
+		return err
+	}
+	settings, err := sp.registry.Settings(ctx, s.name)
+	if err != nil {
+		return err
+	}
+	numbers, err := sp.registry.VersionNumbers(ctx, s.name, false /* withDeleted */)
+	if err != nil && !schemas.IsNotFound(err) {
+		return err
+	}
+	isRegistered, err := sp.findRegistered(ctx, s, schema, numbers)
+	if err != nil {
+		return err
+	}
+	changesLevel := s.level != "" && s.level != settings.Level
+	if isRegistered && !changesLevel {
+		return nil
+	}
+	if settings.Mode != "" && settings.Mode != "READWRITE" {
+		return fmt.Errorf("its mode is %s; see: moldau schema config %s", settings.Mode, s.name)
+	}
+	c := &Change{Action: Update, Kind: "subject", Name: s.name, at: s.at}
+	if changesLevel {
+		c.Details = append(c.Details, fmt.Sprintf("compatibility: %s -> %s", settings.Level, s.level))
+		settings.Level = s.level
+	}
+	if len(numbers) == 0 {
+		c.Action = Create
+	} else if !isRegistered {
+		c.Details = append(c.Details, fmt.Sprintf("schema: a new version after %d", slices.Max(numbers)))
+	}
+	sp.addChange(c, func(ctx context.Context, validateOnly bool) error {
+		switch {
+		case validateOnly && isRegistered:
+			return nil
+		case validateOnly && (changesLevel || hasPendingReference(schema)):
+			return sp.checkLocally(ctx, s.name, schema, settings, numbers)
+		case validateOnly:
+			return sp.checkInRegistry(ctx, s.name, schema)
+		case changesLevel: // first, because it applies to the new schema
+			err := sp.registry.ChangeSettings(ctx, s.name, schemas.Settings{Level: s.level}, false /* force */)
+			if err != nil || isRegistered {
+				return err
+			}
+		}
+		return sp.register(ctx, s)
+	})
+	return nil
+}
+
+// findRegistered reports whether the subject has the schema. The registry compares them, so that a
+// difference in layout is none.
+func (sp *subjectPlanner) findRegistered(
+	ctx context.Context, s subject, schema schemas.Schema, numbers []int32,
+) (bool, error) {
+	if len(numbers) == 0 || hasPendingReference(schema) {
+		return false, nil
+	}
+	found, err := sp.registry.Find(ctx, s.name, schema)
+	if found == nil {
+		return false, err
+	}
+	sp.versions[s.name] = found.Number
+	if latest := slices.Max(numbers); found.Number < latest {
+		sp.addImpossible(s.at, &admin.Error{
+			Message: fmt.Sprintf("the schema is version %d of subject %s, whose latest version is %d",
+				found.Number, s.name, latest),
+			Hint: "update the file; to go back instead, delete the later versions with: moldau schema delete",
+		})
+	}
+	return true, nil
+}
+
+func (sp *subjectPlanner) register(ctx context.Context, s subject) error {
+	schema, err := sp.resolveReferences(ctx, s.schema) // their schemas are registered by now
+	if err != nil {
+		return err
+	}
+	v, err := sp.registry.Register(ctx, s.name, schema, false /* normalize */)
+	sp.versions[s.name] = v.Number
+	return err
+}
+
+func (sp *subjectPlanner) checkInRegistry(ctx context.Context, name string, schema schemas.Schema) error {
+	verdict, err := sp.registry.Check(ctx, name, schema, false /* normalize */)
+	if err != nil || verdict.IsCompatible {
+		return err
+	}
+	return errors.New("the registry would reject the schema: " + strings.Join(verdict.Messages, "; "))
+}
+
+// checkLocally checks a schema as the registry will, once it has the planned level and references.
+func (sp *subjectPlanner) checkLocally(
+	ctx context.Context, name string, schema schemas.Schema, settings schemas.Settings, numbers []int32,
+) error {
+	resolve := func(r schemaformat.Reference) (schemaformat.Source, error) { return sp.sourceOf(ctx, r) }
+	next, err := schemaformat.Parse(asSource(schema), resolve)
+	if err != nil {
+		return fmt.Errorf("the schema is invalid: %w", err)
+	}
+	level, isTransitive := strings.CutSuffix(settings.Level, "_TRANSITIVE")
+	directions := map[string][]schemaformat.Direction{
+		"BACKWARD": {schemaformat.Backward},
+		"FORWARD":  {schemaformat.Forward},
+		"FULL":     {schemaformat.Backward, schemaformat.Forward},
+	}[level]
+	if !isTransitive && len(numbers) > 0 {
+		numbers = []int32{slices.Max(numbers)}
+	}
+	for _, direction := range directions {
+		for _, number := range numbers {
+			source, err := resolve(schemaformat.Reference{Subject: name, Version: number})
+			if err != nil {
+				return err
+			}
+			previous, err := schemaformat.ParseStored(source, resolve)
+			if err != nil {
+				return err
+			}
+			problems, err := schemaformat.Check(previous, next, direction, schemaformat.Policy(settings.Policy))
+			if err != nil {
+				return err
+			}
+			if len(problems) > 0 {
+				return fmt.Errorf("the registry would reject the schema: %s (version %d)", problems[0], number)
+			}
+		}
+	}
+	return nil
+}
+
+// sourceOf returns a registered schema, or for schemas.Latest the declared one.
+func (sp *subjectPlanner) sourceOf(ctx context.Context, r schemaformat.Reference) (schemaformat.Source, error) {
+	if r.Version == schemas.Latest {
+		schema, err := sp.resolveReferences(ctx, sp.declared[r.Subject].schema)
+		return asSource(schema), err
+	}
+	v, err := sp.registry.Version(ctx, r.Subject, r.Version)
+	return asSource(v.Schema), err
+}
+
+func asSource(s schemas.Schema) schemaformat.Source {
+	return schemaformat.Source{Type: s.Language(), Text: s.Text, References: s.References}
+}

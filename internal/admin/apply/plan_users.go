@@ -1,0 +1,163 @@
+package apply
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/moldau/moldau/internal/admin"
+)
+
+// defaultIterations is the number of SCRAM iterations of a new credential, as in Kafka.
+const defaultIterations = 4096
+
+func (a *accessPlanner) planUsers(ctx context.Context) error {
+	if len(a.manifest.users) == 0 && !a.prunes(pruneUsers) {
+		return nil
+	}
+	existing, err := a.cluster.admin().ListUsers(ctx)
+	if err != nil {
+		return fmt.Errorf("list the users: %w", err)
+	}
+	current := map[string]admin.User{}
+	for _, u := range existing {
+		current[u.Name] = u
+		isDeclared := slices.ContainsFunc(a.manifest.users, func(declared user) bool { return declared.name == u.Name })
+		if !isDeclared && a.mayPrune(pruneUsers, u.Name) {
+			a.planUserDeletion(u)
+		}
+	}
+	// The caller cannot open another connection once its password has changed.
+	users := moveToEnd(a.manifest.users, func(u user) bool { return u.name == a.cluster.Username })
+	for _, u := range users {
+		if err := a.planUser(ctx, u, admin.User{Name: u.name, Credentials: current[u.name].Credentials}); err != nil {
+			return fmt.Errorf("compare the password of user %s: %w", u.name, err)
+		}
+	}
+	return nil
+}
+
+// moveToEnd returns a copy of list in which the first element that matches is the last.
+func moveToEnd[T any](list []T, matches func(T) bool) []T {
+	i := slices.IndexFunc(list, matches)
+	if i < 0 {
+		return list
+	}
+	return slices.Concat(list[:i], list[i+1:], list[i:i+1])
+}
+
+func (a *accessPlanner) planUserDeletion(u admin.User) {
+	principal := "User:" + u.Name
+	if slices.Contains(a.protectedPrincipals(), principal) || slices.Contains(a.policy.SuperUsers, principal) {
+		a.notef(position{}, "user %s is kept, because you or the nodes may depend on it; see: moldau user delete",
+			u.Name)
+		return
+	}
+	a.addUserChange(&Change{Action: Delete, Kind: "user", Name: u.Name, isPruned: true}, u, user{})
+}
+
+func mechanismsOf(u admin.User) (mechanisms []string) {
+	for _, c := range u.Credentials {
+		mechanisms = append(mechanisms, c.Mechanism)
+	}
+	slices.Sort(mechanisms)
+	return mechanisms
+}
+
+func (a *accessPlanner) planUser(ctx context.Context, u user, current admin.User) error {
+	has := mechanismsOf(current)
+	if u.password == "" {
+		isAsDeclared := len(has) > 0 && (u.mechanisms == nil || slices.Equal(u.mechanisms, has))
+		if !isAsDeclared {
+			a.mistakes.addf(u.at, "user %s needs a password, because it is new or has other mechanisms", u.name)
+		}
+		return nil
+	}
+	if u.mechanisms == nil {
+		u.mechanisms = scramMechanisms
+	}
+	c := &Change{Action: Update, Kind: "user", Name: u.name, at: u.at}
+	if len(has) == 0 {
+		c.Action = Create
+		a.addUserChange(c, current, u)
+		return nil
+	}
+	if !slices.Equal(has, u.mechanisms) {
+		c.Details = []string{fmt.Sprintf("mechanisms: %v -> %v", has, u.mechanisms)}
+	}
+	isSame, err := a.cluster.hasPassword(ctx, current, u.password)
+	switch {
+	case errors.Is(err, admin.ErrCannotCompare):
+		c.MayBeNeedless = len(c.Details) == 0
+		c.Details = append(c.Details, "password: set again, because it cannot be compared through this connection")
+	case err != nil:
+		return err
+	case !isSame:
+		c.Details = append(c.Details, "password: changed")
+	case len(c.Details) == 0:
+		return nil
+	}
+	var risks []Risk
+	if u.name == a.cluster.Username && !c.MayBeNeedless {
+		risks = append(risks, Risk{Text: "it changes the credentials with which you are logged in"})
+	}
+	if slices.ContainsFunc(has, func(mechanism string) bool { return !slices.Contains(u.mechanisms, mechanism) }) {
+		risks = append(risks, Risk{Text: "clients that use the removed mechanism can no longer log in"})
+	}
+	for _, risk := range risks {
+		if !a.accept(c, risk) {
+			return nil
+		}
+	}
+	a.addUserChange(c, current, u)
+	return nil
+}
+
+// hasPassword reports whether the credentials of a user have the password, as far as they can be compared.
+// The error wraps admin.ErrCannotCompare if none can.
+func (c Cluster) hasPassword(ctx context.Context, u admin.User, password string) (bool, error) {
+	isCompared := false
+	for _, mechanism := range mechanismsOf(u) {
+		matches, err := c.admin().HasPassword(ctx, u.Name, mechanism, password)
+		if errors.Is(err, admin.ErrCannotCompare) {
+			matches, err = c.Connector.AcceptsPassword(ctx, c.Address, u.Name, mechanism, password)
+		}
+		if errors.Is(err, admin.ErrCannotCompare) {
+			continue
+		}
+		if !matches {
+			return false, err
+		}
+		isCompared = true
+	}
+	if !isCompared {
+		return false, admin.ErrCannotCompare
+	}
+	return true, nil
+}
+
+// addUserChange gives a user the declared mechanisms and password. Without mechanisms, it deletes the user.
+func (a *accessPlanner) addUserChange(c *Change, current admin.User, declared user) {
+	// One request changes one credential. That of the caller's mechanism is the last: it may be the only
+	// one that a new plan can compare, and the caller may need it until then.
+	login := a.cluster.Connector.SASL
+	isCallers := func(mechanism string) bool { return login != nil && login.Name() == mechanism }
+	var credentials []admin.Credential
+	for _, mechanism := range moveToEnd(declared.mechanisms, isCallers) {
+		credential := admin.Credential{Mechanism: mechanism, Iterations: defaultIterations}
+		for _, old := range current.Credentials {
+			credential.Iterations = max(credential.Iterations, old.Iterations)
+		}
+		credentials = append(credentials, credential)
+	}
+	a.addChange(c, func(ctx context.Context, validateOnly bool) error {
+		if validateOnly {
+			return a.checkMayAlter()
+		}
+		err := a.cluster.admin().ReplaceCredentials(ctx, current, credentials, declared.password)
+		return concurrentIf(err, kerr.ResourceNotFound)
+	})
+}

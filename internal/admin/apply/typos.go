@@ -1,0 +1,77 @@
+package apply
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/moldau/moldau/internal/core/access"
+)
+
+// typoChecksMax limits the new things whose names are compared with all others. A longer list was not typed.
+const typoChecksMax = 100
+
+// noteTypos points out new things whose names are nearly, but not quite, those of others. They would be
+// created without an error, and have no effect.
+func (p *planner) noteTypos() {
+	created := slices.DeleteFunc(slices.Clone(p.Changes), func(c *Change) bool { return c.Action != Create })
+	if len(created) == 0 || len(created) > typoChecksMax {
+		return
+	}
+	undeclared := p.undeclaredTopics()
+	topics := sortedKeys(p.topics)
+	for _, t := range p.manifest.topics {
+		topics = append(topics, t.name)
+	}
+	for _, q := range p.manifest.queues {
+		topics = append(topics, q.topic.name, q.deadLetterTopic())
+	}
+	for _, c := range created {
+		switch c.Kind {
+		case "topic":
+			p.noteTypo(c.at, "topic", c.Name, undeclared)
+		case "subject":
+			p.noteTypo(c.at, "topic", strings.TrimSuffix(strings.TrimSuffix(c.Name, "-value"), "-key"), topics)
+		case "acl":
+			p.noteTyposInACL(c, topics)
+		}
+	}
+	p.Notes = slices.Compact(p.Notes) // the ACLs of one entry have the same
+}
+
+func (p *planner) noteTyposInACL(c *Change, topics []string) {
+	var users []string
+	for _, u := range p.manifest.users {
+		users = append(users, u.name)
+	}
+	for _, acl := range p.manifest.acls {
+		if acl.at != c.at || acl.String() != c.Name {
+			continue
+		}
+		p.noteTypo(c.at, "user", strings.TrimPrefix(acl.Principal, "User:"), users)
+		if acl.Resource == access.Topic && acl.Pattern == access.Literal {
+			p.noteTypo(c.at, "topic", acl.Name, topics)
+		}
+	}
+}
+
+func (p *planner) noteTypo(at position, kind, name string, known []string) {
+	i := slices.IndexFunc(known, func(other string) bool { return isTypo(name, other) })
+	if i >= 0 && name != access.Wildcard && !slices.Contains(known, name) {
+		p.notef(at, "there is no %s %s yet; did you mean %s?", kind, name, known[i])
+	}
+}
+
+// isTypo reports whether two names differ only in case, in one character, or in the order of two.
+// Names that differ in a digit are taken to be numbered on purpose.
+func isTypo(a, b string) bool {
+	a, b = strings.ToLower(a), strings.ToLower(b)
+	for a != "" && b != "" && a[0] == b[0] {
+		a, b = a[1:], b[1:]
+	}
+	for a != "" && b != "" && a[len(a)-1] == b[len(b)-1] {
+		a, b = a[:len(a)-1], b[:len(b)-1]
+	}
+	isOneCharacter := len(a) <= 1 && len(b) <= 1
+	isSwap := len(a) == 2 && len(b) == 2 && a[0] == b[1] && a[1] == b[0]
+	return (isOneCharacter || isSwap) && !strings.ContainsAny(a+b, "0123456789")
+}

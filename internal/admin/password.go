@@ -1,0 +1,90 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/xdg-go/scram"
+
+	"github.com/moldau/moldau/internal/kit/saslclient"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// ErrCannotCompare means that there is no way to tell whether a user has a password.
+var ErrCannotCompare = errors.New("the cluster does not compare passwords")
+
+// HasPassword reports whether a user's credential for a SCRAM mechanism has the password. It needs no
+// listener with SASL, and is no failed login. The error is ErrCannotCompare for Apache Kafka, and without
+// ALTER permission on the cluster.
+func (cl *Client) HasPassword(ctx context.Context, user, mechanism, password string) (bool, error) {
+	question := wire.PasswordQuestion{User: user, Mechanism: int8(scramMechanisms[mechanism])}
+	answer, err := cl.askAboutPassword(ctx, question)
+	if err != nil || answer.Iterations == 0 {
+		return false, err
+	}
+	hash := scram.SHA256
+	if scramMechanisms[mechanism] == kadm.ScramSha512 {
+		hash = scram.SHA512
+	}
+	client, err := hash.NewClientUnprepped(user, password, "" /* authzID */) // Kafka does not apply SASLprep
+	if err != nil {
+		return false, err
+	}
+	factors := scram.KeyFactors{Salt: string(answer.Salt), Iters: int(answer.Iterations)}
+	derived, err := client.GetStoredCredentialsWithError(factors)
+	if err != nil {
+		return false, err
+	}
+	question.StoredKey = derived.StoredKey
+	answer, err = cl.askAboutPassword(ctx, question)
+	return answer.Matches, err
+}
+
+func (cl *Client) askAboutPassword(ctx context.Context, q wire.PasswordQuestion) (a wire.PasswordAnswer, err error) {
+	encoded, err := json.Marshal(q)
+	if err != nil {
+		return a, err
+	}
+	req := kmsg.NewPtrDescribeUserSCRAMCredentialsRequest()
+	req.Users = []kmsg.DescribeUserSCRAMCredentialsRequestUser{{Name: q.User}}
+	req.UnknownTags.Set(wire.ComparePasswordTag, encoded)
+	resp, err := req.RequestWith(ctx, cl.kafka)
+	if err != nil {
+		return a, Translate(err)
+	}
+	encoded = wire.TaggedField(&resp.UnknownTags, wire.ComparePasswordTag)
+	if encoded == nil {
+		return a, ErrCannotCompare
+	}
+	err = json.Unmarshal(encoded, &a)
+	return a, err
+}
+
+// AcceptsPassword reports whether a user can log in at address, with the connector's TLS settings. The
+// error wraps ErrCannotCompare if the login fails for another reason than the password.
+func (c Connector) AcceptsPassword(ctx context.Context, address, user, mechanism, password string) (bool, error) {
+	if c.SASL == nil {
+		return false, ErrCannotCompare
+	}
+	var err error
+	login := saslclient.Config{Mechanism: mechanism, Username: user, Password: password}
+	if c.SASL, err = saslclient.New(login, nil /* HTTP client */); err != nil {
+		return false, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
+	defer cancel()
+	conn, err := c.DialAndLogin(ctx, address)
+	if errors.Is(err, kerr.SaslAuthenticationFailed) {
+		return false, nil
+	}
+	if err != nil {
+		return false, fmt.Errorf("%w: %w", ErrCannotCompare, err)
+	}
+	_ = conn.Close() // the login has succeeded
+	return true, nil
+}

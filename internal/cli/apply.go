@@ -1,0 +1,259 @@
+package cli
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"golang.org/x/term"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/admin/apply"
+	"github.com/moldau/moldau/internal/admin/schemas"
+	"github.com/moldau/moldau/internal/recordjson"
+)
+
+// errDrift makes the program exit with exitDrift.
+var errDrift = errors.New("the cluster differs from the files")
+
+// applyOptions are the flags of the apply command.
+type applyOptions struct {
+	apply.Options
+	files       []string
+	dryRun, yes bool
+}
+
+func newApply(c *cli) *cobra.Command {
+	var o applyOptions
+	cmd := &cobra.Command{
+		Use:   "apply -f FILE",
+		Short: "Make topics, queues, users, ACLs, quotas and schemas match YAML files",
+		Long: `Compare the cluster with YAML files, print the plan, and make the changes. Mistakes are
+reported with file and line before anything changes. The command can be repeated, also
+after a failure. 'moldau export' writes such a file, and docs/operate/apply.md has the format:
+
+  topics:
+    - name: orders
+      partitions: 6
+      configs:
+        retention.ms: 30d
+
+Nothing is deleted without --prune and --scope. A deletion, or more partitions for a topic
+with records, needs a confirmation or --yes. A change that can delete records, such as a
+shorter retention, also needs --allow-data-loss with the name of the topic.`,
+		Example: `  moldau apply -f shop.yaml --dry-run
+  moldau apply -f shop.yaml
+  moldau apply -f cluster/ --check
+  moldau apply -f shop.yaml --prune topics,acls --scope 'shop*'`,
+		Args: argsBetween(0, 0),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := o.check(); err != nil {
+				return err
+			}
+			return c.runApply(cmd.Context(), o)
+		},
+	}
+	flags := cmd.Flags()
+	flags.SortFlags = false
+	flags.StringArrayVarP(&o.files, "file", "f", nil,
+		"YAML file, directory of such files, or - for standard input (repeatable)")
+	flags.BoolVar(&o.dryRun, "dry-run", false, "print and validate the plan, and change nothing")
+	flags.BoolVar(&o.CompareOnly, "check", false,
+		"only compare, which needs no permission to change; the exit code is 3 if the cluster differs")
+	flags.Var(newEnumListFlag(&o.Prune, apply.PruneKinds()...), "prune",
+		"delete what the files lack, of these kinds: "+strings.Join(apply.PruneKinds(), ", "))
+	flags.StringSliceVar((*[]string)(&o.Scope), "scope", nil,
+		"names or patterns that --prune may delete, such as 'shop-*' or '*'; an ACL has its principal's name")
+	flags.IntVar(&o.DeletionsMax, "max-deletions", 10, "refuse a plan with more deletions")
+	flags.StringSliceVar((*[]string)(&o.AllowDataLoss), "allow-data-loss", nil,
+		"names or patterns of the topics whose records a change may delete")
+	flags.BoolVarP(&o.yes, "yes", "y", false, "do not ask for a confirmation")
+	return cmd
+}
+
+func (o applyOptions) check() error {
+	switch {
+	case len(o.files) == 0 || slices.Contains(o.files, ""):
+		return usagef("name a file with -f FILE, or standard input with -f -")
+	case len(o.Prune) > 0 && len(o.Scope) == 0:
+		return usagef("--prune needs --scope with the names that it may delete, such as 'shop-*' or '*'")
+	case len(o.Prune) == 0 && len(o.Scope) > 0:
+		return usagef("--scope only limits --prune; everything in the files is applied")
+	case o.DeletionsMax < 0:
+		return usagef("--max-deletions must be at least 0")
+	}
+	return checkApplyPatterns(slices.Concat(o.Scope, o.AllowDataLoss))
+}
+
+func checkApplyPatterns(patterns []string) error {
+	for _, pattern := range patterns {
+		if _, err := path.Match(pattern, ""); err != nil || pattern == "" {
+			return usagef("%q is not a name or a pattern such as 'shop-*'", pattern)
+		}
+	}
+	return nil
+}
+
+func (c *cli) runApply(ctx context.Context, o applyOptions) error {
+	manifest, err := apply.Load(apply.Sources{Paths: o.files, Stdin: c.stdin, Getenv: c.env.get})
+	if err != nil {
+		return err
+	}
+	cluster, err := c.connectToApply(ctx)
+	if err != nil {
+		return err
+	}
+	defer cluster.Kafka.Close()
+	plan, err := apply.NewPlan(ctx, cluster, manifest, o.Options)
+	if err != nil {
+		return err
+	}
+	var text strings.Builder
+	writeApplyPlan(&text, plan, cluster.Address)
+	if c.output != "json" {
+		if _, err := io.WriteString(c.stdout, text.String()); err != nil {
+			return err
+		}
+	}
+	switch {
+	case o.CompareOnly && plan.HasDrift():
+		err = errDrift
+	case o.CompareOnly, o.dryRun:
+		err = plan.CheckAllowed()
+	default:
+		err = c.confirmAndApply(ctx, plan, o, text.String())
+	}
+	return cmp.Or(c.print(plan, func(w io.Writer) { writeApplyOutcome(w, plan) }), err)
+}
+
+func (c *cli) confirmAndApply(ctx context.Context, plan *apply.Plan, o applyOptions, planText string) error {
+	if err := plan.CheckAllowed(); err != nil {
+		return err
+	}
+	if plan.NeedsConfirmation() && !o.yes {
+		if err := c.confirmPlan(ctx, planText); err != nil {
+			return err
+		}
+	}
+	status := newProgress(c.stderr)
+	defer status.clear()
+	return plan.Apply(ctx, func(done int) {
+		if status.terminal {
+			status.show(fmt.Sprintf("%d of %d changes are done", done, len(plan.Changes)))
+		}
+	})
+}
+
+// confirmPlan asks on the terminal. It shows the plan there unless standard output has done so.
+func (c *cli) confirmPlan(ctx context.Context, planText string) error {
+	if in, isFile := c.stdin.(*os.File); !isFile || !term.IsTerminal(int(in.Fd())) {
+		return &admin.Error{
+			Message: "nothing was changed, because the plan has deletions or risks that need a confirmation",
+			Hint:    "read the plan, and add --yes",
+		}
+	}
+	if c.output == "json" || !isTerminal(c.stdout) {
+		fmt.Fprint(c.stderr, planText)
+	}
+	fmt.Fprint(c.stderr, "This cannot be undone. Type yes to apply the plan: ")
+	answers := make(chan string, 1)
+	go func() { // ends with the process if ctx ends first
+		line, _ := bufio.NewReader(c.stdin).ReadString('\n') // a failure is no consent
+		answers <- strings.TrimSpace(line)
+	}()
+	select {
+	case answer := <-answers:
+		if answer == "yes" {
+			return nil
+		}
+	case <-ctx.Done():
+	}
+	return errors.New("nothing was changed")
+}
+
+// connectToApply returns the cluster for package apply. The caller must close its Kafka client.
+func (c *cli) connectToApply(ctx context.Context) (apply.Cluster, error) {
+	t, err := c.target()
+	if err != nil {
+		return apply.Cluster{}, err
+	}
+	cl, err := c.connect(ctx)
+	if err != nil {
+		return apply.Cluster{}, err
+	}
+	return apply.Cluster{
+		Kafka:     cl.Client,
+		Registry:  c.connectToRegistry,
+		Connector: cl.connector,
+		Address:   cl.OptValue(kgo.SeedBrokers).([]string)[0],
+		Username:  t.login.Username,
+	}, nil
+}
+
+func (c *cli) connectToRegistry(ctx context.Context) (*schemas.Client, error) {
+	config, err := c.registryConfig(ctx)
+	if hinted, ok := errors.AsType[*admin.Error](err); ok && errors.Is(err, recordjson.ErrNoRegistry) {
+		hinted.Err = apply.ErrNoRegistry
+	}
+	if err != nil {
+		return nil, err
+	}
+	return newSchemaClient(config)
+}
+
+var actionSigns = map[apply.Action]string{apply.Create: "+", apply.Update: "~", apply.Delete: "-"}
+
+func writeApplyPlan(w io.Writer, plan *apply.Plan, address string) {
+	counts := map[apply.Action]int{}
+	for _, change := range plan.Changes {
+		counts[change.Action]++
+		fmt.Fprintln(w, actionSigns[change.Action], change.Kind, change.Name)
+		for _, detail := range change.Details {
+			fmt.Fprintln(w, "   ", detail)
+		}
+		for _, risk := range change.Risks {
+			fmt.Fprintln(w, "    warning:", risk.Text)
+		}
+	}
+	for _, note := range plan.Notes {
+		fmt.Fprintln(w, "note:", note)
+	}
+	summary := "no changes"
+	if len(plan.Changes) > 0 {
+		summary = fmt.Sprintf("%d to create, %d to update, %d to delete",
+			counts[apply.Create], counts[apply.Update], counts[apply.Delete])
+	}
+	fmt.Fprintf(w, "%s in cluster %s at %s\n", summary, plan.ClusterID, address)
+}
+
+// writeApplyOutcome says what was done. It writes nothing if no change was attempted.
+func writeApplyOutcome(w io.Writer, plan *apply.Plan) {
+	byStatus := map[apply.Status][]*apply.Change{}
+	for _, change := range plan.Changes {
+		byStatus[change.Status] = append(byStatus[change.Status], change)
+	}
+	done, failed := byStatus[apply.Done], byStatus[apply.Failed]
+	if len(failed) == 0 {
+		if len(done) > 0 {
+			fmt.Fprintln(w, "applied", plural(int64(len(done)), "change"))
+		}
+		if overtaken := byStatus[apply.Overtaken]; len(overtaken) > 0 {
+			fmt.Fprintln(w, "another client was first with", plural(int64(len(overtaken)), "change"))
+		}
+		return
+	}
+	for _, change := range slices.Concat(done, failed) {
+		fmt.Fprintf(w, "%s: %s\n", change.Status, change)
+	}
+	fmt.Fprintf(w, "%d done, %d failed, %d not started; repeat the command to finish\n",
+		len(done), len(failed), len(byStatus[apply.Planned]))
+}

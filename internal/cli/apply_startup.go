@@ -1,0 +1,119 @@
+package cli
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/admin/apply"
+	"github.com/moldau/moldau/internal/admin/schemas"
+	"github.com/moldau/moldau/internal/kit/must"
+	"github.com/moldau/moldau/internal/node/broker"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/streams/serde/registry"
+)
+
+const applyFlagUsage = "apply this file or directory at startup, as 'moldau apply' does; it deletes nothing"
+
+// startupRetryTimeout limits the retries of one request of a startupApplier.
+const startupRetryTimeout = 10 * time.Second
+
+// startupApplier implements broker.StartupTask. The broker must not import its clients.
+type startupApplier struct{ *apply.Startup }
+
+// loadStartupFile reads what a broker applies at startup. The result is nil if there is nothing.
+func loadStartupFile(path, createTopics string, env environ) (*apply.Manifest, error) {
+	if path == "" && createTopics == "" {
+		return nil, nil
+	}
+	if path == "-" {
+		return nil, usagef("%s must be a file or a directory, not standard input", config.ApplyFileKey)
+	}
+	sources := apply.Sources{Getenv: env.get, CreateTopics: createTopics}
+	if path != "" {
+		sources.Paths = []string{path}
+	}
+	return apply.Load(sources)
+}
+
+// runWithStartupFile is broker.Run for a node that may have something to apply. It calls ready afterwards.
+func (c *cli) runWithStartupFile(ctx context.Context, opt broker.Options, ready func(*broker.Broker)) error {
+	resolved, err := config.ResolveBroker(opt.Static)
+	if err != nil {
+		return err
+	}
+	manifest, err := loadStartupFile(opt.Static[config.ApplyFileKey], c.env.get(config.CreateTopicsVariable), c.env)
+	if err != nil {
+		return err
+	}
+	if manifest == nil || !resolved.IsBroker() {
+		return broker.Run(ctx, opt, ready)
+	}
+	applier := startupApplier{apply.NewStartup(manifest, opt.Logger)}
+	opt.StartupTask = applier
+	var announcement sync.WaitGroup
+	defer announcement.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	return broker.Run(ctx, opt, func(b *broker.Broker) {
+		announcement.Go(func() {
+			select {
+			case <-applier.Settled():
+			case <-ctx.Done():
+			}
+			if ctx.Err() == nil {
+				ready(b)
+			}
+		})
+	})
+}
+
+// Run implements broker.StartupTask.
+func (s startupApplier) Run(ctx context.Context, access broker.NodeAccess) {
+	cluster := connectAsNode(access)
+	defer cluster.Kafka.Close()
+	s.Startup.Run(ctx, cluster)
+}
+
+// applyToDevCluster makes one attempt, because all brokers are running. A mistake ends the command.
+func applyToDevCluster(ctx context.Context, manifest *apply.Manifest, b *broker.Broker, logger *slog.Logger) error {
+	if manifest == nil {
+		return nil
+	}
+	cluster := connectAsNode(b.NodeAccess())
+	defer cluster.Kafka.Close()
+	admin.NewClient(cluster.Kafka).AwaitPropagation(ctx)
+	err := apply.NewStartup(manifest, logger).Attempt(ctx, cluster)
+	if ctx.Err() != nil {
+		return nil
+	}
+	return err
+}
+
+// connectAsNode returns the cluster as a broker of this process reaches it. The caller must close its
+// Kafka client.
+func connectAsNode(access broker.NodeAccess) apply.Cluster {
+	dial := func(ctx context.Context, _, address string) (net.Conn, error) { return access.Dial(ctx, address) }
+	kafka, err := kgo.NewClient(
+		kgo.SeedBrokers(access.Address),
+		kgo.Dialer(dial),
+		kgo.AlwaysRetryEOF(),
+		kgo.ClientID("moldau-apply"),
+		kgo.RetryTimeout(startupRetryTimeout),
+		kgo.RetryBackoffFn(func(int) time.Duration { return retryBackoff }),
+		kgo.MetadataMinAge(retryBackoff),
+		kgo.DisableClientMetrics(),
+	)
+	must.True(err == nil, "the options are constant, and the broker has checked its address")
+	return apply.Cluster{
+		Kafka: kafka,
+		Registry: func(context.Context) (*schemas.Client, error) {
+			return newSchemaClient(registry.Config{URLs: []string{"http://localhost"}, Transport: access.Registry})
+		},
+	}
+}

@@ -1,0 +1,23 @@
+package wire
+
+// ComparePasswordTag is a tagged field of DescribeUserScramCredentials, with which `moldau apply` finds
+// out whether a password has changed. It holds a PasswordQuestion as JSON, and in the response a
+// PasswordAnswer. The response lacks it unless the client may replace passwords.
+//
+// A client asks twice: first for the salt, and then with the key that it has derived. The broker
+// never reveals a key.
+const ComparePasswordTag = 10100
+
+// A PasswordQuestion asks whether a SCRAM credential has a key.
+type PasswordQuestion struct {
+	User      string `json:"user"`
+	Mechanism int8   `json:"mechanism"`
+	StoredKey []byte `json:"storedKey,omitempty"` // see section 3 of RFC 5802
+}
+
+// A PasswordAnswer is zero if the credential does not exist.
+type PasswordAnswer struct {
+	Salt       []byte `json:"salt"`
+	Iterations int32  `json:"iterations"`
+	Matches    bool   `json:"matches"`
+}
