@@ -80,7 +80,7 @@ func (cl *Client) LoadApplication(ctx context.Context, name string, now time.Tim
 // listInternalTopics returns an application's internal topics. It excludes those of other
 // applications whose ID starts with name and a dash.
 func (cl *Client) listInternalTopics(ctx context.Context, name string) (kadm.TopicDetails, error) {
-	all, err := cl.kadm.ListTopics(ctx)
+	all, err := cl.listAllTopics(ctx)
 	if err != nil {
 		return nil, Translate(err)
 	}

@@ -24,7 +24,7 @@ func (cl *Client) ListApplications(ctx context.Context) ([]ApplicationSummary, e
 	if err != nil {
 		return nil, Translate(err)
 	}
-	topics, err := cl.kadm.ListTopics(ctx)
+	topics, err := cl.listAllTopics(ctx)
 	if err != nil {
 		return nil, Translate(err)
 	}

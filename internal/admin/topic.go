@@ -145,6 +145,10 @@ func (cl *Client) TopicDetails(ctx context.Context, names ...string) (kadm.Topic
 // topicMetadata returns the named topics, or all if names is empty. A topic that does not exist has
 // its own error. If the user may not describe a topic, the returned error names it.
 func (cl *Client) topicMetadata(ctx context.Context, names ...string) (kadm.TopicDetails, error) {
+	if len(names) == 0 {
+		details, err := cl.listAllTopics(ctx)
+		return details, Translate(err)
+	}
 	details, err := cl.kadm.ListTopicsWithInternal(ctx, names...)
 	if errors.Is(err, kerr.TopicAuthorizationFailed) { // kadm does not say for which topic
 		for _, name := range names {
@@ -154,6 +158,17 @@ func (cl *Client) topicMetadata(ctx context.Context, names ...string) (kadm.Topi
 		}
 	}
 	return details, Translate(err)
+}
+
+// listAllTopics returns the topics that the user may describe, including the internal ones. The client's
+// cache adds the topics that a recent request has failed to find or was denied
+// (findings/franz-go-lists-topics-that-do-not-exist.sh), so the request is then repeated without it.
+func (cl *Client) listAllTopics(ctx context.Context) (kadm.TopicDetails, error) {
+	details, err := cl.kadm.ListTopicsWithInternal(ctx)
+	if errors.Is(err, kerr.TopicAuthorizationFailed) || details.Error() != nil {
+		return cl.kadm.ListTopicsWithInternal(kadm.WithAuthorizedOps(ctx)) // the option bypasses the cache
+	}
+	return details, err
 }
 
 // CheckAllTopicsVisible returns an error unless the user may describe every topic. Metadata omits

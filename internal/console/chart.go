@@ -28,25 +28,64 @@ type chartData struct {
 
 const chartHeight = 190
 
-// drawChart draws the history of the cluster, or of the topic or group in the parameter name. zone is
-// the browser's offset from UTC in minutes.
+// chartKind is what a chart shows.
+type chartKind struct {
+	metrics []metric
+	scale   scale
+}
+
+// scale has the labels of an axis for the powers of a base.
+type scale struct {
+	base  float64
+	units []string
+}
+
+func findChartKind(name string) (chartKind, bool) {
+	counts := scale{base: 1000, units: []string{"", "k", "M", "G", "T", "P", "E"}}
+	sizes := scale{base: 1024, units: []string{" B", " KiB", " MiB", " GiB", " TiB", " PiB", " EiB"}}
+	times := scale{base: 1000, units: []string{" ms", " s"}}
+	kind, ok := map[string]chartKind{
+		"records":     {[]metric{produced, consumed}, counts},
+		"bytes":       {[]metric{written}, sizes},
+		"lag":         {[]metric{lag}, counts},
+		"network":     {[]metric{received, sent}, sizes},
+		"latency":     {[]metric{produceTime, fetchTime}, times},
+		"connections": {[]metric{connections}, counts},
+	}[name]
+	return kind, ok
+}
+
+// drawChart draws the history of the cluster, or of the topic, group or broker in the parameter name. zone
+// is the browser's offset from UTC in minutes. The parameter minutes, if present, limits the time range.
 func drawChart(s *session, r *http.Request) (any, error) {
-	metrics, ok := map[string][]metric{
-		"records": {produced, consumed},
-		"bytes":   {written},
-		"lag":     {lag},
-	}[r.FormValue("kind")]
+	kind, ok := findChartKind(r.FormValue("kind"))
 	if !ok {
 		return nil, invalidf("unknown kind of chart")
+	}
+	name := r.FormValue("name")
+	if name == "" && kind.metrics[0].isByBroker() {
+		return nil, invalidf("this kind of chart needs a broker")
 	}
 	width, _ := strconv.Atoi(r.FormValue("width"))
 	zone, _ := strconv.Atoi(r.FormValue("zone"))
 	s.history.latest(r.Context())
-	times, series := s.history.view(r.FormValue("name"), metrics)
-	return renderChart(times, series, min(max(width, 240), 4000), time.FixedZone("", zone*60))
+	times, series := s.history.view(name, kind.metrics)
+	if minutes, err := strconv.ParseUint(r.FormValue("minutes"), 10, 16); err == nil {
+		times, series = samplesSince(time.Now().Add(-time.Duration(minutes)*time.Minute), times, series)
+	}
+	return renderChart(times, series, kind.scale, min(max(width, 240), 4000), time.FixedZone("", zone*60))
 }
 
-func renderChart(times []time.Time, series [][]float32, width int, zone *time.Location) (svg, error) {
+// samplesSince drops the samples before start. It changes the elements of series.
+func samplesSince(start time.Time, times []time.Time, series [][]float32) ([]time.Time, [][]float32) {
+	first, _ := slices.BinarySearchFunc(times, start, time.Time.Compare)
+	for i := range series {
+		series[i] = series[i][first:]
+	}
+	return times[first:], series
+}
+
+func renderChart(times []time.Time, series [][]float32, axis scale, width int, zone *time.Location) (svg, error) {
 	to := time.Now()
 	from := to.Add(-time.Minute)
 	if len(times) > 0 {
@@ -71,7 +110,8 @@ func renderChart(times []time.Time, series [][]float32, width int, zone *time.Lo
 		lines = append(lines, splitAtGaps(data.Times, known, fmt.Sprint("series-", i))...)
 	}
 	label := chartdraw.Style{ClassName: "axis", FontStyle: chartdraw.FontStyle{FontSize: 9}}
-	ticks, hidden := valueTicks(highest), chartdraw.Hidden()
+	ticks := axis.ticks(highest)
+	hidden := chartdraw.Hidden()
 	for _, tick := range ticks { // the library's own grid lines have inline styles
 		lines = slices.Insert(lines, 0, chartdraw.Series(chartdraw.ContinuousSeries{
 			Style:   chartdraw.Style{ClassName: "grid"},
@@ -158,26 +198,25 @@ func timeTicks(from, to time.Time, width int, zone *time.Location) []chartdraw.T
 	return append(ticks, chartdraw.Tick{Value: float64(to.UnixMilli())})
 }
 
-// valueTicks returns round ticks from zero to at least highest.
-func valueTicks(highest float64) (ticks []chartdraw.Tick) {
-	highest = max(highest, 4)
-	unit := math.Pow(10, math.Floor(math.Log10(highest/4)))
-	step := unit
+// ticks returns round ticks from zero to at least highest, all in the same unit.
+func (s scale) ticks(highest float64) (ticks []chartdraw.Tick) {
+	const intervals = 4
+	highest = max(highest, intervals)
+	exponent := min(int(math.Log(highest)/math.Log(s.base)), len(s.units)-1)
+	unit := math.Pow(s.base, float64(exponent))
+	highest /= unit
+	magnitude := math.Pow(10, math.Floor(math.Log10(highest/intervals)))
+	step := magnitude
 	for _, factor := range []float64{2, 5, 10} {
-		if 4*step < highest {
-			step = factor * unit
+		if intervals*step < highest {
+			step = factor * magnitude
 		}
 	}
-	for value := 0.0; value < highest+step; value += step {
-		scaled := value
-		prefixes := []string{"", "k", "M", "G", "T", "P", "E"}
-		for ; scaled >= 1000 && len(prefixes) > 1; prefixes = prefixes[1:] {
-			scaled /= 1000
-		}
-		ticks = append(ticks, chartdraw.Tick{
-			Value: value,
-			Label: strconv.FormatFloat(scaled, 'g', 4, 64) + prefixes[0],
-		})
+	ticks = []chartdraw.Tick{{Label: "0"}}
+	for i := range int(math.Ceil(highest / step)) {
+		value := float64(i+1) * step
+		label := strconv.FormatFloat(value, 'g', 4, 64) + s.units[exponent]
+		ticks = append(ticks, chartdraw.Tick{Value: value * unit, Label: label})
 	}
 	return ticks
 }

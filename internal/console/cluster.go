@@ -1,21 +1,29 @@
 package console
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"net/http"
 	"slices"
 	"strconv"
 	"sync"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // problemsMax limits the partition problems in a response. The counts include all of them.
 const problemsMax = 1000
+
+// laggingGroupsMax limits the groups on the overview.
+const laggingGroupsMax = 5
 
 func describeCluster(s *session, r *http.Request) (any, error) {
 	var page struct {
@@ -26,6 +34,7 @@ func describeCluster(s *session, r *http.Request) (any, error) {
 		Reassignments  part[[]admin.Reassignment] `json:"reassignments"`
 		Bytes          map[int32]int64            `json:"bytes"`  // by broker
 		Groups         *int                       `json:"groups"` // nil if unknown
+		LaggingGroups  []groupRow                 `json:"laggingGroups"`
 		InternalTopics int                        `json:"internalTopics"`
 	}
 	ctx := r.Context()
@@ -42,6 +51,7 @@ func describeCluster(s *session, r *http.Request) (any, error) {
 	if latest.Committed != nil {
 		page.Groups = new(len(latest.Committed))
 	}
+	page.LaggingGroups = groupsByLag(latest.Activity, laggingGroupsMax)
 	for _, t := range latest.Topics {
 		if t.IsInternal {
 			page.InternalTopics++
@@ -63,24 +73,79 @@ func describeCluster(s *session, r *http.Request) (any, error) {
 	}
 	severity := admin.Conditions()
 	slices.SortStableFunc(problems, func(a, b admin.PartitionProblem) int {
-		return slices.Index(severity, a.Condition) - slices.Index(severity, b.Condition)
+		return cmp.Or(slices.Index(severity, a.Condition)-slices.Index(severity, b.Condition),
+			topicRank(a.Topic)-topicRank(b.Topic))
 	})
 	page.Health.Value.Partitions = problems[:min(len(problems), problemsMax)]
 	return page, err
 }
 
-func describeBroker(s *session, r *http.Request) (any, error) {
+// topicRank sorts the many partitions of the internal topics after those of the users.
+func topicRank(topic string) int {
+	if ident.IsInternalTopic(topic) {
+		return 1
+	}
+	return 0
+}
+
+func parseBrokerID(r *http.Request) (int32, error) {
 	id, err := strconv.ParseInt(r.FormValue("id"), 10, 32)
 	if err != nil {
-		return nil, invalidf("invalid broker ID")
+		return 0, invalidf("invalid broker ID")
 	}
-	configs, err := s.admin.DescribeConfigs(r.Context(), kmsg.ConfigResourceTypeBroker,
-		strconv.FormatInt(id, 10), nil /* keys */, true /* all */)
-	return map[string]any{
-		"configs": partOf(documentConfigs(config.ScopeBroker, configs), err),
-		"restart": partOf(s.admin.CheckRestart(r.Context(), int32(id))),
-		"logDirs": partOf(describeLogDirs(r.Context(), s, int32(id))),
-	}, nil
+	return int32(id), nil
+}
+
+func describeBroker(s *session, r *http.Request) (any, error) {
+	id, err := parseBrokerID(r)
+	if err != nil {
+		return nil, err
+	}
+	ctx := r.Context()
+	cluster, err := s.admin.ClusterInfo(ctx)
+	if err != nil {
+		return nil, err
+	}
+	at := slices.IndexFunc(cluster.Brokers, func(b admin.BrokerInfo) bool { return b.ID == id })
+	if at < 0 {
+		return nil, statusError{http.StatusNotFound, fmt.Errorf("broker %d does not exist", id)}
+	}
+	info := cluster.Brokers[at]
+	page := map[string]any{"info": info, "controller": cluster.Controller}
+	if info.Fenced || info.Unreachable {
+		return page, nil
+	}
+	configs, err := s.admin.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker,
+		strconv.Itoa(int(id)), nil /* keys */, true /* all */)
+	page["configs"] = partOf(documentConfigs(config.ScopeBroker, configs), err)
+	page["restart"] = partOf(s.admin.CheckRestart(ctx, id))
+	page["logDirs"] = partOf(describeLogDirs(ctx, s, id))
+	return page, nil
+}
+
+// alterBrokerConfig changes the config of the broker whose ID is the name, or without a name the
+// default of all brokers.
+func alterBrokerConfig(ctx context.Context, s *session, req configChange) (any, error) {
+	var brokers []int32
+	if req.Name != "" {
+		id, err := strconv.ParseInt(req.Name, 10, 32)
+		if err != nil {
+			return nil, invalidf("invalid broker ID")
+		}
+		brokers = []int32{int32(id)}
+	}
+	responses, err := s.kadm.AlterBrokerConfigs(ctx, req.alterations(), brokers...)
+	if err != nil {
+		return nil, err
+	}
+	for _, resp := range responses {
+		if failure, ok := errors.AsType[*kerr.Error](resp.Err); ok {
+			return nil, admin.TranslateConfigError(failure.Code, &resp.ErrMessage, kmsg.ConfigResourceTypeBroker,
+				req.Name)
+		}
+	}
+	s.admin.AwaitPropagation(ctx)
+	return nil, nil
 }
 
 // logDir is a log directory and the volume that holds it.

@@ -2,7 +2,7 @@
 //
 // The console is an ordinary Kafka client of its own broker, built on package admin like the command
 // line. Each session has a client that logs in with the user's credentials, so the brokers apply
-// their ACLs and the console has no authorization code. It never receives the node's credentials.
+// their ACLs. The console only asks them which actions to offer. It never receives the node's credentials.
 //
 // The browser loads the files in assets, which need no build step, and calls the JSON API in
 // routes.go. The API is private to those files. Charts and graph layouts are computed here, by Go
@@ -35,6 +35,7 @@ type Options struct {
 	// Advertised is the host:port under which the broker advertises Config.Listener, and Local the one
 	// at which this process reaches it. They differ behind a port mapping.
 	Advertised, Local string
+	Bootstrap         string                    // the host:port to suggest to clients
 	Mechanisms        []string                  // of SASL; empty if the listener needs no login
 	TLS               func() *tlsconfig.Context // without a certificate; nil if the listener has no TLS
 	// CheckLogin verifies the credentials that a browser at the IP address host has sent. It returns the

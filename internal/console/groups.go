@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"net/http"
@@ -25,6 +26,44 @@ func newGroupRow(g admin.GroupSummary, a admin.Activity) groupRow {
 		row.DeletedUnread = deleted
 	}
 	return row
+}
+
+// groupsByLag returns the groups that are furthest behind, at most limit of them. Those that have missed
+// records come first.
+func groupsByLag(a admin.Activity, limit int) []groupRow {
+	rows := []groupRow{}
+	for name := range a.Committed {
+		if row := newGroupRow(admin.GroupSummary{Name: name}, a); row.Lag != nil {
+			rows = append(rows, row)
+		}
+	}
+	slices.SortFunc(rows, func(x, y groupRow) int {
+		return cmp.Or(cmp.Compare(y.DeletedUnread, x.DeletedUnread), cmp.Compare(*y.Lag, *x.Lag),
+			cmp.Compare(x.Name, y.Name))
+	})
+	return rows[:min(len(rows), limit)]
+}
+
+// groupInTopic returns a group with only its lag in one topic.
+func groupInTopic(g admin.GroupSummary, topic string, a admin.Activity) groupRow {
+	a.Committed = map[string]admin.Offsets{g.Name: {topic: a.Committed[g.Name][topic]}}
+	return newGroupRow(g, a)
+}
+
+// largestLags returns the largest lag that a group has in each consumed topic. It is nil if the lag of one
+// of the groups is unknown.
+func largestLags(a admin.Activity) map[string]*int64 {
+	largest := map[string]*int64{}
+	for name, topics := range a.Committed {
+		for topic := range topics {
+			records := groupInTopic(admin.GroupSummary{Name: name}, topic, a).Lag
+			before, isSeen := largest[topic]
+			if !isSeen || records == nil || (before != nil && *records > *before) {
+				largest[topic] = records
+			}
+		}
+	}
+	return largest
 }
 
 func listGroups(s *session, r *http.Request) (any, error) {

@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"maps"
 	"math"
 	"slices"
 	"sync"
@@ -24,7 +25,16 @@ const (
 	consumed               // records per second that groups have committed, by topic
 	written                // bytes per second that the leaders' logs have grown, by topic
 	lag                    // records, by group
+
+	// The others are by broker, and have no total.
+	received    // bytes of requests per second
+	sent        // bytes of responses per second
+	connections // open
+	produceTime // 99th percentile, in milliseconds
+	fetchTime   // 99th percentile for consumers without waiting for records, in milliseconds
 )
+
+func (m metric) isByBroker() bool { return m >= received }
 
 // seriesKey identifies a series. An empty name stands for the total over the cluster.
 type seriesKey struct {
@@ -39,9 +49,10 @@ type history struct {
 	ready chan struct{} // closed after the first attempt to sample
 	mu    struct {
 		sync.Mutex
-		attempts int                   // to take a sample, including those that failed
-		latest   admin.Activity        // immutable
-		values   map[seriesKey]float64 // of the latest sample; immutable; zeros are omitted
+		attempts int                     // to take a sample, including those that failed
+		latest   admin.Activity          // immutable
+		traffic  map[int32]admin.Traffic // by broker; immutable
+		values   map[seriesKey]float64   // of the latest sample; immutable; zeros may be omitted
 		times    []time.Time
 		// series has a value for each of times. A series starts when it is first nonzero or viewed.
 		series     map[seriesKey][]float32
@@ -69,9 +80,10 @@ func (h *history) sample(ctx context.Context, cl *admin.Client) time.Duration {
 	defer cancel()
 	start := time.Now()
 	activity, _ := cl.ReadActivity(ctx) // a failure leaves a gap, and the pages report its cause
+	traffic := sampleTraffic(ctx, cl, activity)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.recordLocked(start, activity)
+	h.recordLocked(start, activity, traffic)
 	h.mu.attempts++
 	if h.mu.attempts == 1 {
 		close(h.ready)
@@ -82,12 +94,14 @@ func (h *history) sample(ctx context.Context, cl *admin.Client) time.Duration {
 	return min(max(sampleInterval, 10*time.Since(start)), recheckInterval)
 }
 
-func (h *history) recordLocked(at time.Time, a admin.Activity) {
+func (h *history) recordLocked(at time.Time, a admin.Activity, traffic map[int32]admin.Traffic) {
 	seconds := math.NaN()
 	if n := len(h.mu.times); n > 0 {
 		seconds = at.Sub(h.mu.times[n-1]).Seconds()
 	}
 	values := measure(h.mu.latest, a, seconds)
+	maps.Copy(values, measureTraffic(h.mu.traffic, traffic))
+	h.mu.traffic = traffic
 	for key := range values {
 		if _, ok := h.mu.series[key]; !ok && len(h.mu.series) < seriesMax {
 			h.mu.series[key] = h.backfillLocked(key.metric)
@@ -97,8 +111,8 @@ func (h *history) recordLocked(at time.Time, a admin.Activity) {
 	}
 	expired := max(len(h.mu.times)+1-samplesMax, 0)
 	for key, series := range h.mu.series {
-		value := values[key]
-		if math.IsNaN(values[totalOf(key.metric)]) {
+		value, isMeasured := values[key]
+		if math.IsNaN(values[totalOf(key.metric)]) || (key.metric.isByBroker() && !isMeasured) {
 			value = math.NaN()
 		}
 		h.mu.series[key] = append(slices.Delete(series, 0, expired), float32(value))
@@ -110,8 +124,9 @@ func (h *history) recordLocked(at time.Time, a admin.Activity) {
 // backfillLocked returns the past of a new series: zero where that is certain.
 func (h *history) backfillLocked(m metric) []float32 {
 	series := make([]float32, len(h.mu.times))
-	for i, total := range h.mu.series[totalOf(m)] {
-		if h.mu.overflowed || math.IsNaN(float64(total)) {
+	totals := h.mu.series[totalOf(m)]
+	for i := range series {
+		if m.isByBroker() || h.mu.overflowed || math.IsNaN(float64(totals[i])) {
 			series[i] = float32(math.NaN())
 		}
 	}

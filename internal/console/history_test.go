@@ -29,7 +29,7 @@ func TestHistory(t *testing.T) {
 	h, at := newHistory(), time.Unix(1000, 0)
 	record := func(a admin.Activity) {
 		at = at.Add(10 * time.Second)
-		h.recordLocked(at, a)
+		h.recordLocked(at, a, nil /* traffic */)
 	}
 	// The fourth sample fails, the sixth follows an offset reset, and the last has no leader.
 	for _, a := range []admin.Activity{
@@ -57,13 +57,14 @@ func TestHistory(t *testing.T) {
 }
 
 func TestCharts(t *testing.T) {
+	kind, _ := findChartKind("bytes")
 	nan := float32(math.NaN())
 	for _, values := range [][]float32{{}, {nan}, {0}, {0, 0}, {1, nan, 0.001}, {3, 9e18}} {
 		var times []time.Time
 		for i := range values {
 			times = append(times, time.Unix(int64(i)*40000, 0))
 		}
-		image, err := renderChart(times, [][]float32{values}, 240, time.UTC)
+		image, err := renderChart(times, [][]float32{values}, kind.scale, 240, time.UTC)
 		must(t, err)
 		must(t, xml.Unmarshal(image, new(struct{})))
 		if strings.Contains(string(image), "style=") {
@@ -95,5 +96,55 @@ func TestTopologyLayout(t *testing.T) {
 				t.Errorf("%s overlaps %s", a.Name, b.Name)
 			}
 		}
+	}
+}
+
+func TestSizeAxisHasBinaryUnits(t *testing.T) {
+	kind, _ := findChartKind("network")
+	ticks := kind.scale.ticks(3 << 19)
+	if last := ticks[len(ticks)-1]; last.Label != "1.5 MiB" || last.Value != 3<<19 {
+		t.Errorf("the ticks are %v", ticks)
+	}
+}
+
+func TestTimeRange(t *testing.T) {
+	times := []time.Time{time.Unix(10, 0), time.Unix(20, 0), time.Unix(30, 0)}
+	times, series := samplesSince(time.Unix(15, 0), times, [][]float32{{1, 2, 3}})
+	if len(times) != 2 || fmt.Sprint(series) != "[[2 3]]" {
+		t.Errorf("got %v at %v", series, times)
+	}
+}
+
+func TestBrokerWithoutSampleLeavesAGap(t *testing.T) {
+	h := newHistory()
+	for i, isUp := range []bool{true, true, false} {
+		traffic := admin.Traffic{ReadAt: time.Unix(int64(i), 0)}
+		traffic.BytesIn = int64(100 * i)
+		sampled := map[int32]admin.Traffic{}
+		if isUp {
+			sampled[1] = traffic
+		}
+		h.recordLocked(traffic.ReadAt, admin.Activity{}, sampled)
+	}
+	if _, series := h.view("1", []metric{received}); fmt.Sprint(series) != "[[NaN 100 NaN]]" {
+		t.Errorf("the series is %v", series)
+	}
+}
+
+func TestLagRankings(t *testing.T) {
+	var a admin.Activity
+	a.Start = admin.Offsets{"a": {0: 10}, "b": {0: 0}}
+	a.End = admin.Offsets{"a": {0: 100}, "b": {0: 500}}
+	a.Committed = map[string]admin.Offsets{
+		"current": {"a": {0: 100}},
+		"both":    {"a": {0: 60}, "b": {0: 0}},
+		"expired": {"a": {0: 5}},
+	}
+	ranked := groupsByLag(a, 2 /* limit */)
+	if len(ranked) != 2 || ranked[0].Name != "expired" || *ranked[1].Lag != 540 {
+		t.Errorf("the groups are %+v", ranked)
+	}
+	if lags := largestLags(a); *lags["a"] != 90 || *lags["b"] != 500 {
+		t.Errorf("the lags are %d and %d", *lags["a"], *lags["b"])
 	}
 }

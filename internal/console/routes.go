@@ -16,7 +16,7 @@ import (
 )
 
 // routes lists every path of the console. Names are query parameters, because a group may be called
-// ".." or "a/b". A GET changes nothing in the cluster.
+// ".." or "a/b".
 func (c *Console) routes() http.Handler {
 	mux := http.NewServeMux()
 	for _, page := range strings.Fields("{$} brokers broker topics topic groups group queues queue transactions " +
@@ -29,9 +29,42 @@ func (c *Console) routes() http.Handler {
 	mux.Handle("GET /api/session", apiHandler(c.describeSession))
 	mux.Handle("POST /api/login", apiHandler(c.logIn))
 	mux.Handle("POST /api/logout", apiHandler(c.logOut))
-	for pattern, handle := range map[string]func(*session, *http.Request) (any, error){
+	for pattern, handle := range c.sessionRoutes() {
+		mux.Handle(pattern, apiHandler(func(_ http.ResponseWriter, r *http.Request) (any, error) {
+			s, err := c.sessionOf(r)
+			if err != nil {
+				return nil, err
+			}
+			defer s.requests.Done()
+			if c.opt.Config.ReadOnly && !onlyReads(pattern) {
+				return nil, errReadOnly
+			}
+			return handle(s, r)
+		}))
+	}
+	mux.HandleFunc("/", http.NotFound) // instead of 405 for a path that exists with another method
+	return mux
+}
+
+// recordsRoute is a POST only because a cursor is too long for a URL.
+const recordsRoute = "POST /api/topic/records"
+
+// onlyReads reports whether a route is available in read-only mode. A new POST route is not.
+func onlyReads(pattern string) bool {
+	return strings.HasPrefix(pattern, "GET ") || pattern == recordsRoute
+}
+
+var errReadOnly = statusError{http.StatusForbidden,
+	errors.New("this console is read-only, because the broker has moldau.console.read.only=true")}
+
+// sessionRoutes lists the routes that reach the cluster. A GET must change nothing in it.
+func (c *Console) sessionRoutes() map[string]func(*session, *http.Request) (any, error) {
+	return map[string]func(*session, *http.Request) (any, error){
 		"GET /api/cluster":               describeCluster,
 		"GET /api/broker":                describeBroker,
+		"GET /api/broker/traffic":        describeTraffic,
+		"POST /api/broker/config":        withBody(alterBrokerConfig),
+		"GET /api/permissions":           c.describePermissions,
 		"GET /api/chart":                 drawChart,
 		"POST /api/reassignments/cancel": cancelReassignments,
 
@@ -43,12 +76,15 @@ func (c *Console) routes() http.Handler {
 		"POST /api/topic/config":     withBody(alterTopicConfig),
 		"POST /api/topic/partitions": withBody(addPartitions),
 		"POST /api/topic/trim":       withBody(trimTopic),
-		"POST /api/topic/records":    withBody(c.readRecords), // a cursor is too long for a URL
+		recordsRoute:                 withBody(c.readRecords),
+		"POST /api/topic/replicas":   withBody(changeReplicas),
 		"POST /api/topic/produce":    withBody(c.produce),
 
-		"GET /api/schemas":          c.listSubjects,
-		"GET /api/schema":           describeSubject,
-		"POST /api/schema/register": withBody(registerSchema),
+		"GET /api/schemas":               c.listSubjects,
+		"GET /api/schema":                describeSubject,
+		"POST /api/schema/register":      withBody(registerSchema),
+		"POST /api/schema/compatibility": withBody(setCompatibility),
+		"POST /api/schema/delete":        withBody(deleteSubject),
 
 		"GET /api/groups":         listGroups,
 		"GET /api/group":          describeGroup,
@@ -61,7 +97,7 @@ func (c *Console) routes() http.Handler {
 		"GET /api/queue":          c.describeQueue,
 		"POST /api/queue/redrive": withBody(c.redrive),
 
-		"GET /api/transactions":       listTransactions,
+		"GET /api/transactions":       c.listTransactions,
 		"POST /api/transaction/abort": withBody(abortTransaction),
 		"GET /api/applications":       listApplications,
 		"GET /api/application":        describeApplication,
@@ -70,22 +106,11 @@ func (c *Console) routes() http.Handler {
 		"POST /api/user/set":     withBody(setPassword),
 		"POST /api/user/delete":  withBody(deleteUser),
 		"GET /api/acls":          listACLs,
-		"POST /api/acl/create":   withBody(createACL),
+		"POST /api/acl/create":   withBody(createACLs),
 		"POST /api/acl/delete":   withBody(deleteACL),
 		"GET /api/quotas":        listQuotas,
 		"POST /api/quota/change": withBody(changeQuota),
-	} {
-		mux.Handle(pattern, apiHandler(func(_ http.ResponseWriter, r *http.Request) (any, error) {
-			s, err := c.sessionOf(r)
-			if err != nil {
-				return nil, err
-			}
-			defer s.requests.Done()
-			return handle(s, r)
-		}))
 	}
-	mux.HandleFunc("/", http.NotFound) // instead of 405 for a path that exists with another method
-	return mux
 }
 
 const (
@@ -119,7 +144,7 @@ func (handle apiHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(result) // fails only if the client has disconnected
 }
 
-// withBody adapts a handler whose request is a JSON object.
+// withBody adapts a handler whose request is JSON.
 func withBody[T any](
 	handle func(context.Context, *session, T) (any, error),
 ) func(*session, *http.Request) (any, error) {

@@ -225,3 +225,28 @@ func registerSchema(ctx context.Context, s *session, req newSchema) (any, error)
 	}
 	return map[string]int{"id": id}, nil
 }
+
+type compatibilityChange struct {
+	Name  string
+	Level sr.CompatibilityLevel
+}
+
+func setCompatibility(ctx context.Context, s *session, req compatibilityChange) (any, error) {
+	if s.subjects == nil {
+		return nil, errNoSubjects
+	}
+	if req.Name == "" { // the request would change the default of the registry
+		return nil, invalidf("the subject must not be empty")
+	}
+	results := s.subjects.SetCompatibility(ctx, sr.SetCompatibility{Level: req.Level}, req.Name)
+	return nil, registryError(results[0].Err)
+}
+
+// deleteSubject deletes softly, so that existing records can still be decoded.
+func deleteSubject(ctx context.Context, s *session, req named) (any, error) {
+	if s.subjects == nil {
+		return nil, errNoSubjects
+	}
+	_, err := s.subjects.DeleteSubject(ctx, req.Name, sr.SoftDelete)
+	return nil, registryError(err)
+}

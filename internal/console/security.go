@@ -50,10 +50,21 @@ func deleteUser(ctx context.Context, s *session, req named) (any, error) {
 }
 
 // listACLs returns the ACLs, and the operations of each resource type for the form that adds one.
+// With the parameter topic, it returns those that apply to that topic, also by prefix or wildcard.
 func listACLs(s *session, r *http.Request) (any, error) {
 	acls, err := s.admin.ListACLs(r.Context())
 	if errors.Is(err, kerr.SecurityDisabled) {
 		return map[string]any{"disabled": true}, nil
+	}
+	if topic := r.FormValue("topic"); topic != "" {
+		filter := access.Filter{
+			Resource:   access.Topic,
+			Name:       &topic,
+			Pattern:    access.Match,
+			Operation:  access.AnyOperation,
+			Permission: access.AnyPermission,
+		}
+		acls = slices.DeleteFunc(acls, func(a access.ACL) bool { return !filter.Matches(a) })
 	}
 	described := make([]admin.ACL, len(acls))
 	for i, a := range acls {
@@ -68,12 +79,17 @@ func listACLs(s *session, r *http.Request) (any, error) {
 	return map[string]any{"acls": described, "operations": operations}, err
 }
 
-func createACL(ctx context.Context, s *session, req admin.ACL) (any, error) {
-	acl, err := parseACL(req)
-	if err != nil {
-		return nil, err
+// createACLs creates none if one is invalid.
+func createACLs(ctx context.Context, s *session, req []admin.ACL) (any, error) {
+	var acls []access.ACL
+	for _, described := range req {
+		acl, err := parseACL(described)
+		if err != nil {
+			return nil, err
+		}
+		acls = append(acls, acl)
 	}
-	return nil, s.admin.CreateACLs(ctx, []access.ACL{acl})
+	return nil, s.admin.CreateACLs(ctx, acls)
 }
 
 func deleteACL(ctx context.Context, s *session, req admin.ACL) (any, error) {

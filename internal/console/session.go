@@ -30,6 +30,7 @@ type session struct {
 	kadm     *kadm.Client
 	admin    *admin.Client
 	history  *history
+	traffic  trafficWindows
 	schemas  recordjson.Schemas // nil without a registry
 	subjects *sr.Client         // nil if the user cannot browse a registry
 	requests sync.WaitGroup     // in progress; the client stays open for them
@@ -132,12 +133,15 @@ func (c *Console) describeSession(_ http.ResponseWriter, r *http.Request) (any, 
 	}
 	defer s.requests.Done()
 	return map[string]any{
-		"loggedIn":  c.requiresLogin(),
-		"user":      s.user,
-		"clusterId": c.opt.ClusterID,
-		"nodeId":    c.opt.NodeID,
-		"version":   c.opt.Version,
-		"registry":  s.schemas != nil,
-		"subjects":  s.subjects != nil,
+		"loggedIn":     c.requiresLogin(),
+		"user":         s.user,
+		"clusterId":    c.opt.ClusterID,
+		"nodeId":       c.opt.NodeID,
+		"version":      c.opt.Version,
+		"bootstrap":    c.opt.Bootstrap,
+		"readOnly":     c.opt.Config.ReadOnly,
+		"enforcesAcls": c.opt.Config.EnforcesACLs,
+		"registry":     s.schemas != nil,
+		"subjects":     s.subjects != nil,
 	}, nil
 }

@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"net/http"
-	"slices"
+	"strconv"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/proto/config"
@@ -21,6 +21,7 @@ type topicRow struct {
 	Records *int64   `json:"records"` // offsets in use, including markers and compacted records
 	Bytes   *int64   `json:"bytes"`   // on the leaders
 	Rate    *float64 `json:"rate"`    // records per second
+	Lag     *int64   `json:"lag"`     // of the group that is furthest behind
 
 	RemoteBytes *int64 `json:"remoteBytes,omitempty"` // nil unless the topic is tiered
 }
@@ -40,9 +41,11 @@ func listTopics(s *session, r *http.Request) (any, error) {
 		}
 	}
 	faults := s.admin.Faults(r.Context(), details)
+	lags := largestLags(latest.Activity)
 	rows := make([]topicRow, 0, len(details))
 	for _, d := range details.Sorted() {
 		row := topicRow{TopicSummary: admin.SummarizeTopic(d, faults), Records: new(int64), Bytes: new(int64)}
+		row.Lag = lags[d.Topic]
 		if n, tiered := remoteBytes[d.Topic]; tiered {
 			row.RemoteBytes = &n
 		}
@@ -86,15 +89,14 @@ func describeTopic(s *session, r *http.Request) (any, error) {
 func listTopicGroups(s *session, r *http.Request) (any, error) {
 	topic := r.FormValue("name")
 	activity := s.history.latest(r.Context()).Activity
-	all := activity.Committed
+	groups, err := s.admin.ListGroups(r.Context(), nil /* states */, nil /* types */)
 	rows := []groupRow{}
-	for _, group := range slices.Sorted(maps.Keys(all)) {
-		if offsets := all[group][topic]; offsets != nil {
-			activity.Committed = map[string]admin.Offsets{group: {topic: offsets}}
-			rows = append(rows, newGroupRow(admin.GroupSummary{Name: group}, activity))
+	for _, g := range groups {
+		if activity.Committed[g.Name][topic] != nil {
+			rows = append(rows, groupInTopic(g, topic, activity))
 		}
 	}
-	return rows, nil
+	return rows, err
 }
 
 type newTopic struct {
@@ -134,12 +136,15 @@ type configChange struct {
 	Value     *string // nil restores the default
 }
 
-func alterTopicConfig(ctx context.Context, s *session, req configChange) (any, error) {
-	change := kadm.AlterConfig{Op: kadm.SetConfig, Name: req.Key, Value: req.Value}
-	if req.Value == nil {
-		change.Op = kadm.DeleteConfig
+func (c configChange) alterations() []kadm.AlterConfig {
+	if c.Value == nil {
+		return []kadm.AlterConfig{{Op: kadm.DeleteConfig, Name: c.Key}}
 	}
-	responses, err := s.kadm.AlterTopicConfigs(ctx, []kadm.AlterConfig{change}, req.Name)
+	return []kadm.AlterConfig{{Op: kadm.SetConfig, Name: c.Key, Value: c.Value}}
+}
+
+func alterTopicConfig(ctx context.Context, s *session, req configChange) (any, error) {
+	responses, err := s.kadm.AlterTopicConfigs(ctx, req.alterations(), req.Name)
 	for _, resp := range responses {
 		err = errors.Join(err, admin.TranslateError(resp.Err, req.Name, resp.ErrMessage))
 	}
@@ -155,6 +160,53 @@ func addPartitions(ctx context.Context, s *session, req newTopic) (any, error) {
 		s.admin.AwaitPropagation(ctx)
 	}
 	return nil, admin.TranslateError(cmp.Or(err, responses[req.Name].Err), req.Name, responses[req.Name].ErrMessage)
+}
+
+type replicaChange struct {
+	Name      string
+	Partition int32
+	Replicas  []int32 // the first is the preferred leader
+}
+
+// changeReplicas starts the reassignment of one partition.
+func changeReplicas(ctx context.Context, s *session, req replicaChange) (any, error) {
+	if len(req.Replicas) == 0 { // the request would cancel a reassignment
+		return nil, invalidf("a partition needs at least one replica")
+	}
+	if err := checkMinISR(ctx, s, req); err != nil {
+		return nil, err
+	}
+	var assignment kadm.AlterPartitionAssignmentsReq
+	assignment.Assign(req.Name, req.Partition, req.Replicas)
+	results, err := s.kadm.AlterPartitionAssignments(ctx, assignment)
+	result := results[req.Name][req.Partition]
+	if err := cmp.Or(err, result.Err); err != nil {
+		return nil, admin.TranslateError(err, req.Name, result.ErrMessage)
+	}
+	s.admin.AwaitPropagation(ctx)
+	return nil, nil
+}
+
+// checkMinISR rejects a change that removes replicas and leaves fewer than min.insync.replicas.
+func checkMinISR(ctx context.Context, s *session, req replicaChange) error {
+	details, err := s.admin.TopicDetails(ctx, req.Name)
+	if err != nil {
+		return err
+	}
+	if len(req.Replicas) >= len(details[req.Name].Partitions[req.Partition].Replicas) {
+		return nil
+	}
+	keys := []string{"min.insync.replicas"}
+	configs, err := s.admin.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, req.Name, keys, true /* all */)
+	if err != nil {
+		return err
+	}
+	minISR, err := strconv.Atoi(*configs[0].Value)
+	if err == nil && len(req.Replicas) < minISR {
+		return invalidf("topic %s has min.insync.replicas=%d; keep that many replicas, or lower it first",
+			req.Name, minISR)
+	}
+	return err
 }
 
 // trimTopic deletes all records of a topic.

@@ -5,21 +5,33 @@ import (
 	"net/http"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/core/access"
 )
 
+type transactionRow struct {
+	admin.TxnDescription
+	MayAbort bool `json:"mayAbort"`
+}
+
 // listTransactions returns the transactions that are open or ending.
-func listTransactions(s *session, r *http.Request) (any, error) {
+func (c *Console) listTransactions(s *session, r *http.Request) (any, error) {
 	states := []string{"Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"}
 	listed, err := s.admin.ListTransactions(r.Context(), states)
 	if err != nil {
 		return nil, err
 	}
 	described, err := s.admin.DescribeTxns(r.Context(), listed.TransactionalIDs())
-	open := []admin.TxnDescription{}
+	open := []transactionRow{}
+	aborts := map[string]action{}
 	for _, t := range described {
 		if t.Started != nil { // it may have ended since it was listed
-			open = append(open, t)
+			open = append(open, transactionRow{TxnDescription: t})
+			aborts[t.ID] = changing(permissionOn(access.TransactionalID, t.ID, access.Write))
 		}
+	}
+	mayAbort := c.decideActions(r.Context(), s, aborts)
+	for i := range open {
+		open[i].MayAbort = mayAbort[open[i].ID]
 	}
 	return open, err
 }

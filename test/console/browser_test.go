@@ -1,14 +1,14 @@
 // Package console tests the web console in headless Chromium.
 //
 // By default only a sample runs, and only if chromium is on the PATH or in MOLDAU_TEST_CHROMIUM.
-// `make test-console` runs all flows. MOLDAU_TEST_SCREENSHOTS=DIR saves a picture of each page.
+// `make test-console` runs all flows, and checks each page and dialog with axe-core. With it,
+// MOLDAU_TEST_SCREENSHOTS=DIR saves pictures of them.
 package console
 
 import (
 	"cmp"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -41,6 +41,8 @@ type tab struct {
 	t    *testing.T
 	page *rod.Page
 	base string
+
+	inspectedDialogs map[string]bool // by title
 }
 
 func openTab(t *testing.T, base string) *tab {
@@ -58,8 +60,8 @@ func openTab(t *testing.T, base string) *tab {
 	must(t, err)
 	browser := rod.New().ControlURL(address).NoDefaultDevice()
 	must(t, browser.Connect())
-	b := &tab{t: t, page: browser.MustPage(), base: base}
-	b.page.MustSetViewport(1360, 860, 1, false)
+	b := &tab{t: t, page: browser.MustPage(), base: base, inspectedDialogs: map[string]bool{}}
+	b.page.MustSetViewport(desktopWidth, windowHeight, 1, false /* mobile */)
 	page, stop := b.page.WithCancel()
 	var watcher sync.WaitGroup
 	watcher.Go(page.EachEvent(
@@ -141,9 +143,11 @@ const find = `(selector, text) => [...(document.querySelector('dialog[open]') ??
 // click clicks the button or link with a text.
 func (tb *tab) click(text string) { tb.t.Helper(); tb.clickOn("button, a", text) }
 
-// clickOn finds and clicks in one step, because a refresh may replace the element.
+// clickOn finds and clicks in one step, because a refresh may replace the element. Every dialog is left
+// with a click, so it inspects them.
 func (tb *tab) clickOn(selector, text string) {
 	tb.t.Helper()
+	tb.inspectNewDialog()
 	tb.await(`(selector, text) => !!(`+
 		find+`)(selector, text)?.dispatchEvent(new MouseEvent('click', {bubbles: true, cancelable: true})).toString()`,
 		selector, text)
@@ -160,15 +164,6 @@ func (tb *tab) fill(pairs ...string) {
 			for (const type of ['input', 'change']) control.dispatchEvent(new Event(type, {bubbles: true}));
 			return true;
 		}`, pairs[i], pairs[i+1])
-	}
-}
-
-func (tb *tab) screenshot(name string) {
-	if dir := os.Getenv("MOLDAU_TEST_SCREENSHOTS"); dir != "" {
-		if name != "failed" {
-			tb.await(`() => [...document.querySelectorAll('.loading, .collecting, .plot > div:first-child:empty')].every((e) => !e.checkVisibility())`)
-		}
-		tb.page.MustScreenshot(filepath.Join(dir, strings.TrimPrefix(tb.t.Name(), "Test")+"-"+name+".png"))
 	}
 }
 

@@ -24,7 +24,7 @@ func (tb *tab) visitAll(prefix string, pages ...string) {
 	for _, page := range pages {
 		parts := strings.Split(page, "|")
 		tb.visit("/"+parts[0], parts[1:]...)
-		tb.screenshot(prefix + strings.NewReplacer("?", "-", "=", "-", "&", "-").Replace(parts[0]))
+		tb.inspect(prefix + strings.NewReplacer("?", "-", "=", "-", "&", "-").Replace(parts[0]))
 	}
 }
 
@@ -53,8 +53,8 @@ func produceSteadily(t *testing.T, cl client, topic string) {
 func TestEmptyCluster(t *testing.T) {
 	skipInSample(t)
 	b := openTab(t, "http://"+subject.StartNode(t).HTTP)
-	b.visitAll("", "|The cluster is healthy|1 of 1", "brokers|Metadata quorum|Leader",
-		"broker?id=1|log.dirs|free of", "topics|No topics yet",
+	b.visitAll("", "|The cluster is healthy|1 of 1|moldau topic create", "brokers|Metadata quorum|Leader",
+		"topics|No topics yet",
 		"groups|No consumer groups", "transactions|No open transactions",
 		"applications|No streams applications", "users|No users",
 		"acls|ACLs are not enforced", "quotas|No quotas", "topic?name=x|does not exist",
@@ -81,12 +81,12 @@ func TestBrokerDown(t *testing.T) {
 	b.await(`() => [...document.querySelectorAll('.legend b')].filter((e) => parseFloat(e.textContent) > 0).length >= 3`)
 	b.page.MustElement(".plot").MustHover()
 	b.awaitCount(".hovered .tooltip b", 2)
-	b.screenshot("hover")
-	b.visitAll("up-", "topic?name=orders&tab=traffic|billing", "broker?id=2|interrupts clients")
+	b.visitAll("up-", "|Groups by lag|billing", "topics|Largest lag", "topic?name=orders&tab=consumers|billing Stable",
+		"topic?name=orders&tab=traffic|Produced", "broker?id=2|interrupts clients")
 
 	nodes[2].Kill()
 	b.visitAll("", "|Some partitions are unavailable|2 of 3|Offline: 1 partition|Broker 3 is down",
-		"brokers|Down", "broker?id=3|is down",
+		"brokers|Down", "broker?id=3|sends no heartbeats|Latency",
 		"topics|1 offline|6 under-replicated", "topic?name=clicks|has no leader", "topic?name=orders|50 records",
 		"topic?name=orders&tab=partitions|3 · out of sync", "groups|billing",
 		"group?name=billing|orders", "transactions|No open",
@@ -95,7 +95,7 @@ func TestBrokerDown(t *testing.T) {
 	b.visitAll("no-quorum", "|1 of 3|no leader", "topics|orders")
 	nodes[0].Kill()
 	b.see("does not respond", "orders")
-	b.screenshot("gone")
+	b.inspect("gone")
 }
 
 func TestReassignment(t *testing.T) {
@@ -123,9 +123,9 @@ func TestReassignment(t *testing.T) {
 	must(t, err)
 	must(t, altered.Error())
 	b := openTab(t, "http://"+nodes[0].HTTP)
-	b.visit("/", "Reassignments in progress", "of 18.0 MB")
+	b.visit("/", "Reassignments in progress", "of 17.2 MiB")
 	b.page.MustEval(`() => scrollTo(0, 1000)`)
-	b.screenshot("running")
+	b.inspect("running")
 	b.click("Cancel all")
 	b.click("Cancel reassignments")
 	b.see("Cancelled 1 reassignment")
@@ -141,11 +141,11 @@ func TestTieredTopic(t *testing.T) {
 		cl.produce(&kgo.Record{Topic: topic, Value: make([]byte, 900_000)})
 	}
 	b := openTab(t, "http://"+node.HTTP)
-	b.visit("/topics", "tiered", "3.6 MB local, 2.7 MB remote")
+	b.visit("/topics", "tiered", "3.4 MiB local, 2.6 MiB remote")
 	b.visit("/topic?name="+topic, "Remote size")
 	b.click("Partitions")
 	b.see("Tiered storage", "0 to 2", "0 to 3")
-	b.screenshot("partitions")
+	b.inspect("partitions")
 }
 
 func TestManyTopics(t *testing.T) {
@@ -163,7 +163,7 @@ func TestManyTopics(t *testing.T) {
 	}
 	cl.produce(&kgo.Record{Topic: "topic-7777", Value: []byte("needle")})
 	b := openTab(t, "http://"+node.HTTP)
-	b.visitAll("", "|Topics 10,000|healthy", "brokers|10,000", "broker?id=1|log.dirs",
+	b.visitAll("", "|Topics 10,000|healthy", "brokers|10,000", "broker?id=1|Replicas 10,000",
 		"groups|No consumer", "applications|No streams", "topics|1–50 of 10,000")
 	b.click("Next")
 	b.see("51–100 of 10,000", "topic-0050")
@@ -187,29 +187,26 @@ func TestGroups(t *testing.T) {
 	must(t, consumer.CommitRecords(t.Context(), consumer.PollRecords(t.Context(), 30).Records()...))
 	b := openTab(t, "http://"+node.HTTP)
 	b.visit("/groups", "Stable", "orders 70")
-	b.screenshot("list")
+	b.inspect("list")
 	b.click(name)
 	b.see("Lag 70", "Records 70", "<i>worker")
-	b.screenshot("lag")
+	b.inspect("lag")
 	b.click("Members")
 	b.see("127.0.0.1 orders 0")
-	b.screenshot("members")
+	b.inspect("members")
 	b.click("Reset offsets")
 	b.see("The group has active members")
-	b.screenshot("reset")
 	b.click("Preview")
-	b.click("Apply")
-	b.awaitCount("dialog [role=alert]", 1)
+	b.see("cannot set offsets while the group has active members")
 
 	consumer.Close()
 	b.visit("/group?tab=rebalances&name="+url.QueryEscape(name), "joined", "left", "Empty")
 	b.awaitCount("main img, main script, main i", 0)
-	b.screenshot("rebalances")
+	b.inspect("rebalances")
 	b.click("Reset offsets")
 	b.fill("from", "offset", "offset", "10")
 	b.click("Preview")
 	b.see("orders 0 30 10 Reads 20 again")
-	b.screenshot("preview")
 	offsets, err := cl.admin.FetchOffsets(t.Context(), name)
 	if at := offsets["orders"][0].At; err != nil || at != 30 {
 		t.Fatalf("after the preview, the offset is %d (%v), want 30", at, err)
@@ -235,10 +232,9 @@ func TestResetOnePartition(t *testing.T) {
 	must(t, cl.admin.CommitAllOffsets(t.Context(), "billing", offsets))
 	b := openTab(t, "http://"+node.HTTP)
 	b.visit("/group?name=billing", "9,223,372,036,854,775,807 10 Beyond the end", "Lag ≥ 0")
-	b.screenshot("beyond")
+	b.inspect("beyond")
 	b.click("Reset offsets")
 	b.fill("partition", "0", "from", "offset", "offset", "4")
-	b.screenshot("reset")
 	b.click("Preview")
 	b.see("Reads 9,223,372,036,854,775,803 again")
 	b.click("Apply")
@@ -292,9 +288,9 @@ func TestStreamsApplication(t *testing.T) {
 	b.awaitCount(".node.subtopology", 2)
 	b.awaitCount(".node.repartition, .node.store", 2)
 	b.see("order-counts", "Lag 0")
-	b.screenshot("topology")
+	b.inspect("topology")
 	b.visitAll("", "application?name=counter&tab=tasks|1_1", "application?name=counter&tab=members|0_0",
-		"application?name=counter&tab=topics|changelog")
+		"application?name=counter&tab=topics|changelog", "application?name=counter&tab=watermarks|Watermarks")
 	stop()
 	cl.produce(orders(42)...)
 	b.visitAll("stopped-", "application?name=counter|lag 42")

@@ -64,14 +64,12 @@ const markup = `<img src=x onerror=alert(1)><script>alert(2)</script>`
 func TestTopicLifecycle(t *testing.T) {
 	node := subject.StartNode(t)
 	b := openTab(t, "http://"+node.HTTP)
-	b.visit("/", "The cluster is healthy")
-	b.click("Topics")
+	b.visit("/", "The cluster is healthy", node.Address)
 	b.click("Create topic")
 	b.fill("name", "not valid")
 	b.click("Create")
 	b.see("Invalid topic name")
 	b.fill("name", "events", "partitions", "2", "configs", "retention.ms=86400000")
-	b.screenshot("create")
 	b.click("Create")
 	b.see("No records")
 
@@ -80,24 +78,23 @@ func TestTopicLifecycle(t *testing.T) {
 	b.click("Produce")
 	b.see("Invalid value")
 	b.fill("value", `{"html":"`+markup+`"}`)
-	b.screenshot("produce")
 	b.click("Produce")
 	b.see("Wrote offset 0 of partition 1")
 	b.clickOn(".record", "")
 	b.see(`"html": "`+markup+`"`, "<b> <img")
 	b.awaitCount("main img, main script, main b", 0)
-	b.screenshot("markup")
+	b.inspect("markup")
 
 	b.click("Configuration")
 	b.see("86400000 (1 d)")
-	b.screenshot("configs")
+	b.inspect("configs")
 	b.click("Edit")
 	b.fill("value", "7200000")
 	b.click("Save")
 	b.see("7200000 (2 h)")
 
 	b.click("Manage")
-	b.screenshot("manage")
+	b.inspect("manage")
 	b.click("Add partitions")
 	b.fill("partitions", "3")
 	b.click("Add")
@@ -110,7 +107,6 @@ func TestTopicLifecycle(t *testing.T) {
 	b.fill("confirmation", "event")
 	b.click("Delete topic")
 	b.see("The name does not match")
-	b.screenshot("confirm")
 	cl := connect(t, node.Address)
 	if topics, err := cl.admin.ListTopics(t.Context()); err != nil || !topics.Has("events") {
 		t.Fatalf("the topic is gone without a confirmation: %v", err)
@@ -139,7 +135,7 @@ func TestBrowse(t *testing.T) {
 	first("A-0399")
 	b.clickOn(".record", "")
 	b.see(`"id": 9007199254740993`)
-	b.screenshot("newest")
+	b.inspect("newest")
 	b.click("Load more")
 	b.see("A-0300", "100 records")
 
@@ -170,7 +166,7 @@ func TestBrowse(t *testing.T) {
 	cl.produce(&kgo.Record{Topic: "orders", Value: []byte("fresh 2")})
 	first("fresh 2")
 	b.awaitCount(".record", 2)
-	b.screenshot("tail")
+	b.inspect("tail")
 	b.click("Live tail")
 	b.see("Paused", "fresh 2")
 }
@@ -190,7 +186,7 @@ func TestUnusualRecords(t *testing.T) {
 	b.visit("/topic?name=orders", "No timestamp 0 0 empty null")
 	b.clickOn(".record", "")
 	b.see("int64 · 8 B", "-42", "..readable text")
-	b.screenshot("binary")
+	b.inspect("binary")
 
 	dir := t.TempDir()
 	wait := b.page.Browser().Timeout(patience).WaitDownload(dir)
@@ -237,7 +233,7 @@ func TestSchemaRegistry(t *testing.T) {
 		b.clickOn(".record:last-child", "")
 		b.see("get schema 99")
 		b.clickOn(".record", "")
-		b.screenshot(c.topic)
+		b.inspect(c.topic)
 		reader := connect(t, node.Address, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
 			c.topic: {0: kgo.NewOffset().At(2)},
 		}))

@@ -4,7 +4,8 @@ import { parseJSON, stringify, url } from './dom.js';
 export const headers = { 'X-Moldau-Console': '1' };
 
 export const get = (path, params) => request(url(`api/${path}`, params), { headers });
-export const post = (path, body = {}) => request(url(`api/${path}`), { method: 'POST', headers, body: stringify(body) });
+export const post = (path, body = {}) =>
+  request(url(`api/${path}`), { method: 'POST', headers, body: stringify(body) });
 
 // request throws an Error with the server's message, hint and status.
 async function request(address, options) {

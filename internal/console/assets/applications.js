@@ -1,6 +1,6 @@
 // Streams applications. The server lays out the topology, and this file draws it.
 import { get } from './api.js';
-import { chart } from './chart.js';
+import { charts } from './chart.js';
 import { bytes, compact, duration, groupLink, h, link, number, svg, time, topicLink, url } from './dom.js';
 import { lagColumns, memberColumns, totalLag } from './groups.js';
 import { badge, card, errorNotice, numeric, slot, stateBadge, stats, table } from './widgets.js';
@@ -9,11 +9,14 @@ const library = (a) => ({ moldau: 'Moldau streams', kafka: 'Kafka Streams' })[a.
 
 export function applicationsPage(page) {
   const list = table({
-    filter: 'Filter applications', none: ['No streams applications', 'Applications of Moldau streams and of Kafka Streams appear here.'],
+    filter: 'Filter applications',
+    none: ['No streams applications', 'Applications of Moldau streams and of Kafka Streams appear here.'],
     columns: [
       { name: 'Application', value: (a) => a.name, cell: (a) => link('application', { name: a.name }, a.name) },
       { name: 'State', value: (a) => a.state, cell: (a) => stateBadge(a.state) },
-      { name: 'Library', value: library }, numeric('Internal topics', (a) => a.internalTopics), numeric('Lag', (a) => a.lag),
+      { name: 'Library', value: library },
+      numeric('Internal topics', (a) => a.internalTopics),
+      numeric('Lag', (a) => a.lag),
     ],
   });
   page.setHeader({ title: 'Streams applications' });
@@ -24,9 +27,16 @@ export function applicationsPage(page) {
 export function applicationPage(page) {
   const { name = '' } = page.params;
   const status = slot(stateBadge);
-  const totals = slot((a, lag, seconds) => stats(['Library', library(a)], ['Members', number(a.members?.length ?? 0)],
-    ['Lag', lag], ['Time behind', duration(seconds)], ['Consumer group', groupLink(name)]));
-  const viewport = h('div.graph'); // outside the slot, so that a refresh keeps the scroll position
+  const totals = slot((a, lag, seconds) =>
+    stats(
+      ['Library', library(a)],
+      ['Members', number(a.members?.length ?? 0)],
+      ['Lag', lag],
+      ['Time behind', duration(seconds)],
+      ['Consumer group', groupLink(name)],
+    ),
+  );
+  const viewport = h('div.graph', { tabindex: 0 }); // outside the slot, so that a refresh keeps the scroll position
   const graph = viewport.appendChild(slot(({ value, error }) => (error ? errorNotice(error) : drawGraph(value))));
   const tasks = table({ none: ['No tasks'], columns: [{ name: 'Task', value: (p) => p.task ?? '–' }, ...lagColumns] });
   const members = table({
@@ -35,8 +45,12 @@ export function applicationPage(page) {
   });
   const topics = table({
     none: ['No internal topics'],
-    columns: [{ name: 'Topic', value: (t) => t.name, cell: (t) => topicLink(t.name) }, { name: 'Kind', value: (t) => t.kind },
-      numeric('Partitions', (t) => t.partitions), numeric('Size', (t) => t.bytes, bytes)],
+    columns: [
+      { name: 'Topic', value: (t) => t.name, cell: (t) => topicLink(t.name) },
+      { name: 'Kind', value: (t) => t.kind },
+      numeric('Partitions', (t) => t.partitions),
+      numeric('Size', (t) => t.bytes, bytes),
+    ],
   });
   const watermarks = table({
     none: ['No watermarks', 'They appear when an operator of Moldau streams depends on event time.'],
@@ -48,10 +62,16 @@ export function applicationPage(page) {
     ],
   });
   page.setHeader({ title: name, parent: ['applications', 'Streams applications'], status });
-  page.show(totals, page.tabs(
-    ['topology', 'Topology', () => [card(null, viewport), chart(page, 'lag', name)]],
-    ['tasks', 'Tasks', () => tasks], ['watermarks', 'Watermarks', () => watermarks],
-    ['members', 'Members', () => members], ['topics', 'Internal topics', () => topics]));
+  page.show(
+    totals,
+    page.tabs(
+      ['topology', 'Topology', () => [card(null, viewport), charts(page, name, 'lag')]],
+      ['tasks', 'Tasks', () => tasks],
+      ['watermarks', 'Watermarks', () => watermarks],
+      ['members', 'Members', () => members],
+      ['topics', 'Internal topics', () => topics],
+    ),
+  );
   page.poll(async () => {
     const { application, lag, graph: layout } = await get('application', { name });
     status.update(application.state);
@@ -65,32 +85,64 @@ export function applicationPage(page) {
 }
 
 const captions = {
-  topic: 'Topic', repartition: 'Repartition topic', store: 'State store', global: 'Global table', dynamic: 'Topics',
-  subtopology: 'Processing', application: 'Application',
+  topic: 'Topic',
+  repartition: 'Repartition topic',
+  store: 'State store',
+  global: 'Global table',
+  dynamic: 'Topics',
+  subtopology: 'Processing',
+  application: 'Application',
 };
 
 function drawGraph({ width, height, nodes, edges }) {
-  const arrow = svg('marker', { id: 'arrow', viewBox: '0 0 8 8', refX: 8, refY: 4, markerWidth: 6, markerHeight: 6, orient: 'auto' }, svg('path', { d: 'M0 0l8 4-8 4z' }));
-  const image = svg('svg', { viewBox: `0 0 ${width} ${height}`, 'aria-label': 'Topology' }, svg('defs', arrow), edges?.map(drawEdge), nodes.map(drawNode));
+  const arrow = svg(
+    'marker',
+    { id: 'arrow', viewBox: '0 0 8 8', refX: 8, refY: 4, markerWidth: 6, markerHeight: 6, orient: 'auto' },
+    svg('path', { d: 'M0 0l8 4-8 4z' }),
+  );
+  const image = svg(
+    'svg',
+    { viewBox: `0 0 ${width} ${height}`, role: 'group', 'aria-label': 'Topology' },
+    svg('defs', arrow),
+    edges?.map(drawEdge),
+    nodes.map(drawNode),
+  );
   Object.assign(image.style, { maxWidth: `${width}px`, minWidth: `${width * 0.7}px` });
   const isUnknown = nodes.some((n) => n.kind === 'application');
-  return [image, isUnknown && h('p.muted', 'Only the consumed topics are known, because no member is reporting a topology.')];
+  return [
+    image,
+    isUnknown && h('p.muted', 'Only the consumed topics are known, because no member is reporting a topology.'),
+  ];
 }
 
 function drawEdge({ points, label, lag }) {
   const [first, last] = [points[0], points.at(-1)];
-  const curves = points.slice(1, -1).map((p, i) => `Q${p.x} ${p.y} ${(p.x + points[i + 2].x) / 2} ${(p.y + points[i + 2].y) / 2}`);
+  const curves = points
+    .slice(1, -1)
+    .map((p, i) => `Q${p.x} ${p.y} ${(p.x + points[i + 2].x) / 2} ${(p.y + points[i + 2].y) / 2}`);
   return [
-    svg('path.edge', { d: `M${first.x} ${first.y}${curves.join('')}L${last.x} ${last.y}`, 'marker-end': 'url(#arrow)' }),
-    lag != null && svg(lag ? 'g.lag.behind' : 'g.lag', { transform: `translate(${label.x} ${label.y})` },
-      svg('rect', { x: -34, y: -11, width: 68, height: 22, rx: 11 }), svg('text', { y: 4 }, `lag ${compact(lag)}`)),
+    svg('path.edge', {
+      d: `M${first.x} ${first.y}${curves.join('')}L${last.x} ${last.y}`,
+      'marker-end': 'url(#arrow)',
+    }),
+    lag != null &&
+      svg(
+        lag ? 'g.lag.behind' : 'g.lag',
+        { transform: `translate(${label.x} ${label.y})` },
+        svg('rect', { x: -34, y: -11, width: 68, height: 22, rx: 11 }),
+        svg('text', { y: 4 }, `lag ${compact(lag)}`),
+      ),
   ];
 }
 
 function drawNode({ kind, name, topic, lag, x, y, width, height }) {
-  const node = svg(`g.node.${kind}`, { transform: `translate(${x} ${y})` },
-    svg('title', name), svg('rect', { x: -width / 2, y: -height / 2, width, height, rx: 8 }),
+  const node = svg(
+    `g.node.${kind}`,
+    { transform: `translate(${x} ${y})` },
+    svg('title', name),
+    svg('rect', { x: -width / 2, y: -height / 2, width, height, rx: 8 }),
     svg('text.caption', { y: -7 }, captions[kind], lag != null && ` · lag ${compact(lag)}`),
-    svg('text', { y: 13 }, name.length > 24 ? `${name.slice(0, 11)}…${name.slice(-12)}` : name));
+    svg('text', { y: 13 }, name.length > 24 ? `${name.slice(0, 11)}…${name.slice(-12)}` : name),
+  );
   return topic ? svg('a', { href: url('topic', { name: topic }) }, node) : node;
 }

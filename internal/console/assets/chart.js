@@ -1,22 +1,57 @@
 // Charts. The server draws them, and this file adds the legend and the tooltip.
 import { headers } from './api.js';
-import { bytes, compact, fill, h, number, rate, time, url } from './dom.js';
+import { byteRate, compact, fill, h, latency, number, rate, setParams, time, url } from './dom.js';
+import { select } from './widgets.js';
 
 const kinds = {
   records: { title: 'Records per second', series: ['Produced', 'Consumed'], format: rate },
-  bytes: { title: 'Bytes written per second', series: ['Written'], format: (n) => (n == null ? bytes(n) : `${bytes(n)}/s`) },
+  bytes: { title: 'Bytes written per second', series: ['Written'], format: byteRate },
   lag: { title: 'Consumer lag', series: ['Records'], format: (n) => (n < 1e6 ? number(n) : compact(n)) },
+  network: { title: 'Bytes per second', series: ['Received', 'Sent'], format: byteRate },
+  latency: {
+    title: 'Latency, 99th percentile',
+    series: ['Produce', 'Fetch without waiting'],
+    format: (ms) => latency(ms && ms / 1000),
+  },
+  connections: { title: 'Connections', series: ['Open'], format: number },
 };
 
-// chart returns a card with the history of the cluster, or of the topic or group called name.
-export function chart(page, kind, name) {
+const ranges = [
+  ['', 'Last hour'],
+  ['15', 'Last 15 minutes'],
+  ['5', 'Last 5 minutes'],
+  ['1', 'Last minute'],
+];
+
+// charts returns charts of the given kinds, with a choice of their time range. name is that of a topic, group or
+// broker, or empty for the cluster. A kind that is false is left out.
+export function charts(page, name, ...kindNames) {
+  const changeRange = () => {
+    setParams({ minutes: range.value });
+    dispatchEvent(new Event('refresh'));
+  };
+  const range = select('minutes', ranges, { 'aria-label': 'Time range', onchange: changeRange });
+  if (ranges.some(([minutes]) => minutes === page.params.minutes)) range.value = page.params.minutes;
+  const cards = kindNames.filter(Boolean).map((kind) => chart(page, kind, name, range));
+  cards.at(-1).querySelector('header').append(range);
+  return h('div.charts', cards);
+}
+
+function chart(page, kind, name, range) {
   const { title, series, format } = kinds[kind];
   const legend = h('div.legend');
   const image = h('div');
   const cursor = h('div.cursor');
   const tooltip = h('div.tooltip');
-  const plot = h('div.plot', { onpointermove: hover, onpointerleave: () => plot.classList.remove('hovered') }, image, cursor, tooltip);
-  const values = (at) => series.map((label, i) => h('span', h(`i.series-${i}`), label, ' ', h('b', format(data.series[i].at(at)))));
+  const plot = h(
+    'div.plot',
+    { onpointermove: hover, onpointerleave: () => plot.classList.remove('hovered') },
+    image,
+    cursor,
+    tooltip,
+  );
+  const values = (at) =>
+    series.map((label, i) => h('span', h(`i.series-${i}`), label, ' ', h('b', format(data.series[i].at(at)))));
   let data;
 
   function hover(event) {
@@ -32,15 +67,20 @@ export function chart(page, kind, name) {
     tooltip.style.left = `${left > plot.clientWidth / 2 ? left - tooltip.offsetWidth - 10 : left + 10}px`;
   }
 
-  page.poll(async () => {
-    const drawn = await loadImage({ kind, name, width: plot.clientWidth, zone: -new Date().getTimezoneOffset() });
+  async function draw() {
+    if (!plot.clientWidth) return; // the chart is hidden
+    const zone = -new Date().getTimezoneOffset();
+    const drawn = await loadImage({ kind, name, width: plot.clientWidth, zone, minutes: range.value });
     if (!drawn) return; // the page's other requests report the cause
     data = JSON.parse(drawn.querySelector('metadata').textContent);
     drawn.setAttribute('role', 'img');
     drawn.setAttribute('aria-label', title);
     fill(image, drawn, data.times.length < 3 && h('span.collecting', 'Collecting samples…'));
     fill(legend, values(-1));
-  }, 2500);
+  }
+
+  page.poll(draw, 2500);
+  new ResizeObserver(draw).observe(plot);
   return h('section.card.chart', h('header', h('h2', title), legend), plot);
 }
 

@@ -1,5 +1,5 @@
 import { bytes, duration, h } from './dom.js';
-import { actions, badge, button, muted, table } from './widgets.js';
+import { actions, badge, button, field, input, muted, table } from './widgets.js';
 
 // configTable returns a table of configs, with those that are set first. edit, if given, is called
 // with the entry that the user wants to change.
@@ -12,13 +12,37 @@ export function configTable(edit) {
   if (edit) columns.push(actions((c) => !c.readOnly && button('Edit', () => edit(c))));
   const element = table({ filter: 'Filter configs', none: ['No configs'], columns });
   const show = element.update;
-  element.update = ({ value, error }) => show(value.toSorted((a, b) => (a.source === 'default') - (b.source === 'default')), error);
+  element.update = ({ value, error }) =>
+    show(
+      value.toSorted((a, b) => (a.source === 'default') - (b.source === 'default')),
+      error,
+    );
   return element;
 }
 
 function describeValue({ key, value, sensitive }) {
-  if (!value) return muted(sensitive ? 'hidden' : value === null ? 'null' : 'empty');
-  const n = Number(value);
-  const readable = n >= 1000 && (n > 2 ** 62 ? 'unlimited' : key.endsWith('.ms') ? duration(n / 1000) : key.includes('.bytes') && bytes(n));
+  if (sensitive) return muted('hidden');
+  if (!value) return muted(value === null ? 'null' : 'empty');
+  const readable = inReadableUnits(key, value);
   return [h('code', value), readable && muted(` (${readable})`)];
+}
+
+// inReadableUnits returns a time or a size in a larger unit, or null for other values.
+function inReadableUnits(key, value) {
+  const n = Number(value);
+  if (n > 2 ** 62 || (n === -1 && /retention\.(ms|bytes)$/.test(key))) return 'unlimited';
+  if (key.endsWith('.ms') && n >= 1000) return duration(n / 1000);
+  if (key.includes('.bytes') && n >= 1024) return bytes(n);
+  return null;
+}
+
+// valueField edits the value of a config. It repeats a time or a size in a larger unit, which shows a missing zero.
+export function valueField({ key, value, sensitive, doc }) {
+  const readable = h('output');
+  const showReadable = () => {
+    readable.value = inReadableUnits(key, control.value) ?? '';
+  };
+  const control = input('value', { value, type: sensitive ? 'password' : 'text', oninput: showReadable });
+  showReadable();
+  return [field('Value', control, doc), readable];
 }

@@ -1,20 +1,40 @@
 // Consumer groups and transactions.
 import { get, post } from './api.js';
-import { chart } from './chart.js';
+import { charts } from './chart.js';
 import { difference, duration, groupLink, h, link, number, plural, time, topicLink, url } from './dom.js';
 import { positionFields } from './records.js';
-import { actions, badge, button, confirm, dialog, field, input, muted, notice, numeric, select, slot, stateBadge, stats, table } from './widgets.js';
+import {
+  actions,
+  badge,
+  button,
+  confirm,
+  dialog,
+  field,
+  input,
+  muted,
+  notice,
+  numeric,
+  select,
+  slot,
+  stateBadge,
+  stats,
+  table,
+} from './widgets.js';
 
 // topicList links the first few topics.
 export function topicList(topics) {
-  return [topics.slice(0, 3).map((name, i) => [i > 0 && ', ', topicLink(name)]), topics.length > 3 && muted(` and ${number(topics.length - 3)} more`)];
+  return [
+    topics.slice(0, 3).map((name, i) => [i > 0 && ', ', topicLink(name)]),
+    topics.length > 3 && muted(` and ${number(topics.length - 3)} more`),
+  ];
 }
 
 const distinctTopics = (partitions) => [...new Set((partitions ?? []).map((p) => p.topic))];
 
 export function groupsPage(page) {
   const list = table({
-    filter: 'Filter groups', none: ['No consumer groups', 'A group appears when its first consumer joins.'],
+    filter: 'Filter groups',
+    none: ['No consumer groups', 'A group appears when its first consumer joins.'],
     columns: [
       { name: 'Group', value: (g) => g.name, cell: (g) => groupLink(g.name) },
       { name: 'State', value: (g) => g.state, cell: (g) => stateBadge(g.state) },
@@ -34,15 +54,21 @@ const deletedUnread = ({ deletedUnreadRecords: n }) => n > 0 && [badge(`${number
 
 export const lagColumns = [
   { name: 'Topic', value: (p) => p.topic, cell: (p) => topicLink(p.topic) },
-  numeric('Partition', (p) => p.partition), numeric('Committed', (p) => p.offset), numeric('End offset', (p) => p.endOffset),
-  { ...numeric('Lag', (p) => p.lagRecords), cell: (p) => (p.offset > (p.endOffset ?? Infinity) ? badge('Beyond the end', 'bad') : lagCell(p.lagRecords, p)) },
+  numeric('Partition', (p) => p.partition),
+  numeric('Committed', (p) => p.offset),
+  numeric('End offset', (p) => p.endOffset),
+  {
+    ...numeric('Lag', (p) => p.lagRecords),
+    cell: (p) => (p.offset > (p.endOffset ?? Infinity) ? badge('Beyond the end', 'bad') : lagCell(p.lagRecords, p)),
+  },
   numeric('Time behind', (p) => p.lagSeconds, duration),
 ];
 
 // totalLag formats the sum over the partitions whose lag is known.
 export function totalLag({ lagRecords, deletedUnreadRecords, partitions }) {
   if (!partitions?.some((p) => p.lagRecords != null)) return number(null);
-  const waiting = `${partitions.every((p) => p.lagRecords != null || p.endOffset === 0) ? '' : '≥ '}${number(lagRecords)}`;
+  const isComplete = partitions.every((p) => p.lagRecords != null || p.endOffset === 0);
+  const waiting = `${isComplete ? '' : '≥ '}${number(lagRecords)}`;
   return deletedUnreadRecords > 0 ? `${waiting} (${number(deletedUnreadRecords)} deleted unread)` : waiting;
 }
 
@@ -58,47 +84,73 @@ const membersOf = (p) => p.members ?? (p.member ? [p.member] : []);
 export function groupPage(page) {
   const { name = '' } = page.params;
   const status = slot(stateBadge);
-  const totals = slot((members, lag, protocol, assignor, id) => stats(
-    ['Members', number(members)], ['Lag', lag], ['Protocol', protocol], ['Assignor', assignor || '–'],
-    ['Coordinator', link('broker', { id }, `Broker ${id}`)]));
+  const totals = slot((members, lag, protocol, assignor, id) =>
+    stats(
+      ['Members', number(members)],
+      ['Lag', lag],
+      ['Protocol', protocol === 'share' ? [protocol, h('small', ' · ', link('queue', { name }, 'Queue'))] : protocol],
+      ['Assignor', assignor || '–'],
+      ['Coordinator', link('broker', { id }, `Broker ${id}`)],
+    ),
+  );
   const partitions = table({
     none: ['No offsets', 'The group has no assigned partitions and no committed offsets.'],
     columns: [...lagColumns, { name: 'Consumer', value: (p) => p.consumer ?? '–' }],
   });
-  const assignment = (m) => [...Map.groupBy(m.assigned, (p) => p.topic)].map(([topic, assigned]) =>
-    h('div', topicLink(topic), muted(` ${assigned.map((p) => p.partition).join(', ')}`)));
+  const assignment = (m) =>
+    [...Map.groupBy(m.assigned, (p) => p.topic)].map(([topic, assigned]) =>
+      h('div', topicLink(topic), muted(` ${assigned.map((p) => p.partition).join(', ')}`)),
+    );
   const members = table({
     none: ['No members', 'No consumer is running.'],
     columns: [...memberColumns, { name: 'Assignment', cell: assignment }, numeric('Partitions', (m) => m.partitions)],
   });
-  const remove = () => confirm({
-    title: 'Delete group?', action: 'Delete group', name,
-    text: group?.type === 'share'
-      ? 'Its start offsets and delivery state are deleted. Consumers that join it later start according to share.auto.offset.reset.'
-      : 'Its committed offsets are deleted. Consumers that join it later start according to auto.offset.reset.',
+  const remove = () => confirmDeletion(page, name, group?.type);
+  let group;
+  const resetButton = button('Reset offsets', () => resetDialog(group));
+  resetButton.disabled = true;
+  page.setHeader({
+    title: name,
+    parent: ['groups', 'Consumer groups'],
+    status,
+    actions: [page.may.resetOffsets && resetButton, page.may.deleteGroup && button('Delete group', remove, 'danger')],
+  });
+  page.show(
+    totals,
+    page.tabs(
+      ['lag', 'Lag', () => [charts(page, name, 'lag'), partitions]],
+      ['members', 'Members', () => members],
+      ['rebalances', 'Rebalances', () => rebalanceTable(page, name)],
+    ),
+  );
+  page.poll(async () => {
+    group = await get('group', { name });
+    resetButton.disabled = false;
+    const consumers = new Map(group.members?.map((m) => [m.id, m.instanceId || m.clientId]));
+    status.update(group.state);
+    totals.update(consumers.size, totalLag(group), group.type, group.protocol, group.coordinator);
+    const consumersOf = (p) => membersOf(p).map((id) => consumers.get(id));
+    partitions.update(group.partitions?.map((p) => ({ ...p, consumer: consumersOf(p).join(', ') || null })));
+    const assignedTo = (m) => group.partitions?.filter((p) => membersOf(p).includes(m.id)) ?? [];
+    members.update(group.members?.map((m) => ({ ...m, assigned: assignedTo(m) })));
+  });
+}
+
+function confirmDeletion(page, name, type) {
+  confirm({
+    title: 'Delete group?',
+    action: 'Delete group',
+    name,
+    text:
+      type === 'share'
+        ? 'Its start offsets and delivery state are deleted. ' +
+          'Consumers that join it later start according to share.auto.offset.reset.'
+        : 'Its committed offsets are deleted. Consumers that join it later start according to auto.offset.reset.',
     async submit() {
       await post('group/delete', { name });
       page.navigate(url('groups'));
       return `Deleted group ${name}`;
     },
-  });
-  let group;
-  page.setHeader({
-    title: name, parent: ['groups', 'Consumer groups'], status,
-    actions: [button('Reset offsets', () => group && resetDialog(group)), button('Delete group', remove, 'danger')],
-  });
-  page.show(totals, page.tabs(
-    ['lag', 'Lag', () => [chart(page, 'lag', name), partitions]],
-    ['members', 'Members', () => members],
-    ['rebalances', 'Rebalances', () => rebalanceTable(page, name)]));
-  page.poll(async () => {
-    group = await get('group', { name });
-    const consumers = new Map(group.members?.map((m) => [m.id, m.instanceId || m.clientId]));
-    status.update(group.state);
-    totals.update(consumers.size, totalLag(group), group.type, group.protocol, group.coordinator);
-    partitions.update(group.partitions?.map((p) => ({ ...p, consumer: membersOf(p).map((id) => consumers.get(id)).join(', ') || null })));
-    const assignedTo = (m) => group.partitions?.filter((p) => membersOf(p).includes(m.id)) ?? [];
-    members.update(group.members?.map((m) => ({ ...m, assigned: assignedTo(m) })));
   });
 }
 
@@ -110,8 +162,13 @@ function rebalanceTable(page, name) {
     columns: [
       { name: 'Started', value: (r) => r.began, cell: (r) => h('time', time(r.began)) },
       { name: 'Cause', cell: (r) => r.causes.map((text, i) => h(i ? 'small.doc' : 'div', text)) },
-      numeric('Duration', (r) => r.seconds, (s) => (s == null ? badge('In progress', 'warn') : duration(s))),
-      numeric('Members', (r) => (r.seconds == null ? null : r.members)), numeric('Partitions moved', (r) => r.moved),
+      numeric(
+        'Duration',
+        (r) => r.seconds,
+        (s) => (s == null ? badge('In progress', 'warn') : duration(s)),
+      ),
+      numeric('Members', (r) => (r.seconds == null ? null : r.members)),
+      numeric('Partitions moved', (r) => r.moved),
       numeric('Longest pause', longestStop, duration),
     ],
   });
@@ -124,54 +181,99 @@ function rebalanceTable(page, name) {
 }
 
 function resetDialog({ name, members, partitions }) {
-  const [to, position] = positionFields('Reset to', [['start', 'Oldest record'], ['end', 'End of the log'], ['time', 'Time'], ['offset', 'Offset']]);
-  const active = members?.length > 0 && notice('warn', 'The group has active members', h('p', 'Stop its consumers before you apply the reset.'));
+  const [to, position] = positionFields('Reset to', [
+    ['start', 'Oldest record'],
+    ['end', 'End of the log'],
+    ['time', 'Time'],
+    ['offset', 'Offset'],
+  ]);
+  const active =
+    members?.length > 0 && notice('warn', 'The group has active members', h('p', 'Stop its consumers first.'));
   dialog({
-    title: 'Reset offsets', action: 'Preview',
+    title: 'Reset offsets',
+    action: 'Preview',
     content: [
       active,
-      h('div.row', field('Topic', select('topic', [['', 'All with committed offsets'], ...distinctTopics(partitions)])),
-        field('Partition', input('partition', { type: 'number', min: 0, placeholder: 'All' }))),
+      h(
+        'div.row',
+        field('Topic', select('topic', [['', 'All with committed offsets'], ...distinctTopics(partitions)])),
+        field('Partition', input('partition', { type: 'number', min: 0, placeholder: 'All' })),
+      ),
       h('div.row', to),
     ],
     submit: async ({ topic, partition }) =>
-      previewDialog(name, await post('group/preview', { name, to: position(), topics: topic ? [topic] : [], partitions: partition ? [+partition] : null })),
+      previewDialog(
+        name,
+        await post('group/preview', {
+          name,
+          to: position(),
+          topics: topic ? [topic] : [],
+          partitions: partition ? [+partition] : null,
+        }),
+      ),
   });
 }
 
 function previewDialog(name, changes) {
-  const effect = ({ before, after }) =>
-    before == null ? 'New' : after === before ? muted('Unchanged') : after < before ? `Reads ${number(difference(before, after))} again` : `Skips ${number(difference(after, before))}`;
+  const effect = ({ before, after }) => {
+    if (before == null) return 'New';
+    if (after === before) return muted('Unchanged');
+    if (after < before) return `Reads ${number(difference(before, after))} again`;
+    return `Skips ${number(difference(after, before))}`;
+  };
   const list = table({
-    pageSize: 8, none: ['No partitions'],
-    columns: [{ name: 'Topic', value: (c) => c.topic }, numeric('Partition', (c) => c.partition),
-      numeric('Current', (c) => c.before), numeric('New', (c) => c.after), { name: 'Effect', cell: effect }],
+    pageSize: 8,
+    none: ['No partitions'],
+    columns: [
+      { name: 'Topic', value: (c) => c.topic },
+      numeric('Partition', (c) => c.partition),
+      numeric('Current', (c) => c.before),
+      numeric('New', (c) => c.after),
+      { name: 'Effect', cell: effect },
+    ],
   });
   list.update(changes);
   dialog({
-    title: 'Apply these offsets?', action: 'Apply', danger: true, content: list,
-    submit: () => post('group/reset', { name, changes }).then(() => `Reset the offsets of ${plural(changes.length, 'partition')}`),
+    title: 'Apply these offsets?',
+    action: 'Apply',
+    danger: true,
+    content: list,
+    submit: () =>
+      post('group/reset', { name, changes }).then(() => `Reset the offsets of ${plural(changes.length, 'partition')}`),
   });
 }
 
 export function transactionsPage(page) {
-  const abort = (t) => confirm({
-    title: 'Abort transaction?', action: 'Abort transaction',
-    text: ['The open transaction of ', h('code', t.id), ' is aborted, and its producer is fenced.'],
-    submit: () => post('transaction/abort', { name: t.id }).then(() => `Aborted the transaction of ${t.id}`),
-  });
+  const abort = (t) =>
+    confirm({
+      title: 'Abort transaction?',
+      action: 'Abort transaction',
+      text: ['The open transaction of ', h('code', t.id), ' is aborted, and its producer is fenced.'],
+      submit: () => post('transaction/abort', { name: t.id }).then(() => `Aborted the transaction of ${t.id}`),
+    });
   const list = table({
-    filter: 'Filter transactions', none: ['No open transactions', 'A transaction is listed from its first write until it commits or aborts.'],
+    filter: 'Filter transactions',
+    none: ['No open transactions', 'A transaction is listed from its first write until it commits or aborts.'],
     columns: [
       { name: 'Transactional ID', value: (t) => t.id },
       { name: 'State', value: (t) => t.state, cell: (t) => badge(t.state, 'info') },
-      { name: 'Topics', value: (t) => distinctTopics(t.partitions).join(' '), cell: (t) => topicList(distinctTopics(t.partitions)) },
-      numeric('Partitions', (t) => t.partitions.length), numeric('Producer ID', (t) => t.producer, String),
-      numeric('Open for', (t) => t.age, duration), numeric('Timeout', (t) => t.timeoutSeconds, duration),
-      actions((t) => button('Abort', () => abort(t), 'danger')),
+      {
+        name: 'Topics',
+        value: (t) => distinctTopics(t.partitions).join(' '),
+        cell: (t) => topicList(distinctTopics(t.partitions)),
+      },
+      numeric('Partitions', (t) => t.partitions.length),
+      numeric('Producer ID', (t) => t.producer, String),
+      numeric('Open for', (t) => t.age, duration),
+      numeric('Timeout', (t) => t.timeoutSeconds, duration),
+      !page.session.readOnly && actions((t) => t.mayAbort && button('Abort', () => abort(t), 'danger')),
     ],
   });
   page.setHeader({ title: 'Open transactions' });
   page.show(list);
-  page.poll(async () => list.update((await get('transactions')).map((t) => ({ ...t, age: Math.max(Date.now() - new Date(t.started), 0) / 1000 }))));
+  page.poll(async () =>
+    list.update(
+      (await get('transactions')).map((t) => ({ ...t, age: Math.max(Date.now() - new Date(t.started), 0) / 1000 })),
+    ),
+  );
 }

@@ -1,40 +1,82 @@
 // The frame of the console: login, navigation and routing.
+import { aclsPage } from './acls.js';
 import { get, post } from './api.js';
 import { applicationPage, applicationsPage } from './applications.js';
-import { brokerPage, brokersPage, overviewPage } from './cluster.js';
+import { brokerPage } from './broker.js';
+import { brokersPage, overviewPage } from './cluster.js';
 import { fill, h, icon, link } from './dom.js';
 import { groupPage, groupsPage, transactionsPage } from './groups.js';
 import { Page } from './page.js';
 import { queuePage, queuesPage } from './queues.js';
 import { schemaPage, schemasPage } from './schemas.js';
-import { aclsPage, quotasPage, usersPage } from './security.js';
+import { quotasPage, usersPage } from './security.js';
+import { restoreTheme, themeSelect } from './theme.js';
 import { topicPage, topicsPage } from './topics.js';
-import { button, errorNotice, field, form, input, notice, select } from './widgets.js';
+import { badge, button, errorNotice, field, form, input, notice, select } from './widgets.js';
 
 // Each path is also listed in routes.go.
 const pages = {
-  '': overviewPage, brokers: brokersPage, broker: brokerPage, topics: topicsPage, topic: topicPage, groups: groupsPage, group: groupPage,
-  queues: queuesPage, queue: queuePage,
-  schemas: schemasPage, schema: schemaPage,
-  transactions: transactionsPage, applications: applicationsPage, application: applicationPage, users: usersPage, acls: aclsPage, quotas: quotasPage,
+  '': overviewPage,
+  brokers: brokersPage,
+  broker: brokerPage,
+  topics: topicsPage,
+  topic: topicPage,
+  groups: groupsPage,
+  group: groupPage,
+  queues: queuesPage,
+  queue: queuePage,
+  schemas: schemasPage,
+  schema: schemaPage,
+  transactions: transactionsPage,
+  applications: applicationsPage,
+  application: applicationPage,
+  users: usersPage,
+  acls: aclsPage,
+  quotas: quotasPage,
 };
 
 const menu = [
-  ['Cluster', [['', 'Overview'], ['brokers', 'Brokers']]],
-  ['Data', [['topics', 'Topics'], ['schemas', 'Schemas'], ['groups', 'Consumer groups'], ['queues', 'Queues'], ['transactions', 'Transactions'], ['applications', 'Streams']]],
-  ['Security', [['users', 'Users'], ['acls', 'ACLs'], ['quotas', 'Quotas']]],
+  [
+    'Cluster',
+    [
+      ['', 'Overview'],
+      ['brokers', 'Brokers'],
+    ],
+  ],
+  [
+    'Data',
+    [
+      ['topics', 'Topics'],
+      ['schemas', 'Schemas'],
+      ['groups', 'Consumer groups'],
+      ['queues', 'Queues'],
+      ['transactions', 'Transactions'],
+      ['applications', 'Streams'],
+    ],
+  ],
+  [
+    'Security',
+    [
+      ['users', 'Users'],
+      ['acls', 'ACLs'],
+      ['quotas', 'Quotas'],
+    ],
+  ],
 ];
 
 const brand = () => h('div.brand', h('img', { src: 'assets/logo.svg', alt: '' }), 'Moldau');
-let session, page;
+let session;
+let page;
+let may = {}; // the actions that the latest page has offered
 
 async function start() {
   page?.close();
   page = null;
+  may = {};
   try {
     session = await get('session');
   } catch (error) {
-    fill(document.body, h('div.login', brand(), h('h1', 'The console is not available'), errorNotice(error)));
+    fill(document.body, h('main.login', brand(), h('h1', 'The console is not available'), errorNotice(error)));
     return;
   }
   if (session.mechanisms) showLogin(session.mechanisms);
@@ -43,42 +85,104 @@ async function start() {
 
 function showLogin(mechanisms) {
   const credentials = h('div.slot');
-  const choose = (mechanism) => fill(credentials, mechanism === 'OAUTHBEARER'
-    ? field('Token', input('token', { type: 'password', required: true }))
-    : [field('User name', input('username', { required: true, autofocus: true, autocomplete: 'username' })),
-      field('Password', input('password', { type: 'password', required: true, autocomplete: 'current-password' }))]);
+  const choose = (mechanism) =>
+    fill(
+      credentials,
+      mechanism === 'OAUTHBEARER'
+        ? field('Token', input('token', { type: 'password', required: true }))
+        : [
+            field('User name', input('username', { required: true, autofocus: true, autocomplete: 'username' })),
+            field(
+              'Password',
+              input('password', { type: 'password', required: true, autocomplete: 'current-password' }),
+            ),
+          ],
+    );
   const content = [
-    !isSecureContext && notice('warn', 'This connection is not encrypted', h('p', 'Others on the network can read your credentials.')),
+    !isSecureContext &&
+      notice('warn', 'This connection is not encrypted', h('p', 'Others on the network can read your credentials.')),
     choose(mechanisms[0]),
     field('Mechanism', select('mechanism', mechanisms, { onchange: (event) => choose(event.target.value) })),
   ];
   document.title = 'Log in · Moldau';
-  fill(document.body, h('div.login', brand(), h('h1', 'Log in'), h('p.muted', 'Use the credentials of your Kafka user.'),
-    form(content, h('button.primary', { type: 'submit' }, 'Log in'), (values) => post('login', values).then(start))));
+  fill(
+    document.body,
+    h(
+      'main.login',
+      brand(),
+      h('h1', 'Log in'),
+      h('p.muted', 'Use the credentials of your Kafka user.'),
+      form(content, h('button.primary', { type: 'submit' }, 'Log in'), (values) => post('login', values).then(start)),
+      mechanisms.some((name) => name.startsWith('SCRAM')) &&
+        h(
+          'p.muted',
+          'The administrator of a new cluster has no password yet. Set one with ',
+          h('code', 'moldau user create admin'),
+          '.',
+        ),
+    ),
+  );
 }
 
-function showPage() {
-  const path = location.pathname.split('/').pop();
+function menuItems(path) {
+  const isOffered = {
+    schemas: session.subjects,
+    users: may.describeCluster,
+    acls: may.describeCluster,
+    quotas: may.describeClusterConfigs,
+  };
   const item = ([target, label]) => {
-    if (target === 'schemas' && !session.subjects) return null;
     const element = link(target, {}, icon(target || 'overview'), label);
     if (target === path || target === `${path}s`) element.ariaCurrent = 'page';
     return element;
   };
+  return menu.map(([section, items]) => {
+    const offered = items.filter(([target]) => !(target in isOffered) || isOffered[target]);
+    return offered.length > 0 && [h('h2', section), offered.map(item)];
+  });
+}
+
+function sidebar(navigation) {
+  const logOut = () => post('logout').finally(start);
+  return h(
+    'aside',
+    brand(),
+    session.readOnly && badge('Read-only', 'warn'),
+    navigation,
+    h(
+      'footer',
+      session.loggedIn && h('div.user', h('strong', session.user), button('Log out', logOut)),
+      themeSelect(),
+      h('div', { title: 'Cluster ID' }, session.clusterId),
+      h('div', `Node ${session.nodeId} · ${session.version}`),
+    ),
+  );
+}
+
+async function showPage() {
+  const path = location.pathname.split('/').pop();
+  const navigation = h('nav', { 'aria-label': 'Pages' }, menuItems(path));
   page?.close();
-  page = new Page(session, path, navigate);
-  fill(document.body,
-    h('aside', brand(), h('nav', menu.map(([section, items]) => [h('h2', section), items.map(item)])),
-      h('footer',
-        session.loggedIn && h('div.user', h('strong', session.user), button('Log out', () => post('logout').finally(start))),
-        h('div', { title: 'Cluster ID' }, session.clusterId), h('div', `Node ${session.nodeId} · ${session.version}`))),
-    page.element);
-  pages[path](page);
+  const opened = new Page(session, path, navigate);
+  page = opened;
+  fill(document.body, sidebar(navigation), opened.element);
+  // If this request fails, so do those of the page, which shows the cause.
+  const offered = await get('permissions', { name: opened.params.name }).catch(() => may);
+  if (page !== opened) return;
+  may = offered;
+  opened.may = offered;
+  fill(navigation, menuItems(path));
+  pages[path](opened);
+  // On a narrow screen, the menu and the tabs scroll sideways.
+  for (const current of document.querySelectorAll('[aria-current]')) {
+    current.parentElement.scrollLeft = current.offsetLeft - innerWidth / 2;
+  }
 }
 
 function navigate(address) {
   history.pushState(null, '', address);
   showPage();
+  page.element.focus();
   scrollTo(0, 0);
 }
 
@@ -90,4 +194,5 @@ document.addEventListener('click', (event) => {
 });
 addEventListener('popstate', () => page && showPage());
 addEventListener('loggedout', () => page && start());
+restoreTheme();
 start();

@@ -7,7 +7,10 @@ export class Page {
   #header = h('header');
   #failure = h('div.slot');
   #content = h('div.content');
-  element = h('main', this.#header, this.#failure, this.#content);
+  element = h('main', { tabindex: -1 }, this.#header, this.#failure, this.#content);
+
+  // may says for each action of permissions.go whether to offer it.
+  may = {};
 
   constructor(session, path, navigate) {
     Object.assign(this, { session, path, navigate });
@@ -17,18 +20,30 @@ export class Page {
   // setHeader takes the parent page as [path, label].
   setHeader({ title, parent, status, actions }) {
     document.title = `${title} · Moldau`;
-    fill(this.#header, h('div', parent && h('div.parent', link(parent[0], {}, parent[1]), ' /'), h('h1', h('span', title), status)), h('div.actions', actions));
+    fill(
+      this.#header,
+      h('div', parent && h('div.parent', link(parent[0], {}, parent[1]), ' /'), h('h1', h('span', title), status)),
+      h('div.actions', actions),
+    );
   }
 
   show(...content) {
     fill(this.#content, content);
   }
 
-  // tabs returns the tab bar and the content of the tab in the URL. A tab is [id, label, render].
-  tabs(...tabs) {
+  // tabs returns the tab bar and the content of the tab in the URL. A tab is [id, label, render], or
+  // false if the user may not see it.
+  tabs(...candidates) {
+    const tabs = candidates.filter(Boolean);
+    if (!tabs.length) return null;
     const current = tabs.find(([id]) => id === this.params.tab) ?? tabs[0];
-    const links = tabs.map((tab) => Object.assign(link(this.path, { name: this.params.name, tab: tab[0] }, tab[1]), { ariaCurrent: tab === current ? 'page' : null }));
-    return [h('nav.tabs', links), current[2]()];
+    const [currentId, , render] = current;
+    const links = tabs.map(([id, label]) => {
+      const element = link(this.path, { name: this.params.name, id: this.params.id, tab: id }, label);
+      if (id === currentId) element.ariaCurrent = 'page';
+      return element;
+    });
+    return [h('nav.tabs', { 'aria-label': 'Tabs' }, links), render()];
   }
 
   // poll calls load now, after each change, and periodically while the page is visible. The first
@@ -36,11 +51,15 @@ export class Page {
   poll(load, milliseconds = 5000) {
     const { signal } = this.#closed;
     const failure = h('div.slot');
-    let timer, running, again, loaded;
+    let timer;
+    let running = false;
+    let again = false;
+    let loaded = false;
     const run = async () => {
       clearTimeout(timer);
       if (signal.aborted) return;
-      if ((again = running)) return;
+      again = running; // a change during a call needs another call
+      if (running) return;
       running = true;
       try {
         if (!document.hidden || !loaded) await load();

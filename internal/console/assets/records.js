@@ -2,7 +2,19 @@
 import { post } from './api.js';
 import { fill, h, link, number, plural, setParams, time } from './dom.js';
 import { formatSelect, preview, readFullRecord, recordDetails } from './record.js';
-import { button, card, checkbox, empty, errorNotice, field, input, muted, notice, select } from './widgets.js';
+import {
+  bulletList,
+  button,
+  card,
+  checkbox,
+  empty,
+  errorNotice,
+  field,
+  input,
+  muted,
+  notice,
+  select,
+} from './widgets.js';
 
 const tailRecordsMax = 200;
 
@@ -10,7 +22,12 @@ const tailRecordsMax = 200;
 // syntax of the command line. initial is a position in that syntax.
 export function positionFields(label, choices, initial) {
   const offset = input('offset', { type: 'number', min: 0, value: 0, required: true });
-  const at = input('time', { type: 'datetime-local', step: 1, required: true, value: time(Date.now() - 3600000).replace(' ', 'T') });
+  const at = input('time', {
+    type: 'datetime-local',
+    step: 1,
+    required: true,
+    value: time(Date.now() - 3600000).replace(' ', 'T'),
+  });
   const extra = h('div.slot');
   const showExtra = () => fill(extra, { offset: field('Offset', offset), time: field('Time', at) }[kind.value]);
   const kind = select('from', choices, { onchange: showExtra });
@@ -24,63 +41,106 @@ export function positionFields(label, choices, initial) {
     kind.value = initial;
   }
   showExtra();
-  const position = () => (kind.value === 'offset' ? offset.value : kind.value === 'time' ? `@${new Date(at.value).toISOString()}` : kind.value);
+  const position = () => {
+    if (kind.value === 'offset') return offset.value;
+    if (kind.value === 'time') return `@${new Date(at.value).toISOString()}`;
+    return kind.value;
+  };
   return [[field(label, kind), extra], position];
 }
 
-const splitColumns = (text = '') => text.split(',').map((column) => column.trim()).filter(Boolean);
+const splitColumns = (text = '') =>
+  text
+    .split(',')
+    .map((column) => column.trim())
+    .filter(Boolean);
 
 // searchForm returns the controls of a search, set from the URL, and a function that returns their URL parameters.
 function searchForm(params, queue, buttons) {
-  const [from, position] = positionFields('Start from', [['end', 'Newest'], ['start', 'Oldest'], ['offset', 'Offset'], ['time', 'Time']], params.from);
+  const [from, position] = positionFields(
+    'Start from',
+    [
+      ['end', 'Newest'],
+      ['start', 'Oldest'],
+      ['offset', 'Offset'],
+      ['time', 'Time'],
+    ],
+    params.from,
+  );
   const text = (name, placeholder) => input(name, { type: 'search', placeholder, value: params[name] });
-  const element = h('form.search',
-    h('div.toolbar', from,
+  const element = h(
+    'form.search',
+    h(
+      'div.toolbar',
+      from,
       field('Partition', input('partition', { type: 'number', min: 0, placeholder: 'All', value: params.partition })),
       field('Text', text('search', 'In the key, value or headers')),
-      field('Filter', text('filter', '.value.total > 100 and .key == "k1"'))),
-    h('div.toolbar',
+      field('Filter', text('filter', '.value.total > 100 and .key == "k1"')),
+    ),
+    h(
+      'div.toolbar',
       field('Key format', formatSelect('keyFormat', [['', 'Detect']], params.keyFormat)),
       field('Value format', formatSelect('valueFormat', [['', 'Detect']], params.valueFormat)),
       field('Columns', text('columns', '.value.total, .headers.source')),
-      !queue && checkbox('Uncommitted', { name: 'uncommitted', checked: !!params.uncommitted, title: 'Also show records of open and aborted transactions' }),
-      buttons));
-  const read = () => ({ uncommitted: null, ...Object.fromEntries(new FormData(element)), offset: null, time: null, from: position() });
+      !queue &&
+        checkbox('Uncommitted', {
+          name: 'uncommitted',
+          checked: !!params.uncommitted,
+          title: 'Also show records of open and aborted transactions',
+        }),
+      buttons,
+    ),
+  );
+  const read = () => ({
+    uncommitted: null,
+    ...Object.fromEntries(new FormData(element)),
+    offset: null,
+    time: null,
+    from: position(),
+  });
   return [element, read];
 }
 
 // recordBrowser shows the records of a topic. With a queue, it shows only the current dead letters of that queue.
 export function recordBrowser(page, name, queue) {
   if (page.params.record && !queue) return singleRecord(page, name);
-  const tailButton = button('Live tail', () => restart(!view.tail));
-  const [controls, readParams] = searchForm(page.params, queue, [h('button', { type: 'submit' }, 'Search'), tailButton]);
+  const tailButton = button('Live tail', () => restart({ tail: !view.tail }));
+  const [controls, readParams] = searchForm(page.params, queue, [
+    h('button', { type: 'submit' }, 'Search'),
+    tailButton,
+  ]);
   controls.addEventListener('submit', (event) => {
     event.preventDefault();
-    restart(view.tail);
+    restart({ tail: view.tail });
   });
-  controls.addEventListener('change', (event) => event.target.matches('select, [type=checkbox]') && restart(false));
-  const [headings, rows] = [h('tr'), h('tbody')];
-  const list = h('div.scroll', h('table.records', h('thead', headings), rows));
-  const [messages, footer] = [h('div.slot'), h('div.slot')];
+  controls.addEventListener('change', (event) => {
+    if (event.target.matches('select, [type=checkbox]')) restart({ tail: false });
+  });
+  const headings = h('tr');
+  const rows = h('tbody');
+  const list = h('div.scroll', { tabindex: 0 }, h('table.records', h('thead', headings), rows));
+  const messages = h('div.slot');
+  const footer = h('div.slot');
   const listed = () => [...rows.querySelectorAll('.record')].map((row) => row.record);
-  const downloadButton = button('Download', () => download(view.query, listed()).catch((error) => fill(messages, errorNotice(error))));
+  const downloadButton = button('Download', () =>
+    download(view.query, listed()).catch((error) => fill(messages, errorNotice(error))),
+  );
   let view; // the current query and its progress
 
   function toggleColumn(path) {
-    const columns = splitColumns(controls.columns.value);
-    controls.columns.value = (columns.includes(path) ? columns.filter((column) => column !== path) : [...columns, path]).join(', ');
-    restart(view.tail);
+    const columns = new Set(splitColumns(controls.columns.value));
+    if (columns.has(path)) columns.delete(path);
+    else columns.add(path);
+    controls.columns.value = [...columns].join(', ');
+    restart({ tail: view.tail });
   }
 
-  function restart(tail) {
+  function restart({ tail }) {
     if (view && !controls.reportValidity()) return;
     const params = readParams();
-    if (view) setParams({ ...params, from: params.from === 'end' ? null : params.from, tail: tail ? 'on' : null }, 'pushState');
-    const query = {
-      name, queue, from: tail ? 'end' : params.from, partition: params.partition ? +params.partition : null,
-      search: params.search, filter: params.filter, columns: splitColumns(params.columns),
-      keyFormat: params.keyFormat, valueFormat: params.valueFormat, uncommitted: !!(queue || params.uncommitted),
-    };
+    const from = params.from === 'end' ? null : params.from;
+    if (view) setParams({ ...params, from, tail: tail ? 'on' : null }, 'pushState');
+    const query = buildQuery(name, queue, { ...params, from: tail ? 'end' : params.from });
     const paused = view?.tail && !tail && JSON.stringify(query) === JSON.stringify(view.query);
     tailButton.ariaPressed = String(tail);
     if (paused) {
@@ -88,10 +148,9 @@ export function recordBrowser(page, name, queue) {
       fill(footer, h('footer', muted('Paused'), downloadButton));
       return;
     }
-    view = { query, tail, scanned: 0 };
+    view = { query, tail, scanned: 0, undecoded: 0 };
     list.hidden = true;
-    const titles = ['Time', ...(queue ? ['Original', 'Cause'] : ['Partition', 'Offset']), 'Key', ...query.columns.map((column) => column.replace(/^\.value\./, '')), 'Value'];
-    fill(headings, titles.map((text) => h('th', text)));
+    fill(headings, headingCells(query));
     fill(rows);
     fill(messages);
     fill(footer, h('div.loading'));
@@ -109,31 +168,73 @@ export function recordBrowser(page, name, queue) {
       if (list.hidden) fill(footer);
       return;
     }
-    const more = Object.keys(result.remaining).length > 0;
-    Object.assign(own, { ends: result.ends, scanned: own.scanned + result.scanned, skipped: own.skipped || (cursor.after && more) });
+    const hasMore = Object.keys(result.remaining).length > 0;
+    own.ends = result.ends;
+    own.scanned += result.scanned;
+    own.undecoded += result.undecoded;
+    own.skipped ||= cursor.after && hasMore;
     rows[own.tail ? 'prepend' : 'append'](...result.records.map((r) => recordRow(page, own.query, r, toggleColumn)));
     if (own.tail) [...rows.children].slice(tailRecordsMax).forEach((row) => row.remove());
     const count = listed().length;
-    const isFiltered = !!(own.query.search || own.query.filter);
+    const loadMore = hasMore && (() => load(own, { remaining: result.remaining }));
     list.hidden = !count;
-    fill(messages, result.warnings.length > 0 && notice('warn', 'Some partitions cannot be read', h('ul', result.warnings.slice(0, 5).map((text) => h('li', text)))));
-    if (own.tail) {
-      fill(footer, h('footer', h('span.live'), muted(own.skipped ? 'Live. Records arrive too fast to show all of them.' : 'Live. Waiting for new records…')));
-    } else if (!count && !more && queue && !isFiltered) {
-      fill(footer, empty('No dead letters', 'Those that have been redriven are not shown.'));
-    } else if (!count && !more) {
-      fill(footer, empty('No records', own.scanned ? `None of ${plural(own.scanned, 'record')} matches the filter.`
-        : `There are no ${own.query.uncommitted ? '' : 'committed '}records in this range.`));
-    } else {
-      fill(footer, h('footer', muted(plural(count, 'record'), isFiltered && ` found in ${number(own.scanned)} read`), count > 0 && downloadButton,
-        more && button(isFiltered ? 'Search further' : 'Load more', () => load(own, { remaining: result.remaining }))));
-    }
+    fill(messages, warningNotices(result.warnings, own.undecoded));
+    fill(footer, listFooter(own, count, downloadButton, loadMore));
   }
 
-  restart(!!page.params.tail);
+  restart({ tail: !!page.params.tail });
   page.poll(() => view.tail && load(view, view.ends ? { after: view.ends } : {}), 1000);
-  for (const event of ['produced', 'redriven']) page.listen(event, () => view.tail || restart(false));
+  for (const event of ['produced', 'redriven']) page.listen(event, () => view.tail || restart({ tail: false }));
   return h('section.card', controls, messages, list, footer);
+}
+
+function buildQuery(name, queue, params) {
+  return {
+    name,
+    queue,
+    from: params.from,
+    partition: params.partition ? +params.partition : null,
+    search: params.search,
+    filter: params.filter,
+    columns: splitColumns(params.columns),
+    keyFormat: params.keyFormat,
+    valueFormat: params.valueFormat,
+    uncommitted: !!(queue || params.uncommitted),
+  };
+}
+
+function headingCells({ queue, columns }) {
+  const position = queue ? ['Original', 'Cause'] : ['Partition', 'Offset'];
+  const fields = columns.map((column) => column.replace(/^\.value\./, ''));
+  return ['Time', ...position, 'Key', ...fields, 'Value'].map((text) => h('th', text));
+}
+
+function warningNotices(warnings, undecoded) {
+  const advice = 'The filter omits such records, although they may match. Remove the filter to see them and the cause.';
+  return [
+    warnings.length > 0 && notice('warn', 'Some partitions cannot be read', bulletList(warnings, { limit: 5 })),
+    undecoded > 0 && notice('warn', `${plural(undecoded, 'record')} could not be decoded`, h('p', advice)),
+  ];
+}
+
+// listFooter says how far a search has come. loadMore is a function, or false if all has been read.
+function listFooter({ query, tail, skipped, scanned }, count, downloadButton, loadMore) {
+  const isFiltered = !!(query.search || query.filter);
+  if (tail) {
+    const state = skipped ? 'Live. Records arrive too fast to show all of them.' : 'Live. Waiting for new records…';
+    return h('footer', h('span.live'), muted(state));
+  }
+  if (count > 0 || loadMore) {
+    return h(
+      'footer',
+      muted(plural(count, 'record'), isFiltered && ` found in ${number(scanned)} read`),
+      count > 0 && downloadButton,
+      loadMore && button(isFiltered ? 'Search further' : 'Load more', loadMore),
+    );
+  }
+  if (query.queue && !isFiltered) return empty('No dead letters', 'Those that have been redriven are not shown.');
+  if (scanned) return empty('No records', `None of ${plural(scanned, 'record')} matches the filter.`);
+  return empty('No records', `There are no ${query.uncommitted ? '' : 'committed '}records in this range.`);
 }
 
 // singleRecord shows the record that the URL names as PARTITION:OFFSET.
@@ -144,8 +245,13 @@ function singleRecord(page, name) {
   const content = h('div.details', h('div.loading'));
   readFullRecord(query, +partition, offset).then(
     (record) => fill(content, h('p', muted(timestamp(record))), recordDetails(page, query, record, { isFull: true })),
-    (error) => fill(content, errorNotice(error)));
-  return card(null, h('header', h('h2', `Offset ${offset} of partition ${partition}`), link('topic', { name }, 'All records')), content);
+    (error) => fill(content, errorNotice(error)),
+  );
+  return card(
+    null,
+    h('header', h('h2', `Offset ${offset} of partition ${partition}`), link('topic', { name }, 'All records')),
+    content,
+  );
 }
 
 // download saves whole records, one on each line, in the JSON form that moldau produce reads.
@@ -153,7 +259,8 @@ async function download(query, records) {
   const lines = [];
   for (const { line, partition, offset } of records) {
     const whole = line ?? (await readFullRecord(query, partition, offset)).line;
-    if (!whole) throw new Error(`offset ${offset} of partition ${partition} is too large to download; use moldau consume`);
+    if (!whole)
+      throw new Error(`offset ${offset} of partition ${partition} is too large to download; use moldau consume`);
     lines.push(whole);
   }
   const href = URL.createObjectURL(new Blob(lines, { type: 'application/jsonl' }));
@@ -161,23 +268,38 @@ async function download(query, records) {
   URL.revokeObjectURL(href);
 }
 
-const timestamp = (record) => (record.timestamp === -1 ? muted('No timestamp') : time(record.timestamp, true));
+const timestamp = (record) =>
+  record.timestamp === -1 ? muted('No timestamp') : time(record.timestamp, { withMilliseconds: true });
 
-const originCells = ({ topic, partition, offset, attempts, rejected }) =>
-  [`${topic}-${partition} at ${offset}`, rejected ? 'Rejected' : `Failed ${plural(attempts, 'time')}`];
+const originCells = ({ topic, partition, offset, attempts, rejected }) => [
+  `${topic}-${partition} at ${offset}`,
+  rejected ? 'Rejected' : `Failed ${plural(attempts, 'time')}`,
+];
 
 function recordRow(page, query, record, toggleColumn) {
   let details;
   const expander = h('button.expander', { type: 'button', 'aria-expanded': 'false', 'aria-label': 'Details' });
   const toggle = () => {
     expander.ariaExpanded = String(!details);
-    if (details) details = void details.remove();
-    else row.after((details = h('tr.details', h('td', { colspan: row.cells.length }, recordDetails(page, query, record, { toggleColumn })))));
+    if (details) {
+      details.remove();
+      details = null;
+      return;
+    }
+    details = h(
+      'tr.details',
+      h('td', { colspan: row.cells.length }, recordDetails(page, query, record, { toggleColumn })),
+    );
+    row.after(details);
   };
-  const row = h('tr.record', { onclick: toggle },
+  const row = h(
+    'tr.record',
+    { onclick: toggle },
     h('td', expander, timestamp(record)),
     (record.origin ? originCells(record.origin) : [record.partition, record.offset]).map((cell) => h('td', cell)),
-    h('td', preview(record.key)), query.columns.map((_, i) => h('td', h('code', record.columns?.[i]))),
-    h('td', record.unchecked && muted('Not checked by the filter: '), preview(record.value)));
+    h('td', preview(record.key)),
+    query.columns.map((_, i) => h('td', h('code', record.columns?.[i]))),
+    h('td', record.unchecked && muted('Not checked by the filter: '), preview(record.value)),
+  );
   return Object.assign(row, { record });
 }

@@ -7,9 +7,32 @@ export const muted = (...text) => h('span.muted', text);
 export const card = (title, ...content) => h('section.card', title && h('header', h('h2', title)), content);
 export const empty = (title, text) => h('div.empty', icon('empty'), h('strong', title), text && h('p', text));
 export const notice = (tone, title, ...details) =>
-  h(`div.notice.${tone}`, { role: tone === 'bad' ? 'alert' : null }, icon(tone === 'good' ? 'ok' : 'warning'), h('div', h('strong', title), details));
-export const errorNotice = (error) => notice('bad', capitalize(error.message), error.hint && h('p', capitalize(error.hint)));
-export const stats = (...pairs) => h('dl.stats', pairs.map(([name, value]) => h('div', h('dt', name), h('dd', value))));
+  h(
+    `div.notice.${tone}`,
+    { role: tone === 'bad' ? 'alert' : null },
+    icon({ good: 'ok', info: 'info' }[tone] ?? 'warning'),
+    h('div', h('strong', title), details),
+  );
+export const errorNotice = (error) =>
+  notice('bad', capitalize(error.message), error.hint && h('p', capitalize(error.hint)));
+
+// stats shows [name, value] pairs. It skips arguments that are false or missing.
+export const stats = (...pairs) =>
+  h(
+    'dl.stats',
+    pairs.filter(Boolean).map(([name, value]) => h('div', h('dt', name), h('dd', value))),
+  );
+
+// bulletList shows sentences, and says how many are beyond the limit.
+export function bulletList(texts, { limit = Infinity } = {}) {
+  const items = texts.slice(0, limit).map((text) => h('li', capitalize(text)));
+  return h('ul', items, texts.length > limit && h('li', `And ${number(texts.length - limit)} more`));
+}
+
+// copyButton returns nothing without HTTPS or localhost, where browsers deny the clipboard.
+export function copyButton(text, label = 'Copy') {
+  return !!navigator.clipboard && button(label, () => navigator.clipboard.writeText(text).then(() => toast('Copied')));
+}
 
 export function stateBadge(state) {
   return badge(state, { Stable: 'good', Empty: '', Dead: '' }[state] ?? 'warn');
@@ -22,69 +45,156 @@ export function slot(render) {
   let shown;
   element.update = (...args) => {
     const key = stringify(args);
-    if (key !== shown) fill(element, render(...args));
+    if (key !== shown) replaceKeepingPlace(element, render(...args));
     shown = key;
   };
   return element;
 }
 
+// replaceKeepingPlace replaces content, and keeps the keyboard focus and how far a table is scrolled sideways.
+function replaceKeepingPlace(element, content) {
+  const focusable = () => [...element.querySelectorAll('a, button, select, [tabindex]')];
+  const focused = document.activeElement;
+  const focusedAt = focusable().indexOf(focused);
+  const left = element.querySelector('.scroll')?.scrollLeft;
+  fill(element, content);
+  if (left) element.querySelector('.scroll')?.scrollTo({ left });
+  const successor = focusable()[focusedAt];
+  // The same button of another row must not get the focus, or Enter would act on that row.
+  if (successor && identify(successor) === identify(focused)) successor.focus({ preventScroll: true });
+}
+
+const identify = (control) =>
+  `${control.closest('tr')?.cells[0].textContent} ${control.matches('.scroll') || control.textContent}`;
+
 // table returns a card with a table that can be sorted, filtered and paged. Its update method takes
 // the rows, or an error. A column is {name, value(row), cell(row), numeric}: value is for sorting and
-// filtering, and cell for display. Either may be missing.
-export function table({ title, columns, none, filter, tools, pageSize = 50 }) {
-  const state = { rows: null, page: 0, column: null, sign: 1 };
-  const search = filter && h('input', {
-    type: 'search', placeholder: filter, 'aria-label': filter, value: new URLSearchParams(location.search).get('q'),
-    oninput: () => {
-      change({ page: 0 });
-      setParams({ q: search.value });
-    },
-  });
+// filtering, and cell for display. Either may be missing. A column that is false is left out.
+// A table with a filter is the main one of its page, and keeps the filter and the order in the URL.
+export function table({ title, columns: candidates, none, filter, tools, pageSize = 50 }) {
+  const columns = candidates.filter(Boolean);
+  const params = new URLSearchParams(filter ? location.search : '');
+  const order = params.get('sort') ?? ''; // the name of a column, after a minus if descending
+  const state = {
+    rows: null,
+    page: 0,
+    column: columns.findIndex((c) => c.name === order.replace(/^-/, '')),
+    sign: order.startsWith('-') ? -1 : 1,
+  };
+  const search =
+    filter &&
+    h('input', {
+      type: 'search',
+      placeholder: filter,
+      'aria-label': filter,
+      value: params.get('q'),
+      oninput: () => {
+        change({ page: 0 });
+        setParams({ q: search.value });
+      },
+    });
   const body = slot((error, rows, total) => {
     if (error) return errorNotice(error);
     if (!rows.length) return state.rows.length ? empty('No matches', 'Nothing matches the filter.') : empty(...none);
-    return [h('div.scroll', h('table', h('thead', h('tr', columns.map(heading))), h('tbody', rows.map(row)))), total > pageSize && pager(total)];
+    const head = h('thead', h('tr', columns.map(heading)));
+    const content = h('table', head, h('tbody', rows.map(row)));
+    const footer = total > pageSize && pager(state.page, pageSize, total, (page) => change({ page }));
+    return [h('div.scroll', { tabindex: 0 }, content), footer];
   });
-  const row = (r) => h('tr', columns.map((c) => h(c.numeric ? 'td.numeric' : 'td', (c.cell ?? c.value)(r))));
-  const heading = (c, i) => h(c.numeric ? 'th.numeric' : 'th',
-    { 'aria-sort': state.column === i ? (state.sign > 0 ? 'ascending' : 'descending') : null },
-    c.value ? button(c.name, () => change({ column: i, sign: state.column === i ? -state.sign : c.numeric ? -1 : 1, page: 0 })) : c.name);
-  const pager = (total) => h('footer',
-    muted(`${number(state.page * pageSize + 1)}–${number(Math.min((state.page + 1) * pageSize, total))} of ${number(total)}`),
-    h('button', { disabled: state.page === 0, onclick: () => change({ page: state.page - 1 }) }, 'Previous'),
-    h('button', { disabled: (state.page + 1) * pageSize >= total, onclick: () => change({ page: state.page + 1 }) }, 'Next'));
+
+  function row(data) {
+    const cells = columns.map((c) => h(c.numeric ? 'td.numeric' : 'td', (c.cell ?? c.value)(data)));
+    return h('tr', cells);
+  }
+
+  function heading(column, i) {
+    const direction = state.sign > 0 ? 'ascending' : 'descending';
+    const label = h(column.isUnlabeled ? 'span.for-screen-readers' : 'span', column.name);
+    const content = column.value ? button(column.name, () => sortBy(i)) : label;
+    return h(column.numeric ? 'th.numeric' : 'th', { 'aria-sort': state.column === i && direction }, content);
+  }
+
+  function sortBy(column) {
+    const firstSign = columns[column].numeric ? -1 : 1;
+    const sign = state.column === column ? -state.sign : firstSign;
+    if (filter) setParams({ sort: `${sign < 0 ? '-' : ''}${columns[column].name}` });
+    change({ column, sign, page: 0 });
+  }
 
   function change(changes) {
     Object.assign(state, changes);
     if (!state.rows) return;
     const text = search ? search.value.trim().toLowerCase() : '';
-    const rows = state.rows.filter((r) => !text || columns.some((c) => !c.numeric && c.value && String(c.value(r)).toLowerCase().includes(text)));
+    const matches = (value) => typeof value === 'string' && value.toLowerCase().includes(text);
+    const rows = state.rows.filter((r) => !text || columns.some((c) => matches(c.value?.(r))));
     const key = columns[state.column]?.value;
     if (key) rows.sort((a, b) => state.sign * compare(key(a) ?? -Infinity, key(b) ?? -Infinity));
     state.page = Math.min(state.page, Math.max(Math.ceil(rows.length / pageSize) - 1, 0));
-    body.update(state.error, rows.slice(state.page * pageSize, (state.page + 1) * pageSize), rows.length, state.column, state.sign, state.rows.length);
+    body.update(
+      state.error,
+      rows.slice(state.page * pageSize, (state.page + 1) * pageSize),
+      rows.length,
+      state.column,
+      state.sign,
+      state.rows.length,
+    );
   }
 
-  const element = h('section.card', (title || search || tools) && h('header', title && h('h2', title), search, tools), fill(body, h('div.loading')));
+  const element = h(
+    'section.card',
+    (title || search || tools) && h('header', title && h('h2', title), search, tools),
+    fill(body, h('div.loading')),
+  );
   element.update = (rows, error) => change({ rows: rows ?? [], error });
   return element;
 }
 
-const compare = (a, b) => (a < b ? -1 : a > b ? 1 : 0);
+// pager shows the position in a table. The first page is 0.
+function pager(page, pageSize, total, goTo) {
+  const end = Math.min((page + 1) * pageSize, total);
+  return h(
+    'footer',
+    muted(`${number(page * pageSize + 1)}–${number(end)} of ${number(total)}`),
+    h('button', { disabled: page === 0, onclick: () => goTo(page - 1) }, 'Previous'),
+    h('button', { disabled: end === total, onclick: () => goTo(page + 1) }, 'Next'),
+  );
+}
+
+const naturalOrder = new Intl.Collator('en', { numeric: true }); // orders-2 before orders-10
+
+function compare(a, b) {
+  if (typeof a === 'string' && typeof b === 'string') return naturalOrder.compare(a, b);
+  return Number(a > b) - Number(a < b);
+}
 
 // numeric returns a column for a number.
-export const numeric = (name, value, format = number) => ({ name, value, numeric: true, cell: (row) => format(value(row)) });
+export const numeric = (name, value, format = number) => ({
+  name,
+  value,
+  numeric: true,
+  cell: (row) => format(value(row)),
+});
 
 // actions returns a column of buttons.
-export const actions = (cell) => ({ name: '', numeric: true, cell: (row) => h('div.actions', cell(row)) });
+export const actions = (cell) => ({
+  name: 'Actions',
+  isUnlabeled: true,
+  numeric: true,
+  cell: (row) => h('div.actions', cell(row)),
+});
 
 export const field = (label, control, help) => h('label.field', h('span', label), control, help && h('small', help));
-export const input = (name, attributes) => h('input', { name, autocomplete: 'off', spellcheck: 'false', ...attributes });
+export const input = (name, attributes) =>
+  h('input', { name, autocomplete: 'off', spellcheck: 'false', ...attributes });
 export const checkbox = (label, attributes) => h('label.check', h('input', { type: 'checkbox', ...attributes }), label);
 
 // select takes options as values, or as [value, label] pairs.
 export const select = (name, options, attributes) =>
-  h('select', { name, ...attributes }, options.map((o) => (Array.isArray(o) ? h('option', { value: o[0] }, o[1]) : h('option', o))));
+  h(
+    'select',
+    { name, ...attributes },
+    options.map((o) => (Array.isArray(o) ? h('option', { value: o[0] }, o[1]) : h('option', o))),
+  );
 
 // form returns a form that calls submit with its values by name, and shows an error that it throws.
 export function form(content, buttons, submit) {
@@ -109,13 +219,21 @@ export function form(content, buttons, submit) {
 // refreshes the page.
 export function dialog({ title, content, action, danger, submit }) {
   const close = () => element.close();
-  const buttons = [button('Cancel', close), h(danger ? 'button.destructive' : 'button.primary', { type: 'submit' }, action)];
-  const element = h('dialog', { 'aria-label': title, onclose: () => element.remove() }, h('h2', title), form(content, buttons, async (values) => {
-    const message = await submit(values);
-    close();
-    if (message) toast(message);
-    dispatchEvent(new Event('refresh'));
-  }));
+  const buttons = [
+    button('Cancel', close),
+    h(danger ? 'button.destructive' : 'button.primary', { type: 'submit' }, action),
+  ];
+  const element = h(
+    'dialog',
+    { 'aria-label': title, onclose: () => element.remove() },
+    h('h2', title),
+    form(content, buttons, async (values) => {
+      const message = await submit(values);
+      close();
+      if (message) toast(message);
+      dispatchEvent(new Event('refresh'));
+    }),
+  );
   document.body.append(element);
   element.showModal();
   if (!element.querySelector('input, select, textarea')) buttons[0].focus(); // so that Enter confirms nothing
@@ -124,8 +242,13 @@ export function dialog({ title, content, action, danger, submit }) {
 // confirm asks before a destructive action. If name is set, the user must type it.
 export function confirm({ title, text, action, name, submit }) {
   dialog({
-    title, action, danger: true,
-    content: [h('p', text), name && field(['Type ', h('code', name), ' to confirm'], input('confirmation', { required: true }))],
+    title,
+    action,
+    danger: true,
+    content: [
+      h('p', text),
+      name && field(['Type ', h('code', name), ' to confirm'], input('confirmation', { required: true })),
+    ],
     submit(values) {
       if (name && values.confirmation !== name) throw new Error('the name does not match');
       return submit();
@@ -142,9 +265,12 @@ function toast(message) {
 
 // parsePairs returns the [key, value] pairs of a text with one key=value per line.
 export function parsePairs(text) {
-  return text.split(/\r?\n/).filter((line) => line.trim()).map((line) => {
-    const at = line.indexOf('=');
-    if (at < 0) throw new Error(`expected key=value, but found "${line}"`);
-    return [line.slice(0, at).trim(), line.slice(at + 1).trim()];
-  });
+  return text
+    .split(/\r?\n/)
+    .filter((line) => line.trim())
+    .map((line) => {
+      const at = line.indexOf('=');
+      if (at < 0) throw new Error(`expected key=value, but found "${line}"`);
+      return [line.slice(0, at).trim(), line.slice(at + 1).trim()];
+    });
 }

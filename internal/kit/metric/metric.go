@@ -63,6 +63,17 @@ func (h *Histogram) Count() int64 { return h.count.Load() }
 // Sum is the total of the durations observed.
 func (h *Histogram) Sum() time.Duration { return time.Duration(h.sum.Load()) }
 
+// Buckets maps the upper bound of each bucket that is not empty, in microseconds, to its count.
+func (h *Histogram) Buckets() map[int64]int64 {
+	counts := map[int64]int64{}
+	for i := range h.buckets {
+		if n := h.buckets[i].Load(); n > 0 {
+			counts[int64(upperBound(i))] = int64(n)
+		}
+	}
+	return counts
+}
+
 // Quantile returns an upper bound on the q-quantile (0 to 1), or 0 if h is empty.
 func (h *Histogram) Quantile(q float64) time.Duration { return h.snapshot(0 /* count */).quantile(q) }
 

@@ -14,7 +14,8 @@ package api
 // them, which needs ALTER on the cluster and READ or DELETE on the topic. Tagged field 10080 uploads a
 // lost remote segment again, which needs ALTER on the cluster. Tagged field 10090 counts the records of a
 // share group by state, which needs DESCRIBE on the group and the topics. Tagged field 10091 makes
-// finished records deliverable to it again, which needs READ on both.
+// finished records deliverable to it again, which needs READ on both. Tagged field 10120 reports the
+// broker's traffic and clients. Tagged field 10121 checks the caller's own permissions, and needs none.
 
 import (
 	"encoding/json"
@@ -53,10 +54,16 @@ func describeLogDirs(h *Handlers, c *server.Call, req *kmsg.DescribeLogDirsReque
 		return h.serveRemoteRepair(c, request)
 	}
 	if request := wire.TaggedField(&req.UnknownTags, wire.DescribeQueueTag); request != nil {
-		return serveQueueRequest(c, wire.DescribeQueueTag, request, h.describeQueue)
+		return serveTaggedRequest(c, wire.DescribeQueueTag, request, h.describeQueue)
 	}
 	if request := wire.TaggedField(&req.UnknownTags, wire.RedriveTag); request != nil {
-		return serveQueueRequest(c, wire.RedriveTag, request, h.redrive)
+		return serveTaggedRequest(c, wire.RedriveTag, request, h.redrive)
+	}
+	if request := wire.TaggedField(&req.UnknownTags, wire.TrafficTag); request != nil {
+		return serveTaggedRequest(c, wire.TrafficTag, request, h.describeTraffic)
+	}
+	if request := wire.TaggedField(&req.UnknownTags, wire.PermissionsTag); request != nil {
+		return serveTaggedRequest(c, wire.PermissionsTag, request, h.checkPermissions)
 	}
 	isBackup := backupsession.IsRequest(req)
 	authorized := h.authorizeCluster(c, access.Describe)

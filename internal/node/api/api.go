@@ -125,6 +125,8 @@ type Options struct {
 	Journal func(group string) []byte
 	// Warnings describes the problems of this node that its replicas do not show.
 	Warnings func() []string
+	// Traffic reports the request counters and the clients of this node.
+	Traffic func(wire.TrafficRequest) wire.Traffic
 	// Controllers returns this node's controller listeners, if it has any.
 	Controllers func() []config.Listener
 	// Raft returns this node's replica of the metadata quorum, or nil until it is open.

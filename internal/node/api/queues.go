@@ -17,20 +17,20 @@ import (
 )
 
 const (
-	// queueRequestBytesMax limits the memory for decoding. It admits the longest group ID, fully escaped.
-	queueRequestBytesMax = 256 << 10
+	// taggedRequestBytesMax limits the memory for decoding. It admits the longest group ID, fully escaped.
+	taggedRequestBytesMax = 256 << 10
 	// describeQueueWait is shorter than the timeouts of clients, so that they learn which partitions are stuck.
 	describeQueueWait = 4 * time.Second
 )
 
-// serveQueueRequest decodes the request in a tagged field of DescribeLogDirs, and responds in the same
+// serveTaggedRequest decodes the request in a tagged field of DescribeLogDirs, and responds in the same
 // field. serve returns the result, or an error of the whole request.
-func serveQueueRequest[Q, R any](
+func serveTaggedRequest[Q, R any](
 	c *server.Call, tag uint32, encoded []byte, serve func(*server.Call, Q) (R, errcode.Code),
 ) kmsg.Response {
 	resp := kmsg.NewPtrDescribeLogDirsResponse()
 	var req Q
-	if len(encoded) > queueRequestBytesMax || json.Unmarshal(encoded, &req) != nil {
+	if len(encoded) > taggedRequestBytesMax || json.Unmarshal(encoded, &req) != nil {
 		resp.ErrorCode = int16(errcode.InvalidRequest)
 		return resp
 	}

@@ -462,6 +462,7 @@ func (b *Broker) createComponents(context.Context) error {
 		Raft:             b.cluster.Raft,
 		Remote:           b.remoteReader,
 		Warnings:         b.warnings,
+		Traffic:          b.server.Traffic,
 		Health:           b.health,
 		Resolver:         b.resolver,
 		RemoveVoter:      b.cluster.RemoveVoter,

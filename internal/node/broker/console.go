@@ -33,6 +33,7 @@ type ConsoleOptions struct {
 	NodeID            int32
 	Hosts             []string
 	Advertised, Local string
+	Bootstrap         string
 	Mechanisms        []string
 	TLS               func() *tlsconfig.Context
 	CheckLogin        func(ctx context.Context, host string, c saslclient.Config) (user string, err error)
@@ -66,6 +67,7 @@ func (b *Broker) startConsole(newConsole func(ConsoleOptions) (Console, error)) 
 		o.Hosts = append(o.Hosts, l.Host)
 	}
 	o.Advertised, o.Local, o.TLS = b.accessTo(c.Listener)
+	o.Bootstrap = b.bootstrapForClients(o.Advertised)
 	for _, m := range b.sasl.config.Listeners[c.Listener] {
 		o.Mechanisms = append(o.Mechanisms, m.Name)
 	}
@@ -82,6 +84,21 @@ func (b *Broker) startConsole(newConsole func(ConsoleOptions) (Console, error)) 
 	}
 	b.onStop(console.Close)
 	return nil
+}
+
+// bootstrapForClients returns the address to suggest to the users of the console. That is the one to which
+// the console connects, unless the nodes use it and the broker has another listener.
+func (b *Broker) bootstrapForClients(consoleAddress string) string {
+	if b.config.Console.Listener != b.config.InterBrokerListener {
+		return consoleAddress
+	}
+	for _, l := range b.config.Listeners {
+		if l.Name != b.config.InterBrokerListener {
+			advertised, _, _ := b.accessTo(l.Name)
+			return advertised
+		}
+	}
+	return consoleAddress
 }
 
 // passwordVersion returns an opaque value that changes with the user's stored SCRAM credentials.

@@ -33,6 +33,8 @@ type conn struct {
 	node     atomic.Pointer[wire.Identity]  // copy of Peer.Node
 	software atomic.Pointer[clientSoftware] // copy of Peer's software name and version, for metrics
 
+	traffic connTraffic
+
 	prelogin *prelogin.Conn // nil on a listener without a login
 
 	// Set by the handshake on a TLS listener.
@@ -279,6 +281,7 @@ func (c *conn) handle(f *Frame) error {
 	if err := c.runWithRecover(&p, func() { p.Pending = c.dispatch(call) }); err != nil {
 		return err
 	}
+	c.traffic.countRequest(call, p.size)
 	if p.write == nil && p.closeErr != nil {
 		return p.closeErr
 	}

@@ -137,6 +137,7 @@ func (c *conn) recordSent(p *pendingResponse, size int) {
 	c.usedAt.Store(now.UnixNano())
 	c.srv.metrics.observe(p, now)
 	c.srv.metrics.BytesOut.Add(int64(size))
+	c.traffic.bytesOut.Add(int64(size))
 }
 
 // flush writes the buffered responses.

@@ -13,7 +13,9 @@ import (
 
 // Console holds the settings of the web console.
 type Console struct {
-	Enabled      bool     // false without an HTTP listener, and on a dedicated controller
+	Enabled      bool // false without an HTTP listener, and on a dedicated controller
+	ReadOnly     bool
+	EnforcesACLs bool     // the broker has an authorizer
 	AllowedHosts []string // names, *.domain or *
 	// Listener is the name of the listener to which the console connects. If there is no suitable one,
 	// it is empty and Unavailable says why.
@@ -30,6 +32,8 @@ func (r *reader) readConsole(b *Broker) {
 	}
 	c := Console{
 		Enabled:          true,
+		ReadOnly:         r.boolean("moldau.console.read.only"),
+		EnforcesACLs:     b.Authorization.Enabled,
 		AllowedHosts:     r.list("moldau.console.allowed.hosts"),
 		Listener:         strings.ToUpper(r.get(consoleListenerKey)),
 		RegistryURLs:     r.list("moldau.console.schema.registry.url"),

@@ -79,6 +79,8 @@ var networkKeys = []keyDef{
 	{"moldau.console.listener.name", TypeString, "", anyValue, static, implemented,
 		"Listener to which the web console connects; " +
 			"by default one with SASL if there is any, because without SASL there is no login."},
+	{"moldau.console.read.only", TypeBoolean, "false", anyValue, static, implemented,
+		"Whether the web console of this broker rejects every change, whatever the permissions of its user."},
 	{"moldau.console.schema.registry.basic.auth.user.info", TypePassword, null, anyValue, static, implemented,
 		"Credentials of the web console for the schema registry, as user:password."},
 	{"moldau.console.schema.registry.url", TypeList, "", anyValue, static, implemented,

@@ -1,0 +1,49 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// CheckPermissions asks the seed broker which of the permissions this client has. At most
+// wire.AnyNamePermissionsMax different ones may be for any name. Apache Kafka does not support it.
+func (cl *Client) CheckPermissions(
+	ctx context.Context, permissions []wire.Permission,
+) (map[wire.Permission]bool, error) {
+	granted := map[wire.Permission]bool{}
+	var distinct []wire.Permission
+	for _, p := range permissions {
+		if _, isKnown := granted[p]; !isKnown {
+			granted[p] = false
+			distinct = append(distinct, p)
+		}
+	}
+	for chunk := range slices.Chunk(distinct, wire.PermissionsMax) {
+		encoded, _ := json.Marshal(chunk) // cannot fail for this type
+		req := &kmsg.DescribeLogDirsRequest{Topics: []kmsg.DescribeLogDirsRequestTopic{}}
+		req.UnknownTags.Set(wire.PermissionsTag, encoded)
+		resp, err := req.RequestWith(ctx, cl.seed())
+		if err == nil {
+			err = kerr.ErrorForCode(resp.ErrorCode)
+		}
+		if err != nil {
+			return nil, Translate(err)
+		}
+		var allowed []bool
+		err = json.Unmarshal(wire.TaggedField(&resp.UnknownTags, wire.PermissionsTag), &allowed)
+		if err != nil || len(allowed) != len(chunk) {
+			return nil, fmt.Errorf("the broker has not answered for %s", plural(int64(len(chunk)), "permission"))
+		}
+		for i, p := range chunk {
+			granted[p] = allowed[i]
+		}
+	}
+	return granted, nil
+}

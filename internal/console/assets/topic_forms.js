@@ -1,0 +1,209 @@
+// The forms that create and change topics.
+import { post } from './api.js';
+import { valueField } from './configs.js';
+import { h, url } from './dom.js';
+import { button, card, checkbox, confirm, dialog, field, input, parsePairs, select } from './widgets.js';
+
+const hourMs = 3600 * 1000;
+const dayMs = 24 * hourMs;
+const gibibyte = 2 ** 30;
+const unlimited = -1;
+const brokerDefault = ['', 'Broker default'];
+
+const cleanupPolicies = [
+  brokerDefault,
+  ['delete', 'Delete old records'],
+  ['compact', 'Compact by key'],
+  ['compact,delete', 'Compact and delete'],
+];
+const retentionTimes = [
+  brokerDefault,
+  [hourMs, '1 hour'],
+  [12 * hourMs, '12 hours'],
+  [dayMs, '1 day'],
+  ...[3, 7, 30, 90, 365].map((days) => [days * dayMs, `${days} days`]),
+  [unlimited, 'Unlimited'],
+];
+const retentionSizes = [
+  brokerDefault,
+  ...[1, 10, 50, 100, 500].map((n) => [n * gibibyte, `${n} GiB`]),
+  [unlimited, 'Unlimited'],
+];
+
+const presets = {
+  default: { label: 'Broker defaults', policy: '', time: '', size: '' },
+  events: { label: 'Events: keep a week', policy: 'delete', time: 7 * dayMs, size: unlimited },
+  telemetry: {
+    label: 'Logs and metrics: keep a day, limit the size',
+    policy: 'delete',
+    time: dayMs,
+    size: 10 * gibibyte,
+  },
+  table: { label: 'Table: keep the latest record of each key', policy: 'compact', time: '', size: '' },
+  archive: { label: 'Archive: keep everything', policy: 'delete', time: unlimited, size: unlimited },
+};
+
+// retentionFields returns the controls for the cleanup policy and the retention, and a function that returns the
+// configs that they set, as pairs.
+function retentionFields() {
+  const policy = select('policy', cleanupPolicies, { onchange: disableUnused });
+  const time = select('time', retentionTimes);
+  const size = select('size', retentionSizes);
+  const options = Object.entries(presets).map(([name, { label }]) => [name, label]);
+  const preset = select('preset', [...options, ['custom', 'Custom']], { onchange: applyPreset });
+
+  function applyPreset() {
+    const chosen = presets[preset.value];
+    if (!chosen) return;
+    policy.value = chosen.policy;
+    time.value = chosen.time;
+    size.value = chosen.size;
+    disableUnused();
+  }
+
+  function disableUnused() {
+    for (const control of [time, size]) {
+      control.disabled = policy.value === 'compact';
+      if (control.disabled) control.value = '';
+    }
+  }
+
+  const row = h(
+    'div.row',
+    field('Cleanup policy', policy),
+    field('Retention time', time),
+    field('Size per partition', size),
+  );
+  row.addEventListener('change', () => {
+    preset.value = 'custom';
+  });
+  const read = () =>
+    [
+      ['cleanup.policy', policy.value],
+      ['retention.ms', time.value],
+      ['retention.bytes', size.value],
+    ].filter(([, value]) => value);
+  return [[field('Preset', preset), row], read];
+}
+
+export function createTopicDialog(page) {
+  const [retention, readRetention] = retentionFields();
+  const count = (name) => input(name, { type: 'number', min: 1, placeholder: 'Broker default' });
+  dialog({
+    title: 'Create topic',
+    action: 'Create',
+    content: [
+      field('Name', input('name', { required: true, maxlength: 249 })),
+      h('div.row', field('Partitions', count('partitions')), field('Replication factor', count('replication'))),
+      retention,
+      field(
+        'Other configs',
+        h('textarea', { name: 'configs', rows: 2, placeholder: 'min.insync.replicas=2' }),
+        'One key=value per line.',
+      ),
+    ],
+    async submit(values) {
+      const name = values.name.trim();
+      const configs = new Map();
+      for (const [key, value] of [...readRetention(), ...parsePairs(values.configs)]) {
+        if (configs.has(key)) throw new Error(`the form sets ${key} twice`);
+        configs.set(key, value);
+      }
+      await post('topic/create', {
+        name,
+        partitions: +values.partitions,
+        replication: +values.replication,
+        configs: Object.fromEntries(configs),
+      });
+      page.navigate(url('topic', { name }));
+      return `Created topic ${name}`;
+    },
+  });
+}
+
+// Changing these can delete records.
+const destructiveKeys = /^(retention\.|cleanup\.policy|unclean\.|local\.retention\.|remote\.storage\.enable)/;
+
+export function editConfigDialog(name, entry) {
+  const { key, source } = entry;
+  const danger = destructiveKeys.test(key);
+  dialog({
+    title: `Edit ${key}`,
+    action: 'Save',
+    danger,
+    content: [
+      valueField(entry),
+      source === 'topic' && checkbox('Use the broker’s default instead', { name: 'reset' }),
+      danger && h('p', h('strong', 'This setting can delete records of the topic, which cannot be undone.')),
+    ],
+    submit: (values) =>
+      post('topic/config', { name, key, value: values.reset ? null : values.value }).then(() => `Saved ${key}`),
+  });
+}
+
+export function replicasDialog(name, { partition, replicas }) {
+  const brokers = input('replicas', { required: true, value: replicas.join(', '), pattern: ' *\\d+( *, *\\d+)* *' });
+  dialog({
+    title: `Change the replicas of partition ${partition}`,
+    action: 'Reassign',
+    danger: true,
+    content: [
+      field('Brokers', brokers, 'IDs, separated by commas. The first is the preferred leader.'),
+      h(
+        'p',
+        'New replicas copy the partition without a rate limit. The old ones are deleted when the new ones are in sync.',
+      ),
+    ],
+    async submit() {
+      await post('topic/replicas', { name, partition, replicas: brokers.value.split(',').map(Number) });
+      return `Started the reassignment of partition ${partition}`;
+    },
+  });
+}
+
+export const mayManageTopic = (may) => may.addPartitions || may.deleteRecords || may.deleteTopic;
+
+export function manageCard(page, name) {
+  const item = (title, text, onclick, tone) =>
+    h('div.setting', h('div', h('strong', title), h('p.muted', text)), button(title, onclick, tone));
+  const grow = () =>
+    dialog({
+      title: 'Add partitions',
+      action: 'Add',
+      danger: true,
+      content: field(
+        'New total',
+        input('partitions', { type: 'number', min: 2, required: true }),
+        'Keys will map to other partitions. Partitions cannot be removed again.',
+      ),
+      submit: ({ partitions }) =>
+        post('topic/partitions', { name, partitions: +partitions }).then(() => `${name} has ${partitions} partitions`),
+    });
+  const trim = () =>
+    confirm({
+      title: 'Delete all records?',
+      action: 'Delete records',
+      name,
+      text: 'The records of all partitions are deleted. This cannot be undone.',
+      submit: () => post('topic/trim', { name }).then(() => `Deleted the records of ${name}`),
+    });
+  const remove = () =>
+    confirm({
+      title: 'Delete topic?',
+      action: 'Delete topic',
+      name,
+      text: 'The topic and all its records are deleted. This cannot be undone.',
+      async submit() {
+        await post('topic/delete', { name });
+        page.navigate(url('topics'));
+        return `Deleted topic ${name}`;
+      },
+    });
+  return card(
+    null,
+    page.may.addPartitions && item('Add partitions', 'More partitions allow more consumers in a group.', grow),
+    page.may.deleteRecords &&
+      item('Delete records', 'Empty the topic, and keep its configuration and offsets.', trim, 'danger'),
+    page.may.deleteTopic && item('Delete topic', 'Remove the topic with all its records.', remove, 'danger'),
+  );
+}

@@ -1,0 +1,33 @@
+package api
+
+import (
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// checkPermissions reports for each permission whether the caller has it. The result does not depend on
+// which resources exist. No request is denied, so nothing is audited.
+func (h *Handlers) checkPermissions(c *server.Call, permissions []wire.Permission) ([]bool, errcode.Code) {
+	if len(permissions) > wire.PermissionsMax {
+		return nil, errcode.InvalidRequest
+	}
+	allowed := make([]bool, len(permissions))
+	anyNames := 0
+	for i, p := range permissions {
+		if p.AnyName {
+			anyNames++
+		}
+		resource := access.Resource(p.Resource)
+		operation := access.Operation(p.Operation)
+		isKnown := resource.Operations() != nil && operation >= access.Read && operation <= access.TwoPhaseCommit
+		if !isKnown || anyNames > wire.AnyNamePermissionsMax {
+			return nil, errcode.InvalidRequest
+		}
+		action := actionOf(c.Peer, operation, resource, p.Name)
+		action.AnyName = p.AnyName
+		allowed[i] = h.decide(action).Allowed
+	}
+	return allowed, errcode.None
+}

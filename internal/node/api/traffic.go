@@ -1,0 +1,16 @@
+package api
+
+import (
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// describeTraffic needs the same permission as the metrics and the list of users.
+func (h *Handlers) describeTraffic(c *server.Call, req wire.TrafficRequest) (wire.Traffic, errcode.Code) {
+	if !h.authorizeCluster(c, access.Describe) {
+		return wire.Traffic{}, errcode.ClusterAuthorizationFailed
+	}
+	return h.Traffic(req), errcode.None
+}

@@ -1,0 +1,49 @@
+package wire
+
+// TrafficTag is the tagged field of DescribeLogDirs that holds a TrafficRequest, and in the response a
+// Traffic, as JSON.
+const TrafficTag = 10120
+
+// TrafficRequest asks a broker for its request counters.
+type TrafficRequest struct {
+	WithClients bool `json:"withClients"`
+}
+
+// Traffic counts what a broker has served on its Kafka listeners since it started.
+type Traffic struct {
+	BytesIn     int64 `json:"bytesIn"`     // of requests
+	BytesOut    int64 `json:"bytesOut"`    // of responses
+	Connections int64 `json:"connections"` // open now
+	// Requests is keyed by the name of the API. As in Kafka's metrics, Fetch is split into FetchConsumer
+	// and FetchFollower. Internal stands for the private requests between nodes.
+	Requests map[string]RequestTimes `json:"requests"`
+	// Clients holds those that have transferred the most bytes, in that order. OmittedClients counts the others.
+	Clients        []ClientTraffic `json:"clients"`
+	OmittedClients int             `json:"omittedClients"`
+}
+
+// RequestTimes holds two histograms of the requests of one API. Each maps the upper bound of a bucket, in
+// microseconds, to its number of requests.
+type RequestTimes struct {
+	Total map[int64]int64 `json:"total"`
+	Work  map[int64]int64 `json:"work"` // without waiting, such as for replicas or new records
+}
+
+// Client is what the connections of one program have in common. Long names are cut off.
+type Client struct {
+	ID        string `json:"id"`
+	Principal string `json:"principal"`
+	Host      string `json:"host"`
+	Listener  string `json:"listener"`
+	Software  string `json:"software"` // name and version; empty if the client has not reported them
+	IsNode    bool   `json:"isNode"`   // another node of the cluster
+}
+
+// ClientTraffic holds the sums over the open connections of a client.
+type ClientTraffic struct {
+	Client
+	Connections int   `json:"connections"`
+	Requests    int64 `json:"requests"`
+	BytesIn     int64 `json:"bytesIn"`
+	BytesOut    int64 `json:"bytesOut"`
+}
