@@ -171,7 +171,7 @@ mutate: ## check that the tests catch each deliberate bug in test/mutant
 	cd test && $(GO) run ./mutant
 
 docs: ## regenerate docs/reference from the code
-	$(GO) test -count=1 -run 'Reference$$' ./internal/lint -rewrite
+	$(GO) test -count=1 -run 'Reference$$' ./internal/lint ./internal/cli -rewrite
 
 cross: ## type-check the code and its tests for macOS, Windows and linux/arm64
 	cd test && $(GO) run ./cross .. darwin/arm64 windows/amd64 linux/arm64

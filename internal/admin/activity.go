@@ -24,12 +24,7 @@ func (cl *Client) ReadActivity(ctx context.Context) (a Activity, err error) {
 	if a.Topics, err = cl.TopicDetails(ctx); err != nil {
 		return a, err
 	}
-	withLeader := map[string][]int32{}
-	a.Topics.EachPartition(func(p kadm.PartitionDetail) {
-		if p.Leader >= 0 {
-			withLeader[p.Topic] = append(withLeader[p.Topic], p.Partition)
-		}
-	})
+	withLeader := ledPartitions(a.Topics)
 	var wg sync.WaitGroup
 	wg.Go(func() { a.Sizes = cl.allReplicaSizes(ctx) })
 	// The start offsets come first, or records that are deleted once committed would seem unread.

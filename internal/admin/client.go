@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -26,11 +27,24 @@ type Client struct {
 	kafka  *kgo.Client
 	kadm   *kadm.Client
 	codecs record.Codecs
+	// timeoutMillis is how long a broker may wait for the controller.
+	timeoutMillis int32
 }
 
 // NewClient returns a Client that sends its requests through kafka, which the caller must close.
 // Connection errors have the most useful messages if kafka uses Dial.
-func NewClient(kafka *kgo.Client) *Client { return &Client{kafka: kafka, kadm: kadm.NewClient(kafka)} }
+func NewClient(kafka *kgo.Client) *Client {
+	cl := &Client{kafka: kafka, kadm: kadm.NewClient(kafka)}
+	cl.SetRequestTimeout(15 * time.Second)
+	return cl
+}
+
+// SetRequestTimeout sets how long a broker may wait for the controller, in the requests that can say so.
+// It must precede all operations. The default is 15 seconds.
+func (cl *Client) SetRequestTimeout(timeout time.Duration) {
+	cl.timeoutMillis = saturate.Int32Millis(timeout)
+	cl.kadm.SetTimeoutMillis(cl.timeoutMillis)
+}
 
 // seed returns the first seed broker, which the caller has seen respond. Diagnostic requests go
 // there, because the client would also choose a broker that hangs and has not been fenced yet.

@@ -18,9 +18,11 @@ type ClusterInfo struct {
 	ID         string       `json:"id"`
 	Controller int32        `json:"controller"` // the active controller; -1 if the quorum has no leader
 	Brokers    []BrokerInfo `json:"brokers"`
-	Features   []Feature    `json:"features"`
-	Topics     int          `json:"topics"`
-	Partitions int          `json:"partitions"`
+	// Controllers are the voters that are not brokers. Only Client.ClusterInfo lists them.
+	Controllers []ControllerInfo `json:"controllers,omitempty"`
+	Features    []Feature        `json:"features"`
+	Topics      int              `json:"topics"`
+	Partitions  int              `json:"partitions"`
 	ProblemCounts
 }
 
@@ -33,6 +35,9 @@ type BrokerInfo struct {
 	Unreachable bool   `json:"unreachable"` // not fenced, but it did not respond to this client
 	Leaders     int    `json:"leaders"`     // partitions that it leads
 	Replicas    int    `json:"replicas"`
+	// Bytes is the size of its replicas. Only Client.ClusterInfo sets it, if the broker reports it.
+	Bytes *int64 `json:"bytes,omitempty"`
+	Process
 	// Version is the Apache Kafka version guessed from the broker's ApiVersions response, or the
 	// number of supported APIs if no version matches.
 	Version string `json:"version"`
@@ -54,7 +59,11 @@ func (cl *Client) ClusterInfo(ctx context.Context) (ClusterInfo, error) {
 		return ClusterInfo{}, err
 	}
 	defer s.close()
-	return s.info(s.readReplicas(ctx)), nil
+	voters := s.readProcesses(ctx)
+	s.readSizes(ctx)
+	info := s.info(s.readReplicas(ctx))
+	info.Controllers = s.describeControllers(ctx, voters)
+	return info, nil
 }
 
 func (s *survey) info(r replicaDetails) ClusterInfo {

@@ -145,7 +145,8 @@ func joinIDs(ids []int32) string {
 
 // ElectOptions selects the elections of Elect.
 type ElectOptions struct {
-	Topics []string // all topics if empty
+	Topics     []string // all topics if empty
+	Partitions []int32  // of each topic; all if empty
 	// Without are brokers that the cluster should stop waiting for. If it is empty, Elect moves
 	// leaderships to the preferred replicas instead, which loses nothing.
 	Without []int32
@@ -184,6 +185,11 @@ func (cl *Client) Elect(ctx context.Context, o ElectOptions) ([]Election, error)
 		}
 		kind = kadm.ElectLiveReplica
 		elections = planElectionsWithout(pending, o.Without)
+	}
+	if len(o.Partitions) > 0 {
+		elections = slices.DeleteFunc(elections, func(e Election) bool {
+			return !slices.Contains(o.Partitions, e.Partition)
+		})
 	}
 	if o.DryRun {
 		return elections, nil

@@ -266,3 +266,22 @@ func diagnose(
 	}
 	return problem, true
 }
+
+// ExplainStalledWrites returns why a topic does not accept writes with acks=all, or nil if its metadata
+// shows no reason. Producers retry such a failure silently.
+func (cl *Client) ExplainStalledWrites(ctx context.Context, topic string) error {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	details, _ := cl.TopicDetails(ctx, topic) // what cannot be read gives no reason
+	minISR, _ := cl.minISRs(ctx, []string{topic})
+	for _, p := range details[topic].Partitions.Sorted() {
+		switch needed := min(minISR[topic], len(p.Replicas)); {
+		case p.Leader < 0:
+			return fmt.Errorf("partition %d has no leader", p.Partition)
+		case len(p.ISR) < needed:
+			return fmt.Errorf("partition %d has %s, and acks=all needs %d (%s)",
+				p.Partition, plural(int64(len(p.ISR)), "in-sync replica"), needed, kerr.NotEnoughReplicas.Message)
+		}
+	}
+	return nil
+}

@@ -145,9 +145,13 @@ func (b OffsetBounds) CheckInRange(o Offsets, hint string) error {
 	for topic, partitions := range o {
 		for p, offset := range partitions {
 			if start, end := b.Start[topic][p], b.End[topic][p]; offset < start || offset > end {
+				valid := fmt.Sprintf("valid range: %d to %d", start, end)
+				if start == end {
+					valid = fmt.Sprintf("the partition is empty, and its next offset is %d", end)
+				}
 				return &Error{
-					Message: fmt.Sprintf("offset %d is out of range for partition %d of %s (valid range: %d to %d)",
-						offset, p, topic, start, end),
+					Message: fmt.Sprintf("offset %d is out of range for partition %d of %s (%s)",
+						offset, p, topic, valid),
 					Hint: hint,
 				}
 			}

@@ -3,12 +3,15 @@ package admin
 import (
 	"context"
 	"sync"
+
+	"github.com/twmb/franz-go/pkg/kadm"
 )
 
 // Overview holds the results of ClusterInfo, Health, Quorum and Reassignments. All but Info can fail
 // on their own, usually for lack of a permission or of a quorum.
 type Overview struct {
 	Info             ClusterInfo
+	Topics           kadm.TopicDetails
 	Health           Health
 	HealthErr        error
 	Quorum           Quorum
@@ -25,6 +28,8 @@ func (cl *Client) Overview(ctx context.Context) (Overview, error) {
 	}
 	defer s.close()
 	o := Overview{Quorum: s.quorum, QuorumErr: s.quorumErr, ReassignmentsErr: s.quorumErr}
+	o.Topics = s.meta.Topics
+	s.readProcesses(ctx)
 	var wg sync.WaitGroup
 	if s.quorumErr == nil {
 		wg.Go(func() {

@@ -74,7 +74,7 @@ func (cl *Client) PlanBalance(ctx context.Context, tolerance float64) (*Plan, er
 		return nil, err
 	}
 	targets, err := placement.Balance(s.brokers, s.partitions, tolerance)
-	return s.plan(targets, err, true /* electAll */)
+	return s.plan(targets, err, func(placement.Partition) bool { return true })
 }
 
 // PlanDrain plans moves that take all replicas off the given brokers, which may be down. Applying
@@ -89,7 +89,7 @@ func (cl *Client) PlanDrain(ctx context.Context, brokers []int32) (*Plan, error)
 		return nil, err
 	}
 	targets, err := placement.Repair(s.brokers, s.partitions)
-	plan, err := s.plan(targets, err, false /* electAll */)
+	plan, err := s.plan(targets, err, electNone)
 	if err != nil {
 		return nil, err
 	}
@@ -109,18 +109,11 @@ func (cl *Client) PlanReplicationFactor(ctx context.Context, topics []string, fa
 	if err != nil {
 		return nil, err
 	}
-	fenced, err := cl.fencedBrokers(ctx)
+	s, err := cl.readAssignmentDespiteFenced(ctx)
 	if err != nil {
 		return nil, err
 	}
-	var fencedIDs, draining []int32
-	for _, b := range fenced {
-		fencedIDs = append(fencedIDs, b.ID)
-	}
-	s, err := cl.readAssignment(ctx, fencedIDs)
-	if err != nil {
-		return nil, err
-	}
+	var draining []int32
 	for _, b := range s.brokers {
 		if b.Draining {
 			draining = append(draining, b.ID)
@@ -150,7 +143,7 @@ func (cl *Client) PlanReplicationFactor(ctx context.Context, topics []string, fa
 			targets[i] = s.partitions[i].Replicas
 		}
 	}
-	return s.plan(targets, err, false /* electAll */)
+	return s.plan(targets, err, electNone)
 }
 
 // assignment is the state that a plan starts from.
@@ -160,6 +153,19 @@ type assignment struct {
 	topics     kadm.TopicDetails
 	running    reassignmentSet
 	down       map[int32]string // by broker, what is wrong with it
+}
+
+// readAssignmentDespiteFenced is like readAssignment, and takes the fenced brokers to be draining.
+func (cl *Client) readAssignmentDespiteFenced(ctx context.Context) (*assignment, error) {
+	fenced, err := cl.fencedBrokers(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var ids []int32
+	for _, b := range fenced {
+		ids = append(ids, b.ID)
+	}
+	return cl.readAssignment(ctx, ids)
 }
 
 // readAssignment describes the cluster. Only the brokers in draining may be down.
@@ -248,9 +254,11 @@ func checkMovable(s *survey, draining []int32) error {
 	return nil
 }
 
-// plan turns the result of package placement into a Plan. With electAll, partitions that do not move
-// also return to their preferred leader.
-func (a *assignment) plan(targets [][]int32, err error, electAll bool) (*Plan, error) {
+func electNone(placement.Partition) bool { return false }
+
+// plan turns the result of package placement into a Plan. The partitions that elects selects return to
+// their preferred leader even if they do not move.
+func (a *assignment) plan(targets [][]int32, err error, elects func(placement.Partition) bool) (*Plan, error) {
 	if e, ok := errors.AsType[*placement.TooFewBrokersError](err); ok {
 		return nil, &Error{
 			Message: e.Error(),
@@ -283,7 +291,7 @@ func (a *assignment) plan(targets [][]int32, err error, electAll bool) (*Plan, e
 			plan.Bytes += m.Bytes
 			leader = m.To[0]
 			plan.elect.Add(p.Topic, p.Index)
-		case electAll && leader != m.To[0] && !slices.Contains(p.Lagging, m.To[0]):
+		case elects(p) && leader != m.To[0] && !slices.Contains(p.Lagging, m.To[0]):
 			plan.Elections++
 			leader = m.To[0]
 			plan.elect.Add(p.Topic, p.Index)

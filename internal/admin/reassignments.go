@@ -59,7 +59,9 @@ func (s reassignmentSet) partitions() (set kadm.TopicsSet) {
 }
 
 func (cl *Client) listReassignments(ctx context.Context) (reassignmentSet, error) {
-	resp, err := kmsg.NewPtrListPartitionReassignmentsRequest().RequestWith(ctx, cl.kafka)
+	req := kmsg.NewPtrListPartitionReassignmentsRequest()
+	req.TimeoutMillis = cl.timeoutMillis
+	resp, err := req.RequestWith(ctx, cl.kafka)
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)
 	}
@@ -85,11 +87,17 @@ func (cl *Client) listReassignments(ctx context.Context) (reassignmentSet, error
 // those that it cancelled. The partitions return to their original replicas. If that could lose
 // records, the controller rejects it for that partition, and the error says so.
 func (cl *Client) CancelReassignments(ctx context.Context) ([]Reassignment, error) {
+	return cl.CancelSelected(ctx, func(Reassignment) bool { return true })
+}
+
+// CancelSelected is like CancelReassignments for some of them. The throttles stay while others run.
+func (cl *Client) CancelSelected(ctx context.Context, isSelected func(Reassignment) bool) ([]Reassignment, error) {
 	cancelled := []Reassignment{}
-	running, err := cl.Reassignments(ctx)
+	all, err := cl.Reassignments(ctx)
 	if err != nil {
 		return cancelled, err
 	}
+	running := slices.DeleteFunc(slices.Clone(all), func(r Reassignment) bool { return !isSelected(r) })
 	var req kadm.AlterPartitionAssignmentsReq
 	for _, r := range running {
 		req.CancelAssign(r.Topic, r.Partition)
@@ -107,7 +115,7 @@ func (cl *Client) CancelReassignments(ctx context.Context) ([]Reassignment, erro
 			errs = append(errs, TranslateError(result.Err, r.Topic, result.ErrMessage))
 		}
 	}
-	if len(errs) > 0 {
+	if len(errs) > 0 || len(running) < len(all) {
 		return cancelled, errors.Join(errs...)
 	}
 	return cancelled, cl.removeThrottles(ctx)

@@ -69,22 +69,71 @@ type PartitionDescription struct {
 // DescribeTopic adds offsets, log sizes and configs to a topic's metadata. An error concerns only
 // the configs: the rest of the description is then still valid.
 func (cl *Client) DescribeTopic(ctx context.Context, d kadm.TopicDetail, allConfigs bool) (TopicDescription, error) {
+	withLeader := ledPartitions(kadm.TopicDetails{d.Topic: d})
+	// A leader may be unreachable, and that is when the description is needed most.
+	starts, _ := cl.ListOffsets(ctx, withLeader, TimestampEarliest, ReadUncommitted)
+	ends, _ := cl.ListOffsets(ctx, withLeader, TimestampLatest, ReadUncommitted)
+	t := newTopicDescription(d, OffsetBounds{Start: starts, End: ends}, cl.logSizes(ctx, d))
+	var err error
+	t.Configs, err = cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, d.Topic, nil, allConfigs)
+	return t, err
+}
+
+// DescribeTopics is like DescribeTopic for many topics, sorted by name, in a few requests. It waits for
+// offsets and sizes only up to UsageTimeout, and lists only the configs that are set on a topic.
+func (cl *Client) DescribeTopics(ctx context.Context, topics kadm.TopicDetails) ([]TopicDescription, error) {
+	configs, err := cl.topicOverrides(ctx, topics.Names())
+	if err != nil {
+		return nil, err
+	}
+	usage := cl.ReadUsage(ctx, topics)
+	sizes := Offsets{}
+	topics.EachPartition(func(p kadm.PartitionDetail) {
+		if size := usage.Sizes[p.Leader].Lookup(p.Topic, p.Partition); size != nil {
+			sizes.Set(p.Topic, p.Partition, *size)
+		}
+	})
+	described := []TopicDescription{}
+	for _, d := range topics.Sorted() {
+		t := newTopicDescription(d, usage.OffsetBounds, sizes)
+		t.Configs = configs[d.Topic]
+		described = append(described, t)
+	}
+	return described, nil
+}
+
+// topicOverrides asks the seed for the configs that are set on topics. It omits unreadable topics.
+func (cl *Client) topicOverrides(ctx context.Context, topics []string) (map[string][]ConfigEntry, error) {
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	for _, topic := range topics {
+		req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{
+			ResourceType: kmsg.ConfigResourceTypeTopic,
+			ResourceName: topic,
+		})
+	}
+	resp, err := req.RequestWith(ctx, cl.seed())
+	if err != nil {
+		return nil, Translate(err)
+	}
+	configs := map[string][]ConfigEntry{}
+	for _, r := range resp.Resources {
+		for _, c := range r.Configs {
+			if c.Source == kmsg.ConfigSourceDynamicTopicConfig {
+				entry := ConfigEntry{c.Name, c.Value, sourceNames[c.Source], c.ReadOnly, c.IsSensitive}
+				configs[r.ResourceName] = append(configs[r.ResourceName], entry)
+			}
+		}
+	}
+	return configs, nil
+}
+
+func newTopicDescription(d kadm.TopicDetail, bounds OffsetBounds, sizes Offsets) TopicDescription {
 	t := TopicDescription{
 		Name:        d.Topic,
 		ID:          ident.TopicID(d.ID).String(),
 		Internal:    d.IsInternal,
 		Replication: replicationOf(d),
 	}
-	withLeader := make(map[string][]int32, 1)
-	for _, p := range d.Partitions.Sorted() {
-		if p.Leader >= 0 {
-			withLeader[d.Topic] = append(withLeader[d.Topic], p.Partition)
-		}
-	}
-	// A leader may be unreachable, and that is when the description is needed most.
-	starts, _ := cl.ListOffsets(ctx, withLeader, TimestampEarliest, ReadUncommitted)
-	ends, _ := cl.ListOffsets(ctx, withLeader, TimestampLatest, ReadUncommitted)
-	sizes := cl.logSizes(ctx, d)
 	for _, p := range d.Partitions.Sorted() {
 		described := PartitionDescription{
 			Partition:   p.Partition,
@@ -92,15 +141,13 @@ func (cl *Client) DescribeTopic(ctx context.Context, d kadm.TopicDetail, allConf
 			LeaderEpoch: p.LeaderEpoch,
 			Replicas:    p.Replicas,
 			ISR:         p.ISR,
-			Start:       starts.Lookup(d.Topic, p.Partition),
-			End:         ends.Lookup(d.Topic, p.Partition),
+			Start:       bounds.Start.Lookup(d.Topic, p.Partition),
+			End:         bounds.End.Lookup(d.Topic, p.Partition),
 			Bytes:       sizes.Lookup(d.Topic, p.Partition),
 		}
 		t.Partitions = append(t.Partitions, described)
 	}
-	var err error
-	t.Configs, err = cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, d.Topic, nil, allConfigs)
-	return t, err
+	return t
 }
 
 // logSizes returns the size in bytes of each partition's log on its leader. It omits partitions

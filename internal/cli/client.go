@@ -20,6 +20,7 @@ import (
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/kit/redact"
 	"github.com/moldau/moldau/internal/kit/saslclient"
+	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
 // defaultAddress is the bootstrap address used when none is configured.
@@ -114,6 +115,9 @@ func normalizeAddresses(list []string) ([]string, error) {
 		if address == "" {
 			return nil, usagef("empty broker address; expected host:port")
 		}
+		for _, protocol := range []string{"PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"} {
+			address = strings.TrimPrefix(address, protocol+"://") // as in listeners; Kafka's clients ignore it too
+		}
 		_, port, err := net.SplitHostPort(address)
 		var missing *net.AddrError
 		if errors.As(err, &missing) && missing.Err == "missing port in address" {
@@ -148,6 +152,7 @@ func (c *cli) connectQuietly(ctx context.Context, opts ...kgo.Opt) (*client, err
 		kgo.SoftwareNameAndVersion("moldau", c.softwareVersion()),
 		kgo.DialTimeout(probeTimeout),
 		kgo.RetryTimeout(c.timeout),
+		kgo.RequestTimeoutOverhead(min(max(c.timeout, responseGraceMin), responseGraceMax)),
 		kgo.RetryBackoffFn(func(int) time.Duration { return retryBackoff }),
 		kgo.MetadataMinAge(retryBackoff),
 		kgo.DisableClientMetrics(),
@@ -157,8 +162,15 @@ func (c *cli) connectQuietly(ctx context.Context, opts ...kgo.Opt) (*client, err
 	if err != nil {
 		return nil, &usageError{err}
 	}
-	return &client{cl, kadm.NewClient(cl), admin.NewClient(cl), t.connector}, nil
+	connected := &client{cl, kadm.NewClient(cl), admin.NewClient(cl), t.connector}
+	connected.kadm.SetTimeoutMillis(saturate.Int32Millis(c.timeout))
+	connected.admin.SetRequestTimeout(c.timeout)
+	return connected, nil
 }
+
+// The client waits for a response as long as --timeout, within these limits, after the time that the
+// request gives the broker.
+const responseGraceMin, responseGraceMax = 3 * time.Second, 10 * time.Second
 
 // retryBackoff is the delay between retries. It is short because a user is waiting.
 const retryBackoff = 250 * time.Millisecond

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -16,17 +17,22 @@ import (
 func newCluster(c *cli) *cobra.Command {
 	return newParentCommand("cluster", "Inspect, balance and resize the cluster",
 		"  moldau cluster info\n  moldau cluster health\n  moldau cluster balance",
-		newClusterInfo(c), newClusterHealth(c), newClusterCanRestart(c), newClusterElect(c),
+		c.watchable(newClusterInfo(c)), c.watchable(newClusterHealth(c)), newClusterCanRestart(c), newClusterElect(c),
 		newClusterBalance(c), newClusterDrain(c), newClusterDecommission(c), newClusterReassignments(c),
-		newClusterQuorum(c), newClusterAddVoter(c), newClusterRemoveVoter(c), newClusterUnregister(c),
-		newClusterSetAside(c),
+		c.watchable(newClusterQuorum(c)), newClusterAddVoter(c), newClusterRemoveVoter(c), newClusterUnregister(c),
+		newClusterSetAside(c), c.watchable(newClusterLogDirs(c)), newClusterUpgradeFeature(c),
 		withoutClientFlags(newClusterRecover(c)), withoutClientFlags(newClusterRejoin(c)))
 }
 
 func newClusterInfo(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "info",
-		Short: "Show the cluster ID, brokers, features and health",
+		Short: "Show the cluster ID, brokers, builds, features and health",
+		Long: `Show the cluster's brokers, dedicated controllers, feature levels and health.
+
+SIZE is that of a broker's replicas on disk. BUILD is its version of Moldau, and KAFKA API the
+version of Apache Kafka that a client would guess. MAX MOLDAU.VERSION is the highest level of that
+feature that the build supports. A dash means that the node is down or has not reported the value.`,
 		Example: `  moldau cluster info
   moldau cluster info --bootstrap-server kafka1:9092 -o json`,
 		Args: argsBetween(0, 0),
@@ -40,12 +46,12 @@ func newClusterInfo(c *cli) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.print(info, func(w io.Writer) { writeClusterInfo(w, info) })
+			return c.print(info, func(w io.Writer) { writeClusterInfo(w, info, c.now()) })
 		},
 	}
 }
 
-func writeClusterInfo(w io.Writer, info admin.ClusterInfo) {
+func writeClusterInfo(w io.Writer, info admin.ClusterInfo, now time.Time) {
 	controller := "none"
 	if info.Controller >= 0 {
 		controller = strconv.Itoa(int(info.Controller))
@@ -57,8 +63,28 @@ func writeClusterInfo(w io.Writer, info admin.ClusterInfo) {
 		"health", clusterHealth(info),
 	)
 	fmt.Fprintln(w)
+	writeBrokers(w, info.Brokers, now)
 	var rows [][]string
-	for _, b := range info.Brokers {
+	for _, c := range info.Controllers {
+		rows = append(rows, []string{strconv.Itoa(int(c.ID)), orDash(c.Build), formatUptime(c.Process, now)})
+	}
+	if len(rows) > 0 {
+		fmt.Fprintln(w)
+		writeTable(w, []string{"CONTROLLER", "BUILD", "UPTIME"}, rows)
+	}
+	rows = nil
+	for _, f := range info.Features {
+		rows = append(rows, []string{f.Name, strconv.Itoa(int(f.Level))})
+	}
+	if len(rows) > 0 {
+		fmt.Fprintln(w)
+		writeTable(w, []string{"FEATURE", "LEVEL"}, rows)
+	}
+}
+
+func writeBrokers(w io.Writer, brokers []admin.BrokerInfo, now time.Time) {
+	var rows [][]string
+	for _, b := range brokers {
 		state := "live"
 		if b.Fenced {
 			state = "down"
@@ -71,20 +97,26 @@ func writeClusterInfo(w io.Writer, info admin.ClusterInfo) {
 		}
 		rows = append(rows, []string{
 			strconv.Itoa(int(b.ID)), b.Address, cmp.Or(b.Rack, "-"), state, strconv.Itoa(b.Leaders),
-			strconv.Itoa(b.Replicas), cmp.Or(b.Version, "-"), level,
+			strconv.Itoa(b.Replicas), formatOptionalBytes(b.Bytes), orDash(b.Build), formatUptime(b.Process, now),
+			cmp.Or(b.Version, "-"), level,
 		})
 	}
-	header := []string{"BROKER", "ADDRESS", "RACK", "STATE", "LEADERS", "REPLICAS", "KAFKA API", "MAX MOLDAU.VERSION"}
-	writeTable(w, header, rows)
-	if len(info.Features) == 0 {
-		return
+	writeTable(w, []string{
+		"BROKER", "ADDRESS", "RACK", "STATE", "LEADERS", "REPLICAS", "SIZE", "BUILD", "UPTIME", "KAFKA API",
+		"MAX MOLDAU.VERSION",
+	}, rows)
+}
+
+func formatUptime(p admin.Process, now time.Time) string {
+	if p.StartedAt == nil {
+		return "-"
 	}
-	rows = nil
-	for _, f := range info.Features {
-		rows = append(rows, []string{f.Name, strconv.Itoa(int(f.Level))})
+	const day = 24 * time.Hour
+	uptime := max(now.Sub(*p.StartedAt), 0)
+	if uptime >= day {
+		return fmt.Sprintf("%dd%dh", uptime/day, uptime%day/time.Hour)
 	}
-	fmt.Fprintln(w)
-	writeTable(w, []string{"FEATURE", "LEVEL"}, rows)
+	return uptime.Round(time.Second).String()
 }
 
 func clusterHealth(info admin.ClusterInfo) string {

@@ -34,8 +34,8 @@ partition over the racks. Run it after adding a broker. Cordoned brokers are emp
 			if !(tolerance >= 0 && tolerance < 100) { // negated to reject NaN too
 				return usagef("--tolerance must be at least 0 and less than 100")
 			}
-			return c.moveReplicas(cmd.Context(), o, func(cl *admin.Client) (*admin.Plan, error) {
-				return cl.PlanBalance(cmd.Context(), tolerance/100)
+			return c.moveReplicas(cmd.Context(), o, func(cl *client) (*admin.Plan, error) {
+				return cl.admin.PlanBalance(cmd.Context(), tolerance/100)
 			})
 		},
 	}
@@ -60,8 +60,8 @@ moldau config set broker NODE --delete cordoned.log.dirs, and then moldau cluste
 			if err != nil {
 				return err
 			}
-			return c.moveReplicas(cmd.Context(), o, func(cl *admin.Client) (*admin.Plan, error) {
-				return cl.PlanDrain(cmd.Context(), nodes)
+			return c.moveReplicas(cmd.Context(), o, func(cl *client) (*admin.Plan, error) {
+				return cl.admin.PlanDrain(cmd.Context(), nodes)
 			})
 		},
 	}
@@ -126,19 +126,11 @@ func (c *cli) decommission(ctx context.Context, nodes []int32, o moveOptions) er
 	return nil
 }
 
-func (c *cli) changeReplicationFactor(ctx context.Context, topics []string, factor int, o moveOptions) error {
-	if factor < 1 {
-		return usagef("--replication-factor must be at least 1")
-	}
-	return c.moveReplicas(ctx, o, func(cl *admin.Client) (*admin.Plan, error) {
-		return cl.PlanReplicationFactor(ctx, topics, factor)
-	})
-}
-
 // moveOptions are the flags of the commands that move replicas.
 type moveOptions struct {
-	dryRun   bool
-	throttle float64 // MiB/s
+	dryRun     bool
+	throttle   float64 // MiB/s
+	listsMoves bool    // also without --dry-run
 }
 
 func (o *moveOptions) addFlags(cmd *cobra.Command) {
@@ -155,18 +147,18 @@ func (c *cli) connectToMove(ctx context.Context, o moveOptions) (*client, error)
 
 // moveReplicas makes a plan, prints it and applies it.
 func (c *cli) moveReplicas(
-	ctx context.Context, o moveOptions, makePlan func(*admin.Client) (*admin.Plan, error),
+	ctx context.Context, o moveOptions, makePlan func(*client) (*admin.Plan, error),
 ) error {
 	cl, err := c.connectToMove(ctx, o)
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
-	plan, err := makePlan(cl.admin)
+	plan, err := makePlan(cl)
 	if err != nil {
 		return err
 	}
-	if err := c.print(plan, func(w io.Writer) { writeMovePlan(w, plan, o.dryRun) }); err != nil {
+	if err := c.print(plan, func(w io.Writer) { writeMovePlan(w, plan, o.dryRun || o.listsMoves) }); err != nil {
 		return err
 	}
 	return c.applyMoves(ctx, o, func(a admin.ApplyOptions) error { return cl.admin.Apply(ctx, plan, a) })
@@ -263,57 +255,4 @@ func writeMovePlan(w io.Writer, plan *admin.Plan, listMoves bool) {
 		fmt.Fprintf(w, "; elect the preferred leader of %s", plural(int64(plan.Elections), "partition"))
 	}
 	fmt.Fprintln(w)
-}
-
-func newClusterReassignments(c *cli) *cobra.Command {
-	var cancel bool
-	cmd := &cobra.Command{
-		Use:   "reassignments",
-		Short: "Show or cancel the replica moves in progress",
-		Long: `Show the partition reassignments in progress, whichever tool started them.
-
---cancel returns these partitions to their original replicas and removes the replication
-throttles. Finished moves stay in place, and a drained broker stays cordoned. A running
-balance, drain or decommission command notices the cancellation and stops.`,
-		Example: `  moldau cluster reassignments
-  moldau cluster reassignments --cancel`,
-		Args: argsBetween(0, 0),
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			cl, err := c.connect(cmd.Context())
-			if err != nil {
-				return err
-			}
-			defer cl.Close()
-			operation := cl.admin.Reassignments
-			if cancel {
-				operation = cl.admin.CancelReassignments
-			}
-			list, err := operation(cmd.Context())
-			if err != nil && len(list) == 0 {
-				return err
-			}
-			return cmp.Or(c.print(list, func(w io.Writer) { writeReassignments(w, list, cancel) }), err)
-		},
-	}
-	cmd.Flags().BoolVar(&cancel, "cancel", false, "cancel all reassignments in progress")
-	return cmd
-}
-
-func writeReassignments(w io.Writer, list []admin.Reassignment, cancelled bool) {
-	if len(list) == 0 {
-		fmt.Fprintln(w, "no reassignments are in progress")
-		return
-	}
-	var rows [][]string
-	for _, r := range list {
-		rows = append(rows, []string{
-			r.Topic, strconv.Itoa(int(r.Partition)), formatInts(r.Replicas), formatInts(r.Adding),
-			formatInts(r.Removing),
-			formatBytes(float64(r.CopiedBytes)) + " of " + formatBytes(float64(r.Bytes)),
-		})
-	}
-	writeTable(w, []string{"TOPIC", "PARTITION", "REPLICAS", "ADDING", "REMOVING", "COPIED"}, rows)
-	if cancelled {
-		fmt.Fprintf(w, "\ncancelled %s\n", plural(int64(len(list)), "reassignment"))
-	}
 }

@@ -1,56 +1,132 @@
 package cli
 
 import (
+	"cmp"
+	"context"
 	"fmt"
 	"io"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/admin"
 )
 
+// electOptions are the flags of `cluster elect`.
+type electOptions struct {
+	admin.ElectOptions
+	topics selection
+	yes    confirmation
+}
+
 func newClusterElect(c *cli) *cobra.Command {
-	var o admin.ElectOptions
-	var without []string
+	var o electOptions
+	var without, partitions []string
 	cmd := &cobra.Command{
 		Use:   "elect [TOPIC...]",
 		Short: "Elect preferred leaders, or leaders for partitions that wait for a lost broker",
-		Long: `Move the leadership of each partition to its preferred replica, if that is in sync.
+		Long: `Move the leadership of each partition to its preferred replica, if that is in sync. This loses
+nothing. To choose another leader, use moldau topic move --leader.
 
 With --without, elect leaders for the offline partitions that wait for the given brokers
 instead. The controller takes the best log of the running replicas. This is an unclean
 election: acknowledged records that only the given brokers have are LOST, and those brokers
-discard them when they return. Use it only if they cannot be started with their disks.
+discard them when they return. Use it only if they cannot be started with their disks. The
+command shows from which offset on records are lost and, on a terminal, asks for confirmation.
 
 The command covers all topics unless some are named. The exit code is 1 if a partition is left out.`,
 		Example: `  moldau cluster elect orders
-  moldau cluster elect --without 1 --dry-run`,
+  moldau cluster elect --without 1 --dry-run
+  moldau cluster elect orders --partition 3 --without 1`,
+		ValidArgsFunction: c.completeTopics,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var err error
-			o.Topics = args
-			o.Without, err = parseNodeIDs(without...)
-			if err != nil {
+			var badPartitions, badBrokers error
+			o.Partitions, badPartitions = parsePartitionsOf(args, partitions)
+			o.Without, badBrokers = parseNodeIDs(without...)
+			if err := cmp.Or(badPartitions, badBrokers, o.topics.parseTopics(args)); err != nil {
 				return err
 			}
-			cl, err := c.connectQuietly(cmd.Context())
-			if err != nil {
-				return err
-			}
-			defer cl.Close()
-			elections, err := cl.admin.Elect(cmd.Context(), o)
-			if err != nil {
-				return err
-			}
-			if err := c.print(elections, func(w io.Writer) { writeElections(w, elections, o) }); err != nil {
-				return err
-			}
-			return checkElections(elections)
+			return c.elect(cmd.Context(), o)
 		},
 	}
 	cmd.Flags().StringSliceVar(&without, "without", nil,
 		"stop waiting for these brokers, and give up the records that only they have")
+	cmd.Flags().StringSliceVarP(&partitions, "partition", "p", nil, "only these partitions, such as 0,2-4")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "show the elections and change nothing")
+	o.topics.addFlag(cmd)
+	o.yes.addFlag(cmd)
 	return cmd
+}
+
+func (c *cli) elect(ctx context.Context, o electOptions) error {
+	cl, err := c.connectQuietly(ctx)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	if o.Topics, err = cl.selectTopics(ctx, &o.topics); err != nil {
+		return err
+	}
+	if len(o.Partitions) > 0 {
+		if _, err := cl.admin.SelectPartitions(ctx, o.Topics, o.Partitions); err != nil {
+			return err
+		}
+	}
+	if len(o.Without) > 0 {
+		if err := c.confirmLoss(ctx, cl, o); err != nil {
+			return err
+		}
+	}
+	elections, err := cl.admin.Elect(ctx, o.ElectOptions)
+	if err != nil {
+		return err
+	}
+	if err := c.print(elections, func(w io.Writer) { writeElections(w, elections, o.ElectOptions) }); err != nil {
+		return err
+	}
+	return checkElections(elections)
+}
+
+// confirmLoss says what the unclean elections would lose. It asks only on a terminal: in a script,
+// --without has already named the brokers whose records are given up.
+func (c *cli) confirmLoss(ctx context.Context, cl *client, o electOptions) error {
+	plan := o.ElectOptions
+	plan.DryRun = true
+	elections, err := cl.admin.Elect(ctx, plan)
+	elections = slices.DeleteFunc(elections, func(e admin.Election) bool { return e.Error != "" })
+	if len(elections) == 0 {
+		return err
+	}
+	ends := cl.admin.CandidateLogEnds(ctx, elections)
+	preview := func(w io.Writer) { writeLoss(w, elections, ends, o.Without) }
+	if o.DryRun || o.yes.isGiven || !isTerminal(c.stdin) {
+		preview(c.stderr)
+		return nil
+	}
+	return c.askToProceed(ctx, o.yes, "give up those records of "+plural(int64(len(elections)), "partition"), preview)
+}
+
+func writeLoss(w io.Writer, elections []admin.Election, ends map[int32]admin.Offsets, without []int32) {
+	fmt.Fprintf(w, `An unclean election loses all records from the end of the new leader's log on, even acknowledged
+ones. Only broker %s may have them, and will discard them if it returns. New records reuse their
+offsets, so a group that has read further can skip records; check it with moldau group describe.
+
+`, formatInts(without))
+	var rows [][]string
+	for _, e := range elections {
+		var outcomes []string
+		for _, id := range e.Candidates {
+			offset := "unknown"
+			if end := ends[id].Lookup(e.Topic, e.Partition); end != nil {
+				offset = fmt.Sprint(*end)
+			}
+			outcomes = append(outcomes, fmt.Sprintf("%s if broker %d leads", offset, id))
+		}
+		rows = append(rows, []string{fmt.Sprintf("%s-%d", e.Topic, e.Partition), strings.Join(outcomes, "; ")})
+	}
+	writeTable(w, []string{"PARTITION", "LOST FROM OFFSET"}, rows)
+	fmt.Fprintln(w)
 }
 
 func writeElections(w io.Writer, elections []admin.Election, o admin.ElectOptions) {

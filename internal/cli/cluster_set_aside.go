@@ -21,7 +21,7 @@ func newClusterSetAside(c *cli) *cobra.Command {
 		`  moldau cluster set-aside list
   moldau cluster set-aside export orders-0.5f1c…-stray > orders.jsonl
   moldau cluster set-aside delete orders-0.5f1c…-stray`,
-		newSetAsideList(c), newSetAsideExport(c), newSetAsideDelete(c))
+		c.watchable(newSetAsideList(c)), newSetAsideExport(c), newSetAsideDelete(c))
 	cmd.Long = `A broker sets records aside instead of discarding them if they may have been acknowledged and
 nothing explains their removal: a leader lacks them, or the metadata does not know their log.
 They may be the last copy. The cluster is not healthy until they are deleted.`

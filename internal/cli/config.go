@@ -53,7 +53,7 @@ func parseConfigChange(s string) (configChange, error) {
 	if !ok || change.key == "" {
 		return configChange{}, usagef("%q is not of the form key=value, key+=value or key-=value", s)
 	}
-	return change, nil
+	return change, checkNoUnit(change.key, value)
 }
 
 func parseConfigChanges(sets, deletes []string) ([]configChange, error) {
@@ -86,6 +86,9 @@ func parseResource(args []string) (kmsg.ConfigResourceType, string, error) {
 	if !ok {
 		return 0, "", usagef("unknown resource type %q; must be one of %s",
 			args[0], strings.Join(resourceTypeNames(), ", "))
+	}
+	if len(args) > 1 && args[1] == "" { // as from an unset variable; it would select all brokers
+		return 0, "", usagef("the %s name is empty", args[0])
 	}
 	if len(args) > 1 {
 		return kind, args[1], nil

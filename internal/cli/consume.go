@@ -25,6 +25,7 @@ type consumeOptions struct {
 	output      outputOptions
 	isolation   string
 	group       string
+	topics      selection
 }
 
 func newConsume(c *cli) *cobra.Command {
@@ -55,6 +56,9 @@ if they are never read, so limit the output with --max rather than head.
 Timestamps of 2^57 ms (4.5 million years) or more, such as nanoseconds written by
 mistake, are printed incorrectly. 'moldau log dump' shows the stored value.
 
+` + patternHelp + `
+Without --until, the command also reads topics that are created later.
+
 ` + outputHelp + `
 
 --format accepts these verbs:
@@ -64,6 +68,7 @@ mistake, are printed incorrectly. 'moldau log dump' shows the stored value.
   moldau consume orders --from @-1h --until end -o json
   moldau consume orders --decode -o json --filter '.value.total > 100 and .headers.region == "eu"'
   moldau consume orders --partition 0,2-4 --from end --max 100
+  moldau consume --regex 'orders-.*' -f '%t %v\n'
   moldau consume orders --group billing
   moldau consume orders --group billing --until end`,
 		Args:              argsBetween(1, unlimitedArgs),
@@ -82,10 +87,13 @@ mistake, are printed incorrectly. 'moldau log dump' shows the stored value.
 			if o.group == "" && cmd.Flags().Changed("group") {
 				return usagef("--group must not be empty")
 			}
-			if o.group != "" {
-				return c.consumeGroup(cmd.Context(), o, args)
+			if err := o.topics.parseTopics(args); err != nil {
+				return err
 			}
-			return c.consume(cmd.Context(), o, args)
+			if o.group != "" {
+				return c.consumeGroup(cmd.Context(), o)
+			}
+			return c.consume(cmd.Context(), o)
 		},
 	}
 	f := cmd.Flags()
@@ -97,6 +105,7 @@ mistake, are printed incorrectly. 'moldau log dump' shows the stored value.
 	f.StringVarP(&o.group, "group", "g", "", "join this consumer group and commit the offsets of printed records")
 	f.Var(newEnumFlag(&o.isolation, "read_committed", "read_committed", "read_uncommitted"), "isolation",
 		"isolation level for transactional records")
+	o.topics.addFlag(cmd)
 	return cmd
 }
 
@@ -137,8 +146,9 @@ func parseUntil(s string, now time.Time) (until *admin.Position, err error) {
 // directConsumer is the state of `consume` without --group, which assigns partitions directly.
 type directConsumer struct {
 	client    *client
-	topics    []string
-	selected  []int32 // from --partition; nil means all, including partitions added later
+	selection selection
+	topics    []string // those that selection has matched last
+	selected  []int32  // from --partition; nil means all, including partitions added later
 	isolation int8
 	max       int64              // 0 for no limit
 	next      admin.Offsets      // next offset to consume in each partition
@@ -147,7 +157,7 @@ type directConsumer struct {
 	recordOutput
 }
 
-func (c *cli) consume(ctx context.Context, o consumeOptions, topics []string) error {
+func (c *cli) consume(ctx context.Context, o consumeOptions) error {
 	from, err := admin.ParsePosition(o.from, c.now())
 	if err != nil {
 		return usagef("--from: %v", err)
@@ -165,7 +175,7 @@ func (c *cli) consume(ctx context.Context, o consumeOptions, topics []string) er
 		return err
 	}
 	co := &directConsumer{
-		topics:       topics,
+		selection:    o.topics,
 		selected:     selected,
 		max:          o.max,
 		isolation:    admin.ReadUncommitted,
@@ -183,6 +193,9 @@ func (c *cli) consume(ctx context.Context, o consumeOptions, topics []string) er
 		return ignoreIfInterrupted(ctx, err)
 	}
 	defer co.client.Close()
+	if co.topics, err = c.topicsToConsume(ctx, co.client, o); err != nil {
+		return ignoreIfInterrupted(ctx, err)
+	}
 	if err := co.start(ctx, from, until); err != nil {
 		return ignoreIfInterrupted(ctx, err)
 	}
@@ -278,7 +291,7 @@ func (co *directConsumer) run(ctx context.Context) error {
 	// The consumer periodically checks for new partitions or, with --until, for partitions that
 	// have no visible record left before their stop offset.
 	checkInterval := 10 * time.Second
-	if co.until != nil {
+	if co.until != nil || co.selection.isRegex {
 		checkInterval = time.Second
 	}
 	lastCheck := time.Now()
@@ -306,6 +319,8 @@ func (co *directConsumer) run(ctx context.Context) error {
 		check := co.addNewPartitions
 		if co.until != nil {
 			check = co.finishExhaustedPartitions
+		} else if co.selection.isRegex {
+			check = co.followPatterns
 		}
 		if err := check(ctx); err != nil {
 			return err
@@ -350,6 +365,10 @@ func (co *directConsumer) printFetches(fetches kgo.Fetches) error {
 	fetches.EachError(func(topic string, partition int32, err error) {
 		if errors.Is(err, context.DeadlineExceeded) || firstErr != nil {
 			return // a poll timeout is not an error
+		}
+		if co.selection.isRegex && isDeletedTopic(err) {
+			co.forgetTopic(topic)
+			return
 		}
 		if !admin.IsHarmlessRewind(err, before[topic][partition]) {
 			firstErr = fetchError(topic, partition, co.next[topic][partition], err, "--from and --partition")

@@ -20,7 +20,7 @@ import (
 const leaveTimeout = 5 * time.Second
 
 // consumeGroup consumes as a group member and commits records after printing them.
-func (c *cli) consumeGroup(ctx context.Context, o consumeOptions, topics []string) error {
+func (c *cli) consumeGroup(ctx context.Context, o consumeOptions) error {
 	if len(o.partitions) > 0 {
 		return usagef("--group and --partition are mutually exclusive")
 	}
@@ -51,7 +51,7 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions, topics []strin
 	brokenPipe := make(chan os.Signal, 1)
 	signal.Notify(brokenPipe, syscall.SIGPIPE)
 	defer signal.Stop(brokenPipe)
-	m := &groupConsumer{group: o.group, max: o.max}
+	m := &groupConsumer{group: o.group, max: o.max, isRegex: o.topics.isRegex}
 	m.recordOutput = recordOutput{out: bufio.NewWriterSize(c.stdout, 64<<10), write: write}
 	opts := []kgo.Opt{
 		kgo.ConsumerGroup(o.group), kgo.ConsumeResetOffset(reset), kgo.DisableAutoCommit(),
@@ -65,10 +65,17 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions, topics []strin
 		m.drain = &drain{group: o.group, isolation: level, timeout: c.timeout, reset: reset}
 		opts = append(opts, kgo.AdjustFetchOffsetsFn(m.drain.pinStartOffsets))
 	}
+	if o.topics.isRegex && until == nil {
+		opts = append(opts, o.topics.subscription()...)
+	}
 	if m.client, err = c.connect(ctx, opts...); err != nil {
 		return ignoreIfInterrupted(ctx, err)
 	}
 	defer m.client.leaveGroupAndClose()
+	topics, err := c.topicsToConsume(ctx, m.client, o)
+	if err != nil {
+		return ignoreIfInterrupted(ctx, err)
+	}
 	details, err := m.client.admin.TopicDetails(ctx, topics...)
 	if err == nil && m.drain != nil {
 		err = m.drain.start(ctx, m.client, details, from, *until)
@@ -76,6 +83,7 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions, topics []strin
 	if err != nil {
 		return ignoreIfInterrupted(ctx, err)
 	}
+	// A subscription to patterns ignores these topics.
 	if !m.drained() { // with nothing to read, do not join: it would cause two rebalances
 		m.client.AddConsumeTopics(topics...)
 	}
@@ -109,10 +117,11 @@ func resetOffset(p admin.Position) (kgo.Offset, error) {
 
 // groupConsumer is the state of `consume --group`.
 type groupConsumer struct {
-	client *client
-	group  string
-	max    int64  // 0 for no limit
-	drain  *drain // nil without --until
+	client  *client
+	group   string
+	max     int64  // 0 for no limit
+	drain   *drain // nil without --until
+	isRegex bool
 	recordOutput
 }
 
@@ -180,6 +189,7 @@ func (c *groupConsumer) firstFetchError(fetches kgo.Fetches) (firstErr error) {
 	fetches.EachError(func(topic string, partition int32, err error) {
 		switch {
 		case firstErr != nil:
+		case c.isRegex && c.drain == nil && isDeletedTopic(err):
 		case topic == "":
 			firstErr = admin.GroupError(c.group, err)
 		case admin.IsHarmlessRewind(err, c.client.CommittedOffsets()[topic][partition].Offset):

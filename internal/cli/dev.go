@@ -22,6 +22,7 @@ import (
 
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/redact"
 	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/proto/config"
 )
@@ -47,7 +48,8 @@ func newDev(c *cli) *cobra.Command {
 		Short: "Run a local cluster for development",
 		Long: `Run a cluster of brokers in this process, on consecutive ports of 127.0.0.1. With three
 or more brokers, topics get three replicas and a write with acks=all needs two of them.
-The schema registry is on port 8081 and HTTP access on 8082, if those are free.
+The console is on port 9644, the schema registry on 8081 and HTTP access on 8082, if
+those are free.
 
 The data is removed on exit unless --dir is given. The environment does not configure
 the brokers; use --set, which applies to all of them. Topics with
@@ -199,7 +201,7 @@ func localClusterSettings(dir string, listeners []net.Listener) (nodes [][]strin
 			fmt.Sprint("node.id=", i+1), "process.roles=" + roles,
 			"controller.quorum.voters=" + strings.Join(voters, ","),
 			"listeners=PLAINTEXT://" + ln.Addr().String(), "log.dirs=" + nodeDir(dir, i+1),
-			"moldau.http.listener=127.0.0.1:0", "moldau.log.level=warn",
+			"moldau.log.level=warn",
 			"default.replication.factor=" + replicas, "min.insync.replicas=" + minISR,
 			"offsets.topic.replication.factor=" + replicas, "transaction.state.log.replication.factor=" + replicas,
 			"controlled.shutdown.enable=false", // all brokers stop together
@@ -247,6 +249,8 @@ func (c *cli) devBrokerOptions(o devOptions, listeners []net.Listener) ([]broker
 			Logger:       logger,
 			Static:       static,
 			Resolver:     settings.Resolver(),
+			Settings:     settings.All(),
+			Secrets:      redact.SecretVariables(c.env),
 			Version:      c.softwareVersion(),
 			NewConsole:   newConsole,
 			NewRESTProxy: newRESTProxy,
@@ -255,8 +259,8 @@ func (c *cli) devBrokerOptions(o devOptions, listeners []net.Listener) ([]broker
 	return all, nil
 }
 
-// devAPISettings enables the schema registry and the HTTP access of one broker, on their usual ports if
-// those are wanted and free.
+// devAPISettings enables the console, the schema registry and the HTTP access of one broker, on their usual
+// ports if those are wanted and free.
 func devAPISettings(wantsUsualPorts bool) []string {
 	address := func(usual string) string {
 		if !wantsUsualPorts {
@@ -270,6 +274,7 @@ func devAPISettings(wantsUsualPorts bool) []string {
 		return usual
 	}
 	return []string{
+		"moldau.http.listener=" + address("127.0.0.1:9644"),
 		config.RegistryListenerKey + "=" + address("127.0.0.1:8081"),
 		config.RESTListenerKey + "=" + address("127.0.0.1:8082"),
 		"moldau.http.login.listener.name=PLAINTEXT", // also if --set enables ACLs

@@ -19,20 +19,31 @@ func newConsumerGroup(c *cli) *cobra.Command {
 	return newParentCommand("group", "Manage consumer groups and share groups, and their offsets", `  moldau group list
   moldau group describe billing
   moldau group seek billing --to @-1h --topic orders --dry-run`,
-		newGroupList(c), newGroupDescribe(c), newGroupJournal(c), newGroupOffsets(c), newGroupSeek(c),
-		newGroupDelete(c))
+		c.watchable(newGroupList(c)), c.watchable(newGroupDescribe(c)), c.watchable(newGroupJournal(c)),
+		newGroupOffsets(c), newGroupSeek(c), newGroupDelete(c))
 }
 
 func newGroupList(c *cli) *cobra.Command {
 	var states, types []string
+	var selected selection
 	cmd := &cobra.Command{
-		Use:   "list",
-		Short: "List consumer groups and share groups",
+		Use:   "list [NAME...]",
+		Short: "List consumer groups and share groups with their lag",
+		Long: `List all groups, or those of the named ones that exist.
+
+LAG is the number of records that are waiting in the partitions for which the group has committed
+offsets. It is a dash if the group has none, or if a broker has not reported them.
+
+With --regex, each argument is a regular expression (RE2) that must match a whole name.`,
 		Example: `  moldau group list
+  moldau group list --regex 'billing-.*' --watch
   moldau group list --type consumer
   moldau group list --state Empty -o json`,
-		Args: argsBetween(0, 0),
-		RunE: func(cmd *cobra.Command, _ []string) error {
+		ValidArgsFunction: c.completeGroups,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := selected.parse(args); err != nil {
+				return err
+			}
 			cl, err := c.connect(cmd.Context())
 			if err != nil {
 				return err
@@ -42,19 +53,9 @@ func newGroupList(c *cli) *cobra.Command {
 			if err != nil {
 				return admin.Translate(err)
 			}
-			return c.print(groups, func(w io.Writer) {
-				if len(groups) == 0 {
-					fmt.Fprintln(w, "no groups")
-					return
-				}
-				var rows [][]string
-				for _, g := range groups {
-					rows = append(rows, []string{
-						g.Name, g.State, orDash(g.Type), orDash(g.ProtocolType), strconv.Itoa(int(g.Coordinator)),
-					})
-				}
-				writeTable(w, []string{"GROUP", "STATE", "TYPE", "PROTOCOL", "COORDINATOR"}, rows)
-			})
+			groups = slices.DeleteFunc(groups, func(g admin.GroupSummary) bool { return !selected.matches(g.Name) })
+			measured := cl.admin.MeasureGroups(cmd.Context(), groups)
+			return c.print(measured, func(w io.Writer) { writeGroupList(w, measured) })
 		},
 	}
 	cmd.Flags().Var(newEnumListFlag(&states, "Empty", "Stable", "PreparingRebalance",
@@ -63,7 +64,23 @@ func newGroupList(c *cli) *cobra.Command {
 			"Assigning, Reconciling (consumer groups)")
 	cmd.Flags().Var(newEnumListFlag(&types, "classic", "consumer", "share", "streams"), "type",
 		"filter by group type: classic, consumer, share")
+	selected.addFlag(cmd)
 	return cmd
+}
+
+func writeGroupList(w io.Writer, groups []admin.MeasuredGroup) {
+	if len(groups) == 0 {
+		fmt.Fprintln(w, "no groups")
+		return
+	}
+	var rows [][]string
+	for _, g := range groups {
+		rows = append(rows, []string{
+			g.Name, g.State, orDash(g.Type), orDash(g.ProtocolType), strconv.Itoa(int(g.Coordinator)),
+			formatOptional(g.LagRecords) + formatDeletedUnread(g.DeletedUnread),
+		})
+	}
+	writeTable(w, []string{"GROUP", "STATE", "TYPE", "PROTOCOL", "COORDINATOR", "LAG"}, rows)
 }
 
 func orDash(s string) string {
@@ -73,48 +90,95 @@ func orDash(s string) string {
 	return s
 }
 
+// groupDeleteOptions are the flags of `group delete`.
+type groupDeleteOptions struct {
+	groups           selection
+	yes              confirmation
+	topics           []string
+	dryRun, ifExists bool
+}
+
 func newGroupDelete(c *cli) *cobra.Command {
-	var topics []string
+	var o groupDeleteOptions
 	cmd := &cobra.Command{
 		Use:   "delete NAME...",
 		Short: "Delete empty groups, or their committed offsets for specific topics",
+		Long: `Delete groups without members, or their committed offsets for specific topics.
+
+With --regex, each argument is a regular expression (RE2) that must match a whole name.
+The command then lists the groups and asks before it deletes anything.`,
 		Example: `  moldau group delete billing
-  moldau group delete billing --topic orders`,
+  moldau group delete billing --topic orders
+  moldau group delete --regex 'console-consumer-.*' --yes`,
 		Args:              argsBetween(1, unlimitedArgs),
 		ValidArgsFunction: c.completeGroups,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			cl, err := c.connect(cmd.Context())
-			if err != nil {
+			if err := o.groups.parse(args); err != nil {
 				return err
 			}
-			defer cl.Close()
-			if len(topics) > 0 {
-				return c.deleteOffsets(cmd.Context(), cl, args, topics)
-			}
-			responses, err := cl.kadm.DeleteGroups(cmd.Context(), args...)
-			if err != nil {
-				return admin.Translate(err)
-			}
-			deleted := []string{}
-			var errs []error
-			for _, r := range responses.Sorted() {
-				if r.Err != nil {
-					errs = append(errs, admin.GroupError(r.Group, r.Err))
-					continue
-				}
-				deleted = append(deleted, r.Group)
-			}
-			err = c.print(deleted, func(w io.Writer) {
-				for _, name := range deleted {
-					fmt.Fprintln(w, name, "deleted")
-				}
-			})
-			return errors.Join(append(errs, err)...)
+			return c.runGroupDelete(cmd.Context(), o)
 		},
 	}
-	cmd.Flags().StringSliceVar(&topics, "topic", nil,
+	cmd.Flags().StringSliceVar(&o.topics, "topic", nil,
 		"delete only the committed offsets for these topics and keep the group")
+	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "list the groups and delete nothing")
+	cmd.Flags().BoolVar(&o.ifExists, "if-exists", false, "do not fail if a group does not exist, or none matches")
+	o.groups.addFlag(cmd)
+	o.yes.addFlag(cmd)
 	return cmd
+}
+
+func (c *cli) runGroupDelete(ctx context.Context, o groupDeleteOptions) error {
+	cl, err := c.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	names := o.groups.args
+	if o.groups.isRegex || o.ifExists || o.dryRun {
+		if names, err = cl.matchingGroups(ctx, &o.groups); err != nil {
+			return err
+		}
+	}
+	switch {
+	case len(names) == 0 && !o.ifExists:
+		return o.groups.noMatch("group")
+	case o.dryRun:
+		return c.printDryRun("deleted", names, listNames(names))
+	case len(names) == 0:
+		return c.print(names, func(io.Writer) {})
+	case o.groups.isRegex:
+		action := "delete the committed offsets of " + plural(int64(len(names)), "group")
+		if err := c.askToProceed(ctx, o.yes, action, listNames(names)); err != nil {
+			return err
+		}
+	}
+	if len(o.topics) > 0 {
+		return c.deleteOffsets(ctx, cl, names, o.topics)
+	}
+	return c.deleteGroups(ctx, cl, names)
+}
+
+func (c *cli) deleteGroups(ctx context.Context, cl *client, names []string) error {
+	responses, err := cl.kadm.DeleteGroups(ctx, names...)
+	if err != nil {
+		return admin.Translate(err)
+	}
+	deleted := []string{}
+	var errs []error
+	for _, r := range responses.Sorted() {
+		if r.Err != nil {
+			errs = append(errs, admin.GroupError(r.Group, r.Err))
+			continue
+		}
+		deleted = append(deleted, r.Group)
+	}
+	err = c.print(deleted, func(w io.Writer) {
+		for _, name := range deleted {
+			fmt.Fprintln(w, printable(name), "deleted")
+		}
+	})
+	return errors.Join(append(errs, err)...)
 }
 
 // deleteOffsets deletes the groups' committed offsets for the given topics.

@@ -17,6 +17,7 @@ import (
 )
 
 func newGroupDescribe(c *cli) *cobra.Command {
+	var selected selection
 	cmd := &cobra.Command{
 		Use:   "describe NAME...",
 		Short: "Show the members, offsets and lag of groups",
@@ -30,20 +31,30 @@ LAG TIME is the age of the first unconsumed record. The lag is unknown if no off
 is committed, or if the offset is beyond the end, as in a corrupt partition.
 
 For a share group, OFFSET is the start offset, below which all records are finished,
-and LAG omits the finished records above it.`,
+and LAG omits the finished records above it.
+
+With --regex, each argument is a regular expression (RE2) that must match a whole name.`,
 		Example: `  moldau group describe billing
-  moldau group describe billing -o json`,
+  moldau group describe billing --watch
+  moldau group describe --regex '.*' -o json`,
 		Args:              argsBetween(1, unlimitedArgs),
 		ValidArgsFunction: c.completeGroups,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := selected.parse(args); err != nil {
+				return err
+			}
 			cl, err := c.connect(cmd.Context())
 			if err != nil {
 				return err
 			}
 			defer cl.Close()
+			names, err := cl.selectGroups(cmd.Context(), &selected)
+			if err != nil {
+				return err
+			}
 			groups := []admin.GroupDescription{}
 			var errs []error
-			for _, name := range args {
+			for _, name := range names {
 				g, err := cl.admin.DescribeGroup(cmd.Context(), name, c.now())
 				if err != nil {
 					errs = append(errs, err)
@@ -62,6 +73,7 @@ and LAG omits the finished records above it.`,
 			return errors.Join(append(errs, err)...)
 		},
 	}
+	selected.addFlag(cmd)
 	return cmd
 }
 

@@ -27,7 +27,6 @@ func TestCommandsInGuides(t *testing.T) {
 		}
 		names = append(names, matches...)
 	}
-	root := newCommandTree()
 	checked := 0
 	for _, name := range names {
 		isHistory := name == "CHANGELOG.md" || path.Dir(name) == "docs/adr"
@@ -40,7 +39,7 @@ func TestCommandsInGuides(t *testing.T) {
 		}
 		for _, command := range findDocumentedCommands(string(text)) {
 			checked++
-			if err := command.check(root); err != nil {
+			if err := command.check(newCommandTree()); err != nil { // the flags keep their values
 				t.Errorf("%s:%d: moldau %s: %v", name, command.line, strings.Join(command.words, " "), err)
 			}
 		}
@@ -211,6 +210,7 @@ func (d documentedCommand) checkFlag(cmd *cobra.Command, word string, rest []str
 	default:
 		return nil, nil
 	}
+	flag.Changed = true // the expected arguments may depend on it
 	if placeholder.MatchString(value) {
 		return rest, nil
 	}

@@ -27,6 +27,12 @@ func TestHints(t *testing.T) {
 		"topic list --brokers h:1":             {"--bootstrap-server"},
 		"serve server.properties":              {"--config FILE"},
 		"serve --config a.properties --nope":   nil,
+		"serve --port 19092":                   {"--set listeners="},
+		"topic create t --partitons 3":         {"--partitions"},
+		"serve -c x":                           {"--config"},
+		"get topics":                           {"moldau topic list"},
+		"describe consumer-group g":            {"moldau group describe"},
+		"topic delete t --yes --nope":          nil,
 		"topic list -e":                        nil,
 	} {
 		r := s.run("", strings.Fields(args)...)

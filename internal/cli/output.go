@@ -9,6 +9,9 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
+	"unicode"
+
+	"golang.org/x/term"
 )
 
 // print writes a command's result to standard output. It encodes v with -o json and calls text
@@ -31,18 +34,31 @@ func writeTable(w io.Writer, header []string, rows [][]string) {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(tw, strings.Join(header, "\t"))
 	for _, row := range rows {
-		fmt.Fprintln(tw, strings.Join(row, "\t"))
+		cells := make([]string, len(row))
+		for i, cell := range row {
+			cells[i] = printable(cell)
+		}
+		fmt.Fprintln(tw, strings.Join(cells, "\t"))
 	}
-	_ = tw.Flush() // w is an in-memory buffer
+	_ = tw.Flush() // w is an in-memory buffer or the standard error
 }
 
 // writeFields writes alternating names and values as two aligned columns.
 func writeFields(w io.Writer, pairs ...string) {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for i := 0; i+1 < len(pairs); i += 2 {
-		fmt.Fprintf(tw, "%s\t%s\n", pairs[i], pairs[i+1])
+		fmt.Fprintf(tw, "%s\t%s\n", pairs[i], printable(pairs[i+1]))
 	}
 	_ = tw.Flush() // w is an in-memory buffer
+}
+
+// printable quotes text if it has control characters. Any client can choose the name of a group or its own
+// ID, and must not be able to forge a row or to send commands to an operator's terminal.
+func printable(text string) string {
+	if strings.ContainsFunc(text, unicode.IsControl) {
+		return strconv.Quote(text)
+	}
+	return text
 }
 
 // formatInts returns ns as a comma-separated list, or "-" if it is empty.
@@ -100,6 +116,14 @@ func formatBytes(n float64) string {
 	return fmt.Sprintf("%.1f %s", n, units[i])
 }
 
+// formatOptionalBytes formats *n, or returns "-" if n is nil.
+func formatOptionalBytes(n *int64) string {
+	if n == nil {
+		return "-"
+	}
+	return formatBytes(float64(*n))
+}
+
 // formatSeconds formats d in seconds with two decimals.
 func formatSeconds(d time.Duration) string { return fmt.Sprintf("%.2f s", d.Seconds()) }
 
@@ -130,12 +154,8 @@ func (p *progress) clear() {
 	p.shown = false
 }
 
-// isTerminal reports whether w, a reader or a writer, is a character device.
+// isTerminal reports whether w, a reader or a writer, is a terminal. /dev/null is not.
 func isTerminal(w any) bool {
 	f, ok := w.(*os.File)
-	if !ok {
-		return false
-	}
-	info, err := f.Stat()
-	return err == nil && info.Mode()&os.ModeCharDevice != 0
+	return ok && term.IsTerminal(int(f.Fd()))
 }

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"strings"
 	"time"
 
@@ -195,6 +196,15 @@ func (c *cli) produce(cmd *cobra.Command, o produceOptions, topic string, files 
 	}
 	err = p.run(cmd.Context(), c.stdin, files, c.timeout)
 	err = cl.admin.ExplainInvalidRecord(cmd.Context(), topic, err)
+	if hinted, ok := errors.AsType[*admin.Error](err); ok && errors.Is(err, errStalled) {
+		if reason := cl.admin.ExplainStalledWrites(cmd.Context(), topic); reason != nil {
+			hinted.Hint = fmt.Sprintf("%v; see: moldau cluster health", reason)
+		}
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		hint := "the arguments after the topic are files; for one record, run: echo VALUE | moldau produce " + topic
+		err = &admin.Error{Message: err.Error(), Hint: hint, Err: err}
+	}
 	if c.output == "json" {
 		return errors.Join(err, json.NewEncoder(c.stdout).Encode(p.summary()))
 	}

@@ -140,11 +140,15 @@ func (p *lineProducer) monitor(
 				cancelSend(&admin.Error{
 					Message: fmt.Sprintf("no acknowledgement from the broker for %v", timeout),
 					Hint:    "check the partition leaders with: moldau topic describe " + p.topic,
+					Err:     errStalled,
 				})
 			}
 		}
 	}
 }
+
+// errStalled is the cause of an error for records that were not acknowledged in time.
+var errStalled = errors.New("no acknowledgement")
 
 // stalledFor returns the time since the last acknowledgement, or 0 if no records are in flight.
 func (p *lineProducer) stalledFor(now time.Time) time.Duration {

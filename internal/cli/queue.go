@@ -18,8 +18,8 @@ func newQueue(c *cli) *cobra.Command {
   moldau queue work emails -- ./send-email
   moldau queue describe emails
   moldau queue redrive emails --rate 50`,
-		newQueueCreate(c), newQueueList(c), newQueueDescribe(c), newQueueWork(c), newQueueDeadLetters(c),
-		newQueueRedrive(c), newQueueDelete(c))
+		newQueueCreate(c), c.watchable(newQueueList(c)), c.watchable(newQueueDescribe(c)), newQueueWork(c),
+		newQueueDeadLetters(c), newQueueRedrive(c), newQueueDelete(c))
 }
 
 func newQueueCreate(c *cli) *cobra.Command {

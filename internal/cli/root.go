@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 )
 
 // Process exit codes.
@@ -94,7 +95,7 @@ func Run(ctx context.Context, version string, args, env []string, stdin io.Reade
 	}
 	var usage *usageError
 	if !*started || errors.As(err, &usage) {
-		fmt.Fprintf(stderr, "%s: %v\n", cmd.CommandPath(), err)
+		fmt.Fprintf(stderr, "%s: %v\n", cmd.CommandPath(), simplifyGroupError(err))
 		for _, line := range hintsFor(cmd, args) {
 			fmt.Fprintln(stderr, " ", line)
 		}
@@ -125,12 +126,17 @@ contains the broker and tools that work with any Kafka-compatible cluster.`,
 			if c.timeout <= 0 {
 				return usagef("--timeout must be greater than 0")
 			}
-			return nil
+			return checkNoEmptyLists(cmd)
 		},
 	}
 	// Set none of cobra's templates. text/template calls methods by name, which makes the linker keep
 	// every exported method: 5 MB of the binary.
-	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return simplifyFlagError(err) })
+	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
+		if cmd.HasSubCommands() && cmd.Flags().NArg() > 0 { // the flag may be right for the command that was meant
+			return unknownCommand(cmd, cmd.Flags().Arg(0))
+		}
+		return simplifyFlagError(err)
+	})
 	flags := root.PersistentFlags()
 	flags.SortFlags = false
 	flags.StringSliceVarP(&c.bootstrap, "bootstrap-server", "b", nil,
@@ -167,9 +173,22 @@ contains the broker and tools that work with any Kafka-compatible cluster.`,
 		withoutClientFlags(newSecurity(c)),
 		newContext(c),
 		newBench(c),
+		newDebug(c),
 		withoutClientFlags(newVersion(c)),
 	)
+	groupCommands(root)
 	return root
+}
+
+// checkNoEmptyLists rejects a flag such as --topic "$UNSET". Most such flags narrow a command, which
+// would otherwise apply to everything.
+func checkNoEmptyLists(cmd *cobra.Command) (err error) {
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		if list, ok := f.Value.(pflag.SliceValue); ok && len(list.GetSlice()) == 0 {
+			err = usagef("--%s is empty; give it a value, or leave it out", f.Name)
+		}
+	})
+	return err
 }
 
 // withoutClientFlags marks a command that does not connect to a broker. It hides the connection
@@ -204,11 +223,7 @@ func newParentCommand(use, short, example string, sub ...*cobra.Command) *cobra.
 			if len(args) == 0 {
 				return cmd.Help()
 			}
-			suggestions := cmd.SuggestionsFor(args[0])
-			if len(suggestions) == 0 {
-				return usagef("unknown command %q", args[0])
-			}
-			return usagef("unknown command %q; did you mean %s?", args[0], strings.Join(suggestions, " or "))
+			return unknownCommand(cmd, args[0])
 		},
 		SuggestionsMinimumDistance: 2,
 	}
@@ -257,9 +272,12 @@ func (c *cli) initHelpAndCompletion(root *cobra.Command) {
 	})
 }
 
-// simplifyFlagError replaces strconv's wording in a flag parsing error with a plain message.
+// simplifyFlagError replaces Go's wording in a flag parsing error with a plain message.
 func simplifyFlagError(err error) error {
 	prefix, cause, found := strings.Cut(err.Error(), ": strconv.")
+	if prefix, _, isDuration := strings.Cut(err.Error(), ": time: "); isDuration {
+		return fmt.Errorf("%s: must be a duration with a unit up to hours, such as 500ms, 30s or 48h", prefix)
+	}
 	switch {
 	case !found:
 		return err

@@ -68,7 +68,8 @@ for each node, and one with a certificate and a client.properties for the first 
 
 Each node uses three ports, from 9092 unless --nodes gives the first: applications log in with
 SCRAM over TLS on the first, nodes and the administrator use mutual TLS on the second, and the
-third serves metrics over HTTPS. ACLs are enforced, so only the administrator has access at first.
+third serves the console and metrics over HTTPS. ACLs are enforced, so only the administrator has
+access at first. The console needs a password: set one with 'moldau user create admin'.
 
 The files contain absolute paths: copy each node's directory to the same path on its machine.
 Keep ca-key.pem away from the nodes; it can sign a certificate for any principal.`,
@@ -97,6 +98,9 @@ Keep ca-key.pem away from the nodes; it can sign a certificate for any principal
 				}
 				fmt.Fprintf(w, "then, as the administrator:\n  %s cluster health --command-config %s\n",
 					c.program, cluster.Admin.Config)
+				fmt.Fprintf(w, "to log in to the console at https://%s, give the administrator a password:\n"+
+					"  %s user create %s --command-config %s\n",
+					nodes[0].address(httpPort), c.program, adminName, cluster.Admin.Config)
 			})
 		},
 	}

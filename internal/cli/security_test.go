@@ -20,6 +20,7 @@ type securedBroker struct {
 	shell
 	dir                   string
 	sasl, mutual, without string // the addresses of the listeners
+	http                  string
 }
 
 func startSecuredBroker(t *testing.T) securedBroker {
@@ -51,6 +52,7 @@ func startSecuredBroker(t *testing.T) securedBroker {
 	options := cluster.BrokerOptions(t, static["log.dirs"])
 	options.Static = static
 	node := cluster.StartBroker(t, options)
+	b.http = node.Info().HTTP
 	for i, address := range []*string{&b.sasl, &b.mutual, &b.without} {
 		_, *address, _ = strings.Cut(node.Info().Listeners[i], "://")
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/redact"
 	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/proto/config"
 )
@@ -96,6 +97,8 @@ func (c *cli) serve(ctx context.Context, settings *config.Settings, ready func(*
 		Logger:       logger,
 		Static:       settings.Static(),
 		Resolver:     settings.Resolver(),
+		Settings:     settings.All(),
+		Secrets:      redact.SecretVariables(c.env),
 		Version:      c.softwareVersion(),
 		NewConsole:   newConsole,
 		NewRESTProxy: newRESTProxy,

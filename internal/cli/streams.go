@@ -8,6 +8,6 @@ func newStreams(c *cli) *cobra.Command {
   moldau streams topology wordcount
   moldau streams lag wordcount
   moldau streams reset wordcount --dry-run`,
-		newStreamsList(c), newStreamsDescribe(c), newStreamsTopology(c), newStreamsLag(c), newStreamsReset(c),
-		newStreamsAccept(c))
+		c.watchable(newStreamsList(c)), c.watchable(newStreamsDescribe(c)), newStreamsTopology(c),
+		c.watchable(newStreamsLag(c)), newStreamsReset(c), newStreamsAccept(c))
 }

@@ -21,7 +21,7 @@ func newTier(c *cli) *cobra.Command {
 	return newParentCommand("tier", "Inspect and verify tiered storage, and restore topics from it", `  moldau tier status
   moldau tier verify orders
   moldau tier restore --dry-run`,
-		newTierStatus(c), newTierVerify(c), newTierRestore(c), newTierTakeOwnership(c))
+		c.watchable(newTierStatus(c)), newTierVerify(c), newTierRestore(c), newTierTakeOwnership(c))
 }
 
 func newTierStatus(c *cli) *cobra.Command {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -18,11 +17,11 @@ import (
 )
 
 func newTopic(c *cli) *cobra.Command {
-	return newParentCommand("topic", "Create, list, describe, alter, trim and delete topics", `  moldau topic create orders -p 6 -c retention.ms=86400000
+	return newParentCommand("topic", "Create, list, describe, alter, move, trim and delete topics", `  moldau topic create orders -p 6 -c retention.ms=86400000
   moldau topic list
   moldau topic describe orders`,
-		newTopicCreate(c), newTopicList(c), newTopicDescribe(c), newTopicAlter(c), newTopicTrimPrefix(c),
-		newTopicDelete(c))
+		newTopicCreate(c), c.watchable(newTopicList(c)), c.watchable(newTopicDescribe(c)), newTopicAlter(c),
+		newTopicMove(c), newTopicTrimPrefix(c), newTopicDelete(c))
 }
 
 // createdTopic is the output of `topic create` for one topic.
@@ -34,13 +33,17 @@ type createdTopic struct {
 	Existed     bool   `json:"existed"`
 }
 
+// topicCreateOptions are the flags of `topic create`.
+type topicCreateOptions struct {
+	partitions          int32
+	replication         int16
+	configs             map[string]*string
+	ifNotExists, dryRun bool
+}
+
 func newTopicCreate(c *cli) *cobra.Command {
-	var (
-		partitions  int32
-		replication int16
-		configs     []string
-		ifNotExists bool
-	)
+	var o topicCreateOptions
+	var configs []string
 	cmd := &cobra.Command{
 		Use:   "create NAME...",
 		Short: "Create topics",
@@ -49,8 +52,8 @@ func newTopicCreate(c *cli) *cobra.Command {
   moldau topic create orders --if-not-exists`,
 		Args: argsBetween(1, unlimitedArgs),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			settings, err := parseTopicConfigs(configs)
-			if err != nil {
+			var err error
+			if o.configs, err = parseTopicConfigs(configs); err != nil {
 				return err
 			}
 			for _, name := range args {
@@ -58,15 +61,16 @@ func newTopicCreate(c *cli) *cobra.Command {
 					return &admin.Error{Message: err.Error(), Err: err}
 				}
 			}
-			return c.createTopics(cmd.Context(), args, partitions, replication, settings, ifNotExists)
+			return c.createTopics(cmd.Context(), args, o)
 		},
 	}
-	cmd.Flags().Int32VarP(&partitions, "partitions", "p", -1,
+	cmd.Flags().Int32VarP(&o.partitions, "partitions", "p", -1,
 		"number of partitions; -1 uses the broker's num.partitions")
-	cmd.Flags().Int16VarP(&replication, "replication-factor", "r", -1,
+	cmd.Flags().Int16VarP(&o.replication, "replication-factor", "r", -1,
 		"number of replicas per partition; -1 uses the broker's default.replication.factor")
 	cmd.Flags().StringArrayVarP(&configs, "config", "c", nil, "topic config as key=value (repeatable)")
-	cmd.Flags().BoolVar(&ifNotExists, "if-not-exists", false, "do not fail if the topic already exists")
+	cmd.Flags().BoolVar(&o.ifNotExists, "if-not-exists", false, "do not fail if the topic already exists")
+	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "let the controller check the request, and create nothing")
 	return cmd
 }
 
@@ -75,8 +79,11 @@ func parseTopicConfigs(configs []string) (map[string]*string, error) {
 	settings := make(map[string]*string, len(configs))
 	for _, kv := range configs {
 		change, err := parseConfigChange(kv)
-		if err != nil || change.op != opSet {
+		if change.key == "" || change.op != opSet {
 			return nil, usagef("--config %q is not of the form key=value", kv)
+		}
+		if err != nil {
+			return nil, err
 		}
 		settings[change.key] = &change.value
 	}
@@ -93,20 +100,17 @@ func inRequestOrder[M ~map[string]R, R any](responses M, names []string) (ordere
 	return ordered
 }
 
-func (c *cli) createTopics(
-	ctx context.Context,
-	names []string,
-	partitions int32,
-	replication int16,
-	configs map[string]*string,
-	ifNotExists bool,
-) error {
+func (c *cli) createTopics(ctx context.Context, names []string, o topicCreateOptions) error {
 	cl, err := c.connect(ctx)
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
-	responses, err := cl.kadm.CreateTopics(ctx, partitions, replication, configs, names...)
+	create, createdVerb := cl.kadm.CreateTopics, "created"
+	if o.dryRun {
+		create, createdVerb = cl.kadm.ValidateCreateTopics, "would be created"
+	}
+	responses, err := create(ctx, o.partitions, o.replication, o.configs, names...)
 	if err != nil {
 		return admin.TranslateFor(err, names[0])
 	}
@@ -115,7 +119,7 @@ func (c *cli) createTopics(
 	var errs []error
 	for _, r := range inRequestOrder(responses, names) {
 		existed := errors.Is(r.Err, kerr.TopicAlreadyExists)
-		if r.Err != nil && !(existed && ifNotExists) {
+		if r.Err != nil && !(existed && o.ifNotExists) {
 			message := r.ErrMessage
 			if existed {
 				message = "" // it only repeats the error code
@@ -128,6 +132,10 @@ func (c *cli) createTopics(
 			Partitions:  r.NumPartitions,
 			Replication: r.ReplicationFactor,
 			Existed:     existed,
+		}
+		if o.dryRun && !existed {
+			created = append(created, t)
+			continue
 		}
 		detail, err := cl.awaitTopic(ctx, r.Topic, c.timeout)
 		if err != nil {
@@ -142,7 +150,7 @@ func (c *cli) createTopics(
 	}
 	err = c.print(created, func(w io.Writer) {
 		for _, t := range created {
-			verb := "created"
+			verb := createdVerb
 			if t.Existed {
 				verb = "already exists"
 			}
@@ -181,215 +189,6 @@ func allHaveLeaders(partitions kadm.PartitionDetails) bool {
 		}
 	}
 	return len(partitions) > 0
-}
-
-func newTopicList(c *cli) *cobra.Command {
-	var internal, underReplicated, offline bool
-	cmd := &cobra.Command{
-		Use:   "list",
-		Short: "List topics",
-		Example: `  moldau topic list
-  moldau topic list --internal -o json
-  moldau topic list --under-replicated`,
-		Args: argsBetween(0, 0),
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			cl, err := c.connect(cmd.Context())
-			if err != nil {
-				return err
-			}
-			defer cl.Close()
-			details, err := cl.kadm.ListTopicsWithInternal(cmd.Context())
-			if err != nil {
-				return admin.Translate(err)
-			}
-			topics := []admin.TopicSummary{}
-			faults := cl.admin.Faults(cmd.Context(), details)
-			for _, d := range details.Sorted() {
-				t := admin.SummarizeTopic(d, faults)
-				isHidden := t.Internal && !internal
-				lacksWantedFault := (underReplicated && t.UnderReplicated == 0) || (offline && t.Offline == 0)
-				if isHidden || lacksWantedFault {
-					continue
-				}
-				topics = append(topics, t)
-			}
-			return c.print(topics, func(w io.Writer) {
-				if len(topics) == 0 {
-					fmt.Fprintln(w, "no topics")
-					return
-				}
-				var rows [][]string
-				for _, t := range topics {
-					rows = append(rows, []string{
-						t.Name, strconv.Itoa(t.Partitions), t.Replication.Range(), topicHealth(t),
-					})
-				}
-				writeTable(w, []string{"TOPIC", "PARTITIONS", "REPLICATION", "HEALTH"}, rows)
-			})
-		},
-	}
-	cmd.Flags().BoolVar(&internal, "internal", false, "include internal topics")
-	cmd.Flags().BoolVar(&underReplicated, "under-replicated", false,
-		"list only topics with under-replicated partitions")
-	cmd.Flags().BoolVar(&offline, "offline", false, "list only topics with offline partitions")
-	return cmd
-}
-
-func topicHealth(t admin.TopicSummary) string {
-	switch {
-	case t.Offline > 0:
-		return fmt.Sprintf("%d offline", t.Offline)
-	case t.Corrupt > 0:
-		return fmt.Sprintf("%d corrupt", t.Corrupt)
-	case t.UnderReplicated > 0:
-		return fmt.Sprintf("%d under-replicated", t.UnderReplicated)
-	}
-	return "ok"
-}
-
-func newTopicAlter(c *cli) *cobra.Command {
-	var (
-		partitions int
-		factor     int
-		configs    []string
-		deletes    []string
-		moves      moveOptions
-	)
-	cmd := &cobra.Command{
-		Use:   "alter NAME...",
-		Short: "Add partitions to topics, or change their configuration or replication factor",
-		Long: `Add partitions to topics, or change their configuration or replication factor.
-
-Existing records are not moved. After partitions are added, new records with the
-same key may be written to a different partition than before.
-
---replication-factor copies or removes replicas as moldau cluster balance does, and
-waits until that has finished. It cannot be combined with other changes.`,
-		Example: `  moldau topic alter orders --partitions 12
-  moldau topic alter orders --replication-factor 3
-  moldau topic alter orders -c retention.ms=3600000 -c cleanup.policy+=compact
-  moldau topic alter orders --delete-config retention.ms`,
-		Args:              argsBetween(1, unlimitedArgs),
-		ValidArgsFunction: c.completeTopics,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if cmd.Flags().Changed("replication-factor") {
-				return c.changeReplicationFactor(cmd.Context(), args, factor, moves)
-			}
-			if cmd.Flags().Changed("dry-run") || cmd.Flags().Changed("throttle") {
-				return usagef("--dry-run and --throttle apply only to --replication-factor")
-			}
-			changes, err := parseConfigChanges(configs, deletes)
-			if err != nil {
-				return err
-			}
-			if len(changes) == 0 && !cmd.Flags().Changed("partitions") {
-				return usagef("nothing to alter: specify --partitions, --replication-factor, " +
-					"--config or --delete-config")
-			}
-			cl, err := c.connect(cmd.Context())
-			if err != nil {
-				return err
-			}
-			defer cl.Close()
-			if len(changes) > 0 {
-				if err := cl.alterConfigs(cmd.Context(), resourceTopic, args, changes); err != nil {
-					return err
-				}
-			}
-			if cmd.Flags().Changed("partitions") {
-				if err := cl.setPartitions(cmd.Context(), partitions, args); err != nil {
-					return err
-				}
-			}
-			return c.print(map[string][]string{"altered": args}, func(w io.Writer) {
-				for _, name := range args {
-					fmt.Fprintf(w, "%s altered\n", name)
-				}
-			})
-		},
-	}
-	cmd.Flags().IntVarP(&partitions, "partitions", "p", 0, "new total number of partitions")
-	cmd.Flags().StringArrayVarP(&configs, "config", "c", nil,
-		"config to set as key=value; use key+=value or key-=value to edit a list (repeatable)")
-	cmd.Flags().StringArrayVar(&deletes, "delete-config", nil, "config key to reset to its default (repeatable)")
-	cmd.Flags().IntVarP(&factor, "replication-factor", "r", 0, "new number of replicas of each partition")
-	moves.addFlags(cmd)
-	for _, other := range []string{"partitions", "config", "delete-config"} {
-		cmd.MarkFlagsMutuallyExclusive("replication-factor", other)
-	}
-	return cmd
-}
-
-func (cl *client) setPartitions(ctx context.Context, n int, topics []string) error {
-	responses, err := cl.kadm.UpdatePartitions(ctx, n, topics...)
-	if err != nil {
-		return admin.TranslateFor(err, topics[0])
-	}
-	cl.admin.AwaitPropagation(ctx)
-	var errs []error
-	for _, r := range responses.Sorted() {
-		errs = append(errs, admin.TranslateError(r.Err, r.Topic, r.ErrMessage))
-	}
-	return errors.Join(errs...)
-}
-
-func newTopicDelete(c *cli) *cobra.Command {
-	var ifExists, internal bool
-	cmd := &cobra.Command{
-		Use:   "delete NAME...",
-		Short: "Delete topics and their records without confirmation",
-		Example: `  moldau topic delete orders
-  moldau topic delete orders payments --if-exists`,
-		Args:              argsBetween(1, unlimitedArgs),
-		ValidArgsFunction: c.completeTopics,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if i := slices.IndexFunc(args, ident.IsInternalTopic); i >= 0 && !internal {
-				return &admin.Error{
-					Message: fmt.Sprintf("no topics were deleted: %s is an internal topic that stores the state of "+
-						"all groups or transactions", args[i]),
-					Hint: "use --internal to delete it anyway; that state will be lost",
-				}
-			}
-			cl, err := c.connect(cmd.Context())
-			if err != nil {
-				return err
-			}
-			defer cl.Close()
-			responses, err := cl.kadm.DeleteTopics(cmd.Context(), args...)
-			if err != nil {
-				return admin.TranslateFor(err, args[0])
-			}
-			cl.admin.AwaitPropagation(cmd.Context())
-			deleted := []string{}
-			var errs []error
-			for _, r := range inRequestOrder(responses, args) {
-				switch {
-				case r.Err == nil:
-					deleted = append(deleted, r.Topic)
-				case ifExists && errors.Is(r.Err, kerr.UnknownTopicOrPartition):
-				case errors.Is(r.Err, kerr.UnknownTopicOrPartition):
-					errs = append(errs, &admin.Error{
-						Message: fmt.Sprintf("topic %s does not exist (%s)",
-							r.Topic, kerr.UnknownTopicOrPartition.Message),
-						Hint: "list topics with: moldau topic list (use --if-exists to ignore this error)",
-						Err:  r.Err,
-					})
-				default:
-					errs = append(errs, admin.TranslateError(r.Err, r.Topic, r.ErrMessage))
-				}
-			}
-			err = c.print(map[string][]string{"deleted": deleted}, func(w io.Writer) {
-				for _, name := range deleted {
-					fmt.Fprintf(w, "%s deleted\n", name)
-				}
-			})
-			return errors.Join(append(errs, err)...)
-		},
-	}
-	cmd.Flags().BoolVar(&ifExists, "if-exists", false, "do not fail if the topic does not exist")
-	cmd.Flags().BoolVar(&internal, "internal", false,
-		"allow deleting internal topics, which discards all group or transaction state")
-	return cmd
 }
 
 // completeTopics provides shell completion for topic names, with a one-second timeout.

@@ -14,6 +14,7 @@ import (
 
 func newTopicDescribe(c *cli) *cobra.Command {
 	var all bool
+	var selected selection
 	cmd := &cobra.Command{
 		Use:   "describe NAME...",
 		Short: "Show the partitions and configuration of topics",
@@ -21,20 +22,30 @@ func newTopicDescribe(c *cli) *cobra.Command {
 
 START is the log start offset, and END is the offset after the last record that
 consumers can read. SIZE is the size of the leader's log on disk. Only configs
-that differ from the defaults are shown, unless --all-configs is set.`,
+that differ from the defaults are shown, unless --all-configs is set.
+
+` + patternHelp,
 		Example: `  moldau topic describe orders
-  moldau topic describe orders --all-configs -o json`,
+  moldau topic describe orders --all-configs -o json
+  moldau topic describe --regex 'orders-.*'`,
 		Args:              argsBetween(1, unlimitedArgs),
 		ValidArgsFunction: c.completeTopics,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := selected.parseTopics(args); err != nil {
+				return err
+			}
 			cl, err := c.connect(cmd.Context())
 			if err != nil {
 				return err
 			}
 			defer cl.Close()
-			details, errs := cl.admin.TopicDetails(cmd.Context(), args...)
+			names, err := cl.selectTopics(cmd.Context(), &selected)
+			if err != nil {
+				return err
+			}
+			details, errs := cl.admin.TopicDetails(cmd.Context(), names...)
 			topics := []admin.TopicDescription{}
-			for _, name := range args {
+			for _, name := range names {
 				if d, ok := details[name]; ok && d.Err == nil {
 					t, err := cl.admin.DescribeTopic(cmd.Context(), d, all)
 					if errors.Is(err, kerr.TopicAuthorizationFailed) {
@@ -58,6 +69,7 @@ that differ from the defaults are shown, unless --all-configs is set.`,
 		},
 	}
 	cmd.Flags().BoolVar(&all, "all-configs", false, "include configs that have their default value")
+	selected.addFlag(cmd)
 	return cmd
 }
 
@@ -71,17 +83,14 @@ func writeTopic(w io.Writer, t admin.TopicDescription) {
 	fmt.Fprintln(w)
 	var rows [][]string
 	for _, p := range t.Partitions {
-		leader, size := "none", "-"
+		leader := "none"
 		if p.Leader >= 0 {
 			leader = strconv.Itoa(int(p.Leader))
-		}
-		if p.Bytes != nil {
-			size = formatBytes(float64(*p.Bytes))
 		}
 		rows = append(rows, []string{
 			strconv.Itoa(int(p.Partition)), leader, strconv.Itoa(int(p.LeaderEpoch)),
 			formatInts(p.Replicas), formatInts(p.ISR),
-			formatOptional(p.Start), formatOptional(p.End), size,
+			formatOptional(p.Start), formatOptional(p.End), formatOptionalBytes(p.Bytes),
 		})
 	}
 	writeTable(w, []string{"PARTITION", "LEADER", "EPOCH", "REPLICAS", "ISR", "START", "END", "SIZE"}, rows)

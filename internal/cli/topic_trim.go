@@ -17,6 +17,8 @@ type trimOptions struct {
 	before     string
 	partitions []string
 	dryRun     bool
+	topics     selection
+	yes        confirmation
 }
 
 func newTopicTrimPrefix(c *cli) *cobra.Command {
@@ -31,27 +33,33 @@ The position becomes the partition's log start offset. Deleted records cannot be
 +10 (delete the first ten offsets), or the first record at or after a time (@2026-01-01, @-7d).
 If an offset is beyond the end of any selected partition, nothing is deleted.
 
-The topic's cleanup.policy must include delete.`,
+The topic's cleanup.policy must include delete.
+
+` + patternHelp + `
+The command then shows the new start offsets and asks before it deletes the records.`,
 		Example: `  moldau topic trim-prefix orders --before @-7d --dry-run
   moldau topic trim-prefix orders --before 1200 --partition 0
-  moldau topic trim-prefix orders --before end -o json`,
+  moldau topic trim-prefix orders --before end -o json
+  moldau topic trim-prefix --regex 'logs-.*' --before @-1d --yes`,
 		Args:              argsBetween(1, 1),
 		ValidArgsFunction: c.completeTopics,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if cmd.Flags().Changed("partition") && len(o.partitions) == 0 {
-				return usagef("--partition is empty; leave it out to trim all partitions")
+			if err := o.topics.parseTopics(args); err != nil {
+				return err
 			}
-			return c.trimPrefix(cmd.Context(), args[0], o)
+			return c.trimPrefix(cmd.Context(), o)
 		},
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.before, "before", "", "the position of the first record to keep")
 	f.StringSliceVarP(&o.partitions, "partition", "p", nil, "trim only these partitions, such as 0,2-4")
 	f.BoolVar(&o.dryRun, "dry-run", false, "show the new start offsets and delete nothing")
+	o.topics.addFlag(cmd)
+	o.yes.addFlag(cmd)
 	return cmd
 }
 
-func (c *cli) trimPrefix(ctx context.Context, topic string, o trimOptions) error {
+func (c *cli) trimPrefix(ctx context.Context, o trimOptions) error {
 	if o.before == "" {
 		return usagef("--before is required")
 	}
@@ -68,28 +76,47 @@ func (c *cli) trimPrefix(ctx context.Context, topic string, o trimOptions) error
 		return err
 	}
 	defer cl.Close()
-	trimmed, err := cl.admin.PlanTrim(ctx, topic, selected, before)
+	topics, err := cl.selectTopics(ctx, &o.topics)
 	if err != nil {
 		return err
 	}
-	if o.dryRun {
-		err = cl.admin.CheckTrimPolicy(ctx, topic)
-	} else {
-		trimmed, err = cl.admin.DeleteRecords(ctx, trimmed)
+	var trimmed []admin.TrimmedPartition
+	for _, topic := range topics {
+		plan, err := cl.admin.PlanTrim(ctx, topic, selected, before)
+		if err == nil && (o.dryRun || o.topics.isRegex) { // one topic must not fail after others are trimmed
+			err = cl.admin.CheckTrimPolicy(ctx, topic)
+		}
+		if err != nil {
+			return err
+		}
+		trimmed = append(trimmed, plan...)
 	}
+	write := func(w io.Writer) { writeTrimmed(w, trimmed, o.dryRun) }
+	if o.dryRun {
+		return c.print(trimmed, write)
+	}
+	if o.topics.isRegex {
+		action := "delete these records of " + plural(int64(len(topics)), "topic")
+		if err := c.askToProceed(ctx, o.yes, action, write); err != nil {
+			return err
+		}
+	}
+	trimmed, err = cl.admin.DeleteRecords(ctx, trimmed)
 	if len(trimmed) == 0 {
 		return err
 	}
-	return errors.Join(err, c.print(trimmed, func(w io.Writer) {
-		var rows [][]string
-		for _, t := range trimmed {
-			rows = append(rows, []string{
-				t.Topic, strconv.Itoa(int(t.Partition)), formatOptional(&t.OldStart), formatOptional(&t.NewStart),
-			})
-		}
-		writeTable(w, []string{"TOPIC", "PARTITION", "OLD START", "NEW START"}, rows)
-		if o.dryRun {
-			fmt.Fprintln(w, "\ndry run: no records were deleted")
-		}
-	}))
+	return errors.Join(err, c.print(trimmed, write))
+}
+
+func writeTrimmed(w io.Writer, trimmed []admin.TrimmedPartition, dryRun bool) {
+	var rows [][]string
+	for _, t := range trimmed {
+		rows = append(rows, []string{
+			t.Topic, strconv.Itoa(int(t.Partition)), formatOptional(&t.OldStart), formatOptional(&t.NewStart),
+		})
+	}
+	writeTable(w, []string{"TOPIC", "PARTITION", "OLD START", "NEW START"}, rows)
+	if dryRun {
+		fmt.Fprintln(w, "\ndry run: no records were deleted")
+	}
 }

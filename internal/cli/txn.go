@@ -18,7 +18,7 @@ func newTransaction(c *cli) *cobra.Command {
   moldau txn abort billing-1
   moldau txn find-hanging
   moldau txn abort orders 3 --producer 4017`,
-		newTxnList(c), newTxnDescribe(c), newTxnFindHanging(c), newTxnAbort(c))
+		c.watchable(newTxnList(c)), c.watchable(newTxnDescribe(c)), c.watchable(newTxnFindHanging(c)), newTxnAbort(c))
 }
 
 // listedTxn is one row of `txn list`.

@@ -18,10 +18,9 @@ import (
 // topicRow is a topic with the numbers of the latest sample, which are nil if unknown.
 type topicRow struct {
 	admin.TopicSummary
-	Records *int64   `json:"records"` // offsets in use, including markers and compacted records
-	Bytes   *int64   `json:"bytes"`   // on the leaders
-	Rate    *float64 `json:"rate"`    // records per second
-	Lag     *int64   `json:"lag"`     // of the group that is furthest behind
+	admin.TopicUsage
+	Rate *float64 `json:"rate"` // records per second
+	Lag  *int64   `json:"lag"`  // of the group that is furthest behind
 
 	RemoteBytes *int64 `json:"remoteBytes,omitempty"` // nil unless the topic is tiered
 }
@@ -44,27 +43,13 @@ func listTopics(s *session, r *http.Request) (any, error) {
 	lags := largestLags(latest.Activity)
 	rows := make([]topicRow, 0, len(details))
 	for _, d := range details.Sorted() {
-		row := topicRow{TopicSummary: admin.SummarizeTopic(d, faults), Records: new(int64), Bytes: new(int64)}
+		row := topicRow{TopicSummary: admin.SummarizeTopic(d, faults), TopicUsage: latest.Usage(d)}
 		row.Lag = lags[d.Topic]
 		if n, tiered := remoteBytes[d.Topic]; tiered {
 			row.RemoteBytes = &n
 		}
 		if !d.IsInternal {
 			row.Rate = latest.value(produced, d.Topic)
-		}
-		for number, p := range d.Partitions {
-			start := latest.Start.Lookup(d.Topic, number)
-			end := latest.End.Lookup(d.Topic, number)
-			if row.Records != nil && start != nil && end != nil {
-				*row.Records += max(*end-*start, 0)
-			} else {
-				row.Records = nil
-			}
-			if size := latest.Sizes[p.Leader].Lookup(d.Topic, number); row.Bytes != nil && size != nil {
-				*row.Bytes += *size
-			} else {
-				row.Bytes = nil
-			}
 		}
 		rows = append(rows, row)
 	}

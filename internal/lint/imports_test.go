@@ -125,6 +125,11 @@ var importRules = []importRule{
 		reason:         "httpserver routes and authenticates requests, and does not know the handlers",
 	},
 	{
+		layer:     "internal/node/diagnostics",
+		mayImport: upToProto,
+		reason:    "diagnostics must be available before the components exist, and while they hang",
+	},
+	{
 		layer:     "internal/node/status",
 		mayImport: upToCore + " internal/node/partition internal/node/prelogin",
 		reason:    "components write their own metrics and warnings, so status does not know them",
@@ -374,7 +379,7 @@ var importRules = []importRule{
 		reason:  "only the files of moldau apply are YAML",
 	},
 	{
-		imports: "github.com/spf13/cobra",
+		imports: "github.com/spf13/cobra github.com/spf13/pflag",
 		onlyIn:  "internal/cli",
 		reason:  "only the CLI parses command lines",
 	},

@@ -1,6 +1,6 @@
-// Package redact removes the secrets from URLs before they are shown or logged.
+// Package redact removes the secrets from URLs and from free text before they are shown or logged.
 //
-// It works on the text and not on a parsed URL, because a password with an unescaped character
+// URL works on the text and not on a parsed URL, because a password with an unescaped character
 // makes a URL malformed or moves into its path, and such a URL is the most likely to be reported.
 package redact
 

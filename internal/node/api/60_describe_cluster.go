@@ -4,7 +4,8 @@ package api
 //
 // Behaviour: Returns the cluster ID, a broker that accepts admin requests, and the broker endpoints
 // for the caller's listener. On a controller listener it returns the voters of the metadata quorum
-// and the active controller.
+// and the active controller. A tagged field of Moldau asks instead for the build, the recent log or
+// a profile of any node. The build needs DESCRIBE on the cluster, and the others need ALTER.
 // Version notes: v1 adds the endpoint type (KIP-919); v2 fenced brokers (KIP-1073).
 
 import (
@@ -15,6 +16,7 @@ import (
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 const (
@@ -22,7 +24,14 @@ const (
 	controllerEndpoints = 2
 )
 
-func describeCluster(h *Handlers, c *server.Call, req *kmsg.DescribeClusterRequest) kmsg.Response {
+func describeCluster(h *Handlers, c *server.Call, req *kmsg.DescribeClusterRequest) server.Pending {
+	if field := wire.TaggedField(&req.UnknownTags, wire.DiagnosticsTag); field != nil {
+		return h.serveDiagnostic(c, field)
+	}
+	return respondNow(h.describeEndpoints(c, req), c.Version)
+}
+
+func (h *Handlers) describeEndpoints(c *server.Call, req *kmsg.DescribeClusterRequest) kmsg.Response {
 	resp := kmsg.NewPtrDescribeClusterResponse()
 	resp.ClusterAuthorizedOperations = operationsOmitted
 	kind := int8(brokerEndpoints)

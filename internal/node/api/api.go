@@ -27,6 +27,7 @@ import (
 	"github.com/moldau/moldau/internal/node/backupsession"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/deadletter"
+	"github.com/moldau/moldau/internal/node/diagnostics"
 	"github.com/moldau/moldau/internal/node/fetchsession"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/logreader"
@@ -123,6 +124,9 @@ type Options struct {
 	ShareState       *sharestate.Client
 	// Journal returns the rebalance journal of a group as JSON.
 	Journal func(group string) []byte
+	// Diagnostics are those of this node, and RequestNode reaches any other, also without a quorum.
+	Diagnostics *diagnostics.Collector
+	RequestNode func(context.Context, ident.BrokerID, kmsg.Request) (kmsg.Response, error)
 	// Warnings describes the problems of this node that its replicas do not show.
 	Warnings func() []string
 	// Traffic reports the request counters and the clients of this node.

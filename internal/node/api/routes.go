@@ -369,7 +369,7 @@ var routes = [...]Route{
 		Key:        wire.DescribeCluster,
 		Advertised: wire.Range{Min: 0, Max: 2},
 		On:         onBoth,
-		handle:     syncHandler(describeCluster),
+		handle:     asyncHandler(describeCluster),
 	},
 	{
 		Key:        wire.DescribeProducers,

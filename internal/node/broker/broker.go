@@ -31,6 +31,7 @@ import (
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/deadletter"
+	"github.com/moldau/moldau/internal/node/diagnostics"
 	"github.com/moldau/moldau/internal/node/fetcher"
 	"github.com/moldau/moldau/internal/node/formation"
 	"github.com/moldau/moldau/internal/node/httpserver"
@@ -62,6 +63,10 @@ type Options struct {
 	// Resolver follows the placeholders of the TLS settings. If it is nil, there are no config providers.
 	Resolver *config.Resolver
 	Version  string // program version, reported by /metrics
+	// Settings are the sources of Static, and Secrets are values from elsewhere that the diagnostics must
+	// not contain. Both may be nil.
+	Settings []config.Setting
+	Secrets  []string
 	// NewConsole creates the web console once the broker serves clients. It may be nil. The console is
 	// a Kafka client, so the broker does not import it.
 	NewConsole func(ConsoleOptions) (Console, error)
@@ -73,7 +78,8 @@ type Options struct {
 	// broker does not close it.
 	ObjectStore objectstore.Store
 
-	lostRetention []retentionSetting // set by Run if the cluster has lost metadata of the previous start
+	lostRetention []retentionSetting     // set by Run if the cluster has lost metadata of the previous start
+	recentLog     *diagnostics.RecentLog // outlasts the restarts within Run
 }
 
 // Broker is one running node.
@@ -101,6 +107,7 @@ type Broker struct {
 	router        router
 	quotas        *quota.Manager
 	prelogin      *prelogin.Limiter
+	diagnostics   *diagnostics.Collector
 	certs         *certs.Manager
 	sasl          nodeSASL // createAuthenticators adds the authenticators
 
@@ -192,7 +199,7 @@ type Broker struct {
 // log. So does one that a recovery of the quorum has superseded. ready is not called a
 // second time.
 func Run(ctx context.Context, opt Options, ready func(*Broker)) error {
-	return runWithRejoins(ctx, opt, func(b *Broker) {
+	return runWithRejoins(ctx, opt.withRecentLog(), func(b *Broker) {
 		if ready != nil {
 			ready(b)
 		}
@@ -240,6 +247,7 @@ func Start(opt Options) (*Broker, error) { return StartContext(context.Backgroun
 // cause of ctx if ctx ends first. When it returns, clients are served and the metadata is current,
 // but partitions that were not closed cleanly may still be recovering. The caller must call Stop.
 func StartContext(ctx context.Context, opt Options) (*Broker, error) {
+	opt = opt.withRecentLog()
 	b := &Broker{
 		env:            opt.Env,
 		logger:         opt.Logger,
@@ -266,6 +274,7 @@ func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 	b.quotas = quota.NewManager(b.env.Clock, b.cluster.Committed, b.config.QuotaWindows)
 	b.dynamic = cluster.Config{Static: &b.config, Properties: b.static, Logger: b.logger}
 	b.prelogin = prelogin.New(b.env, b.descriptorsForLogins)
+	b.diagnostics = b.newDiagnostics(opt)
 	if err := b.loadSecurity(); err != nil {
 		return nil, err
 	}
@@ -461,6 +470,8 @@ func (b *Broker) createComponents(context.Context) error {
 		ControllerClient: b.controllerClient,
 		Raft:             b.cluster.Raft,
 		Remote:           b.remoteReader,
+		Diagnostics:      b.diagnostics,
+		RequestNode:      b.requestNode,
 		Warnings:         b.warnings,
 		Traffic:          b.server.Traffic,
 		Health:           b.health,

@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"github.com/moldau/moldau/internal/node/certs"
+	"github.com/moldau/moldau/internal/node/diagnostics"
 	"github.com/moldau/moldau/internal/node/httpserver"
 	"github.com/moldau/moldau/internal/node/status"
 	"github.com/moldau/moldau/internal/proto/config"
@@ -22,6 +23,8 @@ const httpListenerKey = "moldau.http.listener"
 // bindHTTP binds the HTTP listener, if one is configured, and mounts the status pages. Until the
 // node's components have started, the pages only name the step that it is waiting for.
 func (b *Broker) bindHTTP() error {
+	starting := status.NewStarting(b.waiting)
+	b.statusPages.Store(&starting)
 	if b.config.HTTPListener == "" {
 		return nil
 	}
@@ -30,11 +33,8 @@ func (b *Broker) bindHTTP() error {
 		return fmt.Errorf("%s: cannot listen on %s: %w", httpListenerKey, b.config.HTTPListener, err)
 	}
 	b.httpAddress = ln.Addr().String()
-	starting := status.NewStarting(b.waiting)
-	b.statusPages.Store(&starting)
-	currentPages := func(w http.ResponseWriter, r *http.Request) { (*b.statusPages.Load()).ServeHTTP(w, r) }
 	pages := httpserver.Route{
-		Handler: status.Guard(http.HandlerFunc(currentPages), b.authorizeHTTP, b.env.Clock),
+		Handler: status.Guard(http.HandlerFunc(b.serveStatusPage), b.authorizeHTTP, b.env.Clock),
 		Login:   httpserver.Login{Certificate: true, Anonymous: true},
 	}
 	b.http = httpserver.Start(ln, httpserver.Options{
@@ -45,8 +45,13 @@ func (b *Broker) bindHTTP() error {
 		Default:  pages, // until the console takes its place
 	})
 	b.http.Mount(status.Serves, pages)
+	b.http.Mount(diagnostics.Serves, b.diagnosticsRoute())
 	b.onStop(b.http.Close)
 	return nil
+}
+
+func (b *Broker) serveStatusPage(w http.ResponseWriter, r *http.Request) {
+	(*b.statusPages.Load()).ServeHTTP(w, r)
 }
 
 // httpTLS returns the source of the HTTP listener's TLS settings, or nil if it has no TLS.

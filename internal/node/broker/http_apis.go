@@ -105,13 +105,17 @@ func (b *Broker) serveBoundAPI(ln net.Listener, address string, route httpserver
 // apiLogin returns the logins of the schema registry and of the HTTP access: those of a listener for clients.
 func (b *Broker) apiLogin() httpserver.Login {
 	listener := b.config.HTTPAPIs.Listener
-	login := httpserver.Login{
-		// Without ACLs, a certificate for the metrics must not replace the password that Kafka clients need.
-		Certificate: listener == "" || b.config.Authorization.Enabled,
-		JSONErrors:  true,
-		SASL:        b.sasl.authenticators[listener],
-		Anonymous:   listener != "" && !b.config.Security[listener].UsesSASL(),
-	}
+	login := b.passwordLogin(listener)
+	// Without ACLs, a certificate for the metrics must not replace the password that Kafka clients need.
+	login.Certificate = listener == "" || b.config.Authorization.Enabled
+	login.Anonymous = listener != "" && !b.config.Security[listener].UsesSASL()
+	login.JSONErrors = true
+	return login
+}
+
+// passwordLogin returns a login that accepts the passwords and tokens of a listener, if it has any.
+func (b *Broker) passwordLogin(listener string) httpserver.Login {
+	login := httpserver.Login{SASL: b.sasl.authenticators[listener]}
 	for _, m := range b.sasl.config.Listeners[listener] {
 		if m.Name == config.OAuthBearer {
 			login.Bearer = true

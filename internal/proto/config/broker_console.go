@@ -101,6 +101,12 @@ func passwordListener(b *Broker) (name string, secured bool) {
 	return name, secured
 }
 
+// PasswordListener returns a listener on which users can log in with a password or a token, or "".
+func (b *Broker) PasswordListener() string {
+	name, _ := passwordListener(b)
+	return name
+}
+
 // widensAccess reports whether address is open to the network although no listener for clients is.
 func widensAccess(b *Broker, address string) bool {
 	isRemote := func(l Listener) bool { return !isLoopback(l.Host) }

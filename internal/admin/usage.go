@@ -1,0 +1,173 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+)
+
+// UsageTimeout limits the wait for sizes and offsets that only add to a list, so that a silent broker
+// does not withhold the list.
+const UsageTimeout = 3 * time.Second
+
+// TopicUsage is how much a topic holds. A value is nil if a partition's leader has not reported it.
+type TopicUsage struct {
+	Records *int64 `json:"records"` // offsets in use, including markers and compacted records
+	Bytes   *int64 `json:"bytes"`   // on the leaders' disks, so without replicas and remote segments
+}
+
+// ReadUsage returns an Activity with the offsets and sizes of some topics, but without groups.
+func (cl *Client) ReadUsage(ctx context.Context, topics kadm.TopicDetails) Activity {
+	ctx, cancel := context.WithTimeout(ctx, UsageTimeout)
+	defer cancel()
+	a := Activity{Topics: topics}
+	withLeader := ledPartitions(topics)
+	var wg sync.WaitGroup
+	wg.Go(func() { a.Sizes = cl.allReplicaSizes(ctx) })
+	wg.Go(func() { a.Start, _ = cl.ListOffsets(ctx, withLeader, TimestampEarliest, ReadUncommitted) })
+	wg.Go(func() { a.End, _ = cl.ListOffsets(ctx, withLeader, TimestampLatest, ReadUncommitted) })
+	wg.Wait()
+	return a
+}
+
+func ledPartitions(topics kadm.TopicDetails) map[string][]int32 {
+	withLeader := map[string][]int32{}
+	topics.EachPartition(func(p kadm.PartitionDetail) {
+		if p.Leader >= 0 {
+			withLeader[p.Topic] = append(withLeader[p.Topic], p.Partition)
+		}
+	})
+	return withLeader
+}
+
+// Usage sums up the partitions of a topic.
+func (a Activity) Usage(t kadm.TopicDetail) TopicUsage {
+	u := TopicUsage{Records: new(int64), Bytes: new(int64)}
+	for number, p := range t.Partitions {
+		start := a.Start.Lookup(t.Topic, number)
+		end := a.End.Lookup(t.Topic, number)
+		if u.Records != nil && start != nil && end != nil {
+			*u.Records += max(*end-*start, 0)
+		} else {
+			u.Records = nil
+		}
+		if size := a.Sizes[p.Leader].Lookup(t.Topic, number); u.Bytes != nil && size != nil {
+			*u.Bytes += *size
+		} else {
+			u.Bytes = nil
+		}
+	}
+	return u
+}
+
+// LogDir describes one log directory of a broker.
+type LogDir struct {
+	Broker      int32        `json:"broker"`
+	Path        string       `json:"path"`
+	Error       string       `json:"error,omitempty"` // why it is offline
+	Cordoned    bool         `json:"cordoned"`
+	Bytes       int64        `json:"bytes"`       // of Replicas
+	TotalBytes  int64        `json:"totalBytes"`  // of its file system; -1 if unknown
+	UsableBytes int64        `json:"usableBytes"` // free; -1 if unknown
+	Replicas    []DirReplica `json:"replicas"`    // sorted by topic and partition
+}
+
+// DirReplica is a replica in a LogDir.
+type DirReplica struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Bytes     int64  `json:"bytes"`
+	IsFuture  bool   `json:"isFuture"` // it is being copied from another directory of the broker
+}
+
+// LogDirs describes the log directories of some brokers, sorted by broker and path. It lists the given
+// partitions, or all if that is nil. With an error, it returns the responses of the other brokers.
+func (cl *Client) LogDirs(ctx context.Context, brokers []int32, partitions kadm.TopicsSet) ([]LogDir, error) {
+	described := make([]kadm.DescribedLogDirs, len(brokers))
+	errs := make([]error, len(brokers))
+	var wg sync.WaitGroup
+	for i, id := range brokers {
+		wg.Go(func() {
+			var err error
+			if described[i], err = cl.kadm.DescribeBrokerLogDirs(ctx, id, partitions); err != nil {
+				errs[i] = fmt.Errorf("cannot describe the log directories of broker %d: %w", id, Translate(err))
+			}
+		})
+	}
+	wg.Wait()
+	dirs := []LogDir{}
+	for _, ofBroker := range described {
+		ofBroker.Each(func(d kadm.DescribedLogDir) { dirs = append(dirs, newLogDir(d)) })
+	}
+	slices.SortFunc(dirs, func(a, b LogDir) int {
+		return cmp.Or(cmp.Compare(a.Broker, b.Broker), cmp.Compare(a.Path, b.Path))
+	})
+	return dirs, errors.Join(errs...)
+}
+
+func newLogDir(d kadm.DescribedLogDir) LogDir {
+	dir := LogDir{
+		Broker:      d.Broker,
+		Path:        d.Dir,
+		Cordoned:    d.IsCordoned,
+		Bytes:       d.Size(),
+		TotalBytes:  d.TotalBytes,
+		UsableBytes: d.UsableBytes,
+		Replicas:    []DirReplica{},
+	}
+	if d.Err != nil {
+		dir.Error = d.Err.Error()
+	}
+	for _, p := range d.Topics.Sorted() {
+		dir.Replicas = append(dir.Replicas, DirReplica{p.Topic, p.Partition, p.Size, p.IsFuture})
+	}
+	return dir
+}
+
+// readSizes sets the Bytes of the brokers that have responded. It leaves them nil after an error.
+func (s *survey) readSizes(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, s.timeout)
+	defer cancel()
+	dirs, _ := s.client.LogDirs(ctx, s.responding(), nil /* partitions */)
+	sizes := map[int32]int64{}
+	for _, dir := range dirs {
+		sizes[dir.Broker] += dir.Bytes
+	}
+	for i, b := range s.brokers {
+		if size, ok := sizes[b.ID]; ok {
+			s.brokers[i].Bytes = &size
+		}
+	}
+}
+
+// MeasuredGroup is a group and its lag. The lag is nil if it is unknown or no offset is committed.
+type MeasuredGroup struct {
+	GroupSummary
+	LagRecords    *int64 `json:"lagRecords"`
+	DeletedUnread int64  `json:"deletedUnreadRecords"`
+}
+
+// MeasureGroups adds the lag to groups, as far as the brokers report it within UsageTimeout.
+func (cl *Client) MeasureGroups(ctx context.Context, groups []GroupSummary) []MeasuredGroup {
+	measured := make([]MeasuredGroup, len(groups))
+	if len(groups) == 0 {
+		return measured
+	}
+	ctx, cancel := context.WithTimeout(ctx, UsageTimeout)
+	defer cancel()
+	activity, _ := cl.ReadActivity(ctx) // what it lacks is unknown
+	for i, g := range groups {
+		measured[i].GroupSummary = g
+		if waiting, deleted, ok := activity.Lag(g.Name); ok && len(activity.Committed[g.Name]) > 0 {
+			measured[i].LagRecords = &waiting
+			measured[i].DeletedUnread = deleted
+		}
+	}
+	return measured
+}

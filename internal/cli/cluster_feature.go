@@ -1,0 +1,67 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/admin"
+)
+
+func newClusterUpgradeFeature(c *cli) *cobra.Command {
+	var update admin.FeatureUpdate
+	var yes confirmation
+	cmd := &cobra.Command{
+		Use:   "upgrade-feature NAME=LEVEL",
+		Short: "Raise the level of a feature after an upgrade",
+		Long: `Set the level of a feature, such as moldau.version, once all nodes run a build that supports it.
+Brokers of builds without that level cannot join afterwards, and most levels cannot be lowered
+again, so the command asks for confirmation. moldau cluster info shows the levels and the builds.`,
+		Example: `  moldau cluster upgrade-feature moldau.version=4 --dry-run
+  moldau cluster upgrade-feature share.version=0 --allow-downgrade --yes`,
+		Args: argsBetween(1, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			name, text, _ := strings.Cut(args[0], "=")
+			level, err := strconv.ParseInt(text, 10, 16)
+			if err != nil || name == "" {
+				return usagef("%q is not of the form NAME=LEVEL, such as moldau.version=4", args[0])
+			}
+			update.Feature = admin.Feature{Name: name, Level: int16(level)}
+			return c.updateFeature(cmd.Context(), update, yes)
+		},
+	}
+	cmd.Flags().BoolVar(&update.DryRun, "dry-run", false, "check that the level can be set, and change nothing")
+	cmd.Flags().BoolVar(&update.AllowDowngrade, "allow-downgrade", false,
+		"allow a lower level if that loses no metadata")
+	yes.addFlag(cmd)
+	return cmd
+}
+
+func (c *cli) updateFeature(ctx context.Context, update admin.FeatureUpdate, yes confirmation) error {
+	cl, err := c.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	check := update
+	check.DryRun = true
+	if err := cl.admin.UpdateFeature(ctx, check); err != nil {
+		return err
+	}
+	outcome := "can be set to"
+	if !update.DryRun {
+		outcome = "is now"
+		warn := func(w io.Writer) { fmt.Fprintln(w, "Builds without this level will be unable to join the cluster.") }
+		if err := c.askToProceed(ctx, yes, fmt.Sprintf("set %s to %d", update.Name, update.Level), warn); err != nil {
+			return err
+		}
+		if err := cl.admin.UpdateFeature(ctx, update); err != nil {
+			return err
+		}
+	}
+	return c.print(update.Feature, func(w io.Writer) { fmt.Fprintln(w, update.Name, outcome, update.Level) })
+}

@@ -1,0 +1,104 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/moldau/moldau/internal/admin"
+)
+
+func newClusterLogDirs(c *cli) *cobra.Command {
+	var topics []string
+	cmd := &cobra.Command{
+		Use:   "log-dirs [NODE...]",
+		Short: "Show the disks of the brokers and the replicas on them",
+		Long: `Show the log directories of all live brokers, or of the named ones. SIZE is that of the replicas,
+and FREE and CAPACITY are those of the file system. With --topic, the command lists each replica
+of those topics instead. -o json always lists the replicas.`,
+		Example: `  moldau cluster log-dirs
+  moldau cluster log-dirs 1 2 --topic orders`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			brokers, err := parseNodeIDs(args...)
+			if err != nil {
+				return err
+			}
+			return c.describeLogDirs(cmd.Context(), brokers, topics)
+		},
+	}
+	cmd.Flags().StringSliceVar(&topics, "topic", nil, "list the replicas of these topics")
+	return cmd
+}
+
+func (c *cli) describeLogDirs(ctx context.Context, brokers []int32, topics []string) error {
+	cl, err := c.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	if len(brokers) == 0 {
+		live, err := cl.kadm.ListBrokers(ctx)
+		if err != nil {
+			return admin.Translate(err)
+		}
+		brokers = live.NodeIDs()
+	}
+	var partitions kadm.TopicsSet
+	write := writeLogDirs
+	if len(topics) > 0 {
+		details, err := cl.admin.TopicDetails(ctx, topics...)
+		if err != nil {
+			return err
+		}
+		partitions = details.TopicsSet()
+		write = writeDirReplicas
+	}
+	dirs, err := cl.admin.LogDirs(ctx, brokers, partitions)
+	if len(dirs) == 0 {
+		return err
+	}
+	return errors.Join(err, c.print(dirs, func(w io.Writer) { write(w, dirs) }))
+}
+
+func writeLogDirs(w io.Writer, dirs []admin.LogDir) {
+	ifKnown := func(bytes int64) string {
+		if bytes < 0 {
+			return "-"
+		}
+		return formatBytes(float64(bytes))
+	}
+	var rows [][]string
+	for _, d := range dirs {
+		state := "ok"
+		if d.Cordoned {
+			state = "cordoned"
+		}
+		rows = append(rows, []string{
+			fmt.Sprint(d.Broker), d.Path, strconv.Itoa(len(d.Replicas)),
+			ifKnown(d.Bytes), ifKnown(d.UsableBytes), ifKnown(d.TotalBytes), cmp.Or(d.Error, state),
+		})
+	}
+	writeTable(w, []string{"BROKER", "DIRECTORY", "REPLICAS", "SIZE", "FREE", "CAPACITY", "STATE"}, rows)
+}
+
+func writeDirReplicas(w io.Writer, dirs []admin.LogDir) {
+	var rows [][]string
+	for _, d := range dirs {
+		for _, r := range d.Replicas {
+			size := formatBytes(float64(r.Bytes))
+			if r.IsFuture {
+				size += " (being copied)"
+			}
+			rows = append(rows, []string{fmt.Sprint(d.Broker), d.Path, r.Topic, fmt.Sprint(r.Partition), size})
+		}
+	}
+	writeTable(w, []string{"BROKER", "DIRECTORY", "TOPIC", "PARTITION", "SIZE"}, rows)
+}

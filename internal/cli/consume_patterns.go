@@ -1,0 +1,73 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// topicsToConsume returns the selected topics. Patterns may match none if the command waits for more.
+func (c *cli) topicsToConsume(ctx context.Context, cl *client, o consumeOptions) ([]string, error) {
+	if !o.topics.isRegex || o.until != "" {
+		return cl.selectTopics(ctx, &o.topics)
+	}
+	topics, err := cl.matchingTopics(ctx, &o.topics)
+	if err == nil && len(topics) == 0 {
+		fmt.Fprintf(c.stderr, "%v yet; waiting for one to be created\n", o.topics.noMatch("topic"))
+	}
+	return topics, err
+}
+
+// subscription returns the options with which a group member follows the patterns.
+func (s *selection) subscription() []kgo.Opt {
+	const newTopicDelayMax = 2 * time.Second
+	var patterns []string
+	for _, p := range s.patterns {
+		patterns = append(patterns, p.String())
+	}
+	return []kgo.Opt{kgo.ConsumeRegex(), kgo.ConsumeTopics(patterns...), kgo.MetadataMaxAge(newTopicDelayMax)}
+}
+
+func isDeletedTopic(err error) bool {
+	return errors.Is(err, kerr.UnknownTopicOrPartition) || errors.Is(err, kerr.UnknownTopicID)
+}
+
+// followPatterns starts consuming the topics and partitions that have been created, and forgets the
+// topics that have been deleted.
+func (co *directConsumer) followPatterns(ctx context.Context) error {
+	topics, err := co.client.matchingTopics(ctx, &co.selection)
+	if err != nil {
+		return nil //nolint:nilerr // the client keeps trying, and says so
+	}
+	for topic := range co.next {
+		// The broker that has listed the topics may not know a new one yet, and forgetting would repeat it.
+		if !slices.Contains(topics, topic) && co.client.isDeleted(ctx, topic) {
+			co.forgetTopic(topic)
+		}
+	}
+	co.topics = topics
+	if err := co.addNewPartitions(ctx); !isDeletedTopic(err) {
+		return err
+	}
+	return nil
+}
+
+// isDeleted reports whether a topic is unknown even after all brokers have caught up with the controller.
+func (cl *client) isDeleted(ctx context.Context, topic string) bool {
+	cl.admin.AwaitPropagation(ctx)
+	_, err := cl.admin.TopicDetails(ctx, topic)
+	return isDeletedTopic(err)
+}
+
+// forgetTopic stops consuming a topic, so that a new one of the same name is read from its start.
+func (co *directConsumer) forgetTopic(topic string) {
+	co.client.PurgeTopicsFromClient(topic)
+	delete(co.next, topic)
+	delete(co.until, topic)
+	delete(co.toEnd, topic)
+}

@@ -1,0 +1,241 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/redact"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+func newDebug(c *cli) *cobra.Command {
+	return newParentCommand("debug", "Collect logs, profiles and the state of the cluster", `  moldau debug bundle
+  moldau debug logs --node 2
+  moldau debug profile cpu --node 2`,
+		newDebugBundle(c), newDebugLogs(c), newDebugProfile(c))
+}
+
+// nodeFlags select the node of a debug command.
+type nodeFlags struct {
+	id      int32
+	httpURL string
+}
+
+func (f *nodeFlags) addFlags(cmd *cobra.Command) {
+	cmd.Flags().Int32Var(&f.id, "node", 0, "`ID` of a broker or a controller (default: the bootstrap broker)")
+	cmd.Flags().StringVar(&f.httpURL, "http", "", "`URL` of the node's HTTP port, for a node that is still starting")
+	cmd.MarkFlagsMutuallyExclusive("node", "http")
+}
+
+// readDiagnostic returns one diagnostic of the selected node.
+func (c *cli) readDiagnostic(
+	cmd *cobra.Command, f nodeFlags, d wire.Diagnostic, duration time.Duration,
+) (node admin.Node, content []byte, err error) {
+	if node, err = c.findNode(cmd, f); err != nil {
+		return node, nil, err
+	}
+	if duration > 0 {
+		fmt.Fprintf(c.stderr, "recording node %d for %s\n", node.ID, duration)
+	}
+	ctx, cancel := context.WithTimeout(cmd.Context(), duration+c.timeout)
+	defer cancel()
+	content, err = node.Source.Read(ctx, d, duration)
+	return node, content, admin.Translate(err)
+}
+
+func (c *cli) findNode(cmd *cobra.Command, f nodeFlags) (admin.Node, error) {
+	if f.httpURL != "" {
+		source, err := c.httpSource(f.httpURL)
+		if err != nil {
+			return admin.Node{}, err
+		}
+		node := admin.DescribeNode(cmd.Context(), source)
+		return node, node.Err
+	}
+	cl, err := c.connectQuietly(cmd.Context())
+	if err != nil {
+		return admin.Node{}, err
+	}
+	defer cl.Close()
+	if !cmd.Flags().Changed("node") {
+		node := cl.admin.FindNode(cmd.Context(), nil /* id */)
+		return node, node.Err
+	}
+	node := cl.admin.FindNode(cmd.Context(), &f.id)
+	if node.Err != nil {
+		return node, withLocation(fmt.Sprint("node ", f.id), node.Err)
+	}
+	return node, nil
+}
+
+// httpSource returns the diagnostics at the URL of a node's HTTP port. It logs in with the credentials for
+// the brokers, but not without TLS if the brokers have it.
+func (c *cli) httpSource(text string) (admin.HTTPSource, error) {
+	t, err := c.target()
+	if err != nil {
+		return admin.HTTPSource{}, err
+	}
+	u, err := url.Parse(text)
+	if err != nil || u.Host == "" || u.User != nil || (u.Scheme != "http" && u.Scheme != "https") {
+		return admin.HTTPSource{}, usagef("invalid URL %q; expected one like http://host:9644", redact.URL(text))
+	}
+	source := t.httpSourceWithoutLogin(text)
+	if isDowngrade := t.connector.TLS != nil && u.Scheme == "http"; !isDowngrade {
+		source.Authorize = t.authorizeHTTP
+	}
+	return source, nil
+}
+
+func (t target) httpSourceWithoutLogin(url string) admin.HTTPSource {
+	transport := &http.Transport{}
+	if t.connector.TLS != nil {
+		transport = t.connector.HTTPTransport()
+	}
+	return admin.HTTPSource{URL: url, Transport: transport, Authorize: func(*http.Request) error { return nil }}
+}
+
+func (t target) authorizeHTTP(r *http.Request) error {
+	if getToken := t.login.Tokens(); getToken != nil {
+		token, err := getToken(r.Context())
+		r.Header.Set("Authorization", "Bearer "+token)
+		return err
+	}
+	if t.login.Username != "" {
+		r.SetBasicAuth(t.login.Username, t.login.Password)
+	}
+	return nil
+}
+
+func newDebugLogs(c *cli) *cobra.Command {
+	var flags nodeFlags
+	var onlyWarnings bool
+	cmd := &cobra.Command{
+		Use:   "logs",
+		Short: "Print the newest lines of a node's own log",
+		Long: `Print the lines that a running node has kept of its own log: the newest MiB since it started, with
+secrets removed. With --warnings, print only warnings and errors, which reach further back.
+This needs the ALTER permission on the cluster. For the records of a partition, see moldau log dump.`,
+		Example: `  moldau debug logs --node 2
+  moldau debug logs --http http://localhost:9644 --warnings`,
+		Args: argsBetween(0, 0),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			d := wire.LogDiagnostic
+			if onlyWarnings {
+				d = wire.WarningsDiagnostic
+			}
+			node, content, err := c.readDiagnostic(cmd, flags, d, 0 /* duration */)
+			if err != nil {
+				return err
+			}
+			if len(content) == 0 && c.output != "json" {
+				fmt.Fprintf(c.stderr, "node %d has logged no such lines since it started\n", node.ID)
+			}
+			lines := strings.FieldsFunc(string(content), func(r rune) bool { return r == '\n' })
+			return c.print(map[string]any{"node": node.ID, "lines": lines}, func(w io.Writer) {
+				fmt.Fprint(w, string(content))
+			})
+		},
+	}
+	flags.addFlags(cmd)
+	cmd.Flags().BoolVar(&onlyWarnings, "warnings", false, "print only warnings and errors")
+	return cmd
+}
+
+var profileKinds = []string{"cpu", "heap", "allocs", "goroutine", "mutex", "block", "trace", "stacks"}
+
+func newDebugProfile(c *cli) *cobra.Command {
+	var flags nodeFlags
+	var duration time.Duration
+	var path string
+	cmd := &cobra.Command{
+		Use:   "profile KIND",
+		Short: "Save a Go profile of a node",
+		Long: `Save a profile of a running node. This needs the ALTER permission on the cluster. KIND is one of:
+
+  cpu, mutex, block          a recording of up to a minute, for go tool pprof
+  heap, allocs, goroutine    a snapshot, for go tool pprof
+  trace                      a recording of up to ten seconds, for go tool trace
+  stacks                     what each goroutine is doing, and for how long it has waited, as text
+
+Profiles hold the names of functions and counts, and no records, secrets or other memory.`,
+		Example: `  moldau debug profile cpu --node 2 --duration 30s
+  moldau debug profile stacks --node 2 --file -`,
+		Args:      argsBetween(1, 1),
+		ValidArgs: profileKinds,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if !slices.Contains(profileKinds, args[0]) {
+				return usagef("unknown kind %q; must be one of %s", args[0], strings.Join(profileKinds, ", "))
+			}
+			d := wire.Diagnostic(args[0])
+			switch limit := d.DurationMax(); {
+			case limit == 0 && cmd.Flags().Changed("duration"):
+				return usagef("--duration does not apply to %s, which is a snapshot", d)
+			case limit == 0:
+				duration = 0
+			case duration <= 0 || duration > limit:
+				return usagef("--duration must be more than 0 and at most %s", limit)
+			}
+			return c.saveProfile(cmd, flags, d, duration, path)
+		},
+	}
+	flags.addFlags(cmd)
+	cmd.Flags().DurationVar(&duration, "duration", 10*time.Second, "length of a recording")
+	cmd.Flags().StringVar(&path, "file", "",
+		"file to create, or - for standard output (default: one named by the time)")
+	return cmd
+}
+
+func (c *cli) saveProfile(
+	cmd *cobra.Command, f nodeFlags, d wire.Diagnostic, duration time.Duration, path string,
+) error {
+	extensions := map[wire.Diagnostic]string{wire.StacksDiagnostic: ".txt", wire.ExecutionTrace: ".trace"}
+	path = cmp.Or(path, c.timestampedName(string(d), cmp.Or(extensions[d], ".pprof")))
+	if path == "-" && d != wire.StacksDiagnostic && isTerminal(c.stdout) {
+		return usagef("the profile is binary; redirect the standard output, or name a file")
+	}
+	err := c.writeNewFile(path, func(w io.Writer) error {
+		_, content, err := c.readDiagnostic(cmd, f, d, duration)
+		if err != nil {
+			return err
+		}
+		_, err = w.Write(content)
+		return err
+	})
+	if err != nil || path == "-" {
+		return err
+	}
+	return c.print(map[string]string{"file": path}, func(w io.Writer) { fmt.Fprintln(w, "wrote", path) })
+}
+
+func (c *cli) timestampedName(kind, extension string) string {
+	return "moldau-" + kind + "-" + c.now().UTC().Format("20060102T150405Z") + extension
+}
+
+// writeNewFile calls write with a new file that only its owner can read, or with the standard output if
+// path is "-". It replaces no file, and leaves none behind after a failure.
+func (c *cli) writeNewFile(path string, write func(io.Writer) error) error {
+	if path == "-" {
+		return write(c.stdout)
+	}
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		hint := "name a new file with --file, or write to the standard output with --file -"
+		return &admin.Error{Message: err.Error(), Hint: hint, Err: err}
+	}
+	if err := cmp.Or(write(f), f.Close()); err != nil {
+		return errors.Join(err, os.Remove(path))
+	}
+	return nil
+}

@@ -1,0 +1,234 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/admin/bundle"
+	"github.com/moldau/moldau/internal/kit/redact"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+const (
+	// attachmentBytesMax is how much of the end of an attached file goes into a bundle.
+	attachmentBytesMax = 32 << 20
+	defaultHTTPPort    = "9644"
+)
+
+// bundleOptions are the flags of `debug bundle`.
+type bundleOptions struct {
+	path        string
+	duration    time.Duration
+	httpURLs    []string
+	attachments []string
+}
+
+func newDebugBundle(c *cli) *cobra.Command {
+	var o bundleOptions
+	cmd := &cobra.Command{
+		Use:   "bundle",
+		Short: "Collect the logs, configs, metrics and profiles of all nodes for a bug report",
+		Long: `Write a zip file with the state of the cluster and with the recent log, config, metrics and
+profiles of every node, including dedicated controllers. This needs the ALTER permission on the
+cluster. One broker that responds is enough, even without a quorum, because it asks the others.
+
+The bundle has no records, passwords, keys or tokens, and nothing of the environment. It does name
+hosts, topics, groups and users.
+
+What cannot be collected within --duration plus --timeout is listed and left out. A node that
+has stopped has no log to ask for: add its file with --attach. If no broker responds, as while all
+wait for their quorum, name their HTTP ports with --http; by default, port 9644 of the bootstrap
+hosts is tried. The exit code is 1 if no node responds.`,
+		Example: `  moldau debug bundle
+  moldau debug bundle --attach node3.log --file incident.zip
+  moldau debug bundle --http http://node1:9644,http://node2:9644 --duration 0
+  kubectl exec moldau-0 -- moldau debug bundle --file - > incident.zip`,
+		Args: argsBetween(0, 0),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if limit := wire.CPUProfile.DurationMax(); o.duration < 0 || o.duration > limit {
+				return usagef("--duration must be from 0 to %s", limit)
+			}
+			if o.path == "-" && isTerminal(c.stdout) {
+				return usagef("a bundle is binary; redirect the standard output, or name a file")
+			}
+			o.path = cmp.Or(o.path, c.timestampedName("bundle", ".zip"))
+			return c.runDebugBundle(cmd.Context(), o)
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&o.path, "file", "", "file to create, or - for standard output (default: one named by the time)")
+	f.DurationVar(&o.duration, "duration", 10*time.Second, "length of the CPU and mutex profiles; 0 for none")
+	f.StringSliceVar(&o.httpURLs, "http", nil, "`URLs` of the HTTP ports of nodes that no broker reaches")
+	f.StringArrayVar(&o.attachments, "attach", nil, "text `file` to add, with secrets removed (repeatable)")
+	return cmd
+}
+
+func (c *cli) runDebugBundle(ctx context.Context, o bundleOptions) error {
+	t, err := c.target()
+	if err != nil {
+		return err
+	}
+	secrets := append(redact.SecretVariables(c.env), t.login.Password, t.login.Token)
+	contents := bundle.Options{
+		Recording: o.duration,
+		Timeout:   c.timeout,
+		Scrubber:  redact.NewScrubber(secrets),
+		Version:   readVersion(c.version).Version,
+	}
+	for _, path := range o.attachments {
+		text, err := readAttachment(path)
+		if err != nil {
+			return err
+		}
+		contents.Attachments = append(contents.Attachments, bundle.Attachment{Name: filepath.Base(path), Text: text})
+	}
+	var sources []admin.HTTPSource
+	for _, url := range o.httpURLs {
+		source, err := c.httpSource(url)
+		if err != nil {
+			return err
+		}
+		sources = append(sources, source)
+	}
+	var manifest bundle.Manifest
+	err = c.writeNewFile(o.path, func(w io.Writer) (err error) {
+		manifest, err = c.collectBundle(ctx, w, t, sources, contents)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return c.reportBundle(o.path, manifest)
+}
+
+// collectBundle finds the nodes and writes their bundle to w.
+func (c *cli) collectBundle(
+	ctx context.Context, w io.Writer, t target, sources []admin.HTTPSource, contents bundle.Options,
+) (bundle.Manifest, error) {
+	status := c.newThrottledProgress()
+	defer status.clear()
+	cl, err := c.connectQuietly(ctx)
+	if err == nil {
+		defer cl.Close()
+		contents.Client = cl.admin
+		contents.Nodes, err = cl.admin.FindNodes(ctx)
+	}
+	contents.Unreachable = err
+	if contents.Client == nil && len(sources) == 0 {
+		sources = t.usualHTTPSources()
+	}
+	contents.Nodes = addHTTPNodes(ctx, contents.Nodes, sources)
+	if len(contents.Nodes) == 0 {
+		return bundle.Manifest{}, err
+	}
+	fmt.Fprintf(c.stderr, "collecting from %s, for at most %s\n",
+		plural(int64(len(contents.Nodes)), "node"), contents.Recording+contents.Timeout)
+	contents.OnProgress = func(done, total int) {
+		status.show(func() string { return fmt.Sprintf("%d of %d files", done, total) })
+	}
+	return bundle.Write(ctx, w, contents)
+}
+
+// usualHTTPSources returns the default HTTP port of each bootstrap host. Another program may listen there,
+// so it gets no password.
+func (t target) usualHTTPSources() (sources []admin.HTTPSource) {
+	scheme := "http://"
+	if t.connector.TLS != nil {
+		scheme = "https://"
+	}
+	var urls []string
+	for _, address := range t.addresses {
+		host, _, _ := net.SplitHostPort(address) // it has been validated
+		urls = append(urls, scheme+net.JoinHostPort(host, defaultHTTPPort))
+	}
+	slices.Sort(urls)
+	for _, url := range slices.Compact(urls) {
+		sources = append(sources, t.httpSourceWithoutLogin(url))
+	}
+	return sources
+}
+
+// addHTTPNodes adds the nodes at sources. One that is listed already takes the place of that entry if
+// it is an error, and is otherwise left out.
+func addHTTPNodes(ctx context.Context, nodes []admin.Node, sources []admin.HTTPSource) []admin.Node {
+	found := make([]admin.Node, len(sources))
+	var wg sync.WaitGroup
+	for i, source := range sources {
+		wg.Go(func() { found[i] = admin.DescribeNode(ctx, source) })
+	}
+	wg.Wait()
+	for i, node := range found {
+		if node.Err != nil {
+			node.Err = fmt.Errorf("%s: %w", sources[i], node.Err)
+		}
+		switch listed := slices.IndexFunc(nodes, func(n admin.Node) bool { return n.ID == node.ID }); {
+		case listed < 0 || node.ID < 0:
+			nodes = append(nodes, node)
+		case nodes[listed].Err != nil:
+			nodes[listed] = node
+		}
+	}
+	return nodes
+}
+
+// readAttachment returns the whole lines in the last attachmentBytesMax of a text file or a pipe.
+func readAttachment(path string) (string, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	_, err = f.Seek(-attachmentBytesMax, io.SeekEnd) // fails for a shorter file and for a pipe
+	isCut := err == nil
+	content, err := io.ReadAll(f)
+	if err != nil {
+		return "", err
+	}
+	text := string(content)
+	if isCut {
+		_, text, _ = strings.Cut(text, "\n")
+	}
+	if isBinary := strings.Contains(strings.TrimRight(text, "\x00"), "\x00"); isBinary { // a crash leaves zeros
+		return "", usagef("--attach %s: the file is not text, so secrets could not be removed from it", path)
+	}
+	return text, nil
+}
+
+func (c *cli) reportBundle(path string, m bundle.Manifest) error {
+	write := func(w io.Writer) {
+		for _, missing := range m.Missing {
+			fmt.Fprintf(w, "missing %s: %s\n", missing.Name, missing.Reason)
+		}
+		fmt.Fprintf(w, "wrote %s with %s from %s\n",
+			path, plural(int64(len(m.Files)), "file"), plural(int64(len(m.Nodes)), "node"))
+	}
+	result := struct {
+		File string `json:"file"`
+		bundle.Manifest
+	}{path, m}
+	if path == "-" {
+		write(c.stderr)
+	} else if err := c.print(result, write); err != nil {
+		return err
+	}
+	if slices.ContainsFunc(m.Files, func(name string) bool { return strings.HasSuffix(name, "/recent.log") }) {
+		return nil
+	}
+	return &admin.Error{
+		Message: "no node has sent its log",
+		Hint: "connect as an administrator; for nodes that are starting, name their HTTP ports with --http; " +
+			"for stopped ones, add their logs with --attach",
+	}
+}

@@ -1,0 +1,129 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/proto/ident"
+)
+
+// topicDeleteOptions are the flags of `topic delete`.
+type topicDeleteOptions struct {
+	topics                     selection
+	yes                        confirmation
+	ifExists, internal, dryRun bool
+}
+
+func newTopicDelete(c *cli) *cobra.Command {
+	var o topicDeleteOptions
+	cmd := &cobra.Command{
+		Use:   "delete NAME...",
+		Short: "Delete topics and their records",
+		Long: `Delete topics and their records. Named topics are deleted without confirmation.
+
+` + patternHelp + `
+The command then lists the topics and asks before it deletes them.`,
+		Example: `  moldau topic delete orders
+  moldau topic delete orders payments --if-exists
+  moldau topic delete --regex 'test-.*' --dry-run
+  moldau topic delete --regex 'test-.*' --yes`,
+		Args:              argsBetween(1, unlimitedArgs),
+		ValidArgsFunction: c.completeTopics,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := o.topics.parseTopics(args); err != nil {
+				return err
+			}
+			if i := slices.IndexFunc(args, ident.IsInternalTopic); i >= 0 && !o.internal {
+				return &admin.Error{
+					Message: fmt.Sprintf("no topics were deleted: %s is an internal topic that stores the state of "+
+						"all groups or transactions", args[i]),
+					Hint: "use --internal to delete it anyway; that state will be lost",
+				}
+			}
+			return c.runTopicDelete(cmd.Context(), o)
+		},
+	}
+	cmd.Flags().BoolVar(&o.ifExists, "if-exists", false, "do not fail if a topic does not exist, or none matches")
+	cmd.Flags().BoolVar(&o.internal, "internal", false,
+		"allow deleting internal topics by name, which discards all group or transaction state")
+	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "list the topics and delete nothing")
+	o.topics.addFlag(cmd)
+	o.yes.addFlag(cmd)
+	return cmd
+}
+
+func (c *cli) runTopicDelete(ctx context.Context, o topicDeleteOptions) error {
+	cl, err := c.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	if !o.topics.isRegex && !o.dryRun {
+		return c.deleteTopics(ctx, cl, o.topics.args, o.ifExists)
+	}
+	details, err := cl.kadm.ListTopicsWithInternal(ctx)
+	if err != nil {
+		return admin.Translate(err)
+	}
+	for name, d := range details {
+		if !o.topics.matches(name) || (d.IsInternal && o.topics.isRegex) {
+			delete(details, name)
+		}
+	}
+	names := append([]string{}, details.Names()...)
+	preview := func(w io.Writer) { writeTopicList(w, cl.summarizeTopics(ctx, details)) }
+	switch {
+	case len(names) == 0 && !o.ifExists:
+		return o.topics.noMatch("topic")
+	case o.dryRun:
+		return c.printDryRun("deleted", names, preview)
+	case len(names) == 0:
+		return c.printDeletedTopics(names)
+	}
+	action := "delete " + plural(int64(len(names)), "topic") + " with all records"
+	if err := c.askToProceed(ctx, o.yes, action, preview); err != nil {
+		return err
+	}
+	return c.deleteTopics(ctx, cl, names, true /* ifExists */) // not those that have been created meanwhile
+}
+
+func (c *cli) deleteTopics(ctx context.Context, cl *client, names []string, ifExists bool) error {
+	responses, err := cl.kadm.DeleteTopics(ctx, names...)
+	if err != nil {
+		return admin.TranslateFor(err, names[0])
+	}
+	cl.admin.AwaitPropagation(ctx)
+	deleted := []string{}
+	var errs []error
+	for _, r := range inRequestOrder(responses, names) {
+		switch {
+		case r.Err == nil:
+			deleted = append(deleted, r.Topic)
+		case ifExists && errors.Is(r.Err, kerr.UnknownTopicOrPartition):
+		case errors.Is(r.Err, kerr.UnknownTopicOrPartition):
+			errs = append(errs, &admin.Error{
+				Message: fmt.Sprintf("topic %s does not exist (%s)", r.Topic, kerr.UnknownTopicOrPartition.Message),
+				Hint:    "list topics with: moldau topic list (use --if-exists to ignore this error)",
+				Err:     r.Err,
+			})
+		default:
+			errs = append(errs, admin.TranslateError(r.Err, r.Topic, r.ErrMessage))
+		}
+	}
+	return errors.Join(append(errs, c.printDeletedTopics(deleted))...)
+}
+
+func (c *cli) printDeletedTopics(names []string) error {
+	return c.print(map[string][]string{"deleted": names}, func(w io.Writer) {
+		for _, name := range names {
+			fmt.Fprintf(w, "%s deleted\n", name)
+		}
+	})
+}

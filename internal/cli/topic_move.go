@@ -1,0 +1,122 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/admin"
+)
+
+// topicMoveOptions are the flags of `topic move`.
+type topicMoveOptions struct {
+	partitions     []string
+	replicas       []int32
+	leader, broker int32
+	logDir         string
+	force          bool
+	moves          moveOptions
+}
+
+func newTopicMove(c *cli) *cobra.Command {
+	o := topicMoveOptions{moves: moveOptions{listsMoves: true}}
+	cmd := &cobra.Command{
+		Use:   "move NAME --partition N",
+		Short: "Move partitions to other brokers or disks, or change their leader",
+		Long: `Move partitions while clients use them, and wait until that has finished.
+
+--replicas names all brokers that should have the partition, its preferred leader first. The
+partition keeps its old replicas until the new ones are in sync. The command rejects a new
+replica on a broker that is down or cordoned, and fewer replicas than min.insync.replicas. Fewer
+replicas or fewer racks than before need --force. If the command is interrupted, the move
+continues: run it again to wait, or run moldau cluster reassignments NAME --cancel.
+
+--leader makes an in-sync replica the leader and the preferred leader. It copies nothing.
+
+--broker with --log-dir moves a replica to another disk of its broker. The broker config
+replica.alter.log.dirs.io.max.bytes.per.second limits the rate. To cancel such a move, name the
+replica's current directory.`,
+		Example: `  moldau topic move orders --partition 0 --replicas 4,2,3
+  moldau topic move orders --partition 0-5 --leader 2 --dry-run
+  moldau topic move orders --partition 0 --broker 1 --log-dir /disk2/moldau`,
+		Args:              argsBetween(1, 1),
+		ValidArgsFunction: c.completeTopics,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			partitions, err := parsePartitions(o.partitions)
+			switch {
+			case err != nil:
+				return usagef("--partition: %v", err)
+			case len(partitions) == 0:
+				return usagef("--partition is required")
+			case cmd.Flags().Changed("log-dir"):
+				move := admin.DirMove{Topic: args[0], Partitions: partitions, Broker: o.broker, Dir: o.logDir}
+				return c.moveBetweenDirs(cmd.Context(), move, o.moves.dryRun)
+			case len(slices.Compact(slices.Sorted(slices.Values(o.replicas)))) < len(o.replicas):
+				return usagef("--replicas names a broker twice")
+			}
+			return c.moveReplicas(cmd.Context(), o.moves, func(cl *client) (*admin.Plan, error) {
+				return cl.admin.PlanMove(cmd.Context(), admin.MoveRequest{
+					Topic:      args[0],
+					Partitions: partitions,
+					Replicas:   o.replicas,
+					Leader:     o.leader,
+					Force:      o.force,
+				})
+			})
+		},
+	}
+	o.addFlags(cmd)
+	return cmd
+}
+
+func (o *topicMoveOptions) addFlags(cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.StringSliceVarP(&o.partitions, "partition", "p", nil, "the partitions to move, such as 0,2-4")
+	f.Int32SliceVar(&o.replicas, "replicas", nil, "the `IDs` of the brokers, with the preferred leader first")
+	f.Int32Var(&o.leader, "leader", 0, "the `ID` of the broker that should lead")
+	f.Int32Var(&o.broker, "broker", 0, "the `ID` of the broker whose replica moves to --log-dir")
+	f.StringVar(&o.logDir, "log-dir", "", "a log directory of --broker; see 'moldau cluster log-dirs'")
+	f.BoolVar(&o.force, "force", false, "allow fewer replicas or fewer racks than before")
+	o.moves.addFlags(cmd)
+	cmd.MarkFlagsOneRequired("replicas", "leader", "log-dir")
+	cmd.MarkFlagsMutuallyExclusive("replicas", "leader", "log-dir")
+	cmd.MarkFlagsMutuallyExclusive("throttle", "log-dir")
+	cmd.MarkFlagsRequiredTogether("broker", "log-dir")
+}
+
+func (c *cli) moveBetweenDirs(ctx context.Context, m admin.DirMove, dryRun bool) error {
+	cl, err := c.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	if err := cl.admin.CheckDirMove(ctx, m); err != nil {
+		return err
+	}
+	verb := "would move"
+	if !dryRun {
+		verb = "moved"
+		status := c.newThrottledProgress()
+		err = cl.admin.MoveBetweenDirs(ctx, m, func(p admin.Progress) {
+			status.show(func() string { return formatMoveProgress(p) })
+		})
+		status.clear()
+	}
+	if err != nil && ctx.Err() != nil {
+		return &admin.Error{
+			Message: "interrupted; the move continues",
+			Hint:    "follow it with: moldau cluster log-dirs --topic " + m.Topic,
+			Err:     err,
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return c.print(m, func(w io.Writer) {
+		fmt.Fprintf(w, "%s %s of %s to %s on broker %d\n",
+			verb, plural(int64(len(m.Partitions)), "replica"), m.Topic, m.Dir, m.Broker)
+	})
+}

@@ -1,0 +1,94 @@
+package diagnostics
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"sync"
+)
+
+const (
+	// A node keeps this much of its log in memory, and also this much of only the warnings and errors, so
+	// that a flood of other lines does not displace the first sign of a problem.
+	logBytesMax      = 1 << 20
+	warningsBytesMax = 512 << 10
+	// lineBytesMax keeps one line from displacing all others.
+	lineBytesMax = 16 << 10
+)
+
+// RecentLog keeps the newest lines of a node's own log. It is safe for concurrent use.
+type RecentLog struct{ all, warnings lineBuffer }
+
+// NewRecentLog returns an empty RecentLog.
+func NewRecentLog() *RecentLog {
+	return &RecentLog{all: lineBuffer{bytesMax: logBytesMax}, warnings: lineBuffer{bytesMax: warningsBytesMax}}
+}
+
+// Tee returns a logger that writes to next and keeps a copy of what next accepts.
+func (l *RecentLog) Tee(next *slog.Logger) *slog.Logger {
+	return slog.New(teeHandler{
+		next:     next.Handler(),
+		all:      slog.NewTextHandler(&l.all, nil /* options */),
+		warnings: slog.NewTextHandler(&l.warnings, nil /* options */),
+	})
+}
+
+// teeHandler differs from slog.MultiHandler in that Handle passes on every record. The audit log relies
+// on that to bypass the log level.
+type teeHandler struct{ next, all, warnings slog.Handler }
+
+func (h teeHandler) Enabled(ctx context.Context, level slog.Level) bool {
+	return h.next.Enabled(ctx, level)
+}
+
+// Handle keeps the record first, because next blocks if nobody reads the standard error.
+func (h teeHandler) Handle(ctx context.Context, r slog.Record) error {
+	err := h.all.Handle(ctx, r)
+	if r.Level >= slog.LevelWarn {
+		err = errors.Join(err, h.warnings.Handle(ctx, r))
+	}
+	return errors.Join(err, h.next.Handle(ctx, r))
+}
+
+func (h teeHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return teeHandler{h.next.WithAttrs(attrs), h.all.WithAttrs(attrs), h.warnings.WithAttrs(attrs)}
+}
+
+func (h teeHandler) WithGroup(name string) slog.Handler {
+	return teeHandler{h.next.WithGroup(name), h.all.WithGroup(name), h.warnings.WithGroup(name)}
+}
+
+// lineBuffer is a writer that keeps the newest lines. Each write is one line.
+type lineBuffer struct {
+	bytesMax int
+	mu       struct {
+		sync.Mutex
+		lines []string // oldest first
+		bytes int
+	}
+}
+
+func (b *lineBuffer) Write(p []byte) (int, error) {
+	line := string(p)
+	if len(p) > lineBytesMax { // it is cut between words, because half a secret would not be recognized
+		line = string(p[:bytes.LastIndexByte(p[:lineBytesMax], ' ')+1]) + "[truncated]\n"
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.mu.lines = append(b.mu.lines, line)
+	b.mu.bytes += len(line)
+	for b.mu.bytes > b.bytesMax {
+		b.mu.bytes -= len(b.mu.lines[0])
+		b.mu.lines[0] = "" // for the garbage collector
+		b.mu.lines = b.mu.lines[1:]
+	}
+	return len(p), nil
+}
+
+func (b *lineBuffer) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return strings.Join(b.mu.lines, "")
+}
