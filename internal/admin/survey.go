@@ -101,7 +101,8 @@ func (s *survey) readMetadata(ctx context.Context) (err error) {
 	if err != nil {
 		return Translate(err)
 	}
-	s.timeout = min(max(4*time.Since(start), probeTimeout), probeTimeoutMax)
+	const slack = 4 // a further request may take this many times as long as the first
+	s.timeout = min(max(slack*time.Since(start), probeTimeout), probeTimeoutMax)
 	fenced, _ := s.client.fencedBrokers(ctx) // not every Kafka-compatible broker serves DescribeCluster
 	byID := map[int32]BrokerInfo{}
 	for _, b := range s.meta.Brokers {
@@ -129,7 +130,7 @@ func (s *survey) probe(ctx context.Context) {
 	anyUnreachable := slices.ContainsFunc(s.brokers, func(b surveyedBroker) bool { return b.Unreachable })
 	switch {
 	case !anyUnreachable:
-	case s.quorumErr == nil: // has the controller heard from them in the meantime?
+	case s.quorumErr == nil: // the controller may have heard from them during the probes
 		s.quorum, s.quorumErr = describeQuorum(ctx, s.client.seed(), s.timeout)
 	case errors.Is(s.quorumErr, ErrNoQuorum): // a silent controller may have been replaced by now
 		briefly := s.timeout / 5 // the first request has already waited for a leader
@@ -159,7 +160,7 @@ func (s *survey) probeBroker(ctx context.Context, b *surveyedBroker) {
 	}
 }
 
-// findDown returns the value of survey.down. While the quorum has a leader, its word decides.
+// findDown returns the value of survey.down. While the quorum has a leader, its view decides.
 // Without one the metadata cannot change, and this client's probes are the only evidence.
 func findDown(brokers []surveyedBroker, q Quorum, quorumErr error) map[int32]string {
 	down := map[int32]string{}

@@ -28,7 +28,8 @@ func Encode(records []Record) Batch {
 		last = max(last, at)
 		body = appendRecord(body, int64(i), at-first, r.Key, r.Value)
 	}
-	b := append(appendHeader(nil, len(records), 0, first, len(body)), body...)
+	const uncompressed = 0 // the batch's attributes
+	b := append(appendHeader(nil, len(records), uncompressed, first, len(body)), body...)
 	binary.BigEndian.PutUint64(b[maxTimestampAt:], uint64(last))
 	stampCRC(b)
 	return Batch{Bytes: b, Records: len(records), UncompressedBytes: len(b)}
@@ -67,7 +68,7 @@ func (c Cluster) fillBroker(ctx context.Context, address, topic string, partitio
 		return err
 	}
 	defer conn.Close()
-	for n := 0; ; n++ {
+	for n := 0; ; n++ { // request n has batch n of each partition
 		t := kmsg.NewProduceRequestTopic()
 		t.Topic = topic
 		for p, batches := range partitions {
@@ -81,7 +82,8 @@ func (c Cluster) fillBroker(ctx context.Context, address, topic string, partitio
 			return nil
 		}
 		r := kmsg.NewPtrProduceRequest()
-		r.Acks, r.TimeoutMillis = -1, 30_000
+		r.Acks = -1 // all in-sync replicas
+		r.TimeoutMillis = 30_000
 		r.Topics = append(r.Topics, t)
 		resp, err := conn.do(r, produceVersionMax)
 		if err != nil {

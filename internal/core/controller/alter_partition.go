@@ -18,9 +18,10 @@ import (
 // invalidate an earlier proposal whose outcome it does not know. NEW_LEADER_ELECTED means that the
 // proposal was accepted and raised the leader epoch: it completed a reassignment, or the leader
 // proposed a subset of the ISR without itself to give up the leadership. Apache Kafka rejects that.
-// OPERATION_NOT_ATTEMPTED means that the batch was full. s may be nil.
+// OPERATION_NOT_ATTEMPTED means that the changes do not fit into one metadata entry, or that the
+// request repeats the partition. s has the brokers' sessions and health, and may be nil.
 //
-// A request with the tagged field schema.RemoteTag changes remote logs instead.
+// A request with Moldau's tagged field schema.RemoteTag changes the metadata of tiered storage instead.
 func AlterPartition(
 	im *metadata.Image, req *kmsg.AlterPartitionRequest, s *Sessions, voters VoterVersions,
 ) (*kmsg.AlterPartitionResponse, []schema.Record) {
@@ -74,6 +75,9 @@ func (b *changeBatch) changeByID(topic ident.TopicID, index int32) (*partitionCh
 	return b.change(t, index), errcode.None
 }
 
+// unknownBrokerEpoch stands for the epoch of an ISR member that the leader does not state.
+const unknownBrokerEpoch = -1
+
 // alterISR validates and commits one proposal.
 func (c *partitionChange) alterISR(sender ident.BrokerID, req *kmsg.AlterPartitionRequestTopicPartition) errcode.Code {
 	p, leaderEpoch := c.old, ident.LeaderEpoch(req.LeaderEpoch)
@@ -92,7 +96,7 @@ func (c *partitionChange) alterISR(sender ident.BrokerID, req *kmsg.AlterPartiti
 		for _, id := range req.NewISR {
 			members = append(members, kmsg.AlterPartitionRequestTopicPartitionNewEpochISR{
 				BrokerID:    id,
-				BrokerEpoch: -1,
+				BrokerEpoch: unknownBrokerEpoch,
 			})
 		}
 	}
@@ -108,7 +112,8 @@ func (c *partitionChange) alterISR(sender ident.BrokerID, req *kmsg.AlterPartiti
 			eligible = false
 		}
 		// The broker epoch shows that the follower has not restarted since it caught up (KIP-903).
-		isSameProcess := m.BrokerEpoch == -1 || currentBroker(c.batch.im, m.BrokerID, m.BrokerEpoch) != nil
+		isSameProcess := m.BrokerEpoch == unknownBrokerEpoch ||
+			currentBroker(c.batch.im, m.BrokerID, m.BrokerEpoch) != nil
 		eligible = eligible && c.isAvailable(id) && isSameProcess
 	}
 	recovering := req.LeaderRecoveryState != 0

@@ -42,8 +42,8 @@ func (h LostHistory) Request(broker ident.BrokerID, epoch ident.BrokerEpoch) *km
 }
 
 // skipLostHistory returns the records that move the IDs and leader epochs past an encoded
-// LostHistory. A record raises an epoch by one, which every release understands. The code is
-// REQUEST_TIMED_OUT if more records are needed than fit into one entry.
+// LostHistory. Each record raises an epoch by only one, because earlier releases know no larger step.
+// The code is REQUEST_TIMED_OUT if more records are needed than fit into one entry.
 func skipLostHistory(im *metadata.Image, sender *metadata.Broker, encoded []byte) (errcode.Code, []schema.Record) {
 	var h LostHistory
 	if json.Unmarshal(encoded, &h) != nil {

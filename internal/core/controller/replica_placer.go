@@ -38,7 +38,7 @@ func newReplicaPlacer(im *metadata.Image) replicaPlacer {
 		}
 	}
 	slices.SortFunc(racks, strings.Compare)
-	for i := 0; ; i++ {
+	for i := 0; ; i++ { // round i takes broker i of each rack
 		before := len(placer.active)
 		for _, rack := range racks {
 			if i < len(byRack[rack]) {
@@ -96,12 +96,12 @@ func (p replicaPlacer) place(n uint64, factor int) []ident.BrokerID {
 	}
 	replicas := []ident.BrokerID{p.active[lead].ID}
 	racks := []string{rackOf(p.active[lead])}
-	for pass := 0; pass < 2; pass++ { // the first pass accepts only unused racks
+	for _, needsNewRack := range []bool{true, false} {
 		for i := uint64(0); i+1 < count && len(replicas) < factor; i++ {
 			distance := 1 + (shift+i)%(count-1) // from the leader; it takes each value from 1 to count-1
 			b := p.active[(lead+distance)%count]
 			newRack := !slices.Contains(racks, rackOf(b))
-			if slices.Contains(replicas, b.ID) || (pass == 0 && !newRack) {
+			if slices.Contains(replicas, b.ID) || (needsNewRack && !newRack) {
 				continue
 			}
 			replicas = append(replicas, b.ID)
@@ -129,13 +129,13 @@ func (p replicaPlacer) extend(n uint64, replicas []ident.BrokerID, factor int) [
 	candidates := slices.DeleteFunc(slices.Clone(p.active), func(b *metadata.Broker) bool {
 		return slices.Contains(replicas, b.ID)
 	})
-	for pass := range 2 { // the first pass accepts only unused racks
+	for _, needsNewRack := range []bool{true, false} {
 		for i := range candidates {
 			b := candidates[(n+uint64(i))%uint64(len(candidates))]
 			if len(replicas) >= factor || slices.Contains(replicas, b.ID) {
 				continue
 			}
-			if pass == 1 || !usesRack(rackOf(b)) {
+			if !needsNewRack || !usesRack(rackOf(b)) {
 				replicas = append(replicas, b.ID)
 			}
 		}

@@ -72,7 +72,7 @@ type Metadata interface {
 	Replicas() []ident.BrokerID
 }
 
-// ControllerClient sends requests to the active controller; see cluster.ControllerClient.
+// ControllerClient sends requests to the active controller, which may be on this node.
 type ControllerClient interface {
 	Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error)
 	HasController() bool
@@ -137,7 +137,8 @@ type Options struct {
 	Raft func() *quorum.Quorum
 	// RemoveVoter removes a voter from the metadata quorum, and keeps it from being promoted again.
 	RemoveVoter func(context.Context, quorum.Voter) error
-	// ServeRegistry is cluster.Metadata.ServeRegistry, and Registry calls it on the active controller.
+	// ServeRegistry executes a request of the schema registry on this node's controller. Registry sends
+	// such a request to the active controller.
 	ServeRegistry func(cluster.RegistryRequest, time.Time, func(cluster.RegistryResponse))
 	Registry      *cluster.RegistryClient
 	NewUUID       func() ident.UUID
@@ -161,11 +162,12 @@ type Options struct {
 type Handlers struct {
 	Options
 	routes       []Route
-	byKey        [keyEnd]*Route
+	byKey        [keyEnd]*Route // by API key; nil if the key is not served
 	serverRoutes [keyEnd]server.Route
 	sessions     *fetchsession.Cache
 	reads        logreader.Broker
 
+	// These keep a warning that each retry of a client would repeat from flooding the log.
 	internalTopicWarnings, shareTaskWarnings warningLimiter
 
 	// Shares serves share sessions. It needs Reads, so the caller of New sets it before the first request.
@@ -215,7 +217,7 @@ func (h *Handlers) FetchSessions() (count, partitions int, evictions int64) {
 	return h.sessions.Stats()
 }
 
-// Reads returns what a component needs to read partitions as the handlers do.
+// Reads returns the dependencies with which a component reads partitions as the handlers do.
 func (h *Handlers) Reads() *logreader.Broker { return &h.reads }
 
 func (h *Handlers) image() *metadata.Image { return h.Metadata.Image() }

@@ -46,9 +46,10 @@ func parseCheckpointName(name string) (entryID, bool) {
 	if !ok || len(stem) != indexDigits+1+termDigits || stem[indexDigits] != '-' {
 		return entryID{}, false
 	}
-	index, err1 := strconv.ParseUint(stem[:indexDigits], 10, 63)
-	term, err2 := strconv.ParseUint(stem[indexDigits+1:], 10, 31)
-	return entryID{index, term}, err1 == nil && err2 == nil && index > 0
+	// The index must fit into a signed offset, and the term into a signed leader epoch.
+	index, indexErr := strconv.ParseUint(stem[:indexDigits], 10, 63)
+	term, termErr := strconv.ParseUint(stem[indexDigits+1:], 10, 31)
+	return entryID{index, term}, indexErr == nil && termErr == nil && index > 0
 }
 
 // newestCheckpoint returns the newest checkpoint in dir, judging by file names, or the zero entryID
@@ -129,9 +130,11 @@ func removeCheckpoints(o Options, keep entryID) error {
 	for _, e := range entries {
 		if at, ok := parseCheckpointName(e.Name()); ok && at.index < keep.index {
 			path := filepath.Join(o.Dir, e.Name())
-			if err := o.Env.FS.Rename(path, path+deletedSuffix); env.NoSpace(err) {
+			err := o.Env.FS.Rename(path, path+deletedSuffix)
+			if env.NoSpace(err) {
 				continue // the next call retries
-			} else if err != nil {
+			}
+			if err != nil {
 				return err
 			}
 			if err := o.Env.FS.Remove(path + deletedSuffix); err != nil {
@@ -180,7 +183,8 @@ func (q *Quorum) maybeSnapshot() {
 	}
 	records := q.o.Machine.Snapshot()
 	c := checkpoint{entryID: q.applied, voters: q.state.voters}
-	q.snapshotting, q.snapshotWanted = true, false
+	q.snapshotting = true
+	q.snapshotWanted = false
 	q.appliedBytes = 0
 	q.snapshotAt = q.o.Env.Clock.Now()
 	// Run waits for snapshotDone before it returns, so this goroutine does not outlive it.

@@ -129,7 +129,7 @@ func (n *network) runLink(l *link) {
 		if n.dialer.AwaitExit(ctx, l.to.Address, l.to.ID, conn.Remote().Incarnation) == nil {
 			n.exited(l.to.ID)
 		}
-	} else if n.dialer.ProvesExit(err, l.to.ID) {
+	} else if n.dialer.ProvesExit(err, l.to.ID) { // its host has refused the connection
 		n.exited(l.to.ID)
 	}
 }
