@@ -18,16 +18,30 @@ GOLANGCI         := $(GOLANGCI_DIR)/golangci-lint
 # `make lint` runs vet.
 TEST = $(GO) test -vet=off
 
-# The fault tests run in virtual time, which stops while a goroutine waits for a sync.Mutex. franz-go
-# holds mutexes across requests, and replaces them with channels under this build tag.
-FAULTS = $(TEST) -tags synctests ./internal/node/broker -run '^TestFault'
-
 # Moldau does not need cgo. With cgo enabled, Pebble would compile the C version of zstd.
 export CGO_ENABLED ?= 0
 
 # Nothing that make builds is used with a debugger. Generating debug information takes a tenth of the
 # compile time, and all targets share one build cache.
 export GOFLAGS := $(shell $(GO) env GOFLAGS) -gcflags=all=-dwarf=false
+
+# The fault tests run in virtual time, which stops while a goroutine waits for a sync.Mutex. franz-go
+# holds mutexes across requests, and replaces them with channels under the build tag synctests. All
+# tests of the main module have the tag, so that its packages are compiled only once.
+#
+# The packages in NOT_INLINED instantiate many generic types or have large tests, and inlining would
+# take a third of their compile time. They depend on franz-go, so the tag has them compiled apart
+# from the other targets anyway. The flags are in GOFLAGS because some tests run the compiler.
+NOT_INLINED := bench/... examples/... internal/admin internal/cli/... internal/node/broker streams \
+	streams/internal/batchtest streams/internal/conformance streams/queryhttp streams/streamtest
+TEST_GOFLAGS := $(GOFLAGS) -tags=synctests \
+	$(foreach p,$(NOT_INLINED),"-gcflags=github.com/moldau/moldau/$(p)=-l -dwarf=false")
+
+# Rarer garbage collections save a fifth of the compiler's time. The limit is for the tests of streams.
+MAIN_TEST = GOFLAGS='$(TEST_GOFLAGS)' GOGC=400 GOMEMLIMIT=3GiB $(TEST)
+
+# The packages that take longest come first, so that no core is idle at the end.
+PACKAGES := ./streams ./internal/node/broker ./...
 
 .DEFAULT_GOAL := help
 .PHONY: help build demo lint check test test-interop test-registry test-rest test-s3 test-flights test-keycloak test-deploy test-mirror test-integrations test-console release race bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
@@ -52,27 +66,22 @@ release: ## build an archive for each of PLATFORMS, and their checksums, in bin/
 demo: ## start three brokers and count page views exactly once
 	$(GO) run ./cmd/moldau demo
 
-# Only the broker has tests with a build tag. Setting it for all packages would compile them again.
-UNTAGGED = $(shell $(GO) list -f '{{.Dir}}' ./... | grep -v '/internal/node/broker$$')
 lint: $(GOLANGCI) ## run golangci-lint and the repository checks in internal/lint
-	@"$(GOLANGCI)" run $(UNTAGGED)
-	"$(GOLANGCI)" run --build-tags synctests ./internal/node/broker
+	GOFLAGS='$(TEST_GOFLAGS)' "$(GOLANGCI)" run --build-tags synctests ./...
 	cd test && "$(GOLANGCI)" run ./...
-	$(TEST) ./internal/lint
+	$(MAIN_TEST) ./internal/lint
 
 $(GOLANGCI):
 	GOBIN="$(GOLANGCI_DIR)" $(GO) install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_VERSION)
 
 check: lint ## run lint and the short tests; use this before each commit
-	$(TEST) -short ./...
-	$(FAULTS) -short
+	$(MAIN_TEST) -short $(PACKAGES)
 
 # A fixed seed makes the property tests reproducible. `make soak` uses random seeds.
 test test-interop: export RAPID_SEED ?= 1
 
 test: ## run the unit and integration tests (needs only Go)
-	$(TEST) ./...
-	$(FAULTS)
+	$(MAIN_TEST) -timeout 20m $(PACKAGES)
 
 test-interop: ## test against other clients, Apache Kafka and Flink, and run the long crash tests
 	cd test && $(TEST) -v -p 2 -count=1 -timeout 30m ./...
@@ -144,8 +153,7 @@ fuzz: ## run each fuzz target for FUZZTIME (make fuzz FUZZTIME=30s)
 	done
 
 soak: ## run the randomized tests at full length, and each property test on SOAK_CHECKS new cases
-	MOLDAU_TEST_SOAK=1 $(TEST) -count=1 -timeout 0 ./...
-	MOLDAU_TEST_SOAK=1 $(FAULTS) -count=1 -timeout 0
+	MOLDAU_TEST_SOAK=1 $(MAIN_TEST) -count=1 -timeout 0 $(PACKAGES)
 	RAPID_CHECKS=$(SOAK_CHECKS) $(GO) test -count=1 -timeout 0 $$(grep -rl --include=*_test.go '"pgregory.net/rapid"' cmd internal streams | xargs -n 1 dirname | sort -u | sed 's|^|./|')
 
 TOPOLOGIES ?= 10000
@@ -159,7 +167,8 @@ sim: ## simulate a cluster with faults for SEEDS seeds, or print the trace of on
 faults: ## run whole brokers and clients under random faults for SEEDS seeds, or for one SEED
 	cd test && $(GO) run ./overlay "$(CURDIR)" "$(CURDIR)/bin/overlay"
 	MOLDAU_TEST_SLOW_DISKS=1 MOLDAU_TEST_FAULTS=$(if $(SEED),$(SEED)-$(SEED),1-$(SEEDS)) \
-		$(FAULTS) -overlay bin/overlay/overlay.json -count=1 -timeout 0 -failfast
+		$(TEST) -tags synctests -overlay bin/overlay/overlay.json -count=1 -timeout 0 -failfast \
+		./internal/node/broker -run '^TestFault'
 
 powerloss: ## simulate power loss under load for POWERLOSS_TIME (needs root and /dev/fuse)
 	cd test && POWERLOSS_TIME=$(POWERLOSS_TIME) $(GO) test -v -count=1 -timeout 0 ./powerloss

@@ -77,7 +77,8 @@ func runSeeds(t *testing.T, first, count uint64, from, end counter) {
 func TestSameSeedSameTrace(t *testing.T) {
 	t.Parallel()
 	var digests strings.Builder
-	for seed := uint64(firstTieredSeed - 8); seed < firstTieredSeed+6; seed++ {
+	perKind := soak.Seeds{Short: 3, Regular: 3, Soak: 8}.Count() // without and with tiered storage
+	for seed := firstTieredSeed - perKind; seed < firstTieredSeed+perKind; seed++ {
 		trace := sha256.New()
 		traced, _ := Run(seed, trace) // TestSeeds reports violations
 		if untraced, _ := Run(seed, nil); traced != untraced {

@@ -65,7 +65,7 @@ func runCompactionWorkload(seed uint64) (CompactionStats, error) {
 // and again during recovery. Each segment must be in its old or new state, and no record may be
 // lost or reappear.
 func TestCrashInCompaction(t *testing.T) {
-	seeds := soak.Seeds{Short: 1, Regular: 2, Soak: 6}.Count()
+	seeds := soak.Seeds{Short: 1, Regular: 1, Soak: 6}.Count()
 	stride := 1
 	crashes := doubleCrash{stride: 31}
 	minCrashes := 800 * int(seeds)

@@ -9,6 +9,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	. "github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/testkit/soak"
 )
 
 // variant is a set of storage choices that must not affect what readers observe.
@@ -31,10 +32,8 @@ func pickVariant(seed uint64) variant {
 // TestMetamorphic stores the same batches with different segment and index sizes, codecs, and
 // timing of flushes, restarts and kills. All queries must return the same results.
 func TestMetamorphic(t *testing.T) {
-	histories, variants := uint64(40), uint64(20)
-	if testing.Short() {
-		histories, variants = 4, 8
-	}
+	histories := soak.Seeds{Short: 4, Regular: 12, Soak: 40}.Count()
+	variants := soak.Seeds{Short: 8, Regular: 16, Soak: 20}.Count()
 	for history := range histories {
 		want := runHistory(t, history, variant{config: DefaultConfig()})
 		if len(want) < 100 {

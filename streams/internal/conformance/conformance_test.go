@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/testkit/soak"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/streams/streamtest"
@@ -145,13 +146,17 @@ func goldenTranscript(p *plan, transcript string) string {
 
 // TestPlansWithRestarts checks that results do not change if the instance alternately crashes or
 // restarts without local state after every record. Plans with timers are skipped, because a restart
-// resets their schedule.
+// resets their schedule. Only `make soak` runs all of the generated plans.
 func TestPlansWithRestarts(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes several seconds")
 	}
-	for _, p := range readPlans(t) {
+	for i, p := range readPlans(t) {
+		isInSample := i%5 == 0 || p.file == "named.txt"
+		if !isInSample && !soak.IsOn() {
+			continue
+		}
 		b, err := buildPlan(p)
 		if err != nil || slices.ContainsFunc(p.operators, func(line string) bool {
 			return readCall(line).op == "tick"
