@@ -20,6 +20,7 @@ type client struct {
 	image    *metadata.Image // from the latest metadata response
 	finished bool
 
+	// The controls of the coroutine, from iter.Pull.
 	yield  func(struct{}) bool
 	resume func() (struct{}, bool)
 	stop   func()
@@ -31,7 +32,8 @@ var errClientStopped = errors.New("client stopped")
 // startClient runs body as a client with its own network address.
 func (sim *simulation) startClient(name string, body func(*client)) {
 	id := len(sim.clients)
-	c := &client{sim: sim, id: id, image: metadata.Empty(), process: sim.newProcess(name, len(sim.machines)+id)}
+	address := len(sim.machines) + id // the nodes have the lower addresses
+	c := &client{sim: sim, id: id, image: metadata.Empty(), process: sim.newProcess(name, address)}
 	c.resume, c.stop = iter.Pull(func(yield func(struct{}) bool) {
 		defer func() {
 			if r := recover(); r != nil && r != errClientStopped {

@@ -64,13 +64,13 @@ func (s *Sessions) isLocal(b *metadata.Broker) bool {
 	return !s.local.IsZero() && b.Incarnation == s.local
 }
 
-// accountingMax is how long a new controller waits to learn which brokers are alive.
-const accountingMax = time.Second
+// holdMax is how long a new controller waits to learn which brokers are alive.
+const holdMax = time.Second
 
 // AwaitBrokers makes a new controller find out which brokers have died before it fences or replaces
 // the first. Brokers that have died together then leave each ISR in one change, and all become
 // eligible leader replicas. One at a time, the first would not.
-func (s *Sessions) AwaitBrokers() { s.holdUntil = s.clock + accountingMax }
+func (s *Sessions) AwaitBrokers() { s.holdUntil = s.clock + holdMax }
 
 // isHolding reports whether the controller is still waiting for news of an unfenced broker.
 func (s *Sessions) isHolding(im *metadata.Image) bool {
@@ -79,8 +79,9 @@ func (s *Sessions) isHolding(im *metadata.Image) bool {
 	}
 	for b := range im.Brokers() {
 		session := s.brokers[b.ID]
-		accounted := session.contacted || session.contact.IsSilent() || s.isLocal(b) || s.remaining(b) <= 0
-		if !b.Fenced && !accounted {
+		isKnownAlive := session.contacted || s.isLocal(b)
+		isKnownGone := session.contact.IsSilent() || s.remaining(b) <= 0
+		if !b.Fenced && !isKnownAlive && !isKnownGone {
 			return true
 		}
 	}
@@ -90,7 +91,7 @@ func (s *Sessions) isHolding(im *metadata.Image) bool {
 // defersRegistration reports whether a new process must wait before it replaces the registration
 // before, which may be nil, until FenceExpired has fenced it together with other dead brokers.
 func (s *Sessions) defersRegistration(im *metadata.Image, before *metadata.Broker) bool {
-	if before == nil || before.Fenced || s.holdUntil == 0 {
+	if before == nil || before.Fenced || s.holdUntil == 0 { // 0: AwaitBrokers was not called
 		return false
 	}
 	s.ProcessExited(before.ID, before.Incarnation)
@@ -118,7 +119,8 @@ func (s *Sessions) advance(now time.Time) {
 // heartbeat overrides it.
 func (s *Sessions) ProcessExited(id ident.BrokerID, incarnation ident.UUID) {
 	session := s.brokers[id]
-	session.exited, session.exitedID = true, incarnation
+	session.exited = true
+	session.exitedID = incarnation
 	s.brokers[id] = session
 }
 

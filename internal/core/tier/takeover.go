@@ -36,7 +36,8 @@ func Silence(h schema.Heartbeat) time.Duration {
 	return startDelay(h) + intervalAfter(h) + 3*time.Second
 }
 
-// LastHeartbeat returns the listed heartbeat of owner with the highest sequence, or zero.
+// LastHeartbeat returns the heartbeat of owner with the highest sequence in a listing of the bucket, or
+// zero.
 func LastHeartbeat(listing *schema.Owners, owner ident.UUID) schema.Heartbeat {
 	var last schema.Heartbeat
 	for _, h := range listing.Heartbeats {
@@ -47,9 +48,10 @@ func LastHeartbeat(listing *schema.Owners, owner ident.UUID) schema.Heartbeat {
 	return last
 }
 
-// Holder returns the claim to a topic with the highest generation, a number that each takeover
-// raises. Its Owner is zero if several clusters have that generation, because all of them give up.
-// ok is false if there is no claim.
+// Holder returns the claim to a topic with the highest generation. A claim is an object in the bucket
+// by which a cluster declares that it owns the topic, and each takeover raises the generation. The Owner
+// is zero if several clusters have that generation, because all of them give up. ok is false if there
+// is no claim.
 func Holder(listing *schema.Owners, topic ident.TopicID) (holder schema.Claim, ok bool) {
 	for _, c := range listing.Claims[topic] {
 		switch {

@@ -34,8 +34,8 @@ func createPartitions(h *Handlers, c *server.Call, req *kmsg.CreatePartitionsReq
 		return true
 	})
 	env := h.controllerEnv()
-	const quotaErrorVersion = 3 // the first that knows THROTTLING_QUOTA_EXCEEDED (KIP-599)
-	mutations := h.newMutationMeter(c, quotaErrorVersion)
+	const quotaErrorVersion = 3                           // the first that knows THROTTLING_QUOTA_EXCEEDED (KIP-599)
+	mutations := h.newMutationMeter(c, quotaErrorVersion) // enforces controller_mutation_rate
 	env.AdmitMutation = mutations.admit
 	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.CreatePartitionsResponse, []schema.Record) {
 		resp, recs := controller.CreatePartitions(head, req, env)

@@ -12,11 +12,12 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
-// rejoinError ends a node that must set its metadata log aside and start again without one.
+// rejoinError ends a node that must set its metadata log aside, that is, move it to a directory for the
+// operator, and start again without one.
 type rejoinError struct {
 	error
 	peers      []string           // addresses of the other voters
-	retention  []retentionSetting // of the metadata that is set aside
+	retention  []retentionSetting // the retention configs in the metadata that is set aside
 	isSetAside bool               // set during the shutdown
 }
 
@@ -40,7 +41,7 @@ func (b *Broker) failQuorum(err error) {
 	b.fail(err)
 }
 
-// setAsideDivergedLog keeps the closed metadata log if it has made the node stop.
+// setAsideDivergedLog moves the closed metadata log away if a rejoinError has stopped the node.
 func (b *Broker) setAsideDivergedLog() {
 	var rejoin *rejoinError
 	if !errors.As(context.Cause(b.running), &rejoin) {
@@ -57,9 +58,12 @@ func (b *Broker) setAsideDivergedLog() {
 // node finds its cluster through the voters that it knew.
 func (e *rejoinError) withPeers(opt Options) Options {
 	c, err := config.ResolveBroker(opt.Static)
+	if err != nil {
+		return opt // the next start reports it
+	}
 	q := c.Quorum
 	namesOtherNodes := len(q.Voters) > 1 || len(q.BootstrapServers) > 0 || len(q.Join) > 0
-	if err != nil || namesOtherNodes || len(e.peers) == 0 {
+	if namesOtherNodes || len(e.peers) == 0 {
 		return opt
 	}
 	opt.Static = maps.Clone(opt.Static)
@@ -82,7 +86,7 @@ func (b *Broker) skipLostProducerIDs(ctx context.Context) error {
 
 // skipLostEpochs has the controller raise each partition's leader epoch above those that its log has
 // from lost metadata. A broker that knows of such metadata stays fenced until then, so that it is not
-// elected in a used epoch. Any other does not delay its startup for the logs to open.
+// elected in a used epoch. Any other broker checks its logs in the background.
 func (b *Broker) skipLostEpochs(ctx context.Context) error {
 	if _, lost := b.logs.LostHistory(b.cluster.Image()); lost {
 		return b.reportLostEpochs(ctx)

@@ -56,11 +56,13 @@ func (m *Member) takeAssignments() []assignment {
 	defer m.mu.Unlock()
 	queue := m.mu.assignments
 	n := 0
-	for seen := make(map[replicaID]bool); n < min(len(queue), assignmentsPerRequest) && !seen[queue[n].replica]; n++ {
+	seen := make(map[replicaID]bool)
+	for n < min(len(queue), assignmentsPerRequest) && !seen[queue[n].replica] {
 		seen[queue[n].replica] = true
+		n++
 	}
 	m.mu.assignments = queue[n:]
-	m.mu.assigning = n > 0
+	m.mu.assigning = n > 0 // after an empty batch, the sending goroutine ends
 	if n == len(queue) {
 		m.mu.assignments = nil
 	}

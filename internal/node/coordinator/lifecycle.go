@@ -10,7 +10,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// lead ensures that p has a shard for epoch that is loading or loaded.
+// lead ensures that p has a shard for epoch that is loading or loaded. A shard is the state machine of
+// one partition of the internal topic during one leader epoch. Commands that arrive during its load are
+// deferred.
 func (l *loop[M, R]) lead(p *partition.Partition, epoch ident.LeaderEpoch) {
 	switch s := l.shards[p.Name.Partition]; {
 	case s == nil:
@@ -52,7 +54,8 @@ func (l *loop[M, R]) discard(s *shard[M, R], cause error) {
 	if s.isStalled() {
 		l.coordinator.stalled.Add(-1)
 	}
-	s.active, s.retryAt = false, time.Time{}
+	s.active = false
+	s.retryAt = time.Time{}
 	close(s.ended)
 	delete(l.shards, s.partition.Name.Partition)
 	l.tickets.failPartition(s.partition.Name.Partition, cause)
@@ -124,8 +127,8 @@ func (l *loop[M, R]) activate(s *shard[M, R]) {
 	l.retryDeferred(s.partition.Name.Partition)
 }
 
-// runFirstCommand runs the command from Kind.Prepare. Its records are applied one at a time, so
-// that they are split into batches of a valid size.
+// runFirstCommand runs the command from Kind.Prepare, which precedes all others after a load. Its
+// records are applied one at a time, so that they are split into batches of a valid size.
 func (l *loop[M, R]) runFirstCommand(s *shard[M, R], command func(M, time.Time) rsm.Output[R]) {
 	defer l.recoverPanic(s)
 	out := command(s.machine, l.now())

@@ -21,8 +21,8 @@ func (w *waiter) complete(response any, err error) {
 
 func (w *waiter) cancel() { w.completed.Store(true) }
 
-// tickets maps the tickets that a loop has given to its machines to the callers that wait for a
-// reply.
+// tickets finds the caller that waits for a reply. An event loop passes a new ticket, which is a number,
+// to a state machine with each command. The machine names the ticket when it replies, now or later.
 type tickets struct {
 	last    rsm.Ticket
 	holders map[rsm.Ticket]holder

@@ -57,7 +57,7 @@ func (r *Result) IsUrgent() bool {
 // Read locates the records of one partition in the tier that has the offset. It does not wait.
 //
 // If ready is false, the result is an error that is worth waiting out: the leader is still loading
-// its log, and marks its watches when it has finished.
+// its log, and wakes the fetches that watch the partition when it has finished.
 func (f *Fetch) Read(p *partition.Partition, at Position) (r Result, ready bool) {
 	if p.IsLeader() && f.Broker.HasLostLeadership(p.ID, p.Name.Partition) {
 		return ErrorResult(errcode.NotLeaderOrFollower), true
@@ -72,7 +72,7 @@ func (f *Fetch) Read(p *partition.Partition, at Position) (r Result, ready bool)
 // ReadRequest returns the read at a position that fits into the rest of the response. It is for a
 // caller that reads the partition itself, as it must for a follower.
 func (f *Fetch) ReadRequest(at Position) partition.ReadRequest {
-	room := max(f.MaxBytes-f.bytes, 0)
+	room := max(f.MaxBytes-f.bytes, 0) // f.bytes is the size of the records in the response so far
 	return partition.ReadRequest{
 		Offset:           at.Offset,
 		Epoch:            at.LeaderEpoch,
@@ -106,6 +106,7 @@ func isAheadOfLog(p *partition.Partition, offset moldau.Offset, r *Result) bool 
 	if r.Code != errcode.OffsetOutOfRange {
 		return r.Diverging
 	}
+	// An offset that is out of range and not below the log start is beyond the log end.
 	log := p.Log()
 	return log != nil && offset >= log.Start()
 }

@@ -14,7 +14,7 @@ type Call struct {
 	Version  int16
 	ClientID string
 	Body     []byte // borrowed from Frame
-	Frame    *Frame
+	Frame    *Frame // the buffer of the request
 	Arrived  time.Time
 	// BlockedAt is when the handler first called PrepareToBlock, or zero.
 	BlockedAt time.Time

@@ -28,8 +28,9 @@ const (
 // clients cannot stop the replication of a large metadata entry.
 const internalFrameMax = 64 << 20
 
-// readFrame reads the next request. It validates the size first, acquires budget before each
-// allocation, and grows the buffer only as bytes arrive.
+// readFrame reads the next request. It validates the size first, charges the connection's memory budget
+// before each allocation, and grows the buffer only as bytes arrive. c.in[c.r:c.w] holds the bytes that
+// have been read from the socket and not yet consumed.
 func (c *conn) readFrame() (*Frame, error) {
 	if err := c.fill(lengthBytes); err != nil {
 		return nil, err
@@ -43,7 +44,7 @@ func (c *conn) readFrame() (*Frame, error) {
 	}
 	c.r += lengthBytes
 	initialBytes := min(size, max(frameInitialBytes, c.largestRequest))
-	if !c.peer.Authenticated() {
+	if !c.peer.Authenticated() { // clients that have not logged in share a separate budget
 		initialBytes = min(size, readAhead)
 		c.budget = c.srv.loginBudget
 		if size > loginFrameBytes {
@@ -169,7 +170,8 @@ func (c *conn) fill(n int) error {
 		}
 		if c.r > 0 {
 			copy(c.in, c.in[c.r:c.w])
-			c.w, c.r = c.w-c.r, 0
+			c.w -= c.r
+			c.r = 0
 		}
 		if c.w > 0 && !c.readDeadline.isArmed() {
 			c.readDeadline.arm(0 /* bytes */) // a request has begun

@@ -75,7 +75,7 @@ type Manager struct {
 	// together.
 	failureLog *rate.Limiter
 
-	loading                       atomic.Int64
+	loading                       atomic.Int64 // share partitions that wait for their state
 	droppedSessions, failedWrites atomic.Int64
 
 	// The mutex may be held while that of a session or of a share partition is taken.
@@ -84,7 +84,7 @@ type Manager struct {
 		stopped    bool
 		sessions   map[sessionKey]*session
 		owned      fair.Set[*session] // the same sessions, by Request.Owner
-		lastMember share.Member
+		lastMember share.Member       // the number that identifies the member of the newest session
 		partitions map[schema.ShareKey]*sharePartition
 		// running also has the closed share partitions whose goroutines have yet to return.
 		running  map[*sharePartition]struct{}
@@ -126,6 +126,7 @@ func (m *Manager) Observe(delta *metadata.Delta) {
 		return !maps.Equal(delta.Old.Config(resource), delta.New.Config(resource))
 	}
 	self := strconv.Itoa(int(m.opt.Config.Static.NodeID))
+	// The broker resource without a name holds the defaults of all brokers.
 	hasNewDefaults := isReconfigured(schema.BrokerResource, "") || isReconfigured(schema.BrokerResource, self)
 	for _, sp := range loaded {
 		switch {

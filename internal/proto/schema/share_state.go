@@ -100,7 +100,8 @@ type LogEpoch struct {
 	End   moldau.Offset
 }
 
-// Arrival is the period in which the high watermark rose to End, by the leader's clock.
+// Arrival is the period from After to Before in which the high watermark rose to End, by the leader's
+// clock.
 type Arrival struct {
 	End           moldau.Offset
 	After, Before moldau.Timestamp // After is 0 if it is unknown
@@ -144,10 +145,12 @@ func (t FencingToken) Compare(other FencingToken) int {
 
 // Moldau's tags in share state. They are numbered far above Kafka's.
 const (
+	// In a StateBatch.
 	availableAtTag = 10000
 	causeTag       = 10001
 	handBacksTag   = 10002
 
+	// In a ShareState, or the message that contains it.
 	sequenceTag    = 10000
 	initializerTag = 10001
 	logEpochsTag   = 10010
@@ -156,6 +159,10 @@ const (
 	expiredTag     = 10013
 )
 
+// completeCountTag is Kafka's tag of ShareState.CompleteCount.
+const completeCountTag = 0
+
+// The encoded sizes of array elements in bytes, against which the length of an array is checked.
 const (
 	stateBatchSizeMin = 20
 	logEpochSize      = 12
@@ -204,13 +211,13 @@ func (c *codec) arrivals(v *[]Arrival) {
 }
 
 // tags reads or writes the tagged fields of the state, together with two of the message that
-// contains it.
+// contains it. Each tag has its number, whether it is written, and its encoding.
 func (s *ShareState) tags(c *codec, sequence, initializer tag) {
 	if !c.writing {
 		s.CompleteCount = -1
 	}
 	c.tags(
-		tag{0, s.CompleteCount != -1, func(c *codec) { int32Field(c, &s.CompleteCount) }},
+		tag{completeCountTag, s.CompleteCount != -1, func(c *codec) { int32Field(c, &s.CompleteCount) }},
 		sequence,
 		initializer,
 		tag{logEpochsTag, len(s.LogEpochs) > 0, func(c *codec) { c.logEpochs(&s.LogEpochs) }},

@@ -54,8 +54,13 @@ type CompactionRemovals struct {
 	End   moldau.Offset // none was removed at or above this offset
 }
 
-// removalsTag is the tag of FetchResult.CompactionRemovals. It lies far above Kafka's tags.
-const removalsTag = 10000
+// The tags of the optional fields of a FetchResult.
+const (
+	divergingEpochTag = 0
+	currentLeaderTag  = 1
+	snapshotIDTag     = 2
+	removalsTag       = 10000 // Moldau's own, far above Kafka's tags
+)
 
 // FetchResponse encodes a Fetch response body incrementally and omits the record data. Splices
 // lists the positions of that data in ascending order, so that the server can send it directly from
@@ -125,7 +130,7 @@ func (r *FetchResponse) Partition(p FetchResult, recordBytes int) {
 
 func (r *FetchResponse) aborted(list []AbortedTransaction) {
 	if list == nil {
-		r.count(-1)
+		r.count(-1) // a null array
 		return
 	}
 	r.count(len(list))
@@ -148,16 +153,16 @@ func (r *FetchResponse) partitionTags(p *FetchResult) {
 	// The size of a field is the sum of its integers, plus one byte if it ends with a count of
 	// tags.
 	if d := p.Diverging; d != nil {
-		r.tag(0, 4+8+1)
+		r.tag(divergingEpochTag, 4+8+1)
 		r.int32(int32(d.Epoch))
 		r.int64(int64(d.EndOffset))
 		r.tagCount(0)
 	}
 	if p.Leader != nil {
-		r.leader(1 /* tag */, *p.Leader)
+		r.leader(currentLeaderTag, *p.Leader)
 	}
 	if s := p.Snapshot; s != nil {
-		r.tag(2, 8+4+1)
+		r.tag(snapshotIDTag, 8+4+1)
 		r.int64(int64(s.EndOffset))
 		r.int32(int32(s.Epoch))
 		r.tagCount(0)

@@ -30,8 +30,8 @@ type Layout struct {
 type Plan struct {
 	Brokers          []int32 // ascending
 	Controller, Node int32
-	original         []int32 // the brokers of the backup, ascending
-	missing          map[moldau.TopicPartition]bool
+	original         []int32                        // the brokers of the backup, ascending
+	missing          map[moldau.TopicPartition]bool // the partitions whose logs the backup lacks
 }
 
 // Plan validates l and applies its defaults.
@@ -94,12 +94,12 @@ func (p Plan) assign(r *schema.Partition, n int) []ident.BrokerID {
 	if len(r.Original) > 0 { // a reassignment was running
 		before = r.Original
 	}
-	keep := len(p.Brokers) == len(p.original) &&
+	keepsRanks := len(p.Brokers) == len(p.original) &&
 		!slices.ContainsFunc(before, func(id ident.BrokerID) bool { return !slices.Contains(p.original, int32(id)) })
 	replicas := make([]ident.BrokerID, min(len(before), len(p.Brokers)))
 	for i := range replicas {
 		rank := (n + i) % len(p.Brokers)
-		if keep {
+		if keepsRanks {
 			rank = slices.Index(p.original, int32(before[i]))
 		}
 		replicas[i] = ident.BrokerID(p.Brokers[rank])
@@ -109,10 +109,12 @@ func (p Plan) assign(r *schema.Partition, n int) []ident.BrokerID {
 
 // rewrite returns the backup's metadata for a new run, and the partitions that p.Node hosts. It drops
 // the broker registrations and the throttles of reassignments, assigns the replicas, and advances
-// leader epochs, producer IDs and schema IDs.
+// leader epochs, producer IDs and schema IDs past those that the original may have used since. s has
+// the distances for the first two.
 func (p Plan) rewrite(recs []schema.Record, s skip) (kept []schema.Record, hosted map[moldau.TopicPartition]bool) {
 	ids := &schema.ProducerIDs{Broker: ident.NoBroker, Epoch: -1, Next: s.producerIDs}
-	names, partitions := make(map[ident.TopicID]string), 0
+	names := make(map[ident.TopicID]string)
+	partitions := 0 // assigned so far
 	hosted = make(map[moldau.TopicPartition]bool)
 	for _, rec := range recs {
 		switch rec := rec.(type) {

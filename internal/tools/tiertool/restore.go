@@ -13,7 +13,8 @@ import (
 	"github.com/moldau/moldau/internal/store/remote"
 )
 
-// RestorePlan summarizes what the restore of one topic does.
+// RestorePlan summarizes the restore of one topic from a bucket. There, each segment is an object, and
+// each partition has a manifest that lists its segments and the topic's configs.
 type RestorePlan struct {
 	Name              string            `json:"name"`
 	ID                string            `json:"id"`
@@ -100,7 +101,7 @@ func (t *Topic) Lacks(partition int, start, end moldau.Offset) bool {
 }
 
 // Omits reports whether the manifest of a partition leaves out records of the given remote log, although
-// their objects exist. Its writer has then dropped them, and is still in its grace period or has stopped.
+// their objects exist. Its writer has then dropped them, and has stopped or is still delaying deletions.
 func (t *Topic) Omits(partition int, start moldau.Offset, segments []schema.RemoteSegment) bool {
 	if partition >= len(t.Partitions) || t.Partitions[partition].Manifest == nil {
 		return false
@@ -113,15 +114,17 @@ func (t *Topic) Omits(partition int, start moldau.Offset, segments []schema.Remo
 	})
 }
 
+// addPartition counts the segments of l. objects has the size of each of its objects in the bucket.
 func (plan *RestorePlan) addPartition(l Log, objects map[remote.Key]int64, expiredBefore moldau.Timestamp) {
-	end, expiring := moldau.Offset(0), true
+	var end moldau.Offset
+	expiring := true // retention deletes only a prefix of the log
 	for _, s := range l.Segments {
 		plan.Segments++
 		plan.Bytes += int64(s.Bytes)
 		plan.NewestTimestamp = max(plan.NewestTimestamp, s.MaxTimestamp)
 		end = s.End
 		written := s.MaxTimestamp
-		if written < 0 {
+		if written < 0 { // the records have no timestamps
 			written = s.Modified
 		}
 		expiring = expiring && written < expiredBefore
