@@ -2,7 +2,10 @@
 // offsets, timestamps, headers and topic partitions. It imports no other package of this module.
 package moldau
 
-import "strconv"
+import (
+	"cmp"
+	"strconv"
+)
 
 // Offset is the position of a record in a partition's log, starting at 0. An offset is never reused
 // for different content.
@@ -29,4 +32,10 @@ type TopicPartition struct {
 // String returns "topic-partition", which is also the name of the partition's directory.
 func (tp TopicPartition) String() string {
 	return tp.Topic + "-" + strconv.Itoa(int(tp.Partition))
+}
+
+// Compare orders partitions by the name of the topic, and then by their number. It returns -1 if tp
+// precedes other, 0 if they are equal, and otherwise 1.
+func (tp TopicPartition) Compare(other TopicPartition) int {
+	return cmp.Or(cmp.Compare(tp.Topic, other.Topic), cmp.Compare(tp.Partition, other.Partition))
 }

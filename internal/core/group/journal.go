@@ -195,6 +195,6 @@ func diffOwners(before, after owners) (moves []Move) {
 			moves = append(moves, Move{Partition: at, To: to})
 		}
 	}
-	slices.SortFunc(moves, func(a, b Move) int { return comparePartitions(a.Partition, b.Partition) })
+	slices.SortFunc(moves, func(a, b Move) int { return a.Partition.Compare(b.Partition) })
 	return moves
 }

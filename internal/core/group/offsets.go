@@ -75,12 +75,8 @@ func (o *offsets) committedPartitions() []moldau.TopicPartition {
 	for at := range o.byPartition { // order does not matter: they are sorted below
 		list = append(list, at)
 	}
-	slices.SortFunc(list, comparePartitions)
+	slices.SortFunc(list, moldau.TopicPartition.Compare)
 	return list
-}
-
-func comparePartitions(a, b moldau.TopicPartition) int {
-	return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 }
 
 // Commit is an OffsetCommit or TxnOffsetCommit request whose topics have been resolved.

@@ -90,7 +90,7 @@ func (gs *Groups) SharePartitions(to rsm.Ticket, id string) Output {
 		}
 	}
 	slices.SortFunc(list, func(a, b SharePartition) int {
-		return comparePartitions(a.TopicPartition, b.TopicPartition)
+		return a.TopicPartition.Compare(b.TopicPartition)
 	})
 	return Output{After: g.lastRecord, Replies: []rsm.Reply{{To: to, Response: list}}}
 }

@@ -80,7 +80,7 @@ func (o *offsets) allPartitions() []moldau.TopicPartition {
 			list = append(list, at)
 		}
 	}
-	slices.SortFunc(list, comparePartitions)
+	slices.SortFunc(list, moldau.TopicPartition.Compare)
 	return slices.Compact(list)
 }
 

@@ -107,7 +107,7 @@ func (t *txnOp) addToTransaction(req *Add) {
 		}
 		tx.state, tx.version = Ongoing, req.Version
 		tx.partitions = slices.Concat(tx.partitions, req.Partitions)
-		slices.SortFunc(tx.partitions, comparePartitions)
+		slices.SortFunc(tx.partitions, moldau.TopicPartition.Compare)
 		tx.partitions = slices.Compact(tx.partitions)
 	})
 }

@@ -49,7 +49,6 @@
 package txn
 
 import (
-	"cmp"
 	"math"
 	"slices"
 	"time"
@@ -182,15 +181,11 @@ func (tx *txn) isNextProducer(p rsm.Producer) bool {
 // hasPartitions reports whether all of the partitions are in the transaction.
 func (tx *txn) hasPartitions(partitions ...moldau.TopicPartition) bool {
 	for _, tp := range partitions {
-		if _, ok := slices.BinarySearchFunc(tx.partitions, tp, comparePartitions); !ok {
+		if _, ok := slices.BinarySearchFunc(tx.partitions, tp, moldau.TopicPartition.Compare); !ok {
 			return false
 		}
 	}
 	return true
-}
-
-func comparePartitions(a, b moldau.TopicPartition) int {
-	return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 }
 
 // QueueEntry implements rsm.Scheduled.
@@ -269,7 +264,7 @@ func (tx *txn) replay(v *kmsg.TxnMetadataValue) {
 			tx.partitions = append(tx.partitions, moldau.TopicPartition{Topic: t.Topic, Partition: p})
 		}
 	}
-	slices.SortFunc(tx.partitions, comparePartitions)
+	slices.SortFunc(tx.partitions, moldau.TopicPartition.Compare)
 	tx.unmarked = nil
 	tx.inFlight = nil
 	tx.attempts = 0

@@ -42,13 +42,6 @@ func requestMove(t *testing.T, b *Broker, topic, dir string) error {
 	return kerr.ErrorForCode(resp.(*kmsg.AlterReplicaLogDirsResponse).Topics[0].Partitions[0].ErrorCode)
 }
 
-func onlyPartition(t *testing.T, b *Broker, topic string) *partition.Partition {
-	t.Helper()
-	p := b.partitions.Get(b.cluster.Image().Topic(topic).ID, 0)
-	<-p.Loaded()
-	return p
-}
-
 // awaitMove waits until the metadata assigns p to the directory at path and no move list has an
 // entry for p.
 func awaitMove(t *testing.T, b *Broker, p *partition.Partition, path string) {
@@ -94,7 +87,7 @@ func TestReplicaMovesUnderLoad(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := onlyPartition(t, b, "t")
+	p := partition0(t, b, "t")
 	ctx, cancel := context.WithCancel(t.Context())
 	var sent atomic.Int64
 	var writers sync.WaitGroup
@@ -135,7 +128,7 @@ func TestReplicaMovesUnderLoad(t *testing.T) {
 	where := p.LogDir().Path
 	stop()
 	b, _ = start(t, strings.Join(dirs, ","))
-	p = onlyPartition(t, b, "t")
+	p = partition0(t, b, "t")
 	if !p.Online() || p.LogDir().Path != where {
 		t.Fatalf("after a restart the replica is in %s, want %s: %v", p.LogDir().Path, where, p.Failure())
 	}
@@ -185,7 +178,7 @@ func TestCrashAtEveryStepOfAMove(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := onlyPartition(t, b, "t")
+	p := partition0(t, b, "t")
 	if p.LogDir().Path != "/a" { // /b is the directory to lose later, because /a holds the metadata
 		if err := requestMove(t, b, "t", "/a"); err != nil {
 			t.Fatal(err)
@@ -257,7 +250,7 @@ func checkImage(t *testing.T, disk faultyDisk, op string, lost bool, records mol
 		}
 	}
 	b, _ := startOnFaultyDisk(t, disk, "/a,/b")
-	p := onlyPartition(t, b, "t")
+	p := partition0(t, b, "t")
 	switch {
 	case !p.Online() && !lost:
 		t.Errorf("killed before %s: the partition is offline: %v", op, p.Failure())
@@ -281,7 +274,7 @@ func TestMoveRequestedDuringPromotion(t *testing.T) {
 		c := client(t, b)
 		createTopic(t, c, "t", 1)
 		produce(t, c, "t", "one", "two")
-		p := onlyPartition(t, b, "t")
+		p := partition0(t, b, "t")
 		if p.LogDir().Path != "/a" {
 			if err := requestMove(t, b, "t", "/a"); err != nil {
 				t.Fatal(err)
@@ -319,7 +312,7 @@ func TestMoveRequestedDuringPromotion(t *testing.T) {
 			FS:   disk,
 			fail: new(atomic.Pointer[func(kind, name string) error]),
 		}, "/a,/b")
-		p = onlyPartition(t, b, "t")
+		p = partition0(t, b, "t")
 		if !p.Online() || p.LogDir().Path != last || p.Log().End() != 2 {
 			t.Errorf("replica moved to %s is in %s after a restart: %v", last, p.LogDir().Path, p.Failure())
 		}
@@ -334,7 +327,7 @@ func TestInvalidMovesAreRejected(t *testing.T) {
 	b, _ := start(t, a+","+other)
 	createTopic(t, client(t, b), "t", 1)
 	produce(t, client(t, b), "t", "x")
-	p := onlyPartition(t, b, "t")
+	p := partition0(t, b, "t")
 	dir := p.LogDir()
 	for _, c := range []struct {
 		topic, dir string

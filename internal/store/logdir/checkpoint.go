@@ -1,7 +1,6 @@
 package logdir
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -93,7 +92,7 @@ func (d *Directory) WriteCheckpoint(c Checkpoint, m map[moldau.TopicPartition]mo
 
 // WriteOffsets replaces the checkpoint file c of the log directory dir.
 func WriteOffsets(fsys env.FS, dir string, c Checkpoint, m map[moldau.TopicPartition]moldau.Offset) error {
-	tps := sortedPartitions(m)
+	tps := slices.SortedFunc(maps.Keys(m), moldau.TopicPartition.Compare)
 	var sum uint32
 	return commitlog.WriteCheckpoint(fsys, dir, string(c), len(tps)+1, func(b []byte, i int) []byte {
 		if i == len(tps) {
@@ -105,12 +104,5 @@ func WriteOffsets(fsys env.FS, dir string, c Checkpoint, m map[moldau.TopicParti
 		b = strconv.AppendInt(append(b, ' '), int64(m[tps[i]]), 10)
 		sum = crc32.Update(sum, castagnoli, append(b[start:], '\n'))
 		return b
-	})
-}
-
-// sortedPartitions returns the keys of m, sorted by topic and partition.
-func sortedPartitions[V any](m map[moldau.TopicPartition]V) []moldau.TopicPartition {
-	return slices.SortedFunc(maps.Keys(m), func(a, b moldau.TopicPartition) int {
-		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 	})
 }

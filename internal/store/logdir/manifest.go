@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"maps"
 	"path/filepath"
+	"slices"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
@@ -156,7 +157,7 @@ func appendEntry(b []byte, op byte, tp moldau.TopicPartition, id ident.TopicID) 
 // rewrite replaces the journal with one that contains only the live entries.
 func (m *manifest) rewrite() error {
 	b := binary.BigEndian.AppendUint32([]byte(manifestMagic), manifestVersion)
-	for _, tp := range sortedPartitions(m.live) {
+	for _, tp := range slices.SortedFunc(maps.Keys(m.live), moldau.TopicPartition.Compare) {
 		b = appendEntry(b, addOp, tp, m.live[tp])
 	}
 	err := env.WriteFile(m.fsys, m.dir, manifestName, b)
@@ -174,7 +175,7 @@ func (m *manifest) write(op byte, entries map[moldau.TopicPartition]ident.TopicI
 		return m.failure
 	}
 	var b []byte
-	for _, tp := range sortedPartitions(entries) {
+	for _, tp := range slices.SortedFunc(maps.Keys(entries), moldau.TopicPartition.Compare) {
 		b = appendEntry(b, op, tp, entries[tp])
 	}
 	if len(b) == 0 {

@@ -454,7 +454,7 @@ func (d *dumper) dumpLeaderEpochs(path string) error {
 
 func (d *dumper) dumpOffsetCheckpoint(path string) error {
 	m, err := d.readOffsets(filepath.Dir(path), logdir.Checkpoint(filepath.Base(path)))
-	for _, tp := range sortedPartitions(m) {
+	for _, tp := range slices.SortedFunc(maps.Keys(m), moldau.TopicPartition.Compare) {
 		if err := d.emit(row("partition", tp.String(), "offset", m[tp])); err != nil {
 			return err
 		}
@@ -467,7 +467,7 @@ func (d *dumper) dumpManifest(path string) error {
 	if err != nil {
 		return err
 	}
-	for _, tp := range sortedPartitions(m) {
+	for _, tp := range slices.SortedFunc(maps.Keys(m), moldau.TopicPartition.Compare) {
 		if err := d.emit(row("partition", tp.String(), "topicId", m[tp].String())); err != nil {
 			return err
 		}
