@@ -10,8 +10,9 @@ import (
 )
 
 // VoterVersions holds the highest level of moldau.version that each voter of the metadata quorum
-// supports. A dedicated controller has no registration, so this comes from its Hello. A voter is absent
-// if it has not connected to this node since this node's start. nil suits a cluster that is not running.
+// supports. A dedicated controller has no registration, so this comes from its Hello, the first request
+// of each connection between nodes. A voter is absent if it has not connected to this node since this
+// node's start. nil suits a cluster that is not running.
 type VoterVersions map[ident.BrokerID]int16
 
 // outdatedNode is a node whose release lacks a feature level.
@@ -55,8 +56,9 @@ func nodeWithout(im *metadata.Image, voters VoterVersions, feature string, level
 }
 
 // SupportsLevel reports whether a node's build supports the cluster's level of moldau.version.
-// announced is the level in its Hello. Any other node must not become the active controller, because it
-// would ignore the rules of that level. It may have been down while the level was raised.
+// announced is the level in its Hello. A node without that support must not become the active
+// controller, because it would ignore the rules of the level. It can exist because it was down while
+// the level was raised.
 func SupportsLevel(im *metadata.Image, announced int16) bool {
 	supported := max(announced, moldauSecurityVersion) // builds below level 3 announce nothing
 	return im.Feature(moldauVersionFeature) <= supported

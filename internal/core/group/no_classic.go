@@ -29,7 +29,7 @@ func (noClassicProtocol) heartbeat(*groupOp, *kmsg.HeartbeatRequest) errcode.Cod
 
 func (noClassicProtocol) leave(_ *groupOp, req *kmsg.LeaveGroupRequest) *kmsg.LeaveGroupResponse {
 	r := &kmsg.LeaveGroupResponse{}
-	if req.Version < 3 {
+	if req.Version < 3 { // later versions list the members, each with its own error
 		r.ErrorCode = int16(errcode.UnknownMemberID)
 	}
 	for _, m := range req.Members {

@@ -75,7 +75,8 @@ func (c *Config) isCopyDue(ageMs, newerBytes int64) bool {
 // segment is deleted by size only if at least retention.bytes remain. Nothing expires by time unless
 // another clock has confirmed now.
 func (l *Log) RetentionStart(now time.Time, confirmed bool) moldau.Offset {
-	start, remaining := l.Start, l.Remote.Bytes()+l.localBytes()
+	start := l.Start
+	remaining := l.Remote.Bytes() + l.localBytes()
 	expire := func(s LocalSegment) bool {
 		remaining -= s.Bytes
 		byTime := confirmed && l.RetentionMs >= 0 && now.UnixMilli()-int64(s.Time) > l.RetentionMs
@@ -87,7 +88,7 @@ func (l *Log) RetentionStart(now time.Time, confirmed bool) moldau.Offset {
 		return true
 	}
 	for s := range l.Remote.All() {
-		if !expire(LocalSegment{s.Base, s.End, int64(s.Bytes), RetentionTime(s)}) {
+		if !expire(LocalSegment{Base: s.Base, End: s.End, Bytes: int64(s.Bytes), Time: RetentionTime(s)}) {
 			return start
 		}
 	}

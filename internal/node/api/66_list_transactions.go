@@ -27,7 +27,7 @@ import (
 func listTransactions(h *Handlers, c *server.Call, req *kmsg.ListTransactionsRequest) server.Pending {
 	resp := kmsg.NewPtrListTransactionsResponse()
 	filter := transactionFilter(req, resp)
-	led, partitions := h.ledPartitions(ident.TransactionTopic)
+	led, partitionCount := h.ledPartitions(ident.TransactionTopic)
 	lists := make([][]kmsg.ListTransactionsResponseTransactionState, len(led))
 	codes := make([]errcode.Code, len(led))
 	caller := *c // copied for authorization after the handler returns
@@ -52,12 +52,13 @@ func listTransactions(h *Handlers, c *server.Call, req *kmsg.ListTransactionsReq
 			return resp
 		}
 		for i, list := range lists {
+			// A partition that has just moved is listed by its new coordinator.
 			if codes[i] != errcode.None && codes[i] != errcode.NotCoordinator {
 				resp.ErrorCode = int16(codes[i])
 			}
 			for _, x := range list {
-				if coordinator.PartitionOf(x.TransactionalID, partitions) != led[i] {
-					continue // stored under an older partition mapping; unreachable
+				if coordinator.PartitionOf(x.TransactionalID, partitionCount) != led[i] {
+					continue // stored when the topic had fewer partitions, so no request reaches it
 				}
 				if h.isAuthorized(&caller, access.Describe, access.TransactionalID, x.TransactionalID) {
 					resp.TransactionStates = append(resp.TransactionStates, x)

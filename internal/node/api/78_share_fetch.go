@@ -73,9 +73,9 @@ func shareFetch(h *Handlers, c *server.Call, req *kmsg.ShareFetchRequest) server
 		wait := func(closed <-chan struct{}) {
 			_ = env.Sleep(server.ContextUntil(closed), h.Env.Clock, shareFetchWait(req)) // the server sees the close
 		}
-		return server.Poll(wait, shareFetchError(code, ""), nil)
+		return server.Poll(wait, shareFetchError(code, "" /* message */), nil /* cancel */)
 	}
-	return server.Now(shareFetchError(code, ""))
+	return server.Now(shareFetchError(code, "" /* message */))
 }
 
 func addShareFetchPartitions(request *share.Request, req *kmsg.ShareFetchRequest) {
@@ -147,7 +147,7 @@ func (f *shareFetchOp) applyQuota(c *server.Call, request *share.Request) time.D
 	if !limited {
 		return 0
 	}
-	if throttle := quotas.Charge(quota.Fetch, client, 0); throttle > 0 {
+	if throttle := quotas.Charge(quota.Fetch, client, 0 /* bytes */); throttle > 0 {
 		request.Fetch = nil
 		return min(throttle, shareThrottleMax)
 	}
@@ -190,6 +190,8 @@ func (f *shareFetchOp) write(r *server.Reply) {
 	if f.payer != nil {
 		f.handlers.Quotas.Charge(quota.Fetch, *f.payer, float64(bytes)) // the next fetch is throttled for it
 	}
+	// The buffer omits the records. Each partition that has any gets one splice, the position at which
+	// the server sends them. If that fails, they are given back without spending a delivery.
 	var splices []wire.Splice
 	r.Buf, splices = resp.AppendTo(r.Buf)
 	for _, result := range results {

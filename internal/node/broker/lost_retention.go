@@ -28,7 +28,8 @@ func retentionSettingsOf(im *metadata.Image) (settings []retentionSetting) {
 }
 
 // lostRetentionWarnings names the retention configs that the cluster has lost with a part of its
-// metadata. An older setting may delete records that the lost one would have kept.
+// metadata. b.lostRetention holds those of the metadata log that this node gave up when the cluster
+// contradicted it. An older setting may delete records that the lost one would have kept.
 func (b *Broker) lostRetentionWarnings() (warnings []string) {
 	if len(b.lostRetention) == 0 || status.Stage(b.stage.Load()) != status.Serving {
 		return nil

@@ -63,7 +63,8 @@ func (p *Partition) AppendWith(
 }
 
 // appendAndAddWaiter is the part of an append that holds the mutex. The server recovers from panics
-// in request handlers, so a panic here must leave the partition offline and unlocked.
+// in request handlers, so a panic here must leave the partition offline and unlocked. The notifications
+// name the waiting requests to wake, which the caller does once the mutex is released.
 func (p *Partition) appendAndAddWaiter(
 	opts AppendOptions, b record.Batch, acksAll bool, w Waiter, index int,
 ) (AppendResult, notifications, errcode.Code, error) {
@@ -93,7 +94,8 @@ func (p *Partition) CanAppend() bool {
 	return p.unavailableCode() == errcode.None && p.mu.leader != nil && p.mu.leader.EnoughInSync()
 }
 
-// appendLocked checks and writes b. awaited means that the producer expects a response.
+// appendLocked checks and writes b. awaited means that the producer expects a response. A durable topic
+// treats such a write as if it had acks=all.
 func (p *Partition) appendLocked(
 	opts AppendOptions, b record.Batch, acksAll, awaited bool,
 ) (AppendResult, notifications, errcode.Code, error) {
@@ -193,7 +195,8 @@ func (p *Partition) requestFlushLocked(bytes, records int64, s *Settings) {
 	p.mu.unsynced.records += records
 	switch {
 	case p.mu.unsynced.rolled || p.mu.unsynced.records >= s.FlushMessages:
-		p.mu.unsynced.rolled, p.mu.unsynced.records = false, 0
+		p.mu.unsynced.rolled = false
+		p.mu.unsynced.records = 0
 		p.scheduleFlushLocked(0)
 	case !p.mu.unsynced.flushScheduled:
 		p.scheduleFlushLocked(s.flushInterval())

@@ -236,12 +236,14 @@ func (q *Quorum) explainNoLeader() error {
 		return fmt.Errorf("%w that this node can follow: %w", ErrNoLeader, ErrNoSpace)
 	}
 	now := q.o.Env.Clock.Now()
+	// The limit is shorter than the delay of the log message, so that it lists a leader that has died.
+	silenceMax := (leaderlessTimeouts - 1) * q.o.ElectionTimeout
 	silent := slices.DeleteFunc(q.otherVoters(), func(v Voter) bool {
 		c := q.contacts[raftID(v.Directory)]
-		return c != nil && now.Sub(c.heardAt) < (leaderlessTimeouts-1)*q.o.ElectionTimeout
+		return c != nil && now.Sub(c.heardAt) < silenceMax
 	})
 	switch total := len(q.state.voters); {
-	case total > 0 && 2*len(silent) >= total:
+	case total > 0 && 2*len(silent) >= total: // the others are no majority
 		return fmt.Errorf("%w: a majority of its %d voters must be running, but this node cannot reach %v; "+
 			"start them or repair the network; %s", ErrNoLeader, total, silent, RecoveryAdvice)
 	case !q.isVoter() && q.fetcher.lastError != nil:

@@ -28,7 +28,8 @@ func newBucket(now time.Time) *bucket { return &bucket{tokens: math.Inf(1), upda
 // the quota changes, and is paid off at the new rate.
 func (b *bucket) refill(now time.Time, rate, burst float64) {
 	b.rate, b.capacity = rate, rate*burst
-	b.tokens, b.updatedAt = b.tokensAt(now), now
+	b.tokens = b.tokensAt(now)
+	b.updatedAt = now
 }
 
 func (b *bucket) tokensAt(now time.Time) float64 {

@@ -8,8 +8,9 @@ import (
 	"github.com/moldau/moldau/internal/store/remote"
 )
 
-// Scan calls fn with each batch until fn returns false. A batch is valid during the call. Scan
-// waits like Send, and must precede it.
+// Scan calls fn with each batch until fn returns false. A batch is valid during the call. b consists
+// of pieces, each a byte range of one cached chunk of a remote segment. Scan waits for a chunk that is
+// not in memory, and must precede Send.
 func (b *Batches) Scan(ctx context.Context, fn func(record.Batch) bool) error {
 	for i := range b.pieces {
 		more, err := b.scanPiece(ctx, &b.pieces[i], fn)
@@ -62,7 +63,8 @@ func (b *Batches) Slice(from, to int) *Batches {
 
 // ContinueAt tells the reader that the read of partition p which ended at offset end will be
 // followed by one at offset next. Without it, a caller that uses only a part of each read gets no
-// read-ahead.
+// read-ahead. The reader tracks each sequential consumer as a stream, under the offset that it is
+// expected to read next. The stream's window is the amount of its read-ahead.
 func (r *Reader) ContinueAt(p remote.Partition, end, next moldau.Offset) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

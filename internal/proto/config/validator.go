@@ -74,7 +74,9 @@ func canonicalInteger(value string, bits int) (string, error) {
 // formatDouble formats f like Java, because clients compare the text: always with a decimal point,
 // and with E for exponents.
 func formatDouble(f float64) string {
-	if abs := math.Abs(f); f == 0 || (abs >= 1e-3 && abs < 1e7) {
+	abs := math.Abs(f)
+	needsNoExponent := f == 0 || (abs >= 1e-3 && abs < 1e7) // the range of Java's Double.toString
+	if needsNoExponent {
 		s := strconv.FormatFloat(f, 'f', -1, 64)
 		if !strings.Contains(s, ".") {
 			s += ".0"
@@ -154,6 +156,7 @@ func oneOf(allowed ...string) validator {
 	return enumeration(allowed, func(a, b string) bool { return a == b })
 }
 
+// oneOfFold is like oneOf, but ignores case.
 func oneOfFold(allowed ...string) validator { return enumeration(allowed, strings.EqualFold) }
 
 func enumeration(allowed []string, equal func(a, b string) bool) validator {

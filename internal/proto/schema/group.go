@@ -45,7 +45,9 @@ func (k GroupKind) Name() string {
 	return strings.TrimPrefix(fmt.Sprintf("%T", newGroupValue(k)), "*schema.")
 }
 
-// GroupValue is the value of a record of a consumer group or share group: a pointer to a struct.
+// GroupValue is the value of a record of a consumer group or share group: a pointer to a struct. Its
+// fields method both reads and writes it, depending on the codec. There, a tagged field is given by
+// its number, whether it is written, and its encoding.
 type GroupValue interface {
 	// Kind returns the record's type.
 	Kind() GroupKind

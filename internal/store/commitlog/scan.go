@@ -90,7 +90,7 @@ func (s *scanner) header() (record.Batch, error) {
 	}
 	b := record.Batch(w)
 	switch size := b.Size(); {
-	case size == record.Overhead && b.BaseOffset() == 0 && b.Magic() == 0:
+	case size == record.Overhead && b.BaseOffset() == 0 && b.Magic() == 0: // the length field is 0 too
 		return nil, invalidBatchError{"zeros instead of a batch header"}
 	case size < record.HeaderLen:
 		return nil, invalidBatchError{fmt.Sprintf("batch size %d is less than a batch header", size)}

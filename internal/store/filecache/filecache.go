@@ -70,7 +70,7 @@ func (c *Cache) Wrap(fsys env.FS) *FS {
 // File returns a lazily opened File. The caller owns it and must call Drop or Close.
 func (s *FS) File(name string) *File {
 	f := &File{fsys: s, name: name}
-	f.refs.Store(ownedFlag | notOpenFlag | 1)
+	f.refs.Store(ownedFlag | notOpenFlag | 1) // two flags, and a count that starts with the owner's reference
 	return f
 }
 

@@ -34,7 +34,7 @@ func (d *Directory) ReadBrokerEpoch() ident.BrokerEpoch {
 }
 
 // WriteBrokerEpoch records that the directory has every write that the broker made up to and in the
-// given epoch. A negative epoch withdraws the claim. fsys is a parameter so that the caller can
+// given epoch. A negative epoch removes the record. fsys is a parameter so that the caller can
 // bypass a wrapper that rejects all operations after a failure.
 func (d *Directory) WriteBrokerEpoch(fsys env.FS, epoch ident.BrokerEpoch) error {
 	path := filepath.Join(d.path, EpochName)

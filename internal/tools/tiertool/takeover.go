@@ -25,7 +25,8 @@ var (
 )
 
 // Takeover is the attempt to make a cluster the owner of a topic's objects (ADR 0050). An owner
-// writes a claim for each of its topics to the store, and heartbeats with sequence numbers from 1.
+// writes a claim for each of its topics to the store, and heartbeats with sequence numbers from 1. For
+// each partition it writes a manifest, which lists the segments.
 type Takeover struct {
 	Ownership schema.Ownership
 	// Err is nil, ErrOwnerAlive or ErrOwnerUnknown.
@@ -52,7 +53,7 @@ func (t *Topic) PlanTakeover(owners *schema.Owners, c Claimant, force bool) *Tak
 		ownership.Former = tier.Former(owners, c.Original)
 		isObservable = ownership.Former.Sequence > 0 && len(t.Partitions) == 0
 	case holder.Owner == c.Owner && !c.ReadOnly:
-		isObservable = false // somebody has written manifests without a claim
+		isObservable = false // another cluster may have written manifests without a claim
 	}
 	takeover := &Takeover{Ownership: ownership, topic: t}
 	isAtRisk := !isObservable && (c.ReadOnly || len(t.Partitions) > 0)
@@ -100,7 +101,7 @@ func WatchOwners(
 
 // checkManifests sets Err of the takeovers whose topics have other manifests than in the inventory.
 func checkManifests(ctx context.Context, store objectstore.Store, takeovers []*Takeover) error {
-	current, err := listTopics(ctx, store, func(int) {})
+	current, err := listTopics(ctx, store, func(int) {} /* progress */)
 	if err != nil {
 		return err
 	}
