@@ -11,6 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
+
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // ClusterInfo summarizes the brokers, features and partition health of a cluster.
@@ -135,5 +137,5 @@ func guessVersion(raw *kmsg.ApiVersionsResponse) string {
 	}
 	// VersionGuess requires every API of a release, so it would report a very old version for a
 	// broker that lacks just one.
-	return plural(int64(len(raw.ApiKeys)), "API")
+	return humanize.Plural(int64(len(raw.ApiKeys)), "API")
 }

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // Decommission is a plan to remove nodes from the cluster for good.
@@ -121,7 +123,7 @@ func replaceVoters(q Quorum, leaving, ineligible []int32) (add, remove []int32, 
 		return nil, nil, &Error{
 			Message: fmt.Sprintf("the metadata quorum would shrink from %d to %s, "+
 				"and no running observer can take the place of node %d",
-				before, plural(int64(after), "voter"), remove[0]),
+				before, humanize.Plural(int64(after), "voter"), remove[0]),
 			Hint: fmt.Sprintf("first start a node with process.roles=broker,controller; "+
 				"to accept a quorum that tolerates no failure, run: moldau cluster remove-voter %d", remove[0]),
 		}

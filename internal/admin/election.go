@@ -12,6 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // PendingElection is a partition without a leader, although one of its replicas is running. The
@@ -117,7 +119,7 @@ func electionAdvice(pending []PendingElection) (advice []string) {
 	}
 	for _, ids := range slices.Sorted(maps.Keys(groups)) {
 		first := groups[ids][0]
-		count := plural(int64(len(groups[ids])), "partition")
+		count := humanize.Plural(int64(len(groups[ids])), "partition")
 		subject := fmt.Sprintf("the election of %s, such as %s-%d,", count, first.Topic, first.Partition)
 		if ids == "" {
 			const sentence = " waits until the running brokers have opened their logs; see their /readyz"

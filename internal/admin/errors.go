@@ -198,11 +198,3 @@ func GroupError(name string, err error) error {
 	}
 	return wrapped
 }
-
-// plural formats a count and its noun: "1 member", "2 members".
-func plural(n int64, noun string) string {
-	if n != 1 {
-		noun += "s"
-	}
-	return fmt.Sprintf("%d %s", n, noun)
-}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/admin/placement"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // Plan is a set of replica moves and its effect on the brokers. Client.Apply carries it out.
@@ -129,7 +130,7 @@ func (cl *Client) PlanReplicationFactor(ctx context.Context, topics []string, fa
 		case factor < p.Factor && factor < minISR[p.Topic]:
 			return nil, &Error{
 				Message: fmt.Sprintf("topic %s has min.insync.replicas=%d, which %s cannot satisfy",
-					p.Topic, minISR[p.Topic], plural(int64(factor), "replica")),
+					p.Topic, minISR[p.Topic], humanize.Plural(int64(factor), "replica")),
 				Hint: fmt.Sprintf("if fewer copies are acceptable, first run: "+
 					"moldau topic alter %s -c min.insync.replicas=%d", p.Topic, factor),
 			}

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
@@ -97,7 +98,7 @@ func (cl *Client) existingTopics(ctx context.Context, q Queue) ([]kadm.TopicDeta
 func checkDeletable(d QueueDescription, topics []kadm.TopicDetail, force bool) error {
 	if d.Members > 0 {
 		return &Error{
-			Message: fmt.Sprintf("queue %s has %s", d.Name, plural(int64(d.Members), "member")),
+			Message: fmt.Sprintf("queue %s has %s", d.Name, humanize.Plural(int64(d.Members), "member")),
 			Hint:    "stop its consumers first",
 			Err:     kerr.NonEmptyGroup,
 		}
@@ -109,9 +110,9 @@ func checkDeletable(d QueueDescription, topics []kadm.TopicDetail, force bool) e
 	case len(d.Problems) > 0:
 		reason = "may have records: " + d.Problems[0]
 	case d.Unfinished() > 0:
-		reason = "has " + plural(d.Unfinished(), "unfinished record")
+		reason = "has " + humanize.Plural(d.Unfinished(), "unfinished record")
 	case d.Dead != nil && d.Dead.Records > 0:
-		reason = "has " + plural(d.Dead.Records, "dead letter")
+		reason = "has " + humanize.Plural(d.Dead.Records, "dead letter")
 	default:
 		return nil
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -265,7 +266,8 @@ func checkUnused(broker int32, topics kadm.TopicDetails, q Quorum) error {
 		if len(names) > namedMax {
 			names = append(names[:namedMax], "…")
 		}
-		reasons = append(reasons, fmt.Sprintf("has %s (of %s)", plural(replicas, "replica"), strings.Join(names, ", ")))
+		count := humanize.Plural(replicas, "replica")
+		reasons = append(reasons, fmt.Sprintf("has %s (of %s)", count, strings.Join(names, ", ")))
 		remedies = append(remedies, fmt.Sprintf("run: moldau cluster drain %d", broker))
 	}
 	if q.hasVoter(broker) {

@@ -3,6 +3,8 @@ package admin
 import (
 	"fmt"
 	"slices"
+
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // quorumProblems names the voters that do not respond, and says how many more may fail.
@@ -17,7 +19,8 @@ func quorumProblems(q Quorum) (problems []string) {
 	}
 	tolerance := "the metadata quorum can take no further failure of a voter"
 	if q.FailuresTolerated > 0 {
-		tolerance = "the metadata quorum can take the failure of " + plural(int64(q.FailuresTolerated), "more voter")
+		tolerance = "the metadata quorum can take the failure of " +
+			humanize.Plural(int64(q.FailuresTolerated), "more voter")
 	}
 	return append(problems, tolerance+"; start the missing voters, with an empty disk only if theirs is lost")
 }

@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // RestartCheck says whether a node can be stopped without interrupting clients.
@@ -76,7 +78,7 @@ func (c *RestartCheck) checkQuorum(q Quorum, down map[int32]string) {
 	case !isVoter || others > voters/2:
 	case voters < votersMin && others == voters-1:
 		c.Unavoidable = append(c.Unavoidable, fmt.Sprintf("the metadata quorum loses its majority, "+
-			"because it has only %s", plural(int64(voters), "voter")))
+			"because it has only %s", humanize.Plural(int64(voters), "voter")))
 	default:
 		c.Reasons = append(c.Reasons, fmt.Sprintf("the metadata quorum would lose its majority: "+
 			"%d of the other %d voters respond", others, voters-1))
@@ -116,7 +118,7 @@ func (c *RestartCheck) checkPartitions(topics kadm.TopicDetails, minISR map[stri
 	for _, e := range effects {
 		p := affected[e][0]
 		sentence := fmt.Sprintf("%s %s, such as %s-%d (replicas %v, in sync %v)",
-			plural(int64(len(affected[e])), "partition"), e.text, p.Topic, p.Partition, p.Replicas, p.ISR)
+			humanize.Plural(int64(len(affected[e])), "partition"), e.text, p.Topic, p.Partition, p.Replicas, p.ISR)
 		if e.unavoidable {
 			c.Unavoidable = append(c.Unavoidable, sentence)
 		} else {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
 )
 
@@ -26,8 +27,9 @@ func (cl *Client) AcceptApplication(ctx context.Context, a *Application) (Accept
 	result := AcceptResult{Offsets: []AcceptedOffset{}}
 	if n := len(a.Group.Members); n > 0 {
 		return result, &Error{
-			Message: fmt.Sprintf("cannot accept: application %s is running (%s)", name, plural(int64(n), "member")),
-			Hint:    "stop all instances, and wait for the sessions of killed ones to time out",
+			Message: fmt.Sprintf("cannot accept: application %s is running (%s)",
+				name, humanize.Plural(int64(n), "member")),
+			Hint: "stop all instances, and wait for the sessions of killed ones to time out",
 		}
 	}
 	fetched, err := cl.kadm.FetchOffsets(ctx, name)

@@ -10,6 +10,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // ResetOptions configures ResetApplication.
@@ -39,7 +41,8 @@ func (cl *Client) ResetApplication(ctx context.Context, a *Application, o ResetO
 	}
 	if n := len(a.Group.Members); n > 0 && !o.Force {
 		return result, &Error{
-			Message: fmt.Sprintf("cannot reset: application %s is running (%s)", name, plural(int64(n), "member")),
+			Message: fmt.Sprintf("cannot reset: application %s is running (%s)",
+				name, humanize.Plural(int64(n), "member")),
 			Hint: "stop all instances, and use --force to remove killed ones before their sessions time out; " +
 				"list members with: moldau streams describe " + name,
 		}
@@ -127,7 +130,7 @@ func (cl *Client) removeMembers(ctx context.Context, g GroupDescription) error {
 		if n := len(current.Members); n > 0 {
 			return &Error{
 				Message: fmt.Sprintf("cannot reset: %s of application %s rejoined, so it is still running",
-					plural(int64(n), "member"), g.Name),
+					humanize.Plural(int64(n), "member"), g.Name),
 				Hint: "stop all instances first",
 			}
 		}

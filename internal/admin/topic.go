@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
@@ -274,7 +275,7 @@ func (cl *Client) SelectPartitions(ctx context.Context, topics []string, selecte
 			if int(p) >= n {
 				return nil, &Error{
 					Message: fmt.Sprintf("partition %d does not exist: %s has %s",
-						p, topic, plural(int64(n), "partition")),
+						p, topic, humanize.Plural(int64(n), "partition")),
 					Hint: "moldau topic describe " + topic,
 				}
 			}

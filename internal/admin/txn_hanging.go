@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
@@ -98,7 +99,7 @@ func partitionsWithLeader(topics kadm.TopicDetails) (led kadm.TopicsSet, skipped
 	}
 	return led, &Error{
 		Message: fmt.Sprintf("could not search %s without a leader, such as %s",
-			plural(int64(len(offline)), "partition"), slices.Min(offline)),
+			humanize.Plural(int64(len(offline)), "partition"), slices.Min(offline)),
 		Hint: "show the cause with: moldau cluster health",
 	}
 }

@@ -224,6 +224,13 @@ var replicationMutants = []mutant{
 		tests:   []string{"TestVoterOfLostHistoryKeepsItsData"},
 	},
 	{
+		name:    "outdated-controller-elected",
+		bug:     "a voter whose build lacks the cluster's level of moldau.version becomes the active controller",
+		oldText: "return !ok || controller.SupportsLevel(",
+		newText: "return !ok || true || controller.SupportsLevel(",
+		tests:   []string{"TestOutdatedControllerVotesButDoesNotLead"},
+	},
+	{
 		name:    "reused-epoch-trusted",
 		bug:     "a follower takes equal epochs and offsets for equal records after the cluster has lost metadata",
 		oldText: "theirs.BaseOffset() == ours.BaseOffset() && theirs.CRC() == ours.CRC()",

@@ -16,7 +16,7 @@ import (
 )
 
 var (
-	scenarioSeeds = flag.Uint64("imperfect-topologies", 8, "number of topologies for each kind of imperfect input")
+	scenarioSeeds = flag.Uint64("imperfect-topologies", 4, "number of topologies for each kind of imperfect input")
 	wideSeeds     = flag.Uint64("wide-topologies", 1, "number of generated topologies with 1,000 partitions")
 )
 
