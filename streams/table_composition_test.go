@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/testkit/soak"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/streams/streamtest"
@@ -63,13 +64,14 @@ func TestComposedWindows(t *testing.T) {
 	})
 }
 
-// checkRepeatedly runs more cases than rapid's default, because few topologies hit the hard cases.
+// checkRepeatedly runs more cases than rapid's default in `make soak`, because few topologies hit the
+// hard cases. With the fixed seed of `make test`, each repetition would have the same cases.
 func checkRepeatedly(t *testing.T, property func(*rapid.T)) {
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
 	t.Parallel()
-	for range 8 {
+	for range (soak.Seeds{Regular: 1, Soak: 8}).Count() {
 		rapid.Check(t, property)
 	}
 }

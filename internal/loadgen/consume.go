@@ -75,16 +75,16 @@ func (c Cluster) Consume(ctx context.Context, s ConsumeSpec) (*Report, error) {
 // assignPartitions assigns each partition to exactly one client of its leader, and drops clients
 // without partitions.
 func assignPartitions(all []client) []client {
-	n := map[string]int{}
+	clientCount := map[string]int{} // by the address of the leader
 	for _, c := range all {
-		n[c.address]++
+		clientCount[c.address]++
 	}
-	turn := map[string]int{}
+	turn := map[string]int{} // how many clients of each leader have their partitions
 	var assigned []client
 	for _, c := range all {
 		var partitions []int32
 		for i, p := range c.partitions {
-			if i%n[c.address] == turn[c.address] {
+			if i%clientCount[c.address] == turn[c.address] {
 				partitions = append(partitions, p)
 			}
 		}
@@ -127,8 +127,8 @@ func consumeOnce(conn *Conn, s ConsumeSpec, partitions []int32, report *Report, 
 		report.Bytes += int64(size)
 		s.Meter.add(records, size)
 		if s.Rate > 0 {
-			time.Sleep(time.Until(
-				start.Add(time.Duration(float64(report.Bytes-earlier) / s.Rate * float64(time.Second)))))
+			secondsAtRate := float64(report.Bytes-earlier) / s.Rate
+			time.Sleep(time.Until(start.Add(time.Duration(secondsAtRate * float64(time.Second)))))
 		}
 	}
 	return nil
@@ -150,7 +150,7 @@ func newFetcher(conn *Conn, topic string, from, end map[int32]int64, partitionBy
 	r.MaxWaitMillis = fetchWaitMs
 	r.MinBytes = 1
 	r.MaxBytes = fetchResponseMax
-	r.SessionEpoch = -1
+	r.SessionEpoch = -1 // no fetch session
 	t := kmsg.NewFetchRequestTopic()
 	t.Topic = topic
 	for n := range from {

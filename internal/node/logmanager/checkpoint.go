@@ -18,7 +18,7 @@ const (
 	recoveryPoints checkpointKind = iota
 	highWatermarks
 	logStarts
-	firstDirty
+	firstDirty // the offset from which the log cleaner has not compacted
 )
 
 // checkpointFiles gives each kind's file and a function that returns the offset to store for an
@@ -45,7 +45,8 @@ var checkpointFiles = [partition.NumCheckpoints]struct {
 // durableStart returns the log start offset to checkpoint. In __share_group_state, later records
 // replace the deleted ones. It syncs those first, so that a power loss cannot take both.
 func durableStart(p *partition.Partition, l *commitlog.Log) moldau.Offset {
-	start, saved := l.Start(), p.Checkpointed[logStarts]
+	start := l.Start()
+	saved := p.Checkpointed[logStarts]
 	if p.Name.Topic != ident.ShareTopic || start <= max(saved, 0) {
 		return start
 	}
@@ -128,7 +129,8 @@ func (lm *Manager) CheckpointLogStarts() map[*partition.Directory]error {
 }
 
 // CheckpointRecoveryPoints saves the resume points and checkpoints the recovery points, so that
-// recovery after a process crash scans only newer data.
+// recovery after a process crash scans only newer data. A resume point is a position within the active
+// segment from which that scan can start.
 func (lm *Manager) CheckpointRecoveryPoints() {
 	var errs []error
 	for _, p := range lm.partitions.All() {

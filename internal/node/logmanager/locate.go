@@ -29,6 +29,7 @@ func (lm *Manager) locatePartition(
 	for _, d := range lm.dirs {
 		found, ok := d.found[tp]
 		delete(d.found, tp)
+		// d.undecided has the interrupted moves between directories whose outcome is unknown.
 		if m, moving := d.undecided[tp]; moving && m.TopicID == id {
 			return d, true, fmt.Errorf("the partition was being moved from log directory %s to the one with "+
 				"directory.id=%v, "+
@@ -45,7 +46,7 @@ func (lm *Manager) locatePartition(
 			return d, true, d.recordLostPartition(tp, id)
 		}
 		if ok && !d.removeUnused(found) {
-			if err := lm.makeWay(d, found); err != nil {
+			if err := lm.disposeOfOtherTopic(d, found); err != nil {
 				return nil, false, err
 			}
 		}
@@ -84,7 +85,7 @@ func (lm *Manager) locateAssigned(assigned ident.DirectoryID) (d *logDir, hasLog
 func (lm *Manager) hasCheckpointedRecords(d *logDir, tp moldau.TopicPartition) bool {
 	lm.checkpointMu.Lock()
 	defer lm.checkpointMu.Unlock()
-	for _, o := range d.unclaimed[tp] {
+	for _, o := range d.unclaimed[tp] { // its offset in each checkpoint file
 		if o > 0 {
 			return true
 		}
@@ -133,8 +134,9 @@ func (d *logDir) isLog(found logdir.PartitionDir) bool {
 	return listed || hasTopicIDFile || logdir.HasRecords(d.fs, found.Dir)
 }
 
-// makeWay disposes of a log that has the name of a current partition but another topic ID.
-func (lm *Manager) makeWay(d *logDir, found logdir.PartitionDir) error {
+// disposeOfOtherTopic deletes or sets aside a log that has the name of a current partition but another
+// topic ID.
+func (lm *Manager) disposeOfOtherTopic(d *logDir, found logdir.PartitionDir) error {
 	if cause := lm.judgeLeftover(d, found); cause != replica.Explained {
 		return lm.setAsideLeftover(d, found, cause)
 	}
@@ -168,9 +170,10 @@ func (lm *Manager) removeLeftovers() {
 	}
 }
 
-// judgeLeftover decides what becomes of a log that the metadata does not assign to this broker. The
-// directory's mark names the metadata on which its logs depend. It says nothing about a log that
-// the manifest does not list, which came from elsewhere. Only an Explained log may be deleted.
+// judgeLeftover decides whether to delete a log that the metadata does not assign to this broker. The
+// directory has a mark, which names the last metadata change on which its logs depend. It says nothing
+// about a log that the manifest does not list, which came from elsewhere. Only an Explained log, whose
+// topic was deleted or whose replica was moved, may be deleted. Any other is set aside for the operator.
 func (lm *Manager) judgeLeftover(d *logDir, found logdir.PartitionDir) replica.Cause {
 	id, listed := d.listed[found.Partition]
 	if !listed || (id != found.TopicID && !found.TopicID.IsZero()) {

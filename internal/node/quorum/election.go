@@ -81,17 +81,18 @@ func (q *Quorum) observeRole() {
 		e.warnedOfUnfit = false
 	case st.GetTerm() != e.term || st.GetVote() != e.vote:
 		// An election is under way, and its votes must be synced. Each further round waits twice as
-		// long, so that one completes even on slow disks.
+		// long, so that one completes even on slow disks. The delay starts at a fifth of the election
+		// timeout, and doubles four times.
 		e.campaignAt = q.now + q.randomize(q.o.ElectionTimeout/5<<min(e.rounds, 4))
 		e.rounds++
-	case e.lead != raft.None:
+	case e.lead != raft.None: // the leader has just been lost
 		q.scheduleCampaign(e.lead)
 	}
 	e.lead = st.Lead
 	e.term = st.GetTerm()
 	e.vote = st.GetVote()
 	if e.lead == q.id || q.fetcher.term < e.term {
-		q.fetcher.leader = nil
+		q.fetcher.leader = nil // the leader from which this replica has fetched is out of date
 	}
 	q.updateKeepalive()
 }
@@ -126,6 +127,7 @@ func (q *Quorum) forgetLeader() {
 	q.observeRole()
 }
 
+// mayLead reports false for a voter whose build is too old for the cluster's metadata.
 func (q *Quorum) mayLead(v Voter) bool { return q.o.MayLead == nil || q.o.MayLead(v.ID) }
 
 // warnOfUnfitCandidate logs an ignored candidate, once per election. If no other running voter has all

@@ -37,7 +37,7 @@ func (m *Manager) newSegmentReader(ctx context.Context, region commitlog.Region)
 		turn:    make(chan struct{}, 1),
 		yielder: throttle.NewCPUYielder(m.Env.Clock, m.Requests),
 	}
-	if region.Len > 0 && !env.Resident(region.File(), region.Pos, region.Len) {
+	if region.Len > 0 && !env.Resident(region.File(), region.Pos, region.Len) { // not in the page cache
 		r.direct = m.buffers.get()
 	}
 	return r

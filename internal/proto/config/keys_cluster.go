@@ -2,6 +2,7 @@ package config
 
 // clusterKeys are the broker keys of identity, quorum, replication, quotas and metrics.
 var clusterKeys = []keyDef{
+	// Name, type, default, valid values, how it can be changed, whether it has an effect, and description.
 	{"alter.config.policy.class.name", TypeClass, null, anyValue, static, noEffect,
 		"Java class that validates config changes; it is not supported, and setting it is an error."},
 	{"alter.log.dirs.replication.quota.window.num", TypeInt, "11", atLeast(1), static, noEffect,

@@ -2,6 +2,7 @@ package config
 
 // groupKeys are the per-group keys. An unset key takes the value of its broker synonym (C-35).
 var groupKeys = []keyDef{
+	// Name, type, default, valid values, how it can be changed, whether it has an effect, and description.
 	{"consumer.assignment.interval.ms", TypeInt, "1000", atLeast(0), clusterWide, implemented,
 		"Minimum interval between assignments of this consumer group, in milliseconds."},
 	{"consumer.heartbeat.interval.ms", TypeInt, "5000", atLeast(1), clusterWide, implemented,
@@ -68,6 +69,7 @@ var groupKeys = []keyDef{
 
 // clientMetricsKeys are the keys of a client metrics subscription (C-36, KIP-714).
 var clientMetricsKeys = []keyDef{
+	// Name, type, default, valid values, how it can be changed, whether it has an effect, and description.
 	{"interval.ms", TypeInt, "300000", between(100, 3600000), clusterWide, noEffect,
 		"Interval at which clients push metrics, in milliseconds."},
 	{"match", TypeList, "", clientMatch, clusterWide, noEffect,

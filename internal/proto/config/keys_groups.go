@@ -3,6 +3,7 @@ package config
 // groupCoordinatorKeys are the broker keys of groups, share groups, transactions and their internal
 // topics.
 var groupCoordinatorKeys = []keyDef{
+	// Name, type, default, valid values, how it can be changed, whether it has an effect, and description.
 	{"add.partitions.to.txn.retry.backoff.max.ms", TypeInt, "100", atLeast(0), static, noEffect,
 		"Maximum backoff between attempts to add a partition to a transaction, in milliseconds."},
 	{"add.partitions.to.txn.retry.backoff.ms", TypeInt, "20", atLeast(1), static, noEffect,

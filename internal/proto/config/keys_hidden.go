@@ -3,6 +3,7 @@ package config
 // hiddenKeys are broker keys that are accepted but not listed by DescribeConfigs: Kafka's internal
 // keys, and the replication throttles, which exist only as dynamic configs.
 var hiddenKeys = []keyDef{
+	// Name, type, default, valid values, how it can be changed, whether it has an effect, and description.
 	{"controller.performance.always.log.threshold.ms", TypeLong, "2000", atLeast(0), static, noEffect,
 		"Processing time above which a controller event is always logged, in milliseconds."},
 	{"controller.performance.sample.period.ms", TypeLong, "60000", atLeast(100), static, noEffect,

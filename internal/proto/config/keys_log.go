@@ -3,6 +3,7 @@ package config
 // logKeys are the broker keys of storage and topics: the log, its retention, compaction and the
 // defaults of new topics.
 var logKeys = []keyDef{
+	// Name, type, default, valid values, how it can be changed, whether it has an effect, and description.
 	{"auto.create.topics.enable", TypeBoolean, "true", anyValue, static, implemented,
 		"Whether a Metadata request for a nonexistent topic creates the topic."},
 	{"compression.gzip.level", TypeInt, "-1", gzipLevel, clusterWide, implemented,

@@ -2,6 +2,7 @@ package config
 
 // networkKeys are the broker keys of listeners, connections and requests.
 var networkKeys = []keyDef{
+	// Name, type, default, valid values, how it can be changed, whether it has an effect, and description.
 	{"advertised.listeners", TypeList, null, endpoints, static, implemented,
 		"Addresses advertised to clients, one per listener; defaults to listeners."},
 	{"background.threads", TypeInt, "10", atLeast(1), clusterWide, noEffect,

@@ -2,6 +2,7 @@ package config
 
 // securityKeys are the broker keys for TLS, SASL and delegation tokens.
 var securityKeys = []keyDef{
+	// Name, type, default, valid values, how it can be changed, whether it has an effect, and description.
 	{"delegation.token.expiry.check.interval.ms", TypeLong, "3600000", atLeast(1), static, noEffect,
 		"Interval between removals of expired delegation tokens, in milliseconds."},
 	{"delegation.token.expiry.time.ms", TypeLong, "86400000", atLeast(1), static, noEffect,

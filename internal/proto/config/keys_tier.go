@@ -2,6 +2,7 @@ package config
 
 // tierKeys are the broker keys of remote storage.
 var tierKeys = []keyDef{
+	// Name, type, default, valid values, how it can be changed, whether it has an effect, and description.
 	{"log.remote.copy.lag.bytes", TypeLong, "-1", atLeast(-1), clusterWide, implemented,
 		"Bytes of newer data after which a segment may be copied to remote storage; " +
 			"-1 uses log.local.retention.bytes."},

@@ -2,6 +2,7 @@ package config
 
 // topicKeys are the per-topic keys. An unset key takes the value of its broker synonym (C-32).
 var topicKeys = []keyDef{
+	// Name, type, default, valid values, how it can be changed, whether it has an effect, and description.
 	{"cleanup.policy", TypeList, "delete", oneOf("compact", "delete"), clusterWide, implemented,
 		"Cleanup policy for old segments: delete, compact or both; empty retains all records."},
 	{"compression.gzip.level", TypeInt, "-1", gzipLevel, clusterWide, implemented,

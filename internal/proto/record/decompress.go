@@ -58,6 +58,7 @@ func decompressionMemory(codec Codec, src []byte) int {
 		maxBytes = lz4BlockMax
 	case Zstd:
 		content, window, _ := measureZstd(src)
+		// Content up to zstdOneShotMax is decoded at once. Larger content is streamed through the window.
 		maxBytes = int(min(content, max(window, zstdOneShotMax)))
 	}
 	return maxBytes
@@ -197,11 +198,12 @@ func skipXerialHeaders(src []byte) []byte {
 }
 
 func splitXerialBlock(src []byte) (block, rest []byte, err error) {
-	if len(src) < 4 || int64(binary.BigEndian.Uint32(src)) > int64(len(src)-4) {
+	const lengthBytes = 4 // precede each block
+	if len(src) < lengthBytes || int64(binary.BigEndian.Uint32(src)) > int64(len(src)-lengthBytes) {
 		return nil, nil, io.ErrUnexpectedEOF
 	}
-	end := 4 + int(binary.BigEndian.Uint32(src))
-	return src[4:end], src[end:], nil
+	end := lengthBytes + int(binary.BigEndian.Uint32(src))
+	return src[lengthBytes:end], src[end:], nil
 }
 
 var errSnappyLength = errors.New("a block declares more bytes than it can hold")

@@ -31,7 +31,7 @@ func (a *appender) uvarint(v uint32) {
 // count writes an array count or a byte length; -1 means null.
 func (a *appender) count(n int) {
 	if a.flexible {
-		a.uvarint(uint32(n + 1))
+		a.uvarint(uint32(n + 1)) // a compact length is stored plus one, so that 0 is null
 		return
 	}
 	a.int32(int32(n))
