@@ -51,6 +51,9 @@ func (c level3Conn) Write(p []byte) (int, error) {
 // A voter returns with an old build after the level has risen. It still completes a majority, but wins
 // neither an election nor a transfer. Each voter takes that role, because their IDs decide who is first.
 func TestOutdatedControllerVotesButDoesNotLead(t *testing.T) {
+	if testing.Short() {
+		t.Skip("restarts nodes many times")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		c := startDedicatedControllers(t)
 		c.awaitVoters(1, 2, 3)
