@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -280,7 +281,8 @@ func (cl *Client) ExplainStalledWrites(ctx context.Context, topic string) error 
 			return fmt.Errorf("partition %d has no leader", p.Partition)
 		case len(p.ISR) < needed:
 			return fmt.Errorf("partition %d has %s, and acks=all needs %d (%s)",
-				p.Partition, plural(int64(len(p.ISR)), "in-sync replica"), needed, kerr.NotEnoughReplicas.Message)
+				p.Partition, humanize.Plural(int64(len(p.ISR)), "in-sync replica"), needed,
+				kerr.NotEnoughReplicas.Message)
 		}
 	}
 	return nil

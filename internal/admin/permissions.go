@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -39,7 +40,8 @@ func (cl *Client) CheckPermissions(
 		var allowed []bool
 		err = json.Unmarshal(wire.TaggedField(&resp.UnknownTags, wire.PermissionsTag), &allowed)
 		if err != nil || len(allowed) != len(chunk) {
-			return nil, fmt.Errorf("the broker has not answered for %s", plural(int64(len(chunk)), "permission"))
+			return nil, fmt.Errorf("the broker has not answered for %s",
+				humanize.Plural(int64(len(chunk)), "permission"))
 		}
 		for i, p := range chunk {
 			granted[p] = allowed[i]

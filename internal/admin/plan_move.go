@@ -10,6 +10,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/admin/placement"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // MoveRequest names new replicas, or a new preferred leader, for some partitions of a topic.
@@ -92,7 +93,7 @@ func (a *assignment) checkReplicas(p placement.Partition, r MoveRequest, minISR 
 	case isSmaller && len(after) < max(minISR, 1):
 		return &Error{
 			Message: fmt.Sprintf("%v would have %s, but min.insync.replicas is %d",
-				name, plural(int64(len(after)), "running replica"), minISR),
+				name, humanize.Plural(int64(len(after)), "running replica"), minISR),
 			Hint: "name more brokers, or first lower min.insync.replicas with: moldau topic alter " + p.Topic,
 		}
 	case r.Force:
@@ -105,7 +106,7 @@ func (a *assignment) checkReplicas(p placement.Partition, r MoveRequest, minISR 
 	case a.countRacks(after) < a.countRacks(before):
 		return &Error{
 			Message: fmt.Sprintf("%v would be in %s instead of %d",
-				name, plural(int64(a.countRacks(after)), "rack"), a.countRacks(before)),
+				name, humanize.Plural(int64(a.countRacks(after)), "rack"), a.countRacks(before)),
 			Hint: forceHint,
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 func newACL(c *cli) *cobra.Command {
@@ -48,7 +49,7 @@ topics and, if it uses transactions, on its transactional ID.`,
 			if err := cl.admin.CreateACLs(cmd.Context(), acls); err != nil {
 				return err
 			}
-			return c.printACLs(acls, "added "+plural(int64(len(acls)), "ACL"))
+			return c.printACLs(acls, "added "+humanize.Plural(int64(len(acls)), "ACL"))
 		},
 	}
 	f.register(cmd, "IP address or CIDR range of the clients; repeatable (default: every host)")
@@ -86,7 +87,7 @@ selects the wildcard and prefix ACLs that apply to it.`,
 				s.principals = append(s.principals, access.WildcardPrincipal)
 			}
 			acls = slices.DeleteFunc(acls, func(a access.ACL) bool { return !s.selects(a, access.Match) })
-			return c.printACLs(acls, plural(int64(len(acls)), "ACL"))
+			return c.printACLs(acls, humanize.Plural(int64(len(acls)), "ACL"))
 		},
 	}
 	f.register(cmd, "host or CIDR range, as the ACL states it; repeatable")
@@ -134,12 +135,13 @@ does not select the wildcard and prefix ACLs that apply to it.`,
 					Hint:    "list the ACLs with: moldau acl list",
 				}
 			case dryRun:
-				return c.printACLs(acls, "would remove "+plural(int64(len(acls)), "ACL")+"; nothing was changed")
+				count := humanize.Plural(int64(len(acls)), "ACL")
+				return c.printACLs(acls, "would remove "+count+"; nothing was changed")
 			}
 			if err := cl.admin.DeleteACLs(cmd.Context(), acls); err != nil {
 				return err
 			}
-			return c.printACLs(acls, "removed "+plural(int64(len(acls)), "ACL"))
+			return c.printACLs(acls, "removed "+humanize.Plural(int64(len(acls)), "ACL"))
 		},
 	}
 	f.register(cmd, "host or CIDR range, as the ACL states it; repeatable")

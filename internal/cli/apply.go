@@ -19,6 +19,7 @@ import (
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/admin/apply"
 	"github.com/moldau/moldau/internal/admin/schemas"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/recordjson"
 )
 
@@ -244,10 +245,10 @@ func writeApplyOutcome(w io.Writer, plan *apply.Plan) {
 	done, failed := byStatus[apply.Done], byStatus[apply.Failed]
 	if len(failed) == 0 {
 		if len(done) > 0 {
-			fmt.Fprintln(w, "applied", plural(int64(len(done)), "change"))
+			fmt.Fprintln(w, "applied", humanize.Plural(int64(len(done)), "change"))
 		}
 		if overtaken := byStatus[apply.Overtaken]; len(overtaken) > 0 {
-			fmt.Fprintln(w, "another client was first with", plural(int64(len(overtaken)), "change"))
+			fmt.Fprintln(w, "another client was first with", humanize.Plural(int64(len(overtaken)), "change"))
 		}
 		return
 	}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/objectstore"
 	"github.com/moldau/moldau/internal/tools/backup"
@@ -163,7 +164,7 @@ func (c *cli) createBackup(cmd *cobra.Command, o backup.Options) error {
 	o.Progress = func(done, total int, bytes int64) {
 		status.show(func() string {
 			return fmt.Sprintf("%d of %s, %s copied",
-				done, plural(int64(total), "partition"), formatBytes(float64(bytes)))
+				done, humanize.Plural(int64(total), "partition"), formatBytes(float64(bytes)))
 		})
 	}
 	created, err := backup.Create(cmd.Context(), o)
@@ -187,7 +188,7 @@ func (c *cli) createBackup(cmd *cobra.Command, o backup.Options) error {
 	err = c.print(out, func(w io.Writer) {
 		fmt.Fprintf(w, "backup %s of cluster %s: %s, %s; %s copied, %s shared with the previous backup\n",
 			out.ID, out.ClusterID,
-			plural(int64(out.Partitions), "partition"), formatBytes(float64(out.Bytes)),
+			humanize.Plural(int64(out.Partitions), "partition"), formatBytes(float64(out.Bytes)),
 			formatBytes(float64(out.Copied)), formatBytes(float64(out.Shared)))
 		if out.StoppedMember != nil {
 			writeStoppedMember(w, out.StoppedMember)
@@ -248,7 +249,7 @@ func missingPartitionsError(manifest *backup.Manifest) error {
 	}
 	return &admin.Error{
 		Message: fmt.Sprintf("backup %s is missing %s:\n  %s",
-			id, plural(int64(len(missing)), "partition"), formatTruncatedList(list)),
+			id, humanize.Plural(int64(len(missing)), "partition"), formatTruncatedList(list)),
 		Hint: remedy + "; " + caveat,
 		Err:  backup.ErrIncomplete,
 	}
@@ -263,7 +264,7 @@ func corruptPartitionsError(m *backup.Manifest, hint string) error {
 	}
 	return &admin.Error{
 		Message: fmt.Sprintf("backup %s contains %s, copied as is:\n  %s",
-			m.ID, plural(int64(len(list)), "corrupt partition"), formatTruncatedList(list)),
+			m.ID, humanize.Plural(int64(len(list)), "corrupt partition"), formatTruncatedList(list)),
 		Hint: hint,
 	}
 }
@@ -371,7 +372,7 @@ BACKUP defaults to the most recent one. The exit code is 1 if a problem is found
 					fmt.Fprintf(w, "%s: %s\n", p.File, p.Description)
 				}
 				fmt.Fprintf(w, "backup %s: %s read, %s\n",
-					m.ID, formatBytes(float64(m.Bytes())), plural(int64(len(problems)), "problem"))
+					m.ID, formatBytes(float64(m.Bytes())), humanize.Plural(int64(len(problems)), "problem"))
 			})
 		if len(problems) > 0 {
 			err = errors.Join(err, errProblemsFound)
@@ -526,11 +527,11 @@ func (c *cli) restoreBackup(
 	}
 	err = c.print(out, func(w io.Writer) {
 		summary := fmt.Sprintf("node %d of cluster %s from backup %s, %s, %s", plan.Node, m.ClusterID, m.ID,
-			plural(int64(out.Partitions), "partition"), formatBytes(float64(out.Bytes)))
+			humanize.Plural(int64(out.Partitions), "partition"), formatBytes(float64(out.Bytes)))
 		if n := len(out.ReadOnly); n > 0 {
 			defer fmt.Fprintf(w, "the brokers need moldau.remote.storage.url, and only read the objects of %s; "+
 				"unless this is a rehearsal, run before producers connect: moldau tier take-ownership --replace\n",
-				plural(int64(n), "tiered topic"))
+				humanize.Plural(int64(n), "tiered topic"))
 		}
 		if dryRun {
 			fmt.Fprintf(w, "would restore %s, to %s; nothing was changed\n", summary, o.To)

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/loadgen"
 )
 
@@ -174,12 +175,12 @@ func (c *cli) runBench(ctx context.Context, o *benchOptions, measure workload) (
 	}
 	if b.missing > 0 && o.existed {
 		return &admin.Error{
-			Message: fmt.Sprintf("topic %s has only %s", topic, plural(o.records-b.missing, "record")),
+			Message: fmt.Sprintf("topic %s has only %s", topic, humanize.Plural(o.records-b.missing, "record")),
 			Hint:    "lower --records, or omit --topic to read from a temporary topic",
 		}
 	}
 	if b.missing > 0 {
-		fmt.Fprintf(c.stderr, "filling %s with %s\n", topic, plural(b.missing, "record"))
+		fmt.Fprintf(c.stderr, "filling %s with %s\n", topic, humanize.Plural(b.missing, "record"))
 	}
 	report, err := b.run(ctx, newProgress(c.stderr), measure)
 	switch {

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/loadgen"
 )
 
@@ -76,13 +77,13 @@ func (r benchReport) write(w io.Writer) {
 		unit = "transactions" // one record each
 	}
 	pairs := []string{
-		unit, formatCount(r.Records),
+		unit, humanize.Count(r.Records),
 		"time", formatSeconds(time.Duration(r.Seconds * float64(time.Second))),
-		"throughput", fmt.Sprintf("%s %s/s, %.2f MiB/s", formatCount(int64(r.RecordsPerSec)), unit, r.MiBPerSec),
+		"throughput", fmt.Sprintf("%s %s/s, %.2f MiB/s", humanize.Count(int64(r.RecordsPerSec)), unit, r.MiBPerSec),
 	}
 	if r.Batches > 0 {
 		pairs = append(pairs, "batches", fmt.Sprintf("%s of %s on average",
-			formatCount(r.Batches), formatBytes(float64(r.BatchBytes)/float64(r.Batches))))
+			humanize.Count(r.Batches), formatBytes(float64(r.BatchBytes)/float64(r.Batches))))
 	}
 	writeFields(w, pairs...)
 	var rows [][]string
@@ -122,7 +123,7 @@ func showThroughput(ctx context.Context, p *progress, meter *loadgen.Meter) {
 			newRecords := meter.Records() - records
 			newBytes := meter.Bytes() - size
 			p.show(fmt.Sprintf("%3.0f s  %s records/s  %.1f MiB/s", now.Sub(start).Seconds(),
-				formatCount(int64(float64(newRecords)/seconds)), float64(newBytes)/seconds/(1<<20)))
+				humanize.Count(int64(float64(newRecords)/seconds)), float64(newBytes)/seconds/(1<<20)))
 			records += newRecords
 			size += newBytes
 			previous = now

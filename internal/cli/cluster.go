@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 func newCluster(c *cli) *cobra.Command {
@@ -59,7 +60,7 @@ func writeClusterInfo(w io.Writer, info admin.ClusterInfo, now time.Time) {
 	writeFields(w,
 		"cluster", info.ID,
 		"controller", controller,
-		"topics", fmt.Sprintf("%d with %s", info.Topics, plural(int64(info.Partitions), "partition")),
+		"topics", fmt.Sprintf("%d with %s", info.Topics, humanize.Plural(int64(info.Partitions), "partition")),
 		"health", clusterHealth(info),
 	)
 	fmt.Fprintln(w)
@@ -131,11 +132,11 @@ func clusterHealth(info admin.ClusterInfo) string {
 		problems = append(problems, "a broker is unreachable")
 	}
 	if info.Corrupt > 0 {
-		problems = append(problems, plural(int64(info.Corrupt), "partition")+" corrupt")
+		problems = append(problems, humanize.Plural(int64(info.Corrupt), "partition")+" corrupt")
 	}
 	if info.Offline > 0 || info.UnderReplicated > 0 {
 		problems = append(problems, fmt.Sprintf("%s offline, %d under-replicated",
-			plural(int64(info.Offline), "partition"), info.UnderReplicated))
+			humanize.Plural(int64(info.Offline), "partition"), info.UnderReplicated))
 	}
 	if len(problems) == 0 {
 		return "ok"

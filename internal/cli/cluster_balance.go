@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 const movesHelp = `
@@ -193,7 +194,8 @@ func (c *cli) applyMoves(ctx context.Context, o moveOptions, apply func(admin.Ap
 		}
 	case err == nil && last.Moves > 0:
 		fmt.Fprintf(c.stderr, "done: %s and %s in %s\n",
-			plural(int64(last.Moves), "move"), formatBytes(float64(last.Bytes)), formatSeconds(c.now().Sub(start)))
+			humanize.Plural(int64(last.Moves), "move"), formatBytes(float64(last.Bytes)),
+			formatSeconds(c.now().Sub(start)))
 	}
 	return err
 }
@@ -250,9 +252,9 @@ func writeMovePlan(w io.Writer, plan *admin.Plan, listMoves bool) {
 		return
 	}
 	fmt.Fprintf(w, "\nplan: reassign %s and copy %s",
-		plural(int64(len(plan.Moves)), "partition"), formatBytes(float64(plan.Bytes)))
+		humanize.Plural(int64(len(plan.Moves)), "partition"), formatBytes(float64(plan.Bytes)))
 	if plan.Elections > 0 {
-		fmt.Fprintf(w, "; elect the preferred leader of %s", plural(int64(plan.Elections), "partition"))
+		fmt.Fprintf(w, "; elect the preferred leader of %s", humanize.Plural(int64(plan.Elections), "partition"))
 	}
 	fmt.Fprintln(w)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // electOptions are the flags of `cluster elect`.
@@ -104,7 +105,8 @@ func (c *cli) confirmLoss(ctx context.Context, cl *client, o electOptions) error
 		preview(c.stderr)
 		return nil
 	}
-	return c.askToProceed(ctx, o.yes, "give up those records of "+plural(int64(len(elections)), "partition"), preview)
+	count := humanize.Plural(int64(len(elections)), "partition")
+	return c.askToProceed(ctx, o.yes, "give up those records of "+count, preview)
 }
 
 func writeLoss(w io.Writer, elections []admin.Election, ends map[int32]admin.Offsets, without []int32) {

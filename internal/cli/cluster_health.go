@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 func newClusterHealth(c *cli) *cobra.Command {
@@ -87,7 +88,7 @@ func writeHealth(w io.Writer, h admin.Health) {
 				examples = append(examples[:healthExamplesMax:healthExamplesMax], "…")
 			}
 			rows = append(rows, []string{
-				condition, formatCount(int64(len(names[cause]))), cause, strings.Join(examples, ", "),
+				condition, humanize.Count(int64(len(names[cause]))), cause, strings.Join(examples, ", "),
 			})
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 func newClusterQuorum(c *cli) *cobra.Command {
@@ -44,7 +45,7 @@ func writeQuorum(w io.Writer, q admin.Quorum) {
 		"leader", strconv.Itoa(int(q.Leader)),
 		"epoch", strconv.Itoa(int(q.Epoch)),
 		"high watermark", strconv.FormatInt(q.HighWatermark, 10),
-		"can lose", plural(int64(q.FailuresTolerated), "voter"),
+		"can lose", humanize.Plural(int64(q.FailuresTolerated), "voter"),
 	)
 	fmt.Fprintln(w)
 	var rows [][]string

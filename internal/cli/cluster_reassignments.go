@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 func newClusterReassignments(c *cli) *cobra.Command {
@@ -93,6 +94,6 @@ func writeReassignments(w io.Writer, list []admin.Reassignment, cancelled bool) 
 	}
 	writeTable(w, []string{"TOPIC", "PARTITION", "REPLICAS", "ADDING", "REMOVING", "COPIED"}, rows)
 	if cancelled {
-		fmt.Fprintf(w, "\ncancelled %s\n", plural(int64(len(list)), "reassignment"))
+		fmt.Fprintf(w, "\ncancelled %s\n", humanize.Plural(int64(len(list)), "reassignment"))
 	}
 }

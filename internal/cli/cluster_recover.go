@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/proto/config"
 )
@@ -124,7 +125,7 @@ func (o recoveryOutput) write(w io.Writer) {
 		"metadata", position+", last changed "+formatAge(o.ChangedAt),
 		"unconfirmed entries", fmt.Sprintf("%d (not known to be committed; they are kept)", o.Unconfirmed),
 		"other voters", fmt.Sprint(o.FormerVoters),
-		"partitions", formatCount(int64(o.Partitions)),
+		"partitions", humanize.Count(int64(o.Partitions)),
 	)
 	fmt.Fprintln(w, "\nChanges and records that did not reach this node are missing, unless another disk has them.")
 	writeGap(w, o.Absent, "Partitions without a replica here")

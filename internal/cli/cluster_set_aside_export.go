@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -90,10 +91,10 @@ func (c *cli) exportSetAside(ctx context.Context, cl *client, s wire.SetAside, u
 	if err := errors.Join(err, e.out.Flush()); err != nil {
 		return err
 	}
-	fmt.Fprintf(c.stderr, "exported %s of %s-%d\n", plural(e.exported, "record"), s.Topic, s.Partition)
+	fmt.Fprintf(c.stderr, "exported %s of %s-%d\n", humanize.Plural(e.exported, "record"), s.Topic, s.Partition)
 	if e.omitted > 0 {
 		fmt.Fprintf(c.stderr, "left out %s of aborted or unfinished transactions; see --uncommitted\n",
-			plural(e.omitted, "record"))
+			humanize.Plural(e.omitted, "record"))
 	}
 	var errs []error
 	for _, d := range damage {

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // resourceTypes maps the TYPE argument to a config resource type.
@@ -202,7 +203,8 @@ is its ID; omit it to change all brokers.`,
 				}{{len(changes) - len(deletes), "set"}, {len(deletes), "reset"}} {
 					if done.n > 0 {
 						fmt.Fprintf(w, "%s %s for %s\n",
-							plural(int64(done.n), "configuration"), done.verb, strings.Join(args[:resourceArgs], " "))
+							humanize.Plural(int64(done.n), "configuration"), done.verb,
+							strings.Join(args[:resourceArgs], " "))
 					}
 				}
 			})

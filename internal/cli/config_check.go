@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/proto/config"
 )
@@ -47,7 +48,7 @@ and no log directories.`,
 			if report.Valid {
 				return nil
 			}
-			return fmt.Errorf("the configuration has %s", plural(int64(len(report.Errors)), "error"))
+			return fmt.Errorf("the configuration has %s", humanize.Plural(int64(len(report.Errors)), "error"))
 		},
 	}
 	flags.register(cmd)

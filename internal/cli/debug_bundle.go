@@ -17,6 +17,7 @@ import (
 
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/admin/bundle"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/kit/redact"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -134,7 +135,7 @@ func (c *cli) collectBundle(
 		return bundle.Manifest{}, err
 	}
 	fmt.Fprintf(c.stderr, "collecting from %s, for at most %s\n",
-		plural(int64(len(contents.Nodes)), "node"), contents.Recording+contents.Timeout)
+		humanize.Plural(int64(len(contents.Nodes)), "node"), contents.Recording+contents.Timeout)
 	contents.OnProgress = func(done, total int) {
 		status.show(func() string { return fmt.Sprintf("%d of %d files", done, total) })
 	}
@@ -212,7 +213,7 @@ func (c *cli) reportBundle(path string, m bundle.Manifest) error {
 			fmt.Fprintf(w, "missing %s: %s\n", missing.Name, missing.Reason)
 		}
 		fmt.Fprintf(w, "wrote %s with %s from %s\n",
-			path, plural(int64(len(m.Files)), "file"), plural(int64(len(m.Nodes)), "node"))
+			path, humanize.Plural(int64(len(m.Files)), "file"), humanize.Plural(int64(len(m.Nodes)), "node"))
 	}
 	result := struct {
 		File string `json:"file"`

@@ -22,6 +22,7 @@ import (
 
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/kit/redact"
 	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/proto/config"
@@ -327,7 +328,7 @@ func (c *cli) printDevReady(infos []broker.Info, dir string, temporary bool) {
 	if temporary {
 		dir += " (removed on exit; keep data with --dir)"
 	}
-	fmt.Fprintf(c.stdout, "%s ready in %s  cluster %s  data %s\n", plural(int64(len(infos)), "broker"),
+	fmt.Fprintf(c.stdout, "%s ready in %s  cluster %s  data %s\n", humanize.Plural(int64(len(infos)), "broker"),
 		took.Round(time.Millisecond), infos[0].ClusterID, dir)
 	for _, info := range infos {
 		fmt.Fprintf(c.stdout, "  broker %d  %s  metrics http://%s/metrics\n", info.NodeID, info.Bootstrap, info.HTTP)

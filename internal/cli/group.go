@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 func newConsumerGroup(c *cli) *cobra.Command {
@@ -148,7 +149,7 @@ func (c *cli) runGroupDelete(ctx context.Context, o groupDeleteOptions) error {
 	case len(names) == 0:
 		return c.print(names, func(io.Writer) {})
 	case o.groups.isRegex:
-		action := "delete the committed offsets of " + plural(int64(len(names)), "group")
+		action := "delete the committed offsets of " + humanize.Plural(int64(len(names)), "group")
 		if err := c.askToProceed(ctx, o.yes, action, listNames(names)); err != nil {
 			return err
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
@@ -86,7 +87,7 @@ func formatDeletedUnread(records int64) string {
 	if records == 0 {
 		return ""
 	}
-	return "; " + plural(records, "record") + " deleted unread"
+	return "; " + humanize.Plural(records, "record") + " deleted unread"
 }
 
 // formatWaiting describes the total lag and mentions partitions whose lag is unknown.
@@ -102,14 +103,14 @@ func formatWaiting(g admin.GroupDescription) string {
 	}
 	switch {
 	case beyond > 0:
-		return "unknown, the offset is beyond the end in " + plural(beyond, "partition") +
+		return "unknown, the offset is beyond the end in " + humanize.Plural(beyond, "partition") +
 			": records may be lost or corrupt; check the broker logs"
 	case unknown == 0:
-		return plural(g.LagRecords, "record")
+		return humanize.Plural(g.LagRecords, "record")
 	case unknown == int64(len(g.Partitions)):
 		return "unknown (no committed offsets or end offsets)"
 	}
-	return plural(g.LagRecords, "record") + ", not counting " + plural(unknown, "partition") +
+	return humanize.Plural(g.LagRecords, "record") + ", not counting " + humanize.Plural(unknown, "partition") +
 		" without a committed offset or a known end"
 }
 

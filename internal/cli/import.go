@@ -14,6 +14,7 @@ import (
 
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/tools/importer"
 )
 
@@ -74,7 +75,7 @@ func (c *cli) importPlan(cmd *cobra.Command, plan *importer.Plan, o importer.Opt
 		err := c.print(importResult{Plan: plan, DryRun: true}, func(w io.Writer) {
 			writePlan(w, plan)
 			fmt.Fprintf(w, "would import %s, %s, to %s; nothing was changed\n",
-				plural(int64(plan.Partitions), "partition"), formatBytes(float64(plan.Bytes)), o.To)
+				humanize.Plural(int64(plan.Partitions), "partition"), formatBytes(float64(plan.Bytes)), o.To)
 		})
 		return errors.Join(err, checkErr)
 	}
@@ -164,7 +165,7 @@ func writeImportReport(w io.Writer, r importer.Report) {
 		"read_committed consumers are blocked until these transactions time out; the broker aborts "+
 			"hanging ones after 20 to 25 minutes by default (see: moldau txn find-hanging)")
 	fmt.Fprintf(w, "imported %s, %s, to %s\n",
-		plural(int64(r.Partitions), "partition"), formatBytes(float64(r.Bytes)), r.To)
+		humanize.Plural(int64(r.Partitions), "partition"), formatBytes(float64(r.Bytes)), r.To)
 }
 
 // writeOpenTransactions lists the transactions that are open in imported or restored data, followed

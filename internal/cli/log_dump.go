@@ -19,6 +19,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/tools/logtool"
 )
 
@@ -78,7 +79,7 @@ func writeItem(w io.Writer, it logtool.Item) error {
 	var err error
 	switch it := it.(type) {
 	case logtool.FileItem:
-		_, err = fmt.Fprintf(w, "%s: %s, %s\n", it.File, it.Kind, plural(it.Bytes, "byte"))
+		_, err = fmt.Fprintf(w, "%s: %s, %s\n", it.File, it.Kind, humanize.Plural(it.Bytes, "byte"))
 	case logtool.BatchItem:
 		_, err = fmt.Fprintln(w, formatBatch(it))
 	case logtool.RecordItem:
@@ -105,7 +106,8 @@ func writeItem(w io.Writer, it logtool.Item) error {
 
 func formatBatch(b logtool.BatchItem) string {
 	line := fmt.Sprintf("  byte %d  offsets %d-%d  epoch %d  %s  %s  %s  %s", b.Byte, b.Base, b.Last, b.Epoch,
-		plural(int64(b.Records), "record"), plural(int64(b.Bytes), "byte"), b.Codec, formatTimestamp(b.MaxTimestamp))
+		humanize.Plural(int64(b.Records), "record"), humanize.Plural(int64(b.Bytes), "byte"),
+		b.Codec, formatTimestamp(b.MaxTimestamp))
 	if b.LogAppendTime {
 		line += " (log append time)"
 	}
@@ -134,7 +136,7 @@ func formatRecord(r logtool.RecordItem) string {
 	if r.Value != nil || r.Bytes < 0 {
 		line += "  value " + quoteOrNull(r.Value)
 	} else {
-		line += "  value of " + plural(int64(r.Bytes), "byte")
+		line += "  value of " + humanize.Plural(int64(r.Bytes), "byte")
 	}
 	for _, h := range r.Headers {
 		line += fmt.Sprintf("  %s=%s", h.Key, quoteOrNull(&h.Value))

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/tools/logtool"
 )
 
@@ -118,5 +119,5 @@ func formatOffsetCount(n int64) string {
 	case 1:
 		return "1 offset"
 	}
-	return formatCount(n) + " offsets"
+	return humanize.Count(n) + " offsets"
 }

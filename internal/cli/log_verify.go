@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/tools/logtool"
 )
 
@@ -83,8 +84,8 @@ func writeReport(w io.Writer, r *logtool.Report) {
 		origin = ", formatted by Apache Kafka"
 	}
 	fmt.Fprintf(w, "%s: %s, %s, %s, %s in %s%s\n",
-		r.Path, plural(int64(len(r.Logs)), "log"), plural(int64(sum.Segments), "segment"),
-		formatBytes(float64(sum.Bytes)), plural(sum.Records, "record"), formatBatchCount(sum.Batches), origin)
+		r.Path, humanize.Plural(int64(len(r.Logs)), "log"), humanize.Plural(int64(sum.Segments), "segment"),
+		formatBytes(float64(sum.Bytes)), humanize.Plural(sum.Records, "record"), formatBatchCount(sum.Batches), origin)
 	writeFindings(w, r.Findings, r.Path)
 	for _, l := range r.Logs {
 		if len(l.Findings) > 0 {
@@ -104,7 +105,7 @@ func formatBatchCount(n int64) string {
 	if n == 1 {
 		return "1 batch"
 	}
-	return formatCount(n) + " batches"
+	return humanize.Count(n) + " batches"
 }
 
 func writeFindings(w io.Writer, list []logtool.Finding, dir string) {

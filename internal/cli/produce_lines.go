@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // lineProducer produces one record per input line and counts the outcomes.
@@ -49,18 +50,18 @@ type produceSummary struct {
 // progressLine formats the summary while records are still in flight.
 func (s produceSummary) progressLine() string {
 	return fmt.Sprintf("%s (%s) written to %s, %s in flight, %.0f s",
-		plural(s.Written, "record"), formatBytes(float64(s.Bytes)), s.Topic,
-		formatCount(s.Unknown), s.Seconds)
+		humanize.Plural(s.Written, "record"), formatBytes(float64(s.Bytes)), s.Topic,
+		humanize.Count(s.Unknown), s.Seconds)
 }
 
 func (s produceSummary) String() string {
 	text := fmt.Sprintf("%s (%s) written to %s in %.2f s",
-		plural(s.Written, "record"), formatBytes(float64(s.Bytes)), s.Topic, s.Seconds)
+		humanize.Plural(s.Written, "record"), formatBytes(float64(s.Bytes)), s.Topic, s.Seconds)
 	if s.Failed > 0 {
-		text += fmt.Sprintf(", %s failed", formatCount(s.Failed))
+		text += fmt.Sprintf(", %s failed", humanize.Count(s.Failed))
 	}
 	if s.Unknown > 0 {
-		text += fmt.Sprintf(", %s with unknown outcome", formatCount(s.Unknown))
+		text += fmt.Sprintf(", %s with unknown outcome", humanize.Count(s.Unknown))
 	}
 	return text
 }
@@ -185,7 +186,7 @@ func (p *lineProducer) produceLine(ctx context.Context, l line) error {
 	if p.partitions > 0 && r.Partition >= p.partitions {
 		return &admin.Error{
 			Message: fmt.Sprintf("%s: partition %d does not exist: %s has %s",
-				l.location(), r.Partition, p.topic, plural(int64(p.partitions), "partition")),
+				l.location(), r.Partition, p.topic, humanize.Plural(int64(p.partitions), "partition")),
 			Hint: fmt.Sprintf("use 0 to %d, partition by key with -p -1, or add partitions with: "+
 				"moldau topic alter %s --partitions %d", p.partitions-1, p.topic, r.Partition+1),
 		}
@@ -194,7 +195,7 @@ func (p *lineProducer) produceLine(ctx context.Context, l line) error {
 	if size := recordSize(r); size > int(p.maxBatchBytes) {
 		return &admin.Error{
 			Message: fmt.Sprintf("%s: record size of %s bytes exceeds --max-message-bytes %d",
-				l.location(), formatCount(int64(size)), p.maxBatchBytes),
+				l.location(), humanize.Count(int64(size)), p.maxBatchBytes),
 			Hint: "increase --max-message-bytes, up to the topic's max.message.bytes",
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 func newQueue(c *cli) *cobra.Command {
@@ -139,7 +140,7 @@ func writeCreatedQueue(w io.Writer, q admin.CreatedQueue) {
 		verb = "already exists"
 	}
 	fmt.Fprintf(w, "%s %s: topic %s with %s, dead letters in %s\n",
-		q.Name, verb, q.Topic, plural(int64(q.Partitions), "partition"), q.DeadLetterTopic)
+		q.Name, verb, q.Topic, humanize.Plural(int64(q.Partitions), "partition"), q.DeadLetterTopic)
 	if q.HasEarlierRecords {
 		fmt.Fprintf(w, "the records that %s already has do not count as dead letters of this queue\n",
 			q.DeadLetterTopic)

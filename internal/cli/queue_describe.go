@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // The time for which the commands read a dead-letter topic. Beyond that, they show an upper bound.
@@ -111,7 +112,7 @@ func writeQueue(w io.Writer, q admin.QueueDescription) {
 		"queue", q.Name,
 		"topics", orDash(strings.Join(q.Topics, ", ")),
 		"dead-letter topic", orDash(q.DeadLetterTopic),
-		"attempts", formatCount(q.Attempts),
+		"attempts", humanize.Count(q.Attempts),
 		"lock duration", (time.Duration(q.LockDurationMs) * time.Millisecond).String(),
 		"members", strconv.Itoa(q.Members),
 		"ready", formatTotal(q, q.Ready),
@@ -147,7 +148,7 @@ func queuePartitionCells(p admin.QueuePartition) []string {
 		return append(cells, "?", "?", "?", "?", "?", "?")
 	}
 	for _, n := range []int64{p.Ready, p.InFlight, p.Delayed, p.AwaitingDeadLetter, p.ExpiredUnread} {
-		cells = append(cells, formatCount(n))
+		cells = append(cells, humanize.Count(n))
 	}
 	return append(cells, formatOldest(p.OldestSeconds))
 }
@@ -155,9 +156,9 @@ func queuePartitionCells(p admin.QueuePartition) []string {
 // formatTotal formats a sum over the partitions of a queue.
 func formatTotal(q admin.QueueDescription, n int64) string {
 	if q.IsPartial {
-		return ">=" + formatCount(n)
+		return ">=" + humanize.Count(n)
 	}
-	return formatCount(n)
+	return humanize.Count(n)
 }
 
 func formatDead(dead *admin.DeadLetterCount) string {
@@ -165,9 +166,9 @@ func formatDead(dead *admin.DeadLetterCount) string {
 	case dead == nil:
 		return "-"
 	case dead.IsUpperBound:
-		return "<=" + formatCount(dead.Records)
+		return "<=" + humanize.Count(dead.Records)
 	}
-	return formatCount(dead.Records)
+	return humanize.Count(dead.Records)
 }
 
 func formatOldest(seconds *float64) string {

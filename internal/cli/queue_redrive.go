@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -69,7 +70,7 @@ func (c *cli) redrive(cmd *cobra.Command, name string, options admin.RedriveOpti
 	options.Progress = func(r admin.RedriveResult) {
 		progress.show(func() string {
 			return fmt.Sprintf("%s read, %s done, %s remaining",
-				formatCount(r.Read), formatCount(r.Handled()), formatCount(r.Remaining))
+				humanize.Count(r.Read), humanize.Count(r.Handled()), humanize.Count(r.Remaining))
 		})
 	}
 	result, err := cl.admin.Redrive(cmd.Context(), name, options)
@@ -88,10 +89,10 @@ func writeRedrive(w io.Writer, name string, r admin.RedriveResult) {
 	if r.DryRun {
 		verb = "would redrive"
 	}
-	fmt.Fprintf(w, "%s: %s %s\n", name, verb, plural(r.Redriven, "record"))
+	fmt.Fprintf(w, "%s: %s %s\n", name, verb, humanize.Plural(r.Redriven, "record"))
 	writeCount := func(n int64, text string) {
 		if n > 0 {
-			fmt.Fprintf(w, "  %s: %s\n", text, formatCount(n))
+			fmt.Fprintf(w, "  %s: %s\n", text, humanize.Count(n))
 		}
 	}
 	writeCount(r.Republished, "original gone, republished to every group")

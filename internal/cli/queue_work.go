@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/cli/worker"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // exitDataError is EX_DATAERR of sysexits.h.
@@ -112,12 +113,12 @@ func (c *cli) work(ctx context.Context, options worker.Options) (err error) {
 		return errors.Join(c.print(result, nil), err)
 	}
 	summary := fmt.Sprintf("%s accepted, %s released, %s rejected",
-		formatCount(result.Accepted), formatCount(result.Released), formatCount(result.Rejected))
+		humanize.Count(result.Accepted), humanize.Count(result.Released), humanize.Count(result.Rejected))
 	if result.Exhausted > 0 {
-		summary += fmt.Sprintf(", %s dead after the last attempt", formatCount(result.Exhausted))
+		summary += fmt.Sprintf(", %s dead after the last attempt", humanize.Count(result.Exhausted))
 	}
 	if result.Unconfirmed > 0 {
-		summary += fmt.Sprintf(", %s unconfirmed and possibly delivered again", formatCount(result.Unconfirmed))
+		summary += fmt.Sprintf(", %s unconfirmed and possibly delivered again", humanize.Count(result.Unconfirmed))
 	}
 	fmt.Fprintf(c.stderr, "%s: %s\n", options.Queue, summary)
 	return err

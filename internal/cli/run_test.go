@@ -359,19 +359,7 @@ func TestPrintErrorPrintsHintPerJoinedError(t *testing.T) {
 	}
 }
 
-func TestFormatCountAndBytes(t *testing.T) {
-	for n, want := range map[int64]string{
-		0:       "0",
-		999:     "999",
-		1000:    "1,000",
-		1234567: "1,234,567",
-		-1000:   "-1,000",
-		-100:    "-100",
-	} {
-		if got := formatCount(n); got != want {
-			t.Errorf("formatCount(%d) = %q, want %q", n, got, want)
-		}
-	}
+func TestFormatBytes(t *testing.T) {
 	for n, want := range map[float64]string{
 		0:       "0 B",
 		1023:    "1023 B",

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sr"
 
 	"github.com/moldau/moldau/internal/admin/schemas"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/schemaformat"
 	"github.com/moldau/moldau/streams/serde/registry"
 )
@@ -221,7 +222,7 @@ readable. After --permanent they are not, unless another subject has the same sc
 					verb = "permanently deleted"
 				}
 				fmt.Fprintf(w, "%s %s of subject %s: %s\n",
-					verb, plural(int64(len(numbers)), "version"), args[0], formatInts(numbers))
+					verb, humanize.Plural(int64(len(numbers)), "version"), args[0], formatInts(numbers))
 			})
 		}),
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/admin/schemas"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/kit/redact"
 	"github.com/moldau/moldau/streams/serde/registry"
 )
@@ -146,6 +147,6 @@ func writeSchemaImport(w io.Writer, result schemas.ImportResult, isDryRun bool) 
 	if slices.Contains(result.Settings, "") {
 		fmt.Fprintln(w, verb, "the global config, which also applies to the subjects that were here before")
 	}
-	fmt.Fprintf(w, "%s %s and %s; already present: %s\n", verb, plural(int64(result.Imported), "version"),
-		plural(int64(len(result.Settings)), "config"), plural(int64(result.Present), "version"))
+	fmt.Fprintf(w, "%s %s and %s; already present: %s\n", verb, humanize.Plural(int64(result.Imported), "version"),
+		humanize.Plural(int64(len(result.Settings)), "config"), humanize.Plural(int64(result.Present), "version"))
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/kit/pki"
 	"github.com/moldau/moldau/internal/proto/config"
 )
@@ -92,7 +93,7 @@ Keep ca-key.pem away from the nodes; it can sign a certificate for any principal
 			return c.print(cluster, func(w io.Writer) {
 				fmt.Fprintf(w,
 					"created a certificate authority, %s and the administrator %s in %s\n\nstart the nodes:\n",
-					plural(int64(len(nodes)), "node"), cluster.Admin.Principal, a.dir)
+					humanize.Plural(int64(len(nodes)), "node"), cluster.Admin.Principal, a.dir)
 				for i, node := range cluster.Nodes {
 					fmt.Fprintf(w, "  %s serve --config %s   # on %s\n", c.program, node.Config, nodes[i].host)
 				}

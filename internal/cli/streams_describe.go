@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 func newStreamsDescribe(c *cli) *cobra.Command {
@@ -89,7 +90,7 @@ func writeIgnoredPartitions(w io.Writer, ignored []admin.IgnoredPartitions) {
 	for _, one := range ignored {
 		numbers := strings.Trim(fmt.Sprint(one.Partitions), "[]")
 		fmt.Fprintf(w, "\nNo task reads these partitions of %s: %s (%s).\n%s\n",
-			one.Topic, numbers, plural(one.Records, "record"), one.Remedy)
+			one.Topic, numbers, humanize.Plural(one.Records, "record"), one.Remedy)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
@@ -41,7 +42,7 @@ deleted before the application consumed them.`,
 
 func writeStreamsLag(w io.Writer, l admin.StreamsLag) {
 	longest := saturate.Seconds(l.LagSeconds).Round(time.Millisecond)
-	total := fmt.Sprintf("%s, %v%s", plural(l.Lag, "record"), longest, formatDeletedUnread(l.DeletedUnread))
+	total := fmt.Sprintf("%s, %v%s", humanize.Plural(l.Lag, "record"), longest, formatDeletedUnread(l.DeletedUnread))
 	writeFields(w, "application", l.Name, "lag", total)
 	if len(l.Partitions) > 0 {
 		fmt.Fprintln(w)

@@ -13,6 +13,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/store/objectstore"
 	"github.com/moldau/moldau/internal/tools/tiertool"
 )
@@ -121,7 +122,7 @@ func tierSizes(s admin.TierStatus) []string {
 		local = formatBytes(float64(*s.LocalBytes))
 	}
 	return []string{
-		formatCount(int64(s.RemoteSegments)), formatBytes(float64(s.RemoteBytes)), local,
+		humanize.Count(int64(s.RemoteSegments)), formatBytes(float64(s.RemoteBytes)), local,
 		formatOptional(s.Unuploaded), formatRecordTime(s.NewestRemoteTimestamp),
 	}
 }
@@ -189,7 +190,7 @@ func (c *cli) readBucket(ctx context.Context, f bucketFlags, cl *client) (object
 	status := c.newThrottledProgress()
 	defer status.clear()
 	topics, err := tiertool.ReadInventory(ctx, store, func(objects int) {
-		status.show(func() string { return "listed " + plural(int64(objects), "object") })
+		status.show(func() string { return "listed " + humanize.Plural(int64(objects), "object") })
 	})
 	if err != nil {
 		store.Close()

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/store/objectstore"
 )
 
@@ -170,7 +171,8 @@ func (r *tierRestorer) write(w io.Writer) {
 	for _, t := range r.topics {
 		hasReadOnly = hasReadOnly || t.ReadOnly
 		rows = append(rows, []string{
-			t.Name, t.ID, strconv.Itoa(t.Partitions), strconv.Itoa(t.ReplicationFactor), formatCount(int64(t.Segments)),
+			t.Name, t.ID, strconv.Itoa(t.Partitions), strconv.Itoa(t.ReplicationFactor),
+			humanize.Count(int64(t.Segments)),
 			formatBytes(float64(t.Bytes)), formatRecordTime(t.NewestTimestamp), t.writer(), t.state(r.dryRun),
 		})
 	}
@@ -228,7 +230,7 @@ func formatAccess(isReadOnly bool) string {
 func (t *restoredTopic) writeNotes(w io.Writer) {
 	note := func(n int, noun, format string) {
 		if n > 0 {
-			fmt.Fprintf(w, "%s: %s\n", t.Name, fmt.Sprintf(format, plural(int64(n), noun)))
+			fmt.Fprintf(w, "%s: %s\n", t.Name, fmt.Sprintf(format, humanize.Plural(int64(n), noun)))
 		}
 	}
 	note(t.Expired, "segment",

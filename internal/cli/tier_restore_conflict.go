@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // describeLocalLogs finds out what the brokers have of the existing topics that the bucket is ahead of.
@@ -71,5 +72,5 @@ func (t *restoredTopic) refuseConflict() {
 			"'moldau tier take-ownership --keep-local', which deletes up to %s from the bucket\n"+
 			"  hint: only if this cluster was restored or recovered, add --replace, "+
 			"which discards up to %s that it has not uploaded",
-			plural(stored, "record"), plural(local, "record")))
+			humanize.Plural(stored, "record"), humanize.Plural(local, "record")))
 }

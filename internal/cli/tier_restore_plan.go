@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/tools/tiertool"
 )
@@ -152,7 +153,7 @@ func (r *tierRestorer) planTopic(t *restoredTopic) {
 				"'moldau tier take-ownership --keep-local', which deletes the later records from the bucket, "+
 				"and giving up the missing ones with 'moldau topic trim-prefix'")
 	case t.Missing > 0 && !r.allowMissing:
-		t.refuse(fmt.Sprintf("topic %s lacks the objects of %s", name, plural(int64(t.Missing), "segment")),
+		t.refuse(fmt.Sprintf("topic %s lacks the objects of %s", name, humanize.Plural(int64(t.Missing), "segment")),
 			"list them with 'moldau tier verify --offline --quick', or add --allow-missing")
 	case t.Existed && !r.replace && t.isBehind():
 		t.refuseConflict()

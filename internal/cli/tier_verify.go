@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/store/remote"
 	"github.com/moldau/moldau/internal/tools/tiertool"
 )
@@ -129,7 +130,7 @@ func (c *cli) verifyTier(ctx context.Context, o tierVerifyOptions, topics []stri
 		}
 	}
 	return &admin.Error{
-		Message: "found " + plural(int64(len(out.Problems)), "problem"),
+		Message: "found " + humanize.Plural(int64(len(out.Problems)), "problem"),
 		Hint:    strings.Join(remedies, "\n  hint: "),
 	}
 }
@@ -173,11 +174,12 @@ func (v verifiedTier) write(w io.Writer) {
 		}
 		fmt.Fprintf(w, "%s-%d%s: %s\n", p.Topic, p.Partition, offsets, p.Message)
 	}
-	fmt.Fprintf(w, "checked %s (%s) of %s: %s\n", plural(int64(v.Segments), "segment"), formatBytes(float64(v.Bytes)),
-		plural(int64(v.Partitions), "partition"), plural(int64(len(v.Problems)), "problem"))
+	fmt.Fprintf(w, "checked %s (%s) of %s: %s\n",
+		humanize.Plural(int64(v.Segments), "segment"), formatBytes(float64(v.Bytes)),
+		humanize.Plural(int64(v.Partitions), "partition"), humanize.Plural(int64(len(v.Problems)), "problem"))
 	if v.Unreferenced > 0 {
 		fmt.Fprintf(w, "not part of a log, and being uploaded or due for deletion: %s (%s)\n",
-			plural(int64(v.Unreferenced), "object"), formatBytes(float64(v.UnreferencedBytes)))
+			humanize.Plural(int64(v.Unreferenced), "object"), formatBytes(float64(v.UnreferencedBytes)))
 	}
 	for _, name := range v.Outdated {
 		fmt.Fprintf(w, "the owner of the read-only topic %s has changed it since; "+

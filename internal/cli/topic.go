@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
@@ -155,7 +156,7 @@ func (c *cli) createTopics(ctx context.Context, names []string, o topicCreateOpt
 				verb = "already exists"
 			}
 			fmt.Fprintf(w, "%s %s: %s, replication factor %d\n",
-				t.Name, verb, plural(int64(t.Partitions), "partition"), t.Replication)
+				t.Name, verb, humanize.Plural(int64(t.Partitions), "partition"), t.Replication)
 		}
 	})
 	return errors.Join(append(errs, err)...)

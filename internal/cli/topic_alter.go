@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // topicAlterOptions are the flags of `topic alter`.
@@ -111,7 +112,7 @@ func (c *cli) alterTopics(ctx context.Context, o topicAlterOptions, hasFlag func
 func (c *cli) topicsToAlter(ctx context.Context, cl *client, o topicAlterOptions) ([]string, error) {
 	names, err := cl.selectTopics(ctx, &o.topics)
 	if err == nil && o.topics.isRegex && !o.moves.dryRun {
-		err = c.askToProceed(ctx, o.yes, "alter "+plural(int64(len(names)), "topic"), listNames(names))
+		err = c.askToProceed(ctx, o.yes, "alter "+humanize.Plural(int64(len(names)), "topic"), listNames(names))
 	}
 	return names, err
 }

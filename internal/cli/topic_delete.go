@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
@@ -87,7 +88,7 @@ func (c *cli) runTopicDelete(ctx context.Context, o topicDeleteOptions) error {
 	case len(names) == 0:
 		return c.printDeletedTopics(names)
 	}
-	action := "delete " + plural(int64(len(names)), "topic") + " with all records"
+	action := "delete " + humanize.Plural(int64(len(names)), "topic") + " with all records"
 	if err := c.askToProceed(ctx, o.yes, action, preview); err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // topicMoveOptions are the flags of `topic move`.
@@ -117,6 +118,6 @@ func (c *cli) moveBetweenDirs(ctx context.Context, m admin.DirMove, dryRun bool)
 	}
 	return c.print(m, func(w io.Writer) {
 		fmt.Fprintf(w, "%s %s of %s to %s on broker %d\n",
-			verb, plural(int64(len(m.Partitions)), "replica"), m.Topic, m.Dir, m.Broker)
+			verb, humanize.Plural(int64(len(m.Partitions)), "replica"), m.Topic, m.Dir, m.Broker)
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // trimOptions are the flags of `topic trim-prefix`.
@@ -96,7 +97,7 @@ func (c *cli) trimPrefix(ctx context.Context, o trimOptions) error {
 		return c.print(trimmed, write)
 	}
 	if o.topics.isRegex {
-		action := "delete these records of " + plural(int64(len(topics)), "topic")
+		action := "delete these records of " + humanize.Plural(int64(len(topics)), "topic")
 		if err := c.askToProceed(ctx, o.yes, action, write); err != nil {
 			return err
 		}

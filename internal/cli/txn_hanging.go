@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 func newTxnFindHanging(c *cli) *cobra.Command {
@@ -132,6 +133,6 @@ func (c *cli) abortByID(ctx context.Context, id string) error {
 	}
 	return c.print(aborted, func(w io.Writer) {
 		fmt.Fprintf(w, "aborted the transaction of %s in %s and fenced producer %d\n",
-			id, plural(int64(len(aborted.Partitions)), "partition"), aborted.Producer)
+			id, humanize.Plural(int64(len(aborted.Partitions)), "partition"), aborted.Producer)
 	})
 }
