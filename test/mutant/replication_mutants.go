@@ -113,7 +113,7 @@ var replicationMutants = []mutant{
 	{
 		name:    "stale-broker-epoch-accepted",
 		bug:     "a follower joins the ISR with the progress of its previous incarnation",
-		oldText: "m.BrokerEpoch == -1 || currentBroker(c.batch.im, m.BrokerID, m.BrokerEpoch) != nil",
+		oldText: "currentBroker(c.batch.im, m.BrokerID, m.BrokerEpoch) != nil",
 		newText: "true",
 		tests:   simulated,
 	},
