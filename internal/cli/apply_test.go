@@ -95,6 +95,8 @@ func TestApplyIsIdempotentAndExports(t *testing.T) {
 	exported := s.mustRun("", "export")
 	s.apply(exported, pruneAll, exitOK, "no changes")
 	s.apply(s.mustRun("", "export", "-o", "json"), pruneAll, exitOK, "no changes")
+	s.mustRun("", "quota", "set", "--client-id", "*", "request_percentage=1")
+	s.expect("export", exitOK, "the quota of client-id=* is omitted")
 
 	rotated := s.withEnv("SHOP_PASSWORD=hunter3")
 	rotated.apply(shopFile, "-o json", exitOK, "password: changed", `"status": "done"`)
@@ -148,6 +150,7 @@ func TestApplyReportsMistakesBeforeAnyChange(t *testing.T) {
 queues:
 - {name: q, attempts: 1000}
 - {name: readers}
+- {name: r, deadLetterTopic: without-prefix}
 users: [{name: nobody}]
 quotas: [{user: a, limits: {producer_rate: 1}}]
 schemas: [{subject: s, schema: '"string"'}]
@@ -160,9 +163,10 @@ schemas: [{subject: s, schema: '"string"'}]
 		"stdin:10: topic __consumer_offsets is internal",
 		"stdin:12: ",
 		"stdin:13: queue readers",
-		"stdin:14: user nobody",
-		"stdin:15: cannot create quota",
-		"stdin:16: cannot update subject s: the registry would reject")
+		"stdin:14: ",
+		"stdin:15: user nobody",
+		"stdin:16: cannot create quota",
+		"stdin:17: cannot update subject s: the registry would reject")
 	s.apply("topics: [{name: fine, configs: {retention: 1, size: 2}}, {name: dlq.q}]\nqueues: [{name: q}]",
 		"", exitFailed, "retention", "size", "stdin:2: queue q: its dead-letter topic at stdin:1 needs")
 	s.apply("acls: [{principal: a, operations: read, topic: Wide}]", "--dry-run", exitOK, "did you mean wide?")

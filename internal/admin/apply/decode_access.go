@@ -34,10 +34,12 @@ func (d *decoder) decodeUser(item field) user {
 }
 
 func (d *decoder) checkUserName(at position, name string) {
-	if bare, isPrincipal := strings.CutPrefix(name, "User:"); isPrincipal {
-		d.mistakes.addf(at, "%s is a principal; the name of the user is %s", name, bare)
+	if isPrincipal(name) {
+		d.mistakes.addf(at, "%s is a principal; the name of the user is %s", name, strings.TrimPrefix(name, "User:"))
 	}
 }
+
+func isPrincipal(name string) bool { return strings.HasPrefix(name, "User:") }
 
 var usualVariableName = regexp.MustCompile(`^[A-Z_][A-Z0-9_]*$`)
 

@@ -68,6 +68,11 @@ type exporter struct {
 	topics  map[string]*existingTopic
 }
 
+// noteUndeclarable notes the omission of something that the brokers accept, but Load takes for a mistake.
+func (e *exporter) noteUndeclarable(what string) {
+	e.Notes = append(e.Notes, what+" is omitted, because a file cannot declare it")
+}
+
 // exportConfigs omits the throttles of a reassignment, and what a file cannot declare.
 func (e *exporter) exportConfigs(scope config.Scope, own map[string]string) (configs mapping) {
 	for _, key := range sortedKeys(own) {
@@ -200,6 +205,10 @@ func (e *exporter) exportUsers(ctx context.Context) (all []mapping, err error) {
 		if !e.scope.match(u.Name) {
 			continue
 		}
+		if isPrincipal(u.Name) {
+			e.noteUndeclarable("user " + u.Name)
+			continue
+		}
 		m := mapping{{"name", u.Name}}
 		if mechanisms := mechanismsOf(u); !slices.Equal(mechanisms, scramMechanisms) {
 			m.add("mechanisms", mechanisms)
@@ -225,7 +234,7 @@ func (e *exporter) exportACLs(ctx context.Context) (all []mapping, err error) {
 			continue
 		}
 		if !canDeclare(acl) {
-			e.Notes = append(e.Notes, fmt.Sprintf("the ACL %s is omitted, because a file cannot declare it", acl))
+			e.noteUndeclarable("the ACL " + acl.String())
 			continue
 		}
 		operation := strings.ReplaceAll(strings.ToLower(acl.Operation.String()), "_", "-")
@@ -260,6 +269,10 @@ func (e *exporter) exportQuotas(ctx context.Context) (all []mapping, err error) 
 		if !e.scope.match(scopeName(q.Entity)) {
 			continue
 		}
+		if !canDeclareQuota(q.Entity) {
+			e.noteUndeclarable("the quota of " + q.Entity.String())
+			continue
+		}
 		var m, limits mapping
 		for _, field := range slices.Backward(sortedKeys(quotaEntityTypes)) {
 			if name, hasType := q.Entity[quotaEntityTypes[field]]; hasType {
@@ -273,6 +286,15 @@ func (e *exporter) exportQuotas(ctx context.Context) (all []mapping, err error) 
 		all = append(all, m)
 	}
 	return all, err
+}
+
+func canDeclareQuota(entity admin.QuotaEntity) bool {
+	for _, name := range entity {
+		if name != nil && slices.Contains([]string{"", "*", defaultEntity}, *name) {
+			return false
+		}
+	}
+	return !isPrincipal(orZero(entity["user"]))
 }
 
 func (e *exporter) exportSubjects(ctx context.Context) (all []mapping, err error) {

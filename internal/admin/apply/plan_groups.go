@@ -68,14 +68,24 @@ func (p *planner) planQueue(ctx context.Context, q queue, current describedConfi
 	}
 	spec.Backoff = q.spec.Backoff // the default of backoffMax depends on it
 	p.addChange(c, func(ctx context.Context, validateOnly bool) error {
+		if validateOnly {
+			return p.cluster.validateQueueConfigs(ctx, q, update)
+		}
 		// The configs come first, so that no consumer of the new queue sees other limits.
-		err := p.cluster.updateConfigs(ctx, []configUpdate{update}, validateOnly)[0]
-		if err != nil || validateOnly {
+		if err := p.cluster.updateConfigs(ctx, []configUpdate{update}, validateOnly)[0]; err != nil {
 			return err
 		}
 		return p.cluster.createQueue(ctx, spec)
 	})
 	return nil
+}
+
+// validateQueueConfigs also has the brokers check the dead-letter topic, which CreateQueue will set. They
+// restrict its name, and require further permissions for it.
+func (c Cluster) validateQueueConfigs(ctx context.Context, q queue, update configUpdate) error {
+	deadLetters := setting{at: q.at, key: "errors.deadletterqueue.topic.name", value: q.deadLetterTopic()}
+	update.set = append(slices.Clip(update.set), deadLetters)
+	return c.updateConfigs(ctx, []configUpdate{update}, true /* validateOnly */)[0]
 }
 
 func (q queue) deadLetterTopic() string {

@@ -7,7 +7,7 @@ import "net"
 func (s *Server) DialLocal(listener, principal string) (net.Conn, error) {
 	client, nc := net.Pipe()
 	l := Listener{Name: listener, Kind: ForBrokers, Budget: s.internalBudget}
-	c := newConn(s, nc, l, "" /* ip */)
+	c := newConn(s, nc, l, "127.0.0.1" /* ip */)
 	c.peer.Principal = principal
 	s.mu.Lock()
 	isClosed := s.mu.closed
