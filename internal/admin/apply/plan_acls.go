@@ -18,8 +18,10 @@ import (
 // accessPlanner plans ACLs and users, and keeps the caller from locking itself out.
 type accessPlanner struct {
 	*planner
-	acls   []access.ACL  // that exist
-	policy access.Policy // zero if the caller may not read it
+	acls   []access.ACL // that exist
+	policy access.Policy
+	// isPolicyKnown is false for Apache Kafka, which hides super.users, and without permission to read it.
+	isPolicyKnown bool
 	// checkMayAlter returns an error if the caller may not change ACLs and users. Their requests have no
 	// mode that only validates.
 	checkMayAlter func() error
@@ -40,9 +42,7 @@ func (p *planner) planAccess(ctx context.Context) error {
 	}
 	var policyErr error
 	a.policy, policyErr = p.cluster.admin().AuthorizerPolicy(ctx)
-	if policyErr != nil && p.prunes(pruneUsers) {
-		return fmt.Errorf("read super.users, who must not be pruned: %w", policyErr)
-	}
+	a.isPolicyKnown = policyErr == nil
 	switch {
 	case isEnforced:
 		a.planACLCreations()

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -41,7 +42,11 @@ func (p *planner) planQueue(ctx context.Context, q queue, current describedConfi
 	if createsTopic {
 		spec = withTopicProperties(spec, q.topic)
 	}
-	isComplete, err := p.cluster.admin().CheckQueue(ctx, spec)
+	var isComplete bool
+	err := retryQueueOperation(ctx, func() (err error) {
+		isComplete, err = p.cluster.admin().CheckQueue(ctx, spec)
+		return err
+	})
 	if err != nil || current.err != nil {
 		return cmp.Or(err, current.err)
 	}
@@ -75,16 +80,21 @@ func (p *planner) planQueue(ctx context.Context, q queue, current describedConfi
 		if err := p.cluster.updateConfigs(ctx, []configUpdate{update}, validateOnly)[0]; err != nil {
 			return err
 		}
-		return p.cluster.createQueue(ctx, spec)
+		return retryQueueOperation(ctx, func() error {
+			p.cluster.admin().AwaitPropagation(ctx) // CreateQueue must see the topics and configs so far
+			_, err := p.cluster.admin().CreateQueue(ctx, spec)
+			return err
+		})
 	})
 	return nil
 }
 
-// validateQueueConfigs also has the brokers check the dead-letter topic, which CreateQueue will set. They
-// restrict its name, and require further permissions for it.
+// validateQueueConfigs also has the brokers check the topics that CreateQueue will set. They restrict the
+// name of a dead-letter topic and require permissions for it, and Apache Kafka lacks the other key.
 func (c Cluster) validateQueueConfigs(ctx context.Context, q queue, update configUpdate) error {
-	deadLetters := setting{at: q.at, key: "errors.deadletterqueue.topic.name", value: q.deadLetterTopic()}
-	update.set = append(slices.Clip(update.set), deadLetters)
+	update.set = append(slices.Clip(update.set),
+		setting{at: q.at, key: "errors.deadletterqueue.topic.name", value: q.deadLetterTopic()},
+		setting{at: q.at, key: "moldau.queue.topics", value: q.topic.name})
 	return c.updateConfigs(ctx, []configUpdate{update}, true /* validateOnly */)[0]
 }
 
@@ -132,13 +142,17 @@ func withTopicProperties(spec admin.QueueSpec, t topic) admin.QueueSpec {
 	return spec
 }
 
-// createQueue completes a queue that another client is creating at the same time.
-func (c Cluster) createQueue(ctx context.Context, spec admin.QueueSpec) error {
-	for round := 1; ; round++ {
-		c.admin().AwaitPropagation(ctx) // CreateQueue must see the topics and configs so far
-		_, err := c.admin().CreateQueue(ctx, spec)
-		isOvertaken := errors.Is(err, kerr.TopicAlreadyExists) || errors.Is(err, kerr.UnknownTopicOrPartition)
-		if !isOvertaken || round == roundsMax {
+// queueRetryTimeout limits the retries of retryQueueOperation.
+const queueRetryTimeout = 10 * time.Second
+
+// retryQueueOperation repeats an operation while another client is creating the same queue, or while a
+// new cluster creates the topic of its group coordinator.
+func retryQueueOperation(ctx context.Context, operation func() error) error {
+	for start := time.Now(); ; {
+		err := operation()
+		code, isFromBroker := errors.AsType[*kerr.Error](err)
+		isTemporary := isFromBroker && (code.Retriable || code == kerr.TopicAlreadyExists)
+		if !isTemporary || time.Since(start) > queueRetryTimeout {
 			return err
 		}
 		if err := sleep(ctx, roundDelay); err != nil {

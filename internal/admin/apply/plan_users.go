@@ -56,6 +56,11 @@ func (a *accessPlanner) planUserDeletion(u admin.User) {
 			u.Name)
 		return
 	}
+	if !a.isPolicyKnown && slices.Contains(a.options.Scope, "*") {
+		a.notef(position{}, "user %s is kept, because the cluster does not say whether the nodes log in with it; "+
+			"to delete it, use a scope other than *", u.Name)
+		return
+	}
 	a.addUserChange(&Change{Action: Delete, Kind: "user", Name: u.Name, isPruned: true}, u, user{})
 }
 
