@@ -68,8 +68,14 @@ func TranslateError(err error, topic, message string) error {
 		return translateNetError(err)
 	}
 	wording, known := errorTexts[errcode.Code(kafkaErr.Code)]
+	hint := hintFor(errcode.Code(kafkaErr.Code), message)
+	if topic == "" && strings.Contains(hint, "%s") {
+		hint = "check the cluster with: moldau cluster health"
+	}
 	text := ""
 	switch {
+	case known && topic == "":
+		text = withoutTopicName(wording.message)
 	case known && strings.Contains(wording.message, "%s"):
 		text = fmt.Sprintf(wording.message, topic)
 	case known:
@@ -83,7 +89,7 @@ func TranslateError(err error, topic, message string) error {
 	}
 	return &Error{
 		Message: fmt.Sprintf("%s (%s)", text, kafkaErr.Message),
-		Hint:    strings.ReplaceAll(hintFor(errcode.Code(kafkaErr.Code), message), "%s", topic),
+		Hint:    strings.ReplaceAll(hint, "%s", topic),
 		Err:     err,
 	}
 }
@@ -180,6 +186,11 @@ func hintFor(code errcode.Code, message string) string {
 
 // keyRequiredHint is the hint for a record that was rejected because it has no key.
 const keyRequiredHint = "compacted topics require a key; use --key or --key-separator"
+
+// withoutTopicName words the message of an errorText for a request that concerns no single topic.
+func withoutTopicName(message string) string {
+	return strings.NewReplacer(" for topic %s", "", "topic %s", "a topic", " %s", "").Replace(message)
+}
 
 func topicPrefix(topic string) string {
 	if topic == "" {

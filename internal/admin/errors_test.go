@@ -45,6 +45,19 @@ func TestTranslateError(t *testing.T) {
 	}
 }
 
+func TestTranslateWithoutATopic(t *testing.T) {
+	for code := range errorTexts {
+		e, _ := errors.AsType[*Error](Translate(kerr.ErrorForCode(int16(code))))
+		if text := e.Message + "; " + e.Hint + " "; strings.Contains(text, "%") || strings.Contains(e.Message, "  ") {
+			t.Errorf("%v: %q", code, text)
+		}
+	}
+	const want = "request timed out; the outcome is unknown (REQUEST_TIMED_OUT)"
+	if got := Translate(kerr.RequestTimedOut).Error(); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestErrorTextsHaveAtMostOnePlaceholder(t *testing.T) {
 	for code, s := range errorTexts {
 		if strings.Count(s.message, "%") > 1 ||
