@@ -20,7 +20,6 @@ type Builder struct {
 	joinRepartitions map[*node]any    // repartitioned Stream that a node's joins share
 	nextNameIndex    int
 	generated        map[string]bool // names returned by generateName
-	lateStreams      []*node
 	defaultJSON      bool
 	errs             []error
 	deferred         []deferredStep
@@ -51,13 +50,11 @@ func (b *Builder) Build() (*Topology, error) {
 	if len(b.errs) > 0 {
 		return nil, errors.Join(b.errs...)
 	}
-	if err := b.checkLateStreams(); err != nil {
-		return nil, err
-	}
 	if !slices.ContainsFunc(b.nodes, func(n *node) bool { return n.kind == sourceNode && !n.global }) {
 		return nil, errors.New("topology has no source: add one with Source")
 	}
 	b.addDelayedViews()
+	b.planExpiry()
 	if len(b.errs) > 0 {
 		return nil, errors.Join(b.errs...)
 	}

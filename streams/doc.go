@@ -63,7 +63,7 @@
 //
 // [CountWindows], [ReduceWindows] and [AggregateWindows] keep one aggregate per key and window.
 // Windows use event time, not the wall clock: a window closes when the watermark reaches its end
-// plus the [Grace] period, and later records for it are dropped or go to a [Late] stream.
+// plus the [Grace] period, and later records for it are dropped or go to [GroupedStream.Late].
 //
 //	minutes := streams.Tumbling(time.Minute, streams.Grace(10*time.Second))
 //	streams.CountWindows(byPage, minutes, streams.EmitFinal()).ToStream().To("page-stats")

@@ -132,11 +132,11 @@ func ExampleNewVersionedStore() {
 }
 
 // The table's producers partition it by tenant. The join repartitions the clicks in the same way.
-func ExamplePartitioner() {
-	byTenant := streams.Partitioner(func(user string, partitions int) int { return int(user[0]) % partitions })
+func ExampleTable_WithPartitioner() {
+	byTenant := func(user string, partitions int) int { return int(user[0]) % partitions }
 	b := streams.NewBuilder()
-	streams.Source(b, "signups", serde.String, serde.String).To("users", byTenant)
-	users := streams.TableSource(b, "users", serde.String, serde.String, byTenant)
+	streams.Source(b, "signups", serde.String, serde.String).To("users").WithPartitioner(byTenant)
+	users := streams.TableSource(b, "users", serde.String, serde.String).WithPartitioner(byTenant)
 	clicks := streams.SelectKey(streams.Source(b, "clicks", serde.String, serde.String), func(_, user string) string {
 		return user
 	})
@@ -151,16 +151,16 @@ func ExamplePartitioner() {
 	// Output: a/17 Ada clicked
 }
 
-func ExampleMulticast() {
+func ExampleSink_WithMulticast() {
 	b := streams.NewBuilder()
-	streams.Source(b, "commands", serde.String, serde.String).To("shards",
-		streams.Multicast(func(_ streams.Record[string, string], partitions int) []int {
-			all := make([]int, partitions)
-			for p := range all {
-				all[p] = p
-			}
-			return all
-		}))
+	commands := streams.Source(b, "commands", serde.String, serde.String)
+	commands.To("shards").WithMulticast(func(_ streams.Record[string, string], partitions int) []int {
+		all := make([]int, partitions)
+		for p := range all {
+			all[p] = p
+		}
+		return all
+	})
 
 	d := drive(b, streamtest.Partitions(2))
 	streamtest.Input(d, "commands", serde.String, serde.String).Send("cache", "clear")
@@ -170,12 +170,11 @@ func ExampleMulticast() {
 	// cache clear
 }
 
-func ExampleLate() {
+func ExampleGroupedStream_Late() {
 	b := streams.NewBuilder()
-	views := streams.Source(b, "views", serde.String, serde.String)
-	var late streams.Stream[string, string]
-	streams.CountWindows(views.GroupByKey(), streams.Tumbling(time.Minute), streams.Late(&late))
-	late.To("late-views")
+	byPage := streams.Source(b, "views", serde.String, serde.String).GroupByKey()
+	counts := streams.CountWindows(byPage, streams.Tumbling(time.Minute))
+	byPage.Late(counts).To("late-views")
 
 	d := drive(b)
 	in := streamtest.Input(d, "views", serde.String, serde.String)

@@ -92,8 +92,8 @@ func TestQueryKeyValue(t *testing.T) {
 	in := stringSource(b, "in")
 	in.GroupByKey().Count(Materialized("by-key"))
 	GroupBy(in, func(_, v string) int64 { return int64(len(v)) }).Count(Materialized("by-length"))
-	last := Partitioner(func(_ string, n int) int { return n - 1 })
-	in.Repartition(last).GroupByKey().Count(Materialized("custom"))
+	last := func(_ string, n int) int { return n - 1 }
+	in.Repartition().WithPartitioner(last).GroupByKey().Count(Materialized("custom"))
 	GlobalTableSource(b, "global", serde.String, serde.String, Materialized("everywhere"))
 	left := TableSource(b, "left", serde.String, serde.String)
 	right := TableSource(b, "right", serde.String, serde.String)

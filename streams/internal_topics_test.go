@@ -22,9 +22,8 @@ func TestOutputPartitionsAdded(t *testing.T) {
 	in.ToFunc(func(*Record[string, string]) string { return "dynamic" })
 	in.To("loop")
 	stringSource(b, "loop").ForEach(func(string, string) { panic("to the dead letter topic") })
-	var late Stream[string, string]
-	CountWindows(stringSource(b, "timed").GroupByKey(), Tumbling(time.Second), Late(&late))
-	late.To("late")
+	timed := stringSource(b, "timed").GroupByKey()
+	timed.Late(CountWindows(timed, Tumbling(time.Second))).To("late")
 	outputs := []string{"sink", "dynamic", "loop", "dead", "late"}
 	s := newTestApp(t, b, 1, append(outputs, "in", "timed")...)
 	s.config.OnFailure = func(taskrunner.Failure) taskrunner.FailureAction {

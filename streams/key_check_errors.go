@@ -35,7 +35,7 @@ func (k misplacedKey) explain(t *taskrunner.Task) error {
 		key = fmt.Sprintf("stored key %.100q from %s-%d", fmt.Sprint(k.key), k.topic.Topic, k.topic.Partition)
 	}
 	if k.err != nil {
-		return fmt.Errorf("cannot compute the partition of %s: %w; correct its serde or Partitioner, or %s",
+		return fmt.Errorf("cannot compute the partition of %s: %w; correct its serde or partitioner, or %s",
 			key, k.err, repartitionRemedy)
 	}
 	return fmt.Errorf("topic %s is not partitioned as declared: joins and queries would look for %s in partition %d "+
@@ -58,7 +58,7 @@ func (k misplacedKey) findCause(t *taskrunner.Task) string {
 	case len(keys) == 0:
 	case k.offset != storedKey && !isEncodedAlike && !declared.isFunction():
 		return fmt.Sprintf("the producer encodes it as %.100q and the application as %.100q, "+
-			"so no Partitioner fits; %s",
+			"so no partitioner fits; %s",
 			keys[0], k.encoded, repartitionRemedy)
 	case isAsDeclared:
 		return "its producer encoded it differently than the application does now; " + repartitionRemedy
@@ -71,7 +71,7 @@ func (k misplacedKey) findCause(t *taskrunner.Task) string {
 				n, repartitionRemedy)
 		}
 	}
-	return "no known partitioner fits; declare that of the producers with Partitioner, or " + repartitionRemedy
+	return "no known partitioner fits; declare that of the producers with WithPartitioner, or " + repartitionRemedy
 }
 
 // fetchKeys returns the bytes that the producers may have hashed for some keys of the partition.

@@ -128,15 +128,15 @@ func TestKeysThatMeetARepartitionedStream(t *testing.T) {
 	for name, meet := range meetings {
 		joins[name] = func(a, b stringStream) { meet(a.Repartition(), b) }
 	}
-	number := Partitioner(func(key string, n int) (partition int) {
+	number := func(key string, n int) (partition int) {
 		_, _ = fmt.Sscanf(key, "k%d", &partition)
 		return partition % n
-	})
+	}
 	for name, join := range joins {
 		for _, c := range []struct {
 			name     string
 			place    placement
-			declared SourceOption
+			declared any // a SourceOption, or the function of WithPartitioner
 			want     string
 		}{
 			{"default", byMurmur2, nil, ""},
@@ -152,7 +152,13 @@ func TestKeysThatMeetARepartitionedStream(t *testing.T) {
 		} {
 			t.Run(name+"/"+c.name, func(t *testing.T) {
 				b := NewBuilder()
-				join(stringSource(b, "a"), Source(b, "b", serde.String, serde.String, c.declared))
+				first := stringSource(b, "a")
+				option, _ := c.declared.(SourceOption)
+				second := Source(b, "b", serde.String, serde.String, option)
+				if f, ok := c.declared.(func(string, int) int); ok {
+					second.WithPartitioner(f)
+				}
+				join(first, second)
 				s := newKeyApp(t, b)
 				s.fill("a", plainName, byTens)
 				s.fill("b", plainName, c.place)

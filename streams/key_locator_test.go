@@ -18,8 +18,8 @@ func TestClosuresThatDisagreeAreNoticed(t *testing.T) {
 			})
 		}
 		b := NewBuilder()
-		table := Source(b, "b", serde.String, serde.String, Partitioner(functions[0])).ToTable()
-		JoinTable(stringSource(b, "a").Repartition(Partitioner(functions[1])), table, joinWithBar).To("out")
+		table := Source(b, "b", serde.String, serde.String).WithPartitioner(functions[0]).ToTable()
+		JoinTable(stringSource(b, "a").Repartition().WithPartitioner(functions[1]), table, joinWithBar).To("out")
 		s := newKeyApp(t, b)
 		s.fill("a", plainName, byMurmur2)
 		s.fill("b", plainName, byNumber)

@@ -34,6 +34,7 @@ type node struct {
 	// properties.
 	stores      []*storeSpec
 	onOpen      []func(*taskrunner.Task) // called before a processor is created
+	lateOutputs []any                    // a *lateOutput for each input whose records can be late
 	table       bool                     // emits table changes
 	toStream    bool                     // turns table changes into records
 	custom      bool                     // runs a user's Processor
@@ -54,12 +55,19 @@ type node struct {
 	awaitsWindows   bool              // it holds each row until the row's window closes
 	expiresRows     bool              // a table that deletes its rows by event time
 
+	// Its part in lookups of rows that have a time to live.
+	waitsForTombstones bool    // a table that stores a row, or its contribution, until it receives the tombstone
+	derivedFrom        []*node // the tables whose rows such a table receives, if it has trackExpiry
+	trackExpiry        func()  // lets lookups in such a table ignore the expired rows; nil if they cannot
+	holdsExpiry        bool    // the rows of joinedWith are not deleted until its input has passed their expiry
+
 	// Its part in a delayedView, through which a join reads a table as it was before its latest
 	// updates.
-	addView        func()     // gives a join a delayedView of its table; nil for other nodes
-	viewStore      *storeSpec // of that view; nil if the join reads the table itself
-	recordsForView bool       // it writes the updates of its parent to a delayedView
-	advancesView   bool       // it applies the markers of a delayedView
+	addView        func()       // lets the table of a join run ahead of it; nil for other nodes
+	viewStores     []*storeSpec // of the views of the stored tables that the join reads
+	readsHistory   bool         // it needs no view, because its versioned table keeps the history for it
+	recordsForView bool         // it writes the updates of its parent to a delayedView
+	advancesView   bool         // it applies the markers of a delayedView
 }
 
 // connect adds an edge to the graph.

@@ -97,6 +97,9 @@ func aggregate[K, V, A any](
 				return
 			}
 			ts := r.Timestamp
+			if writer.mayHaveMissedRow(row, ts) {
+				dropped.PartlyLate()
+			}
 			if row.present {
 				ts = max(ts, row.time)
 			}
@@ -115,10 +118,11 @@ type aggregable[K, V any] interface {
 
 // aggregatePlan describes the nodes and the state store of an aggregation.
 type aggregatePlan[K, V any] struct {
-	inputs []aggregateInput[K, V]
-	keys   serde.Serde[K]
-	node   *node  // emits the result table
-	store  string // state store name
+	grouped *nodeOutput[K, V] // the input before its repartition topic; nil for a cogroup
+	inputs  []aggregateInput[K, V]
+	keys    serde.Serde[K]
+	node    *node  // emits the result table
+	store   string // state store name
 }
 
 // aggregateInput is a stream that is partitioned by key, and the node that aggregates it.
@@ -139,9 +143,10 @@ func (a aggregatePlan[K, V]) connectInputs(spec *storeSpec, open func(*taskrunne
 	}
 }
 
-// addLateOutput adds the stream that the Late option requests, if any.
-func (a aggregatePlan[K, V]) addLateOutput(o *options) *lateOutput[K, V] {
-	return addLateOutput(a.inputs[0].node, a.inputs[0].stream, o.late[leftSide])
+// offerLateOutput lets GroupedStream.Late find the late records of the aggregation.
+func (a aggregatePlan[K, V]) offerLateOutput() *lateOutput[K, V] {
+	in := a.inputs[0]
+	return offerLateOutput(a.node, in.node, a.grouped, in.stream)
 }
 
 func (g GroupedStream[K, V]) builder() *Builder { return g.stream.b }
@@ -158,5 +163,11 @@ func (g GroupedStream[K, V]) addAggregation(prefix string, o *options) aggregate
 	}
 	s := g.maybeRepartition(store, o.store == "")
 	n := b.addNamedNode(processorNode, name)
-	return aggregatePlan[K, V]{inputs: []aggregateInput[K, V]{{s, n}}, keys: s.keys, node: n, store: store}
+	return aggregatePlan[K, V]{
+		grouped: g.stream.out,
+		inputs:  []aggregateInput[K, V]{{s, n}},
+		keys:    s.keys,
+		node:    n,
+		store:   store,
+	}
 }

@@ -15,15 +15,16 @@ import (
 //
 // A forwarded record is remembered until stream time is within, plus the Grace period, past its
 // timestamp. A record that is older than that on arrival may have lost its original. It is
-// forwarded, or sent to the stream of the Late option.
+// forwarded, unless Stream.Late asks for such records.
 func (s Stream[K, V]) DeduplicateByKey(within time.Duration, opts ...DeduplicateByKeyOption) Stream[K, V] {
 	o := parseOptions(opts)
 	name, generated := s.b.deduplicateName(o)
+	input := s.out
 	if s.repartitionRequired {
 		s = s.repartition(name, generated, 0 /* partitions */)
 		s.out.node.keepNullKeys = true
 	}
-	return deduplicate(s, name, requireSerde(s.b, s.keys, "keys"),
+	return deduplicate(input, s, name, requireSerde(s.b, s.keys, "keys"),
 		func(r *Record[K, V]) Opt[K] { return Opt[K]{r.Key, !r.NullKey && !r.NullValue} }, within, o)
 }
 
@@ -41,6 +42,7 @@ func Deduplicate[K, V, I any](
 	name, generated := b.deduplicateName(o)
 	id = isolate2(id)
 	ids := requireSerde[I](b, nil, "IDs")
+	input := s.out
 	s = s.repartition(name, generated, o.partitions)
 	s.out.node.keepNullKeys = true
 	s.repartitionRequired = true
@@ -58,7 +60,7 @@ func Deduplicate[K, V, I any](
 			return nil
 		}
 	}
-	return deduplicate(s, name, ids, func(r *Record[K, V]) Opt[I] {
+	return deduplicate(input, s, name, ids, func(r *Record[K, V]) Opt[I] {
 		if r.NullValue {
 			return None[I]()
 		}
@@ -84,9 +86,10 @@ func (b *Builder) sinkOf(source *node) *node {
 	panic("repartition topic " + source.topic + " has no sink")
 }
 
-// deduplicate adds the node that drops the duplicates of s, which is partitioned by ID. Records for
-// which idOf returns None are forwarded.
+// deduplicate adds the node that drops the duplicates of s, which is input partitioned by ID. Records
+// for which idOf returns None are forwarded.
 func deduplicate[K, V, I any](
+	input *nodeOutput[K, V],
 	s Stream[K, V],
 	store string,
 	ids serde.Serde[I],
@@ -109,7 +112,7 @@ func deduplicate[K, V, I any](
 	}
 	b.addStore(n, setStoreFormat(spec, idsLayoutName, ids, serde.Bool))
 	to := newStream(b, n, s.keys, s.values, s.repartitionRequired)
-	lateOutput := addLateOutput(n, s, o.late[leftSide])
+	lateOutput := offerLateOutput(n, n, input, s)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		closeTime := t.Clock(n.name, spec.name, grace)
 		// seen has an entry (a span of zero length) at the timestamp of each forwarded record, by
@@ -142,12 +145,15 @@ func deduplicate[K, V, I any](
 			case i < len(earlier.list) && earlier.list[i].start <= ts+within:
 				dropped.Duplicate.Add(1)
 			case ts >= oldest:
+				if ts < closeTime.Now() { // the earliest records that it could duplicate have expired
+					dropped.PartlyLate()
+				}
 				sp := &span[string, bool]{start: ts, end: ts, time: ts, value: true}
 				seen.insert(earlier, sp)
 				seen.store.TrackWriteOnce(int(sp.size))
 				seen.markDirty(sp)
 				next(r)
-			case lateOutput == nil: // its original may have expired
+			case !lateOutput.late.ok: // its original may have expired
 				dropped.PartlyLate()
 				next(r)
 			default:

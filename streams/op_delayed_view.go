@@ -1,8 +1,9 @@
 package streams
 
 import (
+	"fmt"
+
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
@@ -18,38 +19,29 @@ import (
 //  3. The markers are merged with the join's records, as the updates would have been. A marker, or a
 //     lookup of its key, ends the pending updates up to its timestamp.
 //
+// An expired row is deleted before its key is updated, so a pending update never hides an expiry.
+//
 // A view without pending updates equals its table, so an existing application can start with an empty
 // store. Build decides which joins get a view; see docs/adr/0055.
 type delayedView[K, V any] struct {
 	table  Table[K, V]
 	reader *node
+	store  *storeSpec
 }
 
-// offerDelayedView lets Build give reader a view of t.
-func (t Table[K, V]) offerDelayedView(reader *node) delayedView[K, V] {
-	v := delayedView[K, V]{table: t, reader: reader}
-	reader.addView = v.add
-	return v
-}
-
-// exists reports whether Build has added the view.
-func (v delayedView[K, V]) exists() bool { return v.reader.viewStore != nil }
-
-// add adds the store and the nodes of the view, unless the table's changes do not determine its rows.
-func (v delayedView[K, V]) add() {
-	t := v.table
+// addDelayedView adds the store and the nodes of a view of t for reader. Each change of t must have the
+// value last emitted as its old value.
+func (t Table[K, V]) addDelayedView(reader *node) *delayedView[K, V] {
 	b := t.b
-	name := v.reader.name + "-pending"
-	hasSerdes := t.keys != nil && *t.values != nil && checkSerdeType(*t.values, false /* key */) == nil
-	if !hasSerdes || ident.CheckTopicName(name+"-changelog") != nil {
-		return
+	name := reader.name + "-pending"
+	if earlier := len(reader.viewStores); earlier > 0 {
+		name = fmt.Sprintf("%s-%d-pending", reader.name, earlier+1)
 	}
-	if !t.hasExactOldValues() || !t.enableOldValues(false /* force */) {
-		return
-	}
+	t.enableOldValues(true /* force */)
 	spec := &storeSpec{name: name, changelog: true, timestamped: true, ofView: true}
-	v.reader.viewStore = spec
-	b.addStore(v.reader, spec)
+	v := &delayedView[K, V]{table: t, reader: reader, store: spec}
+	reader.viewStores = append(reader.viewStores, spec)
+	b.addStore(reader, spec)
 
 	recorder := b.addNamedNode(processorNode, name+"-recorder")
 	recorder.recordsForView = true
@@ -58,13 +50,13 @@ func (v delayedView[K, V]) add() {
 	t.out.addChild(recorder, oncePerTask(recorder, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		return failOnError(task, recorder, v.open(task).recordTo(markers.open(task)))
 	}))
-	addMarkerConsumer(b, markers, v.reader, t.out.node)
+	addMarkerConsumer(b, markers, spec, reader, t.out.node)
+	return v
 }
 
 // addMarkerConsumer adds the topic through which markers return to their task, and the node that
-// applies them to the reader's view of table.
-func addMarkerConsumer(b *Builder, markers *nodeOutput[[]byte, []byte], reader, table *node) {
-	spec := reader.viewStore
+// applies them to spec, the store of the reader's view of table.
+func addMarkerConsumer(b *Builder, markers *nodeOutput[[]byte, []byte], spec *storeSpec, reader, table *node) {
 	topic := spec.name + "-topic"
 	sink := b.addNamedNode(sinkNode, spec.name+"-sink")
 	sink.internal = true
@@ -80,7 +72,7 @@ func addMarkerConsumer(b *Builder, markers *nodeOutput[[]byte, []byte], reader, 
 	consumer.joinedWith = []*node{table} // the topic needs the table's partition count
 	b.addStore(consumer, spec)
 	returned.addChild(consumer, func(task *taskrunner.Task) func(*Record[[]byte, []byte]) {
-		pending := openPendingUpdates(task, reader)
+		pending := openPendingUpdates(task, spec, reader)
 		return failOnError(task, consumer, func(marker *Record[[]byte, []byte]) error {
 			_, err := pending.advance(marker.Key, marker.Timestamp)
 			return err
@@ -94,12 +86,10 @@ func routeToOwnPartition(t *taskrunner.Task) router[[]byte, []byte] {
 	}
 }
 
-// rowLookup returns the row of a key for a record with the given timestamp.
-type rowLookup[K, V any] = func(K, moldau.Timestamp) (Opt[V], error)
-
-// openLookup returns a lookup that uses current for the keys that have no pending updates.
-func (v delayedView[K, V]) openLookup(task *taskrunner.Task, current rowLookup[K, V]) rowLookup[K, V] {
-	if !v.exists() {
+// openLookup returns a lookup that uses current for the keys that have no pending updates. If v is
+// nil, it returns current.
+func (v *delayedView[K, V]) openLookup(task *taskrunner.Task, current rowLookup[K, V]) rowLookup[K, V] {
+	if v == nil {
 		return current
 	}
 	view := v.open(task)
@@ -124,16 +114,18 @@ type taskView[K, V any] struct {
 	pending    *pendingUpdates
 	keys       serde.Serde[K]
 	values     serde.Serde[V]
+	sessions   bool   // the table has session windows
 	key, value []byte // scratch
 }
 
-func (v delayedView[K, V]) open(task *taskrunner.Task) *taskView[K, V] {
-	store := task.Store(v.reader.viewStore.name)
+func (v *delayedView[K, V]) open(task *taskrunner.Task) *taskView[K, V] {
+	store := task.Store(v.store.name)
 	return &taskView[K, V]{
-		task:    task,
-		pending: openPendingUpdates(task, v.reader),
-		keys:    storeKeys(store, v.table.keys),
-		values:  storeValues(store, *v.table.values),
+		task:     task,
+		pending:  openPendingUpdates(task, v.store, v.reader),
+		keys:     storeKeys(store, v.table.keys),
+		values:   storeValues(store, *v.table.values),
+		sessions: isSessionSerde(v.table.keys).value && v.table.supplier != nil,
 	}
 }
 
@@ -147,11 +139,7 @@ func (v *taskView[K, V]) recordTo(send func(*Record[[]byte, []byte])) func(*Reco
 		if err := v.encodeRow(r.Value.Old); err != nil {
 			return err
 		}
-		// An aggregate keeps the highest timestamp of its records, which may be far ahead of the task.
-		at := r.Timestamp
-		if in := v.task.In; in != nil {
-			at = min(at, in.Time)
-		}
+		at := v.timeOf(r)
 		if err := v.pending.add(v.key, at, string(v.value)); err != nil {
 			return err
 		}
@@ -159,6 +147,19 @@ func (v *taskView[K, V]) recordTo(send func(*Record[[]byte, []byte])) func(*Reco
 		send(marker)
 		return nil
 	}
+}
+
+// timeOf returns the time from which a change is visible.
+func (v *taskView[K, V]) timeOf(r *Record[K, Change[V]]) moldau.Timestamp {
+	in := v.task.In
+	switch {
+	case in == nil:
+		return r.Timestamp
+	case v.sessions: // the tombstone of a session that a record extends has the session's earlier end
+		return in.Time
+	}
+	// An aggregate keeps the highest timestamp of its records, which may be far ahead of the task.
+	return min(r.Timestamp, in.Time)
 }
 
 // encodeRow sets v.value to a byte that says whether the row is present, and its value.

@@ -1,6 +1,7 @@
 package streams
 
 import (
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
@@ -13,6 +14,10 @@ type GroupedTable[K, V any] struct {
 	changes *nodeOutput[K, Change[V]]
 	keys    serde.Serde[K]
 	values  serde.Serde[V]
+	table   *node      // that was grouped
+	ttl     timeToLive // of its rows
+	// sendsRowKeys says whether the changes get a rowKeyHeader. Build sets it for all copies.
+	sendsRowKeys *bool
 }
 
 // GroupTable groups the rows of t. f returns a row's group key and the value to aggregate.
@@ -20,14 +25,20 @@ func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W
 	f = isolatePair(f)
 	t.requireExactOldValues()
 	n := t.b.addNode(processorNode, "KTABLE-SELECT-", parseOptions(opts))
-	g := GroupedTable[L, W]{b: t.b, changes: &nodeOutput[L, Change[W]]{node: n}}
+	g := GroupedTable[L, W]{
+		b:            t.b,
+		changes:      &nodeOutput[L, Change[W]]{node: n},
+		table:        t.out.node,
+		ttl:          t.store.timeToLive,
+		sendsRowKeys: new(bool),
+	}
 	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		next, out := g.changes.open(task), new(Record[L, Change[W]])
 		emit := func(r *Record[K, Change[V]], key L, change Change[W]) {
 			*out = Record[L, Change[W]]{Key: key, Value: change, Timestamp: r.Timestamp, Headers: r.Headers}
 			next(out)
 		}
-		return func(r *Record[K, Change[V]]) {
+		regroup := func(r *Record[K, Change[V]]) {
 			var oldKey, newKey L
 			var change Change[W]
 			if old := r.Value.Old; old.ok {
@@ -49,8 +60,30 @@ func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W
 				emit(r, newKey, Change[W]{New: change.New})
 			}
 		}
+		if *g.sendsRowKeys {
+			return failOnError(task, n, addRowKeyHeader(transient(t.keys), regroup))
+		}
+		return regroup
 	})
 	return g
+}
+
+// addRowKeyHeader returns a handler that passes each record to next with a rowKeyHeader.
+func addRowKeyHeader[K, V any](keys serde.Serde[K], next func(*Record[K, V])) func(*Record[K, V]) error {
+	out := new(Record[K, V])
+	var key []byte
+	var headers []Header
+	return func(r *Record[K, V]) (err error) {
+		if key, err = keys.Append(key[:0], r.Key); err != nil {
+			return err
+		}
+		headers = append(headers[:0], r.Headers...)
+		headers = append(headers, Header{Key: rowKeyHeader, Value: key})
+		*out = *r
+		out.Headers = headers
+		next(out)
+		return nil
+	}
 }
 
 // WithKeySerde sets the serde of the keys in the repartition topic and the state store.
@@ -126,8 +159,11 @@ func aggregateTable[K, V, A any](
 		timestamped: true,
 	})
 	t.materialize()
+	t.out.node.waitsForTombstones = true
+	openMembers := offerExpiryTracking(g, &t, subtract)
 	repartitioned.addChild(t.out.node, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		writer := t.openWriter(task, o)
+		members := openMembers(task)
 		return func(r *Record[K, Change[V]]) {
 			row := writer.beginUpdate(r.Key)
 			if row == nil {
@@ -144,10 +180,61 @@ func aggregateTable[K, V, A any](
 			if updated := r.Value.New; updated.ok {
 				agg = add(r.Key, updated.value, agg)
 			}
+			if members != nil {
+				if err := members.apply(r); err != nil {
+					task.Fail(t.out.node.name, err)
+					return
+				}
+			}
 			writer.set(row, agg, ts)
 		}
 	})
 	return t
+}
+
+// offerExpiryTracking lets Build prepare t, an aggregation of g, for lookups if the grouped rows have a
+// time to live. The function that it returns opens the store for that, or returns nil if there is none.
+func offerExpiryTracking[K, V, A any](
+	g GroupedTable[K, V], t *Table[K, A], subtract func(K, V, Opt[A]) Opt[A],
+) func(*taskrunner.Task) *groupMembers[K, V] {
+	n := t.out.node
+	values := serdeOrDefault(g.b, g.values)
+	var spec *storeSpec
+	open := func(task *taskrunner.Task) *groupMembers[K, V] {
+		if spec == nil {
+			return nil
+		}
+		return openGroupMembers(task, n, spec, t.keys, values, g.ttl)
+	}
+	if g.ttl.length == 0 {
+		return open
+	}
+	n.derivedFrom = []*node{g.table}
+	n.trackExpiry = func() {
+		if spec == nil {
+			spec = &storeSpec{name: t.store.name + "-expiry", changelog: t.store.changelog, timestamped: true}
+			g.b.addStore(n, spec)
+			*g.sendsRowKeys = true
+		}
+	}
+	copyAggregate := copier[A]()
+	t.computed = t.withoutExpired(func(task *taskrunner.Task) rowWithoutExpired[K, A] {
+		members := open(task)
+		return func(group K, stored A, now moldau.Timestamp) (Opt[A], error) {
+			expired, err := members.expiredBy(group, now)
+			if len(expired) == 0 {
+				return Some(stored), err
+			}
+			agg := Some(copyAggregate(stored))
+			for _, value := range expired {
+				if agg.ok {
+					agg = subtract(group, value, agg)
+				}
+			}
+			return agg, err
+		}
+	})
+	return open
 }
 
 // repartition routes the changes through the repartition topic of the store with the given name. It

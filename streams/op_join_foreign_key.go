@@ -72,7 +72,9 @@ type foreignKeyJoin[K, L, F, R, O any] struct {
 	foreignKey    func(K, L) Opt[F]
 	join          func(L, Opt[R]) Opt[O]
 	subscriptions *storeSpec
-	leftView      delayedView[K, L] // lets step 3 read the left row as of the response's timestamp
+	responder     *node              // of the subscriptions
+	leftView      *delayedView[K, L] // lets step 3 read the left row as of the response's timestamp; may be nil
+	rightTimes    *storeSpec         // nil unless lookups in the result need to know when the right rows expire
 	responseTopic string
 	name          string // from the Named option
 }
@@ -110,7 +112,7 @@ func joinForeignKey[K, L, F, R, O any](
 	}
 	responses := j.addResponders(j.addSubscriber())
 	resolver := j.addNode(processorNode, "SUBSCRIPTION-RESPONSE-RESOLVER-PROCESSOR-", "-subscription-response-resolver")
-	j.leftView = left.offerDelayedView(resolver)
+	resolver.addView = func() { j.leftView = left.addDelayedView(resolver) }
 	resolved := newStream[K, O](b, resolver, left.keys, nil, false /* repartitionRequired */)
 	output := j.addNode(processorNode, "OUTPUT-", "-result")
 	spec := &storeSpec{name: o.store, changelog: !o.loggingDisabled, timestamped: true}
@@ -118,6 +120,7 @@ func joinForeignKey[K, L, F, R, O any](
 		spec.name = b.generateName(foreignKeyPrefix + "OUTPUT-STATE-STORE-")
 	}
 	result := tableFromStream(resolved, output, spec, o)
+	j.offerExpiryTracking(&result)
 	responses.addChild(resolver, func(t *taskrunner.Task) func(*Record[[]byte, subscriptionResponse]) {
 		return failOnError(t, resolver, j.openResolver(t, responses.node, resolved.out.open(t), result).resolve)
 	})
@@ -164,7 +167,7 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addSubscriber() *nodeOutput[F, subscript
 		}
 		// If the join reads the left table as of each response's timestamp, only the response to an
 		// update is certain to see that update.
-		s.needsResponse = j.leftJoin || j.leftView.exists()
+		s.needsResponse = j.leftJoin || j.leftView != nil
 		return failOnError(t, n, s.process)
 	})
 	addSink(b, sent, j.addNode(sinkNode, "KTABLE-SINK-", "-subscription-registration-sink"), topic,
@@ -187,6 +190,7 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addResponders(
 	receive := j.addNode(processorNode, "SUBSCRIPTION-PROCESSOR-", "-subscription-receive")
 	lookup := j.addNode(processorNode, "SUBSCRIPTION-PROCESSOR-", "-subscription-join-foreign")
 	fanOut := j.addNode(processorNode, "SUBSCRIPTION-PROCESSOR-", "-foreign-join-subscription")
+	j.responder = lookup
 	b.addStore(receive, j.subscriptions)
 	b.addStore(fanOut, j.subscriptions)
 	j.responseTopic = j.generateName(foreignKeyPrefix+"SUBSCRIPTION-RESPONSE-", "-subscription-response") + "-topic"
@@ -202,6 +206,7 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addResponders(
 				keys:          storeKeys(t.Store(j.subscriptions.name), j.right.keys),
 				values:        j.responseValues(t),
 				next:          sent.open(t),
+				sendsRowTimes: j.rightTimes != nil,
 			}
 		}
 	}
@@ -348,6 +353,7 @@ type responder[F, R any] struct {
 	rows          tableReader[F, R]
 	keys          serde.Serde[F]
 	values        serde.Serde[R]
+	sendsRowTimes bool
 	next          func(*Record[[]byte, subscriptionResponse])
 	out           Record[[]byte, subscriptionResponse]
 	prefix, value []byte // scratch
@@ -359,6 +365,7 @@ func (res *responder[F, R]) subscribe(r *Record[F, subscription]) (err error) {
 		return errInvalidSubscription
 	}
 	var row Opt[R]
+	var rowTime moldau.Timestamp
 	ts := r.Timestamp
 	res.prefix = res.prefix[:0]
 	if !r.NullKey {
@@ -369,11 +376,9 @@ func (res *responder[F, R]) subscribe(r *Record[F, subscription]) (err error) {
 		if r.Value.instruction == unsubscribe {
 			return nil
 		}
-		found, rowTime, err := res.rows.get(r.Key, true /* emitted */)
-		if err != nil {
+		if row, rowTime, err = res.rows.get(r.Key, true /* emitted */); err != nil {
 			return err
 		}
-		row = found
 		if row.ok {
 			ts = max(ts, rowTime)
 		} else if r.Value.instruction == subscribeIfPresent {
@@ -384,7 +389,7 @@ func (res *responder[F, R]) subscribe(r *Record[F, subscription]) (err error) {
 		row = None[R]()
 		res.prefix = res.prefix[:0]
 	}
-	if err := res.prepareResponse(row, r.Headers); err != nil {
+	if err := res.prepareResponse(row, rowTime, r.Headers); err != nil {
 		return err
 	}
 	res.out.Timestamp = ts
@@ -397,7 +402,7 @@ func (res *responder[F, R]) notifySubscribers(r *Record[F, Change[R]]) (err erro
 	if res.prefix, err = appendSubscriptionPrefix(res.prefix[:0], res.keys, r.Key); err != nil {
 		return err
 	}
-	if err := res.prepareResponse(r.Value.New, r.Headers); err != nil {
+	if err := res.prepareResponse(r.Value.New, r.Timestamp, r.Headers); err != nil {
 		return err
 	}
 	res.out.Timestamp = r.Timestamp
@@ -405,15 +410,19 @@ func (res *responder[F, R]) notifySubscribers(r *Record[F, Change[R]]) (err erro
 }
 
 // prepareResponse sets the value and the headers of res.out for the foreign key in res.prefix.
-func (res *responder[F, R]) prepareResponse(row Opt[R], headers []Header) (err error) {
-	res.out.Headers = append(append(res.out.Headers[:0], headers...), Header{Key: foreignKeyHeader, Value: res.prefix})
+func (res *responder[F, R]) prepareResponse(row Opt[R], rowTime moldau.Timestamp, headers []Header) (err error) {
+	res.out.Headers = append(res.out.Headers[:0], headers...)
+	if res.sendsRowTimes && row.ok {
+		res.out.Headers = appendRowTimeHeader(res.out.Headers, rowTime)
+	}
+	res.out.Headers = append(res.out.Headers, Header{Key: foreignKeyHeader, Value: res.prefix})
 	res.value = res.value[:0]
 	if row.ok {
 		res.value, err = res.values.Append(res.value, row.value)
 	}
 	res.out.Value.value = res.value
 	if row.ok && len(res.value) == 0 {
-		res.out.Headers[len(headers)].Key = foreignKeyHeaderEmptyValue
+		res.out.Headers[len(res.out.Headers)-1].Key = foreignKeyHeaderEmptyValue
 	}
 	return err
 }
@@ -438,7 +447,8 @@ func routeResponse(r *Record[[]byte, subscriptionResponse], to *taskrunner.Topic
 type responseResolver[K, L, F, R, O any] struct {
 	foreignKeyCodec[K, L, F]
 	leftRow     rowLookup[K, L]
-	results     *entryCache[K, O] // nil if the result is not materialized
+	results     *entryCache[K, O]    // nil if the result is not materialized
+	rightTimes  *entryCache[K, bool] // nil unless lookups need to know when the right rows expire
 	leftValues  serde.Serde[L]
 	rightValues serde.Serde[R]
 	join        func(L, Opt[R]) Opt[O]
@@ -458,6 +468,7 @@ func (j *foreignKeyJoin[K, L, F, R, O]) openResolver(
 	s := &responseResolver[K, L, F, R, O]{
 		foreignKeyCodec: j.openCodec(t),
 		leftRow:         j.leftView.openLookup(t, emittedRow),
+		rightTimes:      j.openRightTimes(t, result.out.node),
 		leftValues:      transient(*j.left.values),
 		rightValues:     j.responseValues(t),
 		join:            j.join,
@@ -498,6 +509,13 @@ func (rr *responseResolver[K, L, F, R, O]) resolve(r *Record[[]byte, subscriptio
 			}
 		}
 		result = rr.join(left.value, right)
+	}
+	headers, rightTime := cutRowTimeHeader(headers)
+	if rr.rightTimes != nil {
+		entry := Opt[bool]{ok: result.ok && rightTime.ok}
+		if _, err := rr.rightTimes.replace(key, entry, rightTime.value); err != nil {
+			return err
+		}
 	}
 	if !result.ok && rr.results != nil {
 		previous, _, err := rr.results.get(key, false /* emitted */)

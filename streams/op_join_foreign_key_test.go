@@ -85,10 +85,10 @@ var foreignKeyTopologies = map[string]struct {
 		return JoinForeignKey(l, JoinForeignKey(r, l, firstLetter, joinWithBar), firstLetter, joinWithBar)
 	}, func(l, r tableRows) tableRows { return batchForeignKeyJoin(l, batchForeignKeyJoin(r, l, false), false) }},
 	"repartitioned and filtered": {func(b *Builder, emit emitOption) Table[string, string] {
-		byLetter := Partitioner(func(key string, n int) int { return int(key[0]) % n })
+		byLetter := func(key string, n int) int { return int(key[0]) % n }
 		isShort := func(_, v string) bool { return len(v) < 3 }
 		l := stringSource(b, "l").Repartition().ToTable(emit).Filter(isShort)
-		r := stringSource(b, "r").Repartition(byLetter, Partitions(4)).ToTable(emit).Filter(isShort)
+		r := stringSource(b, "r").Repartition(Partitions(4)).WithPartitioner(byLetter).ToTable(emit).Filter(isShort)
 		return JoinForeignKey(l, r, firstLetter, joinWithBar)
 	}, func(l, r tableRows) tableRows {
 		l, r = maps.Clone(l), maps.Clone(r)

@@ -36,9 +36,9 @@ func joinTable[K, V, T, R any](
 	}
 	n := b.addNode(processorNode, prefix, o)
 	to := newStream[K, R](b, n, s.keys, nil, s.repartitionRequired)
-	view := t.offerDelayedView(n) // lets the table run ahead if the stream derives from it
+	openLookup := t.offerDelayedLookup(n) // lets the table run ahead if the stream derives from it
 	open := func(task *taskrunner.Task) func(*Record[K, V]) {
-		lookup := view.openLookup(task, t.openLookup(task))
+		lookup := openLookup(task)
 		next, out := to.out.open(task), new(Record[K, R])
 		dropped := task.DropCounters(n.name)
 		return func(r *Record[K, V]) {

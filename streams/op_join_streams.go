@@ -104,6 +104,7 @@ func joinStreams[K, L, R, O any](
 	if o.name != "" {
 		leftName, rightName = o.name+"-left", o.name+"-right"
 	}
+	leftInput, rightInput := left.out, right.out
 	left = left.repartitionForJoin(leftName, leftOnly != nil)
 	right = right.repartitionForJoin(rightName, rightOnly != nil)
 	p.addNodes(b, o, windows)
@@ -115,8 +116,8 @@ func joinStreams[K, L, R, O any](
 	p.stores[0].joinKeys = boxSerde(keys)
 	p.stores[1].joinKeys = boxSerde(keys)
 	to := newStream[K, O](b, p.merge, keys, nil, repartitionRequired)
-	lateLeft := addLateOutput(p.joins[0], left, o.late[leftSide])
-	lateRight := addLateOutput(p.joins[1], right, o.late[rightSide])
+	lateLeft := offerLateOutput(p.merge, p.joins[0], leftInput, left)
+	lateRight := offerLateOutput(p.merge, p.joins[1], rightInput, right)
 	open := func(t *taskrunner.Task) *streamJoin[K, L, R, O] {
 		return taskrunner.Once(t, p.merge, func() *streamJoin[K, L, R, O] {
 			closeTime := t.Clock(p.merge.name, p.stores[0].name, windows.grace)

@@ -97,8 +97,11 @@ func joinTables[K, L, R, O any](
 	supplier := joinedSupplier(left.supplierForChild(), right.supplierForChild(), left.keys, sharedUpstream, f)
 	if o.store == "" || supplier.windowed {
 		to.supplier = supplier
-	} else if supplier.joinsExpiring {
+	} else if supplier.hasExpiringParts {
 		to.computed = supplier
+	}
+	if to.supplier != nil || to.computed != nil {
+		to.parts = joinedParts(left, right, f)
 	}
 	to.materializeIfNamed(o.store)
 	left.trackEmittedValues() // both sides may change in one commit; each joins the other's emitted value

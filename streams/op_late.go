@@ -1,105 +1,119 @@
 package streams
 
-import (
-	"fmt"
+import "github.com/moldau/moldau/streams/internal/taskrunner"
 
-	"github.com/moldau/moldau/streams/internal/taskrunner"
-)
-
-// Late makes an operator set *to to the stream of the records that arrive too late for it, like a
-// side output in Flink. The records are unchanged, and the metrics still count those that the
-// operator dropped. K and V must be the types of the operator's input.
+// Late returns the records of g that arrive too late for the windowed aggregation that returned
+// result, like a side output in Flink. The records are unchanged, and the metrics still count those
+// that the aggregation dropped.
 //
-//	var late streams.Stream[string, string]
-//	counts := streams.CountWindows(byPage, minutes, streams.Late(&late))
-//	late.To("late-views")
+//	counts := streams.CountWindows(byPage, minutes)
+//	byPage.Late(counts).To("late-views")
 //
-// A record is late in these cases:
-//   - Tumbling and hopping windows: a window that contains it has closed. It still counts in the
-//     windows that are open.
-//   - Sliding windows and sessions: every window that could contain it has closed.
-//   - Join, LeftJoin and OuterJoin: its join window has closed, so it may have missed matches. It
-//     is still joined with the buffered records, or emitted as unmatched. Late selects the left
-//     input, and LateRight the right one.
-//   - A Versioned table: it is older than the history retention.
-//   - Deduplicate: the records that it could duplicate have expired. It is then not forwarded.
+// With tumbling and hopping windows, a record is late if a window that contains it has closed. It
+// still counts in the windows that are open. With sliding windows and sessions, it is late if every
+// window that could contain it has closed. A record that misses only some of them is not in this
+// stream, but the metric late_records_total counts it.
 //
-// A record that is out of order by more than the grace period can also miss some sliding windows, a
-// closed session or expired join partners without being in this stream. The metric late_records_total
-// counts those too.
-//
-// Build rejects a late stream that nothing reads. Cogroups do not support Late, because their inputs
-// have different types.
-func Late[K, V any](to *Stream[K, V]) interface {
-	TableSourceOption
-	ToTableOption
-	WindowCountOption
-	WindowAggregateOption
-	JoinOption
-	OuterJoinOption
-	DeduplicateByKeyOption
-	DeduplicateOption
-} {
-	ensureUsable(to)
-	return optionFunc(func(o *options) { o.late[leftSide] = to })
+// Build rejects a result that is not an aggregation of g. Cogroups have no late records.
+func (g GroupedStream[K, V]) Late(result TableWithKey[Windowed[K]]) Stream[K, V] {
+	return g.stream.lateFor(result.tableNode(Windowed[K]{}), "a windowed aggregation")
 }
 
-// LateRight is like Late for the right input of a stream-stream join.
-func LateRight[K, V any](to *Stream[K, V]) interface {
-	JoinOption
-	OuterJoinOption
-} {
-	ensureUsable(to)
-	return optionFunc(func(o *options) { o.late[rightSide] = to })
+// Late returns the records of s that arrive too late for the stream-stream join or the deduplication
+// that returned result. See also [GroupedStream.Late].
+//
+//	paid := streams.Join(orders, payments, window, settle)
+//	payments.Late(paid).To("late-payments")
+//
+// For Join, LeftJoin and OuterJoin, a record is late if its join window has closed, so it may have
+// missed matches. It is still joined with the buffered records, or emitted as unmatched. For a
+// deduplication, it is late if the records that it could duplicate have expired. It is then in this
+// stream instead of result. A record for which only some partners have expired is not in this stream,
+// but the metric late_records_total counts it.
+//
+// Build rejects a result that is not a join or a deduplication of s.
+func (s Stream[K, V]) Late(result StreamWithKey[K]) Stream[K, V] {
+	var key K
+	return s.lateFor(result.streamNode(key), "a stream-stream join or a deduplication")
 }
 
-// ensureUsable makes *s a placeholder if it is the zero Stream. The caller of Late adds operators to
-// *s even if the operator has recorded a build error instead of setting it.
-func ensureUsable[K, V any](s *Stream[K, V]) {
-	if s.b == nil {
-		*s = newStream[K, V](NewBuilder(), &node{}, nil, nil, false /* repartitionRequired */)
+// Late returns the updates that a Versioned table drops because they are older than its history
+// retention. t must be the result of TableSource or ToTable. See also [GroupedStream.Late].
+func (t Table[K, V]) Late() Stream[K, V] {
+	if t.versions == nil || t.versions.late == nil {
+		t.b.addError("Late requires a table with the option Versioned: no update is too late for another table")
+		return placeholderStream[K, V]()
 	}
+	return t.versions.late.stream()
 }
 
-// lateOutput is the stream of an operator's late records. It is nil if none was requested.
-type lateOutput[K, V any] struct{ out *nodeOutput[K, V] }
+// TableWithKey is a [Table] with keys of type K and any values.
+type TableWithKey[K any] interface{ tableNode(K) *node }
 
-// addLateOutput adds the stream of the records of in that are late for node n, and stores it in
-// target, the value of a Late option. The new node uses no name index, so the option does not shift
-// generated names.
-func addLateOutput[K, V any](n *node, in Stream[K, V], target any) *lateOutput[K, V] {
-	if target == nil {
-		return nil
-	}
-	late := newStream(in.b, in.b.addNamedNode(processorNode, n.name+"-late"), in.keys, in.values,
-		in.repartitionRequired)
-	connect(n, late.out.node)
-	late.out.node.toStream = true
-	in.b.lateStreams = append(in.b.lateStreams, late.out.node)
-	if to, ok := target.(*Stream[K, V]); ok {
-		*to = late
-	} else {
-		in.b.addError("the stream for late records is a %T, but the operator needs a %T", target, to)
-	}
-	return &lateOutput[K, V]{late.out}
-}
+// StreamWithKey is a [Stream] with keys of type K and any values.
+type StreamWithKey[K any] interface{ streamNode(K) *node }
 
-// checkLateStreams rejects a stream of late records that nothing reads. Its variable was probably
-// used before the operator set it, or was overwritten by another operator.
-func (b *Builder) checkLateStreams() error {
-	for _, n := range b.lateStreams {
-		if len(n.children) == 0 {
-			return fmt.Errorf("nothing reads the late records of %s: give each Late and LateRight option its own "+
-				"variable, and use that stream after the operator", n.parents[0].name)
+func (t Table[K, V]) tableNode(K) *node   { return t.out.node }
+func (s Stream[K, V]) streamNode(K) *node { return s.out.node }
+
+// lateFor returns the records of s that are late for the operator whose output is the node result.
+// expected names the operators that the caller supports.
+func (s Stream[K, V]) lateFor(result *node, expected string) Stream[K, V] {
+	var found []Stream[K, V]
+	for _, output := range result.lateOutputs {
+		if late, ok := output.(*lateOutput[K, V]); ok && late.input == s.out {
+			found = append(found, late.stream())
 		}
 	}
-	return nil
+	switch len(found) {
+	case 0:
+		s.b.addError("Late was given the result of %s, which is not %s of this stream", result.name, expected)
+		return placeholderStream[K, V]()
+	case 1:
+		return found[0]
+	}
+	return found[0].Merge(found[1]) // the stream is joined with itself
+}
+
+// placeholderStream returns a stream to which the caller can add operators after a build error.
+func placeholderStream[K, V any]() Stream[K, V] {
+	return newStream[K, V](NewBuilder(), &node{}, nil /* keys */, nil /* values */, false /* repartitionRequired */)
+}
+
+// lateOutput is where an operator sends the late records of one input.
+type lateOutput[K, V any] struct {
+	input       *nodeOutput[K, V] // the stream that the operator was applied to
+	partitioned Stream[K, V]      // that stream behind the operator's repartition topic, if it has one
+	from        *node
+	late        Opt[Stream[K, V]] // None until Late asks for it
+}
+
+// offerLateOutput lets Late find the records of input that are late for the node from. result is the
+// node that emits the operator's result.
+func offerLateOutput[K, V any](
+	result, from *node, input *nodeOutput[K, V], partitioned Stream[K, V],
+) *lateOutput[K, V] {
+	l := &lateOutput[K, V]{input: input, partitioned: partitioned, from: from}
+	result.lateOutputs = append(result.lateOutputs, l)
+	return l
+}
+
+// stream returns the late records. Their node uses no name index, so it does not shift generated names.
+func (l *lateOutput[K, V]) stream() Stream[K, V] {
+	if !l.late.ok {
+		in := l.partitioned
+		n := in.b.addNamedNode(processorNode, l.from.name+"-late")
+		n.toStream = true
+		connect(l.from, n)
+		l.late = Some(newStream(in.b, n, in.keys, in.values, in.repartitionRequired))
+	}
+	return l.late.value
 }
 
 // open returns the handler of the late records in task t.
 func (l *lateOutput[K, V]) open(t *taskrunner.Task) func(*Record[K, V]) {
-	if l == nil {
+	if !l.late.ok {
 		return func(*Record[K, V]) {}
 	}
-	return l.out.open(t)
+	return l.late.value.out.open(t)
 }

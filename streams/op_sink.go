@@ -8,19 +8,29 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// To writes the records to topic, partitioned by key unless an option chooses the partitions. The
-// topic must exist.
-func (s Stream[K, V]) To(topic string, opts ...SinkOption) {
+// Sink is the end of a stream in an output topic. Most callers ignore it. Its methods choose the
+// partitions of the records:
+//
+//	orders.To("orders-by-tenant").WithPartitioner(byTenant)
+type Sink[K, V any] struct {
+	b    *Builder
+	node *node
+}
+
+// To writes the records to topic, partitioned by key unless an option or a method of the result
+// chooses the partitions. The topic must exist.
+func (s Stream[K, V]) To(topic string, opts ...SinkOption) Sink[K, V] {
 	n := s.addSinkNode(opts)
 	if err := ident.CheckTopicName(topic); err != nil {
 		s.b.addError("%v", err)
 	}
 	s.addSink(n, topic)
+	return Sink[K, V]{b: s.b, node: n}
 }
 
 // ToFunc writes each record to the topic that f returns, like a TopicNameExtractor. The topic must
 // exist. The record passed to f is borrowed and may have a null key or value (ST-27).
-func (s Stream[K, V]) ToFunc(f func(*Record[K, V]) (topic string), opts ...SinkOption) {
+func (s Stream[K, V]) ToFunc(f func(*Record[K, V]) (topic string), opts ...SinkOption) Sink[K, V] {
 	n := s.addSinkNode(opts)
 	keys := requireSerde(s.b, s.keys, "keys")
 	values := requireSerde(s.b, s.values, "values")
@@ -49,13 +59,14 @@ func (s Stream[K, V]) ToFunc(f func(*Record[K, V]) (topic string), opts ...SinkO
 			}
 		}
 	})
+	return Sink[K, V]{b: s.b, node: n}
 }
 
 // addSinkNode adds the node of To or ToFunc.
 func (s Stream[K, V]) addSinkNode(opts []SinkOption) *node {
 	o := parseOptions(opts)
 	n := s.b.addNode(sinkNode, "KSTREAM-SINK-", o)
-	setPartitioner[K, V](s.b, n, o)
+	s.b.applyHashPartitioner(n, o)
 	return n
 }
 

@@ -74,7 +74,7 @@ func initSource[K, V any](
 	b *Builder, n *node, keys serde.Serde[K], values serde.Serde[V], o *options,
 ) *nodeOutput[K, V] {
 	out := &nodeOutput[K, V]{node: n}
-	setPartitioner[K, V](b, n, o)
+	b.applyHashPartitioner(n, o)
 	n.source = &source{
 		keys:   boxSerde(keys),
 		latest: o.latest,

@@ -122,6 +122,7 @@ func suppress[K, V any](
 	}
 	n := b.addNamedNode(processorNode, name)
 	n.maxDelay = maxDelay
+	n.waitsForTombstones = true
 	n.awaitsWindows = windowEnd != nil
 	spec := &storeSpec{
 		name:            storeName,

@@ -64,8 +64,11 @@ func transformTable[K, V, W any](
 		to.supplier = mappedSupplier(parent, transform)
 		to.supplier.mayVanish = parent.mayVanish || (filter && parent.emitFinal)
 		to.versions = mappedVersions(t.versions, n, transform)
-	} else if parent.joinsExpiring {
+	} else if parent.hasExpiringParts {
 		to.computed = mappedSupplier(parent, transform)
+	}
+	if to.supplier != nil || to.computed != nil {
+		to.parts = mappedParts(t, transform)
 	}
 	sendOldValues := filter && t.enableOldValues(false /* force */)
 	to.materializeIfNamed(o.store)

@@ -32,6 +32,7 @@ type tableVersions[K, V any] struct {
 	// outOfOrder carries the updates that are older than the current row. The table's own output
 	// has only the others, so an operator ignores them unless it also consumes this one.
 	outOfOrder *nodeOutput[K, Change[V]]
+	late       *lateOutput[K, V] // nil for a derived table
 }
 
 // versionReader reads the history of a table in one task. onExpiry registers f to be called before
@@ -63,14 +64,14 @@ func versionedTableFromStream[K, V any](s Stream[K, V], n *node, latest *storeSp
 			return openVersionCache(task, n, spec, t.keys, *t.values)
 		},
 	}
-	lateOutput := addLateOutput(n, s, o.late[leftSide])
+	t.versions.late = &lateOutput[K, V]{input: s.out, partitioned: s, from: n}
 	s.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, V]) {
 		writer := t.openWriter(task, o)
 		versions := openVersionCache(task, n, spec, t.keys, *t.values)
 		writer.cache.enablePrefetch(task, s.out.node)
 		outOfOrder := t.versions.outOfOrder.open(task)
 		out := new(Record[K, Change[V]])
-		late := lateOutput.open(task)
+		late := t.versions.late.open(task)
 		dropped := task.DropCounters(n.name)
 		return failOnError(task, n, func(r *Record[K, V]) error {
 			if r.NullKey {
@@ -138,7 +139,7 @@ type mappedVersionReader[K, V, W any] struct {
 
 func (m mappedVersionReader[K, V, W]) getAsOf(key K, ts moldau.Timestamp) (version[W], error) {
 	v, err := m.versionReader.getAsOf(key, ts)
-	return version[W]{m.f(key, v.value), v.start, v.end}, err
+	return version[W]{value: m.f(key, v.value), start: v.start, end: v.end, expired: v.expired}, err
 }
 
 // GetAsOf returns the version of key that was valid at the given time, like
@@ -151,21 +152,16 @@ func (v *TableView[K, V]) GetAsOf(key K, at time.Time) (_ Version[V], ok bool, e
 	return found.export(v.copyValue), found.value.ok, err
 }
 
-// openLookup returns the function with which a stream record finds its row in task: the version at
-// the record's timestamp if the table is versioned, and the current row otherwise.
-func (t Table[K, V]) openLookup(task *taskrunner.Task) func(K, moldau.Timestamp) (Opt[V], error) {
-	if t.versions != nil {
-		versions := t.versions.open(task)
-		return func(key K, ts moldau.Timestamp) (Opt[V], error) {
-			found, err := versions.getAsOf(key, ts)
-			return found.value, err
-		}
-	}
-	rows := t.openReader(task)
-	readTime := taskReadTime(task)
+// openLookup returns the function with which a stream record finds the version at its timestamp.
+// reader is the node that counts the record as late if that version may have expired.
+func (v *tableVersions[K, V]) openLookup(task *taskrunner.Task, reader *node) rowLookup[K, V] {
+	versions := v.open(task)
+	dropped := task.DropCounters(reader.name)
 	return func(key K, ts moldau.Timestamp) (Opt[V], error) {
-		*readTime = ts
-		found, _, err := rows.get(key, false /* emitted */)
-		return found, err
+		found, err := versions.getAsOf(key, ts)
+		if found.expired {
+			dropped.PartlyLate()
+		}
+		return found.value, err
 	}
 }

@@ -132,9 +132,8 @@ func TestVersionedTableUpdates(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 0))
 	b := streams.NewBuilder()
 	model := newVersionModel(20)
-	var late stringStream
-	table := streams.TableSource(b, "in", serde.String, serde.String, streams.Versioned(ms(20)), streams.Late(&late))
-	late.To("late")
+	table := streams.TableSource(b, "in", serde.String, serde.String, streams.Versioned(ms(20)))
+	table.Late().To("late")
 	streams.MapTable(table, strings.ToUpper).ToStream().To("all")
 	streams.MapTable(table, strings.ToUpper, streams.Materialized("upper")).ToStream().To("latest")
 	streams.JoinForeignKey(table, table, func(key, _ string) (string, bool) { return key, true },
@@ -240,5 +239,4 @@ func TestVersionedBuildErrors(t *testing.T) {
 	checkBuildError(t, "requires a table with the option Versioned", join())
 	checkBuildError(t, "history retention, 1m0s", join(streams.Versioned(time.Minute)))
 	checkBuildError(t, "must not be negative", join(streams.Versioned(-time.Minute)))
-	checkBuildError(t, "Late requires the option Versioned", join(streams.Late(new(stringStream))))
 }

@@ -29,14 +29,12 @@ func (s Stream[K, V]) ToTable(opts ...ToTableOption) Table[K, V] {
 
 // tableFromStream makes n a table with the latest value of each key in s.
 func tableFromStream[K, V any](s Stream[K, V], n *node, spec *storeSpec, o *options) Table[K, V] {
+	n.waitsForTombstones = true
 	if o.versioned.ok && o.timeToLive.ok {
 		s.b.addError("TimeToLive and Versioned exclude each other")
 	}
 	if o.versioned.ok {
 		return versionedTableFromStream(s, n, spec, o)
-	}
-	if o.late[leftSide] != nil {
-		s.b.addError("Late requires the option Versioned: no update is too late for another table")
 	}
 	t := newTable(s.b, n, s.keys, s.values, spec)
 	t.applyTimeToLive(o)

@@ -35,7 +35,11 @@ func TopN[K, V any, G comparable, S Score](
 		group, _ := rank(key, value)
 		return group, KeyValue[K, V]{key, value}
 	})
-	return newTopN(grouped, t.keys, *t.values, n, rank, parseOptions(opts)).result
+	top := newTopN(grouped, t.keys, *t.values, n, rank, parseOptions(opts))
+	if t.expires() {
+		top.hideExpiredRows(t.out.node, t.store.timeToLive)
+	}
+	return top.result
 }
 
 // TopNWindows is like TopN within each window of t, which must have time windows that are aggregated
@@ -112,12 +116,56 @@ func newTopN[G, K, V, L any, S Score](
 	spec := &storeSpec{name: name, changelog: !o.loggingDisabled, timestamped: true}
 	top.result = newTable[G, []KeyValue[K, V]](b, node, groups, nil, spec)
 	top.result.materialize()
+	node.waitsForTombstones = true
 	top.ranking = &storeSpec{name: name + "-ranking", changelog: !o.loggingDisabled, timestamped: true}
 	b.addStore(node, setStoreFormat(top.ranking, rankingLayoutName, serde.String, top.rows))
 	changes.addChild(node, func(task *taskrunner.Task) func(*Record[G, Change[KeyValue[K, V]]]) {
 		return failOnError(task, node, top.open(task, o).process)
 	})
 	return top
+}
+
+// hideExpiredRows makes lookups read the top from the ranking, whose entries have the timestamps of the
+// rows of the table ranked.
+func (t *topN[G, K, V]) hideExpiredRows(ranked *node, ttl timeToLive) {
+	n := t.result.out.node
+	n.derivedFrom = []*node{ranked}
+	n.trackExpiry = func() {} // the ranking has all that lookups need
+	t.ranking.timeToLive = ttl
+	t.result.computed = t.result.withoutExpired(func(task *taskrunner.Task) rowWithoutExpired[G, []KeyValue[K, V]] {
+		ranking := t.openRanking(task)
+		groups := transient(t.result.keys)
+		return func(group G, _ []KeyValue[K, V], _ moldau.Timestamp) (Opt[[]KeyValue[K, V]], error) {
+			prefix, err := groupPrefix(groups, group)
+			if err != nil {
+				return None[[]KeyValue[K, V]](), err
+			}
+			top, err := t.readTop(ranking, prefix)
+			return Opt[[]KeyValue[K, V]]{top, len(top) > 0}, err
+		}
+	})
+}
+
+func (t *topN[G, K, V]) openRanking(task *taskrunner.Task) *entryCache[string, KeyValue[K, V]] {
+	return openEntryCache(task, t.ranking, serde.String, t.rows, t.result.out.node.index)
+}
+
+// groupPrefix returns what the rank keys of a group start with.
+func groupPrefix[G any](groups serde.Serde[G], group G) ([]byte, error) {
+	encoded, err := groups.Append(nil, group)
+	return append(binary.AppendUvarint(nil, uint64(len(encoded))), encoded...), err
+}
+
+// readTop returns the highest rows of a group that have not expired by the task's read time.
+func (t *topN[G, K, V]) readTop(
+	ranking *entryCache[string, KeyValue[K, V]], prefix []byte,
+) (top []KeyValue[K, V], failed error) {
+	ranking.scan(prefixRange(prefix), func(row KeyValue[string, KeyValue[K, V]], err error) bool {
+		failed = err
+		top = append(top, row.Value)
+		return len(top) < t.n
+	})
+	return top, failed
 }
 
 // sortableScore returns a number that has the order of score.
@@ -142,11 +190,12 @@ func sortableScore[S Score](score S) uint64 {
 // is therefore the start of a prefix scan.
 type ranker[G, K, V any] struct {
 	*topN[G, K, V]
-	top     *tableWriter[G, []KeyValue[K, V]]
-	all     *entryCache[string, KeyValue[K, V]]
-	groups  serde.Serde[G]
-	keys    serde.Serde[K]
-	dropped *taskrunner.DropCounters
+	top      *tableWriter[G, []KeyValue[K, V]]
+	all      *entryCache[string, KeyValue[K, V]]
+	readTime *moldau.Timestamp
+	groups   serde.Serde[G]
+	keys     serde.Serde[K]
+	dropped  *taskrunner.DropCounters
 
 	// These are nil unless there is a retention.
 	clock     *taskrunner.Clock
@@ -157,12 +206,13 @@ type ranker[G, K, V any] struct {
 func (t *topN[G, K, V]) open(task *taskrunner.Task, o *options) *ranker[G, K, V] {
 	n := t.result.out.node
 	r := &ranker[G, K, V]{
-		topN:    t,
-		top:     t.result.openWriter(task, o),
-		all:     openEntryCache(task, t.ranking, serde.String, t.rows, n.index),
-		groups:  transient(t.result.keys),
-		keys:    transient(t.rows.keys),
-		dropped: task.DropCounters(n.name),
+		topN:     t,
+		top:      t.result.openWriter(task, o),
+		all:      t.openRanking(task),
+		readTime: taskReadTime(task),
+		groups:   transient(t.result.keys),
+		keys:     transient(t.rows.keys),
+		dropped:  task.DropCounters(n.name),
 	}
 	if t.retention > 0 {
 		ttl := timeToLive{length: t.retention}
@@ -192,11 +242,10 @@ func (r *ranker[G, K, V]) process(in *Record[G, Change[KeyValue[K, V]]]) error {
 			return nil
 		}
 	}
-	group, err := r.groups.Append(nil, in.Key)
+	prefix, err := groupPrefix(r.groups, in.Key)
 	if err != nil {
 		return err
 	}
-	prefix := append(binary.AppendUvarint(nil, uint64(len(group))), group...)
 	oldKey, err := r.rankKey(prefix, in.Value.Old)
 	if err != nil {
 		return err
@@ -257,15 +306,10 @@ func (r *ranker[G, K, V]) updateTop(in *Record[G, Change[KeyValue[K, V]]], prefi
 			return nil
 		}
 	}
-	var top []KeyValue[K, V]
-	var failed error
-	r.all.scan(prefixRange(prefix), func(row KeyValue[string, KeyValue[K, V]], err error) bool {
-		failed = err
-		top = append(top, row.Value)
-		return len(top) < r.n
-	})
-	if failed != nil {
-		return failed
+	*r.readTime = moldau.NoTimestamp // the stored top has a row until its tombstone arrives
+	top, err := r.readTop(r.all, prefix)
+	if err != nil {
+		return err
 	}
 	if len(top) == 0 && !entry.present {
 		return nil

@@ -97,7 +97,7 @@ func aggregateSessions[K, V, A any](
 		mayVanish: o.emitFinal,
 		prepare:   spec.prepareWindowReader,
 		open: func(task *taskrunner.Task) tableReader[Windowed[K], A] {
-			return taskSpanCache[K, A](task, spec)
+			return hideExpiredWindows(task, taskSpanCache[K, A](task, spec), w.gap+w.grace)
 		},
 	}
 	t.requireValueSerde(func(values serde.Serde[A]) {
@@ -112,7 +112,7 @@ func aggregateSessions[K, V, A any](
 		n.maxDelay = n.openFor
 		n.awaitsWindows = true
 	}
-	late := in.addLateOutput(o)
+	late := in.offerLateOutput()
 	in.connectInputs(spec, func(task *taskrunner.Task) func(*Record[K, V]) {
 		a := &sessionAggregator[K, V, A]{
 			SessionWindows: w,

@@ -59,12 +59,12 @@ func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string,
 		prepare:   spec.prepareWindowReader,
 		open: func(task *taskrunner.Task) tableReader[Windowed[K], A] {
 			if !w.isSliding() {
-				return taskWindowCache[K, A](task, spec)
+				return hideExpiredWindows(task, taskWindowCache[K, A](task, spec), w.grace)
 			}
-			return taskSpanCache[K, A](task, spec)
+			return hideExpiredWindows(task, taskSpanCache[K, A](task, spec), w.grace)
 		},
 	}
-	late := a.addLateOutput(o)
+	late := a.offerLateOutput()
 	t.requireValueSerde(func(values serde.Serde[A]) {
 		spec.query = windowFormat(inner, values, w.endOf)
 		setStoreFormat(spec, w.layoutName(), inner, values)

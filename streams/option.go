@@ -17,8 +17,7 @@ type options struct {
 	// Topics and partitioning.
 	partitions   int32
 	latest       bool // FromLatest
-	partitioner  *partitioner
-	multicast    any // a func(*taskrunner.Task) router[K, V]
+	hash         Hash // HashPartitioner
 	skipKeyCheck bool
 
 	// When results are emitted.
@@ -28,12 +27,11 @@ type options struct {
 	emitUnmatchedEarly bool
 	maxRecords         int
 
-	// Windows and late records.
+	// Windows.
 	grace      Opt[time.Duration]
 	offset     time.Duration
 	zone       Opt[*time.Location]
 	firstMonth Opt[time.Month]
-	late       [2]any // the *Stream for late records, by join side; other operators use leftSide
 
 	// Null values, and calls that may fail.
 	skipNullValues bool

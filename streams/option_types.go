@@ -36,16 +36,15 @@ type Option interface {
 	TopNWindowsOption
 }
 
-// SourceOption is an option of Source and SourcePattern: [Named], [FromLatest], [Partitioner],
-// [HashPartitioner] or [SkipKeyCheck].
+// SourceOption is an option of Source and SourcePattern: [Named], [FromLatest], [HashPartitioner]
+// or [SkipKeyCheck].
 type SourceOption interface {
 	optionSetter
 	forSource()
 }
 
 // TableSourceOption is an option of TableSource: [Named], [Materialized], [WithLoggingDisabled],
-// [EmitEach], [FromLatest], [Partitioner], [HashPartitioner], [SkipKeyCheck], [Versioned], [Late] or
-// [TimeToLive].
+// [EmitEach], [FromLatest], [HashPartitioner], [SkipKeyCheck], [Versioned] or [TimeToLive].
 type TableSourceOption interface {
 	optionSetter
 	forTableSource()
@@ -57,8 +56,7 @@ type GlobalTableOption interface {
 	forGlobalTable()
 }
 
-// SinkOption is an option of To and ToFunc: [Named], [Partitioner], [HashPartitioner] or
-// [Multicast].
+// SinkOption is an option of To and ToFunc: [Named] or [HashPartitioner].
 type SinkOption interface {
 	optionSetter
 	forSink()
@@ -90,15 +88,14 @@ type GroupOption interface {
 	forGroup()
 }
 
-// RepartitionOption is an option of Repartition: [Named], [Partitions], [Partitioner] or
-// [HashPartitioner].
+// RepartitionOption is an option of Repartition: [Named], [Partitions] or [HashPartitioner].
 type RepartitionOption interface {
 	optionSetter
 	forRepartition()
 }
 
 // ToTableOption is an option of ToTable: [Named], [Materialized], [WithLoggingDisabled],
-// [EmitEach], [Versioned], [Late] or [TimeToLive].
+// [EmitEach], [Versioned] or [TimeToLive].
 type ToTableOption interface {
 	optionSetter
 	forToTable()
@@ -112,7 +109,7 @@ type AggregateOption interface {
 }
 
 // WindowCountOption is an option of CountWindows and CountSessions: [Named], [Materialized],
-// [WithLoggingDisabled], [EmitEach], [EmitFinal], [Retention], [Late] or [SkipNullValues].
+// [WithLoggingDisabled], [EmitEach], [EmitFinal], [Retention] or [SkipNullValues].
 type WindowCountOption interface {
 	optionSetter
 	forWindowCount()
@@ -120,7 +117,7 @@ type WindowCountOption interface {
 
 // WindowAggregateOption is an option of ReduceWindows, AggregateWindows, ReduceSessions and
 // AggregateSessions: [Named], [Materialized], [WithLoggingDisabled], [EmitEach], [EmitFinal],
-// [Retention], [Late] or [InPlace].
+// [Retention] or [InPlace].
 type WindowAggregateOption interface {
 	optionSetter
 	forWindowAggregate()
@@ -153,29 +150,28 @@ type JoinTableOption interface {
 	forJoinTable()
 }
 
-// JoinOption is an option of Join: [Named], [Materialized], [WithLoggingDisabled], [Late] or
-// [LateRight].
+// JoinOption is an option of Join: [Named], [Materialized] or [WithLoggingDisabled].
 type JoinOption interface {
 	optionSetter
 	forJoin()
 }
 
 // OuterJoinOption is an option of LeftJoin and OuterJoin: [Named], [Materialized],
-// [WithLoggingDisabled], [Late], [LateRight] or [EmitUnmatchedEarly].
+// [WithLoggingDisabled] or [EmitUnmatchedEarly].
 type OuterJoinOption interface {
 	optionSetter
 	forOuterJoin()
 }
 
 // DeduplicateByKeyOption is an option of DeduplicateByKey: [Named], [Materialized],
-// [WithLoggingDisabled], [Grace] or [Late].
+// [WithLoggingDisabled] or [Grace].
 type DeduplicateByKeyOption interface {
 	optionSetter
 	forDeduplicateByKey()
 }
 
 // DeduplicateOption is an option of Deduplicate: [Named], [Materialized], [WithLoggingDisabled],
-// [Grace], [Late] or [Partitions].
+// [Grace] or [Partitions].
 type DeduplicateOption interface {
 	optionSetter
 	forDeduplicate()

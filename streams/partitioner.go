@@ -10,23 +10,44 @@ import (
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
-// Partitioner replaces the murmur2 hash of the key as the way to choose a partition, like a
+// WithPartitioner replaces the murmur2 hash of the key as the way to choose a partition, like a
 // StreamPartitioner. f returns a number in [0, partitions), and must always return the same one for
-// the same arguments. It is not called for null keys. For a Windowed key, K may also be the type of
-// the inner key.
+// the same arguments. It is not called for null keys.
 //
-// To, ToFunc and Repartition use f to write records. On Source, SourcePattern and TableSource, the
-// option declares how the producers have partitioned the topic, and tasks verify that.
+// s must be the result of Source, SourcePattern or Repartition, and no operator may read it yet. The
+// method changes that topic and returns s. Repartition uses f to write the records. For a source, f
+// declares how the producers have partitioned the topic, and tasks verify that.
 //
 // Joined topics must be partitioned alike, so Build rejects a join whose inputs have different
-// functions. A repartition topic without the option takes the partitioner of the topics that it is
-// joined with. Interactive queries use the partitioner to find a key (ST-26, ST-27, ST-92).
-func Partitioner[K any](f func(key K, partitions int) int) interface {
-	SourceOption
-	TableSourceOption
-	SinkOption
-	RepartitionOption
-} {
+// functions. A repartition topic without a partitioner takes that of the topics that it is joined
+// with. Interactive queries use the partitioner to find a key (ST-26, ST-92).
+func (s Stream[K, V]) WithPartitioner(f func(key K, partitions int) int) Stream[K, V] {
+	n := s.out.node
+	if n.kind != sourceNode || len(n.children) > 0 {
+		s.b.addError("WithPartitioner must directly follow Source, SourcePattern or Repartition")
+		return s
+	}
+	s.b.setPartitioner(n, newPartitioner(f))
+	return s
+}
+
+// WithPartitioner is like [Stream.WithPartitioner] for the result of TableSource.
+func (t Table[K, V]) WithPartitioner(f func(key K, partitions int) int) Table[K, V] {
+	if t.source == nil || len(t.out.children) > 0 {
+		t.b.addError("WithPartitioner must directly follow TableSource")
+		return t
+	}
+	t.b.setPartitioner(t.source, newPartitioner(f))
+	return t
+}
+
+// WithPartitioner makes the sink write each record to the partition that f returns. See
+// [Stream.WithPartitioner] for the requirements on f (ST-27).
+func (s Sink[K, V]) WithPartitioner(f func(key K, partitions int) int) {
+	s.b.setPartitioner(s.node, newPartitioner(f))
+}
+
+func newPartitioner[K any](f func(key K, partitions int) int) *partitioner {
 	p := &partitioner{id: reflect.ValueOf(f).Pointer(), keyType: reflect.TypeFor[K]()}
 	f = isolate2(f)
 	p.typed = f
@@ -37,7 +58,7 @@ func Partitioner[K any](f func(key K, partitions int) int) interface {
 		}
 		return f(k, partitions), true
 	}
-	return optionFunc(func(o *options) { o.partitioner = p })
+	return p
 }
 
 // Hash is a way in which Kafka clients choose a partition from the bytes of a key.
@@ -57,8 +78,8 @@ const (
 	FNV1aMasked = Hash(partitioning.FNV1aMasked)
 )
 
-// HashPartitioner is like [Partitioner], for a hash of the serialized key. Declare it for a topic
-// whose producers are not Java's:
+// HashPartitioner chooses partitions by another hash of the serialized key, where
+// [Stream.WithPartitioner] would use a function. Declare it for a topic whose producers are not Java's:
 //
 //	customers := streams.TableSource(b, "customers", keys, values, streams.HashPartitioner(streams.CRC32))
 func HashPartitioner(h Hash) interface {
@@ -67,11 +88,7 @@ func HashPartitioner(h Hash) interface {
 	SinkOption
 	RepartitionOption
 } {
-	var p *partitioner
-	if h != Murmur2 {
-		p = &partitioner{hash: partitioning.Hash(h)}
-	}
-	return optionFunc(func(o *options) { o.partitioner = p })
+	return optionFunc(func(o *options) { o.hash = h })
 }
 
 // SkipKeyCheck turns off the check that the keys of a source are in the partitions where joins and
@@ -85,10 +102,11 @@ func SkipKeyCheck() interface {
 	return optionFunc(func(o *options) { o.skipKeyCheck = true })
 }
 
-// Multicast makes To or ToFunc write each record to all partitions that f returns (KIP-837). These
+// WithMulticast makes the sink write each record to all partitions that f returns (KIP-837). These
 // must be in [0, partitions). If f returns none, the record is not written. The record may have a
 // null key or value (ST-27).
-func Multicast[K, V any](f func(r Record[K, V], partitions int) []int) SinkOption {
+func (s Sink[K, V]) WithMulticast(f func(r Record[K, V], partitions int) []int) {
+	s.b.requireDefaultPartitioner(s.node)
 	copyRecord := recordCopier[K, V]()
 	route := func(r *Record[K, V], to *taskrunner.Topic, raw *record.Record) error {
 		partitions := f(copyRecord(r), to.Partitions())
@@ -104,13 +122,13 @@ func Multicast[K, V any](f func(r Record[K, V], partitions int) []int) SinkOptio
 		}
 		return nil
 	}
-	return optionFunc(func(o *options) { o.multicast = func(*taskrunner.Task) router[K, V] { return route } })
+	s.node.openRouter = func(*taskrunner.Task) router[K, V] { return route }
 }
 
 // router sends raw, the serialized form of r, to partitions of a topic.
 type router[K, V any] func(r *Record[K, V], to *taskrunner.Topic, raw *record.Record) error
 
-// partitioner is the function of a Partitioner option, or else the hash of a HashPartitioner option.
+// partitioner is the function of WithPartitioner, or else the hash of a HashPartitioner option.
 // A nil partitioner stands for murmur2.
 type partitioner struct {
 	hash    partitioning.Hash
@@ -138,13 +156,9 @@ func (p *partitioner) keyHash() partitioning.Hash {
 }
 
 // windowedKey is implemented by all Windowed types.
-type windowedKey interface {
-	innerKey() any
-	innerKeyType() reflect.Type
-}
+type windowedKey interface{ innerKey() any }
 
-func (w Windowed[K]) innerKey() any            { return w.Key }
-func (Windowed[K]) innerKeyType() reflect.Type { return reflect.TypeFor[K]() }
+func (w Windowed[K]) innerKey() any { return w.Key }
 
 // partitionOf returns the partition of key in a topic with n partitions.
 func (p *partitioner) partitionOf(key any, n int) (int, error) {
@@ -183,31 +197,26 @@ func (n *node) declaredPartition(topic string, key []byte, partitions int32) (in
 	return int32(partition), err
 }
 
-// setPartitioner applies the Partitioner and Multicast options to n, a source or sink of records
-// with keys of type K and values of type V.
-func setPartitioner[K, V any](b *Builder, n *node, o *options) {
-	n.partitioner = o.partitioner
-	n.openRouter = o.multicast
-	if want, ok := o.multicast.(func(*taskrunner.Task) router[K, V]); o.multicast != nil && !ok {
-		b.addError("the function of Multicast must take a %v", reflect.TypeOf(want).Out(0).In(0).Elem())
+// applyHashPartitioner applies the HashPartitioner option, if it was given, to a source or a sink.
+func (b *Builder) applyHashPartitioner(n *node, o *options) {
+	hash := partitioning.Hash(o.hash)
+	if !hash.IsValid() {
+		b.addError("HashPartitioner was given the unknown hash %d", int(hash))
 	}
-	if o.partitioner == nil {
-		return
+	if hash != partitioning.Murmur2 {
+		b.setPartitioner(n, &partitioner{hash: hash})
 	}
-	if o.multicast != nil {
-		b.addError("Partitioner and Multicast cannot be combined")
-	}
-	if !o.partitioner.isFunction() {
-		if !o.partitioner.hash.IsValid() {
-			b.addError("HashPartitioner was given the unknown hash %d", int(o.partitioner.hash))
-		}
-		return
-	}
-	var key K
-	w, windowed := any(key).(windowedKey)
-	if have := o.partitioner.keyType; have != reflect.TypeFor[K]() && (!windowed || have != w.innerKeyType()) {
-		b.addError("Partitioner was given a function for keys of type %v, but the keys have type %v",
-			have, reflect.TypeFor[K]())
+}
+
+func (b *Builder) setPartitioner(n *node, p *partitioner) {
+	b.requireDefaultPartitioner(n)
+	n.partitioner = p
+}
+
+// requireDefaultPartitioner records a build error if the partitions of n have been chosen already.
+func (b *Builder) requireDefaultPartitioner(n *node) {
+	if n.partitioner != nil || n.openRouter != nil {
+		b.addError("%s can have only one of HashPartitioner, WithPartitioner and WithMulticast", n.name)
 	}
 }
 
@@ -282,8 +291,8 @@ func (t *Topology) resolvePartitioners() error {
 				}
 				if !other.partitioner.equal(custom.partitioner) {
 					return fmt.Errorf("joined topics %s and %s are not co-partitioned: "+
-						"they have different partitioners; pass the "+
-						"same Partitioner or HashPartitioner for both, or send one of them through Repartition",
+						"they have different partitioners; use the "+
+						"same WithPartitioner or HashPartitioner for both, or send one of them through Repartition",
 						custom.topic, other.topic)
 				}
 			}

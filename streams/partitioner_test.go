@@ -36,11 +36,11 @@ func TestPartitionersChoosePartitions(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
 	in := stringSource(b, "in")
-	in.To("sink", Partitioner(byLength))
-	in.ToFunc(func(*Record[string, string]) string { return "dynamic" }, Partitioner(byLength))
-	CountWindows(in.Repartition(Named("by"), Partitioner(byLength)).GroupByKey(),
-		Tumbling(time.Hour)).ToStream().To("windows", Partitioner(byLength))
-	in.To("multicast", Multicast(func(r Record[string, string], _ int) []int { return []int{0, 1}[:len(r.Key)-1] }))
+	in.To("sink").WithPartitioner(byLength)
+	in.ToFunc(func(*Record[string, string]) string { return "dynamic" }).WithPartitioner(byLength)
+	counts := CountWindows(in.Repartition(Named("by")).WithPartitioner(byLength).GroupByKey(), Tumbling(time.Hour))
+	counts.ToStream().To("windows").WithPartitioner(func(w Windowed[string], n int) int { return byLength(w.Key, n) })
+	in.To("multicast").WithMulticast(func(r Record[string, string], _ int) []int { return []int{0, 1}[:len(r.Key)-1] })
 	s := newTestApp(t, b, 3, "in", "sink", "dynamic", "windows", "multicast")
 	for _, key := range []string{"a", "bb", "ccc"} {
 		s.send("in", 0, record.Record{Key: []byte(key), Value: []byte("v")})
@@ -62,7 +62,7 @@ func TestPartitionersChoosePartitions(t *testing.T) {
 func TestCustomPartitioningEqualsBatch(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	custom := Source(b, "custom", serde.String, serde.String, Partitioner(byLength))
+	custom := Source(b, "custom", serde.String, serde.String).WithPartitioner(byLength)
 	hashed := stringSource(b, "in").Repartition()
 	LeftJoinTable(SelectKey(hashed, valueAsKey), custom.ToTable(), leftJoinWithBar).To("joined")
 	MapValues(custom.Merge(hashed).GroupByKey().Count().ToStream(),
@@ -91,14 +91,19 @@ func TestPartitionerErrors(t *testing.T) {
 	t.Parallel()
 	for want, build := range map[string]func(*Builder){
 		"a and b are not co-partitioned": func(b *Builder) {
-			JoinTable(Source(b, "a", serde.String, serde.String, Partitioner(byLength)),
+			JoinTable(Source(b, "a", serde.String, serde.String).WithPartitioner(byLength),
 				stringSource(b, "b").ToTable(), joinWithBar)
 		},
-		"function for keys of type int64": func(b *Builder) {
-			stringSource(b, "a").To("b", Partitioner(func(int64, int) int { return 0 }))
+		"must directly follow Source": func(b *Builder) {
+			in := stringSource(b, "a")
+			in.To("b")
+			in.WithPartitioner(byLength)
 		},
-		"Multicast must take a streams.Record[string,string]": func(b *Builder) {
-			stringSource(b, "a").To("b", Multicast(func(Record[string, int], int) []int { return nil }))
+		"must directly follow TableSource": func(b *Builder) {
+			stringSource(b, "a").ToTable().WithPartitioner(byLength)
+		},
+		"only one of HashPartitioner, WithPartitioner and WithMulticast": func(b *Builder) {
+			stringSource(b, "a").To("b", HashPartitioner(CRC32)).WithPartitioner(byLength)
 		},
 	} {
 		b := NewBuilder()
@@ -108,7 +113,7 @@ func TestPartitionerErrors(t *testing.T) {
 		}
 	}
 	b := NewBuilder()
-	stringSource(b, "in").To("out", Partitioner(func(_ string, n int) int { return n }))
+	stringSource(b, "in").To("out").WithPartitioner(func(_ string, n int) int { return n })
 	s := newTestApp(t, b, 2, "in", "out")
 	s.send("in", 0, record.Record{Key: []byte("k"), Value: []byte("v")})
 	err := s.app.RunUntilIdle(s.now)

@@ -14,10 +14,7 @@ import (
 // get returns the current value of a window or, if emitted is set, the value last emitted
 // downstream.
 func (s *spanCache[K, V]) get(key Windowed[K], emitted bool) (value Opt[V], ts moldau.Timestamp, err error) {
-	start, end := key.start(), key.end()
-	if s.layout.timestamped { // fixed-size windows: the start determines the end
-		end = start + s.layout.endOffset
-	}
+	start, end := key.start(), s.endOfKey(key)
 	ks, i, found, err := s.find(key.Key, start, end)
 	if err != nil {
 		return value, 0, err
@@ -44,6 +41,14 @@ func (s *spanCache[K, V]) get(key Windowed[K], emitted bool) (value Opt[V], ts m
 		return sp.old, ts, nil
 	}
 	return Some(sp.value), ts, nil
+}
+
+// endOfKey returns the end of the span with the given key.
+func (s *spanCache[K, V]) endOfKey(key Windowed[K]) moldau.Timestamp {
+	if s.layout.timestamped { // fixed-size windows: the start determines the end
+		return key.start() + s.layout.endOffset
+	}
+	return key.end()
 }
 
 // emittedSpan returns the span that downstream operators know by the bounds start and end, or nil.

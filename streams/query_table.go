@@ -63,14 +63,14 @@ func scanReaderRange[K, V any](r tableReader[K, V], keys keyRange[K], yield func
 // A derived table that is not materialized computes its rows from its parents on each lookup
 // (ST-63).
 type readerSupplier[K, V any] struct {
-	stores        []*storeSpec
-	windowed      bool               // derives from a windowed table; cannot be materialized
-	readsAhead    bool               // a join can read an update before receiving it (self-join, EmitFinal)
-	emitFinal     bool               // readers see rows that have not been emitted yet
-	mayVanish     bool               // such a row can vanish silently (session merge, filter)
-	joinsExpiring bool               // derives from a join of a table with a time to live
-	prepare       func(emitted bool) // called at build time for each reader of the table
-	open          func(*taskrunner.Task) tableReader[K, V]
+	stores           []*storeSpec
+	windowed         bool               // derives from a windowed table; cannot be materialized
+	readsAhead       bool               // a join can read an update before receiving it (self-join, EmitFinal)
+	emitFinal        bool               // readers see rows that have not been emitted yet
+	mayVanish        bool               // such a row can vanish silently (session merge, filter)
+	hasExpiringParts bool               // its rows combine others that have a time to live
+	prepare          func(emitted bool) // called at build time for each reader of the table
+	open             func(*taskrunner.Task) tableReader[K, V]
 }
 
 // supplierForChild returns the readerSupplier through which a derived table reads t.
@@ -79,9 +79,9 @@ func (t Table[K, V]) supplierForChild() *readerSupplier[K, V] {
 		return t.supplier
 	}
 	return &readerSupplier[K, V]{
-		stores:        t.backingStores(),
-		joinsExpiring: t.computed != nil,
-		open:          t.openReader,
+		stores:           t.backingStores(),
+		hasExpiringParts: t.computed != nil,
+		open:             t.openReader,
 		prepare: func(emitted bool) {
 			if emitted {
 				t.trackEmittedValues()
@@ -133,9 +133,23 @@ func (t Table[K, V]) openReader(task *taskrunner.Task) tableReader[K, V] {
 		return t.supplier.open(task)
 	}
 	if t.computed != nil {
-		return readByParts[K, V]{tableReader: t.computed.open(task), stored: t.openCache(task)}
+		return expiringReader[K, V]{tableReader: t.computed.open(task), stored: t.openCache(task)}
 	}
 	return t.openCache(task)
+}
+
+// rowLookup returns the row of a key for a record with the given timestamp.
+type rowLookup[K, V any] = func(K, moldau.Timestamp) (Opt[V], error)
+
+// openRowLookup returns a lookup of the current row, unless that has expired by the timestamp.
+func (t Table[K, V]) openRowLookup(task *taskrunner.Task) rowLookup[K, V] {
+	rows := t.openReader(task)
+	readTime := taskReadTime(task)
+	return func(key K, ts moldau.Timestamp) (Opt[V], error) {
+		*readTime = ts
+		found, _, err := rows.get(key, false /* emitted */)
+		return found, err
+	}
 }
 
 func (c *entryCache[K, V]) get(key K, emitted bool) (value Opt[V], ts moldau.Timestamp, err error) {
@@ -157,13 +171,13 @@ func (c *entryCache[K, V]) all(yield func(KeyValue[K, V], error) bool) { c.scan(
 // mappedSupplier returns the supplier of a table whose values f computes from those of parent.
 func mappedSupplier[K, V, W any](parent *readerSupplier[K, V], f func(K, Opt[V]) Opt[W]) *readerSupplier[K, W] {
 	return &readerSupplier[K, W]{
-		stores:        parent.stores,
-		windowed:      parent.windowed,
-		readsAhead:    parent.readsAhead,
-		emitFinal:     parent.emitFinal,
-		mayVanish:     parent.mayVanish,
-		joinsExpiring: parent.joinsExpiring,
-		prepare:       parent.prepare,
+		stores:           parent.stores,
+		windowed:         parent.windowed,
+		readsAhead:       parent.readsAhead,
+		emitFinal:        parent.emitFinal,
+		mayVanish:        parent.mayVanish,
+		hasExpiringParts: parent.hasExpiringParts,
+		prepare:          parent.prepare,
 		open: func(task *taskrunner.Task) tableReader[K, W] {
 			return mappedReader[K, V, W]{parent.open(task), f}
 		},
@@ -218,12 +232,13 @@ func joinedSupplier[K, L, R, O any](
 	windowed := left.windowed || right.windowed
 	readsAhead := left.readsAhead || right.readsAhead || left.emitFinal || right.emitFinal || sharedUpstream
 	stores := slices.Concat(left.stores, right.stores)
+	hasTimeToLive := slices.ContainsFunc(stores, func(s *storeSpec) bool { return s.timeToLive.length > 0 })
 	return &readerSupplier[K, O]{
-		stores:        stores,
-		windowed:      windowed,
-		readsAhead:    readsAhead,
-		emitFinal:     left.emitFinal || right.emitFinal,
-		joinsExpiring: slices.ContainsFunc(stores, func(s *storeSpec) bool { return s.timeToLive.length > 0 }),
+		stores:           stores,
+		windowed:         windowed,
+		readsAhead:       readsAhead,
+		emitFinal:        left.emitFinal || right.emitFinal,
+		hasExpiringParts: hasTimeToLive || left.hasExpiringParts || right.hasExpiringParts,
 		prepare: func(emitted bool) {
 			left.prepare(emitted)
 			right.prepare(emitted)

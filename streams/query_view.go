@@ -106,6 +106,7 @@ func FetchWindows[K, V any](
 	v *TableView[Windowed[K], V], key K, from, to time.Time, opts ...ScanOption,
 ) iter.Seq2[KeyValue[Windowed[K], V], error] {
 	rows := isolateRows(func(yield func(KeyValue[Windowed[K], V], error) bool) {
+		v.refresh()
 		fetchFromReader(v.reader, v.copyKey(Windowed[K]{Key: key}), timestamp(from), timestamp(to), yield)
 	})
 	return inScanOrder(rows, opts)

@@ -30,8 +30,8 @@ const (
 	numberBytes = 8
 )
 
-func openPendingUpdates(t *taskrunner.Task, reader *node) *pendingUpdates {
-	return &pendingUpdates{cache: openEntryCache(t, reader.viewStore, serde.String, serde.String, reader.index)}
+func openPendingUpdates(t *taskrunner.Task, spec *storeSpec, reader *node) *pendingUpdates {
+	return &pendingUpdates{cache: openEntryCache(t, spec, serde.String, serde.String, reader.index)}
 }
 
 // add appends an update of key. The updates before it that do not have lower timestamps merge with it,

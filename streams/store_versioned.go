@@ -152,6 +152,7 @@ type versionCache[K, V any] struct {
 type version[V any] struct {
 	value      Opt[V]
 	start, end moldau.Timestamp // end is latestEnd for the latest version
+	expired    bool             // the value is unknown, because the history does not reach back that far
 }
 
 func (v version[V]) export(copyValue func(V) V) (exported Version[V]) {
@@ -273,8 +274,10 @@ func (c *versionCache[K, V]) getAsOf(key K, ts moldau.Timestamp) (v version[V], 
 	case err != nil:
 		return v, err
 	case row.present && row.time <= ts:
-		return version[V]{Some(row.value), row.time, latestEnd}, nil
-	case ts < c.history.closeTime.Now() || ts >= maxEventTime:
+		return version[V]{value: Some(row.value), start: row.time, end: latestEnd}, nil
+	case ts < c.history.closeTime.Now():
+		return version[V]{expired: true}, nil
+	case ts >= maxEventTime:
 		return v, nil
 	}
 	ks, i, err := c.spansAround(row.rawKey, ts)
@@ -285,7 +288,7 @@ func (c *versionCache[K, V]) getAsOf(key K, ts moldau.Timestamp) (v version[V], 
 		return v, nil
 	}
 	sp := ks.list[i]
-	return version[V]{Opt[V]{unbox[V](sp.value.value), sp.value.ok}, sp.start, sp.end}, nil
+	return version[V]{value: Opt[V]{unbox[V](sp.value.value), sp.value.ok}, start: sp.start, end: sp.end}, nil
 }
 
 // optSerde encodes an optional value as a byte that says whether it is present, and the value.

@@ -20,7 +20,8 @@ type Table[K, V any] struct {
 	enableParentOldValues func(force bool) bool // overrides enableOldValues; nil unless the table is derived
 	enableParentEmitEach  func()                // overrides enableEmitEach; nil unless the table is derived
 	supplier              *readerSupplier[K, V] // nil if the rows are read from store
-	computed              *readerSupplier[K, V] // replaces store for lookups if joined rows can expire
+	computed              *readerSupplier[K, V] // replaces store for lookups if parts of its rows can expire
+	parts                 *tableParts[K, V]     // nil unless lookups compute its rows from other tables of the task
 	versions              *tableVersions[K, V]  // nil unless the table is versioned
 }
 
@@ -217,11 +218,12 @@ func (t Table[K, V]) ToStream(opts ...Option) Stream[K, V] {
 // tableWriter applies an operator's updates to a table in one task. Updates are emitted either at
 // commit or immediately.
 type tableWriter[K, V any] struct {
-	task   *taskrunner.Task
-	node   *node
-	cache  *entryCache[K, V]
-	emit   func(*cacheEntry[K, V]) // nil if updates are emitted at commit
-	expiry *rowExpiry[K, V]        // nil without a time to live
+	task         *taskrunner.Task
+	node         *node
+	cache        *entryCache[K, V]
+	emit         func(*cacheEntry[K, V]) // nil if updates are emitted at commit
+	expiry       *rowExpiry[K, V]        // nil without a time to live
+	expiredUntil moldau.Timestamp        // no row with a later expiry has been deleted
 }
 
 // openWriter opens the table's cache and its downstream operators in task.

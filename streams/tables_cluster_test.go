@@ -33,9 +33,9 @@ func byLastByte(key string, partitions int) int { return int(key[len(key)-1]) % 
 // ledgerTopology joins orders with customers by foreign key. It deduplicates payments and joins them
 // with versioned rates, and counts them by calendar day.
 func ledgerTopology(t *testing.T, zone *time.Location) *streams.Topology {
-	b, custom := streams.NewBuilder(), streams.Partitioner(byLastByte)
+	b := streams.NewBuilder()
 	table := func(topic string, opts ...streams.TableSourceOption) streams.Table[string, string] {
-		return streams.TableSource(b, topic, serde.String, serde.String, append(opts, custom)...)
+		return streams.TableSource(b, topic, serde.String, serde.String, opts...).WithPartitioner(byLastByte)
 	}
 	orders, customers := table("orders"), table("customers")
 	customerOf := func(_, order string) (string, bool) { return order[:2], order[0] == 'c' }
@@ -43,19 +43,18 @@ func ledgerTopology(t *testing.T, zone *time.Location) *streams.Topology {
 		streams.Materialized("inner")).ToStream().To("inner")
 	streams.LeftJoinForeignKey(orders, customers, customerOf, leftJoinTexts).ToStream().To("left")
 
-	payments := textSource(b, "payments", custom)
+	payments := textSource(b, "payments").WithPartitioner(byLastByte)
 	once := streams.Deduplicate(payments, func(_, id string) string { return id }, day, streams.Grace(1000*day))
 	streams.LeftJoinTable(once, table("rates", streams.Versioned(1000*day)), leftJoinTexts,
 		streams.Grace(10*day)).To("converted")
 
-	var late stringStream
 	days := streams.Tumbling(day, streams.InZone(zone), streams.Grace(10*day))
-	counts := streams.CountWindows(payments.GroupByKey(), days, streams.EmitFinal(), streams.Late(&late))
+	counts := streams.CountWindows(payments.GroupByKey(), days, streams.EmitFinal())
 	streams.Map(counts.ToStream(), func(w streams.Windowed[string], n int64) (string, string) {
 		start := w.Start
 		return w.Key + start.In(zone).Format(" 2006-01-02"), fmt.Sprint(n)
 	}).To("daily")
-	late.To("late")
+	payments.GroupByKey().Late(counts).To("late")
 	topology, err := b.Build()
 	if err != nil {
 		t.Fatal(err)

@@ -14,14 +14,17 @@ import (
 //
 // A record whose timestamp is at or after the expiry does not see the row: a stream-table join or a
 // processor finds nothing, and an aggregation starts again from its initial value. That holds
-// however long ago the row was written, so a replay gives the same result as a live run.
+// however long ago the row was written, so a replay gives the same result as a live run. It also
+// holds for lookups through Filter, MapTable, table joins, GroupTable and TopN. Build rejects the
+// topologies in which it could not; docs/develop/streams/time-to-live.md lists them.
 //
 // The row is deleted from the store and its changelog when the watermark passes the expiry by the
-// Grace period in opts. A record that is further out of order may find it deleted too early. A
-// table emits the deletion as a tombstone with the time of the expiry. Table joins and aggregations
-// of the table apply that tombstone, and interactive queries see the row until then. If wrong
-// timestamps move the watermark into the future, the deletion also waits until the wall clock is
-// within a minute of that time, unless the row itself is more than a day ahead.
+// Grace period in opts. A record that is further out of order may find it deleted too early, and an
+// aggregation then counts the record as late. A table emits the deletion as a tombstone with the time
+// of the expiry. Table joins and aggregations of the table apply that tombstone, and interactive
+// queries see the row until then. If wrong timestamps move the watermark into the future, the deletion
+// also waits until the wall clock is within a minute of that time, unless the row itself is more than
+// a day ahead.
 //
 // The option can be added, changed and removed for an existing store. It then applies to the
 // existing rows by their timestamps. It cannot be combined with Versioned.
@@ -77,18 +80,35 @@ func (t Table[K, V]) applyTimeToLive(o *options) {
 	}
 }
 
+// expires reports whether t has the TimeToLive option, or results from such a table by Filter and
+// MapTable. Each of its changes has the timestamp from which the new row expires.
+func (t Table[K, V]) expires() bool { return t.store.timeToLive.length > 0 }
+
 // openExpiry makes the writer delete the rows of a table with a time to live.
 func (w *tableWriter[K, V]) openExpiry(spec *storeSpec) {
 	ttl := spec.timeToLive
 	clock := w.task.Clock(w.node.name, spec.name, ttl.grace)
 	w.expiry = openRowExpiry(w.task, w.node, w.cache, ttl, clock, w.expire)
+	w.expiredUntil = min(clock.Now(), w.task.Present())
 	clock.OnAdvance(w.expiry.removeDue)
 }
 
 // expire deletes a row and emits its tombstone.
 func (w *tableWriter[K, V]) expire(entry *cacheEntry[K, V]) {
 	w.cache.store.NameRow(entry.rawKey)
-	w.task.RunIsolated(w.node.name, func() { w.set(entry, None[V](), w.expiry.ttl.expiryOf(entry.time)) })
+	expiry := w.expiry.ttl.expiryOf(entry.time)
+	w.expiredUntil = max(w.expiredUntil, expiry)
+	w.task.RunIsolated(w.node.name, func() { w.set(entry, None[V](), expiry) })
+}
+
+// mayHaveMissedRow reports whether a record with timestamp ts is behind the watermark by more than the
+// grace period, and should perhaps have found an expired row in entry. A row that has replaced that one
+// is younger than the record.
+func (w *tableWriter[K, V]) mayHaveMissedRow(entry *cacheEntry[K, V], ts moldau.Timestamp) bool {
+	if w.expiry == nil || ts >= min(w.expiredUntil, w.expiry.clock.Now()) {
+		return false
+	}
+	return !entry.present || entry.time > ts
 }
 
 // beginUpdateAt is like beginUpdate for a record with timestamp ts. If the row has expired by then,
@@ -111,15 +131,6 @@ func (w *tableWriter[K, V]) removeDueRows() {
 	if err := w.expiry.removeDue(); err != nil {
 		w.task.Fail(w.node.name, err)
 	}
-}
-
-// readTimeKey is the key under which a task holds its read time.
-type readTimeKey struct{}
-
-// taskReadTime returns the event time for which the task's caches decide whether a row has expired.
-// A lookup or a processor sets it before each read.
-func taskReadTime(task *taskrunner.Task) *moldau.Timestamp {
-	return taskrunner.Once(task, readTimeKey{}, func() *moldau.Timestamp { return new(moldau.NoTimestamp) })
 }
 
 // eventTime returns the time at which the processor reads and writes rows that expire. The wall
@@ -146,23 +157,4 @@ func openStoreExpiry[K, V any](t *taskrunner.Task, n *node, spec *storeSpec, cac
 		clock.OnAdvance(expiry.removeDue)
 		return expiry
 	})
-}
-
-// readByParts reads a stored table that derives from a join of a table with a time to live. A stored
-// row does not show when its parts expire, and their tombstones arrive whenever the watermark allows.
-// A reader with a timestamp therefore computes the row from the joined tables.
-type readByParts[K, V any] struct {
-	tableReader[K, V]
-	stored tableReader[K, V]
-}
-
-func (r readByParts[K, V]) get(key K, emitted bool) (Opt[V], moldau.Timestamp, error) {
-	if emitted {
-		return r.stored.get(key, true /* emitted */)
-	}
-	return r.tableReader.get(key, false /* emitted */)
-}
-
-func (r readByParts[K, V]) scanRange(keys keyRange[K], yield func(KeyValue[K, V], error) bool) {
-	scanReaderRange(r.tableReader, keys, yield)
 }

@@ -1,37 +1,48 @@
 package streams
 
-import (
-	"fmt"
-	"slices"
+import "slices"
 
-	"github.com/moldau/moldau/streams/internal/taskrunner"
+// The watermark decides when an expired row is deleted, so it depends on timing where the tombstone
+// falls among the updates of other rows. This file makes sure that no lookup and no aggregate can
+// tell. It turns on the tracking that lookups need, and rejects the operators that would still give
+// another result in a live run than in a replay. See docs/adr/0062.
+
+// expiryEffect says how a time to live shows in the output of a node.
+type expiryEffect int
+
+const (
+	// noExpiry means that no row upstream expires, or that the tombstones have been dropped.
+	noExpiry expiryEffect = iota
+	// expiresByKey means that each key has the same updates and tombstones in every run. The rows of
+	// a table have the timestamps from which they expire.
+	expiresByKey
+	// updatesVary means that only the final rows are the same in every run.
+	updatesVary
 )
 
-// lookupBehindExpiry is a lookup in a table that derives from one with a time to live through a
-// repartition topic, as the results of foreign-key joins, GroupTable and TopN do. Such a table does not
-// know when its parts expire. The reader finds an expired row until its tombstone has passed the
-// topic, and the time of that differs between a live run and a replay.
-type lookupBehindExpiry struct {
-	reader   *node
-	source   *node // of the repartition topic
-	expiring *node
+// expiryPlan has the effect of expiry on each node of a topology.
+type expiryPlan struct {
+	*flowGraph
+	b       *Builder
+	effects map[*node]expiryEffect // as far as they have been computed
 }
 
-// lookupsBehindExpiry returns such lookups among the nodes of a sub-topology.
-func (g *flowGraph) lookupsBehindExpiry(nodes []*node) (lookups []lookupBehindExpiry) {
-	for _, reader := range nodes {
-		for _, source := range taskSources(g.lookedUpBy(reader)...) {
-			if !g.receivesChanges(source) {
-				continue
-			}
-			upstream := reachable(g.predecessors, source)
-			if at := slices.IndexFunc(upstream, (*node).hasTimeToLive); at >= 0 {
-				lookups = append(lookups, lookupBehindExpiry{reader: reader, source: source, expiring: upstream[at]})
-				break
-			}
+// planExpiry records a build error for each operator whose result would depend on when rows are
+// deleted.
+func (b *Builder) planExpiry() {
+	if !slices.ContainsFunc(b.nodes, (*node).hasTimeToLive) {
+		return
+	}
+	p := expiryPlan{flowGraph: newFlowGraph(splitSubtopologies(b.nodes)), b: b, effects: make(map[*node]expiryEffect)}
+	for _, n := range p.nodes {
+		p.checkAggregation(n)
+		for _, table := range p.lookedUpBy(n) {
+			p.prepareLookup(n, table)
 		}
 	}
-	return lookups
+	for _, n := range p.nodes {
+		p.checkExpiryCanAdvance(n)
+	}
 }
 
 // hasTimeToLive reports whether n writes a table that has the TimeToLive option.
@@ -39,10 +50,87 @@ func (n *node) hasTimeToLive() bool {
 	return n.expiresRows && slices.ContainsFunc(n.stores, func(s *storeSpec) bool { return s.timeToLive.length > 0 })
 }
 
-// warn logs the lookup once for the instance.
-func (l lookupBehindExpiry) warn(task *taskrunner.Task) {
-	cause := fmt.Errorf("the table that it reads derives from %s, which has a time to live, through a foreign-key "+
-		"join, GroupTable or TopN, and keeps an expired row until its tombstone arrives; if that matters, "+
-		"put the expiry time in the values and compare it after the lookup", l.expiring.name)
-	task.WarnOnce("lookups of "+l.reader.name+" can differ between a live run and a replay", l.source.topic, cause)
+func (p expiryPlan) strongestEffect(nodes []*node) expiryEffect {
+	strongest := noExpiry
+	for _, n := range nodes {
+		strongest = max(strongest, p.effectOf(n))
+	}
+	return strongest
+}
+
+func (p expiryPlan) effectOf(n *node) expiryEffect {
+	if _, ok := p.effects[n]; !ok {
+		p.effects[n] = p.computeEffect(n)
+	}
+	return p.effects[n]
+}
+
+func (p expiryPlan) computeEffect(n *node) expiryEffect {
+	input := p.strongestEffect(p.predecessors(n))
+	joinsTables := n.table && p.receivesChanges(n) && len(n.parents) > 1
+	aggregatesStream := n.table && !p.receivesChanges(n) && !n.waitsForTombstones
+	switch {
+	case input != noExpiry && (n.waitsForTombstones || joinsTables):
+		return updatesVary
+	case n.hasTimeToLive():
+		return expiresByKey
+	case aggregatesStream:
+		return noExpiry
+	case input == expiresByKey && p.isTableJoin(n): // it drops tombstones
+		return noExpiry
+	}
+	return input
+}
+
+// checkAggregation rejects n if it keeps state of each record of a stream whose records vary.
+func (p expiryPlan) checkAggregation(n *node) {
+	if p.receivesChanges(n) || p.strongestEffect(n.parents) != updatesVary {
+		return
+	}
+	if len(n.stores) > 0 && !n.custom && !n.waitsForTombstones && !p.isTableJoin(n) {
+		p.b.addError("%s would give other results in a live run than in a replay, because it receives each update "+
+			"of a table that combines the expiring rows of %s: aggregate that table with GroupTable instead of "+
+			"ToStream, or use windows instead of TimeToLive; to accept the difference, write the updates to a "+
+			"topic and read that", n.name, p.expiringUpstreamOf(n).name)
+	}
+}
+
+// prepareLookup makes sure that reader finds no expired rows in table, or in those that it is
+// computed from.
+func (p expiryPlan) prepareLookup(reader, table *node) {
+	switch {
+	case p.effectOf(table) != updatesVary:
+	case !table.waitsForTombstones:
+		for _, parent := range table.parents {
+			p.prepareLookup(reader, parent)
+		}
+	case table.trackExpiry != nil && p.strongestEffect(table.derivedFrom) == expiresByKey:
+		table.trackExpiry()
+	default:
+		p.b.addError("%s would give other results in a live run than in a replay, because it looks up %s, which "+
+			"cannot tell when the rows of %s expire: between a table with TimeToLive and a lookup there can be "+
+			"one GroupTable, TopN or foreign-key join, with only Filter and MapTable before it, and no ToTable "+
+			"or Suppress; to accept the difference, write the table to a topic and read that with TableSource",
+			reader.name, table.name, p.expiringUpstreamOf(table).name)
+	}
+}
+
+// checkExpiryCanAdvance rejects n if it holds back the expiry of a table, and its own input waits for
+// that expiry.
+func (p expiryPlan) checkExpiryCanAdvance(n *node) {
+	if !n.holdsExpiry {
+		return
+	}
+	awaited := func(a *node) []*node { return slices.Concat(p.predecessors(a), p.inputsOfLookups(a)) }
+	held := filterNodes(taskAncestors(n.joinedWith...), (*node).hasTimeToLive)
+	if sharesNode(reachable(awaited, n), held) {
+		p.b.addError("a lookup in a foreign-key join would give other results in a live run than in a replay, "+
+			"because its left table depends on the right one, %s, which has TimeToLive: look the records up in "+
+			"the left table, select the foreign key, and look them up in the right table", held[0].name)
+	}
+}
+
+// expiringUpstreamOf returns the nearest table with a time to live upstream of n. There must be one.
+func (p expiryPlan) expiringUpstreamOf(n *node) *node {
+	return filterNodes(reachable(p.predecessors, p.predecessors(n)...), (*node).hasTimeToLive)[0]
 }

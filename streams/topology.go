@@ -127,11 +127,7 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 		}
 		sub.CopartitionGroups = copartitionGroups(nodes)
 		sub.Names = t.numberedNames(nodes)
-		lookups := graph.lookupsBehindExpiry(nodes)
 		sub.Open = func(task *taskrunner.Task) []func(topic string) taskrunner.SourceHandler {
-			for _, lookup := range lookups {
-				lookup.warn(task)
-			}
 			heads := make([]func(topic string) taskrunner.SourceHandler, len(sources))
 			for i, s := range sources {
 				heads[i] = s.open(task)

@@ -1,6 +1,10 @@
 package streams
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/moldau/moldau/internal/proto/ident"
+)
 
 // A task processes its inputs in timestamp order, so each of them waits for the others. If one input
 // results from another, they would take turns, with a commit for each turn. This file decides which
@@ -19,10 +23,13 @@ func (b *Builder) addDelayedViews() {
 // needsView reports whether the records that n joins with its table wait for a repartition topic whose
 // writers wait for that table.
 func (g *flowGraph) needsView(n *node) bool {
-	if n.addView == nil || n.viewStore != nil {
+	if n.addView == nil || n.letsTableRunAhead() {
 		return false
 	}
-	if slices.ContainsFunc(taskAncestors(n.joinedWith...), (*node).changesWithTime) {
+	if ident.CheckTopicName(n.name+"-pending-changelog") != nil { // the name would be part of topic names
+		return false
+	}
+	if slices.ContainsFunc(taskAncestors(n.joinedWith...), (*node).delaysUpdates) {
 		return false
 	}
 	inputs := taskSources(n)
@@ -44,12 +51,12 @@ func (g *flowGraph) needsView(n *node) bool {
 	return sharesNode(reachable(g.dependencies, writers...), tables)
 }
 
-// changesWithTime reports whether a reader of the rows of n may see something else than n has emitted.
-func (n *node) changesWithTime() bool {
-	isVersioned := slices.ContainsFunc(n.stores, func(s *storeSpec) bool { return s.history != nil })
-	hasClock := n.grace != nil || n.maxDelay > 0 || n.expiresRows
-	return n.table && (isVersioned || hasClock)
-}
+// letsTableRunAhead reports whether n is a join that is not affected by later updates of its table.
+func (n *node) letsTableRunAhead() bool { return len(n.viewStores) > 0 || n.readsHistory }
+
+// delaysUpdates reports whether n is a table that emits an update when the watermark has passed it. The
+// update's timestamp then does not tell from when a reader sees it.
+func (n *node) delaysUpdates() bool { return n.table && n.maxDelay > 0 && !n.expiresRows }
 
 func sharesNode(a, b []*node) bool {
 	return slices.ContainsFunc(a, func(n *node) bool { return slices.Contains(b, n) })
@@ -76,7 +83,13 @@ func (g *flowGraph) findMeetingSources() {
 
 // dependencies returns the sources for which a source has to wait.
 func (g *flowGraph) dependencies(source *node) []*node {
-	return slices.Concat(g.feeders(source), g.meets[source])
+	awaited := slices.Concat(g.feeders(source), g.meets[source])
+	for _, n := range taskDescendants(source) {
+		if n.readsHistory { // with a view, it would wait for the markers of the table instead
+			awaited = append(awaited, taskSources(n.joinedWith...)...)
+		}
+	}
+	return awaited
 }
 
 // markLaggingSources lets a source run ahead of another one of its task that trails it by a commit, if
@@ -132,7 +145,7 @@ func (g *flowGraph) toleratesSkew(a, b *node) bool {
 // the source table feeds.
 func (g *flowGraph) looksUpDirectly(source, table *node) bool {
 	return slices.ContainsFunc(taskDescendants(source), func(n *node) bool {
-		return n.viewStore == nil && slices.Contains(taskSources(g.lookedUpBy(n)...), table)
+		return !n.letsTableRunAhead() && slices.Contains(taskSources(g.lookedUpBy(n)...), table)
 	})
 }
 
@@ -150,8 +163,8 @@ func (n *node) orderedStores() []*storeSpec {
 	switch {
 	case n.recordsForView:
 		return nil
-	case n.viewStore != nil:
-		return []*storeSpec{n.viewStore}
+	case n.letsTableRunAhead():
+		return n.viewStores
 	}
 	return n.stores
 }

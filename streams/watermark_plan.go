@@ -60,14 +60,15 @@ func (g *flowGraph) inputsOfReaders(n *node) []*node {
 	return all
 }
 
-// inputsOfLookups returns the nodes that deliver records to the lookups in n, if its rows expire. It
-// omits other such tables, which would otherwise wait for each other.
+// inputsOfLookups returns the nodes that deliver records to the lookups for which n must keep its
+// expired rows or its history. It omits tables whose rows expire, which would otherwise wait for each
+// other.
 func (g *flowGraph) inputsOfLookups(n *node) []*node {
-	if !n.expiresRows {
-		return nil
-	}
+	isVersioned := slices.ContainsFunc(n.stores, func(s *storeSpec) bool { return s.history != nil })
 	readers := filterNodes(g.nodes, func(reader *node) bool {
-		return slices.Contains(taskAncestors(g.lookedUpBy(reader)...), n)
+		needsRows := n.expiresRows && (reader.holdsExpiry || len(g.lookedUpBy(reader)) > 0)
+		needsHistory := isVersioned && reader.readsHistory
+		return (needsRows || needsHistory) && slices.Contains(taskAncestors(reader.joinedWith...), n)
 	})
 	return filterNodes(taskAncestors(readers...), func(a *node) bool { return !a.expiresRows })
 }

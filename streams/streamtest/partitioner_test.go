@@ -11,10 +11,17 @@ import (
 
 func TestInputFollowsDeclaredPartitioner(t *testing.T) {
 	t.Parallel()
-	byLastByte := streams.Partitioner(func(key string, n int) int { return int(key[len(key)-1]) % n })
-	for _, declared := range []streams.TableSourceOption{streams.HashPartitioner(streams.CRC32), byLastByte} {
+	byLastByte := func(key string, n int) int { return int(key[len(key)-1]) % n }
+	for _, source := range []func(*streams.Builder) streams.Table[string, string]{
+		func(b *streams.Builder) streams.Table[string, string] {
+			return streams.TableSource(b, "rows", serde.String, serde.String, streams.HashPartitioner(streams.CRC32))
+		},
+		func(b *streams.Builder) streams.Table[string, string] {
+			return streams.TableSource(b, "rows", serde.String, serde.String).WithPartitioner(byLastByte)
+		},
+	} {
 		b := streams.NewBuilder()
-		rows := streams.TableSource(b, "rows", serde.String, serde.String, declared)
+		rows := source(b)
 		lookups := streams.Source(b, "lookups", serde.String, serde.String).Repartition()
 		streams.JoinTable(lookups, rows, func(l, r string) string { return l + r }).To("out")
 		topology, err := b.Build()

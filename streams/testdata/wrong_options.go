@@ -34,7 +34,25 @@ func calls(b *streams.Builder, in streams.Stream[string, string], cogrouped stre
 	in.Peek(nil, streams.Partitions(1)) // wrong
 
 	in.To("out", streams.Named("n"))
-	in.To("out", streams.Late(&in)) // wrong
+	in.To("out", streams.FromLatest()) // wrong
+
+	in.To("out").WithPartitioner(func(string, int) int { return 0 })
+	in.To("out").WithPartitioner(func(int64, int) int { return 0 }) // wrong
+
+	in.WithPartitioner(func(string, int) int { return 0 })
+	in.WithPartitioner(func(int64, int) int { return 0 }) // wrong
+
+	table.WithPartitioner(func(string, int) int { return 0 })
+	table.WithPartitioner(func(int64, int) int { return 0 }) // wrong
+
+	in.To("out").WithMulticast(func(streams.Record[string, string], int) []int { return nil })
+	in.To("out").WithMulticast(func(streams.Record[string, int64], int) []int { return nil }) // wrong
+
+	in = grouped.Late(streams.CountWindows(grouped, hours))
+	in = grouped.Late(grouped.Count()) // wrong
+
+	in = in.Late(streams.Join(in, in, streams.Within(0), concat))
+	in = in.Late(streams.Stream[int64, string]{}) // wrong
 
 	in.Split(streams.PassNullValues())
 	in.Split(streams.SkipNullValues()) // wrong
@@ -60,15 +78,15 @@ func calls(b *streams.Builder, in streams.Stream[string, string], cogrouped stre
 	streams.Session(time.Hour, streams.Grace(0))
 	streams.Session(time.Hour, streams.Offset(0)) // wrong
 
-	streams.CountWindows(grouped, hours, streams.Late(&in))
+	streams.CountWindows(grouped, hours, streams.EmitFinal())
 	streams.CountWindows(grouped, hours, streams.Grace(0)) // wrong
 
 	streams.ReduceWindows(grouped, hours, nil, streams.InPlace())
 	streams.ReduceWindows(grouped, hours, nil, streams.SkipNullValues()) // wrong
 
 	cogrouped.AggregateWindows(hours, nil, streams.EmitFinal())
-	cogrouped.AggregateWindows(hours, nil, streams.Late(&in)) // wrong
+	cogrouped.AggregateWindows(hours, nil, streams.SkipNullValues()) // wrong
 
-	streams.Join(in, in, streams.Within(0), concat, streams.LateRight(&in))
+	streams.Join(in, in, streams.Within(0), concat, streams.Materialized("s"))
 	streams.Join(in, in, streams.Within(0), concat, streams.EmitUnmatchedEarly()) // wrong
 }

@@ -117,12 +117,12 @@ func batchFold(events []event, f func(aggregate, v int64) int64) (updates []even
 	return updates
 }
 
-// batchExpiringSum is like batchFold with sum, but deletes a row that has had no update for ttl.
-func batchExpiringSum(events []event, ttl int64) (updates []event) {
+// batchExpiringFold is like batchFold, but deletes a row that has had no update for ttl.
+func batchExpiringFold(events []event, f func(aggregate, v int64) int64, ttl int64) (updates []event) {
 	sorted := sortByTime(events)
 	rows := make(map[string]int64)
 	for n, e := range sorted {
-		rows[e.key] = sum(rows[e.key], e.value)
+		rows[e.key] = f(rows[e.key], e.value)
 		updates = append(updates, event{e.key, rows[e.key]})
 		expiry := timeOf(e.value) + ttl
 		extends := func(next event) bool { return next.key == e.key && timeOf(next.value) < expiry }
@@ -131,6 +131,7 @@ func batchExpiringSum(events []event, ttl int64) (updates []event) {
 			updates = append(updates, event{e.key, newValue(expiry, 0)})
 		}
 	}
+	slices.SortStableFunc(updates, func(a, b event) int { return cmp.Compare(timeOf(a.value), timeOf(b.value)) })
 	return updates
 }
 

@@ -319,7 +319,11 @@ func (g *generator) lookedUpTable(depth int, adapt func(*generatedStream) *gener
 	s := adapt(g.stream(depth, false))
 	ttl := 1 + g.Int64N(40)
 	t := s.GroupByKey().Reduce(sum, streams.TimeToLive(g.duration(ttl)))
-	return generatedTable{t, batchExpiringSum(s.want, ttl), fmt.Sprintf("expiringSum[%d](%s)", ttl, s.text)}
+	expiring := generatedTable{t, batchExpiringFold(s.want, sum, ttl), fmt.Sprintf("expiringSum[%d](%s)", ttl, s.text)}
+	if g.IntN(2) == 0 {
+		return g.regroup(expiring)
+	}
+	return expiring
 }
 
 // topN returns a table of which only the final rows are known. Many scores are equal.
@@ -328,14 +332,16 @@ func (g *generator) topN(t generatedTable) generatedTable {
 	rank := func(_ string, v int64) (string, int64) { return keyOf(uint32(v), 2), v & 3 }
 	top := streams.TopN(t.WithValueSerde(serde.Int64), n, rank)
 	top = top.WithValueSerde(serde.JSON[[]streams.KeyValue[string, int64]]())
-	hashes := streams.MapTable(top, func(best []streams.KeyValue[string, int64]) int64 {
-		var rows []event
-		for _, row := range best {
-			rows = append(rows, event{row.Key, row.Value})
-		}
-		return hashOfRows(rows)
-	})
+	hashes := streams.MapTable(top, hashOfTop)
 	return generatedTable{hashes, batchTopN(lastByKey(t.updates), n, rank), fmt.Sprintf("top%d(%s)", n, t.text)}
+}
+
+func hashOfTop(best []streams.KeyValue[string, int64]) int64 {
+	var rows []event
+	for _, row := range best {
+		rows = append(rows, event{row.Key, row.Value})
+	}
+	return hashOfRows(rows)
 }
 
 func orZero(o streams.Opt[int64]) int64 {
@@ -375,10 +381,12 @@ func (g *generator) table(depth int, adapt func(*generatedStream) *generatedStre
 		t := streams.JoinTables(s.GroupByKey().Reduce(sum), other.GroupByKey().Reduce(sum), pair)
 		return generatedTable{t, batchJoinTables(batchFold(s.want, sum), batchFold(other.want, sum)),
 			"joinTables(" + s.text + ", " + other.text + ")"}
-	case kind == 5:
-		return g.regroup(s)
 	}
-	return generatedTable{s.GroupByKey().Reduce(sum), batchFold(s.want, sum), "sum(" + s.text + ")"}
+	sums := generatedTable{s.GroupByKey().Reduce(sum), batchFold(s.want, sum), "sum(" + s.text + ")"}
+	if kind == 5 {
+		return g.regroup(sums)
+	}
+	return sums
 }
 
 // joinForeignKey returns a table of which only the final rows are known.
@@ -392,8 +400,8 @@ func (g *generator) joinForeignKey(left, right generatedTable) generatedTable {
 	return generatedTable{t, rows, "joinForeignKey(" + left.text + ", " + right.text + ")"}
 }
 
-// regroup sums s by key, and then sums the rows by a key that changes with their values.
-func (g *generator) regroup(s *generatedStream) generatedTable {
+// regroup sums the rows of a table by a key that changes with their values.
+func (g *generator) regroup(rows generatedTable) generatedTable {
 	keys := g.keys
 	group := func(v int64) string { return keyOf(uint32(v), keys) }
 	adder := func(sign int64) func(string, int64, int64) streams.Opt[int64] {
@@ -404,11 +412,11 @@ func (g *generator) regroup(s *generatedStream) generatedTable {
 			return streams.None[int64]()
 		}
 	}
-	groups := streams.GroupTable(s.GroupByKey().Reduce(sum), func(_ string, v int64) (string, int64) {
+	groups := streams.GroupTable(rows.Table, func(_ string, v int64) (string, int64) {
 		return group(v), v
 	})
 	t := streams.AggregateTableOpt(groups, zeroValue, adder(1), adder(-1))
-	return generatedTable{t, batchRegroup(batchFold(s.want, sum), group), "regroup(" + s.text + ")"}
+	return generatedTable{t, batchRegroup(rows.updates, group), "regroup(" + rows.text + ")"}
 }
 
 // timeWindows returns hopping windows, or calendar months, with their batch evaluation.

@@ -36,10 +36,10 @@ func (g *generator) addWindowsWithLateOutput() {
 	}
 	size := 2 + g.Int64N(20)
 	windows, batch := g.timeWindows(size, size)
-	var late streams.Stream[string, int64]
-	t := streams.ReduceWindows(in.GroupByKey(), windows, sum, streams.EmitFinal(), streams.Late(&late))
+	grouped := in.GroupByKey()
+	t := streams.ReduceWindows(grouped, windows, sum, streams.EmitFinal())
 	g.windowStream(t).WithKeySerde(serde.String).WithValueSerde(serde.Int64).To("out")
-	late.To(lateTopic)
+	grouped.Late(t).To(lateTopic)
 	g.topics = append(g.topics, "out", lateTopic)
 	g.outputs = append(g.outputs, generatedOutput{topic: "out", text: fmt.Sprintf("tumbling[%d](%s)", size, in.text)})
 	g.wantWithout = func(late []event) []event {

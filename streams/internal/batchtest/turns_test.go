@@ -53,9 +53,9 @@ func (in loopInput) stream(times ...int64) *generatedStream {
 }
 
 // table returns a table with an update at the given offset in each period of 10 ms.
-func (in loopInput) table(at int64) generatedTable {
+func (in loopInput) table(at int64, opts ...streams.TableSourceOption) generatedTable {
 	topic, events := in.addTopic(at)
-	return generatedTable{Table: streams.TableSource(in.b, topic, serde.String, serde.Int64), updates: events}
+	return generatedTable{Table: streams.TableSource(in.b, topic, serde.String, serde.Int64, opts...), updates: events}
 }
 
 func lookUp(s *generatedStream, t generatedTable) *generatedStream {
@@ -75,23 +75,37 @@ func (in loopInput) lookUpTwice(t generatedTable) *generatedStream {
 // foreignKeyHistory returns a foreign-key join with all its updates.
 func (in loopInput) foreignKeyHistory(left, right generatedTable) generatedTable {
 	joined := in.joinForeignKey(left, right)
-	joined.WithValueSerde(serde.Int64)
-	joined.updates = nil
-	for _, update := range sortByTime(slices.Concat(left.updates, right.updates)) {
-		at := timeOf(update.value)
-		for n := range loopKeys {
-			key := string(rune('a' + n))
-			l := rowAt(left.updates, key, at)
-			r := rowAt(right.updates, keyOf(uint32(l), loopKeys), at)
-			var hash uint32
-			if l != 0 && r != 0 {
-				hash = uint32(pair(l, r))
+	return in.history(joined.Table, func(key string, at int64) int64 {
+		l := rowAt(left.updates, key, at)
+		return innerPair(l, rowAt(right.updates, keyOf(uint32(l), loopKeys), at))
+	})
+}
+
+// history returns t with updates that give it the rows that rowOf returns for each time.
+func (in loopInput) history(t streams.Table[string, int64], rowOf func(key string, at int64) int64) generatedTable {
+	var updates []event
+	for n := range loopKeys {
+		key := string(rune('a' + n))
+		var previous uint32
+		for at := int64(1000); at < 1000+in.records; at++ {
+			if hash := uint32(rowOf(key, at)); hash != previous {
+				updates = append(updates, event{key, newValue(at, hash)})
+				previous = hash
 			}
-			joined.updates = append(joined.updates, event{key, newValue(at, hash)})
 		}
 	}
-	return joined
+	return generatedTable{Table: t.WithValueSerde(serde.Int64), updates: sortByTime(updates)}
 }
+
+// innerPair is like pair, but returns 0 if either row is absent.
+func innerPair(l, r int64) int64 {
+	if l == 0 || r == 0 {
+		return 0
+	}
+	return pair(l, r)
+}
+
+func pairWithOptional(v int64, row streams.Opt[int64]) int64 { return pair(v, orZero(row)) }
 
 // start builds the topology with the output s, and starts one instance for each partition.
 func (in loopInput) start(t *testing.T, s *generatedStream) (*generatedRun, *taskrunner.Plan) {
@@ -108,7 +122,7 @@ func (in loopInput) start(t *testing.T, s *generatedStream) (*generatedRun, *tas
 
 // loops has topologies whose tasks would take turns if each input waited for all the others.
 func loops() map[string]func(loopInput) *generatedStream {
-	return map[string]func(loopInput) *generatedStream{
+	all := map[string]func(loopInput) *generatedStream{
 		"payer and payee": func(in loopInput) *generatedStream { return in.lookUpTwice(in.table(0)) },
 		"three lookups": func(in loopInput) *generatedStream {
 			t := in.table(0)
@@ -150,6 +164,105 @@ func loops() map[string]func(loopInput) *generatedStream {
 			return joinWithin(in.lookUpTwice(in.table(0)), in.stream(1), 20)
 		},
 	}
+	maps.Copy(all, loopsOverOtherTables())
+	return all
+}
+
+// loopsOverOtherTables has second lookups in tables that do not just store the last value of each key.
+func loopsOverOtherTables() map[string]func(loopInput) *generatedStream {
+	return map[string]func(loopInput) *generatedStream{
+		"expiring": func(in loopInput) *generatedStream { return in.lookUpTwice(in.expiringTable(0, 0)) },
+		"join of expiring tables": func(in loopInput) *generatedStream {
+			l, r := in.expiringTable(0, 0), in.expiringTable(1, 0)
+			joined := streams.JoinTables(l.Table, r.Table, pair, streams.Materialized("joined"))
+			return in.lookUpTwice(in.history(joined, func(key string, at int64) int64 {
+				return innerPair(rowAt(l.updates, key, at), rowAt(r.updates, key, at))
+			}))
+		},
+		"foreign key of expiring tables": func(in loopInput) *generatedStream {
+			return lookUp(in.stream(2, 5), in.foreignKeyHistory(in.expiringTable(0, 0), in.expiringTable(3, 0)))
+		},
+		"versioned": func(in loopInput) *generatedStream {
+			return in.lookUpTwice(in.table(0, streams.Versioned(20*time.Millisecond)))
+		},
+		"joined with itself": func(in loopInput) *generatedStream {
+			t := in.table(0)
+			return in.lookUpTwice(generatedTable{
+				Table:   streams.JoinTables(t.Table, t.Table, pair),
+				updates: batchJoinTables(t.updates, t.updates),
+			})
+		},
+		"no serde": func(in loopInput) *generatedStream {
+			type wrapped struct{ value int64 }
+			t := in.table(0)
+			rows := streams.MapTable(t.Table, func(v int64) wrapped { return wrapped{v} })
+			unwrap := func(v int64, row wrapped) int64 { return pair(v, row.value) }
+			lookUpWrapped := func(s *generatedStream) *generatedStream {
+				joined := streams.JoinTable(s.Stream, rows, unwrap)
+				return derive(joined, batchLookup(s.want, t.updates, false), "joinTable", s)
+			}
+			return lookUpWrapped(in.rekey(lookUpWrapped(in.stream(2, 3, 4))))
+		},
+		"windows":  lookUpWindowsTwice,
+		"sessions": lookUpSessionsTwice,
+	}
+}
+
+type windowedTable = streams.Table[streams.Windowed[string], int64]
+
+// lookUpWindow looks each record up in the window with the bounds that boundsOf returns for its
+// timestamp. rowOf returns the aggregate that it must find there, or 0.
+func lookUpWindow(
+	s *generatedStream,
+	t windowedTable,
+	keys serde.Serde[streams.Windowed[string]],
+	boundsOf func(at int64) (start, end int64),
+	rowOf func(key string, at int64) int64,
+) *generatedStream {
+	byWindow := streams.SelectKey(s.Stream, func(key string, v int64) streams.Windowed[string] {
+		start, end := boundsOf(timeOf(v))
+		return streams.Windowed[string]{Key: key, Start: time.UnixMilli(start), End: time.UnixMilli(end)}
+	})
+	joined := streams.LeftJoinTable(byWindow.WithKeySerde(keys), t, pairWithOptional)
+	var want []event
+	for _, e := range s.want {
+		want = append(want, event{e.key, pair(e.value, rowOf(e.key, timeOf(e.value)))})
+	}
+	return derive(streams.MapKeys(joined, func(w streams.Windowed[string]) string { return w.Key }), want, "window", s)
+}
+
+func lookUpWindowsTwice(in loopInput) *generatedStream {
+	const size = 200
+	updates := in.stream(0)
+	windows := streams.Tumbling(size * time.Millisecond)
+	t := streams.ReduceWindows(updates.GroupByKey(), windows, sum)
+	keys := streams.TimeWindowedSerde(serde.String, windows)
+	boundsOf := func(at int64) (start, end int64) { return at - at%size, at - at%size + size }
+	rowOf := func(key string, at int64) int64 {
+		start, _ := boundsOf(at)
+		return batchHopping(eventsUntil(updates.want, at), size, size)[windowID{key, start}]
+	}
+	first := lookUpWindow(in.stream(2, 4, 6, 8), t, keys, boundsOf, rowOf)
+	return lookUpWindow(in.rekey(first), t, keys, boundsOf, rowOf)
+}
+
+// lookUpSessionsTwice looks up sessions of one instant, which vanish when a later record extends them.
+func lookUpSessionsTwice(in loopInput) *generatedStream {
+	const gap = 100
+	updates := in.stream(0)
+	t := streams.ReduceSessions(updates.GroupByKey(), streams.Session(gap*time.Millisecond), sum)
+	keys := streams.SessionWindowedSerde(serde.String)
+	boundsOf := func(at int64) (start, end int64) { return at - at%10, at - at%10 }
+	rowOf := func(key string, at int64) int64 {
+		start, _ := boundsOf(at)
+		return batchSessions(eventsUntil(updates.want, at), gap)[windowID{key, start}]
+	}
+	first := lookUpWindow(in.stream(2, 4, 6, 8), t, keys, boundsOf, rowOf)
+	return lookUpWindow(in.rekey(first), t, keys, boundsOf, rowOf)
+}
+
+func eventsUntil(events []event, last int64) []event {
+	return slices.DeleteFunc(slices.Clone(events), func(e event) bool { return timeOf(e.value) > last })
 }
 
 func TestLoopsNeedFewCommits(t *testing.T) {
@@ -197,7 +310,7 @@ func TestLoopsSurviveCrashes(t *testing.T) {
 				if err := r.compare(true, r.read); err != nil {
 					t.Error(err)
 				}
-				r.expectNoPendingUpdates()
+				r.expectEmptyStores("-pending")
 			})
 		}
 	}
@@ -215,11 +328,11 @@ func (r *generatedRun) sendWithFaults() {
 	r.settle()
 }
 
-// expectNoPendingUpdates checks that the stores of all delayed views are empty.
-func (r *generatedRun) expectNoPendingUpdates() {
+// expectEmptyStores checks the stores whose names end in suffix.
+func (r *generatedRun) expectEmptyStores(suffix string) {
 	for _, sub := range r.instances[0].plan.Subs {
 		for _, store := range sub.Stores {
-			if !strings.HasSuffix(store.Name, "-pending") {
+			if !strings.HasSuffix(store.Name, suffix) {
 				continue
 			}
 			for p := range int32(generatedPartitions) {
@@ -275,7 +388,7 @@ func TestForeignKeyJoinWithViewConverges(t *testing.T) {
 		if err := r.compare(true, r.read); err != nil {
 			t.Errorf("seed %d: %v", seed, err)
 		}
-		r.expectNoPendingUpdates()
+		r.expectEmptyStores("-pending")
 	}
 }
 

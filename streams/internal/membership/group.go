@@ -93,8 +93,8 @@ type Config struct {
 type Group struct {
 	config    Config
 	retrier   cluster.Retrier
-	applied   chan struct{} // signaled when the runner may have closed its revoked tasks
-	lastCheck time.Time     // of NeedsRebalance
+	applied   env.Signal // signaled when the runner may have closed its revoked tasks
+	lastCheck time.Time  // of NeedsRebalance
 	fencing   sync.WaitGroup
 	isLeader  bool
 	assigned  Assignment
@@ -121,7 +121,7 @@ func New(c Config) *Group {
 	g := &Group{
 		config:  c,
 		retrier: cluster.Retrier{Clock: c.Clock, Logger: c.Logger},
-		applied: make(chan struct{}, 1),
+		applied: env.NewSignal(),
 	}
 	g.Reset()
 	return g
@@ -178,10 +178,7 @@ func (g *Group) extendSession(sent time.Time) {
 
 // NotifyApplied makes the group call Runner.IsApplied again. It does not block.
 func (g *Group) NotifyApplied() {
-	select {
-	case g.applied <- struct{}{}:
-	default:
-	}
+	g.applied.Notify()
 }
 
 // Run maintains the membership until ctx is done.

@@ -113,7 +113,7 @@ func (w *Worker) commit() error {
 	}
 	w.early.observe(begun, w.instance.now(), &w.instance.config)
 	w.instance.stats.commits.Observe(w.instance.now().Sub(begun))
-	signal(w.instance.poller.committed)
+	w.instance.poller.committed.Notify()
 	w.maybePurge()
 	return nil
 }

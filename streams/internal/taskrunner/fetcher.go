@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/streams/internal/cluster"
@@ -33,7 +34,7 @@ const (
 // goroutine plans the fetches and handles their responses.
 type Fetcher struct {
 	instance *Instance
-	wake     chan struct{} // a queue has drained or was added
+	wake     env.Signal // a queue has drained or was added
 	brokers  map[ident.BrokerID]*brokerFetchState
 	inFlight map[moldau.TopicPartition]bool
 	activeAt time.Time // when there was last a record, an error or a new task
@@ -73,7 +74,7 @@ func (r *fetchRequest) foundNothing() bool {
 }
 
 func newFetcher(i *Instance) *Fetcher {
-	ft := &Fetcher{instance: i, wake: make(chan struct{}, 1)}
+	ft := &Fetcher{instance: i, wake: env.NewSignal()}
 	ft.brokers = make(map[ident.BrokerID]*brokerFetchState)
 	ft.inFlight = make(map[moldau.TopicPartition]bool)
 	ft.mu.owners = make(map[*queue]*Worker)
@@ -86,7 +87,7 @@ func (ft *Fetcher) add(q *queue, w *Worker) {
 	ft.mu.queues = append(ft.mu.queues, q)
 	ft.mu.owners[q] = w
 	ft.mu.Unlock()
-	signal(ft.wake)
+	ft.wake.Notify()
 }
 
 func (ft *Fetcher) remove(q *queue) {

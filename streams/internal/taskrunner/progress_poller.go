@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
@@ -32,8 +33,8 @@ const maxObservationGap = idlePollInterval + 1500*time.Millisecond
 // committed offsets. Instances exchange no messages for this.
 type progressPoller struct {
 	instance  *Instance
-	wake      chan struct{} // a record waits for a new snapshot
-	committed chan struct{} // a worker of this instance has committed
+	wake      env.Signal // a record waits for a new snapshot
+	committed env.Signal // a worker of this instance has committed
 	latest    atomic.Pointer[progressSnapshot]
 
 	changedAt   time.Time        // when a task was last seen to commit something new
@@ -51,8 +52,8 @@ type progressPoller struct {
 
 func (pp *progressPoller) init(i *Instance) {
 	pp.instance = i
-	pp.wake = make(chan struct{}, 1)
-	pp.committed = make(chan struct{}, 1)
+	pp.wake = env.NewSignal()
+	pp.committed = env.NewSignal()
 }
 
 // run polls until ctx is done, or until a bounded run is complete.

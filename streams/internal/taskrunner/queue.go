@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
@@ -27,7 +28,7 @@ type queue struct {
 	waited          atomic.Int64 // nanoseconds for which the task has been waiting for this partition
 	laneBytes       atomic.Int64 // of the records that have left the queue and wait, separated by writer, in the task
 
-	drained      chan struct{}     // wakes the fetcher when the queue has drained to mu.half
+	drained      env.Signal        // wakes the fetcher when the queue has drained to mu.half
 	awaitedEpoch ident.LeaderEpoch // of the last wait for a leader that the fetcher has logged
 	guard        positionGuard     // forbids a reset of the position if the partition feeds state
 
@@ -108,7 +109,7 @@ func (q *queue) rewind(to cluster.Position) {
 	q.mu.next = to
 	q.mu.batches = nil
 	q.mu.bytes = 0
-	signal(q.drained)
+	q.drained.Notify()
 }
 
 // hasFetched reports whether the fetch position has reached offset.
@@ -133,7 +134,7 @@ func (q *queue) pop() (record.Batch, cluster.Position) {
 	wasAboveHalf := q.mu.bytes > q.mu.half
 	q.mu.bytes -= len(b.Batch)
 	if wasAboveHalf && q.mu.bytes <= q.mu.half {
-		signal(q.drained)
+		q.drained.Notify()
 	}
 	b.from.Epoch = b.LeaderEpoch()
 	return b.Batch, b.from

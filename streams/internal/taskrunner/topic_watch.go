@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
@@ -25,7 +26,7 @@ const (
 // would otherwise be retried forever.
 type topicWatch struct {
 	instance *Instance
-	wake     chan struct{}
+	wake     env.Signal
 
 	mu struct {
 		sync.Mutex
@@ -44,7 +45,7 @@ type watchedTopic struct {
 
 func (w *topicWatch) init(i *Instance) {
 	w.instance = i
-	w.wake = make(chan struct{}, 1)
+	w.wake = env.NewSignal()
 	w.mu.topics = make(map[string]*watchedTopic)
 }
 
@@ -148,7 +149,7 @@ func (w *topicWatch) record(topic, problem string) (isGone bool) {
 	}
 	t.misses++
 	if t.misses < topicLookups {
-		signal(w.wake)
+		w.wake.Notify()
 	}
 	return t.misses >= topicLookups
 }
@@ -163,7 +164,7 @@ func (w *topicWatch) check(topic string) error {
 	t := *w.mu.topics[topic]
 	w.mu.Unlock()
 	if t.misses < topicLookups {
-		signal(w.wake)
+		w.wake.Notify()
 		return nil
 	}
 	if !t.isRequired && len(w.instance.matchPatterns([]string{topic})) > 0 {

@@ -35,7 +35,7 @@ func (c *Clock) moveTo(now moldau.Timestamp) {
 
 var errWatermarkJump = errors.New("if timestamps that are too far ahead caused the jump, set " +
 	"Config.MaxTimestampLead, and reset the application to take the watermark back; if a partition was idle, " +
-	"increase Config.IdleTimeout; if RunToEnd closed the windows, use App.CatchUp; the option Late keeps such records")
+	"increase Config.IdleTimeout; if RunToEnd closed the windows, use App.CatchUp; the method Late keeps such records")
 
 // logJump reports that the current record is late because c has jumped over its timestamp.
 func (d *DropCounters) logJump(c *Clock) {

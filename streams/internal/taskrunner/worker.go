@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/producer"
@@ -23,7 +24,7 @@ type Worker struct {
 	instance *Instance
 	ctx      context.Context // outlives stop, so that the final commit can run
 	stop     <-chan struct{} // closed at shutdown
-	wake     chan struct{}   // there is something to do
+	wake     env.Signal      // there is something to do
 
 	// The tasks are open and belong to the member ID member. If the group has another ID for this
 	// instance, they may have moved, and must not commit.
@@ -71,7 +72,7 @@ func newWorker(ctx context.Context, i *Instance, transactionalID string) *Worker
 	w := &Worker{
 		instance: i,
 		ctx:      ctx,
-		wake:     make(chan struct{}, 1),
+		wake:     env.NewSignal(),
 		topics:   make(map[string]*Topic),
 		retries:  make(map[TaskID]*pendingRetry),
 	}
@@ -104,15 +105,7 @@ func (w *Worker) assignmentApplied() bool {
 	return w.mu.appliedVersion == w.mu.version
 }
 
-func (w *Worker) wakeUp() { signal(w.wake) }
-
-// signal does a non-blocking send on c, which must have a buffer of one.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
+func (w *Worker) wakeUp() { w.wake.Notify() }
 
 // run processes records until ctx is done, and then commits a last time.
 func (w *Worker) run(ctx context.Context) error {
@@ -228,7 +221,7 @@ func (w *Worker) runRounds() (busy bool, err error) {
 		busy = busy || n > 0
 		t.reportWait(n)
 		if t.merge.awaited != nil {
-			signal(w.instance.poller.wake)
+			w.instance.poller.wake.Notify()
 		}
 	}
 	return busy, nil

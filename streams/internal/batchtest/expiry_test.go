@@ -1,0 +1,257 @@
+package batchtest
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// rowTTL is the time to live, in milliseconds, at which about half of the rows of a loopInput's table
+// expire before their next update.
+const rowTTL = 84
+
+// expiringTable is like table, with a time to live. The grace period delays the tombstones, as a
+// watermark does that trails the records.
+func (in loopInput) expiringTable(at int64, grace time.Duration) generatedTable {
+	t := in.table(at, streams.TimeToLive(rowTTL*time.Millisecond, streams.Grace(grace)))
+	t.updates = batchExpiringFold(t.updates, func(_, v int64) int64 { return v }, rowTTL)
+	return t
+}
+
+func (in loopInput) topNHistory(rows generatedTable) generatedTable {
+	const n = 2
+	rank := func(_ string, v int64) (string, int64) { return keyOf(uint32(v), 2), v & 3 }
+	top := streams.TopN(rows.Table, n, rank).WithValueSerde(serde.JSON[[]streams.KeyValue[string, int64]]())
+	return in.history(streams.MapTable(top, hashOfTop), func(group string, at int64) int64 {
+		return rowAt(batchTopN(lastByKey(eventsUntil(rows.updates, at)), n, rank), group, at)
+	})
+}
+
+func (in loopInput) leftForeignKeyHistory(left, right generatedTable) generatedTable {
+	foreignKey := func(_ string, v int64) (string, bool) { return keyOf(uint32(v), loopKeys), true }
+	joined := streams.LeftJoinForeignKey(left.Table, right.Table, foreignKey, pairWithOptional)
+	return in.history(joined, func(key string, at int64) int64 {
+		l := rowAt(left.updates, key, at)
+		if l == 0 {
+			return 0
+		}
+		return pair(l, rowAt(right.updates, keyOf(uint32(l), loopKeys), at))
+	})
+}
+
+// tablesBehindExpiry has tables that receive expiring rows through a repartition topic.
+func tablesBehindExpiry() map[string]func(in loopInput, grace time.Duration) generatedTable {
+	return map[string]func(loopInput, time.Duration) generatedTable{
+		"groups": func(in loopInput, grace time.Duration) generatedTable {
+			return in.regroup(in.expiringTable(0, grace))
+		},
+		"stored join of groups": func(in loopInput, grace time.Duration) generatedTable {
+			l, r := in.regroup(in.expiringTable(0, grace)), in.table(3)
+			joined := streams.JoinTables(l.Table, r.Table, pair, streams.Materialized("joined"))
+			return in.history(joined, func(key string, at int64) int64 {
+				return innerPair(rowAt(l.updates, key, at), rowAt(r.updates, key, at))
+			})
+		},
+		"groups of unchanged values": func(in loopInput, grace time.Duration) generatedTable {
+			rows := in.expiringTable(0, grace)
+			ones := streams.MapTable(rows.Table, func(int64) int64 { return 1 })
+			return in.regroup(in.history(ones, func(key string, at int64) int64 {
+				return min(1, rowAt(rows.updates, key, at))
+			}))
+		},
+		"top rows": func(in loopInput, grace time.Duration) generatedTable {
+			return in.topNHistory(in.expiringTable(0, grace))
+		},
+		"left of a foreign key": func(in loopInput, grace time.Duration) generatedTable {
+			return in.foreignKeyHistory(in.expiringTable(0, grace), in.table(3))
+		},
+		"right of a foreign key": func(in loopInput, grace time.Duration) generatedTable {
+			return in.foreignKeyHistory(in.table(0), in.expiringTable(3, grace))
+		},
+		"both sides of a left join": func(in loopInput, grace time.Duration) generatedTable {
+			return in.leftForeignKeyHistory(in.expiringTable(0, grace), in.expiringTable(3, grace))
+		},
+	}
+}
+
+// TestLookupsBehindExpiry compares live runs with faults, and replays, with the batch answer.
+func TestLookupsBehindExpiry(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	for name, table := range tablesBehindExpiry() {
+		for seed := range 4 + *generatedSeeds/100 {
+			isLive := seed%2 == 0
+			grace := time.Duration(seed/2%2) * 150 * time.Millisecond
+			t.Run(fmt.Sprint(name, "/", seed), func(t *testing.T) {
+				t.Parallel()
+				in := newLoopInput(seed, 400)
+				r, _ := in.start(t, lookUp(in.stream(1, 2, 5, 6, 8, 9), table(in, grace)))
+				r.sendAll(isLive)
+				if err := r.compare(true, r.read); err != nil {
+					t.Error(err)
+				}
+				r.expireAllRows()
+				r.expectEmptyStores("-expiry")
+			})
+		}
+	}
+}
+
+// expireAllRows moves the time of all input far ahead, with tombstones.
+func (r *generatedRun) expireAllRows() {
+	for _, topic := range r.topics {
+		if topic != "out" {
+			tombstone := record.Record{Key: []byte("a"), Timestamp: 10_000}
+			r.sendTo(topic, taskrunner.PartitionOf(tombstone.Key, generatedPartitions), tombstone, tombstone)
+		}
+	}
+	r.settle()
+}
+
+// sendAll sends the input in parts with faults between them, or else as a backlog.
+func (r *generatedRun) sendAll(isLive bool) {
+	if isLive {
+		r.sendWithFaults()
+		return
+	}
+	for _, e := range r.input {
+		r.send(e)
+	}
+	r.settle()
+}
+
+// A window is deleted when the watermark has passed its retention. A lookup must not find it before
+// that either.
+func TestLookupsOfExpiredWindows(t *testing.T) {
+	t.Parallel()
+	const size, retention, age = 50, 100, 75
+	for _, isLive := range []bool{true, false} {
+		in := newLoopInput(1, 400)
+		updates := in.stream(0, 1, 3)
+		windows := streams.Tumbling(size * time.Millisecond)
+		retained := streams.Retention(retention * time.Millisecond)
+		table := streams.ReduceWindows(updates.GroupByKey(), windows, sum, retained)
+		boundsOf := func(at int64) (start, end int64) {
+			start = (at - age) / size * size
+			return start, start + size
+		}
+		rows := batchHopping(updates.want, size, size)
+		rowOf := func(key string, at int64) int64 {
+			start, _ := boundsOf(at)
+			if at >= start+retention {
+				return 0
+			}
+			return rows[windowID{key, start}]
+		}
+		keys := streams.TimeWindowedSerde(serde.String, windows)
+		r, _ := in.start(t, lookUpWindow(in.stream(2, 5, 8), table, keys, boundsOf, rowOf))
+		r.sendAll(isLive)
+		if err := r.compare(true, r.read); err != nil {
+			t.Errorf("live %t: %v", isLive, err)
+		}
+	}
+}
+
+func TestBuildRejectsResultsThatDependOnDeletions(t *testing.T) {
+	t.Parallel()
+	const (
+		accepted    = "<nil>"
+		staleLookup = "cannot tell when the rows of expiring expire"
+		variedInput = "receives each update of a table that combines the expiring rows of expiring"
+	)
+	for name, c := range map[string]struct {
+		build func(in loopInput, expiring generatedTable)
+		want  string
+	}{
+		"groups of groups": {func(in loopInput, t generatedTable) {
+			lookUp(in.stream(), in.regroup(in.regroup(t)))
+		}, staleLookup},
+		"groups of a join": {func(in loopInput, t generatedTable) {
+			joined := streams.JoinTables(t.Table, in.table(0).Table, pair)
+			lookUp(in.stream(), in.regroup(generatedTable{Table: joined}))
+		}, staleLookup},
+		"groups of groups without a lookup": {func(in loopInput, t generatedTable) {
+			in.regroup(in.regroup(t)).ToStream().To("out")
+		}, accepted},
+		"groups of a filter": {func(in loopInput, t generatedTable) {
+			lookUp(in.stream(), in.regroup(generatedTable{Table: t.Filter(func(string, int64) bool { return true })}))
+		}, accepted},
+		"copy": {func(in loopInput, t generatedTable) {
+			lookUp(in.stream(), generatedTable{Table: t.ToStream().ToTable()})
+		}, staleLookup},
+		"suppressed": {func(in loopInput, t generatedTable) {
+			lookUp(in.stream(), generatedTable{Table: t.Suppress(time.Second)})
+		}, staleLookup},
+		"foreign key of itself": {func(in loopInput, t generatedTable) {
+			lookUp(in.stream(), in.joinForeignKey(t, t))
+		}, "its left table depends on the right one, expiring"},
+		"count of the updates": {func(in loopInput, t generatedTable) {
+			lookUp(in.stream(), generatedTable{Table: t.ToStream().GroupByKey().Count()})
+		}, accepted},
+		"count of the updates of groups": {func(in loopInput, t generatedTable) {
+			in.regroup(t).ToStream().GroupByKey().Count()
+		}, variedInput},
+		"count of the updates of a join": {func(in loopInput, t generatedTable) {
+			streams.JoinTables(t.Table, in.table(0).Table, pair).ToStream().GroupByKey().Count()
+		}, variedInput},
+		"updates of groups look up a table": {func(in loopInput, t generatedTable) {
+			streams.JoinTable(in.regroup(t).ToStream(), in.table(0).Table, pair).To("out")
+		}, accepted},
+	} {
+		in := newLoopInput(1, 0)
+		c.build(in, in.table(0, streams.TimeToLive(time.Hour), streams.Named("expiring")))
+		if _, err := in.b.Build(); !strings.Contains(fmt.Sprint(err), c.want) {
+			t.Errorf("%s: Build returns %v, want %q", name, err, c.want)
+		}
+	}
+}
+
+// TestRecordsThatMissExpiredStateAreCounted sends a record of each key at 100, moves the watermark to 150
+// with half of the keys, and then sends a straggler of each key at 125.
+func TestRecordsThatMissExpiredStateAreCounted(t *testing.T) {
+	t.Parallel()
+	const ms = time.Millisecond
+	type stream = streams.Stream[string, int64]
+	for name, c := range map[string]struct {
+		operator func(stream) stream
+		want     int
+	}{
+		"aggregate": {func(s stream) stream {
+			return s.GroupByKey().Count(streams.TimeToLive(30 * ms)).ToStream()
+		}, loopKeys},
+		"duplicate": {func(s stream) stream { return s.DeduplicateByKey(30 * ms) }, loopKeys / 2},
+		"join partner": {func(s stream) stream {
+			return streams.Join(s, s.Repartition(), streams.Within(30*ms), pair)
+		}, 2 * loopKeys},
+		"version": {func(s stream) stream {
+			versions := s.Filter(func(_ string, v int64) bool { return timeOf(v)%10 == 0 })
+			return streams.JoinTable(s, versions.ToTable(streams.Versioned(10*ms)), pair)
+		}, loopKeys / 2},
+	} {
+		in := newLoopInput(1, 0)
+		r, _ := in.start(t, &generatedStream{Stream: c.operator(in.stream().Stream)})
+		send := func(at int64, keys int) {
+			for n := range keys {
+				r.send(inputEvent{topic: "in0", event: event{string(rune('a' + n)), newValue(at, 1)}})
+			}
+			r.settle()
+		}
+		send(100, loopKeys)
+		for _, at := range []int64{140, 150, 150} {
+			send(at, loopKeys/2)
+		}
+		early := r.metricTotal("late_records_total")
+		send(125, loopKeys)
+		if got := r.metricTotal("late_records_total"); early != 0 || got != c.want {
+			t.Errorf("%s: %d records are late, %d before the stragglers; want %d and 0", name, got, early, c.want)
+		}
+	}
+}

@@ -1,0 +1,95 @@
+package streams
+
+import (
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+)
+
+// A stream-table join whose records return to the task of its table lets that table run ahead. It gets
+// a delayedView of each stored table that it reads, and computes its row from those. A versioned table
+// needs no view, because it has the earlier rows in its history.
+
+// lookupOpener opens a lookup in a task.
+type lookupOpener[K, V any] = func(*taskrunner.Task) rowLookup[K, V]
+
+// offerDelayedLookup returns the lookup of the join reader in t, and lets Build replace it with one
+// that allows t to run ahead.
+func (t Table[K, V]) offerDelayedLookup(reader *node) lookupOpener[K, V] {
+	if t.versions != nil {
+		reader.addView = func() { reader.readsHistory = true }
+		return func(task *taskrunner.Task) rowLookup[K, V] { return t.versions.openLookup(task, reader) }
+	}
+	open := t.openRowLookup
+	reader.addView = func() {
+		if t.supportsViews() {
+			open = t.addDelayedViews(reader)
+		}
+	}
+	return func(task *taskrunner.Task) rowLookup[K, V] { return open(task) }
+}
+
+// supportsViews reports whether the changes of the stored tables determine what a lookup in t finds.
+// That is not so if the lookup has to remove expired rows of other tasks from a stored row.
+func (t Table[K, V]) supportsViews() bool {
+	if t.parts != nil {
+		return t.parts.supportViews
+	}
+	return t.computed == nil && t.hasExactOldValues()
+}
+
+// addDelayedViews gives reader a view of each stored table that a lookup in t reads.
+func (t Table[K, V]) addDelayedViews(reader *node) lookupOpener[K, V] {
+	if t.parts != nil {
+		return t.parts.addViews(reader)
+	}
+	view := t.addDelayedView(reader)
+	return func(task *taskrunner.Task) rowLookup[K, V] { return view.openLookup(task, t.openRowLookup(task)) }
+}
+
+// tableParts describes the tables from which lookups compute the rows of a derived table.
+type tableParts[K, V any] struct {
+	supportViews bool
+	addViews     func(reader *node) lookupOpener[K, V]
+}
+
+// mappedParts returns the parts of a table whose values f computes from those of parent.
+func mappedParts[K, V, W any](parent Table[K, V], f func(K, Opt[V]) Opt[W]) *tableParts[K, W] {
+	addViews := func(reader *node) lookupOpener[K, W] {
+		openParent := parent.addDelayedViews(reader)
+		return func(task *taskrunner.Task) rowLookup[K, W] {
+			lookup := openParent(task)
+			return func(key K, ts moldau.Timestamp) (Opt[W], error) {
+				row, err := lookup(key, ts)
+				if err != nil {
+					return None[W](), err
+				}
+				return f(key, row), nil
+			}
+		}
+	}
+	return &tableParts[K, W]{supportViews: parent.supportsViews(), addViews: addViews}
+}
+
+// joinedParts returns the parts of a table-table join.
+func joinedParts[K, L, R, O any](left Table[K, L], right Table[K, R], f func(Opt[L], Opt[R]) Opt[O]) *tableParts[K, O] {
+	addViews := func(reader *node) lookupOpener[K, O] {
+		openLeft := left.addDelayedViews(reader)
+		openRight := right.addDelayedViews(reader)
+		return func(task *taskrunner.Task) rowLookup[K, O] {
+			leftRow := openLeft(task)
+			rightRow := openRight(task)
+			return func(key K, ts moldau.Timestamp) (Opt[O], error) {
+				l, err := leftRow(key, ts)
+				if err != nil {
+					return None[O](), err
+				}
+				r, err := rightRow(key, ts)
+				if err != nil {
+					return None[O](), err
+				}
+				return f(l, r), nil
+			}
+		}
+	}
+	return &tableParts[K, O]{supportViews: left.supportsViews() && right.supportsViews(), addViews: addViews}
+}

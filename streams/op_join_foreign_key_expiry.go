@@ -1,0 +1,74 @@
+package streams
+
+import (
+	"bytes"
+	"encoding/binary"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// A lookup in a foreign-key join must not find a row that has expired by its timestamp, although the
+// tombstone may be in transit. The left row is in the same task. For the right row, each response has
+// the row's timestamp in a header, and a store keeps that by the key of the result.
+
+// rowTimeHeader precedes the last header of such a response. Its value has eight bytes.
+var rowTimeHeader = []byte("__fkt")
+
+// offerExpiryTracking lets Build prepare the result for lookups, if either table has a time to live.
+func (j *foreignKeyJoin[K, L, F, R, O]) offerExpiryTracking(result *Table[K, O]) {
+	if !j.left.expires() && !j.right.expires() {
+		return
+	}
+	n := result.out.node
+	n.derivedFrom = []*node{j.left.out.node, j.right.out.node}
+	n.trackExpiry = func() {
+		if !j.right.expires() || j.rightTimes != nil {
+			return
+		}
+		j.responder.holdsExpiry = true // a subscription must find the rows that existed at its timestamp
+		j.rightTimes = &storeSpec{name: result.store.name + "-expiry", changelog: true, timestamped: true}
+		j.left.b.addStore(n, j.rightTimes)
+	}
+	result.computed = result.withoutExpired(func(t *taskrunner.Task) rowWithoutExpired[K, O] {
+		leftRow := j.leftView.openLookup(t, j.left.openRowLookup(t))
+		rightTimes := j.openRightTimes(t, n)
+		return func(key K, stored O, now moldau.Timestamp) (Opt[O], error) {
+			left, err := leftRow(key, now)
+			if err != nil || !left.ok {
+				return None[O](), err
+			}
+			if rightTimes == nil {
+				return Some(stored), nil
+			}
+			right, rightTime, err := rightTimes.get(key, false /* emitted */)
+			if right.ok && j.right.store.timeToLive.hasExpired(rightTime, now) {
+				return j.join(left.value, None[R]()), nil
+			}
+			return Some(stored), err
+		}
+	})
+}
+
+// openRightTimes returns the store that has an entry with the timestamp of the right row of each
+// result, or nil if no lookup needs it. n is the node of the result.
+func (j *foreignKeyJoin[K, L, F, R, O]) openRightTimes(t *taskrunner.Task, n *node) *entryCache[K, bool] {
+	if j.rightTimes == nil {
+		return nil
+	}
+	return openEntryCache(t, j.rightTimes, j.left.keys, serde.Bool, n.index)
+}
+
+func appendRowTimeHeader(headers []Header, rowTime moldau.Timestamp) []Header {
+	return append(headers, Header{Key: rowTimeHeader, Value: binary.BigEndian.AppendUint64(nil, uint64(rowTime))})
+}
+
+// cutRowTimeHeader removes the rowTimeHeader from the end of headers, if it is there.
+func cutRowTimeHeader(headers []Header) (rest []Header, rowTime Opt[moldau.Timestamp]) {
+	last := len(headers) - 1
+	if last < 0 || !bytes.Equal(headers[last].Key, rowTimeHeader) || len(headers[last].Value) != timestampBytes {
+		return headers, rowTime
+	}
+	return headers[:last], Some(moldau.Timestamp(binary.BigEndian.Uint64(headers[last].Value)))
+}

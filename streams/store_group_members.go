@@ -1,0 +1,113 @@
+package streams
+
+import (
+	"bytes"
+	"encoding/binary"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// rowKeyHeader is the last header of the changes of a GroupedTable that has a groupMembers store. Its
+// value is the serialized key of the row that has changed.
+var rowKeyHeader = []byte("__row")
+
+// groupMembers holds, in one task, the rows of an expiring table that have been added to an aggregate.
+// A lookup subtracts those that have expired by its timestamp and still wait for their tombstone.
+//
+// Each row has two entries, whose keys start with a kind and the group with its length. That of kind
+// byRowKey continues with the row's key, and has the row's timestamp. That of kind byTimestamp continues
+// with the timestamp and the row's key, and has the row's value.
+type groupMembers[K, V any] struct {
+	cache  *entryCache[string, string]
+	groups serde.Serde[K]
+	values serde.Serde[V]
+	ttl    timeToLive
+}
+
+// The kinds of entries in a groupMembers store.
+const (
+	byRowKey    = 'k'
+	byTimestamp = 't'
+)
+
+func openGroupMembers[K, V any](
+	task *taskrunner.Task, n *node, spec *storeSpec, groups serde.Serde[K], values serde.Serde[V], ttl timeToLive,
+) *groupMembers[K, V] {
+	cache := openEntryCache(task, spec, serde.String, serde.String, n.index)
+	return &groupMembers[K, V]{
+		cache:  cache,
+		groups: storeKeys(cache.store, groups),
+		values: storeValues(cache.store, values),
+		ttl:    ttl,
+	}
+}
+
+// prefixes returns what the keys of a group's entries start with, for each kind.
+func (m *groupMembers[K, V]) prefixes(group K) (rowKeys, timestamps string, err error) {
+	encoded, err := m.groups.Append(nil, group)
+	withLength := string(binary.AppendUvarint(nil, uint64(len(encoded)))) + string(encoded)
+	return string(byRowKey) + withLength, string(byTimestamp) + withLength, err
+}
+
+// apply adds, replaces or removes the row of a change. It ignores a change that was sent before the
+// topology had a lookup.
+func (m *groupMembers[K, V]) apply(r *Record[K, Change[V]]) error {
+	last := len(r.Headers) - 1
+	if last < 0 || !bytes.Equal(r.Headers[last].Key, rowKeyHeader) {
+		return nil
+	}
+	rowKey := string(r.Headers[last].Value)
+	rowKeys, timestamps, err := m.prefixes(r.Key)
+	if err != nil {
+		return err
+	}
+	var value []byte
+	row, isMember := r.Value.New.Get()
+	if isMember {
+		if value, err = m.values.Append(nil, row); err != nil {
+			return err
+		}
+	}
+	previous, previousTime, err := m.cache.get(rowKeys+rowKey, false /* emitted */)
+	if err != nil {
+		return err
+	}
+	if previous.ok {
+		previousKey := timestamps + expiryPrefix(previousTime) + rowKey
+		if _, err := m.cache.replace(previousKey, None[string](), r.Timestamp); err != nil {
+			return err
+		}
+	}
+	if _, err := m.cache.replace(rowKeys+rowKey, Opt[string]{ok: isMember}, r.Timestamp); err != nil {
+		return err
+	}
+	if isMember {
+		_, err = m.cache.replace(timestamps+expiryPrefix(r.Timestamp)+rowKey, Some(string(value)), r.Timestamp)
+	}
+	return err
+}
+
+// expiredBy returns the values of the rows of a group that have expired at the time now, the oldest
+// first.
+func (m *groupMembers[K, V]) expiredBy(group K, now moldau.Timestamp) (values []V, err error) {
+	_, timestamps, err := m.prefixes(group)
+	if err != nil {
+		return nil, err
+	}
+	expired := rawRange{low: []byte(timestamps), high: []byte(timestamps + expiryPrefix(now-m.ttl.length+1))}
+	m.cache.scan(expired, func(entry KeyValue[string, string], scanErr error) bool {
+		if err = scanErr; err != nil {
+			return false
+		}
+		value, decodeErr := m.values.Decode([]byte(entry.Value))
+		if decodeErr != nil {
+			err = m.cache.store.DecodeError(decodeErr)
+			return false
+		}
+		values = append(values, value)
+		return true
+	})
+	return values, err
+}
