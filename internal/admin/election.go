@@ -13,6 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau"
+
 	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
@@ -149,6 +151,9 @@ func joinIDs(ids []int32) string {
 type ElectOptions struct {
 	Topics     []string // all topics if empty
 	Partitions []int32  // of each topic; all if empty
+	// Approved, if not nil, holds the only elections that may run. One whose candidates have changed
+	// since could lose more than was approved, and does not run either.
+	Approved []Election
 	// Without are brokers that the cluster should stop waiting for. If it is empty, Elect moves
 	// leaderships to the preferred replicas instead, which loses nothing.
 	Without []int32
@@ -193,10 +198,27 @@ func (cl *Client) Elect(ctx context.Context, o ElectOptions) ([]Election, error)
 			return !slices.Contains(o.Partitions, e.Partition)
 		})
 	}
+	if o.Approved != nil {
+		leaveOutUnapproved(elections, o.Approved)
+	}
 	if o.DryRun {
 		return elections, nil
 	}
 	return elections, cl.runElections(ctx, kind, elections)
+}
+
+// leaveOutUnapproved gives an Error to each election that is not among the approved ones.
+func leaveOutUnapproved(elections, approved []Election) {
+	candidates := map[moldau.TopicPartition][]int32{}
+	for _, e := range approved {
+		candidates[moldau.TopicPartition{Topic: e.Topic, Partition: e.Partition}] = e.Candidates
+	}
+	for i, e := range elections {
+		shown := candidates[moldau.TopicPartition{Topic: e.Topic, Partition: e.Partition}]
+		if e.Error == "" && !slices.Equal(shown, e.Candidates) {
+			elections[i].Error = "it has changed since the preview; run the command again"
+		}
+	}
 }
 
 func planPreferredElections(topics kadm.TopicDetails) []Election {

@@ -75,7 +75,10 @@ func (cl *Client) PlanBalance(ctx context.Context, tolerance float64) (*Plan, er
 		return nil, err
 	}
 	targets, err := placement.Balance(s.brokers, s.partitions, tolerance)
-	return s.plan(targets, err, func(placement.Partition) bool { return true })
+	if err != nil {
+		return nil, explainPlacementError(err)
+	}
+	return s.plan(targets, func(placement.Partition) bool { return true })
 }
 
 // PlanDrain plans moves that take all replicas off the given brokers, which may be down. Applying
@@ -90,7 +93,10 @@ func (cl *Client) PlanDrain(ctx context.Context, brokers []int32) (*Plan, error)
 		return nil, err
 	}
 	targets, err := placement.Repair(s.brokers, s.partitions)
-	plan, err := s.plan(targets, err, electNone)
+	if err != nil {
+		return nil, explainPlacementError(err)
+	}
+	plan, err := s.plan(targets, electNone)
 	if err != nil {
 		return nil, err
 	}
@@ -139,12 +145,15 @@ func (cl *Client) PlanReplicationFactor(ctx context.Context, topics []string, fa
 		}
 	}
 	targets, err := placement.Repair(s.brokers, wanted)
+	if err != nil {
+		return nil, explainPlacementError(err)
+	}
 	for i := range targets {
 		if !changes(s.partitions[i]) {
 			targets[i] = s.partitions[i].Replicas
 		}
 	}
-	return s.plan(targets, err, electNone)
+	return s.plan(targets, electNone)
 }
 
 // assignment is the state that a plan starts from.
@@ -255,13 +264,10 @@ func checkMovable(s *survey, draining []int32) error {
 	return nil
 }
 
-func electNone(placement.Partition) bool { return false }
-
-// plan turns the result of package placement into a Plan. The partitions that elects selects return to
-// their preferred leader even if they do not move.
-func (a *assignment) plan(targets [][]int32, err error, elects func(placement.Partition) bool) (*Plan, error) {
+// explainPlacementError adds the remedy to an error of package placement.
+func explainPlacementError(err error) error {
 	if e, ok := errors.AsType[*placement.TooFewBrokersError](err); ok {
-		return nil, &Error{
+		return &Error{
 			Message: e.Error(),
 			Err:     err,
 			Hint: fmt.Sprintf("add a broker, or use fewer replicas: "+
@@ -269,6 +275,14 @@ func (a *assignment) plan(targets [][]int32, err error, elects func(placement.Pa
 				e.Topic),
 		}
 	}
+	return err
+}
+
+func electNone(placement.Partition) bool { return false }
+
+// plan turns the result of package placement into a Plan. The partitions that elects selects return to
+// their preferred leader even if they do not move.
+func (a *assignment) plan(targets [][]int32, elects func(placement.Partition) bool) (*Plan, error) {
 	plan := &Plan{Moves: []Move{}}
 	before, after := loads{}, loads{}
 	for i, p := range a.partitions {

@@ -58,7 +58,7 @@ func (cl *Client) PlanMove(ctx context.Context, r MoveRequest) (*Plan, error) {
 			return nil, err
 		}
 	}
-	return a.plan(targets, nil /* err */, isSelected)
+	return a.plan(targets, isSelected)
 }
 
 func checkLeader(p placement.Partition, leader int32) error {

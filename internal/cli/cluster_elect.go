@@ -75,7 +75,7 @@ func (c *cli) elect(ctx context.Context, o electOptions) error {
 		}
 	}
 	if len(o.Without) > 0 {
-		if err := c.confirmLoss(ctx, cl, o); err != nil {
+		if o.Approved, err = c.confirmLoss(ctx, cl, o); err != nil {
 			return err
 		}
 	}
@@ -89,24 +89,25 @@ func (c *cli) elect(ctx context.Context, o electOptions) error {
 	return checkElections(elections)
 }
 
-// confirmLoss says what the unclean elections would lose. It asks only on a terminal: in a script,
-// --without has already named the brokers whose records are given up.
-func (c *cli) confirmLoss(ctx context.Context, cl *client, o electOptions) error {
+// confirmLoss says what the unclean elections would lose, and returns those that it has shown, never
+// nil. It asks only on a terminal: in a script, --without has already named the brokers to give up.
+func (c *cli) confirmLoss(ctx context.Context, cl *client, o electOptions) ([]admin.Election, error) {
 	plan := o.ElectOptions
 	plan.DryRun = true
 	elections, err := cl.admin.Elect(ctx, plan)
 	elections = slices.DeleteFunc(elections, func(e admin.Election) bool { return e.Error != "" })
 	if len(elections) == 0 {
-		return err
+		return []admin.Election{}, err
 	}
 	ends := cl.admin.CandidateLogEnds(ctx, elections)
 	preview := func(w io.Writer) { writeLoss(w, elections, ends, o.Without) }
 	if o.DryRun || o.yes.isGiven || !isTerminal(c.stdin) {
 		preview(c.stderr)
-		return nil
+		return elections, nil
 	}
 	count := humanize.Plural(int64(len(elections)), "partition")
-	return c.askToProceed(ctx, o.yes, "give up those records of "+count, preview)
+	action := "give up those records of " + count
+	return elections, c.askToProceed(ctx, o.yes, action, preview)
 }
 
 func writeLoss(w io.Writer, elections []admin.Election, ends map[int32]admin.Offsets, without []int32) {

@@ -65,7 +65,8 @@ func (c *cli) describeLogDirs(ctx context.Context, brokers []int32, topics []str
 	if len(dirs) == 0 {
 		return err
 	}
-	return errors.Join(err, c.print(dirs, func(w io.Writer) { write(w, dirs) }))
+	printErr := c.print(dirs, func(w io.Writer) { write(w, dirs) })
+	return errors.Join(err, printErr)
 }
 
 func writeLogDirs(w io.Writer, dirs []admin.LogDir) {

@@ -234,8 +234,11 @@ func (c *cli) writeNewFile(path string, write func(io.Writer) error) error {
 		hint := "name a new file with --file, or write to the standard output with --file -"
 		return &admin.Error{Message: err.Error(), Hint: hint, Err: err}
 	}
-	if err := cmp.Or(write(f), f.Close()); err != nil {
-		return errors.Join(err, os.Remove(path))
+	writeErr := write(f)
+	closeErr := f.Close()
+	if err := cmp.Or(writeErr, closeErr); err != nil {
+		removeErr := os.Remove(path)
+		return errors.Join(err, removeErr)
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -191,20 +192,35 @@ func readAttachment(path string) (string, error) {
 		return "", err
 	}
 	defer f.Close()
-	_, err = f.Seek(-attachmentBytesMax, io.SeekEnd) // fails for a shorter file and for a pipe
-	isCut := err == nil
-	content, err := io.ReadAll(f)
+	_, _ = f.Seek(-attachmentBytesMax-1, io.SeekEnd) // only saves time; it fails for a short file or a pipe
+	text, err := readLastLines(f, attachmentBytesMax)
 	if err != nil {
 		return "", err
-	}
-	text := string(content)
-	if isCut {
-		_, text, _ = strings.Cut(text, "\n")
 	}
 	if isBinary := strings.Contains(strings.TrimRight(text, "\x00"), "\x00"); isBinary { // a crash leaves zeros
 		return "", usagef("--attach %s: the file is not text, so secrets could not be removed from it", path)
 	}
 	return text, nil
+}
+
+// readLastLines returns the whole lines in the last bytesMax of r. It holds about twice that at most.
+func readLastLines(r io.Reader, bytesMax int) (string, error) {
+	var tail []byte
+	for {
+		chunk, err := io.ReadAll(io.LimitReader(r, int64(bytesMax)))
+		if err != nil {
+			return "", err
+		}
+		tail = append(tail, chunk...)
+		tail = tail[max(len(tail)-bytesMax-1, 0):] // one more byte tells whether the first line is whole
+		if len(chunk) < bytesMax {
+			break
+		}
+	}
+	if len(tail) > bytesMax {
+		_, tail, _ = bytes.Cut(tail, []byte("\n"))
+	}
+	return string(tail), nil
 }
 
 func (c *cli) reportBundle(path string, m bundle.Manifest) error {

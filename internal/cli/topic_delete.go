@@ -118,7 +118,8 @@ func (c *cli) deleteTopics(ctx context.Context, cl *client, names []string, ifEx
 			errs = append(errs, admin.TranslateError(r.Err, r.Topic, r.ErrMessage))
 		}
 	}
-	return errors.Join(append(errs, c.printDeletedTopics(deleted))...)
+	err = c.printDeletedTopics(deleted)
+	return errors.Join(append(errs, err)...)
 }
 
 func (c *cli) printDeletedTopics(names []string) error {

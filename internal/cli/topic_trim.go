@@ -106,7 +106,8 @@ func (c *cli) trimPrefix(ctx context.Context, o trimOptions) error {
 	if len(trimmed) == 0 {
 		return err
 	}
-	return errors.Join(err, c.print(trimmed, write))
+	printErr := c.print(trimmed, write)
+	return errors.Join(err, printErr)
 }
 
 func writeTrimmed(w io.Writer, trimmed []admin.TrimmedPartition, dryRun bool) {

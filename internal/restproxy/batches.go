@@ -155,7 +155,8 @@ func (p *producer) buildBatches(builder *record.Builder, records []*outgoing) (b
 
 // sendAll follows the leaders until the queues are empty, or returns why it has stopped before that.
 func (p *producer) sendAll(ctx context.Context, queues []*batchQueue) error {
-	for t := p.topic; ; {
+	t := p.topic
+	for {
 		byLeader := map[int32][]*batchQueue{}
 		for _, q := range queues {
 			leader := t.leaders[q.partition]

@@ -120,7 +120,10 @@ func Write(ctx context.Context, w io.Writer, o Options) (Manifest, error) {
 	if err != nil {
 		return m, err
 	}
-	return m, errors.Join(writeFile(archive, "manifest.json", manifest, m.CreatedAt), archive.Close())
+	if err := writeFile(archive, "manifest.json", manifest, m.CreatedAt); err != nil {
+		return m, err
+	}
+	return m, archive.Close()
 }
 
 // add records a result in the manifest, and writes its file if it has one.
