@@ -243,7 +243,8 @@ func (cl *Client) CheckAllTopicsVisible(ctx context.Context) error {
 		for _, name := range chunk {
 			req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
 		}
-		resp, err := req.RequestWith(ctx, cl.kafka)
+		// The client would cache these names, and then list them among the topics that exist.
+		resp, err := req.RequestWith(ctx, retryingBroker{cl.seed()})
 		if err != nil {
 			return Translate(err)
 		}

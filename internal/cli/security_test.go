@@ -204,6 +204,7 @@ func TestCommandsOfARestrictedUser(t *testing.T) {
 	b.expect(b.expand("topic alter seen -r 1"+anonymous), exitOK, "no replicas need to move")
 	b.mustRun("", b.args("acl add --principal ANONYMOUS --operation describe,describe-configs --topic *"+asAlice)...)
 	b.expect(b.expand("cluster can-restart 1 --accept-downtime"+anonymous), exitOK, "safe to restart")
+	b.expect(b.expand("cluster balance"+asAlice), exitOK, "no replicas need to move")
 
 	// No running broker has a replica of such a topic, as if all its brokers were down.
 	b.mustRun("", b.args("acl add --principal ANONYMOUS --operation describe --deny --topic elsewhere"+asAlice)...)
