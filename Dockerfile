@@ -5,16 +5,36 @@ COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
 ARG TARGETOS TARGETARCH VERSION=development
-RUN GOOS=$TARGETOS GOARCH=$TARGETARCH make build VERSION=$VERSION && mkdir /data
+RUN GOOS=$TARGETOS GOARCH=$TARGETARCH make build VERSION=$VERSION
 
-FROM gcr.io/distroless/static-debian12:nonroot
+# The Kafka modules of Testcontainers call, edit and source the files of the images of Apache Kafka and
+# Confluent. Group 0 may write what the user may, because OpenShift chooses another user.
+FROM --platform=$BUILDPLATFORM busybox:1.37-musl AS files
+COPY deploy/image /image
+RUN set -e; cd /image; chmod 755 bash entrypoint kafka-run kafka-storage zookeeper-server-start; \
+    mkdir -p /root-owned/bin /root-owned/usr/local/bin /root-owned/etc/moldau /root-owned/etc/kafka/docker \
+      /root-owned/var/empty /confluent/docker /data/moldau /data/kafka/data; \
+    cp bash /root-owned/bin; \
+    cp entrypoint kafka-storage zookeeper-server-start /root-owned/usr/local/bin; \
+    cp server.properties /root-owned/etc/moldau; \
+    cp kafka-run /root-owned/etc/kafka/docker/run; \
+    cp kafka-run /confluent/docker/run; \
+    cp kafka-run /confluent/docker/launch; \
+    for name in bash-config configure ensure; do echo '#!/bin/sh' >/confluent/docker/$name; done; \
+    chmod -R 775 /confluent /data
+
+FROM busybox:1.37-musl
+COPY --from=files /root-owned /
+COPY --from=files --chown=65532:0 /confluent /etc/confluent
+COPY --from=files --chown=65532:0 /data /var/lib
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /src/bin/moldau /usr/local/bin/moldau
-COPY --from=build --chown=65532:65532 /data /var/lib/moldau
-# A file has the lowest precedence, so KAFKA_* and MOLDAU_* variables override these defaults.
-COPY deploy/container.properties /etc/moldau/server.properties
+# This variable turns on the broker's advice about volumes.
+ENV container=oci HOME=/tmp
 USER 65532:65532
 WORKDIR /var/lib/moldau
 VOLUME /var/lib/moldau
 EXPOSE 9092 9644
-ENTRYPOINT ["moldau"]
+ENTRYPOINT ["entrypoint"]
+# A file has the lowest precedence, so KAFKA_* and MOLDAU_* variables override these defaults.
 CMD ["serve", "--config", "/etc/moldau/server.properties"]

@@ -101,8 +101,8 @@ test-s3: ## test against the S3 servers SeaweedFS and MinIO (needs micromamba)
 test-keycloak: ## test OAUTHBEARER with tokens from Keycloak
 	cd test && MOLDAU_TEST_KEYCLOAK=1 $(GO) test -v -count=1 -timeout 20m -run '^TestKeycloak$$' ./clients
 
-test-deploy: ## validate the files in deploy/ and run their configuration (needs Linux and micromamba)
-	cd test && MOLDAU_TEST_DEPLOY=1 $(GO) test -v -count=1 ./deploy
+test-deploy: ## test the image and deploy/ in namespaces, with Docker and Kubernetes (needs Debian, root and micromamba)
+	cd test && CGO_ENABLED=0 MOLDAU_TEST_DEPLOY=1 $(GO) test -v -count=1 -timeout 1h ./deploy
 
 test-mirror: ## follow the guide for moving from Apache Kafka with MirrorMaker 2
 	cd test && MOLDAU_TEST_MIRROR=1 $(GO) test -v -count=1 -run '^TestMirrorMaker$$' ./migration

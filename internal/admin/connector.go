@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strings"
 	"time"
 
@@ -33,6 +34,9 @@ type Connector struct {
 	// Redirect, if not nil, returns the address to dial for an advertised address. TLS still verifies
 	// the advertised host.
 	Redirect func(address string) string
+	// Seeds are the addresses that the user has given. If there are any, the error of a connection to
+	// another address points to advertised.listeners.
+	Seeds []string
 }
 
 // Options returns the options that make a franz-go client connect in this way.
@@ -54,6 +58,9 @@ func (c Connector) Dial(ctx context.Context, network, address string) (net.Conn,
 		target = c.Redirect(address)
 	}
 	conn, err := Dial(ctx, network, target)
+	if failed, ok := errors.AsType[*dialError](err); ok {
+		failed.isAdvertised = len(c.Seeds) > 0 && !slices.Contains(c.Seeds, target)
+	}
 	if err != nil {
 		return nil, err
 	}

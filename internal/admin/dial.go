@@ -25,6 +25,8 @@ func Dial(ctx context.Context, network, address string) (net.Conn, error) {
 type dialError struct {
 	address string
 	err     error
+	// isAdvertised is true if the address is known to come from the cluster's metadata.
+	isAdvertised bool
 }
 
 func (e *dialError) Error() string { return fmt.Sprintf("connect to %s: %v", e.address, e.err) }
@@ -56,6 +58,16 @@ func translateNetError(err error) error {
 		}
 		return err
 	}
+	described := describeDialError(dial, err)
+	if dial.isAdvertised {
+		described.Hint = "the cluster advertises this address: if its broker runs (moldau cluster health), set " +
+			"that broker's advertised.listeners to an address that this client can reach"
+	}
+	return described
+}
+
+// describeDialError returns the message and the hint for err, which wraps dial.
+func describeDialError(dial *dialError, err error) *Error {
 	host, _, _ := net.SplitHostPort(dial.address)
 	var dns *net.DNSError
 	var opErr *net.OpError

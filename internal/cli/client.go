@@ -146,6 +146,8 @@ func (c *cli) connectQuietly(ctx context.Context, opts ...kgo.Opt) (*client, err
 	if err != nil {
 		return nil, err
 	}
+	t.connector.Seeds = t.addresses
+	t.connector.Redirect = c.redirectToOnlyBroker(ctx, t)
 	common := []kgo.Opt{
 		kgo.SeedBrokers(addresses...),
 		kgo.ClientID("moldau-cli"),

@@ -112,6 +112,9 @@ func (c *cli) runDev(ctx context.Context, o devOptions) (err error) {
 	if err != nil {
 		return err
 	}
+	if c.isInContainer() {
+		fmt.Fprintln(c.stderr, "moldau:", unreachableInContainer)
+	}
 	c.tuneGC(ctx)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -100,8 +100,9 @@ func probe(ctx context.Context, connector admin.Connector, address string, timeo
 			Message: fmt.Sprintf("%s closed the connection after a Kafka request: "+
 				"it is not a Kafka broker, or it requires "+
 				"a different handshake", address),
-			Hint: "check the port against the broker's listeners (the default is 9092)",
-			Err:  err,
+			Hint: "check the port against the broker's listeners (the default is 9092); " +
+				"a port mapping also closes connections while nothing listens behind it",
+			Err: err,
 		}
 	}
 	return admin.Translate(err)

@@ -27,6 +27,7 @@ func newServe(c *cli) *cobra.Command {
 	var flags configFlags
 	var join []string
 	var applyFile string
+	var readyMessage string
 	cmd := &cobra.Command{
 		Use:   "serve",
 		Short: "Run a broker",
@@ -71,11 +72,16 @@ all nodes the same controller.quorum.voters and start them in any order.`,
 			}
 			return withPortInUseHint(c.serve(cmd.Context(), settings, func(b *broker.Broker) {
 				c.printReady(b.Info())
+				if readyMessage != "" {
+					fmt.Fprintln(c.stderr, readyMessage)
+				}
 			}))
 		},
 	}
 	flags.register(cmd)
 	cmd.Flags().StringVar(&applyFile, "apply", "", applyFlagUsage)
+	cmd.Flags().StringVar(&readyMessage, "ready-message", "",
+		"also write this line to standard error once clients are served, for a tool that waits for it")
 	cmd.Flags().StringSliceVar(&join, "join", nil,
 		"join the cluster of the node at host:port; needed only at the first start")
 	return cmd
@@ -91,8 +97,9 @@ func (c *cli) serve(ctx context.Context, settings *config.Settings, ready func(*
 	for _, w := range slices.Concat(settings.UnknownKeys(), settings.Warnings()) {
 		logger.Warn(w)
 	}
+	c.warnAboutContainer(logger, resolved)
 	c.tuneGC(ctx)
-	return c.runWithStartupFile(ctx, broker.Options{
+	err = c.runWithStartupFile(ctx, broker.Options{
 		Env:          env.Real(),
 		Logger:       logger,
 		Static:       settings.Static(),
@@ -103,6 +110,7 @@ func (c *cli) serve(ctx context.Context, settings *config.Settings, ready func(*
 		NewConsole:   newConsole,
 		NewRESTProxy: newRESTProxy,
 	}, ready)
+	return c.withVolumeHint(err, dataDirs(resolved))
 }
 
 // newLogger returns a text or JSON logger with the given minimum level.

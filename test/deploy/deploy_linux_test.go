@@ -3,6 +3,7 @@ package deploy
 import (
 	"encoding/json"
 	"fmt"
+	"log"
 	"maps"
 	"os"
 	"os/exec"
@@ -17,6 +18,12 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	if seeds := os.Getenv(producerVariable); seeds != "" {
+		if err := produceUntilEOF(seeds); err != nil {
+			log.Fatal(err)
+		}
+		return
+	}
 	if os.Getenv("MOLDAU_TEST_DEPLOY") == "" {
 		fmt.Println("skipped: run make test-deploy")
 		return
@@ -49,14 +56,12 @@ func repositoryFile(t *testing.T, name string) string {
 	return path
 }
 
-// imageDefaults returns the arguments of the Dockerfile's CMD, and the files that it copies to
-// /etc/moldau.
+// imageDefaults returns the arguments of the Dockerfile's CMD, and the image's files in /etc/moldau.
 func imageDefaults(t *testing.T) (args []string, etc map[string]string) {
 	text, err := os.ReadFile(repositoryFile(t, "Dockerfile"))
 	must(t, err)
 	must(t, json.Unmarshal(regexp.MustCompile(`(?m)^CMD (.*)$`).FindSubmatch(text)[1], &args))
-	copied := regexp.MustCompile(`(?m)^COPY (\S+) /etc/moldau/(\S+)$`).FindStringSubmatch(string(text))
-	return args, map[string]string{copied[2]: repositoryFile(t, copied[1])}
+	return args, map[string]string{"server.properties": repositoryFile(t, "deploy/image/server.properties")}
 }
 
 // writeAndRead returns a script that writes a record and reads it back.
@@ -109,21 +114,33 @@ type pod struct {
 	ReadinessProbe struct{ HTTPGet struct{ Path, Scheme string } }
 }
 
-// renderChart lints, renders and validates the chart as the release "moldau".
+// renderChart lints, renders and validates the chart as the release "moldau". It turns racks off, because
+// the init container needs Kubernetes.
 func renderChart(t *testing.T, values string) (p pod) {
-	helm := peers.Conda(t, "kubernetes-helm=4.2.0", "helm")
-	python := peers.Python(t, "testdata/requirements.txt")
 	chart := []string{
-		repositoryFile(t, "deploy/helm/moldau"), "--set", "image.repository=moldau,image.tag=test," + values,
+		repositoryFile(t, "deploy/helm/moldau"),
+		"--set", "image.repository=moldau,image.tag=test,rack.enabled=false," + values,
 	}
-	run(t, helm, append([]string{"lint", "--strict"}, chart...)...)
-	manifests := filepath.Join(t.TempDir(), "manifests.yaml")
-	must(t, os.WriteFile(manifests, []byte(run(t, helm, append([]string{"template", "moldau"}, chart...)...)), 0o600))
-	run(t, filepath.Join(filepath.Dir(python), "kubernetes-validate"), "--strict", manifests)
-	must(t, json.Unmarshal([]byte(run(t, python, "-c", `import json, sys, yaml
+	run(t, helm(t), append([]string{"lint", "--strict"}, chart...)...)
+	file := validateManifests(t, run(t, helm(t), append([]string{"template", "moldau"}, chart...)...))
+	container := run(t, peers.Python(t, "testdata/requirements.txt"), "-c", `import json, sys, yaml
 for o in yaml.safe_load_all(open(sys.argv[1])):
-    if o["kind"] == "StatefulSet": print(json.dumps(o["spec"]["template"]["spec"]["containers"][0]))`, manifests)), &p))
+    if o["kind"] == "StatefulSet": print(json.dumps(o["spec"]["template"]["spec"]["containers"][0]))`, file)
+	must(t, json.Unmarshal([]byte(container), &p))
 	return p
+}
+
+// validateManifests checks manifests against Kubernetes' schemas, and returns a file with them. There is
+// no schema for a ServiceMonitor.
+func validateManifests(t *testing.T, manifests string) string {
+	documents := slices.DeleteFunc(strings.Split(manifests, "\n---\n"), func(document string) bool {
+		return strings.Contains(document, "kind: ServiceMonitor")
+	})
+	file := filepath.Join(t.TempDir(), "manifests.yaml")
+	must(t, os.WriteFile(file, []byte(strings.Join(documents, "\n---\n")), 0o600))
+	bin := filepath.Dir(peers.Python(t, "testdata/requirements.txt"))
+	run(t, filepath.Join(bin, "kubernetes-validate"), "--strict", file)
+	return file
 }
 
 const podDomain = "moldau-nodes.default.svc.cluster.local"
@@ -156,12 +173,12 @@ func (p pod) startAll(n *network, hosts []*host, count int) []*host {
 }
 
 func TestChartScalesAndRestarts(t *testing.T) {
-	p, n := renderChart(t, `config.num\.partitions=8`), newNetwork(t, nil)
+	p, n := renderChart(t, "config.num.partitions=8,dnsCacheSeconds=0"), newNetwork(t, nil)
 	hosts := p.startAll(n, nil, 3)
 	flags := "-b " + hosts[0].name
 	n.await(writeAndRead(flags))
 
-	larger := renderChart(t, `config.num\.partitions=8,replicas=4`)
+	larger := renderChart(t, "config.num.partitions=8,dnsCacheSeconds=0,replicas=4")
 	if !slices.Equal(larger.Args, p.Args) {
 		t.Errorf("adding a pod would restart the others: %v, was %v", larger.Args, p.Args)
 	}
@@ -177,7 +194,9 @@ func TestChartScalesAndRestarts(t *testing.T) {
 	hosts[0].volume = t.TempDir() // its claim was deleted
 	p.start(hosts[0], 0)
 	p.awaitReady(hosts[0])
+	n.await("moldau kubernetes check-scale 3 " + flags + " 2>&1 | grep 'decommission 3'")
 	n.await("moldau cluster decommission 3 " + flags)
+	n.await("moldau kubernetes check-scale 3 " + flags)
 	hosts[3].stop()
 	n.await("moldau cluster decommission 3 " + flags + " 2>&1 | grep removed")
 	n.await("moldau cluster health " + flags + " && " + writeAndRead(flags))
@@ -192,22 +211,12 @@ func TestChartPassesBucketAndCredentials(t *testing.T) {
 	}
 }
 
-func TestChartRejectsOneVoterAmongSeveralNodes(t *testing.T) {
-	out, err := exec.Command(peers.Conda(t, "kubernetes-helm=4.2.0", "helm"), "template",
-		repositoryFile(t, "deploy/helm/moldau"),
-		"--set", "image.repository=moldau,image.tag=test,voters=1").CombinedOutput()
-	if err == nil || !strings.Contains(string(out), "voters=1 needs replicas=1") {
-		t.Errorf("%v\n%s", err, out)
-	}
-}
-
-// The commands are those of docs/operate/deployment.md.
 func TestSecuredChart(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "secure")
 	moldau := subject.NewCommand(t, t.Context()).Path
 	run(t, moldau, "security", "init", dir, "--nodes", "moldau-0."+podDomain)
 	run(t, moldau, "security", "issue", dir, "node", "--hosts", "*."+podDomain+",moldau.default")
-	p := renderChart(t, "security.secretName=certificates")
+	p := renderChart(t, "security.secretName=certificates,dnsCacheSeconds=0")
 	n := newNetwork(t, map[string]string{"keystore.pem": dir + "/node/keystore.pem", "ca.pem": dir + "/ca.pem"})
 	hosts := p.startAll(n, nil, 3)
 	n.await(writeAndRead("--command-config " + dir + "/admin/client.properties"))

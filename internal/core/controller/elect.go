@@ -123,6 +123,9 @@ func ElectPreferred(im *metadata.Image, s *Sessions) []schema.Record {
 		if p := t.Partitions[n]; len(p.Replicas) < 2 || p.Leader == p.Replicas[0] {
 			continue
 		}
+		if s.mayHaveStaleAddress(t.Partitions[n].Replicas[0]) {
+			continue
+		}
 		c := batch.change(t, n)
 		if c.electPreferred() {
 			c.commit()

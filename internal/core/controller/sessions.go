@@ -31,6 +31,8 @@ type Sessions struct {
 	maintained moldau.Offset
 	holdUntil  time.Duration // on clock; until then a new controller may wait before it fences
 
+	arrivals map[ident.BrokerID]arrival // set by NoteArrivals
+
 	detector  health.Detector
 	reviewAt  time.Duration // of the next ReviewHealth, on clock; zero before the first
 	reviewDue bool          // a request has brought news that should not wait until then

@@ -20,6 +20,8 @@ type Env struct {
 	Rand func(b []byte)
 	// Hostname returns the machine's host name.
 	Hostname func() (string, error)
+	// ResolvesToSelf reports whether one of the addresses of a DNS name belongs to this machine.
+	ResolvesToSelf func(ctx context.Context, name string) (bool, error)
 	// BootID returns an ID that changes on every reboot, and hence whenever the page cache is lost.
 	// It is empty if the platform has none.
 	BootID func() string
@@ -34,14 +36,15 @@ type Env struct {
 // Real returns an Env backed by the operating system.
 func Real() Env {
 	return Env{
-		Clock:    realClock{},
-		FS:       OS{},
-		Net:      realNet{},
-		Rand:     func(b []byte) { _, _ = rand.Read(b) }, // crypto/rand.Read never fails
-		Hostname: os.Hostname,
-		BootID:   bootID,
-		FilesMax: filesMax,
-		Go:       func(_ string, fn func()) { go fn() },
+		Clock:          realClock{},
+		FS:             OS{},
+		Net:            realNet{},
+		Rand:           func(b []byte) { _, _ = rand.Read(b) }, // crypto/rand.Read never fails
+		Hostname:       os.Hostname,
+		ResolvesToSelf: resolvesToSelf,
+		BootID:         bootID,
+		FilesMax:       filesMax,
+		Go:             func(_ string, fn func()) { go fn() },
 	}
 }
 

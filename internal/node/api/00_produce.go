@@ -91,7 +91,7 @@ type produceOp struct {
 	version        int16
 	acks           int16
 	txnID          []byte
-	listener       *server.Listener
+	client         *server.Peer
 	call           *server.Call // valid only until the handler returns
 	deadline       time.Time
 	requestCode    errcode.Code // error that applies to the whole request
@@ -144,7 +144,7 @@ func newProduceOp(h *Handlers, c *server.Call, req wire.ProduceRequest) *produce
 	p.version = c.Version
 	p.acks = req.Acks
 	p.txnID = req.TransactionalID
-	p.listener = c.Listener
+	p.client = c.Peer
 	p.pending.Store(1)
 	wait := min(time.Duration(max(req.TimeoutMs, 0))*time.Millisecond, maxWait)
 	p.deadline = c.Arrived.Add(wait)
@@ -471,7 +471,7 @@ func (p *produceOp) reject(res *wire.ProduceResult, topic *metadata.Topic, code 
 // (KIP-951).
 func (p *produceOp) addLeaderHint(res *wire.ProduceResult, topic ident.TopicID) {
 	if res.Code == errcode.NotLeaderOrFollower && p.version >= 10 {
-		res.Leader, p.endpoints = p.handlers.leaderHint(p.listener, topic, res.Index, p.endpoints)
+		res.Leader, p.endpoints = p.handlers.leaderHint(p.client, topic, res.Index, p.endpoints)
 	}
 }
 

@@ -108,7 +108,7 @@ func (h *Handlers) metadataBrokers(c *server.Call, req *kmsg.MetadataRequest) *k
 		resp.AuthorizedOperations = h.clusterOperations(c)
 	}
 	for node := range im.Brokers() {
-		endpoint, ok := node.Endpoint(c.Listener.Name)
+		endpoint, ok := advertisedEndpoint(im, c.Peer, node)
 		if !ok || node.Fenced {
 			continue
 		}

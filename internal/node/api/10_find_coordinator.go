@@ -196,7 +196,7 @@ func (h *Handlers) coordinatorEndpoint(c *server.Call, name, key string) (wire.C
 	if topic == nil || h.abandonsPartition(topic.Partitions[coordinator.PartitionOf(key, len(topic.Partitions))]) {
 		return wire.CurrentLeader{}, wire.NodeEndpoint{}, false
 	}
-	return leaderOf(im, c.Listener, topic, coordinator.PartitionOf(key, len(topic.Partitions)))
+	return leaderOf(im, c.Peer, topic, coordinator.PartitionOf(key, len(topic.Partitions)))
 }
 
 // isSharePartitionKey reports whether key has the form group:topicId:partition (KIP-932). The group

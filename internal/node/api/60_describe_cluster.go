@@ -76,7 +76,7 @@ func (h *Handlers) describeEndpoints(c *server.Call, req *kmsg.DescribeClusterRe
 	im := h.routingImage()
 	resp.ControllerID = int32(h.adminBroker(im, c.Listener))
 	for node := range im.Brokers() {
-		endpoint, ok := node.Endpoint(c.Listener.Name)
+		endpoint, ok := advertisedEndpoint(im, c.Peer, node)
 		if !ok || (node.Fenced && !req.IncludeFencedBrokers) {
 			continue
 		}

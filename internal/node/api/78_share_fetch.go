@@ -41,7 +41,7 @@ const shareThrottleMax = time.Second
 // shareFetchOp is the state of one ShareFetch request.
 type shareFetchOp struct {
 	handlers  *Handlers
-	listener  *server.Listener
+	client    *server.Peer
 	operation *share.Operation
 	payer     *quota.Client // nil unless the records are charged to a consumer_byte_rate
 }
@@ -55,7 +55,7 @@ func shareFetch(h *Handlers, c *server.Call, req *kmsg.ShareFetchRequest) server
 	if code != errcode.None {
 		return server.Now(shareFetchError(code, message))
 	}
-	f := &shareFetchOp{handlers: h, listener: c.Listener}
+	f := &shareFetchOp{handlers: h, client: c.Peer}
 	request.Fetch = h.shareFetchLimits(c, req)
 	throttle := f.applyQuota(c, request)
 	if request.Epoch == share.OpeningEpoch || request.Epoch == wire.NoShareSession {
@@ -177,7 +177,7 @@ func (f *shareFetchOp) write(r *server.Reply) {
 	for i, result := range results {
 		out := &resp.Partitions[i]
 		*out = shareFetchResultOf(result)
-		out.Leader, resp.Endpoints = f.handlers.shareLeaderHint(f.listener, result, resp.Endpoints)
+		out.Leader, resp.Endpoints = f.handlers.shareLeaderHint(f.client, result, resp.Endpoints)
 		r.Outcome(out.Code)
 		if out.AckCode != errcode.None {
 			r.Outcome(out.AckCode)

@@ -44,11 +44,11 @@ func shareAcknowledge(h *Handlers, c *server.Call, req *kmsg.ShareAcknowledgeReq
 	if code != errcode.None {
 		return reject(code, "")
 	}
-	listener := c.Listener
+	client := c.Peer
 	write := func(r *server.Reply) {
 		defer operation.Finish()
 		resp.AcquisitionLockTimeoutMillis = int32(operation.LockDuration().Milliseconds())
-		h.addShareAcknowledgeResults(resp, listener, operation.Results())
+		h.addShareAcknowledgeResults(resp, client, operation.Results())
 		encodeResponse(r, resp)
 	}
 	return server.Poll(waitUntilClosed(operation), write, operation.Abandon)
@@ -73,7 +73,7 @@ func addShareAcknowledgements(request *share.Request, req *kmsg.ShareAcknowledge
 }
 
 func (h *Handlers) addShareAcknowledgeResults(
-	resp *kmsg.ShareAcknowledgeResponse, listener *server.Listener, results []*share.Result,
+	resp *kmsg.ShareAcknowledgeResponse, client *server.Peer, results []*share.Result,
 ) {
 	var endpoints []wire.NodeEndpoint
 	for i, result := range results {
@@ -81,7 +81,7 @@ func (h *Handlers) addShareAcknowledgeResults(
 			resp.Topics = append(resp.Topics, kmsg.ShareAcknowledgeResponseTopic{TopicID: result.Topic})
 		}
 		var leader wire.CurrentLeader
-		leader, endpoints = h.shareLeaderHint(listener, result, endpoints)
+		leader, endpoints = h.shareLeaderHint(client, result, endpoints)
 		p := kmsg.ShareAcknowledgeResponseTopicPartition{Partition: result.Index, ErrorCode: int16(result.AckCode)}
 		p.CurrentLeader.LeaderID = int32(leader.ID)
 		p.CurrentLeader.LeaderEpoch = int32(leader.Epoch)

@@ -79,7 +79,7 @@ func (f *fetchOp) writePartition(
 	}
 	hasStaleLeader := r.Code == errcode.NotLeaderOrFollower || r.Code == errcode.FencedLeaderEpoch
 	if hasStaleLeader && f.version >= 16 {
-		out.Leader, endpoints = f.handlers.leaderHint(f.caller.Listener, r.entry.TopicID, r.entry.Index, endpoints)
+		out.Leader, endpoints = f.handlers.leaderHint(&f.caller, r.entry.TopicID, r.entry.Index, endpoints)
 	}
 	w.Partition(out, r.Bytes())
 	return endpoints

@@ -36,26 +36,26 @@ func (h *Handlers) openLog(
 	return log, l, l.Check(clientEpoch, leaderOnly)
 }
 
-// leaderOf returns a partition's current leader and that broker's endpoint on listener l (W-8). It
+// leaderOf returns a partition's current leader and that broker's endpoint for the client (W-8). It
 // returns false if there is no such partition, leader or endpoint.
 func leaderOf(
-	im *metadata.Image, l *server.Listener, topic *metadata.Topic, index int32,
+	im *metadata.Image, client *server.Peer, topic *metadata.Topic, index int32,
 ) (wire.CurrentLeader, wire.NodeEndpoint, bool) {
 	if topic == nil || index < 0 || int(index) >= len(topic.Partitions) {
 		return wire.CurrentLeader{}, wire.NodeEndpoint{}, false
 	}
 	state := topic.Partitions[index]
-	endpoint, ok := endpointOf(im, l, im.Leader(state))
+	endpoint, ok := endpointOf(im, client, im.Leader(state))
 	return wire.CurrentLeader{ID: state.Leader, Epoch: state.LeaderEpoch}, endpoint, ok
 }
 
-// endpointOf returns the endpoint of a broker on listener l, or false if it has none.
-func endpointOf(im *metadata.Image, l *server.Listener, id ident.BrokerID) (wire.NodeEndpoint, bool) {
+// endpointOf returns the endpoint of a broker for the client, or false if it has none.
+func endpointOf(im *metadata.Image, client *server.Peer, id ident.BrokerID) (wire.NodeEndpoint, bool) {
 	node := im.Broker(id)
 	if node == nil {
 		return wire.NodeEndpoint{}, false
 	}
-	addr, ok := node.Endpoint(l.Name)
+	addr, ok := advertisedEndpoint(im, client, node)
 	endpoint := wire.NodeEndpoint{ID: node.ID, Host: addr.Host, Port: int32(addr.Port)}
 	if node.Rack != nil {
 		endpoint.Rack = *node.Rack
@@ -66,17 +66,17 @@ func endpointOf(im *metadata.Image, l *server.Listener, id ident.BrokerID) (wire
 // leaderHint returns a partition's current leader for an error response, or nil if leaderOf finds
 // none. It adds that broker's endpoint to endpoints (KIP-951).
 func (h *Handlers) leaderHint(
-	l *server.Listener, id ident.TopicID, index int32, endpoints []wire.NodeEndpoint,
+	client *server.Peer, id ident.TopicID, index int32, endpoints []wire.NodeEndpoint,
 ) (*wire.CurrentLeader, []wire.NodeEndpoint) {
 	im := h.routingImage()
 	if h.abandonsPartition(partitionByID(im, id, index)) { // im names this broker, but is probably out of date
 		return nil, endpoints
 	}
-	leader, endpoint, ok := leaderOf(im, l, im.TopicByID(id), index)
+	leader, endpoint, ok := leaderOf(im, client, im.TopicByID(id), index)
 	if p := h.Partitions.Get(id, index); p != nil {
 		if local := p.Leadership(); local.Epoch > leader.Epoch { // a replica changes before the image is published
 			leader = wire.CurrentLeader{ID: local.Leader, Epoch: local.Epoch}
-			endpoint, ok = endpointOf(im, l, local.Leader)
+			endpoint, ok = endpointOf(im, client, local.Leader)
 		}
 	}
 	if !ok {

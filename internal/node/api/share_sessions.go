@@ -54,11 +54,11 @@ func waitUntilClosed(operation *share.Operation) func(closed <-chan struct{}) {
 // shareLeaderHint names the leader in a result that has NOT_LEADER_OR_FOLLOWER, and adds its
 // endpoint (KIP-951). Other results name none, because franz-go takes any leader for a move.
 func (h *Handlers) shareLeaderHint(
-	l *server.Listener, r *share.Result, endpoints []wire.NodeEndpoint,
+	client *server.Peer, r *share.Result, endpoints []wire.NodeEndpoint,
 ) (wire.CurrentLeader, []wire.NodeEndpoint) {
 	var leader *wire.CurrentLeader
 	if r.Code == errcode.NotLeaderOrFollower || r.AckCode == errcode.NotLeaderOrFollower {
-		leader, endpoints = h.leaderHint(l, r.Topic, r.Index, endpoints)
+		leader, endpoints = h.leaderHint(client, r.Topic, r.Index, endpoints)
 	}
 	if leader == nil {
 		return wire.CurrentLeader{ID: ident.NoBroker, Epoch: ident.NoEpoch}, endpoints

@@ -181,6 +181,7 @@ type Broker struct {
 	waitingFor  atomic.Pointer[func() string]  // says what the startup is waiting for
 	statusPages atomic.Pointer[http.Handler]   // set by bind, and replaced by startQuorum
 	reconciling atomic.Pointer[metadata.Image] // the newest given to the replicas; nil until serve
+	dnsWait     atomic.Pointer[string]         // why /readyz waits for DNS; nil if it does not
 	foreign     foreignClusters                // other clusters whose nodes have contacted this one
 	journal     groupJournal                   // recent group rebalances
 	// running ends with the first fatal error as its cause, which is passed to fail.
@@ -294,6 +295,7 @@ func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 	}
 	b.warnAboutIgnoredACLs()
 	b.warnAboutUsers()
+	b.logClientAddresses()
 	close(b.router.clientsOpen)
 	b.startupTime = b.env.Clock.Now().Sub(b.startedAt)
 	b.stage.Store(int32(status.Serving))
@@ -315,6 +317,7 @@ func (b *Broker) runStartupSteps(ctx context.Context) error {
 		b.createAuthenticators, // the SASL listeners can check logins
 		b.openObjectStore,      // the store has a client, which has sent nothing
 		b.bind,                 // the ports are bound
+		b.watchDNS,             // the wait for the node's DNS name has begun
 		b.form,                 // the node knows its cluster and its ID
 		b.createComponents,     // all components exist
 		b.checkObjectStore,     // the store has not rejected the configuration

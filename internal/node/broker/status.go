@@ -1,6 +1,8 @@
 package broker
 
 import (
+	"cmp"
+
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/metric"
@@ -20,7 +22,7 @@ func (b *Broker) openStatus() {
 		StartedAt:    b.startedAt,
 		Now:          b.env.Clock.Now,
 		Waiting:      b.waiting,
-		AwaitingTask: b.startupTaskReason,
+		AwaitingTask: func() string { return cmp.Or(b.startupTaskReason(), b.awaitingDNS()) },
 		Health:       b.health.Status,
 	})
 	b.statusPages.Store(&pages)

@@ -126,6 +126,7 @@ func (c *Controller) maintain(head *metadata.Image, now time.Time) []schema.Reco
 		return recs
 	}
 	recs := controller.Maintain(head, c.sessions, commandEnv)
+	c.sessions.NoteArrivals(head, c.o.Config.Static.ReadyDNS.CacheTime)
 	elections := c.o.Config.Static.Elections
 	if len(recs) > 0 || !elections.AutoRebalance || now.Before(c.rebalanceAt) {
 		return recs

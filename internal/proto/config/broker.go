@@ -27,6 +27,7 @@ type Broker struct {
 	ControllerListenerNames []string   // in upper case
 	InterBrokerListener     string     // a name among Listeners; empty on a dedicated controller
 	HTTPListener            string     // host:port; empty: off
+	ReadyDNS                ReadyDNS
 
 	Console Console
 
@@ -399,6 +400,7 @@ func (r *reader) readBackgroundTasks(b *Broker) {
 	b.RecoveryThreadsPerDir = r.threads("num.recovery.threads.per.data.dir")
 	b.ProducerIDExpiration = r.ms("producer.id.expiration.ms")
 	b.HTTPListener = r.get("moldau.http.listener")
+	b.ReadyDNS = r.readyDNS()
 	b.LogFormat = strings.ToLower(r.get("moldau.log.format"))
 	b.LogLevel = strings.ToLower(r.get("moldau.log.level"))
 }

@@ -102,6 +102,15 @@ var networkKeys = []keyDef{
 		"Format of the broker's log messages."},
 	{"moldau.log.level", TypeString, "info", oneOfFold("debug", "info", "warn", "error"), static, implemented,
 		"Minimum severity of the broker's log messages."},
+	{"moldau.mapped.listeners", TypeList, "", mappedEndpoints, perBroker, implemented,
+		"Addresses that replace advertised.listeners for clients outside the broker's machine or container; " +
+			"it can be set only at run time."},
+	{"moldau.ready.dns.cache.ms", TypeInt, "40000", atLeast(0), static, implemented,
+		"Time for which others may use the node's old address after moldau.ready.dns.name has the new one, " +
+			"in milliseconds."},
+	{"moldau.ready.dns.name", TypeString, "", anyValue, static, implemented,
+		"DNS name that must resolve to an address of this node, for moldau.ready.dns.cache.ms, " +
+			"before /readyz succeeds; empty disables the check."},
 	{"moldau.rest.listener", TypeString, "", httpAddress, static, implemented,
 		"Address at which a broker lets clients produce and consume over HTTP, such as :8082; empty disables it."},
 	{"moldau.rest.max.concurrent.requests", TypeInt, "256", atLeast(2), static, implemented,

@@ -238,6 +238,8 @@ func (l *loader) checkUnusedSecurity() {
 		checksPrefix := prefixed && err == nil && hasListenerEffect(s.Key) // after an error, b may lack listeners
 		switch {
 		case !k.Effect: // add has warned
+		case s.Key == MappedListenersKey:
+			l.report(s, true /* fatal */, "%s can be set only at run time; set advertised.listeners instead", s.Key)
 		case s.Key == "super.users" && err == nil && !b.Authorization.Enabled:
 			l.report(s, false, /* fatal */
 				"super.users has no effect here, because %s is not set: every client may do everything",

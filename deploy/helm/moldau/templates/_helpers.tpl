@@ -1,10 +1,13 @@
 {{- define "moldau.name" -}}
-{{- if contains "moldau" .Release.Name }}{{ .Release.Name | trunc 50 | trimSuffix "-" }}{{ else }}{{ .Release.Name | trunc 43 | trimSuffix "-" }}-moldau{{ end }}
+{{- if .Values.fullnameOverride }}{{ .Values.fullnameOverride }}
+{{- else if contains "moldau" .Release.Name }}{{ .Release.Name | trunc 50 | trimSuffix "-" }}
+{{- else }}{{ .Release.Name | trunc 43 | trimSuffix "-" }}-moldau
+{{- end }}
 {{- end }}
 
-{{- define "moldau.selector" -}}
-app.kubernetes.io/name: moldau
-app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{/* The name of the objects that belong to no namespace. A namespace has no dot, so it is unique. */}}
+{{- define "moldau.clusterWideName" -}}
+{{ include "moldau.name" . }}.{{ .Release.Namespace }}
 {{- end }}
 
 {{/* The DNS domain of the pods. */}}
@@ -12,46 +15,109 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{ include "moldau.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
 
-{{/* The broker configs that the chart sets, as a YAML map. They do not depend on replicas, so adding a
-node restarts no other. */}}
-{{- define "moldau.config" -}}
-{{- $domain := include "moldau.domain" . }}
-{{- $voters := list }}
+{{/* The addresses of the voters' INTERNAL listeners, separated by commas. */}}
+{{- define "moldau.voterAddresses" -}}
+{{- $addresses := list }}
 {{- range until (int .Values.voters) }}
-{{- $voters = append $voters (printf "%s-%d.%s:9093" (include "moldau.name" $) . $domain) }}
+{{- $addresses = append $addresses (printf "%s-%d.%s:9093" (include "moldau.name" $) . (include "moldau.domain" $)) }}
 {{- end }}
-node.id: $(POD_INDEX)
-controller.quorum.bootstrap.servers: {{ join "," $voters }}
-listeners: CLIENT://:9092,INTERNAL://:9093
-advertised.listeners: CLIENT://$(POD_NAME).{{ $domain }}:9092,INTERNAL://$(POD_NAME).{{ $domain }}:9093
-inter.broker.listener.name: INTERNAL
-log.dirs: /var/lib/moldau/data
-moldau.http.listener: ":9644"
-{{- if .Values.schemaRegistry.enabled }}
-moldau.schema.registry.listener: ":8081"
+{{- join "," $addresses }}
 {{- end }}
-{{- if .Values.rest.enabled }}
-moldau.rest.listener: ":8082"
+
+{{- define "moldau.selector" -}}
+app.kubernetes.io/name: moldau
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
-{{- if ge (int .Values.voters) 3 }}
-default.replication.factor: "3"
-min.insync.replicas: "2"
+
+{{/* The labels of the Job's pod. They differ from the selector, which would make it a broker. */}}
+{{- define "moldau.checkSelector" -}}
+app.kubernetes.io/name: moldau-check-scale
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
+
+{{/* Merges a list of maps into a YAML map of strings, as labels and annotations need it. A later map wins. */}}
+{{- define "moldau.strings" -}}
+{{- $merged := dict }}
+{{- range . }}
+{{- range $key, $value := . }}
+{{- $_ := set $merged $key (kindIs "string" $value | ternary $value (toJson $value)) }}
+{{- end }}
+{{- end }}
+{{- toYaml $merged }}
+{{- end }}
+
+{{/* The metadata of an object. It takes root, and optionally suffix, labels, annotations and clusterWide. */}}
+{{- define "moldau.metadata" -}}
+{{- $values := .root.Values }}
+{{- if .clusterWide -}}
+name: {{ include "moldau.clusterWideName" .root }}
+{{- else -}}
+name: {{ include "moldau.name" .root }}{{ .suffix }}
+namespace: {{ .root.Release.Namespace | quote }}
+{{- end }}
+{{- $own := include "moldau.selector" .root | fromYaml }}
+{{- $_ := set $own "app.kubernetes.io/managed-by" .root.Release.Service }}
+labels: {{- include "moldau.strings" (list $values.commonLabels .labels $own) | nindent 2 }}
+{{- if or $values.commonAnnotations .annotations }}
+annotations: {{- include "moldau.strings" (list $values.commonAnnotations .annotations) | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{- define "moldau.image" -}}
+{{- with .Values.image }}
+{{- required "set image.repository" .repository }}
+{{- if not (or .tag .digest) }}{{ fail "set image.tag" }}{{ end }}
+{{- with .tag }}:{{ include "moldau.scalar" (dict "key" "image.tag" "value" .) }}{{ end }}
+{{- with .digest }}@{{ . }}{{ end }}
+{{- end }}
+{{- end }}
+
+{{- define "moldau.serviceAccountName" -}}
+{{ .Values.serviceAccountName | default (include "moldau.name" .) }}
+{{- end }}
+
+{{- define "moldau.podSecurityContext" -}}
+{{- $isOpenShift := .Capabilities.APIVersions.Has "security.openshift.io/v1" }}
+{{- if kindIs "bool" .Values.openShift }}{{ $isOpenShift = .Values.openShift }}{{ end }}
+{{- $context := .Values.podSecurityContext | default dict }}
+{{- if $isOpenShift }}{{ $context = omit $context "runAsUser" "runAsGroup" "fsGroup" }}{{ end }}
+{{- toYaml $context }}
+{{- end }}
+
+{{/* The names of the files in the Secret of security.secretName, as a YAML map. */}}
+{{- define "moldau.certificateFiles" -}}
 {{- with .Values.security }}
-{{- if .secretName }}
-listener.security.protocol.map: CLIENT:SASL_SSL,INTERNAL:SSL
-listener.name.internal.ssl.client.auth: required
-sasl.enabled.mechanisms: SCRAM-SHA-512,SCRAM-SHA-256
-moldau.http.security.protocol: SSL
-ssl.keystore.type: PEM
-ssl.keystore.location: /etc/moldau/{{ .keystoreKey }}
-ssl.truststore.type: PEM
-ssl.truststore.location: /etc/moldau/{{ .caKey }}
-ssl.principal.mapping.rules: 'RULE:^CN=([^,]+)$/$1/,DEFAULT'
-authorizer.class.name: org.apache.kafka.metadata.authorizer.StandardAuthorizer
-super.users: {{ join ";" .superUsers | quote }}
-{{- else }}
-listener.security.protocol.map: CLIENT:PLAINTEXT,INTERNAL:PLAINTEXT
+{{- if eq .format "cert-manager" -}}
+{certificate: tls.crt, key: tls.key, ca: ca.crt}
+{{- else -}}
+{certificate: {{ quote .keystoreKey }}, key: {{ quote .keystoreKey }}, ca: {{ quote .caKey }}}
 {{- end }}
 {{- end }}
+{{- end }}
+
+{{/* The next three are "true" or empty. */}}
+{{- define "moldau.readsRack" -}}
+{{- $hasOwnRack := hasKey (include "moldau.config" . | fromJson) "broker.rack" }}
+{{- if and .Values.rack.enabled (not $hasOwnRack) }}true{{ end }}
+{{- end }}
+
+{{- define "moldau.readsNode" -}}
+{{- $readsAddress := and (eq .Values.external.type "NodePort") (not .Values.external.host) }}
+{{- if or (include "moldau.readsRack" .) $readsAddress }}true{{ end }}
+{{- end }}
+
+{{- define "moldau.hasInitContainer" -}}
+{{- if or (include "moldau.readsRack" .) .Values.external.type .Values.portForward.enabled }}true{{ end }}
+{{- end }}
+
+{{/* The variables that arguments and configs may refer to. */}}
+{{- define "moldau.podEnv" -}}
+- name: POD_NAME
+  valueFrom: {fieldRef: {fieldPath: metadata.name}}
+- name: POD_INDEX
+  valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
+- name: NODE_NAME
+  valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+- name: HOST_IP
+  valueFrom: {fieldRef: {fieldPath: status.hostIP}}
 {{- end }}

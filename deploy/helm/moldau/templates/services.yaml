@@ -3,8 +3,9 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ include "moldau.name" . }}
-  labels: {{- include "moldau.selector" . | nindent 4 }}
+  {{- with .Values.service }}
+  {{- include "moldau.metadata" (dict "root" $ "labels" .labels "annotations" .annotations) | nindent 2 }}
+  {{- end }}
 spec:
   selector: {{- include "moldau.selector" . | nindent 4 }}
   ports:
@@ -19,9 +20,7 @@ spec:
 # The DNS names of the pods. Nodes must find each other before they are ready.
 apiVersion: v1
 kind: Service
-metadata:
-  name: {{ include "moldau.name" . }}-nodes
-  labels: {{- include "moldau.selector" . | nindent 4 }}
+metadata: {{- include "moldau.metadata" (dict "root" . "suffix" "-nodes") | nindent 2 }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true

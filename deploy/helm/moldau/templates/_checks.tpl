@@ -1,0 +1,68 @@
+{{/* Fails for the mistakes that values.schema.json cannot express. */}}
+{{- define "moldau.checks" -}}
+{{- if lt (int .Values.replicas) (int .Values.voters) }}
+{{- fail "replicas must be at least voters; for a single node, set both to 1" }}
+{{- end }}
+{{- if and (eq (int .Values.voters) 1) (gt (int .Values.replicas) 1) }}
+{{- fail "voters=1 needs replicas=1: after the loss of its volume, the only voter would found a second cluster" }}
+{{- end }}
+{{- if and .Values.apply .Values.applyConfigMap }}{{ fail "set either apply or applyConfigMap" }}{{ end }}
+{{- $isSecured := .Values.security.secretName }}
+{{- with .Values.external }}
+{{- if and .type (not $isSecured) (not .allowUnauthenticated) }}
+{{- fail "external.type would open the cluster to everybody: set security.secretName, or external.allowUnauthenticated=true" }}
+{{- end }}
+{{- $isOneHost := and .host (not (regexMatch `\{index\}|\$\(` .host)) }}
+{{- if and (eq .type "LoadBalancer") $isOneHost (gt (int $.Values.replicas) 1) }}
+{{- fail "external.host must contain {index}, because each pod has its own load balancer" }}
+{{- end }}
+{{- end }}
+{{- if and .Values.serviceMonitor.enabled $isSecured (not .Values.serviceMonitor.secretName) }}
+{{- fail "set serviceMonitor.secretName: the metrics of a secured cluster need a client certificate" }}
+{{- end }}
+{{- include "moldau.checkConfig" . }}
+{{- end }}
+
+{{- define "moldau.checkConfig" -}}
+{{- $config := include "moldau.config" . | fromJson }}
+{{- $chartConfig := include "moldau.chartConfig" . | fromYaml }}
+{{- range list "node.id" "broker.id" "process.roles" "controller.quorum.voters" "controller.quorum.bootstrap.servers" }}
+{{- if ne (get $config .) (get $chartConfig .) }}
+{{- fail (printf "config: the chart derives %s from the pod's index and from voters" .) }}
+{{- end }}
+{{- end }}
+{{- range splitList "," (get $config "log.dirs") | concat (compact (list (get $config "metadata.log.dir"))) }}
+{{- if not (hasPrefix "/var/lib/moldau/" (clean (trim .))) }}
+{{- fail "config: log.dirs and metadata.log.dir must be below /var/lib/moldau, where the persistent volume is" }}
+{{- end }}
+{{- end }}
+{{- range $key, $value := $config }}
+{{- if include "moldau.revealsSecret" (dict "key" $key "value" $value) }}
+{{- $variable := trimPrefix "moldau." $key | replace "_" "__" | replace "-" "___" | replace "." "_" | upper }}
+{{- fail (printf "config: %s would be readable in the StatefulSet; put it into a Secret as MOLDAU_%s, and name that in envFrom" $key $variable) }}
+{{- end }}
+{{- end }}
+{{- range .Values.env }}
+{{- if include "moldau.revealsSecret" (dict "key" (lower .name | replace "_" ".") "value" (.value | default "" | toString)) }}
+{{- fail (printf "env: %s would be readable in the StatefulSet; use valueFrom.secretKeyRef or envFrom" .name) }}
+{{- end }}
+{{- end }}
+{{- range get (.Values.apply | default dict) "users" | default list }}
+{{- if and (hasKey . "password") (not (kindIs "map" .password)) }}
+{{- fail (printf "apply: the password of %v would be readable in the StatefulSet; use {env: NAME} with envFrom" .name) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Prints "true" if the .value of a .key has a secret, other than through ${provider:...} or $(VARIABLE). */}}
+{{- define "moldau.revealsSecret" -}}
+{{- $literal := regexReplaceAll `\$\{[^}]*\}|\$\([^)]*\)` .value "" }}
+{{- $isSecret := regexMatch `(password|passphrase|secret|secret\.key|secret\.access\.key|\.token|keystore\.key)$` .key }}
+{{- $isUserList := regexMatch `(initial\.users|user\.info)$` .key }}
+{{- $isJAAS := hasSuffix "jaas.config" .key }}
+{{- if and $isSecret $literal }}true
+{{- else if and $isUserList (regexMatch `:[^,]` $literal) }}true
+{{- else if and $isJAAS (regexMatch `(?i)(password|secret|user_[^=\s]*)\s*=\s*["']?[^"'\s;]` $literal) }}true
+{{- else if regexMatch `://[^/@\s:]*:[^/@\s]+@` $literal }}true
+{{- end }}
+{{- end }}

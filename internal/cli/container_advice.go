@@ -1,0 +1,141 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/proto/config"
+)
+
+// isInContainer reports whether the program runs in its image, or under an engine such as Podman
+// that sets the same variable.
+func (c *cli) isInContainer() bool { return c.env.get("container") != "" }
+
+// withVolumeHint adds the remedy to an error that says that the broker may not use one of its log
+// directories. It returns other errors unchanged.
+func (c *cli) withVolumeHint(err error, logDirs []string) error {
+	failed, ok := errors.AsType[*fs.PathError](err)
+	if !ok {
+		return err
+	}
+	path := absolutePath(failed.Path)
+	at := slices.IndexFunc(logDirs, func(dir string) bool {
+		// The broker also creates the missing parents of a log directory.
+		return isWithin(path, absolutePath(dir)) || isWithin(absolutePath(dir), path)
+	})
+	if at < 0 {
+		return err
+	}
+	dir := logDirs[at]
+	owner := fmt.Sprintf("%d:%d", os.Getuid(), os.Getgid())
+	isDenied := errors.Is(failed, fs.ErrPermission)
+	var hint string
+	switch {
+	case errors.Is(failed, syscall.EROFS):
+		hint = fmt.Sprintf("mount a writable volume for %s, or set log.dirs to a directory on one", dir)
+	case isDenied && c.isInContainer():
+		hint = fmt.Sprintf("the container runs as user %s: give it the volume with 'chown -R %[1]s' on the host, or "+
+			"run it as the volume's owner (--user); in Kubernetes, set fsGroup; with SELinux, mount it with :Z", owner)
+	case isDenied:
+		hint = fmt.Sprintf("the broker runs as user %s: run 'mkdir -p %s && chown -R %[1]s %[2]s' as root, "+
+			"or set log.dirs to another directory", owner, dir)
+	default:
+		return err
+	}
+	return &admin.Error{Message: err.Error(), Hint: hint, Err: err}
+}
+
+// unreachableInContainer says why nobody can connect to a broker that listens only on loopback.
+const unreachableInContainer = "the broker listens only on the container's loopback interface, which no port " +
+	"mapping reaches; run the image's default command, and configure it with KAFKA_* variables"
+
+// warnAboutContainer warns about the settings that are mistakes only in a container.
+func (c *cli) warnAboutContainer(logger *slog.Logger, settings config.Broker) {
+	if !c.isInContainer() {
+		return
+	}
+	isReachable := func(l config.Listener) bool { return l.Host != "localhost" && !net.ParseIP(l.Host).IsLoopback() }
+	if settings.IsBroker() && !slices.ContainsFunc(settings.Listeners, isReachable) {
+		logger.Warn(unreachableInContainer + ", such as KAFKA_LISTENERS=PLAINTEXT://:9092")
+	}
+	warnAboutTemporaryVolumes(logger, dataDirs(settings))
+}
+
+// dataDirs returns the log directories, and that of the metadata log if it is another.
+func dataDirs(settings config.Broker) []string {
+	if slices.Contains(settings.LogDirs, settings.MetadataLogDir) {
+		return settings.LogDirs
+	}
+	return append(slices.Clone(settings.LogDirs), settings.MetadataLogDir)
+}
+
+// warnAboutTemporaryVolumes warns about the log directories that a new container would not find again.
+func warnAboutTemporaryVolumes(logger *slog.Logger, logDirs []string) {
+	mounts, err := os.ReadFile("/proc/self/mountinfo")
+	if err != nil {
+		return // it exists only on Linux
+	}
+	for _, dir := range logDirs {
+		if storage := temporaryStorageOf(string(mounts), absolutePath(dir)); storage != "" {
+			logger.Warn("the data ends with this container; to keep it, mount a named volume or a persistent "+
+				"volume at the log directory or above it, as in 'docker run -v moldau:/var/lib/moldau'",
+				"directory", dir, "stored_in", storage)
+		}
+	}
+}
+
+// temporaryStorageOf describes the storage of an absolute path if it does not outlive the container,
+// and otherwise returns "". mounts has the format of /proc/self/mountinfo.
+func temporaryStorageOf(mounts, path string) string {
+	const sourceField, mountPointField = 3, 4
+	var source, mountPoint, fileSystem string
+	for line := range strings.Lines(mounts) {
+		mount, driver, _ := strings.Cut(line, " - ")
+		fields := strings.Fields(mount)
+		if len(fields) <= mountPointField {
+			continue
+		}
+		point := strings.ReplaceAll(fields[mountPointField], `\040`, " ")
+		if isWithin(path, point) && len(point) >= len(mountPoint) {
+			source = fields[sourceField]
+			mountPoint = point
+			fileSystem, _, _ = strings.Cut(driver, " ")
+		}
+	}
+	anonymousVolume := regexp.MustCompile(`/volumes/[0-9a-f]{64}/_data$`)
+	switch {
+	case fileSystem == "tmpfs":
+		return "memory"
+	case mountPoint == "/" && strings.Contains(fileSystem, "overlay"):
+		return "the container's own file system"
+	case anonymousVolume.MatchString(source):
+		return "an anonymous volume"
+	case strings.Contains(source, "/kubernetes.io~empty-dir/"):
+		return "an emptyDir volume"
+	}
+	return ""
+}
+
+// absolutePath returns path unchanged if the working directory is unknown.
+func absolutePath(path string) string {
+	if absolute, err := filepath.Abs(path); err == nil {
+		return absolute
+	}
+	return path
+}
+
+// isWithin reports whether path is dir or lies below it.
+func isWithin(path, dir string) bool {
+	relative, err := filepath.Rel(dir, path)
+	return err == nil && filepath.IsLocal(relative)
+}

@@ -1,0 +1,57 @@
+package cli
+
+import (
+	"fmt"
+	"io/fs"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+func TestVolumeHints(t *testing.T) {
+	inContainer := environ{"container=oci"}
+	for _, c := range []struct {
+		env   environ
+		path  string
+		cause error
+		want  string // empty for no hint
+	}{
+		{path: "/b/data/.lock", cause: syscall.EACCES, want: "mkdir -p /b/data && chown -R"},
+		{path: "/b", cause: syscall.EACCES, want: "mkdir -p /b/data"},
+		{env: inContainer, path: "/a/t-0/0.log", cause: syscall.EACCES, want: "fsGroup"},
+		{env: inContainer, path: "/b/data", cause: syscall.EROFS, want: "mount a writable volume for /b/data"},
+		{path: "/b/database/key.pem", cause: syscall.EACCES},
+		{path: "/a/.lock", cause: syscall.EIO},
+	} {
+		err := fmt.Errorf("start: %w", &fs.PathError{Op: "open", Path: c.path, Err: c.cause})
+		var printed strings.Builder
+		printError(&printed, (&cli{env: c.env}).withVolumeHint(err, []string{"/a", "/b/data"}))
+		_, hint, hasHint := strings.Cut(printed.String(), "hint:")
+		if hasHint != (c.want != "") || !strings.Contains(hint, c.want) {
+			t.Errorf("%+v: %s", c, &printed)
+		}
+	}
+}
+
+func TestTemporaryStorage(t *testing.T) {
+	mounts := `1 0 0:1 / / rw - overlay overlay rw
+2 1 8:1 /var/lib/docker/volumes/` + strings.Repeat("0f", 32) + `/_data /anonymous rw - ext4 /dev/sda rw
+3 2 8:1 /var/lib/docker/volumes/moldau/_data /anonymous/named rw shared:1 - ext4 /dev/sda rw
+4 1 0:2 / /memory rw - tmpfs tmpfs rw
+5 1 8:1 /var/lib/kubelet/pods/1/volumes/kubernetes.io~empty-dir/data /empty rw - ext4 /dev/sda rw
+6 1 8:2 / /my\040disk rw - xfs /dev/sdb rw
+`
+	for path, want := range map[string]string{
+		"/tmp/logs":             "the container's own file system",
+		"/anonymous/data":       "an anonymous volume",
+		"/anonymous/named":      "",
+		"/anonymous/named-data": "an anonymous volume",
+		"/memory/data":          "memory",
+		"/empty/data":           "an emptyDir volume",
+		"/my disk/data":         "",
+	} {
+		if got := temporaryStorageOf(mounts, path); got != want {
+			t.Errorf("%s is in %q, want %q", path, got, want)
+		}
+	}
+}

@@ -1,0 +1,49 @@
+package cli
+
+import (
+	"context"
+	"net"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/moldau/moldau/internal/testkit/cluster"
+)
+
+func TestCheckScale(t *testing.T) {
+	options := cluster.BrokerOptions(t, t.TempDir(), "node.id=3")
+	s := newShell(t, "MOLDAU_BOOTSTRAP="+cluster.StartBroker(t, options).Info().Bootstrap)
+	s.expect("kubernetes check-scale 4", exitOK, "safe")
+	s.expect("kubernetes check-scale 3", exitFailed, "moldau cluster decommission 3")
+	s.expect("kubernetes check-scale 0", exitUsage, "positive")
+
+	// Go's resolver denies a name with an empty label without asking a server.
+	const unreachable = "kubernetes check-scale 3 -b " + deadAddress
+	s.expect(unreachable, exitFailed, "cannot tell")
+	s.expect(unreachable+" --pod-name localhost", exitFailed, "cannot tell")
+	s.expect(unreachable+" --pod-name absent..invalid", exitOK, "no running pod is removed")
+}
+
+func TestRunningPodIsFoundBehindAPendingOne(t *testing.T) {
+	lookup := func(_ context.Context, name string) ([]string, error) {
+		if name == "pod-4" {
+			return []string{"10.0.0.4"}, nil
+		}
+		return nil, &net.DNSError{IsNotFound: true}
+	}
+	for first, want := range map[int]bool{3: false, 4: false, 5: true} {
+		if got := areAbsentFromDNS(t.Context(), lookup, "pod-{index}", first); got != want {
+			t.Errorf("the pods from %d on are absent: %v, want %v", first, got, want)
+		}
+	}
+}
+
+func TestConfigurePodWithoutTheAPI(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "pod.properties")
+	newShell(t).mustRun("", "kubernetes", "configure", file, "--advertise=A://a:1,B://b:2",
+		"--index=12", "--first-forwarded-port=19092")
+	got, err := os.ReadFile(file)
+	if want := "advertised.listeners=A://a:1,B://b:2,FORWARDED://localhost:19104\n"; err != nil || string(got) != want {
+		t.Errorf("got %q and %v, want %q", got, err, want)
+	}
+}

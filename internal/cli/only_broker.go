@@ -1,0 +1,75 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"strconv"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/proto/config"
+)
+
+// addressCheckTimeout limits each of the two requests that check a broker's advertised address.
+const addressCheckTimeout = 2 * time.Second
+
+// redirectToOnlyBroker returns the Connector.Redirect for a cluster of one broker whose advertised
+// address does not lead to it, and warns about that. Otherwise it returns nil.
+//
+// That is a container behind another port than it advertises. Its bootstrap address is then the
+// only way to it, and the advertised one may even belong to another broker on this machine.
+func (c *cli) redirectToOnlyBroker(ctx context.Context, t target) func(address string) string {
+	if len(t.addresses) != 1 {
+		return nil
+	}
+	seed := t.addresses[0]
+	cluster, err := describeBrokers(ctx, t.connector, seed)
+	if err != nil || len(cluster.Brokers) != 1 || cluster.ClusterID == nil {
+		return nil // the command itself reports an error
+	}
+	only := cluster.Brokers[0]
+	advertised := net.JoinHostPort(only.Host, strconv.Itoa(int(only.Port)))
+	if advertised == seed {
+		return nil
+	}
+	var problem string
+	switch found, err := describeBrokers(ctx, t.connector, advertised); {
+	case ctx.Err() != nil:
+		return nil
+	case err != nil:
+		problem = admin.Translate(err).Error()
+	case found.ClusterID == nil || *found.ClusterID != *cluster.ClusterID:
+		problem = "another cluster responds there"
+	default:
+		return nil
+	}
+	fmt.Fprintf(c.stderr, "moldau: broker %d is advertised as %s: %s; using %s instead, which other clients do not\n"+
+		"  hint: start it with advertised.listeners=LISTENER://%[4]s (the default LISTENER is PLAINTEXT), or run:\n"+
+		"  moldau config set broker %[1]d %[5]s=LISTENER://%[4]s\n",
+		only.NodeID, advertised, problem, seed, config.MappedListenersKey)
+	return func(address string) string {
+		if address == advertised {
+			return seed
+		}
+		return address
+	}
+}
+
+// describeBrokers returns the metadata, without topics, of the cluster that responds at address.
+func describeBrokers(ctx context.Context, connector admin.Connector, address string) (*kmsg.MetadataResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, addressCheckTimeout)
+	defer cancel()
+	conn, err := connector.DialAndLogin(ctx, address)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	resp, err := admin.Request(ctx, conn, &kmsg.MetadataRequest{Version: 4, Topics: []kmsg.MetadataRequestTopic{}})
+	if err != nil {
+		return nil, err
+	}
+	return resp.(*kmsg.MetadataResponse), nil
+}

@@ -1,0 +1,33 @@
+package api
+
+import (
+	"net/netip"
+	"strconv"
+
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// advertisedEndpoint returns the address at which the client is to reach a broker, or false if the
+// broker does not advertise the client's listener.
+//
+// The broker's moldau.mapped.listeners replaces the address that it has registered. That does not
+// apply on this side of the mapping: to other nodes, and to clients on loopback, which include those
+// in this process.
+func advertisedEndpoint(im *metadata.Image, client *server.Peer, node *metadata.Broker) (schema.Endpoint, bool) {
+	endpoint, ok := node.Endpoint(client.Listener.Name)
+	overrides := im.Config(metadata.Resource{Type: schema.BrokerResource, Name: strconv.Itoa(int(node.ID))})
+	mapped, isMapped := config.MappedListener(overrides[config.MappedListenersKey], client.Listener.Name)
+	if ok && isMapped && !client.Internal() && !isLoopback(client.Remote) {
+		endpoint.Host = mapped.Host
+		endpoint.Port = uint16(mapped.Port)
+	}
+	return endpoint, ok
+}
+
+func isLoopback(address string) bool {
+	ip, err := netip.ParseAddr(address)
+	return err == nil && ip.IsLoopback()
+}

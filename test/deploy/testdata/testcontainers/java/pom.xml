@@ -1,0 +1,9 @@
+<project>
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>moldau</groupId>
+  <artifactId>testcontainers</artifactId>
+  <version>0</version>
+  <dependencies>
+    <dependency><groupId>org.testcontainers</groupId><artifactId>testcontainers-kafka</artifactId><version>2.0.5</version></dependency>
+  </dependencies>
+</project>
