@@ -125,6 +125,9 @@ terminationMessagePolicy: FallbackToLogsOnError
     {{- if .Values.rest.enabled }}
     - {name: rest, containerPort: 8082}
     {{- end }}
+  # The bootstrap Service sends new clients here for a moment after the pod has begun to terminate.
+  lifecycle:
+    preStop: {exec: {command: [sleep, "5"]}}
   readinessProbe:
     {{- $scheme := eq (get $config "moldau.http.security.protocol") "SSL" | ternary "HTTPS" "HTTP" }}
     httpGet: {path: /readyz, port: http, scheme: {{ $scheme }}}
