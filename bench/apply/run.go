@@ -39,7 +39,7 @@ const roundsPerRep = 5
 
 // Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
 func Run(args []string, stdout, stderr io.Writer) int {
-	flags := subject.NewFlags("apply", usage, "", "short run: one repetition")
+	flags := subject.NewFlags("apply", usage, "" /* subjects */, "short run: one repetition")
 	topics := flags.Int("topics", 3000, "number of topics")
 	code, ok := flags.ParseArgs(args, stdout, stderr, "-topics must be at least 1", func() bool { return *topics >= 1 })
 	if !ok {
@@ -92,7 +92,8 @@ func measure(ctx context.Context, flags *subject.Flags, topics int) (*subject.Me
 	metrics.Add("create the topics", creation.Seconds(), "s")
 	metrics.Add("list them with their configs", runs.Median["list"], "ms")
 	metrics.Add("apply the unchanged file", runs.Median["apply"], "ms")
-	metrics.AtMost(2, "applying relative to listing", runs.Ratio("apply", "list"), "x")
+	const ratioMax = 2
+	metrics.AtMost(ratioMax, "applying relative to listing", runs.Ratio("apply", "list"), "x")
 	return metrics, nil
 }
 

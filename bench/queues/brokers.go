@@ -99,7 +99,7 @@ func (s *session) startRabbit(ctx context.Context, dir string) (*broker, error) 
 	if err != nil {
 		return nil, err
 	}
-	ports, err := subject.FreePorts(3)
+	ports, err := subject.FreePorts(3) // for AMQP, Erlang's port mapper, and Erlang's distribution
 	if err != nil {
 		return nil, err
 	}

@@ -71,8 +71,12 @@ func (l *load) stop() {
 // awaitMoreThan waits until the consumers have acknowledged more than n records in all.
 func (l *load) awaitMoreThan(n int64) error {
 	for deadline := time.Now().Add(subject.RecoveryTimeout); time.Now().Before(deadline); {
-		if count, err := l.nextCount(); err != nil || count > n {
+		count, err := l.nextCount()
+		if err != nil {
 			return err
+		}
+		if count > n {
+			return nil
 		}
 	}
 	return errors.New("the consumers receive no records")

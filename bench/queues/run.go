@@ -131,7 +131,7 @@ func (s *session) measureSubject(ctx context.Context, c *comparison, name string
 		return err
 	}
 	defer b.stop()
-	if c.Memory != nil { // first, so that the memory is not that of the other workload
+	if c.Memory != nil { // the comparison measures memory, before the other workload can affect it
 		if err := s.measureBacklog(ctx, b, c); err != nil {
 			return fmt.Errorf("backlog: %w", err)
 		}
@@ -144,7 +144,7 @@ const settleTime = 10 * time.Second
 
 func (s *session) measureBacklog(ctx context.Context, b *broker, c *comparison) error {
 	fmt.Fprintf(s.progress, "%s: producing a backlog of %d records\n", b.name, s.backlog)
-	if err := b.createQueue(ctx, "backlog", s.partitions, nil); err != nil {
+	if err := b.createQueue(ctx, "backlog", s.partitions, nil /* config */); err != nil {
 		return err
 	}
 	if out, err := s.clientCommand(ctx, b, "backlog", "-fill", fmt.Sprint(s.backlog)).CombinedOutput(); err != nil {
@@ -161,6 +161,7 @@ func flowRetention() map[string]string {
 	return map[string]string{"retention.bytes": "134217728", "segment.bytes": "134217728"}
 }
 
+// measureFlow measures throughput and CPU time while the consumers keep up with the producer.
 func (s *session) measureFlow(ctx context.Context, b *broker, c *comparison) error {
 	if err := b.createQueue(ctx, "flow", s.partitions, flowRetention()); err != nil {
 		return err

@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	topic = "bench"
+	topic      = "bench"
+	partitions = 1
 	// A batch has about batchBytes of values. Each client has one request in flight.
 	batchBytes, produceClients = 512 << 10, 4
 )
@@ -37,7 +38,7 @@ func (s *session) alternate(ctx context.Context, workloads ...workload) (rates s
 				return rates, err
 			}
 			var rate float64
-			if err = (loadgen.Cluster{Address: n.Address}).CreateTopic(ctx, topic, 1, w.topicConfig); err == nil {
+			if err = (loadgen.Cluster{Address: n.Address}).CreateTopic(ctx, topic, partitions, w.topicConfig); err == nil {
 				rate, err = w.run(n)
 			}
 			n.close()
@@ -51,7 +52,7 @@ func (s *session) alternate(ctx context.Context, workloads ...workload) (rates s
 }
 
 func (s *session) produceNatively(ctx context.Context, n *node, value []byte) (float64, error) {
-	batch, err := loadgen.NewBatch(batchBytes/len(value), len(value), 0, "none", value)
+	batch, err := loadgen.NewBatch(batchBytes/len(value), len(value), 0 /* plainMax */, "none" /* codec */, value)
 	if err != nil {
 		return 0, err
 	}
@@ -133,6 +134,6 @@ func newFramedValue(ctx context.Context, n *node, size int) ([]byte, error) {
 	defer c.Close()
 	id, err := r.register(c, topic+"-value", avroSchema(0))
 	value := make([]byte, size)
-	binary.BigEndian.PutUint32(value[1:], id)
+	binary.BigEndian.PutUint32(value[1:], id) // after the magic byte, which is 0
 	return value, err
 }

@@ -76,7 +76,7 @@ func (s *session) measureRegistry(ctx context.Context, r registry, warmup time.D
 	}
 	defer c.Close()
 	lookups := make([][]byte, s.schemas)
-	for n, i := range rand.Perm(s.schemas) {
+	for n, i := range rand.Perm(s.schemas) { // the lookups are in another order than the registrations
 		id, err := r.register(c, fmt.Sprintf("topic%d-value", n), avroSchema(n))
 		if err != nil {
 			return registryResult{}, err
@@ -104,7 +104,7 @@ func (s *session) compareRegistries(ctx context.Context) error {
 		return err
 	}
 	idle, memoryErr := n.Memory()
-	ours, err := s.measureRegistry(ctx, registry{Process: &n.Process, address: n.registry}, time.Second)
+	ours, err := s.measureRegistry(ctx, registry{Process: &n.Process, address: n.registry}, time.Second /* warmup */)
 	n.close()
 	if err := errors.Join(err, memoryErr); err != nil {
 		return err

@@ -32,6 +32,8 @@ Examples:
   go run ./bench schemas -quick -parts produce,validation
 `
 
+// The targets. The first two are relative to Apicurio, the third to the Kafka protocol, and the
+// last two limit what the features add to the baseline.
 const (
 	lookupRatioMin    = 5
 	memoryRatioMax    = 0.1
@@ -55,7 +57,7 @@ type session struct {
 // Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
 func Run(args []string, stdout, stderr io.Writer) int {
 	s := &session{
-		Flags:    subject.NewFlags("schemas", usage, "", "short run: one repetition of 1 second, and 200 schemas"),
+		Flags:    subject.NewFlags("schemas", usage, "" /* subjects */, "short run: one repetition of 1 second, and 200 schemas"),
 		progress: stderr,
 	}
 	s.StringVar(&s.parts, "parts", "registry,produce,validation,start", "the parts to run")

@@ -8,8 +8,8 @@ import (
 
 const (
 	moldauVersionFeature = "moldau.version"
-	// checkedBuildsLevel is the first level of moldau.version whose controllers send
-	// Quorum.buildWarnings.
+	// checkedBuildsLevel is the first level of moldau.version whose controllers report the nodes
+	// with outdated builds.
 	checkedBuildsLevel = 4
 )
 
@@ -20,6 +20,7 @@ func (s *survey) buildWarnings() []string {
 	if s.quorumErr != nil || s.quorum.checksBuilds || level < checkedBuildsLevel {
 		return s.quorum.buildWarnings
 	}
+	// The controller reports nothing, although every build with the cluster's level does.
 	return []string{fmt.Sprintf("node %d, the active controller, runs an earlier build that may lack level %d of %s, "+
 		"which the cluster uses; restart it with the current build, and check again",
 		s.quorum.Leader, level, moldauVersionFeature)}

@@ -104,6 +104,7 @@ type original struct {
 	isCopy       bool             // the dead letter has the key, value and headers of the original
 }
 
+// source is the partition of an original.
 type source struct {
 	topic           string
 	topicID         ident.TopicID
@@ -164,8 +165,11 @@ func (s *letterScan) run(ctx context.Context, cl *Client) error {
 			return true
 		})
 		s.Offsets[partition] = rest
-		if err != nil || rest.Start < rest.End {
+		if err != nil {
 			return err
+		}
+		if rest.Start < rest.End { // the scan has reached one of its limits
+			return nil
 		}
 	}
 	return nil

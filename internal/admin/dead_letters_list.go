@@ -29,8 +29,13 @@ func NewLetterOrigin(origin dlq.Origin) *LetterOrigin {
 	}
 }
 
-// visitScanBudget limits the search for duplicates that precedes each part of a listing.
-const visitScanBudget = 5 * time.Second
+// The broker can write a dead letter twice. Each part of a listing therefore begins with a scan of
+// the headers, which finds the distinct ones. It ends after visitScanBudget, but not before it has
+// read visitScanRecordsMin records.
+const (
+	visitScanBudget     = 5 * time.Second
+	visitScanRecordsMin = 1000
+)
 
 // VisitDeadLetters calls visit for the dead letters in the ranges that belong to their queue, by partition
 // and offset, until it returns false. It omits duplicates, except those that are far apart in a long topic.
@@ -39,7 +44,7 @@ func (cl *Client) VisitDeadLetters(
 	ctx context.Context, rest DeadLetterRanges, visit func(Record, *LetterOrigin) bool,
 ) error {
 	for rest.unread() > 0 {
-		scan := newLetterScan(rest, visitScanBudget, countRecordsMin)
+		scan := newLetterScan(rest, visitScanBudget, visitScanRecordsMin)
 		if err := scan.run(ctx, cl); err != nil {
 			return err
 		}
@@ -47,7 +52,7 @@ func (cl *Client) VisitDeadLetters(
 		if err != nil || !wantsMore {
 			return err
 		}
-		rest = scan.DeadLetterRanges
+		rest = scan.DeadLetterRanges // the scan has advanced its copy past what it has read
 	}
 	return nil
 }

@@ -28,11 +28,13 @@ const (
 	nodeSearchTimeout = 5 * time.Second
 	// diagnosticBytesMax limits a diagnostic after decompression.
 	diagnosticBytesMax = 512 << 20
+	unknownNodeID      = -1
 )
 
 // A DiagnosticsSource reads the diagnostics of one node (ADR 0064). It is safe for concurrent use.
 type DiagnosticsSource interface {
-	// Read returns a diagnostic. A recording takes duration. Only ctx limits the wait.
+	// Read returns a diagnostic, such as a log or a profile. One that is recorded over time, such
+	// as a CPU profile, takes duration. Only ctx limits the wait.
 	Read(ctx context.Context, d wire.Diagnostic, duration time.Duration) ([]byte, error)
 	// String names the address that the source connects to.
 	String() string
@@ -122,7 +124,10 @@ func (cl *Client) findNode(ctx context.Context, id *int32, brokers []string) Nod
 		source := kafkaSource{options: cl.kafka.Opts(), address: address, node: id}
 		wg.Go(func() { results <- DescribeNode(ctx, source) })
 	}
-	failed := Node{ID: *cmp.Or(id, new(int32(-1)))}
+	failed := Node{ID: unknownNodeID}
+	if id != nil {
+		failed.ID = *id
+	}
 	for range brokers {
 		node := <-results
 		if node.Err == nil {
@@ -146,7 +151,7 @@ func DescribeNode(ctx context.Context, source DiagnosticsSource) Node {
 		err = fmt.Errorf("no response within %s; it may be frozen or cut off", nodeSearchTimeout)
 	}
 	if err != nil {
-		return Node{ID: -1, Err: err}
+		return Node{ID: unknownNodeID, Err: err}
 	}
 	return Node{ID: report.ID, Report: report, Source: source}
 }

@@ -32,7 +32,7 @@ func (s *survey) readProcesses(ctx context.Context) (voters []int32) {
 	reports := make([]wire.NodeReport, len(s.brokers))
 	var wg sync.WaitGroup
 	for i, b := range s.brokers {
-		if b.versions == nil {
+		if b.versions == nil { // it has not answered ApiVersions
 			continue
 		}
 		wg.Go(func() {
@@ -53,7 +53,7 @@ func (s *survey) readProcesses(ctx context.Context) (voters []int32) {
 	return slices.Compact(voters)
 }
 
-// describeControllers describes those voters that are not brokers, through the seed.
+// describeControllers describes those voters that are not brokers, through a bootstrap broker.
 func (s *survey) describeControllers(ctx context.Context, voters []int32) []ControllerInfo {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()

@@ -23,9 +23,14 @@ var ErrCannotCompare = errors.New("the cluster does not compare passwords")
 // ALTER permission on the cluster.
 func (cl *Client) HasPassword(ctx context.Context, user, mechanism, password string) (bool, error) {
 	question := wire.PasswordQuestion{User: user, Mechanism: int8(scramMechanisms[mechanism])}
+	// The first answer has the salt and the iterations. The second says whether the derived key
+	// matches.
 	answer, err := cl.askAboutPassword(ctx, question)
-	if err != nil || answer.Iterations == 0 {
+	if err != nil {
 		return false, err
+	}
+	if answer.Iterations == 0 { // the user has no such credential
+		return false, nil
 	}
 	hash := scram.SHA256
 	if scramMechanisms[mechanism] == kadm.ScramSha512 {

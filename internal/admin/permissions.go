@@ -28,6 +28,7 @@ func (cl *Client) CheckPermissions(
 	}
 	for chunk := range slices.Chunk(distinct, wire.PermissionsMax) {
 		encoded, _ := json.Marshal(chunk) // cannot fail for this type
+		// The request only carries the tagged field, so it names no topics.
 		req := &kmsg.DescribeLogDirsRequest{Topics: []kmsg.DescribeLogDirsRequestTopic{}}
 		req.UnknownTags.Set(wire.PermissionsTag, encoded)
 		resp, err := req.RequestWith(ctx, cl.seed())

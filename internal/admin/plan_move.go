@@ -35,7 +35,7 @@ func (cl *Client) PlanMove(ctx context.Context, r MoveRequest) (*Plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	a, err := cl.readAssignmentDespiteFenced(ctx)
+	a, err := cl.readAssignmentDespiteFenced(ctx) // the brokers, and the replicas of all partitions
 	if err != nil {
 		return nil, err
 	}
@@ -120,7 +120,7 @@ func (a *assignment) checkReceiver(id int32) error {
 	switch {
 	case i < 0:
 		return &Error{Message: fmt.Sprintf("broker %d is not registered", id), Hint: hint}
-	case a.down[id] != "":
+	case a.down[id] != "": // it says in which way
 		return &Error{Message: fmt.Sprintf("broker %d is down, so the move would not finish", id), Hint: hint}
 	case a.brokers[i].Draining:
 		return &Error{
@@ -202,6 +202,8 @@ func (cl *Client) MoveBetweenDirs(ctx context.Context, m DirMove, onProgress fun
 			return TranslateError(r.Err, m.Topic, fmt.Sprintf("partition %d", r.Partition))
 		}
 	}
+	// A copy may not be listed at once. If none is listed for metadataDelayMax, the move has
+	// stopped.
 	for lastActive := time.Now(); time.Since(lastActive) < metadataDelayMax; {
 		dirs, err := cl.LogDirs(ctx, []int32{m.Broker}, m.partitionSet())
 		if err != nil {

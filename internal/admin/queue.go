@@ -151,7 +151,7 @@ func (cl *Client) groupConfigs(ctx context.Context, group string) ([]ConfigEntry
 
 // effectiveGroupConfigs returns all configs of a group, including the inherited ones.
 func (cl *Client) effectiveGroupConfigs(ctx context.Context, group string) ([]ConfigEntry, error) {
-	return cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeGroupConfig, group, nil, true /* all */)
+	return cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeGroupConfig, group, nil /* keys */, true /* all */)
 }
 
 // ownConfigs returns those of a group's configs that are not inherited.
@@ -228,7 +228,8 @@ func (cl *Client) findTopic(ctx context.Context, name string) (*kadm.TopicDetail
 
 var errNoLeader = &Error{Message: "the partition has no leader", Err: kerr.LeaderNotAvailable}
 
-// askLeader sends one of the requests of wire/queue.go, and decodes the result into response.
+// askLeader sends a request about a queue as JSON in a tagged field of DescribeLogDirs, and decodes
+// the same field of the answer into response.
 func (cl *Client) askLeader(ctx context.Context, leader int32, tag uint32, request, response any) error {
 	if leader < 0 {
 		return errNoLeader

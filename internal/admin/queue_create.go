@@ -50,6 +50,7 @@ func (cl *Client) CreateQueue(ctx context.Context, spec QueueSpec) (CreatedQueue
 	}
 	spec = plan.spec
 	created := CreatedQueue{Name: spec.Name, Topic: spec.Topic, DeadLetterTopic: spec.DeadLetterTopic}
+	// What the dead-letter topic already holds is marked as redriven, so that the queue ignores it.
 	if err := cl.passDeadLetters(ctx, plan.earlier); err != nil {
 		return created, err
 	}
@@ -82,8 +83,8 @@ func (cl *Client) isCompacted(ctx context.Context, topic string) bool {
 	return err == nil && strings.Contains(configs[topic]["cleanup.policy"], "compact")
 }
 
-// createOwnTopics notes the ID of each topic after creating it. A failure in between leaves a topic
-// that DeleteQueue keeps.
+// createOwnTopics notes the ID of each topic in the group's config after creating it. A failure in
+// between leaves a topic that DeleteQueue keeps.
 func (cl *Client) createOwnTopics(ctx context.Context, queue string, plan queuePlan) error {
 	ids := plan.createdTopics
 	for _, t := range plan.topics {
@@ -181,7 +182,8 @@ func (cl *Client) planQueue(ctx context.Context, spec QueueSpec) (plan queuePlan
 	return plan, err
 }
 
-// declareTopic adds the topic to those that the group declares. It fails if the queue consumes only
+// declareTopic adds the topic to those that the group declares in its config moldau.queue.topics.
+// started are the topics in which the group has a position. It fails if the queue consumes only
 // others, unless the topic was named in order to add it.
 func (p *queuePlan) declareTopic(spec QueueSpec, declared, started []string) error {
 	if slices.Contains(declared, spec.Topic) {
@@ -223,7 +225,7 @@ func (cl *Client) findEarlierLetters(ctx context.Context, spec QueueSpec) (DeadL
 
 // checkQueueGroup fails if a group of the queue's name is in the way, and reports whether it has members.
 func (cl *Client) checkQueueGroup(ctx context.Context, spec QueueSpec, mayUseExisting bool) (bool, error) {
-	groups, err := cl.ListGroups(ctx, nil, nil)
+	groups, err := cl.ListGroups(ctx, nil /* states */, nil /* types */)
 	if err != nil {
 		return false, err
 	}
@@ -314,7 +316,7 @@ func (cl *Client) checkTopic(ctx context.Context, t topicSpec, mayExist bool) (*
 		return existing, nil
 	}
 	keys := slices.Sorted(maps.Keys(t.configs))
-	configs, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, t.name, keys, true)
+	configs, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, t.name, keys, true /* all */)
 	if err != nil {
 		return nil, err
 	}
@@ -330,7 +332,10 @@ func (cl *Client) checkTopic(ctx context.Context, t topicSpec, mayExist bool) (*
 type topicCreator func(context.Context, int32, int16, map[string]*string, ...string) (kadm.CreateTopicResponses, error)
 
 func (cl *Client) createTopic(ctx context.Context, t topicSpec, create topicCreator) (ident.TopicID, error) {
-	responses, err := create(ctx, cmp.Or(t.partitions, -1), cmp.Or(t.replication, -1), t.configs, t.name)
+	const brokerDefault = -1
+	partitions := cmp.Or(t.partitions, brokerDefault)
+	replication := cmp.Or(t.replication, brokerDefault)
+	responses, err := create(ctx, partitions, replication, t.configs, t.name)
 	r := responses[t.name]
 	return ident.TopicID(r.ID), TranslateError(cmp.Or(err, r.Err), t.name, r.ErrMessage)
 }

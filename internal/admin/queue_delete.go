@@ -35,7 +35,7 @@ type DeletedQueue struct {
 // call completes an interrupted one.
 func (cl *Client) DeleteQueue(ctx context.Context, name string, o DeleteQueueOptions) (DeletedQueue, error) {
 	deleted := DeletedQueue{Name: name, DeletedTopics: []string{}, KeptTopics: []string{}}
-	d, err := cl.DescribeQueue(ctx, name, time.Now(), time.Second)
+	d, err := cl.DescribeQueue(ctx, name, time.Now(), time.Second /* countBudget */)
 	if errors.Is(err, kerr.GroupIDNotFound) {
 		return deleted, cl.deleteLeftovers(ctx, name, err)
 	}
@@ -61,7 +61,7 @@ func (cl *Client) DeleteQueue(ctx context.Context, name string, o DeleteQueueOpt
 		return deleted, err
 	}
 	if !slices.Contains(deleted.KeptTopics, d.DeadLetterTopic) {
-		d.DeadLetterTopic = ""
+		d.DeadLetterTopic = "" // it no longer exists, so deleteSettings deletes the position in it
 	}
 	if err := cl.deleteGroupIfExists(ctx, name); err != nil {
 		return deleted, err
@@ -124,7 +124,7 @@ func (cl *Client) deleteUnsharedTopics(ctx context.Context, queue string, topics
 	if len(topics) == 0 {
 		return nil
 	}
-	groups, err := cl.ListGroups(ctx, nil, nil)
+	groups, err := cl.ListGroups(ctx, nil /* states */, nil /* types */)
 	if err != nil {
 		return err
 	}
@@ -186,8 +186,9 @@ func (cl *Client) deleteLeftovers(ctx context.Context, name string, notFound err
 	return cl.deleteSettings(ctx, q)
 }
 
-// retirePosition leaves the position at the end of the queue's dead-letter topic, so that a
-// later group of that name does not inherit the dead letters. Without that topic, it deletes the position.
+// retirePosition handles the committed offsets that say how far the queue's dead letters are
+// redriven. It moves this position to the end of the dead-letter topic, so that a later group of
+// that name does not inherit the dead letters. Without that topic, it deletes the position.
 func (cl *Client) retirePosition(ctx context.Context, q Queue) error {
 	if q.DeadLetterTopic == "" {
 		return cl.deleteGroupIfExists(ctx, RedriveGroup(q.Name))

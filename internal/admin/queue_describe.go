@@ -163,11 +163,11 @@ func (cl *Client) describeOnLeader(
 		err := kerr.ErrorForCode(int16(states[i].Error))
 		if err == nil {
 			p.setState(states[i], now)
-		} else if errors.Is(err, kerr.GroupIDNotFound) {
+		} else if errors.Is(err, kerr.GroupIDNotFound) { // the group has no state in this partition
 			err = cl.describeUnstarted(ctx, q, p, now)
 		}
 		if err != nil {
-			p.Error = TranslateError(err, p.Topic, "").Error()
+			p.Error = TranslateFor(err, p.Topic).Error()
 		}
 	}
 	return nil
@@ -177,7 +177,7 @@ func (p *QueuePartition) setState(state wire.QueuePartitionState, now time.Time)
 	p.Start = new(int64(state.Start))
 	p.End = new(int64(state.End))
 	p.QueueBacklog = &QueueBacklog{QueueCounts: state.QueueCounts}
-	if state.Oldest >= 0 {
+	if state.Oldest >= 0 { // a timestamp, which a producer's clock may have put into the future
 		p.OldestSeconds = new(max(now.Sub(time.UnixMilli(int64(state.Oldest))).Seconds(), 0))
 	}
 }
@@ -195,7 +195,7 @@ func (cl *Client) describeUnstarted(ctx context.Context, q Queue, p *QueuePartit
 	if q.startsAtEarliest() && *p.End > start {
 		p.Ready = *p.End - start
 		at := GroupPartition{Topic: p.Topic, Partition: p.Partition, Lag: &p.Ready}
-		p.OldestSeconds = cl.lagSeconds(ctx, nil, at, start, now)
+		p.OldestSeconds = cl.lagSeconds(ctx, nil /* metadata */, at, start, now)
 	}
 	return nil
 }
@@ -207,7 +207,7 @@ const listConcurrency = 8
 func (cl *Client) ListQueues(
 	ctx context.Context, now time.Time, countBudget time.Duration,
 ) ([]QueueDescription, error) {
-	groups, err := cl.ListGroups(ctx, nil, []string{"share"})
+	groups, err := cl.ListGroups(ctx, nil /* states */, []string{ShareGroupType})
 	if err != nil {
 		return nil, err
 	}

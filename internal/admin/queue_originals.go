@@ -19,7 +19,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// The reasons why an original is gone. Each continues a sentence about its offset.
+// The reasons why an original, the record that a dead letter stands for, is gone. Each continues a
+// sentence about its offset.
 const (
 	wasDeleted     = "has been removed by retention, compaction or a deletion"
 	isOtherRecord  = "now holds another record"
@@ -29,7 +30,8 @@ const (
 )
 
 // markGone sets the reason in each letter whose original is no longer at its offset. The letters have
-// the same source. It returns how many leading ones it has examined within ReadBudget, at least one.
+// their originals in one partition. It returns how many leading ones it has examined within
+// ReadBudget, at least one.
 func (r *redrive) markGone(ctx context.Context, letters []deadLetter) (int, error) {
 	deadline := time.Now().Add(r.ReadBudget)
 	from := letters[0].source
@@ -38,7 +40,7 @@ func (r *redrive) markGone(ctx context.Context, letters []deadLetter) (int, erro
 		return 0, err
 	}
 	for i := range letters {
-		letters[i].gone = cmp.Or(reason, wasDeleted)
+		letters[i].gone = cmp.Or(reason, wasDeleted) // until findOriginals finds the record
 	}
 	if reason != "" {
 		return len(letters), nil
@@ -95,7 +97,7 @@ const readAcrossMax = 256
 // findOriginals reads the offsets that the letters name, and clears the reason of those whose originals
 // are there. A log that has lost records reuses their offsets, so it also compares the timestamps.
 func (r *redrive) findOriginals(ctx context.Context, letters []deadLetter, log OffsetRange) error {
-	span := OffsetRange{Start: math.MaxInt64}
+	span := OffsetRange{Start: math.MaxInt64} // empty until a letter names an offset of the log
 	for _, l := range letters {
 		if offset := int64(l.sourceOffset); log.Start <= offset && offset < log.End {
 			span.Start = min(span.Start, offset)
@@ -135,13 +137,14 @@ func (r *redrive) republish(ctx context.Context, l deadLetter) error {
 		return err
 	}
 	copied.Topic = l.topic
+	// A topic that was created again may have fewer partitions.
 	copied.Partition = l.sourcePartition % int32(len(details[l.topic].Partitions))
 	// The original may have fitted only because it was compressed.
 	err = r.produce(ctx, *copied, codec)
 	if errors.Is(err, kerr.MessageTooLarge) && codec != record.Zstd {
 		err = r.produce(ctx, *copied, record.Zstd) // the dead-letter topic may have changed the codec
 	}
-	return TranslateError(err, l.topic, "")
+	return TranslateFor(err, l.topic)
 }
 
 func (r *redrive) produce(ctx context.Context, copied kgo.Record, codec record.Codec) error {
@@ -157,6 +160,8 @@ func wholeRecords(b record.Batch, c *record.Codecs) iter.Seq2[record.Excerpt, er
 	return b.Excerpts(c, record.Limits{RecordBytes: math.MaxInt32, Headers: math.MaxInt32})
 }
 
+// readCopy returns the key, value and headers of the original in a dead letter, and the codec of
+// its batch.
 func (r *redrive) readCopy(ctx context.Context, l deadLetter) (copied *kgo.Record, codec record.Codec, err error) {
 	decode := wholeRecords
 	if r.BoundedMemory {
@@ -170,7 +175,7 @@ func (r *redrive) readCopy(ctx context.Context, l deadLetter) (copied *kgo.Recor
 			return true
 		}
 		_, headers, err := dlq.Parse(found.Headers)
-		if err != nil || found.LeaderEpoch != l.epoch {
+		if err != nil || found.LeaderEpoch != l.epoch { // another record has taken the letter's offset
 			return true
 		}
 		codec = found.Codec

@@ -15,6 +15,10 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
+// A redrive makes the records that a queue has given up deliverable again. A letter is a record of
+// the dead-letter topic, and its original is the record that it stands for. The position is the
+// offset in a partition of the dead-letter topic below which all letters are redriven.
+
 // RedriveOptions controls Redrive.
 type RedriveOptions struct {
 	Rate      float64 // records per second; 0: no limit
@@ -30,7 +34,7 @@ type RedriveOptions struct {
 	// ReadBudget is about the longest time for which the redrive reads before it acts and saves its
 	// position. It recognizes only the duplicates that it reads within that time.
 	ReadBudget time.Duration
-	// BoundedMemory stops at a copy beyond the limits of Record, instead of republishing it.
+	// BoundedMemory stops at a copy that is too large for a Record, instead of republishing it.
 	BoundedMemory bool
 	Progress      func(RedriveResult) // called for each record read and after each step; may be nil
 }
@@ -130,7 +134,7 @@ func (r *redrive) run(ctx context.Context) error {
 			}
 			letters = letters[n:]
 		}
-		if len(letters) > 0 {
+		if len(letters) > 0 { // Max is reached
 			return nil
 		}
 		if err := cmp.Or(r.passOthers(ctx, scan), readErr); err != nil {
@@ -183,13 +187,15 @@ func (r *redrive) redriveBatch(ctx context.Context, batch []deadLetter) (int, er
 	if err := r.awaitRate(ctx, len(batch)); err != nil {
 		return 0, err
 	}
-	n, err := r.markGone(ctx, batch)
+	n, err := r.markGone(ctx, batch) // sets gone in those of the first n letters whose originals are gone
 	if err != nil {
 		return 0, err
 	}
 	return n, r.redriveMarked(ctx, batch[:n])
 }
 
+// redriveMarked handles all letters of a batch, for each of which it is known whether its original
+// is gone.
 func (r *redrive) redriveMarked(ctx context.Context, batch []deadLetter) error {
 	lastProgress := time.Now()
 	for len(batch) > 0 && ctx.Err() == nil {
@@ -201,7 +207,7 @@ func (r *redrive) redriveMarked(ctx context.Context, batch []deadLetter) error {
 		r.Progress(r.result)
 		if n > 0 {
 			lastProgress = time.Now()
-		} else if batch[0].gone == "" {
+		} else if batch[0].gone == "" { // the original exists, so the partition has no room for it
 			if err := r.awaitConsumers(ctx, batch[0], lastProgress); err != nil {
 				return err
 			}

@@ -119,7 +119,7 @@ func formatMillis(d time.Duration) string { return strconv.FormatInt(d.Milliseco
 // missingConfigs returns the configs to set on the group. It fails if a given one is set to another
 // value. A group that declares its topics has got the defaults before, and may have been changed since.
 func (s QueueSpec) missingConfigs(effective []ConfigEntry) (map[string]*string, error) {
-	current := ownConfigs(effective)
+	current := ownConfigs(effective) // those set on the group, without the inherited ones
 	isQueue := configValue(current, topicsKey) != ""
 	missing := map[string]*string{}
 	for key, value := range s.defaultConfigs() {
@@ -142,6 +142,7 @@ func (s QueueSpec) missingConfigs(effective []ConfigEntry) (map[string]*string, 
 			}
 		}
 	}
+	// The limit is checked against the backoff that applies once the missing configs are set.
 	backoff := time.Duration(configInt(effective, backoffKey)) * time.Millisecond
 	if missing[backoffKey] != nil {
 		backoff = *cmp.Or(s.Backoff, new(DefaultBackoff))

@@ -12,9 +12,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// TopicsToConsume returns the requested topics of a queue, or all that it declares. It fails if the queue
-// or a topic does not exist, or if the queue declares other topics. Joining would create a group without
-// dead letters, or make it consume someone else's topic.
+// TopicsToConsume returns the requested topics of a queue, or all that it declares in its config
+// moldau.queue.topics. It fails if the queue or a topic does not exist, or if the queue declares
+// other topics. Joining would create a group without dead letters, or make it consume someone
+// else's topic.
 //
 // Without DESCRIBE_CONFIGS on the group, the queue appears to declare none. The topics must then be
 // requested, unless the group uses only the topic of its own name.
@@ -79,10 +80,10 @@ func (cl *Client) HasReadyRecords(ctx context.Context, queue string, topics []st
 	hasReady := false
 	for _, topic := range topics {
 		for _, p := range cl.describeQueueTopic(ctx, Queue{Name: queue}, details[topic], time.Now()) {
-			if p.QueueBacklog == nil {
+			if p.QueueBacklog == nil { // the leader has not answered
 				return false, fmt.Errorf("partition %d of %s: %s", p.Partition, p.Topic, p.Error)
 			}
-			isUnstarted := p.Start == nil && *p.End > 0
+			isUnstarted := p.Start == nil && *p.End > 0 // it has had records, and the group has not fetched from it
 			hasReady = hasReady || p.Ready > 0 || isUnstarted
 		}
 	}

@@ -17,7 +17,8 @@ import (
 )
 
 // RedriveGroup returns the consumer group whose committed offsets in the dead-letter topic say how far
-// the dead letters of a queue have been redriven. A redrive deletes none of them.
+// the dead letters of a queue have been redriven, that is, offered to the queue again. A redrive
+// deletes none of them.
 func RedriveGroup(queue string) string { return queue + ".moldau-redrive" }
 
 // redrivePosition is a place in a partition of the dead-letter topic. An offset alone does not name
@@ -136,19 +137,21 @@ func (cl *Client) commitRedrivePosition(
 		return err
 	})
 	if err != nil {
-		return GroupError(req.Group, TranslateError(err, topic.Topic, ""))
+		return GroupError(req.Group, TranslateFor(err, topic.Topic))
 	}
 	return nil
 }
 
-// passDeadLetters moves the position to the end of the ranges. A dead letter names only its group, so
-// this is what keeps those of a deleted queue from a later queue of the same name.
+// passDeadLetters moves the position to the end of the ranges, so that their dead letters count as
+// redriven. A dead letter names only its group, so this is what keeps those of a deleted queue from
+// a later queue of the same name.
 func (cl *Client) passDeadLetters(ctx context.Context, d DeadLetterRanges) error {
 	for partition, r := range d.Offsets {
 		if r.Start >= r.End {
 			continue
 		}
 		end := redrivePosition{offset: r.End, epoch: ident.NoEpoch}
+		// The last record is read for its leader epoch.
 		last := OffsetRange{Start: r.End - 1, End: r.End}
 		err := cl.readRange(ctx, d.Topic.Topic, partition, &last, lastHeaders, func(found Record) bool {
 			end = positionAfter(found)

@@ -106,7 +106,7 @@ func (cl *Client) fetchShareProgress(ctx context.Context, name string) (sharePro
 		}
 		for _, t := range g.Topics {
 			if err := progress.add(t); err != nil {
-				return shareProgress{}, GroupError(name, TranslateError(err, t.Topic, ""))
+				return shareProgress{}, GroupError(name, TranslateFor(err, t.Topic))
 			}
 		}
 	}
@@ -128,7 +128,8 @@ func (s shareProgress) add(t kmsg.DescribeShareGroupOffsetsResponseGroupTopic) e
 	return nil
 }
 
-// measureShareLag is measureLag for a share group. The offset of a partition is its start offset.
+// measureShareLag fills in the offsets and the lag of a share group's partitions. The offset of a
+// partition is its start offset.
 func (cl *Client) measureShareLag(ctx context.Context, g *GroupDescription, now time.Time) error {
 	progress, err := cl.fetchShareProgress(ctx, g.Name)
 	if err != nil {
@@ -220,7 +221,7 @@ func (cl *Client) DeleteShareOffsets(ctx context.Context, name string, topics []
 		case errors.Is(err, kerr.UnknownTopicOrPartition):
 			errs = append(errs, NoOffsetsForTopic(name, t.Topic))
 		default:
-			errs = append(errs, GroupError(name, TranslateError(err, t.Topic, "")))
+			errs = append(errs, GroupError(name, TranslateFor(err, t.Topic)))
 		}
 	}
 	return deleted.ToSortedList(name), errors.Join(errs...)

@@ -21,6 +21,7 @@ type Traffic struct {
 // ReadTraffic returns the counters of a broker. It needs DESCRIBE on the cluster.
 func (cl *Client) ReadTraffic(ctx context.Context, broker int32, req wire.TrafficRequest) (Traffic, error) {
 	encoded, _ := json.Marshal(req) // cannot fail for this type
+	// The request and its answer are tagged fields of DescribeLogDirs.
 	encoded, err := cl.requestLogDirsTag(ctx, broker, wire.TrafficTag, encoded)
 	if err != nil {
 		return Traffic{}, err
@@ -82,6 +83,7 @@ func (t Traffic) Since(before Traffic) TrafficRates {
 	for _, c := range t.Clients {
 		client := ClientRates{ClientTraffic: c}
 		old, wasListed := earlier[c.Client]
+		// A client's counters are sums over its open connections, so they fall when it closes one.
 		hasClosed := c.Connections < old.Connections || c.Requests < old.Requests ||
 			c.BytesIn < old.BytesIn || c.BytesOut < old.BytesOut
 		if isComparable && wasListed && !hasClosed {

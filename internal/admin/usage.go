@@ -53,7 +53,7 @@ func (a Activity) Usage(t kadm.TopicDetail) TopicUsage {
 		start := a.Start.Lookup(t.Topic, number)
 		end := a.End.Lookup(t.Topic, number)
 		if u.Records != nil && start != nil && end != nil {
-			*u.Records += max(*end-*start, 0)
+			*u.Records += max(*end-*start, 0) // the two were read at different times
 		} else {
 			u.Records = nil
 		}

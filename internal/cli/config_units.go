@@ -20,7 +20,7 @@ var configUnits = map[string]map[string]int64{
 func checkNoUnit(key, value string) error {
 	unit := strings.TrimLeft(value, "0123456789")
 	count, err := strconv.ParseInt(strings.TrimSuffix(value, unit), 10, 64)
-	dot := max(strings.LastIndexByte(key, '.'), 0)
+	dot := max(strings.LastIndexByte(key, '.'), 0) // a key without a dot matches no suffix
 	factor, isUnit := configUnits[key[dot:]][strings.ToLower(unit)]
 	if err == nil && isUnit && count <= math.MaxInt64/factor {
 		return usagef("%s=%s: the value takes no unit; write %[1]s=%[3]d", key, value, count*factor)

@@ -84,7 +84,7 @@ type recordPrinter struct {
 	// isRequested means that the user has asked for decoding, and isImplied that the output has the
 	// default form, which is decoded as far as possible.
 	isRequested, isImplied bool
-	warnings               io.Writer // nil after the first
+	warnings               io.Writer // nil after the first warning
 }
 
 // recordWriter returns the function that appends a record to dst, as JSON or according to --format. It
@@ -112,12 +112,12 @@ func (c *cli) recordWriter(
 		return nil, usagef("--filter: %v", err)
 	}
 	if p.isImplied && p.filter.IsEmpty() {
-		p.decoder.Key = recordjson.Base64 // it is not printed
+		p.decoder.Key = recordjson.Base64 // the key is not printed, and this format needs no decoding
 	}
 	ctx = context.WithoutCancel(ctx) // an interrupt takes effect between polls, whose records are committed
 	p.decoder.Schemas = c.schemas(ctx)
 	return func(dst []byte, r *kgo.Record) ([]byte, error) {
-		r.Timestamp = recoverTimestamp(r.Timestamp)
+		r.Timestamp = recoverTimestamp(r.Timestamp) // the client's conversion overflows for distant times
 		return p.append(ctx, dst, r)
 	}, nil
 }
@@ -138,6 +138,7 @@ func (p *recordPrinter) append(ctx context.Context, dst []byte, r *kgo.Record) (
 	if p.isJSON {
 		return record.AppendLine(dst)
 	}
+	// The decoder leaves the format base64 as bytes, so its text is made here for the template.
 	if p.decoder.Key == recordjson.Base64 && !p.isImplied {
 		record.Key.JSON = base64.StdEncoding.AppendEncode(nil, r.Key)
 	}

@@ -13,7 +13,8 @@ import (
 
 // topicsToConsume returns the selected topics. Patterns may match none if the command waits for more.
 func (c *cli) topicsToConsume(ctx context.Context, cl *client, o consumeOptions) ([]string, error) {
-	if !o.topics.isRegex || o.until != "" {
+	waitsForTopics := o.topics.isRegex && o.until == "" // with --until, the command ends
+	if !waitsForTopics {
 		return cl.selectTopics(ctx, &o.topics)
 	}
 	topics, err := cl.matchingTopics(ctx, &o.topics)
@@ -44,7 +45,7 @@ func (co *directConsumer) followPatterns(ctx context.Context) error {
 	if err != nil {
 		return nil //nolint:nilerr // the client keeps trying, and says so
 	}
-	for topic := range co.next {
+	for topic := range co.next { // the topics that are being consumed
 		// The broker that has listed the topics may not know a new one yet, and forgetting would repeat it.
 		if !slices.Contains(topics, topic) && co.client.isDeleted(ctx, topic) {
 			co.forgetTopic(topic)

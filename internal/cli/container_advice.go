@@ -105,8 +105,8 @@ func temporaryStorageOf(mounts, path string) string {
 		if len(fields) <= mountPointField {
 			continue
 		}
-		point := strings.ReplaceAll(fields[mountPointField], `\040`, " ")
-		if isWithin(path, point) && len(point) >= len(mountPoint) {
+		point := strings.ReplaceAll(fields[mountPointField], `\040`, " ") // the file escapes spaces
+		if isWithin(path, point) && len(point) >= len(mountPoint) {       // the innermost and latest mount applies
 			source = fields[sourceField]
 			mountPoint = point
 			fileSystem, _, _ = strings.Cut(driver, " ")

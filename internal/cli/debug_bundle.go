@@ -162,8 +162,8 @@ func (t target) usualHTTPSources() (sources []admin.HTTPSource) {
 	return sources
 }
 
-// addHTTPNodes adds the nodes at sources. One that is listed already takes the place of that entry if
-// it is an error, and is otherwise left out.
+// addHTTPNodes adds the nodes at sources. If nodes has one of them already, that entry is replaced
+// only if it holds an error. A node whose ID is unknown, and therefore negative, is always added.
 func addHTTPNodes(ctx context.Context, nodes []admin.Node, sources []admin.HTTPSource) []admin.Node {
 	found := make([]admin.Node, len(sources))
 	var wg sync.WaitGroup
@@ -197,7 +197,8 @@ func readAttachment(path string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if isBinary := strings.Contains(strings.TrimRight(text, "\x00"), "\x00"); isBinary { // a crash leaves zeros
+	// A crash can leave zeros at the end of a text file.
+	if isBinary := strings.Contains(strings.TrimRight(text, "\x00"), "\x00"); isBinary {
 		return "", usagef("--attach %s: the file is not text, so secrets could not be removed from it", path)
 	}
 	return text, nil

@@ -67,7 +67,9 @@ func describeBrokers(ctx context.Context, connector admin.Connector, address str
 		return nil, err
 	}
 	defer conn.Close()
-	resp, err := admin.Request(ctx, conn, &kmsg.MetadataRequest{Version: 4, Topics: []kmsg.MetadataRequestTopic{}})
+	const version = 4 // has the cluster ID, and takes an empty list to mean no topics
+	req := &kmsg.MetadataRequest{Version: version, Topics: []kmsg.MetadataRequestTopic{}}
+	resp, err := admin.Request(ctx, conn, req)
 	if err != nil {
 		return nil, err
 	}

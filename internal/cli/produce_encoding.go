@@ -57,10 +57,10 @@ func parseSelector(text string) registry.Selector {
 		return registry.Selector{ID: text}
 	}
 	if text == "latest" {
-		return registry.Selector{}
+		return registry.Selector{} // the latest version of the topic's subject
 	}
 	if at := strings.LastIndexByte(text, '@'); at >= 0 {
-		version, err := strconv.Atoi(text[at+1:])
+		version, err := strconv.Atoi(text[at+1:]) // 0 for "latest", as a Selector expects
 		if (err == nil && version > 0) || text[at+1:] == "latest" {
 			return registry.Selector{Subject: text[:at], Version: version}
 		}
@@ -91,6 +91,7 @@ func encodingParser(ctx context.Context, encoder *recordjson.Encoder, parse reco
 		if err != nil {
 			return nil, err
 		}
-		return r, encoder.EncodeText(ctx, r)
+		err = encoder.EncodeText(ctx, r)
+		return r, err
 	}
 }

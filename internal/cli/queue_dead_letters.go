@@ -66,7 +66,7 @@ func (c *cli) listDeadLetters(ctx context.Context, name string, limit int64) err
 			_, writeErr = out.Write(line)
 		}
 		printed++
-		return writeErr == nil && printed != limit
+		return writeErr == nil && printed != limit // a limit of 0 is never reached
 	})
 	flushErr := out.Flush()
 	if err == nil && printed == 0 && c.output != "json" {

@@ -14,7 +14,8 @@ import (
 	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
-// The time for which the commands read a dead-letter topic. Beyond that, they show an upper bound.
+// The time for which the commands read a dead-letter topic to count a queue's dead letters. Beyond
+// that, they show an upper bound.
 const (
 	listCountBudget     = time.Second
 	describeCountBudget = 5 * time.Second
@@ -144,7 +145,7 @@ func writeQueue(w io.Writer, q admin.QueueDescription) {
 
 func queuePartitionCells(p admin.QueuePartition) []string {
 	cells := []string{p.Topic, strconv.Itoa(int(p.Partition)), formatOptional(p.Start), formatOptional(p.End)}
-	if p.QueueBacklog == nil {
+	if p.QueueBacklog == nil { // the leader could not be asked
 		return append(cells, "?", "?", "?", "?", "?", "?")
 	}
 	for _, n := range []int64{p.Ready, p.InFlight, p.Delayed, p.AwaitingDeadLetter, p.ExpiredUnread} {

@@ -35,7 +35,7 @@ killed. It stops at a record whose original is gone, unless --republish or
 		ValidArgsFunction: c.completeQueues,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			switch {
-			case !(options.Rate >= 0):
+			case !(options.Rate >= 0): // also rejects NaN
 				return usagef("--rate must be at least 0")
 			case cmd.Flags().Changed("max") && options.Max < 1:
 				return usagef("--max must be at least 1")

@@ -110,7 +110,7 @@ func (c *cli) work(ctx context.Context, options worker.Options) (err error) {
 	}
 	result, err := worker.Run(ctx, options)
 	if c.output == "json" {
-		return errors.Join(c.print(result, nil), err)
+		return errors.Join(c.print(result, nil /* text */), err)
 	}
 	summary := fmt.Sprintf("%s accepted, %s released, %s rejected",
 		humanize.Count(result.Accepted), humanize.Count(result.Released), humanize.Count(result.Rejected))

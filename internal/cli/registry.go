@@ -65,7 +65,7 @@ func (c *cli) registryConfig(ctx context.Context) (registry.Config, error) {
 }
 
 // namedRegistry returns the URLs from the first of these sources that has any: --registry, the context of
-// --context, MOLDAU_REGISTRY, any other context.
+// --context, MOLDAU_REGISTRY, any other context. A context is a saved set of connection settings.
 func (c *cli) namedRegistry(t target) []string {
 	ofContext := strings.Join(t.registry, ",")
 	if c.context != "" {
@@ -82,7 +82,7 @@ func parseRegistryURL(text string) (*url.URL, error) {
 	return u, nil
 }
 
-// checkStoredRegistry checks the URLs for a context.
+// checkStoredRegistry checks URLs before they are saved in a context.
 func checkStoredRegistry(urls []string) error {
 	for _, text := range urls {
 		u, err := parseRegistryURL(text)

@@ -90,7 +90,8 @@ func newSchemaList(c *cli) *cobra.Command {
   moldau schema list orders --all-versions --deleted`,
 		Args: argsBetween(0, 1),
 		RunE: c.withSchemaClient(func(ctx context.Context, cl *schemas.Client, args []string) error {
-			versions, err := cl.List(ctx, strings.Join(args, ""), !all, deleted)
+			prefix := strings.Join(args, "") // empty without an argument
+			versions, err := cl.List(ctx, prefix, !all /* latestOnly */, deleted)
 			if err != nil {
 				return err
 			}
@@ -155,6 +156,8 @@ func newSchemaShow(c *cli) *cobra.Command {
 	return cmd
 }
 
+// findSchema returns the version that args name as SUBJECT [VERSION], or without args the schema
+// with id.
 func findSchema(ctx context.Context, cl *schemas.Client, id int32, args []string) (schemas.Version, error) {
 	switch len(args) {
 	case 0:
@@ -204,7 +207,7 @@ readable. After --permanent they are not, unless another subject has the same sc
   moldau schema delete scratch-value --permanent`,
 		Args: argsBetween(1, 2),
 		RunE: c.withSchemaClient(func(ctx context.Context, cl *schemas.Client, args []string) (err error) {
-			var number int32
+			var number int32 // 0 deletes all versions
 			if len(args) == 2 {
 				number, err = parseSchemaVersion(args[1])
 				if err != nil {

@@ -55,7 +55,8 @@ context, and then from the registry.`,
   moldau schema config --mode READONLY`,
 		Args: argsBetween(0, 1),
 		RunE: c.withSchemaClient(func(ctx context.Context, cl *schemas.Client, args []string) error {
-			return c.configureSchemas(ctx, cl, strings.Join(args, ""), o)
+			scope := strings.Join(args, "") // without an argument it is "", the whole registry
+			return c.configureSchemas(ctx, cl, scope, o)
 		}),
 	}
 	f := cmd.Flags()
@@ -89,7 +90,7 @@ func (c *cli) configureSchemas(ctx context.Context, cl *schemas.Client, scope st
 	if err != nil {
 		return err
 	}
-	isSubject := scope != "" && !strings.HasSuffix(scope, ":")
+	isSubject := scope != "" && !strings.HasSuffix(scope, ":") // a context has the form :.staging:
 	if isSubject && cl.IsNew(ctx, scope) {
 		fmt.Fprintf(c.stderr, "moldau: subject %s has no versions yet\n", scope)
 	}

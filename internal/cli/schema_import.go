@@ -130,6 +130,7 @@ func (c *cli) forSourceCluster(o schemaImportOptions) *cli {
 	source.bootstrap = o.bootstrap
 	source.context = ""
 	source.credentials = credentials{CommandConfig: o.commandConfig}
+	// These empty values come last, so they hide those of the environment.
 	source.env = slices.Concat(c.env, environ{
 		"MOLDAU_BOOTSTRAP=", "MOLDAU_COMMAND_CONFIG=", "MOLDAU_SASL_PASSWORD=", "MOLDAU_TLS_KEY_PASSWORD=",
 	})
@@ -144,7 +145,7 @@ func writeSchemaImport(w io.Writer, result schemas.ImportResult, isDryRun bool) 
 	if isDryRun {
 		verb = "would import"
 	}
-	if slices.Contains(result.Settings, "") {
+	if slices.Contains(result.Settings, "") { // the scope of the whole registry
 		fmt.Fprintln(w, verb, "the global config, which also applies to the subjects that were here before")
 	}
 	fmt.Fprintf(w, "%s %s and %s; already present: %s\n", verb, humanize.Plural(int64(result.Imported), "version"),

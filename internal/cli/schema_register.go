@@ -68,7 +68,8 @@ func (c *cli) readSchemaText(path string) (string, error) {
 	if len(b) > schemaformat.MaxTextBytes {
 		err = fmt.Errorf("%s is larger than %s, the limit for a schema", path, formatBytes(schemaformat.MaxTextBytes))
 	}
-	return strings.TrimPrefix(string(b), "\uFEFF"), err
+	const byteOrderMark = "\uFEFF"
+	return strings.TrimPrefix(string(b), byteOrderMark), err
 }
 
 func parseSchemaReference(text string) (r schemaformat.Reference, err error) {
@@ -195,6 +196,8 @@ func schemaVersionName(v schemas.Version) string {
 	return fmt.Sprintf("%s version %d", v.Subject, v.Number)
 }
 
+// diffSchemaVersions compares two versions. numbers holds the old and the new one, as far as they
+// are given. The new one defaults to the latest, and the old one to the version before the latest.
 func diffSchemaVersions(ctx context.Context, cl *schemas.Client, subject string, numbers []string) (schemaDiff, error) {
 	if len(numbers) == 0 {
 		live, err := cl.VersionNumbers(ctx, subject, false /* withDeleted */)
@@ -225,7 +228,7 @@ func diffSchemaVersions(ctx context.Context, cl *schemas.Client, subject string,
 }
 
 func (c *cli) diffSchemaFile(ctx context.Context, cl *schemas.Client, args []string, path string) (schemaDiff, error) {
-	if len(args) == 3 {
+	if len(args) == 3 { // SUBJECT OLD NEW
 		return schemaDiff{}, usagef("--file takes the place of NEW; specify only one of them")
 	}
 	text, err := c.readSchemaText(path)
@@ -244,7 +247,8 @@ func (c *cli) diffSchemaFile(ctx context.Context, cl *schemas.Client, args []str
 
 // comparableSchemaText removes differences in layout, as far as the text can be parsed on its own.
 func comparableSchemaText(language schemaformat.Type, text string) string {
-	if parsed, err := schemaformat.ParseStored(schemaformat.Source{Type: language, Text: text}, nil); err == nil {
+	source := schemaformat.Source{Type: language, Text: text}
+	if parsed, err := schemaformat.ParseStored(source, nil /* resolve */); err == nil {
 		text = parsed.Text()
 	}
 	return schemaformat.Indent(language, text)

@@ -122,7 +122,8 @@ func (cl *client) matchingGroups(ctx context.Context, s *selection) ([]string, e
 	return s.filter(names), admin.Translate(err)
 }
 
-// selectGroups is like selectTopics.
+// selectGroups returns the named groups, or those that match the patterns. It fails if none
+// matches.
 func (cl *client) selectGroups(ctx context.Context, s *selection) ([]string, error) {
 	if !s.isRegex {
 		return s.args, nil

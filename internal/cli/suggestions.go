@@ -65,6 +65,7 @@ func reorderedCommand(root *cobra.Command, args []string) *cobra.Command {
 
 // similarNames returns the candidates that word starts or misspells, by cobra's rules for commands.
 func similarNames(word string, candidates []string) []string {
+	// Despite its name, the field is the greatest edit distance. A short word is close to too many.
 	parent := &cobra.Command{SuggestionsMinimumDistance: min(2, len(word)/3)}
 	for _, name := range candidates {
 		parent.AddCommand(&cobra.Command{Use: name, Run: func(*cobra.Command, []string) {}})
@@ -126,6 +127,7 @@ func unknownCommand(parent *cobra.Command, name string) error {
 // in the form [a b]. It returns other errors unchanged.
 func simplifyGroupError(err error) error {
 	text := err.Error()
+	// The first list is the whole group of flags, and the second those that are set or missing.
 	var lists [][]string
 	for _, match := range regexp.MustCompile(`\[([a-z -]+)]`).FindAllStringSubmatch(text, -1) {
 		lists = append(lists, strings.Fields(match[1]))

@@ -78,7 +78,7 @@ func (c *cli) runTopicDelete(ctx context.Context, o topicDeleteOptions) error {
 			delete(details, name)
 		}
 	}
-	names := append([]string{}, details.Names()...)
+	names := append([]string{}, details.Names()...) // not nil, so that the JSON has a list
 	preview := func(w io.Writer) { writeTopicList(w, cl.summarizeTopics(ctx, details)) }
 	switch {
 	case len(names) == 0 && !o.ifExists:
@@ -92,7 +92,8 @@ func (c *cli) runTopicDelete(ctx context.Context, o topicDeleteOptions) error {
 	if err := c.askToProceed(ctx, o.yes, action, preview); err != nil {
 		return err
 	}
-	return c.deleteTopics(ctx, cl, names, true /* ifExists */) // not those that have been created meanwhile
+	// Only the topics that were shown are deleted, even if more match by now.
+	return c.deleteTopics(ctx, cl, names, true /* ifExists */)
 }
 
 func (c *cli) deleteTopics(ctx context.Context, cl *client, names []string, ifExists bool) error {

@@ -66,7 +66,7 @@ func (c *cli) listTopics(ctx context.Context, o topicListOptions) error {
 	if err != nil {
 		return admin.Translate(err)
 	}
-	isNamed := len(o.topics.args) > 0 && !o.topics.isRegex
+	isNamed := len(o.topics.args) > 0 && !o.topics.isRegex // a named topic is listed even if it is internal
 	selected := kadm.TopicDetails{}
 	for name, d := range all {
 		if o.topics.matches(name) && (o.internal || isNamed || !d.IsInternal) {

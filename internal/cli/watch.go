@@ -76,7 +76,7 @@ func (c *cli) capture(run func() error) (output []byte, messages string, err err
 	err = run()
 	shared.mu.Lock()
 	defer shared.mu.Unlock()
-	shared.w = io.Discard
+	shared.w = io.Discard // one of those goroutines may outlive run
 	return outputBuffer.Bytes(), messageBuffer.String(), err
 }
 

@@ -49,6 +49,7 @@ func (c *Console) listActions(name string) map[string]action {
 	onSubject := func(op access.Operation) wire.Permission {
 		return permissionOn(access.Topic, topicOfSubject(name), op)
 	}
+	// A redrive of dead letters commits its position as the offsets of a second group.
 	readRedriveGroup := permissionOn(access.Group, admin.RedriveGroup(name), access.Read)
 	actions := map[string]action{
 		"describeCluster":        viewing(onCluster(access.Describe)),
@@ -77,7 +78,7 @@ func (c *Console) listActions(name string) map[string]action {
 	}
 	if c.external != nil { // the ACLs of this cluster do not apply to another registry
 		for _, name := range []string{"registerSubject", "registerVersion", "setCompatibility", "deleteSubject"} {
-			actions[name] = changing()
+			actions[name] = changing() // needs no permission
 		}
 	}
 	return actions

@@ -16,7 +16,7 @@ import (
 
 // newRecord is a record to produce.
 type newRecord struct {
-	Name       string
+	Name       string // of the topic
 	Partition  *int32 // nil: by key
 	Key, Value input
 	Headers    []struct{ Key, Value string }
@@ -25,16 +25,18 @@ type newRecord struct {
 
 // input is a key or value as the user has entered it.
 type input struct {
-	// Format is a recordjson.Format, null, or original for the exact bytes of the resent record.
+	// Format is a recordjson.Format, "null", or "original" for the exact bytes of the resent
+	// record.
 	Format string
 	Text   string
-	// Schema is an ID. The default is the latest schema of the topic.
+	// Schema is an ID. The default is the latest schema of the topic. Message is a Protobuf type in
+	// it.
 	Schema, Message string
 }
 
 // original names a stored record.
 type original struct {
-	Name        string
+	Name        string // of the topic
 	Partition   int32
 	Offset      int64
 	KeepHeaders bool
@@ -52,6 +54,8 @@ func (c *Console) produce(ctx context.Context, s *session, req newRecord) (any, 
 	if err != nil {
 		return nil, err
 	}
+	// The producer gives up before the HTTP request does, and has room for a record as large as its
+	// body.
 	options := append(slices.Clip(s.options), kgo.RecordDeliveryTimeout(requestTimeout/2),
 		kgo.ProducerBatchMaxBytes(2*bodyBytesMax), kgo.ProducerLinger(0))
 	if req.Partition != nil {
@@ -64,9 +68,11 @@ func (c *Console) produce(ctx context.Context, s *session, req newRecord) (any, 
 	}
 	defer producer.Close()
 	defer context.AfterFunc(ctx, producer.Close)() // a record in flight ignores its context
-	if err := producer.ProduceSync(ctx, r).FirstErr(); ctx.Err() != nil && err != nil {
+	err = producer.ProduceSync(ctx, r).FirstErr()
+	if err != nil && ctx.Err() != nil {
 		return nil, errors.New("the broker has not responded; the record may or may not have been written")
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, s.admin.ExplainInvalidRecord(ctx, req.Name, admin.TranslateFor(err, req.Name))
 	}
 	return map[string]any{"partition": r.Partition, "offset": r.Offset}, nil

@@ -9,7 +9,8 @@ import (
 	"github.com/moldau/moldau/internal/admin"
 )
 
-// The time for which a page reads a dead-letter topic. Beyond that, it shows an upper bound.
+// The time for which a page reads a dead-letter topic to count a queue's dead letters. Beyond that,
+// it shows an upper bound.
 const (
 	listCountBudget     = 100 * time.Millisecond
 	describeCountBudget = time.Second
@@ -33,7 +34,8 @@ func (c *Console) describeQueue(s *session, r *http.Request) (any, error) {
 	return s.admin.DescribeQueue(r.Context(), r.FormValue("name"), time.Now(), describeCountBudget)
 }
 
-// restrictToDeadLetters limits a scan of a dead-letter topic to the current dead letters of a queue.
+// restrictToDeadLetters limits a scan of a dead-letter topic to the dead letters of a queue that no
+// redrive has passed yet.
 func restrictToDeadLetters(ctx context.Context, cl *admin.Client, queue string, scan *admin.Scan[record]) error {
 	current, err := cl.FindDeadLetters(ctx, admin.Queue{Name: queue, DeadLetterTopic: scan.Topic})
 	if err != nil {
@@ -58,12 +60,13 @@ func restrictToDeadLetters(ctx context.Context, cl *admin.Client, queue string, 
 	return nil
 }
 
+// redriveQuery asks for a redrive, which makes the dead letters of a queue deliverable again.
 type redriveQuery struct {
 	Name      string
 	Max       int64   // 0: all
 	Rate      float64 // 0: no limit
-	Republish bool
-	SkipGone  bool
+	Republish bool    // produce copies instead of delivering the original records again
+	SkipGone  bool    // pass over dead letters whose records cannot be delivered any more
 	DryRun    bool
 }
 
@@ -100,7 +103,7 @@ func (c *Console) redrive(ctx context.Context, s *session, q redriveQuery) (any,
 		Republish:     q.Republish,
 		SkipGone:      q.SkipGone,
 		DryRun:        q.DryRun,
-		Patience:      2 * time.Second,
+		Patience:      2 * time.Second, // with a queue that has no room for more
 		ReadBudget:    redriveReadBudget,
 		BoundedMemory: true,
 	})

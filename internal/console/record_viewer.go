@@ -17,22 +17,22 @@ import (
 
 // field is the part of a key or value that a page shows. A null one is a nil *field.
 type field struct {
-	Format    string `json:"format"` // a recordjson.Format, or omitted; binary data is hex
+	Format    string `json:"format"` // a recordjson.Format, or "omitted"; binary data is hex
 	Text      string `json:"text"`
 	Truncated bool   `json:"truncated,omitempty"`
 	Bytes     int    `json:"bytes"` // in the record
 	Schema    string `json:"schema,omitempty"`
-	Message   string `json:"message,omitempty"` // of Protobuf
+	Message   string `json:"message,omitempty"` // the type of a Protobuf message
 	Note      string `json:"note,omitempty"`    // why the data is not decoded
 }
 
 const (
-	schemaFailuresMax = 8 // for one query
+	schemaFailuresMax = 8 // failed lookups in the schema registry, for one query
 	// Parsing JSON takes tens of times its memory. Expressions are therefore applied to JSON over
 	// largeBytes by one goroutine at a time, and to JSON over fullBytes not at all.
 	largeBytes  = 64 << 10
 	columnsMax  = 12
-	columnBytes = 300
+	columnBytes = 300 // of the text that a column shows for one record
 )
 
 // recordViewer filters the records of one query and prepares them for a page. It is safe for
@@ -42,9 +42,9 @@ type recordViewer struct {
 	decoder        recordjson.Decoder
 	search, filter *recordjson.Filter
 	columns        []*recordjson.Expression
-	largeDecodes   *fair.Turns
+	largeDecodes   *fair.Turns // lets users take turns at JSON over largeBytes
 	user           string
-	undecoded      atomic.Int64 // as in recordPage
+	undecoded      atomic.Int64 // records that failed the filters and could not be decoded
 }
 
 func (c *Console) newRecordViewer(s *session, q recordQuery) (_ *recordViewer, err error) {
@@ -57,10 +57,10 @@ func (c *Console) newRecordViewer(s *session, q recordQuery) (_ *recordViewer, e
 	if v.decoder.Value, err = recordjson.ParseFormat(q.ValueFormat); err != nil {
 		return nil, err
 	}
-	if v.search, err = recordjson.NewFilter("", q.Search); err != nil {
+	if v.search, err = recordjson.NewFilter("" /* expression */, q.Search); err != nil {
 		return nil, err
 	}
-	if v.filter, err = recordjson.NewFilter(q.Filter, ""); err != nil {
+	if v.filter, err = recordjson.NewFilter(q.Filter, "" /* search */); err != nil {
 		return nil, fmt.Errorf("invalid filter: %w", err)
 	}
 	if len(q.Columns) > columnsMax {
@@ -120,7 +120,8 @@ func (v *recordViewer) match(ctx context.Context, r admin.Record) (record, bool,
 	if !passes || err != nil {
 		return record{}, false, err
 	}
-	return out, true, v.show(decoded, &out)
+	err = v.show(decoded, &out)
+	return out, true, err
 }
 
 // applyExpressions evaluates the filter, and the columns of a record that passes it.
@@ -173,7 +174,7 @@ func (v *recordViewer) show(r recordjson.Record, out *record) error {
 		key := show(recordjson.Detect([]byte(h.Key)), headerLimit)
 		out.Headers = append(out.Headers, header{key.Text, show(recordjson.Detect(h.Value), headerLimit)})
 	}
-	if out.Truncated {
+	if out.Truncated { // the line of JSON holds the whole record
 		return nil
 	}
 	line, err := r.AppendLine(nil)
@@ -198,7 +199,7 @@ func newField(decoded recordjson.Field, limit int) *field {
 	data := decoded.Readable()
 	if decoded.Format == recordjson.Base64 {
 		f.Format = string(recordjson.Hex)
-		limit /= 2
+		limit /= 2 // a byte takes two hex digits
 		f.Text = hex.EncodeToString(data[:min(len(data), limit)])
 	} else {
 		f.Text = validPrefix(data, limit)

@@ -19,8 +19,8 @@ import (
 
 // schemaAccess is the way to a schema registry with one set of credentials.
 type schemaAccess struct {
-	schemas  recordjson.Schemas
-	subjects *sr.Client
+	schemas  recordjson.Schemas // decodes and encodes records
+	subjects *sr.Client         // browses and changes subjects
 }
 
 func newSchemaAccess(c registry.Config) (*schemaAccess, error) {
@@ -42,9 +42,10 @@ func (c *Console) connectRegistry(s *session, l *login) (err error) {
 	access := c.external
 	if access == nil {
 		transport := c.opt.Registry("User:"+cmp.Or(l.user, "ANONYMOUS"), l.host)
-		if transport == nil {
+		if transport == nil { // this broker serves no registry
 			return nil
 		}
+		// The transport calls the registry within the process, so the host is a placeholder.
 		access, err = newSchemaAccess(registry.Config{URLs: []string{"http://registry"}, Transport: transport})
 		if err != nil {
 			return err
@@ -154,7 +155,8 @@ func describeSubject(s *session, r *http.Request) (any, error) {
 	if page.Versions, err = s.subjects.SubjectVersions(ctx, page.Name); err != nil {
 		return nil, registryError(err)
 	}
-	if page.Shown, err = fetchVersion(ctx, s.subjects, page.Name, cmp.Or(version, "-1")); err != nil {
+	const latest = "-1"
+	if page.Shown, err = fetchVersion(ctx, s.subjects, page.Name, cmp.Or(version, latest)); err != nil {
 		return nil, err
 	}
 	if compared := r.FormValue("compare"); compared != "" {
@@ -186,7 +188,10 @@ func findSchema(ctx context.Context, cl *sr.Client, id, preferred string) (sr.Su
 		return sr.SubjectVersion{}, invalidf("schema %d is in no subject any more", number)
 	}
 	at := slices.IndexFunc(versions, func(v sr.SubjectVersion) bool { return v.Subject == preferred })
-	return versions[max(at, 0)], nil
+	if at < 0 {
+		return versions[0], nil
+	}
+	return versions[at], nil
 }
 
 func fetchVersion(ctx context.Context, cl *sr.Client, subject, version string) (*schemaVersion, error) {
@@ -219,7 +224,8 @@ func registerSchema(ctx context.Context, s *session, req newSchema) (any, error)
 		return nil, errNoSubjects
 	}
 	schema := sr.Schema{Schema: req.Text, Type: req.Type, References: req.References}
-	id, err := s.subjects.RegisterSchema(ctx, req.Name, schema, -1 /* id */, -1 /* version */)
+	const chosenByRegistry = -1 // the ID and the version
+	id, err := s.subjects.RegisterSchema(ctx, req.Name, schema, chosenByRegistry, chosenByRegistry)
 	if err != nil {
 		return nil, registryError(err)
 	}

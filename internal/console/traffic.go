@@ -84,13 +84,14 @@ func sampleTraffic(ctx context.Context, cl *admin.Client, a admin.Activity) map[
 	return sampled
 }
 
-// measureTraffic returns the known values of the metrics by broker.
+// measureTraffic returns the values of each broker's charts between two readings, with times in
+// milliseconds.
 func measureTraffic(before, after map[int32]admin.Traffic) map[seriesKey]float64 {
 	values := map[seriesKey]float64{}
 	for id, current := range after {
 		name := strconv.Itoa(int(id))
 		traffic := current.Since(before[id])
-		if traffic.Rates.BytesIn == nil {
+		if traffic.Rates.BytesIn == nil { // there is no earlier reading to compare with
 			continue
 		}
 		values[seriesKey{received, name}] = *traffic.Rates.BytesIn
@@ -100,7 +101,7 @@ func measureTraffic(before, after map[int32]admin.Traffic) map[seriesKey]float64
 			switch r.Name {
 			case "Produce":
 				values[seriesKey{produceTime, name}] = 1000 * r.P99Seconds
-			case "FetchConsumer":
+			case "FetchConsumer": // its work time leaves out the wait for new records
 				values[seriesKey{fetchTime, name}] = 1000 * r.WorkP99Seconds
 			}
 		}

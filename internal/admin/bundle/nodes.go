@@ -21,7 +21,7 @@ func (o Options) nodeJobs(m *Manifest) (jobs []job) {
 	hasID := map[int32]bool{}
 	for i, n := range o.Nodes {
 		dir := fmt.Sprint("nodes/", n.ID)
-		if n.ID < 0 || hasID[n.ID] {
+		if n.ID < 0 || hasID[n.ID] { // the ID is unknown, or an earlier node claims it too
 			dir = fmt.Sprint("nodes/unidentified-", i+1)
 		}
 		hasID[n.ID] = true
@@ -73,7 +73,9 @@ func (o Options) recordingJobs(dir string, n admin.Node, sharesProcess bool) []j
 	}
 	cpu := task{dir + "/cpu.pprof", func(ctx context.Context) ([]byte, error) {
 		content, err := n.Source.Read(ctx, wire.CPUProfile, o.Recording)
-		if err != nil && sharesProcess && ctx.Err() == nil { // as with moldau dev: one profile covers all
+		// A process records one CPU profile at a time, which covers all its nodes, as in moldau
+		// dev.
+		if err != nil && sharesProcess && ctx.Err() == nil {
 			return nil, errLeftOut
 		}
 		return content, err

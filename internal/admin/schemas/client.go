@@ -69,7 +69,7 @@ func segment(subject string) string {
 	switch subject {
 	case "":
 		return ""
-	case ".", "..":
+	case ".", "..": // unescaped, they would be taken for relative paths
 		return "/" + strings.Repeat("%2E", len(subject))
 	}
 	return "/" + url.PathEscape(subject)
@@ -113,7 +113,8 @@ const (
 )
 
 // getAll reads a list page by page, because a registry may cut it off without saying so. It ends at
-// the first page without news, which also suits a registry that ignores the paging parameters.
+// the first page without a new item, which also suits a registry that ignores the paging
+// parameters.
 func getAll[T any, K comparable](ctx context.Context, c *Client, pathAndQuery string, key func(T) K) ([]T, error) {
 	all := []T{}
 	isKnown := make(map[K]bool)
@@ -142,7 +143,7 @@ func itself[T any](v T) T { return v }
 // names one.
 func (c *Client) List(ctx context.Context, prefix string, latestOnly, withDeleted bool) ([]Version, error) {
 	if !strings.HasPrefix(prefix, ":.") {
-		prefix = ":*:" + prefix
+		prefix = ":*:" + prefix // all contexts
 	}
 	path := fmt.Sprintf("/schemas?subjectPrefix=%s&latestOnly=%t&deleted=%t",
 		url.QueryEscape(prefix), latestOnly, withDeleted)

@@ -21,7 +21,7 @@ func DetectType(path, text string) schemaformat.Type {
 		return schemaformat.Avro
 	case root["$schema"] != nil || root["type"] == "object":
 		return schemaformat.JSON
-	case root["type"] == "record" || root["type"] == "enum" || (isJSON && !isObject):
+	case root["type"] == "record" || root["type"] == "enum" || (isJSON && !isObject): // a union or a primitive
 		return schemaformat.Avro
 	case !isJSON && strings.Contains(text, "message "):
 		return schemaformat.Protobuf

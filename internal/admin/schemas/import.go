@@ -162,6 +162,7 @@ func isSameSchema(source *Snapshot, a Version, target *Snapshot, b Version) bool
 	return errA == nil && errB == nil && parsedA.Text() == parsedB.Text()
 }
 
+// importer is the state of one call of Import. It adds each version that it copies to target.
 type importer struct {
 	client         *Client
 	opt            ImportOptions
@@ -199,7 +200,7 @@ func (im *importer) record(item string, err error) error {
 // registry would give to other schemas.
 func (im *importer) inImportMode(ctx context.Context, run func() error) error {
 	const resume = "moldau schema config --mode READWRITE"
-	previous := im.target.modes[""]
+	previous := im.target.modes[""] // of the whole registry
 	if err := im.write(ctx, http.MethodPut, "/mode?force=true", modeBody{importMode}); err != nil {
 		return fmt.Errorf("switch the registry to IMPORT mode: %w", err)
 	}
@@ -282,6 +283,7 @@ func (im *importer) reserveIDs(ctx context.Context) error {
 		if id <= im.target.highestIDs[context] {
 			continue
 		}
+		// A path cannot hold the empty prefix of the default context, whose other form is ":.:".
 		path := "/contexts" + segment(cmp.Or(context, ":.:")) + "/schemas/max-id"
 		err := im.write(ctx, http.MethodPut, path, map[string]int32{"maxId": id})
 		if err := im.record(fmt.Sprintf("reserve the IDs up to %d", id), err); err != nil {

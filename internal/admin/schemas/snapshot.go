@@ -67,7 +67,7 @@ func contextOf(subject string) string {
 
 // targetOf returns the version that a reference in subject names.
 func targetOf(subject string, r schemaformat.Reference) versionKey {
-	if strings.HasPrefix(r.Subject, ":.") {
+	if strings.HasPrefix(r.Subject, ":.") { // it names its context, and ":.:" is the default one
 		return versionKey{strings.TrimPrefix(r.Subject, ":.:"), r.Version}
 	}
 	return versionKey{contextOf(subject) + r.Subject, r.Version}
@@ -167,7 +167,7 @@ func (c *Client) ReadSnapshot(ctx context.Context, progress func(done, total int
 			return nil, fmt.Errorf("read subject %q: %w", subject, err)
 		}
 	}
-	if err := c.readSettings(ctx, s, ""); err != nil {
+	if err := c.readSettings(ctx, s, "" /* scope */); err != nil {
 		return nil, fmt.Errorf("read the global settings: %w", err)
 	}
 	isRead := make(map[string]bool)

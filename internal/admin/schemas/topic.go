@@ -27,14 +27,14 @@ func ReadTopic(ctx context.Context, cl *admin.Client, topic string, progress fun
 	}
 	offsets := admin.OffsetRange{Start: bounds.Start[topic][0], End: bounds.End[topic][0]}
 	s := newSnapshot()
-	err = cl.ReadRecords(ctx, topic, 0, offsets, func(r admin.Record) {
+	err = cl.ReadRecords(ctx, topic, 0 /* partition */, offsets, func(r admin.Record) {
 		progress(int(int64(r.Offset)-offsets.Start), int(offsets.End-offsets.Start))
 		// The registries skip such records too.
 		if err := s.apply(r.Key, r.Value); err != nil {
 			s.warnings = append(s.warnings, fmt.Sprintf("skipped the record at offset %d: %v", r.Offset, err))
 		}
 	})
-	if err == nil && len(s.highestIDs) == 0 {
+	if err == nil && len(s.highestIDs) == 0 { // every schema leaves an entry, even if it was deleted
 		err = fmt.Errorf("topic %s contains no schemas", topic)
 	}
 	return s, err
@@ -50,13 +50,13 @@ func (s *Snapshot) apply(keyJSON, value []byte) error {
 	if err := json.Unmarshal(keyJSON, &key); err != nil {
 		return fmt.Errorf("its key is malformed: %w", err)
 	}
-	subject := strings.TrimPrefix(key.Subject, ":.:")
+	subject := strings.TrimPrefix(key.Subject, ":.:") // the prefix of the default context
 	switch key.Type {
 	case "SCHEMA":
 		return s.applySchema(versionKey{subject, key.Version}, value)
 	case "DELETE_SUBJECT":
 		return s.applyDeletion(subject, value)
-	case "CLEAR_SUBJECT":
+	case "CLEAR_SUBJECT": // removes the soft-deleted versions of a subject, or of all if it names none
 		maps.DeleteFunc(s.versions, func(_ versionKey, v Version) bool {
 			return len(value) > 0 && v.Deleted && (subject == "" || v.Subject == subject)
 		})
@@ -86,7 +86,7 @@ func (s *Snapshot) applySchema(key versionKey, value []byte) error {
 	if key.subject == "" || key.number <= 0 || stored.ID <= 0 {
 		return errors.New("it lacks a subject, a version or an ID")
 	}
-	if b := stored.MD5; len(b) == 16 {
+	if b := stored.MD5; len(b) == 16 { // the size of a UUID, whose text form the GUID has
 		stored.GUID = fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
 	}
 	stored.Subject = key.subject

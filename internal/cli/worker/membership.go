@@ -21,7 +21,8 @@ func (w *worker) join() (*kgo.Client, error) {
 		kgo.WithHooks(w))
 }
 
-// OnBrokerE2E implements kgo.HookBrokerE2E.
+// OnBrokerE2E implements kgo.HookBrokerE2E. The first response to a heartbeat lets the runners,
+// which fetch the records and run the commands, begin.
 func (w *worker) OnBrokerE2E(_ kgo.BrokerMetadata, key int16, exchange kgo.BrokerE2E) {
 	if wire.Key(key) == wire.ShareGroupHeartbeat && exchange.Err() == nil {
 		w.stopJoining()

@@ -62,7 +62,7 @@ func (r *runner) fetchWait() time.Duration {
 func (r *runner) fetchFrom(s *session, wait time.Duration) (*delivery, error) {
 	sent := time.Now()
 	d, err := s.fetch(wait)
-	if isSessionLost(err) {
+	if isSessionLost(err) { // the next fetch opens a new one
 		return nil, nil
 	}
 	if err != nil && !s.isOpen() {
@@ -123,7 +123,7 @@ func (r *runner) findLeaders() error {
 		}
 		if !slices.Equal(s.partitions, led[broker]) {
 			s.partitions = led[broker]
-			s.epoch = 0
+			s.epoch = 0 // the next fetch opens a new session, with these partitions
 		}
 		sessions = append(sessions, s)
 	}

@@ -18,6 +18,7 @@ import (
 const (
 	ackTimeout = 15 * time.Second
 
+	// noAck stands for no acknowledgement: none is to be sent, or the broker has confirmed none.
 	noAck kgo.AckStatus = -1
 )
 
@@ -40,13 +41,13 @@ func (w *worker) runCommands() error {
 	}
 	r := &runner{worker: w, client: client, known: map[int32]*session{}, turn: int(rand.Int32())}
 	defer r.close()
-	<-w.joining.Done()
-	for w.reserve() {
+	<-w.joining.Done() // until the worker has reached the group's coordinator
+	for w.reserve() {  // until the worker's limit of deliveries is used up
 		d, err := r.poll()
 		if d == nil || err != nil {
 			return err
 		}
-		if !w.begin() {
+		if !w.begin() { // the worker has stopped; closing the session returns the record
 			return nil
 		}
 		status, err := r.process(d)

@@ -23,8 +23,8 @@ const (
 	fetchTimeoutMax = 30 * time.Second
 	// fetchBytesMax does not apply to the first batch, which is the only one that a runner needs.
 	fetchBytesMax   = 1 << 20
-	recordLimitMode = 1 // KIP-1206
-	finalEpoch      = -1
+	recordLimitMode = 1  // KIP-1206
+	finalEpoch      = -1 // closes a session
 )
 
 // The acknowledgement type for an offset without a record, which kgo does not export.
@@ -40,7 +40,7 @@ type partition struct {
 // delivery is a record that a session has locked.
 type delivery struct {
 	*kgo.Record
-	attempt    int16
+	attempt    int16 // the delivery count, including this delivery
 	from       partition
 	session    *session
 	lockExpiry time.Time // unless the session or the leadership ends first
@@ -90,7 +90,7 @@ func (s *session) fetch(wait time.Duration) (*delivery, error) {
 	sent := time.Now()
 	resp, err := s.send(req, wait+s.timeout)
 	nextTimeout := min(max(2*time.Since(sent), fetchTimeout), fetchTimeoutMax)
-	s.timeout = max(s.timeout, nextTimeout)
+	s.timeout = max(s.timeout, nextTimeout) // a slow fetch raises it
 	if err != nil {
 		s.epoch = 0
 		return nil, err
@@ -117,7 +117,7 @@ func (s *session) fetch(wait time.Duration) (*delivery, error) {
 }
 
 func partitionError(p partition, code int16) error {
-	if code == kerr.UnknownServerError.Code { // G-53
+	if code == kerr.UnknownServerError.Code { // a broker's answer until the state is initialized (G-53)
 		return fmt.Errorf("the group has no state for partition %d of %s yet", p.index, p.topic)
 	}
 	return admin.TranslateFor(kerr.ErrorForCode(code), p.topic)
@@ -129,7 +129,7 @@ func (s *session) decode(p partition, result *kmsg.ShareFetchResponseTopicPartit
 	fetched, _ := kgo.ProcessFetchPartition(
 		kgo.ProcessFetchPartitionOpts{Offset: acquired.FirstOffset, Topic: p.topic, Partition: p.index},
 		&kmsg.FetchResponseTopicPartition{Partition: p.index, RecordBatches: result.Records},
-		s.client.OptValue(kgo.WithDecompressor).(kgo.Decompressor), nil)
+		s.client.OptValue(kgo.WithDecompressor).(kgo.Decompressor), nil /* hooks */)
 	if len(fetched.Records) > 0 && fetched.Records[0].Offset == acquired.FirstOffset {
 		return &delivery{Record: fetched.Records[0], attempt: acquired.DeliveryCount, from: p, session: s}, nil
 	}
@@ -149,7 +149,7 @@ func (s *session) acknowledge(p partition, offset int64, status kgo.AckStatus, t
 		return errSessionLost
 	}
 	req := kmsg.NewPtrShareFetchRequest()
-	req.MaxBytes = 0
+	req.MaxBytes = 0 // fetches nothing
 	req.IsRenewAck = status == kgo.AckRenew
 	addPartition(req, p).AcknowledgementBatches = []kmsg.ShareFetchRequestTopicPartitionAcknowledgementBatch{
 		{FirstOffset: offset, LastOffset: offset, AcknowledgeTypes: []int8{int8(status)}},
@@ -193,7 +193,7 @@ func (s *session) send(req *kmsg.ShareFetchRequest, timeout time.Duration) (*kms
 	req.GroupID = &s.queue
 	req.MemberID = &s.member
 	req.ShareSessionEpoch = s.epoch
-	s.epoch = s.epoch%math.MaxInt32 + 1
+	s.epoch = s.epoch%math.MaxInt32 + 1 // wraps around to 1, because 0 would open a new session
 	resp, err := req.RequestWith(ctx, s.client.Broker(int(s.broker)))
 	if err != nil {
 		return nil, err

@@ -115,8 +115,8 @@ func firstError(errs []error) error {
 // worker is the state that the runners share.
 type worker struct {
 	Options
-	interrupted context.Context
-	polling     context.Context
+	interrupted context.Context    // ends with a signal or a fatal error; the grace period then begins
+	polling     context.Context    // ends when the runners are to take no more records
 	stop        context.CancelFunc // ends polling
 	joining     context.Context    // ends once the coordinator has answered
 	stopJoining context.CancelFunc
@@ -126,10 +126,10 @@ type worker struct {
 	mu struct {
 		sync.Mutex
 		result     Result
-		reserved   int64                // calls of reserve
-		started    int64                // commands
-		running    int                  // commands
-		lastActive time.Time            // the end of a command
+		reserved   int64                // how often a runner has asked to fetch a record
+		started    int64                // commands that have begun
+		running    int                  // commands that have begun and not ended
+		lastActive time.Time            // when the latest command ended
 		warned     map[string]time.Time // when each recent warning was written
 	}
 }

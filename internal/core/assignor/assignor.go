@@ -55,7 +55,7 @@ func subscribersByTopic(members []Member, order []int32, partitions map[ident.To
 		list[i] = topicSubscribers{topic: t, partitions: partitions[t]}
 	}
 	for _, m := range order {
-		at := 0
+		at := 0 // both lists are ascending, so each search continues where the last one ended
 		for _, t := range members[m].Topics {
 			for list[at].topic != t {
 				at++
@@ -70,7 +70,7 @@ func subscribersByTopic(members []Member, order []int32, partitions map[ident.To
 func unionOfTopics(members []Member) []ident.TopicID {
 	var all []ident.TopicID
 	for _, m := range members {
-		known := 0
+		known := 0 // how many of the member's topics, from the first on, are in all
 		for _, t := range all {
 			if known < len(m.Topics) && t == m.Topics[known] {
 				known++

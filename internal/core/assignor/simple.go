@@ -50,7 +50,7 @@ type sharedPartition struct {
 // sharePools returns the pools that have partitions, none of which is assigned yet.
 func sharePools(members []Member, assignable map[ident.TopicID][]int32) []*sharePool {
 	var pools []*sharePool
-	for _, t := range subscribersByTopic(members, indexes(len(members)), nil) {
+	for _, t := range subscribersByTopic(members, indexes(len(members)), nil /* partition counts */) {
 		if len(assignable[t.topic]) == 0 {
 			continue
 		}

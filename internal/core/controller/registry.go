@@ -14,7 +14,7 @@ import (
 // free, so that it decodes none of those records wrongly and can import them at any time.
 const (
 	foreignRegistryTopic = "_schemas"
-	foreignSchemaIDs     = 1_000_000
+	foreignSchemaIDs     = 1_000_000 // how many are left free
 )
 
 // ChangeRegistry decides a command of the schema registry. The first one raises moldau.version. If the
@@ -30,6 +30,7 @@ func ChangeRegistry(
 	}
 	result, recs := registry.Decide(im, c, now)
 	if idGap > 0 && AssignsSchemaID(c, recs) {
+		// Decide again, on an image in which the IDs are skipped.
 		skip := im.SkipSchemaIDs(idGap)
 		skipped, _ := im.Apply(im.Offset(), im.Epoch(), skip)
 		result, recs = registry.Decide(skipped, c, now)
@@ -47,7 +48,8 @@ func ChangeRegistry(
 // AssignsSchemaID reports whether the records of a command give out the next schema ID.
 func AssignsSchemaID(c *registry.Command, recs []schema.Record) bool {
 	isSchema := func(r schema.Record) bool { return r.Type() == schema.RegistrySchemaType }
-	return c.Register != nil && c.Register.ID == 0 && slices.ContainsFunc(recs, isSchema)
+	needsID := c.Register != nil && c.Register.ID == 0 // an import brings its own
+	return needsID && slices.ContainsFunc(recs, isSchema)
 }
 
 // SchemaIDGap returns how many IDs a new active controller skips before it gives out its first, if a voter

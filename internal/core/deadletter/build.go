@@ -33,8 +33,8 @@ type Batch struct {
 	Missing int
 }
 
-// Builder turns the waiting offsets of one share partition into batches, in the order of the offsets.
-// The caller sets the exported fields and calls one method once.
+// Builder turns the offsets of one share partition that wait for a dead letter into batches, in
+// order. The caller sets the exported fields and calls one method once.
 type Builder struct {
 	Waiting []share.DeadLetter // ascending
 	Source  dlq.Origin         // the topic, its ID, the partition and the group
@@ -55,7 +55,7 @@ type Builder struct {
 func (b *Builder) BuildReferences() error {
 	b.start()
 	for len(b.Waiting) > 0 {
-		if err := b.addReference(""); err != nil {
+		if err := b.addReference("" /* missing */); err != nil {
 			return err
 		}
 	}
@@ -83,7 +83,7 @@ func (b *Builder) BuildCopies(batches []byte, gapEnd moldau.Offset) error {
 }
 
 func (b *Builder) start() {
-	b.records = record.NewBuilder(0)
+	b.records = record.NewBuilder(0 /* base offset */)
 	b.records.Compression = b.topicCompression()
 	if len(b.Waiting) > 0 {
 		b.next = b.Waiting[0].First
@@ -111,7 +111,7 @@ func (b *Builder) advance() {
 	done := b.Waiting[0]
 	done.First, done.Last = b.next, b.next
 	n := len(b.pending.Offsets)
-	if n > 0 && b.next > b.Waiting[0].First {
+	if n > 0 && b.next > b.Waiting[0].First { // the offset continues the last pending range
 		b.pending.Offsets[n-1].Last = b.next
 	} else {
 		b.pending.Offsets = append(b.pending.Offsets, done)
@@ -207,6 +207,8 @@ func (b *Builder) addMissing(end moldau.Offset, reason string) error {
 	return nil
 }
 
+// addReference adds a dead letter that only names the next offset. missing says why the original
+// could not be copied, and is empty if no copy was wanted.
 func (b *Builder) addReference(missing string) error {
 	o := b.origin()
 	o.Missing = missing
@@ -239,6 +241,7 @@ func (b *Builder) addCopy(source record.Batch, original record.Excerpt) error {
 	return nil
 }
 
+// addStreamed emits the copy of a record that is too large to decode, as a batch of its own.
 func (b *Builder) addStreamed(source record.Batch, o dlq.Origin) error {
 	if err := b.flush(); err != nil {
 		return err
@@ -280,7 +283,7 @@ func (b *Builder) flush() (err error) {
 		batch.Records, err = b.records.Build(b.Codecs)
 	}
 	b.pending = Batch{}
-	b.records.Reset(0)
+	b.records.Reset(0 /* base offset */)
 	b.records.Compression = b.topicCompression()
 	if err != nil || len(batch.Offsets) == 0 {
 		return err
@@ -294,7 +297,7 @@ func (b *Builder) flush() (err error) {
 // with the original's offset and timestamp. Appending to the result does not change headers.
 func withoutLastLap(headers []moldau.Header, o dlq.Origin) []moldau.Header {
 	kept := headers
-	passes := 0
+	passes := 0 // through the queue of o, counted from the last header backwards
 	for rest := headers; passes < 2; {
 		earlier, before, err := dlq.Parse(rest)
 		if err != nil || !isBrokersSet(rest[len(before):]) {

@@ -77,7 +77,8 @@ func (t *deadlineTable) collectExpired(now time.Time) (ids []string) {
 	return ids
 }
 
-// memberExpiry holds why a member timed out, and since when its partitions count as paused.
+// memberExpiry holds why a member timed out, and since when its partitions have had no consumer.
+// Both go into the group's history of rebalances.
 type memberExpiry struct {
 	cause Cause
 	since time.Time

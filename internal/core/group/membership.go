@@ -50,6 +50,7 @@ type membership interface {
 // classicProtocol handles JoinGroup, SyncGroup, Heartbeat and LeaveGroup. Besides a classic group,
 // a consumer group implements it, for the members that have not migrated yet.
 type classicProtocol interface {
+	// idSuffix makes the ID of a new member unique.
 	join(op *groupOp, to rsm.Ticket, c Client, req *kmsg.JoinGroupRequest, idSuffix string)
 	sync(op *groupOp, to rsm.Ticket, req *kmsg.SyncGroupRequest)
 	heartbeat(op *groupOp, req *kmsg.HeartbeatRequest) errcode.Code

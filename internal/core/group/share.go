@@ -67,7 +67,8 @@ func (s *shareGroup) subscribedTopics() (topics []string, all bool) {
 	return slices.Sorted(maps.Keys(names)), true
 }
 
-// A share group has no committed offsets, and accepts none (G-12).
+// A share group has no committed offsets, and accepts none (G-12). The offsets of every topic
+// therefore count as unused.
 
 func (s *shareGroup) topicUsage(time.Time) func(topic string) (since time.Time, unused bool) {
 	return func(string) (time.Time, bool) { return time.Time{}, true }
@@ -122,7 +123,7 @@ func (s *shareGroup) replay(r *ShareGroupRecord) {
 	case nil:
 		s.replayTombstone(r)
 	case *schema.ShareGroup:
-		s.persisted = true
+		s.persisted = true // the record of the group epoch exists
 		s.epoch = v.Epoch
 		s.topicsHash = v.TopicsHash
 	case *schema.ShareTargetEpoch:

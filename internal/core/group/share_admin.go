@@ -31,7 +31,7 @@ func (gs *Groups) DescribeShareGroup(to rsm.Ticket, id string) Output {
 	}
 	r.GroupState = string(s.groupState())
 	r.GroupEpoch = s.epoch
-	r.AssignmentEpoch = max(s.target.Epoch, initialGroupEpoch)
+	r.AssignmentEpoch = max(s.target.Epoch, initialGroupEpoch) // the stored one is 0 until there is a target
 	r.Assignor = simpleAssignor
 	for _, m := range s.sortedMembers() {
 		r.Members = append(r.Members, m.describe(gs.cluster))
@@ -79,7 +79,8 @@ func (gs *Groups) SharePartitions(to rsm.Ticket, id string) Output {
 			continue
 		}
 		for index := range int32(len(topic.Partitions)) {
-			if t.has(index) || index >= t.originalPartitions {
+			isAdded := index >= t.originalPartitions // since the group first used the topic
+			if t.has(index) || isAdded {
 				list = append(list, SharePartition{
 					TopicPartition: moldau.TopicPartition{Topic: topic.Name, Partition: index},
 					TopicID:        topicID,
@@ -92,6 +93,8 @@ func (gs *Groups) SharePartitions(to rsm.Ticket, id string) Output {
 	slices.SortFunc(list, func(a, b SharePartition) int {
 		return a.TopicPartition.Compare(b.TopicPartition)
 	})
+	// The list shows uncommitted changes, so the reply waits until the group's last record is
+	// committed.
 	return Output{After: g.lastRecord, Replies: []rsm.Reply{{To: to, Response: list}}}
 }
 
@@ -120,7 +123,7 @@ type ShareOffsetsResult struct {
 func (gs *Groups) AlterShareOffsets(now time.Time, to rsm.Ticket, id string, offsets []ShareOffset) Output {
 	return gs.runOp(gs.getOrNew(id), now, func(op *groupOp) {
 		shares := op.shareOp()
-		if rej := cmp.Or(shares.checkType(true), shares.checkEmpty()); rej != nil {
+		if rej := cmp.Or(shares.checkType(true /* creates */), shares.checkEmpty()); rej != nil {
 			op.reply(to, ShareOffsetsResult{Outcome: Outcome{rej.code, rej.message}})
 			return
 		}
@@ -160,7 +163,7 @@ func checkShareOffset(im *metadata.Image, o ShareOffset) Outcome {
 // startResets starts to replace the state of partitions. It bumps the group epoch, by which the
 // share coordinator tells a new reset from the repetition of an earlier one.
 func (op *shareOp) startResets(offsets []ShareOffset) {
-	op.maybeBumpEpoch(true)
+	op.maybeBumpEpoch(true /* changed */)
 	op.changeSharePartitions(func(p *sharePartitions) {
 		for _, o := range offsets {
 			t := p.topicOrNew(op.cluster.Topic(o.Topic))
@@ -176,7 +179,7 @@ func (op *shareOp) startResets(offsets []ShareOffset) {
 func (gs *Groups) DeleteShareOffsets(now time.Time, to rsm.Ticket, id string, topics []string) Output {
 	return gs.runOp(gs.getOrNew(id), now, func(op *groupOp) {
 		shares := op.shareOp()
-		if rej := cmp.Or(shares.checkType(false), shares.checkEmpty()); rej != nil {
+		if rej := cmp.Or(shares.checkType(false /* creates */), shares.checkEmpty()); rej != nil {
 			op.reply(to, ShareOffsetsResult{Outcome: Outcome{rej.code, rej.message}})
 			return
 		}
@@ -205,6 +208,6 @@ func (op *shareOp) deleteGroup() {
 			p.startDeletion(id)
 		}
 	})
-	op.write(schema.ShareTargetEpochKind, "", nil)
-	op.write(schema.ShareGroupKind, "", nil)
+	op.write(schema.ShareTargetEpochKind, "" /* member */, nil /* tombstone */)
+	op.write(schema.ShareGroupKind, "" /* member */, nil /* tombstone */)
 }

@@ -109,7 +109,7 @@ func (op *shareOp) handleHeartbeat(c Client, req *kmsg.ShareGroupHeartbeatReques
 	id := req.MemberID
 	cfg := op.configOf(config.ShareGroup)
 	subscriptionChanged := op.updateMember(c, req)
-	op.maybeBumpEpoch(subscriptionChanged || !op.working.persisted)
+	op.maybeBumpEpoch(subscriptionChanged || !op.working.persisted) // a new group needs its epoch record
 	if op.working.isTargetStale() && op.working.mayRunAssignor(op.now, cfg.AssignmentInterval) {
 		op.updateTarget()
 	}
@@ -168,11 +168,11 @@ func (op *shareOp) updateMember(c Client, req *kmsg.ShareGroupHeartbeatRequest) 
 // affected: the partitions' leaders release them.
 func (op *shareOp) removeMembers(ids []string) {
 	for _, id := range ids {
-		op.write(schema.ShareAssignmentKind, id, nil)
+		op.write(schema.ShareAssignmentKind, id, nil /* tombstone */)
 		op.write(schema.ShareTargetKind, id, nil)
 		op.write(schema.ShareMemberKind, id, nil)
 	}
-	op.maybeBumpEpoch(true)
+	op.maybeBumpEpoch(true /* changed */)
 	if len(op.working.members) == 0 { // an empty group needs no assignor run
 		op.writeTargetEpoch(op.working.target.ComputedAt)
 	}
@@ -185,7 +185,7 @@ func (op *shareOp) maybeBumpEpoch(changed bool) {
 	if !changed && hash == op.working.topicsHash {
 		return
 	}
-	op.write(schema.ShareGroupKind, "", &schema.ShareGroup{Epoch: op.working.epoch + 1, TopicsHash: hash})
+	op.write(schema.ShareGroupKind, "" /* member */, &schema.ShareGroup{Epoch: op.working.epoch + 1, TopicsHash: hash})
 	op.addSubscribedPartitions()
 }
 
@@ -205,12 +205,12 @@ func (op *shareOp) addSubscribedPartitions() {
 	op.changeSharePartitions(func(p *sharePartitions) {
 		for _, name := range earlier {
 			if t := op.cluster.Topic(name); t != nil {
-				p.addMissing(t, 0)
+				p.addMissing(t, 0 /* start offset */)
 			}
 		}
 		for _, name := range current {
 			if t := op.cluster.Topic(name); t != nil {
-				p.addMissing(t, schema.NoStartOffset)
+				p.addMissing(t, schema.NoStartOffset) // share.auto.offset.reset decides
 			}
 		}
 	})
@@ -235,7 +235,7 @@ func (op *shareOp) updateTarget() {
 
 func (op *shareOp) writeTargetEpoch(computedAt moldau.Timestamp) {
 	target := schema.TargetEpoch{Epoch: op.working.epoch, ComputedAt: computedAt}
-	op.write(schema.ShareTargetEpochKind, "", &schema.ShareTargetEpoch{TargetEpoch: target})
+	op.write(schema.ShareTargetEpochKind, "" /* member */, &schema.ShareTargetEpoch{TargetEpoch: target})
 }
 
 // reconcile gives a member its target assignment at once, without the topics that it has

@@ -15,7 +15,8 @@ import (
 // of that state which the share coordinator has yet to confirm. It is stored in one record, which
 // outlives a deleted group until the state is deleted too. The zero value is empty.
 type sharePartitions struct {
-	// topics can include deleted topics; see followShareTopics.
+	// topics can include a deleted topic, until the group notices the deletion. A topic that the
+	// group's config names stays until it is created again.
 	topics map[ident.TopicID]*sharedTopic
 	// deleting holds the names of the topics whose state is being deleted. Such a topic can be in
 	// topics again, and its partitions are then initialized after the deletion.
@@ -151,7 +152,7 @@ func sharePartitionsOf(v *schema.SharePartitions) sharePartitions {
 	for _, stored := range v.Initializing {
 		t := p.restoreTopic(stored)
 		for i, partition := range stored.Partitions {
-			start := schema.ShareStart{Offset: schema.NoStartOffset}
+			start := schema.ShareStart{Offset: schema.NoStartOffset} // share.auto.offset.reset decides
 			if i < len(stored.Starts) {
 				start = stored.Starts[i]
 			}
@@ -171,10 +172,10 @@ func (p *sharePartitions) restoreTopic(stored schema.ShareTopic) *sharedTopic {
 		p.topics[stored.ID] = t
 	}
 	original := stored.OriginalPartitions
-	if original < 0 && len(stored.Partitions) > 0 {
+	if original < 0 && len(stored.Partitions) > 0 { // Kafka has written the record
 		original = slices.Max(stored.Partitions) + 1
 	}
-	t.originalPartitions = max(t.originalPartitions, original)
+	t.originalPartitions = max(t.originalPartitions, original) // a topic can be in two lists of the record
 	return t
 }
 

@@ -23,8 +23,9 @@ import (
 // The share coordinator rejects the delayed requests of a deposed group coordinator.
 
 // ShareTask is an effect: requests for the share coordinator. Its handler sets the epoch of their
-// tokens to the leader epoch of the group's coordinator, submits them before those of any later
-// task, and passes their error codes to [Groups.FinishShareTask]. It must not modify Requests.
+// fencing tokens to the leader epoch of the group's coordinator, submits them before those of any
+// later task, and passes their error codes to [Groups.FinishShareTask]. It must not modify
+// Requests.
 type ShareTask struct {
 	Group    string
 	Requests []schema.ShareRequest
@@ -52,7 +53,7 @@ type shareTasks struct {
 	backoff time.Duration // before nextAt; 0 if the latest task succeeded
 	// unverified means that the state of the initialized partitions may be missing. It is set after
 	// a load, because a restore or an import need not have copied both logs at the same instant,
-	// and after each change of the stateLeaders.
+	// and after each election in __share_group_state, which may have lost records.
 	unverified bool
 	// isStale means that state may have been lost since the running task started.
 	isStale bool
@@ -110,7 +111,7 @@ func (op *groupOp) replyAfterShareTasks(to rsm.Ticket, response any) {
 func (op *groupOp) advanceShareTasks() {
 	tasks := &op.shareTasks
 	isDue := !tasks.nextAt.IsZero() && !op.now.Before(tasks.nextAt)
-	hasNewWork := tasks.running == nil && op.updatedPartitions != nil
+	hasNewWork := tasks.running == nil && op.updatedPartitions != nil // this operation has changed the record
 	isBackingOff := tasks.backoff > 0 && !isDue
 	if isDue || (hasNewWork && !isBackingOff) {
 		op.startShareTask()
@@ -151,7 +152,7 @@ func (op *groupOp) startShareTask() {
 }
 
 // shareRequests returns the requests for the changes in progress. It must follow
-// followShareTopics.
+// followShareTopics, which drops the changes of topics that no longer exist.
 func (op *groupOp) shareRequests() (requests []schema.ShareRequest) {
 	add := func(kind schema.ShareOp, topic ident.TopicID, partition int32, start schema.ShareStart) {
 		requests = append(requests, schema.ShareRequest{
@@ -209,7 +210,7 @@ const lostStateStart moldau.Offset = 0
 // initializationOf returns the operation that gives a partition its start. Only an administrator's
 // choice replaces existing state.
 func initializationOf(start schema.ShareStart) schema.ShareOp {
-	if start.ResetEpoch > 0 {
+	if start.ResetEpoch > 0 { // set only by AlterShareGroupOffsets
 		return schema.InitializeShare
 	}
 	return schema.CreateShare
@@ -235,7 +236,7 @@ func (op *shareOp) finishTask(task *ShareTask, codes []errcode.Code) {
 	})
 	if gained && len(op.working.members) > 0 {
 		// Members are waiting for these partitions, so the assignment interval does not apply.
-		op.maybeBumpEpoch(true)
+		op.maybeBumpEpoch(true /* changed */)
 		op.updateTarget()
 	}
 	tasks := &op.shareTasks

@@ -38,6 +38,7 @@ func (gs *Groups) CheckShareGroups(now time.Time, to rsm.Ticket, im *metadata.Im
 		g.shareTasks.schedule(now)
 		gs.timers.Schedule(g)
 	}
+	// The reply waits for no record to be committed.
 	return Output{After: noOffset, Replies: []rsm.Reply{{To: to, Response: errcode.None}}}
 }
 
@@ -45,7 +46,7 @@ func (gs *Groups) CheckShareGroups(now time.Time, to rsm.Ticket, im *metadata.Im
 // have lost records: it is deleted, or a leader is elected that may have a shorter log or a new disk.
 type stateLeaders struct {
 	topic    ident.TopicID
-	epochSum int64
+	epochSum int64 // of the partitions' leader epochs, so every election raises it
 }
 
 func stateLeadersOf(im *metadata.Image) (leaders stateLeaders) {
@@ -60,7 +61,8 @@ func stateLeadersOf(im *metadata.Image) (leaders stateLeaders) {
 	return leaders
 }
 
-// isQueueTopic reports whether the group's config declares a topic as one of its queue.
+// isQueueTopic reports whether the group's config names a topic as part of its queue. A queue is a
+// share group that was set up together with its topics.
 func (g *group) isQueueTopic(im *metadata.Image, topic string) bool {
 	configs := im.Config(metadata.Resource{Type: schema.GroupResource, Name: g.id})
 	for name := range strings.SplitSeq(configs["moldau.queue.topics"], ",") {
@@ -114,9 +116,9 @@ func (op *groupOp) followShareTopics() {
 				}
 			case !op.isQueueTopic(im, t.name):
 				delete(p.topics, id)
-			case named != nil:
+			case named != nil: // the queue's topic was deleted and created again
 				delete(p.topics, id)
-				p.addMissing(named, 0)
+				p.addMissing(named, 0 /* start offset */)
 			default:
 				t.abandonInitializations()
 			}

@@ -14,7 +14,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// DefaultContext is the context of the subjects that name none.
+// DefaultContext is the context of the subjects that name none. A context is a namespace of
+// subjects, with its own schema IDs.
 const DefaultContext = "."
 
 // SplitSubject separates a subject such as ":.staging:orders-value" into its context and its name.
@@ -51,17 +52,17 @@ func ReferencedSubject(context string, r schema.SchemaReference) string {
 // Registry is the state of the schema registry. Like its Image, it is immutable. Package core/registry
 // decides its changes.
 type Registry struct {
-	schemas  tree[schemaKey, *schema.RegistrySchema]
+	schemas  tree[schemaKey, *schema.RegistrySchema] // one without text is the tombstone of a deleted schema
 	versions tree[versionKey, *schema.RegistryVersion]
-	settings tree[string, *schema.RegistrySettings]
-	counters tree[string, int64] // by context
+	settings tree[string, *schema.RegistrySettings] // by scope: a subject, a context, or "" for all
+	counters tree[string, int64]                    // by context: the next schema ID, less the skipped IDs
 	bytes    int64
 
 	// Indexes.
 	byContent tree[indexKey[uint64], *schema.RegistrySchema]
 	byGUID    tree[indexKey[ident.UUID], *schema.RegistrySchema]
-	referrers tree[indexKey[versionKey], *schema.RegistrySchema]
-	uses      tree[indexKey[versionKey], *schema.RegistryVersion] // ordered by schema first
+	referrers tree[indexKey[versionKey], *schema.RegistrySchema]  // by the version that they refer to
+	uses      tree[indexKey[versionKey], *schema.RegistryVersion] // by the schema that they have
 }
 
 type schemaKey struct {
@@ -225,7 +226,8 @@ func (r *Registry) VersionsWithPrefix(prefix string) iter.Seq[*schema.RegistryVe
 	return valuesWhile(entries, func(k versionKey) bool { return strings.HasPrefix(k.subject, prefix) })
 }
 
-// Settings returns the settings that were made for exactly this scope. Both may be empty.
+// Settings returns the settings that were made for exactly this scope. Their config and their mode
+// may be empty.
 func (r *Registry) Settings(scope string) schema.RegistrySettings {
 	if s, ok := r.settings.get(scope); ok {
 		return *s
@@ -270,6 +272,7 @@ func (im *Image) SetNextSchemaID(context string, next int64) schema.Record {
 // The configs of RegistryResource. Earlier releases replicate a config without reading it, so any
 // cluster can skip IDs, whether or not it knows of a registry.
 const (
+	// skippedIDsKey holds the number that is added to the ID counter of every context.
 	skippedIDsKey = "skipped.ids"
 	// resumedIDsKey holds the value that skippedIDsKey had when the latest ID was given out.
 	resumedIDsKey = "skipped.ids.resumed"

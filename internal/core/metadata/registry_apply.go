@@ -46,7 +46,7 @@ func (r *Registry) setSchema(s *schema.RegistrySchema) {
 	}
 	r.schemas = r.schemas.set(key, s)
 	r.bytes += RegistryBytes(s)
-	if s.Text != "" {
+	if s.Text != "" { // the tombstone of a permanently deleted schema has no text, and is not indexed
 		r.index(s, s)
 	}
 }

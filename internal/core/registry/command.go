@@ -18,8 +18,8 @@ import (
 
 // Command is a change of the registry. Exactly one of its pointers is set. Nodes exchange it as JSON.
 type Command struct {
-	// Subject is the subject, for SetConfig and SetMode any scope of settings, and for ReserveIDs
-	// that of a context.
+	// Subject is the subject to change. For SetConfig and SetMode it can also be a context, such as
+	// ":.staging:", or "" for the whole registry. For ReserveIDs only its context matters.
 	Subject string `json:"subject"`
 	// BytesMax is the size beyond which the registry must not grow.
 	BytesMax   int64       `json:"bytes_max"`
@@ -73,13 +73,14 @@ const (
 	InvalidRuleSet        Code = 42210
 	// Unavailable means that the request can be repeated. A change may or may not have been made.
 	Unavailable Code = 50302
-	// Stale means that the basis of a Register has changed. It never reaches a client.
+	// Stale means that the state has changed since the broker checked the schema of a Register. It
+	// never reaches a client.
 	Stale Code = 50303
 )
 
 // Status returns the HTTP status of the code.
 func (c Code) Status() int {
-	if c >= 1000 {
+	if c >= 1000 { // two more digits follow the status
 		return int(c) / 100
 	}
 	return int(c)

@@ -29,7 +29,8 @@ func (d *decision) delete(c *Delete) *Error {
 	for _, v := range versions {
 		deleted[v] = true
 	}
-	search := d.newReferrerSearch(c.Permanent, deleted)
+	// A soft-deleted schema must stay readable, so its references prevent a permanent deletion.
+	search := d.newReferrerSearch(c.Permanent /* withDeleted */, deleted)
 	for _, v := range versions {
 		d.result.Referrer = search.find(v)
 		if d.result.Referrer != nil {
@@ -71,6 +72,7 @@ func (d *decision) versionsToDelete(c *Delete) ([]*schema.RegistryVersion, *Erro
 }
 
 func (d *decision) versionToDelete(c *Delete) ([]*schema.RegistryVersion, *Error) {
+	// In a soft deletion, Latest means the latest version that is not deleted yet.
 	withDeleted := c.Permanent || c.Version != Latest
 	v, err := FindVersion(d.state, d.subject, c.Version, withDeleted)
 	switch {
@@ -86,12 +88,13 @@ func (d *decision) versionToDelete(c *Delete) ([]*schema.RegistryVersion, *Error
 	return []*schema.RegistryVersion{v}, nil
 }
 
-// referrerSearch finds the versions that refer to others. A schema can refer to a thousand versions and
-// have any number of uses, so it remembers the schemas without a use that counts.
+// referrerSearch finds the versions that refer to others. A use of a schema is a version that has
+// it. A schema can refer to a thousand versions and have any number of uses, so the search
+// remembers the schemas without a use that counts.
 type referrerSearch struct {
 	state       *metadata.Registry
-	withDeleted bool
-	ignored     versionSet
+	withDeleted bool       // soft-deleted versions count
+	ignored     versionSet // versions that do not count
 	isUnused    map[*schema.RegistrySchema]bool
 }
 
@@ -128,12 +131,12 @@ func (d *decision) remove(versions []*schema.RegistryVersion, removed versionSet
 		d.add(removalOf(v))
 		s := d.state.SchemaOf(v)
 		if !visited[s.ID] && !d.hasOtherUse(s, removed) {
-			d.add(&schema.RegistrySchema{Context: s.Context, ID: s.ID, GUID: s.GUID})
+			d.add(&schema.RegistrySchema{Context: s.Context, ID: s.ID, GUID: s.GUID}) // a tombstone: no text
 		}
 		visited[s.ID] = true
 	}
 	if len(versions) == len(slices.Collect(d.state.Versions(d.subject))) {
-		d.add(&schema.RegistrySettings{Scope: d.subject})
+		d.add(&schema.RegistrySettings{Scope: d.subject}) // empty settings remove the stored ones
 	}
 }
 

@@ -75,7 +75,7 @@ func (d *decision) register(r *Register, now time.Time) *Error {
 	if s != nil && r.Version == 0 {
 		d.result.Version = LiveVersionWithID(d.state, d.subject, s.ID)
 	}
-	if d.result.Version != nil {
+	if d.result.Version != nil { // the subject has the schema already
 		return nil
 	}
 	number, err := d.nextVersion()
@@ -202,13 +202,13 @@ func (d *decision) importSchema(r *Register) *Error {
 	case old == nil:
 	case metadata.EqualContent(&old.SchemaContent, &r.Content):
 		return nil
-	case old.Text != "":
+	case old.Text != "": // otherwise old is the tombstone of a permanently deleted schema
 		return Errorf(NotPermitted, "schema ID %d belongs to another schema, and cannot be overwritten", r.ID)
 	case old.GUID != r.GUID && !r.Force:
 		return Errorf(NotPermitted, "schema ID %d belonged to another schema, which was deleted permanently; "+
 			"import into another context, or add force=true if no record and no client has that ID", r.ID)
 	}
-	next := max(d.im.NextSchemaID(context), int64(r.ID)+1)
+	next := max(d.im.NextSchemaID(context), int64(r.ID)+1) // no new schema may get the imported ID
 	d.add(&schema.RegistrySchema{Context: context, ID: r.ID, GUID: r.GUID, SchemaContent: r.Content})
 	d.add(d.im.SetNextSchemaID(context, next))
 	return nil

@@ -78,7 +78,7 @@ func ResolveAlias(state *metadata.Registry, subject string) string {
 // QualifySubject returns the stored form of a subject that is in context unless it names its own.
 func QualifySubject(context, subject string) string {
 	own, name := metadata.SplitSubject(subject)
-	if name != subject {
+	if name != subject { // it has a context prefix
 		context = own
 	}
 	return metadata.JoinSubject(context, name)
@@ -162,7 +162,7 @@ func (d *decision) setMode(c *SetMode) *Error {
 
 func (d *decision) hasLiveVersions() bool {
 	versions := d.state.Versions(d.subject)
-	if _, name := metadata.SplitSubject(d.subject); name == "" {
+	if _, name := metadata.SplitSubject(d.subject); name == "" { // a context, or the whole registry
 		versions = d.state.VersionsWithPrefix(d.subject)
 	}
 	for v := range versions {
@@ -175,9 +175,9 @@ func (d *decision) hasLiveVersions() bool {
 
 // Metadata is the metadata of a schema, which is part of its identity.
 type Metadata struct {
-	Tags       map[string][]string `json:"tags,omitempty"`
+	Tags       map[string][]string `json:"tags,omitempty"` // by the path of a field
 	Properties map[string]string   `json:"properties,omitempty"`
-	Sensitive  []string            `json:"sensitive,omitempty"`
+	Sensitive  []string            `json:"sensitive,omitempty"` // names of properties
 }
 
 // DecodeMetadata is the inverse of Encode. It returns nil for an empty text.

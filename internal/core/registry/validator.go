@@ -32,7 +32,8 @@ type fieldValidator struct {
 	name    string // key or value
 	header  string // the header that can name the schema instead of the data
 	subject string // empty if the field is not checked
-	// accepted is the latest valid prefix. The records of a batch usually share it.
+	// accepted is the magic byte and the ID or GUID of the latest valid record. The records of a
+	// batch usually share them.
 	accepted string
 }
 
@@ -72,7 +73,8 @@ func (v *Validator) check(f *fieldValidator, data []byte, headers []moldau.Heade
 			data = h.Value
 		}
 	}
-	if f.accepted != "" && len(data) >= len(f.accepted) && string(data[:len(f.accepted)]) == f.accepted {
+	isAsBefore := len(data) >= len(f.accepted) && string(data[:len(f.accepted)]) == f.accepted
+	if f.accepted != "" && isAsBefore {
 		return ""
 	}
 	switch {

@@ -116,8 +116,8 @@ func (p *Partition) checkAcknowledgements(member Member, a Acknowledgements) err
 	}
 	previous := moldau.Offset(-1)
 	for _, b := range a.Batches {
-		if b.Last >= p.trackedEnd() {
-			if p.trackedEnd() == p.start {
+		if b.Last >= p.trackedEnd() { // beyond all records that the partition has state for
+			if p.trackedEnd() == p.start { // nothing is in flight, so the member's locks have ended
 				return errcode.InvalidRecordState
 			}
 			return errcode.InvalidRequest
@@ -128,7 +128,7 @@ func (p *Partition) checkAcknowledgements(member Member, a Acknowledgements) err
 		for run := range b.runs {
 			isAllowed := run.Types[0] != Renew || p.config.MayRenew
 			for s := range p.within(run.First, run.Last+1) {
-				isRepeated := s.first == previous
+				isRepeated := s.first == previous // Check lets a batch begin at the last offset of the previous one
 				isValid := isAllowed && !isRepeated && s.isHeldBy(member)
 				isIgnored := s.isSkipped() && !a.NeedsLocks
 				if !isValid && !isIgnored {
@@ -153,15 +153,16 @@ func (p *Partition) acknowledge(s *span, ackType int8, isClosing bool) {
 		p.giveUp(s, Rejected)
 	case ackType == Gap: // only records are acquired, so this one must not vanish
 		p.giveUp(s, ReportedAsGap)
-	case isClosing:
+	case isClosing: // a Release of records that the member has not processed
 		p.handBack(s)
-	default:
+	default: // a Release
 		p.fail(s)
 	}
 }
 
 // CloseMember releases the records of a member that has closed its session (G-53). They keep
-// at least one more delivery, and are available at once unless they are stuck.
+// at least one more delivery, and are available at once unless that has happened repeatedly during
+// their last one.
 func (p *Partition) CloseMember(now time.Time, member Member) {
 	p.releaseAll(now, member, p.handBack)
 }
@@ -178,7 +179,7 @@ func (p *Partition) releaseAll(now time.Time, member Member, release func(*span)
 		s := &p.spans[i]
 		switch {
 		case !s.isHeldBy(member):
-		case !s.isSent:
+		case !s.isSent: // the member never got the records, so the delivery does not count
 			s.undoAcquisition()
 		default:
 			release(s)

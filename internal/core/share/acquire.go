@@ -39,13 +39,13 @@ type Range struct {
 // another read or none.
 func (p *Partition) Acquire(now time.Time, member Member, mode Mode, sc *Scan) Acquisition {
 	p.Tick(now)
-	if sc.examination != examinationOf(p.config) {
+	if sc.examination != examinationOf(p.config) { // the settings have changed since the read began
 		return Acquisition{}
 	}
 	if p.config.ForcesRecordLimit {
 		mode = RecordLimit
 	}
-	p.examine(sc)
+	p.examine(sc) // skips offsets without a record, and notes keys and delays
 	a := p.choose(mode, sc)
 	if a.Records == 0 {
 		return a
@@ -70,8 +70,8 @@ func (p *Partition) Acquire(now time.Time, member Member, mode Mode, sc *Scan) A
 	return a
 }
 
-// choose returns the records to acquire. Records that have failed repeatedly are not mixed with
-// others.
+// choose returns the records to acquire. Suspects, which are records that have failed repeatedly,
+// are not mixed with others.
 func (p *Partition) choose(mode Mode, sc *Scan) Acquisition {
 	var a Acquisition
 	var firstFailures int
@@ -131,12 +131,14 @@ func (a *Acquisition) add(s *span) {
 }
 
 // suspectCount returns the number of failed deliveries from which records are split up, so that one
-// bad record does not take its neighbours to the limit (G-52).
+// bad record does not take its neighbours to the limit (G-52). It is half the limit, and at least
+// 2, so that a single failure splits nothing.
 func (p *Partition) suspectCount() int { return max(2, (int(p.config.DeliveryLimit)+1)/2) }
 
 func (p *Partition) isSuspect(failures int) bool { return failures >= p.suspectCount() }
 
-// suspectsMax halves the first delivery with each further failure. The last delivery is alone.
+// suspectsMax returns how many suspects are delivered together. It halves the size of their first
+// delivery with each further failure. In its last delivery, a record is alone.
 func (p *Partition) suspectsMax(s *span) int64 {
 	if s.count+1 >= p.config.DeliveryLimit {
 		return 1

@@ -7,10 +7,10 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// Counts describes the unfinished records of a share partition. Where the log has not been examined
+// Counts describes the unfinished records of a share partition. Where no fetch has read the log
 // yet, it counts offsets, including those of markers and compacted records.
 type Counts struct {
-	Start  moldau.Offset
+	Start  moldau.Offset // the share partition's start offset
 	Oldest moldau.Offset // the lowest unfinished offset, which may be a redriven one, or -1
 
 	Ready              int64
@@ -18,7 +18,7 @@ type Counts struct {
 	Delayed            int64 // waiting for a backoff, the fixed delay, their key or an open transaction
 	AwaitingDeadLetter int64
 
-	Redriven int64 // those of the above that lie below Start
+	Redriven int64 // those of the above that lie below Start: dead records that were put back
 	// Expired counts the offsets that were deleted from the log before they were finished, since the
 	// group's offsets were last set.
 	Expired int64
@@ -59,6 +59,7 @@ func (p *Partition) Counts(now time.Time, end, delayedFrom moldau.Offset) Counts
 	if p.config.ReadCommitted {
 		readyEnd = min(readyEnd, end)
 	}
+	// A fetch may have read beyond the log end that ObserveLog last reported.
 	for s := range p.within(0, max(p.logEnd, p.trackedEnd())) {
 		if c.Oldest < 0 && !s.isFinished() {
 			c.Oldest = s.first
@@ -71,7 +72,7 @@ func (p *Partition) Counts(now time.Time, end, delayedFrom moldau.Offset) Counts
 			c.AwaitingDeadLetter += s.size()
 		case !s.isReady():
 			c.Delayed += s.size()
-		case !s.isExamined && s.count == 0:
+		case !s.isExamined && s.count == 0: // not read yet, so only readyEnd tells which are delayed
 			split := min(max(readyEnd, s.first), s.end)
 			c.Ready += int64(split - s.first)
 			c.Delayed += int64(s.end - split)

@@ -9,6 +9,10 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
+// A group can delay the first delivery of each record. The partition therefore keeps a list of
+// arrivals. Each says that the offsets from the previous arrival's End to before its own reached
+// the log between the times After and Before. After is 0 for offsets that are older than the list.
+
 // arrivalsPerDelay is the precision with which the partition remembers when records arrived.
 const arrivalsPerDelay = 16
 
@@ -28,7 +32,7 @@ func (p *Partition) remainingDelay(offset moldau.Offset, timestamp moldau.Timest
 	if p.config.Delay == 0 {
 		return 0
 	}
-	arrival := schema.Arrival{After: p.observedAt, Before: p.wall}
+	arrival := schema.Arrival{After: p.observedAt, Before: p.wall} // of an offset that is not yet listed
 	if i := slices.IndexFunc(p.arrivals, func(a schema.Arrival) bool { return offset < a.End }); i >= 0 {
 		arrival = p.arrivals[i]
 	}
@@ -36,15 +40,16 @@ func (p *Partition) remainingDelay(offset moldau.Offset, timestamp moldau.Timest
 	if timestamp < earliest {
 		timestamp = arrival.Before
 	}
-	arrivedAt := min(max(timestamp, arrival.After), arrival.Before, p.wall)
+	arrivedAt := min(max(timestamp, arrival.After), arrival.Before, p.wall) // Before can lie ahead
 	return p.config.Delay - saturate.Millis(p.wall-max(arrivedAt, 0))
 }
 
-// correctDelayedFrom takes the first offset that is delayed by its timestamp, and moves it among
-// those that may be so by the time of their arrival.
+// correctDelayedFrom takes the first offset that is still delayed according to the timestamps,
+// which may be wrong. It moves the offset past those that certainly arrived a whole delay ago, and
+// back to the first one that certainly did not.
 func (p *Partition) correctDelayedFrom(offset moldau.Offset) moldau.Offset {
 	cutoff := p.wall - moldau.Timestamp(p.config.Delay.Milliseconds())
-	var first moldau.Offset
+	var first moldau.Offset // of the arrival a
 	for _, a := range p.arrivals {
 		switch {
 		case a.Before <= cutoff:
@@ -78,8 +83,8 @@ func (p *Partition) noteArrivals() {
 		if p.logEnd <= last.End {
 			return
 		}
-		isBacklog := last.After == 0 // it was there before the delay was, so any timestamp fits
-		if p.wall <= last.Before && !isBacklog {
+		isBacklog := last.After == 0             // it was there before the delay was, so any timestamp fits
+		if p.wall <= last.Before && !isBacklog { // the period of the last arrival is not over
 			p.version++ // the next leader would otherwise start their delay again
 			last.End = p.logEnd
 			return

@@ -41,7 +41,7 @@ func Load(now time.Time, c config.ShareDelivery, stored schema.ShareState, log L
 		config:        c,
 		start:         min(stored.Start, validEnd),
 		spans:         []span{{first: 0, end: endless}},
-		version:       1,
+		version:       1, // not yet written
 		origin:        now,
 		clockOffset:   log.ClockOffset,
 		logStart:      log.Start,
@@ -53,6 +53,7 @@ func Load(now time.Time, c config.ShareDelivery, stored schema.ShareState, log L
 	p.update(0, p.start, (*span).skip)
 	p.restore(stored.Redriven, 0, p.start)
 	p.restore(stored.Batches, p.start, validEnd)
+	// The arrivals say when offsets reached the log, which a delivery delay depends on.
 	p.arrivals = slices.Clone(stored.Arrivals)
 	for i := range p.arrivals {
 		p.arrivals[i].End = min(p.arrivals[i].End, validEnd)
@@ -77,12 +78,14 @@ func (p *Partition) restore(batches []schema.StateBatch, first, end moldau.Offse
 
 func (p *Partition) restoredStatus(b schema.StateBatch) status {
 	s := status{
-		count:     min(max(b.DeliveryCount, 0), math.MaxInt16-1),
+		count: min(max(b.DeliveryCount, 0), math.MaxInt16-1), // the next delivery must not overflow it
+		// The size of the first delivery is not stored, so that of the state batch stands in for
+		// it.
 		batchSize: int32(min(b.Last-b.First, windowMax) + 1),
 	}
 	switch b.State {
 	case schema.Acknowledged, schema.Archived:
-		s = status{state: b.State, count: min(s.count, 1)}
+		s = status{state: b.State, count: min(s.count, 1)} // only whether they were delivered matters
 	case schema.Archiving:
 		s.state = schema.Archiving
 		s.cause = Cause(b.Cause)
@@ -94,6 +97,8 @@ func (p *Partition) restoredStatus(b schema.StateBatch) status {
 		}
 	default:
 		s.handBacks = min(max(b.HandBacks, 0), handBacksMax)
+		// A backoff goes on, but no longer than a whole one: the last leader's clock may have been
+		// ahead.
 		if s.count > 0 && b.AvailableAt > p.wall {
 			s.due = p.dueIn(min(saturate.Millis(b.AvailableAt-p.wall), p.retryWait(&s)))
 		}
@@ -134,7 +139,8 @@ func (l Log) commonEnd(earlier []schema.LogEpoch) moldau.Offset {
 }
 
 // NeedsLeader reports whether the leader must keep a stored state loaded although no member fetches.
-// It then writes the dead letters, reports the stuck records, and notes when records arrive.
+// It then writes the dead letters, reports the records that keep coming back from consumers that
+// shut down, and notes when records arrive, for a delivery delay.
 func NeedsLeader(state *schema.ShareState) bool {
 	for _, batches := range [...][]schema.StateBatch{state.Batches, state.Redriven} {
 		for _, b := range batches {

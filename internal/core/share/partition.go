@@ -16,24 +16,25 @@ type Partition struct {
 	config config.ShareDelivery
 
 	start moldau.Offset // all offsets below it are finished, unless they were redriven
-	spans []span
-	spare []span // memory for the next edit
+	spans []span        // ranges of offsets with equal state; ascending, and covering all offsets
+	spare []span        // memory for the next edit
 
 	version Version // of the latest change
-	written Version
+	written Version // of the latest change that the share coordinator has stored
 
-	clockOffset time.Duration
-	origin      time.Time
+	clockOffset time.Duration    // how far the cluster's time is ahead of the caller's
+	origin      time.Time        // of Load
 	now         time.Duration    // since origin; never decreases
 	wall        moldau.Timestamp // now, for comparisons with record timestamps and stored times
 	deadline    time.Duration    // the earliest due time of a span, or 0
 
-	logStart, logEnd moldau.Offset
-	logEpochs        []schema.LogEpoch
-	arrivals         []schema.Arrival
-	observedAt       moldau.Timestamp // of the latest ObserveLog, or of Load
+	logStart   moldau.Offset
+	logEnd     moldau.Offset     // the log end at Load, or the highest high watermark since
+	logEpochs  []schema.LogEpoch // stored, so that the next leader can detect a truncated log
+	arrivals   []schema.Arrival  // when offsets reached the log; only for a group with a delay
+	observedAt moldau.Timestamp  // of the latest ObserveLog, or of Load
 
-	hasStuck      bool                // a record is stuck
+	hasStuck      bool                // a record keeps coming back from consumers that shut down
 	busyKeys      map[uint64]struct{} // memory for blockKeys
 	expiredBefore int64               // Stats.Expired of all earlier loads
 	stats         Stats
@@ -70,7 +71,7 @@ func (p *Partition) applyConfig(s *span) {
 	switch {
 	case s.state == schema.Archiving && !p.config.HasDeadLetterTopic:
 		p.giveUp(s, s.cause)
-	case s.state == schema.Available && s.count > 0 && s.due != 0:
+	case s.state == schema.Available && s.count > 0 && s.due != 0: // the backoff may be shorter now
 		s.due = p.dueIn(min(s.due-p.now, p.retryWait(&s.status)))
 	}
 }
@@ -109,7 +110,7 @@ func (p *Partition) Tick(now time.Time) {
 		s := &p.spans[i]
 		switch {
 		case s.due == 0 || s.due > p.now:
-		case s.state == schema.Acquired && !s.isSent:
+		case s.state == schema.Acquired && !s.isSent: // the member never got the records
 			s.undoAcquisition()
 		case s.state == schema.Acquired:
 			p.stats.LocksExpired += s.size()
@@ -215,7 +216,7 @@ func (p *Partition) blockKeys() {
 		case s.isFinished():
 		case !s.isExamined:
 			followsUnknownKey = true
-		case s.key != 0:
+		case s.key != 0: // records with a null key have no order
 			_, isBusy := p.busyKeys[s.key]
 			s.isBlocked = isBusy || followsUnknownKey
 			p.busyKeys[s.key] = struct{}{}

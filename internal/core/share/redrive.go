@@ -65,18 +65,20 @@ func (p *Partition) redrive(offset moldau.Offset) RedriveStop {
 		case s.state == schema.Archiving, s.state == schema.Archived && !hasRoom:
 			stop = RedriveLater
 		case s.state == schema.Archived:
-			s.status = status{}
+			s.status = status{} // available, and never delivered
 		}
 	})
 	p.merge()
 	return stop
 }
 
+// hasRoomToRedrive keeps the stored state bounded. From the start offset on, the record counts
+// towards windowMax, the limit on the records whose delivery state is tracked.
 func (p *Partition) hasRoomToRedrive(offset moldau.Offset) bool {
 	if offset < p.start {
 		return p.redriven() < RedrivenMax
 	}
-	tracked := p.spans[:len(p.spans)-1]
+	tracked := p.spans[:len(p.spans)-1] // the last span is the unread rest of the log
 	return p.totalWeight(tracked) < windowMax
 }
 

@@ -19,7 +19,8 @@ type Scan struct {
 	SkipBelow moldau.Offset
 	// Offset is where the read must begin.
 	Offset moldau.Offset
-	// IsRedriven means that Offset lies below the start offset.
+	// IsRedriven means that Offset lies below the start offset: it is a dead record that an
+	// operator has made deliverable again.
 	IsRedriven bool
 	// ReadCommitted means that the read must end at the last stable offset.
 	ReadCommitted bool
@@ -27,7 +28,7 @@ type Scan struct {
 	// caller sets it before Add.
 	Aborted []AbortedTxn
 
-	examination examination
+	examination examination   // the group's settings at NextRead; Acquire ignores the scan if they change
 	wanted      int64         // the number of records to acquire
 	until       moldau.Offset // where they end, if every offset has a record
 	keysFrom    moldau.Offset // the keys of earlier records are known or not needed
@@ -48,10 +49,10 @@ type extent struct {
 	first, end moldau.Offset
 	hasRecords bool
 
-	batchEnd  moldau.Offset
+	batchEnd  moldau.Offset    // the end of the record batch that holds the offsets
 	timestamp moldau.Timestamp // the latest of the batch
-	key       uint64
-	isKeyRead bool
+	key       uint64           // hash of the record's key under order per key; otherwise, and for a null key, 0
+	isKeyRead bool             // the batch was decoded, or cannot be, so key is final
 }
 
 // NeedsRecords reports whether Add needs the whole batch, given at least its header. That is so
@@ -80,7 +81,7 @@ func (sc *Scan) isDeliverable(header record.Batch) bool {
 // good. b may be only the header, unless NeedsRecords. Add does not retain b, and may wait for
 // other users of codecs.
 func (sc *Scan) Add(b record.Batch, codecs *record.Codecs) (wantsMore bool) {
-	if sc.records >= windowMax {
+	if sc.records >= windowMax { // the partition tracks no more records than this
 		return false
 	}
 	whole := extent{
@@ -111,7 +112,7 @@ func (sc *Scan) addRecords(b record.Batch, codecs *record.Codecs, whole extent) 
 		x.first = r.Offset
 		x.end = r.Offset + 1
 		if sc.examination.keyOrder && r.Key != nil {
-			x.key = murmur3.Sum64(r.Key) | 1 // a collision only orders two keys together
+			x.key = murmur3.Sum64(r.Key) | 1 // never 0; a collision only orders two keys together
 		}
 		sc.add(x)
 		return sc.records < windowMax
@@ -124,6 +125,7 @@ func (sc *Scan) addRecords(b record.Batch, codecs *record.Codecs, whole extent) 
 	}
 }
 
+// add appends the part of x that the extents do not cover yet. A batch can begin before Offset.
 func (sc *Scan) add(x extent) {
 	x.first = max(x.first, sc.next)
 	if x.first >= x.end {

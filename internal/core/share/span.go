@@ -22,8 +22,8 @@ type span struct {
 // status is what the offsets of a span have in common. The zero value describes a record of which
 // nothing is known.
 type status struct {
-	// due is when a lock or a wait ends, on the clock of Partition.now. It is 0 for a record that
-	// does not wait, and for a lock whose acquisition is not yet written.
+	// due is when a lock or a wait ends, measured from the load of the partition. It is 0 for a
+	// record that does not wait, and for a lock whose acquisition is not yet written.
 	due time.Duration
 	// version is the change that acquired the records, or the unwritten one that made them Archiving.
 	version Version
@@ -33,11 +33,11 @@ type status struct {
 	batchSize  int32
 	count      int16 // deliveries, including the current one
 	state      schema.DeliveryState
-	cause      Cause // of Archiving
+	cause      Cause // why the records become dead letters; only in the state Archiving
 	handBacks  int8  // how often a member has closed its session during the last delivery
 	isSent     bool  // the holder of the lock was told of it
-	isExamined bool
-	isBlocked  bool // waits for another record with its key
+	isExamined bool  // a read of the log has found the records, with their keys and timestamps
+	isBlocked  bool  // waits for another record with its key
 }
 
 func (s *span) size() int64 { return int64(s.end - s.first) }
@@ -58,7 +58,8 @@ func (s *status) isHeldBy(m Member) bool { return s.state == schema.Acquired && 
 // skip finishes offsets that have no record to deliver.
 func (s *status) skip() { *s = status{state: schema.Archived} }
 
-// finish forgets how often the records were delivered, so that finished spans merge.
+// finish forgets how often the records were delivered, so that finished spans merge. The count of 1
+// tells them from skipped offsets.
 func (s *status) finish(state schema.DeliveryState) { *s = status{state: state, count: 1} }
 
 func (s *status) unlock() {
@@ -87,8 +88,8 @@ func (p *Partition) within(first, end moldau.Offset) iter.Seq[span] {
 // ranges it splits. Until commit, the partition's spans are valid only for the offsets that the edit
 // has not passed.
 type edit struct {
-	done []span
-	rest []span
+	done []span // the offsets that the edit has passed
+	rest []span // the others
 }
 
 func (p *Partition) edit() edit { return edit{done: p.spare[:0], rest: p.spans} }
@@ -117,7 +118,8 @@ func (e *edit) passTo(end moldau.Offset) {
 	}
 }
 
-// commit replaces the spans with those of the edit. The caller must then call settle.
+// commit replaces the spans with those of the edit. The caller must then call settle, which merges
+// them and recomputes the next deadline.
 func (p *Partition) commit(e edit) {
 	p.spare = p.spans
 	p.spans = append(e.done, e.rest...)

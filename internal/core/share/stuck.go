@@ -9,7 +9,7 @@ import (
 // A record is stuck once members have closed their sessions during its last delivery stuckAfter
 // times. Either it makes its consumers shut down, or they fail for another reason. The leader cannot
 // tell, so the record never becomes a dead letter. It is delivered alone and after a growing wait,
-// it does not hold up the window, and Stuck reports it.
+// the records after it are delivered meanwhile, and Stuck reports it.
 const (
 	stuckAfter = 3
 
@@ -20,7 +20,8 @@ const (
 
 func (s *status) isStuck() bool { return s.handBacks >= stuckAfter }
 
-// failures returns the number of deliveries that make the records suspect.
+// failures returns the number of deliveries that count against the records when the leader decides
+// whether to deliver them apart from others.
 func (s *status) failures() int {
 	if s.isStuck() {
 		return int(s.count) + int(s.handBacks)
@@ -28,7 +29,8 @@ func (s *status) failures() int {
 	return int(s.count)
 }
 
-// handBack ends a delivery without a verdict. It counts as in Kafka, unless it was the last one.
+// handBack ends a delivery whose member has closed its session. The delivery counts as in Kafka,
+// unless it was the last one that the limit allows. That one is granted again.
 func (p *Partition) handBack(s *span) {
 	p.version++
 	p.stats.HandedBack += s.size()

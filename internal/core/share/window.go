@@ -9,6 +9,10 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
+// The window is the records from the start offset on whose delivery state the partition tracks.
+// They are kept as spans, which are ranges of offsets with equal state. A record enters the window
+// when it is examined: a read of the log shows that it exists, and finds its key and its timestamp.
+
 // windowMax is the hard limit of the window. The group's lock limit is soft, because a batch that
 // begins in the window is examined as a whole (G-51). Each record can be followed by a skipped span,
 // so a state has about twice as many spans at most, which the share coordinator accepts.
@@ -18,7 +22,7 @@ const windowMax = 11_000
 //
 // As in Kafka, finished records count until the start offset passes them. With a backoff, one
 // failing record would then stop the partition for its whole wait, so a finished span counts as one.
-// The same holds while a record is stuck.
+// The same holds while a record is stuck, that is, keeps coming back from consumers that shut down.
 func (p *Partition) weight(s *span) int64 {
 	switch {
 	case s.first < p.start || s.isSkipped():
@@ -48,6 +52,7 @@ func examinationOf(c config.ShareDelivery) examination {
 	return examination{readCommitted: c.ReadCommitted, keyOrder: c.KeyOrder, delay: c.Delay}
 }
 
+// forgetExamination also drops the wait for a first delivery, which follows from the timestamp.
 func (s *status) forgetExamination() {
 	s.isExamined = false
 	s.isBlocked = false
@@ -69,10 +74,10 @@ func (p *Partition) NextRead(now time.Time, maxRecords int32, sc *Scan) bool {
 		keysFrom:      endless,
 		extents:       sc.extents[:0],
 	}
-	room := int64(p.config.LocksMax)
+	room := int64(p.config.LocksMax) // what the spans so far leave of the window
 	for i := 0; i < len(p.spans) && sc.wanted < int64(maxRecords); i++ {
 		s := &p.spans[i]
-		first := min(max(s.first, sc.SkipBelow), s.end)
+		first := min(max(s.first, sc.SkipBelow), s.end) // the first offset of s that the caller can read
 		n := min(p.worthReading(s, room)-int64(first-s.first), int64(maxRecords)-sc.wanted)
 		room -= p.weight(s)
 		if !s.isFinished() && !s.isExamined && p.config.KeyOrder {
@@ -111,7 +116,7 @@ func (p *Partition) examine(sc *Scan) {
 	var weighed int            // the number of spans in weight
 	var batchEnd moldau.Offset // of the latest batch that began in the window
 	e := p.edit()
-	for _, x := range sc.extents {
+	for _, x := range sc.extents { // ranges of offsets that all have a record to deliver, or have none
 		e.passTo(x.first)
 		weight += p.totalWeight(e.done[weighed:])
 		weighed = len(e.done)
@@ -132,7 +137,7 @@ func (p *Partition) examine(sc *Scan) {
 }
 
 // examineGap handles offsets without a record to deliver. Compaction may have removed the records
-// since they were last examined.
+// since they were last examined. Those that are locked or await a dead letter keep their state.
 func (p *Partition) examineGap(s *span, isInWindow bool) {
 	switch {
 	case s.isFinished(), !s.isExamined && !isInWindow:

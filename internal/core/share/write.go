@@ -9,7 +9,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// A Write is the whole durable state of a partition, for schema.ReplaceShare (G-57).
+// A Write is the whole durable state of a partition. It replaces the state that the share
+// coordinator has (G-57).
 type Write struct {
 	Version Version
 	State   schema.ShareState // shares no memory with the partition
@@ -30,7 +31,7 @@ func (p *Partition) NextWrite(now time.Time) (Write, bool) {
 		Arrivals:     slices.Clone(p.arrivals),
 		ExpiredCount: p.expiredBefore + p.stats.Expired,
 	}
-	var complete int64
+	var complete int64 // finished records from the start offset on
 	for i := range p.spans {
 		s := &p.spans[i]
 		b := p.storedForm(s)
@@ -38,7 +39,7 @@ func (p *Partition) NextWrite(now time.Time) (Write, bool) {
 		switch {
 		case s.first < p.start && !s.isFinished():
 			state.Redriven = appendBatch(state.Redriven, b)
-		case s.first < p.start, isUndelivered:
+		case s.first < p.start, isUndelivered: // a load assumes this state for offsets without a batch
 		default:
 			state.Batches = appendBatch(state.Batches, b)
 			if s.isFinished() {
@@ -64,18 +65,19 @@ func (p *Partition) storedForm(s *span) schema.StateBatch {
 	case s.state == schema.Acquired:
 		b.State = schema.Available
 		b.DeliveryCount--
-	case s.due != 0 && s.count > 0:
+	case s.due != 0 && s.count > 0: // a backoff, whose end is rounded up
 		b.AvailableAt = p.wall + moldau.Timestamp((s.due - p.now).Milliseconds()) + 1 // never early
 	}
 	return b
 }
 
+// appendBatch appends b, or extends the last batch if b follows it and has the same state.
 func appendBatch(batches []schema.StateBatch, b schema.StateBatch) []schema.StateBatch {
 	if n := len(batches); n > 0 && batches[n-1].Last+1 == b.First {
-		before := b
-		before.First = batches[n-1].First
-		before.Last = batches[n-1].Last
-		if batches[n-1] == before {
+		moved := b // to the offsets of the previous batch, so that only the other fields are compared
+		moved.First = batches[n-1].First
+		moved.Last = batches[n-1].Last
+		if batches[n-1] == moved {
 			batches[n-1].Last = b.Last
 			return batches
 		}
@@ -93,8 +95,8 @@ func (p *Partition) Written(now time.Time, v Version) {
 		switch {
 		case !p.IsWritten(s.version):
 		case s.state == schema.Archiving:
-			s.version = 0
-		case s.state == schema.Acquired && s.due == 0:
+			s.version = 0 // the dead letters may now be produced
+		case s.state == schema.Acquired && s.due == 0: // the lock's time has not started yet
 			s.due = p.dueIn(p.config.LockDuration)
 		}
 	}
