@@ -89,19 +89,19 @@ func StartCluster(ctx context.Context, name string, o Options, dir string) (*Clu
 	var ports []nodePorts
 	var voters []string
 	for p := range slices.Chunk(free, portsPerNode) {
-		node := nodePorts{p[0], p[1], p[2], p[3], p[4]}
+		node := nodePorts{client: p[0], controller: p[1], broker: p[2], brokerProxy: p[3], controllerProxy: p[4]}
 		ports = append(ports, node)
 		voters = append(voters, fmt.Sprintf("%d@%s", len(ports), node.quorumAddress(o.Proxied)))
 	}
 	c := &Cluster{Name: name, Binary: binary}
 	for i, p := range ports {
-		node := o
-		node.Settings = slices.Concat([]string{
+		nodeOptions := o
+		nodeOptions.Settings = slices.Concat([]string{
 			"process.roles=broker,controller", fmt.Sprint("node.id=", i+1), "controller.listener.names=CONTROLLER",
 			"controller.quorum.voters=" + strings.Join(voters, ","), "default.replication.factor=3",
 			"min.insync.replicas=2",
 		}, p.listeners(o.Proxied), o.Settings)
-		c.Nodes = append(c.Nodes, newSubject(name, binary, p.client, node, NodeDir(dir, name, i)))
+		c.Nodes = append(c.Nodes, newSubject(name, binary, p.client, nodeOptions, NodeDir(dir, name, i)))
 		if !o.Proxied {
 			continue
 		}
@@ -142,7 +142,7 @@ func (s *Subject) Crash() {
 	if broker, err := os.FindProcess(s.PID); err == nil {
 		_ = broker.Kill() // fails only if it has already exited
 	}
-	s.Stop() // ends run-kafka
+	s.Stop() // ends the wrapper that has started Apache Kafka's JVM
 }
 
 // Addresses returns the host:port of every node.

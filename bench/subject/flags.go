@@ -21,8 +21,8 @@ type Flags struct {
 }
 
 // NewFlags returns the flags for the command name. help is printed before the flag list. only is
-// the default list of subjects, or empty if the command measures only Moldau. quick is the help
-// text of -quick.
+// the default list of subjects, which are the brokers to measure, or empty if the command measures
+// only Moldau. quick is the help text of -quick.
 func NewFlags(name, help, only, quick string) *Flags {
 	f := &Flags{FlagSet: flag.NewFlagSet(name, flag.ContinueOnError)}
 	f.Usage = func() {

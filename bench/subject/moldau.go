@@ -21,7 +21,7 @@ type Moldau struct {
 	Address string        // host:port for clients
 	Started time.Time     // when the process was started
 	Opened  time.Duration // time from Started until the port accepted connections
-	status  string
+	status  string        // host:port of the HTTP listener
 }
 
 // StartMoldau starts the binary on dir with extra settings (key=value) and waits for its port to

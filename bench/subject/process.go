@@ -20,7 +20,8 @@ type Process struct {
 // Run starts command. The caller must stop the process.
 func Run(command *exec.Cmd) (*Process, error) {
 	p := &Process{}
-	return p, p.start(command)
+	err := p.start(command)
+	return p, err
 }
 
 // Exited is closed when the process has ended.
@@ -59,14 +60,15 @@ func cpuTime(pid int) (time.Duration, error) {
 	if err != nil {
 		return 0, fmt.Errorf("CPU time of process %d: %w", pid, err)
 	}
-	// Skip the parenthesized name, which may contain any character. Then state is field 3, utime 14
-	// and stime 15.
+	// Skip the parenthesized name, which may contain any character. What follows starts with field
+	// 3 of proc_pid_stat(5), in which utime is field 14 and stime field 15.
+	const utime, stime = 14 - 3, 15 - 3
 	f := bytes.Fields(text[bytes.LastIndexByte(text, ')')+1:])
-	if len(f) < 13 {
+	if len(f) <= stime {
 		return 0, fmt.Errorf("CPU time of process %d: %q", pid, text)
 	}
-	user, err1 := strconv.ParseInt(string(f[11]), 10, 64)
-	system, err2 := strconv.ParseInt(string(f[12]), 10, 64)
+	user, err1 := strconv.ParseInt(string(f[utime]), 10, 64)
+	system, err2 := strconv.ParseInt(string(f[stime]), 10, 64)
 	if err1 != nil || err2 != nil {
 		return 0, fmt.Errorf("CPU time of process %d: %q", pid, text)
 	}

@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// Runs holds the samples and median of one metric, by subject.
+// Runs holds the samples and median of one metric, by subject: the name of the broker under test.
 type Runs struct {
 	Samples map[string][]float64 `json:"samples"`
 	Median  map[string]float64   `json:"median"`
@@ -23,13 +23,13 @@ func (r *Runs) Add(subject string, v float64) {
 	r.Median[subject] = Median(r.Samples[subject])
 }
 
-// Ratio returns the median of subject of divided by that of subject to, or 0 if either has no
+// Ratio returns the median of one subject divided by that of another, or 0 if either has no
 // samples.
-func (r *Runs) Ratio(of, to string) float64 {
-	if r.Median[to] == 0 {
+func (r *Runs) Ratio(numerator, denominator string) float64 {
+	if r.Median[denominator] == 0 {
 		return 0
 	}
-	return r.Median[of] / r.Median[to]
+	return r.Median[numerator] / r.Median[denominator]
 }
 
 // Median returns the median of samples, which must not be empty.

@@ -138,6 +138,7 @@ func (s *Subject) Launch(ctx context.Context) (err error) {
 	}
 	if ready != nil {
 		line, _ := bufio.NewReader(ready).ReadString('\n')
+		// The PID is the last of three words. Anything else means that the wrapper has failed.
 		f := strings.Fields(line)
 		if len(f) == 3 {
 			s.PID, err = strconv.Atoi(f[2])

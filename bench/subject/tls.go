@@ -39,6 +39,7 @@ func prepareTLS(dir string) (settings []string, dial func(context.Context, strin
 	dialer := tls.Dialer{Config: &tls.Config{RootCAs: x509.NewCertPool(), DynamicRecordSizingDisabled: true}}
 	dialer.Config.RootCAs.AddCert(ca.Leaf)
 	settings = []string{
+		// The listener keeps the name PLAINTEXT, and only its protocol changes.
 		"listener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:PLAINTEXT", "inter.broker.listener.name=PLAINTEXT",
 		"ssl.keystore.type=PEM", "ssl.keystore.location=" + keyStore, "ssl.truststore.type=PEM",
 		"ssl.truststore.location=" + trustStore,

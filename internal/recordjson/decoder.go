@@ -86,7 +86,8 @@ func (d *Decoder) decode(ctx context.Context, c serde.Context, format Format, b 
 	return decodePlain(format, b)
 }
 
-// detect decodes b in the format that it most likely has.
+// detect decodes b in the format that it most likely has. A binary key may be a windowed key of
+// Kafka Streams, which is an inner key followed by the times of its window.
 func (d *Decoder) detect(ctx context.Context, c serde.Context, b []byte) Field {
 	f := d.detectUnwindowed(ctx, c, b)
 	if f.Format != Base64 || !c.Key {
@@ -106,6 +107,8 @@ func (d *Decoder) detectUnwindowed(ctx context.Context, c serde.Context, b []byt
 		return Detect(b)
 	}
 	a := allowance{failuresMax: d.FailedLookupsMax}
+	// Data of this size may be an integer that only looks like a schema ID, so its failed lookups
+	// have a separate limit.
 	if len(b) == Int64.fixedBytes() {
 		a = allowance{failuresMax: integerLookupsMax, isForIntegers: true, isForKeys: c.Key}
 	}
@@ -166,7 +169,8 @@ func (d *Decoder) decodeWithSchema(ctx context.Context, c serde.Context, b []byt
 		return undecoded(b, schemaError{err})
 	}
 	t, err := d.Schemas.ToJSON(ctx, c, b)
-	d.lookups.note(key, a, t.Type != "", err)
+	isSchemaLoaded := t.Type != "" // also if the data does not fit it
+	d.lookups.note(key, a, isSchemaLoaded, err)
 	if err != nil {
 		return undecoded(b, schemaError{err})
 	}
@@ -196,7 +200,8 @@ func compact(text []byte) ([]byte, error) {
 	if err := json.Compact(&out, text); err != nil {
 		return nil, fmt.Errorf("the data is not valid JSON: %w", err)
 	}
-	if len(text) > depthMax && depthOf(text) > depthMax {
+	mayBeTooDeep := len(text) > depthMax
+	if mayBeTooDeep && depthOf(text) > depthMax {
 		return nil, fmt.Errorf("the data is nested more than %d levels deep", depthMax)
 	}
 	return out.Bytes(), nil

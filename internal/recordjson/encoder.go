@@ -119,6 +119,8 @@ func (e *Encoder) EncodeText(ctx context.Context, r *kgo.Record) (err error) {
 	return nil
 }
 
+// encodeMember returns the bytes of a key or value. chosen is the user's choice for all records,
+// which overrides the member's own encoding.
 func (e *Encoder) encodeMember(ctx context.Context, r *kgo.Record, m member, chosen Encoding) ([]byte, error) {
 	encoding := m.encoding
 	if encoding.Format.isAuto() && encoding.Schema != (registry.Selector{}) {
@@ -174,7 +176,8 @@ func (e *Encoder) encodeJSON(
 	return e.encodeText(ctx, r, name, encoding, text)
 }
 
-// encodeText encodes the key or the value of r, as name says.
+// encodeText encodes the key or the value of r, as name says. With a schema, it also removes the
+// header of r that has an earlier schema ID.
 func (e *Encoder) encodeText(
 	ctx context.Context, r *kgo.Record, name string, encoding Encoding, text []byte,
 ) ([]byte, error) {

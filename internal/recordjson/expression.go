@@ -14,9 +14,10 @@ import (
 // Expression computes a value from a record. It is safe for concurrent use.
 type Expression struct{ code *gojq.Code }
 
-// NewExpression compiles an expression in the subset of jq that compileExpression describes. Its input
-// has the members topic, partition, offset, timestamp, key and value of the JSON form, and headers as
-// an object with the last value of each. Binary data is a string in base64.
+// NewExpression compiles an expression in a subset of jq: paths, constants, operators, conditionals
+// and some functions. Its input has the members topic, partition, offset, timestamp, key and value
+// of the JSON form, and headers as an object with the last value of each. Binary data is a string
+// in base64.
 func NewExpression(text string) (*Expression, error) {
 	code, err := compileExpression(text)
 	if err != nil {

@@ -51,6 +51,8 @@ func compileExpression(text string) (*gojq.Code, error) {
 	if err := restrict(query); err != nil {
 		return nil, err
 	}
+	// restrict has inserted calls of these functions. The numbers are the least and the most
+	// arguments of each.
 	return gojq.Compile(query,
 		gojq.WithFunction("_compare", 3, 3, compare),
 		gojq.WithFunction("_fromdate", 0, 0, fromDate),
@@ -88,6 +90,7 @@ func checkRoot(q *gojq.Query) error {
 	if q.Term.Func != nil && q.Term.Func.Name == "select" && len(q.Term.Func.Args) == 1 {
 		return checkRoot(q.Term.Func.Args[0])
 	}
+	// The name is empty for an index in brackets or quotes.
 	members := []string{"", "topic", "partition", "offset", "timestamp", "key", "value", "headers"}
 	if index := q.Term.Index; index != nil && !slices.Contains(members, index.Name) {
 		return fmt.Errorf("a record has no .%s; for a field of its value, write .value.%[1]s", index.Name)
@@ -313,7 +316,7 @@ func operand(v any, _ []any) any {
 			return number
 		}
 	case *big.Int:
-		if number.BitLen() <= 4*numberBytesMax {
+		if number.BitLen() <= 4*numberBytesMax { // a decimal digit takes less than four bits
 			return number
 		}
 	}

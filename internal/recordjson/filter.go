@@ -18,11 +18,9 @@ type Filter struct {
 	lower, compact, binary []byte
 }
 
-// NewFilter returns a filter that passes the records for which the expression is true and that contain
-// the text. Either may be empty.
-//
-// The expression is as for NewExpression. The text is sought in the key, the value and the headers, in
-// any case.
+// NewFilter returns a filter that passes the records for which the expression is true and that
+// contain the text. Either may be empty. The expression is in a subset of jq, such as .value.total
+// > 100. The text is sought in the key, the value and the headers, ignoring case.
 func NewFilter(expression, text string) (*Filter, error) {
 	lower := strings.ToLower(text)
 	withoutSpaces := strings.NewReplacer(`": `, `":`, `" : `, `":`, `, "`, `,"`)
@@ -79,6 +77,7 @@ func (f *Filter) isInField(field Field) bool {
 			return true
 		}
 	}
+	// The encoded bytes of data with a schema would match only by accident.
 	return field.Schema == "" && f.isIn(field.Bytes)
 }
 

@@ -69,14 +69,25 @@ func readMessages(k message, key []byte, v message, value []byte) error {
 // omitted hides an embedded field of the same name.
 type omitted *struct{}
 
+// The key of a coordinator's record starts with a version of two bytes, which selects its type.
+const (
+	keyVersionBytes = 2
+
+	offsetCommitKeyV0 = 0
+	offsetCommitKeyV1 = 1
+	groupMetadataKey  = 2
+
+	transactionKey = 0
+)
+
 func decodeGroupRecord(key, value []byte) (internalKey, any, error) {
-	if len(key) < 2 {
+	if len(key) < keyVersionBytes {
 		return internalKey{}, nil, errUnknownRecord
 	}
 	switch binary.BigEndian.Uint16(key) {
-	case 0, 1:
+	case offsetCommitKeyV0, offsetCommitKeyV1:
 		return decodeOffsetCommit(key, value)
-	case 2:
+	case groupMetadataKey:
 		var k kmsg.GroupMetadataKey
 		var v struct {
 			kmsg.GroupMetadataValue
@@ -113,7 +124,7 @@ func decodeOffsetCommit(key, value []byte) (internalKey, any, error) {
 }
 
 func decodeTransactionRecord(key, value []byte) (internalKey, any, error) {
-	if len(key) < 2 || binary.BigEndian.Uint16(key) != 0 {
+	if len(key) < keyVersionBytes || binary.BigEndian.Uint16(key) != transactionKey {
 		return internalKey{}, nil, errUnknownRecord
 	}
 	var k kmsg.TxnMetadataKey

@@ -38,9 +38,9 @@ func NewSchemas(c registry.Config) (Schemas, error) {
 }
 
 const (
-	lookupsMaxAge     = 30 * time.Second
-	lookupsSizeMax    = 10_000
-	integerLookupsMax = 16
+	lookupsMaxAge     = 30 * time.Second // after which failures are forgotten
+	lookupsSizeMax    = 10_000           // the outcomes that are remembered
+	integerLookupsMax = 16               // the failed lookups for data that may be an integer
 )
 
 var errTooManyFailures = errors.New("the schema was not looked up, because too many other lookups have failed")

@@ -25,8 +25,8 @@ func (r Record) ExceedsLimits() bool {
 	return errors.Is(err, errTooLarge) || errors.Is(err, errTooManyFailures)
 }
 
-// LimitSchemas returns schemas for use inside a broker. They decode data over 64 KiB only in the
-// user's turn, and data over 2 MiB not at all.
+// LimitSchemas returns schemas for use inside a broker. They decode data over 64 KiB only while the
+// user holds turns, which is a semaphore that is fair among users, and data over 2 MiB not at all.
 func LimitSchemas(s Schemas, turns *fair.Turns, user string) Schemas {
 	return limitedSchemas{Schemas: s, turns: turns, user: user}
 }

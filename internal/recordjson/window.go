@@ -49,6 +49,7 @@ func millisAt(b []byte) int64 { return int64(binary.BigEndian.Uint64(b)) }
 // detectWindow finds a layout in which b has an inner key and times from the years 1980 to 2099.
 func detectWindow(b []byte) (windowLayout, bool) {
 	const first, end = 315_532_800_000, 4_102_444_800_000
+	// hasTime reports whether such a time starts fromEnd bytes before the end of b.
 	hasTime := func(fromEnd int) bool {
 		if len(b) <= fromEnd {
 			return false

@@ -41,16 +41,21 @@ func (r receipt) String() string {
 }
 
 func parseReceipt(text string) (r receipt, ok bool) {
-	const topicAt = 16 + 16 + 4 + 8
+	const (
+		topicIDAt   = 16 // after the member ID
+		partitionAt = topicIDAt + 16
+		offsetAt    = partitionAt + 4
+		topicAt     = offsetAt + 8
+	)
 	b, err := base64.RawURLEncoding.DecodeString(text)
 	if err != nil || len(b) <= topicAt {
 		return receipt{}, false
 	}
 	r = receipt{
-		member:    member(b[:16]),
-		topicID:   [16]byte(b[16:32]),
-		partition: int32(binary.BigEndian.Uint32(b[32:])),
-		offset:    int64(binary.BigEndian.Uint64(b[36:])),
+		member:    member(b[:topicIDAt]),
+		topicID:   [16]byte(b[topicIDAt:partitionAt]),
+		partition: int32(binary.BigEndian.Uint32(b[partitionAt:])),
+		offset:    int64(binary.BigEndian.Uint64(b[offsetAt:])),
 		topic:     string(b[topicAt:]),
 	}
 	return r, r.offset >= 0
@@ -82,7 +87,7 @@ func (a *acknowledgement) parse() error {
 	if !ok {
 		return unprocessable("the receipt is not one that a queue has returned")
 	}
-	actions := []string{"accept", "release", "reject", "renew"}
+	actions := []string{"accept", "release", "reject", "renew"} // in the order of their types
 	i := slices.Index(actions, a.Action)
 	if i < 0 {
 		return badRequest("the action must be accept, release, reject or renew")
@@ -125,12 +130,13 @@ func (rq *request) acknowledge() error {
 	return nil
 }
 
-// groupAcknowledgements returns those that fit in one request, each group in the order of its offsets.
+// groupAcknowledgements parses the acknowledgements, and groups them by member and partition. Each
+// group is in the order of its offsets, and becomes one ShareAcknowledge request.
 func groupAcknowledgements(all []acknowledgement) (groups [][]*acknowledgement, err error) {
 	if len(all) == 0 || len(all) > receiveRecordsMax {
 		return nil, badRequest("the body must have a list of 1 to %d acknowledgements", receiveRecordsMax)
 	}
-	indexes := map[receipt]int{}
+	indexes := map[receipt]int{} // in groups, by the receipt without its offset
 	seen := map[receipt]bool{}
 	for i := range all {
 		a := &all[i]
@@ -160,12 +166,12 @@ func groupAcknowledgements(all []acknowledgement) (groups [][]*acknowledgement, 
 // settleAll asks the leaders in parallel, so that one which hangs lets no lock at another one expire.
 func (rq *request) settleAll(ctx context.Context, queue string, groups [][]*acknowledgement) {
 	type routedGroup struct {
-		source source
-		group  []*acknowledgement
+		topicPartition topicPartition
+		group          []*acknowledgement
 	}
 	byLeader := map[int32][]routedGroup{}
 	for _, group := range groups {
-		s, err := rq.findSource(ctx, group[0].receipt)
+		s, err := rq.findPartition(ctx, group[0].receipt)
 		if err != nil {
 			failAll(group, err)
 			continue
@@ -178,7 +184,7 @@ func (rq *request) settleAll(ctx context.Context, queue string, groups [][]*ackn
 			var unavailable error // each further request would wait for the leader again
 			for _, r := range led {
 				if unavailable == nil {
-					unavailable = rq.settle(ctx, queue, r.source, r.group)
+					unavailable = rq.settle(ctx, queue, r.topicPartition, r.group)
 				} else {
 					failAll(r.group, unavailable)
 				}
@@ -194,21 +200,22 @@ func failAll(group []*acknowledgement, err error) {
 	}
 }
 
-// findSource returns the partition of a receipt, if it has a leader and the user may read it.
-func (rq *request) findSource(ctx context.Context, r receipt) (source, error) {
+// findPartition returns the partition of a receipt, if it has a leader and the user may read it.
+func (rq *request) findPartition(ctx context.Context, r receipt) (topicPartition, error) {
 	if err := rq.authorize(access.Read, access.Topic, r.topic); err != nil {
-		return source{}, err
+		return topicPartition{}, err
 	}
 	t, err := rq.client.findTopic(ctx, r.topic, false /* mayCreate */)
 	if err != nil {
-		return source{}, err
+		return topicPartition{}, err
 	}
 	if t.id != r.topicID || t.checkPartition(r.partition) != nil {
-		return source{}, errorf(codeUnknownTopic, "the receipt belongs to an earlier topic with the name %s", t.name)
+		return topicPartition{}, errorf(codeUnknownTopic,
+			"the receipt belongs to an earlier topic with the name %s", t.name)
 	}
-	s := source{&t, r.partition}
+	s := topicPartition{&t, r.partition}
 	if s.leader() < 0 {
-		return source{}, errorf(codeUnavailable, "%v has no leader", s)
+		return topicPartition{}, errorf(codeUnavailable, "%v has no leader", s)
 	}
 	return s, nil
 }
@@ -216,8 +223,8 @@ func (rq *request) findSource(ctx context.Context, r receipt) (source, error) {
 // settle sends acknowledgements of one member in one partition, and notes their failures. A leader applies
 // all or none, so a lock that has ended makes it necessary to send them one by one. It returns an error
 // only if the leader has not responded.
-func (rq *request) settle(ctx context.Context, queue string, s source, group []*acknowledgement) error {
-	answer, err := rq.client.askLeader(ctx, []source{s}, newAcknowledgeRequest(queue, group))
+func (rq *request) settle(ctx context.Context, queue string, s topicPartition, group []*acknowledgement) error {
+	answer, err := rq.client.askLeader(ctx, []topicPartition{s}, newAcknowledgeRequest(queue, group))
 	if err != nil {
 		failAll(group, within("the acknowledgement may not have taken effect", err))
 		return err
@@ -239,7 +246,7 @@ func (rq *request) settle(ctx context.Context, queue string, s source, group []*
 	return nil
 }
 
-func acknowledgementFailure(queue string, s source, resp *kmsg.ShareAcknowledgeResponse) error {
+func acknowledgementFailure(queue string, s topicPartition, resp *kmsg.ShareAcknowledgeResponse) error {
 	if err := shareFailure(queue, s.leader(), resp.ErrorCode); err != nil {
 		return err
 	}

@@ -70,10 +70,12 @@ type batchQueue struct {
 	retryCause error
 }
 
-// write produces records with acks=all. Its retries neither repeat nor reorder them. An error means that
-// none was sent.
+// write produces records with acks=all, and sets the offset or the failure of each. Its retries
+// neither repeat nor reorder them. An error means that none was sent.
 func (p *producer) write(ctx context.Context, records []outgoing) error {
-	if err := p.rq.reserve(max(p.rq.reserved, 2*p.bytes)); err != nil { // the records and their batches
+	// The request needs memory for the records and for their batches, and keeps what it has
+	// reserved for its body.
+	if err := p.rq.reserve(max(p.rq.reserved, 2*p.bytes)); err != nil {
 		return err
 	}
 	queues, err := p.newQueues(ctx, records)
@@ -160,7 +162,7 @@ func (p *producer) sendAll(ctx context.Context, queues []*batchQueue) error {
 		byLeader := map[int32][]*batchQueue{}
 		for _, q := range queues {
 			leader := t.leaders[q.partition]
-			if leader >= 0 {
+			if leader >= 0 { // a partition without a leader waits for the next round
 				byLeader[leader] = append(byLeader[leader], q)
 			}
 		}
@@ -208,9 +210,9 @@ func (p *producer) sendFirstBatches(
 ) (map[int32]*kmsg.ProduceResponseTopicPartition, error) {
 	const acksAll = -1
 	produced := kmsg.ProduceRequestTopic{Topic: t.name, TopicID: t.id}
-	var sources []source
+	var destinations []topicPartition
 	for _, q := range queues {
-		sources = append(sources, source{t, q.partition})
+		destinations = append(destinations, topicPartition{t, q.partition})
 		first := kmsg.ProduceRequestTopicPartition{Partition: q.partition, Records: q.batches[0].encoded}
 		produced.Partitions = append(produced.Partitions, first)
 	}
@@ -218,7 +220,7 @@ func (p *producer) sendFirstBatches(
 	req.Acks = acksAll
 	req.TimeoutMillis = int32(brokerTimeout.Milliseconds())
 	req.Topics = []kmsg.ProduceRequestTopic{produced}
-	answer, err := p.rq.client.askLeader(ctx, sources, req)
+	answer, err := p.rq.client.askLeader(ctx, destinations, req)
 	if err != nil {
 		return nil, err
 	}

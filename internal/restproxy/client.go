@@ -33,11 +33,12 @@ type client struct {
 
 	kafka *kgo.Client // nil until it is connected
 	admin *admin.Client
-	// direction is that of the current request. The Kafka client's goroutines read it.
+	// direction says which quota the current request uses, that for producing or for consuming.
+	// OnBrokerThrottle reads it on the Kafka client's goroutines.
 	direction atomic.Int32
 
 	producer *producerEpoch // of the last produce request, or nil
-	queue    knownQueue
+	queue    knownQueue     // caches the last queue that was looked up
 }
 
 // connect creates the Kafka client, which opens connections as it needs them.

@@ -78,7 +78,8 @@ func within(part string, err error) *apiError {
 	return errorf(e.Code, "%s: %s", part, e.Message)
 }
 
-// toAPIError converts the error of a Kafka client. Any that it does not know may pass with a retry.
+// toAPIError converts the error of a Kafka client. It reports an unknown error as unavailable,
+// because a retry may succeed.
 func toAPIError(err error) *apiError {
 	if e, ok := errors.AsType[*apiError](err); ok {
 		return e

@@ -35,7 +35,7 @@ func newGroupOffset(topic string, partition int32, offset int64, metadata string
 // offsetFetchByName is an OffsetFetch whose response has the names of the topics, and not their IDs.
 type offsetFetchByName struct{ *kmsg.OffsetFetchRequest }
 
-// MaxVersion implements kmsg.Request.
+// MaxVersion implements kmsg.Request. Version 10 replaces the names with IDs.
 func (offsetFetchByName) MaxVersion() int16 { return 9 }
 
 // committedOffsets waits for the offsets of open transactions, as a consumer does.
@@ -58,7 +58,7 @@ func (c *client) committedOffsets(ctx context.Context, group string) (offsets []
 			if p.Metadata != nil {
 				metadata = *p.Metadata
 			}
-			if p.Offset >= 0 {
+			if p.Offset >= 0 { // -1 means that nothing is committed
 				offsets = append(offsets, newGroupOffset(t.Topic, p.Partition, p.Offset, metadata))
 			}
 		}
@@ -103,13 +103,14 @@ func (rq *request) listOffsets() error {
 	return nil
 }
 
-// commitBytesMax admits any page. JSON takes up to six bytes for each byte of its last record.
+// commitBytesMax admits any response to a read, which a client may post as it is. JSON takes up to
+// six bytes for each byte of its last record, and the seventh part is for the other records.
 const commitBytesMax = 7 * admin.RecordBytesMax
 
 // commitRequest has all members of the response to a read, so that this can be posted as it is.
 type commitRequest struct {
 	Offsets  list[groupOffset] `json:"offsets"`
-	Position string            `json:"position"` // only its tag counts
+	Position string            `json:"position"` // only the part after @ is read, which identifies the topic
 	Records  jsontext.Value    `json:"records"`  // ignored
 }
 
@@ -124,6 +125,7 @@ func (rq *request) readCommitRequest() (req commitRequest, err error) {
 		if kept > bodyBytesMax {
 			return errorf(codeTooLarge, "the body exceeds %d bytes without its records", bodyBytesMax)
 		}
+		// The records are replaced with a placeholder, because strict decoding could reject them.
 		if start < end {
 			body = slices.Concat(body[:start], []byte("0"), body[end:])
 		}
@@ -203,6 +205,7 @@ func (rq *request) checkOffsets(ctx context.Context, req commitRequest) (_ []kms
 	checked := map[string]kmsg.OffsetCommitRequestTopic{}
 	seen := map[moldau.TopicPartition]bool{}
 	topics := map[string]topic{}
+	// The tag abbreviates the ID of the topic that was read. Without one there is nothing to check.
 	_, tag, _ := strings.Cut(req.Position, "@")
 	isTagCurrent := tag == ""
 	for i, o := range req.Offsets {
@@ -230,7 +233,7 @@ func (rq *request) checkOffsets(ctx context.Context, req commitRequest) (_ []kms
 		committed := kmsg.OffsetCommitRequestTopicPartition{
 			Partition:   partition,
 			Offset:      int64(*o.Offset),
-			LeaderEpoch: -1,
+			LeaderEpoch: -1, // unknown
 			Metadata:    &o.Metadata,
 		}
 		checked[o.Topic] = kmsg.OffsetCommitRequestTopic{

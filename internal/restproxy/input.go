@@ -100,7 +100,7 @@ func (l *list[T]) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 		if len(*l) == recordsMax {
 			return errorf(codeTooLarge, "a list has more than %d elements", recordsMax)
 		}
-		if d.PeekKind() == 'n' {
+		if d.PeekKind() == 'n' { // null
 			return badRequest("a list contains null")
 		}
 		var element T

@@ -35,7 +35,7 @@ type quotaKey struct {
 
 // limits divides the proxy's resources among its users.
 type limits struct {
-	waitingMax int
+	waitingMax int // limits the requests that wait for records
 
 	mu struct {
 		sync.Mutex
@@ -73,6 +73,7 @@ func (l *limits) reserve(rq *request, bytes, limit int) error {
 	defer l.mu.Unlock()
 	growth := bytes - rq.reserved
 	isFull := l.mu.memory.Size()+growth > limit
+	// All clients without a login are one user, who may therefore have all of the memory.
 	isOverShare := rq.user != tlsconfig.Anonymous && l.mu.memory.SizeOf(rq.user)+growth > limit/2
 	if growth > 0 && (isFull || isOverShare) {
 		return errorf(codeUnavailable, "other requests are using the memory of this node's REST proxy; try again")

@@ -19,19 +19,21 @@ const (
 	fetchBytesMax = 1 << 20
 )
 
-// source is a partition that a request reads or writes.
-type source struct {
+// topicPartition is a partition that a request reads or writes.
+type topicPartition struct {
 	topic     *topic
 	partition int32
 }
 
-func (s source) String() string { return fmt.Sprintf("partition %d of %s", s.partition, s.topic.name) }
+func (s topicPartition) String() string {
+	return fmt.Sprintf("partition %d of %s", s.partition, s.topic.name)
+}
 
 // leader is negative if there is none.
-func (s source) leader() int32 { return s.topic.leaders[s.partition] }
+func (s topicPartition) leader() int32 { return s.topic.leaders[s.partition] }
 
 // failure returns the error for a code in the response to a fetch.
-func (s source) failure(code int16) error {
+func (s topicPartition) failure(code int16) error {
 	err := kerr.ErrorForCode(code)
 	if err == nil {
 		return nil
@@ -45,9 +47,9 @@ func (s source) failure(code int16) error {
 // A poller reads from partitions with several leaders.
 type poller interface {
 	// sources returns the partitions with their current leaders.
-	sources(ctx context.Context) ([]source, error)
+	sources(ctx context.Context) ([]topicPartition, error)
 	// fetch asks the common leader of the sources, and reports whether the request has something to respond with.
-	fetch(ctx context.Context, sources []source, wait time.Duration) (bool, error)
+	fetch(ctx context.Context, sources []topicPartition, wait time.Duration) (bool, error)
 }
 
 // pollLeaders asks the leaders in turn until one has records or wait has passed. It asks one at a time, because
@@ -64,15 +66,16 @@ func pollLeaders(ctx context.Context, p poller, wait time.Duration) error {
 		}
 		leaders, byLeader, unavailable := groupByLeader(sources)
 		for _, leader := range leaders {
-			turn := soleWait
+			leaderWait := soleWait
 			if len(leaders) > 1 || unavailable != nil {
-				turn = sharedWait
+				leaderWait = sharedWait
 			}
-			turn = max(min(turn, time.Until(deadline)), 0)
+			leaderWait = max(min(leaderWait, time.Until(deadline)), 0) // the deadline may have passed
+			// In the first round, no leader's records should wait behind the long poll of another.
 			if isFirst {
-				turn = 0
+				leaderWait = 0
 			}
-			isDone, err := p.fetch(ctx, byLeader[leader], turn)
+			isDone, err := p.fetch(ctx, byLeader[leader], leaderWait)
 			switch {
 			case isDone:
 				return nil
@@ -96,8 +99,8 @@ func pollLeaders(ctx context.Context, p poller, wait time.Duration) error {
 
 // groupByLeader shuffles the leaders and their partitions, so that a backlog in one starves no other. It
 // returns an error as well if a partition has no leader.
-func groupByLeader(sources []source) (leaders []int32, byLeader map[int32][]source, err error) {
-	byLeader = map[int32][]source{}
+func groupByLeader(sources []topicPartition) (leaders []int32, byLeader map[int32][]topicPartition, err error) {
+	byLeader = map[int32][]topicPartition{}
 	for _, i := range rand.Perm(len(sources)) {
 		s := sources[i]
 		leader := s.leader()

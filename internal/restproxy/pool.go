@@ -21,7 +21,7 @@ const (
 type pool struct {
 	opt    *Options
 	limits *limits
-	turns  *fair.Turns // one for each busy client
+	turns  *fair.Turns // a semaphore that is fair among users; each busy client holds it once
 
 	mu struct {
 		sync.Mutex

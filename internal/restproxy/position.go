@@ -39,7 +39,7 @@ func parsePosition(text string) (position, error) {
 	for entry := range strings.SplitSeq(text, ",") {
 		before, after, _ := strings.Cut(entry, ":")
 		partition, partitionErr := strconv.ParseUint(before, 10, 31)
-		offset, offsetErr := strconv.ParseUint(after, 10, 63)
+		offset, offsetErr := strconv.ParseUint(after, 10, 63) // 31 and 63 bits fit the signed types
 		_, isRepeated := p[int32(partition)]
 		if partitionErr != nil || offsetErr != nil || isRepeated {
 			return nil, unprocessable("the position %.100q is not a list of PARTITION:OFFSET, such as 0:17,1:4", text)

@@ -138,7 +138,7 @@ type producer struct {
 	now     moldau.Timestamp // the default timestamp
 	bytes   int              // of the records in memory
 	formats map[formatChoice]resolution
-	turn    turn
+	turn    turn // measures how long the request has had the CPU
 }
 
 // beginProduce checks the permission, and reads the parameters.
@@ -171,6 +171,7 @@ func (rq *request) newProducer(ctx context.Context) (*producer, error) {
 		partitioner: kgo.StickyKeyPartitioner(nil /* Kafka's hash */).ForTopic(name),
 		formats:     map[formatChoice]resolution{},
 	}
+	// Records without a key go to a random partition, if possible one that has a leader.
 	first := rand.IntN(len(t.leaders))
 	for i := range t.leaders {
 		p.keyless = int32((first + i) % len(t.leaders))
@@ -181,7 +182,9 @@ func (rq *request) newProducer(ctx context.Context) (*producer, error) {
 	return p, nil
 }
 
-// build converts a record, and chooses its partition. It is for use within compute.
+// build converts a record, and chooses its partition. The caller must run it inside
+// request.compute, which limits how many requests use the CPU. From time to time, build lets the
+// others go first.
 func (p *producer) build(ctx context.Context, d draft) (r outgoing, err error) {
 	if p.bytes > encodedBytesMax {
 		return r, errorf(codeTooLarge, "the encoded records exceed %d bytes; send fewer at a time", encodedBytesMax)
@@ -190,10 +193,11 @@ func (p *producer) build(ctx context.Context, d draft) (r outgoing, err error) {
 		if err := ctx.Err(); err != nil {
 			return r, err
 		}
+		// The reservation only grows, because the body is still in memory.
 		if err := p.rq.reserve(max(p.rq.reserved, p.bytes)); err != nil {
 			return r, err
 		}
-		p.rq.withoutCPU(ctx, func() {})
+		p.rq.withoutCPU(ctx, func() {}) // yield to the requests that wait
 		p.turn = turn{}
 	}
 	r.partition = p.keyless

@@ -112,7 +112,8 @@ func (rq *request) produceArrived(s *recordStream, isFirst bool) (lines []byte, 
 type recordStream struct {
 	rq      *request
 	reading sync.WaitGroup
-	// The reader runs beside the request, and so has its own reservations.
+	// The reader runs beside the request, so it reserves memory in the name of two empty requests:
+	// one for the decoder's buffer, and one for the values in mu.entries.
 	bufferMemory, queueMemory *request
 
 	decoder *jsontext.Decoder
@@ -148,7 +149,7 @@ func startRecordStream(rq *request) *recordStream {
 
 func (s *recordStream) readValues() error {
 	for {
-		if err := s.allow(streamIdleMax); err != nil {
+		if err := s.extendDeadline(streamIdleMax); err != nil {
 			return err
 		}
 		text, err := s.decoder.ReadValue()
@@ -173,9 +174,9 @@ func (s *recordStream) readValues() error {
 	}
 }
 
-// allow sets the time for the following reads. It fails if the stream has ended, because stop may have set
-// its deadline first.
-func (s *recordStream) allow(d time.Duration) error {
+// extendDeadline gives the following reads the time d. It fails if the stream has ended, because it
+// may then have overwritten the deadline with which stop interrupts the reader.
+func (s *recordStream) extendDeadline(d time.Duration) error {
 	s.setDeadline(time.Now().Add(d))
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -198,7 +199,7 @@ func (s *recordStream) Read(b []byte) (n int, err error) {
 		return 0, errorf(codeTooLarge, "a record exceeds %d bytes", bodyBytesMax)
 	}
 	if s.largest <= streamBufferBytes && buffered > streamBufferBytes {
-		if err := s.allow(transferTimeout); err != nil {
+		if err := s.extendDeadline(transferTimeout); err != nil {
 			return 0, err
 		}
 	}
@@ -265,7 +266,7 @@ func (s *recordStream) fail(err error) {
 // stop interrupts the reader and waits for it, because a body must not be read after its handler returns.
 func (s *recordStream) stop() {
 	s.fail(context.Canceled)
-	s.setDeadline(time.Unix(1, 0))
+	s.setDeadline(time.Unix(1, 0)) // a deadline in the past ends a blocked read
 	s.reading.Wait()
 	s.rq.proxy.limits.remove(s.bufferMemory)
 	s.rq.proxy.limits.remove(s.queueMemory)

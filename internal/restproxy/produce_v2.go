@@ -12,6 +12,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 )
 
+// v2Request is the body of a produce request in v2 of Confluent's REST Proxy API.
 type v2Request struct {
 	Records       list[v2Record] `json:"records"`
 	KeySchema     string         `json:"key_schema"`
@@ -56,11 +57,12 @@ func (rq *request) readV2Request() (body *v2Request, err error) {
 	if body.text, err = rq.readBody(); err != nil {
 		return nil, err
 	}
-	return body, rq.compute(rq.ctx, func() error {
+	err = rq.compute(rq.ctx, func() error {
 		estimate := min(bytes.Count(body.text, []byte("{")), recordsMax)
 		body.Records = make(list[v2Record], 0, estimate)
 		return unmarshal(body.text, body)
 	})
+	return body, err
 }
 
 // v2Format returns the format of keys and values that a media type selects, by its name in v3.
@@ -71,7 +73,7 @@ func v2Format(media string) (string, error) {
 		return "JSON", nil
 	case media == mediaV2:
 		return "BINARY", nil
-	case media != "application/vnd.kafka."+name+".v2+json":
+	case media != "application/vnd.kafka."+name+".v2+json": // the prefix or the suffix is missing
 	case name == "text":
 		return "STRING", nil
 	case name == "json", name == "binary", isSchemaFormat(strings.ToUpper(name)):
@@ -141,8 +143,8 @@ func (rq *request) produceV2() error {
 	return nil
 }
 
-// newV2Choice treats a key or value without a schema as JSON. If the format needs a schema, check has
-// made sure that all of them are null.
+// newV2Choice describes the keys or the values of a request, as part says. It treats them as JSON
+// if their format needs a schema and has none: v2Request.check has made sure that all are null.
 func newV2Choice(format, part, schema string, id *jsonInt32) formatChoice {
 	if schema == "" && id == nil && isSchemaFormat(format) {
 		format = "JSON"

@@ -9,6 +9,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 )
 
+// v3Record is a record to produce in v3 of Confluent's REST Proxy API.
 type v3Record struct {
 	Partition *jsonInt32     `json:"partition_id"`
 	Headers   jsontext.Value `json:"headers"`
@@ -68,7 +69,7 @@ func (rq *request) produceV3() error {
 	if err := rq.requireJSON(); err != nil {
 		return err
 	}
-	if rq.r.ContentLength < 0 {
+	if rq.r.ContentLength < 0 { // unknown, so the client may keep sending
 		return rq.produceStream()
 	}
 	body, err := rq.readBody()

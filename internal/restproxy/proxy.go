@@ -57,7 +57,8 @@ type Proxy struct {
 	handler http.Handler
 	clients *pool
 	limits  *limits
-	// cpu leaves half of the CPUs to the Kafka clients, however much JSON there is to convert.
+	// cpu is a semaphore that is fair among users, like the next two. It admits requests to half of
+	// the CPUs, so that the Kafka clients keep the others however much JSON there is to convert.
 	cpu *fair.Turns
 	// registryCalls limits the schemas that are being looked up and compiled.
 	registryCalls *fair.Turns
@@ -66,7 +67,7 @@ type Proxy struct {
 	schemaCaches schemaCaches
 	builders     sync.Pool // of *record.Builder
 
-	running context.Context
+	running context.Context // ends with Close
 	stop    context.CancelCauseFunc
 
 	responses          [6]atomic.Int64 // by the first digit of the status

@@ -38,8 +38,8 @@ type reader struct {
 	wait       time.Duration
 	decoder    *recordjson.Decoder
 
-	tag      string // of the topic to which the position belongs; empty if unknown
-	position position
+	tag      string   // the abbreviated ID of the topic to which the position belongs; empty if unknown
+	position position // the next offset to read, by partition
 	page     page
 }
 
@@ -109,7 +109,7 @@ func (rq *request) newReader() (r *reader, err error) {
 	var resumed string
 	if r.partition == nil {
 		resumed = q.text("position", "")
-	} else if offset := q.integer("offset", -1, 0, math.MaxInt64); offset >= 0 {
+	} else if offset := q.integer("offset", -1 /* if absent */, 0, math.MaxInt64); offset >= 0 {
 		r.position[*r.partition] = offset
 	}
 	if err := q.finish(); err != nil {
@@ -185,7 +185,7 @@ func (r *reader) stream() error {
 }
 
 // sources implements poller.
-func (r *reader) sources(ctx context.Context) (sources []source, err error) {
+func (r *reader) sources(ctx context.Context) (sources []topicPartition, err error) {
 	t, err := r.rq.client.findTopic(ctx, r.name, false /* mayCreate */)
 	if err != nil {
 		return nil, err
@@ -208,7 +208,7 @@ func (r *reader) sources(ctx context.Context) (sources []source, err error) {
 		if err := t.checkPartition(partition); err != nil {
 			return nil, err
 		}
-		sources = append(sources, source{&t, partition})
+		sources = append(sources, topicPartition{&t, partition})
 	}
 	if err := r.locate(ctx, t, partitions); err != nil {
 		return nil, err
@@ -218,7 +218,7 @@ func (r *reader) sources(ctx context.Context) (sources []source, err error) {
 }
 
 // fetch implements poller.
-func (r *reader) fetch(ctx context.Context, sources []source, wait time.Duration) (bool, error) {
+func (r *reader) fetch(ctx context.Context, sources []topicPartition, wait time.Duration) (bool, error) {
 	fetched := kmsg.FetchRequestTopic{Topic: r.name, TopicID: sources[0].topic.id}
 	for _, s := range sources {
 		p := kmsg.NewFetchRequestTopicPartition()
@@ -244,7 +244,7 @@ func (r *reader) fetch(ctx context.Context, sources []source, wait time.Duration
 	failure := sources[0].failure(resp.ErrorCode)
 	for _, t := range resp.Topics {
 		for i := range t.Partitions {
-			err := r.collect(ctx, source{sources[0].topic, t.Partitions[i].Partition}, &t.Partitions[i])
+			err := r.collect(ctx, topicPartition{sources[0].topic, t.Partitions[i].Partition}, &t.Partitions[i])
 			if err != nil && toAPIError(err).Code != codeUnavailable {
 				return false, err // the records of busy partitions would hide it for ever
 			}
@@ -271,7 +271,7 @@ func (rq *request) awaitConsumerQuota(ctx context.Context) error {
 }
 
 // collect adds the records of one partition to the page, and advances the position.
-func (r *reader) collect(ctx context.Context, s source, p *kmsg.FetchResponseTopicPartition) error {
+func (r *reader) collect(ctx context.Context, s topicPartition, p *kmsg.FetchResponseTopicPartition) error {
 	offset := r.position[s.partition]
 	if p.ErrorCode == kerr.OffsetOutOfRange.Code {
 		return errorf(codeOutOfRange, "%v has no offset %d; GET /topics/%s shows its range", s, offset, r.name)
@@ -294,7 +294,8 @@ func (r *reader) collect(ctx context.Context, s source, p *kmsg.FetchResponseTop
 	}
 }
 
-// fill adds records to the page for one turn, and reports whether it needs another.
+// fill adds records to the page for one turn, which is a slice of CPU time, and reports whether it
+// needs another. It advances the position past them.
 func (r *reader) fill(ctx context.Context, p *kmsg.FetchResponseTopicPartition) (isPaused bool, err error) {
 	var t turn
 	var formatErr error

@@ -43,7 +43,7 @@ type receiver struct {
 	member     member
 	recordsMax int32
 	decoder    *recordjson.Decoder
-	hasJoined  bool
+	hasJoined  bool // joinAndLeave has been tried
 
 	locked       []lockedRecords
 	lockDuration int32 // in milliseconds
@@ -51,7 +51,7 @@ type receiver struct {
 
 // lockedRecords is one partition of a ShareFetch response.
 type lockedRecords struct {
-	source
+	topicPartition
 	batches []byte
 	ranges  []kmsg.ShareFetchResponseTopicPartitionAcquiredRecord
 	next    int64 // the first offset that has not been converted
@@ -62,7 +62,7 @@ func (rq *request) receive() error {
 	r := &receiver{
 		rq:         rq,
 		queue:      rq.r.PathValue("queue"),
-		recordsMax: int32(q.integer("max_records", 1, 1, receiveRecordsMax)),
+		recordsMax: int32(q.integer("max_records", 1 /* if absent */, 1, receiveRecordsMax)),
 		decoder:    rq.decoder(q),
 	}
 	if topics := q.text("topic", ""); topics != "" {
@@ -88,13 +88,14 @@ func (rq *request) receive() error {
 	if err := pollLeaders(ctx, r, wait); err != nil {
 		return err
 	}
-	// Ending the request now would spend a delivery of its records, so only its connection can do that.
+	// Ending the request now would spend a delivery of its records. So it stops counting as
+	// waiting, which other requests could displace, and only the loss of its connection ends it.
 	rq.proxy.limits.remove(rq)
 	return r.deliver(rq.r.Context())
 }
 
 // sources implements poller.
-func (r *receiver) sources(ctx context.Context) (sources []source, err error) {
+func (r *receiver) sources(ctx context.Context) (sources []topicPartition, err error) {
 	if err := r.rq.checkLogin(); err != nil {
 		return nil, err
 	}
@@ -114,7 +115,7 @@ func (r *receiver) sources(ctx context.Context) (sources []source, err error) {
 			return nil, err
 		}
 		for _, partition := range t.partitions() {
-			sources = append(sources, source{&t, partition})
+			sources = append(sources, topicPartition{&t, partition})
 		}
 	}
 	if len(sources) == 0 {
@@ -124,7 +125,7 @@ func (r *receiver) sources(ctx context.Context) (sources []source, err error) {
 }
 
 // fetch implements poller. If ctx ends during the wait, the connection closes and the leader locks nothing.
-func (r *receiver) fetch(ctx context.Context, sources []source, wait time.Duration) (bool, error) {
+func (r *receiver) fetch(ctx context.Context, sources []topicPartition, wait time.Duration) (bool, error) {
 	r.rq.freeMemory() // so that each fetch checks the limit
 	if err := r.rq.reserve(receiveBytes); err != nil {
 		return false, err
@@ -160,13 +161,15 @@ func (r *receiver) fetch(ctx context.Context, sources []source, wait time.Durati
 	lacksState := false
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			s := source{topics[t.TopicID], p.Partition}
+			s := topicPartition{topics[t.TopicID], p.Partition}
 			if len(p.AcquiredRecords) > 0 {
-				r.locked = append(r.locked, lockedRecords{source: s, batches: p.Records, ranges: p.AcquiredRecords})
+				locked := lockedRecords{topicPartition: s, batches: p.Records, ranges: p.AcquiredRecords}
+				r.locked = append(r.locked, locked)
 			}
 			if err := s.failure(p.ErrorCode); err != nil {
 				failure = err
 			}
+			// A leader reports this error if the group has not started in the partition.
 			lacksState = lacksState || p.ErrorCode == kerr.UnknownServerError.Code
 		}
 	}
@@ -258,7 +261,8 @@ func (r *receiver) deliver(ctx context.Context) error {
 	return nil
 }
 
-// fill moves records from r.locked to the page until that is full or the turn is over.
+// fill moves records from r.locked to the page until that is full or the request's turn, which is a
+// slice of CPU time, is over.
 func (r *receiver) fill(ctx context.Context, p *page) error {
 	var t turn
 	for len(r.locked) > 0 {
@@ -272,7 +276,7 @@ func (r *receiver) fill(ctx context.Context, p *page) error {
 				return offset <= a.LastOffset
 			})
 			if i < 0 || offset < l.ranges[i].FirstOffset {
-				return i >= 0
+				return i >= 0 // skip a record that is not locked, and stop after the last range
 			}
 			isPaused = len(p.text) >= pageBytesMax || t.isOver()
 			if !isPaused {
@@ -281,7 +285,7 @@ func (r *receiver) fill(ctx context.Context, p *page) error {
 			return !isPaused
 		})
 		if err != nil {
-			return fmt.Errorf("read %v: %w", l.source, err)
+			return fmt.Errorf("read %v: %w", l.topicPartition, err)
 		}
 		if isPaused {
 			return nil

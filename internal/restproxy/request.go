@@ -115,7 +115,8 @@ func (rq *request) returnClient() {
 	}
 }
 
-// compute runs work that needs the CPU for a time in proportion to its input.
+// compute runs work that needs the CPU for a time in proportion to its input. It first waits for
+// one of the CPUs that the proxy may use.
 func (rq *request) compute(ctx context.Context, work func() error) error {
 	if err := rq.proxy.cpu.Acquire(ctx, rq.user); err != nil {
 		return errorf(codeUnavailable, "this node's REST proxy is too busy; try again")
@@ -137,13 +138,16 @@ func (t *turn) isOver() bool {
 	return time.Since(t.start) > turnDuration
 }
 
-// withoutCPU is for use within compute. It lets other requests have the CPU before it returns.
+// withoutCPU is for use within compute. It gives up the CPU, calls wait, and then queues for the
+// CPU again behind the other requests.
 func (rq *request) withoutCPU(ctx context.Context, wait func()) {
 	rq.proxy.cpu.Release()
 	defer func() { _ = rq.proxy.cpu.Acquire(context.WithoutCancel(ctx), rq.user) }() // only ctx can fail it
 	wait()
 }
 
+// reserve sets the total memory that the request holds, and fails if the proxy's limit does not
+// allow that.
 func (rq *request) reserve(bytes int) error { return rq.proxy.limits.reserve(rq, bytes, memoryMax) }
 
 func (rq *request) freeMemory() { _ = rq.reserve(0) } // only growth can fail
@@ -168,6 +172,7 @@ func (rq *request) authorize(op access.Operation, resource access.Resource, name
 	return errorf(codeForbidden, "%s lacks the permission %v on %v %.250q", rq.user, op, resource, name)
 }
 
+// may is like authorize, but a denial is no error and is not audited.
 func (rq *request) may(op access.Operation, resource access.Resource, name string) bool {
 	return rq.proxy.opt.Authorize(rq.r, op, resource, name, true /* quiet */)
 }

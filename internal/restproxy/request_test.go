@@ -43,7 +43,7 @@ func TestCostlyRecordsShareTheCPU(t *testing.T) {
 			position:   position{},
 		}
 		done := make(chan error)
-		go func() { done <- r.collect(t.Context(), source{}, fetched) }()
+		go func() { done <- r.collect(t.Context(), topicPartition{}, fetched) }()
 		synctest.Wait()
 		start := time.Now()
 		other := &request{proxy: proxy}

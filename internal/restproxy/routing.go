@@ -55,12 +55,13 @@ func (c *client) ask(
 	return nil, errorf(codeUnavailable, "broker %d is unavailable: %v", broker, admin.Translate(err))
 }
 
-// askLeader sends a request once to the common leader of some partitions, and waits while it leads any of them.
-func (c *client) askLeader(ctx context.Context, sources []source, req kmsg.Request) (kmsg.Response, error) {
-	leader := sources[0].leader()
-	return c.ask(ctx, leader, req, func(ctx context.Context) bool {
+// askLeader sends a request once to the common leader of some partitions, and waits while it leads
+// any of them. The request may read or write them.
+func (c *client) askLeader(ctx context.Context, partitions []topicPartition, req kmsg.Request) (kmsg.Response, error) {
+	leader := partitions[0].leader()
+	return c.ask(ctx, leader, req, func(ctx context.Context) (isReplaced bool) {
 		current := map[string]topic{}
-		for _, s := range sources {
+		for _, s := range partitions {
 			t, isKnown := current[s.topic.name]
 			if !isKnown {
 				var err error
@@ -93,8 +94,8 @@ func (c *client) findCoordinator(ctx context.Context, group string) (int32, erro
 func retryRouted(ctx context.Context, try func() error) error {
 	for start := time.Now(); ; {
 		err := try()
-		_, isOwn := errors.AsType[*apiError](err)
-		isTransient := isOwn || kerr.IsRetriable(err)
+		_, isFromProxy := errors.AsType[*apiError](err)
+		isTransient := isFromProxy || kerr.IsRetriable(err)
 		if !isTransient || toAPIError(err).Code != codeUnavailable {
 			return err
 		}
@@ -114,7 +115,7 @@ func askCoordinator[R kmsg.Response](
 		if err != nil {
 			return err
 		}
-		answer, err := c.ask(ctx, coordinator, req, func(ctx context.Context) bool {
+		answer, err := c.ask(ctx, coordinator, req, func(ctx context.Context) (isReplaced bool) {
 			current, err := c.findCoordinator(ctx, group)
 			return err == nil && current != coordinator
 		})
@@ -135,9 +136,9 @@ func askCoordinator[R kmsg.Response](
 func (c *client) listOffsets(
 	ctx context.Context, t topic, partitions []int32, timestamp int64, isolation int8,
 ) (position, error) {
-	var sources []source
+	var sources []topicPartition
 	for _, partition := range partitions {
-		sources = append(sources, source{&t, partition})
+		sources = append(sources, topicPartition{&t, partition})
 	}
 	leaders, byLeader, failure := groupByLeader(sources)
 	answers := make([]kmsg.Response, len(leaders))
@@ -156,7 +157,7 @@ func (c *client) listOffsets(
 		}
 		for _, listed := range answer.(*kmsg.ListOffsetsResponse).Topics {
 			for _, p := range listed.Partitions {
-				failure = cmp.Or(failure, source{&t, p.Partition}.failure(p.ErrorCode))
+				failure = cmp.Or(failure, topicPartition{&t, p.Partition}.failure(p.ErrorCode))
 				if p.ErrorCode == 0 && p.Offset >= 0 {
 					found[p.Partition] = p.Offset
 				}
@@ -167,7 +168,7 @@ func (c *client) listOffsets(
 }
 
 // newListOffsetsRequest takes partitions of one topic.
-func newListOffsetsRequest(sources []source, timestamp int64, isolation int8) *kmsg.ListOffsetsRequest {
+func newListOffsetsRequest(sources []topicPartition, timestamp int64, isolation int8) *kmsg.ListOffsetsRequest {
 	listed := kmsg.ListOffsetsRequestTopic{Topic: sources[0].topic.name}
 	for _, s := range sources {
 		p := kmsg.NewListOffsetsRequestTopicPartition()

@@ -83,7 +83,8 @@ func (rq *request) withRegistry(ctx context.Context, work func() error) error {
 	return work()
 }
 
-// decodingSchemas is for use within compute. It gives up the CPU when it first meets a schema.
+// decodingSchemas is for a request that holds one of the proxy's CPUs (request.compute). It gives
+// that up while it loads a schema for the first time.
 type decodingSchemas struct {
 	recordjson.Schemas
 	rq     *request
@@ -111,7 +112,7 @@ func (s decodingSchemas) ToJSON(ctx context.Context, c serde.Context, b []byte) 
 			return err
 		})
 	})
-	s.loaded[id] = t.Type != ""
+	s.loaded[id] = t.Type != "" // the type is set once the schema is found, even if the data does not fit
 	return t, err
 }
 
@@ -156,7 +157,7 @@ func (p *producer) resolve(ctx context.Context, c formatChoice) (resolvedFormat,
 		plain = encodeText
 	}
 	switch {
-	case plain != nil && c == formatChoice{part: c.part, format: c.format}:
+	case plain != nil && c == formatChoice{part: c.part, format: c.format}: // no field names a schema
 		return resolvedFormat{name: c.format, encoder: plain}, nil
 	case plain != nil:
 		return resolvedFormat{}, unprocessable("%s: the format %s takes no schema", c.part, c.format)
@@ -280,7 +281,8 @@ func (c formatChoice) subjectIn(topic string) (string, error) {
 // schema, or else "".
 func recordName(format, schema string) string {
 	if format == "PROTOBUF" {
-		parsed, err := schemaformat.Parse(schemaformat.Source{Type: schemaformat.Protobuf, Text: schema}, nil)
+		text := schemaformat.Source{Type: schemaformat.Protobuf, Text: schema}
+		parsed, err := schemaformat.Parse(text, nil /* resolve */)
 		if err != nil {
 			return ""
 		}

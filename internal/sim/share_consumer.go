@@ -102,7 +102,8 @@ func (sim *simulation) startShareConsumers(partitions []moldau.TopicPartition) {
 	}
 	for i := range shareConsumers {
 		sim.startClient(fmt.Sprintf("share-%d", i+1), func(c *client) {
-			consumer := &shareConsumer{client: c, member: share.Member(c.id) << 32}
+			firstMember := share.Member(c.id) << 32 // the low bits count its sessions
+			consumer := &shareConsumer{client: c, member: firstMember}
 			consumer.initializeState(partitions)
 			for !sim.finishing || !isDone() {
 				consumer.poll(pick(c.scheduler, partitions...))
@@ -201,10 +202,10 @@ func (c *shareConsumer) interrupt(to ident.BrokerID, request shareRequest) {
 		c.send(to, request)
 		c.send(c.leader(request.partition), request)
 		return
-	case 1:
+	case 1: // it closes its session
 		request.acks.IsClosing = true
 		c.send(to, request)
-	case 2:
+	case 2: // it loses its connection
 		request.acks = share.Acknowledgements{}
 		request.isDropped = true
 		c.send(to, request)

@@ -44,6 +44,8 @@ func (q *queue) record(offset moldau.Offset) *queuedRecord {
 	return q.records[offset]
 }
 
+// hasBacklog compares the group's start offset with the end of the ledger, which is the checker's
+// copy of the committed log.
 func (q *queue) hasBacklog() bool { return q.start < q.sim.ledgers[q.name].end }
 
 // acquired checks that records were neither locked (INV-Q2) nor accepted (INV-Q3). A deposed leader
@@ -120,7 +122,7 @@ func (q *queue) received(ranges []share.Range) {
 		case batch == nil || batch.isMarker:
 			q.sim.failf("INV-Q4: offset %d of %v was delivered, but is no committed record", offset, q.name)
 		case batch.transaction != nil && q.sim.plan.delivery.ReadCommitted:
-			q.sim.decide(batch.transaction, true, "a delivery to the share group")
+			q.sim.decide(batch.transaction, true /* commit */, "a delivery to the share group")
 		}
 	}
 }
@@ -137,7 +139,7 @@ func (q *queue) stored(state schema.ShareState) {
 		switch {
 		case r.isAccepted, r.isDeadLettered, batch.isMarker:
 		case batch.transaction != nil && q.sim.plan.delivery.ReadCommitted && r.leader == nil:
-			q.sim.decide(batch.transaction, false, "the share group, which has skipped it")
+			q.sim.decide(batch.transaction, false /* commit */, "the share group, which has skipped it")
 		default:
 			q.sim.failf("INV-Q1: offset %d of %v has left the queue without an acceptance or a dead letter",
 				q.start, q.name)
@@ -145,9 +147,10 @@ func (q *queue) stored(state schema.ShareState) {
 	}
 }
 
-// recordDeadLetters notes a committed batch of deadLetterTopic.
+// recordDeadLetters notes a committed batch of deadLetterTopic. The key of a simulated dead letter
+// is the partition of the original in one byte, and its value is the offset.
 func (sim *simulation) recordDeadLetters(b record.Batch) {
-	for letter, err := range b.Records(nil) {
+	for letter, err := range b.Records(nil /* codecs */) {
 		must.NoError(err, "read a committed batch")
 		q := sim.queues[letter.Key[0]]
 		q.record(moldau.Offset(binary.BigEndian.Uint64(letter.Value))).isDeadLettered = true

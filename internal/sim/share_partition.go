@@ -64,7 +64,7 @@ func (b *broker) startShareCoordinator(options coordinator.Options) {
 
 // executeShareState runs a request on this broker's share coordinator.
 func (b *broker) executeShareState(request schema.ShareRequest, respond func(schema.ShareResult, errcode.Code)) {
-	b.shareStates.Do(0, coordinator.Command[*sharestate.States, schema.ShareRecord]{
+	b.shareStates.Do(0 /* partition */, coordinator.Command[*sharestate.States, schema.ShareRecord]{
 		Execute: func(s *sharestate.States, now time.Time, ticket rsm.Ticket) sharestate.Output {
 			return s.Execute(now, ticket, b.image, &request)
 		},
@@ -176,7 +176,7 @@ func (sp *sharePartition) serve(request shareRequest, respond func(shareResponse
 		sp.queue.sessionEnded(sp, request.member)
 	case request.maxRecords > 0:
 		a := sp.acquire(request)
-		version = max(version, a.Version)
+		version = max(version, a.Version) // the response waits until both changes are stored
 		checkDelivery := sp.queue.acquired(sp, request.member, a.Ranges)
 		deliver = func() {
 			if !sp.Send(sp.broker.Now(), a) {
@@ -291,7 +291,7 @@ func (sp *sharePartition) produceDeadLetters() {
 	}
 	b := sp.broker
 	letters := sp.DeadLetters()
-	builder := record.NewBuilder(0)
+	builder := record.NewBuilder(0 /* base offset */)
 	for _, l := range letters {
 		for offset := l.First; offset <= l.Last; offset++ {
 			builder.Add(record.Record{

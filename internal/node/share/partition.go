@@ -25,7 +25,8 @@ type sharePartition struct {
 
 	ctx    context.Context // ends when the share partition is closed
 	cancel context.CancelFunc
-	// wake makes the goroutine start a write and reset its timer. Every change needs it.
+	// wake makes the goroutine that maintains the share partition start a write and reset its
+	// timer. Every change of the state must notify it.
 	wake env.Signal
 	// wantsConfig asks the goroutine to resolve the group's config again, and wantsCheck to find
 	// out whether the group's offsets were reset.
@@ -33,13 +34,17 @@ type sharePartition struct {
 
 	mu struct {
 		sync.Mutex
-		state      *share.Partition // nil unless it is loaded
-		config     config.ShareDelivery
+		state  *share.Partition // nil unless it is loaded
+		config config.ShareDelivery
+		// stateEpoch comes from the share coordinator with the state, and changes when that is
+		// reset. Each write carries it, so that the coordinator can reject a stale one.
 		stateEpoch int32
 		// closedWith is the error of all requests once the share partition is closed.
 		closedWith errcode.Code
+		// finalStats keeps the counters of the discarded state for the Manager's metrics.
 		finalStats share.Stats
 
+		// written is the latest version of the state that the share coordinator has stored.
 		written share.Version
 		// progress, unless it is nil, is closed after the next write or at the end.
 		progress chan struct{}
@@ -47,12 +52,12 @@ type sharePartition struct {
 		pendingSince time.Time
 		failure      string // why the last request to the coordinator failed, or ""
 
-		waiters []*waiter // in order of arrival
-		first   *waiter   // the one whose turn it is
-		probe   share.Scan
+		waiters []*waiter  // the fetches that wait for records, in order of arrival
+		first   *waiter    // the one that gets the next records, or nil
+		probe   share.Scan // scratch space for finding out whether a waiter could acquire anything
 
-		usedAt     time.Time
-		isConsumed bool // a member has fetched
+		usedAt     time.Time // of the last request; an unused share partition is unloaded
+		isConsumed bool      // a member has fetched
 	}
 }
 
@@ -161,7 +166,7 @@ func (sp *sharePartition) withState(use func(state *share.Partition, now time.Ti
 }
 
 // update is like withState, and wakes a fetch if records have become available. The caller must
-// notify sp.wake soon afterwards.
+// notify sp.wake soon afterwards, which stores the change.
 func (sp *sharePartition) update(change func(state *share.Partition, now time.Time)) bool {
 	return sp.withState(func(state *share.Partition, now time.Time) {
 		change(state, now)

@@ -21,9 +21,9 @@ const ResumeInterval = 10 * time.Second
 const resumeKeysMax = 256
 
 // Resume makes the leaders load and keep those share partitions that this broker coordinates and
-// that have work without a member; see share.NeedsLeader. A new leader does not know which groups
-// consume its partitions, so they would otherwise wait for the next fetch. Failures are left to the
-// next call.
+// that have work without a member: dead letters to write, stuck records to report, or arrival times
+// to note for a delay. A new leader does not know which groups consume its partitions, so they
+// would otherwise wait for the next fetch. Failures are left to the next call.
 func (m *Manager) Resume(ctx context.Context) {
 	im := m.opt.Reads.Image()
 	if im.Topic(ident.ShareTopic) == nil {
@@ -61,7 +61,8 @@ func (m *Manager) requestLoad(ctx context.Context, leader ident.BrokerID, keys [
 	defer cancel()
 	for part := range slices.Chunk(keys, resumeKeysMax) {
 		body := encodeKeys(part)
-		if _, err := m.opt.Brokers.Pool.RoundTrip(ctx, address, leader, wire.LoadSharePartitions, 0, body); err != nil {
+		_, err := m.opt.Brokers.Pool.RoundTrip(ctx, address, leader, wire.LoadSharePartitions, 0 /* version */, body)
+		if err != nil {
 			return err
 		}
 	}
@@ -104,7 +105,8 @@ func (m *Manager) load(keys []schema.ShareKey) {
 	im := m.opt.Reads.Image()
 	for _, key := range keys {
 		if replica, code := m.leaderReplica(im.TopicByID(key.Topic), key.Partition); code == errcode.None {
-			_, _ = m.open(key.Group, replica, inspecting) // the coordinator asks again
+			// Inspecting chooses no start offset. After a failure, the next Resume asks again.
+			_, _ = m.open(key.Group, replica, inspecting)
 		}
 	}
 }

@@ -28,9 +28,10 @@ const (
 // runner is the state of the goroutine of a loaded share partition.
 type runner struct {
 	*sharePartition
-	letters *deadletter.Queue
+	letters *deadletter.Queue // writes the failed records to the group's dead-letter topic
 
-	// At most one write and one check are in flight, so their results never block the sender.
+	// A write stores the state at the share coordinator, and a check asks it whether the state was
+	// reset. At most one of each is in flight, so their results never block the sender.
 	writeResults, checkResults chan schema.ShareResult
 	writing                    share.Version // 0 if no write is in flight
 	isChecking                 bool
@@ -107,7 +108,7 @@ func (r *runner) step() time.Time {
 		next = deadline
 	}
 	switch {
-	case r.writing != 0:
+	case r.writing != 0: // its result causes the next step
 	case !now.Before(r.retryAt):
 		r.startWrite()
 	case r.retryAt.Before(next):
@@ -130,7 +131,8 @@ func (r *runner) observeArrivals(now time.Time) (next time.Time, ok bool) {
 	return r.nextObservation, true
 }
 
-// tick ends the locks and waits that are due, and returns the time of the next one.
+// tick ends the locks, backoffs and delays that are due, and returns when the next one ends. ok is
+// false if there is none.
 func (sp *sharePartition) tick() (deadline time.Time, ok bool) {
 	sp.update(func(state *share.Partition, now time.Time) {
 		state.Tick(now)
@@ -139,6 +141,7 @@ func (sp *sharePartition) tick() (deadline time.Time, ok bool) {
 	return deadline, ok
 }
 
+// reconfigure applies the group's current config.
 func (r *runner) reconfigure() {
 	settings := r.resolveConfig()
 	r.nextObservation = time.Time{}
@@ -234,8 +237,8 @@ func (r *runner) startCheck() {
 	r.manager.opt.State.Do(req, func(result schema.ShareResult) { r.checkResults <- result })
 }
 
-// checkNow is like startCheck, and waits for the result for a short time. Describing a queue must
-// also work while its coordinator is down.
+// checkNow is like startCheck, but waits for the result. It gives up after a short time, because
+// describing a queue must also work while its coordinator is down.
 func (sp *sharePartition) checkNow(ctx context.Context) {
 	ctx, cancel := env.WithTimeout(ctx, sp.manager.opt.Env.Clock, stalledAfter)
 	defer cancel()
@@ -243,8 +246,9 @@ func (sp *sharePartition) checkNow(ctx context.Context) {
 	sp.closeIfReplaced(sp.manager.opt.State.DoAll(ctx, requests)[0])
 }
 
-// closeIfReplaced closes the share partition if a summary shows that its state was reset or has
-// another leader. It ignores an error, because the next upkeep checks again.
+// closeIfReplaced closes the share partition if summary, the coordinator's response to a check,
+// shows that the state was reset or has another leader. It ignores an error, because the next
+// upkeep checks again.
 func (sp *sharePartition) closeIfReplaced(summary schema.ShareResult) {
 	sp.mu.Lock()
 	defer sp.mu.Unlock()

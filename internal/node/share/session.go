@@ -38,7 +38,7 @@ type sessionKey struct {
 type session struct {
 	key    sessionKey
 	member share.Member
-	// connection is guarded by the Manager's mutex.
+	// connection identifies the client's connection. It is guarded by the Manager's mutex.
 	connection any
 	// skipsResetCheck is set if the first fetch of a partition need not look for a reset of the offsets.
 	skipsResetCheck bool
@@ -46,9 +46,10 @@ type session struct {
 	mu struct {
 		sync.Mutex
 		nextEpoch int32
-		// entries also has forgotten partitions, in which the member may still hold locks.
+		// entries also has the partitions that a request has removed from the session ("forgotten"),
+		// because the member may still hold locks in them.
 		entries map[PartitionID]*entry
-		fetched []*entry // never modified, so that fetches can share it
+		fetched []*entry // the entries to fetch from; only ever replaced, so that fetches can share it
 		cursor  int      // where in fetched the next fetch begins
 		fetches []*fetch // that have not finished
 
@@ -64,7 +65,7 @@ type session struct {
 // entry is one partition of a session. The session's mutex guards all but its ID.
 type entry struct {
 	id        PartitionID
-	isFetched bool
+	isFetched bool // false once it is forgotten
 	// isNew is true until a fetch has used the partition. Members add a partition when they join,
 	// so the group's offsets may have been reset since it was last used.
 	isNew     bool
@@ -80,7 +81,7 @@ func (s *session) advance(req *Request, partitionsMax int) errcode.Code {
 	switch {
 	case req.Epoch == FinalEpoch:
 		return errcode.None
-	case s.mu.release != nil:
+	case s.mu.release != nil: // the session has ended
 		return errcode.ShareSessionNotFound
 	case req.Epoch == OpeningEpoch:
 		s.resetLocked()
@@ -90,7 +91,7 @@ func (s *session) advance(req *Request, partitionsMax int) errcode.Code {
 	if !s.changePartitionsLocked(req.Add, req.Forget, partitionsMax) {
 		return errcode.ShareSessionLimitReached
 	}
-	s.mu.nextEpoch = req.Epoch%math.MaxInt32 + 1
+	s.mu.nextEpoch = req.Epoch%math.MaxInt32 + 1 // MaxInt32 is followed by 1, because 0 opens a session
 	return errcode.None
 }
 
@@ -183,7 +184,8 @@ func (s *session) interruptFetchesLocked() {
 	}
 }
 
-// end closes a session that the Manager no longer has.
+// end closes a session that the Manager has removed. release is applied to each share partition
+// that the member has used.
 func (s *session) end(release func(*share.Partition, time.Time, share.Member)) {
 	s.mu.Lock()
 	s.mu.release = release
@@ -192,8 +194,8 @@ func (s *session) end(release func(*share.Partition, time.Time, share.Member)) {
 	s.releaseIfEnded()
 }
 
-// releaseIfEnded waits for the last fetch, which must first give back the records that it did not
-// send. Otherwise they would count as delivered.
+// releaseIfEnded releases the member's records if the session has ended and has no fetch left. A
+// fetch must first give back the records that it did not send, or they would count as delivered.
 func (s *session) releaseIfEnded() {
 	var used []*sharePartition
 	s.mu.Lock()

@@ -26,13 +26,16 @@ func (m *Manager) sessionFor(req *Request) (*session, errcode.Code) {
 // newSingleUseSession returns a session whose locks belong to the member ID. Nothing but an acknowledgement
 // or their expiry ends them.
 func newSingleUseSession(key sessionKey) *session {
-	const hashedMembers = 1 << 63 // the members of other sessions are numbered from 1
+	// The members of other sessions are numbered from 1, so the highest bit keeps the two kinds apart.
+	const hashedMembers = 1 << 63
 	req := key.singleUse
 	hash := sha256.Sum256([]byte(req.Member))
 	s := &session{
 		key:    key,
 		member: share.Member(binary.BigEndian.Uint64(hash[:]) | hashedMembers),
-		// A client first asks without waiting. An idle one then repeats short waits, which must be cheap.
+		// A fetch from a new partition normally asks the coordinator whether the group's offsets
+		// were reset. A client first fetches without waiting, which does that. An idle one then
+		// repeats short waits, which must be cheap.
 		skipsResetCheck: req.Fetch != nil && req.Fetch.MaxWait > 0,
 	}
 	s.mu.nextEpoch = req.Epoch

@@ -15,13 +15,17 @@ const stalledAfter = time.Second
 
 // waiter is a fetch that waits for the records of one share partition.
 type waiter struct {
-	watch *partition.Watch // on the fetch's ready list
-	// takesTurns is false for a fetch that waits for more than one byte. It would hold up those
-	// behind it, so it is woken for every change instead.
+	watch *partition.Watch // wakes the fetch; the replica marks it when records become readable
+	// takesTurns means that the fetch waits in line, and only the first in line is woken for new
+	// records. It is false for a fetch whose MinBytes exceeds 1. That would hold up those behind
+	// it, so it is woken for every change instead.
 	takesTurns bool
 }
 
-func (w *waiter) wake() { w.watch.Mark(-1) }
+func (w *waiter) wake() {
+	const ignoreMinBytes = -1 // in place of the number of bytes that have become readable
+	w.watch.Mark(ignoreMinBytes)
+}
 
 // addWaiter makes w the last to get its turn. The caller must try to acquire afterwards, and must
 // call removeWaiter in the end.
@@ -55,14 +59,14 @@ func (sp *sharePartition) removeWaiter(w *waiter) {
 	}
 	sp.mu.first = sp.mu.waiters[next]
 	sp.replica.Watch(sp.mu.first.watch) // before looking at the log, so that no append is missed
-	if sp.nextReadLocked(now, 1, &sp.mu.probe) {
+	if sp.nextReadLocked(now, 1 /* maxRecords */, &sp.mu.probe) {
 		sp.mu.first.wake()
 	}
 }
 
 // wakeWaitersLocked wakes the fetches that may acquire something after a change of the state.
 func (sp *sharePartition) wakeWaitersLocked(now time.Time) {
-	if len(sp.mu.waiters) == 0 || !sp.nextReadLocked(now, 1, &sp.mu.probe) {
+	if len(sp.mu.waiters) == 0 || !sp.nextReadLocked(now, 1 /* maxRecords */, &sp.mu.probe) {
 		return
 	}
 	for _, w := range sp.mu.waiters {
@@ -102,7 +106,8 @@ func (sp *sharePartition) beginRead(w *waiter, ignoresTurn bool, maxRecords int3
 	return shouldRead
 }
 
-// acquire locks the deliverable records of a scan. The caller must notify sp.wake soon afterwards.
+// acquire locks the deliverable records of a scan. The caller must notify sp.wake soon afterwards,
+// which stores the change.
 func (sp *sharePartition) acquire(member share.Member, mode share.Mode, scan *share.Scan) (a share.Acquisition) {
 	sp.withState(func(state *share.Partition, now time.Time) { a = state.Acquire(now, member, mode, scan) })
 	return a

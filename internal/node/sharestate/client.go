@@ -25,7 +25,8 @@ const (
 	// The backoff between attempts doubles from minBackoff to maxBackoff.
 	minBackoff = 5 * time.Millisecond
 	maxBackoff = 250 * time.Millisecond
-	// requestBatchesMax is the number of state batches after which requests for one broker are split.
+	// requestBatchesMax is the number of state batches (ranges of offsets with one delivery state) after
+	// which the requests for one broker are split. It allows a few states of the maximum size.
 	requestBatchesMax = 4 * sharestate.BatchesMax
 )
 
@@ -35,7 +36,7 @@ type Client struct {
 	opt      ClientOptions
 	tasks    *env.Tasks
 	queues   *peer.BrokerQueues[*call]
-	sequence atomic.Int64
+	sequence atomic.Int64 // of the latest request
 	retries  atomic.Int64
 	mu       struct {
 		sync.Mutex
@@ -156,7 +157,7 @@ func (c *Client) attempt(call *call) {
 func (c *Client) attemptWithoutTopic(call *call) {
 	switch call.req.Op {
 	case schema.ReadShare, schema.UpdateShare, schema.ReplaceShare, schema.SummarizeShare:
-		call.done(sharestate.WithoutState(&call.req))
+		call.done(sharestate.WithoutState(&call.req)) // the result for a share partition that has no state
 		return
 	}
 	c.mu.Lock()
@@ -231,7 +232,7 @@ func (c *Client) send(to ident.BrokerID, calls []*call) {
 		results, err := c.roundTrip(to, reqs)
 		if err != nil {
 			failure := unavailable(fmt.Sprintf("request to the share coordinator on broker %d: %v", to, err))
-			results = slices.Repeat(schema.ShareResults{failure}, len(calls))
+			results = slices.Repeat(schema.ShareResults{failure}, len(calls)) // also for those not sent yet
 		}
 		for i, r := range results {
 			c.finish(calls[i], r)
@@ -247,7 +248,8 @@ func (c *Client) roundTrip(to ident.BrokerID, reqs schema.ShareRequests) (result
 	}
 	ctx, cancel := c.opt.Brokers.RequestContext(c.tasks.Context(), c.opt.Env.Clock, to)
 	defer cancel()
-	body, err := c.opt.Brokers.Pool.RoundTrip(ctx, addr, to, wire.AccessShareState, 0, schema.EncodeMessage(&reqs))
+	encoded := schema.EncodeMessage(&reqs)
+	body, err := c.opt.Brokers.Pool.RoundTrip(ctx, addr, to, wire.AccessShareState, 0 /* version */, encoded)
 	if err != nil {
 		return nil, err
 	}

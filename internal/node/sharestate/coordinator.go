@@ -27,11 +27,14 @@ type Coordinator struct {
 
 type command = coordinator.Command[*sharestate.States, schema.ShareRecord]
 
+// noDependency, as Output.After, means that the replies wait for no earlier record to be committed.
+const noDependency = -1
+
 // CoordinatorOptions holds the dependencies of a Coordinator.
 type CoordinatorOptions struct {
 	Env        env.Env
 	Logger     *slog.Logger
-	Loops      int
+	Loops      int // the number of event loops, which share the partitions
 	Partitions *partition.Table
 	// Image returns the metadata that the broker is applying or has applied last, which includes
 	// the elections of its coordinators.
@@ -55,13 +58,14 @@ func NewCoordinator(opt CoordinatorOptions) *Coordinator {
 	return c
 }
 
-// prepare returns the first command of a state machine, which has missed the deletions of topics.
+// prepare returns the first command of a state machine that has just been loaded. It deletes the
+// orphans, which are the states of topics that were deleted in the meantime.
 func (c *Coordinator) prepare(
 	*partition.Partition, <-chan struct{},
 ) func(*sharestate.States, time.Time) sharestate.Output {
 	return func(s *sharestate.States, _ time.Time) sharestate.Output {
 		s.DeleteOrphans(c.opt.Image())
-		return sharestate.Output{After: -1}
+		return sharestate.Output{After: noDependency}
 	}
 }
 
@@ -89,11 +93,11 @@ func (c *Coordinator) OnTopicsDeleted(im *metadata.Image) {
 	}
 	for index := range topic.Partitions {
 		c.Do(int32(index), command{
-			Internal: true,
+			Internal: true, // exempt from the limits on waiting commands
 			Access:   coordinator.MostlyReads,
 			Execute: func(s *sharestate.States, _ time.Time, ticket rsm.Ticket) sharestate.Output {
 				s.DeleteOrphans(im)
-				return sharestate.Output{After: -1, Replies: []rsm.Reply{{To: ticket}}}
+				return sharestate.Output{After: noDependency, Replies: []rsm.Reply{{To: ticket}}}
 			},
 			Done: func(any, error) {}, // a machine that is loading deletes them by itself
 		})

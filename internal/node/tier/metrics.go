@@ -11,32 +11,35 @@ import (
 // WriteMetrics writes the metrics of tiered storage, among them the Remote* BrokerTopicMetrics (O-20).
 // Only tiered topics get a series.
 func (m *Manager) WriteMetrics(w *metric.Writer) {
-	t := m.Status()
-	topics := slices.Sorted(maps.Keys(t.Topics))
-	isTiered := func(topic string) bool { return t.Topics[topic] != nil }
+	status := m.Status()
+	topics := slices.Sorted(maps.Keys(status.Topics))
+	isTiered := func(topic string) bool { return status.Topics[topic] != nil }
 	partition.WriteTopicCounters(w, remoteTopicCounters, m.TopicStats(), isTiered)
 	for _, g := range topicGauges {
 		for _, topic := range topics {
-			w.Gauge(g.name, g.help, float64(g.value(t.Topics[topic])), "topic", topic)
+			w.Gauge(g.name, g.help, float64(g.value(status.Topics[topic])), "topic", topic)
 		}
 	}
-	w.BoolGauge("moldau_tier_store_up", "1 if the remote store responded to the last probe", t.StoreUp)
+	w.BoolGauge("moldau_tier_store_up", "1 if the remote store responded to the last probe", status.StoreUp)
 	w.IntGauge("moldau_tier_failing_partitions",
-		"Partitions with a tiered storage task whose last attempt failed", t.FailingPartitions)
+		"Partitions with a tiered storage task whose last attempt failed", status.FailingPartitions)
 	w.IntGauge("moldau_tier_foreign_partitions",
 		"Partitions whose uploads and deletions are stopped because another cluster owns their objects",
-		t.ForeignPartitions)
-	w.IntGauge("moldau_tier_deleted_topics", "Deleted topics whose objects this broker is removing", t.DeletedTopics)
-	w.Counter("moldau_tier_orphans_deleted_total", "Objects that only a listing found to be garbage", t.OrphansDeleted)
+		status.ForeignPartitions)
+	w.IntGauge("moldau_tier_deleted_topics", "Deleted topics whose objects this broker is removing",
+		status.DeletedTopics)
+	w.Counter("moldau_tier_orphans_deleted_total", "Objects that only a listing found to be garbage",
+		status.OrphansDeleted)
 	w.Counter("moldau_tier_objects_repaired_total",
-		"Lost or corrupt objects that this broker has uploaded again", t.ObjectsRepaired)
-	for _, q := range t.Queues {
+		"Lost or corrupt objects that this broker has uploaded again", status.ObjectsRepaired)
+	for _, q := range status.Queues {
 		const help = "Tiered storage tasks that are running, or due and waiting for a slot"
 		w.IntGauge("moldau_tier_tasks", help, q.Running, "kind", q.Kind, "state", "running")
 		w.IntGauge("moldau_tier_tasks", help, q.Waiting, "kind", q.Kind, "state", "waiting")
 	}
 }
 
+// remoteTopicCounters are the counters for tiered storage among Kafka's BrokerTopicMetrics.
 var remoteTopicCounters = []partition.TopicCounter{
 	{
 		Name:  "remotecopybytes",

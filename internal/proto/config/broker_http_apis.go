@@ -24,7 +24,7 @@ type HTTPAPIs struct {
 	Listener         string
 	RegistryBytesMax int64
 	RESTRequestsMax  int
-	AllowedHosts     []string // as for the console
+	AllowedHosts     []string // for the Host header, besides IP addresses, localhost and the node's own name
 }
 
 // Enabled reports whether any of the APIs is served.
@@ -58,6 +58,9 @@ func (r *reader) readHTTPAPIs(b *Broker) {
 	b.HTTPAPIs = a
 }
 
+// chooseLoginListener returns the default of HTTPAPIs.Listener. That is a listener that accepts
+// passwords if there is one, "" if the broker authenticates or authorizes clients in other ways,
+// and the inter-broker listener if the broker has no security.
 func (r *reader) chooseLoginListener(b *Broker, a *HTTPAPIs) string {
 	name, secured := passwordListener(b)
 	switch {
@@ -80,6 +83,7 @@ func (r *reader) chooseLoginListener(b *Broker, a *HTTPAPIs) string {
 	return b.InterBrokerListener
 }
 
+// firstKey returns the config key of an enabled API, for a message.
 func (a *HTTPAPIs) firstKey() string {
 	if a.RegistryListener != "" {
 		return RegistryListenerKey

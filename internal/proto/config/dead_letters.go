@@ -19,8 +19,8 @@ const (
 // DeadLetters holds the configs that apply to the dead letters of one share group.
 type DeadLetters struct {
 	Topic      string // empty if the group has no dead-letter topic
-	Copy       bool
-	Prefix     string
+	Copy       bool   // a dead letter has the key, value and headers of the original
+	Prefix     string // with which Topic must start
 	AutoCreate bool
 }
 

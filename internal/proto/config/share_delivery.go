@@ -29,7 +29,7 @@ type ShareDelivery struct {
 	BackoffMultiplier float64
 
 	Delay    time.Duration // before the first delivery
-	KeyOrder bool
+	KeyOrder bool          // a record waits until the earlier records of its key are finished
 }
 
 // OffsetReset says where a share group starts in a partition. The zero value is the latest offset.
@@ -81,6 +81,8 @@ func parseOffsetReset(value string) OffsetReset {
 		f, _ := strconv.ParseFloat(strings.TrimRight(part, "DHMSdhms"), 64) // 0 for an absent part
 		return f
 	}
+	// The groups of the pattern are the days, the whole part from T on, the hours, the minutes and
+	// the seconds.
 	hours := amount(parts[1])*24 + amount(parts[3])
 	minutes := hours*60 + amount(parts[4])
 	seconds := minutes*60 + amount(parts[5])

@@ -108,7 +108,7 @@ func Parse(headers []moldau.Header) (o Origin, original []moldau.Header, err err
 	if first < 0 {
 		return Origin{}, nil, fmt.Errorf("%w: it has no header %s", ErrNotDeadLetter, TopicHeader)
 	}
-	o = Origin{Partition: -1, Offset: -1}
+	o = Origin{Partition: -1, Offset: -1} // they stay negative if their headers are missing
 	for _, h := range headers[first:] {
 		if err := o.set(string(h.Key), string(h.Value)); err != nil {
 			return Origin{}, nil, fmt.Errorf("%w: header %s has the value %.40q", ErrNotDeadLetter, h.Key, h.Value)

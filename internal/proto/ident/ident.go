@@ -100,8 +100,8 @@ func ParseTopicPartition(s string) (moldau.TopicPartition, error) {
 	if i <= 0 {
 		return moldau.TopicPartition{}, fmt.Errorf("%q is not of the form topic-partition", s)
 	}
-	n, err := strconv.ParseUint(s[i+1:], 10, 31)
-	if err != nil || strconv.FormatUint(n, 10) != s[i+1:] {
+	n, err := strconv.ParseUint(s[i+1:], 10, 31)            // 31 bits fit an int32
+	if err != nil || strconv.FormatUint(n, 10) != s[i+1:] { // the comparison rejects leading zeros
 		return moldau.TopicPartition{}, fmt.Errorf("%q is not of the form topic-partition: "+
 			"%q is not a partition number", s, s[i+1:])
 	}

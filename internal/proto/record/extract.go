@@ -25,9 +25,10 @@ type Extraction struct {
 // Extract returns ErrTooLarge if the batch would exceed e.MaxBytes or the record
 // MaxDecompressedBytes, and ErrUnreadable if b is malformed or has no record at e.Offset.
 func (b Batch) Extract(c *Codecs, e Extraction) (Batch, error) {
-	template := NewBuilder(0)
+	// A batch with one empty record supplies the header. Its length, codec and CRC are set below.
+	template := NewBuilder(0 /* base offset */)
 	template.Add(Record{Timestamp: e.Timestamp})
-	header, err := template.Build(nil)
+	header, err := template.Build(nil /* codecs */)
 	if err != nil {
 		return nil, err
 	}
@@ -71,7 +72,7 @@ func (b Batch) writeExtracted(w *bufio.Writer, c *Codecs, e Extraction) error {
 		return err
 	}
 	var s stream
-	s.open(c, b, false)
+	s.open(c, b, false /* portableOnly */)
 	defer s.close()
 	s.seek(b, e.Offset)
 	s.copyTo(w, layout.keyAndValueBytes)
@@ -96,11 +97,11 @@ type recordLayout struct {
 
 func (b Batch) measure(c *Codecs, offset moldau.Offset) (recordLayout, error) {
 	var s stream
-	s.open(c, b, false)
+	s.open(c, b, false /* portableOnly */)
 	defer s.close()
 	s.seek(b, offset)
 	var layout recordLayout
-	before := s.left
+	before := s.left                           // the unread bytes of the record
 	s.copyTo(io.Discard, s.fieldLen(errField)) // the key
 	s.copyTo(io.Discard, s.fieldLen(errField)) // the value
 	layout.keyAndValueBytes = before - s.left

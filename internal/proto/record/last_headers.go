@@ -8,10 +8,12 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// LastHeaders is like Excerpts, but yields only the offset, the timestamp and the last n headers of
-// each record, whatever its size. A header's key and value are each cut to 64 KiB.
+// LastHeaders yields the offset, the timestamp and the last n headers of each record. Its memory
+// use is bounded, whatever the size of a record: a header's key and value are each cut to 64 KiB.
 func (b Batch) LastHeaders(c *Codecs, n int32) iter.Seq2[Excerpt, error] {
-	return b.excerpts(c, func(s *stream, raw *rawRecord) (bool, error) { return false, s.readLastHeaders(raw, n) })
+	return b.excerpts(c, func(s *stream, raw *rawRecord) (tooLarge bool, err error) {
+		return false, s.readLastHeaders(raw, n)
+	})
 }
 
 // readLastHeaders decodes the deltas and the last n headers of the next record into raw.
@@ -32,7 +34,7 @@ func (s *stream) readLastHeaders(raw *rawRecord, n int32) error {
 		value := s.readHeaderField()
 		raw.headers = append(raw.headers, moldau.Header{Key: key, Value: value})
 	}
-	if s.left > 0 {
+	if s.left > 0 { // the record has bytes after its last header
 		s.fail(errLeftOver)
 	}
 	return s.err

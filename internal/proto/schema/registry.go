@@ -60,7 +60,7 @@ type RegistryVersion struct {
 	ID          int32 // of a schema in the subject's context
 	TimestampMs int64
 	Deleted     bool // soft-deleted: the schema can still be read by its ID
-	Remove      bool
+	Remove      bool // deleted permanently
 }
 
 // Type is RegistryVersionType.

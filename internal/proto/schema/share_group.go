@@ -51,14 +51,15 @@ func (m *ShareMember) fields(c *codec) {
 	c.nullableString(&m.Rack)
 	c.string(&m.ClientID)
 	c.string(&m.ClientHost)
-	array(c, &m.Topics, 1, c.string)
+	array(c, &m.Topics, 1 /* minBytes */, c.string)
 	c.tags()
 }
 
-// ShareGroup is like ConsumerGroup, for a share group.
+// ShareGroup holds the epoch of a share group, which increases with every change that requires a
+// new assignment.
 type ShareGroup struct {
 	Epoch      int32
-	TopicsHash int64
+	TopicsHash int64 // of the subscribed topics and their partitions (KIP-1101)
 }
 
 // Kind implements GroupValue.
@@ -70,13 +71,13 @@ func (g *ShareGroup) fields(c *codec) {
 	c.tags()
 }
 
-// ShareTargetEpoch is the TargetEpoch of a share group.
+// ShareTargetEpoch holds the group epoch for which the target assignment was computed, and when.
 type ShareTargetEpoch struct{ TargetEpoch }
 
 // Kind implements GroupValue.
 func (*ShareTargetEpoch) Kind() GroupKind { return ShareTargetEpochKind }
 
-// ShareTarget is the TargetAssignment of a share group member.
+// ShareTarget holds the partitions that the target assignment gives to a member.
 type ShareTarget struct{ TargetAssignment }
 
 // Kind implements GroupValue.
@@ -84,8 +85,8 @@ func (*ShareTarget) Kind() GroupKind { return ShareTargetKind }
 
 // ShareAssignment holds the epoch and the partitions of a share group member.
 type ShareAssignment struct {
-	Epoch, Previous int32
-	State           int8 // always MemberStable, because members need not revoke partitions
+	Epoch, Previous int32 // the member's current and previous epoch
+	State           int8  // always MemberStable, because members need not revoke partitions
 	Assigned        []TopicPartitions
 }
 
@@ -136,9 +137,12 @@ type ShareStart struct {
 }
 
 const (
+	// Moldau's tags are numbered far above Kafka's.
 	originalPartitionsTag = 10000
 	startsTag             = 10001
 
+	// The encoded sizes of array elements in bytes, against which the length of an array is
+	// checked.
 	namedTopicSizeMin = 18
 	shareStartSize    = 12
 )
@@ -160,9 +164,9 @@ func (p *SharePartitions) fields(c *codec) {
 func (t *ShareTopic) fields(c *codec) {
 	c.uuid(&t.ID)
 	c.string(&t.Name)
-	array(c, &t.Partitions, 4, func(p *int32) { int32Field(c, p) })
+	array(c, &t.Partitions, 4 /* minBytes */, func(p *int32) { int32Field(c, p) })
 	if !c.writing {
-		t.OriginalPartitions = -1
+		t.OriginalPartitions = -1 // unknown, unless the tag is present
 	}
 	c.tags(
 		tag{originalPartitionsTag, t.OriginalPartitions != -1, func(c *codec) { int32Field(c, &t.OriginalPartitions) }},

@@ -88,7 +88,8 @@ type ShareState struct {
 	// Redriven holds the unfinished offsets that were made deliverable again. They may lie below
 	// Start.
 	Redriven []StateBatch
-	// Arrivals is ascending, and is kept only for a group with a delay before the first delivery.
+	// Arrivals says when records became readable, in ascending order. It is kept only for a group
+	// with a delay before the first delivery.
 	Arrivals []Arrival
 	// ExpiredCount is the number of offsets that were deleted from the log before they were finished.
 	ExpiredCount int64
@@ -214,7 +215,7 @@ func (c *codec) arrivals(v *[]Arrival) {
 // contains it. Each tag has its number, whether it is written, and its encoding.
 func (s *ShareState) tags(c *codec, sequence, initializer tag) {
 	if !c.writing {
-		s.CompleteCount = -1
+		s.CompleteCount = -1 // unknown, unless the tag is present
 	}
 	c.tags(
 		tag{completeCountTag, s.CompleteCount != -1, func(c *codec) { int32Field(c, &s.CompleteCount) }},

@@ -34,8 +34,9 @@ const (
 type ShareRequest struct {
 	Op  ShareOp
 	Key ShareKey
-	// Token has the sender's leader epoch: that of the group's partition of __consumer_offsets for
-	// the group coordinator, and that of the topic's partition for its leader.
+	// Token orders the requests of successive senders. It has the sender's leader epoch: that of
+	// the group's partition of __consumer_offsets for the group coordinator, and that of the
+	// topic's partition for its leader.
 	Token FencingToken
 	// StateEpoch is, for a write, the state epoch that was read. For InitializeShare it is the group
 	// epoch: a request with the group epoch and start offset of the previous one is a repetition,
@@ -60,8 +61,8 @@ type ShareResult struct {
 
 	// The remaining fields are the result of ReadShare and SummarizeShare.
 
-	// StateEpoch is the ShareInitializer.Generation, which never repeats and has no order. A request
-	// without a sequence number gets Kafka's state epoch instead.
+	// StateEpoch differs for each initialization of the state. It never repeats and has no order. A
+	// request without a sequence number gets Kafka's state epoch instead.
 	StateEpoch  int32
 	LeaderEpoch ident.LeaderEpoch
 	State       ShareState
@@ -74,6 +75,7 @@ type ShareRequests []ShareRequest
 type ShareResults []ShareResult
 
 const (
+	// The smallest encoded sizes in bytes, against which the length of an array is checked.
 	shareRequestSizeMin = 48
 	shareResultSizeMin  = 22
 )

@@ -100,6 +100,8 @@ type avroUse struct {
 	target          **avroType
 }
 
+// parseAvro parses documents[0], whose references are the other documents. Without validate, it
+// tolerates mistakes that leave the structure clear.
 func parseAvro(documents []document, validate bool) (*avroSchema, error) {
 	s := &avroSchema{named: make(map[string]*avroType)}
 	p := &avroParser{schema: s}
@@ -107,11 +109,11 @@ func parseAvro(documents []document, validate bool) (*avroSchema, error) {
 		p.isImported = i > 0
 		target := &s.root
 		if p.isImported {
-			target = new(*avroType)
+			target = new(*avroType) // only the named types of a reference are kept
 		}
 		v, err := parseJSON(blankComments(d.text))
 		if err == nil {
-			err = p.parseType(v, "", target)
+			err = p.parseType(v, "" /* namespace */, target)
 		}
 		if err != nil {
 			return nil, d.wrap(err)
@@ -148,6 +150,7 @@ func (p *avroParser) parseType(v *jsonValue, namespace string, target **avroType
 		return p.parseChildren(t, namespace, v.get("items"))
 	case isObject && t.kind == avroMap:
 		return p.parseChildren(t, namespace, v.get("values"))
+	// "error" is a record that an Avro protocol can throw.
 	case isObject && slices.Contains([]string{avroRecord, "error", avroEnum, avroFixed}, t.kind):
 		return p.parseNamed(t, namespace, target)
 	}
@@ -252,7 +255,7 @@ func (t *avroType) parseSymbols() error {
 
 func (t *avroType) parseSize() error {
 	size := t.attributes.get("size")
-	if !isInteger(size, 32) || size.text[0] == '-' {
+	if !isInteger(size, 32 /* bits */) || size.text[0] == '-' {
 		return errors.New(`"size" must be a number of bytes`)
 	}
 	var err error

@@ -15,6 +15,10 @@ func (s *avroSchema) checkReads(writer model, c *checker) []problem {
 	return avroChecker{c}.compare(s.root, writer.(*avroSchema).root, root)
 }
 
+// compare returns the reasons why reader cannot read data of writer. Each step is taken from a
+// budget. Once that is spent, the comparisons return nothing, and the whole check fails as too
+// complex. Pairs of types are compared only once, which also ends the recursion of a recursive
+// type.
 func (c avroChecker) compare(reader, writer *avroType, at *path) []problem {
 	if !c.spend(1) {
 		return nil
@@ -102,6 +106,7 @@ func (c avroChecker) compareUnions(reader, writer *avroType, at *path) (problems
 }
 
 func (c avroChecker) compareSymbols(reader, writer *avroType, at *path) (problems []problem) {
+	// A reader with a default accepts every symbol.
 	if reader.attributes.get("default").is(jsonString) || !c.spend(len(writer.symbols)) {
 		return nil
 	}

@@ -17,7 +17,7 @@ func checkDefaults(records []*avroType) error {
 			if f.defaultValue() == nil {
 				continue
 			}
-			isValid := c.fitsField(f.defaultValue(), f.fieldType, 0)
+			isValid := c.fitsField(f.defaultValue(), f.fieldType, 0 /* depth */)
 			if c.stepsLeft < 0 {
 				return fmt.Errorf("%s: field %s: the default is too complex or contains itself", record, f.name)
 			}
@@ -47,7 +47,7 @@ func isAvroFloat(t *avroType) bool { return t.kind == "float" || t.kind == "doub
 func (c *defaultChecker) fits(v *jsonValue, t *avroType, depth int) bool {
 	c.stepsLeft--
 	if depth > maxPairDepth {
-		c.stepsLeft = -1
+		c.stepsLeft = -1 // too deep counts as too complex
 	}
 	if v == nil || c.stepsLeft < 0 {
 		return false
@@ -74,7 +74,7 @@ func (c *defaultChecker) fits(v *jsonValue, t *avroType, depth int) bool {
 	case avroRecord:
 		return v.is(jsonObject) && c.fitsRecord(v, t, depth)
 	}
-	return v.is(jsonString)
+	return v.is(jsonString) // string, bytes, enum and fixed
 }
 
 func (c *defaultChecker) fitsRecord(v *jsonValue, record *avroType, depth int) bool {

@@ -28,6 +28,7 @@ func (s *avroSchema) print(out *textBuffer, normalize bool) {
 	s.printWith(&avroPrinter{out: out, defines: isLocal, normalize: normalize}, s.root)
 }
 
+// printResolved returns the schema with the types of its references defined inline.
 func (s *avroSchema) printResolved() (string, error) {
 	out := &textBuffer{limit: maxExpandedBytes}
 	s.printWith(&avroPrinter{out: out, defines: anyAvroType}, s.root)
@@ -56,7 +57,7 @@ func anyAvroType(*avroType) bool { return true }
 func (s *avroSchema) printWith(p *avroPrinter, t *avroType) {
 	p.schema = s
 	p.isDefined = make(map[*avroType]bool)
-	p.printType(t, "")
+	p.printType(t, "" /* namespace */)
 }
 
 // open and close count the depth. Definitions that move to their first use can nest deeper than

@@ -94,7 +94,7 @@ const (
 type checker struct {
 	reader, writer string // what messages call the two schemas
 	isLenient      bool
-	stepsLeft      int
+	stepsLeft      int // negative once the budget is exceeded
 	depth          int
 	// results has the pairs that were compared or are being compared.
 	results map[typePair][]problem
@@ -126,7 +126,7 @@ func (c *checker) compareOnce(pair typePair, compare func() []problem) []problem
 		return problems
 	}
 	if c.depth == maxPairDepth {
-		c.stepsLeft = -1
+		c.stepsLeft = -1 // too deep counts as too complex
 	}
 	if !c.spend(stepsPerPair) {
 		return nil

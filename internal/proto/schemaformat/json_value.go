@@ -81,7 +81,7 @@ func (v *jsonValue) set(key string, value *jsonValue) {
 func parseJSON(text string) (*jsonValue, error) {
 	decoder := json.NewDecoder(strings.NewReader(text))
 	decoder.UseNumber()
-	v, err := decodeValue(decoder, 1)
+	v, err := decodeValue(decoder, 1 /* depth */)
 	if errors.Is(err, errTooDeep) {
 		return nil, err
 	}
@@ -122,19 +122,19 @@ func decodeContainer(decoder *json.Decoder, opening json.Delim, depth int) (*jso
 		v.kind = jsonObject
 	}
 	for decoder.More() {
-		first, err := decodeValue(decoder, depth+1)
+		itemOrKey, err := decodeValue(decoder, depth+1)
 		if err != nil {
 			return nil, err
 		}
 		if v.kind == jsonArray {
-			v.items = append(v.items, first)
+			v.items = append(v.items, itemOrKey)
 			continue
 		}
 		member, err := decodeValue(decoder, depth+1)
 		if err != nil {
 			return nil, err
 		}
-		v.set(first.text, member)
+		v.set(itemOrKey.text, member)
 	}
 	_, err := decoder.Token()
 	return v, err

@@ -25,7 +25,8 @@ func (s *jsonSchema) print(out *textBuffer, normalize bool) {
 // A shape is one group of keywords. A schema with several groups, such as "type" and "enum", is the
 // allOf of them, and a list of types is an anyOf.
 type shape struct {
-	kind       shapeKind
+	kind shapeKind
+	// hasDefault means that the schema has the keyword "default".
 	hasDefault bool
 
 	// children has the branches of a combination, the schema of a "not" or the target of a $ref.
@@ -107,7 +108,8 @@ type number struct {
 	value *big.Rat
 }
 
-// steps returns the cost of computing with n, which may be nil.
+// steps returns what computing with n takes from the budget of a comparison: one step for each
+// byte. n may be nil.
 func (n *number) steps() int {
 	if n == nil {
 		return 0
@@ -139,7 +141,7 @@ func parseNumber(v *jsonValue) *number {
 type shapeBuilder struct {
 	loader   *shapeLoader
 	keywords *jsonValue
-	resource *resource
+	resource *resource // the document, or the part with its own $id, that contains the keywords
 }
 
 func (b shapeBuilder) invalid(keyword, want string) {
@@ -237,7 +239,7 @@ func plainNumber(text string) string {
 	if err != nil || !strings.ContainsAny(text, ".eE") {
 		return text
 	}
-	if f == math.Trunc(f) && math.Abs(f) < 1<<53 {
+	if f == math.Trunc(f) && math.Abs(f) < 1<<53 { // a float64 holds such integers exactly
 		return strconv.FormatInt(int64(f), 10)
 	}
 	return strconv.FormatFloat(f, 'g', -1, 64)
@@ -366,6 +368,8 @@ func (b shapeBuilder) limits(keywords ...string) (limits []limit) {
 	return limits
 }
 
+// additional returns the schema under keyword, or nil if the keyword is missing or true and so
+// allows any value.
 func (b shapeBuilder) additional(keyword string) *shape {
 	if b.keywords.get(keyword).isTrue() {
 		return nil

@@ -25,6 +25,9 @@ func (s *jsonSchema) checkReads(writer model, c *checker) []problem {
 	return shapeChecker{c, make(map[string]*regexp.Regexp)}.compare(s.root, writer.(*jsonSchema).root, nil)
 }
 
+// compare returns the reasons why reader may reject a document of writer. A shape is one group of
+// keywords, or a combination (allOf, anyOf or oneOf) of shapes. Each step is taken from a budget.
+// Once that is spent, the whole check fails as too complex.
 func (c shapeChecker) compare(reader, writer *shape, at *path) []problem {
 	if !c.spend(1) {
 		return nil
@@ -51,8 +54,10 @@ func (c shapeChecker) compareKinds(reader, writer *shape, at *path) []problem {
 		return c.compare(reader, writer, at)
 	case reader.isCombination() && writer.isCombination():
 		return c.compareCombinations(reader, writer, at)
+	// One of the reader's alternatives must accept the writer.
 	case reader.isCombination() && (reader.kind != allOfShape || len(reader.children) == 1):
 		return c.compareWithAny(reader.children, []*shape{writer}, at, reader, writer)
+	// The writer's documents meet all its conditions, so the reader need accept only one.
 	case writer.isCombination() && (writer.kind == allOfShape || len(writer.children) == 1):
 		return c.compareWithAny([]*shape{reader}, writer.children, at, reader, writer)
 	case reader.kind != writer.kind:
@@ -62,7 +67,7 @@ func (c shapeChecker) compareKinds(reader, writer *shape, at *path) []problem {
 	switch reader.kind {
 	case enumShape, constShape:
 		return c.compareValues(reader, writer, at)
-	case notShape:
+	case notShape: // the roles are reversed: the writer must exclude all that the reader excludes
 		if len(c.compare(writer.children[0], reader.children[0], at)) > 0 {
 			return c.problemf(at, `the "not" in %s excludes values that %s allows`, c.reader, c.writer)
 		}
@@ -189,8 +194,8 @@ func matchBranches(readers, writers int, c *checker, accepts func(r, w int) bool
 	if !c.spend(readers + writers) {
 		return unmatched
 	}
-	partner := slices.Repeat([]int{none}, readers)
-	visitedIn := slices.Repeat([]int{none}, readers)
+	partner := slices.Repeat([]int{none}, readers)   // the writer's branch for each branch of the reader
+	visitedIn := slices.Repeat([]int{none}, readers) // the last round that has tried each of them
 	var assign func(w, round int) bool
 	assign = func(w, round int) bool {
 		for i := 0; i < readers && c.spend(1); i++ {
@@ -207,7 +212,7 @@ func matchBranches(readers, writers int, c *checker, accepts func(r, w int) bool
 		return false
 	}
 	for w := range writers {
-		if !assign(w, w) {
+		if !assign(w, w /* round */) {
 			unmatched.writers = append(unmatched.writers, w)
 		}
 	}
@@ -242,6 +247,7 @@ func (c shapeChecker) compareLimits(reader, writer *shape, at *path) (problems [
 		}
 		written := writer.limits[i].value
 		c.spend(written.steps() + l.value.steps())
+		// excess is positive if the writer's limit allows more than the reader's.
 		excess := written.value.Cmp(l.value.value)
 		if strings.Contains(strings.ToLower(l.keyword), "min") {
 			excess = -excess

@@ -7,7 +7,8 @@ import (
 )
 
 // This file compares the members of objects and arrays. An object or a tuple is open if it allows
-// any further member, and closed if it allows none.
+// any further member, and closed if it allows none. Each call of spend takes steps from the budget of
+// the comparison. Once that is spent, the whole check fails as too complex.
 
 func (c shapeChecker) compareObjects(reader, writer *shape, at *path) (problems []problem) {
 	for _, name := range reader.properties.names {
@@ -118,7 +119,8 @@ func (c shapeChecker) undeclared(object *shape, name string) *shape {
 
 // matches reports false for a pattern that package regexp refuses, such as one with look-ahead.
 func (c shapeChecker) matches(pattern, name string) bool {
-	// The size of the compiled program. A count in braces repeats up to 1000 times.
+	// size estimates the instructions of the compiled program. The factor is a rough allowance for
+	// a count in braces, which repeats up to 1000 times.
 	size := 1 + len(pattern)
 	if strings.Contains(pattern, "{") {
 		size *= 100
@@ -128,7 +130,7 @@ func (c shapeChecker) matches(pattern, name string) bool {
 	}
 	compiled, isKnown := c.patterns[pattern]
 	if !isKnown {
-		// A class such as \pL takes kilobytes.
+		// Compiling is charged for its memory. A class such as \pL takes kilobytes.
 		if !c.spend(10*size + 200*len(pattern)) {
 			return false
 		}
@@ -183,7 +185,8 @@ func (c shapeChecker) compareArrays(reader, writer *shape, at *path) (problems [
 		problems = c.merge(problems, c.problemf(at.child(arrayItems), "%s expects %s for all items, and %s does not",
 			c.reader, reader.items.target(), c.writer))
 	}
-	for i := 0; i < max(len(reader.tuple), len(writer.tuple)) && c.spend(4); i++ {
+	const stepsPerItem = 4 // for building its path
+	for i := 0; i < max(len(reader.tuple), len(writer.tuple)) && c.spend(stepsPerItem); i++ {
 		item := at.child(fmt.Sprintf("[%d]", i))
 		switch {
 		case i >= len(writer.tuple):

@@ -53,11 +53,11 @@ func parseJSONSchema(documents []document, validate bool) (*jsonSchema, error) {
 		if err != nil {
 			return nil, d.wrap(err)
 		}
-		if i == 0 {
+		if i == 0 { // the names of the references are relative to the $id of the schema itself
 			base = r.base
 		}
 	}
-	root := l.byName[""]
+	root := l.byName[""] // only the references have names
 	s := &jsonSchema{document: root.root, root: l.shapeOf(root.root, root)}
 	for ; len(l.pending) > 0; l.pending = l.pending[1:] {
 		b := l.pending[0]
@@ -150,7 +150,7 @@ func (l *shapeLoader) index(v *jsonValue, r *resource) {
 	for _, keyword := range v.keys {
 		member := v.get(keyword)
 		switch keyword {
-		case "const", "default", "enum", "examples":
+		case "const", "default", "enum", "examples": // these hold data, and no schemas
 		case "$defs", "definitions", "dependencies", "dependentSchemas", "patternProperties", "properties":
 			for _, name := range member.keys {
 				l.index(member.get(name), r)

@@ -44,6 +44,8 @@ type protoSchema struct {
 	fullNames map[*string]string
 }
 
+// parseProtobuf parses documents[0], which is .proto text or a descriptor in base64. The other
+// documents are its references. Without validate, it does not compile the schema.
 func parseProtobuf(documents []document, validate bool) (*protoSchema, error) {
 	s, err := loadProtoFiles(documents, validate)
 	if err != nil {

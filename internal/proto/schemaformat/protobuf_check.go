@@ -24,13 +24,13 @@ type protoField struct {
 }
 
 func (s *protoSchema) checkReads(writer model, c *checker) []problem {
-	p := protoChecker{c, s, writer.(*protoSchema)}
+	p := protoChecker{checker: c, readerSchema: s, writerSchema: writer.(*protoSchema)}
 	readerFile, writerFile := s.root.descriptor, p.writerSchema.root.descriptor
 	if readerFile.GetPackage() != writerFile.GetPackage() {
-		return c.problemf(nil, "the package is %q in %s, but %q in %s",
+		return c.problemf(nil /* at */, "the package is %q in %s, but %q in %s",
 			readerFile.GetPackage(), c.reader, writerFile.GetPackage(), c.writer)
 	}
-	return p.compareDeclared(writerFile.GetPackage(), writerFile.GetMessageType(), nil)
+	return p.compareDeclared(writerFile.GetPackage(), writerFile.GetMessageType(), nil /* at */)
 }
 
 // compareDeclared checks the messages that the writer's file declares in scope.
@@ -104,6 +104,8 @@ func (c protoChecker) compareFields(readerFields, writerFields []protoField, at 
 	return problems
 }
 
+// compareOneofs finds the fields that a oneof of the reader would drop: two that the writer can set
+// together, and one that has left the oneof.
 func (c protoChecker) compareOneofs(readerFields, writerFields []protoField, at *path) (problems []problem) {
 	read, written := byNumber(readerFields), byNumber(writerFields)
 	hasOneof := make(map[string]bool)

@@ -51,7 +51,7 @@ type protoLoader struct {
 	schema   *protoSchema
 	texts    map[string]string // of the references, by path
 	validate bool
-	searches int
+	searches int // so far, against maxNameSearches
 	err      error
 
 	// The file whose names are being resolved, and the files that it sees.
@@ -230,7 +230,7 @@ func (l *protoLoader) resolveMessage(scope string, m *messageProto) {
 	}
 	l.resolveOptions(scope, m.GetOptions())
 	l.resolveMembers(scope, m.GetNestedType(), m.GetEnumType(), m.GetField())
-	l.resolveMembers(scope, nil, nil, m.GetExtension())
+	l.resolveMembers(scope, nil /* messages */, nil /* enums */, m.GetExtension())
 	for _, oneof := range m.GetOneofDecl() {
 		l.fail(checkNameLength(oneof.GetName()))
 		l.resolveOptions(scope, oneof.GetOptions())
@@ -266,6 +266,7 @@ func (l *protoLoader) remedyForUnknownType() string {
 
 func (l *protoLoader) resolveOptions(scope string, options protoOptions) {
 	for _, option := range options.GetUninterpretedOption() {
+		// Each bracket in the value may enclose the name of an extension.
 		if !l.spend(1 + strings.Count(option.GetAggregateValue(), "[")) {
 			return
 		}
@@ -302,7 +303,7 @@ func (l *protoLoader) resolve(scope string, name *string, isWanted func(symbolKi
 		if scope == "" {
 			break
 		}
-		scope = scope[:max(strings.LastIndexByte(scope, '.'), 0)]
+		scope = scope[:max(strings.LastIndexByte(scope, '.'), 0)] // the enclosing scope, or "" without a dot
 	}
 	return false
 }

@@ -64,6 +64,7 @@ func parseProtoText(path, text string) (file *fileProto, err error) {
 		return nil, err
 	}
 	file, err = descriptorOf(path, prepared)
+	// Added line breaks have made the position of an error wrong.
 	if len(prepared) != len(text) {
 		err = withoutPosition(err)
 	}
@@ -74,7 +75,8 @@ const (
 	// maxProtoElements limits the statements, list items and strings in a file. Each takes the
 	// compiler some kilobytes.
 	maxProtoElements = 60_000
-	maxColumn        = 2000
+	// maxColumn is the length beyond which a line is broken.
+	maxColumn = 2000
 )
 
 // prepareProtoText limits the size and the nesting of a text before the parser sees it. Dotted names
@@ -89,7 +91,7 @@ func prepareProtoText(text string) (string, error) {
 		case '{', '[', '<':
 			depth++
 		case '}', ']', '>':
-			depth = max(depth-1, 0)
+			depth = max(depth-1, 0) // surplus closing brackets must not allow deeper nesting
 		case '.':
 			dots++
 		}

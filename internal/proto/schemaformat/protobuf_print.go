@@ -20,7 +20,7 @@ const (
 // printer therefore keeps each nested message at its position among those.
 type protoPrinter struct {
 	out    *textBuffer
-	schema *protoSchema // needed only for the next three
+	schema *protoSchema // needed only for qualify and omitUnknown
 	// sort orders fields, imports and options.
 	sort bool
 	// qualify prints full type names.
@@ -175,8 +175,9 @@ func (p *protoPrinter) printMessagesBefore(n *nestedTypes) {
 	}
 }
 
-// makeRoom prints the messages that precede the inline types of fields.
-func (p *protoPrinter) makeRoom(n *nestedTypes, fields ...*fieldProto) {
+// advanceToInlineTypes prints the messages that precede the inline types of fields, and takes those
+// types off the list. The caller prints them with their fields.
+func (p *protoPrinter) advanceToInlineTypes(n *nestedTypes, fields ...*fieldProto) {
 	for _, field := range fields {
 		if n.inlineOf[field] != nil {
 			p.printMessagesBefore(n)
@@ -205,7 +206,7 @@ func (p *protoPrinter) printMessageBody(m *messageProto) {
 	p.printOptions(m.GetOptions())
 	var reserved []numberRange
 	for _, r := range m.GetReservedRange() {
-		reserved = append(reserved, numberRange{r.GetStart(), r.GetEnd() - 1})
+		reserved = append(reserved, numberRange{r.GetStart(), r.GetEnd() - 1}) // the end is exclusive
 	}
 	p.printReserved(reserved, m.GetReservedName(), maxFieldNumber)
 
@@ -215,7 +216,7 @@ func (p *protoPrinter) printMessageBody(m *messageProto) {
 	for _, field := range ordered(p, m.GetField(), (*fieldProto).GetNumber) {
 		oneof := oneofOf(m, field)
 		if oneof == nil {
-			p.makeRoom(nested, field)
+			p.advanceToInlineTypes(nested, field)
 			p.printField(field, p.label(field), nested)
 			continue
 		}
@@ -226,11 +227,11 @@ func (p *protoPrinter) printMessageBody(m *messageProto) {
 	}
 	p.endSection()
 	for _, oneof := range oneofs {
-		p.makeRoom(nested, members[oneof]...)
+		p.advanceToInlineTypes(nested, members[oneof]...)
 		p.block("oneof "+oneof.GetName(), func() {
 			p.printOptions(oneof.GetOptions())
 			for _, field := range members[oneof] {
-				p.printField(field, "", nested)
+				p.printField(field, "" /* label */, nested)
 			}
 		})
 	}
@@ -246,7 +247,7 @@ func (p *protoPrinter) printMessageBody(m *messageProto) {
 
 func (p *protoPrinter) printExtensions(fields []*fieldProto, nested *nestedTypes) {
 	for _, field := range fields {
-		p.makeRoom(nested, field)
+		p.advanceToInlineTypes(nested, field)
 		p.block("extend "+p.typeName(field.Extendee), func() { p.printField(field, p.label(field), nested) })
 	}
 }
@@ -332,7 +333,7 @@ func (p *protoPrinter) printEnumBody(enum *enumProto) {
 	p.printOptions(enum.GetOptions())
 	var reserved []numberRange
 	for _, r := range enum.GetReservedRange() {
-		reserved = append(reserved, numberRange{r.GetStart(), r.GetEnd()})
+		reserved = append(reserved, numberRange{r.GetStart(), r.GetEnd()}) // in an enum, the end is inclusive
 	}
 	p.printReserved(reserved, enum.GetReservedName(), maxEnumNumber)
 	values := enum.GetValue()

@@ -74,7 +74,8 @@ type RedriveRequest struct {
 	Offsets []moldau.Offset `json:"offsets"` // in any order
 }
 
-// RedriveResponse is the result of a RedriveRequest. After an error, any of the offsets may have been redriven.
+// RedriveResponse is the result of a RedriveRequest. After an error, any of the offsets may have
+// become deliverable.
 type RedriveResponse struct {
 	// Done is the number of leading offsets of the request that are deliverable, and stored as such.
 	Done int `json:"done"`

@@ -37,8 +37,8 @@ type AcquiredRecords struct {
 	DeliveryCount int16
 }
 
-// AppendTo appends the response to dst. It returns one splice for each partition that has record
-// bytes, in the order of the partitions.
+// AppendTo appends the response to dst. For each partition that has record bytes, in their order,
+// it returns a splice: the position in dst at which the sender must insert the records.
 func (r *ShareFetchResponse) AppendTo(dst []byte) ([]byte, []Splice) {
 	a := appender{buf: dst, flexible: true}
 	a.int32(r.ThrottleMs)

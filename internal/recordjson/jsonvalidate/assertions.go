@@ -14,6 +14,9 @@ import (
 	"unicode/utf8"
 )
 
+// The calls of spend take steps from the budget of the validation, and report whether any are left.
+// Their factors and divisors are rough weights of the work, such as the bytes that make one step.
+
 // checkAssertion checks a keyword that has no subschema. It ignores unknown ones.
 func (v *validation) checkAssertion(n *node, keyword string, value any) *violation {
 	argument := n.members[keyword]
@@ -140,7 +143,8 @@ func (v *validation) appendCanonical(dst []byte, value any) []byte {
 // exact returns the value of a number. It fails the validation if that would be huge.
 func (v *validation) exact(number json.Number) *big.Rat {
 	_, exponent, _ := strings.Cut(strings.ToLower(string(number)), "e")
-	if len(number) > 1000 || len(strings.TrimLeft(exponent, "+-0")) > 3 {
+	const numberBytesMax, exponentDigitsMax = 1000, 3
+	if len(number) > numberBytesMax || len(strings.TrimLeft(exponent, "+-0")) > exponentDigitsMax {
 		v.abort(fmt.Errorf("the number %.40s has too many digits", number))
 	}
 	r := new(big.Rat)
@@ -155,7 +159,8 @@ func (v *validation) checkCount(n *node, keyword string, count int) *violation {
 	if n.get(keyword) == nil {
 		return nil
 	}
-	return v.checkLimit(n, keyword, json.Number(strconv.Itoa(count)), strings.HasPrefix(keyword, "min"), false)
+	isLower := strings.HasPrefix(keyword, "min")
+	return v.checkLimit(n, keyword, json.Number(strconv.Itoa(count)), isLower, false /* isExclusive */)
 }
 
 func (v *validation) checkNumber(n *node, keyword string, number json.Number) *violation {
@@ -260,7 +265,7 @@ func sizeOf(r *syntax.Regexp) int {
 		size = len(r.Rune)
 	}
 	for _, sub := range r.Sub {
-		size += sizeOf(sub) * max(r.Min, r.Max, 1)
+		size += sizeOf(sub) * max(r.Min, r.Max, 1) // x{min,max} is compiled to copies of x
 	}
 	return size
 }
@@ -274,9 +279,9 @@ func withGoEscapes(pattern string) string {
 		if !found {
 			return out.String()
 		}
-		size := min(len(after), 1)
-		if strings.HasPrefix(after, "u") && len(after) >= 5 {
-			size = 5
+		size := min(len(after), 1) // of the escape after its backslash, which may end the pattern
+		if strings.HasPrefix(after, "u") && len(after) >= len("u00e9") {
+			size = len("u00e9")
 			out.WriteString(`\x{` + after[1:size] + "}")
 		} else {
 			out.WriteString(`\` + after[:size])

@@ -41,7 +41,8 @@ func New(s registry.Schema) (func(document []byte) error, error) {
 		if err != nil {
 			return fmt.Errorf("the data is not valid JSON: %w", err)
 		}
-		v := validation{set: set, budget: 200_000 + 100*len(document)}
+		const stepsMin, stepsPerByte = 200_000, 100
+		v := validation{set: set, budget: stepsMin + stepsPerByte*len(document)}
 		_, broken := v.check(root, value)
 		if v.err != nil {
 			return fmt.Errorf("the document cannot be validated: %w", v.err)
@@ -121,7 +122,7 @@ func (s *schemaSet) add(name, text string) (*node, error) {
 	object, _ := value.(map[string]any)
 	draft, _ := object["$schema"].(string)
 	r := s.addResource((&url.URL{Scheme: "registry", Path: "/"}).ResolveReference(location))
-	r.isLegacy = !strings.Contains(draft, "/draft/20")
+	r.isLegacy = !strings.Contains(draft, "/draft/20") // the URLs of 2019-09 and 2020-12 have this
 	r.root = s.newNode(value, r, schemaPosition)
 	return r.root, nil
 }
@@ -141,6 +142,7 @@ const (
 	dataPosition                   // nothing
 )
 
+// child returns the position of the member key of an object at p.
 func (p position) child(key string) position {
 	if p == namesPosition {
 		return schemaPosition
@@ -149,7 +151,7 @@ func (p position) child(key string) position {
 	case "const", "default", "enum", "examples":
 		return dataPosition
 	case "$defs", "definitions", "dependencies", "dependentSchemas", "patternProperties", "properties":
-		return max(p, namesPosition)
+		return max(p, namesPosition) // everything inside data stays data
 	}
 	return p
 }

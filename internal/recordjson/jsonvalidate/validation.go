@@ -18,6 +18,7 @@ type validation struct {
 	err    error       // why there is no answer; every check fails from then on
 }
 
+// depthMax limits the nesting of the schemas that are being checked, and so the stack.
 const depthMax = 2000
 
 var errTooComplex = errors.New("its schema takes too many steps, or refers to itself without an end")
@@ -33,8 +34,9 @@ func violated(format string, args ...any) *violation {
 }
 
 func (v *violation) Error() string {
+	const stepsShownMax = 20
 	var path strings.Builder
-	for _, step := range slices.Backward(v.reversedPath[:min(len(v.reversedPath), 20)]) {
+	for _, step := range slices.Backward(v.reversedPath[:min(len(v.reversedPath), stepsShownMax)]) {
 		fmt.Fprintf(&path, "/%.40s", step)
 	}
 	return fmt.Sprintf("%s %s", cmp.Or(path.String(), "the document"), v.message)
@@ -46,7 +48,8 @@ type evaluated map[string]bool
 // abort ends the validation without a verdict. The first cause counts.
 func (v *validation) abort(cause error) { v.err = cmp.Or(v.err, cause) }
 
-// spend reports whether the validation may go on.
+// spend takes steps from the budget, and reports whether the validation may go on. The factors and
+// divisors at its calls are rough weights of the work.
 func (v *validation) spend(steps int) bool {
 	v.budget -= steps
 	if v.budget < 0 {
@@ -248,6 +251,8 @@ func (v *validation) propertySchemas(n *node, name string, seen evaluated) (sche
 	return []*node{cmp.Or(n.get("additionalProperties"), n.unevaluated("unevaluatedProperties", seen[name]))}
 }
 
+// unevaluated returns the schema under unevaluatedProperties or unevaluatedItems, or nil if that
+// does not apply: another keyword has checked the member, or the draft is older than 2019-09.
 func (n *node) unevaluated(keyword string, isSeen bool) *node {
 	if isSeen || n.resource.isLegacy {
 		return nil
@@ -258,6 +263,7 @@ func (n *node) unevaluated(keyword string, isSeen bool) *node {
 func (v *validation) checkItems(n *node, items []any, seen evaluated) *violation {
 	prefix, rest := n.get("prefixItems"), n.get("items")
 	if rest != nil {
+		// Before draft 2020-12, an array under "items" describes the prefix.
 		if _, isList := rest.value.([]any); isList {
 			prefix, rest = rest, n.get("additionalItems")
 		}

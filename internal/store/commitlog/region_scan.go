@@ -20,7 +20,7 @@ func (l *Log) ScanRegion(r Region, needsRecords, fn func(record.Batch) bool) err
 	defer l.pools.readBuffers.put(buf)
 	var whole []byte
 	var readErr error
-	end := boundary{r.Next, r.Pos + int64(r.Len)}
+	end := boundary{r.Next, r.Pos + int64(r.Len)} // the offset and the file position after the region
 	err := buf.walkHeaders(r.seg, r.Pos, end, func(pos int64, header record.Batch) bool {
 		if !needsRecords(header) {
 			return fn(header)

@@ -15,7 +15,7 @@ import (
 func BrokerOptions(t testing.TB, dir string, configs ...string) broker.Options {
 	t.Helper()
 	defaults := []string{"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener="}
-	settings, err := config.Merge(nil, nil, append(defaults, configs...))
+	settings, err := config.Merge(nil /* file */, nil /* environment */, append(defaults, configs...))
 	if err != nil {
 		t.Fatal(err)
 	}

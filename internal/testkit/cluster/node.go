@@ -43,7 +43,7 @@ func newNode(id int) (_ *node, err error) {
 
 // configure sets the broker's configs, each given as "key=value".
 func (n *node) configure(configs []string) error {
-	settings, err := config.Merge(nil, nil, append([]string{
+	settings, err := config.Merge(nil /* file */, nil /* environment */, append([]string{
 		fmt.Sprint("node.id=", n.id), "log.dirs=" + machine.DataDir, "moldau.http.listener=",
 		"controller.listener.names=CONTROLLER",
 		"listeners=PLAINTEXT://" + n.client.address + ",CONTROLLER://" + n.controller.address,

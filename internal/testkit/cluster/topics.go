@@ -53,7 +53,8 @@ func createTopic(admin *kadm.Client, topic Topic) error {
 	attempts := 0
 	err := await("the controller responds", func(ctx context.Context) error {
 		attempts++
-		response, err := admin.CreateTopic(ctx, int32(topic.Partitions), -1, configs, topic.Name)
+		response, err := admin.CreateTopic(ctx, int32(topic.Partitions), -1, /* default replication factor */
+			configs, topic.Name)
 		switch {
 		case response.Err == nil || kerr.IsRetriable(err):
 			return err
@@ -65,12 +66,12 @@ func createTopic(admin *kadm.Client, topic Topic) error {
 	return errors.Join(err, rejection)
 }
 
-// Leader waits until all running brokers agree on a running leader of the partition, and returns its
-// ID.
+// Leader waits until all running brokers agree on a running leader of the partition, and returns
+// its ID.
 func (c *Cluster) Leader(topic string, partition int) (int, error) {
 	var leader int
 	err := c.awaitMetadata(fmt.Sprintf("%s-%d has a leader", topic, partition), func(m *kmsg.MetadataResponse) bool {
-		previous := leader
+		previous := leader // according to the broker that was asked before this one; 0 for none
 		leader = 0
 		for _, p := range partitionsOf(m, topic) {
 			if int(p.Partition) == partition && p.Leader > 0 && c.nodes[p.Leader-1].IsUp() {

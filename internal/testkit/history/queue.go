@@ -42,7 +42,7 @@ func (q Queue) Create(ctx context.Context, client *kgo.Client, configs map[strin
 		deadLetterConfigs["flush.messages"] = flush
 	}
 	for topic, configs := range map[string]map[string]*string{q.Name: configs, q.DeadLetterTopic(): deadLetterConfigs} {
-		_, err := kadm.NewClient(client).CreateTopic(ctx, q.Partitions, 3, configs, topic)
+		_, err := kadm.NewClient(client).CreateTopic(ctx, q.Partitions, 3 /* replicas */, configs, topic)
 		if err != nil && !errors.Is(err, kerr.TopicAlreadyExists) {
 			return fmt.Errorf("create topic %s: %w", topic, err)
 		}

@@ -75,7 +75,7 @@ type member struct {
 	confirmed map[int32]bool
 }
 
-type answeredFetch struct{ from, to int64 }
+type answeredFetch struct{ from, to int64 } // when the request was sent and its response was read
 
 const (
 	// stallTime exceeds the lock duration of QueueBrokerConfig.
@@ -105,9 +105,9 @@ func (m *member) run(ctx context.Context, opts []kgo.Opt) error {
 		case 0:
 			crash()
 			return nil
-		case 1:
+		case 1: // it closes while it holds records
 			return nil
-		case 2:
+		case 2: // it outlasts its locks
 			sleep(ctx, stallTime)
 		}
 		if !m.acknowledge(ctx, client, records) {

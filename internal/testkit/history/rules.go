@@ -89,7 +89,8 @@ func (h *History) check(rules []Rule) (violations []string) {
 	return violations
 }
 
-// index organizes the events of a history for the rules.
+// index organizes the events of a history for the rules. The request of an event began at the time
+// From and ended at To. Log events are the records that the final read of the log has found.
 type index struct {
 	byKind map[Kind][]*Event   // ordered by request time
 	sent   map[string]*Event   // Send events by value
@@ -132,7 +133,7 @@ func buildIndex(events []*Event) *index {
 // commitPoint returns the event at which e takes effect: e itself, or the commit of its
 // transaction. It returns nil if the transaction was aborted or its commit was never requested.
 func (ix *index) commitPoint(e *Event) *Event {
-	if e.Txn == 0 {
+	if e.Txn == 0 { // outside a transaction
 		return e
 	}
 	if end := ix.ends[txn{e.Client, e.Txn}]; end != nil && !end.Abort {

@@ -5,6 +5,9 @@ import (
 	"slices"
 )
 
+// groupRules are the rules for consumer groups. The request of an event began at the time From and
+// ended at To. A Position event is an offset fetch. The commit point of a commit is the commit
+// itself, or the end of its transaction, and is nil if that transaction was not committed.
 var groupRules = []Rule{
 	{
 		Name:        LatestCommittedOffset,
@@ -52,7 +55,7 @@ func checkLatestCommittedOffset(ix *index, report reportFunc) {
 				newest = c
 			}
 		}
-		valid := newest == nil && p.Offset == -1
+		valid := newest == nil && p.Offset == -1 // the fetch has found no offset
 		for _, c := range ix.commitsOf(p) {
 			end := ix.commitPoint(c)
 			beganBefore := end != nil && end.From < p.To
@@ -94,10 +97,10 @@ func checkAtomicOffsetCommits(ix *index, report reportFunc) {
 func checkSingleOwner(ix *index, report reportFunc) {
 	for _, list := range ix.ownerships() {
 		slices.SortFunc(list, func(a, b ownership) int { return cmp.Compare(a.from.To, b.from.To) })
-		for i, t := range list[1:] {
-			if before := list[i]; before.until.From > t.from.To && before.from.Client != t.from.Client {
+		for i, owned := range list[1:] {
+			if before := list[i]; before.until.From > owned.from.To && before.from.Client != owned.from.Client {
 				report("ownership from the first to the second event overlaps the third", before.from,
-					before.until, t.from)
+					before.until, owned.from)
 			}
 		}
 	}
@@ -141,7 +144,7 @@ func checkNoSkippedRecords(ix *index, report reportFunc) {
 			read[e.Location] = e
 		}
 	}
-	done := map[groupPartition]int64{}
+	done := map[groupPartition]int64{} // the offset up to which the records have been checked
 	for _, c := range ix.byKind[Commit] {
 		if c.Result != OK {
 			continue
@@ -184,19 +187,19 @@ func (ix *index) ownerships() map[groupPartition][]ownership {
 		isLaterBySameMember := func(e *Event) bool {
 			return e.Client == a.Client && e.groupPartition() == a.groupPartition() && e.From > a.To
 		}
-		t := ownership{a, a}
+		owned := ownership{a, a}
 		end := slices.IndexFunc(ix.byKind[Revoke], isLaterBySameMember)
 		if end >= 0 && ix.byKind[Revoke][end].Result == OK {
-			t.until = ix.byKind[Revoke][end]
+			owned.until = ix.byKind[Revoke][end]
 		} else {
 			for _, c := range ix.byKind[Commit] {
 				precedesLoss := end < 0 || c.From < ix.byKind[Revoke][end].From
 				if isLaterBySameMember(c) && c.Result == OK && precedesLoss {
-					t.until = c
+					owned.until = c
 				}
 			}
 		}
-		lists[a.groupPartition()] = append(lists[a.groupPartition()], t)
+		lists[a.groupPartition()] = append(lists[a.groupPartition()], owned)
 	}
 	return lists
 }

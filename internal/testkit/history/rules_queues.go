@@ -5,6 +5,8 @@ import (
 	"slices"
 )
 
+// queueRules are the rules for share groups. The request of an event began at the time From and
+// ended at To.
 var queueRules = []Rule{
 	{
 		Name:        NoLostDeliveries,

@@ -5,6 +5,9 @@ import (
 	"slices"
 )
 
+// recordRules are the rules for producing and consuming. The request of an event began at the time
+// From and ended at To. Log events are the records that the final read of the log has found. A
+// Bounds event has the last stable offset in Offset, and the high watermark in Until.
 var recordRules = []Rule{
 	{
 		Name:        ConsistentReads,
@@ -79,7 +82,7 @@ func checkNoLostWrites(ix *index, report reportFunc) {
 func checkNoPhantomRecords(ix *index, report reportFunc) {
 	for _, e := range ix.byKind[Log] {
 		sent := ix.sent[e.Value]
-		hasNoOrigin := sent == nil && e.Source == ""
+		hasNoOrigin := sent == nil && e.Source == "" // a copy names the value that it was made from
 		wasRejected := sent != nil && sent.Result == Failed
 		if hasNoOrigin || wasRejected {
 			report("never sent, or rejected", e)
@@ -185,7 +188,8 @@ func (ix *index) forEachReadPair(fn func(before, e *Event)) {
 		k := reader{e.Client, e.partition()}
 		wasReset := false
 		for len(resetTimes[k]) > 0 && resetTimes[k][0] <= e.From {
-			resetTimes[k], wasReset = resetTimes[k][1:], true
+			resetTimes[k] = resetTimes[k][1:]
+			wasReset = true
 		}
 		if before := last[k]; before != nil && !wasReset {
 			fn(before, e)

@@ -5,6 +5,10 @@ import (
 	"math"
 )
 
+// transactionRules are the rules for transactions. The request of an event began at the time From
+// and ended at To, and its Txn is 0 outside a transaction. Log events are the records that the
+// final read of the log has found. A Bounds event has the last stable offset in Offset, and the
+// high watermark in Until.
 var transactionRules = []Rule{
 	{
 		Name:        AtomicTransactions,
@@ -150,10 +154,9 @@ func checkContiguousSequences(ix *index, report reportFunc) {
 		id        int64
 		partition Location
 	}
-	// data: last non-marker batch
-	last := map[writer]*Event{}
-	marker := map[writer]*Event{}
-	data := map[writer]*Event{}
+	last := map[writer]*Event{}   // the latest batch of any kind
+	marker := map[writer]*Event{} // the latest transaction marker
+	data := map[writer]*Event{}   // the latest batch that is no marker
 	for _, e := range ix.byKind[Batch] {
 		w := writer{e.Producer.ID, e.partition()}
 		if before := last[w]; before != nil && e.Producer.Epoch < before.Producer.Epoch {
@@ -171,6 +174,8 @@ func checkContiguousSequences(ix *index, report reportFunc) {
 		want := int32(0) // each epoch starts at sequence 0
 		before := data[w]
 		if before != nil && before.Producer.Epoch == e.Producer.Epoch {
+			// The previous batch has the offsets from Offset up to Until, and sequences wrap at
+			// 2³¹.
 			want = int32((int64(before.Producer.Sequence) + before.Until - before.Offset) & math.MaxInt32)
 		}
 		if e.Producer.Sequence != want {

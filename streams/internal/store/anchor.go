@@ -60,6 +60,7 @@ const (
 // there with a. A record that is unknown or below the log start offset counts as intact.
 func (s *Store) find(ctx context.Context, a anchor, bounds cluster.Bounds) (anchorStatus, error) {
 	at := a.end - 1
+	// s.verified saves a second fetch of an anchor that was just found.
 	if !a.isKnown() || at < bounds.LogStart || a == s.verified {
 		return anchorIntact, nil
 	}
@@ -105,9 +106,10 @@ const anchorBytes = 8 + 8 + 4 + 8
 
 func (s *Store) anchorKey() []byte { return append(slices.Clip(s.positionKey), 'a') }
 
-// loadAnchor reads what setAnchor has written with the current position.
+// loadAnchor reads what setAnchor has written with the current position. Without such a row, the
+// last record is unknown.
 func (s *Store) loadAnchor() error {
-	row, _, err := s.engine.Get(s.anchorKey(), nil)
+	row, _, err := s.engine.Get(s.anchorKey(), nil /* dst */)
 	s.recent.isSet = false
 	s.last = anchor{end: s.position}
 	s.endWhenEmpty = 0

@@ -11,6 +11,7 @@ type cacheBudget struct {
 	borrowers  atomic.Int64 // the stores that want more than their share
 }
 
+// perStore returns one store's share, which is all of the memory while no store is open.
 func (c *cacheBudget) perStore() int { return int(c.bytes / max(c.openStores.Load(), 1)) }
 
 // cacheLoan is the number of bytes that a store lends, or the constant borrowing if the store has
@@ -33,6 +34,7 @@ func (c *cacheBudget) limitFor(loan *cacheLoan, used int) int {
 
 func (c *cacheBudget) setLoan(loan *cacheLoan, bytes int64) {
 	previous := loan.Swap(bytes)
+	// A store that is borrowing lends nothing.
 	c.lentBytes.Add(max(bytes, 0) - max(previous, 0))
 	if previous == borrowing && bytes != borrowing {
 		c.borrowers.Add(-1)

@@ -40,6 +40,7 @@ func (s *Store) PopExpiredPrefix() moldau.Offset {
 		}
 		s.prefixes = thinned
 	}
+	// s.start is the first offset that the last checkpoint needs, and s.purged the previous result.
 	if s.start == s.purged {
 		return 0
 	}

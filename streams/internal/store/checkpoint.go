@@ -51,7 +51,7 @@ func hashTopicID(id ident.TopicID) uint32 {
 	if id == (ident.TopicID{}) {
 		return 0
 	}
-	return max(crc32.ChecksumIEEE(id[:]), 1)
+	return max(crc32.ChecksumIEEE(id[:]), 1) // a known ID must not yield 0
 }
 
 // areDifferentTopics reports whether two results of hashTopicID are known and differ.
@@ -138,7 +138,7 @@ func (s *Store) findCheckpoint(byInput [][]CommittedEntry) (newest checkpoint) {
 				c.topicHash = uint32(e.Value)
 			}
 		}
-		if c.compare(newest) > 0 || newest.format == "" {
+		if c.compare(newest) > 0 || newest.format == "" { // an empty format means no checkpoint
 			newest = c
 		}
 	}
@@ -156,6 +156,7 @@ func (s *Store) checkChangelog(ctx context.Context, c checkpoint, bounds cluster
 			"from the other brokers, start again when that is resolved)", c.last.end, bounds.HighWatermark)
 	}
 	committedTopic := c.topicHash
+	// The checkpoint does not name its topic, but local rows that end with its last record do.
 	if committedTopic == 0 && s.hasRowsOf(c) {
 		committedTopic = hashTopicID(s.changelogID)
 	}
@@ -170,6 +171,8 @@ func (s *Store) checkChangelog(ctx context.Context, c checkpoint, bounds cluster
 	if err != nil {
 		return err
 	}
+	// Compaction removes the last record only if it is a tombstone, or if a later record has its
+	// key.
 	mayBeCompacted := c.last.isTombstone() || !s.expectsNoLaterRecords(c)
 	if found == anchorReplaced || (found == anchorCompacted && !mayBeCompacted) {
 		return s.lostStateError("it no longer has the record that was committed at offset %d", c.last.end-1)

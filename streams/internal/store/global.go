@@ -61,7 +61,7 @@ func (g *Global) Open(ctx context.Context, count int32, now moldau.Timestamp) ([
 	}
 	for p, s := range g.parts {
 		s.changelogID = log.ID
-		s.position = max(s.position, bounds[p].LogStart)
+		s.position = max(s.position, bounds[p].LogStart) // a new store starts at the log start offset
 	}
 	return bounds, nil
 }
@@ -133,7 +133,7 @@ func (g *Global) Apply(ctx context.Context, f *cluster.Fetched, c Converter, now
 
 // OpenReader returns an open store for the lookups of one task. It is safe for concurrent use.
 func (g *Global) OpenReader(pending *Pending) *Store {
-	s := g.manager.Store(g.spec, 0)
+	s := g.manager.Store(g.spec, 0 /* partition */) // all rows have the key prefix of partition 0
 	s.pending = pending
 	s.globalTopic = g.topic
 	g.manager.caches.openStores.Add(1)

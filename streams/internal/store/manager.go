@@ -49,7 +49,8 @@ type Config struct {
 	Clock    env.Clock
 	Logger   *slog.Logger
 
-	// IsCommitted calls s.MatchesCheckpoint with the current offsets of the store's task.
+	// IsCommitted reports whether the local rows of s are the state that belongs to the current
+	// offsets of its task. It calls s.MatchesCheckpoint with them.
 	IsCommitted func(ctx context.Context, s *Store) (bool, error)
 
 	Application    string // for the remedies in errors

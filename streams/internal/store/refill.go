@@ -19,7 +19,7 @@ import (
 
 // refill is the work that Restore leaves for Refill.
 type refill struct {
-	cause string
+	cause string // how the changelog has lost records, for the log
 	// obsolete has the keys that the changelog has and the store has not, with their timestamps.
 	obsolete map[string]moldau.Timestamp
 	now      moldau.Timestamp
@@ -55,7 +55,7 @@ func (s *Store) canRefill(c checkpoint, bounds cluster.Bounds, current ident.Top
 // interrupted refill starts again.
 func (s *Store) prepareRefill(ctx context.Context, bounds cluster.Bounds, r *refill) error {
 	r.obsolete = make(map[string]moldau.Timestamp)
-	s.last = anchor{}
+	s.last = anchor{} // the offset and hash of the changelog's last record, which is found below
 	var reader batchReader
 	note := func(found *record.Record) error { return s.noteRemaining(r, found) }
 	for at := bounds.LogStart; at < bounds.HighWatermark; {
@@ -98,7 +98,7 @@ func (s *Store) noteRemaining(r *refill, found *record.Record) error {
 		delete(r.obsolete, string(found.Key))
 		return nil
 	}
-	_, _, exists, err := s.Get(found.Key, nil)
+	_, _, exists, err := s.Get(found.Key, nil /* dst */)
 	if !exists {
 		r.obsolete[string(found.Key)] = found.Timestamp
 	}
@@ -136,7 +136,7 @@ func (s *Store) Refill(commit func() error) error {
 			return err
 		}
 	}
-	err := s.Each(nil, nil, func(key, value []byte, at moldau.Timestamp) (bool, error) {
+	err := s.Each(nil /* low */, nil /* high */, func(key, value []byte, at moldau.Timestamp) (bool, error) {
 		if !s.spec.Timestamped {
 			at = r.now
 		}

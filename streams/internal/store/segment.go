@@ -13,7 +13,7 @@ import (
 // deletion.
 type Segment int64
 
-// Segment returns the segment that contains at.
+// Segment returns the segment that contains at. Negative times belong to segment 0.
 func (s *Store) Segment(at moldau.Timestamp) Segment {
 	return Segment(max(0, at) / s.spec.SegmentInterval)
 }
@@ -43,7 +43,7 @@ func (s *Store) Segments() (all []Segment, err error) {
 			return all, nil
 		}
 		all = append(all, segment)
-		from = s.segmentKey(segment+1, nil)
+		from = s.segmentKey(segment+1, nil /* key */)
 	}
 }
 
@@ -71,7 +71,7 @@ func (s *Store) ExpireSegments(at moldau.Timestamp) Segment {
 	s.expiredBefore = max(s.expiredBefore, at)
 	first := s.Segment(at)
 	if first > s.firstSegment {
-		s.batch.DeleteRange(s.prefix, s.segmentKey(first, nil))
+		s.batch.DeleteRange(s.prefix, s.segmentKey(first, nil /* key */))
 		s.firstSegment = first
 	}
 	return first

@@ -30,7 +30,8 @@ func (m *Manager) Snapshot(partition int32, specOf func(store string) Spec, onCl
 		specOf:    specOf,
 		onClose:   onClose,
 		partition: partition,
-		rows:      m.config.Engine.Scan([]byte{rowSpace}, []byte{rowSpace + 1}, false /* backward */),
+		// The keys of all entries start with the byte rowSpace.
+		rows: m.config.Engine.Scan([]byte{rowSpace}, []byte{rowSpace + 1}, false /* backward */),
 	}
 }
 
@@ -79,7 +80,7 @@ func (s *Snapshot) Scan(store string, selection Selection) iter.Seq2[Entry, erro
 		case selection.Key != nil:
 			scan.scanRange(selection.Key, successor(selection.Key))
 		default:
-			scan.scanRange(nil, nil)
+			scan.scanRange(nil /* start */, nil /* end */)
 		}
 	}
 }
@@ -105,7 +106,7 @@ func (s *Store) bucketOf(at moldau.Timestamp) uint64 {
 	if s.spec.SegmentInterval > 0 {
 		return uint64(s.Segment(at))
 	}
-	return uint64(max(0, at))
+	return uint64(max(0, at)) // a negative time would sort last
 }
 
 // scanBuckets scans a store with a time suffix. It visits only the buckets that have entries, and

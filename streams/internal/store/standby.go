@@ -60,7 +60,7 @@ type standbyStore struct {
 	expiry    standbyExpiry
 	checkAt   time.Time // when to reload and validate the position; zero after an error
 	pollAt    time.Time // when to fetch from the changelog next; zero means at once
-	isStale   bool      // the next check must clear it
+	isStale   bool      // it may have missed a tombstone, so the next check must clear it
 	polling   bool      // a goroutine is using the store
 
 	lag      atomic.Int64              // offsets behind the last stable offset
@@ -332,7 +332,7 @@ func (s *standbyStore) apply(reader *batchReader, f *cluster.Fetched, now moldau
 	if s.missedCompacted(f, s.position, next.Offset) {
 		s.isStale = true
 		s.checkAt = time.Time{}
-		s.lag.Store(int64(f.LastStable))
+		s.lag.Store(int64(f.LastStable)) // it must read the whole changelog again
 		return nil
 	}
 	for _, b := range batches {

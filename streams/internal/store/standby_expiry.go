@@ -90,6 +90,8 @@ func (e *standbyExpiry) deleteWindows(s *Store, logStart moldau.Offset) {
 	for _, span := range e.spans {
 		earliest = min(earliest, span.earliest)
 	}
+	// The times of the records below coveredFrom are unknown, so nothing is deleted while any
+	// remain.
 	if logStart < e.coveredFrom || earliest == maxTimestamp || earliest <= e.deletedBefore {
 		return
 	}
@@ -101,7 +103,7 @@ func (e *standbyExpiry) deleteWindows(s *Store, logStart moldau.Offset) {
 func (e *standbyExpiry) trimIndex(s *Store) error {
 	var first, key []byte
 	e.written, e.live = 0, 0
-	err := s.Each(nil, nil, func(k, v []byte, at moldau.Timestamp) (bool, error) {
+	err := s.Each(nil /* low */, nil /* high */, func(k, v []byte, at moldau.Timestamp) (bool, error) {
 		if s.spec.IndexesTimestamps {
 			key = append(key[:0], s.timestampIndexKey(k, at)[len(s.expiryPrefix):]...)
 		} else {

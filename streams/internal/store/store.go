@@ -63,9 +63,9 @@ type Store struct {
 	latest        moldau.Timestamp // the highest key timestamp
 
 	// Expiry of the changelog.
-	prefixes []changelogPrefix
-	start    moldau.Offset // the changelog is needed from this offset, as of the last checkpoint
-	purged   moldau.Offset // the deletion of the records below it has been requested
+	prefixes []changelogPrefix // offsets below which it can be deleted once a timestamp has expired
+	start    moldau.Offset     // the changelog is needed from this offset, as of the last checkpoint
+	purged   moldau.Offset     // the deletion of the records below it has been requested
 
 	loan   cacheLoan // the cache memory that the store lends to other stores
 	writes int       // counts the writes, of which a sample is verified
@@ -86,7 +86,8 @@ func (s *Store) CacheLimit(used int) int { return s.manager.caches.limitFor(&s.l
 // RequestCommit makes the worker commit without waiting for the commit interval.
 func (s *Store) RequestCommit() { s.pending.commitRequested = true }
 
-// NameRow sets the serialized key that identifies the next buffered update; see Pending.TakeRowName.
+// NameRow sets the serialized key of the next buffered update, so that a failure of that update can
+// name its row.
 func (s *Store) NameRow(key string) { s.pending.rowName = key }
 
 // TrackWriteOnce accounts for an entry that will never be updated, and requests a commit when many
@@ -358,11 +359,11 @@ func (s *Store) put(key, value []byte, at moldau.Timestamp) {
 	}
 	if s.spec.AppendExpiryKey != nil {
 		s.key = s.spec.AppendExpiryKey(append(s.key[:0], s.expiryPrefix...), key, value)
-		s.batch.Set(s.key, nil)
+		s.batch.Set(s.key, nil /* value */)
 	}
 	if s.spec.IndexesTimestamps {
 		s.unindex(key)
-		s.batch.Set(s.timestampIndexKey(key, at), nil)
+		s.batch.Set(s.timestampIndexKey(key, at), nil /* value */)
 	}
 	if s.spec.Timestamped {
 		s.value = append(binary.BigEndian.AppendUint64(s.value[:0], uint64(at)), value...)
@@ -375,7 +376,7 @@ func (s *Store) put(key, value []byte, at moldau.Timestamp) {
 func (s *Store) Delete(key []byte, at moldau.Timestamp) {
 	if s.changelog != nil {
 		s.changelog.Add(&record.Record{Key: notNull(key), Timestamp: at})
-		s.recent.set(key, nil)
+		s.recent.set(key, nil /* value */)
 	}
 	s.remove(key)
 }
@@ -389,7 +390,7 @@ func (s *Store) remove(key []byte) {
 
 func (s *Store) timestampIndexKey(key []byte, at moldau.Timestamp) []byte {
 	s.key = append(s.key[:0], s.expiryPrefix...)
-	s.key = binary.BigEndian.AppendUint64(s.key, uint64(max(at, 0)))
+	s.key = binary.BigEndian.AppendUint64(s.key, uint64(max(at, 0))) // a negative time would sort last
 	s.key = append(s.key, key...)
 	return s.key
 }
@@ -428,7 +429,7 @@ const layoutBytes = 4
 
 // loadPosition reads the store's changelog position from the engine.
 func (s *Store) loadPosition() error {
-	row, found, err := s.engine.Get(s.positionKey, nil)
+	row, found, err := s.engine.Get(s.positionKey, nil /* dst */)
 	s.storedLayout = s.layout
 	if len(row) == positionBytes { // earlier versions wrote no layout
 		s.storedLayout = binary.BigEndian.Uint32(row[positionBytes-layoutBytes:])

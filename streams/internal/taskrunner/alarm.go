@@ -8,8 +8,9 @@ type Alarm struct {
 	task      *Task
 	node      string
 	wallClock bool // false for stream time
-	at        moldau.Timestamp
-	f         func(now moldau.Timestamp) error
+	// at is maxTimestamp while the alarm is not set.
+	at moldau.Timestamp
+	f  func(now moldau.Timestamp) error
 	// Last, if set, returns the latest time to which the operator is going to set the alarm, or
 	// NoTimestamp. The end of a bounded run fires the alarm up to that time.
 	Last       func() (moldau.Timestamp, error)

@@ -71,7 +71,7 @@ func (s *progressSnapshot) remainingRecords() (n int64) {
 		if p.run.number == s.run {
 			end = min(end, p.run.end)
 		}
-		if end != maxOffset {
+		if end != maxOffset { // otherwise its leader has not responded
 			n += max(0, int64(end-p.offset))
 		}
 	}
@@ -191,7 +191,7 @@ func (t *Task) finishRun(s *progressSnapshot) error {
 		return nil
 	}
 	wasClean := !t.commitNeeded
-	t.worker.commitAt = time.Time{}
+	t.worker.commitAt = time.Time{} // commit at once
 	t.worker.progressed = true
 	t.commitNeeded = true
 	if !wasClean { // a clock has just advanced
@@ -222,6 +222,7 @@ func (t *Task) nextFlush(run int64, undrained []*Flow) (flush func() error) {
 		if c.onAdvance == nil || c.CloseAfter == nil || *c.high == moldau.NoTimestamp {
 			continue
 		}
+		// end is the time at which the operator has emitted all that it holds.
 		if end := *c.high - c.lag + c.CloseAfter(*c.high); *c.now < end && isNext(c.OperatorTime) {
 			first = c.Index
 			flush = func() error { return t.advanceClock(c, end) }

@@ -41,7 +41,7 @@ func hashTopicID(id ident.TopicID) moldau.Timestamp {
 	if id == (ident.TopicID{}) {
 		return 0
 	}
-	return moldau.Timestamp(crc32.ChecksumIEEE(id[:])) + 1
+	return moldau.Timestamp(crc32.ChecksumIEEE(id[:])) + 1 // a known ID must not yield 0
 }
 
 // taskCheckpoint is what a running task needs to write its checkpoint.

@@ -45,6 +45,7 @@ func (t *Task) Clock(node, name string, lag moldau.Timestamp) *Clock {
 	if !hasHigh && *c.now != moldau.NoTimestamp { // an earlier version or Kafka Streams has committed
 		*c.high = *c.now + lag
 		if limit := t.metadata[legacyWatermarkEntry]; limit != nil {
+			// No time may be below NoTimestamp.
 			*c.now = max(min(*c.now, *limit-lag), moldau.NoTimestamp)
 		}
 	}
@@ -71,7 +72,7 @@ func (t *Task) openProcessorClock() {
 	if t.sub.Operators[StreamTimeOperator] == nil {
 		return
 	}
-	t.processorClock = t.Clock(StreamTimeOperator, StreamTimeOperator, 0)
+	t.processorClock = t.Clock(StreamTimeOperator, StreamTimeOperator, 0 /* lag */)
 	t.processorClock.OnAdvance(func() error {
 		t.StreamTime = max(t.StreamTime, t.processorClock.Now())
 		if t.fatal == nil {

@@ -51,6 +51,7 @@ import (
 // Without Config.ExactlyOnce the steps are the same but there is no transaction. Records that were
 // produced before a failure stay visible, and processing is at-least-once.
 func (w *Worker) commit() error {
+	// A task's checkpoint lists the input topics whose partitions have all been committed.
 	w.recordCommittedTopics()
 	if !w.needsCommit() {
 		w.maybePurge()
@@ -111,7 +112,7 @@ func (w *Worker) commit() error {
 		t.commitNeeded = false
 		t.onCommitted()
 	}
-	w.early.observe(begun, w.instance.now(), &w.instance.config)
+	w.early.observe(begun, w.instance.now(), &w.instance.config) // limits the rate of early commits
 	w.instance.stats.commits.Observe(w.instance.now().Sub(begun))
 	w.instance.poller.committed.Notify()
 	w.maybePurge()
@@ -143,7 +144,7 @@ func (w *Worker) flushCaches() error {
 	if err != nil {
 		return err
 	}
-	defer w.activity.enter(nil)
+	defer w.activity.enter(nil) // tells the watchdog that no user code is running
 	if w.caches == nil {
 		for _, t := range w.tasks {
 			w.caches = append(w.caches, t.caches...)

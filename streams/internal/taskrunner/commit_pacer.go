@@ -85,6 +85,7 @@ var errSlowCommit = errors.New("the functions downstream of a table are too slow
 // and adapts the record limit to that time.
 func (p *commitPacer) paceEmit(emit func() (time.Duration, error)) error {
 	p.emitted = 0
+	// A commit of one record is never abandoned, because it cannot be made smaller.
 	if p.timer != nil && p.records > 1 {
 		p.overdue.Store(false)
 		defer p.overdue.Store(false)

@@ -21,6 +21,8 @@ type earlyCommits struct {
 func (e *earlyCommits) observe(begun, ended time.Time, c *Config) {
 	took := min(ended.Sub(begun), c.CommitInterval) // so that an outage is soon forgotten
 	e.cost += (took - e.cost) / 4                   // the newest commit has a weight of a quarter
+	// The next commit starts at least MinCommitInterval after this one did, and after a pause as
+	// long as an average commit.
 	e.notBefore = ended.Add(max(c.MinCommitInterval-took, e.cost))
 }
 

@@ -117,7 +117,7 @@ func (ft *Fetcher) run(ctx context.Context) error {
 			if isIdle && request.wait == fetchWait {
 				request.wait = idleFetchWait
 			}
-			ft.setInFlight(request, true)
+			ft.setInFlight(request, true /* inFlight */)
 			senders.Go(func() {
 				ft.send(ctx, request)
 				select {
@@ -133,7 +133,7 @@ func (ft *Fetcher) run(ctx context.Context) error {
 			ft.activeAt = ft.instance.now()
 		case <-tick.C:
 		case request := <-responses:
-			ft.setInFlight(request, false)
+			ft.setInFlight(request, false /* inFlight */)
 			if !request.foundNothing() {
 				ft.activeAt = ft.instance.now()
 			}
@@ -359,7 +359,7 @@ func (ft *Fetcher) resetPosition(
 	const truncated = "the log was truncated below the consumed offset, for example by an unclean leader election"
 	if f.Diverged != nil && !recreated {
 		to = *f.Diverged
-		to.Offset = min(to.Offset, from.Offset)
+		to.Offset = min(to.Offset, from.Offset) // a reset must not skip records
 		return to, truncated, nil
 	}
 	bounds, err := ft.instance.cluster.Bounds(ctx, []moldau.TopicPartition{f.TopicPartition})

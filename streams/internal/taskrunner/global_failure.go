@@ -88,9 +88,9 @@ func (g *globals) sendDeadLetter(ctx context.Context, topic string, letter *reco
 	if err != nil {
 		return err
 	}
-	b := record.NewBuilder(0)
+	b := record.NewBuilder(0 /* base offset */)
 	b.Add(*letter)
-	batch, err := b.Build(nil)
+	batch, err := b.Build(nil /* codecs */)
 	if err != nil {
 		return err
 	}

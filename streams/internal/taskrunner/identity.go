@@ -26,7 +26,7 @@ const (
 // back without waiting for the session timeout.
 func LoadIdentity(e state.Engine, workers int, fill func([]byte)) (name string, previousWorkers int, err error) {
 	key := []byte{identitySpace}
-	row, found, err := e.Get(key, nil)
+	row, found, err := e.Get(key, nil /* dst */)
 	switch {
 	case err != nil:
 		return "", 0, err
@@ -48,7 +48,7 @@ func LoadIdentity(e state.Engine, workers int, fill func([]byte)) (name string, 
 func (i *Instance) fenceRemovedWorkers(ctx context.Context) error {
 	for n := i.config.Workers; n < i.config.PreviousWorkers && i.config.ExactlyOnce; n++ {
 		err := i.retry(ctx, func() error {
-			_, err := i.cluster.InitProducer(ctx, i.transactionalID(n), time.Second)
+			_, err := i.cluster.InitProducer(ctx, i.transactionalID(n), time.Second /* transaction timeout */)
 			return err
 		})
 		if err != nil && !isAbortable(err) {

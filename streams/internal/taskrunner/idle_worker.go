@@ -16,7 +16,7 @@ const maxIdleWait = 2 * idlePollInterval
 func (w *Worker) awaitWork(timer *time.Timer) {
 	wait := w.commitAt.Sub(w.instance.now())
 	if w.isIdle() {
-		wait = max(wait, w.idleWait())
+		wait = max(wait, w.idleWait()) // it need not wake before its commit interval ends
 		w.pacer.suspend()
 		defer w.pacer.beginInterval()
 	}
@@ -51,6 +51,7 @@ func (w *Worker) idleWait() time.Duration {
 	for _, t := range w.tasks {
 		next = min(next, t.nextWallClockDeadline())
 	}
+	// The deadline may have passed already.
 	return min(saturate.Millis(max(next, w.now)-w.now), maxIdleWait)
 }
 

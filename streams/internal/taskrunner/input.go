@@ -198,6 +198,7 @@ func (p *inputPartition) writersFloor() moldau.Timestamp {
 		if in.known == nil { // the lane has not caught up with any poll of its writer's progress
 			return moldau.NoTimestamp
 		}
+		// floors has, by writer, the lowest timestamp that it may still send.
 		floors := in.known.laneFloors[p.source.Flow]
 		if len(floors) != len(p.writerLanes()) { // the number of writers has changed
 			return moldau.NoTimestamp

@@ -113,8 +113,8 @@ type Instance struct {
 	standbys   *store.Standbys
 	fetcher    *Fetcher
 	globals    globals
-	poller     progressPoller
-	topicWatch topicWatch
+	poller     progressPoller // reads the progress of all tasks from the group's offsets
+	topicWatch topicWatch     // notices deleted topics
 	queries    queryState
 	locations  locationCache
 

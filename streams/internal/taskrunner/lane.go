@@ -70,7 +70,7 @@ func (t *Task) addLanes(p *inputPartition, n int) {
 			inputPartition: p,
 			handler:        p.newHandler(p.queue.Topic),
 		}
-		in.lane = lane{index: len(p.lanes), order: p.laneOrder(len(p.lanes)), lastBatch: -1}
+		in.lane = lane{index: len(p.lanes), order: p.laneOrder(len(p.lanes)), lastBatch: -1 /* none */}
 		in.writerWatermark = moldau.NoTimestamp
 		p.lanesChanged = p.source.Internal
 		if p.split != nil {
@@ -121,7 +121,7 @@ func (in *Input) readFromRuns() (bool, error) {
 			// release the batch
 			in.cursor = record.Cursor{}
 			in.raw = record.Record{}
-			in.lastBatch = -1
+			in.lastBatch = -1 // none
 			return false, nil
 		}
 		run := &in.runs[0]
@@ -142,6 +142,8 @@ func (in *Input) isBehind() bool { return in.scanned < in.split.scanned }
 // fillLanes moves one batch from the queue into the lanes of p, if an empty lane needs it. It
 // reports whether anything changed.
 func (t *Task) fillLanes(p *inputPartition) (bool, error) {
+	// from is the lowest offset at which an empty lane continues. Lane 0 is normally empty, so it
+	// needs a batch only if it is behind or if there is no other lane.
 	from, needed := maxOffset, len(p.lanes) == 1
 	for _, in := range p.lanes {
 		if in.isEmpty() {

@@ -80,6 +80,7 @@ func (w *Worker) saveLanePositions() error {
 		return fmt.Errorf("save the read positions of %v: %w", rejected[0].To, rejected[0].Err)
 	}
 	for _, p := range written {
+		// The record is the last one that the buffer has sent, and it follows the position.
 		p.saved.from = max(p.position, w.producer.Buffer(p.queue.TopicPartition).End()-1)
 	}
 	return err

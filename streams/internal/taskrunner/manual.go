@@ -24,7 +24,7 @@ func (i *Instance) StartManual(ctx context.Context) error {
 
 // joinAndDistribute joins the group and hands the assigned tasks to the worker.
 func (i *Instance) joinAndDistribute(ctx context.Context) error {
-	assigned, err := i.group.Join(ctx, nil)
+	assigned, err := i.group.Join(ctx, nil /* owned */)
 	if err != nil {
 		return err
 	}

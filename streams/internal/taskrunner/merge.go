@@ -12,7 +12,7 @@ import (
 // records that one upstream task has put into a repartition partition.
 type merge struct {
 	heads []*Input // a min-heap of the inputs that have a record; only the root may be processed
-	empty []*Input
+	empty []*Input // the inputs that have no record
 	// A source is lagging if it trails another one, which therefore does not wait for it. parked
 	// has the lagging inputs whose record waits. They stay out of the heap until the next round, so
 	// that they do not block the sources that run ahead of them.

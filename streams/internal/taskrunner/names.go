@@ -34,6 +34,7 @@ func GeneratedPrefix(name string) string { return generatedPattern.FindString(na
 // stripIndex returns name without its operator index.
 func stripIndex(name string) string {
 	generated := GeneratedPrefix(name)
+	// The index has ten digits, and generated is empty if there is none.
 	return generated[:max(0, len(generated)-10)] + name[len(generated):]
 }
 

@@ -193,8 +193,8 @@ func decodeOffsets(offsets []cluster.Offset) []committedOffset {
 
 // publish returns the metadata to commit with the partition's position.
 func (p *inputPartition) publish(ofTask map[string]*moldau.Timestamp) string {
-	all := make(entries, len(ofTask)+3)
-	all[offsetmeta.MarkerEntry] = 0
+	all := make(entries, len(ofTask)+3) // with room for a few entries of the partition
+	all[offsetmeta.MarkerEntry] = 0     // only its presence counts
 	for name, at := range ofTask {
 		all[name] = *at
 	}

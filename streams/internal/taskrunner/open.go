@@ -22,7 +22,7 @@ func (w *Worker) openTask(t *Task) error {
 	if err := t.refillChangelogs(); err != nil {
 		return err
 	}
-	w.activity.enter(t)
+	w.activity.enter(t) // the watchdog observes the user code from here until enter(nil)
 	for _, s := range t.stores {
 		if err := checkFirstRow(s); err != nil {
 			t.Fail("store "+s.Spec().Name, err)
@@ -63,7 +63,7 @@ func (w *Worker) openTask(t *Task) error {
 // panics.
 func (t *Task) close() error {
 	t.setRunning(false)
-	t.worker.instance.watermarks.set(t.ID, nil)
+	t.worker.instance.watermarks.set(t.ID, nil) // removes them from the status and the metrics
 	for _, s := range t.stores {
 		s.Close()
 	}
@@ -145,7 +145,7 @@ func (t *Task) openLanes(p *inputPartition) {
 	if saved, ok := t.savedLanes[p.queue.TopicPartition]; ok {
 		positions = saved
 	}
-	n := max(1, len(positions))
+	n := max(1, len(positions)) // lane 0 always exists
 	if p.source.Internal && p.source.Flow.Ordered {
 		n = max(n, 1+t.worker.instance.writerLanes(p.source))
 	}

@@ -98,7 +98,7 @@ func (i *Instance) countCommittingPartitions(sink *Sink) int {
 	return i.countPartitionsOf(func(f *Flow) bool { return slices.Contains(flows, f) })
 }
 
-func topicHash(topic string) string { return shortEntry("", topic) }
+func topicHash(topic string) string { return shortEntry("" /* prefix */, topic) }
 
 // addTo copies r to a buffer, with a watermark header if r starts a batch.
 func (w *outputWriter) addTo(buffer *producer.Buffer, r *record.Record) {

@@ -115,14 +115,14 @@ func (i *Instance) adoptTopic(name string, n int32) bool {
 	for _, sub := range i.plan.Subs {
 		want := i.taskCount(&sub, true /* ignoreUnknown */)
 		if len(sub.Stores) > 0 && i.reads(&sub, name) && n != want {
-			i.setPattern(name, nil)
+			i.setPattern(name, nil) // no pattern reads it
 			i.logOncePerCount(name, n, "ignoring a topic that matches a pattern",
 				errors.New("the topic is not co-partitioned with the state stores"), "partitions", n, "expected", want)
 			return false
 		}
 	}
 	i.log("reading a new topic that matches a pattern", nil, "topic", name)
-	i.recordExpansion(name, 0, n)
+	i.recordExpansion(name, 0 /* known */, n)
 	return true
 }
 

@@ -75,7 +75,7 @@ func (t *Task) markPoisonRecord(in *Input) bool {
 		return false
 	}
 	t.uncommitted.poisonHandled = true
-	t.worker.commitAt = time.Time{}
+	t.worker.commitAt = time.Time{} // commit at once
 	t.Fail("store "+t.search.cause.store, t.search.cause.err)
 	return true
 }

@@ -80,7 +80,7 @@ func newProgressSnapshot(now time.Time, sources []trackedSource, offsets []commi
 		if !ok {
 			continue
 		}
-		p.offset = max(o.Offset, p.LogStart)
+		p.offset = max(o.Offset, p.LogStart) // deleted records are not waited for
 		p.time = o.time
 		p.entries = o.entries
 		p.inputProgress = o.progress

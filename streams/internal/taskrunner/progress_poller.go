@@ -68,6 +68,8 @@ func (pp *progressPoller) run(ctx context.Context) error {
 			logged = true
 			i.log("cannot determine the progress of other tasks; joins and windows wait until it is known", err)
 		}
+		// The pause is as long as the poll took, up to the busy interval, so that slow brokers get
+		// fewer polls.
 		minDelay := max(minPollInterval, min(pp.instance.now().Sub(begun), pp.busyInterval()))
 		if err != nil {
 			minDelay = max(minDelay, pp.busyInterval())
@@ -98,7 +100,7 @@ func (pp *progressPoller) awaitNextPoll(ctx context.Context, minDelay time.Durat
 	timer := time.NewTimer(idlePollInterval)
 	defer timer.Stop()
 	for {
-		delay := begun.Sub(pp.changedAt) / 4
+		delay := begun.Sub(pp.changedAt) / 4 // a quarter of the time without progress
 		if urgent {
 			delay = min(delay, pp.busyInterval())
 		} else {

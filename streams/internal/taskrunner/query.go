@@ -133,7 +133,7 @@ func (i *Instance) OpenSnapshot(store string, partition int32, allowStale bool) 
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	running, readable := q.mu.readable[id]
-	stale := sub >= 0 && (!running || !active || !inSession)
+	stale := sub >= 0 && (!running || !active || !inSession) // a global table is never stale
 	var reason string
 	switch {
 	case q.mu.closed:

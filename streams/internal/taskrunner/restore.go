@@ -154,7 +154,7 @@ func (w *Worker) addTask(t *Task) error {
 		}
 	}
 	w.tasks = append(w.tasks, t) // added first, so that it is closed even if openTask fails
-	w.caches = nil
+	w.caches = nil               // the next commit collects them again
 	if err := w.openTask(t); err != nil {
 		return err
 	}
@@ -214,7 +214,7 @@ func (w *Worker) restoreTask(
 			var consumed moldau.Offset
 			for _, o := range t.committed {
 				progress, _ := decodeProgress(o.Metadata)
-				consumed += offsetSum(max(o.Offset, 0), progress)
+				consumed += offsetSum(max(o.Offset, 0), progress) // -1 means no committed offset
 			}
 			if err := s.ClearIfStale(ctx, consumed); err != nil {
 				return nil, err

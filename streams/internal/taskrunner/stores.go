@@ -47,7 +47,7 @@ func checkFirstRow(s *Store) error {
 	if check == nil {
 		return nil
 	}
-	return s.Each(nil, nil, func(key, value []byte, _ moldau.Timestamp) (bool, error) {
+	return s.Each(nil /* low */, nil /* high */, func(key, value []byte, _ moldau.Timestamp) (bool, error) {
 		err := Try(func() error { return check(s, key, value) })
 		if err != nil && !isTemporary(err) {
 			err = s.IncompatibleError(err)

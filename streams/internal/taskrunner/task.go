@@ -173,7 +173,7 @@ func (t *Task) runRound() (n int, err error) {
 	// Doubling keeps clock reads rare.
 	for chunk := 1; n < limit && i.now().Sub(began) < maxRoundTime; chunk *= 2 {
 		chunkLimit := min(chunk, limit-n)
-		failed, done, err := t.process(chunkLimit, n == 0)
+		failed, done, err := t.process(chunkLimit, n == 0 /* startsRound */)
 		n += done
 		t.commitNeeded = t.commitNeeded || done > 0
 		stoppedEarly := failed == nil && done < chunkLimit
@@ -205,7 +205,7 @@ func (t *Task) process(limit int, startsRound bool) (failed *Input, n int, err e
 			t.failWithPanic("a function", p)
 			failed = t.In
 			if failed == nil { // the panic came from a prefetch
-				err = t.handleFailure(nil)
+				err = t.handleFailure(nil /* input */)
 			}
 		}
 		t.In = nil

@@ -41,7 +41,7 @@ func (t *Task) ScheduleWallClock(node string, d time.Duration, f func(at moldau.
 }
 
 func (t *Task) addTimer(timer *Timer) *Timer {
-	timer.interval = max(timer.interval, 1)
+	timer.interval = max(timer.interval, 1) // a duration below a millisecond was rounded to 0
 	t.timers = append(t.timers, timer)
 	t.scheduleTimers()
 	return timer
@@ -87,9 +87,9 @@ func (t *Task) fireTimers(wallClock bool, now moldau.Timestamp) error {
 // runCallback calls f outside the context of a record and applies the failure handler to its error.
 func (t *Task) runCallback(node string, f func(at moldau.Timestamp) error, now moldau.Timestamp) error {
 	t.commitNeeded = true
-	t.worker.activity.steps.Add(1)
+	t.worker.activity.steps.Add(1) // tells the watchdog that this is another call
 	t.Guard(node, func() error { return f(now) })
-	return t.handleFailure(nil)
+	return t.handleFailure(nil /* input */)
 }
 
 // fireWallClock fires the due wall-clock timers and alarms.

@@ -39,8 +39,8 @@ type watchedTopic struct {
 	// matters only to the requests that use it.
 	isRequired bool
 	id         ident.TopicID // of an internal topic; others may be recreated
-	misses     int           // consecutive lookups that have found problem
-	problem    string
+	misses     int           // consecutive lookups that have found a problem
+	problem    string        // what the last lookup has found, such as "was deleted", or ""
 }
 
 func (w *topicWatch) init(i *Instance) {

@@ -20,7 +20,7 @@ func (t *Task) inputOffsetSum() (sum moldau.Offset) {
 // task reads the records of each upstream task (a lane) separately, it is the sum of the positions
 // in all lanes. p.lanes holds how far each lane is ahead of position.
 func offsetSum(position moldau.Offset, p inputProgress) moldau.Offset {
-	sum := position * moldau.Offset(max(1, len(p.lanes)))
+	sum := position * moldau.Offset(max(1, len(p.lanes))) // without lanes, the position counts once
 	for _, ahead := range p.lanes {
 		sum += ahead
 	}

@@ -32,6 +32,8 @@ func (pp *progressPoller) fetchUpstreamProgress(ctx context.Context, own []commi
 	all := make(map[string]upstreamProgress)
 	byApplication := make(map[string]response)
 	for _, o := range own {
+		// Each such entry names a sink that writes the partition, and has the watermark that the
+		// reader has reached for it.
 		for name, reached := range o.entries.withPrefix(producerEntryPrefix) {
 			sink, ok := parseUpstreamSink(name)
 			if _, seen := all[name]; !ok || seen {

@@ -44,7 +44,7 @@ func (w *watermark) update(nextAlarm moldau.Timestamp) {
 	for _, c := range w.operators {
 		lowest = min(lowest, c.outputWatermark())
 	}
-	w.time = max(lowest, moldau.NoTimestamp)
+	w.time = max(lowest, moldau.NoTimestamp) // subtracting an operator's delay can go below it
 }
 
 // sinkWatermark is the watermark of a task's output to a Sink. The task commits it in the offset

@@ -58,7 +58,7 @@ type Worker struct {
 	now          moldau.Timestamp // the wall-clock time at which it began
 	timeAdvanced bool             // the last iteration ended with a commit and advanceTime
 	progressed   bool             // a task did other work than processing a record, and may have more
-	activity     activity
+	activity     activity         // tells the watchdog whose user code is running; enter(nil) means none
 
 	mu struct {
 		sync.Mutex
@@ -169,7 +169,7 @@ func (w *Worker) runOnce(now time.Time) (busy bool, err error) {
 		w.commitAt = time.Time{}
 	}
 	if !busy {
-		w.advanceCommit()
+		w.advanceCommit() // commit early if all input is processed
 	}
 	if w.pending.TakeCommitRequest() {
 		w.commitAt = time.Time{}
@@ -347,7 +347,7 @@ func (w *Worker) recoverFrom(err error) error {
 		w.scheduleRetry(retry)
 		err = nil
 	case errors.As(err, &storeErr) && isTemporary(err):
-		f := storeErr.task.newFailure("store "+storeErr.store, nil)
+		f := storeErr.task.newFailure("store "+storeErr.store, nil /* input */)
 		f.Err = storeErr.err
 		err = nil
 		w.scheduleRetry(&retryError{storeErr.task, f})
