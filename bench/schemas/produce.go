@@ -38,7 +38,8 @@ func (s *session) alternate(ctx context.Context, workloads ...workload) (rates s
 				return rates, err
 			}
 			var rate float64
-			if err = (loadgen.Cluster{Address: n.Address}).CreateTopic(ctx, topic, partitions, w.topicConfig); err == nil {
+			err = loadgen.Cluster{Address: n.Address}.CreateTopic(ctx, topic, partitions, w.topicConfig)
+			if err == nil {
 				rate, err = w.run(n)
 			}
 			n.close()

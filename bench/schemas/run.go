@@ -56,8 +56,9 @@ type session struct {
 
 // Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
 func Run(args []string, stdout, stderr io.Writer) int {
+	const quickHelp = "short run: one repetition of 1 second, and 200 schemas"
 	s := &session{
-		Flags:    subject.NewFlags("schemas", usage, "" /* subjects */, "short run: one repetition of 1 second, and 200 schemas"),
+		Flags:    subject.NewFlags("schemas", usage, "" /* subjects */, quickHelp),
 		progress: stderr,
 	}
 	s.StringVar(&s.parts, "parts", "registry,produce,validation,start", "the parts to run")

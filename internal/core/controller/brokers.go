@@ -50,6 +50,7 @@ func RegisterBroker(
 	}
 	batch := newChangeBatch(im, s)
 	batch.lostRecords = lostInRestart(before, rec, ident.BrokerEpoch(req.PreviousBrokerEpoch))
+	// The partition changes see the broker as it will be once it is registered.
 	batch.brokers[rec.Broker] = &metadata.Broker{
 		ID:       rec.Broker,
 		Fenced:   true,

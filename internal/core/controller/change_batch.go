@@ -104,7 +104,7 @@ func (b *changeBatch) isSettled(p *metadata.Partition) bool {
 		return false
 	}
 	for _, id := range p.ISR {
-		if b.sessions.Verdict().Suspect(id) != nil {
+		if b.sessions.Verdict().Suspect(id) != nil { // the controller regards the broker as unhealthy
 			return false
 		}
 		if broker := b.brokers[id]; broker == nil || !broker.Active() || !broker.DirectoryOnline(p.Directory(id)) {
@@ -136,6 +136,7 @@ func (b *changeBatch) setting(t *metadata.Topic, id ident.BrokerID, key string) 
 
 // brokerDefault returns the dynamic or else the static value of a broker config, or "".
 func brokerDefault(im *metadata.Image, b *metadata.Broker, key string) string {
+	// The broker's own config comes before the default for all brokers, whose resource has no name.
 	for _, r := range []metadata.Resource{brokerResource(b.ID), {Type: schema.BrokerResource}} {
 		if v, ok := im.Config(r)[key]; ok {
 			return v
@@ -161,7 +162,7 @@ func (b *changeBatch) configuredMinISR(t *metadata.Topic, replicas []ident.Broke
 		if v := b.setting(t, id, minISRKey); v != "" {
 			n, _ = strconv.Atoi(v) // validated when it was set; 0 is safe
 		}
-		lowest = min(lowest, max(n, 1))
+		lowest = min(lowest, max(n, 1)) // the leader alone is an ISR of one
 	}
 	return lowest
 }

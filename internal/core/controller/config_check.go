@@ -61,7 +61,7 @@ func (a *alteration) checkBrokerEntries() *apiError {
 		switch {
 		case err != nil:
 			return apiErrorf(errcode.InvalidRequest, "%v", err)
-		case !prefixed && strings.HasPrefix(name, "ssl.") && k.Update == config.UpdatePerBroker:
+		case !prefixed && strings.HasPrefix(name, "ssl.") && k.Update == config.UpdatePerBroker: // names no listener
 			return apiErrorf(errcode.InvalidRequest,
 				"%s can only be changed for one listener: write listener.name.LISTENER.%s", name, name)
 		}

@@ -109,7 +109,7 @@ func GroupConfig(im *metadata.Image, group string, env Env) config.Layers {
 
 // BrokerConfig returns the static and dynamic config layers of env's broker.
 func BrokerConfig(im *metadata.Image, env Env) config.Layers {
-	return configLayers(im, env, nil)
+	return configLayers(im, env, nil /* overrides */)
 }
 
 func brokerResource(id ident.BrokerID) metadata.Resource {

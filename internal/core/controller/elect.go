@@ -123,6 +123,7 @@ func ElectPreferred(im *metadata.Image, s *Sessions) []schema.Record {
 		if p := t.Partitions[n]; len(p.Replicas) < 2 || p.Leader == p.Replicas[0] {
 			continue
 		}
+		// Shortly after a broker has registered, clients may still dial its previous address.
 		if s.mayHaveStaleAddress(t.Partitions[n].Replicas[0]) {
 			continue
 		}

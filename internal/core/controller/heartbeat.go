@@ -39,6 +39,7 @@ func BrokerHeartbeat(
 	// A new controller holds back its fencing until it has heard from the brokers, so each
 	// heartbeat may end that wait.
 	s.reviewDue = s.reviewDue || hasNews || s.isHolding(im)
+	// A verdict that suspects nobody and asks for no probe of the disks is left out.
 	if v := s.Verdict(); len(v.Suspects) > 0 || v.WantsProbe {
 		resp.UnknownTags.Set(healthTag, health.Encode(v))
 	}
@@ -117,7 +118,7 @@ func advanceShutdown(batch *changeBatch, b *metadata.Broker) bool {
 	}
 	hasOthers, allHaveSeen := false, true
 	for other := range batch.im.Brokers() {
-		if other.Active() && !s.Verdict().IsSick(other.ID) {
+		if other.Active() && !s.Verdict().IsSick(other.ID) { // an unhealthy broker is not waited for
 			hasOthers = true
 			allHaveSeen = allHaveSeen && s.brokers[other.ID].metadataOffset >= session.shutdownOffset
 		}

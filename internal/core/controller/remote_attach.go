@@ -199,8 +199,8 @@ func (a *attacher) attach() *apiError {
 		}
 		attached := schema.AttachedPartition{
 			Partition:      n,
-			MinLeaderEpoch: epoch + 1,
-			Version:        max(p.Version, current.Version()+1),
+			MinLeaderEpoch: epoch + 1,                           // above every epoch in the remote log
+			Version:        max(p.Version, current.Version()+1), // above that of the log which it replaces
 		}
 		if a.takesOver() {
 			attached.Version += AttachVersionStep

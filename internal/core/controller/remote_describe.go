@@ -22,6 +22,8 @@ func DescribeRemoteLogs(
 	}
 	resp := new(schema.RemoteDescribeResponse)
 	segmentsLeft := limit
+	// The page begins at the requested topic, or where the last page ended if that name sorts
+	// later.
 	for t := range im.TopicsFrom(max(req.Topic, req.From.Topic)) {
 		if req.Topic != "" && t.Name != req.Topic {
 			break

@@ -31,11 +31,11 @@ type Sessions struct {
 	maintained moldau.Offset
 	holdUntil  time.Duration // on clock; until then a new controller may wait before it fences
 
-	arrivals map[ident.BrokerID]arrival // set by NoteArrivals
+	arrivals map[ident.BrokerID]arrival // until when DNS caches may hold each broker's old address
 
-	detector  health.Detector
-	reviewAt  time.Duration // of the next ReviewHealth, on clock; zero before the first
-	reviewDue bool          // a request has brought news that should not wait until then
+	detector  health.Detector // suspects brokers that are unhealthy, but not yet fenced
+	reviewAt  time.Duration   // of the next ReviewHealth, on clock; zero before the first
+	reviewDue bool            // a request has brought news that should not wait until then
 }
 
 // session is the state of one broker. The zero value describes a broker that this controller has

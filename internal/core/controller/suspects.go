@@ -105,6 +105,7 @@ func (c *partitionChange) canKeepLeader(v health.Verdict) bool {
 		return false
 	}
 	working := filter(c.isr, func(id ident.BrokerID) bool { return v.CanFollow(id, c.leader) })
+	// working includes the leader, so two means that it has a follower.
 	return c.isFitToLead(c.leader) || len(working) >= max(c.leaderMinISR(), 2)
 }
 

@@ -39,6 +39,7 @@ func CreateTopics(
 		resp.Topics = append(resp.Topics, rt)
 	}
 	if c.partitions > operationRecordsMax || len(c.recs) > operationRecordsMax {
+		// A topic that exceeds the limit adds to the count of partitions, but adds no records.
 		apiErr := tooManyRecords(max(c.partitions, len(c.recs)))
 		for i, t := range resp.Topics {
 			resp.Topics[i] = notCreated(t.Topic, apiErr)
@@ -292,6 +293,7 @@ func AutoTopic(im *metadata.Image, name string, env Env) kmsg.CreateTopicsReques
 	t.ReplicationFactor = settings.ReplicationFactor
 	if t.ReplicationFactor == 0 { // not configured
 		placer := newReplicaPlacer(im)
+		// Without a usable broker the factor is still 1, so that the error is about the brokers.
 		t.ReplicationFactor = int16(min(defaultInternalFactor, max(1, len(placer.active)+len(placer.fenced))))
 	}
 	if name != ident.OffsetsTopic {

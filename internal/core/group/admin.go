@@ -101,7 +101,7 @@ func (gs *Groups) Delete(now time.Time, to rsm.Ticket, id string) Output {
 				op.appendRecord(&OffsetCommitRecord{ID: op.id, Partition: tp})
 			}
 			op.membership().writeTombstones(op)
-			op.replyAfterShareTasks(to, errcode.None)
+			op.replyAfterShareTasks(to, errcode.None) // waits for the deletion of a share group's state
 		}
 	})
 }
@@ -143,6 +143,7 @@ type Position struct {
 // AppendPositions appends the committed offsets of all groups to dst, in any order. It omits negative
 // offsets, which clients commit to mean that there is none.
 func (gs *Groups) AppendPositions(dst []Position) []Position {
+	// Where a record of the log is not committed yet, the offset that it has replaced applies.
 	replaced := gs.undo.offsets.Replaced(func(offsetKey) bool { return true })
 	for id, g := range gs.byID { // order does not matter: the caller sorts them
 		for tp, o := range g.offsets.byPartition { // order does not matter: the caller sorts them

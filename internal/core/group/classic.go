@@ -37,7 +37,7 @@ type classicGroup struct {
 	delayedUntil      time.Time // zero if no assignment is delayed
 	handover          handover  // delays SyncGroup responses between the generations of a cooperative rebalance
 
-	unowned []pausedPartitions // left unassigned by the last rebalance; for the journal
+	unowned []pausedPartitions // left unassigned by the last rebalance; the next one reports their pause
 }
 
 // pendingMember is a member ID that was issued to a client that has yet to join with it.
@@ -98,7 +98,7 @@ func (c *classicGroup) forEachDeadline(visit func(time.Time)) {
 	visit(c.delayedUntil)
 	visit(c.handover.until)
 	for _, m := range c.members {
-		if !m.isAwaitingResponse() || m.isNew {
+		if !m.isAwaitingResponse() || m.isNew { // a waiting member cannot heartbeat; a new one has a limit anyway
 			visit(m.expires)
 		}
 	}

@@ -123,7 +123,8 @@ func (gs *Groups) committedOffsets(id string) offsets {
 	return committed
 }
 
-// replyNow returns the output of a read that depends on no uncommitted record.
+// replyNow returns the output of a read that depends on no uncommitted record. Its reply therefore
+// waits for the commit of no offset.
 func replyNow(to rsm.Ticket, response any) Output {
 	return Output{After: noOffset, Replies: []rsm.Reply{{To: to, Response: response}}}
 }

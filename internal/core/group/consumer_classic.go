@@ -36,7 +36,7 @@ func decodeClassicMember(
 		ClientID:   client.ID,
 		ClientHost: client.Host,
 		Topics:     slices.Compact(slices.Sorted(slices.Values(subscription.Topics))),
-		Expression: new(string),
+		Expression: new(string), // no regex subscription
 		Classic:    classic,
 	}, subscription.OwnedPartitions, nil
 }
@@ -84,14 +84,14 @@ func encodeClassicAssignment(m *consumer, topics *metadata.Image) []byte {
 }
 
 func (c *consumerGroup) join(op *groupOp, to rsm.Ticket, client Client, req *kmsg.JoinGroupRequest, idSuffix string) {
-	if len(c.members) == 0 {
+	if len(c.members) == 0 { // an empty consumer group becomes a classic one
 		c.writeTombstones(op)
 		op.classicGroup.join(op, to, client, req, idSuffix)
 		return
 	}
 	r, rej := op.consumerOp().join(client, req, idSuffix)
 	if rej != nil {
-		op.out.Records = nil
+		op.out.Records = nil // a rejected request writes nothing
 		r = &kmsg.JoinGroupResponse{ErrorCode: int16(rej.code), Generation: -1}
 	}
 	op.reply(to, r)
@@ -153,7 +153,7 @@ func (op *consumerOp) joinClassicMember(
 		updated.Instance = before.Instance // an omitted instance ID keeps its value
 	}
 	changed := op.writeMember(id, before, updated)
-	op.maybeBumpEpoch(changed || !op.working.persisted)
+	op.maybeBumpEpoch(changed || !op.working.persisted) // a new group needs its epoch record
 	if op.working.isTargetStale() {
 		op.updateTarget() // ignore the interval: with a stale epoch the client would rejoin in a loop
 	}

@@ -30,7 +30,7 @@ type Heartbeat struct {
 // *kmsg.ConsumerGroupHeartbeatResponse.
 func (gs *Groups) ConsumerHeartbeat(now time.Time, to rsm.Ticket, hb *Heartbeat) Output {
 	return gs.runOp(gs.getOrNew(hb.Request.Group), now, func(op *groupOp) {
-		op.out.After = op.lastMembershipRecord // the response does not depend on offsets
+		op.out.After = op.lastMembershipRecord // the response waits for its commit, but not for offsets
 		consumers := op.consumerOp()
 		r, rej := consumers.handleHeartbeat(hb)
 		if rej != nil {
@@ -64,7 +64,7 @@ func (op *consumerOp) handleHeartbeat(hb *Heartbeat) (*kmsg.ConsumerGroupHeartbe
 	if rej != nil {
 		return nil, rej
 	}
-	op.maybeBumpEpoch(changed || !op.working.persisted)
+	op.maybeBumpEpoch(changed || !op.working.persisted) // a new group needs its epoch record
 	op.maybeUpdateTarget()
 	before := op.working.members[id].assigned
 	op.reconcile(id, reportedPartitions(req.Topics), changed)
@@ -173,11 +173,14 @@ func reportedPartitions(topics []kmsg.ConsumerGroupHeartbeatRequestTopic) assign
 	return a
 }
 
+// omittedTimeout is the rebalance timeout of a heartbeat that does not set one.
+const omittedTimeout = -1
+
 // updateMemberFromHeartbeat merges a heartbeat into the member's metadata; omitted fields keep
 // their values (G-21). It reports whether the subscription changed.
 func (op *consumerOp) updateMemberFromHeartbeat(id string, hb *Heartbeat) (changed bool, rej *rejection) {
 	req := hb.Request
-	before := &schema.ConsumerMember{RebalanceTimeoutMs: -1, Expression: new(string)}
+	before := &schema.ConsumerMember{RebalanceTimeoutMs: omittedTimeout, Expression: new(string)}
 	if m := op.working.members[id]; m != nil {
 		before = m.ConsumerMember
 	}
@@ -189,7 +192,7 @@ func (op *consumerOp) updateMemberFromHeartbeat(id string, hb *Heartbeat) (chang
 	setIfPresent(&updated.Rack, req.RackID)
 	setIfPresent(&updated.Assignor, req.ServerAssignor)
 	setIfPresent(&updated.Expression, req.SubscribedTopicRegex)
-	if req.RebalanceTimeoutMillis != -1 {
+	if req.RebalanceTimeoutMillis != omittedTimeout {
 		updated.RebalanceTimeoutMs = req.RebalanceTimeoutMillis
 	}
 	if req.SubscribedTopicNames != nil {
@@ -247,7 +250,7 @@ func (op *consumerOp) reconcile(id string, reported assignor.Assignment, subscri
 	}
 	r.isOwnedByOther = func(topic ident.TopicID, p int32) bool { return op.working.isOwnedByOther(topic, p, id) }
 	next := r.step(*m)
-	if m.assigned != nil && reflect.DeepEqual(&next, m) {
+	if m.assigned != nil && reflect.DeepEqual(&next, m) { // nil: the member has no such record yet
 		return
 	}
 	op.write(schema.CurrentAssignmentKind, id, &schema.CurrentAssignment{
@@ -277,7 +280,7 @@ func (op *consumerOp) heartbeatResponse(
 	r.HeartbeatIntervalMillis = int32(interval.Milliseconds())
 	req := hb.Request
 	hasSubscription := req.SubscribedTopicNames != nil || req.SubscribedTopicRegex != nil
-	isFullRequest := req.RebalanceTimeoutMillis != -1 && hasSubscription && req.Topics != nil
+	isFullRequest := req.RebalanceTimeoutMillis != omittedTimeout && hasSubscription && req.Topics != nil
 	wantsAssignment := req.MemberEpoch == JoinEpoch || isFullRequest
 	assigned := m.assigned.partitions()
 	if !wantsAssignment && maps.EqualFunc(assigned, before.partitions(), slices.Equal) {

@@ -58,7 +58,7 @@ func (op *consumerOp) maybeBumpEpoch(changed bool) {
 	}
 	op.write(schema.ConsumerGroupKind, "", &schema.ConsumerGroup{Epoch: op.working.epoch + 1, TopicsHash: hash})
 	if op.working.hasLegacyTopics {
-		op.write(schema.SubscribedTopicsKind, "", nil)
+		op.write(schema.SubscribedTopicsKind, "" /* name */, nil /* tombstone */)
 	}
 }
 
@@ -109,10 +109,10 @@ func (op *consumerOp) deleteGroup() {
 		op.removeMember(m)
 	}
 	if op.working.hasLegacyTopics {
-		op.write(schema.SubscribedTopicsKind, "", nil)
+		op.write(schema.SubscribedTopicsKind, "" /* name */, nil /* tombstone */)
 	}
-	op.write(schema.TargetEpochKind, "", nil)
-	op.write(schema.ConsumerGroupKind, "", nil)
+	op.write(schema.TargetEpochKind, "" /* name */, nil /* tombstone */)
+	op.write(schema.ConsumerGroupKind, "" /* name */, nil /* tombstone */)
 }
 
 // hasConsumerRecords reports whether the group is a consumer group with a live record. One that

@@ -63,7 +63,7 @@ func (op *consumerOp) hasNewerRegex(r *RegexResult) bool {
 func (gs *Groups) HasRegexSubscriber(to rsm.Ticket, id, expression string) Output {
 	c := gs.getOrNew(id).consumerGroup()
 	return Output{
-		After:   noOffset,
+		After:   noOffset, // the reply waits for no record
 		Replies: []rsm.Reply{{To: to, Response: c != nil && c.hasRegexSubscriber(expression)}},
 	}
 }
@@ -83,6 +83,7 @@ func (op *consumerOp) acceptRegex(r *RegexResult) (changed bool, rej *rejection)
 	case stored == nil && r.Err != nil:
 		return false, rejectf(errcode.InvalidRegularExpression, "%v", r.Err)
 	case stored == nil || stored.MetadataOffset < min(r.AsOf, op.cluster.LastTopicCreation()):
+		// A stored result is replaced only if it is older than both r and the newest topic.
 		return op.storeRegex(r), nil
 	}
 	return false, nil

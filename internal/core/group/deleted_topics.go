@@ -23,6 +23,7 @@ import (
 func (gs *Groups) OnTopicsDeleted(now time.Time, to rsm.Ticket, im *metadata.Image) Output {
 	gs.OnMetadataUpdate(now, im)
 	gs.scheduleTopicCleanup(now)
+	// The reply waits for no record to be committed.
 	return Output{After: noOffset, Replies: []rsm.Reply{{To: to, Response: errcode.None}}}
 }
 
@@ -66,7 +67,8 @@ func (o *Offset) adoptTopic(im *metadata.Image, name string) {
 // isOfDeletedTopic reports whether im shows that the offset's topic was deleted.
 func (o Offset) isOfDeletedTopic(im *metadata.Image, name string) bool {
 	t := im.Topic(name)
-	return im.Offset() != noOffset && (t == nil || t.ID != o.topic)
+	hasMetadata := im.Offset() != noOffset // the image is empty after a load
+	return hasMetadata && (t == nil || t.ID != o.topic)
 }
 
 // areOfDeletedTopic reports whether all committed and pending offsets of tp belong to a deleted
@@ -84,8 +86,8 @@ func (o *offsets) areOfDeletedTopic(im *metadata.Image, tp moldau.TopicPartition
 	return !isLive(o.byPartition)
 }
 
-// lagsBehindTopics reports whether the group has offsets of a deleted topic, or outdated share
-// partitions.
+// lagsBehindTopics reports whether the group has offsets of a deleted topic, or is a share group
+// that has not yet noted a deleted topic or an added partition.
 func (g *group) lagsBehindTopics(im *metadata.Image) bool {
 	return g.offsets.hasDeletedTopic(im) || g.hasOutdatedShares(im)
 }

@@ -39,12 +39,13 @@ func (gs *Groups) Disconnect(now time.Time, to rsm.Ticket, w Watch) Output {
 			m.expires = expires
 			m.disconnectedAt = now
 		}
-		op.out.After = noOffset
+		op.out.After = noOffset // the reply waits for no record
 		op.reply(to, struct{}{})
 	})
 }
 
-// recordExpiry records the departure of a member whose session has ended.
+// recordExpiry notes in the history of rebalances that a member's session has ended. Its partitions
+// have had no consumer since its last heartbeat, or since its connection closed.
 func (op classicOp) recordExpiry(m *member) {
 	if m.disconnectedAt.IsZero() {
 		op.recordDeparture(m, CauseSessionTimeout, nil /* reason */, m.expires.Add(-m.sessionTimeout))

@@ -27,7 +27,9 @@ type group struct {
 	lastRecord moldau.Offset // log offset of the group's latest record
 	// lastMembershipRecord is like lastRecord, but ignores the records of offsets.
 	lastMembershipRecord moldau.Offset
-	membershipSaved      bool // the undo log has the membership from before the latest operation
+	// membershipSaved means that the membership from before the latest operation has been copied.
+	// Reads use that copy until the operation's records are committed.
+	membershipSaved bool
 
 	// The membership method chooses between these two. A conversion replaces one with the other.
 	classicGroup   classicGroup
@@ -43,7 +45,7 @@ type group struct {
 	sharePartitions sharePartitions // empty unless the ID is or was that of a share group
 	shareTasks      shareTasks
 
-	rebalance *activeRebalance // journal entry of the rebalance in progress, or nil
+	rebalance *activeRebalance // what operators are told about the rebalance in progress, or nil
 
 	timer rsm.QueueEntry
 }

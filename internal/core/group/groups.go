@@ -27,11 +27,11 @@ type Groups struct {
 	timers          rsm.DeadlineQueue[*group]
 	nextExpiryCheck time.Time       // when to scan for expired offsets
 	cluster         *metadata.Image // latest metadata image; empty after a load
-	stateLeaders    stateLeaders    // when the share groups last had their state verified
+	stateLeaders    stateLeaders    // of __share_group_state, when share groups were last checked
 	// lastRemoval is the offset of the latest record that removed a group. A reply that says that a
 	// group does not exist depends on it.
 	lastRemoval moldau.Offset
-	undo        undoLogs
+	undo        undoLogs // what uncommitted records have replaced, so that reads see committed state
 
 	// Confirms reports whether a time is known to have passed. No offset expires until then. If it is
 	// nil, every time is trusted.
@@ -158,8 +158,9 @@ func (gs *Groups) Tick(now time.Time) Output {
 	return Output{After: noOffset}
 }
 
-// runOp runs fn on g. It then starts a share task that is due, updates the rebalance journal, and
-// registers and reschedules the group, or removes it if it has no state left.
+// runOp runs fn on g. It then sends the share coordinator the requests that are due, updates the
+// journal (the history of rebalances that operators read), and registers and reschedules the group,
+// or removes it if it has no state left.
 func (gs *Groups) runOp(g *group, now time.Time, fn func(*groupOp)) Output {
 	op := gs.newOp(g, now)
 	g.membershipSaved = false
@@ -170,6 +171,7 @@ func (gs *Groups) runOp(g *group, now time.Time, fn func(*groupOp)) Output {
 		gs.byID[g.id] = g
 		gs.timers.Schedule(g)
 	} else if len(op.out.Records) == 0 {
+		// The group has no state, and no record of this operation will give it any.
 		op.classicOp().finishJournalEntry((*member).currentAssignment)
 		gs.removeGroup(g)
 	}

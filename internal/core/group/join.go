@@ -32,7 +32,7 @@ func (gs *Groups) Join(now time.Time, to rsm.Ticket, c Client, req *kmsg.JoinGro
 	session := millis(req.SessionTimeoutMillis)
 	reject := func(code errcode.Code) Output {
 		return Output{
-			After: noOffset,
+			After: noOffset, // the reply waits for no record
 			Replies: []rsm.Reply{{
 				To: to,
 				Response: &kmsg.JoinGroupResponse{
@@ -51,7 +51,7 @@ func (gs *Groups) Join(now time.Time, to rsm.Ticket, c Client, req *kmsg.JoinGro
 		return reject(errcode.InvalidRequest)
 	}
 	return gs.runOp(gs.getOrNew(req.Group), now, func(op *groupOp) {
-		op.out.After = op.lastMembershipRecord // the response does not depend on offsets
+		op.out.After = op.lastMembershipRecord // the response waits for its commit, but not for offsets
 		op.classicProtocol().join(op, to, c, req, idSuffix)
 	})
 }
@@ -59,12 +59,13 @@ func (gs *Groups) Join(now time.Time, to rsm.Ticket, c Client, req *kmsg.JoinGro
 func (c *classicGroup) join(op *groupOp, to rsm.Ticket, client Client, req *kmsg.JoinGroupRequest, idSuffix string) {
 	j := joinOp{classicOp: op.classicOp(), to: to, client: client, req: req, protocols: protocolsOf(req)}
 	if code := j.run(idSuffix); code != errcode.None {
-		op.out.Records = nil
+		op.out.Records = nil // a rejected request writes nothing
 		op.reply(to, &kmsg.JoinGroupResponse{ErrorCode: int16(code), MemberID: req.MemberID, Generation: -1})
 	}
 }
 
-// joinOp handles one JoinGroup request for a classic group.
+// joinOp handles one JoinGroup request for a classic group. Its calls of recordTrigger, recordJoin
+// and recordDeparture only feed the journal, the history of rebalances that operators read.
 type joinOp struct {
 	classicOp
 	to        rsm.Ticket
@@ -149,7 +150,8 @@ func (j *joinOp) joinWithMemberID() errcode.Code {
 		// The member lost its response, or rejoined without a change. Return the current generation
 		// without a rebalance (G-4).
 		m.renewSession(j.now)
-		j.reply(j.to, j.joinResponse(m, j.state == Completing && m.id == j.leader))
+		asLeader := j.state == Completing && m.id == j.leader
+		j.reply(j.to, j.joinResponse(m, asLeader))
 		return errcode.None
 	}
 	if j.state != Preparing { // in Preparing, the rejoin is not a new trigger
@@ -281,7 +283,7 @@ func (op classicOp) startOrAdvanceRebalance() {
 	op.syncDeadline = time.Time{}
 	op.delayedAssignment = nil
 	op.delayedUntil = time.Time{}
-	op.handover = handover{}
+	op.handover = handover{} // no SyncGroup response is held back any longer
 	op.initialRebalance = op.state == Empty
 	op.state = Preparing
 	op.joinDeadline = op.now.Add(op.rebalanceTimeout())

@@ -9,6 +9,10 @@ import (
 	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
+// The rebalance journal is a group's history of rebalances, from which an operator learns why each
+// one happened and how long it stopped the consumers. It is not persisted, and no decision depends
+// on it.
+
 // Cause is the reason for a rebalance.
 type Cause string
 
@@ -92,11 +96,11 @@ const (
 
 // activeRebalance collects the journal entry of a rebalance in progress.
 type activeRebalance struct {
-	entry       Rebalance
-	before      owners
-	ownedBefore map[string]int // partition count by owner at the start
-	paused      []pausedPartitions
-	unowned     map[topicIDPartition]pausedPartitions // consumer groups only: revoked and not yet reassigned
+	entry           Rebalance
+	ownersBefore    owners                                // of the partitions when the rebalance began
+	partitionCounts map[string]int                        // how many partitions each name in ownersBefore has
+	paused          []pausedPartitions                    // their pauses end with the rebalance
+	unowned         map[topicIDPartition]pausedPartitions // consumer groups only: revoked and not yet reassigned
 }
 
 // pausedPartitions counts the partitions of one member that have not been consumed since a given
@@ -122,14 +126,14 @@ func (m MemberIdentity) name() string {
 // consumed.
 func newActiveRebalance(group string, now time.Time, before owners, paused []pausedPartitions) *activeRebalance {
 	rebalance := &activeRebalance{
-		entry:       Rebalance{Group: group, Began: now},
-		before:      before,
-		ownedBefore: map[string]int{},
-		paused:      paused,
-		unowned:     map[topicIDPartition]pausedPartitions{},
+		entry:           Rebalance{Group: group, Began: now},
+		ownersBefore:    before,
+		partitionCounts: map[string]int{},
+		paused:          paused,
+		unowned:         map[topicIDPartition]pausedPartitions{},
 	}
 	for _, name := range before { // order does not matter: they are counted
-		rebalance.ownedBefore[name]++
+		rebalance.partitionCounts[name]++
 	}
 	return rebalance
 }
@@ -146,7 +150,7 @@ func (r *activeRebalance) addTrigger(t Trigger) {
 func (r *activeRebalance) recordJoin(now time.Time, member MemberIdentity, stillOwned int) {
 	r.entry.LastToJoin = member
 	r.entry.LastJoined = now.Sub(r.entry.Began)
-	r.startPause(member, r.ownedBefore[member.name()]-stillOwned, now)
+	r.startPause(member, r.partitionCounts[member.name()]-stillOwned, now)
 }
 
 // startPause records that some of a member's partitions are no longer consumed. Only the first call
@@ -166,7 +170,7 @@ func (r *activeRebalance) finish(now time.Time, after owners) Rebalance {
 	if after == nil {
 		e.Partitions, e.Moved = -1, -1
 	} else {
-		moves := diffOwners(r.before, after)
+		moves := diffOwners(r.ownersBefore, after)
 		e.Partitions, e.Moved = len(after), len(moves)
 		e.Moves = slices.Clone(moves[:min(len(moves), movesMax)])
 	}

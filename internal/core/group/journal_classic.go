@@ -9,6 +9,10 @@ import (
 	"github.com/moldau/moldau"
 )
 
+// This file reports the rebalances of a classic group to the journal, the history of rebalances
+// that operators read. An entry describes one rebalance, and a trigger is an event that required
+// it.
+
 func (m *member) identity() MemberIdentity { return MemberIdentity{m.id, deref(m.instance), m.client} }
 
 // recordTrigger adds a trigger to the journal, starting an entry if necessary. The caller must call
@@ -38,7 +42,7 @@ func (op classicOp) recordJoin(m *member) {
 // paused from since.
 func (op classicOp) recordDeparture(m *member, cause Cause, reason *string, since time.Time) {
 	op.recordTrigger(cause, m, reason)
-	op.rebalance.startPause(m.identity(), op.rebalance.ownedBefore[m.identity().name()], since)
+	op.rebalance.startPause(m.identity(), op.rebalance.partitionCounts[m.identity().name()], since)
 }
 
 // finishJournalEntry completes and emits the journal entry. assignment returns each member's new
@@ -59,7 +63,7 @@ func (op classicOp) finishJournalEntry(assignment func(*member) []byte) {
 	// A cooperative assignor revokes a partition in one generation and reassigns it in the next, so
 	// the pause carries over to the next entry.
 	revoked := map[string]int{}
-	for at, name := range rebalance.before { // order does not matter: they are counted
+	for at, name := range rebalance.ownersBefore { // order does not matter: they are counted
 		if after[at] == "" {
 			revoked[name]++
 		}
@@ -72,8 +76,8 @@ func (op classicOp) finishJournalEntry(assignment func(*member) []byte) {
 }
 
 // decodeOwners returns the owner of each partition, or nil if the assignments cannot be decoded.
-// The coordinator decodes them only for the journal and to detect a handover; it always forwards
-// them unchanged (G-6).
+// The coordinator decodes them only for the journal and to notice partitions that a cooperative
+// rebalance has revoked; it always forwards them unchanged (G-6).
 func (op classicOp) decodeOwners(assignment func(*member) []byte) owners {
 	if op.protocolType != consumerProtocolType {
 		return nil

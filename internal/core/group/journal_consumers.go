@@ -8,6 +8,10 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
+// This file reports the rebalances of a consumer group to the journal, the history of rebalances
+// that operators read. An entry describes one rebalance, a trigger is an event that required it,
+// and a pause is a time in which a partition had no consumer.
+
 func (c *consumer) identity() MemberIdentity {
 	who := MemberIdentity{Member: c.id}
 	if c.ConsumerMember != nil {
@@ -86,13 +90,13 @@ func (op *groupOp) recordEpochBump(before, after *consumerGroup, changed []strin
 			op.rebalance.addTrigger(Trigger{At: op.now, Cause: op.expired[id].cause, Member: old.identity()})
 		case next == nil:
 			op.rebalance.addTrigger(Trigger{At: op.now, Cause: CauseLeave, Member: old.identity()})
-		case old == nil && op.classicGroup.member(id) == nil:
+		case old == nil && op.classicGroup.member(id) == nil: // a converted classic member is not new
 			op.rebalance.addTrigger(Trigger{At: op.now, Cause: CauseJoin, Member: next.identity()})
 		case old != nil && old.ConsumerMember != next.ConsumerMember:
 			op.rebalance.addTrigger(Trigger{At: op.now, Cause: CauseSubscription, Member: next.identity()})
 		}
 	}
-	if len(op.rebalance.entry.Triggers) == n {
+	if len(op.rebalance.entry.Triggers) == n { // no member explains the new epoch
 		op.rebalance.addTrigger(Trigger{At: op.now, Cause: CauseTopics})
 	}
 	if began {
@@ -170,7 +174,7 @@ func (r *activeRebalance) addPause(owner MemberIdentity, d time.Duration) {
 	}
 	s := &(*pauses)[at]
 	s.Partitions++
-	s.Duration = max(s.Duration, d)
+	s.Duration = max(s.Duration, d) // a member's pause is that of its slowest partition
 	r.entry.TotalPause += d
 }
 

@@ -132,7 +132,7 @@ func (c *Commit) checkSize() errcode.Code {
 // code per element of c.Offsets (G-8, G-9).
 func (gs *Groups) CommitOffsets(now time.Time, to rsm.Ticket, c *Commit) Output {
 	return gs.runOp(gs.getOrNew(c.Group), now, func(op *groupOp) {
-		op.out.NonAtomic = true
+		op.out.NonAtomic = true // the records may be split into several batches
 		codes := make([]errcode.Code, len(c.Offsets))
 		op.out.Records = slices.Grow(op.out.Records, len(c.Offsets))
 		// These two slices avoid two allocations per offset.
@@ -250,6 +250,7 @@ func (gs *Groups) FetchOffsets(_ time.Time, to rsm.Ticket, f *Fetch) Output {
 		return replyNow(to, gs.fetch(f, gs.committedGroup(f.Group), gs.committedOffsets(f.Group)))
 	}
 	g := gs.getOrNew(f.Group)
+	// The reply waits until the group's latest record is committed.
 	out := Output{After: g.lastRecord, Replies: []rsm.Reply{{To: to, Response: gs.fetch(f, g.view(), g.offsets)}}}
 	if f.ProveLeadership {
 		proof := leadershipProof()
@@ -368,6 +369,7 @@ func (g *group) expiryFunc(retention time.Duration) func(moldau.TopicPartition, 
 			return o.Expires, true
 		}
 		since, unused := usage(tp.Topic)
+		// Retention counts from the commit, or from when the topic became unused if that is later.
 		return later(since, o.CommitTime).Add(retention), unused
 	}
 }
@@ -406,7 +408,7 @@ func (op *groupOp) deleteExpiredOffsets() {
 	expires := op.expiryFunc(op.cfg.OffsetRetention)
 	all := op.offsets.allPartitions()
 	remaining := len(all)
-	confirmed := op.confirms == nil || op.confirms(op.now)
+	confirmed := op.confirms == nil || op.confirms(op.now) // a clock that is ahead must delete nothing
 	for _, tp := range all {
 		e, canExpire := expires(tp, op.offsets.byPartition[tp])
 		expired := confirmed && canExpire && !op.now.Before(e)

@@ -15,7 +15,7 @@ import (
 // later operation.
 func (gs *Groups) Sync(now time.Time, to rsm.Ticket, req *kmsg.SyncGroupRequest) Output {
 	return gs.runOp(gs.getOrNew(req.Group), now, func(op *groupOp) {
-		op.out.After = op.lastMembershipRecord // the response does not depend on offsets
+		op.out.After = op.lastMembershipRecord // the response waits for its commit, but not for offsets
 		op.classicProtocol().sync(op, to, req)
 	})
 }
@@ -89,7 +89,7 @@ func (op classicOp) applyAssignment(list []kmsg.SyncGroupRequestGroupAssignment)
 	}
 	op.delayedAssignment, op.delayedUntil = nil, time.Time{}
 	assignment := func(m *member) []byte { return assignments[m.id] }
-	op.finishJournalEntry(assignment)
+	op.finishJournalEntry(assignment) // completes this rebalance in the history that operators read
 	op.persistGroup(assignments)
 	op.handover = op.detectHandover(assignment)
 	for _, m := range op.members {
@@ -97,8 +97,10 @@ func (op classicOp) applyAssignment(list []kmsg.SyncGroupRequestGroupAssignment)
 	}
 }
 
-// sendAssignment responds to m's waiting SyncGroup, if it has one. In a handover, where partitions
-// are being revoked for other members, a member without partitions keeps waiting.
+// sendAssignment responds to m's waiting SyncGroup, if it has one. A handover is the time between
+// the two generations of a cooperative rebalance, in which owners revoke partitions for other
+// members. A member without partitions then keeps waiting, so that it can be told at once to
+// rejoin.
 func (op classicOp) sendAssignment(m *member, assignment []byte) {
 	if m.pendingSync == rsm.NoTicket || op.handover.unassigned[m] {
 		return

@@ -38,12 +38,12 @@ func (gs *Groups) replayTxnMarker(at moldau.Offset, e *TxnMarker) {
 			// Transactions may end in a different order than they wrote their offsets. The offset
 			// whose record is later in the log wins.
 			if before, ok := g.offsets.byPartition[p]; e.Commit && (!ok || before.recordOffset < o.recordOffset) {
-				gs.saveOffset(at, g, p)
+				gs.saveOffset(at, g, p) // reads see the old offset until the marker is committed
 				g.offsets.set(p, o)
 			}
 		}
 		delete(g.offsets.pending, e.Producer.ID)
-		gs.saveExistence(at, g, view)
+		gs.saveExistence(at, g, view) // likewise if the marker has made the group appear or vanish
 		g.lastRecord = at
 		if !g.exists() {
 			gs.removeGroup(g)

@@ -122,7 +122,7 @@ func JudgeRemoteRestart(log Log, l Local) Discard {
 	differs := !MatchesRemote(log, l.Remote, min(end, remoteEnd))
 	// Retention may have removed the offsets that MatchesRemote would compare.
 	isNewer := end <= remoteEnd && epoch > l.Remote.EpochAt(remoteEnd-1)
-	isExplained := l.Elections.Unclean > max(epoch, 0)
+	isExplained := l.Elections.Unclean > max(epoch, 0) // 0 means that there was no unclean election
 	if isExplained || (!differs && !isNewer) {
 		return Discard{}
 	}

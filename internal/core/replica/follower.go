@@ -44,7 +44,9 @@ type Follower struct {
 	// is empty there, the follower fetches from restartedFor, which is higher if the leader's log
 	// start offset lies inside a batch.
 	restartedAt, restartedFor moldau.Offset
-	// copying is true if the whole log comes from this leader's responses with removalCount.
+	// copying is true if the whole log comes from this leader, and compaction there has removed no
+	// tombstone or marker meanwhile. removalCount is the leader's count of removals when the copy
+	// began.
 	copying      bool
 	removalCount int64
 }

@@ -97,7 +97,7 @@ func (l *Leader) Propose(brokers Brokers, now time.Time) (Proposal, bool) {
 	p := Proposal{LeaderEpoch: l.cfg.Epoch, PartitionEpoch: l.cfg.PartitionEpoch}
 	for _, id := range l.cfg.InSync {
 		if !slices.Contains(removed, id) {
-			p.InSync = append(p.InSync, Member{ID: id, Epoch: -1})
+			p.InSync = append(p.InSync, Member{ID: id, Epoch: -1}) // a current member needs no broker epoch
 		}
 	}
 	for _, f := range added {
@@ -126,6 +126,7 @@ func (l *Leader) proposeHandover() (Proposal, bool) {
 			p.InSync = append(p.InSync, Member{ID: f.id, Epoch: -1})
 		}
 	}
+	// Whatever the min ISR is, one replica must remain to lead.
 	l.proposal.inFlight = len(p.InSync) >= max(l.minInSync(), 1)
 	return p, l.proposal.inFlight
 }
@@ -221,7 +222,7 @@ func (l *Leader) isLagging(f *progress, now time.Time) bool {
 
 // cannotKeepUp reports whether f has lost a committed record, or has no space for the next one.
 func (l *Leader) cannotKeepUp(f *progress) bool {
-	lostCommitted := f.end >= 0 && f.end < l.highWatermark
+	lostCommitted := f.end >= 0 && f.end < l.highWatermark // end is -1 until it has fetched
 	lacksSpace := f.diskFull && f.end < l.end
 	return lostCommitted || lacksSpace
 }

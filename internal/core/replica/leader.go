@@ -64,7 +64,7 @@ type progress struct {
 	id          ident.BrokerID
 	membership  membership        // all but outOfSync count towards the maximal ISR
 	diskFull    bool              // as of the last fetch
-	suspected   bool              // as of the last fetch
+	suspected   bool              // the controller regards it as unhealthy, as of the last fetch
 	brokerEpoch ident.BrokerEpoch // of the last fetch; -1 if unknown
 	logStart    moldau.Offset
 	end         moldau.Offset // last fetch offset, or -1; in durable mode, all below is flushed
@@ -272,7 +272,7 @@ func (l *Leader) LowWatermark(logStart moldau.Offset, brokers Brokers) moldau.Of
 	for i := range l.followers {
 		f := &l.followers[i]
 		if b := brokers.Broker(f.id); f.membership == inSync || (b != nil && !b.Fenced) {
-			logStart = min(logStart, max(f.logStart, 0))
+			logStart = min(logStart, max(f.logStart, 0)) // a fetch without a log start offset has -1
 		}
 	}
 	return logStart
@@ -287,7 +287,7 @@ func (l *Leader) ReadReplica(rack string, offset, remoteEnd moldau.Offset, broke
 		b := brokers.Broker(id)
 		return b != nil && b.Active() && b.Rack != nil && *b.Rack == rack
 	}
-	best, bestEnd := ident.NoBroker, offset-1
+	best, bestEnd := ident.NoBroker, offset-1 // a follower's log must end at offset or later
 	if inRack(l.cfg.Self) {
 		return best
 	}

@@ -63,6 +63,6 @@ func (f *Follower) verify(log Log, r FetchResponse) Action {
 // records, so JudgeTail decides whether to set them aside.
 func (f *Follower) discardAll(log Log, leaderStart moldau.Offset, reason error) Action {
 	a := f.restart(leaderStart, leaderStart, reason)
-	a.Discard = JudgeTail(TailOf(log, 0), f.Local)
+	a.Discard = JudgeTail(TailOf(log, 0 /* from */), f.Local)
 	return a
 }

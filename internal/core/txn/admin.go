@@ -15,6 +15,7 @@ import (
 // Describe handles DescribeTransactions for one transactional ID, from the committed state. The reply
 // is a kmsg.DescribeTransactionsResponseTransactionState (T-14).
 func (ts *Transactions) Describe(_ time.Time, ticket rsm.Ticket, id string) Output {
+	// The reply waits for no record, because it shows none that is uncommitted.
 	return Output{After: noOffset, Replies: []rsm.Reply{{To: ticket, Response: ts.findCommitted(id).describe()}}}
 }
 
@@ -35,7 +36,7 @@ func (tx *txn) describe() kmsg.DescribeTransactionsResponseTransactionState {
 	}
 	pending := tx.partitions
 	if tx.isPreparing() {
-		pending = tx.unmarked
+		pending = tx.unmarked // those that still lack their marker
 	}
 	for _, topic := range groupByTopic(pending) {
 		r.Topics = append(r.Topics, kmsg.DescribeTransactionsResponseTransactionStateTopic{
@@ -56,7 +57,7 @@ type Filter struct {
 // List handles ListTransactions, from the committed state. The reply is a
 // []kmsg.ListTransactionsResponseTransactionState (T-14).
 func (ts *Transactions) List(now time.Time, ticket rsm.Ticket, f *Filter) Output {
-	out := Output{After: noOffset}
+	out := Output{After: noOffset} // the reply waits for no record
 	list := []kmsg.ListTransactionsResponseTransactionState{}
 	for _, tx := range ts.allCommitted() {
 		if !f.matches(tx, now) {

@@ -7,13 +7,17 @@ import (
 	"github.com/moldau/moldau"
 )
 
+// Requests that only read are answered from the committed state, so that they do not wait for a
+// follower. The undo log keeps the state that each record has replaced, until the record is
+// committed.
+
 // Committed implements rsm.Machine.
 func (ts *Transactions) Committed(end moldau.Offset) { ts.undo.Commit(end) }
 
 // saveState keeps the state of tx until the record at an offset, which changes it, is committed. A
 // shallow copy is enough, because replaying a record replaces the slices.
 func (ts *Transactions) saveState(at moldau.Offset, tx *txn) {
-	if ts.undo.IsActive() {
+	if ts.undo.IsActive() { // it is not during a load
 		ts.undo.Add(at, tx.id, *tx)
 	}
 }
@@ -37,7 +41,7 @@ func (ts *Transactions) allCommitted() []*txn {
 		}
 	}
 	for _, before := range replaced { // order does not matter: they are sorted below
-		if before.stored {
+		if before.stored { // otherwise an uncommitted record has created the ID
 			list = append(list, &before)
 		}
 	}

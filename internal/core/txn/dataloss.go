@@ -52,6 +52,7 @@ type Recovered struct {
 //
 // A decision to commit always stands, and its markers are still written.
 func (ts *Transactions) Recover(now time.Time, ticket rsm.Ticket, loss *DataLoss) Output {
+	// The reply waits until all earlier records are committed, and the new ones are on disk.
 	out := Output{After: ts.lastOffset(), Sync: true, NonAtomic: true}
 	if ticket != rsm.NoTicket {
 		out.Replies = []rsm.Reply{{To: ticket, Response: errcode.None}}
@@ -59,7 +60,7 @@ func (ts *Transactions) Recover(now time.Time, ticket rsm.Ticket, loss *DataLoss
 	if ts.recovered[loss.ID] {
 		return out
 	}
-	ts.recovered[loss.ID] = !loss.ID.IsZero()
+	ts.recovered[loss.ID] = !loss.ID.IsZero() // a report with the zero ID is never ignored
 	open, unreadable := loss.openProducers()
 	for _, tx := range ts.sorted() {
 		commitLost := tx.confirmsCommit() && loss.affectsCommit(tx, now)

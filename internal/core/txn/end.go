@@ -33,7 +33,7 @@ func (ts *Transactions) EndTransaction(now time.Time, ticket rsm.Ticket, req *En
 		default:
 			t.endV2(ticket, req)
 		}
-		t.proveLeadership()
+		t.proveLeadership() // the reply waits for a write, which a deposed coordinator cannot commit
 	})
 }
 
@@ -89,6 +89,7 @@ func (t *txnOp) endV2(ticket rsm.Ticket, req *End) {
 	case t.isFencedByRecovery(req.Producer) && req.Commit:
 		t.reply(ticket, errorReply(errcode.TransactionAbortable))
 	case t.isFencedByRecovery(req.Producer):
+		// Recovery has aborted the transaction. The client continues as after InitProducerId.
 		t.init(ticket, &Init{ID: req.ID, Timeout: t.timeout, Expected: req.Producer, NewProducerID: req.NewProducerID})
 	case req.Producer.ID != t.producer.ID:
 		t.reply(ticket, errorReply(errcode.InvalidProducerIDMapping))

@@ -46,7 +46,7 @@ func (ts *Transactions) InitProducer(now time.Time, ticket rsm.Ticket, req *Init
 			return
 		}
 		t.init(ticket, req)
-		t.proveLeadership()
+		t.proveLeadership() // the reply waits for a write, which a deposed coordinator cannot commit
 	})
 }
 
@@ -68,7 +68,8 @@ func (t *txnOp) init(ticket rsm.Ticket, req *Init) {
 
 // mayInit reports whether a client that presents expected may initialize: it must be a new client
 // or the current owner of the transactional ID. A producer that was fenced by another must not
-// abort its successor's transaction.
+// abort its successor's transaction. One that was fenced by recovery, because a crash may have lost
+// its writes, has no successor.
 func (t *txnOp) mayInit(expected rsm.Producer) bool {
 	isNewClient := !t.stored || expected == rsm.NoProducer()
 	isOwner := t.isCurrentProducer(expected) || t.isRetryOfEpochBump(expected) || t.isNextProducer(expected)

@@ -29,7 +29,7 @@ type SuspectReplica struct {
 // A crash alone makes no other replica a suspect. The controller removes it from the ISR and the
 // ELR, and it returns to them only after it has fetched all committed records.
 func SuspectReplicas(delta *metadata.Delta, self ident.BrokerID, lostPower bool) (suspects []SuspectReplica) {
-	starting := delta.Old.Offset() == noOffset
+	starting := delta.Old.Offset() == noOffset // this is the broker's first metadata
 	for _, step := range delta.Steps(self) {
 		s, ok := step.(metadata.BecomeLeader)
 		if !ok {

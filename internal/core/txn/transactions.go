@@ -38,8 +38,8 @@ type Transactions struct {
 	// lastRemoval is the offset of the latest tombstone. A reply that says that a transactional ID
 	// does not exist depends on it.
 	lastRemoval moldau.Offset
-	recovered   map[ident.UUID]bool      // the IDs of the losses that Recover has handled
-	undo        rsm.UndoLog[string, txn] // the states that uncommitted records have replaced
+	recovered   map[ident.UUID]bool      // the reports of lost writes that Recover has handled
+	undo        rsm.UndoLog[string, txn] // the states that uncommitted records have replaced, for reads
 }
 
 var _ rsm.Machine[Record] = (*Transactions)(nil)
@@ -49,12 +49,13 @@ func New(cfg Config) *Transactions {
 	return &Transactions{cfg: cfg, byID: map[string]*txn{}, lastRemoval: noOffset, recovered: map[ident.UUID]bool{}}
 }
 
-// noOffset precedes the first offset of any log.
+// noOffset precedes the first offset of any log. Output.After is the record whose commit the
+// replies wait for, so with noOffset they wait for no earlier one.
 const noOffset moldau.Offset = -1
 
 // Replay implements rsm.Machine.
 func (ts *Transactions) Replay(offset moldau.Offset, r Record) {
-	if r == leadershipProof() {
+	if r == leadershipProof() { // a record that is written only to show that this broker still leads
 		return // it removes nothing, so no other reply has to wait for it
 	}
 	tx := ts.find(r.ID)
