@@ -143,7 +143,7 @@ func deduplicate[K, V, I any](
 			}
 			switch i := earlier.search(ts - within); {
 			case i < len(earlier.list) && earlier.list[i].start <= ts+within:
-				dropped.Duplicate.Add(1)
+				dropped.Duplicate()
 			case ts >= oldest:
 				if ts < closeTime.Now() { // the earliest records that it could duplicate have expired
 					dropped.PartlyLate()

@@ -24,7 +24,7 @@ func (s Stream[K, V]) Filter(f func(K, V) bool, opts ...FilterOption) Stream[K, 
 					next(r)
 				}
 			case o.skipNullValues:
-				dropped.NullValue.Add(1)
+				dropped.SkippedNullValue()
 			case o.passNullValues || testTombstone(f, r.Key, true /* undecided */):
 				next(r)
 			}

@@ -99,7 +99,7 @@ func (s Stream[K, V]) repartition(name string, generated bool, partitions int32)
 		}
 		return func(r *Record[K, V]) {
 			if r.NullKey {
-				dropped.NullKey.Add(1)
+				dropped.NullKey()
 				return
 			}
 			next(r)

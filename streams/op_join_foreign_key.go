@@ -321,7 +321,7 @@ func (s *subscriber[K, L, F]) process(r *Record[K, Change[L]]) error {
 	}
 	if !newKey.ok && !s.leftJoin {
 		if r.Value.New.ok {
-			s.dropped.NullKey.Add(1)
+			s.dropped.NullForeignKey()
 		}
 		if oldKey.ok {
 			send(oldKey, unsubscribeAndRespond)

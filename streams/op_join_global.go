@@ -37,7 +37,7 @@ func joinGlobal[K, V, L, T, R any](
 		dropped := task.DropCounters(n.name)
 		return func(r *Record[K, V]) {
 			if r.NullValue {
-				dropped.NullValue.Add(1)
+				dropped.NullValue()
 				return
 			}
 			lookupKey := key(r.Key, r.Value)

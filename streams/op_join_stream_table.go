@@ -43,7 +43,7 @@ func joinTable[K, V, T, R any](
 		dropped := task.DropCounters(n.name)
 		return func(r *Record[K, V]) {
 			if r.NullValue {
-				dropped.NullValue.Add(1)
+				dropped.NullValue()
 				return
 			}
 			var found Opt[T]
@@ -65,7 +65,7 @@ func joinTable[K, V, T, R any](
 				}
 				next(out)
 			case r.NullKey:
-				dropped.NullKey.Add(1)
+				dropped.NullKey()
 			default:
 				taskrunner.NoMatch(dropped, r.Key, r.Timestamp)
 			}

@@ -46,7 +46,7 @@ func Map[K, V, L, W any](s Stream[K, V], f func(K, V) (L, W), opts ...Option) St
 		dropped := t.DropCounters(n.name)
 		return func(r *Record[K, V]) {
 			if r.NullValue {
-				dropped.NullValue.Add(1)
+				dropped.NullValue()
 				return
 			}
 			*out = Record[L, W]{Timestamp: r.Timestamp, Headers: r.Headers}
@@ -75,7 +75,7 @@ func FlatMap[K, V, L, W any](s Stream[K, V], f func(K, V) iter.Seq2[L, W], opts 
 		dropped := t.DropCounters(n.name)
 		return func(r *Record[K, V]) {
 			if r.NullValue {
-				dropped.NullValue.Add(1)
+				dropped.NullValue()
 				return
 			}
 			*out = Record[L, W]{Timestamp: r.Timestamp, Headers: r.Headers}
@@ -106,7 +106,7 @@ func FlatMapValuesWithKey[K, V, W any](s Stream[K, V], f func(K, V) iter.Seq[W],
 		dropped := t.DropCounters(n.name)
 		return func(r *Record[K, V]) {
 			if r.NullValue {
-				dropped.NullValue.Add(1)
+				dropped.NullValue()
 				return
 			}
 			*out = Record[K, W]{Key: r.Key, Timestamp: r.Timestamp, Headers: r.Headers, NullKey: r.NullKey}
@@ -127,7 +127,7 @@ func SelectKey[K, V, L any](s Stream[K, V], f func(K, V) L, opts ...Option) Stre
 		dropped := t.DropCounters(n.name)
 		return func(r *Record[K, V]) {
 			if r.NullValue {
-				dropped.NullValue.Add(1)
+				dropped.NullValue()
 				return
 			}
 			*out = Record[L, V]{Key: f(r.Key, r.Value), Value: r.Value, Timestamp: r.Timestamp, Headers: r.Headers}

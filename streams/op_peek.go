@@ -20,7 +20,7 @@ func (s Stream[K, V]) countNullValues() {
 		dropped := t.DropCounters(s.out.node.name)
 		return func(r *Record[K, V]) {
 			if r.NullValue {
-				dropped.NullValue.Add(1)
+				dropped.NullValue()
 			}
 		}
 	})

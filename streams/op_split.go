@@ -38,7 +38,7 @@ func (s Stream[K, V]) Split(opts ...SplitOption) BranchedStream[K, V] {
 					return
 				}
 			}
-			dropped.NoBranch.Add(1)
+			dropped.NoBranch()
 		}
 	})
 	return b

@@ -75,7 +75,7 @@ func versionedTableFromStream[K, V any](s Stream[K, V], n *node, latest *storeSp
 		dropped := task.DropCounters(n.name)
 		return failOnError(task, n, func(r *Record[K, V]) error {
 			if r.NullKey {
-				dropped.NullKey.Add(1)
+				dropped.NullKey()
 				return nil
 			}
 			isWithinRetention, err := versions.admit(r.Timestamp)

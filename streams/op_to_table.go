@@ -50,7 +50,7 @@ func tableFromStream[K, V any](s Stream[K, V], n *node, spec *storeSpec, o *opti
 		dropped := task.DropCounters(n.name)
 		return func(r *Record[K, V]) {
 			if r.NullKey {
-				dropped.NullKey.Add(1)
+				dropped.NullKey()
 				return
 			}
 			if row := writer.beginUpdateAt(r.Key, r.Timestamp); row != nil {
@@ -69,7 +69,7 @@ func (t Table[K, V]) openPassThrough(task *taskrunner.Task) func(*Record[K, V]) 
 	dropped := task.DropCounters(t.out.node.name)
 	return func(r *Record[K, V]) {
 		if r.NullKey {
-			dropped.NullKey.Add(1)
+			dropped.NullKey()
 			return
 		}
 		*out = Record[K, Change[V]]{Key: r.Key, Timestamp: r.Timestamp, Headers: r.Headers}

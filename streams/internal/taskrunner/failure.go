@@ -155,7 +155,7 @@ func (t *Task) handleFailure(in *Input) error {
 	}
 	t.failure.err = nil
 	t.commitNeeded = true
-	t.DropCounters(f.Node).Failed.Add(1)
+	t.worker.instance.countSkipped(f, t.worker.now)
 	if action.DeadLetter == "" || in == nil {
 		return nil
 	}

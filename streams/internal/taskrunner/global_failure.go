@@ -35,7 +35,7 @@ func (g *globals) convert(
 ) (ok bool, err error) {
 	raw := *r
 	if r.Key == nil {
-		g.instance.dropCounters(t.spec.Name).NullKey.Add(1)
+		g.instance.countGlobalNullKey(t.spec.Name, cluster.At(from, r.Offset))
 		return false, nil
 	}
 	for attempt := 1; t.convert != nil; attempt++ {
@@ -77,7 +77,8 @@ func (g *globals) handleFailure(ctx context.Context, t *GlobalTable, f Failure, 
 			return fatal
 		}
 	}
-	g.instance.dropCounters(f.Node).Failed.Add(1)
+	now := moldau.Timestamp(g.instance.now().UnixMilli())
+	g.instance.countSkipped(f, now)
 	return nil
 }
 

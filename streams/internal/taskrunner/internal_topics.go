@@ -139,7 +139,8 @@ func (i *Instance) checkExternalTopics(ctx context.Context) error {
 		return nil
 	}
 	return fmt.Errorf("missing input or output topics; create them first, "+
-		"for example with `moldau topic create %s -p 4`", strings.Join(missing, " "))
+		"with `moldau apply` if a file declares them, or for example with `moldau topic create %s -p 4`",
+		strings.Join(missing, " "))
 }
 
 // metadataLagMax is how long a topic may be missing at startup. It may have just been created

@@ -90,12 +90,12 @@ func (s *stats) collect(all *metrics) {
 			all.counter("dropped_records_total", dropped, value, "operator", operator, "reason", reason)
 		}
 		addDropped("late", &drops.late)
-		addDropped("null_key", &drops.NullKey)
-		addDropped("null_value", &drops.NullValue)
+		addDropped("null_key", &drops.nullKey.count)
+		addDropped("null_value", &drops.nullValue.count)
 		addDropped("no_match", &drops.noMatch)
-		addDropped("no_branch", &drops.NoBranch)
-		addDropped("duplicate", &drops.Duplicate)
-		addDropped("failed", &drops.Failed)
+		addDropped("no_branch", &drops.noBranch.count)
+		addDropped("duplicate", &drops.duplicate)
+		addDropped("failed", &drops.failed.count)
 	}
 	const late = "Records that came too late for some or all of their results, by cause."
 	for _, operator := range slices.Sorted(maps.Keys(s.mu.drops)) {

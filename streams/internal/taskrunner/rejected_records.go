@@ -87,7 +87,7 @@ func (w *Worker) handleRejected(r *producer.Rejected) error {
 		}
 		return err
 	}
-	w.instance.dropCounters(f.Node).Failed.Add(1)
+	w.instance.countSkipped(f, w.now)
 	if action.DeadLetter == "" {
 		return nil
 	}

@@ -36,9 +36,9 @@ type DropCounters struct {
 // dropCounters counts the records that an operator dropped, by reason. Records that are reprocessed
 // after a failed commit are counted again.
 type dropCounters struct {
-	NullKey, NullValue, NoBranch, Duplicate, Failed atomic.Int64
+	nullKey, nullValue, noBranch, failed loggedCounter
 
-	late, partlyLate, noMatch atomic.Int64
+	duplicate, late, partlyLate, noMatch atomic.Int64
 	// The records that were late for at least a part of their results, by cause.
 	lateAfterJump, lateOtherwise atomic.Int64
 
@@ -102,21 +102,16 @@ func formatTime(t moldau.Timestamp) string {
 }
 
 // NoMatch counts a record whose key has no row in the table of a join. The log message for the
-// first one includes the lookup key and the record's timestamp.
+// first one includes the lookup key and the record's timestamp and position.
 func NoMatch[K any](counters *DropCounters, key K, timestamp moldau.Timestamp) {
-	if counters.noMatch.Add(1) == 1 {
-		counters.logFirst("no matching row in the table",
-			fmt.Errorf("key %.200q at %s: %w", fmt.Sprint(key), formatTime(timestamp), errNoMatch))
+	if counters.noMatch.Add(1) > 1 {
+		return
 	}
-}
-
-// Null counts a record with a null key if key is true, and one with a null value otherwise.
-func (c *dropCounters) Null(key bool) {
-	if key {
-		c.NullKey.Add(1)
-	} else {
-		c.NullValue.Add(1)
+	which := fmt.Sprintf("key %.200q at %s", fmt.Sprint(key), formatTime(timestamp))
+	if in := counters.task.In; in != nil {
+		which += fmt.Sprintf(", offset %d of %s-%d", in.Offset, in.Topic, in.Partition)
 	}
+	counters.logFirst("no matching row in the table", fmt.Errorf("%s: %w", which, errNoMatch))
 }
 
 // DropCounters returns the counters of the named operator.

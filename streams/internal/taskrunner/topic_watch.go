@@ -179,8 +179,8 @@ var errMatchedTopicDeleted = errors.New("a topic that matches a pattern was dele
 
 func (w *topicWatch) deletionError(topic, problem string) error {
 	i := w.instance
-	remedy := fmt.Sprintf("Make sure that it exists, for example with `moldau topic create %s`, and start the "+
-		"application again, or deploy a topology that does not use it", topic)
+	remedy := fmt.Sprintf("Make sure that it exists, for example with `moldau apply` or `moldau topic create %s`, "+
+		"and start the application again, or deploy a topology that does not use it", topic)
 	isOfTopic := func(p moldau.TopicPartition) bool { return p.Topic == topic }
 	switch {
 	case slices.ContainsFunc(i.changelogs(i.allTasks()), isOfTopic):
