@@ -82,7 +82,7 @@ func describeDialError(dial *dialError, err error) *Error {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return &Error{
 			Message: fmt.Sprintf("cannot connect to %s: connection refused", dial.address),
-			Hint:    "start a broker with 'moldau serve', or specify another with --bootstrap-server",
+			Hint:    "start a broker with 'moldau dev' or 'moldau serve', or specify another with --bootstrap-server",
 			Err:     err,
 		}
 	case IsTimeout(err) || (errors.As(err, &opErr) && opErr.Timeout()):

@@ -200,24 +200,16 @@ func writeExplanation(w io.Writer, e admin.Explanation) {
 	fmt.Fprintf(w, "%s: %s %s on %s %s%s\n  rule: %s\n",
 		verdict, e.Principal, e.Operation, e.ResourceType, e.Name, from, e.Rule)
 	if m := e.Missing; m != nil {
-		resource := "--" + m.ResourceType + " " + shellWord(m.Name)
+		resource := "--" + m.ResourceType + " " + humanize.ShellWord(m.Name)
 		if m.ResourceType == access.Cluster.String() {
 			resource = "--cluster"
 		}
 		fmt.Fprintf(w, "  missing: moldau acl add --principal %s --operation %s %s\n",
-			shellWord(m.Principal), strings.ToLower(m.Operation), resource)
+			humanize.ShellWord(m.Principal), strings.ToLower(m.Operation), resource)
 	}
 	for _, note := range e.Notes {
 		fmt.Fprintln(w, "  note:", note)
 	}
-}
-
-// shellWord quotes s for a POSIX shell, if necessary.
-func shellWord(s string) string {
-	if strings.Trim(strings.ToLower(s), "abcdefghijklmnopqrstuvwxyz0123456789._-:=,@/") == "" {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }
 
 // printACLs prints a table of ACLs and a summary.

@@ -273,7 +273,8 @@ func TestApplySchemas(t *testing.T) {
 	s.apply(file("long", "compatibility: FULL"), "--dry-run", exitFailed, "stdin:5: cannot update subject money")
 	s.apply(file("long", ""), "", exitOK, "~ subject order", "applied 2 changes") // only its reference changes
 	s.apply(file("int", ""), "", exitFailed,
-		"stdin:5: the schema is version 1 of subject money, whose latest version is 2")
+		"stdin:5: the schema is version 1 of subject money, whose latest version is 2",
+		"with: moldau schema delete money 2\n")
 	s.apply(file("string", "compatibility: NONE"), "", exitFailed, "stdin:2: cannot update subject order")
 	s.apply(`schemas: [{subject: money, schema: '"string"', compatibility: NONE}]`, "", exitOK, "applied 1 change")
 	s.apply(`schemas: [{subject: new, schema: '{"type": "record"}'}]`, "--dry-run", exitFailed, "stdin:1: ")

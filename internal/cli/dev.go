@@ -143,7 +143,20 @@ func (c *cli) runDev(ctx context.Context, o devOptions) (err error) {
 			cancel()
 		}
 	}
-	return err
+	return explainLockedDir(err, o.dir)
+}
+
+// explainLockedDir replaces the brokers' errors about their locked log directories. Those advise to set
+// log.dirs, which a local cluster does not accept.
+func explainLockedDir(err error, dir string) error {
+	if !errors.Is(err, env.ErrLocked) {
+		return err
+	}
+	return &admin.Error{
+		Message: fmt.Sprintf("directory %s is in use: %v", dir, env.ErrLocked),
+		Hint:    "a cluster is already running on it; use that cluster, stop it, or choose another --dir",
+		Err:     err,
+	}
 }
 
 // nodeDir returns the log directory of a broker of the local cluster in dir.

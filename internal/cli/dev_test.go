@@ -58,6 +58,12 @@ func TestDevCluster(t *testing.T) {
 	withDev(t, func(r devReady) {
 		clusterID = r.ClusterID
 		run(r.Bootstrap[0], "hello\n", "produce", "greetings", "--auto-create")
+		var stderr bytes.Buffer
+		code := Run(t.Context(), "", []string{"dev", "--dir", dir, "--port", "0"}, nil, /* env */
+			strings.NewReader(""), io.Discard, &stderr)
+		if code != exitFailed || !strings.Contains(stderr.String(), "another --dir") {
+			t.Errorf("a second cluster on the directory: exit code %d: %s", code, &stderr)
+		}
 	}, "--dir", dir)
 	for _, node := range []string{"node-1", "node-2", "node-3"} {
 		if _, err := os.Stat(dir + "/" + node + "/greetings-0"); err != nil {

@@ -216,7 +216,8 @@ func (c *cli) produce(cmd *cobra.Command, o produceOptions, topic string, files 
 func withCreateTopicHint(err error, topic string) error {
 	var hinted *admin.Error
 	if errors.As(err, &hinted) && errors.Is(err, kerr.UnknownTopicOrPartition) {
-		hinted.Hint = "create it with: moldau topic create " + topic + ", or use --auto-create"
+		hinted.Hint = "create it with: moldau topic create " + topic + ", or use --auto-create; " +
+			"if a file declares it, run 'moldau apply' instead"
 	}
 	return err
 }

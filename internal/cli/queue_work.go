@@ -21,6 +21,9 @@ const exitDataError = 65
 // concurrencyMax is half of the share sessions that a broker allows by default.
 const concurrencyMax = 1000
 
+// countDelayedTimeout limits how long an unavailable broker can hold up the summary.
+const countDelayedTimeout = 5 * time.Second
+
 func newQueueWork(c *cli) *cobra.Command {
 	var options worker.Options
 	cmd := &cobra.Command{
@@ -108,7 +111,11 @@ func (c *cli) work(ctx context.Context, options worker.Options) (err error) {
 		}
 		return cl.Client, nil
 	}
-	result, err := worker.Run(ctx, options)
+	var result workResult
+	result.Result, err = worker.Run(ctx, options)
+	if err == nil {
+		result.Delayed = c.countDelayed(ctx, options.Queue)
+	}
 	if c.output == "json" {
 		return errors.Join(c.print(result, nil /* text */), err)
 	}
@@ -120,8 +127,35 @@ func (c *cli) work(ctx context.Context, options worker.Options) (err error) {
 	if result.Unconfirmed > 0 {
 		summary += fmt.Sprintf(", %s unconfirmed and possibly delivered again", humanize.Count(result.Unconfirmed))
 	}
+	if result.Delayed > 0 {
+		summary += fmt.Sprintf("; the queue still has %s, to be delivered later",
+			humanize.Plural(result.Delayed, "delayed record"))
+	}
 	fmt.Fprintf(c.stderr, "%s: %s\n", options.Queue, summary)
 	return err
+}
+
+type workResult struct {
+	worker.Result
+	// Delayed is the number of records that remain in the queue but are not ready, as in a backoff.
+	Delayed int64 `json:"delayed,omitempty"`
+}
+
+// countDelayed returns the number of delayed records in a queue. It returns 0 if they cannot be counted,
+// as after a signal or without the permission, because that is no failure of the work.
+func (c *cli) countDelayed(ctx context.Context, queue string) int64 {
+	ctx, cancel := context.WithTimeout(ctx, countDelayedTimeout)
+	defer cancel()
+	cl, err := c.connectQuietly(ctx)
+	if err != nil {
+		return 0
+	}
+	defer cl.Close()
+	q, err := cl.admin.DescribeQueue(ctx, queue, c.now(), 0 /* countBudget */)
+	if err != nil {
+		return 0
+	}
+	return q.Delayed
 }
 
 func (c *cli) topicsToWork(ctx context.Context, options worker.Options) ([]string, error) {

@@ -66,6 +66,19 @@ func TestWorkAcknowledgesByExitStatus(t *testing.T) {
 	}
 }
 
+func TestWorkReportsDelayedRecords(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.do("queue create jobs --backoff 1m")
+	s.mustRun("a\n", "produce", "jobs")
+	if r := s.work("--max 1 -o json", "false"); !strings.Contains(r.stdout, `"delayed": 1`) {
+		t.Errorf("%+v", r)
+	}
+	const want = "0 accepted, 0 released, 0 rejected; the queue still has 1 delayed record,"
+	if r := s.work("--idle 1ms", "true"); r.code != exitOK || !strings.Contains(r.stderr, want) {
+		t.Errorf("%+v", r)
+	}
+}
+
 func TestQueueCommandsWithoutPermissionForLimits(t *testing.T) {
 	s := newQueueShell(t, 1,
 		"authorizer.class.name="+config.StandardAuthorizer, "allow.everyone.if.no.acl.found=true")

@@ -198,21 +198,25 @@ func formatSchemaReference(r schemaformat.Reference) string {
 
 func newSchemaDelete(c *cli) *cobra.Command {
 	var permanent bool
+	var yes confirmation
 	cmd := &cobra.Command{
 		Use:   "delete SUBJECT [VERSION]",
 		Short: "Delete a subject or one of its versions",
 		Long: `Delete all versions of a subject, or one. The deletion is soft: records with these schemas stay
-readable. After --permanent they are not, unless another subject has the same schema.`,
+readable. After --permanent they are not, unless another subject has the same schema.
+Without a version, the command asks for confirmation.`,
 		Example: `  moldau schema delete orders-value 3
-  moldau schema delete scratch-value --permanent`,
+  moldau schema delete scratch-value --permanent --yes`,
 		Args: argsBetween(1, 2),
 		RunE: c.withSchemaClient(func(ctx context.Context, cl *schemas.Client, args []string) (err error) {
 			var number int32 // 0 deletes all versions
 			if len(args) == 2 {
 				number, err = parseSchemaVersion(args[1])
-				if err != nil {
-					return err
-				}
+			} else {
+				err = c.confirmSubjectDeletion(ctx, yes, args[0], permanent)
+			}
+			if err != nil {
+				return err
 			}
 			numbers, err := cl.Delete(ctx, args[0], number, permanent)
 			if err != nil {
@@ -230,5 +234,15 @@ readable. After --permanent they are not, unless another subject has the same sc
 		}),
 	}
 	cmd.Flags().BoolVar(&permanent, "permanent", false, "remove the schemas, so that their IDs can no longer be read")
+	yes.addFlag(cmd)
 	return cmd
+}
+
+func (c *cli) confirmSubjectDeletion(ctx context.Context, yes confirmation, subject string, permanent bool) error {
+	return c.askToProceed(ctx, yes, "delete all versions of subject "+printable(subject), func(w io.Writer) {
+		fmt.Fprintln(w, "To delete only one version, add its number to the command.")
+		if permanent {
+			fmt.Fprintln(w, "Records with these schemas become unreadable, unless another subject has the same schema.")
+		}
+	})
 }

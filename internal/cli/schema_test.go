@@ -89,14 +89,15 @@ func TestSchemaCommands(t *testing.T) {
 	s.expect(`syntax = "proto3"; message M {}`, "register :.staging:m -", exitOK, "ID 1")
 	s.expect("", "list", exitOK, ":.staging:m", "PROTOBUF", "a/b?c ", "JSON")
 
+	s.expect("", "delete a/b?c", exitFailed, "nothing was changed", "add --yes to delete all versions")
 	s.expect("", "delete a/b?c latest --permanent", exitOK, "permanently deleted 1 version of subject a/b?c: 2")
-	s.expect("", "delete a/b?c", exitOK, "soft-deleted 1 version of subject a/b?c: 1")
-	s.expect("", "delete a/b?c", exitFailed, "already soft-deleted", "add --permanent")
+	s.expect("", "delete a/b?c --yes", exitOK, "soft-deleted 1 version of subject a/b?c: 1")
+	s.expect("", "delete a/b?c --yes", exitFailed, "already soft-deleted", "add --permanent")
 	s.expect("", "delete a/b?c 1", exitFailed, "version 1 of", "add --permanent")
 	s.expect(second, "check a/b?c -", exitOK, "nothing was compared", "is new")
 	s.expect("", "list a --deleted", exitOK, "1 (deleted)")
 	s.expect("", "show --id 1", exitOK, "Order")
-	s.expect("", "delete a/b?c --permanent", exitOK)
+	s.expect("", "delete a/b?c --permanent --yes", exitOK)
 	s.expect("", "show --id 1", exitFailed, "not found")
 }
 
@@ -188,9 +189,9 @@ func TestSchemaImportFromURL(t *testing.T) {
 	source.expect(avroRecord("Order", `{"name":"m","type":"Money"}`), "register orders - --reference Money=z-money:latest", exitOK)
 	source.expect(`syntax = "proto3"; message M {}`, "register :.staging:m -", exitOK)
 	source.request("POST", "/subjects/old/versions", `{"schema":"\"int\"","metadata":{"properties":{"owner":"me"}}}`, `"id":3`)
-	source.expect("", "delete old", exitOK)
+	source.expect("", "delete old --yes", exitOK)
 	source.expect(`"null"`, "register gone -", exitOK, "ID 4")
-	source.expect("", "delete gone --permanent", exitOK)
+	source.expect("", "delete gone --permanent --yes", exitOK)
 	source.request("PUT", "/config/orders", `{"compatibility":"FULL"}`, "FULL")
 	source.request("PUT", "/mode/orders", `{"mode":"READONLY"}`, "READONLY")
 	source.request("PUT", "/mode", `{"mode":"READONLY"}`, "READONLY")
@@ -304,7 +305,7 @@ func TestSchemaImportFromTopic(t *testing.T) {
 	if want := "a 1 5 true\na 3 7 false\nbroken 1 9 false\nloose 1 8 false\nsecret 1 10 false\n"; got != want {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
-	s.expect("", "delete loose --permanent", exitOK) // its record has no GUID
+	s.expect("", "delete loose --permanent --yes", exitOK) // its record has no GUID
 	s.expect("", "import --topic old_schemas --drop-rules", exitOK, "imported 1 version")
 	s.expect("", "show b", exitOK, "00010203-0405-0607-0809-0a0b0c0d0e0f")
 	s.request("GET", "/config", "", "FULL")
@@ -328,10 +329,10 @@ func TestRepeatedSchemaImportOfALiveSource(t *testing.T) {
 	target.expect("", "import "+source.url, exitOK, "imported 1 version")
 
 	// The same schema may return to a permanently deleted ID, and another one stops the whole import.
-	target.expect("", "delete b --permanent", exitOK)
+	target.expect("", "delete b --permanent --yes", exitOK)
 	target.expect("", "import "+source.url, exitOK, "imported 1 version")
 	target.expect(`"float"`, "register own -", exitOK, "ID 3")
-	target.expect("", "delete own --permanent", exitOK)
+	target.expect("", "delete own --permanent --yes", exitOK)
 	source.request("PUT", "/mode/d", `{"mode":"IMPORT"}`, "IMPORT")
 	source.request("POST", "/subjects/d/versions?unparsed=true", `{"id":3,"schema":"{"}`, `"id":3`)
 	source.expect(`"double"`, "register c -", exitOK, "ID 4")

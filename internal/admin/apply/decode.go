@@ -142,6 +142,11 @@ func (d *decoder) decodeGroup(item field) group {
 }
 
 func (d *decoder) decodeConfigs(configs field, scope config.Scope) (settings []setting) {
+	// An empty "configs:" is the same as none. An empty clusterConfigs lets pruning delete, so it needs {}.
+	isEmpty := configs.value != nil && isNull(configs.value)
+	if isEmpty && scope != config.ScopeBroker {
+		return nil
+	}
 	for _, f := range d.fields(configs) {
 		key, err := findKey(scope, f.name)
 		if err != nil {

@@ -168,7 +168,21 @@ func (d *decoder) addSyntaxError(err error) {
 	if line, err := strconv.Atoi(strings.TrimPrefix(prefix, "line ")); err == nil {
 		at.line, message = line, rest
 	}
-	d.mistakes.addf(at, "invalid YAML: %s", message)
+	d.mistakes.addf(at, "invalid YAML: %s", explainSyntaxError(message))
+}
+
+// explainSyntaxError adds the usual cause to the parser's messages about indentation.
+func explainSyntaxError(message string) string {
+	switch message {
+	case "did not find expected '-' indicator", "did not find expected key":
+		// The parser names the start of the block, and not the line with the mistake.
+		return "the indentation is probably wrong somewhere in the block from this line on (" + message + ")"
+	case "mapping values are not allowed in this context":
+		return message + "; check the indentation of this line, and quote a value that contains a colon"
+	case "found character that cannot start any token":
+		return message + "; indent with spaces instead of tabs, and quote a value that starts with @, % or `"
+	}
+	return message
 }
 
 // readRelative reads a file that the current one names.

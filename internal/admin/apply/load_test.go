@@ -14,6 +14,14 @@ func loadText(text string) (*Manifest, error) {
 	return Load(Sources{Paths: []string{"-"}, Stdin: strings.NewReader(text), Getenv: getenv})
 }
 
+func TestEmptyConfigs(t *testing.T) {
+	for _, section := range []string{"topics", "queues", "groups"} {
+		if _, err := loadText(section + ":\n- name: a\n  configs:\n    # none yet\n"); err != nil {
+			t.Errorf("%s: %v", section, err)
+		}
+	}
+}
+
 func TestMistakesHaveTheirLine(t *testing.T) {
 	const topicWith = "topics:\n- name: a\n  configs:\n    "
 	for text, want := range map[string]string{
@@ -35,6 +43,10 @@ func TestMistakesHaveTheirLine(t *testing.T) {
 		"topics:\n- name: a\n  replicationFactor: 65537":  "stdin:3: replicationFactor: 65537 is out of range",
 		"topics: [{name: a}]\n---\ntopics: [{name: a}]":   "stdin:3: topic a is already declared at stdin:1",
 		"topics:\n- name: a.b\n- name: a_b":               "stdin:3: topic a_b differs from the one at stdin:2 only",
+		"topics:\n  - name: a\n   partitions: 1":          "the indentation is probably wrong",
+		"topics:\n- name: a\n partitions: 1":              "the indentation is probably wrong",
+		"topics:\n- name: a\n    partitions: 1":           "stdin:3: invalid YAML: mapping values are not allowed in this",
+		"clusterConfigs:\n":                               "stdin:1: clusterConfigs must consist of key: value pairs",
 		topicWith + "retenton.ms: 1":                      "did you mean retention.ms?",
 		topicWith + "retention.ms:":                       "stdin:4: retention.ms has no value",
 		topicWith + "retention.ms: 1M":                    "stdin:4: retention.ms: \"1M\" is not a whole number, or",

@@ -10,6 +10,7 @@ import (
 
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/admin/schemas"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/schemaformat"
 )
 
@@ -169,10 +170,22 @@ func (sp *subjectPlanner) findRegistered(
 		sp.addImpossible(s.at, &admin.Error{
 			Message: fmt.Sprintf("the schema is version %d of subject %s, whose latest version is %d",
 				found.Number, s.name, latest),
-			Hint: "update the file; to go back instead, delete the later versions with: moldau schema delete",
+			Hint: "update the file; to go back instead, delete the later versions with: " +
+				deleteVersionsCommand(s.name, numbers, found.Number),
 		})
 	}
 	return true, nil
+}
+
+// deleteVersionsCommand returns a shell command that deletes the versions after lastKept.
+func deleteVersionsCommand(subject string, numbers []int32, lastKept int32) string {
+	var commands []string
+	for _, number := range numbers {
+		if number > lastKept {
+			commands = append(commands, fmt.Sprintf("moldau schema delete %s %d", humanize.ShellWord(subject), number))
+		}
+	}
+	return strings.Join(commands, " && ")
 }
 
 func (sp *subjectPlanner) register(ctx context.Context, s subject) error {

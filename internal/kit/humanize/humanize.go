@@ -1,4 +1,4 @@
-// Package humanize formats numbers for messages in English.
+// Package humanize formats numbers and shell arguments for messages in English.
 package humanize
 
 import "strconv"

@@ -1,0 +1,11 @@
+package humanize
+
+import "strings"
+
+// ShellWord quotes s for a POSIX shell, if necessary.
+func ShellWord(s string) string {
+	if strings.Trim(strings.ToLower(s), "abcdefghijklmnopqrstuvwxyz0123456789._-:=,@/") == "" {
+		return s
+	}
+	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+}
