@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -19,8 +20,8 @@ import (
 var ErrCannotCompare = errors.New("the cluster does not compare passwords")
 
 // HasPassword reports whether a user's credential for a SCRAM mechanism has the password. It needs no
-// listener with SASL, and is no failed login. The error is ErrCannotCompare for Apache Kafka, and without
-// ALTER permission on the cluster.
+// listener with SASL. The error is ErrCannotCompare for Apache Kafka, and without ALTER permission on the
+// cluster.
 func (cl *Client) HasPassword(ctx context.Context, user, mechanism, password string) (bool, error) {
 	question := wire.PasswordQuestion{User: user, Mechanism: int8(scramMechanisms[mechanism])}
 	// The first answer has the salt and the iterations. The second says whether the derived key
@@ -46,8 +47,17 @@ func (cl *Client) HasPassword(ctx context.Context, user, mechanism, password str
 		return false, err
 	}
 	question.StoredKey = derived.StoredKey
-	answer, err = cl.askAboutPassword(ctx, question)
-	return answer.Matches, err
+	for {
+		answer, err = cl.askAboutPassword(ctx, question)
+		if err != nil || !answer.IsThrottled {
+			return answer.Matches, err
+		}
+		select {
+		case <-ctx.Done():
+			return false, context.Cause(ctx)
+		case <-time.After(wire.PasswordPause):
+		}
+	}
 }
 
 func (cl *Client) askAboutPassword(ctx context.Context, q wire.PasswordQuestion) (a wire.PasswordAnswer, err error) {

@@ -21,7 +21,12 @@ import (
 type DeleteQueueOptions struct {
 	Topics bool // also delete the topics that CreateQueue has created, unless another group uses one
 	Force  bool // although the queue has unfinished or dead records
+	// ValidateOnly changes nothing, and only checks that the queue has no members and, without Force, no records.
+	ValidateOnly bool
 }
+
+// ErrQueueHasRecords means that DeleteQueue needs the option Force.
+var ErrQueueHasRecords = errors.New("the queue has unfinished or dead records")
 
 // DeletedQueue is the result of DeleteQueue.
 type DeletedQueue struct {
@@ -36,7 +41,7 @@ type DeletedQueue struct {
 func (cl *Client) DeleteQueue(ctx context.Context, name string, o DeleteQueueOptions) (DeletedQueue, error) {
 	deleted := DeletedQueue{Name: name, DeletedTopics: []string{}, KeptTopics: []string{}}
 	d, err := cl.DescribeQueue(ctx, name, time.Now(), time.Second /* countBudget */)
-	if errors.Is(err, kerr.GroupIDNotFound) {
+	if errors.Is(err, kerr.GroupIDNotFound) && !o.ValidateOnly {
 		return deleted, cl.deleteLeftovers(ctx, name, err)
 	}
 	if err != nil {
@@ -48,6 +53,9 @@ func (cl *Client) DeleteQueue(ctx context.Context, name string, o DeleteQueueOpt
 	}
 	if err := checkDeletable(d, topics, o.Force); err != nil {
 		return deleted, err
+	}
+	if o.ValidateOnly {
+		return deleted, nil
 	}
 	created := configList(d.Configs, createdTopicsKey)
 	for _, t := range topics {
@@ -116,7 +124,11 @@ func checkDeletable(d QueueDescription, topics []kadm.TopicDetail, force bool) e
 	default:
 		return nil
 	}
-	return &Error{Message: fmt.Sprintf("queue %s %s", d.Name, reason), Hint: "add --force to delete it anyway"}
+	return &Error{
+		Message: fmt.Sprintf("queue %s %s", d.Name, reason),
+		Hint:    "add --force to delete it anyway",
+		Err:     ErrQueueHasRecords,
+	}
 }
 
 // deleteUnsharedTopics deletes all topics, or none if a group other than the queue's uses one of them.

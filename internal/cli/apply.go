@@ -2,7 +2,6 @@ package cli
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -133,7 +132,11 @@ func (c *cli) runApply(ctx context.Context, o applyOptions) error {
 	default:
 		err = c.confirmAndApply(ctx, plan, o, text.String())
 	}
-	return cmp.Or(c.print(plan, func(w io.Writer) { writeApplyOutcome(w, plan) }), err)
+	printErr := c.print(plan, func(w io.Writer) { writeApplyOutcome(w, plan) })
+	if err != nil {
+		return err
+	}
+	return printErr
 }
 
 func (c *cli) confirmAndApply(ctx context.Context, plan *apply.Plan, o applyOptions, planText string) error {

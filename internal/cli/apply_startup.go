@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -12,9 +13,11 @@ import (
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/admin/apply"
 	"github.com/moldau/moldau/internal/admin/schemas"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/must"
 	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/store/logdir"
 	"github.com/moldau/moldau/streams/serde/registry"
 )
 
@@ -27,14 +30,14 @@ const startupRetryTimeout = 10 * time.Second
 type startupApplier struct{ *apply.Startup }
 
 // loadStartupFile reads what a broker applies at startup. The result is nil if there is nothing.
-func loadStartupFile(path, createTopics string, env environ) (*apply.Manifest, error) {
+func loadStartupFile(path, createTopics string, variables environ) (*apply.Manifest, error) {
 	if path == "" && createTopics == "" {
 		return nil, nil
 	}
 	if path == "-" {
 		return nil, usagef("%s must be a file or a directory, not standard input", config.ApplyFileKey)
 	}
-	sources := apply.Sources{Getenv: env.get, CreateTopics: createTopics}
+	sources := apply.Sources{Getenv: variables.get, CreateTopics: createTopics}
 	if path != "" {
 		sources.Paths = []string{path}
 	}
@@ -47,11 +50,19 @@ func (c *cli) runWithStartupFile(ctx context.Context, opt broker.Options, ready 
 	if err != nil {
 		return err
 	}
+	if !resolved.IsBroker() {
+		return broker.Run(ctx, opt, ready)
+	}
 	manifest, err := loadStartupFile(opt.Static[config.ApplyFileKey], c.env.get(config.CreateTopicsVariable), c.env)
-	if err != nil {
+	if err != nil && !hasStartedBefore(opt.Env.FS, resolved.LogDirs) {
 		return err
 	}
-	if manifest == nil || !resolved.IsBroker() {
+	if err != nil {
+		opt.Logger.Error("the startup file was not applied; the node has data, and starts without it", "error", err)
+		opt.StartupTask = invalidStartupFile{err}
+		return broker.Run(ctx, opt, ready)
+	}
+	if manifest == nil {
 		return broker.Run(ctx, opt, ready)
 	}
 	applier := startupApplier{apply.NewStartup(manifest, opt.Logger)}
@@ -77,8 +88,32 @@ func (c *cli) runWithStartupFile(ctx context.Context, opt broker.Options, ready 
 func (s startupApplier) Run(ctx context.Context, access broker.NodeAccess) {
 	cluster := connectAsNode(access)
 	defer cluster.Kafka.Close()
-	s.Startup.Run(ctx, cluster)
+	s.Startup.Run(ctx, apply.Node{
+		Cluster:       cluster,
+		ClusterID:     access.ClusterID,
+		HasPeers:      access.HasPeers,
+		ActiveBrokers: access.ActiveBrokers,
+		ClusterConfig: access.ClusterConfig,
+	})
 }
+
+// hasStartedBefore reports whether one of a node's log directories is formatted.
+func hasStartedBefore(fsys env.FS, logDirs []string) bool {
+	return slices.ContainsFunc(logDirs, func(dir string) bool {
+		_, err := logdir.Inspect(fsys, dir)
+		return err == nil
+	})
+}
+
+// invalidStartupFile is a broker.StartupTask that only warns. All nodes may share the file, so a mistake in
+// it must not keep each one down that restarts.
+type invalidStartupFile struct{ err error }
+
+func (invalidStartupFile) Run(context.Context, broker.NodeAccess) {}
+
+func (invalidStartupFile) NotReadyReason() string { return "" }
+
+func (f invalidStartupFile) Warnings() []string { return apply.StartupWarnings(f.err) }
 
 // applyToDevCluster makes one attempt, because all brokers are running. A mistake ends the command.
 func applyToDevCluster(ctx context.Context, manifest *apply.Manifest, b *broker.Broker, logger *slog.Logger) error {

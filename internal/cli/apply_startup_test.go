@@ -108,6 +108,68 @@ topics:
 	}
 }
 
+// serveWithFile runs a node until it is ready and has been used.
+func serveWithFile(t *testing.T, dir, file, password string, use func(shell)) error {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	options := cluster.BrokerOptions(t, dir, config.ApplyFileKey+"="+writeStartupFile(t, file),
+		"authorizer.class.name="+config.StandardAuthorizer, "super.users=User:ANONYMOUS")
+	c := &cli{env: []string{"SHOP_PASSWORD=" + password}}
+	ready := make(chan string, 1)
+	ended := make(chan error, 1)
+	go func() {
+		ended <- c.runWithStartupFile(ctx, options, func(b *broker.Broker) { ready <- b.Info().Bootstrap })
+	}()
+	select {
+	case err := <-ended:
+		return err
+	case address := <-ready:
+		use(newShell(t, "MOLDAU_BOOTSTRAP="+address, "SHOP_PASSWORD="+password))
+	}
+	cancel()
+	return <-ended
+}
+
+func TestRestartsWithAStartupFile(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts a broker")
+	}
+	t.Parallel()
+	const file = `topics: [{name: orders}]
+users: [{name: shop, password: {env: SHOP_PASSWORD}}]
+acls: [{principal: shop, operations: read, topic: orders}]
+`
+	dir := t.TempDir()
+	serve := func(file, password string, use func(shell)) {
+		t.Helper()
+		if err := serveWithFile(t, dir, file, password, use); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := serveWithFile(t, dir, file, "" /* password */, func(shell) {}); err == nil {
+		t.Fatal("a first start has ignored the missing password")
+	}
+	serve(file, "hunter2", func(s shell) {
+		s.apply(file, "--check", exitOK)
+		s.withEnv("SHOP_PASSWORD=hunter3").apply(
+			"topics: []\nacls: []\nusers: [{name: shop, password: {env: SHOP_PASSWORD}}]\n",
+			"--prune topics,acls --scope * --yes", exitOK, "applied 3 changes")
+	})
+	serve(file, "hunter2", func(s shell) {
+		s.apply(file, "--check", exitDrift, "+ topic orders", "+ acl", "password: changed")
+	})
+	serve(file, "" /* password */, func(s shell) {
+		if r := s.run("", "cluster", "health"); !strings.Contains(r.stdout, "SHOP_PASSWORD is not set") {
+			t.Errorf("the health lacks a warning: %+v", r)
+		}
+	})
+	serve(file, "hunter4", func(s shell) { s.apply(file, "--check", exitOK) })
+	serve(file, "hunter2", func(s shell) { // as a node that an update has not reached yet
+		s.withEnv("SHOP_PASSWORD=hunter4").apply(file, "--check", exitOK)
+	})
+}
+
 func TestServeIsReadyAfterItsTopics(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a broker")

@@ -90,7 +90,7 @@ func TestApplyIsIdempotentAndExports(t *testing.T) {
 	s.apply(shopFile, "", exitOK, "no changes")
 	s.expect("queue describe invoices", exitOK, "dlq.bills")
 
-	const pruneAll = "--prune topics,configs,users,acls,quotas --scope *"
+	const pruneAll = "--prune topics,configs,queues,users,acls,quotas --scope *"
 	s.apply(shopFile, pruneAll, exitOK, "no changes")
 	exported := s.mustRun("", "export")
 	s.apply(exported, pruneAll, exitOK, "no changes")
@@ -170,6 +170,11 @@ schemas: [{subject: s, schema: '"string"'}]
 	s.apply("topics: [{name: fine, configs: {retention: 1, size: 2}}, {name: dlq.q}]\nqueues: [{name: q}]",
 		"", exitFailed, "retention", "size", "stdin:2: queue q: its dead-letter topic at stdin:1 needs")
 	s.apply("acls: [{principal: a, operations: read, topic: Wide}]", "--dry-run", exitOK, "did you mean wide?")
+	s.apply("topics: [{name: copied, replicationFactor: 2}]\nusers: [{name: nobody}]", "--check", exitDrift,
+		"moldau topic alter copied --replication-factor 2", "user nobody needs a password")
+	s.apply("topics: [{name: brief, configs: {retention.ms: 86400}}]", "--dry-run", exitOK, "only 1m26.4s")
+	s.apply("users: [{name: a, password:hunter2}]", "", exitFailed, "unknown field")
+	s.apply("users: [{name: a, password: *hunter2}]", "", exitFailed, "names no anchor")
 	s.expect("topic describe fine", exitFailed, "does not exist")
 }
 
@@ -268,6 +273,8 @@ func TestApplySchemas(t *testing.T) {
   %s
 `, centsType, more)
 	}
+	numbered := strings.Replace(file("int", ""), "subject: money}", "subject: money, version: 1}", 1)
+	s.apply(numbered, "", exitFailed, "money has no version 1", "omit the version")
 	s.apply(file("int", ""), "", exitOK, "+ subject money\n+ subject order")
 	s.apply(strings.ReplaceAll(file("int", ""), `", "`, `",   "`), "", exitOK, "no changes")
 	s.apply(file("long", "compatibility: FULL"), "--dry-run", exitFailed, "stdin:5: cannot update subject money")
@@ -279,6 +286,7 @@ func TestApplySchemas(t *testing.T) {
 	s.apply(`schemas: [{subject: money, schema: '"string"', compatibility: NONE}]`, "", exitOK, "applied 1 change")
 	s.apply(`schemas: [{subject: new, schema: '{"type": "record"}'}]`, "--dry-run", exitFailed, "stdin:1: ")
 	s.apply(s.mustRun("", "export"), "", exitOK, "no changes")
+	s.expect("export", exitOK, "order refers to the older version 2 of money")
 }
 
 func TestApplyFinishesAfterAFailure(t *testing.T) {

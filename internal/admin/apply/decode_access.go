@@ -54,6 +54,7 @@ func (d *decoder) readPassword(n *yaml.Node) (string, error) {
 	switch source {
 	case "env":
 		password := d.sources.Getenv(name)
+		d.addToDigest(password)
 		switch {
 		case password != "":
 			return onlyLine(password)

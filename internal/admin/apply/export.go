@@ -329,7 +329,7 @@ func (e *exporter) exportSubjects(ctx context.Context) (all []mapping, err error
 		if settings.Level != defaults.Level {
 			m.add("compatibility", settings.Level)
 		}
-		m.add("references", exportReferences(v.Schema, latest))
+		m.add("references", e.exportReferences(v.Subject, v.Schema, latest))
 		m.add("schema", schemaformat.Indent(v.Language(), v.Text))
 		all = append(all, m)
 	}
@@ -337,11 +337,13 @@ func (e *exporter) exportSubjects(ctx context.Context) (all []mapping, err error
 }
 
 // exportReferences omits a version that is the latest, whose number would differ in another registry.
-func exportReferences(s schemas.Schema, latest map[string]int32) (all []mapping) {
+func (e *exporter) exportReferences(subject string, s schemas.Schema, latest map[string]int32) (all []mapping) {
 	for _, r := range s.References {
 		m := mapping{{"name", r.Name}, {"subject", r.Subject}}
 		if r.Version != latest[r.Subject] {
 			m.add("version", int(r.Version))
+			e.Notes = append(e.Notes, fmt.Sprintf("subject %s refers to the older version %d of %s, which is "+
+				"not exported; copy it to another cluster with: moldau schema import", subject, r.Version, r.Subject))
 		}
 		all = append(all, m)
 	}

@@ -2,11 +2,13 @@ package apply
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -38,6 +40,7 @@ func Load(sources Sources) (*Manifest, error) {
 	for _, path := range sources.Paths {
 		d.readPath(path)
 	}
+	d.addToDigest(sources.CreateTopics)
 	d.readCreateTopics(sources.CreateTopics)
 	return d.manifest, d.mistakes.join()
 }
@@ -51,6 +54,11 @@ type decoder struct {
 
 	file string // the name of the current file
 	dir  string // to which its paths are relative
+}
+
+func (d *decoder) addToDigest(input string) {
+	digest := sha256.Sum256(append(d.manifest.digest, input...))
+	d.manifest.digest = digest[:]
 }
 
 // declare reports a second declaration of the same thing.
@@ -134,6 +142,7 @@ func isYAML(name string) bool {
 
 func (d *decoder) decodeFile(name, dir string, content []byte) {
 	d.file, d.dir = name, dir
+	d.addToDigest(string(content))
 	if !bytes.HasSuffix(content, []byte("\n")) {
 		end := position{file: name, line: bytes.Count(content, []byte("\n")) + 1}
 		d.manifest.unterminated = append(d.manifest.unterminated, end)
@@ -147,7 +156,7 @@ func (d *decoder) decodeFile(name, dir string, content []byte) {
 			break
 		}
 		if err != nil {
-			d.addSyntaxError(err)
+			d.addSyntaxError(err, content)
 			return
 		}
 		if root := document.Content[0]; !isNull(root) {
@@ -160,13 +169,20 @@ func (d *decoder) decodeFile(name, dir string, content []byte) {
 	}
 }
 
+// passwordAsAlias matches a password in the file that starts with *. The parser would quote it as the name of
+// an unknown anchor.
+var passwordAsAlias = regexp.MustCompile(`password["']?\s*:\s*\*`)
+
 // addSyntaxError takes the line from the parser's message, "yaml: line 3: …".
-func (d *decoder) addSyntaxError(err error) {
+func (d *decoder) addSyntaxError(err error, content []byte) {
 	at := position{file: d.file}
 	message := strings.TrimPrefix(err.Error(), "yaml: ")
 	prefix, rest, _ := strings.Cut(message, ": ")
 	if line, err := strconv.Atoi(strings.TrimPrefix(prefix, "line ")); err == nil {
 		at.line, message = line, rest
+	}
+	if strings.HasPrefix(message, "unknown anchor") && passwordAsAlias.Match(content) {
+		message = "a value that starts with * names no anchor; a password must be {env: NAME} or {file: PATH}"
 	}
 	d.mistakes.addf(at, "invalid YAML: %s", explainSyntaxError(message))
 }
@@ -191,6 +207,7 @@ func (d *decoder) readRelative(path string) (string, error) {
 		path = filepath.Join(d.dir, path)
 	}
 	content, err := os.ReadFile(path)
+	d.addToDigest(string(content))
 	return strings.TrimPrefix(string(content), "\uFEFF"), err
 }
 

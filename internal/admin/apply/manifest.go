@@ -34,6 +34,8 @@ type Manifest struct {
 	sections map[string]bool
 	// unterminated holds the ends of the files whose last line has no line break.
 	unterminated []position
+	// digest is a hash of all that Load has read, including passwords and schemas, but not of the paths.
+	digest []byte
 }
 
 // position is a place in a file. It is zero for what no file declares, and has no line for a whole file.

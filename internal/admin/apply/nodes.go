@@ -92,10 +92,20 @@ func (d *decoder) object(f field, known ...string) object {
 	o := object{at: f.at, fields: d.fields(f)}
 	for _, member := range o.fields {
 		if !slices.Contains(known, member.name) && !strings.HasPrefix(member.name, "x-") {
-			d.mistakes.addf(member.at, "unknown field %q in %s; expected %s", member.name, f.name, oneOf(known))
+			shown := withoutPassword(member.name)
+			d.mistakes.addf(member.at, "unknown field %q in %s; expected %s", shown, f.name, oneOf(known))
 		}
 	}
 	return o
+}
+
+// withoutPassword shortens a key such as "password:secret", which results from a missing space.
+func withoutPassword(key string) string {
+	const prefix = "password"
+	if strings.HasPrefix(key, prefix) && key != prefix {
+		return prefix + "…"
+	}
+	return key
 }
 
 // oneOf returns "a, b or c".

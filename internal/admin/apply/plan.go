@@ -49,6 +49,8 @@ type Plan struct {
 	manifest *Manifest
 	options  Options
 	steps    []step
+	// hasImpossible means that the notes of a comparison have a difference that no change can remove.
+	hasImpossible bool
 }
 
 // An Action is what a change does.
@@ -111,7 +113,7 @@ type sender func(ctx context.Context, validateOnly bool) []error
 
 // HasDrift reports whether the cluster is known to differ from the manifest.
 func (p *Plan) HasDrift() bool {
-	return slices.ContainsFunc(p.Changes, func(c *Change) bool { return !c.MayBeNeedless })
+	return p.hasImpossible || slices.ContainsFunc(p.Changes, func(c *Change) bool { return !c.MayBeNeedless })
 }
 
 // NeedsConfirmation reports whether the plan deletes something or has a risk.
@@ -152,6 +154,7 @@ func NewPlan(ctx context.Context, cluster Cluster, manifest *Manifest, options O
 		p.planGroups,
 		p.planSubjects,
 		p.planQuotas,
+		p.planQueueDeletions,
 		p.planTopicDeletions,
 		p.planAccess,
 	} {
@@ -160,6 +163,7 @@ func NewPlan(ctx context.Context, cluster Cluster, manifest *Manifest, options O
 		}
 	}
 	p.noteTypos()
+	p.noteMissingUnits()
 	if !options.CompareOnly {
 		p.validateSteps(ctx)
 	}
@@ -229,13 +233,22 @@ func (p *planner) accept(c *Change, risk Risk) bool {
 	return true
 }
 
-// addImpossible reports a declaration that the cluster has moved beyond.
+// addImpossible reports a declaration that the cluster has moved beyond. For a comparison, that is a
+// difference like any other.
 func (p *planner) addImpossible(at position, err error) {
-	if p.options.isStartup {
-		p.notef(at, "skipped, because %v", err)
-		return
+	text := err.Error()
+	if hinted, ok := errors.AsType[*admin.Error](err); ok && hinted.Hint != "" {
+		text += "; " + hinted.Hint
 	}
-	p.mistakes.add(at, err)
+	switch {
+	case p.options.isStartup:
+		p.notef(at, "skipped, because %s", text)
+	case p.options.CompareOnly:
+		p.notef(at, "%s", text)
+		p.hasImpossible = true
+	default:
+		p.mistakes.add(at, err)
+	}
 }
 
 // hasRecords reports whether anything was ever written to a topic, or may have been.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -18,8 +17,9 @@ import (
 // accessPlanner plans ACLs and users, and keeps the caller from locking itself out.
 type accessPlanner struct {
 	*planner
-	acls   []access.ACL // that exist
-	policy access.Policy
+	acls         []access.ACL // that exist
+	enforcesACLs bool
+	policy       access.Policy
 	// isPolicyKnown is false for Apache Kafka, which hides super.users, and without permission to read it.
 	isPolicyKnown bool
 	// checkMayAlter returns an error if the caller may not change ACLs and users. Their requests have no
@@ -31,26 +31,39 @@ func (p *planner) planAccess(ctx context.Context) error {
 	hasACLs := len(p.manifest.acls) > 0 || p.prunes(pruneACLs)
 	a := &accessPlanner{planner: p}
 	a.checkMayAlter = sync.OnceValue(func() error { return p.cluster.checkMayAlter(ctx) })
-	if !hasACLs && !p.prunes(pruneUsers) {
-		return a.planUsers(ctx)
+	if hasACLs || p.prunes(pruneUsers) {
+		if err := a.readACLs(ctx); err != nil {
+			return err
+		}
 	}
+	users, err := a.readUsers(ctx)
+	if err != nil {
+		return err
+	}
+	// In this order, a run that stops halfway allows nothing that is denied both before and after it.
+	allows, denials := a.findACLsToPrune()
+	if a.enforcesACLs {
+		a.planACLCreations()
+	}
+	a.planACLDeletions(allows)
+	a.planUserDeletions(users)
+	a.planACLDeletions(denials)
+	return a.planUsers(ctx, users)
+}
+
+func (a *accessPlanner) readACLs(ctx context.Context) error {
 	var err error
-	a.acls, err = p.cluster.admin().ListACLs(ctx)
-	isEnforced := !errors.Is(err, kerr.SecurityDisabled)
-	if err != nil && isEnforced {
+	a.acls, err = a.cluster.admin().ListACLs(ctx)
+	a.enforcesACLs = !errors.Is(err, kerr.SecurityDisabled)
+	if err != nil && a.enforcesACLs {
 		return fmt.Errorf("list the ACLs: %w", err)
 	}
-	var policyErr error
-	a.policy, policyErr = p.cluster.admin().AuthorizerPolicy(ctx)
-	a.isPolicyKnown = policyErr == nil
-	switch {
-	case isEnforced:
-		a.planACLCreations()
-		a.planACLDeletions()
-	case len(p.manifest.acls) > 0:
-		p.addImpossible(p.manifest.acls[0].at, err)
+	if !a.enforcesACLs && len(a.manifest.acls) > 0 {
+		a.addImpossible(a.manifest.acls[0].at, err)
 	}
-	return a.planUsers(ctx)
+	a.policy, err = a.cluster.admin().AuthorizerPolicy(ctx)
+	a.isPolicyKnown = err == nil
+	return nil
 }
 
 func (c Cluster) checkMayAlter(ctx context.Context) error {
@@ -74,7 +87,7 @@ func (a *accessPlanner) planACLCreations() {
 	}
 	var created []access.ACL
 	var changes []*Change
-	for _, declared := range a.manifest.acls {
+	for _, declared := range denialsFirst(a.manifest.acls) {
 		if !isPresent[declared.ACL] {
 			isPresent[declared.ACL] = true
 			created = append(created, declared.ACL)
@@ -87,6 +100,19 @@ func (a *accessPlanner) planACLCreations() {
 		}
 	}
 	a.addACLStep(changes, created, a.cluster.admin().CreateACLs)
+}
+
+// denialsFirst orders ACLs for a list that needs several requests, or that a broker applies one by one.
+func denialsFirst(acls []declaredACL) []declaredACL {
+	var denials, allows []declaredACL
+	for _, acl := range acls {
+		if acl.Permission == access.Deny {
+			denials = append(denials, acl)
+		} else {
+			allows = append(allows, acl)
+		}
+	}
+	return append(denials, allows...)
 }
 
 // mayLockOut reports whether one of the created ACLs may keep the caller from listing or changing ACLs.
@@ -124,42 +150,6 @@ func makesAdministrator(acl access.ACL) bool {
 	return acl.Resource == access.Cluster && acl.Permission == access.Allow && allowsAlter
 }
 
-// protectedPrincipals returns those who may be the caller: its own, or else every administrator's.
-func (a *accessPlanner) protectedPrincipals() (principals []string) {
-	if a.cluster.Username != "" {
-		principals = []string{a.callerPrincipal()}
-	}
-	for _, acl := range a.acls {
-		mayBeCaller := a.cluster.Username == "" || a.appliesToCaller(acl)
-		if mayBeCaller && makesAdministrator(acl) {
-			principals = append(principals, acl.Principal)
-		}
-	}
-	return principals
-}
-
-func (a *accessPlanner) planACLDeletions() {
-	isDeclared := map[access.ACL]bool{}
-	for _, declared := range a.manifest.acls {
-		isDeclared[declared.ACL] = true
-	}
-	protected := a.protectedPrincipals()
-	var deleted []access.ACL
-	var changes []*Change
-	for _, acl := range a.acls {
-		isInScope := a.mayPrune(pruneACLs, strings.TrimPrefix(acl.Principal, "User:"))
-		switch {
-		case isDeclared[acl], !isInScope, !canDeclare(acl):
-		case acl.Permission == access.Allow && slices.Contains(protected, acl.Principal):
-			a.notef(position{}, "the ACL %s is kept, because you may depend on it; see: moldau acl delete", acl)
-		default:
-			deleted = append(deleted, acl)
-			changes = append(changes, &Change{Action: Delete, Kind: "acl", Name: acl.String(), isPruned: true})
-		}
-	}
-	a.addACLStep(changes, deleted, a.cluster.admin().DeleteACLs)
-}
-
 // canDeclare reports whether a file can have an ACL. Kafka also stores ACLs that match nothing, and those
 // of delegation tokens.
 func canDeclare(acl access.ACL) bool {
@@ -177,9 +167,13 @@ func (a *accessPlanner) addACLStep(
 	changes []*Change, acls []access.ACL, send func(context.Context, []access.ACL) error,
 ) {
 	a.addStep(changes, func(ctx context.Context, validateOnly bool) []error {
-		if validateOnly {
-			return []error{a.checkMayAlter()} // once is enough
+		if !validateOnly {
+			return slices.Repeat([]error{send(ctx, acls)}, len(changes))
 		}
-		return slices.Repeat([]error{send(ctx, acls)}, len(acls))
+		var refusal mistakes // has the line of the first change, so that it is reported once
+		if err := a.checkMayAlter(); err != nil {
+			refusal.addf(changes[0].at, "cannot %s: %w", changes[0], err)
+		}
+		return slices.Repeat([]error{refusal.join()}, len(changes))
 	})
 }

@@ -25,12 +25,25 @@ func (p *planner) planQueues(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, q := range p.manifest.queues {
+	for _, q := range topicOwnersFirst(p.manifest.queues) {
 		if err := p.planQueue(ctx, q, described[groupResource(q.spec.Name)]); err != nil {
 			p.mistakes.addf(q.at, "queue %s: %w", q.spec.Name, err)
 		}
 	}
 	return nil
+}
+
+// topicOwnersFirst orders queues so that a shared topic is created by the one that declares its properties.
+func topicOwnersFirst(queues []queue) []queue {
+	var owners, others []queue
+	for _, q := range queues {
+		if q.topic.hasProperties() {
+			owners = append(owners, q)
+		} else {
+			others = append(others, q)
+		}
+	}
+	return append(owners, others...)
 }
 
 func (p *planner) planQueue(ctx context.Context, q queue, current describedConfigs) error {

@@ -96,6 +96,28 @@ func (sp *subjectPlanner) resolveReferences(ctx context.Context, s schemas.Schem
 	return s, nil
 }
 
+// checkNumberedReferences refuses a reference to a version that a declared subject does not have yet. The
+// declared schema may get that number, but the file may mean another schema, which has it in another registry.
+func (sp *subjectPlanner) checkNumberedReferences(ctx context.Context, s schemas.Schema) error {
+	for _, r := range s.References {
+		_, isDeclared := sp.declared[r.Subject]
+		if !isDeclared || r.Version == schemas.Latest || r.Version == sp.versions[r.Subject] {
+			continue
+		}
+		_, err := sp.registry.Version(ctx, r.Subject, r.Version)
+		if schemas.IsNotFound(err) {
+			return &admin.Error{
+				Message: fmt.Sprintf("reference %s: subject %s has no version %d", r.Name, r.Subject, r.Version),
+				Hint:    "omit the version to mean the declared schema, or copy older ones with: moldau schema import",
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func hasPendingReference(s schemas.Schema) bool {
 	return slices.ContainsFunc(s.References, func(r schemaformat.Reference) bool { return r.Version == schemas.Latest })
 }
@@ -103,6 +125,9 @@ func hasPendingReference(s schemas.Schema) bool {
 func (sp *subjectPlanner) planSubject(ctx context.Context, s subject) error {
 	schema, err := sp.resolveReferences(ctx, s.schema)
 	if err != nil {
+		return err
+	}
+	if err := sp.checkNumberedReferences(ctx, s.schema); err != nil {
 		return err
 	}
 	settings, err := sp.registry.Settings(ctx, s.name)

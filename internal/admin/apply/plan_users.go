@@ -11,24 +11,37 @@ import (
 	"github.com/moldau/moldau/internal/admin"
 )
 
+// unusualName is matched only by the patterns that match every user, such as * and ?*.
+const unusualName = "\x00\x00"
+
 // defaultIterations is the number of SCRAM iterations of a new credential, as in Kafka.
 const defaultIterations = 4096
 
-func (a *accessPlanner) planUsers(ctx context.Context) error {
+// readUsers returns the existing users, or none if the plan does not concern users.
+func (a *accessPlanner) readUsers(ctx context.Context) ([]admin.User, error) {
 	if len(a.manifest.users) == 0 && !a.prunes(pruneUsers) {
-		return nil
+		return nil, nil
 	}
 	existing, err := a.cluster.admin().ListUsers(ctx)
 	if err != nil {
-		return fmt.Errorf("list the users: %w", err)
+		return nil, fmt.Errorf("list the users: %w", err)
 	}
-	current := map[string]admin.User{}
+	return existing, nil
+}
+
+func (a *accessPlanner) planUserDeletions(existing []admin.User) {
 	for _, u := range existing {
-		current[u.Name] = u
 		isDeclared := slices.ContainsFunc(a.manifest.users, func(declared user) bool { return declared.name == u.Name })
 		if !isDeclared && a.mayPrune(pruneUsers, u.Name) {
 			a.planUserDeletion(u)
 		}
+	}
+}
+
+func (a *accessPlanner) planUsers(ctx context.Context, existing []admin.User) error {
+	current := map[string]admin.User{}
+	for _, u := range existing {
+		current[u.Name] = u
 	}
 	// The caller cannot open another connection once its password has changed.
 	users := moveToEnd(a.manifest.users, func(u user) bool { return u.name == a.cluster.Username })
@@ -56,7 +69,7 @@ func (a *accessPlanner) planUserDeletion(u admin.User) {
 			u.Name)
 		return
 	}
-	if !a.isPolicyKnown && slices.Contains(a.options.Scope, "*") {
+	if !a.isPolicyKnown && a.options.Scope.match(unusualName) {
 		a.notef(position{}, "user %s is kept, because the cluster does not say whether the nodes log in with it; "+
 			"to delete it, use a scope other than *", u.Name)
 		return
@@ -76,8 +89,13 @@ func (a *accessPlanner) planUser(ctx context.Context, u user, current admin.User
 	has := mechanismsOf(current)
 	if u.password == "" {
 		isAsDeclared := len(has) > 0 && (u.mechanisms == nil || slices.Equal(u.mechanisms, has))
-		if !isAsDeclared {
-			a.mistakes.addf(u.at, "user %s needs a password, because it is new or has other mechanisms", u.name)
+		err := fmt.Errorf("user %s needs a password, because it is new or has other mechanisms", u.name)
+		switch {
+		case isAsDeclared:
+		case a.options.CompareOnly:
+			a.addImpossible(u.at, err)
+		default:
+			a.mistakes.add(u.at, err)
 		}
 		return nil
 	}

@@ -18,6 +18,7 @@ import (
 const (
 	pruneTopics  = "topics"
 	pruneConfigs = "configs" // of declared topics and groups, and of the cluster if it has a section
+	pruneQueues  = "queues"  // without their topics
 	pruneUsers   = "users"
 	pruneACLs    = "acls"
 	pruneQuotas  = "quotas"
@@ -25,7 +26,7 @@ const (
 
 // PruneKinds returns the valid elements of Options.Prune.
 func PruneKinds() []string {
-	return []string{pruneTopics, pruneConfigs, pruneUsers, pruneACLs, pruneQuotas}
+	return []string{pruneTopics, pruneConfigs, pruneQueues, pruneUsers, pruneACLs, pruneQuotas}
 }
 
 func (p *planner) prunes(kind string) bool { return slices.Contains(p.options.Prune, kind) }
@@ -89,6 +90,41 @@ func (p *planner) planTopicDeletions(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// planQueueDeletions leaves the topics of a queue, which a later run can prune as ordinary topics.
+func (p *planner) planQueueDeletions(ctx context.Context) error {
+	if !p.prunes(pruneQueues) {
+		return nil
+	}
+	groups, err := p.cluster.readGroupConfigs(ctx)
+	if err != nil {
+		return fmt.Errorf("list the queues: %w", err)
+	}
+	for _, name := range sortedKeys(groups) {
+		isQueue := len(admin.ParseQueueConfigs(name, groups[name]).Topics) > 0
+		switch {
+		case !isQueue, !p.options.Scope.match(name):
+		case slices.ContainsFunc(p.manifest.queues, func(q queue) bool { return q.spec.Name == name }):
+		case slices.ContainsFunc(p.manifest.groups, func(g group) bool { return g.name == name }):
+			p.notef(position{}, "queue %s is kept, because its group is declared", name)
+		default:
+			p.planQueueDeletion(name)
+		}
+	}
+	return nil
+}
+
+func (p *planner) planQueueDeletion(name string) {
+	c := &Change{Action: Delete, Kind: "queue", Name: name, Details: []string{"its topics are kept"}, isPruned: true}
+	p.addChange(c, func(ctx context.Context, validateOnly bool) error {
+		_, err := p.cluster.admin().DeleteQueue(ctx, name, admin.DeleteQueueOptions{ValidateOnly: validateOnly})
+		if errors.Is(err, admin.ErrQueueHasRecords) {
+			hint := "to delete it anyway, run: moldau queue delete " + name + " --force"
+			return &admin.Error{Message: err.Error(), Hint: hint}
+		}
+		return concurrentIf(err, kerr.GroupIDNotFound)
+	})
 }
 
 // readQueueTopics returns, by topic, a queue that consumes it or sends its dead letters there.

@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/admin/schemas"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 const (
@@ -23,6 +25,8 @@ const (
 	// startupWaitMax is how long a node is not ready while it waits for other brokers. They may start only
 	// once this one is ready.
 	startupWaitMax = 30 * time.Second
+	// stableBrokersWait is how long no broker must have joined or left before an attempt.
+	stableBrokersWait = 5 * time.Second
 	// attemptsMin is the number of attempts after any error, because other nodes apply the same manifest
 	// and may be in the middle of a change.
 	attemptsMin = 3
@@ -40,34 +44,62 @@ type Startup struct {
 
 	mu struct {
 		sync.Mutex
-		failure error // of the last attempt
+		failure error // why the manifest is not applied, or nil
 	}
+}
+
+// A Node is the broker that applies a manifest at startup.
+type Node struct {
+	Cluster   Cluster
+	ClusterID string
+	// HasPeers reports whether the node's config names other nodes, which may still be starting.
+	HasPeers bool
+	// ActiveBrokers returns the brokers that can get replicas, in a fixed order.
+	ActiveBrokers func() []ident.BrokerID
+	// ClusterConfig returns a dynamic default of all brokers, even one that clients cannot read, or "".
+	ClusterConfig func(key string) string
 }
 
 // NewStartup returns a Startup that has not settled.
 func NewStartup(manifest *Manifest, logger *slog.Logger) *Startup {
 	s := &Startup{manifest: manifest, logger: logger, settled: make(chan struct{})}
 	s.settle = sync.OnceFunc(func() { close(s.settled) })
+	s.mu.failure = errors.New("the node is still waiting for the cluster")
 	return s
 }
 
-// Run makes attempts until one succeeds, the manifest turns out to have a mistake, or ctx ends.
-func (s *Startup) Run(ctx context.Context, cluster Cluster) {
+// Run makes attempts until the manifest is applied, it turns out to have a mistake, or ctx ends. It changes
+// nothing if any node has applied the same manifest before.
+func (s *Startup) Run(ctx context.Context, node Node) {
 	defer s.settle()
-	start := time.Now()
+	readiness := time.AfterFunc(startupWaitMax, s.stopWaiting)
+	defer readiness.Stop()
+	history := newHistory(node, s.manifest)
+	brokers := brokerWatch{node: node}
 	delay := attemptDelayMin
 	for attempt := 1; ; attempt++ {
-		err := s.Attempt(ctx, cluster)
+		for !history.hasManifest() && !brokers.isStable() {
+			if sleep(ctx, attemptDelayMin) != nil {
+				return
+			}
+		}
+		if history.hasManifest() {
+			s.setFailure(nil)
+			s.settle()
+			s.logDifferences(ctx, node.Cluster)
+			return
+		}
+		err := s.Attempt(ctx, node.Cluster)
+		if err == nil {
+			err = history.addManifest(ctx)
+		}
+		s.setFailure(err)
 		if err == nil || ctx.Err() != nil {
 			return
 		}
 		if attempt >= attemptsMin && !isTemporary(err) {
 			s.logger.Error("the startup file was not applied; correct it and run 'moldau apply'", "error", err)
 			return
-		}
-		if !s.isSettled() && time.Since(start) > startupWaitMax {
-			s.logger.Warn("the startup file is not applied yet; the node becomes ready and keeps trying", "error", err)
-			s.settle()
 		}
 		if sleep(ctx, delay) != nil {
 			return
@@ -76,25 +108,85 @@ func (s *Startup) Run(ctx context.Context, cluster Cluster) {
 	}
 }
 
+// stopWaiting lets the node become ready while Run continues.
+func (s *Startup) stopWaiting() {
+	if !s.isSettled() {
+		s.logger.Warn("the startup file is not applied yet; the node becomes ready and keeps trying",
+			"error", s.failure())
+		s.settle()
+	}
+}
+
+// A brokerWatch tells when brokers have stopped joining. New topics would otherwise have all their
+// replicas on those that were first.
+type brokerWatch struct {
+	node      Node
+	brokers   []ident.BrokerID
+	changedAt time.Time
+}
+
+func (w *brokerWatch) isStable() bool {
+	brokers := w.node.ActiveBrokers()
+	if !slices.Equal(brokers, w.brokers) {
+		w.brokers = brokers
+		w.changedAt = time.Now()
+	}
+	isAlone := !w.node.HasPeers && len(brokers) <= 1
+	return isAlone || time.Since(w.changedAt) >= stableBrokersWait
+}
+
 // Attempt plans and applies once, and logs the changes.
 func (s *Startup) Attempt(ctx context.Context, cluster Cluster) error {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 	plan, err := NewPlan(ctx, cluster, s.manifest, Options{isStartup: true})
-	if err == nil {
-		err = plan.Apply(ctx, nil /* progress */)
-		s.logChanges(plan)
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		for _, note := range plan.Notes {
-			s.logger.Warn("the cluster differs from the startup file", "difference", note)
-		}
-		s.logger.Info("the startup file is applied", "changes", len(plan.Changes))
+	err = plan.Apply(ctx, nil /* progress */)
+	s.logChanges(plan)
+	if err != nil {
+		return err
 	}
+	for _, note := range plan.Notes {
+		s.logger.Warn("the cluster differs from the startup file", "difference", note)
+	}
+	s.logger.Info("the startup file is applied", "changes", len(plan.Changes))
+	return nil
+}
+
+// logDifferences logs what has changed since the manifest was applied.
+func (s *Startup) logDifferences(ctx context.Context, cluster Cluster) {
+	s.logger.Info("the startup file was applied at an earlier start, and is only compared")
+	limited, cancel := context.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
+	plan, err := NewPlan(limited, cluster, s.manifest, Options{CompareOnly: true, isStartup: true})
+	if ctx.Err() != nil {
+		return
+	}
+	if err != nil {
+		s.logger.Warn("the startup file could not be compared with the cluster", "error", err)
+		return
+	}
+	for _, c := range plan.Changes {
+		s.logger.Warn("the cluster differs from the startup file; correct the file or run 'moldau apply'",
+			"change", c.String(), "source", c.Source)
+	}
+	for _, note := range plan.Notes {
+		s.logger.Warn("the cluster differs from the startup file", "difference", note)
+	}
+}
+
+func (s *Startup) setFailure(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.failure = err
-	return err
+}
+
+func (s *Startup) failure() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.failure
 }
 
 func (s *Startup) logChanges(plan *Plan) {
@@ -141,11 +233,17 @@ func (s *Startup) NotReadyReason() string {
 
 // Warnings reports that the manifest is not applied, once the node no longer waits for it.
 func (s *Startup) Warnings() []string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.mu.failure == nil || !s.isSettled() {
+	if !s.isSettled() {
 		return nil
 	}
-	first, _, _ := strings.Cut(s.mu.failure.Error(), "\n")
+	return StartupWarnings(s.failure())
+}
+
+// StartupWarnings returns a node's warnings about a startup file that has failed with err, which may be nil.
+func StartupWarnings(err error) []string {
+	if err == nil {
+		return nil
+	}
+	first, _, _ := strings.Cut(err.Error(), "\n")
 	return []string{fmt.Sprintf("the startup file was not applied: %s", first)}
 }

@@ -2,7 +2,9 @@ package apply
 
 import (
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/moldau/moldau/internal/core/access"
 )
@@ -36,6 +38,25 @@ func (p *planner) noteTypos() {
 		}
 	}
 	p.Notes = slices.Compact(p.Notes) // the ACLs of one entry have the same
+}
+
+// noteMissingUnits points out a retention that looks like a number of days, hours or seconds.
+func (p *planner) noteMissingUnits() {
+	settings := slices.Clone(p.manifest.clusterConfigs)
+	for _, t := range p.manifest.topics {
+		settings = append(settings, t.configs...)
+	}
+	for _, q := range p.manifest.queues {
+		settings = append(settings, q.topic.configs...)
+	}
+	for _, s := range settings {
+		ms, err := strconv.ParseInt(s.value, 10, 64)
+		isOddAndShort := err == nil && ms > 0 && ms < time.Hour.Milliseconds() && ms%time.Second.Milliseconds() != 0
+		if isOddAndShort && (s.key == "retention.ms" || s.key == "log.retention.ms") {
+			p.notef(s.at, "%s keeps records for only %v; is a unit missing, as in 7d?",
+				s, time.Duration(ms)*time.Millisecond)
+		}
+	}
 }
 
 func (p *planner) noteTyposInACL(c *Change, topics []string) {

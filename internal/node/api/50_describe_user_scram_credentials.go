@@ -5,11 +5,14 @@ package api
 // Behaviour: Returns the mechanisms and iteration counts of the named users, or of all users if the
 // request names none. It never returns keys. Users of the static config are not listed.
 // Differs from Apache: With a private tagged field, a client that has ALTER permission on the cluster
-// can learn whether a credential has a given password.
+// can learn whether a credential has a given password. That is audited, and wrong guesses are throttled.
 
 import (
 	"crypto/hmac"
 	"encoding/json"
+	"fmt"
+	"sync"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -74,24 +77,60 @@ func describeUserScramCredentials(
 	}
 	question := wire.TaggedField(&req.UnknownTags, wire.ComparePasswordTag)
 	if question != nil && h.isAuthorizedOnCluster(c, access.Alter) {
-		if answer, err := comparePassword(im, question); err == nil { // a malformed field is ignored
+		if answer, err := h.comparePassword(c, im, question); err == nil { // a malformed field is ignored
 			resp.UnknownTags.Set(wire.ComparePasswordTag, answer)
 		}
 	}
 	return resp
 }
 
-// comparePassword answers the question in the field wire.ComparePasswordTag.
-func comparePassword(im *metadata.Image, encoded []byte) ([]byte, error) {
+// comparePassword answers the question in the field wire.ComparePasswordTag. The client could replace the
+// password, but could not learn it that way, so a comparison is limited and audited like a login.
+func (h *Handlers) comparePassword(c *server.Call, im *metadata.Image, encoded []byte) ([]byte, error) {
 	var question wire.PasswordQuestion
 	if err := json.Unmarshal(encoded, &question); err != nil {
 		return nil, err
 	}
-	var answer wire.PasswordAnswer
-	if stored := im.ScramCredential(question.User, question.Mechanism); stored != nil {
-		answer.Salt = stored.Salt
-		answer.Iterations = stored.Iterations
-		answer.Matches = hmac.Equal(stored.StoredKey, question.StoredKey)
+	stored := im.ScramCredential(question.User, question.Mechanism)
+	if stored == nil {
+		return json.Marshal(wire.PasswordAnswer{})
+	}
+	answer := wire.PasswordAnswer{Salt: stored.Salt, Iterations: stored.Iterations}
+	if len(question.StoredKey) == 0 {
+		return json.Marshal(answer)
+	}
+	answer.Matches, answer.IsThrottled = h.keyComparer.compare(h.Env.Clock.Now(), stored.StoredKey, question.StoredKey)
+	mechanism := schema.ScramMechanismName(question.Mechanism)
+	switch {
+	case answer.IsThrottled:
+	case answer.Matches:
+		h.auditRequest(c, access.User.String(), question.User, "compare the %s password, which matches", mechanism)
+	default:
+		owner := auditClient(c)
+		owner.Principal = "User:" + question.User
+		h.Audit.LoginFailed(owner, mechanism, fmt.Errorf("%s has compared a wrong password", c.Principal))
 	}
 	return json.Marshal(answer)
+}
+
+// A keyComparer limits the wrong guesses of all clients of a node together.
+type keyComparer struct {
+	mu struct {
+		sync.Mutex
+		pausedUntil time.Time
+	}
+}
+
+// compare refuses right and wrong keys alike for wire.PasswordPause after a wrong one.
+func (k *keyComparer) compare(now time.Time, stored, guessed []byte) (matches, isThrottled bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if now.Before(k.mu.pausedUntil) {
+		return false, true
+	}
+	matches = hmac.Equal(stored, guessed)
+	if !matches {
+		k.mu.pausedUntil = now.Add(wire.PasswordPause)
+	}
+	return matches, false
 }

@@ -166,6 +166,7 @@ type Handlers struct {
 	serverRoutes [keyEnd]server.Route
 	sessions     *fetchsession.Cache
 	reads        logreader.Broker
+	keyComparer  keyComparer
 
 	// These keep a warning that each retry of a client would repeat from flooding the log.
 	internalTopicWarnings, shareTaskWarnings warningLimiter

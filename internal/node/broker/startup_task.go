@@ -6,9 +6,12 @@ import (
 	"net/http"
 
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/api"
 	"github.com/moldau/moldau/internal/node/httpserver"
 	"github.com/moldau/moldau/internal/node/registry"
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // A StartupTask administers the cluster as a client once a broker serves, such as to create its topics.
@@ -29,12 +32,29 @@ type NodeAccess struct {
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// Registry reaches the schemas without permissions, even if this node has no listener for them.
 	Registry http.RoundTripper
+
+	ClusterID string
+	// HasPeers reports whether the static config names other nodes.
+	HasPeers bool
+	// ActiveBrokers returns the brokers that are neither fenced nor shutting down, sorted.
+	ActiveBrokers func() []ident.BrokerID
+	// ClusterConfig returns a dynamic default of all brokers, even a sensitive one, or "".
+	ClusterConfig func(key string) string
 }
 
 // NodeAccess returns the access for a StartupTask. The node must be a broker.
 func (b *Broker) NodeAccess() NodeAccess {
 	listener := b.config.InterBrokerListener
-	var a NodeAccess
+	quorum := b.config.Quorum
+	namesPeers := len(quorum.Voters) > 1 || len(quorum.BootstrapServers) > 1 || len(quorum.Join) > 0
+	a := NodeAccess{
+		ClusterID:     b.place.ClusterID,
+		HasPeers:      namesPeers || !b.config.IsController(),
+		ActiveBrokers: b.activeBrokerIDs,
+		ClusterConfig: func(key string) string {
+			return b.cluster.Committed().Config(metadata.Resource{Type: schema.BrokerResource})[key]
+		},
+	}
 	a.Address, _, _ = b.accessTo(listener)
 	a.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 		if address == a.Address { // a single node may have no credentials, and an address that it cannot reach
@@ -48,6 +68,15 @@ func (b *Broker) NodeAccess() NodeAccess {
 	options.Require = unguarded.Require
 	a.Registry = httpserver.Transport{Handler: registry.New(options), Principal: api.SelfPrincipal}
 	return a
+}
+
+func (b *Broker) activeBrokerIDs() (ids []ident.BrokerID) {
+	for registered := range b.cluster.Committed().Brokers() {
+		if registered.Active() {
+			ids = append(ids, registered.ID)
+		}
+	}
+	return ids
 }
 
 // runStartupTask starts the task, if there is one. It ends before any component stops.

@@ -1,5 +1,7 @@
 package wire
 
+import "time"
+
 // ComparePasswordTag is a tagged field of DescribeUserScramCredentials, with which `moldau apply` finds
 // out whether a password has changed. It holds a PasswordQuestion as JSON, and in the response a
 // PasswordAnswer. The response lacks it unless the client may replace passwords.
@@ -7,6 +9,9 @@ package wire
 // A client asks twice: first for the salt, and then with the key that it has derived. The broker
 // never reveals a key.
 const ComparePasswordTag = 10100
+
+// PasswordPause is how long a broker compares no key after a wrong one.
+const PasswordPause = 50 * time.Millisecond
 
 // A PasswordQuestion asks whether a SCRAM credential has a key.
 type PasswordQuestion struct {
@@ -20,4 +25,6 @@ type PasswordAnswer struct {
 	Salt       []byte `json:"salt"`
 	Iterations int32  `json:"iterations"`
 	Matches    bool   `json:"matches"`
+	// IsThrottled means that the key was not compared. The client asks again after PasswordPause.
+	IsThrottled bool `json:"throttled,omitempty"`
 }
