@@ -12,8 +12,8 @@ var deadLetterMutants = []mutant{
 	{
 		name:    "dead-letter-not-synced",
 		bug:     "a record is archived before its dead letter is on disk",
-		oldText: "partition.AppendOptions{Sync: true}, batch, true,",
-		newText: "partition.AppendOptions{}, batch, true,",
+		oldText: "options := partition.AppendOptions{Sync: true}\n\tappended, code,",
+		newText: "options := partition.AppendOptions{}\n\tappended, code,",
 		tests:   []string{"TestDeadLetterSurvivesAPowerLoss"},
 	},
 }

@@ -12,7 +12,8 @@ import (
 // and otherwise in that of base. Both must be ordered, and neither is modified.
 func overlay(base, changes []schema.StateBatch, start moldau.Offset) []schema.StateBatch {
 	var merged []schema.StateBatch
-	next := start // the offsets below it are settled
+	next := start // the offsets below it are in merged, or precede start
+	// add appends the part of b from next to last, if there is one.
 	add := func(b schema.StateBatch, last moldau.Offset) {
 		b.First = max(b.First, next)
 		b.Last = min(b.Last, last)
@@ -47,6 +48,7 @@ func appendBatch(batches []schema.StateBatch, b schema.StateBatch) []schema.Stat
 		return append(batches, b)
 	}
 	last := &batches[len(batches)-1]
+	// The batch that would continue last has its state and delivery count, and b's last offset.
 	continuation := *last
 	continuation.First, continuation.Last = last.Last+1, b.Last
 	if b != continuation {
@@ -65,7 +67,7 @@ func combine(batches []schema.StateBatch, start moldau.Offset) []schema.StateBat
 	return overlayAll(batches, start)
 }
 
-// overlayAll overlays each batch on those before it.
+// overlayAll overlays each batch on those before it. Merging halves avoids quadratic time.
 func overlayAll(batches []schema.StateBatch, start moldau.Offset) []schema.StateBatch {
 	if len(batches) <= 1 {
 		return overlay(nil, batches, start)

@@ -14,14 +14,20 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// BatchesMax is the number of state batches, including redriven ones, that a share partition can
-// have. Its snapshot then fits into a record batch of the default maximum size.
+// BatchesMax is the number of state batches that a share partition can have, including those of
+// redriven records, which an operator has made deliverable again. Its snapshot then fits into a
+// record batch of the default maximum size.
 const BatchesMax = 25_000
 
 // noStateEpoch in an initialization through Kafka's API skips the check of the state epoch.
 const noStateEpoch = -1
 
-// command is a request that is being executed.
+// unknownCount is the number of finished offsets in a result that has no state.
+const unknownCount = -1
+
+// command is a request that is being executed. Its fencing token holds the sender's leader epoch.
+// The token is sequenced if it also has a request number, which Moldau's brokers send and callers
+// of Kafka's public API do not.
 type command struct {
 	*schema.ShareRequest
 	now   time.Time
@@ -38,8 +44,8 @@ type outcome struct {
 }
 
 // Execute runs a request and replies to ticket with a schema.ShareResult. It retains the slices of
-// req. Every request that succeeds, other than a summary, writes a record, so a deposed coordinator
-// confirms nothing.
+// req. Every request that succeeds writes a record, so a deposed coordinator confirms nothing. The
+// exception is SummarizeShare, which only reads the committed start offset and epochs.
 func (s *States) Execute(now time.Time, ticket rsm.Ticket, im *metadata.Image, req *schema.ShareRequest) Output {
 	s.observe(im)
 	c := command{ShareRequest: req, now: now, initializer: schema.NoToken()}
@@ -50,12 +56,13 @@ func (s *States) Execute(now time.Time, ticket rsm.Ticket, im *metadata.Image, r
 		}
 	}
 	o := s.execute(c)
+	// The reply waits until the last record that the command could see is committed.
 	out := Output{Sync: o.sync, After: s.end - 1, Replies: []rsm.Reply{{To: ticket, Response: o.result}}}
 	if o.record != nil {
 		out.Records = []schema.ShareRecord{*o.record}
 	}
 	if req.Op == schema.SummarizeShare {
-		out.After = -1
+		out.After = noDependency // it has seen only committed state
 	}
 	return out
 }
@@ -64,11 +71,12 @@ func (s *States) execute(c command) outcome {
 	if err := validate(c.ShareRequest); err != nil {
 		return reject(errcode.InvalidRequest, "%v", err)
 	}
-	// The state of a deleted topic is deleted anyway, and the group must be able to forget it.
-	isOwnDeletion := c.Op == schema.DeleteShare && isSequenced(c.Token)
+	// Two kinds of request need no existing topic. The state of a deleted topic is deleted anyway,
+	// and the group coordinator must be able to forget it.
+	isBrokerDeletion := c.Op == schema.DeleteShare && isSequenced(c.Token)
 	// Kafka's reads and writes report the missing state instead.
 	lacksState := !isSequenced(c.Token) && c.state == nil && (c.Op == schema.ReadShare || c.Op == schema.UpdateShare)
-	if !isOwnDeletion && !lacksState && !HasPartition(s.image, c.Key) {
+	if !isBrokerDeletion && !lacksState && !HasPartition(s.image, c.Key) {
 		return reject(errcode.UnknownTopicOrPartition, "partition %d of topic %v does not exist",
 			c.Key.Partition, c.Key.Topic)
 	}
@@ -126,7 +134,7 @@ func isMalformed(b schema.StateBatch) bool {
 
 // Failure returns the result of a request that failed.
 func Failure(code errcode.Code, message string) schema.ShareResult {
-	return schema.ShareResult{Code: code, Message: message, State: schema.ShareState{CompleteCount: -1}}
+	return schema.ShareResult{Code: code, Message: message, State: schema.ShareState{CompleteCount: unknownCount}}
 }
 
 func reject(code errcode.Code, format string, args ...any) outcome {
@@ -150,7 +158,8 @@ func (c command) precedes(latest schema.FencingToken) bool {
 	return c.Token.Epoch < latest.Epoch
 }
 
-// hasStaleStateEpoch reports whether the state has been initialized since the sender read it.
+// hasStaleStateEpoch reports whether the state has been initialized since the sender read it. A
+// sequenced sender was given the generation, which identifies one initialization, as state epoch.
 func (c command) hasStaleStateEpoch() bool {
 	if isSequenced(c.Token) {
 		return c.StateEpoch != c.state.Initializer.Generation
@@ -163,7 +172,7 @@ func (c command) hasStaleStateEpoch() bool {
 // The record is synced, because the group coordinator and the user rely on the new start offset.
 func (c command) initialize(logEnd moldau.Offset) outcome {
 	next := schema.ShareValue{
-		SnapshotEpoch: -1,
+		SnapshotEpoch: -1, // the first snapshot increments it to 0
 		Leader:        schema.NoToken(),
 		State:         schema.NewShareState(c.State.Start),
 		StateEpoch:    c.StateEpoch,
@@ -177,7 +186,7 @@ func (c command) initialize(logEnd moldau.Offset) outcome {
 	switch {
 	case isSequenced(c.Token) && c.precedes(c.initializer):
 		return c.rejectToken(c.initializer)
-	case c.state == nil:
+	case c.state == nil: // nothing to check or to keep
 	case !isSequenced(c.Token) && c.hasStaleStateEpoch():
 		return c.rejectStateEpoch()
 	case isSequenced(c.Token) && c.keepsState():
@@ -206,6 +215,7 @@ func newGeneration(logEnd moldau.Offset, now time.Time) int32 {
 // precedes the assignment of the partition.
 func (c command) keepsState() bool {
 	previous := c.state.Initializer
+	// State that Apache Kafka has written has the generation 0.
 	isRepetition := previous.Generation != 0 && c.state.StateEpoch == c.StateEpoch && previous.Start == c.State.Start
 	hasProgress := c.state.State.Start != previous.Start || len(c.state.State.Batches) > 0
 	isDuplicate := c.Token == previous.Token
@@ -216,7 +226,7 @@ func (c command) keepsState() bool {
 // cannot bring it back. It is synced, so that a new group of the same name inherits nothing.
 func (c command) delete() outcome {
 	if !isSequenced(c.Token) {
-		return outcome{record: &schema.ShareRecord{Key: c.Key}, sync: true}
+		return outcome{record: &schema.ShareRecord{Key: c.Key}, sync: true} // a tombstone, as in Kafka
 	}
 	if c.precedes(c.initializer) {
 		return c.rejectToken(c.initializer)
@@ -244,6 +254,7 @@ func (c command) read() outcome {
 	return outcome{result: result, record: c.update(unchanged)}
 }
 
+// update returns the record that stores the sender's token and merges change into the state.
 func (c command) update(change schema.ShareState) *schema.ShareRecord {
 	value := &schema.ShareValue{SnapshotEpoch: c.state.SnapshotEpoch, Leader: c.Token, State: change}
 	return &schema.ShareRecord{Kind: schema.ShareUpdateKind, Key: c.Key, Value: value}
@@ -269,12 +280,14 @@ func (c command) write() outcome {
 		record = *c.update(c.State)
 	}
 	after := &apply(c.state, record).State
+	// The record that is written now must fit, and so must a later snapshot of the merged state.
 	if max(countBatches(c.State), countBatches(*after)) > BatchesMax {
 		return reject(errcode.InvalidRequest, "the state would have more than %d state batches", BatchesMax)
 	}
 	// If a crash lost the first start offset, the leader would choose a later one and skip records.
 	isFirst := c.state.State.Start == schema.NoStartOffset
-	// If it lost a redrive, the records would be neither deliverable nor counted as dead.
+	// If it lost a redrive, which reopens finished offsets, the records would be neither
+	// deliverable nor counted as dead.
 	return outcome{record: &record, sync: isFirst || reopens(&c.state.State, after)}
 }
 
@@ -306,7 +319,7 @@ type summary struct {
 
 func summarize(v *schema.ShareValue) summary {
 	if !exists(v) {
-		return summary{start: schema.NoStartOffset, completeCount: -1}
+		return summary{start: schema.NoStartOffset, completeCount: unknownCount}
 	}
 	return summary{
 		stateEpoch:    v.StateEpoch,
@@ -327,6 +340,8 @@ func (s summary) result(sender schema.FencingToken) schema.ShareResult {
 	return r
 }
 
+// committedSummary returns the summary of key without the effects of uncommitted records.
+// s.summaries holds the values that those have replaced.
 func (s *States) committedSummary(key schema.ShareKey) summary {
 	replaced := s.summaries.Replaced(func(k schema.ShareKey) bool { return k == key })
 	if committed, ok := replaced[key]; ok {

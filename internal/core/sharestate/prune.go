@@ -24,11 +24,12 @@ const (
 // delayed requests. It far exceeds the time for which a broker retries a request.
 const deletedRetention = 5 * time.Minute
 
-// pruning is the state of the pruning of a log. It is not persistent: a new coordinator starts over.
+// pruning is the state of the pruning of a log, which writes a new snapshot of each share partition
+// and then deletes the records before them. It is not persistent: a new coordinator starts over.
 type pruning struct {
-	logBytes  int // estimate for the records that the latest pruning keeps
-	liveBytes int // estimate for one snapshot of each share partition
-	last      time.Time
+	logBytes  int       // estimate for the records since the latest pruning began
+	liveBytes int       // estimate for one snapshot of each share partition
+	last      time.Time // when the latest pruning began, or the log was loaded
 
 	running bool
 	end     moldau.Offset     // of the records to delete
@@ -63,11 +64,11 @@ func (p *pruning) deadline() (time.Time, bool) {
 
 // prune takes the next step of a pruning, and starts one if it is due. Each step writes one snapshot,
 // and the last one deletes the old records. The effects of an Output wait until the offset After is
-// committed, or for nothing if it is -1.
+// committed.
 func (s *States) prune(now time.Time) Output {
 	p := &s.pruning
 	if at, ok := p.deadline(); !ok || now.Before(at) {
-		return Output{After: -1}
+		return Output{After: noDependency}
 	}
 	if !p.running {
 		p.running = true
@@ -84,10 +85,12 @@ func (s *States) prune(now time.Time) Output {
 			continue
 		}
 		record := snapshot(now, key, *state)
+		// The CreatedAt of a deleted state is the time of its deletion. Abs keeps a time from a clock
+		// that was far ahead from preserving the record.
 		if !exists(state) && now.Sub(time.UnixMilli(int64(state.CreatedAt))).Abs() >= deletedRetention {
 			record.Value = nil // a tombstone
 		}
-		return Output{Records: []schema.ShareRecord{record}, After: -1}
+		return Output{Records: []schema.ShareRecord{record}, After: noDependency}
 	}
 	p.running = false
 	p.pending = nil

@@ -12,9 +12,10 @@ type offsetRange struct{ first, end moldau.Offset }
 
 // reopens reports whether an offset that is finished in before is unfinished in after.
 func reopens(before, after *schema.ShareState) bool {
-	var openMemory, wantedMemory [16]offsetRange
-	open := appendUnfinished(openMemory[:0], before)
-	for _, r := range appendUnfinished(wantedMemory[:0], after) {
+	var beforeBuffer, afterBuffer [16]offsetRange // spare a typical state the allocations
+	open := appendUnfinished(beforeBuffer[:0], before)
+	// Each range that is unfinished afterwards must lie within one that was open before.
+	for _, r := range appendUnfinished(afterBuffer[:0], after) {
 		for open[0].end < r.end { // the last range has no end
 			open = open[1:]
 		}
@@ -27,10 +28,10 @@ func reopens(before, after *schema.ShareState) bool {
 
 // appendUnfinished appends the unfinished offsets of a state as ascending ranges that do not touch.
 func appendUnfinished(ranges []offsetRange, state *schema.ShareState) []offsetRange {
-	for _, b := range state.Redriven {
+	for _, b := range state.Redriven { // archived offsets that were made deliverable again
 		ranges = appendRange(ranges, b.First, b.Last+1)
 	}
-	next := state.Start
+	next := state.Start // the first offset after the finished ones so far
 	for _, b := range state.Batches {
 		if b.State == schema.Acknowledged || b.State == schema.Archived {
 			if next < b.First {

@@ -34,12 +34,16 @@ import (
 // Output is the result of a command. Its only reply is a schema.ShareResult.
 type Output = rsm.Output[schema.ShareRecord]
 
+// noDependency in Output.After means that the replies and effects wait for no earlier record.
+const noDependency moldau.Offset = -1
+
 // States holds the share partitions of one partition of __share_group_state. It implements
 // rsm.Machine and is not safe for concurrent use.
 type States struct {
 	// byKey holds each state as a snapshot. A state is replaced and never modified.
 	byKey map[schema.ShareKey]*schema.ShareValue
-	// summaries holds what uncommitted records have replaced.
+	// summaries holds the start offsets and epochs that uncommitted records have replaced, so that
+	// ReadShareGroupStateSummary can return the committed ones.
 	summaries rsm.UndoLog[schema.ShareKey, summary]
 	end       moldau.Offset   // of the replayed records
 	image     *metadata.Image // the newest that a command has passed, or nil
@@ -57,7 +61,7 @@ func New() *States {
 func (s *States) Replay(at moldau.Offset, r schema.ShareRecord) {
 	before := s.byKey[r.Key]
 	after := apply(before, r)
-	if s.summaries.IsActive() {
+	if s.summaries.IsActive() { // it is from the first call of Committed on
 		s.summaries.Add(at, r.Key, summarize(before))
 	}
 	if after == nil {
@@ -134,7 +138,7 @@ func (s *States) Tick(now time.Time) Output {
 	}
 	key := s.orphans[0]
 	s.orphans = s.orphans[1:]
-	return Output{Records: []schema.ShareRecord{{Key: key}}, After: -1}
+	return Output{Records: []schema.ShareRecord{{Key: key}}, After: noDependency} // a tombstone
 }
 
 // DeleteOrphans schedules the deletion of the state of deleted topics (C-43). im must include the
@@ -146,6 +150,7 @@ func (s *States) DeleteOrphans(im *metadata.Image) {
 	})
 }
 
+// observe keeps im unless s has newer metadata.
 func (s *States) observe(im *metadata.Image) {
 	if s.image == nil || im.Offset() > s.image.Offset() {
 		s.image = im

@@ -7,6 +7,7 @@ import (
 	"slices"
 )
 
+// resolvesToSelf reports whether name resolves to the address of an interface of this machine.
 func resolvesToSelf(ctx context.Context, name string) (bool, error) {
 	resolved, err := net.DefaultResolver.LookupIP(ctx, "ip", name)
 	if err != nil {

@@ -19,6 +19,7 @@ func FromHeader(header string) string {
 }
 
 // IsAllowed reports whether host matches a pattern, or is an IP address, which cannot be rebound.
+// A pattern is a name, or "*" followed by a suffix. host must be a result of FromHeader.
 func IsAllowed(host string, patterns []string) bool {
 	if _, err := netip.ParseAddr(host); err == nil {
 		return true

@@ -25,7 +25,8 @@ func NewScrubber(secrets []string) *Scrubber {
 	for _, secret := range secrets {
 		for line := range strings.Lines(secret) {
 			line = strings.TrimSpace(line)
-			if len(line) >= secretBytesMin && !strings.HasPrefix(line, "-----") {
+			isPEMBoundary := strings.HasPrefix(line, "-----")
+			if len(line) >= secretBytesMin && !isPEMBoundary {
 				quoted := strconv.Quote(line) // as a logger writes it
 				forms = append(forms, line, quoted[1:len(quoted)-1])
 			}
@@ -61,7 +62,7 @@ func (s *Scrubber) Text(text string) string {
 // JSON applies Text to each string in a valid JSON document.
 func (s *Scrubber) JSON(document []byte) []byte {
 	return jsonString().ReplaceAllFunc(document, func(literal []byte) []byte {
-		text := string(literal[1 : len(literal)-1])
+		text := string(literal[1 : len(literal)-1]) // without the quotes; only escapes need decoding
 		if bytes.ContainsRune(literal, '\\') && json.Unmarshal(literal, &text) != nil {
 			return []byte(`"` + Hidden + `"`)
 		}
@@ -119,6 +120,7 @@ var (
 			{nameWords, hideAfter(`(?i)(` + name + `(?:=|\\?"\s*:\s*))` + value)},
 			{nameWords, hideAfter(`(?i)(--[\w-]*` + name + ` +)` + value)},
 			{[]string{"user_"}, hideAfter(`(\buser_[\w.-]+=)\\?".*?"`)}, // the accounts in a JAAS file
+			// A JSON Web Token, and the ID of an AWS access key. The empty group keeps nothing.
 			{[]string{"eyj"}, hideAfter(`()\beyJ[\w-]+\.[\w-]+\.[\w-]*`)},
 			{[]string{"akia", "asia"}, hideAfter(`()\bA[KS]IA[A-Z0-9]{16}\b`)},
 		}

@@ -68,7 +68,7 @@ func (h *Handlers) admitShareHeartbeat(c *server.Call, req *kmsg.ShareGroupHeart
 	switch {
 	case req.RackID != nil && *req.RackID == "":
 		return invalid("the rack id is empty; omit it if the member has no rack")
-	case req.MemberEpoch < group.LeaveEpoch:
+	case req.MemberEpoch < group.LeaveEpoch: // -1 is the only negative epoch of a share group member
 		return invalid("the member epoch is invalid")
 	case req.MemberEpoch == group.JoinEpoch && len(req.SubscribedTopicNames) == 0:
 		return invalid("subscribed topic names are required when joining")

@@ -35,7 +35,7 @@ import (
 )
 
 // shareThrottleMax limits the throttle time of a ShareFetch. A muted consumer cannot acknowledge,
-// so its locks would expire. It acquires nothing until its debt is paid, however often it asks.
+// so its locks would expire. It acquires nothing while it is over its quota, however often it asks.
 const shareThrottleMax = time.Second
 
 // shareFetchOp is the state of one ShareFetch request.
@@ -58,6 +58,7 @@ func shareFetch(h *Handlers, c *server.Call, req *kmsg.ShareFetchRequest) server
 	f := &shareFetchOp{handlers: h, client: c.Peer}
 	request.Fetch = h.shareFetchLimits(c, req)
 	throttle := f.applyQuota(c, request)
+	// These requests need a new session. If all are in use, the owner with the most loses one.
 	if request.Epoch == share.OpeningEpoch || request.Epoch == wire.NoShareSession {
 		request.Owner = c.Peer.Principal + " " + c.Peer.Remote
 	}
@@ -69,7 +70,7 @@ func shareFetch(h *Handlers, c *server.Call, req *kmsg.ShareFetchRequest) server
 	switch code {
 	case errcode.None:
 		return server.Poll(waitUntilClosed(f.operation), f.write, f.operation.Abandon).Throttled(throttle)
-	case errcode.ShareSessionLimitReached: // the client retries at once (G-53)
+	case errcode.ShareSessionLimitReached: // delayed, because the client retries at once (G-53)
 		wait := func(closed <-chan struct{}) {
 			_ = env.Sleep(server.ContextUntil(closed), h.Env.Clock, shareFetchWait(req)) // the server sees the close
 		}
@@ -135,8 +136,9 @@ func (h *Handlers) shareFetchLimits(c *server.Call, req *kmsg.ShareFetchRequest)
 	}
 }
 
-// applyQuota limits the response to one window of the consumer's quota. If the consumer is in debt,
-// the request only acknowledges, and applyQuota returns the throttle time.
+// applyQuota limits the response to one window of the consumer's quota. If the consumer is over its
+// quota, applyQuota clears request.Fetch, so that the request only acknowledges, and returns the
+// throttle time.
 func (f *shareFetchOp) applyQuota(c *server.Call, request *share.Request) time.Duration {
 	quotas := f.handlers.Quotas
 	client, ok := f.handlers.quotaClient(c)
@@ -152,6 +154,7 @@ func (f *shareFetchOp) applyQuota(c *server.Call, request *share.Request) time.D
 		return min(throttle, shareThrottleMax)
 	}
 	f.payer = &client
+	// perWindow is in bytes. A tiny quota must not be rounded down to a limit of 0.
 	request.Fetch.MaxBytes = int(min(float64(request.Fetch.MaxBytes), max(perWindow, 1)))
 	return 0
 }

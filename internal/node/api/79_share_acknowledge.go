@@ -42,7 +42,7 @@ func shareAcknowledge(h *Handlers, c *server.Call, req *kmsg.ShareAcknowledgeReq
 	addShareAcknowledgements(request, req)
 	operation, code := h.Shares.Begin(request)
 	if code != errcode.None {
-		return reject(code, "")
+		return reject(code, "" /* message */)
 	}
 	client := c.Peer
 	write := func(r *server.Reply) {
@@ -72,6 +72,8 @@ func addShareAcknowledgements(request *share.Request, req *kmsg.ShareAcknowledge
 	}
 }
 
+// addShareAcknowledgeResults adds results, which are sorted by topic, and the endpoints of the
+// leaders to which they redirect the client.
 func (h *Handlers) addShareAcknowledgeResults(
 	resp *kmsg.ShareAcknowledgeResponse, client *server.Peer, results []*share.Result,
 ) {

@@ -22,7 +22,7 @@ func initializeShareGroupState(h *Handlers, c *server.Call, req *kmsg.Initialize
 			reqs = append(reqs, schema.ShareRequest{
 				Op:         schema.InitializeShare,
 				Key:        schema.ShareKey{Group: req.GroupID, Topic: t.TopicID, Partition: p.Partition},
-				Token:      schema.NoToken(),
+				Token:      schema.NoToken(), // no leader epoch to fence by: only the state epoch is checked
 				StateEpoch: p.StateEpoch,
 				State:      schema.NewShareState(moldau.Offset(p.StartOffset)),
 			})

@@ -21,7 +21,7 @@ func deleteShareGroupState(h *Handlers, c *server.Call, req *kmsg.DeleteShareGro
 			reqs = append(reqs, schema.ShareRequest{
 				Op:    schema.DeleteShare,
 				Key:   schema.ShareKey{Group: req.GroupID, Topic: t.TopicID, Partition: p.Partition},
-				Token: schema.NoToken(),
+				Token: schema.NoToken(), // no epoch to fence by: the deletion is unconditional
 			})
 		}
 	}

@@ -42,7 +42,7 @@ func describeShareGroupOffsets(h *Handlers, c *server.Call, req *kmsg.DescribeSh
 	})
 	resp := kmsg.NewPtrDescribeShareGroupOffsetsResponse()
 	resp.Groups = make([]shareOffsetsGroup, len(groups))
-	used := make([][]group.SharePartition, len(groups))
+	used := make([][]group.SharePartition, len(groups)) // the partitions of each group, from its coordinator
 	pending := startFanOut(len(groups), func(i int, done func()) func() {
 		out := &resp.Groups[i]
 		out.GroupID = groups[i].GroupID
@@ -70,7 +70,7 @@ func describeShareGroupOffsets(h *Handlers, c *server.Call, req *kmsg.DescribeSh
 			out := &resp.Groups[i]
 			switch {
 			case out.ErrorCode != 0:
-			case g.Topics == nil:
+			case g.Topics == nil: // asks for all partitions
 				out.Topics = d.describeTopics(g.GroupID, d.visibleTopics(used[i]), used[i])
 			default:
 				out.Topics = d.describeTopics(g.GroupID, g.Topics, used[i])
@@ -78,7 +78,7 @@ func describeShareGroupOffsets(h *Handlers, c *server.Call, req *kmsg.DescribeSh
 		}
 		ctx := server.ContextUntil(closed)
 		d.readSummaries(ctx)
-		if d.caller.Version >= 1 {
+		if d.caller.Version >= 1 { // v1 adds the lag
 			d.computeLags(ctx)
 		}
 		return resp
@@ -96,7 +96,7 @@ type shareOffsetsDescription struct {
 type shareOffsetsEntry struct {
 	group.SharePartition
 	groupID       string
-	completeCount int32 // of the offsets from out.StartOffset on; -1 if unknown
+	completeCount int32 // finished offsets from out.StartOffset on; -1 if unknown
 	out           *shareOffsetsPartition
 }
 
@@ -126,6 +126,7 @@ func (d *shareOffsetsDescription) describeTopics(
 	}
 	named := requested[string, int32]{}
 	for _, t := range topics {
+		// This removes the partitions that were named before, and skips an entry that adds nothing.
 		if named.dropRepeats(t.Topic, &t.Partitions) {
 			continue
 		}
@@ -177,7 +178,7 @@ func (d *shareOffsetsDescription) readSummaries(ctx context.Context) {
 			continue
 		}
 		e.out.StartOffset = int64(r.State.Start)
-		e.out.LeaderEpoch = int32(max(r.LeaderEpoch, 0))
+		e.out.LeaderEpoch = int32(max(r.LeaderEpoch, 0)) // it is -1 until a leader has read the state
 		e.completeCount = r.State.CompleteCount
 	}
 }
@@ -195,6 +196,7 @@ func (d *shareOffsetsDescription) computeLags(ctx context.Context) {
 	for _, e := range entries {
 		if r, ok := ranges[e.TopicPartition]; ok {
 			unfinished := r.end - e.out.StartOffset - int64(e.completeCount)
+			// Retention may have deleted unfinished offsets, and a new leader's high watermark may lag.
 			e.out.Lag = max(min(unfinished, r.end-r.start), 0)
 		}
 	}

@@ -32,7 +32,7 @@ func deleteShareGroupOffsets(h *Handlers, c *server.Call, req *kmsg.DeleteShareG
 	seen := set[string]{}
 	for _, t := range req.Topics {
 		switch {
-		case !seen.add(t.Topic):
+		case !seen.add(t.Topic): // a repetition
 		case h.authorizeTopic(c, access.Read, t.Topic):
 			h.auditRequest(c, "group", req.GroupID, "delete the start offsets of %s", t.Topic)
 			names = append(names, t.Topic)
@@ -41,7 +41,7 @@ func deleteShareGroupOffsets(h *Handlers, c *server.Call, req *kmsg.DeleteShareG
 			denied = append(denied, kmsg.DeleteShareGroupOffsetsResponseTopic{Topic: t.Topic, ErrorCode: code})
 		}
 	}
-	im := h.image()
+	im := h.image() // for the topic IDs in the response
 	pending, result := h.changeShareOffsets(req.GroupID,
 		func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.DeleteShareOffsets(now, ticket, req.GroupID, names)

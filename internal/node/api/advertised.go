@@ -13,9 +13,9 @@ import (
 // advertisedEndpoint returns the address at which the client is to reach a broker, or false if the
 // broker does not advertise the client's listener.
 //
-// The broker's moldau.mapped.listeners replaces the address that it has registered. That does not
-// apply on this side of the mapping: to other nodes, and to clients on loopback, which include those
-// in this process.
+// The dynamic config moldau.mapped.listeners has the addresses at which a port mapping, such as a
+// container's, exposes the broker. They replace the registered ones, except on this side of the
+// mapping: for other nodes, and for clients on loopback, which include those in this process.
 func advertisedEndpoint(im *metadata.Image, client *server.Peer, node *metadata.Broker) (schema.Endpoint, bool) {
 	endpoint, ok := node.Endpoint(client.Listener.Name)
 	overrides := im.Config(metadata.Resource{Type: schema.BrokerResource, Name: strconv.Itoa(int(node.ID))})

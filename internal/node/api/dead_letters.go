@@ -15,7 +15,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// writeDeadLetters appends dead letters for the leader of a share partition.
+// writeDeadLetters serves the private request with which the leader of a share partition appends to
+// a dead-letter partition that this broker leads.
 func writeDeadLetters(h *Handlers, c *server.Call) server.Pending {
 	req, err := wire.ParseDeadLettersRequest(slices.Clone(c.Body))
 	if err != nil {
@@ -27,10 +28,11 @@ func writeDeadLetters(h *Handlers, c *server.Call) server.Pending {
 	}, func(r *server.Reply) {
 		r.Outcome(resp.Code)
 		r.Buf = resp.AppendTo(r.Buf)
-	}, nil)
+	}, nil /* cancel */)
 }
 
-// CreateDeadLetterTopic implements deadletter.Options.CreateTopic.
+// CreateDeadLetterTopic creates a dead-letter topic with the defaults for automatic creation, but
+// with at least that many replicas. It returns an error only if the controller rejects the topic.
 func (h *Handlers) CreateDeadLetterTopic(ctx context.Context, name string, replicas int) error {
 	t := h.autoTopic(name)
 	if replicas > int(h.Config.Broker.DefaultReplicationFactor) {
@@ -41,7 +43,8 @@ func (h *Handlers) CreateDeadLetterTopic(ctx context.Context, name string, repli
 		{Name: "cleanup.policy", Value: new("delete")},
 		{Name: "message.timestamp.type", Value: new("CreateTime")},
 	}
-	if rejected := h.createAndAwait(ctx, nil, []kmsg.CreateTopicsRequestTopic{t}); len(rejected) > 0 {
+	rejected := h.createAndAwait(ctx, nil /* caller */, []kmsg.CreateTopicsRequestTopic{t})
+	if len(rejected) > 0 {
 		return fmt.Errorf("%s: %s", errcode.Code(rejected[0].ErrorCode), *rejected[0].ErrorMessage)
 	}
 	return nil
@@ -56,9 +59,10 @@ func (h *Handlers) checkDeadLetterConfig(
 	if t != kmsg.ConfigResourceTypeGroupConfig || value == nil {
 		return nil
 	}
+	// Resolving this key alone shows whether it names a topic or turns on the copying of records.
 	requested := config.ResolveDeadLetters(config.Layers{Resource: map[string]string{key: *value}})
 	topic := requested.Topic
-	if requested.Copy {
+	if requested.Copy { // the copies go to the topic that the group already has
 		layers := controller.GroupConfig(h.Metadata.Committed(), name, h.controllerEnv())
 		topic = config.ResolveDeadLetters(layers).Topic
 	}

@@ -20,7 +20,8 @@ import (
 // diagnosticTimeout limits the work on a diagnostic, beyond the time of its recording.
 const diagnosticTimeout = time.Minute
 
-// serveDiagnostic responds to the tagged field wire.DiagnosticsTag of DescribeCluster.
+// serveDiagnostic responds to the tagged field wire.DiagnosticsTag of DescribeCluster, which asks
+// for one diagnostic of a node, such as its recent log or a CPU profile.
 func (h *Handlers) serveDiagnostic(c *server.Call, field []byte) server.Pending {
 	var req wire.DiagnosticsRequest
 	if err := json.Unmarshal(field, &req); err != nil {
@@ -33,15 +34,17 @@ func (h *Handlers) serveDiagnostic(c *server.Call, field []byte) server.Pending 
 	case req.Diagnostic == wire.NodeDiagnostic:
 		needed = access.Describe
 	}
-	// Every description of the cluster asks for the builds, and manages without them.
-	isDenied := needed == access.Describe && !h.isAuthorizedOnCluster(c, needed)
-	if isDenied || !h.authorizeCluster(c, needed) {
+	// A denial of NodeDiagnostic is not audited. Every description of the cluster asks for it to show
+	// the nodes' builds, and manages without it.
+	isDeniedQuietly := needed == access.Describe && !h.isAuthorizedOnCluster(c, needed)
+	if isDeniedQuietly || !h.authorizeCluster(c, needed) {
 		resp := kmsg.NewPtrDescribeClusterResponse()
 		resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
 		resp.ErrorMessage = messagef("%s permission on the cluster is required", needed)
 		return respondNow(resp, c.Version)
 	}
 	return respondAfterContext(c, func(ctx context.Context) kmsg.Response {
+		// The clamp only keeps the timeout sane. Collect rejects a duration that is out of range.
 		recording := min(max(req.Duration, 0), req.Diagnostic.DurationMax())
 		ctx, cancel := env.WithTimeout(ctx, h.Env.Clock, recording+diagnosticTimeout)
 		defer cancel()
@@ -55,7 +58,7 @@ func (h *Handlers) serveDiagnostic(c *server.Call, field []byte) server.Pending 
 // forwardDiagnostic asks another node, which the client may be unable to reach or to log in to.
 func (h *Handlers) forwardDiagnostic(ctx context.Context, req wire.DiagnosticsRequest) kmsg.Response {
 	node := ident.BrokerID(*req.Node)
-	req.Node = nil
+	req.Node = nil // the receiver answers for itself
 	field, err := json.Marshal(req)
 	if err != nil {
 		return diagnosticResponse(nil /* content */, err)

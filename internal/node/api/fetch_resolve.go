@@ -9,8 +9,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// bindReplica looks up the replica of an entry so that it can be watched. An error is reported
-// later, when the entry is read.
+// bindReplica looks up the local replica of an entry, which is one partition of the fetch, so that
+// appends to it can wake the fetch. An error is reported later, when the entry is read.
 func (f *fetchOp) bindReplica(entry *fetchsession.Partition) { _, _ = f.resolveReplica(entry) }
 
 // resolveReplica authorizes an entry and returns its replica. It looks the replica up again if the
@@ -64,7 +64,7 @@ func (f *fetchOp) resolveTopic(entry *fetchsession.Partition) (*metadata.Topic, 
 // that never resolved, a deleted topic and a recreated topic.
 func missingTopicCode(im *metadata.Image, entry *fetchsession.Partition) errcode.Code {
 	switch {
-	case entry.Topic == "":
+	case entry.Topic == "": // an earlier request of the session would have stored the name
 		return errcode.UnknownTopicID
 	case im.Topic(entry.Topic) == nil:
 		return errcode.UnknownTopicOrPartition

@@ -13,12 +13,12 @@ import (
 // write encodes the response.
 func (f *fetchOp) write(r *server.Reply) {
 	var w wire.FetchResponse
-	r.Mute(f.chargeFetch())
+	r.Mute(f.chargeFetch()) // charges the quotas, and throttles the connection accordingly
 	w.Begin(r.Buf, f.version, r.ThrottleMillis(), f.code, f.session.SessionID(), countTopics(f.results))
 	var endpoints []wire.NodeEndpoint
 	for rest := f.results; len(rest) > 0; {
 		first := rest[0].entry
-		n := 1
+		n := 1 // the number of consecutive results for the topic of first
 		for n < len(rest) && rest[n].entry.SameTopic(first) {
 			n++
 		}
@@ -31,7 +31,8 @@ func (f *fetchOp) write(r *server.Reply) {
 		rest = rest[n:]
 	}
 	r.Buf = w.End(endpoints)
-	// The records are not copied into the buffer. The server inserts them while it sends.
+	// The records are not copied into the buffer. The server inserts them while it sends, at the
+	// positions in w.Splices, which has one for each partition with records.
 	splice := 0
 	for i := range f.results {
 		if result := &f.results[i]; result.Bytes() > 0 {
@@ -96,7 +97,7 @@ func (f *fetchOp) recordStats(r *partitionResult) {
 	stats.FetchRequests.Add(1)
 	if f.fromFollower() {
 		stats.ReplicationBytesOut.Add(bytes)
-		if slices.Contains(p.Leadership().NewReplicas, f.replica) {
+		if slices.Contains(p.Leadership().NewReplicas, f.replica) { // a reassignment is adding the follower
 			stats.ReassignmentBytesOut.Add(bytes)
 		}
 	} else {

@@ -43,6 +43,7 @@ func (h *Handlers) logRanges(
 	leaders := slices.Sorted(maps.Keys(byLeader))
 	starts := make([]map[moldau.TopicPartition]int64, len(leaders))
 	ends := make([]map[moldau.TopicPartition]int64, len(leaders))
+	// All leaders are asked at once.
 	_ = h.Env.Parallel("log range lookup", len(leaders), len(leaders), func(i int) error { // never fails
 		starts[i] = h.offsetsAt(ctx, leaders[i], byLeader[leaders[i]], earliestTimestamp)
 		ends[i] = h.offsetsAt(ctx, leaders[i], byLeader[leaders[i]], latestTimestamp)
@@ -112,7 +113,7 @@ func (h *Handlers) localOffset(ctx context.Context, tp moldau.TopicPartition, ti
 		return 0, false
 	}
 	leadership := p.Leadership()
-	if leadership.Check(ident.NoEpoch, true) != errcode.None {
+	if leadership.Check(ident.NoEpoch, true /* leaderOnly */) != errcode.None {
 		return 0, false
 	}
 	lookup := offsetLookup{handlers: h, version: logRangesVersion, part: p, leadership: leadership}

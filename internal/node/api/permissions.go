@@ -14,13 +14,14 @@ func (h *Handlers) checkPermissions(c *server.Call, permissions []wire.Permissio
 		return nil, errcode.InvalidRequest
 	}
 	allowed := make([]bool, len(permissions))
-	anyNames := 0
+	anyNames := 0 // questions about any resource of a type, which cost more than those about one name
 	for i, p := range permissions {
 		if p.AnyName {
 			anyNames++
 		}
 		resource := access.Resource(p.Resource)
 		operation := access.Operation(p.Operation)
+		// A real resource type has operations, and the real operations run from READ to TWO_PHASE_COMMIT.
 		isKnown := resource.Operations() != nil && operation >= access.Read && operation <= access.TwoPhaseCommit
 		if !isKnown || anyNames > wire.AnyNamePermissionsMax {
 			return nil, errcode.InvalidRequest

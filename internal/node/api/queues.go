@@ -41,7 +41,8 @@ func serveTaggedRequest[Q, R any](
 	return resp
 }
 
-// describeQueue needs DESCRIBE on the group and the topics, as DescribeShareGroupOffsets does.
+// describeQueue returns the state of a share group in partitions that this broker leads. It needs
+// DESCRIBE on the group and the topics, as DescribeShareGroupOffsets does.
 func (h *Handlers) describeQueue(
 	c *server.Call, req wire.DescribeQueueRequest,
 ) ([]wire.QueuePartitionState, errcode.Code) {
@@ -89,7 +90,9 @@ func (h *Handlers) describeQueuePartition(
 	}
 }
 
-// redrive needs READ on the group and the topic, as AlterShareGroupOffsets does.
+// redrive makes archived records deliverable to a share group again. It needs READ on the group and
+// the topic, as AlterShareGroupOffsets does. The response counts the offsets that are done, and
+// says whether the next one is gone from the log.
 func (h *Handlers) redrive(c *server.Call, req wire.RedriveRequest) (resp wire.RedriveResponse, code errcode.Code) {
 	if code := h.admitShareGroup(c, access.Read, req.Group).Code; code != errcode.None {
 		return resp, code

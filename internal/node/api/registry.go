@@ -16,7 +16,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// accessRegistry serves another node's request to the controller of the schema registry.
+// accessRegistry serves the private request with which another node has the active controller change
+// the schema registry, or asks how far the metadata is committed.
 func accessRegistry(h *Handlers, c *server.Call) server.Pending {
 	var req cluster.RegistryRequest
 	if err := json.Unmarshal(c.Body, &req); err != nil {
@@ -65,6 +66,6 @@ func (p *produceOp) validateBatch(
 			Message: fmt.Sprintf("the schema IDs cannot be checked now: %v", err),
 		}
 	}
-	p.hasCurrentSchemas = true
+	p.hasCurrentSchemas = true // the request waits only once
 	return p.validateBatch(topic, settings, records)
 }

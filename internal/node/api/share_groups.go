@@ -61,14 +61,15 @@ func (h *Handlers) changeShareOffsets(
 	return pending, result
 }
 
-// RunShareTask carries out an effect of the group coordinator that leads a partition of
-// __consumer_offsets in the given epoch, and reports the results to it. It does not block.
+// RunShareTask sends the requests of a task to the share coordinators, which initialize or delete
+// delivery state. The task is from the group coordinator that leads partition index of
+// __consumer_offsets in the given epoch, and that receives the results. It does not block.
 func (h *Handlers) RunShareTask(index int32, epoch ident.LeaderEpoch, task *group.ShareTask) {
 	results := make([]schema.ShareResult, len(task.Requests))
 	var pending atomic.Int64
 	pending.Store(int64(len(results)))
 	for i, req := range task.Requests {
-		req.Token.Epoch = epoch
+		req.Token.Epoch = epoch // fences the requests of earlier group coordinators
 		h.ShareState.Do(req, func(r schema.ShareResult) {
 			results[i] = r
 			if pending.Add(-1) == 0 {
@@ -101,6 +102,8 @@ func (h *Handlers) finishShareTask(index int32, task *group.ShareTask, results [
 	})
 }
 
+// warnOfLostShareState examines the last task.Verifications requests. They concern partitions that
+// were already initialized, so if one has created state, the earlier state was lost.
 func (h *Handlers) warnOfLostShareState(task *group.ShareTask, results []schema.ShareResult) {
 	var lost []schema.ShareKey
 	for i := len(results) - task.Verifications; i < len(results); i++ {

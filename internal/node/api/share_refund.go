@@ -7,9 +7,9 @@ import (
 	"github.com/moldau/moldau/internal/node/share"
 )
 
-// refundOnFailure makes the records of a ShareFetch response spend no delivery if the broker cannot
-// read region while it sends them. If the client breaks off instead, the delivery counts, because a
-// record may be more than it can receive.
+// refundOnFailure undoes the increase of the delivery counts of a ShareFetch response if the broker
+// cannot read the records in region while it sends them. If the client breaks off instead, the
+// delivery counts, because a record may be more than it can receive.
 func refundOnFailure(region server.Region, operation *share.Operation) server.Region {
 	r := &refundingRegion{source: region.Source, owner: region.Owner, operation: operation}
 	if region.Source != nil {
@@ -20,6 +20,8 @@ func refundOnFailure(region server.Region, operation *share.Operation) server.Re
 	return region
 }
 
+// refundingRegion intercepts the read errors of a region. Records from the remote log have a source,
+// which returns them. Those in a local file have an owner, the partition, which is told of them.
 type refundingRegion struct {
 	source    server.Source
 	owner     interface{ ReportCorruption(error) }

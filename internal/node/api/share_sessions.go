@@ -31,7 +31,8 @@ func (h *Handlers) newShareRequest(
 	if member == nil || *member == "" || len(*member) > shareMemberIDMax {
 		return nil, errcode.InvalidRequest, fmt.Sprintf("the member ID must have 1 to %d characters", shareMemberIDMax)
 	}
-	action := actionOf(c.Peer, access.Read, access.Topic, "")
+	// MayRead outlives c, which the connection reuses, so it works on copies.
+	action := actionOf(c.Peer, access.Read, access.Topic, "" /* name */)
 	key := c.Key
 	return &share.Request{
 		Group:      *group,
@@ -66,7 +67,8 @@ func (h *Handlers) shareLeaderHint(
 	return *leader, endpoints
 }
 
-// loadSharePartitions serves a share coordinator that has found share partitions with work to do.
+// loadSharePartitions serves the private request with which a share coordinator has this broker load
+// share partitions whose stored state has work to do, even if no member fetches.
 func loadSharePartitions(h *Handlers, c *server.Call) server.Pending {
 	if err := h.Shares.ServeLoad(c.Body); err != nil {
 		return server.CloseConnection(fmt.Errorf("malformed %s request: %w", c.Key, err))

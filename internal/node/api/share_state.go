@@ -24,7 +24,7 @@ func accessShareState(h *Handlers, c *server.Call) server.Pending {
 	results, commands := h.executeShareState(reqs)
 	return server.Later(commands.ready, func(r *server.Reply) {
 		r.Buf = append(r.Buf, schema.EncodeMessage(&results)...)
-	}, nil)
+	}, nil /* cancel */)
 }
 
 // shareTopicResults holds the results for consecutive partitions of one topic.
@@ -59,6 +59,7 @@ func (h *Handlers) serveShareState(
 	return commands.respond(c, func() kmsg.Response { return respond(groupShareResults(reqs, results)) })
 }
 
+// groupShareResults arranges results, which are parallel to reqs, by topic.
 func groupShareResults(reqs []schema.ShareRequest, results schema.ShareResults) (topics []shareTopicResults) {
 	for i, req := range reqs {
 		if i == 0 || req.Key.Topic != reqs[i-1].Key.Topic {

@@ -7,7 +7,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// describeTraffic needs the same permission as the metrics and the list of users.
+// describeTraffic reports this node's request counters and, if asked, its busiest clients. It needs
+// DESCRIBE on the cluster, as the metrics and the list of users do.
 func (h *Handlers) describeTraffic(c *server.Call, req wire.TrafficRequest) (wire.Traffic, errcode.Code) {
 	if !h.authorizeCluster(c, access.Describe) {
 		return wire.Traffic{}, errcode.ClusterAuthorizationFailed

@@ -24,6 +24,7 @@ const dnsLookupInterval = 2 * time.Second
 // next node stopped now, its leaderships would move to a broker that nobody reaches.
 func (b *Broker) watchDNS(context.Context) error {
 	if dns := b.config.ReadyDNS; dns.Name != "" {
+		// dnsWait holds the reason that /readyz gives, and is nil once the wait is over.
 		b.dnsWait.Store(new(dns.Name + " has not been looked up yet"))
 		b.runTask("wait for DNS", b.awaitDNS)
 	}

@@ -97,6 +97,7 @@ func (b *Broker) reportConfig(opt Options) diagnostics.Config {
 	}
 	if b.hasQuorumReplica() {
 		im := b.cluster.Committed()
+		// The broker resource without a name holds the defaults of all brokers.
 		c.ClusterWide = im.Config(metadata.Resource{Type: schema.BrokerResource})
 		c.OwnDynamic = im.Config(metadata.Resource{
 			Type: schema.BrokerResource,
@@ -148,6 +149,7 @@ func (b *Broker) diagnosticsLogin() httpserver.Login {
 	usesSASL := func(l config.Listener) bool { return b.config.Security[l.Name].UsesSASL() }
 	isOpen := func(l config.Listener) bool { return !b.config.Security[l.Name].Authenticates() }
 	login := b.passwordLogin(b.config.PasswordListener())
+	// Without ACLs, a certificate for the metrics must not replace a password that Kafka clients need.
 	login.Certificate = b.config.Authorization.Enabled || !slices.ContainsFunc(listeners, usesSASL)
 	login.Anonymous = slices.ContainsFunc(listeners, isOpen)
 	return login

@@ -23,7 +23,7 @@ type groupSnapshot struct {
 	consumer    map[group.State]int // groups with the protocol of KIP-848
 	share       map[group.State]int
 	offsets     int              // committed
-	positions   []group.Position // in any order
+	positions   []group.Position // the committed offset of each group and partition, in any order
 	coordinator rsm.Stats
 	rebalances  rebalanceTotals
 
@@ -54,7 +54,7 @@ func (m groupMetrics) collect() groupSnapshot {
 		g.offsets += c.Offsets
 		g.positions = machine.AppendPositions(g.positions)
 	})
-	g.rebalances = m.b.journal.totals()
+	g.rebalances = m.b.journal.totals() // the journal records each completed rebalance
 	g.pendingRegexes = m.b.api.Regexes.Pending()
 	return g
 }

@@ -88,7 +88,7 @@ func (b *Broker) reportedStaticConfig() map[string]string {
 	if b.http != nil && b.httpAddress != b.config.HTTPListener {
 		reported[httpListenerKey] = b.httpAddress
 	}
-	if strings.HasSuffix(b.config.HTTPAPIs.RegistryListener, ":0") {
+	if strings.HasSuffix(b.config.HTTPAPIs.RegistryListener, ":0") { // the system has chosen the port
 		reported[config.RegistryListenerKey] = b.registryAddress
 	}
 	return reported

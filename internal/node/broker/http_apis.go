@@ -83,7 +83,8 @@ func (b *Broker) bindAPI(key, address string) (net.Listener, error) {
 }
 
 func (b *Broker) serveBoundAPI(ln net.Listener, address string, route httpserver.Route) {
-	// A port that is open to the network has names that the node cannot know, such as that of a container.
+	// Host names are checked, against DNS rebinding, only on a loopback port without logins. A port
+	// that is open to the network has names that the node cannot know, such as that of a container.
 	var hosts []string
 	if route.Login.Anonymous && config.IsLoopbackAddress(address) {
 		hosts = slices.Concat([]string{"localhost", "*.localhost", b.hostname()}, b.config.HTTPAPIs.AllowedHosts)
@@ -95,14 +96,15 @@ func (b *Broker) serveBoundAPI(ln net.Listener, address string, route httpserver
 		Prelogin: b.prelogin,
 		TLS:      b.httpTLS(),
 		Default:  route,
-		// The position of a reader grows with the partitions of its topic. A client that has not logged
-		// in can buffer as much in a TLS handshake.
+		// A consumer of the REST proxy sends its position with each request, and that grows with the
+		// partitions of its topic. A client that has not logged in can buffer as much in a TLS handshake.
 		HeaderBytesMax: 32 << 10,
 	})
 	b.onStop(server.Close)
 }
 
-// apiLogin returns the logins of the schema registry and of the HTTP access: those of a listener for clients.
+// apiLogin returns how clients log in to the schema registry and the REST proxy: as they do on one
+// Kafka listener for clients. If there is no such listener, only a certificate is accepted.
 func (b *Broker) apiLogin() httpserver.Login {
 	listener := b.config.HTTPAPIs.Listener
 	login := b.passwordLogin(listener)

@@ -73,7 +73,7 @@ func (b *Broker) limits() server.Limits {
 		RequestMemory:      c.RequestMemoryBytes,
 		ConnectionLimits:   connectionLimits(&c),
 		Idle:               c.ConnectionsMaxIdle,
-		RequestArrival:     30 * time.Second,
+		RequestArrival:     30 * time.Second, // for a client that stalls within a request or a response
 		SocketSendBytes:    int(c.SocketSendBufferBytes),
 		SocketReceiveBytes: int(c.SocketReceiveBufferBytes),
 		LoginFrameMax:      c.UnauthenticatedRequestMaxBytes,

@@ -27,17 +27,22 @@ type RESTProxy interface {
 }
 
 // RESTOptions tells the REST proxy how to connect to this broker as a client. It contains none of the
-// node's credentials. It converts to restproxy.Options, which documents the fields.
+// node's credentials. It has the same fields as restproxy.Options, to which it is converted.
 type RESTOptions struct {
-	ClusterID         string
+	ClusterID string
+	// Advertised is the address of the Kafka listener, and Local the one to dial in its place.
 	Advertised, Local string
-	TLS               func() *tlsconfig.Context
-	RequestsMax       int
-	Login             func(*http.Request) (string, saslclient.Config)
-	IsLoginValid      func(*http.Request) (bool, error)
-	Authorize         func(*http.Request, access.Operation, access.Resource, string, bool) bool
-	BatchBytesMax     func(topic string) int32
-	Registry          func(principal, host string) http.RoundTripper
+	TLS               func() *tlsconfig.Context // nil if that listener has no TLS
+	RequestsMax       int                       // that hold a Kafka client at once
+	// Login returns the client of a request, and the credentials that the proxy uses for it.
+	Login func(*http.Request) (principal string, credentials saslclient.Config)
+	// IsLoginValid reports whether those credentials would still be accepted.
+	IsLoginValid func(*http.Request) (bool, error)
+	// Authorize checks the ACLs. A quiet denial is not audited.
+	Authorize     func(r *http.Request, op access.Operation, resource access.Resource, name string, quiet bool) bool
+	BatchBytesMax func(topic string) int32 // max.message.bytes
+	// Registry reaches the schema registry for a client. It returns nil if this node serves none.
+	Registry func(principal, host string) http.RoundTripper
 }
 
 // serveREST opens the port of the REST proxy, if it is enabled and newProxy is not nil.

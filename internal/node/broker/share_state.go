@@ -17,7 +17,9 @@ func (b *Broker) newShareState() {
 		Logger:     b.logger,
 		Loops:      int(b.config.ShareCoordinatorLoops),
 		Partitions: b.partitions,
-		Image:      func() *metadata.Image { return cmp.Or(b.reconciling.Load(), b.cluster.Image()) },
+		// An image that is being applied to the replicas is newer than the published one. It may be
+		// the one that elects this coordinator.
+		Image: func() *metadata.Image { return cmp.Or(b.reconciling.Load(), b.cluster.Image()) },
 	})
 	b.coordinators.Add(ident.ShareTopic, b.shareCoordinator)
 	b.shareState = sharestate.NewClient(sharestate.ClientOptions{
@@ -26,6 +28,6 @@ func (b *Broker) newShareState() {
 		Image:       b.cluster.Image,
 		Brokers:     b.brokers,
 		Coordinator: b.shareCoordinator,
-		CreateTopic: func(ctx context.Context) { b.api.CreateShareTopic(ctx) },
+		CreateTopic: func(ctx context.Context) { b.api.CreateShareTopic(ctx) }, // b.api is set later
 	})
 }

@@ -42,7 +42,7 @@ func (m *Manager) Warnings() (warnings []string) {
 			warnings = append(warnings,
 				fmt.Sprintf("listener %s cannot reload its TLS stores: %s", s.Listener, s.Failure))
 		}
-		if s.PrincipalWarning != "" {
+		if s.PrincipalWarning != "" { // already a complete message
 			warnings = append(warnings, s.PrincipalWarning)
 		}
 		if !s.Expiry.IsZero() && s.Expiry.Sub(m.env.Clock.Now()) < expiryWarning {

@@ -48,7 +48,7 @@ type BootstrapLog struct {
 // consumers stop at the first one.
 func OpenTransactions(tp moldau.TopicPartition, producers []commitlog.Producer) (lines []string) {
 	for _, p := range producers {
-		if p.TxnStart >= 0 {
+		if p.TxnStart >= 0 { // negative without an open transaction
 			lines = append(lines, fmt.Sprintf("%v: producer %d, from offset %d", tp, p.ID, p.TxnStart))
 		}
 	}
@@ -65,6 +65,8 @@ func Bootstrap(e env.Env, logger *slog.Logger, dir *logdir.Directory, state Boot
 	if err := e.FS.SyncDir(dir.Path()); err != nil {
 		return err
 	}
+	// The manifest lists the partitions that the directory should have, so that the broker notices
+	// the missing ones.
 	listed := maps.Clone(state.Lost)
 	if listed == nil {
 		listed = make(map[moldau.TopicPartition]ident.TopicID)
@@ -126,7 +128,7 @@ func bootstrapMetadata(e env.Env, logger *slog.Logger, dir *logdir.Directory, re
 	}
 	err = md.AwaitActive(ctx)
 	for recs = append(controller.Bootstrap(), recs...); len(recs) > 0 && err == nil; {
-		entry := firstBatch(recs)
+		entry := firstBatch(recs) // one entry of the metadata log has a limited size
 		err = md.changeAndWait(func(*metadata.Image) []schema.Record { return entry })
 		recs = recs[len(entry):]
 	}

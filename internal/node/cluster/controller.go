@@ -40,7 +40,7 @@ type Controller struct {
 	// Stats returns these counters.
 	uncleanElections, elrElections             atomic.Int64
 	expiredSessions, exits, timedOutHeartbeats atomic.Int64
-	suspicions                                 suspicionLog
+	suspicions                                 suspicionLog // of brokers that seem unable to work
 }
 
 // ControllerOptions holds the dependencies of a Controller.
@@ -126,6 +126,7 @@ func (c *Controller) maintain(head *metadata.Image, now time.Time) []schema.Reco
 		return recs
 	}
 	recs := controller.Maintain(head, c.sessions, commandEnv)
+	// A broker that has just arrived may be unreachable while DNS caches hold its old address.
 	c.sessions.NoteArrivals(head, c.o.Config.Static.ReadyDNS.CacheTime)
 	elections := c.o.Config.Static.Elections
 	if len(recs) > 0 || !elections.AutoRebalance || now.Before(c.rebalanceAt) {
@@ -244,7 +245,9 @@ func (c *Controller) bootstrap() {
 	}, func(error) {}) // the caller's command fails too
 }
 
-// change is Metadata.Change for a command that uses the sessions.
+// change runs decide on the quorum's loop, with the head image that includes uncommitted changes, and
+// calls done once its records are committed. It first resets the controller's state if this node has
+// become active anew.
 func (c *Controller) change(decide func(head *metadata.Image, now time.Time) []schema.Record, done func(error)) {
 	var elections controller.Elections
 	var firstUnclean moldau.TopicPartition

@@ -19,7 +19,7 @@ type Health struct {
 	o             HealthOptions
 	status        atomic.Pointer[health.Status]
 	reportChanged env.Signal // wakes the heartbeat loop
-	probeWanted   env.Signal
+	probeWanted   env.Signal // makes Run test the disks with a write
 
 	mu struct {
 		sync.Mutex
@@ -57,6 +57,8 @@ const redialTimeout = 3 * time.Second
 func NewHealth(o HealthOptions) *Health {
 	h := &Health{o: o, reportChanged: env.NewSignal(), probeWanted: env.NewSignal()}
 	membership := o.Config.Static.Membership
+	// The broker is cut off after this long without a response from the controller. One late heartbeat
+	// must not be enough, even if the session timeout is configured that low.
 	timeout := max(membership.SessionTimeout, 2*membership.HeartbeatInterval)
 	h.mu.monitor = health.NewMonitor(timeout, o.Env.Clock.Now())
 	h.status.Store(new(health.Status))

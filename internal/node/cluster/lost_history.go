@@ -17,9 +17,10 @@ import (
 // have from metadata that the cluster has lost, so that it does not give them out again. It waits
 // until the controller has processed h, or returns the cause of ctx.
 func (m *Member) ReportLostHistory(ctx context.Context, h controller.LostHistory) error {
-	ctx, cancel := m.join(ctx)
+	ctx, cancel := m.join(ctx) // also ends with the membership
 	defer cancel()
 	for {
+		// The report travels in an AssignReplicasToDirs request.
 		resp, err := m.request(h.Request(m.o.Config.Static.NodeID, m.Epoch()))
 		if err == nil && resp.(*kmsg.AssignReplicasToDirsResponse).ErrorCode == 0 {
 			return nil
@@ -71,10 +72,12 @@ func (md *Metadata) TakeDeletedTopics() map[ident.TopicID]bool {
 	return topics
 }
 
-// Position implements quorum.History.
+// Position returns the point in the history of the metadata that this node has committed. It
+// implements quorum.History.
 func (md *Metadata) Position() schema.Position { return md.Committed().Position() }
 
-// Contradicts implements quorum.History.
+// Contradicts reports whether p lies on a history that has diverged from this node's. It implements
+// quorum.History.
 func (md *Metadata) Contradicts(p schema.Position) bool {
 	return md.Committed().Lineage(p) == metadata.Contradicts
 }

@@ -194,7 +194,10 @@ func (m *Member) spawn(name string, fn func()) {
 func (m *Member) join(ctx context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(m.ctx, func() { cancel(context.Cause(m.ctx)) })
-	return ctx, func() { stop(); cancel(nil) }
+	return ctx, func() {
+		stop()
+		cancel(nil)
+	}
 }
 
 // update calls change under the lock and wakes the heartbeat loop.
@@ -223,11 +226,11 @@ func (m *Member) sendHeartbeats(l *controller.Lifecycle) error {
 			return nil
 		case req != nil:
 			sent := clock.Now()
-			receive := m.o.Clock.Send(req)
+			receive := m.o.Clock.Send(req) // adds this node's time; the response has the cluster's
 			resp, err := m.request(req)
 			receive(resp)
 			l.HandleResponse(clock.Now(), resp)
-			if verdict, ok := controller.HeartbeatVerdict(resp); ok {
+			if verdict, ok := controller.HeartbeatVerdict(resp); ok { // the brokers that the controller suspects
 				m.o.Health.answered(verdict)
 			}
 			failure = cmp.Or(err, l.Err())
@@ -261,7 +264,7 @@ func (m *Member) poll(l *controller.Lifecycle, im *metadata.Image) kmsg.Request 
 	}
 	stopping := m.mu.stopping
 	m.mu.Unlock()
-	status.SeeksClock = !m.o.Clock.IsConfirmed()
+	status.SeeksClock = !m.o.Clock.IsConfirmed() // no second node has agreed on the time yet
 	status.CordonedDirs = m.o.CordonedDirs(im)
 	status.Health = m.o.Health.Status().Report
 	status.ControllerEpoch = m.o.Metadata.ControllerEpoch()

@@ -181,7 +181,7 @@ func (md *Metadata) random() uint64 {
 	return binary.BigEndian.Uint64(b[:])
 }
 
-// Restore implements quorum.StateMachine.
+// Restore replaces the committed image with that of a snapshot. It implements quorum.StateMachine.
 func (md *Metadata) Restore(s quorum.Snapshot) error {
 	im, err := loadImage(s)
 	if err != nil {

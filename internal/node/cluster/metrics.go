@@ -98,10 +98,10 @@ func writeQuorumReplicas(w *metric.Writer, q quorum.Status, observers func() []q
 	for _, r := range replicas {
 		w.IntGauge("moldau_quorum_replica_lag_entries",
 			"Committed metadata entries that a voter or observer is not known to have",
-			int(max(q.HighWatermark-max(r.End, 0), 0)), labels(r)...)
+			int(max(q.HighWatermark-max(r.End, 0), 0)), labels(r)...) // End is negative while unknown
 	}
 	for _, r := range replicas {
-		if r.LastFetch >= 0 {
+		if r.LastFetch >= 0 { // negative until this leader has heard from it
 			w.Gauge("moldau_quorum_replica_silence_seconds",
 				"Time since the active controller last heard from a voter or observer",
 				silence(r, now).Seconds(), labels(r)...)

@@ -35,7 +35,7 @@ func (p *publisher) offer(delta *metadata.Delta) {
 
 func (p *publisher) scheduleLocked() {
 	switch {
-	case p.mu.busy || p.mu.latest == nil:
+	case p.mu.busy || p.mu.latest == nil: // nothing to start
 	case p.mu.subscriber == nil:
 		p.published.store(p.mu.latest.New)
 		p.mu.latest = nil
@@ -44,7 +44,7 @@ func (p *publisher) scheduleLocked() {
 		p.mu.latest = nil
 		p.mu.busy = true
 		p.env.Spawn(&p.running, "metadata publisher", func() { // unsubscribe waits for it
-			if old := p.published.load(); delta.Old != old {
+			if old := p.published.load(); delta.Old != old { // earlier changes were skipped
 				delta = metadata.Diff(old, delta.New)
 			}
 			p.publish(subscriber, delta)

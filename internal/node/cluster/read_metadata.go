@@ -57,7 +57,7 @@ func ReadMetadata(fsys env.FS, dir string) (*LocalCopy, error) {
 		return nil, fmt.Errorf("read the metadata log %s: %w", path, err)
 	}
 	c := &LocalCopy{Image: r.image, ChangedAt: r.changedAt}
-	if !state.IsSoleVoter() {
+	if !state.IsSoleVoter() { // nobody can have overwritten the entries of the only voter
 		c.Unconfirmed = int64(max(r.end()-r.committed, 0))
 	}
 	for _, v := range r.voters {
@@ -140,7 +140,7 @@ func (r *logReader) readSegment(fsys env.FS, path string, active bool) error {
 	if err != nil {
 		return err
 	}
-	_, err = commitlog.Walk(f, 0, size, func(_ int64, b record.Batch) error { return r.add(b) })
+	_, err = commitlog.Walk(f, 0 /* pos */, size, func(_ int64, b record.Batch) error { return r.add(b) })
 	if active && errors.Is(err, commitlog.ErrInvalidBatch) {
 		return nil
 	}
@@ -170,7 +170,8 @@ func (r *logReader) add(b record.Batch) error {
 	return nil
 }
 
-// ReadSurvivor lists the logs in the formatted directories of a stopped node, whose metadata is im.
+// ReadSurvivor describes a node from which a cluster is recovered after the loss of its quorum. It
+// lists the logs in the formatted directories of the stopped node, whose metadata is im.
 // If two directories have a log of the same name, the one with the topic's current ID counts.
 func ReadSurvivor(id ident.BrokerID, im *metadata.Image, dirs []*logdir.Directory) (*formation.Survivor, error) {
 	s := &formation.Survivor{ID: id, Image: im, Logs: make(map[moldau.TopicPartition]formation.LocalLog)}

@@ -48,7 +48,7 @@ func loadImage(s quorum.Snapshot) (*metadata.Image, error) {
 		batch = append(batch, r)
 		size += len(value)
 		if size >= batchBytes {
-			im, _ = im.Apply(s.End-1, s.Epoch, batch)
+			im, _ = im.Apply(s.End-1, s.Epoch, batch) // an image has the offset of its last entry
 			batch, size = nil, 0
 		}
 	}

@@ -20,7 +20,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// RegistryRequest is the JSON body of wire.AccessRegistry.
+// RegistryRequest is the JSON body of wire.AccessRegistry, the private request with which a node
+// reaches the active controller for the schema registry.
 type RegistryRequest struct {
 	// Command is nil if the request only asks how far the metadata is committed.
 	Command *registry.Command `json:"command,omitempty"`
@@ -47,12 +48,15 @@ func (md *Metadata) ServeRegistry(req RegistryRequest, now time.Time, done func(
 		done(RegistryResponse{Result: result, Offset: md.Committed().Offset()})
 	}
 	if req.Command == nil {
-		md.Raft().Confirm(respond)
+		md.Raft().Confirm(respond) // checks that a majority still follows this leader
 		return
 	}
 	md.Change(func(head *metadata.Image) (recs []schema.Record) {
 		epoch := md.activeEpoch.load()
 		status := md.Quorum()
+		// idGap is how many schema IDs to skip, so that none is given out twice. IDs may be in use
+		// that this log lacks: after a loss of metadata, and before this controller's first ID if a
+		// voter does not respond, because that one may hold the only copy.
 		idGap := controller.LostSchemaIDGap(head, md.random())
 		if epoch != md.schemaIDEpoch && status.Responding() < len(status.Voters) {
 			idGap += controller.SchemaIDGap(md.random())
@@ -74,9 +78,9 @@ type RegistryClient struct {
 	controller *ControllerClient
 	// One call of Current asks the controller at a time, and its answer serves all calls that were
 	// made before it asked.
-	asking   chan struct{}
-	asked    atomic.Int64 // the number of the latest question
-	answered int64        // the number of the latest answered question; guarded by asking
+	asking   chan struct{} // a lock that can be awaited with a context
+	asked    atomic.Int64  // the number of the latest question
+	answered int64         // the number of the latest answered question; guarded by asking
 }
 
 // NewRegistryClient returns a RegistryClient.
@@ -98,7 +102,7 @@ func (c *RegistryClient) Current(ctx context.Context) (*metadata.Image, error) {
 		return nil, fmt.Errorf("no response from the active controller: %w", context.Cause(ctx))
 	}
 	defer func() { <-c.asking }()
-	if c.answered > askedBefore {
+	if c.answered > askedBefore { // a question that began after this call has been answered
 		return c.Local(), nil
 	}
 	question := c.asked.Add(1)
@@ -118,7 +122,8 @@ func (c *RegistryClient) Execute(ctx context.Context, command *registry.Command)
 }
 
 func (c *RegistryClient) call(ctx context.Context, req RegistryRequest) (registry.Result, error) {
-	// A controller of an earlier release would only close the connection.
+	// The cluster's feature level must include the registry. A controller of an earlier release would
+	// only close the connection.
 	if err := controller.CheckRegistryLevel(c.Local(), nil /* voters */); err != nil {
 		return registry.Result{}, err
 	}
@@ -133,8 +138,8 @@ func (c *RegistryClient) call(ctx context.Context, req RegistryRequest) (registr
 		if resp.Code == errcode.None {
 			return false, nil
 		}
-		isUnknown := resp.Code == errcode.RequestTimedOut
-		return resp.Code == errcode.NotController || (isUnknown && isRepeatable), errors.New(resp.Message)
+		isOutcomeUnknown := resp.Code == errcode.RequestTimedOut
+		return resp.Code == errcode.NotController || (isOutcomeUnknown && isRepeatable), errors.New(resp.Message)
 	})
 	if err != nil {
 		return registry.Result{}, err

@@ -32,9 +32,10 @@ func (m *Member) CommitRemoteLogs(ctx context.Context, changes []metadata.Remote
 	codes := make([]errcode.Code, len(changes))
 	for i, c := range changes {
 		codes[i] = results[i].Code
-		if err := m.o.Metadata.Await(ctx, func(im *metadata.Image) bool {
+		isAppliedOrDeleted := func(im *metadata.Image) bool {
 			return im.RemoteLog(c.Topic, c.Partition).Version() >= results[i].Version || im.TopicByID(c.Topic) == nil
-		}); err != nil {
+		}
+		if err := m.o.Metadata.Await(ctx, isAppliedOrDeleted); err != nil {
 			return nil, fmt.Errorf("wait for the committed remote log: %w", err)
 		}
 	}
@@ -80,6 +81,8 @@ func (m *Member) ChangeOwner(ctx context.Context, change *schema.OwnerChange) er
 	})
 }
 
+// commitRemote sends commit, which travels in an AlterPartition request, and returns a result for
+// each of its changes. A top-level error with a known outcome becomes the result of each.
 func (m *Member) commitRemote(ctx context.Context, commit *schema.RemoteCommit) ([]schema.RemoteCommitResult, error) {
 	r, err := m.o.Controller.Request(ctx, controller.RemoteCommitRequest(m.o.Config.Static.NodeID, m.Epoch(), commit))
 	if err != nil {
@@ -97,9 +100,13 @@ func (m *Member) commitRemote(ctx context.Context, commit *schema.RemoteCommit) 
 	return results, nil
 }
 
-// joinWithTimeout is like join, but the context also ends after controllerTimeout.
+// joinWithTimeout returns a context that ends with ctx, with the broker's membership in the cluster,
+// or after controllerTimeout.
 func (m *Member) joinWithTimeout(ctx context.Context) (context.Context, func()) {
 	ctx, leave := m.join(ctx)
 	ctx, cancel := env.WithTimeout(ctx, m.o.Env.Clock, controllerTimeout)
-	return ctx, func() { cancel(); leave() }
+	return ctx, func() {
+		cancel()
+		leave()
+	}
 }

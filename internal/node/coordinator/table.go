@@ -18,8 +18,8 @@ type tableEntry struct {
 
 // Runner is the part of a [Coordinator] that does not depend on the type of its state machine.
 type Runner interface {
-	Lead(p *partition.Partition)
-	Resign(partition int32)
+	Lead(p *partition.Partition) // this broker has become the leader of p
+	Resign(partition int32)      // it no longer is
 	Step() (ran bool)
 	Stop()
 }
@@ -54,7 +54,8 @@ func (t *Table) Resign(topic string, partition int32) {
 }
 
 // Step runs one round of the first coordinator that has queued jobs, and reports whether there was
-// one. It is only for coordinators from [NewStepped].
+// one. It is only for coordinators from [NewStepped], which have no goroutines so that a
+// simulation can drive them.
 func (t *Table) Step() (ran bool) {
 	for _, e := range t.entries {
 		if e.coordinator.Step() {

@@ -22,7 +22,7 @@ type Appender struct {
 	Image func() *metadata.Image
 	// Leader returns the local replica of a partition that this broker leads. topic may be nil.
 	Leader func(topic *metadata.Topic, index int32) (*partition.Partition, errcode.Code)
-	// ScheduleISRUpdate is replicas.ISRUpdater.Schedule.
+	// ScheduleISRUpdate has the partition's proposed change sent to the controller (AlterPartition).
 	ScheduleISRUpdate func(*partition.Partition)
 }
 
@@ -47,7 +47,7 @@ func (a *Appender) Append(ctx context.Context, req wire.DeadLettersRequest) wire
 		return wire.DeadLettersResponse{Code: errcode.NotLeaderOrFollower, Message: "the log is being opened"}
 	}
 	if p.LogDir().Space().Level == partition.SpaceFull {
-		if p.RequestHandover() {
+		if p.RequestHandover() { // asks for another in-sync replica to lead
 			a.ScheduleISRUpdate(p)
 		}
 		return wire.DeadLettersResponse{Code: errcode.NotEnoughReplicas, Message: p.LogDir().FullMessage()}
@@ -58,7 +58,8 @@ func (a *Appender) Append(ctx context.Context, req wire.DeadLettersRequest) wire
 func appendAndWait(ctx context.Context, p *partition.Partition, batch record.Batch) wire.DeadLettersResponse {
 	outcome := make(commitWaiter, 1)
 	// Without the sync, a power loss could keep the state that archives a record and lose its dead letter.
-	appended, code, err := p.AppendWith(partition.AppendOptions{Sync: true}, batch, true, outcome, 0)
+	options := partition.AppendOptions{Sync: true}
+	appended, code, err := p.AppendWith(options, batch, true /* acksAll */, outcome, 0 /* index */)
 	if err != nil {
 		return wire.DeadLettersResponse{Code: code, Message: err.Error()}
 	}
@@ -66,6 +67,7 @@ func appendAndWait(ctx context.Context, p *partition.Partition, batch record.Bat
 		p.Stats().MessagesIn.Add(int64(batch.Count()))
 		p.Stats().BytesIn.Add(int64(len(batch)))
 	}
+	// A pending append is not committed yet.
 	if appended.Pending {
 		select {
 		case code = <-outcome:

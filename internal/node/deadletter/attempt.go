@@ -41,19 +41,22 @@ type segmentError struct {
 	end moldau.Offset
 }
 
-// attemptReadable makes an attempt. If its originals are in a remote segment that cannot be read, it writes
-// the dead letters of the other waiting offsets, and then returns that error.
+// attemptReadable tries to write the dead letters of the waiting offsets. If the original records
+// of the first ones are in a remote segment that cannot be read, it writes the dead letters of the
+// offsets after that segment, and then returns that error.
 func (q *Queue) attemptReadable(ctx context.Context, waiting []share.DeadLetter) error {
 	last := waiting[len(waiting)-1].Last // offsets that fail meanwhile must not postpone the report
-	var skipped error
-	var from moldau.Offset
+	var skipped error                    // of the latest segment that could not be read
+	var from moldau.Offset               // the end of that segment
 	for len(waiting) > 0 && waiting[0].First <= last {
 		err := q.attempt(ctx, waiting)
 		if unreadable, ok := errors.AsType[segmentError](err); ok {
 			skipped = err
 			from = unreadable.end
-		} else if err != nil || skipped == nil {
+		} else if err != nil {
 			return err
+		} else if skipped == nil {
+			return nil // nothing is in the way, and the caller makes the next attempt
 		}
 		waiting = slices.DeleteFunc(q.source.DeadLetters(), func(l share.DeadLetter) bool { return l.Last < from })
 		if len(waiting) > 0 {
@@ -92,7 +95,9 @@ func (q *Queue) attempt(ctx context.Context, waiting []share.DeadLetter) (err er
 		return err
 	}
 	var originals logreader.Result
-	if settings.Copy { // without a slot, so that a slow object store delays no other queue
+	// A slot limits the attempts that hold records in memory. The download comes first, so that a
+	// slow object store delays no other queue.
+	if settings.Copy {
 		if originals, err = q.locate(ctx, waiting[0].First); err != nil {
 			return err
 		}
@@ -118,8 +123,9 @@ func (q *Queue) attempt(ctx context.Context, waiting []share.DeadLetter) (err er
 		Emit:        func(batch deadletter.Batch) error { return q.write(ctx, to, batch) },
 	}
 	if !settings.Copy {
-		return builder.BuildReferences()
+		return builder.BuildReferences() // dead letters that only name their originals
 	}
+	// Without batches, the originals below gapEnd are gone from the log.
 	batches, gapEnd, err := q.read(ctx, &originals, waiting[0].First)
 	if err != nil {
 		err = fmt.Errorf("the original records cannot be read: %w", err)
@@ -171,7 +177,7 @@ func (q *Queue) find(im *metadata.Image, settings config.DeadLetters) (to destin
 // write has the offsets of a batch archived once it is replicated.
 func (q *Queue) write(ctx context.Context, to destination, batch deadletter.Batch) error {
 	w := q.writer
-	if batch.Records != nil {
+	if batch.Records != nil { // nil if the offsets need no dead letter
 		req := wire.DeadLettersRequest{Topic: to.topic.ID, Index: to.index, Batch: batch.Records}
 		if err := w.send(ctx, to.leader, req); err != nil {
 			return fmt.Errorf("the write to the dead-letter partition %s-%d on broker %d failed: %w",
@@ -214,7 +220,8 @@ func (w *Writer) roundTrip(
 	}
 	ctx, cancel := env.WithTimeout(ctx, w.opt.Env.Clock, requestTimeout)
 	defer cancel()
-	body, err := w.opt.Brokers.Pool.RoundTrip(ctx, addr, broker, wire.WriteDeadLetters, 0, req.AppendTo(nil))
+	const version = 0
+	body, err := w.opt.Brokers.Pool.RoundTrip(ctx, addr, broker, wire.WriteDeadLetters, version, req.AppendTo(nil))
 	if err != nil {
 		return wire.DeadLettersResponse{}, fmt.Errorf("%w; check that broker's log, and that it runs this release", err)
 	}

@@ -40,6 +40,8 @@ func (q *Queue) recordOutcome(run *queueRun, err error) {
 	}
 }
 
+// updateLocked maintains r.failing, the start of the current series of failures, and r.blocked, the
+// text of the warning or "".
 func (r *queueRun) updateLocked(now time.Time, err error) {
 	if err == nil {
 		r.failing = time.Time{}
@@ -58,7 +60,8 @@ func (r *queueRun) updateLocked(now time.Time, err error) {
 // obstacle is a reason for which dead letters of a group wait.
 type obstacle struct{ group, reason string }
 
-// backlog is a snapshot of the running queues.
+// backlog is a snapshot of the running queues. A queue writes the dead letters of one share
+// partition, and is blocked while it has a warning.
 type backlog struct {
 	waiting           map[string]int   // offsets by group
 	blocked           map[obstacle]int // offsets

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// readBytesMax limits one read of originals, except for its first batch.
+	// readBytesMax limits one read of the records that dead letters copy, except for its first batch.
 	readBytesMax = 256 << 10
 	// downloadTimeout limits the wait for the remote log.
 	downloadTimeout = 30 * time.Second
@@ -31,7 +31,7 @@ func (q *Queue) read(
 		return nil, q.partition.LogStart(), nil
 	case result.Code != errcode.None && isLocal:
 		return nil, 0, errors.New(result.Code.String())
-	case result.Batches.Len() > 0:
+	case result.Batches.Len() > 0: // from the remote log
 		err = result.Batches.Send(ctx, func(part []byte) error {
 			batches = append(batches, part...)
 			return nil
@@ -39,7 +39,7 @@ func (q *Queue) read(
 		return batches, 0, err
 	case !isLocal:
 		return nil, 0, errors.New("they are in tiered storage, and the download has failed; check the object store")
-	case result.Region.Len > 0:
+	case result.Region.Len > 0: // from the local log
 		batches, err = result.Region.Append(nil)
 		return batches, 0, err
 	case offset < result.End: // compaction has removed the rest of the log
@@ -69,12 +69,12 @@ func (q *Queue) locate(ctx context.Context, offset moldau.Offset) (result logrea
 	}
 	isFinal := false
 	fetch.Wait(ctx.Done(), func(expired bool) (complete bool, missingBytes int) {
-		fetch.Ready.Drain(nil)
+		fetch.Ready.Drain(nil /* into */) // resets the wakeup from the end of a download
 		fetch.BeginAttempt()
 		result, _ = fetch.Read(q.partition, at) // a log that is still loading fails the attempt
 		isDownloading := result.Remote != nil && result.Code == errcode.None && result.Batches == nil
 		isFinal = expired || !isDownloading
-		return isFinal, 1
+		return isFinal, 1 /* missingBytes */
 	})
 	if !isFinal {
 		return logreader.Result{}, ctx.Err()

@@ -86,6 +86,7 @@ func (c *Collector) Collect(ctx context.Context, d wire.Diagnostic, duration tim
 	if !ok {
 		return nil, fmt.Errorf("%w: there is no diagnostic %.40q", ErrInvalid, d)
 	}
+	// The limit of a snapshot is 0.
 	if limit := d.DurationMax(); limit > 0 && (duration <= 0 || duration > limit) {
 		return nil, fmt.Errorf("%w: the duration of %q must be more than 0 and at most %s", ErrInvalid, d, limit)
 	}

@@ -50,7 +50,7 @@ func (c Config) secrets() []string {
 			continue
 		}
 		secrets = append(secrets, s.Value)
-		module, _ := config.ParseJAAS(s.Value) // most values are none, and have no options
+		module, _ := config.ParseJAAS(s.Value) // a value that is no JAAS config yields no options
 		for name, value := range module.Options {
 			lower := strings.ToLower(name)
 			if lower == "password" || strings.HasPrefix(lower, "user_") || strings.HasSuffix(lower, "secret") {

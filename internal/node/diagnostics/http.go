@@ -94,7 +94,8 @@ func diagnosticOf(r *http.Request) wire.Diagnostic {
 
 func contentType(d wire.Diagnostic) string {
 	snapshots := []wire.Diagnostic{wire.HeapProfile, wire.AllocsProfile, wire.GoroutineProfile}
-	if d.DurationMax() > 0 || slices.Contains(snapshots, d) {
+	isRecording := d.DurationMax() > 0
+	if isRecording || slices.Contains(snapshots, d) {
 		return "application/octet-stream"
 	}
 	return "text/plain; charset=utf-8"
@@ -106,7 +107,7 @@ func IsLocal(r *http.Request) bool {
 	client, _, _ := net.SplitHostPort(r.RemoteAddr) // net/http has formatted it
 	isSet := func(header string) bool { return r.Header.Get(header) != "" }
 	isForwarded := slices.ContainsFunc([]string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Proto", "Via"}, isSet)
-	isFromOtherSite := strings.HasSuffix(r.Header.Get("Sec-Fetch-Site"), "-site")
+	isFromOtherSite := strings.HasSuffix(r.Header.Get("Sec-Fetch-Site"), "-site")           // same-site or cross-site
 	mayBeRebound := !hostname.IsAllowed(hostname.FromHeader(r.Host), []string{"localhost"}) // DNS rebinding
 	return net.ParseIP(client).IsLoopback() && !isForwarded && !isFromOtherSite && !mayBeRebound
 }

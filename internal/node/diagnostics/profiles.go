@@ -82,7 +82,7 @@ func (c *Collector) recordMutexes(ctx context.Context, w io.Writer, duration tim
 	return pprof.Lookup("mutex").WriteTo(w, formatProtobuf)
 }
 
-// recordBlocking is like recordMutexes.
+// recordBlocking profiles the waits for locks and channels. It too includes earlier recordings.
 func (c *Collector) recordBlocking(ctx context.Context, w io.Writer, duration time.Duration) error {
 	runtime.SetBlockProfileRate(int(blockedTimePerSample))
 	defer runtime.SetBlockProfileRate(0)

@@ -111,8 +111,9 @@ func (c *Cache) removeAbandonedLocked(owner Owner, now int64) {
 // Only a follower can evict a follower's session, and it can evict a consumer's of any size and
 // age.
 //
-// One principal cannot take the cache from the others: its size does not count against a principal
-// with fewer sessions, and as a last resort the principal with the most sessions gives one up.
+// One principal cannot take the cache from the others: being larger does not let its new session
+// evict that of a principal with fewer sessions, and as a last resort the principal with the most
+// sessions gives one up.
 func (c *Cache) evictLocked(size int, owner Owner, now int64) bool {
 	held := make(map[string]int) // sessions of consumers, by principal
 	for _, s := range c.byID {
@@ -137,7 +138,7 @@ func (c *Cache) evictLocked(size int, owner Owner, now int64) bool {
 		if (isOutgrown || isOutranked) && (small == nil || s.size < small.size) {
 			small = s
 		}
-		isSurplus := !s.owner.isFollower() && lead > 1
+		isSurplus := !s.owner.isFollower() && lead > 1 // with a lead of 1, the two would only trade places
 		holdsMost := surplus == nil || held[s.owner.Principal] > held[surplus.owner.Principal]
 		if isSurplus && holdsMost {
 			surplus = s
@@ -179,7 +180,7 @@ func (c *Cache) acquire(
 }
 
 // release ends the session's current request. If the session was removed in the meantime, it
-// unregisters the watches.
+// stops watching the replicas for new records.
 func (s *session) release() {
 	s.cache.mu.Lock()
 	defer s.cache.mu.Unlock()

@@ -58,7 +58,7 @@ func (c *Cache) NewContext(
 		}
 		return s.resume(req, resolve), errcode.None
 	}
-	if req.SessionID != 0 {
+	if req.SessionID != 0 { // a full fetch ends the session that it names
 		c.close(req.SessionID)
 	}
 	set := newPartitionSet(req, owner.isFollower())
@@ -90,11 +90,13 @@ func (s *session) resume(req wire.FetchRequest, resolve func(*Partition)) Contex
 				resolve(p)
 			}
 			p.FetchPartition = normalizeEpochs(requested)
-			if s.owner.isFollower() { // it may have discarded a response
+			// A follower may have discarded a response. What it reports counts as sent, so that it
+			// gets newer offsets again. Its log start is -1 if it does not report one.
+			if s.owner.isFollower() {
 				p.sentHighWatermark = min(p.sentHighWatermark, requested.HighWatermark)
 				p.sentLogStart = min(p.sentLogStart, max(requested.LogStart, 0))
 			}
-			p.MarkReady(0)
+			p.MarkReady(0 /* bytes */)
 		}
 	}
 	if req.ForgottenCount > 0 {
@@ -141,7 +143,8 @@ func (c *Context) StopWatching() {
 	}
 }
 
-// IsWoken reports whether Cache.Wake has named this request.
+// IsWoken reports whether the follower has asked, through Cache.Wake, for this request to complete
+// without waiting.
 func (c *Context) IsWoken() bool {
 	return !c.isFull && c.session != nil && c.session.wokenEpoch.Load() == c.epoch
 }

@@ -22,6 +22,7 @@ type Partition struct {
 	TopicID ident.TopicID
 	Topic   string
 	// Skipped is set by the caller if the last read returned none of the available records.
+	// MoveSkippedFirst reads it.
 	Skipped bool
 
 	forgotten bool // removed from the session, but possibly still on its ready list

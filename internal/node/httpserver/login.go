@@ -17,7 +17,7 @@ import (
 // An Authorization header with an enabled scheme decides alone: if it is wrong, the client is rejected
 // even if it has a certificate or could be anonymous. Other schemes are ignored. HTTP has no session,
 // so such a header is a SASL login, with its cost, its limits and its entry in the audit log. A valid
-// one is remembered as sasl.Authenticator.CheckRepeated says. Without TLS the header is readable on the network.
+// one is remembered for up to a minute. Without TLS the header is readable on the network.
 type Login struct {
 	// Certificate accepts the principal of a client certificate.
 	Certificate bool
@@ -38,6 +38,7 @@ type Login struct {
 // that they could not be checked.
 var errUnauthenticated = errors.New("valid credentials are required")
 
+// clientKey is the key of the client in the context of a request.
 type clientKey struct{}
 
 // client is the authenticated sender of a request.
@@ -86,7 +87,7 @@ func (s *Server) authenticate(r *http.Request, login Login) (client, error) {
 		if err != nil {
 			return client{}, err
 		}
-		if user == "" {
+		if user == "" { // the credentials are wrong
 			return client{}, errUnauthenticated
 		}
 		principal = "User:" + user

@@ -1,7 +1,8 @@
 // Package httpserver runs the HTTP listeners of a node. Components mount their handlers on one, each with
 // its own timeouts and its own ways to log in.
 //
-// All connections are subject to the limits of package prelogin (ADR 0049). A request passes these steps:
+// All connections are subject to the limits of package prelogin, which bound the number and the time
+// of connections that have not logged in (ADR 0049). A request passes these steps:
 //
 //  1. The first mounted route that matches its path is selected, or else the default route.
 //  2. The client is authenticated as the route's [Login] says. Until then the default timeouts apply,

@@ -19,7 +19,7 @@ type Transport struct {
 // RoundTrip implements http.RoundTripper.
 func (t Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	inner := r.WithContext(context.WithValue(r.Context(), clientKey{}, client{principal: t.Principal}))
-	inner.RemoteAddr = net.JoinHostPort(t.Host, "0")
+	inner.RemoteAddr = net.JoinHostPort(t.Host, "0") // the client's port is unknown
 	if inner.Body == nil {
 		inner.Body = http.NoBody
 	}

@@ -45,6 +45,7 @@ func (lm *Manager) WriteBlockingMetrics(w *metric.Writer) {
 				bytes[dir] += log.Size()
 			}
 		}
+		// The whole range counts, without an upper limit.
 		if d, ok, err := p.CleanableRange(c.Now, math.MaxInt64); ok && err == nil {
 			dirtyBytes += d.DirtyBytes
 		}
@@ -95,7 +96,7 @@ func writeDirs(w *metric.Writer, dirs []DirInfo) {
 			d.Failure != nil, "logDirectory", d.Path)
 	}
 	for _, d := range dirs {
-		if d.Total >= 0 {
+		if d.Total >= 0 { // -1 if unknown, like Free
 			w.Gauge("moldau_log_directory_total_bytes", "Capacity of the log directory's volume in bytes",
 				float64(d.Total), "directory", d.Path)
 		}
@@ -189,6 +190,8 @@ func writeOpenFiles(w *metric.Writer, files filecache.Stats) {
 	w.Counter("moldau_open_files_evicted_total", "Log files closed by cache eviction", files.Evictions)
 }
 
+// writeStrays reports the logs that were set aside instead of deleted, because they may hold the last
+// copy of records.
 func writeStrays(w *metric.Writer, strays []logdir.Stray) {
 	var bytes int64
 	for _, stray := range strays {

@@ -17,6 +17,8 @@ func (lm *Manager) Problems() []string {
 	return describeProblems(lm.DescribeDirs(), lm.partitions.All(), lm.CleanerStatus(), lm.ScrubStatus())
 }
 
+// describeProblems lists the problems of the directories and partitions. scrubs has the findings of
+// the scrubber, which verifies the checksums of segments in the background.
 func describeProblems(
 	dirs []DirInfo, hosted []*partition.Partition, cleaning CleanerStatus, scrubs ScrubStatus,
 ) (all []string) {
@@ -110,7 +112,7 @@ func (lm *Manager) SetAsideWarnings() (all []string) {
 func (lm *Manager) RecoveryProgress() string { return formatRecovery(lm.RecoveryStatus()) }
 
 func formatRecovery(r RecoveryStatus) string {
-	done := r.Read
+	done := r.Read // bytes of the finished recoveries
 	for _, recovery := range r.Active {
 		done += recovery.Done
 	}

@@ -45,8 +45,8 @@ type Broker struct {
 // exported fields before the first attempt. A Fetch is not safe for concurrent use.
 type Fetch struct {
 	Broker *Broker
-	// Ready is the list that the watches of the partitions join. The end of a download interrupts
-	// it.
+	// Ready collects the watched partitions that have new records, and counts their bytes. It wakes
+	// Wait, and so does the end of a download from the remote log.
 	Ready *partition.ReadyList
 
 	// The fetch waits for MinBytes of records, and returns at most MaxBytes. Only the first batch
@@ -131,7 +131,7 @@ func (f *Fetch) Wait(cancel <-chan struct{}, attempt func(expired bool) (complet
 			timer.Reset(timerEnd.Sub(clock.Now()))
 		}
 		expired = false
-		if wake := f.Ready.Wait(missingBytes); wake != nil {
+		if wake := f.Ready.Wait(missingBytes); wake != nil { // nil if the bytes are already there
 			select {
 			case <-wake:
 			case <-timer.C():

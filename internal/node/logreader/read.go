@@ -16,8 +16,8 @@ type Position struct {
 	MaxBytes         int               // of this partition
 }
 
-// Result is the outcome of reading one partition. Its records are either in Region or in Batches,
-// and the caller must release them, after sending them or with Release.
+// Result is the outcome of reading one partition. Its records are either in Region, a byte range of
+// a local segment, or in Batches. The caller must release them, after sending them or with Release.
 type Result struct {
 	partition.ReadResult
 	// Batches holds the records if they are from the remote log, and is nil otherwise.

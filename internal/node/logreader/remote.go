@@ -43,7 +43,7 @@ func (f *Fetch) readRemote(r *Result, p *partition.Partition, req partition.Read
 		f.remote = &remoteState{deadline: f.Arrived.Add(wait)}
 		f.remote.waiter.Wake = f.Ready.Interrupt
 	}
-	tiers := *r.Remote
+	tiers := *r.Remote // the remote segments and the local log, as the local read saw them
 	read := remotereader.Request{
 		Offset:      req.Offset,
 		UpTo:        r.End,
@@ -51,11 +51,14 @@ func (f *Fetch) readRemote(r *Result, p *partition.Partition, req partition.Read
 		MinOneBatch: req.MinOneBatch,
 		Committed:   req.Committed,
 	}
-	if f.remote.pending < f.MaxBytes/remote.ChunkBytes+extraDownloads { // without a waiter, only the cache is read
+	// A download fetches a segment in chunks. Without a waiter, only the cached ones are read.
+	downloadsMax := f.MaxBytes/remote.ChunkBytes + extraDownloads
+	if f.remote.pending < downloadsMax {
 		read.Waiter = &f.remote.waiter
 	}
 	res, err := f.Broker.Remote.Read(RemoteLog(p, tiers), read)
-	// A transaction in these batches may have its abort marker in the local log.
+	// A transaction in these batches may have its abort marker in the local log. LocalMarkers is then
+	// the offset from which to look there, and otherwise 0.
 	needsLocalMarkers := res.LocalMarkers > 0
 	if err == nil && needsLocalMarkers {
 		var local []commitlog.AbortedTxn

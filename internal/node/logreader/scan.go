@@ -12,7 +12,8 @@ import (
 	"github.com/moldau/moldau/internal/store/remote"
 )
 
-// Records refers to complete batches, either in Region or in Batches. The caller must release them.
+// Records refers to complete batches, either in Region, a byte range of a local segment, or in
+// Batches, which are from the remote log. The caller must release them.
 type Records struct {
 	Region  commitlog.Region
 	Batches *remotereader.Batches
@@ -54,7 +55,8 @@ func (r *Result) Slice(from, to int, next moldau.Offset) Records {
 	return Records{Region: r.Region.Slice(from, to, next)}
 }
 
-// AddRecords is like Add, for a caller that returns only slices of its results.
+// AddRecords counts r towards the byte limit of the response. It replaces Add for a caller that
+// returns only slices of its results.
 func (f *Fetch) AddRecords(r Records) { f.bytes += r.Len() }
 
 // ContinueAt keeps the read-ahead of the remote log going for a caller that has used the result r

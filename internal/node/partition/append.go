@@ -172,7 +172,7 @@ func (p *Partition) writeLocked(
 	}
 	if at.Rolled {
 		p.mu.unsynced.rolled = true
-		p.notifySealedLocked()
+		p.notifySealedLocked() // tiered storage may upload the previous segment
 	}
 	p.clearVerificationsLocked(opts, b)
 	res.Base, res.Last = at.Base, at.Last
@@ -189,7 +189,7 @@ func (p *Partition) requestFlushLocked(bytes, records int64, s *Settings) {
 	}
 	p.mu.unsynced.bytes += bytes
 	if s.durable() {
-		p.flusher.enqueue(p)
+		p.flusher.enqueue(p) // syncs at once
 		return
 	}
 	p.mu.unsynced.records += records
@@ -197,7 +197,7 @@ func (p *Partition) requestFlushLocked(bytes, records int64, s *Settings) {
 	case p.mu.unsynced.rolled || p.mu.unsynced.records >= s.FlushMessages:
 		p.mu.unsynced.rolled = false
 		p.mu.unsynced.records = 0
-		p.scheduleFlushLocked(0)
+		p.scheduleFlushLocked(0 /* delay */)
 	case !p.mu.unsynced.flushScheduled:
 		p.scheduleFlushLocked(s.flushInterval())
 	}
@@ -255,6 +255,7 @@ func (p *Partition) finishFlush(log *commitlog.Log, err error) error {
 			p.resumeFetchesLocked()
 		}
 		remaining := log.UnsyncedBytes()
+		// The flush has synced the difference. Concurrent appends can make that negative.
 		synced := p.flusher.syncedSinceCheckpoint.Add(max(p.mu.unsynced.bytes-remaining, 0))
 		if synced >= p.flusher.unsyncedMax {
 			p.flusher.wakeBackground() // to checkpoint the recovery points

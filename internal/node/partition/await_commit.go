@@ -37,6 +37,7 @@ func (p *Partition) TryFailWaiters() {
 	if !p.mu.TryLock() {
 		return
 	}
+	// The waiters are called only after the mutex is released.
 	n := notifications{done: p.mu.waiting.popAll(), code: errcode.NotEnoughReplicasAfterAppend}
 	p.mu.Unlock()
 	p.notify(n)

@@ -77,9 +77,9 @@ func (f *Flusher) schedule(p *Partition, due time.Time) {
 	} else {
 		heap.Fix(&f.mu.due, p.flushState.slot-1)
 	}
-	first := p.flushState.slot == 1
+	isEarliest := p.flushState.slot == 1
 	f.mu.Unlock()
-	if first {
+	if isEarliest { // the loop must shorten its wait
 		f.wakeBackground()
 	}
 }
@@ -135,8 +135,8 @@ func (f *Flusher) runBackground(stop <-chan struct{}, checkpoint func()) {
 func (f *Flusher) popDue(now time.Time) (due []*Partition, wait time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if over := f.unsynced.Load(); over > f.unsyncedMax {
-		due = f.popLargestLocked(over - f.unsyncedMax/2)
+	if unsynced := f.unsynced.Load(); unsynced > f.unsyncedMax {
+		due = f.popLargestLocked(unsynced - f.unsyncedMax/2)
 	}
 	for len(f.mu.due) > 0 {
 		wait = f.mu.due[0].flushState.due - now.Sub(f.startTime)

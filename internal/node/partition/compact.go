@@ -45,7 +45,8 @@ func (p *Partition) Compact(
 	var c *commitlog.Compaction
 	err := p.WithLog(func(log *commitlog.Log) (err error) {
 		o.Limit = min(o.Limit, p.LastStableOffset())
-		if c, err = log.BeginCompaction(o); c != nil {
+		c, err = log.BeginCompaction(o)
+		if c != nil {
 			p.maybeKeepDeletionsLocked(c)
 		}
 		return err
@@ -58,7 +59,7 @@ func (p *Partition) Compact(
 	}
 	defer c.Abandon()
 	if err = p.compact(c, throttle); err != nil {
-		if log := p.Log(); log != nil && log.Poisoned() != nil {
+		if log := p.Log(); log != nil && log.Poisoned() != nil { // a write has failed
 			p.Fail(err)
 		}
 	}
@@ -92,7 +93,7 @@ func (p *Partition) compact(c *commitlog.Compaction, throttle func(bytes int64) 
 // tombstones or markers. They get a count of such removals with each fetch. It changes
 // on both sides of the swap, because reads take no lock.
 func (p *Partition) commitCompactionLocked(c *commitlog.Compaction) error {
-	if end := c.RemovedDeletionsEnd(); end > 0 {
+	if end := c.RemovedDeletionsEnd(); end > 0 { // 0 if it has removed none
 		p.raiseRemovalsEndLocked(end)
 		p.removals.count.Add(1)
 		defer p.removals.count.Add(1)

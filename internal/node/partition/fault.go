@@ -53,6 +53,7 @@ func (p *Partition) Verify(offset moldau.Offset, maxBytes int) {
 	if err != nil {
 		return
 	}
+	// run is the leading batches that pass the checks. Their offsets must fit those of the region.
 	run, err := replica.CheckBatches(batches, log.EpochAt(offset-1), l.Epoch)
 	endsInRegion := offset < run.End && run.End <= region.Next
 	if err == nil && run.Bytes > 0 && !endsInRegion {

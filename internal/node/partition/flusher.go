@@ -15,9 +15,9 @@ import (
 const (
 	// syncWorkers is the number of logs in one directory that can be synced individually at once.
 	syncWorkers = 8
-	// roundUnsyncedMax is the most unsynced bytes that a directory may have when a round starts for
-	// waiting appends. A volume sync waits for all dirty data, including that of non-durable
-	// topics.
+	// roundUnsyncedMax is the most unsynced bytes that a directory may have when a round, one sync of
+	// the whole volume, starts for waiting appends. It waits for all dirty data, including that of
+	// topics without flush.messages=1.
 	roundUnsyncedMax = 16 << 20
 	// A round that takes longer than roundDurationMax, for example because other processes write to
 	// the volume, disables rounds for roundBackoff.

@@ -20,9 +20,9 @@ var (
 // NextFetch returns the position from which the follower fetches in the given leader epoch.
 //
 // It returns ErrFetchDeferred while the log is being opened, created or truncated, or while records
-// of a durable topic are not synced. It then calls resume once, when the caller should try again.
-// resume runs with the partition's mutex held, so it must neither block nor use the partition. Any
-// other error, such as ErrNotFollower or ErrOffline, ends fetching in this epoch.
+// of a durable topic (flush.messages=1) are not synced. It then calls resume once, when the caller
+// should try again. resume runs with the partition's mutex held, so it must neither block nor use
+// the partition. Any other error, such as ErrNotFollower or ErrOffline, ends fetching in this epoch.
 func (p *Partition) NextFetch(epoch ident.LeaderEpoch, resume func()) (replica.FetchPosition, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -66,7 +66,7 @@ func (p *Partition) followerLocked(epoch ident.LeaderEpoch) (*replica.Follower, 
 	if p.mu.follower == nil || p.mu.follower.Epoch() != epoch {
 		p.mu.follower = replica.NewFollower(epoch)
 	}
-	p.mu.follower.Local = p.Local(log)
+	p.mu.follower.Local = p.Local(log) // decides whether truncated records must be kept
 	return p.mu.follower, log, nil
 }
 
@@ -92,6 +92,7 @@ func (p *Partition) HandleFetch(pos replica.FetchPosition, r replica.FetchRespon
 	return a
 }
 
+// handleFetchLocked also returns the waiting requests to wake once the mutex is released.
 func (p *Partition) handleFetchLocked(
 	pos replica.FetchPosition, r replica.FetchResponse,
 ) (replica.Action, notifications) {
@@ -100,7 +101,7 @@ func (p *Partition) handleFetchLocked(
 		return replica.Action{Kind: replica.Retry}, notifications{} // NextFetch reports the reason
 	}
 	a := f.HandleResponse(log, pos.Offset, r)
-	if r.HighWatermark >= 0 {
+	if r.HighWatermark >= 0 { // most errors come without one
 		p.offsets.leaderHighWatermark.Store(int64(r.HighWatermark))
 	}
 	switch {
@@ -113,15 +114,15 @@ func (p *Partition) handleFetchLocked(
 		p.beginRestartLocked(remoteRestart{at: a.Segment.End, segment: a.Segment})
 		return a, notifications{}
 	}
-	p.mu.restart = nil
+	p.mu.restart = nil // the follower needs no restart from the remote log any more
 	switch {
 	case log.NeedsCreate() && (a.Kind != replica.Append || len(a.Records) > 0):
 		return replica.Action{
 			Kind:  replica.Retry,
 			Err:   commitlog.ErrNotCreated,
-			Delay: f.Fail(nil).Delay,
+			Delay: f.Fail(nil /* err */).Delay, // the next backoff
 		}, notifications{}
-	case a.Kind != replica.Append:
+	case a.Kind != replica.Append: // a truncation or a restart
 		p.requestTruncationLocked(log, pos.Epoch, a)
 		return a, notifications{}
 	}
@@ -149,7 +150,7 @@ func (p *Partition) handleFetchLocked(
 			"partition", p.Name.String(), "error", err)
 		return replica.Action{Kind: replica.Retry}, p.failLocked(err)
 	}
-	n := p.publishOffsetsLocked(max(p.HighWatermark(), hw))
+	n := p.publishOffsetsLocked(max(p.HighWatermark(), hw)) // a new leader's may still be lower
 	if start > pos.LogStart {
 		n.stateChanged = true // wake fetches that are now out of range (W-45)
 	}
@@ -207,7 +208,7 @@ type CheckpointRequest struct {
 
 	log     *commitlog.Log
 	epoch   ident.LeaderEpoch
-	to      moldau.Offset
+	to      moldau.Offset   // the new log end offset
 	discard replica.Discard // the records to copy to a safe place first; zero once that is done
 	restart *remoteRestart  // nil unless the log restarts from the remote log
 }
@@ -234,6 +235,7 @@ func (p *Partition) FinishCheckpoint(written bool) (err error) {
 	r := p.checkpointRequest.Load()
 	switch {
 	case !written || r.AwaitsSetAside() || !p.isCurrentLocked(r):
+		// There is no truncation to do, or it is not safe yet: r.discard has not been copied.
 	case r.restart != nil:
 		n, err = p.finishRestartLocked(r)
 	default:
@@ -273,11 +275,11 @@ func (p *Partition) truncateLocked(r *CheckpointRequest) (n notifications, err e
 			return nil
 		})
 	}
-	if log.Poisoned() != nil {
+	if log.Poisoned() != nil { // a write has failed
 		return p.failLocked(err), err
 	}
 	// Any other error has left the log unchanged. The next fetch finds the divergence again.
-	n = p.publishOffsetsLocked(max(log.Start(), min(hw, log.End())))
+	n = p.publishOffsetsLocked(max(log.Start(), min(hw, log.End()))) // it must lie within the log
 	n.stateChanged = true
 	p.scheduleFlushLocked(p.settings.Load().flushInterval()) // raises the recovery point again
 	return n, nil

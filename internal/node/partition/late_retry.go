@@ -17,7 +17,7 @@ func (p *Partition) appendLateRetry(
 ) (AppendResult, notifications, errcode.Code, error) {
 	p.mu.Lock()
 	log := p.log.Load()
-	var windowStart moldau.Offset
+	var windowStart moldau.Offset // of the oldest batch that the producer state remembers
 	late := p.Online() && p.leadsLocked(opts)
 	if late {
 		windowStart, late = log.PrecedesWindow(b) // older than the five batches that the producer state has
@@ -31,5 +31,6 @@ func (p *Partition) appendLateRetry(
 			return AppendResult{}, notifications{}, errcode.KafkaStorageError, err
 		}
 	}
+	// With opts.original, the append returns the offsets of that batch instead of writing.
 	return p.appendAndAddWaiter(opts, b, acksAll, w, index)
 }

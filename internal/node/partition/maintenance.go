@@ -41,7 +41,8 @@ func (p *Partition) DeleteRecords(before moldau.Offset) (moldau.Offset, error) {
 }
 
 // publishLogStartLocked is called after the log start offset has advanced. If the first records of
-// an open transaction were deleted, the last stable offset advances too (INV-R8).
+// an open transaction were deleted, the last stable offset advances too (INV-R8). It returns the
+// waiting requests to wake, which the caller passes to notify once it has released the mutex.
 func (p *Partition) publishLogStartLocked() notifications {
 	var n notifications
 	if p.mu.leader != nil {
@@ -107,8 +108,8 @@ func (p *Partition) deleteSegments(
 	}
 	res, err := apply(log)
 	if res.Sealed {
-		p.scheduleFlushLocked(0)
-		p.notifySealedLocked()
+		p.scheduleFlushLocked(0 /* delay */)
+		p.notifySealedLocked() // tiered storage may upload the segment that was rolled
 	}
 	var n notifications
 	switch {
@@ -134,7 +135,7 @@ func (p *Partition) DeleteObsoleteFiles(now time.Time, start moldau.Offset) erro
 	switch {
 	case p.log.Load() != log:
 		err = nil // the log has moved and is deleted as a whole
-	case err != nil && log.Poisoned() != nil:
+	case err != nil && log.Poisoned() != nil: // the log accepts no more writes
 		p.Fail(err)
 	}
 	return err
@@ -204,7 +205,7 @@ func (p *Partition) moveLocked(
 	p.cancelFlushLocked() // the copy is already synced
 	p.logDir.Store(to)
 	p.log.Store(log)
-	p.resumeFetchesLocked()
+	p.resumeFetchesLocked() // a follower may have waited for a sync
 	if p.mu.leader != nil {
 		p.mu.leader.Flushed(log.End())
 		return p.publishHighWatermarkLocked(), nil

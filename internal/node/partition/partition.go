@@ -124,7 +124,7 @@ type Partition struct {
 		waiting       waitlist
 		verifications map[ident.ProducerID][]verification // transactions that await the coordinator's word
 		lastGuard     VerificationGuard                   // most recently issued guard
-		discardedTail bool                                // its log did not continue the remote log
+		discardedTail bool                                // it led with a log that did not continue the remote log
 
 		// These fields belong to the role of follower.
 		follower        *replica.Follower // of the epoch that was fetched last; nil before the first fetch
@@ -193,7 +193,7 @@ func (p *Partition) FinishLoading(log *commitlog.Log, hw moldau.Offset) error {
 	case gone:
 		p.mu.Unlock()
 		return ErrGone
-	case loading:
+	case loading: // as expected
 	default:
 		p.mu.Unlock()
 		return ErrOffline
@@ -209,8 +209,8 @@ func (p *Partition) FinishLoading(log *commitlog.Log, hw moldau.Offset) error {
 		p.MarkUnverified()
 	}
 	p.log.Store(log)
-	p.raiseRemovalsEndLocked(log.End()) // earlier processes have left no record of their removals
-	hw = max(log.Start(), min(hw, log.End()))
+	p.raiseRemovalsEndLocked(log.End())       // earlier processes have left no record of their removals
+	hw = max(log.Start(), min(hw, log.End())) // the checkpoint may be older or newer than the log
 	p.offsets.highWatermark.Store(int64(hw))
 	p.offsets.lastStable.Store(int64(hw))
 	var n notifications
@@ -434,7 +434,7 @@ func (p *Partition) notify(n notifications) {
 	}
 	switch {
 	case n.stateChanged:
-		p.watchers.mark(-1, -1)
+		p.watchers.mark(-1 /* committed */, -1 /* appended */)
 	case n.committed != 0 || n.appended != 0:
 		p.watchers.mark(n.committed, n.appended)
 	}
@@ -468,7 +468,7 @@ func (p *Partition) publishOffsetsLocked(hw moldau.Offset) notifications {
 	moved := oldHW != int64(hw) || oldStable != int64(stable)
 	n := notifications{done: p.mu.waiting.popCommitted(hw)}
 	if moved {
-		n.committed = -1
+		n.committed = -1 // the number of bytes is unknown, so every consumer's fetch is woken
 	}
 	return n
 }

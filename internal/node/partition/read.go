@@ -66,7 +66,7 @@ func (p *Partition) Read(r ReadRequest) ReadResult {
 		}
 		log := p.log.Load()
 		l := p.Leadership()
-		removalCount := p.removals.count.Load()
+		removalCount := p.removals.count.Load() // changes when compaction removes tombstones or markers
 		res, err := p.readFrom(log, l, r)
 		if r.Replica != nil {
 			res.CompactionRemovals = replica.CompactionRemovals{
@@ -90,8 +90,9 @@ func (p *Partition) Read(r ReadRequest) ReadResult {
 	}
 }
 
-// checkPosition validates the client's offset and last fetched epoch against t. The result is
-// final if it has an error or is diverging. A follower copies only the local log.
+// checkPosition validates the client's offset and last fetched epoch against t, a view of the local
+// and the remote log. The result is final if it has an error or is diverging. A follower copies only
+// the local log.
 func checkPosition(t Tiers, r ReadRequest) (res ReadResult) {
 	log := t.Local
 	res.LogStartOffset = t.Start
@@ -126,7 +127,7 @@ func (p *Partition) readFrom(log *commitlog.Log, l *Leadership, r ReadRequest) (
 	}
 	tiers := p.Tiers(log)
 	res := checkPosition(tiers, r)
-	withheld := false
+	withheld := false // the follower gets the offsets, but no records
 	switch {
 	case res.Diverging && !l.isLeader(): // this follower may merely be behind the consumer
 		return ErrorResult(errcode.NotLeaderOrFollower), nil
@@ -169,7 +170,7 @@ func (p *Partition) readFrom(log *commitlog.Log, l *Leadership, r ReadRequest) (
 		region, err = region.TrimAtCorruption()
 	}
 	switch {
-	case errors.Is(err, commitlog.ErrOutOfRange) && tiers.Changed():
+	case errors.Is(err, commitlog.ErrOutOfRange) && tiers.Changed(): // the local log start has advanced
 		return p.readFrom(log, l, r) // the records may have moved to the remote log (KAFKA-15352)
 	case errors.Is(err, commitlog.ErrOutOfRange):
 		return p.positionError(log, r, errcode.OffsetOutOfRange), nil

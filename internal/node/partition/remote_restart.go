@@ -77,7 +77,7 @@ func (p *Partition) beginRestartLocked(r remoteRestart) {
 }
 
 // suspendLeaderLocked makes the leader reject requests until its log has restarted at the end of
-// the remote log.
+// the remote log. It returns what the caller must deliver once it has released the mutex.
 func (p *Partition) suspendLeaderLocked(l Leadership) notifications {
 	remote, log := p.RemoteLog(), p.log.Load()
 	r := remoteRestart{at: remote.End()}
@@ -121,7 +121,7 @@ func (p *Partition) continueRestart() {
 			Restarts:  true,
 			log:       log,
 			to:        r.at,
-			discard:   replica.JudgeRemoteRestart(log, p.Local(log)),
+			discard:   replica.JudgeRemoteRestart(log, p.Local(log)), // the records to copy to a safe place first
 			restart:   r,
 		})
 	}
@@ -137,8 +137,11 @@ func (p *Partition) continueRestart() {
 func (p *Partition) finishRestartLocked(request *CheckpointRequest) (notifications, error) {
 	r := request.restart
 	n, err := p.truncateLocked(request)
-	if err != nil || request.log.End() != r.at {
+	if err != nil {
 		return n, err
+	}
+	if request.log.End() != r.at { // the log is unchanged, and the restart stays pending
+		return n, nil
 	}
 	p.mu.restart = nil
 	switch l := p.Leadership(); {

@@ -32,7 +32,7 @@ func (p *Partition) recordFetch(
 ) (waitsFor bool, code errcode.Code) {
 	now := p.flusher.env.Clock.Now()
 	from := r.Replica
-	var n notifications
+	var n notifications // the waiting requests to wake once the mutex is released
 	p.mu.Lock()
 	if leader := p.mu.leader; leader == nil || leader.Epoch() != epoch || !p.Online() {
 		code = errcode.NotLeaderOrFollower
@@ -103,6 +103,7 @@ func (p *Partition) ISRAnswered(proposal replica.Proposal, code errcode.Code) {
 
 // ISRUnsettled reports whether ProposeISR should be called again soon.
 func (p *Partition) ISRUnsettled() (unsettled bool) {
+	// A leader does not serve yet while it loads, or while its log restarts from the remote log.
 	if l := p.Leadership(); p.Loading() || (l.Restarting && p.Online()) {
 		return l.isLeader() && l.Recovering // it must report its recovery once it serves (KIP-704)
 	}

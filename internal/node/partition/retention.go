@@ -16,7 +16,7 @@ import (
 func (p *Partition) retentionLocked(now time.Time) commitlog.Retention {
 	if p.mu.leader == nil {
 		r := commitlog.Unlimited()
-		r.RollBelowStart = true
+		r.RollBelowStart = true // also deletes an active segment that is below the log start offset
 		return r
 	}
 	r := p.Settings().Log.Retention()
@@ -49,4 +49,6 @@ func (p *Partition) ExpireProducers(now time.Time) {
 	})
 }
 
+// clusterClock returns the time on which the nodes agree. It is confirmed once a second node's clock
+// has matched it, and ConfirmedAt says since when.
 func (p *Partition) clusterClock() env.ClusterClock { return p.flusher.env.ClusterClock() }

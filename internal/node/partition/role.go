@@ -76,7 +76,8 @@ func (p *Partition) BecomeLeader(l Leadership, s *Settings) error {
 }
 
 // becomeLeaderLocked applies l. A new epoch enters the leader epoch cache before any request is
-// served in it. That costs no I/O.
+// served in it. That costs no I/O. It returns the waiting requests to wake, which the caller
+// passes to notify once it has released the mutex.
 func (p *Partition) becomeLeaderLocked(l Leadership) (notifications, error) {
 	if p.Unverified() && replica.IsEpochUsed(l.Epoch, p.log.Load().LatestEpoch()) {
 		// Metadata that the cluster has lost gave out this epoch before. The replica does not serve
@@ -102,7 +103,7 @@ func (p *Partition) becomeLeaderLocked(l Leadership) (notifications, error) {
 		p.mu.verifications = nil // a new epoch invalidates all verification guards
 	}
 	n := p.configureLeaderLocked(&l)
-	p.applyRemoteStartLocked()
+	p.applyRemoteStartLocked() // takes over the log start offset of the remote log
 	// Wake the followers' fetches. One that has left the ISR can only return by a new read.
 	n.appended = -1
 	if newEpoch {
@@ -134,13 +135,13 @@ func (p *Partition) configureLeaderLocked(l *Leadership) notifications {
 	end := log.End()
 	flushed := min(log.RecoveryPoint(), end)
 	if p.mu.leader == nil {
-		committed := max(p.HighWatermark(), p.RemoteLog().End())
+		committed := max(p.HighWatermark(), p.RemoteLog().End()) // only committed records are uploaded
 		p.mu.leader = replica.NewLeader(cfg, end, flushed, min(committed, end), now)
 	} else {
 		p.mu.leader.Reconfigured(cfg, now)
 		p.mu.leader.Flushed(flushed)
 	}
-	if cfg.Durable && flushed < end {
+	if cfg.Durable && flushed < end { // with flush.messages=1, the high watermark waits for the sync
 		p.flusher.enqueue(p)
 	}
 	n := p.publishHighWatermarkLocked()
@@ -163,7 +164,7 @@ func (p *Partition) BecomeFollower(l Leadership) {
 	old := p.leadership.Swap(&l)
 	if old.Epoch != l.Epoch || old.Leader != l.Leader {
 		n.stateChanged = true
-		p.mu.restart = nil
+		p.mu.restart = nil // abandons a restart of the log from the remote log
 	}
 	p.mu.leader, p.mu.verifications = nil, nil
 	p.mu.Unlock()

@@ -46,9 +46,10 @@ func (p *Partition) isCurrentLocked(r *CheckpointRequest) bool {
 func (p *Partition) Local(log *commitlog.Log) replica.Local {
 	l := p.Leadership()
 	return replica.Local{
-		Electable:  slices.Contains(l.InSync, l.Self) || l.InELR,
-		Compacted:  p.Settings().Log.CompactEnabled,
-		Committed:  max(p.HighWatermark(), log.FirstDirty()), // a restart can lower the high watermark
+		Electable: slices.Contains(l.InSync, l.Self) || l.InELR,
+		Compacted: p.Settings().Log.CompactEnabled,
+		// A restart can lower the high watermark, but compacted records were committed too.
+		Committed:  max(p.HighWatermark(), log.FirstDirty()),
 		DiskFull:   p.isDiskFull(),
 		Remote:     p.RemoteLog(),
 		Elections:  l.Elections,

@@ -32,9 +32,10 @@ type Settings struct {
 	Tier config.Tier
 	// UncleanElection is unclean.leader.election.enable, which allows the loss of committed records.
 	UncleanElection bool
-	Schemas         config.SchemaValidation
+	Schemas         config.SchemaValidation // whether the schema IDs of produced records are checked
 }
 
+// localRetention returns local.retention.ms and local.retention.bytes.
 func (s *Settings) localRetention() commitlog.Retention {
 	return commitlog.Retention{Ms: s.Tier.LocalRetentionMs, Bytes: s.Tier.LocalRetentionBytes, IgnoreFuture: true}
 }

@@ -43,6 +43,8 @@ func DefaultReserve(total int64) int64 {
 // next returns the state after a new measurement. A level is entered below its threshold and left
 // only 25% above it. This hysteresis prevents flapping when retention and producers are in balance.
 func (s Space) next(total, free, reserve int64) Space {
+	// The free bytes below which each level begins. Space is low at a tenth of the volume, but at
+	// least at twice the threshold for throttling, so that the warning comes first.
 	bounds := [...]int64{
 		SpaceLow:       max(saturate.Mul(reserve, int64(4)), min(total/10, lowThresholdMax)),
 		SpaceThrottled: saturate.Mul(reserve, int64(2)),
@@ -60,6 +62,7 @@ func (s Space) next(total, free, reserve int64) Space {
 		}
 	}
 	if n.Level >= SpaceThrottled {
+		// The delay grows linearly from 0 at the threshold to delayMax at the reserve.
 		shortfall := min(max(bounds[SpaceThrottled]-free, 0), reserve)
 		n.Delay = time.Duration(float64(delayMax) * float64(shortfall) / float64(reserve))
 	}

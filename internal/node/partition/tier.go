@@ -30,7 +30,7 @@ func (p *Partition) SetRemoteLog(remote *metadata.RemoteLog) {
 	p.mu.Lock()
 	before := p.LogStart()
 	p.remote.Store(remote)
-	var n notifications
+	var n notifications // the waiting requests to wake once the mutex is released
 	switch r := p.mu.restart; {
 	case !p.Online():
 	case p.Leadership().Restarting: // the leader waits for a log that continues the remote log, which has changed
@@ -40,7 +40,7 @@ func (p *Partition) SetRemoteLog(remote *metadata.RemoteLog) {
 		n = p.publishLogStartLocked()
 		fallthrough
 	default:
-		if r != nil && !remote.Contains(r.segment) {
+		if r != nil && !remote.Contains(r.segment) { // the local log was to restart at the end of that segment
 			p.mu.restart = nil // the follower's next fetch chooses another segment
 		}
 	}
@@ -52,7 +52,8 @@ func (p *Partition) SetRemoteLog(remote *metadata.RemoteLog) {
 // stops at the high watermark, because this replica may have been replaced as the leader, and its
 // later records may not be the ones that were deleted.
 func (p *Partition) applyRemoteStartLocked() {
-	if start := min(p.RemoteLog().Start(), p.HighWatermark()); p.mu.leader != nil && start > p.log.Load().Start() {
+	start := min(p.RemoteLog().Start(), p.HighWatermark())
+	if p.mu.leader != nil && start > p.log.Load().Start() {
 		_ = p.log.Load().AdvanceStart(start) // only a corrupt or failed log rejects it; LogStart hides the records
 	}
 }
@@ -65,6 +66,7 @@ func (p *Partition) Serving() bool { return p.unavailableCode() == errcode.None 
 // retention and commits it as the remote log's start, so a replica only deletes what lies below it.
 func (p *Partition) applyTieredRetentionLocked(log *commitlog.Log, now time.Time) (commitlog.RetentionResult, error) {
 	p.applyRemoteStartLocked()
+	// Without limits, only the segments below the log start offset are deleted.
 	res, err := log.DeleteSegments(now, p.HighWatermark(), commitlog.Unlimited())
 	if err == nil {
 		res.Sealed, err = log.RollIfDue(now, p.Settings().localRetention())

@@ -23,7 +23,7 @@ func (p *Partition) TierLog() (l tier.Log, epoch ident.LeaderEpoch, ok bool, err
 		l = tier.Log{
 			Config: tier.Config{
 				CopyDisabled:   s.Tier.CopyDisabled,
-				RetentionMs:    -1,
+				RetentionMs:    -1, // unlimited, unless cleanup.policy includes delete
 				RetentionBytes: -1,
 				CopyLagMs:      s.Tier.CopyLagMs,
 				CopyLagBytes:   s.Tier.CopyLagBytes,
@@ -52,12 +52,14 @@ func describeLocalPart(l *tier.Log, log *commitlog.Log, undatedSince moldau.Time
 	if from >= log.End() {
 		return nil
 	}
-	total := log.SizeFrom(from)
+	total := log.SizeFrom(from) // the sealed segments are subtracted below
 	sealed, err := log.SealedSegments(from)
 	if err != nil {
 		return err
 	}
 	for _, s := range sealed {
+		// Records without timestamps age from their file's last change, but not from before
+		// undatedSince, when another node confirmed the clock.
 		if s.MaxTimestamp < 0 {
 			s.MaxTimestamp = max(s.Modified, undatedSince)
 		}

@@ -28,6 +28,8 @@ func (p *Partition) Tiers(log *commitlog.Log) Tiers {
 	return t
 }
 
+// logStart returns the log start offset across both tiers. A remote log without segments may still
+// hold a deletion that the local log has not followed yet.
 func logStart(remote *metadata.RemoteLog, localStart moldau.Offset) moldau.Offset {
 	if remote.Len() > 0 {
 		return remote.Start()
@@ -56,7 +58,7 @@ func (t Tiers) EpochEnd(requested ident.LeaderEpoch) (ident.LeaderEpoch, moldau.
 		return epoch, end
 	}
 	switch next := sort.Search(len(remote), func(i int) bool { return remote[i].Epoch > requested }); {
-	case next == 0:
+	case next == 0: // the requested epoch precedes all known ones
 		return requested, remote[0].Start
 	case next < len(remote):
 		return remote[next-1].Epoch, remote[next].Start

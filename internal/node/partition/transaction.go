@@ -40,14 +40,14 @@ type AppendOptions struct {
 	FromCoordinator bool
 	// EpochBumped marks a marker whose transaction ended with a producer epoch bump (KIP-890).
 	EpochBumped bool
-	// Sync: the batch is committed only once it is on the leader's disk, whatever flush.messages
-	// says. Followers do not sync for it.
+	// Sync makes the batch count as committed only once it is on the leader's disk, whatever
+	// flush.messages says. Followers do not sync for it.
 	Sync bool
 	// IdleSince, if not zero, makes a marker conditional. It is accepted only if a transaction is
 	// open in the marker's epoch and its producer has been idle since that time.
 	IdleSince time.Time
 
-	original *commitlog.AppendInfo // set by appendLateRetry if the log holds the batch already
+	original *commitlog.AppendInfo // set if a search of the log has found that it holds the batch already
 }
 
 // verification is the state of a pending transaction verification for one producer epoch.
@@ -226,7 +226,7 @@ func (p *Partition) checkAppendLocked(opts AppendOptions, b record.Batch) (dup *
 	if dup != nil || !b.IsTransactional() || b.IsControl() { // only new transactional data needs a guard
 		return dup, nil
 	}
-	open, known := log.InTransaction(b.ProducerID(), b.ProducerEpoch())
+	open, known := log.InTransaction(b.ProducerID(), b.ProducerEpoch()) // known: the producer has state here
 	if open {
 		return nil, nil
 	}

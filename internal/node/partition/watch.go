@@ -101,7 +101,7 @@ func (r *ReadyList) mark(w *Watch, n int) {
 }
 
 // Interrupt wakes the fetcher although no partition has changed.
-func (r *ReadyList) Interrupt() { r.mark(nil, -1) }
+func (r *ReadyList) Interrupt() { r.mark(nil /* watch */, -1 /* urgent */) }
 
 // Drain empties the list and returns its watches in the order in which they were first marked,
 // reusing the memory of into. The owner must call Mark again for partitions that still have unread
@@ -131,7 +131,7 @@ func (r *ReadyList) Drain(into []*Watch) []*Watch {
 func (r *ReadyList) Wait(want int) <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.want = int64(max(want, 1))
+	r.want = int64(max(want, 1)) // with 0, it would never wait
 	if r.urgent || r.bytes >= r.want {
 		r.wake = nil
 		return nil

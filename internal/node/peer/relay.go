@@ -10,10 +10,11 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// DialForClient is Dial for a Kafka client library in this process, which knows nothing of a node's login
-// and of Hello. The requests that it writes to the result go to the other node as those of this one.
+// DialForClient connects a Kafka client library in this process to another node. It performs this
+// node's login and the Hello request with which nodes identify themselves, of which the library
+// knows nothing. The requests that it writes to the result go to the other node as those of this one.
 func (d *Dialer) DialForClient(ctx context.Context, addr string) (net.Conn, error) {
-	remote, err := d.Dial(ctx, addr, ident.NoBroker)
+	remote, err := d.Dial(ctx, addr, ident.NoBroker) // accepts any node ID
 	if err != nil {
 		return nil, err
 	}
@@ -56,6 +57,7 @@ func relayRequest(client io.ReadWriter, remote *Conn) error {
 		return err
 	}
 	response := append(wire.AppendResponseHeader(nil, header.Key, header.Version, header.CorrelationID), body...)
-	_, err = client.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(response))), response...))
+	length := binary.BigEndian.AppendUint32(nil, uint32(len(response)))
+	_, err = client.Write(append(length, response...))
 	return err
 }

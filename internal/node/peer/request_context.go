@@ -25,7 +25,9 @@ func (b *Brokers) RequestContext(
 	deadline := clock.Now().Add(requestTimeout)
 	var check func()
 	check = func() {
-		if broker := b.Image().Broker(to); broker == nil || broker.Fenced || !clock.Now().Before(deadline) {
+		broker := b.Image().Broker(to)
+		isGone := broker == nil || broker.Fenced
+		if isGone || !clock.Now().Before(deadline) {
 			cancel()
 		}
 		if ctx.Err() == nil {
@@ -33,5 +35,8 @@ func (b *Brokers) RequestContext(
 		}
 	}
 	first := clock.AfterFunc(fencingCheckInterval, check)
-	return ctx, func() { first.Stop(); cancel() }
+	return ctx, func() {
+		first.Stop() // a later timer fires once more, and finds ctx ended
+		cancel()
+	}
 }

@@ -6,7 +6,8 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// confirmations holds the proposals of Confirm that wait for a majority, oldest first.
+// confirmations holds the calls of Confirm that wait for a majority, oldest first. Each has a number,
+// which Raft returns with its answer. An answer also confirms all earlier calls.
 type confirmations struct {
 	waiting []proposal
 	ended   uint64 // counts the earlier ones, and is therefore the number of waiting[0]
@@ -34,7 +35,7 @@ func (c *confirmations) confirm(states []raft.ReadState) {
 	for _, state := range states {
 		number := binary.BigEndian.Uint64(state.RequestCtx)
 		for len(c.waiting) > 0 && c.ended <= number {
-			c.endOldest(nil)
+			c.endOldest(nil /* err */)
 		}
 	}
 }

@@ -16,7 +16,8 @@ func (m *Manager) WriteMetrics(w *metric.Writer) {
 			cmp.Compare(a.Entity.ClientID.Name, b.Entity.ClientID.Name),
 			cmp.Compare(a.Entity.IP.Name, b.Entity.IP.Name))
 	})
-	// Buckets can have equal labels, such as a user's before and after a quota for its empty client ID.
+	// A bucket tracks one client's usage of one quota. Two can have equal labels, such as a user's
+	// before and after a quota for its empty client ID, but a series must appear only once.
 	all = slices.CompactFunc(all, func(a, b Usage) bool { return slices.Equal(quotaLabels(a), quotaLabels(b)) })
 	w.IntGauge("moldau_quota_buckets", "Pairs of a client and a quota whose usage is tracked", len(all))
 	const unit = "bytes, seconds of request time, partitions or connections"

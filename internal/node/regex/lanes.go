@@ -93,7 +93,7 @@ func (l *Lanes) runSlice(m *match, cancel <-chan struct{}) error {
 		return ErrCanceled
 	}
 	defer func() { <-lane }()
-	m.slow = true
+	m.slow = true // only the first slice may use the fast lane
 
 	start := l.clock.Now()
 	re, instructions, err := compile(m.expression)

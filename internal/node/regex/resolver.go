@@ -35,9 +35,9 @@ type Options struct {
 // GroupCommand is an operation on the state machine that owns a group.
 type GroupCommand = func(*group.Groups, time.Time, rsm.Ticket) group.Output
 
-// Resolver finds the topics that the regex subscriptions of consumer groups match. There is at most
-// one background resolution per group and expression, so their number is bounded by the number of
-// group members.
+// Resolver finds the topics that the regex subscriptions of consumer groups match. It works in short
+// time slices, of which Lanes lets only a few run at once. There is at most one background
+// resolution per group and expression, so their number is bounded by the number of group members.
 type Resolver struct {
 	opt   Options
 	tasks *env.Tasks
@@ -143,7 +143,8 @@ func (r *Resolver) newTopicMatch(expression string, canDescribe func(topic strin
 	return topicMatch{newMatch(expression, names), im.Offset(), canDescribe}
 }
 
-// matchTopics runs one time slice of m, with the results of TryResolve.
+// matchTopics runs one time slice of m. The result is nil if topics remain to be matched. The only
+// error is ErrCanceled; an invalid expression is reported in the result.
 func (r *Resolver) matchTopics(m topicMatch, cancel <-chan struct{}) (*group.RegexResult, error) {
 	err := r.opt.Lanes.runSlice(m.match, cancel)
 	switch {

@@ -31,7 +31,7 @@ type call struct {
 	request          *http.Request
 	query            url.Values
 	args             []string // the arguments in the path
-	context          string   // of the subjects that name none
+	context          string   // the namespace of the subjects that name none
 	hasContextPrefix bool     // the path starts with /contexts/NAME
 	principal        string
 	origin           prelogin.Origin
@@ -42,7 +42,7 @@ type call struct {
 	waited    time.Duration // is not charged to the client's quota
 	ctx       context.Context
 	cancel    func() // nil until the first wait
-	heldBytes int64  // the call's part of Server.bodyBytes
+	heldBytes int64  // the call's part of Server.bodyBytes, the memory of all large requests
 	textBytes int64  // the part of heldBytes that is for a printed schema
 }
 
@@ -95,12 +95,13 @@ func (c *call) wait(block func(context.Context) error) error {
 	return err
 }
 
-// inTurn calls work, which may take a second of CPU time, when it is the client's turn. A parsed schema
-// takes tens of times the memory of its text, and must not outlive the turn.
+// inTurn calls work, which may take a second of CPU time, when it is the client's turn. Only a few
+// such calls run at once, and the waiting clients alternate. A parsed schema takes tens of times the
+// memory of its text, and must not outlive the turn.
 func (c *call) inTurn(work func() error) error {
 	owner := c.principal
 	if owner == tlsconfig.Anonymous {
-		owner = c.origin.Owner()
+		owner = c.origin.Owner() // anonymous clients are told apart by their address
 	}
 	if err := c.wait(func(ctx context.Context) error { return c.turns.Acquire(ctx, owner) }); err != nil {
 		return err
@@ -222,7 +223,7 @@ func (c *call) readBody() ([]byte, error) {
 	var chunks [][]byte
 	err := c.wait(func(context.Context) error {
 		for size := 0; size <= bodyBytesMax; size += len(chunks[len(chunks)-1]) {
-			if size > 0 && !c.hold(bodyChunkBytes) {
+			if size > 0 && !c.hold(bodyChunkBytes) { // the first chunk is not counted
 				return errTooManyLargeRequests
 			}
 			chunk, err := io.ReadAll(io.LimitReader(c.request.Body, bodyChunkBytes))
@@ -252,7 +253,7 @@ func (c *call) hold(bytes int64) bool {
 
 // holdText counts a printed schema, which replaces any earlier one. A tiny request can yield a large text.
 func (c *call) holdText(text string) error {
-	growth := int64(len(text)) - bodyChunkBytes - c.textBytes
+	growth := int64(len(text)) - bodyChunkBytes - c.textBytes // the first chunk is not counted
 	if growth <= 0 {
 		return nil
 	}

@@ -54,7 +54,10 @@ func (c *call) decodeSchemaRequest() (*schemaRequest, error) {
 	case len(req.References) > referencesMax:
 		return nil, registry.Errorf(registry.InvalidSchema, "the schema has more than %d references", referencesMax)
 	}
-	if isLarge := c.heldBytes > 0; isLarge && req.Metadata != nil { // it is later encoded without a turn
+	// Work that may take long runs in a turn, of which the clients share a few. The metadata is later
+	// encoded outside one, so that of a large request must be shown to be small first.
+	isLarge := c.heldBytes > 0
+	if isLarge && req.Metadata != nil {
 		if err := c.inTurn(func() error { return checkMetadata(req.Metadata.Encode()) }); err != nil {
 			return nil, err
 		}
@@ -73,11 +76,12 @@ type candidate struct {
 	normalize   bool
 	version     int32 // if not 0, no other version matches
 
-	// These are set by parse.
+	// These are set by parse. To print a schema is to format it again after parsing.
 	isParsed bool
 	// source is the schema as it was sent. Printing can drop what is wrong with it.
 	source schemaformat.Source
-	// fingerprint has the normalized form only if matchesNormalized is set.
+	// fingerprint holds hashes of the printed text and, only if matchesNormalized is set, of the
+	// normalized text. A version with the same normalized text then counts as the same schema.
 	fingerprint       fingerprint
 	matchesNormalized bool
 }
@@ -95,6 +99,7 @@ func (c *call) newCandidate(subject string, req *schemaRequest) (*candidate, err
 	if latest, _ := registry.FindVersion(c.state, subject, registry.Latest, false /* withDeleted */); latest != nil {
 		n.content = c.state.SchemaOf(latest).SchemaContent
 	}
+	// n.content is that of the latest version so far. The request inherits what it omits.
 	own := cmp.Or(req.Metadata, registry.DecodeMetadata(n.content.Metadata))
 	n.content.Metadata = registry.MergeMetadata(config.DefaultMetadata, own, config.OverrideMetadata).Encode()
 	if req.Schema != nil {
@@ -156,6 +161,7 @@ func (c *call) parse(n *candidate) error {
 	}
 	n.isParsed = true
 	n.content.Text = parsed.Text()
+	// A binary Protobuf descriptor does not preserve the text from which it was compiled.
 	n.matchesNormalized = n.normalize || parsed.IsFromDescriptor()
 	var normalized string
 	if n.matchesNormalized {
@@ -179,8 +185,11 @@ func (c *call) validate(n *candidate) error {
 				ref.Name, ref.Version, ref.Subject)
 		}
 	}
-	if _, err := schemaformat.Parse(n.source, c.resolve); err != nil || n.source.Text == n.content.Text {
+	if _, err := schemaformat.Parse(n.source, c.resolve); err != nil {
 		return invalidSchema(err)
+	}
+	if n.source.Text == n.content.Text {
+		return nil
 	}
 	// The printed text can exceed a limit that the request keeps.
 	_, err := schemaformat.Parse(sourceOf(n.subject, &n.content), c.resolve)
@@ -240,6 +249,8 @@ func sortedReferences(references []schema.SchemaReference) []schema.SchemaRefere
 	})
 }
 
+// guidOf returns the identifier that is derived from the text, the references and the metadata of a
+// schema. Unlike the numeric ID, it does not depend on the registry.
 func guidOf(content *schema.SchemaContent) ident.UUID {
 	var references []schemaformat.Reference
 	for _, ref := range content.References {

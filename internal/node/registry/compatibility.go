@@ -29,7 +29,8 @@ func directionsOf(level string) ([]schemaformat.Direction, bool) {
 	return nil, level == "NONE"
 }
 
-// checkPredecessors checks a parsed candidate against the versions that its level names, latest first.
+// checkPredecessors checks a parsed candidate, the schema of a request, against the versions that the
+// subject's compatibility level names, latest first.
 func (c *call) checkPredecessors(n *candidate) (problems []string, err error) {
 	versions, err := c.inGroupOf(n, registry.Versions(c.state, n.subject, false /* withDeleted */))
 	if err != nil {
@@ -42,7 +43,8 @@ func (c *call) checkPredecessors(n *candidate) (problems []string, err error) {
 	return c.check(n, versions)
 }
 
-// inGroupOf returns the versions that are in the candidate's compatibility group.
+// inGroupOf returns the versions that are in the candidate's compatibility group. The config may name
+// a metadata property, and a group is the versions with the same value for it.
 func (c *call) inGroupOf(n *candidate, versions []*schema.RegistryVersion) ([]*schema.RegistryVersion, error) {
 	if n.config.Group == nil {
 		return versions, nil
@@ -54,7 +56,8 @@ func (c *call) inGroupOf(n *candidate, versions []*schema.RegistryVersion) ([]*s
 }
 
 // check validates a parsed candidate, and returns what it breaks in the first of versions with which it is
-// incompatible. Each comparison takes a turn of its own, so that a long history does not delay other clients.
+// incompatible. Clients take turns at the CPU. Each comparison takes a turn of its own, so that a long
+// history does not delay the others.
 func (c *call) check(n *candidate, versions []*schema.RegistryVersion) (problems []string, err error) {
 	if err := c.inTurn(func() error { return c.validate(n) }); err != nil {
 		return nil, err
@@ -132,14 +135,18 @@ func (c *call) testCompatibility() (any, error) {
 	if errors.As(err, &rejection) && rejection.Code == registry.InvalidSchema {
 		return verdictJSON{Messages: []string{rejection.Message}}, nil
 	}
+	// The messages are not nil, so that the JSON has an empty list.
 	return verdictJSON{IsCompatible: len(problems) == 0, Messages: append([]string{}, problems...)}, err
 }
 
 func (c *call) findProblems(subject string, req *schemaRequest) ([]string, error) {
-	if len(c.args) == 1 {
+	if len(c.args) == 1 { // the path names no version
 		n, known, err := c.findLive(subject, req)
-		if known != nil || err != nil {
+		if err != nil {
 			return nil, err
+		}
+		if known != nil { // the subject already has the schema
+			return nil, nil
 		}
 		return c.checkPredecessors(n)
 	}

@@ -43,8 +43,9 @@ func (c *call) lookUp() (any, error) {
 }
 
 // findMatch returns the latest version that has the candidate's schema, among those that are soft-deleted
-// or those that are not. If it returns nil, it has parsed the candidate. It tries the cheapest
-// comparison first:
+// or those that are not. If it returns nil, it has parsed the candidate. The candidate is the schema
+// of a request, and to print a schema is to format it again after parsing. findMatch tries the
+// cheapest comparison first:
 //
 //  1. The stored text is that of the request.
 //  2. The stored text is the one that would be stored.
@@ -96,6 +97,7 @@ func (c *call) findText(versions []*schema.RegistryVersion, text string) (*schem
 
 // matchesApartFromText ignores the order of the references, on which no client's data depends.
 func matchesApartFromText(n *candidate, v *schema.RegistryVersion, s *schema.RegistrySchema) bool {
+	// A request without a version number or without metadata accepts any.
 	hasVersion := n.version == 0 || n.version == v.Version
 	hasMetadata := !n.hasMetadata || n.content.Metadata == s.Metadata
 	if !hasVersion || !hasMetadata || s.Format != n.content.Format || len(s.References) != len(n.content.References) {
@@ -113,7 +115,8 @@ func fingerprintOf(text, normalized string) fingerprint {
 	return fingerprint{text: sha256.Sum256([]byte(text)), normalized: sha256.Sum256([]byte(normalized))}
 }
 
-// fingerprintOfVersion fails only if the request gets no turn.
+// fingerprintOfVersion parses a version unless its fingerprint is cached. Parsing waits for the
+// client's turn at the CPU, and only that wait can fail.
 func (c *call) fingerprintOfVersion(v *schema.RegistryVersion) (fingerprint, error) {
 	s := c.state.SchemaOf(v)
 	key := fingerprintKey{context: s.Context, id: s.ID, guid: s.GUID}

@@ -6,7 +6,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/metric"
 )
 
-// WriteMetrics implements the interface of status.Components.
+// WriteMetrics writes the size of the registry and the counters of its requests.
 func (s *Server) WriteMetrics(w *metric.Writer) {
 	state := s.opt.Store.Local().Registry()
 	w.IntGauge("moldau_registry_schemas", "Schemas in the schema registry", state.SchemaCount())

@@ -24,7 +24,7 @@ func (c *call) register() (any, error) {
 		return nil, err
 	}
 	var v *schema.RegistryVersion
-	if req.ID != 0 {
+	if req.ID != 0 { // only an import chooses the ID
 		v, err = c.importVersion(subject, req)
 	} else {
 		v, err = c.addVersion(subject, req)
@@ -45,7 +45,7 @@ func (c *call) addVersion(subject string, req *schemaRequest) (*schema.RegistryV
 	if v != nil || err != nil {
 		return v, err
 	}
-	checked := c.state
+	checked := c.state // the state in which findLive has looked
 	if err := c.wait(func(ctx context.Context) error { return c.locks.acquire(ctx, subject) }); err != nil {
 		return nil, err
 	}
@@ -60,6 +60,7 @@ func (c *call) addVersion(subject string, req *schemaRequest) (*schema.RegistryV
 			}
 		}
 		v, err = c.checkAndAdd(n)
+		// Stale means that another node has changed what the check relied on, so it is repeated.
 		var rejection *registry.Error
 		if !errors.As(err, &rejection) || rejection.Code != registry.Stale {
 			return v, err
@@ -68,7 +69,8 @@ func (c *call) addVersion(subject string, req *schemaRequest) (*schema.RegistryV
 	}
 }
 
-// findLive returns the candidate of a request, and the version that has it, if there is one.
+// findLive returns the candidate of a request, which is its schema as it would be stored. It also
+// returns the version that has that schema and is not soft-deleted, if there is one.
 func (c *call) findLive(subject string, req *schemaRequest) (*candidate, *schema.RegistryVersion, error) {
 	n, err := c.newCandidate(subject, req)
 	if err != nil {
@@ -99,6 +101,7 @@ func (c *call) checkAndAdd(n *candidate) (*schema.RegistryVersion, error) {
 	if former != nil && c.state.SchemaOf(former).Metadata == n.content.Metadata {
 		command.Content = c.state.SchemaOf(former).SchemaContent // keeps the ID, however the text is printed
 	}
+	// The basis is a hash of all that the check has read. The controller compares it with its own.
 	command.Basis = registry.Basis(c.state, n.subject, command.Content.References)
 	change := "register schema " + registry.FormatGUID(command.GUID)
 	result, err := c.execute(&registry.Command{Subject: n.subject, Register: command}, change)
@@ -152,7 +155,7 @@ func (c *call) checkImport(subject string, command *registry.Register) error {
 	if err := checkContent(content); err != nil {
 		return err
 	}
-	return c.inTurn(func() error {
+	return c.inTurn(func() error { // parsing is expensive, so the clients take turns
 		source := sourceOf(subject, content)
 		parsed, err := schemaformat.ParseStored(source, c.resolve)
 		if err == nil && parsed.IsFromDescriptor() { // it is stored as text, which must not lack an option
@@ -166,7 +169,7 @@ func (c *call) checkImport(subject string, command *registry.Register) error {
 		}
 		if parsed.IsFromDescriptor() {
 			content.Text = parsed.Text()
-			if err := c.holdText(content.Text); err != nil {
+			if err := c.holdText(content.Text); err != nil { // counts against the memory for requests
 				return err
 			}
 		}

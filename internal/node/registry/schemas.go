@@ -58,12 +58,12 @@ func (c *call) describeInFormat(v *schema.RegistryVersion) (versionJSON, error) 
 	if !isSerialized && !isResolved {
 		return out, nil
 	}
-	err := c.inTurn(func() error {
+	err := c.inTurn(func() error { // parsing is expensive, so the clients take turns
 		parsed, err := c.parseVersion(v)
 		if err != nil {
 			return err
 		}
-		if isResolved {
+		if isResolved { // it inlines the references, so the client must be allowed to read them
 			if hidden := c.hiddenReference(v.Subject, &c.state.SchemaOf(v).SchemaContent); hidden != "" {
 				return c.deny(access.Describe, hidden)
 			}
@@ -72,7 +72,7 @@ func (c *call) describeInFormat(v *schema.RegistryVersion) (versionJSON, error) 
 		if err != nil {
 			return invalidSchema(err)
 		}
-		return c.holdText(out.Schema)
+		return c.holdText(out.Schema) // counts against the memory for requests
 	})
 	return out, err
 }
@@ -80,7 +80,9 @@ func (c *call) describeInFormat(v *schema.RegistryVersion) (versionJSON, error) 
 // hintTimeout is how long a known ID waits for the controller if the parameter "subject" does not have it.
 const hintTimeout = 2 * time.Second
 
-// findByID returns the schema that the path and the parameter "subject" name.
+// findByID returns the schema that the path and the parameter "subject" name. Each context is a
+// namespace with its own IDs. The parameter is a hint where to look, and names a scope: a subject or
+// a whole context. c.state may be outdated until c.refresh has asked the controller.
 func (c *call) findByID() (*schema.RegistrySchema, error) {
 	id, err := strconv.ParseInt(c.args[0], 10, 32)
 	if err != nil {
@@ -93,7 +95,7 @@ func (c *call) findByID() (*schema.RegistrySchema, error) {
 	if s := c.schemaInScope(hint, int32(id)); s != nil {
 		return s, nil
 	}
-	// Contexts share IDs, so an outdated state could yield the wrong schema, and not only none. Without
+	// IDs repeat across contexts, so an old state could yield the wrong schema, and not only none. Without
 	// the controller, a known ID is served only if there is no other context to search.
 	context, name := metadata.SplitSubject(hint)
 	searchesOthers := context == metadata.DefaultContext && name != ""
@@ -107,7 +109,7 @@ func (c *call) findByID() (*schema.RegistrySchema, error) {
 	}
 	scopes := []string{hint}
 	if searchesOthers {
-		for _, other := range c.state.Contexts()[1:] {
+		for _, other := range c.state.Contexts()[1:] { // the first is the default context
 			scopes = append(scopes, metadata.JoinSubject(other, name))
 		}
 	}
@@ -312,14 +314,14 @@ func (c *call) versionsWithPrefix(defaultPrefix string) (versions []*schema.Regi
 		prefix = defaultPrefix
 	}
 	namePrefix, inAnyContext := strings.CutPrefix(prefix, anyContext)
-	first := ""
+	storedPrefix := "" // with its context, as subjects are stored
 	if !inAnyContext {
-		first = registry.QualifySubject(c.context, prefix)
-		_, namePrefix = metadata.SplitSubject(first)
+		storedPrefix = registry.QualifySubject(c.context, prefix)
+		_, namePrefix = metadata.SplitSubject(storedPrefix)
 	}
-	for v := range c.state.VersionsWithPrefix(first) {
+	for v := range c.state.VersionsWithPrefix(storedPrefix) {
 		context, name := metadata.SplitSubject(v.Subject)
-		isInContext := inAnyContext || context == metadata.ContextOf(first)
+		isInContext := inAnyContext || context == metadata.ContextOf(storedPrefix)
 		if isInContext && strings.HasPrefix(name, namePrefix) && c.canSee(v.Subject) {
 			versions = append(versions, v)
 		}
@@ -334,7 +336,7 @@ func (c *call) listSchemas() (any, error) {
 	if !c.flag("deleted") {
 		versions = slices.DeleteFunc(versions, isDeleted)
 	}
-	if c.flag("latestOnly") {
+	if c.flag("latestOnly") { // keeps the last version of each subject
 		slices.Reverse(versions)
 		haveSameSubject := func(a, b *schema.RegistryVersion) bool { return a.Subject == b.Subject }
 		versions = slices.CompactFunc(versions, haveSameSubject)

@@ -27,10 +27,13 @@ import (
 	"github.com/moldau/moldau/internal/node/quota"
 )
 
-// Store holds the registry's state. cluster.RegistryClient implements it and documents the methods.
+// Store holds the registry's state. cluster.RegistryClient implements it.
 type Store interface {
+	// Local returns the metadata that this node has, which may be old.
 	Local() *metadata.Image
+	// Current returns metadata with every change that was acknowledged before the call.
 	Current(ctx context.Context) (*metadata.Image, error)
+	// Execute has the active controller decide a command. After an error the outcome is unknown.
 	Execute(ctx context.Context, c *registry.Command) (registry.Result, error)
 }
 
@@ -56,7 +59,7 @@ type Server struct {
 	fingerprints fingerprintCache
 	bodyBytes    atomic.Int64    // held by the requests with large bodies
 	responses    [6]atomic.Int64 // by the first digit of the status
-	staleChecks  atomic.Int64
+	staleChecks  atomic.Int64    // compatibility checks that were repeated after a concurrent change
 }
 
 const (
@@ -70,7 +73,7 @@ const (
 
 // New returns a Server.
 func New(opt Options) *Server {
-	turns := min(max(runtime.GOMAXPROCS(0)/4, 1), turnsMax)
+	turns := min(max(runtime.GOMAXPROCS(0)/4, 1), turnsMax) // a quarter of the CPUs, but at least one
 	return &Server{opt: opt, routes: newRoutes(), turns: fair.NewTurns(turns)}
 }
 

@@ -11,8 +11,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/schemaformat"
 )
 
-// openScope refreshes the state and returns the scope of settings that the path names. Reading those of
-// a context or of the registry needs no permission, because every subject inherits them.
+// openScope authorizes the request, refreshes the state and returns the scope of settings that the
+// path names: a subject, a context (a namespace of subjects), or "" for the whole registry. Reading
+// those of a context or of the registry needs no permission, because every subject inherits them.
 func (c *call) openScope(changes bool) (string, error) {
 	text := ""
 	if len(c.args) > 0 {
@@ -138,7 +139,7 @@ func (c *call) putConfig() (any, error) {
 	command := &registry.Command{Subject: scope, SetConfig: &registry.SetConfig{Config: config}}
 	_, err = c.execute(command, "set config "+string(encoded))
 	response := configRequest{Compatibility: config.Level, Config: *config}
-	response.Level = ""
+	response.Level = "" // this response has the level only under the name "compatibility"
 	return response, err
 }
 

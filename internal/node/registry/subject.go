@@ -20,7 +20,8 @@ const (
 	anyContext = ":*:"
 )
 
-// parseContext accepts a context with or without its leading dot and its colons.
+// parseContext accepts a context with or without its leading dot and its colons. A context is a
+// namespace of subjects and schema IDs, and a subject names its own as in ":.context:name".
 func parseContext(text string) (string, error) {
 	context := "." + strings.TrimPrefix(strings.Trim(text, ":"), ".")
 	isInvalid := func(r rune) bool {

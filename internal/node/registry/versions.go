@@ -109,7 +109,7 @@ func (c *call) listReferrers() (any, error) {
 	}
 	var ids []int32
 	for s := range c.state.Referrers(v) {
-		for user := range c.state.Uses(s) {
+		for user := range c.state.Uses(s) { // the versions that have the referring schema
 			if !user.Deleted && c.canSee(user.Subject) {
 				ids = append(ids, s.ID)
 				break
@@ -141,6 +141,7 @@ func (c *call) deleteVersions(number int32) ([]int32, error) {
 	command := &registry.Delete{Version: number, Permanent: c.flag("permanent")}
 	change := fmt.Sprintf("delete, permanent=%t", command.Permanent)
 	result, err := c.execute(&registry.Command{Subject: subject, Delete: command}, change)
+	// The error names the version that refers to the deleted one only if the client may read it.
 	if user := result.Referrer; user != nil && c.canSee(user.Subject) {
 		return nil, registry.Errorf(registry.ReferenceExists, "%v: version %d of subject %q",
 			err, user.Version, user.Subject)

@@ -10,7 +10,7 @@ type Batches struct {
 	bytes  int
 }
 
-// piece is the bytes [from, to) of a chunk.
+// piece is the bytes [from, to) of a chunk, the unit in which a remote segment is downloaded and cached.
 type piece struct {
 	entry    *entry // may have been evicted
 	from, to int
@@ -25,7 +25,7 @@ func (b *Batches) Len() int {
 }
 
 func (b *Batches) addLocked(e *entry, from, to int) {
-	e.responses++
+	e.responses++ // extends its protection from eviction
 	b.pieces = append(b.pieces, piece{e, from, to})
 	b.bytes += to - from
 }
@@ -44,7 +44,7 @@ func (b *Batches) Send(ctx context.Context, write func([]byte) error) error {
 		r.mu.Lock()
 		p.entry.responses--
 		if p.to < len(data) {
-			r.returnLocked(p.entry, partialLease)
+			r.returnLocked(p.entry, partialLease) // briefly protected, for the fetch of the rest
 		} else {
 			r.returnLocked(p.entry, 0 /* leaseLeft */) // the reader is done with this chunk
 		}

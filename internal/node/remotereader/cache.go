@@ -55,7 +55,7 @@ func (o *object) key(pos uint32) entryKey {
 	return entryKey{o.partition, o.segment.Base, o.segment.Nonce, int64(pos)}
 }
 
-// item is a chunk of an object, or its index.
+// item is a chunk of an object, which is a run of its batches, or its index, which locates the chunks.
 type item struct {
 	object
 	chunk remote.Chunk // zero for the index
@@ -65,7 +65,7 @@ func (it *item) isIndex() bool { return it.chunk.Len == 0 }
 
 func (it *item) key() entryKey {
 	if it.isIndex() {
-		return it.object.key(it.segment.Bytes)
+		return it.object.key(it.segment.Bytes) // the index follows the batches
 	}
 	return it.object.key(it.chunk.Pos)
 }
@@ -203,7 +203,7 @@ type chunkBuffer [remote.ChunkBytes]byte
 // one.
 func bufferBytes(c remote.Chunk) int64 {
 	if c.Len > remote.ChunkBytes/4*3 {
-		return max(int64(c.Len), remote.ChunkBytes)
+		return max(int64(c.Len), remote.ChunkBytes) // a chunk with a large batch exceeds the usual size
 	}
 	return int64(c.Len)
 }
@@ -234,7 +234,7 @@ func (r *Reader) makeRoomLocked(n int64, requested bool, now time.Time) bool {
 	}
 	for r.mu.readAhead.Len() > 0 && !fits() {
 		e := r.mu.readAhead.Front().Value.(*entry)
-		if now.Sub(e.usedAt) < streamLifetime {
+		if now.Sub(e.usedAt) < streamLifetime { // its reader counts as active
 			if !requested {
 				break
 			}

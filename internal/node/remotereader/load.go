@@ -16,11 +16,13 @@ const (
 	queuedMax = 1 << 16
 	// abandonedAfter is how long a queued download stays wanted without a waiting reader.
 	abandonedAfter = 5 * time.Second
-	// retryInterval is how often a download that waits for a lease to expire is tried again.
+	// retryInterval is how often a download that waits for memory is tried again. A cached chunk can
+	// be evicted only when its lease, a short time of protection, has expired.
 	retryInterval = 50 * time.Millisecond
 )
 
-// scheduler holds the downloads that readers wait for. Read-ahead is never queued.
+// scheduler holds the downloads that readers wait for. Each is of an item: a chunk of a segment's
+// batches, or the index that locates the chunks. Read-ahead is never queued.
 type scheduler struct {
 	indexQueue  list.List // indexes are small, so they wait for neither memory nor the quota
 	chunkQueue  list.List
@@ -81,7 +83,8 @@ func (r *Reader) requestLocked(it item, w *Waiter, now time.Time) (*entry, error
 		if e.waiters == nil {
 			e.waiters = make(map[*Waiter]struct{})
 		}
-		e.waiters[w], w.entries = struct{}{}, append(w.entries, e)
+		e.waiters[w] = struct{}{}
+		w.entries = append(w.entries, e)
 	}
 	e.requested, e.usedAt = true, now
 	r.dispatchLocked(now)
@@ -164,7 +167,7 @@ func chunkCharge(c remote.Chunk) int64 { return max(bufferBytes(c), entryOverhea
 func (r *Reader) startLocked(entries []*entry, now time.Time) {
 	for _, e := range entries {
 		e.state = loading
-		e.moveTo(nil)
+		e.moveTo(nil /* list */) // leaves its queue
 		if !e.isIndex() {
 			e.bytes = chunkCharge(e.chunk)
 			r.mu.chunkBytes += e.bytes

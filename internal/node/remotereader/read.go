@@ -90,9 +90,11 @@ func (r *Reader) read(l *Log, req Request) (Result, error) {
 	return res, err
 }
 
-// selectLocked fills b from consecutive cached chunks. Only the first is waited for.
+// selectLocked fills b from consecutive cached chunks, the units in which a segment is downloaded. Only
+// the first is waited for.
 func (r *Reader) selectLocked(l *Log, req Request, b *Batches, now time.Time) (Result, error) {
 	res := Result{Next: req.Offset}
+	// missing is the result if an index or a chunk is not cached. Earlier batches are still returned.
 	missing := func(err error) (Result, error) {
 		if b.Len() > 0 {
 			return res, nil
@@ -149,11 +151,11 @@ func (r *Reader) collectAbortedLocked(l *Log, req Request, res *Result, now time
 		if s.FirstOpen >= res.Next { // no transaction of the batches is open at the end of s
 			return nil
 		}
-		resume := l.End
+		resume := l.End // the first offset after s that either tier has
 		if next, ok := l.segment(i + 1); ok {
 			resume = next.Base
 		}
-		if s.FirstOpen < s.End && s.End < resume {
+		if s.FirstOpen < s.End && s.End < resume { // a transaction is open at the end of s, and a gap follows
 			return &gapError{l.object(s), resume}
 		}
 	}

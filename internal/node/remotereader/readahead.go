@@ -8,7 +8,8 @@ import (
 )
 
 const (
-	// A stream's window starts at windowMin bytes, and doubles whenever the reader has to wait.
+	// A stream is one sequential reader, and its window is how much is downloaded ahead of it. The
+	// window starts at windowMin bytes, and doubles whenever the reader has to wait.
 	windowMin = 4 << 20
 	windowMax = 96 << 20
 	// windowRequests is the number of requests into which a window is divided. At windowMax they
@@ -48,7 +49,7 @@ func (r *Reader) readAheadLocked(l *Log, req Request, res *Result, now time.Time
 	s.waited, s.usedAt = res.Pending, now
 	if !res.Pending {
 		key.offset, s.sequential = res.Next, true
-		s.window = max(s.window, r.takeStreamLocked(key).window)
+		s.window = max(s.window, r.takeStreamLocked(key).window) // merges with a stream that is there
 	}
 	end := min(l.End, req.UpTo)
 	if key.offset >= end || len(r.mu.streams) >= streamsMax {
@@ -94,12 +95,13 @@ func (r *Reader) fillWindowLocked(l *Log, at, end moldau.Offset, window int64, n
 			window -= max(int64(s.Bytes), segmentCost)
 			continue
 		}
-		chunks := e.index.Chunks[e.index.FindChunk(at):min(e.index.FindChunk(end-1)+1, len(e.index.Chunks))]
+		chunksEnd := min(e.index.FindChunk(end-1)+1, len(e.index.Chunks)) // end may lie beyond the segment
+		chunks := e.index.Chunks[e.index.FindChunk(at):chunksEnd]
 		left, ok := r.fillSegmentLocked(&index.object, chunks, window, requestBytes, now)
 		if !ok {
 			return
 		}
-		window = min(left, window-segmentCost)
+		window = min(left, window-segmentCost) // a segment costs at least segmentCost
 	}
 }
 
@@ -112,10 +114,12 @@ func (r *Reader) fillSegmentLocked(
 	for len(chunks) > 0 {
 		n, bytes := 0, int64(0) // of the missing chunks at the front
 		for n < len(chunks) && bytes < requestBytes && r.findLocked(o.key(chunks[n].Pos), now) == nil {
-			n, bytes = n+1, bytes+chunkCharge(chunks[n])
+			bytes += chunkCharge(chunks[n])
+			n++
 		}
-		if n == 0 {
-			window, chunks = window-chunkCharge(chunks[0]), chunks[1:]
+		if n == 0 { // the first chunk is cached or on its way
+			window -= chunkCharge(chunks[0])
+			chunks = chunks[1:]
 		} else {
 			if bytes > window || !r.canReadAheadLocked(now) || !r.makeRoomLocked(bytes, false /* requested */, now) {
 				return 0, false
@@ -125,7 +129,8 @@ func (r *Reader) fillSegmentLocked(
 				entries[i] = r.addLocked(item{*o, chunks[i]})
 			}
 			r.startLocked(entries, now)
-			window, chunks = window-bytes, chunks[n:]
+			window -= bytes
+			chunks = chunks[n:]
 		}
 		if window <= 0 {
 			return 0, false
@@ -137,7 +142,7 @@ func (r *Reader) fillSegmentLocked(
 // canReadAheadLocked reports whether a download may start that no reader waits for. One thread is
 // kept for the others.
 func (r *Reader) canReadAheadLocked(now time.Time) bool {
-	hasSpareThread := r.mu.running < max(int(r.mu.settings.ReaderThreads)-1, 1)
+	hasSpareThread := r.mu.running < max(int(r.mu.settings.ReaderThreads)-1, 1) // the only thread is shared
 	hasWaitingReader := r.mu.chunkQueue.Len() > 0
 	if !hasSpareThread || hasWaitingReader {
 		return false

@@ -58,9 +58,9 @@ type Reader struct {
 		settings config.RemoteStorage
 		cache
 		scheduler
-		streams  map[streamKey]stream
-		windows  int // streams that have a window
-		failures map[failureKey]failure
+		streams  map[streamKey]stream   // the readers, by the position at which they should continue
+		windows  int                    // streams that are being read ahead
+		failures map[failureKey]failure // recent ones, for /healthz
 		stats    Stats
 		topics   map[string]*TopicStats
 		sweep    env.Timer // nil while there is nothing to expire

@@ -30,7 +30,7 @@ func (b *Batches) scanPiece(ctx context.Context, p *piece, fn func(record.Batch)
 	defer func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.returnLocked(p.entry, lease)
+		r.returnLocked(p.entry, lease) // ends the loan from borrowPiece
 	}()
 	for rest := data[p.from:p.to]; len(rest) > 0; {
 		var batch record.Batch
@@ -74,9 +74,10 @@ func (r *Reader) ContinueAt(p remote.Partition, end, next moldau.Offset) {
 	}
 	s := r.takeStreamLocked(from)
 	to := streamKey{p, next}
+	// If another stream already expects next, the two merge and keep the larger window.
 	s.window = max(s.window, r.takeStreamLocked(to).window)
 	r.mu.streams[to] = s
 	if s.window > 0 {
-		r.mu.windows++
+		r.mu.windows++ // counts the streams that read ahead; takeStreamLocked has subtracted both
 	}
 }

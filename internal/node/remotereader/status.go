@@ -36,7 +36,7 @@ func (r *Reader) recordFailure(it *item, err error) {
 	event := "remote read failed; consumers retry"
 	remedy := "check the object store"
 	if remote.IsDamaged(err) {
-		key = it.object.key(0)
+		key = it.object.key(0 /* pos */)
 		event = "remote segment is missing or corrupt; consumers cannot read past it"
 		remedy = fmt.Sprintf("run 'moldau tier verify --repair'; if no replica or copy of the bucket has the records, "+
 			"delete the records before offset %d", it.segment.End)
@@ -62,7 +62,7 @@ func (r *Reader) recordFailure(it *item, err error) {
 
 // clearFailuresLocked forgets the failures that the download of e disproves.
 func (r *Reader) clearFailuresLocked(e *entry) {
-	delete(r.mu.failures, failureKey{})
+	delete(r.mu.failures, failureKey{}) // the store works
 	if f, ok := r.mu.failures[e.object.key(0)]; ok && f.item.key() == e.key() {
 		delete(r.mu.failures, e.object.key(0))
 	}
@@ -143,7 +143,7 @@ func (r *Reader) Stats(exists func(topic string) bool) Stats {
 		if exists(name) {
 			s.Topics = append(s.Topics, *t)
 		} else {
-			r.mu.stats.Total.add(t)
+			r.mu.stats.Total.add(t) // the sum of the deleted topics
 			delete(r.mu.topics, name)
 		}
 	}

@@ -60,7 +60,7 @@ func (r *Reader) MaxTimestamp(
 		isTie := ts == best.Timestamp && ts != moldau.NoTimestamp
 		return ts > best.Timestamp || (isTie && from < best.Offset)
 	}
-	segments := min(l.Segments.Find(l.End-1)+1, l.Segments.Len())
+	segments := min(l.Segments.Find(l.End-1)+1, l.Segments.Len()) // the number that begin before the local log
 	for i := range byDescendingTimestamp(segments, func(i int) moldau.Timestamp {
 		return l.Segments.At(i).MaxTimestamp
 	}) {
@@ -106,7 +106,7 @@ func byDescendingTimestamp(n int, timestamp func(i int) moldau.Timestamp) iter.S
 		precedes := func(i, j int) bool {
 			return timestamp(i) > timestamp(j) || (timestamp(i) == timestamp(j) && i < j)
 		}
-		for last := -1; ; {
+		for last := -1; ; { // -1 stands for no index yet
 			next := -1
 			for i := range n {
 				if (last < 0 || precedes(last, i)) && (next < 0 || precedes(i, next)) {
@@ -121,7 +121,8 @@ func byDescendingTimestamp(n int, timestamp func(i int) moldau.Timestamp) iter.S
 	}
 }
 
-// awaitChunks returns the chunks of o that have batches from offset start on.
+// awaitChunks waits for the index of o, and returns the chunks that have batches from offset start on.
+// A chunk is the unit in which a segment is downloaded.
 func (r *Reader) awaitChunks(ctx context.Context, o object, start moldau.Offset) (chunks []remote.Chunk, err error) {
 	err = r.await(ctx, item{object: o}, func(e *entry) { chunks = e.index.Chunks[e.index.FindChunk(start):] })
 	return chunks, err

@@ -43,7 +43,7 @@ type Manager struct {
 
 	updating chan struct{}   // one slot; held by Reconcile and by a repair pass
 	image    *metadata.Image // the last one reconciled; guarded by updating
-	repairs  repairQueue
+	repairs  repairQueue     // the faulty replicas
 
 	// LeaderThrottle limits what this broker sends to throttled followers.
 	LeaderThrottle throttle.Limiter

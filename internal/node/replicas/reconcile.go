@@ -13,11 +13,12 @@ import (
 // logs are opened and removed in the background. Only the leftover directory of a deleted topic
 // with the same name is renamed synchronously.
 func (m *Manager) Reconcile(delta *metadata.Delta) {
-	m.updating <- struct{}{}
+	m.updating <- struct{}{} // a lock that excludes the repairs of faulty replicas
 	defer func() { <-m.updating }()
 	m.image = delta.New
 	rec := m.newReconciler(delta.New)
 	rec.logs.DependOn(delta.New) // the log directories record the newest metadata that their logs reflect
+	// The internal topics sync every write while any user topic has flush.messages=1.
 	flushingChanged := m.trackFlushingTopics(delta)
 	topicsDeleted := false
 	for _, step := range delta.Steps(m.self) {
@@ -33,10 +34,10 @@ func (m *Manager) Reconcile(delta *metadata.Delta) {
 		case metadata.Delete:
 			m.listener.OnRemoved(s.Topic, s.Partition)
 			m.fetchers.Unfollow(m.partitions.Get(s.TopicID, s.Partition))
-			m.endCopy(m.partitions.Get(s.TopicID, s.Partition))
+			m.endCopy(m.partitions.Get(s.TopicID, s.Partition)) // it may have been under repair
 			rec.logs.DeletePartition(s.TopicID, s.Partition)
 		case metadata.TopicDeleted:
-			m.stats.retire(s.Topic)
+			m.stats.retire(s.Topic) // its counters remain only in the totals
 			topicsDeleted = true
 		case metadata.Reconfigure:
 			rec.reconfigure(s.Resource)
@@ -101,7 +102,7 @@ func (rec *reconciler) becomeFollower(s metadata.BecomeFollower) {
 	p.BecomeFollower(rec.leadership(p))
 	rec.manager.listener.OnFollower(p)
 	rec.maybeScheduleRepair(p)
-	if rec.isOnline(p) {
+	if rec.isOnline(p) { // the metadata assigns it to an online log directory
 		rec.manager.fetchers.Follow(p)
 	} else {
 		rec.manager.fetchers.Unfollow(p) // the leader must not count a log that is about to be replaced

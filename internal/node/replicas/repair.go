@@ -26,7 +26,9 @@ const (
 	notRequested = -1
 )
 
-// repairQueue holds the replicas that may need a step of replica.PlanRepair.
+// repairQueue holds the replicas that may need a step of their repair. A faulty replica is reported
+// to the controller as lost, gets an empty log, and is then assigned to that log's directory, so
+// that it copies the leader.
 type repairQueue struct {
 	mu struct {
 		sync.Mutex
@@ -79,7 +81,7 @@ func (q *repairQueue) put(p *partition.Partition, requested int32) {
 // start after the first Reconcile.
 func (m *Manager) RunRepairs(ctx context.Context) {
 	first := m.repair()
-	for range first.requests {
+	for range first.requests { // a count
 		select {
 		case <-first.answered:
 		case <-ctx.Done():
@@ -89,7 +91,8 @@ func (m *Manager) RunRepairs(ctx context.Context) {
 	close(m.repairs.reported)
 	timer := m.clock.NewTimer(0)
 	defer timer.Stop()
-	replacements, replacedAt := 0, time.Time{}
+	replacements := 0 // passes that have replaced logs, each within a minute of the previous one
+	var replacedAt time.Time
 	for {
 		select {
 		case <-ctx.Done():
@@ -173,7 +176,7 @@ func (r *repairPass) step(p *partition.Partition, requested int32) {
 		return
 	case step == replica.NoRepair && condition == replica.Intact:
 		if slices.Contains(state.ISR, m.self) {
-			m.logs.ReleaseDamagedCopies(p)
+			m.logs.ReleaseDamagedCopies(p) // the files of the replaced log are no longer needed
 			m.endCopy(p)
 		}
 		return // Reconcile schedules p again when the partition changes
@@ -196,7 +199,7 @@ func conditionOf(p *partition.Partition) replica.Condition {
 	case fault == nil:
 		return replica.Intact
 	case logmanager.IsLogMissing(fault) && p.RemoteLog().Len() > 0 && p.Settings().UncleanElection:
-		return replica.OnlyRemote
+		return replica.OnlyRemote // it may continue from tiered storage, and lose what was not uploaded
 	case logmanager.IsLogMissing(fault):
 		return replica.Missing
 	}

@@ -17,6 +17,8 @@ func (rec *reconciler) topicSettings(topic string) *partition.Settings {
 		return s
 	}
 	s := rec.manager.resolveSettings(rec.image, topic, rec.brokerConfig())
+	// An internal topic without a setting of its own flushes every write while any user topic does.
+	// flushingTopics holds those.
 	followsUserTopics := ident.IsInternalTopic(topic) && flushOverride(rec.image, topic) == ""
 	if followsUserTopics && len(rec.manager.flushingTopics) > 0 {
 		s.FlushMessages = 1
@@ -83,6 +85,7 @@ func (rec *reconciler) reconfigure(r metadata.Resource) {
 	for _, p := range rec.manager.partitions.All() {
 		if topic := p.Name.Topic; r.Type == schema.BrokerResource || topic == r.Name {
 			p.Reconfigure(rec.topicSettings(topic))
+			// Enabling unclean elections lets a replica without files continue from tiered storage.
 			if conditionOf(p) == replica.OnlyRemote {
 				rec.manager.ScheduleRepair(p)
 			}

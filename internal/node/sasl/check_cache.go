@@ -38,14 +38,15 @@ type rememberedLogin struct {
 	offset int64
 }
 
-// CheckRepeated is like Check, for a client that sends its credentials with every request. It accepts them
-// without a new login for up to a minute, but not after a token has expired, and not once this node knows
-// that the user's password has changed. Wrong credentials are checked every time.
+// CheckRepeated logs in a client that sends its credentials with every request. It returns the user,
+// "" for wrong credentials, or an error if they cannot be checked now. It accepts them without a new
+// login for up to a minute, but not after a token has expired, and not once this node knows that the
+// user's password has changed. Wrong credentials are checked every time.
 func (a *Authenticator) CheckRepeated(
 	ctx context.Context, origin prelogin.Origin, c saslclient.Config,
 ) (user string, err error) {
 	im := a.opt.CurrentImage() // before the login, so that a change during it counts
-	if im == nil {
+	if im == nil {             // without current metadata, a changed password would go unnoticed
 		return a.Check(ctx, origin, c)
 	}
 	key := sha256.Sum256(fmt.Appendf(a.remembered.salt[:], "%q %q %q %q %q",
@@ -80,7 +81,7 @@ func storedVersion(im *metadata.Image, user string) [sha256.Size]byte {
 		im.ScramCredential(user, schema.ScramSHA512),
 	}
 	for _, c := range append(current, im.RevokedCredentials(user)...) {
-		data = append(data, 0)
+		data = append(data, 0) // a separator, which also marks a missing credential
 		if c != nil {
 			data = schema.Append(data, c)
 		}

@@ -100,7 +100,7 @@ func (s *Server) addClient(c *conn) {
 	s.mu.Lock()
 	if err := cmp.Or(s.checkAddressLocked(c), s.checkListenerLocked(c)); err != nil {
 		s.mu.Unlock()
-		c.closeWithError(nil) // reportRefusal logs the cause
+		c.closeWithError(nil /* cause */) // reportRefusal logs the cause
 		s.reportRefusal(c, err)
 		return
 	}
@@ -139,7 +139,7 @@ func (s *Server) clientLimit() (limit int, setting string) {
 func (s *Server) evictionVictimLocked() *conn {
 	candidates := s.mu.clients.Largest()
 	silent := slices.DeleteFunc(slices.Clone(candidates), func(c *conn) bool { return c.receivedData.Load() })
-	if len(silent) > max(len(candidates)/4, 1) {
+	if len(silent) > max(len(candidates)/4, 1) { // a single one may just have connected
 		candidates = silent
 	}
 	return slices.MinFunc(candidates, func(a, b *conn) int { return cmp.Compare(a.usedAt.Load(), b.usedAt.Load()) })
@@ -162,7 +162,8 @@ func (s *Server) removeConn(c *conn) {
 	s.removeClientLocked(c)
 }
 
-// markInternal exempts c from the limits for clients. It must be called by c's reader.
+// markInternal exempts c, a connection from another node, from the limits for clients. It must be
+// called by the goroutine that reads c's requests.
 func (s *Server) markInternal(c *conn) {
 	c.budget = s.internalBudget
 	s.metrics.addBudget(internalBudgetName, s.internalBudget)

@@ -34,7 +34,8 @@ type Peer struct {
 	Node *wire.Identity
 	// ProduceState belongs to the Produce handler, which keeps it between requests.
 	ProduceState any
-	// FetchedUnderQuota is set by the Fetch handler once it has applied a quota to the connection.
+	// FetchedUnderQuota belongs to the Fetch handler, which sets it once it has applied a quota to the
+	// connection.
 	FetchedUnderQuota bool
 	// ForwarderConfig is the static config of the broker that forwarded the client's request, if
 	// the request depends on it, and otherwise nil.

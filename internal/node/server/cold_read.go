@@ -37,10 +37,13 @@ func (c *conn) isColdRead(region Region) bool {
 	if err != nil {
 		return false
 	}
+	// The region itself may be cached only because of the kernel's readahead. The test therefore looks
+	// further on, at a range of the same length that still lies within the file.
 	beyondReadAhead := max(min(region.Pos+readAheadMax, size-int64(region.Len)), 0)
 	if env.Resident(region.File, beyondReadAhead, region.Len) {
 		return false
 	}
+	// RecordRead reports whether no recent read has reached this position or a later one.
 	return region.Reads.RecordRead(region.Pos, region.Len, c.srv.opt.Env.Clock.Now())
 }
 

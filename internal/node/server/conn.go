@@ -35,7 +35,7 @@ type conn struct {
 
 	traffic connTraffic
 
-	prelogin *prelogin.Conn // nil on a listener without a login
+	prelogin *prelogin.Conn // its entry in the limits before a login; nil on a listener without one
 
 	// Set by the handshake on a TLS listener.
 	tls       *tls.Conn
@@ -46,13 +46,13 @@ type conn struct {
 	r, w           int
 	largestRequest int                 // capped at framePreallocMax
 	memoryWait     time.Duration       // time the current request waited for the budget
-	hadRequest     bool                // other than those of a login
+	hadRequest     bool                // it has sent one that is not part of a login
 	isLargeLogin   bool                // the current request is large, and precedes the login
 	session        Session             // nil without SASL
-	onClose        map[wire.Key]func() // see Call.OnClose
+	onClose        map[wire.Key]func() // called after the close; at most one for each API key
 	call           Call
-	clientID       []byte
-	out            Reply // finished responses that are not written yet; empty while the writer has any
+	clientID       []byte // of the latest request, so that an unchanged one needs no new string
+	out            Reply  // finished responses that are not written yet; empty while the writer has any
 
 	// The writer goroutine and its queue are created for the first delayed response.
 	queue   chan pendingResponse
@@ -129,11 +129,11 @@ func (c *conn) closeWithError(cause error) {
 func (c *conn) serve() {
 	c.in = buffers.get(readAhead)
 	err := c.readLoop()
-	c.srv.removeLargeLogin(c)
+	c.srv.removeLargeLogin(c) // frees its share of the memory for large requests before a login
 	switch {
 	case isDisconnect(err), errors.Is(err, errHandshake):
 		err = nil // a normal disconnect is not logged
-	case errors.Is(err, errReset):
+	case errors.Is(err, errReset): // a handler wants a TCP reset, which a linger time of 0 causes
 		if tcp, ok := c.nc.(interface{ SetLinger(seconds int) error }); ok {
 			_ = tcp.SetLinger(0) // on failure the connection is merely closed
 		}
@@ -285,12 +285,12 @@ func (c *conn) handle(f *Frame) error {
 	if p.write == nil && p.closeErr != nil {
 		return p.closeErr
 	}
-	if p.write == nil {
+	if p.write == nil { // no response, as for acks=0
 		c.mute(p.throttle)
 		c.srv.metrics.observe(&p, c.srv.opt.Env.Clock.Now())
 		return nil
 	}
-	if !p.overlap && !p.isReady() {
+	if !p.overlap && !p.isReady() { // the next request must not start before this response
 		if err := c.awaitInline(&p); err != nil {
 			return err
 		}

@@ -6,7 +6,7 @@ import "net"
 // as if it had arrived at the named listener for brokers, but does not count as a client.
 func (s *Server) DialLocal(listener, principal string) (net.Conn, error) {
 	client, nc := net.Pipe()
-	l := Listener{Name: listener, Kind: ForBrokers, Budget: s.internalBudget}
+	l := Listener{Name: listener, Kind: ForBrokers, Budget: s.internalBudget} // the request memory for nodes
 	c := newConn(s, nc, l, "127.0.0.1" /* ip */)
 	c.peer.Principal = principal
 	s.mu.Lock()

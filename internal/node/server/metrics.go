@@ -27,7 +27,7 @@ type Metrics struct {
 	ConnectionsRefused  atomic.Int64 // over a limit
 	ConnectionsFailed   atomic.Int64 // closed for a reason that was logged
 	BudgetWaits         atomic.Int64 // frames that waited for memory
-	Parked              atomic.Int64 // delayed responses now; bounded per connection by parkedMax
+	Parked              atomic.Int64 // responses that wait now, such as long polls
 	Panics              atomic.Int64
 	BytesOut            atomic.Int64
 	ColdBytesOut        atomic.Int64 // the part of BytesOut that bypassed the page cache

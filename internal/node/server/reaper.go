@@ -73,7 +73,7 @@ func (s *Server) CloseBlockedClients(d time.Duration) {
 	}
 	s.mu.Unlock()
 	for _, c := range blocked {
-		c.closeWithError(nil)
+		c.closeWithError(nil /* cause */)
 	}
 }
 
@@ -116,8 +116,9 @@ func (d *ioDeadline) isArmed() bool { return d.until.Load() != 0 }
 
 func (d *ioDeadline) expired(now int64, timeout time.Duration) bool {
 	until := d.until.Load()
-	if until < 0 {
-		d.until.CompareAndSwap(until, now+int64(timeout)-until-1)
+	if until < 0 { // seen for the first time, so the timeout starts now
+		extra := -1 - until
+		d.until.CompareAndSwap(until, now+int64(timeout)+extra)
 		return false
 	}
 	return until != 0 && now > until

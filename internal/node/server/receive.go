@@ -48,9 +48,10 @@ func (c *conn) readFrame() (*Frame, error) {
 		initialBytes = min(size, readAhead)
 		c.budget = c.srv.loginBudget
 		if size > loginFrameBytes {
-			c.srv.addLargeLogin(c, size)
+			c.srv.addLargeLogin(c, size) // may close other such connections to make room
 		}
 	}
+	// capacity rounds a size up to that of the pooled buffer.
 	if err := c.acquireMemory(capacity(initialBytes)); err != nil {
 		return nil, err
 	}
@@ -88,7 +89,7 @@ func (c *conn) frameSize() (int, error) {
 // read reads into p. missing is the number of bytes that the current request is known to lack.
 func (c *conn) read(p []byte, missing int) (int, error) {
 	if c.tlsSocket != nil && c.peer.Authenticated() {
-		c.tlsSocket.expected = missing
+		c.tlsSocket.expected = missing // lets it read many TLS records with one system call
 	}
 	return c.stream.Read(p)
 }

@@ -39,11 +39,11 @@ type Reply struct {
 
 	splices     []splice
 	regionBytes int
-	failed      error
-	mute        time.Duration
+	failed      error           // set by Fail
+	mute        time.Duration   // set by Mute
 	counts      *RequestMetrics // for the response's API key; may be nil
 
-	batch writeBatch
+	batch writeBatch // memory that the sender reuses for its vectored writes
 }
 
 // Fail abandons the response and closes the connection with the given cause.
@@ -120,7 +120,7 @@ func Poll(poll func(closed <-chan struct{}), write func(*Reply), cancel func()) 
 	return Pending{poll: poll, write: write, cancel: cancel}
 }
 
-// Overlapping returns p with the effect of Route.Overlap for this request alone.
+// Overlapping returns p with permission for the next request to start before p is ready.
 func (p Pending) Overlapping() Pending {
 	p.overlap = true
 	return p
@@ -214,6 +214,6 @@ func (r Region) appendTo(dst []byte, closed <-chan struct{}) ([]byte, error) {
 		return dst, err
 	}
 	b := make([]byte, r.Len)
-	err := r.read(b, 0)
+	err := r.read(b, 0 /* at */)
 	return append(dst, b...), err
 }

@@ -87,7 +87,7 @@ func (c *conn) respondInline(p pendingResponse) error {
 	if err := c.encode(&p, &c.out); err != nil {
 		return err
 	}
-	size := c.out.Size() - start
+	size := c.out.Size() - start // of this response; c.out may also hold earlier ones
 	// A small response without file regions or a throttle time can share a write with the next one.
 	canWait := len(c.out.splices) == 0 && c.out.Size() <= flushThreshold && c.out.mute <= 0
 	if !canWait || !c.hasBufferedRequest() {

@@ -142,14 +142,14 @@ type Server struct {
 	metrics Metrics
 
 	internalBudget *Budget       // request memory of the connections from other nodes
-	loginBudget    *Budget       // counts the request memory before logins, which largeLogins limits
+	loginBudget    *Budget       // counts the request memory before logins; mu.largeLogins limits it
 	sendBudget     *Budget       // memory for encrypting responses in batches
 	loginLog       *rate.Limiter // for messages about connections that have not authenticated
 	clientLog      *rate.Limiter // for messages about the connections of clients
 
 	coldBuffers      coldBuffers
-	rejectedVersions rejectedVersions
-	refusalLog       *rate.Limiter // for messages about connections over a limit
+	rejectedVersions rejectedVersions // the unsupported request versions that were logged
+	refusalLog       *rate.Limiter    // for messages about connections over a limit
 
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -176,6 +176,7 @@ type Server struct {
 
 // New returns a server without listeners.
 func New(opt Options) *Server {
+	// The budget for nodes has room for two of the largest requests that they may always send.
 	s := &Server{opt: opt, internalBudget: NewBudget(max(opt.Limits.RequestMemory, 2*internalFrameMax))}
 	s.loginBudget = NewBudget(math.MaxInt64)
 	s.sendBudget = NewBudget(sendBudgetBytes)
@@ -263,7 +264,7 @@ func (s *Server) Close() {
 	conns := slices.Collect(maps.Keys(s.mu.conns))
 	s.mu.Unlock()
 	for _, c := range conns {
-		c.closeWithError(nil)
+		c.closeWithError(nil /* cause */)
 	}
 	s.tasks.Wait()
 }

@@ -42,6 +42,7 @@ func (c *conn) handshake() error {
 	c.srv.opt.Env.Go("TLS handshake", func() { // ends when the connection is closed, at the latest
 		done <- socket.Handshake(ContextUntil(c.closed), c.prelogin, func() error {
 			err := c.tls.Handshake()
+			// On a SASL listener, which has a session, the login sets the principal instead.
 			if state := c.tls.ConnectionState(); err == nil && c.session == nil {
 				c.peer.Principal, err = settings.Principal(&state)
 			}
@@ -107,7 +108,8 @@ func (c *conn) sendEncrypted(r *Reply) error {
 	}
 	e := encrypter{c: c}
 	size := min(r.Size(), encryptBatchBytes)
-	if charge := capacity(size) + socketBatchBytes; size > recordBytes && c.srv.sendBudget.tryAcquire(charge) {
+	charge := capacity(size) + socketBatchBytes // the buffers for the plaintext and for the records
+	if size > recordBytes && c.srv.sendBudget.tryAcquire(charge) {
 		defer c.srv.sendBudget.release(charge)
 	} else {
 		size = min(size, recordBytes)
@@ -152,6 +154,7 @@ func (e *encrypter) addRegion(region Region) (err error) {
 	if region.Source != nil {
 		return region.Source.Send(ContextUntil(e.c.closed), e.addBytes)
 	}
+	// A cold read is of old data, and bypasses the page cache. region is then what is left to send.
 	if _, onDisk := osFile(region.File); onDisk && e.c.isColdRead(region) {
 		if region, err = e.c.sendCold(region, e.addBytes); err != nil {
 			return err

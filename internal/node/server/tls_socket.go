@@ -19,8 +19,8 @@ type tlsSocket struct {
 
 	// Owned by the reader.
 	expected int    // plaintext bytes that are missing from the current request
-	in       []byte // pooled; nil unless unread is not empty
-	unread   []byte
+	in       []byte // a pooled buffer; nil while unread is empty
+	unread   []byte // the part of in that crypto/tls has not taken yet
 
 	// toBatch is the number of bytes after which Write sends what it has collected.
 	toBatch atomic.Int64

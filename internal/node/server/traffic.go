@@ -16,7 +16,8 @@ const (
 	reportedNameBytesMax = 256
 )
 
-// otherKeys has the counters that the private requests between nodes share.
+// otherKeys is the last slot in the counters by API key. All higher keys share it, and those are the
+// private requests between nodes.
 const otherKeys wire.Key = keysMax - 1
 
 // connTraffic counts the requests of one connection. Nothing is kept once the connection has closed, and

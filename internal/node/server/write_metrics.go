@@ -117,6 +117,7 @@ func (m *Metrics) writeRequests(w *metric.Writer) {
 	}
 	for _, time := range requestTimes {
 		for _, r := range called {
+			// Some of the histograms omit durations of zero, so the number of all requests is passed too.
 			w.SparseSummary("kafka_network_requestmetrics_"+time.name, time.help,
 				time.of(r.RequestMetrics), r.TotalTime.Count(), "request", r.name)
 		}
@@ -141,7 +142,7 @@ func (m *Metrics) writeClients(w *metric.Writer) {
 	all := m.Clients()
 	count := make(map[string]int)
 	for l := range m.Budgets() {
-		count[l] = 0
+		count[l] = 0 // every listener has a memory budget, and gets a series even without connections
 	}
 	for _, c := range all {
 		count[c.Listener] += c.Count

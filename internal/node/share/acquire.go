@@ -45,11 +45,12 @@ func (p *scratchPool) get() *scratch {
 
 func (p *scratchPool) put(s *scratch) { p.pool.Put(s) }
 
-// acquireFrom adds the available records of one partition to the response.
+// acquireFrom adds the available records of one partition to the response. Waiting fetches take turns,
+// and with ignoresTurn this one may overtake them.
 func (f *fetch) acquireFrom(s *source, ignoresTurn bool) errcode.Code {
 	memory := f.op.manager.scratches.get()
 	defer f.op.manager.scratches.put(memory)
-	before := f.records
+	before := f.records // the number that the fetch has acquired
 	firstError := errcode.None
 	for reads := 0; reads < readsMax; {
 		if !s.partition.beginRead(s.waiter, ignoresTurn, f.limits.MaxRecords-f.records, &memory.scan) {
@@ -63,7 +64,9 @@ func (f *fetch) acquireFrom(s *source, ignoresTurn bool) errcode.Code {
 			return errcode.None
 		case !again:
 			return firstError
-		case memory.scan.SkipBelow == skipBelow: // the window limits the number of skips
+		case memory.scan.SkipBelow == skipBelow:
+			// A read that has skipped an unavailable remote segment does not count. The limited range
+			// of offsets in flight bounds the number of those.
 			reads++
 		}
 	}
@@ -92,7 +95,9 @@ func (f *fetch) readAndAcquire(s *source, memory *scratch) (again bool, code err
 	sp := s.partition
 	read := f.read(sp, &memory.scan)
 	defer read.Release()
-	// Newer records wait for a download to keep their order, which a redriven record has lost anyway.
+	// A remote segment is skipped if its download has failed. Newer records wait for a running one to
+	// keep their order, unless it is for a redriven record: an archived one that an operator has made
+	// deliverable again, and that is out of order anyway.
 	isUnavailable := read.Remote != nil && read.Bytes() == 0 && (read.Code != errcode.None || memory.scan.IsRedriven)
 	switch {
 	case isUnavailable:
@@ -107,7 +112,7 @@ func (f *fetch) readAndAcquire(s *source, memory *scratch) (again bool, code err
 		return false, sp.readFailed(err)
 	}
 	acquisition := sp.acquire(f.op.session.member, f.limits.Mode, &memory.scan)
-	sp.wake.Notify()
+	sp.wake.Notify() // its goroutine stores the new state
 	if acquisition.Records == 0 {
 		return true, errcode.None
 	}
@@ -122,11 +127,12 @@ func (f *fetch) readAndAcquire(s *source, memory *scratch) (again bool, code err
 		f.reader.AddRecords(records)
 	}
 	f.reader.ContinueAt(sp.replica, &read, r.Acquired[len(r.Acquired)-1].Last+1)
-	f.op.session.noteCode(s.entry, errcode.None)
+	f.op.session.noteCode(s.entry, errcode.None) // the next error is new to the client again
 	return false, errcode.None
 }
 
-// clientCode converts the error of a read. The leader epoch in it was not the client's.
+// clientCode converts the error of a read. The read has used the share partition's leader epoch, so
+// an error about that epoch would mean nothing to the client.
 func (sp *sharePartition) clientCode(code errcode.Code) errcode.Code {
 	if code != errcode.None && !sp.isLed() {
 		return errcode.NotLeaderOrFollower
@@ -184,7 +190,7 @@ func overlappingRuns(batches []batchBounds, ranges []share.Range) (runs []batchB
 		switch {
 		case len(ranges) == 0:
 			return runs
-		case b.last < ranges[0].First:
+		case b.last < ranges[0].First: // b has no acquired record
 		case last >= 0 && runs[last].to == b.from:
 			runs[last].to = b.to
 			runs[last].last = b.last
@@ -203,7 +209,8 @@ func (f *fetch) hasMinBytes() bool {
 	f.reader.BeginAttempt()
 	for i := range f.entries {
 		s := f.source(i)
-		if !f.isUsable(s) || !s.partition.beginRead(s.waiter, true, f.limits.MaxRecords, &memory.scan) {
+		const ignoresTurn = true
+		if !f.isUsable(s) || !s.partition.beginRead(s.waiter, ignoresTurn, f.limits.MaxRecords, &memory.scan) {
 			continue
 		}
 		read := f.read(s.partition, &memory.scan)

@@ -32,7 +32,7 @@ func (m *Manager) openSession(key sessionKey, req *Request) (*session, errcode.C
 	m.mu.Unlock()
 	if evicted != nil {
 		m.droppedSessions.Add(1)
-		evicted.end((*share.Partition).CloseMember) // its records are not at fault
+		evicted.end((*share.Partition).CloseMember) // as an orderly close: its records are not at fault
 	}
 	if s == nil {
 		return nil, errcode.ShareSessionLimitReached
@@ -70,7 +70,7 @@ func (m *Manager) openSessionLocked(key sessionKey, req *Request) (s, evicted *s
 }
 
 func (m *Manager) newSessionLocked(key sessionKey) *session {
-	if key.singleUse != nil {
+	if key.singleUse != nil { // a request without a session counts as one while it runs
 		return newSingleUseSession(key)
 	}
 	m.mu.lastMember++
@@ -81,6 +81,7 @@ func (m *Manager) newSessionLocked(key sessionKey) *session {
 
 // chooseVictimLocked returns the oldest session of the owner that has the most, or nil unless that
 // would keep at least as many as the newcomer. The victim can therefore not take its session back.
+// An owner is a principal at one address.
 func (m *Manager) chooseVictimLocked(newcomer string) (victim *session) {
 	most := m.mu.owned.SizeOf(newcomer) + 1
 	for s, count := range m.mu.owned.All() {

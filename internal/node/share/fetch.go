@@ -18,9 +18,9 @@ type fetch struct {
 	ready  partition.ReadyList
 	reader logreader.Fetch
 
-	entries []*entry
+	entries []*entry // the partitions of the session
 	first   int      // the index of the entry to begin with
-	cursor  int      // first for the next fetch
+	cursor  int      // the value of first for the session's next fetch
 	sources []source // for the entries that have been visited, from first on
 
 	records    int32 // acquired
@@ -54,18 +54,21 @@ func newFetch(op *Operation) *fetch {
 func (f *fetch) begin() {
 	f.entries, f.first = f.op.session.addFetch(f)
 	f.cursor = f.first
-	f.isComplete = len(f.entries) == 0 || f.attempt(f.limits.MaxWait == 0)
+	f.isComplete = len(f.entries) == 0 || f.attempt(f.limits.MaxWait == 0 /* expired */)
 }
 
-// wait makes further attempts until one is complete or ctx ends. Only now does the fetch line up
-// for its turns. Until then it may be stuck behind an earlier response of its connection.
+// wait makes further attempts until one is complete or ctx ends. The fetches that wait for a share
+// partition take turns, the oldest first. Only now does this one line up, because until then it may
+// be stuck behind an earlier response of its connection.
 func (f *fetch) wait(ctx context.Context) {
 	if f.isComplete {
 		return
 	}
 	for i := range f.entries {
 		if s := f.source(i); s.partition != nil {
-			s.waiter = &waiter{watch: partition.NewWatch(&f.ready, nil), takesTurns: !f.wantsMinBytes()}
+			watch := partition.NewWatch(&f.ready, nil /* entry */)
+			// A fetch that waits for more than one byte would hold up those behind it.
+			s.waiter = &waiter{watch: watch, takesTurns: !f.wantsMinBytes()}
 			s.partition.addWaiter(s.waiter)
 		}
 	}
@@ -74,10 +77,10 @@ func (f *fetch) wait(ctx context.Context) {
 			f.sources[i].stopWaiting()
 		}
 	}()
-	var marked []*partition.Watch
+	var marked []*partition.Watch // only a buffer for Drain: each attempt visits all partitions
 	f.reader.Wait(ctx.Done(), func(expired bool) (complete bool, missingBytes int) {
 		marked = f.ready.Drain(marked)
-		return f.attempt(expired), 1
+		return f.attempt(expired), 1 /* missingBytes */
 	})
 }
 

@@ -45,13 +45,13 @@ func (m *Manager) Describe(
 	d := Description{End: sp.readableEnd(settings.ReadCommitted), OldestTimestamp: moldau.NoTimestamp}
 	delayedFrom := sp.delayedFrom(ctx, settings, d.End)
 	isLoaded := sp.updateAndStore(func(state *share.Partition, now time.Time) {
-		sp.observeLog(state, now)
+		sp.observeLog(state, now) // tells the state where the log is now
 		d.Counts = state.Counts(now, d.End, delayedFrom)
 	})
 	if !isLoaded {
 		return Description{}, errcode.NotLeaderOrFollower
 	}
-	if d.Oldest >= 0 {
+	if d.Oldest >= 0 { // the offset of the oldest unfinished record, if there is one
 		// The counts matter most when something is wrong, so they do not depend on this read.
 		_ = sp.withBatch(ctx, d.Oldest, headerOnly, func(b record.Batch) { d.OldestTimestamp = b.MaxTimestamp() })
 	}
@@ -71,10 +71,9 @@ func (sp *sharePartition) delayedFrom(ctx context.Context, c config.ShareDeliver
 	return offset
 }
 
-// Redrive makes archived records deliverable again to one group; see share.Partition.Redrive. It
-// stops at the first offset that has no record in the log, and returns once the result is stored.
-// The errors are those of Describe and KAFKA_STORAGE_ERROR. After an error, any of the offsets may
-// have been redriven.
+// Redrive makes archived records deliverable again to one group. It stops at the first offset that
+// has no record in the log, and returns once the result is stored. The errors are those of Describe
+// and KAFKA_STORAGE_ERROR. After an error, any of the offsets may have been redriven.
 func (m *Manager) Redrive(
 	ctx context.Context, group string, topic *metadata.Topic, index int32, offsets []moldau.Offset,
 ) (share.Redriven, errcode.Code) {
@@ -100,11 +99,11 @@ func (m *Manager) Redrive(
 	switch {
 	case !isLoaded:
 		return share.Redriven{}, errcode.NotLeaderOrFollower
-	case result.Stop != share.RedriveDone || existing == len(offsets):
+	case result.Stop != share.RedriveDone || existing == len(offsets): // result.Stop is already right
 	case err != nil:
-		result.Stop = share.RedriveLater
+		result.Stop = share.RedriveLater // the lookup of the next offset has failed
 	default:
-		result.Stop = share.RedriveGone
+		result.Stop = share.RedriveGone // the next offset has no record
 	}
 	return result, sp.awaitWritten(ctx, result.Version)
 }
@@ -122,10 +121,10 @@ func (m *Manager) openCurrent(
 		if code != errcode.None {
 			return nil, code
 		}
-		if code := sp.awaitWritten(ctx, firstVersion); code != errcode.None {
+		if code := sp.awaitWritten(ctx, firstVersion); code != errcode.None { // the first write follows the load
 			return nil, code
 		}
-		sp.checkNow(ctx)
+		sp.checkNow(ctx) // asks the coordinator, and closes sp if the state was reset
 		if sp.closedCode() == errcode.None {
 			return sp, errcode.None
 		}
@@ -200,11 +199,12 @@ func (sp *sharePartition) withBatch(
 	var read logreader.Result
 	isDownloading := false
 	reader.Wait(ctx.Done(), func(expired bool) (complete bool, missingBytes int) {
-		reader.Ready.Drain(nil)
+		reader.Ready.Drain(nil /* into */) // resets the wakeup from the end of a download
 		reader.BeginAttempt()
-		read, _ = reader.Read(sp.replica, sp.positionAt(offset, 0)) // the log is not loading
+		// The first batch is returned whatever the limit. The log is not loading.
+		read, _ = reader.Read(sp.replica, sp.positionAt(offset, 0 /* maxBytes */))
 		isDownloading = read.Remote != nil && read.Code == errcode.None && read.Bytes() == 0
-		return expired || !isDownloading, 1
+		return expired || !isDownloading, 1 /* missingBytes */
 	})
 	defer read.Release()
 	switch {

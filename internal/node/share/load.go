@@ -53,7 +53,7 @@ func (sp *sharePartition) tryLoad() (err error) {
 	settings := sp.resolveConfig()
 	stored := result.State
 	if stored.Start == schema.NoStartOffset {
-		if sp.closeUnlessConsumed() {
+		if sp.closeUnlessConsumed() { // describing a group must not choose its start offset
 			return nil
 		}
 		if stored.Start, err = sp.chooseStart(settings); err != nil {
@@ -103,9 +103,10 @@ func (sp *sharePartition) offsetSince(
 		return 0, partition.ErrOffline
 	}
 	opt := &sp.manager.opt
+	// An age that reaches back before 1970 must not yield a negative, special timestamp.
 	since := moldau.Timestamp(max(opt.Env.ClusterClock().Now().Add(-age).UnixMilli(), 0))
 	tiers := sp.replica.Tiers(log)
-	if tiers.Start < tiers.LocalStart {
+	if tiers.Start < tiers.LocalStart { // the oldest records are only in the remote log
 		remote := logreader.RemoteLog(sp.replica, tiers)
 		match, found, err := opt.Reads.Remote.OffsetForTimestamp(ctx, remote, since, end)
 		if found || err != nil {
@@ -136,7 +137,7 @@ func (sp *sharePartition) install(settings config.ShareDelivery, stored schema.S
 		LeaderEpoch: sp.leadership.Epoch,
 		Start:       tiers.Start,
 		End:         log.End(),
-		ClockOffset: sp.clockOffset(now),
+		ClockOffset: sp.clockOffset(now), // between this node's clock and the cluster's time
 		EpochEnd:    tiers.EpochEnd,
 	})
 	if !sp.isLed() { // the log may have been truncated while Load compared it with the state
@@ -150,7 +151,7 @@ func (sp *sharePartition) install(settings config.ShareDelivery, stored schema.S
 	sp.mu.state = state
 	sp.mu.config = settings
 	sp.mu.stateEpoch = stateEpoch
-	sp.mu.pendingSince = time.Time{}
+	sp.mu.pendingSince = time.Time{} // nothing waits for the coordinator, so /healthz has no warning
 	sp.mu.failure = ""
 	sp.wakeWaitersLocked(now)
 }

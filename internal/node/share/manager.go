@@ -97,7 +97,7 @@ func NewManager(opt Options) *Manager {
 	m := &Manager{
 		opt:        opt,
 		tasks:      env.NewTasks(context.Background(), opt.Env),
-		failureLog: rate.NewLimiter(rate.Every(time.Second), 5),
+		failureLog: rate.NewLimiter(rate.Every(time.Second), 5 /* burst */),
 	}
 	m.mu.sessions = make(map[sessionKey]*session)
 	m.mu.partitions = make(map[schema.ShareKey]*sharePartition)
@@ -170,6 +170,7 @@ func (m *Manager) lookUp(group string, replica *partition.Partition) *shareParti
 }
 
 // open returns the share partition of a group on a replica, and starts to load it if necessary.
+// u says whether a member consumes from it, or a request only inspects it.
 func (m *Manager) open(group string, replica *partition.Partition, u use) (*sharePartition, errcode.Code) {
 	key := keyOf(group, replica)
 	m.mu.Lock()
@@ -177,11 +178,11 @@ func (m *Manager) open(group string, replica *partition.Partition, u use) (*shar
 	if m.mu.stopped {
 		return nil, errcode.NotLeaderOrFollower
 	}
-	if sp := m.mu.partitions[key]; sp != nil && sp.markUsed(u) {
+	if sp := m.mu.partitions[key]; sp != nil && sp.markUsed(u) { // false if it is closed
 		return sp, errcode.None
 	}
 	if m.loading.Load() >= loadingMax {
-		return nil, errcode.OffsetNotAvailable
+		return nil, errcode.OffsetNotAvailable // a retriable error
 	}
 	m.loading.Add(1)
 	sp := newSharePartition(m, key, replica, u)

@@ -65,11 +65,14 @@ func (m *Manager) stuckWarnings() []string {
 		"them: %d; fix the consumers, or let them reject the records (%s)", total, slices.Min(places))}
 }
 
+// stuck counts the records during whose last allowed delivery members keep closing their sessions,
+// and returns the lowest offset among them.
 func (sp *sharePartition) stuck() (count int64, first moldau.Offset) {
 	sp.withState(func(state *share.Partition, _ time.Time) { count, first = state.Stuck() })
 	return count, first
 }
 
+// stallCause returns why a load or write of the state has been pending for warnAfter, or "".
 func (sp *sharePartition) stallCause(now time.Time) string {
 	sp.mu.Lock()
 	defer sp.mu.Unlock()
@@ -82,7 +85,7 @@ func (sp *sharePartition) stallCause(now time.Time) string {
 func (sp *sharePartition) stats() share.Stats {
 	sp.mu.Lock()
 	defer sp.mu.Unlock()
-	if sp.mu.state == nil {
+	if sp.mu.state == nil { // not loaded yet, or closed
 		return sp.mu.finalStats
 	}
 	return sp.mu.state.Stats()
@@ -103,7 +106,7 @@ func addStats(total *share.Stats, s share.Stats) {
 // WriteMetrics writes the totals of this broker (O-24).
 func (m *Manager) WriteMetrics(w *metric.Writer) {
 	m.mu.Lock()
-	total := m.mu.unloaded
+	total := m.mu.unloaded // the counters of the share partitions that have ended
 	for sp := range m.mu.running {
 		addStats(&total, sp.stats())
 	}
@@ -120,6 +123,7 @@ func (m *Manager) WriteMetrics(w *metric.Writer) {
 	w.IntGauge(cache+"sharepartitionscount", "Partitions in all share sessions", inSessions)
 	w.Counter(cache+"sharesessionevictions_total", "Share sessions that ended with their connection, or were evicted",
 		m.droppedSessions.Load())
+	// The index is the acknowledgement type in the protocol.
 	for t, name := range []string{"Gap", "Accept", "Release", "Reject", "Renew"} {
 		w.Counter("kafka_server_sharegroupmetrics_recordacknowledgements_total",
 			"Records that members of share groups have acknowledged", total.Acknowledged[t], "ackType", name)

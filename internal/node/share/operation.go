@@ -31,7 +31,7 @@ type Request struct {
 	MayRead func(topic string) bool
 
 	Acknowledgements map[PartitionID][]share.Acknowledgement
-	MayRenew         bool
+	MayRenew         bool // the acknowledgements may extend locks (KIP-1222)
 
 	// Add and then Forget change the partitions from which the session fetches.
 	Add, Forget []PartitionID
@@ -65,7 +65,8 @@ type Result struct {
 
 	partition   *sharePartition // that has the acquisition
 	acquisition share.Acquisition
-	// The acknowledgements have taken effect once ackVersion of ackPartition is written.
+	// Each change of a share partition's state has a version. The acknowledgements have taken effect
+	// once ackVersion of ackPartition is written.
 	ackPartition *sharePartition
 	ackVersion   share.Version
 }
@@ -83,6 +84,7 @@ type Operation struct {
 // error of the session (G-53) or INVALID_REQUEST, it has acknowledged and acquired nothing.
 // Otherwise the caller must call Wait and Finish, or else Abandon.
 func (m *Manager) Begin(req *Request) (*Operation, errcode.Code) {
+	// A client may name some partitions that this broker does not know yet.
 	partitionsMax := m.opt.Reads.Image().PartitionCount() + unknownPartitionsMax
 	if len(req.Acknowledgements) > partitionsMax {
 		return nil, errcode.InvalidRequest
@@ -92,7 +94,7 @@ func (m *Manager) Begin(req *Request) (*Operation, errcode.Code) {
 		return nil, code
 	}
 	if code := s.advance(req, partitionsMax); code != errcode.None {
-		m.removeIfSingleUse(s)
+		m.removeIfSingleUse(s) // a request without a session has one only while it runs
 		return nil, code
 	}
 	op := &Operation{manager: m, session: s, request: req, results: make(map[PartitionID]*Result)}
@@ -101,7 +103,7 @@ func (m *Manager) Begin(req *Request) (*Operation, errcode.Code) {
 	}
 	if req.Epoch == OpeningEpoch {
 		for _, id := range req.Add {
-			op.result(id)
+			op.result(id) // the first response lists every partition
 		}
 	}
 	// A waiting request must not hold memory in proportion to its size.
@@ -208,11 +210,12 @@ func (r *Result) markSent() (isLocked bool) {
 	return isLocked
 }
 
+// cancel undoes the acquisition, including its increase of the delivery counts.
 func (r *Result) cancel() {
 	r.partition.updateAndStore(func(state *share.Partition, now time.Time) { state.Cancel(now, r.acquisition) })
 }
 
-// giveBack removes the records from a result. They spend no delivery.
+// giveBack removes the records from a result, and unlocks them without counting a delivery.
 func (r *Result) giveBack() {
 	if len(r.Acquired) == 0 {
 		return

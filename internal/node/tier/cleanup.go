@@ -89,24 +89,24 @@ func (m *Manager) cleanUp(l *leadership) (again time.Duration, err error) {
 	topic := im.TopicByID(l.keys.Topic)
 	p := m.Partitions.Get(l.keys.Topic, l.keys.Index)
 	if topic == nil || p == nil || topic.Partitions[l.keys.Index].LeaderEpoch != l.epoch {
-		return done, nil
+		return notAgain, nil
 	}
 	log := im.RemoteLog(topic.ID, l.keys.Index)
 	d := m.describe(im, topic, l.keys.Index)
-	first := l.cleanup.described.partitions == 0
+	isFirstRun := l.cleanup.described.partitions == 0 // a real description has at least one
 	cleaned := l.cleaned.Load()
 	// cleaned is the remote log as of the last deletions. If the log start has passed its end,
 	// segments may have come and gone in between, and only a sweep finds their objects.
 	hasUnseenSegments := log.Start() > cleaned.End() && !l.hasDeferredDeletions.Load()
-	sweep := first || l.isSweepDue(now) || hasUnseenSegments
+	sweep := isFirstRun || l.isSweepDue(now) || hasUnseenSegments
 	switch {
 	case !sweep && d.equal(l.cleanup.described):
-		return done, nil
+		return notAgain, nil
 	case now.Before(l.cleanup.notBefore):
 		return l.cleanup.notBefore.Sub(now), nil
 	}
 	if err := m.replaceManifests(l, im, d); err != nil {
-		return done, err
+		return notAgain, err
 	}
 	isDeferred := m.guard.defersDeletions() // for a grace period, in case another cluster needs the objects
 	switch {
@@ -118,7 +118,7 @@ func (m *Manager) cleanUp(l *leadership) (again time.Duration, err error) {
 		err = m.deleteObjects(l.ctx, p.Stats(), droppedKeys(l.keys, cleaned, log))
 	}
 	if err != nil {
-		return done, err
+		return notAgain, err
 	}
 	l.hasDeferredDeletions.Store(isDeferred)
 	if !isDeferred {
@@ -126,7 +126,7 @@ func (m *Manager) cleanUp(l *leadership) (again time.Duration, err error) {
 	}
 	l.cleanup.described = d
 	l.cleanup.notBefore = now.Add(min(time.Duration(log.Len())*manifestPausePerSegment, m.interval))
-	return done, nil
+	return notAgain, nil
 }
 
 // replaceManifests leaves the partition with one current manifest, or none if it is not tiered.
@@ -134,7 +134,7 @@ func (m *Manager) cleanUp(l *leadership) (again time.Duration, err error) {
 // The nonce orders the manifests of one version by leader epoch and then by time. A leader deletes
 // only manifests below its own, so an old and a new leader cannot both delete the other's.
 func (m *Manager) replaceManifests(l *leadership, im *metadata.Image, d description) error {
-	manifests, err := m.checkOwnership(l)
+	manifests, err := m.checkOwnership(l) // fails if another cluster has written a newer one
 	if err != nil {
 		return err
 	}
@@ -149,7 +149,7 @@ func (m *Manager) replaceManifests(l *leadership, im *metadata.Image, d descript
 		l.cleanup.manifests++
 		own.Nonce++
 		l.mu.Lock()
-		l.mu.ownVersion = d.version
+		l.mu.ownVersion = d.version // before the write, so that the manifest never looks like another cluster's
 		l.mu.Unlock()
 		if tiered {
 			_, err := remote.WriteManifest(l.ctx, m.Store, m.manifestHeader(l, im, d),
@@ -288,7 +288,7 @@ func (l *leadership) isSweepDue(now time.Time) bool {
 func (l *leadership) sweepBy(t time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.mu.sweepGap = 0
+	l.mu.sweepGap = 0 // the gaps start to grow anew
 	if t.Before(l.mu.nextSweep) {
 		l.mu.nextSweep = t
 	}
@@ -300,6 +300,7 @@ func (l *leadership) planNextSweep(now time.Time, interval time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.mu.sweepGap == 0 || !now.Before(l.mu.nextSweep) {
+		// The first gap grows from one interval.
 		l.mu.sweepGap = min(max(l.mu.sweepGap, interval)*sweepGapFactor, interval*sweepGapMax)
 		l.mu.nextSweep = now.Add(l.mu.sweepGap)
 	}

@@ -27,14 +27,15 @@ const (
 	discardTimeout = 5 * time.Second
 )
 
-// copyState is what the copy task of a leadership remembers between its runs.
+// copyState is what the copy task remembers between its runs. A leadership, the state of a partition
+// in one leader epoch of this broker, has one such task.
 type copyState struct {
 	// uncommitted has the uploads whose commit has an unknown outcome. The task repeats that commit,
 	// which is idempotent, and neither deletes the objects nor uploads them again.
 	uncommitted metadata.RemoteLogChange
 	// leftOrphans is true if an upload since the last commit may have left an object behind.
 	leftOrphans bool
-	pollDelay   time.Duration
+	pollDelay   time.Duration // the last wait for the last stable offset, which doubles; 0 if none
 }
 
 // copySegments uploads the next segments of a partition and commits them. It then goes to the end of
@@ -43,7 +44,7 @@ func (m *Manager) copySegments(l *leadership) (again time.Duration, err error) {
 	if len(l.copy.uncommitted.Append) == 0 {
 		log, ok, err := m.tierLog(l)
 		if !ok {
-			return done, err
+			return notAgain, err
 		}
 		due := log.Uploads(m.Env.ClusterClock().Now())
 		if len(due) == 0 {
@@ -51,12 +52,12 @@ func (m *Manager) copySegments(l *leadership) (again time.Duration, err error) {
 		}
 		// Another cluster that has taken the partition over would delete the objects as garbage.
 		if _, err := m.checkOwnership(l); err != nil {
-			return done, err
+			return notAgain, err
 		}
-		// Wait until the guard confirms that this cluster owns the topic. An upload would wait for
-		// that too, but with its files open.
+		// Wait until a recent listing of the store confirms that this cluster owns the topic. An upload
+		// would wait for that too, but with its files open.
 		if err := m.guard.await(l.ctx, l.keys.Topic, m.guard.interval); err != nil {
-			return done, err
+			return notAgain, err
 		}
 		err = m.uploadSegments(l, due)
 		if len(l.copy.uncommitted.Append) == 0 { // otherwise the uploads that succeeded are committed first
@@ -80,7 +81,7 @@ func (m *Manager) nextPoll(l *leadership, log *tier.Log) time.Duration {
 	awaitsLastStable := len(log.Sealed) > 0 && log.Sealed[0].End > log.LastStable
 	if log.CopyDisabled || !awaitsLastStable || l.copy.pollDelay >= m.interval {
 		l.copy.pollDelay = 0
-		return done
+		return notAgain
 	}
 	return l.copy.pollDelay
 }
@@ -89,9 +90,9 @@ func (m *Manager) nextPoll(l *leadership, log *tier.Log) time.Duration {
 // which the upload began. The task then starts over.
 func (m *Manager) unlessOvertaken(l *leadership, base moldau.Offset, err error) (time.Duration, error) {
 	if p := m.Partitions.Get(l.keys.Topic, l.keys.Index); p == nil || p.LogStart() > base {
-		return 0, nil
+		return atOnce, nil
 	}
-	return done, err
+	return notAgain, err
 }
 
 // uploadSegments uploads the first few of the given segments in parallel. It adds them to
@@ -175,7 +176,7 @@ func (m *Manager) uploadSegment(l *leadership, p *partition.Partition, s tier.Lo
 	u.started = true
 	u.segment = object.Segment
 	u.epochs = e.Epochs
-	u.segment.Modified = s.Time
+	u.segment.Modified = s.Time // from which its records age if they have no timestamps
 	if err := remote.Upload(l.ctx, m.Store, l.keys, object); err != nil {
 		return err
 	}
@@ -234,7 +235,7 @@ func (m *Manager) commitUploads(l *leadership) (again time.Duration, err error) 
 	change := l.copy.uncommitted
 	codes, err := m.Controller.CommitRemoteLogs(l.ctx, []metadata.RemoteLogChange{change})
 	if err != nil {
-		return done, fmt.Errorf("the controller has not confirmed the upload from offset %d: %w",
+		return notAgain, fmt.Errorf("the controller has not confirmed the upload from offset %d: %w",
 			change.Append[0].Base, err)
 	}
 	rejected := codes[0] != errcode.None
@@ -248,5 +249,5 @@ func (m *Manager) commitUploads(l *leadership) (again time.Duration, err error) 
 		return m.unlessOvertaken(l, change.Append[0].Base,
 			fmt.Errorf("the controller has rejected the upload from offset %d: %v", change.Append[0].Base, codes[0]))
 	}
-	return 0, nil
+	return atOnce, nil
 }

@@ -50,7 +50,7 @@ func (m *Manager) updateDeletedTopics(im *metadata.Image) {
 		}
 		t := &deletedTopic{RemoteTombstone: tombstone, sequence: im.Heartbeat().Sequence}
 		m.mu.deleted[t.TopicID] = t
-		m.topicDeletions.schedule(t, 0)
+		m.topicDeletions.schedule(t, atOnce)
 	}
 }
 
@@ -72,14 +72,16 @@ func (m *Manager) deletes(im *metadata.Image, id ident.TopicID) bool {
 func (m *Manager) deleteTopic(t *deletedTopic) (again time.Duration, err error) {
 	im := m.image.Load()
 	if !m.deletes(im, t.TopicID) {
-		return done, nil
+		return notAgain, nil
 	}
 	if err := m.guard.await(m.ctx, t.TopicID, m.guard.interval); errors.Is(err, errReadOnly) {
-		return done, nil // the tombstone is gone
+		return notAgain, nil // the cluster no longer owns the objects: the tombstone is gone
 	} else if err != nil {
-		return done, err
+		return notAgain, err
 	}
-	if m.guard.defersDeletions() { // the manifests stay too, so that the topic can be restored
+	// In a grace period, another cluster may still need the objects. The manifests, which list them,
+	// stay too, so that the topic can be restored.
+	if m.guard.defersDeletions() {
 		return m.interval, nil
 	}
 	isKnownToAll := !hasFencedBroker(im) && m.guard.hasFencedOthers(t.sequence) // no former leader still writes
@@ -93,7 +95,7 @@ func (m *Manager) deleteTopic(t *deletedTopic) (again time.Duration, err error) 
 		return k.Manifest
 	}) {
 		if err != nil {
-			return done, err
+			return notAgain, err
 		}
 		manifests = append(manifests, key)
 	}
@@ -103,7 +105,7 @@ func (m *Manager) deleteTopic(t *deletedTopic) (again time.Duration, err error) 
 			"so another cluster may use them", "topic", t.Name, "prefix", prefix)
 	}
 	if isForeign || (!found && t.emptied && isKnownToAll) {
-		return done, m.Controller.RemoveRemoteTombstones(m.ctx, []ident.TopicID{t.TopicID})
+		return notAgain, m.Controller.RemoveRemoteTombstones(m.ctx, []ident.TopicID{t.TopicID})
 	}
 	// The manifests go first, so that no restore finds a topic that lacks some of its segments.
 	var stats partition.TopicStats // a deleted topic has no metrics
@@ -118,7 +120,7 @@ func (m *Manager) deleteTopic(t *deletedTopic) (again time.Duration, err error) 
 		err = m.deleteObjects(m.ctx, &stats, m.listKeys(m.ctx, prefix, func(k remote.Key) bool { return !k.Manifest }))
 	}
 	t.emptied = err == nil && isKnownToAll
-	return 2 * m.interval, err
+	return 2 * m.interval, err // the next run looks for objects that have arrived since
 }
 
 func hasFencedBroker(im *metadata.Image) bool {

@@ -21,6 +21,7 @@ var errDeferred = errors.New("deletions wait for the end of the grace period")
 func (g *guard) defersDeletions() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	// The keeper tracks the heartbeats, and is nil until the broker has caught up with the metadata.
 	return g.mu.keeper == nil || g.mu.keeper.DefersDeletions(g.m.image.Load(), g.m.graceMs.Load())
 }
 

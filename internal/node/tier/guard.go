@@ -43,7 +43,7 @@ type guard struct {
 		sync.Mutex
 		keeper  *tier.Keeper // judges the listings; nil until Manager.Start
 		listing listing      // the last one that succeeded
-		begun   int64        // the number of listings
+		begun   int64        // the number of listings that have begun
 		// isUnsupported is set while the active controller is of a release without heartbeats. The
 		// broker then continues without them.
 		isUnsupported bool
@@ -52,7 +52,7 @@ type guard struct {
 	}
 }
 
-// listing is a result of remote.ListOwners.
+// listing holds the marker objects that the store had at one time.
 type listing struct {
 	*schema.Owners
 	number int64 // counts the listings, in the order in which they began
@@ -84,7 +84,7 @@ func (g *guard) Put(ctx context.Context, key string, r io.ReaderAt, size int64) 
 // Delete implements objectstore.Store.
 func (g *guard) Delete(ctx context.Context, key string) error {
 	k, _ := remote.ParseKey(key)
-	var maxAge time.Duration
+	var maxAge time.Duration // 0 for a segment, which needs a new listing
 	if k.Manifest {
 		maxAge = g.interval
 	}
@@ -113,7 +113,7 @@ func (g *guard) await(ctx context.Context, topic ident.TopicID, maxAge time.Dura
 			return err
 		}
 		if isFirst {
-			g.m.heartbeats.schedule(struct{}{}, 0)
+			g.m.heartbeats.schedule(struct{}{}, atOnce)
 		}
 		select {
 		case <-changed:
@@ -123,7 +123,8 @@ func (g *guard) await(ctx context.Context, topic ident.TopicID, maxAge time.Dura
 	}
 }
 
-// check returns a channel to wait on, or nil and the result of await.
+// check judges a listing. If the answer must wait for the heartbeat task, it returns a channel that
+// is closed after that task's next run. Otherwise the error is nil if the objects may be changed.
 func (g *guard) check(owners listing, topic ident.TopicID) (<-chan struct{}, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -199,7 +200,7 @@ type replicaTask = func(*partition.Partition) (time.Duration, error)
 func (m *Manager) unlessReadOnly(run replicaTask) replicaTask {
 	return func(p *partition.Partition) (again time.Duration, err error) {
 		if m.isReadOnly(p.ID) {
-			return done, nil
+			return notAgain, nil
 		}
 		return run(p)
 	}

@@ -34,7 +34,7 @@ func (g *guard) start() {
 	g.mu.Lock()
 	g.mu.keeper = tier.NewKeeper(g.m.image.Load(), g.m.Env.Clock.Now(), g.interval)
 	g.mu.Unlock()
-	g.m.heartbeats.schedule(struct{}{}, 0)
+	g.m.heartbeats.schedule(struct{}{}, atOnce)
 }
 
 // setImage publishes the image. The keeper sees it in the same step.
@@ -51,7 +51,7 @@ func (g *guard) setImage(im *metadata.Image) {
 // and the controller accepts one heartbeat per interval.
 func (g *guard) keepOwnership(struct{}) (again time.Duration, err error) {
 	again, err = g.runPlan()
-	if isPending := g.writeDispute(); isPending && again == done {
+	if isPending := g.writeDispute(); isPending && again == notAgain {
 		again = g.interval
 	}
 	g.mu.Lock()
@@ -71,11 +71,11 @@ func (g *guard) runPlan() (again time.Duration, err error) {
 	keeper := g.mu.keeper
 	g.mu.Unlock()
 	if keeper == nil || !needsHeartbeats(g.m.image.Load()) {
-		return done, nil
+		return notAgain, nil
 	}
 	owners, err := g.list(g.m.ctx, 0 /* maxAge */)
 	if err != nil {
-		return done, err
+		return notAgain, err
 	}
 	g.mu.Lock()
 	im := g.m.image.Load()
@@ -92,7 +92,7 @@ func (g *guard) runPlan() (again time.Duration, err error) {
 	}
 	if plan.Heartbeat.Sequence > 0 { // it is committed, but missing in the store
 		if err := g.putHeartbeat(plan.Heartbeat); err != nil {
-			return done, err
+			return notAgain, err
 		}
 	}
 	claims := plan.Claims[:min(len(plan.Claims), claimsPerRun)]
@@ -100,9 +100,9 @@ func (g *guard) runPlan() (again time.Duration, err error) {
 		return g.putOwner(remote.ClaimKey(claims[i]))
 	})
 	if err != nil {
-		return done, err
+		return notAgain, err
 	}
-	if plan.Advance {
+	if plan.Advance { // the next heartbeat is due
 		if isSupported, err := g.advance(next, owners); !isSupported || err != nil {
 			return g.interval, err
 		}
@@ -112,9 +112,9 @@ func (g *guard) runPlan() (again time.Duration, err error) {
 	case hasWritten || (plan.Advance && !isConfirmed):
 		return confirmationPause, nil
 	case plan.Advance:
-		return max(g.interval-g.writeTime, 0), nil
+		return max(g.interval-g.writeTime, 0), nil // the write has used a part of the interval
 	case plan.Wait == 0: // no topic needs heartbeats
-		return done, nil
+		return notAgain, nil
 	}
 	return plan.Wait, nil
 }
@@ -149,7 +149,7 @@ func (g *guard) advance(change *schema.OwnerChange, owners listing) (isSupported
 	if tier.HasObsoleteDispute(im, owners.Owners) {
 		keys = append(keys, remote.DisputeKey(change.Next.Owner))
 	}
-	for _, key := range keys[:min(len(keys), claimsPerRun)] {
+	for _, key := range keys[:min(len(keys), claimsPerRun)] { // the same limit, for the same reason
 		_ = g.Store.Delete(g.m.ctx, key) // the next heartbeat tries again
 	}
 	return true, nil
@@ -187,6 +187,8 @@ func (g *guard) hasFencedOthers(sequence int64) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	own := g.m.image.Load().Heartbeat()
+	// The first later heartbeat is the one to find, and the second shows that an interval has passed.
+	// Under a controller without heartbeats, there is nothing to wait for.
 	return g.mu.isUnsupported || own.Sequence >= sequence+2
 }
 
@@ -197,7 +199,7 @@ func (m *Manager) observeOwnership(im *metadata.Image, r metadata.Resource) {
 		m.guard.observeHeartbeat(im)
 		return
 	}
-	m.heartbeats.schedule(struct{}{}, 0)
+	m.heartbeats.schedule(struct{}{}, atOnce)
 	t := im.TopicByID(id)
 	if t == nil || !im.Ownership(id).ReadOnly {
 		return

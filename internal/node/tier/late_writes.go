@@ -34,12 +34,14 @@ func (m *Manager) deleteLateWrite(w *lateWrite) (again time.Duration, err error)
 	im, topic := m.image.Load(), w.key.Partition.Topic
 	isGone := im.TopicByID(topic) == nil && im.RemoteTombstone(topic) == nil
 	if isGone && m.guard.isAbandoned(topic, w.owner) {
-		_ = m.guard.Store.Delete(m.ctx, w.key.String()) // the next run tries again
+		// This bypasses the guard's ownership check, which a forgotten topic cannot pass. After an
+		// error, the next run tries again.
+		_ = m.guard.Store.Delete(m.ctx, w.key.String())
 	}
 	w.gap *= 2
 	if w.gap > m.interval*sweepGapMax {
 		m.lateWriteCount.Add(-1)
-		return done, nil
+		return notAgain, nil
 	}
 	return w.gap, nil
 }

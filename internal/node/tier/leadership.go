@@ -25,7 +25,7 @@ const takeoverSpacing = 10 * time.Millisecond
 // leadership is the state of a partition that this broker leads, for one leader epoch. It exists if
 // the topic is tiered or has been, because objects may remain after tiering was disabled.
 type leadership struct {
-	keys   remote.Partition
+	keys   remote.Partition // names the partition's objects
 	name   moldau.TopicPartition
 	epoch  ident.LeaderEpoch
 	ctx    context.Context // ends with the leadership
@@ -33,7 +33,8 @@ type leadership struct {
 
 	copy    copyState    // owned by the copy task
 	cleanup cleanupState // owned by the cleanup task
-	// blockedAt is the end of the segment that warnAboutFutureTimestamp reported last. The pass owns it.
+	// blockedAt is the end of the segment whose future timestamp was last logged as blocking retention.
+	// The manager's periodic pass owns it.
 	blockedAt moldau.Offset
 	// cleaned is the remote log as of the last deletions. The segments that were dropped before it
 	// are deleted, or left to a sweep: a listing of the objects that deletes the unreferenced ones.
@@ -103,6 +104,7 @@ func (m *Manager) updatePartition(im *metadata.Image, id ident.TopicID, index in
 		}
 		l.ctx, l.cancel = context.WithCancel(m.ctx)
 		l.cleaned.Store(log)
+		// The first cleanup follows that of the previous new leadership, if that is still ahead.
 		delay := max(m.mu.lastTakeover.Add(takeoverSpacing).Sub(now), 0)
 		l.mu.ownVersion = log.Version()
 		l.mu.nextSweep = now.Add(delay)
@@ -110,9 +112,9 @@ func (m *Manager) updatePartition(im *metadata.Image, id ident.TopicID, index in
 		m.mu.lastTakeover = now.Add(delay)
 		m.cleanups.schedule(l, delay)
 	} else if l.ownership() != unchecked { // otherwise the first cleanup is scheduled already
-		m.cleanups.schedule(l, 0)
+		m.cleanups.schedule(l, atOnce)
 	}
-	m.copies.schedule(l, 0)
+	m.copies.schedule(l, atOnce)
 }
 
 func (m *Manager) leadershipOf(keys remote.Partition) *leadership {
@@ -127,7 +129,8 @@ func (m *Manager) leaderships() []*leadership {
 	return slices.Collect(maps.Values(m.mu.leaderships))
 }
 
-// whileLeading returns a task that ends with its leadership, and does nothing for a read-only topic.
+// whileLeading returns a task that ends with its leadership. It does nothing for a read-only topic,
+// whose objects this cluster does not own.
 func (m *Manager) whileLeading(run func(*leadership) (time.Duration, error)) func(*leadership) (time.Duration, error) {
 	return func(l *leadership) (again time.Duration, err error) {
 		isOver := func() bool { return l.ctx.Err() != nil || m.isReadOnly(l.keys.Topic) }
@@ -135,7 +138,7 @@ func (m *Manager) whileLeading(run func(*leadership) (time.Duration, error)) fun
 			again, err = run(l)
 		}
 		if isOver() {
-			return done, nil
+			return notAgain, nil
 		}
 		return again, err
 	}

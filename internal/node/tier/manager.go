@@ -86,13 +86,13 @@ type Manager struct {
 	lateWrites               queue[*lateWrite]
 
 	guard          *guard
-	lateWriteCount atomic.Int64
+	lateWriteCount atomic.Int64 // failed writes that may still take effect, and that lateWrites watches
 
 	copyQuota       throttle.Limiter
 	copyQuotaTurn   chan struct{} // one slot, held by the upload that is next to get quota
 	buffers         directBuffers
-	storeChecked    atomic.Bool // objectstore.Check has succeeded
-	storeFailure    atomic.Pointer[error]
+	storeChecked    atomic.Bool           // objectstore.Check has succeeded
+	storeFailure    atomic.Pointer[error] // nil unless the last probe could not list the store
 	writeFailure    atomic.Pointer[error] // the store can be read, but has rejected objectstore.Check
 	orphansDeleted  atomic.Int64
 	objectsRepaired atomic.Int64
@@ -104,9 +104,9 @@ type Manager struct {
 		sync.Mutex
 		leaderships  map[remote.Partition]*leadership
 		deleted      map[ident.TopicID]*deletedTopic
-		lastTakeover time.Time // when the first cleanup of the newest leadership is due
-		lastWarning  time.Time
-		lastRepair   *repairJob
+		lastTakeover time.Time  // when the first cleanup of the newest leadership is due
+		lastWarning  time.Time  // about a failed task, for the rate limit
+		lastRepair   *repairJob // that an operator has requested
 	}
 }
 
@@ -118,7 +118,7 @@ func New(opt Options) *Manager {
 		copyQuotaTurn: make(chan struct{}, 1),
 	}
 	if d := opt.Config.Static.RetentionCheckInterval; d > 0 {
-		m.interval = min(m.interval, d)
+		m.interval = min(m.interval, d) // the pass also applies retention
 	}
 	m.interval = min(m.interval, 24*time.Hour) // so that multiples of it cannot overflow
 	m.tasks = env.NewTasks(context.Background(), m.Env)
@@ -137,6 +137,7 @@ func New(opt Options) *Manager {
 	initQueue(m, &m.repairs, "repair", m.runRepair, nil /* describe */)
 	initQueue(m, &m.heartbeats, "heartbeat", m.guard.keepOwnership, heartbeatProblem)
 	initQueue(m, &m.lateWrites, "late_write", m.deleteLateWrite, nil /* describe */)
+	// A longer backoff would itself cause a gap in the heartbeats.
 	m.heartbeats.config.RetryBackoffMax = min(m.heartbeats.config.RetryBackoffMax, m.guard.interval)
 	m.heartbeats.setLimit(1)
 	m.lateWrites.setLimit(1)
@@ -181,7 +182,7 @@ func (m *Manager) setLimits(c config.RemoteStorage) {
 // broker must have caught up with the metadata.
 func (m *Manager) Start() {
 	m.guard.start()
-	m.probes.schedule(struct{}{}, 0)
+	m.probes.schedule(struct{}{}, atOnce)
 	m.tasks.Every("tier passes", m.interval, m.runPass)
 }
 
@@ -216,7 +217,7 @@ func (m *Manager) Observe(delta *metadata.Delta) {
 		case metadata.SetRemoteLog:
 			m.updatePartition(im, s.TopicID, s.Partition)
 			if p := m.Partitions.Get(s.TopicID, s.Partition); p != nil {
-				m.verifications.schedule(p, 0)
+				m.verifications.schedule(p, atOnce)
 			}
 		case metadata.Reconfigure:
 			m.reconfigure(im, s.Resource)
@@ -224,7 +225,7 @@ func (m *Manager) Observe(delta *metadata.Delta) {
 	}
 	m.updateDeletedTopics(im)
 	if !tier.NeedsHeartbeats(delta.Old) && tier.NeedsHeartbeats(im) {
-		m.heartbeats.schedule(struct{}{}, 0)
+		m.heartbeats.schedule(struct{}{}, atOnce)
 	}
 }
 
@@ -247,9 +248,9 @@ func (m *Manager) reconfigure(im *metadata.Image, r metadata.Resource) {
 // Notify schedules the tasks of a partition that has sealed a segment or wants a producer snapshot.
 // It does not block, and may be called with the partition's mutex held.
 func (m *Manager) Notify(p *partition.Partition) {
-	m.snapshots.schedule(p, 0)
+	m.snapshots.schedule(p, atOnce)
 	if l := m.leadershipOf(keysOf(p)); l != nil {
-		m.copies.schedule(l, 0)
+		m.copies.schedule(l, atOnce)
 	}
 }
 
@@ -268,11 +269,11 @@ func (m *Manager) runPass() {
 		}
 		tiered = true
 		if _, ok := p.SegmentToVerify(now); ok {
-			m.verifications.schedule(p, 0)
+			m.verifications.schedule(p, atOnce)
 		}
 	}
 	if tiered {
-		m.probes.schedule(struct{}{}, 0)
+		m.probes.schedule(struct{}{}, atOnce)
 	}
 	var expired []metadata.RemoteLogChange
 	mayDelete := !m.guard.defersDeletions()
@@ -280,12 +281,12 @@ func (m *Manager) runPass() {
 		if mayDelete && l.hasDeferredDeletions.Load() {
 			l.sweepBy(m.Env.Clock.Now()) // list the objects, to find what the grace period has kept
 		}
-		if l.isSweepDue(m.Env.Clock.Now()) {
-			m.cleanups.schedule(l, 0)
+		if l.isSweepDue(m.Env.Clock.Now()) { // a sweep lists the objects, and deletes the unreferenced ones
+			m.cleanups.schedule(l, atOnce)
 		}
 		log, ok, err := m.tierLog(l)
 		if err != nil || (ok && len(log.Uploads(now)) > 0) { // the task reports the error
-			m.copies.schedule(l, 0)
+			m.copies.schedule(l, atOnce)
 		}
 		if !ok {
 			continue

@@ -10,8 +10,11 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
-// done is the delay that a task returns if it has no further work.
-const done time.Duration = -1
+// The special delays before a task runs.
+const (
+	atOnce   time.Duration = 0
+	notAgain time.Duration = -1 // returned by a task that has no further work
+)
 
 // queue runs one kind of task. It runs at most one task per key and a limited number in total, in
 // the order in which they became due. A task that fails is retried with exponential backoff and
@@ -20,7 +23,7 @@ type queue[K comparable] struct {
 	env    env.Env
 	name   string
 	config config.RemoteStorage // for the backoff
-	// run returns the delay after which it must run again, or done.
+	// run returns the delay after which it must run again, or notAgain.
 	run func(K) (time.Duration, error)
 	// onFailure is called for the first of a task's consecutive failures.
 	onFailure func(K, error)
@@ -70,7 +73,7 @@ func (q *queue[K]) retry(key K) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if t := q.mu.tasks[key]; t != nil && t.timer != nil {
-		q.delayLocked(key, t, 0)
+		q.delayLocked(key, t, atOnce)
 	}
 }
 
@@ -97,7 +100,7 @@ func (q *queue[K]) delayLocked(key K, t *task, delay time.Duration) {
 		q.mu.Lock()
 		defer q.mu.Unlock()
 		if t.timer == timer {
-			q.delayLocked(key, t, 0)
+			q.delayLocked(key, t, atOnce)
 		}
 	})
 	t.timer = timer
@@ -135,10 +138,10 @@ func (q *queue[K]) finish(key K, t *task, again time.Duration, err error) (first
 	} else {
 		t.failures = 0
 		if t.rerun {
-			again = 0
+			again = atOnce
 		}
 	}
-	if again == done || q.mu.closed {
+	if again == notAgain || q.mu.closed {
 		delete(q.mu.tasks, key)
 	} else {
 		q.delayLocked(key, t, again)

@@ -23,7 +23,7 @@ func withQueue(t *testing.T, limit int, result func() error, test func(q *queue[
 		q.run = func(key string) (time.Duration, error) {
 			starts <- key + "@" + time.Since(begun).String()
 			time.Sleep(time.Second)
-			return done, result()
+			return notAgain, result()
 		}
 		q.setLimit(limit)
 		defer q.close()
@@ -47,7 +47,7 @@ func TestQueueMergesRequestsAndTakesTurns(t *testing.T) {
 	withQueue(t, 1, func() error { return nil }, func(q *queue[string], started func() []string) {
 		q.schedule("c", time.Minute)
 		for _, key := range []string{"a", "a", "b", "a", "b"} {
-			q.schedule(key, 0)
+			q.schedule(key, atOnce)
 		}
 		q.schedule("c", 5*time.Second)
 		time.Sleep(time.Hour)
@@ -61,7 +61,7 @@ func TestQueueMergesRequestsAndTakesTurns(t *testing.T) {
 func TestQueueBacksOff(t *testing.T) {
 	withQueue(t, 1, func() error { return errors.New("down") }, func(q *queue[string], started func() []string) {
 		for range 25 {
-			q.schedule("a", 0)
+			q.schedule("a", atOnce)
 			time.Sleep(500 * time.Millisecond)
 		}
 		expect(t, started(), "a@0s", "a fails", "a@2s", "a@5s", "a@9s")
@@ -71,7 +71,7 @@ func TestQueueBacksOff(t *testing.T) {
 		q.retryFailed()
 		expect(t, started(), "a@12.5s")
 		q.close()
-		q.schedule("b", 0)
+		q.schedule("b", atOnce)
 		time.Sleep(time.Hour)
 		expect(t, started())
 	})
@@ -79,7 +79,7 @@ func TestQueueBacksOff(t *testing.T) {
 
 func TestQueueLendsHalfOfItsSlots(t *testing.T) {
 	withQueue(t, 6, func() error { return nil }, func(q *queue[string], _ func() []string) {
-		q.schedule("a", 0)
+		q.schedule("a", atOnce)
 		if first, second := q.borrow(5), q.borrow(5); first != 2 || second != 0 {
 			t.Errorf("borrowed %d and %d slots, want 2 and 0", first, second)
 		}

@@ -51,8 +51,9 @@ func (m *Manager) checkOrRepair(p *partition.Partition, s metadata.RemoteSegment
 	return nil
 }
 
-// checkListed returns errUnlisted unless the newest manifest has s. That also keeps a replica with
-// outdated metadata from replacing an object that has got another index.
+// checkListed returns errUnlisted unless the newest manifest, the store's own list of the partition's
+// segments, has s. That also keeps a replica with outdated metadata from replacing an object that
+// has got another index.
 func (m *Manager) checkListed(keys remote.Partition, s metadata.RemoteSegment) error {
 	manifest, err := m.newestManifest(keys)
 	if err == nil && !slices.Contains(manifest.Segments, s) {
@@ -77,7 +78,8 @@ func (m *Manager) newestManifest(keys remote.Partition) (*remote.Manifest, error
 // manifests and backups stay valid. Every replica may do that, also at the same time, because each
 // uploads only the bytes that the metadata describes.
 func (m *Manager) uploadAgain(p *partition.Partition, s metadata.RemoteSegment, damage error) error {
-	if err := m.guard.await(m.ctx, p.ID, m.guard.interval); err != nil { // before a new index is committed
+	// This cluster must own the objects. That is checked before a new index is committed.
+	if err := m.guard.await(m.ctx, p.ID, m.guard.interval); err != nil {
 		return err
 	}
 	return m.rebuildObject(m.Store, p, s, damage)
@@ -108,7 +110,7 @@ func (m *Manager) rebuildObject(
 	if !object.Segment.SameBatches(s) {
 		return errOtherRecords
 	}
-	if object.Segment != s {
+	if object.Segment != s { // the same batches, but another index
 		if err := m.commitIndex(p, object.Segment); err != nil {
 			return err
 		}
@@ -203,7 +205,7 @@ func (m *Manager) Repair(id string, p *partition.Partition, offset moldau.Offset
 		offset:    offset,
 		finished:  make(chan struct{}),
 	}
-	m.repairs.schedule(m.mu.lastRepair, 0)
+	m.repairs.schedule(m.mu.lastRepair, atOnce)
 	return false, nil
 }
 
@@ -214,20 +216,20 @@ func (m *Manager) runRepair(job *repairJob) (again time.Duration, err error) {
 	p := job.partition
 	if m.isReadOnly(p.ID) {
 		job.err = m.repairForOwner(p, job.offset)
-		return done, nil
+		return notAgain, nil
 	}
 	log := p.RemoteLog()
 	i := log.Find(job.offset)
 	if i == log.Len() || log.At(i).Base > job.offset {
 		job.err = fmt.Errorf("offset %d is not in the remote log", job.offset)
-		return done, nil
+		return notAgain, nil
 	}
 	job.err = remote.Verify(m.ctx, m.Store, keysOf(p), log.At(i))
 	if remote.IsDamaged(job.err) {
 		job.err = m.uploadAgain(p, log.At(i), job.err)
 		m.verifications.retry(p)
 	}
-	return done, nil
+	return notAgain, nil
 }
 
 // repairForOwner repairs an object of a read-only topic, whose last copy may be in a restored

@@ -12,37 +12,38 @@ import (
 // stops at one that is not intact and that it cannot upload again. So nothing is deleted while the
 // store is down, or if some leader has used another store than this broker.
 func (m *Manager) applyLocalRetention(p *partition.Partition) (again time.Duration, err error) {
+	// last is the remote segment with the newest records that local retention would delete.
 	last, ok := p.SegmentToVerify(m.Env.ClusterClock().Now())
 	log := p.Log()
 	if !ok || log == nil {
-		return done, nil
+		return notAgain, nil
 	}
 	segments := p.RemoteLog()
 	for i := segments.Find(log.Start()); i < segments.Len() && segments.At(i).End <= last.End; i++ {
 		s := segments.At(i)
 		err := m.checkOrRepair(p, s)
 		if !p.RemoteLog().Contains(s) { // retention has dropped it meanwhile, or it has another index
-			return 0, nil
+			return atOnce, nil
 		}
 		if err != nil {
-			return done, err
+			return notAgain, err
 		}
 		// The deletion syncs unflushed segments with the partition's mutex held, which would delay appends.
 		if log.RecoveryPoint() < s.End {
 			_ = p.Flush() // the deletion meets the same error
 		}
 		if _, err := p.ApplyLocalRetention(m.Env.ClusterClock().Now(), s); err != nil {
-			return done, err
+			return notAgain, err
 		}
 	}
-	return done, nil
+	return notAgain, nil
 }
 
 // downloadSnapshot gives a replica the producer snapshot that it needs to restart from the remote log.
 func (m *Manager) downloadSnapshot(p *partition.Partition) (again time.Duration, err error) {
 	s, ok := p.WantedSnapshot()
 	if !ok {
-		return done, nil
+		return notAgain, nil
 	}
 	p.Stats().RemoteSnapshotRequests.Add(1)
 	snapshot, err := remote.ReadSnapshot(m.ctx, m.Store, keysOf(p), s)
@@ -52,5 +53,5 @@ func (m *Manager) downloadSnapshot(p *partition.Partition) (again time.Duration,
 	if err != nil {
 		p.Stats().RemoteSnapshotErrors.Add(1)
 	}
-	return done, err
+	return notAgain, err
 }

@@ -33,7 +33,7 @@ func (m *Manager) mayExpire(l *leadership) bool {
 		// The cleanup task checks the manifests. A listing of the objects that is due now keeps it
 		// from returning early for lack of work.
 		l.sweepBy(m.Env.Clock.Now())
-		m.cleanups.schedule(l, 0)
+		m.cleanups.schedule(l, atOnce)
 		return m.storeFailure.Load() != nil
 	}
 	return o != foreign
@@ -45,7 +45,9 @@ func (m *Manager) warnAboutFutureTimestamp(l *leadership, log *tier.Log, now tim
 	if log.RetentionMs < 0 || log.Remote.Len() == 0 {
 		return
 	}
-	if s := log.Remote.At(0); s.End != l.blockedAt && int64(s.MaxTimestamp)-now.UnixMilli() > log.RetentionMs {
+	s := log.Remote.At(0)
+	isLogged := s.End == l.blockedAt
+	if !isLogged && int64(s.MaxTimestamp)-now.UnixMilli() > log.RetentionMs {
 		l.blockedAt = s.End
 		m.Logger.Warn("retention is blocked by a future timestamp in the oldest remote segment; "+
 			"use DeleteRecords to remove it",

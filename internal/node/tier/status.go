@@ -35,7 +35,7 @@ func (m *Manager) CheckStore(ctx context.Context) error {
 func (m *Manager) checkListing(ctx context.Context) error {
 	ctx, cancel := env.WithTimeout(ctx, m.Env.Clock, probeTimeout)
 	defer cancel()
-	for _, err := range m.Store.List(ctx, "probes/") {
+	for _, err := range m.Store.List(ctx, "probes/") { // only the first result matters
 		if err != nil && errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
 			return fmt.Errorf("no response within %v: %w", probeTimeout, err)
 		}
@@ -49,25 +49,25 @@ func (m *Manager) checkListing(ctx context.Context) error {
 // its time.
 func (m *Manager) checkWriting(ctx context.Context) error {
 	name := fmt.Sprintf("%d-%016x", m.Config.Static.NodeID, randomUint64(m.Env))
-	return objectstore.Check(ctx, m.guard.Store, name)
+	return objectstore.Check(ctx, m.guard.Store, name) // without the ownership check: it belongs to no topic
 }
 
 // probeStore tells an outage of the store from the failures of single tasks. It also tests writing
-// until that has succeeded once, unless the cluster has read-only topics. A failure of that test is
-// only a warning, because the rehearsal of a restore may begin with an empty cluster and read-only
-// credentials.
+// until that has succeeded once, unless the cluster has read-only topics, whose objects it does not
+// own. A failure of that test is only a warning, because the rehearsal of a restore may begin with
+// an empty cluster and read-only credentials.
 func (m *Manager) probeStore(struct{}) (again time.Duration, err error) {
 	err = m.checkListing(m.ctx)
 	if m.ctx.Err() != nil {
-		return done, nil
+		return notAgain, nil
 	}
 	m.setStoreFailure(err)
 	if err != nil {
-		return done, err
+		return notAgain, err
 	}
 	if m.storeChecked.Load() || hasReadOnlyTopics(m.image.Load()) {
 		m.writeFailure.Store(nil)
-		return done, nil
+		return notAgain, nil
 	}
 	err = m.checkWriting(m.ctx)
 	if err == nil {
@@ -77,7 +77,7 @@ func (m *Manager) probeStore(struct{}) (again time.Duration, err error) {
 		m.Logger.Warn("the remote store can be read but not written; that suffices only for read-only topics",
 			"error", err)
 	}
-	return done, err
+	return notAgain, err
 }
 
 func hasReadOnlyTopics(im *metadata.Image) bool {
@@ -114,7 +114,7 @@ func (m *Manager) retryFailedTasks() {
 
 // reportFailure logs that a task has begun to fail, at most once per second and not during an outage.
 func (m *Manager) reportFailure(problem string) {
-	m.probes.schedule(struct{}{}, 0)
+	m.probes.schedule(struct{}{}, atOnce)
 	now := m.Env.Clock.Now()
 	m.mu.Lock()
 	quiet := m.storeFailure.Load() != nil || now.Sub(m.mu.lastWarning) < time.Second

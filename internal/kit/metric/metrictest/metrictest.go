@@ -24,6 +24,7 @@ func Expect(t testing.TB, write func(*metric.Writer), want map[string]string) {
 	}
 }
 
+// sample matches a line with a metric's name, its optional labels in braces, and its value.
 var sample = regexp.MustCompile(`^([a-z_]+)(\{(?:[A-Za-z_]+="(?:[^"\\]|\\.)*",?)*\})? (\S+)$`)
 
 // Parse returns the values of a page in the Prometheus text format, by series. It checks that each
@@ -51,16 +52,19 @@ func Parse(t testing.TB, text string) map[string]string {
 			t.Errorf("not a sample: %q", line)
 			continue
 		}
-		if m[1] != family && m[1] != family+"_sum" && m[1] != family+"_count" && m[1] != family+"_bucket" {
-			t.Errorf("%s follows the TYPE line of %s", m[1], family)
+		name := m[1]
+		labels := m[2]
+		value := m[3]
+		if name != family && name != family+"_sum" && name != family+"_count" && name != family+"_bucket" {
+			t.Errorf("%s follows the TYPE line of %s", name, family)
 		}
-		if _, ok := series[m[1]+m[2]]; ok {
-			t.Errorf("%s appears twice", m[1]+m[2])
+		if _, ok := series[name+labels]; ok {
+			t.Errorf("%s appears twice", name+labels)
 		}
-		if _, err := strconv.ParseFloat(m[3], 64); err != nil {
-			t.Errorf("%s is not a number in %q", m[3], line)
+		if _, err := strconv.ParseFloat(value, 64); err != nil {
+			t.Errorf("%s is not a number in %q", value, line)
 		}
-		series[m[1]+m[2]] = m[3]
+		series[name+labels] = value
 	}
 	return series
 }
