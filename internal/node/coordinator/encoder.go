@@ -30,7 +30,7 @@ func (e *encoder[R]) encode(input []R, now time.Time, room int) (records []recor
 		valueAt := len(bytes)
 		bytes = r.AppendValue(bytes)
 		encoded := record.Record{Timestamp: moldau.Timestamp(now.UnixMilli()), Key: bytes[keyAt:valueAt]}
-		if len(bytes) > valueAt {
+		if len(bytes) > valueAt { // without a value, the record is a tombstone
 			encoded.Value = bytes[valueAt:]
 		}
 		records = append(records, encoded)

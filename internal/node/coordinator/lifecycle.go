@@ -19,7 +19,7 @@ func (l *loop[M, R]) lead(p *partition.Partition, epoch ident.LeaderEpoch) {
 	case s.partition != p || s.epoch != epoch || s.failed:
 		l.discard(s, ErrNotCoordinator)
 	case s.isStalled(): // its appends were being rejected, and the ISR may have grown
-		l.markDirty(s)
+		l.markDirty(s) // has the loop flush s at the end of this round of jobs
 		l.retryStalled(s)
 		return
 	default:
@@ -58,7 +58,7 @@ func (l *loop[M, R]) discard(s *shard[M, R], cause error) {
 	s.retryAt = time.Time{}
 	close(s.ended)
 	delete(l.shards, s.partition.Name.Partition)
-	l.tickets.failPartition(s.partition.Name.Partition, cause)
+	l.tickets.failPartition(s.partition.Name.Partition, cause) // each waiting command has a ticket
 }
 
 // startLoad creates a shard for p, which must have none, and loads it in the background.
@@ -102,7 +102,7 @@ func (l *loop[M, R]) finishLoad(s *shard[M, R], ld *loader[M, R], m M, end molda
 		l.reportUnreadable(s, ld)
 		s.machine = m
 		s.firstCommand = ld.firstCommand
-		s.next = end
+		s.next = end // the offset of its next append
 		s.batch = s.newBuilder(end)
 		l.awaitCommit(s)
 	}

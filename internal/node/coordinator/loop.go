@@ -16,13 +16,14 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// loop is an event loop that owns several shards. Each round runs the queued jobs and then appends
-// one batch for each shard that produced records. All fields except inbox are accessed only by the
-// loop's goroutine.
+// loop is an event loop that owns several shards. A shard is one partition of the internal topic with
+// its state machine, and is stalled while the partition rejects appends for a transient reason. Each
+// round runs the queued jobs and then appends one batch for each shard that produced records. All
+// fields except inbox are accessed only by the loop's goroutine.
 type loop[M rsm.Machine[R], R rsm.Record] struct {
 	coordinator *Coordinator[M, R]
 	inbox       *inbox[M, R]
-	tickets     tickets
+	tickets     tickets // a number for each waiting command, to which its machine replies
 	encoder     encoder[R]
 	timer       wakeupTimer
 	shards      map[int32]*shard[M, R]
@@ -51,7 +52,7 @@ func (l *loop[M, R]) now() time.Time { return l.coordinator.opt.Env.ClusterClock
 
 // run executes rounds until the inbox is closed, and then fails all remaining commands.
 func (l *loop[M, R]) run() {
-	jobs, closed := l.inbox.drain(nil)
+	jobs, closed := l.inbox.drain(nil /* previous */)
 	for ; !closed; jobs, closed = l.inbox.drain(jobs) {
 		l.runRound(jobs)
 	}
@@ -282,11 +283,11 @@ func (l *loop[M, R]) onCommit(s *shard[M, R], end moldau.Offset, code errcode.Co
 		l.recoverFrom(s, &AppendError{code, errors.New("the records were not committed")})
 		return
 	}
-	s.committed = max(s.committed, end)
+	s.committed = max(s.committed, end) // a later append may have been committed at once
 	if s.active {
 		l.releaseCommitted(s)
 	} else {
-		l.activate(s)
+		l.activate(s) // the log that it has loaded is now committed
 	}
 }
 

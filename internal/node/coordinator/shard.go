@@ -105,6 +105,8 @@ func (s *shard[M, R]) needsTick(now time.Time) bool {
 // addToBatch adds an output's encoded records to the open batch, replays them at the offsets they
 // will get, and queues the replies and effects.
 func (s *shard[M, R]) addToBatch(out rsm.Output[R], encoded []record.Record) {
+	// The output waits for its own last record, or else for the one at out.After. If that is -1, end
+	// is 0, and it waits for nothing.
 	end := out.After + 1
 	for i, r := range out.Records {
 		offset := s.next + moldau.Offset(s.batch.Count())

@@ -7,9 +7,10 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
-// A shard is stalled while its partition rejects appends for a transient reason: the disk is full,
-// or the ISR is below min.insync.replicas. It keeps its machine and its open batch. Reloading would
-// not help: the machine would lose its unpersisted state and produce the same records again.
+// A shard, which is one partition of the internal topic with its state machine, is stalled while the
+// partition rejects appends for a transient reason: the disk is full, or the ISR is below
+// min.insync.replicas. It keeps its machine and its open batch. Reloading would not help: the
+// machine would lose its unpersisted state and produce the same records again.
 //
 // A stalled shard runs no Tick, so no group member expires and no transaction times out. It
 // executes only MostlyReads commands, whose records, if any, join the open batch. A record that
@@ -51,6 +52,7 @@ func (l *loop[M, R]) stallOrResign(s *shard[M, R]) {
 
 // stall schedules a retry. The waiting commands fail with ErrAppendFailed, so that clients retry.
 func (l *loop[M, R]) stall(s *shard[M, R], cause error) {
+	// Only the first stalled shard logs, because the cause usually affects all of them.
 	if !s.isStalled() && l.coordinator.stalled.Add(1) == 1 {
 		l.coordinator.opt.Logger.Warn("coordinator stalled: its log is rejecting appends; retrying automatically",
 			"partition", s.partition.Name.String(), "error", cause)

@@ -41,7 +41,7 @@ func (l *loop[M, R]) addTo(sum *rsm.Stats) {
 	sum.Reloads += l.reloads
 	sum.Rejected += l.rejectedAppends
 	sum.LoadTimeMax = max(sum.LoadTimeMax, l.loadTimeMax)
-	for _, s := range l.shards {
+	for _, s := range l.shards { // one for each partition that this loop leads
 		switch {
 		case s.active:
 			sum.Active++
@@ -58,7 +58,11 @@ func (l *loop[M, R]) addTo(sum *rsm.Stats) {
 func (c *Coordinator[M, R]) eachLoop(job func(*loop[M, R])) {
 	for _, l := range c.loops {
 		done := make(chan struct{})
-		if l.inbox.putInternal(func(l *loop[M, R]) { job(l); close(done) }) {
+		isQueued := l.inbox.putInternal(func(l *loop[M, R]) {
+			job(l)
+			close(done)
+		})
+		if isQueued {
 			<-done
 		}
 	}

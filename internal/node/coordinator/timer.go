@@ -10,7 +10,7 @@ import (
 
 // wakeupTimer wakes a loop at or before its earliest deadline. It is only ever moved earlier, and a
 // postponed deadline causes a harmless early wakeup. A typical command therefore neither resets a
-// timer nor inspects other shards.
+// timer nor inspects other shards, the state machines of the loop's other partitions.
 type wakeupTimer struct {
 	clock env.Clock
 	fire  func()
@@ -79,7 +79,7 @@ func (l *loop[M, R]) tick() {
 			continue
 		}
 		l.markDirty(s)
-		if s.isStalled() {
+		if s.isStalled() { // its partition has rejected appends, and the next attempt is due
 			l.retryStalled(s)
 			continue
 		}

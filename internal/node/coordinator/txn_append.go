@@ -11,7 +11,8 @@ import (
 )
 
 // txnBatch holds transactional records or a transaction marker. It carries a producer ID, so it
-// cannot be merged into the shard's open batch.
+// cannot be merged into the open batch, in which a shard (the state machine of one partition)
+// collects its other records.
 type txnBatch[R rsm.Record] struct {
 	batch   record.Batch
 	opts    partition.AppendOptions

@@ -40,16 +40,16 @@ type fetcher struct {
 	manager    *Manager
 	id         fetcherID
 	cancel     context.CancelFunc
-	partitions int // how many are assigned to it; guarded by manager.mu
-	inbox      inbox
-	wait       responseWait
+	partitions int          // how many are assigned to it; guarded by manager.mu
+	inbox      inbox        // changes of its partitions, from other goroutines
+	wait       responseWait // how long the leader's response is overdue, for the health checks
 
 	// The remaining fields belong to run.
 	clock    env.Clock
 	logger   *slog.Logger
-	session  session
-	retries  retryQueue
-	failures int // consecutive failed requests
+	session  session    // has an entry for each partition; the active ones are being fetched
+	retries  retryQueue // the times at which delayed entries are looked at again
+	failures int        // consecutive failed requests
 	warnedAt time.Time
 
 	// These are reused by every round.
@@ -218,6 +218,7 @@ func (f *fetcher) delay(e *entry, now time.Time, d time.Duration) {
 	f.session.deactivate(e)
 }
 
+// limitBackoff limits d to replica.fetch.backoff.ms. A setting of 0 must not cause a busy loop.
 func (f *fetcher) limitBackoff(d time.Duration) time.Duration {
 	return min(d, max(f.manager.config.Load().FetchBackoff, time.Millisecond))
 }
@@ -238,11 +239,13 @@ func (f *fetcher) shouldWarn(backoff time.Duration) bool {
 // fetch sends the next request of the session and decodes the response into f.response.
 func (f *fetcher) fetch(ctx context.Context, conn *peer.Conn) error {
 	c, q := f.manager.config.Load(), &f.request
+	// The sizes are at least 1. A partition's limit of 0 would tell the leader that the disk is full.
 	f.session.fill(q, max(c.FetchMaxBytes, 1))
 	wait := f.untilRetry(max(c.FetchWaitMax, time.Millisecond))
-	if q.SessionEpoch == 0 {
+	if q.SessionEpoch == 0 { // a full fetch, which asks for a new session
 		wait = min(wait, fullFetchWait)
 	} else {
+		// From here on, a change of the partitions interrupts the long poll.
 		mayWait := f.inbox.beginPoll(conn, wire.WakeFetchRequest{SessionID: q.SessionID, SessionEpoch: q.SessionEpoch})
 		if !mayWait { // changes are pending
 			wait = 0

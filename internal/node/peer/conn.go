@@ -228,7 +228,7 @@ func appendRequestHeader(
 	if key.Flexible(version) {
 		dst = append(dst, 0) // no tagged fields
 	}
-	binary.BigEndian.PutUint32(dst, uint32(len(dst)-4+bodyLen))
+	binary.BigEndian.PutUint32(dst, uint32(len(dst)-4+bodyLen)) // the length does not count itself
 	return dst
 }
 
@@ -260,7 +260,7 @@ func (c *Conn) readResponse(in *bufio.Reader) error {
 	if err != nil {
 		return err
 	}
-	size := int(int32(binary.BigEndian.Uint32(head))) - 4
+	size := int(int32(binary.BigEndian.Uint32(head))) - 4 // without the correlation ID
 	correlation := int32(binary.BigEndian.Uint32(head[4:]))
 	_, _ = in.Discard(headBytes) // the bytes are buffered
 	r := c.oldestCall()

@@ -91,7 +91,7 @@ func (d *Dialer) dial(ctx context.Context, addr string, want ident.BrokerID) (*C
 		}
 		return nil, err
 	}
-	d.Paths.record(addr, remote, nc.LocalAddr())
+	d.Paths.record(addr, remote, nc.LocalAddr()) // notes whether a proxy lies in between
 	c.verified = self.ClusterID != "" && c.remote.ClusterID != ""
 	return c, nil
 }

@@ -37,7 +37,7 @@ func (p *Paths) record(addr string, remote wire.HelloMessage, local net.Addr) {
 	t := target{addr, remote.NodeID}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if remote.CallerPort != 0 && remote.CallerPort != tcp.Port {
+	if remote.CallerPort != 0 && remote.CallerPort != tcp.Port { // it is 0 if the other node does not know it
 		p.mu.proxied[t] = true
 	} else {
 		delete(p.mu.proxied, t)

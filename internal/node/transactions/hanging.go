@@ -60,6 +60,7 @@ func (w *MarkerWriter) abortUnknown(
 		role := p.Leadership()
 		// The only replica of a tiered partition may be offline until an operator gives up its files.
 		isOnlyTieredReplica := len(role.Replicas) == 1 && p.RemoteLog().Len() > 0
+		// A restarting leader does not serve yet. Its open transactions are not known until it does.
 		if role.Restarting || (isOnlyTieredReplica && !p.Serving()) {
 			found = true
 			continue

@@ -53,7 +53,7 @@ func NewMarkerWriter(opt MarkerOptions) *MarkerWriter {
 // partition index, whose leader epoch is epoch. It then reports to that coordinator which markers
 // are committed. It does not block.
 func (w *MarkerWriter) WriteMarkers(index int32, epoch ident.LeaderEpoch, m *txn.Markers) {
-	w.barrier.enter(func() { w.writeMarkers(index, epoch, m) })
+	w.barrier.enter(func() { w.writeMarkers(index, epoch, m) }) // queued while a backup pauses markers
 }
 
 // writeMarkers makes one attempt. The coordinator repeats it for the partitions that are not
@@ -65,6 +65,7 @@ func (w *MarkerWriter) writeMarkers(index int32, epoch ident.LeaderEpoch, m *txn
 		CoordinatorEpoch: int32(epoch),
 		EpochBumped:      m.Version >= V2,
 	}
+	// routes groups the partitions by leader. The deleted ones need no marker, and count as written.
 	routes, deleted := m.Route(w.opt.Image(), index, epoch)
 	codes := make([][]errcode.Code, len(routes))
 	var pending atomic.Int32
@@ -75,7 +76,10 @@ func (w *MarkerWriter) writeMarkers(index int32, epoch ident.LeaderEpoch, m *txn
 		}
 	}
 	for i, route := range routes {
-		done := func(c []errcode.Code) { codes[i] = c; completeOne() }
+		done := func(c []errcode.Code) {
+			codes[i] = c
+			completeOne()
+		}
 		if route.Broker == w.opt.Self {
 			w.AppendMarkers(marker, route.Partitions, done)
 		} else {

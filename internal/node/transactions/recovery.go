@@ -200,7 +200,7 @@ func (r *CrashRecovery) assess(ctx context.Context, batch *suspectBatch) *pendin
 		case log.Intact && s.HadAllRecords: // nothing is lost
 		case p.Name.Topic == ident.TransactionTopic:
 			// Output.Sync syncs only the leader's disk, so it does not help after an election.
-			report.States[s.Partition] = log.Restored || s.Elected
+			report.States[s.Partition] = log.Restored || s.Elected // whether even synced records may be missing
 		case !log.Readable:
 			report.Partitions = append(report.Partitions, lostPartition{Name: p.Name})
 		default:

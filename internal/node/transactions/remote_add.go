@@ -48,7 +48,7 @@ func (c *Cluster) AddPartitions(
 	deadline := clock.Now().Add(MaxMarkerWait)
 	entry := &queuedAdd{Add: add, codes: make(chan []errcode.Code, 1)}
 	defer entry.abandoned.Store(true)
-	var retry <-chan time.Time
+	var retry <-chan time.Time // nil unless a backoff is running
 	for backoff := minAddBackoff; ; {
 		if retry == nil && !c.adds.Add(coordinator, entry) {
 			return all(errcode.CoordinatorNotAvailable)
