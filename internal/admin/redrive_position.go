@@ -19,7 +19,14 @@ import (
 // RedriveGroup returns the consumer group whose committed offsets in the dead-letter topic say how far
 // the dead letters of a queue have been redriven, that is, offered to the queue again. A redrive
 // deletes none of them.
-func RedriveGroup(queue string) string { return queue + ".moldau-redrive" }
+func RedriveGroup(queue string) string { return queue + redriveGroupSuffix }
+
+const redriveGroupSuffix = ".moldau-redrive"
+
+// BelongsToQueue reports whether the group is a queue's share group or its RedriveGroup.
+func (g GroupSummary) BelongsToQueue() bool {
+	return g.Type == "share" || strings.HasSuffix(g.Name, redriveGroupSuffix)
+}
 
 // redrivePosition is a place in a partition of the dead-letter topic. An offset alone does not name
 // one, because a log that has lost records reuses their offsets. The metadata of its commit is therefore

@@ -34,7 +34,7 @@ With --without, elect leaders for the offline partitions that wait for the given
 instead. The controller takes the best log of the running replicas. This is an unclean
 election: acknowledged records that only the given brokers have are LOST, and those brokers
 discard them when they return. Use it only if they cannot be started with their disks. The
-command shows from which offset on records are lost and, on a terminal, asks for confirmation.
+command shows from which offset on records are lost, and asks for confirmation.
 
 The command covers all topics unless some are named. The exit code is 1 if a partition is left out.`,
 		Example: `  moldau cluster elect orders
@@ -90,7 +90,7 @@ func (c *cli) elect(ctx context.Context, o electOptions) error {
 }
 
 // confirmLoss says what the unclean elections would lose, and returns those that it has shown, never
-// nil. It asks only on a terminal: in a script, --without has already named the brokers to give up.
+// nil. It fails unless the user agrees.
 func (c *cli) confirmLoss(ctx context.Context, cl *client, o electOptions) ([]admin.Election, error) {
 	plan := o.ElectOptions
 	plan.DryRun = true
@@ -101,7 +101,7 @@ func (c *cli) confirmLoss(ctx context.Context, cl *client, o electOptions) ([]ad
 	}
 	ends := cl.admin.CandidateLogEnds(ctx, elections)
 	preview := func(w io.Writer) { writeLoss(w, elections, ends, o.Without) }
-	if o.DryRun || o.yes.isGiven || !isTerminal(c.stdin) {
+	if o.DryRun || o.yes.isGiven {
 		preview(c.stderr)
 		return elections, nil
 	}

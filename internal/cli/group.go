@@ -107,7 +107,8 @@ func newGroupDelete(c *cli) *cobra.Command {
 		Long: `Delete groups without members, or their committed offsets for specific topics.
 
 With --regex, each argument is a regular expression (RE2) that must match a whole name.
-The command then lists the groups and asks before it deletes anything.`,
+The command then lists the groups and asks before it deletes anything. A pattern leaves
+out queues, because their records may be unfinished; use moldau queue delete for those.`,
 		Example: `  moldau group delete billing
   moldau group delete billing --topic orders
   moldau group delete --regex 'console-consumer-.*' --yes`,
@@ -137,7 +138,7 @@ func (c *cli) runGroupDelete(ctx context.Context, o groupDeleteOptions) error {
 	defer cl.Close()
 	names := o.groups.args
 	if o.groups.isRegex || o.ifExists || o.dryRun {
-		if names, err = cl.matchingGroups(ctx, &o.groups); err != nil {
+		if names, err = c.deletableGroups(ctx, cl, &o.groups); err != nil {
 			return err
 		}
 	}
@@ -158,6 +159,27 @@ func (c *cli) runGroupDelete(ctx context.Context, o groupDeleteOptions) error {
 		return c.deleteOffsets(ctx, cl, names, o.topics)
 	}
 	return c.deleteGroups(ctx, cl, names)
+}
+
+// deletableGroups returns the existing groups that s selects. It reports and leaves out the parts of
+// queues that a pattern matches.
+func (c *cli) deletableGroups(ctx context.Context, cl *client, s *selection) ([]string, error) {
+	groups, err := cl.admin.ListGroups(ctx, nil /* states */, nil /* types */)
+	if err != nil {
+		return nil, admin.Translate(err)
+	}
+	names := []string{}
+	for _, g := range groups {
+		switch {
+		case !s.matches(g.Name):
+		case s.isRegex && g.BelongsToQueue():
+			fmt.Fprintf(c.stderr, "left out %s, which belongs to a queue; see moldau queue delete\n", printable(g.Name))
+		default:
+			names = append(names, g.Name)
+		}
+	}
+	slices.Sort(names)
+	return names, nil
 }
 
 func (c *cli) deleteGroups(ctx context.Context, cl *client, names []string) error {

@@ -112,25 +112,23 @@ func (cl *client) selectTopics(ctx context.Context, s *selection) ([]string, err
 	return names, err
 }
 
-// matchingGroups returns the existing groups that s selects.
-func (cl *client) matchingGroups(ctx context.Context, s *selection) ([]string, error) {
-	groups, err := cl.admin.ListGroups(ctx, nil /* states */, nil /* types */)
-	names := []string{}
-	for _, g := range groups {
-		names = append(names, g.Name)
-	}
-	return s.filter(names), admin.Translate(err)
-}
-
 // selectGroups returns the named groups, or those that match the patterns. It fails if none
 // matches.
 func (cl *client) selectGroups(ctx context.Context, s *selection) ([]string, error) {
 	if !s.isRegex {
 		return s.args, nil
 	}
-	names, err := cl.matchingGroups(ctx, s)
-	if err == nil && len(names) == 0 {
+	groups, err := cl.admin.ListGroups(ctx, nil /* states */, nil /* types */)
+	if err != nil {
+		return nil, admin.Translate(err)
+	}
+	var names []string
+	for _, g := range groups {
+		names = append(names, g.Name)
+	}
+	names = s.filter(names)
+	if len(names) == 0 {
 		return nil, s.noMatch("group")
 	}
-	return names, err
+	return names, nil
 }

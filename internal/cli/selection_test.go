@@ -3,11 +3,16 @@ package cli
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"io"
 	"regexp"
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
@@ -135,4 +140,32 @@ func TestWatchOutlastsFailures(t *testing.T) {
 			t.Errorf("not JSON: %s", line)
 		}
 	}
+}
+
+func TestPatternsLeaveOutQueues(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.do("queue create jobs")
+	s.do("group seek journal --topic jobs --to start")
+	s.matchSteps([]step{
+		{"group delete -r j.* --yes", exitOK, `^journal deleted\n(left out jobs.*\n)+$`},
+		{"queue list", exitOK, `\njobs `},
+	})
+}
+
+func TestDeletionByIDSparesARecreatedTopic(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.do("topic create kept gone")
+	client := s.client()
+	listed, err := kadm.NewClient(client).ListTopics(t.Context())
+	s.check(err)
+	s.do("topic delete kept")
+	s.do("topic create kept")
+
+	results, err := admin.NewClient(client).DeleteTopicsByID(t.Context(), listed)
+	s.check(err)
+	s.check(results["gone"].Err)
+	if err := results["kept"].Err; !errors.Is(err, kerr.UnknownTopicOrPartition) {
+		t.Errorf("the result for the recreated topic is %v", err)
+	}
+	s.do("topic describe kept")
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/moldau/moldau/internal/admin"
@@ -67,7 +68,11 @@ func (c *cli) runTopicDelete(ctx context.Context, o topicDeleteOptions) error {
 	}
 	defer cl.Close()
 	if !o.topics.isRegex && !o.dryRun {
-		return c.deleteTopics(ctx, cl, o.topics.args, o.ifExists)
+		responses, err := cl.kadm.DeleteTopics(ctx, o.topics.args...)
+		if err != nil {
+			return admin.TranslateFor(err, o.topics.args[0])
+		}
+		return c.reportDeletions(ctx, cl, inRequestOrder(responses, o.topics.args), o.ifExists)
 	}
 	details, err := cl.kadm.ListTopicsWithInternal(ctx)
 	if err != nil {
@@ -92,19 +97,22 @@ func (c *cli) runTopicDelete(ctx context.Context, o topicDeleteOptions) error {
 	if err := c.askToProceed(ctx, o.yes, action, preview); err != nil {
 		return err
 	}
-	// Only the topics that were shown are deleted, even if more match by now.
-	return c.deleteTopics(ctx, cl, names, true /* ifExists */)
-}
-
-func (c *cli) deleteTopics(ctx context.Context, cl *client, names []string, ifExists bool) error {
-	responses, err := cl.kadm.DeleteTopics(ctx, names...)
+	// Only the topics that were shown are deleted, even if more match by now or one was recreated.
+	responses, err := cl.admin.DeleteTopicsByID(ctx, details)
 	if err != nil {
 		return admin.TranslateFor(err, names[0])
 	}
+	return c.reportDeletions(ctx, cl, inRequestOrder(responses, names), true /* ifExists */)
+}
+
+// reportDeletions waits until the brokers know of the deletions, prints them, and returns the failures.
+func (c *cli) reportDeletions(
+	ctx context.Context, cl *client, responses []kadm.DeleteTopicResponse, ifExists bool,
+) error {
 	cl.admin.AwaitPropagation(ctx)
 	deleted := []string{}
 	var errs []error
-	for _, r := range inRequestOrder(responses, names) {
+	for _, r := range responses {
 		switch {
 		case r.Err == nil:
 			deleted = append(deleted, r.Topic)
@@ -119,7 +127,7 @@ func (c *cli) deleteTopics(ctx context.Context, cl *client, names []string, ifEx
 			errs = append(errs, admin.TranslateError(r.Err, r.Topic, r.ErrMessage))
 		}
 	}
-	err = c.printDeletedTopics(deleted)
+	err := c.printDeletedTopics(deleted)
 	return errors.Join(append(errs, err)...)
 }
 

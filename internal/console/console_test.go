@@ -214,3 +214,11 @@ func TestSecuredClusterWithoutSASL(t *testing.T) {
 	b.expect(403, "GET /api/topics", "")
 	b.expect(400, "POST /api/login", `{"mechanism":"PLAIN","username":"u","password":"p"}`)
 }
+
+func TestInternalTopicsCannotBeDeleted(t *testing.T) {
+	b := startBroker(t)
+	body, _ := b.expect(http.StatusBadRequest, "POST /api/topic/delete", `{"name":"__consumer_offsets"}`)
+	if !strings.Contains(body, "the state of all groups") {
+		t.Errorf("got %s", body)
+	}
+}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -79,6 +80,11 @@ func (c *Console) listActions(name string) map[string]action {
 	if c.external != nil { // the ACLs of this cluster do not apply to another registry
 		for _, name := range []string{"registerSubject", "registerVersion", "setCompatibility", "deleteSubject"} {
 			actions[name] = changing() // needs no permission
+		}
+	}
+	if ident.IsInternalTopic(name) { // only the coordinators change it
+		for _, change := range []string{"produce", "addPartitions", "deleteRecords", "deleteTopic"} {
+			delete(actions, change)
 		}
 	}
 	return actions

@@ -13,6 +13,7 @@ import (
 
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // topicRow is a topic with the numbers of the latest sample, which are nil if unknown.
@@ -109,6 +110,10 @@ func createTopic(ctx context.Context, s *session, req newTopic) (any, error) {
 }
 
 func deleteTopic(ctx context.Context, s *session, req named) (any, error) {
+	if ident.IsInternalTopic(req.Name) {
+		return nil, invalidf("%s holds the state of all groups or transactions, and the console does not delete it",
+			req.Name)
+	}
 	resp, err := s.kadm.DeleteTopic(ctx, req.Name)
 	if err == nil {
 		s.admin.AwaitPropagation(ctx)

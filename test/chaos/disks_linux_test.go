@@ -69,7 +69,7 @@ var diskFaults = []fault{
 		f.b.start()
 		f.c.start()
 		f.await("the election is requested", func(context.Context) error {
-			return f.runCommand("cluster", "elect", "--without", strconv.Itoa(f.a.id))
+			return f.runCommand("cluster", "elect", "--yes", "--without", strconv.Itoa(f.a.id))
 		})
 		f.a.start()
 		f.awaitHealthy()

@@ -25,8 +25,9 @@ func TestElectCommand(t *testing.T) {
 	c.expect(c.moldau("cluster elect t --without 3"), `left out: it waits for broker 1`, "exit 1")
 	c.expect(c.moldau("cluster elect t --without 1 --dry-run"),
 		`t-0 +1 if broker 2 leads`, `t-0 +\[2\] +would be elected`, "exit 0")
+	c.expect(c.moldau("cluster elect t --without 1"), `nothing was changed`, "exit 1")
 	c.awaitPartition("t", "leader -1, replicas [1 2], ISR []")
-	c.expect(c.moldau("cluster elect t --without 1"), `t-0 +\[2\] +elected`, "exit 0")
+	c.expect(c.moldau("cluster elect t --without 1 --yes"), `t-0 +\[2\] +elected`, "exit 0")
 	c.awaitPartition("t", "leader 2, replicas [1 2], ISR [2]")
 	c.expectRecords("t", "replicated")
 }

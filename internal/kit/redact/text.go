@@ -45,18 +45,32 @@ func NewScrubber(secrets []string) *Scrubber {
 // credentials in URLs, tokens, and the values of names such as "password".
 func (s *Scrubber) Text(text string) string {
 	text = privateKey().ReplaceAllString(s.known.Replace(text), Hidden)
+	if strings.Contains(text, "value:") {
+		text = secretVariable().ReplaceAllString(text, "${1}"+Hidden)
+	}
 	var scrubbed strings.Builder
+	isContinued := false // the last line had a secret, and ended with a backslash
 	for line := range strings.Lines(text) {
-		lower := strings.ToLower(line)
-		contains := func(word string) bool { return strings.Contains(lower, word) }
-		for _, form := range secretForms() {
-			if slices.ContainsFunc(form.words, contains) {
-				line = form.hide(line)
-			}
+		hidden := hideForms(line)
+		if isContinued {
+			hidden = Hidden + "\n"
 		}
-		scrubbed.WriteString(line)
+		isContinued = hidden != line && strings.HasSuffix(strings.TrimSpace(line), `\`)
+		scrubbed.WriteString(hidden)
 	}
 	return scrubbed.String()
+}
+
+// hideForms hides the secrets that can be recognized within one line.
+func hideForms(line string) string {
+	lower := strings.ToLower(line)
+	contains := func(word string) bool { return strings.Contains(lower, word) }
+	for _, form := range secretForms() {
+		if slices.ContainsFunc(form.words, contains) {
+			line = form.hide(line)
+		}
+	}
+	return line
 }
 
 // JSON applies Text to each string in a valid JSON document.
@@ -96,6 +110,11 @@ type secretForm struct {
 
 const quotedPattern = `"(?:[^"\\\n]|\\.)*"`
 
+// secretName matches the end of a name whose value is a secret.
+const secretName = `(?:password|passwd|passphrase|pwd|secret|token|credential|` +
+	`(?:access|api|private|keystore|secret|master)[_.-]?key|jaas[._]config|user[._]info|authorization)` +
+	`(?:s|[_.-]?id)?`
+
 // The patterns are compiled at their first use, so that they do not delay the start of a broker.
 var (
 	jsonString = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(quotedPattern) })
@@ -106,19 +125,27 @@ var (
 		return regexp.MustCompile(`-----BEGIN ` + label + `(?:(?s:.*?)-----END ` + label + `|[\w+/=\s\\]*)`)
 	})
 
+	// secretVariable matches an environment variable of a Kubernetes manifest, which takes two lines.
+	secretVariable = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`(?i)(name: *["']?[\w.-]*` + secretName + `["']?\s+value: *)\S.*`)
+	})
+
 	secretForms = sync.OnceValue(func() []secretForm {
-		const name = `(?:password|passwd|pwd|secret|token|credential|(?:access|api|private|keystore)[_.-]?key|` +
-			`jaas[._]config|user[._]info|authorization)(?:s|[_.-]?id)?`
+		// logPrefix matches what syslog or a container runtime puts before a line: a process ID or a time.
+		const logPrefix = `(?:.*?\[\d+]:|.*?\d\d:\d\d:\d\d\S*)?`
 		const value = `(?:` + quotedPattern + `|\\".*?\\"|'[^'\n]*'|\S+)`
-		nameWords := []string{"passw", "pwd", "secret", "token", "credential", "key", "jaas", "user", "authorization"}
+		nameWords := []string{"pass", "pwd", "secret", "token", "credential", "key", "jaas", "user", "authorization"}
 		url := regexp.MustCompile(`[A-Za-z][A-Za-z0-9+.-]*://[^\s"]+`)
 		return []secretForm{
 			{[]string{"loginmodule"}, hideAfter(`(?i)(LoginModule\W+(?:required|requisite|sufficient|optional) ).+`)},
 			{[]string{"://"}, func(line string) string { return url.ReplaceAllStringFunc(line, URL) }},
 			{[]string{"bearer ", "basic "}, hideAfter(`(?i)(\b(?:Bearer|Basic) )[\w.~+/=-]{16,}`)},
-			{nameWords, hideAfter(`(?i)^(\s*[\w.-]*` + name + `\s*[=:]\s*)\S.*`)}, // a line of a config file
-			{nameWords, hideAfter(`(?i)(` + name + `(?:=|\\?"\s*:\s*))` + value)},
-			{nameWords, hideAfter(`(?i)(--[\w-]*` + name + ` +)` + value)},
+			// A line of a config file, also in a log. In a properties file, a space may stand for the "=".
+			{nameWords, hideAfter(`(?i)^(` + logPrefix + `\s*[\w.-]*` + secretName + `\s*[=:]\s*)\S.*`)},
+			{nameWords, hideAfter(`(?i)^(\s*[\w.-]*\.` + secretName + `[ \t]+)[^\s=:].*`)},
+			{[]string{"curl "}, hideAfter(`(\s(?:-u *|--user[ =]))` + value)},
+			{nameWords, hideAfter(`(?i)(` + secretName + `(?:=|\\?["']\s*:\s*))` + value)},
+			{nameWords, hideAfter(`(?i)(--[\w-]*` + secretName + ` +)` + value)},
 			{[]string{"user_"}, hideAfter(`(\buser_[\w.-]+=)\\?".*?"`)}, // the accounts in a JAAS file
 			// A JSON Web Token, and the ID of an AWS access key. The empty group keeps nothing.
 			{[]string{"eyj"}, hideAfter(`()\beyJ[\w-]+\.[\w-]+\.[\w-]*`)},
