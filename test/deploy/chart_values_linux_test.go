@@ -19,7 +19,7 @@ func template(t *testing.T, values string, flags ...string) (string, error) {
 	file := filepath.Join(t.TempDir(), "values.yaml")
 	must(t, os.WriteFile(file, []byte(values), 0o600))
 	args := []string{
-		"template", "moldau", repositoryFile(t, "deploy/helm/moldau"),
+		"template", repositoryFile(t, "deploy/helm/moldau"), "--name-template", "moldau",
 		"--set", "image.repository=moldau,image.tag=test", "-f", file,
 	}
 	out, err := exec.Command(helm(t), append(args, flags...)...).CombinedOutput()
@@ -55,9 +55,33 @@ func TestChartRejectsMistakes(t *testing.T) {
 		"apply: {users: [{name: a, password: b}]}":         "{env: NAME}",
 
 		`config: {listener.name.client.plain.sasl.jaas.config: 'M required user_a="b";'}`: "into a Secret",
+
+		"terminationGracePeriodSeconds: 5":             "terminationGracePeriodSeconds",
+		"config: {moldau.http.listener: ':8080'}":      "Services and probes",
+		"config: {moldau.rest.listener: ':8082'}":      "rest.enabled",
+		"networkPolicy: {extraEgress: [{port: 9000}]}": "extraEgress",
+
+		"{networkPolicy: {enabled: true}, serviceMonitor: {enabled: true}}":             "networkPolicy.monitoring",
+		"{env: [{name: A, value: b}], config: {ssl.key.password: $(A)}}":                "into a Secret",
+		"{env: [{name: A, value: b}], apply: {users: [{name: c, password: {env: A}}]}}": "secretKeyRef",
+
+		"external: {type: NodePort, allowUnauthenticated: true, loadBalancerSourceRanges: [a]}": "does not protect",
 	} {
 		if out, err := template(t, values); err == nil || !strings.Contains(out, want) {
 			t.Errorf("%s: want an error with %q, got %v:\n%.400s", values, want, err, out)
+		}
+	}
+}
+
+func TestChartRejectsReleaseNamesThatNoServiceMayHave(t *testing.T) {
+	for _, release := range []string{"kafka.prod", "1st"} {
+		out, err := template(t, "", "--name-template", release)
+		if err == nil || !strings.Contains(out, "set fullnameOverride") {
+			t.Errorf("%s: %v\n%.400s", release, err, out)
+		}
+		out, err = template(t, "fullnameOverride: kafka", "--name-template", release)
+		if err != nil {
+			t.Errorf("%s with another name: %v\n%.400s", release, err, out)
 		}
 	}
 }
@@ -77,6 +101,7 @@ func TestChartRejectsEveryPasswordKey(t *testing.T) {
 
 func TestChartRendersValues(t *testing.T) {
 	const external = "external: {allowUnauthenticated: true, "
+	const egress = "networkPolicy: {enabled: true, restrictEgress: true}"
 	for _, c := range []struct{ values, flags, want, unwanted string }{
 		{flags: "--set config.num.partitions=6", want: "--set=num.partitions=6"},
 		{flags: "--set config.log.retention.ms=9007199254740993", want: "log.retention.ms=9007199254740993"},
@@ -102,6 +127,13 @@ func TestChartRendersValues(t *testing.T) {
 		{values: "global: {imageRegistry: a}", want: "StatefulSet"},
 		{values: "storage: {className: '-'}", want: `storageClassName: ""`},
 		{values: "networkPolicy: {enabled: true, clients: []}", unwanted: "{port: 9092}"},
+		{values: "networkPolicy: {enabled: true}", want: "[Ingress]", unwanted: "egress"},
+		{values: egress, want: "{port: 6443}"},
+		{values: egress, want: `helm.sh/hook-weight: "-1"`},
+		{values: egress, flags: "--set rack.enabled=false", want: "{port: 53,", unwanted: "6443"},
+		{values: "stopped: true", want: "\n  replicas: 0\n", unwanted: `moldau/replicas: "0"`},
+		{values: "serviceMonitor: {enabled: true}", want: "matchLabels:\n      moldau/metrics-of"},
+		{values: "apply: {users: [{name: a}, {name: b, password: {file: /c}}]}", want: "StatefulSet"},
 		{values: external + "type: LoadBalancer, host: 'k-{index}.a'}", want: "--external-host=k-$(POD_INDEX).a"},
 		{values: external + "type: NodePort, podServiceAnnotations: {a: 'k-{index}'}}", want: "a: k-2"},
 		{

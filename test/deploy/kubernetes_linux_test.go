@@ -75,6 +75,7 @@ func TestKubernetes(t *testing.T) {
 		{"monitoring", scrapeWithCertificate},
 		{"scaling", scaleWithGuards},
 		{"evictions", evictPods},
+		{"stopping", stopAndStartAllPods},
 		{"external access", connectFromOutside},
 	} {
 		t.Log(step.name)
@@ -82,7 +83,10 @@ func TestKubernetes(t *testing.T) {
 	}
 }
 
-const asShop = " --tls-ca secure/ca.pem --sasl-username shop --sasl-password-file secure/shop.txt"
+const (
+	asShop  = " --tls-ca secure/ca.pem --sasl-username shop --sasl-password-file secure/shop.txt"
+	upgrade = "helm upgrade moldau deploy/helm/moldau -f values.yaml --wait "
+)
 
 // checkScaleWithoutCluster runs the hook as Argo CD does, before any other object of the release exists.
 func checkScaleWithoutCluster(m *machine) {
@@ -113,7 +117,6 @@ func scrapeWithCertificate(m *machine) {
 }
 
 func scaleWithGuards(m *machine) {
-	const upgrade = "helm upgrade moldau deploy/helm/moldau -f values.yaml --wait "
 	const podIDs = "kubectl get pods moldau-0 moldau-1 moldau-2 -o jsonpath={.items[*].metadata.uid}"
 	before := m.run(podIDs)
 	m.run(upgrade + "--set replicas=4 && kubectl exec moldau-0 -- moldau cluster balance")
@@ -141,6 +144,15 @@ func evictPods(m *machine) {
 	m.run("seq 60 | kubectl exec -i shop -- moldau produce orders --context shop --timeout 10s")
 	m.await("kubectl exec moldau-2 -- moldau cluster health")
 	m.run("kubectl exec shop -- moldau consume orders --until end --context shop | wc -l", "121")
+}
+
+// stopAndStartAllPods also shows that the pods, which start at once, do not wait for each other's readiness.
+func stopAndStartAllPods(m *machine) {
+	m.run(upgrade + "--set replicas=4,stopped=true,networkPolicy.restrictEgress=true")
+	m.run("kubectl wait --for delete pods -l app.kubernetes.io/name=moldau --timeout 3m")
+	m.fail(upgrade+"--set replicas=3", "the pods are stopped")
+	m.run(upgrade + "--set replicas=4")
+	m.await("kubectl exec shop -- moldau consume orders --until end --context shop | wc -l | grep -x 121")
 }
 
 // connectFromOutside installs a single node whose Secret has the files of cert-manager.

@@ -15,6 +15,8 @@ replicas: 3
 # installation. With 3 or more, topics get three replicas and min.insync.replicas=2. 1 is only
 # for a single node, which cannot grow.
 voters: 3
+# Stops all pods and keeps their volumes. replicas cannot be lowered meanwhile.
+stopped: false
 
 # Kubernetes does not allow changing these after the installation; the guide says how to enlarge volumes.
 storage:
@@ -98,7 +100,8 @@ rack:
 scaleDownGuard:
   # Before each upgrade and rollback, a Job checks that no removed pod has partitions or is a voter.
   check: true
-  # A ValidatingAdmissionPolicy (Kubernetes 1.30 or later) refuses "kubectl scale", except to 0 and back.
+  # A ValidatingAdmissionPolicy (Kubernetes 1.30 or later) refuses "kubectl scale", except to 0 and back,
+  # and lowering replicas while the pods are stopped.
   admissionPolicy: true
 
 # A restarted pod has a new address. It is ready only this long after DNS has published it, which
@@ -122,6 +125,11 @@ networkPolicy:
   monitoring: [] # port 9644: metrics and the web console
   administrators: [] # port 9093
   external: [] # port 9094; everybody if empty
+  # Admits outgoing connections only to the release's pods, DNS, the Kubernetes API and extraEgress.
+  # Set it if another policy of the namespace denies all outgoing connections.
+  restrictEgress: false
+  apiServer: [] # the peers on ports 443 and 6443, for rack and external; every address if empty
+  extraEgress: [] # NetworkPolicy egress rules, such as for S3 or an identity provider
 
 podDisruptionBudget:
   enabled: true

@@ -29,6 +29,9 @@ networkPolicy:
   monitoring: [{namespaceSelector: {matchLabels: {a: my-monitoring}}}]
   administrators: [{podSelector: {matchLabels: {a: my-backups}}}]
   external: [{namespaceSelector: {matchLabels: {a: my-gateway}}}]
+  restrictEgress: true
+  apiServer: [{namespaceSelector: {matchLabels: {a: my-api-server}}}]
+  extraEgress: [{to: [{podSelector: {matchLabels: {a: my-bucket}}}]}]
 serviceAccountAnnotations: {a: my-role}
 fullnameOverride: my-name
 commonLabels: {common: my-common-label}

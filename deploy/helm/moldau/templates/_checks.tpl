@@ -1,5 +1,9 @@
 {{/* Fails for the mistakes that values.schema.json cannot express. */}}
 {{- define "moldau.checks" -}}
+{{- $name := include "moldau.name" . }}
+{{- if not (regexMatch `^[a-z][a-z0-9-]*$` $name) }}
+{{- fail (printf "set fullnameOverride: %s cannot name a Service, which starts with a letter and has no dot" $name) }}
+{{- end }}
 {{- if lt (int .Values.replicas) (int .Values.voters) }}
 {{- fail "replicas must be at least voters; for a single node, set both to 1" }}
 {{- end }}
@@ -16,11 +20,20 @@
 {{- if and (eq .type "LoadBalancer") $isOneHost (gt (int $.Values.replicas) 1) }}
 {{- fail "external.host must contain {index}, because each pod has its own load balancer" }}
 {{- end }}
+{{- if and (eq .type "NodePort") .loadBalancerSourceRanges }}
+{{- fail "external.loadBalancerSourceRanges does not protect node ports; use networkPolicy.external" }}
+{{- end }}
 {{- end }}
 {{- if and .Values.serviceMonitor.enabled $isSecured (not .Values.serviceMonitor.secretName) }}
 {{- fail "set serviceMonitor.secretName: the metrics of a secured cluster need a client certificate" }}
 {{- end }}
+{{- with .Values.networkPolicy }}
+{{- if and .enabled $.Values.serviceMonitor.enabled (not .monitoring) }}
+{{- fail "add Prometheus to networkPolicy.monitoring: the policy would block the scrapes of the ServiceMonitor" }}
+{{- end }}
+{{- end }}
 {{- include "moldau.checkConfig" . }}
+{{- include "moldau.checkSecrets" . }}
 {{- end }}
 
 {{- define "moldau.checkConfig" -}}
@@ -31,12 +44,28 @@
 {{- fail (printf "config: the chart derives %s from the pod's index and from voters" .) }}
 {{- end }}
 {{- end }}
+{{- range list "moldau.http.listener" "moldau.schema.registry.listener" "moldau.rest.listener" }}
+{{- if ne (get $config .) (get $chartConfig .) }}
+{{- fail (printf "config: the Services and probes depend on the chart's %s; see schemaRegistry.enabled and rest.enabled" .) }}
+{{- end }}
+{{- end }}
 {{- range splitList "," (get $config "log.dirs") | concat (compact (list (get $config "metadata.log.dir"))) }}
 {{- if not (hasPrefix "/var/lib/moldau/" (clean (trim .))) }}
 {{- fail "config: log.dirs and metadata.log.dir must be below /var/lib/moldau, where the persistent volume is" }}
 {{- end }}
 {{- end }}
-{{- range $key, $value := $config }}
+{{- end }}
+
+{{/* Fails for a password in the values, also if it comes through a variable of env with another name. */}}
+{{- define "moldau.checkSecrets" -}}
+{{- $literals := dict }}
+{{- range .Values.env }}
+{{- if .value }}{{ $_ := set $literals .name .value }}{{ end }}
+{{- end }}
+{{- range $key, $value := include "moldau.config" . | fromJson }}
+{{- range $name, $literal := $literals }}
+{{- $value = replace (printf "$(%s)" $name) $literal $value }}
+{{- end }}
 {{- if include "moldau.revealsSecret" (dict "key" $key "value" $value) }}
 {{- $variable := trimPrefix "moldau." $key | replace "_" "__" | replace "-" "___" | replace "." "_" | upper }}
 {{- fail (printf "config: %s would be readable in the StatefulSet; put it into a Secret as MOLDAU_%s, and name that in envFrom" $key $variable) }}
@@ -50,6 +79,10 @@
 {{- range get (.Values.apply | default dict) "users" | default list }}
 {{- if and (hasKey . "password") (not (kindIs "map" .password)) }}
 {{- fail (printf "apply: the password of %v would be readable in the StatefulSet; use {env: NAME} with envFrom" .name) }}
+{{- end }}
+{{- $variable := get (.password | default dict) "env" | toString }}
+{{- if include "moldau.revealsSecret" (dict "key" "password" "value" (get $literals $variable)) }}
+{{- fail (printf "env: %s would be readable in the StatefulSet; use valueFrom.secretKeyRef or envFrom" $variable) }}
 {{- end }}
 {{- end }}
 {{- end }}

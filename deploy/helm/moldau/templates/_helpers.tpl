@@ -35,6 +35,17 @@ app.kubernetes.io/name: moldau-check-scale
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
+{{- define "moldau.hookAnnotations" -}}
+helm.sh/hook: pre-upgrade,pre-rollback
+helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+{{- end }}
+
+{{/* The label by which the ServiceMonitor finds the headless Service. The selector would not do, because
+Argo CD may replace a Service's app.kubernetes.io/instance with the name of its application. */}}
+{{- define "moldau.metricsLabel" -}}
+moldau/metrics-of: {{ include "moldau.name" . | quote }}
+{{- end }}
+
 {{/* Merges a list of maps into a YAML map of strings, as labels and annotations need it. A later map wins. */}}
 {{- define "moldau.strings" -}}
 {{- $merged := dict }}

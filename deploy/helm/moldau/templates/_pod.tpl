@@ -1,5 +1,5 @@
-{{/* Files reach a pod as annotations, not in a ConfigMap. A pod that restarts during an update then still
-has its own version, so a mistake in apply stops only the first pod. */}}
+{{/* Files reach a pod as annotations, not in a ConfigMap. They then belong to a revision: a change
+restarts the pods, and a pod that restarts during an update still has its own version. */}}
 {{- define "moldau.podAnnotations" -}}
 kubectl.kubernetes.io/default-container: moldau
 moldau/client-properties: {{ include "moldau.clientProperties" . | quote }}

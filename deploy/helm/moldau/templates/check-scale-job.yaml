@@ -6,9 +6,8 @@
 apiVersion: batch/v1
 kind: Job
 metadata:
-  {{- $annotations := dict "helm.sh/hook" "pre-upgrade,pre-rollback" }}
-  {{- $_ := set $annotations "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
-  {{- $_ = set $annotations "helm.sh/hook-output-log-policy" "hook-failed" }}
+  {{- $annotations := include "moldau.hookAnnotations" . | fromYaml }}
+  {{- $_ := set $annotations "helm.sh/hook-output-log-policy" "hook-failed" }}
   {{- include "moldau.metadata" (dict "root" . "suffix" "-check-scale" "annotations" $annotations) | nindent 2 }}
 spec:
   backoffLimit: 0

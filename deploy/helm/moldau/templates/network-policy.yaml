@@ -1,13 +1,37 @@
+{{- define "moldau.egressToBrokersAndDNS" -}}
+- to:
+    - podSelector:
+        matchLabels: {{- include "moldau.selector" . | nindent 10 }}
+# The DNS server may be a pod or a cache on the node. OpenShift's listens on port 5353.
+- ports:
+    - {port: 53, protocol: UDP}
+    - {port: 53, protocol: TCP}
+    - {port: 5353, protocol: UDP}
+    - {port: 5353, protocol: TCP}
+{{- end }}
+
 {{- with .Values.networkPolicy }}
 {{- if .enabled }}
-# Outgoing connections are not restricted. The kubelet's probes and port forwarding need no rule.
+# The kubelet's probes and port forwarding need no rule.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {{- include "moldau.metadata" (dict "root" $) | nindent 2 }}
 spec:
   podSelector:
     matchLabels: {{- include "moldau.selector" $ | nindent 6 }}
-  policyTypes: [Ingress]
+  policyTypes: [Ingress{{ if .restrictEgress }}, Egress{{ end }}]
+  {{- if .restrictEgress }}
+  egress:
+    {{- include "moldau.egressToBrokersAndDNS" $ | nindent 4 }}
+    {{- if or (include "moldau.readsRack" $) $.Values.external.type }}
+    # The init container reads the Kubernetes API. A policy sees the port behind that Service.
+    - ports: [{port: 443}, {port: 6443}]
+      {{- with .apiServer }}
+      to: {{- toYaml . | nindent 8 }}
+      {{- end }}
+    {{- end }}
+    {{- with .extraEgress }}{{ toYaml . | nindent 4 }}{{ end }}
+  {{- end }}
   ingress:
     - from:
         - podSelector:
@@ -39,5 +63,20 @@ spec:
       from: {{- toYaml . | nindent 8 }}
       {{- end }}
     {{- end }}
+{{- if and .restrictEgress $.Values.scaleDownGuard.check }}
+---
+# The policy of the Job is a hook too, because the Job runs before the other objects are applied.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  {{- $annotations := include "moldau.hookAnnotations" $ | fromYaml }}
+  {{- $_ := set $annotations "helm.sh/hook-weight" "-1" }}
+  {{- include "moldau.metadata" (dict "root" $ "suffix" "-check-scale" "annotations" $annotations) | nindent 2 }}
+spec:
+  podSelector:
+    matchLabels: {{- include "moldau.checkSelector" $ | nindent 6 }}
+  policyTypes: [Egress]
+  egress: {{- include "moldau.egressToBrokersAndDNS" $ | nindent 4 }}
+{{- end }}
 {{- end }}
 {{- end }}

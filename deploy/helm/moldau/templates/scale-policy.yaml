@@ -22,7 +22,15 @@ spec:
     # Helm changes the annotation together with the number. The scale subresource has no annotations.
     - name: chartReplicas
       expression: int(object.metadata.?annotations[?'moldau/replicas'].orValue('{{ int .Values.replicas }}'))
+    - name: oldChartReplicas
+      expression: int(oldObject.metadata.?annotations[?'moldau/replicas'].orValue('0'))
   validations:
+    # The Job cannot ask a stopped cluster, and cannot tell it from one that is not installed yet.
+    - expression: variables.oldReplicas > 0 || variables.chartReplicas >= variables.oldChartReplicas
+      reason: Forbidden
+      message: >-
+        the pods are stopped, so nothing can check that the removed ones have no partitions;
+        first upgrade with the previous value of replicas, and lower it when they run
     - expression: variables.replicas in [0, variables.chartReplicas, variables.oldReplicas]
       reason: Forbidden
       message: >-

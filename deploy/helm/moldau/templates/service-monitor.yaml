@@ -1,12 +1,12 @@
 {{- with .Values.serviceMonitor }}
 {{- if .enabled }}
-# Only the headless Service has the port http, so each pod is scraped once, also while it is not ready.
+# It selects the headless Service, so each pod is scraped once, also while it is not ready.
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata: {{- include "moldau.metadata" (dict "root" $ "labels" .labels) | nindent 2 }}
 spec:
   selector:
-    matchLabels: {{- include "moldau.selector" $ | nindent 6 }}
+    matchLabels: {{- include "moldau.metricsLabel" $ | nindent 6 }}
   endpoints:
     - port: http
       interval: {{ quote .interval }}

@@ -20,7 +20,9 @@ spec:
 # The DNS names of the pods. Nodes must find each other before they are ready.
 apiVersion: v1
 kind: Service
-metadata: {{- include "moldau.metadata" (dict "root" . "suffix" "-nodes") | nindent 2 }}
+metadata:
+  {{- $labels := include "moldau.metricsLabel" . | fromYaml }}
+  {{- include "moldau.metadata" (dict "root" . "suffix" "-nodes" "labels" $labels) | nindent 2 }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true

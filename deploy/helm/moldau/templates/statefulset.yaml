@@ -7,7 +7,7 @@ metadata:
   {{- include "moldau.metadata" (dict "root" . "annotations" $annotations) | nindent 2 }}
 spec:
   serviceName: {{ include "moldau.name" . }}-nodes
-  replicas: {{ int .Values.replicas }}
+  replicas: {{ .Values.stopped | ternary 0 (int .Values.replicas) }}
   # No pod becomes ready before a majority runs, so they must start together. An update still
   # restarts one pod at a time, and waits until its replicas are in sync again.
   podManagementPolicy: Parallel
