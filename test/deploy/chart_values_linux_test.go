@@ -35,6 +35,8 @@ func TestChartRejectsMistakes(t *testing.T) {
 		"resources: {request: {cpu: 1}}":     "request",
 		"imagePullSecrets: [registry]":       "imagePullSecrets",
 		"networkPolicy: {clients: [{}]}":     "clients",
+		"storage:":                           "storage",
+		"terminationGracePeriodSeconds:":     "terminationGracePeriodSeconds",
 		"voters: 2":                          "voters",
 		"replicas: 1":                        "set both to 1",
 		"voters: 1":                          "voters=1 needs replicas=1",
