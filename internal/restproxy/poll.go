@@ -25,23 +25,23 @@ type topicPartition struct {
 	partition int32
 }
 
-func (s topicPartition) String() string {
-	return fmt.Sprintf("partition %d of %s", s.partition, s.topic.name)
+func (tp topicPartition) String() string {
+	return fmt.Sprintf("partition %d of %s", tp.partition, tp.topic.name)
 }
 
 // leader is negative if there is none.
-func (s topicPartition) leader() int32 { return s.topic.leaders[s.partition] }
+func (tp topicPartition) leader() int32 { return tp.topic.leaders[tp.partition] }
 
 // failure returns the error for a code in the response to a fetch.
-func (s topicPartition) failure(code int16) error {
+func (tp topicPartition) failure(code int16) error {
 	err := kerr.ErrorForCode(code)
 	if err == nil {
 		return nil
 	}
 	if kerr.IsRetriable(err) { // even an unknown topic, because the leader may be behind this node
-		return errorf(codeUnavailable, "%v is unavailable: %v", s, err)
+		return errorf(codeUnavailable, "%v is unavailable: %v", tp, err)
 	}
-	return admin.TranslateFor(err, s.topic.name)
+	return admin.TranslateFor(err, tp.topic.name)
 }
 
 // A poller reads from partitions with several leaders.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -157,7 +158,7 @@ func (p *planner) planTopicDeletion(ctx context.Context, name string) {
 				return concurrentIf(err, kerr.UnknownTopicOrPartition)
 			}
 		}
-		return concurrentIf(p.cluster.deleteTopic(ctx, t), kerr.UnknownTopicID, kerr.UnknownTopicOrPartition)
+		return concurrentIf(p.cluster.deleteTopic(ctx, t), kerr.UnknownTopicOrPartition)
 	})
 }
 
@@ -196,15 +197,13 @@ func (c Cluster) checkStillUnused(ctx context.Context, t *existingTopic) error {
 
 // deleteTopic deletes by ID, so that it spares a later topic of the same name.
 func (c Cluster) deleteTopic(ctx context.Context, t *existingTopic) error {
-	req := kmsg.NewPtrDeleteTopicsRequest()
-	req.TopicNames = []string{*t.Topic} // for the versions without topic IDs
-	req.Topics = []kmsg.DeleteTopicsRequestTopic{{TopicID: t.TopicID}}
-	resp, err := req.RequestWith(ctx, c.Kafka)
+	name := *t.Topic
+	results, err := c.admin().DeleteTopicsByID(ctx, kadm.TopicDetails{name: {Topic: name, ID: t.TopicID}})
 	if err != nil {
-		return admin.TranslateFor(err, *t.Topic)
+		return admin.TranslateFor(err, name)
 	}
-	for _, r := range resp.Topics {
-		return topicError(*t.Topic, r.ErrorCode, r.ErrorMessage)
+	for _, r := range results {
+		return admin.TranslateError(r.Err, name, r.ErrMessage)
 	}
 	return errNoResult
 }
