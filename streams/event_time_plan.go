@@ -16,7 +16,7 @@ type flowGraph struct {
 	flows   map[*node]*taskrunner.Flow // by source
 	subOf   map[*node]int
 	meets   map[*node][]*node           // by source, those of its task with which it must stay in order
-	sinks   map[*node]*taskrunner.Sink  // by sink node
+	sinks   map[*node]*taskrunner.Sink  // by sink node, and by expiring table for its remote lookups
 	outputs map[string]*taskrunner.Sink // by output topic; "" is for topics chosen per record
 }
 
@@ -248,6 +248,9 @@ func (g *flowGraph) describeTime(sub *taskrunner.Subtopology, nodes []*node) {
 		op.Index = n.index
 		op.MaxDelay = n.maxDelay
 		op.Watermark = g.watermarkInputs(g.limitingNodes(n))
+		if n.hasTimeToLive() {
+			op.RemoteLookups = g.sinks[n]
+		}
 		if n.maxDelay > 0 {
 			op.CloseAfter = n.closeAfter
 		}

@@ -108,7 +108,7 @@ func storesByOwner(nodes []*node) map[*node][]*storeSpec {
 	seen := make(map[*storeSpec]bool)
 	for _, n := range nodes {
 		for _, s := range n.stores {
-			if seen[s] || s.ofView {
+			if seen[s] || s.viewOf != "" {
 				continue
 			}
 			seen[s] = true

@@ -57,6 +57,7 @@ type node struct {
 
 	// Its part in lookups of rows that have a time to live.
 	waitsForTombstones bool    // a table that stores a row, or its contribution, until it receives the tombstone
+	dropsTombstones    bool    // an operator on streams whose result does not depend on them
 	derivedFrom        []*node // the tables whose rows such a table receives, if it has trackExpiry
 	trackExpiry        func()  // lets lookups in such a table ignore the expired rows; nil if they cannot
 	holdsExpiry        bool    // the rows of joinedWith are not deleted until its input has passed their expiry
@@ -65,6 +66,7 @@ type node struct {
 	// updates.
 	addView        func()       // lets the table of a join run ahead of it; nil for other nodes
 	viewStores     []*storeSpec // of the views of the stored tables that the join reads
+	combinesViews  bool         // it computes its row from the views, because its table is derived
 	readsHistory   bool         // it needs no view, because its versioned table keeps the history for it
 	recordsForView bool         // it writes the updates of its parent to a delayedView
 	advancesView   bool         // it applies the markers of a delayedView

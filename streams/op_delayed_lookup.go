@@ -22,6 +22,7 @@ func (t Table[K, V]) offerDelayedLookup(reader *node) lookupOpener[K, V] {
 	open := t.openRowLookup
 	reader.addView = func() {
 		if t.supportsViews() {
+			reader.combinesViews = t.parts != nil
 			open = t.addDelayedViews(reader)
 		}
 	}
@@ -34,7 +35,8 @@ func (t Table[K, V]) supportsViews() bool {
 	if t.parts != nil {
 		return t.parts.supportViews
 	}
-	return t.computed == nil && t.hasExactOldValues()
+	hasRowsOfOtherTasks := t.out.node.trackExpiry != nil
+	return !hasRowsOfOtherTasks && t.hasExactOldValues()
 }
 
 // addDelayedViews gives reader a view of each stored table that a lookup in t reads.

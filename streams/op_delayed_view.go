@@ -1,6 +1,8 @@
 package streams
 
 import (
+	"encoding/binary"
+	"errors"
 	"fmt"
 
 	"github.com/moldau/moldau"
@@ -19,7 +21,8 @@ import (
 //  3. The markers are merged with the join's records, as the updates would have been. A marker, or a
 //     lookup of its key, ends the pending updates up to its timestamp.
 //
-// An expired row is deleted before its key is updated, so a pending update never hides an expiry.
+// An expired row is deleted before its key is updated, so a pending update never hides an expiry. The
+// deletion stays pending during the grace period, and lookups then compare their time with the expiry.
 //
 // A view without pending updates equals its table, so an existing application can start with an empty
 // store. Build decides which joins get a view; see docs/adr/0055.
@@ -38,7 +41,11 @@ func (t Table[K, V]) addDelayedView(reader *node) *delayedView[K, V] {
 		name = fmt.Sprintf("%s-%d-pending", reader.name, earlier+1)
 	}
 	t.enableOldValues(true /* force */)
-	spec := &storeSpec{name: name, changelog: true, timestamped: true, ofView: true}
+	spec := newAuxiliaryStore(name, t.out.node)
+	spec.viewOf = t.store.name
+	spec.format.CheckRow = func(_ *taskrunner.Store, key, value []byte) error {
+		return checkPendingUpdates(spec, reader, key, value)
+	}
 	v := &delayedView[K, V]{table: t, reader: reader, store: spec}
 	reader.viewStores = append(reader.viewStores, spec)
 	b.addStore(reader, spec)
@@ -104,28 +111,30 @@ func (v *delayedView[K, V]) openLookup(task *taskrunner.Task, current rowLookup[
 		if field == "" {
 			return current(key, ts)
 		}
-		return view.decodeRow(field)
+		return view.decodeRow(field, ts)
 	}
 }
 
 // taskView is a delayedView in one task.
 type taskView[K, V any] struct {
-	task       *taskrunner.Task
-	pending    *pendingUpdates
-	keys       serde.Serde[K]
-	values     serde.Serde[V]
-	sessions   bool   // the table has session windows
-	key, value []byte // scratch
+	task          *taskrunner.Task
+	pending       *pendingUpdates
+	keys          serde.Serde[K]
+	values        serde.Serde[V]
+	sessions      bool // the table has session windows
+	effectiveTime func(*Record[K, Change[V]]) moldau.Timestamp
+	key, value    []byte // scratch
 }
 
 func (v *delayedView[K, V]) open(task *taskrunner.Task) *taskView[K, V] {
 	store := task.Store(v.store.name)
 	return &taskView[K, V]{
-		task:     task,
-		pending:  openPendingUpdates(task, v.store, v.reader),
-		keys:     storeKeys(store, v.table.keys),
-		values:   storeValues(store, *v.table.values),
-		sessions: isSessionSerde(v.table.keys).value && v.table.supplier != nil,
+		task:          task,
+		pending:       openPendingUpdates(task, v.store, v.reader),
+		keys:          storeKeys(store, v.table.keys),
+		values:        storeValues(store, *v.table.values),
+		sessions:      isSessionSerde(v.table.keys).value && v.table.supplier != nil,
+		effectiveTime: v.table.openEffectiveTime(task),
 	}
 }
 
@@ -136,7 +145,7 @@ func (v *taskView[K, V]) recordTo(send func(*Record[[]byte, []byte])) func(*Reco
 		if v.key, err = v.keys.Append(v.key[:0], r.Key); err != nil {
 			return err
 		}
-		if err := v.encodeRow(r.Value.Old); err != nil {
+		if err := v.encodeReplacedRow(r); err != nil {
 			return err
 		}
 		at := v.timeOf(r)
@@ -154,29 +163,51 @@ func (v *taskView[K, V]) timeOf(r *Record[K, Change[V]]) moldau.Timestamp {
 	in := v.task.In
 	switch {
 	case in == nil:
-		return r.Timestamp
+		return v.effectiveTime(r)
 	case v.sessions: // the tombstone of a session that a record extends has the session's earlier end
 		return in.Time
 	}
 	// An aggregate keeps the highest timestamp of its records, which may be far ahead of the task.
-	return min(r.Timestamp, in.Time)
+	return min(v.effectiveTime(r), in.Time)
 }
 
-// encodeRow sets v.value to a byte that says whether the row is present, and its value.
-func (v *taskView[K, V]) encodeRow(row Opt[V]) (err error) {
-	if !row.ok {
+// expiringField starts a replaced row in place of presentField, if the row expires before its deletion
+// takes effect. The time of the expiry follows, and then the value.
+const expiringField = 2
+
+// encodeReplacedRow sets v.value to a byte that says whether a change has an old value, and that value.
+func (v *taskView[K, V]) encodeReplacedRow(r *Record[K, Change[V]]) (err error) {
+	row, ok := r.Value.Old.Get()
+	switch {
+	case !ok:
 		v.value = append(v.value[:0], nullField)
 		return nil
+	case v.effectiveTime(r) > r.Timestamp:
+		v.value = append(v.value[:0], expiringField)
+		v.value = binary.BigEndian.AppendUint64(v.value, uint64(r.Timestamp))
+	default:
+		v.value = append(v.value[:0], presentField)
 	}
-	v.value, err = v.values.Append(append(v.value[:0], presentField), row.value)
+	v.value, err = v.values.Append(v.value, row)
 	return err
 }
 
-func (v *taskView[K, V]) decodeRow(field string) (Opt[V], error) {
-	if field[0] == nullField {
+// decodeRow returns the replaced row in field as a lookup with the timestamp ts sees it.
+func (v *taskView[K, V]) decodeRow(field string, ts moldau.Timestamp) (Opt[V], error) {
+	encoded := []byte(field[1:])
+	switch field[0] {
+	case nullField:
 		return None[V](), nil
+	case expiringField:
+		if len(encoded) < timestampBytes {
+			return None[V](), v.pending.cache.store.DecodeError(errors.New("a pending deletion lacks its expiry"))
+		}
+		if expiry := moldau.Timestamp(binary.BigEndian.Uint64(encoded)); expiry <= ts {
+			return None[V](), nil
+		}
+		encoded = encoded[timestampBytes:]
 	}
-	value, err := v.values.Decode([]byte(field[1:]))
+	value, err := v.values.Decode(encoded)
 	if err != nil {
 		return None[V](), v.pending.cache.store.DecodeError(err)
 	}

@@ -18,6 +18,8 @@ type GroupedTable[K, V any] struct {
 	ttl     timeToLive // of its rows
 	// sendsRowKeys says whether the changes get a rowKeyHeader. Build sets it for all copies.
 	sendsRowKeys *bool
+	// isLookedUp says whether lookups hide the expired rows of the result. Build sets it for all copies.
+	isLookedUp *bool
 }
 
 // GroupTable groups the rows of t. f returns a row's group key and the value to aggregate.
@@ -31,6 +33,7 @@ func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W
 		table:        t.out.node,
 		ttl:          t.store.timeToLive,
 		sendsRowKeys: new(bool),
+		isLookedUp:   new(bool),
 	}
 	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		next, out := g.changes.open(task), new(Record[L, Change[W]])
@@ -61,7 +64,10 @@ func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W
 			}
 		}
 		if *g.sendsRowKeys {
-			return failOnError(task, n, addRowKeyHeader(transient(t.keys), regroup))
+			regroup = failOnError(task, n, addRowKeyHeader(transient(t.keys), regroup))
+		}
+		if *g.isLookedUp {
+			regroup = t.atEffectiveTime(task, regroup)
 		}
 		return regroup
 	})
@@ -212,9 +218,11 @@ func offerExpiryTracking[K, V, A any](
 	n.derivedFrom = []*node{g.table}
 	n.trackExpiry = func() {
 		if spec == nil {
-			spec = &storeSpec{name: t.store.name + "-expiry", changelog: t.store.changelog, timestamped: true}
+			spec = newAuxiliaryStore(t.store.name+"-expiry", n)
+			spec.changelog = t.store.changelog
 			g.b.addStore(n, spec)
 			*g.sendsRowKeys = true
+			*g.isLookedUp = true
 		}
 	}
 	copyAggregate := copier[A]()

@@ -75,6 +75,7 @@ type foreignKeyJoin[K, L, F, R, O any] struct {
 	responder     *node              // of the subscriptions
 	leftView      *delayedView[K, L] // lets step 3 read the left row as of the response's timestamp; may be nil
 	rightTimes    *storeSpec         // nil unless lookups in the result need to know when the right rows expire
+	isLookedUp    bool               // lookups in the result hide the rows that have expired
 	responseTopic string
 	name          string // from the Named option
 }
@@ -168,7 +169,11 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addSubscriber() *nodeOutput[F, subscript
 		// If the join reads the left table as of each response's timestamp, only the response to an
 		// update is certain to see that update.
 		s.needsResponse = j.leftJoin || j.leftView != nil
-		return failOnError(t, n, s.process)
+		subscribe := failOnError(t, n, s.process)
+		if j.isLookedUp {
+			return j.left.atEffectiveTime(t, subscribe)
+		}
+		return subscribe
 	})
 	addSink(b, sent, j.addNode(sinkNode, "KTABLE-SINK-", "-subscription-registration-sink"), topic,
 		j.right.keys, subscriptionSerde{})
@@ -224,7 +229,11 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addResponders(
 	j.right.connectReader(lookup)
 	j.right.trackEmittedValues() // each later change of the row then causes another response
 	j.right.out.addChild(fanOut, func(t *taskrunner.Task) func(*Record[F, Change[R]]) {
-		return failOnError(t, fanOut, openFanOut(t).notifySubscribers)
+		notify := failOnError(t, fanOut, openFanOut(t).notifySubscribers)
+		if j.isLookedUp {
+			return j.right.atEffectiveTime(t, notify)
+		}
+		return notify
 	})
 	source := j.addNode(sourceNode, "KTABLE-SOURCE-", "-subscription-response-source")
 	return newSourceOutput[[]byte, subscriptionResponse](b, source, j.responseTopic, borrowedBytes{},

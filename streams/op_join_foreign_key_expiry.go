@@ -24,11 +24,12 @@ func (j *foreignKeyJoin[K, L, F, R, O]) offerExpiryTracking(result *Table[K, O])
 	n := result.out.node
 	n.derivedFrom = []*node{j.left.out.node, j.right.out.node}
 	n.trackExpiry = func() {
+		j.isLookedUp = true
 		if !j.right.expires() || j.rightTimes != nil {
 			return
 		}
 		j.responder.holdsExpiry = true // a subscription must find the rows that existed at its timestamp
-		j.rightTimes = &storeSpec{name: result.store.name + "-expiry", changelog: true, timestamped: true}
+		j.rightTimes = newAuxiliaryStore(result.store.name+"-expiry", n)
 		j.left.b.addStore(n, j.rightTimes)
 	}
 	result.computed = result.withoutExpired(func(t *taskrunner.Task) rowWithoutExpired[K, O] {

@@ -29,6 +29,7 @@ func joinGlobal[K, V, L, T, R any](
 	key, f = isolate2(key), isolate2(f)
 	// Kafka Streams' prefix for inner joins too
 	n := s.b.addNode(processorNode, "KSTREAM-LEFTJOIN-", parseOptions(opts))
+	n.dropsTombstones = true
 	to := newStream[K, R](s.b, n, s.keys, nil, s.repartitionRequired)
 	s.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, V]) {
 		rows := t.open(task)

@@ -248,6 +248,7 @@ func (p *joinPlan) addNodes(b *Builder, o *options, windows JoinWindows) {
 		b.addNamedNode(processorNode, nodeName(otherJoin, p.other.suffix)),
 	}
 	p.merge = b.addNamedNode(processorNode, nodeName(merge, "-merge"))
+	p.merge.dropsTombstones = true
 	for i, name := range []string{storeName(thisJoin, p.this.suffix), storeName(otherJoin, p.other.suffix)} {
 		p.stores[i] = &storeSpec{
 			name:            name,

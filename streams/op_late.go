@@ -59,10 +59,10 @@ func (s Stream[K, V]) streamNode(K) *node { return s.out.node }
 // lateFor returns the records of s that are late for the operator whose output is the node result.
 // expected names the operators that the caller supports.
 func (s Stream[K, V]) lateFor(result *node, expected string) Stream[K, V] {
-	var found []Stream[K, V]
+	var found []*lateOutput[K, V]
 	for _, output := range result.lateOutputs {
 		if late, ok := output.(*lateOutput[K, V]); ok && late.input == s.out {
-			found = append(found, late.stream())
+			found = append(found, late)
 		}
 	}
 	switch len(found) {
@@ -70,9 +70,9 @@ func (s Stream[K, V]) lateFor(result *node, expected string) Stream[K, V] {
 		s.b.addError("Late was given the result of %s, which is not %s of this stream", result.name, expected)
 		return placeholderStream[K, V]()
 	case 1:
-		return found[0]
+		return found[0].stream()
 	}
-	return found[0].Merge(found[1]) // the stream is joined with itself
+	return found[0].mergedWith(found[1]) // the stream is joined with itself
 }
 
 // placeholderStream returns a stream to which the caller can add operators after a build error.
@@ -86,6 +86,7 @@ type lateOutput[K, V any] struct {
 	partitioned Stream[K, V]      // that stream behind the operator's repartition topic, if it has one
 	from        *node
 	late        Opt[Stream[K, V]] // None until Late asks for it
+	bothSides   Opt[Stream[K, V]] // likewise, for a self-join
 }
 
 // offerLateOutput lets Late find the records of input that are late for the node from. result is the
@@ -108,6 +109,17 @@ func (l *lateOutput[K, V]) stream() Stream[K, V] {
 		l.late = Some(newStream(in.b, n, in.keys, in.values, in.repartitionRequired))
 	}
 	return l.late.value
+}
+
+// mergedWith returns the late records of both sides of a self-join. It uses no name index either.
+func (l *lateOutput[K, V]) mergedWith(other *lateOutput[K, V]) Stream[K, V] {
+	if !l.bothSides.ok {
+		left := l.stream()
+		right := other.stream()
+		n := left.b.addNamedNode(processorNode, l.from.name+"-late-merge")
+		l.bothSides = Some(left.mergeAt(n, right))
+	}
+	return l.bothSides.value
 }
 
 // open returns the handler of the late records in task t.

@@ -5,7 +5,11 @@ import "github.com/moldau/moldau/streams/internal/taskrunner"
 // Merge returns a stream with the records of both streams. The order within each input is
 // preserved; the order between them is unspecified (ST-25).
 func (s Stream[K, V]) Merge(other Stream[K, V], opts ...Option) Stream[K, V] {
-	n := s.b.addNode(processorNode, "KSTREAM-MERGE-", parseOptions(opts))
+	return s.mergeAt(s.b.addNode(processorNode, "KSTREAM-MERGE-", parseOptions(opts)), other)
+}
+
+// mergeAt makes n the node that merges s and other.
+func (s Stream[K, V]) mergeAt(n *node, other Stream[K, V]) Stream[K, V] {
 	eitherRekeyed := s.repartitionRequired || other.repartitionRequired
 	repartitionRequired := eitherRekeyed || !partitionedAlike(s.out.node, other.out.node)
 	to := newStream(s.b, n, s.keys, s.values, repartitionRequired)

@@ -243,7 +243,10 @@ type suppressedReader[K, V any] struct {
 	windowed bool // the parent's rows are not in serialized key order
 }
 
-func (r suppressedReader[K, V]) get(key K, _ bool) (value Opt[V], at moldau.Timestamp, err error) {
+func (r suppressedReader[K, V]) get(key K, emitted bool) (value Opt[V], at moldau.Timestamp, err error) {
+	if !emitted && r.isPastRetention(key) { // the window has closed, and the parent hides what has expired
+		return r.parent.get(key, false /* emitted */)
+	}
 	row, err := r.buffer.cache.find(key)
 	if err != nil {
 		return value, 0, err
@@ -303,7 +306,7 @@ func (r suppressedReader[K, V]) asEmitted(yield func(KeyValue[K, V], error) bool
 	return func(row KeyValue[K, V], err error) bool {
 		var value Opt[V]
 		if err == nil {
-			value, _, err = r.get(row.Key, true /* emitted */)
+			value, _, err = r.get(row.Key, false /* emitted */)
 		}
 		if err == nil && !value.ok {
 			return true // the row is absent downstream

@@ -1,6 +1,10 @@
 package streams
 
-import "github.com/moldau/moldau/streams/internal/taskrunner"
+import (
+	"slices"
+
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+)
 
 // ToTable interprets the records as table updates. A record with a null value deletes its row, and
 // one with a null key is dropped. The table is materialized only if its store is named or an
@@ -41,6 +45,9 @@ func tableFromStream[K, V any](s Stream[K, V], n *node, spec *storeSpec, o *opti
 	if o.store != "" || o.timeToLive.ok {
 		t.materialize()
 	}
+	if o.store == "" && o.timeToLive.ok {
+		s.b.deferUntilBuild(t.markAuxiliaryIfUnread)
+	}
 	s.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, V]) {
 		if !t.isMaterialized() {
 			return t.openPassThrough(task)
@@ -59,6 +66,15 @@ func tableFromStream[K, V any](s Stream[K, V], n *node, spec *storeSpec, o *opti
 		}
 	})
 	return t
+}
+
+// markAuxiliaryIfUnread marks the store of t as auxiliary if only the time to live requires it. Rows from
+// before the option was last removed would emit tombstones for keys that have been updated since.
+func (t Table[K, V]) markAuxiliaryIfUnread() {
+	reads := func(n *node) bool { return n != t.out.node && slices.Contains(n.stores, t.store) }
+	if !t.store.sendOldValues && !slices.ContainsFunc(t.b.nodes, reads) {
+		t.store.auxiliaryOf = t.out.node
+	}
 }
 
 // openPassThrough returns the handler of a table that is not materialized. It forwards each record

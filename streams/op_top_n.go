@@ -37,7 +37,7 @@ func TopN[K, V any, G comparable, S Score](
 	})
 	top := newTopN(grouped, t.keys, *t.values, n, rank, parseOptions(opts))
 	if t.expires() {
-		top.hideExpiredRows(t.out.node, t.store.timeToLive)
+		top.hideExpiredRows(grouped)
 	}
 	return top.result
 }
@@ -75,8 +75,21 @@ func TopNWindows[K, V any, G comparable, S Score](
 		result.expiresRows = true
 		top.result.store.indexesTimestamps = true
 		top.ranking.indexesTimestamps = true
+		top.hideExpiredWindows()
 	}
 	return top.result
+}
+
+// hideExpiredWindows makes lookups ignore the windows whose retention has ended by their timestamp.
+func (t *topN[G, K, V]) hideExpiredWindows() {
+	t.result.computed = &readerSupplier[G, []KeyValue[K, V]]{
+		prepare: func(bool) {},
+		open: func(task *taskrunner.Task) tableReader[G, []KeyValue[K, V]] {
+			readTime := taskReadTime(task)
+			hasExpired := func(window G) bool { return windowStart(window)+t.retention <= *readTime }
+			return newRetentionReader(t.result.openCache(task), hasExpired)
+		},
+	}
 }
 
 // topN is a TopN or TopNWindows operator. G is the key type of its result.
@@ -126,12 +139,12 @@ func newTopN[G, K, V, L any, S Score](
 }
 
 // hideExpiredRows makes lookups read the top from the ranking, whose entries have the timestamps of the
-// rows of the table ranked.
-func (t *topN[G, K, V]) hideExpiredRows(ranked *node, ttl timeToLive) {
+// ranked rows.
+func (t *topN[G, K, V]) hideExpiredRows(ranked GroupedTable[G, KeyValue[K, V]]) {
 	n := t.result.out.node
-	n.derivedFrom = []*node{ranked}
-	n.trackExpiry = func() {} // the ranking has all that lookups need
-	t.ranking.timeToLive = ttl
+	n.derivedFrom = []*node{ranked.table}
+	n.trackExpiry = func() { *ranked.isLookedUp = true } // the ranking has all that lookups need
+	t.ranking.timeToLive = ranked.ttl
 	t.result.computed = t.result.withoutExpired(func(task *taskrunner.Task) rowWithoutExpired[G, []KeyValue[K, V]] {
 		ranking := t.openRanking(task)
 		groups := transient(t.result.keys)

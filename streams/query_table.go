@@ -105,6 +105,13 @@ func (t Table[K, V]) connectReader(n *node) {
 	}
 }
 
+// A table is read in one of three ways:
+//   - If t.supplier is set, the table has no key-value store of its own. All readers use the supplier.
+//   - If t.computed is set, the table has a store, but a stored row may have expired in whole or in
+//     part before it is updated or deleted. Lookups use t.computed, which leaves out what has expired
+//     by their timestamp. Table joins and interactive queries read the store.
+//   - Otherwise all readers use the store.
+
 // backingStores returns the stores that hold the table's rows.
 func (t Table[K, V]) backingStores() []*storeSpec {
 	if t.supplier != nil {
@@ -119,7 +126,11 @@ func (t Table[K, V]) backingStores() []*storeSpec {
 // requireCurrentRows makes the table readable and up to date between commits.
 func (t Table[K, V]) requireCurrentRows() {
 	t.materialize()
-	if t.supplier == nil && t.enableParentEmitEach != nil {
+	// Only a table that is derived from other tables of its task has enableParentEmitEach. Its store
+	// changes when they emit an update, which their caches would otherwise delay until the commit. Any
+	// other store changes with each record, and a supplier has been prepared by materialize.
+	storesDerivedRows := t.supplier == nil && t.enableParentEmitEach != nil
+	if storesDerivedRows {
 		t.enableParentEmitEach()
 	}
 	if t.computed != nil {

@@ -1,8 +1,11 @@
 package streams
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
+	"fmt"
+	"hash/crc32"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -14,10 +17,11 @@ import (
 // its own, because a hot key can have more of them than fit in one record.
 //
 // A store key is a number of eight bytes, followed by the table's key. The row with number 0 has the
-// range of the numbers in the queue. The others have the time of an update and the value that it
-// replaced, which is never empty.
+// range of the numbers in the queue, and a tag that identifies the table. The others have the time of
+// an update and the value that it replaced, which is never empty.
 type pendingUpdates struct {
 	cache *entryCache[string, string]
+	tag   []byte
 	key   []byte // scratch
 }
 
@@ -28,10 +32,34 @@ const (
 	rangeRow    = 0
 	firstUpdate = 1
 	numberBytes = 8
+	rangeBytes  = 2 * numberBytes
 )
 
 func openPendingUpdates(t *taskrunner.Task, spec *storeSpec, reader *node) *pendingUpdates {
-	return &pendingUpdates{cache: openEntryCache(t, spec, serde.String, serde.String, reader.index)}
+	cache := openEntryCache(t, spec, serde.String, serde.String, reader.index)
+	return &pendingUpdates{cache: cache, tag: tagOfView(spec)}
+}
+
+// tagOfView returns a hash of the name of the store whose updates spec holds.
+func tagOfView(spec *storeSpec) []byte {
+	return binary.BigEndian.AppendUint32(nil, crc32.ChecksumIEEE([]byte(spec.viewOf)))
+}
+
+// checkPendingUpdates returns an error if the first row of a view's store belongs to another table. The
+// store is named after the join reader, so it keeps its name when the join reads other tables.
+func checkPendingUpdates(spec *storeSpec, reader *node, key, value []byte) error {
+	isRange := len(key) >= numberBytes && binary.BigEndian.Uint64(key) == rangeRow
+	if !isRange || len(value) < rangeBytes {
+		return nil
+	}
+	tag := value[rangeBytes:]
+	// Earlier versions wrote no tag, and kept the rows of the join's own table even if that was derived.
+	isOfOwnTable := len(tag) == 0 && !reader.combinesViews
+	if isOfOwnTable || bytes.Equal(tag, tagOfView(spec)) {
+		return nil
+	}
+	return fmt.Errorf("it has pending updates of another table than %s; to keep them, pause the producers "+
+		"and let the previous version process all input before you start this one", spec.viewOf)
 }
 
 // add appends an update of key. The updates before it that do not have lower timestamps merge with it,
@@ -98,7 +126,7 @@ func (p *pendingUpdates) loadRange(key []byte) (updateRange, error) {
 	if !row.present {
 		return updateRange{first: firstUpdate, end: firstUpdate}, nil
 	}
-	if len(row.value) != 2*numberBytes {
+	if len(row.value) < rangeBytes {
 		return updateRange{}, p.cache.store.DecodeError(errors.New("invalid range of pending updates"))
 	}
 	encoded := []byte(row.value)
@@ -114,6 +142,7 @@ func (p *pendingUpdates) saveRange(key []byte, queue updateRange, at moldau.Time
 	if queue.first < queue.end {
 		encoded = binary.BigEndian.AppendUint64(encoded, queue.first)
 		encoded = binary.BigEndian.AppendUint64(encoded, queue.end)
+		encoded = append(encoded, p.tag...)
 	}
 	p.set(row, string(encoded), at)
 	return nil

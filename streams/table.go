@@ -36,7 +36,8 @@ type storeSpec struct {
 	hasReaders        bool                                // joins or processors read it, which extends retention
 	openFor           moldau.Timestamp                    // how long a window is open; 0 means forever
 	retention         moldau.Timestamp                    // total window retention; 0 if not set
-	ofView            bool                                // holds table updates that a join must not see yet
+	viewOf            string                              // the store whose updates it hides from a join, or ""
+	auxiliaryOf       *node                               // the writer of an auxiliary store, or nil
 	timers            bool                                // holds a processor's Timers
 	timeToLive        timeToLive                          // readers do not see rows that have expired
 	indexesTimestamps bool                                // its expiry index has each row by timestamp
@@ -50,6 +51,12 @@ type storeSpec struct {
 	history           *storeSpec                          // has the earlier versions of a versioned store
 	format            taskrunner.StoreFormat              // its layout and encodings, which later runs must keep
 	declErr           string                              // error in the declaration, reported by Build
+}
+
+// newAuxiliaryStore returns a store that Build adds only while an operator needs it. If a version of the
+// topology without it has processed input of its writer, it starts empty again.
+func newAuxiliaryStore(name string, writer *node) *storeSpec {
+	return &storeSpec{name: name, changelog: true, timestamped: true, auxiliaryOf: writer}
 }
 
 func newTable[K, V any](b *Builder, n *node, keys serde.Serde[K], values serde.Serde[V], s *storeSpec) Table[K, V] {

@@ -1,6 +1,7 @@
 package streams
 
 import (
+	"math"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -93,11 +94,19 @@ func (w *tableWriter[K, V]) openExpiry(spec *storeSpec) {
 	clock.OnAdvance(w.expiry.removeDue)
 }
 
-// expire deletes a row and emits its tombstone.
-func (w *tableWriter[K, V]) expire(entry *cacheEntry[K, V]) {
+// expire deletes a row whose grace period has ended, and emits its tombstone.
+func (w *tableWriter[K, V]) expire(entry *cacheEntry[K, V]) { w.expireBy(entry, math.MaxInt64) }
+
+// expireBy is like expire for a row that may also be replaced at the time nextUpdate, before its grace
+// period has ended.
+func (w *tableWriter[K, V]) expireBy(entry *cacheEntry[K, V], nextUpdate moldau.Timestamp) {
 	w.cache.store.NameRow(entry.rawKey)
 	expiry := w.expiry.ttl.expiryOf(entry.time)
 	w.expiredUntil = max(w.expiredUntil, expiry)
+	deletion := taskDeletionTime(w.task)
+	outer := *deletion // a tombstone can make a downstream table expire a row
+	defer func() { *deletion = outer }()
+	*deletion = Some(min(saturate.Add(expiry, w.expiry.ttl.grace), nextUpdate))
 	w.task.RunIsolated(w.node.name, func() { w.set(entry, None[V](), expiry) })
 }
 
@@ -123,7 +132,7 @@ func (w *tableWriter[K, V]) beginUpdateAt(key K, ts moldau.Timestamp) *cacheEntr
 	if entry == nil || !entry.present || !w.expiry.ttl.hasExpired(entry.time, ts) {
 		return entry
 	}
-	w.expire(entry)
+	w.expireBy(entry, ts)
 	return w.beginUpdate(key)
 }
 

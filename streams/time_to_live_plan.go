@@ -16,6 +16,9 @@ const (
 	// expiresByKey means that each key has the same updates and tombstones in every run. The rows of
 	// a table have the timestamps from which they expire.
 	expiresByKey
+	// copiedByKey is like expiresByKey for a copy of such a table that ToStream and ToTable have made. It
+	// does not know when its rows expire.
+	copiedByKey
 	// updatesVary means that only the final rows are the same in every run.
 	updatesVary
 )
@@ -69,17 +72,35 @@ func (p expiryPlan) computeEffect(n *node) expiryEffect {
 	input := p.strongestEffect(p.predecessors(n))
 	joinsTables := n.table && p.receivesChanges(n) && len(n.parents) > 1
 	aggregatesStream := n.table && !p.receivesChanges(n) && !n.waitsForTombstones
+	hasSameUpdates := input == expiresByKey || input == copiedByKey
 	switch {
+	case hasSameUpdates && p.copiesTable(n):
+		return copiedByKey
 	case input != noExpiry && (n.waitsForTombstones || joinsTables):
 		return updatesVary
 	case n.hasTimeToLive():
 		return expiresByKey
 	case aggregatesStream:
 		return noExpiry
-	case input == expiresByKey && p.isTableJoin(n): // it drops tombstones
+	case hasSameUpdates && (n.dropsTombstones || p.isTableJoin(n)):
 		return noExpiry
 	}
 	return input
+}
+
+// copiesTable reports whether n is a ToTable that receives the updates of one table with their keys, and
+// adds no expiry of its own.
+func (p expiryPlan) copiesTable(n *node) bool {
+	if !n.waitsForTombstones || p.receivesChanges(n) || n.hasTimeToLive() {
+		return false
+	}
+	for len(n.parents) == 1 && !n.custom { // a new key would need a repartition topic, whose source has no parent
+		n = n.parents[0]
+		if n.table {
+			return true
+		}
+	}
+	return false
 }
 
 // checkAggregation rejects n if it keeps state of each record of a stream whose records vary.
@@ -89,9 +110,10 @@ func (p expiryPlan) checkAggregation(n *node) {
 	}
 	if len(n.stores) > 0 && !n.custom && !n.waitsForTombstones && !p.isTableJoin(n) {
 		p.b.addError("%s would give other results in a live run than in a replay, because it receives each update "+
-			"of a table that combines the expiring rows of %s: aggregate that table with GroupTable instead of "+
-			"ToStream, or use windows instead of TimeToLive; to accept the difference, write the updates to a "+
-			"topic and read that", n.name, p.expiringUpstreamOf(n).name)
+			"of a table whose updates depend on when the rows of %s are deleted, as they do behind a join, "+
+			"GroupTable, TopN, Suppress, or ToTable with new keys: aggregate that table with GroupTable instead "+
+			"of ToStream, or use windows instead of TimeToLive; to accept the difference, write the updates to "+
+			"a topic and read that", n.name, p.expiringUpstreamOf(n).name)
 	}
 }
 
@@ -99,7 +121,7 @@ func (p expiryPlan) checkAggregation(n *node) {
 // computed from.
 func (p expiryPlan) prepareLookup(reader, table *node) {
 	switch {
-	case p.effectOf(table) != updatesVary:
+	case p.effectOf(table) <= expiresByKey:
 	case !table.waitsForTombstones:
 		for _, parent := range table.parents {
 			p.prepareLookup(reader, parent)

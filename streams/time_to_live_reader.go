@@ -17,6 +17,43 @@ func taskReadTime(task *taskrunner.Task) *moldau.Timestamp {
 	return taskrunner.Once(task, readTimeKey{}, func() *moldau.Timestamp { return new(moldau.NoTimestamp) })
 }
 
+// deletionTimeKey is the key under which a task holds its deletion time.
+type deletionTimeKey struct{}
+
+// taskDeletionTime returns a value that is set while a table of the task emits the tombstone of an
+// expired row. It is the end of the row's grace period, or the time of its next update if that is earlier.
+func taskDeletionTime(task *taskrunner.Task) *Opt[moldau.Timestamp] {
+	return taskrunner.Once(task, deletionTimeKey{}, func() *Opt[moldau.Timestamp] { return new(Opt[moldau.Timestamp]) })
+}
+
+// openEffectiveTime returns a function that tells from when lookups may see a change of t. That is its
+// timestamp, except for the tombstone of an expired row. Lookups hide that row themselves, and those
+// that are out of order by up to the grace period must still find it.
+func (t Table[K, V]) openEffectiveTime(task *taskrunner.Task) func(*Record[K, Change[V]]) moldau.Timestamp {
+	deletion := taskDeletionTime(task)
+	expires := t.expires()
+	return func(r *Record[K, Change[V]]) moldau.Timestamp {
+		if expires && deletion.ok && !r.Value.New.ok {
+			return deletion.value
+		}
+		return r.Timestamp
+	}
+}
+
+// atEffectiveTime returns a handler that passes each change of t to next with its effective time as the
+// timestamp. Behind a repartition topic, the timestamp decides the order of changes and lookups.
+func (t Table[K, V]) atEffectiveTime(
+	task *taskrunner.Task, next func(*Record[K, Change[V]]),
+) func(*Record[K, Change[V]]) {
+	effectiveTime := t.openEffectiveTime(task)
+	out := new(Record[K, Change[V]])
+	return func(r *Record[K, Change[V]]) {
+		*out = *r
+		out.Timestamp = effectiveTime(r)
+		next(out)
+	}
+}
+
 // expiringReader reads a table whose stored rows may have expired in whole or in part. The embedded
 // reader has the rows as of the task's read time. Table joins read the stored rows instead, because
 // they receive the tombstones.
@@ -79,13 +116,40 @@ func hideExpiredWindows[K, V any](
 	task *taskrunner.Task, windows retainedWindows[K, V], lag moldau.Timestamp,
 ) tableReader[Windowed[K], V] {
 	readTime := taskReadTime(task)
-	visible := mappedReader[Windowed[K], V, V]{windows, func(key Windowed[K], row Opt[V]) Opt[V] {
-		if row.ok && windows.retains(key, *readTime-lag) {
+	hasExpired := func(key Windowed[K]) bool { return !windows.retains(key, *readTime-lag) }
+	return expiringReader[Windowed[K], V]{tableReader: newRetentionReader(windows, hasExpired), stored: windows}
+}
+
+// retentionReader omits the windows that are past their retention at the task's read time.
+type retentionReader[K, V any] struct {
+	mappedReader[K, V, V]
+	hasExpired func(K) bool
+}
+
+func newRetentionReader[K, V any](windows tableReader[K, V], hasExpired func(K) bool) tableReader[K, V] {
+	visible := mappedReader[K, V, V]{windows, func(key K, row Opt[V]) Opt[V] {
+		if row.ok && !hasExpired(key) {
 			return row
 		}
 		return None[V]()
 	}}
-	return expiringReader[Windowed[K], V]{tableReader: visible, stored: windows}
+	return retentionReader[K, V]{visible, hasExpired}
+}
+
+// isPastRetention reports whether reader, a tableReader, reads a table that no longer retains the window
+// key at the task's read time.
+func isPastRetention[K any](reader any, key K) bool {
+	windows, ok := reader.(interface{ isPastRetention(K) bool })
+	return ok && windows.isPastRetention(key)
+}
+
+func (r retentionReader[K, V]) isPastRetention(key K) bool  { return r.hasExpired(key) }
+func (r expiringReader[K, V]) isPastRetention(key K) bool   { return isPastRetention(r.tableReader, key) }
+func (m mappedReader[K, V, W]) isPastRetention(key K) bool  { return isPastRetention(m.parent, key) }
+func (r suppressedReader[K, V]) isPastRetention(key K) bool { return isPastRetention(r.parent, key) }
+
+func (j joinedReader[K, L, R, O]) isPastRetention(key K) bool {
+	return isPastRetention(j.left, key) || isPastRetention(j.right, key)
 }
 
 func (c *windowCache[K, V]) retains(key Windowed[K], closeTime moldau.Timestamp) bool {

@@ -114,6 +114,7 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 					sub.Stores = append(sub.Stores, taskrunner.StoreSpec{
 						Name:              s.name,
 						Changelog:         s.changelog,
+						Auxiliary:         s.auxiliaryOf != nil,
 						Timestamped:       s.timestamped,
 						IndexesTimestamps: s.indexesTimestamps,
 						TimeSuffixLen:     s.keySuffixSize,
@@ -125,6 +126,7 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 				}
 			}
 		}
+		sub.AuxiliaryInputs = graph.auxiliaryInputs(nodes)
 		sub.CopartitionGroups = copartitionGroups(nodes)
 		sub.Names = t.numberedNames(nodes)
 		sub.Open = func(task *taskrunner.Task) []func(topic string) taskrunner.SourceHandler {
@@ -137,6 +139,22 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 		plan.Subs = append(plan.Subs, sub)
 	}
 	return plan
+}
+
+// auxiliaryInputs returns, for each auxiliary store of the nodes, the sources whose records update it.
+func (g *flowGraph) auxiliaryInputs(nodes []*node) map[string][]*taskrunner.Flow {
+	byStore := make(map[string][]*taskrunner.Flow)
+	for _, n := range nodes {
+		for _, s := range n.stores {
+			if s.auxiliaryOf == nil || byStore[s.name] != nil {
+				continue
+			}
+			for _, source := range taskSources(s.auxiliaryOf) {
+				byStore[s.name] = append(byStore[s.name], g.flows[source])
+			}
+		}
+	}
+	return byStore
 }
 
 // copartitionGroups returns the groups of sources whose records meet by key and must be

@@ -73,6 +73,29 @@ func (g *flowGraph) inputsOfLookups(n *node) []*node {
 	return filterNodes(taskAncestors(readers...), func(a *node) bool { return !a.expiresRows })
 }
 
+// inputsOfRemoteLookups is like inputsOfLookups for the lookups in a GroupTable, TopN or foreign-key join
+// that receives the expiring rows of n through a repartition topic. It omits the nodes whose watermarks
+// may wait for an expiry themselves. Their records are still merged with the tombstones by timestamp.
+func (g *flowGraph) inputsOfRemoteLookups(n *node) []*node {
+	if !n.hasTimeToLive() {
+		return nil
+	}
+	receivesRows := func(table *node) bool { return slices.Contains(taskAncestors(table.derivedFrom...), n) }
+	readers := filterNodes(g.nodes, func(reader *node) bool {
+		return slices.ContainsFunc(taskAncestors(g.lookedUpBy(reader)...), receivesRows)
+	})
+	awaited := func(a *node) []*node {
+		if a.maxDelay > 0 {
+			return slices.Concat(g.predecessors(a), g.limitingNodes(a))
+		}
+		return g.predecessors(a)
+	}
+	mayWaitForExpiry := func(a *node) bool { return a.expiresRows || hasTimers(a) }
+	return filterNodes(taskAncestors(readers...), func(a *node) bool {
+		return !slices.ContainsFunc(reachable(awaited, a), mayWaitForExpiry)
+	})
+}
+
 // isDelayed reports whether an operator upstream of n emits records after later ones.
 func (g *flowGraph) isDelayed(n *node) bool {
 	delays := func(a *node) bool { return a.maxDelay > 0 || hasTimers(a) }
@@ -104,22 +127,32 @@ func (g *flowGraph) describeSinks() {
 	g.sinks = make(map[*node]*taskrunner.Sink)
 	g.outputs = make(map[string]*taskrunner.Sink)
 	byID := make(map[string]*taskrunner.Sink)
+	share := func(sink *taskrunner.Sink) *taskrunner.Sink { // returns the first sink that equals sink
+		sink.ID = sinkID(sink)
+		if byID[sink.ID] == nil {
+			byID[sink.ID] = sink
+		}
+		return byID[sink.ID]
+	}
 	for _, n := range filterNodes(g.nodes, func(n *node) bool { return n.kind == sinkNode }) {
 		writers := g.sinksOfSameTopic(n)
 		sink := &taskrunner.Sink{
 			Watermark: g.watermarkInputs(taskAncestors(writers...)),
 			Retimed:   len(g.processorsUpstreamOf(writers)) > 0,
 		}
-		sink.ID = sinkID(sink)
-		if byID[sink.ID] == nil {
-			byID[sink.ID] = sink
-		}
-		g.sinks[n] = byID[sink.ID]
+		g.sinks[n] = share(sink)
 		if !n.internal {
 			g.outputs[n.topic] = g.sinks[n]
 		}
 		for _, reader := range g.otherEnd(n, sourceNode) {
 			g.flows[reader].Sink = g.sinks[n]
+		}
+	}
+	for _, n := range g.nodes {
+		// Tasks commit the watermark of their lookups as they do that of a sink.
+		lookups := &taskrunner.Sink{Watermark: g.watermarkInputs(g.inputsOfRemoteLookups(n))}
+		if len(lookups.Watermark.Sources) > 0 {
+			g.sinks[n] = share(lookups)
 		}
 	}
 }
@@ -168,7 +201,7 @@ func (g *flowGraph) groupSources() {
 			g.mergeGroups(filterNodes(g.nodes, sharesClock))
 		}
 		if len(n.parents) > 1 || n.grace != nil || n.maxDelay > 0 {
-			g.mergeGroups(g.limitingNodes(n))
+			g.mergeGroups(slices.Concat(g.limitingNodes(n), g.inputsOfRemoteLookups(n)))
 		}
 	}
 }

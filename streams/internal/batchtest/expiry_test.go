@@ -2,6 +2,7 @@ package batchtest
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -160,12 +161,49 @@ func TestLookupsOfExpiredWindows(t *testing.T) {
 	}
 }
 
+// With one window, the clocks never reach the end of a retention, so nothing is deleted.
+func TestLookupsOfExpiredDerivedWindows(t *testing.T) {
+	t.Parallel()
+	windows := streams.Tumbling(50 * time.Millisecond)
+	for name, derived := range map[string]func(windowedTable) windowedTable{
+		"top rows": func(counts windowedTable) windowedTable {
+			rank := func(key string, n int64) (string, int64) { return key, n }
+			top := streams.TopNWindows(counts, 1, rank).WithValueSerde(serde.JSON[[]streams.KeyValue[string, int64]]())
+			return streams.MapTable(top, func(rows []streams.KeyValue[string, int64]) int64 { return rows[0].Value })
+		},
+		"suppressed": func(counts windowedTable) windowedTable { return counts.Suppress(0) },
+	} {
+		in := newLoopInput(1, 0)
+		counts := streams.CountWindows(in.stream().GroupByKey(), windows, streams.Retention(100*time.Millisecond))
+		lookups := in.stream()
+		lookups.want = []event{{"a", newValue(1099, 1)}, {"a", newValue(1100, 1)}}
+		boundsOf := func(int64) (start, end int64) { return 1000, 1050 }
+		rowOf := func(_ string, at int64) int64 { return min(1, 1100-at) }
+		keys := streams.TimeWindowedSerde(serde.String, windows)
+		r, _ := in.start(t, lookUpWindow(lookups, derived(counts), keys, boundsOf, rowOf))
+		r.neverIdle()
+		r.sendToAllPartitions("in0", 1000)
+		r.sendToAllPartitions("in1", 1000)
+		r.sendAt("in0", "a", 1000)
+		r.sendToAllPartitions("in0", 1060)
+		r.sendToAllPartitions("in1", 1060)
+		r.settle()
+		r.sendAt("in1", "a", 1099, 1100)
+		r.settle()
+		isFiller := func(row record.Record) bool { return string(row.Key) != "a" }
+		read := func(topic string) []record.Record { return slices.DeleteFunc(r.read(topic), isFiller) }
+		if err := r.compare(true, read); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
 func TestBuildRejectsResultsThatDependOnDeletions(t *testing.T) {
 	t.Parallel()
 	const (
 		accepted    = "<nil>"
 		staleLookup = "cannot tell when the rows of expiring expire"
-		variedInput = "receives each update of a table that combines the expiring rows of expiring"
+		variedInput = "receives each update of a table whose updates depend on when the rows of expiring are deleted"
 	)
 	for name, c := range map[string]struct {
 		build func(in loopInput, expiring generatedTable)
@@ -202,6 +240,19 @@ func TestBuildRejectsResultsThatDependOnDeletions(t *testing.T) {
 		"count of the updates of a join": {func(in loopInput, t generatedTable) {
 			streams.JoinTables(t.Table, in.table(0).Table, pair).ToStream().GroupByKey().Count()
 		}, variedInput},
+		"count of the updates of a copy": {func(_ loopInput, t generatedTable) {
+			t.ToStream().ToTable().ToStream().GroupByKey().Count()
+		}, accepted},
+		"count of the updates of a copy with new keys": {func(_ loopInput, t generatedTable) {
+			streams.MapKeys(t.ToStream(), strings.ToLower).ToTable().ToStream().GroupByKey().Count()
+		}, variedInput},
+		"count of suppressed updates": {func(_ loopInput, t generatedTable) {
+			t.Suppress(time.Second).ToStream().GroupByKey().Count()
+		}, variedInput},
+		"table of a stream-stream join": {func(in loopInput, t generatedTable) {
+			joined := streams.Join(t.ToStream(), in.stream().Stream, streams.Within(time.Second), pair)
+			lookUp(in.stream(), generatedTable{Table: joined.ToTable()})
+		}, accepted},
 		"updates of groups look up a table": {func(in loopInput, t generatedTable) {
 			streams.JoinTable(in.regroup(t).ToStream(), in.table(0).Table, pair).To("out")
 		}, accepted},

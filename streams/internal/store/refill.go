@@ -19,7 +19,8 @@ import (
 
 // refill is the work that Restore leaves for Refill.
 type refill struct {
-	cause string // how the changelog has lost records, for the log
+	cause    string // how the changelog has lost records, for the log
+	discards bool   // the changelog has lost nothing, but its rows are stale
 	// obsolete has the keys that the changelog has and the store has not, with their timestamps.
 	obsolete map[string]moldau.Timestamp
 	now      moldau.Timestamp
@@ -118,7 +119,11 @@ func (s *Store) Refill(commit func() error) error {
 	if err := commit(); err != nil {
 		return err
 	}
-	logger.Warn("refilling a changelog that has lost records from the local rows", "cause", r.cause)
+	if r.discards {
+		logger.Info("emptying a store that has missed updates while the topology did not have it")
+	} else {
+		logger.Warn("refilling a changelog that has lost records from the local rows", "cause", r.cause)
+	}
 	rows := 0
 	uncommittedBytes := 0
 	write := func(out *record.Record) error {

@@ -8,6 +8,9 @@ import (
 type Spec struct {
 	Name      string
 	Changelog bool
+	// Auxiliary stores are valid when empty, but not when they have missed updates. If the task has
+	// committed their input without them, it calls Discard instead of Restore.
+	Auxiliary bool
 	// Timestamped stores prefix each value in the engine with its timestamp. In the changelog it is
 	// the record timestamp (section 1.9 of docs/internals/streams-contract.md).
 	Timestamped bool

@@ -41,6 +41,31 @@ func (s *Store) staleReason(log cluster.Bounds, topic cluster.Description, now m
 	return ""
 }
 
+// LacksCheckpoint reports whether some inputs have been committed, and none with the store's checkpoint.
+func (s *Store) LacksCheckpoint(byInput [][]CommittedEntry) bool {
+	return len(byInput) > 0 && s.findCheckpoint(byInput).format == ""
+}
+
+// Discard is like Restore, but leaves the store empty. It deletes the local rows, and prepares a refill
+// that deletes those of the changelog. The task commits the store's checkpoint only after that, so an
+// interrupted attempt is repeated.
+func (s *Store) Discard(
+	ctx context.Context, entries [][]CommittedEntry, bounds cluster.Bounds, now moldau.Timestamp,
+) error {
+	log, err := s.manager.describe(ctx, bounds.Topic)
+	if err != nil {
+		return err
+	}
+	s.batch = &state.Batch{}
+	s.changelogID = log.ID
+	s.generation = s.findCheckpoint(entries).nextGeneration(now)
+	s.clear()
+	if err := s.flush(ctx); err != nil {
+		return err
+	}
+	return s.prepareRefill(ctx, bounds, &refill{discards: true, now: now})
+}
+
 // missedCompacted reports whether compaction has removed records of f, which was fetched for the
 // offsets [start, end), that the store has not read. They may have been tombstones, whatever the
 // clocks and delete.retention.ms say now. Records below s.endWhenEmpty, the changelog's end when the

@@ -103,11 +103,14 @@ func checkpointEntries(o cluster.Offset) (found map[string]moldau.Timestamp, isO
 	return found, o.Offset >= 0 && offsetmeta.IsValid(o.Metadata)
 }
 
-// committedEntries returns the checkpoint of each offset.
+// committedEntries returns the checkpoint of each offset that a task has committed.
 func committedEntries(offsets []cluster.Offset) (byInput [][]store.CommittedEntry) {
 	for _, o := range offsets {
 		var list []store.CommittedEntry
-		found, _ := checkpointEntries(o)
+		found, isOwn := checkpointEntries(o)
+		if !isOwn && len(found) == 0 {
+			continue
+		}
 		for name, value := range found {
 			list = append(list, store.CommittedEntry{Name: name, Value: int64(value)})
 		}
@@ -134,14 +137,34 @@ func (t *Task) openCheckpoint() error {
 	t.metadataEntry(offsetEntry)
 	t.metadataEntry(topicIDEntry)
 	t.metadataEntry(initialEndEntry)
+	if err := t.fitStoreEntries(); err != nil {
+		return err
+	}
+	if t.ID.Partition == 0 && t.sub.hasChangelog() {
+		c.uncommitted = i.topicsFeedingState()
+	}
+	return t.updateCheckpoint()
+}
+
+// fitStoreEntries decides how many entries of each store's checkpoint the task commits. Auxiliary stores
+// come first, because the next owner would empty one that has no checkpoint.
+func (t *Task) fitStoreEntries() error {
+	c := &t.checkpoint
 	c.fitting = make(map[*Store]int)
+	var auxiliary, others []*Store
+	for _, s := range t.stores {
+		switch spec := s.Spec(); {
+		case !spec.Changelog:
+		case spec.Auxiliary:
+			auxiliary = append(auxiliary, s)
+		default:
+			others = append(others, s)
+		}
+	}
 	room := t.metadataRoom()
 	// The optional entries get only the room that the required ones of all stores leave.
 	for _, count := range []int{store.RequiredEntries, store.RequiredEntries + 1} {
-		for _, s := range t.stores {
-			if !s.Spec().Changelog {
-				continue
-			}
+		for _, s := range slices.Concat(auxiliary, others) {
 			all, err := s.Checkpoint()
 			if err != nil {
 				return err
@@ -154,10 +177,13 @@ func (t *Task) openCheckpoint() error {
 			}
 		}
 	}
-	if t.ID.Partition == 0 && t.sub.hasChangelog() {
-		c.uncommitted = i.topicsFeedingState()
+	for _, s := range auxiliary {
+		if c.fitting[s] == 0 {
+			return fmt.Errorf("task %v has too many operators to commit the checkpoint of store %s with its "+
+				"offsets: give them shorter names, or split the sub-topology with Repartition", t.ID, s.Spec().Name)
+		}
 	}
-	return t.updateCheckpoint()
+	return nil
 }
 
 // guardInput checks the topic ID of an input, and forbids the fetcher to move its position.

@@ -135,6 +135,9 @@ func (c *Clock) outputWatermark() moldau.Timestamp {
 func (t *Task) advanceClocks(s *progressSnapshot) error {
 	for _, c := range t.clocks {
 		c.retimed = slices.ContainsFunc(c.Processors, func(node string) bool { return !t.keepsTimestamps(node, s) })
+		if t.waitsForRemoteLookups(c) {
+			c.watermark.limit = s.sinks[c.RemoteLookups].lowest
+		}
 		t.updateWatermarks()
 		target := c.watermark.time
 		if c.followsRecords() {

@@ -68,6 +68,9 @@ type OperatorTime struct {
 	Index     int     // topological position
 	Sources   []*Flow // the task's sources that feed the operator
 	Watermark WatermarkInputs
+	// RemoteLookups has the watermark of the lookups in other tasks that need the operator's expiring
+	// rows. The clock waits for it. It is nil if there are none.
+	RemoteLookups *Sink
 	// MaxDelay is the time by which the operator's output may trail its input.
 	MaxDelay moldau.Timestamp
 	// CloseAfter returns how far the clock must move, from the highest timestamp minus the lag, for

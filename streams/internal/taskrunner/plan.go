@@ -67,6 +67,8 @@ type Subtopology struct {
 	Names            []Name   // generated names of its stores and repartition sources
 	// Operators has an entry for each node, and one for StreamTimeOperator if there are processors.
 	Operators map[string]*OperatorTime
+	// AuxiliaryInputs has, by the name of each auxiliary store, the sources whose records update it.
+	AuxiliaryInputs map[string][]*Flow
 	// WatermarkSinks are the sinks, internal or not, to which the sub-topology writes.
 	WatermarkSinks []*Sink
 	// TakesTurns is set if a task waits for records that result from its own earlier ones. Commits

@@ -3,6 +3,7 @@ package taskrunner
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -10,6 +11,8 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/internal/store"
 )
 
 // restoreJob restores the stores of some tasks to the last commit. It runs in the background, so
@@ -205,7 +208,7 @@ func (w *Worker) restoreTask(
 	}
 	for _, spec := range t.sub.Stores {
 		s := w.instance.stores.Store(spec, id.Partition)
-		if err := s.Restore(ctx, committedEntries(t.committed), prior.changelogs[s.Changelog()], now); err != nil {
+		if err := t.restoreStore(ctx, s, prior.changelogs[s.Changelog()], now); err != nil {
 			return nil, t.confirmMismatch(ctx, fmt.Errorf("restore store %s of task %v: %w", spec.Name, id, err))
 		}
 		if !spec.Changelog {
@@ -230,3 +233,35 @@ func (w *Worker) restoreTask(
 
 // progressLogInterval is how often a long restore logs its progress.
 const progressLogInterval = 5 * time.Second
+
+// restoreStore restores s to the task's last commit. It empties an auxiliary store that has missed updates.
+func (t *Task) restoreStore(ctx context.Context, s *Store, changelog cluster.Bounds, now moldau.Timestamp) error {
+	entries := committedEntries(t.committed)
+	spec := s.Spec()
+	hasRecords := spec.Changelog && changelog.HighWatermark > 0
+	// Only the inputs of the store tell. One that was removed together with the store still has its old
+	// checkpoint, and one that has joined the task never had any.
+	ownInputs := t.offsetsOf(t.sub.AuxiliaryInputs[spec.Name])
+	if hasRecords && spec.Auxiliary && s.LacksCheckpoint(committedEntries(ownInputs)) {
+		return s.Discard(ctx, entries, changelog, now)
+	}
+	hasCheckpoint := slices.ContainsFunc(entries, func(input []store.CommittedEntry) bool { return len(input) > 0 })
+	if hasRecords && hasCheckpoint && s.LacksCheckpoint(entries) {
+		t.worker.instance.log("store may have missed updates", errors.New("the task has last committed without "+
+			"it; if it was removed from the topology and added again, rename it or reset the application"),
+			"task", t.ID, "store", spec.Name)
+	}
+	return s.Restore(ctx, entries, changelog, now)
+}
+
+// offsetsOf returns the committed offsets of the task's inputs that belong to one of the flows.
+func (t *Task) offsetsOf(flows []*Flow) []cluster.Offset {
+	var topics []string
+	for _, source := range t.sub.Sources {
+		if slices.Contains(flows, source.Flow) {
+			topics = append(topics, t.worker.instance.topicsOf(source)...)
+		}
+	}
+	isOfOtherTopic := func(o cluster.Offset) bool { return !slices.Contains(topics, o.Topic) }
+	return slices.DeleteFunc(slices.Clone(t.committed), isOfOtherTopic)
+}

@@ -13,13 +13,14 @@ import (
 type watermark struct {
 	time      moldau.Timestamp
 	inputs    []*inputPartition
-	operators []*Clock // that delay records
-	timers    bool     // stream-time timers may emit records too
+	operators []*Clock         // that delay records
+	timers    bool             // stream-time timers may emit records too
+	limit     moldau.Timestamp // the watermark of lookups in other tasks, or maxTimestamp
 }
 
 // newWatermark finds the given inputs in the task.
 func (t *Task) newWatermark(of WatermarkInputs) watermark {
-	w := watermark{time: moldau.NoTimestamp, timers: of.Timers}
+	w := watermark{time: moldau.NoTimestamp, timers: of.Timers, limit: maxTimestamp}
 	for _, p := range t.inputs {
 		if slices.Contains(of.Sources, p.source.Flow) {
 			w.inputs = append(w.inputs, p)
@@ -34,9 +35,9 @@ func (t *Task) newWatermark(of WatermarkInputs) watermark {
 }
 
 func (w *watermark) update(nextAlarm moldau.Timestamp) {
-	lowest := maxTimestamp
+	lowest := w.limit
 	if w.timers {
-		lowest = nextAlarm
+		lowest = min(lowest, nextAlarm)
 	}
 	for _, p := range w.inputs {
 		lowest = min(lowest, p.currentWatermark())
@@ -90,6 +91,9 @@ func (t *Task) connectWatermarks() {
 	slices.SortStableFunc(t.clocks, func(a, b *Clock) int { return a.Index - b.Index })
 	for _, c := range t.clocks {
 		c.watermark = t.newWatermark(c.Watermark)
+		if t.waitsForRemoteLookups(c) {
+			c.watermark.limit = moldau.NoTimestamp
+		}
 	}
 	for _, s := range t.sinks {
 		s.input = t.newWatermark(s.sink.Watermark)
@@ -97,6 +101,12 @@ func (t *Task) connectWatermarks() {
 	if t.processorClock != nil {
 		t.StreamTime = max(t.StreamTime, t.processorClock.Now())
 	}
+}
+
+// waitsForRemoteLookups reports whether c must not pass the watermark of lookups in other tasks. A bounded
+// run has all its input from the start, so those tasks merge the lookups and the tombstones in order.
+func (t *Task) waitsForRemoteLookups(c *Clock) bool {
+	return c.RemoteLookups != nil && !t.worker.instance.config.Bounded
 }
 
 // updateWatermarks must run between records, when the operators have emitted all that is due and no
