@@ -26,6 +26,7 @@ type ClusterInfo struct {
 	Topics      int              `json:"topics"`
 	Partitions  int              `json:"partitions"`
 	ProblemCounts
+	StorageProblems int `json:"storageProblems"` // such as full log directories; Health describes them
 }
 
 // BrokerInfo describes one broker.
@@ -75,6 +76,7 @@ func (s *survey) info(r replicaDetails) ClusterInfo {
 		Brokers:    []BrokerInfo{},
 		Features:   []Feature{},
 	}
+	info.StorageProblems = len(r.storageProblems)
 	for _, b := range s.brokers {
 		if !b.Fenced {
 			b.Version = guessVersion(b.versions)

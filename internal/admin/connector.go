@@ -34,9 +34,12 @@ type Connector struct {
 	// Redirect, if not nil, returns the address to dial for an advertised address. TLS still verifies
 	// the advertised host.
 	Redirect func(address string) string
-	// Seeds are the addresses that the user has given. If there are any, the error of a connection to
-	// another address points to advertised.listeners.
+	// Seeds are the addresses that the user has given and that have responded. If there are any, the
+	// error of a connection to another address points to the cluster and its advertised.listeners.
 	Seeds []string
+	// FirstResponseTimeout limits how long a client with these Options waits for a new connection and
+	// its first response. With 0, only the context of the request does.
+	FirstResponseTimeout time.Duration
 }
 
 // Options returns the options that make a franz-go client connect in this way.
@@ -44,7 +47,7 @@ type Connector struct {
 // The client retries if a broker closes a connection before its first response, as one that dies
 // does. Missing TLS or SASL settings look the same, so the caller should check those first.
 func (c Connector) Options() []kgo.Opt {
-	opts := []kgo.Opt{kgo.Dialer(c.Dial), kgo.AlwaysRetryEOF()}
+	opts := []kgo.Opt{kgo.Dialer(c.DialResponsive), kgo.AlwaysRetryEOF()}
 	if c.SASL != nil {
 		opts = append(opts, kgo.SASL(c.SASL))
 	}

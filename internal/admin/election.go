@@ -173,7 +173,13 @@ type Election struct {
 //
 // With o.Without, it elects leaders for the offline partitions that wait only for those brokers.
 // That is an unclean election: records that only they have are lost.
+//
+// Without an active controller, the error wraps ErrNoQuorum. Nobody could elect then, and the metadata
+// would still show failed brokers as leaders.
 func (cl *Client) Elect(ctx context.Context, o ElectOptions) ([]Election, error) {
+	if _, err := cl.Quorum(ctx); errors.Is(err, ErrNoQuorum) { // other errors do not rule out an election
+		return nil, err
+	}
 	meta, err := cl.kadm.Metadata(ctx, o.Topics...)
 	if err != nil {
 		return nil, Translate(err)
@@ -248,11 +254,14 @@ func planElectionsWithout(pending []PendingElection, without []int32) []Election
 	isGivenUp := func(id int32) bool { return slices.Contains(without, id) }
 	elections := []Election{}
 	for _, p := range pending {
-		e := Election{Topic: p.Topic, Partition: p.Partition, Candidates: p.Running}
+		candidates := slices.DeleteFunc(slices.Clone(p.Running), isGivenUp)
+		e := Election{Topic: p.Topic, Partition: p.Partition, Candidates: candidates}
 		stillAwaited := slices.DeleteFunc(slices.Clone(p.Awaited), isGivenUp)
 		switch {
 		case len(stillAwaited) > 0:
 			e.Error = "it waits for broker " + joinIDs(stillAwaited)
+		case len(candidates) == 0:
+			e.Error = "no other broker has a running replica"
 		case len(p.Awaited) == 0 && !slices.ContainsFunc(p.Running, isGivenUp):
 			e.Error = "it waits until the running brokers have opened their logs"
 		}

@@ -1,6 +1,9 @@
 package admin
 
-import "testing"
+import (
+	"slices"
+	"testing"
+)
 
 func TestOnlyApprovedElectionsRun(t *testing.T) {
 	elections := []Election{
@@ -14,5 +17,20 @@ func TestOnlyApprovedElectionsRun(t *testing.T) {
 	})
 	if elections[0].Error != "" || elections[1].Error == "" || elections[2].Error == "" {
 		t.Errorf("got %+v", elections)
+	}
+}
+
+// A broker that has failed counts as running until it is fenced.
+func TestBrokersThatAreGivenUpAreNoCandidates(t *testing.T) {
+	pending := []PendingElection{
+		{Topic: "t", Partition: 0, Awaited: []int32{2}, Running: []int32{1, 3}},
+		{Topic: "t", Partition: 1, Awaited: []int32{2}, Running: []int32{1}},
+	}
+	elections := planElectionsWithout(pending, []int32{1, 2})
+	if e := elections[0]; e.Error != "" || !slices.Equal(e.Candidates, []int32{3}) {
+		t.Errorf("got %+v, want an election of broker 3", e)
+	}
+	if e := elections[1]; e.Error == "" {
+		t.Errorf("got %+v, want no election", e)
 	}
 }

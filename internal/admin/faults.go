@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"slices"
 	"sync"
 
@@ -21,9 +22,17 @@ type replicaID struct {
 	partition, broker int32
 }
 
-// Faults asks the brokers that have an in-sync replica of the topics for their faulty replicas. A
-// broker that does not respond reports none, and so does Apache Kafka.
-func (cl *Client) Faults(ctx context.Context, topics kadm.TopicDetails) Faults {
+// ReplicaHealth is what the metadata may not show about replicas: their faults, and the brokers that have
+// failed but are not fenced. Without a quorum, no broker is ever fenced.
+type ReplicaHealth struct {
+	faults Faults
+	down   map[int32]string // as in survey
+}
+
+// ReadReplicaHealth asks the brokers that have an in-sync replica of the topics for their faulty replicas.
+// Apache Kafka reports none. A broker that does not respond is down, unless the active controller hears
+// from it.
+func (cl *Client) ReadReplicaHealth(ctx context.Context, topics kadm.TopicDetails) ReplicaHealth {
 	var brokers []int32
 	topics.EachPartition(func(p kadm.PartitionDetail) {
 		for _, id := range p.ISR {
@@ -32,12 +41,27 @@ func (cl *Client) Faults(ctx context.Context, topics kadm.TopicDetails) Faults {
 			}
 		}
 	})
-	return cl.faultsOn(ctx, brokers)
+	reports, errs := requestReports[wire.ReplicaFault](ctx, cl, brokers, wire.ReplicaFaultsTag)
+	h := ReplicaHealth{faults: newFaults(brokers, reports), down: map[int32]string{}}
+	if errors.Join(errs...) == nil {
+		return h
+	}
+	quorum, _ := describeQuorum(ctx, cl.seed(), probeTimeout) // after an error, it vouches for no broker
+	for i, id := range brokers {
+		if errs[i] != nil && !quorum.hasRecentContact(id) {
+			h.down[id] = isUnanswered
+		}
+	}
+	return h
 }
 
 // faultsOn asks brokers for their faulty replicas.
 func (cl *Client) faultsOn(ctx context.Context, brokers []int32) Faults {
-	reports := collectReports[wire.ReplicaFault](ctx, cl, brokers, wire.ReplicaFaultsTag)
+	return newFaults(brokers, collectReports[wire.ReplicaFault](ctx, cl, brokers, wire.ReplicaFaultsTag))
+}
+
+// newFaults indexes the report of each of brokers.
+func newFaults(brokers []int32, reports [][]wire.ReplicaFault) Faults {
 	faults := Faults{}
 	for i, id := range brokers {
 		for _, f := range reports[i] {
@@ -50,9 +74,16 @@ func (cl *Client) faultsOn(ctx context.Context, brokers []int32) Faults {
 // collectReports requests a tagged field of DescribeLogDirs from the brokers in parallel, and returns
 // each broker's list. The list is empty if the broker does not respond in time or does not know the tag.
 func collectReports[T any](ctx context.Context, cl *Client, brokers []int32, tag uint32) [][]T {
+	reports, _ := requestReports[T](ctx, cl, brokers, tag)
+	return reports
+}
+
+// requestReports is like collectReports, and also returns an error for each broker that has not responded.
+func requestReports[T any](ctx context.Context, cl *Client, brokers []int32, tag uint32) ([][]T, []error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	reports := make([][]T, len(brokers))
+	errs := make([]error, len(brokers))
 	var wg sync.WaitGroup
 	for i, id := range brokers {
 		wg.Go(func() {
@@ -60,13 +91,14 @@ func collectReports[T any](ctx context.Context, cl *Client, brokers []int32, tag
 			// The presence of the tag is the request, whatever its value.
 			req.UnknownTags.Set(tag, []byte{1})
 			resp, err := req.RequestWith(ctx, cl.kafka.Broker(int(id)))
+			errs[i] = err
 			if err != nil || json.Unmarshal(wire.TaggedField(&resp.UnknownTags, tag), &reports[i]) != nil {
 				reports[i] = nil
 			}
 		})
 	}
 	wg.Wait()
-	return reports
+	return reports, errs
 }
 
 // of returns the fault of a broker's replica of p.

@@ -217,15 +217,15 @@ func (cl *Client) measureLag(ctx context.Context, g *GroupDescription, assigned 
 		both := union(responses[topic], assigned[topic])
 		partitions[topic] = slices.Sorted(maps.Keys(both))
 	}
-	starts, _ := cl.ListOffsets(ctx, partitions, TimestampEarliest, ReadUncommitted)
+	starts := cl.optionalOffsets(ctx, partitions, TimestampEarliest)
 	// The committed offsets are fetched again after the log start offsets. An application may have
 	// committed and deleted records since the first fetch, and those must not count as deleted unread.
 	if responses, err = cl.kadm.FetchOffsets(ctx, g.Name); err != nil {
 		return GroupError(g.Name, err)
 	}
-	ends, err := cl.ListOffsets(ctx, partitions, TimestampLatest, ReadUncommitted)
-	if ctx.Err() != nil { // after other errors, the lag of the affected partitions is unknown
-		return cmp.Or(err, ctx.Err())
+	ends := cl.optionalOffsets(ctx, partitions, TimestampLatest)
+	if err := ctx.Err(); err != nil {
+		return Translate(err)
 	}
 	g.Partitions = []GroupPartition{}
 	for _, topic := range slices.Sorted(maps.Keys(partitions)) {
@@ -269,8 +269,7 @@ func (cl *Client) addUnconsumedPartitions(ctx context.Context, g *GroupDescripti
 			unconsumed[p.Topic] = append(unconsumed[p.Topic], p.Partition)
 		}
 	})
-	// After an error, the missing end offsets are shown as unknown.
-	ends, _ := cl.ListOffsets(ctx, unconsumed, TimestampLatest, ReadUncommitted)
+	ends := cl.optionalOffsets(ctx, unconsumed, TimestampLatest)
 	for topic, partitions := range unconsumed {
 		for _, p := range partitions {
 			g.Partitions = append(g.Partitions, GroupPartition{Topic: topic, Partition: p, End: ends.Lookup(topic, p)})

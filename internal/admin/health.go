@@ -22,7 +22,7 @@ type Health struct {
 	Healthy    bool               `json:"healthy"`
 	Nodes      []string           `json:"nodeProblems"` // one sentence each, about brokers and the quorum
 	Partitions []PartitionProblem `json:"partitionProblems"`
-	// Warnings are about tiered storage, certificates, other clusters and outdated builds, one
+	// Warnings are about disk space, tiered storage, certificates, other clusters and outdated builds, one
 	// sentence each. They do not affect Healthy, which tells a script that it may restart a node.
 	Warnings []string `json:"warnings"`
 }
@@ -53,7 +53,7 @@ type PartitionProblem struct {
 // voterSilenceMax is how long a voter may be silent before it counts as down.
 const voterSilenceMax = 3 * time.Second
 
-// Health checks the brokers, the metadata quorum and the replicas of all partitions. A replica that
+// Health checks the brokers, their disks, the metadata quorum and the replicas of all partitions. A replica that
 // a reassignment is adding is not a problem. A broker that runs, but that this client cannot reach,
 // is a problem in Nodes only: its replicas count as the metadata shows them.
 func (cl *Client) Health(ctx context.Context) (Health, error) {
@@ -78,6 +78,7 @@ func (s *survey) health(ctx context.Context, r replicaDetails) (Health, error) {
 	}
 	suspected, disabled := s.suspectProblems(ctx)
 	h.Nodes = append(h.Nodes, suspected...)
+	h.Nodes = append(h.Nodes, r.storageProblems...)
 	for _, t := range s.meta.Topics.Sorted() {
 		for _, p := range t.Partitions.Sorted() {
 			if problem, ok := diagnose(p, disabled, r.faults, r.adding[t.Topic][p.Partition], r.minISR[t.Topic]); ok {
@@ -90,6 +91,7 @@ func (s *survey) health(ctx context.Context, r replicaDetails) (Health, error) {
 	h.Nodes = append(h.Nodes, electionAdvice(pending)...)
 	h.Nodes = append(h.Nodes, s.client.setAsideProblems(ctx, s.responding())...)
 	h.Warnings = s.client.brokerWarnings(ctx, s.responding())
+	h.Warnings = append(h.Warnings, r.spaceWarnings...)
 	h.Warnings = append(h.Warnings, s.buildWarnings()...)
 	h.Healthy = len(h.Nodes) == 0 && len(h.Partitions) == 0
 	return h, ctx.Err()
@@ -125,10 +127,13 @@ type replicaDetails struct {
 	faults Faults
 	adding map[string]map[int32][]int32 // by topic and partition, the replicas that a reassignment adds
 	minISR map[string]int
+
+	storageProblems, spaceWarnings []string // about the disks that hold the replicas
 }
 
 func (s *survey) readReplicas(ctx context.Context) (r replicaDetails) {
 	r.faults = s.client.faultsOn(ctx, s.responding())
+	r.storageProblems, r.spaceWarnings = s.client.storageProblems(ctx, s.responding())
 	suspects := degraded(s.meta.Topics, s.down, r.faults)
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()

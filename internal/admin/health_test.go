@@ -95,7 +95,7 @@ func partlyReassigned() kadm.TopicDetail {
 }
 
 func TestTopicCounts(t *testing.T) {
-	if got := SummarizeTopic(partlyReassigned(), nil).Range(); got != "1-3" {
+	if got := SummarizeTopic(partlyReassigned(), ReplicaHealth{}).Range(); got != "1-3" {
 		t.Errorf("the replication is %s, want 1-3", got)
 	}
 	var got ProblemCounts

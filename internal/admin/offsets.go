@@ -49,18 +49,7 @@ const (
 func (cl *Client) ListOffsets(
 	ctx context.Context, partitions map[string][]int32, timestamp int64, isolation int8,
 ) (Offsets, error) {
-	req := kmsg.NewPtrListOffsetsRequest()
-	req.IsolationLevel = isolation
-	for topic, numbers := range partitions {
-		t := kmsg.NewListOffsetsRequestTopic()
-		t.Topic = topic
-		for _, n := range numbers {
-			p := kmsg.NewListOffsetsRequestTopicPartition()
-			p.Partition, p.Timestamp = n, timestamp
-			t.Partitions = append(t.Partitions, p)
-		}
-		req.Topics = append(req.Topics, t)
-	}
+	req := newListOffsetsRequest(partitions, timestamp, isolation)
 	found := make(Offsets)
 	if len(req.Topics) == 0 {
 		return found, nil
@@ -82,6 +71,22 @@ func (cl *Client) ListOffsets(
 		}
 	}
 	return found, errors.Join(errs...)
+}
+
+func newListOffsetsRequest(partitions map[string][]int32, timestamp int64, isolation int8) *kmsg.ListOffsetsRequest {
+	req := kmsg.NewPtrListOffsetsRequest()
+	req.IsolationLevel = isolation
+	for topic, numbers := range partitions {
+		t := kmsg.NewListOffsetsRequestTopic()
+		t.Topic = topic
+		for _, n := range numbers {
+			p := kmsg.NewListOffsetsRequestTopicPartition()
+			p.Partition, p.Timestamp = n, timestamp
+			t.Partitions = append(t.Partitions, p)
+		}
+		req.Topics = append(req.Topics, t)
+	}
+	return req
 }
 
 // electionRetriesMax limits the retries while a new leader does not know its high watermark yet.

@@ -163,7 +163,7 @@ func (cl *Client) CheckDirMove(ctx context.Context, m DirMove) error {
 	if _, err := cl.SelectPartitions(ctx, []string{m.Topic}, m.Partitions); err != nil {
 		return err
 	}
-	dirs, err := cl.LogDirs(ctx, []int32{m.Broker}, m.partitionSet())
+	dirs, err := cl.describeLogDirs(ctx, []int32{m.Broker}, m.partitionSet())
 	if err != nil {
 		return err
 	}
@@ -205,7 +205,7 @@ func (cl *Client) MoveBetweenDirs(ctx context.Context, m DirMove, onProgress fun
 	// A copy may not be listed at once. If none is listed for metadataDelayMax, the move has
 	// stopped.
 	for lastActive := time.Now(); time.Since(lastActive) < metadataDelayMax; {
-		dirs, err := cl.LogDirs(ctx, []int32{m.Broker}, m.partitionSet())
+		dirs, err := cl.describeLogDirs(ctx, []int32{m.Broker}, m.partitionSet())
 		if err != nil {
 			return err
 		}

@@ -26,8 +26,7 @@ func (cl *Client) RegistryURLs(ctx context.Context) (urls []string, firstErr err
 		return nil, Translate(err)
 	}
 	for _, b := range metadata.Brokers {
-		id := strconv.Itoa(int(b.NodeID))
-		entries, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker, id, nil /* keys */, false /* all */)
+		entries, err := cl.brokerConfigsBriefly(ctx, b.NodeID)
 		firstErr = cmp.Or(firstErr, err)
 		if url := registryURL(b.Host, entries); url != "" {
 			urls = append(urls, url)
@@ -37,6 +36,15 @@ func (cl *Client) RegistryURLs(ctx context.Context) (urls []string, firstErr err
 		}
 	}
 	return urls, firstErr
+}
+
+// brokerConfigsBriefly returns the configs that are set on a broker. It gives up early enough for another
+// broker to be asked.
+func (cl *Client) brokerConfigsBriefly(ctx context.Context, broker int32) ([]ConfigEntry, error) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeoutMax)
+	defer cancel()
+	id := strconv.Itoa(int(broker))
+	return cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker, id, nil /* keys */, false /* all */)
 }
 
 func registryURL(host string, entries []ConfigEntry) string {

@@ -143,8 +143,8 @@ func (cl *Client) measureShareLag(ctx context.Context, g *GroupDescription, now 
 		partitions[p.Topic] = append(partitions[p.Topic], p.Partition)
 	}
 	// After an error, the values of the affected partitions are unknown.
-	logStarts, _ := cl.ListOffsets(ctx, partitions, TimestampEarliest, ReadUncommitted)
-	ends, _ := cl.ListOffsets(ctx, partitions, TimestampLatest, ReadUncommitted)
+	logStarts := cl.optionalOffsets(ctx, partitions, TimestampEarliest)
+	ends := cl.optionalOffsets(ctx, partitions, TimestampLatest)
 	metadata, _ := cl.TopicDetails(ctx, slices.Sorted(maps.Keys(partitions))...)
 	for i := range g.Partitions {
 		p := &g.Partitions[i]

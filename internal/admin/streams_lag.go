@@ -97,8 +97,8 @@ func (cl *Client) measureUncommittedLag(ctx context.Context, a *Application, now
 			partitions[p.Topic] = append(partitions[p.Topic], p.Partition)
 		}
 	}
-	starts, _ := cl.ListOffsets(ctx, partitions, TimestampEarliest, ReadUncommitted)
-	ends, _ := cl.ListOffsets(ctx, partitions, TimestampLatest, ReadUncommitted)
+	starts := cl.optionalOffsets(ctx, partitions, TimestampEarliest)
+	ends := cl.optionalOffsets(ctx, partitions, TimestampLatest)
 	for i := range g.Partitions {
 		p := &g.Partitions[i]
 		start := starts.Lookup(p.Topic, p.Partition)

@@ -63,9 +63,9 @@ func (cl *Client) TierStatuses(ctx context.Context, topic string) ([]TierStatus,
 	led, _ := partitionsWithLeader(details)
 	partitions := map[string][]int32{}
 	led.Each(func(topic string, partition int32) { partitions[topic] = append(partitions[topic], partition) })
-	starts, _ := cl.ListOffsets(ctx, partitions, TimestampEarliest, ReadUncommitted)
-	localStarts, _ := cl.ListOffsets(ctx, partitions, timestampEarliestLocal, ReadUncommitted)
-	ends, _ := cl.ListOffsets(ctx, partitions, TimestampLatest, ReadUncommitted)
+	starts := cl.optionalOffsets(ctx, partitions, TimestampEarliest)
+	localStarts := cl.optionalOffsets(ctx, partitions, timestampEarliestLocal)
+	ends := cl.optionalOffsets(ctx, partitions, TimestampLatest)
 	sizes := cl.logSizes(ctx, details.Sorted()...)
 
 	statuses := make([]TierStatus, len(logs))

@@ -67,14 +67,12 @@ type PartitionDescription struct {
 	Bytes       *int64  `json:"bytes"`
 }
 
-// DescribeTopic adds offsets, log sizes and configs to a topic's metadata. An error concerns only
-// the configs: the rest of the description is then still valid.
-func (cl *Client) DescribeTopic(ctx context.Context, d kadm.TopicDetail, allConfigs bool) (TopicDescription, error) {
-	withLeader := ledPartitions(kadm.TopicDetails{d.Topic: d})
-	// A leader may be unreachable, and that is when the description is needed most.
-	starts, _ := cl.ListOffsets(ctx, withLeader, TimestampEarliest, ReadUncommitted)
-	ends, _ := cl.ListOffsets(ctx, withLeader, TimestampLatest, ReadUncommitted)
-	t := newTopicDescription(d, OffsetBounds{Start: starts, End: ends}, cl.logSizes(ctx, d))
+// DescribeTopic adds configs, and the offsets and log sizes from ReadUsage, to a topic's metadata. An
+// error concerns only the configs: the rest of the description is then still valid.
+func (cl *Client) DescribeTopic(
+	ctx context.Context, d kadm.TopicDetail, usage Activity, allConfigs bool,
+) (TopicDescription, error) {
+	t := newTopicDescription(d, usage)
 	var err error
 	t.Configs, err = cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, d.Topic, nil, allConfigs)
 	return t, err
@@ -88,15 +86,9 @@ func (cl *Client) DescribeTopics(ctx context.Context, topics kadm.TopicDetails) 
 		return nil, err
 	}
 	usage := cl.ReadUsage(ctx, topics)
-	sizes := Offsets{}
-	topics.EachPartition(func(p kadm.PartitionDetail) {
-		if size := usage.Sizes[p.Leader].Lookup(p.Topic, p.Partition); size != nil {
-			sizes.Set(p.Topic, p.Partition, *size)
-		}
-	})
 	described := []TopicDescription{}
 	for _, d := range topics.Sorted() {
-		t := newTopicDescription(d, usage.OffsetBounds, sizes)
+		t := newTopicDescription(d, usage)
 		t.Configs = configs[d.Topic]
 		described = append(described, t)
 	}
@@ -128,7 +120,7 @@ func (cl *Client) topicOverrides(ctx context.Context, topics []string) (map[stri
 	return configs, nil
 }
 
-func newTopicDescription(d kadm.TopicDetail, bounds OffsetBounds, sizes Offsets) TopicDescription {
+func newTopicDescription(d kadm.TopicDetail, usage Activity) TopicDescription {
 	t := TopicDescription{
 		Name:        d.Topic,
 		ID:          ident.TopicID(d.ID).String(),
@@ -142,9 +134,9 @@ func newTopicDescription(d kadm.TopicDetail, bounds OffsetBounds, sizes Offsets)
 			LeaderEpoch: p.LeaderEpoch,
 			Replicas:    p.Replicas,
 			ISR:         p.ISR,
-			Start:       bounds.Start.Lookup(d.Topic, p.Partition),
-			End:         bounds.End.Lookup(d.Topic, p.Partition),
-			Bytes:       sizes.Lookup(d.Topic, p.Partition),
+			Start:       usage.Start.Lookup(d.Topic, p.Partition),
+			End:         usage.End.Lookup(d.Topic, p.Partition),
+			Bytes:       usage.Sizes[p.Leader].Lookup(d.Topic, p.Partition),
 		}
 		t.Partitions = append(t.Partitions, described)
 	}
@@ -155,19 +147,13 @@ func newTopicDescription(d kadm.TopicDetail, bounds OffsetBounds, sizes Offsets)
 // whose size is unavailable instead of failing, because sizes are optional and DescribeLogDirs
 // requires a separate permission.
 func (cl *Client) logSizes(ctx context.Context, details ...kadm.TopicDetail) Offsets {
-	sizes, topics := make(Offsets), make(kadm.TopicDetails)
+	ctx, cancel := context.WithTimeout(ctx, UsageTimeout)
+	defer cancel()
+	topics := kadm.TopicDetails{}
 	for _, d := range details {
 		topics[d.Topic] = d
 	}
-	brokers, _ := cl.kadm.DescribeAllLogDirs(ctx, topics.TopicsSet()) // partial results are acceptable
-	for _, dir := range brokers.Sorted() {
-		dir.Topics.Each(func(p kadm.DescribedLogDirPartition) {
-			if !p.IsFuture && topics[p.Topic].Partitions[p.Partition].Leader == p.Broker {
-				sizes.Set(p.Topic, p.Partition, p.Size)
-			}
-		})
-	}
-	return sizes
+	return Activity{Topics: topics, Sizes: cl.sizesOnLeaders(ctx, topics)}.leaderSizes()
 }
 
 // TopicDetails returns the metadata of the named topics. Per-topic errors are joined and returned
@@ -300,7 +286,7 @@ type TopicSummary struct {
 }
 
 // SummarizeTopic counts the partitions in a topic's metadata.
-func SummarizeTopic(d kadm.TopicDetail, faults Faults) TopicSummary {
+func SummarizeTopic(d kadm.TopicDetail, replicas ReplicaHealth) TopicSummary {
 	t := TopicSummary{
 		Name:        d.Topic,
 		ID:          ident.TopicID(d.ID).String(),
@@ -308,6 +294,6 @@ func SummarizeTopic(d kadm.TopicDetail, faults Faults) TopicSummary {
 		Replication: replicationOf(d),
 		Internal:    d.IsInternal,
 	}
-	t.add(d, nil /* down */, faults, nil /* adding */)
+	t.add(d, replicas.down, replicas.faults, nil /* adding */)
 	return t
 }

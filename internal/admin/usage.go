@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -22,18 +23,47 @@ type TopicUsage struct {
 	Bytes   *int64 `json:"bytes"`   // on the leaders' disks, so without replicas and remote segments
 }
 
-// ReadUsage returns an Activity with the offsets and sizes of some topics, but without groups.
+// ReadUsage returns an Activity with the offsets and sizes of some topics, but without groups. It has
+// what their leaders report within UsageTimeout.
 func (cl *Client) ReadUsage(ctx context.Context, topics kadm.TopicDetails) Activity {
 	ctx, cancel := context.WithTimeout(ctx, UsageTimeout)
 	defer cancel()
 	a := Activity{Topics: topics}
-	withLeader := ledPartitions(topics)
 	var wg sync.WaitGroup
-	wg.Go(func() { a.Sizes = cl.allReplicaSizes(ctx) })
-	wg.Go(func() { a.Start, _ = cl.ListOffsets(ctx, withLeader, TimestampEarliest, ReadUncommitted) })
-	wg.Go(func() { a.End, _ = cl.ListOffsets(ctx, withLeader, TimestampLatest, ReadUncommitted) })
+	wg.Go(func() { a.Sizes = cl.sizesOnLeaders(ctx, topics) })
+	wg.Go(func() { a.Start = cl.leaderOffsets(ctx, topics, TimestampEarliest) })
+	wg.Go(func() { a.End = cl.leaderOffsets(ctx, topics, TimestampLatest) })
 	wg.Wait()
 	return a
+}
+
+// sizesOnLeaders returns the bytes of the topics' replicas on the brokers that lead any of them, by broker.
+func (cl *Client) sizesOnLeaders(ctx context.Context, topics kadm.TopicDetails) map[int32]Offsets {
+	leaders := slices.Collect(maps.Keys(partitionsByLeader(topics)))
+	dirs, _ := cl.describeLogDirs(ctx, leaders, topics.TopicsSet()) // partial results are acceptable
+	sizes := map[int32]Offsets{}
+	for _, dir := range dirs {
+		if sizes[dir.Broker] == nil {
+			sizes[dir.Broker] = Offsets{}
+		}
+		for _, r := range dir.Replicas {
+			if !r.IsFuture {
+				sizes[dir.Broker].Set(r.Topic, r.Partition, r.Bytes)
+			}
+		}
+	}
+	return sizes
+}
+
+// leaderSizes returns the size in bytes of each partition's log on its leader.
+func (a Activity) leaderSizes() Offsets {
+	sizes := Offsets{}
+	a.Topics.EachPartition(func(p kadm.PartitionDetail) {
+		if size := a.Sizes[p.Leader].Lookup(p.Topic, p.Partition); size != nil {
+			sizes.Set(p.Topic, p.Partition, *size)
+		}
+	})
+	return sizes
 }
 
 func ledPartitions(topics kadm.TopicDetails) map[string][]int32 {
@@ -72,6 +102,8 @@ type LogDir struct {
 	Path        string       `json:"path"`
 	Error       string       `json:"error,omitempty"` // why it is offline
 	Cordoned    bool         `json:"cordoned"`
+	Full        bool         `json:"full"`        // produce requests are rejected
+	LowOnSpace  bool         `json:"lowOnSpace"`  // but not Full
 	Bytes       int64        `json:"bytes"`       // of Replicas
 	TotalBytes  int64        `json:"totalBytes"`  // of its file system; -1 if unknown
 	UsableBytes int64        `json:"usableBytes"` // free; -1 if unknown
@@ -89,6 +121,13 @@ type DirReplica struct {
 // LogDirs describes the log directories of some brokers, sorted by broker and path. It lists the given
 // partitions, or all if that is nil. With an error, it returns the responses of the other brokers.
 func (cl *Client) LogDirs(ctx context.Context, brokers []int32, partitions kadm.TopicsSet) ([]LogDir, error) {
+	dirs, err := cl.describeLogDirs(ctx, brokers, partitions)
+	cl.addSpaceConditions(context.WithoutCancel(ctx), dirs) // a silent broker may have used up the time
+	return dirs, err
+}
+
+// describeLogDirs is like LogDirs, but does not set Full and LowOnSpace.
+func (cl *Client) describeLogDirs(ctx context.Context, brokers []int32, partitions kadm.TopicsSet) ([]LogDir, error) {
 	described := make([]kadm.DescribedLogDirs, len(brokers))
 	errs := make([]error, len(brokers))
 	var wg sync.WaitGroup
@@ -134,7 +173,7 @@ func newLogDir(d kadm.DescribedLogDir) LogDir {
 func (s *survey) readSizes(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	dirs, _ := s.client.LogDirs(ctx, s.responding(), nil /* partitions */)
+	dirs, _ := s.client.describeLogDirs(ctx, s.responding(), nil /* partitions */)
 	sizes := map[int32]int64{}
 	for _, dir := range dirs {
 		sizes[dir.Broker] += dir.Bytes

@@ -146,7 +146,8 @@ func (c *cli) connectQuietly(ctx context.Context, opts ...kgo.Opt) (*client, err
 	if err != nil {
 		return nil, err
 	}
-	t.connector.Seeds = t.addresses
+	t.connector.Seeds = addresses
+	t.connector.FirstResponseTimeout = max(c.timeout/connectionAttempts, responseGraceMin)
 	t.connector.Redirect = c.redirectToOnlyBroker(ctx, t)
 	common := []kgo.Opt{
 		kgo.SeedBrokers(addresses...),
@@ -173,6 +174,9 @@ func (c *cli) connectQuietly(ctx context.Context, opts ...kgo.Opt) (*client, err
 // The client waits for a response as long as --timeout, within these limits, after the time that the
 // request gives the broker.
 const responseGraceMin, responseGraceMax = 3 * time.Second, 10 * time.Second
+
+// connectionAttempts is how many connections to silent brokers fit into --timeout.
+const connectionAttempts = 5
 
 // retryBackoff is the delay between retries. It is short because a user is waiting.
 const retryBackoff = 250 * time.Millisecond

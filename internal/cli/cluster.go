@@ -131,6 +131,9 @@ func clusterHealth(info admin.ClusterInfo) string {
 	if slices.ContainsFunc(info.Brokers, func(b admin.BrokerInfo) bool { return b.Unreachable }) {
 		problems = append(problems, "a broker is unreachable")
 	}
+	if info.StorageProblems > 0 {
+		problems = append(problems, humanize.Plural(int64(info.StorageProblems), "storage problem"))
+	}
 	if info.Corrupt > 0 {
 		problems = append(problems, humanize.Plural(int64(info.Corrupt), "partition")+" corrupt")
 	}

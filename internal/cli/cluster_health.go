@@ -17,7 +17,7 @@ func newClusterHealth(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "health",
 		Short: "Show failed nodes and unhealthy partitions, with the cause",
-		Long: `Check the brokers, the metadata quorum and the replicas of every partition.
+		Long: `Check the brokers, their disks, the metadata quorum and the replicas of every partition.
 The exit code is 1 unless the cluster is healthy. Records that were set aside count as a problem
 until they are deleted; see 'moldau cluster set-aside'.
 

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -78,16 +77,27 @@ func writeLogDirs(w io.Writer, dirs []admin.LogDir) {
 	}
 	var rows [][]string
 	for _, d := range dirs {
-		state := "ok"
-		if d.Cordoned {
-			state = "cordoned"
-		}
 		rows = append(rows, []string{
 			fmt.Sprint(d.Broker), d.Path, strconv.Itoa(len(d.Replicas)),
-			ifKnown(d.Bytes), ifKnown(d.UsableBytes), ifKnown(d.TotalBytes), cmp.Or(d.Error, state),
+			ifKnown(d.Bytes), ifKnown(d.UsableBytes), ifKnown(d.TotalBytes), logDirState(d),
 		})
 	}
 	writeTable(w, []string{"BROKER", "DIRECTORY", "REPLICAS", "SIZE", "FREE", "CAPACITY", "STATE"}, rows)
+}
+
+// logDirState returns the most serious condition of d.
+func logDirState(d admin.LogDir) string {
+	switch {
+	case d.Error != "":
+		return d.Error
+	case d.Full:
+		return "full"
+	case d.LowOnSpace:
+		return "low on space"
+	case d.Cordoned:
+		return "cordoned"
+	}
+	return "ok"
 }
 
 func writeDirReplicas(w io.Writer, dirs []admin.LogDir) {

@@ -44,10 +44,11 @@ that differ from the defaults are shown, unless --all-configs is set.
 				return err
 			}
 			details, errs := cl.admin.TopicDetails(cmd.Context(), names...)
+			usage := cl.admin.ReadUsage(cmd.Context(), details)
 			topics := []admin.TopicDescription{}
 			for _, name := range names {
 				if d, ok := details[name]; ok && d.Err == nil {
-					t, err := cl.admin.DescribeTopic(cmd.Context(), d, all)
+					t, err := cl.admin.DescribeTopic(cmd.Context(), d, usage, all)
 					if errors.Is(err, kerr.TopicAuthorizationFailed) {
 						fmt.Fprintf(c.stderr,
 							"the configs of %s are not shown, because they need the DescribeConfigs permission\n", name)

@@ -84,10 +84,10 @@ func (c *cli) listTopics(ctx context.Context, o topicListOptions) error {
 }
 
 func (cl *client) summarizeTopics(ctx context.Context, details kadm.TopicDetails) (topics []listedTopic) {
-	faults := cl.admin.Faults(ctx, details)
+	replicas := cl.admin.ReadReplicaHealth(ctx, details)
 	activity := cl.admin.ReadUsage(ctx, details)
 	for _, d := range details.Sorted() {
-		topics = append(topics, listedTopic{admin.SummarizeTopic(d, faults), activity.Usage(d)})
+		topics = append(topics, listedTopic{admin.SummarizeTopic(d, replicas), activity.Usage(d)})
 	}
 	return topics
 }

@@ -65,7 +65,8 @@ func (c *Console) sessionOf(r *http.Request) (*session, error) {
 // connector returns the current way to connect. It changes when the trust store is reloaded.
 func (c *Console) connector(mechanism saslclient.Mechanism) admin.Connector {
 	connector := admin.Connector{
-		SASL: mechanism,
+		SASL:                 mechanism,
+		FirstResponseTimeout: 3 * time.Second,
 		Redirect: func(address string) string {
 			if address == c.opt.Advertised {
 				return c.opt.Local
@@ -86,9 +87,7 @@ func (c *Console) startSessionLocked(l *login) (_ *session, err error) {
 	}
 	s.options = append(c.connector(l.mechanism).Options(),
 		kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
-			ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
-			defer cancel()
-			return c.connector(l.mechanism).Dial(ctx, network, address)
+			return c.connector(l.mechanism).DialResponsive(ctx, network, address)
 		}),
 		kgo.SeedBrokers(c.opt.Advertised), kgo.ClientID("moldau-console"), kgo.DisableClientMetrics(),
 		kgo.RetryTimeout(3*time.Second), kgo.RetryBackoffFn(func(int) time.Duration { return 250 * time.Millisecond }),

@@ -40,11 +40,11 @@ func listTopics(s *session, r *http.Request) (any, error) {
 			remoteBytes[l.Topic] += l.Bytes
 		}
 	}
-	faults := s.admin.Faults(r.Context(), details)
+	replicas := s.admin.ReadReplicaHealth(r.Context(), details)
 	lags := largestLags(latest.Activity)
 	rows := make([]topicRow, 0, len(details))
 	for _, d := range details.Sorted() {
-		row := topicRow{TopicSummary: admin.SummarizeTopic(d, faults), TopicUsage: latest.Usage(d)}
+		row := topicRow{TopicSummary: admin.SummarizeTopic(d, replicas), TopicUsage: latest.Usage(d)}
 		row.Lag = lags[d.Topic]
 		if n, tiered := remoteBytes[d.Topic]; tiered {
 			row.RemoteBytes = &n
@@ -63,11 +63,13 @@ func describeTopic(s *session, r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	topic, err := s.admin.DescribeTopic(r.Context(), details[name], true /* allConfigs */) // only the configs can fail
+	usage := s.admin.ReadUsage(r.Context(), details)
+	// Only the configs can fail.
+	topic, err := s.admin.DescribeTopic(r.Context(), details[name], usage, true /* allConfigs */)
 	configs := partOf(documentConfigs(config.ScopeTopic, topic.Configs), err)
 	topic.Configs = nil
 	tiers, _ := s.admin.TierStatuses(r.Context(), name) // the page is useful without them
-	summary := admin.SummarizeTopic(details[name], s.admin.Faults(r.Context(), details))
+	summary := admin.SummarizeTopic(details[name], s.admin.ReadReplicaHealth(r.Context(), details))
 	return map[string]any{"topic": topic, "summary": summary, "configs": configs, "tiers": tiers}, nil
 }
 

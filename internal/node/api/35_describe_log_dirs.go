@@ -16,6 +16,7 @@ package api
 // share group by state, which needs DESCRIBE on the group and the topics. Tagged field 10091 makes
 // finished records deliverable to it again, which needs READ on both. Tagged field 10120 reports the
 // broker's traffic and clients. Tagged field 10121 checks the caller's own permissions, and needs none.
+// Tagged field 10032 lists the broker's storage problems, such as a full log directory.
 
 import (
 	"encoding/json"
@@ -85,6 +86,11 @@ func describeLogDirs(h *Handlers, c *server.Call, req *kmsg.DescribeLogDirsReque
 		resp.UnknownTags.Set(wire.WarningsTag, encoded)
 		return resp
 	}
+	if wire.TaggedField(&req.UnknownTags, wire.StorageProblemsTag) != nil {
+		encoded, _ := json.Marshal(h.Logs.StorageProblems()) // cannot fail for this type
+		resp.UnknownTags.Set(wire.StorageProblemsTag, encoded)
+		return resp
+	}
 	if wire.TaggedField(&req.UnknownTags, wire.SuspectsTag) != nil {
 		encoded, _ := json.Marshal(h.suspects()) // cannot fail for this type
 		resp.UnknownTags.Set(wire.SuspectsTag, encoded)
@@ -95,6 +101,14 @@ func describeLogDirs(h *Handlers, c *server.Call, req *kmsg.DescribeLogDirsReque
 		resp.UnknownTags.Set(wire.SetAsideListTag, encoded)
 		return resp
 	}
+	resp.Dirs = h.describeDirs(c, req)
+	return resp
+}
+
+// describeDirs returns each log directory with the sizes of the requested partitions.
+func (h *Handlers) describeDirs(
+	c *server.Call, req *kmsg.DescribeLogDirsRequest,
+) (dirs []kmsg.DescribeLogDirsResponseDir) {
 	wanted := func(moldau.TopicPartition) bool { return true }
 	if req.Topics != nil {
 		set := make(map[moldau.TopicPartition]bool)
@@ -135,9 +149,9 @@ func describeLogDirs(h *Handlers, c *server.Call, req *kmsg.DescribeLogDirsReque
 				addLogDirPartition(&out, f.Partition, f, true /* future */)
 			}
 		}
-		resp.Dirs = append(resp.Dirs, out)
+		dirs = append(dirs, out)
 	}
-	return resp
+	return dirs
 }
 
 // replicaFaults returns the offline and corrupt replicas of the topics that the caller may describe.

@@ -82,6 +82,7 @@ type ControllerClient interface {
 type Logs interface {
 	StrayLogs
 	DescribeDirs() []logmanager.DirInfo
+	StorageProblems() []wire.StorageProblem
 	MoveReplica(p *partition.Partition, dir string) errcode.Code
 	CheckpointLogStarts() map[*partition.Directory]error
 	ScrubStatus() logmanager.ScrubStatus

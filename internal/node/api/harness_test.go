@@ -397,6 +397,9 @@ func (h *harness) Quorum() quorum.Status {
 	return quorum.Status{Leader: &self, Epoch: 1, Leading: true, Voters: []quorum.VoterStatus{{Voter: self, End: 5}}}
 }
 
+// StorageProblems implements Logs.
+func (h *harness) StorageProblems() []wire.StorageProblem { return nil }
+
 // DescribeDirs implements Logs.
 func (h *harness) DescribeDirs() []logmanager.DirInfo {
 	return []logmanager.DirInfo{{Path: h.dir, Total: 2, Free: 1}}

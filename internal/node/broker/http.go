@@ -7,7 +7,6 @@ import (
 	"maps"
 	"net"
 	"net/http"
-	"strings"
 	"syscall"
 
 	"github.com/moldau/moldau/internal/node/certs"
@@ -80,16 +79,28 @@ func (b *Broker) listenHTTP() (net.Listener, error) {
 	return ln, err
 }
 
-// reportedStaticConfig returns the static config as reported to clients. The addresses of the HTTP
+// reportedStaticConfig returns the static config as reported to clients. The ports of the HTTP
 // listener and the schema registry are replaced with the bound ones, so that tools can find them.
 func (b *Broker) reportedStaticConfig() map[string]string {
 	reported := map[string]string{}
 	maps.Copy(reported, b.static)
-	if b.http != nil && b.httpAddress != b.config.HTTPListener {
-		reported[httpListenerKey] = b.httpAddress
+	if address := withBoundPort(b.config.HTTPListener, b.httpAddress); address != b.config.HTTPListener {
+		reported[httpListenerKey] = address
 	}
-	if strings.HasSuffix(b.config.HTTPAPIs.RegistryListener, ":0") { // the system has chosen the port
-		reported[config.RegistryListenerKey] = b.registryAddress
+	registry := b.config.HTTPAPIs.RegistryListener
+	if address := withBoundPort(registry, b.registryAddress); address != registry {
+		reported[config.RegistryListenerKey] = address
 	}
 	return reported
+}
+
+// withBoundPort returns a listener's configured address with the port that it has bound, if it has one.
+// The host stays as configured, because a certificate names that and not the IP address behind it.
+func withBoundPort(configured, bound string) string {
+	host, _, hostErr := net.SplitHostPort(configured)
+	_, port, portErr := net.SplitHostPort(bound)
+	if hostErr != nil || portErr != nil {
+		return configured
+	}
+	return net.JoinHostPort(host, port)
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/wire"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
@@ -22,14 +23,9 @@ func (lm *Manager) Problems() []string {
 func describeProblems(
 	dirs []DirInfo, hosted []*partition.Partition, cleaning CleanerStatus, scrubs ScrubStatus,
 ) (all []string) {
-	for _, d := range dirs {
-		if d.Failure != nil {
-			all = append(all, fmt.Sprintf("log directory %s is offline: %v", d.Path, d.Failure))
-		}
-		if d.Space.Level == partition.SpaceFull {
-			all = append(all, fmt.Sprintf("log directory %s is full, produce requests are rejected: "+
-				"%d bytes of %d are free, %d are reserved",
-				d.Path, d.Space.Free, d.Space.Total, d.Space.Reserve))
+	for _, p := range dirProblems(dirs) {
+		if p.Condition != wire.DirLowOnSpace {
+			all = append(all, p.Message)
 		}
 	}
 	hosted = slices.SortedFunc(slices.Values(hosted), partition.CompareByName)
@@ -40,9 +36,7 @@ func describeProblems(
 		return nil
 	})...)
 	all = append(all, partitionProblems(hosted, "corrupt", (*partition.Partition).Corruption)...)
-	all = append(all, partitionProblems(hosted, "not fully compacted", func(p *partition.Partition) error {
-		return cleaning.Incomplete[p]
-	})...)
+	all = append(all, compactionProblems(hosted, cleaning)...)
 	for i, d := range scrubs.Corruptions {
 		if i == listedProblemsMax {
 			all = append(all, fmt.Sprintf("and %d more ranges in segments are corrupt", len(scrubs.Corruptions)-i))
@@ -51,6 +45,45 @@ func describeProblems(
 		all = append(all, fmt.Sprintf("partition %s has corrupt records: %s", d.Partition, d.Reason))
 	}
 	return all
+}
+
+// StorageProblems returns the Problems and SpaceWarnings, except for offline and corrupt replicas.
+func (lm *Manager) StorageProblems() []wire.StorageProblem {
+	all := dirProblems(lm.DescribeDirs())
+	hosted := slices.SortedFunc(slices.Values(lm.partitions.All()), partition.CompareByName)
+	for _, message := range compactionProblems(hosted, lm.CleanerStatus()) {
+		all = append(all, wire.StorageProblem{Condition: wire.NotFullyCompacted, Message: message})
+	}
+	return all
+}
+
+// dirProblems describes the log directories that are offline, full or low on space.
+func dirProblems(dirs []DirInfo) (all []wire.StorageProblem) {
+	for _, d := range dirs {
+		add := func(condition wire.StorageCondition, state string) {
+			message := fmt.Sprintf("log directory %s is %s", d.Path, state)
+			all = append(all, wire.StorageProblem{Condition: condition, Dir: d.Path, Message: message})
+		}
+		if d.Failure != nil {
+			add(wire.DirOffline, fmt.Sprintf("offline: %v", d.Failure))
+		}
+		free := fmt.Sprintf("%d bytes of %d are free", d.Space.Free, d.Space.Total)
+		switch {
+		case d.Space.Level == partition.SpaceFull:
+			add(wire.DirFull,
+				fmt.Sprintf("full, produce requests are rejected: %s, %d are reserved", free, d.Space.Reserve))
+		case d.Space.Level > partition.SpaceOK:
+			add(wire.DirLowOnSpace,
+				fmt.Sprintf("low on space: %s, produce requests are rejected below %d", free, d.Space.Reserve))
+		}
+	}
+	return all
+}
+
+func compactionProblems(hosted []*partition.Partition, cleaning CleanerStatus) []string {
+	return partitionProblems(hosted, "not fully compacted", func(p *partition.Partition) error {
+		return cleaning.Incomplete[p]
+	})
 }
 
 // partitionProblems returns a line for each of the first listedProblemsMax partitions for which
@@ -77,11 +110,9 @@ func partitionProblems(
 
 // SpaceWarnings describes the log directories that may soon be full.
 func (lm *Manager) SpaceWarnings() (all []string) {
-	for _, d := range lm.DescribeDirs() {
-		if d.Space.Level > partition.SpaceOK && d.Space.Level != partition.SpaceFull {
-			all = append(all, fmt.Sprintf("log directory %s is low on space: "+
-				"%d bytes of %d are free, produce requests are rejected below %d",
-				d.Path, d.Space.Free, d.Space.Total, d.Space.Reserve))
+	for _, p := range dirProblems(lm.DescribeDirs()) {
+		if p.Condition == wire.DirLowOnSpace {
+			all = append(all, p.Message)
 		}
 	}
 	return all

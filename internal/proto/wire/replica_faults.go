@@ -32,3 +32,25 @@ type Suspect struct {
 	// Disability completes "broker N ..." if the broker cannot serve its replicas, and is otherwise empty.
 	Disability string `json:"disability,omitempty"`
 }
+
+// StorageProblemsTag is the tagged field of DescribeLogDirs that requests the problems of a broker's
+// storage that ReplicaFaultsTag does not cover. In the response it holds a JSON array of StorageProblem.
+const StorageProblemsTag = 10032
+
+// A StorageCondition is the kind of a StorageProblem.
+type StorageCondition string
+
+// The conditions. All but DirLowOnSpace make /healthz fail.
+const (
+	DirOffline        StorageCondition = "offline"
+	DirFull           StorageCondition = "full" // produce requests are rejected
+	DirLowOnSpace     StorageCondition = "low-on-space"
+	NotFullyCompacted StorageCondition = "not-fully-compacted" // of a partition
+)
+
+// StorageProblem is a problem of a log directory, or of the compaction of a log.
+type StorageProblem struct {
+	Condition StorageCondition `json:"condition"`
+	Dir       string           `json:"dir,omitempty"` // the path of the log directory that has the condition
+	Message   string           `json:"message"`       // as in /healthz
+}
