@@ -57,7 +57,7 @@ linters:
       - path: ^internal/store/objectstore/s3_credentials\.go$
         linters: [forbidigo]
       # Types, constants, errors and seeded generators have no side effects.
-      - text: use of `os\.(File|FileInfo|FileMode|DirEntry|PathSeparator|Err\w+)`
+      - text: use of `os\.(File|FileInfo|FileMode|DirEntry|PathSeparator|Getpid|Err\w+)`
         linters: [forbidigo]
       - text: use of `rand\.(New|(New)?(PCG|ChaCha8|Source|Zipf)|Rand)`
         linters: [forbidigo]
