@@ -11,7 +11,8 @@ import (
 // regressionMax is the highest ratio of this build's CPU time to that of the baseline.
 const regressionMax = 1.1
 
-// compareWithBaseline measures the CPU time of two builds, each on a new cluster.
+// compareWithBaseline measures the CPU time of this build and of the baseline, which is the Moldau
+// binary of the flag -baseline. Each runs on a new cluster of its own.
 func (b *benchmark) compareWithBaseline(ctx context.Context) error {
 	if b.baseline == "" {
 		fmt.Fprintln(b.progress, "skipping baseline: -baseline is not set")
@@ -30,7 +31,8 @@ func (b *benchmark) compareWithBaseline(ctx context.Context) error {
 	})
 }
 
-// compareIdleCPU measures all clusters during the same period, each with a topic that has no clients.
+// compareIdleCPU measures all clusters during the same period, each with a topic that has no
+// clients. The topic has as many partitions as that of the write stall workloads.
 func (b *benchmark) compareIdleCPU(ctx context.Context, clusters []*subject.Cluster) error {
 	for _, c := range clusters {
 		if _, err := b.createTopic(ctx, c, stallPartitions); err != nil {
@@ -47,6 +49,7 @@ func (b *benchmark) compareIdleCPU(ctx context.Context, clusters []*subject.Clus
 			return ctx.Err()
 		}
 		for _, c := range clusters {
+			// RunTime is the CPU time of all nodes, at a resolution that suits an idle cluster.
 			total, err := c.RunTime()
 			if err != nil {
 				return err
@@ -54,7 +57,7 @@ func (b *benchmark) compareIdleCPU(ctx context.Context, clusters []*subject.Clus
 			used[i] = append(used[i], total)
 		}
 	}
-	var share subject.Runs
+	var share subject.Runs // samples and their median, by cluster name
 	for i, c := range clusters {
 		share.Add(c.Name, 100*(used[1][i]-used[0][i]).Seconds()/b.idle.Seconds())
 	}
@@ -62,6 +65,8 @@ func (b *benchmark) compareIdleCPU(ctx context.Context, clusters []*subject.Clus
 	return nil
 }
 
+// compareProduceCPU measures the CPU time per produced GB. The order of the clusters rotates with
+// each of the Reps repetitions.
 func (b *benchmark) compareProduceCPU(ctx context.Context, clusters []*subject.Cluster) error {
 	produce, err := b.newProduceLoad(ctx)
 	if err != nil {

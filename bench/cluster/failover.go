@@ -29,7 +29,7 @@ func describeQuorum(ctx context.Context, client *kgo.Client) (node int, epoch in
 			return errors.Join(err, errors.New("cannot describe the quorum"))
 		}
 		p := resp.Topics[0].Partitions[0]
-		node, epoch = int(p.LeaderID)-1, p.LeaderEpoch
+		node, epoch = int(p.LeaderID)-1, p.LeaderEpoch // node IDs start at 1, indexes at 0
 		return kerr.ErrorForCode(p.ErrorCode)
 	})
 	return node, epoch, err
@@ -46,16 +46,16 @@ func chooseVictim(ctx context.Context, c *subject.Cluster, client *kgo.Client, c
 
 // saturated counts leader changes while producers and busy processes compete with the nodes for the CPU.
 func (b *benchmark) saturated(ctx context.Context) error {
-	c := b.moldau()
+	c := b.moldau() // also stops the Kafka cluster; nil if Moldau is not measured
 	if c == nil {
 		return nil
 	}
-	topic, err := b.createTopic(ctx, c, 12)
+	topic, err := b.createTopic(ctx, c, 12 /* partitions */)
 	if err != nil {
 		return err
 	}
-	// small, so that the CPU is the limit and the disk does not fill
-	batch, err := loadgen.NewBatch(1, 10, 0, "none", nil)
+	// The batch is small, so that the CPU is the limit and the disk does not fill.
+	batch, err := loadgen.NewBatch(1 /* records */, 10 /* valueLen */, 0 /* no byte limit */, "none", nil /* fill */)
 	if err != nil {
 		return err
 	}
@@ -94,6 +94,7 @@ func (b *benchmark) saturated(ctx context.Context) error {
 	}
 	after, err := sumEpochs(ctx, c, topic)
 	name := fmt.Sprintf("leader changes in %s with %d busy processes", b.saturation, b.busy)
+	// Each leader change raises an epoch. The target is at most 0 changes.
 	b.result.Metrics.AtMost(0, name, float64(after-before), "")
 	return errors.Join(err, deleteTopic(ctx, c, topic))
 }

@@ -56,7 +56,8 @@ func deleteTopic(ctx context.Context, c *subject.Cluster, topic string) error {
 	})
 }
 
-// warmUp warms each cluster up with l, until the CPU time per record is stable.
+// warmUp runs l on each cluster before it is measured. Kafka runs it until the CPU time per record
+// is stable, so that its JIT compiler has finished. Moldau runs one round.
 func (b *benchmark) warmUp(ctx context.Context, workload string, partitions int, l load) error {
 	for _, c := range b.clusters {
 		spec := subject.WarmupSpec{
@@ -84,6 +85,7 @@ func (b *benchmark) warmUp(ctx context.Context, workload string, partitions int,
 	return nil
 }
 
+// newBatch returns an uncompressed batch of 64 KiB with as many 1 KiB records as fit.
 func newBatch() (loadgen.Batch, error) {
 	return loadgen.NewBatch(0, 1024, 64<<10, "none", loadgen.Payload("text", 64<<10))
 }
@@ -116,7 +118,7 @@ func (b *benchmark) produce(ctx context.Context) error {
 	if err := b.warmUp(ctx, "produce", producePartitions, produce); err != nil {
 		return err
 	}
-	var cost, rate, memory subject.Runs
+	var cost, rate, memory subject.Runs // samples and their median, by cluster name
 	err = b.repeat(func(c *subject.Cluster) error {
 		report, cpu, err := b.measureLoad(ctx, c, producePartitions, produce)
 		if err != nil {
@@ -130,6 +132,7 @@ func (b *benchmark) produce(ctx context.Context) error {
 			c.Name, report.BytesPerSecond()/1e6, cpu.Seconds())
 		return err
 	})
+	// The numbers are the targets for the ratio of Moldau's median to Kafka's.
 	b.report("produce: CPU of all nodes per GB", "s", &cost, 0.25, b.result.Metrics.AtMost)
 	b.report("produce: throughput", "MB/s", &rate, 3, b.result.Metrics.AtLeast)
 	b.report("produce: peak memory of a node", "MiB", &memory, 0.15, b.result.Metrics.AtMost)
@@ -142,15 +145,15 @@ func (b *benchmark) endToEnd(ctx context.Context) error {
 			Topic:    topic,
 			Rate:     1000,
 			Duration: 6 * time.Second,
-			Ignore:   time.Second,
+			Ignore:   time.Second, // the first second is excluded from the latencies
 		})
 	}
-	if err := b.warmUp(ctx, "e2e", 1, measure); err != nil {
+	if err := b.warmUp(ctx, "e2e", 1 /* partitions */, measure); err != nil {
 		return err
 	}
 	var p50, p99 subject.Runs
 	err := b.repeat(func(c *subject.Cluster) error {
-		report, _, err := b.measureLoad(ctx, c, 1, measure)
+		report, _, err := b.measureLoad(ctx, c, 1 /* partitions */, measure)
 		if err != nil {
 			return err
 		}
@@ -160,6 +163,7 @@ func (b *benchmark) endToEnd(ctx context.Context) error {
 			c.Name, report.Latency.Quantile(0.5), report.Latency.Quantile(0.99))
 		return nil
 	})
+	// The ratio of the p50 has no target, so the function ignores the 0.
 	b.report("end to end: p50", "ms", &p50, 0, func(_ float64, name string, v float64, unit string) {
 		b.result.Metrics.Add(name, v, unit)
 	})

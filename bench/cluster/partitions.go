@@ -18,10 +18,12 @@ const topicPartitionsMax = 5000
 // manyPartitions writes a record to each of many partitions, and measures the idle nodes and the
 // time from killing a broker until every partition's leader serves requests again.
 func (b *benchmark) manyPartitions(ctx context.Context) error {
-	c := b.moldau()
+	c := b.moldau() // also stops the Kafka cluster; nil if Moldau is not measured
 	if c == nil {
 		return nil
 	}
+	// The result is compared with the write stall of a topic of 12 partitions after a broker is
+	// killed. That is measured here unless the failover workload has done so.
 	if b.stalls.Median[c.Name] == 0 {
 		if err := b.measureStall(ctx, c, killedBroker, &b.stalls); err != nil {
 			return err
@@ -53,7 +55,7 @@ func (b *benchmark) manyPartitions(ctx context.Context) error {
 	if err := b.measureIdle(c); err != nil {
 		return err
 	}
-	var times subject.Runs
+	var times subject.Runs // samples and their median, by cluster name
 	for range b.Reps {
 		took, err := measureElections(ctx, c, client, sizes)
 		if err != nil {
@@ -64,6 +66,7 @@ func (b *benchmark) manyPartitions(ctx context.Context) error {
 	}
 	name := fmt.Sprintf("%d partitions: all led again after killing a broker", b.partitions)
 	b.result.Metrics.Add(name, times.Median[c.Name], "s")
+	// The first argument of AtMost is the target that the metric must not exceed.
 	b.result.Metrics.AtMost(3, name+", relative to the stall of 12", times.Median[c.Name]/b.stalls.Median[c.Name], "×")
 	return nil
 }
@@ -102,7 +105,8 @@ func measureElections(
 ) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*subject.RecoveryTimeout)
 	defer cancel()
-	victim, err := chooseVictim(ctx, c, client, false)
+	// The victim is the index of a node other than the active controller.
+	victim, err := chooseVictim(ctx, c, client, false /* controller */)
 	if err != nil {
 		return 0, err
 	}

@@ -12,8 +12,10 @@ import (
 	"github.com/moldau/moldau/bench/subject"
 )
 
+// restart measures a rolling restart of each cluster. Moldau's median may be at most 0.2 times
+// Kafka's.
 func (b *benchmark) restart(ctx context.Context) error {
-	var runs subject.Runs
+	var runs subject.Runs // samples and their median, by cluster name
 	err := b.repeat(func(c *subject.Cluster) error {
 		took, err := b.measureRollingRestart(ctx, c)
 		runs.Add(c.Name, took.Seconds())

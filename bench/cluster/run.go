@@ -54,9 +54,9 @@ var workloads = []struct {
 	{"partitions", "idle cost and failover time with 30,000 partitions (Moldau only)", (*benchmark).manyPartitions},
 }
 
-// benchmark is one run of the command.
+// benchmark is one run of the command. Package subject starts and measures the brokers under test.
 type benchmark struct {
-	*subject.Flags
+	*subject.Flags     // the flags of all benchmarks, such as -reps, -quick and -only
 	workloads          string
 	mib, partitions    int
 	warmup, saturation time.Duration
@@ -93,6 +93,8 @@ func Run(args []string, stdout, stderr io.Writer) int {
 		names = append(names, w.name)
 	}
 	b := &benchmark{progress: stderr}
+	// The last arguments are the default of -only, which selects the clusters, and the help of
+	// -quick.
 	b.Flags = subject.NewFlags("cluster", help, "moldau,kafka",
 		"short run: one repetition, small workloads, Kafka not warmed up")
 	b.StringVar(&b.workloads, "workloads", strings.Join(names, ","), "comma-separated workloads to run")
@@ -168,8 +170,8 @@ func (b *benchmark) repeat(measure func(*subject.Cluster) error) error {
 	return nil
 }
 
-// report adds the median of each cluster to the result, and passes Moldau's ratio to Kafka to
-// addRatio if both were measured.
+// report adds the median of each cluster to the result. If both were measured, it passes the ratio
+// of Moldau's median to Kafka's to addRatio, which compares it with target.
 func (b *benchmark) report(
 	name, unit string,
 	runs *subject.Runs,

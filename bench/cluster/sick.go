@@ -11,8 +11,12 @@ import (
 	"github.com/moldau/moldau/bench/subject"
 )
 
-// unreachable measures a leader that clients and the controller can reach, but its followers cannot.
+// unreachable measures a leader that clients and the controller can reach, but its followers
+// cannot. The nodes reach each other through TCP proxies, and Silence makes the proxy of a broker
+// listener keep its connections open but forward nothing.
 func (b *benchmark) unreachable(ctx context.Context) error {
+	// silence injects the fault into the node at an index, and returns the function that repairs
+	// it.
 	silence := func(c *subject.Cluster, node int) (func(context.Context) error, error) {
 		resume := c.Proxies[node].Broker.Silence()
 		return func(context.Context) error {
@@ -68,8 +72,9 @@ func mountDisk(path string) error {
 	return runCommand("mount", "-o", "loop,noinit_itable", image, path)
 }
 
-// measureSickNode reports the stall after f. Kafka does not recover from these faults, so the target is
-// its stall for a silent broker, if that has been measured.
+// measureSickNode reports the write stall after f: the longest wait of a record for its
+// acknowledgement. Kafka does not recover from these faults, so the target is its stall after
+// SIGSTOP of a broker, if that has been measured.
 func (b *benchmark) measureSickNode(ctx context.Context, c *subject.Cluster, f fault) error {
 	var stalls subject.Runs
 	for range b.Reps {
@@ -99,11 +104,14 @@ func (b *benchmark) proxyRestarts(ctx context.Context) error {
 			return err
 		}
 		limit := time.Duration(b.restarts)*(proxyOutage+proxyUptime) + subject.RecoveryTimeout
+		// The writers produce to every partition, and finish returns the longest wait of a record.
 		w, err := startWriters(ctx, c, topic, limit)
 		if err != nil {
 			return err
 		}
 		defer w.abort()
+		// sumEpochs adds up the quorum's epoch and the leader epochs, so each leader change raises
+		// it.
 		before, err := sumEpochs(ctx, c, topic)
 		if err != nil {
 			return err
@@ -134,7 +142,7 @@ func (b *benchmark) proxyRestarts(ctx context.Context) error {
 // nothing if Moldau is not measured.
 func (b *benchmark) withOwnCluster(ctx context.Context, name string, o subject.Options,
 	measure func(*subject.Cluster) error) error {
-	shared := b.moldau()
+	shared := b.moldau() // the cluster that the other workloads use
 	if shared == nil {
 		return nil
 	}

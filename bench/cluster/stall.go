@@ -18,6 +18,7 @@ import (
 )
 
 const (
+	// stallPartitions is the partition count of the topic on which write stalls are measured.
 	stallPartitions = 12
 	// clientTimeout is the time after which a writer gives up a connection attempt or a produce request.
 	clientTimeout = 500 * time.Millisecond
@@ -27,7 +28,8 @@ const (
 type fault struct {
 	name       string // completes "write stall after"
 	controller bool   // the node is the active controller
-	inject     func(c *subject.Cluster, node int) (repair func(context.Context) error, err error)
+	// inject causes the failure of the node at an index, and returns the function that ends it.
+	inject func(c *subject.Cluster, node int) (repair func(context.Context) error, err error)
 }
 
 var killedBroker = fault{name: "killing a broker", inject: kill}
@@ -51,6 +53,7 @@ func runCommand(program string, args ...string) error {
 	return nil
 }
 
+// failover measures the write stall after a node is killed.
 func (b *benchmark) failover(ctx context.Context) error {
 	const target = 0.05
 	if err := b.compareStalls(ctx, killedBroker, target, &b.stalls); err != nil {
@@ -60,6 +63,7 @@ func (b *benchmark) failover(ctx context.Context) error {
 	return b.compareStalls(ctx, f, target, new(subject.Runs))
 }
 
+// silent measures the write stall after a node is frozen, which leaves its connections open.
 func (b *benchmark) silent(ctx context.Context) error {
 	const target = 0.25
 	f := fault{name: "SIGSTOP of a broker", inject: freeze}
@@ -70,7 +74,8 @@ func (b *benchmark) silent(ctx context.Context) error {
 	return b.compareStalls(ctx, f, target, new(subject.Runs))
 }
 
-// compareStalls measures f on every cluster. target is the highest ratio of Moldau's stall to Kafka's.
+// compareStalls measures f on every cluster. target is the highest ratio of Moldau's stall to
+// Kafka's. stalls collects the samples, in seconds and by cluster name.
 func (b *benchmark) compareStalls(ctx context.Context, f fault, target float64, stalls *subject.Runs) error {
 	err := b.repeat(func(c *subject.Cluster) error { return b.measureStall(ctx, c, f, stalls) })
 	b.report("write stall after "+f.name, "s", stalls, target, b.result.Metrics.AtMost)

@@ -25,7 +25,7 @@ func evict(names []string) error {
 		}
 	}
 	cached, size, err := cachedBytes(names)
-	if err == nil && cached > size/50 {
+	if err == nil && cached > size/50 { // 2%
 		err = fmt.Errorf("%d of %d MiB stay in the page cache: is the directory on a disk?", cached>>20, size>>20)
 	}
 	return err

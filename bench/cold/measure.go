@@ -23,12 +23,14 @@ const (
 	evictTimeout = 10 * time.Second
 )
 
-// bench is one run of the command.
+// bench is one run of the command. It measures the latency of the tail, a producer and a consumer
+// at the end of one topic, while another process reads the cold topic, which is not in the page
+// cache.
 type bench struct {
 	*options
 	progress     io.Writer
 	start        time.Time
-	subjects     []*subject.Subject
+	subjects     []*subject.Subject // the running brokers under test
 	lastColdRead map[*subject.Subject]time.Time
 	result       *result
 }
@@ -90,6 +92,7 @@ func (b *bench) prepare(ctx context.Context, s *subject.Subject) error {
 		}
 	}
 	b.logf("writing %g GiB to %s", b.gib, s.Name)
+	// The batch has 64 KiB, with as many 1 KiB records as fit.
 	batch, err := loadgen.NewBatch(0, 1024, 64<<10, "none", bytes.Repeat([]byte("moldau "), 10_000))
 	if err != nil {
 		return err
@@ -122,7 +125,7 @@ func (b *bench) warmUp(ctx context.Context, s *subject.Subject) error {
 		if err != nil {
 			return 0, err
 		}
-		if _, err := b.tail(ctx, s, d, nil); err != nil {
+		if _, err := b.tail(ctx, s, d, nil /* concurrent */); err != nil {
 			return 0, err
 		}
 		after, err := s.CPUTime()
@@ -174,7 +177,7 @@ func sleep(ctx context.Context, d time.Duration) error {
 // readMode describes how the cold data is read.
 type readMode struct {
 	name    string
-	command string  // subcommand of this program
+	command string  // of the reader process: consume fetches from the broker, plain reads the files
 	rate    float64 // bytes per second; 0 is unlimited
 }
 
@@ -201,10 +204,11 @@ func (b *bench) run(ctx context.Context, s *subject.Subject, w readMode, rep int
 			return err
 		}
 	}
-	report, err := b.tail(ctx, s, time.Duration(b.seconds)*time.Second, nil)
+	report, err := b.tail(ctx, s, time.Duration(b.seconds)*time.Second, nil /* concurrent */)
 	if err != nil {
 		return err
 	}
+	// alone, withReader and cachedAfter are parts of the names of metrics.
 	b.result.addTail(alone, s.Name, report)
 	latencyAlone := formatLatencies(report)
 	var r readStats
@@ -228,7 +232,8 @@ func (b *bench) run(ctx context.Context, s *subject.Subject, w readMode, rep int
 	return b.evictAndPause(ctx, files)
 }
 
-// waitForReaderGap waits until readerGap has passed since the last cold read from Moldau.
+// waitForReaderGap waits until readerGap has passed since the last cold read from Moldau, which
+// keeps data in the page cache if it is read again within a minute.
 func (b *bench) waitForReaderGap(ctx context.Context, s *subject.Subject) error {
 	wait := time.Until(b.lastColdRead[s].Add(b.readerGap))
 	if s.Name != moldauName || wait <= 0 {

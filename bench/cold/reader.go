@@ -14,7 +14,8 @@ import (
 	"github.com/moldau/moldau/internal/loadgen"
 )
 
-// coldTopic holds the cold data and tailTopic the live traffic. Each has one partition.
+// coldTopic holds data that is not in the page cache, and tailTopic the live traffic whose latency
+// is measured. Each has one partition.
 const (
 	coldTopic = "cold"
 	tailTopic = "tail"
@@ -95,7 +96,7 @@ func spawnReader(ctx context.Context, command string, rate float64, from []strin
 	if err != nil {
 		return r, err
 	}
-	args := []string{"cold", command, strconv.FormatFloat(rate, 'f', 0, 64)}
+	args := []string{"cold", command, strconv.FormatFloat(rate, 'f', 0, 64)} // "cold" selects this benchmark
 	c := exec.CommandContext(ctx, self, append(args, from...)...)
 	c.Stderr = os.Stderr
 	out, err := c.Output()

@@ -12,7 +12,7 @@ import (
 	"github.com/moldau/moldau/internal/loadgen"
 )
 
-// moldauName is the subject to which the targets apply.
+// moldauName is the subject, or broker under test, to which the targets apply.
 const moldauName = "moldau"
 
 // Components of metric names.
@@ -22,9 +22,10 @@ const (
 	cachedAfter = "sealed segments in the page cache after "
 )
 
-// Targets for Moldau's medians. A cold reader may raise the tail's p99 by at most a factor of
-// timesAloneMax, and may leave at most cachedPercentMax percent of the sealed segments in the page
-// cache.
+// Targets for Moldau's medians. The tail is a producer and a consumer at the end of one topic, and
+// a cold reader reads another topic from disk. A cold reader may raise the tail's p99 by at most a
+// factor of timesAloneMax, and may leave at most cachedPercentMax percent of the sealed segments in
+// the page cache.
 const (
 	timesAloneMax    = 1.5
 	cachedPercentMax = 5
@@ -32,9 +33,9 @@ const (
 
 // row is one metric of all subjects.
 type row struct {
-	Metric string `json:"metric"`
-	Unit   string `json:"unit"`
-	subject.Runs
+	Metric       string `json:"metric"`
+	Unit         string `json:"unit"`
+	subject.Runs        // the samples and their median, by subject
 	// TimesAlone is the ratio of each median to the median without a cold reader.
 	TimesAlone map[string]float64 `json:"times_alone,omitempty"`
 	Target     float64            `json:"bar,omitempty"`
@@ -106,7 +107,7 @@ func (r *result) checkTargets() {
 		case !measured:
 		case strings.HasPrefix(x.Metric, cachedAfter):
 			x.checkTarget(v, cachedPercentMax)
-		case quantile == "p99" && strings.HasPrefix(how, withReader+"a reader"):
+		case quantile == "p99" && strings.HasPrefix(how, withReader+"a reader"): // not the plain file reads
 			x.checkTarget(x.TimesAlone[moldauName], timesAloneMax)
 		}
 	}

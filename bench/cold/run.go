@@ -38,7 +38,7 @@ It needs Linux 6.5 or later, and twice -gib of free disk space. The subcommands 
 `
 
 type options struct {
-	*subject.Flags
+	*subject.Flags  // the flags of all benchmarks, such as -reps, -quick and -only
 	gib, rate, pace float64
 	seconds         int
 	warmup          time.Duration
@@ -59,6 +59,7 @@ const (
 func Run(args []string, stdout, stderr io.Writer) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+	// A subcommand means that this is the reader process, which the benchmark has started.
 	if len(args) > 0 && !strings.HasPrefix(args[0], "-") {
 		if err := runReader(ctx, args, stdout); err != nil {
 			fmt.Fprintln(stderr, "cold:", err)
@@ -77,6 +78,8 @@ func Run(args []string, stdout, stderr io.Writer) int {
 // parse returns nil and an exit code if there is nothing to run.
 func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 	o := &options{
+		// The last arguments are the default of -only, which selects the brokers, and the help of
+		// -quick.
 		Flags: subject.NewFlags("cold", usage, "moldau,kafka",
 			"short run: one repetition, 2 GiB, short durations"),
 		readerGap:  readerGapMin,

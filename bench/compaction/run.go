@@ -39,12 +39,13 @@ Examples:
 `
 
 type options struct {
-	*subject.Flags
+	*subject.Flags   // the flags of all benchmarks, such as -reps, -quick and -moldau (the binary)
 	keys, size, rate int
 }
 
 // Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
 func Run(args []string, stdout, stderr io.Writer) int {
+	// The empty argument means that only Moldau is measured. The last one is the help of -quick.
 	o := &options{Flags: subject.NewFlags("compaction", usage, "", "short run: one repetition, 1,000,000 keys")}
 	o.IntVar(&o.keys, "keys", 10_000_000,
 		"number of distinct keys; needs 2.5 * keys * size bytes of disk space, plus 4 GiB for the latency runs")
@@ -101,7 +102,7 @@ func measure(ctx context.Context, o *options) (*subject.Metrics, error) {
 
 type runner struct {
 	o      *options
-	b      *subject.Moldau
+	b      *subject.Moldau // the broker process
 	client *kgo.Client
 	admin  *kadm.Client
 }
@@ -133,7 +134,8 @@ func (r *runner) measureThroughput(ctx context.Context, f *subject.Metrics) erro
 	if err != nil {
 		return err
 	}
-	mb := float64(r.o.keys) * 1.25 * float64(r.o.size) / 1e6
+	mb := float64(r.o.keys) * 1.25 * float64(r.o.size) / 1e6 // the keys and a quarter as many overwrites
+	// The first argument of AtLeast and AtMost is the metric's target.
 	f.AtLeast(150, fmt.Sprintf("compaction of %d keys, %.0f MB: throughput per core", r.o.keys, mb),
 		mb/(after.cpu-before.cpu).Seconds(), "MB/s")
 	f.Add("wall-clock throughput", mb/elapsed.Seconds(), "MB/s")
@@ -164,7 +166,7 @@ func (r *runner) sampleUsage() (t brokerUsage, err error) {
 // overwrites.
 func (r *runner) fill(ctx context.Context, topic string, keys int) error {
 	compact, never := "compact", strconv.Itoa(1<<40)
-	_, err := r.admin.CreateTopic(ctx, 1, 1, map[string]*string{
+	_, err := r.admin.CreateTopic(ctx, 1 /* partitions */, 1 /* replicas */, map[string]*string{
 		"cleanup.policy":        &compact,
 		"min.compaction.lag.ms": &never,
 	}, topic)
@@ -268,9 +270,10 @@ const latencyRunKeys = 800_000
 // measureProduceLatency measures a producer's p99, alternately without and during a compaction.
 func (r *runner) measureProduceLatency(ctx context.Context, f *subject.Metrics) error {
 	c := loadgen.Cluster{Address: r.b.Address}
-	if err := c.CreateTopic(ctx, "beside", 1, nil); err != nil {
+	if err := c.CreateTopic(ctx, "beside", 1 /* partitions */, nil /* config */); err != nil {
 		return err
 	}
+	// The batch has ten records of 1 KiB.
 	batch, err := loadgen.NewBatch(10, 1024, 1<<16, "none", bytes.Repeat([]byte("moldau "), 2000))
 	if err != nil {
 		return err
@@ -295,7 +298,7 @@ func (r *runner) measureProduceLatency(ctx context.Context, f *subject.Metrics) 
 			return err
 		}
 		time.Sleep(2 * time.Second) // let the broker become idle
-		p99, err := produce(4*time.Second, nil)
+		p99, err := produce(4*time.Second, nil /* stop */)
 		if err != nil {
 			return err
 		}
@@ -311,7 +314,7 @@ func (r *runner) measureProduceLatency(ctx context.Context, f *subject.Metrics) 
 		clean := make(chan struct{})
 		go func() { // exits when the compaction ends or ctx is done
 			defer close(clean)
-			// poll rarely: it disturbs the producer
+			// Polling is rare, because it disturbs the producer.
 			waitErr = r.awaitClean(ctx, before.passes, time.Second, func() error { return nil })
 		}()
 		p99, err = produce(time.Hour, clean)

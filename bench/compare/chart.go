@@ -23,6 +23,8 @@ const (
 func (r *result) chart() ([]byte, error) {
 	var bars strings.Builder
 	y := chartHeader
+	// A row is one metric of one workload, with a median for each broker; 0 means not measured. The
+	// workload named memory holds the peak memory of the whole run.
 	for _, x := range r.Rows {
 		ours, theirs := x.Median["moldau"], x.Median["kafka"]
 		isCost := x.Workload == memory || strings.HasPrefix(x.Metric, "CPU")

@@ -19,7 +19,9 @@ type connectionsLoad struct{ count int }
 // connectingClients is the number of connections that are opened concurrently.
 const connectingClients = 10
 
+// measure runs the load against s, the broker under test.
 func (l connectionsLoad) measure(ctx context.Context, s *subject.Subject, topic string) (m *measurement, err error) {
+	// The batch has 16 KiB, with as many 1 KiB records of an access log as fit.
 	batch, err := loadgen.NewBatch(0, 1024, 16<<10, "none", sampleText())
 	if err != nil {
 		return nil, err

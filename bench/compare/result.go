@@ -12,7 +12,8 @@ import (
 )
 
 // target requires Moldau's metric to be at most (for a rate, at least) factor times that of the
-// subject named by against.
+// subject named by against. A subject is a broker under test: "moldau", "kafka", or "floor", a
+// minimal server that does only the unavoidable work.
 type target struct {
 	workload, metric, against string
 	factor                    float64
@@ -44,12 +45,12 @@ var targets = []target{
 
 // row is one metric of one workload for all subjects.
 type row struct {
-	Workload string `json:"workload"`
-	Title    string `json:"title"`
-	Metric   string `json:"metric"`
-	Unit     string `json:"unit"`
-	subject.Runs
-	Targets []verdict `json:"targets,omitempty"`
+	Workload     string    `json:"workload"`
+	Title        string    `json:"title"`
+	Metric       string    `json:"metric"`
+	Unit         string    `json:"unit"`
+	subject.Runs           // the samples and their median, by subject
+	Targets      []verdict `json:"targets,omitempty"`
 }
 
 // verdict records whether Moldau meets one target.

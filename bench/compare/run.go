@@ -35,12 +35,12 @@ Workloads:
 `
 
 type options struct {
-	*subject.Flags
-	workloads    string
-	chartPath    string
-	mib, seconds int
-	warmup       time.Duration
-	tls          bool
+	*subject.Flags // the flags of all benchmarks, such as -reps, -quick and -only
+	workloads      string
+	chartPath      string
+	mib, seconds   int
+	warmup         time.Duration
+	tls            bool
 }
 
 // Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
@@ -77,6 +77,8 @@ func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 		help += fmt.Sprintf("  %-12s %s\n", w.name, w.title)
 	}
 	o := &options{
+		// The last arguments are the default of -only, which selects the brokers, and the help of
+		// -quick.
 		Flags: subject.NewFlags("compare", help, "moldau,kafka,floor",
 			"short run: one repetition, 256 MiB, short durations, Kafka not warmed up"),
 	}
@@ -104,7 +106,8 @@ func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 	return o, 0
 }
 
-// measure starts the subjects, runs every workload on each and stops them again.
+// measure starts the subjects, which are the brokers under test, runs every workload on each and
+// stops them again.
 func measure(ctx context.Context, o *options, progress io.Writer) (*result, error) {
 	chosen := o.chooseWorkloads()
 	if len(chosen) == 0 {
@@ -148,7 +151,7 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 					runs--
 					continue
 				}
-				m, err := w.measure(ctx, s, o, fmt.Sprintf("%s-%d", w.name, rep), 0)
+				m, err := w.measure(ctx, s, o, fmt.Sprintf("%s-%d", w.name, rep), 0 /* length from the flags */)
 				if err != nil {
 					return nil, fmt.Errorf("%s on %s: %w", w.name, s.Name, err)
 				}
@@ -161,7 +164,7 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 		}
 	}
 	if o.tls {
-		return r, nil // tls-5000 has determined the peak memory
+		return r, nil // the peak memory would only reflect the 5,000 connections of tls-5000
 	}
 	for _, s := range subjects {
 		if err := r.addMemory(s); err != nil {

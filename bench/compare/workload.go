@@ -15,7 +15,7 @@ import (
 	"github.com/moldau/moldau/internal/loadgen"
 )
 
-// workload is a benchmark that runs against every subject that supports it.
+// workload is a benchmark that runs against every subject, or broker under test, that supports it.
 type workload struct {
 	name, title string
 	// metrics lists the reported metrics in table order.
@@ -73,6 +73,9 @@ var (
 	p99 = metric{"p99", "ms", func(m *measurement) float64 { return m.Latency.Quantile(0.99).Seconds() * 1e3 }}
 )
 
+// workloads lists the name, title, metrics and load of each. The values of a load are, in order:
+// for produceLoad the partitions, clients, codec and synced; for acksLoad the clients, partitions
+// and synced; for transactionLoad the clients and synced.
 var workloads = []workload{
 	{"produce", "1 KiB records in 64 KiB batches, acks=all, one partition",
 		[]metric{cpuPerGB, megabytes, p50, p99}, produceLoad{1, 1, "none", false}},
@@ -126,7 +129,8 @@ func (m *measurement) String() string {
 		m.Latency.Quantile(0.5).Round(time.Microsecond), m.Latency.Quantile(0.99).Round(time.Microsecond))
 }
 
-// warmUp warms s up for the workload and adds the outcome to r.
+// warmUp runs the workload on s before it is measured, and adds the outcome to r. Kafka runs rounds
+// until its CPU cost is stable, so a workload without a CPU metric has no warm-up.
 func (w workload) warmUp(ctx context.Context, s *subject.Subject, o *options, r *result, progress io.Writer) error {
 	at := slices.IndexFunc(w.metrics, func(m metric) bool { return strings.HasPrefix(m.name, "CPU per") })
 	if at < 0 {
@@ -167,7 +171,7 @@ func (w workload) warmUp(ctx context.Context, s *subject.Subject, o *options, r 
 func (w workload) measure(
 	ctx context.Context, s *subject.Subject, o *options, topic string, d time.Duration,
 ) (*measurement, error) {
-	// no background work
+	// Retention and delayed file deletion are off, so that no background work disturbs a run.
 	partitions := 1
 	config := map[string]string{"retention.ms": "-1", "file.delete.delay.ms": "0"}
 	switch l := w.spec.(type) {
@@ -234,8 +238,8 @@ func awaitDeletion(ctx context.Context, s *subject.Subject, topic string) error 
 	}
 }
 
-// appliesTo reports whether s supports the workload. The baseline server supports neither syncs nor
-// transactions.
+// appliesTo reports whether s supports the workload. The minimal server "floor" supports neither
+// syncs nor transactions.
 func (w workload) appliesTo(s *subject.Subject) bool {
 	_, transactional := w.spec.(transactionLoad)
 	return (!w.synced() && !transactional) || s.Name != "floor"
@@ -275,6 +279,7 @@ func (w workload) prepare(
 			return nil, err
 		}
 		return func(d time.Duration) (*loadgen.Report, error) {
+			// The consumer reads the log twice, or repeatedly for d.
 			c := loadgen.ConsumeSpec{Topic: topic, Passes: 2, Duration: d}
 			if d > 0 {
 				c.Passes = 0
@@ -282,7 +287,7 @@ func (w workload) prepare(
 			return s.Cluster.Consume(ctx, c)
 		}, nil
 	case acksLoad:
-		batch, err := loadgen.NewBatch(1, 100, 0, "none", sampleText())
+		batch, err := loadgen.NewBatch(1 /* records */, 100 /* valueLen */, 0 /* no byte limit */, "none", sampleText())
 		return func(d time.Duration) (*loadgen.Report, error) {
 			p := loadgen.ProduceSpec{
 				Topic:                topic,
@@ -299,6 +304,7 @@ func (w workload) prepare(
 		}, err
 	case endToEndLoad:
 		return func(d time.Duration) (*loadgen.Report, error) {
+			// Ignore excludes the first second from the latencies.
 			e := loadgen.EndToEndSpec{Topic: topic, Rate: l.rate, Duration: d, Ignore: time.Second}
 			if d == 0 {
 				e.Duration = time.Duration(o.seconds) * time.Second
@@ -335,12 +341,12 @@ func (l produceLoad) produceSpec(o *options, topic string, b loadgen.Batch, d ti
 
 // newTextBatch returns a 64 KiB batch of 1 KiB records taken from a web access log.
 func newTextBatch(codec string) (loadgen.Batch, error) {
-	return loadgen.NewBatch(0, 1024, 64<<10, codec, sampleText())
+	return loadgen.NewBatch(0 /* as many records as fit */, 1024 /* valueLen */, 64<<10, codec, sampleText())
 }
 
 // sampleText returns a generated web access log, which compresses like real text.
 func sampleText() []byte {
 	var b bytes.Buffer
-	_ = pageviews.Generate(&b, 1, 2000) // writes to a bytes.Buffer cannot fail
+	_ = pageviews.Generate(&b, 1 /* seed */, 2000 /* lines */) // writes to a bytes.Buffer cannot fail
 	return b.Bytes()
 }

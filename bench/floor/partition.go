@@ -42,6 +42,7 @@ type indexEntry struct{ offset, pos int64 }
 // append assigns the next offsets to the batch and writes it.
 func (p *partition) append(batch []byte) (base int64, err error) {
 	be := binary.BigEndian
+	// The length field excludes the first 12 bytes: the base offset and itself.
 	if len(batch) < headerLen || int(be.Uint32(batch[lengthAt:]))+12 != len(batch) {
 		return 0, fmt.Errorf("batch of %d bytes does not match the length in its header", len(batch))
 	}

@@ -20,6 +20,8 @@ func sendFile(c *net.TCPConn, f *os.File, pos, n int64) error {
 	var sendErr error
 	err = socket.Write(func(fd uintptr) (done bool) {
 		for n > 0 {
+			// Sendfile advances pos. Returning false makes socket.Write wait until the socket is
+			// writable.
 			sent, err := unix.Sendfile(int(fd), file, &pos, int(min(n, 1<<30)))
 			switch {
 			case err == unix.EAGAIN:

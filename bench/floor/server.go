@@ -19,7 +19,8 @@ const frameMax = 100 << 20
 // the kernel autotunes it to several megabytes, sendfile takes twice as long.
 const sendBuffer = 100 << 10
 
-// supportedVersions lists the API keys and versions advertised by ApiVersions.
+// supportedVersions lists the API keys and versions advertised by ApiVersions: Produce, Fetch,
+// ListOffsets, Metadata, ApiVersions, CreateTopics, DeleteTopics and InitProducerId.
 var supportedVersions = []struct{ key, min, max int16 }{
 	{0, 3, 12}, {1, 4, 12}, {2, 1, 7}, {3, 0, 9}, {18, 0, 4}, {19, 2, 6}, {20, 1, 5}, {22, 0, 4},
 }
@@ -56,15 +57,15 @@ func (s *server) accept() error {
 	}
 }
 
-// conn is a client connection. One read may fill in with several requests, which are handled in
-// order. Responses accumulate in out until no complete request remains.
+// conn is a client connection. One read may put several requests into the buffer in, and they are
+// handled in order. Responses accumulate in out until no complete request remains.
 type conn struct {
 	server  *server
 	tcp     *net.TCPConn
 	in      []byte
 	r, w    int // in[r:w] is unread
 	out     []byte
-	produce produceRequest
+	produce produceRequest // the parsed request; reused
 }
 
 func (c *conn) serve() error {
@@ -134,6 +135,7 @@ func (c *conn) flush() error {
 
 // handle processes one request and appends its response to c.out.
 func (c *conn) handle(frame []byte) error {
+	// The request header has the API key, the version, the correlation ID and the client ID.
 	be := binary.BigEndian
 	if len(frame) < 10 {
 		return fmt.Errorf("request of %d bytes is too short", len(frame))
@@ -143,7 +145,7 @@ func (c *conn) handle(frame []byte) error {
 	id := be.Uint32(frame[4:])
 	var request kmsg.Request
 	flexible := version >= 9 // correct for Produce; other requests override it below
-	if k != 0 {
+	if k != 0 {              // Produce, key 0, has a parser of its own
 		request = kmsg.RequestForKey(k)
 		if request == nil {
 			return fmt.Errorf("unknown API key %d", k)
@@ -152,7 +154,7 @@ func (c *conn) handle(frame []byte) error {
 		flexible = request.IsFlexible()
 	}
 	body := frame[10:]
-	if n := int16(be.Uint16(frame[8:])); n > 0 {
+	if n := int16(be.Uint16(frame[8:])); n > 0 { // skips the client ID
 		body = body[min(int(n), len(body)):]
 	}
 	if flexible {
@@ -161,10 +163,10 @@ func (c *conn) handle(frame []byte) error {
 		}
 		body = body[1:]
 	}
-	c.out = append(c.out, 0, 0, 0, 0)
+	c.out = append(c.out, 0, 0, 0, 0) // room for the length prefix
 	at := len(c.out) - 4
 	c.out = be.AppendUint32(c.out, id)
-	if flexible && k != 18 {
+	if flexible && k != 18 { // the header of an ApiVersions response never has tagged fields
 		c.out = append(c.out, 0)
 	}
 	if k == 0 {
@@ -238,6 +240,8 @@ func (c *conn) handleFetch(f *kmsg.FetchRequest, at int) error {
 		if len(t.Partitions) > 1 {
 			deadline = time.Time{}
 		}
+		// The records are the n bytes at pos of the partition's file, and end is the log end
+		// offset.
 		pos, n, end := part.region(p.FetchOffset, int64(p.PartitionMaxBytes), deadline)
 		a := kmsg.NewFetchResponseTopicPartition()
 		a.Partition = p.Partition
@@ -248,6 +252,7 @@ func (c *conn) handleFetch(f *kmsg.FetchRequest, at int) error {
 		regions = append(regions, region{part, pos, n})
 		more += n
 	}
+	// The encoded response is split where each partition's records belong.
 	parts := splitFetch(resp)
 	for i, r := range regions {
 		parts[i] = appendLength(parts[i], f.Version, r.n)
@@ -356,7 +361,7 @@ func (s *server) listOffsets(r *kmsg.ListOffsetsRequest) (kmsg.Response, error) 
 			np := kmsg.NewListOffsetsResponseTopicPartition()
 			np.Partition, np.Timestamp = p.Partition, -1
 			np.Offset = 0
-			if p.Timestamp == -1 {
+			if p.Timestamp == -1 { // the latest offset; any other timestamp gets offset 0
 				np.Offset = part.end()
 			}
 			n.Partitions = append(n.Partitions, np)

@@ -33,7 +33,7 @@ type reader struct {
 func (r *reader) next(n int) []byte {
 	if n < 0 || n > len(r.b) {
 		r.bad = true
-		return make([]byte, 8)[:max(min(n, 8), 0)]
+		return make([]byte, 8)[:max(min(n, 8), 0)] // enough zeros for any integer
 	}
 	v := r.b[:n]
 	r.b = r.b[n:]
@@ -53,7 +53,7 @@ func (r *reader) length(short bool) int {
 			r.bad = true
 			return 0
 		}
-		return int(n) - 1
+		return int(n) - 1 // a compact length is one more than the actual one
 	case short:
 		return int(r.i16())
 	}
@@ -69,18 +69,18 @@ func (r *reader) tags() {
 
 func (p *produceRequest) parse(version int16, body []byte) error {
 	r := reader{b: body, flexible: version >= 9}
-	if n := r.length(true); n > 0 { // transactional id
+	if n := r.length(true /* short */); n > 0 { // transactional id
 		r.next(n)
 	}
 	r.i16() // acks, ignored
 	r.i32() // timeout, ignored
-	topics := r.length(false)
-	p.topic = r.next(r.length(true))
-	n := r.length(false)
+	topics := r.length(false /* short */)
+	p.topic = r.next(r.length(true /* short */))
+	n := r.length(false /* short */)
 	p.batches = p.batches[:0]
 	for i := 0; i < n && !r.bad; i++ {
 		b := sentBatch{partition: r.i32()}
-		b.bytes = r.next(r.length(false))
+		b.bytes = r.next(r.length(false /* short */))
 		r.tags()
 		p.batches = append(p.batches, b)
 	}
@@ -125,7 +125,7 @@ func splitFetch(a *kmsg.FetchResponse) [][]byte {
 	}
 	all := a.AppendTo(nil)
 	lengthLen := 4
-	if a.Version >= 12 {
+	if a.Version >= 12 { // Fetch is flexible from version 12, so the length is a varint
 		lengthLen = 1
 	}
 	var parts [][]byte
@@ -142,7 +142,7 @@ func splitFetch(a *kmsg.FetchResponse) [][]byte {
 
 // appendLength appends the length of a partition's records.
 func appendLength(b []byte, version int16, n int64) []byte {
-	if version >= 12 {
+	if version >= 12 { // Fetch is flexible from version 12
 		return binary.AppendUvarint(b, uint64(n)+1)
 	}
 	return binary.BigEndian.AppendUint32(b, uint32(n))

@@ -20,7 +20,7 @@ func join(ctx context.Context, c loadgen.Cluster, name string, members int, cons
 	if consumer {
 		name += "-consumer"
 	}
-	if err := c.CreateTopic(ctx, name, members, nil); err != nil {
+	if err := c.CreateTopic(ctx, name, members /* partitions */, nil /* config */); err != nil {
 		return 0, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
@@ -73,8 +73,8 @@ type assignmentTracker struct {
 	complete chan struct{} // closed once every member has exactly one partition
 	mu       struct {
 		sync.Mutex
-		assigned []int
-		withOne  int
+		assigned []int // the partition count of each member
+		withOne  int   // the members with exactly one partition
 		done     bool
 	}
 }

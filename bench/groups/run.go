@@ -32,7 +32,7 @@ Examples:
 `
 
 type options struct {
-	*subject.Flags
+	*subject.Flags  // the flags of all benchmarks, such as -reps, -quick and -only
 	members, groups int
 	rate            float64
 	delay, duration time.Duration
@@ -78,7 +78,7 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 	}
 	defer os.RemoveAll(dir)
 	delay := fmt.Sprintf("group.initial.rebalance.delay.ms=%d", o.delay.Milliseconds())
-	var subjects []*subject.Subject
+	var subjects []*subject.Subject // the brokers under test
 	var warmups subject.Warmups
 	for _, name := range strings.Split(o.Only, ",") {
 		s, err := subject.Start(ctx, name, subject.Options{
@@ -114,6 +114,7 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 			}
 			for group := range joins {
 				for _, r := range []*row{classic, consumer} {
+					// join returns the time until each member of a new group has its partition.
 					elapsed, err := join(ctx, s.Cluster, fmt.Sprintf("join-%d-%d", rep, group), o.members,
 						r == consumer)
 					if err != nil {
@@ -123,7 +124,7 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 				}
 			}
 			topic := fmt.Sprintf("commits-%d", rep)
-			if err := s.Cluster.CreateTopic(ctx, topic, 10, nil); err != nil {
+			if err := s.Cluster.CreateTopic(ctx, topic, 10 /* partitions */, nil /* config */); err != nil {
 				return nil, fmt.Errorf("%s: commits: %w", s.Name, err)
 			}
 			report, used, err := commit(ctx, s, o, topic, o.duration)
@@ -152,7 +153,7 @@ func warmUpCommits(
 	progress io.Writer,
 ) error {
 	const topic = "commits-warmup" // one for all rounds, so that the number of stored offsets is constant
-	if err := s.Cluster.CreateTopic(ctx, topic, 10, nil); err != nil {
+	if err := s.Cluster.CreateTopic(ctx, topic, 10 /* partitions */, nil /* config */); err != nil {
 		return err
 	}
 	round := func(d time.Duration) (float64, error) {
@@ -199,10 +200,10 @@ const targetRatio = 0.5
 
 // row is one metric.
 type row struct {
-	Metric string `json:"metric"`
-	Unit   string `json:"unit"`
-	subject.Runs
-	Target float64 `json:"bar,omitempty"` // maximum ratio of Moldau's median to Kafka's; 0 if none
+	Metric       string  `json:"metric"`
+	Unit         string  `json:"unit"`
+	subject.Runs         // the samples and their median, by broker name
+	Target       float64 `json:"bar,omitempty"` // maximum ratio of Moldau's median to Kafka's; 0 if none
 }
 
 func (r *row) ratio() float64 { return r.Ratio("moldau", "kafka") }

@@ -76,11 +76,13 @@ func (c *client) dialSASL(ctx context.Context, mechanism, password string) (net.
 	return conn, nil
 }
 
+// authenticate logs in as the benchmark's only user, with the mechanism of the given name.
 func authenticate(ctx context.Context, conn net.Conn, name, password string) error {
 	mechanism := plain.Auth{User: user, Pass: password}.AsMechanism()
 	if name == scramSHA256 {
 		mechanism = scram.Auth{User: user, Pass: password}.AsSha256Mechanism()
 	}
+	// With version 1, the exchange continues in SaslAuthenticate requests instead of raw tokens.
 	if _, err := request(conn, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: name}); err != nil {
 		return err
 	}
@@ -118,7 +120,7 @@ func (c *client) logInWithTLS(ctx context.Context, hasCertificate bool) error {
 
 // request sends req, in a version without tagged fields, and returns the response.
 func request(conn net.Conn, req kmsg.Request) (kmsg.Response, error) {
-	if _, err := conn.Write(kmsg.NewRequestFormatter().AppendRequest(nil, req, 0)); err != nil {
+	if _, err := conn.Write(kmsg.NewRequestFormatter().AppendRequest(nil, req, 0 /* correlationID */)); err != nil {
 		return nil, err
 	}
 	var header [8]byte // the size and the correlation ID
@@ -133,6 +135,7 @@ func request(conn net.Conn, req kmsg.Request) (kmsg.Response, error) {
 	return resp, resp.ReadFrom(body)
 }
 
+// logInToConsole logs in to the node's web console.
 func (c *client) logInToConsole(ctx context.Context, mechanism, password string) error {
 	body := fmt.Sprintf(`{"mechanism":%q,"username":%q,"password":%q}`, mechanism, user, password)
 	return c.browse(ctx, http.MethodPost, "/api/login", body)
@@ -147,7 +150,7 @@ func (c *client) browse(ctx context.Context, method, path, body string) error {
 	if err != nil {
 		return err
 	}
-	req.Header.Set("X-Moldau-Console", "1")
+	req.Header.Set("X-Moldau-Console", "1") // the console requires it, against cross-site requests
 	resp, err := c.browser.Do(req)
 	if err != nil {
 		return err

@@ -22,9 +22,9 @@ const settleTime = 4 * time.Second
 
 // flood describes the clients without credentials.
 type flood struct {
-	Target        target
-	Idle, Failing int // on each port
-	Patience      time.Duration
+	Target        target        // the addresses of the node
+	Idle, Failing int           // the numbers of idle connections and of failing clients on each port
+	Patience      time.Duration // how long a failing client waits for its response
 }
 
 // start runs the flood in another process, and returns when it has settled. stop ends the process.
@@ -78,7 +78,7 @@ func runFlood(spec string, stdin io.Reader, stdout, stderr io.Writer) int {
 	ended := make(chan error, 1)
 	for _, address := range []string{c.Kafka, c.Controller, c.HTTP} {
 		for i := range f.Idle {
-			go func() { ended <- holdIdle(address, i%2 == 1) }()
+			go func() { ended <- holdIdle(address, i%2 == 1 /* startsHandshake */) }()
 		}
 	}
 	var failures atomic.Int64
@@ -87,7 +87,7 @@ func runFlood(spec string, stdin io.Reader, stdout, stderr io.Writer) int {
 		for _, logIn := range []func(context.Context, string) error{
 			func(ctx context.Context, guess string) error { return c.logInWithSASL(ctx, mechanism, guess) },
 			func(ctx context.Context, guess string) error { return c.logInToConsole(ctx, mechanism, guess) },
-			func(ctx context.Context, _ string) error { return c.logInWithTLS(ctx, false) },
+			func(ctx context.Context, _ string) error { return c.logInWithTLS(ctx, false /* hasCertificate */) },
 		} {
 			go func() { ended <- f.keepFailing(logIn, &failures) }()
 		}
@@ -114,6 +114,7 @@ func holdIdle(address string, startsHandshake bool) error {
 			return fmt.Errorf("open an idle connection (is ulimit -n high enough?): %w", err)
 		}
 		if startsHandshake {
+			// This is the header of a handshake record of 256 bytes, which never follow.
 			_, _ = conn.Write([]byte{22, 3, 1, 1, 0}) // a failure also ends the read
 		}
 		_, _ = conn.Read(make([]byte, 1)) // until the node closes the connection

@@ -25,10 +25,10 @@ const (
 
 // node is a running broker with TLS and authentication on every port.
 type node struct {
-	*subject.Process
-	target  target
-	client  *client
-	cluster loadgen.Cluster
+	*subject.Process         // measures its CPU time and memory
+	target           target  // its addresses, and the paths of its key store and trust store
+	client           *client // logs in on a new connection each time
+	cluster          loadgen.Cluster
 }
 
 func startNode(ctx context.Context, binary, dir string) (*node, error) {
@@ -67,7 +67,7 @@ func startNode(ctx context.Context, binary, dir string) (*node, error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	if err = n.cluster.Await(ctx); err == nil {
-		err = n.cluster.CreateTopic(ctx, topic, 1, nil)
+		err = n.cluster.CreateTopic(ctx, topic, 1 /* partitions */, nil /* config */)
 	}
 	if err != nil {
 		n.Stop()
@@ -108,6 +108,7 @@ func serveArguments(t target) []string {
 	return args
 }
 
+// writeStores writes a key store for the node, and a trust store with the authority that signed it.
 func writeStores(t target) error {
 	r := pki.Request{
 		Name:      "ca",
@@ -140,6 +141,7 @@ func (c *client) operations() []operation {
 	return []operation{
 		{"PLAIN login", func(ctx context.Context) error { return c.logInWithSASL(ctx, plainMechanism, password) }},
 		{"SCRAM login", func(ctx context.Context) error { return c.logInWithSASL(ctx, scramSHA256, password) }},
+		// The client presents its certificate.
 		{"certificate login", func(ctx context.Context) error { return c.logInWithTLS(ctx, true) }},
 		{"console login", func(ctx context.Context) error { return c.logInToConsole(ctx, scramSHA256, password) }},
 		{"health probe", c.probe},
@@ -165,6 +167,7 @@ const (
 // measure runs the operations in rotation beside a producer, and returns the 99th percentiles by name.
 // It fails if any of them fails.
 func (n *node) measure(ctx context.Context, d time.Duration) (map[string]time.Duration, error) {
+	// The batch has one record of 1 KiB.
 	batch, err := loadgen.NewBatch(1, 1024, 0, "none", []byte("0123456789"))
 	if err != nil {
 		return nil, err

@@ -32,16 +32,19 @@ Examples:
 const targetRatio = 2
 
 type options struct {
-	*subject.Flags
-	flood    flood
-	duration time.Duration
+	*subject.Flags // the flags of all benchmarks, such as -reps, -quick and -moldau (the binary)
+	flood          flood
+	duration       time.Duration
 }
 
 // Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
 func Run(args []string, stdout, stderr io.Writer) int {
+	// The variable is set in the second process, which is this program again and runs only the
+	// flood.
 	if spec := os.Getenv(floodVariable); spec != "" {
 		return runFlood(spec, os.Stdin, stdout, stderr)
 	}
+	// The empty argument means that only Moldau is measured. The last one is the help of -quick.
 	o := &options{Flags: subject.NewFlags("logins", usage, "", "short run: one repetition of 3 seconds")}
 	o.IntVar(&o.flood.Idle, "idle", 2000, "idle connections on each port; a closed one is opened again")
 	o.IntVar(&o.flood.Failing, "failing", 200, "clients on each port that repeat a failing login without a pause")

@@ -35,7 +35,7 @@ Examples:
 `
 
 type options struct {
-	*subject.Flags
+	*subject.Flags   // the flags of all benchmarks, such as -reps, -quick and -moldau (the binary)
 	partitions, idle int
 	records          int
 	gib              float64
@@ -44,6 +44,8 @@ type options struct {
 // Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
 func Run(args []string, stdout, stderr io.Writer) int {
 	o := &options{
+		// The empty argument means that only Moldau is measured. The last one is the help of
+		// -quick.
 		Flags: subject.NewFlags("start", usage, "", "short run: one repetition, 1 GiB, 10,000 idle partitions"),
 	}
 	o.IntVar(&o.partitions, "partitions", 1000, "partitions to recover")
@@ -83,6 +85,7 @@ func measure(ctx context.Context, o *options) (*subject.Metrics, error) {
 	if err != nil {
 		return nil, err
 	}
+	// The first argument of AtMost is the target that the metric must not exceed.
 	f.AtMost(30, "binary", float64(binary.Size())/1e6, "MB")
 	for _, part := range []func(context.Context, *options, string, *subject.Metrics) error{
 		measureEmptyStart, measureRecovery, measureIdlePartitions,
@@ -109,7 +112,7 @@ func measureEmptyStart(_ context.Context, o *options, dir string, f *subject.Met
 		if err != nil {
 			return err
 		}
-		opened = append(opened, ms(b.Opened))
+		opened = append(opened, ms(b.Opened)) // from the start until the port accepted connections
 		idle = append(idle, mib(memory))
 	}
 	f.AtMost(50, "start to open port, empty directory", subject.Median(opened), "ms")
@@ -169,7 +172,7 @@ func measureIdlePartitions(ctx context.Context, o *options, dir string, f *subje
 	const perTopic = 5000 // below the partition limit of one request
 	for remaining, i := o.idle, 0; remaining > 0 && err == nil; remaining, i = remaining-perTopic, i+1 {
 		err = loadgen.Cluster{Address: b.Address}.CreateTopic(ctx, "idle-"+strconv.Itoa(i),
-			min(remaining, perTopic), nil)
+			min(remaining, perTopic), nil /* config */)
 	}
 	createTime := time.Since(start)
 	b.Kill()
@@ -226,7 +229,7 @@ func measureListTopics(ctx context.Context, address string, o *options) (float64
 
 // fill spreads batches over the partitions.
 func fill(ctx context.Context, o *options, c loadgen.Cluster) error {
-	if err := c.CreateTopic(ctx, "full", o.partitions, nil); err != nil {
+	if err := c.CreateTopic(ctx, "full", o.partitions, nil /* config */); err != nil {
 		return err
 	}
 	batch, err := loadgen.NewBatch(o.records, 1024, 1<<16, "none", bytes.Repeat([]byte("moldau "), 10_000))

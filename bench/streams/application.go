@@ -73,6 +73,7 @@ func build(ctx context.Context, dir string, o *options, libraries []string) (*pr
 				return nil, err
 			}
 		case libKafka:
+			// This helper program downloads Kafka Streams and prints its class path.
 			tool, err := subject.Build(filepath.Join(dir, "run-kafka"), "test", "./peers/kafka")
 			if err != nil {
 				return nil, err
@@ -103,18 +104,20 @@ func build(ctx context.Context, dir string, o *options, libraries []string) (*pr
 
 // application is a running benchmark application.
 type application struct {
-	*subject.Process
-	name       string // application ID and group ID
-	admin      *kadm.Client
-	state      string
-	newCommand func() *exec.Cmd
-	log        string
+	*subject.Process        // measures its CPU time and memory
+	name             string // application ID and group ID
+	admin            *kadm.Client
+	state            string // the state directory
+	newCommand       func() *exec.Cmd
+	log              string // the path of the file with its output
 }
 
-// errUnknownTopology means that an application is older than the workload.
+// errUnknownTopology means that the application is of an older revision, which lacks the workload's
+// topology.
 var errUnknownTopology = errors.New("unknown topology")
 
-// start starts an application with the given topology. Its topics must exist.
+// start starts an application with the given topology for t, which is one run of a workload with
+// one library. Its topics must exist.
 func (t *trial) start(topology string) (*application, error) { return t.startInstance(topology, "") }
 
 // startInstance is like start. suffix distinguishes the files of several processes.
@@ -227,8 +230,8 @@ func (a *application) lag(ctx context.Context, topics []string) (lag int64, err 
 // resources is a snapshot of cumulative resource usage.
 type resources struct {
 	at          time.Time
-	cpu, broker time.Duration
-	memory      float64 // peak, in MiB
+	cpu, broker time.Duration // the CPU time of the application and of all brokers
+	memory      float64       // peak, in MiB
 }
 
 func (a *application) resources(t *trial) (r resources, err error) {

@@ -14,8 +14,8 @@ import (
 
 // brokers are the Moldau brokers that the applications of a workload use.
 type brokers struct {
-	nodes   *subject.Cluster
-	cluster loadgen.Cluster
+	nodes   *subject.Cluster // the processes
+	cluster loadgen.Cluster  // creates topics and produces, through the first broker
 	admin   *kadm.Client
 }
 
@@ -63,8 +63,9 @@ func newAdmin(address string) (*kadm.Client, error) {
 	return kadm.NewClient(client), nil
 }
 
-// createTopics creates the topics of the trial's application, each with count partitions. It returns
-// the names of the two inputs.
+// createTopics creates the topics of the application of t, which is one run of a workload, each
+// with count partitions. It returns the names of the two inputs: NAME.in, and NAME.with, with which
+// a join combines it.
 func (t *trial) createTopics(ctx context.Context, count int) (inputs []string, err error) {
 	for _, suffix := range []string{".in", ".with", ".out"} {
 		// The timestamps of some workloads are older than the default retention.

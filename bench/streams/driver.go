@@ -8,13 +8,15 @@ import (
 	"strings"
 )
 
-// driver is the workload that runs the Go benchmarks of package streamtest.
+// driver is the workload that runs the Go benchmarks of package streamtest, which drives a topology
+// without brokers, like Kafka's TopologyTestDriver.
 type driver struct{}
 
+// measure returns the records per second of the stateless and of the windowed benchmark.
 func (driver) measure(ctx context.Context, t *trial) (measurement, error) {
 	c := exec.CommandContext(ctx, "go", "test", "-run=^$", "-bench=^Benchmark(Stateless|Windows)$",
 		"./streams/streamtest")
-	c.Dir = t.roots[t.library]
+	c.Dir = t.roots[t.library] // the source tree of the revision under test
 	out, err := c.CombinedOutput()
 	if err != nil {
 		return nil, fmt.Errorf("%w\n%s", err, out)

@@ -15,13 +15,14 @@ import (
 type flow struct {
 	topology    string
 	repartition string    // suffix of the repartition topic's name, if any
-	table       generator // preloaded into the second input topic; may be nil
-	in          generator
-	tally       func(results map[string]int64, records int) int64 // must equal the number of input records
+	table       generator // makes the records that are preloaded into the second input topic; may be nil
+	in          generator // makes the records of the first input topic
+	// tally sums up the output, from the last count of each key and the number of records.
+	tally func(results map[string]int64, records int) int64 // must equal the number of input records
 }
 
 // measure warms up the application with a quarter of the record count, so that the JVM has compiled
-// the hot code, and then times the full count.
+// the hot code, and then times the full count. t is one run of the workload with one library.
 func (f flow) measure(ctx context.Context, t *trial) (m measurement, err error) {
 	topics, err := t.createTopics(ctx, partitions)
 	if err != nil {
@@ -47,6 +48,7 @@ func (f flow) measure(ctx context.Context, t *trial) (m measurement, err error) 
 	if err := a.awaitCaughtUp(ctx, topics...); err != nil {
 		return nil, err
 	}
+	// resources takes a snapshot of the time, the CPU time so far and the peak memory.
 	from, err := a.resources(t)
 	if err != nil {
 		return nil, err
@@ -90,7 +92,7 @@ func (f flow) check(ctx context.Context, t *trial, want int) error {
 	last, records := make(map[string]int64), 0
 	err := t.readOutput(ctx, func(r *kgo.Record) {
 		records++
-		if len(r.Value) == 8 {
+		if len(r.Value) == 8 { // a count is a 64-bit integer
 			last[string(r.Key)] = int64(binary.BigEndian.Uint64(r.Value))
 		}
 	})

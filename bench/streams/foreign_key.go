@@ -21,6 +21,8 @@ const (
 	ordersPerCustomerWrite = 20 // updates of orders for each update of a customer
 )
 
+// measure preloads the customers and a warm-up share of the orders, and then times t.records
+// updates. topics[0] has the orders and topics[1] the customers.
 func (foreignKey) measure(ctx context.Context, t *trial) (m measurement, err error) {
 	topics, err := t.createTopics(ctx, partitions)
 	if err != nil {
@@ -29,6 +31,8 @@ func (foreignKey) measure(ctx context.Context, t *trial) (m measurement, err err
 	rows := min(tableRows, t.records)
 	warmup := t.records / 4
 	tables := newShop(rows)
+	// sequence gives update n the key n, so each customer is written once. uniform picks random
+	// keys.
 	if err := errors.Join(t.cluster.Fill(ctx, topics[1], tables.customerUpdates(sequence, 0, rows)),
 		t.cluster.Fill(ctx, topics[0], tables.orderUpdates(0, warmup))); err != nil {
 		return nil, err
@@ -45,6 +49,7 @@ func (foreignKey) measure(ctx context.Context, t *trial) (m measurement, err err
 	customerCount := t.records / (ordersPerCustomerWrite + 1)
 	orders := tables.orderUpdates(warmup, warmup+t.records-customerCount)
 	customers := tables.customerUpdates(uniform(rows), rows, rows+customerCount)
+	// resources takes a snapshot of the time, the CPU time so far and the peak memory.
 	from, err := a.resources(t)
 	if err != nil {
 		return nil, err
@@ -93,12 +98,13 @@ func (s *shop) customerUpdates(keys keyChooser, from, end int) [][]loadgen.Batch
 	}).batches(from, end)
 }
 
-// updates returns a generator of the records of f, which also applies them to rows.
+// updates returns a generator of the records of f, which also applies them to rows. A generator
+// makes record n of a topic and chooses its partition.
 func updates(rows map[string]string, f func(r *rand.Rand, n int) loadgen.Record) generator {
 	partitionOf := keyPartitioner(partitions)
 	return func(r *rand.Rand, n int) (int, loadgen.Record) {
 		record := f(r, n)
-		record.Time = baseTime.Add(time.Duration(n) * time.Millisecond / 20)
+		record.Time = baseTime.Add(time.Duration(n) * time.Millisecond / 20) // 20,000 per second of event time
 		rows[string(record.Key)] = string(record.Value)
 		return partitionOf(record.Key), record
 	}

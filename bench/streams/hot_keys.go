@@ -20,6 +20,8 @@ const (
 	month             = 730 * time.Hour
 )
 
+// measure times a backlog of two months and one of twelve, and reports both and their ratio. t is
+// one run of the workload with one library.
 func (hotKeys) measure(ctx context.Context, t *trial) (measurement, error) {
 	name, m := t.name, measurement{}
 	for _, run := range []struct {
@@ -48,8 +50,10 @@ func joinBacklog(ctx context.Context, t *trial, months int) (_ time.Duration, er
 	partitionOf := keyPartitioner(hotKeyPartitions)
 	start := baseTime.Add(-length - time.Hour)
 	records := min(t.records, hotRecordsPerYear) * months / 12
+	// A generator makes record n of a topic and chooses its partition.
 	left := generator(func(r *rand.Rand, n int) (int, loadgen.Record) {
-		// never a full hour
+		// The extra millisecond keeps the record off the full hours of the right side, so that
+		// exactly two of those are within an hour of it.
 		at := (length / time.Duration(records) * time.Duration(n)).Truncate(time.Second) + time.Millisecond
 		return n % hotKeyPartitions, loadgen.Record{Value: numbered("key-", r.IntN(hotKeyCount)), Time: start.Add(at)}
 	})
@@ -82,5 +86,7 @@ func joinBacklog(ctx context.Context, t *trial, months int) (_ time.Duration, er
 	elapsed := time.Since(started)
 	first.Stop() // commits the last records, which awaitCaughtUp can mistake for transaction markers
 	second.Stop()
-	return elapsed, flow{tally: countRecords}.check(ctx, t, 2*records) // the hours before and after each record
+	// The check counts the output. Each left record joins the right records of the hours before and
+	// after it.
+	return elapsed, flow{tally: countRecords}.check(ctx, t, 2*records)
 }

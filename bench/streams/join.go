@@ -15,6 +15,8 @@ type join struct{ left, right generator }
 // joinWindow is the maximum time difference between joined records.
 const joinWindow = 5 * time.Second
 
+// measure reports the rate, CPU time and peak memory after the warm-up, and checks the number of
+// results. Each generator makes the records of one input topic.
 func (j join) measure(ctx context.Context, t *trial) (m measurement, err error) {
 	topics, err := t.createTopics(ctx, partitions)
 	if err != nil {
@@ -32,6 +34,7 @@ func (j join) measure(ctx context.Context, t *trial) (m measurement, err error) 
 	}
 	defer func() { err = errors.Join(err, a.cleanUp(ctx)) }()
 	var remaining int64
+	// The warm-up is over when the lag of both topics together is at most t.records for each.
 	warm := func(now int64) bool {
 		remaining = now
 		return remaining <= 2*int64(t.records)

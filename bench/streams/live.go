@@ -17,13 +17,15 @@ import (
 
 const (
 	liveRate = 200  // records per second
-	liveKeys = 1000 // the applications have the same number
+	liveKeys = 1000 // the keys of the table; the applications' topologies assume this number
 )
 
 // latency measures the time from the producer to the committed result, and then the CPU time of the
 // idle application.
 type latency struct{}
 
+// measure runs the topology "pipeline", which passes each record through three repartition topics
+// and a table join. t is one run of the workload with one library.
 func (latency) measure(ctx context.Context, t *trial) (m measurement, err error) {
 	a, err := t.startLive(ctx, "pipeline")
 	if err != nil {
@@ -51,6 +53,7 @@ func (latency) measure(ctx context.Context, t *trial) (m measurement, err error)
 	if err := pause(ctx, 5*time.Second); err != nil { // the library polls less often after 3 s
 		return nil, err
 	}
+	// resources takes a snapshot of the time and of the CPU time so far.
 	from, err := a.resources(t)
 	if err != nil {
 		return nil, err
@@ -103,6 +106,8 @@ func (t *trial) startLive(ctx context.Context, topology string) (*application, e
 		return nil, err
 	}
 	partitionOf := keyPartitioner(partitions)
+	// A generator makes record n of a topic and chooses its partition. The table's topic is
+	// NAME.with.
 	rows := generator(func(_ *rand.Rand, n int) (int, loadgen.Record) {
 		key := numbered("", n)
 		return partitionOf(key), loadgen.Record{Key: key, Value: []byte("row"), Time: baseTime}

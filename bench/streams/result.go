@@ -47,7 +47,8 @@ var metrics = []metric{
 // measurement holds the metrics of one run.
 type measurement map[metric]float64
 
-// setCost sets the throughput and CPU metrics for processing records between two snapshots.
+// setCost sets the throughput and CPU metrics for processing records between two snapshots. A
+// snapshot has the CPU time of the application and of the brokers.
 func (m measurement) setCost(from, to resources, records int) {
 	m[rate] = float64(records) / to.at.Sub(from.at).Seconds()
 	m[cpu] = (to.cpu - from.cpu).Seconds() * 1e6 / float64(records)
@@ -64,8 +65,8 @@ func (m measurement) String() string {
 	return strings.Join(all, ", ")
 }
 
-// target is a goal for Moldau: a ratio to Kafka Streams, or an absolute value if the workload is
-// moldauOnly.
+// target is a goal for Moldau: a ratio to Kafka Streams, or an absolute value for absoluteMetrics
+// and for a workload that only Moldau runs (moldauOnly).
 type target struct {
 	metric  metric
 	value   float64
@@ -74,14 +75,14 @@ type target struct {
 
 // row is one metric of one workload.
 type row struct {
-	Workload string `json:"workload"`
-	Title    string `json:"title"`
-	Metric   metric `json:"metric"`
-	subject.Runs
-	Setting map[string]string `json:"setting"` // configuration used, by library
-	Ratio   float64           `json:"ratio,omitempty"`
-	Target  string            `json:"bar,omitempty"`
-	Pass    *bool             `json:"pass,omitempty"`
+	Workload     string            `json:"workload"`
+	Title        string            `json:"title"`
+	Metric       metric            `json:"metric"`
+	subject.Runs                   // the samples and their median, by library
+	Setting      map[string]string `json:"setting"` // configuration used, by library
+	Ratio        float64           `json:"ratio,omitempty"`
+	Target       string            `json:"bar,omitempty"`
+	Pass         *bool             `json:"pass,omitempty"`
 	// BaselineRatio is the throughput relative to the revision of -baseline; 0 for other metrics.
 	BaselineRatio float64 `json:"baseline_ratio,omitempty"`
 }
@@ -101,7 +102,8 @@ func newResult(o *options) *result {
 	return &result{CPUs: runtime.NumCPU(), Platform: runtime.GOOS + "/" + runtime.GOARCH, Heap: o.Heap, Reps: o.Reps}
 }
 
-// addRun adds a run's metrics to the rows of its workload.
+// addRun adds a run's metrics to the rows of its workload. library is Moldau's, Kafka Streams, or
+// the baseline, an older revision of Moldau's. s is its thread count and cache size.
 func (r *result) addRun(w workload, library string, s appConfig, m measurement) {
 	for _, name := range metrics {
 		v, ok := m[name]
@@ -154,6 +156,8 @@ func (r *result) Failed() bool {
 	return slices.ContainsFunc(r.Rows, func(x *row) bool { return (x.Pass != nil && !*x.Pass) || x.isBelowBaseline() })
 }
 
+// isBelowBaseline reports whether the throughput has fallen below the share baselineTarget of the
+// older revision's.
 func (r *row) isBelowBaseline() bool { return r.BaselineRatio > 0 && r.BaselineRatio < baselineTarget }
 
 // WriteTable prints the medians and the targets.

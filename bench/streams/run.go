@@ -37,11 +37,11 @@ Workloads:
 `
 
 type options struct {
-	*subject.Flags
-	workloads string
-	baseline  string
-	records   int
-	seconds   int
+	*subject.Flags // the flags of all benchmarks, such as -reps, -quick and -only (the libraries)
+	workloads      string
+	baseline       string
+	records        int
+	seconds        int
 }
 
 // Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
@@ -89,8 +89,8 @@ func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 	return o, 0
 }
 
-// kafkaConfigs lists the configurations tried for Kafka Streams. With -quick, only the first is
-// used.
+// kafkaConfigs lists the thread counts and cache sizes that are tried for Kafka Streams. With
+// -quick, only the first is used.
 var kafkaConfigs = []appConfig{{1, 256 << 20}, {1, 10 << 20}, {2, 256 << 20}, {2, 10 << 20}}
 
 func measure(ctx context.Context, o *options, progress io.Writer) (*result, error) {
@@ -134,7 +134,8 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 	return r, nil
 }
 
-// runWorkload measures w on new brokers, and calls report after each trial.
+// runWorkload measures w on new brokers, and calls report after each trial, which is one run with
+// one library. p holds the compiled applications.
 func runWorkload(
 	ctx context.Context,
 	r *result,
@@ -162,7 +163,7 @@ func runWorkload(
 			name:      fmt.Sprintf("%s-%s-%d", w.name, library, runs),
 			records:   o.records,
 			seconds:   o.seconds,
-			full:      !o.Quick,
+			full:      !o.Quick, // use the state size that the targets assume
 		}
 		timeout := 10 * time.Minute
 		if o.Quick {
@@ -194,7 +195,7 @@ func compare(
 		libKafka:    kafkaConfigs[0],
 	}
 	compared := slices.Contains(libraries, libKafka) && !w.moldauOnly
-	if w.untuned {
+	if w.untuned { // the zero appConfig selects a library's defaults
 		clear(best)
 	}
 	if compared && !o.Quick && !w.untuned {
@@ -216,7 +217,7 @@ func compare(
 			}
 			m, err := runTrial(library, best[library])
 			if library == libBaseline && errors.Is(err, errUnknownTopology) {
-				continue
+				continue // the older revision lacks this workload
 			}
 			if err != nil {
 				return err

@@ -21,6 +21,8 @@ const (
 	soakTick    = 200 * time.Millisecond
 )
 
+// measure feeds both input topics for t.seconds. It reports the peak memory of the last quarter of
+// that time, and its growth since the second quarter.
 func (soak) measure(ctx context.Context, t *trial) (m measurement, err error) {
 	name, length := t.name, time.Duration(t.seconds)*time.Second
 	topics := []string{name + ".in", name + ".with"}
@@ -36,8 +38,9 @@ func (soak) measure(ctx context.Context, t *trial) (m measurement, err error) {
 	defer func() { err = errors.Join(err, a.cleanUp(ctx)) }()
 
 	started, records := time.Now(), 0
-	words := zipf(100_000)
+	words := zipf(100_000) // picks one of 100,000 words, with a Zipf distribution
 	from := started.Add(-soakSpeedup * length)
+	// A generator makes record n of a topic and chooses its partition.
 	f := generator(func(r *rand.Rand, n int) (int, loadgen.Record) {
 		at := from.Add(time.Duration(n) * time.Second * soakSpeedup / soakRate)
 		return n % partitions, loadgen.Record{Key: numbered("key-", n), Value: numbered("word-", words(r, n)), Time: at}
@@ -72,5 +75,6 @@ func (soak) measure(ctx context.Context, t *trial) (m measurement, err error) {
 	if min(peaks[1], peaks[3]) > 0 { // a very short run may have no sample in a quarter
 		m[growth] = float64(peaks[3]) / float64(peaks[1])
 	}
+	// The join must have written one result for each pair of input records.
 	return m, flow{tally: countRecords}.check(ctx, t, records)
 }

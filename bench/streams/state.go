@@ -19,12 +19,12 @@ type restore struct{}
 
 func (restore) measure(ctx context.Context, t *trial) (measurement, error) {
 	rows := 3_000_000
-	if t.full {
+	if t.full { // not a run with -quick
 		rows = 5_000_000
 	}
 	rows = min(rows, 10*t.records)
 	name := t.name
-	var both [2]resources
+	var both [2]resources // the time, CPU time and peak memory with the empty and the full changelog
 	var m measurement
 	for i, n := range []int{0, rows} {
 		t.name = name + []string{"-empty", "-full"}[i]
@@ -53,6 +53,7 @@ func measureStartup(ctx context.Context, t *trial, rows int) (r resources, err e
 	}
 	count := binary.BigEndian.AppendUint64(nil, 1)
 	partitionOf := keyPartitioner(partitions) // so that the keys match their tasks
+	// A generator makes record n of a topic and chooses its partition.
 	counted := generator(func(_ *rand.Rand, n int) (int, loadgen.Record) {
 		key := numbered("word-", n)
 		return partitionOf(key), loadgen.Record{Key: key, Value: count, Time: baseTime}
@@ -64,6 +65,7 @@ func measureStartup(ctx context.Context, t *trial, rows int) (r resources, err e
 		return r, err
 	}
 	const more = 1000 // words counted after restoration
+	// Each line is one random word of those in the changelog.
 	if err := lines(uniform(max(rows, 1))).fill(ctx, t, t.name+".in", more); err != nil {
 		return r, err
 	}
@@ -80,7 +82,8 @@ func measureStartup(ctx context.Context, t *trial, rows int) (r resources, err e
 	if r, err = a.resources(t); err != nil {
 		return r, err
 	}
-	r.at = time.Time{}.Add(elapsed)
+	r.at = time.Time{}.Add(elapsed) // so that two results differ by their elapsed times
+	// The tally of the last counts in the output must equal the number of new words.
 	return r, flow{tally: func(last map[string]int64, _ int) int64 {
 		n := sumCounts(last, 0)
 		if rows > 0 {
@@ -90,7 +93,8 @@ func measureStartup(ctx context.Context, t *trial, rows int) (r resources, err e
 	}}.check(ctx, t, more)
 }
 
-// unknownPartitionTime is the offset metadata of Kafka Streams for a partition without records.
+// unknownPartitionTime is the offset metadata of Kafka Streams for a partition without records. It
+// is base64 of the version 1 and the partition time -1.
 const unknownPartitionTime = "Af//////////"
 
 // commitInitialOffsets commits offsets for the application. One that has state but no committed
@@ -142,7 +146,7 @@ func (takeover) measure(ctx context.Context, t *trial) (m measurement, err error
 		return nil, err
 	}
 	value := strings.Repeat("0123456789abcdef", 64)
-	f := keyed(sequence, value)
+	f := keyed(sequence, value) // record n has the key n
 	if err := f.fill(ctx, t, in, rows); err != nil {
 		return nil, err
 	}

@@ -16,7 +16,7 @@ type workload struct {
 	spec        interface {
 		measure(ctx context.Context, t *trial) (measurement, error)
 	}
-	targets []target
+	targets []target // each has a metric, a value, and true for "at least" or false for "at most"
 	// moldauOnly is true if Kafka Streams has no equivalent or would take minutes. The targets are
 	// then absolute values instead of ratios.
 	moldauOnly bool
@@ -26,14 +26,14 @@ type workload struct {
 
 // trial is one run of a workload.
 type trial struct {
-	*programs
+	*programs // the compiled applications
 	*brokers
-	appConfig
-	library string
-	name    string // application ID
-	records int    // number of records to measure
-	seconds int    // duration of the soak workload
-	full    bool   // use the full state size that the targets assume
+	appConfig // the thread count and cache size
+	library   string
+	name      string // application ID
+	records   int    // number of records to measure
+	seconds   int    // duration of the soak workload
+	full      bool   // use the full state size that the targets assume
 }
 
 // generator returns record n of a topic and its partition.
@@ -42,11 +42,14 @@ type generator func(r *rand.Rand, n int) (partition int, record loadgen.Record)
 // tableRows is the size of the table in the table-join workload.
 const tableRows = 100_000
 
+// The targets are ratios to Kafka Streams of the throughput, the CPU time and the peak memory.
 var (
 	countTargets = []target{{rate, 3, true}, {cpu, 1. / 3, false}, {peak, 1. / 3, false}}
 	joinTargets  = []target{{rate, 2, true}, {cpu, 1. / 2, false}, {peak, 1. / 3, false}}
 )
 
+// workloads lists all workloads. A flow sends the generated records through a topology, and checks
+// that its tally of the output equals the number of input records.
 var workloads = []workload{
 	{
 		name:    "count-zipf",

@@ -54,7 +54,7 @@ var nodeSettings = []string{
 
 // benchmark is one run of the command.
 type benchmark struct {
-	*subject.Flags
+	*subject.Flags    // the flags of all benchmarks, such as -reps, -quick and -moldau (the binary)
 	workloads, server string
 	mib, readMiB      int
 	storeDir          string
@@ -62,7 +62,7 @@ type benchmark struct {
 	latency, duration time.Duration
 
 	progress io.Writer
-	store    *store
+	store    *store // the S3 server
 	cluster  *subject.Cluster
 	admin    *kadm.Client
 	metrics  subject.Metrics
@@ -76,6 +76,7 @@ func Run(args []string, stdout, stderr io.Writer) int {
 		names = append(names, w.name)
 	}
 	b := &benchmark{progress: stderr, readMiB: 2048, duration: 15 * time.Second}
+	// The empty argument means that only Moldau is measured. The last one is the help of -quick.
 	b.Flags = subject.NewFlags("tier", help, "", "short run: one repetition and small workloads")
 	b.StringVar(&b.workloads, "workloads", strings.Join(names, ","), "comma-separated workloads to run")
 	b.StringVar(&b.server, "server", "minio", "S3 server: minio or seaweedfs")

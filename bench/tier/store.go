@@ -33,14 +33,17 @@ type store struct {
 	client           minio.Core
 }
 
-// startStore runs test/peers/s3, and puts its credentials into the environment for the nodes.
+// startStore builds and runs the helper program test/peers/s3, which starts the S3 server and its
+// proxy. It puts the server's credentials into the environment for the nodes.
 func (b *benchmark) startStore(dir string) (*store, error) {
 	binary, err := subject.Build(filepath.Join(dir, "run-s3"), "test", "./peers/s3")
 	if err != nil {
 		return nil, err
 	}
 	args := []string{binary, "-server", b.server, "-dir", cmp.Or(b.storeDir, dir), "-latency", b.latency.String()}
-	if b.idleStore { // even a process with the highest niceness keeps a core for milliseconds
+	// The idle scheduling policy is needed, because even a process with the highest niceness keeps
+	// a core for milliseconds.
+	if b.idleStore {
 		args = append([]string{"chrt", "--idle", "0"}, args...)
 	}
 	s := &store{process: exec.Command(args[0], args[1:]...)}

@@ -22,6 +22,7 @@ const recordBytes = 1024
 // createTopic creates a topic whose partition i is on the nodes replicas[i], the first of which
 // leads it. Each config is "key=value".
 func (b *benchmark) createTopic(ctx context.Context, topic string, replicas [][]int32, configs ...string) error {
+	// Both counts must be -1 if the request has an explicit assignment.
 	t := kmsg.CreateTopicsRequestTopic{Topic: topic, NumPartitions: -1, ReplicationFactor: -1}
 	for i, nodes := range replicas {
 		t.ReplicaAssignment = append(t.ReplicaAssignment, kmsg.CreateTopicsRequestTopicReplicaAssignment{
@@ -52,6 +53,7 @@ func (b *benchmark) createTopic(ctx context.Context, topic string, replicas [][]
 	return node.AwaitLeaders(ctx, topic, len(replicas))
 }
 
+// newBatch returns an uncompressed batch of the given size, with as many random records as fit.
 func newBatch(bytes int) (loadgen.Batch, error) {
 	return loadgen.NewBatch(0, recordBytes, bytes, "none", loadgen.Payload("random", bytes))
 }
@@ -96,6 +98,8 @@ func (b *benchmark) enableTiering(ctx context.Context, topic string, localMax in
 // awaitLocalBytes waits until no node has more than limit bytes of the topic. It fails only once
 // their total has stopped falling, because the wait grows with the size of the topic.
 func (b *benchmark) awaitLocalBytes(ctx context.Context, topic string, limit int64) error {
+	// Retry gives up after three minutes. It also returns whenever the total has changed, and the
+	// loop then starts it again.
 	for previous := int64(-1); ; {
 		var largest, total int64
 		err := subject.Retry(ctx, func() error {

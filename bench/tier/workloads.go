@@ -16,6 +16,7 @@ import (
 // eight times as large as the broker's cache, so a repetition finds none of its records there.
 func (b *benchmark) read(ctx context.Context) error {
 	const topic = "read"
+	// The topic has one partition, whose only replica is on node 1.
 	if err := b.createTopic(ctx, topic, [][]int32{{1}}, "min.insync.replicas=1",
 		fmt.Sprint("segment.bytes=", 128<<20)); err != nil {
 		return err
@@ -24,7 +25,7 @@ func (b *benchmark) read(ctx context.Context) error {
 		return err
 	}
 	uploadCost, err := b.cpuPerGB(int64(b.readMiB)<<20, func() error {
-		return b.enableTiering(ctx, topic, 0, "local.retention.ms=1")
+		return b.enableTiering(ctx, topic, 0 /* bytes that may stay local */, "local.retention.ms=1")
 	})
 	if err != nil {
 		return err
@@ -36,7 +37,7 @@ func (b *benchmark) read(ctx context.Context) error {
 	if err := errors.Join(syncDisks(), b.store.download(ctx, objects)); err != nil { // warms the server up
 		return err
 	}
-	var rate, cost subject.Runs
+	var rate, cost subject.Runs // samples and their median, by name
 	for range b.Reps {
 		start := time.Now()
 		if err := b.store.download(ctx, objects); err != nil {
@@ -63,6 +64,7 @@ func (b *benchmark) read(ctx context.Context) error {
 	b.metrics.Add("remote read: CPU of all nodes per GB", cost.Median["consumer"], "s")
 	b.metrics.Add("remote read: parallel download", rate.Median["download"], "MB/s")
 	b.metrics.Add("remote read: consumer", rate.Median["consumer"], "MB/s")
+	// The first argument of AtLeast and AtMost is the metric's target.
 	b.metrics.AtLeast(0.7, "remote read: ratio", rate.Ratio("consumer", "download"), "×")
 	return b.deleteTopic(ctx, topic)
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
-// ACL is an access.ACL with its values spelled out.
+// ACL is an access.ACL with names instead of numeric codes, for output.
 type ACL struct {
 	Permission   string `json:"permission"`
 	Principal    string `json:"principal"`
@@ -26,7 +26,7 @@ type ACL struct {
 	Host         string `json:"host"`
 }
 
-// DescribeACL spells out the values of a.
+// DescribeACL replaces the codes of a with their names.
 func DescribeACL(a access.ACL) ACL {
 	return ACL{
 		Permission:   a.Permission.String(),
@@ -39,7 +39,7 @@ func DescribeACL(a access.ACL) ACL {
 	}
 }
 
-// ListACLs returns all ACLs in the order of access.Compare.
+// ListACLs returns all ACLs, sorted by resource and then by principal.
 func (cl *Client) ListACLs(ctx context.Context) ([]access.ACL, error) {
 	resp, err := (&kmsg.DescribeACLsRequest{
 		ResourceType:        kmsg.ACLResourceTypeAny,
@@ -100,7 +100,7 @@ func (cl *Client) CreateACLs(ctx context.Context, acls []access.ACL) error {
 			}
 		}
 	}
-	cl.AwaitPropagation(ctx)
+	cl.AwaitPropagation(ctx) // until every live broker has applied the change
 	return nil
 }
 
@@ -162,7 +162,7 @@ type Explanation struct {
 	ResourceType string `json:"resourceType"`
 	Name         string `json:"name"`
 	Allowed      bool   `json:"allowed"`
-	Rule         string `json:"rule"`
+	Rule         string `json:"rule"` // what has decided, in words
 	// ACL is the ACL that allows or denies the action, if one does. Missing is the narrowest ACL that
 	// would allow it, if it is denied for the lack of one.
 	ACL     *ACL     `json:"acl,omitempty"`
@@ -183,7 +183,7 @@ func (cl *Client) ExplainActions(ctx context.Context, actions []access.Action) (
 	if err != nil {
 		return nil, err
 	}
-	var index access.Index
+	var index access.Index // an immutable set of ACLs, as the authorizer searches it
 	for _, a := range acls {
 		if a.Resource.Operations() != nil { // a later release of Kafka may have more types
 			index = index.Add(a)
@@ -238,7 +238,8 @@ func explain(a access.Action, d access.Decision) Explanation {
 	return e
 }
 
-// hostNotes names the ACLs that would change the decision for a client on another host.
+// hostNotes names the ACLs that would change the decision for a client on another host. It skips an
+// explicit denial, which no other ACL can override.
 func hostNotes(acls []access.ACL, a access.Action, d access.Decision) (notes []string) {
 	for _, acl := range acls {
 		agreesWithDecision := (acl.Permission == access.Allow) == d.Allowed
@@ -248,6 +249,8 @@ func hostNotes(acls []access.ACL, a access.Action, d access.Decision) (notes []s
 		}
 		anyHost := acl
 		anyHost.Host = access.Wildcard
+		// The ACL is tested alone and for every host, to see whether all else in it matches the
+		// action.
 		if index := (access.Index{}).Add(anyHost); new(access.Policy).Decide(&index, a).ACL != nil {
 			notes = append(notes, fmt.Sprintf("a client in %s also matches: %s", acl.Host, acl))
 		}
@@ -262,7 +265,7 @@ func (cl *Client) AuthorizerPolicy(ctx context.Context) (p access.Policy, err er
 		return p, Translate(err)
 	}
 	entries, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker,
-		strconv.Itoa(int(brokers.Controller)), nil, false /* all */)
+		strconv.Itoa(int(brokers.Controller)), nil /* keys */, false /* all */)
 	if err != nil {
 		return p, err
 	}

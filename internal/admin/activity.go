@@ -11,10 +11,10 @@ import (
 // The difference between two of them is the traffic in between. What a broker did not report is
 // missing.
 type Activity struct {
-	Topics kadm.TopicDetails
-	OffsetBounds
-	Sizes     map[int32]Offsets  // bytes of each replica, by broker
-	Committed map[string]Offsets // by group; nil if the groups cannot be listed
+	Topics       kadm.TopicDetails
+	OffsetBounds                    // Start and End: the log start and end offsets, by topic and partition
+	Sizes        map[int32]Offsets  // bytes of each replica, by broker
+	Committed    map[string]Offsets // by group; nil if the groups cannot be listed
 	// ShareLags holds the lag of each share group, whose start offsets are in Committed.
 	ShareLags map[string]Offsets
 }
@@ -24,7 +24,7 @@ func (cl *Client) ReadActivity(ctx context.Context) (a Activity, err error) {
 	if a.Topics, err = cl.TopicDetails(ctx); err != nil {
 		return a, err
 	}
-	withLeader := ledPartitions(a.Topics)
+	withLeader := ledPartitions(a.Topics) // the partitions that have a leader
 	var wg sync.WaitGroup
 	wg.Go(func() { a.Sizes = cl.allReplicaSizes(ctx) })
 	// The start offsets come first, or records that are deleted once committed would seem unread.
@@ -91,6 +91,7 @@ func (a Activity) Lag(group string) (waiting, deletedUnread int64, ok bool) {
 	for topic, partitions := range committed {
 		for p, offset := range partitions {
 			if end := a.End.Lookup(topic, p); end != nil {
+				// splitLag separates the offsets that the log still has from those below its start.
 				records, deleted := splitLag(offset, a.Start.Lookup(topic, p), *end)
 				if lag := a.ShareLags[group].Lookup(topic, p); lag != nil {
 					records = *lag // without the finished records after the start offset

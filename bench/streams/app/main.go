@@ -66,6 +66,7 @@ func run(ctx context.Context, args []string) (err error) {
 		}
 		defer pprof.StopCPUProfile()
 	}
+	// The state stores are on disk.
 	state, err := disk.Open(directory, disk.Options{})
 	if err != nil {
 		return err
@@ -89,6 +90,8 @@ func run(ctx context.Context, args []string) (err error) {
 	return app.Run(ctx)
 }
 
+// build returns the named topology. It reads the topic NAME.in, joins it with NAME.with if it has a
+// join, and writes NAME.out.
 func build(topology, name string) (*streams.Topology, error) {
 	b := streams.NewBuilder()
 	in := name + ".in"

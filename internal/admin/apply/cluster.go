@@ -17,13 +17,15 @@ import (
 	"github.com/moldau/moldau/internal/core/access"
 )
 
-// Cluster is the way to a cluster, which may be one of Apache Kafka.
+// Cluster holds the clients and credentials with which this package reaches a Moldau or Apache
+// Kafka cluster.
 type Cluster struct {
 	Kafka *kgo.Client
 	// Registry connects to the schema registry. It is called only if there are schemas to handle. The
 	// error wraps ErrNoRegistry if the cluster is known to have none.
 	Registry func(context.Context) (*schemas.Client, error)
-	// Connector and Address are for the logins that test a password on Apache Kafka.
+	// Connector, which has the TLS and SASL settings, and Address are for testing a user's password
+	// with a login. Apache Kafka offers no other way to compare one.
 	Connector admin.Connector
 	Address   string
 	// Username is that of the caller's SASL login. It is empty for a certificate or a token, from which
@@ -51,7 +53,7 @@ func (c Cluster) readTopics(ctx context.Context) (clusterID string, topics map[s
 	}
 	topics = make(map[string]*existingTopic, len(resp.Topics))
 	for i, t := range resp.Topics {
-		topics[orZero(t.Topic)] = &resp.Topics[i]
+		topics[orZero(t.Topic)] = &resp.Topics[i] // orZero dereferences, and gives "" for nil
 	}
 	return orZero(resp.ClusterID), topics, nil
 }
@@ -75,7 +77,8 @@ func (c Cluster) readReassignments(ctx context.Context) (reassignments, error) {
 	return running, nil
 }
 
-// replicationOf returns the replication factor of a topic once its partitions have moved.
+// replicationOf returns the replication factor of a topic once its partitions have moved. The
+// result is the range of the replica counts, with a Max of 0 if all partitions have Min replicas.
 func (r reassignments) replicationOf(t *existingTopic) (replication admin.Replication) {
 	for i, p := range t.Partitions {
 		replicas := cmp.Or(r[moldau.TopicPartition{Topic: *t.Topic, Partition: p.Partition}], len(p.Replicas))
@@ -156,6 +159,7 @@ func (c Cluster) readConfigs(
 	return described, nil
 }
 
+// errNoResult is the error for an item that a request names and its response omits.
 var errNoResult = errors.New("the broker's response lacks the result")
 
 func newDescribedConfigs(r kmsg.DescribeConfigsResponseResource) describedConfigs {
