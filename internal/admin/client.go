@@ -26,7 +26,7 @@ import (
 type Client struct {
 	kafka  *kgo.Client
 	kadm   *kadm.Client
-	codecs record.Codecs
+	codecs record.Codecs // decompress record batches
 	// timeoutMillis is how long a broker may wait for the controller.
 	timeoutMillis int32
 }

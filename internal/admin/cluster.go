@@ -21,12 +21,12 @@ type ClusterInfo struct {
 	Controller int32        `json:"controller"` // the active controller; -1 if the quorum has no leader
 	Brokers    []BrokerInfo `json:"brokers"`
 	// Controllers are the voters that are not brokers. Only Client.ClusterInfo lists them.
-	Controllers []ControllerInfo `json:"controllers,omitempty"`
-	Features    []Feature        `json:"features"`
-	Topics      int              `json:"topics"`
-	Partitions  int              `json:"partitions"`
-	ProblemCounts
-	StorageProblems int `json:"storageProblems"` // such as full log directories; Health describes them
+	Controllers     []ControllerInfo `json:"controllers,omitempty"`
+	Features        []Feature        `json:"features"`
+	Topics          int              `json:"topics"`
+	Partitions      int              `json:"partitions"`
+	ProblemCounts                    // of under-replicated, offline and corrupt partitions
+	StorageProblems int              `json:"storageProblems"` // such as full log directories; Health describes them
 }
 
 // BrokerInfo describes one broker.
@@ -39,8 +39,8 @@ type BrokerInfo struct {
 	Leaders     int    `json:"leaders"`     // partitions that it leads
 	Replicas    int    `json:"replicas"`
 	// Bytes is the size of its replicas. Only Client.ClusterInfo sets it, if the broker reports it.
-	Bytes *int64 `json:"bytes,omitempty"`
-	Process
+	Bytes   *int64 `json:"bytes,omitempty"`
+	Process        // its build and start time
 	// Version is the Apache Kafka version guessed from the broker's ApiVersions response, or the
 	// number of supported APIs if no version matches.
 	Version string `json:"version"`
@@ -57,18 +57,21 @@ type Feature struct {
 
 // ClusterInfo describes the cluster.
 func (cl *Client) ClusterInfo(ctx context.Context) (ClusterInfo, error) {
+	// A survey has the metadata, the quorum, and the outcome of a probe of each broker.
 	s, err := cl.survey(ctx)
 	if err != nil {
 		return ClusterInfo{}, err
 	}
 	defer s.close()
-	voters := s.readProcesses(ctx)
+	voters := s.readProcesses(ctx) // sets the brokers' builds and start times, and returns the voters
 	s.readSizes(ctx)
 	info := s.info(s.readReplicas(ctx))
 	info.Controllers = s.describeControllers(ctx, voters)
 	return info, nil
 }
 
+// info summarizes the survey. r has the faulty replicas, those that reassignments are adding, and
+// the brokers' storage problems.
 func (s *survey) info(r replicaDetails) ClusterInfo {
 	info := ClusterInfo{
 		ID:         s.meta.Cluster,
@@ -98,7 +101,7 @@ func (s *survey) info(r replicaDetails) ClusterInfo {
 		info.Controller = -1
 	}
 	for _, t := range s.meta.Topics {
-		info.add(t, s.down, r.faults, r.adding[t.Topic])
+		info.add(t, s.down, r.faults, r.adding[t.Topic]) // counts the topic's problems
 		info.Topics++
 		info.Partitions += len(t.Partitions)
 	}

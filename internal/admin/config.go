@@ -82,6 +82,7 @@ func (cl *Client) topicConfigs(
 			ConfigNames:  keys,
 		})
 	}
+	// The seed is the first bootstrap broker, which is known to have responded.
 	resp, err := req.RequestWith(ctx, cl.seed())
 	if err != nil { // the seed may have stopped during a long operation
 		if resp, err = req.RequestWith(ctx, cl.kafka); err != nil {
@@ -137,8 +138,8 @@ func unknownKeyHint(kind kmsg.ConfigResourceType, key string) string {
 	return "list all keys with: moldau config docs"
 }
 
-// TranslateConfigError converts the error code of one resource into an Error. The messages in
-// errorTexts are worded for topics, so other resource types use the broker's message.
+// TranslateConfigError converts the error code of one resource into an Error. The package's own
+// messages are worded for topics, so other resource types use the broker's message.
 func TranslateConfigError(code int16, message *string, kind kmsg.ConfigResourceType, name string) error {
 	err := kerr.ErrorForCode(code)
 	brokerMessage := ""

@@ -47,6 +47,7 @@ type Connector struct {
 // The client retries if a broker closes a connection before its first response, as one that dies
 // does. Missing TLS or SASL settings look the same, so the caller should check those first.
 func (c Connector) Options() []kgo.Opt {
+	// DialResponsive is Dial with FirstResponseTimeout.
 	opts := []kgo.Opt{kgo.Dialer(c.DialResponsive), kgo.AlwaysRetryEOF()}
 	if c.SASL != nil {
 		opts = append(opts, kgo.SASL(c.SASL))
@@ -75,6 +76,7 @@ func (c Connector) Dial(ctx context.Context, network, address string) (net.Conn,
 	encrypted := tls.Client(conn, c.TLS.Client(address))
 	if err := encrypted.HandshakeContext(ctx); err != nil {
 		_ = conn.Close() // it may be closed already
+		// ExplainDial and Explain reword the errors of crypto/tls for an operator.
 		return nil, TLSError(address, tlsconfig.ExplainDial(err))
 	}
 	return encrypted, nil
@@ -103,7 +105,7 @@ func TLSError(address string, err error) error {
 	case rejectedHere:
 		e.Hint = "the broker's certificate must be valid, name the host, " +
 			"and be signed by an authority in --tls-ca or ssl.truststore.location"
-	case tlsconfig.IsRejection(err):
+	case tlsconfig.IsRejection(err): // one side has rejected the other's certificate or algorithms
 		e.Hint = "specify a client certificate that the broker trusts with --tls-cert and --tls-key, " +
 			"or ssl.keystore.location"
 	default:
@@ -183,6 +185,7 @@ func Handshake(ctx context.Context, conn net.Conn, mechanism string) (code errco
 func Request(ctx context.Context, conn net.Conn, req kmsg.Request) (kmsg.Response, error) {
 	// A deadline in the past interrupts the write or read below.
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
+	// The correlation ID is 0, because no other request is in flight.
 	_, err := conn.Write(kmsg.NewRequestFormatter(kmsg.FormatterClientID("moldau-cli")).AppendRequest(nil, req, 0))
 	if err != nil {
 		return nil, tlsconfig.Explain(err)

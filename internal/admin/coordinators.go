@@ -28,7 +28,7 @@ func askCoordinators[T any](
 	ctx context.Context, cl *Client, topic string, ask func(context.Context, *kgo.Broker, int32) ([]T, error),
 ) ([]T, error) {
 	var list []T
-	var final error
+	var final error // of the last attempt
 	timeout := probeTimeout
 	err := retryFor(ctx, listRetryTimeout, func() error {
 		limited, cancel := context.WithTimeout(ctx, timeout)
@@ -38,7 +38,7 @@ func askCoordinators[T any](
 			timeout *= 2 // the list may just be long
 		}
 		if code, ok := errors.AsType[*kerr.Error](final); ok && !code.Retriable {
-			return nil
+			return nil // ends the retries
 		}
 		return final
 	})
@@ -107,6 +107,7 @@ func (cl *Client) ListTransactions(ctx context.Context, states []string) (kadm.L
 func (cl *Client) coordinatorsOf(ctx context.Context, topic string) (brokers []int32, isAbsent bool, err error) {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
+	// The seed is the first bootstrap broker, which is known to have responded.
 	resp, err := req.RequestWith(ctx, cl.seed())
 	if err != nil {
 		return nil, false, err

@@ -15,7 +15,7 @@ import (
 
 // Decommission is a plan to remove nodes from the cluster for good.
 type Decommission struct {
-	*Plan
+	*Plan                // the moves that take all replicas off the nodes
 	AddVoters    []int32 `json:"addVoters"` // observers that replace the leaving voters
 	RemoveVoters []int32 `json:"removeVoters"`
 	// Unregister lists the brokers that are stopped, and Running the nodes that are not. A running
@@ -24,9 +24,10 @@ type Decommission struct {
 	Running    []int32 `json:"running"`
 }
 
-// PlanDecommission plans to drain nodes, to replace them in the metadata quorum, and to unregister
-// those that are stopped. Besides the reasons of PlanDrain, it fails if the quorum would no longer
-// tolerate a failure or would lack a live majority.
+// PlanDecommission plans to move all replicas off nodes, to replace them in the metadata quorum,
+// and to unregister those that are stopped. It fails if another broker is down, if too few brokers
+// remain for a replication factor, or if the quorum would no longer tolerate a failure or would
+// lack a live majority.
 func (cl *Client) PlanDecommission(ctx context.Context, nodes []int32) (*Decommission, error) {
 	q, err := cl.Quorum(ctx)
 	if err != nil {
@@ -137,8 +138,8 @@ func replaceVoters(q Quorum, leaving, ineligible []int32) (add, remove []int32, 
 	return add, remove, nil
 }
 
-// wantedVoters returns the size to restore. An even size is left by a replacement that was
-// interrupted after it had added the new voter.
+// wantedVoters returns the number of voters that the quorum should have afterwards. An even number
+// is left by a replacement that was interrupted after it had added the new voter.
 func wantedVoters(current int) int {
 	if current > votersMin && current%2 == 0 {
 		return current - 1

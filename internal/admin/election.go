@@ -70,6 +70,7 @@ func (cl *Client) pendingElections(ctx context.Context, meta kadm.Metadata, faul
 
 func newPendingElection(topic string, p describedPartition, isRunning func(int32) bool) PendingElection {
 	e := PendingElection{Topic: topic, Partition: p.Partition, Awaited: []int32{}}
+	// These are the eligible leader replicas (KIP-966), and the last known ones.
 	lastInSync := slices.Concat(p.EligibleLeaderReplicas, p.LastKnownELR)
 	// Both lists are empty if the last complete replica has lost its log. Any other may then be the best.
 	anyMayBeBest := len(lastInSync) == 0
@@ -94,6 +95,7 @@ func (cl *Client) describePartitions(ctx context.Context, topics []string) ([]de
 		for _, name := range remaining {
 			req.Topics = append(req.Topics, kmsg.DescribeTopicPartitionsRequestTopic{Topic: name})
 		}
+		// The seed is the first bootstrap broker, which is known to have responded.
 		resp, err := req.RequestWith(ctx, cl.seed())
 		if err != nil {
 			return nil, Translate(err)
@@ -192,6 +194,7 @@ func (cl *Client) Elect(ctx context.Context, o ElectOptions) ([]Election, error)
 	kind := kadm.ElectPreferredReplica
 	elections := planPreferredElections(meta.Topics)
 	if len(o.Without) > 0 {
+		// faultsOn asks the brokers which of their replicas are offline or corrupt.
 		pending, err := cl.pendingElections(ctx, meta, cl.faultsOn(ctx, meta.Brokers.NodeIDs()))
 		if err != nil {
 			return nil, err

@@ -41,6 +41,7 @@ func TranslateError(err error, topic, message string) error {
 	if errors.As(err, &translated) {
 		return err
 	}
+	// The next errors of the client are unexported, so they are recognized by their text.
 	if err.Error() == unknownBroker {
 		return &Error{
 			Message: "the broker is down, or its ID does not exist in the cluster",
@@ -65,7 +66,7 @@ func TranslateError(err error, topic, message string) error {
 	}
 	var kafkaErr *kerr.Error
 	if !errors.As(err, &kafkaErr) {
-		return translateNetError(err)
+		return translateNetError(err) // dial errors and timeouts
 	}
 	wording, known := errorTexts[errcode.Code(kafkaErr.Code)]
 	hint := hintFor(errcode.Code(kafkaErr.Code), message)

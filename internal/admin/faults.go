@@ -26,7 +26,7 @@ type replicaID struct {
 // failed but are not fenced. Without a quorum, no broker is ever fenced.
 type ReplicaHealth struct {
 	faults Faults
-	down   map[int32]string // as in survey
+	down   map[int32]string // by broker, the words that say how it has failed
 }
 
 // ReadReplicaHealth asks the brokers that have an in-sync replica of the topics for their faulty replicas.
@@ -41,6 +41,7 @@ func (cl *Client) ReadReplicaHealth(ctx context.Context, topics kadm.TopicDetail
 			}
 		}
 	})
+	// The tag is a private tagged field of DescribeLogDirs.
 	reports, errs := requestReports[wire.ReplicaFault](ctx, cl, brokers, wire.ReplicaFaultsTag)
 	h := ReplicaHealth{faults: newFaults(brokers, reports), down: map[int32]string{}}
 	if errors.Join(errs...) == nil {
@@ -49,7 +50,7 @@ func (cl *Client) ReadReplicaHealth(ctx context.Context, topics kadm.TopicDetail
 	quorum, _ := describeQuorum(ctx, cl.seed(), probeTimeout) // after an error, it vouches for no broker
 	for i, id := range brokers {
 		if errs[i] != nil && !quorum.hasRecentContact(id) {
-			h.down[id] = isUnanswered
+			h.down[id] = isUnanswered // "does not respond"
 		}
 	}
 	return h

@@ -52,9 +52,9 @@ func (cl *Client) VisibleOffsets(
 // fetchBytesMax is the size of a full Fetch response.
 const fetchBytesMax = 1 << 20
 
-// fetchRecords returns the records of one Fetch response that have an offset >= at and are visible at
-// the isolation level, and the offset after the fetched data. It decodes them as the client's consumer
-// does, including old message formats. See visitRecords for reading in bounded memory.
+// fetchRecords returns the records of one Fetch response that have an offset >= at and are visible
+// at the isolation level, and the offset after the fetched data. It decodes them all at once, as
+// the client's consumer does, including old message formats.
 func (cl *Client) fetchRecords(
 	ctx context.Context, topic string, partition int32, at int64, level int8,
 ) ([]*kgo.Record, int64, error) {
@@ -78,7 +78,7 @@ func (cl *Client) fetchRecords(
 		opts.IsolationLevel = kgo.ReadCommitted()
 	}
 	fetched, next := kgo.ProcessFetchPartition(opts, rp,
-		cl.kafka.OptValue(kgo.WithDecompressor).(kgo.Decompressor), nil)
+		cl.kafka.OptValue(kgo.WithDecompressor).(kgo.Decompressor), nil /* hooks */)
 	if fetched.Err != nil {
 		return nil, at, TranslateFor(fetched.Err, topic)
 	}
@@ -154,7 +154,7 @@ func (cl *Client) fetchPartition(ctx context.Context, q fetchQuery) (*kmsg.Fetch
 // corrupt range. ListOffsets cannot distinguish the two, but a Fetch at that offset fails with a
 // storage error. See ADR 0006.
 func (cl *Client) CheckEnds(ctx context.Context, partitions map[string][]int32) error {
-	// a transaction's marker may come after the corruption
+	// The high watermark is needed, because a transaction's marker may come after the corruption.
 	ends, err := cl.ListOffsets(ctx, partitions, TimestampLatest, ReadUncommitted)
 	errs := []error{err}
 	for _, topic := range slices.Sorted(maps.Keys(ends)) {

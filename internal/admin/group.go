@@ -102,6 +102,7 @@ func (cl *Client) describeConsumed(ctx context.Context, name string, now time.Ti
 func (cl *Client) DescribeMembers(ctx context.Context, name string) (GroupDescription, Assignments, error) {
 	described, err := cl.kadm.DescribeGroups(ctx, name)
 	d := described[name]
+	// DescribeGroups describes only classic groups, and reports the others as dead or not found.
 	if err == nil && (d.State == "Dead" || errors.Is(d.Err, kerr.GroupIDNotFound)) {
 		return cl.describeHeartbeatGroup(ctx, name)
 	}
@@ -217,6 +218,7 @@ func (cl *Client) measureLag(ctx context.Context, g *GroupDescription, assigned 
 		both := union(responses[topic], assigned[topic])
 		partitions[topic] = slices.Sorted(maps.Keys(both))
 	}
+	// optionalOffsets omits the offsets that the leaders do not report in time.
 	starts := cl.optionalOffsets(ctx, partitions, TimestampEarliest)
 	// The committed offsets are fetched again after the log start offsets. An application may have
 	// committed and deleted records since the first fetch, and those must not count as deleted unread.
@@ -229,7 +231,7 @@ func (cl *Client) measureLag(ctx context.Context, g *GroupDescription, assigned 
 	}
 	g.Partitions = []GroupPartition{}
 	for _, topic := range slices.Sorted(maps.Keys(partitions)) {
-		metadata, _ := cl.TopicDetails(ctx, topic) // after an error, the time behind is unknown
+		metadata, _ := cl.TopicDetails(ctx, topic) // after an error, LagSeconds may stay unknown
 		for _, p := range partitions[topic] {
 			at := GroupPartition{Topic: topic, Partition: p, End: ends.Lookup(topic, p), Member: assigned[topic][p]}
 			if r, ok := responses.Lookup(topic, p); ok && r.Err == nil && r.At >= 0 {
@@ -315,6 +317,7 @@ func (cl *Client) lagSeconds(
 			bytesMax:  bytesMax,
 			metadata:  metadata,
 		}
+		// visitRecords sends one Fetch request. Returning false stops it at the first record.
 		after, err := cl.visitRecords(ctx, query, func(r Record) bool {
 			timestamp = &r.Timestamp
 			return false
@@ -353,6 +356,8 @@ func (cl *Client) ListGroups(ctx context.Context, states, types []string) ([]Gro
 		}
 		return list, kerr.ErrorForCode(resp.ErrorCode)
 	}
+	// askCoordinators calls ask for each leader of a partition of the offsets topic, and joins the
+	// lists.
 	groups, err := askCoordinators(ctx, cl, ident.OffsetsTopic, ask)
 	if err != nil {
 		return nil, err

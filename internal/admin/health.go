@@ -57,6 +57,7 @@ const voterSilenceMax = 3 * time.Second
 // a reassignment is adding is not a problem. A broker that runs, but that this client cannot reach,
 // is a problem in Nodes only: its replicas count as the metadata shows them.
 func (cl *Client) Health(ctx context.Context) (Health, error) {
+	// A survey has the metadata, the quorum, and the outcome of a probe of each broker.
 	s, err := cl.survey(ctx)
 	if err != nil {
 		return Health{}, err
@@ -76,6 +77,8 @@ func (s *survey) health(ctx context.Context, r replicaDetails) (Health, error) {
 	} else {
 		h.Nodes = append(h.Nodes, quorumProblems(s.quorum)...)
 	}
+	// A suspect is a broker that the active controller regards as unhealthy, or whose disk hangs.
+	// disabled has the brokers that are down and the suspects that cannot serve their replicas.
 	suspected, disabled := s.suspectProblems(ctx)
 	h.Nodes = append(h.Nodes, suspected...)
 	h.Nodes = append(h.Nodes, r.storageProblems...)
@@ -86,13 +89,16 @@ func (s *survey) health(ctx context.Context, r replicaDetails) (Health, error) {
 			}
 		}
 	}
-	// Without the advice, the partitions are still listed.
+	// These are the leaderless partitions whose election waits for a broker. After an error, they
+	// are still listed above, only without advice.
 	pending, _ := s.client.pendingElections(ctx, s.meta, r.faults)
 	h.Nodes = append(h.Nodes, electionAdvice(pending)...)
+	// Records that a broker has set aside, instead of discarding them, wait for an operator's
+	// decision.
 	h.Nodes = append(h.Nodes, s.client.setAsideProblems(ctx, s.responding())...)
 	h.Warnings = s.client.brokerWarnings(ctx, s.responding())
 	h.Warnings = append(h.Warnings, r.spaceWarnings...)
-	h.Warnings = append(h.Warnings, s.buildWarnings()...)
+	h.Warnings = append(h.Warnings, s.buildWarnings()...) // builds that lack the cluster's moldau.version
 	h.Healthy = len(h.Nodes) == 0 && len(h.Partitions) == 0
 	return h, ctx.Err()
 }
@@ -124,7 +130,7 @@ func (s *survey) brokerProblems() (problems []string) {
 // replicaDetails holds what diagnose needs besides the metadata. What could not be read is missing,
 // and the partition is then reported as under-replicated.
 type replicaDetails struct {
-	faults Faults
+	faults Faults                       // the replicas that their brokers report as offline or corrupt
 	adding map[string]map[int32][]int32 // by topic and partition, the replicas that a reassignment adds
 	minISR map[string]int
 
@@ -144,6 +150,8 @@ func (s *survey) readReplicas(ctx context.Context) (r replicaDetails) {
 	return r
 }
 
+// brokerWarnings asks the brokers for their warnings, with a private tagged field of
+// DescribeLogDirs.
 func (cl *Client) brokerWarnings(ctx context.Context, brokers []int32) []string {
 	all := []string{}
 	for i, warnings := range collectReports[string](ctx, cl, brokers, wire.WarningsTag) {
@@ -220,7 +228,8 @@ func (c *ProblemCounts) add(t kadm.TopicDetail, down map[int32]string, faults Fa
 
 // diagnose reports whether a partition has a problem. It does not trust the ISR alone, because the
 // ISR cannot change while the quorum has no leader. down says, for each broker that does not count
-// as in sync, what is wrong with it.
+// as in sync, what is wrong with it. adding has the replicas that a reassignment adds. With a
+// minISR of 0, the condition is never UnderMinISR.
 func diagnose(
 	p kadm.PartitionDetail, down map[int32]string, faults Faults, adding []int32, minISR int,
 ) (PartitionProblem, bool) {
@@ -240,7 +249,7 @@ func diagnose(
 				"corrupt log or unregistered broker)", id))
 		case slices.Contains(p.ISR, id):
 			inSync++
-		case slices.Contains(adding, id):
+		case slices.Contains(adding, id): // a new replica is expected to be behind
 		case p.Leader < 0:
 			causes = append(causes, fmt.Sprintf("broker %d may lack acknowledged records", id))
 		default:

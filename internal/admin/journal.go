@@ -18,7 +18,7 @@ import (
 // a part of the fields that the coordinator reports.
 type Journal struct {
 	Cluster    string      `json:"clusterId"`
-	Since      time.Time   `json:"since"`
+	Since      time.Time   `json:"since"` // the start of the history
 	Rebalances []Rebalance `json:"rebalances"`
 }
 

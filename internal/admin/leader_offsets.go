@@ -13,8 +13,9 @@ import (
 // newLeaderWait is how long leaderOffsets repeats its request to a leader that is not ready yet.
 const newLeaderWait = 2 * time.Second
 
-// leaderOffsets is like ListOffsets, but asks the leaders that topics names and omits what they do not
-// report. It needs no further metadata, so one silent broker costs only the offsets of its own partitions.
+// leaderOffsets is like ListOffsets, but asks the leaders that topics names and omits what they do
+// not report. It needs no further metadata, so one silent broker costs only the offsets of its own
+// partitions. timestamp is as in a ListOffsets request.
 func (cl *Client) leaderOffsets(ctx context.Context, topics kadm.TopicDetails, timestamp int64) Offsets {
 	var wg sync.WaitGroup
 	var parts []Offsets
@@ -73,7 +74,8 @@ func partitionsByLeader(topics kadm.TopicDetails) map[int32]map[string][]int32 {
 	return byLeader
 }
 
-// optionalOffsets is like ListOffsets, but omits what the leaders do not report within UsageTimeout.
+// optionalOffsets is like ListOffsets, but omits what the leaders do not report within
+// UsageTimeout, so that a silent broker does not hold up a listing.
 func (cl *Client) optionalOffsets(ctx context.Context, partitions map[string][]int32, timestamp int64) Offsets {
 	ctx, cancel := context.WithTimeout(ctx, UsageTimeout)
 	defer cancel()

@@ -22,6 +22,7 @@ type Overview struct {
 
 // Overview describes the cluster from one round of probes, so its parts agree with each other.
 func (cl *Client) Overview(ctx context.Context) (Overview, error) {
+	// A survey has the metadata, the quorum, and the outcome of a probe of each broker.
 	s, err := cl.survey(ctx)
 	if err != nil {
 		return Overview{}, err
@@ -29,7 +30,7 @@ func (cl *Client) Overview(ctx context.Context) (Overview, error) {
 	defer s.close()
 	o := Overview{Quorum: s.quorum, QuorumErr: s.quorumErr, ReassignmentsErr: s.quorumErr}
 	o.Topics = s.meta.Topics
-	s.readProcesses(ctx)
+	s.readProcesses(ctx) // the brokers' builds and start times
 	var wg sync.WaitGroup
 	if s.quorumErr == nil {
 		wg.Go(func() {
@@ -38,7 +39,7 @@ func (cl *Client) Overview(ctx context.Context) (Overview, error) {
 			o.Reassignments, o.ReassignmentsErr = s.client.Reassignments(ctx)
 		})
 	}
-	r := s.readReplicas(ctx)
+	r := s.readReplicas(ctx) // faulty replicas, running reassignments and storage problems
 	o.Info = s.info(r)
 	o.Health, o.HealthErr = s.health(ctx, r)
 	wg.Wait()

@@ -28,7 +28,7 @@ type Plan struct {
 
 	elect  kadm.TopicsSet // partitions whose preferred leader should lead afterwards
 	drain  []int32        // brokers that must be empty afterwards
-	cordon []int32        // those of them that are live
+	cordon []int32        // those of them that are live, and must get no new replicas (KIP-1066)
 }
 
 // PlannedBroker is the load of a broker before and after a Plan.
@@ -67,7 +67,7 @@ func (m Move) topicPartition() moldau.TopicPartition {
 // empties brokers whose log directories are all cordoned. It fails if a broker is down, or if the
 // user may not describe all topics.
 func (cl *Client) PlanBalance(ctx context.Context, tolerance float64) (*Plan, error) {
-	s, err := cl.readAssignment(ctx, nil)
+	s, err := cl.readAssignment(ctx, nil /* draining */)
 	if err != nil {
 		return nil, err
 	}
@@ -78,6 +78,7 @@ func (cl *Client) PlanBalance(ctx context.Context, tolerance float64) (*Plan, er
 	if err != nil {
 		return nil, explainPlacementError(err)
 	}
+	// Every partition returns to its preferred leader.
 	return s.plan(targets, func(placement.Partition) bool { return true })
 }
 
@@ -180,6 +181,7 @@ func (cl *Client) readAssignmentDespiteFenced(ctx context.Context) (*assignment,
 
 // readAssignment describes the cluster. Only the brokers in draining may be down.
 func (cl *Client) readAssignment(ctx context.Context, draining []int32) (*assignment, error) {
+	// A survey has the metadata, the quorum, and the outcome of a probe of each broker.
 	nodes, err := cl.survey(ctx)
 	if err != nil {
 		return nil, err
@@ -198,7 +200,7 @@ func (cl *Client) readAssignment(ctx context.Context, draining []int32) (*assign
 		return nil, Translate(err)
 	}
 	s := &assignment{topics: meta.Topics, running: running, down: nodes.down}
-	sizes, err := cl.replicaSizes(ctx, nil)
+	sizes, err := cl.replicaSizes(ctx, nil /* all partitions */)
 	if err != nil && len(s.down) == 0 { // a broker that is down cannot report its sizes
 		return nil, err
 	}

@@ -55,6 +55,7 @@ const (
 // reassignments that have started continue, still throttled. Apply a new plan to finish the work, or
 // call CancelReassignments.
 func (cl *Client) Apply(ctx context.Context, plan *Plan, o ApplyOptions) error {
+	// Cordoning keeps new replicas off the brokers that the plan empties (KIP-1066).
 	if err := cl.cordon(ctx, plan.cordon); err != nil {
 		return err
 	}
@@ -148,7 +149,7 @@ type applier struct {
 	rate      int64  // the replication throttle, in bytes per second; 0 for none
 	pending   []Move // not started yet
 	running   map[moldau.TopicPartition]*runningMove
-	throttled map[string]throttledReplicas // what has been set, by topic
+	throttled map[string]throttledReplicas // the lists of throttled replicas that have been set, by topic
 	rateIsSet bool                         // the brokers have been given rate
 
 	movesDone int   // finished moves
@@ -157,7 +158,7 @@ type applier struct {
 
 type runningMove struct {
 	Move
-	copied   int64
+	copied   int64     // bytes
 	unlisted time.Time // since when the controller has not listed it; zero while it does
 }
 
@@ -211,6 +212,7 @@ func (a *applier) observe(ctx context.Context) (settled bool, err error) {
 	for tp, m := range a.running {
 		topic := meta.Topics[tp.Topic]
 		r, isListed := listed[tp]
+		// After this delay, the metadata must show how the move has ended.
 		isCurrent := !m.unlisted.IsZero() && time.Since(m.unlisted) >= metadataDelayMax
 		switch {
 		case isListed && slices.Equal(without(r.Replicas, r.Removing), m.To):
@@ -244,12 +246,12 @@ func (a *applier) finish(m Move) {
 
 // nextMoves returns the pending moves whose receiving brokers have room for them.
 func (a *applier) nextMoves() (next []Move) {
-	receiving := loads{}
+	receiving := loads{} // replicas and bytes, by broker
 	receivers := func(m Move) []int32 {
 		if added := without(m.To, m.From); len(added) > 0 {
 			return added
 		}
-		return m.To[:1] // this limits the size of a request
+		return m.To[:1] // a move that copies nothing counts too, to limit the size of a request
 	}
 	add := func(m Move) { receiving.add(receivers(m), -1 /* leader */, m.Bytes/int64(len(receivers(m)))) }
 	for _, m := range a.running {

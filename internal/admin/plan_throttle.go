@@ -30,7 +30,8 @@ func IsThrottleConfig(key string) bool {
 type throttledReplicas struct{ leaders, followers string }
 
 // throttle makes the throttled replicas exactly those of the running and the next moves. A finished
-// move must leave the lists: its traffic would count against the rate and starve the others.
+// move must leave the lists: its traffic would count against the rate and starve the others. A move
+// is one partition's reassignment, and a.rate the limit in bytes per second, or 0 for none.
 func (a *applier) throttle(ctx context.Context, next []Move) error {
 	if a.rate == 0 {
 		return nil
@@ -71,7 +72,7 @@ func throttleLists(moves []Move) map[string]throttledReplicas {
 	leaders := map[string][]string{}
 	followers := map[string][]string{}
 	for _, m := range moves {
-		added := without(m.To, m.From)
+		added := without(m.To, m.From) // the new replicas that are not among the old ones
 		if len(added) == 0 {
 			continue
 		}

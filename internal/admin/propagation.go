@@ -31,7 +31,8 @@ func (cl *Client) AwaitPropagation(ctx context.Context) {
 			req := kmsg.NewPtrCreateTopicsRequest()
 			req.ValidateOnly = true
 			req.TimeoutMillis = int32(PropagationTimeout.Milliseconds())
-			// a broker that is down catches up before it serves clients
+			// The error is ignored, because a broker that is down catches up before it serves
+			// clients.
 			_, _ = cl.kafka.Broker(int(id)).Request(ctx, req)
 		})
 	}

@@ -40,8 +40,9 @@ func (q Quorum) hasVoter(node int32) bool {
 	return slices.ContainsFunc(q.Members, func(m QuorumMember) bool { return m.Node == node && m.IsVoter() })
 }
 
-// hasRecentContact reports whether the leader has heard from a node within contactAgeMax. That is
-// stricter than isLive, because it serves to vouch for a broker that this client cannot reach.
+// hasRecentContact reports whether the leader has heard from a node within contactAgeMax, a second.
+// That is stricter than isLive, because it serves to vouch for a broker that this client cannot
+// reach.
 func (q Quorum) hasRecentContact(node int32) bool {
 	return slices.ContainsFunc(q.Members, func(m QuorumMember) bool {
 		return m.Node == node && m.SilentMs != nil && *m.SilentMs <= contactAgeMax.Milliseconds()
@@ -77,6 +78,7 @@ var ErrNoQuorum = errors.New("the metadata quorum has no leader")
 
 // Quorum describes the metadata quorum. If it has no leader, the error wraps ErrNoQuorum.
 func (cl *Client) Quorum(ctx context.Context) (Quorum, error) {
+	// The seed is the first bootstrap broker, which is known to have responded.
 	return describeQuorum(ctx, cl.seed(), quorumTimeout)
 }
 
@@ -84,6 +86,8 @@ func describeQuorum(ctx context.Context, broker *kgo.Broker, timeout time.Durati
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	req := kmsg.NewPtrDescribeQuorumRequest()
+	// Two private tagged fields limit the broker's wait for an active controller, and ask for
+	// buildWarnings.
 	wire.SetQuorumWait(req, timeout*2/3) // so that the broker's explanation arrives in time
 	req.UnknownTags.Set(wire.WarningsTag, []byte{1})
 	req.Topics = []kmsg.DescribeQuorumRequestTopic{

@@ -7,7 +7,8 @@ import (
 	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
-// quorumProblems names the voters that do not respond, and says how many more may fail.
+// quorumProblems names the voters that do not respond, and says how many more may fail. A member is
+// live if the active controller has heard from it in the last three seconds.
 func quorumProblems(q Quorum) (problems []string) {
 	for _, m := range q.Members {
 		if m.IsVoter() && !m.isLive() {
@@ -30,6 +31,7 @@ func (q Quorum) describeSilentVoter(voter QuorumMember) string {
 	if voter.SilentMs != nil {
 		text += fmt.Sprintf(" for %d s", *voter.SilentMs/1000)
 	}
+	// A live observer with the voter's node ID is the same node with another directory ID.
 	isSuccessor := func(m QuorumMember) bool { return m.Node == voter.Node && !m.IsVoter() && m.isLive() }
 	if slices.ContainsFunc(q.Members, isSuccessor) {
 		text += ": the node runs with another disk, which becomes the voter by itself if the node has the controller " +

@@ -69,7 +69,7 @@ func (cl *Client) AlterQuotas(ctx context.Context, entity QuotaEntity, set map[s
 	if err := sendQuotaChange(ctx, cl.kadm.AlterClientQuotas, entity, set, remove); err != nil {
 		return err
 	}
-	cl.AwaitPropagation(ctx)
+	cl.AwaitPropagation(ctx) // until every live broker has applied the change
 	return nil
 }
 

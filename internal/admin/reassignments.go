@@ -118,6 +118,7 @@ func (cl *Client) CancelSelected(ctx context.Context, isSelected func(Reassignme
 	if len(errs) > 0 || len(running) < len(all) {
 		return cancelled, errors.Join(errs...)
 	}
+	// This deletes the replication throttle configs of all topics and brokers.
 	return cancelled, cl.removeThrottles(ctx)
 }
 

@@ -18,7 +18,8 @@ import (
 // It has at most RecordHeadersMax headers.
 const RecordBytesMax, RecordHeadersMax = 16 << 20, 1024
 
-// A decoder yields the parts of a batch's records that its user needs.
+// A decoder yields the parts of a batch's records that its user needs. An Excerpt is a record, or
+// only its offset and timestamp if it is TooLarge.
 type decoder func(record.Batch, *record.Codecs) iter.Seq2[record.Excerpt, error]
 
 func boundedRecords(b record.Batch, c *record.Codecs) iter.Seq2[record.Excerpt, error] {
@@ -94,7 +95,7 @@ func (cl *Client) decodeFetched(
 				switch {
 				case err != nil:
 					return next, err
-				case int64(r.Offset) < next:
+				case int64(r.Offset) < next: // a batch may begin before the requested offset
 				case visit(found):
 					next = int64(r.Offset) + 1
 				default:
@@ -137,6 +138,7 @@ func (f *abortFilter) isVisible(b record.Batch) bool {
 func (cl *Client) ReadRecords(
 	ctx context.Context, topic string, partition int32, r OffsetRange, visit func(Record),
 ) error {
+	// readRange fetches until the range, whose end is exclusive, is exhausted.
 	return cl.readRange(ctx, topic, partition, &r, boundedRecords, func(found Record) bool {
 		visit(found)
 		return true

@@ -27,20 +27,23 @@ type RemoteLogInfo struct {
 	Tiered       bool // false if tiered storage has been turned off
 	LeaderEpoch  ident.LeaderEpoch
 	Start, End   moldau.Offset // End is exclusive
-	Version      int64
+	Version      int64         // tells whether the remote log has changed
 	SegmentCount int
 	Bytes        int64 // of batches, without indexes
 	// The highest timestamps in the first and the last segment; -1 if there are none.
 	FirstTimestamp, LastTimestamp moldau.Timestamp
-	ReadOnly                      bool       // the cluster does not own the objects
-	Owner                         ident.UUID // of the cluster's heartbeats; zero before the first
-	Original                      ident.UUID // the owner ID to watch if a read-only topic has no claim
+	ReadOnly                      bool // the cluster does not own the objects
+	// A cluster proves that it is running by writing heartbeat objects into the bucket, under its
+	// owner ID. A claim is an object by which it declares that it owns a topic.
+	Owner    ident.UUID // of the cluster's heartbeats; zero before the first
+	Original ident.UUID // the owner ID to watch if a read-only topic has no claim
 
 	Segments []schema.RemoteSegment // only if requested
-	Epochs   []schema.EpochStart    // only with Segments
+	Epochs   []schema.EpochStart    // the leader epochs' start offsets; only with Segments
 }
 
-// errNoTieredStorage is the error for a response that lacks schema.RemoteTag.
+// errNoTieredStorage is the error for a response that lacks schema.RemoteTag, the private tagged
+// field that carries this file's requests and responses.
 func errNoTieredStorage() error {
 	return &Error{Message: "the broker is not a Moldau release with tiered storage"}
 }
@@ -77,6 +80,7 @@ func (cl *Client) RemoteLogs(ctx context.Context, topic string, withSegments boo
 			}
 			page.Logs = page.Logs[1:]
 		}
+		// d.Page has the log's identity and, in Append, the segments that fit into this response.
 		for _, d := range page.Logs {
 			logs = append(logs, RemoteLogInfo{
 				Topic:          d.Name,
@@ -135,13 +139,14 @@ func (cl *Client) describeRemoteLogs(
 	return page, TranslateFor(kerr.ErrorForCode(int16(page.Code)), describe.Topic)
 }
 
-// AttachRequest describes a topic whose records are in remote storage, as its manifests do.
+// AttachRequest describes a topic whose records are already in remote storage, as the manifest
+// objects there do. To attach it means to create it with those records.
 type AttachRequest struct {
 	Name              string
 	TopicID           ident.TopicID
 	ReplicationFactor int16 // -1: the cluster's default
 	Configs           map[string]string
-	NextProducerID    ident.ProducerID
+	NextProducerID    ident.ProducerID // above all producer IDs in the logs
 	// Replace allows the topic to exist with the same ID. The remote logs are then replaced, missing
 	// partitions are added, and the configs stay as they are.
 	Replace    bool
@@ -173,6 +178,7 @@ func (cl *Client) AttachTopic(ctx context.Context, a AttachRequest) error {
 	steps := a.steps()
 	for i, step := range steps {
 		if err := cl.sendAttach(ctx, a, step); err != nil {
+			// The controller stages the pages of all steps, and Restart discards them.
 			if i > 0 { // free the staged pages; otherwise the next attempt does
 				err = errors.Join(err, cl.sendAttach(ctx, a, &schema.RemoteAttach{TopicID: a.TopicID, Restart: true}))
 			}
@@ -196,7 +202,9 @@ func (cl *Client) ValidateAttach(ctx context.Context, a AttachRequest) error {
 	})
 }
 
-// steps splits the remote logs into the messages of consecutive requests.
+// steps splits the remote logs into the messages of consecutive requests. The controller stages
+// their pages, and attaches the logs at the last message, which is the only one with Partitions.
+// Restart in the first discards the pages of an earlier attempt.
 func (a AttachRequest) steps() []*schema.RemoteAttach {
 	step := &schema.RemoteAttach{TopicID: a.TopicID, Replace: a.Replace, Restart: true}
 	steps := []*schema.RemoteAttach{step}

@@ -51,6 +51,8 @@ func (cl *Client) RepairRemoteSegment(ctx context.Context, topic string, partiti
 	return errors.New(strings.Join(reasons, "; "))
 }
 
+// repairOn asks one broker for the repair, with a private tagged field of DescribeLogDirs. It
+// repeats the request, which the broker recognizes by its ID, until the repair has finished.
 func (cl *Client) repairOn(ctx context.Context, broker int32, req wire.RemoteRepairRequest) error {
 	request, _ := json.Marshal(req) // cannot fail for this type
 	for {

@@ -26,6 +26,7 @@ type RestartCheck struct {
 // same time can both be told that it is safe. It fails if the user may not describe all topics.
 func (cl *Client) CheckRestart(ctx context.Context, node int32) (RestartCheck, error) {
 	c := RestartCheck{Node: node, Reasons: []string{}, Unavoidable: []string{}}
+	// A survey has the metadata, the quorum, and the outcome of a probe of each broker.
 	s, err := cl.survey(ctx)
 	if err != nil {
 		return c, err
@@ -59,9 +60,11 @@ func (cl *Client) CheckRestart(ctx context.Context, node int32) (RestartCheck, e
 	return c, err
 }
 
+// checkQuorum adds a sentence if the quorum needs the node. down has a text for each broker that is
+// down.
 func (c *RestartCheck) checkQuorum(q Quorum, down map[int32]string) {
 	voters := 0
-	others := 0
+	others := 0 // the other voters that respond
 	isVoter := false
 	for _, m := range q.Members {
 		if !m.IsVoter() {
@@ -76,6 +79,7 @@ func (c *RestartCheck) checkQuorum(q Quorum, down map[int32]string) {
 	}
 	switch {
 	case !isVoter || others > voters/2:
+	// A quorum of fewer than three voters tolerates no failure, even if all others respond.
 	case voters < votersMin && others == voters-1:
 		c.Unavoidable = append(c.Unavoidable, fmt.Sprintf("the metadata quorum loses its majority, "+
 			"because it has only %s", humanize.Plural(int64(voters), "voter")))
@@ -100,6 +104,7 @@ func (c *RestartCheck) checkPartitions(topics kadm.TopicDetails, minISR map[stri
 			others := slices.DeleteFunc(slices.Clone(p.ISR), func(id int32) bool {
 				return id == c.Node || down[id] != "" || slices.Contains(p.OfflineReplicas, id)
 			})
+			// The effect is unavoidable if all other replicas are in sync already.
 			e := effect{unavoidable: len(others) == len(p.Replicas)-1}
 			switch {
 			case len(others) == 0:

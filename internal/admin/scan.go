@@ -96,6 +96,7 @@ func ScanRecords[T any](ctx context.Context, cl *Client, s Scan[T]) ScanResult[T
 			result.Errors[p.partition] = p.err
 		}
 		best = mergeMatches(best, p.matches, s.Backward)
+		// The matches beyond the limit go back into the remaining ranges.
 		for _, dropped := range best[min(s.Limit, len(best)):] {
 			r := result.Remaining[dropped.partition]
 			result.Remaining[dropped.partition] = OffsetRange{min(r.Start, dropped.offset),
@@ -223,6 +224,7 @@ func (p *partitionScan[T]) fetch(ctx context.Context, r *OffsetRange, visit func
 		metadata:  p.metadata,
 	}
 	p.fetchBytes = min(2*p.fetchBytes, fetchBytesMax)
+	// retryFor repeats the function while it returns an error, for at most the given time.
 	noData := retryFor(ctx, time.Until(p.deadline), func() error {
 		var next int64
 		next, err = p.client.visitRecords(ctx, q, func(record Record) bool {
@@ -232,7 +234,7 @@ func (p *partitionScan[T]) fetch(ctx context.Context, r *OffsetRange, visit func
 		if err != nil || next > q.offset {
 			return nil // ends the retries; err is returned below
 		}
-		p.metadata, q.metadata = nil, nil
+		p.metadata, q.metadata = nil, nil // the leader may have changed, so the next fetch looks it up
 		return fmt.Errorf("the leader returned no data at offset %d; it may be changing, or a quota may be exceeded",
 			q.offset)
 	})

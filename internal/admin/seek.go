@@ -13,7 +13,7 @@ import (
 
 // SeekOptions selects the new offsets of a group: either To in Topics, or Offsets.
 type SeekOptions struct {
-	To         Position
+	To         Position // such as the start, the end, an offset or a time
 	Topics     []string // if empty, all topics for which the group has committed offsets
 	Partitions []int32  // of each topic; if nil, all
 
@@ -54,8 +54,9 @@ func (cl *Client) SeekGroup(ctx context.Context, group string, o SeekOptions) ([
 
 // checkNoMembers returns the error that commitOffsets would meet in a group with active members.
 func (cl *Client) checkNoMembers(ctx context.Context, group string) error {
-	described, _, _ := cl.DescribeMembers(ctx, group) // a seek also creates a group
+	described, _, _ := cl.DescribeMembers(ctx, group) // a missing group is no error: a seek creates it
 	if len(described.Members) > 0 {
+		// That is the coordinator's response to a commit from outside a group that has members.
 		return GroupError(group, kerr.UnknownMemberID)
 	}
 	return nil

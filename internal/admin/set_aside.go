@@ -13,7 +13,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// SetAsideList holds the records that the brokers have kept instead of discarding them.
+// SetAsideList holds the records that the brokers have set aside: removed from a partition, but
+// kept on disk because they may have been acknowledged. Each of Logs is one directory of such
+// records.
 type SetAsideList struct {
 	Logs []wire.SetAside `json:"logs"`
 	// Unasked are the brokers that are down or do not respond. They may have more.
@@ -23,6 +25,7 @@ type SetAsideList struct {
 // ListSetAside asks every broker for the records that it has set aside.
 func (cl *Client) ListSetAside(ctx context.Context) (SetAsideList, error) {
 	list := SetAsideList{Logs: []wire.SetAside{}, Unasked: []int32{}}
+	// A survey has the metadata and the outcome of a probe of each broker.
 	s, err := cl.survey(ctx)
 	if err != nil {
 		return list, err
@@ -33,6 +36,7 @@ func (cl *Client) ListSetAside(ctx context.Context) (SetAsideList, error) {
 			list.Unasked = append(list.Unasked, b.ID)
 			continue
 		}
+		// The presence of the tag is the request, whatever its value.
 		encoded, err := cl.requestLogDirsTag(ctx, b.ID, wire.SetAsideListTag, []byte{1})
 		if err != nil {
 			return list, err
@@ -88,7 +92,8 @@ func (cl *Client) DeleteSetAside(ctx context.Context, s wire.SetAside) error {
 }
 
 // ReadSetAside calls fn with each readable batch of s, in the order of their offsets. The first
-// batches may lie below s.From. It returns a description of each damaged range that it has skipped.
+// batches may lie below s.From, the first offset that was removed from the partition. It returns a
+// description of each damaged range that it has skipped.
 func (cl *Client) ReadSetAside(
 	ctx context.Context, s wire.SetAside, fn func(record.Batch) error,
 ) (damage []string, err error) {
@@ -125,6 +130,7 @@ func eachBatch(batches []byte, fn func(record.Batch) error) error {
 // setAsideProblems returns a sentence for each of the brokers whose records wait for an operator.
 func (cl *Client) setAsideProblems(ctx context.Context, brokers []int32) (problems []string) {
 	for i, logs := range collectReports[wire.SetAside](ctx, cl, brokers, wire.SetAsideListTag) {
+		// Records that were probably never committed need no decision, and expire.
 		logs = slices.DeleteFunc(logs, func(s wire.SetAside) bool { return !s.NeedsDecision })
 		if len(logs) == 0 {
 			continue

@@ -11,6 +11,8 @@ import (
 // storageProblems returns what the brokers report about their storage, one sentence each. Low disk space
 // is only a warning.
 func (cl *Client) storageProblems(ctx context.Context, brokers []int32) (problems, warnings []string) {
+	// collectReports asks the brokers in parallel, with a private tagged field of DescribeLogDirs.
+	// It returns one list for each broker, which is empty if that has not responded.
 	for i, report := range collectReports[wire.StorageProblem](ctx, cl, brokers, wire.StorageProblemsTag) {
 		for _, p := range report {
 			sentence := fmt.Sprintf("broker %d: %s", brokers[i], p.Message)

@@ -20,8 +20,10 @@ type AcceptedOffset struct {
 	Offset    int64  `json:"offset"`
 }
 
-// AcceptApplication declares the current state of a stopped application to be right for its current
-// offsets. It commits the offsets again with their checkpoints marked as accepted.
+// AcceptApplication declares the current state of a stopped streams application to be right for its
+// current offsets. An offset's metadata holds a checkpoint: entries that tie the offset to the
+// application's state. This commits the offsets again with their checkpoints marked as accepted, so
+// that the application takes whatever state it finds to be right.
 func (cl *Client) AcceptApplication(ctx context.Context, a *Application) (AcceptResult, error) {
 	name := a.Group.Name
 	result := AcceptResult{Offsets: []AcceptedOffset{}}

@@ -6,17 +6,20 @@ import (
 	"slices"
 )
 
-// ApplicationDescription holds the members, tasks and internal topics of an application.
+// ApplicationDescription holds the members, tasks and internal topics of a streams application.
 type ApplicationDescription struct {
 	Name  string `json:"name"`
 	State string `json:"state"`
-	// "moldau" or "kafka"; empty if the application is not running
+	// Library is "moldau" or "kafka". It is empty if the application is not running.
 	Library    string          `json:"library,omitempty"`
 	Members    []StreamsMember `json:"members"`
 	Inputs     []string        `json:"inputs"`
 	Topics     []InternalTopic `json:"internalTopics"`
 	LagRecords int64           `json:"lagRecords"`
 
+	// Watermarks has the event-time progress that each operator has committed. Ignored has the
+	// input partitions that no task reads, because they were added after the application had
+	// started.
 	Watermarks []OperatorWatermark `json:"watermarks,omitempty"`
 	Ignored    []IgnoredPartitions `json:"ignoredPartitions,omitempty"`
 }
@@ -50,6 +53,7 @@ func (cl *Client) DescribeApplication(ctx context.Context, a *Application) Appli
 	d.Watermarks = cl.describeWatermarks(ctx, a)
 	tasks := make(map[string][]string) // by member
 	for _, p := range a.Group.Partitions {
+		// The task ID, such as "1_0", is empty if the topology is unknown.
 		if t := a.taskID(p.Topic, p.Partition); p.Member != "" && t != "" && !slices.Contains(tasks[p.Member], t) {
 			tasks[p.Member] = append(tasks[p.Member], t)
 		}

@@ -16,14 +16,16 @@ type StreamsLag struct {
 	DeletedUnread int64                `json:"deletedUnreadRecords"` // sum over the partitions
 	Partitions    []SourcePartition    `json:"partitions"`
 	Changelogs    []ChangelogPartition `json:"changelogs"`
-	Ignored       []IgnoredPartitions  `json:"ignoredPartitions,omitempty"`
+	// Ignored has the input partitions that no task reads, because they were added after the
+	// application had started.
+	Ignored []IgnoredPartitions `json:"ignoredPartitions,omitempty"`
 }
 
 // SourcePartition is the application's progress in a partition that it consumes.
 type SourcePartition struct {
-	Task string `json:"task,omitempty"` // empty if the application is not running
-	Kind string `json:"kind"`           // input or repartition
-	GroupPartition
+	Task           string `json:"task,omitempty"` // empty if the application is not running
+	Kind           string `json:"kind"`           // input or repartition
+	GroupPartition        // the committed offset, the end offset and the lag
 }
 
 // ChangelogPartition holds the offsets and size of the changelog partition of one state store.
@@ -55,7 +57,7 @@ func (cl *Client) StreamsLag(ctx context.Context, a *Application) (StreamsLag, e
 	}
 	slices.SortStableFunc(lag.Partitions, func(x, y SourcePartition) int { return cmp.Compare(x.Kind, y.Kind) })
 	partitions := make(map[string][]int32)
-	for topic, d := range a.topics {
+	for topic, d := range a.topics { // the internal topics
 		if topicKind(a.Group.Name, topic) == "changelog" {
 			partitions[topic] = d.Partitions.Numbers()
 		}
@@ -97,6 +99,7 @@ func (cl *Client) measureUncommittedLag(ctx context.Context, a *Application, now
 			partitions[p.Topic] = append(partitions[p.Topic], p.Partition)
 		}
 	}
+	// optionalOffsets omits the offsets that the leaders do not report in time.
 	starts := cl.optionalOffsets(ctx, partitions, TimestampEarliest)
 	ends := cl.optionalOffsets(ctx, partitions, TimestampLatest)
 	for i := range g.Partitions {
@@ -118,7 +121,7 @@ func (cl *Client) measureUncommittedLag(ctx context.Context, a *Application, now
 // member nor a committed offset.
 func (cl *Client) addUnassignedPartitions(ctx context.Context, a *Application) error {
 	g := &a.Group
-	known := make(Offsets)
+	known := make(Offsets) // used as a set of partitions
 	topics := make(map[string]bool)
 	for _, p := range g.Partitions {
 		known.Set(p.Topic, p.Partition, 0)

@@ -57,6 +57,7 @@ func selectApplications(groups []GroupSummary, described kadm.DescribedGroups, t
 		if g.Type == "streams" { // KIP-1071
 			protocol = protocolKafka
 		}
+		// A group without an assignor is stopped or rebalancing.
 		mayBeApplication := protocol == "" && g.Type != "consumer" && g.Type != "share"
 		if library := libraryOf(protocol); library != "" || (mayBeApplication && internalTopics[g.Name] > 0) {
 			apps = append(apps, ApplicationSummary{g.Name, g.State, library, internalTopics[g.Name]})
@@ -65,8 +66,8 @@ func selectApplications(groups []GroupSummary, described kadm.DescribedGroups, t
 	return apps
 }
 
-// countInternalTopics counts changelog and repartition topics by group. As in
-// listInternalTopics, a topic belongs to the group with the longest matching name.
+// countInternalTopics counts changelog and repartition topics by group. A topic belongs to the
+// group with the longest matching name. topicKind calls every other topic "input".
 func countInternalTopics(groups []GroupSummary, topics []string) map[string]int {
 	counts := make(map[string]int, len(groups))
 	for _, g := range groups {

@@ -14,7 +14,8 @@ import (
 	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
-// ResetOptions configures ResetApplication.
+// ResetOptions configures ResetApplication, which makes a streams application process its input
+// again.
 type ResetOptions struct {
 	To     Position // the new position in the input topics
 	Inputs []string // if empty, all input topics with committed offsets
@@ -34,6 +35,7 @@ type ResetResult struct {
 // this order, a retry after an interruption finds the same input topics.
 func (cl *Client) ResetApplication(ctx context.Context, a *Application, o ResetOptions) (ResetResult, error) {
 	name := a.Group.Name
+	// a.topics are the application's changelogs and repartition topics.
 	result := ResetResult{Offsets: []OffsetChange{}, Topics: append([]string{}, slices.Sorted(maps.Keys(a.topics))...)}
 	result.Topics = slices.DeleteFunc(result.Topics, func(t string) bool { return slices.Contains(o.Keep, t) })
 	for _, m := range a.Group.Members {
@@ -62,6 +64,7 @@ func (cl *Client) ResetApplication(ctx context.Context, a *Application, o ResetO
 		before.Set(p.Topic, p.Partition, *p.Offset)
 	}
 	if len(inputs) > 0 {
+		// This turns the position into an offset for each partition.
 		after, err := cl.resolveSeekOffsets(ctx, SeekOptions{To: o.To, Topics: inputs}, before)
 		if err != nil {
 			return result, err

@@ -11,7 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Topology is the summary that members publish in their subscription.
+// Topology is the summary of a streams application's topology that its members publish in their
+// subscription.
 type Topology struct {
 	Subtopologies []Subtopology `json:"subtopologies"`
 	GlobalTables  []StoreInfo   `json:"globalTables,omitempty"`
@@ -62,6 +63,7 @@ func (cl *Client) loadTopology(ctx context.Context, a *Application) error {
 		return GroupError(a.Group.Name, err)
 	}
 	for _, m := range described[a.Group.Name].Members {
+		// The group's protocol is the name of its assignor, which identifies the library.
 		if joined, ok := m.Join.AsConsumer(); ok && a.Group.Protocol == protocolMoldau {
 			a.decodeSubscription(joined.UserData)
 		}
@@ -79,6 +81,7 @@ func (a *Application) decodeSubscription(b []byte) {
 		return // unknown format: the tasks remain unknown
 	}
 	a.Topology = decoded
+	// a.tasks maps each topic to the sub-topology that reads it or uses it as a changelog.
 	for _, sub := range decoded.Subtopologies {
 		for _, topic := range sub.Reads {
 			a.tasks[topic] = sub.ID

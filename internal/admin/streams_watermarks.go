@@ -15,7 +15,8 @@ import (
 )
 
 // OperatorWatermark is the last committed watermark of an operator in one task of a Moldau streams
-// application.
+// application. A watermark is the event time up to which the operator's input is taken to be
+// complete.
 type OperatorWatermark struct {
 	Operator  string     `json:"operator"`
 	Partition int32      `json:"partition"` // of the task

@@ -36,7 +36,7 @@ const (
 // brokers that are down from those that only this client cannot reach.
 type survey struct {
 	// client has connections of its own, on which no other operation's request can delay a response.
-	// Its seed has supplied meta.
+	// Its seed, the only bootstrap broker that it knows, has supplied meta.
 	client  *Client
 	timeout time.Duration // for each further request
 

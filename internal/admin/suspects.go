@@ -9,13 +9,15 @@ import (
 )
 
 // suspectProblems returns a sentence for each suspect: a broker that is not down, but that the
-// active controller regards as sick, or whose disk hangs. disabled has the brokers that are down,
-// and the suspects that cannot serve their replicas, each with what is wrong with it.
+// active controller regards as unhealthy, or whose disk hangs. disabled has the brokers that are
+// down, and the suspects that cannot serve their replicas, each with what is wrong with it.
 func (s *survey) suspectProblems(ctx context.Context) (problems []string, disabled map[int32]string) {
 	disabled = make(map[int32]string)
 	maps.Copy(disabled, s.down)
 	suspects := make(map[int32]wire.Suspect)
 	brokers := s.responding()
+	// collectReports asks the brokers in parallel, with a private tagged field of DescribeLogDirs,
+	// and returns one list for each.
 	for i, report := range collectReports[wire.Suspect](ctx, s.client, brokers, wire.SuspectsTag) {
 		for _, suspect := range report {
 			_, known := suspects[suspect.Broker]
@@ -27,6 +29,7 @@ func (s *survey) suspectProblems(ctx context.Context) (problems []string, disabl
 	}
 	for _, id := range slices.Sorted(maps.Keys(suspects)) {
 		problems = append(problems, suspects[id].Message)
+		// Disability completes "broker N …" if the broker cannot serve its replicas.
 		if disability := suspects[id].Disability; disability != "" {
 			disabled[id] = disability
 		}

@@ -63,6 +63,7 @@ func (cl *Client) TierStatuses(ctx context.Context, topic string) ([]TierStatus,
 	led, _ := partitionsWithLeader(details)
 	partitions := map[string][]int32{}
 	led.Each(func(topic string, partition int32) { partitions[topic] = append(partitions[topic], partition) })
+	// optionalOffsets omits the offsets that the leaders do not report in time.
 	starts := cl.optionalOffsets(ctx, partitions, TimestampEarliest)
 	localStarts := cl.optionalOffsets(ctx, partitions, timestampEarliestLocal)
 	ends := cl.optionalOffsets(ctx, partitions, TimestampLatest)
@@ -112,7 +113,7 @@ func (cl *Client) DescribeRemoteStorage(ctx context.Context) (RemoteStorage, err
 		return RemoteStorage{}, &Error{Message: "the cluster has no active broker", Hint: "moldau cluster health"}
 	}
 	entries, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker,
-		strconv.Itoa(int(brokers[0].NodeID)), nil, false /* all */)
+		strconv.Itoa(int(brokers[0].NodeID)), nil /* keys */, false /* all */)
 	values := map[string]string{}
 	for _, e := range entries {
 		if e.Value != nil {
@@ -130,9 +131,10 @@ func (cl *Client) DescribeRemoteStorage(ctx context.Context) (RemoteStorage, err
 	}, err
 }
 
-// FinishAttach waits up to timeout until every partition of a topic from AttachTopic serves clients.
-// It then aborts the transactions whose markers had not been uploaded, and returns them. It can be
-// repeated, and leaves the transactions of this cluster's producers alone.
+// FinishAttach completes the creation of a topic from segments that were already in remote storage.
+// It waits up to timeout until every partition serves clients. It then aborts the transactions
+// whose markers had not been uploaded, and returns them. It can be repeated, and leaves the
+// transactions of this cluster's producers alone.
 func (cl *Client) FinishAttach(ctx context.Context, topic string, timeout time.Duration) ([]OpenTxn, error) {
 	var open []OpenTxn
 	err := retryFor(ctx, timeout, func() (err error) {
@@ -171,6 +173,7 @@ func (cl *Client) findAttachedTxns(ctx context.Context, topic string) ([]OpenTxn
 	if len(open) == 0 {
 		return nil, nil
 	}
+	// A transaction is hanging if no coordinator knows it.
 	known, err := cl.describeProducerTxns(ctx, open...)
 	return slices.DeleteFunc(open, func(o OpenTxn) bool { return slices.ContainsFunc(known, o.isPartOf) }), err
 }

@@ -67,14 +67,14 @@ type PartitionDescription struct {
 	Bytes       *int64  `json:"bytes"`
 }
 
-// DescribeTopic adds configs, and the offsets and log sizes from ReadUsage, to a topic's metadata. An
+// DescribeTopic adds configs, and the offsets and log sizes in usage, to a topic's metadata. An
 // error concerns only the configs: the rest of the description is then still valid.
 func (cl *Client) DescribeTopic(
 	ctx context.Context, d kadm.TopicDetail, usage Activity, allConfigs bool,
 ) (TopicDescription, error) {
 	t := newTopicDescription(d, usage)
 	var err error
-	t.Configs, err = cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, d.Topic, nil, allConfigs)
+	t.Configs, err = cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, d.Topic, nil /* keys */, allConfigs)
 	return t, err
 }
 
@@ -95,7 +95,8 @@ func (cl *Client) DescribeTopics(ctx context.Context, topics kadm.TopicDetails) 
 	return described, nil
 }
 
-// topicOverrides asks the seed for the configs that are set on topics. It omits unreadable topics.
+// topicOverrides asks the first bootstrap broker for the configs that are set on topics. It omits
+// unreadable topics.
 func (cl *Client) topicOverrides(ctx context.Context, topics []string) (map[string][]ConfigEntry, error) {
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	for _, topic := range topics {
@@ -281,11 +282,12 @@ type TopicSummary struct {
 	ID         string `json:"id"`
 	Partitions int    `json:"partitions"`
 	Replication
-	Internal bool `json:"internal"`
-	ProblemCounts
+	Internal      bool `json:"internal"`
+	ProblemCounts      // of under-replicated, offline and corrupt partitions
 }
 
-// SummarizeTopic counts the partitions in a topic's metadata.
+// SummarizeTopic counts the partitions in a topic's metadata, and those with a problem. replicas
+// has the failed brokers and faulty replicas that the metadata may not show.
 func SummarizeTopic(d kadm.TopicDetail, replicas ReplicaHealth) TopicSummary {
 	t := TopicSummary{
 		Name:        d.Topic,

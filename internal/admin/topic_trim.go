@@ -24,7 +24,8 @@ type TrimmedPartition struct {
 }
 
 // PlanTrim returns the new start offset of the selected partitions, or of all if selected is nil.
-// It deletes nothing, and fails if before is beyond the end of any of these partitions.
+// It deletes nothing, and fails if before is beyond the end of any of these partitions. before is
+// the position, such as an offset or a time, up to which records are to be deleted.
 func (cl *Client) PlanTrim(
 	ctx context.Context, topic string, selected []int32, before Position,
 ) ([]TrimmedPartition, error) {

@@ -110,7 +110,7 @@ func (cl *Client) describeProducerTxns(ctx context.Context, open ...OpenTxn) ([]
 	for _, o := range open {
 		producers = append(producers, o.Producer)
 	}
-	listed, err := cl.kadm.ListTransactions(ctx, producers, nil)
+	listed, err := cl.kadm.ListTransactions(ctx, producers, nil /* states */)
 	if err != nil {
 		return nil, Translate(err)
 	}
@@ -171,7 +171,7 @@ func (cl *Client) AbortInPartition(
 	responses, err := cl.kadm.WriteTxnMarkers(ctx, kadm.TxnMarkers{
 		ProducerID:       o.Producer,
 		ProducerEpoch:    o.Epoch,
-		CoordinatorEpoch: max(o.CoordinatorEpoch, 0),
+		CoordinatorEpoch: max(o.CoordinatorEpoch, 0), // it is -1 before the producer's first marker
 		Topics:           set,
 	})
 	if err != nil {

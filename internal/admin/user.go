@@ -84,7 +84,7 @@ func (cl *Client) ReplaceCredentials(ctx context.Context, before User, after []C
 			Iterations: c.Iterations,
 			Password:   password,
 		}
-		if err := cl.alterUser(ctx, before.Name, nil, []kadm.UpsertSCRAM{upsert}); err != nil {
+		if err := cl.alterUser(ctx, before.Name, nil /* deletions */, []kadm.UpsertSCRAM{upsert}); err != nil {
 			return fmt.Errorf("set the %s credential of user %s: %w", c.Mechanism, before.Name, err)
 		}
 	}
@@ -94,13 +94,13 @@ func (cl *Client) ReplaceCredentials(ctx context.Context, before User, after []C
 		}
 		err := cl.alterUser(ctx, before.Name, []kadm.DeleteSCRAM{
 			{User: before.Name, Mechanism: scramMechanisms[c.Mechanism]},
-		}, nil)
+		}, nil /* upserts */)
 		if err != nil {
 			return fmt.Errorf("delete the %s credential of user %s: %w", c.Mechanism, before.Name, err)
 		}
 	}
 	if len(before.Credentials) == 0 { // an existing user may be the caller, whose next login would fail
-		cl.AwaitPropagation(ctx)
+		cl.AwaitPropagation(ctx) // until every live broker knows the new user
 	}
 	return nil
 }

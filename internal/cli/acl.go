@@ -22,7 +22,7 @@ func newACL(c *cli) *cobra.Command {
 }
 
 func newACLAdd(c *cli) *cobra.Command {
-	var f aclFlags
+	var f aclFlags // the flags for principals, hosts, operations and resources
 	cmd := &cobra.Command{
 		Use:   "add",
 		Short: "Allow or deny operations",
@@ -86,6 +86,7 @@ selects the wildcard and prefix ACLs that apply to it.`,
 			if s.principals != nil {
 				s.principals = append(s.principals, access.WildcardPrincipal)
 			}
+			// With Match, a name also selects the wildcard and prefix ACLs that apply to it.
 			acls = slices.DeleteFunc(acls, func(a access.ACL) bool { return !s.selects(a, access.Match) })
 			return c.printACLs(acls, humanize.Plural(int64(len(acls)), "ACL"))
 		},
@@ -126,6 +127,7 @@ does not select the wildcard and prefix ACLs that apply to it.`,
 				return err
 			}
 			acls = slices.DeleteFunc(acls, func(a access.ACL) bool {
+				// With Literal, a name selects only the ACLs that have exactly that name.
 				return a.Permission != f.permission() || !s.selects(a, access.Literal)
 			})
 			switch {
@@ -199,6 +201,7 @@ func writeExplanation(w io.Writer, e admin.Explanation) {
 	}
 	fmt.Fprintf(w, "%s: %s %s on %s %s%s\n  rule: %s\n",
 		verdict, e.Principal, e.Operation, e.ResourceType, e.Name, from, e.Rule)
+	// Missing is the narrowest ACL that would allow the action.
 	if m := e.Missing; m != nil {
 		resource := "--" + m.ResourceType + " " + humanize.ShellWord(m.Name)
 		if m.ResourceType == access.Cluster.String() {

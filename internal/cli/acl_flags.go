@@ -14,8 +14,9 @@ import (
 // because principals and names may contain them.
 type aclFlags struct {
 	principals, hosts, operations []string
-	names, prefixes               [len(namedResources)][]string
-	cluster, deny                 bool
+	// names and prefixes are indexed like namedResources.
+	names, prefixes [len(namedResources)][]string
+	cluster, deny   bool
 }
 
 // namedResources are the resource types that have a flag for names and one for prefixes.
@@ -175,6 +176,7 @@ func (f *aclFlags) combinations() ([]access.ACL, error) {
 			return nil, &usageError{err}
 		case a.Host != access.Wildcard && !access.ParseHost(a.Host).IsValid():
 			return nil, usagef("--host %s is not an IP address or a CIDR range; host names are not resolved", a.Host)
+		// Kafka treats an asterisk as a wildcard only if it is the whole of a literal name.
 		case strings.HasSuffix(a.Name, "*") && (a.Name != access.Wildcard || a.Pattern == access.Prefixed):
 			return nil, usagef("%s would match only a literal *; use --%s-prefix without the *, or --%[2]s '*' for all",
 				a.Resources(), a.Resource)
@@ -189,7 +191,7 @@ func (f *aclFlags) actions() (actions []access.Action, err error) {
 	if slices.Contains(s.operations, access.All) {
 		s.operations = nil
 	}
-	acls, expandErr := s.expand("")
+	acls, expandErr := s.expand("" /* defaultHost */)
 	if err = cmp.Or(err, expandErr); err != nil {
 		return nil, err
 	}

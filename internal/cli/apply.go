@@ -22,7 +22,7 @@ import (
 	"github.com/moldau/moldau/internal/recordjson"
 )
 
-// errDrift makes the program exit with exitDrift.
+// errDrift makes the program exit with code 3, which tells a difference from a failure.
 var errDrift = errors.New("the cluster differs from the files")
 
 // applyOptions are the flags of the apply command.
@@ -128,6 +128,7 @@ func (c *cli) runApply(ctx context.Context, o applyOptions) error {
 	case o.CompareOnly && plan.HasDrift():
 		err = errDrift
 	case o.CompareOnly, o.dryRun:
+		// This fails if the plan deletes more, or loses more data, than the flags allow.
 		err = plan.CheckAllowed()
 	default:
 		err = c.confirmAndApply(ctx, plan, o, text.String())
@@ -186,6 +187,7 @@ func (c *cli) confirmPlan(ctx context.Context, planText string) error {
 
 // connectToApply returns the cluster for package apply. The caller must close its Kafka client.
 func (c *cli) connectToApply(ctx context.Context) (apply.Cluster, error) {
+	// The target has the addresses and credentials from the flags and the context.
 	t, err := c.target()
 	if err != nil {
 		return apply.Cluster{}, err
@@ -205,6 +207,7 @@ func (c *cli) connectToApply(ctx context.Context) (apply.Cluster, error) {
 
 func (c *cli) connectToRegistry(ctx context.Context) (*schemas.Client, error) {
 	config, err := c.registryConfig(ctx)
+	// Package apply has an error of its own for a cluster without a schema registry.
 	if hinted, ok := errors.AsType[*admin.Error](err); ok && errors.Is(err, recordjson.ErrNoRegistry) {
 		hinted.Err = apply.ErrNoRegistry
 	}

@@ -26,10 +26,12 @@ const applyFlagUsage = "apply this file or directory at startup, as 'moldau appl
 // startupRetryTimeout limits the retries of one request of a startupApplier.
 const startupRetryTimeout = 10 * time.Second
 
-// startupApplier implements broker.StartupTask. The broker must not import its clients.
+// startupApplier applies a node's startup file, as `moldau apply` would. It implements
+// broker.StartupTask, because the broker must not import its clients.
 type startupApplier struct{ *apply.Startup }
 
-// loadStartupFile reads what a broker applies at startup. The result is nil if there is nothing.
+// loadStartupFile reads what a broker applies at startup: the YAML files at path, and the topics in
+// createTopics, the value of KAFKA_CREATE_TOPICS. The result is nil if there is nothing.
 func loadStartupFile(path, createTopics string, variables environ) (*apply.Manifest, error) {
 	if path == "" && createTopics == "" {
 		return nil, nil
@@ -46,6 +48,7 @@ func loadStartupFile(path, createTopics string, variables environ) (*apply.Manif
 
 // runWithStartupFile is broker.Run for a node that may have something to apply. It calls ready afterwards.
 func (c *cli) runWithStartupFile(ctx context.Context, opt broker.Options, ready func(*broker.Broker)) error {
+	// Static holds the node's configs by key.
 	resolved, err := config.ResolveBroker(opt.Static)
 	if err != nil {
 		return err
@@ -74,7 +77,7 @@ func (c *cli) runWithStartupFile(ctx context.Context, opt broker.Options, ready 
 	return broker.Run(ctx, opt, func(b *broker.Broker) {
 		announcement.Go(func() {
 			select {
-			case <-applier.Settled():
+			case <-applier.Settled(): // the file is applied, or the node has stopped waiting for that
 			case <-ctx.Done():
 			}
 			if ctx.Err() == nil {
@@ -84,7 +87,8 @@ func (c *cli) runWithStartupFile(ctx context.Context, opt broker.Options, ready 
 	})
 }
 
-// Run implements broker.StartupTask.
+// Run implements broker.StartupTask. access lets a client in this process act with the node's own
+// authority.
 func (s startupApplier) Run(ctx context.Context, access broker.NodeAccess) {
 	cluster := connectAsNode(access)
 	defer cluster.Kafka.Close()
@@ -148,6 +152,7 @@ func connectAsNode(access broker.NodeAccess) apply.Cluster {
 	return apply.Cluster{
 		Kafka: kafka,
 		Registry: func(context.Context) (*schemas.Client, error) {
+			// The transport reaches the node's registry directly, so the URL is only a placeholder.
 			return newSchemaClient(registry.Config{URLs: []string{"http://localhost"}, Transport: access.Registry})
 		},
 	}

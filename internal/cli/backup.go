@@ -35,7 +35,7 @@ func newBackup(c *cli) *cobra.Command {
 }
 
 // withRepository makes cmd open the repository in its first argument and call run. It adds the
-// flags for a bucket.
+// flags for a bucket. A repository is the directory or the bucket prefix that holds backups.
 func withRepository(cmd *cobra.Command, run repositoryCommand) *cobra.Command {
 	return withRepositoryOptions(cmd, new(backup.RepositoryOptions), run)
 }
@@ -76,11 +76,13 @@ type createdBackup struct {
 	Brokers    []int32            `json:"brokers"`
 	Partitions int                `json:"partitions"`
 	Bytes      int64              `json:"bytes"`
-	Copied     int64              `json:"copied"`
-	Shared     int64              `json:"shared"`
+	Copied     int64              `json:"copied"` // bytes
+	Shared     int64              `json:"shared"` // bytes that are reused from the previous backup
 	Missing    []missingPartition `json:"missing"`
 	Corrupt    []string           `json:"corrupt"`
 
+	// StoppedMember is set if the backup has only what one node of a larger cluster had when it
+	// stopped.
 	StoppedMember *backup.StoppedMember `json:"stopped_member,omitempty"`
 }
 
@@ -150,7 +152,7 @@ func (c *cli) createBackup(cmd *cobra.Command, o backup.Options) error {
 		if err := connect(); err != nil {
 			return nil, err
 		}
-		if broker != ident.NoBroker {
+		if broker != ident.NoBroker { // otherwise any broker may serve the request
 			return cl.Broker(int(broker)).Request(ctx, req)
 		}
 		resp, err := cl.Request(ctx, req)
@@ -356,6 +358,7 @@ BACKUP defaults to the most recent one. The exit code is 1 if a problem is found
 		Args: argsBetween(1, 2),
 	}
 	return withRepository(cmd, func(cmd *cobra.Command, repo backup.Repository, args []string) error {
+		// Newest returns the manifest of the named backup, or of the most recent one.
 		m, err := backup.Newest(cmd.Context(), repo, backupIDArg(args))
 		if err != nil {
 			return err
@@ -461,6 +464,8 @@ it upload and delete objects, start it and run 'moldau tier take-ownership'.`,
 		if cmd.Flags().Changed("controller") {
 			o.Layout.Controller = &controller
 		}
+		// The layout has the brokers and the controller of the new cluster, and the node to
+		// restore. The plan is the layout with its defaults filled in.
 		plan, err := m.Plan(o.Layout)
 		if err != nil {
 			return usagef("%v", err)
@@ -493,7 +498,7 @@ func (c *cli) restoreBackup(
 ) error {
 	open := []string{}
 	o.OnOpenTransaction = func(line string) { open = append(open, line) }
-	// share is the part of the backup that this node gets.
+	// Check validates the options. share is the part of the backup that this node gets.
 	share, err := m.Check(cmd.Context(), o)
 	if err == nil && !dryRun {
 		status := c.newThrottledProgress()

@@ -130,7 +130,7 @@ func (c *cli) ensureBenchTopic(
 	if err != nil {
 		return name, discard, admin.TranslateError(err, name, created.ErrMessage)
 	}
-	cl.admin.AwaitPropagation(ctx)
+	cl.admin.AwaitPropagation(ctx) // until every live broker knows the topic
 	if o.topic == "" {
 		discard = func() error {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.timeout)
@@ -144,10 +144,10 @@ func (c *cli) ensureBenchTopic(
 
 // benchmark is one run of a bench command against a topic that is ready.
 type benchmark struct {
-	benchOptions // topic is always set
-	cluster      loadgen.Cluster
-	missing      int64 // records to produce first, if fill is set
-	meter        *loadgen.Meter
+	benchOptions                 // topic is always set
+	cluster      loadgen.Cluster // the load generator's way to the brokers
+	missing      int64           // records to produce first, if fill is set
+	meter        *loadgen.Meter  // counts records and bytes while the load runs
 }
 
 // workload generates one kind of load. On error, the report covers the work done so far.

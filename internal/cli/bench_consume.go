@@ -10,7 +10,7 @@ import (
 )
 
 func newBenchConsume(c *cli) *cobra.Command {
-	o := benchOptions{fill: true}
+	o := benchOptions{fill: true} // a new topic gets records first
 	cmd := &cobra.Command{
 		Use:   "consume",
 		Short: "Measure fetch throughput",
@@ -31,7 +31,7 @@ fetched, without being decompressed.`,
 }
 
 func benchConsume(ctx context.Context, b benchmark) (benchReport, error) {
-	if b.missing > 0 {
+	if b.missing > 0 { // the topic has fewer records than are to be read
 		fill := b
 		fill.records = b.missing
 		if _, err := benchProduce(ctx, fill); err != nil {
@@ -48,7 +48,7 @@ func benchConsume(ctx context.Context, b benchmark) (benchReport, error) {
 }
 
 func newBenchE2E(c *cli) *cobra.Command {
-	o := benchOptions{clients: 1, batchBytes: 1 << 20}
+	o := benchOptions{clients: 1, batchBytes: 1 << 20} // e2e has no flags for these, but they are validated
 	cmd := &cobra.Command{
 		Use:   "e2e",
 		Short: "Measure the latency from producer to consumer",

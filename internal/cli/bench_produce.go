@@ -66,7 +66,7 @@ func benchProduce(ctx context.Context, b benchmark) (benchReport, error) {
 		spec.InFlight = min(b.inflight/batch.Records, maxRequestsInFlight)
 	}
 	if b.records > 0 {
-		spec.Requests = (b.records-1)/int64(batch.Records) + 1
+		spec.Requests = (b.records-1)/int64(batch.Records) + 1 // rounded up to whole batches
 	}
 	r, err := b.cluster.Produce(ctx, spec)
 	report := newReport("produce", r)

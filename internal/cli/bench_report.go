@@ -58,7 +58,7 @@ type latencies struct {
 }
 
 func summarizeLatency(h *loadgen.Histogram) *latencies {
-	us := func(d time.Duration) float64 { return math.Round(float64(d)/100) / 10 }
+	us := func(d time.Duration) float64 { return math.Round(float64(d)/100) / 10 } // to a tenth of a microsecond
 	return &latencies{
 		Count: h.Count(),
 		Mean:  us(h.Mean()),

@@ -9,7 +9,7 @@ import (
 )
 
 func newBenchTxn(c *cli) *cobra.Command {
-	o := benchOptions{batchBytes: 1 << 20}
+	o := benchOptions{batchBytes: 1 << 20} // txn has no such flag, so this only limits --size
 	cmd := &cobra.Command{
 		Use:   "txn",
 		Short: "Measure transaction throughput and latency",

@@ -43,18 +43,19 @@ type target struct {
 	addresses []string
 	connector admin.Connector
 	login     saslclient.Config // from which the connector has its SASL mechanism
-	registry  []string          // the URLs that the context has
+	registry  []string          // the schema registry's URLs that the context has
 }
 
 // target returns the seed brokers and the security settings. The flags override the credentials of
-// the context, and these override the properties file.
+// the context, and these override the properties file. A context is a stored, named set of
+// connection settings.
 func (c *cli) target() (t target, err error) {
 	chosen, err := c.chooseContext()
 	if err != nil {
 		return t, err
 	}
 	t.registry = chosen.Registry
-	s := c.credentials.over(chosen.credentials)
+	s := c.credentials.over(chosen.credentials) // the flags, with the context's values as defaults
 	s.CommandConfig = cmp.Or(s.CommandConfig, c.env.get("MOLDAU_COMMAND_CONFIG"))
 	properties, err := s.readProperties(c.env)
 	if err != nil {
@@ -148,6 +149,8 @@ func (c *cli) connectQuietly(ctx context.Context, opts ...kgo.Opt) (*client, err
 	}
 	t.connector.Seeds = addresses
 	t.connector.FirstResponseTimeout = max(c.timeout/connectionAttempts, responseGraceMin)
+	// A single broker whose advertised address does not lead to it, as in a container with a mapped
+	// port, is reached through the bootstrap address.
 	t.connector.Redirect = c.redirectToOnlyBroker(ctx, t)
 	common := []kgo.Opt{
 		kgo.SeedBrokers(addresses...),

@@ -18,6 +18,7 @@ import (
 func newCluster(c *cli) *cobra.Command {
 	return newParentCommand("cluster", "Inspect, balance and resize the cluster",
 		"  moldau cluster info\n  moldau cluster health\n  moldau cluster balance",
+		// watchable adds --watch to a command. withoutClientFlags removes the connection flags.
 		c.watchable(newClusterInfo(c)), c.watchable(newClusterHealth(c)), newClusterCanRestart(c), newClusterElect(c),
 		newClusterBalance(c), newClusterDrain(c), newClusterDecommission(c), newClusterReassignments(c),
 		c.watchable(newClusterQuorum(c)), newClusterAddVoter(c), newClusterRemoveVoter(c), newClusterUnregister(c),

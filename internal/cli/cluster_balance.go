@@ -131,7 +131,7 @@ func (c *cli) decommission(ctx context.Context, nodes []int32, o moveOptions) er
 type moveOptions struct {
 	dryRun     bool
 	throttle   float64 // MiB/s
-	listsMoves bool    // also without --dry-run
+	listsMoves bool    // print every move, also without --dry-run
 }
 
 func (o *moveOptions) addFlags(cmd *cobra.Command) {

@@ -17,8 +17,8 @@ import (
 // electOptions are the flags of `cluster elect`.
 type electOptions struct {
 	admin.ElectOptions
-	topics selection
-	yes    confirmation
+	topics selection    // the arguments: names, or with --regex patterns
+	yes    confirmation // the flag --yes
 }
 
 func newClusterElect(c *cli) *cobra.Command {
@@ -74,6 +74,8 @@ func (c *cli) elect(ctx context.Context, o electOptions) error {
 			return err
 		}
 	}
+	// Without has the brokers to give up, which makes the elections unclean. Only those that the
+	// user has approved may then run.
 	if len(o.Without) > 0 {
 		if o.Approved, err = c.confirmLoss(ctx, cl, o); err != nil {
 			return err

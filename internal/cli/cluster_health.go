@@ -35,6 +35,8 @@ Warnings, such as those about tiered storage or certificates, do not change the 
   until moldau cluster health; do sleep 1; done   # before restarting the next node`,
 		Args: argsBetween(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			// Unlike connect, this prints no warnings about unreachable brokers, which the result
+			// names.
 			cl, err := c.connectQuietly(cmd.Context())
 			if err != nil {
 				return err
@@ -62,7 +64,7 @@ func writeHealth(w io.Writer, h admin.Health) {
 	if h.Healthy {
 		fmt.Fprintln(w, "healthy: all brokers and voters respond, and all replicas are in sync")
 	}
-	for _, problem := range h.Nodes {
+	for _, problem := range h.Nodes { // one sentence for each problem of a broker or the quorum
 		fmt.Fprintln(w, problem)
 	}
 	for _, warning := range h.Warnings {

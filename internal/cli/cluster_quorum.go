@@ -51,7 +51,7 @@ func writeQuorum(w io.Writer, q admin.Quorum) {
 	var rows [][]string
 	for _, m := range q.Members {
 		seen := "never"
-		if m.SilentMs != nil {
+		if m.SilentMs != nil { // the time since the leader last heard from it
 			seen = (time.Duration(*m.SilentMs) * time.Millisecond).String() + " ago"
 		}
 		rows = append(rows, []string{

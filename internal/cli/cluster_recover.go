@@ -104,8 +104,8 @@ func (c *cli) stoppedNodeOptions(flags *configFlags) (broker.Options, error) {
 
 // recoveryOutput is the output of `cluster recover`.
 type recoveryOutput struct {
-	*broker.Assessment
-	DryRun bool `json:"dry_run"`
+	*broker.Assessment      // the state of the node's metadata, and what it may lack
+	DryRun             bool `json:"dry_run"`
 }
 
 const (
@@ -114,7 +114,7 @@ const (
 )
 
 func (o recoveryOutput) write(w io.Writer) {
-	if o.AlreadyRecovered {
+	if o.AlreadyRecovered { // the node has not run since its last recovery
 		fmt.Fprintf(w, "Node %d is already recovered. Start it, and then the other nodes.\n", o.NodeID)
 		return
 	}
@@ -129,6 +129,7 @@ func (o recoveryOutput) write(w io.Writer) {
 	)
 	fmt.Fprintln(w, "\nChanges and records that did not reach this node are missing, unless another disk has them.")
 	writeGap(w, o.Absent, "Partitions without a replica here")
+	// These lists name the partitions and logs that the headings describe.
 	writeGap(w, o.OutOfSync, outOfSyncHeading)
 	writeGap(w, o.Unknown, unknownHeading)
 	if len(o.Peers) > 0 {

@@ -49,6 +49,8 @@ func newSetAsideList(c *cli) *cobra.Command {
 	}
 }
 
+// writeSetAside prints one row for each directory of records. Cause is a short name for why they
+// were set aside, and Reason explains it.
 func writeSetAside(w io.Writer, list admin.SetAsideList) {
 	var rows [][]string
 	var reasons []string

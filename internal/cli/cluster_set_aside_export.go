@@ -122,6 +122,7 @@ func (e *setAsideExport) trackTransaction(b record.Batch) error {
 }
 
 func (e *setAsideExport) writeBatch(b record.Batch) error {
+	// From is the first offset that was set aside. The files may also hold earlier records.
 	if b.IsControl() || int64(b.LastOffset()) < e.source.From {
 		return nil
 	}
@@ -152,6 +153,7 @@ func (e *setAsideExport) writeRecord(r record.Record) error {
 	for _, h := range r.Headers {
 		converted.Headers = append(converted.Headers, kgo.RecordHeader{Key: string(h.Key), Value: h.Value})
 	}
+	// The exact JSON form decodes nothing, and so keeps every byte.
 	line, err := recordjson.Exact(converted).AppendLine(e.out.AvailableBuffer())
 	if err != nil {
 		return err

@@ -12,7 +12,8 @@ import (
 // completionFunc returns the shell completion candidates for word.
 type completionFunc = func(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective)
 
-// enumFlagNames lists the flags whose value is an enumFlag.
+// enumFlagNames lists the flags whose value is an enumFlag, which accepts only a fixed set of
+// words.
 var enumFlagNames = [...]string{"output", "acks", "compression", "payload", "isolation"}
 
 // registerFlagCompletions sets up shell completion for flags with a known set of values.

@@ -54,6 +54,7 @@ func parseConfigChange(s string) (configChange, error) {
 	if !ok || change.key == "" {
 		return configChange{}, usagef("%q is not of the form key=value, key+=value or key-=value", s)
 	}
+	// A value with a unit, such as 7d, is refused here with the plain number that brokers need.
 	return change, checkNoUnit(change.key, value)
 }
 
@@ -239,7 +240,7 @@ func (cl *client) alterConfigs(
 	if err != nil {
 		return admin.TranslateFor(err, names[0])
 	}
-	cl.admin.AwaitPropagation(ctx)
+	cl.admin.AwaitPropagation(ctx) // until every live broker has applied the change
 	var errs []error
 	for _, r := range resp.Resources {
 		errs = append(errs, admin.TranslateConfigError(r.ErrorCode, r.ErrorMessage, kind, r.ResourceName))

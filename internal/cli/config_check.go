@@ -73,9 +73,12 @@ func checkConfig(flags *configFlags, env environ) configReport {
 	}
 	report.Errors = append(report.Errors, settings.UnknownKeys()...)
 	report.addErrors(err)
+	// This validates the file that a broker applies at startup, and KAFKA_CREATE_TOPICS.
 	_, err = loadStartupFile(settings.Static()[config.ApplyFileKey], env.get(config.CreateTopicsVariable), env)
 	report.addErrors(err)
 	for _, s := range settings.All() {
+		// Shown is the value with secrets hidden, and Where its source, such as
+		// "server.properties:4".
 		report.Settings = append(report.Settings, checkedSetting{s.Key, s.Shown(), s.Where()})
 	}
 	report.Valid = len(report.Errors) == 0

@@ -17,9 +17,9 @@ type documentedKey struct {
 	Key     string  `json:"key"`
 	Type    string  `json:"type"`
 	Default *string `json:"default"`
-	Valid   string  `json:"valid,omitempty"`
-	Update  string  `json:"update"`
-	Effect  bool    `json:"effect"`
+	Valid   string  `json:"valid,omitempty"` // describes the valid values; empty if all are
+	Update  string  `json:"update"`          // whether and where the key can be changed dynamically
+	Effect  bool    `json:"effect"`          // false if the key is accepted but ignored
 	Doc     string  `json:"doc"`
 }
 

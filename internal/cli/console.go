@@ -5,7 +5,8 @@ import (
 	"github.com/moldau/moldau/internal/node/broker"
 )
 
-// newConsole creates the web console for a broker, which must not import its clients.
+// newConsole creates the web console for a broker. The console is a Kafka client, and the broker
+// must not import its clients, so it gets this function from the command line.
 func newConsole(o broker.ConsoleOptions) (broker.Console, error) {
 	return console.New(console.Options(o))
 }

@@ -22,10 +22,10 @@ type consumeOptions struct {
 	from, until string
 	partitions  []string
 	max         int64
-	output      outputOptions
+	output      outputOptions // the flags that filter, decode and format records
 	isolation   string
 	group       string
-	topics      selection
+	topics      selection // the arguments: names, or with --regex patterns
 }
 
 func newConsume(c *cli) *cobra.Command {
@@ -145,16 +145,16 @@ func parseUntil(s string, now time.Time) (until *admin.Position, err error) {
 
 // directConsumer is the state of `consume` without --group, which assigns partitions directly.
 type directConsumer struct {
-	client    *client
-	selection selection
-	topics    []string // those that selection has matched last
-	selected  []int32  // from --partition; nil means all, including partitions added later
-	isolation int8
-	max       int64              // 0 for no limit
-	next      admin.Offsets      // next offset to consume in each partition
-	until     admin.Offsets      // exclusive stop offset of each unfinished partition; nil without --until
-	toEnd     map[string][]int32 // partitions whose stop offset is the end offset reported by the broker
-	recordOutput
+	client       *client
+	selection    selection
+	topics       []string // those that selection has matched last
+	selected     []int32  // from --partition; nil means all, including partitions added later
+	isolation    int8
+	max          int64              // 0 for no limit
+	next         admin.Offsets      // next offset to consume in each partition
+	until        admin.Offsets      // exclusive stop offset of each unfinished partition; nil without --until
+	toEnd        map[string][]int32 // partitions whose stop offset is the end offset reported by the broker
+	recordOutput                    // prints the records, and counts them in printed
 }
 
 func (c *cli) consume(ctx context.Context, o consumeOptions) error {
@@ -240,7 +240,7 @@ func (co *directConsumer) start(ctx context.Context, from admin.Position, until 
 	if err := b.CheckInRange(co.next, "select a partition with --partition, or use --from start"); err != nil {
 		return err
 	}
-	if from.Kind == admin.PositionEnd && from.N > 0 {
+	if from.Kind == admin.PositionEnd && from.N > 0 { // such as --from -10
 		if err := co.seekToLastRecords(ctx, from.N, b); err != nil {
 			return err
 		}
@@ -320,7 +320,7 @@ func (co *directConsumer) run(ctx context.Context) error {
 		if co.until != nil {
 			check = co.finishExhaustedPartitions
 		} else if co.selection.isRegex {
-			check = co.followPatterns
+			check = co.followPatterns // also finds created and deleted topics
 		}
 		if err := check(ctx); err != nil {
 			return err
@@ -329,6 +329,7 @@ func (co *directConsumer) run(ctx context.Context) error {
 	if co.max > 0 && co.printed >= co.max {
 		return nil
 	}
+	// An end offset may really be the start of a corrupt range, which CheckEnds reports.
 	return co.client.admin.CheckEnds(ctx, co.toEnd)
 }
 
@@ -370,6 +371,7 @@ func (co *directConsumer) printFetches(fetches kgo.Fetches) error {
 			co.forgetTopic(topic)
 			return
 		}
+		// After a leader change, franz-go may report a data loss that affects no received record.
 		if !admin.IsHarmlessRewind(err, before[topic][partition]) {
 			firstErr = fetchError(topic, partition, co.next[topic][partition], err, "--from and --partition")
 		}

@@ -17,7 +17,8 @@ import (
 // whether it has finished.
 const drainPollTimeout = 200 * time.Millisecond
 
-// drain tracks the stop offsets that a group member with --until has yet to reach.
+// drain tracks the stop offsets that a group member with --until has yet to reach. The member exits
+// once it has drained its partitions up to those offsets.
 type drain struct {
 	group      string
 	isolation  int8

@@ -66,7 +66,7 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions) error {
 		opts = append(opts, kgo.AdjustFetchOffsetsFn(m.drain.pinStartOffsets))
 	}
 	if o.topics.isRegex && until == nil {
-		opts = append(opts, o.topics.subscription()...)
+		opts = append(opts, o.topics.subscription()...) // subscribes to the patterns
 	}
 	if m.client, err = c.connect(ctx, opts...); err != nil {
 		return ignoreIfInterrupted(ctx, err)
@@ -88,6 +88,7 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions) error {
 		m.client.AddConsumeTopics(topics...)
 	}
 	err = m.run(ctx)
+	// If the group is a queue, which is a share group, the error is reworded to say so.
 	return ignoreIfInterrupted(ctx, m.client.admin.ExplainQueueJoin(ctx, o.group, err))
 }
 
@@ -117,17 +118,18 @@ func resetOffset(p admin.Position) (kgo.Offset, error) {
 
 // groupConsumer is the state of `consume --group`.
 type groupConsumer struct {
-	client  *client
-	group   string
-	max     int64  // 0 for no limit
-	drain   *drain // nil without --until
-	isRegex bool
-	recordOutput
+	client       *client
+	group        string
+	max          int64  // 0 for no limit
+	drain        *drain // the stop offsets that are not reached yet; nil without --until
+	isRegex      bool
+	recordOutput // prints the records, and counts them in printed
 }
 
 func (c *groupConsumer) run(ctx context.Context) error {
 	for c.max == 0 || c.printed < c.max {
 		if c.drained() {
+			// An end offset may really be the start of a corrupt range, which CheckEnds reports.
 			return c.client.admin.CheckEnds(ctx, c.drain.toEnd)
 		}
 		records, fetchErr := c.poll(ctx)
@@ -190,10 +192,11 @@ func (c *groupConsumer) firstFetchError(fetches kgo.Fetches) (firstErr error) {
 		switch {
 		case firstErr != nil:
 		case c.isRegex && c.drain == nil && isDeletedTopic(err):
-		case topic == "":
+		case topic == "": // an error of the group and not of a partition
 			firstErr = admin.GroupError(c.group, err)
 		case admin.IsHarmlessRewind(err, c.client.CommittedOffsets()[topic][partition].Offset):
-			// earlier polls are committed
+			// The client reports a data loss that affects no received record. The committed offset
+			// is the position, because the records of earlier polls are committed.
 		default:
 			at := c.position(topic, partition)
 			firstErr = fetchError(topic, partition, at, err,

@@ -25,9 +25,9 @@ type contextFile struct {
 
 // namedContext holds the connection settings of one cluster.
 type namedContext struct {
-	Bootstrap []string `json:"bootstrap"`
-	Registry  []string `json:"registry,omitempty"` // URLs; empty for the registry of the brokers
-	credentials
+	Bootstrap   []string `json:"bootstrap"`
+	Registry    []string `json:"registry,omitempty"` // URLs; empty for the registry of the brokers
+	credentials          // the TLS and SASL flags
 }
 
 func unknownContext(name string) error {
@@ -184,6 +184,8 @@ or keys. --bootstrap-server may be omitted if the properties file has bootstrap.
 		Args:              argsBetween(1, 1),
 		ValidArgsFunction: c.completeContexts,
 		RunE: func(_ *cobra.Command, args []string) error {
+			// The paths of the security flags are made absolute, so that the context works in every
+			// directory.
 			stored, err := c.credentials.absolute()
 			if err != nil {
 				return err
@@ -206,6 +208,7 @@ or keys. --bootstrap-server may be omitted if the properties file has bootstrap.
 				return err
 			}
 			registryURLs := splitList(c.registry)
+			// This also refuses a URL with a login, because a context holds no passwords.
 			if err := checkStoredRegistry(registryURLs); err != nil {
 				return err
 			}

@@ -18,8 +18,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/tlsconfig"
 )
 
-// credentials holds the security flags, which a context can store. It names the files that hold
-// secrets and contains none itself.
+// credentials holds the security flags, which a context, a named set of connection settings, can
+// store. It names the files that hold secrets and contains none itself.
 type credentials struct {
 	CommandConfig string `json:"command_config,omitempty"` // a Kafka client properties file
 
@@ -59,7 +59,7 @@ func (cs *credentials) register(root *cobra.Command) {
 
 // over returns cs, with the values of base where cs has none.
 func (cs credentials) over(base credentials) credentials {
-	if cs.Cert != "" {
+	if cs.Cert != "" { // base's key belongs to another certificate
 		base.Key = ""
 	}
 	if cs.Username != "" || cs.TokenFile != "" { // another identity
@@ -130,6 +130,8 @@ func (cs credentials) connector(
 	return c, login, nil
 }
 
+// tlsContext combines the TLS flags with the properties p, under their Java and their librdkafka
+// names, and loads the certificates.
 func (cs credentials) tlsContext(p map[string]string, env environ) (*tlsconfig.Context, error) {
 	// librdkafka turns the host name check off with "none", and Java with an empty value.
 	if strings.EqualFold(p["ssl.endpoint.identification.algorithm"], "none") || cs.SkipHostname {
@@ -179,6 +181,7 @@ func (cs credentials) tlsContext(p map[string]string, env environ) (*tlsconfig.C
 	return ctx, ctx.CheckValidity()
 }
 
+// saslLogin combines the SASL flags with the properties p, which it changes.
 func (cs credentials) saslLogin(p map[string]string, env environ) (saslclient.Config, error) {
 	mechanism := cmp.Or(p["sasl.mechanism"], p["sasl.mechanisms"])
 	if cs.TokenFile != "" {

@@ -63,10 +63,11 @@ func demoSettings(ctx context.Context, dir string) ([][]string, error) {
 		return nil, err
 	}
 	defer closeListeners(pages)
+	// These are the settings of `moldau dev`: node IDs, voters, listeners and log directories.
 	nodes := localClusterSettings(dir, listeners)
 	for i := range nodes {
 		nodes[i] = append(nodes[i], "moldau.http.listener="+pages[i].Addr().String()) // the same after a restart
-		// the counter is the only group member
+		// The counter is the only group member, so a rebalance need not wait for others.
 		nodes[i] = append(nodes[i], "group.initial.rebalance.delay.ms=0")
 	}
 	return nodes, nil

@@ -35,7 +35,7 @@ const devBrokersMax = 32
 type devOptions struct {
 	brokers int
 	port    int
-	portSet bool
+	portSet bool // --port was given
 	dir     string
 	set     []string
 	apply   string
@@ -107,6 +107,8 @@ func (c *cli) runDev(ctx context.Context, o devOptions) (err error) {
 	if err != nil {
 		return usagef("%v", err)
 	}
+	// The startup file declares topics, users and the like, which are created once all brokers
+	// serve.
 	startupFile := cmp.Or(o.apply, options[0].Static[config.ApplyFileKey])
 	manifest, err := loadStartupFile(startupFile, "" /* createTopics */, c.env)
 	if err != nil {
@@ -115,7 +117,7 @@ func (c *cli) runDev(ctx context.Context, o devOptions) (err error) {
 	if c.isInContainer() {
 		fmt.Fprintln(c.stderr, "moldau:", unreachableInContainer)
 	}
-	c.tuneGC(ctx)
+	c.tuneGC(ctx) // adjusts the frequency of garbage collection, unless GOGC is set
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	ready := make(chan *broker.Broker, o.brokers)
@@ -256,6 +258,8 @@ func (c *cli) devBrokerOptions(o devOptions, listeners []net.Listener) ([]broker
 		if err != nil {
 			return nil, err
 		}
+		// The environment is a broker's access to the network and to files. The brokers share the
+		// process's limit of open files.
 		e := env.Real()
 		files := e.FilesMax() / o.brokers
 		e.Net = boundNet{e.Net, ln}
@@ -265,9 +269,9 @@ func (c *cli) devBrokerOptions(o devOptions, listeners []net.Listener) ([]broker
 			Env:          e,
 			Logger:       logger,
 			Static:       static,
-			Resolver:     settings.Resolver(),
+			Resolver:     settings.Resolver(), // reads TLS settings from their files and providers again
 			Settings:     settings.All(),
-			Secrets:      redact.SecretVariables(c.env),
+			Secrets:      redact.SecretVariables(c.env), // values to redact
 			Version:      c.softwareVersion(),
 			NewConsole:   newConsole,
 			NewRESTProxy: newRESTProxy,

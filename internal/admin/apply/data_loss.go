@@ -13,7 +13,8 @@ import (
 
 const cleanupPolicyKey = "cleanup.policy"
 
-// anyTopic stands in a Risk for topics that the caller cannot see.
+// anyTopic stands for the topics that the caller cannot see, in the list of topics that a change
+// puts at risk.
 const anyTopic = "*"
 
 // lossRules holds the topic configs that decide which records are kept. Each rule reports whether a change
@@ -28,8 +29,9 @@ var lossRules = map[string]func(old, next string) bool{
 	"unclean.leader.election.enable": func(old, next string) bool { return old != "true" && next == "true" },
 }
 
-// losesData reports whether a new value of a topic config can delete records that the old one keeps. The
-// value is nil if the config is deleted. What is inherited then may differ between brokers, so that counts.
+// losesData reports whether a new value of a topic config can delete records that the old one
+// keeps. The value is nil if the config is deleted. That counts as a loss, because the value that
+// the topic then inherits may differ between brokers.
 func losesData(key, old string, value *string) bool {
 	rule := lossRules[key]
 	return rule != nil && (value == nil || rule(old, *value))
@@ -43,7 +45,7 @@ func addsPolicy(old, next string) bool {
 
 func lowersLimit(old, next string) bool { return parseLimit(next) < parseLimit(old) }
 
-// parseLimit takes a negative or unknown limit for none.
+// parseLimit treats a negative or malformed limit as unlimited.
 func parseLimit(value string) int64 {
 	limit, err := strconv.ParseInt(value, 10, 64)
 	if err != nil || limit < 0 {
@@ -59,7 +61,8 @@ func describeLoss(key string, value *string) string {
 	return fmt.Sprintf("%s=%s can make the brokers delete records", key, formatConfig(key, *value))
 }
 
-// findInheritedRisk returns the risk of changing a cluster config for the topics that inherit it, or nil.
+// findInheritedRisk returns the risk of changing a cluster config for the topics that inherit it,
+// or nil. A Risk is a consequence that a later change cannot undo, and needs the user's consent.
 func (p *planner) findInheritedRisk(ctx context.Context, clusterKey string, value *string) *Risk {
 	topicKey := inheritingKey(clusterKey)
 	if topicKey == "" || (value != nil && !lossRules[topicKey]("" /* unknown */, *value)) {
@@ -85,6 +88,8 @@ func (p *planner) findInheritedRisk(ctx context.Context, clusterKey string, valu
 func inheritingKey(clusterKey string) string {
 	for _, name := range sortedKeys(lossRules) {
 		key, _ := config.Lookup(config.ScopeTopic, name)
+		// A synonym is the broker key that supplies the default. Scale 1 means that it has the same
+		// unit.
 		if slices.Contains(key.Synonyms, config.Synonym{Name: clusterKey, Scale: 1}) {
 			return name
 		}
@@ -99,6 +104,7 @@ func (p *planner) findAffectedTopics(ctx context.Context, key string, value *str
 	}
 	var topics []resource
 	for _, name := range sortedKeys(p.topics) {
+		// p.topics has the existing topics, and p.overrides the keys that the plan sets on each.
 		if !p.topics[name].IsInternal && !slices.Contains(p.overrides[name], key) {
 			topics = append(topics, topicResource(name))
 		}
@@ -108,7 +114,7 @@ func (p *planner) findAffectedTopics(ctx context.Context, key string, value *str
 		return nil, err
 	}
 	for _, t := range topics {
-		_, isOverridden := described[t].own[key]
+		_, isOverridden := described[t].own[key] // own has the configs that are set on the topic itself
 		old, _ := described[t].effective(key)
 		if !isOverridden && losesData(key, old, value) && p.hasRecords(ctx, t.name) {
 			affected = append(affected, t.name)

@@ -16,6 +16,10 @@ import (
 	"github.com/moldau/moldau/internal/proto/schemaformat"
 )
 
+// decodeDocument adds the declarations of one YAML document to the manifest. The decoder adds each
+// mistake to d.mistakes with its position in the file, and continues. d.object takes the allowed
+// keys, parseField gives nil for an absent or invalid field, and orZero turns that into the zero
+// value.
 func (d *decoder) decodeDocument(root *yaml.Node) {
 	o := d.object(field{at: d.at(root), name: "the file", value: root}, append(Sections(), "clusterId")...)
 	m := d.manifest
@@ -48,6 +52,7 @@ func decodeAll[T any](d *decoder, list field, decode func(field) T) (all []T) {
 // decodeName returns the field that identifies o, and reports a second declaration of that name.
 func (d *decoder) decodeName(o object, key, kind string) string {
 	name := d.text(d.required(o, key))
+	// declare reports a mistake if the same description has been declared before.
 	if name != "" {
 		d.declare(o.at, kind+" "+name)
 	}
@@ -93,6 +98,7 @@ func (d *decoder) declareTopic(t topic) {
 	d.declare(t.at, what)
 }
 
+// decodeQueue decodes a queue: a share group together with its topic and its dead-letter topic.
 func (d *decoder) decodeQueue(item field) queue {
 	o := d.object(item, "name", "topic", "deadLetterTopic", "partitions", "replicationFactor", "configs",
 		"attempts", "backoff", "backoffMax", "lockDuration", "delay", "orderByKey")
@@ -175,21 +181,22 @@ func (d *decoder) configText(f field, key *config.Key) (text string, ok bool) {
 	return d.scalar(f)
 }
 
-// findKey returns the definition of a config that a file may set. The brokers decide on an unknown key of
-// a topic or a group unless it is a typo, because other products and releases have more. They would accept
-// any key for the cluster.
+// findKey returns the definition of a config that a file may set. An unknown key of a topic or a
+// group is left to the brokers unless it looks like a typo, because other products and releases
+// have more keys. An unknown key of the cluster is refused, because the brokers would accept any.
 func findKey(scope config.Scope, name string) (*config.Key, error) {
 	key, isKnown := config.Lookup(scope, name)
 	if scope == config.ScopeBroker {
 		key, _, isKnown = config.LookupBroker(name)
 	}
 	if isKnown {
+		// CheckAlter refuses a key that cannot be changed dynamically.
 		return key, key.CheckAlter(false /* perBroker */)
 	}
 	if scope == config.ScopeBroker || isTypo(name, config.Nearest(scope, name)) {
 		return nil, unknownKeyError(scope, name)
 	}
-	if unitsOf(name) != nil {
+	if unitsOf(name) != nil { // the name shows that the value is a duration or a size
 		return &config.Key{Name: name, Type: config.TypeLong}, nil
 	}
 	return &config.Key{Name: name, Type: config.TypeString}, nil
@@ -241,7 +248,7 @@ var compatibilityLevels = []string{
 	"NONE", "BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE",
 }
 
-// decodeEnum returns the allowed word that a field has in any case, or "".
+// decodeEnum returns the allowed word that equals the field's value regardless of case, or "".
 func (d *decoder) decodeEnum(f field, allowed ...string) string {
 	return orZero(parseField(d, f, func(text string) (string, error) {
 		for _, word := range allowed {
@@ -253,6 +260,7 @@ func (d *decoder) decodeEnum(f field, allowed ...string) string {
 	}))
 }
 
+// decodeSubject decodes a subject of the schema registry, with its schema and compatibility level.
 func (d *decoder) decodeSubject(item field) subject {
 	o := d.object(item, "subject", "file", "schema", "type", "references", "compatibility")
 	s := subject{

@@ -16,6 +16,9 @@ import (
 
 var scramMechanisms = []string{config.ScramSHA256, config.ScramSHA512}
 
+// decodeUser decodes one element of the section "users". As everywhere in the decoder, a mistake is
+// added to d.mistakes with its position in the file, and decoding continues. d.object lists the
+// allowed keys, and a field's value is nil if its key is absent.
 func (d *decoder) decodeUser(item field) user {
 	o := d.object(item, "name", "password", "mechanisms")
 	u := user{at: o.at, name: d.decodeName(o, "name", "user")}
@@ -54,6 +57,8 @@ func (d *decoder) readPassword(n *yaml.Node) (string, error) {
 	switch source {
 	case "env":
 		password := d.sources.Getenv(name)
+		// The digest is a hash of all input, by which a node recognizes files that it has applied
+		// before.
 		d.addToDigest(password)
 		switch {
 		case password != "":
@@ -111,7 +116,8 @@ func resourceFieldOf(acl access.ACL) string {
 	return ""
 }
 
-// hasLiteralAsterisk reports whether the name of an ACL looks like a pattern, but is none.
+// hasLiteralAsterisk reports whether the name of an ACL ends in an asterisk that Kafka would not
+// treat as a wildcard, such as "orders*".
 func hasLiteralAsterisk(acl access.ACL) bool {
 	isWildcard := acl.Name == access.Wildcard && acl.Pattern == access.Literal
 	return strings.HasSuffix(acl.Name, "*") && !isWildcard
@@ -126,6 +132,8 @@ func (d *decoder) decodeACLs(item field) (acls []declaredACL) {
 	}
 	o := d.object(item, known...)
 	mistakesBefore := len(d.mistakes)
+	// parseField gives nil for an absent or invalid field, and orZero turns that into the zero
+	// value.
 	principal := orZero(parseField(d, d.required(o, "principal"), parsePrincipal))
 	operations := parseAll(d, d.required(o, "operations"), parseOperation)
 	resources := d.decodeACLResources(o)

@@ -11,9 +11,10 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// A Document is the result of Export. Load reads both its YAML and its JSON encoding.
+// A Document describes a cluster's topics, users and other resources as a file for `moldau apply`.
+// It is the result of Export. Load reads both its YAML and its JSON encoding.
 type Document struct {
-	Notes []string // what the document lacks
+	Notes []string // one sentence for each thing that could not be exported
 
 	root mapping
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/moldau/moldau/internal/admin"
 )
 
-// errConcurrentChange marks a request that another client has preceded, such as the creation of a topic
-// that exists by now. A new plan shows whether the result is the declared one.
+// errConcurrentChange marks a request that has failed because another client was first, such as the
+// creation of a topic that exists by now. A new plan shows whether the result is the declared one.
 var errConcurrentChange = errors.New("another client is changing the same thing")
 
 const (
@@ -24,13 +24,14 @@ const (
 
 // CheckAllowed returns an error if the plan loses data, or deletes more, than the options allow.
 func (p *Plan) CheckAllowed() error {
-	var refusals mistakes
+	var refusals mistakes // errors, each with its position in the files
 	deletions := 0
 	for _, c := range p.Changes {
-		if c.isPruned {
+		if c.isPruned { // it deletes something that the files do not declare
 			deletions++
 		}
 		for _, risk := range c.Risks {
+			// These are the topics that may lose records and that --allow-data-loss does not name.
 			topics := slices.DeleteFunc(slices.Clone(risk.DataLoss), p.options.AllowDataLoss.match)
 			if len(topics) > 0 {
 				refusals.add(c.at, &admin.Error{
@@ -52,7 +53,8 @@ func (p *Plan) CheckAllowed() error {
 // namesMax limits the names that a message lists.
 const namesMax = 8
 
-// asPatterns returns an argument for a shell that matches the topics.
+// asPatterns returns an argument for a shell that matches the topics. anyTopic stands for topics
+// that the caller cannot see.
 func asPatterns(topics []string) string {
 	if len(topics) > namesMax || slices.Contains(topics, anyTopic) {
 		return "'*'"
@@ -60,8 +62,10 @@ func asPatterns(topics []string) string {
 	return strings.Join(topics, ",")
 }
 
-// Apply makes the changes and sets their Status. It starts with CheckAllowed, and ends after the first
-// step that fails. progress, which may be nil, is called with the number of changes that are done.
+// Apply makes the changes and sets their Status. It starts with CheckAllowed, and ends after the
+// first step that fails. progress, which may be nil, is called with the number of changes that are
+// done. A step is a group of changes that are sent together. If another client has made one of them
+// first, its Status is Overtaken, and Apply plans the rest again.
 func (p *Plan) Apply(ctx context.Context, progress func(done int)) error {
 	if err := p.CheckAllowed(); err != nil {
 		return err

@@ -24,8 +24,9 @@ func Sections() []string {
 	return []string{"clusterConfigs", "topics", "queues", "groups", "users", "acls", "quotas", "schemas"}
 }
 
-// Export describes the things in some sections whose names match scope, as Options.Scope does. A plan for
-// the document on the same cluster is empty. Users have no passwords, and subjects only their latest schema.
+// Export describes the cluster's resources in the given sections, as far as their names match the
+// patterns in scope. The name of an ACL is that of its principal. Applying the document to the same
+// cluster changes nothing. Users have no passwords, and subjects only their latest schema.
 func Export(ctx context.Context, cluster Cluster, sections []string, scope Patterns) (*Document, error) {
 	e := &exporter{cluster: cluster, scope: scope, Document: &Document{}}
 	clusterID, topics, err := cluster.readTopics(ctx)
@@ -68,12 +69,14 @@ type exporter struct {
 	topics  map[string]*existingTopic
 }
 
-// noteUndeclarable notes the omission of something that the brokers accept, but Load takes for a mistake.
+// noteUndeclarable notes the omission of something that the brokers accept, but that would be a
+// mistake in a file.
 func (e *exporter) noteUndeclarable(what string) {
 	e.Notes = append(e.Notes, what+" is omitted, because a file cannot declare it")
 }
 
-// exportConfigs omits the throttles of a reassignment, and what a file cannot declare.
+// exportConfigs converts own, the configs that are set on a resource itself. It omits the throttles
+// of a reassignment, and the keys that a file cannot declare.
 func (e *exporter) exportConfigs(scope config.Scope, own map[string]string) (configs mapping) {
 	for _, key := range sortedKeys(own) {
 		if _, err := findKey(scope, key); err != nil {
@@ -86,6 +89,7 @@ func (e *exporter) exportConfigs(scope config.Scope, own map[string]string) (con
 }
 
 func (e *exporter) exportClusterConfigs(ctx context.Context) (mapping, error) {
+	// The cluster's configs have the empty name, so only a pattern such as * selects them.
 	if !e.scope.match(clusterResource.name) {
 		return nil, nil
 	}
@@ -123,6 +127,7 @@ func (e *exporter) exportTopics(ctx context.Context) (all []mapping, err error) 
 		var m mapping
 		m.add("name", r.name)
 		m.add("partitions", len(e.topics[r.name].Partitions))
+		// Max is 0 if all partitions have the same number of replicas once their reassignments end.
 		if replication := running.replicationOf(e.topics[r.name]); replication.Max == 0 {
 			m.add("replicationFactor", replication.Min)
 		}
@@ -132,7 +137,9 @@ func (e *exporter) exportTopics(ctx context.Context) (all []mapping, err error) 
 	return all, nil
 }
 
-// readGroups returns the groups in scope that have configs, sorted by name.
+// readGroups returns the groups in scope that have configs, sorted by name. Each group's configs
+// are split into those that define a queue (Topics and Spec) and the rest (Other). A queue is a
+// share group with its topic and its dead-letter topic.
 func (e *exporter) readGroups(ctx context.Context) (groups []admin.QueueConfigs, err error) {
 	configs, err := e.cluster.readGroupConfigs(ctx)
 	for _, name := range sortedKeys(configs) {
@@ -146,7 +153,7 @@ func (e *exporter) readGroups(ctx context.Context) (groups []admin.QueueConfigs,
 func (e *exporter) exportQueues(ctx context.Context) (all []mapping, err error) {
 	groups, err := e.readGroups(ctx)
 	for _, g := range groups {
-		if len(g.Topics) == 0 {
+		if len(g.Topics) == 0 { // not a queue
 			continue
 		}
 		if len(g.Topics) > 1 {
@@ -266,6 +273,7 @@ func (e *exporter) exportACLs(ctx context.Context) (all []mapping, err error) {
 func (e *exporter) exportQuotas(ctx context.Context) (all []mapping, err error) {
 	quotas, err := e.cluster.admin().ListQuotas(ctx, nil /* filter */, false /* exact */)
 	for _, q := range quotas {
+		// scopeName is the entity's user, client ID or IP address.
 		if !e.scope.match(scopeName(q.Entity)) {
 			continue
 		}

@@ -18,18 +18,20 @@ const (
 	historyKey = "moldau.apply.history"
 	// historyMax keeps the value well below the 32 KiB that a config may have.
 	historyMax       = 500
-	fingerprintBytes = 12
+	fingerprintBytes = 12 // the length of a fingerprint, before base64
 )
 
-// A history tells whether a cluster has had a manifest applied at startup. A node may restart at any time
-// with an old file. Applying that again would bring back revoked ACLs, old passwords and deleted topics.
+// A history tells whether a cluster has had a manifest, which is the content of a set of files,
+// applied at startup. A node may restart at any time with an old file. Applying that again would
+// bring back revoked ACLs, old passwords and deleted topics.
 type history struct {
-	node        Node
+	node        Node   // the broker that applies the manifest
 	fingerprint string // of the manifest
 }
 
 func newHistory(node Node, manifest *Manifest) history {
-	// The digest covers passwords, so it is salted and stretched like a SCRAM credential.
+	// The digest is a hash of the files and of their passwords, so it is salted and stretched like
+	// a SCRAM credential.
 	salt := []byte(historyKey + node.ClusterID)
 	key, err := pbkdf2.Key(sha256.New, string(manifest.digest), salt, defaultIterations, sha256.Size)
 	must.True(err == nil, "the lengths of the key and of the salt are valid")
@@ -40,8 +42,8 @@ func (h history) fingerprints() []string { return strings.Fields(h.node.ClusterC
 
 func (h history) hasManifest() bool { return slices.Contains(h.fingerprints(), h.fingerprint) }
 
-// addManifest may overwrite what a node with another manifest adds at the same moment. That manifest is
-// then applied once more.
+// addManifest adds the fingerprint to the history. It may overwrite what a node with another
+// manifest adds at the same moment. That manifest is then applied once more.
 func (h history) addManifest(ctx context.Context) error {
 	all := h.fingerprints()
 	if slices.Contains(all, h.fingerprint) {

@@ -29,8 +29,8 @@ type Sources struct {
 	CreateTopics string
 }
 
-// Load reads and checks the declarations, as far as that needs no cluster. The error joins a *Mistake
-// for each problem.
+// Load reads the declarations into a Manifest and checks them, as far as that needs no cluster. The
+// error joins a *Mistake, which has the file and the line, for each problem.
 func Load(sources Sources) (*Manifest, error) {
 	d := &decoder{
 		sources:  sources,
@@ -56,6 +56,8 @@ type decoder struct {
 	dir  string // to which its paths are relative
 }
 
+// addToDigest extends the hash of all input, by which a node recognizes files that it has applied
+// before.
 func (d *decoder) addToDigest(input string) {
 	digest := sha256.Sum256(append(d.manifest.digest, input...))
 	d.manifest.digest = digest[:]
@@ -143,6 +145,7 @@ func isYAML(name string) bool {
 func (d *decoder) decodeFile(name, dir string, content []byte) {
 	d.file, d.dir = name, dir
 	d.addToDigest(string(content))
+	// A file without a final line break may be cut off, and is then not trusted for deletions.
 	if !bytes.HasSuffix(content, []byte("\n")) {
 		end := position{file: name, line: bytes.Count(content, []byte("\n")) + 1}
 		d.manifest.unterminated = append(d.manifest.unterminated, end)

@@ -32,7 +32,8 @@ type Manifest struct {
 
 	// sections holds the names of the sections that some file has, even if they are empty.
 	sections map[string]bool
-	// unterminated holds the ends of the files whose last line has no line break.
+	// unterminated holds the ends of the files whose last line has no line break. Such a file may
+	// be cut off, so nothing is deleted for being absent from it.
 	unterminated []position
 	// digest is a hash of all that Load has read, including passwords and schemas, but not of the paths.
 	digest []byte
@@ -71,6 +72,7 @@ type topic struct {
 	ignoreExisting    bool // a topic that exists is left as it is
 }
 
+// queue is a share group together with its topic and its dead-letter topic.
 type queue struct {
 	at    position
 	spec  admin.QueueSpec // without the properties of the topic
@@ -101,6 +103,7 @@ type quota struct {
 	limits map[string]float64
 }
 
+// subject is a subject of the schema registry.
 type subject struct {
 	at     position
 	name   string

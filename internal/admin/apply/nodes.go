@@ -7,8 +7,10 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// This file reads YAML nodes. It takes each scalar as the text that the file has, and lets the field
-// decide on the type. YAML's own guesses would turn the name 007 into a number and no into false.
+// This file reads YAML nodes. It takes each scalar as the text that the file has, and lets the
+// field decide on the type. YAML's own guesses would turn the name 007 into a number and no into
+// false. The decoder adds each mistake to d.mistakes with its position, and continues with a zero
+// value.
 
 func (d *decoder) at(n *yaml.Node) position { return position{file: d.file, line: n.Line} }
 
@@ -87,7 +89,8 @@ func (o object) get(name string) field { return findField(o.fields, name) }
 
 func (o object) has(name string) bool { return o.get(name).value != nil }
 
-// object reports the keys that are not known. Those that start with "x-" are for YAML's anchors.
+// object returns the fields of a mapping, and reports each key that is not known. Keys that start
+// with "x-" are allowed, as a place for YAML's anchors.
 func (d *decoder) object(f field, known ...string) object {
 	o := object{at: f.at, fields: d.fields(f)}
 	for _, member := range o.fields {

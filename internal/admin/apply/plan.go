@@ -12,7 +12,8 @@ import (
 
 // Options says what a plan may contain. With the zero value, it deletes nothing and loses no data.
 type Options struct {
-	// Prune holds the kinds of things to delete if the manifest lacks them. See PruneKinds.
+	// Prune holds the kinds of things to delete if the manifest, which is the content of the files,
+	// does not declare them: topics, configs, queues, users, acls or quotas.
 	Prune []string
 	// Scope limits Prune to the names that match. The name of an ACL is that of its principal.
 	Scope Patterns
@@ -126,8 +127,8 @@ type planner struct {
 	*Plan
 	mistakes mistakes
 
-	topics     map[string]*existingTopic
-	endOffsets admin.Offsets // nil until hasRecords needs them
+	topics     map[string]*existingTopic // the cluster's topics, by name
+	endOffsets admin.Offsets             // of all partitions; nil until hasRecords needs them
 	// overrides holds, by topic, the keys that the plan sets, so that the topic no longer inherits them.
 	overrides map[string][]string
 }
@@ -142,7 +143,7 @@ func NewPlan(ctx context.Context, cluster Cluster, manifest *Manifest, options O
 		return nil, err
 	}
 	p.checkClusterID()
-	p.checkPruning()
+	p.checkPruning() // refuses to delete by files that look incomplete
 	if len(p.mistakes) > 0 {
 		return nil, p.mistakes.join()
 	}
@@ -156,12 +157,14 @@ func NewPlan(ctx context.Context, cluster Cluster, manifest *Manifest, options O
 		p.planQuotas,
 		p.planQueueDeletions,
 		p.planTopicDeletions,
-		p.planAccess,
+		p.planAccess, // ACLs and users
 	} {
 		if err := planPart(ctx); err != nil {
 			return nil, err
 		}
 	}
+	// These add notes about names that look misspelled, and about retentions that seem to lack a
+	// unit.
 	p.noteTypos()
 	p.noteMissingUnits()
 	if !options.CompareOnly {
@@ -188,9 +191,10 @@ func (p *planner) checkClusterID() {
 func (p *planner) validateSteps(ctx context.Context) {
 	for _, s := range p.steps {
 		for i, err := range s.send(ctx, true /* validateOnly */) {
-			if err == nil || errors.Is(err, errConcurrentChange) {
+			if err == nil || errors.Is(err, errConcurrentChange) { // Apply plans again after another client's change
 				continue
 			}
+			// An error that has its own positions in the files keeps them.
 			if located := mistakesIn(err); len(located) > 0 {
 				p.mistakes = append(p.mistakes, located...)
 				continue
@@ -233,8 +237,8 @@ func (p *planner) accept(c *Change, risk Risk) bool {
 	return true
 }
 
-// addImpossible reports a declaration that the cluster has moved beyond. For a comparison, that is a
-// difference like any other.
+// addImpossible reports a declaration that no change can satisfy, such as fewer partitions than the
+// topic has. For a comparison, that is a difference like any other.
 func (p *planner) addImpossible(at position, err error) {
 	text := err.Error()
 	if hinted, ok := errors.AsType[*admin.Error](err); ok && hinted.Hint != "" {

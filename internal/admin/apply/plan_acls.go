@@ -27,6 +27,8 @@ type accessPlanner struct {
 	checkMayAlter func() error
 }
 
+// planAccess plans the changes of ACLs and users. To prune means to delete what the files do not
+// declare.
 func (p *planner) planAccess(ctx context.Context) error {
 	hasACLs := len(p.manifest.acls) > 0 || p.prunes(pruneACLs)
 	a := &accessPlanner{planner: p}
@@ -59,6 +61,7 @@ func (a *accessPlanner) readACLs(ctx context.Context) error {
 		return fmt.Errorf("list the ACLs: %w", err)
 	}
 	if !a.enforcesACLs && len(a.manifest.acls) > 0 {
+		// The declared ACLs cannot be created, because the cluster has no authorizer.
 		a.addImpossible(a.manifest.acls[0].at, err)
 	}
 	a.policy, err = a.cluster.admin().AuthorizerPolicy(ctx)
@@ -70,6 +73,7 @@ func (c Cluster) checkMayAlter(ctx context.Context) error {
 	req := kmsg.NewPtrDescribeClusterRequest()
 	req.IncludeClusterAuthorizedOperations = true
 	resp, err := req.RequestWith(ctx, c.Kafka)
+	// permits tests the bit of an operation, and is also true if the broker has not sent the field.
 	if err == nil && !permits(resp.ClusterAuthorizedOperations, access.Alter) {
 		err = admin.TranslateError(kerr.ClusterAuthorizationFailed, "" /* topic */, "ALTER permission is required")
 	}
@@ -95,6 +99,7 @@ func (a *accessPlanner) planACLCreations() {
 		}
 	}
 	for i, acl := range created {
+		// A node that applies the files at startup has no permission of a user to lose.
 		if !a.options.isStartup && a.mayLockOut(acl, before, created) {
 			changes[i].Risks = []Risk{{Text: "it may take away your own permission to change ACLs"}}
 		}
@@ -137,7 +142,8 @@ func (a *accessPlanner) mayLockOut(acl access.ACL, before access.Index, created 
 	return isOpen && !slices.ContainsFunc(created, keepsCaller)
 }
 
-// callerPrincipal matches no ACL if the caller's name is unknown.
+// callerPrincipal returns the principal of the caller's SASL login. It matches no ACL if the
+// caller's name is unknown, as with a certificate or a token.
 func (a *accessPlanner) callerPrincipal() string { return "User:" + a.cluster.Username }
 
 func (a *accessPlanner) appliesToCaller(acl access.ACL) bool {
@@ -158,6 +164,8 @@ func canDeclare(acl access.ACL) bool {
 	isValid := hostErr == nil && principalErr == nil && principal == acl.Principal
 	hasOperation := acl.Operation == access.All || slices.Contains(acl.Resource.Operations(), acl.Operation)
 	isCluster := acl.Resource == access.Cluster && acl.Pattern == access.Literal
+	// A file has fields only for topics, groups and transactional IDs, and refuses a name such as
+	// "a*".
 	isNamed := resourceFieldOf(acl) != "" && !hasLiteralAsterisk(acl)
 	return isValid && hasOperation && (isCluster || isNamed)
 }

@@ -23,7 +23,8 @@ func formatConfig(key, value string) string {
 	return withUnit(key, value)
 }
 
-// A configUpdate sets and deletes configs of one resource, atomically.
+// A configUpdate sets and deletes configs of one resource, atomically. change is its entry in the
+// plan.
 type configUpdate struct {
 	change   *Change
 	resource resource
@@ -31,17 +32,22 @@ type configUpdate struct {
 	deleted  []string
 }
 
-// A riskFinder returns the risk of giving a key a value, or nil. A nil value deletes the key.
+// A riskFinder returns the risk of giving a key a value, or nil. A Risk is a consequence that a
+// later change cannot undo. A nil value deletes the key.
 type riskFinder func(key string, value *string) *Risk
 
 func noRisk(string, *string) *Risk { return nil }
 
-// compareConfigs returns the update that gives a resource the declared configs. A declared config is set
-// even if it equals the inherited value, which may change.
+// compareConfigs returns the update that gives a resource the declared configs. A declared config
+// is set even if it equals the inherited value, which may change. current.own has the configs that
+// are set on the resource itself. An undeclared one is deleted only if the options ask to prune
+// configs.
 func (p *planner) compareConfigs(
 	c *Change, r resource, declared []setting, current describedConfigs, findRisk riskFinder,
 ) configUpdate {
 	update := configUpdate{change: c, resource: r}
+	// accept records the risk in c. It returns false at a node's startup, where nobody can confirm
+	// it.
 	isAccepted := func(key string, value *string) bool {
 		risk := findRisk(key, value)
 		return risk == nil || p.accept(c, *risk)
@@ -106,6 +112,8 @@ func (p *planner) compareTopicConfigs(ctx context.Context, t topic, current desc
 		}
 		return &Risk{Text: describeLoss(key, value) + " of the topic", DataLoss: []string{t.name}}
 	})
+	// The topic no longer inherits these keys, so a change of the cluster's defaults is no risk to
+	// it.
 	for _, s := range update.set {
 		p.overrides[t.name] = append(p.overrides[t.name], s.key)
 	}

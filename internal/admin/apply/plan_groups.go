@@ -14,8 +14,9 @@ import (
 	"github.com/moldau/moldau/internal/admin"
 )
 
-// planQueues creates or completes queues, and updates the attempts, durations and order of the others.
-// planTopics updates their topics.
+// planQueues creates or completes queues, and updates the delivery attempts, durations and ordering
+// of the others. A queue is a share group with its topic and its dead-letter topic, and its
+// settings are configs of the group. planTopics updates the topics.
 func (p *planner) planQueues(ctx context.Context) error {
 	var groups []resource
 	for _, q := range p.manifest.queues {
@@ -55,7 +56,7 @@ func (p *planner) planQueue(ctx context.Context, q queue, current describedConfi
 	if createsTopic {
 		spec = withTopicProperties(spec, q.topic)
 	}
-	var isComplete bool
+	var isComplete bool // all parts of the queue exist
 	err := retryQueueOperation(ctx, func() (err error) {
 		isComplete, err = p.cluster.admin().CheckQueue(ctx, spec)
 		return err
@@ -63,6 +64,7 @@ func (p *planner) planQueue(ctx context.Context, q queue, current describedConfi
 	if err != nil || current.err != nil {
 		return cmp.Or(err, current.err)
 	}
+	// current.own has the configs that are set on the group itself.
 	consumed := admin.ParseQueueConfigs(spec.Name, current.own).Topics
 	if len(consumed) > 0 && !slices.Contains(consumed, q.topic.name) {
 		return fmt.Errorf("it consumes the topic %s, not %s", strings.Join(consumed, ", "), q.topic.name)
@@ -102,8 +104,9 @@ func (p *planner) planQueue(ctx context.Context, q queue, current describedConfi
 	return nil
 }
 
-// validateQueueConfigs also has the brokers check the topics that CreateQueue will set. They restrict the
-// name of a dead-letter topic and require permissions for it, and Apache Kafka lacks the other key.
+// validateQueueConfigs has the brokers validate the update together with the two configs that
+// CreateQueue will set. They restrict the name of a dead-letter topic and require permissions for
+// it, and Apache Kafka does not know moldau.queue.topics.
 func (c Cluster) validateQueueConfigs(ctx context.Context, q queue, update configUpdate) error {
 	update.set = append(slices.Clip(update.set),
 		setting{at: q.at, key: "errors.deadletterqueue.topic.name", value: q.deadLetterTopic()},
@@ -141,7 +144,7 @@ func (q queue) creationSpec() admin.QueueSpec {
 		Name:            q.spec.Name,
 		Topic:           q.topic.name,
 		DeadLetterTopic: q.spec.DeadLetterTopic,
-		UseExisting:     true,
+		UseExisting:     true, // existing topics and an existing group may become parts of the queue
 	}
 }
 
@@ -203,7 +206,7 @@ func (p *planner) planGroups(ctx context.Context) error {
 			continue
 		}
 		if q := admin.ParseQueueConfigs(g.name, current.own); len(q.Topics) > 0 {
-			current = current.only(g.configs) // the others make it a queue, and must not be pruned
+			current = current.only(g.configs) // the other configs make it a queue, and must not be deleted
 		}
 		c := &Change{Action: Update, Kind: "group", Name: g.name, at: g.at}
 		updates = append(updates, p.compareConfigs(c, groupResource(g.name), g.configs, current, noRisk))

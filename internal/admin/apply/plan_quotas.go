@@ -7,6 +7,8 @@ import (
 	"github.com/moldau/moldau/internal/admin"
 )
 
+// planQuotas plans the changes of client quotas. To prune means to delete what the files do not
+// declare, which the options allow by kind and by name.
 func (p *planner) planQuotas(ctx context.Context) error {
 	if len(p.manifest.quotas) == 0 && !p.prunes(pruneQuotas) {
 		return nil
@@ -32,7 +34,8 @@ func (p *planner) planQuotas(ctx context.Context) error {
 	return nil
 }
 
-// scopeName returns the name by which Options.Scope selects an entity.
+// scopeName returns the name of an entity that is matched against the patterns of --scope, or
+// "<default>" for a default entity.
 func scopeName(entity admin.QuotaEntity) string {
 	for _, entityType := range []string{"user", "client-id", "ip"} {
 		if name := entity[entityType]; name != nil {
@@ -42,6 +45,7 @@ func scopeName(entity admin.QuotaEntity) string {
 	return defaultEntity
 }
 
+// planQuota plans the change from an entity's current quotas to the declared limits.
 func (p *planner) planQuota(q quota, current map[string]float64) {
 	c := &Change{Action: Update, Kind: "quota", Name: q.entity.String(), at: q.at}
 	set := map[string]float64{}

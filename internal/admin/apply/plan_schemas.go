@@ -14,7 +14,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/schemaformat"
 )
 
-// subjectPlanner plans subjects after those that they refer to.
+// subjectPlanner plans the subjects of the schema registry, each after those that it refers to.
 type subjectPlanner struct {
 	*planner
 	registry *schemas.Client
@@ -73,8 +73,9 @@ func (sp *subjectPlanner) visit(ctx context.Context, s subject) {
 	sp.progress[s.name] = visited
 }
 
-// resolveReferences gives each reference without a version that of the declared schema, or else the
-// latest. It leaves schemas.Latest where the plan has yet to register the declared schema.
+// resolveReferences fills in the versions that the file omits, which have the value schemas.Latest.
+// A reference gets the version of the declared schema, or the latest one if its subject is not
+// declared. It stays schemas.Latest if the plan has yet to register the declared schema.
 func (sp *subjectPlanner) resolveReferences(ctx context.Context, s schemas.Schema) (schemas.Schema, error) {
 	s.References = slices.Clone(s.References)
 	for i, r := range s.References {
@@ -118,6 +119,7 @@ func (sp *subjectPlanner) checkNumberedReferences(ctx context.Context, s schemas
 	return nil
 }
 
+// hasPendingReference reports whether s refers to a schema that the plan has yet to register.
 func hasPendingReference(s schemas.Schema) bool {
 	return slices.ContainsFunc(s.References, func(r schemaformat.Reference) bool { return r.Version == schemas.Latest })
 }
@@ -130,6 +132,7 @@ func (sp *subjectPlanner) planSubject(ctx context.Context, s subject) error {
 	if err := sp.checkNumberedReferences(ctx, s.schema); err != nil {
 		return err
 	}
+	// The settings are the subject's compatibility level and mode, including inherited ones.
 	settings, err := sp.registry.Settings(ctx, s.name)
 	if err != nil {
 		return err
@@ -192,6 +195,7 @@ func (sp *subjectPlanner) findRegistered(
 	}
 	sp.versions[s.name] = found.Number
 	if latest := slices.Max(numbers); found.Number < latest {
+		// No change can make an older version the latest again.
 		sp.addImpossible(s.at, &admin.Error{
 			Message: fmt.Sprintf("the schema is version %d of subject %s, whose latest version is %d",
 				found.Number, s.name, latest),
@@ -255,10 +259,12 @@ func (sp *subjectPlanner) checkLocally(
 			if err != nil {
 				return err
 			}
+			// ParseStored tolerates the mistakes of a schema that a registry has already accepted.
 			previous, err := schemaformat.ParseStored(source, resolve)
 			if err != nil {
 				return err
 			}
+			// The policy, strict or lenient, matters only for JSON Schema.
 			problems, err := schemaformat.Check(previous, next, direction, schemaformat.Policy(settings.Policy))
 			if err != nil {
 				return err

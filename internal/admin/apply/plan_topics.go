@@ -27,6 +27,7 @@ const (
 func (p *planner) planTopics(ctx context.Context) error {
 	declared := slices.Clone(p.manifest.topics)
 	for _, q := range p.manifest.queues {
+		// A queue is a share group with its own topics. p.topics has the topics that exist.
 		if q.topic.hasProperties() && p.topics[q.topic.name] != nil { // planQueues creates a missing one
 			declared = append(declared, q.topic)
 		}
@@ -39,7 +40,7 @@ func (p *planner) planTopics(ctx context.Context) error {
 			p.mistakes.addf(t.at, "topic %s is internal, and managed by the brokers", t.name)
 		case p.topics[t.name] == nil:
 			missing = append(missing, t)
-		case !t.ignoreExisting:
+		case !t.ignoreExisting: // a topic of KAFKA_CREATE_TOPICS is only created, never changed
 			existing = append(existing, t)
 			resources = append(resources, topicResource(t.name))
 		}
@@ -76,7 +77,7 @@ func (p *planner) planTopicCreations(missing []topic) {
 		var changes []*Change
 		records := 0
 		for _, t := range missing {
-			records += 1 + int(t.partitions) + len(t.configs)
+			records += 1 + int(t.partitions) + len(t.configs) // metadata records
 			if len(batch) == topicsPerRequest || (len(batch) > 0 && records > recordsPerRequest) {
 				break
 			}
@@ -125,9 +126,11 @@ func (c Cluster) createTopics(ctx context.Context, topics []topic, validateOnly 
 	resp, err := req.RequestWith(ctx, c.Kafka)
 	results := map[string]error{}
 	for _, r := range orZero(resp).Topics {
+		// If the topic exists by now, another client was first, and the rest is planned again.
 		results[r.Topic] = concurrentIf(topicError(r.Topic, r.ErrorCode, r.ErrorMessage), kerr.TopicAlreadyExists)
 	}
 	all := outcomes(names, results, err)
+	// A rejection of configs is attributed to their lines in the files.
 	for i, t := range topics {
 		all[i] = locateInvalidConfigs(all[i], config.ScopeTopic, t.configs)
 	}
@@ -144,6 +147,7 @@ func (p *planner) planPartitions(ctx context.Context, t topic) {
 		return
 	}
 	if t.partitions < current {
+		// No change can satisfy this declaration.
 		p.addImpossible(t.at, fmt.Errorf("topic %s has %d partitions, which cannot be reduced to %d",
 			t.name, current, t.partitions))
 		return
@@ -151,6 +155,8 @@ func (p *planner) planPartitions(ctx context.Context, t topic) {
 	detail := fmt.Sprintf("partitions: %d -> %d", current, t.partitions)
 	c := &Change{Action: Update, Kind: "topic", Name: t.name, Details: []string{detail}, at: t.at}
 	movesKeys := Risk{Text: "with more partitions, new records of a key can go to another partition than its old ones"}
+	// accept records the risk in c. It returns false at a node's startup, where nobody can confirm
+	// it.
 	if p.hasRecords(ctx, t.name) && !p.accept(c, movesKeys) {
 		return
 	}
@@ -174,6 +180,8 @@ func (p *planner) planPartitions(ctx context.Context, t topic) {
 func (p *planner) checkReplicationFactors(ctx context.Context, existing []topic) (err error) {
 	var running reassignments // read only if a topic seems to differ
 	for _, t := range existing {
+		// Replication is a range of replica counts, whose Max is 0 if all partitions have Min
+		// replicas.
 		declared := admin.Replication{Min: int(t.replicationFactor)}
 		if t.replicationFactor == 0 || running.replicationOf(p.topics[t.name]) == declared {
 			continue

@@ -29,6 +29,8 @@ func (a *accessPlanner) readUsers(ctx context.Context) ([]admin.User, error) {
 	return existing, nil
 }
 
+// planUserDeletions prunes users: it deletes those that the files do not declare, if the options
+// allow that for their names.
 func (a *accessPlanner) planUserDeletions(existing []admin.User) {
 	for _, u := range existing {
 		isDeclared := slices.ContainsFunc(a.manifest.users, func(declared user) bool { return declared.name == u.Name })
@@ -64,11 +66,14 @@ func moveToEnd[T any](list []T, matches func(T) bool) []T {
 
 func (a *accessPlanner) planUserDeletion(u admin.User) {
 	principal := "User:" + u.Name
+	// The protected principals are those that the ACLs suggest may be a node or the caller.
 	if slices.Contains(a.protectedPrincipals(), principal) || slices.Contains(a.policy.SuperUsers, principal) {
 		a.notef(position{}, "user %s is kept, because you or the nodes may depend on it; see: moldau user delete",
 			u.Name)
 		return
 	}
+	// Without the policy, super.users is unknown. A scope that matches every user may then include
+	// a node's.
 	if !a.isPolicyKnown && a.options.Scope.match(unusualName) {
 		a.notef(position{}, "user %s is kept, because the cluster does not say whether the nodes log in with it; "+
 			"to delete it, use a scope other than *", u.Name)
@@ -93,6 +98,7 @@ func (a *accessPlanner) planUser(ctx context.Context, u user, current admin.User
 		switch {
 		case isAsDeclared:
 		case a.options.CompareOnly:
+			// In a comparison, this is a difference that no change can remove.
 			a.addImpossible(u.at, err)
 		default:
 			a.mistakes.add(u.at, err)
@@ -114,7 +120,7 @@ func (a *accessPlanner) planUser(ctx context.Context, u user, current admin.User
 	isSame, err := a.cluster.hasPassword(ctx, current, u.password)
 	switch {
 	case errors.Is(err, admin.ErrCannotCompare):
-		c.MayBeNeedless = len(c.Details) == 0
+		c.MayBeNeedless = len(c.Details) == 0 // the password may be the same, so it does not count as drift
 		c.Details = append(c.Details, "password: set again, because it cannot be compared through this connection")
 	case err != nil:
 		return err
@@ -131,6 +137,8 @@ func (a *accessPlanner) planUser(ctx context.Context, u user, current admin.User
 		risks = append(risks, Risk{Text: "clients that use the removed mechanism can no longer log in"})
 	}
 	for _, risk := range risks {
+		// accept records the risk in c. It returns false at a node's startup, where nobody can
+		// confirm it.
 		if !a.accept(c, risk) {
 			return nil
 		}
@@ -144,6 +152,7 @@ func (a *accessPlanner) planUser(ctx context.Context, u user, current admin.User
 func (c Cluster) hasPassword(ctx context.Context, u admin.User, password string) (bool, error) {
 	isCompared := false
 	for _, mechanism := range mechanismsOf(u) {
+		// A Moldau broker compares the password. With Apache Kafka, a login has to test it.
 		matches, err := c.admin().HasPassword(ctx, u.Name, mechanism, password)
 		if errors.Is(err, admin.ErrCannotCompare) {
 			matches, err = c.Connector.AcceptsPassword(ctx, c.Address, u.Name, mechanism, password)
@@ -181,6 +190,7 @@ func (a *accessPlanner) addUserChange(c *Change, current admin.User, declared us
 			return a.checkMayAlter()
 		}
 		err := a.cluster.admin().ReplaceCredentials(ctx, current, credentials, declared.password)
+		// A missing credential means that another client was first, and the rest is planned again.
 		return concurrentIf(err, kerr.ResourceNotFound)
 	})
 }

@@ -15,7 +15,9 @@ import (
 	"github.com/moldau/moldau/internal/core/access"
 )
 
-// The kinds of things that can be pruned. Except for configs, they are the names of sections.
+// The kinds of things that can be pruned, which means deleted because the files do not declare
+// them. Except for configs, they are the names of sections. A queue is a share group with its own
+// topics.
 const (
 	pruneTopics  = "topics"
 	pruneConfigs = "configs" // of declared topics and groups, and of the cluster if it has a section
@@ -41,7 +43,7 @@ func (p *planner) checkPruning() {
 	if len(p.options.Prune) == 0 {
 		return
 	}
-	for _, end := range p.manifest.unterminated {
+	for _, end := range p.manifest.unterminated { // the positions of last lines without a line break
 		p.mistakes.addf(end, "the last line has no line break, so the file may be cut off; refusing to prune")
 	}
 	for _, kind := range p.options.Prune {
@@ -124,6 +126,7 @@ func (p *planner) planQueueDeletion(name string) {
 			hint := "to delete it anyway, run: moldau queue delete " + name + " --force"
 			return &admin.Error{Message: err.Error(), Hint: hint}
 		}
+		// If the group is gone, another client was first, and the rest is planned again.
 		return concurrentIf(err, kerr.GroupIDNotFound)
 	})
 }

@@ -7,8 +7,9 @@ import (
 	"github.com/moldau/moldau/internal/core/access"
 )
 
-// protectedPrincipals returns those who may be a node or the caller. If the caller's name is unknown, it
-// may be any administrator.
+// protectedPrincipals returns the principals that may be a node or the caller, judging by the
+// existing ACLs. If the caller's name is unknown, it may be any administrator: a principal that may
+// change ACLs.
 func (a *accessPlanner) protectedPrincipals() (principals []string) {
 	if a.cluster.Username != "" {
 		principals = []string{a.callerPrincipal()}
@@ -23,8 +24,9 @@ func (a *accessPlanner) protectedPrincipals() (principals []string) {
 	return principals
 }
 
-// findACLsToPrune returns the ALLOW and the DENY ACLs to delete. It keeps those of protected principals, and
-// with them each DENY that may limit one that it keeps.
+// findACLsToPrune returns the ALLOW and the DENY ACLs to delete because the files do not declare
+// them. It keeps those of protected principals, and with them each DENY that may limit an ACL that
+// it keeps. It also keeps the ACLs that a file could not express.
 func (a *accessPlanner) findACLsToPrune() (allows, denials []access.ACL) {
 	isDeclared := map[access.ACL]bool{}
 	for _, declared := range a.manifest.acls {
@@ -57,7 +59,8 @@ func (a *accessPlanner) findACLsToPrune() (allows, denials []access.ACL) {
 	return allows, denials
 }
 
-// planACLDeletions warns of the deletions that can give someone access.
+// planACLDeletions plans the deletion of acls, and marks as a risk each one that can give someone
+// access.
 func (a *accessPlanner) planACLDeletions(acls []access.ACL) {
 	if len(acls) == 0 {
 		return
@@ -100,5 +103,5 @@ func hasACLFor(index *access.Index, acl access.ACL) bool {
 		action.Name += access.Wildcard // a name with the prefix that no narrower ACL has
 	}
 	var policy access.Policy
-	return policy.Decide(index, action).Reason != access.NoACL
+	return policy.Decide(index, action).Reason != access.NoACL // NoACL: the resource has no ACL at all
 }

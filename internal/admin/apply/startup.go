@@ -34,8 +34,9 @@ const (
 	attemptDelayMin, attemptDelayMax = 250 * time.Millisecond, 5 * time.Second
 )
 
-// Startup applies a manifest for a node that has started. It never deletes, and skips the changes that
-// need a confirmation. A failure does not stop the node, which has partitions to serve.
+// Startup applies a manifest, which is the content of the node's startup file, for a node that has
+// started. It never deletes, and skips the changes that need a confirmation. A failure does not
+// stop the node, which has partitions to serve.
 type Startup struct {
 	manifest *Manifest
 	logger   *slog.Logger
@@ -60,7 +61,7 @@ type Node struct {
 	ClusterConfig func(key string) string
 }
 
-// NewStartup returns a Startup that has not settled.
+// NewStartup returns a Startup that has not settled, so that it keeps the node from being ready.
 func NewStartup(manifest *Manifest, logger *slog.Logger) *Startup {
 	s := &Startup{manifest: manifest, logger: logger, settled: make(chan struct{})}
 	s.settle = sync.OnceFunc(func() { close(s.settled) })
@@ -74,6 +75,7 @@ func (s *Startup) Run(ctx context.Context, node Node) {
 	defer s.settle()
 	readiness := time.AfterFunc(startupWaitMax, s.stopWaiting)
 	defer readiness.Stop()
+	// The history is a cluster config with fingerprints of the manifests that nodes have applied.
 	history := newHistory(node, s.manifest)
 	brokers := brokerWatch{node: node}
 	delay := attemptDelayMin
@@ -199,6 +201,7 @@ func (s *Startup) logChanges(plan *Plan) {
 
 // isTemporary reports whether err may end by itself, as when brokers are missing.
 func isTemporary(err error) bool {
+	// The mistakes are the errors of single declarations or changes that err joins.
 	for _, m := range mistakesIn(err) {
 		code, isFromBroker := errors.AsType[*kerr.Error](m)
 		isRetriable := isFromBroker && (code.Retriable || code == kerr.InvalidReplicationFactor)

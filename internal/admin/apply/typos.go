@@ -9,7 +9,8 @@ import (
 	"github.com/moldau/moldau/internal/core/access"
 )
 
-// typoChecksMax limits the new things whose names are compared with all others. A longer list was not typed.
+// typoChecksMax limits the new things whose names are compared with all others. A longer list was
+// probably generated and not typed.
 const typoChecksMax = 100
 
 // noteTypos points out new things whose names are nearly, but not quite, those of others. They would be
@@ -19,7 +20,7 @@ func (p *planner) noteTypos() {
 	if len(created) == 0 || len(created) > typoChecksMax {
 		return
 	}
-	undeclared := p.undeclaredTopics()
+	undeclared := p.undeclaredTopics() // those that exist but are not in the files
 	topics := sortedKeys(p.topics)
 	for _, t := range p.manifest.topics {
 		topics = append(topics, t.name)
@@ -37,7 +38,7 @@ func (p *planner) noteTypos() {
 			p.noteTyposInACL(c, topics)
 		}
 	}
-	p.Notes = slices.Compact(p.Notes) // the ACLs of one entry have the same
+	p.Notes = slices.Compact(p.Notes) // the ACLs of one entry of a file give the same note
 }
 
 // noteMissingUnits points out a retention that looks like a number of days, hours or seconds.

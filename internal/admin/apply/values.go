@@ -17,7 +17,8 @@ type unit struct {
 	factor int64
 }
 
-// The units of milliseconds and of bytes, with the one that is preferred for output first.
+// The units of milliseconds and of bytes. Output uses the first that divides the value, and none
+// from the factor 1 on.
 var (
 	timeUnits = []unit{{"d", 24 * 3_600_000}, {"h", 3_600_000}, {"m", 60_000}, {"s", 1000}, {"ms", 1}}
 	byteUnits = []unit{
@@ -127,7 +128,8 @@ func parseCount[T int | int16 | int32](text string) (T, error) {
 	return T(n), nil
 }
 
-// parseDuration parses a duration of a queue. Its name does not give a unit, so the value must.
+// parseDuration parses a duration of a queue, such as backoff. The field's name does not give a
+// unit, so the value must.
 func parseDuration(text string) (time.Duration, error) {
 	if n, err := parseInteger(text, nil /* units */); err == nil && n != 0 {
 		return 0, fmt.Errorf("%s needs a unit, such as %[1]ss or %[1]sms", text)
@@ -159,6 +161,7 @@ func parseConfig(key *config.Key, text string) (string, error) {
 		text = strconv.FormatInt(n, 10)
 	}
 	withoutRange := config.Key{Name: key.Name, Type: key.Type}
+	// Canonical checks the text against the key's type, and normalizes it.
 	return withoutRange.Canonical(text)
 }
 

@@ -5,8 +5,9 @@ import (
 	"slices"
 )
 
-// balanceLeaders reorders the replicas of partitions until the brokers' leader counts are as even as
-// those partitions allow.
+// balanceLeaders reorders the replicas of partitions until the brokers' leader counts are as even
+// as those partitions allow. A broker's leaders field counts the partitions whose first replica it
+// is, and a topic has such a count for each broker index.
 func (c *cluster) balanceLeaders(partitions []*partition) {
 	// The first pass also spreads the leaders of each topic. The second takes any direct transfer.
 	for _, spreadTopics := range []bool{true, false} {

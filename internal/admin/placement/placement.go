@@ -77,6 +77,7 @@ func Balance(brokers []Broker, partitions []Partition, tolerance float64) ([][]i
 	}
 	c.setTargets(tolerance)
 	c.balanceReplicas()
+	// excess is how far a broker's count is outside the tolerated range.
 	if slices.ContainsFunc(c.brokers, func(b *broker) bool { return c.leaders.excess(float64(b.leaders)) > 0 }) {
 		c.balanceLeaders(c.bySize)
 	}
@@ -89,6 +90,7 @@ type cluster struct {
 	partitions []*partition // in the caller's order
 	bySize     []*partition // largest first
 
+	// Each target has the mean of a quantity per broker, and the tolerated range around it.
 	bytes, replicas, leaders target
 }
 
@@ -134,7 +136,7 @@ func newCluster(brokers []Broker, partitions []Partition) *cluster {
 	}
 	c.bySize = slices.Clone(c.partitions)
 	slices.SortStableFunc(c.bySize, func(a, b *partition) int { return cmp.Compare(b.Bytes, a.Bytes) })
-	c.setTargets(0)
+	c.setTargets(0 /* tolerance */)
 	return c
 }
 
@@ -251,6 +253,7 @@ func (c *cluster) bestNewReplica(p *partition) *broker {
 
 // load returns how full b is, as seen by a replica of p: bytes matter to a large partition, and
 // only the replica count to an empty one. It is the slope of the cost that balancing minimizes.
+// share gives a quantity as a multiple of its mean per broker.
 func (c *cluster) load(p *partition, b *broker) float64 {
 	return c.bytes.share(float64(b.bytes))*c.bytes.share(float64(p.Bytes)) +
 		c.replicas.share(float64(b.replicas))*c.replicas.share(1)

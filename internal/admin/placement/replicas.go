@@ -37,7 +37,7 @@ func (c *cluster) setTargets(tolerance float64) {
 }
 
 // cost is the imbalance of a broker with this load. It is convex, so brokers that cannot all reach
-// the target range still become equal.
+// the target range still become equal. c.bytes and c.replicas are the targets.
 func (c *cluster) cost(bytes int64, replicas int) float64 {
 	b := c.bytes.excess(float64(bytes))
 	r := c.replicas.excess(float64(replicas))
@@ -56,8 +56,9 @@ const gainMin = 1e-12
 // balanceReplicas makes steps that lower the cost. It tries a more wasteful kind of step only when
 // the cheaper kinds are exhausted.
 func (c *cluster) balanceReplicas() {
-	// An efficient move takes bytes only from a surplus and puts them only into a deficit. Moving
-	// a replica again, or back, copies nothing more.
+	// An efficient move takes bytes only from a surplus and puts them only into a deficit. Moving a
+	// replica again, or back, copies nothing more. p.copies(b) is 1 if a replica on b has to be
+	// copied, and 0 if b has it today.
 	efficient := func(p *partition, from, to *broker) bool {
 		size := float64(p.Bytes)
 		copiesNothingMore := p.Bytes == 0 || p.copies(to) <= p.copies(from)
@@ -95,6 +96,8 @@ func (c *cluster) moveReplicas(
 		best := gainMin
 		for _, from := range p.replicas {
 			for _, to := range c.brokers {
+				// canMove refuses a broker that has the partition already, and a less even spread
+				// over racks.
 				if gain := c.gain(from, to, p.Bytes, 1); gain > best && p.canMove(from, to) && allowed(p, from, to) {
 					bestFrom = from
 					bestTo = to
@@ -135,7 +138,7 @@ func (c *cluster) swapReplicas() (swapped bool) {
 			}
 			large, small := held[full.index], held[empty.index]
 			if c.swap(full, empty, large[:min(len(large), swapCandidates)], small[max(len(small)-swapCandidates, 0):]) {
-				// outdated until the next call
+				// Both lists are outdated until the next call.
 				held[full.index] = nil
 				held[empty.index] = nil
 				swapped = true
@@ -155,6 +158,7 @@ func (c *cluster) swap(full, empty *broker, large, small []*partition) bool {
 		}
 		for _, s := range small {
 			difference := l.Bytes - s.Bytes
+			// copies is 1 for a broker that does not have the partition today, and otherwise 0.
 			copied := l.Bytes*(l.copies(empty)-l.copies(full)) + s.Bytes*(s.copies(full)-s.copies(empty))
 			if difference <= 0 || copied > swapWasteMax*difference || !s.canMove(empty, full) {
 				continue

@@ -22,10 +22,10 @@ type cluster struct {
 }
 
 type brokerProcess struct {
-	*process
+	*process // the child process
 	settings []string
 	ready    chan struct{} // closed once info is set
-	info     broker.Info
+	info     broker.Info   // its node ID and addresses, which it prints when it is ready
 }
 
 // start starts one broker for each list of settings and waits until all are ready. The caller must

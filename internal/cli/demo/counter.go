@@ -22,6 +22,7 @@ const (
 // restored from the changelog after a crash.
 func CountViews(ctx context.Context, brokers []string) error {
 	b := streams.NewBuilder()
+	// Topic holds the lines of the access log, keyed by page.
 	views := streams.Source(b, Topic, serde.String, serde.String)
 	views.GroupByKey().Count(streams.Materialized("views")).ToStream().To(countsTopic)
 	topology, err := b.Build()
@@ -71,6 +72,7 @@ func (c *countsReader) poll(ctx context.Context) error {
 		return context.Cause(ctx)
 	}
 	for _, e := range fetches.Errors() {
+		// After a leader change, franz-go may report a data loss that affects no received record.
 		if !admin.IsHarmlessRewind(e.Err, c.next[e.Partition]) {
 			return fmt.Errorf("read %s: %w", countsTopic, e.Err)
 		}

@@ -44,13 +44,13 @@ type Options struct {
 type demo struct {
 	Options
 
-	fail     func(error) // ends the run with an error
-	log      accessLog
+	fail     func(error)    // ends the run with an error
+	log      accessLog      // the input, generated or from a file
 	want     map[string]int // views per page, counted directly
-	total    int
-	produced atomic.Int64
+	total    int            // views of all pages
+	produced atomic.Int64   // acknowledged records
 	cluster  cluster
-	counter  *process // the most recently started counter
+	counter  *process // the most recently started process of the streams application
 }
 
 // Run runs the demo. Unless o.Once is set, it then keeps serving until ctx is done.
@@ -121,6 +121,8 @@ func (d *demo) countAndVerify(ctx context.Context) (err error) {
 	}
 	fmt.Fprintln(d.Stdout)
 	begin = time.Now()
+	// countLive produces the log and reads the counts, and kills the application and a broker on
+	// the way.
 	counts, err := d.countLive(ctx)
 	if err != nil {
 		return err

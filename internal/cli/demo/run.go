@@ -17,7 +17,8 @@ type stage struct {
 }
 
 // countLive produces and counts the log concurrently while showing the scoreboard. After a third of
-// the views it kills and restarts the counter, and after two thirds it kills a broker.
+// the views it kills and restarts the counter, and after two thirds it kills a broker. The counter
+// is the process of the streams application, and the scoreboard the table of the most viewed pages.
 func (d *demo) countLive(ctx context.Context) (map[string]int, error) {
 	client, err := kgo.NewClient(append(clientOptions(d.cluster.addresses()), kgo.DefaultProduceTopic(Topic))...)
 	if err != nil {
@@ -36,7 +37,7 @@ func (d *demo) countLive(ctx context.Context) (map[string]int, error) {
 		return nil, err
 	}
 	defer counts.client.Close()
-	board, killed := newScoreboard(d), 0
+	board, killed := newScoreboard(d), 0 // killed is the index of the killed broker
 	stages := []stage{
 		{d.total / 3, func() error {
 			d.counter.kill()

@@ -15,7 +15,7 @@ import (
 // scoreboard prints the most viewed pages. On a terminal it redraws the table in place; otherwise
 // it prints a progress line every second and the table at the end.
 type scoreboard struct {
-	d          *demo
+	d          *demo // has the output, the total number of views and the acknowledged records
 	terminal   bool
 	drawn      int // lines of the table on the screen
 	nextUpdate time.Time
@@ -44,6 +44,7 @@ func (s *scoreboard) logf(format string, args ...any) {
 	fmt.Fprintf(s.d.Stdout, s.erase()+format+"\n", args...)
 }
 
+// show prints the counts if an update is due. last means that they are final.
 func (s *scoreboard) show(counts *countsReader, last bool) {
 	now := time.Now()
 	if !last && (now.Before(s.nextUpdate) || counts.total == s.d.total) {

@@ -17,7 +17,8 @@ import (
 const leaderTimeout = 30 * time.Second
 
 // recreateTopics deletes the topics of an earlier run in the same --dir, whose records would
-// otherwise be counted too, and creates empty ones. It returns the ID of Topic.
+// otherwise be counted too, and creates empty ones: Topic for the access log, and countsTopic for
+// the results. It returns the ID of Topic.
 func recreateTopics(ctx context.Context, client *kgo.Client) (topicID [16]byte, err error) {
 	admin := kadm.NewClient(client)
 	topics, err := admin.ListTopics(ctx)
@@ -34,6 +35,7 @@ func recreateTopics(ctx context.Context, client *kgo.Client) (topicID [16]byte, 
 	if err = errors.Join(err, deleted.Error()); err != nil {
 		return topicID, fmt.Errorf("delete the topics of the previous run: %w", err)
 	}
+	// Every broker gets a replica of each partition.
 	created, err := admin.CreateTopics(ctx, partitionCount, Brokers, nil, Topic, countsTopic)
 	if err = errors.Join(err, created.Error()); err != nil {
 		return topicID, fmt.Errorf("create the topics: %w", err)

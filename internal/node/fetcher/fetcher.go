@@ -50,13 +50,13 @@ type fetcher struct {
 	session  session    // has an entry for each partition; the active ones are being fetched
 	retries  retryQueue // the times at which delayed entries are looked at again
 	failures int        // consecutive failed requests
-	warnedAt time.Time
+	warnedAt time.Time  // when shouldWarn last returned true
 
 	// These are reused by every round.
 	changes     []change
 	request     wire.ReplicaFetch
 	response    wire.ReplicaFetchResponse
-	handled     []*entry
+	handled     []*entry // the partitions of the current response
 	body, frame []byte
 }
 
@@ -158,6 +158,9 @@ func (f *fetcher) untilRetry(limit time.Duration) time.Duration {
 	return min(limit, max(f.retries[0].at.Sub(f.clock.Now()), 0))
 }
 
+// applyChange updates the session's entry for a partition. A change with replace sets the
+// partition, or nil to remove it, and its leader epoch. Any other only has the entry looked at
+// again.
 func (f *fetcher) applyChange(c change, now time.Time) {
 	e := f.session.entries[c.key]
 	if e == nil && c.partition == nil {
@@ -165,6 +168,7 @@ func (f *fetcher) applyChange(c change, now time.Time) {
 	}
 	if e == nil {
 		e = &entry{key: c.key}
+		// The partition calls resume when it can be fetched again.
 		e.resume = func() { f.inbox.add(change{key: e.key}) }
 		f.session.entries[c.key] = e
 	}
@@ -245,7 +249,8 @@ func (f *fetcher) fetch(ctx context.Context, conn *peer.Conn) error {
 	if q.SessionEpoch == 0 { // a full fetch, which asks for a new session
 		wait = min(wait, fullFetchWait)
 	} else {
-		// From here on, a change of the partitions interrupts the long poll.
+		// From here on, a change of the partitions interrupts the long poll. beginPoll stores the
+		// request with which another goroutine makes the leader respond at once.
 		mayWait := f.inbox.beginPoll(conn, wire.WakeFetchRequest{SessionID: q.SessionID, SessionEpoch: q.SessionEpoch})
 		if !mayWait { // changes are pending
 			wait = 0
@@ -257,7 +262,7 @@ func (f *fetcher) fetch(ctx context.Context, conn *peer.Conn) error {
 	q.MinBytes = max(c.FetchMinBytes, 1)
 	q.MaxBytes = max(c.FetchResponseMaxBytes, 1)
 	f.body = q.AppendTo(f.body[:0])
-	f.wait.begin(conn, f.clock.Now().Add(wait))
+	f.wait.begin(conn, f.clock.Now().Add(wait)) // the response is due by then
 	frame, err := conn.RoundTrip(ctx, wire.Fetch, wire.ReplicaFetchVersion, f.body, f.frame)
 	f.inbox.endPoll()
 	if err != nil {
@@ -297,6 +302,9 @@ func (f *fetcher) handleResponse(ctx context.Context, conn *peer.Conn) {
 		if e == nil || !e.active {
 			continue
 		}
+		// The action a says what the partition has done with the result. CompactionRemovals is an
+		// extension of Moldau's: it describes the tombstones and markers that compaction has
+		// removed from the leader's log.
 		a := e.partition.HandleFetch(e.pos, replica.FetchResponse{
 			Code:               r.Code,
 			HighWatermark:      r.HighWatermark,
@@ -311,10 +319,12 @@ func (f *fetcher) handleResponse(ctx context.Context, conn *peer.Conn) {
 		if isThrottled(e.partition) {
 			throttled += len(r.Records)
 		}
-		if slices.Contains(e.partition.Leadership().NewReplicas, f.manager.opt.Self) {
+		if slices.Contains(e.partition.Leadership().NewReplicas, f.manager.opt.Self) { // being added by a reassignment
 			f.manager.reassignmentBytes.Add(int64(len(a.Records)))
 		}
 		switch a.Kind {
+		// AwaitSnapshot is a retry during which the partition gets the producer snapshot of a
+		// remote segment, to restart its log after that segment.
 		case replica.Retry, replica.AwaitSnapshot:
 			f.backOff(ctx, conn, e, a, now)
 		case replica.Truncate, replica.Restart:

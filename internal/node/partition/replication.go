@@ -13,14 +13,16 @@ import (
 type ReplicaRead struct {
 	ID          ident.BrokerID
 	BrokerEpoch ident.BrokerEpoch // -1 if unknown
-	LogStart    moldau.Offset
-	Brokers     replica.Brokers
-	// Throttled returns no records unless the high watermark waits for the follower.
+	LogStart    moldau.Offset     // the follower's log start offset
+	Brokers     replica.Brokers   // looks up broker registrations
+	// Throttled means that the replication throttle is exceeded. The fetch then returns no records,
+	// unless the high watermark waits for the follower.
 	Throttled bool
-	// DiskFull returns no records. The follower leaves the ISR as soon as it lacks one.
+	// DiskFull means that the follower's disk is full. The fetch returns no records, and the
+	// follower leaves the ISR as soon as it lacks a record.
 	DiskFull bool
 	// Suspected means that the controller regards the follower as unhealthy. It then cannot join an
-	// ISR that is large enough.
+	// ISR that satisfies min.insync.replicas without it.
 	Suspected bool
 }
 
@@ -50,13 +52,16 @@ func (p *Partition) recordFetch(
 			n = p.publishHighWatermarkLocked()
 		}
 		if leader.FollowerEnd(from.ID) < before {
-			// This may be a late request from an abandoned connection. The follower's current
-			// session does not repeat an unchanged position, so it must be read again.
-			n.appended = -1 // wakes the followers' fetches
+			// The follower's offset has gone back, so this may be a late request from an abandoned
+			// connection. The follower's current fetch session does not repeat an unchanged
+			// position, so the partition must be read again for it. appended is the number of new
+			// bytes for the followers' waiting fetches, and a negative value wakes them regardless
+			// of their minimum.
+			n.appended = -1
 		}
 		waitsFor = leader.WaitsFor(from.ID)
 		res.OutOfSync = !slices.Contains(leader.InSync(), from.ID)
-		res.ISRUnsettled = leader.Unsettled()
+		res.ISRUnsettled = leader.Unsettled() // an ISR change is due or under way
 	}
 	p.mu.Unlock()
 	p.notify(n)
@@ -105,6 +110,7 @@ func (p *Partition) ISRAnswered(proposal replica.Proposal, code errcode.Code) {
 func (p *Partition) ISRUnsettled() (unsettled bool) {
 	// A leader does not serve yet while it loads, or while its log restarts from the remote log.
 	if l := p.Leadership(); p.Loading() || (l.Restarting && p.Online()) {
+		// Recovering is the state after an unclean election.
 		return l.isLeader() && l.Recovering // it must report its recovery once it serves (KIP-704)
 	}
 	p.withLeader(func(l *replica.Leader) { unsettled = l.Unsettled() })

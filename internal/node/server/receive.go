@@ -47,7 +47,7 @@ func (c *conn) readFrame() (*Frame, error) {
 	if !c.peer.Authenticated() { // clients that have not logged in share a separate budget
 		initialBytes = min(size, readAhead)
 		c.budget = c.srv.loginBudget
-		if size > loginFrameBytes {
+		if size > loginFrameBytes { // more than an ordinary token needs
 			c.srv.addLargeLogin(c, size) // may close other such connections to make room
 		}
 	}
@@ -72,7 +72,7 @@ func (c *conn) readFrame() (*Frame, error) {
 func (c *conn) frameSize() (int, error) {
 	prefix := [lengthBytes]byte(c.in[c.r:])
 	limit := c.srv.opt.Limits.FrameMax
-	if c.internal.Load() {
+	if c.internal.Load() { // the peer is another node
 		// The dead letter of the largest record that a client may send is larger than that record.
 		limit = int32(min(max(2*int64(limit), internalFrameMax), math.MaxInt32))
 	}
@@ -96,11 +96,12 @@ func (c *conn) read(p []byte, missing int) (int, error) {
 
 // readRest reads the bytes of a frame from got to size.
 func (c *conn) readRest(f *Frame, got, size int) error {
-	c.readDeadline.arm(size)
+	c.readDeadline.arm(size) // allows a base timeout plus a transfer time for size bytes
 	defer c.readDeadline.disarm()
 	for got < size {
 		if got == len(f.bytes) {
 			n := min(size, 2*got)
+			// f.charged is what the frame has already acquired from the budget.
 			if err := c.acquireMemory(capacity(n) - f.charged); err != nil {
 				return err
 			}
@@ -139,7 +140,7 @@ func (c *conn) acquireMemory(n int) error {
 		c.readDeadline.disarm()
 		defer c.readDeadline.arm(n)
 	}
-	c.busy.Store(true)
+	c.busy.Store(true) // so that the connection is not closed as idle
 	defer c.busy.Store(false)
 	begun := c.srv.opt.Env.Clock.Now()
 	defer func() { c.memoryWait += c.srv.opt.Env.Clock.Now().Sub(begun) }()
@@ -149,7 +150,7 @@ func (c *conn) acquireMemory(n int) error {
 		select {
 		case <-budget.freed:
 			if budget.tryAcquire(n) {
-				budget.wakeNext()
+				budget.wakeNext() // another waiter may fit too
 				return nil
 			}
 		case <-timer.C():
@@ -215,7 +216,7 @@ func (c *conn) waitUntilUnmuted() error {
 	if err := c.flush(); err != nil {
 		return err
 	}
-	c.busy.Store(true)
+	c.busy.Store(true) // so that the connection is not closed as idle
 	defer c.busy.Store(false)
 	timer := c.srv.opt.Env.Clock.NewTimer(time.Unix(0, until).Sub(c.srv.opt.Env.Clock.Now()))
 	defer timer.Stop()

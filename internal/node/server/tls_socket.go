@@ -15,7 +15,7 @@ const socketBatchBytes = 256 << 10
 //
 // It must not expose the file descriptor: sendfile would bypass the encryption.
 type tlsSocket struct {
-	prelogin.Socket
+	prelogin.Socket // the TCP connection, with limits on the cost of the handshake
 
 	// Owned by the reader.
 	expected int    // plaintext bytes that are missing from the current request
@@ -30,9 +30,10 @@ type tlsSocket struct {
 // Read implements net.Conn.
 func (s *tlsSocket) Read(p []byte) (int, error) {
 	if len(s.unread) == 0 {
-		if s.expected <= recordBytes {
+		if s.expected <= recordBytes { // it fits into one TLS record
 			return s.Socket.Read(p)
 		}
+		// capacity rounds the size up to that of a pooled buffer, so that all of it is used.
 		s.in = buffers.get(capacity(min(s.expected, socketBatchBytes)))
 		n, err := s.Socket.Read(s.in)
 		s.unread = s.in[:n]
@@ -54,9 +55,10 @@ func (s *tlsSocket) releaseInput() {
 	s.in, s.unread = nil, nil
 }
 
-// batchWrites announces that n bytes of plaintext, at most encryptBatchBytes, are about to be written
-// to the tls.Conn. A record is longer than its plaintext, so Write sends the batch with the last
-// record at the latest. It thus runs under the tls.Conn's lock, in order with any alert.
+// batchWrites announces that n bytes of plaintext are about to be written to the tls.Conn. With the
+// overhead of their records, they must fit into socketBatchBytes. A record is longer than its
+// plaintext, so Write sends the batch with the last record at the latest. It thus runs under the
+// tls.Conn's lock, in order with any alert.
 func (s *tlsSocket) batchWrites(n int) { s.toBatch.Store(int64(n)) }
 
 // Write implements net.Conn.
