@@ -41,7 +41,7 @@ func TranslateError(err error, topic, message string) error {
 	if errors.As(err, &translated) {
 		return err
 	}
-	// The next errors of the client are unexported, so they are recognized by their text.
+	// Two errors of the client are unexported, so they are recognized by their text.
 	if err.Error() == unknownBroker {
 		return &Error{
 			Message: "the broker is down, or its ID does not exist in the cluster",
