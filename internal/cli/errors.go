@@ -20,6 +20,7 @@ func usagef(format string, args ...any) error {
 
 // withLocation prefixes err with a location such as "file:line" and preserves its hint.
 func withLocation(location string, err error) error {
+	// An admin.Error is a message for the user with an optional hint on how to fix the problem.
 	located := &admin.Error{Message: fmt.Sprintf("%s: %v", location, err), Err: err}
 	var inner *admin.Error
 	if errors.As(err, &inner) {

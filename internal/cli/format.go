@@ -13,7 +13,8 @@ import (
 	"github.com/moldau/moldau/internal/recordjson"
 )
 
-// recordFormat is a compiled --format string. Each element appends one part of the output.
+// recordFormat is a compiled --format string. Each element appends one part of the output. A
+// recordjson.Record holds the fetched record as Source, and its decoded key and value.
 type recordFormat []func(dst []byte, r recordjson.Record) []byte
 
 func (f recordFormat) append(dst []byte, r recordjson.Record) []byte {
@@ -135,6 +136,8 @@ func parseVerb(s string) (func(dst []byte, r recordjson.Record) []byte, int, err
 		return nil, 0, fmt.Errorf("unknown verb %%%c", s[1])
 	}
 	if !strings.HasPrefix(s[2:], "{") {
+		// Readable returns the decoded content as text, or the bytes as they are if they were not
+		// decoded.
 		return func(dst []byte, r recordjson.Record) []byte { return append(dst, content(r).Readable()...) }, 2, nil
 	}
 	end := strings.IndexByte(s, '}')

@@ -22,7 +22,8 @@ func (c *cli) tuneGC(ctx context.Context) {
 	}
 }
 
-// setGCPercent applies gcPercent now and after every collection.
+// setGCPercent applies gcPercent now and after every collection. current is the percentage that it
+// set last, or 0 at first.
 func setGCPercent(ctx context.Context, current int) {
 	if ctx.Err() != nil {
 		return

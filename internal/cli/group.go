@@ -20,13 +20,14 @@ func newConsumerGroup(c *cli) *cobra.Command {
 	return newParentCommand("group", "Manage consumer groups and share groups, and their offsets", `  moldau group list
   moldau group describe billing
   moldau group seek billing --to @-1h --topic orders --dry-run`,
+		// watchable adds --watch and --interval, which repeat a command.
 		c.watchable(newGroupList(c)), c.watchable(newGroupDescribe(c)), c.watchable(newGroupJournal(c)),
 		newGroupOffsets(c), newGroupSeek(c), newGroupDelete(c))
 }
 
 func newGroupList(c *cli) *cobra.Command {
 	var states, types []string
-	var selected selection
+	var selected selection // the arguments: names or, with --regex, patterns
 	cmd := &cobra.Command{
 		Use:   "list [NAME...]",
 		Short: "List consumer groups and share groups with their lag",
@@ -52,9 +53,11 @@ With --regex, each argument is a regular expression (RE2) that must match a whol
 			defer cl.Close()
 			groups, err := cl.admin.ListGroups(cmd.Context(), states, types)
 			if err != nil {
+				// Translate rewords a Kafka or network error for the user.
 				return admin.Translate(err)
 			}
 			groups = slices.DeleteFunc(groups, func(g admin.GroupSummary) bool { return !selected.matches(g.Name) })
+			// MeasureGroups adds each group's lag.
 			measured := cl.admin.MeasureGroups(cmd.Context(), groups)
 			return c.print(measured, func(w io.Writer) { writeGroupList(w, measured) })
 		},
@@ -93,8 +96,8 @@ func orDash(s string) string {
 
 // groupDeleteOptions are the flags of `group delete`.
 type groupDeleteOptions struct {
-	groups           selection
-	yes              confirmation
+	groups           selection    // the arguments: names or, with --regex, patterns
+	yes              confirmation // --yes, which skips the question before the deletion
 	topics           []string
 	dryRun, ifExists bool
 }
@@ -161,8 +164,9 @@ func (c *cli) runGroupDelete(ctx context.Context, o groupDeleteOptions) error {
 	return c.deleteGroups(ctx, cl, names)
 }
 
-// deletableGroups returns the existing groups that s selects. It reports and leaves out the parts of
-// queues that a pattern matches.
+// deletableGroups returns the existing groups that s selects. A queue is a share group, with a
+// second group that tracks which of its dead letters were sent back for another attempt. If a
+// pattern matches either, it is reported and left out.
 func (c *cli) deletableGroups(ctx context.Context, cl *client, s *selection) ([]string, error) {
 	groups, err := cl.admin.ListGroups(ctx, nil /* states */, nil /* types */)
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 )
 
 func newGroupDescribe(c *cli) *cobra.Command {
-	var selected selection
+	var selected selection // the arguments: names or, with --regex, patterns
 	cmd := &cobra.Command{
 		Use:   "describe NAME...",
 		Short: "Show the members, offsets and lag of groups",
@@ -83,6 +83,7 @@ func formatLag(g admin.GroupDescription) string {
 	return formatWaiting(g) + formatDeletedUnread(g.DeletedUnread)
 }
 
+// formatDeletedUnread mentions the records that were deleted before the group consumed them.
 func formatDeletedUnread(records int64) string {
 	if records == 0 {
 		return ""
@@ -153,6 +154,7 @@ func writeGroup(w io.Writer, g admin.GroupDescription) {
 		var rows [][]string
 		for _, p := range g.Partitions {
 			row := []string{p.Topic, strconv.Itoa(int(p.Partition))}
+			// A partition of a share group can have several members, which are in Members.
 			members := cmp.Or(p.Member, strings.Join(p.Members, ","))
 			rows = append(rows, slices.Concat(row, lagCells(p, g.DeletedUnread), []string{orDash(members)}))
 		}

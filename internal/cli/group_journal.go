@@ -71,8 +71,9 @@ connections.`,
 	return cmd
 }
 
-// fetchGroupJournal returns a group's journal from its coordinator. address is the coordinator's
-// HTTP listener; if it is empty, it is read from the broker's config.
+// fetchGroupJournal returns a group's journal, which is its rebalance history, from its
+// coordinator. address is the coordinator's HTTP listener; if it is empty, it is read from the
+// broker's config.
 func (cl *client) fetchGroupJournal(ctx context.Context, group, address string) (json.RawMessage, error) {
 	coordinators := cl.kadm.FindGroupCoordinators(ctx, group)
 	coordinator := coordinators[group]
@@ -152,7 +153,7 @@ func (cl *client) httpListenerAddress(ctx context.Context, node int32, host stri
 const maxJournalBytes = 32 << 20
 
 func (cl *client) fetchJournal(ctx context.Context, address, group string) (json.RawMessage, error) {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout) // the CLI's limit for a first response
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet,
 		address+"/groups/"+url.PathEscape(group)+"/journal", nil)
@@ -165,7 +166,7 @@ func (cl *client) fetchJournal(ctx context.Context, address, group string) (json
 	}
 	resp, err := transport.RoundTrip(req)
 	if err != nil {
-		return nil, tlsconfig.Explain(err)
+		return nil, tlsconfig.Explain(err) // rewords a failed TLS handshake
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
@@ -189,14 +190,15 @@ func writeJournal(w io.Writer, j admin.Journal, group string) {
 
 func rebalanceRow(r admin.Rebalance) []string {
 	began := r.Began.Local().Format(time.DateTime)
-	if r.Seconds == nil {
+	if r.Seconds == nil { // the duration is not known yet
 		return []string{began, "in progress", "-", "-", "-", "-", describeCause(r)}
 	}
 	moved, stops := "-", "-"
-	if r.Moved != nil {
+	if r.Moved != nil { // nil if the coordinator could not decode the assignments
 		moved = strconv.Itoa(*r.Moved)
 	}
 	stopped, longest := 0, 0.0
+	// Stops are the longest intervals in which partitions had no consumer.
 	for _, s := range r.Stops {
 		stopped += s.Partitions
 		longest = max(longest, s.Seconds)

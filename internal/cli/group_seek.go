@@ -61,6 +61,7 @@ default, to all topics for which the group has committed offsets.
 }
 
 func (c *cli) seek(ctx context.Context, group string, o seekOptions) error {
+	// Source only names the origin of the offsets in error messages.
 	seek := admin.SeekOptions{Topics: o.topics, Source: o.file, DryRun: o.dryRun}
 	var err error
 	if o.file != "" {

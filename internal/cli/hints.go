@@ -170,6 +170,7 @@ var hints = []hint{
 // hintsFor returns advice for each argument that belongs to another tool or command. args is a command
 // line that cmd has rejected.
 func hintsFor(cmd *cobra.Command, args []string) []string {
+	// kubectl and kafkactl put the verb first, as in "get topics". meant is the equivalent command.
 	if meant := reorderedCommand(cmd.Root(), args); meant != nil && !cmd.HasParent() {
 		return []string{fmt.Sprintf("instead of %s %s: %s", args[0], args[1], meant.CommandPath())}
 	}
@@ -190,7 +191,7 @@ func hintFor(cmd *cobra.Command, word string) string {
 	name, isLongFlag := strings.CutPrefix(word, "--")
 	isShortFlag := len(word) == 2 && word[0] == '-'
 	isOwnFlag := (isLongFlag && cmd.Flag(name) != nil) || (isShortFlag && cmd.Flags().ShorthandLookup(word[1:]) != nil)
-	if isOwnFlag && word != "-o" { // hintWord passes only an -o that names no format
+	if isOwnFlag && word != "-o" { // an -o with a format never gets here; see hintWord
 		return ""
 	}
 	if advice := adviceFor(cmd, word); advice != "" {

@@ -43,6 +43,7 @@ delegation tokens, is listed and skipped.`,
 			}
 			o.Env = env.Real()
 			o.Logger = newLogger(c.stderr, "text", "warn")
+			// A broker that is started on an unfinished import shows this command line.
 			o.Command = "moldau import " + strings.Join(dirs, " ") + " --to " + o.To
 			plan, err := importer.NewPlan(o.Env.FS, dirs)
 			if err != nil {
@@ -105,7 +106,7 @@ func withImportHint(err error) error {
 		return nil
 	case errors.Is(err, importer.ErrUnclean):
 		hint = "start Kafka and stop it cleanly with kafka-server-stop.sh, or use --recover"
-	case errors.Is(err, importer.ErrPartial):
+	case errors.Is(err, importer.ErrPartial): // some topics cannot be imported completely
 		hint = "specify all log directories of a node that is in sync for every partition, or skip these " +
 			"topics with --partial"
 	}
@@ -137,6 +138,7 @@ func writePlan(w io.Writer, p *importer.Plan) {
 	for _, r := range p.Configs {
 		fmt.Fprintf(w, "configs of %s: %s\n", r.Name, formatConfigs(r.Set))
 	}
+	// The SCRAM users, ACLs and quotas are already formatted, one per line.
 	for i, lines := range [][]string{p.Security.Users, p.Security.ACLs, p.Security.Quotas} {
 		for _, line := range lines {
 			fmt.Fprintln(w, [...]string{"user", "acl", "quota"}[i], line)
@@ -155,6 +157,7 @@ func writePlan(w io.Writer, p *importer.Plan) {
 }
 
 func writeImportReport(w io.Writer, r importer.Report) {
+	// Recovered describes each truncation or repair that log recovery made in the copy.
 	for _, line := range r.Recovered {
 		fmt.Fprintln(w, "recovered:", line)
 	}

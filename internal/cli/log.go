@@ -37,6 +37,7 @@ func openLogPath(fsys env.FS, path string) (*logtool.Target, error) {
 			return nil, err
 		}
 	}
+	// The boot ID of the operating system distinguishes a process crash from a power loss.
 	opened, err := logtool.Open(fsys, resolveIntoLogDir(fsys, path), env.Real().BootID())
 	switch {
 	case errors.Is(err, env.ErrLocked):
@@ -60,7 +61,7 @@ func openLogPath(fsys env.FS, path string) (*logtool.Target, error) {
 func resolveIntoLogDir(fsys env.FS, path string) string {
 	hasLogDir := func(path string) bool {
 		p, err := logtool.OpenUnlocked(fsys, path)
-		return err == nil && p.Root != ""
+		return err == nil && p.Root != "" // Root is the log directory that is or contains the path
 	}
 	if abs, err := filepath.Abs(path); err == nil && !hasLogDir(path) {
 		if target, err := filepath.EvalSymlinks(abs); err == nil && hasLogDir(target) {

@@ -58,7 +58,7 @@ objects for its contents.`,
 					err = writeItem(out, it)
 				}
 				if err != nil {
-					return &logtool.StopError{Err: err}
+					return &logtool.StopError{Err: err} // aborts the dump
 				}
 				return nil
 			})
@@ -86,7 +86,7 @@ func writeItem(w io.Writer, it logtool.Item) error {
 		_, err = fmt.Fprintln(w, formatRecord(it))
 	case logtool.CorruptItem:
 		_, err = fmt.Fprintln(w, formatCorruption(it))
-	case logtool.RowItem:
+	case logtool.RowItem: // an entry of an index, a snapshot, a checkpoint or the manifest
 		var line strings.Builder
 		for i, f := range it.Fields {
 			if i > 0 {
@@ -105,6 +105,7 @@ func writeItem(w io.Writer, it logtool.Item) error {
 }
 
 func formatBatch(b logtool.BatchItem) string {
+	// Byte is the position of the batch in its segment, and Bytes is its size.
 	line := fmt.Sprintf("  byte %d  offsets %d-%d  epoch %d  %s  %s  %s  %s", b.Byte, b.Base, b.Last, b.Epoch,
 		humanize.Plural(int64(b.Records), "record"), humanize.Plural(int64(b.Bytes), "byte"),
 		b.Codec, formatTimestamp(b.MaxTimestamp))
@@ -133,6 +134,8 @@ func formatTimestamp(t moldau.Timestamp) string {
 
 func formatRecord(r logtool.RecordItem) string {
 	line := fmt.Sprintf("    offset %d  %s  key %s", r.Offset, formatTimestamp(r.Timestamp), quoteOrNull(r.Key))
+	// Bytes is the size of the value, or -1 if it is null. Value is also nil if it was not
+	// requested.
 	if r.Value != nil || r.Bytes < 0 {
 		line += "  value " + quoteOrNull(r.Value)
 	} else {
@@ -152,6 +155,7 @@ func quoteOrNull(b *logtool.Content) string {
 	return strconv.Quote(string(*b))
 }
 
+// formatCorruption describes bytes that cannot be decoded. An unknown position or offset is -1.
 func formatCorruption(b logtool.CorruptItem) string {
 	line := "  !!"
 	if b.Byte >= 0 {

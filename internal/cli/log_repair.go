@@ -74,6 +74,8 @@ Removed data is kept next to the log in files with the suffix .aside.`,
 			}); err != nil {
 				return err
 			}
+			// Undecided findings need --truncate or --skip-corrupt. No mode fixes the unrepairable
+			// ones.
 			if len(plan.Undecided) > 0 || len(plan.Unrepairable) > 0 {
 				return errProblemsFound
 			}
@@ -86,6 +88,8 @@ Removed data is kept next to the log in files with the suffix .aside.`,
 	return cmd
 }
 
+// writeRepair prints the steps for each log, the remaining findings and a summary. In a finding,
+// Offset is the first lost offset and Next is the first readable one after it.
 func writeRepair(w io.Writer, r *logtool.Repair, applied bool) {
 	for _, l := range r.Logs {
 		fmt.Fprintln(w, l.Dir)
@@ -98,7 +102,7 @@ func writeRepair(w io.Writer, r *logtool.Repair, applied bool) {
 			f.File, f.Description, f.Offset, f.Next-1)
 	}
 	for _, f := range r.Unrepairable {
-		fmt.Fprintf(w, "%s\n  %s\n  %s\n", f.File, f.Description, logtool.Advice(f.Kind, ""))
+		fmt.Fprintf(w, "%s\n  %s\n  %s\n", f.File, f.Description, logtool.Advice(f.Kind, "" /* dir */))
 	}
 	switch {
 	case len(r.Logs) == 0 && len(r.Undecided) == 0 && len(r.Unrepairable) == 0:

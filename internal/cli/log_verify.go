@@ -47,6 +47,7 @@ The exit code is 1 if there is a finding that is not benign.`,
 			if err := c.print(report, func(w io.Writer) { writeReport(w, report) }); err != nil {
 				return err
 			}
+			// Worst is the highest severity among the findings. The help calls Harmless "benign".
 			if report.Worst() != logtool.Harmless {
 				return errProblemsFound
 			}
@@ -108,6 +109,9 @@ func formatBatchCount(n int64) string {
 	return humanize.Count(n) + " batches"
 }
 
+// writeFindings prints the findings of the log in dir. From and To are the affected bytes, Offset
+// is the first lost offset, and Next is the first readable one after it. Each is -1 if it does not
+// apply.
 func writeFindings(w io.Writer, list []logtool.Finding, dir string) {
 	for _, f := range list {
 		location := filepath.Base(f.File)

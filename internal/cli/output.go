@@ -119,7 +119,7 @@ func newProgress(w io.Writer) *progress { return &progress{w: w, terminal: isTer
 func (p *progress) show(line string) {
 	p.shown = true
 	if p.terminal {
-		fmt.Fprintf(p.w, "\r\x1b[K%s", line)
+		fmt.Fprintf(p.w, "\r\x1b[K%s", line) // returns to the start of the line and erases it
 		return
 	}
 	fmt.Fprintln(p.w, line)

@@ -128,6 +128,8 @@ func probeLogin(
 	}) {
 		return nil
 	}
+	// A listener that requires a login closes the connection on this Metadata request, which asks
+	// for no topics. Kafka brokers since 1.0 support v4.
 	if _, err := admin.Request(ctx, conn, &kmsg.MetadataRequest{
 		Version: 4,
 		Topics:  []kmsg.MetadataRequestTopic{},
@@ -153,6 +155,7 @@ func probeLogin(
 // sendProbe sends ApiVersions v0. It returns the whole response frame if the correlation ID
 // matches, and otherwise the first bytes received.
 func sendProbe(ctx context.Context, conn net.Conn) ([]byte, error) {
+	// A deadline in the past interrupts a blocked read or write.
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
 
@@ -189,6 +192,7 @@ func checkProbeResponse(address string, response []byte) error {
 	if len(response) > frameHeaderBytes && binary.BigEndian.Uint32(response[4:]) == probeCorrelationID {
 		return checkAPIKeys(address, response[frameHeaderBytes:])
 	}
+	// A TLS record begins with its content type and the major version 3.
 	isTLSAlert := bytes.HasPrefix(response, []byte{0x15, 3})
 	isTLSHandshake := bytes.HasPrefix(response, []byte{0x16, 3})
 	if isTLSAlert || isTLSHandshake {

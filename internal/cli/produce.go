@@ -28,7 +28,7 @@ type produceOptions struct {
 	linger         time.Duration
 	maxBatchBytes  int32
 	autoCreate     bool
-	keys, values   encodingFlags
+	keys, values   encodingFlags // the format and the schema with which to encode them
 }
 
 func newProduce(c *cli) *cobra.Command {
@@ -133,6 +133,7 @@ func (o produceOptions) parser(cmd *cobra.Command, encoder *recordjson.Encoder) 
 		}
 		headers = append(headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
 	}
+	// encodingParser encodes the key and the value that text.parse has split off, as the flags say.
 	parse := encodingParser(cmd.Context(), encoder, text.parse)
 	if o.json {
 		parse = jsonParser(cmd.Context(), encoder)
@@ -152,6 +153,7 @@ func (o produceOptions) parser(cmd *cobra.Command, encoder *recordjson.Encoder) 
 }
 
 func (c *cli) produce(cmd *cobra.Command, o produceOptions, topic string, files []string) error {
+	// c.schemas gives access to the schema registry.
 	parse, err := o.parser(cmd, &recordjson.Encoder{Topic: topic, Schemas: c.schemas(cmd.Context())})
 	if err != nil {
 		return err
@@ -189,13 +191,16 @@ func (c *cli) produce(cmd *cobra.Command, o produceOptions, topic string, files 
 		p.partitions = int32(len(details[topic].Partitions))
 	}
 	if o.json && !cmd.Flags().Changed("partition") {
-		p.warnings = c.stderr
+		p.warnings = c.stderr // warns if a line names a partition other than that of its key
 	}
 	if len(files) == 0 && isTerminal(c.stdin) {
 		fmt.Fprintln(c.stderr, "reading one record per line; press Ctrl-D to finish")
 	}
 	err = p.run(cmd.Context(), c.stdin, files, c.timeout)
+	// The client drops the broker's message for INVALID_RECORD, so this adds what the topic
+	// requires.
 	err = cl.admin.ExplainInvalidRecord(cmd.Context(), topic, err)
+	// errStalled means that no record was acknowledged within --timeout.
 	if hinted, ok := errors.AsType[*admin.Error](err); ok && errors.Is(err, errStalled) {
 		if reason := cl.admin.ExplainStalledWrites(cmd.Context(), topic); reason != nil {
 			hinted.Hint = fmt.Sprintf("%v; see: moldau cluster health", reason)

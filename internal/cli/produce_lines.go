@@ -24,7 +24,7 @@ type lineProducer struct {
 	parse         recordParser
 	started       time.Time
 	progress      *progress
-	warnings      io.Writer // for checkKeyPartition; nil if there is nothing to say, or no more
+	warnings      io.Writer // for checkKeyPartition; nil if its warning is off or has been given
 
 	mu struct {
 		sync.Mutex

@@ -23,7 +23,8 @@ func newQuota(c *cli) *cobra.Command {
 }
 
 // withEntityFlags adds the flags that select a quota entity, and runs the command with that entity.
-// With required, the entity must not be empty.
+// An entity maps user, client-id or ip to a name, or to nil for the default. With required, it must
+// not be empty.
 func withEntityFlags(
 	required bool, cmd *cobra.Command, run func(context.Context, admin.QuotaEntity, []string) error,
 ) *cobra.Command {
@@ -147,6 +148,7 @@ func newQuotaList(c *cli) *cobra.Command {
 			return err
 		}
 		defer cl.Close()
+		// Without exact, entities that have further components match too.
 		all, err := cl.admin.ListQuotas(ctx, filter, false /* exact */)
 		if err != nil {
 			return err

@@ -32,7 +32,7 @@ const (
 	exitOK     = 0
 	exitFailed = 1
 	exitUsage  = 2
-	exitDrift  = 3 // of apply --check
+	exitDrift  = 3 // `apply --check` found that the cluster differs from the files
 )
 
 // environ holds key=value pairs in the format of os.Environ. The last entry for a key wins.
@@ -95,7 +95,9 @@ func Run(ctx context.Context, version string, args, env []string, stdin io.Reade
 	}
 	var usage *usageError
 	if !*started || errors.As(err, &usage) {
+		// simplifyGroupError rewords cobra's errors about flags that exclude or need each other.
 		fmt.Fprintf(stderr, "%s: %v\n", cmd.CommandPath(), simplifyGroupError(err))
+		// The hints translate the subcommands and flags of rpk, kcat and Kafka's scripts.
 		for _, line := range hintsFor(cmd, args) {
 			fmt.Fprintln(stderr, " ", line)
 		}
@@ -177,7 +179,7 @@ contains the broker and tools that work with any Kafka-compatible cluster.`,
 		newDebug(c),
 		withoutClientFlags(newVersion(c)),
 	)
-	groupCommands(root)
+	groupCommands(root) // sorts the commands into the sections of the help
 	return root
 }
 

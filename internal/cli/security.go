@@ -41,7 +41,8 @@ func newSecurity(c *cli) *cobra.Command {
   moldau security issue secure node-1`, newSecurityInit(c), newSecurityIssue(c))
 }
 
-// authority is a directory that `moldau security init` has created.
+// authority is a directory that `moldau security init` has created. It holds the certificate
+// authority.
 type authority struct {
 	dir  string // absolute
 	ca   *pki.Certificate
@@ -159,6 +160,7 @@ client.properties for the listener with mutual TLS.`,
 }
 
 func (a *authority) issueOrRenew(name string, hosts []string, env environ) (issued issuedCertificate, err error) {
+	// readLimited reads a file of bounded size.
 	certPEM, certErr := readLimited(filepath.Join(a.dir, caCertFile))
 	keyPEM, keyErr := readLimited(filepath.Join(a.dir, caKeyFile))
 	if err = errors.Join(certErr, keyErr); err == nil {
@@ -186,11 +188,13 @@ func (a *authority) issueOrRenew(name string, hosts []string, env environ) (issu
 	if _, err := os.Stat(issued.Config); err == nil {
 		return issued, nil
 	}
+	// The new client gets the broker addresses from the administrator's client.properties.
 	adminProperties, err := credentials{CommandConfig: filepath.Join(a.dir, adminName, clientFile)}.readProperties(env)
 	if err != nil {
 		return issued, fmt.Errorf("wrote the certificate, but found no broker addresses for its %s: %w",
 			clientFile, err)
 	}
+	// certificateClient returns the properties of a client that authenticates with its certificate.
 	return issued, writePrivateFile(issued.Config, a.certificateClient(name, adminProperties["bootstrap.servers"]))
 }
 
@@ -208,5 +212,7 @@ func (a *authority) hostsOf(name string) ([]string, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the host names of the current certificate; give them with --hosts: %w", err)
 	}
+	// The first certificate of the chain is the node's own. Its subject alternative names are the
+	// hosts.
 	return tlsconfig.AlternativeNames(current.Chain()[0]), nil
 }

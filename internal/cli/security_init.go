@@ -21,7 +21,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
-// A node uses three consecutive ports.
+// A node uses three consecutive ports. These are their distances from the first, which the methods
+// of securedNode take as port.
 const (
 	clientPort = iota
 	internalPort
@@ -147,6 +148,8 @@ func parseSecuredNodes(addresses []string) (nodes []securedNode, err error) {
 	return nodes, nil
 }
 
+// initCluster creates the certificate authority in a.dir, and the certificates and properties files
+// of the nodes and the administrator. It overwrites no existing cluster.
 func (a *authority) initCluster(nodes []securedNode) (cluster securedCluster, err error) {
 	names := []string{caKeyFile, caCertFile, clientFile, adminName}
 	for _, n := range nodes {

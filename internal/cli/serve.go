@@ -24,7 +24,7 @@ import (
 
 // newServe returns the command that runs a broker.
 func newServe(c *cli) *cobra.Command {
-	var flags configFlags
+	var flags configFlags // --config and --set
 	var join []string
 	var applyFile string
 	var readyMessage string
@@ -99,17 +99,20 @@ func (c *cli) serve(ctx context.Context, settings *config.Settings, ready func(*
 	}
 	c.warnAboutContainer(logger, resolved)
 	c.tuneGC(ctx)
+	// runWithStartupFile runs the broker, applies the file of --apply if there is one, and calls
+	// ready.
 	err = c.runWithStartupFile(ctx, broker.Options{
 		Env:          env.Real(),
 		Logger:       logger,
-		Static:       settings.Static(),
-		Resolver:     settings.Resolver(),
+		Static:       settings.Static(),   // the values by key
+		Resolver:     settings.Resolver(), // rereads config providers and password files
 		Settings:     settings.All(),
-		Secrets:      redact.SecretVariables(c.env),
+		Secrets:      redact.SecretVariables(c.env), // the values of variables that look like secrets
 		Version:      c.softwareVersion(),
 		NewConsole:   newConsole,
 		NewRESTProxy: newRESTProxy,
 	}, ready)
+	// The hint says what to do if the broker may not use one of its log directories.
 	return c.withVolumeHint(err, dataDirs(resolved))
 }
 

@@ -8,6 +8,7 @@ func newStreams(c *cli) *cobra.Command {
   moldau streams topology wordcount
   moldau streams lag wordcount
   moldau streams reset wordcount --dry-run`,
+		// watchable adds --watch and --interval, which repeat a command.
 		c.watchable(newStreamsList(c)), c.watchable(newStreamsDescribe(c)), newStreamsTopology(c),
 		c.watchable(newStreamsLag(c)), newStreamsReset(c), newStreamsAccept(c))
 }

@@ -36,6 +36,8 @@ To reprocess the input with empty state instead, use "moldau streams reset".`,
 			if err != nil {
 				return err
 			}
+			// AcceptApplication commits the current offsets again, with a mark that the state is
+			// accepted.
 			result, err := cl.admin.AcceptApplication(cmd.Context(), a)
 			if err != nil {
 				return err

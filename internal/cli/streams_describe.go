@@ -57,7 +57,7 @@ func writeApplication(w io.Writer, d admin.ApplicationDescription, a *admin.Appl
 	writeFields(w,
 		"application", d.Name,
 		"state", d.State,
-		"library", orDash(d.Library),
+		"library", orDash(d.Library), // moldau or kafka; empty unless it is running
 		"inputs", orDash(strings.Join(d.Inputs, ", ")),
 		"lag", formatLag(a.Group),
 	)
@@ -86,6 +86,8 @@ func writeApplication(w io.Writer, d admin.ApplicationDescription, a *admin.Appl
 	writeIgnoredPartitions(w, d.Ignored)
 }
 
+// writeIgnoredPartitions lists the input partitions that no task reads, because they were added
+// after the application had started.
 func writeIgnoredPartitions(w io.Writer, ignored []admin.IgnoredPartitions) {
 	for _, one := range ignored {
 		numbers := strings.Trim(fmt.Sprint(one.Partitions), "[]")
@@ -94,6 +96,8 @@ func writeIgnoredPartitions(w io.Writer, ignored []admin.IgnoredPartitions) {
 	}
 }
 
+// writeWatermarks lists the last committed event-time watermark of each operator in each task.
+// HeldBy is the input partition that the watermark waits for, and is empty if all are idle.
 func writeWatermarks(w io.Writer, watermarks []admin.OperatorWatermark) {
 	var rows [][]string
 	for _, one := range watermarks {

@@ -49,6 +49,8 @@ func writeStreamsLag(w io.Writer, l admin.StreamsLag) {
 		var rows [][]string
 		for _, p := range l.Partitions {
 			row := []string{orDash(p.Task), p.Topic, p.Kind, strconv.Itoa(int(p.Partition))}
+			// lagCells formats the columns OFFSET, END, LAG and LAG TIME, and DELETED UNREAD if
+			// there is any.
 			rows = append(rows, append(row, lagCells(p.GroupPartition, l.DeletedUnread)...))
 		}
 		writeTable(w, append([]string{"TASK", "TOPIC", "KIND", "PARTITION"}, lagHeader(l.DeletedUnread)...), rows)
@@ -68,5 +70,6 @@ func writeStreamsLag(w io.Writer, l admin.StreamsLag) {
 		}
 		writeTable(w, []string{"TASK", "CHANGELOG", "PARTITION", "RECORDS", "SIZE"}, rows)
 	}
+	// Ignored are the input partitions that no task reads, because they were added after the start.
 	writeIgnoredPartitions(w, l.Ignored)
 }

@@ -37,6 +37,7 @@ like any other consumer group and appears only in 'moldau group list'.`,
 				}
 				var rows [][]string
 				for _, a := range apps {
+					// Library is moldau or kafka. It is known only while the group is stable.
 					rows = append(rows, []string{a.Name, a.State, orDash(a.Library), strconv.Itoa(a.InternalTopics)})
 				}
 				writeTable(w, []string{"APPLICATION", "STATE", "LIBRARY", "INTERNAL TOPICS"}, rows)

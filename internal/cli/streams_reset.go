@@ -69,6 +69,8 @@ KafkaStreams.cleanUp() or delete state.dir.`,
 	return cmd
 }
 
+// writeResetResult lists the new input offsets, the removed members and the deleted internal
+// topics.
 func writeResetResult(w io.Writer, r admin.ResetResult, dryRun bool) {
 	if len(r.Offsets) > 0 {
 		var rows [][]string

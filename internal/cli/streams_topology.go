@@ -133,7 +133,7 @@ func writeDiagram(w io.Writer, t admin.Topology, syntax *diagramSyntax) {
 		}
 		for _, s := range sub.Stores {
 			fmt.Fprintf(w, syntax.storeEdge, subNode, node(syntax.store, s.Store))
-			if s.Topic != "" {
+			if s.Topic != "" { // the store's changelog
 				fmt.Fprintf(w, syntax.changelogEdge, node(syntax.store, s.Store), node(syntax.topic, s.Topic))
 			}
 		}

@@ -22,6 +22,7 @@ func newTier(c *cli) *cobra.Command {
 	return newParentCommand("tier", "Inspect and verify tiered storage, and restore topics from it", `  moldau tier status
   moldau tier verify orders
   moldau tier restore --dry-run`,
+		// watchable adds --watch and --interval, which repeat a command.
 		c.watchable(newTierStatus(c)), newTierVerify(c), newTierRestore(c), newTierTakeOwnership(c))
 }
 
@@ -44,7 +45,7 @@ brokers. With -o json, the output always has one entry per partition.`,
 				return err
 			}
 			defer cl.Close()
-			topic := cmp.Or(args...)
+			topic := cmp.Or(args...) // empty without an argument, which selects all topics
 			statuses, err := cl.admin.TierStatuses(cmd.Context(), topic)
 			switch {
 			case err != nil:
@@ -91,6 +92,8 @@ func writeTieredTopics(w io.Writer, statuses []admin.TierStatus) {
 	}, rows)
 }
 
+// writeReadOnlyTopics names each topic whose objects the cluster does not own, as after a restore.
+// Partition 0 stands for the topic, so that it is named once.
 func writeReadOnlyTopics(w io.Writer, statuses []admin.TierStatus) {
 	for _, s := range statuses {
 		if s.ReadOnly && s.Partition == 0 {
@@ -161,8 +164,8 @@ func (f *bucketFlags) register(cmd *cobra.Command) {
 	registerConnectionFlags(cmd, &f.Options)
 }
 
-// readBucket opens the store and lists its topics. cl may be nil if the flags have a URL. The caller
-// must close the store.
+// readBucket opens the object store and lists the topics that have objects in it. cl may be nil if
+// the flags have a URL. The caller must close the store.
 func (c *cli) readBucket(ctx context.Context, f bucketFlags, cl *client) (objectstore.Store, []*tiertool.Topic, error) {
 	if f.URL == "" {
 		configured, err := cl.admin.DescribeRemoteStorage(ctx)

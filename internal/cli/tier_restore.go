@@ -15,6 +15,8 @@ import (
 	"github.com/moldau/moldau/internal/store/objectstore"
 )
 
+// tierRestoreOptions are the flags of `tier restore` and `tier take-ownership`. Only the cluster
+// that owns a topic's objects may upload and delete them. For any other the topic is read-only.
 type tierRestoreOptions struct {
 	bucket        bucketFlags
 	configs       map[string]string
@@ -25,7 +27,7 @@ type tierRestoreOptions struct {
 	force         bool
 	allowMissing  bool
 	replace       bool
-	keepLocal     bool
+	keepLocal     bool // where the bucket is ahead, keep this cluster's records
 	// onlyExisting selects among the topics of the cluster instead of those in the bucket.
 	onlyExisting bool
 }
@@ -119,7 +121,7 @@ func (c *cli) restoreTier(ctx context.Context, o tierRestoreOptions, names []str
 		return err
 	}
 	for _, t := range r.topics {
-		err = errors.Join(err, t.problem)
+		err = errors.Join(err, t.problem) // why a check has refused the topic, or nil
 	}
 	if err == nil && !o.dryRun {
 		err = r.attach(ctx)
@@ -134,19 +136,23 @@ func (r *tierRestorer) attach(ctx context.Context) error {
 	defer status.clear()
 	for i, t := range r.topics {
 		status.show(func() string { return fmt.Sprintf("attached %d of %d topics", i, len(r.topics)) })
-		if !t.changes {
+		if !t.changes { // the topic exists and needs no update
 			continue
 		}
 		if err := r.cl.admin.AttachTopic(ctx, t.attachRequest(r.keepLocal)); err != nil {
 			return fmt.Errorf("restore topic %s: %w", t.Name, err)
 		}
 		t.Restored = true
-		t.ReadOnly = true
+		t.ReadOnly = true // awaitClaims clears it after a successful takeover
 	}
 	r.cl.admin.AwaitPropagation(ctx) // a lagging broker would describe the remote logs that were replaced
+	// The brokers complete a takeover by writing a claim, an object that names their cluster as the
+	// owner.
 	claimErr := r.awaitClaims(ctx)
 	for i, t := range r.topics {
 		status.show(func() string { return fmt.Sprintf("%d of %d topics are ready", i, len(r.topics)) })
+		// FinishAttach waits until the partitions serve clients, and aborts the transactions whose
+		// markers were not uploaded.
 		aborted, err := r.cl.admin.FinishAttach(ctx, t.Name, r.wait)
 		if err != nil {
 			return errors.Join(claimErr, &admin.Error{
@@ -195,6 +201,8 @@ func (r *tierRestorer) writeAbsentTopics(w io.Writer) {
 	}
 }
 
+// writer returns the ID of the cluster that wrote the topic's manifests, the objects that list the
+// segments of each partition.
 func (t *restoredTopic) writer() string {
 	if t.Cluster == "" {
 		return "-"
@@ -213,6 +221,7 @@ func (t *restoredTopic) state(dryRun bool) string {
 	case t.Restored:
 		return action + "d, " + formatAccess(t.ReadOnly)
 	case t.changes && dryRun:
+		// takeover is nil unless the command is to make this cluster the owner.
 		return "would " + action + ", " + formatAccess(t.takeover == nil)
 	case t.Existed:
 		return "exists, " + formatAccess(t.ReadOnly)
@@ -241,6 +250,7 @@ func (t *restoredTopic) writeNotes(w io.Writer) {
 		"--replace discards up to %s that this cluster has not uploaded; "+
 			"if the bucket has others in their place, 'moldau cluster set-aside' can export them")
 	note(int(t.DiscardedRemote), "record", "--keep-local deletes up to %s from the bucket")
+	// Uncommitted counts the objects that follow the last segment of their partition's manifest.
 	if t.takeover == nil {
 		note(t.Uncommitted, "object",
 			"no manifest lists the last %s yet; a takeover includes those that continue the log")

@@ -10,8 +10,11 @@ import (
 	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
-// describeLocalLogs finds out what the brokers have of the existing topics that the bucket is ahead of.
-// Their partitions restart at the end of the bucket's records, which discards the local logs.
+// describeLocalLogs finds out what the brokers have of the existing topics that are to be updated
+// and that the bucket is ahead of. Their partitions restart at the end of the bucket's records,
+// which discards the local logs. A restoredTopic has three views: stored is the topic in the
+// bucket, current is its remote logs in the cluster's metadata, and local is the status of each
+// partition.
 func (r *tierRestorer) describeLocalLogs(ctx context.Context) error {
 	for _, t := range r.topics {
 		if !t.Existed || !t.changes || !t.isBehind() {
@@ -33,7 +36,7 @@ func (t *restoredTopic) conflictingRecords() (local, stored int64) {
 		var s admin.TierStatus
 		if i < len(t.local) {
 			s = t.local[i]
-		} else if i < len(t.current) {
+		} else if i < len(t.current) { // the cluster has the partition, but its status was not fetched
 			continue
 		}
 		ahead := int64(t.stored.End(i)) - s.RemoteEnd
@@ -41,14 +44,16 @@ func (t *restoredTopic) conflictingRecords() (local, stored int64) {
 			continue
 		}
 		stored += ahead
-		if s.Unuploaded != nil {
+		if s.Unuploaded != nil { // the offsets that exist only on the brokers; nil if unknown
 			local += *s.Unuploaded
 		}
 	}
 	return local, stored
 }
 
-// hasLastCopy reports whether a local log that would be discarded may have records of a missing object.
+// hasLastCopy reports whether a local log that would be discarded may have records of a missing
+// object. Lacks reports whether an object with offsets in the given range is absent or has the
+// wrong size.
 func (t *restoredTopic) hasLastCopy() bool {
 	return slices.ContainsFunc(t.local, func(s admin.TierStatus) bool {
 		partition := int(s.Partition)

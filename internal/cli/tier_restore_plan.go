@@ -11,14 +11,17 @@ import (
 	"github.com/moldau/moldau/internal/tools/tiertool"
 )
 
-// restoredTopic is the output of `tier restore` and `tier take-ownership` for one topic.
+// restoredTopic is the output of `tier restore` and `tier take-ownership` for one topic. In the
+// bucket, each segment is an object, and each partition has a manifest that lists its segments. A
+// remote log is the same list in the cluster's metadata. The cluster that may upload and delete a
+// topic's objects is their owner, and a takeover makes this cluster the owner.
 type restoredTopic struct {
-	tiertool.RestorePlan
-	Existed             bool   `json:"existed"`
-	Restored            bool   `json:"restored"` // the command has created or updated the topic
-	ReadOnly            bool   `json:"readOnly"`
-	AbortedTransactions int    `json:"abortedTransactions"`
-	Problem             string `json:"problem,omitempty"` // why the command is refused
+	tiertool.RestorePlan        // name, configs and counts according to the manifests
+	Existed              bool   `json:"existed"`
+	Restored             bool   `json:"restored"` // the command has created or updated the topic
+	ReadOnly             bool   `json:"readOnly"`
+	AbortedTransactions  int    `json:"abortedTransactions"`
+	Problem              string `json:"problem,omitempty"` // why the command is refused
 	// The highest numbers of records that --replace removes from the brokers, and --keep-local from the bucket.
 	DiscardedLocal  int64 `json:"discardedLocalRecords"`
 	DiscardedRemote int64 `json:"discardedRemoteRecords"`
@@ -41,8 +44,8 @@ func (t *restoredTopic) refuse(message, hint string) {
 
 // plan selects the topics and records their problems. It returns an error only if it cannot find out.
 //
-// The inventory is older than the description of the cluster, so the cluster's own manifests are never
-// ahead of its remote logs.
+// inventory holds the topics in the bucket. It is older than the description of the cluster, so the
+// cluster's own manifests are never ahead of its remote logs.
 func (r *tierRestorer) plan(ctx context.Context, inventory []*tiertool.Topic, names []string) error {
 	logs, err := r.cl.admin.RemoteLogs(ctx, "" /* all topics */, true /* withSegments */)
 	if err != nil {
@@ -64,11 +67,13 @@ func (r *tierRestorer) plan(ctx context.Context, inventory []*tiertool.Topic, na
 		if t.problem != nil || !t.changes {
 			continue
 		}
+		// The controller checks the request that would create or update the topic.
 		if err := r.cl.admin.ValidateAttach(ctx, t.attachRequest(r.keepLocal)); err != nil {
 			t.Problem = err.Error()
 			t.problem = fmt.Errorf("restore topic %s: %w", t.Name, err)
 		}
 	}
+	// The last check refuses a takeover if the present owner still writes heartbeats to the bucket.
 	return r.watchOwners(ctx)
 }
 
@@ -81,7 +86,7 @@ func (r *tierRestorer) selectTopics(
 	}
 	var selected []*tiertool.Topic
 	var err error
-	if r.onlyExisting {
+	if r.onlyExisting { // `tier take-ownership`
 		selected, err = selectExistingTopics(inventory, logs, names)
 		for _, stored := range inventory {
 			if len(names) == 0 && current[stored.ID] == nil {
@@ -139,14 +144,14 @@ func (r *tierRestorer) planTopic(t *restoredTopic) {
 	}
 	switch {
 	case !t.changes:
-	case r.keepLocal: // it needs no manifest
+	case r.keepLocal: // --keep-local uses the cluster's remote logs, so it needs no manifest
 		_, t.DiscardedRemote = t.conflictingRecords()
 		t.Uncommitted = 0 // the objects that no manifest lists may be the cluster's own
 	case err != nil && t.Existed:
 		t.refuse(err.Error(), "if this cluster is the original, run 'moldau tier take-ownership --keep-local'")
 	case err != nil:
 		t.refuse(err.Error(), "restore the other topics by name")
-	case t.hasLastCopy():
+	case t.hasLastCopy(): // a local log may have the records of a missing object
 		t.refuse(fmt.Sprintf("the bucket lacks objects of topic %s whose records may be on the brokers, "+
 			"and --replace would discard that last copy", name),
 			"upload them first with 'moldau tier verify --quick --repair'; if that fails, choose between "+
@@ -156,7 +161,7 @@ func (r *tierRestorer) planTopic(t *restoredTopic) {
 		t.refuse(fmt.Sprintf("topic %s lacks the objects of %s", name, humanize.Plural(int64(t.Missing), "segment")),
 			"list them with 'moldau tier verify --offline --quick', or add --allow-missing")
 	case t.Existed && !r.replace && t.isBehind():
-		t.refuseConflict()
+		t.refuseConflict() // the operator must choose --replace or --keep-local
 	case t.Existed && !r.replace && t.isTrimmed():
 		t.refuse(fmt.Sprintf("another cluster has dropped records of topic %s that this cluster still has", name),
 			"to keep them, run 'moldau tier take-ownership --keep-local'; to drop them here too, add --replace")

@@ -48,8 +48,9 @@ Until then the former owner can take all its records back with --keep-local.
 	return cmd
 }
 
-// selectExistingTopics returns what the bucket has of the cluster's tiered topics with the given names,
-// or of all. That may be nothing.
+// selectExistingTopics returns what the bucket has of the cluster's tiered topics with the given
+// names, or of all. That may be nothing. inventory holds the topics in the bucket, and logs has the
+// cluster's remote log of each partition, so partition 0 stands for its topic.
 func selectExistingTopics(
 	inventory []*tiertool.Topic, logs []admin.RemoteLogInfo, names []string,
 ) ([]*tiertool.Topic, error) {
@@ -73,7 +74,10 @@ func selectExistingTopics(
 	return selected, nil
 }
 
-// planTakeovers prepares the takeovers of the topics that the cluster does not own yet.
+// planTakeovers prepares the takeovers of the topics that the cluster does not own yet. An owner
+// has a random ID, under which it writes heartbeats to the bucket, and a claim for each of its
+// topics. t.stored is a topic as the bucket has it, and t.current its remote logs in the cluster's
+// metadata.
 func (r *tierRestorer) planTakeovers(ctx context.Context, logs []admin.RemoteLogInfo) error {
 	owners, err := remote.ListOwners(ctx, r.store)
 	if err != nil {
@@ -81,9 +85,10 @@ func (r *tierRestorer) planTakeovers(ctx context.Context, logs []admin.RemoteLog
 	}
 	var self ident.UUID
 	if len(logs) > 0 {
-		self = logs[0].Owner
+		self = logs[0].Owner // this cluster's owner ID; zero before its first heartbeat
 	}
 	for _, t := range r.topics {
+		// IsHeld reports whether the bucket names this cluster as the topic's only owner.
 		isClaimedByOther := len(owners.Claims[t.stored.ID]) > 0 && !tiertool.IsHeld(owners, t.stored.ID, self)
 		isOwned := t.Existed && !t.ReadOnly && !isClaimedByOther && !t.hasForeignManifest()
 		if t.problem != nil || isOwned {
@@ -91,6 +96,8 @@ func (r *tierRestorer) planTakeovers(ctx context.Context, logs []admin.RemoteLog
 		}
 		claimant := tiertool.Claimant{Owner: self, ReadOnly: t.ReadOnly}
 		if t.Existed {
+			// If this cluster is a copy, Original is the owner ID of the cluster that it was copied
+			// from.
 			claimant.Original = t.current[0].Original
 		}
 		t.changes = true
@@ -103,6 +110,8 @@ func (r *tierRestorer) planTakeovers(ctx context.Context, logs []admin.RemoteLog
 		case t.takeover.Err != nil:
 			t.refuseTakeover(t.takeover.Err, "make sure that it has stopped, and add --force")
 		}
+		// A manifest lists the segments of a partition. The former owner may have committed further
+		// objects before it could list them, and the new owner would delete those as garbage.
 		if err := t.stored.IncludeUnlisted(ctx, r.store, r.c.now()); err != nil {
 			return err
 		}
@@ -115,8 +124,8 @@ func (t *restoredTopic) lacksAllObjects() bool {
 	return hasSegments && len(t.stored.Partitions) == 0
 }
 
-// watchOwners refuses the takeovers whose owners show a sign of life. It is the last check, because it
-// takes long. Only a dry run makes it although the command is refused already.
+// watchOwners refuses the takeovers whose owners show a sign of life. It is the last check, because
+// it takes long. If a topic has been refused already, only a dry run still makes this check.
 func (r *tierRestorer) watchOwners(ctx context.Context) error {
 	var watched []*restoredTopic
 	var takeovers []*tiertool.Takeover
@@ -165,9 +174,8 @@ func (t *restoredTopic) hasForeignManifest() bool {
 	return false
 }
 
-// A claim is an object with which a cluster declares itself the owner of a topic. claimPollInterval
-// is the time between two checks of the claims, and so also the time for which a claim must have no
-// rival before the command succeeds.
+// claimPollInterval is the time between two checks of the claims, and so also the time for which a
+// claim must have no rival before the command succeeds.
 const claimPollInterval = 500 * time.Millisecond
 
 // awaitClaims waits until the brokers have written the claims of the takeovers, or have given up.

@@ -78,6 +78,7 @@ func (c *cli) verifyTier(ctx context.Context, o tierVerifyOptions, topics []stri
 			return err
 		}
 	}
+	// inventory holds the topics in the bucket.
 	store, inventory, err := c.readBucket(ctx, o.bucket, cl)
 	if err != nil {
 		return err
@@ -85,6 +86,8 @@ func (c *cli) verifyTier(ctx context.Context, o tierVerifyOptions, topics []stri
 	defer store.Close()
 	status := c.newThrottledProgress()
 	verifier := tiertool.Verifier{Store: store, Inventory: inventory, Quick: o.quick, Progress: status.showBytes}
+	// A running cluster deletes objects during the check. Reload lets the verifier tell that from a
+	// loss.
 	verifier.Reload = func(ctx context.Context) ([]tiertool.Log, error) { return committedLogs(ctx, cl, topics) }
 	if o.repair {
 		verifier.Repair = func(ctx context.Context, topic string, partition int32, offset moldau.Offset) error {
@@ -93,6 +96,7 @@ func (c *cli) verifyTier(ctx context.Context, o tierVerifyOptions, topics []stri
 		}
 	}
 	if o.offline {
+		// A manifest is the object that lists the remote segments of one partition.
 		if logs, err = tiertool.ManifestLogs(inventory, topics); err != nil {
 			return err
 		}
@@ -177,7 +181,7 @@ func (v verifiedTier) write(w io.Writer) {
 	fmt.Fprintf(w, "checked %s (%s) of %s: %s\n",
 		humanize.Plural(int64(v.Segments), "segment"), formatBytes(float64(v.Bytes)),
 		humanize.Plural(int64(v.Partitions), "partition"), humanize.Plural(int64(len(v.Problems)), "problem"))
-	if v.Unreferenced > 0 {
+	if v.Unreferenced > 0 { // objects that no remote log lists
 		fmt.Fprintf(w, "not part of a log, and being uploaded or due for deletion: %s (%s)\n",
 			humanize.Plural(int64(v.Unreferenced), "object"), formatBytes(float64(v.UnreferencedBytes)))
 	}

@@ -21,6 +21,7 @@ func newTopic(c *cli) *cobra.Command {
 	return newParentCommand("topic", "Create, list, describe, alter, move, trim and delete topics", `  moldau topic create orders -p 6 -c retention.ms=86400000
   moldau topic list
   moldau topic describe orders`,
+		// watchable adds --watch and --interval, which repeat a command.
 		newTopicCreate(c), c.watchable(newTopicList(c)), c.watchable(newTopicDescribe(c)), newTopicAlter(c),
 		newTopicMove(c), newTopicTrimPrefix(c), newTopicDelete(c))
 }
@@ -79,6 +80,8 @@ func newTopicCreate(c *cli) *cobra.Command {
 func parseTopicConfigs(configs []string) (map[string]*string, error) {
 	settings := make(map[string]*string, len(configs))
 	for _, kv := range configs {
+		// parseConfigChange also accepts key+=value and key-=value, which make no sense for a new
+		// topic.
 		change, err := parseConfigChange(kv)
 		if change.key == "" || change.op != opSet {
 			return nil, usagef("--config %q is not of the form key=value", kv)
@@ -115,7 +118,7 @@ func (c *cli) createTopics(ctx context.Context, names []string, o topicCreateOpt
 	if err != nil {
 		return admin.TranslateFor(err, names[0])
 	}
-	cl.admin.AwaitPropagation(ctx)
+	cl.admin.AwaitPropagation(ctx) // until every live broker knows the new topics
 	created := []createdTopic{}
 	var errs []error
 	for _, r := range inRequestOrder(responses, names) {

@@ -14,7 +14,7 @@ import (
 
 func newTopicDescribe(c *cli) *cobra.Command {
 	var all bool
-	var selected selection
+	var selected selection // the arguments: names or, with --regex, patterns
 	cmd := &cobra.Command{
 		Use:   "describe NAME...",
 		Short: "Show the partitions and configuration of topics",
@@ -44,6 +44,7 @@ that differ from the defaults are shown, unless --all-configs is set.
 				return err
 			}
 			details, errs := cl.admin.TopicDetails(cmd.Context(), names...)
+			// usage holds the start and end offsets and the sizes that the leaders report.
 			usage := cl.admin.ReadUsage(cmd.Context(), details)
 			topics := []admin.TopicDescription{}
 			for _, name := range names {
@@ -79,7 +80,7 @@ func writeTopic(w io.Writer, t admin.TopicDescription) {
 		"topic", t.Name,
 		"id", t.ID,
 		"partitions", strconv.Itoa(len(t.Partitions)),
-		"replication", t.Replication.Range(),
+		"replication", t.Replication.Range(), // "3", or "1-3" if the partitions differ
 	)
 	fmt.Fprintln(w)
 	var rows [][]string

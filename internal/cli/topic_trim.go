@@ -18,8 +18,8 @@ type trimOptions struct {
 	before     string
 	partitions []string
 	dryRun     bool
-	topics     selection
-	yes        confirmation
+	topics     selection    // the argument: a name or, with --regex, a pattern
+	yes        confirmation // --yes, which skips the question before the deletion
 }
 
 func newTopicTrimPrefix(c *cli) *cobra.Command {
@@ -83,6 +83,7 @@ func (c *cli) trimPrefix(ctx context.Context, o trimOptions) error {
 	}
 	var trimmed []admin.TrimmedPartition
 	for _, topic := range topics {
+		// The plan has the old and the new start offset of each partition. Nothing is deleted yet.
 		plan, err := cl.admin.PlanTrim(ctx, topic, selected, before)
 		if err == nil && (o.dryRun || o.topics.isRegex) { // one topic must not fail after others are trimmed
 			err = cl.admin.CheckTrimPolicy(ctx, topic)

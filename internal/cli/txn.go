@@ -18,6 +18,7 @@ func newTransaction(c *cli) *cobra.Command {
   moldau txn abort billing-1
   moldau txn find-hanging
   moldau txn abort orders 3 --producer 4017`,
+		// watchable adds --watch and --interval, which repeat a command.
 		c.watchable(newTxnList(c)), c.watchable(newTxnDescribe(c)), c.watchable(newTxnFindHanging(c)), newTxnAbort(c))
 }
 
@@ -108,7 +109,7 @@ func newTxnDescribe(c *cli) *cobra.Command {
 func writeTxn(w io.Writer, d admin.TxnDescription, now time.Time) {
 	fmt.Fprintf(w, "%s  %s, producer %d at epoch %d, timeout %v",
 		d.ID, d.State, d.Producer, d.Epoch, time.Duration(d.TimeoutSeconds*float64(time.Second)))
-	if d.Started != nil {
+	if d.Started != nil { // a transaction is open
 		fmt.Fprintf(w, ", open for %v", now.Sub(*d.Started).Round(time.Second))
 	}
 	fmt.Fprintln(w)

@@ -35,6 +35,7 @@ Apache Kafka never aborts it. Use 'moldau txn abort' to abort it immediately.`,
 			}
 			defer cl.Close()
 			hanging, err := cl.admin.FindHangingTxns(cmd.Context(), args, c.now().Add(-olderThan))
+			// If only some partitions could not be searched, there is both a result and an error.
 			if hanging == nil {
 				return err
 			}
@@ -97,6 +98,8 @@ commit without its records in this partition.`,
 				return err
 			}
 			defer cl.Close()
+			// A producer of -1 selects the only open transaction, and ErrAmbiguousTxn means that
+			// there are several.
 			o, err := cl.admin.AbortInPartition(cmd.Context(), args[0], int32(partition), producer, force)
 			if errors.Is(err, admin.ErrAmbiguousTxn) {
 				return &usageError{err}

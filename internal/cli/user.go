@@ -27,7 +27,7 @@ func newUser(c *cli) *cobra.Command {
 		newUserCreate(c), newUserSetPassword(c), newUserList(c), newUserDelete(c))
 }
 
-// The iterations that Kafka accepts. The minimum is also the default.
+// The range of SCRAM hash iterations that Kafka accepts. The minimum is also the default.
 const iterationsMin, iterationsMax = 4096, 16384
 
 // passwordOptions are the flags of the commands that set a password.
@@ -71,6 +71,7 @@ func withPasswordFlags(c *cli, create bool, cmd *cobra.Command) *cobra.Command {
 	var o passwordOptions
 	cmd.Args = argsBetween(1, 1)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		// An existing user may have such a name, and must be able to change its password.
 		if err := checkUserName(args[0]); err != nil && create {
 			return err
 		}
@@ -158,7 +159,7 @@ func (o passwordOptions) credentials(existing []admin.Credential) (credentials [
 			continue
 		}
 		c := admin.Credential{Mechanism: mechanism, Iterations: max(o.iterations, iterationsMin)}
-		if at >= 0 && o.iterations == 0 {
+		if at >= 0 && o.iterations == 0 { // without --iterations, a credential keeps its count
 			c.Iterations = existing[at].Iterations
 		}
 		credentials = append(credentials, c)
@@ -275,6 +276,7 @@ authenticated until connections.max.reauth.ms has passed.`,
 			for _, name := range names {
 				user, err := cl.admin.DescribeUser(cmd.Context(), name)
 				if err == nil {
+					// A user without credentials no longer exists.
 					err = cl.admin.ReplaceCredentials(cmd.Context(), user, nil /* credentials */, "" /* password */)
 				}
 				errs = append(errs, err)

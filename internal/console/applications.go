@@ -12,6 +12,8 @@ import (
 	"github.com/moldau/moldau/internal/admin"
 )
 
+// listApplications returns the stream processing applications, with the lag of each one's group in
+// the latest of the session's periodic samples.
 func listApplications(s *session, r *http.Request) (any, error) {
 	apps, err := s.admin.ListApplications(r.Context())
 	latest := s.history.latest(r.Context())
@@ -34,7 +36,7 @@ func describeApplication(s *session, r *http.Request) (any, error) {
 	lag, _ := s.admin.StreamsLag(r.Context(), app) // only the changelogs can fail, which the page does not show
 	return map[string]any{
 		"application": s.admin.DescribeApplication(r.Context(), app), "lag": lag,
-		"graph": partOf(layOutTopology(app.Topology, lag)),
+		"graph": partOf(layOutTopology(app.Topology, lag)), // carries the error, so the rest of the page works
 	}, nil
 }
 
@@ -141,6 +143,7 @@ func layOutTopology(t admin.Topology, lag admin.StreamsLag) (graph, error) {
 		return graph{}, fmt.Errorf("the topology is too large to draw: it has %d nodes and %d edges",
 			len(g.Nodes), len(g.Edges))
 	}
+	// dagro lays out a directed graph in layers, here from left to right. Distances are in pixels.
 	in := dagro.DefaultLayoutInput()
 	in.RankDir = "LR"
 	in.RankSep = 36
@@ -151,7 +154,7 @@ func layOutTopology(t admin.Topology, lag admin.StreamsLag) (graph, error) {
 		// A node is as wide as its padding and 15 to 24 characters of its name.
 		in.Nodes = append(in.Nodes, dagro.LayoutNode{
 			ID:     fmt.Sprint("n", i),
-			Parent: -1,
+			Parent: -1, // not nested in another node
 			Width:  24 + 7.5*float64(min(max(len(n.Name), 15), 24)),
 			Height: 54,
 		})
@@ -160,7 +163,7 @@ func layOutTopology(t admin.Topology, lag admin.StreamsLag) (graph, error) {
 		edge := dagro.NewLayoutEdge(e.from, e.to)
 		edge.Name = fmt.Sprint("e", i)
 		edge.HasName = true
-		if e.Lag != nil {
+		if e.Lag != nil { // reserves room for a centered label with the lag
 			edge.Width = 64
 			edge.Height = 22
 			edge.LabelPos = "c"

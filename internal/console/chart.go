@@ -34,12 +34,14 @@ type chartKind struct {
 	scale   scale
 }
 
-// scale has the labels of an axis for the powers of a base.
+// scale has the unit of an axis label for each power of base, such as "", "k" and "M" for 1000.
 type scale struct {
 	base  float64
 	units []string
 }
 
+// findChartKind returns the chart with the given name. Its metrics are quantities that the session
+// samples: records produced and consumed, bytes written to logs, and a broker's traffic.
 func findChartKind(name string) (chartKind, bool) {
 	counts := scale{base: 1000, units: []string{"", "k", "M", "G", "T", "P", "E"}}
 	sizes := scale{base: 1024, units: []string{" B", " KiB", " MiB", " GiB", " TiB", " PiB", " EiB"}}
@@ -68,7 +70,7 @@ func drawChart(s *session, r *http.Request) (any, error) {
 	}
 	width, _ := strconv.Atoi(r.FormValue("width"))
 	zone, _ := strconv.Atoi(r.FormValue("zone"))
-	s.history.latest(r.Context())
+	s.history.latest(r.Context()) // waits briefly for the first sample
 	times, series := s.history.view(name, kind.metrics)
 	if minutes, err := strconv.ParseUint(r.FormValue("minutes"), 10, 16); err == nil {
 		times, series = samplesSince(time.Now().Add(-time.Duration(minutes)*time.Minute), times, series)
@@ -101,7 +103,7 @@ func renderChart(times []time.Time, series [][]float32, axis scale, width int, z
 	for i, values := range series {
 		known := make([]*float32, len(values))
 		for j, v := range values {
-			if !math.IsNaN(float64(v)) {
+			if !math.IsNaN(float64(v)) { // NaN marks an unknown value
 				known[j] = &values[j]
 				highest = max(highest, float64(v))
 			}
@@ -143,6 +145,7 @@ func renderChart(times []time.Time, series [][]float32, axis scale, width int, z
 		},
 
 		YAxisSecondary: chartdraw.HideYAxis(),
+		// This element draws nothing. It only learns where the library has put the plot area.
 		Elements: []chartdraw.Renderable{func(_ chartdraw.Renderer, plot chartdraw.Box, _ chartdraw.Style) {
 			data.Left, data.Right = plot.Left, plot.Right
 		}},

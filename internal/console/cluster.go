@@ -27,7 +27,9 @@ const laggingGroupsMax = 5
 
 func describeCluster(s *session, r *http.Request) (any, error) {
 	var page struct {
-		Info           admin.ClusterInfo          `json:"info"`
+		Info admin.ClusterInfo `json:"info"`
+		// A part holds a value or the error that prevented it, so that the rest of the page still
+		// works.
 		Health         part[admin.Health]         `json:"health"`
 		Conditions     map[string]int             `json:"conditions"` // partitions by condition
 		Quorum         part[admin.Quorum]         `json:"quorum"`
@@ -42,13 +44,14 @@ func describeCluster(s *session, r *http.Request) (any, error) {
 	var err error
 	var wg sync.WaitGroup
 	wg.Go(func() { overview, err = s.admin.Overview(ctx) })
+	// latest is the most recent of the session's periodic samples of offsets and sizes.
 	latest := s.history.latest(ctx)
 	wg.Wait()
 	page.Info = overview.Info
 	page.Health = partOf(overview.Health, overview.HealthErr)
 	page.Quorum = partOf(overview.Quorum, overview.QuorumErr)
 	page.Reassignments = partOf(overview.Reassignments, overview.ReassignmentsErr)
-	if latest.Committed != nil {
+	if latest.Committed != nil { // committed offsets by group; nil if the groups cannot be listed
 		page.Groups = new(len(latest.Committed))
 	}
 	page.LaggingGroups = groupsByLag(latest.Activity, laggingGroupsMax)
@@ -71,7 +74,7 @@ func describeCluster(s *session, r *http.Request) (any, error) {
 	for _, p := range problems {
 		page.Conditions[p.Condition]++
 	}
-	severity := admin.Conditions()
+	severity := admin.Conditions() // from offline to under-replicated
 	slices.SortStableFunc(problems, func(a, b admin.PartitionProblem) int {
 		return cmp.Or(slices.Index(severity, a.Condition)-slices.Index(severity, b.Condition),
 			topicRank(a.Topic)-topicRank(b.Topic))
@@ -118,6 +121,7 @@ func describeBroker(s *session, r *http.Request) (any, error) {
 	configs, err := s.admin.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker,
 		strconv.Itoa(int(id)), nil /* keys */, true /* all */)
 	page["configs"] = partOf(documentConfigs(config.ScopeBroker, configs), err)
+	// CheckRestart says whether the quorum and every partition stay available without this broker.
 	page["restart"] = partOf(s.admin.CheckRestart(ctx, id))
 	page["logDirs"] = partOf(describeLogDirs(ctx, s, id))
 	return page, nil
@@ -144,7 +148,7 @@ func alterBrokerConfig(ctx context.Context, s *session, req configChange) (any, 
 				req.Name)
 		}
 	}
-	s.admin.AwaitPropagation(ctx)
+	s.admin.AwaitPropagation(ctx) // until every live broker has applied the change
 	return nil, nil
 }
 
@@ -152,7 +156,7 @@ func alterBrokerConfig(ctx context.Context, s *session, req configChange) (any, 
 type logDir struct {
 	Path        string   `json:"path"`
 	Error       *problem `json:"error"`
-	Cordoned    bool     `json:"cordoned"`
+	Cordoned    bool     `json:"cordoned"` // gets no new replicas (KIP-1066)
 	Replicas    int      `json:"replicas"`
 	Bytes       int64    `json:"bytes"`
 	TotalBytes  int64    `json:"totalBytes"` // -1 if unknown

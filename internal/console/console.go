@@ -59,7 +59,8 @@ type Console struct {
 	running context.Context
 	stop    context.CancelFunc
 	tasks   sync.WaitGroup // one for each session
-	// The users take turns at the work that costs the broker most.
+	// scans limits the concurrent searches for records, and largeDecodes the decoding of large
+	// ones. These cost the broker most, so the users take turns at them.
 	scans, largeDecodes *fair.Turns
 
 	mu struct {
@@ -70,6 +71,7 @@ type Console struct {
 	}
 }
 
+// scansMax is the number of searches for records that may run at once.
 const scansMax = 4
 
 // New returns a console. The caller must close it.
@@ -86,6 +88,7 @@ func New(opt Options) (*Console, error) {
 	c.mu.logins = map[string]*login{}
 	c.mu.byUser = map[string][]*login{}
 	c.running, c.stop = context.WithCancel(context.Background())
+	// guard protects the routes against DNS rebinding and cross-site request forgery.
 	c.handler = sync.OnceValue(func() http.Handler { return c.guard(c.routes()) })
 	return c, nil
 }

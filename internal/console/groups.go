@@ -11,7 +11,9 @@ import (
 	"github.com/moldau/moldau/internal/admin"
 )
 
-// groupRow is a group with its topics and lag in the latest sample.
+// groupRow is a group with its topics and lag in the latest sample. A session periodically samples
+// an admin.Activity, which holds the offsets of all partitions and the committed offsets by group.
+// DeletedUnread counts the records that were deleted before the group read them.
 type groupRow struct {
 	admin.GroupSummary
 	Topics        []string `json:"topics"`
@@ -132,6 +134,7 @@ func resetOffsets(ctx context.Context, s *session, req reset) (any, error) {
 	for _, c := range req.Changes {
 		offsets.Set(c.Topic, c.Partition, c.After)
 	}
+	// Source only names the origin of the offsets in error messages.
 	return s.admin.SeekGroup(ctx, req.Name, admin.SeekOptions{Offsets: offsets, Source: "the preview"})
 }
 

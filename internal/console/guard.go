@@ -31,6 +31,7 @@ func (c *Console) guard(next http.Handler) http.Handler {
 		h.Set("Referrer-Policy", "same-origin")
 		h.Set("Cross-Origin-Resource-Policy", "same-origin")
 		h.Set("Cache-Control", "no-store")
+		// An IP address is always allowed, because it cannot be rebound.
 		if host := hostname.FromHeader(r.Host); !hostname.IsAllowed(host, allowed) {
 			http.Error(w, fmt.Sprintf("the console is not served under the name %q; "+
 				"add it to moldau.console.allowed.hosts", host),

@@ -31,7 +31,7 @@ const (
 	sent        // bytes of responses per second
 	connections // open
 	produceTime // 99th percentile, in milliseconds
-	fetchTime   // 99th percentile for consumers without waiting for records, in milliseconds
+	fetchTime   // 99th percentile of consumer fetches, less the wait for records, in milliseconds
 )
 
 func (m metric) isByBroker() bool { return m >= received }
@@ -50,7 +50,7 @@ type history struct {
 	mu    struct {
 		sync.Mutex
 		attempts int                     // to take a sample, including those that failed
-		latest   admin.Activity          // immutable
+		latest   admin.Activity          // offsets and sizes of all partitions and groups; immutable
 		traffic  map[int32]admin.Traffic // by broker; immutable
 		values   map[seriesKey]float64   // of the latest sample; immutable; zeros may be omitted
 		times    []time.Time
@@ -80,6 +80,7 @@ func (h *history) sample(ctx context.Context, cl *admin.Client) time.Duration {
 	defer cancel()
 	start := time.Now()
 	activity, _ := cl.ReadActivity(ctx) // a failure leaves a gap, and the pages report its cause
+	// traffic holds the request counters of each broker.
 	traffic := sampleTraffic(ctx, cl, activity)
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -91,6 +92,7 @@ func (h *history) sample(ctx context.Context, cl *admin.Client) time.Duration {
 	if h.mu.attempts < 4 {
 		return time.Second
 	}
+	// The same loop rechecks the user's credentials, which is due every recheckInterval.
 	return min(max(sampleInterval, 10*time.Since(start)), recheckInterval)
 }
 
@@ -112,6 +114,8 @@ func (h *history) recordLocked(at time.Time, a admin.Activity, traffic map[int32
 	expired := max(len(h.mu.times)+1-samplesMax, 0)
 	for key, series := range h.mu.series {
 		value, isMeasured := values[key]
+		// A total of NaN means that the metric could not be measured. Otherwise a missing value is
+		// zero, except for a broker, which then has not responded.
 		if math.IsNaN(values[totalOf(key.metric)]) || (key.metric.isByBroker() && !isMeasured) {
 			value = math.NaN()
 		}
@@ -137,7 +141,7 @@ func (h *history) backfillLocked(m metric) []float32 {
 func measure(before, after admin.Activity, seconds float64) map[seriesKey]float64 {
 	values := map[seriesKey]float64{}
 	add := func(m metric, name string, value float64) {
-		if value > 0 { // offsets are reset, and logs shrink
+		if value > 0 { // a reset offset or a shrunken log must not give a negative rate
 			values[seriesKey{m, name}] += value
 			values[totalOf(m)] += value
 		}
@@ -166,7 +170,7 @@ func measure(before, after admin.Activity, seconds float64) map[seriesKey]float6
 		}
 		if records, _, ok := after.Lag(group); ok {
 			add(lag, group, float64(records))
-		} else if group != "" {
+		} else if group != "" { // the empty name is the key of the total
 			values[seriesKey{lag, group}] = math.NaN()
 		}
 	}

@@ -44,7 +44,7 @@ type login struct {
 	endsAt          time.Time // at the latest
 	expiry          *time.Timer
 	checkedAt       time.Time
-	passwordVersion string   // from before the last successful check
+	passwordVersion string   // of the stored password, read before the last successful check
 	session         *session // nil until a request needs it
 }
 
@@ -65,6 +65,7 @@ func (c *Console) tokenOf(r *http.Request) string {
 }
 
 func (c *Console) checkAvailable() error {
+	// The reason says why the broker has no listener to which the console can connect.
 	if reason := c.opt.Config.Unavailable; reason != "" {
 		return statusError{http.StatusForbidden, errors.New(reason)}
 	}
@@ -78,7 +79,9 @@ func (c *Console) loginOf(r *http.Request) (*login, error) {
 	}
 	l, err := c.useLogin(c.tokenOf(r))
 	if err == nil && c.requiresLogin() {
+		// Identify tells the HTTP listener whose request this is.
 		c.opt.Identify(r, "User:"+l.user)
+		// c.running ends only when the console is closed.
 		err = c.recheck(c.running, l) // the browser must not be able to abort the check
 	}
 	return l, err
@@ -107,6 +110,7 @@ func (c *Console) recheck(ctx context.Context, l *login) error {
 	if l.mechanism == nil {
 		return nil
 	}
+	// The version is a value that changes whenever the user's stored password does.
 	version := c.opt.PasswordVersion(l.credentials.Username)
 	c.mu.Lock()
 	hasChanged := version != l.passwordVersion
@@ -124,8 +128,8 @@ func (c *Console) recheck(ctx context.Context, l *login) error {
 	switch {
 	case err != nil && hasChanged:
 		return statusError{http.StatusServiceUnavailable, err}
-	case err != nil:
-	case user == "":
+	case err != nil: // a periodic check that could not be made keeps the login
+	case user == "": // the credentials are no longer valid
 		c.endLoginLocked(l)
 	default:
 		l.passwordVersion = version // only now, so that no concurrent request passes unchecked

@@ -25,7 +25,8 @@ const (
 type recordQuery struct {
 	Name      string
 	Partition *int32 // nil: all
-	// From is a position as admin.ParsePosition reads it. "end" reads backward, the others forward.
+	// From is a position such as "start", "end", an offset or "@" and a time. "end" reads backward,
+	// and the others forward.
 	From                   string
 	Search                 string   // a part of the key, the value or a header, in any case
 	Filter                 string   // an expression, as for recordjson.NewFilter
@@ -33,7 +34,8 @@ type recordQuery struct {
 	KeyFormat, ValueFormat string
 	Uncommitted            bool // also show open and aborted transactions
 	Full                   bool // return one record, and more of it
-	// Queue, if set, selects only the dead letters of that queue that have not been redriven.
+	// Queue, if set, names a share group with a dead-letter topic. It selects only that group's
+	// dead letters that have not been redriven, which means sent back for another attempt.
 	Queue string
 	// Remaining continues the query from the page that returned it.
 	Remaining map[int32]admin.OffsetRange
@@ -77,11 +79,13 @@ func (c *Console) readRecords(ctx context.Context, s *session, q recordQuery) (a
 	if err != nil {
 		return nil, invalidf("%v", err)
 	}
+	// Only a few scans run at once, and the users take turns.
 	release, err := acquire(ctx, c.scans, s.user)
 	if err != nil {
 		return nil, err
 	}
 	defer release()
+	// The viewer decodes each record for display and applies the query's search and filter.
 	viewer, err := c.newRecordViewer(s, q)
 	if err != nil {
 		return nil, invalidf("%v", err)
@@ -93,7 +97,7 @@ func (c *Console) readRecords(ctx context.Context, s *session, q recordQuery) (a
 		Backward:  from == admin.Position{Kind: admin.PositionEnd},
 		Isolation: admin.ReadCommitted,
 		Limit:     pageRecords,
-		Budget:    scanBudget,
+		Budget:    scanBudget, // the scan then returns what it has found
 		Match: func(r admin.Record) (record, bool) {
 			out, passes, err := viewer.match(ctx, r)
 			if err != nil {

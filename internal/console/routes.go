@@ -31,6 +31,8 @@ func (c *Console) routes() http.Handler {
 	mux.Handle("POST /api/logout", apiHandler(c.logOut))
 	for pattern, handle := range c.sessionRoutes() {
 		mux.Handle(pattern, apiHandler(func(_ http.ResponseWriter, r *http.Request) (any, error) {
+			// A session is a Kafka client with the user's credentials. It stays open until Done is
+			// called.
 			s, err := c.sessionOf(r)
 			if err != nil {
 				return nil, err
@@ -46,10 +48,12 @@ func (c *Console) routes() http.Handler {
 	return mux
 }
 
-// recordsRoute is a POST only because a cursor is too long for a URL.
+// recordsRoute reads records. It is a POST only because the offset ranges from which a query
+// continues are too long for a URL.
 const recordsRoute = "POST /api/topic/records"
 
-// onlyReads reports whether a route is available in read-only mode. A new POST route is not.
+// onlyReads reports whether a route is available in read-only mode. Any POST route other than
+// recordsRoute counts as a change.
 func onlyReads(pattern string) bool {
 	return strings.HasPrefix(pattern, "GET ") || pattern == recordsRoute
 }
@@ -122,6 +126,7 @@ const (
 type apiHandler func(http.ResponseWriter, *http.Request) (any, error)
 
 func (handle apiHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	// Another site cannot add this custom header, because the console allows no CORS preflight.
 	if r.Header.Get(apiHeader) == "" {
 		http.Error(w, "the "+apiHeader+" header is missing", http.StatusForbidden)
 		return
@@ -180,7 +185,7 @@ func statusOf(err error) int {
 		return http.StatusForbidden
 	case kerr.UnknownTopicOrPartition, kerr.GroupIDNotFound:
 		return http.StatusNotFound
-	case nil:
+	case nil: // not a Kafka error, so probably the connection to a broker failed
 		return http.StatusBadGateway
 	}
 	return http.StatusUnprocessableEntity
@@ -201,7 +206,7 @@ func describeError(err error) *problem {
 	p := &problem{Message: err.Error()}
 	e, ok := errors.AsType[*admin.Error](err)
 	if ok && !strings.Contains(e.Hint, "--") && !strings.Contains(e.Hint, "moldau ") {
-		p.Hint = e.Hint // the others are about the command line
+		p.Hint = e.Hint // a hint that names a flag or a command is of no use in a browser
 	}
 	return p
 }

@@ -60,7 +60,7 @@ func listACLs(s *session, r *http.Request) (any, error) {
 		filter := access.Filter{
 			Resource:   access.Topic,
 			Name:       &topic,
-			Pattern:    access.Match,
+			Pattern:    access.Match, // literal, prefixed and wildcard ACLs that apply to the name
 			Operation:  access.AnyOperation,
 			Permission: access.AnyPermission,
 		}
@@ -103,6 +103,7 @@ func deleteACL(ctx context.Context, s *session, req admin.ACL) (any, error) {
 // parseACL is the inverse of admin.DescribeACL.
 func parseACL(a admin.ACL) (access.ACL, error) {
 	acl := access.ACL{
+		// Each pair of constants is the first and the last value that an ACL may have.
 		Resource:   parseEnum(a.ResourceType, access.Topic, access.User),
 		Pattern:    parseEnum(a.Pattern, access.Literal, access.Prefixed),
 		Operation:  parseEnum(a.Operation, access.All, access.TwoPhaseCommit),

@@ -29,8 +29,8 @@ type session struct {
 	kafka    *kgo.Client
 	kadm     *kadm.Client
 	admin    *admin.Client
-	history  *history
-	traffic  trafficWindows
+	history  *history           // periodic samples for the charts
+	traffic  trafficWindows     // earlier readings of the brokers' request counters
 	schemas  recordjson.Schemas // nil without a registry
 	subjects *sr.Client         // nil if the user cannot browse a registry
 	requests sync.WaitGroup     // in progress; the client stays open for them
@@ -55,6 +55,8 @@ func (c *Console) sessionOf(r *http.Request) (*session, error) {
 	}
 	s := l.session
 	s.requests.Add(1)
+	// active orders the logins that have a session by their last use. Shrink returns those to
+	// evict.
 	c.mu.active.Add(l, l.user, 1 /* size */)
 	for _, victim := range c.mu.active.Shrink(sessionsMax) {
 		c.endSessionLocked(victim)
@@ -68,6 +70,7 @@ func (c *Console) connector(mechanism saslclient.Mechanism) admin.Connector {
 		SASL:                 mechanism,
 		FirstResponseTimeout: 3 * time.Second,
 		Redirect: func(address string) string {
+			// Behind a port mapping, this process reaches its own broker at another address.
 			if address == c.opt.Advertised {
 				return c.opt.Local
 			}
@@ -87,6 +90,8 @@ func (c *Console) startSessionLocked(l *login) (_ *session, err error) {
 	}
 	s.options = append(c.connector(l.mechanism).Options(),
 		kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
+			// DialResponsive gives up on a frozen broker, which accepts connections but does not
+			// respond.
 			return c.connector(l.mechanism).DialResponsive(ctx, network, address)
 		}),
 		kgo.SeedBrokers(c.opt.Advertised), kgo.ClientID("moldau-console"), kgo.DisableClientMetrics(),
@@ -101,10 +106,11 @@ func (c *Console) startSessionLocked(l *login) (_ *session, err error) {
 	s.end = cancel
 	c.tasks.Go(func() {
 		for ctx.Err() == nil {
+			// recheck ends the login, and with it ctx, if its credentials are no longer valid.
 			_ = c.recheck(ctx, l) // the next request reports the error
 			select {
 			case <-ctx.Done():
-			case <-time.After(s.history.sample(ctx, s.admin)):
+			case <-time.After(s.history.sample(ctx, s.admin)): // sample returns the time until the next one
 			}
 		}
 		s.requests.Wait()

@@ -16,7 +16,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// topicRow is a topic with the numbers of the latest sample, which are nil if unknown.
+// topicRow is a topic with the numbers of the latest of the session's periodic samples, which are
+// nil if unknown.
 type topicRow struct {
 	admin.TopicSummary
 	admin.TopicUsage
@@ -40,6 +41,7 @@ func listTopics(s *session, r *http.Request) (any, error) {
 			remoteBytes[l.Topic] += l.Bytes
 		}
 	}
+	// The brokers report their faulty replicas, which the metadata does not show.
 	replicas := s.admin.ReadReplicaHealth(r.Context(), details)
 	lags := largestLags(latest.Activity)
 	rows := make([]topicRow, 0, len(details))
@@ -66,6 +68,7 @@ func describeTopic(s *session, r *http.Request) (any, error) {
 	usage := s.admin.ReadUsage(r.Context(), details)
 	// Only the configs can fail.
 	topic, err := s.admin.DescribeTopic(r.Context(), details[name], usage, true /* allConfigs */)
+	// A part carries its own error, so that the rest of the page still works.
 	configs := partOf(documentConfigs(config.ScopeTopic, topic.Configs), err)
 	topic.Configs = nil
 	tiers, _ := s.admin.TierStatuses(r.Context(), name) // the page is useful without them
@@ -100,8 +103,8 @@ func createTopic(ctx context.Context, s *session, req newTopic) (any, error) {
 		return nil, admin.TranslateError(err, req.Name, resp.ErrMessage)
 	}
 	// The browser opens the topic next, and may ask a broker that does not know it yet.
-	s.admin.AwaitPropagation(ctx)
-	for range 20 { // the client may have cached that the topic does not exist
+	s.admin.AwaitPropagation(ctx) // until every live broker has applied the change
+	for range 20 {                // the client may have cached that the topic does not exist
 		_, err := s.admin.FetchOffsetBounds(ctx, map[string][]int32{req.Name: {0}}, admin.ReadUncommitted)
 		if statusOf(err) != http.StatusNotFound {
 			break

@@ -22,6 +22,8 @@ func (c *Console) listTransactions(s *session, r *http.Request) (any, error) {
 	}
 	described, err := s.admin.DescribeTxns(r.Context(), listed.TransactionalIDs())
 	open := []transactionRow{}
+	// An action lists the permissions that a button needs, here Write on the transactional ID.
+	// decideActions asks the broker which of them the user has.
 	aborts := map[string]action{}
 	for _, t := range described {
 		if t.Started != nil { // it may have ended since it was listed
@@ -37,5 +39,6 @@ func (c *Console) listTransactions(s *session, r *http.Request) (any, error) {
 }
 
 func abortTransaction(ctx context.Context, s *session, req named) (any, error) {
+	// The last argument limits the wait, so that it ends before the HTTP request times out.
 	return s.admin.AbortTxn(ctx, req.Name, requestTimeout/2)
 }

@@ -48,14 +48,14 @@ func ParseOperation(name string) (Operation, bool) {
 	i := slices.IndexFunc(operationNames, func(known string) bool {
 		return strings.EqualFold(letters.Replace(known), letters.Replace(name))
 	})
-	return Operation(i), Operation(i) >= All
+	return Operation(i), Operation(i) >= All // excludes -1 (not found), the empty name and ANY
 }
 
 // Resource is an ACL resource type. The values match Kafka's ResourceType (S-30).
 type Resource int8
 
-// The resource types of Kafka's authorization model. No request uses the last two, but their ACLs
-// can be stored.
+// The resource types of Kafka's authorization model. No request uses DelegationToken or User, but
+// their ACLs can be stored.
 const (
 	AnyResource     Resource = 1 // in filters only
 	Topic           Resource = 2

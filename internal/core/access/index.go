@@ -14,7 +14,7 @@ import (
 // ACLs of all its prefixes and of the name itself, so the cost of a decision depends on the length
 // of the name and hardly on the number of ACLs. Add and Remove copy only the nodes on that path.
 type Index struct {
-	roots [User + 1]*node // by resource type
+	roots [User + 1]*node // by resource type, of which User is the highest
 }
 
 // node holds the ACLs whose name is the concatenation of the labels from the root to the node. The
@@ -149,6 +149,7 @@ func (n *node) find(path string) *node {
 func (ix *Index) applicable(r Resource, name string) iter.Seq[[]*entry] {
 	return func(yield func([]*entry) bool) {
 		n := ix.roots[r]
+		// A literal ACL with the name "*" applies to every resource of the type.
 		if wildcard := n.find(Wildcard); wildcard != nil && !yield(wildcard.literal) {
 			return
 		}
@@ -187,6 +188,7 @@ func (ix *Index) Select(f Filter) (acls []ACL) {
 		return true
 	}
 	for _, n := range ix.roots {
+		// A Match filter also selects prefixed and wildcard ACLs, which are in other nodes.
 		if f.Name == nil || f.Pattern == Match {
 			n.walk(add)
 		} else {

@@ -47,14 +47,15 @@ func (d Decision) Rule() string {
 	return "no ACL allows it"
 }
 
-// Decide decides an action (S-32). acls is nil while they are not loaded.
+// Decide decides an action (S-32). acls is nil while they are not loaded. The Index is a radix tree
+// of resource names, whose nodes hold lists of entries. An entry is an ACL with its parsed host.
 func (p *Policy) Decide(acls *Index, a Action) Decision {
 	switch {
 	case slices.Contains(p.SuperUsers, a.Principal):
 		return Decision{Allowed: true, Reason: SuperUser}
 	case acls == nil:
 		return Decision{Reason: NotLoaded}
-	case a.AnyName:
+	case a.AnyName: // asks about any resource of the type instead of a named one
 		return p.decideAnyName(acls, &a)
 	}
 	return p.decideName(acls, &a, a.Name)
@@ -64,6 +65,8 @@ func (p *Policy) Decide(acls *Index, a Action) Decision {
 // decision names the most specific.
 func (p *Policy) decideName(acls *Index, a *Action, name string) Decision {
 	d := Decision{Allowed: p.AllowIfNoACL, Reason: NoACL}
+	// applicable yields the ACLs that match the name, from the least to the most specific pattern.
+	// Each list is sorted by principal.
 	for list := range acls.applicable(a.Resource, name) {
 		if len(list) == 0 {
 			continue

@@ -65,7 +65,8 @@ func (l *loadIndex) nextLeastLoaded() int32 {
 	return l.sorted[l.nextReceiver-1]
 }
 
-// nextMostLoaded returns the member that should give up the next partition, or noMember.
+// nextMostLoaded returns the member that should give up the next partition, or noMember (-1) if no
+// donor is left.
 func (l *loadIndex) nextMostLoaded() int32 {
 	if l.nextDonor < l.donorStart {
 		if l.donorStart == l.donorEnd && l.donorStart > 0 { // every donor so far was excluded

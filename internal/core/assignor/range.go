@@ -7,7 +7,8 @@ import "github.com/moldau/moldau/internal/proto/ident"
 // identically, so members can join co-partitioned topics. Previous assignments are ignored, but
 // static members keep their ranges across restarts because they are ordered by instance ID (G-25).
 //
-// It is a [Func], and its result matches Apache Kafka's RangeAssignor.
+// It is a [Func], the signature of all assignors: partitions has the partition count of each topic,
+// and the result has one Assignment per member. It matches Apache Kafka's RangeAssignor.
 func Range(members []Member, partitions map[ident.TopicID]int32) []Assignment {
 	out := make([]Assignment, len(members))
 	for i := range out {
@@ -18,7 +19,7 @@ func Range(members []Member, partitions map[ident.TopicID]int32) []Assignment {
 	for _, t := range topics {
 		longest = max(longest, t.partitions)
 	}
-	all := indexes(int(longest)) // every range is a subslice of this
+	all := indexes(int(longest)) // 0 to longest-1; every range is a subslice of this
 	for _, t := range topics {
 		quota := t.partitions / int32(len(t.members))
 		extra := t.partitions % int32(len(t.members))

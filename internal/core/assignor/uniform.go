@@ -13,11 +13,12 @@ const noMember = -1
 // Uniform balances the members' partition counts to within one and moves as few partitions as
 // it can. If subscriptions differ, that balance may be impossible and is approximated (G-25).
 //
-// It is a [Func]. Its result matches Apache Kafka's UniformAssignor, except where that depends on
-// hash table order.
+// It is a [Func], the signature of all assignors: partitions has the partition count of each topic,
+// and the result has one Assignment per member. It matches Apache Kafka's UniformAssignor, except
+// where that depends on hash table order.
 func Uniform(members []Member, partitions map[ident.TopicID]int32) []Assignment {
 	ab := newAssignmentBuilder(members, partitions)
-	if len(members) > 0 && isHomogeneous(members) {
+	if len(members) > 0 && isHomogeneous(members) { // all have the same subscription
 		ab.assignHomogeneous()
 	} else {
 		ab.assignUnowned()
@@ -29,9 +30,9 @@ func Uniform(members []Member, partitions map[ident.TopicID]int32) []Assignment 
 // assignmentBuilder tracks the owner of each partition while Uniform runs. Topics and members
 // are identified by index.
 type assignmentBuilder struct {
-	topics []topicSubscribers
-	owners [][]int32 // member index or noMember, by topic and partition
-	load   []int32   // partition count by member
+	topics []topicSubscribers // each with its partition count and its subscribers
+	owners [][]int32          // member index or noMember, by topic and partition
+	load   []int32            // partition count by member
 }
 
 // newAssignmentBuilder starts from the previous assignment, keeping the partitions of topics that
@@ -138,6 +139,8 @@ func (ab *assignmentBuilder) assignHomogeneous() {
 // assignUnowned gives each unassigned partition to the least loaded subscriber. Topics with many
 // partitions per subscriber go first, so that the more flexible topics can even out the imbalance.
 func (ab *assignmentBuilder) assignUnowned() {
+	// A loadIndex yields the least and the most loaded subscriber of the topic that it was last
+	// reset to.
 	loads := loadIndex{load: ab.load}
 	for _, t := range ab.topicsByPartitionsPerSubscriber() {
 		indexed := false
@@ -211,6 +214,7 @@ func (ab *assignmentBuilder) balanceTopic(t int, loads *loadIndex) (moved bool) 
 			return moved
 		}
 		to := loads.nextLeastLoaded()
+		// maxLoad is now the load of from, and minLoad that of to.
 		if loads.maxLoad-loads.minLoad <= 1 {
 			return moved
 		}

@@ -23,7 +23,8 @@ const (
 	// roundTripMax is the longest time after which the response to a request is still used.
 	roundTripMax = 6 * time.Second
 	// disputeTime is how long the median must contradict a confirmed estimate to replace it. It
-	// outlasts the readings that waited in the sockets of a paused controller.
+	// outlasts the readings that waited in the sockets of a paused controller, each of which counts
+	// for readingLifetime.
 	disputeTime = 3 * readingLifetime
 )
 
@@ -117,18 +118,21 @@ func (e *Estimate) ControllerSkew() ControllerSkew { return e.dedicated }
 func (e Estimate) Observe(sent, local time.Time, resp kmsg.Response) Estimate {
 	e.value = e.Now(local)
 	e.local = local
+	// tags is nil unless the controller has accepted the request. They hold its verdict, which is
+	// the result of comparing the clocks.
 	tags := acceptedTags(resp)
 	if tags == nil {
 		return e
 	}
 	v, ok := parseVerdict(tags)
 	switch {
+	// v.unchecked means that the controller expects no second clock.
 	case !ok || v.unchecked: // a controller of an earlier release sends no verdict
 		e.state = unchecked
 		e.value = local
 	case local.Sub(sent) > roundTripMax:
 		return e
-	case v.isConfirmed():
+	case v.isConfirmed(): // at least two clocks agree
 		// v.latest is the median, or the later of the middle two clocks.
 		e.confirm(v.latest)
 	case e.state != confirmed:
@@ -141,6 +145,8 @@ func (e Estimate) Observe(sent, local time.Time, resp kmsg.Response) Estimate {
 	if e.state == confirmed {
 		e.skew = skewOf(local, e.value)
 	}
+	// dedicatedNode is the controller's ID if it is no broker, and otherwise -1. v.controller is
+	// its time.
 	if e.state == confirmed && v.dedicatedNode >= 0 {
 		e.dedicated = ControllerSkew{Node: v.dedicatedNode, Skew: skewOf(v.controller, e.value)}
 	}

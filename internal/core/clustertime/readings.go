@@ -30,6 +30,8 @@ type reading struct {
 // local is the time of the controller's clock.
 func (r *Readings) Answer(im *metadata.Image, self ident.BrokerID, local time.Time,
 	req kmsg.Request, resp kmsg.Response) {
+	// out holds the tagged fields of resp, and is nil unless that accepts a registration or
+	// heartbeat.
 	out := acceptedTags(resp)
 	if out == nil {
 		return
@@ -46,8 +48,10 @@ func (r *Readings) Answer(im *metadata.Image, self ident.BrokerID, local time.Ti
 	out.Set(timeTag, r.verdict(im, self, local).encode())
 }
 
+// verdict compares the controller's clock with the recent readings, and drops the expired ones.
+// earliest and latest are the lower and the upper median.
 func (r *Readings) verdict(im *metadata.Image, self ident.BrokerID, local time.Time) verdict {
-	times := []time.Time{local.Round(0)}
+	times := []time.Time{local.Round(0)} // Round strips the monotonic reading
 	hasOldBroker := false
 	for id, reading := range r.byBroker { // order does not matter: the times are sorted
 		age := local.Sub(reading.received)
@@ -66,9 +70,10 @@ func (r *Readings) verdict(im *metadata.Image, self ident.BrokerID, local time.T
 		earliest:      times[(len(times)-1)/2],
 		latest:        times[len(times)/2],
 		controller:    local,
-		dedicatedNode: -1,
+		dedicatedNode: -1, // stays -1 unless the controller is no broker
 	}
 	if v.clocks == 1 {
+		// unchecked tells the brokers not to wait for a second clock, because none will come.
 		v.unchecked = hasOldBroker || !hasOtherBroker(im, self)
 	}
 	if _, isBroker := r.byBroker[self]; !isBroker && im.Broker(self) == nil {

@@ -10,8 +10,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// timeTag is the tagged field of BrokerRegistration and BrokerHeartbeat that holds a reading in the
-// request and a verdict in the response. Times are INT64 Unix milliseconds.
+// timeTag is the tagged field, unknown to Kafka, of BrokerRegistration and BrokerHeartbeat. It
+// holds a reading of the broker's clock in the request and a verdict in the response. Times are
+// INT64 Unix milliseconds.
 const timeTag = 10040
 
 // verdict is the active controller's comparison of the clocks.
@@ -26,6 +27,8 @@ type verdict struct {
 	dedicatedNode    int32     // the controller's node ID if it is no broker, and otherwise -1
 }
 
+// isConfirmed reports whether there are several clocks and the two medians are within the
+// Tolerance.
 func (v verdict) isConfirmed() bool { return v.clocks > 1 && agree(v.earliest, v.latest) }
 
 // encodedVerdict is the layout of a verdict in the tagged field.

@@ -78,7 +78,10 @@ type Report struct {
 	Unreachable *AddressError `json:"unreachable,omitempty"`
 }
 
-// Identity returns the identity that the reporting node states to other nodes.
+// Identity returns the identity that the reporting node states to other nodes. Founder, the
+// directory ID of the first initial voter, tells apart clusters that have the same cluster ID.
+// Generation increases with each recovery of the quorum from a lost majority, and Origin is the
+// founder before the first one.
 func (r *Report) Identity() wire.Identity {
 	id := wire.Identity{ClusterID: r.ClusterID, NodeID: r.Self.ID, Incarnation: r.Incarnation}
 	if len(r.Founders) > 0 {
@@ -153,6 +156,8 @@ type Decision struct {
 func Decide(self Report, results []Result, mayFound bool) (Decision, error) {
 	var member *Result // a seed that belongs to a cluster, preferably one that knows the leader
 	for i, r := range results {
+		// An equal incarnation means that the seed is this node. A seed is superseded if another
+		// one belongs to a later recovery of the quorum.
 		if r.Report == nil || r.Report.Incarnation == self.Incarnation || isSuperseded(r.Report, results) {
 			continue
 		}
@@ -164,6 +169,8 @@ func Decide(self Report, results []Result, mayFound bool) (Decision, error) {
 		}
 		if member != nil {
 			if a, b := member.Report.Identity(), r.Report.Identity(); !a.SameCluster(b) {
+				// ForeignRemedy replaces this advice if a recovery of the quorum has separated the
+				// two seeds.
 				remedy := ForeignRemedy(a, b, "correct the addresses, or give the node that is in the wrong cluster "+
 					"new log.dirs and keep its old ones")
 				return Decision{}, fmt.Errorf("cannot choose a cluster: %s belongs to %s, but %s belongs to %s; %s",
@@ -314,7 +321,8 @@ func CheckCluster(self wire.Identity, results []Result) error {
 			return true
 		}
 		other := r.Report.Identity()
-		// CheckGeneration handles nodes that a recovery of the quorum has separated.
+		// Nodes that a recovery of the quorum has separated are not foreign. CheckGeneration
+		// decides which of them must give way.
 		return self.SameCluster(other) || self.DiffersByRecovery(other)
 	})
 	if len(foreign) > len(results)/2 {

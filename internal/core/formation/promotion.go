@@ -9,7 +9,8 @@ import (
 
 // Promotion says whether a node asks to become a voter for the first time. The node stores it and
 // resets it to Never once the request is settled, so an operator's later removal of the voter is
-// final. A node ID that is or was a voter needs no promotion; see [Quorum.Expects].
+// final. A node ID that is a voter, or whose place among the voters is reserved, needs no
+// promotion; see [Quorum.Expects].
 type Promotion string
 
 // The promotions.
@@ -45,6 +46,9 @@ func (j Joiner) IsConfiguredVoter() bool {
 func (j Joiner) alwaysJoins() bool { return j.AutoJoin != nil && *j.AutoJoin }
 
 // ChoosePromotion returns the promotion of a joining node, given the report of the quorum's leader.
+// Its Seats say why former voters are missing: Reserved for one whose disk is being replaced or
+// that a recovery has left out, Removed for one that an operator removed while it ran, and
+// Unrecorded if there is no entry. Its Founders are the initial voters.
 func ChoosePromotion(j Joiner, leader *Report) Promotion {
 	switch {
 	case !j.IsController:

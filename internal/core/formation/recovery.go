@@ -31,7 +31,8 @@ type LogEnd struct {
 }
 
 // NewRecovery returns the recovery of the node self. newest is the latest generation that it has
-// heard of. voters are the other nodes that were voters.
+// heard of. voters are the other nodes that were voters. A founder is identified by the directory
+// ID of its metadata log.
 func NewRecovery(self wire.Identity, newest int, voters []Replica, end LogEnd) Recovery {
 	return Recovery{
 		Generation:       max(self.Generation, newest) + 1,
@@ -50,8 +51,9 @@ func (r *Recovery) Includes(node wire.Identity, end LogEnd) bool {
 	return sameHistory && end.Offset <= r.FormerEnd.Offset && end.Epoch <= r.FormerEnd.Epoch
 }
 
-// CheckRecoverable returns an error if the results of probing the other nodes show that the node self
-// need not or must not recover the quorum. voters is its last known voter set.
+// CheckRecoverable returns an error if the results of probing the other nodes show that the node
+// self need not or must not recover the quorum. voters is its last known voter set. Each result has
+// the Report in which a node describes itself and its cluster, or nil if it did not respond.
 func CheckRecoverable(self Report, voters []Replica, results []Result) error {
 	running := make(map[ident.DirectoryID]bool)
 	for _, r := range results {
@@ -93,7 +95,7 @@ func CheckGeneration(self wire.Identity, soleVoter bool, results []Result) (succ
 			continue
 		}
 		switch other := r.Report.Identity(); {
-		case other.Supersedes(self):
+		case other.Supersedes(self): // the same cluster in a later generation
 			if successor == nil || other.Supersedes(successor.Identity()) {
 				successor = r.Report
 			}

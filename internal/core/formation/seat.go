@@ -30,6 +30,7 @@ const (
 	Released Seat = "released"
 )
 
+// seatResource is the config resource whose keys are node IDs and whose values are seats.
 func seatResource() metadata.Resource { return metadata.Resource{Type: schema.QuorumResource} }
 
 // Seats returns the recorded seats by node ID.

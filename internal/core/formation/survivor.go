@@ -13,7 +13,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// Survivor is what the disks of one stopped node hold.
+// Survivor is what the disks of one stopped node hold. If the metadata quorum has lost its
+// majority, a Recovery rebuilds the cluster from such a node. That begins a new generation of the
+// cluster, with the survivor as its founder and only voter.
 type Survivor struct {
 	ID          ident.BrokerID
 	Image       *metadata.Image // after the last entry of its metadata log
@@ -91,7 +93,8 @@ const (
 	producerIDStride  = 1 << 40
 )
 
-// Start returns the end of the recovered metadata log before its first new entry.
+// Start returns the end of the recovered metadata log before its first new entry. FormerEnd is the
+// end of the survivor's log before the recovery.
 func (r *Recovery) Start() LogEnd {
 	return LogEnd{
 		Offset: r.FormerEnd.Offset + moldau.Offset(r.strides()*offsetStride),
@@ -122,8 +125,11 @@ func (r *Recovery) skip(stride int64, founder ident.DirectoryID) int64 {
 func (r *Recovery) Records(s *Survivor, founder ident.DirectoryID) iter.Seq[schema.Record] {
 	epochs := ident.LeaderEpoch(r.skip(leaderEpochStride, founder))
 	next := s.Image.NextProducerID() + ident.ProducerID(r.skip(producerIDStride, founder))
+	// Broker and Epoch are unset, because the skipped IDs are allocated to no broker.
 	changes := []schema.Record{&schema.ProducerIDs{Broker: ident.NoBroker, Epoch: -1, Next: next}}
 	changes = append(changes, s.Image.SkipLostSchemaIDs())
+	// A seat records why a node is missing from the voters. The survivor is a voter, so its seat is
+	// cleared. A node with a reserved seat becomes a voter again.
 	changes = append(changes, SetSeat(s.Image, s.ID, Unrecorded)...)
 	for _, v := range r.FormerVoters {
 		changes = append(changes, SetSeat(s.Image, v.ID, Reserved)...)
@@ -131,6 +137,7 @@ func (r *Recovery) Records(s *Survivor, founder ident.DirectoryID) iter.Seq[sche
 	for b := range s.Image.Brokers() {
 		changes = append(changes, &schema.FenceBroker{Broker: b.ID, Epoch: b.Epoch})
 	}
+	// Disown returns the records that make the tiered topics read-only.
 	changes = append(changes, controller.Disown(s.Image, nil /* voters */)...)
 	start := r.Start()
 	im, _ := s.Image.Apply(start.Offset-1, start.Epoch, changes)

@@ -32,7 +32,8 @@ type Contact struct {
 	Interval time.Duration
 }
 
-// IsSilent reports whether the next message is so late that the node is suspected.
+// IsSilent reports whether the next message is overdue by silenceMax, so that the node is
+// suspected.
 func (c Contact) IsSilent() bool { return c.overdue() >= silenceMax }
 
 func (c Contact) overdue() time.Duration { return c.Silence - c.Interval }
@@ -48,8 +49,11 @@ type Broker struct {
 	Tolerance time.Duration
 }
 
-// Detector decides on the active controller which unfenced brokers are unable to do their work. The
-// zero value is ready to use. Times are on any clock of the caller that does not go back.
+// Detector decides on the active controller which unfenced brokers are unable to do their work. Its
+// Verdict lists these suspects. The evidence is the Report in each heartbeat: how long the broker's
+// disk has been slow (Disk.For), the latency of a test write that the controller has asked for
+// (Probe), and the leaders that do not respond to it (Unreachable). The zero value is ready to use.
+// Times are on any clock of the caller that does not go back.
 type Detector struct {
 	records map[ident.BrokerID]*record
 	verdict Verdict
@@ -164,6 +168,7 @@ func (d *Detector) update(brokers []Broker, now time.Duration) (unfenced []*reco
 
 // diagnose returns why the broker can neither lead nor follow, or "".
 func (r *record) diagnose(witnesses []*record, trustsSilence bool) Cause {
+	// persists reports whether the last review found the same cause.
 	persists := func(c Cause) bool { return r.probation.symptom && r.cause == c }
 	slow := r.report.Disk.For > 0
 	silent := r.Contact.IsSilent() && r.Tolerance == 0
@@ -172,6 +177,7 @@ func (r *record) diagnose(witnesses []*record, trustsSilence bool) Cause {
 		return HungDisk // it may have fallen silent since, because the disk also holds its metadata log
 	case silent && (trustsSilence || persists(Silent)):
 		return Silent
+	// IsStuck means that the disk has been slow for stuckAfter, a few seconds.
 	case r.report.Disk.IsStuck() && r.isSlowerThan(witnesses):
 		return HungDisk
 	}

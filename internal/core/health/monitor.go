@@ -14,9 +14,10 @@ const (
 	SampleInterval = time.Second
 	// pauseMin is how late a call of Observe must be to show that the process has not been running.
 	pauseMin = time.Second
-	// A broker probes its disks at most once per probeInterval, and reports the result for
-	// probeLifetime. The latter is shorter than stuckAfter, so that a disk is compared only with probes
-	// that began while it was slow.
+	// A probe is a timed write and sync. A broker probes its disks at most once per probeInterval,
+	// and reports the result for probeLifetime. The latter is shorter than stuckAfter, the time for
+	// which a disk must be slow to be suspected, so that a disk is compared only with probes that
+	// began while it was slow.
 	probeInterval = time.Second
 	probeLifetime = 2 * time.Second
 	// fetchGapMax is how long after the end of one fetch a follower counts as fetching.
@@ -26,8 +27,10 @@ const (
 	fetchLateAfter = 400 * time.Millisecond
 )
 
-// Monitor turns what a broker sees of its disks, its leaders and the controller into its Status. It
-// is not safe for concurrent use.
+// Monitor turns what a broker sees of its disks, its leaders and the controller into its Status.
+// The broker sends a Report of its slow disk and unreachable leaders with each heartbeat. The
+// response has the controller's Verdict, which lists the suspected brokers. A Monitor is not safe
+// for concurrent use.
 type Monitor struct {
 	sessionTimeout time.Duration
 
@@ -102,7 +105,8 @@ func (m *Monitor) Observe(s Sample, now time.Time) {
 	}
 	m.status.Report = report
 	m.status.Fetching = nil
-	// A broker whose metadata log hangs loses its leaderships long before its session ends.
+	// A broker whose metadata log hangs loses its leaderships long before its session ends. IsHung
+	// means that a single file operation has been blocked for stuckAfter.
 	stuck := report.Disk.IsHung() && !s.HasController
 	m.status.CutOff = stuck || now.Sub(m.answeredAt) > m.sessionTimeout
 	if !m.status.CutOff {
@@ -119,7 +123,7 @@ func (m *Monitor) Observe(s Sample, now time.Time) {
 }
 
 func (m *Monitor) observeDisk(file string, latency time.Duration, now time.Time) SlowDisk {
-	if latency < slowAfter {
+	if latency < slowAfter { // too short to be reported
 		m.slowSince = time.Time{}
 		return SlowDisk{}
 	}
@@ -210,6 +214,7 @@ func (s *Status) Abandons(self ident.BrokerID, p *metadata.Partition) bool {
 	if p.Leader != self || len(p.ISR) < 2 {
 		return false
 	}
+	// IsSick means that the controller considers the broker unable to lead or follow.
 	if s.Report.Disk.IsHung() && s.Verdict.IsSick(self) {
 		return true // the disk may keep it from storing the metadata that names its successor
 	}
@@ -219,7 +224,7 @@ func (s *Status) Abandons(self ident.BrokerID, p *metadata.Partition) bool {
 
 // HasGivenUpDisk reports whether a disk of the broker self hangs and other brokers have taken over.
 func (s *Status) HasGivenUpDisk(self ident.BrokerID, im *metadata.Image) bool {
-	if !s.Report.Disk.IsStuck() {
+	if !s.Report.Disk.IsStuck() { // it has not been slow for stuckAfter yet
 		return false
 	}
 	return s.Verdict.IsSick(self) || s.IsIsolated(self, im)

@@ -11,7 +11,9 @@ const (
 	forgetAfter = 5 * time.Minute
 )
 
-// probation turns a symptom that comes and goes into a suspicion that lasts.
+// probation turns a symptom that comes and goes into a suspicion that lasts. A symptom is a sign of
+// failure, such as silence or a hung disk, of a broker or of a link, which is a follower's
+// connection to a broker.
 type probation struct {
 	symptom  bool          // present at the last update
 	failures int           // how often the symptom has begun without a pause of forgetAfter

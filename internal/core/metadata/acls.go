@@ -11,9 +11,11 @@ import (
 
 // acls holds the ACLs of an Image. Records identify an ACL by its ID, and requests by its value.
 type acls struct {
+	// A tree is an immutable sorted map, whose set and remove return a new one. AccessControl is
+	// Kafka's AccessControlEntryRecord.
 	byID  tree[ident.UUID, *schema.AccessControl]
 	ids   tree[access.ACL, ident.UUID]
-	index access.Index
+	index access.Index // by resource name, for authorization
 }
 
 func emptyACLs() *acls {

@@ -22,6 +22,8 @@ func (im *Image) Apply(offset moldau.Offset, epoch ident.LeaderEpoch, recs []sch
 	ib := imageBuilder{im: &next, topics: map[ident.TopicID]*Topic{}, configs: map[Resource]map[string]string{}}
 	for _, r := range recs {
 		ib.apply(r)
+		// The history identifies the changes behind an Image, so that a loss of metadata can be
+		// detected.
 		next.history.add(r, epoch, offset)
 	}
 	return ib.im, &Delta{
@@ -85,6 +87,10 @@ func (ib *imageBuilder) apply(r schema.Record) {
 		ib.im.features = ib.im.features.set(r.Name, max(r.Level, 0))
 	case *schema.ProducerIDs:
 		ib.im.nextProducerID = max(ib.im.nextProducerID, r.Next)
+	// The remaining records are not Kafka's. RemoteLog changes a partition's list of segments in
+	// remote storage, and AttachRemoteLogs puts the lists that a restore has staged into effect. A
+	// tombstone marks a deleted topic that may still have objects there. The Registry records hold
+	// the schema registry.
 	case *schema.RemoteLog:
 		ib.changeRemoteLog(r)
 	case *schema.AttachRemoteLogs:
@@ -264,6 +270,8 @@ func (ib *imageBuilder) changePartition(r *schema.PartitionChange) {
 	if r.Recovering != schema.NoRecoveryChange {
 		p.Recovering = r.Recovering == leaderRecovering
 	}
+	// recordElection notes the leader epoch in p.Elections if the new leader is from outside the
+	// ISR.
 	p.recordElection(t.Partitions[r.Partition], r)
 	replace(&p.Replicas, r.Replicas)
 	replace(&p.ISR, r.ISR)

@@ -8,7 +8,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// ScramCredential returns a user's credential for a SCRAM mechanism, or nil.
+// ScramCredential returns a user's credential for a SCRAM mechanism, or nil. mechanism is Kafka's
+// code: 1 for SCRAM-SHA-256 and 2 for SCRAM-SHA-512.
 func (im *Image) ScramCredential(user string, mechanism int8) *schema.ScramCredential {
 	c, _ := im.credentials.get(credentialKey{user, mechanism})
 	return c

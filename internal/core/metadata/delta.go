@@ -62,8 +62,9 @@ type TopicDeleted struct {
 	Topic   string
 }
 
-// SetRemoteLog reports a change to the remote log of a partition of which the broker has a replica
-// in both Images. A new replica takes its remote log from the new Image.
+// SetRemoteLog reports a change to the remote log, which is the list of segments in remote storage,
+// of a partition of which the broker has a replica in both Images. A new replica takes its remote
+// log from the new Image.
 type SetRemoteLog struct {
 	TopicID   ident.TopicID
 	Topic     string
@@ -267,6 +268,7 @@ func (d *Delta) needsReconfigure(r Resource, self ident.BrokerID) bool {
 		before, after := d.Old.Topic(r.Name), d.New.Topic(r.Name)
 		return before != nil && after != nil && before.ID == after.ID
 	case schema.BrokerResource:
+		// The empty name is the default for all brokers.
 		return r.Name == "" || r.Name == strconv.Itoa(int(self))
 	default:
 		return true

@@ -8,7 +8,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// Lineage is the relation between the history of an Image and an earlier position.
+// Lineage is the relation between the history of an Image and an earlier position. A position
+// identifies a metadata change by its offset, its epoch and the ID of its span.
 type Lineage int
 
 const (
@@ -46,7 +47,8 @@ func (h *history) begin(id uint64, epoch ident.LeaderEpoch, at moldau.Offset) {
 	h.current = schema.HistorySpan{ID: id, Epoch: epoch, First: at, Last: at}
 }
 
-// add records that r, which has the given epoch and offset, is applied.
+// add records that r, which has the given epoch and offset, is applied. Spans are stored in fields
+// that Kafka's NoOpRecord lacks: NewSpan begins one, and History lists all of them in a snapshot.
 func (h *history) add(r schema.Record, epoch ident.LeaderEpoch, at moldau.Offset) {
 	noOp, _ := r.(*schema.NoOp)
 	switch {
@@ -90,7 +92,8 @@ func (im *Image) Lineage(p schema.Position) Lineage {
 	return Contradicts
 }
 
-// CanFollow reports whether the entry recs belongs to the history of the Image.
+// CanFollow reports whether recs, the next entry of the metadata log, belongs to the history of the
+// Image. Only an entry that begins a span can fail, because it names the position that it follows.
 func (im *Image) CanFollow(recs []schema.Record) bool {
 	if len(recs) == 0 || im.history.isEmpty() {
 		return true
@@ -125,8 +128,9 @@ func (im *Image) historyRecord(yield func(schema.Record) bool) bool {
 }
 
 // recordElection updates p.Elections if the change r has given p a leader from outside the ISR of
-// old. The controller elects an ELR member or waits until the ISR is empty; any other new leader has
-// joined the ISR in the same change.
+// old. The controller elects an ELR member or waits until the ISR is empty; any other new leader
+// has joined the ISR in the same change. Elections holds the leader epoch of the latest such
+// election, of the latest that left the leader recovering, and of the latest that was unclean.
 func (p *Partition) recordElection(old *Partition, r *schema.PartitionChange) {
 	if r.Leader < 0 || slices.Contains(old.ISR, r.Leader) {
 		return

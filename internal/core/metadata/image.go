@@ -21,7 +21,7 @@ import (
 )
 
 // Image is the cluster state as of one metadata log offset. Values returned by its methods are
-// shared and must not be modified.
+// shared and must not be modified. Each tree in it is an immutable sorted map.
 type Image struct {
 	offset      moldau.Offset
 	epoch       ident.LeaderEpoch

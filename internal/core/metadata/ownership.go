@@ -40,7 +40,7 @@ func ownerRecord[T comparable](name string, value T) schema.Record {
 	return r
 }
 
-// Heartbeat returns the cluster's last heartbeat, or zero if it has none.
+// Heartbeat returns the cluster's last heartbeat to the bucket, or zero if it has none.
 func (im *Image) Heartbeat() schema.Heartbeat {
 	var h schema.Heartbeat
 	if value := ownerValue(im, ""); value == "" || json.Unmarshal([]byte(value), &h) != nil {
@@ -64,8 +64,9 @@ func (im *Image) Grace() schema.Grace {
 // SetGrace returns the record that sets the cluster's grace period.
 func SetGrace(g schema.Grace) schema.Record { return ownerRecord(graceName, g) }
 
-// PendingDisputes returns the owner IDs of the clusters that have displaced this one, and for which the
-// bucket has no dispute yet. The oldest is first.
+// PendingDisputes returns the owner IDs of the clusters that have displaced this one, and for which
+// the bucket has no dispute yet. The oldest is first. An owner ID identifies a cluster in the
+// bucket.
 func (im *Image) PendingDisputes() (owners []ident.UUID) {
 	if value := ownerValue(im, disputesName); value == "" || json.Unmarshal([]byte(value), &owners) != nil {
 		return nil
@@ -82,7 +83,9 @@ func SetPendingDisputes(owners []ident.UUID) schema.Record {
 	return ownerRecord(disputesName, value)
 }
 
-// Ownership returns the cluster's relation to the remote objects of a topic.
+// Ownership returns the cluster's relation to the remote objects of a topic. The zero value means
+// that it owns them. An unreadable entry counts as read-only, so that nothing is uploaded or
+// deleted.
 func (im *Image) Ownership(topic ident.TopicID) schema.Ownership {
 	var o schema.Ownership
 	if value := ownerValue(im, topic.String()); value != "" && json.Unmarshal([]byte(value), &o) != nil {
@@ -116,6 +119,7 @@ func (im *Image) ReadOnlyTopics() iter.Seq[*Topic] {
 func (im *Image) Owns(topic ident.TopicID) bool {
 	t := im.TopicByID(topic)
 	if t == nil {
+		// A deleted topic has a tombstone for as long as it may have objects.
 		return im.RemoteTombstone(topic) != nil
 	}
 	mayHaveObjects := im.Tiered(t.Name) || im.HasRemoteLogs(topic)

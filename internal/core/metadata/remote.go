@@ -25,9 +25,9 @@ func comparePartitionKeys(a, b partitionKey) int {
 	return cmp.Or(compareTopicIDs(a.topic, b.topic), cmp.Compare(a.partition, b.partition))
 }
 
-// RemoteLog returns the remote log of a partition. It is nil, which is an empty log, until the first
-// change. A remote log outlives the topic's use of tiered storage, because it holds the log start
-// offset and the version.
+// RemoteLog returns the remote log of a partition, which lists its segments in remote storage. It
+// is nil, which is an empty log, until the first change. A remote log outlives the topic's use of
+// tiered storage, because it holds the log start offset and the version.
 func (im *Image) RemoteLog(topic ident.TopicID, partition int32) *RemoteLog {
 	r, _ := im.remoteLogs.get(partitionKey{topic, partition})
 	return r
@@ -36,8 +36,8 @@ func (im *Image) RemoteLog(topic ident.TopicID, partition int32) *RemoteLog {
 // HasRemoteLogs reports whether any partition of the topic has a remote log, even an empty one.
 func (im *Image) HasRemoteLogs(topic ident.TopicID) bool { return hasTopic(im.remoteLogs, topic) }
 
-// StagedRemoteLog returns the part of a partition's remote log that a restore has sent so far, or
-// nil. It has no effect until it is attached.
+// StagedRemoteLog returns the part of a partition's remote log that a restore of the topic from a
+// bucket has sent so far, or nil. It has no effect until an AttachRemoteLogs record attaches it.
 func (im *Image) StagedRemoteLog(topic ident.TopicID, partition int32) *RemoteLog {
 	r, _ := im.stagedLogs.get(partitionKey{topic, partition})
 	return r
@@ -65,7 +65,8 @@ func (im *Image) TieredTopics() iter.Seq[*Topic] {
 	}
 }
 
-// RemoteTombstone returns the tombstone of a deleted topic, or nil.
+// RemoteTombstone returns the record that marks a deleted topic as still having objects in remote
+// storage, or nil.
 func (im *Image) RemoteTombstone(topic ident.TopicID) *schema.RemoteTombstone {
 	t, _ := im.tombstones.get(topic)
 	return t
@@ -136,7 +137,8 @@ func withoutTopic(logs tree[partitionKey, *RemoteLog], topic ident.TopicID) tree
 	return logs
 }
 
-// remoteLogRecords yields one record for each page of each log.
+// remoteLogRecords yields the records that rebuild the logs, each with a page of up to
+// SegmentsPerRecord segments.
 func remoteLogRecords(logs tree[partitionKey, *RemoteLog], staged bool, yield func(schema.Record) bool) bool {
 	for key, log := range logs.all() {
 		for page := range log.Pages(SegmentsPerRecord) {

@@ -123,8 +123,8 @@ func (r *RemoteLog) Contains(s RemoteSegment) bool {
 	return i < r.Len() && r.At(i) == s
 }
 
-// HasObject reports whether a segment has the key of s. Unlike Contains, it stays true if the object
-// gets another index.
+// HasObject reports whether a segment is stored under the same object key as s. Unlike Contains, it
+// stays true if the object is written again with another index of its batches.
 func (r *RemoteLog) HasObject(s RemoteSegment) bool {
 	i := r.Find(s.Base)
 	return i < r.Len() && r.At(i).SameObject(s)
@@ -184,7 +184,7 @@ func (r *RemoteLog) Pages(n int) iter.Seq[RemoteLogChange] {
 // apply returns the log after the change in rec.
 func (r *RemoteLog) apply(rec *schema.RemoteLog) *RemoteLog {
 	next := &RemoteLog{start: r.Start()}
-	if r != nil && !rec.Clear {
+	if r != nil && !rec.Clear { // Clear drops all segments and keeps only the start offset
 		*next = *r
 	}
 	next.version = rec.Version

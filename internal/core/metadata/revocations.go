@@ -11,9 +11,10 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// The Image keeps the latest credentials that were replaced or deleted, so that a node whose static
-// config still has such a password can refuse it (ADR 0048). Each is an entry of RevokedResource. Its
-// name is a sequence number of fixed width and the user, and its value is the record in base64.
+// The Image keeps the latest SCRAM credentials that were replaced or deleted, so that a node whose
+// static config still has such a password can refuse it (ADR 0048). Each is a config entry of
+// RevokedResource, a resource type that Kafka lacks. Its name is a sequence number of fixed width
+// and the user, and its value is the record in base64.
 const (
 	// revokedMax limits the entries of users that no known node has in its static config.
 	revokedMax = 1000

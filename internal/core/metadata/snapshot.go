@@ -21,12 +21,15 @@ func (im *Image) Records() iter.Seq[schema.Record] {
 			yieldAll(im.ScramCredentials(), yield) &&
 			yieldAll(im.QuotaRecords(), yield) &&
 			yieldAll(im.ACLRecords(), yield) &&
+			// Kafka has no equivalent of the next four: the partitions' lists of remote segments,
+			// the lists that a restore has staged, the deleted topics that may still have remote
+			// objects, and the schema registry.
 			remoteLogRecords(im.remoteLogs, false /* staged */, yield) &&
 			remoteLogRecords(im.stagedLogs, true /* staged */, yield) &&
 			yieldAll(im.RemoteTombstones(), yield) &&
 			im.registry.records(yield) &&
 			im.producerIDsRecord(yield) &&
-			im.historyRecord(yield)
+			im.historyRecord(yield) // identifies the changes behind the Image; must be last
 	}
 }
 
@@ -34,6 +37,7 @@ func (im *Image) producerIDsRecord(yield func(schema.Record) bool) bool {
 	if im.nextProducerID == 0 {
 		return true
 	}
+	// Only Next matters in a snapshot, so the broker and its epoch are unset.
 	return yield(&schema.ProducerIDs{Broker: ident.NoBroker, Epoch: -1, Next: im.nextProducerID})
 }
 
@@ -107,8 +111,8 @@ func (p *Partition) record(topic ident.TopicID, partition int32) *schema.Partiti
 		Directories:    p.Directories,
 		ELR:            extra.ELR,
 		LastKnownELR:   extra.LastKnownELR,
-		Original:       extra.Original,
-		Elections:      p.Elections,
+		Original:       extra.Original, // the replicas before a reassignment
+		Elections:      p.Elections,    // leader epochs of the latest elections from outside the ISR
 	}
 	if p.Recovering {
 		r.Recovering = leaderRecovering
