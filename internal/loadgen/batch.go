@@ -63,7 +63,7 @@ func NewBatch(records, valueLen, plainMax int, codec string, fill []byte) (Batch
 			value[i] = fill[from%len(fill)]
 			from++
 		}
-		longer := appendRecord(body, int64(n), 0, nil, value)
+		longer := appendRecord(body, int64(n), 0 /* timestampDelta */, nil /* key */, value)
 		hasEnoughRecords := records > 0 && n == records
 		isFull := records == 0 && n > 0 && headerLen+len(longer) > plainMax
 		if hasEnoughRecords || isFull {
@@ -93,15 +93,15 @@ func NewBatch(records, valueLen, plainMax int, codec string, fill []byte) (Batch
 // caller must set the CRC with stampCRC.
 func appendHeader(b []byte, records int, attributes int16, timestamp int64, bodyLen int) []byte {
 	be := binary.BigEndian
-	b = be.AppendUint64(b, 0)
-	b = be.AppendUint32(b, uint32(headerLen-12+bodyLen))
-	b = be.AppendUint32(b, 0xffffffff) // leader epoch -1, as the Java client sends
-	b = append(b, 2, 0, 0, 0, 0)       // magic, CRC
+	b = be.AppendUint64(b, 0)                            // base offset
+	b = be.AppendUint32(b, uint32(headerLen-12+bodyLen)) // the length excludes itself and the base offset
+	b = be.AppendUint32(b, 0xffffffff)                   // leader epoch -1, as the Java client sends
+	b = append(b, 2, 0, 0, 0, 0)                         // magic, CRC
 	b = be.AppendUint16(b, uint16(attributes))
-	b = be.AppendUint32(b, uint32(records-1))
-	b = be.AppendUint64(b, uint64(timestamp))
-	b = be.AppendUint64(b, uint64(timestamp))
-	b = be.AppendUint64(b, ^uint64(0)) // producer id, epoch and sequence: none
+	b = be.AppendUint32(b, uint32(records-1)) // last offset delta
+	b = be.AppendUint64(b, uint64(timestamp)) // base timestamp
+	b = be.AppendUint64(b, uint64(timestamp)) // maximum timestamp
+	b = be.AppendUint64(b, ^uint64(0))        // producer id, epoch and sequence: none
 	b = be.AppendUint16(b, ^uint16(0))
 	b = be.AppendUint32(b, ^uint32(0))
 	return be.AppendUint32(b, uint32(records))
@@ -142,7 +142,7 @@ func stampProducer(batch []byte, id int64, epoch int16, sequence int32) {
 // the offset after the last batch, or at if there is none.
 func eachBatch(b []byte, at int64, f func(batch []byte)) (next int64) {
 	for len(b) >= headerLen {
-		n := 12 + int(binary.BigEndian.Uint32(b[lengthAt:]))
+		n := 12 + int(binary.BigEndian.Uint32(b[lengthAt:])) // the length excludes itself and the base offset
 		if n < headerLen || n > len(b) {
 			break
 		}

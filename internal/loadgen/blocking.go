@@ -21,7 +21,7 @@ func (c *blockingConn) SetDeadline(t time.Time) error {
 	if t.IsZero() || time.Now().Before(t) {
 		return os.ErrNoDeadline
 	}
-	return shutdown(c.File)
+	return shutdown(c.File) // interrupts blocked reads and writes
 }
 
 func (c *blockingConn) SetReadDeadline(t time.Time) error  { return c.SetDeadline(t) }

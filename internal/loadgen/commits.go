@@ -31,6 +31,8 @@ func (c Cluster) Commit(ctx context.Context, s CommitSpec) (*Report, error) {
 	if s.Rate > 0 {
 		interval = time.Duration(float64(time.Second) * float64(s.Clients) / s.Rate)
 	}
+	// run gives each client a connection, calls the function for all at once and merges their
+	// reports.
 	return c.run(ctx, spreadClients(s.Clients, []string{c.Address}),
 		func(ctx context.Context, i int, conn *Conn) (*Report, error) {
 			r := &Report{}
@@ -38,7 +40,7 @@ func (c Cluster) Commit(ctx context.Context, s CommitSpec) (*Report, error) {
 			start := time.Now()
 			p := pacer{start: start, interval: interval}
 			for n := 0; time.Since(start) < s.Duration && ctx.Err() == nil; n++ {
-				due := p.wait(ctx)
+				due := p.wait(ctx) // the scheduled time, from which latency counts
 				req.Group = fmt.Sprintf("%s-%d", s.Topic, (i+n*s.Clients)%s.Groups)
 				for at := range req.Topics[0].Partitions {
 					req.Topics[0].Partitions[at].Offset = int64(n)

@@ -150,6 +150,7 @@ func (c *Conn) receive(id int32, resp kmsg.Response) error {
 		}
 		body = body[1:]
 	}
+	// UnsafeReadFrom avoids copies by letting the strings of resp point into body.
 	if u, ok := resp.(interface{ UnsafeReadFrom([]byte) error }); ok {
 		err = u.UnsafeReadFrom(body)
 	} else {

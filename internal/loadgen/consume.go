@@ -26,7 +26,7 @@ type ConsumeSpec struct {
 	Rate float64
 	// PartitionBytes is max.partition.fetch.bytes. The default is 1 MiB, as in the Java client.
 	PartitionBytes int32
-	Meter          *Meter
+	Meter          *Meter // shows the progress during the run; may be nil
 }
 
 // fetchVersionMax is the last Fetch version that identifies topics by name. The other values are
@@ -50,6 +50,8 @@ func (c Cluster) Consume(ctx context.Context, s ConsumeSpec) (*Report, error) {
 		s.Meter = new(Meter)
 	}
 	before := s.Meter.Records()
+	// spreadClients distributes the clients over the leaders, each with all partitions of its
+	// leader.
 	all := assignPartitions(spreadClients(s.Clients, leaders))
 	r, err := c.run(ctx, all, func(_ context.Context, i int, conn *Conn) (*Report, error) {
 		report := &Report{}

@@ -27,7 +27,7 @@ type EndToEndSpec struct {
 	Ignore time.Duration
 	// Closing Stop ends the run early. Records that were already sent are still consumed.
 	Stop  <-chan struct{}
-	Meter *Meter
+	Meter *Meter // shows the progress during the run; may be nil
 }
 
 // Each value starts with the run ID, the record's sequence number, and its scheduled time in
@@ -92,7 +92,7 @@ func (c Cluster) EndToEnd(ctx context.Context, s EndToEndSpec) (*Report, error) 
 	e.start = time.Now().Add(100 * time.Millisecond)
 	sent := make(chan error, 1)
 	go func() { sent <- e.send(ctx, sender) }() // ends after the batches, or when the connection is closed
-	report, err := e.consume(newFetcher(consumer, s.Topic, from, nil, 1<<20), sent)
+	report, err := e.consume(newFetcher(consumer, s.Topic, from, nil /* end */, 1<<20 /* partitionBytes */), sent)
 	report.Elapsed = time.Since(e.start)
 	if err != nil {
 		return report, fmt.Errorf("end to end through %s: %w", s.Topic, err)
@@ -102,12 +102,13 @@ func (c Cluster) EndToEnd(ctx context.Context, s EndToEndSpec) (*Report, error) 
 
 // send produces the batches on schedule and returns when all are acknowledged.
 func (e *endToEnd) send(ctx context.Context, conn *Conn) error {
-	usePreciseTimers()
+	usePreciseTimers() // on Linux, pins the goroutine to a thread with minimal timer slack
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	window := make(chan struct{}, inFlightMax-1) // readResponses holds one more
 	readDone := make(chan error, 1)
 	first := conn.correlationID + 1
+	// produceVersionMax is the last version that identifies topics by name.
 	version := conn.version((&kmsg.ProduceRequest{}).Key(), produceVersionMax)
 	go func() { // ends when the window is closed, or with the connection
 		defer cancel()
@@ -185,13 +186,14 @@ func (e *endToEnd) request(version int16, n int64) *kmsg.ProduceRequest {
 	for i := range e.recordsPerBatch {
 		binary.BigEndian.PutUint64(value[runIDLen:], uint64(n)*uint64(e.recordsPerBatch)+uint64(i))
 		binary.BigEndian.PutUint64(value[runIDLen+8:], uint64(due))
-		body = appendRecord(body, int64(i), 0, nil, value)
+		body = appendRecord(body, int64(i), 0 /* timestampDelta */, nil /* key */, value)
 	}
+	// The attributes are 0, for no compression.
 	batch := append(appendHeader(nil, e.recordsPerBatch, 0, time.Now().UnixMilli(), len(body)), body...)
 	stampCRC(batch)
 	r := kmsg.NewPtrProduceRequest()
 	r.Version = version
-	r.Acks = -1
+	r.Acks = -1 // all in-sync replicas
 	r.TimeoutMillis = 30_000
 	t := kmsg.NewProduceRequestTopic()
 	t.Topic = e.spec.Topic

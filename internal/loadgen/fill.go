@@ -85,7 +85,7 @@ func (c Cluster) fillBroker(ctx context.Context, address, topic string, partitio
 		r.Acks = -1 // all in-sync replicas
 		r.TimeoutMillis = 30_000
 		r.Topics = append(r.Topics, t)
-		resp, err := conn.do(r, produceVersionMax)
+		resp, err := conn.do(r, produceVersionMax) // the last version that identifies topics by name
 		if err != nil {
 			return fmt.Errorf("fill %s: %w", topic, err)
 		}

@@ -31,9 +31,11 @@ type ProduceSpec struct {
 	Requests   int64
 	Duration   time.Duration
 	Stop       <-chan struct{} // closing it ends the run early; may be nil
-	// Rate, in records per second, selects the open loop. Zero selects the closed loop.
+	// Rate, in records per second, selects an open loop, which sends requests on a schedule. Zero
+	// selects a closed loop, which sends the next request as soon as fewer than InFlight are
+	// outstanding.
 	Rate  float64
-	Meter *Meter
+	Meter *Meter // shows the progress during the run; may be nil
 }
 
 // produceVersionMax is the last Produce version that identifies topics by name.
@@ -49,6 +51,7 @@ func (c Cluster) Produce(ctx context.Context, s ProduceSpec) (*Report, error) {
 	if err != nil {
 		return &Report{}, err
 	}
+	// Each client connects to one leader and gets all partitions of that leader.
 	all := spreadClients(s.Clients, leaders)
 	var started atomic.Int64
 	r, err := c.run(ctx, all, func(ctx context.Context, i int, conn *Conn) (*Report, error) {
@@ -58,6 +61,8 @@ func (c Cluster) Produce(ctx context.Context, s ProduceSpec) (*Report, error) {
 		}
 		p.pacer = pacer{start: time.Now()}
 		if s.Rate > 0 {
+			// The clients share the rate, and their schedules are staggered evenly over one
+			// interval.
 			p.pacer.interval = time.Duration(
 				float64(len(all)*s.Batch.Records*p.perRequest) / s.Rate * float64(time.Second))
 			p.pacer.start = p.pacer.start.Add(p.pacer.interval * time.Duration(i) / time.Duration(len(all)))
@@ -102,7 +107,7 @@ func newProducer(conn *Conn, s ProduceSpec, partitions []int32, firstFrame int) 
 		conn:       conn,
 		spec:       s,
 		nextFrame:  firstFrame,
-		id:         -1,
+		id:         -1, // no producer ID
 		sequences:  map[int32]int32{},
 		perRequest: s.PartitionsPerRequest,
 	}
@@ -152,6 +157,7 @@ func (p *producer) encode(version int16, partitions []int32) frame {
 		t.Partitions = append(t.Partitions, rp)
 	}
 	r.Topics = append(r.Topics, t)
+	// send fills in the correlation ID.
 	f := frame{bytes: p.conn.format.AppendRequest(nil, r, 0), partitions: partitions}
 	at := 0
 	for range partitions {

@@ -19,7 +19,7 @@ type TransactionSpec struct {
 	Value    []byte
 	Duration time.Duration
 	Count    int64
-	Meter    *Meter
+	Meter    *Meter // shows the progress during the run; may be nil
 }
 
 // Transactions runs the load and reports the committed transactions, with their latency from begin

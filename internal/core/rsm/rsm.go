@@ -65,7 +65,8 @@ type Output[R any] struct {
 	// flush.messages.
 	Sync bool
 	// ProofOnly means that the records change nothing, and only prove that the coordinator is still
-	// the leader. While the log accepts no records, they are discarded and the command fails.
+	// the leader. If the log accepts no records at the moment, they are discarded and the command
+	// fails.
 	ProofOnly bool
 	// After is the offset of a record that the replies depend on. They are held until it is
 	// committed, even if Records is empty. A negative value means no dependency.

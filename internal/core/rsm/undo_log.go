@@ -39,8 +39,9 @@ func (u *UndoLog[K, V]) Commit(end moldau.Offset) {
 	u.entries = slices.Delete(u.entries, 0, committed)
 }
 
-// Replaced returns the committed value of each key that selects accepts and that an uncommitted
-// record has changed. For all other keys, the state machine holds the committed value.
+// Replaced returns the committed values of the keys that uncommitted records have changed, limited
+// to the keys for which selects returns true. For all other keys, the state machine holds the
+// committed value.
 func (u *UndoLog[K, V]) Replaced(selects func(K) bool) map[K]V {
 	values := map[K]V{}
 	for i := len(u.entries) - 1; i >= 0; i-- { // the earliest entry of a key wins

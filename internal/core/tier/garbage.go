@@ -6,7 +6,8 @@ import (
 )
 
 // IsGarbage reports whether the object of s is not in the remote log and can never be added to it.
-// Only the fields of s that form its key are used: Base, End, Epoch and Nonce.
+// Only the fields of s that form its object key are used: the offsets Base and End, the leader
+// epoch of the upload, and Nonce.
 //
 // remote and leaderEpoch must come from one committed image, which may be old. No clock is needed:
 // the controller accepts a segment only in the leader epoch of its upload and only at or above the

@@ -9,7 +9,8 @@ import (
 )
 
 // A cluster writes periodic heartbeats to the object store, and a claim for each topic that it
-// owns.
+// owns. It is identified there by a random owner ID. A listing holds these objects as a broker has
+// last read them. A copy is a cluster that runs on a copy of another's disks.
 //
 // A copy of a stopped cluster looks like a restart, and an owner that cannot write looks like a stopped
 // one. So a cluster that begins to use objects after a gap in the heartbeats may have displaced their
@@ -17,9 +18,10 @@ import (
 // (ADR 0050). The displaced cluster writes a dispute when it returns, which stops the clock of that
 // period, and can take all its records back.
 
-// DefersDeletions reports whether the broker must keep all segment objects and deleted topics, because
-// another cluster may need them. It is final only while Permits is true. graceMs is the configured length
-// of the grace period, which does not count during a dispute.
+// DefersDeletions reports whether the broker must keep all segment objects and deleted topics,
+// because another cluster may need them. The result is final only while Permits allows the broker
+// to change the topic's objects. graceMs is the configured length of the grace period, which does
+// not count during a dispute.
 //
 // A broker is confirmed once a listing has shown that it does not belong to a copy. Without that,
 // it only gets this far while its controller is of a release without heartbeats.
@@ -27,6 +29,7 @@ func (k *Keeper) DefersDeletions(im *metadata.Image, graceMs int64) bool {
 	if im.Grace().Disputed {
 		return true
 	}
+	// inheritsObjects is set if the cluster already had objects when the broker started.
 	isUnproven := k.inheritsObjects && !k.IsConfirmed(im)
 	return graceMs > 0 && (im.Grace().Active || isUnproven)
 }
@@ -34,6 +37,7 @@ func (k *Keeper) DefersDeletions(im *metadata.Image, graceMs int64) bool {
 // hasObjects reports whether the cluster owns objects that a copy of it would regard as its own too.
 func hasObjects(im *metadata.Image) bool {
 	for id := range im.OwnedTopics() {
+		// A tombstone marks a deleted topic that may still have objects.
 		if im.HasRemoteLogs(id) || im.RemoteTombstone(id) != nil {
 			return true
 		}
@@ -59,6 +63,8 @@ func NeedsHeartbeats(im *metadata.Image) bool {
 // that was only cancelled has none.
 func winningClaims(listing *schema.Owners, lost []schema.Claim) (winners []schema.Claim) {
 	for _, own := range lost {
+		// The holder is the claim with the highest generation, which each takeover raises. Its
+		// Owner is zero if several clusters have that generation.
 		holder, _ := Holder(listing, own.Topic)
 		isForeign := !holder.Owner.IsZero() && holder.Owner != own.Owner
 		if isForeign && holder.Generation >= own.Generation {

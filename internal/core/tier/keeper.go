@@ -14,7 +14,8 @@ import (
 // Keeper decides for one run of a broker whether it may change the objects of a topic, and what it must
 // do to keep them (ADR 0050). Clusters that share a bucket write marker objects to it: a claim for
 // each topic that they own, and periodic heartbeats with rising sequence numbers. A rival is a
-// heartbeat that a copy of this cluster has written. The Keeper relies on four rules:
+// heartbeat that a copy of this cluster has written, and a listing holds the markers as a broker
+// has read them. Markers carry the cluster's random owner ID. The Keeper relies on four rules:
 //
 //  1. A heartbeat is committed before it is written. One that the metadata lacks therefore comes from a
 //     copy of this cluster.
@@ -49,6 +50,7 @@ type Keeper struct {
 func NewKeeper(im *metadata.Image, now time.Time, interval time.Duration) *Keeper {
 	k := &Keeper{interval: interval, inherited: im.Heartbeat(), trustedAt: now, firstListed: -1}
 	if k.inherited.Sequence > 0 {
+		// startDelay is two of the heartbeat's intervals and a margin.
 		k.trustedAt = now.Add(startDelay(k.inherited))
 	}
 	k.last = k.inherited
@@ -101,7 +103,7 @@ func (k *Keeper) Plan(im *metadata.Image, listing *schema.Owners, now time.Time)
 	case !NeedsHeartbeats(im) && len(obsoleteClaims(im, listing)) == 0:
 		return Plan{}
 	case report.Rival.Sequence > 0 || len(report.Lost) > 0:
-		report.LostTo = winningClaims(listing, report.Lost)
+		report.LostTo = winningClaims(listing, report.Lost) // the other clusters' claims that have prevailed
 		return Plan{Report: &report}
 	case own.Sequence == 0: // the cluster has never had a heartbeat
 		return Plan{Advance: true}
@@ -174,6 +176,8 @@ func (k *Keeper) Next(
 	if own.Owner.IsZero() {
 		next.Owner = random
 	}
+	// The controller begins or advances the grace period from this. A dispute is a marker by which
+	// a cluster that has lost objects to this one stops the clock of that period.
 	grace := schema.GraceStep{
 		FollowsGap: own == k.inherited && k.inheritsObjects,
 		Disputed:   slices.Contains(listing.Disputes, next.Owner),
@@ -233,6 +237,7 @@ func ownClaim(im *metadata.Image, listing *schema.Owners, topic ident.TopicID) (
 			return own, claimLost
 		}
 	}
+	// Former is the last heartbeat of the cluster from which the topic is taken over, or zero.
 	if state == claimMissing && !wasObserved(listing, own, o.Former) {
 		return own, claimLost
 	}
@@ -242,6 +247,8 @@ func ownClaim(im *metadata.Image, listing *schema.Owners, topic ident.TopicID) (
 // wasObserved reports whether the listing agrees with the observation on which a takeover rests. The
 // owner may have returned since, or the observer may have watched another store.
 func wasObserved(listing *schema.Owners, own schema.Claim, former schema.Heartbeat) bool {
+	// The holder is the claim with the highest generation. Its Owner is zero if there is none, or a
+	// tie.
 	holder, _ := Holder(listing, own.Topic)
 	isForeign := !holder.Owner.IsZero() && holder.Owner != own.Owner
 	if isForeign && holder.Owner != former.Owner {
@@ -272,6 +279,7 @@ func obsoleteClaims(im *metadata.Image, listing *schema.Owners) []schema.Claim {
 	owner := im.Heartbeat().Owner
 	for id, claims := range listing.Claims { // order does not matter: each claim is deleted by itself
 		own := schema.Claim{Topic: id, Owner: owner}
+		// A tombstone marks a deleted topic that may still have objects.
 		if slices.Contains(claims, own) && im.TopicByID(id) == nil && im.RemoteTombstone(id) == nil {
 			obsolete = append(obsolete, own)
 		}

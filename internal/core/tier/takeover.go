@@ -16,12 +16,13 @@ const (
 	announcedIntervalMax = 5 * time.Minute
 )
 
-// HeartbeatInterval returns the time between the heartbeats of a broker whose tasks have the given
-// interval.
+// HeartbeatInterval returns the time between the heartbeats of a broker. tasks is the interval of
+// its tiered storage tasks, remote.log.manager.task.interval.ms.
 func HeartbeatInterval(tasks time.Duration) time.Duration {
 	return min(max(tasks, heartbeatIntervalMin), heartbeatIntervalMax)
 }
 
+// intervalAfter returns the time until the next heartbeat that h announces, within the limit.
 func intervalAfter(h schema.Heartbeat) time.Duration {
 	return time.Duration(min(h.IntervalMs, announcedIntervalMax.Milliseconds())) * time.Millisecond
 }
@@ -65,8 +66,9 @@ func Holder(listing *schema.Owners, topic ident.TopicID) (holder schema.Claim, o
 	return holder, ok
 }
 
-// Takeover returns the ownership with which the cluster with the owner ID self takes a topic. It may
-// do so once IsDisturbed has stayed false for the Silence of Former.
+// Takeover returns the ownership with which the cluster with the owner ID self takes a topic. It
+// may do so once IsDisturbed has stayed false for Silence(o.Former), where o.Former is the last
+// heartbeat of the present owner.
 //
 // isObservable is false if the topic's owner writes no heartbeats, so that its silence means nothing.
 func Takeover(listing *schema.Owners, topic ident.TopicID, self ident.UUID) (o schema.Ownership, isObservable bool) {

@@ -3,7 +3,7 @@
 // The decisions are pure functions of a [Log], which describes both tiers at one moment. The broker
 // (node/tier) and the simulator carry them out. A decision may be out of date by then, which is safe:
 // the controller rejects a commit that does not continue the remote log or comes from a former
-// leader, and [IsGarbage] stays true once it is true.
+// leader, and an object that [IsGarbage] has found safe to delete stays so.
 package tier
 
 import (
@@ -15,9 +15,9 @@ import (
 
 // Config is a topic's config. A negative value means that there is no such limit.
 type Config struct {
-	CopyDisabled                bool
+	CopyDisabled                bool  // remote.log.copy.disable
 	RetentionMs, RetentionBytes int64 // of both tiers together
-	CopyLagMs, CopyLagBytes     int64 // KIP-1241
+	CopyLagMs, CopyLagBytes     int64 // a segment is uploaded at this age, or behind this many bytes (KIP-1241)
 }
 
 // LocalSegment is a sealed local segment, or the part of it that the remote log lacks.
@@ -103,7 +103,7 @@ func (l *Log) RetentionStart(now time.Time, confirmed bool) moldau.Offset {
 // RetentionTime returns the time from which retention.ms counts for s.
 func RetentionTime(s metadata.RemoteSegment) moldau.Timestamp {
 	if s.MaxTimestamp < 0 {
-		return s.Modified
+		return s.Modified // no record has a timestamp, so the time of the last append counts
 	}
 	return s.MaxTimestamp
 }

@@ -64,6 +64,7 @@ type conn struct {
 
 func (c *conn) Write(request []byte) (int, error) {
 	const sizeLen = 4
+	// The API key follows the size of the request.
 	if c.dialer.maybeLose(int16(binary.BigEndian.Uint16(request[sizeLen:]))) {
 		c.lost.Store(true)
 	}

@@ -181,7 +181,8 @@ func (t *DiskTimer) MkdirAll(dir string) error {
 	return t.FS.MkdirAll(dir)
 }
 
-// Remove implements FS. WriteFile begins with it, so it has an allowance only for the size of the file.
+// Remove implements FS. Unlike RemoveAll, it gets an allowance only for the size of the file,
+// because every WriteFile begins with a Remove, and a hang there must be noticed early.
 func (t *DiskTimer) Remove(name string) error {
 	var size int64
 	if info, err := t.Stat(name); err == nil {

@@ -29,7 +29,8 @@ type Env struct {
 	FilesMax func() int
 	// Go runs fn in a new goroutine. name identifies it in profiles and simulator traces.
 	Go func(name string, fn func())
-	// Cluster is nil outside a broker. Read it with the method ClusterClock.
+	// Cluster shows the time on which the cluster's nodes agree. It is nil outside a broker, so
+	// read it with the method ClusterClock.
 	Cluster ClusterClock
 }
 

@@ -92,8 +92,8 @@ func ReadFile(fsys FS, name string, limit int64) ([]byte, error) {
 }
 
 // WriteFile atomically replaces the named file in dir: it writes and syncs a temporary file,
-// renames it and syncs the directory. If the error satisfies NoSpace, the old content is intact, no
-// extra space is used, and the call may be retried.
+// renames it and syncs the directory. If the error satisfies NoSpace, which means a full volume or
+// quota, the old content is intact, no extra space is used, and the call may be retried.
 func WriteFile(fsys FS, dir, name string, data []byte) error {
 	return ReplaceFile(fsys, dir, name, func(f io.WriterAt) error {
 		_, err := f.WriteAt(data, 0)

@@ -83,11 +83,13 @@ func syncfsReportsErrors() bool {
 // WriteBack starts asynchronous writeback of f, so that many files are written in parallel before a
 // volume sync. It does not make anything durable.
 func WriteBack(f File) {
+	// osFile unwraps f to the file of the operating system, if there is one.
 	of, ok := osFile(f)
 	if !ok {
 		return
 	}
 	_ = withDescriptor(of.File, "write back", func(fd int) error { // the later sync reports any error
+		// An offset and a length of 0 select the whole file.
 		return unix.SyncFileRange(fd, 0, 0, unix.SYNC_FILE_RANGE_WRITE)
 	})
 }

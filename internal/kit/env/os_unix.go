@@ -30,6 +30,7 @@ func lockFile(f *os.File) error {
 	if err != nil {
 		return fmt.Errorf("flock %s: %w", f.Name(), err)
 	}
+	// setLock is the platform's fcntl command that takes a lock without waiting.
 	err = unix.FcntlFlock(f.Fd(), setLock, &unix.Flock_t{Type: unix.F_WRLCK, Whence: io.SeekStart})
 	if errors.Is(err, unix.EBADF) { // f is read-only; a read lock still excludes writers
 		err = unix.FcntlFlock(f.Fd(), setLock, &unix.Flock_t{Type: unix.F_RDLCK, Whence: io.SeekStart})

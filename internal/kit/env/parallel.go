@@ -3,7 +3,8 @@ package env
 import "sync"
 
 // Parallel calls fn for each i in [0, n) on up to workers goroutines and waits for them. After an
-// error it starts no further calls and returns the first error.
+// error it starts no further calls and returns the first error. name identifies the goroutines in
+// profiles.
 func (e Env) Parallel(name string, n, workers int, fn func(i int) error) error {
 	var mu sync.Mutex
 	next, firstErr := 0, error(nil)

@@ -8,11 +8,13 @@ import (
 	"os"
 )
 
+// syncContent makes the content of f durable. Only Linux uses the cheaper fdatasync.
 func syncContent(f *os.File) error { return f.Sync() }
 
+// openVolume fails, because syncing a whole volume is supported only on Linux.
 func openVolume(dir string) (Volume, error) {
 	return nil, &fs.PathError{Op: "sync volume", Path: dir, Err: errors.ErrUnsupported}
 }
 
-// WriteBack does nothing on this platform.
+// WriteBack does nothing on this platform. On Linux it starts to write the file's dirty pages.
 func WriteBack(File) {}

@@ -58,7 +58,7 @@ func (t *Turns) Acquire(ctx context.Context, owner string) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	select {
-	case <-granted:
+	case <-granted: // the turn was granted meanwhile, so pass it on
 		t.releaseLocked()
 	default:
 		t.dequeueLocked(q, waiter)

@@ -88,6 +88,7 @@ func (d *Diagram) decode(b []byte, unsigned ...string) map[string]any {
 			n = n << shift >> shift // extend the sign
 		}
 		values[f.Name] = n
+		// An 8-byte field named magic holds text that identifies the file format.
 		if f.Len > 8 || (f.Name == "magic" && f.Len == 8) {
 			values[f.Name] = string(b[f.At : f.At+f.Len])
 		}

@@ -21,7 +21,7 @@ type Histogram struct {
 	count   atomic.Int64
 	sum     atomic.Int64               // nanoseconds
 	buckets [bucketCount]atomic.Uint64 // 32 bits would overflow in half a day on a busy broker
-	window  atomic.Pointer[window]     // nil until the first summary
+	window  atomic.Pointer[window]     // earlier counts, for recent quantiles; nil until the first summary
 }
 
 const (
@@ -139,7 +139,7 @@ func (w *Writer) Summary(name, help string, h *Histogram, labels ...string) {
 // SparseSummary writes a summary of count durations, of which h holds only the nonzero ones. It
 // lets callers skip Observe for a delay that is usually zero.
 func (w *Writer) SparseSummary(name, help string, h *Histogram, count int64, labels ...string) {
-	recent := h.recent(count, w.Now)
+	recent := h.recent(count, w.Now) // the counts of the last one to two minutes
 	for _, q := range [...]float64{0.5, 0.95, 0.99, 0.999} {
 		v := strconv.FormatFloat(float64(recent.quantile(q))/float64(time.Millisecond), 'g', -1, 64)
 		w.writeSample(name, "summary", help, name, v,

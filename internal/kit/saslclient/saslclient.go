@@ -25,8 +25,8 @@ import (
 type Mechanism = sasl.Mechanism
 
 // Config holds a client's credentials. PLAIN and SCRAM use Username and Password. OAUTHBEARER uses
-// Token, or else gets tokens from TokenEndpoint, which may be a file: URL. config.SASLLogin
-// converts to it.
+// Token, or else gets tokens from TokenEndpoint, which may be a file: URL. It has the same fields
+// as config.SASLLogin, so that one can be converted to the other.
 type Config struct {
 	Mechanism          string
 	Username, Password string
@@ -130,7 +130,7 @@ type oauthSession struct{}
 // with its reason.
 func (oauthSession) Challenge(challenge []byte) (done bool, response []byte, err error) {
 	if len(challenge) > 0 {
-		return false, []byte{1}, nil
+		return false, []byte{1}, nil // the acknowledgement is the single byte 0x01
 	}
 	return true, nil, nil
 }

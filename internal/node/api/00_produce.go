@@ -65,11 +65,13 @@ func (h *Handlers) produce(c *server.Call) server.Pending {
 			p.appendPartition(topic, code, part)
 		}
 	}
-	p.verifyAndAppend(c)
+	p.verifyAndAppend(c) // the batches that the transaction coordinator must confirm first
 	if slices.ContainsFunc(p.results, func(r wire.ProduceResult) bool { return r.Code != errcode.None }) {
+		// A batch that is out of sequence only because its predecessor was rejected gets the same
+		// error.
 		p.repeatRetriableErrors(c, &req)
 	}
-	throttle := h.chargeProduce(c)
+	throttle := h.chargeProduce(c) // against the client's quota
 	if req.Acks == acksNone {
 		failed := p.firstError()
 		p.recycle()
@@ -271,13 +273,14 @@ func (p *produceOp) appendPartition(topic *metadata.Topic, code errcode.Code, re
 	switch space := part.LogDir().Space(); {
 	case space.Level == partition.SpaceFull:
 		p.throttle = max(p.throttle, space.Delay)
+		// This asks the controller for another leader, with the partition's next ISR update.
 		if part.RequestHandover() {
 			p.handlers.ScheduleISRUpdate(part)
 		}
 		p.reject(res, topic, errcode.NotEnoughReplicas, part.LogDir().FullMessage())
 		stats.FailedProduce.Add(1)
 		return
-	case space.Level == partition.SpaceThrottled:
+	case space.Level == partition.SpaceThrottled: // the disk is nearly full
 		p.throttle = max(p.throttle, space.Delay)
 	}
 	if !p.handlers.awaitSignal(p.call, p.writable(part), p.deadline) {
@@ -297,6 +300,7 @@ func (p *produceOp) appendPartition(topic *metadata.Topic, code errcode.Code, re
 		// coordinator is being asked (KIP-890). A new leader epoch invalidates it too. The client
 		// must then see a leader change, which it retries, instead of the fatal INVALID_TXN_STATE.
 		opts.ExpectedEpoch = &part.Leadership().Epoch
+		// Older clients add the partition to the transaction with AddPartitionsToTxn.
 		addsImplicitly := p.version >= implicitAddPartitionsVersion
 		needed := false
 		opts.Guard, needed = part.StartVerification(batch, addsImplicitly)
@@ -349,6 +353,7 @@ func (p *produceOp) appendBatch(
 		p.waiting[index].code = errcode.RequestTimedOut
 		p.pending.Add(1) // first, because Committed may run before the append returns
 	}
+	// If appended.Pending is set, the partition later calls Committed with this index.
 	appended, code, err := part.AppendWith(opts, batch, p.acks == acksAll, waiter, index)
 	if waiter != nil && !appended.Pending {
 		p.pending.Add(-1)
@@ -441,12 +446,12 @@ func (p *produceOp) write(r *server.Reply) {
 	for _, t := range p.topics {
 		w.Topic(t.name, t.id, t.partitions)
 		for _, res := range results[:t.partitions] {
-			r.Outcome(res.Code)
+			r.Outcome(res.Code) // counts the code in the metrics
 			w.Partition(res)
 		}
 		results = results[t.partitions:]
 	}
-	r.Mute(p.throttle)
+	r.Mute(p.throttle) // the connection serves no request for this long after the response
 	r.Buf = w.End(r.ThrottleMillis(), p.endpoints)
 	if !p.waited {
 		p.recycle()

@@ -42,6 +42,7 @@ func (h *Handlers) fetch(c *server.Call) server.Pending {
 		return server.CloseConnection(err)
 	}
 	f := h.newFetchOp(c, &req)
+	// A leader that has lost the controller keeps serving only while followers still fetch from it.
 	if f.fromFollower() && h.Health != nil {
 		h.Health.Fetched(f.replica, f.reader.Deadline)
 	}
@@ -50,18 +51,22 @@ func (h *Handlers) fetch(c *server.Call) server.Pending {
 	}
 	f.reader.MinBytes = min(int(req.MinBytes), f.reader.MaxBytes)
 	owner := fetchsession.Owner{Replica: f.replica, BrokerEpoch: f.replicaEpoch, Principal: f.caller.Principal}
+	// bindReplica looks up each new partition's local replica, so that appends to it can wake the
+	// fetch.
 	f.session, f.code = h.sessions.NewContext(req, c.Version, owner, c.Arrived, f.bindReplica)
 	if f.code != errcode.None {
 		return server.Now(f.write)
 	}
-	f.reader.Ready = f.session.Ready()
+	f.reader.Ready = f.session.Ready() // the list of partitions that have changed
 	doesNotWait := f.reader.MinBytes <= 0 || req.MaxWaitMs <= 0
 	if f.tryComplete(doesNotWait) {
 		return server.Now(f.write)
 	}
+	// The connection calls wait and then write, or abandon if it closes first.
 	pending := server.Poll(f.wait, f.write, f.abandon)
-	if c.Internal() {
-		// A follower ends its long poll with a private WakeFetch request on the same connection.
+	if c.Internal() { // the caller is another node
+		// A follower ends its long poll with WakeFetch, a request that Kafka lacks, on the same
+		// connection. Overlapping lets that request start before this one has its response.
 		return pending.Overlapping()
 	}
 	return pending
@@ -137,11 +142,14 @@ func (h *Handlers) newFetchOp(c *server.Call, req *wire.FetchRequest) *fetchOp {
 		f.isUnauthorizedFollower = true
 	}
 	if f.fromFollower() {
+		// With only a new high watermark or log start offset to return, the fetch waits this long
+		// for records.
 		f.reader.OffsetsDelay = h.offsetsDelay()
 		return f
 	}
 	knowsReadReplicas := c.Version >= 11 // KIP-392
 	canBeRedirected := knowsReadReplicas && h.rackAwareReads()
+	// debuggingReplica is -2, the replica ID of tools that may read from followers.
 	f.reader.AnyReplica = canBeRedirected || f.replica == debuggingReplica
 	if canBeRedirected {
 		f.reader.Rack = string(req.Rack)
@@ -157,7 +165,7 @@ func (f *fetchOp) tryComplete(force bool) bool {
 	f.results = f.results[:0]
 	f.unfinished = f.unfinished[:0]
 	f.reader.BeginAttempt()
-	if f.session.IsFull() {
+	if f.session.IsFull() { // a full fetch, as opposed to an incremental one
 		for _, entry := range f.session.Partitions() {
 			f.addResult(entry, force)
 		}
@@ -175,13 +183,18 @@ func (f *fetchOp) tryComplete(force bool) bool {
 // addIncrementalResults reads the partitions on the session's ready list until the response is
 // full.
 func (f *fetchOp) addIncrementalResults(force bool) {
+	// The broker is troubled if it gets no metadata or cannot apply it.
 	if !f.fromFollower() && f.handlers.isTroubled() {
 		f.markLostLeaderships()
 	}
 	f.readyWatches = f.session.Ready().Drain(f.readyWatches)
+	// Partitions whose next batch did not fit into the last response go first, so that they do not
+	// starve.
 	fetchsession.MoveSkippedFirst(f.readyWatches)
 	for _, w := range f.readyWatches {
 		if f.reader.IsFull() {
+			// The argument of Mark and MarkReady is the number of readable bytes, which counts
+			// towards min_bytes.
 			w.Mark(1) // keep it on the ready list for the next response
 			continue
 		}
@@ -222,6 +235,7 @@ func (f *fetchOp) addResult(entry *fetchsession.Partition, force bool) {
 	// response, because the client may request the same offset again.
 	hasUnread := entry.Offset < r.End
 	entry.Skipped = hasUnread && r.Bytes() == 0
+	// An urgent result, such as records from remote storage, must not wait for min_bytes.
 	changed := r.IsUrgent() || r.Code != errcode.None || r.Bytes() > 0
 	if changed || hasUnread || r.OutOfSync {
 		f.unfinished = append(f.unfinished, unfinishedPartition{entry, r.Bytes()})
@@ -316,7 +330,8 @@ func (f *fetchOp) attempt(expired bool) (complete bool, missingBytes int) {
 	if f.tryComplete(expired) {
 		return true, 0
 	}
-	// This check must follow the drain, which clears the interrupt of a WakeFetch.
+	// IsWoken reports whether the follower has sent a WakeFetch. This check must follow the drain,
+	// which clears the interrupt of that request.
 	if f.session.IsWoken() && f.tryComplete(true /* force */) {
 		return true, 0
 	}

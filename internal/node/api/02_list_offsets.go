@@ -82,6 +82,7 @@ func listOffsets(h *Handlers, c *server.Call, req *kmsg.ListOffsetsRequest) serv
 		out := kmsg.NewListOffsetsResponseTopic()
 		out.Topic = t.Topic
 		out.Partitions = make([]kmsg.ListOffsetsResponseTopicPartition, len(t.Partitions))
+		// Internal means that the caller is another node.
 		authorized := c.Internal() || h.authorizeTopic(c, access.Describe, t.Topic)
 		for i, rp := range t.Partitions {
 			lookup := offsetLookup{
@@ -119,6 +120,7 @@ func listOffsets(h *Handlers, c *server.Call, req *kmsg.ListOffsetsRequest) serv
 		timeout = time.Duration(req.TimeoutMillis) * time.Millisecond
 	}
 	deadline := c.Arrived.Add(timeout)
+	// Overlapping lets the connection's next request start while this one waits.
 	return respondAfterContext(c, func(ctx context.Context) kmsg.Response {
 		ctx, cancel := env.WithTimeout(ctx, h.Env.Clock, deadline.Sub(h.Env.Clock.Now()))
 		defer cancel()
@@ -158,6 +160,7 @@ type offsetLookup struct {
 func (ol *offsetLookup) open(
 	c *server.Call, topic *metadata.Topic, whole *kmsg.ListOffsetsRequest,
 ) (code errcode.Code) {
+	// Hosted returns the local replica, whether it leads or follows.
 	ol.part, code = ol.handlers.Partitions.Hosted(topic, ol.req.Partition)
 	if code != errcode.None {
 		return code
@@ -170,7 +173,7 @@ func (ol *offsetLookup) open(
 	}
 	replica := ident.BrokerID(whole.ReplicaID)
 	deadline := c.Arrived.Add(ol.handlers.Config.RequestTimeout)
-	leaderOnly := replica != debuggingReplica
+	leaderOnly := replica != debuggingReplica // -2, which tools use to ask a follower
 	log, l, code := ol.handlers.openLog(c, ol.part, ident.LeaderEpoch(ol.req.CurrentLeaderEpoch), leaderOnly, deadline)
 	if code != errcode.None {
 		return code
@@ -180,7 +183,7 @@ func (ol *offsetLookup) open(
 	ol.caughtUp = ol.part.HighWatermarkCaughtUp()
 	ol.end = ol.part.HighWatermark()
 	switch {
-	case replica != ident.NoBroker:
+	case replica != ident.NoBroker: // not a consumer
 		ol.caughtUp, ol.end = true, log.End()
 	case whole.IsolationLevel == readCommitted:
 		ol.end = ol.part.LastStableOffset()
@@ -197,7 +200,7 @@ func (ol *offsetLookup) run(ctx context.Context) kmsg.ListOffsetsResponseTopicPa
 			return offsetsError(ol.req.Partition, errcode.NotLeaderOrFollower)
 		}
 		out := offsetsError(ol.req.Partition, errcode.None)
-		tiers := p.Tiers(log)
+		tiers := p.Tiers(log) // a view of the local and the remote log
 		var match commitlog.TimestampAndOffset
 		var found bool
 		var err error
@@ -210,7 +213,7 @@ func (ol *offsetLookup) run(ctx context.Context) kmsg.ListOffsetsResponseTopicPa
 		awaitsHighWatermark := dependsOnEnd && !ol.caughtUp
 		belowLogStart := found && match.Offset < tiers.Start // the local log has not followed a deletion yet
 		switch {
-		case !p.InEpoch(ol.leadership):
+		case !p.InEpoch(ol.leadership): // the leader epoch has changed during the lookup
 			return offsetsError(ol.req.Partition, errcode.NotLeaderOrFollower)
 		case tiers.Changed() || p.LogStart() != tiers.Start:
 			continue // records were deleted or have moved to the remote log during the lookup

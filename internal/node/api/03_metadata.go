@@ -99,6 +99,7 @@ func (h *Handlers) topicsToAutoCreate(
 }
 
 func (h *Handlers) metadataBrokers(c *server.Call, req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
+	// Unlike the applied image, this one stays current while a replica is blocked on its disk.
 	im := h.routingImage()
 	resp := kmsg.NewPtrMetadataResponse()
 	resp.ClusterID = kmsg.StringPtr(h.Config.ClusterID)
@@ -108,6 +109,7 @@ func (h *Handlers) metadataBrokers(c *server.Call, req *kmsg.MetadataRequest) *k
 		resp.AuthorizedOperations = h.clusterOperations(c)
 	}
 	for node := range im.Brokers() {
+		// ok is false if the broker does not advertise the client's listener.
 		endpoint, ok := advertisedEndpoint(im, c.Peer, node)
 		if !ok || node.Fenced {
 			continue
@@ -150,7 +152,7 @@ func (h *Handlers) clusterOperations(c *server.Call) int32 {
 func (h *Handlers) metadataResponse(
 	c *server.Call, req *kmsg.MetadataRequest, createErrors map[string]errcode.Code,
 ) *kmsg.MetadataResponse {
-	im := h.routingImage()
+	im := h.routingImage() // current even while a replica is blocked on its disk
 	resp := h.metadataBrokers(c, req)
 	if req.Topics == nil || (c.Version == 0 && len(req.Topics) == 0) {
 		for t := range im.Topics() {
@@ -177,6 +179,8 @@ func (h *Handlers) metadataResponse(
 		seenNames[name] = true
 		resp.Topics = append(resp.Topics, h.metadataByName(c, req, im, name, createErrors))
 	}
+	// An isolated broker that serves none of these partitions omits itself, so that clients ask
+	// another.
 	h.referToOtherBrokers(resp)
 	return resp
 }
@@ -239,6 +243,8 @@ func (h *Handlers) metadataTopic(
 	}
 	out.Partitions = make([]kmsg.MetadataResponseTopicPartition, len(t.Partitions))
 	for i, p := range t.Partitions {
+		// The code is an error if the leader is unavailable or has no endpoint on the caller's
+		// listener.
 		code := h.leaderCode(im, c, p)
 		leader := p.Leader
 		if code != errcode.None {

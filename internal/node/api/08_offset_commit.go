@@ -43,6 +43,8 @@ func offsetCommit(h *Handlers, c *server.Call, req *kmsg.OffsetCommitRequest) se
 	if c.Version == 0 { // the client has sent no FindCoordinator, which would create the topic
 		h.ensureOffsetsTopic(c)
 	}
+	// startFanOut runs operations, here one, and responds once each has called done. Writes makes
+	// the coordinator reject the command while its log accepts no records.
 	return startFanOut(1, func(_ int, done func()) func() {
 		return submitGroupCommand(h, req.Group, coordinator.Writes, op.execute,
 			func(codes []errcode.Code, code errcode.Code) {
@@ -114,7 +116,7 @@ func (op *offsetCommitOp) addTopic(topic *metadata.Topic, t kmsg.OffsetCommitReq
 			o := group.CommitOffset{
 				Partition: moldau.TopicPartition{Topic: topic.Name, Partition: p.Partition},
 				Topic:     topic.ID,
-				Next:      moldau.Offset(p.Offset),
+				Next:      moldau.Offset(p.Offset), // the next offset to consume
 				Epoch:     ident.LeaderEpoch(p.LeaderEpoch),
 				Timestamp: moldau.Timestamp(p.Timestamp),
 			}
@@ -128,6 +130,8 @@ func (op *offsetCommitOp) addTopic(topic *metadata.Topic, t kmsg.OffsetCommitReq
 	op.resp.Topics = append(op.resp.Topics, out)
 }
 
+// execute runs on the group's coordinator. The ticket to identifies the caller that awaits the
+// reply.
 func (op *offsetCommitOp) execute(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
 	return g.CommitOffsets(now, to, &op.commit)
 }

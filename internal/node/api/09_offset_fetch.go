@@ -46,6 +46,7 @@ func offsetFetch(h *Handlers, c *server.Call, req *kmsg.OffsetFetchRequest) serv
 	im := h.Metadata.Image()
 	results := make([]kmsg.OffsetFetchResponseGroup, len(req.Groups))
 	caller := *c // copied for authorization after the handler returns
+	// startFanOut starts one operation per group, and responds once each has called done.
 	return startFanOut(len(req.Groups), func(i int, done func()) func() {
 		f := &offsetFetchOp{
 			handlers:      h,
@@ -67,6 +68,8 @@ func distinctOffsets(groups []kmsg.OffsetFetchRequestGroup) []kmsg.OffsetFetchRe
 		name string
 		id   ident.TopicID
 	}
+	// complete holds the groups that have asked for all offsets, and add reports whether one is
+	// new. partial holds the partitions that each group has named so far.
 	complete := set[string]{}
 	partial := map[string]requested[topic, int32]{}
 	return filter(groups, func(g *kmsg.OffsetFetchRequestGroup) bool {
@@ -79,6 +82,8 @@ func distinctOffsets(groups []kmsg.OffsetFetchRequestGroup) []kmsg.OffsetFetchRe
 			partial[g.Group] = seen
 		}
 		g.Topics = filter(g.Topics, func(t *kmsg.OffsetFetchRequestGroupTopic) bool {
+			// dropRepeats removes the partitions named before, and reports whether the whole entry
+			// is a repeat.
 			return !seen.dropRepeats(topic{t.Topic, t.TopicID}, &t.Partitions)
 		})
 		return !found || len(g.Topics) > 0
@@ -145,10 +150,14 @@ func (f *offsetFetchOp) start(done func()) (cancel func()) {
 		Member: f.req.MemberID,
 		Epoch:  f.req.MemberEpoch,
 	}
+	// A deposed coordinator could return outdated offsets. It proves its leadership by writing a
+	// record.
 	f.fetch.ProveLeadership = f.requireStable && f.shouldProveLeadership()
 	for _, t := range f.req.Topics {
 		f.addTopic(t, errcode.None)
 	}
+	// MostlyReads lets the command run even while the coordinator's log accepts no records. The
+	// ticket identifies the caller that awaits the reply.
 	return submitGroupCommand(f.handlers, f.req.Group, coordinator.MostlyReads,
 		func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.FetchOffsets(now, ticket, &f.fetch)
@@ -231,7 +240,7 @@ func (f *offsetFetchOp) setResult(r group.FetchResult, code errcode.Code) {
 
 func fillOffset(p *kmsg.OffsetFetchResponseGroupTopicPartition, o group.Offset, code errcode.Code) {
 	p.ErrorCode = int16(code)
-	p.Offset = int64(o.Next)
+	p.Offset = int64(o.Next) // the committed offset
 	p.LeaderEpoch = int32(o.Epoch)
 	p.Metadata = &o.Metadata
 }

@@ -100,13 +100,14 @@ func (h *Handlers) ensureOffsetsTopic(c *server.Call) {
 	if h.Metadata.Image().Topic(ident.OffsetsTopic) != nil {
 		return
 	}
+	// PrepareToBlock flushes the buffered responses. The context ends when the connection closes.
 	h.createInternalTopic(server.ContextUntil(c.PrepareToBlock()), ident.OffsetsTopic)
 }
 
 // coordinatorTopic returns the internal topic for the request's key type. It returns "" if the type
 // has no topic or all keys will be rejected.
 func (h *Handlers) coordinatorTopic(c *server.Call, req *kmsg.FindCoordinatorRequest) string {
-	if c.Version < 4 {
+	if c.Version < 4 { // older versions have a single key
 		req.CoordinatorKeys = []string{req.CoordinatorKey}
 	}
 	keys, ok := keyTypes[req.CoordinatorType]
@@ -126,7 +127,7 @@ func (h *Handlers) coordinatorTopic(c *server.Call, req *kmsg.FindCoordinatorReq
 func (h *Handlers) fillCoordinators(
 	c *server.Call, req *kmsg.FindCoordinatorRequest, resp *kmsg.FindCoordinatorResponse,
 ) {
-	if c.Version < 4 {
+	if c.Version < 4 { // older versions have a single result, in top-level fields
 		result := h.findCoordinatorForKey(c, req.CoordinatorType, req.CoordinatorKey)
 		if result.ErrorCode == 0 {
 			result.ErrorMessage = messagef("%s", errcode.None) // Kafka sends this message in these versions
@@ -191,8 +192,10 @@ func checkCoordinatorKey(kind int8, version int16, key string) error {
 // coordinatorEndpoint returns the leader of the internal topic partition that owns key, and its
 // endpoint on the caller's listener (W-8).
 func (h *Handlers) coordinatorEndpoint(c *server.Call, name, key string) (wire.CurrentLeader, wire.NodeEndpoint, bool) {
-	im := h.routingImage()
+	im := h.routingImage() // current even while a replica is blocked on its disk
 	topic := im.Topic(name)
+	// This broker abandons a partition that it leads if another in-sync replica has probably taken
+	// over.
 	if topic == nil || h.abandonsPartition(topic.Partitions[coordinator.PartitionOf(key, len(topic.Partitions))]) {
 		return wire.CurrentLeader{}, wire.NodeEndpoint{}, false
 	}

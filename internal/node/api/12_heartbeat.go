@@ -36,12 +36,16 @@ func heartbeat(h *Handlers, c *server.Call, req *kmsg.HeartbeatRequest) server.P
 	command := func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 		return g.Heartbeat(now, ticket, req)
 	}
+	// DisconnectTimeout reads the tagged field 10080.
 	if timeout, ok := wire.DisconnectTimeout(req); ok && h.isAuthorized(c, access.Read, access.Group, req.Group) {
 		watch := watchConnection(h, c, req, timeout)
 		command = func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.HeartbeatWithWatch(now, ticket, req, watch)
 		}
 	}
+	// handleGroupRequest authorizes the request and runs the command on the group's coordinator,
+	// where the ticket identifies the waiting caller. MostlyReads lets it run even while the
+	// coordinator's log accepts no records.
 	return handleGroupRequest(h, c, req.Group, coordinator.MostlyReads, reject, command)
 }
 

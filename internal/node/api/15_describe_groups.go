@@ -29,7 +29,9 @@ func describeGroups(h *Handlers, c *server.Call, req *kmsg.DescribeGroupsRequest
 	resp := kmsg.NewPtrDescribeGroupsResponse()
 	resp.Groups = make([]kmsg.DescribeGroupsResponseGroup, len(req.Groups))
 	version := c.Version
+	// The journal is the history of a group's rebalances.
 	wantsJournal := wire.TaggedField(&req.UnknownTags, wire.JournalTag) != nil
+	// startFanOut starts one operation per group, and responds once each has called done.
 	return startFanOut(len(req.Groups), func(i int, done func()) func() {
 		out := &resp.Groups[i]
 		reject := func(code errcode.Code) {
@@ -45,6 +47,8 @@ func describeGroups(h *Handlers, c *server.Call, req *kmsg.DescribeGroupsRequest
 		if req.IncludeAuthorizedOperations {
 			operations = h.authorizedOperations(c, access.Group, req.Groups[i])
 		}
+		// MostlyReads lets the command run even while the coordinator's log accepts no records. The
+		// ticket identifies the caller that awaits the reply.
 		return submitGroupCommand(h, req.Groups[i], coordinator.MostlyReads,
 			func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 				return g.Describe(now, ticket, req.Groups[i], version)

@@ -28,6 +28,9 @@ func listGroups(h *Handlers, c *server.Call, req *kmsg.ListGroupsRequest) server
 	codes := make([]errcode.Code, len(led))
 	canDescribeAll := h.isAuthorizedOnCluster(c, access.Describe)
 	caller := *c // copied for authorization after the handler returns
+	// startFanOut starts one operation per partition, and responds once each has called done.
+	// MostlyReads lets a command run even while the partition accepts no records. The ticket
+	// identifies the caller that awaits the reply.
 	return startFanOut(len(led), func(i int, done func()) func() {
 		return h.submitToGroupPartition(led[i], coordinator.MostlyReads,
 			func(g *group.Groups, _ time.Time, ticket rsm.Ticket) group.Output {
@@ -48,7 +51,7 @@ func listGroups(h *Handlers, c *server.Call, req *kmsg.ListGroupsRequest) server
 			}
 			for _, g := range list {
 				if coordinator.PartitionOf(g.Group, partitions) != led[i] {
-					continue // stored under an older partition mapping; unreachable until it expires
+					continue // its ID now maps to another partition, so no request can reach it
 				}
 				if canDescribeAll || h.isAuthorized(&caller, access.Describe, access.Group, g.Group) {
 					resp.Groups = append(resp.Groups, g)

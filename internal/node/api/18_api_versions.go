@@ -32,10 +32,12 @@ func apiVersions(h *Handlers, c *server.Call) server.Pending {
 		}
 		return respondNow(resp, 0 /* version */)
 	}
+	// decodeBudget limits the memory that decoding a body of this size may allocate.
 	req, err := wire.Decode(c.Key, c.Version, c.Body, decodeBudget(len(c.Body)))
 	if err != nil {
 		return server.CloseConnection(fmt.Errorf("malformed ApiVersions request, version %d: %w", c.Version, err))
 	}
+	// v3 adds the client's software name and version, and the features in the response.
 	if versionsReq := req.(*kmsg.ApiVersionsRequest); c.Version >= 3 {
 		if code := h.checkAPIVersionsRequest(versionsReq); code != errcode.None {
 			resp.ErrorCode = int16(code)
@@ -97,6 +99,7 @@ func (h *Handlers) addFeatures(resp *kmsg.ApiVersionsResponse, version int16) {
 			MaxVersionLevel: level,
 		})
 	}
+	// kraft.version is constant here, so it is not among the features in the metadata.
 	resp.FinalizedFeatures = append(resp.FinalizedFeatures, kmsg.ApiVersionsResponseFinalizedFeature{
 		Name:            controller.KRaftVersionFeature,
 		MinVersionLevel: controller.KRaftVersion,

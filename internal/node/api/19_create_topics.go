@@ -29,6 +29,8 @@ import (
 
 func createTopics(h *Handlers, c *server.Call, req *kmsg.CreateTopicsRequest) server.Pending {
 	if attach := wire.TaggedField(&req.UnknownTags, schema.RemoteTag); attach != nil {
+		// The field lists segments that are already in remote storage, from which a topic is
+		// restored.
 		return h.attachRemoteLogs(c, req, attach)
 	}
 	var rejected []kmsg.CreateTopicsResponseTopic
@@ -48,14 +50,17 @@ func createTopics(h *Handlers, c *server.Call, req *kmsg.CreateTopicsRequest) se
 	}
 	env := h.controllerEnv()
 	const quotaErrorVersion = 6 // the first that knows THROTTLING_QUOTA_EXCEEDED (KIP-599)
+	// The meter charges the new partitions to the client's controller_mutation_rate quota.
 	mutations := h.newMutationMeter(c, quotaErrorVersion)
 	env.AdmitMutation = mutations.admit
+	// changeMetadata runs the function on this node's controller, with its latest metadata as head,
+	// and responds once the returned records are committed.
 	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.CreateTopicsResponse, []schema.Record) {
 		resp, recs := controller.CreateTopics(head, req, env)
 		resp.ThrottleMillis = mutations.throttleMillis()
 		for i := range resp.Topics {
 			if !h.isAuthorized(c, access.DescribeConfigs, access.Topic, resp.Topics[i].Topic) {
-				controller.HideConfigs(&resp.Topics[i])
+				controller.HideConfigs(&resp.Topics[i]) // also hides the partition count and replication factor
 			}
 		}
 		resp.Topics = append(resp.Topics, rejected...)

@@ -41,9 +41,12 @@ func deleteTopics(h *Handlers, c *server.Call, req *kmsg.DeleteTopicsRequest) se
 	}
 	env := h.controllerEnv()
 	const quotaErrorVersion = 5 // the first that knows THROTTLING_QUOTA_EXCEEDED (KIP-599)
+	// The meter charges the deleted partitions to the client's controller_mutation_rate quota.
 	mutations := h.newMutationMeter(c, quotaErrorVersion)
 	env.AdmitMutation = mutations.admit
 	originals := c.OriginalTopics
+	// changeMetadata runs the function on this node's controller, with its latest metadata as head,
+	// and responds once the returned records are committed.
 	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.DeleteTopicsResponse, []schema.Record) {
 		rejected = append(rejected, spareRecreatedTopics(head, req, originals)...)
 		resp, recs := controller.DeleteTopics(head, req, env)

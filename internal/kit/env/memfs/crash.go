@@ -58,6 +58,9 @@ func (f *FS) Crash(keep Keep, seed uint64) *FS {
 	return after
 }
 
+// crash computes the nodes that survive. A node is a file or directory. It has a visible state
+// (data or children), a durable state (synced or durable), and the unsynced changes between them
+// (writes or dirChanges). A write without bytes sets the length of the file to off.
 type crash struct {
 	keep Keep
 	rand *rand.Rand

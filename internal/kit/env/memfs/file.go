@@ -6,7 +6,8 @@ import (
 	"io/fs"
 )
 
-// file is an open file.
+// file is an open file. Its node holds the content and the unsynced writes. beforeOp runs the
+// test's hook, which may inject an error.
 type file struct {
 	fs       *FS
 	node     *node
@@ -51,6 +52,7 @@ func (f *file) ReadAt(p []byte, off int64) (int, error) {
 
 func (f *file) WriteAt(p []byte, off int64) (int, error) {
 	err := f.fs.beforeOp(Op{Kind: "write", Name: f.name, Off: off, Len: len(p)})
+	// A ShortWrite from the hook lets the first N bytes through before the write fails.
 	if short := (ShortWrite{}); errors.As(err, &short) {
 		p = p[:min(short.N, len(p))]
 	} else if err != nil {
@@ -92,7 +94,7 @@ func (f *file) Truncate(size int64) error {
 	if size < 0 {
 		return pathError("truncate", f.name, fs.ErrInvalid)
 	}
-	f.node.write(write{off: size})
+	f.node.write(write{off: size}) // a write without bytes sets the length
 	return nil
 }
 

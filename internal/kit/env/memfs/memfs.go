@@ -165,6 +165,8 @@ func (f *FS) Create(name string) (env.File, error) {
 		return nil, pathError("create", name, fs.ErrExist)
 	}
 	n := &node{modified: f.now()}
+	// A dirChange maps names to their new nodes, or to nil for a removal. It is durable only after
+	// a sync.
 	dir.changeEntries(dirChange{last: n})
 	f.opened++
 	return &file{fs: f, node: n, name: name}, nil
@@ -386,7 +388,7 @@ func (f *FS) Space(string) (total, free int64, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.Capacity == 0 {
-		return 1 << 40, 1 << 39, nil
+		return 1 << 40, 1 << 39, nil // no limit: 1 TiB, of which half is free
 	}
 	return f.Capacity, f.Capacity - f.root.size(), nil
 }

@@ -17,7 +17,7 @@ const windowBytes = 256 << 10
 // pipe is one direction of a connection.
 type pipe struct {
 	net      *Network
-	link     link
+	link     // the sending and the receiving host     link
 	changed  sync.Cond
 	segments []segment
 	buffered int // bytes in segments
@@ -116,6 +116,7 @@ func (c *conn) Write(b []byte) (written int, err error) {
 		switch {
 		case p.writerClosed:
 			return written, opError("write", c.remote, net.ErrClosed)
+		// A closed peer responds with a reset, which arrives only if the link back is not blocked.
 		case p.reset, p.readerClosed && !n.blocked[c.in.link]:
 			return written, opError("write", c.remote, syscall.ECONNRESET)
 		case expired(c.writeDeadline):
