@@ -164,9 +164,8 @@ func (c *cli) runGroupDelete(ctx context.Context, o groupDeleteOptions) error {
 	return c.deleteGroups(ctx, cl, names)
 }
 
-// deletableGroups returns the existing groups that s selects. A queue is a share group, with a
-// second group that tracks which of its dead letters were sent back for another attempt. If a
-// pattern matches either, it is reported and left out.
+// deletableGroups returns the existing groups that s selects. A queue consists of a share group and
+// a group for redriving its dead letters. If a pattern matches either, it is reported and left out.
 func (c *cli) deletableGroups(ctx context.Context, cl *client, s *selection) ([]string, error) {
 	groups, err := cl.admin.ListGroups(ctx, nil /* states */, nil /* types */)
 	if err != nil {

@@ -115,7 +115,7 @@ func (h *history) recordLocked(at time.Time, a admin.Activity, traffic map[int32
 	for key, series := range h.mu.series {
 		value, isMeasured := values[key]
 		// A total of NaN means that the metric could not be measured. Otherwise a missing value is
-		// zero, except for a broker, which then has not responded.
+		// zero, except for a broker, where it is unknown.
 		if math.IsNaN(values[totalOf(key.metric)]) || (key.metric.isByBroker() && !isMeasured) {
 			value = math.NaN()
 		}

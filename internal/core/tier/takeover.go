@@ -17,7 +17,7 @@ const (
 )
 
 // HeartbeatInterval returns the time between the heartbeats of a broker. tasks is the interval of
-// its tiered storage tasks, remote.log.manager.task.interval.ms.
+// its tiered storage tasks, which is at most remote.log.manager.task.interval.ms.
 func HeartbeatInterval(tasks time.Duration) time.Duration {
 	return min(max(tasks, heartbeatIntervalMin), heartbeatIntervalMax)
 }

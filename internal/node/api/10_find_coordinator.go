@@ -194,8 +194,8 @@ func checkCoordinatorKey(kind int8, version int16, key string) error {
 func (h *Handlers) coordinatorEndpoint(c *server.Call, name, key string) (wire.CurrentLeader, wire.NodeEndpoint, bool) {
 	im := h.routingImage() // current even while a replica is blocked on its disk
 	topic := im.Topic(name)
-	// This broker abandons a partition that it leads if another in-sync replica has probably taken
-	// over.
+	// abandonsPartition is true if the metadata names this broker as the leader, although another
+	// in-sync replica has probably taken over.
 	if topic == nil || h.abandonsPartition(topic.Partitions[coordinator.PartitionOf(key, len(topic.Partitions))]) {
 		return wire.CurrentLeader{}, wire.NodeEndpoint{}, false
 	}

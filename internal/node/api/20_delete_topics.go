@@ -26,6 +26,8 @@ import (
 func deleteTopics(h *Handlers, c *server.Call, req *kmsg.DeleteTopicsRequest) server.Pending {
 	var rejected []kmsg.DeleteTopicsResponseTopic
 	if !h.isAuthorizedOnCluster(c, access.Delete) {
+		// Committed is the latest metadata that this node has received, even if the broker has not
+		// applied it.
 		im := h.Metadata.Committed()
 		reject := func(t kmsg.DeleteTopicsRequestTopic) bool {
 			out := h.authorizeDeletion(c, im, t)

@@ -17,7 +17,7 @@ const windowBytes = 256 << 10
 // pipe is one direction of a connection.
 type pipe struct {
 	net      *Network
-	link     // the sending and the receiving host     link
+	link     link // the sending and the receiving host
 	changed  sync.Cond
 	segments []segment
 	buffered int // bytes in segments
