@@ -58,6 +58,8 @@ func deleteRecords(h *Handlers, c *server.Call, req *kmsg.DeleteRecordsRequest) 
 		resp.Topics = append(resp.Topics, out)
 	}
 	h.commitDeletions(c, tiered)
+	// The new log start offsets become durable here. The result has the error of each log
+	// directory.
 	checkpointErrors := h.Logs.CheckpointLogStarts()
 	var waiting []pendingDeletion
 	for _, t := range resp.Topics {
@@ -82,6 +84,7 @@ func deleteRecords(h *Handlers, c *server.Call, req *kmsg.DeleteRecordsRequest) 
 		return respondNow(resp, c.Version)
 	}
 	resp.SetVersion(c.Version)
+	// The connection runs the first function until it returns, and then responds with the second.
 	return server.Poll(func(closed <-chan struct{}) {
 		timer := h.Env.Clock.NewTimer(lowWatermarkPollInterval)
 		defer timer.Stop()
@@ -134,7 +137,8 @@ func (h *Handlers) commitDeletions(c *server.Call, d tieredDeletions) {
 	if len(d.changes) == 0 {
 		return
 	}
-	c.PrepareToBlock()
+	c.PrepareToBlock() // sends the connection's buffered responses before the wait
+	// h.Tier manages tiered storage. It has the controller commit the changes.
 	for i, code := range h.Tier.DeleteRecords(d.changes) {
 		if code != errcode.None {
 			d.results[i].ErrorCode = int16(code)
@@ -143,8 +147,8 @@ func (h *Handlers) commitDeletions(c *server.Call, d tieredDeletions) {
 	}
 }
 
-// deletePartitionRecords returns the new log start offset. For a tiered topic, that holds only once the
-// returned change is committed.
+// deletePartitionRecords returns the new log start offset, or -1 with an error. For a tiered topic,
+// that offset holds only once the returned change is committed to the metadata log.
 func (h *Handlers) deletePartitionRecords(
 	c *server.Call,
 	topic *metadata.Topic,
@@ -161,7 +165,7 @@ func (h *Handlers) deletePartitionRecords(
 	if !h.awaitLoaded(c, p, deadline) {
 		return -1, nil, errcode.RequestTimedOut
 	}
-	if !p.Settings().DeleteAllowed {
+	if !p.Settings().DeleteAllowed { // cleanup.policy is only compact
 		return -1, nil, errcode.PolicyViolation
 	}
 	low, err := p.DeleteRecords(moldau.Offset(req.Offset))
@@ -173,6 +177,7 @@ func (h *Handlers) deletePartitionRecords(
 		return int64(uncommitted.Change.Start), &uncommitted.Change, errcode.None
 	case errors.Is(err, partition.ErrAboveHighWatermark):
 		return -1, nil, errcode.OffsetOutOfRange
+	// A partition is gone once it has been removed from this broker.
 	case errors.Is(err, partition.ErrNotLeader), errors.Is(err, partition.ErrOffline) && p.IsGone():
 		return -1, nil, errcode.NotLeaderOrFollower
 	default:

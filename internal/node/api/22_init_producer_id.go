@@ -28,6 +28,8 @@ import (
 func initProducerID(h *Handlers, c *server.Call, req *kmsg.InitProducerIDRequest) server.Pending {
 	const producerFencedVersion = 4 // the first that knows PRODUCER_FENCED
 	version := c.Version
+	// write builds the response. fencedCode returns INVALID_PRODUCER_EPOCH instead of
+	// PRODUCER_FENCED to older versions.
 	write := func(reply txn.ProducerReply) kmsg.Response {
 		resp := kmsg.NewPtrInitProducerIDResponse()
 		resp.ErrorCode = int16(fencedCode(reply.Code, version, producerFencedVersion))
@@ -39,11 +41,12 @@ func initProducerID(h *Handlers, c *server.Call, req *kmsg.InitProducerIDRequest
 		return respondNow(write(txn.ProducerReply{Code: code, Producer: rsm.NoProducer()}), version)
 	}
 	expected := rsm.NoProducer()
-	if version >= 3 {
+	if version >= 3 { // an existing producer passes its ID and epoch (KIP-360)
 		expected = producerOf(req.ProducerID, req.ProducerEpoch)
 	}
 	hasOnlyIDOrEpoch := (expected.ID == ident.NoProducer) != (expected.Epoch == -1)
 	if req.TransactionalID != nil {
+		// The ID must not be empty, and the caller needs WRITE permission on it.
 		code := h.checkTransactionalID(c, *req.TransactionalID)
 		switch {
 		case code != errcode.None:
@@ -51,6 +54,8 @@ func initProducerID(h *Handlers, c *server.Call, req *kmsg.InitProducerIDRequest
 		case hasOnlyIDOrEpoch:
 			return reject(errcode.InvalidRequest)
 		}
+		// The command first runs without a newID, and again with one if the coordinator needs it.
+		// The ticket identifies this caller, to which the state machine may reply later.
 		return h.respondWithProducer(c, *req.TransactionalID, func(newID ident.ProducerID) txnCommand {
 			initReq := &txn.Init{
 				ID:            *req.TransactionalID,
@@ -64,7 +69,7 @@ func initProducerID(h *Handlers, c *server.Call, req *kmsg.InitProducerIDRequest
 		}, write)
 	}
 	writeAnyTopic := actionOf(c.Peer, access.Write, access.Topic, "")
-	writeAnyTopic.AnyName = true
+	writeAnyTopic.AnyName = true // a permission on any one topic is enough
 	// WRITE on any topic is an alternative to IDEMPOTENT_WRITE (KIP-679).
 	if !h.isAuthorizedOnCluster(c, access.IdempotentWrite) && !h.authorizeAction(writeAnyTopic, c.Key) {
 		return reject(errcode.ClusterAuthorizationFailed)
@@ -72,6 +77,8 @@ func initProducerID(h *Handlers, c *server.Call, req *kmsg.InitProducerIDRequest
 	if hasOnlyIDOrEpoch {
 		return reject(errcode.InvalidRequest)
 	}
+	// Allocate may wait for the controller. PrepareToBlock sends the buffered responses, and
+	// returns a channel that closes with the connection.
 	id, err := h.ProducerIDs.Allocate(c.PrepareToBlock())
 	if err != nil {
 		return reject(errcode.CoordinatorLoadInProgress) // the client retries

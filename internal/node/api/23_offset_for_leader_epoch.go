@@ -56,22 +56,26 @@ func (h *Handlers) fillEpochEnd(
 	out *kmsg.OffsetForLeaderEpochResponseTopicPartition,
 	deadline time.Time,
 ) errcode.Code {
-	p, code := h.Partitions.Hosted(topic, req.Partition)
+	p, code := h.Partitions.Hosted(topic, req.Partition) // the local replica, whether it leads or follows
 	if code != errcode.None {
 		return code
 	}
+	// openLog waits for the log to load and validates the client's epoch. l is the partition's
+	// current leader and leader epoch.
 	log, l, code := h.openLog(c, p, ident.LeaderEpoch(req.CurrentLeaderEpoch), true /* leaderOnly */, deadline)
 	if code != errcode.None {
 		return code
 	}
 	epoch, end := ident.LeaderEpoch(req.LeaderEpoch), log.End()
+	// mayBeDeposed means that another replica may have led without this broker's knowledge. The
+	// client may then rightly be ahead, and the usual result would make it reset its offset.
 	if epoch > l.Epoch && h.mayBeDeposed(topic.ID, req.Partition) {
 		return errcode.NotLeaderOrFollower
 	}
 	if epoch != l.Epoch {
-		epoch, end = p.Tiers(log).EpochEnd(epoch)
+		epoch, end = p.Tiers(log).EpochEnd(epoch) // searches the local and the remote log
 	}
-	if !p.InEpoch(l) {
+	if !p.InEpoch(l) { // the leader epoch has changed during the lookup
 		return errcode.NotLeaderOrFollower
 	}
 	out.LeaderEpoch, out.EndOffset = int32(epoch), int64(end)

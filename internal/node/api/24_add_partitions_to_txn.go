@@ -37,7 +37,7 @@ func addPartitionsToTxn(h *Handlers, c *server.Call, req *kmsg.AddPartitionsToTx
 			resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
 			return respondNow(resp, c.Version)
 		}
-		txnVersion = transactions.V2
+		txnVersion = transactions.V2 // transaction version 2 (KIP-890)
 	} else {
 		single := kmsg.AddPartitionsToTxnRequestTransaction{
 			TransactionalID: req.TransactionalID,
@@ -54,6 +54,8 @@ func addPartitionsToTxn(h *Handlers, c *server.Call, req *kmsg.AddPartitionsToTx
 	}
 	im := h.Metadata.Image()
 	ops := make([]*addPartitionsOp, len(req.Transactions))
+	// startFanOut starts the operations that the response waits for. Each calls done when it ends,
+	// and returns a function that cancels it, or nil.
 	return startFanOut(len(ops), func(i int, done func()) func() {
 		ops[i] = h.newAddPartitionsOp(c, im, &req.Transactions[i], txnVersion)
 		return ops[i].start(h, done)
@@ -93,12 +95,14 @@ func (h *Handlers) newAddPartitionsOp(
 			Version:    txnVersion,
 		},
 	}
-	if c.Internal() { // another broker batches transactions, and one that waits must not hold up the others
+	// An internal caller is another broker, which batches transactions. One that waits for the
+	// markers of the previous transaction must not hold up the others, so its wait is short.
+	if c.Internal() {
 		op.add.MaxMarkerWait = transactions.BatchedMarkerWait
 	}
 	fromBroker := c.Version >= addPartitionsBrokerVersion
 	if !fromBroker {
-		op.code = h.checkTransactionalID(c, req.TransactionalID)
+		op.code = h.checkTransactionalID(c, req.TransactionalID) // not empty, and with WRITE permission
 	} else if req.TransactionalID == "" {
 		op.code = errcode.InvalidRequest
 	}
@@ -134,6 +138,8 @@ func (op *addPartitionsOp) start(h *Handlers, done func()) (cancel func()) {
 		done()
 		return nil
 	}
+	// accessOf lets a mere verification run while the coordinator cannot append to its log. The
+	// ticket identifies this caller, to which the state machine may reply later.
 	return submitTxnCommand(h, op.add.ID, accessOf(&op.add),
 		func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 			return s.AddPartitions(now, ticket, &op.add)
@@ -157,6 +163,8 @@ func (op *addPartitionsOp) appendResults(resp *kmsg.AddPartitionsToTxnResponse, 
 				code = op.code
 			}
 			const producerFencedVersion = 2 // the first that knows PRODUCER_FENCED
+			// fencedCode returns INVALID_PRODUCER_EPOCH instead of PRODUCER_FENCED to older
+			// versions.
 			code = fencedCode(code, version, producerFencedVersion)
 			topic.Partitions = append(topic.Partitions, kmsg.AddPartitionsToTxnResponseTransactionTopicPartition{
 				Partition: index,

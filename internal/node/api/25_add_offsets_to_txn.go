@@ -24,7 +24,7 @@ import (
 
 func addOffsetsToTxn(h *Handlers, c *server.Call, req *kmsg.AddOffsetsToTxnRequest) server.Pending {
 	resp := kmsg.NewPtrAddOffsetsToTxnResponse()
-	code := h.checkTransactionalID(c, req.TransactionalID)
+	code := h.checkTransactionalID(c, req.TransactionalID) // not empty, and with WRITE permission
 	if code == errcode.None {
 		code = h.authorizeGroup(c, access.Read, req.Group)
 	}
@@ -43,15 +43,20 @@ func addOffsetsToTxn(h *Handlers, c *server.Call, req *kmsg.AddOffsetsToTxnReque
 			{Topic: ident.OffsetsTopic, Partition: coordinator.PartitionOf(req.Group, partitions)},
 		},
 	}
+	// The response waits for this one operation, which calls done and returns its cancel function.
 	return startFanOut(1, func(_ int, done func()) func() {
+		// Writes marks a command that the coordinator rejects while it cannot append to its log.
+		// The ticket identifies this caller, to which the state machine may reply later.
 		return submitTxnCommand(h, add.ID, coordinator.Writes,
 			func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 				return s.AddPartitions(now, ticket, add)
 			}, func(codes []errcode.Code, code errcode.Code) {
 				if code == errcode.None {
-					code = codes[0]
+					code = codes[0] // of the only partition
 				}
 				const producerFencedVersion = 2 // the first that knows PRODUCER_FENCED
+				// fencedCode returns INVALID_PRODUCER_EPOCH instead of PRODUCER_FENCED to older
+				// versions.
 				resp.ErrorCode = int16(fencedCode(code, req.Version, producerFencedVersion))
 				done()
 			})

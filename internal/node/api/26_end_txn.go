@@ -27,6 +27,8 @@ import (
 func endTxn(h *Handlers, c *server.Call, req *kmsg.EndTxnRequest) server.Pending {
 	const producerFencedVersion = 2 // the first that knows PRODUCER_FENCED
 	version := c.Version
+	// write builds the response. fencedCode returns INVALID_PRODUCER_EPOCH instead of
+	// PRODUCER_FENCED to older versions.
 	write := func(reply txn.ProducerReply) kmsg.Response {
 		resp := kmsg.NewPtrEndTxnResponse()
 		resp.ErrorCode = int16(fencedCode(reply.Code, version, producerFencedVersion))
@@ -34,6 +36,7 @@ func endTxn(h *Handlers, c *server.Call, req *kmsg.EndTxnRequest) server.Pending
 		resp.ProducerEpoch = int16(reply.Producer.Epoch)
 		return resp
 	}
+	// The ID must not be empty, and the caller needs WRITE permission on it.
 	if code := h.checkTransactionalID(c, req.TransactionalID); code != errcode.None {
 		return respondNow(write(txn.ProducerReply{Code: code, Producer: rsm.NoProducer()}), version)
 	}
@@ -41,6 +44,8 @@ func endTxn(h *Handlers, c *server.Call, req *kmsg.EndTxnRequest) server.Pending
 	if version >= 5 { // the client expects the epoch bump of transaction version 2
 		txnVersion = transactions.V2
 	}
+	// The command first runs without a newID, and again with one if the coordinator needs it, such
+	// as when the producer's epoch is exhausted.
 	return h.respondWithProducer(c, req.TransactionalID, func(newID ident.ProducerID) txnCommand {
 		// librdkafka sends InitProducerId when its abort is rejected. It is recognized by
 		// its request version: Java clients have used v2 or later since 2.7.
@@ -53,6 +58,7 @@ func endTxn(h *Handlers, c *server.Call, req *kmsg.EndTxnRequest) server.Pending
 			NewProducerID:       newID,
 			ReinitsOnAbortError: isLibrdkafka,
 		}
+		// The ticket identifies this caller, to which the state machine may reply later.
 		return func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 			return s.EndTransaction(now, ticket, endReq)
 		}

@@ -36,8 +36,9 @@ func writeTxnMarkers(h *Handlers, c *server.Call, req *kmsg.WriteTxnMarkersReque
 			return len(t.Partitions) > 0
 		})
 	})
-	// Only an operator's request is audited and waits for its partitions. A coordinator retries,
-	// and one partition must not delay its other markers.
+	// An internal caller is the coordinator on another broker. Only an operator's request is
+	// audited and waits for its partitions. A coordinator retries, and one partition must not delay
+	// its other markers.
 	if authorized && !c.Internal() {
 		for _, m := range req.Markers {
 			for _, t := range m.Topics {
@@ -48,6 +49,8 @@ func writeTxnMarkers(h *Handlers, c *server.Call, req *kmsg.WriteTxnMarkersReque
 		h.awaitMarkerPartitions(c, req)
 	}
 	resp := kmsg.NewPtrWriteTxnMarkersResponse()
+	// startFanOut starts the operations that the response waits for. Each calls done when it ends,
+	// and returns a function that cancels it, or nil.
 	return startFanOut(len(req.Markers), func(i int, done func()) func() {
 		m := &req.Markers[i]
 		resp.Markers = append(resp.Markers, kmsg.WriteTxnMarkersResponseMarker{ProducerID: m.ProducerID})
@@ -58,7 +61,7 @@ func writeTxnMarkers(h *Handlers, c *server.Call, req *kmsg.WriteTxnMarkersReque
 			rejectCode = errcode.InvalidRequest
 		}
 		var partitions []moldau.TopicPartition
-		var codeFields []*int16
+		var codeFields []*int16 // the error code in resp of each of partitions
 		for _, t := range m.Topics {
 			out := kmsg.WriteTxnMarkersResponseMarkerTopic{
 				Topic:      t.Topic,

@@ -43,7 +43,7 @@ func txnOffsetCommit(h *Handlers, c *server.Call, req *kmsg.TxnOffsetCommitReque
 	op.commit = group.Commit{
 		Group:         req.Group,
 		Member:        "",
-		Generation:    -1,
+		Generation:    -1, // none; the request has it since v3
 		Version:       c.Version,
 		Retention:     -1, // the broker's default
 		Transactional: true,
@@ -53,7 +53,7 @@ func txnOffsetCommit(h *Handlers, c *server.Call, req *kmsg.TxnOffsetCommitReque
 		op.commit.Generation = req.Generation
 		op.commit.Instance = req.InstanceID
 	}
-	requestCode := h.checkTransactionalID(c, req.TransactionalID)
+	requestCode := h.checkTransactionalID(c, req.TransactionalID) // not empty, and with WRITE permission
 	if requestCode == errcode.None {
 		requestCode = h.authorizeGroup(c, access.Read, req.Group)
 	}
@@ -70,6 +70,7 @@ func txnOffsetCommit(h *Handlers, c *server.Call, req *kmsg.TxnOffsetCommitReque
 		return respondNow(op.resp, c.Version)
 	}
 	version := c.Version
+	// The connection runs the first function until it returns, and then responds with the second.
 	return server.Poll(func(closed <-chan struct{}) {
 		op.run(closed)
 	}, func(r *server.Reply) {
@@ -147,8 +148,10 @@ func (op *txnOffsetCommitOp) run(closed <-chan struct{}) {
 		return
 	}
 	epoch := p.Epoch()
+	// The guard is a token for the verification of this transaction, which the append must present.
 	guard, needsVerification := p.StartCoordinatorVerification(op.producer.ID, op.producer.Epoch)
 	addsPartition := op.version >= implicitAddOffsetsVersion
+	// SkipTxnVerification turns off only the check of a client that adds the partition itself.
 	if needsVerification && (addsPartition || !p.Settings().SkipTxnVerification) {
 		code = op.addOrVerifyPartition(moldau.TopicPartition{Topic: ident.OffsetsTopic, Partition: index}, closed)
 	}
@@ -173,7 +176,7 @@ func (op *txnOffsetCommitOp) addOrVerifyPartition(tp moldau.TopicPartition, clos
 		Producer:   op.producer,
 		Partitions: []moldau.TopicPartition{tp},
 		VerifyOnly: op.version < implicitAddOffsetsVersion,
-		Version:    transactions.V2,
+		Version:    transactions.V2, // transaction version 2 (KIP-890)
 	}
 	codes := op.handlers.addToTransaction(add, closed, nil /* timeout */)
 	code := codes[0] // there is one for each partition
@@ -210,6 +213,7 @@ func (op *txnOffsetCommitOp) commitOffsets(
 	cancel := op.handlers.Groups.Do(index, coordinator.Command[*group.Groups, group.Record]{
 		TxnProducer: &op.producer,
 		Guard:       guard,
+		// The ticket identifies this caller, to which the state machine may reply later.
 		Execute: func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			g.OnMetadataUpdate(now, im)
 			return g.CommitOffsets(now, ticket, &op.commit)
@@ -259,6 +263,7 @@ func (op *txnOffsetCommitOp) setResults(codes []errcode.Code, code errcode.Code)
 		if partitionCode == errcode.CoordinatorLoadInProgress && op.version < 2 {
 			partitionCode = errcode.CoordinatorNotAvailable // older producers retry only this code (W-11, KAFKA-7296)
 		}
+		// Versions that do not know TRANSACTION_ABORTABLE get INVALID_TXN_STATE.
 		partitionCode = abortableCode(partitionCode, op.version, abortableOffsetsVersion)
 		op.resp.Topics[at[0]].Partitions[at[1]].ErrorCode = int16(partitionCode)
 	}

@@ -19,6 +19,7 @@ import (
 )
 
 func describeACLs(h *Handlers, c *server.Call, req *kmsg.DescribeACLsRequest) kmsg.Response {
+	// The request needs DESCRIBE on the cluster, and a configured authorizer.
 	if code, message := h.checkACLRequest(c, access.Describe); code != errcode.None {
 		return &kmsg.DescribeACLsResponse{ErrorCode: int16(code), ErrorMessage: &message}
 	}

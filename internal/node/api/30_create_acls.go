@@ -23,10 +23,15 @@ import (
 )
 
 func createACLs(h *Handlers, c *server.Call, req *kmsg.CreateACLsRequest) server.Pending {
+	// The request needs ALTER on the cluster, and a configured authorizer.
 	if code, message := h.checkACLRequest(c, access.Alter); code != errcode.None {
 		return respondNow(errorResponse(req, code, message), c.Version)
 	}
+	// head is the active controller's latest metadata. The response waits until the records that
+	// the command returns are committed.
 	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.CreateACLsResponse, []schema.Record) {
+		// VoterVersions returns the highest level of the feature moldau.version that each voter of
+		// the metadata quorum supports.
 		return controller.CreateACLs(head, req, h.NewUUID, h.Metadata.VoterVersions())
 	})
 }

@@ -21,9 +21,13 @@ import (
 )
 
 func deleteACLs(h *Handlers, c *server.Call, req *kmsg.DeleteACLsRequest) server.Pending {
+	// The request needs ALTER on the cluster, and a configured authorizer.
 	if code, message := h.checkACLRequest(c, access.Alter); code != errcode.None {
 		return respondNow(errorResponse(req, code, message), c.Version)
 	}
+	// The deleted ACLs have stopped taking effect on the responding broker by the time it responds.
+	// head is the active controller's latest metadata. The response waits until the records that
+	// the command returns are committed.
 	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.DeleteACLsResponse, []schema.Record) {
 		return controller.DeleteACLs(head, req)
 	})

@@ -37,6 +37,7 @@ func describeConfigs(h *Handlers, c *server.Call, req *kmsg.DescribeConfigsReque
 		rejected = append(rejected, out)
 		return true
 	})
+	// controllerEnv supplies this node's static config. There are no named loggers to describe.
 	resp := controller.DescribeConfigs(h.Metadata.Image(), req, h.controllerEnv(), nil /* loggers */)
 	resp.Resources = append(resp.Resources, rejected...)
 	return resp
@@ -49,13 +50,15 @@ func distinctConfigs(resources []kmsg.DescribeConfigsRequestResource) []kmsg.Des
 		kind kmsg.ConfigResourceType
 		name string
 	}
-	complete := set[resource]{}
-	partial := requested[resource, string]{}
+	complete := set[resource]{}              // the resources for which all keys were requested
+	partial := requested[resource, string]{} // the keys that were requested of each resource
+	// filter keeps the entries for which the function returns true.
 	return filter(resources, func(r *kmsg.DescribeConfigsRequestResource) bool {
 		id := resource{r.ResourceType, r.ResourceName}
 		if len(r.ConfigNames) == 0 {
 			return complete.add(id)
 		}
+		// dropRepeats removes the keys named before, and reports whether the entry adds nothing.
 		return !partial.dropRepeats(id, &r.ConfigNames)
 	})
 }

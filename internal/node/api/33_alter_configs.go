@@ -22,9 +22,13 @@ import (
 func alterConfigs(h *Handlers, c *server.Call, req *kmsg.AlterConfigsRequest) server.Pending {
 	var rejected []kmsg.AlterConfigsResponseResource
 	req.Resources = slices.DeleteFunc(req.Resources, func(r kmsg.AlterConfigsRequestResource) bool {
+		// This rejects a missing permission, a broker logger, and a change that the forwarding
+		// broker could not apply to itself.
 		rejection := h.checkAlterConfig(c, r.ResourceType, r.ResourceName)
 		for _, e := range r.Configs {
 			if rejection == nil {
+				// A share group writes the records that it cannot deliver to a dead-letter topic.
+				// The caller must not gain access to that topic or to the group's records that way.
 				rejection = h.checkDeadLetterConfig(c, r.ResourceType, r.ResourceName, e.Name, e.Value)
 			}
 		}
@@ -37,6 +41,8 @@ func alterConfigs(h *Handlers, c *server.Call, req *kmsg.AlterConfigsRequest) se
 	if err != nil {
 		return respondNow(errorResponse(req, errcode.InvalidRequest, err.Error()), c.Version)
 	}
+	// head is the active controller's latest metadata. The response waits until the records that
+	// the command returns are committed.
 	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.AlterConfigsResponse, []schema.Record) {
 		resp, recs := controller.AlterConfigs(head, req, env)
 		resp.Resources = append(resp.Resources, rejected...)

@@ -43,20 +43,26 @@ const logDirsWait = time.Second
 
 func describeLogDirs(h *Handlers, c *server.Call, req *kmsg.DescribeLogDirsRequest) kmsg.Response {
 	resp := kmsg.NewPtrDescribeLogDirsResponse()
+	// Each private tagged field turns the request into one of Moldau's own. Those of this first
+	// group check their own permissions.
 	if wire.TaggedField(&req.UnknownTags, wire.ReplicaFaultsTag) != nil {
 		encoded, _ := json.Marshal(h.replicaFaults(c)) // cannot fail for this type
 		resp.UnknownTags.Set(wire.ReplicaFaultsTag, encoded)
 		return resp
 	}
+	// Records are set aside, in a directory for the operator, if a replica must drop them although
+	// they may be the last copy.
 	if operation := wire.TaggedField(&req.UnknownTags, wire.SetAsideOperationTag); operation != nil {
 		return h.serveSetAside(c, operation)
 	}
 	if request := wire.TaggedField(&req.UnknownTags, wire.RemoteRepairTag); request != nil {
 		return h.serveRemoteRepair(c, request)
 	}
+	// A queue is a share group. This counts its records by delivery state.
 	if request := wire.TaggedField(&req.UnknownTags, wire.DescribeQueueTag); request != nil {
 		return serveTaggedRequest(c, wire.DescribeQueueTag, request, h.describeQueue)
 	}
+	// A redrive makes records that a share group has finished deliverable again.
 	if request := wire.TaggedField(&req.UnknownTags, wire.RedriveTag); request != nil {
 		return serveTaggedRequest(c, wire.RedriveTag, request, h.redrive)
 	}
@@ -73,7 +79,7 @@ func describeLogDirs(h *Handlers, c *server.Call, req *kmsg.DescribeLogDirsReque
 		authorized = h.authorizeCluster(c, access.ClusterAction)
 	}
 	if !authorized {
-		if c.Version >= 3 {
+		if c.Version >= 3 { // older versions have no top-level error code
 			resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
 		}
 		return resp
@@ -91,6 +97,7 @@ func describeLogDirs(h *Handlers, c *server.Call, req *kmsg.DescribeLogDirsReque
 		resp.UnknownTags.Set(wire.StorageProblemsTag, encoded)
 		return resp
 	}
+	// Suspects are the brokers that are unfenced but unhealthy, as far as this one knows.
 	if wire.TaggedField(&req.UnknownTags, wire.SuspectsTag) != nil {
 		encoded, _ := json.Marshal(h.suspects()) // cannot fail for this type
 		resp.UnknownTags.Set(wire.SuspectsTag, encoded)
@@ -141,6 +148,7 @@ func (h *Handlers) describeDirs(
 				continue
 			}
 			if log := p.Log(); log != nil {
+				// FutureReplica only carries the size here. A current replica has no lag.
 				addLogDirPartition(&out, p.Name, logmanager.FutureReplica{Size: log.Size()}, false /* future */)
 			}
 		}
@@ -186,9 +194,11 @@ func (h *Handlers) serveBackup(c *server.Call, req *kmsg.DescribeLogDirsRequest)
 	if err != nil {
 		return backupsession.Response{Error: err.Error()}.Encode()
 	}
+	// Only the start of a backup and the export of the metadata are audited, not each read.
 	if op.Op == backupsession.OpOpen || op.Op == backupsession.OpMetadata {
 		h.auditRequest(c, "cluster", access.ClusterName, "back up the cluster: %s", op.Op)
 	}
+	// The context ends when the connection closes.
 	return h.Backups.Serve(server.ContextUntil(c.PrepareToBlock()), op).Encode()
 }
 

@@ -16,7 +16,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
-// saslAuthenticate receives only the requests that package sasl does not intercept.
+// saslAuthenticate handles a request outside a SASL exchange. During an exchange, the connection's
+// SASL session answers the requests before they reach a handler.
 func saslAuthenticate(_ *Handlers, _ *server.Call, _ *kmsg.SASLAuthenticateRequest) kmsg.Response {
 	return &kmsg.SASLAuthenticateResponse{
 		ErrorCode: int16(errcode.IllegalSaslState),

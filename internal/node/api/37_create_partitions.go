@@ -33,10 +33,12 @@ func createPartitions(h *Handlers, c *server.Call, req *kmsg.CreatePartitionsReq
 		rejected = append(rejected, out)
 		return true
 	})
-	env := h.controllerEnv()
+	env := h.controllerEnv()                              // the config and the random seed for the controller's command
 	const quotaErrorVersion = 3                           // the first that knows THROTTLING_QUOTA_EXCEEDED (KIP-599)
 	mutations := h.newMutationMeter(c, quotaErrorVersion) // enforces controller_mutation_rate
 	env.AdmitMutation = mutations.admit
+	// head is the active controller's latest metadata. The response waits until the records that
+	// the command returns are committed.
 	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.CreatePartitionsResponse, []schema.Record) {
 		resp, recs := controller.CreatePartitions(head, req, env)
 		resp.ThrottleMillis = mutations.throttleMillis()

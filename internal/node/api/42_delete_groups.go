@@ -23,6 +23,8 @@ import (
 func deleteGroups(h *Handlers, c *server.Call, req *kmsg.DeleteGroupsRequest) server.Pending {
 	resp := kmsg.NewPtrDeleteGroupsResponse()
 	resp.Groups = make([]kmsg.DeleteGroupsResponseGroup, len(req.Groups))
+	// startFanOut starts the operations that the response waits for. Each calls done when it ends,
+	// and returns a function that cancels it, or nil.
 	return startFanOut(len(req.Groups), func(i int, done func()) func() {
 		out := &resp.Groups[i]
 		out.Group = req.Groups[i]
@@ -32,6 +34,9 @@ func deleteGroups(h *Handlers, c *server.Call, req *kmsg.DeleteGroupsRequest) se
 			return nil
 		}
 		h.auditRequest(c, "group", out.Group, "delete")
+		// Writes marks a command that the coordinator rejects while it cannot append to its log.
+		// The ticket identifies this caller, to which the state machine may reply later. result is
+		// the reply of Delete, and code is a failure to run it.
 		return submitGroupCommand(h, out.Group, coordinator.Writes,
 			func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 				return g.Delete(now, ticket, req.Groups[i])

@@ -26,5 +26,7 @@ func electLeaders(h *Handlers, c *server.Call, req *kmsg.ElectLeadersRequest) se
 	for _, t := range req.Topics {
 		h.auditRequest(c, "topic", t.Topic, "elect the leaders of partitions %v, unclean=%t", t.Partitions, isUnclean)
 	}
+	// This node's controller executes the request. If it has no response, Fail passes the error to
+	// the handler of the Envelope in which the request was forwarded.
 	return h.askController(c, req, (*server.Reply).Fail)
 }

@@ -23,9 +23,13 @@ import (
 func incrementalAlterConfigs(h *Handlers, c *server.Call, req *kmsg.IncrementalAlterConfigsRequest) server.Pending {
 	var rejected []kmsg.IncrementalAlterConfigsResponseResource
 	req.Resources = slices.DeleteFunc(req.Resources, func(r kmsg.IncrementalAlterConfigsRequestResource) bool {
+		// This rejects a missing permission, a broker logger, and a change that the forwarding
+		// broker could not apply to itself.
 		rejection := h.checkAlterConfig(c, r.ResourceType, r.ResourceName)
 		for _, e := range r.Configs {
 			if rejection == nil && e.Op != kmsg.IncrementalAlterConfigOpDelete {
+				// A share group writes the records that it cannot deliver to a dead-letter topic.
+				// The caller must not gain access to that topic or to the group's records that way.
 				rejection = h.checkDeadLetterConfig(c, r.ResourceType, r.ResourceName, e.Name, e.Value)
 			}
 		}
@@ -38,6 +42,8 @@ func incrementalAlterConfigs(h *Handlers, c *server.Call, req *kmsg.IncrementalA
 	if err != nil {
 		return respondNow(errorResponse(req, errcode.InvalidRequest, err.Error()), c.Version)
 	}
+	// head is the active controller's latest metadata. The response waits until the records that
+	// the command returns are committed.
 	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.IncrementalAlterConfigsResponse, []schema.Record) {
 		resp, recs := controller.IncrementalAlterConfigs(head, req, env)
 		resp.Resources = append(resp.Resources, rejected...)

@@ -25,6 +25,8 @@ func alterPartitionReassignments(
 		return respondNow(errorResponse(req, errcode.ClusterAuthorizationFailed,
 			"ALTER permission on the cluster is required"), c.Version)
 	}
+	// head is the active controller's latest metadata. The response waits until the records that
+	// the command returns are committed.
 	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.AlterPartitionAssignmentsResponse, []schema.Record) {
 		return controller.AlterPartitionReassignments(head, req)
 	})

@@ -22,5 +22,6 @@ func listPartitionReassignments(
 		resp.ErrorMessage = messagef("DESCRIBE permission on the cluster is required")
 		return resp
 	}
+	// Committed is the newest committed metadata, which the replicas may not have applied yet.
 	return controller.ListPartitionReassignments(h.Metadata.Committed(), req)
 }

@@ -54,7 +54,7 @@ func describeClientQuotas(h *Handlers, c *server.Call, req *kmsg.DescribeClientQ
 func checkQuotaFilter(components []kmsg.DescribeClientQuotasRequestComponent) (errcode.Code, *string) {
 	var seen metadata.QuotaEntity // marks the entity types that the filter has named so far
 	for _, f := range components {
-		component := seen.Component(f.EntityType)
+		component := seen.Component(f.EntityType) // nil for an unknown type
 		switch {
 		case f.EntityType == "":
 			return errcode.InvalidRequest, messagef("a filter component has an empty entity type")
@@ -83,6 +83,7 @@ func matchesQuotaFilter(entity metadata.QuotaEntity, filter *kmsg.DescribeClient
 		if f.MatchType == kmsg.QuotasMatchTypeAny && have.Present {
 			continue
 		}
+		// A null match name stands for the default entity of its type.
 		want, err := metadata.NewQuotaEntity([]schema.QuotaEntity{{Type: f.EntityType, Name: f.Match}})
 		if err != nil || have != *want.Component(f.EntityType) {
 			return false

@@ -23,7 +23,11 @@ func alterClientQuotas(h *Handlers, c *server.Call, req *kmsg.AlterClientQuotasR
 		return respondNow(errorResponse(req, errcode.ClusterAuthorizationFailed,
 			"ALTER_CONFIGS permission on the cluster is required"), c.Version)
 	}
+	// head is the active controller's latest metadata. The response waits until the records that
+	// the command returns are committed.
 	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.AlterClientQuotasResponse, []schema.Record) {
+		// VoterVersions returns the highest level of the feature moldau.version that each voter of
+		// the metadata quorum supports.
 		return controller.AlterClientQuotas(head, req, h.Metadata.VoterVersions())
 	})
 }

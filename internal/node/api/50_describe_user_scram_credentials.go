@@ -50,6 +50,7 @@ func describeUserScramCredentials(
 	}
 	if len(req.Users) == 0 {
 		for credential := range im.ScramCredentials() {
+			// The credentials of one user are adjacent.
 			if len(users) == 0 || users[len(users)-1] != credential.User {
 				users = append(users, credential.User)
 			}
@@ -75,6 +76,7 @@ func describeUserScramCredentials(
 		}
 		resp.Results = append(resp.Results, r)
 	}
+	// This private tagged field asks whether a credential has a given password.
 	question := wire.TaggedField(&req.UnknownTags, wire.ComparePasswordTag)
 	if question != nil && h.isAuthorizedOnCluster(c, access.Alter) {
 		if answer, err := h.comparePassword(c, im, question); err == nil { // a malformed field is ignored
@@ -96,6 +98,8 @@ func (h *Handlers) comparePassword(c *server.Call, im *metadata.Image, encoded [
 		return json.Marshal(wire.PasswordAnswer{})
 	}
 	answer := wire.PasswordAnswer{Salt: stored.Salt, Iterations: stored.Iterations}
+	// The client first asks without a key, for the salt and the iterations. From these and the
+	// password it derives the stored key (RFC 5802) of its second question.
 	if len(question.StoredKey) == 0 {
 		return json.Marshal(answer)
 	}
@@ -106,6 +110,8 @@ func (h *Handlers) comparePassword(c *server.Call, im *metadata.Image, encoded [
 	case answer.Matches:
 		h.auditRequest(c, access.User.String(), question.User, "compare the %s password, which matches", mechanism)
 	default:
+		// A wrong guess is audited as a failed login of the credential's owner from the caller's
+		// host.
 		owner := auditClient(c)
 		owner.Principal = "User:" + question.User
 		h.Audit.LoginFailed(owner, mechanism, fmt.Errorf("%s has compared a wrong password", c.Principal))

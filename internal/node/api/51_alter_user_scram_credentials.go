@@ -29,14 +29,18 @@ func alterUserScramCredentials(h *Handlers, c *server.Call, req *kmsg.AlterUserS
 			"ALTER permission on the cluster is required"), c.Version)
 	}
 	// A dedicated controller uses this request to announce the users in its static config.
+	// SelfPrincipal is the principal of a node's own requests. head is the active controller's
+	// latest metadata. The response waits until the records that the command returns are committed.
 	if declaration, ok := controller.ParseUserDeclaration(req); ok && c.Principal == SelfPrincipal {
 		return changeMetadata(h, c, func(head *metadata.Image) (kmsg.Response, []schema.Record) {
 			return req.ResponseKind(), declaration.Records(head)
 		})
 	}
 	env := h.controllerEnv()
-	env.QuorumReplicas = h.Metadata.Replicas()
+	env.QuorumReplicas = h.Metadata.Replicas() // the voters and observers of the metadata quorum
 	env.StaticUsers = h.Config.StaticUsers
+	// The node that forwarded the request has listed the users whose new password is the one in its
+	// static config.
 	env.ConfirmedUsers = c.ForwarderConfirmedUsers
 	env.ConfirmedBy = c.ForwarderID
 	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.AlterUserSCRAMCredentialsResponse, []schema.Record) {

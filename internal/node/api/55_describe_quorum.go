@@ -56,6 +56,7 @@ func describeQuorum(h *Handlers, c *server.Call, req *kmsg.DescribeQuorumRequest
 		h.addQuorumNodes(resp, status)
 	}
 	if wire.TaggedField(&req.UnknownTags, wire.WarningsTag) != nil {
+		// The warnings name the nodes whose Moldau builds are too old for the cluster.
 		encoded, _ := json.Marshal(h.Metadata.BuildWarnings()) // cannot fail for this type
 		resp.UnknownTags.Set(wire.WarningsTag, encoded)
 	}
@@ -128,7 +129,7 @@ func (h *Handlers) addQuorumNodes(resp *kmsg.DescribeQuorumResponse, status quor
 // known, and its name is the same on all nodes. A listener without an advertised host is reported at
 // the address that the other voters use, because they may be unable to resolve the host name.
 func (h *Handlers) voterListeners(v quorum.Voter) []config.Listener {
-	own := h.Controllers()
+	own := h.Controllers() // this node's advertised controller listeners
 	host, port, _ := net.SplitHostPort(v.Address)
 	if v.ID == h.Config.Self && host != "" {
 		for _, configured := range h.Config.Broker.AdvertisedControllers {

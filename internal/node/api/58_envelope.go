@@ -44,10 +44,12 @@ const envelopeTag = 10000
 // outcome, it holds as JSON the IDs that the topics of a DeleteTopics had at the first attempt.
 const repeatTag = 10051
 
+// isInterrupted reports whether the controller lost its leadership without knowing the outcome.
 func isInterrupted(resp *kmsg.EnvelopeResponse) bool {
 	return wire.TaggedField(&resp.UnknownTags, repeatTag) != nil
 }
 
+// markRepeated marks a request that is sent again after an unknown outcome.
 func markRepeated(req *kmsg.EnvelopeRequest, originalTopics map[string]ident.TopicID) {
 	field, _ := json.Marshal(originalTopics) // cannot fail for this type
 	req.UnknownTags.Set(repeatTag, field)
@@ -75,11 +77,13 @@ func envelope(h *Handlers, c *server.Call, req *kmsg.EnvelopeRequest) server.Pen
 		resp.ErrorCode = int16(code)
 		return respondNow(resp, c.Version)
 	}
+	// decodeBudget limits the memory that the decoded request may take.
 	innerReq, err := wire.Decode(inner.Key, inner.Version, inner.Body, decodeBudget(len(inner.Body)))
 	if err != nil {
 		resp.ErrorCode = int16(errcode.InvalidRequest)
 		return respondNow(resp, c.Version)
 	}
+	// This is the route's own handler, so the request is not forwarded again.
 	pending := h.byKey[inner.Key].handle(h, &inner.Call)
 	return respondAfterContext(c, func(ctx context.Context) kmsg.Response {
 		body, err := pending.Await(ctx.Done())
@@ -91,7 +95,7 @@ func envelope(h *Handlers, c *server.Call, req *kmsg.EnvelopeRequest) server.Pen
 				quorum.ErrUnknownOutcome)
 		}
 		if err != nil {
-			code := cluster.ChangeErrorCode(err)
+			code := cluster.ChangeErrorCode(err) // the Kafka code for a failed metadata change
 			if code == errcode.NotController {
 				resp.ErrorCode = int16(code)
 				return resp
@@ -128,6 +132,7 @@ func (h *Handlers) openEnvelope(c *server.Call, req *kmsg.EnvelopeRequest) (*enc
 	if route == nil || !route.Forwarded() {
 		return nil, errcode.InvalidRequest
 	}
+	// onBoth stands for broker and controller listeners, so only the version is checked.
 	if _, err := h.Route(header.Key, header.Version, onBoth); err != nil {
 		return nil, errcode.UnsupportedVersion
 	}
@@ -138,6 +143,7 @@ func (h *Handlers) openEnvelope(c *server.Call, req *kmsg.EnvelopeRequest) (*enc
 	if from.EnforcesACLs && !h.Config.Broker.Authorization.Enabled {
 		return nil, errcode.SecurityDisabled
 	}
+	// The principal stays SelfPrincipal, which needs no permissions, unless the Envelope names one.
 	client := &server.Peer{
 		Listener:                &server.Listener{Name: from.Listener, Kind: onBoth},
 		Remote:                  c.Remote,
@@ -195,7 +201,7 @@ func (h *Handlers) newEnvelope(c *server.Call, req kmsg.Request) *kmsg.EnvelopeR
 	}
 	from := origin{Listener: c.Listener.Name, EnforcesACLs: h.Config.Broker.Authorization.Enabled}
 	if key := wire.Key(req.Key()); key == wire.AlterConfigs || key == wire.IncrementalAlterConfigs {
-		from.Config = h.forwarderConfig()
+		from.Config = h.forwarderConfig() // the static config without passwords
 		from.Rejection = h.checkOwnConfig(c, req)
 	}
 	if change, ok := req.(*kmsg.AlterUserSCRAMCredentialsRequest); ok {

@@ -25,6 +25,7 @@ const (
 )
 
 func describeCluster(h *Handlers, c *server.Call, req *kmsg.DescribeClusterRequest) server.Pending {
+	// This private tagged field asks for the build, the recent log or a profile of a node.
 	if field := wire.TaggedField(&req.UnknownTags, wire.DiagnosticsTag); field != nil {
 		return h.serveDiagnostic(c, field)
 	}
@@ -33,10 +34,10 @@ func describeCluster(h *Handlers, c *server.Call, req *kmsg.DescribeClusterReque
 
 func (h *Handlers) describeEndpoints(c *server.Call, req *kmsg.DescribeClusterRequest) kmsg.Response {
 	resp := kmsg.NewPtrDescribeClusterResponse()
-	resp.ClusterAuthorizedOperations = operationsOmitted
+	resp.ClusterAuthorizedOperations = operationsOmitted // Kafka's value for "not requested"
 	kind := int8(brokerEndpoints)
 	other := int8(controllerEndpoints)
-	if c.Listener.Kind&server.ForBrokers == 0 {
+	if c.Listener.Kind&server.ForBrokers == 0 { // a listener that serves only as a controller listener
 		kind, other = other, kind
 	}
 	if kind == controllerEndpoints && !h.authorizeCluster(c, access.Alter) { // as KIP-919 requires
@@ -45,7 +46,7 @@ func (h *Handlers) describeEndpoints(c *server.Call, req *kmsg.DescribeClusterRe
 		return resp
 	}
 	requestedType := req.EndpointType
-	if c.Version == 0 {
+	if c.Version == 0 { // it has no endpoint type
 		requestedType = brokerEndpoints
 	}
 	if requestedType != kind {
@@ -73,7 +74,9 @@ func (h *Handlers) describeEndpoints(c *server.Call, req *kmsg.DescribeClusterRe
 		resp.Brokers = h.controllerNodes(status.Voters, c.Listener.Name)
 		return resp
 	}
+	// This is the applied metadata, or the newest received if this broker cannot keep up with it.
 	im := h.routingImage()
+	// Every broker forwards admin requests, so any that is reachable on the listener can be named.
 	resp.ControllerID = int32(h.adminBroker(im, c.Listener))
 	for node := range im.Brokers() {
 		endpoint, ok := advertisedEndpoint(im, c.Peer, node)

@@ -23,6 +23,8 @@ func describeProducers(h *Handlers, c *server.Call, req *kmsg.DescribeProducersR
 	im := h.Metadata.Image()
 	seen := requested[string, int32]{}
 	for _, t := range req.Topics {
+		// dropRepeats removes the partitions named before, and reports whether the entry adds
+		// nothing.
 		if seen.dropRepeats(t.Topic, &t.Partitions) {
 			continue
 		}
@@ -54,16 +56,19 @@ func describeProducers(h *Handlers, c *server.Call, req *kmsg.DescribeProducersR
 func (h *Handlers) activeProducers(
 	topic *metadata.Topic, index int32,
 ) ([]kmsg.DescribeProducersResponseTopicPartitionActiveProducer, errcode.Code) {
-	p, code := h.Partitions.Hosted(topic, index)
+	p, code := h.Partitions.Hosted(topic, index) // the local replica, whether it leads or follows
 	if code != errcode.None {
 		return nil, code
 	}
+	// The replica may still act as the leader although another has taken over, if this broker gets
+	// no metadata or cannot apply it.
 	if p.IsLeader() && h.hasLostLeadership(topic.ID, index) {
 		return nil, errcode.NotLeaderOrFollower
 	}
 	var active []kmsg.DescribeProducersResponseTopicPartitionActiveProducer
 	err := p.WithLog(func(log *commitlog.Log) error {
-		// The state of a leader that waits for the remote log is about to be replaced.
+		// The leader of a tiered partition does not serve until its log continues the remote log.
+		// Its producer state is about to be replaced then.
 		if p.IsLeader() && !p.Serving() {
 			return partition.ErrNotLeader
 		}

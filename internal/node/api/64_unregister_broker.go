@@ -21,5 +21,7 @@ func unregisterBroker(h *Handlers, c *server.Call, req *kmsg.UnregisterBrokerReq
 			"ALTER permission on the cluster is required"), c.Version)
 	}
 	h.auditRequest(c, "broker", strconv.Itoa(int(req.BrokerID)), "unregister")
+	// This node's controller executes the request. If it has no response, Fail passes the error to
+	// the handler of the Envelope in which the request was forwarded.
 	return h.askController(c, req, (*server.Reply).Fail)
 }

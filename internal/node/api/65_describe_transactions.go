@@ -26,6 +26,8 @@ func describeTransactions(h *Handlers, c *server.Call, req *kmsg.DescribeTransac
 	resp := kmsg.NewPtrDescribeTransactionsResponse()
 	resp.TransactionStates = make([]kmsg.DescribeTransactionsResponseTransactionState, len(req.TransactionalIDs))
 	caller := *c // copied for authorization after the handler returns
+	// startFanOut starts the operations that the response waits for. Each calls done when it ends,
+	// and returns a function that cancels it, or nil.
 	return startFanOut(len(req.TransactionalIDs), func(i int, done func()) func() {
 		id := req.TransactionalIDs[i]
 		out := &resp.TransactionStates[i]
@@ -43,6 +45,8 @@ func describeTransactions(h *Handlers, c *server.Call, req *kmsg.DescribeTransac
 			done()
 			return nil
 		}
+		// MostlyReads marks a command that the coordinator also runs while it cannot append to its
+		// log. The ticket identifies this caller, to which the state machine may reply later.
 		return submitTxnCommand(h, id, coordinator.MostlyReads,
 			func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 				return s.Describe(now, ticket, id)

@@ -31,7 +31,11 @@ func listTransactions(h *Handlers, c *server.Call, req *kmsg.ListTransactionsReq
 	lists := make([][]kmsg.ListTransactionsResponseTransactionState, len(led))
 	codes := make([]errcode.Code, len(led))
 	caller := *c // copied for authorization after the handler returns
+	// startFanOut starts the operations that the response waits for. Each calls done when it ends,
+	// and returns a function that cancels it, or nil.
 	queries := startFanOut(len(led), func(i int, done func()) func() {
+		// MostlyReads marks a command that the coordinator also runs while it cannot append to its
+		// log. The ticket identifies this caller, to which the state machine may reply later.
 		return h.Transactions.Do(led[i], coordinator.Command[*txn.Transactions, txn.Record]{
 			Access: coordinator.MostlyReads,
 			Execute: func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
@@ -47,6 +51,8 @@ func listTransactions(h *Handlers, c *server.Call, req *kmsg.ListTransactionsReq
 			},
 		})
 	})
+	// The function may block. closed is closed with the connection, and the result is then
+	// discarded.
 	return respondAfter(c, func(closed <-chan struct{}) kmsg.Response {
 		if !queries.wait(closed) {
 			return resp
@@ -81,8 +87,8 @@ func listTransactions(h *Handlers, c *server.Call, req *kmsg.ListTransactionsReq
 // transactionFilter converts the request's filters and lists unknown states in resp.
 func transactionFilter(req *kmsg.ListTransactionsRequest, resp *kmsg.ListTransactionsResponse) *txn.Filter {
 	f := &txn.Filter{Producers: req.ProducerIDFilters, MinDuration: -1} // -1 admits any duration
-	if req.Version >= 1 && req.DurationFilterMillis >= 0 {
-		f.MinDuration = saturate.Millis(req.DurationFilterMillis)
+	if req.Version >= 1 && req.DurationFilterMillis >= 0 {              // v1 adds the duration filter
+		f.MinDuration = saturate.Millis(req.DurationFilterMillis) // converts without overflowing
 	}
 	for _, state := range req.StateFilters {
 		if !slices.Contains(kmsg.TransactionStateStrings(), state) {
@@ -99,6 +105,7 @@ func (h *Handlers) filterTransactionalIDs(resp *kmsg.ListTransactionsResponse, p
 	for i, x := range resp.TransactionStates {
 		ids[i] = x.TransactionalID
 	}
+	// regexLanes limits how many regular expressions run at once.
 	matched, err := h.regexLanes.MatchAll(pattern, ids, closed)
 	if err != nil { // after regex.ErrCanceled the response is not sent
 		resp.ErrorCode = int16(errcode.InvalidRegularExpression)

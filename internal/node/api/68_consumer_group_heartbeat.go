@@ -61,18 +61,23 @@ func consumerGroupHeartbeat(h *Handlers, c *server.Call, req *kmsg.ConsumerGroup
 		NewMemberID: h.NewUUID().String(),
 		CanDescribe: func(topic string) bool { return h.canSeeTopic(&caller, topic) },
 	}
+	// The ticket identifies this caller, to which the state machine may reply later.
 	command := func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 		return g.ConsumerHeartbeat(now, ticket, heartbeatReq)
 	}
 	hasRegex := req.SubscribedTopicRegex != nil && *req.SubscribedTopicRegex != ""
-	isLeaving := req.MemberEpoch < group.JoinEpoch
+	isLeaving := req.MemberEpoch < group.JoinEpoch // a member joins with epoch 0, and leaves with -1 or -2
 	if !hasRegex || isLeaving {
+		// MostlyReads marks a command that the coordinator also runs while it cannot append to its
+		// log.
 		return respondFromGroup(h, c, req.Group, coordinator.MostlyReads, reject, command)
 	}
 	// The response must report an invalid expression, so the match starts before the heartbeat is
 	// submitted. A match that takes long is finished in the background.
 	return respondAfter(c, func(closed <-chan struct{}) kmsg.Response {
 		var err error
+		// The result is nil if the match takes too long. The only error is that the connection
+		// closed.
 		heartbeatReq.Regex, err = h.Regexes.TryResolve(*req.SubscribedTopicRegex, heartbeatReq.CanDescribe, closed)
 		if err != nil {
 			return reject(errcode.CoordinatorNotAvailable)

@@ -25,6 +25,8 @@ func consumerGroupDescribe(h *Handlers, c *server.Call, req *kmsg.ConsumerGroupD
 	resp := kmsg.NewPtrConsumerGroupDescribeResponse()
 	resp.Groups = make([]kmsg.ConsumerGroupDescribeResponseGroup, len(req.Groups))
 	caller := *c // copied for authorization after the handler returns
+	// startFanOut starts the operations that the response waits for. Each calls done when it ends,
+	// and returns a function that cancels it, or nil.
 	return startFanOut(len(req.Groups), func(i int, done func()) func() {
 		out := &resp.Groups[i]
 		reject := func(code errcode.Code) {
@@ -43,6 +45,8 @@ func consumerGroupDescribe(h *Handlers, c *server.Call, req *kmsg.ConsumerGroupD
 			done()
 			return nil
 		}
+		// MostlyReads marks a command that the coordinator also runs while it cannot append to its
+		// log. The ticket identifies this caller, to which the state machine may reply later.
 		return submitGroupCommand(h, req.Groups[i], coordinator.MostlyReads,
 			func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 				return g.DescribeConsumerGroup(now, ticket, req.Groups[i])
@@ -51,7 +55,7 @@ func consumerGroupDescribe(h *Handlers, c *server.Call, req *kmsg.ConsumerGroupD
 				if code != errcode.None {
 					reject(code)
 				} else if out.ErrorCode == 0 {
-					out.AuthorizedOperations = operationsOmitted
+					out.AuthorizedOperations = operationsOmitted // Kafka's value for "not requested"
 					if req.IncludeAuthorizedOperations {
 						out.AuthorizedOperations = h.authorizedOperations(&caller, access.Group, out.Group)
 					}

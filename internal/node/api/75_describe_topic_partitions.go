@@ -25,10 +25,12 @@ import (
 )
 
 func describeTopicPartitions(h *Handlers, c *server.Call, req *kmsg.DescribeTopicPartitionsRequest) kmsg.Response {
+	// This private tagged field asks which segments the topics have in tiered storage.
 	if describe := wire.TaggedField(&req.UnknownTags, schema.RemoteTag); describe != nil {
 		return h.describeRemoteLogs(c, describe)
 	}
 	resp := kmsg.NewPtrDescribeTopicPartitionsResponse()
+	// This is the applied metadata, or the newest received if this broker cannot keep up with it.
 	im := h.routingImage()
 	from, first := "", int32(0) // the topic and the partition at which the page starts
 	if req.Cursor != nil {
@@ -67,7 +69,7 @@ func invalidCursorResponse(req *kmsg.DescribeTopicPartitionsRequest) *kmsg.Descr
 		out := kmsg.NewDescribeTopicPartitionsResponseTopic()
 		out.Topic = &t.Topic
 		out.ErrorCode = int16(errcode.InvalidRequest)
-		out.AuthorizedOperations = operationsOmitted
+		out.AuthorizedOperations = operationsOmitted // Kafka's value for "not requested"
 		resp.Topics = append(resp.Topics, out)
 	}
 	return resp
@@ -153,6 +155,7 @@ func (p *topicPage) describe(
 	index int32, state *metadata.Partition,
 ) kmsg.DescribeTopicPartitionsResponseTopicPartition {
 	leader := state.Leader
+	// leaderCode is an error if there is no live leader, or it lacks the caller's listener.
 	isLeaderUnavailable := p.handlers.leaderCode(p.im, p.c, state) != errcode.None
 	if isLeaderUnavailable {
 		leader = ident.NoBroker // unlike in Metadata, without an error code

@@ -53,6 +53,7 @@ func (h *Handlers) changeVoters(c *server.Call, req kmsg.Request, clusterID *str
 	repeated := c.Repeated // the forwarding node has sent the request before, with an unknown outcome
 	var failure error
 	var interrupted bool // by a loss of leadership
+	// The connection runs the first function until it returns, and then responds with the second.
 	return server.Poll(func(closed <-chan struct{}) {
 		ctx, cancel := env.WithTimeout(server.ContextUntil(closed), h.Env.Clock, timeout)
 		defer cancel()
@@ -85,5 +86,5 @@ func voterChangeCode(err error) errcode.Code {
 	case errors.Is(err, quorum.ErrInvalidVoterChange):
 		return errcode.InvalidRequest
 	}
-	return cluster.ChangeErrorCode(err)
+	return cluster.ChangeErrorCode(err) // the Kafka code for any failed metadata change
 }

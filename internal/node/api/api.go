@@ -78,13 +78,16 @@ type ControllerClient interface {
 	HasController() bool
 }
 
-// Logs gives handlers access to the log directories. logmanager.Manager documents the methods.
+// Logs gives handlers access to the log directories.
 type Logs interface {
-	StrayLogs
+	StrayLogs // the records that were kept for the operator instead of being deleted
 	DescribeDirs() []logmanager.DirInfo
-	StorageProblems() []wire.StorageProblem
+	StorageProblems() []wire.StorageProblem // such as a full log directory
+	// MoveReplica starts moving p to another log directory.
 	MoveReplica(p *partition.Partition, dir string) errcode.Code
+	// CheckpointLogStarts makes the log start offsets durable, and returns each directory's error.
 	CheckpointLogStarts() map[*partition.Directory]error
+	// ScrubStatus returns the corruption that the background check of the segments has found.
 	ScrubStatus() logmanager.ScrubStatus
 }
 
@@ -96,36 +99,37 @@ type Config struct {
 	Static                map[string]string // explicitly set properties, by Kafka config name
 	AutoCreateTopics      bool
 	FetchMaxBytes         int
-	FetchSessions         int
+	FetchSessions         int // max.incremental.fetch.session.cache.slots
 	PartitionsPerResponse int // max.request.partition.size.limit
 	RequestTimeout        time.Duration
-	StaticUsers           []config.StaticUser // of all SASL listeners
+	StaticUsers           []config.StaticUser // the users in the static config of all SASL listeners
 }
 
 // Options holds the dependencies of the Handlers.
 type Options struct {
-	Guard
+	Guard        // the authorizer and the audit log
 	Env          env.Env
 	Logger       *slog.Logger
 	Config       Config
 	Metadata     Metadata
-	Brokers      *peer.Brokers
+	Brokers      *peer.Brokers // the connections to other brokers
 	Partitions   *partition.Table
 	Groups       *GroupCoordinator
 	Transactions *transactions.Coordinator
 	Markers      *transactions.MarkerWriter
-	TxnCluster   *transactions.Cluster
+	TxnCluster   *transactions.Cluster // sends the requests of transactions to other brokers
 	ProducerIDs  *transactions.ProducerIDPool
 	Logs         Logs
-	Backups      *backupsession.Manager
-	Remote       *remotereader.Reader // nil without tiered storage
-	Tier         *tier.Manager        // nil if the broker has no remote storage, and hence no tiered topics
+	Backups      *backupsession.Manager // serves `moldau backup create`
+	Remote       *remotereader.Reader   // nil without tiered storage
+	Tier         *tier.Manager          // nil if the broker has no remote storage, and hence no tiered topics
 	// ShareCoordinator is that of this broker, and ShareState reaches those of all brokers.
 	ShareCoordinator *sharestate.Coordinator
 	ShareState       *sharestate.Client
-	// Journal returns the rebalance journal of a group as JSON.
+	// Journal returns the recent rebalances of a group as JSON.
 	Journal func(group string) []byte
-	// Diagnostics are those of this node, and RequestNode reaches any other, also without a quorum.
+	// Diagnostics provides the build, the recent log and the profiles of this node. RequestNode
+	// sends a request to any other node, also without a quorum.
 	Diagnostics *diagnostics.Collector
 	RequestNode func(context.Context, ident.BrokerID, kmsg.Request) (kmsg.Response, error)
 	// Warnings describes the problems of this node that its replicas do not show.
@@ -152,7 +156,7 @@ type Options struct {
 	// CheckOwnConfig, if not nil, returns an error if this node could not apply next, the result of
 	// changing the named keys of its dynamic config.
 	CheckOwnConfig func(next *config.Broker, changed []string) error
-	Resolver       *config.Resolver // may be nil
+	Resolver       *config.Resolver // of config provider placeholders (KIP-297); may be nil
 
 	Health           Health // nil: the broker is always healthy
 	Controller       Controller
@@ -167,7 +171,7 @@ type Handlers struct {
 	serverRoutes [keyEnd]server.Route
 	sessions     *fetchsession.Cache
 	reads        logreader.Broker
-	keyComparer  keyComparer
+	keyComparer  keyComparer // throttles guesses of SCRAM passwords
 
 	// These keep a warning that each retry of a client would repeat from flooding the log.
 	internalTopicWarnings, shareTaskWarnings warningLimiter
@@ -177,7 +181,8 @@ type Handlers struct {
 	// Regexes resolves the regex subscriptions of consumer groups. The caller of New must stop it.
 	Regexes    *regex.Resolver
 	regexLanes *regex.Lanes // limits how many regular expressions run at once
-	// DeadLetters appends the dead letters of all brokers to the partitions that this one leads.
+	// DeadLetters appends the dead letters of all brokers to the partitions that this one leads. A
+	// dead letter reports a record that a share group could not deliver.
 	DeadLetters *deadletter.Appender
 }
 
@@ -195,6 +200,8 @@ func New(opt Options) *Handlers {
 		AwaitGroup: h.awaitGroup,
 	})
 	h.sessions = fetchsession.NewCache(opt.Config.FetchSessions, opt.Env.Rand)
+	// The last two functions tell whether another replica has, or may have, taken over a partition
+	// while this broker's metadata is out of date.
 	h.reads = logreader.Broker{
 		Clock:             opt.Env.Clock,
 		Logger:            opt.Logger,
@@ -262,7 +269,7 @@ func respondNow(resp kmsg.Response, version int16) server.Pending {
 func encodeResponse(r *server.Reply, resp kmsg.Response) {
 	if t, ok := resp.(throttledResponse); ok {
 		millis, _ := t.Throttle()
-		r.Mute(time.Duration(millis) * time.Millisecond)
+		r.Mute(time.Duration(millis) * time.Millisecond) // the connection serves no request for that long
 		if r.ThrottleMillis() > millis {
 			t.SetThrottle(r.ThrottleMillis())
 		}
@@ -277,9 +284,9 @@ type throttledResponse interface {
 	kmsg.SetThrottleResponse
 }
 
-// changeMetadata runs a command on this node's controller and sends the command's response once its
-// records are committed. Only handlers of forwarded requests may call it: if the change fails, the
-// Envelope handler creates the response.
+// changeMetadata runs a command on head, the latest metadata of this node's controller, and sends
+// the command's response once its records are committed. Only handlers of forwarded requests may
+// call it: if the change fails, the Envelope handler creates the response.
 func changeMetadata[R kmsg.Response](
 	h *Handlers, c *server.Call, command func(head *metadata.Image) (R, []schema.Record),
 ) server.Pending {
@@ -377,7 +384,7 @@ func (h *Handlers) awaitSignal(c *server.Call, signal <-chan struct{}, deadline 
 		return true
 	case <-t.C():
 		return false
-	case <-c.PrepareToBlock():
+	case <-c.PrepareToBlock(): // sends the buffered responses; closed with the connection
 		return false
 	}
 }

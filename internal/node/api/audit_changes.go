@@ -20,8 +20,9 @@ func auditClient(c *server.Call) audit.Client {
 	return audit.Client{Principal: c.Principal, Host: c.Remote, Listener: c.Listener.Name}
 }
 
-// auditRequest records an authorized change that does not go through changeMetadata. Handlers call
-// it before they start the change, so that a client cannot avoid the entry by disconnecting.
+// auditRequest records an authorized change for which the handler does not itself produce metadata
+// records, which auditMetadataChange would describe. Handlers call it before they start the change,
+// so that a client cannot avoid the entry by disconnecting.
 func (h *Handlers) auditRequest(c *server.Call, resourceType, resource, format string, args ...any) {
 	if h.Audit != nil {
 		h.Audit.Changed(auditClient(c), c.Key.String(), audit.Requested, audit.Change{
@@ -87,15 +88,15 @@ func describeChanges(im *metadata.Image, recs []schema.Record) (changes []audit.
 				add(access.Topic, topicName(r.TopicID),
 					fmt.Sprintf("reassign partition %d: replicas %v, removing %v", r.Partition, r.Replicas, r.Removing))
 			}
-		case *schema.RemoteLog:
+		case *schema.RemoteLog: // Moldau's record for a change of a partition's segments in tiered storage
 			// All partitions are cleared together, so one entry is enough. A record without Clear
 			// prepares a restore, which is described when its logs are attached.
 			if r.Clear && r.Partition == 0 {
 				add(access.Topic, topicName(r.Topic), "delete the remote logs")
 			}
-		case *schema.RemoteTombstone:
+		case *schema.RemoteTombstone: // a deleted topic may still have objects in tiered storage
 			add(access.Topic, r.Name, "delete the remote logs")
-		case *schema.AttachRemoteLogs:
+		case *schema.AttachRemoteLogs: // gives a topic the logs that a restore found in tiered storage
 			if len(r.Partitions) > 0 {
 				add(access.Topic, topicName(r.TopicID),
 					fmt.Sprintf("attach the remote logs of %d partitions of topic ID %s", len(r.Partitions), r.TopicID))
@@ -103,10 +104,13 @@ func describeChanges(im *metadata.Image, recs []schema.Record) (changes []audit.
 		case *schema.ProducerIDs:
 			add(access.Cluster, access.ClusterName, fmt.Sprintf("raise the next producer ID to %d", r.Next))
 		case *schema.Config:
+			// Moldau stores some of its own state as configs of private resource types. These two
+			// hold the users in the static config of a dedicated controller, and former SCRAM
+			// credentials.
 			if r.ResourceType == schema.StaticUsersResource || r.ResourceType == schema.RevokedResource {
 				continue // no client has asked for these
 			}
-			if r.ResourceType == schema.OwnerResource {
+			if r.ResourceType == schema.OwnerResource { // the cluster's ownership of objects in tiered storage
 				add(access.Cluster, access.ClusterName, ownershipDetail(r))
 				continue
 			}

@@ -50,7 +50,7 @@ func actionOf(p *server.Peer, op access.Operation, r access.Resource, name strin
 }
 
 func (h *Handlers) decide(a access.Action) access.Decision {
-	if a.Principal == SelfPrincipal {
+	if a.Principal == SelfPrincipal { // a request that a node makes on its own behalf
 		return access.Decision{Allowed: true, Reason: access.SuperUser}
 	}
 	return h.Authorizer.Authorize(a)

@@ -25,7 +25,7 @@ func (h *Handlers) autoCreateTopics(ctx context.Context, c *server.Call, names [
 // createInternalTopic creates a coordinator's topic, for which the client needs no permission.
 func (h *Handlers) createInternalTopic(ctx context.Context, name string) {
 	for _, t := range h.createWithDefaults(ctx, nil /* c */, []string{name}) {
-		if h.internalTopicWarnings.due(name, h.Env.Clock.Now()) {
+		if h.internalTopicWarnings.due(name, h.Env.Clock.Now()) { // limits the message, which each retry would repeat
 			h.Logger.Error("failed to create internal topic",
 				"topic", name, "code", errcode.Code(t.ErrorCode).String(), "reason", *t.ErrorMessage)
 		}
@@ -56,12 +56,13 @@ func (h *Handlers) createAndAwait(
 	ctx, cancel := env.WithTimeout(ctx, h.Env.Clock, maxNewLogWait)
 	defer cancel()
 	req := kmsg.NewPtrCreateTopicsRequest()
-	req.Version = wire.CreateTopics.Apache().Max
+	req.Version = wire.CreateTopics.Apache().Max // the newest version
 	req.Topics = topics
 	var names []string
 	for _, t := range topics {
 		names = append(names, t.Topic)
 	}
+	// The request goes to the active controller in an Envelope (KIP-590).
 	resp := h.sendEnvelope(ctx, h.newEnvelope(c, req), req).(*kmsg.CreateTopicsResponse)
 	h.awaitLogsLoaded(names, deadline, ctx.Done())
 	for _, t := range resp.Topics {
@@ -78,6 +79,8 @@ func (h *Handlers) createAndAwait(
 // autoTopic returns the CreateTopics entry of an automatically created topic. A default that is set
 // explicitly on this broker takes precedence over the controller's.
 func (h *Handlers) autoTopic(name string) kmsg.CreateTopicsRequestTopic {
+	// An internal topic gets its coordinator's settings. Any other gets -1, the controller's
+	// default.
 	t := controller.AutoTopic(h.Metadata.Image(), name, h.controllerEnv())
 	if _, set := h.Config.Static["num.partitions"]; set && t.NumPartitions == -1 {
 		t.NumPartitions = h.Config.Broker.NumPartitions

@@ -39,6 +39,8 @@ func (h *Handlers) checkAlterConfig(
 	out := kmsg.NewAlterConfigsResponseResource()
 	out.ResourceType, out.ResourceName = t, name
 	code := h.authorizeConfig(c, access.AlterConfigs, schema.ResourceType(t), name)
+	// The broker that forwarded the request has sent its static config along, and in
+	// ForwarderRejection why it could not apply a change of its own config, if so.
 	isForwardingBroker := schema.ResourceType(t) == schema.BrokerResource && name == c.ForwarderConfig["node.id"]
 	switch {
 	case code != errcode.None:

@@ -29,6 +29,8 @@ func (h *Handlers) checkOwnConfig(c *server.Call, req kmsg.Request) string {
 	if len(recs) == 0 || h.authorizeConfig(c, access.AlterConfigs, own.Type, own.Name) != errcode.None {
 		return ""
 	}
+	// The layers are this broker's dynamic config, the dynamic default of all brokers and the
+	// static config, in order of precedence.
 	layers := config.Layers{
 		Broker:  map[string]string{},
 		Default: im.Config(metadata.Resource{Type: own.Type}),

@@ -21,7 +21,7 @@ func (h *Handlers) resolvePublicPlaceholders(c *server.Call, req kmsg.Request) {
 			return
 		}
 		resolved, err := h.Resolver.ResolvePublic(name, *value)
-		if err != nil { // it tells which files exist, so the client does not get it
+		if err != nil { // the error reveals which files exist, so the client does not get it
 			h.Logger.Warn("cannot resolve a placeholder in a dynamic config", "key", name, "error", err)
 			return
 		}

@@ -14,7 +14,8 @@ type Controller interface {
 	Handle(req kmsg.Request, done func(kmsg.Response, error))
 }
 
-// brokerRequest handles every request that brokers send to the active controller.
+// brokerRequest handles every request that brokers send to the active controller, such as
+// AlterPartition. A failed metadata change becomes the response's error code.
 func brokerRequest(h *Handlers, c *server.Call, req kmsg.Request) server.Pending {
 	if !h.authorizeCluster(c, access.ClusterAction) {
 		return respondNow(cluster.ErrorResponse(req, errcode.ClusterAuthorizationFailed), c.Version)
@@ -40,6 +41,7 @@ func respondWhenDone(
 		resp, failure = r, err
 		close(ready)
 	})
+	// The response is written once ready is closed.
 	return server.Later(ready, func(r *server.Reply) {
 		if failure != nil {
 			fail(r, failure)

@@ -21,6 +21,7 @@ const (
 // debuggingReplica is the replica ID of tools that may read from any replica.
 const debuggingReplica ident.BrokerID = -2
 
+// fromFollower reports whether the Fetch request f has a broker's replica ID.
 func (f *fetchOp) fromFollower() bool { return f.replica >= 0 }
 
 // rackAwareReads reports whether replica.selector.class enables follower fetching (KIP-392).
@@ -50,8 +51,8 @@ func (f *fetchOp) readForFollower(
 		BrokerEpoch: f.replicaEpoch,
 		LogStart:    entry.LogStart,
 		Brokers:     f.handlers.Metadata.Image(),
-		DiskFull:    entry.MaxBytes == 0, // that is how a follower reports it
-		Suspected:   f.handlers.isSuspectedFollower(f.replica),
+		DiskFull:    entry.MaxBytes == 0,                       // that is how a follower reports it
+		Suspected:   f.handlers.isSuspectedFollower(f.replica), // the controller regards it as unhealthy
 	}
 	req := f.reader.ReadRequest(positionOf(entry))
 	req.Replica = &from
@@ -71,7 +72,7 @@ func (f *fetchOp) readForFollower(
 	if throttled {
 		f.handlers.LeaderThrottle.Record(now, res.Region.Len)
 	}
-	if res.ISRUnsettled {
+	if res.ISRUnsettled { // the leader may have to propose an ISR change
 		f.handlers.ScheduleISRUpdate(p)
 	}
 	return logreader.LocalResult(res), res.Code != errcode.UnknownLeaderEpoch

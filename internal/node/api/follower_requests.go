@@ -5,7 +5,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// wakeFetch makes a follower's Fetch complete without waiting. The Fetch may not have arrived yet.
+// wakeFetch handles Moldau's private request with which a follower makes its own Fetch complete
+// without waiting. The fetch session's ID and epoch identify that Fetch, which may not have arrived
+// yet.
 func wakeFetch(h *Handlers, c *server.Call) server.Pending {
 	req, err := wire.ParseWakeFetch(c.Body)
 	if err != nil {
@@ -15,8 +17,9 @@ func wakeFetch(h *Handlers, c *server.Call) server.Pending {
 	return server.NoResponse()
 }
 
-// verifyLog checks records that a follower has found corrupt. The network may be the cause, so the
-// leader believes only its own disk.
+// verifyLog handles Moldau's private request with which a follower reports that fetched records
+// were corrupt. The network may be the cause, so the leader reads them again from its own disk, and
+// marks its replica as faulty only if they are corrupt there too.
 func verifyLog(h *Handlers, c *server.Call) server.Pending {
 	req, err := wire.ParseVerifyLog(c.Body)
 	if err != nil {

@@ -24,6 +24,7 @@ import (
 // forward sends a client's admin request to the active controller, which may be this node, and
 // returns the controller's response once the change is visible on this broker.
 func forward(h *Handlers, c *server.Call, req kmsg.Request) server.Pending {
+	// This resolves the placeholders (KIP-297) of those config providers that hold no secrets.
 	h.resolvePublicPlaceholders(c, req)
 	e := h.newEnvelope(c, req)
 	timeout := h.forwardTimeout(req)
@@ -63,6 +64,7 @@ func (h *Handlers) repeatUntilAnswered(
 	outcome := "was not executed"
 	for backoff := repeatBackoffMin; ; backoff = min(2*backoff, repeatBackoffMax) {
 		resp, err := h.ControllerClient.Request(ctx, e)
+		// An interrupted response comes from a controller that lost its leadership meanwhile.
 		if err == nil && !isInterrupted(resp.(*kmsg.EnvelopeResponse)) {
 			return resp.(*kmsg.EnvelopeResponse), nil
 		}
@@ -75,6 +77,7 @@ func (h *Handlers) repeatUntilAnswered(
 		if errors.Is(err, cluster.ErrNoController) || env.Sleep(ctx, h.Env.Clock, backoff) != nil {
 			return nil, fmt.Errorf("the request %s: %w", outcome, err)
 		}
+		// With the original IDs, a repeated DeleteTopics spares a new topic of the same name.
 		markRepeated(e, topicsToDelete(before, req))
 	}
 }
@@ -114,7 +117,7 @@ const (
 // client's timeout, so that the client receives the error instead of giving up on the connection.
 func (h *Handlers) forwardTimeout(req kmsg.Request) time.Duration {
 	if describe, ok := req.(*kmsg.DescribeQuorumRequest); ok {
-		if wait, ok := wire.QuorumWait(describe); ok {
+		if wait, ok := wire.QuorumWait(describe); ok { // a timeout in a private tagged field
 			return min(wait, h.Config.RequestTimeout)
 		}
 		return describeQuorumTimeout
@@ -189,7 +192,7 @@ const SelfPrincipal = "self"
 // key and version. An error means that the outcome is unknown.
 func (h *Handlers) ServeLocal(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	key, version := wire.Key(req.Key()), req.GetVersion()
-	route, err := h.Route(key, version, onBoth)
+	route, err := h.Route(key, version, onBoth) // as on a listener for both brokers and controllers
 	if err != nil {
 		return nil, err
 	}

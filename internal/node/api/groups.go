@@ -19,7 +19,8 @@ import (
 // GroupCoordinator manages the groups in the __consumer_offsets partitions that this broker leads.
 type GroupCoordinator = coordinator.Coordinator[*group.Groups, group.Record]
 
-// groupCommand is an operation on the state machine that owns a group.
+// groupCommand is an operation on the state machine that owns a group. The ticket identifies the
+// caller, to which the state machine may reply later.
 type groupCommand func(*group.Groups, time.Time, rsm.Ticket) group.Output
 
 // coordinatorPartition returns the partition of the named internal topic that owns key. It returns
@@ -30,6 +31,8 @@ func (h *Handlers) coordinatorPartition(name, key string) (int32, errcode.Code) 
 		return 0, errcode.CoordinatorNotAvailable
 	}
 	index := coordinator.PartitionOf(key, len(topic.Partitions))
+	// hasLostLeadership detects that another replica has taken over although this broker's applied
+	// metadata does not show it yet.
 	if topic.Partitions[index].Leader != h.Config.Self || h.hasLostLeadership(topic.ID, index) {
 		return 0, errcode.NotCoordinator
 	}
@@ -102,7 +105,8 @@ func respondAfter(c *server.Call, work func(closed <-chan struct{}) kmsg.Respons
 }
 
 // submitGroupCommand runs a command on the group's coordinator. done receives either the result or
-// an error code. cancel is nil if the command was not submitted.
+// an error code. cancel is nil if the command was not submitted. mode says whether the command may
+// also run while the coordinator cannot append to its log.
 func submitGroupCommand[T any](
 	h *Handlers, id string, mode coordinator.Access, command groupCommand, done func(T, errcode.Code),
 ) (cancel func()) {

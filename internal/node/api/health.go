@@ -15,6 +15,7 @@ import (
 
 // Health is the broker's view of its own health (ADR 0043).
 type Health interface {
+	// Status has the broker's own Report, and the controller's Verdict on all unfenced brokers.
 	Status() *health.Status
 	// Fetched records a follower's fetch, which may wait until the time end.
 	Fetched(follower ident.BrokerID, end time.Time)
@@ -40,9 +41,10 @@ func (h *Handlers) suspects() (all []wire.Suspect) {
 	const hung = "has a disk that hangs"
 	status, self := h.Health.Status(), h.Config.Self
 	for _, s := range status.Verdict.Suspects {
+		// Disability is set only for a broker that cannot serve its replicas.
 		suspect := wire.Suspect{Broker: int32(s.Broker), Message: s.String()}
 		switch {
-		case s.Recovering:
+		case s.Recovering: // the symptom has ended, but the broker is not trusted again yet
 		case s.Cause == health.HungDisk:
 			suspect.Disability = hung
 		case s.Cause == health.Silent:
@@ -110,7 +112,7 @@ func (h *Handlers) referToOtherBrokers(resp *kmsg.MetadataResponse) {
 		return
 	}
 	im, self := h.routingImage(), int32(h.Config.Self)
-	isolated := h.Health.Status().IsAlone()
+	isolated := h.Health.Status().IsAlone() // it has lost the controller, its leaders and its followers
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
 			if p.Leader == self {

@@ -5,10 +5,12 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// Hello responds with self, the identity of this node. If the caller is authorized to act as a node
-// of this cluster, its connection may send private requests from now on, and its message is passed
-// to onNode. A caller from another cluster detects that from the response, and is passed to
-// onWrongCluster. A node serves Hello before it has Handlers, and even before it has a cluster.
+// Hello handles Moldau's private request with which a node opens a connection to another. It
+// responds with self, the identity of this node. If the caller is authorized to act as a node of
+// this cluster, its connection may send Moldau's other private requests from now on, and its
+// message is passed to onNode. A caller from another cluster detects that from the response, and is
+// passed to onWrongCluster. A node serves Hello before it has Handlers, and even before it has a
+// cluster.
 func Hello(
 	c *server.Call,
 	self wire.Identity,
@@ -20,6 +22,7 @@ func Hello(
 	if err != nil {
 		return server.CloseConnection(err)
 	}
+	// A caller whose own port differs from CallerPort learns that there is a proxy in between.
 	resp := wire.HelloMessage{Identity: self, CallerPort: c.RemotePort()}
 	switch {
 	case !authorized:
@@ -31,7 +34,7 @@ func Hello(
 	case !self.SameCluster(caller.Identity):
 		onWrongCluster(caller.Identity)
 	case self.ClusterID != "": // two nodes without a cluster only exchange their identities
-		c.SetInternal(caller.Identity)
+		c.SetInternal(caller.Identity) // marks the connection as that of another node
 		onNode(caller)
 	}
 	return server.Now(func(r *server.Reply) { r.Buf = resp.AppendTo(r.Buf) })

@@ -14,8 +14,8 @@ import (
 )
 
 // openLog waits until a leader's log has loaded and validates the client's current leader epoch.
-// With leaderOnly it rejects a follower. The caller reads the log and then confirms with p.InEpoch
-// that the leadership still holds.
+// With leaderOnly it rejects a follower. It returns the log, and the partition's current leader and
+// epoch. The caller reads the log and then confirms with p.InEpoch that the epoch is unchanged.
 func (h *Handlers) openLog(
 	c *server.Call,
 	p *partition.Partition,
@@ -28,9 +28,9 @@ func (h *Handlers) openLog(
 	}
 	log, l := p.Log(), p.Leadership()
 	switch {
-	case p.IsGone():
+	case p.IsGone(): // removed from this broker
 		return nil, nil, errcode.NotLeaderOrFollower
-	case log == nil:
+	case log == nil: // offline
 		return nil, nil, errcode.KafkaStorageError
 	}
 	return log, l, l.Check(clientEpoch, leaderOnly)
@@ -45,7 +45,7 @@ func leaderOf(
 		return wire.CurrentLeader{}, wire.NodeEndpoint{}, false
 	}
 	state := topic.Partitions[index]
-	endpoint, ok := endpointOf(im, client, im.Leader(state))
+	endpoint, ok := endpointOf(im, client, im.Leader(state)) // no broker while the leader is fenced
 	return wire.CurrentLeader{ID: state.Leader, Epoch: state.LeaderEpoch}, endpoint, ok
 }
 
@@ -68,8 +68,11 @@ func endpointOf(im *metadata.Image, client *server.Peer, id ident.BrokerID) (wir
 func (h *Handlers) leaderHint(
 	client *server.Peer, id ident.TopicID, index int32, endpoints []wire.NodeEndpoint,
 ) (*wire.CurrentLeader, []wire.NodeEndpoint) {
+	// This is the applied metadata, or the newest received if this broker cannot keep up with it.
 	im := h.routingImage()
-	if h.abandonsPartition(partitionByID(im, id, index)) { // im names this broker, but is probably out of date
+	// A broker abandons a partition if im names it as the leader, but another replica has probably
+	// taken over.
+	if h.abandonsPartition(partitionByID(im, id, index)) {
 		return nil, endpoints
 	}
 	leader, endpoint, ok := leaderOf(im, client, im.TopicByID(id), index)

@@ -46,13 +46,14 @@ type batchStart struct {
 // Each rejection explains only one successor, once, so a producer that abandons a batch still learns
 // of the gap when it retries the next one.
 func (p *produceOp) repeatRetriableErrors(c *server.Call, req *wire.ProduceRequest) {
-	rejected, _ := c.ProduceState.(rejectedBatches)
+	rejected, _ := c.ProduceState.(rejectedBatches) // kept between the requests of the connection
 	results := p.results
 	for t := range req.Topics() {
 		for part := range t.Partitions() {
 			b := record.Batch(part.Records)
 			res := &results[0] // the results are in the order of the request
 			results = results[1:]
+			// Only a rejected batch of an idempotent producer matters.
 			if res.Code == errcode.None || len(b) < record.HeaderLen || b.ProducerID() < 0 {
 				continue
 			}

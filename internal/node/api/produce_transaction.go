@@ -24,7 +24,7 @@ type unverifiedBatch struct {
 	topic *metadata.Topic
 	part  *partition.Partition
 	batch record.Batch
-	opts  partition.AppendOptions // its guard fails the append if the transaction ends meanwhile
+	opts  partition.AppendOptions // has a token that fails the append if the transaction has ended
 }
 
 // verifyAndAppend asks the transaction coordinator to add the partitions of the unverified batches,
@@ -41,7 +41,7 @@ func (p *produceOp) verifyAndAppend(c *server.Call) {
 		ID:         string(p.txnID),
 		Producer:   rsm.Producer{ID: first.ProducerID(), Epoch: first.ProducerEpoch()},
 		VerifyOnly: p.version < implicitAddPartitionsVersion,
-		Version:    transactions.V2,
+		Version:    transactions.V2, // transaction version 2 (KIP-890)
 	}
 	for _, u := range p.unverified {
 		add.Partitions = append(add.Partitions, u.part.Name)
@@ -64,6 +64,8 @@ func (p *produceOp) addPartitions(c *server.Call, add *txn.Add) []errcode.Code {
 	wait := max(p.deadline.Sub(clock.Now()), minVerifyWait)
 	timer := clock.AfterFunc(wait, func() { close(timeout) })
 	defer timer.Stop()
+	// PrepareToBlock sends the buffered responses, and returns a channel that closes with the
+	// connection.
 	return p.handlers.addToTransaction(add, c.PrepareToBlock(), timeout)
 }
 
@@ -79,8 +81,8 @@ func (p *produceOp) finishVerification(u unverifiedBatch, code errcode.Code) {
 		// A Produce response never has PRODUCER_FENCED (L-22).
 		code = errcode.InvalidProducerEpoch
 	case errcode.TransactionAbortable:
-		const abortableVersion = 11 // the first that knows TRANSACTION_ABORTABLE
-		code = abortableCode(code, p.version, abortableVersion)
+		const abortableVersion = 11                             // the first that knows TRANSACTION_ABORTABLE
+		code = abortableCode(code, p.version, abortableVersion) // INVALID_TXN_STATE in older versions
 	case errcode.InvalidProducerIDMapping, errcode.InvalidTxnState, errcode.InvalidRequest:
 	default:
 		u.part.Stats().CountFailed(errcode.NotEnoughReplicas)

@@ -2,8 +2,9 @@ package api
 
 import "github.com/moldau/moldau/internal/node/server"
 
-// quorumMessage passes a Raft message to this node's replica of the metadata log. Before the replica
-// is open, the message is dropped; Raft retransmits.
+// quorumMessage handles Moldau's private request that carries a Raft message and has no response.
+// It passes the message to this node's replica of the metadata log, h.Raft(). Before the replica is
+// open, the message is dropped; Raft retransmits.
 func quorumMessage(h *Handlers, c *server.Call) server.Pending {
 	if q := h.Raft(); q != nil {
 		if err := q.Receive(c.Body, nil /* respond */); err != nil {

@@ -11,6 +11,7 @@ import (
 // quotaClient returns the identity under which the caller's quotas are looked up. ok is false if no
 // quota can apply: the cluster has none, or the caller is a node.
 func (h *Handlers) quotaClient(c *server.Call) (client quota.Client, ok bool) {
+	// An internal caller is another node, and SelfPrincipal marks a node's own requests.
 	if !h.Quotas.Enabled() || c.Internal() || c.Principal == SelfPrincipal {
 		return client, false
 	}
@@ -25,6 +26,7 @@ func (h *Handlers) meterRequest(c *server.Call, handle handler) server.Pending {
 	if !ok || c.Key == wire.ApiVersions { // a client sends ApiVersions before it logs in
 		return handle(h, c)
 	}
+	// PerWindow returns what the quota allows in one quota window, and whether there is a quota.
 	if _, limited := h.Quotas.PerWindow(quota.Request, client); !limited {
 		return handle(h, c)
 	}
@@ -34,7 +36,7 @@ func (h *Handlers) meterRequest(c *server.Call, handle handler) server.Pending {
 	if !p.HasResponse() {
 		return p
 	}
-	end := c.BlockedAt
+	end := c.BlockedAt     // when the handler began to wait, or zero
 	if end.Before(start) { // this handler has not blocked
 		end = h.Env.Clock.Now()
 	}
@@ -67,11 +69,11 @@ func (f *fetchOp) applyQuota(c *server.Call) (throttle time.Duration) {
 	if !limited {
 		return 0
 	}
-	if !c.FetchedUnderQuota {
+	if !c.FetchedUnderQuota { // the connection's first fetch to which a quota applies
 		c.FetchedUnderQuota = true
 		throttle = f.handlers.Quotas.Charge(quota.Fetch, client, 0) // only asks for the throttle time
 	}
-	f.metered = throttle == 0
+	f.metered = throttle == 0 // whether chargeFetch charges the response
 	f.reader.MaxBytes = int(min(float64(f.reader.MaxBytes), max(perWindow, 1)))
 	return throttle
 }

@@ -15,7 +15,9 @@ import (
 // segments take 4 MiB.
 const remotePageLen = 1 << 16
 
-// describeRemoteLogs handles a DescribeTopicPartitions request that carries a schema.RemoteDescribe.
+// describeRemoteLogs handles a DescribeTopicPartitions request whose private tagged field asks for
+// remote logs, which are the lists of the partitions' segments in tiered storage. encoded is the
+// value of that field.
 func (h *Handlers) describeRemoteLogs(c *server.Call, encoded []byte) kmsg.Response {
 	var req schema.RemoteDescribe
 	page := &schema.RemoteDescribeResponse{Code: errcode.InvalidRequest}
@@ -32,8 +34,9 @@ func (h *Handlers) describeRemoteLogs(c *server.Call, encoded []byte) kmsg.Respo
 	return resp
 }
 
-// attachRemoteLogs handles a CreateTopics request that carries a schema.RemoteAttach. The client
-// sets validate_only so that a server that does not know the tag creates nothing; it has no effect.
+// attachRemoteLogs handles a CreateTopics request whose private tagged field gives its only topic
+// the remote logs that the client has found in remote storage. The client sets validate_only so
+// that a server that does not know the tag creates nothing; here that flag has no effect.
 //
 // The caller can expose any records in remote storage under a topic name of its choice, so it needs
 // ALTER on the cluster, the permission that also changes ACLs.
@@ -44,6 +47,7 @@ func (h *Handlers) attachRemoteLogs(c *server.Call, req *kmsg.CreateTopicsReques
 		return respondNow(errorResponse(req, errcode.ClusterAuthorizationFailed,
 			"ALTER permission on the cluster is required"), c.Version)
 	case len(req.Topics) != 1 || schema.DecodeMessage(encoded, &attach) != nil:
+		// Clients recognize this error by the fixed start of its message.
 		const message = schema.MalformedAttach + ": the command and the active controller are probably " +
 			"different builds; use the same build for both"
 		return respondNow(errorResponse(req, errcode.InvalidRequest, message), c.Version)
@@ -52,6 +56,8 @@ func (h *Handlers) attachRemoteLogs(c *server.Call, req *kmsg.CreateTopicsReques
 			"CREATE permission on the topic is required"), c.Version)
 	}
 	env := h.controllerEnv()
+	// head is the active controller's latest metadata. The response waits until the records that
+	// the command returns are committed.
 	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.CreateTopicsResponse, []schema.Record) {
 		result, recs := controller.AttachRemoteLogs(head, &req.Topics[0], &attach, env)
 		resp := kmsg.NewPtrCreateTopicsResponse()

@@ -39,13 +39,14 @@ func (h *Handlers) repairRemoteSegment(c *server.Call, encoded []byte) (finished
 	}
 	errNoReplica := errors.New("this broker has no replica of that tiered partition")
 	topic := h.Metadata.Image().Topic(req.Topic)
-	if topic == nil || h.Tier == nil {
+	if topic == nil || h.Tier == nil { // h.Tier is nil without tiered storage
 		return true, errNoReplica
 	}
 	p := h.Partitions.Get(topic.ID, req.Partition)
 	if p == nil {
 		return true, errNoReplica
 	}
+	// The client chooses req.ID, and repeats it to ask about the same repair.
 	finished, err = h.Tier.Repair(req.ID, p, moldau.Offset(req.Offset))
 	if finished && err == nil {
 		h.auditRequest(c, "topic", req.Topic, "repair the remote segment at offset %d of partition %d",

@@ -10,6 +10,7 @@ import (
 )
 
 const (
+	// These are the kinds of listeners on which a request is served.
 	onBroker     = server.ForBrokers
 	onController = server.ForControllers
 	onBoth       = server.ForBrokers | server.ForControllers
@@ -535,20 +536,30 @@ var routes = [...]Route{
 	},
 }
 
-// privateRoutes lists the handlers of the private API keys, which only other nodes send. They are
-// served on every listener, in version 0, on internal connections. The node itself serves Hello
-// and the requests of cluster formation.
+// privateRoutes lists the handlers of Moldau's private API keys, which only other nodes send. They
+// are served on every listener, in version 0, on internal connections: those on which a node of
+// this cluster has identified itself with the private request Hello. Hello and the requests with
+// which a node finds its cluster are served before they reach this table.
 var privateRoutes = map[wire.Key]handler{
-	wire.QuorumMessage:        quorumMessage,
-	wire.QuorumRequest:        quorumRequest,
+	// Raft messages of the metadata quorum, without and with a response.
+	wire.QuorumMessage: quorumMessage,
+	wire.QuorumRequest: quorumRequest,
+	// A broker checks the open transactions of its partitions with their coordinators, or has the
+	// producers of partitions that may have lost records fenced.
 	wire.CheckTxnParticipants: coordinatorQuery((*transactions.Cluster).ServeCheckParticipants),
 	wire.ReportDataLoss:       coordinatorQuery((*transactions.Cluster).ServeReportDataLoss),
-	wire.AccessShareState:     accessShareState,
-	wire.WakeFetch:            wakeFetch,
-	wire.LoadSharePartitions:  loadSharePartitions,
-	wire.VerifyLog:            verifyLog,
-	wire.WriteDeadLetters:     writeDeadLetters,
-	wire.AccessRegistry:       accessRegistry,
+	// A broker reaches the share coordinators of this one.
+	wire.AccessShareState: accessShareState,
+	// A follower ends the wait of its own Fetch.
+	wire.WakeFetch: wakeFetch,
+	// A share coordinator has this broker load share partitions that have work without a member.
+	wire.LoadSharePartitions: loadSharePartitions,
+	// A follower has the leader check records that arrived corrupt.
+	wire.VerifyLog: verifyLog,
+	// The leader of a share partition appends to a dead-letter topic.
+	wire.WriteDeadLetters: writeDeadLetters,
+	// A node has the active controller change the schema registry.
+	wire.AccessRegistry: accessRegistry,
 }
 
 // Routes returns the routing table, sorted by key. The caller must not modify it.
@@ -570,7 +581,7 @@ func (h *Handlers) bindRoutes(routes []Route) {
 		}
 		h.serverRoutes[r.Key] = server.Route{
 			Handle: func(c *server.Call) server.Pending {
-				return h.meterRequest(c, handle)
+				return h.meterRequest(c, handle) // charges the request_percentage quota
 			},
 			Overlap: r.Overlap,
 		}

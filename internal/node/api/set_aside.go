@@ -34,7 +34,7 @@ type StrayLogs interface {
 func (h *Handlers) listSetAside() []wire.SetAside {
 	var all []wire.SetAside
 	for _, s := range h.Logs.Strays() {
-		cause := replica.Cause(s.Cause)
+		cause := replica.Cause(s.Cause) // why the records were not simply deleted
 		all = append(all, wire.SetAside{
 			Broker:        int32(h.Config.Self),
 			Name:          filepath.Base(s.Dir),
@@ -46,7 +46,7 @@ func (h *Handlers) listSetAside() []wire.SetAside {
 			Time:          s.Time,
 			Cause:         s.Cause,
 			Reason:        cause.Describe(),
-			NeedsDecision: cause.NeedsOperator(),
+			NeedsDecision: cause.NeedsOperator(), // otherwise they expire
 		})
 	}
 	return all
@@ -103,6 +103,7 @@ func (h *Handlers) readSetAside(
 		stray.Dir, at.Byte, at.Segment)
 	cursor := logdir.Cursor{Segment: moldau.Offset(at.Segment), Byte: at.Byte}
 	page, err := logdir.ReadPage(h.Env.FS, stray.Dir, cursor, setAsidePageBytes)
+	// Damage describes invalid bytes, after which the page has skipped the rest of their file.
 	result := wire.SetAsideResponse{Batches: page.Batches, Damage: page.Damage}
 	if page.Next != nil {
 		result.Next = &wire.SegmentPosition{Segment: int64(page.Next.Segment), Byte: page.Next.Byte}

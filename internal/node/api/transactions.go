@@ -16,11 +16,13 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// txnCommand is an operation on the state machine that owns a transactional ID.
+// txnCommand is an operation on the state machine that owns a transactional ID. The ticket
+// identifies the caller, to which the state machine may reply later.
 type txnCommand func(*txn.Transactions, time.Time, rsm.Ticket) txn.Output
 
 // submitTxnCommand runs a command on the coordinator of a transactional ID. done receives either
-// the result or an error code. cancel is nil if the command was not submitted.
+// the result or an error code. cancel is nil if the command was not submitted. mode says whether
+// the command may also run while the coordinator cannot append to its log.
 func submitTxnCommand[T any](
 	h *Handlers, id string, mode coordinator.Access, command txnCommand, done func(T, errcode.Code),
 ) (cancel func()) {
@@ -94,6 +96,8 @@ func (h *Handlers) addToTransaction(add *txn.Add, closed, timeout <-chan struct{
 	return codes
 }
 
+// accessOf returns the mode of an AddPartitions command. A verification writes nothing, so it may
+// run while the coordinator cannot append to its log.
 func accessOf(add *txn.Add) coordinator.Access {
 	if add.VerifyOnly {
 		return coordinator.MostlyReads
@@ -101,7 +105,9 @@ func accessOf(add *txn.Add) coordinator.Access {
 	return coordinator.Writes
 }
 
-// coordinatorQuery returns the handler of a private request to the transaction coordinators.
+// coordinatorQuery returns the handler of one of Moldau's private requests from another broker to
+// the transaction coordinators. serve decodes the request, and returns a function that waits for
+// the response.
 func coordinatorQuery(serve func(*transactions.Cluster, []byte) (func() []byte, error)) handler {
 	return func(h *Handlers, c *server.Call) server.Pending {
 		respond, err := serve(h.TxnCluster, c.Body)
