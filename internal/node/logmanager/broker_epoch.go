@@ -16,7 +16,7 @@ func (lm *Manager) PreviousEpoch() ident.BrokerEpoch { return lm.previousRun.epo
 // findPreviousEpoch computes PreviousEpoch. All directories must agree on the epoch and on how the
 // run ended.
 func (lm *Manager) findPreviousEpoch() ident.BrokerEpoch {
-	if len(lm.unopened) > 0 {
+	if len(lm.unopened) > 0 { // a directory could not be opened
 		return -1
 	}
 	epoch := ident.BrokerEpoch(-1)
@@ -25,6 +25,7 @@ func (lm *Manager) findPreviousEpoch() ident.BrokerEpoch {
 		switch {
 		case d.previousRun.clean:
 			own = lm.previousRun.takenMarkers[d] // from its clean shutdown marker
+		// The directory was in use, and only the process died.
 		case d.previousRun.formatted && d.previousRun.shutdown == commitlog.ShutdownKilled:
 			own = d.ReadBrokerEpoch()
 		}

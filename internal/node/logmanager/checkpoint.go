@@ -46,7 +46,7 @@ var checkpointFiles = [partition.NumCheckpoints]struct {
 // replace the deleted ones. It syncs those first, so that a power loss cannot take both.
 func durableStart(p *partition.Partition, l *commitlog.Log) moldau.Offset {
 	start := l.Start()
-	saved := p.Checkpointed[logStarts]
+	saved := p.Checkpointed[logStarts] // the offset that is in the file now
 	if p.Name.Topic != ident.ShareTopic || start <= max(saved, 0) {
 		return start
 	}
@@ -63,7 +63,7 @@ func (c checkpointKind) currentOffset(p *partition.Partition) moldau.Offset {
 	// after the truncation.
 	request := p.CheckpointRequest()
 	switch log := p.Log(); {
-	case log != nil && log.NeedsCreate():
+	case log != nil && log.NeedsCreate(): // it has never been written, and has no files
 		return -1 // any saved entry belongs to a deleted topic of the same name
 	case log != nil && log.Corruption() == nil:
 		return c.limit(checkpointFiles[c].value(p, log), request)
@@ -92,7 +92,7 @@ func (lm *Manager) checkpoint(c checkpointKind) checkpointErrors {
 	failed := make(checkpointErrors)
 	var retried []error
 	for _, d := range lm.dirs {
-		if err := d.shared.Failure(); err != nil {
+		if err := d.shared.Failure(); err != nil { // the directory is offline
 			failed[d.shared] = err
 			continue
 		}
@@ -115,7 +115,7 @@ func (lm *Manager) checkpoint(c checkpointKind) checkpointErrors {
 		}
 		d.checkpointFailed[c] = false
 	}
-	lm.failures.set("writing "+string(checkpointFiles[c].file), retried...)
+	lm.failures.set("writing "+string(checkpointFiles[c].file), retried...) // for the health warnings
 	return failed
 }
 
@@ -136,6 +136,7 @@ func (lm *Manager) CheckpointRecoveryPoints() {
 	for _, p := range lm.partitions.All() {
 		err := p.SaveResumePoint()
 		errs = appendFailure(errs, p, err)
+		// A transient error is a lack of disk space or of file descriptors.
 		if err != nil && !commitlog.IsTransient(err) {
 			lm.logger.Warn("failed to save resume point; recovery after a process crash will scan the active segment",
 				"partition", p.Name.String(), "error", err)
@@ -218,7 +219,8 @@ func (d *logDir) hasStaleEntriesLocked(c checkpointKind) bool {
 // Manager.checkpointMu.
 func (d *logDir) markStaleLocked(tp moldau.TopicPartition) { d.stale[tp] = 1<<len(checkpointFiles) - 1 }
 
-// loadCheckpoints reads all checkpoint files into d.unclaimed.
+// loadCheckpoints reads all checkpoint files into d.unclaimed, which holds the entries until their
+// partitions are registered.
 func (d *logDir) loadCheckpoints() error {
 	d.unclaimed = make(map[moldau.TopicPartition]partition.CheckpointedOffsets)
 	for c := range checkpointKind(len(checkpointFiles)) {

@@ -87,7 +87,7 @@ func (c *cleaner) run(ctx context.Context) {
 func (c *cleaner) selectDirtiestLog(cfg config.Cleaner) *partition.Partition {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	now := c.lm.env.ClusterClock().Now()
+	now := c.lm.env.ClusterClock().Now() // the time on which the nodes agree
 	var best *partition.Partition
 	highest, delay := 0.0, time.Duration(0)
 	c.mu.status.DirtyRatioMax = 0
@@ -97,6 +97,8 @@ func (c *cleaner) selectDirtiestLog(cfg config.Cleaner) *partition.Partition {
 		if c.mu.active[p] || c.mu.failed[p] != nil {
 			continue
 		}
+		// ok is false if the log cannot be compacted now. A partition is gone once it has been
+		// removed from this broker.
 		cleanable, ok, err := p.CleanableRange(now, math.MaxInt64)
 		if err != nil && !p.IsGone() && !errors.Is(err, commitlog.ErrClosed) {
 			c.mu.unmeasurable[p] = err
@@ -161,7 +163,7 @@ func (c *cleaner) runPass(ctx context.Context, p *partition.Partition, cfg confi
 	switch {
 	case ctx.Err() != nil || p.IsGone():
 	case errors.Is(err, partition.ErrNotCompacted) || errors.Is(err, commitlog.ErrTruncated): // the pass is obsolete
-	case errors.Is(err, commitlog.ErrPinned): // it is selected again after the backup
+	case errors.Is(err, commitlog.ErrPinned): // a backup is copying the log, which is selected again later
 	case errors.Is(err, partition.ErrOffline) || errors.Is(err, commitlog.ErrClosed):
 		// The partition has failed, or has moved to another directory.
 	case isRetriableCompaction(err):
@@ -177,11 +179,13 @@ func (c *cleaner) runPass(ctx context.Context, p *partition.Partition, cfg confi
 		c.lm.logger.Error("log compaction failed; the partition is uncleanable until restart",
 			"partition", p.Name.String(), "error", err)
 		if errors.Is(err, commitlog.ErrCorrupt) {
-			p.ReportFault(err)
+			p.ReportFault(err) // has the replica replaced with a copy of another one
 		}
 	}
 }
 
+// isRetriableCompaction reports whether err is errNotDurable, or a lack of disk space or of file
+// descriptors.
 func isRetriableCompaction(err error) bool {
 	return commitlog.IsTransient(err) || errors.Is(err, errNotDurable)
 }
@@ -213,23 +217,25 @@ func (c *cleaner) compact(
 		return commitlog.CompactionStats{}, err
 	}
 	dir := p.LogDir()
+	// checkpoint writes one kind of checkpoint file, and returns the error of each log directory.
 	err := errors.Join(lm.checkpoint(recoveryPoints)[dir], lm.checkpoint(firstDirty)[dir])
 	if err != nil {
 		return commitlog.CompactionStats{}, errors.Join(errNotDurable, err)
 	}
 	limit := lm.savedOffset(recoveryPoints, p)
-	if limit < 0 {
+	if limit < 0 { // the file has no entry for p
 		return commitlog.CompactionStats{}, partition.ErrOffline
 	}
 	threads := int64(max(cfg.Threads, 1))
 	clock := lm.env.Clock
 	now := lm.env.ClusterClock().Now()
+	// The yielder pauses the pass while the broker serves requests, to keep their latency low.
 	yielder := throttle.NewCPUYielder(clock, lm.broker.requests)
 	result, err := p.Compact(commitlog.CompactionOptions{
 		Limit:       limit,
 		Now:         now,
 		MapBytes:    min(cfg.MapBytes/threads, math.MaxInt32),
-		MapLoad:     cfg.MapLoad,
+		MapLoad:     cfg.MapLoad,                               // log.cleaner.io.buffer.load.factor
 		BufferBytes: int(int64(cfg.BufferBytes) / threads / 2), // a pass has one to read and one to write
 		Secret:      c.secret,
 		Yield:       yielder.Yield,

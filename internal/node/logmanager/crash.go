@@ -19,6 +19,8 @@ type Integrity struct {
 // Integrity assesses p's log. It is meaningful after WaitLoaded (ADR 0019).
 func (lm *Manager) Integrity(p *partition.Partition) Integrity {
 	d := lm.dirOf(p.LogDir())
+	// A leader is restarting while its log does not continue the remote log yet, or has a leader
+	// epoch that the metadata has not reached.
 	isServed := d != nil && p.Online() && !p.Leadership().Restarting
 	if !isServed || p.Corruption() != nil {
 		return Integrity{Restored: true}
@@ -27,6 +29,8 @@ func (lm *Manager) Integrity(p *partition.Partition) Integrity {
 	// is absent or malformed, as after a restore, an import or a repair.
 	existedAtStart := lm.atStart.image.TopicByID(p.ID) != nil
 	mayLackWrites := d.lostPower() && existedAtStart && !d.previousRun.syncedTopics[p.ID]
+	// A replica has discarded its tail if it became the leader with a log that did not continue the
+	// remote log. Any committed records after the remote log were lost then.
 	intact := !p.DiscardedTail() && !mayLackWrites
 	return Integrity{Readable: true, Intact: intact, Restored: !intact && d.previousRun.syncedTopics == nil}
 }
@@ -48,17 +52,20 @@ func (lm *Manager) WaitLoaded(ctx context.Context) error {
 func (lm *Manager) LostPower() bool { return slices.ContainsFunc(lm.dirs, (*logDir).lostPower) }
 
 // ForgetCrash removes earlier boot IDs from the log directories, so that the next start does not
-// repeat crash recovery. It must be called once per start, after recovery, even without a crash.
+// repeat crash recovery. It must be called once per start, after recovery, even without a crash. A
+// boot ID identifies one run of the operating system, so an earlier one is the evidence of a
+// machine crash.
 func (lm *Manager) ForgetCrash() {
 	cleared := true
 	for _, d := range lm.dirs {
 		if err := d.ForgetEarlierBoots(lm.env.BootID()); err != nil {
 			lm.logger.Error("failed to record completion of crash recovery", "directory", d.path, "error", err)
-			cleared = cleared && d.shared.Failure() != nil
+			cleared = cleared && d.shared.Failure() != nil // an offline directory does not count
 		}
 	}
 	lm.crashForgotten.Store(cleared)
 	if cleared {
+		// The topics with flush.messages=1 may now be listed as having lost nothing.
 		lm.syncedTopics.finishRecovery()
 	}
 }

@@ -14,7 +14,7 @@ import (
 func (lm *Manager) createLogs(d *logDir, partitions []*partition.Partition) {
 	ids := make(map[moldau.TopicPartition]ident.TopicID, len(partitions))
 	for _, p := range partitions {
-		if !p.IsGone() {
+		if !p.IsGone() { // not removed from this broker meanwhile
 			ids[p.Name] = p.ID
 		}
 	}
@@ -23,6 +23,7 @@ func (lm *Manager) createLogs(d *logDir, partitions []*partition.Partition) {
 		_, err = lm.saveMark(d) // records the metadata on which the new logs depend
 	}
 	if err == nil {
+		// The new directories are also added to the manifest, the file that lists d's partitions.
 		d.manifestMu.Lock()
 		err = d.CreatePartitionDirs(ids)
 		d.manifestMu.Unlock()
@@ -37,7 +38,7 @@ func (lm *Manager) createLogs(d *logDir, partitions []*partition.Partition) {
 			lm.logger.Error("failed to create partition files",
 				"partition", p.Name.String(), "directory", d.path, "error", createErr)
 		}
-		p.FinishCreate(createErr)
+		p.FinishCreate(createErr) // lets the waiting appends proceed, or fail
 	})
 }
 
@@ -60,7 +61,7 @@ func (lm *Manager) forEachParallel(n int, fn func(i int)) {
 const maxParallelLogOps = 64
 
 // purgeStaleCheckpoints durably rewrites each checkpoint of d that has a stale entry under the name
-// of one of the partitions.
+// of one of the partitions. A stale entry belongs to a partition that has left d.
 func (lm *Manager) purgeStaleCheckpoints(d *logDir, partitions map[moldau.TopicPartition]ident.TopicID) error {
 	lm.checkpointMu.Lock()
 	defer lm.checkpointMu.Unlock()
@@ -76,6 +77,7 @@ func (lm *Manager) purgeStaleCheckpoints(d *logDir, partitions map[moldau.TopicP
 		if stale&(1<<c) == 0 {
 			continue
 		}
+		// The other partitions keep the offsets that the file already has.
 		if err := d.writeCheckpointLocked(c, all, checkpointKind.savedOffsetLocked); err != nil {
 			return err
 		}

@@ -15,7 +15,7 @@ import (
 // deleteLog deletes a partition's log in the background. The directory is renamed immediately and
 // removed after a delay, so that active readers can finish (L-52).
 func (lm *Manager) deleteLog(p *partition.Partition) {
-	log := p.MarkGone()
+	log := p.MarkGone() // stops the partition for good; nil if its log is not open
 	d := lm.dirOf(p.LogDir())
 	if d == nil {
 		return // the partition never had a directory
@@ -24,11 +24,12 @@ func (lm *Manager) deleteLog(p *partition.Partition) {
 	if d.shared.Failure() != nil {
 		return // leave a failed disk alone; the next startup reports the files as unknown
 	}
+	// The directory's workers run the jobs of one partition in order.
 	d.submit(p.Name, func() {
 		if log != nil {
-			log.Discard()
+			log.Discard() // closes it without a flush
 		}
-		lm.markStale(d, p.Name)
+		lm.markStale(d, p.Name) // its checkpoint entries are obsolete
 		if p.Unverified() && !lm.setAsideUnverified(d, p) {
 			return
 		}
@@ -36,9 +37,10 @@ func (lm *Manager) deleteLog(p *partition.Partition) {
 	})
 }
 
-// setAsideUnverified keeps the log of a removed replica that was written under metadata that the
-// cluster has lost, and has not been compared with a leader's since. Whoever has deleted or moved
-// it did not know its records. It reports whether the rest may be removed.
+// setAsideUnverified moves the log of a removed replica to a directory for the operator. The log is
+// unverified: it was written under metadata that the cluster has lost, and has not been compared
+// with a leader's since. Whoever has deleted or moved it did not know its records. It reports
+// whether the rest may be removed.
 func (lm *Manager) setAsideUnverified(d *logDir, p *partition.Partition) bool {
 	path := d.PartitionDir(p.Name)
 	if !logdir.HasRecords(d.fs, path) {
@@ -46,7 +48,9 @@ func (lm *Manager) setAsideUnverified(d *logDir, p *partition.Partition) bool {
 	}
 	err := lm.setAsideDir(d.fs, path, lm.noteFor(p.Name, p.ID, replica.Discard{Cause: replica.LostHistory}))
 	if err != nil {
-		d.history.unjudged.Add(1) // keeps the evidence of the lost metadata on disk
+		// While this count is positive, the directory keeps its record of the metadata on which its
+		// logs depend. The next startup therefore detects the loss again.
+		d.history.unjudged.Add(1)
 		lm.logger.Error("failed to set aside a log; the next startup retries", "directory", path, "error", err)
 	}
 	return err == nil
@@ -60,11 +64,11 @@ func deleteDelay(p *partition.Partition) time.Duration {
 // removeFiles renames the directory of a deleted partition and removes it after delay. If disk space
 // is low it skips the delay, which is safe because active readers hold their files open.
 func (lm *Manager) removeFiles(d *logDir, tp moldau.TopicPartition, delay time.Duration) {
-	d.manifestMu.Lock()
+	d.manifestMu.Lock() // the partition also leaves the manifest, which lists d's partitions
 	renamed, err := d.DeletePartition(tp, ident.NewUUID(lm.env.Rand))
 	d.manifestMu.Unlock()
 	if renamed != "" {
-		if d.shared.Space().Level >= partition.SpaceThrottled {
+		if d.shared.Space().Level >= partition.SpaceThrottled { // nearly full, or full
 			delay = 0
 		}
 		lm.env.Clock.AfterFunc(delay, func() { // after a shutdown, the next startup removes it

@@ -38,7 +38,8 @@ type logDir struct {
 
 	// loading tracks the logs that are being opened.
 	loading struct {
-		// pending counts them, plus one until the first Update has determined which logs exist.
+		// pending counts them, plus one until the first Update, which applies the metadata to the
+		// logs, has determined which logs exist.
 		pending  atomic.Int64
 		finished atomic.Bool   // pending has reached zero once, before Stop
 		done     chan struct{} // closed when finished is set
@@ -65,13 +66,14 @@ type logDir struct {
 	manifestMu sync.Mutex
 	moves      []logdir.Move // of the partitions that moved from this directory to another
 
-	// history tracks the mark that says on which metadata the directory's logs depend. The mark
-	// on disk does not advance while unjudged is above zero.
+	// history tracks the directory's mark, which names the newest metadata change on which its logs
+	// depend. The mark reveals at startup whether the cluster has lost that change. The mark on
+	// disk does not advance while unjudged is above zero.
 	history struct {
 		atStart logdir.HistoryMark // the mark of the previous run
 		lost    bool               // the cluster lacks the metadata of atStart; set by Start
-		// unjudged counts the unassigned logs that atStart is still needed for, plus one until the
-		// first Update has found them.
+		// unjudged counts the logs that the metadata does not assign to this broker, and whose fate
+		// must still be decided from atStart, plus one until the first Update has found them.
 		unjudged atomic.Int64
 		mu       sync.Mutex
 		saved    logdir.HistoryMark // the mark on disk; guarded by mu
@@ -98,11 +100,13 @@ func (lm *Manager) openDir(path string) (*logDir, error) {
 	d := &logDir{path: path, shared: partition.NewDirectory(path), stale: make(map[moldau.TopicPartition]uint8)}
 	d.loading.done = make(chan struct{})
 	d.undecided = make(map[moldau.TopicPartition]logdir.Move)
+	// A partition calls Create for its first write, and Checkpoint when it needs the checkpoint
+	// files written before a truncation.
 	d.shared.Create = func(p *partition.Partition) { d.workerOf(p.Name).add(task{create: p}) }
 	d.shared.Checkpoint = lm.checkpointRequests.add
 	onFailure := func(err error) {
 		d.shared.Fail(err)
-		lm.wakeMonitor()
+		lm.wakeMonitor() // the monitor takes the partitions offline
 	}
 	onNoSpace := func(error) { lm.wakeMonitor() }
 	d.fs = lm.files.Wrap(env.Watch(lm.env.FS, onFailure, onNoSpace)) // shared by all logs in the directory
@@ -111,7 +115,7 @@ func (lm *Manager) openDir(path string) (*logDir, error) {
 		return nil, err
 	}
 	_, d.previousRun.formatted = d.Identity()
-	d.loading.pending.Store(1) // released after the first Update
+	d.loading.pending.Store(1) // released once the metadata has first been applied
 	d.volume, err = d.fs.OpenVolume(path)
 	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
 		d.release()

@@ -39,6 +39,8 @@ func (lm *Manager) monitorLogDirs(ctx context.Context) {
 			partition.SpaceThrottled: 50 * time.Millisecond,
 			partition.SpaceFull:      50 * time.Millisecond,
 		}[worst]
+		// UntilTick aligns the timer with other periodic tasks, so that an idle process wakes up
+		// once.
 		timer := lm.env.Clock.NewTimer(env.UntilTick(lm.env.Clock, wait))
 		select {
 		case <-ctx.Done():
@@ -61,6 +63,8 @@ func (lm *Manager) checkDiskSpace(d *logDir) partition.SpaceLevel {
 	if err != nil {
 		return d.shared.Space().Level // keep the last known level
 	}
+	// The reserve is the space that producers may not fill. It is for metadata, offsets and the
+	// like.
 	reserve := lm.config.DiskReserve
 	if reserve < 0 { // not configured
 		reserve = partition.DefaultReserve(total)

@@ -21,7 +21,8 @@ import (
 const markInterval = 100 * time.Millisecond
 
 // DependOn records that the logs may from now on depend on the metadata im. The directories' marks
-// follow in the background, but before any log is created.
+// follow in the background, but before any log is created. u is the application of one metadata
+// change to the logs.
 func (u *Update) DependOn(im *metadata.Image) {
 	u.lm.history.mark.Store(&logdir.HistoryMark{Position: im.Position(), NextProducerID: im.NextProducerID()})
 }
@@ -69,9 +70,13 @@ func (lm *Manager) saveMark(d *logDir) (saved bool, err error) {
 		return true, nil
 	}
 	isUnverified := func(p *partition.Partition) bool { return p.LogDir() == d.shared && p.Unverified() }
+	// unjudged counts the logs that the metadata does not assign to this broker, and that have been
+	// neither deleted nor kept for the operator yet.
 	if d.history.unjudged.Load() > 0 {
 		return false, nil
 	}
+	// lost means that the cluster lacks the change that the old mark names. A log is then
+	// unverified until it has led or has matched a leader.
 	if d.history.lost && slices.ContainsFunc(lm.partitions.All(), isUnverified) {
 		return false, nil
 	}

@@ -25,7 +25,7 @@ type loadBatch struct {
 
 func (b *loadBatch) add(d *logDir, p *partition.Partition) {
 	b.partitions = append(b.partitions, p)
-	if d.listed[p.Name] != p.ID {
+	if d.listed[p.Name] != p.ID { // d.listed is the manifest as of startup
 		b.unlisted[p.Name] = p.ID
 	}
 }
@@ -120,13 +120,15 @@ func (lm *Manager) openLog(d *logDir, p *partition.Partition, clean bool) error 
 	o := lm.logOptions(d, p)
 	o.Clean = clean
 	o.RecoveryPoint = max(saved[recoveryPoints], 0)
-	o.RequireComplete = true
+	o.RequireComplete = true // batches missing below the recovery point are corruption
 	o.ShutdownKind = d.previousRun.shutdown
 	o.LogStart = max(saved[logStarts], 0)
 	o.LogStartKnown = saved[logStarts] >= 0
 	o.FirstDirty = max(saved[firstDirty], 0)
 	o.Progress = progress
-	linked, err := lm.linkedSegments(d, p) // whose files also hold records that were set aside
+	// These segment files are hard-linked into a directory that keeps records for the operator. A
+	// truncation must replace them instead of shrinking them.
+	linked, err := lm.linkedSegments(d, p)
 	if err != nil {
 		return err
 	}
@@ -142,6 +144,7 @@ func (lm *Manager) openLog(d *logDir, p *partition.Partition, clean bool) error 
 		lm.LogRecoveryResult(p.Name.String(), d.path, log.Recovery())
 	}
 	if log.Repaired() {
+		// A replica with a fault is replaced with a copy of another one.
 		p.ReportFault(errors.New("moldau log repair has discarded records of this replica"))
 	}
 	if err := p.FinishLoading(log, max(saved[highWatermarks], 0)); err != nil {
@@ -151,14 +154,15 @@ func (lm *Manager) openLog(d *logDir, p *partition.Partition, clean bool) error 
 	return nil
 }
 
-// openFutureLog opens a future log of p at dir, within d. clean is false for a new future log, and
-// true to reopen one that was just promoted.
+// openFutureLog opens a future log of p at dir, within d. That is the copy which a move between log
+// directories makes. clean is false for a new future log, and true to reopen one that has just
+// replaced the current log.
 func (lm *Manager) openFutureLog(d *logDir, p *partition.Partition, dir string, clean bool) (*commitlog.Log, error) {
 	o := lm.logOptions(d, p)
 	o.Dir, o.Clean = dir, clean
 	if clean {
 		lm.checkpointMu.Lock()
-		saved := d.unclaimed[p.Name] // the move has written them before p belongs to d
+		saved := d.unclaimed[p.Name] // the checkpoint entries that the move has written ahead
 		o.LogStart = saved[logStarts]
 		o.LogStartKnown = true
 		o.RecoveryPoint = saved[recoveryPoints]

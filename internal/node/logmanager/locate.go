@@ -25,7 +25,7 @@ import (
 func (lm *Manager) locatePartition(
 	tp moldau.TopicPartition, id ident.TopicID, assigned ident.DirectoryID,
 ) (d *logDir, hasLog bool, err error) {
-	lm.setAsideSuperseded(tp, id, assigned)
+	lm.setAsideSuperseded(tp, id, assigned) // if several directories list the log, only one keeps it
 	for _, d := range lm.dirs {
 		found, ok := d.found[tp]
 		delete(d.found, tp)
@@ -51,6 +51,7 @@ func (lm *Manager) locatePartition(
 			}
 		}
 	}
+	// If a log directory could not be opened, the partition's files may be there.
 	if leastLoaded := lm.leastLoadedDir(); assigned.IsZero() && len(lm.unopened) == 0 && leastLoaded != nil {
 		leastLoaded.partitionCount++
 		return leastLoaded, false, nil
@@ -179,6 +180,8 @@ func (lm *Manager) judgeLeftover(d *logDir, found logdir.PartitionDir) replica.C
 	if !listed || (id != found.TopicID && !found.TopicID.IsZero()) {
 		return replica.UnknownLog
 	}
+	// The log is explained if the metadata includes the marked change, because it then once had the
+	// assignment. If that is unknown, it is enough that this broker has seen the topic's deletion.
 	cause := replica.JudgeUnassigned(lm.atStart.image, d.history.atStart.Position, lm.atStart.deletedTopics[id])
 	if cause != replica.Explained && !logdir.HasRecords(d.fs, found.Dir) {
 		return replica.Explained
@@ -192,13 +195,14 @@ func (lm *Manager) removeLeftover(d *logDir, tp moldau.TopicPartition) {
 	d.submit(tp, func() { lm.removeFiles(d, tp, 0 /* delay */) })
 }
 
-// setAsideLeftover turns an unassigned log into a stray directory. If that fails, the directory keeps
-// its old mark, so that the next startup comes to the same decision.
+// setAsideLeftover turns an unassigned log into a stray directory, which is kept for the operator.
+// If that fails, the log directory keeps its old mark, so that the next startup comes to the same
+// decision.
 func (lm *Manager) setAsideLeftover(d *logDir, found logdir.PartitionDir, cause replica.Cause) error {
 	tp := found.Partition
 	note := lm.noteFor(tp, found.TopicID, replica.Discard{Cause: cause})
 	if err := lm.setAsideDir(d.fs, found.Dir, note); err != nil {
-		d.history.unjudged.Add(1)
+		d.history.unjudged.Add(1) // the mark does not advance while this count is positive
 		return err
 	}
 	lm.removeLeftover(d, tp) // only the manifest entry is left

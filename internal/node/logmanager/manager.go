@@ -21,7 +21,7 @@
 // one. After a machine crash the directories remember the crash until the transaction coordinators
 // have acted on it; see [Manager.Integrity].
 //
-// Records that replica.Cause does not allow to discard become stray directories; see
+// Records that must leave a log but may be the last copy are kept in stray directories; see
 // [Manager.Strays].
 //
 // The package knows nothing about leaders. For followers, it writes the checkpoints that must
@@ -86,8 +86,10 @@ type Manager struct {
 		image         *metadata.Image
 		deletedTopics map[ident.TopicID]bool
 	}
-	syncedTopics *syncedTopics // its mutex also serializes the Updates
-	tasks        *env.Tasks    // the background tasks; Stop ends them before the workers
+	// syncedTopics maintains each directory's list of the topics with flush.messages=1. Its mutex
+	// also serializes the Updates.
+	syncedTopics *syncedTopics
+	tasks        *env.Tasks // the background tasks; Stop ends them before the workers
 	workers      struct {
 		running  sync.WaitGroup
 		stopping atomic.Bool // queued logs are no longer opened
@@ -100,15 +102,15 @@ type Manager struct {
 
 	// checkpointMu guards the checkpoints of all directories, both in memory and on disk.
 	checkpointMu       sync.Mutex
-	checkpointRequests checkpointQueue
+	checkpointRequests checkpointQueue // the followers that wait for a checkpoint before they truncate
 
 	// These fields list the logs that are kept although they belong to no replica.
-	damaged damagedCopies
-	strays  strayList
+	damaged damagedCopies // faulty logs, until their replacements are in sync
+	strays  strayList     // records that are kept for the operator
 
 	// These fields belong to the background tasks.
 	cleaner      *cleaner
-	scrubbers    atomic.Pointer[[]*scrubber]
+	scrubbers    atomic.Pointer[[]*scrubber] // each rereads one directory to find corruption
 	moves        *moveQueue
 	retentionDue env.Signal // triggers retention ahead of schedule
 	history      struct {
@@ -123,7 +125,7 @@ type Manager struct {
 			jobs []func()
 		}
 	}
-	failures taskFailures
+	failures taskFailures // the periodic tasks whose latest run has failed
 }
 
 // previousRun is what the log directories say about the last process that used them. If a directory
@@ -210,6 +212,8 @@ func (lm *Manager) Start(opt StartOptions) {
 	lm.atStart.deletedTopics = opt.DeletedTopics
 	for _, d := range lm.dirs {
 		d.shared.Faulted, d.shared.Tier = opt.Faulted, opt.Tier
+		// Each directory has a mark, which names the newest metadata change on which its logs
+		// depend. If the metadata contradicts it, the cluster has lost that change.
 		d.history.lost = opt.Image.Lineage(d.history.atStart.Position) == metadata.Contradicts
 	}
 	clear(lm.previousRun.takenMarkers)     // from now on, closeLogs writes the markers
@@ -284,8 +288,8 @@ func (lm *Manager) closeLogs(epoch ident.BrokerEpoch) map[*partition.Directory]e
 	maps.Copy(failures, lm.checkpoint(logStarts))
 	lm.recordEpoch(-1) // only the clean shutdown markers vouch for this run now
 	for _, d := range lm.dirs {
-		// A clean marker would hide a machine crash from the next start while producers are not
-		// fenced.
+		// A clean marker would hide a machine crash from the next start, although the transactional
+		// producers that may have lost records in it are not fenced yet.
 		isRecovering := d.lostPower() && !lm.CrashForgotten()
 		if dirty[d.shared] || d.shared.Failure() != nil || isRecovering {
 			continue

@@ -57,13 +57,15 @@ func (lm *Manager) MoveReplica(p *partition.Partition, path string) errcode.Code
 		return errcode.LogDirNotFound
 	case p == nil:
 		return errcode.UnknownTopicOrPartition
-	case p.Loading() || p.IsGone():
+	case p.Loading() || p.IsGone(): // gone: removed from this broker
 		return errcode.ReplicaNotAvailable
 	case !p.Online() || p.Corruption() != nil || lm.dirs[i].shared.Failure() != nil:
 		return errcode.KafkaStorageError
 	case len(logdir.FutureName(p.Name, ident.UUID{})) > logdir.FileNameMax:
 		return errcode.InvalidTopicException
-	case lm.moveHidesCrash(p, lm.dirs[i]): // in that directory, p would look as if it had lost nothing
+	// If p may have lost records in a machine crash that has not been dealt with yet, it would look
+	// intact in a directory without that crash.
+	case lm.moveHidesCrash(p, lm.dirs[i]):
 		return errcode.ReplicaNotAvailable
 	}
 	lm.moves.enqueue(p, lm.dirs[i], lm.env.Clock.Now())
@@ -220,7 +222,7 @@ func (lm *Manager) executeMove(ctx context.Context, m *move) (err error) {
 func (lm *Manager) ensureLogFiles(ctx context.Context, m *move) error {
 	for log := m.partition.Log(); log != nil && log.NeedsCreate(); log = m.partition.Log() {
 		select {
-		case <-m.partition.Writable():
+		case <-m.partition.Writable(): // starts the creation
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -270,6 +272,7 @@ func (lm *Manager) catchUpFutureLog(ctx context.Context, m *move, future *commit
 			return partition.ErrOffline
 		}
 		n, err := future.CopyFrom(log, copyBytes)
+		// A transient error is a lack of disk space or of file descriptors.
 		if err != nil && !commitlog.IsTransient(err) {
 			return err
 		}
@@ -315,6 +318,7 @@ func (lm *Manager) promoteFutureLog(m *move, from *logDir, future *commitlog.Log
 				return err
 			}
 		}
+		// This adds the log start offset, the leader epochs and the producer state, and flushes.
 		if err := future.FinishCopy(old); err != nil {
 			return err
 		}
@@ -347,8 +351,10 @@ func (lm *Manager) promoteFutureLog(m *move, from *logDir, future *commitlog.Log
 		})
 		return lm.openFutureLog(m.to, p, m.to.PartitionDir(p.Name), true /* clean */)
 	}
+	// Move calls prepare and then finish, with appends blocked.
 	err := p.Move(m.to.shared, prepare, finish)
 	close(replaced)
+	// p takes over the checkpoint entries in the destination, or they are obsolete after a failure.
 	lm.claimCheckpoints(m.to, p, err == nil /* hasLog */)
 	if err != nil {
 		return fmt.Errorf("promote future log: %w", errors.Join(err, lm.rollBackMove(from, entry, m.to)))
@@ -403,6 +409,7 @@ func (lm *Manager) maybeAssignDirectory(p *partition.Partition, in *logDir, assi
 }
 
 // prepareDestination writes p's checkpoint entries and manifest entry in d before p moves there.
+// The manifest is the file that lists a directory's partitions.
 func (lm *Manager) prepareDestination(d *logDir, p *partition.Partition, log *commitlog.Log) error {
 	lm.checkpointMu.Lock()
 	defer lm.checkpointMu.Unlock()
@@ -466,7 +473,8 @@ func (lm *Manager) rollBackMove(from *logDir, entry logdir.Move, to *logDir) err
 
 // recoverMoves resolves the moves that the previous run had recorded. If the destination has the
 // partition's directory, the move completed; otherwise the partition is still in the source. If the
-// destination is unavailable, the outcome is unknown and the partition stays offline.
+// destination is unavailable, the outcome is unknown and the partition stays offline. A directory's
+// found map has the partitions that are on disk, and listed has those in its manifest.
 func (lm *Manager) recoverMoves() error {
 	for _, from := range lm.dirs {
 		for _, m := range slices.Clone(from.moves) {

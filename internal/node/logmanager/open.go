@@ -42,13 +42,15 @@ func (lm *Manager) Load(id logdir.Identity) error {
 		}
 	}
 	if dir := lm.config.MetadataLogDir; !slices.Contains(lm.config.LogDirs, dir) {
+		// Strays are directories with records that were kept for the operator, here old metadata
+		// logs.
 		if err := lm.loadStrays(lm.env.FS, dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
-	lm.previousRun.epoch = lm.findPreviousEpoch()
-	lm.recordEpoch(lm.previousRun.epoch) // in case the process is killed before it registers
-	lm.disposeFutureLogs()
+	lm.previousRun.epoch = lm.findPreviousEpoch() // -1 if the previous run may have lost writes
+	lm.recordEpoch(lm.previousRun.epoch)          // in case the process is killed before it registers
+	lm.disposeFutureLogs()                        // the unfinished copies of moves between directories
 	return lm.recoverMoves()
 }
 
@@ -101,7 +103,7 @@ func (lm *Manager) loadDir(d *logDir) error {
 	if want.DirectoryID.IsZero() || d.path != lm.config.MetadataLogDir {
 		want.DirectoryID = ident.NewUUID(lm.env.Rand)
 	}
-	if err := d.Claim(want); err != nil {
+	if err := d.Claim(want); err != nil { // formats it, or checks the cluster ID and the node ID
 		return err
 	}
 	id, _ := d.Identity()
@@ -123,11 +125,13 @@ func (lm *Manager) loadDir(d *logDir) error {
 	}
 	d.previousRun.clean = clean
 	lm.previousRun.clean = lm.previousRun.clean && clean
-	if d.ManifestLost() {
+	if d.ManifestLost() { // the file that lists the directory's partitions
 		lm.logger.Warn("log directory manifest is missing; a lost partition directory is detected only if a "+
 			"checkpoint lists it",
 			"directory", d.path)
 	}
+	// The boot ID changes when the machine restarts, so it tells a killed process from a power
+	// loss.
 	if d.previousRun.shutdown, err = d.BeginBoot(lm.env.BootID(), hasLostNothing); err != nil {
 		return err
 	}
@@ -137,6 +141,7 @@ func (lm *Manager) loadDir(d *logDir) error {
 	if err := lm.loadStrays(d.fs, d.path); err != nil {
 		return err
 	}
+	// These are faulty logs that are kept until their replacements are in sync.
 	copies, err := d.DamagedCopies()
 	for _, c := range copies {
 		lm.damaged.add(d, c)
@@ -168,6 +173,7 @@ func (lm *Manager) metadataLogDirPath() string {
 // empty. A new cluster has no logs, so finding one means that the metadata log was lost.
 func (lm *Manager) CheckUnused() error {
 	for _, d := range lm.dirs {
+		// d.listed has the partitions in the manifest, and d.found those on disk.
 		logs := maps.Clone(d.listed)
 		for tp, found := range d.found {
 			logs[tp] = found.TopicID

@@ -36,13 +36,14 @@ func (u *Update) ReplacePartition(old *partition.Partition) *partition.Partition
 		}
 		to.partitionCount++
 	}
-	oldLog := old.MarkGone()
+	oldLog := old.MarkGone() // stops the partition for good; nil if its log is not open
 	p := partition.New(old.Name, old.ID, to.shared, to.flusher, old.Stats(), old.Settings())
 	lm.partitions.Remove(old.ID, old.Name.Partition)
 	lm.partitions.Add(p)
+	// The directory's workers run the jobs of one partition in order.
 	to.submit(p.Name, func() {
 		if oldLog != nil {
-			oldLog.Discard()
+			oldLog.Discard() // closes it without a flush
 		}
 		lm.startEmptyLog(to, p)
 	})
@@ -67,7 +68,7 @@ func (lm *Manager) startEmptyLog(d *logDir, p *partition.Partition) {
 	if p.IsGone() {
 		return // its deletion removes the files
 	}
-	if err := d.CheckPresent(); err != nil {
+	if err := d.CheckPresent(); err != nil { // the volume may have been unmounted or emptied
 		d.shared.Fail(err) // the next repair uses another directory
 		lm.wakeMonitor()
 		return
@@ -86,8 +87,8 @@ func (lm *Manager) startEmptyLog(d *logDir, p *partition.Partition) {
 	}
 }
 
-// setAside turns the files of a partition in d into a damaged copy. It runs on the partition's
-// worker.
+// setAside turns the files of a partition in d into a damaged copy: it renames them, and keeps them
+// until the replacement is in sync. It runs on the partition's worker.
 func (lm *Manager) setAside(d *logDir, tp moldau.TopicPartition, id ident.TopicID) error {
 	d.manifestMu.Lock()
 	path, err := d.SetAside(tp, id)
@@ -104,7 +105,7 @@ func (lm *Manager) setAside(d *logDir, tp moldau.TopicPartition, id ident.TopicI
 func (lm *Manager) setAsideSuperseded(tp moldau.TopicPartition, id ident.TopicID, assigned ident.DirectoryID) {
 	var holders []*logDir
 	for _, d := range lm.dirs {
-		if d.listed[tp] == id {
+		if d.listed[tp] == id { // d's manifest lists the partition
 			holders = append(holders, d)
 		}
 	}
@@ -194,7 +195,8 @@ func (lm *Manager) HasDamagedCopy(p *partition.Partition) bool {
 }
 
 // ReleaseDamagedCopies disposes of the logs that p has replaced, in the background. p must be in
-// sync. It sets aside those that have records which p lacks without an explanation.
+// sync. A log that has records which p lacks without an explanation becomes a stray directory,
+// which is kept for the operator.
 func (lm *Manager) ReleaseDamagedCopies(p *partition.Partition) {
 	log := p.Log()
 	if log == nil {
@@ -203,6 +205,7 @@ func (lm *Manager) ReleaseDamagedCopies(p *partition.Partition) {
 	for _, c := range lm.damaged.take(replicaID{p.ID, p.Name.Partition}) {
 		c.dir.submit(p.Name, func() {
 			epoch, end, err := logdir.LastRecord(lm.env.FS, c.path)
+			// A transient error is a lack of disk space or of file descriptors.
 			if commitlog.IsTransient(commitlog.WrapTransient(err)) {
 				lm.damaged.add(c.dir, logdir.DamagedCopy{TopicID: p.ID, Partition: c.partition, Dir: c.path})
 				return // the next change of the partition tries again
@@ -210,7 +213,7 @@ func (lm *Manager) ReleaseDamagedCopies(p *partition.Partition) {
 			if err != nil {
 				end = 0 // nothing can be read from it
 			}
-			local := p.Local(log)
+			local := p.Local(log)                 // the state of the replica that JudgeReplaced needs
 			local.Unverified = c.dir.history.lost // the copy is from metadata that the cluster has lost
 			lm.disposeDamaged(c, lm.noteFor(p.Name, p.ID, replica.JudgeReplaced(log, epoch, end, local)))
 		})
@@ -236,6 +239,8 @@ func (lm *Manager) removeUnhostedDamagedCopies() {
 		}
 		for _, c := range lm.damaged.take(id) {
 			isDeleted := lm.atStart.deletedTopics[id.topic]
+			// The copy may be deleted if the metadata accounts for its removal. history.atStart is
+			// the newest metadata change on which the directory's logs depended at startup.
 			cause := replica.JudgeUnassigned(lm.atStart.image, c.dir.history.atStart.Position, isDeleted)
 			note := lm.noteFor(c.partition, id.topic, replica.Discard{Cause: cause})
 			// Until the copy is gone, the directory must remember on which metadata it depended.

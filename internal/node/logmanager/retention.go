@@ -28,11 +28,11 @@ func (lm *Manager) runRetentionLoop(ctx context.Context, interval time.Duration)
 
 // ApplyRetention deletes the segments that exceed retention.ms or retention.bytes.
 func (lm *Manager) ApplyRetention() {
-	now := lm.env.ClusterClock().Now()
+	now := lm.env.ClusterClock().Now() // the time on which the nodes agree
 	var errs []error
 	for _, p := range lm.partitions.All() {
 		r, err := p.ApplyRetention(now)
-		if commitlog.IsTransient(err) {
+		if commitlog.IsTransient(err) { // a lack of disk space or of file descriptors
 			errs = appendFailure(errs, p, err)
 		} else if err != nil {
 			lm.logger.Error("retention failed; the partition is offline", "partition", p.Name.String(), "error", err)
@@ -51,7 +51,8 @@ func (lm *Manager) ApplyRetention() {
 	lm.checkpoint(logStarts) // on failure, the files are kept
 	for _, p := range lm.partitions.All() {
 		due := now
-		if p.LogDir().Space().Level >= partition.SpaceThrottled { // skip the delay; readers hold their files open
+		// On a nearly full disk, file.delete.delay.ms is skipped. Readers hold their files open.
+		if p.LogDir().Space().Level >= partition.SpaceThrottled {
 			due = now.Add(saturate.Millis(p.Settings().Log.FileDeleteDelayMs))
 			if log := p.Log(); log != nil {
 				log.RevokePins() // a backup keeps deleted segments, but must not fill the disk
@@ -63,7 +64,7 @@ func (lm *Manager) ApplyRetention() {
 			lm.logger.Error("failed to remove files of deleted segments", "partition", p.Name.String(), "error", err)
 		}
 	}
-	lm.failures.set("retention", errs...)
+	lm.failures.set("retention", errs...) // for the health warnings
 }
 
 // ExpireProducers removes the state of idempotent producers that have been idle for longer than

@@ -165,6 +165,8 @@ func (s *scrubber) scrubSegment(
 		})
 	}
 	s.recordFindings(p, res)
+	// A replica with a fault is replaced with a copy of another one. A lack of file descriptors
+	// says nothing about the segment.
 	if len(res.Corruptions) > 0 && !env.TooManyFiles(err) {
 		p.ReportFault(&res.Corruptions[0])
 	}

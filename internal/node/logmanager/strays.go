@@ -23,7 +23,8 @@ import (
 const (
 	// strayCheckInterval is how soon the manager notices that an operator has removed a stray directory.
 	strayCheckInterval = 5 * time.Second
-	// unconfirmedRetention is how long records are kept that no operator has to decide about.
+	// unconfirmedRetention is how long records are kept that were probably never committed, so that
+	// no operator has to decide about them.
 	unconfirmedRetention = 7 * 24 * time.Hour
 )
 
@@ -42,7 +43,7 @@ type strayList struct {
 
 func (l *strayList) add(s logdir.Stray) {
 	if s.Cause == "" { // the note is missing
-		s.Cause = string(replica.UnknownLog)
+		s.Cause = string(replica.UnknownLog) // a log that the metadata does not account for
 	}
 	l.remove(s.Dir)
 	l.mu.Lock()
@@ -123,6 +124,7 @@ func (lm *Manager) checkStray(s logdir.Stray) {
 	}
 	clock := lm.env.ClusterClock()
 	now := clock.Now()
+	// Confirms reports whether the nodes' clocks agree that this time has been reached.
 	expired := now.Sub(s.Time) >= unconfirmedRetention && clock.Confirms(now)
 	if replica.Cause(s.Cause).NeedsOperator() || !expired {
 		return
@@ -132,7 +134,8 @@ func (lm *Manager) checkStray(s logdir.Stray) {
 	}
 }
 
-// noteFor returns the note for records of tp that are set aside now.
+// noteFor returns the note that describes a stray directory with records of tp that are set aside
+// now. d says why they are kept, and from which offset on.
 func (lm *Manager) noteFor(tp moldau.TopicPartition, id ident.TopicID, d replica.Discard) logdir.StrayNote {
 	return logdir.StrayNote{
 		Topic:     tp.Topic,
@@ -161,6 +164,7 @@ func (lm *Manager) reportStray(s logdir.Stray) {
 // setAsideTail copies the records that the pending truncation of p must not destroy.
 func (lm *Manager) setAsideTail(p *partition.Partition) error {
 	var stray logdir.Stray
+	// SetAside calls the function only if there are such records.
 	err := p.SetAside(func(log *commitlog.Log, discard replica.Discard) (err error) {
 		d := lm.dirOf(p.LogDir())
 		discard.Cause = lm.keepReportedCause(p, discard)

@@ -24,7 +24,7 @@ type checkpointQueue struct {
 		partitions []*partition.Partition
 	}
 	wake     env.Signal
-	warnedAt time.Time // of the last failure to set records aside; owned by the consumer
+	warnedAt time.Time // of the last warning of setAsideTails, which alone uses it
 }
 
 func (q *checkpointQueue) add(p *partition.Partition) {
@@ -65,12 +65,16 @@ func (lm *Manager) checkpointAndTruncate(partitions []*partition.Partition) (ok 
 	restarts := false
 	ok = lm.setAsideTails(partitions)
 	for _, p := range partitions {
+		// Truncates means that the recovery point may be at most r.Floor, Committed that records
+		// below the high watermark are removed, and Restarts that the log start offset may move in
+		// either direction. A request without Truncates only asks for the log start offset to be
+		// saved.
 		r := p.CheckpointRequest()
 		restarts = restarts || r.Restarts
 		needed[recoveryPoints] = needed[recoveryPoints] || r.Truncates
 		needed[highWatermarks] = needed[highWatermarks] || r.Committed
 		needed[firstDirty] = needed[firstDirty] || r.Committed
-		needed[logStarts] = needed[logStarts] || r.Restarts || !r.Truncates // the latter has a new log start
+		needed[logStarts] = needed[logStarts] || r.Restarts || !r.Truncates
 	}
 	failed := make(checkpointErrors)
 	for c, write := range needed {
@@ -83,6 +87,7 @@ func (lm *Manager) checkpointAndTruncate(partitions []*partition.Partition) (ok 
 	}
 	lm.forEachParallel(len(partitions), func(i int) {
 		p := partitions[i]
+		// This truncates the log if the checkpoints were written, and resumes fetching.
 		if err := p.FinishCheckpoint(failed[p.LogDir()] == nil); err != nil {
 			lm.logger.Error("truncation failed; the partition is offline", "partition", p.Name.String(), "error", err)
 		}
@@ -93,8 +98,9 @@ func (lm *Manager) checkpointAndTruncate(partitions []*partition.Partition) (ok 
 	return ok
 }
 
-// setAsideTails copies the records that the truncations must not destroy, and reports whether all
-// copies succeeded. A follower whose copy failed keeps its log, and stays out of sync until a later
+// setAsideTails copies the records that the truncations must not destroy, because they may be the
+// last copy of committed ones, to directories for the operator. It reports whether all copies
+// succeeded. A follower whose copy failed keeps its log, and stays out of sync until a later
 // attempt succeeds.
 func (lm *Manager) setAsideTails(partitions []*partition.Partition) bool {
 	errs := make([]error, len(partitions))
