@@ -15,7 +15,8 @@ const (
 	windowLength   = 10 * time.Second
 	linesPerSource = 20
 	sourcesMax     = 250
-	// requestsPerSource replaces linesPerSource for changes with the outcome Requested.
+	// requestsPerSource replaces linesPerSource for administrative changes that are recorded when
+	// they are requested, before their outcome is known.
 	requestsPerSource = 500
 )
 
@@ -29,13 +30,15 @@ type source struct {
 // subject holds the fields that distinguish the events of one source.
 type subject [3]string
 
+// window holds what has been written and omitted in one interval of windowLength.
 type window struct {
 	timer    env.Timer
 	bySource map[source]*usage
-	usages   []*usage // in the order of their first events
-	sources  [eventEnd]int
+	usages   []*usage      // in the order of their first events
+	sources  [eventEnd]int // the number of sources for each type of event
 }
 
+// usage is what one source has caused in a window.
 type usage struct {
 	source
 	written []subject

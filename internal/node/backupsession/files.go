@@ -35,8 +35,9 @@ type File struct {
 	ModifiedNs int64         `json:"modified_ns"`
 }
 
-// ListFiles lists the log in dir, which must be pinned or belong to a stopped broker. A log without
-// a directory is empty. The result has no checkpointed offsets.
+// ListFiles lists the log in dir. The log must belong to a stopped broker or be pinned, which keeps
+// compaction and retention from changing its files. A log without a directory is empty. The result
+// has no checkpointed offsets.
 func ListFiles(fsys env.FS, dir string) (l Listing, err error) {
 	swapping, err := commitlog.HasSwapFile(fsys, dir)
 	switch {
@@ -92,6 +93,7 @@ func ReadFile(fsys env.FS, dir, name string, position int64) ([]byte, error) {
 
 func isBackedUp(name string) bool {
 	switch name {
+	// These files hold the leader epochs, the topic ID and the description of a corruption.
 	case commitlog.EpochsName, commitlog.TopicIDName, commitlog.CorruptionMarkerName:
 		return true
 	}

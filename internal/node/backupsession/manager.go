@@ -98,6 +98,7 @@ func (m *Manager) Serve(ctx context.Context, req Request) Response {
 		return resp
 	}
 	resp = Response{Error: err.Error()}
+	// A fileError affects only one log. Its cause tells a missing file from an unreadable one.
 	if failure := (*fileError)(nil); errors.As(err, &failure) {
 		resp.Cause = failure.cause()
 	}
@@ -121,6 +122,7 @@ func (m *Manager) serve(ctx context.Context, req Request) (resp Response, err er
 		err = s.pause()
 	case OpOffsets:
 		im := m.opt.Metadata.Image()
+		// A stage is a set of topics whose end offsets the tool reads together.
 		resp.Logs = s.readOffsets(ctx, im, req.Stage)
 		resp.MetadataEnd = im.Offset() + 1
 	case OpResume:
@@ -132,7 +134,7 @@ func (m *Manager) serve(ctx context.Context, req Request) (resp Response, err er
 	case OpRead:
 		resp.Data, err = s.read(req.Log, req.File, req.Position)
 	case OpRelease:
-		if req.Corruption != "" {
+		if req.Corruption != "" { // the tool has found the log corrupt while copying it
 			s.reportCorruption(req.Log, req.Corruption)
 		}
 		s.release(req.Log)

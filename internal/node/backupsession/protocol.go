@@ -20,7 +20,8 @@ const (
 	dataTag    = 10001 // Response.Data
 )
 
-// Op is an operation of a session.
+// Op is an operation of a session, which is the state of one backup on one broker. A session pins
+// logs, that is, it keeps compaction and retention from changing their files.
 type Op string
 
 // The operations, in the order of their use.

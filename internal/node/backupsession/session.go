@@ -22,7 +22,7 @@ import (
 // session is one backup's state on this broker.
 type session struct {
 	opt    *Options
-	expiry env.Timer // owned by the Manager
+	expiry env.Timer // ends the session when it is idle; owned by the Manager
 
 	mu struct {
 		sync.Mutex
@@ -67,7 +67,8 @@ func (s *session) close() {
 	}
 }
 
-// pause pauses the markers until resume is called or pauseMax has passed.
+// pause keeps this broker's coordinators from writing transaction markers, until resume is called
+// or pauseMax has passed.
 func (s *session) pause() error {
 	clock := s.opt.Env.Clock
 	deadline := clock.Now().Add(pauseMax)
@@ -139,7 +140,8 @@ func (s *session) pin(id LogID, p *partition.Partition) (pinnedLog, bool) {
 	return l, true
 }
 
-// readOffsets returns the state of the partitions of a stage that this broker leads in im.
+// readOffsets returns the state of the partitions of a stage that this broker leads in im. A stage
+// is a set of topics whose end offsets are read together. StageTransactions is __transaction_state.
 func (s *session) readOffsets(ctx context.Context, im *metadata.Image, stage Stage) (logs []Log) {
 	for topic, index := range s.ledPartitions(im) {
 		if stageOf(topic.Name) != stage {
@@ -169,6 +171,7 @@ func (s *session) readLogOffsets(ctx context.Context, l *Log, stage Stage) error
 	}
 	log, role := p.Log(), p.Leadership()
 	switch {
+	// A partition is gone once it has been removed from this broker.
 	case p.IsGone() || role.Leader != s.opt.Self || role.Epoch != l.LeaderEpoch:
 		return errLeaderChanged
 	case log == nil || pinned.pin == nil:
@@ -184,10 +187,10 @@ func (s *session) readLogOffsets(ctx context.Context, l *Log, stage Stage) error
 		if err := awaitCommit(ctx, p, role.Epoch, end); err != nil {
 			return err
 		}
-	case p.HighWatermarkCaughtUp():
+	case p.HighWatermarkCaughtUp(): // it has reached the start of this leader's epoch
 		end = p.HighWatermark()
 	}
-	if !p.InEpoch(role) {
+	if !p.InEpoch(role) { // the leader epoch has changed meanwhile
 		return errLeaderChanged
 	}
 	l.Start = pinned.pin.Start
@@ -250,6 +253,7 @@ func (s *session) withLog(id LogID, access func(pinnedLog) error) error {
 func (s *session) list(id LogID) (listing Listing, err error) {
 	err = s.withLog(id, func(l pinnedLog) error {
 		if l.pin != nil {
+			// A compaction from before the pin may still have to swap its segment in.
 			if err := l.pin.FinishRenames(); err != nil {
 				return err
 			}
@@ -291,11 +295,12 @@ func (s *session) read(id LogID, name string, position int64) (data []byte, err 
 }
 
 // reportCorruption starts the repair of a replica in which the tool has found corruption. Otherwise
-// every backup would copy it, instead of an intact replica, until the scrubber reaches it.
+// every backup would copy it, instead of an intact replica, until the background check finds it.
 func (s *session) reportCorruption(id LogID, description string) {
 	s.mu.Lock()
 	l, ok := s.mu.logs[id]
 	s.mu.Unlock()
+	// Nothing is to be done if the fault is known, or if there is no other replica to copy.
 	if !ok || l.part.Fault() != nil || len(l.part.Leadership().Replicas) < 2 {
 		return
 	}

@@ -39,6 +39,7 @@ type aclAuthorizer struct {
 func (aa *aclAuthorizer) Authorize(a access.Action) access.Decision {
 	if !aa.loaded.Load() {
 		if !aa.metadata.IsActive() { // the active controller has applied the whole log
+			// Without ACLs, the policy allows only super users.
 			return aa.policy.Decide(nil /* acls */, a)
 		}
 		aa.loaded.Store(true)
@@ -78,7 +79,7 @@ func (b *Broker) createGuard(context.Context) error {
 		b.audit = audit.New(b.env.Clock, b.logger.Handler())
 	}
 	b.onStop(b.audit.Flush)
-	b.guard = api.Guard{Authorizer: access.AllowAll{}, Audit: b.audit}
+	b.guard = api.Guard{Authorizer: access.AllowAll{}, Audit: b.audit} // authorizes requests and audits the denials
 	if !c.Enabled {
 		return nil
 	}
@@ -134,7 +135,7 @@ func (b *Broker) committedMetadataEnd(ctx context.Context) (moldau.Offset, error
 			{Topic: ident.MetadataTopic, Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)},
 		},
 	}
-	r, err := b.api.ServeLocal(ctx, req)
+	r, err := b.api.ServeLocal(ctx, req) // forwards it to the active controller
 	if err != nil {
 		return 0, err
 	}

@@ -60,7 +60,8 @@ type Options struct {
 	Logger *slog.Logger
 	// Static is the static broker config, keyed by Kafka's config names.
 	Static map[string]string
-	// Resolver follows the placeholders of the TLS settings. If it is nil, there are no config providers.
+	// Resolver resolves the placeholders of config providers (KIP-297) in the TLS settings. If it
+	// is nil, there are no config providers.
 	Resolver *config.Resolver
 	Version  string // program version, reported by /metrics
 	// Settings are the sources of Static, and Secrets are values from elsewhere that the diagnostics must
@@ -72,7 +73,8 @@ type Options struct {
 	NewConsole func(ConsoleOptions) (Console, error)
 	// NewRESTProxy is the same for the HTTP access to records.
 	NewRESTProxy func(RESTOptions) RESTProxy
-	// StartupTask runs once the node, which must be a broker, serves clients. It may be nil.
+	// StartupTask administers the cluster as a client, such as to create topics, once the node
+	// serves clients. The node must be a broker. It may be nil.
 	StartupTask StartupTask
 	// ObjectStore, if not nil, takes the place of the store that moldau.remote.storage.url names. The
 	// broker does not close it.
@@ -84,10 +86,10 @@ type Options struct {
 
 // Broker is one running node.
 //
-// Its fields are grouped by the startup step that sets them. A field is zero before that step, and is
-// not assigned again unless its comment says so. The startup runs on one goroutine, so there is no
-// lock: any other goroutine uses a field only if it was started after that step, or has passed one of
-// the router's gates.
+// Its fields are grouped by the startup step that sets them. A field is zero before that step, and
+// is not assigned again unless its comment says so. The startup runs on one goroutine, so there is
+// no lock: any other goroutine uses a field only if it was started after that step, or serves a
+// request that the router has held back until then.
 type Broker struct {
 	// Set by StartContext before the steps. Afterwards the config is valid and the credentials are
 	// loaded. No log directory or port is in use, and the metadata and the partition table are empty.
@@ -101,12 +103,12 @@ type Broker struct {
 	startupTask   StartupTask        // may be nil
 	lostRetention []retentionSetting // retention configs in metadata that the cluster has lost
 	startedAt     time.Time
-	clock         *cluster.Clock    // env.Cluster; unused on a dedicated controller
+	clock         *cluster.Clock    // the time on which the nodes agree; unused on a dedicated controller
 	cluster       *cluster.Metadata // has no quorum until startQuorum
 	partitions    *partition.Table  // empty until serve
-	router        router
+	router        router            // holds requests back until the node can serve them
 	quotas        *quota.Manager
-	prelogin      *prelogin.Limiter
+	prelogin      *prelogin.Limiter // limits the connections that have not logged in
 	diagnostics   *diagnostics.Collector
 	certs         *certs.Manager
 	sasl          nodeSASL // createAuthenticators adds the authenticators
@@ -138,14 +140,14 @@ type Broker struct {
 
 	// Set by form. Afterwards the node ID and the cluster ID are final, the log directories carry
 	// them, and the listeners answer the probes of other nodes.
-	formation *formation.Manager
-	place     formation.Outcome
+	formation *formation.Manager // finds or founds the node's cluster
+	place     formation.Outcome  // the cluster ID, this node's IDs and the initial voters
 
 	// Set by createComponents, also on a dedicated controller. Afterwards all components exist, but
 	// they are idle until the steps that runStartupSteps describes.
 	controller       *cluster.Controller
 	controllerClient *cluster.ControllerClient
-	member           *cluster.Member // never registered on a dedicated controller
+	member           *cluster.Member // registers and sends heartbeats; unused on a dedicated controller
 	health           *cluster.Health
 	replicas         *replicas.Manager
 	isr              *replicas.ISRUpdater
@@ -157,12 +159,12 @@ type Broker struct {
 	transactions     *transactions.Coordinator
 	producerIDs      *transactions.ProducerIDPool
 	markers          *transactions.MarkerWriter
-	txnRecovery      *transactions.CrashRecovery
-	txnCluster       *transactions.Cluster
+	txnRecovery      *transactions.CrashRecovery // fences producers whose records may have been lost
+	txnCluster       *transactions.Cluster       // sends the requests of transactions to other brokers
 	shareCoordinator *sharestate.Coordinator
 	shareState       *sharestate.Client
 	api              *api.Handlers
-	deadLetters      *deadletter.Writer
+	deadLetters      *deadletter.Writer // for the records that share groups cannot deliver
 	shares           *share.Manager
 	registryClient   *cluster.RegistryClient
 	registry         *registry.Server  // nil unless this node serves the schema registry
@@ -196,9 +198,10 @@ type Broker struct {
 // Run runs a node until ctx is done or a fatal error occurs. If ready is not nil, Run calls it once
 // the node is serving. It returns nil if ctx ends, also during startup.
 //
-// A node whose metadata history the cluster contradicts starts again within Run, without its metadata
-// log. So does one that a recovery of the quorum has superseded. ready is not called a
-// second time.
+// In two cases the node starts again within Run, and ready is not called a second time. Either the
+// cluster has lost metadata that this node has applied, and the node continues without its metadata
+// log. Or the node is superseded: an operator has recovered the quorum from another node after it
+// had lost its majority.
 func Run(ctx context.Context, opt Options, ready func(*Broker)) error {
 	return runWithRejoins(ctx, opt.withRecentLog(), func(b *Broker) {
 		if ready != nil {
@@ -216,11 +219,13 @@ func runWithRejoins(ctx context.Context, opt Options, ready func(*Broker)) error
 		return runWithRejoins(ctx, opt, ready)
 	}
 	var rejoin *rejoinError
+	// A rejoinError means that the cluster's metadata contradicts this node's. The node can start
+	// again only if its metadata log has been moved away.
 	if !errors.As(err, &rejoin) || !rejoin.isSetAside {
 		return err
 	}
-	opt.lostRetention = rejoin.retention
-	return runWithRejoins(ctx, rejoin.withPeers(opt), ready)
+	opt.lostRetention = rejoin.retention                     // to warn about topics that may now delete records earlier
+	return runWithRejoins(ctx, rejoin.withPeers(opt), ready) // joins through the voters that it knew
 }
 
 func runOnce(ctx context.Context, opt Options, ready func(*Broker)) error {
@@ -376,6 +381,7 @@ func (b *Broker) onStopChecked(fn func() error) {
 // createPeers prepares the connections to other nodes. They are closed after everything else.
 func (b *Broker) createPeers() {
 	b.incarnation = ident.NewUUID(b.env.Rand)
+	// paths tells a refusal by a proxy or a firewall from the exit of the other node's process.
 	paths := peer.NewPaths(func(id ident.BrokerID) bool { return b.server.IsConnectedTo(id) })
 	newDialer := func(s config.Security) *peer.Dialer {
 		return &peer.Dialer{
@@ -404,6 +410,7 @@ func (b *Broker) identity() peer.Identity { return b.formation.Identity() }
 // lockLogs locks the log directories and reads their identity. It changes nothing in them.
 func (b *Broker) lockLogs(context.Context) (err error) {
 	b.diskTimer = env.NewDiskTimer(b.env.Clock, b.env.FS)
+	// The log manager does its I/O through the timer, which reveals a disk that hangs.
 	timed := b.env
 	timed.FS = b.diskTimer
 	b.logs, err = logmanager.Open(logmanager.Options{
@@ -524,9 +531,9 @@ func (b *Broker) serve(context.Context) error {
 		Controller:    b.member,
 		Image:         b.cluster.Image(),
 		LiveConfig:    b.liveConfig,
-		Requests:      b.server.Metrics().Transfers,
+		Requests:      b.server.Metrics().Transfers, // compaction yields while this count grows
 		DeletedTopics: b.cluster.TakeDeletedTopics(),
-		Faulted:       b.replicas.ScheduleRepair,
+		Faulted:       b.replicas.ScheduleRepair, // for a replica that is offline or corrupt
 		Tier:          b.notifyTier,
 	})
 	b.onStopChecked(func() error { return b.logs.Stop(b.member.Epoch()) })
@@ -551,10 +558,12 @@ func (b *Broker) serve(context.Context) error {
 	})
 	tasks.Every("producer expiry", b.config.ProducerExpiryCheckInterval, b.logs.ExpireProducers)
 	tasks.Every("hanging transactions", b.hangingTxnMargin(), b.abortHanging)
+	// This has the leaders load the share partitions that have work although no member fetches.
 	tasks.Every("resume share partitions", share.ResumeInterval, func() { b.shares.Resume(tasks.Context()) })
 	tasks.Go("check share groups", b.checkShareGroups)
 	tasks.Go("crash recovery", func(ctx context.Context) { b.txnRecovery.Run(ctx, b.markers) })
-	b.leaveOnStop() // before the logs close, so that clients see no storage errors
+	// At shutdown, the listeners close before the logs, so that clients see no storage errors.
+	b.leaveOnStop()
 	return nil
 }
 

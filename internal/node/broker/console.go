@@ -25,21 +25,26 @@ type Console interface {
 }
 
 // ConsoleOptions tells the web console how to connect to this broker as a client. It contains none
-// of the node's credentials. It converts to console.Options, which documents the fields.
+// of the node's credentials. It has the same fields as console.Options, to which it is converted.
 type ConsoleOptions struct {
 	Config            config.Console
 	Version           string
 	ClusterID         string
 	NodeID            int32
-	Hosts             []string
-	Advertised, Local string
-	Bootstrap         string
-	Mechanisms        []string
+	Hosts             []string // the node's own host names, which browsers may use
+	Advertised, Local string   // the listener's address as advertised, and for this process
+	Bootstrap         string   // the address to suggest to clients
+	Mechanisms        []string // of SASL; empty if the listener needs no login
 	TLS               func() *tlsconfig.Context
-	CheckLogin        func(ctx context.Context, host string, c saslclient.Config) (user string, err error)
-	PasswordVersion   func(user string) string
-	Identify          func(r *http.Request, principal string)
-	Registry          func(principal, host string) http.RoundTripper
+	// CheckLogin returns the user that the credentials from a browser prove, or "".
+	CheckLogin func(ctx context.Context, host string, c saslclient.Config) (user string, err error)
+	// PasswordVersion returns a value that changes with the stored password of a user.
+	PasswordVersion func(user string) string
+	// Identify attributes the connection of r to a principal. It then no longer counts as one that
+	// has not logged in, which package prelogin limits.
+	Identify func(r *http.Request, principal string)
+	// Registry returns the way to the schema registry for a principal, or nil if it is off.
+	Registry func(principal, host string) http.RoundTripper
 }
 
 // startConsole creates the web console, if it is enabled and newConsole is not nil.

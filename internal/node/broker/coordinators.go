@@ -11,6 +11,8 @@ import (
 // newCoordinators creates the coordinators and the components that transactions need.
 func (b *Broker) newCoordinators() {
 	self := b.config.NodeID
+	// txnRecovery fences transactional producers if this broker leads a partition that may have
+	// lost acknowledged records.
 	b.txnRecovery = transactions.NewCrashRecovery(transactions.RecoveryOptions{
 		Env:                b.env,
 		Logger:             b.logger,
@@ -23,7 +25,8 @@ func (b *Broker) newCoordinators() {
 	b.transactions = b.newTxnCoordinator()
 	b.coordinators.Add(ident.OffsetsTopic, b.groups)
 	b.coordinators.Add(ident.TransactionTopic, b.transactions)
-	b.newShareState()
+	b.newShareState() // the share coordinator and its client
+	// txnCluster sends the requests that transactions need between brokers.
 	b.txnCluster = transactions.NewCluster(transactions.ClusterOptions{
 		Env:         b.env,
 		Logger:      b.logger,
@@ -58,12 +61,14 @@ func (b *Broker) stopCoordinators() {
 // finish loading before the image is published, so it reads the image from b.reconciling.
 func (b *Broker) onMetadata(delta *metadata.Delta) {
 	b.reconciling.Store(delta.New)
+	// Observe first notes the replicas that may have lost records, and then calls Reconcile.
 	b.txnRecovery.Observe(delta, b.replicas.Reconcile)
 	b.shares.Observe(delta)
 	if b.tier != nil {
 		b.tier.Observe(delta)
 	}
-	if delta.New.BrokerCount() > 1 || !b.config.IsController() { // the controller can fail separately
+	// If the controller can fail while this broker runs, a block of producer IDs is reserved ahead.
+	if delta.New.BrokerCount() > 1 || !b.config.IsController() {
 		b.producerIDs.Prefetch()
 	}
 }

@@ -18,7 +18,9 @@ const (
 	foreignClustersMax = 16
 	// foreignWarningTime is how long /healthz mentions another cluster after the last contact.
 	foreignWarningTime = 5 * time.Minute
-	// supersededWarningTime is the same for a node from before a recovery, which usually rejoins at once.
+	// supersededWarningTime is the same for a superseded node, which usually rejoins at once. A
+	// node is superseded if an operator has recovered the quorum without it, after the loss of its
+	// majority.
 	supersededWarningTime = 15 * time.Second
 
 	foreignRemedy = "if one of the two nodes has started with an empty disk, " +
@@ -26,9 +28,10 @@ const (
 		"move its log directories away, and start it with its node.id and --join; otherwise correct the addresses"
 )
 
-// foreignClusters remembers the other clusters whose nodes have exchanged a Hello with this node. The
-// usual cause is a node that has lost its disk and whose configuration names no other node. It
-// founds a new cluster and has no other way to learn of the mistake.
+// foreignClusters remembers the other clusters whose nodes have exchanged a Hello with this node.
+// The usual cause is a node that has lost its disk and whose configuration names no other node. It
+// founds a new cluster and has no other way to learn of the mistake. Hello is the request with
+// which a node states its identity on a new connection.
 type foreignClusters struct {
 	mu struct {
 		sync.Mutex
@@ -42,8 +45,8 @@ type foreignContact struct {
 	remedy    string    // the advice in that warning
 }
 
-// meetForeignNode handles a contact with a node of another cluster that may act as a node. It stops
-// this node if the metadata quorum has been recovered without it.
+// meetForeignNode handles a contact with a node of another cluster, which is authorized to act as a
+// node. It stops this node if the metadata quorum has been recovered without it.
 func (b *Broker) meetForeignNode(address string, other peer.Identity) {
 	if err := b.formation.ObserveNode(other); err != nil {
 		b.fail(err)
@@ -62,10 +65,13 @@ func (b *Broker) reportForeignNode(address string, other peer.Identity) {
 	if self.Supersedes(other) {
 		warningTime = supersededWarningTime
 	}
+	// ForeignRemedy has its own advice for nodes that a recovery has separated, and otherwise
+	// returns foreignRemedy.
 	contact := foreignContact{
 		warnUntil: b.env.Clock.Now().Add(warningTime),
 		remedy:    formation.ForeignRemedy(self, other, foreignRemedy),
 	}
+	// Cluster names the other node's cluster in a way that distinguishes it from this node's.
 	if b.foreign.record(other.Cluster(self), contact) {
 		b.logger.Error("this node is in contact with a node of another cluster; "+contact.remedy,
 			"cluster_id", self.ClusterID, "other_cluster_id", other.ClusterID,

@@ -66,6 +66,7 @@ func (b *Broker) form(ctx context.Context) (err error) {
 	}
 	b.setWaiting(b.formation.Waiting)
 	b.server.Serve()
+	// b.place is the cluster ID, this node's IDs and the initial voters.
 	if b.place, err = b.formation.Resolve(ctx); err != nil {
 		return err
 	}
@@ -98,7 +99,7 @@ func (b *Broker) startQuorum(context.Context) error {
 	}
 	b.onStopChecked(func() error {
 		err := log.Close()
-		b.setAsideDivergedLog()
+		b.setAsideDivergedLog() // moves the log away if the cluster's metadata contradicts it
 		if err != nil {
 			return fmt.Errorf("close the metadata log: %w", err)
 		}
@@ -106,6 +107,9 @@ func (b *Broker) startQuorum(context.Context) error {
 	})
 	b.logs.LogRecoveryResult("the metadata log", dir, log.Recovery())
 	c := b.config.Quorum
+	// Seeds are addresses at which to ask for the leader. CheckEmptyLog keeps a node that has lost
+	// its metadata log from starting the cluster afresh. Applied lists the changes on which the log
+	// directories depend, which must therefore be committed. A SnapshotInterval of 0 means never.
 	stop, err := b.cluster.Start(quorum.Options{
 		Env:                logEnv,
 		Dir:                dir,
@@ -133,11 +137,14 @@ func (b *Broker) startQuorum(context.Context) error {
 	}
 	b.formation.Attach(b.cluster)
 	b.openStatus()
-	close(b.router.nodesOpen)
-	b.leaveOnStop() // before the quorum stops
+	close(b.router.nodesOpen) // the requests of other nodes are served from now on
+	b.leaveOnStop()           // before the quorum stops
+	// This task expires the records that were kept for the operator instead of being deleted.
 	b.runTask("records set aside", b.logs.WatchStrays)
 	b.runTask("controller", b.controller.Run)
+	// This one makes the node a voter whenever it should be one.
 	b.runTask("voter promotion", b.formation.RunPromotion)
+	// After a recovery from a lost majority, this one tells the former voters about it.
 	b.runTask("recovery announcements", b.formation.AnnounceRecovery)
 	return nil
 }

@@ -17,6 +17,9 @@ import (
 // newGroupCoordinator creates the group coordinator. It is idle until this broker leads a partition
 // of __consumer_offsets.
 func (b *Broker) newGroupCoordinator() *api.GroupCoordinator {
+	// Remedy is the advice that is logged for unreadable records. ResetTimeouts runs when the log
+	// accepts appends again after a stall, so that no member expires for its silence. Effect
+	// carries out what the state machine asks for besides records and replies.
 	return coordinator.New(coordinator.Kind[*group.Groups, group.Record]{
 		Name:   "group coordinator",
 		New:    b.newGroups,
@@ -32,9 +35,9 @@ func (b *Broker) newGroupCoordinator() *api.GroupCoordinator {
 			switch e := effect.(type) {
 			case group.Rebalance:
 				b.journal.add(e)
-			case *group.StaleRegex:
+			case *group.StaleRegex: // a regex subscription must be matched against the topics again
 				b.api.Regexes.Resolve(e)
-			case *group.ShareTask:
+			case *group.ShareTask: // requests for the share coordinator
 				b.api.RunShareTask(index, epoch, e)
 			}
 		},
@@ -56,6 +59,8 @@ func (b *Broker) submitToGroups(
 		return
 	}
 	for index := range offsets.Partitions {
+		// An internal command is exempt from the limits on clients' commands. MostlyReads marks a
+		// command that the coordinator also runs while it cannot append to its log.
 		b.groups.Do(int32(index), coordinator.Command[*group.Groups, group.Record]{
 			Internal: true,
 			Access:   coordinator.MostlyReads,
@@ -80,7 +85,8 @@ func (b *Broker) checkShareGroups(ctx context.Context) {
 }
 
 // prepareGroups returns the first command of a group coordinator, which gives it metadata that
-// includes its election. The published image may not do so yet.
+// includes its election. That is b.reconciling, the image that the replicas are applying. The
+// published image may be older.
 func (b *Broker) prepareGroups(*partition.Partition, <-chan struct{}) func(*group.Groups, time.Time) group.Output {
 	return func(g *group.Groups, now time.Time) group.Output {
 		g.OnMetadataUpdate(now, b.reconciling.Load())
@@ -90,6 +96,7 @@ func (b *Broker) prepareGroups(*partition.Partition, <-chan struct{}) func(*grou
 
 func (b *Broker) newGroups() *group.Groups {
 	groups := group.New(b.config.Groups, b.dynamic.Group)
+	// No offset expires until the nodes' clocks confirm that its time has passed.
 	groups.Confirms = b.clock.Confirms
 	return groups
 }

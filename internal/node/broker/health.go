@@ -21,6 +21,8 @@ const (
 // createHealth creates the monitor of this broker's disks and leaders. It is idle until the broker
 // has registered.
 func (b *Broker) createHealth() {
+	// Overdue lists the leaders that owe this broker a fetch response. ReleaseClients runs while a
+	// hung disk has cost the broker its leaderships.
 	b.health = cluster.NewHealth(cluster.HealthOptions{
 		Env:            b.env,
 		Logger:         b.logger,
@@ -35,6 +37,9 @@ func (b *Broker) createHealth() {
 	})
 }
 
+// releaseWrites fails the appends that wait for replication in a partition, so that their producers
+// retry. It is called while this broker is cut off from the controller, and another replica has
+// probably taken over.
 func (b *Broker) releaseWrites(topic ident.TopicID, index int32) {
 	if p := b.partitions.Get(topic, index); p != nil {
 		p.TryFailWaiters()
@@ -55,6 +60,7 @@ func (b *Broker) probeDisks() {
 	}
 }
 
+// dialBroker returns nil if a broker answers on a new connection.
 func (b *Broker) dialBroker(ctx context.Context, id ident.BrokerID) error {
 	addr, err := b.brokers.Address(id)
 	if err != nil {

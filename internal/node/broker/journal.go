@@ -21,7 +21,7 @@ type groupJournal struct {
 	mu struct {
 		sync.Mutex
 		entries []*group.Rebalance
-		totals  rebalanceTotals
+		totals  rebalanceTotals // over all rebalances since startup, for the metrics
 	}
 }
 
@@ -59,10 +59,10 @@ func (j *groupJournal) addToTotalsLocked(r group.Rebalance) {
 	if s.ByCause == nil {
 		s.ByCause = map[group.Cause]int64{}
 	}
-	s.ByCause[r.Triggers[0].Cause]++
+	s.ByCause[r.Triggers[0].Cause]++ // the first trigger started the rebalance
 	s.Duration += r.Ended.Sub(r.Began)
-	s.Moved += int64(max(r.Moved, 0))
-	s.TotalPause += r.TotalPause
+	s.Moved += int64(max(r.Moved, 0)) // partitions that changed their owner; -1 if unknown
+	s.TotalPause += r.TotalPause      // how long partitions were not consumed, summed over them
 }
 
 // forGroup returns a copy of a group's entries.

@@ -23,7 +23,9 @@ type rejoinError struct {
 
 func (e *rejoinError) Unwrap() error { return e.error }
 
-// failQuorum stops the node with an error of its replica of the metadata log.
+// failQuorum stops the node with an error of its replica of the metadata log. ErrDiverged means
+// that the quorum has gone on without changes that this node has applied. Those changes are the
+// "lost metadata" of this file.
 func (b *Broker) failQuorum(err error) {
 	if errors.Is(err, quorum.ErrDiverged) {
 		b.logger.Error("the cluster's metadata history contradicts this node's; the node sets its metadata log aside "+
@@ -75,7 +77,7 @@ func (e *rejoinError) withPeers(opt Options) Options {
 // lost metadata. A new producer's records could otherwise be taken for duplicates. The same holds
 // for schema IDs, with which old records would be decoded wrongly.
 func (b *Broker) skipLostProducerIDs(ctx context.Context) error {
-	next, lost := b.logs.LostHistory(b.cluster.Image())
+	next, lost := b.logs.LostHistory(b.cluster.Image()) // the lost metadata gave out the IDs below next
 	if !lost {
 		return nil
 	}
@@ -105,7 +107,9 @@ func (b *Broker) reportLostEpochs(ctx context.Context) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
-		// An unverified log may have records from lost metadata.
+		// An unverified log was written under metadata that the cluster has lost, and has neither
+		// led nor matched a leader since. IsEpochUsed reports whether its newest epoch shows that
+		// the lost metadata has already given out the current one.
 		log := p.Log()
 		if log == nil || !p.Unverified() || !replica.IsEpochUsed(p.Epoch(), log.LatestEpoch()) {
 			continue

@@ -43,7 +43,7 @@ func (b *Broker) createMembership() {
 		Metadata:     b.cluster,
 		Controller:   b.controllerClient,
 		Clock:        b.clock,
-		ReportLog:    b.reportLog,
+		ReportLog:    b.reportLog, // the controller compares the logs of a partition without a leader
 		CordonedDirs: b.cordonedDirs,
 		Fail:         b.fail,
 		Health:       b.health,
@@ -58,7 +58,7 @@ func (b *Broker) register(ctx context.Context) error {
 		ClusterID:      b.logs.ClusterID(),
 		Broker:         b.config.NodeID,
 		Incarnation:    b.incarnation,
-		PreviousEpoch:  b.logs.PreviousEpoch(),
+		PreviousEpoch:  b.logs.PreviousEpoch(), // -1 if writes of the previous run may be lost
 		Rack:           b.config.Rack,
 		LogDirs:        b.logs.DirectoryIDs(),
 		Static:         b.static,
@@ -95,12 +95,13 @@ const (
 func (b *Broker) unfence(ctx context.Context) error {
 	b.onStop(func() {
 		timeout := shutdownTimeout
-		if b.running.Err() != nil {
+		if b.running.Err() != nil { // a fatal error
 			timeout = failedShutdownTimeout
 		}
 		b.member.ShutDown(timeout)
 		b.member.Close() // its callbacks use the log manager
 	})
+	// The controller must first know of the replicas whose files are gone, or it could elect them.
 	if err := b.replicas.AwaitLostReports(ctx); err != nil {
 		return err
 	}
@@ -117,8 +118,10 @@ func (b *Broker) reportLog(topic *metadata.Topic, index int32) (controller.LogRe
 	if log == nil {
 		return controller.ReportUnreadableLog(), true
 	}
-	isFaulty := p.Fault() != nil
+	isFaulty := p.Fault() != nil // it is offline or corrupt
 	report := controller.ReportLog(log, p.HighWatermark(), isFaulty)
+	// An unverified log was written under metadata that the cluster has lost, and has neither led
+	// nor matched a leader since.
 	report.Unverified = p.Unverified()
 	return report, true
 }

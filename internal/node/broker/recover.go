@@ -13,7 +13,8 @@ import (
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
-// Assessment is the result of Recover.
+// Assessment is the result of Recover. It describes the node's metadata, the other nodes that
+// answer, and the partitions whose records the node lacks.
 type Assessment = formation.Assessment
 
 // Recover makes the stopped node that opt configures the only voter of its cluster, whose metadata
@@ -107,6 +108,7 @@ func (n *stoppedNode) lockDirs() (stored logdir.Identity, err error) {
 		}
 		differsFromFirst := id.ClusterID != stored.ClusterID || id.NodeID != stored.NodeID
 		differsFromConfig := n.config.NodeIDSet && id.NodeID != n.config.NodeID
+		// id.Apache marks a directory that Apache Kafka has formatted.
 		if id.Apache || differsFromFirst || differsFromConfig {
 			return stored, fmt.Errorf("%w: %s belongs to node %d of cluster %s; check log.dirs and node.id",
 				logdir.ErrForeign, path, id.NodeID, id.ClusterID)

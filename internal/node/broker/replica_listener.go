@@ -22,11 +22,13 @@ func (l replicaListener) OnFollower(p *partition.Partition) {
 // there is one.
 func (l replicaListener) OnRemoved(topic string, index int32) { l.b.coordinators.Resign(topic, index) }
 
+// OnTopicsDeleted deletes the committed offsets and the share state of the topics that im lacks.
 func (l replicaListener) OnTopicsDeleted(im *metadata.Image) {
 	l.b.deleteTopicOffsets(im)
 	l.b.shareCoordinator.OnTopicsDeleted(im)
 }
 
+// OnBrokerConfig applies a change of the dynamic broker config.
 func (l replicaListener) OnBrokerConfig(c *config.Broker) {
 	l.b.server.SetConnectionLimits(connectionLimits(c))
 	l.b.reloadCertificates()

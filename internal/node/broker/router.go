@@ -14,8 +14,10 @@ import (
 const startupWaitMax = 3 * time.Second
 
 // router lets the listeners accept connections from the first moment, because a node needs the
-// others to start. Hello and the requests of cluster formation are always served. Other requests
-// wait until the node can respond to them correctly. It implements server.Router.
+// others to start. Two kinds of Moldau's private requests are always served: Hello, with which a
+// node identifies itself on a new connection, and those with which a node finds or joins its
+// cluster. Other requests wait until the node can respond to them correctly. It implements
+// server.Router.
 type router struct {
 	b *Broker
 	// nodesOpen is closed once the metadata quorum runs. It admits other nodes, and those clients of
@@ -37,6 +39,8 @@ func (r *router) Route(key wire.Key, version int16, kind server.Kind) (server.Ro
 }
 
 // isForControllers reports whether key is sent only by nodes, to the listener for controllers.
+// Besides Kafka's, these are Moldau's requests for Raft, for the admission of new nodes and voters,
+// and for changes of the schema registry.
 func isForControllers(key wire.Key) bool {
 	switch key {
 	case wire.QuorumMessage, wire.QuorumRequest, wire.AssignNodeID, wire.PromoteVoter, wire.Envelope,
@@ -75,9 +79,13 @@ func (r *router) findRoute(key wire.Key, version int16, kind server.Kind) (serve
 	}
 }
 
+// hello serves Hello. RequireNode checks for the CLUSTER_ACTION permission. RecordHello notes the
+// feature level of a node of this cluster, and the last function handles a node of another one.
 func (r *router) hello(c *server.Call) server.Pending {
 	return api.Hello(c, r.b.identity(), r.b.guard.RequireNode(c), r.b.cluster.RecordHello, func(caller wire.Identity) {
-		if r.quorumAuthenticates && c.Principal == server.Anonymous { // its word must not stop this node
+		// meetForeignNode stops this node if the caller claims that the quorum was recovered
+		// without it. An anonymous caller must not have that power, so it is only reported.
+		if r.quorumAuthenticates && c.Principal == server.Anonymous {
 			r.b.reportForeignNode(fmt.Sprint(c.Remote), caller)
 			return
 		}
@@ -99,6 +107,8 @@ func (r *router) authorized(handle server.Handler) server.Handler {
 func (r *router) serveWhenOpen(c *server.Call) server.Pending {
 	open := r.clientsOpen
 	onControllerListener := c.Listener.Kind == server.ForControllers
+	// An internal caller is another node. A client is authorized early if that needs no ACLs,
+	// because it is a super user or there is no authorizer.
 	if c.Internal() || (onControllerListener && r.b.isAuthorizedEarly(c.Principal)) {
 		open = r.nodesOpen
 	}
@@ -108,7 +118,7 @@ func (r *router) serveWhenOpen(c *server.Call) server.Pending {
 	case <-open:
 	case <-timer.C():
 		return server.ResetConnection() // the node reports why it is waiting
-	case <-c.PrepareToBlock():
+	case <-c.PrepareToBlock(): // the connection has closed
 		return server.NoResponse()
 	}
 	route, err := r.b.api.Route(c.Key, c.Version, c.Listener.Kind)

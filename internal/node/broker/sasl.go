@@ -20,7 +20,7 @@ type nodeSASL struct {
 	config         config.SASL
 	logins         map[string]saslclient.Mechanism // for connections to other nodes, by listener name
 	authenticators sasl.Authenticators
-	initialUsers   []*schema.ScramCredential
+	initialUsers   []*schema.ScramCredential // stored if the cluster has no SCRAM credential
 }
 
 // loadSASL reads the SASL settings and prepares the logins to other nodes.
@@ -49,7 +49,7 @@ func (b *Broker) createAuthenticators(ctx context.Context) (err error) {
 			Audit:        b.audit,
 			Mechanisms:   mechanisms,
 			FailureDelay: b.sasl.config.FailureDelay,
-			Prelogin:     b.prelogin,
+			Prelogin:     b.prelogin, // limits the connections that have not logged in
 			Image:        b.awaitCurrentImage,
 			ClusterID:    func() string { return b.identity().ClusterID },
 			CurrentImage: b.currentImage,
@@ -126,6 +126,8 @@ func (b *Broker) warnAboutUsers() {
 	}
 	for _, user := range c.StaticUsers() {
 		switch {
+		// A stored user is one in the metadata. It takes the place of a static user of the same
+		// name, unless that is in the user list of a PLAIN mechanism.
 		case user.YieldsToStored && hasOtherPassword(im, user.Name, user.Password):
 			b.logger.Error("the password in the JAAS configuration is refused, because the stored user has another; "+
 				"nodes cannot log in with it until the two are the same", "user", user.Name)

@@ -41,11 +41,11 @@ func (b *Broker) loadSecurity() (err error) {
 	if !b.certs.Enabled() {
 		return nil
 	}
-	static := b.config // form changes the node ID in b.config
+	static := b.config // a copy, because a later startup step may change the node ID in b.config
 	b.runTask("TLS reload", func(ctx context.Context) {
 		for env.Sleep(ctx, b.env.Clock, reloadInterval) == nil {
 			select {
-			case <-b.router.nodesOpen:
+			case <-b.router.nodesOpen: // the metadata quorum runs, so the dynamic configs are known
 				b.reloadCertificates()
 			default:
 				b.certs.Reload(func() *config.Broker { return &static })

@@ -15,13 +15,14 @@ import (
 // openStatus switches to the complete status pages, which need all components.
 func (b *Broker) openStatus() {
 	pages := status.New(status.Options{
-		Source:       statusSource{b},
-		Storage:      b.logs,
-		Components:   b.reporting,
-		Version:      b.version,
-		StartedAt:    b.startedAt,
-		Now:          b.env.Clock.Now,
-		Waiting:      b.waiting,
+		Source:     statusSource{b},
+		Storage:    b.logs,
+		Components: b.reporting,
+		Version:    b.version,
+		StartedAt:  b.startedAt,
+		Now:        b.env.Clock.Now,
+		Waiting:    b.waiting,
+		// A serving node is not ready until its startup task has run and its DNS name is current.
 		AwaitingTask: func() string { return cmp.Or(b.startupTaskReason(), b.awaitingDNS()) },
 		Health:       b.health.Status,
 	})
@@ -31,8 +32,8 @@ func (b *Broker) openStatus() {
 // reportingComponents lists the components that have metrics or warnings, in the order of the warnings.
 func (b *Broker) reportingComponents() (c status.Components) {
 	c.Add(b.health)
-	c.Add(status.WarningsFunc(b.foreignWarnings))
-	c.Add(b.formation)
+	c.Add(status.WarningsFunc(b.foreignWarnings)) // contacts with nodes of other clusters
+	c.Add(b.formation)                            // nodes that should be voters and are not
 	if b.certs.Enabled() {
 		c.Add(b.certs)
 		c.Add(status.MetricsFunc(b.server.Metrics().WriteTLSMetrics))
@@ -43,7 +44,7 @@ func (b *Broker) reportingComponents() (c status.Components) {
 	}
 	c.Add(b.logs)
 	if b.config.IsBroker() {
-		c.Add(b.clock)
+		c.Add(b.clock) // the time on which the nodes agree
 		c.Add(b.replicas)
 		c.Add(b.isr)
 		c.Add(b.fetchers)
@@ -54,8 +55,8 @@ func (b *Broker) reportingComponents() (c status.Components) {
 		c.Add(transactions.Metrics{Markers: b.markers, LateAfter: b.config.Transactions.TimeoutMax + lateTxnMargin})
 		c.Add(b.shareState)
 	} else {
-		c.Add(status.MetricsFunc(b.clock.WriteMetrics)) // the brokers warn about a dedicated controller's clock
-		c.Add(status.WarningsFunc(b.cluster.BuildWarnings))
+		c.Add(status.MetricsFunc(b.clock.WriteMetrics))     // the brokers warn about a dedicated controller's clock
+		c.Add(status.WarningsFunc(b.cluster.BuildWarnings)) // nodes whose builds are too old
 	}
 	c.Add(status.MetricsFunc(b.writeRESTMetrics))
 	if b.registry != nil {
@@ -64,10 +65,10 @@ func (b *Broker) reportingComponents() (c status.Components) {
 	if b.config.IsController() {
 		c.Add(b.controller)
 	}
-	c.Add(status.WarningsFunc(b.lostRetentionWarnings))
+	c.Add(status.WarningsFunc(b.lostRetentionWarnings)) // retention configs in metadata that the cluster has lost
 	c.Add(b.cluster)
 	c.Add(b.server.Metrics())
-	c.Add(b.prelogin)
+	c.Add(b.prelogin) // connections that have not logged in
 	c.Add(b.sasl.authenticators)
 	c.Add(b.audit)
 	c.Add(b.quotas)

@@ -20,7 +20,7 @@ func (b *Broker) openObjectStore(context.Context) error {
 		b.objects = nil
 		return nil
 	}
-	if b.objects != nil {
+	if b.objects != nil { // the options have supplied a store
 		return nil
 	}
 	store, err := objectstore.Open(b.env, c.URL, objectstore.Options{
@@ -54,7 +54,7 @@ func (b *Broker) createTier() {
 		Store:      b.objects,
 		Controller: b.member,
 		Partitions: b.partitions,
-		Requests:   b.server.Metrics().Transfers,
+		Requests:   b.server.Metrics().Transfers, // the number of completed produce and fetch requests
 		TopicStats: func() map[string]*partition.TopicStats { return b.replicas.TopicStats() },
 	})
 	b.onStop(b.stopTier)
@@ -64,6 +64,7 @@ func (b *Broker) createTier() {
 		Store:       b.objects,
 		Settings:    b.config.RemoteStorage,
 		TopicExists: b.topicExists,
+		// The metadata log lists the remote segments of each partition.
 		IsCommitted: func(p remote.Partition, s metadata.RemoteSegment) bool {
 			return b.cluster.Committed().RemoteLog(p.Topic, p.Index).Contains(s)
 		},
@@ -83,8 +84,8 @@ func (b *Broker) checkObjectStore(ctx context.Context) error {
 	return nil
 }
 
-// startTier starts the periodic tasks. It is the last startup step, so that they stop first, and a
-// shutdown does not look like a failure of the controller to them.
+// startTier starts the periodic tasks. It follows the broker's unfencing, so that they stop first,
+// and a shutdown does not look like a failure of the controller to them.
 func (b *Broker) startTier(context.Context) error {
 	if b.tier != nil {
 		b.tier.Start()
@@ -100,6 +101,8 @@ func (b *Broker) stopTier() {
 	}
 }
 
+// notifyTier schedules the tiered storage tasks of a partition, such as after it has rolled a
+// segment.
 func (b *Broker) notifyTier(p *partition.Partition) {
 	if b.tier != nil {
 		b.tier.Notify(p)

@@ -16,12 +16,17 @@ const lateTxnMargin = 5 * time.Minute
 // newTxnCoordinator creates the transaction coordinator. It is idle until this broker leads a
 // partition of __transaction_state.
 func (b *Broker) newTxnCoordinator() *transactions.Coordinator {
+	// MaxMarkerWait is how long a request may wait for the markers of the previous transaction.
 	settings := txn.Config{
 		TimeoutMax:    b.config.Transactions.TimeoutMax,
 		Expiration:    b.config.Transactions.Expiration,
 		MaxMarkerWait: transactions.MaxMarkerWait,
 	}
+	// No transactional ID expires until the nodes' clocks confirm that its time has passed.
 	settings.Confirms = b.clock.Confirms
+	// Remedy is the advice that is logged for unreadable records. Prepare delays a loading
+	// coordinator until it is known which partitions may have lost records in a crash. Effect
+	// carries out what the state machine asks for besides records and replies.
 	return coordinator.New(coordinator.Kind[*txn.Transactions, txn.Record]{
 		Name:   "transaction coordinator",
 		New:    func() *txn.Transactions { return txn.New(settings) },
@@ -33,7 +38,7 @@ func (b *Broker) newTxnCoordinator() *transactions.Coordinator {
 			switch e := effect.(type) {
 			case *txn.Markers:
 				b.markers.WriteMarkers(partition, epoch, e)
-			case txn.Recovered:
+			case txn.Recovered: // the producers that may have lost records are durably fenced
 				b.txnRecovery.OnRecovered(partition, e)
 			}
 		},

@@ -15,6 +15,8 @@ const declarationInterval = 5 * time.Second
 // controller has. A broker's are in its registration, so it only withdraws what it has declared in
 // an earlier role.
 func (b *Broker) declareUsers(ctx context.Context) error {
+	// The declaration starts without users. IsMissingFrom reports whether the metadata lists other
+	// users for this node than the declaration does.
 	declaration := controller.UserDeclaration{Node: b.config.NodeID}
 	if !b.config.IsBroker() {
 		declaration = controller.NewUserDeclaration(b.config.NodeID, b.sasl.config.StaticUsers(), b.static)

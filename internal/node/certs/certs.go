@@ -26,11 +26,12 @@ import (
 // HTTP is the name of the HTTP listener in this package. No Kafka listener has a lower-case name.
 const HTTP = "http"
 
-// Manager holds the TLS contexts of one node. It is safe for concurrent use.
+// Manager holds the TLS contexts of one node. A context is the decoded settings, key store and
+// trust store of a listener. It is safe for concurrent use.
 type Manager struct {
 	env       env.Env
 	logger    *slog.Logger
-	resolver  *config.Resolver
+	resolver  *config.Resolver     // of config provider placeholders (KIP-297); may be nil
 	listeners map[string]*listener // those that use TLS; immutable
 	reloading chan struct{}        // one slot; held during Reload
 }
@@ -66,6 +67,7 @@ func settingsOf(cfg *config.Broker) map[string]config.TLS {
 			all[name] = s.TLS
 		}
 	}
+	// The schema registry and the HTTP access to records use the HTTP listener's TLS settings.
 	servesHTTP := cfg.HTTPListener != "" || cfg.HTTPAPIs.Enabled()
 	if servesHTTP && cfg.HTTPSecurity.UsesTLS() {
 		all[HTTP] = cfg.HTTPSecurity.TLS
@@ -128,6 +130,7 @@ func (m *Manager) load(l *listener, settings config.TLS, cfg *config.Broker) (er
 	}
 	// A node that is alone never connects to a listener, and often has no trust store.
 	q := cfg.Quorum
+	// Join holds the addresses of --join.
 	inCluster := len(q.Join) > 0 || len(q.Voters)+len(q.BootstrapServers) > 1 || !cfg.IsController()
 	err = checkSelfTrust(l, ctx)
 	if inCluster && l.name == cfg.InterBrokerListener {
@@ -162,6 +165,7 @@ func (m *Manager) decode(l *listener, s source) (*tlsconfig.Context, error) {
 	return ctx, err
 }
 
+// checkSelfTrust returns an error if two nodes with these settings would reject each other.
 func checkSelfTrust(l *listener, ctx *tlsconfig.Context) error {
 	if !l.forNodes || !l.served {
 		return nil
@@ -272,7 +276,7 @@ func (m *Manager) reload(l *listener, settings config.TLS) (changed bool, err er
 			return false, err
 		}
 	}
-	if next == nil {
+	if next == nil { // the source is unchanged, and is in use or could not be decoded
 		return false, nil
 	}
 	if err := l.checkReplacement(next, settings); err != nil {

@@ -44,20 +44,24 @@ type Options struct {
 	Config      config.Broker
 	Dir         string           // of the metadata log
 	Stored      *logdir.Identity // of the log directories; nil if none is formatted
-	Incarnation ident.UUID
+	Incarnation ident.UUID       // new for every start of the process
 	// Listeners and ControllerListeners are the advertised listeners, with their bound ports.
 	Listeners, ControllerListeners []config.Listener
 	// BrokerSecurity and ControllerSecurity protect the connections to these two kinds of listeners.
 	BrokerSecurity, ControllerSecurity peer.Security
 }
 
-// Manager takes a node from its start to its membership in a cluster.
+// Manager takes a node from its start to its membership in a cluster. The node looks for its
+// cluster by probing the seeds, that is, by asking each for a report of its state. That state is
+// Empty if the node has never been in a cluster, Lost if its log directories belong to one but its
+// metadata log is gone, and otherwise Member.
 type Manager struct {
 	opt   Options
 	seeds []formation.Seed // the configured controllers, or the addresses of --join
 	// The dialers state no cluster ID, so that nodes of any cluster answer.
 	brokers, controllers *peer.Dialer
-	// changing is held while this node, as the quorum's leader, promotes a candidate.
+	// changing is held while this node, as the quorum's leader, promotes a candidate, which is a
+	// node that asks to become a voter.
 	changing   chan struct{}
 	candidates map[ident.DirectoryID]candidacy // guarded by changing
 	resolved   atomic.Bool                     // Resolve has succeeded
@@ -65,7 +69,7 @@ type Manager struct {
 
 	mu struct {
 		sync.Mutex
-		record      record
+		record      record // the content of formation.json
 		state       formation.State
 		controllers []ident.BrokerID  // the seeds' node IDs, once this empty node has heard from all
 		waiting     string            // what Resolve is waiting for
@@ -147,6 +151,8 @@ func (m *Manager) load() error {
 // Resolve returns once the node is a member of a cluster. It waits for other nodes only if the node
 // has no metadata log. It returns ctx's error if ctx ends first.
 func (m *Manager) Resolve(ctx context.Context) (Outcome, error) {
+	// This detects that an operator has recovered the quorum without this node, after it had lost
+	// its majority. Each such recovery begins a new generation of the cluster.
 	err := m.checkGeneration(ctx)
 	switch _, state := m.current(); {
 	case err != nil:
@@ -176,11 +182,13 @@ func (m *Manager) Resolve(ctx context.Context) (Outcome, error) {
 	m.resolved.Store(true)
 	r, _ := m.current()
 	out := Outcome{ClusterID: r.ClusterID, Self: quorum.Voter(m.self())}
+	// The founders are the initial voters.
 	if formation.HasDirectory(r.Founders, r.Directory) {
 		for _, v := range r.Founders {
 			out.Voters = append(out.Voters, quorum.Voter(v))
 		}
 	}
+	// r.Seeds and r.Peers are the seeds and the voters from when the node got its cluster.
 	out.Seeds = slices.Compact(slices.Sorted(slices.Values(slices.Concat(m.seedAddresses(), r.Seeds, r.Peers))))
 	cfg := &m.opt.Config
 	if cfg.InterBrokerSecurity().Protocol != cfg.ControllerSecurity().Protocol && len(r.Peers) > 0 {
@@ -199,18 +207,20 @@ func (m *Manager) discover(ctx context.Context) error {
 		return err
 	}
 	for backoff := probeBackoffMin; ; backoff = min(2*backoff, probeBackoffMax) {
+		// With dialBack, each seed also checks that it can reach this node at its advertised
+		// addresses.
 		results := m.probeSeeds(ctx, true /* dialBack */)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		mayFound := len(m.opt.Config.Quorum.Join) == 0
+		mayFound := len(m.opt.Config.Quorum.Join) == 0 // --join names members of an existing cluster
 		d, err := formation.Decide(m.report(), results, mayFound)
 		switch {
 		case err != nil:
 			return err
-		case d.Found != nil:
+		case d.Found != nil: // the voters of a new cluster
 			return m.found(d.Found)
-		case d.Adopt != nil:
+		case d.Adopt != nil: // the report of a member, whose cluster this node joins
 			d.Wait, err = m.adopt(ctx, d.Adopt, results)
 			if err != nil {
 				return err
@@ -287,6 +297,7 @@ func (m *Manager) checkNewAddress(ctx context.Context) error {
 	}
 	old := m.probe(ctx, dialer, formation.Seed{ID: r.NodeID, Address: r.Address}, false /* dialBack */).Report
 	originalRuns := old != nil && old.ClusterID == r.ClusterID && old.Incarnation != m.opt.Incarnation
+	// IsAlone means that the original is the only node of its cluster.
 	if originalRuns && !old.IsAlone() {
 		return formation.DuplicateError(r.Address)
 	}
@@ -355,7 +366,7 @@ func (m *Manager) Identity() peer.Identity {
 		Self:        formation.Replica{ID: r.NodeID},
 		Incarnation: m.opt.Incarnation,
 		Founders:    r.Founders,
-		Recovery:    r.Recovery,
+		Recovery:    r.Recovery, // the latest recovery from a lost majority, or nil
 	}
 	return report.Identity()
 }

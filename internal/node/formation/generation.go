@@ -21,7 +21,8 @@ import (
 // A recovery makes one node the only voter of a quorum that has lost its majority, and begins a new
 // generation of the cluster. The old voters may return with their disks and be a majority of the
 // old quorum. Only a node of the new generation can tell them. They ask before they open their
-// logs, every Hello states the generation, and the new leader keeps calling their addresses.
+// logs, a node states its generation on each connection (Hello), and the new leader keeps
+// calling their addresses.
 
 const (
 	// generationTimeout limits how long a silent node delays the start of another.
@@ -36,15 +37,17 @@ const (
 func (m *Manager) checkGeneration(ctx context.Context) error {
 	r, state := m.current()
 	switch {
-	case state != formation.Member:
+	case state != formation.Member: // it has no metadata log
 		return nil
-	case r.Unfinished:
+	case r.Unfinished: // the stored record is that of a recovery on this node
 		return errors.New("the recovery of the metadata quorum was interrupted; run 'moldau cluster recover' again")
 	}
 	voters := m.storedVoters()
 	for {
 		results := m.probeKnown(ctx, generationTimeout, voters, nil /* brokers */)
 		isSoleVoter := len(voters) == 1
+		// successor is a node of a later generation. The error reports a rival: another recovery of
+		// the same cluster, while this node is the only voter of its own.
 		successor, err := formation.CheckGeneration(m.Identity(), isSoleVoter, results)
 		switch {
 		case successor != nil:
@@ -64,7 +67,8 @@ func (m *Manager) checkGeneration(ctx context.Context) error {
 	}
 }
 
-// storedVoters returns the voters in quorum-state. The quorum reports it if that file is unreadable.
+// storedVoters returns the voters in the file quorum-state. It ignores an unreadable file, which
+// the quorum reports when it starts.
 func (m *Manager) storedVoters() (voters []formation.Replica) {
 	state, _ := quorum.ViewState(m.opt.Env.FS, filepath.Join(m.opt.Dir, quorum.StateFile))
 	for _, v := range state.Voters {
@@ -79,6 +83,7 @@ func (m *Manager) yieldTo(successor *formation.Report) error {
 		return err
 	}
 	local, err := cluster.ReadMetadata(m.opt.Env.FS, filepath.Dir(m.opt.Dir))
+	// The node may give up its log by itself only if the recovered metadata has all that is in it.
 	if err != nil || !successor.Recovery.Includes(m.Identity(), local.End()) {
 		return errors.Join(err,
 			fmt.Errorf("the metadata quorum was recovered without this node, and node %d runs with "+
@@ -113,7 +118,8 @@ func (m *Manager) retireLog() (string, error) {
 var ErrSuperseded = errors.New("the metadata quorum was recovered without this node")
 
 // ObserveNode must be called for each node of another cluster that this one meets. It returns an
-// error if that node supersedes this one, which must then stop.
+// error if that node supersedes this one, which must then stop. A node supersedes those of earlier
+// generations of its cluster.
 func (m *Manager) ObserveNode(other peer.Identity) error {
 	if !m.resolved.Load() || !other.Supersedes(m.Identity()) {
 		return nil
@@ -159,8 +165,9 @@ func (m *Manager) AnnounceRecovery(ctx context.Context) {
 	}
 }
 
-// probeKnown probes the given nodes, the seeds, and the voters from before a recovery. The results
-// are those of the other nodes, each address once.
+// probeKnown asks other nodes for a report of their state: the given ones, the configured ones (the
+// seeds), and the voters from before a recovery. The results are those of the other nodes, each
+// address once.
 func (m *Manager) probeKnown(
 	ctx context.Context, timeout time.Duration, voters []formation.Replica, brokers []formation.Broker,
 ) []formation.Result {
@@ -192,6 +199,7 @@ func (m *Manager) probeKnown(
 	for i, address := range addresses {
 		m.opt.Env.Spawn(&probes, "probe", func() {
 			seed := formation.Seed{ID: ident.NoBroker, Address: address}
+			// Without dialBack, the other node does not check this node's addresses.
 			results[i] = m.probe(ctx, dialers[address], seed, false /* dialBack */)
 		})
 	}

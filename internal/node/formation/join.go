@@ -17,16 +17,17 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// adopt makes the node a member of the cluster that member belongs to. It returns a reason to wait
-// and try again, or an error, or neither on success. results is the last round of probes.
+// adopt makes the node a member of the cluster of another node, whose report is member. It returns
+// a reason to wait and try again, or an error, or neither on success. results is the last round of
+// probes, which ask the configured addresses (the seeds) for such reports.
 func (m *Manager) adopt(
 	ctx context.Context, member *formation.Report, results []formation.Result,
 ) (wait string, err error) {
-	r, _ := m.current()
+	r, _ := m.current() // what the node stores about its cluster
 	r.ClusterID = member.ClusterID
-	r.Founders = member.Founders
+	r.Founders = member.Founders // the initial voters
 	r.Seeds = m.seedAddresses()
-	r.Recovery = member.Recovery
+	r.Recovery = member.Recovery // the latest recovery from a lost majority, or nil
 	// An initial voter must not wait for a leader, which may need its vote.
 	if !formation.HasDirectory(r.Founders, r.Directory) {
 		leader, wait, err := m.checkAdmission(ctx, member)
@@ -39,12 +40,12 @@ func (m *Manager) adopt(
 				return "waiting for a node ID: " + err.Error(), nil
 			}
 		}
-		joiner := m.joiner(r.NodeID)
+		joiner := m.joiner(r.NodeID) // what the configuration says about the node's role
 		if !joiner.UsesJoin && slices.ContainsFunc(results, m.isOwnResult) {
 			joiner.IsSeed = true // a seed may lead to this node under another name
 		}
-		r.Promotion = formation.ChoosePromotion(joiner, leader)
-		r.Unlisted = !joiner.IsConfiguredVoter()
+		r.Promotion = formation.ChoosePromotion(joiner, leader) // whether the node will ask to become a voter
+		r.Unlisted = !joiner.IsConfiguredVoter()                // lets it ask once the configuration names it
 		for _, v := range leader.Voters {
 			r.Peers = append(r.Peers, v.Address)
 		}
@@ -74,6 +75,8 @@ func (m *Manager) checkAdmission(
 			member.ClusterID, quorum.RecoveryAdvice), nil
 	}
 	leaderSeed := formation.Seed{ID: ident.NoBroker, Address: member.Leader.Address}
+	// With dialBack, the leader also checks that it can reach this node at its advertised
+	// addresses.
 	result := m.probe(ctx, m.controllers, leaderSeed, true /* dialBack */)
 	leader = result.Report
 	if leader == nil || !isLeaderOf(leader, member) {
@@ -85,7 +88,9 @@ func (m *Manager) checkAdmission(
 	if wait, err := formation.CheckConnectivity(m.report(), result); wait != "" || err != nil {
 		return nil, wait, err
 	}
-	if m.opt.Config.IsBroker() && len(leader.Listeners) == 0 { // only a broker checks the inter-broker address
+	// A leader without broker listeners is a dedicated controller, which does not check the
+	// inter-broker address. An unfenced broker is asked instead.
+	if m.opt.Config.IsBroker() && len(leader.Listeners) == 0 {
 		i := slices.IndexFunc(leader.Brokers, func(b formation.Broker) bool { return b.Active && b.ID != m.self().ID })
 		if i >= 0 {
 			broker := formation.Seed{ID: leader.Brokers[i].ID, Address: leader.Brokers[i].Address}

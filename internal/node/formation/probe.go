@@ -29,7 +29,8 @@ const (
 	requestBytesMax = 64 << 10
 )
 
-// probeRequest is the body of a ProbeCluster request. The response is a formation.Report.
+// probeRequest is the body of Moldau's private request ProbeCluster. The response is a
+// formation.Report, which describes the receiver and its view of its cluster.
 type probeRequest struct {
 	Sender wire.Identity `json:"sender"`
 	// The receiver tries to reach the sender at those addresses that its own roles will use.
@@ -96,10 +97,12 @@ func (m *Manager) serveProbe(c *server.Call) server.Pending {
 
 func (m *Manager) handleProbe(ctx context.Context, req probeRequest) (formation.Report, error) {
 	report := m.report()
+	// A node that has never been in a cluster must first store its directory ID, which the sender
+	// may name as that of a voter.
 	if report.Self.Directory.IsZero() && report.State == formation.Empty {
 		return report, fmt.Errorf("node %d is starting", report.Self.ID)
 	}
-	if req.Sender.Incarnation == m.opt.Incarnation {
+	if req.Sender.Incarnation == m.opt.Incarnation { // the node has probed itself
 		return report, nil
 	}
 	if m.opt.Config.IsBroker() {
@@ -155,13 +158,14 @@ func (m *Manager) report() formation.Report {
 	report := formation.Report{
 		State:       m.mu.state,
 		ClusterID:   r.ClusterID,
-		Founders:    r.Founders,
-		Controllers: m.mu.controllers,
+		Founders:    r.Founders,       // the initial voters
+		Controllers: m.mu.controllers, // the seeds' node IDs, once an empty node has heard from all
 		Self:        formation.Replica{ID: r.NodeID, Directory: r.Directory, Address: m.quorumAddress()},
 		Incarnation: m.opt.Incarnation,
-		Recovery:    r.Recovery,
+		Recovery:    r.Recovery, // the latest recovery from a lost majority, or nil
 	}
 	m.mu.Unlock()
+	// The inter-broker listener comes first.
 	for _, l := range m.opt.Listeners {
 		if l.Name == m.opt.Config.InterBrokerListener {
 			report.Listeners = slices.Insert(report.Listeners, 0, l.Name)
@@ -176,7 +180,7 @@ func (m *Manager) report() formation.Report {
 	report.MetadataEnd = status.End
 	membership := metadata.Membership()
 	report.Voters = membership.Voters
-	report.Seats = membership.Seats
+	report.Seats = membership.Seats // why former voters are missing
 	if status.Leader != nil {
 		leader := formation.Replica(*status.Leader)
 		report.Leader = &leader
@@ -255,6 +259,8 @@ func handler[Q, R any](e env.Env, handle func(context.Context, Q) (R, error)) se
 			return server.CloseConnection(fmt.Errorf("%w: %s request", wire.ErrMalformed, c.Key))
 		}
 		ctx, cancel := env.WithTimeout(context.Background(), e.Clock, requestTimeout)
+		// PrepareToBlock sends the buffered responses, and returns a channel that closes with the
+		// connection.
 		closed, ended := c.PrepareToBlock(), make(chan struct{})
 		e.Go("formation request", func() {
 			defer close(ended)

@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	// promotionInterval is the time between a candidate's requests.
+	// promotionInterval is the time between the requests of a candidate, which is a node that asks
+	// the quorum's leader to make it a voter.
 	promotionInterval = 250 * time.Millisecond
 	// voterCheckInterval is the time between a controller's checks of whether it should be a voter.
 	voterCheckInterval = time.Second
@@ -25,8 +26,9 @@ const (
 	candidateExpiry = 8 * promotionInterval
 )
 
-// promoteRequest is the body of a PromoteVoter request. The result is true if the promotion is
-// settled.
+// promoteRequest is the body of Moldau's private request PromoteVoter. The result is true if the
+// promotion is settled: the candidate is a voter, or is not needed. Promotion says whether the node
+// asks to be added Always, only if the quorum is too small, or Never.
 type promoteRequest struct {
 	Sender    wire.Identity       `json:"sender"`
 	Candidate formation.Replica   `json:"candidate"`
@@ -40,7 +42,7 @@ type candidacy struct {
 }
 
 // RunPromotion asks the quorum's leader to make this node a voter whenever it should be one and is
-// not. It returns when ctx ends. It must follow Attach.
+// not. It returns when ctx ends. It must follow Attach, which supplies the running quorum.
 func (m *Manager) RunPromotion(ctx context.Context) {
 	if !m.opt.Config.IsController() {
 		return
@@ -84,6 +86,8 @@ func (m *Manager) joiner(id ident.BrokerID) formation.Joiner {
 func (m *Manager) isCandidate() bool {
 	r, _ := m.current()
 	md := m.attached()
+	// The quorum expects a node if a voter has its node ID with another disk, or if its seat is
+	// reserved: the metadata records that this node ID is to become a voter again.
 	return r.Promotion != formation.Never || md.Membership().Expects(formation.Replica(md.Self()))
 }
 
@@ -156,6 +160,7 @@ func (m *Manager) handlePromote(ctx context.Context, req promoteRequest) (settle
 	}
 	// A candidate that cannot be reached must neither displace a voter nor delay other candidates.
 	if !formation.HasDirectory(md.Membership().Voters, req.Candidate.Directory) {
+		// This waits until it has caught up and answers at its address.
 		if err := md.Raft().AwaitReady(ctx, quorum.Voter(req.Candidate)); err != nil {
 			return false, err
 		}
@@ -171,7 +176,7 @@ func (m *Manager) handlePromote(ctx context.Context, req promoteRequest) (settle
 		return false, quorum.ErrNotLeader
 	}
 	switch change := formation.NextVoterChange(md.Membership(), m.noteCandidate(req, status)); {
-	case change.Replace != nil:
+	case change.Replace != nil: // a silent voter has the candidate's node ID
 		return false, m.removePredecessor(ctx, *change.Replace, req.Candidate)
 	case change.Add:
 		if err := md.Raft().AddVoter(ctx, quorum.Voter(req.Candidate)); err != nil {
@@ -207,10 +212,11 @@ func (m *Manager) noteCandidate(req promoteRequest, status quorum.Status) format
 			silence = min(silence, now.Sub(time.UnixMilli(int64(v.LastFetch))))
 		}
 	}
+	// The predecessor is the voter that has the candidate's node ID, if there is one.
 	return formation.Candidate{
 		Replica:            req.Candidate,
 		Promotion:          req.Promotion,
-		Others:             len(m.candidates) - 1,
+		Others:             len(m.candidates) - 1, // the other running candidates
 		PredecessorSilence: silence,
 	}
 }

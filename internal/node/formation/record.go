@@ -17,22 +17,25 @@ const (
 	recordBytesMax = 1 << 20
 )
 
-// record is the content of formation.json. Until the node has a cluster, only Directory is stored,
-// and after a restore also Founders.
+// record is the content of formation.json, in which a node stores how it came to its cluster. Until
+// the node has a cluster, only Directory is stored, and after a restore from a backup also
+// Founders.
 type record struct {
 	Directory ident.DirectoryID   `json:"directory_id"` // of the node's replica of the metadata log
 	ClusterID string              `json:"cluster_id,omitempty"`
 	NodeID    ident.BrokerID      `json:"node_id"`
 	Address   string              `json:"address,omitempty"`   // that the node advertised at its last start
 	Founders  []formation.Replica `json:"founders,omitempty"`  // the initial voters
-	Seeds     []string            `json:"seeds,omitempty"`     // as configured when the node got its cluster
+	Seeds     []string            `json:"seeds,omitempty"`     // the configured addresses when it got its cluster
 	Peers     []string            `json:"peers,omitempty"`     // addresses of the voters that it then knew
 	Promotion formation.Promotion `json:"promotion,omitempty"` // whether it still asks to become a voter
 	// Unlisted is set while the configuration has never named the node as a voter.
 	Unlisted bool `json:"unlisted,omitempty"`
 
-	Recovery *formation.Recovery `json:"recovery,omitempty"` // the latest from a lost majority, if any
-	// Unfinished is set while Recover rewrites the metadata log.
+	// Recovery describes the latest time that an operator made one node the only voter, because the
+	// quorum had lost its majority. Each recovery begins a new generation of the cluster.
+	Recovery *formation.Recovery `json:"recovery,omitempty"`
+	// Unfinished is set while a recovery on this node rewrites the metadata log.
 	Unfinished bool `json:"unfinished,omitempty"`
 	// SupersededBy is a later generation of the cluster, begun by a recovery without this node,
 	// that the node has met. The node then never uses its log again.

@@ -17,7 +17,9 @@ import (
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
-// Assessment says what a recovery on this node starts from, and what may be missing.
+// Assessment says what a recovery on this node starts from, and what may be missing. A recovery
+// makes one node, the survivor, the only voter of a quorum that has lost its majority. It begins a
+// new generation of the cluster.
 type Assessment struct {
 	ClusterID string         `json:"cluster_id"`
 	NodeID    ident.BrokerID `json:"node_id"`
@@ -55,7 +57,7 @@ type Peer struct {
 // formatted log directories, which the caller has locked. With dryRun it changes nothing. It fails
 // with formation.ErrQuorumAlive if other nodes show that no recovery is needed.
 //
-// The record is written first and last. In between, the node refuses to start, and another call
+// formation.json is written first and last. In between, the node refuses to start, and another call
 // finishes the same recovery.
 func (m *Manager) Recover(ctx context.Context, dirs []*logdir.Directory, dryRun bool) (*Assessment, error) {
 	local, err := m.readLocalCopy()
@@ -63,10 +65,11 @@ func (m *Manager) Recover(ctx context.Context, dirs []*logdir.Directory, dryRun 
 		return nil, err
 	}
 	r, _ := m.current()
-	survivor, err := cluster.ReadSurvivor(r.NodeID, local.Image, dirs)
+	survivor, err := cluster.ReadSurvivor(r.NodeID, local.Image, dirs) // lists the logs on the disks
 	if err != nil {
 		return nil, err
 	}
+	// The other voters, the brokers and the configured nodes are asked for their state.
 	results := m.probeKnown(ctx, requestTimeout, local.Voters, m.brokersOf(local.Image))
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
@@ -111,7 +114,7 @@ func (m *Manager) readLocalCopy() (*cluster.LocalCopy, error) {
 // gets a new directory ID, so the old voters cannot take it for the voter that they knew.
 func (m *Manager) beginGeneration(local *cluster.LocalCopy, results []formation.Result) record {
 	old, _ := m.current()
-	newest := old.SupersededBy
+	newest := old.SupersededBy // a later generation that this node has met, or 0
 	for _, r := range results {
 		if r.Report != nil && r.Report.Identity().DiffersByRecovery(m.Identity()) {
 			newest = max(newest, r.Report.Identity().Generation)
@@ -139,7 +142,7 @@ func (m *Manager) formerVoters(local *cluster.LocalCopy) []formation.Replica {
 	if r.Recovery != nil {
 		known := formation.Quorum{Voters: local.Voters, Seats: formation.Seats(local.Image)}
 		for _, v := range r.Recovery.FormerVoters {
-			if slices.Contains(known.Vacancies(), v.ID) {
+			if slices.Contains(known.Vacancies(), v.ID) { // it is to become a voter again, and has not yet
 				voters = append(voters, v)
 			}
 		}
@@ -153,8 +156,9 @@ func (m *Manager) refound(r record, log quorum.Log, survivor *formation.Survivor
 		return err
 	}
 	o := quorum.Options{Env: m.opt.Env, Dir: m.opt.Dir, Self: quorum.Voter(r.Founders[0]), Log: log}
-	start := r.Recovery.Start()
+	start := r.Recovery.Start() // far beyond the offsets and epochs of the former log
 	records := cluster.EncodeEach(r.Recovery.Records(survivor, r.Directory))
+	// The records become a snapshot, with this node as the only voter.
 	if err := quorum.Refound(o, start.Offset, start.Epoch, records); err != nil {
 		return fmt.Errorf("rewrite %s: %w; remove the cause and run the command again", m.opt.Dir, err)
 	}
@@ -164,7 +168,7 @@ func (m *Manager) refound(r record, log quorum.Log, survivor *formation.Survivor
 
 func (m *Manager) assess(local *cluster.LocalCopy, s *formation.Survivor, results []formation.Result) *Assessment {
 	r, _ := m.current()
-	gaps := s.Gaps()
+	gaps := s.Gaps() // where its logs and its metadata differ
 	a := &Assessment{
 		ClusterID:     r.ClusterID,
 		NodeID:        r.NodeID,
@@ -179,6 +183,8 @@ func (m *Manager) assess(local *cluster.LocalCopy, s *formation.Survivor, result
 		OutOfSync:     formation.Names(gaps.OutOfSync),
 		Unknown:       formation.Names(gaps.Unknown),
 	}
+	// The node has not run since its own finished recovery if its log still ends where that
+	// recovery left it.
 	if r.Recovery != nil && !r.Unfinished && r.SupersededBy == 0 {
 		a.AlreadyRecovered = formation.HasDirectory(r.Founders, r.Directory) && local.End() == r.Recovery.Start()
 	}

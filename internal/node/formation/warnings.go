@@ -11,7 +11,7 @@ import (
 // Warnings describes how the voters differ from the configured, running controllers, as far as this
 // node knows. Each line says how many failures the quorum can take and what to do.
 func (m *Manager) Warnings() []string {
-	md := m.attached()
+	md := m.attached() // nil until the quorum runs
 	if md == nil {
 		return nil
 	}
@@ -24,13 +24,16 @@ func (m *Manager) Warnings() []string {
 	case status.IsVoter:
 		return nil
 	case !m.opt.Config.IsController() && md.Committed().Broker(status.Leader.ID) == nil:
-		// 'cluster health' gets its warnings from the brokers, and the leader is none.
+		// 'cluster health' gets its warnings from the brokers. The leader is a dedicated
+		// controller, so this broker warns in its place, and assumes that all voters respond.
 		return describeQuorum(md.Membership(), len(status.Voters))
 	case !m.opt.Config.IsController():
 		return nil
 	}
 	self := formation.Replica(md.Self())
 	voters := len(status.Voters)
+	// The quorum expects a node if a voter has its node ID with another disk, or if the metadata
+	// records that this node ID is to become a voter again.
 	if md.Membership().Expects(self) {
 		others := slices.DeleteFunc(status.Voters, func(v quorum.VoterStatus) bool { return v.ID == self.ID })
 		return []string{fmt.Sprintf("this node should be a voter of the metadata quorum, but its disk (directory %s) "+
@@ -39,6 +42,7 @@ func (m *Manager) Warnings() []string {
 			self.Directory, describeTolerance(voters, len(others)), self.ID, self.Address)}
 	}
 	r, _ := m.current()
+	// The node no longer asks to become a voter, although it is one of the configured controllers.
 	if r.Promotion == formation.Never && m.joiner(self.ID).IsSeed {
 		return []string{fmt.Sprintf("the configuration names this node as a voter of the metadata quorum, but it was "+
 			"removed, so %s; run 'moldau cluster add-voter %d', or take the node off the list",
@@ -50,6 +54,7 @@ func (m *Manager) Warnings() []string {
 // describeQuorum names the nodes that should be voters and are not.
 func describeQuorum(q formation.Quorum, responding int) (all []string) {
 	voters := len(q.Voters)
+	// AutoVoters is the size up to which the quorum grows by itself.
 	if voters >= formation.AutoVoters && voters%2 == 1 && responding == voters {
 		return nil // other nodes may have taken the places
 	}
