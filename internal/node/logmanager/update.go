@@ -27,7 +27,8 @@ func (lm *Manager) BeginUpdate() *Update {
 
 // ConfigureTopic records a topic's new settings and returns those that its partitions may use now.
 // They differ if the topic is to stop flushing every write: the manager applies that change itself,
-// once the directories no longer list the topic as synced.
+// once the directories no longer list the topic as synced. That list names the topics with
+// flush.messages=1, whose logs cannot have lost acknowledged records in a crash.
 func (u *Update) ConfigureTopic(id ident.TopicID, s *partition.Settings) *partition.Settings {
 	return u.lm.syncedTopics.configureLocked(id, s)
 }
@@ -41,7 +42,8 @@ func (u *Update) AddPartition(tp moldau.TopicPartition, id ident.TopicID, assign
 ) *partition.Partition {
 	lm := u.lm
 	dir, hasLog, err := lm.locatePartition(tp, id, assigned)
-	// A partition without a directory gets placeholders.
+	// A partition without a directory gets placeholders. shared is the state of a log directory
+	// that its partitions share.
 	shared := partition.NewDirectory("")
 	flusher := lm.dirs[0].flusher
 	if dir != nil {
@@ -49,7 +51,7 @@ func (u *Update) AddPartition(tp moldau.TopicPartition, id ident.TopicID, assign
 	}
 	p := partition.New(tp, id, shared, flusher, stats, settings)
 	if dir != nil {
-		lm.claimCheckpoints(dir, p, hasLog)
+		lm.claimCheckpoints(dir, p, hasLog) // gives p its offsets from the checkpoint files
 	}
 	lm.partitions.Add(p)
 	if err != nil {
@@ -74,9 +76,11 @@ func (u *Update) AddPartition(tp moldau.TopicPartition, id ident.TopicID, assign
 		return p
 	}
 	if dir.history.lost { // the cluster has lost the metadata under which the log was written
-		p.MarkUnverified()
+		p.MarkUnverified() // its leader epochs no longer prove that it agrees with other replicas
 	}
-	lm.maybeAssignDirectory(p, dir, assigned)
+	lm.maybeAssignDirectory(p, dir, assigned) // corrects the metadata if it names another directory
+	// Each directory has a manifest of its partitions. The unlisted ones are added to it in one
+	// write.
 	batch := u.toLoad[dir]
 	if batch == nil {
 		batch = &loadBatch{unlisted: make(map[moldau.TopicPartition]ident.TopicID)}
@@ -91,12 +95,13 @@ func (u *Update) AddPartition(tp moldau.TopicPartition, id ident.TopicID, assign
 func (u *Update) DeletePartition(id ident.TopicID, index int32) {
 	if p := u.lm.partitions.Remove(id, index); p != nil {
 		u.lm.deleteLog(p)
-		u.lm.removeDamagedCopies(p)
+		u.lm.removeDamagedCopies(p) // the faulty logs that were kept when p replaced them
 	}
 	u.lm.syncedTopics.forgetLocked(id)
 }
 
-// Commit saves the lists of synced topics and starts loading the logs of the added partitions.
+// Commit saves the lists of synced topics and starts loading the logs of the added partitions. The
+// first Commit also cleans up after the partitions that this broker no longer hosts.
 func (u *Update) Commit() {
 	lm := u.lm
 	defer lm.syncedTopics.mu.Unlock()
@@ -114,14 +119,16 @@ func (u *Update) Commit() {
 	}
 	lm.firstUpdate.Do(func() { // it has added all partitions
 		lm.removeUnhostedDamagedCopies()
-		lm.removeLeftovers()
+		lm.removeLeftovers() // the logs that the metadata does not assign to this broker
 		for _, d := range lm.dirs {
 			lm.dropUnclaimedCheckpoints(d)
-			lm.pruneManifest(d)
-			lm.shrinkStartupMaps(d)
-			lm.finishLoad(d)
-			d.history.unjudged.Add(-1) // the directory may now record newer metadata
+			lm.pruneManifest(d)        // drops the partitions that are neither in the metadata nor on disk
+			lm.shrinkStartupMaps(d)    // frees the lists of partitions that were read at startup
+			lm.finishLoad(d)           // d counts as loaded once the loads that were started above have ended
+			d.history.unjudged.Add(-1) // the cleanup above no longer needs the directory's old mark
 		}
 	})
+	// A directory's mark names the newest metadata change on which its logs depend, so that the
+	// next startup can tell whether the cluster has lost it. The marks are saved in the background.
 	lm.scheduleMarks()
 }

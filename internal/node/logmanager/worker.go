@@ -12,6 +12,7 @@ import (
 // submit queues a job for a partition. Jobs for the same partition run in order.
 func (d *logDir) submit(tp moldau.TopicPartition, job func()) { d.workerOf(tp).add(task{run: job}) }
 
+// workerOf returns the worker of the log directory that runs all tasks of a partition.
 func (d *logDir) workerOf(tp moldau.TopicPartition) *worker {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(tp.String())) // never fails

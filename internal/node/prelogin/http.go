@@ -13,13 +13,15 @@ import (
 const (
 	// HTTPListener is the name of the HTTP listener in an Origin.
 	HTTPListener = "HTTP"
-	// userIdleTimeout replaces Timeout between the requests of a known user.
+	// userIdleTimeout replaces Timeout, the time that a new connection has to log in, between the
+	// requests of a known user.
 	userIdleTimeout = 2 * time.Minute
 )
 
-// Serve is like srv.Serve(ln), within the limits of l. It sets the connection hooks of srv and
-// wraps its handler. If settings is not nil, each connection is secured with its current result, so
-// that no client resumes a session of a previous trust store.
+// Serve is like srv.Serve(ln), within the limits of l, which holds the connections that have not
+// logged in and evicts those of the owner (an address or a user) that has the most. It sets the
+// connection hooks of srv and wraps its handler. If settings is not nil, each connection is secured
+// with its current result, so that no client resumes a session of a previous trust store.
 //
 // HTTP has no login for a whole connection, so a connection stays in the Limiter for its life. It has
 // Timeout to send the header of each request, and is not kept alive beyond Timeout unless the handler
@@ -67,6 +69,7 @@ func Identify(r *http.Request, user string) {
 	l := c.place.limiter
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	// A connection that has been evicted must not be added again.
 	if l.mu.conns.Has(c.place) {
 		c.place.user = user
 		l.mu.conns.Add(c.place, user, 1 /* size */)
@@ -82,6 +85,8 @@ func httpOrigin(address string) Origin {
 }
 
 // setHTTPState sets the deadline. During a request, the timeouts of the http.Server apply instead.
+// Anonymous connections in a request count apart from the idle ones of their address, so that those
+// cannot evict them.
 func (c *Conn) setHTTPState(state http.ConnState) {
 	now := c.limiter.env.Clock.Now()
 	c.limiter.mu.Lock()
@@ -197,11 +202,13 @@ func (l *httpListener) admit(nc net.Conn) {
 	}
 	l.limiter.env.Spawn(&l.tasks, "http handshake", func() {
 		stop := context.AfterFunc(c.ctx, func() { _ = nc.Close() })
+		// TLS state is allocated only once the client's first record has arrived.
 		if c.AwaitHello() != nil {
 			_ = c.Close() // nothing has been sent
 			return
 		}
 		secured := tls.Server(c, l.settings())
+		// Handshakes take turns, so that they use only a part of the CPUs.
 		_ = c.Handshake(c.ctx, c.place, secured.Handshake) // net/http gets the same error, and reports it
 		stop()
 		l.deliver(acceptResult{conn: secured})

@@ -80,16 +80,18 @@ type Limiter struct {
 	env  env.Env
 	room func() int
 
+	// These semaphores limit the concurrent TLS handshakes and key derivations. They serve the
+	// waiting owners (see Origin.Owner) in rotation.
 	handshakes, derivations *fair.Turns
-	knownDerivations        *fair.Turns // for the secrets in accepted
-	failures                *rate.Limiter
-	accepted                acceptedSecrets
+	knownDerivations        *fair.Turns     // for the secrets in accepted
+	failures                *rate.Limiter   // failed logins beyond its rate are reported late
+	accepted                acceptedSecrets // hashes of the passwords that were right the last time
 
 	evicted, delayed atomic.Int64
 
 	mu struct {
 		sync.Mutex
-		conns  fair.Set[*Conn]
+		conns  fair.Set[*Conn] // grouped by owner, oldest first
 		limits Limits
 	}
 }
@@ -121,6 +123,7 @@ func (l *Limiter) SetLimits(limits Limits) {
 	l.mu.limits = limits
 }
 
+// capacity returns how many connections the Limiter may hold now.
 func (l *Limiter) capacity() int { return max(min(l.room(), ConnectionsMax), 1) }
 
 // Conn is the place of a connection in a Limiter. The methods of a nil Conn do nothing.
@@ -208,6 +211,7 @@ func (c *Conn) Remove() {
 	c.limiter.mu.conns.Remove(c)
 }
 
+// evictExcess closes the oldest connections of the owners that have the most, until the rest fit.
 func (l *Limiter) evictExcess() {
 	capacity := l.capacity()
 	l.mu.Lock()

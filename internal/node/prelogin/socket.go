@@ -15,8 +15,9 @@ const HandshakeBytesMax = 32 << 10
 // Socket is the connection under crypto/tls. It bounds the cost of the handshake, and is transparent
 // afterwards.
 //
-// The handshake holds a turn while it computes, but not while it waits for the client. A burst of
-// handshakes then leaves CPU to the established connections, and a slow client delays nobody.
+// The handshake holds a turn, one of the few slots that a Limiter has for concurrent handshakes,
+// while it computes, but not while it waits for the client. A burst of handshakes then leaves CPU
+// to the established connections, and a slow client delays nobody.
 type Socket struct {
 	net.Conn
 	received  int        // bytes, up to the end of the handshake
@@ -26,7 +27,7 @@ type Socket struct {
 
 type handshake struct {
 	ctx     context.Context
-	conn    *Conn  // nil: no turns
+	conn    *Conn  // its entry in the Limiter; nil: no turns
 	hasTurn bool   // it holds one of the limiter's slots for concurrent handshakes
 	broken  bool   // the client has gone
 	unsent  []byte // sent before the next read, so that a final alert can be delayed
@@ -74,6 +75,7 @@ func (s *Socket) Handshake(ctx context.Context, c *Conn, run func() error) error
 	}
 	s.handshake = nil
 	h.endTurn()
+	// While failures are frequent, the client learns of its own late, which slows down its retries.
 	if err != nil && !h.broken && c != nil {
 		c.limiter.DelayFailure(ctx, c.limiter.env.Clock, 0 /* usual delay */)
 	}
@@ -120,7 +122,8 @@ func (s *Socket) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// OnNextWrite implements tlsconfig.WriteObserver. It has no effect outside of Handshake.
+// OnNextWrite implements tlsconfig.WriteObserver: it calls f once, before the next write. It has no
+// effect outside of Handshake.
 func (s *Socket) OnNextWrite(f func()) {
 	if s.handshake != nil {
 		s.handshake.onWrite = f
@@ -131,6 +134,8 @@ func (s *Socket) OnNextWrite(f func()) {
 func (h *handshake) receive(nc net.Conn, p []byte) (int, error) {
 	h.endTurn()
 	if len(h.unsent) > 0 {
+		// The client has sent a whole message, so idle connections from its address cannot evict
+		// it.
 		h.conn.MarkActive()
 	}
 	if err := h.send(nc); err != nil {

@@ -28,7 +28,8 @@ type entryID struct{ index, term uint64 }
 // end returns the log offset after the entry. An entry's offset is its index minus one.
 func (e entryID) end() moldau.Offset { return moldau.Offset(e.index) }
 
-// checkpoint is the content of a snapshot file: the state and the voters as of one entry.
+// checkpoint is the content of a snapshot file: the cluster metadata and the quorum's voters as of
+// one entry of the metadata log.
 type checkpoint struct {
 	entryID
 	voters []Voter
@@ -108,7 +109,7 @@ func readCheckpoint(fsys env.FS, dir string, at entryID) (checkpoint, error) {
 	if err != nil {
 		return checkpoint{}, fmt.Errorf("%s: %w; this file holds the only local copy of the earlier metadata: "+
 			"%s, restore it from a backup",
-			path, err, refetchAdvice(dir))
+			path, err, refetchAdvice(dir)) // the advice to fetch the metadata from other nodes instead
 	}
 	return c, nil
 }
@@ -166,7 +167,8 @@ func (q *Quorum) restore(c checkpoint) error {
 const snapshotRetryBackoff = time.Minute
 
 // maybeSnapshot starts writing a snapshot if one is due. It does nothing if no entry has been
-// applied since the last snapshot.
+// applied since the last snapshot, which is q.storage.snap. snapshotWanted asks for another attempt
+// after a full disk.
 func (q *Quorum) maybeSnapshot() {
 	now := q.o.Env.Clock.Now()
 	isDueBySize := q.appliedBytes >= q.o.SnapshotBytes
@@ -191,7 +193,7 @@ func (q *Quorum) maybeSnapshot() {
 	q.o.Env.Go("quorum-snapshot", func() {
 		n, err := writeCheckpoint(q.o, c, records)
 		q.snapshotDone <- snapshotResult{c.entryID, n, err}
-		q.inbox.wake.Notify()
+		q.inbox.wake.Notify() // makes the quorum's loop call finishSnapshot
 	})
 }
 

@@ -14,12 +14,15 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// checkpointBufferBytes is the size of the pieces in which a checkpoint is written and read. The
-// file can be as large as the state in memory, so it is not held in memory as well. The voters must
-// fit into the first piece.
+// checkpointBufferBytes is the size of the pieces in which a checkpoint is written and read. A
+// checkpoint is a snapshot of the cluster metadata. Its header has a magic string, a version, the
+// length of the body and, last, a CRC-32C of all other bytes. In the body, each record follows its
+// length as a varint. The file can be as large as the state in memory, so it is not held in memory
+// as well. The voters must fit into the first piece.
 const checkpointBufferBytes = 256 << 10
 
-// appendPrefix appends the part of the body that precedes the records.
+// appendPrefix appends the part of the body that precedes the records: the Raft index and term of
+// the last entry that the snapshot covers, and the voters.
 func (c checkpoint) appendPrefix(b []byte) []byte {
 	b = binary.BigEndian.AppendUint64(b, c.index)
 	b = binary.BigEndian.AppendUint32(b, uint32(c.term))
@@ -82,7 +85,7 @@ func parseCheckpointBody(b []byte, version uint32) (c checkpoint, err error) {
 	if c.index == 0 || c.index > math.MaxInt64 || c.term > math.MaxInt32 {
 		return c, fmt.Errorf("%w: invalid offset %d or epoch %d", errCorrupt, c.index, c.term)
 	}
-	c.voters, c.data, err = readVoters(b[entryIDLen:], version)
+	c.voters, c.data, err = readVoters(b[entryIDLen:], version) // c.data is the rest: the records
 	return c, err
 }
 

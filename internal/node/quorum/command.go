@@ -11,8 +11,8 @@ import (
 )
 
 // Command is an operation that the leader turns into at most one entry. The Run loop processes
-// commands serially, each against the uncommitted state (see [StateMachine]), which includes all
-// earlier commands. All three callbacks run on the Run goroutine and must not block.
+// commands serially, each against the uncommitted state: the committed metadata plus the entries of
+// all earlier commands. All three callbacks run on the Run goroutine and must not block.
 type Command struct {
 	// Decide returns the data of the entry to append at the given offset, at most EntryBytesMax
 	// bytes. It is called only on the leader and must have no side effects, because the proposal
@@ -194,6 +194,8 @@ func (q *Quorum) processProposals() {
 func (q *Quorum) proposeCommand(p proposal) {
 	data := p.Decide(entryOffset(q.nextIndex), ident.LeaderEpoch(q.epoch))
 	if len(data) == 0 {
+		// There is nothing to append, but the caller must wait for the last proposed entry. An
+		// entry's offset is its Raft index minus one.
 		if q.nextIndex-1 <= q.applied.index {
 			p.done(entryOffset(q.applied.index), nil)
 			return
@@ -215,7 +217,8 @@ func (q *Quorum) proposeCommand(p proposal) {
 	}
 }
 
-// addPending tracks a proposal that Raft has accepted until its entry is applied.
+// addPending tracks a proposal that Raft has accepted until its entry is applied. entryOverhead is
+// a fixed estimate of an entry's size without its data.
 func (q *Quorum) addPending(p proposal, bytes int) {
 	q.pending = append(q.pending, pendingProposal{proposal: p, index: q.nextIndex, bytes: bytes + entryOverhead})
 	q.pendingBytes += bytes + entryOverhead

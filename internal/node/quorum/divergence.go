@@ -27,7 +27,7 @@ var ErrDiverged = errors.New("the cluster has lost metadata changes that this no
 // History tells apart histories that have the same indexes and terms. Its methods are called like
 // those of the StateMachine.
 type History interface {
-	// Position identifies the applied state.
+	// Position identifies the applied state by its offset, its epoch and an ID of its history.
 	Position() schema.Position
 	// Contradicts reports whether the applied state lacks p. The caller has applied at least as many
 	// entries as the replica that stated p.
@@ -41,7 +41,8 @@ func (q *Quorum) position() schema.Position {
 	return q.o.History.Position()
 }
 
-// lastApplied returns the highest index of Options.Applied that is in the log, or 0.
+// lastApplied returns the highest Raft index in the log that the node is known to have applied
+// before its restart (Options.Applied), or 0.
 func (q *Quorum) lastApplied() (index uint64) {
 	for _, p := range q.o.Applied {
 		e := entryID{entryIndex(p.Offset), uint64(p.Epoch)}
@@ -52,9 +53,10 @@ func (q *Quorum) lastApplied() (index uint64) {
 	return index
 }
 
-// compareHistory updates c.diverged from a message of that replica. Repeated heartbeats, the chunks
-// of a checkpoint and the Raft messages of older releases state no applied entry, and change
-// nothing.
+// compareHistory updates c.diverged from a message of the replica that c describes. m.contradicted
+// is the Raft ID of a replica whose history the sender has found to contradict its own. Repeated
+// heartbeats, the chunks of a checkpoint and the Raft messages of older releases state no applied
+// entry, and change nothing.
 func (q *Quorum) compareHistory(c *contact, m *message) {
 	if m.applied.index == 0 {
 		return
@@ -70,6 +72,7 @@ func (q *Quorum) compareHistory(c *contact, m *message) {
 
 // lacksApplied reports whether the sender of m has applied entries that this replica will never have.
 func (q *Quorum) lacksApplied(m *message) bool {
+	// Entries before the newest snapshot are no longer in the log, and cannot be compared.
 	lacksEntry := m.applied.index >= q.storage.snap.index && !q.hasEntry(m.applied)
 	if m.applied.index <= q.applied.index {
 		return lacksEntry || (q.o.History != nil && q.o.History.Contradicts(m.history))
@@ -79,7 +82,8 @@ func (q *Quorum) lacksApplied(m *message) bool {
 	return lacksEntry && st.RaftState == raft.StateLeader && m.applied.term <= st.GetTerm()
 }
 
-// rejectFetch answers the fetch of a replica that has another history.
+// rejectFetch answers the fetch of a replica that has another history. A divergedResponse stops
+// that replica, whereas an empty fetchResponse makes it ask others.
 func (q *Quorum) rejectFetch(respond func([]byte)) {
 	kind := fetchResponse
 	if q.leading && q.hasAgreeingMajority() {
@@ -106,7 +110,7 @@ func (q *Quorum) hasAgreeingMajority() bool {
 // rejectResponse handles a fetch response from a replica that has another history. That replica may
 // be the leader, so it is asked once more, and told of the contradiction.
 func (q *Quorum) rejectResponse(from Voter) {
-	f := &q.fetcher
+	f := &q.fetcher // the state of this replica's fetch requests
 	if id := raftID(from.Directory); f.contradicted != id {
 		f.contradicted = id
 		f.next = max(f.next-1, 0) // steps back in the rotation over the replicas

@@ -18,8 +18,9 @@ import (
 // Raft ignores vote requests while it knows a leader, so a voter's campaign succeeds only once a
 // majority has forgotten the leader. Campaigning too early therefore costs only a pre-vote.
 type election struct {
-	lead, term, vote uint64 // as of the last observeRole
+	lead, term, vote uint64 // Raft's leader, term and vote as of the last observeRole
 
+	// The times are on Quorum.now, the running time of the loop.
 	tickAt        time.Duration // on the leader, the next heartbeat
 	leaderHeardAt time.Duration // on a follower
 	campaignAt    time.Duration // without a leader
@@ -64,7 +65,7 @@ func (q *Quorum) electionDeadline() time.Duration {
 	case q.isVoter():
 		return e.campaignAt
 	}
-	return q.now + idleWait
+	return q.now + idleWait // practically never: an observer does not campaign
 }
 
 // leaderSilenceMax is how long a follower waits for its leader. The last heartbeat may precede a
@@ -94,7 +95,7 @@ func (q *Quorum) observeRole() {
 	if e.lead == q.id || q.fetcher.term < e.term {
 		q.fetcher.leader = nil // the leader from which this replica has fetched is out of date
 	}
-	q.updateKeepalive()
+	q.updateKeepalive() // chooses the heartbeat or response that is repeated while the loop is blocked
 }
 
 // scheduleCampaign sets the time of the first campaign after the loss of a leader. The remaining
@@ -145,7 +146,7 @@ func (q *Quorum) warnOfUnfitCandidate(candidate Voter) {
 // handleExit reacts to the exit of another voter's process.
 func (q *Quorum) handleExit(id uint64) {
 	if c := q.contacts[id]; c != nil {
-		c.heardAt = time.Time{}
+		c.heardAt = time.Time{} // isAlive now reports false for it
 	}
 	q.node.ReportUnreachable(id)
 	if q.node.BasicStatus().Lead == id {
@@ -155,7 +156,7 @@ func (q *Quorum) handleExit(id uint64) {
 	}
 }
 
-// transfer is a transfer of leadership in progress.
+// transfer is a transfer of leadership in progress. Its proposal reports the result to the caller.
 type transfer struct {
 	proposal
 	deadline time.Duration

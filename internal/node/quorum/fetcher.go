@@ -14,7 +14,9 @@ import (
 
 // fetcher is the state of this replica's requests, of which one is in flight at a time. An observer
 // fetches all the time. A voter fetches while it has no leader: it may have been removed, or the
-// other voters may have moved to the seed addresses. Both download checkpoints.
+// other voters may have moved to the seed addresses. Both download checkpoints, which are snapshot
+// files. Seeds are configured addresses of other replicas. Times are on Quorum.now, the running
+// time of the loop.
 type fetcher struct {
 	// leader is the leader as of term, according to its own messages or to another replica.
 	leader *Voter
@@ -52,7 +54,7 @@ func (q *Quorum) runFetcher() {
 	switch {
 	case !q.needsFetch():
 		q.cancelCall()
-	case f.call != nil || q.now < f.notBefore:
+	case f.call != nil || q.now < f.notBefore: // a request is in flight, or the backoff has not ended
 	case f.download != nil:
 		q.startCall(f.download.from, true /* toLeader */, &message{
 			kind:       chunkRequest,
@@ -73,7 +75,7 @@ func (q *Quorum) needsFetch() bool {
 
 // fetchDeadline returns the value of q.now at which runFetcher or serveFetches has work.
 func (q *Quorum) fetchDeadline() time.Duration {
-	deadline := q.now + idleWait
+	deadline := q.now + idleWait // practically never
 	if f := &q.fetcher; f.call != nil {
 		deadline = f.call.deadline
 	} else if q.needsFetch() {
@@ -230,6 +232,8 @@ func (q *Quorum) learnLeader(leader Voter, term uint64) bool {
 
 func (q *Quorum) handleResponse(c *call, m *message) error {
 	f := &q.fetcher
+	// The sender has diverged if it has applied other entries than this replica at the same
+	// offsets, which happens after a voter's disk was rolled back.
 	sender := q.recordContact(m.from)
 	q.compareHistory(sender, m)
 	if !sender.diverged && f.contradicted == raftID(m.from.Directory) {
@@ -239,10 +243,10 @@ func (q *Quorum) handleResponse(c *call, m *message) error {
 		m.from.Address = c.to.Address
 	}
 	switch {
-	case m.kind == divergedResponse:
+	case m.kind == divergedResponse: // the leader lacks entries that this replica has applied
 		return q.divergedError(m.from)
 	case sender.diverged:
-		q.rejectResponse(m.from)
+		q.rejectResponse(m.from) // backs off, and tells the sender in the next fetch
 	case m.kind == chunkResponse:
 		f.failures, f.timeouts = 0, 0
 		q.addChunk(m)
@@ -250,8 +254,8 @@ func (q *Quorum) handleResponse(c *call, m *message) error {
 		f.failures = 0
 		f.timeouts = 0
 		f.lastError = nil
-		q.adoptVoters(m.voters, m.votersIndex)
-		m.raft.To = &q.id // the leader sends the same bytes to all observers
+		q.adoptVoters(m.voters, m.votersIndex) // only if this replica knows no voters yet
+		m.raft.To = &q.id                      // the leader sends the same bytes to all observers
 		return q.stepMessage(m.from, m.raft)
 	case m.leader != nil && m.leader.Directory != m.from.Directory && q.learnLeader(*m.leader, m.term):
 		// The sender has named the leader, to which the next fetch goes.
@@ -287,7 +291,7 @@ func (q *Quorum) learnCommit(m *message) error {
 		To:      &q.id,
 		Term:    new(max(m.term, st.GetTerm())),
 		Commit:  &m.applied.index,
-		Context: []byte(localContext),
+		Context: []byte(localContext), // keeps Raft's response from being sent
 	})
 }
 

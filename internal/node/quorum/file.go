@@ -9,7 +9,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// The quorum-state file and the checkpoints share this layout (sizes in bytes):
+// The quorum-state file and the checkpoints (metadata snapshots) share this layout (sizes in
+// bytes):
 //
 //	magic (8) | version (4) | body length (8) | CRC-32C of all other bytes (4) | body
 const (
@@ -107,7 +108,7 @@ func readVoters(b []byte, version uint32) (voters []Voter, rest []byte, err erro
 		}
 		v := Voter{ID: ident.BrokerID(binary.BigEndian.Uint32(b)), Directory: ident.DirectoryID(b[4:voterLen])}
 		b = b[voterLen:]
-		if version > 1 {
+		if version > 1 { // version 1 has no addresses
 			if len(b) < 2 || len(b)-2 < int(binary.BigEndian.Uint16(b)) {
 				return nil, nil, fmt.Errorf("%w: the address of voter %d is truncated", errCorrupt, v.ID)
 			}

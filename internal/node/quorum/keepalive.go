@@ -43,6 +43,7 @@ func (k *keepalive) clear() { k.set(nil /* message */, nil /* to */) }
 func (q *Quorum) updateKeepalive() {
 	e := &q.election
 	m := &pb.Message{From: &q.id, Term: new(e.term)}
+	// Nothing is repeated without a leader, or before the term is on disk (q.saved).
 	switch leader, _ := q.replica(e.lead); {
 	case e.lead == raft.None || e.term != q.saved.term || q.stalled != nil: // stalled: the disk is full
 		q.keepalive.clear()
@@ -57,7 +58,8 @@ func (q *Quorum) updateKeepalive() {
 	}
 }
 
-// startKeepalive must be called before a step, and stopKeepalive after it.
+// startKeepalive must be called before a step, and stopKeepalive after it. A step is one pass of
+// the Run loop. A sole voter cannot be replaced, so it needs no keepalive.
 func (q *Quorum) startKeepalive() {
 	if q.isSoleVoter() || q.o.Transport == nil {
 		return
@@ -77,7 +79,7 @@ func (q *Quorum) startKeepalive() {
 		if q.isStuck(blocked) {
 			err := fmt.Errorf("a write to %s has been blocked for %s; check the disk", q.o.Dir, blocked)
 			q.o.Logger.Error("this node has stopped taking part in the metadata quorum", "error", err)
-			q.published.withdrawLeader(err)
+			q.published.withdrawLeader(err) // Status now reports no leader, with err as the reason
 			return
 		}
 		for _, to := range k.mu.to {
@@ -90,6 +92,7 @@ func (q *Quorum) startKeepalive() {
 }
 
 // isStuck reports whether a step that has been blocked for so long is not expected to end soon.
+// IsDiskHung reports whether some file operation of the node has been blocked for seconds.
 func (q *Quorum) isStuck(blocked time.Duration) bool {
 	if blocked >= stuckTimeouts*q.o.ElectionTimeout {
 		return true

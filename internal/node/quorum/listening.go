@@ -8,7 +8,8 @@ import (
 )
 
 // listening measures for how long the leader has not heard from the other replicas. Quorum.now is
-// the running time of the loop, and a contact's steppedAt is its value at the last message.
+// the running time of the loop, and a contact is the record of another replica. Its steppedAt and
+// listenedAt are the values of Quorum.now and of clock at that replica's last message.
 type listening struct {
 	// clock advances only while this replica runs, leads and hears from a majority of the voters. At
 	// other times, silence says more about this replica than about the others.
@@ -20,6 +21,8 @@ type listening struct {
 	inherited time.Duration
 }
 
+// startListening is called when this replica becomes the leader. leaderSilenceMax is how long a
+// follower waits for a silent leader.
 func (q *Quorum) startListening() {
 	l := &q.listening
 	l.since = l.clock
@@ -47,8 +50,9 @@ func (q *Quorum) hearsMajority() bool {
 	return 2*heard > len(q.state.voters)
 }
 
-// expectsObserver reports whether an observer has sent a message lately. A sole voter must then
-// keep its loop running, to notice if that observer falls silent.
+// expectsObserver reports whether an observer has sent a message within the last stuckTimeouts
+// (five) election timeouts. A sole voter must then keep its loop running, to notice if that
+// observer falls silent.
 func (q *Quorum) expectsObserver() bool {
 	for _, c := range q.contacts {
 		if q.now-c.steppedAt < stuckTimeouts*q.o.ElectionTimeout {
@@ -59,7 +63,8 @@ func (q *Quorum) expectsObserver() bool {
 }
 
 // Contact returns for how long the leader has not heard from a node, and how often it expects to.
-// It may be called only from Command.Decide.
+// The controller detects failed nodes with it. It may be called only from Command.Decide, which
+// runs on the quorum's loop.
 func (q *Quorum) Contact(node ident.BrokerID) health.Contact {
 	l := &q.listening
 	// An observer needs some time to give up on the previous leader and to find this one.

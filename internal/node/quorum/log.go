@@ -14,11 +14,11 @@ import (
 )
 
 // segmentBytes is much smaller than Kafka's metadata.log.segment.bytes (1 GiB), because only whole
-// segments can be deleted after a checkpoint, and startup reads the segments that no checkpoint
-// covers.
+// segments can be deleted after a checkpoint (a metadata snapshot), and startup reads the segments
+// that no checkpoint covers.
 const segmentBytes = 8 << 20
 
-// CommitLog implements Log with a commitlog.Log.
+// CommitLog implements Log, the storage of the Raft entries, with the log type that partitions use.
 type CommitLog struct {
 	log   *commitlog.Log
 	clock env.Clock
@@ -42,7 +42,7 @@ func OpenLog(e env.Env, dir string, shutdown commitlog.ShutdownKind) (*CommitLog
 		// Entries covered by a checkpoint were committed and therefore synced.
 		RecoveryPoint: newest.end(),
 		ShutdownKind:  shutdown,
-		DurableAt:     DurableAt,
+		DurableAt:     DurableAt, // reads from a batch how much of the log was synced when it was written
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open the metadata log: %w", err)
@@ -112,7 +112,8 @@ func (l *CommitLog) Truncate(to moldau.Offset) error {
 	return err
 }
 
-// DropPrefix implements Log. It deletes whole segments only.
+// DropPrefix implements Log. It advances the log start offset, and deletes the whole segments below
+// it.
 func (l *CommitLog) DropPrefix(to moldau.Offset) error {
 	if err := l.log.AdvanceStart(to); err != nil {
 		return err
@@ -122,13 +123,13 @@ func (l *CommitLog) DropPrefix(to moldau.Offset) error {
 		return err
 	}
 	err := l.log.DeleteObsoleteFiles(now, l.log.Start())
-	if !commitlog.IsTransient(err) { // the next call retries after a transient error
+	if !commitlog.IsTransient(err) { // the next call retries after a lack of space or file descriptors
 		return err
 	}
 	return nil
 }
 
-// Reset implements Log.
+// Reset implements Log. It empties the log and restarts it at the given offset.
 func (l *CommitLog) Reset(to moldau.Offset) error { return l.log.TruncateFullyAndStartAt(to) }
 
 // Flush implements Log.
@@ -137,5 +138,5 @@ func (l *CommitLog) Flush() error {
 	return err
 }
 
-// Close closes the log, after Run has returned.
+// Close closes the log, after Quorum.Run has returned.
 func (l *CommitLog) Close() error { return l.log.Close() }

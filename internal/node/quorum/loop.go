@@ -19,6 +19,8 @@ func (q *Quorum) Run(ctx context.Context) error {
 	timer := q.o.Env.Clock.NewTimer(idleWait)
 	defer timer.Stop()
 	for {
+		// While a step is blocked, a timer repeats the last heartbeat or response to prevent an
+		// election.
 		q.startKeepalive()
 		wait, err := q.Step()
 		q.stopKeepalive()
@@ -42,7 +44,8 @@ func (q *Quorum) Run(ctx context.Context) error {
 }
 
 // saveCommitIndex records on shutdown how much of the log is committed, for offline tools and for
-// the next start. All entries of a sole voter count as committed.
+// the next start. All entries of a sole voter count as committed. q.saved is the content of the
+// quorum-state file, and q.stalled is set while the disk is full.
 func (q *Quorum) saveCommitIndex() error {
 	if q.isSoleVoter() || q.stalled != nil || q.saved.applied >= q.applied.index {
 		return nil
@@ -65,7 +68,7 @@ func (q *Quorum) stop() {
 	for _, p := range q.inbox.close() {
 		p.finish(ErrStopped)
 	}
-	q.cancelCall()
+	q.cancelCall()               // this replica's own fetch
 	for _, f := range q.parked { // the fetches that wait for news get an empty response
 		f.respond(q.encode(&message{kind: fetchResponse}))
 	}
@@ -73,7 +76,7 @@ func (q *Quorum) stop() {
 		q.network.close()
 	}
 	q.publishStatus()
-	q.published.withdrawLeader(ErrStopped)
+	q.published.withdrawLeader(ErrStopped) // Status reports no leader from now on
 }
 
 // idleWait is what Step returns if it has no timer running.
@@ -110,6 +113,7 @@ func (q *Quorum) leadsAlone() bool {
 	if !q.isSoleVoter() || !q.leading {
 		return false
 	}
+	// No fetch waits for a response, and no observer has sent a message lately.
 	return len(q.parked) == 0 && !q.expectsObserver()
 }
 
@@ -119,12 +123,16 @@ func (q *Quorum) advanceTime() {
 	now := q.o.Env.Clock.Now()
 	elapsed := min(max(now.Sub(q.steppedAt), 0), 2*q.heartbeat)
 	if q.hearsMajority() {
+		// The silence of other nodes is measured on this clock, which stops while the leader is cut
+		// off.
 		q.listening.clock += elapsed
 	}
 	q.now += elapsed
 	q.steppedAt = now
 }
 
+// runPhases does the work of Step. installDownload passes a snapshot that has been copied from the
+// leader to Raft, and recoverError turns Raft's panic about a storage error into that error.
 func (q *Quorum) runPhases() (err error) {
 	defer q.storage.recoverError(&err)
 	for _, phase := range [...]func() error{q.handleEvents, q.runElectionTimers, q.installDownload, q.propose} {
@@ -140,7 +148,7 @@ func (q *Quorum) runPhases() (err error) {
 		}
 	}
 	q.runFetcher()
-	q.checkTransfer()
+	q.checkTransfer() // completes a transfer of leadership
 	if err := q.serveFetches(); err != nil {
 		return err
 	}
@@ -171,7 +179,7 @@ func (q *Quorum) handleEvents() error {
 }
 
 func (q *Quorum) propose() error {
-	q.updateAddresses()
+	q.updateAddresses() // proposes a voter change if a voter's address has changed
 	q.processProposals()
 	return nil
 }
@@ -199,9 +207,10 @@ func (q *Quorum) processReady() error {
 		} else if err != nil {
 			return err
 		}
-		q.resume()
+		q.resume() // ends a stall, if there is one
 		q.node.Advance(rd)
 	}
+	// This restarts the election timers if the leader, the term or the vote has changed.
 	q.observeRole()
 	q.maybeStepDown()
 	q.maybeBecomeLeader()
@@ -228,8 +237,8 @@ func (q *Quorum) handleReady(rd *raft.Ready) error {
 			return err
 		}
 	}
-	q.completeApplied()
-	q.confirmations.confirm(rd.ReadStates)
+	q.completeApplied()                    // tells the callers of the applied commands
+	q.confirmations.confirm(rd.ReadStates) // completes the checks that a majority still follows this leader
 	return nil
 }
 
@@ -317,8 +326,8 @@ func (q *Quorum) maybeBecomeLeader() {
 	q.leading = true
 	q.epoch = term
 	q.nextIndex = q.storage.last() + 1
-	q.pendingConfIndex = 0
-	q.startListening()
+	q.pendingConfIndex = 0 // no voter change is in progress
+	q.startListening()     // starts measuring for how long the other replicas are silent
 	q.o.Logger.Debug("became leader of the metadata quorum", "epoch", term, "end", q.storage.last())
 	q.publishStatus()
 	q.o.Machine.BecomeLeader(ident.LeaderEpoch(term))

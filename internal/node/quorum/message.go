@@ -20,7 +20,7 @@ type messageKind byte
 const (
 	raftMessage   messageKind = iota // has no response
 	fetchRequest                     // asks for the leader and for committed entries
-	chunkRequest                     // asks for a part of a checkpoint file
+	chunkRequest                     // asks for a part of a checkpoint file, a metadata snapshot
 	probeRequest                     // asks which replica listens at an address
 	fetchResponse                    // names the leader; from the leader, it also has a Raft message
 	chunkResponse
@@ -41,7 +41,8 @@ func (k messageKind) isExpected(awaitsResponse bool) bool {
 }
 
 // message is everything that replicas send to each other. All kinds share one encoding, in which
-// unused fields are zero. Every message states its sender, from which replicas learn addresses.
+// unused fields are zero. Every message states its sender, from which replicas learn addresses. The
+// type Voter identifies observers too, and an entryID is a Raft index and term.
 type message struct {
 	kind messageKind
 	from Voter
@@ -52,8 +53,10 @@ type message struct {
 	leader *Voter
 	// In a fetch request: the sender's last entry.
 	last entryID
-	// In all but chunk messages and keepalives: the sender's last applied entry, and a position
-	// that tells apart histories with the same indexes and terms.
+	// In all but chunk messages and the heartbeats that a blocked replica repeats: the sender's
+	// last applied entry, and a position that tells apart histories with the same indexes and
+	// terms. Those arise when a voter's disk is rolled back and the quorum commits other entries.
+	// The position's Span is a random ID of a run of changes by one active controller.
 	applied entryID
 	history schema.Position
 	// In a fetch request: the Raft ID of a replica whose history contradicts the sender's.
@@ -81,8 +84,8 @@ func (m *message) numbers() []*uint64 {
 
 func (k messageKind) isChunk() bool { return k == chunkRequest || k == chunkResponse }
 
-// packHistory returns m with its history in the numbers of a chunk, which older releases ignore in
-// messages of any other kind.
+// packHistory returns m with history and contradicted stored in the fields of a chunk message
+// (checkpoint, position and size), which older releases ignore in messages of any other kind.
 func (m message) packHistory() *message {
 	if !m.kind.isChunk() {
 		m.checkpoint = entryID{index: uint64(m.history.Offset), term: uint64(m.history.Epoch)}

@@ -13,8 +13,8 @@ import (
 
 const (
 	// A link drops messages beyond these limits, but always accepts one.
-	linkMessagesMax = 2 * inflightMax
-	linkBytesMax    = EntryBytesMax + pendingBytesMax
+	linkMessagesMax = 2 * inflightMax                 // twice Raft's limit for one follower
+	linkBytesMax    = EntryBytesMax + pendingBytesMax // the largest entry, and all uncommitted ones
 
 	// linkTimeout ends a write that is blocked, and a connection that has carried no message.
 	linkTimeout = 30 * time.Second
@@ -26,9 +26,10 @@ const (
 	linkCheckTimeout  = 5 * time.Second
 )
 
-// network is the Transport over connections to other nodes. Each destination of Send has its own
-// queue, connection and goroutine, so a slow replica delays no other. While a destination is in use,
-// the network also watches for the exit of its process.
+// network is the Transport over connections to other nodes. Send delivers a Raft message, which has
+// no response, and Call a request, each under a private API key. Each destination of Send has its
+// own queue, connection and goroutine, so a slow replica delays no other. While a destination is in
+// use, the network also watches for the exit of its process.
 type network struct {
 	dialer *peer.Dialer
 	pool   *peer.Pool
@@ -124,7 +125,8 @@ func (n *network) runLink(l *link) {
 	n.mu.Unlock()
 	if err == nil && ctx.Err() == nil {
 		// The other side has closed the connection. A process that is dying or has restarted is
-		// detected at once; a live one is not waited for.
+		// detected at once; a live one is not waited for. The incarnation identifies the process
+		// that had accepted the connection.
 		timeout.Reset(linkDialTimeout)
 		if n.dialer.AwaitExit(ctx, l.to.Address, l.to.ID, conn.Remote().Incarnation) == nil {
 			n.exited(l.to.ID)

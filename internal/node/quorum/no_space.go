@@ -18,16 +18,17 @@ var ErrNoSpace = errors.New("no disk space for the metadata log; writes resume a
 // noSpaceBackoff is the delay before retrying a write that failed on a full disk.
 const noSpaceBackoff = 100 * time.Millisecond
 
-// stalledReady is the unfinished part of a Ready that hit a full disk.
+// stalledReady is the unfinished part of a Ready, Raft's batch of writes and messages, that hit a
+// full disk. retryAt is on Quorum.now, the running time of the loop.
 type stalledReady struct {
 	ready   raft.Ready
 	retryAt time.Duration
 }
 
-// isNoSpace reports whether a write failed on a full disk or with another transient log error, and
-// may be retried.
+// isNoSpace reports whether a write failed on a full disk or for lack of file descriptors, and may
+// be retried.
 func isNoSpace(err error) bool {
-	isLogUsable := !errors.Is(err, commitlog.ErrPoisoned)
+	isLogUsable := !errors.Is(err, commitlog.ErrPoisoned) // poisoned: it must be reopened after a failure
 	return commitlog.IsTransient(err) || (env.NoSpace(err) && isLogUsable)
 }
 
@@ -43,16 +44,19 @@ func (q *Quorum) stall(rd raft.Ready, cause error) {
 		"directory", q.o.Dir, "error", cause)
 	// Entries already proposed may still be appended and committed, so their outcome is unknown.
 	q.failPending(fmt.Errorf("%w: %w: %w", ErrUnknownOutcome, ErrNoSpace, cause))
+	// A transfer of leadership and this replica's own fetch end too.
 	q.finishTransfer(ErrNoSpace)
 	q.cancelCall()
 	if q.isSoleVoter() {
 		return
 	}
+	// The successor is the live voter with the most entries. MsgTimeoutNow makes it campaign at
+	// once.
 	if successor := q.successor(); successor != raft.None {
 		q.send([]*pb.Message{{Type: pb.MsgTimeoutNow.Enum(), From: &q.id, To: &successor, Term: new(q.saved.term)}})
 	}
 	q.stepDown()
-	q.keepalive.clear()
+	q.keepalive.clear() // no heartbeats are repeated in the background either
 }
 
 // resume ends a stall.
@@ -60,7 +64,7 @@ func (q *Quorum) resume() {
 	if q.stalled != nil {
 		q.o.Logger.Info("disk space is available for the metadata log; accepting metadata changes again")
 		q.stalled = nil
-		q.election.leaderHeardAt = q.now
+		q.election.leaderHeardAt = q.now // the leader was ignored, not silent
 	}
 }
 

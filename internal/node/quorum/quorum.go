@@ -110,7 +110,7 @@ type Options struct {
 	Seeds   []string
 	Log     Log // already open; the caller closes it after Run returns
 	Machine StateMachine
-	History History // of Machine; without it, only indexes and terms are compared
+	History History // detects diverged replicas; without it, only indexes and terms are compared
 	Logger  *slog.Logger
 	// Dialer connects to other replicas, unless Transport replaces the network. A quorum with
 	// neither has a single voter.
@@ -186,11 +186,11 @@ type Quorum struct {
 	storage   *storage
 	network   *network // nil unless Options.Dialer is in use
 	inbox     inbox
-	published published
-	keepalive keepalive
+	published published // the status that other goroutines read
+	keepalive keepalive // repeats heartbeats while a step is blocked
 
 	// The remaining fields are owned by the Run goroutine.
-	state   state // current state, possibly not yet persisted
+	state   state // the current term, vote and voters, possibly not yet persisted
 	saved   state // last state written to quorum-state
 	applied entryID
 	stalled *stalledReady // nil unless the disk is full
@@ -200,10 +200,10 @@ type Quorum struct {
 	now       time.Duration
 	steppedAt time.Time // when now was last advanced
 	election  election
-	listening listening
-	fetcher   fetcher
+	listening listening           // on the leader, measures the silence of the other replicas
+	fetcher   fetcher             // this replica's own fetch requests
 	parked    []parkedFetch       // fetches of other replicas that wait for news
-	contacts  map[uint64]*contact // by Raft ID
+	contacts  map[uint64]*contact // what other replicas' messages have told, by Raft ID
 
 	leaderLog          leaderLog // what has been logged about the leader
 	warnedMisaddressed bool      // a message for an earlier disk of this node has been logged
@@ -215,8 +215,8 @@ type Quorum struct {
 	pendingConfIndex uint64 // index of the last proposed voter change
 	pending          []pendingProposal
 	pendingBytes     int
-	confirmations    confirmations
-	transfer         *transfer // nil unless leadership is being transferred
+	confirmations    confirmations // callers that wait for a majority to confirm this leader
+	transfer         *transfer     // nil unless leadership is being transferred
 
 	snapshotting      bool
 	snapshotDone      chan snapshotResult
@@ -293,7 +293,7 @@ func Open(o Options) (q *Quorum, err error) {
 		q.network = newNetwork(o.Dialer, q.PeerExited)
 		q.o.Transport = q.network
 	}
-	q.scheduleCampaign(raft.None)
+	q.scheduleCampaign(raft.None /* lost leader */)
 	q.publishStatus()
 	return q, nil
 }
@@ -371,7 +371,7 @@ func (q *Quorum) startNode() (err error) {
 	}
 	// This is a lower bound; the leader knows the actual commit index.
 	commit := max(q.storage.snap.index, min(max(q.storage.commit, q.state.applied), q.storage.last()))
-	commit = max(commit, q.lastApplied())
+	commit = max(commit, q.lastApplied()) // from Options.Applied
 	term, vote := q.state.term, q.state.vote
 	q.storage.hard = &pb.HardState{Term: &term, Vote: &vote, Commit: &commit}
 	q.storage.conf = confState(q.state.voters)

@@ -7,9 +7,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// Refound makes a stopped replica the only voter of a new quorum. Its state becomes a snapshot of
-// records that ends at the given offset and epoch, which must lie beyond its log. Refound uses Env,
-// Dir, Self and Log of o.
+// Refound makes a stopped replica the only voter of a new quorum, for a cluster that has lost most
+// of its voters. Its state becomes a snapshot of records that ends at the given offset and epoch,
+// which must lie beyond its log. Refound uses Env, Dir, Self and Log of o.
 //
 // After a crash, Refound must be repeated before the replica is opened. It keeps the snapshot if that
 // has been written, and then does not use records.
@@ -20,6 +20,7 @@ func Refound(o Options, end moldau.Offset, epoch ident.LeaderEpoch, records iter
 	if err != nil {
 		return err
 	}
+	// A checkpoint is a snapshot file, and is named after its last entry.
 	if newest != at {
 		if _, err := writeCheckpoint(o, checkpoint{entryID: at, voters: voters}, records); err != nil {
 			return err
@@ -31,5 +32,6 @@ func Refound(o Options, end moldau.Offset, epoch ident.LeaderEpoch, records iter
 	if err := o.Log.Flush(); err != nil {
 		return err
 	}
+	// In the quorum-state file, index is that of the entry that established the voters.
 	return writeState(o, state{self: o.Self.Directory, term: at.term, index: at.index, voters: voters})
 }

@@ -22,14 +22,15 @@ type parkedFetch struct {
 	deadline time.Duration
 }
 
-// handleFetch records the progress of the fetching replica and parks its request for serveFetches.
+// handleFetch records the progress of the fetching replica in c and parks its request for
+// serveFetches.
 func (q *Quorum) handleFetch(c *contact, m *message, respond func([]byte)) error {
-	if c.diverged {
+	if c.diverged { // it has applied other entries than this replica at the same offsets
 		q.rejectFetch(respond)
 		return nil
 	}
 	if len(q.parked) >= eventsMax {
-		respond(nil)
+		respond(nil) // too many fetches wait; an empty response fails the request
 		return nil
 	}
 	q.parked = append(q.parked, parkedFetch{m, respond, q.now + q.o.ElectionTimeout/2})
@@ -37,7 +38,7 @@ func (q *Quorum) handleFetch(c *contact, m *message, respond func([]byte)) error
 	if st.RaftState != raft.StateLeader {
 		return nil
 	}
-	if m.term > st.GetTerm() && q.stalled == nil {
+	if m.term > st.GetTerm() && q.stalled == nil { // stalled: the disk is full
 		// A former voter may have a later term and would ignore this leader. Raft drops messages
 		// from replicas that it does not track, so the leader passes the term on as its own.
 		return q.node.Step(&pb.Message{Type: pb.MsgHeartbeatResp.Enum(), From: &q.id, To: &q.id, Term: &m.term})
@@ -50,7 +51,7 @@ func (q *Quorum) handleFetch(c *contact, m *message, respond func([]byte)) error
 			c.LastCaughtUp = c.LastFetch
 		}
 		c.endAtFetch = q.applied.end()
-		q.published.setObserver(c.VoterStatus)
+		q.published.setObserver(c.VoterStatus) // for DescribeQuorum
 	}
 	return nil
 }
@@ -95,7 +96,7 @@ func (q *Quorum) serveFetches() (err error) {
 // leader would send to a follower at that position, limited to committed entries.
 func (q *Quorum) readForFetch(request *message, term uint64) ([]byte, error) {
 	m := &pb.Message{Type: pb.MsgApp.Enum(), From: &q.id, Term: &term, Commit: new(q.applied.index)}
-	prev := request.last
+	prev := request.last // the last entry in the fetching replica's log
 	if !q.hasEntry(prev) {
 		prev = request.applied // the rest of its log is uncommitted and may be overwritten
 	}
@@ -135,12 +136,13 @@ func (q *Quorum) hasEntry(e entryID) bool {
 	return err == nil && term == e.term
 }
 
-// serveChunk responds with a part of a checkpoint file. The replica keeps no state for a download,
-// so a slow or dead receiver costs it nothing.
+// serveChunk responds with a part of a checkpoint file, a metadata snapshot. The replica keeps no
+// state for a download, so a slow or dead receiver costs it nothing.
 func (q *Quorum) serveChunk(request *message, respond func([]byte)) error {
 	m := &message{kind: chunkResponse, checkpoint: request.checkpoint, position: request.position}
 	path := filepath.Join(q.o.Dir, m.checkpoint.name())
 	err := q.readChunk(path, m)
+	// If the file cannot be opened for one of these reasons, the empty chunk ends the download.
 	if err != nil && !errors.Is(err, fs.ErrNotExist) && !env.TooManyFiles(err) {
 		return fmt.Errorf("read %s: %w", path, err)
 	}

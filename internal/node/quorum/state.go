@@ -46,7 +46,7 @@ func (s state) equal(t state) bool {
 }
 
 func encodeState(s state) []byte {
-	b := make([]byte, fileHeaderLen, 256)
+	b := make([]byte, fileHeaderLen, 256) // room for the magic, version, length and checksum
 	b = append(b, s.self[:]...)
 	b = binary.BigEndian.AppendUint64(b, s.term)
 	b = binary.BigEndian.AppendUint64(b, s.vote)
@@ -91,7 +91,8 @@ func HasState(fsys env.FS, dir string) (bool, error) {
 	return err == nil, err
 }
 
-// openState reads quorum-state, or creates it if the directory is new.
+// openState reads quorum-state, or creates it if the directory is new. snap is the newest snapshot,
+// whose index is 0 if there is none. refetchAdvice suggests fetching the metadata from other nodes.
 func openState(o Options, snap checkpoint) (state, error) {
 	path := filepath.Join(o.Dir, StateFile)
 	b, err := env.ReadFile(o.Env.FS, path, stateBytesMax)

@@ -24,7 +24,7 @@ type Status struct {
 	Leading  bool // this replica leads and has applied all earlier epochs
 	IsVoter  bool // false on an observer
 
-	Start, End    moldau.Offset // local log range; a checkpoint covers offsets below Start
+	Start, End    moldau.Offset // local log range; a snapshot covers offsets below Start
 	HighWatermark moldau.Offset // offset after the last entry known to be committed
 
 	Voters []VoterStatus // sorted by node and directory
@@ -68,7 +68,7 @@ type published struct {
 	}
 }
 
-// Status returns the state as of the last step. It is safe for concurrent use.
+// Status returns the state as of the last pass of the quorum's loop. It is safe for concurrent use.
 func (q *Quorum) Status() Status {
 	q.published.mu.Lock()
 	s := q.published.mu.status
@@ -154,7 +154,7 @@ func (p *published) setLocked(s Status) {
 }
 
 // knownLeader returns the leader, or nil, and the latest known term. A voter trusts only the
-// leader's own messages.
+// leader's own messages. An observer uses the leader from which it fetches.
 func (q *Quorum) knownLeader() (*Voter, uint64) {
 	st := q.node.BasicStatus()
 	switch leader, ok := q.replica(st.Lead); {
@@ -213,8 +213,8 @@ func (q *Quorum) describeVoters(s *Status) {
 			v.End = s.End
 			return
 		}
-		if c := q.contacts[id]; c != nil {
-			v.End = moldau.Offset(pr.Match)
+		if c := q.contacts[id]; c != nil { // the voter has sent a message
+			v.End = moldau.Offset(pr.Match) // the index of an entry equals the offset after it
 			if v.End >= s.End {
 				c.LastCaughtUp = c.LastFetch
 			}

@@ -12,7 +12,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// Log stores the Raft entries. Appended batches already carry their offset and leader epoch.
+// Log stores the Raft entries. Each entry is one batch, whose offset is the entry's index minus
+// one. Appended batches already carry their offset and leader epoch.
 type Log interface {
 	// Start returns the log start offset, and End the log end offset.
 	Start() moldau.Offset
@@ -60,7 +61,8 @@ type storage struct {
 }
 
 // openStorage checks that there is no gap between the newest snapshot and the log. It resets a log
-// that ends before the snapshot or conflicts with it.
+// that ends before the snapshot or conflicts with it. snap is the snapshot's last entry, and its
+// file is called a checkpoint.
 func openStorage(log Log, clock env.Clock, snap entryID) (*storage, error) {
 	s := &storage{log: log, clock: clock, snap: snap}
 	start, end := log.Start(), log.End()
@@ -89,7 +91,7 @@ func openStorage(log Log, clock env.Clock, snap entryID) (*storage, error) {
 		if err != nil {
 			return nil, fmt.Errorf("read the last entry of the metadata log: %w", err)
 		}
-		s.commit = uint64(offsetHeader(b, committedHeader))
+		s.commit = uint64(offsetHeader(b, committedHeader)) // each entry has it in a record header
 		s.addToCache(e)
 		s.unsynced = true // recovered entries may be only in the page cache
 	}
@@ -259,6 +261,7 @@ func (s *storage) append(entries []*pb.Entry, commit uint64) (rest []*pb.Entry, 
 	}
 	now := moldau.Timestamp(s.clock.Now().UnixMilli())
 	for i, e := range entries {
+		// The batch also records how much of the log is synced and committed, for recovery.
 		b, err := encodeEntry(e, now, s.durable, moldau.Offset(commit))
 		if err == nil {
 			err = s.log.Append(b)

@@ -13,9 +13,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// Transport delivers messages to the replica at to.Address. to.ID is ident.NoBroker for a seed.
-// Messages may be lost, duplicated or reordered, and nobody may modify their bytes. The methods
-// must not block and must be safe for concurrent use.
+// Transport delivers messages to the replica at to.Address. to.ID is ident.NoBroker for a seed, a
+// configured address whose node is not known. Messages may be lost, duplicated or reordered, and
+// nobody may modify their bytes. The methods must not block and must be safe for concurrent use.
 type Transport interface {
 	// Send delivers a message that has no response to Quorum.Receive.
 	Send(to Voter, message []byte)
@@ -84,16 +84,19 @@ func (q *Quorum) handleMessage(m *message, respond func([]byte)) error {
 		return nil
 	}
 	c := q.recordContact(m.from)
+	// This sets c.diverged if the two replicas have applied different entries at the same offsets,
+	// which happens after a voter's disk was rolled back. Raft must not see such a replica.
 	q.compareHistory(c, m)
 	switch m.kind {
 	case fetchRequest:
 		return q.handleFetch(c, m, respond)
-	case chunkRequest:
+	case chunkRequest: // for a part of a checkpoint, which is a snapshot file
 		return q.serveChunk(m, respond)
-	case probeRequest:
+	case probeRequest: // the leader checks a future voter's address
 		respond(q.encode(&message{kind: probeResponse}))
 		return nil
 	}
+	// A Raft ID derives from the directory ID, so it changes with the node's disk.
 	if m.raft.GetTo() != q.id {
 		if !q.warnedMisaddressed {
 			q.warnedMisaddressed = true
@@ -128,12 +131,12 @@ func (q *Quorum) stepMessage(from Voter, m *pb.Message) error {
 		slices.Contains([]pb.MessageType{pb.MsgApp, pb.MsgHeartbeat, pb.MsgSnap}, m.GetType())
 	switch {
 	case m.GetType() == pb.MsgPreVote || m.GetType() == pb.MsgVote:
-		if !q.mayLead(from) {
+		if !q.mayLead(from) { // the candidate's build is too old for the cluster's metadata
 			q.warnOfUnfitCandidate(from)
 			return nil
 		}
 	case m.GetType() == pb.MsgAppResp && !m.GetReject() && m.GetIndex() > q.storage.last():
-		return nil // from a replica of another history whose release does not say so
+		return nil // from a diverged replica of an older release, which states no applied entry
 	case !fromLeader:
 	case m.GetType() == pb.MsgHeartbeat && m.GetCommit() > q.storage.last():
 		return fmt.Errorf("the metadata log in %s ends at offset %d, "+
@@ -156,9 +159,9 @@ func (q *Quorum) stepMessage(from Voter, m *pb.Message) error {
 	}
 	if fromLeader {
 		q.election.leaderHeardAt = q.now
-		q.listening.predecessor = from.Directory
+		q.listening.predecessor = from.Directory // its silence still counts if this replica takes over
 		q.learnLeader(from, m.GetTerm())
-		q.observeRole()
+		q.observeRole() // restarts the election timers if the leader has changed
 	}
 	return nil
 }

@@ -42,7 +42,8 @@ func ViewState(fsys env.FS, path string) (StateView, error) {
 	}, err
 }
 
-// CheckpointView is a decoded metadata checkpoint, for inspection tools.
+// CheckpointView is a decoded checkpoint file, for inspection tools. It is a snapshot of the
+// metadata below the offset End.
 type CheckpointView struct {
 	End    moldau.Offset
 	Epoch  ident.LeaderEpoch

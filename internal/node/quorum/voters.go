@@ -31,7 +31,8 @@ func (q *Quorum) AwaitReady(ctx context.Context, v Voter) error {
 	return q.retryUntilReady(ctx, func(done func(error)) { q.submitOperation(check, done) })
 }
 
-// retryUntilReady repeats an operation while it fails for a reason that passes.
+// retryUntilReady repeats an operation until ctx ends, while the voter is not ready or another
+// voter change is in progress.
 func (q *Quorum) retryUntilReady(ctx context.Context, submit func(done func(error))) error {
 	for {
 		err := await(ctx, submit)
@@ -69,10 +70,10 @@ func (q *Quorum) checkNewVoter(v Voter) error {
 
 // checkReady returns an error unless the observer v has caught up and answers at its address.
 func (q *Quorum) checkReady(v Voter) error {
-	if err := checkIDs(v, q.state.voters); err != nil {
+	if err := checkIDs(v, q.state.voters); err != nil { // its Raft ID must not be reserved or in use
 		return fmt.Errorf("%w: %w", ErrInvalidVoterChange, err)
 	}
-	c := q.contacts[raftID(v.Directory)]
+	c := q.contacts[raftID(v.Directory)] // what the leader knows from the observer's messages
 	switch {
 	case q.o.Transport == nil || q.o.Self.Address == "":
 		return fmt.Errorf("%w: the leader, node %d, has no controller listener", ErrInvalidVoterChange, q.o.Self.ID)
@@ -85,7 +86,7 @@ func (q *Quorum) checkReady(v Voter) error {
 	case !q.isCaughtUp(c):
 		return fmt.Errorf("%w: node %d has not caught up: it is at offset %d of %d",
 			ErrVoterNotReady, v.ID, c.End, q.applied.end())
-	case c.probed != c.Voter || q.o.Env.Clock.Now().Sub(c.probedAt) > q.o.ElectionTimeout:
+	case c.probed != c.Voter || q.o.Env.Clock.Now().Sub(c.probedAt) > q.o.ElectionTimeout: // no recent answer
 		q.probe(c)
 		return fmt.Errorf("%w: the leader has not reached %s; check its advertised controller listener",
 			ErrVoterNotReady, c.Voter)
@@ -138,11 +139,14 @@ func (q *Quorum) SubmitRemoveVoter(directory ident.DirectoryID, done func(error)
 
 // updateAddresses proposes the addresses that the voters have stated if they differ from the stored
 // ones, so that replicas find the voters after a restart. A sole voter's address is stored when the
-// second voter is added.
+// second voter is added. pendingConfIndex is the index of the last proposed voter change, and only
+// one may be in progress.
 func (q *Quorum) updateAddresses() {
 	if !q.leading || q.isSoleVoter() || q.pendingConfIndex > q.applied.index {
 		return
 	}
+	// currentVoters has the stated addresses, and q.state the stored ones. No caller awaits the
+	// result.
 	if voters := q.currentVoters(); !slices.Equal(voters, q.state.voters) {
 		q.proposeVoters(proposal{}, pb.ConfChangeUpdateNode, q.o.Self, voters)
 	}
@@ -188,7 +192,7 @@ func (q *Quorum) applyConfChange(e *pb.Entry) error {
 	if err != nil || len(rest) > 0 || len(voters) == 0 {
 		return errors.Join(fmt.Errorf("voter change at offset %d has no valid voter set", at), err)
 	}
-	if e.GetIndex() <= q.state.index {
+	if e.GetIndex() <= q.state.index { // the index of the entry that established the stored voters
 		return nil
 	}
 	q.setVoters(voters, e.GetIndex())
@@ -205,7 +209,7 @@ func (q *Quorum) applyConfChange(e *pb.Entry) error {
 func (q *Quorum) adoptVoters(voters []Voter, index uint64) {
 	isFirstSet := len(q.state.voters) == 0 && len(voters) > 0
 	isApplied := index <= q.applied.index
-	if isFirstSet && isApplied && q.stalled == nil {
+	if isFirstSet && isApplied && q.stalled == nil { // stalled: the disk is full
 		q.setVoters(voters, index)
 	}
 }

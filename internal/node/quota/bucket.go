@@ -7,9 +7,11 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 )
 
+// bucketKey identifies a bucket by the kind of quota, such as produced bytes, and by the user,
+// client ID or IP address that it limits.
 type bucketKey struct {
 	kind   Kind
-	entity metadata.QuotaEntity // with the client's names in place of defaults
+	entity metadata.QuotaEntity // with the client's names in place of <default>
 }
 
 // bucket is a token bucket that can go into debt.
@@ -42,7 +44,7 @@ func (b *bucket) spend(amount float64) {
 }
 
 // debt returns the time until the bucket could spend amount without debt, rounded up to the
-// milliseconds of the protocol and at most throttleMax.
+// milliseconds of the protocol and at most throttleMax (five minutes).
 func (b *bucket) debt(amount float64) time.Duration {
 	seconds := min(max(amount-b.tokens, 0)/b.rate, throttleMax.Seconds())
 	return time.Duration(math.Ceil(seconds*1000)) * time.Millisecond

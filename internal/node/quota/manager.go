@@ -79,7 +79,8 @@ func NewManager(clock env.Clock, image func() *metadata.Image, windows config.Qu
 // Enabled reports whether the cluster has any quota. It takes no lock and does not read the clock.
 func (m *Manager) Enabled() bool { return m != nil && m.image().HasQuotas() }
 
-// Charge records that the client has used amount, and returns for how long to throttle it.
+// Charge records that the client has used amount, and returns for how long to throttle it. A
+// bucket's tokens are negative in debt, and debt(0) is the time in which the quota pays that off.
 func (m *Manager) Charge(kind Kind, c Client, amount float64) time.Duration {
 	throttle, _ := m.charge(m.resolve(kind, c), func(b *bucket) (time.Duration, bool) {
 		b.spend(amount)
@@ -163,6 +164,7 @@ func (m *Manager) resolve(kind Kind, c Client) limit {
 	return l
 }
 
+// named returns a component of a quota entity. The empty name stands for the default entity.
 func named(name string) metadata.QuotaComponent {
 	return metadata.QuotaComponent{Present: true, Name: name}
 }

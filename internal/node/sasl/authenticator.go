@@ -35,7 +35,7 @@ type Options struct {
 	Audit        *audit.Log
 	Mechanisms   []config.SASLMechanism
 	FailureDelay time.Duration
-	Prelogin     *prelogin.Limiter // may be nil
+	Prelogin     *prelogin.Limiter // limits the cost of clients that have not logged in; may be nil
 	// Image returns the cluster metadata. It waits while the node starts, and returns nil if the
 	// metadata is not current soon or if ctx ends.
 	Image func(ctx context.Context) *metadata.Image
@@ -49,8 +49,8 @@ type Options struct {
 type Authenticator struct {
 	opt        Options
 	mechanisms map[string]mechanism
-	names      []string // of the mechanisms, in the configured order
-	remembered rememberedLogins
+	names      []string         // of the mechanisms, in the configured order
+	remembered rememberedLogins // caches successful logins, by a salted hash of the credentials
 	Counters
 }
 
@@ -70,7 +70,8 @@ type mechanism struct {
 // caller describes the client of an exchange.
 type caller struct {
 	origin prelogin.Origin
-	// claimsToBeNode is true if the client ID is that of a node. The session holds the client to it.
+	// claimsToBeNode is true if the client ID is that of a node. After a login that only nodes may
+	// use, the session accepts only the requests of a node.
 	claimsToBeNode bool
 }
 

@@ -34,13 +34,14 @@ func (a *Authenticator) check(ctx context.Context, origin prelogin.Origin, c sas
 		client.Principal = "User:" + result.user
 	}
 	switch {
-	case errors.Is(err, errNotReady):
+	case errors.Is(err, errNotReady): // the cluster metadata is not loaded yet
 		return stepResult{}, err
 	case err != nil && ctx.Err() != nil:
 		return stepResult{}, ctx.Err()
 	case err != nil:
 		a.Failures.Add(1)
 		a.opt.Audit.LoginFailed(client, c.Mechanism, err)
+		// The delay slows down password guessing, and is longer while failures are frequent.
 		a.opt.Prelogin.DelayFailure(ctx, a.opt.Env.Clock, a.opt.FailureDelay)
 		return stepResult{}, nil
 	}
@@ -49,13 +50,14 @@ func (a *Authenticator) check(ctx context.Context, origin prelogin.Origin, c sas
 	return result, nil
 }
 
-// PasswordMechanism returns an enabled mechanism that has a password of user, for a client that cannot
-// choose one. It is preferred if that has one, or if none has.
+// PasswordMechanism returns an enabled mechanism that has a password of user, for a client that
+// cannot choose one. The result is the argument preferred if that mechanism has a password of user,
+// or if no mechanism has one.
 func (a *Authenticator) PasswordMechanism(user, preferred string) string {
-	im := a.opt.CurrentImage()
+	im := a.opt.CurrentImage() // the cluster metadata; nil while the node starts
 	found := ""
 	for _, m := range a.opt.Mechanisms {
-		_, hasPassword := m.Users[user]
+		_, hasPassword := m.Users[user] // in the static config
 		switch {
 		case hasPassword || im == nil:
 		case m.Name == config.Plain:
@@ -94,11 +96,12 @@ func (a *Authenticator) converse(ctx context.Context, origin prelogin.Origin, c 
 		return result, err
 	case result.done:
 		return result, nil
-	case result.rejected != nil:
+	case result.rejected != nil: // a failure that a real client would have to acknowledge first
 		return result, result.rejected
 	}
 
-	// Only SCRAM has a second step, for which the client derives a key.
+	// Only SCRAM has a second step, for which the client derives a key. Derive limits how many
+	// derivations run at once, and favors the secrets that RecordVerdict has reported as right.
 	secret := prelogin.Secret{User: c.Username, Password: c.Password}
 	waitErr := a.opt.Prelogin.Derive(ctx, origin, secret, func() { _, token, err = client.Challenge(result.challenge) })
 	if err = errors.Join(waitErr, err); err != nil {

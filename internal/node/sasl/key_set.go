@@ -118,7 +118,7 @@ func (k *keySet) verify(ctx context.Context, token string) ([]byte, error) {
 	_, err = loaded.keyFor(header)
 	isUnknown := err != nil
 	if isUnknown || k.env.Clock.Now().Sub(loaded.loadedAt) >= k.refresh {
-		k.maybeReload(ctx, isUnknown)
+		k.maybeReload(ctx, isUnknown /* wait */)
 	}
 	key, err := k.current.Load().keyFor(header)
 	if err != nil {
@@ -138,7 +138,7 @@ func (l *loadedKeys) keyFor(header tokenHeader) (crypto.PublicKey, error) {
 		if header.KeyID != nil && *header.KeyID != key.ID {
 			continue
 		}
-		err := key.checkFits(header)
+		err := key.checkFits(header) // compares the algorithm and the certificate thumbprints
 		if err == nil {
 			return key.public, nil
 		}

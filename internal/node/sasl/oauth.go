@@ -33,6 +33,8 @@ func (o *oauth) step(ctx context.Context, message []byte) (stepResult, error) {
 	result.user, result.expiry, err = o.validator.Validate(ctx, token)
 	switch {
 	case err != nil:
+		// RFC 7628 reports the failure in a challenge. The client gets the error in rejected once
+		// it has acknowledged that.
 		result.challenge = []byte(`{"status":"invalid_token"}`)
 		result.rejected = err
 	case authorizationID != "" && authorizationID != result.user:

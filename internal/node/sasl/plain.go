@@ -14,7 +14,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// plain implements PLAIN (RFC 4616). Its exchange has one step and no state.
+// plain implements PLAIN (RFC 4616). Its exchange has one step and no state. A user is either
+// static, with a password in the node's config, or stored, with a SCRAM credential in the cluster
+// metadata.
 type plain struct {
 	opt    Options
 	config config.SASLMechanism
@@ -63,21 +65,25 @@ func (p *plain) verify(ctx context.Context, password string, result *stepResult)
 	a := sha256.Sum256([]byte(password))
 	b := sha256.Sum256([]byte(want))
 	matchesStatic := subtle.ConstantTimeCompare(a[:], b[:]) == 1 && isStatic
-	if !matchesStatic && !p.config.StoredUsers {
+	if !matchesStatic && !p.config.StoredUsers { // the mechanism admits no stored users
 		return errBadCredentials
 	}
+	// NodeUser is the login with which this node connects to others. Only a client that has the
+	// client ID of a node may use its static password.
 	isNodeLogin := user == p.config.NodeUser
 	mayUseStatic := !isNodeLogin || p.from.claimsToBeNode
 	im := p.opt.CurrentImage() // nil while the node starts
 	if im == nil && matchesStatic && mayUseStatic {
 		result.isNodeLogin = isNodeLogin
+		// The session repeats the check once the metadata is current. A password is revoked if a
+		// stored user of that name once had it and no longer has it.
 		result.confirm = func(im *metadata.Image) bool {
 			return matchesAll(p.storedCredentials(im, user), password) && !IsRevoked(im, user, password)
 		}
 		return nil
 	}
 	if im == nil {
-		im = p.opt.Image(ctx)
+		im = p.opt.Image(ctx) // waits for the metadata, for a limited time
 	}
 	if im == nil && isStatic && mayUseStatic { // it is most likely a node with a wrong password, which should say so
 		return errBadCredentials
@@ -111,6 +117,8 @@ func (p *plain) verifyStored(ctx context.Context, stored []*schema.ScramCredenti
 	secret := prelogin.Secret{User: user, Password: password}
 	isRight := false
 	check := func() { isRight = matchesAll(stored, password) }
+	// Derive limits how many derivations run at once, and favors the secrets that RecordVerdict has
+	// reported as right. It fails only if ctx ends.
 	if err := p.opt.Prelogin.Derive(ctx, p.from.origin, secret, check); err != nil {
 		return errNotReady
 	}

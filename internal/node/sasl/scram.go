@@ -26,7 +26,9 @@ const (
 // scramTokenMax limits a SCRAM message, which is a few hundred bytes long.
 const scramTokenMax = 8 << 10
 
-// scramMechanism implements SCRAM-SHA-256 or SCRAM-SHA-512 (RFC 5802) without channel binding.
+// scramMechanism implements SCRAM-SHA-256 or SCRAM-SHA-512 (RFC 5802) without channel binding. A
+// user is either static, with a password in the node's config, or stored, with a credential in the
+// cluster metadata. A stored user replaces a static one of the same name.
 type scramMechanism struct {
 	opt       Options
 	id        int8
@@ -117,13 +119,16 @@ func (e *scramExchange) lookUp(ctx context.Context, user string) (scram.StoredCr
 	m := e.m
 	im := m.opt.CurrentImage() // nil while the node starts
 	static := m.static[user]
-	mayUseStatic := static != nil && (user != m.nodeUser || e.from.claimsToBeNode)
+	mayUseStatic := static != nil && (user != m.nodeUser || e.from.claimsToBeNode) // by its client ID
 	if im == nil && !mayUseStatic {
-		im = m.opt.Image(ctx)
+		im = m.opt.Image(ctx) // waits for the metadata, for a limited time
 	}
 	if im == nil && !mayUseStatic {
 		return scram.StoredCredentials{}, errNotReady
 	}
+	// derivedFactors computes a salt from the name and the cluster ID. A shape is an iteration
+	// count and a salt length, and decoyShape picks one that known users have, to hide that a user
+	// is unknown.
 	isStored := im != nil && im.ScramCredential(user, m.id) != nil
 	if static != nil && !isStored {
 		return static.GetStoredCredentialsWithError(m.derivedFactors(user, defaultShape()))
@@ -160,7 +165,7 @@ func (e *scramExchange) isValidIn(im *metadata.Image) bool {
 	case e.stored != nil:
 		return c != nil && bytes.Equal(c.StoredKey, e.stored.StoredKey)
 	case c == nil:
-		return !IsRevoked(im, user, e.m.passwords[user])
+		return !IsRevoked(im, user, e.m.passwords[user]) // revoked: a stored user once had the password
 	}
 	return HasPassword(c, e.m.passwords[user])
 }
@@ -184,7 +189,7 @@ func (e *scramExchange) step(ctx context.Context, token []byte) (stepResult, err
 		return result, errOtherIdentity
 	}
 	if im := e.m.opt.CurrentImage(); im == nil {
-		result.confirm = e.isValidIn
+		result.confirm = e.isValidIn // the session calls it once the metadata is current
 	} else if !e.isValidIn(im) {
 		return result, errBadCredentials
 	}

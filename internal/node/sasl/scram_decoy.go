@@ -32,6 +32,8 @@ const (
 	javaSaltDigitsMax = 26
 )
 
+// defaultShape is the shape of the credentials that the broker derives for static users, those
+// whose passwords are in its config.
 func defaultShape() credentialShape { return credentialShape{iterations, saltBytes} }
 
 func shapeOf(c *schema.ScramCredential) credentialShape {
@@ -56,6 +58,7 @@ func (m *scramMechanism) decoyShape(im *metadata.Image, user string) credentialS
 			break
 		}
 	}
+	// Static users count as known users too.
 	if len(shapes) == 0 || len(m.static) > 0 {
 		shapes = append(shapes, defaultShape())
 	}

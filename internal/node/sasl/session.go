@@ -48,10 +48,13 @@ type session struct {
 	isNodeLogin bool // it has used the static login that only nodes may use
 }
 
-// ExpectsRawToken implements server.Session.
+// ExpectsRawToken implements server.Session. It reports whether the next frame is a bare SASL
+// token.
 func (s *session) ExpectsRawToken() bool { return s.exchange != nil && s.raw }
 
-// Intercept implements server.Session.
+// Intercept implements server.Session. It sees each request first, and returns the response if it
+// has handled the request itself. A connection is Internal once it has been accepted as another
+// node's, and its login then does not expire.
 func (s *session) Intercept(c *server.Call) (p server.Pending, handled bool) {
 	switch {
 	case s.exchange != nil && c.Key == wire.SaslAuthenticate:
@@ -69,6 +72,7 @@ func (s *session) Intercept(c *server.Call) (p server.Pending, handled bool) {
 		return server.CloseConnection(fmt.Errorf("the session of %.100q has expired, "+
 			"and the client has not re-authenticated", c.Principal)), true
 	case s.isNodeLogin && !c.Internal() && !c.Key.FormsCluster():
+		// Until it is accepted as a node, the client may only introduce itself or form a cluster.
 		return server.CloseConnection(errOnlyForNodes), true
 	default:
 		return s.confirmLogin(c)
@@ -83,11 +87,13 @@ func (s *session) confirmLogin(c *server.Call) (p server.Pending, handled bool) 
 		return p, false
 	}
 	im := s.a.opt.CurrentImage()
-	isFromNode := c.Internal() || c.Key.Private()
+	isFromNode := c.Internal() || c.Key.Private() // private API keys are those that only nodes use
+	// The metadata can become current only through such requests, so they must not wait for it.
 	if im == nil && (isFromNode || c.Listener.Kind == server.ForControllers) {
 		return p, false
 	}
 	if im == nil {
+		// PrepareToBlock flushes the buffered responses. The wait ends if the connection closes.
 		im = s.a.opt.Image(server.ContextUntil(c.PrepareToBlock()))
 	}
 	if im == nil {
@@ -122,6 +128,7 @@ func (s *session) handshake(c *server.Call) server.Pending {
 		err := fmt.Errorf("the SASL mechanism %.40q is not enabled; the listener has %s",
 			s.mechanism, strings.Join(s.a.names, ", "))
 		s.reportFailure(c, "" /* user */, err)
+		// This waits only while failed logins are frequent.
 		s.a.opt.Prelogin.DelayFailure(server.ContextUntil(c.PrepareToBlock()), s.a.opt.Env.Clock, 0 /* usual delay */)
 		resp.ErrorCode = int16(errcode.UnsupportedSaslMechanism)
 		return respond(resp, errcode.UnsupportedSaslMechanism).ThenClose(err)
@@ -154,7 +161,7 @@ func (s *session) authenticate(c *server.Call) server.Pending {
 		err = errors.New("a re-authentication cannot change the user or the mechanism")
 	}
 	switch {
-	case errors.Is(err, errNotReady):
+	case errors.Is(err, errNotReady): // the cluster metadata is not loaded yet
 		return server.ResetConnection() // clients do not retry after an authentication error
 	case err != nil:
 		s.reportFailure(c, result.user, err)
@@ -239,6 +246,7 @@ func auditClient(c *server.Call, principal string) audit.Client {
 }
 
 func decode(c *server.Call) (kmsg.Request, error) {
+	// Every version that Apache Kafka advertises for the request is served.
 	if served := c.Key.Apache(); c.Version < served.Min || c.Version > served.Max {
 		return nil, &server.UnsupportedVersionError{Key: c.Key, Version: c.Version, Served: served}
 	}

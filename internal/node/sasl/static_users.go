@@ -12,8 +12,9 @@ import (
 var errOnlyForNodes = errors.New("only nodes can use the login in sasl.jaas.config, because no such user is stored; " +
 	"create the user with `moldau user create`, or list it in moldau.sasl.initial.users")
 
-// IsRevoked reports whether a stored user once had the password and no longer has it. A static user
-// with that name and password cannot log in.
+// IsRevoked reports whether a stored user once had the password and no longer has it. A stored user
+// is one in the cluster metadata. A static user, one in a node's config, with that name and
+// password cannot log in.
 func IsRevoked(im *metadata.Image, user, password string) bool {
 	former := im.RevokedCredentials(user)
 	if len(former) == 0 {

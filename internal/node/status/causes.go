@@ -63,6 +63,8 @@ func replicaCause(im *metadata.Image, p *metadata.Partition, id ident.BrokerID, 
 func countOffline(im *metadata.Image) (counts causeCounts) {
 	for t := range im.Topics() {
 		for _, p := range t.Partitions {
+			// Leader is NoBroker while the leader is fenced, and a replica is online if its log
+			// directory is.
 			if im.ReplicaOnline(p, im.Leader(p)) {
 				continue
 			}
@@ -101,7 +103,7 @@ func countLed(im *metadata.Image, self ident.BrokerID, hosted []*partition.Parti
 			continue
 		}
 		minISR := p.MinISR(local.Settings().MinInSync)
-		moves := p.ReassignmentAndELR()
+		moves := p.ReassignmentAndELR() // has the replicas that a reassignment adds and removes
 		led.total++
 		led.underMinISR += boolToInt(len(p.ISR) < minISR)
 		led.atMinISR += boolToInt(len(p.ISR) == minISR)

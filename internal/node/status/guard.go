@@ -8,14 +8,14 @@ import (
 )
 
 // AuthorizeFunc reports whether a request may describe a group or, if group is empty, the cluster.
-// quiet is set if a denial does not fail the request.
+// quiet is set if a denial does not fail the request, but only hides the body of the response.
 type AuthorizeFunc func(r *http.Request, group string, quiet bool) bool
 
 // Guard returns a handler that authorizes the requests for next.
 //
 // Probes rarely have credentials, so everybody receives the status code of /healthz and /readyz.
 // Their bodies name topics and directories, and need the same permission as every other page:
-// DESCRIBE on the cluster. A group's journal needs DESCRIBE on the group instead.
+// DESCRIBE on the cluster. A group's journal of rebalances needs DESCRIBE on the group instead.
 func Guard(next http.Handler, authorize AuthorizeFunc, clock env.Clock) http.Handler {
 	require := func(w http.ResponseWriter, r *http.Request) {
 		group, resource := r.PathValue("group"), "the cluster"
@@ -37,6 +37,7 @@ func Guard(next http.Handler, authorize AuthorizeFunc, clock env.Clock) http.Han
 			}
 			code := http.StatusMethodNotAllowed
 			if r.Method == http.MethodGet || r.Method == http.MethodHead {
+				// The cache reuses a recent result, so that anonymous clients cannot use much CPU.
 				code = cache.statusOf(next, r)
 			}
 			writeResponse(w, code, "text/plain; charset=utf-8", []byte(strings.ToLower(http.StatusText(code))+"\n"))

@@ -7,13 +7,16 @@ import (
 	"strings"
 )
 
-// health fails only for problems of this node. Warnings do not change the status code, so that the
-// failure of one node does not make a probe restart the others.
+// health serves /healthz. It fails only for problems of this node. Warnings do not change the
+// status code, so that the failure of one node does not make a probe restart the others.
 func (e *endpoints) health(w http.ResponseWriter, _ *http.Request) {
 	warnings := slices.Concat(e.Storage.SpaceWarnings(), clusterWarnings(e.Source))
 	if e.Source.Stage() == Starting {
 		warnings = append(warnings, waitingWarnings(e.Waiting)...)
 	}
+	// Records are set aside if a truncation would have destroyed what may be their last copy.
+	// Components are the other parts of the node, and suspects are the brokers that the active
+	// controller takes for unhealthy.
 	warnings = slices.Concat(warnings, e.Storage.SetAsideWarnings(), e.Components.Warnings(), e.suspectWarnings())
 	problems := slices.Concat(e.hungDiskProblems(), e.Storage.Problems())
 	writeHealth(w, problems, warnings)
@@ -49,6 +52,7 @@ func clusterWarnings(src Source) (all []string) {
 	if offline := countOffline(im); offline.total() > 0 {
 		all = append(all, "offline partitions in the cluster: "+offline.String())
 	}
+	// These are the counts of the partitions that this broker leads.
 	led := countLed(im, src.Self(), src.Partitions())
 	if led.underReplicated.total() > 0 {
 		all = append(all, "under-replicated partitions that this broker leads: "+led.underReplicated.String())

@@ -8,7 +8,8 @@ import (
 	"github.com/moldau/moldau/internal/core/group"
 )
 
-// journalPage is the JSON response for a group's rebalance journal.
+// journalPage is the JSON response for a group's rebalance journal, in which the coordinator
+// records the causes and effects of recent rebalances.
 type journalPage struct {
 	Cluster    string         `json:"clusterId"`
 	Broker     int32          `json:"brokerId"`
@@ -25,11 +26,11 @@ type journalEntry struct {
 	Members    int        `json:"members"`
 	// The first trigger is the one that started the rebalance.
 	Triggers   []journalTrigger `json:"triggers"`
-	LastToJoin *journalJoin     `json:"lastToJoin"`
+	LastToJoin *journalJoin     `json:"lastToJoin"` // the member that the others waited for
 	Partitions *int             `json:"partitions"` // null if the assignments cannot be decoded
-	Moved      *int             `json:"moved"`
-	Moves      []journalMove    `json:"moves"` // may be truncated
-	Stops      []journalPause   `json:"stops"` // the longest pauses in consumption
+	Moved      *int             `json:"moved"`      // the partitions whose owner changed
+	Moves      []journalMove    `json:"moves"`      // may be truncated
+	Stops      []journalPause   `json:"stops"`      // the longest pauses in consumption
 }
 
 type journalMember struct {
@@ -96,7 +97,7 @@ func newJournalEntry(r group.Rebalance) journalEntry {
 	for _, t := range r.Triggers {
 		e.Triggers = append(e.Triggers, journalTrigger{t.At.UTC(), t.Cause, journalMemberOf(t.Member), t.Reason})
 	}
-	if r.Ended.IsZero() {
+	if r.Ended.IsZero() { // the rebalance is in progress, or its end was not observed
 		return e
 	}
 	ended, took := r.Ended.UTC(), r.Ended.Sub(r.Began).Seconds()
@@ -104,7 +105,7 @@ func newJournalEntry(r group.Rebalance) journalEntry {
 	if r.LastToJoin != (group.MemberIdentity{}) {
 		e.LastToJoin = &journalJoin{journalMemberOf(r.LastToJoin), r.LastJoined.Seconds()}
 	}
-	if r.Partitions >= 0 {
+	if r.Partitions >= 0 { // -1 if the assignments cannot be decoded
 		e.Partitions, e.Moved = &r.Partitions, &r.Moved
 	}
 	for _, m := range r.Moves {

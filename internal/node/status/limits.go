@@ -21,14 +21,15 @@ func limitResponses(handle http.HandlerFunc) http.Handler {
 		sync.Mutex
 		responses fair.Set[*context.CancelFunc]
 	}
+	// turns is a semaphore that serves the waiting addresses in rotation.
 	turns := fair.NewTurns(responsesMax) // an aborted response takes a moment to end
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		owner := prelogin.HTTPOrigin(r).Owner()
+		owner := prelogin.HTTPOrigin(r).Owner() // the client's IP address or IPv6 subnet
 		ctx, abort := context.WithCancel(context.WithoutCancel(r.Context()))
 		defer abort()
 		mu.Lock()
 		mu.responses.Add(&abort, owner, 1 /* size */)
-		victims := mu.responses.Shrink(responsesMax)
+		victims := mu.responses.Shrink(responsesMax) // the oldest of the owners that have the most
 		mu.Unlock()
 		defer func() {
 			mu.Lock()
@@ -63,9 +64,9 @@ func failWritesAfter(ctx context.Context, w http.ResponseWriter) (stop func()) {
 	}
 }
 
-// probeCache holds the status code of a probe for clients without credentials. A check looks at every
-// partition, so its result is reused for nine times as long as it took. However many clients ask, it
-// then takes a tenth of a CPU.
+// probeCache holds the status code of /healthz or /readyz for clients without credentials. A check
+// looks at every partition, so its result is reused for nine times as long as it took. However many
+// clients ask, it then takes a tenth of a CPU.
 type probeCache struct {
 	clock env.Clock
 	turn  *fair.Turns // guards the fields below
@@ -90,7 +91,7 @@ func (p *probeCache) statusOf(next http.Handler, r *http.Request) int {
 	if start.Before(p.validUntil) {
 		return p.code
 	}
-	result := statusRecorder{header: http.Header{}, code: http.StatusOK}
+	result := statusRecorder{header: http.Header{}, code: http.StatusOK} // discards the body
 	next.ServeHTTP(&result, r)
 	end := p.clock.Now()
 	p.code = result.code

@@ -72,7 +72,9 @@ func (s *scrape) writeIdleRatio(opt Options, i *idleRatio) {
 	s.Gauge("kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent", help, ratio)
 }
 
-// goMetrics lists Go runtime metrics that can be read without stopping the world.
+// goMetrics lists Go runtime metrics that can be read without stopping the world. Each has its
+// Prometheus name, its help text, its name in runtime/metrics, and whether it is a counter and not
+// a gauge.
 var goMetrics = [...]struct {
 	name, help, runtime string
 	counter             bool

@@ -9,6 +9,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
+// ready serves /readyz.
 func (e *endpoints) ready(w http.ResponseWriter, _ *http.Request) {
 	writeCheckResult(w, "ready", e.notReadyReasons())
 }
@@ -40,9 +41,11 @@ func (e *endpoints) notReadyReasons() []string {
 	if self := src.Image().Broker(src.Self()); self != nil && self.Fenced {
 		return []string{"fenced: the active controller has not received this broker's heartbeats"}
 	}
+	// The broker's disk hangs, or it is cut off from the controller and the other brokers.
 	if reason := e.sicknessReason(); reason != "" {
 		return []string{reason}
 	}
+	// A startup task is unfinished, or the node waits for its DNS name.
 	if reason := e.AwaitingTask(); reason != "" {
 		return []string{reason}
 	}

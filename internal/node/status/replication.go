@@ -52,6 +52,8 @@ func (s *scrape) writePartitionReplicas() {
 // writeLeaders writes the totals over the partitions that this broker leads (O-21).
 func (s *scrape) writeLeaders() {
 	const prefix = "kafka_server_replicamanager_"
+	// countLed counts an under-replicated partition under one cause: a broker that is down, else an
+	// offline replica, else a lagging follower.
 	led := countLed(s.image, s.src.Self(), s.src.Partitions())
 	s.IntGauge(prefix+"leadercount", "Partitions that this broker leads", led.total)
 	s.IntGauge(prefix+"underreplicatedpartitions", "Under-replicated partitions that this broker leads",
@@ -68,14 +70,15 @@ func (s *scrape) writeLeaders() {
 		"Partitions that this broker leads and that are being reassigned", led.reassigning)
 }
 
-// writeLeaderOffsets writes the partitions' side of consumer lag, with the names that kafka_exporter
-// uses. A group's coordinator writes the committed offsets, and a recording rule subtracts them.
+// writeLeaderOffsets writes the partitions' side of consumer lag, with the names that
+// kafka_exporter uses. A group's coordinator writes the committed offsets, and a Prometheus
+// recording rule subtracts them.
 func (s *scrape) writeLeaderOffsets() {
 	var led []partitionInfo
 	for _, p := range s.partitions {
 		meta := partitionMetadata(s.image, p.Partition)
 		isLeader := meta != nil && meta.Leader == s.src.Self()
-		if isLeader && p.log != nil && !p.unwritten {
+		if isLeader && p.log != nil && !p.unwritten { // the log is open and has been written
 			s.Gauge("kafka_topic_partition_current_offset",
 				"High watermark of a partition that this broker leads", float64(p.HighWatermark()), p.labels()...)
 			led = append(led, p)

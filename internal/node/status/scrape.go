@@ -14,7 +14,7 @@ import (
 // process, for one /metrics request.
 type scrape struct {
 	*metric.Writer
-	src        Source
+	src        Source // the node's lifecycle stage, metadata and partitions
 	image      *metadata.Image
 	partitions []partitionInfo
 	recovery   bool // logs are still being opened
@@ -49,7 +49,7 @@ func sortedPartitionInfos(all []*partition.Partition) []partitionInfo {
 	infos := make([]partitionInfo, len(all))
 	for i, p := range all {
 		log := p.Log()
-		infos[i] = partitionInfo{Partition: p, log: log, unwritten: log != nil && log.NeedsCreate()}
+		infos[i] = partitionInfo{Partition: p, log: log, unwritten: log != nil && log.NeedsCreate()} // no files yet
 	}
 	slices.SortFunc(infos, func(a, b partitionInfo) int { return partition.CompareByName(a.Partition, b.Partition) })
 	return infos

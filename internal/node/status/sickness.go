@@ -9,17 +9,20 @@ const hungDiskMax = 30 * time.Second
 // blockedScrapeAfter is how long a disk must be slow for /metrics to avoid waiting for it.
 const blockedScrapeAfter = 2 * time.Second
 
-// hungDiskProblems returns the problem of a hung disk. A slow one is only a warning unless it has cost
-// the broker its work, so that a probe does not restart all brokers when shared storage is slow.
+// hungDiskProblems returns the problem of a hung disk. A slow one is only a warning unless other
+// brokers have taken over from this one (HasGivenUpDisk), so that a probe does not restart all
+// brokers when shared storage is slow.
 func (e *endpoints) hungDiskProblems() []string {
-	s, self := e.Health(), e.Source.Self()
+	s, self := e.Health(), e.Source.Self() // the broker's view of its own health, and its ID
+	// Latency is that of the slowest recent file operation, which may be unfinished.
 	if s.Report.Disk.Latency >= hungDiskMax || s.HasGivenUpDisk(self, e.Source.Image()) {
 		return []string{s.Report.Disk.String()}
 	}
 	return nil
 }
 
-// suspectWarnings names the brokers that the active controller suspects, which may include this one.
+// suspectWarnings names the brokers that the active controller suspects of being unhealthy, for
+// example unreachable, which may include this one.
 func (e *endpoints) suspectWarnings() (all []string) {
 	for _, s := range e.Health().Verdict.Suspects {
 		all = append(all, s.String())

@@ -65,7 +65,9 @@ type Source interface {
 type Storage interface {
 	// Problems returns what makes the node unhealthy.
 	Problems() []string
-	SpaceWarnings() []string
+	SpaceWarnings() []string // about log directories that may soon be full
+	// SetAsideWarnings describes the records that were copied aside before a truncation, because
+	// they may be the last copy of committed ones, and that wait for an operator.
 	SetAsideWarnings() []string
 	// RecoveryProgress returns the end of the line that /readyz shows during log recovery.
 	RecoveryProgress() string
@@ -103,7 +105,7 @@ func New(opt Options) http.Handler {
 	e := &endpoints{Options: opt}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", e.index)
-	mux.Handle("GET /metrics", limitResponses(e.metrics))
+	mux.Handle("GET /metrics", limitResponses(e.metrics)) // bounds the number of concurrent responses
 	mux.HandleFunc("GET /healthz", e.health)
 	mux.HandleFunc("GET /readyz", e.ready)
 	mux.Handle("GET /groups/{group}/journal", limitResponses(e.journal))
@@ -148,7 +150,7 @@ func waitingWarnings(waiting func() string) []string {
 
 type endpoints struct {
 	Options
-	idle     idleRatio
+	idle     idleRatio   // measures the idle CPU time between scrapes
 	caughtUp atomic.Bool // /readyz has found the replicas in sync once, and no longer checks that
 }
 
@@ -193,6 +195,8 @@ func (e *endpoints) writeMetrics(w io.Writer) {
 	out := metric.NewWriter(w)
 	out.Now = e.Now()
 	s := newScrape(out, e.Source)
+	// Disk.For is for how long a disk has been slow. Beyond this limit, the scrape omits the
+	// metrics that could have to wait for the disk.
 	s.diskBlocked = e.Health().Report.Disk.For >= blockedScrapeAfter
 	isBroker, isController := e.Source.Roles()
 	if isBroker {
