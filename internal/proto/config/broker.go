@@ -18,7 +18,7 @@ type Broker struct {
 	Roles     []string // broker, controller or both; see IsBroker and IsController
 	Rack      string   // empty: none
 
-	ClusterID string // empty: the id in the log directories, or a random one for a new cluster
+	ClusterID string // empty: the ID in the log directories, or a random one for a new cluster
 
 	Listeners               []Listener // for clients and brokers; empty on a dedicated controller
 	ControllerListeners     []Listener // for controller APIs; may be empty
@@ -27,21 +27,21 @@ type Broker struct {
 	ControllerListenerNames []string   // in upper case
 	InterBrokerListener     string     // a name among Listeners; empty on a dedicated controller
 	HTTPListener            string     // host:port; empty: off
-	ReadyDNS                ReadyDNS
+	ReadyDNS                ReadyDNS   // the DNS name that must resolve to this node before it is ready
 
-	Console Console
+	Console Console // the web console
 
 	Authorization Authorization
 	// Security has an entry for each of Listeners and ControllerListenerNames, by name.
 	Security     map[string]Security
 	HTTPSecurity Security // PLAINTEXT or SSL
-	HTTPAPIs     HTTPAPIs
+	HTTPAPIs     HTTPAPIs // the schema registry, and producing and consuming over HTTP
 	// UnauthenticatedRequestMaxBytes is the maximum size of a request before a SASL login.
 	UnauthenticatedRequestMaxBytes int32
 
 	Quorum      Quorum
-	Membership  Membership
-	Elections   Elections
+	Membership  Membership // the broker's heartbeats and session with the controller
+	Elections   Elections  // the preferred and unclean elections that the controller starts by itself
 	Replication Replication
 
 	LogDirs         []string // at least one
@@ -66,7 +66,7 @@ type Broker struct {
 	SocketRequestMaxBytes        int32 // maximum request size
 	RequestMemoryBytes           int64 // request memory per listener, at least SocketRequestMaxBytes
 	MessageMaxBytes              int32 // default maximum batch size of a topic
-	ScrubBytesPerSecond          int64 // per log directory; 0 disables scrubbing
+	ScrubBytesPerSecond          int64 // rate of rereading a log directory to find corruption; 0: off
 	FetchMaxBytes                int32 // maximum size of a fetch response
 	FetchSessionSlots            int32
 	MaxRequestPartitionSizeLimit int32         // partitions in one DescribeTopicPartitions
@@ -114,7 +114,7 @@ type Groups struct {
 	OffsetRetentionCheck   time.Duration
 	OffsetsCodec           int32 // compression codec ID for __consumer_offsets
 	Consumers              Consumers
-	Shares                 Shares
+	Shares                 Shares // limits of share groups (KIP-932)
 }
 
 // Transactions configures the transaction coordinator.
@@ -165,7 +165,7 @@ func ResolveBroker(static map[string]string) (Broker, error) {
 // ResolveBrokerLayers is like ResolveBroker, but the cluster's dynamic configs override the static
 // values.
 func ResolveBrokerLayers(l Layers) (Broker, error) {
-	l.Resource = nil
+	l.Resource = nil // the overrides of a topic or group do not apply to a broker
 	r := reader{layers: l, scope: ScopeBroker}
 	r.checkEach()
 	if r.err() != nil {
@@ -193,7 +193,7 @@ func ResolveBrokerLayers(l Layers) (Broker, error) {
 	r.readAuthorization(&b)
 	r.readConsole(&b)
 	r.readHTTPAPIs(&b)
-	r.checkProtections(&b)
+	r.checkProtections(&b) // rejects keys that ask for a restriction which this broker would not enforce
 	if _, err := ResolveTopic(l); err != nil {
 		r.fail("defaults of topics: %w", err)
 	}
@@ -203,7 +203,8 @@ func ResolveBrokerLayers(l Layers) (Broker, error) {
 	return b, nil
 }
 
-// checkEach validates each value in isolation. If it records no error, get cannot fail.
+// checkEach validates each value in isolation. If it records no error, get cannot fail. The layers
+// are the dynamic configs of this broker, those of all brokers, and the static values.
 func (r *reader) checkEach() {
 	for _, layer := range r.layers.brokerLayers() {
 		for _, name := range slices.Sorted(maps.Keys(layer.values)) {
@@ -222,7 +223,7 @@ func (r *reader) readIdentity(b *Broker) {
 	b.Roles = r.list("process.roles")
 	b.Rack = r.get("broker.rack")
 	b.ClusterID = r.get(clusterIDKey)
-	if id := ident.BrokerID(r.i32("broker.id")); id >= 0 {
+	if id := ident.BrokerID(r.i32("broker.id")); id >= 0 { // -1 means unset
 		switch {
 		case !r.isSet("node.id"):
 			b.NodeID = id
@@ -273,7 +274,7 @@ func (r *reader) readTopicDefaults(b *Broker) {
 	b.OffsetsTopic = r.internalTopic("offsets.topic.", "" /* minISR */)
 	b.TransactionTopic = r.internalTopic("transaction.state.log.", "transaction.state.log.min.isr")
 	b.ShareTopic = r.internalTopic("share.coordinator.state.topic.", "share.coordinator.state.topic.min.isr")
-	b.ShareCoordinatorLoops = r.threads("share.coordinator.threads")
+	b.ShareCoordinatorLoops = r.threads("share.coordinator.threads") // capped at 256
 }
 
 func (r *reader) readCoordinators(b *Broker) {

@@ -11,7 +11,9 @@ const StandardAuthorizer = "org.apache.kafka.metadata.authorizer.StandardAuthori
 
 const authorizerKey = "authorizer.class.name"
 
-// authorizationKeys are the broker keys for ACLs and the audit log.
+// authorizationKeys are the broker keys for ACLs and the audit log. A row has the name, the type,
+// the default, the valid values, how the key can be changed, whether it has an effect, and the
+// description.
 var authorizationKeys = []keyDef{
 	{"allow.everyone.if.no.acl.found", TypeBoolean, "false", anyValue, static, implemented,
 		"Whether every principal may access a resource that has no ACLs; otherwise only super users may."},
@@ -38,7 +40,7 @@ type Authorization struct {
 
 func (r *reader) readAuthorization(b *Broker) {
 	b.Authorization = Authorization{
-		// checkProtections rejects other classes
+		// Any other class is rejected later, because its rules would not be enforced.
 		Enabled:        strings.TrimSpace(r.get(authorizerKey)) == StandardAuthorizer,
 		SuperUsers:     SplitSuperUsers(r.get("super.users")),
 		AllowIfNoACL:   strings.EqualFold(r.get("allow.everyone.if.no.acl.found"), "true"),
@@ -72,7 +74,7 @@ const Hidden = redact.Hidden
 // secrets inside a URL too. A broker key may have a listener prefix.
 func Redact(scope Scope, name, value string) string {
 	if scope == ScopeBroker {
-		name = baseName(name)
+		name = baseName(name) // without the listener prefix
 	}
 	k, ok := Lookup(scope, name)
 	if !ok || k.Sensitive() {

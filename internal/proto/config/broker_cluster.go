@@ -9,7 +9,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// JoinKey is the key that `moldau serve --join` sets.
+// JoinKey is the key that `moldau serve --join` sets. It lists members of the cluster that a new
+// node joins.
 const JoinKey = "moldau.join"
 
 // RackAwareSelector is the only value of replica.selector.class that enables follower fetching.
@@ -106,7 +107,7 @@ func (r *reader) readQuorum(b *Broker) {
 	b.Quorum = Quorum{
 		Voters:             r.voters(b),
 		Join:               r.list(JoinKey),
-		ElectionTimeout:    r.positiveMs("controller.quorum.election.timeout.ms"),
+		ElectionTimeout:    r.positiveMs("controller.quorum.election.timeout.ms"), // at least 1 ms
 		SnapshotChunkBytes: r.i32("controller.quorum.fetch.snapshot.max.bytes"),
 		SnapshotBytes:      r.i64("metadata.log.max.record.bytes.between.snapshots"),
 		SnapshotInterval:   r.ms("metadata.log.max.snapshot.interval.ms"),
@@ -172,7 +173,7 @@ func (r *reader) readReplication(b *Broker) {
 	b.Replication = Replication{
 		LagTimeMax:            r.positiveMs("replica.lag.time.max.ms"),
 		Fetchers:              r.threads("num.replica.fetchers"),
-		FetchMaxBytes:         min(r.i32("replica.fetch.max.bytes"), fetchBytesMax),
+		FetchMaxBytes:         min(r.i32("replica.fetch.max.bytes"), fetchBytesMax), // at most 1 GiB
 		FetchResponseMaxBytes: min(r.i32("replica.fetch.response.max.bytes"), fetchBytesMax),
 		FetchMinBytes:         max(r.i32("replica.fetch.min.bytes"), 1),
 		FetchWaitMax:          r.positiveMs("replica.fetch.wait.max.ms"),

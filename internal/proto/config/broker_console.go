@@ -20,8 +20,8 @@ type Console struct {
 	// Listener is the name of the listener to which the console connects. If there is no suitable one,
 	// it is empty and Unavailable says why.
 	Listener, Unavailable string
-	RegistryURLs          []string
-	RegistryUserInfo      string // user:password
+	RegistryURLs          []string // of the schema registry with which the console decodes records
+	RegistryUserInfo      string   // user:password
 }
 
 const consoleListenerKey = "moldau.console.listener.name"
@@ -48,7 +48,7 @@ func (r *reader) readConsole(b *Broker) {
 	for _, text := range c.RegistryURLs {
 		u, err := url.Parse(text)
 		isHTTP := err == nil && u.Host != "" && (u.Scheme == "http" || u.Scheme == "https")
-		if !isHTTP || redact.URL(text) != text {
+		if !isHTTP || redact.URL(text) != text { // redaction changes a URL that has credentials
 			r.fail("moldau.console.schema.registry.url must list URLs such as https://registry:8081, " +
 				"without credentials")
 		}
@@ -84,8 +84,9 @@ func chooseConsoleListener(b *Broker) (name, reason string) {
 	return b.InterBrokerListener, "" // every broker can reach the addresses that it advertises
 }
 
-// passwordListener returns a listener on which users can log in with a password or a token, or "". secured
-// is true if the broker authenticates or authorizes any client.
+// passwordListener returns a listener on which users can log in with a password or a token, or "".
+// secured is true if the broker has an authorizer, or a listener that requires SASL or a client
+// certificate.
 func passwordListener(b *Broker) (name string, secured bool) {
 	secured = b.Authorization.Enabled
 	for _, l := range b.Listeners {

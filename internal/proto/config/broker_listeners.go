@@ -99,7 +99,7 @@ func (r *reader) withProtocols(listeners []Listener, controllers []string) []Lis
 		l := &listeners[i]
 		l.Protocol = r.protocolOf(l.Name, controllers)
 		for _, o := range listeners[:i] {
-			if o.Port == l.Port && l.Port != 0 && !differentFamilies(o.Host, l.Host) {
+			if o.Port == l.Port && l.Port != 0 && !differentFamilies(o.Host, l.Host) { // IPv4 and IPv6 can share a port
 				r.fail("listeners: %s and %s share port %d; each listener needs its own", o, l, l.Port)
 			}
 		}
@@ -147,6 +147,8 @@ func (r *reader) readInterBrokerListener(b *Broker) {
 // set, broker listeners that it omits are not advertised.
 func (r *reader) readAdvertisedListeners(b *Broker) {
 	const key = "advertised.listeners"
+	// A wildcard address such as 0.0.0.0 cannot be advertised. The empty host stands for the
+	// machine's host name.
 	for _, l := range b.ControllerListeners {
 		if l.isWildcard() {
 			l.Host = ""

@@ -2,7 +2,9 @@ package config
 
 import "time"
 
-// QuotaWindows determines the bursts that client quotas allow. All values are positive.
+// QuotaWindows determines the bursts that client quotas allow. An idle client saves up its quota
+// for Count-1 windows of Size (at least one), and its quota of controller mutations for
+// MutationCount windows of MutationSize. All values are positive.
 type QuotaWindows struct {
 	Count         int32
 	Size          time.Duration

@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// httpListenerName is the name under which the HTTP listener takes prefixed keys.
+// httpListenerName is the name under which the HTTP listener takes prefixed keys, as in
+// listener.name.http.ssl.client.auth.
 const httpListenerName = "HTTP"
 
 // Security holds the security settings of one listener name. They apply to the connections that the
@@ -53,10 +54,10 @@ type TLS struct {
 
 	ClientAuth                      string // one of the ClientAuth constants
 	PrincipalRules                  string // empty means DEFAULT
-	PrincipalSource                 string // the value of moldau.ssl.principal.source
+	PrincipalSource                 string // "subject" or PrincipalFromSPIFFE
 	AllowDNChanges, AllowSANChanges bool   // in a dynamic update of the key store
 
-	origins storeOrigins // for Resolver.ResolveTLS; zero for a client
+	origins storeOrigins // the settings that supplied the stores, for rereading secrets; zero for a client
 }
 
 // HasTrustStore reports whether the settings name any trusted certificates.
@@ -111,7 +112,7 @@ func (r *reader) readSecurity(b *Broker) {
 // security reads the settings of one listener, whose prefixed keys override the plain ones (S-2).
 func (r *reader) security(listener, protocol string) Security {
 	s := Security{Listener: listener, Protocol: protocol}
-	prefix := prefixOf(listener)
+	prefix := prefixOf(listener) // listener.name.NAME.
 	// Many SASL_SSL configurations have a stray ssl.client.auth, which Kafka ignores (KIP-684).
 	ignoreClientAuth := s.UsesSASL() && !r.isSet(prefix+"ssl.client.auth")
 	r.withPrefix(prefix, func() {
@@ -192,7 +193,7 @@ func (r *reader) checkClientAuth(b *Broker) {
 			continue
 		}
 		// Brokers and controllers often share a file, so a name in the protocol map is not a mistake.
-		byName, _ := parseProtocolMap(r.get(protocolMapKey))
+		byName, _ := parseProtocolMap(r.get(protocolMapKey)) // listener.security.protocol.map
 		upper := strings.ToUpper(listener)
 		_, served := b.Security[upper]
 		isKnown := served || byName[upper] != "" || upper == httpListenerName

@@ -9,8 +9,8 @@ import (
 
 const clusterIDKey = "moldau.cluster.id"
 
-// The sources of what a broker applies at startup. The command line reads them, because applying needs a
-// Kafka client.
+// This key and this variable name the topics and other resources that a broker creates at startup.
+// The command-line program reads them, because creating those needs a Kafka client.
 const (
 	ApplyFileKey         = "moldau.apply.file"
 	CreateTopicsVariable = "KAFKA_CREATE_TOPICS"
@@ -36,6 +36,8 @@ func (l *loader) environmentSettings(environ []string) []Setting {
 	for _, pair := range environ {
 		variable, value, ok := strings.Cut(pair, "=")
 		isForOthers := isServiceLink(variable, value) || slices.Contains(toolVariables, variable)
+		// An image secret is a variable of Kafka's container image that names a key store or a
+		// password file.
 		isReadElsewhere := launcherVariable.MatchString(variable) || isImageSecret(variable) ||
 			variable == CreateTopicsVariable
 		if !ok || isForOthers || isReadElsewhere {
@@ -76,7 +78,7 @@ func joinContinuedLines(value string) string {
 	lines := strings.Split(value, "\n")
 	joined := lines[0]
 	for _, line := range lines[1:] {
-		if hasContinuation(joined) {
+		if hasContinuation(joined) { // an odd number of backslashes ends it
 			joined = joined[:len(joined)-1] + strings.TrimLeft(line, blanks)
 		} else {
 			joined += "\n" + line

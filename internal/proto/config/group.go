@@ -88,8 +88,8 @@ type Group struct {
 }
 
 // ResolveGroup builds the configuration of a group of the given type from its overrides
-// (l.Resource) and the broker's layers. Overrides are clamped to the broker's minimum and maximum,
-// which may have changed since the override was set (C-35).
+// (l.Resource) and the broker's dynamic and static configs. Overrides are clamped to the broker's
+// minimum and maximum, which may have changed since the override was set (C-35).
 func ResolveGroup(l Layers, groupType GroupType) Group {
 	prefix := string(groupType) + "."
 	r := reader{layers: l, scope: ScopeGroup}

@@ -29,7 +29,7 @@ func isImageSecret(variable string) bool {
 }
 
 // applyImageSecrets sets the keys of the image's variables. They override the file and the other
-// KAFKA_* variables.
+// KAFKA_* variables, but not the MOLDAU_* variables and the flags, whose From is higher.
 func (l *loader) applyImageSecrets(src Sources) {
 	for _, secret := range imageSecrets {
 		name, _ := lookupVariable(src.Environ, secret.variable)
@@ -43,6 +43,7 @@ func (l *loader) applyImageSecrets(src Sources) {
 		}
 		path := filepath.Join(imageSecretsDir, name)
 		s.Value = path
+		// resolver.static has the functions that read a setting's value again while the node runs.
 		delete(l.resolver.static, s.Key)
 		if strings.HasSuffix(s.Key, ".password") {
 			read := func() (string, error) { return readPasswordFile(src.Files, path) }

@@ -94,8 +94,9 @@ func expandProperties(options, properties map[string]string) error {
 	return nil
 }
 
-// applyJAASFile converts the JAAS file that the system properties name to sasl.jaas.config settings,
-// one for each listener and mechanism that has none with both prefixes. That is Kafka's precedence.
+// applyJAASFile converts the JAAS file that the system properties name to sasl.jaas.config
+// settings, one for each listener and mechanism that has none with the prefix
+// listener.name.LISTENER.MECHANISM. That is Kafka's precedence.
 func (l *loader) applyJAASFile(files Files) {
 	location, named := l.systemProperties[jaasFileProperty]
 	if !named {
@@ -118,6 +119,7 @@ func (l *loader) applyJAASFile(files Files) {
 		if readErr != nil {
 			err = readErr
 		}
+		// A line is a value of sasl.jaas.config. A shared one has no mechanism in its prefix.
 		hasSharedLine := r.isSet(jaasKey) || r.isSet(prefixOf(listener)+jaasKey)
 		switch {
 		case err != nil && hasSharedLine:
@@ -156,8 +158,11 @@ func (r *reader) mechanismsWithoutLine(b *Broker, listener string) []string {
 	}
 	mechanisms := r.enabledMechanisms(listener)
 	if !b.IsController() && slices.Contains(b.ControllerListenerNames, listener) {
+		// A node that is only a broker does not serve this listener, and only logs in to it.
 		mechanisms = []string{r.nodeMechanism(listener, controllerMechanismKey)}
 	}
+	// Unsupported mechanisms are dropped too. A Kafka line is a sasl.jaas.config with both
+	// prefixes.
 	return slices.DeleteFunc(mechanisms, func(mechanism string) bool {
 		return checkMechanism(mechanism) != nil || r.hasKafkaLine(listener, mechanism)
 	})
@@ -197,7 +202,7 @@ func findServerEntry(entries map[string]JAASEntry, listener string) (JAASEntry, 
 func (j JAASEntry) moduleFor(mechanism string) (JAAS, error) {
 	merged := JAAS{Module: j.Modules[0].Module, Options: map[string]string{}}
 	for _, module := range slices.Backward(j.Modules) {
-		if err := checkModule(module); err != nil {
+		if err := checkModule(module); err != nil { // rejects Kerberos and Java plug-ins
 			return JAAS{}, err
 		}
 		if module.Module == moduleOf(mechanism) {

@@ -171,7 +171,8 @@ func (k *Key) CheckAlter(perBroker bool) error {
 	return nil
 }
 
-// Lookup finds a key by its exact name, hidden ones included.
+// Lookup finds a key by its exact name, including the hidden keys, which DescribeConfigs does not
+// list.
 func Lookup(scope Scope, name string) (*Key, bool) {
 	k, ok := tables[scope].byName[name]
 	return k, ok
@@ -183,8 +184,9 @@ func Keys(scope Scope) []*Key {
 	return slices.Clone(tables[scope].listed)
 }
 
-// IsListedFor reports whether DescribeConfigs lists k for a resource with the given overrides. The topic
-// keys that Apache Kafka lacks are listed only if they are set, because tools copy the whole list.
+// IsListedFor reports whether DescribeConfigs lists k for a resource with the given overrides. The
+// confluent.* topic keys, which Apache Kafka lacks, are listed only if they are set, because tools
+// copy the whole list.
 func (k *Key) IsListedFor(overrides map[string]string) bool {
 	_, isSet := overrides[k.Name]
 	return isSet || !strings.HasPrefix(k.Name, "confluent.")
@@ -217,7 +219,7 @@ func Nearest(scope Scope, name string) string {
 	}
 	name = strings.ToLower(name)
 	best := ""
-	bestDistance := max(2, len(name)/4) + 1
+	bestDistance := max(2, len(name)/4) + 1 // a close key is at most two edits, or a quarter of name, away
 	for _, k := range tables[scope].listed {
 		if d := editDistance(name, k.Name, bestDistance); d < bestDistance {
 			best, bestDistance = k.Name, d

@@ -13,6 +13,7 @@ var groupKeys = []keyDef{
 		"Whether the dead letters of this share group include the key, value, headers and timestamp of the original."},
 	{"errors.deadletterqueue.topic.name", TypeString, "", deadLetterTopic, clusterWide, implemented,
 		"Dead-letter topic for the undeliverable records of this share group; empty disables it."},
+	// `moldau queue` is the command that manages a share group and its topics as a work queue.
 	{"moldau.queue.created.topic.ids", TypeList, "", anyValue, clusterWide, implemented,
 		"IDs of the topics that moldau queue create has created for this share group; moldau queue delete " +
 			"deletes no others."},

@@ -102,6 +102,7 @@ var networkKeys = []keyDef{
 		"Format of the broker's log messages."},
 	{"moldau.log.level", TypeString, "info", oneOfFold("debug", "info", "warn", "error"), static, implemented,
 		"Minimum severity of the broker's log messages."},
+	// A port mapping, such as a container's, may be unknown when the broker starts.
 	{"moldau.mapped.listeners", TypeList, "", mappedEndpoints, perBroker, implemented,
 		"Addresses that replace advertised.listeners for clients outside the broker's machine or container; " +
 			"it can be set only at run time."},

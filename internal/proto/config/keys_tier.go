@@ -17,6 +17,8 @@ var tierKeys = []keyDef{
 	{"moldau.remote.storage.class", TypeString, "", anyValue, static, implemented,
 		"S3 storage class of new objects, such as STANDARD_IA, which must allow immediate reads; " +
 			"empty uses the service's default."},
+	// This is moldau.remote.storage.deletion.grace.ms. In a takeover, this cluster becomes the
+	// owner of objects that another cluster has written.
 	{RemoteGraceKey, TypeLong, "86400000", atLeast(0), clusterWide, implemented,
 		"Time in milliseconds for which no objects are deleted after a restart of all brokers or a takeover, " +
 			"because another cluster may need them."},
@@ -33,6 +35,7 @@ var tierKeys = []keyDef{
 	{"moldau.remote.storage.timeout.ms", TypeInt, "20000", atLeast(1), static, implemented,
 		"Time after which an S3 request without progress fails, in milliseconds; " +
 			"for writes it grows with the size and with each timeout."},
+	// This is moldau.remote.storage.url.
 	{RemoteStorageURLKey, TypeString, "", anyValue, static, implemented,
 		"Location of remote storage, as s3://bucket/prefix or file:///path, which all brokers must share; " +
 			"empty disables tiered storage."},

@@ -61,10 +61,11 @@ type Contribution struct {
 // Effective returns the value of k and its synonyms as DescribeConfigs shows them: highest
 // precedence first, with sensitive values hidden (C-31, C-32, C-38).
 //
-// Kafka starts the list of broker synonyms at the first entry with the primary name, so its
-// retention.ms shows neither source nor synonyms for a log.retention.hours in the file. Effective
-// always shows explicitly set values. It omits the synonyms only if they are all defaults and the
-// primary name has no default.
+// A synonym is a broker key that supplies the value of k, and the primary name is the synonym with
+// the highest precedence, such as log.retention.ms. Kafka starts the list of broker synonyms at the
+// first entry with the primary name, so its retention.ms shows neither source nor synonyms for a
+// log.retention.hours in the file. Effective always shows explicitly set values. It omits the
+// synonyms only if they are all defaults and the primary name has no default.
 func (l Layers) Effective(k *Key) Entry {
 	var e Entry
 	e.Value, e.Null, e.Source = l.value(k)
@@ -72,7 +73,7 @@ func (l Layers) Effective(k *Key) Entry {
 		e.Synonyms = append(e.Synonyms, Contribution{Name: k.Name, Value: displayValue(k, v), Source: e.Source})
 	}
 	e.Synonyms = append(e.Synonyms, l.contributions(k)...)
-	e.Value = k.redactURL(e.Value)
+	e.Value = k.redactURL(e.Value) // hides the credentials in a URL
 	for i := range e.Synonyms {
 		e.Synonyms[i].Value = k.redactURL(e.Synonyms[i].Value)
 	}

@@ -57,6 +57,7 @@ func prefixOf(listener string) string { return listenerPrefix + strings.ToLower(
 func (l Listener) prefixed(key string) string { return prefixOf(l.Name) + key }
 
 // hasListenerOfKey reports whether the node serves, or connects to, the listener in a key's prefix.
+// b.Security has an entry for each of those, except for the HTTP listener.
 func (b *Broker) hasListenerOfKey(name string) bool {
 	for listener := range b.Security {
 		if strings.HasPrefix(name, prefixOf(listener)) {
@@ -87,9 +88,10 @@ func (b *Broker) CheckListenerLimit(name string) error {
 func (r *reader) listenerLimits(b *Broker, key string) map[string]int32 {
 	limits := make(map[string]int32)
 	for _, l := range slices.Concat(b.Listeners, b.ControllerListeners) {
+		// The dynamic configs come first, and override the static ones.
 		for _, layer := range r.layers.brokerLayers() {
 			if value, ok := layer.values[l.prefixed(key)]; ok {
-				n, _ := strconv.ParseInt(strings.TrimSpace(value), 10, 32) // checkEach has checked it
+				n, _ := strconv.ParseInt(strings.TrimSpace(value), 10, 32) // its syntax has been checked before
 				limits[l.Name] = int32(n)
 				break
 			}

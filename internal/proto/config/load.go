@@ -20,8 +20,8 @@ type Sources struct {
 }
 
 // Load combines the sources, resolves placeholders and checks each value by itself; ResolveBroker
-// checks how the values fit together. Origin gives the precedence of the sources, and within a
-// source the last setting of a key wins. A value that is overridden is not checked.
+// checks how the values fit together. The flags override the environment, which overrides the file,
+// and within a source the last setting of a key wins. A value that is overridden is not checked.
 //
 // The error joins all problems, each with its location. The Settings are returned even then, with
 // the valid settings and the warnings, for display only.
@@ -42,8 +42,8 @@ func Load(src Sources) (*Settings, error) {
 		delete(l.byKey, s.Key)
 		l.add(s)
 	}
-	l.applyImageSecrets(src)
-	l.deriveListeners()
+	l.applyImageSecrets(src) // the variables of Kafka's container image that name key stores and passwords
+	l.deriveListeners()      // from KAFKA_ADVERTISED_LISTENERS, if listeners is not set
 	l.applyJAASFile(src.Files)
 	l.checkUnusedSecurity()
 	l.warnAboutSASL()
@@ -139,6 +139,8 @@ func (l *loader) add(s Setting) {
 			s.Key, authorizerKey)
 		return
 	}
+	// A missing protection is a restriction that this broker cannot enforce. Asking for one is an
+	// error that is reported later, so such a key does not count as ignored.
 	_, isProtection := missingProtections[k.Name]
 	hasEffect := k.Effect && (!prefixed || hasListenerEffect(s.Key))
 	ignored := !isProtection && !hasEffect
@@ -164,6 +166,7 @@ func (l *loader) add(s Setting) {
 			return
 		}
 		s.Template, s.Value = template, resolved
+		// With this function, a running node can read the current value again.
 		l.resolver.static[s.Key] = func() (string, error) {
 			value, err := providers.resolve(template)
 			if err != nil {
@@ -231,14 +234,14 @@ func (l *loader) checkUnusedSecurity() {
 		usesSASL = usesSASL || s.UsesSASL()
 	}
 	if usesTLS && err == nil {
-		l.checkJavaRestrictions()
+		l.checkJavaRestrictions() // rejects the JVM options that restrict TLS clients on Kafka
 	}
 	for _, s := range slices.Concat(l.All(), l.unresolved) {
 		k, prefixed, _ := LookupBroker(s.Key)
 		checksPrefix := prefixed && err == nil && hasListenerEffect(s.Key) // after an error, b may lack listeners
 		switch {
 		case !k.Effect: // add has warned
-		case s.Key == MappedListenersKey:
+		case s.Key == MappedListenersKey: // the addresses at which a port mapping exposes the listeners
 			l.report(s, true /* fatal */, "%s can be set only at run time; set advertised.listeners instead", s.Key)
 		case s.Key == "super.users" && err == nil && !b.Authorization.Enabled:
 			l.report(s, false, /* fatal */
@@ -283,6 +286,7 @@ func (l *loader) reportUnknown(s Setting) {
 	})
 	isPlugin := slices.ContainsFunc(pluginPrefixes, func(p string) bool { return strings.HasPrefix(s.Key, p) })
 	isFlag := s.From == FromFlag
+	// CheckProtection fails for a key that asks for a restriction which would not be enforced.
 	switch err := CheckProtection(s.Key, s.Value); {
 	case err != nil:
 		l.report(s, true /* fatal */, "%w", err)

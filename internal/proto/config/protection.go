@@ -43,8 +43,10 @@ var missingProtections = map[string]protection{
 // CheckProtection returns an error if setting the broker key name to value requests a protection
 // that this broker does not provide. name may have a listener prefix.
 func CheckProtection(name, value string) error {
-	base := baseName(name)
+	base := baseName(name) // without the listener prefix
 	value = strings.TrimSpace(value)
+	// These are max.connections without a prefix, and max.connection.creation.rate with or without
+	// one.
 	limitsAllClients := name == maxConnectionsKey || base == connectionRateKey
 	n, err := strconv.Atoi(value)
 	if limitsAllClients && err == nil && n == 0 {
@@ -85,7 +87,7 @@ func (r *reader) checkProtections(b *Broker) {
 		if err := CheckProtection(name, r.layers.Static[name]); err != nil {
 			r.fail("%w", err)
 		}
-		if err := b.CheckListenerLimit(name); err != nil {
+		if err := b.CheckListenerLimit(name); err != nil { // a connection limit for an unknown listener
 			r.fail("%w", err)
 		}
 	}

@@ -140,7 +140,9 @@ func (l *loader) extractProviders(src Sources) providers {
 	return all
 }
 
-// makePublic allows a provider in all dynamic broker configs, unless it could read anything.
+// makePublic allows a provider in all dynamic broker configs, unless it could read anything. Other
+// providers may supply only key stores and trust stores there, because DescribeConfigs would reveal
+// other values.
 func (l *loader) makePublic(name string, p provider, isRestricted bool) {
 	if !isRestricted {
 		l.warn("%s%s.%s is ignored, because the provider has neither allowed.paths nor allowlist.pattern",

@@ -10,12 +10,14 @@ import (
 	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
-// A reader reads typed values of one scope from Layers and accumulates validation errors.
+// A reader reads typed values of one scope (broker, topic or group) from Layers, the static and
+// dynamic configs, and accumulates validation errors.
 type reader struct {
 	layers Layers
 	scope  Scope
 	errs   []error
-	// prefixes are tried in front of every broker key, the last one first.
+	// prefixes such as listener.name.NAME. are tried in front of every broker key, the last one
+	// first.
 	prefixes []string
 }
 

@@ -11,14 +11,15 @@ import (
 // password files. It is safe for concurrent use. A nil Resolver has no providers.
 //
 // Whoever may alter a broker's config must not be able to read the broker's files through it. So
-// only the static config declares providers, and unless a provider is public, a dynamic placeholder is
-// limited to storeKeys, whose values no response or error repeats. It must also make up the whole value:
-// with text around it, a secret could be wrapped in a certificate that the listener then presents.
+// only the static config declares providers, and unless a provider is declared public (free of
+// secrets), a dynamic placeholder is limited to storeKeys, whose values no response or error
+// repeats. It must also make up the whole value: with text around it, a secret could be wrapped in
+// a certificate that the listener then presents.
 type Resolver struct {
 	providers providers
 	public    providers // those that have no secrets
 	files     Files
-	static    map[string]func() (string, error) // by key, with its listener prefix
+	static    map[string]func() (string, error) // rereads a static value; by key, with its listener prefix
 }
 
 // storeKeys are the keys that supply a key store or a trust store, in the order of TLS.storeFields.
@@ -86,7 +87,7 @@ func (r *Resolver) ResolveTLS(t TLS) (TLS, error) {
 
 func (r *Resolver) currentValue(origin storeOrigin, value string) (resolved string, err error) {
 	switch read := r.static[origin.key]; {
-	case origin.isDynamic && placeholder.MatchString(value):
+	case origin.isDynamic && placeholder.MatchString(value): // ${provider:path:key}
 		resolved, err = r.resolveDynamic(value)
 	case !origin.isDynamic && read != nil:
 		resolved, err = read()

@@ -11,8 +11,9 @@ import (
 // A StaticUser is an account that a node's configuration defines on one of its listeners.
 type StaticUser struct {
 	Name, Password string
-	// YieldsToStored is true if a stored user of the same name takes the place of this one. It is
-	// false for the list of a PLAIN mechanism, which is independent of the stored users.
+	// YieldsToStored is true if a stored user (a SCRAM user in the cluster metadata) of the same
+	// name takes the place of this one. It is false for the list of a PLAIN mechanism, which is
+	// independent of the stored users.
 	YieldsToStored bool
 }
 
@@ -44,7 +45,9 @@ func (r *reader) hasKafkaLine(listener, mechanism string) bool {
 // errAdmitsNobody is wrapped by the reason why no client could ever log in with a mechanism.
 var errAdmitsNobody = errors.New("nobody can log in")
 
-// readAccounts decides which users a mechanism admits, from the JAAS line that applies to it.
+// readAccounts decides which users a mechanism admits, from the JAAS line that applies to it. It
+// fills s.Users with the static users, and sets s.StoredUsers if the stored ones may log in.
+// isKafkaLine is the result of hasKafkaLine.
 func (s *SASLMechanism) readAccounts(jaas JAAS, isKafkaLine bool) (warning string, err error) {
 	var listed map[string]string
 	switch {
@@ -84,7 +87,7 @@ func (s *SASLMechanism) admitNodeLogin(login SASLLogin, isKafkaLine bool) error 
 		return fmt.Errorf("the PLAIN users do not include the node's own; add the option user_%.100s", login.Username)
 	default:
 		s.Users[login.Username] = login.Password
-		s.NodeUser = login.Username
+		s.NodeUser = login.Username // only nodes may log in as this user
 	}
 	return nil
 }
@@ -154,7 +157,7 @@ func mechanismPrefix(listener, mechanism string) string {
 // hasUnknownMechanism reports whether a key has something between its listener's name and its base
 // name that is not a supported mechanism in lower case.
 func (b *Broker) hasUnknownMechanism(name string) bool {
-	prefix := strings.TrimSuffix(name, baseName(name))
+	prefix := strings.TrimSuffix(name, baseName(name)) // the base name has no prefixes
 	for listener := range b.Security {
 		known := []string{prefixOf(listener)}
 		for _, mechanism := range []string{Plain, ScramSHA256, ScramSHA512, OAuthBearer} {

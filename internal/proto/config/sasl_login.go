@@ -25,7 +25,8 @@ const (
 const jaasKey = "sasl.jaas.config"
 
 // SASLLogin holds the credentials with which a client, or a node that connects to another node,
-// authenticates. It converts to saslclient.Config.
+// authenticates. It has the same fields as the SASL client's configuration, saslclient.Config, and
+// converts to it.
 type SASLLogin struct {
 	Mechanism          string
 	Username, Password string // for PLAIN and SCRAM

@@ -77,6 +77,7 @@ func ResolveSASL(static map[string]string, b *Broker) (SASL, error) {
 	if len(b.ControllerListenerNames) > 0 {
 		r.readNodeLogin(&s, b, b.ControllerListenerNames[0], controllerMechanismKey)
 	}
+	// A static user is one in a JAAS line. It yields if a SCRAM user in the metadata replaces it.
 	for _, user := range s.StaticUsers() {
 		if initial, ok := s.InitialUsers[user.Name]; ok && user.YieldsToStored && initial != user.Password {
 			s.Warnings = append(s.Warnings, fmt.Sprintf("%s gives the user %.100q another password than its JAAS "+
@@ -160,9 +161,11 @@ func (r *reader) saslMechanism(listener, name string) (m SASLMechanism, warning 
 	if err != nil {
 		return m, "", err
 	}
-	if err := r.checkPlugins(listener, name, jaas); err != nil {
+	if err := r.checkPlugins(listener, name, jaas); err != nil { // Java classes whose checks would be skipped
 		return m, "", err
 	}
+	// A Kafka line is a sasl.jaas.config with the prefix of both the listener and the mechanism. It
+	// admits exactly the users that it admits on Kafka.
 	warning, err = m.readAccounts(jaas, r.hasKafkaLine(listener, name))
 	if err == nil && name == OAuthBearer {
 		m.OAuth, err = r.oauth()
@@ -235,6 +238,7 @@ func (r *reader) readNodeLogin(s *SASL, b *Broker, listener, mechanismKey string
 		s.Logins[listener] = login
 	}
 	if err == nil && bound {
+		// The other nodes have the same login, so this node must accept it from them.
 		err = own[at].admitNodeLogin(login, r.hasKafkaLine(listener, mechanism))
 	}
 	if err != nil && !alone {

@@ -37,7 +37,7 @@ type Setting struct {
 func (s Setting) Shown() string {
 	switch k, _, ok := LookupBroker(s.Key); {
 	case !ok || k.Sensitive():
-		return Hidden
+		return Hidden // a fixed text in place of the secret
 	case s.Template != "":
 		return Redact(ScopeBroker, s.Key, s.Template)
 	}
@@ -91,6 +91,7 @@ func (s *Settings) Static() map[string]string {
 	for key, set := range s.byKey {
 		values[key] = set.Value
 	}
+	// Kafka's remote.log.storage.system.enable is implied by moldau.remote.storage.url.
 	if _, ok := values[systemEnableKey]; !ok && strings.TrimSpace(values[RemoteStorageURLKey]) != "" {
 		values[systemEnableKey] = "true" // for the tools that look for it
 	}

@@ -18,17 +18,17 @@ type keyDef struct {
 
 // Short names for the tables.
 const (
-	null        = "\x00null"
+	null        = "\x00null" // as a default: the key has none
 	implemented = true
 	noEffect    = false
-	static      = UpdateStatic
+	static      = UpdateStatic // a change needs a restart
 	perBroker   = UpdatePerBroker
 	clusterWide = UpdateClusterWide
 )
 
 // A table holds the keys of one scope.
 type table struct {
-	listed []*Key // sorted by name, without the hidden ones
+	listed []*Key // sorted by name, without the hidden ones, which DescribeConfigs does not list
 	byName map[string]*Key
 }
 
@@ -37,9 +37,9 @@ var tables = map[Scope]table{
 	ScopeBroker: newTable(ScopeBroker,
 		slices.Concat(logKeys, networkKeys, securityKeys, authorizationKeys, clusterKeys,
 			groupCoordinatorKeys, tierKeys), hiddenKeys),
-	ScopeTopic:         newTable(ScopeTopic, topicKeys, nil),
-	ScopeGroup:         newTable(ScopeGroup, groupKeys, nil),
-	ScopeClientMetrics: newTable(ScopeClientMetrics, clientMetricsKeys, nil),
+	ScopeTopic:         newTable(ScopeTopic, topicKeys, nil /* hidden */),
+	ScopeGroup:         newTable(ScopeGroup, groupKeys, nil /* hidden */),
+	ScopeClientMetrics: newTable(ScopeClientMetrics, clientMetricsKeys, nil /* hidden */),
 }
 
 func newTable(scope Scope, listed, hidden []keyDef) table {
@@ -79,7 +79,7 @@ const (
 )
 
 // synonymGroups are sets of broker keys that express the same setting, usually in different units.
-// Each set is in order of precedence.
+// Each set is in order of precedence, and each key has the factor that converts it to milliseconds.
 var synonymGroups = [][]Synonym{
 	{{"log.retention.ms", 1}, {"log.retention.minutes", perMinute}, {"log.retention.hours", perHour}},
 	{{"log.roll.ms", 1}, {"log.roll.hours", perHour}},

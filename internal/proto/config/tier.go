@@ -25,7 +25,9 @@ type RemoteStorage struct {
 	StorageClass    string
 	// VerifyRecords makes a leader download an object before it deletes its own copy of the records.
 	VerifyRecords bool
-	// GraceMs is the time without deletions after a gap in the ownership of the objects (ADR 0050).
+	// GraceMs is the time for which no objects are deleted after a restart of all brokers, or after
+	// taking the objects over from another cluster, because another cluster may still need them
+	// (ADR 0050).
 	GraceMs int64
 
 	TaskInterval       time.Duration // between passes that upload and delete segments
@@ -165,7 +167,8 @@ func (r *reader) readTier(t *Topic) {
 	}
 }
 
-// Compacted reports whether the cleanup policy that a topic's layers ask for includes compact.
+// Compacted reports whether the cleanup policy of a topic includes compact. l has the topic's
+// overrides and the broker's configs.
 func Compacted(l Layers) bool {
 	r := reader{layers: l, scope: ScopeTopic}
 	return slices.Contains(r.list("cleanup.policy"), "compact")
@@ -177,7 +180,7 @@ func (t *Topic) checkTier() error {
 	if !tier.Enabled {
 		return nil
 	}
-	if err := t.checkLocalRetention(""); err != nil {
+	if err := t.checkLocalRetention("" /* prefix */); err != nil {
 		return err
 	}
 	hasOwnLocalRetention := tier.LocalRetentionMs != t.RetentionMs ||
@@ -196,7 +199,7 @@ func (t *Topic) checkTier() error {
 // CheckLocalRetentionDefaults checks that a broker's default local retention does not exceed its
 // default total retention.
 func CheckLocalRetentionDefaults(l Layers) error {
-	l.Resource = nil
+	l.Resource = nil        // no topic's overrides
 	t, _ := ResolveTopic(l) // an invalid value is reported elsewhere
 	return t.checkLocalRetention("log.")
 }

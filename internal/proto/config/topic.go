@@ -58,8 +58,8 @@ type Topic struct {
 	UncleanLeaderElection  bool
 	LeaderThrottled        ThrottledReplicas
 	FollowerThrottled      ThrottledReplicas
-	AcceptsDeadLetters     bool // errors.deadletterqueue.group.enable
-	Tier                   Tier
+	AcceptsDeadLetters     bool // share groups may use it as their dead-letter topic
+	Tier                   Tier // the settings of tiered storage
 	Schemas                SchemaValidation
 }
 
@@ -67,8 +67,8 @@ type Topic struct {
 type SchemaValidation struct{ Keys, Values bool }
 
 // ResolveTopic builds the configuration of a topic from its overrides (l.Resource) and the broker's
-// layers. The error lists every invalid value. The Topic then holds the defaults for those keys, so
-// that an existing log can still be opened.
+// dynamic and static configs. The error lists every invalid value. The Topic then holds the
+// defaults for those keys, so that an existing log can still be opened.
 func ResolveTopic(l Layers) (Topic, error) {
 	r := reader{layers: l, scope: ScopeTopic}
 	t := Topic{
@@ -120,7 +120,7 @@ func ResolveTopic(l Layers) (Topic, error) {
 }
 
 // CheckTopic validates the overrides of a topic. It rejects unknown keys, invalid values, and
-// values that conflict with each other or with the broker's layers. It returns the first error in
+// values that conflict with each other or with the broker's configs. It returns the first error in
 // key order, because the response holds only one (C-37).
 func CheckTopic(l Layers) error {
 	if err := CheckResource(ScopeTopic, l.Resource); err != nil {
@@ -134,7 +134,7 @@ func CheckTopic(l Layers) error {
 		return fmt.Errorf("min.compaction.lag.ms (%d) must not be larger than max.compaction.lag.ms (%d)",
 			t.MinCompactionLagMs, t.MaxCompactionLagMs)
 	}
-	return t.checkTier()
+	return t.checkTier() // compares the local retention with the total retention and the copy lag
 }
 
 // CheckResource validates each override of a topic, group or client metrics subscription in

@@ -175,6 +175,7 @@ func enumeration(allowed []string, equal func(a, b string) bool) validator {
 	}}
 }
 
+// topicNameStrategy finds the schema registry subject of a record as TOPIC-key or TOPIC-value.
 const topicNameStrategy = "io.confluent.kafka.serializers.subject.TopicNameStrategy"
 
 // Validators for individual keys.

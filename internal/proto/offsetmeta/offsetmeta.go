@@ -57,6 +57,7 @@ func BeforeAccept(name string) (original string, isAccepted bool) {
 }
 
 // Accept returns valid metadata in which the entries of the checkpoint have other names. An
+// operator commits it to declare that a stopped application's state is right for its offsets. An
 // application takes whatever state it finds to be right for such an offset. It uses those entries
 // only to recognize local rows that a changelog has lost.
 func Accept(metadata string) string {

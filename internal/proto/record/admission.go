@@ -7,11 +7,12 @@ import (
 
 // admit waits until b may be decompressed for a client, and returns the semaphore that the caller
 // must release. It bounds the memory of decompression independently of the number of connections.
-// Batches that need more than pooledBytesMax are processed one at a time, in their own queue, so
-// that they do not delay the others. The caller must not hold another slot.
+// Batches whose buffer or window needs more than pooledBytesMax (about 8 MiB) are processed one at
+// a time, in their own queue, so that they do not delay the others. The caller must not hold
+// another slot.
 func (c *Codecs) admit(b Batch) *semaphore {
 	if decompressionMemory(b.Codec(), b.payload()) > pooledBytesMax {
-		c.largeSlots.acquire(1)
+		c.largeSlots.acquire(1 /* slots */)
 		return &c.largeSlots
 	}
 	c.slotCountOnce.Do(func() { c.slotCount = max(minSlots, runtime.GOMAXPROCS(0)) })
@@ -31,6 +32,7 @@ type semaphore struct {
 	}
 }
 
+// acquire takes one slot, and waits while all of the given number are in use.
 func (s *semaphore) acquire(slots int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -69,7 +69,7 @@ func appendHeaders(b []byte, headers []moldau.Header) []byte {
 	return b
 }
 
-// bodyLen returns the encoded size of r without its length field.
+// bodyLen returns the encoded size of r without its length field. The attributes take one byte.
 func bodyLen(r Record, timestampDelta int64, offsetDelta int32) int {
 	n := 1 + varintLen(timestampDelta) + varintLen(int64(offsetDelta)) + nullableLen(r.Key) + nullableLen(r.Value) +
 		varintLen(int64(len(r.Headers)))
@@ -109,10 +109,10 @@ func (b *Builder) SizeWith(r Record) int {
 	return b.Size() + varintLen(int64(n)) + n
 }
 
-// Build returns the batch in newly allocated memory, so the builder may be Reset and reused. c may
-// be nil for an uncompressed batch. Build fails if there are no records, if they exceed the maximum
-// batch size, or if Compress fails.
-func (b *Builder) Build(c *Codecs) (Batch, error) { return b.BuildIn(nil, c) }
+// Build returns the batch in newly allocated memory, so the builder may be Reset and reused. c, the
+// pool of compressors, may be nil for an uncompressed batch. Build fails if there are no records,
+// if they exceed the maximum batch size, or if Compress fails.
+func (b *Builder) Build(c *Codecs) (Batch, error) { return b.BuildIn(nil /* mem */, c) }
 
 // BuildIn is like Build, but overwrites mem, such as a previous batch, if its capacity is
 // sufficient.
@@ -147,6 +147,7 @@ func (b *Builder) BuildIn(mem []byte, c *Codecs) (Batch, error) {
 	if b.Control {
 		compression = Compression{} // control batches are never compressed (L-7)
 	}
+	// This compresses the records, and sets the length, the codec and the CRC.
 	out, err := Batch(h).withPayload(mem, c, compression, b.records)
 	if err != nil {
 		return nil, fmt.Errorf("build a batch of %d records at offset %d: %w", b.count, b.BaseOffset, err)

@@ -66,7 +66,7 @@ var ErrCodec = errors.New("unknown compression codec")
 const MaxDecompressedBytes = math.MaxInt32 - 8
 
 // pooledBytesMax is the largest decompression buffer or window that is kept in the pool. It covers
-// the windows of zstd up to level 19.
+// the windows of zstd up to level 19, with a few spare bytes for that decoder.
 const pooledBytesMax = 8<<20 + zstdSlack
 
 // xerialMagic starts the framing of snappy-java: the magic, a version, the oldest compatible
@@ -148,6 +148,7 @@ func (c *Codecs) Decompress(dst []byte, codec Codec, src []byte, limit int64) ([
 	d := c.decompressor(codec, src)
 	defer c.releaseDecompressor(d)
 	start := len(dst)
+	// Stored batches are read even if their frames are of a kind that some clients cannot decode.
 	err := d.reset(codec, src, false /* portableOnly */)
 	for err == nil {
 		var chunk []byte

@@ -200,13 +200,13 @@ func appendXerialBlocks(dst, src []byte) []byte {
 func (b Batch) withPayload(mem []byte, c *Codecs, compression Compression, plain []byte) (Batch, error) {
 	sizeHint := len(plain)
 	if compression.Codec != Uncompressed {
-		sizeHint = len(plain)/2 + 64
+		sizeHint = len(plain)/2 + 64 // a guess; the buffer grows if it is too small
 	}
 	out, err := c.Compress(append(slices.Grow(mem[:0], HeaderLen+sizeHint), b[:HeaderLen]...), compression, plain)
 	if err != nil {
 		return nil, err
 	}
-	if len(out)-Overhead > math.MaxInt32 {
+	if len(out)-Overhead > math.MaxInt32 { // the length field counts neither the base offset nor itself
 		return nil, fmt.Errorf("a batch of %d bytes does not fit its length field", len(out))
 	}
 	batch := Batch(out)

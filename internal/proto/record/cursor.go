@@ -14,10 +14,10 @@ const cursorBytesMax = 3 * MaxDecompressedBytes
 // for many batches.
 type Cursor struct {
 	batch Batch
-	scan  scanner
-	raw   rawRecord
-	at    int32  // index of the next record
-	plain []byte // buffer for the decompressed records
+	scan  scanner   // decodes the uncompressed records
+	raw   rawRecord // the last record, with deltas in place of its offset and timestamp
+	at    int32     // index of the next record
+	plain []byte    // buffer for the decompressed records
 }
 
 // Open positions the cursor before the first record of b, and decompresses b if necessary. b is
@@ -61,7 +61,7 @@ func (c *Cursor) Keys(dst [][]byte) [][]byte {
 	if c.batch == nil {
 		return dst
 	}
-	scan := scanner{bytes: c.scan.bytes, at: c.scan.at}
+	scan := scanner{bytes: c.scan.bytes, at: c.scan.at} // collects no headers
 	var it rawRecord
 	for range c.batch.Count() - c.at {
 		if scan.next(&it) != nil {

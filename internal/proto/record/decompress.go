@@ -24,10 +24,11 @@ type decompressor struct {
 	// consumer. It is set for produced batches, and not for stored ones.
 	portableOnly bool
 	// reencode is set if the frame is valid, but a mainstream consumer would read only part of it.
+	// The broker then compresses a produced batch again.
 	reencode bool
 
 	buf    []byte
-	key    []byte       // scratch memory of stream.readKey
+	key    []byte       // scratch memory for the key of a record that is read from the chunks
 	source bytes.Reader // src, for the decoders that need an io.Reader
 	reader io.Reader    // the gzip or zstd decoder while it streams
 	gzip   gzip.Reader
@@ -55,10 +56,11 @@ func decompressionMemory(codec Codec, src []byte) int {
 			maxBytes = max(maxBytes, n)
 		}
 	case LZ4:
-		maxBytes = lz4BlockMax
+		maxBytes = lz4BlockMax // the largest block of the format
 	case Zstd:
 		content, window, _ := measureZstd(src)
-		// Content up to zstdOneShotMax is decoded at once. Larger content is streamed through the window.
+		// Content up to zstdOneShotMax (2 MiB) is decoded at once. Larger content is streamed
+		// through the window.
 		maxBytes = int(min(content, max(window, zstdOneShotMax)))
 	}
 	return maxBytes
@@ -111,7 +113,8 @@ func (d *decompressor) next() ([]byte, error) {
 	return d.decodeAllZstd()
 }
 
-// buffer returns n bytes of scratch memory. Its content is not preserved when it grows.
+// buffer returns n bytes of scratch memory. Its content is not preserved when it grows. It doubles
+// only up to pooledBytesMax, the largest size that is kept for reuse.
 func (d *decompressor) buffer(n int) []byte {
 	if cap(d.buf) < n {
 		d.buf = make([]byte, max(n, min(2*cap(d.buf), pooledBytesMax)))

@@ -13,11 +13,11 @@ import (
 func BuildEmptyBatch(base, last moldau.Offset, epoch ident.LeaderEpoch) Batch {
 	b := make(Batch, HeaderLen)
 	binary.BigEndian.PutUint64(b[baseOffsetAt:], uint64(base))
-	binary.BigEndian.PutUint32(b[lengthAt:], HeaderLen-Overhead)
+	binary.BigEndian.PutUint32(b[lengthAt:], HeaderLen-Overhead) // excludes the base offset and this field
 	binary.BigEndian.PutUint32(b[leaderEpochAt:], uint32(epoch))
 	b[magicAt] = magic
 	binary.BigEndian.PutUint32(b[lastOffsetDeltaAt:], uint32(last-base))
-	none := int64(-1)
+	none := int64(-1) // no timestamps, producer ID, producer epoch or sequence
 	binary.BigEndian.PutUint64(b[baseTimestampAt:], uint64(none))
 	binary.BigEndian.PutUint64(b[maxTimestampAt:], uint64(none))
 	binary.BigEndian.PutUint64(b[producerIDAt:], uint64(none))

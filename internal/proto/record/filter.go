@@ -42,6 +42,7 @@ func (f *RecordFilter) Each(b Batch, fn func(KeyInfo) bool) error {
 	if _, err := b.CheckRecords(f.codecs); err != nil {
 		return err
 	}
+	// Only the offset, the key and whether the value is null are decoded.
 	return b.forEach(f.codecs, false /* whole */, func(it rawRecord) bool {
 		return fn(KeyInfo{b.BaseOffset() + moldau.Offset(it.offsetDelta), it.key, it.value == nil})
 	})
@@ -52,7 +53,8 @@ type FilterOptions struct {
 	// Horizon is the delete horizon for a batch that has none and keeps a tombstone. It becomes the
 	// base timestamp (L-62). NoTimestamp sets no horizon.
 	Horizon moldau.Timestamp
-	// Marker gives the batch the horizon even if it has no tombstone.
+	// Marker gives the batch the horizon even if it has no tombstone. It is for the batch of a
+	// transaction marker, which expires like a tombstone.
 	Marker bool
 	// MaxBytes limits the size of a rewritten batch, which can be larger than the original.
 	MaxBytes int
@@ -106,6 +108,7 @@ func (f *RecordFilter) rebuild(b Batch, o FilterOptions, highest moldau.Timestam
 	batch, err := b.rewrite(f.out, f.codecs, Compression{Codec: b.Codec()}, o.MaxBytes,
 		func(i int32, h *recordHead) bool {
 			if setHorizon {
+				// The horizon replaces the base timestamp, and the record must keep its timestamp.
 				h.timestampDelta += int64(b.BaseTimestamp() - o.Horizon)
 			}
 			return f.kept[i/64]&(1<<(i%64)) != 0

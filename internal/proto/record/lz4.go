@@ -15,6 +15,7 @@ import (
 const (
 	lz4Magic = 0x184d2204
 
+	// The bits of the header's flags.
 	lz4Version1        = 0x40
 	lz4Independent     = 0x20
 	lz4BlockChecksum   = 0x10
@@ -24,8 +25,8 @@ const (
 
 	lz4Uncompressed = 1 << 31 // in the length of a block
 	lz4BlockMax     = 4 << 20
-	lz4WindowBytes  = 64 << 10
-	lz4RatioMax     = 255
+	lz4WindowBytes  = 64 << 10 // how far a linked block can refer back
+	lz4RatioMax     = 255      // the most that a block can expand
 	lz4LastLiterals = 5
 )
 
@@ -48,7 +49,8 @@ type lz4Frame struct {
 	ended    bool
 }
 
-// begin parses the frame header and returns the bytes after it.
+// begin parses the frame header and returns the bytes after it. portableOnly, which is set for
+// produced batches, rejects the frames that the Java client or librdkafka cannot read.
 func (f *lz4Frame) begin(src []byte, portableOnly bool) ([]byte, error) {
 	// The header has four bytes of magic, the flags, the block descriptor, an optional content size
 	// of eight bytes, and one byte of checksum.
@@ -89,7 +91,7 @@ func (d *decompressor) nextLZ4Block() ([]byte, error) {
 	}
 	header := binary.LittleEndian.Uint32(d.src)
 	d.src = d.src[4:]
-	if header == 0 {
+	if header == 0 { // the end mark
 		return nil, d.endLZ4Frame()
 	}
 	n := int(header &^ lz4Uncompressed)

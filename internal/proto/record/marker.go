@@ -41,7 +41,7 @@ func BuildMarker(
 	b.ProducerID, b.ProducerEpoch = id, epoch
 	b.Transactional, b.Control = true, true
 	b.Add(Record{Timestamp: at, Key: key, Value: value})
-	batch, err := b.Build(nil)
+	batch, err := b.Build(nil /* codecs */)
 	must.NoError(err, "build the marker of producer %d at offset %d", id, base)
 	return batch
 }

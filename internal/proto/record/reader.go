@@ -73,6 +73,7 @@ type excerptReader func(s *stream, raw *rawRecord) (tooLarge bool, err error)
 func (b Batch) excerpts(c *Codecs, read excerptReader) iter.Seq2[Excerpt, error] {
 	return func(yield func(Excerpt, error) bool) {
 		var s stream
+		// Stored batches are read even if some clients could not decompress them.
 		s.open(c, b, false /* portableOnly */)
 		defer s.close()
 		var it rawRecord
@@ -90,8 +91,9 @@ func (b Batch) excerpts(c *Codecs, read excerptReader) iter.Seq2[Excerpt, error]
 }
 
 // FindTimestamp returns the offset and timestamp of the first record of b whose timestamp is at
-// least ts and whose offset is in [from, end). It uses bounded memory, and may wait for other
-// callers that share c. It returns ErrUnreadable if the records cannot be decoded.
+// least ts and whose offset is in [from, end). It uses bounded memory, and may wait, because c
+// limits how many batches are decompressed at a time. It returns ErrUnreadable if the records
+// cannot be decoded.
 func (b Batch) FindTimestamp(
 	c *Codecs, ts moldau.Timestamp, from, end moldau.Offset,
 ) (found Record, ok bool, err error) {
@@ -114,6 +116,8 @@ func (b Batch) FindTimestamp(
 func (b Batch) CheckRecords(c *Codecs) (moldau.Timestamp, error) {
 	highest := moldau.NoTimestamp
 	err := b.forEachOrdered(c, func(r Record) { highest = max(highest, r.Timestamp) })
+	// The header's value stands if there is no record, or if it agrees. Any value below NoTimestamp
+	// counts as NoTimestamp.
 	if b.Count() == 0 || highest == max(b.MaxTimestamp(), moldau.NoTimestamp) {
 		highest = b.MaxTimestamp()
 	}

@@ -8,9 +8,9 @@ import (
 )
 
 // rewrite returns a batch with the header of b and the records for which edit returns true,
-// compressed as specified. edit may change the head of record i. The records are streamed from the
-// decompressor to the compressor, so only the result is held in memory; it overwrites mem if it
-// fits there. The caller must update the CRC.
+// compressed as specified. edit may change the head of record i: its attributes, timestamp delta
+// and offset delta. The records are streamed from the decompressor to the compressor, so only the
+// result is held in memory; it overwrites mem if it fits there. The caller must update the CRC.
 //
 // rewrite returns ErrTooLarge as soon as the result exceeds maxBytes.
 func (b Batch) rewrite(
@@ -26,6 +26,8 @@ func (b Batch) rewrite(
 		buffered := c.bufferedWriter(w)
 		defer c.releaseBufferedWriter(buffered)
 		var s stream
+		// The stream accepts frames that some clients cannot decode. After readHead, s.left is the
+		// size of the rest of the record: its key, value and headers.
 		s.open(c, b, false /* portableOnly */)
 		defer s.close()
 		for i := int32(0); i < b.Count() && s.err == nil; i++ {

@@ -20,14 +20,14 @@ var (
 // SizeOf returns the total size in bytes of the first batch in b. It returns ErrShort if b has
 // fewer than 17 bytes, and ErrLength or ErrMagic for an invalid header. It does not allocate.
 func SizeOf(b []byte) (int, error) {
-	if len(b) < magicAt+1 {
+	if len(b) < magicAt+1 { // the base offset, the length, the leader epoch and the magic byte
 		return 0, ErrShort
 	}
 	length := int32(binary.BigEndian.Uint32(b[lengthAt:]))
 	if b[magicAt] != magic {
 		return 0, ErrMagic
 	}
-	if length < HeaderLen-Overhead {
+	if length < HeaderLen-Overhead { // Overhead is the base offset and the length field, which length omits
 		return 0, ErrLength
 	}
 	return int(length) + Overhead, nil

@@ -160,7 +160,7 @@ func (s *stream) skipHeaders(headers int32) {
 			s.fail(errHeader)
 		}
 		s.copyTo(io.Discard, n)
-		s.copyTo(io.Discard, s.fieldLen(errHeader))
+		s.copyTo(io.Discard, s.fieldLen(errHeader)) // the header's value; n was the length of its key
 	}
 	if s.left > 0 {
 		s.fail(errLeftOver)
@@ -187,7 +187,7 @@ func (s *stream) readHeadFields() recordHead {
 		h.attributes = p[0]
 	}
 	u := s.uvarint(binary.MaxVarintLen64)
-	h.timestampDelta = int64(u>>1) ^ -int64(u&1)
+	h.timestampDelta = int64(u>>1) ^ -int64(u&1) // zigzag decoding
 	h.offsetDelta = s.varint()
 	return h
 }
@@ -197,7 +197,7 @@ func (s *stream) beginRecord() {
 	if !s.fill() {
 		s.fail(errNoRecords)
 	}
-	s.left = math.MaxInt32
+	s.left = math.MaxInt32 // no record limits the read of the length itself
 	length := s.varint()
 	s.left = int(max(length, 0))
 	switch {
@@ -217,6 +217,7 @@ func (s *stream) fieldLen(err error) int {
 	return n
 }
 
+// readKey reads a key of n bytes, and shortens a long one as skim describes.
 func (s *stream) readKey(n int) []byte {
 	isInOnlyChunk := s.source == nil && n <= inlineBytesMax && n <= len(s.bytes)-s.at
 	if isInOnlyChunk && s.more() {

@@ -43,7 +43,7 @@ type Policy struct {
 	Inspector Inspector
 }
 
-// Inspector judges the contents of produced records.
+// Inspector judges the contents of produced records, as schema validation does.
 type Inspector interface {
 	// Inspect returns why a record is rejected, or "". Its arguments are valid until it returns.
 	Inspect(key, value []byte, headers []moldau.Header) string
@@ -133,7 +133,7 @@ const recordSizeMin = 14
 // firstBatchSize returns the size of the first batch in b, in any format version, or 0 if the batch
 // is incomplete.
 func firstBatchSize(b []byte) (int, *Rejection) {
-	if len(b) < Overhead {
+	if len(b) < Overhead { // the base offset and the length field
 		return 0, nil
 	}
 	length := int32(binary.BigEndian.Uint32(b[lengthAt:]))
@@ -215,7 +215,7 @@ func (p *Policy) checkRecords(b Batch, now moldau.Timestamp) (Batch, *Rejection)
 		target = *p.Compression
 	}
 	if b.Codec() != Uncompressed || target.Codec != Uncompressed {
-		defer p.Codecs.admit(b).release()
+		defer p.Codecs.admit(b).release() // waits for one of the limited slots for decompression
 	}
 	validator := recordValidator{
 		bounds:     p.bounds(now),
@@ -249,12 +249,13 @@ func (p *Policy) checkRecords(b Batch, now moldau.Timestamp) (Batch, *Rejection)
 // again so that every consumer can read it.
 func (p *Policy) validateRecords(b Batch, v *recordValidator) (reencode bool, err error) {
 	var s stream
+	// portableOnly rejects the compressed frames that some mainstream consumer could not read.
 	s.open(p.Codecs, b, true /* portableOnly */)
 	defer s.close()
 	if b.Codec() == Uncompressed {
 		return false, v.checkAll(&s, b.Count())
 	}
-	s.budget = MaxDecompressedBytes
+	s.budget = MaxDecompressedBytes // for all records together
 	s.recordBytesMax = cmp.Or(p.RecordBytesMax, MaxDecompressedBytes)
 	err = v.checkAll(&s, b.Count())
 	return s.source.reencode, err
@@ -342,7 +343,7 @@ func (v *recordValidator) checkAll(s *stream, count int32) error {
 		var problem string
 		var err error
 		if v.inspector == nil {
-			err = s.skim(&it)
+			err = s.skim(&it) // decodes only the deltas and the key
 		} else {
 			problem, err = v.inspectNext(s, &it)
 		}
@@ -367,7 +368,7 @@ func (v *recordValidator) checkAll(s *stream, count int32) error {
 // inspectNext reads the next record into it, and returns why the inspector rejects it, or "".
 func (v *recordValidator) inspectNext(s *stream, it *rawRecord) (problem string, err error) {
 	limits := Limits{RecordBytes: s.recordBytesMax, Headers: inspectedHeadersMax + 1}
-	if s.source != nil {
+	if s.source != nil { // the batch is compressed
 		limits.RecordBytes = min(limits.RecordBytes, inspectedBytesMax)
 	}
 	tooLarge, err := s.readLimited(it, limits)

@@ -36,7 +36,7 @@ func (d *decompressor) beginZstd() error {
 		}
 	}
 	if content <= max(window, zstdOneShotMax) {
-		d.buffer(int(content) + zstdSlack)
+		d.buffer(int(content) + zstdSlack) // sizes d.buf for decodeAllZstd
 		return nil
 	}
 	d.source.Reset(d.src)
@@ -68,7 +68,7 @@ func measureZstd(src []byte) (content, window int64, err error) {
 					h.WindowSize, zstdWindowMax)
 			}
 			maxContent, blockBytes := measureZstdBlocks(src[h.HeaderSize:])
-			if h.HasFCS && h.FrameContentSize < uint64(maxContent) {
+			if h.HasFCS && h.FrameContentSize < uint64(maxContent) { // the frame declares its content size
 				maxContent = int64(h.FrameContentSize)
 			}
 			content += maxContent

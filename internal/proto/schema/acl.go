@@ -17,6 +17,7 @@ type AccessControl struct {
 // Type is AccessControlType.
 func (*AccessControl) Type() Type { return AccessControlType }
 
+// fields reads or writes the fields in wire order, depending on c. The record has no tagged fields.
 func (a *AccessControl) fields(c *codec) {
 	c.uuid(&a.ID)
 	c.int8(&a.ResourceType)

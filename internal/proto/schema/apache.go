@@ -18,9 +18,9 @@ const (
 	unregisterControllerType  Type = 29
 )
 
-// apacheOnlyTypes holds the types that DecodeApache accepts in addition to recordTypes. Decode
-// rejects them: Moldau never writes them, and silently skipping a record such as a delegation token
-// would be unsafe.
+// apacheOnlyTypes holds the types that DecodeApache accepts in addition to those that Moldau
+// writes. A type whose content is not needed is decoded as a NoOp. Decode rejects them: Moldau
+// never writes them, and silently skipping a record such as a delegation token would be unsafe.
 var apacheOnlyTypes = map[Type]func() Record{
 	DelegationTokenType:       func() Record { return new(DelegationToken) },
 	zkMigrationStateType:      func() Record { return new(NoOp) }, // ZooKeeper migration ended with Kafka 3.9
@@ -38,7 +38,7 @@ var apacheOnlyTypes = map[Type]func() Record{
 // errors as Decode.
 func DecodeApache(value []byte) (Record, error) {
 	r, err := Decode(value)
-	if !errors.Is(err, ErrVersion) {
+	if !errors.Is(err, ErrVersion) { // ErrVersion: the type or the version is unknown
 		return r, err
 	}
 	c := codec{buf: value}
@@ -76,6 +76,7 @@ type DelegationToken struct {
 // Type is DelegationTokenType.
 func (*DelegationToken) Type() Type { return DelegationTokenType }
 
+// fields reads the leading fields in wire order, and keeps only the owner and the ID.
 func (t *DelegationToken) fields(c *codec) {
 	c.string(&t.Owner)
 	var requester string

@@ -85,7 +85,7 @@ func (c *codec) int8(v *int8) {
 func (c *codec) int16(v *int16) {
 	u := uint16(*v)
 	c.uint16(&u)
-	if !c.writing { // a record that is being encoded may share memory with an image
+	if !c.writing { // a record that is being encoded may share memory with the immutable metadata image
 		*v = int16(u)
 	}
 }
@@ -125,7 +125,7 @@ func (c *codec) uuid(v *ident.UUID) {
 }
 
 func (c *codec) string(v *string) {
-	n := c.nonNullLength(len(*v), 1)
+	n := c.nonNullLength(len(*v), 1 /* minBytes */)
 	if c.writing {
 		c.buf = append(c.buf, *v...)
 	} else {
@@ -135,7 +135,7 @@ func (c *codec) string(v *string) {
 
 // bytes reads or writes a non-nullable byte array. Reading makes a copy.
 func (c *codec) bytes(v *[]byte) {
-	n := c.nonNullLength(len(*v), 1)
+	n := c.nonNullLength(len(*v), 1 /* minBytes */)
 	if c.writing {
 		c.buf = append(c.buf, *v...)
 	} else {
@@ -147,11 +147,11 @@ func (c *codec) bytes(v *[]byte) {
 func (c *codec) nullableString(v **string) {
 	switch {
 	case c.writing && *v == nil:
-		c.length(-1, 1)
+		c.length(-1 /* null */, 1 /* minBytes */)
 	case c.writing:
 		c.string(*v)
 	default:
-		if n := c.length(0, 1); n >= 0 {
+		if n := c.length(0 /* unused when reading */, 1 /* minBytes */); n >= 0 {
 			s := string(c.consume(n))
 			*v = &s
 		}

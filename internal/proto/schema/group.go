@@ -279,7 +279,7 @@ const (
 
 // CurrentAssignment holds a member's epoch, reconciliation state and owned partitions.
 type CurrentAssignment struct {
-	Epoch, Previous int32
+	Epoch, Previous int32 // the member's current and previous epoch
 	State           int8
 	Assigned        []OwnedPartitions
 	Revoking        []OwnedPartitions // pending revocation

@@ -5,7 +5,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// Tagged fields that only Moldau has. Each type of record numbers its own.
+// Tagged fields that only Moldau has. Each type of record numbers its own. In a fields method,
+// which both reads and writes, a tag has its number, whether it is written, and its encoding.
 const (
 	newSpanTag   = 10010 // of NoOp
 	historyTag   = 10011 // of NoOp
@@ -81,7 +82,8 @@ func (o *NoOp) historyField(c *codec) {
 type Elections struct {
 	// OutsideISR is the last of any kind.
 	OutsideISR ident.LeaderEpoch
-	// Recovery is the last in which no replica was known to have all committed records.
+	// Recovery is the last in which no replica was known to have all committed records (an unclean
+	// recovery, KIP-966).
 	Recovery ident.LeaderEpoch
 	// Unclean is the last that an operator requested, or allowed with unclean.leader.election.enable.
 	Unclean ident.LeaderEpoch

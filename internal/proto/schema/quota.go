@@ -24,6 +24,7 @@ type ClientQuota struct {
 // Type is ClientQuotaType.
 func (*ClientQuota) Type() Type { return ClientQuotaType }
 
+// fields reads or writes the fields in wire order, depending on c.
 func (q *ClientQuota) fields(c *codec) {
 	array(c, &q.Entity, 3 /* minBytes */, func(e *QuotaEntity) {
 		c.string(&e.Type)

@@ -46,6 +46,9 @@ type RegisterBroker struct {
 // Type is RegisterBrokerType.
 func (*RegisterBroker) Type() Type { return RegisterBrokerType }
 
+// fields reads or writes the fields in wire order, depending on c. A tag has the number of a tagged
+// field, whether it is written, and its encoding. minBytes is the smallest size of an array
+// element.
 func (r *RegisterBroker) fields(c *codec) {
 	int32Field(c, &r.Broker)
 	if c.version >= 2 {
@@ -120,7 +123,7 @@ func (t *Topic) fields(c *codec) {
 	c.tags()
 }
 
-// Partition creates a partition of a topic. Versions 0–2. R-1.
+// Partition creates a partition of a topic. Versions 0–2.
 type Partition struct {
 	Partition      int32
 	TopicID        ident.TopicID
@@ -136,7 +139,7 @@ type Partition struct {
 	ELR            []ident.BrokerID    // eligible leader replicas, nil: none; version 2
 	LastKnownELR   []ident.BrokerID    // version 2
 	Original       []ident.BrokerID    // the replicas before a running reassignment; version 2, Moldau only
-	Elections      Elections           // version 2, Moldau only
+	Elections      Elections           // the epochs of the last elections outside the ISR; version 2, Moldau only
 }
 
 // Type is PartitionType.
@@ -231,9 +234,11 @@ type PartitionChange struct {
 	ELR          []ident.BrokerID    // version 2
 	LastKnownELR []ident.BrokerID    // version 2
 	Directories  []ident.DirectoryID // version 1
-	Original     []ident.BrokerID    // version 2, Moldau only
+	Original     []ident.BrokerID    // the replicas before a running reassignment; version 2, Moldau only
 	Unclean      bool                // an unclean election that an operator has allowed; version 2, Moldau only
-	// SkippedEpochs is added to the leader epoch, if Leader bumps it. It needs version 2, and level 4 of
+	// SkippedEpochs is added to the leader epoch, if Leader bumps it. It skips the epochs that lost
+	// metadata or a copy of the cluster may have used. Its tag is shared with the other fields
+	// about the ownership of remote objects. It needs version 2, and level 4 of the feature
 	// moldau.version.
 	SkippedEpochs ident.LeaderEpoch
 }

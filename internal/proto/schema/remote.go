@@ -6,7 +6,9 @@ import (
 )
 
 // RemoteSegment describes one object of a partition's remote log. It has no pointers, so the
-// garbage collector does not scan the millions of them that an image can hold.
+// garbage collector does not scan the millions of them that the metadata image can hold. Unlike
+// Kafka, Moldau keeps the segments of tiered storage in the metadata log, with the records of this
+// file.
 type RemoteSegment struct {
 	// The data begins with the batch that contains Base, and End is exclusive. Compaction before a
 	// change of the cleanup policy may have left holes, also at the end.
@@ -49,11 +51,12 @@ type RemoteLogChange struct {
 	// Epochs are the leader epochs of the appended records, in ascending order. They may also cover
 	// other offsets, which are ignored.
 	Epochs []EpochStart
-	// Reindex means that Append has one committed segment, whose object gets another index. Only a
-	// RemoteCommit carries it.
+	// Reindex means that Append has one committed segment, whose object gets another index. Only
+	// the leader's request to the controller (RemoteCommit) carries it, and no record does.
 	Reindex bool
 }
 
+// fields reads or writes the fields in wire order, depending on c.
 func (r *RemoteLogChange) fields(c *codec) {
 	c.uuid(&r.Topic)
 	int32Field(c, &r.Partition)
@@ -97,8 +100,9 @@ func (r *RemoteLog) fields(c *codec) {
 	c.tags()
 }
 
-// AttachRemoteLogs replaces the remote logs of some partitions with the staged ones, and raises their
-// leader epochs. It discards all other staged remote logs of the topic.
+// AttachRemoteLogs completes a restore from remote storage. It replaces the remote logs of some
+// partitions with the staged ones, and raises their leader epochs. It discards all other staged
+// remote logs of the topic.
 type AttachRemoteLogs struct {
 	TopicID    ident.TopicID
 	Partitions []AttachedPartition

@@ -13,7 +13,9 @@ const RemoteTag = 10000
 
 // Message is a request or response about remote logs. It travels in the RemoteTag of the Kafka
 // request that already has the right route and permissions. A server that does not know the tag
-// leaves it out of its response.
+// leaves it out of its response. The fields method both reads and writes a message, depending on
+// the codec. There, a tag has its number, whether it is written, and its encoding. ownerTag is the
+// number of the fields about which cluster owns the objects.
 type Message interface{ fields(c *codec) }
 
 // EncodeMessage returns the encoding of m.
@@ -38,7 +40,7 @@ func DecodeMessage(value []byte, m Message) error {
 type RemoteCommit struct {
 	Changes []RemoteLogChange
 	Cleaned []ident.TopicID // deleted topics that have no objects left
-	Owner   *OwnerChange    // may be nil
+	Owner   *OwnerChange    // what the broker has found out about the objects' owners; may be nil
 }
 
 func (r *RemoteCommit) fields(c *codec) {
@@ -93,7 +95,8 @@ type RemoteAttach struct {
 	// Partitions describes every partition in the last request, and is empty in the others.
 	Partitions     []RemoteAttachPartition
 	NextProducerID ident.ProducerID // is above all producer IDs in the logs
-	// Takeover makes the cluster the owner of the objects. If it is zero, the topic is read-only.
+	// Takeover makes the cluster the owner of the objects, which is the only cluster that may write
+	// and delete them. If it is zero, the topic is read-only.
 	Takeover Ownership
 	DryRun   bool // only validate the request
 }
@@ -102,7 +105,8 @@ type RemoteAttach struct {
 // recognize it, and earlier builds send nothing else, so it must not change.
 const MalformedAttach = "the request to attach remote logs is malformed"
 
-// RemoteAttachPartition describes a remote log to attach, as of its manifest.
+// RemoteAttachPartition describes a remote log to attach, as of its manifest, the object in remote
+// storage that lists its segments.
 type RemoteAttachPartition struct {
 	LeaderEpoch ident.LeaderEpoch
 	Version     int64
@@ -175,9 +179,11 @@ type RemoteLogDescription struct {
 	Bytes    int64
 	// The highest timestamps in the first and the last segment; -1 if there are none.
 	FirstTimestamp, LastTimestamp moldau.Timestamp
-	ReadOnly                      bool       // the cluster does not own the objects
-	Owner                         ident.UUID // of the cluster's heartbeats; zero before the first
-	Original                      ident.UUID // the owner ID to watch if a read-only topic has no claim
+	// A cluster shows that it is running by writing heartbeats to remote storage under a random
+	// owner ID. A claim is an object there that names the owner of a topic.
+	ReadOnly bool       // the cluster does not own the objects
+	Owner    ident.UUID // of the cluster's heartbeats; zero before the first
+	Original ident.UUID // owner ID of the cluster of which this is a copy; replaces a missing claim
 }
 
 func (r *RemoteDescribeResponse) fields(c *codec) {

@@ -2,8 +2,9 @@ package schema
 
 import "github.com/moldau/moldau/internal/proto/ident"
 
-// Heartbeat shows that an owner of objects in remote storage is running (ADR 0050). A cluster commits
-// each heartbeat to its metadata before it writes it to the bucket.
+// Heartbeat shows that an owner of objects in remote storage is running (ADR 0050). The owner is
+// the one cluster that may write and delete a topic's objects. A cluster commits each heartbeat to
+// its metadata before it writes it to the bucket.
 type Heartbeat struct {
 	// Owner is random. A cluster gets a new one when it turns out to be a copy of another.
 	Owner    ident.UUID `json:"owner"`
@@ -13,6 +14,7 @@ type Heartbeat struct {
 	IntervalMs int64  `json:"interval_ms"` // until the next heartbeat
 }
 
+// fields reads or writes the fields in wire order, depending on c.
 func (h *Heartbeat) fields(c *codec) {
 	c.uuid(&h.Owner)
 	int64Field(c, &h.Sequence)
@@ -36,8 +38,9 @@ type Owners struct {
 	Disputes []ident.UUID
 }
 
-// Grace is the period after a gap in a cluster's ownership, during which it deletes no segment objects.
-// The zero value means that there is none.
+// Grace is the period after a gap in a cluster's ownership, during which it deletes no segment
+// objects, because another cluster may still need them. A restart of all brokers is such a gap, and
+// so is a takeover of another cluster's objects. The zero value means that there is none.
 type Grace struct {
 	Active    bool  `json:"active"`
 	ElapsedMs int64 `json:"elapsed_ms,omitempty"` // the sum of the intervals between the heartbeats
@@ -64,12 +67,14 @@ func (s *GraceStep) fields(c *codec) {
 type Ownership struct {
 	ReadOnly   bool  `json:"read_only,omitempty"`
 	Generation int64 `json:"generation,omitempty"` // of this cluster's claim
-	// Former is the last heartbeat of the cluster from which the topic is taken, or zero. A later one
-	// cancels a takeover whose claim is not yet in the bucket, and so does the claim of a third cluster.
-	// For a read-only topic it has only the owner ID of this cluster's original, if that is known.
+	// Former is the last heartbeat of the cluster from which the topic is taken, or zero. A later
+	// one cancels a takeover whose claim is not yet in the bucket, and so does the claim of a third
+	// cluster. For a read-only topic it has only the owner ID of the cluster of which this one is a
+	// copy, if that is known.
 	Former Heartbeat `json:"former,omitzero"`
-	// NeedsEpochSkip is set while the controller has yet to raise the leader epochs of a topic that has
-	// become read-only. It exists only in the metadata, not in requests.
+	// NeedsEpochSkip is set while the controller has yet to raise the leader epochs of a topic that
+	// has become read-only, so that two clusters do not write different records in the same epochs.
+	// It exists only in the metadata, not in requests.
 	NeedsEpochSkip bool `json:"needs_epoch_skip,omitempty"`
 }
 
@@ -84,7 +89,8 @@ func (o *Ownership) fields(c *codec) {
 type OwnerChange struct {
 	Owner ident.UUID // of the cluster's last heartbeat, as far as the broker knows
 	Next  Heartbeat  // to commit, or zero
-	// Rival is a heartbeat of Owner that the broker's metadata lacks, or zero.
+	// Rival is a heartbeat of Owner that the broker's metadata lacks, or zero. It suggests that
+	// another cluster has the same owner ID.
 	Rival Heartbeat
 	// RivalAppeared is set if Rival was written after the cluster had committed a later heartbeat.
 	RivalAppeared bool
@@ -118,5 +124,6 @@ func claimsField(c *codec, claims *[]Claim) {
 	})
 }
 
-// ownerTag is the tagged field with which messages and records carry what ownership has added.
+// ownerTag is the tagged field with which messages and records carry their fields about the
+// ownership of objects.
 const ownerTag = 10070

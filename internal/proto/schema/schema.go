@@ -44,14 +44,14 @@ const (
 
 // The record types that only Moldau has. They are numbered far above Kafka's.
 const (
-	RemoteLogType             Type = 10000
-	RemoteTombstoneType       Type = 10001
-	RemoveRemoteTombstoneType Type = 10002
-	AttachRemoteLogsType      Type = 10003
-	RegistrySchemaType        Type = 10004
-	RegistryVersionType       Type = 10005
-	RegistrySettingsType      Type = 10006
-	RegistryContextType       Type = 10007
+	RemoteLogType             Type = 10000 // changes the list of a partition's segments in remote storage
+	RemoteTombstoneType       Type = 10001 // a deleted topic may still have objects in remote storage
+	RemoveRemoteTombstoneType Type = 10002 // those objects are gone
+	AttachRemoteLogsType      Type = 10003 // gives a topic the segments that were found in remote storage
+	RegistrySchemaType        Type = 10004 // gives a schema of the schema registry its ID
+	RegistryVersionType       Type = 10005 // sets or removes a version of a subject
+	RegistrySettingsType      Type = 10006 // the config and mode of a subject, a context or the registry
+	RegistryContextType       Type = 10007 // the counter of schema IDs of a context, a namespace of subjects
 )
 
 // Record is one metadata record: a pointer to one of the structs of this package.
@@ -135,7 +135,7 @@ func Decode(value []byte) (Record, error) {
 		return nil, fmt.Errorf("%w: frame version %d, only %d is known", ErrVersion, frame, frameVersion)
 	}
 	kind, ok := recordTypes[Type(typ)]
-	if !ok || typ > 0xffff {
+	if !ok || typ > 0xffff { // the conversion to Type has dropped the higher bits
 		return nil, fmt.Errorf("%w: type %d version %d", ErrVersion, typ, version)
 	}
 	if version > uint64(kind.newest) {

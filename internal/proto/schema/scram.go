@@ -20,6 +20,7 @@ type ScramCredential struct {
 // Type is ScramCredentialType.
 func (*ScramCredential) Type() Type { return ScramCredentialType }
 
+// fields reads or writes the fields in wire order, depending on c. The record has no tagged fields.
 func (s *ScramCredential) fields(c *codec) {
 	c.string(&s.User)
 	c.int8(&s.Mechanism)

@@ -28,7 +28,7 @@ func (c *Context) selectAlgorithms() error {
 	if !tls12 && !tls13 {
 		return fmt.Errorf("ssl.enabled.protocols=%s has no supported version; use TLSv1.2, TLSv1.3 or both", protocols)
 	}
-	c.base.CipherSuites = defaultSuites
+	c.base.CipherSuites = defaultSuites // base is the tls.Config that clients and servers share
 	if c.settings.CipherSuites != "" {
 		suites12, suites13 := parseSuites(c.settings.CipherSuites)
 		c.base.CipherSuites = suites12
@@ -39,7 +39,7 @@ func (c *Context) selectAlgorithms() error {
 				"remove the key to use the defaults", c.settings.CipherSuites)
 		}
 		if tls13 && len(suites13) < len(allSuites13) {
-			c.suites13 = suites13
+			c.suites13 = suites13 // it stays nil if all suites of TLS 1.3 are allowed
 			c.warnings = append(c.warnings, "ssl.cipher.suites lists only some suites of TLS 1.3; "+
 				"the listener enforces that, but outgoing connections offer all three, so list the same on every node")
 		}
@@ -77,10 +77,11 @@ type WriteObserver interface {
 	OnNextWrite(f func())
 }
 
-// restrictOfferedSuites makes the server select a listed suite of TLS 1.3, and rejects a client that
-// offers none. crypto/tls has no setting for the suites of that version, but it selects from the very
-// slice that it passes here, and hashes the bytes that it has received. That is not documented, so
-// checkSelectedSuite enforces the result.
+// restrictOfferedSuites makes the server select a listed suite of TLS 1.3, and rejects a client
+// that offers none. crypto/tls has no setting for the suites of that version, but it selects from
+// the very slice that it passes here, and hashes the bytes that it has received. That is not
+// documented, so checkSelectedSuite enforces the result. The returned configuration is always nil,
+// which keeps the current one.
 func (c *Context) restrictOfferedSuites(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	if c.suites13 == nil || !slices.Contains(hello.SupportedVersions, tls.VersionTLS13) {
 		return nil, nil

@@ -28,12 +28,12 @@ const Anonymous = "User:ANONYMOUS"
 // Context holds the decoded TLS settings of one listener or client. It is safe for concurrent use.
 type Context struct {
 	settings   config.TLS
-	identities []identity // the preferred one first; empty if there is no key store
+	identities []identity // the key store's keys with their chains, the preferred one first
 	trusted    []*x509.Certificate
 	roots      *x509.CertPool // nil selects the system's
-	rules      principalRules
-	base       *tls.Config // the settings shared by clients and servers
-	suites13   []uint16    // the listed cipher suites of TLS 1.3; nil unless only some are listed
+	rules      principalRules // ssl.principal.mapping.rules
+	base       *tls.Config    // the settings shared by clients and servers
+	suites13   []uint16       // the listed cipher suites of TLS 1.3; nil unless only some are listed
 	server     *tls.Config
 	warnings   []string
 }
@@ -75,7 +75,7 @@ func New(settings config.TLS, stores Stores, now func() time.Time) (*Context, er
 func (c *Context) configureServer() error {
 	c.server = c.base.Clone()
 	c.server.GetCertificate = c.serverCertificate
-	c.server.GetConfigForClient = c.restrictOfferedSuites
+	c.server.GetConfigForClient = c.restrictOfferedSuites // enforces ssl.cipher.suites for TLS 1.3
 	c.server.VerifyConnection = func(s tls.ConnectionState) error {
 		if err := c.checkSelectedSuite(s); err != nil {
 			return err
@@ -83,6 +83,7 @@ func (c *Context) configureServer() error {
 		if len(s.PeerCertificates) == 0 {
 			return nil
 		}
+		// These are the checks that Java makes and crypto/x509 does not.
 		if err := checkChains(s.VerifiedChains, x509.ExtKeyUsageClientAuth); err != nil {
 			return &tls.CertificateVerificationError{UnverifiedCertificates: s.PeerCertificates, Err: err}
 		}
@@ -184,7 +185,7 @@ func (c *Context) CheckSelfTrust() error {
 	if err == nil && c.server.ClientAuth != tls.NoClientCert {
 		_, err = c.verify(c.clientIdentities()[0].chain, x509.ExtKeyUsageClientAuth)
 	}
-	return Explain(err)
+	return Explain(err) // rewords the error for an operator
 }
 
 // Principal returns the principal of a client that has completed a handshake with Server, such as
@@ -206,7 +207,7 @@ func (c *Context) OwnPrincipal() (string, error) {
 }
 
 func (c *Context) principalOf(cert *x509.Certificate) (string, error) {
-	name, err := certificateName(cert, c.settings.PrincipalSource)
+	name, err := certificateName(cert, c.settings.PrincipalSource) // its subject or its SPIFFE ID
 	if err != nil {
 		return "", err
 	}
@@ -232,7 +233,7 @@ func (c *Context) WithoutIdentity() *Context {
 	}
 	for _, id := range c.identities {
 		for _, cert := range id.chain {
-			roots.AddCert(asAnchor(cert))
+			roots.AddCert(asAnchor(cert)) // ignores unknown critical extensions, as Java does
 		}
 	}
 	return &Context{settings: config.TLS{VerifyHostname: c.settings.VerifyHostname}, roots: roots, base: c.base}

@@ -55,6 +55,7 @@ type explained struct {
 func (e explained) Error() string { return e.message }
 func (e explained) Unwrap() error { return e.cause }
 
+// describe returns why a certificate or the algorithms were rejected, or "" for any other error.
 func describe(err error) string {
 	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		if reason := describeChain(e.UnverifiedCertificates, e.Err); reason != "" {
@@ -137,6 +138,7 @@ func describeChain(chain []*x509.Certificate, err error) string {
 
 var weakSignatures = []x509.SignatureAlgorithm{x509.MD5WithRSA, x509.SHA1WithRSA, x509.DSAWithSHA1, x509.ECDSAWithSHA1}
 
+// alertMeanings completes the sentence "the other side ..." for each text of a TLS alert.
 var alertMeanings = map[string]string{
 	"certificate required": "requires a client certificate, and none is configured",
 	"expired certificate":  "rejected this side's certificate because it has expired or is not valid yet",

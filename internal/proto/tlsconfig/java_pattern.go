@@ -13,7 +13,8 @@ import (
 )
 
 // A javaPattern is a regular expression with the behaviour of java.util.regex. Syntax that package
-// regexp reads differently is translated or rejected, so that no principal differs unnoticed.
+// regexp reads differently is translated or rejected, so that ssl.principal.mapping.rules yields no
+// other principal than on Kafka unnoticed.
 type javaPattern struct {
 	whole *regexp.Regexp // matches an entire name
 	// first and next find a match as their group 1. The text for next starts with the character before
@@ -71,7 +72,7 @@ func compileJavaPattern(pattern string) (*javaPattern, error) {
 // translator converts the tokens of a Java pattern to the syntax of package regexp.
 type translator struct {
 	text        strings.Builder
-	ambiguous   string // the contents of a character class
+	ambiguous   string // the contents of the character class for javaPattern.ambiguous
 	inClass     bool
 	ignoresCase bool
 	beyondASCII bool // the pattern may name a letter outside ASCII

@@ -10,9 +10,11 @@ import (
 )
 
 // decodeJKS decodes a JKS store. Of a trust store, it returns the trusted entries and, like Java,
-// the leaf of each private key entry.
+// the leaf of each private key entry. open has the passwords of the store and of its keys, and its
+// wantKey is set for a key store. store.skipped collects the reasons why entries cannot be used.
 func decodeJKS(file string, open secrets) (store contents, err error) {
 	if strings.ContainsFunc(open.store+open.key, func(r rune) bool { return r > unicode.MaxLatin1 }) {
+		// This error tells the operator how to convert the store with keytool.
 		return store, needsConversion("JKS", "the passwords of a JKS store are limited to Latin-1 characters")
 	}
 	ks := keystore.New(keystore.WithOrderedAliases())

@@ -32,6 +32,7 @@ var (
 	hostName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9-]*(\.[A-Za-z0-9][A-Za-z0-9-]*)*$`)
 )
 
+// nameConstraints and subtree are the NameConstraints and GeneralSubtree of RFC 5280, 4.2.1.10.
 type nameConstraints struct {
 	Permitted []subtree `asn1:"optional,tag:0"`
 	Excluded  []subtree `asn1:"optional,tag:1"`
@@ -47,8 +48,8 @@ type subtree struct {
 // crypto/x509 has checked them too, but it ignores the subject and directory names, and lets the
 // host of an address or URI include its subdomains.
 //
-// Java ignores the constraints of a trusted certificate. With ofAnchor, only those types are checked
-// that crypto/x509 does not know.
+// Java ignores the constraints of a trusted certificate. With ofAnchor, which means that the issuer
+// is such a certificate, only those types are checked that crypto/x509 does not know.
 func checkNameConstraints(cert *x509.Certificate, der []byte, ofAnchor bool) error {
 	var constraints nameConstraints
 	if _, err := asn1.Unmarshal(der, &constraints); err != nil {
@@ -167,7 +168,7 @@ func hasHost(base, host string) bool {
 // canonicalName returns the relative names of an encoded name, most general first, in a form in which
 // case, repeated spaces and Unicode composition do not matter.
 func canonicalName(der []byte) []string {
-	var name []attributeSET
+	var name []attributeSET // the relative distinguished names
 	if _, err := asn1.Unmarshal(der, &name); err != nil {
 		return []string{string(der)}
 	}

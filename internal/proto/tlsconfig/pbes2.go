@@ -40,7 +40,7 @@ type pbkdf2Parameters struct {
 
 // pbkdf2Hashes has the hash function of each HMAC identifier.
 var pbkdf2Hashes = map[string]func() hash.Hash{
-	"":                    sha1.New,
+	"":                    sha1.New, // the default of RFC 8018
 	"1.2.840.113549.2.7":  sha1.New,
 	"1.2.840.113549.2.8":  sha256.New224,
 	"1.2.840.113549.2.9":  sha256.New,

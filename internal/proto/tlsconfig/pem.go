@@ -15,8 +15,10 @@ import (
 // pemBoundary matches the first and the last line of a PEM block, with the surrounding white space.
 var pemBoundary = regexp.MustCompile(`\s*(-----(?:BEGIN|END) [A-Z0-9 ]+-----)\s*`)
 
-// decodePEM decodes certificates and private keys. The line continuations of a properties file
-// turn the line breaks of an inline value into spaces or remove them, so those are not required.
+// decodePEM decodes certificates and private keys. The line continuations of a properties file turn
+// the line breaks of an inline value into spaces or remove them, so those are not required. open
+// has the passwords of the store and of its keys, and its wantKey is set for a key store. Private
+// keys in a trust store are ignored.
 func decodePEM(text string, open secrets) (store contents, err error) {
 	rest := []byte(strings.ReplaceAll(pemBoundary.ReplaceAllString(text, "\n$1\n"), "-----\n\n", "-----\n"))
 	// pem.Decode skips a damaged block. A file that is half written must not yield half a trust store.
@@ -58,11 +60,11 @@ func decodePEMKey(block *pem.Block, password string) (key crypto.PrivateKey, err
 		return x509.ParseECPrivateKey(der)
 	case "ENCRYPTED PRIVATE KEY":
 		key, err = decryptKey(der, password)
-		if errors.Is(err, errCipher) {
+		if errors.Is(err, errCipher) { // the encryption algorithm is not supported
 			const command = "openssl pkcs8 -provider legacy -provider default -topk8 -v2 aes256 -in OLD -out NEW"
 			return nil, fmt.Errorf("%w; with OpenSSL 3, convert the key: %s", err, command)
 		}
 		return key, err
 	}
-	return parseKey(der)
+	return parseKey(der) // unencrypted PKCS#8
 }

@@ -28,6 +28,7 @@ var (
 	oidJavaTrusted   = asn1.ObjectIdentifier{2, 16, 840, 1, 113894, 746875, 1, 1}
 )
 
+// pfx, macData, encryptedData and safeBag are the ASN.1 structures of the same names in RFC 7292.
 type pfx struct {
 	Raw      asn1.RawContent
 	Version  int
@@ -77,6 +78,9 @@ type bag struct {
 	trusted bool   // a certificate that keytool has imported
 }
 
+// decodePKCS12 decodes a key store if open.wantKey is set, and otherwise a trust store. open.store
+// and open.key are the passwords of the store and of its keys. For a store that only Java can read,
+// needsConversion tells the operator how to convert it.
 func decodePKCS12(file []byte, open secrets) (store contents, err error) {
 	bags, skipped, err := readBags(file, open)
 	if errors.Is(err, errCipher) {
@@ -243,7 +247,7 @@ func readPart(part tagged, open secrets) ([]bag, error) {
 	}
 	algorithm := encrypted.Content.Algorithm
 	if !algorithm.Algorithm.Equal(oidPBES2) {
-		return readLegacyPart(part, algorithm, open)
+		return readLegacyPart(part, algorithm, open) // RC2 or 3DES
 	}
 	plaintext, err := decryptPBES2(algorithm, encrypted.Content.Ciphertext, open.store)
 	if err != nil {

@@ -45,7 +45,9 @@ func packersFor(password string) []packer {
 	return packers
 }
 
-// readLegacyPart returns the certificates in an encrypted part.
+// readLegacyPart returns the certificates in an encrypted part, which is one ContentInfo of the
+// file. A bag is one key or certificate. open.store is the password of the store, and open.wantKey
+// is set for a key store. Java trusts only the certificates that keytool has marked as trusted.
 func readLegacyPart(part tagged, algorithm pkix.AlgorithmIdentifier, open secrets) ([]bag, error) {
 	for _, pack := range packersFor(open.store) {
 		bags, err := readPackedPart(pack, part, algorithm, open)
@@ -179,6 +181,7 @@ func packWithMAC(algorithm pkix.AlgorithmIdentifier, key []byte, parts []tagged)
 // plainPart returns an unencrypted part with bags that have no attributes.
 func plainPart(bags ...tagged) tagged { return explicit(oidData, marshal(marshal(bags))) }
 
+// explicit returns a value with its type, in the form that a ContentInfo and a bag have.
 func explicit(kind asn1.ObjectIdentifier, der []byte) tagged {
 	return tagged{kind, asn1.RawValue{Class: asn1.ClassContextSpecific, IsCompound: true, Bytes: der}}
 }

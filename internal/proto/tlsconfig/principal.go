@@ -13,7 +13,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
-// certificateName returns the name of cert to which the mapping rules apply.
+// certificateName returns the name of cert to which the mapping rules apply: its subject or, if
+// source (moldau.ssl.principal.source) asks for it and cert has one, its SPIFFE ID.
 func certificateName(cert *x509.Certificate, source string) (string, error) {
 	if source != config.PrincipalFromSPIFFE {
 		return Subject(cert), nil
@@ -99,6 +100,7 @@ func (rules principalRules) apply(name string) (string, error) {
 		if rule.pattern == nil {
 			return name, nil
 		}
+		// Go's regexp and Java's treat a few characters differently, such as line terminators.
 		if character := rule.pattern.ambiguous.FindString(name); character != "" {
 			return "", fmt.Errorf("the name %.200q has the character %+q, which ssl.principal.mapping.rules might "+
 				"match differently than on Kafka", name, character)

@@ -23,8 +23,8 @@ type encryptedKey struct {
 	Ciphertext []byte
 }
 
-// decryptKey decodes an encrypted PKCS#8 key. The error wraps errCipher or is errKeyPassword if the
-// key cannot be decrypted.
+// decryptKey decodes an encrypted PKCS#8 key. The error wraps errCipher if the encryption algorithm
+// is not supported, and is errKeyPassword if the password is wrong.
 func decryptKey(der []byte, password string) (crypto.PrivateKey, error) {
 	var encrypted encryptedKey
 	if _, err := asn1.Unmarshal(der, &encrypted); err != nil {
@@ -46,6 +46,7 @@ func decryptKey(der []byte, password string) (crypto.PrivateKey, error) {
 	if err != nil {
 		return nil, err
 	}
+	// A wrong password yields garbage, which does not begin like a PrivateKeyInfo.
 	var header struct {
 		Version   int
 		Algorithm pkix.AlgorithmIdentifier

@@ -105,7 +105,8 @@ func needsConversion(storeType, reason string) error {
 		"-srckeystore OLD -destkeystore NEW -deststoretype PKCS12", reason, storeType)
 }
 
-// loadKeyStore returns the identities in the key store that settings select, if any.
+// loadKeyStore returns the identities (private keys with their certificate chains) in the key store
+// that settings select, if any.
 func loadKeyStore(settings config.TLS, file string) (identities []identity, warnings []string, err error) {
 	source := "ssl.keystore.location " + settings.KeyStoreLocation
 	inline := settings.Key != "" || settings.CertificateChain != ""

@@ -115,7 +115,7 @@ func checkCertificate(cert *x509.Certificate, index, length int, usage x509.ExtK
 	if key, ok := cert.PublicKey.(*ecdsa.PublicKey); ok && key.Curve == elliptic.P224() {
 		return errors.New("has a key on the curve secp224r1, which is not supported")
 	}
-	if index == length-1 {
+	if index == length-1 { // the trusted certificate is exempt from the remaining checks
 		return nil
 	}
 	if points := extensionOf(cert, oidDistributionPoints); points != nil && points.Critical {

@@ -55,13 +55,16 @@ func Decode(key Key, version int16, body []byte, budget int64) (kmsg.Request, er
 	return request, nil
 }
 
-// validator checks a request body against its schema and charges its decoded size to a budget.
+// validator checks a request body against its schema and charges its decoded size to a budget. The
+// schema has a structLayout for each struct. A field in it has its range of versions, the first
+// version in which it is nullable, its encoded width if that is fixed, and its size in memory. The
+// reader keeps its first failure, after which ok is false.
 type validator struct {
 	reader
 	version    int16
-	budget     int64 // bytes remaining
-	overBudget bool  // validation failed because the budget ran out
-	path       []string
+	budget     int64    // bytes remaining
+	overBudget bool     // validation failed because the budget ran out
+	path       []string // the names of the fields that enclose the failure, innermost first
 }
 
 // err returns the validation failure with its field path and byte position.
@@ -104,7 +107,7 @@ func (v *validator) checkStruct(s *structLayout) {
 func (v *validator) checkTaggedFields(s *structLayout) {
 	unknown := int64(0)
 	for n := v.uvarint(); n > 0 && v.ok(); n-- {
-		tag, outer := v.openTag()
+		tag, outer := v.openTag() // limits the reader to the field until closeTag
 		f := s.byTag(tag)
 		if f != nil {
 			v.checkValue(f)
@@ -114,7 +117,7 @@ func (v *validator) checkTaggedFields(s *structLayout) {
 		} else {
 			unknown++
 		}
-		v.closeTag(outer, f != nil)
+		v.closeTag(outer, f != nil /* known */)
 	}
 	if unknown > 0 {
 		v.charge(unknownTagsSize + unknown*unknownTagSize)
@@ -143,12 +146,12 @@ func (v *validator) checkValue(f *field) {
 	case kindBytes:
 		v.readSized(v.count(), nullable)
 	case kindStruct:
-		if f.nullable != never && v.int8() == -1 {
+		if f.nullable != never && v.int8() == -1 { // a nullable struct starts with -1 if it is null
 			return
 		}
 		v.charge(f.size)
 		v.checkStruct(f.layout)
-	default:
+	default: // an array
 		n := max(0, v.reader.arrayLen(nullable))
 		v.charge(int64(n) * f.size)
 		v.checkElements(f, n)
@@ -173,8 +176,9 @@ func (v *validator) checkElements(f *field, n int) {
 	}
 }
 
-// JournalTag is the tagged field of DescribeGroups that requests and carries the rebalance journal.
-// It is far above the tags that Kafka assigns.
+// JournalTag is the tagged field of DescribeGroups that requests and carries the rebalance journal,
+// the coordinator's record of a group's recent rebalances. It is far above the tags that Kafka
+// assigns.
 const JournalTag = 10000
 
 // TaggedField returns the value of a tagged field that kmsg does not know, or nil.

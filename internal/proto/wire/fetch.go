@@ -92,7 +92,7 @@ func ParseFetch(version int16, body []byte) (FetchRequest, error) {
 	if hasSessions {
 		q.readForgotten(&r)
 	}
-	if version >= 11 {
+	if version >= 11 { // KIP-392
 		q.Rack = r.string()
 	}
 	q.readTags(&r)
@@ -128,7 +128,7 @@ func (f *FetchRequest) readForgotten(r *reader) {
 
 func (f *FetchRequest) readTags(r *reader) {
 	for n := r.tagCount(); n > 0 && r.ok(); n-- {
-		tag, outer := r.openTag()
+		tag, outer := r.openTag() // limits the reader to the field until closeTag
 		switch tag {
 		case 0:
 			f.ClusterID = r.nullableString()
@@ -144,7 +144,7 @@ func (f *FetchRequest) readTags(r *reader) {
 // readFetchTopic reads one topic and checks its partitions.
 func readFetchTopic(r *reader, version int16) FetchTopic {
 	t := FetchTopic{version: version}
-	if version >= 13 {
+	if version >= 13 { // topic IDs (KIP-516)
 		t.ID = r.uuid()
 	} else {
 		t.Name = r.string()
@@ -169,19 +169,19 @@ func readFetchPartition(r *reader, version int16) FetchPartition {
 		LogStart:         -1,
 		HighWatermark:    math.MaxInt64,
 	}
-	if version >= 9 {
+	if version >= 9 { // KIP-320
 		p.LeaderEpoch = ident.LeaderEpoch(r.int32())
 	}
 	p.Offset = moldau.Offset(r.int64())
-	if version >= 12 {
+	if version >= 12 { // KIP-595
 		p.LastFetchedEpoch = ident.LeaderEpoch(r.int32())
 	}
-	if version >= 5 {
+	if version >= 5 { // KIP-107
 		p.LogStart = moldau.Offset(r.int64())
 	}
 	p.MaxBytes = r.int32()
 	for n := r.tagCount(); n > 0 && r.ok(); n-- {
-		tag, outer := r.openTag()
+		tag, outer := r.openTag() // limits the reader to the field until closeTag
 		switch tag {
 		case 0:
 			p.DirectoryID = r.uuid()
@@ -195,7 +195,7 @@ func readFetchPartition(r *reader, version int16) FetchPartition {
 
 func readForgottenTopic(r *reader, version int16) ForgottenTopic {
 	var t ForgottenTopic
-	if version >= 13 {
+	if version >= 13 { // topic IDs (KIP-516)
 		t.ID = r.uuid()
 	} else {
 		t.Name = r.string()

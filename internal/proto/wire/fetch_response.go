@@ -48,7 +48,8 @@ type FetchResult struct {
 }
 
 // CompactionRemovals describes the tombstones and markers that compaction has removed from the
-// leader's log (ADR 0027).
+// leader's log (ADR 0027). A follower that has missed one of them may keep records that it was
+// meant to delete.
 type CompactionRemovals struct {
 	Count int64         // changes with every removal
 	End   moldau.Offset // none was removed at or above this offset
@@ -77,8 +78,8 @@ type FetchResponse struct {
 	// Omitted is the total length of Splices, in bytes.
 	Omitted int
 
-	appender
-	nesting
+	appender // encodes the primitives of the protocol
+	nesting  // counts the topics and partitions that are declared but not yet written
 }
 
 // Begin starts a response with the given number of topics at the end of dst. version must be in

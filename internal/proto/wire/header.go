@@ -38,7 +38,7 @@ func ParseHeader(frame []byte) (h Header, body []byte, err error) {
 	h.Key = Key(r.int16())
 	h.Version = r.int16()
 	h.CorrelationID = r.int32()
-	if r.ok() && !h.Key.Known() && !h.Key.Private() {
+	if r.ok() && !h.Key.Known() && !h.Key.Private() { // private keys are Moldau's own, between nodes
 		return h, nil, fmt.Errorf("%w %d, version %d", ErrUnknownKey, int16(h.Key), h.Version)
 	}
 	h.ClientID = r.nullableString() // an int16 length even in flexible versions (W-2)

@@ -243,7 +243,7 @@ func (k Key) Known() bool { return k >= 0 && k < keyEnd && keyInfo[k].name != ""
 
 // String returns the name that Kafka uses in metrics and logs, such as InitProducerId.
 func (k Key) String() string {
-	if k.Private() {
+	if k.Private() { // one of Moldau's own keys, which only nodes use
 		return privateKeyNames[k]
 	}
 	if !k.Known() {

@@ -51,7 +51,7 @@ func ParseProduce(version int16, body []byte) (ProduceRequest, error) {
 			ErrUnknownVersion, Produce, version,
 			ProduceVersions.Min, ProduceVersions.Max)
 	}
-	r := reader{src: body, flexible: Produce.Flexible(version)}
+	r := reader{src: body, flexible: Produce.Flexible(version)} // after a failure, ok is false and reads return zero
 	q := ProduceRequest{version: version}
 	q.TransactionalID = r.nullableString()
 	q.Acks = r.int16()
@@ -76,7 +76,7 @@ func ParseProduce(version int16, body []byte) (ProduceRequest, error) {
 // readProduceTopic reads one topic and checks its partitions.
 func readProduceTopic(r *reader, version int16) ProduceTopic {
 	t := ProduceTopic{version: version}
-	if version >= 13 {
+	if version >= 13 { // topic IDs (KIP-516)
 		t.ID = r.uuid()
 	} else {
 		t.Name = r.string()

@@ -53,7 +53,7 @@ type ProduceResult struct {
 // The caller must write exactly as many topics and partitions as it declared; a mismatch fails an
 // assertion.
 type ProduceResponse struct {
-	appender
+	appender // encodes the primitives of the protocol
 	nesting
 }
 
@@ -100,7 +100,7 @@ func (n *nesting) endPartition(a *appender) {
 // Topic starts the next topic and declares its number of partitions. It encodes name up to v12 and
 // id since v13.
 func (r *ProduceResponse) Topic(name []byte, id ident.TopicID, partitions int) {
-	r.beginTopic(&r.appender, r.version >= 13, name, id, partitions)
+	r.beginTopic(&r.appender, r.version >= 13 /* byID */, name, id, partitions)
 }
 
 // Partition appends the next partition's result.
@@ -112,7 +112,7 @@ func (r *ProduceResponse) Partition(p ProduceResult) {
 	if r.version >= 5 {
 		r.int64(int64(p.LogStart))
 	}
-	if r.version >= 8 {
+	if r.version >= 8 { // KIP-467
 		r.count(len(p.RecordErrors))
 		for _, e := range p.RecordErrors {
 			r.int32(e.BatchIndex)
@@ -123,7 +123,7 @@ func (r *ProduceResponse) Partition(p ProduceResult) {
 	}
 	if r.version >= 10 && p.Leader != nil {
 		r.tagCount(1)
-		r.leader(0, *p.Leader)
+		r.leader(0 /* tag */, *p.Leader)
 	} else {
 		r.tagCount(0)
 	}
@@ -132,7 +132,7 @@ func (r *ProduceResponse) Partition(p ProduceResult) {
 
 // leader appends a tagged CurrentLeader.
 func (a *appender) leader(tag uint32, l CurrentLeader) {
-	a.tag(tag, 4+4+1)
+	a.tag(tag, 4+4+1) // the size: the ID, the epoch and a count of tags
 	a.int32(int32(l.ID))
 	a.int32(int32(l.Epoch))
 	a.tagCount(0)
@@ -147,7 +147,7 @@ func (a *appender) endpoints(supported bool, nodes []NodeEndpoint) {
 	}
 	size := uvarintLen(uint32(len(nodes) + 1))
 	for _, n := range nodes {
-		size += 4 + compactLen(n.Host) + 4 + compactLen(n.Rack) + 1
+		size += 4 + compactLen(n.Host) + 4 + compactLen(n.Rack) + 1 // the ID, host, port, rack and a count of tags
 	}
 	a.tagCount(1)
 	a.tag(0, size)
@@ -171,6 +171,6 @@ func (r *ProduceResponse) End(throttleMs int32, nodes []NodeEndpoint) []byte {
 	must.True(r.topics == 0 && r.partitions == 0, "a Produce response lacks %d topics and %d partitions", r.topics,
 		r.partitions)
 	r.int32(throttleMs)
-	r.endpoints(r.version >= 10, nodes)
+	r.endpoints(r.version >= 10 /* supported */, nodes)
 	return r.buf
 }
