@@ -82,8 +82,8 @@ func (o *NoOp) historyField(c *codec) {
 type Elections struct {
 	// OutsideISR is the last of any kind.
 	OutsideISR ident.LeaderEpoch
-	// Recovery is the last in which no replica was known to have all committed records (an unclean
-	// recovery, KIP-966).
+	// Recovery is the last in which no replica was known to have all committed records, so that the
+	// new leader began in the RECOVERING state (KIP-704).
 	Recovery ident.LeaderEpoch
 	// Unclean is the last that an operator requested, or allowed with unclean.leader.election.enable.
 	Unclean ident.LeaderEpoch

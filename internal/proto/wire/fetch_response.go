@@ -48,8 +48,8 @@ type FetchResult struct {
 }
 
 // CompactionRemovals describes the tombstones and markers that compaction has removed from the
-// leader's log (ADR 0027). A follower that has missed one of them may keep records that it was
-// meant to delete.
+// leader's log (ADR 0027). A follower that has not fetched a removed tombstone or marker would
+// never apply it, so it may have to copy the log again.
 type CompactionRemovals struct {
 	Count int64         // changes with every removal
 	End   moldau.Offset // none was removed at or above this offset

@@ -20,7 +20,9 @@ const (
 	// request is empty or the node cannot serve it.
 	QuorumRequest Key = 10002
 
-	// The requests of cluster formation, whose JSON bodies node/formation defines.
+	// The requests of cluster formation, whose JSON bodies node/formation defines. ProbeCluster
+	// asks a node about its cluster, AssignNodeID asks for a node ID for a new node, and
+	// PromoteVoter asks the quorum's leader to make a node a voter.
 	ProbeCluster Key = 10010
 	AssignNodeID Key = 10011
 	PromoteVoter Key = 10012
@@ -40,8 +42,9 @@ const (
 	// WriteDeadLetters appends a batch to a dead-letter topic. Its bodies are a [DeadLettersRequest] and a
 	// [DeadLettersResponse].
 	WriteDeadLetters Key = 10050
-	// LoadSharePartitions tells a leader of share partitions that it must keep loaded. node/share
-	// defines its JSON body, and its response is empty.
+	// LoadSharePartitions tells a leader which share partitions it must keep loaded although no
+	// member fetches, for example because they have dead letters to write. node/share defines its
+	// JSON body, and its response is empty.
 	LoadSharePartitions Key = 10060
 	// AccessRegistry carries a request of the schema registry to the active controller. node/cluster
 	// defines its JSON bodies.
@@ -87,8 +90,9 @@ type Identity struct {
 	// Founder is the directory ID of the node that founded the cluster, or zero if it is unknown. It
 	// tells apart two clusters that were founded with the same configured cluster ID.
 	Founder ident.DirectoryID `json:"founder,omitzero"`
-	// Generation counts the recoveries of the cluster's metadata quorum. Each one gives the cluster a
-	// new Founder. Origin is the founder before the first, or zero if there was none or it is unknown.
+	// Generation counts the recoveries of the cluster's metadata quorum, in which an operator makes
+	// one node the only voter after most voters were lost. Each one gives the cluster a new
+	// Founder. Origin is the founder before the first, or zero if there was none or it is unknown.
 	Generation int               `json:"generation,omitempty"`
 	Origin     ident.DirectoryID `json:"origin,omitzero"`
 	// Joining is true while the node has no metadata log, and so belongs to no generation.
@@ -163,7 +167,8 @@ type HelloMessage struct {
 const (
 	// MoldauVersionMax is the highest level of the feature moldau.version that this release supports.
 	MoldauVersionMax = 5
-	// remoteLogsVersion is the level that encodedHello.ReadsRemoteLogs stands for.
+	// remoteLogsVersion is the level that encodedHello.ReadsRemoteLogs stands for: the node can
+	// read the metadata records of tiered storage.
 	remoteLogsVersion = 3
 )
 
