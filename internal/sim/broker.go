@@ -26,9 +26,9 @@ import (
 type broker struct {
 	*node
 	id        ident.BrokerID
-	lifecycle *controller.Lifecycle
-	pollDue   *event
-	onStopped func() // set during a controlled shutdown
+	lifecycle *controller.Lifecycle // decides when to register and to send heartbeats
+	pollDue   *event                // wakes the broker for its next registration or heartbeat
+	onStopped func()                // set during a controlled shutdown
 
 	image    *metadata.Image // the metadata that the replicas reflect; nil before the registration
 	replicas []*localReplica

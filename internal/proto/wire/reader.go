@@ -212,7 +212,7 @@ func (r *reader) tagCount() uint32 {
 }
 
 // openTag reads a tagged field's header and restricts the reader to the field's bytes. The caller
-// must pass outer to closeTag.
+// must pass outer, the reader's previous limit, to closeTag.
 func (r *reader) openTag() (tag uint32, outer int) {
 	tag = r.uvarint()
 	size := r.uvarint()

@@ -17,15 +17,16 @@ type ReplicaFault struct {
 
 // WarningsTag is the tagged field of DescribeLogDirs that requests the problems of a broker that
 // its replicas do not show, such as an unavailable remote store. In the response it holds a JSON
-// array of sentences.
-// In DescribeQuorum, it likewise requests the warnings about outdated builds.
+// array of sentences. In DescribeQuorum, it likewise requests the warnings about nodes that run an
+// outdated build of Moldau.
 const WarningsTag = 10003
 
 // SuspectsTag is the tagged field of DescribeLogDirs that requests the brokers that are unfenced but
 // sick, as far as a broker knows. In the response it holds a JSON array of Suspect.
 const SuspectsTag = 10031
 
-// Suspect is a broker that the active controller suspects, or whose disk hangs (ADR 0043).
+// Suspect is a broker that the active controller regards as unhealthy, or whose disk hangs (ADR
+// 0043).
 type Suspect struct {
 	Broker  int32  `json:"broker"`
 	Message string `json:"message"` // a sentence that names the broker

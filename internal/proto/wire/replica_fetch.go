@@ -23,7 +23,8 @@ type ReplicaFetch struct {
 	Forgotten                     []ReplicaFetchPartition // only Topic and Index are sent
 }
 
-// ReplicaFetchPartition is one partition of a ReplicaFetch. DirectoryID is not sent.
+// ReplicaFetchPartition is one partition of a ReplicaFetch. FetchPartition holds the partition's
+// fields of Kafka's Fetch request, of which DirectoryID is not sent.
 type ReplicaFetchPartition struct {
 	Topic ident.TopicID
 	FetchPartition
@@ -100,7 +101,8 @@ type ReplicaFetchResponse struct {
 }
 
 // FetchedPartition is the result for one partition. CompactionRemovals describes the tombstones and
-// markers that compaction has removed from the leader's log.
+// markers that compaction has removed from the leader's log. It is a Moldau extension, which
+// travels in the tagged field removalsTag.
 type FetchedPartition struct {
 	Topic                   ident.TopicID
 	Index                   int32
@@ -163,7 +165,8 @@ func readFetchedPartition(r *reader, topic ident.TopicID) FetchedPartition {
 	return p
 }
 
-// WakeFetchRequest identifies the Fetch request that a [WakeFetch] completes.
+// WakeFetchRequest identifies the Fetch request that a [WakeFetch] completes. WakeFetch is Moldau's
+// own request, with which a follower ends the wait of its Fetch so that it can send the next one.
 type WakeFetchRequest struct{ SessionID, SessionEpoch int32 }
 
 // AppendTo appends the request body to dst.
@@ -183,7 +186,8 @@ func ParseWakeFetch(body []byte) (WakeFetchRequest, error) {
 }
 
 // VerifyLogRequest names the records that a [VerifyLog] asks the leader to check: those that a
-// fetch of MaxBytes at Offset returns.
+// fetch of MaxBytes at Offset returns. VerifyLog is Moldau's own request, which a follower sends
+// after it has received corrupt records.
 type VerifyLogRequest struct {
 	Topic    ident.TopicID
 	Index    int32

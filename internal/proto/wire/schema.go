@@ -45,7 +45,8 @@ type structLayout struct {
 	tags   []field
 }
 
-// schema is the compiled layout of a request, which Decode validates against.
+// schema is the compiled layout of a request, against which Decode validates a body before kmsg,
+// the protocol package of franz-go, reads it.
 type schema struct {
 	once       sync.Once
 	root       *structLayout
@@ -53,7 +54,8 @@ type schema struct {
 	maxVersion int16
 }
 
-// schemas holds the schema of each key, compiled from schemaText on first use.
+// schemas holds the schema of each key, compiled from schemaText on first use. schemaText is the
+// table that describes each request as text, and keyEnd is one more than the highest API key.
 var schemas [keyEnd]schema
 
 // schemaOf returns the schema of a key, or nil if the key is unknown.
@@ -122,7 +124,8 @@ func (p *schemaParser) parseStruct(closing string, t reflect.Type) *structLayout
 	return s
 }
 
-// parseField parses one field of the struct type t.
+// parseField parses one field of the struct type t: its name, its type, and in any order its
+// versions, "?" with the versions that allow null, and "#" with its tag.
 func (p *schemaParser) parseField(t reflect.Type) (f field, tagged bool) {
 	f = field{name: p.next(), max: never, nullable: never}
 	member, ok := t.FieldByName(f.name)
@@ -176,7 +179,8 @@ var fixedTypes = map[string]struct {
 	"uuid": {16, reflect.Array},
 }
 
-// parseType parses the type of field f and checks it against the kmsg type t.
+// parseType parses the type of field f and checks it against the kmsg type t. "[" begins an array
+// of structs, "{" a nested struct, and "[]" an array of strings or fixed-size values.
 func (p *schemaParser) parseType(f *field, t reflect.Type) {
 	word := p.next()
 	want := reflect.Slice

@@ -10,7 +10,8 @@ const (
 	SetAsideOperationTag = 10011
 )
 
-// SetAside describes a directory of records that a broker has kept instead of discarding them.
+// SetAside describes a directory of records that a broker has kept instead of discarding them, for
+// example at a truncation that may have removed the last copy of committed records.
 type SetAside struct {
 	Broker    int32     `json:"broker"`
 	Name      string    `json:"name"` // identifies it on the broker
@@ -20,7 +21,7 @@ type SetAside struct {
 	From      int64     `json:"fromOffset"` // any earlier records in the files were not discarded
 	Bytes     int64     `json:"bytes"`
 	Time      time.Time `json:"time"`
-	Cause     string    `json:"cause"`
+	Cause     string    `json:"cause"`  // a short name for why the records were set aside
 	Reason    string    `json:"reason"` // the cause as a clause
 	// NeedsDecision is false for records that were probably never committed, and expire.
 	NeedsDecision bool `json:"needsDecision"`
