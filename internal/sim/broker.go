@@ -32,7 +32,7 @@ type broker struct {
 
 	image    *metadata.Image // the metadata that the replicas reflect; nil before the registration
 	replicas []*localReplica
-	monitor  monitor
+	monitor  monitor // tracks the health of the disk and of the links to other brokers
 
 	coordinators  coordinator.Table
 	groups        *coordinator.Coordinator[*group.Groups, group.Record]
@@ -70,6 +70,7 @@ func newBroker(n *node) *broker {
 		Endpoints:     []schema.Endpoint{{Name: "PLAINTEXT", Host: n.name, Port: 9092}},
 		Static:        static,
 	}, t.heartbeat)
+	// A partition calls this when it needs the checkpoint files written, as before a truncation.
 	b.directory.Checkpoint = func(p *partition.Partition) { b.replica(p.Name).scheduleTruncation() }
 	b.startCoordinators()
 	b.startMonitor()
@@ -105,6 +106,8 @@ func (b *broker) runPendingWork() {
 		return
 	}
 	epoch := b.lifecycle.Epoch()
+	// A broker epoch is the offset of the registration, so the broker starts its replicas once its
+	// metadata includes that record.
 	if b.image == nil && epoch >= 0 && b.metadata.Image().Offset() >= moldau.Offset(epoch) {
 		b.metadata.Subscribe(b.reconcile)
 	}
@@ -117,6 +120,7 @@ func (b *broker) runPendingWork() {
 
 // pollLifecycle sends the registration or heartbeat that is due.
 func (b *broker) pollLifecycle() {
+	// SeeksClock asks for extra heartbeats until another node's clock has confirmed the time.
 	request := b.lifecycle.Poll(b.Now(), controller.BrokerStatus{
 		Image:           b.metadata.Image(),
 		Ready:           b.isServing(),
@@ -135,19 +139,21 @@ func (b *broker) pollLifecycle() {
 		return
 	}
 	b.pollDue.cancel()
+	// The request carries this node's time, and the response the median of all nodes' clocks.
 	receive := b.clock.Send(request)
 	b.askController(request, func(response kmsg.Response) {
 		receive(response)
 		b.lifecycle.HandleResponse(b.Now(), response)
 		b.handleVerdict(response)
 		if epoch := b.lifecycle.Epoch(); epoch >= 0 {
-			b.machine.disk.intactEpoch = epoch
+			b.machine.disk.intactEpoch = epoch // the next process registers with it as PreviousEpoch
 		}
 		b.pollDue = b.after(b.lifecycle.Deadline().Sub(b.Now()), func() {}) // runPendingWork polls again
 	})
 }
 
-// reportLog implements controller.BrokerStatus.ReportLog.
+// reportLog describes the local log of a leaderless partition, so that the controller can choose a
+// leader. It returns false if there is no such log or it is still loading.
 func (b *broker) reportLog(t *metadata.Topic, index int32) (controller.LogReport, bool) {
 	r := b.replica(moldau.TopicPartition{Topic: t.Name, Partition: index})
 	if r == nil || r.Loading() {
@@ -171,7 +177,7 @@ func (b *broker) shutDown(stopped func()) {
 
 // stop closes the logs and exits.
 func (b *broker) stop() {
-	if b.onCrash != nil {
+	if b.onCrash != nil { // an injected crash is about to end the process
 		return
 	}
 	clean := b.image != nil
@@ -210,7 +216,8 @@ func (b *broker) reconcile(delta *metadata.Delta) {
 	}
 }
 
-// isrCheckDelay is the time between two checks of a partition whose ISR is unsettled.
+// isrCheckDelay is the time between two checks of a partition whose ISR is unsettled, which means
+// that its leader may soon have a change to propose.
 const isrCheckDelay = 50 * time.Millisecond
 
 // scheduleISRCheck asks the leaders for ISR proposals soon. One request is in flight at a time.
@@ -226,6 +233,8 @@ func (b *broker) proposeISRChanges() {
 	for _, r := range b.replicas {
 		if proposal, ok := r.ProposeISR(b.image); ok {
 			b.tracef("proposes for %v: %+v", r.Name, proposal)
+			// The checker later compares the committed ISR changes with the proposals in the
+			// ledger.
 			r.ledger.proposedIn[proposal.PartitionEpoch] = true
 			for _, m := range proposal.InSync {
 				r.ledger.caughtUp[m] = true

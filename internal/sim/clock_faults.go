@@ -12,6 +12,8 @@ const wrongClockError = 8 * 24 * time.Hour
 // clock that is days ahead, days behind or right. The clocks of the others jump by minutes at most,
 // and are set right by a restart.
 func (sim *simulation) breakClock(m *machine) bool {
+	// wrongClock is that first machine. skew is the error of the running process's clock, and
+	// clockError that of the next process.
 	if sim.wrongClock == nil && sim.committed.BrokerCount() > 1 {
 		sim.wrongClock = m
 	}

@@ -26,6 +26,7 @@ func runConsumer(c *client, partitions []moldau.TopicPartition) {
 			respond(b.consume(tp, offset, readCommitted))
 		})
 		if code != errcode.None {
+			// Retention deletes records only in trimmedTopic, so the consumer skips ahead there.
 			if code == errcode.OffsetOutOfRange && tp.Topic == trimmedTopic {
 				positions[i] = min(offset+5, c.sim.ledgers[tp].end)
 			}
@@ -55,7 +56,7 @@ func (c *client) checkConsumed(
 ) moldau.Offset {
 	var aborting []ident.ProducerID
 	for b := range batches(result.records) {
-		if c.sim.mayHaveGaps(tp) {
+		if c.sim.mayHaveGaps(tp) { // records may have been deleted before they were uploaded
 			offset = max(offset, b.BaseOffset())
 		}
 		known := c.sim.ledgers[tp].at(offset)
@@ -79,6 +80,7 @@ func (c *client) checkConsumed(
 		}
 		// The marker need not be committed yet: as in Kafka, a restarted replica counts every
 		// transaction as stable whose marker it has. The coordinator's decision is final by then.
+		// decide fails the run if another source has reported the opposite outcome.
 		c.sim.decide(known.transaction, !slices.Contains(aborting, b.ProducerID()), "a read_committed consumer")
 	}
 	return offset

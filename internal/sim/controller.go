@@ -20,7 +20,8 @@ func (n *node) startController() {
 	})
 }
 
-// maybeStartTicking starts the ticks of a controller that has become active.
+// maybeStartTicking starts the ticks of a controller that has become active. A tick is one round of
+// its periodic work, such as fencing silent brokers.
 func (n *node) maybeStartTicking() {
 	if n.metadata.IsActive() && !n.ticking {
 		epoch := n.quorum.Status().Epoch
@@ -61,6 +62,7 @@ func (n *node) askController(request kmsg.Request, done func(kmsg.Response)) {
 	}
 	var delay time.Duration
 	_, isISRProposal := request.(*kmsg.AlterPartitionRequest)
+	// injecting is set during the phase of a run that has faults.
 	if isISRProposal && n.sim.injecting && n.scheduler.chance(n.sim.plan.proposalDelayRate) {
 		// The proposal may arrive after its sender has given up on it.
 		delay = n.scheduler.between(0, n.sim.plan.timeouts.request*3/2)

@@ -27,6 +27,8 @@ func (sim *simulation) awaitConvergence() {
 		}
 		sim.runFor(200 * time.Millisecond)
 	}
+	// sim.committed is the newest committed metadata. Upgrade returns the feature records that it
+	// still lacks.
 	if missing := controller.Upgrade(sim.committed, nil /* voters */); missing != nil {
 		sim.failf("INV-V2: %d features were never finalized", len(missing))
 	}
@@ -42,7 +44,7 @@ func (sim *simulation) awaitConvergence() {
 			r := sim.machines[id].broker().replica(tp)
 			sim.compareReplicas(r, leader)
 			if sim.plan.tiering.enabled && tp.Topic == dataTopic {
-				sim.auditTiers(r)
+				sim.auditTiers(r) // reads the remote and the local log from offset 0
 			}
 		}
 	}
@@ -62,6 +64,8 @@ func (sim *simulation) compareReplicas(r, leader *localReplica) {
 		return
 	}
 	values := make(keyValues)
+	// The records below the local log's start are in remote storage. r.ledger.values, to which the
+	// result is compared, is the checker's record of the committed value of each key.
 	for offset := r.LogStart(); offset < r.log.Start() && sim.failure == nil; {
 		result, code := r.broker.consume(r.Name, offset, false /* readCommitted */)
 		if code != errcode.None || len(result.records) == 0 {
@@ -151,13 +155,13 @@ func (sim *simulation) checkPartitionRecovered(tp moldau.TopicPartition, p *meta
 	if p.Leader == ident.NoBroker || p.Recovering || isUnderReplicated || isReassigning {
 		return fmt.Errorf("%v has %s", tp, describe(p))
 	}
-	end := sim.ledgers[tp].end
+	end := sim.ledgers[tp].end // after the last committed batch that the checker has seen
 	for i, id := range p.Replicas {
 		r := sim.machines[id].broker().replica(tp)
 		if r == nil || !r.Online() {
 			return fmt.Errorf("%v is not online on broker %d", tp, id)
 		}
-		if i == 0 && sim.plan.lossy { // a lossy run does not track the committed batches
+		if i == 0 && sim.plan.lossy { // the run may lose committed records, so the replicas need only agree
 			end = r.log.End()
 		}
 		if r.log.End() != end || r.LastStableOffset() != end {

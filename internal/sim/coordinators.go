@@ -24,6 +24,9 @@ func coordinatorPartition(topic string) moldau.TopicPartition {
 	return moldau.TopicPartition{Topic: topic}
 }
 
+// startCoordinators creates the coordinators without goroutines; stepCoordinators runs them. Their
+// state machines get clock.Confirms, which reports whether a time is known to have passed. An
+// Effect is work that a state machine asks for, such as sending markers.
 func (b *broker) startCoordinators() {
 	options := coordinator.Options{Env: b.env, Logger: b.logger}
 	b.groups = coordinator.NewStepped(coordinator.Kind[*group.Groups, group.Record]{
@@ -74,7 +77,8 @@ func (r *localReplica) notifyCoordinator() {
 	}
 }
 
-// runTxnCommand runs a command on this broker's transaction coordinator.
+// runTxnCommand runs a command on this broker's transaction coordinator. execute gets a ticket,
+// which identifies the waiting caller in case the reply is deferred.
 func runTxnCommand[T any](
 	b *broker,
 	execute func(*txn.Transactions, time.Time, rsm.Ticket) txn.Output,
@@ -157,8 +161,10 @@ func (b *broker) addToTransaction(id string, producer rsm.Producer, tp moldau.To
 	})
 }
 
-// sendMarkers performs a txn.Markers effect of the coordinator that leads in epoch.
+// sendMarkers writes the transaction markers m for the coordinator that leads partition index of
+// __transaction_state in epoch, and reports to it which were written.
 func (b *broker) sendMarkers(index int32, epoch ident.LeaderEpoch, m *txn.Markers) {
+	// written starts with the partitions of deleted topics, which need no marker.
 	routes, written := m.Route(b.image, index, epoch)
 	marker := coordinator.Marker{
 		Producer:         m.Producer,
@@ -193,7 +199,7 @@ func (b *broker) sendMarkers(index int32, epoch ident.LeaderEpoch, m *txn.Marker
 
 func (b *broker) reportMarkers(index int32, m *txn.Markers, written []moldau.TopicPartition) {
 	b.transactions.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{
-		Internal: true,
+		Internal: true, // exempt from the limits that reject the commands of clients
 		Execute: func(ts *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 			return ts.OnMarkersWritten(now, ticket, m, written)
 		},
@@ -239,9 +245,9 @@ func (b *broker) commitOffset(request offsetCommit, done func(struct{}, errcode.
 	}
 	commit := &group.Commit{
 		Group:         request.group,
-		Generation:    -1,
-		Version:       5,
-		Retention:     -1,
+		Generation:    -1, // the client is not a group member
+		Version:       5,  // of the request
+		Retention:     -1, // the broker's default
 		Transactional: request.transactionalID != "",
 		Offsets: []group.CommitOffset{
 			{Partition: moldau.TopicPartition{Topic: dataTopic}, Topic: im.Topic(dataTopic).ID, Next: request.next},
@@ -262,6 +268,8 @@ func (b *broker) commitOffset(request offsetCommit, done func(struct{}, errcode.
 	verify := false
 	if commit.Transactional {
 		command.TxnProducer = &request.producer
+		// verify is set if the partition must first be added to the transaction. The guard is
+		// Kafka's verification guard (KIP-890).
 		command.Guard, verify = r.StartCoordinatorVerification(request.producer.ID, request.producer.Epoch)
 	}
 	if !verify {
@@ -286,7 +294,7 @@ func (b *broker) fetchOffset(id string, respond func(fetchedOffset, errcode.Code
 	epoch := r.Epoch()
 	request := &group.Fetch{Group: id, Stable: true, Partitions: []moldau.TopicPartition{{Topic: dataTopic}}, Epoch: -1}
 	b.groups.Do(r.Name.Partition, coordinator.Command[*group.Groups, group.Record]{
-		Access: coordinator.MostlyReads,
+		Access: coordinator.MostlyReads, // it usually writes no records
 		Execute: func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.FetchOffsets(now, ticket, request)
 		},

@@ -19,7 +19,8 @@ const (
 	observerTraffic = "metadata fetch"
 )
 
-// costPlan describes a cluster with Kafka's default timeouts and no random faults.
+// costPlan describes a cluster with Kafka's default timeouts and no random faults. Its three quorum
+// voters are dedicated controllers.
 func costPlan(brokers int) plan {
 	return plan{
 		voters:             3,
@@ -149,7 +150,7 @@ func (sim *simulation) measureBrokerFailure(name string, m *machine, announced b
 		if announced {
 			n.announceExit()
 		}
-		m.powered = announced
+		m.powered = announced // a machine without power does not even refuse connections
 		sim.awaitAllBrokers(func(im *metadata.Image) bool { return im.Broker(m.id).Fenced })
 	})
 	if n := sim.committed.LeaderlessCount(); n > 0 {

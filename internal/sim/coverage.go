@@ -22,7 +22,7 @@ const (
 	isrShrinks
 	isrExpansions
 	isrRejections
-	suspectsRemoved
+	suspectsRemoved // ISR members that the controller removed as unhealthy
 	truncations
 	logRestarts
 	replicasReplaced
@@ -74,11 +74,11 @@ const (
 	deleteRecordsFault
 	tieringToggleFault
 	copyPauseFault
-	copiesStarted
-	takeoversRefused
+	copiesStarted    // clones or restores of a cluster that share its bucket
+	takeoversRefused // the topic's owner was alive, or another cluster was taking it too
 	ownersChanged
-	ownersGivingUp
-	gracePeriodsEnded
+	ownersGivingUp    // clusters that stopped changing a topic's objects because another one uses them
+	gracePeriodsEnded // deletions allowed again after the wait that follows a restart or takeover
 
 	recordsAccepted // the first counter of the share group
 	deadLettersCommitted

@@ -19,12 +19,13 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// The faults in this file change a disk behind the back of its node. The marker files and the boot
-// ID may still say that nothing was lost.
+// The faults in this file change a disk behind the back of its node. The clean shutdown marker and
+// the operating system's boot ID may still say that nothing was lost.
 
 // toleratesBadDisk reports whether the disk of m may silently lose records now. No other broker may
 // be degraded, that is, still recovering from such a loss, and records must be committed on at
-// least two replicas.
+// least two replicas. A lossy plan, whose other faults may already lose committed records, is
+// excluded.
 func (sim *simulation) toleratesBadDisk(m *machine) bool {
 	otherIsDegraded := slices.ContainsFunc(sim.brokers, func(b *machine) bool { return b != m && b.degraded })
 	return m.isBroker && sim.plan.minISR >= 2 && !sim.plan.lossy && !otherIsDegraded
@@ -51,10 +52,10 @@ func (sim *simulation) spoilDisk(m *machine, spoil func()) bool {
 		return false
 	}
 	m.degraded = true
-	m.badDisk = true
+	m.badDisk = true // the broker may not notice its loss
 	n := m.node
 	stopped := func() {
-		m.lossUnreported = true
+		m.lossUnreported = true // until the broker has registered again
 		spoil()
 		sim.restartLater(m)
 	}
@@ -77,7 +78,7 @@ func (sim *simulation) stopOtherBrokers(except *machine) {
 	for _, m := range sim.brokers {
 		stop := pick(sim.scheduler, sim.kill, sim.shutDown)
 		sim.operator.after(sim.between(0, 10*sim.plan.latencyMax), func() {
-			if m != except && m.node != nil && m.node.onCrash == nil {
+			if m != except && m.node != nil && m.node.onCrash == nil { // no crash is pending
 				stop(m)
 			}
 		})
@@ -106,6 +107,8 @@ func (m *machine) restoreCopy() {
 	old.fs = old.fs.Crash(memfs.All, 0 /* seed */)
 	old.created = m.disk.created
 	old.lastShutdown = m.disk.lastShutdown
+	// intactEpoch is the last broker epoch whose writes the disk claims to have, or -1 for none.
+	// The claim may now be false.
 	old.intactEpoch = pick(m.sim.scheduler, old.intactEpoch, m.disk.intactEpoch, -1)
 	m.disk = old
 	m.copy = nil

@@ -15,7 +15,7 @@ import (
 
 // fault is a failure or an administrative operation.
 type fault struct {
-	name counter
+	name counter // the coverage counter of the fault
 	// inject applies the fault to a machine whose node is running, and schedules its repair. It
 	// returns false if the fault is not possible now.
 	inject func(sim *simulation, m *machine) bool
@@ -52,7 +52,8 @@ func allFaults() []fault {
 	}
 }
 
-// injectFaults injects faults at random times while sim.injecting is set.
+// injectFaults injects faults at random times while sim.injecting is set, which is the first phase
+// of a run.
 func (sim *simulation) injectFaults() {
 	sim.operator.after(sim.between(0, 2*sim.plan.faultInterval), func() {
 		if !sim.injecting {
@@ -95,7 +96,7 @@ func (sim *simulation) kill(m *machine) bool {
 	n := m.node
 	m.crash(func() {
 		if sim.chance(0.5) { // the platform has no boot ID, so the broker cannot rule out a power loss
-			m.disk.intactEpoch = -1
+			m.disk.intactEpoch = -1 // no broker epoch is known to have kept all its writes
 		}
 		n.announceExit()
 		sim.restartLater(m)
@@ -106,7 +107,7 @@ func (sim *simulation) kill(m *machine) bool {
 // toleratesLoss reports whether m may lose committed records now. That is the promise which the
 // checker enforces: a record is committed on at least min.insync.replicas replicas, so it survives
 // if fewer brokers than that are degraded at the same time (KIP-966). A broker is degraded from a
-// fault that may lose records until it is back in all its ISRs.
+// fault that may lose records until it is back in all its ISRs. A lossy plan gives up that promise.
 func (sim *simulation) toleratesLoss(m *machine) bool {
 	degraded := 0
 	for _, b := range sim.brokers {
@@ -114,19 +115,21 @@ func (sim *simulation) toleratesLoss(m *machine) bool {
 			degraded++
 		}
 		if b.badDisk && b != m {
-			return false // an election counts on all disks but one
+			return false // b may have lost records silently, and an election tolerates only one such disk
 		}
 	}
 	return sim.plan.lossy || degraded < sim.plan.minISR
 }
 
 func (sim *simulation) cutPower(m *machine) bool {
+	// In a synced plan, every topic has flush.messages=1.
 	losesRecords := m.isBroker && !sim.plan.synced
 	if losesRecords && !sim.toleratesLoss(m) {
 		return false
 	}
 	m.degraded = m.degraded || losesRecords
 	m.crash(func() {
+		// The controller cannot know of the loss until the broker registers again.
 		m.lossUnreported = m.lossUnreported || losesRecords
 		m.losePower()
 		sim.restartLater(m)
@@ -184,6 +187,8 @@ func (sim *simulation) emptyDisk(m *machine) bool {
 	return true
 }
 
+// toleratesVoterLoss reports whether a voter may lose its disk: the cluster has formed, and the
+// other voters keep a majority of a voter set that is not changing.
 func (sim *simulation) toleratesVoterLoss() bool {
 	votersMayChange := sim.plan.has(voterChangeFault) || sim.replacingVoter
 	clientsStarted := len(sim.clients) > 0

@@ -36,6 +36,8 @@ func (r *localReplica) fetch(leader *machine, epoch ident.LeaderEpoch, failures 
 	again := func(delay time.Duration, failures int) {
 		b.after(min(delay, fetchBackoffMax), func() { r.fetch(leader, epoch, failures) })
 	}
+	// While the replica has disk work to finish, NextFetch returns ErrFetchDeferred and calls the
+	// function afterwards.
 	position, err := r.NextFetch(epoch, func() { again(0 /* delay */, 0 /* failures */) })
 	if err != nil {
 		isExpected := errors.Is(err, partition.ErrFetchDeferred) || errors.Is(err, partition.ErrNotFollower)
@@ -69,6 +71,8 @@ func (r *localReplica) fetch(leader *machine, epoch ident.LeaderEpoch, failures 
 		case replica.Restart:
 			b.tracef("restarts %v at %d: %v", r.Name, action.Offset, action.Err)
 			b.sim.count(logRestarts)
+		// AwaitSnapshot retries while the follower downloads a producer snapshot from the remote
+		// log.
 		case replica.Retry, replica.AwaitSnapshot:
 			again(8*action.Delay, 0 /* failures */) // fewer retries make a run cheaper
 			return
@@ -76,6 +80,7 @@ func (r *localReplica) fetch(leader *machine, epoch ident.LeaderEpoch, failures 
 		r.fetch(leader, epoch, 0 /* failures */)
 	}
 	if failures == 0 {
+		// The health monitor reports a leader whose response is overdue. 0 means that none is due.
 		r.responseDue = b.scheduler.now + b.sim.plan.timeouts.fetchWait
 	}
 	call(b.process, leader, rpc[replica.FetchResponse]{
@@ -106,7 +111,7 @@ type waitingFetch struct {
 	knownHighWatermark moldau.Offset
 	respond            func(replica.FetchResponse)
 	timeout            *event
-	readAt             replicaState
+	readAt             replicaState // at the last read that found nothing new
 }
 
 // replicaState holds the values whose change wakes a waiting fetch.
@@ -155,9 +160,11 @@ func (r *localReplica) serveWaitingFetches() {
 // tryRespond reads for f, and responds if the result is news for the follower or f has expired.
 func (r *localReplica) tryRespond(f *waitingFetch, expired bool) bool {
 	f.read.Replica.Brokers = r.broker.image
+	// The verdict is the controller's view of the brokers' health. A follower that it regards as
+	// unfit is kept out of the ISR unless the ISR needs it.
 	f.read.Replica.Suspected = !r.broker.monitor.Status().Verdict.CanFollow(f.read.Replica.ID, r.broker.id)
 	result := r.Read(f.read)
-	if result.ISRUnsettled {
+	if result.ISRUnsettled { // the leader may have an ISR change to propose
 		r.broker.scheduleISRCheck()
 	}
 	failed := result.Code != errcode.None || result.Diverging
@@ -166,6 +173,8 @@ func (r *localReplica) tryRespond(f *waitingFetch, expired bool) bool {
 		f.readAt = r.state()
 		return false
 	}
+	// CompactionRemovals, a Moldau extension, describes the tombstones and markers that compaction
+	// has removed from the leader's log.
 	f.respond(replica.FetchResponse{
 		Code:               result.Code,
 		HighWatermark:      result.HighWatermark,
@@ -210,7 +219,7 @@ func (b *broker) consume(tp moldau.TopicPartition, offset moldau.Offset, readCom
 		b.scheduler.failf("INV-S1: offset %d of %v is out of range on broker %d, whose log starts at %d",
 			offset, tp, b.id, r.LogStart())
 	}
-	if result.Remote == nil {
+	if result.Remote == nil { // the records are in the local log
 		return consumed{r.copyRecords(result), result.Aborted}, result.Code
 	}
 	c, found, err := r.readRemote(b.store, result.Remote, request, result.End)

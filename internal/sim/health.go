@@ -24,7 +24,8 @@ type sickness struct {
 	proxied bool
 }
 
-// sicknessTime returns how long a fault lasts, which may be long enough to be suspected.
+// sicknessTime returns how long a fault lasts, which may be long enough for the controller to
+// suspect the broker, that is, to regard it as unhealthy.
 func (sim *simulation) sicknessTime() time.Duration {
 	return pick(sim.scheduler, sim.outage(), sim.between(5*time.Second, 8*time.Second))
 }
@@ -84,7 +85,8 @@ func (m *machine) stopProxy(d time.Duration) {
 	m.node.announceRefusal(health.Refusal{Proxied: true, StillConnected: true})
 }
 
-// announceRefusal lets the peers conclude what they can from a refused connection to n.
+// announceRefusal lets the peers conclude what they can from a refused connection to n. It proves
+// that the process has ended unless a proxy is in between or another connection is still open.
 func (n *node) announceRefusal(r health.Refusal) {
 	if !r.ProvesExit() {
 		return
@@ -106,7 +108,8 @@ func (m *machine) isOtherNode(p *process) bool {
 	return p.address != int(m.id) && p.address >= 0 && p.address < len(m.sim.machines)
 }
 
-// monitor is the part of a broker that drives its health.Monitor.
+// monitor is the part of a broker that drives its health.Monitor, which derives the broker's health
+// report from samples of disk latency and of overdue fetch responses.
 type monitor struct {
 	*health.Monitor
 	diskOps     []time.Duration // the start times of the operations in progress
@@ -160,6 +163,7 @@ func (b *broker) sampleHealth() {
 		}
 	}
 	b.monitor.Observe(s, b.Now())
+	// Try a new connection to each broker that the monitor holds to be unreachable.
 	for _, o := range b.monitor.Status().Report.Unreachable {
 		call(b.process, b.sim.machines[o.Broker], rpc[struct{}]{
 			interBroker: true,
@@ -174,7 +178,8 @@ func (b *broker) sampleHealth() {
 	}
 }
 
-// handleVerdict passes the controller's response, which may be nil, to the monitor.
+// handleVerdict passes the controller's response, which may be nil, to the monitor. A heartbeat
+// response carries a verdict, which lists the brokers that the controller suspects.
 func (b *broker) handleVerdict(response kmsg.Response) {
 	v, ok := controller.HeartbeatVerdict(response)
 	if !ok {
@@ -183,12 +188,13 @@ func (b *broker) handleVerdict(response kmsg.Response) {
 	if s := v.Suspect(b.id); s != nil && b.monitor.Status().Verdict.Suspect(b.id) == nil {
 		b.tracef("is suspected: %v", s)
 	}
-	if b.monitor.Answered(v, b.Now()) {
+	if b.monitor.Answered(v, b.Now()) { // the monitor wants a test write to the disk
 		b.onDisk(func() { b.monitor.Probed(b.Now()) })
 	}
 }
 
-// abandons reports whether the broker turns away the clients of a partition that it leads.
+// abandons reports whether the broker turns away the clients of a partition that it leads according
+// to its metadata, because another replica has probably taken over.
 func (b *broker) abandons(tp moldau.TopicPartition) bool {
 	status, p := b.monitor.Status(), b.image.Partition(tp)
 	return p != nil && status.Abandons(b.id, p)

@@ -12,6 +12,7 @@ import (
 
 // checkImage checks a committed image of node n against those of the other nodes.
 func (sim *simulation) checkImage(n *node, im *metadata.Image) {
+	// n.checked is the node's previous image, and sim.committed the newest one of any node.
 	if n.checked != nil && im.Offset() < n.checked.Offset() {
 		sim.failf("INV-M1: the metadata of %s went back from offset %d to %d", n.name, n.checked.Offset(), im.Offset())
 	}
@@ -41,7 +42,7 @@ func (sim *simulation) checkImage(n *node, im *metadata.Image) {
 				sim.operator.tracef("metadata %d: %v has %s", im.Offset(), tp, describe(p))
 			}
 			sim.checkPartition(tp, before, p)
-			sim.checkSuspicion(old, im, tp)
+			sim.checkSuspicion(old, im, tp) // checks an ISR shrink that only a broker's poor health explains
 			sim.checkCandidates(sim.ledgers[tp])
 		}
 	}
@@ -102,6 +103,9 @@ func (sim *simulation) checkBrokers(old, im *metadata.Image) {
 		if epochWentBack || epochReused {
 			sim.failf("INV-M3: the epoch of broker %d went from %d to %d", b.ID, before.Epoch, b.Epoch)
 		}
+		// The running process has registered, so the controller knows of any loss. The broker stays
+		// degraded, which means recovering, until it is in all its ISRs. badDisk marks a loss that
+		// the broker may not have noticed.
 		if m.isUp() && m.node.incarnation == b.Incarnation && !m.isStopping() {
 			m.lossUnreported = false
 			m.degraded = m.degraded && (!isInAllISRs(im, b.ID) || m.broker().hasDamagedReplica())
@@ -198,14 +202,16 @@ func (sim *simulation) checkReplicas(b *broker) {
 		if sim.plan.tiering.enabled && !b.dead {
 			sim.checkTiers(r)
 		}
-		if sim.plan.lossy {
+		if sim.plan.lossy { // the run's faults may lose committed records
 			continue
 		}
 		l, end := r.ledger, r.log.End()
+		// r.verified is the high watermark up to which the log has been compared with the ledger.
 		if end < r.verified {
 			sim.failf("INV-R14: broker %d truncated %v to offset %d, below its high watermark %d",
 				b.id, r.Name, end, r.verified)
 		}
+		// Only trimmedTopic has retention that deletes records.
 		if r.LogStart() > 0 && r.Name.Topic != trimmedTopic {
 			sim.failf("INV-R8: the log of %v on broker %d starts at offset %d, although no records were deleted",
 				r.Name, b.id, r.LogStart())
@@ -215,10 +221,12 @@ func (sim *simulation) checkReplicas(b *broker) {
 		if r.HighWatermark() > r.verified {
 			sim.verifyCommitted(r)
 		}
+		// Check if more is committed, if the log was truncated, or if this is its first check (-1).
 		if l.end > committedBefore || end < r.checkedEnd || r.checkedEnd < 0 {
 			sim.checkCandidates(l)
 		}
 		r.checkedEnd = end
+		// A leader reports its high watermark only once that has reached the start of its epoch.
 		reportsStaleOffset := r.HighWatermark() < l.end && r.IsLeader() && r.HighWatermarkCaughtUp()
 		if reportsStaleOffset && sim.isInCurrentEpoch(r) {
 			sim.failf("INV-R13: broker %d reports %d as the latest offset of %v, but %d is committed",
@@ -261,8 +269,8 @@ func (r *localReplica) readLog(from, end moldau.Offset) (data []byte) {
 }
 
 // checkCandidates checks that every replica that the controller could elect, which is every member
-// of the ISR and the ELR, has all committed records (INV-R11), and for a synced topic on its disk.
-// Replicas whose log is not open are checked when it is opened.
+// of the ISR and the ELR, has all committed records (INV-R11), and with flush.messages=1
+// (plan.synced) has them on its disk. Replicas whose log is not open are checked when it is opened.
 func (sim *simulation) checkCandidates(l *ledger) {
 	if l.end == 0 {
 		return

@@ -18,7 +18,7 @@ type ledger struct {
 	name    moldau.TopicPartition
 	batches []*committedBatch
 	end     moldau.Offset
-	serials map[uint32]uint32                      // by client: the serial of its last batch
+	serials map[uint32]uint32                      // by client: the number of its last batch
 	open    map[ident.ProducerID][]*committedBatch // batches that have no marker yet
 	values  keyValues                              // only for compactedTopic
 	// caughtUp holds the broker epochs with which followers were proposed for the ISR.
@@ -26,7 +26,7 @@ type ledger struct {
 	// proposedIn holds the partition epochs in which a leader has proposed an ISR.
 	proposedIn map[int32]bool
 	leaders    map[ident.LeaderEpoch]*broker
-	archive    archive
+	archive    archive // the batches that have reached the remote log
 }
 
 // committedBatch describes a batch in a ledger.
@@ -202,7 +202,7 @@ func (sim *simulation) decide(t *transaction, commit bool, source string) {
 // INV-T8).
 func (sim *simulation) checkAcknowledged(tp moldau.TopicPartition, id batchID, base moldau.Offset) {
 	sim.count(batchesAcknowledged)
-	if sim.plan.lossy {
+	if sim.plan.lossy { // the run's faults may lose committed records
 		return
 	}
 	if c := sim.ledgers[tp].at(base); c == nil || c.base != base || c.id != id {

@@ -23,11 +23,11 @@ type machine struct {
 	powered  bool
 	disk     *disk
 	node     *node // nil while no process runs
-	previous *node
+	previous *node // the last node that has exited, or nil
 
 	// degraded is set from a fault that may remove committed records until the broker is back in
-	// the ISR of all its partitions. Unless the plan is lossy, fewer than min.insync.replicas
-	// brokers are degraded at a time.
+	// the ISR of all its partitions. Unless the run allows the loss of committed records, fewer
+	// than min.insync.replicas brokers are degraded at a time.
 	degraded bool
 	// lossUnreported is set from such a fault until the broker has registered again. The controller
 	// cannot know of the loss before that.
@@ -36,7 +36,7 @@ type machine struct {
 	badDisk bool
 	copy    *disk // an older state of the disk, or nil
 
-	sickness
+	sickness // faults that leave the process running, such as a hung disk or a proxy outage
 
 	clockError     time.Duration // how wrong the clock of the next process is
 	storeDownUntil time.Duration // the object store is unreachable from this machine
@@ -99,6 +99,7 @@ func (m *machine) start() {
 		if !m.powered && m.previous != nil {
 			m.previous.announceExit() // the peers' connections are reset as soon as the host is back
 		}
+		// A proxy in front of the node hides an exit from the peers until now.
 		if m.proxied && m.previous != nil {
 			m.previous.announceRefusal(health.Refusal{}) // another process answers at its address
 		}
@@ -167,6 +168,7 @@ func (n *node) announceExit() {
 
 // losePower discards some or all of the unsynced writes. No process may be running.
 func (m *machine) losePower() {
+	// memfs.Keeps lists the ways in which unsynced writes may survive, such as all, none or torn.
 	keep := pick(m.sim.scheduler, memfs.None, pick(m.sim.scheduler, memfs.Keeps...))
 	m.kernel.tracef("loses power and keeps %v of the unsynced writes", keep)
 	d := m.disk

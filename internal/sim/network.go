@@ -64,7 +64,7 @@ func (n *network) send(from, to *process, kind string, size func() int, deliver 
 		if s.chance(0.5) { // TCP retransmits it when the partition ends
 			l.held = append(l.held, e)
 		}
-	case s.chance(n.lossRate):
+	case s.chance(n.lossRate): // the message is lost
 	case s.chance(n.delayRate):
 		s.enqueue(e, s.now+s.between(0, delayMax))
 	default:
@@ -146,10 +146,11 @@ func call[T any](from *process, to *machine, r rpc[T]) {
 			}
 		})
 	}
+	// The machine's kernel is a process that never dies, so it can refuse or reset the connection.
 	n := to.node // a request never reaches a process that started after it was sent
 	net.send(from, to.kernel, r.kind, r.requestSize, func() {
 		switch {
-		case !to.powered, r.interBroker && to.sim.now < to.portBlockedUntil:
+		case !to.powered, r.interBroker && to.sim.now < to.portBlockedUntil: // the call times out
 		case n == nil, to.isBehindStoppedProxy(from):
 			finish(to.kernel, none, errRefused)
 		case n.dead:

@@ -24,7 +24,7 @@ type node struct {
 	machine     *machine
 	incarnation ident.UUID
 	env         env.Env
-	clock       *cluster.Clock // shows the cluster's time, and Now that of the machine
+	clock       *cluster.Clock // the median of all nodes' clocks; process.Now is the machine's own
 	logger      *slog.Logger
 	connections []*connection
 	onCrash     func() // set once the node is about to crash
@@ -55,7 +55,7 @@ func newNode(m *machine) *node {
 		incarnation: sim.newUUID(),
 		metadata:    cluster.NewMetadata(),
 	}
-	n.skew = m.clockError + sim.between(0, 200*time.Millisecond)
+	n.skew = m.clockError + sim.between(0, 200*time.Millisecond) // the error of its wall clock
 	n.env = env.Env{Clock: n.process, FS: m.disk.fs, Rand: sim.fill, Go: n.spawn}
 	n.logger = slog.New(&traceHandler{node: n})
 	n.clock = cluster.NewClock(n.process, n.logger, sim.plan.timeouts.heartbeat)
@@ -95,9 +95,11 @@ func (n *node) openQuorum() (err error) {
 		SnapshotBytes:      int64(p.snapshotBytes),
 		SnapshotChunkBytes: p.snapshotChunkBytes,
 	}
+	// The founders are the initial voters. One with a replaced disk is no longer among them.
 	if int(n.machine.id) < len(n.sim.founders) && !d.replaced {
 		o.Voters = n.sim.founders
 	}
+	// The seeds are the nodes that are or may become voters. They are asked for the leader.
 	for _, m := range n.sim.machines[:min(len(n.sim.machines), p.seeds())] {
 		o.Seeds = append(o.Seeds, m.voter().Address)
 	}
@@ -116,7 +118,8 @@ func (l countingLog) Reset(to moldau.Offset) error {
 	return l.Log.Reset(to)
 }
 
-// spawn implements env.Env.Go. fn runs as one event after a short delay.
+// spawn implements env.Env.Go, with which production code starts a goroutine. fn runs as one event
+// after a short delay.
 func (n *node) spawn(name string, fn func()) {
 	delay := n.scheduler.between(0, n.sim.plan.syncTimeMax)
 	if strings.HasPrefix(name, "metadata") {
@@ -187,7 +190,7 @@ func (t transport) machine(v quorum.Voter) *machine {
 
 func (t transport) Send(to quorum.Voter, message []byte) {
 	sim, m := t.n.sim, t.machine(to)
-	copies := 1
+	copies := 1 // the network sometimes duplicates a message
 	if sim.chance(sim.net.delayRate) {
 		copies = 2
 	}

@@ -105,10 +105,12 @@ func (sim *simulation) createTopics() {
 			return
 		}
 	}
+	// A lossy plan is one that may lose committed records.
 	configs := []kmsg.CreateTopicsRequestTopicConfig{
 		{Name: minISRKey, Value: kmsg.StringPtr(strconv.Itoa(p.minISR))},
 		{Name: "unclean.leader.election.enable", Value: kmsg.StringPtr(strconv.FormatBool(p.lossy && sim.chance(0.5)))},
 	}
+	// In a synced plan, every record is on disk before it is acknowledged.
 	if p.synced {
 		configs = append(configs, kmsg.CreateTopicsRequestTopicConfig{
 			Name:  "flush.messages",
@@ -125,6 +127,7 @@ func (sim *simulation) createTopics() {
 		})
 	}
 	add(dataTopic, p.partitions)
+	// trimmedTopic has a small retention.bytes.
 	if p.retention {
 		add(trimmedTopic, 1)
 	}
@@ -170,12 +173,13 @@ func (sim *simulation) replaceVoter() {
 	})
 }
 
-// promote takes one step for a controller that is not a voter. It has no promotion of its own, so
-// only the voter set or a reserved seat can bring it in, whichever leader took the previous step. A
+// promote takes one step for a controller that is not a voter. The steps are to reserve its seat,
+// to remove the voter with its old disk, and to add it. A different leader may take each one. A
 // reserved seat is a note in the metadata that the node becomes a voter again with whichever disk
 // it has.
 func (n *node) promote(v quorum.Voter) {
 	membership := n.metadata.Membership()
+	// The voter with the old disk has been silent for long enough to count as down.
 	candidate := formation.Candidate{Replica: formation.Replica(v), PredecessorSilence: formation.VoterSilenceMax}
 	switch change := formation.NextVoterChange(membership, candidate); {
 	case change.Replace != nil && membership.Seats[v.ID] != formation.Reserved:

@@ -25,18 +25,18 @@ type plan struct {
 	lossy         bool
 	coordinators  bool // clients use transactions and commit offsets
 	compaction    bool // the topic compactedTopic exists
-	retention     bool // the topic trimmedTopic exists
+	retention     bool // the topic trimmedTopic, which has a small retention.bytes, exists
 	tiering       tieringPlan
 	shareGroup    bool // share consumers read dataTopic, with the settings in delivery
 	delivery      config.ShareDelivery
 	sharePauseMax time.Duration // between the polls of a share consumer
 
-	segmentBytes, fetchBytes          int
-	snapshotBytes, snapshotChunkBytes int
+	segmentBytes, fetchBytes          int // segment.bytes, and the limit of a follower's fetch
+	snapshotBytes, snapshotChunkBytes int // metadata log between snapshots; size of one transfer
 	timeouts                          timeouts
 	latencyMin, latencyMax            time.Duration
 	syncTimeMax                       time.Duration
-	lossRate, delayRate               float64
+	lossRate, delayRate               float64 // probability per network message
 
 	faults            []fault
 	faultsAtStartup   bool          // faults begin before the cluster has formed
@@ -60,6 +60,8 @@ type timeouts struct {
 	request        time.Duration // of any request, in addition to the time that it may wait
 }
 
+// drawPlan draws a random plan. pick chooses one of its arguments, so a repeated one is more
+// likely.
 func drawPlan(s *scheduler) plan {
 	p := plan{
 		voters:             pick(s, 1, 1, 3, 3, 3, 5),

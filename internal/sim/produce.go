@@ -21,6 +21,7 @@ type produceRequest struct {
 func (b *broker) produce(request produceRequest, respond func(moldau.Offset, errcode.Code)) {
 	r := b.replica(request.partition)
 	batch := slices.Clone(request.batch)
+	// A leader abandons a partition if another replica has probably taken over.
 	if r == nil || !r.IsLeader() || b.abandons(r.Name) {
 		respond(-1, errcode.NotLeaderOrFollower)
 		return
@@ -28,6 +29,7 @@ func (b *broker) produce(request produceRequest, respond func(moldau.Offset, err
 	var options partition.AppendOptions
 	verify := false
 	if batch.IsTransactional() {
+		// The guard is Kafka's verification guard (KIP-890), which the append must present.
 		options.Guard, verify = r.StartVerification(batch, true /* transactionV2 */)
 	}
 	if !verify {
@@ -65,7 +67,7 @@ func (r *localReplica) append(
 ) {
 	r.broker.onDisk(func() {
 		w := &appendWaiter{respond: respond}
-		// The code describes the error.
+		// The error is dropped, because code describes it.
 		result, code, _ := r.AppendWith(options, batch, true /* acksAll */, w, 0 /* index */)
 		w.base = result.Base
 		if !result.Pending {
@@ -74,7 +76,8 @@ func (r *localReplica) append(
 	})
 }
 
-// appendWaiter implements partition.Waiter.
+// appendWaiter implements partition.Waiter: it responds once a pending append is committed or has
+// failed.
 type appendWaiter struct {
 	base    moldau.Offset
 	respond func(moldau.Offset, errcode.Code)

@@ -133,7 +133,8 @@ func (p *producer) produce(tp moldau.TopicPartition) errcode.Code {
 }
 
 // keepsSequence reports whether the leader of tp must be able to continue the producer's sequence.
-// It need not if it may have lost or never seen the batches, or if a transaction may have timed out.
+// It need not if it may have lost the batches (a lossy plan), if retention may have deleted them
+// before it copied them (trimmedTopic), or if a transaction may have timed out.
 func (p *producer) keepsSequence(tp moldau.TopicPartition) bool {
 	return !p.sim.plan.lossy && tp.Topic != trimmedTopic && p.transactionalID == ""
 }
@@ -201,7 +202,7 @@ func runTransactionalProducer(c *client, partitions []moldau.TopicPartition) {
 			healthy = false // check the offset once more
 			continue
 		}
-		t := c.sim.beginTransaction(p.identity)
+		t := c.sim.beginTransaction(p.identity) // the checker's record of it
 		history = append(history, t)
 		healthy = p.runTransaction(t, moldau.Offset(len(history)), partitions)
 		c.sleep(thinkTime)
@@ -252,6 +253,7 @@ func (p *producer) runTransaction(t *transaction, number moldau.Offset, partitio
 	if code != errcode.None {
 		return false
 	}
+	// decide fails the run if a marker or a consumer has shown the opposite outcome.
 	p.sim.decide(t, request.Commit, "the response to EndTxn")
 	p.setIdentity(identity)
 	return true

@@ -14,13 +14,15 @@ import (
 // repairInterval is the time between two steps of an unfinished repair.
 const repairInterval = 100 * time.Millisecond
 
-// scheduleRepair takes the steps of replica.PlanRepair until r is healthy. They replace a damaged
-// log, and assign the replicas of an emptied disk to the new one.
+// scheduleRepair takes the steps that the production code's replica.PlanRepair chooses until r is
+// healthy. They replace a damaged log, and assign the replicas of an emptied disk to the new one.
 func (r *localReplica) scheduleRepair() {
 	b := r.broker
 	if r.repairing {
 		return
 	}
+	// Fault is why the log is offline or corrupt. ReplicaOnline is false while the metadata assigns
+	// the replica to a log directory that the broker does not have online.
 	if r.Fault() != nil || !b.image.ReplicaOnline(b.image.Partition(r.Name), b.id) {
 		r.repairing = true
 		b.after(b.scheduler.between(0, repairInterval), r.repair)
@@ -47,6 +49,7 @@ func (r *localReplica) repair() {
 	case replica.NoRepair:
 		again()
 	case replica.ReportLost:
+		// The controller then removes the replica from the ISR and the ELR.
 		r.assignDirectory(metadata.LostDirectory(), again)
 	case replica.ReplaceLog:
 		b.sim.count(replicasReplaced)
@@ -73,7 +76,8 @@ func (r *localReplica) assignDirectory(dir ident.DirectoryID, done func()) {
 	}, func(kmsg.Response) { done() })
 }
 
-// hasDamagedReplica reports whether one of the broker's logs has yet to be replaced.
+// hasDamagedReplica reports whether one of the broker's logs has yet to be replaced. A partition's
+// only replica does not count, because there is no other to copy.
 func (b *broker) hasDamagedReplica() bool {
 	return slices.ContainsFunc(b.replicas, func(r *localReplica) bool {
 		return r.Fault() != nil && len(r.Leadership().Replicas) > 1

@@ -32,15 +32,15 @@ type localReplica struct {
 
 	share *sharePartition // of its latest leadership, or nil
 
-	ledger *ledger
+	ledger *ledger // the checker's record of the partition's committed batches
 	// verified is the offset below which the checker has compared the log with the ledger, and
 	// checkedEnd the log end offset at the last check.
 	verified, checkedEnd moldau.Offset
 	synced               moldau.Offset // the highest recovery point that the checker has seen
 
-	tasks        tierTasks
-	checkedStart moldau.Offset     // the local log start offset at the last checkTiers
-	continuedIn  ident.LeaderEpoch // the last epoch in which checkTiers has seen it lead
+	tasks        tierTasks         // the tiered storage work in progress
+	checkedStart moldau.Offset     // the local log start offset at the last check of the tiers
+	continuedIn  ident.LeaderEpoch // the last epoch in which that check has seen it lead
 }
 
 // storedLog is the location of a log and its checkpointed offsets.
@@ -132,7 +132,7 @@ func (r *localReplica) open() {
 		Config:          r.Settings().Log,
 		Clean:           clean,
 		ShutdownKind:    stored.shutdown,
-		RequireComplete: true,
+		RequireComplete: true, // records missing below the recovery point are corruption
 		RecoveryPoint:   stored.recoveryPoint,
 		LogStart:        max(stored.logStart, 0),
 		LogStartKnown:   stored.logStart >= 0,
@@ -160,7 +160,7 @@ func (r *localReplica) open() {
 	if r.failOn(err, "open") {
 		return
 	}
-	if log.Recovery().Reason != "" {
+	if log.Recovery().Reason != "" { // recovery has truncated an invalid batch
 		b.sim.count(tornWrites)
 	}
 	b.tracef("opens %v with offsets %d to %d and high watermark %d", r.Name, log.Start(), log.End(), r.HighWatermark())
@@ -187,7 +187,7 @@ func (r *localReplica) applyLeadership() {
 		}
 	} else if !r.failOn(r.BecomeLeader(l, r.broker.settings(r.Name.Topic)), "lead") {
 		b.sim.checkSoleLeader(r)
-		if l.Recovering {
+		if l.Recovering { // after an unclean election, the leader reports its recovery (KIP-704)
 			b.scheduleISRCheck()
 		}
 	}
@@ -291,6 +291,9 @@ func (r *localReplica) checkpoint() {
 	if request == nil {
 		return
 	}
+	// The offsets must hold before and after the truncation, so they may not exceed Floor.
+	// Committed means that it removes records below the high watermark, and Restarts that the log
+	// starts anew.
 	if request.Truncates {
 		s.recoveryPoint = min(s.recoveryPoint, request.Floor)
 	}
@@ -302,7 +305,9 @@ func (r *localReplica) checkpoint() {
 	}
 }
 
-// scheduleTruncation serves the replica's partition.CheckpointRequest.
+// scheduleTruncation serves the replica's request to write the checkpoints, which it makes before
+// it truncates. Records that may be the last copy of committed ones are first set aside in another
+// directory.
 func (r *localReplica) scheduleTruncation() {
 	r.afterDiskWrite(func() {
 		if r.CheckpointRequest().Restarts {

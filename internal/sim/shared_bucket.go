@@ -26,6 +26,9 @@ import (
 // operators try to take it over. A cluster is reduced to its committed metadata and to brokers that
 // follow it with a delay, because the rest of a run covers what happens inside a cluster.
 
+// The owner of a topic is the one cluster that may change its objects. It writes marker objects to
+// the bucket: a claim, which one of a higher generation overrides, and periodic heartbeats. After a
+// restart or a takeover it deletes nothing for a grace period, sharedGrace.
 const (
 	sharedHeartbeatInterval = time.Second
 	sharedLatencyMax        = 100 * time.Millisecond // of a request without faults
@@ -70,11 +73,13 @@ type tenant struct {
 type tenantBroker struct {
 	*process
 	cluster *tenant
-	applied int // index into the cluster's history
-	keeper  *tier.Keeper
+	applied int          // index into the cluster's history
+	keeper  *tier.Keeper // the production code that decides whether the broker may change objects
 }
 
-// runSharedBucket returns the first violation of the invariants INV-S6 to INV-S9.
+// runSharedBucket returns the first violation of the invariants INV-S6 to INV-S9: a former owner
+// stops once it can see its successor, a running original keeps its topic, a sole survivor can
+// become the owner, and deletions wait for the grace period.
 func runSharedBucket(seed uint64, trace io.Writer, coverage *Coverage) error {
 	s := &sharedBucket{scheduler: newScheduler(seed, trace), coverage: coverage, bucket: memstore.New()}
 	s.operator = &process{scheduler: s.scheduler, name: "operator"}
@@ -135,6 +140,7 @@ func (s *sharedBucket) disturb() {
 func (s *sharedBucket) startCopy(c *tenant) {
 	im := pick(s.scheduler, c.image(), pick(s.scheduler, c.history...))
 	if s.chance(0.3) {
+		// This copy knows that it is one, and gives up the ownership of its topics.
 		im, _ = im.Apply(0 /* offset */, 0 /* epoch */, controller.DisownAsCopy(im, nil /* voters */))
 	}
 	s.coverage[copiesStarted]++
@@ -263,9 +269,12 @@ func (t *tenant) takeOver() {
 		return
 	}
 	o, isObservable := tier.Takeover(s.listOwners(), s.topic, t.image().Heartbeat().Owner)
+	// isObservable is false if the owner writes no heartbeats, so that its silence proves nothing.
 	if !isObservable && s.isCalm { // otherwise the operator forces it
 		return
 	}
+	// The takeover is refused if, during this wait, the former owner shows a sign of life or a
+	// third cluster claims the topic.
 	s.operator.after(tier.Silence(o.Former), func() {
 		if tier.IsDisturbed(o, s.listOwners(), s.topic) {
 			s.coverage[takeoversRefused]++
@@ -353,6 +362,7 @@ func (b *tenantBroker) checkDeletion() {
 
 // keepOwnership does the work of the heartbeat task of node/tier.
 func (b *tenantBroker) keepOwnership() {
+	// A dispute is a marker object that this cluster writes when another one has displaced it.
 	if pending := b.image().PendingDisputes(); len(pending) > 0 {
 		b.put(remote.DisputeKey(pending[0]), func() {
 			b.changeOwner(&schema.OwnerChange{DisputeWritten: pending[0]}, b.keepOwnership)
@@ -364,6 +374,8 @@ func (b *tenantBroker) keepOwnership() {
 		return
 	}
 	b.list(func(owners *schema.Owners) {
+		// Report tells the controller of another cluster in the listing. Advance asks it to commit
+		// the next heartbeat, which must happen before that is written to the bucket.
 		switch plan := b.keeper.Plan(b.image(), owners, b.Now()); {
 		case plan.Report != nil:
 			b.changeOwner(plan.Report, b.keepOwnership)

@@ -41,7 +41,7 @@ import (
 // concurrent.
 func Run(seed uint64, trace io.Writer) (Coverage, error) {
 	s := newScheduler(seed, trace)
-	p := drawPlan(s)
+	p := drawPlan(s) // the cluster's shape, the workload and the faults
 	if isTiered(seed) {
 		p.addTiering(s)
 	}
@@ -51,6 +51,7 @@ func Run(seed uint64, trace io.Writer) (Coverage, error) {
 	sim := newSimulation(s, p)
 	err := sim.execute(sim.runWithFaults)
 	if err == nil && isTiered(seed) {
+		// A second simulation checks several clusters that share one bucket.
 		err = runSharedBucket(seed, trace, &sim.coverage)
 	}
 	return sim.coverage, err
@@ -64,12 +65,12 @@ type simulation struct {
 	operator *process // injects faults and administers the cluster
 
 	wrongClock *machine // the only machine whose clock may be wrong by days, or nil
-	isolated   *machine // by isolateLeader, or nil
+	isolated   *machine // a leader that a fault has cut off from the other nodes, or nil
 	coverage   Coverage
 
 	machines []*machine // by node ID
 	brokers  []*machine
-	founders []quorum.Voter
+	founders []quorum.Voter // the initial voters
 	config   controller.Env
 	pools    commitlog.Pools
 	codecs   record.Codecs
@@ -90,7 +91,7 @@ type simulation struct {
 	transactions map[rsm.Producer]*transaction
 	controllers  map[ident.LeaderEpoch]*node
 	producerIDs  map[ident.ProducerID]bool
-	queues       []*queue // by partition of dataTopic; nil without a share group
+	queues       []*queue // what the share group has done with each partition of dataTopic, or nil
 }
 
 // The topics of a run, besides the internal ones and that for dead letters.
@@ -102,7 +103,7 @@ const (
 
 const (
 	clusterID  = "c2ltdWxhdGVkLWNsdXN0ZQ"
-	clientsMax = 9 + shareConsumers
+	clientsMax = 9 + shareConsumers // the most that startWorkload starts
 	// convergenceTimeout is how long the cluster may take to recover once all faults are repaired.
 	convergenceTimeout = 40 * time.Second
 )
@@ -222,7 +223,7 @@ func (sim *simulation) startWorkload() {
 			runIdempotentProducer(c, []moldau.TopicPartition{{Topic: trimmedTopic}})
 		})
 	}
-	if sim.plan.lossy {
+	if sim.plan.lossy { // committed records may be lost, which the other clients would report
 		return
 	}
 	sim.startClient("consumer", func(c *client) { runConsumer(c, data) })

@@ -23,8 +23,10 @@ import (
 
 // This file does the work of node/tier, with one event for each request to the object store. It is
 // less careful than the real code: it commits and deletes without checking that it is still the
-// leader, and does not wait for its own commits.
-// Only the controller's checks and tier.IsGarbage keep it safe.
+// leader, and does not wait for its own commits. Only the controller's checks and tier.IsGarbage
+// keep it safe. To commit is to have the controller record uploaded segments or a new log start
+// offset in the metadata. An object is garbage if it is not in the remote log and can never be
+// added to it.
 
 // tierInterval is remote.log.manager.task.interval.ms.
 const tierInterval = 300 * time.Millisecond
@@ -45,6 +47,7 @@ func (b *broker) startTiering() {
 		}
 		return nil
 	})
+	// A partition calls this when it has sealed a segment or needs a remote producer snapshot.
 	b.directory.Tier = func(p *partition.Partition) {
 		b.after(0, func() {
 			if r := b.replica(p.Name); r != nil {
@@ -77,6 +80,8 @@ func (r *localReplica) keys() remote.Partition {
 	return remote.Partition{Topic: r.ID, Index: r.Name.Partition}
 }
 
+// tierLog returns the state from which a leader decides on uploads and retention, and its leader
+// epoch. It returns false unless the topic is tiered and r serves as its leader.
 func (r *localReplica) tierLog() (tier.Log, ident.LeaderEpoch, bool) {
 	log, epoch, ok, err := r.TierLog()
 	r.failOn(err, "describe the tiers of")
@@ -121,6 +126,8 @@ func (r *localReplica) uploadNext(due []tier.LocalSegment, change metadata.Remot
 	if r.failOn(err, "export") {
 		return
 	}
+	// FirstOpen is the first offset of the oldest transaction that is open at End, or End. The
+	// random number makes the object's key unique.
 	object, err := remote.Build(remote.Source{
 		Base:      e.Base,
 		End:       e.End,
@@ -183,6 +190,7 @@ func (r *localReplica) expire() {
 	if log, epoch, ok := r.tierLog(); ok {
 		change := r.change(epoch)
 		now := r.broker.clock.Now()
+		// Records expire by age only if the cluster's clocks confirm that the time has passed.
 		change.Start = log.RetentionStart(now, r.broker.clock.Confirms(now))
 		if change.Start > log.Start {
 			r.broker.sim.checkExpiry(r, change.Start)
@@ -197,11 +205,14 @@ func (r *localReplica) deleteRecords() {
 	before := r.LogStart() + moldau.Offset(r.broker.scheduler.rand.Int64N(committedRecords+1))
 	_, err := r.DeleteRecords(before)
 	r.broker.tracef("deletes the records of %v before offset %d: %v", r.Name, before, err)
+	// The log start offset of a tiered topic takes effect only once it is in the metadata.
 	if uncommitted, ok := errors.AsType[*partition.UncommittedStartError](err); ok {
 		r.commit(uncommitted.Change, func(errcode.Code) {})
 	}
 }
 
+// applyLocalRetention deletes the local segments that local.retention.* expires, after it has found
+// the object with their last records in the store.
 func (r *localReplica) applyLocalRetention() {
 	b := r.broker
 	s, ok := r.SegmentToVerify(b.clock.Now())
@@ -256,6 +267,8 @@ func (r *localReplica) sweep() {
 	})
 }
 
+// downloadSnapshot fetches the producer snapshot of the remote segment at whose end the replica
+// waits to restart its log, if there is one.
 func (r *localReplica) downloadSnapshot() {
 	b := r.broker
 	s, ok := r.WantedSnapshot()

@@ -44,7 +44,7 @@ func (p *plan) addTiering(s *scheduler) {
 	p.segmentBytes = pick(s, 256, 512, 2048)
 	p.retention = s.chance(0.6)
 	if s.chance(0.25) {
-		p.lossy = true
+		p.lossy = true // the faults may lose committed records
 		p.coordinators = false
 		p.compaction = false
 		p.faults = append(p.faults, fault{emptyDiskFault, (*simulation).emptyDisk},
@@ -99,6 +99,7 @@ const (
 func (sim *simulation) administerTiering() {
 	t := &sim.plan.tiering
 	for _, topic := range []string{dataTopic, compactedTopic, trimmedTopic} {
+		// While faults are injected, one call in ten changes the topic. Afterwards every call does.
 		if sim.committed.Topic(topic) == nil || (!sim.chance(0.1) && sim.injecting) {
 			continue
 		}
@@ -113,7 +114,8 @@ func (sim *simulation) administerTiering() {
 	}
 }
 
-// maybeTriggerTierFault is maybeTriggerFault for a transition as frequent as an upload.
+// maybeTriggerTierFault may inject a fault into m shortly, ten times less often than
+// maybeTriggerFault does, because uploads are frequent.
 func (sim *simulation) maybeTriggerTierFault(m *machine) {
 	if sim.chance(0.1) {
 		sim.maybeTriggerFault(m)

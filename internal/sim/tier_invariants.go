@@ -86,7 +86,7 @@ func (sim *simulation) checkObject(
 	for _, c := range index.Chunks {
 		chunk, _ := remote.ReadChunk(ctx, sim.bucket, keys, s, c) // verified above
 		for b := range batches(chunk) {
-			known := l.at(b.BaseOffset())
+			known := l.at(b.BaseOffset()) // the ledger l records every committed batch
 			isCommitted := known != nil && (known.matches(b) || l.name.Topic == compactedTopic)
 			if !sim.plan.lossy && !isCommitted {
 				sim.failf("INV-S1: the remote log of %v has %v, which is not committed", l.name, b)
@@ -132,7 +132,7 @@ func (sim *simulation) checkStoreError(tp moldau.TopicPartition, s metadata.Remo
 // checkExpiry checks that retention keeps retention.bytes of records from start on (KAFKA-17062).
 // The ledger may lack the leader's last records, and a segment may begin before the log start.
 func (sim *simulation) checkExpiry(r *localReplica, start moldau.Offset) {
-	if r.Name.Topic != trimmedTopic {
+	if r.Name.Topic != trimmedTopic { // the only topic with retention
 		sim.failf("INV-S4: broker %d expires the records of %v below offset %d", r.broker.id, r.Name, start)
 		return
 	}
@@ -152,7 +152,7 @@ func (sim *simulation) checkExpiry(r *localReplica, start moldau.Offset) {
 // checkTiers checks a replica against the remote log. It also runs in lossy plans.
 func (sim *simulation) checkTiers(r *localReplica) {
 	a, id := &r.ledger.archive, r.broker.id
-	if r.Serving() {
+	if r.Serving() { // it is an online leader whose log continues the remote log
 		if r.Epoch() >= a.startEpoch && r.LogStart() < a.start {
 			sim.failf("INV-S4: the log start offset of %v went back from %d to %d on the leader %d",
 				r.Name, a.start, r.LogStart(), id)
@@ -162,13 +162,14 @@ func (sim *simulation) checkTiers(r *localReplica) {
 			a.startEpoch = max(r.Epoch(), sim.committed.Partition(r.Name).LeaderEpoch)
 		}
 	}
-	if r.Name.Topic != dataTopic {
+	if r.Name.Topic != dataTopic { // the rest relies on dataTopic never expiring a record
 		return
 	}
 	if r.LogStart() != 0 {
 		sim.failf("INV-S4: %v starts at offset %d on broker %d, although no records were deleted",
 			r.Name, r.LogStart(), id)
 	}
+	// Compare once per leader epoch; continuedIn is the epoch of the last comparison.
 	if r.Serving() && r.Epoch() != r.continuedIn && sim.isInCurrentEpoch(r) {
 		r.continuedIn = r.Epoch()
 		sim.compareWithArchive(r)
@@ -228,6 +229,7 @@ func (sim *simulation) checkTiersSettled() error {
 		}
 		for _, id := range p.Replicas {
 			r := sim.machines[id].broker().replica(tp)
+			// due means that local retention has segments to delete.
 			if _, due := r.SegmentToVerify(r.broker.clock.Now()); due || r.log.Start() < leader.RemoteLog().Start() {
 				return fmt.Errorf("broker %d has not deleted old local segments of %v", id, tp)
 			}
