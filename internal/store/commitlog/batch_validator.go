@@ -22,7 +22,7 @@ func (v batchValidator) checkOrder(h record.Batch) error {
 	switch {
 	case h.BaseOffset() < v.next:
 		return invalidBatchError{fmt.Sprintf("offset %d is below the expected minimum %d", h.BaseOffset(), v.next)}
-	case h.LastOffset()-v.base > MaxRelativeOffset:
+	case h.LastOffset()-v.base > MaxRelativeOffset: // an index stores relative offsets in 31 bits
 		return invalidBatchError{fmt.Sprintf("offset %d is too far from the segment's base offset", h.LastOffset())}
 	case h.LeaderEpoch() >= 0 && h.LeaderEpoch() < v.epoch:
 		return invalidBatchError{fmt.Sprintf("leader epoch %d follows higher epoch %d", h.LeaderEpoch(), v.epoch)}
@@ -39,7 +39,8 @@ func (v batchValidator) isImplausible(h record.Batch) bool {
 // check validates and returns the batch at the scanner's position. If the batch reaches offset
 // crcFrom, check reads it completely and verifies its CRC; otherwise it returns only the header.
 // The result is valid until the scanner is used again. check returns io.EOF at the end and an
-// invalidBatchError for invalid data. Recovery, Scrub and the log tools all use this check.
+// invalidBatchError for invalid data. Recovery, the background check for corruption (Scrub) and the
+// log tools all use this check.
 func (v batchValidator) check(sc *scanner, crcFrom moldau.Offset) (record.Batch, error) {
 	// This only tunes the read-ahead: the scanner reads less of large batches if headers are enough.
 	sc.needRecords = v.next >= crcFrom

@@ -12,8 +12,8 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// LogStartCheckpointName is the file in a log directory that supplies Options.LogStart. Errors that
-// concern the log start offset refer to it.
+// LogStartCheckpointName is the file in a log directory that holds the log start offsets. Errors
+// that concern the log start offset refer to it.
 const LogStartCheckpointName = "log-start-offset-checkpoint"
 
 // checkpointBytesMax is the maximum size of a checkpoint file.

@@ -40,7 +40,7 @@ func (r CleanableRange) Overdue(now time.Time, maxLagMs int64) bool {
 // none, and a tombstone must take effect in time (KIP-354).
 func (l *Log) isActiveSegmentOverdue(now time.Time) bool {
 	cfg, v := l.cfg.Load(), l.view.Load()
-	if !cfg.CompactEnabled || v.tail.end().pos == 0 {
+	if !cfg.CompactEnabled || v.tail.end().pos == 0 { // 0: the active segment is empty
 		return false
 	}
 	return CleanableRange{Oldest: v.active().firstTimestamp}.Overdue(now, cfg.MaxCompactionLagMs)
@@ -50,9 +50,10 @@ func (l *Log) isActiveSegmentOverdue(now time.Time) bool {
 // may be called from any goroutine.
 func (l *Log) FirstDirty() moldau.Offset { return moldau.Offset(l.firstDirty.Load()) }
 
-// publishFirstOpenTxn updates firstOpenTxn. Appends call it before a transaction's first batch
-// becomes visible and after its marker does. A flush that reads firstOpenTxn and then the log end
-// therefore covers the markers of all transactions that began earlier.
+// publishFirstOpenTxn updates firstOpenTxn, the first offset of the oldest open transaction, or
+// MaxInt64 if there is none. Appends call it before a transaction's first batch becomes visible and
+// after its marker does. A flush that reads firstOpenTxn and then the log end therefore covers the
+// markers of all transactions that began earlier.
 func (l *Log) publishFirstOpenTxn() {
 	first := moldau.Offset(math.MaxInt64)
 	if open := l.producers.open; len(open) > 0 {
@@ -81,6 +82,8 @@ func (l *Log) CleanableRange(now time.Time, limit moldau.Offset) (CleanableRange
 	}
 }
 
+// cleanableRangeOf implements CleanableRange for v, an immutable list of the log's segments. A
+// segment's next is its exclusive end offset.
 func (l *Log) cleanableRangeOf(v *view, now time.Time, limit moldau.Offset) (CleanableRange, error) {
 	r := CleanableRange{From: l.dirtyFrom(v), Oldest: moldau.NoTimestamp}
 	r.To = r.From

@@ -78,6 +78,7 @@ func (c *cleanedSegment) add(kept, original record.Batch) error {
 	if len(c.buf) < c.bufferBytes {
 		return nil
 	}
+	// Write up to a multiple of yieldBytes (64 KiB) in the file.
 	if aligned := len(c.buf) - int(c.size%yieldBytes); aligned > 0 {
 		return c.flush(aligned) // aligned writes are cheaper for the page cache
 	}
@@ -126,7 +127,7 @@ func (c *cleanedSegment) flush(n int) error {
 	c.buf = append(c.buf[:0], c.buf[n:]...)
 	c.yield()
 	if c.written-c.synced < cleanedSyncBytes {
-		c.seg.writeBack() // spreads the CPU cost that the sync would incur at once
+		c.seg.writeBack() // starts the writeback early, to spread the CPU cost of the sync
 		return nil
 	}
 	c.synced = c.written
@@ -148,7 +149,7 @@ func (c *cleanedSegment) finish() error {
 	}
 	c.buf = nil
 	s := c.seg
-	s.maybeAddTimeEntry()
+	s.maybeAddTimeEntry() // the time index must end with the segment's maximum timestamp
 	var err error
 	if err = s.offsets.saveAs(c.log.fsys, s.offsets.name()+cleanedExt); err == nil {
 		err = s.times.saveAs(c.log.fsys, s.times.name()+cleanedExt)
@@ -278,7 +279,8 @@ func (l *Log) replaceSegments(c *cleanedSegment) bool {
 //  3. Rename .log.swap to .log.
 //
 // After a crash, recovery finds the old segments, the .log.swap file or the new segment. swapFiles
-// may be retried after an error. The caller must hold flushMu.
+// may be retried after an error. The caller must hold Log.flushMu. wrapNoFiles marks a lack of file
+// descriptors as an error that allows a retry, and WrapTransient also a full disk.
 func (c *cleanedSegment) swapFiles() error {
 	fsys, path := c.log.fsys, c.seg.path
 	if c.swapStep == 0 {

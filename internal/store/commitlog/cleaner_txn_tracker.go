@@ -26,8 +26,8 @@ type ongoingAbortedTxn struct {
 	seen bool // one of its batches was read
 }
 
-// newTxnTracker returns a tracker for a range whose aborted transactions are all. It sorts all in
-// place.
+// newTxnTracker returns a tracker for a range with the given aborted transactions, which it sorts
+// in place. Each has the offsets of its first record (First) and of its marker (Last).
 func newTxnTracker(all []AbortedTxn) txnTracker {
 	slices.SortFunc(all, func(a, b AbortedTxn) int { return cmp.Compare(a.First, b.First) })
 	return txnTracker{
@@ -70,7 +70,7 @@ func (t *txnTracker) onDataBatch(b record.Batch) bool {
 // makes the marker removable. An aborted transaction that still has data is added to index.
 func (t *txnTracker) onControlBatch(b record.Batch) (noDataLeft bool) {
 	t.advanceTo(b.LastOffset())
-	if b.Count() == 0 {
+	if b.Count() == 0 { // an earlier pass has removed the marker and kept the empty batch
 		return true
 	}
 	id := b.ProducerID()

@@ -173,7 +173,8 @@ const (
 // empty. It must be serialized with other changes to the log. The caller then calls Step, and
 // Commit when requested, and finally Abandon.
 //
-// BeginCompaction returns ErrClosed, ErrPoisoned, ErrCorrupt or a read error.
+// BeginCompaction returns ErrClosed, ErrPoisoned (an earlier write or sync has failed), ErrCorrupt
+// or a read error.
 func (l *Log) BeginCompaction(o CompactionOptions) (*Compaction, error) {
 	if err := l.checkWritable(); err != nil {
 		return nil, err
@@ -203,7 +204,7 @@ func (l *Log) BeginCompaction(o CompactionOptions) (*Compaction, error) {
 	for id, p := range l.producers.byID {
 		last := lastBatch{noOffset, p.epoch}
 		if p.n > 0 { // it has data batches in its current epoch
-			last.data = p.window[p.n-1].last
+			last.data = p.window[p.n-1].last // the window holds its latest batches
 		}
 		c.lastBatches[id] = last
 	}
@@ -234,7 +235,8 @@ func (c *Compaction) RemovedDeletionsEnd() moldau.Offset { return c.removedDelet
 // throttle.
 //
 // Step returns ErrTruncated, ErrCorrupt for an invalid batch, or ErrNoSpace. Any other write or
-// sync failure poisons the log. After an error the caller must call Abandon.
+// sync failure poisons the log, which then rejects all changes until it is reopened. After an error
+// the caller must call Abandon.
 func (c *Compaction) Step() (ioBytes int64, next Stage, err error) {
 	c.stepIOBytes = 0
 	next, err = c.stage()
@@ -712,9 +714,10 @@ func (c *Compaction) endGroup() (Stage, error) {
 	return ReadyToCommit, nil
 }
 
-// Commit replaces the current group with the new segment in the view. It must be serialized with
-// other changes to the log. It writes no data; the next Step renames the files. If retention has
-// deleted a segment of the group, Commit discards the new segment.
+// Commit replaces the current group with the new segment in the view, the list of segments that
+// readers use. It must be serialized with other changes to the log. It writes no data; the next
+// Step renames the files. If retention has deleted a segment of the group, Commit discards the new
+// segment.
 //
 // Commit returns ErrClosed, ErrPoisoned, ErrTruncated or, during a backup, ErrPinned. The caller
 // must then call Abandon.

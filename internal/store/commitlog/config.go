@@ -106,7 +106,7 @@ type Options struct {
 	FS env.FS
 	// Files is the cache of open files that all logs share. If nil, the log keeps its files open.
 	Files *filecache.Cache
-	// Pools is shared by all logs. If nil, the log allocates its own.
+	// Pools holds buffers that all logs share. If nil, the log allocates its own.
 	Pools *Pools
 	Now   func() time.Time
 	// Dir is the partition directory. It is created if it does not exist.
@@ -132,8 +132,8 @@ type Options struct {
 	// Kafka, which also compacts above the recovery point. This package compacts only below it.
 	Compacted bool
 	// Linked holds the base offsets of the segments whose files still have a hard link from an
-	// earlier run, which set their records aside. A truncation replaces such a file instead of
-	// shrinking it.
+	// earlier run, which kept a copy of records that it was about to truncate. A truncation
+	// replaces such a file instead of shrinking it.
 	Linked []moldau.Offset
 	// ShutdownKind classifies the last shutdown if it was unclean.
 	ShutdownKind ShutdownKind

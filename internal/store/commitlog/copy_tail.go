@@ -13,7 +13,8 @@ import (
 
 // CopyTail durably gives the existing directory dir the batches from the one that contains offset
 // from to the log end, as segment files without indexes. The first file may begin with earlier
-// batches. The caller truncates or restarts the log next.
+// batches. The caller truncates or restarts the log next, and keeps the copy because it may be the
+// last one of committed records.
 //
 // Segments become hard links and need no space. If from lies inside a segment, its smaller part is
 // copied: the tail by this call, or the rest by the truncation. After ErrNoSpace the log is unchanged.
@@ -33,7 +34,7 @@ func (l *Log) copyTailLocked(from moldau.Offset, dir string) error {
 	if err := l.renameObsoleteLocked(); err != nil { // gives compacted segments their final file names
 		return err
 	}
-	v := l.view.Load()
+	v := l.view.Load() // an immutable list of the segments
 	first := v.find(from)
 	if err := l.copySegmentTail(v, first, from, dir); err != nil {
 		return err
@@ -55,6 +56,8 @@ func (l *Log) copySegmentTail(v *view, i int, from moldau.Offset, dir string) er
 	defer s.release()
 	buf := l.pools.readBuffers.get()
 	defer l.pools.readBuffers.put(buf)
+	// cut.pos is the byte position of the batch that contains from, and bounds(i).pos the size of
+	// the segment.
 	cut, err := l.locate(v, i, from, v.bounds(i), buf)
 	if err != nil {
 		return err
@@ -66,8 +69,8 @@ func (l *Log) copySegmentTail(v *view, i int, from moldau.Offset, dir string) er
 			return err
 		})
 	}
-	// The truncation will copy the part before the cut, and would poison the log if the disk is
-	// full.
+	// The truncation will copy the part before the cut, and would leave the log unusable if the
+	// disk is full.
 	if _, free, err := l.fsys.Space(dir); err == nil && free < cut.pos {
 		return ErrNoSpace
 	}

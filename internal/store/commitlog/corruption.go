@@ -66,8 +66,9 @@ func (l *Log) Corruption() *Corruption { return l.corruption }
 // reclassify the corruption as a torn write after a reboot.
 const corruptionMarkerName = "moldau.damaged"
 
-// handleInvalidBatch handles a scan that stopped in segment i. It truncates a torn write. Otherwise
-// it marks the log corrupt and deletes nothing.
+// handleInvalidBatch handles a recovery scan that stopped at an invalid batch in segment i, whose
+// field next is then the offset after its last valid batch. It truncates a torn write. Otherwise it
+// marks the log corrupt and deletes nothing.
 func (r *recoverer) handleInvalidBatch(i int) error {
 	s := r.segs[i]
 	at := min(r.scanner.pos, r.segs[i].size)
@@ -89,6 +90,8 @@ func (r *recoverer) handleInvalidBatch(i int) error {
 // isTorn reports whether the data in s from byte at onward can be a write torn by the last
 // shutdown.
 func (r *recoverer) isTorn(s *segment, at int64, following followingBatches) (bool, error) {
+	// Everything was synced before a clean shutdown. requireComplete promises that the log was
+	// never truncated below its checkpointed recovery point.
 	wasSynced := r.clean || (r.requireComplete && s.next < r.recoveryPoint)
 	if !mayBeTorn(r.shutdownKind, wasSynced, following.found) || following.durable {
 		return false, nil
@@ -254,7 +257,7 @@ func findBatch(sc *scanner, file io.ReaderAt, from, end int64, validator batchVa
 		if _, err := sc.peek(record.HeaderLen); err != nil {
 			return nil, 0, err
 		}
-		ahead := sc.buf[sc.pos-sc.at:]
+		ahead := sc.buf[sc.pos-sc.at:] // the buffered bytes from the scanner's position on
 		i := bytes.IndexByte(ahead[magicAt:], magic)
 		if i < 0 {
 			sc.pos += int64(len(ahead) - magicAt - 1)

@@ -12,17 +12,18 @@ var ErrNotCreated = errors.New("the log has no files yet")
 
 // New returns an empty log that starts at offset 0 and has no files, so an unused partition costs
 // no disk I/O. It behaves like an empty log returned by Open, except that Create must be called
-// before the first append. New ignores o.Clean and the fields after it.
+// before the first append. New ignores the options that concern recovery, from o.Clean on.
 func New(o Options) *Log {
 	l := newLog(o)
 	s := newSegment(l.fsys, l.dir, 0)
 	s.clearIndexes()
 	l.producers.reset(0)
 	l.publishFirstOpenTxn()
-	l.snapshotDurable = noOffset
-	l.epochsSaved = l.epochs.Load()
+	l.snapshotDurable = noOffset    // no producer snapshot has been synced
+	l.epochsSaved = l.epochs.Load() // an empty leader epoch cache needs no checkpoint
+	// The view is what readers see. Its tail holds the end positions of the latest batches.
 	l.view.Store(&view{start: 0, segs: []*segment{s}, tail: newTail(1 /* slots */, boundary{})})
-	l.sharePath() // saves memory
+	l.sharePath() // l.dir becomes a substring of the segment's path, which saves memory
 	l.needsCreate.Store(true)
 	return l
 }
@@ -33,8 +34,8 @@ func (l *Log) NeedsCreate() bool { return l.needsCreate.Load() }
 // Create creates the files of a log returned by New, and does nothing if they exist. It may be
 // called from any goroutine.
 //
-// Create returns ErrClosed, ErrPoisoned or an error as for Open. The latter poisons the log unless
-// it is transient.
+// Create returns ErrClosed, ErrPoisoned or an error as for Open. The latter poisons the log, which
+// then rejects all changes, unless the cause is a lack of disk space or file descriptors.
 func (l *Log) Create(id ident.TopicID) error {
 	l.flushMu.Lock()
 	defer l.flushMu.Unlock()
@@ -60,6 +61,6 @@ func (l *Log) createFiles(id ident.TopicID) error {
 	if err := l.checkTopicID(id); err != nil {
 		return err
 	}
-	l.dirDirty.Store(true)
+	l.dirDirty.Store(true) // the next flush syncs the directory
 	return l.view.Load().active().create(l.now())
 }

@@ -106,7 +106,7 @@ func (q *deletionQueue) markRetiredObsolete(start moldau.Offset) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, p := range q.mu.pins {
-		start = min(start, p.Start)
+		start = min(start, p.Start) // a backup needs the files from p.Start on
 	}
 	for len(q.mu.retired) > 0 && q.mu.retired[0].next <= start {
 		q.mu.obsolete = append(q.mu.obsolete, obsoleteSegment{seg: q.mu.retired[0]})
@@ -158,6 +158,8 @@ func (l *Log) DeleteObsoleteFiles(now time.Time, start moldau.Offset) error {
 	}
 	q.markRetiredObsolete(start)
 	if err := l.renameObsoleteLocked(); err != nil {
+		// Unless disk space or file descriptors ran out (a transient error), the log now rejects
+		// all changes.
 		return l.poisonUnlessTransient(fmt.Errorf("log %v: %w", l.partition, err))
 	}
 	q.noteObsoleteRenamed()

@@ -13,7 +13,7 @@
 //	<offset>.snapshot        producer state at that offset
 //	leader-epoch-checkpoint  start offset of each leader epoch
 //	partition.metadata       topic ID
-//	moldau.resume            resume points, which shorten recovery of the active segment
+//	moldau.resume            saved scan state, which shortens recovery of the active segment
 //	moldau.txnsizes          sizes of the transaction indexes
 //	moldau.untrimmed         present until the first segment is deleted, so that its loss is noticed
 //	moldau.damaged           present while the log is known to be corrupt

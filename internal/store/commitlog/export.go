@@ -13,8 +13,8 @@ import (
 // Export is the rest of a sealed segment from some offset on, with the state that a reader of those
 // batches and a replica that continues after them need (KIP-405). The caller must release it.
 type Export struct {
-	// Region begins with the batch that contains Base. It is empty if compaction has removed all
-	// batches from there on. Its CRCs have not been checked.
+	// Region is a byte range of the segment file. It begins with the batch that contains Base. It
+	// is empty if compaction has removed all batches from there on. Its CRCs have not been checked.
 	Region
 	Base, End moldau.Offset // End is exclusive
 	// FirstOpen is the first offset of the oldest transaction that is open at End, or End.
@@ -23,7 +23,8 @@ type Export struct {
 	Aborted []AbortedTxn
 	// Epochs lists the leader epochs of the offsets from Base to End.
 	Epochs []schema.EpochStart
-	// Snapshot is the producer state at End, for RestartAt.
+	// Snapshot is the producer state at End, with which Log.RestartAt lets a replica continue
+	// there.
 	Snapshot []byte
 }
 
@@ -33,7 +34,7 @@ type Export struct {
 func (l *Log) Export(from moldau.Offset) (*Export, error) {
 	for {
 		epochs, v := *l.epochs.Load(), l.view.Load() // in this order, because deletions trim the epochs last
-		i := v.find(from)
+		i := v.find(from)                            // v is an immutable list of the segments; the last one is active
 		if from < v.start || i == len(v.segs)-1 {
 			return nil, fmt.Errorf("export log %v from offset %d: %w", l.partition, from, ErrOutOfRange)
 		}
@@ -46,7 +47,7 @@ func (l *Log) Export(from moldau.Offset) (*Export, error) {
 			return e, nil
 		case err == nil:
 			e.Release() // the log has changed between the two loads
-		case !errors.Is(err, errDropped):
+		case !errors.Is(err, errDropped): // errDropped: the segment has been deleted or replaced
 			return nil, fmt.Errorf("export log %v from offset %d: %w", l.partition, from, wrapNoFiles(err))
 		case v == l.view.Load(): // only closing the log drops a segment without a new view
 			return nil, fmt.Errorf("export log %v: %w", l.partition, ErrClosed)
@@ -88,7 +89,7 @@ func (l *Log) exportSegment(v *view, i int, from moldau.Offset) (*Export, error)
 
 // producersAt returns the producer state after the batches below offset at. It starts from the
 // newest valid snapshot of a segment's base offset, and replays the batches after it. Unlike
-// loadProducers it changes nothing, so it may be called from any goroutine.
+// recovery it changes nothing, so it may be called from any goroutine.
 func (l *Log) producersAt(v *view, at moldau.Offset) (t producerTable, err error) {
 	i := v.find(at)
 	for ; ; i-- {
@@ -113,7 +114,7 @@ func (l *Log) producersAt(v *view, at moldau.Offset) (t producerTable, err error
 	if dirty := l.FirstDirty(); at < dirty {
 		t.endTxnsBelow(dirty)
 	}
-	t.end, t.unreplicated = at, nil
+	t.end, t.unreplicated = at, nil // no ended transaction holds back the last stable offset
 	return t, nil
 }
 

@@ -9,11 +9,11 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// Range holds the batches and the state from which a remote segment is uploaded again. Its offsets
-// need not coincide with a local segment, because another replica has chosen them. The caller must
-// release it.
+// Range holds the batches and the state from which a remote segment is uploaded again, after its
+// object was lost or corrupted. Its offsets need not coincide with a local segment, because another
+// replica has chosen them. The caller must release it.
 type Range struct {
-	regions []Region
+	regions []Region // byte ranges of segment files, in order
 	// Size is the number of bytes, from the batch that contains the first offset.
 	Size int64
 	// FirstOpen is the first offset of the oldest transaction that is open at the end, or the end.

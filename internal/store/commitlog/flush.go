@@ -14,7 +14,8 @@ import (
 // (L-44). It may be called from any goroutine, also during an Append; concurrent flushes run one at
 // a time.
 //
-// An error that is not transient poisons the log, because the unwritten pages may be lost and a
+// Any error but a transient one (a lack of disk space or file descriptors before the sync) poisons
+// the log, which then rejects all changes. The reason is that the unwritten pages may be lost and a
 // second sync would not report that.
 func (l *Log) Flush() (moldau.Offset, error) {
 	l.flushMu.Lock()
@@ -103,7 +104,7 @@ func (l *Log) failStagedEpochs(f pendingFlush, err error) error {
 
 // pendingFlush captures the state that a flush in progress will make durable.
 type pendingFlush struct {
-	view          *view
+	view          *view         // the log's segments
 	end           moldau.Offset // later records are not covered by the flush
 	durableTxnEnd moldau.Offset // transactions that began below it will have durable markers
 	bytesAppended int64         // Log.bytesAppended when the flush began
@@ -150,7 +151,7 @@ func (l *Log) flushLocked() (err error) {
 // beginFlush captures the state that a subsequent sync covers.
 func (l *Log) beginFlush() pendingFlush {
 	f := pendingFlush{
-		durableTxnEnd: moldau.Offset(l.firstOpenTxn.Load()),
+		durableTxnEnd: moldau.Offset(l.firstOpenTxn.Load()), // where the oldest open transaction begins
 		bytesAppended: l.bytesAppended.Load(),
 		view:          l.view.Load(),
 		dirDirty:      l.dirDirty.Swap(false),
@@ -169,7 +170,7 @@ func (l *Log) abandonFlush(f pendingFlush) {
 
 // endFlush records that the state captured in f is durable.
 func (l *Log) endFlush(f pendingFlush) {
-	l.refreshTxnIndexSizes()
+	l.refreshTxnIndexSizes() // lets recovery notice a lost transaction index
 	l.bytesSynced.Store(f.bytesAppended)
 	if int64(f.end) > l.recoveryPoint.Load() {
 		l.recoveryPoint.Store(int64(f.end))
@@ -197,7 +198,7 @@ func (l *Log) UnsyncedBytes() int64 { return max(l.bytesAppended.Load()-l.bytesS
 // for flushMu.
 func (l *Log) syncSegment(s *segment, sealed bool) error {
 	switch err := s.acquire(); {
-	case err == errDropped:
+	case err == errDropped: // the segment has been deleted or replaced
 		return nil
 	case err != nil:
 		return wrapNoFiles(err)
@@ -264,8 +265,8 @@ func (l *Log) unsavedEpochs() *epochTable {
 }
 
 // Close flushes and closes the log, saving the indexes and producer state so that the next Open
-// needs no scan. Outstanding regions stay readable. After an error the next Open must recover the
-// log.
+// needs no scan. Regions, the byte ranges that Read has returned, stay readable. After an error the
+// next Open must recover the log.
 func (l *Log) Close() error {
 	l.flushMu.Lock()
 	defer l.flushMu.Unlock()
@@ -304,6 +305,7 @@ func (l *Log) Discard() {
 // dropSegments marks the log closed and releases its references to all segments.
 func (l *Log) dropSegments() {
 	l.closed.Store(true)
+	// Include the deleted segments whose files still exist.
 	l.deletions.Load().markRetiredObsolete(math.MaxInt64)
 	for _, d := range l.deletions.Load().takeObsolete() {
 		d.drop()

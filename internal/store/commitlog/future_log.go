@@ -23,6 +23,8 @@ func (l *Log) CopyFrom(old *Log, bytesMax int) (n int, err error) {
 	at := max(l.End(), old.Start())
 	b, err := old.readCopy(at, bytesMax)
 	// Check after the read: the batches may have been appended in place of truncated ones.
+	// lowestTruncation is nil unless old was truncated since the last call, and -1 if it was
+	// emptied.
 	if to := old.lowestTruncation.Swap(nil); to != nil {
 		if *to < l.Start() {
 			err = l.restartLike(old, old.Start())
@@ -101,6 +103,7 @@ func (l *Log) restartLike(old *Log, at moldau.Offset) error {
 		if err == nil {
 			return l.restart(producers)
 		}
+		// Retry if a segment was deleted meanwhile and there is a newer view, or list of segments.
 		if !errors.Is(err, errDropped) || v == old.view.Load() {
 			return fmt.Errorf("read the producer state of log %v at offset %d: %w", old.partition, at, wrapNoFiles(err))
 		}
@@ -131,6 +134,7 @@ func (l *Log) FinishCopy(old *Log) error {
 		err = l.writeSnapshot(end.next)
 	}
 	if err != nil {
+		// A poisoned log rejects all changes. A lack of disk space or descriptors is transient.
 		return l.poisonUnlessTransient(fmt.Errorf("finish the copy of log %v: %w", l.partition, err))
 	}
 	if err := l.persistCopiedProducers(end.next); err != nil {
@@ -163,6 +167,7 @@ func (l *Log) persistCopiedProducers(end moldau.Offset) error {
 		return err
 	}
 	for id, p := range l.producers.byID {
+		// The window holds the producer's last p.n batches.
 		if p.n > 0 && p.window[p.n-1].last >= base {
 			continue // replaying its batches restores it
 		}

@@ -119,8 +119,8 @@ func (ix *index[E]) name() string {
 
 // indexFile is an immutable index file.
 type indexFile struct {
-	*filecache.File
-	size int64
+	*filecache.File // opened on demand; Pin keeps it open, and Drop gives it up
+	size            int64
 }
 
 // open returns the file of a sealed index and caches it with its size. A missing file is an error.

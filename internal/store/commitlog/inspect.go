@@ -79,6 +79,7 @@ func (in *Inspector) Segment(
 // corrupt rather than all the following ones.
 func (in *Inspector) checkWithLookahead(validator batchValidator) (record.Batch, error) {
 	sc := &in.scanner
+	// The validator compares the batch with its predecessor, whose end offset is validator.next.
 	b, err := validator.check(sc, 0 /* crcFrom */)
 	if err != nil {
 		return b, err
@@ -132,10 +133,10 @@ func (in *Inspector) skipCorruptRange(
 
 // RangeContext is what Inspector.IsTornWrite must know about a corrupt range and its log.
 type RangeContext struct {
-	ShutdownKind ShutdownKind
-	Synced       bool // the range begins below the recovery point, or the shutdown was clean
-	LastSegment  bool // the segment is the last of its log
-	LastRange    bool // the range is the last corrupt one of its segment
+	ShutdownKind ShutdownKind // whether only the process died, or the page cache was lost too
+	Synced       bool         // the range begins below the recovery point, or the shutdown was clean
+	LastSegment  bool         // the segment is the last of its log
+	LastRange    bool         // the range is the last corrupt one of its segment
 	// DurableAt, if not nil, returns the offset up to which the log was synced when a batch was
 	// written.
 	DurableAt func(record.Batch) moldau.Offset
@@ -168,7 +169,7 @@ func (in *Inspector) IsTornWrite(f env.File, s SegmentFile, r CorruptRange, c Ra
 			return false, err
 		}
 	}
-	if c.ShutdownKind == ShutdownKilled {
+	if c.ShutdownKind == ShutdownKilled { // only the last write can be incomplete
 		return isBatchPrefixOrZeros(&in.scanner, f, r.From, s.Size, batchValidator{base: s.Base, next: r.Offset})
 	}
 	return true, nil
@@ -267,7 +268,7 @@ func readEntries[E interface {
 		}
 		list = append(list, convert(base, e))
 	}
-	if len(list) == 1 && e == zero && len(b) > e.size() {
+	if len(list) == 1 && e == zero && len(b) > e.size() { // preallocated and still empty
 		list = nil
 	}
 	return list, nil

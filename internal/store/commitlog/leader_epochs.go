@@ -160,7 +160,8 @@ func readEpochs(fsys env.FS, dir string) (epochTable, error) {
 // does no I/O. Losing an epoch without records is harmless, and once it has records, recovery finds
 // it in their headers until Flush writes the checkpoint.
 //
-// AssignEpoch returns ErrClosed, ErrPoisoned, or an error if e is below the latest epoch.
+// AssignEpoch returns ErrClosed, ErrPoisoned (an earlier write or sync has failed), or an error if
+// e is below the latest epoch.
 func (l *Log) AssignEpoch(e ident.LeaderEpoch) error {
 	err := l.checkWritable()
 	if err != nil && l.corruption == nil { // a corrupt log still needs a leader to serve reads

@@ -50,9 +50,9 @@ type Log struct {
 	dir        string
 	partition  moldau.TopicPartition
 	pools      *Pools
-	recovery   *Recovery // nil if Open did no recovery work
-	corruption *Corruption
-	repaired   bool // an offline repair has discarded records
+	recovery   *Recovery   // nil if Open did no recovery work
+	corruption *Corruption // what Open has found, or nil; a corrupt log is read-only
+	repaired   bool        // an offline repair has discarded records
 
 	// The atomic fields may be read from any goroutine. These describe the log as a whole.
 	view        atomic.Pointer[view] // the segments and offsets that readers see
@@ -70,23 +70,24 @@ type Log struct {
 	bytesSynced   atomic.Int64                 // bytesAppended when the last completed flush began
 	resumeExtent  atomic.Pointer[resumeExtent] // how much of the active segment recovery may skip, or nil
 	dirDirty      atomic.Bool                  // the directory has unsynced entries
-	txnSizesStale atomic.Bool                  // the sealed segments have changed since txnSizesName was written
+	txnSizesStale atomic.Bool                  // the saved sizes of the transaction indexes are outdated
 
 	// Compactions and copies, which run alongside appends, use these fields.
 	firstDirty   atomic.Int64 // first offset that has not been compacted
 	firstOpenTxn atomic.Int64 // first offset of the oldest open transaction, or MaxInt64
 	truncations  atomic.Int64 // count; like firstDirty, it changes under flushMu
-	// lowestTruncation is the lowest log end offset that a truncation has left since CopyFrom last
-	// read this log: noOffset if the log was emptied, and nil if there was no truncation.
+	// lowestTruncation is the lowest log end offset that a truncation has left since CopyFrom,
+	// which moves this log to another log directory, last read it: noOffset if the log was emptied,
+	// and nil if there was no truncation.
 	lowestTruncation atomic.Pointer[moldau.Offset]
 
 	// flushMu is held for the duration of a flush, a truncation or a file deletion, and guards the
 	// fields of this group. Appends do not take it.
 	flushMu     sync.Mutex
 	epochsSaved *epochTable // content of leader-epoch-checkpoint
-	hasTxnSizes bool        // the file txnSizesName may exist
-	// linked has the base offsets of the segments whose files CopyTail has linked, which must not shrink
-	// in place.
+	hasTxnSizes bool        // the file with the sizes of the transaction indexes may exist
+	// linked has the base offsets of the segments whose files have a second hard link, which keeps
+	// truncated records. These files must not shrink in place.
 	linked map[moldau.Offset]bool
 
 	// Only the serialized methods use these fields.
@@ -96,7 +97,7 @@ type Log struct {
 	// the offset of the latest snapshot, or the start of an empty log.
 	snapshotAt       moldau.Offset
 	snapshotDurable  moldau.Offset // offset of the last synced snapshot, or noOffset
-	bytesAtIdleCheck int64         // bytesAppended at the last shrinkTailIfIdle
+	bytesAtIdleCheck int64         // bytesAppended at the last check for an idle log
 }
 
 // AppendInfo describes an appended batch.
@@ -118,6 +119,7 @@ type AppendInfo struct {
 // ErrOutOfOrder if epoch is lower than that of the last record. Any other write failure poisons the
 // log.
 func (l *Log) Append(b record.Batch, epoch ident.LeaderEpoch) (AppendInfo, error) {
+	// end is a boundary: the log end offset (next) and the size of the active segment (pos).
 	end := l.view.Load().tail.end()
 	b.SetBaseOffset(end.next)
 	b.SetLeaderEpoch(epoch)

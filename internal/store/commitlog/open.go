@@ -83,7 +83,7 @@ func newLog(o Options) *Log {
 		o.Pools = new(Pools)
 	}
 	l := &Log{fsys: o.Files.Wrap(o.FS), pools: o.Pools, now: o.Now, dir: o.Dir, partition: o.Partition}
-	for _, base := range o.Linked {
+	for _, base := range o.Linked { // files with a second hard link, which must not shrink
 		l.markLinked(base)
 	}
 	l.Reconfigure(o.Config)
@@ -107,7 +107,8 @@ func (l *Log) open(o Options) error {
 		return err
 	}
 	l.repaired = files.names[repairedName]
-	l.hasTxnSizes = files.names[txnSizesName]
+	l.hasTxnSizes = files.names[txnSizesName] // the saved sizes of the transaction indexes
+	// The recoverer validates the segments, rebuilds the derived state and publishes the log.
 	r := recoverer{
 		log:             l,
 		clean:           o.Clean,
@@ -120,7 +121,7 @@ func (l *Log) open(o Options) error {
 		durableAt:       o.DurableAt,
 		progress:        o.Progress,
 		epoch:           ident.NoEpoch,
-		hasResumeFile:   files.names[resumeName],
+		hasResumeFile:   files.names[resumeName], // saved scan state that shortens recovery
 	}
 	if files.names[untrimmedName] {
 		r.startKnown = true // no segment has been deleted
@@ -128,7 +129,7 @@ func (l *Log) open(o Options) error {
 	r.markedCorrupt = files.names[corruptionMarkerName]
 	if r.markedCorrupt {
 		// The earlier recovery synced the corrupt segments, so no power loss can have torn them.
-		r.shutdownKind = ShutdownKilled
+		r.shutdownKind = ShutdownKilled // the kind in which the page cache survives
 	}
 	if err = r.openSegments(files); err == nil {
 		err = r.run()
@@ -299,7 +300,7 @@ func (l *Log) removeFile(f dirListing, name string) error {
 		return err
 	}
 	delete(f.names, name)
-	l.dirDirty.Store(true)
+	l.dirDirty.Store(true) // the next flush syncs the directory
 	return nil
 }
 

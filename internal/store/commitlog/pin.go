@@ -35,7 +35,7 @@ type Pin struct {
 // Pin pins the log until Release is called. The caller must serialize it with the log's writes.
 func (l *Log) Pin() *Pin {
 	p := &Pin{Start: l.Start(), log: l, truncatedTo: math.MaxInt64}
-	q := l.deletionQueue()
+	q := l.deletionQueue() // it holds the pins, because they delay the deletion of files
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.mu.pins = append(q.mu.pins, p)
@@ -92,6 +92,7 @@ func (l *Log) RevokePins() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.mu.pins = slices.DeleteFunc(q.mu.pins, func(p *Pin) bool {
+		// The retired segments are those that retention has deleted but whose files still exist.
 		p.revoked = slices.ContainsFunc(q.mu.retired, func(s *segment) bool { return s.next > p.Start })
 		return p.revoked
 	})

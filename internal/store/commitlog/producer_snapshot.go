@@ -45,7 +45,7 @@ func (l *Log) snapshotPath(at moldau.Offset) string {
 // one. It is synced with the indexes of the segment that ends at that offset, or before that
 // segment is deleted.
 func (l *Log) writeSnapshot(at moldau.Offset) error {
-	if l.snapshotAt == at {
+	if l.snapshotAt == at { // recovery can already obtain the state at this offset
 		return nil
 	}
 	if err := l.writeSnapshotFile(at); err != nil {
@@ -74,7 +74,7 @@ func (l *Log) writeSnapshotFile(at moldau.Offset) error {
 	if err = errors.Join(err, f.Close()); err != nil {
 		return fmt.Errorf("write snapshot %s: %w", name, err)
 	}
-	l.dirDirty.Store(true)
+	l.dirDirty.Store(true) // the next flush syncs the directory
 	if !slices.Contains(l.snapshots, at) {
 		l.snapshots = append(l.snapshots, at)
 		slices.Sort(l.snapshots)
@@ -118,6 +118,8 @@ func (l *Log) syncSnapshotFile(at moldau.Offset) error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
+// encode returns the snapshot file for t. A producer's window holds its last n batches, and
+// txnStart is the first offset of its open transaction, or noOffset (-1).
 func (t *producerTable) encode() []byte {
 	b := make([]byte, snapshotHeadLen, snapshotHeadLen+len(t.byID)*snapshotEntryLen)
 	binary.BigEndian.PutUint16(b, snapshotVersion)

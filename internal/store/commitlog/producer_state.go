@@ -118,7 +118,7 @@ func (t *producerTable) put(p *producer) {
 //
 // If b duplicates one of the producer's last five batches, dup describes the original. The caller
 // must then respond with dup instead of appending b (L-20). An older duplicate is out of order
-// here; see FindDuplicate.
+// here; FindDuplicate searches the log for it.
 //
 // CheckProducer returns ErrOutOfOrderSequence, ErrStaleProducerEpoch, ErrInvalidTxnState or, for a
 // marker, ErrCoordinatorFenced.

@@ -33,8 +33,9 @@ func (r Region) File() env.File {
 	return r.seg.file.Underlying()
 }
 
-// ReadTracker returns the read history of the region's segment if it is sealed. It returns nil for
-// the active segment, whose data many consumers read.
+// ReadTracker returns the read history of the region's segment if it is sealed, which shows whether
+// a second reader makes its data worth caching. It returns nil for the active segment, whose data
+// many consumers read.
 func (r Region) ReadTracker() *env.ReadTracker {
 	if !r.sealed {
 		return nil
@@ -104,7 +105,7 @@ func (r Region) Append(dst []byte) ([]byte, error) {
 func (l *Log) Read(at moldau.Offset, maxBytes int, upTo moldau.Offset, minOne bool) (Region, error) {
 	for {
 		v := l.view.Load()
-		end := v.tail.end()
+		end := v.tail.end() // end.next is the log end offset
 		if at < v.start || at > end.next {
 			return Region{}, ErrOutOfRange
 		}
@@ -209,7 +210,7 @@ func (l *Log) locate(v *view, i int, at moldau.Offset, end boundary, buf *readBu
 			return boundary{next: at, pos: b.pos}, nil
 		}
 	}
-	rel := int32(at - s.base)
+	rel := int32(at - s.base) // index entries hold relative offsets
 	guess := float64(rel) / float64(max(end.next-s.base, 1))
 	e, indexed, err := s.offsets.search(s.fsys, buf.index[:], guess, func(e offsetEntry) bool { return e.rel <= rel })
 	if err != nil {

@@ -24,7 +24,7 @@ func RebuildIndexes(fsys env.FS, file string) error {
 	}
 	defer s.drop()
 	s.clearIndexes()
-	in := Inspector{}
+	in := Inspector{} // reads and validates every batch
 	_, _, err = in.Segment(s.file, s.size, base, ident.NoEpoch, func(pos int64, b record.Batch) error {
 		s.indexBatch(b, pos, DefaultConfig().IndexIntervalBytes)
 		return nil
@@ -34,7 +34,7 @@ func RebuildIndexes(fsys env.FS, file string) error {
 	if err != nil {
 		return err
 	}
-	s.maybeAddTimeEntry()
+	s.maybeAddTimeEntry() // the time index must end with the segment's maximum timestamp
 	return errors.Join(s.offsets.replace(s.fsys), s.times.replace(s.fsys))
 }
 

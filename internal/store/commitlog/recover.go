@@ -140,6 +140,7 @@ func (r *recoverer) openSegments(f dirListing) error {
 func (r *recoverer) run() error {
 	l := r.log
 	r.firstScanned = math.MaxInt64
+	// A segment whose transaction index is shorter than its saved size must be scanned.
 	if err := r.invalidateShortTxnIndexes(); err != nil {
 		return err
 	}
@@ -179,11 +180,13 @@ func (r *recoverer) run() error {
 	if err := r.reconcileResumePoints(); err != nil {
 		return err
 	}
+	// durableTxnEnd limits compaction: transactions that began below it have durable markers.
 	l.publishFirstOpenTxn()
 	if l.RecoveryPoint() == end {
 		l.durableTxnEnd.Store(min(l.firstOpenTxn.Load(), int64(end)))
 	}
 	active := r.segs[len(r.segs)-1]
+	// The view is what readers see. Its tail holds the end positions of the latest batches.
 	l.view.Store(&view{start: start, segs: r.segs, tail: newTail(1 /* slots */, boundary{next: end, pos: active.size})})
 	return nil
 }
@@ -328,6 +331,8 @@ func (r *recoverer) loadResumePoints() error {
 		return nil
 	}
 	last := r.segs[n-1]
+	// below is the last resume point that is not above the recovery point, and all is the last
+	// valid one. errResumePoint means that an invalid one follows.
 	below, all, err := r.log.readResumeFile(last, r.recoveryPoint)
 	if err == nil {
 		r.resumePoints = all

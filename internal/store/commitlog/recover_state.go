@@ -18,7 +18,7 @@ import (
 func (r *recoverer) recoverEpochs(start, end moldau.Offset) error {
 	l := r.log
 	saved, err := readEpochs(l.fsys, l.dir)
-	t := saved.merge(r.epochs)
+	t := saved.merge(r.epochs) // r.epochs holds the epoch changes that the scan has found
 	if err == nil {
 		// A crash may have undone the deletion of segments whose epochs had left the checkpoint.
 		err = r.checkEpochAt(t, start)
@@ -151,9 +151,10 @@ func (r *recoverer) recoverProducers(start, end moldau.Offset) error {
 		l.firstDirty.Store(0)
 	}
 	err := l.loadProducers(&r.scanner, r.segs, min(end, r.firstScanned), end, r.resume, r.addNote)
+	// Compaction never passes an open transaction, but may have removed the markers of ended ones.
 	l.producers.endTxnsBelow(l.FirstDirty())
-	l.snapshotDurable = noOffset
-	if r.clean {
+	l.snapshotDurable = noOffset // no snapshot is known to be synced
+	if r.clean {                 // a clean shutdown has synced the last snapshot
 		l.snapshotDurable = l.snapshotAt
 	}
 	return err
@@ -221,7 +222,7 @@ func (l *Log) loadProducers(
 			if err := s.setAborted(aborted); err != nil {
 				return err
 			}
-			l.dirDirty.Store(true)
+			l.dirDirty.Store(true) // the next flush syncs the directory
 		}
 	}
 	l.producers.end = end

@@ -28,7 +28,7 @@ import (
 // Resume points are only an optimization. Recovery ignores invalid ones and scans more of the
 // segment.
 type ResumePoint struct {
-	truncations int64         // of the log, when the point was captured
+	truncations int64         // how often the log had been truncated at the capture
 	prev        *resumeExtent // what the file covered then
 	from        resumeExtent  // *prev, or zero if prev belongs to another segment
 	covered     resumeExtent  // what it covers with this point
@@ -73,7 +73,7 @@ func (l *Log) BytesSinceResumePoint() int64 {
 // producer state.
 func (l *Log) ResumePoint(intervalBytes int64) *ResumePoint {
 	v, before := l.view.Load(), l.resumeExtent.Load()
-	s, end := v.active(), v.tail.end()
+	s, end := v.active(), v.tail.end() // end has the log end offset (next) and the size of s (pos)
 	if l.checkWritable() != nil || l.NeedsCreate() {
 		return nil
 	}

@@ -11,13 +11,13 @@ import (
 // caller must check the offset against the high watermark and checkpoint it. The next
 // ApplyRetention deletes the segments below it.
 //
-// AdvanceStart returns ErrOutOfRange for an offset above the log end offset, ErrClosed or
-// ErrPoisoned.
+// AdvanceStart returns ErrOutOfRange for an offset above the log end offset, ErrClosed, or
+// ErrPoisoned if an earlier write or sync has failed.
 func (l *Log) AdvanceStart(to moldau.Offset) error {
 	if err := l.checkWritable(); err != nil {
 		return err
 	}
-	v := l.view.Load()
+	v := l.view.Load() // the readers' immutable list of the segments; its tail has the log end
 	if to > v.tail.end().next {
 		return fmt.Errorf("advance the start of log %v to %d: %w", l.partition, to, ErrOutOfRange)
 	}
@@ -131,7 +131,7 @@ func (l *Log) countDeletable(
 ) (n int, reason *int, err error) {
 	excess := l.Size() - r.Bytes
 	for ; n < len(v.segs); n++ {
-		end := v.bounds(n)
+		end := v.bounds(n) // the segment's end offset (next) and size (pos)
 		if end.next > limit || (end.pos == 0 && n == len(v.segs)-1) {
 			break
 		}
@@ -143,6 +143,7 @@ func (l *Log) countDeletable(
 			reason = &res.ByTime
 		case r.Bytes >= 0 && excess >= end.pos:
 			reason = &res.BySize
+		// Only RollBelowStart allows deleting the active segment for this reason.
 		case end.next <= v.start && (n < len(v.segs)-1 || r.RollBelowStart):
 			reason = &res.ByStart
 		default:
@@ -167,7 +168,7 @@ func (l *Log) deleteOldSegments(now time.Time, limit moldau.Offset, r Retention)
 	}
 	if n == len(v.segs) { // the log always needs an active segment
 		err := l.roll(v.tail.end().next, now)
-		if IsTransient(err) {
+		if IsTransient(err) { // disk space or file descriptors ran out
 			n-- // keep the active segment until the other deletions free space
 			*reason--
 		} else if err != nil {
@@ -218,8 +219,11 @@ func (r Retention) isExpired(s *segment, now time.Time) (bool, error) {
 	}
 	switch {
 	case ts < 0:
+		// No record has a timestamp, so the age counts from the last append, or from UndatedSince
+		// if that is later.
 		ts = max(moldau.Timestamp(s.modifiedMs), r.UndatedSince)
 	case r.IgnoreFuture && int64(ts) > now.UnixMilli():
+		// IgnoreFuture is set if the deletion removes only a copy of the records.
 		ts = moldau.Timestamp(s.modifiedMs)
 	}
 	return now.UnixMilli()-int64(ts) > r.Ms, nil
@@ -249,5 +253,5 @@ func (l *Log) deleteOldest(n int, res *RetentionResult) {
 	res.Start = max(v.start, v.segs[n].base)
 	l.view.Store(&view{start: res.Start, segs: v.segs[n:], tail: v.tail})
 	l.setEpochs(l.epochs.Load().advanceTo(res.Start))
-	l.deletionQueue().retire(deleted)
+	l.deletionQueue().retire(deleted) // the files stay until the log start offset is checkpointed
 }

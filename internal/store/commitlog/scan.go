@@ -90,6 +90,7 @@ func (s *scanner) header() (record.Batch, error) {
 	}
 	b := record.Batch(w)
 	switch size := b.Size(); {
+	// Overhead is the size of the base offset and length fields.
 	case size == record.Overhead && b.BaseOffset() == 0 && b.Magic() == 0: // the length field is 0 too
 		return nil, invalidBatchError{"zeros instead of a batch header"}
 	case size < record.HeaderLen:

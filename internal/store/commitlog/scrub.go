@@ -25,7 +25,7 @@ type ScrubResult struct {
 // Scrub may be called from any goroutine. It tolerates concurrent deletion and truncation of the
 // segment, and ignores the batches that are appended meanwhile.
 func (l *Log) Scrub(in *Inspector, from moldau.Offset) (ScrubResult, bool, error) {
-	v := l.view.Load()
+	v := l.view.Load() // an immutable list of the segments; bounds(i).pos is the size of one
 	for i, s := range v.segs {
 		res := ScrubResult{Base: s.base, Bytes: v.bounds(i).pos}
 		if s.base < from || res.Bytes == 0 {
@@ -52,7 +52,7 @@ func (l *Log) Scrub(in *Inspector, from moldau.Offset) (ScrubResult, bool, error
 				File:            s.path + logExt,
 				Byte:            corrupt.From,
 				Reason:          corrupt.Reason,
-				HasLaterBatches: corrupt.Next >= 0,
+				HasLaterBatches: corrupt.Next >= 0, // Next is the offset of the next valid batch, or -1
 			})
 		}
 		return res, true, errors.Join(err, f.Close())
@@ -83,9 +83,10 @@ func scrubFile(in *Inspector, f env.File, s *segment, size int64) (found []Corru
 	return found, err
 }
 
-// TrimAtCorruption shortens r so that it ends before the first range that Scrub found corrupt. The
-// result takes over r's reference. This is needed because the broker sends regions without reading
-// them, and some clients, such as librdkafka by default, do not check CRCs.
+// TrimAtCorruption shortens r, a byte range of a segment file, so that it ends before the first
+// range that Scrub found corrupt. The result takes over r's reference. This is needed because the
+// broker sends regions without reading them, and some clients, such as librdkafka by default, do
+// not check CRCs.
 //
 // If r begins in a corrupt range, TrimAtCorruption releases r and returns ErrCorrupt.
 func (r Region) TrimAtCorruption() (Region, error) {

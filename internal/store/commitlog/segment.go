@@ -49,14 +49,14 @@ type segment struct {
 	times   index[timeEntry]
 	aborted atomic.Pointer[[]AbortedTxn] // nil until loaded
 
-	readTracker   atomic.Pointer[env.ReadTracker] // read history once sealed; nil until first used
-	corruptRanges atomic.Pointer[[]CorruptRange]  // from the last Scrub, ascending; nil if never scrubbed
+	readTracker   atomic.Pointer[env.ReadTracker] // earlier reads once sealed; nil until first used
+	corruptRanges atomic.Pointer[[]CorruptRange]  // found by the last full check, ascending; or nil
 
 	maxTimestamp        atomic.Int64 // highest record timestamp, or timestampNotLoaded
 	firstBatchTimestamp atomic.Int64 // cached once sealed, or timestampNotLoaded
 
 	// next (the exclusive end offset) and size are fixed once the segment is sealed. For the active
-	// segment, use view.tail instead.
+	// segment, the log keeps both in view.tail instead.
 	next moldau.Offset
 	size int64
 
@@ -70,7 +70,7 @@ type segment struct {
 	maxTimestampRel int32            // relative last offset of the batch with maxTimestamp
 	bytesSinceIndex int64            // bytes appended since the last index entry
 	indexSaved      bool             // the index files contain all in-memory entries
-	futureReported  bool             // already reported in RetentionResult.FutureTimestamp
+	futureReported  bool             // retention has reported that a future timestamp keeps it
 	indexSynced     atomic.Bool      // the index files are durable
 	abortedDirty    atomic.Bool      // the transaction index file is not yet durable
 }
@@ -183,7 +183,7 @@ func (s *segment) keepOpen() error {
 	if err := s.file.Pin(); err != nil {
 		return err
 	}
-	if s.offsets.mem.Load() != nil {
+	if s.offsets.mem.Load() != nil { // the indexes are in memory until the segment is sealed
 		return nil
 	}
 	for _, keep := range [...]func(*filecache.FS) error{s.offsets.keepOpen, s.times.keepOpen} {

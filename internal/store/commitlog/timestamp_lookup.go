@@ -105,8 +105,9 @@ func (l *Log) LastTimestamp() (moldau.Timestamp, error) {
 	return match.Timestamp, err
 }
 
-// lookupTimestamp runs fn on the current view, and retries if one of its segments was dropped
-// concurrently. In a log without files it finds nothing.
+// lookupTimestamp runs fn on the current view, an immutable list of the log's segments with the log
+// start offset, and retries if one of its segments was deleted or replaced concurrently
+// (errDropped). In a log without files it finds nothing.
 func (l *Log) lookupTimestamp(fn func(v *view) (TimestampAndOffset, bool, error)) (TimestampAndOffset, bool, error) {
 	if l.NeedsCreate() {
 		return TimestampAndOffset{Timestamp: moldau.NoTimestamp}, false, nil
@@ -155,7 +156,8 @@ func (l *Log) searchSegment(
 	buf := l.pools.readBuffers.get()
 	defer l.pools.readBuffers.put(buf)
 	end := v.bounds(i)
-	// Skip the batches up to the last time index entry below ts, which are all older.
+	// Skip the batches up to the last time index entry below ts, which are all older. The search
+	// starts in the middle of the index, whose offsets (rel) are relative to s.base.
 	e, older, err := s.times.search(s.fsys, buf.index[:], 0.5 /* guess */, func(e timeEntry) bool { return e.ts < ts })
 	if err != nil {
 		return match, false, err

@@ -33,14 +33,15 @@ func (l *Log) TruncateTo(to moldau.Offset, checkpoint func() error) (moldau.Offs
 		return l.End(), nil
 	}
 	err := l.renameObsoleteLocked() // give compacted segments their final file names
-	v := l.view.Load()
+	v := l.view.Load()              // the readers' immutable list of the segments
 	if err != nil {
+		// A poisoned log rejects all changes. A lack of disk space or descriptors is transient.
 		return l.End(), l.poisonUnlessTransient(err)
 	}
 	if err := l.lowerRecoveryPoint(l.RecoveryPointBefore(to), checkpoint); err != nil {
 		return l.End(), fmt.Errorf("truncate log %v to offset %d: %w", l.partition, to, err)
 	}
-	l.beginTruncation(to)
+	l.beginTruncation(to)        // tells running compactions and backups
 	err = l.removeResumePoints() // they would let recovery skip to byte positions that no longer hold
 	switch {
 	case err != nil:
@@ -92,9 +93,9 @@ func (l *Log) TruncateFullyAndStartAt(at moldau.Offset) error {
 	return l.restart(producerTable{end: at})
 }
 
-// RestartAt is like TruncateFullyAndStartAt, but the log continues with the producer state of
-// Export.Snapshot; nil means none. After a crash the log is a prefix of the old one, empty at
-// offset 0, or at the new offset with that state.
+// RestartAt is like TruncateFullyAndStartAt, but the log continues with the producer state in
+// snapshot, which was uploaded with a remote segment; nil means none. After a crash the log is a
+// prefix of the old one, empty at offset 0, or at the new offset with that state.
 func (l *Log) RestartAt(at moldau.Offset, snapshot []byte) error {
 	if snapshot == nil {
 		return l.TruncateFullyAndStartAt(at)
@@ -133,6 +134,7 @@ func (l *Log) resetTo(producers producerTable) error {
 		}
 		defer s.release()
 	}
+	// First delete the files of the segments that retention has already removed.
 	l.deletions.Load().markRetiredObsolete(math.MaxInt64)
 	if err := l.renameObsoleteLocked(); err != nil {
 		return err
@@ -164,7 +166,7 @@ func (l *Log) resetTo(producers producerTable) error {
 	l.snapshotAt = at
 	l.linked = nil
 	l.epochs.Store(&noEpochs)
-	l.noteTruncation(noOffset)
+	l.noteTruncation(noOffset) // tells a move to another log directory that the log was emptied
 	return l.syncTruncation(at)
 }
 
@@ -181,6 +183,7 @@ func (l *Log) syncTruncation(end moldau.Offset) error {
 	}
 	l.firstDirty.Store(min(l.firstDirty.Load(), int64(dirty)))
 	l.publishFirstOpenTxn()
+	// Transactions that began below durableTxnEnd have durable markers.
 	l.durableTxnEnd.Store(min(l.durableTxnEnd.Load(), int64(dirty)))
 	l.dirDirty.Store(false)
 	if err := l.saveEpochs(); err != nil {
@@ -222,7 +225,7 @@ func (l *Log) truncate(v *view, to moldau.Offset, inPlace bool) error {
 			return err
 		}
 	}
-	isLinked := l.linked[old.base] // a hard link keeps the records that were set aside
+	isLinked := l.linked[old.base] // a second hard link must keep the truncated records
 	for _, later := range v.segs[i:] {
 		delete(l.linked, later.base)
 	}

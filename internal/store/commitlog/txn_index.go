@@ -165,7 +165,7 @@ func (l *Log) AbortedIn(from, upTo moldau.Offset) ([]AbortedTxn, error) {
 		return []AbortedTxn{}, nil
 	}
 	for {
-		v := l.view.Load()
+		v := l.view.Load() // an immutable list of the segments; errDropped means that one is gone
 		list, err := v.abortedIn(from, upTo)
 		if err == nil {
 			slices.SortFunc(list, func(a, b AbortedTxn) int {

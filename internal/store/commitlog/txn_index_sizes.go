@@ -30,7 +30,7 @@ type txnIndexSize struct {
 // does not scan them once they are flushed. The next flush repeats a failed attempt, which only
 // weakens a check.
 func (l *Log) refreshTxnIndexSizes() {
-	if !l.txnSizesStale.Swap(false) {
+	if !l.txnSizesStale.Swap(false) { // a roll, a compaction or a recovery sets it
 		return
 	}
 	v := l.view.Load()
@@ -39,8 +39,8 @@ func (l *Log) refreshTxnIndexSizes() {
 	}
 }
 
-// saveTxnIndexSizes replaces the list with the sizes for the first count segments, or removes it if
-// none of them has a transaction index. A full disk is not an error.
+// saveTxnIndexSizes replaces the list with the sizes for the first count segments of v, or removes
+// it if none of them has a transaction index. A full disk is not an error.
 func (l *Log) saveTxnIndexSizes(v *view, count int) error {
 	var rows []txnIndexSize
 	for i, s := range v.segs[:count] {

@@ -70,9 +70,9 @@ const (
 
 // Names of the files in a partition directory that do not belong to a segment.
 const (
-	EpochsName           = epochsName
-	TopicIDName          = metadataName
-	CorruptionMarkerName = corruptionMarkerName
+	EpochsName           = epochsName           // leader-epoch-checkpoint
+	TopicIDName          = metadataName         // partition.metadata
+	CorruptionMarkerName = corruptionMarkerName // exists while the log is known to be corrupt
 )
 
 // ReadCorruptionMarker returns the location and cause of the corruption that recovery recorded in

@@ -24,12 +24,12 @@ type File struct {
 	// refs drops to 0 when the File is permanently closed. While the owner has the only reference,
 	// the descriptor may be evicted.
 	refs     atomic.Int64
-	used     atomic.Bool // CLOCK reference bit
+	used     atomic.Bool // acquired since the cache last considered it for eviction
 	unsynced atomic.Bool // written since the last sync started
 	syncErr  atomic.Pointer[error]
 
 	file env.File // nil if not open; written under Cache.mu, read while holding a reference
-	slot int      // index in the ring; guarded by Cache.mu
+	slot int      // index in the ring, the cache's list of open files; guarded by Cache.mu
 }
 
 var _ env.File = (*File)(nil)

@@ -68,6 +68,7 @@ func (d *Directory) ForgetEarlierBoots(boot string) error {
 }
 
 // classifyShutdown compares the boot IDs under which data was written with the current one.
+// ShutdownKilled means that only the process died, so that the page cache survived.
 func classifyShutdown(boots []string, current string) commitlog.ShutdownKind {
 	switch {
 	case slices.Contains(boots, unknownBoot) || current == unknownBoot:

@@ -81,8 +81,8 @@ func parseOffsetRow(f []string) (moldau.TopicPartition, moldau.Offset, error) {
 	return moldau.TopicPartition{Topic: f[0], Partition: int32(partition)}, moldau.Offset(o), nil
 }
 
-// WriteCheckpoint atomically replaces a checkpoint file. After a transient error the old file is
-// intact.
+// WriteCheckpoint atomically replaces a checkpoint file. After a transient error, which is a lack
+// of disk space or file descriptors, the old file is intact.
 func (d *Directory) WriteCheckpoint(c Checkpoint, m map[moldau.TopicPartition]moldau.Offset) error {
 	if err := WriteOffsets(d.fsys, d.path, c, m); err != nil {
 		return commitlog.WrapTransient(err)

@@ -24,7 +24,8 @@ type DamagedCopy struct {
 }
 
 // SetAside durably renames the directory of tp to a name ending in -damaged, and removes tp from
-// the manifest. The log must be closed. It returns the new path, or "" if there is no such copy.
+// the manifest, the file that lists the log directory's partitions. The log must be closed. It
+// returns the new path, or "" if there is no such copy.
 //
 // If a copy exists already, the directory is an incomplete replacement of it and is removed
 // instead. The call may be retried after commitlog.ErrNoSpace.

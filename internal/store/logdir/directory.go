@@ -30,13 +30,14 @@ type Directory struct {
 	lock      io.Closer
 	identity  Identity
 	formatted bool
-	manifest  *manifest // nil until Claim
+	manifest  *manifest // the file that lists the partitions; nil until Claim
 	// The manifest lists the partitions that have files here. manifestLost reports that Claim found
 	// the directory formatted but without a manifest.
 	manifestLost bool
 }
 
-// Open locks the log directory at path, creating it if necessary, and reads its identity.
+// Open locks the log directory at path, creating it if necessary, and reads its identity: the
+// cluster, node and directory IDs in meta.properties (metaName).
 //
 // It fails if another process holds the lock (env.ErrLocked), Apache Kafka formatted the directory
 // (ErrApache), an import or restore did not finish, or meta.properties is corrupt. It does not

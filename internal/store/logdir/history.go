@@ -13,7 +13,9 @@ import (
 // HistoryName is the file of a log directory that holds its HistoryMark.
 const HistoryName = "moldau.history"
 
-// HistoryMark describes the newest metadata on which the logs of a directory depend.
+// HistoryMark describes the newest metadata on which the logs of a directory depend: a position in
+// the metadata log, and the first producer ID that had not been allocated. It lets a broker notice
+// that the quorum has lost committed metadata.
 type HistoryMark struct {
 	schema.Position
 	NextProducerID ident.ProducerID `json:"next_producer_id"`

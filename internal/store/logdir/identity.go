@@ -30,8 +30,8 @@ type Identity struct {
 	Apache      bool // formatted by Apache Kafka
 }
 
-// ErrForeign is returned by Open and Claim for a directory that this broker must not use.
-// It belongs to Apache Kafka, another cluster or node, or a later Moldau version, or its owner is
+// ErrForeign is returned when opening or formatting a directory that this broker must not use. It
+// belongs to Apache Kafka, another cluster or node, or a later Moldau version, or its owner is
 // unknown.
 var ErrForeign = errors.New("not a directory of this broker")
 

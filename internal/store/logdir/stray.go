@@ -25,7 +25,8 @@ const (
 	strayNoteName = "moldau.stray"
 )
 
-// Stray is a directory of records that were set aside instead of being discarded.
+// Stray is a directory of records that were set aside instead of being discarded, for example by a
+// truncation that may have removed the last copy of committed records.
 type Stray struct {
 	StrayNote
 	Dir   string

@@ -13,8 +13,8 @@ import (
 )
 
 // SyncedTopicsName is the file of a log directory that lists the topics whose acknowledged records
-// are all on disk. After a power loss, the logs of these topics are known to have lost no
-// acknowledged records.
+// are all on disk, because they are synced before the acknowledgement. After a power loss, the logs
+// of these topics are known to have lost no acknowledged records.
 const SyncedTopicsName = "moldau.synced"
 
 const (

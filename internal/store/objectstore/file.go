@@ -266,7 +266,7 @@ func (s *fileStore) wrap(operation, key string, err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.As(err, &source): // it says nothing about the store
+	case errors.As(err, &source): // the caller's reader has failed, which says nothing about the store
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
 		err = fmt.Errorf("%w for directory %s: %w", ErrPermission, s.root, err)
 	case errors.Is(err, syscall.ENOTDIR):

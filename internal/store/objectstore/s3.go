@@ -37,7 +37,7 @@ type S3 struct {
 	clock       env.Clock
 	transport   *http.Transport
 	credentials *credentialChain
-	Location
+	Location // the bucket, and in Path the prefix of all keys
 
 	// These apply to every request that creates an object, because a bucket policy may demand them.
 	encryption   encrypt.ServerSide // nil if the bucket decides
@@ -75,6 +75,7 @@ func OpenS3(e env.Env, location Location, options Options) (*S3, error) {
 		return nil, err
 	}
 	chain := newCredentialChain(e.Clock, transport, settings)
+	// stallTransport fails a request that makes no progress for the timeout.
 	client, err := minio.NewCore(endpoint.Host, &minio.Options{
 		Creds:        credentials.New(chain),
 		Secure:       endpoint.Scheme == "https",
@@ -144,6 +145,7 @@ func (s *S3) upload(ctx context.Context, key string, r io.ReaderAt, size int64, 
 		StorageClass:         s.storageClass,
 	}
 	_, err := s.client.PutObject(ctx, s.Bucket, s.Path+key, body, size, checksum, "" /* SHA-256 */, options)
+	// The classify methods convert to this package's errors, and name the IAM action in the remedy.
 	return s.classifyWrite(ctx, "s3:PutObject", err)
 }
 

@@ -30,7 +30,7 @@ func (s *S3) classify(ctx context.Context, action string, err error) error {
 		return fmt.Errorf("%w: no response from %s: %w", ErrUnavailable, endpoint, cause)
 	case cause != nil:
 		return cause
-	case errors.As(err, new(credentialError)):
+	case errors.As(err, new(credentialError)): // no credentials were found; it is already classified
 		return err
 	case errors.As(err, &response) && response.StatusCode != 0:
 		return s.classifyResponse(action, response)

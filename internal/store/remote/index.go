@@ -89,7 +89,8 @@ func (ix *Index) encode() []byte {
 	return append(b, indexMagic...)
 }
 
-// decodeIndex decodes the index b of segment s. Only the snapshot of the result aliases b.
+// decodeIndex decodes the index b of segment s, which is the metadata's description of the object.
+// Only the snapshot of the result aliases b.
 func decodeIndex(b []byte, s schema.RemoteSegment) (*Index, error) {
 	be := binary.BigEndian
 	if checksum(b) != s.IndexCRC {

@@ -11,8 +11,10 @@ import (
 	"github.com/moldau/moldau/internal/store/objectstore"
 )
 
-// Inspect describes a segment object of the given size that neither a manifest nor the metadata lists,
-// and returns its leader epochs. It downloads and verifies the whole object. The segment's Modified is 0.
+// Inspect describes a segment object of the given size that is listed neither in the metadata nor
+// in a manifest, the bucket's copy of that list, and returns its leader epochs. It downloads and
+// verifies the whole object. The segment's Modified, the time of its last append, is 0 because the
+// object does not record it.
 func Inspect(
 	ctx context.Context, store objectstore.Store, k Key, size int64,
 ) (schema.RemoteSegment, []schema.EpochStart, error) {
@@ -21,6 +23,7 @@ func Inspect(
 		return s, nil, fmt.Errorf("read the index of object %v: %w", k, shortIsCorrupt(err))
 	}
 	var epochs []schema.EpochStart
+	// order checks that the offsets of the batches ascend and lie in the segment.
 	order := batchOrder{base: s.Base, end: s.End}
 	for _, c := range ix.Chunks {
 		batches, err := ReadChunk(ctx, store, k.Partition, s, c)
@@ -66,6 +69,7 @@ func inspectIndex(
 	s.Bytes = uint32(size - indexBytes)
 	s.IndexBytes = uint32(indexBytes)
 	s.IndexCRC = checksum(index)
+	// FirstOpen is the first offset of the oldest transaction that is open at the segment's end.
 	s.FirstOpen = moldau.Offset(be.Uint64(trailer))
 	s.MaxTimestamp = moldau.NoTimestamp
 	for entries := index[:chunkBytes]; len(entries) > 0; entries = entries[chunkEntryLen:] {

@@ -42,7 +42,8 @@ func (p Partition) ManifestKey(version int64, nonce uint64) string {
 	return Key{Partition: p, Manifest: true, Version: version, Nonce: nonce}.String()
 }
 
-// Key is the parsed key of a segment object or a manifest.
+// Key is the parsed key of a segment object or of a manifest, which lists a partition's segments so
+// that a new cluster can restore it.
 type Key struct {
 	Partition Partition
 	Manifest  bool
@@ -50,9 +51,9 @@ type Key struct {
 
 	// These fields are set for a segment object.
 	Base, End moldau.Offset
-	Epoch     ident.LeaderEpoch
+	Epoch     ident.LeaderEpoch // of the uploader
 
-	// Version is set for a manifest.
+	// Version is set for a manifest. It rises with each change of the partition's remote log.
 	Version int64
 }
 

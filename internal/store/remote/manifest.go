@@ -37,7 +37,8 @@ type ManifestHeader struct {
 	NextProducerID ident.ProducerID  `json:"next_producer_id"`
 	LeaderEpoch    ident.LeaderEpoch `json:"leader_epoch"` // of the writer
 
-	// These fields and the segments are the committed remote log.
+	// These fields and the segments are the committed remote log: its version, which rises with
+	// each change, its log start offset and its leader epochs.
 	Version int64               `json:"version"`
 	Start   moldau.Offset       `json:"start"`
 	Epochs  []schema.EpochStart `json:"-"`
@@ -110,6 +111,8 @@ func (e *manifestEncoder) ReadAt(p []byte, off int64) (n int, err error) {
 	return n, nil
 }
 
+// appendSegmentEntry encodes s. FirstOpen is the first offset of the oldest transaction that is
+// open at End, Modified the time of the last append, and Nonce the random part of the object's key.
 func appendSegmentEntry(b []byte, s schema.RemoteSegment) []byte {
 	be := binary.BigEndian
 	b = be.AppendUint64(b, uint64(s.Base))

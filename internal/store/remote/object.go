@@ -31,7 +31,8 @@ type Source struct {
 	Snapshot []byte
 }
 
-// Object is a segment object that is ready for upload. Only its index is in memory.
+// Object is a segment object that is ready for upload. Only its index is in memory. The index
+// follows the batches, and divides them into chunks of about ChunkBytes that each have a checksum.
 type Object struct {
 	// Segment describes the object in the metadata.
 	Segment schema.RemoteSegment

@@ -76,7 +76,8 @@ func shortIsCorrupt(err error) error {
 	return err
 }
 
-// ChunkReader reads consecutive chunks of a segment object from one response of the store.
+// ChunkReader reads consecutive chunks of a segment object from one response of the store. A chunk
+// is a run of batches with its own checksum, and the index at the end of the object lists them.
 type ChunkReader struct {
 	key    string
 	body   io.ReadCloser
@@ -185,6 +186,8 @@ func Verify(ctx context.Context, store objectstore.Store, p Partition, s schema.
 	return nil
 }
 
+// verifyChunk checks the CRC and the offsets of each batch, and that the batches match want, their
+// entry in the index. order carries the last offset from one chunk to the next.
 func verifyChunk(batches []byte, want Chunk, order *batchOrder) error {
 	got := Chunk{Pos: want.Pos, MaxTimestamp: moldau.NoTimestamp}
 	for len(batches) > 0 {
