@@ -82,10 +82,11 @@ type Config struct {
 	CommitInterval time.Duration
 	SessionTimeout time.Duration // group session timeout; default 10 s
 	DrainTimeout   time.Duration // limit for the final commit on shutdown; default 10 s
-	// TransactionTimeout is how long a transaction may stay open before the brokers abort it. It must
-	// exceed CommitInterval by more than the slowest call of a function. The default is
-	// CommitInterval plus 10 s. After a crash, the open transaction blocks read_committed consumers
-	// for this long, unless the instance restarts or the others take over its tasks.
+	// TransactionTimeout is how long a transaction may stay open before the brokers abort it. It
+	// must exceed CommitInterval by more than the slowest call of one of the application's
+	// functions. The default is CommitInterval plus 10 s. After a crash, the open transaction
+	// blocks read_committed consumers for this long, unless the instance restarts or the others
+	// take over its tasks.
 	TransactionTimeout time.Duration
 	// MaxTaskIdle is how long a record waits for older ones to be written to the other partitions
 	// of the input topics, like max.task.idle.ms. Set it if a table's producer may lag behind the
@@ -251,6 +252,7 @@ func (a *App) run(ctx context.Context, mode runMode) error {
 	}
 	defer brokers.Close()
 	fillRandom := func(b []byte) { _, _ = rand.Read(b) } // rand.Read never fails
+	// The state engine keeps the instance's ID and the number of workers of its previous run.
 	instanceID, previousWorkers, err := taskrunner.LoadIdentity(c.State, c.Workers, fillRandom)
 	if err != nil {
 		return err
@@ -260,7 +262,7 @@ func (a *App) run(ctx context.Context, mode runMode) error {
 	instance := taskrunner.New(brokers, a.topology.Plan(), taskrunner.Config{
 		Application:        c.ApplicationID,
 		InstanceID:         instanceID,
-		Static:             true,
+		Static:             true, // static group membership (KIP-345)
 		RemainInGroup:      c.RemainInGroup,
 		Workers:            c.Workers,
 		PreviousWorkers:    previousWorkers,
@@ -283,8 +285,8 @@ func (a *App) run(ctx context.Context, mode runMode) error {
 		ArrivalOrder:       c.ArrivalOrder,
 		AdvanceWhenIdle:    c.AdvanceWhenIdle,
 		MaxTimestampLead:   c.MaxTimestampLead,
-		Bounded:            bounded,
-		KeepOpen:           mode == runToCatchUp,
+		Bounded:            bounded,              // stop at the current end of the input
+		KeepOpen:           mode == runToCatchUp, // leave the windows open that the watermarks have not closed
 
 		StandbyReplicas:       c.StandbyReplicas,
 		AcceptableRecoveryLag: moldau.Offset(c.AcceptableRecoveryLag),

@@ -33,6 +33,8 @@ func (h *History) RecordFinalState(
 		fetches.EachRecord(func(r *kgo.Record) {
 			at := Location{r.Topic, r.Partition, r.Offset}
 			if !r.Attrs.IsControl() {
+				// A Log event is a record of the final log. The client name "end" marks the final
+				// state.
 				e := Event{Kind: Log, Client: "end", Location: at, Value: string(r.Value)}
 				if sourceOf != nil {
 					e.Source = sourceOf(e.Value)
@@ -110,10 +112,10 @@ func fetch(ctx context.Context, leader *kgo.Broker, topic [16]byte, at Location)
 // recordBatchHeaders records the complete batches in a fetch response and returns the offset after
 // the last one.
 func (h *History) recordBatchHeaders(at Location, batches []byte) (next int64, err error) {
-	const control = 1 << 5
-	for next = at.Offset; len(batches) >= 61; {
+	const control = 1 << 5                      // the attribute bit of a control batch
+	for next = at.Offset; len(batches) >= 61; { // the size of a batch header
 		var b kmsg.RecordBatch
-		size := 12 + int(binary.BigEndian.Uint32(batches[8:]))
+		size := 12 + int(binary.BigEndian.Uint32(batches[8:])) // the offset and length fields, and the length
 		if size > len(batches) {
 			break
 		}
@@ -182,6 +184,7 @@ func (h *History) recordBounds(ctx context.Context, admin *kadm.Client, topics [
 	ends.Each(func(end kadm.ListedOffset) {
 		at, _ := stable.Lookup(end.Topic, end.Partition)
 		p := Location{end.Topic, end.Partition, at.Offset}
+		// The location has the last stable offset, and Until the high watermark.
 		h.Record(Event{Kind: Bounds, Client: "end", From: from, Location: p, Until: end.Offset})
 		if at.Offset > 0 {
 			stableOffsets[p.partition()] = at.Offset
@@ -210,7 +213,7 @@ func (h *History) RecordPositions(ctx context.Context, address, group, topic str
 		return fmt.Errorf("fetch committed offsets of group %s: %w", group, err)
 	}
 	for p := range partitions {
-		at := int64(-1)
+		at := int64(-1) // no committed offset
 		if o, ok := offsets.Lookup(topic, p); ok {
 			at = o.At
 		}

@@ -21,7 +21,8 @@ const (
 	outageBackoff = 2 * time.Second
 )
 
-// bucket is a Repository in an S3 bucket, with one object per file.
+// bucket is a Repository in an S3 bucket, with one object per file. Each backup is a folder that is
+// named after its ID, and its manifest lists its files.
 //
 // A bucket has no locks and no renames. A backup is finished once its manifest exists. Until then a
 // marker object reserves its ID, and distinguishes this draft from a backup that has lost its
@@ -31,7 +32,7 @@ type bucket struct {
 	env     env.Env
 	store   bucketStore
 	url     string // without a final slash
-	tempDir string
+	tempDir string // holds each file until it is uploaded
 }
 
 // bucketStore is implemented by objectstore.S3.
@@ -52,7 +53,7 @@ func (b *bucket) list(ctx context.Context) (ids []string, err error) {
 	}
 	for _, id := range folders {
 		finished, err := b.hasManifest(ctx, id)
-		if err == nil && !finished && isAssignedID(id) {
+		if err == nil && !finished && isAssignedID(id) { // the ID is a timestamp, as Create assigns them
 			finished, err = b.hasLostManifest(ctx, id)
 		}
 		if err != nil {

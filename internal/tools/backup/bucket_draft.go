@@ -101,7 +101,7 @@ func (b *bucket) deleteAbandonedDrafts(ctx context.Context) {
 	expired := make(map[string]bool)
 	for marker := range markers {
 		id, _, _ := strings.Cut(strings.TrimPrefix(marker, markerPrefix), "/")
-		content, _ := objectstore.ReadAll(ctx, b.store, marker, 1<<10)
+		content, _ := objectstore.ReadAll(ctx, b.store, marker, 1<<10 /* limit */)
 		renewed, err := time.Parse(time.RFC3339, string(content))
 		if err == nil && b.env.Clock.Now().Sub(renewed) > markerLifetime {
 			expired[id] = true
@@ -110,7 +110,7 @@ func (b *bucket) deleteAbandonedDrafts(ctx context.Context) {
 		}
 	}
 	for id := range expired {
-		if active[id] || !isAssignedID(id) {
+		if active[id] || !isAssignedID(id) { // only a timestamp is an ID that a backup has assigned
 			continue
 		}
 		if finished, err := b.hasManifest(ctx, id); err == nil && (finished || b.deleteAll(ctx, id+"/") == nil) {
@@ -144,7 +144,7 @@ func (d *bucketDraft) stagingError(err error) error {
 		d.url, err)
 }
 
-// reuse copies the object within the server.
+// reuse copies the file f of the earlier backup id within the server, and reports success.
 func (d *bucketDraft) reuse(ctx context.Context, id string, f File) bool {
 	key := d.key(f.Name)
 	if d.renewMarker(ctx) != nil || d.store.Copy(ctx, path.Join(id, f.Name), key) != nil {
@@ -163,8 +163,9 @@ func (d *bucketDraft) removeDir(ctx context.Context, dir string, keep []string) 
 	return d.retry(ctx, func() error { return d.deleteAll(ctx, path.Join(d.id, dir)+"/", keep...) })
 }
 
-// commit first checks that all files are still there. Another writer deletes them if this process
-// was suspended for markerLifetime.
+// commit finishes the backup by writing its manifest, the list of its files. It first checks that
+// all files are still there. Another writer deletes them if this process was suspended for
+// markerLifetime.
 func (d *bucketDraft) commit(ctx context.Context, m *Manifest) error {
 	var sizes map[string]int64
 	err := d.retry(ctx, func() (err error) {

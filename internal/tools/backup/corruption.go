@@ -27,15 +27,18 @@ func corruptionf(format string, args ...any) error {
 // reported, which may be where the corruption starts.
 func (l *logCopy) copyVerbatim(ctx context.Context) error {
 	l.partition.Start = max(l.partition.Start, l.listing.CheckpointedStart)
-	if l.stopped != nil {
+	if l.stopped != nil { // the source is a stopped broker, whose End is only the placeholder MaxInt64
 		l.partition.End = 0
 	}
 	l.partition.End = max(l.partition.Start, l.partition.End, l.listing.RecoveryPoint)
 	segments, snapshots := l.selectFiles(math.MaxInt64)
+	// These are the files besides the segments: the leader epochs, the producer snapshots and the
+	// two named here.
 	if err := l.copyAuxFiles(ctx, snapshots, commitlog.TopicIDName, commitlog.CorruptionMarkerName); err != nil {
 		return err
 	}
 	for _, f := range segments {
+		// With a nil source, later backups do not reuse the file.
 		err := l.writeSegment(ctx, f, nil, func(w *segmentWriter) error { return l.copyBytes(ctx, f, w) })
 		if err != nil {
 			return err
@@ -65,7 +68,7 @@ func (l *logCopy) checkEnds(first backupsession.File) error {
 	if start, known := l.stopped.starts[l.from.name]; known && first.Base > start {
 		return corruptionf("first segment starts at offset %d, but the log start offset is %d", first.Base, start)
 	}
-	if point := l.listing.RecoveryPoint; l.next < point {
+	if point := l.listing.RecoveryPoint; l.next < point { // l.next follows the last copied batch
 		return corruptionf("log ends at offset %d, but the recovery point is %d", l.next, point)
 	}
 	return nil

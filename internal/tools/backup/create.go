@@ -84,7 +84,7 @@ func Create(ctx context.Context, o Options) (CreateResult, error) {
 
 // work is what the attempts to create one backup share.
 type work struct {
-	draft  draft // nil until the first attempt has begun it
+	draft  draft // the unfinished backup; nil until the first attempt has begun it
 	id     string
 	sealed map[string]sealedSegments // by directory, for each one that the draft may have
 }
@@ -112,7 +112,7 @@ func (w *work) attemptUntilDone(ctx context.Context, o Options) (CreateResult, e
 		switch {
 		case err == nil:
 			return CreateResult{&c.manifest, c.copied + c.copiedBefore, c.shared}, nil
-		case !isInterrupted(err) || ctx.Err() != nil:
+		case !isInterrupted(err) || ctx.Err() != nil: // only after an interruption may a new snapshot succeed
 			return CreateResult{}, err
 		case attempt >= attemptsMax(len(c.snapshot.brokers)):
 			return CreateResult{}, fmt.Errorf("the backup was interrupted %d times: %w; "+
@@ -157,8 +157,8 @@ func openSource(ctx context.Context, o Options, reached bool) (source, error) {
 type creator struct {
 	*work
 	opt        Options
-	src        source
-	snapshot   snapshot
+	src        source   // a running cluster or a stopped broker
+	snapshot   snapshot // the metadata and the offsets that the backup must contain
 	manifest   Manifest
 	previousID string
 	reuse      map[string]File // the previous backup's sealed segments, by topic ID and name
@@ -211,7 +211,7 @@ func (c *creator) beginDraft(ctx context.Context, ids []string) (err error) {
 		Brokers:     c.snapshot.brokers,
 		MetadataEnd: c.snapshot.image.Offset() + 1,
 	}
-	c.manifest.StoppedMember = c.snapshot.member
+	c.manifest.StoppedMember = c.snapshot.member // nil unless the source is one stopped node of several
 	if c.draft == nil {
 		c.draft, c.id, err = c.opt.Repo.begin(ctx, id)
 	}
@@ -243,7 +243,7 @@ func (c *creator) loadPreviousBackup(ctx context.Context, ids []string) {
 		c.previousID = id
 		for _, p := range m.Partitions {
 			for _, f := range p.Files {
-				if f.Source != nil {
+				if f.Source != nil { // only a sealed segment has one
 					c.reuse[p.TopicID+" "+f.Name] = f
 				}
 			}
@@ -287,7 +287,7 @@ func (c *creator) addPartition(ctx context.Context, l sourceLog) error {
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case errors.As(err, &fatal):
+	case errors.As(err, &fatal): // for example, the repository cannot be written
 		return err
 	case isInterrupted(err):
 		// Losing the log is harmless if its topic has been deleted.
@@ -296,7 +296,7 @@ func (c *creator) addPartition(ctx context.Context, l sourceLog) error {
 		}
 		return nil
 	}
-	c.src.release(ctx, l, p.Corruption)
+	c.src.release(ctx, l, p.Corruption) // the log will not be read again
 	if err != nil {
 		c.manifest.Missing = append(c.manifest.Missing,
 			Missing{

@@ -15,7 +15,8 @@ import (
 )
 
 // directory is a Repository in a file system. A file lock admits one writer, and the directory of a
-// draft has the suffix ".unfinished".
+// draft has the suffix ".unfinished". A draft is a backup that is being written, and a manifest is
+// the list of a backup's files.
 type directory struct {
 	fsys env.FS
 	root string
@@ -31,6 +32,7 @@ func (d directory) list(context.Context) (ids []string, err error) {
 		if !e.IsDir() || strings.HasSuffix(e.Name(), unfinishedName) {
 			continue
 		}
+		// A directory whose name is a timestamp ID counts even if it has lost its manifest.
 		if _, err := d.fsys.Stat(d.Path(path.Join(e.Name(), manifestName))); err == nil || isAssignedID(e.Name()) {
 			ids = append(ids, e.Name())
 		}
@@ -117,7 +119,7 @@ func (d directoryDraft) create(_ context.Context, name string) (draftFile, error
 	return directoryFile{io.NewOffsetWriter(f, 0), f}, nil
 }
 
-// reuse creates a hard link.
+// reuse creates a hard link to the file f of the earlier backup id, and reports success.
 func (d directoryDraft) reuse(_ context.Context, id string, f File) bool {
 	from := d.repo.Path(path.Join(id, f.Name))
 	info, err := d.fsys.Stat(from)

@@ -112,6 +112,7 @@ func (p Plan) assign(r *schema.Partition, n int) []ident.BrokerID {
 // leader epochs, producer IDs and schema IDs past those that the original may have used since. s has
 // the distances for the first two.
 func (p Plan) rewrite(recs []schema.Record, s skip) (kept []schema.Record, hosted map[moldau.TopicPartition]bool) {
+	// No broker owns this record, which only sets the next producer ID.
 	ids := &schema.ProducerIDs{Broker: ident.NoBroker, Epoch: -1, Next: s.producerIDs}
 	names := make(map[ident.TopicID]string)
 	partitions := 0 // assigned so far
@@ -143,6 +144,7 @@ func (p Plan) rewrite(recs []schema.Record, s skip) (kept []schema.Record, hoste
 		kept = append(kept, rec)
 	}
 	im, _ := metadata.Empty().Apply(0 /* offset */, 0 /* epoch */, recs)
+	// Schema IDs are those of the built-in schema registry.
 	return append(kept, ids, im.SkipLostSchemaIDs()), hosted
 }
 

@@ -91,10 +91,10 @@ func (c *creator) copyLog(
 type logCopy struct {
 	creator   *creator
 	from      sourceLog
-	listing   backupsession.Listing
-	stopped   *stoppedBroker // the source, or nil if it is running
-	partition Partition
-	sealed    map[string]sealedFile // the log's entry in work.sealed
+	listing   backupsession.Listing // the log's files in the source
+	stopped   *stoppedBroker        // the source, or nil if it is running
+	partition Partition             // the log's entry in the manifest
+	sealed    map[string]sealedFile // its sealed segments that the unfinished backup already has
 	next      moldau.Offset         // offset after the last copied batch
 }
 
@@ -110,6 +110,8 @@ func (l *logCopy) removeOutdatedFiles(ctx context.Context) error {
 		segments, _ := l.selectFiles(l.partition.End)
 		for i, f := range segments[:max(len(segments)-1, 0)] {
 			old, ok := before.files[l.path(f.Name)]
+			// Source identifies a version of a segment file: its size, its mtime and its end
+			// offset.
 			if ok && *old.Source == (Source{f.Bytes, f.ModifiedNs, segments[i+1].Base}) {
 				l.sealed[old.Name] = old
 				keep = append(keep, f.Name)
@@ -121,7 +123,7 @@ func (l *logCopy) removeOutdatedFiles(ctx context.Context) error {
 
 // copyValidated copies the batches from the start offset up to the end offset.
 func (l *logCopy) copyValidated(ctx context.Context) (err error) {
-	if l.from.Error != "" {
+	if l.from.Error != "" { // the source cannot offer the log
 		return errors.New(l.from.Error)
 	}
 	segments, snapshots := l.selectFiles(l.partition.End)
@@ -268,6 +270,7 @@ func (l *logCopy) copyBatches(ctx context.Context, f backupsession.File, whole b
 	// Walk reads ahead of the end offset, where a former leader may have truncated its log since the
 	// listing. Those bytes are never parsed.
 	in := l.open(ctx, f.Name)
+	// zeroFill makes the bytes after the end of the file read as zeros.
 	in.zeroFill = !whole && l.stopped == nil
 	_, err := commitlog.Walk(in, 0, f.Bytes, func(_ int64, b record.Batch) error {
 		if b.BaseOffset() < l.next {
@@ -295,7 +298,7 @@ func (l *logCopy) copyBatches(ctx context.Context, f backupsession.File, whole b
 	case !errors.Is(err, commitlog.ErrInvalidBatch):
 		return fmt.Errorf("segment %s: %w", path, err)
 	case l.stopped != nil && !whole:
-		return l.checkTail()
+		return l.checkTail() // accepts a torn write
 	default:
 		return corruptionf("segment %s: %v", path, err)
 	}

@@ -26,8 +26,8 @@ const (
 	unfinishedName = ".unfinished"
 
 	manifestMagic = "moldau backup"
-	// Version 2 has the format of version 1. It keeps out the releases that restore a cluster as the
-	// owner of its remote objects (ADR 0050).
+	// Version 2 has the format of version 1. Earlier releases reject it, because the cluster that
+	// they restore would change the tiered storage objects of the original (ADR 0050).
 	manifestVersion = 2
 	manifestMax     = 1 << 30 // bytes
 )
@@ -51,8 +51,8 @@ type Manifest struct {
 	Missing []Missing `json:"missing"`
 	// StoppedMember is set if the backup was taken from one stopped node of a larger cluster.
 	StoppedMember *StoppedMember `json:"stopped_member,omitempty"`
-	// ReadOnlyTopics is set by Check. It names the tiered topics, whose objects a restored cluster only
-	// reads.
+	// ReadOnlyTopics is set in the manifest that Check, the dry run of a restore, returns. It names
+	// the tiered topics, whose objects a restored cluster only reads.
 	ReadOnlyTopics []string `json:"-"`
 }
 
@@ -148,7 +148,8 @@ func sha256Hex(b []byte) string {
 	return hex.EncodeToString(s[:])
 }
 
-// write adds a checksum file in sha256sum format and then the manifest to a draft.
+// write adds a checksum file in sha256sum format and then the manifest to a draft, the backup that
+// is being written.
 func (m *Manifest) write(ctx context.Context, d draft) error {
 	b, err := json.MarshalIndent(m, "", " ")
 	if err == nil {
@@ -171,7 +172,7 @@ func ReadManifest(ctx context.Context, repo Repository, id string) (*Manifest, e
 	if err != nil {
 		return nil, err
 	}
-	want, err := readFile(ctx, repo, path.Join(id, manifestSum), 1<<10)
+	want, err := readFile(ctx, repo, path.Join(id, manifestSum), 1<<10 /* limit */)
 	if err != nil {
 		return nil, err
 	}

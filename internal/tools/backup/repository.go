@@ -46,7 +46,7 @@ type draft interface {
 	// removeDir removes the files in dir whose base names are not in keep, and dir itself if keep is
 	// empty. dir need not exist.
 	removeDir(ctx context.Context, dir string, keep []string) error
-	// commit writes the manifest and finishes the backup.
+	// commit writes the manifest, which lists the files, and finishes the backup.
 	commit(ctx context.Context, m *Manifest) error
 	// abort removes the files. It ignores errors, because a later backup tries again.
 	abort(ctx context.Context)

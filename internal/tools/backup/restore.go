@@ -112,6 +112,7 @@ func (m *Manifest) newRestorer(ctx context.Context, o RestoreOptions) (*restorer
 	if err != nil {
 		return nil, err
 	}
+	// rewrite assigns the replicas to the new brokers. hosted has the partitions of this node.
 	recs, hosted := plan.rewrite(recs, m.skipAt(o.Env.Clock.Now()))
 	recs, tiered := withReadOnlyTopics(recs)
 	share := *m
@@ -134,7 +135,7 @@ func withReadOnlyTopics(recs []schema.Record) (changed []schema.Record, topics [
 	for t := range im.TieredTopics() {
 		topics = append(topics, t.Name)
 	}
-	return append(recs, controller.DisownAsCopy(im, nil)...), topics
+	return append(recs, controller.DisownAsCopy(im, nil /* voters */)...), topics
 }
 
 // restorer holds the state of a restore in progress.
@@ -158,7 +159,7 @@ type restorer struct {
 const restoreConcurrency = 16
 
 func (r *restorer) restoreAll(ctx context.Context) error {
-	founder := r.plan.founder(r.manifest)
+	founder := r.plan.founder(r.manifest) // the first voter, which the other nodes join
 	id := logdir.Identity{
 		ClusterID:   r.manifest.ClusterID,
 		NodeID:      ident.BrokerID(r.plan.Node),
@@ -168,9 +169,10 @@ func (r *restorer) restoreAll(ctx context.Context) error {
 	if joins {
 		id.DirectoryID = ident.NewUUID(r.opt.Env.Rand)
 	}
-	if err := r.dir.Claim(id); err != nil {
+	if err := r.dir.Claim(id); err != nil { // formats the directory
 		return err
 	}
+	// The node will accept only nodes with the same founder, which excludes the original cluster.
 	err := formation.WriteRestored(r.opt.Env.FS, filepath.Join(r.dir.Path(), cluster.MetadataDir),
 		id.DirectoryID, founder)
 	if err != nil {
@@ -194,6 +196,8 @@ func (r *restorer) restoreAll(ctx context.Context) error {
 		}
 		lost[moldau.TopicPartition{Topic: l.Topic, Partition: l.Partition}] = id
 	}
+	// Bootstrap completes the directory with the metadata and the checkpoints. The lost partitions,
+	// which the backup lacks, start offline.
 	return cluster.Bootstrap(r.opt.Env, r.opt.Logger, r.dir, cluster.BootstrapState{
 		Records: r.records,
 		Joins:   joins,

@@ -52,6 +52,7 @@ func (c *runningCluster) discover(ctx context.Context) error {
 	req.Topics = []kmsg.MetadataRequestTopic{} // not null, which would mean all topics
 	r, err := c.transport(ctx, ident.NoBroker, req)
 	if err != nil {
+		// After an interruptedError the backup may start again. A fatalError ends it.
 		return &interruptedError{err}
 	}
 	c.responded = true
@@ -127,6 +128,7 @@ func (c *runningCluster) call(
 	if err != nil {
 		return resp, &interruptedError{fmt.Errorf("broker %d: %w", broker, err)}
 	}
+	// The operations of a session travel in DescribeLogDirs requests and responses.
 	if resp, err = backupsession.ParseResponse(r.(*kmsg.DescribeLogDirsResponse)); err != nil {
 		return resp, &fatalError{fmt.Errorf("broker %d: %w", broker, err)}
 	}
@@ -136,7 +138,7 @@ func (c *runningCluster) call(
 		return resp, nil
 	case resp.Cause == backupsession.NoFile:
 		return resp, fmt.Errorf("broker %d: %s: %w", broker, req.File, fs.ErrNotExist)
-	case resp.Cause == backupsession.Unreadable:
+	case resp.Cause == backupsession.Unreadable: // only this partition is missing from the backup
 		return resp, err
 	}
 	return resp, &interruptedError{err}
@@ -162,7 +164,7 @@ func (c *runningCluster) callAll(ctx context.Context, req backupsession.Request)
 func (c *runningCluster) snapshot() *snapshot { return &c.state }
 
 func (c *runningCluster) list(ctx context.Context, l sourceLog) (backupsession.Listing, error) {
-	if l.broker == ident.NoBroker {
+	if l.broker == ident.NoBroker { // no running broker has files of the log
 		return backupsession.Listing{}, nil
 	}
 	resp, err := c.call(ctx, l.broker, backupsession.Request{Op: backupsession.OpList, Log: l.ID})

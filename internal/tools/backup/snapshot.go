@@ -32,6 +32,7 @@ func openRunning(ctx context.Context, o Options, reached bool) (*runningCluster,
 		c := &runningCluster{env: o.Env, transport: o.Transport}
 		err := c.takeSnapshot(ctx)
 		late := !o.Env.Clock.Now().Before(deadline)
+		// Temporary marks an error that may pass, such as a missing leader.
 		mayImprove := func(l sourceLog) bool { return l.Temporary }
 		if err == nil && (late || !slices.ContainsFunc(c.state.logs, mayImprove)) {
 			return c, nil
@@ -39,6 +40,7 @@ func openRunning(ctx context.Context, o Options, reached bool) (*runningCluster,
 		c.close()
 		reached = reached || c.responded
 		switch {
+		// An interruption is a failure after which a new snapshot may succeed.
 		case err != nil && (!reached || !isInterrupted(err)):
 			return nil, err
 		case late:
@@ -56,7 +58,7 @@ func openRunning(ctx context.Context, o Options, reached bool) (*runningCluster,
 
 // takeSnapshot makes one attempt to get end offsets that split no transaction (ADR 0039):
 //
-//  1. Every broker pins the logs that it leads.
+//  1. Every broker pins the logs that it leads, so that their files stay unchanged.
 //  2. Every broker pauses its transaction markers, so no transaction ends.
 //  3. All brokers report the end offsets of one stage after the other. They report the stage of the
 //     groups twice, and the share state counts from the second time. A share group that is missing from
@@ -104,6 +106,9 @@ func (r reports) of(topic string, id replicaID) (backupsession.Log, bool) {
 	return logs[0], true
 }
 
+// readStages collects the brokers' end offsets in step 3 of takeSnapshot. A stage is a group of
+// logs: those of the transaction coordinators, those of the group and share coordinators, and all
+// other topics. metadataEnd is the highest metadata end offset that a broker has reported.
 func (c *runningCluster) readStages(ctx context.Context) (reported reports, metadataEnd moldau.Offset, err error) {
 	reported = make(reports)
 	for _, stage := range []backupsession.Stage{

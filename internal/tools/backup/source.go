@@ -15,8 +15,10 @@ import (
 type source interface {
 	// snapshot returns what the backup must contain.
 	snapshot() *snapshot
+	// list returns the segment and snapshot files of l.
 	list(ctx context.Context, l sourceLog) (backupsession.Listing, error)
-	// read is backupsession.ReadFile for a file of l.
+	// read returns a piece of a file of l from byte position on. The piece is empty at the end of
+	// the file.
 	read(ctx context.Context, l sourceLog, name string, position int64) ([]byte, error)
 	// release tells the source that l will not be read again, and describes its corruption, if any.
 	release(ctx context.Context, l sourceLog, corruption string)
@@ -37,8 +39,8 @@ type snapshot struct {
 // sourceLog is a partition of a snapshot. End is math.MaxInt64 for a stopped broker, so that all
 // complete batches are copied.
 type sourceLog struct {
-	backupsession.Log
-	name moldau.TopicPartition
+	backupsession.Log // its ID and offsets, or why it cannot be copied
+	name              moldau.TopicPartition
 	// broker has the files. It is ident.NoBroker if no running broker has any to offer.
 	broker ident.BrokerID
 }

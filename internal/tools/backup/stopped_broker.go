@@ -89,7 +89,7 @@ func openStopped(dirs brokerDirs) (*stoppedBroker, error) {
 func (s *stoppedBroker) open() error {
 	for i, d := range s.dirs {
 		err := d.AcquireLock()
-		if errors.Is(err, env.ErrLocked) && i == 0 {
+		if errors.Is(err, env.ErrLocked) && i == 0 { // a running broker would hold the first lock too
 			return errRunning
 		}
 		if err != nil {
@@ -102,6 +102,8 @@ func (s *stoppedBroker) open() error {
 		return err
 	}
 	im, self := local.Image, s.identity.NodeID
+	// The survivor compares this node's logs with its metadata. Its gaps are the partitions that
+	// are absent here or out of sync, and the logs that the metadata does not know.
 	survivor, err := cluster.ReadSurvivor(self, im, s.dirs)
 	if err != nil {
 		return err
@@ -122,7 +124,7 @@ func (s *stoppedBroker) open() error {
 		for i, p := range topic.Partitions {
 			tp := moldau.TopicPartition{Topic: topic.Name, Partition: int32(i)}
 			id := backupsession.LogID{Topic: topic.ID, Partition: tp.Partition}
-			log := backupsession.Log{ID: id, Start: s.starts[tp], End: math.MaxInt64}
+			log := backupsession.Log{ID: id, Start: s.starts[tp], End: math.MaxInt64} // copy all batches
 			if absent[tp] {
 				log.Error = fmt.Sprintf("these directories of node %d have no replica; the brokers %v had one",
 					self, p.Replicas)

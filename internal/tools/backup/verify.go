@@ -35,7 +35,7 @@ func Verify(ctx context.Context, repo Repository, m *Manifest, progress func(don
 		if ctx.Err() != nil {
 			return problems, ctx.Err()
 		}
-		if isUnreachable(err) {
+		if isUnreachable(err) { // the whole bucket, not this file
 			return problems, err
 		}
 		if err != nil {

@@ -190,7 +190,7 @@ func (c *sourceCluster) readControl(r record.Record) {
 // readVoters reads the number of voters from quorum-state. A static quorum lists them there and not
 // in the log.
 func (c *sourceCluster) readVoters(fsys env.FS, dir string) error {
-	b, err := env.ReadFile(fsys, filepath.Join(dir, quorumState), 1<<20)
+	b, err := env.ReadFile(fsys, filepath.Join(dir, quorumState), 1<<20 /* max bytes */)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -207,6 +207,8 @@ func (c *sourceCluster) readVoters(fsys env.FS, dir string) error {
 
 // replay applies a record, or buffers it until its metadata transaction ends (KIP-868).
 func (c *sourceCluster) replay(rec schema.Record) {
+	// A Boundary is a record that begins, ends or aborts a transaction. Others take the default
+	// case.
 	switch boundary, _ := rec.(schema.Boundary); schema.Type(boundary) {
 	case schema.BeginTransactionType:
 		c.pending = []schema.Record{}

@@ -154,7 +154,7 @@ func (r *importRun) importAll(ctx context.Context) error {
 		NodeID:      ident.BrokerID(r.plan.NodeID),
 		DirectoryID: ident.NewUUID(e.Rand),
 	}
-	if err := r.dir.Claim(id); err != nil {
+	if err := r.dir.Claim(id); err != nil { // formats the directory
 		return err
 	}
 	type task struct {
@@ -185,6 +185,7 @@ func (r *importRun) importAll(ctx context.Context) error {
 		return err
 	}
 	r.mu.report.sort()
+	// Bootstrap completes the directory with the metadata and the checkpoints.
 	return cluster.Bootstrap(e, r.opt.Logger, r.dir, cluster.BootstrapState{
 		Records: r.plan.records(),
 		Logs:    r.mu.logs,
@@ -218,7 +219,7 @@ func (r *importRun) copyPartition(ctx context.Context, tp moldau.TopicPartition,
 		if err != nil {
 			return err
 		}
-		if r.opt.Link && part.linkable[name] {
+		if r.opt.Link && part.linkable[name] { // a sealed segment
 			if err := fsys.Link(from, filepath.Join(to, name)); err != nil {
 				return fmt.Errorf("%w; omit --link to copy the file instead", err)
 			}
@@ -244,7 +245,7 @@ func (r *importRun) reportProgress(n int64) {
 // recoverPartition opens the copied log with the same checks as a broker start, and records its
 // offsets.
 func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Partition) error {
-	// offset gaps are legitimate
+	// A log that is or was compacted may have offset gaps.
 	compacted := part.compacted || strings.Contains(t.Configs["cleanup.policy"], "compact")
 	log, err := commitlog.Open(commitlog.Options{
 		FS:              r.opt.Env.FS,
@@ -262,7 +263,7 @@ func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Par
 	if err != nil {
 		return err
 	}
-	recovery := log.Recovery()
+	recovery := log.Recovery() // what Open has truncated or rebuilt
 	corruption := log.Corruption()
 	producers := log.Producers()
 	start := log.Start()
@@ -346,6 +347,7 @@ func (p *Plan) records() (recs []schema.Record) {
 	}
 	recs = append(recs, p.Security.records...)
 	if p.NextProducerID > 0 {
+		// No broker owns this record, which only sets the next producer ID.
 		recs = append(recs, &schema.ProducerIDs{
 			Broker: ident.NoBroker,
 			Epoch:  -1,

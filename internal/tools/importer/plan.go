@@ -117,6 +117,7 @@ func NewPlan(fsys env.FS, paths []string) (p *Plan, err error) {
 		return p, fmt.Errorf("none of %s contains %s; also specify the metadata.log.dir directory",
 			strings.Join(paths, ", "), apacheMetadata)
 	}
+	// c is the state that results from replaying the metadata log.
 	c, err := readCluster(fsys, metadataDir, p.Clean)
 	if err != nil {
 		return p, fmt.Errorf("read the metadata of Apache Kafka: %w", err)
@@ -300,7 +301,7 @@ func (p *Plan) addWarnings(c *sourceCluster) {
 	if c.torn {
 		warnf("the metadata log ended in a torn write, which was never acknowledged")
 	}
-	if c.voters != 1 {
+	if c.voters != 1 { // only a sole voter's log is certain to be committed
 		warnf("the metadata comes from a quorum of %s: "+
 			"the last changes before the shutdown may not have been committed", describeVoters(c.voters))
 	}
@@ -410,6 +411,7 @@ func (s sourceLogs) planPartition(fsys env.FS, tp moldau.TopicPartition, clean b
 		HighWatermark: int64(s.checkpoints[logdir.HighWatermarks][tp]),
 		LogStart:      int64(s.checkpoints[logdir.LogStarts][tp]),
 	}
+	// The cleaner's checkpoint has an entry for each log that it has compacted.
 	_, p.compacted = s.checkpoints[logdir.FirstDirty][tp]
 	files, err := commitlog.LogFiles(fsys, dir)
 	if err != nil {
@@ -461,7 +463,7 @@ func (p *Partition) magic(fsys env.FS) (int8, error) {
 		}
 		if n > 0 {
 			magic := head.Magic()
-			// the size check rules out zeros left by a crash
+			// The size check rules out zeros left by a crash, whose length field is 0.
 			if (magic == 0 || magic == 1) && head.Size() > record.Overhead {
 				return magic, nil
 			}

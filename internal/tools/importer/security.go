@@ -16,7 +16,7 @@ type Security struct {
 	Users  []string `json:"users"`
 	Quotas []string `json:"quotas"`
 
-	records []schema.Record
+	records []schema.Record // the same, as metadata records for the target
 }
 
 func planSecurity(im *metadata.Image) Security {
@@ -35,6 +35,7 @@ func planSecurity(im *metadata.Image) Security {
 		s.records = append(s.records, r)
 	}
 	if len(s.records) > 0 {
+		// The feature level that allows these records must precede them.
 		s.records = slices.Insert(s.records, 0, controller.SecurityLevel())
 	}
 	return s

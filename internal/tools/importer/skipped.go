@@ -62,6 +62,8 @@ func (c *sourceCluster) splitConfigs(r metadata.Resource) (supported map[string]
 func configSkipReason(scope config.Scope, name, value string) string {
 	k, ok := config.Lookup(scope, name)
 	if scope == config.ScopeBroker {
+		// These reject a protection that Moldau does not provide, a SASL key, and an unresolved
+		// placeholder.
 		err := cmp.Or(
 			config.CheckProtection(name, value),
 			config.CheckDynamicSASL(name),
@@ -70,14 +72,14 @@ func configSkipReason(scope config.Scope, name, value string) string {
 		if err != nil {
 			return err.Error()
 		}
-		if config.IsListenerLimit(name) {
+		if config.IsListenerLimit(name) { // a connection limit with a listener's prefix
 			k, _, ok = config.LookupBroker(name)
 		}
 	}
 	switch {
 	case !ok:
 		return "this version does not know the key"
-	case config.Tiered(map[string]string{name: value}):
+	case config.Tiered(map[string]string{name: value}): // it enables tiered storage
 		return "Moldau cannot use the objects of Apache Kafka's remote storage; " +
 			"enable tiered storage again after the import"
 	}

@@ -149,7 +149,7 @@ func (d *dumper) dumpDir(dir string) error {
 		switch _, isLog := partitionOf(path); {
 		case !e.IsDir():
 			err = d.dumpFile(path, false /* explicit */)
-		case dir == d.Root && (isLog || e.Name() == metadataDir):
+		case dir == d.Root && (isLog || e.Name() == metadataDir): // Root is the log directory
 			logs = append(logs, path)
 		}
 		if err != nil {
@@ -222,12 +222,14 @@ func (d *dumper) kindOf(path string) (string, func(string) error) {
 		return "quorum state", d.dumpQuorumState
 	case quorum.IsCheckpointFile(path):
 		return "metadata checkpoint", d.dumpMetadataCheckpoint
-	case name == manifestName:
+	case name == manifestName: // lists the partitions of a log directory
 		return "manifest", d.dumpManifest
 	case name == "leader-epoch-checkpoint":
 		return "leader epochs", d.dumpLeaderEpochs
 	case name == metaName:
 		return "identity of the log directory", d.dumpProperties
+	// Moldau's own text files hold the boot IDs, the broker epoch, the topics that sync every
+	// write, and the description of a corruption.
 	case name == "partition.metadata", name == bootName, name == logdir.EpochName,
 		name == logdir.SyncedTopicsName, name == cleanName, name == "moldau.damaged":
 		return strings.TrimPrefix(name, "."), d.dumpText
@@ -356,6 +358,8 @@ func (d *dumper) dumpMetadataEntry(b record.Batch) error {
 			Reason: err.Error(),
 		})
 	}
+	// Voters marks a change of the voter set. Durable is the offset up to which the log was synced
+	// when the entry was written.
 	if e.Voters {
 		return d.emit(row("voters", "changed", "durable", e.Durable))
 	}
@@ -385,6 +389,8 @@ func (d *dumper) dumpMetadataRecords(data []byte) error {
 func withoutSecrets(rec schema.Record) schema.Record {
 	switch r := rec.(type) {
 	case *schema.Config:
+		// A RevokedResource holds the former SCRAM credentials of users, so all its values are
+		// hidden.
 		if r.Value != nil && r.ResourceType == schema.RevokedResource {
 			*r.Value = config.Hidden
 		} else if r.Value != nil {
@@ -490,7 +496,7 @@ func (d *dumper) dumpProperties(path string) error {
 
 // dumpText dumps a small text file.
 func (d *dumper) dumpText(path string) error {
-	b, err := env.ReadFile(d.fsys, path, 1<<16)
+	b, err := env.ReadFile(d.fsys, path, 1<<16 /* max bytes */)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

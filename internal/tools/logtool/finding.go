@@ -50,7 +50,7 @@ const (
 // The kinds of findings that concern the log directory.
 const (
 	BadIdentity   Kind = "identity"       // meta.properties
-	BadManifest   Kind = "manifest"       // moldau.manifest
+	BadManifest   Kind = "manifest"       // moldau.manifest, the list of the directory's partitions
 	BadCheckpoint Kind = "checkpoint"     // an offset checkpoint file
 	LostPartition Kind = "lost partition" // in the manifest, but its directory is missing
 	BadMetadata   Kind = "metadata"       // a file or an entry of the metadata log

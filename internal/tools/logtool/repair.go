@@ -17,8 +17,8 @@ type Repair struct {
 	Logs []LogRepair `json:"logs"`
 	// Lost is the number of offsets that the repair discards.
 	Lost int64 `json:"lostOffsets"`
-	// Undecided findings need the operator to choose a repair mode. Unrepairable findings cannot be
-	// fixed by this package.
+	// Undecided findings need the operator to choose a repair mode: to truncate at the corruption,
+	// or to skip it. Unrepairable findings cannot be fixed by this package.
 	Undecided    []Finding `json:"undecided"`
 	Unrepairable []Finding `json:"unrepairable"`
 
@@ -77,7 +77,8 @@ func (t *Target) PlanRepair(report *Report, mode RepairMode) (*Repair, error) {
 	return r, nil
 }
 
-// planTopicID adds a step that rewrites partition.metadata from the manifest.
+// planTopicID adds a step that rewrites partition.metadata from the manifest, the file that lists
+// the log directory's partitions with their topic IDs.
 func (t *Target) planTopicID(plan *RepairPlan, f Finding, r *Repair) {
 	tp, _ := partitionOf(filepath.Dir(f.File))
 	listed, _, err := logdir.ReadManifest(t.fsys, t.Root)
@@ -95,6 +96,8 @@ func (t *Target) planTopicID(plan *RepairPlan, f Finding, r *Repair) {
 // can be verified and repaired again.
 func (r *Repair) Apply() error {
 	if len(r.Logs) > 0 && r.target.Root != "" { // force recovery to validate the repaired logs on the next start
+		// Both the clean shutdown marker and the saved broker epoch would claim that no write was
+		// lost.
 		if err := errors.Join(r.removeFromRoot(cleanName), r.removeFromRoot(logdir.EpochName)); err != nil {
 			return err
 		}

@@ -61,8 +61,8 @@ func (p *RepairPlan) Add(description string, do func() error) {
 }
 
 // Apply runs the steps in order, each durable before the next begins. If the plan resolves all
-// findings, it also removes the corruption marker. After a crash the log can be verified and
-// repaired again.
+// findings, it also removes the corruption marker, the file with which recovery has marked the log
+// as corrupt. After a crash the log can be verified and repaired again.
 func (p *RepairPlan) Apply() error {
 	if len(p.Steps) == 0 {
 		return nil
@@ -82,8 +82,11 @@ func (p *RepairPlan) Apply() error {
 // steps that lose no records.
 func PlanLogRepair(fsys env.FS, report LogReport, mode RepairMode) *RepairPlan {
 	p := &repairPlanner{fsys: fsys, dir: report.Dir, plan: new(RepairPlan)}
+	// Resume points let recovery skip to byte positions, which a repair may change.
 	p.plan.prepare = func() error { return commitlog.RemoveResumePoints(fsys, report.Dir) }
 	p.epochs, _ = commitlog.ReadEpochs(fsys, report.Dir) // treat an unreadable checkpoint as missing
+	// A finding has the affected bytes of its file in From and To, the first lost offset in Offset,
+	// and the first readable offset after it in Next.
 	var lost, other []Finding
 	for _, f := range report.Findings {
 		if f.Kind == BadEpochs {

@@ -32,8 +32,8 @@ const (
 	metaName     = "meta.properties"
 	lockName     = ".lock"
 	cleanName    = ".kafka_cleanshutdown"
-	manifestName = "moldau.manifest"
-	bootName     = "moldau.boot"
+	manifestName = "moldau.manifest" // lists the directory's partitions
+	bootName     = "moldau.boot"     // the operating system's boot IDs
 )
 
 // Target is the file, partition directory or log directory that a command operates on.
@@ -140,7 +140,8 @@ func partitionOf(dir string) (moldau.TopicPartition, bool) {
 	return tp, err == nil && filepath.Base(dir) != metadataDir
 }
 
-// holdsMetadata reports whether dir is a metadata log, which may have been set aside.
+// holdsMetadata reports whether dir is a metadata log, which a broker may have renamed to a
+// "-stray" directory to keep it.
 func holdsMetadata(dir string) bool {
 	name := filepath.Base(dir)
 	isStray := strings.HasPrefix(name, ident.MetadataTopic+"-0.") && strings.HasSuffix(name, "-stray")

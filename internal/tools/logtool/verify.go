@@ -83,11 +83,12 @@ type dirVerifier struct {
 	*Target
 	report  *Report
 	offsets map[logdir.Checkpoint]map[moldau.TopicPartition]moldau.Offset
-	listed  map[moldau.TopicPartition]ident.TopicID // partitions in the manifest
+	listed  map[moldau.TopicPartition]ident.TopicID // in the manifest, the directory's list of its partitions
 	onRead  func(n int64) error
 }
 
 func (v *dirVerifier) addFinding(kind Kind, file, format string, args ...any) {
+	// The finding concerns a whole file, so it has no byte range and no offsets (-1).
 	v.report.Findings = append(v.report.Findings, Finding{
 		Kind:        kind,
 		File:        file,
@@ -142,7 +143,7 @@ func (v *dirVerifier) checkRoot(dirs []string) {
 	switch {
 	case err != nil:
 		v.addFinding(BadIdentity, filepath.Join(v.Root, metaName), "%v", err)
-	case props["moldau.version"] == "":
+	case props["moldau.version"] == "": // only Moldau writes this key
 		v.report.Apache = true
 	case props["cluster.id"] == "" || props["node.id"] == "" || props["directory.id"] == "":
 		v.addFinding(BadIdentity, filepath.Join(v.Root, metaName), "cluster.id, node.id or directory.id is missing")
@@ -213,12 +214,13 @@ func (v *dirVerifier) verifyLog(dir string) error {
 		o.ShutdownKind = logdir.LastShutdownKind(v.fsys, v.Root, v.bootID)
 	}
 	if filepath.Base(dir) == metadataDir {
-		o.DurableAt = quorum.DurableAt
+		o.DurableAt = quorum.DurableAt // each entry says how far the log was synced when it was written
 	}
 	tp, ok := partitionOf(dir)
 	if ok && v.Root != "" {
 		o.RecoveryPoint = v.offsets[logdir.RecoveryPoints][tp]
 		o.LogStart, o.LogStartKnown = v.offsets[logdir.LogStarts][tp]
+		// The cleaner's checkpoint has an entry for each log that it has compacted.
 		_, o.Compacted = v.offsets[logdir.FirstDirty][tp]
 	}
 	report, err := VerifyLog(o)

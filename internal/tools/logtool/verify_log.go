@@ -49,15 +49,17 @@ type VerifyOptions struct {
 	ShutdownKind commitlog.ShutdownKind
 	// DurableAt, if not nil, returns the offset below which the log was synced when a batch was written.
 	DurableAt func(record.Batch) moldau.Offset
-	// Records also decodes the records of every batch, to find Unreadable and BadMaxTimestamp.
+	// Records also decodes the records of every batch, to find undecodable batches and wrong max
+	// timestamps.
 	Records bool
 	// Read, if not nil, is called with the size of each valid batch read. Its error aborts the
 	// verification.
 	Read func(n int64) error
 }
 
-// VerifyLog checks every batch of a log and all its auxiliary files without modifying anything.
-// Problems in the files are reported as findings. An error means that reading could not continue.
+// VerifyLog checks every batch of a log and its indexes, snapshots and other files without
+// modifying anything. Problems in the files are reported as findings. An error means that reading
+// could not continue.
 func VerifyLog(o VerifyOptions) (LogReport, error) {
 	v := &logVerifier{
 		opt:       o,
@@ -99,9 +101,9 @@ type logVerifier struct {
 	end           moldau.Offset // end offset of the last verified segment
 	epochs        []commitlog.Epoch
 	epochsErr     error
-	markedCorrupt bool // the corruption marker file exists
-	epochMismatch bool // already reported
-	aborted       txnIndexChecker
+	markedCorrupt bool            // the corruption marker file exists
+	epochMismatch bool            // already reported
+	aborted       txnIndexChecker // compares the abort markers with the transaction indexes
 	codecs        record.Codecs
 }
 
@@ -252,7 +254,7 @@ func (v *logVerifier) classifyRange(
 		DurableAt:    v.opt.DurableAt,
 	}
 	if v.markedCorrupt { // recovery does not reclassify recorded corruption after a reboot
-		c.ShutdownKind = commitlog.ShutdownKilled
+		c.ShutdownKind = commitlog.ShutdownKilled // the kind in which the page cache survives
 	}
 	torn, err := v.inspector.IsTornWrite(f, s, damage, c)
 	if err != nil {

@@ -113,6 +113,7 @@ func (p *Partition) add(k remote.Key, size int64) {
 			p.objects = map[remote.Key]int64{}
 		}
 		p.objects[k] = size
+	// k is the first manifest, or a newer one. The nonce orders the manifests of one version.
 	case !p.newest.Manifest ||
 		cmp.Or(cmp.Compare(k.Version, p.newest.Version), cmp.Compare(k.Nonce, p.newest.Nonce)) > 0:
 		p.newest = k
@@ -146,7 +147,7 @@ func (p *Partition) readManifest(ctx context.Context, store objectstore.Store) e
 			return err
 		case len(keys) > 0 && keys[0] != p.newest:
 			p.newest = keys[0]
-		case isStoreFailure(p.Err):
+		case isStoreFailure(p.Err): // as opposed to a missing or corrupt object
 			return p.Err
 		default:
 			return nil

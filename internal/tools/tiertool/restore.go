@@ -38,7 +38,7 @@ type RestorePlan struct {
 // After an error, the plan describes what is readable.
 func (t *Topic) PlanRestore(configs map[string]string, now time.Time) (RestorePlan, error) {
 	var errs []error
-	for _, l := range t.logs() {
+	for _, l := range t.logs() { // the remote log of each partition, as its manifest describes it
 		if message, _ := t.Partitions[l.Partition.Index].manifestProblem(l); message != "" {
 			errs = append(errs, fmt.Errorf("cannot restore %s-%d: %s", l.Topic, l.Partition.Index, message))
 		}
@@ -50,7 +50,7 @@ func (t *Topic) PlanRestore(configs map[string]string, now time.Time) (RestorePl
 		Configs:         map[string]string{},
 		NewestTimestamp: moldau.NoTimestamp,
 	}
-	if d := t.Description; d != nil {
+	if d := t.Description; d != nil { // the manifest that names and configures the topic
 		plan.Cluster = d.ClusterID
 		plan.ReplicationFactor = d.ReplicationFactor
 		maps.Copy(plan.Configs, d.Configs)
@@ -125,7 +125,7 @@ func (plan *RestorePlan) addPartition(l Log, objects map[remote.Key]int64, expir
 		end = s.End
 		written := s.MaxTimestamp
 		if written < 0 { // the records have no timestamps
-			written = s.Modified
+			written = s.Modified // the time of the last append
 		}
 		expiring = expiring && written < expiredBefore
 		if expiring {

@@ -28,7 +28,7 @@ var (
 // writes a claim for each of its topics to the store, and heartbeats with sequence numbers from 1. For
 // each partition it writes a manifest, which lists the segments.
 type Takeover struct {
-	Ownership schema.Ownership
+	Ownership schema.Ownership // the new claim's generation, and the former owner's last heartbeat
 	// Err is nil, ErrOwnerAlive or ErrOwnerUnknown.
 	Err error
 
@@ -39,7 +39,8 @@ type Takeover struct {
 // Claimant describes the cluster that takes a topic over.
 type Claimant struct {
 	Owner ident.UUID // of its heartbeats; zero before the first
-	// ReadOnly is false if it lacks the topic, or regards the objects as its own already.
+	// ReadOnly means that it has the topic but may only read its objects. It is false if the
+	// cluster lacks the topic, or regards the objects as its own already.
 	ReadOnly bool
 	Original ident.UUID // the owner ID of the cluster of which it is a copy, or zero
 }
@@ -48,6 +49,7 @@ type Claimant struct {
 func (t *Topic) PlanTakeover(owners *schema.Owners, c Claimant, force bool) *Takeover {
 	// The former owner is observable if it writes heartbeats, so that silence means it has stopped.
 	ownership, isObservable := tier.Takeover(owners, t.ID, c.Owner)
+	// holder is the topic's current claim. tier.Former returns the last heartbeat of an owner.
 	switch holder, isClaimed := tier.Holder(owners, t.ID); {
 	case !isClaimed: // the original may tier the topic later, or an earlier release has written it
 		ownership.Former = tier.Former(owners, c.Original)
@@ -82,6 +84,7 @@ func WatchOwners(
 		}
 		var left time.Duration
 		for _, takeover := range takeovers {
+			// The former owner has written since, or a third cluster is taking the topic too.
 			if tier.IsDisturbed(takeover.Ownership, owners, takeover.topic.ID) {
 				takeover.Err = ErrOwnerAlive
 			}
@@ -99,7 +102,8 @@ func WatchOwners(
 	}
 }
 
-// checkManifests sets Err of the takeovers whose topics have other manifests than in the inventory.
+// checkManifests sets Err of the takeovers whose topics have other manifests than when the bucket
+// was first listed.
 func checkManifests(ctx context.Context, store objectstore.Store, takeovers []*Takeover) error {
 	current, err := listTopics(ctx, store, func(int) {} /* progress */)
 	if err != nil {

@@ -15,11 +15,12 @@ import (
 	"github.com/moldau/moldau/internal/store/remote"
 )
 
-// Log is the remote log of one partition, according to the cluster or to a manifest.
+// Log is the remote log of one partition, according to the cluster or to a manifest, the bucket's
+// copy of the list of its segments.
 type Log struct {
 	Topic     string
 	Partition remote.Partition
-	Version   int64
+	Version   int64 // rises with each change of the remote log
 	Segments  []schema.RemoteSegment
 	End       moldau.Offset // exclusive; set only for the logs of a cluster
 	ReadOnly  bool          // another cluster may upload and delete objects
@@ -89,7 +90,7 @@ type Report struct {
 // Verifier checks remote logs against a bucket.
 type Verifier struct {
 	Store     objectstore.Store
-	Inventory []*Topic
+	Inventory []*Topic // what a listing has found in the bucket
 	// Quick checks only the size and the index of each object, and downloads no records.
 	Quick bool
 	// Progress is called, by one goroutine at a time, with the bytes of the segments checked so far.
@@ -264,7 +265,7 @@ func (p *Partition) unreferenced(l Log) (objects int, bytes int64) {
 		i, found := slices.BinarySearchFunc(l.Segments, k.Base, func(s schema.RemoteSegment, base moldau.Offset) int {
 			return cmp.Compare(s.Base, base)
 		})
-		if !found || !k.Names(l.Segments[i]) {
+		if !found || !k.Names(l.Segments[i]) { // k is the key of no segment of l
 			objects++
 			bytes += size
 		}
