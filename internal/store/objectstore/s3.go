@@ -37,7 +37,7 @@ type S3 struct {
 	clock       env.Clock
 	transport   *http.Transport
 	credentials *credentialChain
-	Location // the bucket, and in Path the prefix of all keys
+	Location    // the bucket, and in Path the prefix of all keys
 
 	// These apply to every request that creates an object, because a bucket policy may demand them.
 	encryption   encrypt.ServerSide // nil if the bucket decides
