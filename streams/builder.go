@@ -19,11 +19,11 @@ type Builder struct {
 	topics           map[string]*node // source node by topic
 	joinRepartitions map[*node]any    // repartitioned Stream that a node's joins share
 	nextNameIndex    int
-	generated        map[string]bool // names returned by generateName
+	generated        map[string]bool // the numbered default names, such as KSTREAM-MAP-0000000001
 	defaultJSON      bool
 	errs             []error
 	deferred         []deferredStep
-	position         string // of the deferred step that is running
+	position         string // "file:line: " of the deferred step that is running
 }
 
 // NewBuilder returns an empty Builder.
@@ -53,12 +53,16 @@ func (b *Builder) Build() (*Topology, error) {
 	if !slices.ContainsFunc(b.nodes, func(n *node) bool { return n.kind == sourceNode && !n.global }) {
 		return nil, errors.New("topology has no source: add one with Source")
 	}
+	// A join whose records derive from its own table gets a view that hides the table's latest
+	// updates, so that the table need not wait for those records.
 	b.addDelayedViews()
+	// Reject the operators whose results would depend on when rows with a time to live are deleted.
 	b.planExpiry()
 	if len(b.errs) > 0 {
 		return nil, errors.Join(b.errs...)
 	}
 	t := newTopology(b.nodes, b.generated)
+	// A repartition topic takes the partitioner of the topics that it is joined with.
 	if err := t.resolvePartitioners(); err != nil {
 		return nil, err
 	}

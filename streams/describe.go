@@ -15,6 +15,7 @@ func (t *Topology) Describe() string {
 	var out strings.Builder
 	out.WriteString("Topologies:\n ") // the first sub-topology is indented one more space
 	sizes, predecessors, successors := t.describeOrder()
+	// t.subs has the nodes of each sub-topology. A global one fills a GlobalTable.
 	for i, nodes := range t.subs {
 		fmt.Fprintf(&out, "  Sub-topology: %d%s\n", i, globalSuffix[nodes[0].global])
 		sorted := slices.SortedFunc(slices.Values(nodes), func(a, b *node) int {
@@ -97,12 +98,12 @@ func (n *node) describe(out *strings.Builder, predecessors, successors []*node) 
 	case sourceNode:
 		topics := "[" + n.topic + "]"
 		if n.source != nil && n.source.pattern != nil {
-			topics = n.topic
+			topics = n.topic // the text of the pattern
 		}
 		fmt.Fprintf(out, "    Source: %s (topics: %s)\n", n.name, topics)
 	case sinkNode:
 		to := "topic: " + n.topic
-		if n.topic == "" {
+		if n.topic == "" { // the sink is ToFunc, which chooses a topic for each record
 			to = "extractor class: ToFunc"
 		}
 		fmt.Fprintf(out, "    Sink: %s (%s)\n", n.name, to)

@@ -59,7 +59,7 @@ func (t *Topology) render(syntax *diagramSyntax) string {
 	label := func(name string) string { return strings.ReplaceAll(name, `"`, "'") }
 	out.WriteString(syntax.begin)
 	var topics []string
-	for i, nodes := range t.subs {
+	for i, nodes := range t.subs { // the nodes of each sub-topology
 		fmt.Fprintf(&out, syntax.sub, i)
 		for _, n := range nodes {
 			nodeID, _ := id("operator", n.name)
@@ -75,7 +75,7 @@ func (t *Topology) render(syntax *diagramSyntax) string {
 				to, _ := id("operator", child.name)
 				fmt.Fprintf(&links, syntax.arrow, nodeID, to)
 			}
-			if n.topic == "" {
+			if n.topic == "" { // a processor, or a sink that chooses a topic for each record
 				continue
 			}
 			topic, isNew := id("topic", n.topic)

@@ -110,7 +110,8 @@ package streams
 // The open function runs once per task. The handler that it returns runs for each record on the
 // task's worker goroutine, and must not allocate, lock or read the clock. It must not modify its
 // input record; it forwards a record of its own, which it reuses. It reports errors through
-// taskrunner.Task.Fail. User functions are wrapped as isolate.go describes.
+// taskrunner.Task.Fail. User functions are wrapped so that they receive and return copies; see
+// isolate.go.
 //
 // A stateful operator declares a store with Builder.addStore and registers a taskrunner.StoreCache
 // with the task, which writes the modified entries at commit. No rollback is needed, because after

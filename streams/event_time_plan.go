@@ -7,6 +7,12 @@ import (
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
+// This file reads these properties of a node. It is a table if it emits table changes, toStream if
+// it turns them into records, custom if it runs a user's Processor, and internal if it reads or
+// writes a repartition topic. joinedWith has its join inputs other than its parents. maxDelay is
+// how far its output may lag behind its input, and grace is set if it aggregates windows. A delayed
+// view is a store through which a join reads a table as it was before its latest updates.
+
 // flowGraph is the operator graph with its repartition topics as edges. It derives what the runtime
 // needs to know to process records in event-time order: a Flow for each source, which says whose
 // records it waits for.
@@ -38,6 +44,7 @@ func newFlowGraph(subs [][]*node) *flowGraph {
 		}
 	}
 	for _, n := range g.sources {
+		// A source is ordered if a downstream result depends on the order of its records.
 		g.flows[n].Ordered = slices.ContainsFunc(g.downstream(n), func(d *node) bool {
 			return g.dependsOnOrder(d) || g.isLookedUp(d)
 		})
@@ -49,8 +56,11 @@ func newFlowGraph(subs [][]*node) *flowGraph {
 		}
 	}
 	g.rankSources()
+	// Decide which sources of a task wait for each other, and which may run ahead of another.
 	g.findMeetingSources()
 	g.markLaggingSources()
+	// Record what the watermark of each sink depends on. Then group the sources whose records meet,
+	// so that an idle one can follow the watermark of its group.
 	g.describeSinks()
 	g.groupSources()
 	g.forceEmitEach()
@@ -130,12 +140,13 @@ func (g *flowGraph) receivesChanges(n *node) bool {
 // dependsOnOrder reports whether the final result of n depends on how the records of different
 // upstream tasks are interleaved. That of an operator on tables does not, unless it has a clock.
 func (g *flowGraph) dependsOnOrder(n *node) bool {
+	// These have a clock: they hold records, delete rows, or advance a delayed view by event time.
 	if n.maxDelay > 0 || n.expiresRows || n.advancesView {
 		return true
 	}
 	mayKeepState := n.table || n.custom || len(n.stores) > 0
 	mergesInputs := len(n.parents) > 1
-	return !n.anyOrder && !g.receivesChanges(n) && (mayKeepState || mergesInputs)
+	return !n.anyOrder && !g.receivesChanges(n) && (mayKeepState || mergesInputs) // Count has anyOrder
 }
 
 // lookedUpBy returns the tables in which n looks up the records of a stream.
@@ -165,8 +176,9 @@ func (g *flowGraph) tableSources(source *node) []*node {
 	return taskSources(tables...)
 }
 
-// rankSources ranks each source after its feeders and, unless it feeds them, after the tables that
-// it is joined with. It leaves g.sources sorted by rank.
+// rankSources sets the ranks, which order records with equal timestamps. It ranks each source after
+// its feeders and, unless it feeds them, after the tables that it is joined with. It leaves
+// g.sources sorted by rank.
 func (g *flowGraph) rankSources() {
 	before := make(map[*node][]*node)
 	for _, n := range g.sources {
@@ -223,13 +235,16 @@ func (g *flowGraph) forceEmitEach() {
 // upstream table, or on their order.
 func (g *flowGraph) observesEachUpdate(n, table *node) bool {
 	switch {
-	case n.recordsForView:
+	case n.recordsForView: // it writes each update to a delayed view
 		return true
 	case n.custom:
 		return len(n.joinedWith) > 0 || hasTimers(n)
 	case !g.receivesChanges(n):
 		return n.table || len(n.stores) > 0
 	case n.maxDelay > 0 && table.grace != nil: // caches emit only fixed windows in order
+		// The order is lost if the updates are delayed or take several paths, if the table is a
+		// cogroup, whose node has no store, or if it has sessions or sliding windows, whose stores
+		// have segments.
 		return n.parents[0].mayReorderWindows() || len(table.stores) == 0 || table.stores[0].segmentInterval > 0
 	}
 	// A lookup in a table that is derived through a repartition topic would see the cached updates
@@ -247,8 +262,10 @@ func (g *flowGraph) describeTime(sub *taskrunner.Subtopology, nodes []*node) {
 		op := g.operatorTime(slices.Concat(n.parents, g.lookedUpBy(n))) // a delayed lookup also waits for its table
 		op.Index = n.index
 		op.MaxDelay = n.maxDelay
+		// The limiting nodes are those whose watermarks the clock of n must not pass.
 		op.Watermark = g.watermarkInputs(g.limitingNodes(n))
 		if n.hasTimeToLive() {
+			// The expiry waits for the lookups in other tasks that need these rows.
 			op.RemoteLookups = g.sinks[n]
 		}
 		if n.maxDelay > 0 {
@@ -256,6 +273,7 @@ func (g *flowGraph) describeTime(sub *taskrunner.Subtopology, nodes []*node) {
 		}
 		sub.Operators[n.name] = op
 		if n.kind == sourceNode && n.internal && g.flows[n].Ordered {
+			// A task takes turns if it waits for records that result from its own earlier ones.
 			sub.TakesTurns = sub.TakesTurns || g.takesTurns(n)
 		}
 		for _, reader := range g.otherEnd(n, sourceNode) {
@@ -269,16 +287,18 @@ func (g *flowGraph) describeTime(sub *taskrunner.Subtopology, nodes []*node) {
 		}))
 		op.Index = custom[0].index
 		op.Watermark = g.watermarkInputs(taskSources(custom...))
+		// The user's processors of a task share this one clock.
 		sub.Operators[taskrunner.StreamTimeOperator] = op
 	}
 }
 
-// closeAfter implements taskrunner.OperatorTime.CloseAfter for an operator that holds records.
+// closeAfter returns how far the clock of an operator that holds records must move for it to emit
+// them all. high is the highest timestamp that it has seen.
 func (n *node) closeAfter(high moldau.Timestamp) moldau.Timestamp {
 	switch {
 	case n.expiresRows: // the end of the input does not make rows older
 		return 0
-	case n.awaitsWindows:
+	case n.awaitsWindows: // it holds each row until the row's window closes
 		return n.timeUntilClosed(high)
 	case n.table:
 		return n.maxDelay

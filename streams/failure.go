@@ -78,17 +78,17 @@ func adaptFailureHandler(f func(Failure) FailureAction) func(taskrunner.Failure)
 	}
 	return func(r taskrunner.Failure) taskrunner.FailureAction {
 		failure := Failure{Err: r.Err, Operator: r.Node, Attempt: r.Attempt}
-		if r.In != nil {
+		if r.In != nil { // an input record was being processed
 			failure.Topic = r.In.Topic
 			failure.Partition = r.In.Partition
 			failure.Offset = r.In.Offset
-		} else if r.Raw != nil {
+		} else if r.Raw != nil { // Raw is then an output record, which partition To has rejected
 			failure.Rejected = true
 			failure.Topic = r.To.Topic
 			failure.Partition = r.To.Partition
 			failure.Offset = -1
 		}
-		if r.Row != "" {
+		if r.Row != "" { // the serialized key of the table row whose deferred update failed
 			failure.Key = []byte(r.Row)
 		}
 		if r.Raw != nil {

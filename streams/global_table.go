@@ -29,6 +29,9 @@ func GlobalTableSource[K, V any](
 	b.registerSource(source, topic)
 	keys = requireSerde(b, keys, "keys")
 	values = requireSerde(b, values, "values")
+	// The converter checks that each record can be decoded, and turns it into the stored row.
+	// globalSerdes returns the serdes for such rows, and spec.query lets interactive queries read
+	// them.
 	spec := &storeSpec{name: name, convertRow: globalRowConverter(topic, keys, values)}
 	source.global, table.global = true, true
 	connect(source, table)
@@ -47,6 +50,7 @@ type globalTableCache[K, V any] struct {
 }
 
 func (t GlobalTable[K, V]) open(task *taskrunner.Task) *globalTableCache[K, V] {
+	// All operators of the task that read the table share one cache.
 	return taskrunner.Once(task, t.store, func() *globalTableCache[K, V] {
 		table, store := task.Global(t.store.name)
 		cache := &globalTableCache[K, V]{
@@ -65,12 +69,15 @@ func (c *globalTableCache[K, V]) find(key K) (*cacheEntry[K, V], error) {
 
 // invalidateChanged evicts the entries whose rows have changed since the previous call.
 func (c *globalTableCache[K, V]) invalidateChanged() {
+	// Changed calls invalidate for each changed key. It returns false if it no longer knows them
+	// all.
 	if !c.table.Changed(&c.seenChanges, c.invalidate) {
 		c.invalidateAll()
 	}
 }
 
 func (c *globalTableCache[K, V]) invalidate(key string) {
+	// The embedded cache keeps its entries in slots, and index finds a slot by serialized key.
 	if slot, ok := c.index[key]; ok {
 		c.evict(&c.slots[slot])
 	}

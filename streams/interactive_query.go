@@ -11,6 +11,10 @@ import (
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
+// The typed queries in this file wrap a storeQuery, which works on keys and values of type any. Its
+// scan yields the rows that a storeRequest selects, and unbox converts a key or value back to its
+// type. The start and end of a row are the bounds of its window, or of a version's validity.
+
 // Errors of interactive queries. Test for them with errors.Is.
 var (
 	// ErrNotOwner means that another instance has the partition. Locate finds that instance.
@@ -73,6 +77,7 @@ func (q KeyValueQuery[K, V]) Get(key K) (value V, ok bool, err error) {
 // versioned. Before the history retention, it may find only the latest version.
 func (q KeyValueQuery[K, V]) GetAsOf(key K, at time.Time) (v Version[V], ok bool, err error) {
 	for row, err := range q.q.scan(storeRequest{key: Some[any](key), asOf: Some(timestamp(at))}) {
+		// export converts to the public Version. The value was just decoded, so it needs no copy.
 		found := version[V]{value: Opt[V]{unbox[V](row.value), err == nil}, start: row.start, end: row.end}
 		return found.export(func(v V) V { return v }), err == nil, err
 	}
@@ -121,6 +126,7 @@ func (q WindowQuery[K, V]) Fetch(
 	key K, from, to time.Time, opts ...ScanOption,
 ) iter.Seq2[KeyValue[Windowed[K], V], error] {
 	request := storeRequest{key: Some[any](key), from: Some(timestamp(from)), to: Some(timestamp(to))}
+	// inScanOrder reverses the rows if opts has Reverse.
 	return inScanOrder(keyValues[V](q.q.scan(request), keyWithWindow[K]), opts)
 }
 
@@ -157,7 +163,7 @@ func findStoreQuery[K, V any](app *App, name string, windowed bool, opts []Query
 	if err != nil {
 		return nil, err
 	}
-	format := spec.query
+	format := spec.query // the store's serdes and, if it has windows, how to parse their bounds
 	sameTypes := format.keys.valueType() == reflect.TypeFor[K]() && format.values.valueType() == reflect.TypeFor[V]()
 	have := format.describe(spec)
 	sameKind := windowed == (format.window != nil)

@@ -16,6 +16,11 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
+// A boxedSerde is a serde whose values have the type any. Binding a serde tells it its topic, for
+// example to choose a schema subject. The key of a window or session ends in a time suffix:
+// timestampSeqLayout parses a window's start and sequence number, and sessionLayout a session's end
+// and start.
+
 // queryFormat describes the entries of a store that interactive queries can read.
 type queryFormat struct {
 	keys   boxedSerde // without the window
@@ -75,7 +80,7 @@ func (f *queryFormat) describe(spec *storeSpec) storequery.Store {
 		d.Kind = kindSession
 	case f.window != nil:
 		d.Kind = kindWindow
-	case spec.history != nil:
+	case spec.history != nil: // the second store, with the earlier versions
 		d.Kind = kindVersioned
 	}
 	return d
@@ -144,6 +149,8 @@ func (f *queryFormat) bind(app *App, spec *storeSpec, o queryOptions) *storeQuer
 func findKeySource(n *node, keyType reflect.Type) *node {
 	upstream := []*node{n}
 	for i := 0; i < len(upstream); i++ {
+		// Every source is placed by key, except those whose records return to the task that caused
+		// them.
 		if n := upstream[i]; n.isPlacedByKey() && n.source.keys.valueType() == keyType {
 			return n
 		}
@@ -181,6 +188,7 @@ func (q *storeQuery) partitionOf(i *taskrunner.Instance, key any) (int32, error)
 	case q.global:
 		return 0, nil
 	case q.source == nil:
+		// Without a topic, PartitionCount returns the count of the store.
 		n, err := i.PartitionCount(q.spec.name, "" /* topic */)
 		if err == nil && n > 1 {
 			err = fmt.Errorf("%w: the keys of store %s are not those of an input topic, "+
@@ -196,6 +204,8 @@ func (q *storeQuery) partitionOf(i *taskrunner.Instance, key any) (int32, error)
 	if n == 1 {
 		return 0, nil
 	}
+	// A task leaves an error in this instance-wide map if it finds a key of the store in another
+	// partition than the computed one. A lookup could then miss its key.
 	if err, ok := i.Shared().Load(misplacedStore{q.spec.name}); ok {
 		return 0, fmt.Errorf("look up a key in store %s: %w", q.spec.name, err.(error))
 	}
@@ -262,6 +272,7 @@ func (q *storeQuery) selection(r storeRequest) (s taskrunner.Selection, err erro
 		return s, fmt.Errorf("%w of store %s: %s", storequery.ErrInvalid, q.spec.name, problem)
 	}
 	keys, err := r.keys.encode(q.keys)
+	// Start and End limit the keys. First and Last limit the first timestamp of the time suffix.
 	s = taskrunner.Selection{
 		Start:    keys.low,
 		End:      keys.high,
@@ -272,6 +283,7 @@ func (q *storeQuery) selection(r storeRequest) (s taskrunner.Selection, err erro
 	if r.key.ok && err == nil {
 		s.Key, err = q.keys.Append([]byte{}, r.key.value)
 	}
+	// The suffix of a session begins with its end, which may be after r.to although they overlap.
 	if r.to.ok && !q.sessions {
 		s.Last = r.to.value
 	}
@@ -370,6 +382,7 @@ func (q *storeQuery) read(
 ) iter.Seq2[storeRow, error] {
 	return func(yield func(storeRow, error) bool) {
 		for e, err := range snapshot.Scan(q.spec.name, selection) {
+			// latestEnd is the end of a row that no later version has replaced.
 			row := storeRow{position: e.Position, timestamp: e.Timestamp, start: e.Timestamp, end: latestEnd}
 			if err == nil && q.window != nil {
 				row.start, row.end = q.window(e.Suffix)
@@ -402,7 +415,7 @@ func (q *storeQuery) readHistory(
 ) {
 	for e, err := range snapshot.Scan(q.spec.history.name, taskrunner.Selection{
 		Key:   key,
-		First: min(r.asOf.value, maxEventTime) + 1,
+		First: min(r.asOf.value, maxEventTime) + 1, // no version is later; the limit avoids an overflow
 		Last:  math.MaxInt64,
 	}) {
 		row := storeRow{key: r.key.value}

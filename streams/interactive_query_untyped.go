@@ -42,6 +42,7 @@ func (s untypedStores) Prepare(name string, r storequery.Request) (storequery.Qu
 		return nil, err
 	}
 	q := &untypedQuery{
+		// spec.query has the store's serdes, and bind returns a reader that uses them.
 		store: spec.query.bind(s.app, spec, queryOptions{allowStale: r.AllowStale, partition: optOf(r.Partition)}),
 		request: storeRequest{
 			key:  optOf(r.Key),
@@ -76,6 +77,8 @@ type untypedQuery struct {
 }
 
 func (q *untypedQuery) Partitions() ([]int32, error) {
+	// ok is set if the request has a key or names a partition. Otherwise it reads all partitions of
+	// the store, which PartitionCount counts if it gets no topic.
 	partitions, ok, err := q.store.partitionsFor(q.instance, q.request)
 	if ok {
 		return partitions, err
@@ -87,6 +90,8 @@ func (q *untypedQuery) Partitions() ([]int32, error) {
 	return partitions, err
 }
 
+// Read yields the rows of a local partition. Unless bound is nil, it begins at that position in the
+// store's order, or below it in a reverse scan. stale reports that the rows may be out of date.
 func (q *untypedQuery) Read(partition int32, bound []byte, yield func(storequery.Row) bool) (stale bool, err error) {
 	snapshot, err := q.instance.OpenSnapshot(q.store.spec.name, partition, q.store.allowStale)
 	if err != nil {
@@ -114,7 +119,7 @@ func (q *untypedQuery) Read(partition int32, bound []byte, yield func(storequery
 
 func (q *untypedQuery) export(row storeRow) storequery.Row {
 	r := storequery.Row{Key: row.key, Value: row.value, Position: row.position}
-	if q.store.window != nil {
+	if q.store.window != nil { // a window or session store
 		r.Start, r.End = &row.start, &row.end
 	} else if row.end != latestEnd { // a later version has replaced it
 		r.ValidTo = &row.end

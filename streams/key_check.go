@@ -11,6 +11,13 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
+// Build gives a node a keyCheck if results depend on the partitions of the keys that it emits. The
+// check says whether those keys are joined, merged with those of another topic, or queried in named
+// stores, and which store has earlier ones. Its group has the sources whose records meet by key,
+// and isComputed if one is a repartition topic, whose partitions the application computes. A
+// keyLocator computes the partition of a key. In source.source, the first is a node and the second
+// its settings.
+
 // A join or a query that looks for a key in the wrong partition finds nothing, and nothing fails. So
 // a task checks the keys that such results depend on. See docs/adr/0054.
 
@@ -25,6 +32,7 @@ const (
 
 // checkKeys returns a handler that checks the key of each record before it calls next.
 func checkKeys[K, V any](t *taskrunner.Task, n *node, next func(*Record[K, V])) func(*Record[K, V]) {
+	// Once returns the task's value for a key, and creates it on first use.
 	c := taskrunner.Once(t, n.keyCheck, func() *keyChecker { return openKeyChecker(t, n) })
 	if c == nil {
 		return next
@@ -32,7 +40,7 @@ func checkKeys[K, V any](t *taskrunner.Task, n *node, next func(*Record[K, V])) 
 	var topic *checkedTopic
 	var locator *keyLocator[K] // of topic; nil if its keys are not checked
 	return func(r *Record[K, V]) {
-		in := t.In
+		in := t.In // the position of the current input record; nil in a timer or a commit
 		if in == nil || r.NullKey {
 			next(r)
 			return
@@ -43,7 +51,7 @@ func checkKeys[K, V any](t *taskrunner.Task, n *node, next func(*Record[K, V])) 
 		}
 		if locator != nil && topic.takeTurn() {
 			checkKey(c, topic, locator, r.Key, in.Offset)
-			if t.Stopped() || t.Failed() {
+			if t.Stopped() || t.Failed() { // the check has ended the task, or failed this record
 				return
 			}
 		}
@@ -145,6 +153,7 @@ func openKeyChecker(t *taskrunner.Task, n *node) *keyChecker {
 		reported: make(map[*checkedTopic]struct{}),
 	}
 	if c.compares {
+		// The sample remembers the partitions of some keys, for all tasks of the instance.
 		sample, ok := t.Shared().Load(g)
 		if !ok {
 			sample, _ = t.Shared().LoadOrStore(g, partitioning.NewSample())
@@ -152,7 +161,7 @@ func openKeyChecker(t *taskrunner.Task, n *node) *keyChecker {
 		c.sample = sample.(*partitioning.Sample)
 	}
 	if c.store != nil {
-		t.Guard(c.node, c.checkStoredKeys)
+		t.Guard(c.node, c.checkStoredKeys) // an error or a panic fails the task
 	}
 	return c
 }
@@ -174,6 +183,7 @@ func (c *keyChecker) addTopic(name string, source *node) *checkedTopic {
 	hasChoice := place.Partitions > 1 || (place.Partitions == 1 && !c.group.isComputed && len(c.group.sources) > 1)
 	if source != nil && hasChoice && !source.source.skipKeyCheck {
 		topic.source = source
+		// The model is the source whose serde defines the key bytes for the whole group.
 		topic.transientKeys = source.source.encoding.model.source.keys.bind(serde.Context{Usage: serde.Transient})
 	}
 	return topic
@@ -238,6 +248,7 @@ type misplacedStore struct{ name string }
 // handleMisplaced handles a key that is not where the partitioner places it. If only queries in this
 // process could depend on that, they fail instead of the task, because there may be none.
 func (c *keyChecker) handleMisplaced(key misplacedKey) {
+	// Other instances forward their queries of a table by the computed partition.
 	isRouted := c.ofTable && c.task.HasQueryEndpoint() && key.err == nil
 	if c.isStrict || isRouted {
 		c.task.Stop(key.explain(c.task))
@@ -255,7 +266,8 @@ func (c *keyChecker) handleMisplaced(key misplacedKey) {
 
 // compare looks for evidence that topic is not partitioned like the others of its group.
 func (c *keyChecker) compare(topic *checkedTopic, key []byte) {
-	// Merged topics may differ if they have no key in common, so only joins rely on the hashes.
+	// Merged topics may differ if they have no key in common, so only joins rely on the hashes. Two
+	// fits contradict each other if a known hash placed the keys of one but not those of the other.
 	if c.joined && topic.fit.Add(key) {
 		for _, other := range c.topics {
 			if topic.fit.Contradicts(&other.fit) || other.fit.Contradicts(&topic.fit) {
@@ -267,7 +279,7 @@ func (c *keyChecker) compare(topic *checkedTopic, key []byte) {
 	other, found := c.sample.Add(key, topic.Place)
 	switch {
 	case !found:
-	case partitioning.IsExplainedByGrowth(key, topic.Place, other):
+	case partitioning.IsExplainedByGrowth(key, topic.Place, other): // partitions were added to both topics
 		const msg = "a key is in different partitions of two topics, so its records do not meet"
 		c.task.WarnOnce(msg, topic.Topic, explainPlaces(key, topic.Place, other))
 	default:

@@ -10,6 +10,10 @@ import (
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
+// These errors come from the check that keys are in the partitions where joins and queries look for
+// them. A checkedTopic is the task's partition of a topic, with the source node that reads it. Its
+// fit has the known hashes, such as murmur2 and CRC32, that agree with all keys seen so far.
+
 // Parts of the remedies.
 const (
 	repartitionRemedy = "call Repartition after Source, and then ToTable for a table"
@@ -45,12 +49,13 @@ func (k misplacedKey) explain(t *taskrunner.Task) error {
 // findCause examines the bytes of this key and those that follow it.
 func (k misplacedKey) findCause(t *taskrunner.Task) string {
 	topic := k.topic
-	if topic.source.internal {
+	if topic.source.internal { // a repartition topic, which this application wrote
 		return "an earlier run placed it with another partitioner or key encoding; restore that, or keep the new one"
 	}
 	keys := topic.fetchKeys(t, k.offset)
 	declared := topic.source.partitioner
 	hashes := topic.hashesOf(keys)
+	// The declared partitioner is either a user's function or one of the known hashes.
 	isAsDeclared := !declared.isFunction() && hashes.Has(declared.keyHash())
 	// Offset storedKey fetches the first keys of the partition, which need not include this one.
 	isEncodedAlike := slices.ContainsFunc(keys, func(key []byte) bool { return bytes.Equal(key, k.encoded) })
@@ -77,6 +82,7 @@ func (k misplacedKey) findCause(t *taskrunner.Task) string {
 // fetchKeys returns the bytes that the producers may have hashed for some keys of the partition.
 func (c *checkedTopic) fetchKeys(t *taskrunner.Task, from moldau.Offset) [][]byte {
 	keys := t.FetchKeys(c.Topic, from)
+	// A windowed key is hashed without its window, which takes at most sessionLayout.size bytes.
 	windowed, ok := c.source.source.keys.unwrap().(keyPartitioner)
 	for i, key := range keys {
 		if ok && len(key) >= sessionLayout.size {

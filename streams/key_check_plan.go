@@ -7,6 +7,10 @@ import (
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
+// Tasks check that keys are in the partitions where joins and queries look for them. This file
+// decides where. A node is custom if it runs a user's Processor, and internal if it reads or writes
+// a repartition topic. joinedWith has its join inputs other than its parents.
+
 // keyGroup is a set of sources whose records meet by key, in joins or after a merge.
 type keyGroup struct {
 	sources []*node
@@ -44,6 +48,7 @@ func (n *node) isPlacedByKey() bool {
 	if n.source == nil {
 		return false
 	}
+	// Only the topics whose records are sent to an explicit partition use this serde.
 	_, routed := n.source.keys.unwrap().(borrowedBytes)
 	return !routed
 }
@@ -82,6 +87,7 @@ func planKeyChecks(nodes []*node) {
 		keepsStateByKey := n.isKeyed() && len(n.stores) > 0
 		return n.source != nil || len(n.joinedWith) > 0 || keepsStateByKey
 	}
+	// Each group has the indexes of the sources that are connected through such nodes.
 	for _, indexes := range groupSources(nodes, meets) {
 		g := &keyGroup{}
 		for _, at := range indexes {
@@ -108,12 +114,14 @@ func storesByOwner(nodes []*node) map[*node][]*storeSpec {
 	seen := make(map[*storeSpec]bool)
 	for _, n := range nodes {
 		for _, s := range n.stores {
+			// A view only holds a table's latest updates back from a join, so it has no keys of its
+			// own.
 			if seen[s] || s.viewOf != "" {
 				continue
 			}
 			seen[s] = true
 			owner := n
-			if n.cogroup != nil {
+			if n.cogroup != nil { // all inputs of a cogroup fill its store, and meet in this node
 				owner = n.cogroup
 			}
 			owned[owner] = append(owned[owner], s)
@@ -140,6 +148,8 @@ func (g *keyGroup) chooseEncodings() {
 		keyType := n.source.keys.valueType()
 		e := encodings[keyType]
 		if e == nil {
+			// The serde of the model gives the bytes that are hashed, or that of the fallback if it
+			// fails.
 			e = &keyEncoding{model: n}
 			encodings[keyType] = e
 		}
@@ -173,6 +183,8 @@ func addKeyChecks(n *node, stores []*storeSpec, groupOf map[*node]*keyGroup) {
 		c.joined = c.joined || len(n.joinedWith) > 0
 		c.merged = c.merged || (n.isKeyed() && len(stores) > 0 && hasSeveralTopics)
 		for _, s := range stores {
+			// The key serde is known for the buffer of a stream-stream join and for a queryable
+			// store.
 			keys := s.joinKeys
 			if s.query != nil {
 				keys = s.query.keys
@@ -180,6 +192,7 @@ func addKeyChecks(n *node, stores []*storeSpec, groupOf map[*node]*keyGroup) {
 			if keys == nil || keys.valueType() != source.source.keys.valueType() {
 				continue
 			}
+			// The name has no generated operator index, so the user has named the store.
 			if s.query != nil && taskrunner.GeneratedPrefix(s.name) == "" {
 				c.queried = append(c.queried, s.name)
 				c.ofTable = c.ofTable || !n.custom

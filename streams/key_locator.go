@@ -33,9 +33,10 @@ type keyLocator[K any] struct {
 	buf            []byte
 }
 
-// unknownEncodings holds each serde.ErrUnknownEncoding that a task of the instance has seen. The
-// fallback then stays in use, because keys would otherwise move. That concerns only keys of the same
-// dynamic type, because each member of a union has a subject of its own.
+// unknownEncodings holds each serde.ErrUnknownEncoding that a task of the instance has seen. It
+// means that a serde cannot tell how the producers encode a key, as when the subject has no schema.
+// The fallback then stays in use, because keys would otherwise move. That concerns only keys of the
+// same dynamic type, because each member of a registry.Union has a schema subject of its own.
 type unknownEncodings struct {
 	hasAny atomic.Bool // byType is not empty; saves a lookup for each key
 	byType sync.Map    // the error, by the key's dynamic type
@@ -59,11 +60,14 @@ func dynamicKeyType(key any) reflect.Type {
 	return reflect.TypeOf(key)
 }
 
-// newKeyLocator returns a locator for one goroutine. shared is the result of Instance.Shared.
+// newKeyLocator returns a locator for one goroutine. shared is the map in which all tasks and
+// queries of the instance share values.
 func newKeyLocator[K any](source *node, application string, shared *sync.Map) *keyLocator[K] {
 	bind := func(n *node) boxedSerde {
 		topic := taskrunner.TopicName(application, n.topic, n.internal)
 		c := topicContext(topic, n.internal, true /* key */, new([]Header))
+		// A key of an input topic is encoded only to be hashed, so the serde must register no
+		// schema.
 		c.Locating = !n.internal
 		return n.source.keys.bind(c)
 	}
@@ -79,10 +83,13 @@ func newKeyLocator[K any](source *node, application string, shared *sync.Map) *k
 	if model := encoding.model.partitioner; model.equal(l.partitioner) {
 		l.partitioner = model
 	}
+	// The serde of windowed keys can cut off the window, which is not hashed.
 	l.windowed, _ = keys.unwrap().(keyPartitioner)
 	if encoding.fallback != nil {
 		l.fallback = unboxSerde[K](bind(encoding.fallback))
 	}
+	// A partitioner is either the user's function from WithPartitioner, or a hash of the key's
+	// bytes.
 	if l.partitioner.isFunction() {
 		l.function, _ = l.partitioner.typed.(func(K, int) int)
 	}

@@ -8,16 +8,21 @@ import (
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
-// numberedNames returns the numbered names of a sub-topology's stores and of the repartition topics
-// that it reads. Each comes with a fingerprint of the external topics upstream and downstream,
-// which identifies the operator if its number changes (ST-94).
+// numberedNames returns the numbered names, such as KSTREAM-AGGREGATE-STATE-STORE-0000000003, of a
+// sub-topology's stores and of the repartition topics that it reads. Each comes with a fingerprint
+// of the external topics upstream and downstream, which identifies the operator if its number
+// changes (ST-94).
 func (t *Topology) numberedNames(sub []*node) (names []taskrunner.Name) {
 	add := func(n *node, name string) {
+		// This is the name up to the end of its ten-digit number, or "" if it has none.
 		generated := taskrunner.GeneratedPrefix(name)
 		hasSameName := func(other taskrunner.Name) bool { return other.Name == name }
 		if generated == "" || slices.ContainsFunc(names, hasSameName) {
 			return
 		}
+		// Explicit marks a name that the user chose and that only looks generated. From hashes all
+		// upstream topics. To has a bit for each downstream topic, so that a later version can add
+		// some.
 		entry := taskrunner.Name{Name: name, Explicit: !t.generated[generated]}
 		entry.From = hash(strings.Join(t.reachableTopics(n, sourceNode, func(n *node) []*node {
 			return n.parents

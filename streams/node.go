@@ -26,7 +26,7 @@ type node struct {
 	internal     bool         // topic is internal and prefixed with the application ID
 	partitions   int32        // of an internal topic; 0 inherits the upstream count
 	partitioner  *partitioner // of a source's topic or an external sink; nil for murmur2
-	openRouter   any          // a sink's func(*taskrunner.Task) router[K, V]; it overrides the partitioner
+	openRouter   any          // a sink's func(*taskrunner.Task) router[K, V], which picks the partitions
 	source       *source
 	keepNullKeys bool // a join needs null keys from this repartition source
 
@@ -55,15 +55,18 @@ type node struct {
 	awaitsWindows   bool              // it holds each row until the row's window closes
 	expiresRows     bool              // a table that deletes its rows by event time
 
-	// Its part in lookups of rows that have a time to live.
+	// Its part in lookups of rows that have a time to live. A lookup must not find a row that has
+	// expired by its timestamp, even if the row's tombstone has not reached the table that it
+	// reads.
 	waitsForTombstones bool    // a table that stores a row, or its contribution, until it receives the tombstone
-	dropsTombstones    bool    // an operator on streams whose result does not depend on them
-	derivedFrom        []*node // the tables whose rows such a table receives, if it has trackExpiry
-	trackExpiry        func()  // lets lookups in such a table ignore the expired rows; nil if they cannot
+	dropsTombstones    bool    // an operator on streams whose result does not depend on tombstones
+	derivedFrom        []*node // the tables whose rows this table receives, if it has trackExpiry
+	trackExpiry        func()  // lets lookups in this table ignore the expired rows; nil if they cannot
 	holdsExpiry        bool    // the rows of joinedWith are not deleted until its input has passed their expiry
 
 	// Its part in a delayedView, through which a join reads a table as it was before its latest
-	// updates.
+	// updates. The table can then run ahead of the join. Each update sends a marker through a
+	// topic, and becomes visible to the join when that marker returns.
 	addView        func()       // lets the table of a join run ahead of it; nil for other nodes
 	viewStores     []*storeSpec // of the views of the stored tables that the join reads
 	combinesViews  bool         // it computes its row from the views, because its table is derived

@@ -21,9 +21,11 @@ func (o *nodeOutput[K, V]) addChild(n *node, open func(*taskrunner.Task) func(*R
 // is enabled.
 func (o *nodeOutput[K, V]) open(t *taskrunner.Task) func(*Record[K, V]) {
 	next := o.openChildren(t)
+	// A join or a query depends on these keys being in the right partition, so verify that.
 	if o.node.keyCheck != nil {
 		next = checkKeys(t, o.node, next)
 	}
+	// Tracing is a debugging aid of the test driver.
 	trace := t.Trace()
 	if trace == nil {
 		return next

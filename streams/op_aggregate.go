@@ -9,6 +9,7 @@ import (
 // counted.
 func (g GroupedStream[K, V]) Count(opts ...AggregateOption) Table[K, int64] {
 	t := aggregate(g, "KSTREAM-AGGREGATE-", serde.Int64, counter[K, V], opts)
+	// A count does not depend on the order of its records, so they need not wait for each other.
 	t.out.node.anyOrder = true
 	return t
 }
@@ -25,7 +26,7 @@ func (g GroupedStream[K, V]) Reduce(f func(sum, next V) V, opts ...AggregateOpti
 func Aggregate[K, V, A any](
 	g GroupedStream[K, V], initializer func() A, f func(K, V, A) A, opts ...AggregateOption,
 ) Table[K, A] {
-	return aggregate(g, "KSTREAM-AGGREGATE-", nil, aggregator(initializer, f), opts)
+	return aggregate(g, "KSTREAM-AGGREGATE-", nil /* values */, aggregator(initializer, f), opts)
 }
 
 // AggregateOpt is like Aggregate, but f may return None to delete the row, as when an open order is
@@ -33,7 +34,7 @@ func Aggregate[K, V, A any](
 func AggregateOpt[K, V, A any](
 	g GroupedStream[K, V], initializer func() A, f func(K, V, A) Opt[A], opts ...AggregateOption,
 ) Table[K, A] {
-	return aggregate(g, "KSTREAM-AGGREGATE-", nil, optAggregator(initializer, f), opts)
+	return aggregate(g, "KSTREAM-AGGREGATE-", nil /* values */, optAggregator(initializer, f), opts)
 }
 
 func counter[K, V any](_ K, _ V, n Opt[int64]) Opt[int64] { return Some(n.value + 1) }
@@ -74,16 +75,19 @@ func aggregate[K, V, A any](
 ) Table[K, A] {
 	b := g.builder()
 	o := parseOptions(opts)
+	// f receives and returns copies, except of the aggregate with the option InPlace.
 	f = isolateAggregator(f, o)
 	a := g.addAggregation(prefix, o)
 	spec := &storeSpec{name: a.store, changelog: !o.loggingDisabled, timestamped: true}
 	t := newTable(b, a.node, a.keys, values, spec)
 	t.applyTimeToLive(o)
 	requireSerde(b, t.keys, "keys")
+	// Build checks that the values have a serde by then, and records the store's format with it.
 	t.requireValueSerde(t.describeKeyValueStore)
 	a.connectInputs(spec, func(task *taskrunner.Task) func(*Record[K, V]) {
 		writer := t.openWriter(task, o)
 		for _, in := range a.inputs {
+			// If the input is a source, the rows of its keys are loaded from the store in batches.
 			writer.cache.enablePrefetch(task, in.stream.out.node)
 		}
 		dropped := task.DropCounters(t.out.node.name)
@@ -92,11 +96,15 @@ func aggregate[K, V, A any](
 				dropped.Null(r.NullKey)
 				return
 			}
+			// This first deletes the row if its time to live has ended. nil means that the task has
+			// failed.
 			row := writer.beginUpdateAt(r.Key, r.Timestamp)
 			if row == nil {
 				return
 			}
 			ts := r.Timestamp
+			// The record is so late that the row it belongs to may have expired. It is still
+			// aggregated, and only counted as late.
 			if writer.mayHaveMissedRow(row, ts) {
 				dropped.PartlyLate()
 			}
@@ -161,7 +169,8 @@ func (g GroupedStream[K, V]) addAggregation(prefix string, o *options) aggregate
 	if o.name != "" {
 		name = o.name
 	}
-	s := g.maybeRepartition(store, o.store == "")
+	// The repartition topic, if the keys have changed, is named after the store.
+	s := g.maybeRepartition(store, o.store == "" /* generated */)
 	n := b.addNamedNode(processorNode, name)
 	return aggregatePlan[K, V]{
 		grouped: g.stream.out,

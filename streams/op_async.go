@@ -26,13 +26,14 @@ func AsyncMapValues[K, V, W any](
 ) Stream[K, W] {
 	o := parseOptions(opts)
 	n := s.b.addNode(processorNode, "KSTREAM-MAPVALUES-", o)
+	// call runs f once, on copies and with the Timeout option, and returns a panic as an error.
 	call := newFallibleCall(s.b, f, o)
 	if concurrency < 1 {
 		s.b.addError("the concurrency of AsyncMapValues must be at least 1, got %d", concurrency)
 	}
 	n.async = true
 	keys := requireSerde(s.b, s.keys, "keys")
-	to := newStream[K, W](s.b, n, keys, nil, s.repartitionRequired)
+	to := newStream[K, W](s.b, n, keys, nil /* values */, s.repartitionRequired)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		m := &asyncMapper[K, V, W]{
 			task:        t,
@@ -40,10 +41,11 @@ func AsyncMapValues[K, V, W any](
 			call:        call,
 			retries:     o.retries,
 			concurrency: concurrency,
-			keys:        transient(keys),
+			keys:        transient(keys), // for bytes that never leave the process
 			next:        to.out.open(t),
 			byKey:       make(map[string][]*asyncCall[K, W]),
 		}
+		// The task calls drain when it needs all results, as before a commit.
 		t.OnDrain(n.index, m.drain)
 		return m.process
 	})
@@ -67,7 +69,8 @@ type asyncMapper[K, V, W any] struct {
 	byKey       map[string][]*asyncCall[K, W] // the pending calls that have a key, in input order
 }
 
-// asyncCall is a record whose result has not been forwarded yet.
+// asyncCall is a record whose result has not been forwarded yet. The SuspendedRecord lets the task
+// make it the current record again, so that a failure is attributed to it.
 type asyncCall[K, W any] struct {
 	taskrunner.SuspendedRecord
 	rawKey Opt[string]
@@ -81,7 +84,7 @@ type asyncCall[K, W any] struct {
 var errPredecessorFailed = errors.New("an earlier call for the same key has failed")
 
 func (m *asyncMapper[K, V, W]) process(r *Record[K, V]) {
-	if m.task.Failed() {
+	if m.task.Failed() { // the current record has failed in another operator
 		return
 	}
 	c := &asyncCall[K, W]{
@@ -107,7 +110,7 @@ func (m *asyncMapper[K, V, W]) process(r *Record[K, V]) {
 		m.forwardOldest()
 	}
 	switch {
-	case m.task.Stopped():
+	case m.task.Stopped(): // a failure has ended the task
 		return
 	case r.NullValue:
 		close(c.done)
@@ -115,7 +118,7 @@ func (m *asyncMapper[K, V, W]) process(r *Record[K, V]) {
 		m.start(c, r.Value)
 	}
 	m.pending = append(m.pending, c)
-	if m.node.synchronous {
+	if m.node.synchronous { // set by orderAsyncNodes
 		m.drain()
 	}
 }
@@ -157,12 +160,14 @@ func (m *asyncMapper[K, V, W]) start(c *asyncCall[K, W], value V) {
 		defer close(c.done)
 		if previous != nil {
 			<-previous.done
+			// A failure that only skips its record does not hold up the later calls.
 			if previous.err != nil && !taskrunner.IsSkipped(previous.err) {
 				c.err = errPredecessorFailed
 				return
 			}
 		}
 		attempt := func() error { return m.call(ctx, c.out.Key, value, &c.out.Value) }
+		// Retry repeats a failed attempt as the Retries option and Config.OnFailure say.
 		c.err = retrier.Retry(attempt(), attempt)
 	})
 }
@@ -202,15 +207,16 @@ func orderAsyncNodes(nodes []*node) {
 		}
 		for _, n := range nodes {
 			orderMatters := len(n.stores) > 0 || n.internal
-			if !orderMatters || !slices.Contains(n.ancestors(nil), async) {
+			if !orderMatters || !slices.Contains(n.ancestors(nil /* except */), async) {
 				continue
 			}
 			async.synchronous = async.synchronous || slices.ContainsFunc(n.stores, func(s *storeSpec) bool {
 				return s.timers
 			})
 			for _, source := range competingSources(nodes, n, async) {
+				// The task completes the calls in flight before each record of this source.
 				source.source.drainFirst = true
-				async.synchronous = async.synchronous || slices.Contains(async.ancestors(nil), source)
+				async.synchronous = async.synchronous || slices.Contains(async.ancestors(nil /* except */), source)
 			}
 		}
 	}

@@ -45,14 +45,14 @@ func (c CogroupedStream[K, A]) And(others ...CogroupedStream[K, A]) CogroupedStr
 // Aggregate folds the records of each key into an aggregate that starts as initializer(). Records
 // with a null value are dropped (ST-34).
 func (c CogroupedStream[K, A]) Aggregate(initializer func() A, opts ...AggregateOption) Table[K, A] {
-	return aggregate(c, cogroupPrefix, nil, aggregator(initializer, applyAggregator[K, A]), opts)
+	return aggregate(c, cogroupPrefix, nil /* values */, aggregator(initializer, applyAggregator[K, A]), opts)
 }
 
 // AggregateWindows is like Aggregate, per key and window. All inputs share one stream time.
 func (c CogroupedStream[K, A]) AggregateWindows(
 	w Windows, initializer func() A, opts ...WindowCogroupOption,
 ) Table[Windowed[K], A] {
-	return aggregateWindows(c, w, cogroupPrefix, nil, false, /* countNulls */
+	return aggregateWindows(c, w, cogroupPrefix, nil /* values */, false, /* countNulls */
 		aggregator(initializer, applyAggregator[K, A]), parseOptions(opts))
 }
 
@@ -61,7 +61,7 @@ func (c CogroupedStream[K, A]) AggregateWindows(
 func (c CogroupedStream[K, A]) AggregateSessions(
 	w SessionWindows, initializer func() A, merge func(K, A, A) A, opts ...WindowCogroupOption,
 ) Table[Windowed[K], A] {
-	return aggregateSessions(c, w, cogroupPrefix, nil, false, /* countNulls */
+	return aggregateSessions(c, w, cogroupPrefix, nil /* values */, false, /* countNulls */
 		aggregator(initializer, applyAggregator[K, A]), sessionMerger(initializer, merge), parseOptions(opts))
 }
 
@@ -74,6 +74,7 @@ func bindAggregator[K, V, A any](s Stream[K, V], f func(K, V, A) A) Stream[K, bo
 	to := &nodeOutput[K, boundAggregator[K, A]]{node: s.out.node}
 	s.out.children = append(s.out.children, func(t *taskrunner.Task) func(*Record[K, V]) {
 		var value V // of the current record
+		// Unlike open, this does not trace the records or check their keys, which s.out has done.
 		next := to.openChildren(t)
 		out := new(Record[K, boundAggregator[K, A]])
 		copyValue := copier[V]()
@@ -105,6 +106,7 @@ func (c CogroupedStream[K, A]) addAggregation(prefix string, o *options) aggrega
 	p := aggregatePlan[K, boundAggregator[K, A]]{store: store}
 	for i, repartition := range c.inputs {
 		name := store
+		// An earlier input may have taken the name of the repartition topic.
 		if i > 0 && c.b.topics[store+"-repartition"] != nil {
 			name += "-" + strconv.Itoa(i) // Kafka Streams rejects two unnamed groupings
 		}
@@ -115,6 +117,7 @@ func (c CogroupedStream[K, A]) addAggregation(prefix string, o *options) aggrega
 		}
 	}
 	addProcessor := func(prefix, suffix string) *node {
+		// A named cogroup consumes the name index too, as in Kafka Streams.
 		if name := c.b.generateName(prefix); o.name == "" {
 			return c.b.addNamedNode(processorNode, name)
 		}
@@ -128,6 +131,7 @@ func (c CogroupedStream[K, A]) addAggregation(prefix string, o *options) aggrega
 		connect(in.node, p.node)
 		in.node.cogroup = p.node
 		if i > 0 {
+			// The inputs must be co-partitioned, like those of a join.
 			in.node.joinedWith = []*node{p.inputs[0].node}
 		}
 	}

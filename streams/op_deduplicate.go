@@ -40,11 +40,12 @@ func Deduplicate[K, V, I any](
 	b := s.b
 	o := parseOptions(opts)
 	name, generated := b.deduplicateName(o)
-	id = isolate2(id)
-	ids := requireSerde[I](b, nil, "IDs")
+	id = isolate2(id)                     // it receives and returns copies
+	ids := requireSerde[I](b, nil, "IDs") // nil selects the default serde
 	input := s.out
 	s = s.repartition(name, generated, o.partitions)
 	s.out.node.keepNullKeys = true
+	// The topic is partitioned by the hash of the ID, which the router below computes, not by key.
 	s.repartitionRequired = true
 	b.sinkOf(s.out.node).openRouter = func(*taskrunner.Task) router[K, V] {
 		ids, buf := transient(ids), []byte(nil)
@@ -104,6 +105,7 @@ func deduplicate[K, V, I any](
 		b.addError("the interval and the grace period of a deduplication must not be negative")
 	}
 	n := b.addNode(processorNode, "KSTREAM-DEDUPLICATE-", o)
+	// This is a window store: a timestamp follows each ID, and entries expire in segments of time.
 	spec := &storeSpec{
 		name:            store,
 		changelog:       !o.loggingDisabled,
@@ -112,8 +114,11 @@ func deduplicate[K, V, I any](
 	}
 	b.addStore(n, setStoreFormat(spec, idsLayoutName, ids, serde.Bool))
 	to := newStream(b, n, s.keys, s.values, s.repartitionRequired)
+	// Stream.Late can ask for the late records, which sets lateOutput.late.
 	lateOutput := offerLateOutput(n, n, input, s)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
+		// The clock is the watermark minus the grace period. Observe advances it and returns its
+		// time.
 		closeTime := t.Clock(n.name, spec.name, grace)
 		// seen has an entry (a span of zero length) at the timestamp of each forwarded record, by
 		// ID.
@@ -137,6 +142,8 @@ func deduplicate[K, V, I any](
 				return err
 			}
 			oldest := closeTime.Observe(ts) - within
+			// earlier.list has the ID's entries in time order, and search finds the first from a
+			// given time.
 			earlier, err := seen.spansFor(string(encoded), ts-within, ts+within)
 			if err != nil {
 				return err
@@ -150,9 +157,11 @@ func deduplicate[K, V, I any](
 				}
 				sp := &span[string, bool]{start: ts, end: ts, time: ts, value: true}
 				seen.insert(earlier, sp)
+				// The store requests a commit when many entries that never change have accumulated.
 				seen.store.TrackWriteOnce(int(sp.size))
 				seen.markDirty(sp)
 				next(r)
+			// PartlyLate counts a record that is forwarded although it is late.
 			case !lateOutput.late.ok: // its original may have expired
 				dropped.PartlyLate()
 				next(r)

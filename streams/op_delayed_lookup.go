@@ -5,16 +5,20 @@ import (
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
-// A stream-table join whose records return to the task of its table lets that table run ahead. It gets
-// a delayedView of each stored table that it reads, and computes its row from those. A versioned table
-// needs no view, because it has the earlier rows in its history.
+// The records of a stream-table join may derive from its own table and return through a repartition
+// topic. The table then runs ahead instead of waiting for them. A delayedView shows a table as it
+// was before the updates that the join must not see yet. The join gets a delayedView of each stored
+// table that it reads, and computes its row from those. A versioned table needs no view, because it
+// has the earlier rows in its history.
 
-// lookupOpener opens a lookup in a task.
+// lookupOpener opens a lookup in a task: a function that returns the row of a key for a record with
+// a given timestamp.
 type lookupOpener[K, V any] = func(*taskrunner.Task) rowLookup[K, V]
 
 // offerDelayedLookup returns the lookup of the join reader in t, and lets Build replace it with one
 // that allows t to run ahead.
 func (t Table[K, V]) offerDelayedLookup(reader *node) lookupOpener[K, V] {
+	// Build calls reader.addView if the join needs its table to run ahead.
 	if t.versions != nil {
 		reader.addView = func() { reader.readsHistory = true }
 		return func(task *taskrunner.Task) rowLookup[K, V] { return t.versions.openLookup(task, reader) }
@@ -22,7 +26,7 @@ func (t Table[K, V]) offerDelayedLookup(reader *node) lookupOpener[K, V] {
 	open := t.openRowLookup
 	reader.addView = func() {
 		if t.supportsViews() {
-			reader.combinesViews = t.parts != nil
+			reader.combinesViews = t.parts != nil // the rows of t are computed from other tables
 			open = t.addDelayedViews(reader)
 		}
 	}
@@ -35,6 +39,8 @@ func (t Table[K, V]) supportsViews() bool {
 	if t.parts != nil {
 		return t.parts.supportViews
 	}
+	// trackExpiry is set for a GroupTable, TopN or foreign-key join of expiring rows. A view stores
+	// the old value of each change, so that must be exactly the value last emitted.
 	hasRowsOfOtherTasks := t.out.node.trackExpiry != nil
 	return !hasRowsOfOtherTasks && t.hasExactOldValues()
 }

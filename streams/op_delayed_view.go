@@ -41,8 +41,10 @@ func (t Table[K, V]) addDelayedView(reader *node) *delayedView[K, V] {
 		name = fmt.Sprintf("%s-%d-pending", reader.name, earlier+1)
 	}
 	t.enableOldValues(true /* force */)
+	// An auxiliary store starts empty again after a version of the topology has run without it.
 	spec := newAuxiliaryStore(name, t.out.node)
 	spec.viewOf = t.store.name
+	// At startup, this rejects a store that has the pending updates of another table.
 	spec.format.CheckRow = func(_ *taskrunner.Store, key, value []byte) error {
 		return checkPendingUpdates(spec, reader, key, value)
 	}
@@ -55,6 +57,7 @@ func (t Table[K, V]) addDelayedView(reader *node) *delayedView[K, V] {
 	b.addStore(recorder, spec)
 	markers := &nodeOutput[[]byte, []byte]{node: recorder}
 	t.out.addChild(recorder, oncePerTask(recorder, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
+		// failOnError passes the handler's errors to the task.
 		return failOnError(task, recorder, v.open(task).recordTo(markers.open(task)))
 	}))
 	addMarkerConsumer(b, markers, spec, reader, t.out.node)
@@ -68,6 +71,7 @@ func addMarkerConsumer(b *Builder, markers *nodeOutput[[]byte, []byte], spec *st
 	sink := b.addNamedNode(sinkNode, spec.name+"-sink")
 	sink.internal = true
 	sink.openRouter = routeToOwnPartition
+	// borrowedBytes is the serde for bytes that are already serialized.
 	addSink(b, markers, sink, topic, borrowedBytes{}, borrowedBytes{})
 
 	source := b.addNamedNode(sourceNode, spec.name+"-source")
@@ -104,6 +108,8 @@ func (v *delayedView[K, V]) openLookup(task *taskrunner.Task, current rowLookup[
 		if view.key, err = view.keys.Append(view.key[:0], key); err != nil {
 			return row, err
 		}
+		// advance ends the key's pending updates up to ts. It returns the encoded row that the
+		// first remaining update replaced, or "" if none remains.
 		field, err := view.pending.advance(view.key, ts)
 		if err != nil {
 			return row, err
@@ -117,11 +123,13 @@ func (v *delayedView[K, V]) openLookup(task *taskrunner.Task, current rowLookup[
 
 // taskView is a delayedView in one task.
 type taskView[K, V any] struct {
-	task          *taskrunner.Task
-	pending       *pendingUpdates
-	keys          serde.Serde[K]
-	values        serde.Serde[V]
-	sessions      bool // the table has session windows
+	task     *taskrunner.Task
+	pending  *pendingUpdates
+	keys     serde.Serde[K]
+	values   serde.Serde[V]
+	sessions bool // the table has session windows
+	// effectiveTime returns a change's timestamp or, for the tombstone of an expired row, the time
+	// at which the row is deleted.
 	effectiveTime func(*Record[K, Change[V]]) moldau.Timestamp
 	key, value    []byte // scratch
 }
@@ -129,10 +137,11 @@ type taskView[K, V any] struct {
 func (v *delayedView[K, V]) open(task *taskrunner.Task) *taskView[K, V] {
 	store := task.Store(v.store.name)
 	return &taskView[K, V]{
-		task:          task,
-		pending:       openPendingUpdates(task, v.store, v.reader),
-		keys:          storeKeys(store, v.table.keys),
-		values:        storeValues(store, *v.table.values),
+		task:    task,
+		pending: openPendingUpdates(task, v.store, v.reader),
+		keys:    storeKeys(store, v.table.keys),
+		values:  storeValues(store, *v.table.values),
+		// A table without a supplier has its rows in a key-value store, whatever its keys are.
 		sessions:      isSessionSerde(v.table.keys).value && v.table.supplier != nil,
 		effectiveTime: v.table.openEffectiveTime(task),
 	}
@@ -160,7 +169,7 @@ func (v *taskView[K, V]) recordTo(send func(*Record[[]byte, []byte])) func(*Reco
 
 // timeOf returns the time from which a change is visible.
 func (v *taskView[K, V]) timeOf(r *Record[K, Change[V]]) moldau.Timestamp {
-	in := v.task.In
+	in := v.task.In // the current input record; nil in a timer or a commit
 	switch {
 	case in == nil:
 		return v.effectiveTime(r)
@@ -171,8 +180,8 @@ func (v *taskView[K, V]) timeOf(r *Record[K, Change[V]]) moldau.Timestamp {
 	return min(v.effectiveTime(r), in.Time)
 }
 
-// expiringField starts a replaced row in place of presentField, if the row expires before its deletion
-// takes effect. The time of the expiry follows, and then the value.
+// expiringField starts a replaced row in place of nullField (0) or presentField (1), if the row
+// expires before its deletion takes effect. The time of the expiry follows, and then the value.
 const expiringField = 2
 
 // encodeReplacedRow sets v.value to a byte that says whether a change has an old value, and that value.

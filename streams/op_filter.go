@@ -8,7 +8,7 @@ import "github.com/moldau/moldau/streams/internal/taskrunner"
 // receives the zero value for the null value. If it panics on that, as on a nil pointer, the
 // tombstone is kept. PassNullValues keeps all tombstones, and SkipNullValues drops them.
 func (s Stream[K, V]) Filter(f func(K, V) bool, opts ...FilterOption) Stream[K, V] {
-	f = isolate2(f)
+	f = isolate2(f) // f receives copies of the key and the value
 	o := parseOptions(opts)
 	if o.passNullValues && o.skipNullValues {
 		s.b.addError("PassNullValues and SkipNullValues exclude each other")

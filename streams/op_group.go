@@ -85,7 +85,7 @@ func (s Stream[K, V]) repartition(name string, generated bool, partitions int32)
 		filterName = topic + "-filter"
 		sourceName = topic + "-source"
 	}
-	s.keys = requireSerde(b, s.keys, "keys")
+	s.keys = requireSerde(b, s.keys, "keys") // or the default serde; without one, Build fails
 	s.values = requireSerde(b, s.values, "values")
 	// The filter reads source only when a task opens it. By then the topology is complete, and a
 	// downstream operator may have set keepNullKeys.
@@ -106,7 +106,7 @@ func (s Stream[K, V]) repartition(name string, generated bool, partitions int32)
 		}
 	})
 	sink := b.addNamedNode(sinkNode, sinkName)
-	sink.internal = true
+	sink.internal = true // the topic's name gets the application ID as a prefix
 	withKey.addSink(sink, topic)
 	source = b.addNamedNode(sourceNode, sourceName)
 	source.internal = true

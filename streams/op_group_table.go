@@ -14,9 +14,10 @@ type GroupedTable[K, V any] struct {
 	changes *nodeOutput[K, Change[V]]
 	keys    serde.Serde[K]
 	values  serde.Serde[V]
-	table   *node      // that was grouped
+	table   *node      // the table that was grouped
 	ttl     timeToLive // of its rows
-	// sendsRowKeys says whether the changes get a rowKeyHeader. Build sets it for all copies.
+	// sendsRowKeys says whether the changes get a rowKeyHeader, with the key of the original row.
+	// Build sets it for all copies.
 	sendsRowKeys *bool
 	// isLookedUp says whether lookups hide the expired rows of the result. Build sets it for all copies.
 	isLookedUp *bool
@@ -24,8 +25,8 @@ type GroupedTable[K, V any] struct {
 
 // GroupTable groups the rows of t. f returns a row's group key and the value to aggregate.
 func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W), opts ...Option) GroupedTable[L, W] {
-	f = isolatePair(f)
-	t.requireExactOldValues()
+	f = isolatePair(f)        // f receives and returns copies
+	t.requireExactOldValues() // the value that is subtracted must be the one that was added
 	n := t.b.addNode(processorNode, "KTABLE-SELECT-", parseOptions(opts))
 	g := GroupedTable[L, W]{
 		b:            t.b,
@@ -67,6 +68,8 @@ func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W
 			regroup = failOnError(task, n, addRowKeyHeader(transient(t.keys), regroup))
 		}
 		if *g.isLookedUp {
+			// The tombstone of an expired row gets the time of its deletion, so that lookups that
+			// are out of order still come before it.
 			regroup = t.atEffectiveTime(task, regroup)
 		}
 		return regroup
@@ -126,7 +129,7 @@ func AggregateTable[K, V, A any](
 	add, subtract func(K, V, A) A,
 	opts ...TableAggregateOption,
 ) Table[K, A] {
-	return aggregateTable(g, "KTABLE-AGGREGATE-", nil, aggregator(initializer, add),
+	return aggregateTable(g, "KTABLE-AGGREGATE-", nil /* values */, aggregator(initializer, add),
 		aggregator(initializer, subtract), opts)
 }
 
@@ -139,7 +142,7 @@ func AggregateTableOpt[K, V, A any](
 	add, subtract func(K, V, A) Opt[A],
 	opts ...TableAggregateOption,
 ) Table[K, A] {
-	return aggregateTable(g, "KTABLE-AGGREGATE-", nil, optAggregator(initializer, add),
+	return aggregateTable(g, "KTABLE-AGGREGATE-", nil /* values */, optAggregator(initializer, add),
 		optAggregator(initializer, subtract), opts)
 }
 
@@ -165,6 +168,7 @@ func aggregateTable[K, V, A any](
 		timestamped: true,
 	})
 	t.materialize()
+	// An expired row stays in the aggregate until its tombstone arrives.
 	t.out.node.waitsForTombstones = true
 	openMembers := offerExpiryTracking(g, &t, subtract)
 	repartitioned.addChild(t.out.node, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
@@ -172,7 +176,7 @@ func aggregateTable[K, V, A any](
 		members := openMembers(task)
 		return func(r *Record[K, Change[V]]) {
 			row := writer.beginUpdate(r.Key)
-			if row == nil {
+			if row == nil { // the task has failed
 				return
 			}
 			agg := Opt[A]{row.value, row.present}
@@ -199,7 +203,9 @@ func aggregateTable[K, V, A any](
 }
 
 // offerExpiryTracking lets Build prepare t, an aggregation of g, for lookups if the grouped rows have a
-// time to live. The function that it returns opens the store for that, or returns nil if there is none.
+// time to live. The function that it returns opens the store for that, or returns nil if there is
+// none. The store has the rows of each group by timestamp, so that a lookup can subtract the
+// expired ones.
 func offerExpiryTracking[K, V, A any](
 	g GroupedTable[K, V], t *Table[K, A], subtract func(K, V, Opt[A]) Opt[A],
 ) func(*taskrunner.Task) *groupMembers[K, V] {
@@ -218,6 +224,8 @@ func offerExpiryTracking[K, V, A any](
 	n.derivedFrom = []*node{g.table}
 	n.trackExpiry = func() {
 		if spec == nil {
+			// An auxiliary store starts empty again after a version of the topology has run without
+			// it.
 			spec = newAuxiliaryStore(t.store.name+"-expiry", n)
 			spec.changelog = t.store.changelog
 			g.b.addStore(n, spec)
@@ -226,6 +234,7 @@ func offerExpiryTracking[K, V, A any](
 		}
 	}
 	copyAggregate := copier[A]()
+	// Lookups read t.computed instead of the stored aggregate.
 	t.computed = t.withoutExpired(func(task *taskrunner.Task) rowWithoutExpired[K, A] {
 		members := open(task)
 		return func(group K, stored A, now moldau.Timestamp) (Opt[A], error) {

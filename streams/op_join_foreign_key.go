@@ -29,7 +29,7 @@ func JoinForeignKey[K, L, F, R, O any](
 	f func(L, R) O,
 	opts ...ForeignKeyJoinOption,
 ) Table[K, O] {
-	f = isolate2(f)
+	f = isolate2(f) // f receives and returns copies
 	return joinForeignKey(left, right, false /* leftJoin */, foreignKey, func(l L, r Opt[R]) Opt[O] {
 		if !r.ok {
 			return None[O]()
@@ -90,6 +90,7 @@ func joinForeignKey[K, L, F, R, O any](
 ) Table[K, O] {
 	b := left.b
 	o := parseOptions(opts)
+	// A table's supplier says how its rows are read, and whether they come from a window store.
 	if left.supplierForChild().windowed || right.supplierForChild().windowed {
 		b.addError("cannot join a windowed table by foreign key, because its rows expire: use ToStream and " +
 			"ToTable, which keep the rows indefinitely")
@@ -98,7 +99,7 @@ func joinForeignKey[K, L, F, R, O any](
 	*left.values = requireSerde(b, *left.values, "values")
 	right.keys = requireSerde(b, right.keys, "keys")
 	*right.values = requireSerde(b, *right.values, "values")
-	left.requireExactOldValues()
+	left.requireExactOldValues() // the old value names the subscription to cancel
 	right.enableOldValues(true /* force */)
 	j := &foreignKeyJoin[K, L, F, R, O]{
 		left:     left,
@@ -113,14 +114,18 @@ func joinForeignKey[K, L, F, R, O any](
 	}
 	responses := j.addResponders(j.addSubscriber())
 	resolver := j.addNode(processorNode, "SUBSCRIPTION-RESPONSE-RESOLVER-PROCESSOR-", "-subscription-response-resolver")
+	// Build calls this if the left table should not wait for the responses. The view then hides the
+	// table's later updates from each response.
 	resolver.addView = func() { j.leftView = left.addDelayedView(resolver) }
-	resolved := newStream[K, O](b, resolver, left.keys, nil, false /* repartitionRequired */)
+	resolved := newStream[K, O](b, resolver, left.keys, nil /* values */, false /* repartitionRequired */)
 	output := j.addNode(processorNode, "OUTPUT-", "-result")
 	spec := &storeSpec{name: o.store, changelog: !o.loggingDisabled, timestamped: true}
 	if o.store == "" {
 		spec.name = b.generateName(foreignKeyPrefix + "OUTPUT-STATE-STORE-")
 	}
 	result := tableFromStream(resolved, output, spec, o)
+	// If a table has a time to live and the result is looked up, this sets rightTimes and
+	// isLookedUp.
 	j.offerExpiryTracking(&result)
 	responses.addChild(resolver, func(t *taskrunner.Task) func(*Record[[]byte, subscriptionResponse]) {
 		return failOnError(t, resolver, j.openResolver(t, responses.node, resolved.out.open(t), result).resolve)
@@ -171,6 +176,8 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addSubscriber() *nodeOutput[F, subscript
 		s.needsResponse = j.leftJoin || j.leftView != nil
 		subscribe := failOnError(t, n, s.process)
 		if j.isLookedUp {
+			// The tombstone of an expired row gets the time of its deletion, so that lookups that
+			// are out of order still come before it.
 			return j.left.atEffectiveTime(t, subscribe)
 		}
 		return subscribe
@@ -203,6 +210,7 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addResponders(
 	sink.openRouter = func(*taskrunner.Task) router[[]byte, subscriptionResponse] { return routeResponse }
 	addResponder := func(n *node) func(*taskrunner.Task) *responder[F, R] {
 		sent := &nodeOutput[[]byte, subscriptionResponse]{node: n}
+		// The keys of responses are already serialized, and borrowedBytes passes them through.
 		addSink(b, sent, sink, j.responseTopic, borrowedBytes{}, responseSerde{})
 		return func(t *taskrunner.Task) *responder[F, R] {
 			return &responder[F, R]{
@@ -222,7 +230,7 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addResponders(
 	forwarded.addChild(lookup, func(t *taskrunner.Task) func(*Record[F, subscription]) {
 		r := openLookup(t)
 		if cache, ok := r.rows.(*entryCache[F, R]); ok {
-			cache.enablePrefetch(t, received.node)
+			cache.enablePrefetch(t, received.node) // loads the rows for a batch of subscriptions at once
 		}
 		return failOnError(t, lookup, r.subscribe)
 	})
@@ -342,6 +350,7 @@ func (s *subscriber[K, L, F]) process(r *Record[K, Change[L]]) error {
 		send(oldKey, unsubscribe)
 	}
 	if !moved && !s.needsResponse {
+		// This gets no response if the right row is absent.
 		send(newKey, subscribeIfPresent)
 	} else if r.Value.New.ok || r.Value.Old.ok {
 		send(newKey, subscribe) // with a null key, it only asks for an empty response
@@ -362,7 +371,7 @@ type responder[F, R any] struct {
 	rows          tableReader[F, R]
 	keys          serde.Serde[F]
 	values        serde.Serde[R]
-	sendsRowTimes bool
+	sendsRowTimes bool // a header has the right row's timestamp, from which the row expires
 	next          func(*Record[[]byte, subscriptionResponse])
 	out           Record[[]byte, subscriptionResponse]
 	prefix, value []byte // scratch
@@ -385,6 +394,7 @@ func (res *responder[F, R]) subscribe(r *Record[F, subscription]) (err error) {
 		if r.Value.instruction == unsubscribe {
 			return nil
 		}
+		// Read the value that the table last emitted, not a newer one in its cache.
 		if row, rowTime, err = res.rows.get(r.Key, true /* emitted */); err != nil {
 			return err
 		}
@@ -430,6 +440,7 @@ func (res *responder[F, R]) prepareResponse(row Opt[R], rowTime moldau.Timestamp
 		res.value, err = res.values.Append(res.value, row.value)
 	}
 	res.out.Value.value = res.value
+	// An empty value would read as an absent row, so another header key marks it.
 	if row.ok && len(res.value) == 0 {
 		res.out.Headers[len(res.out.Headers)-1].Key = foreignKeyHeaderEmptyValue
 	}
@@ -445,7 +456,7 @@ func (res *responder[F, R]) respond(to subscription) {
 
 // routeResponse sends a response to the partition that the subscription came from.
 func routeResponse(r *Record[[]byte, subscriptionResponse], to *taskrunner.Topic, raw *record.Record) error {
-	if r.Value.partition == unknownPartition {
+	if r.Value.partition == unknownPartition { // from Kafka Streams before 3.4; hash the key instead
 		to.Send(raw)
 		return nil
 	}
@@ -483,6 +494,8 @@ func (j *foreignKeyJoin[K, L, F, R, O]) openResolver(
 		join:            j.join,
 		next:            next,
 	}
+	// A binder's encoding depends on the topic, so the keys of responses may differ from the
+	// store's.
 	if cache, ok := rows.(*entryCache[K, L]); ok && !isBinder(j.left.keys) {
 		cache.enablePrefetch(t, source)
 	}

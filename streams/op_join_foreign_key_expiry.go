@@ -13,7 +13,8 @@ import (
 // tombstone may be in transit. The left row is in the same task. For the right row, each response has
 // the row's timestamp in a header, and a store keeps that by the key of the result.
 
-// rowTimeHeader precedes the last header of such a response. Its value has eight bytes.
+// rowTimeHeader precedes the last header of such a response, which has the foreign key. Its value
+// is the right row's timestamp, in eight bytes.
 var rowTimeHeader = []byte("__fkt")
 
 // offerExpiryTracking lets Build prepare the result for lookups, if either table has a time to live.
@@ -23,16 +24,21 @@ func (j *foreignKeyJoin[K, L, F, R, O]) offerExpiryTracking(result *Table[K, O])
 	}
 	n := result.out.node
 	n.derivedFrom = []*node{j.left.out.node, j.right.out.node}
+	// Build calls this if an operator looks up the result.
 	n.trackExpiry = func() {
 		j.isLookedUp = true
 		if !j.right.expires() || j.rightTimes != nil {
 			return
 		}
-		j.responder.holdsExpiry = true // a subscription must find the rows that existed at its timestamp
+		j.responder.holdsExpiry = true // right rows are kept until the subscriptions have passed their expiry
+		// An auxiliary store starts empty again after a version of the topology has run without it.
 		j.rightTimes = newAuxiliaryStore(result.store.name+"-expiry", n)
 		j.left.b.addStore(n, j.rightTimes)
 	}
+	// Lookups read result.computed instead of the stored row.
 	result.computed = result.withoutExpired(func(t *taskrunner.Task) rowWithoutExpired[K, O] {
+		// The view, if the join has one, hides the left table's updates that are later than the
+		// lookup.
 		leftRow := j.leftView.openLookup(t, j.left.openRowLookup(t))
 		rightTimes := j.openRightTimes(t, n)
 		return func(key K, stored O, now moldau.Timestamp) (Opt[O], error) {

@@ -26,11 +26,11 @@ func LeftJoinGlobal[K, V, L, T, R any](
 func joinGlobal[K, V, L, T, R any](
 	s Stream[K, V], t GlobalTable[L, T], key func(K, V) L, f func(V, Opt[T]) Opt[R], opts []Option,
 ) Stream[K, R] {
-	key, f = isolate2(key), isolate2(f)
-	// Kafka Streams' prefix for inner joins too
+	key, f = isolate2(key), isolate2(f) // they receive and return copies
+	// Kafka Streams uses this prefix for inner joins too.
 	n := s.b.addNode(processorNode, "KSTREAM-LEFTJOIN-", parseOptions(opts))
-	n.dropsTombstones = true
-	to := newStream[K, R](s.b, n, s.keys, nil, s.repartitionRequired)
+	n.dropsTombstones = true // tells Build that tombstones of expired rows produce no output
+	to := newStream[K, R](s.b, n, s.keys, nil /* values */, s.repartitionRequired)
 	s.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, V]) {
 		rows := t.open(task)
 		next := to.out.open(task)
@@ -49,7 +49,7 @@ func joinGlobal[K, V, L, T, R any](
 			}
 			value, ok := f(r.Value, Opt[T]{row.value, row.present}).Get()
 			if !ok {
-				taskrunner.NoMatch(dropped, lookupKey, r.Timestamp)
+				taskrunner.NoMatch(dropped, lookupKey, r.Timestamp) // counts the record, and logs the first one
 				return
 			}
 			*out = Record[K, R]{

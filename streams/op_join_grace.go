@@ -9,6 +9,10 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
+// The buffer reuses the store in which an outer join keeps its unmatched records. That store emits
+// each record once a given time has passed its join window. Here all records are on the left side,
+// and the zero joinLookAhead makes the window end at the record's timestamp.
+
 // addGraceBuffer adds the store in which join node n buffers the records of s. It wraps openJoin,
 // so that the join's handler receives the records from that buffer.
 func addGraceBuffer[K, V, T any](s Stream[K, V], t Table[K, T], n *node, period time.Duration,
@@ -25,7 +29,7 @@ func addGraceBuffer[K, V, T any](s Stream[K, V], t Table[K, T], n *node, period 
 	values := requireSerde(b, s.values, "values")
 	spec := &storeSpec{name: n.name + "-Buffer", changelog: true, appendExpiryKey: joinLookAhead{}.appendExpiryKey}
 	b.addStore(n, spec)
-	n.maxDelay = grace
+	n.maxDelay = grace // how far the join's output may lag behind its input
 	return func(task *taskrunner.Task) func(*Record[K, V]) {
 		store := task.Store(spec.name)
 		g := &graceBuffer[K, V]{
@@ -42,6 +46,8 @@ func addGraceBuffer[K, V, T any](s Stream[K, V], t Table[K, T], n *node, period 
 		}
 		g.records.emitBySide[leftSide] = g.release
 		task.RegisterCache(n.index, store, g.records)
+		// Records are also released when the clock advances without a record, and before the
+		// table's history for their timestamps expires.
 		g.due.OnAdvance(g.releaseDue)
 		t.versions.open(task).onExpiry(g.records.emitExpired)
 		return failOnError(task, n, g.process)
@@ -61,6 +67,7 @@ type graceBuffer[K, V any] struct {
 }
 
 func (g *graceBuffer[K, V]) process(r *Record[K, V]) error {
+	// Such a record needs no lookup, so it need not wait.
 	if r.NullKey || r.NullValue {
 		g.join(r)
 		return nil
@@ -68,6 +75,7 @@ func (g *graceBuffer[K, V]) process(r *Record[K, V]) error {
 	if err := checkEventTime(r.Timestamp); err != nil {
 		return err
 	}
+	// The clock is the watermark minus the grace period. Observe advances it and returns its time.
 	due := g.due.Observe(r.Timestamp)
 	if err := g.releaseDue(); err != nil {
 		return err
@@ -95,6 +103,7 @@ func (g *graceBuffer[K, V]) releaseDue() error { return g.records.emitExpired(g.
 
 // release joins a buffered record.
 func (g *graceBuffer[K, V]) release(key, value []byte, ts moldau.Timestamp) {
+	// A failure here must not fail the current record, which only advanced the clock.
 	g.task.RunIsolated(g.node, func() {
 		g.out = Record[K, V]{Timestamp: ts}
 		if err := g.decode(key, value); err != nil {

@@ -26,17 +26,19 @@ func LeftJoinTable[K, V, T, R any](
 func joinTable[K, V, T, R any](
 	s Stream[K, V], t Table[K, T], left bool, f func(V, Opt[T]) Opt[R], opts []JoinTableOption,
 ) Stream[K, R] {
-	f = isolate2(f)
+	f = isolate2(f) // f receives and returns copies
 	b := s.b
 	o := parseOptions(opts)
-	s = s.repartitionForJoin(o.name, left)
+	s = s.repartitionForJoin(o.name, left /* keepNullKeys */)
 	prefix := "KSTREAM-JOIN-"
 	if left {
 		prefix = "KSTREAM-LEFTJOIN-"
 	}
 	n := b.addNode(processorNode, prefix, o)
-	to := newStream[K, R](b, n, s.keys, nil, s.repartitionRequired)
-	openLookup := t.offerDelayedLookup(n) // lets the table run ahead if the stream derives from it
+	to := newStream[K, R](b, n, s.keys, nil /* values */, s.repartitionRequired)
+	// If the stream derives from the table, Build may switch this lookup to a view that hides the
+	// table's later updates. The table then need not wait for the stream.
+	openLookup := t.offerDelayedLookup(n)
 	open := func(task *taskrunner.Task) func(*Record[K, V]) {
 		lookup := openLookup(task)
 		next, out := to.out.open(task), new(Record[K, R])
@@ -67,7 +69,7 @@ func joinTable[K, V, T, R any](
 			case r.NullKey:
 				dropped.NullKey()
 			default:
-				taskrunner.NoMatch(dropped, r.Key, r.Timestamp)
+				taskrunner.NoMatch(dropped, r.Key, r.Timestamp) // counts the record, and logs the first one
 			}
 		}
 	}
@@ -94,6 +96,7 @@ func (s Stream[K, V]) repartitionForJoin(name string, keepNullKeys bool) Stream[
 	case !ok:
 		to = s.repartition(from.name, true /* generated */, 0 /* partitions */)
 	default:
+		// Kafka Streams consumes the name indexes of a repartition topic even if it reuses one.
 		s.b.skipRepartitionNames()
 	}
 	s.b.joinRepartitions[from] = to

@@ -39,12 +39,12 @@ func (w JoinWindows) spansBySide() joinLookAhead {
 func Join[K, L, R, O any](
 	left Stream[K, L], right Stream[K, R], windows JoinWindows, f func(L, R) O, opts ...JoinOption,
 ) Stream[K, O] {
-	f = isolate2(f)
+	f = isolate2(f) // f receives and returns copies
 	return joinStreams(left, right, windows, joinPlan{
 		this:  joinSideName{"KSTREAM-JOINTHIS-", "-this-join"},
 		other: joinSideName{"KSTREAM-JOINOTHER-", "-other-join"},
 	},
-		f, nil, nil, parseOptions(opts))
+		f, nil /* leftOnly */, nil /* rightOnly */, parseOptions(opts))
 }
 
 // LeftJoin is like Join, but also calls f with None for each left record that is still unmatched
@@ -84,7 +84,11 @@ func OuterJoin[K, L, R, O any](
 }
 
 // joinStreams builds a stream-stream join. leftOnly and rightOnly compute the result for an
-// unmatched record of their side; if nil, such records produce no output.
+// unmatched record of their side; if nil, such records produce no output. In a task, both sides
+// share the clock closeTime, which is the watermark minus the grace period. A joinMatcher buffers
+// the records of its side and probes the other buffer. offerLateOutput lets Stream.Late ask for a
+// side's late records. setStoreFormat and joinKeys let tasks verify the encoding and the partitions
+// of stored keys.
 func joinStreams[K, L, R, O any](
 	left Stream[K, L],
 	right Stream[K, R],
@@ -248,8 +252,10 @@ func (p *joinPlan) addNodes(b *Builder, o *options, windows JoinWindows) {
 		b.addNamedNode(processorNode, nodeName(otherJoin, p.other.suffix)),
 	}
 	p.merge = b.addNamedNode(processorNode, nodeName(merge, "-merge"))
-	p.merge.dropsTombstones = true
+	p.merge.dropsTombstones = true // tells Build that tombstones of expired rows produce no output
 	for i, name := range []string{storeName(thisJoin, p.this.suffix), storeName(otherJoin, p.other.suffix)} {
+		// These are window stores: a timestamp follows each key, and entries expire in segments of
+		// time.
 		p.stores[i] = &storeSpec{
 			name:            name,
 			changelog:       !o.loggingDisabled,
@@ -273,7 +279,8 @@ func (p *joinPlan) addNodes(b *Builder, o *options, windows JoinWindows) {
 		}
 		b.addStore(p.joins[0], p.unmatched)
 		b.addStore(p.joins[1], p.unmatched)
-		// even an empty window closes only with a later record
+		// Unmatched records are emitted this much later. Even an empty window closes only with a
+		// later record.
 		p.merge.maxDelay = max(1, max(windows.before, windows.after)+windows.grace)
 	}
 	p.joins[0].joinedWith = []*node{p.joins[1]}

@@ -73,6 +73,8 @@ func (m *joinMatcher[K, A, B, O]) process(r *Record[K, A]) error {
 		m.emit(r.Key, true /* nullKey */, m.joinUnmatched(r.Value), ts, r.Headers)
 		return nil
 	}
+	// A buffer holds each record as a span whose start is its timestamp. list has the spans of a
+	// key in time order, and search finds the first from a given time.
 	own, err := m.own.spansFor(r.Key, ts, ts)
 	if err != nil {
 		return err
@@ -102,7 +104,7 @@ func (m *joinMatcher[K, A, B, O]) process(r *Record[K, A]) error {
 	if !windowOpen && !matched && m.joinUnmatched == nil {
 		m.dropped.Late()
 	} else if ts < closeTime { // records that it matches may have expired
-		m.dropped.PartlyLate()
+		m.dropped.PartlyLate() // it counts as late, but is still joined
 	}
 	if windowOpen {
 		m.bufferRecord(own, r)
@@ -131,12 +133,14 @@ func (m *joinMatcher[K, A, B, O]) bufferRecord(spans *keySpans[K, A], r *Record[
 		sp.seq = spans.list[i-1].seq + 1
 	}
 	m.own.insert(spans, sp)
+	// The store requests a commit when many entries that never change have accumulated.
 	m.own.store.TrackWriteOnce(int(sp.size))
 	m.own.markDirty(sp)
 }
 
 // emitUnmatched emits the result for an unmatched record whose window has closed.
 func (m *joinMatcher[K, A, B, O]) emitUnmatched(key, value []byte, ts moldau.Timestamp) {
+	// A failure here must not fail the current record, which only advanced the clock.
 	m.task.RunIsolated(m.node, func() {
 		k, err1 := m.own.keys.Decode(key)
 		v, err2 := m.own.values.Decode(value)

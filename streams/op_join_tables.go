@@ -92,8 +92,11 @@ func joinTables[K, L, R, O any](
 	if o.store == "" {
 		spec.name = merge.name + "-STATE-STORE"
 	}
-	to := newTable[K, O](b, merge, left.keys, nil, spec)
-	sharedUpstream := shareUpstreamTable(left.out.node, right.out.node, nil)
+	to := newTable[K, O](b, merge, left.keys, nil /* values */, spec)
+	sharedUpstream := shareUpstreamTable(left.out.node, right.out.node, nil /* except */)
+	// A supplier computes the joined row from both sides on each read. It replaces the store of an
+	// unnamed or windowed result. If a stored row can expire in part, only lookups use it
+	// (computed). parts lets a stream-table join compute the row from earlier states of both sides.
 	supplier := joinedSupplier(left.supplierForChild(), right.supplierForChild(), left.keys, sharedUpstream, f)
 	if o.store == "" || supplier.windowed {
 		to.supplier = supplier
@@ -116,6 +119,7 @@ func joinTables[K, L, R, O any](
 			s.emitEach = true // each side must see the effect of the same update on the other
 		}
 	}
+	// Downstream operators call these hooks if they need every update, or old values.
 	to.enableParentEmitEach = func() {
 		left.enableEmitEach()
 		right.enableEmitEach()
@@ -141,13 +145,14 @@ func joinTables[K, L, R, O any](
 
 // validateJoinSide records a build error if joining side with other could produce wrong rows.
 func validateJoinSide[K, V, W any](side Table[K, V], other Table[K, W]) {
+	// openFor is how long the store's windows are open, and 0 for other stores.
 	hasDefaultWindowRetention := func(s *storeSpec) bool { return s.openFor > 0 && s.retention == 0 }
 	if side.out.node.delaysWindows() && slices.ContainsFunc(other.backingStores(), hasDefaultWindowRetention) {
 		side.b.addError("cannot join a table that delays its windows with one whose windows may have expired by " +
 			"then: remove the delay and put SuppressUntilWindowCloses after the join, or set a " +
 			"Retention on the other table that exceeds the longest pause between records")
 	}
-	if side.supplierForChild().mayVanish {
+	if side.supplierForChild().mayVanish { // a readable row may disappear without a tombstone
 		side.b.addError("cannot join an EmitFinal table that is filtered or has sessions, because the join would " +
 			"keep open rows that are never emitted: remove EmitFinal and put SuppressUntilWindowCloses " +
 			"after the join")
@@ -168,13 +173,14 @@ func addTableJoinSide[K, V, W, O any](
 ) {
 	n := side.b.addNamedNode(processorNode, name)
 	connect(n, merge)
-	sharedUpstream := shareUpstreamTable(side.out.node, otherSide.out.node, nil)
-	exact := side.hasExactOldValues()
+	sharedUpstream := shareUpstreamTable(side.out.node, otherSide.out.node, nil /* except */)
+	exact := side.hasExactOldValues() // no old value then means that the row was absent
 	side.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, Change[V]]) {
 		rows := otherSide.openReader(t)
 		next := openOutput(t)
 		out := new(Record[K, Change[O]])
 		return func(r *Record[K, Change[V]]) {
+			// Read the value that the other side last emitted, not a newer one in its cache.
 			other, otherTime, err := rows.get(r.Key, true /* emitted */)
 			if err != nil {
 				t.Fail(name, err)

@@ -40,6 +40,8 @@ func (s Stream[K, V]) Late(result StreamWithKey[K]) Stream[K, V] {
 // Late returns the updates that a Versioned table drops because they are older than its history
 // retention. t must be the result of TableSource or ToTable. See also [GroupedStream.Late].
 func (t Table[K, V]) Late() Stream[K, V] {
+	// A table that Filter or MapTable derives from a versioned one has versions, but no late
+	// output.
 	if t.versions == nil || t.versions.late == nil {
 		t.b.addError("Late requires a table with the option Versioned: no update is too late for another table")
 		return placeholderStream[K, V]()
@@ -99,12 +101,13 @@ func offerLateOutput[K, V any](
 	return l
 }
 
-// stream returns the late records. Their node uses no name index, so it does not shift generated names.
+// stream returns the late records. Their node takes no number from the counter of generated names,
+// so the names of later operators do not shift.
 func (l *lateOutput[K, V]) stream() Stream[K, V] {
 	if !l.late.ok {
 		in := l.partitioned
 		n := in.b.addNamedNode(processorNode, l.from.name+"-late")
-		n.toStream = true
+		n.toStream = true // it emits plain records even if its parent is a table
 		connect(l.from, n)
 		l.late = Some(newStream(in.b, n, in.keys, in.values, in.repartitionRequired))
 	}

@@ -6,6 +6,10 @@ import (
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
+// The user's functions receive and return deep copies: isolate1, isolate2 and isolatePair wrap a
+// function for that, and copier returns a copy function. A nil serde in newStream means that the
+// new key or value type has none yet.
+
 // MapValues replaces each value with the result of f. Records with a null value pass through.
 func MapValues[K, V, W any](s Stream[K, V], f func(V) W, opts ...Option) Stream[K, W] {
 	return MapValuesWithKey(s, func(_ K, v V) W { return f(v) }, opts...)
@@ -70,7 +74,7 @@ func FlatMap[K, V, L, W any](s Stream[K, V], f func(K, V) iter.Seq2[L, W], opts 
 		yield := func(k L, v W) bool {
 			out.Key, out.Value = copyKey(k), copyValue(v)
 			next(out)
-			return !t.Failed()
+			return !t.Failed() // stop once the current record has failed downstream
 		}
 		dropped := t.DropCounters(n.name)
 		return func(r *Record[K, V]) {

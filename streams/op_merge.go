@@ -11,8 +11,10 @@ func (s Stream[K, V]) Merge(other Stream[K, V], opts ...Option) Stream[K, V] {
 // mergeAt makes n the node that merges s and other.
 func (s Stream[K, V]) mergeAt(n *node, other Stream[K, V]) Stream[K, V] {
 	eitherRekeyed := s.repartitionRequired || other.repartitionRequired
+	// If the inputs' topics have different partitioners, one key may be in two tasks.
 	repartitionRequired := eitherRekeyed || !partitionedAlike(s.out.node, other.out.node)
 	to := newStream(s.b, n, s.keys, s.values, repartitionRequired)
+	// Both parents share one downstream handler in each task.
 	open := oncePerTask(n, func(t *taskrunner.Task) func(*Record[K, V]) { return to.out.open(t) })
 	s.out.addChild(n, open)
 	other.out.addChild(n, open)

@@ -36,10 +36,12 @@ type ProcessorContext[K, V any] struct {
 	copyRecord func(*Record[K, V]) Record[K, V]
 	timestamp  moldau.Timestamp // of the current record or timer
 	keyTimers  []any            // the *TimersHandle of each stream-time Timers that the processor has opened
-	retiming   taskrunner.Retiming
-	fixedKey   bool // forwarded records keep the input record's key
-	key        K    // of the input record, for fixedKey
-	nullKey    bool // that key is null
+	// retiming notes whether the processor forwards earlier timestamps than it receives. The
+	// watermark says nothing about such records, so downstream clocks must not pass them.
+	retiming taskrunner.Retiming
+	fixedKey bool // forwarded records keep the input record's key
+	key      K    // of the input record, for fixedKey
+	nullKey  bool // that key is null
 }
 
 // AnyContext is a ProcessorContext with any type arguments.
@@ -47,7 +49,7 @@ type AnyContext interface {
 	taskAndNode() (*taskrunner.Task, *node)
 	setTimestamp(moldau.Timestamp)
 	addTimers(handle any)
-	eventTime() moldau.Timestamp
+	eventTime() moldau.Timestamp // the time by which the processor's reads decide what has expired
 }
 
 func (c *ProcessorContext[K, V]) taskAndNode() (*taskrunner.Task, *node) { return c.task, c.node }
@@ -76,7 +78,7 @@ func (c *ProcessorContext[K, V]) Forward(r Record[K, V]) {
 	}
 	c.retiming.Observe(c.timestamp, c.out.Timestamp)
 	if c.fixedKey {
-		if c.task.In == nil {
+		if c.task.In == nil { // there is no current input record
 			c.task.Fail(c.node.name,
 				errors.New("ProcessValues cannot forward without an input record: use Process to forward from a timer"))
 			return
@@ -145,12 +147,13 @@ func Process[K, V, L, W any](
 	s Stream[K, V], supplier func() Processor[K, V, L, W], opts ...ProcessOption,
 ) Stream[L, W] {
 	n, connectStores := s.addProcessorNode("KSTREAM-PROCESSOR-", opts)
-	to := newStream[L, W](s.b, n, nil, nil, true /* repartitionRequired */)
+	to := newStream[L, W](s.b, n, nil /* keys */, nil /* values */, true /* repartitionRequired */)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		c := &ProcessorContext[L, W]{task: t, node: n, next: to.out.open(t), copyRecord: recordCopier[L, W]()}
 		p := initProcessor(c, supplier)
 		copyRecord := recordCopier[K, V]()
 		return func(r *Record[K, V]) {
+			// A timer of the record's key fires first if the record has reached its time.
 			if err := fireTimersOfKey(c.keyTimers, r); err != nil {
 				t.Fail(n.name, err)
 				return
@@ -171,7 +174,7 @@ func ProcessValues[K, V, W any](
 	s Stream[K, V], supplier func() Processor[K, V, K, W], opts ...ProcessOption,
 ) Stream[K, W] {
 	n, connectStores := s.addProcessorNode("KSTREAM-PROCESSVALUES-", opts)
-	to := newStream[K, W](s.b, n, s.keys, nil, s.repartitionRequired)
+	to := newStream[K, W](s.b, n, s.keys, nil /* values */, s.repartitionRequired)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		c := &ProcessorContext[K, W]{
 			task:       t,
@@ -204,7 +207,7 @@ func ProcessValues[K, V, W any](
 func (s Stream[K, V]) addProcessorNode(prefix string, opts []ProcessOption) (_ *node, connectStores func()) {
 	o := parseOptions(opts)
 	n := s.b.addNode(processorNode, prefix, o)
-	n.custom = true
+	n.custom = true // it runs a user's Processor
 	return n, func() {
 		for _, used := range o.stores {
 			used.connectTo(s.b, n)
@@ -216,6 +219,8 @@ func (s Stream[K, V]) addProcessorNode(prefix string, opts []ProcessOption) (_ *
 // arranges for Close to be called when the task closes.
 func initProcessor[P, K, V any](c *ProcessorContext[K, V], supplier func() P) (p P) {
 	c.retiming = c.task.Retiming(c.node.name)
+	// Guard fails the task on an error or a panic. The onOpen hooks start the expiry of stores with
+	// a time to live.
 	c.task.Guard(c.node.name, func() error {
 		for _, open := range c.node.onOpen {
 			open(c.task)

@@ -9,7 +9,7 @@ func (s Stream[K, V]) Repartition(opts ...RepartitionOption) Stream[K, V] {
 	if name == "" {
 		name = s.b.generateName("KSTREAM-REPARTITION-")
 	}
-	s = s.repartition(name, o.name == "", o.partitions)
+	s = s.repartition(name, o.name == "" /* generated */, o.partitions)
 	s.b.applyHashPartitioner(s.out.node, o)
 	return s
 }

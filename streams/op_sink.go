@@ -47,6 +47,7 @@ func (s Stream[K, V]) ToFunc(f func(*Record[K, V]) (topic string), opts ...SinkO
 				err = ident.CheckTopicName(name)
 				if err == nil {
 					w = newSinkWriter(t, name, false /* internal */, keys, values)
+					// This sets w.route or w.hash from the sink's partitioner.
 					w.setPartitioner(t, s.b, n)
 				}
 			}
@@ -110,12 +111,13 @@ func newSinkWriter[K, V any](
 	t *taskrunner.Task, topic string, internal bool, keys serde.Serde[K], values serde.Serde[V],
 ) *sinkWriter[K, V] {
 	w := &sinkWriter[K, V]{to: t.Topic(topic, internal)}
+	// The serdes are told their topic, and may add headers to the record in w.raw.
 	w.keys, w.values = topicSerdes(t.TopicName(topic, internal), internal, &w.raw.Headers, keys, values)
 	return w
 }
 
 // keyPartitioner is implemented by key serdes whose records are partitioned by only a part of the
-// serialized key.
+// serialized key: windowed keys are hashed without their window.
 type keyPartitioner interface {
 	partitionKey(key []byte) []byte
 }
@@ -123,6 +125,8 @@ type keyPartitioner interface {
 // writeOrFail writes r for the sink n. A failed write has no effect, so it may be retried in place.
 func (w *sinkWriter[K, V]) writeOrFail(t *taskrunner.Task, n *node, r *Record[K, V]) {
 	if err := w.write(r); err != nil && !t.Failed() {
+		// With no retries of its own, the retrier asks Config.OnFailure at once whether to try
+		// again.
 		if err = t.Retrier(n.name, 0 /* retries */).Retry(err, func() error { return w.write(r) }); err != nil {
 			t.Fail(n.name, err)
 		}
@@ -147,7 +151,7 @@ func (w *sinkWriter[K, V]) write(r *Record[K, V]) (err error) {
 		return w.route(r, w.to, &w.raw)
 	}
 	if r.NullKey {
-		w.to.Send(&w.raw)
+		w.to.Send(&w.raw) // sticky partitioning
 		return nil
 	}
 	hashed := w.key

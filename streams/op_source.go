@@ -14,15 +14,15 @@ import (
 // source holds the settings of a source node.
 type source struct {
 	keys         boxedSerde
-	encoding     *keyEncoding // nil unless the records are placed by key
+	encoding     *keyEncoding // which bytes of a key are hashed; nil unless that chooses the partition
 	skipKeyCheck bool         // do not verify that keys are in the partitions that they map to
 	latest       bool         // without a committed offset, it starts at the end of the topic
 	extractTime  any          // a timestampExtractor, or nil
-	// its records must not overtake those that an asynchronous operator still works on
+	// drainFirst keeps its records from overtaking those that AsyncMapValues still works on.
 	drainFirst bool
-	// nil if the node reads a single topic
+	// pattern is nil if the node reads a single topic.
 	pattern *regexp.Regexp
-	// opens the handler chain; the result creates one decoder per topic
+	// open opens the downstream handlers in a task. Its result creates one decoder per topic.
 	open func(*taskrunner.Task) func(topic string) taskrunner.SourceHandler
 }
 
@@ -84,16 +84,20 @@ func initSource[K, V any](
 			if n.source.drainFirst {
 				process := next
 				next = func(r *Record[K, V]) {
+					// Drain completes the asynchronous calls, and returns the task's fatal error,
+					// if any.
 					if t.Drain() == nil {
 						process(r)
 					}
 				}
 			}
+			// While it was opened above, a downstream store may have registered a function that
+			// loads the rows for a batch of keys. Otherwise prefetch is nil.
 			prefetch := taskrunner.Once(t, prefetchKey{n}, func() func([][]byte) error { return nil })
 			return func(topic string) taskrunner.SourceHandler {
 				in := &sourceDecoder[K, V]{task: t, extractTime: extract, next: next}
 				in.keys, in.values = topicSerdes(topic, n.internal, &in.record.Headers, keys, values)
-				if !isBinder(keys) { // otherwise a store may encode a key differently than the topic does
+				if !isBinder(keys) { // a serde that depends on its topic may encode a store's keys differently
 					in.prefetch = prefetch
 				}
 				return in
@@ -146,6 +150,7 @@ func (d *sourceDecoder[K, V]) Decode(raw *record.Record) (moldau.Timestamp, erro
 		return 0, fmt.Errorf("deserialize value: %w", err)
 	}
 	if d.extractTime != nil {
+		// The partition time is the highest timestamp so far in the record's partition.
 		r.Timestamp = d.extractTime(r, max(0, d.task.In.PartitionTime()))
 	}
 	return r.Timestamp, nil

@@ -49,6 +49,8 @@ func (b *branch[K, V]) matches(r *Record[K, V], o *options) bool {
 	case b.predicate == nil:
 		return true
 	case r.NullValue:
+		// testTombstone calls the predicate with the zero value, and returns undecided if that
+		// panics.
 		return !o.passNullValues && testTombstone(b.predicate, r.Key, false /* undecided */)
 	}
 	return b.predicate(r.Key, r.Value)
@@ -60,7 +62,7 @@ func (b BranchedStream[K, V]) Branch(name string, f func(K, V) bool) Stream[K, V
 	if name == "" {
 		name = strconv.Itoa(len(*b.branches) + 1)
 	}
-	return b.add(name, isolate2(f))
+	return b.add(name, isolate2(f)) // f receives copies
 }
 
 // DefaultBranch returns the stream of records that match no branch. It must be added last.
@@ -76,7 +78,7 @@ func (b BranchedStream[K, V]) add(name string, f func(K, V) bool) Stream[K, V] {
 	if n := len(*b.branches); n > 0 && (*b.branches)[n-1].predicate == nil {
 		s.b.addError("a branch added after DefaultBranch would receive no records: call DefaultBranch last")
 	}
-	s.b.generateName("KSTREAM-BRANCHCHILD-")
+	s.b.generateName("KSTREAM-BRANCHCHILD-") // keeps later generated names equal to Kafka Streams'
 	n := s.b.addNamedNode(processorNode, b.node.name+name)
 	connect(b.node, n)
 	to := newStream(s.b, n, s.keys, s.values, s.repartitionRequired)

@@ -22,7 +22,7 @@ import (
 // self-join. A windowed table cannot have that store, so Build rejects reading it in those cases,
 // and after EmitFinal.
 func (t Table[K, V]) Suppress(d time.Duration, opts ...SuppressOption) Table[K, V] {
-	return suppress(t, milliseconds(d), milliseconds(d), nil, parseOptions(opts))
+	return suppress(t, milliseconds(d), milliseconds(d), nil /* windowEnd */, parseOptions(opts))
 }
 
 // SuppressUntilWindowCloses buffers the updates of each window and emits the row once, when the
@@ -55,6 +55,7 @@ const (
 
 // upstreamGrace returns the longest grace period of the windows that reach n, and how long those
 // windows stay open. grace is noWindows if there are none, and neverCloses if any never closes.
+// Only the node of a windowed aggregation has a grace of its own.
 func (n *node) upstreamGrace() (grace, open moldau.Timestamp) {
 	if n.grace != nil && n.hasInclusiveEnd { // a record at the last moment still changes the window
 		return *n.grace + 1, n.openFor + 1
@@ -77,7 +78,7 @@ func (n *node) upstreamGrace() (grace, open moldau.Timestamp) {
 // timeUntilClosed returns the time from ts until the windows that reach n and contain ts have all
 // closed. No window that starts after ts is closed by then.
 func (n *node) timeUntilClosed(ts moldau.Timestamp) (d moldau.Timestamp) {
-	if w := n.zonedWindows; w != nil {
+	if w := n.zonedWindows; w != nil { // a time zone or the calendar makes their lengths vary
 		return w.boundaryAfter(ts, w.size) + w.grace - ts
 	}
 	if n.grace != nil {
@@ -122,6 +123,7 @@ func suppress[K, V any](
 	}
 	n := b.addNamedNode(processorNode, name)
 	n.maxDelay = maxDelay
+	// An upstream row that has expired stays visible here until its tombstone arrives.
 	n.waitsForTombstones = true
 	n.awaitsWindows = windowEnd != nil
 	spec := &storeSpec{
@@ -140,7 +142,7 @@ func suppress[K, V any](
 	})
 	to.supplier = suppressedSupplier(t, to, spec)
 	t.enableOldValues(true /* force */)
-	// always has old values; never emits early for readers
+	// The result always has old values, and does not emit sooner because an operator reads it.
 	to.enableParentOldValues = func(bool) bool { return true }
 	to.enableParentEmitEach = func() {}
 	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
@@ -168,6 +170,7 @@ func suppress[K, V any](
 		if err := s.preload(); err != nil {
 			task.Fail(n.name, err)
 		}
+		// The clock can also advance without a record.
 		s.streamTime.OnAdvance(s.emitExpired)
 		return func(r *Record[K, Change[V]]) {
 			if err := s.process(r); err != nil {
@@ -183,6 +186,8 @@ func suppress[K, V any](
 // only if the operator receives each change, with its old value, before a reader can see the change
 // in t. Otherwise the table materializes the rows that it emits.
 func suppressedSupplier[K, V any](t, to Table[K, V], buffer *storeSpec) *readerSupplier[K, V] {
+	// A supplier says how a table's rows are read. With readsAhead or emitFinal, a reader can see
+	// an update before the table has emitted it.
 	parent := t.supplierForChild()
 	buffer.onConnectReader = func(readerNode *node) {
 		switch {
@@ -217,7 +222,7 @@ type suppressBuffer[K, V any] struct {
 	values         serde.Serde[V]
 	wait           moldau.Timestamp
 	windowEnd      func(K) moldau.Timestamp // nil to wait from the first change
-	early          earlyResults             // if set, the buffer time is when a change is due
+	early          earlyResults             // from EmitEarly; if set, the buffer time is when a change is due
 	mayReorder     bool                     // updates can arrive after their window closed
 	exactOldValues bool                     // no old value means that the row was absent
 	maxRecords     int                      // 0 for no limit
@@ -289,6 +294,7 @@ func (r suppressedReader[K, V]) union(
 	reverse bool,
 	yield func(KeyValue[K, V], error) bool,
 ) {
+	// The union is an outer join. Only its keys matter, because asEmitted looks up the values.
 	both := joinedReader[K, V, suppressedRecord, V]{r.parent, &r.buffer.cache, func(
 		v Opt[V], _ Opt[suppressedRecord],
 	) Opt[V] {
@@ -374,6 +380,7 @@ func (s *suppressBuffer[K, V]) process(r *Record[K, Change[V]]) error {
 	if err := checkEventTime(r.Timestamp); err != nil {
 		return err
 	}
+	// The clock does not pass this timestamp, because upstream caches may still hold later windows.
 	s.streamTime.ObserveUpdate(r.Timestamp)
 	old, err := s.encode(r.Value.Old)
 	if err != nil {
@@ -409,6 +416,7 @@ func (s *suppressBuffer[K, V]) process(r *Record[K, Change[V]]) error {
 		} else if s.windowEnd != nil {
 			buffered.bufferTime = s.windowEnd(r.Key)
 		}
+		// An expiry key is the encoded time, followed by the serialized key.
 		s.expiry.add(expiryPrefix(buffered.bufferTime) + row.rawKey)
 		s.count++
 	}
@@ -462,12 +470,13 @@ func (s *suppressBuffer[K, V]) release(row *cacheEntry[K, suppressedRecord]) {
 	if buffered.new == nil && !mayHaveEmitted {
 		return // no tombstone is needed
 	}
-	s.cache.store.NameRow(row.rawKey)
+	s.cache.store.NameRow(row.rawKey) // so that a downstream failure can name the key
 	s.emitChange(row.key, buffered)
 }
 
 // emitChange decodes a buffered change and forwards it.
 func (s *suppressBuffer[K, V]) emitChange(key K, buffered suppressedRecord) {
+	// A failure here must not fail the current record, which only advanced the clock.
 	s.task.RunIsolated(s.node, func() {
 		updated, err1 := s.decode(buffered.new)
 		prior, err2 := s.decode(buffered.prior)
@@ -496,6 +505,7 @@ func (s *suppressBuffer[K, V]) decode(b []byte) (Opt[V], error) {
 	return Opt[V]{v, true}, err
 }
 
+// Emit, Save and Committed are the steps of a commit. A commit releases no buffered change.
 func (s *suppressBuffer[K, V]) Emit() {}
 
 func (s *suppressBuffer[K, V]) Save() error {

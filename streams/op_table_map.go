@@ -8,7 +8,7 @@ import (
 // Filter returns a table with the rows for which f returns true. A row that stops matching is
 // deleted from the result (ST-62).
 func (t Table[K, V]) Filter(f func(K, V) bool, opts ...DerivedTableOption) Table[K, V] {
-	f = isolate2(f)
+	f = isolate2(f) // f receives copies
 	return transformTable(t, "KTABLE-FILTER-", *t.values, true /* filter */, func(k K, v V) Opt[V] {
 		if !f(k, v) {
 			return None[V]()
@@ -32,7 +32,7 @@ func MapTable[K, V, W any](t Table[K, V], f func(V) W, opts ...DerivedTableOptio
 func MapTableWithKey[K, V, W any](t Table[K, V], f func(K, V) W, opts ...DerivedTableOption) Table[K, W] {
 	f = isolate2(f)
 	mapRow := func(k K, v V) Opt[W] { return Some(f(k, v)) }
-	return transformTable(t, "KTABLE-MAPVALUES-", nil, false /* filter */, mapRow, opts)
+	return transformTable(t, "KTABLE-MAPVALUES-", nil /* values */, false /* filter */, mapRow, opts)
 }
 
 // transformTable returns a table whose rows f computes from those of t. It is materialized only if
@@ -60,26 +60,36 @@ func transformTable[K, V, W any](
 		return f(k, v.value)
 	}
 	to := newTable(t.b, n, t.keys, values, spec)
+	// A supplier computes a row from the parent's on each read. It replaces the store of an unnamed
+	// or windowed table. If a stored row can expire in part, only lookups use it (computed).
 	if parent := t.supplierForChild(); o.store == "" || parent.windowed {
 		to.supplier = mappedSupplier(parent, transform)
+		// Readers see the open rows of an EmitFinal table, and a filter may remove one without a
+		// tombstone.
 		to.supplier.mayVanish = parent.mayVanish || (filter && parent.emitFinal)
 		to.versions = mappedVersions(t.versions, n, transform)
 	} else if parent.hasExpiringParts {
 		to.computed = mappedSupplier(parent, transform)
 	}
 	if to.supplier != nil || to.computed != nil {
+		// This lets a stream-table join compute the row from an earlier state of t.
 		to.parts = mappedParts(t, transform)
 	}
+	// Without force, this fails if t would have to be materialized for it.
 	sendOldValues := filter && t.enableOldValues(false /* force */)
 	to.materializeIfNamed(o.store)
+	// Downstream operators call these hooks if they need old values, or every update.
 	to.enableParentOldValues = func(force bool) bool {
 		sendOldValues = sendOldValues || to.isMaterialized() || t.enableOldValues(force)
 		return sendOldValues
 	}
 	to.enableParentEmitEach = t.enableEmitEach
 	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
+		// An old value is exact if it is the value last emitted.
 		knowsOldValues := sendOldValues && (to.isMaterialized() || t.hasExactOldValues())
 		omitsRepeatedTombstones := filter && to.versions == nil && knowsOldValues
+		// The forwarder also stores the changes if the table is materialized, and then fills in
+		// Old.
 		next := to.openForwarder(task, omitsRepeatedTombstones)
 		out := new(Record[K, Change[W]])
 		transformOld := sendOldValues && !to.isMaterialized()

@@ -12,14 +12,14 @@ func TableSource[K, V any](
 	source, table, name := b.addTableSourceNodes(topic, o)
 	s := newSourceStream(b, source, topic, keys, values, o)
 	t := tableFromStream(s, table, &storeSpec{name: name, changelog: !o.loggingDisabled, timestamped: true}, o)
-	t.source = source
+	t.source = source // for WithPartitioner and WithTimestampExtractor, which change the source node
 	return t
 }
 
 // addTableSourceNodes adds the source and table nodes for topic and returns them with the store
 // name.
 func (b *Builder) addTableSourceNodes(topic string, o *options) (source, table *node, storeName string) {
-	storeName = o.store
+	storeName = o.store // from Materialized
 	if storeName == "" {
 		storeName = b.generateName(topic + "-STATE-STORE-")
 	}

@@ -53,6 +53,7 @@ func (v *tableVersions[K, V]) addConsumer(open func(*taskrunner.Task) func(*Reco
 // versionedTableFromStream makes n a table with the versions of each key in s.
 func versionedTableFromStream[K, V any](s Stream[K, V], n *node, latest *storeSpec, o *options) Table[K, V] {
 	t := newTable(s.b, n, s.keys, s.values, latest)
+	// latest has the current rows, and spec.history the earlier versions.
 	spec := newVersionedSpec(latest, o.versioned.value)
 	latest.emitEach = true
 	t.materialize()
@@ -64,11 +65,12 @@ func versionedTableFromStream[K, V any](s Stream[K, V], n *node, latest *storeSp
 			return openVersionCache(task, n, spec, t.keys, *t.values)
 		},
 	}
+	// Table.Late returns the records that are sent here.
 	t.versions.late = &lateOutput[K, V]{input: s.out, partitioned: s, from: n}
 	s.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, V]) {
 		writer := t.openWriter(task, o)
 		versions := openVersionCache(task, n, spec, t.keys, *t.values)
-		writer.cache.enablePrefetch(task, s.out.node)
+		writer.cache.enablePrefetch(task, s.out.node) // loads the rows for a batch of records at once
 		outOfOrder := t.versions.outOfOrder.open(task)
 		out := new(Record[K, Change[V]])
 		late := t.versions.late.open(task)
@@ -89,7 +91,7 @@ func versionedTableFromStream[K, V any](s Stream[K, V], n *node, latest *storeSp
 			}
 			row := writer.beginUpdate(r.Key)
 			value := Opt[V]{r.Value, !r.NullValue}
-			if row == nil {
+			if row == nil { // the task has failed
 				return nil
 			}
 			isLatest, err := versions.updateHistory(row, value, r.Timestamp)
@@ -160,7 +162,7 @@ func (v *tableVersions[K, V]) openLookup(task *taskrunner.Task, reader *node) ro
 	return func(key K, ts moldau.Timestamp) (Opt[V], error) {
 		found, err := versions.getAsOf(key, ts)
 		if found.expired {
-			dropped.PartlyLate()
+			dropped.PartlyLate() // it counts as late, but is still joined
 		}
 		return found.value, err
 	}

@@ -33,6 +33,7 @@ func (s Stream[K, V]) ToTable(opts ...ToTableOption) Table[K, V] {
 
 // tableFromStream makes n a table with the latest value of each key in s.
 func tableFromStream[K, V any](s Stream[K, V], n *node, spec *storeSpec, o *options) Table[K, V] {
+	// An upstream row that has expired stays in this table until its tombstone arrives.
 	n.waitsForTombstones = true
 	if o.versioned.ok && o.timeToLive.ok {
 		s.b.addError("TimeToLive and Versioned exclude each other")
@@ -53,13 +54,15 @@ func tableFromStream[K, V any](s Stream[K, V], n *node, spec *storeSpec, o *opti
 			return t.openPassThrough(task)
 		}
 		writer := t.openWriter(task, o)
-		writer.cache.enablePrefetch(task, s.out.node)
+		writer.cache.enablePrefetch(task, s.out.node) // loads the rows for a batch of records at once
 		dropped := task.DropCounters(n.name)
 		return func(r *Record[K, V]) {
 			if r.NullKey {
 				dropped.NullKey()
 				return
 			}
+			// This first deletes the row if its time to live has ended. nil means that the task has
+			// failed.
 			if row := writer.beginUpdateAt(r.Key, r.Timestamp); row != nil {
 				writer.set(row, Opt[V]{r.Value, !r.NullValue}, r.Timestamp)
 			}
@@ -68,8 +71,10 @@ func tableFromStream[K, V any](s Stream[K, V], n *node, spec *storeSpec, o *opti
 	return t
 }
 
-// markAuxiliaryIfUnread marks the store of t as auxiliary if only the time to live requires it. Rows from
-// before the option was last removed would emit tombstones for keys that have been updated since.
+// markAuxiliaryIfUnread marks the store of t as auxiliary if only the time to live requires it. An
+// auxiliary store starts empty again after a version of the topology has run without it. Otherwise
+// rows from before the option was last removed would emit tombstones for keys that have been
+// updated since.
 func (t Table[K, V]) markAuxiliaryIfUnread() {
 	reads := func(n *node) bool { return n != t.out.node && slices.Contains(n.stores, t.store) }
 	if !t.store.sendOldValues && !slices.ContainsFunc(t.b.nodes, reads) {

@@ -30,13 +30,13 @@ func TopN[K, V any, G comparable, S Score](
 	if t.supplierForChild().windowed {
 		t.b.addError("TopN would keep the rows of a windowed table forever: use TopNWindows")
 	}
-	rank = isolatePair(rank)
+	rank = isolatePair(rank) // rank receives and returns copies
 	grouped := GroupTable(t, func(key K, value V) (G, KeyValue[K, V]) {
 		group, _ := rank(key, value)
 		return group, KeyValue[K, V]{key, value}
 	})
 	top := newTopN(grouped, t.keys, *t.values, n, rank, parseOptions(opts))
-	if t.expires() {
+	if t.expires() { // its rows have a time to live
 		top.hideExpiredRows(grouped)
 	}
 	return top.result
@@ -53,6 +53,8 @@ func TopNWindows[K, V any, G comparable, S Score](
 ) Table[Windowed[G], []KeyValue[K, V]] {
 	b := t.b
 	keys, hasTimeWindows := t.keys.(timeWindowedSerde[K])
+	// open is how long the windows stay open. grace is negative if there are none or they never
+	// close.
 	grace, open := t.out.node.upstreamGrace()
 	if !hasTimeWindows || grace == noWindows {
 		b.addError("TopNWindows requires time windows that are aggregated in this topology; sessions differ " +
@@ -70,6 +72,7 @@ func TopNWindows[K, V any, G comparable, S Score](
 	result := top.result.out.node
 	result.grace = &grace
 	result.openFor = open
+	// Windows that close are deleted later, which needs an index of the rows by timestamp.
 	if grace >= 0 {
 		top.retention = max(2*open, milliseconds(o.retention))
 		result.expiresRows = true
@@ -82,6 +85,7 @@ func TopNWindows[K, V any, G comparable, S Score](
 
 // hideExpiredWindows makes lookups ignore the windows whose retention has ended by their timestamp.
 func (t *topN[G, K, V]) hideExpiredWindows() {
+	// Lookups read computed instead of the store. The read time is the timestamp of the lookup.
 	t.result.computed = &readerSupplier[G, []KeyValue[K, V]]{
 		prepare: func(bool) {},
 		open: func(task *taskrunner.Task) tableReader[G, []KeyValue[K, V]] {
@@ -127,8 +131,9 @@ func newTopN[G, K, V, L any, S Score](
 	changes, groups := grouped.WithValueSerde(top.rows).repartition(name)
 	node := b.addNode(processorNode, "KTABLE-TOPN-", o)
 	spec := &storeSpec{name: name, changelog: !o.loggingDisabled, timestamped: true}
-	top.result = newTable[G, []KeyValue[K, V]](b, node, groups, nil, spec)
+	top.result = newTable[G, []KeyValue[K, V]](b, node, groups, nil /* values */, spec)
 	top.result.materialize()
+	// An expired row stays in the stored top until its tombstone arrives.
 	node.waitsForTombstones = true
 	top.ranking = &storeSpec{name: name + "-ranking", changelog: !o.loggingDisabled, timestamped: true}
 	b.addStore(node, setStoreFormat(top.ranking, rankingLayoutName, serde.String, top.rows))
@@ -143,6 +148,7 @@ func newTopN[G, K, V, L any, S Score](
 func (t *topN[G, K, V]) hideExpiredRows(ranked GroupedTable[G, KeyValue[K, V]]) {
 	n := t.result.out.node
 	n.derivedFrom = []*node{ranked.table}
+	// Build calls this if an operator looks up the result.
 	n.trackExpiry = func() { *ranked.isLookedUp = true } // the ranking has all that lookups need
 	t.ranking.timeToLive = ranked.ttl
 	t.result.computed = t.result.withoutExpired(func(task *taskrunner.Task) rowWithoutExpired[G, []KeyValue[K, V]] {
@@ -205,7 +211,7 @@ type ranker[G, K, V any] struct {
 	*topN[G, K, V]
 	top      *tableWriter[G, []KeyValue[K, V]]
 	all      *entryCache[string, KeyValue[K, V]]
-	readTime *moldau.Timestamp
+	readTime *moldau.Timestamp // the task's reads skip the rows that have expired by this time
 	groups   serde.Serde[G]
 	keys     serde.Serde[K]
 	dropped  *taskrunner.DropCounters
@@ -295,7 +301,7 @@ func (r *ranker[G, K, V]) write(rankKey string, row Opt[KeyValue[K, V]], ts mold
 		return err
 	}
 	if r.allExpiry != nil && row.ok {
-		r.allExpiry.beforeWrite(entry, ts)
+		r.allExpiry.beforeWrite(entry, ts) // schedules the entry's removal
 	}
 	r.all.markDirty(entry)
 	entry.value, entry.present = row.Get()
@@ -306,7 +312,7 @@ func (r *ranker[G, K, V]) write(rankKey string, row Opt[KeyValue[K, V]], ts mold
 // updateTop reads the top of a group again, unless both rank keys of the change are below it.
 func (r *ranker[G, K, V]) updateTop(in *Record[G, Change[KeyValue[K, V]]], prefix []byte, oldKey, newKey string) error {
 	entry := r.top.beginUpdate(in.Key)
-	if entry == nil {
+	if entry == nil { // the task has failed
 		return nil
 	}
 	if len(entry.value) == r.n {

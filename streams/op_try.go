@@ -44,11 +44,11 @@ func tryMapValues[K, V, W any](
 	o := parseOptions(opts)
 	n := s.b.addNode(processorNode, prefix, o)
 	call := newFallibleCall(s.b, f, o)
-	to := newStream[K, W](s.b, n, s.keys, nil, s.repartitionRequired)
+	to := newStream[K, W](s.b, n, s.keys, nil /* values */, s.repartitionRequired)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		next, out := to.out.open(t), new(Record[K, W])
 		return func(r *Record[K, V]) {
-			if t.Failed() {
+			if t.Failed() { // the current record has failed in another operator
 				return
 			}
 			*out = Record[K, W]{
@@ -73,8 +73,8 @@ func tryMapValues[K, V, W any](
 	return to
 }
 
-// newFallibleCall returns a function that makes one isolated call of f, with the timeout in o. It
-// returns a panic as an error.
+// newFallibleCall returns a function that calls f once, with the timeout in o, and copies its
+// arguments and its result. It returns a panic as an error.
 func newFallibleCall[K, V, W any](
 	b *Builder, f func(context.Context, K, V) (W, error), o *options,
 ) func(ctx context.Context, key K, value V, result *W) error {

@@ -70,6 +70,7 @@ func aggregateSessions[K, V, A any](
 	o *options,
 ) Table[Windowed[K], A] {
 	b := g.builder()
+	// The functions receive and return copies, except of aggregates with the option InPlace.
 	f = isolateAggregator(f, o)
 	merge = isolateMerger(merge, o)
 	countNulls = countNulls && !o.skipNullValues
@@ -90,6 +91,8 @@ func aggregateSessions[K, V, A any](
 	}
 	spec.setRetention(b, w.gap+w.grace, o)
 	t := newTable(b, n, SessionWindowedSerde(inner), values, spec)
+	// The supplier tells joins and processors how to read the sessions. With EmitFinal they see
+	// open ones, which may vanish in a merge without a tombstone.
 	t.supplier = &readerSupplier[Windowed[K], A]{
 		stores:    []*storeSpec{spec},
 		windowed:  true,
@@ -100,10 +103,13 @@ func aggregateSessions[K, V, A any](
 			return hideExpiredWindows(task, taskSpanCache[K, A](task, spec), w.gap+w.grace)
 		},
 	}
+	// Build calls this once the value serde is final.
 	t.requireValueSerde(func(values serde.Serde[A]) {
 		spec.query = sessionFormat(inner, values)
 		setStoreFormat(spec, sessionLayoutName, inner, values)
 	})
+	// A session closes this long after its last record. The node records that for Build and
+	// Suppress.
 	grace := w.gap + w.grace
 	n.grace = &grace
 	n.openFor = grace
@@ -112,7 +118,7 @@ func aggregateSessions[K, V, A any](
 		n.maxDelay = n.openFor
 		n.awaitsWindows = true
 	}
-	late := in.offerLateOutput()
+	late := in.offerLateOutput() // for GroupedStream.Late
 	in.connectInputs(spec, func(task *taskrunner.Task) func(*Record[K, V]) {
 		a := &sessionAggregator[K, V, A]{
 			SessionWindows: w,
@@ -159,10 +165,12 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 	if err := checkEventTime(ts); err != nil {
 		return err
 	}
+	// Sessions that end before closeTime are closed. With EmitFinal, emitClosed emits them.
 	closeTime := a.closeTime.Observe(ts)
 	if err := a.emitClosed(); err != nil {
 		return err
 	}
+	// Load the sessions that end within the gap, and the next one, which may start within it.
 	sessions, err := a.spansFor(r.Key, ts-a.gap, ts+a.gap)
 	if err == nil {
 		err = a.loadThrough(sessions, ts+a.gap)
@@ -185,7 +193,7 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 		return nil
 	}
 	if max(0, ts-a.gap) < closeTime { // it may belong to a session that has closed
-		a.dropped.PartlyLate()
+		a.dropped.PartlyLate() // it counts as late, but is still aggregated
 	}
 	overlapping := sessions.list[i:n]
 	sum := None[A]()
@@ -195,7 +203,7 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 	}
 	value := a.f(r.Key, r.Value, sum).value // if this panics, the sessions keep their bounds
 	for _, sp := range overlapping {
-		a.trackResize(sp, start, end)
+		a.trackResize(sp, start, end) // joins find it by its old bounds until the commit
 		a.markDirty(sp)
 		if a.emitEach && start != end { // as in Kafka Streams, a session of one instant is not retracted
 			a.emitTombstone(sp, sp.start, sp.end)
@@ -208,7 +216,7 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 		for _, sp := range overlapping[1:] {
 			sp.removed = true
 			sp.time = ts
-			a.releaseSize(sp)
+			a.releaseSize(sp) // from the cache's memory count
 		}
 		sessions.remove(i+1, n)
 	}

@@ -57,6 +57,9 @@ func openSlidingAggregator[K, V, A any](
 }
 
 // process adds r to the windows that contain its timestamp and creates the windows that r defines.
+// Windows that end before closeTime are closed, and emitClosed emits them if EmitFinal is set.
+// PartlyLate counts a record as late although it is still aggregated. windows.list has the key's
+// windows by start, and search finds the first from a given start.
 func (a *slidingAggregator[K, V, A]) process(r *Record[K, V]) error {
 	ts := r.Timestamp
 	if err := checkEventTime(ts); err != nil {
@@ -193,7 +196,7 @@ func (a *slidingAggregator[K, V, A]) add(sp *span[K, A], agg Opt[A], r *Record[K
 func (a *slidingAggregator[K, V, A]) set(sp *span[K, A], value A, ts moldau.Timestamp) {
 	if !sp.owner.hasStart(sp.start) {
 		a.insert(sp.owner, sp)
-		a.scheduleFinalEmit(sp)
+		a.scheduleFinalEmit(sp) // only with EmitFinal
 	}
 	a.markDirty(sp)
 	sp.value = value
@@ -204,7 +207,7 @@ func (a *slidingAggregator[K, V, A]) set(sp *span[K, A], value A, ts moldau.Time
 }
 
 // slidingLayout returns the key suffix layout of sliding windows, which is that of other time
-// windows.
+// windows: the start, then a sequence number of 0. The end follows from endOffset.
 func slidingLayout(size moldau.Timestamp) spanLayout {
 	return spanLayout{
 		size:        windowSuffixSize,

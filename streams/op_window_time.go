@@ -38,6 +38,7 @@ func AggregateWindows[K, V, A any](
 func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string, values serde.Serde[A], countNulls bool,
 	f func(K, V, Opt[A]) Opt[A], o *options) Table[Windowed[K], A] {
 	b := g.builder()
+	// f receives and returns copies, except of the aggregate with the option InPlace.
 	f = isolateAggregator(f, o)
 	countNulls = countNulls && !o.skipNullValues && !w.isSliding()
 	a := g.addAggregation(prefix, o)
@@ -52,6 +53,8 @@ func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string,
 	}
 	w.configure(b, n, spec, o)
 	t := newTable[Windowed[K], A](b, n, timeWindowedSerde[K]{inner, w}, values, spec)
+	// The supplier tells joins and processors how to read the windows. Sliding windows depend on
+	// each key's records, so they have another cache, of spans.
 	t.supplier = &readerSupplier[Windowed[K], A]{
 		stores:    []*storeSpec{spec},
 		windowed:  true,
@@ -64,7 +67,8 @@ func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string,
 			return hideExpiredWindows(task, taskSpanCache[K, A](task, spec), w.grace)
 		},
 	}
-	late := a.offerLateOutput()
+	late := a.offerLateOutput() // for GroupedStream.Late
+	// Build calls this once the value serde is final.
 	t.requireValueSerde(func(values serde.Serde[A]) {
 		spec.query = windowFormat(inner, values, w.endOf)
 		setStoreFormat(spec, w.layoutName(), inner, values)
@@ -102,10 +106,10 @@ func (w Windows) configure(b *Builder, n *node, spec *storeSpec, o *options) {
 		n.hasInclusiveEnd = w.isSliding()
 		spec.setRetention(b, n.openFor, o)
 		if spec.retention > 0 {
-			spec.retention += w.maxShortfall()
+			spec.retention += w.maxShortfall() // size is only an upper bound for calendar months
 		}
 		if w.varyInLength() {
-			n.openFor += maxClockChange
+			n.openFor += maxClockChange // daylight saving time can lengthen a window
 			n.zonedWindows = &w
 		}
 	case o.emitFinal:
@@ -117,7 +121,7 @@ func (w Windows) configure(b *Builder, n *node, spec *storeSpec, o *options) {
 		n.grace = &never
 	}
 	if o.emitFinal {
-		n.maxDelay = n.openFor
+		n.maxDelay = n.openFor // how far the output may lag behind the input
 		n.awaitsWindows = true
 	}
 }
@@ -164,6 +168,7 @@ func openWindowAggregator[K, V, A any](
 		sendOldValues: spec.sendOldValues && !o.emitFinal,
 		closeTime:     task.Clock(n.name, spec.name, w.grace),
 	}
+	// A deferred row is unrelated to the current record, so its failure must not fail that record.
 	if !a.emitEach || o.emitFinal {
 		direct := a.emit
 		a.emit = func(w *window[K, A], r *cacheEntry[K, A]) { task.RunIsolated(n.name, func() { direct(w, r) }) }
@@ -190,6 +195,7 @@ func (a *windowAggregator[K, V, A]) process(r *Record[K, V]) (err error) {
 	if a.cache.key, err = a.cache.keys.Append(a.cache.key[:0], r.Key); err != nil {
 		return err
 	}
+	// The clock is the watermark minus the grace period. Observe advances it and returns its time.
 	closeTime := a.cache.closeTime.Observe(r.Timestamp)
 	if a.emitFinal { // emit before calling f, which may panic
 		if err := a.cache.closeWindows(a.emitWindow); err != nil {
@@ -227,7 +233,7 @@ func (a *windowAggregator[K, V, A]) process(r *Record[K, V]) (err error) {
 func (a *windowAggregator[K, V, A]) emitWindow(w *window[K, A]) error {
 	return w.forEachEntry(func(entry *cacheEntry[K, A]) bool {
 		if entry.present {
-			w.store.NameRow(entry.rawKey)
+			w.store.NameRow(entry.rawKey) // so that a downstream failure can name the key
 			a.emit(w, entry)
 		}
 		return true

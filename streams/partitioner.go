@@ -49,7 +49,7 @@ func (s Sink[K, V]) WithPartitioner(f func(key K, partitions int) int) {
 
 func newPartitioner[K any](f func(key K, partitions int) int) *partitioner {
 	p := &partitioner{id: reflect.ValueOf(f).Pointer(), keyType: reflect.TypeFor[K]()}
-	f = isolate2(f)
+	f = isolate2(f) // f receives a copy of the key
 	p.typed = f
 	p.untyped = func(key any, partitions int) (int, bool) {
 		k, ok := key.(K)
@@ -179,7 +179,8 @@ func checkPartitionRange(partition, n int) error {
 	return nil
 }
 
-// declaredPartition implements taskrunner.Source.PartitionOf for the source n.
+// declaredPartition returns the partition that the partitioner of the source n chooses for a
+// serialized key. A windowed key is hashed without its window.
 func (n *node) declaredPartition(topic string, key []byte, partitions int32) (int32, error) {
 	keys := n.source.keys.bind(topicContext(topic, false /* internal */, true /* key */, new([]Header)))
 	windowed, isWindowed := keys.unwrap().(keyPartitioner)
@@ -233,6 +234,8 @@ func (w *sinkWriter[K, V]) setPartitioner(t *taskrunner.Task, b *Builder, n *nod
 		w.route = n.openRouter.(func(*taskrunner.Task) router[K, V])(t)
 	case p.isFunction():
 		w.route = functionRouter[K, V](p)
+	// The model is the source whose key bytes are hashed. Here it is a topic that this one is
+	// joined with.
 	case n.internal && source.source.encoding.model != source:
 		w.route = locatingRouter[K, V](openKeyLocator[K](t, source))
 	default:
@@ -278,6 +281,7 @@ func functionRouter[K, V any](p *partitioner) router[K, V] {
 func (t *Topology) resolvePartitioners() error {
 	for _, nodes := range t.subs {
 		sources := slices.DeleteFunc(slices.Clone(nodes), func(n *node) bool { return n.kind != sourceNode })
+		// A group has the indexes of the sources whose records meet by key.
 		for _, group := range copartitionGroups(nodes) {
 			i := slices.IndexFunc(group, func(at int) bool { return sources[at].partitioner != nil })
 			if i < 0 {

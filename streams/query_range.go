@@ -9,6 +9,10 @@ import (
 	"github.com/moldau/moldau"
 )
 
+// The cache holds decoded entries in slots, and its index finds a slot by serialized key. dirty has
+// the slots that were modified since the last commit, and sorted has the first of those in key
+// order. An entry that is not present records that its key is absent.
+
 // KeyValue is an entry of a state store or table.
 type KeyValue[K, V any] struct {
 	Key   K
@@ -42,8 +46,9 @@ func (h *KeyValueHandle[K, V]) Prefix(prefix K, opts ...ScanOption) iter.Seq2[Ke
 }
 
 func (h *KeyValueHandle[K, V]) scan(keys keyRange[K]) iter.Seq2[KeyValue[K, V], error] {
+	// The caller receives copies of the entries.
 	return isolateRows(func(yield func(KeyValue[K, V], error) bool) {
-		h.setReadTime()
+		h.setReadTime() // with a time to live, the scan skips what has expired by the processor's time
 		h.cache.scanRange(keys, yield)
 	})
 }
@@ -70,7 +75,7 @@ func (c *entryCache[K, V]) scan(keys rawRange, yield func(KeyValue[K, V], error)
 	more := true // false once yield has stopped the iteration
 	yieldSlot := func(slot int32) {
 		entry := &c.slots[slot]
-		entry.referenced = true
+		entry.referenced = true // recently used, for eviction
 		if entry.present && !c.timeToLive.hasExpired(entry.time, readTime) {
 			more = yield(KeyValue[K, V]{entry.key, entry.value}, nil)
 		}

@@ -9,7 +9,9 @@ import (
 )
 
 // This file reads a cache of spans. A span is a session or a window with its value, and ks holds
-// the spans of one key, ordered by start.
+// the spans of one key, ordered by start. Spans that end before visibleFrom have expired. A span's
+// emitted says that downstream operators know it, old has the value that they last received if it
+// has changed since, and stored has its bounds as of the last commit.
 
 // get returns the current value of a window or, if emitted is set, the value last emitted
 // downstream.
@@ -82,8 +84,9 @@ func (s *spanCache[K, V]) find(key K, start, end moldau.Timestamp) (ks *keySpans
 func (s *spanCache[K, V]) fetch(
 	key Windowed[K], from, to moldau.Timestamp, yield func(KeyValue[Windowed[K], V], error) bool,
 ) {
-	last := latestEnd         // a session that starts by to can end at any time
+	last := latestEnd         // no limit: a session that starts by to can end at any time
 	if s.layout.timestamped { // time windows are selected by their start
+		// endOffset is the distance from a window's start to its end.
 		from = saturate.Add(from, s.layout.endOffset)
 		last = min(last, saturate.Add(to, s.layout.endOffset))
 	}
@@ -127,7 +130,7 @@ func spanKeyValue[K, V any](ks *keySpans[K, V], sp *span[K, V]) KeyValue[Windowe
 
 // all yields the spans of the cached keys first, and then those that are only in the store.
 func (s *spanCache[K, V]) all(yield func(KeyValue[Windowed[K], V], error) bool) {
-	cached := slices.Clone(s.ring)
+	cached := slices.Clone(s.ring) // all cached keys
 	slices.SortFunc(cached, func(a, b *keySpans[K, V]) int { return strings.Compare(a.rawKey, b.rawKey) })
 	for _, ks := range cached {
 		if err := s.load(ks, s.visibleFrom(), latestEnd, 0 /* readAhead */); err != nil {
@@ -138,7 +141,7 @@ func (s *spanCache[K, V]) all(yield func(KeyValue[Windowed[K], V], error) bool) 
 			return
 		}
 	}
-	if len(s.uncachedSegments) == 0 {
+	if len(s.uncachedSegments) == 0 { // the whole store is in the cache
 		return
 	}
 	more := true // false once yield has stopped the iteration

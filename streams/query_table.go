@@ -67,7 +67,7 @@ type readerSupplier[K, V any] struct {
 	windowed         bool               // derives from a windowed table; cannot be materialized
 	readsAhead       bool               // a join can read an update before receiving it (self-join, EmitFinal)
 	emitFinal        bool               // readers see rows that have not been emitted yet
-	mayVanish        bool               // such a row can vanish silently (session merge, filter)
+	mayVanish        bool               // an unemitted row can vanish silently (session merge, filter)
 	hasExpiringParts bool               // its rows combine others that have a time to live
 	prepare          func(emitted bool) // called at build time for each reader of the table
 	open             func(*taskrunner.Task) tableReader[K, V]
@@ -82,6 +82,7 @@ func (t Table[K, V]) supplierForChild() *readerSupplier[K, V] {
 		stores:           t.backingStores(),
 		hasExpiringParts: t.computed != nil,
 		open:             t.openReader,
+		// A table join reads the values last emitted. Lookups and processors read the current ones.
 		prepare: func(emitted bool) {
 			if emitted {
 				t.trackEmittedValues()
@@ -100,7 +101,7 @@ func (t Table[K, V]) connectReader(n *node) {
 	n.joinedWith = append(n.joinedWith, t.out.node)
 	for _, s := range t.backingStores() {
 		if s.onConnectReader != nil {
-			s.onConnectReader(n)
+			s.onConnectReader(n) // a suppressed table may need another store for this reader
 		}
 	}
 }
@@ -144,6 +145,7 @@ func (t Table[K, V]) openReader(task *taskrunner.Task) tableReader[K, V] {
 		return t.supplier.open(task)
 	}
 	if t.computed != nil {
+		// It reads the stored rows for emitted values, and the computed ones otherwise.
 		return expiringReader[K, V]{tableReader: t.computed.open(task), stored: t.openCache(task)}
 	}
 	return t.openCache(task)
@@ -155,7 +157,7 @@ type rowLookup[K, V any] = func(K, moldau.Timestamp) (Opt[V], error)
 // openRowLookup returns a lookup of the current row, unless that has expired by the timestamp.
 func (t Table[K, V]) openRowLookup(task *taskrunner.Task) rowLookup[K, V] {
 	rows := t.openReader(task)
-	readTime := taskReadTime(task)
+	readTime := taskReadTime(task) // the task's readers skip the rows that have expired by this time
 	return func(key K, ts moldau.Timestamp) (Opt[V], error) {
 		*readTime = ts
 		found, _, err := rows.get(key, false /* emitted */)

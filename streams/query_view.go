@@ -20,7 +20,7 @@ import (
 type TableView[K, V any] struct {
 	reader    tableReader[K, V]
 	versions  versionReader[K, V] // nil unless the table is versioned
-	refresh   func()              // prepares a read: it sets the read time, or invalidates stale cached rows
+	refresh   func()              // runs before each read: it sets the read time, or evicts changed rows
 	copyKey   func(K) K
 	copyValue func(V) V
 }
@@ -29,11 +29,12 @@ type TableView[K, V any] struct {
 // the keys of the task's partitions; if the processor's stream was rekeyed, call Repartition on it
 // first.
 func (t Table[K, V]) Open(c AnyContext) *TableView[K, V] {
+	// resolve fails the task if the table was not connected with WithStores.
 	task, _, ok := t.backingStores()[0].resolve(c)
 	if !ok {
 		return nil
 	}
-	readTime := taskReadTime(task)
+	readTime := taskReadTime(task) // the task's readers skip the rows that have expired by this time
 	v := &TableView[K, V]{
 		reader:    t.openReader(task),
 		refresh:   func() { *readTime = c.eventTime() },
@@ -60,7 +61,7 @@ func (t GlobalTable[K, V]) Open(c AnyContext) *TableView[K, V] {
 
 func (t Table[K, V]) connectTo(_ *Builder, n *node) {
 	t.connectReader(n)
-	t.requireCurrentRows()
+	t.requireCurrentRows() // the processor must see updates before they are committed
 }
 
 func (t GlobalTable[K, V]) connectTo(*Builder, *node) {} // every task can already read it
@@ -88,6 +89,7 @@ func (v *TableView[K, V]) Prefix(prefix K, opts ...ScanOption) iter.Seq2[KeyValu
 }
 
 func (v *TableView[K, V]) scan(keys keyRange[K]) iter.Seq2[KeyValue[K, V], error] {
+	// The caller receives copies of the rows.
 	return isolateRows(func(yield func(KeyValue[K, V], error) bool) {
 		v.refresh()
 		if keys.hasBounds() || keys.reverse {
@@ -109,5 +111,5 @@ func FetchWindows[K, V any](
 		v.refresh()
 		fetchFromReader(v.reader, v.copyKey(Windowed[K]{Key: key}), timestamp(from), timestamp(to), yield)
 	})
-	return inScanOrder(rows, opts)
+	return inScanOrder(rows, opts) // reversed if opts has Reverse
 }

@@ -8,6 +8,10 @@ import (
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
+// This file reads a cache of fixed windows. c.open has the cached windows, ordered by start. Those
+// that end by c.closeTime are closed, and after a commit they are only in the store. A store key is
+// the record key, followed by a suffix with the window's start.
+
 // prepareWindowReader records that a join or processor reads this windowed store. emitted says that
 // the reader needs the last emitted values.
 func (s *storeSpec) prepareWindowReader(emitted bool) {
@@ -59,8 +63,8 @@ func (c *windowCache[K, V]) oldestRetained() moldau.Timestamp {
 // commit cover the whole commit interval, so their lookups see the windows that were visible at its
 // start.
 func (c *windowCache[K, V]) visibleFrom() moldau.Timestamp {
-	if c.task.EmittingBuffered() {
-		return c.deletedBefore
+	if c.task.EmittingBuffered() { // it is emitting updates that waited for a commit or a clock
+		return c.deletedBefore // the store still has the windows from this start on
 	}
 	return c.oldestRetained()
 }

@@ -14,7 +14,8 @@ func storeKeys[K any](s *taskrunner.Store, keys serde.Serde[K]) serde.Serde[K] {
 	return serde.Bind(keys, serde.Context{Topic: s.ChangelogTopic(), Key: true, Usage: serde.Store})
 }
 
-// storeValues returns the serde for the values of s.
+// storeValues returns the serde for the values of s. It also decodes a sample of what it encodes,
+// to detect a serde that loses data.
 func storeValues[V any](s *taskrunner.Store, values serde.Serde[V]) serde.Serde[V] {
 	return verifyingSerde[V]{serde.Bind(values, serde.Context{Topic: s.ChangelogTopic(), Usage: serde.Store}), s}
 }

@@ -35,9 +35,11 @@ func (s verifyingSerde[V]) Append(dst []byte, v V) ([]byte, error) {
 	if err != nil {
 		return b, err
 	}
-	if !s.store.SampleWrite() {
+	if !s.store.SampleWrite() { // only some writes are checked
 		return b, nil
 	}
+	// ReportLoss returns an error with Config.VerifySerdes, and otherwise only logs a warning. A
+	// temporary error, such as an unreachable schema registry, says nothing about the serde.
 	decoded, err := s.Decode(b[len(dst):])
 	switch {
 	case errors.Is(err, serde.ErrTemporary):

@@ -15,14 +15,15 @@ import (
 
 // globalSerdes returns the serdes for the rows of a global table of topic.
 func globalSerdes[K, V any](topic string, keys serde.Serde[K], values serde.Serde[V]) (serde.Serde[K], serde.Serde[V]) {
-	if isBinder(values) {
+	if isBinder(values) { // the serde depends on its context
 		values = globalValueSerde[V]{topic, values}
 	}
 	return serde.Bind(keys, serde.Context{Topic: topic, Key: true, Usage: serde.Store}), values
 }
 
-// globalRowConverter returns the function for taskrunner.Global.Convert. It also decodes each value,
-// so that a bad record fails when it is read, and not in the lookups of good records.
+// globalRowConverter returns the function that turns a record of the topic into its stored row. It
+// also decodes each value, so that a bad record fails when it is read, and not in the lookups of
+// good records.
 func globalRowConverter[K, V any](topic string, keys serde.Serde[K], values serde.Serde[V]) func(*record.Record) error {
 	rowKeys, _ := globalSerdes(topic, keys, values)
 	return func(r *record.Record) error {
@@ -58,7 +59,7 @@ type globalValueSerde[V any] struct {
 // The first byte of a value says what follows.
 const (
 	globalValueOfRecord  = 0xfe // the headers and the value of a record
-	globalValueTransient = 0xff // a value that is being copied
+	globalValueTransient = 0xff // a value from Append, which never leaves the process
 )
 
 var errInvalidGlobalValue = errors.New("the stored value was written for another serde: delete the state directory")

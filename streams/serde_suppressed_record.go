@@ -83,7 +83,7 @@ func (r *suppressedRecord) parse(b []byte) error {
 	r.topic = string(in.readBytes(int(in.readInt32())))
 	r.partition = in.readInt32()
 	for n := in.readInt32(); n > 0 && !in.truncated; n-- {
-		in.readValue() // header key
+		in.readValue() // skips a header's key, and then its value
 		in.readValue()
 	}
 	r.prior, _ = in.readValue()
@@ -127,6 +127,6 @@ func (d *fieldDecoder) readValue() (v []byte, sameAsPrior bool) {
 	case sameAsPriorLength:
 		return nil, true
 	default:
-		return bytes.Clone(notNull(d.readBytes(int(n)))), false
+		return bytes.Clone(notNull(d.readBytes(int(n)))), false // an empty value must not become nil
 	}
 }

@@ -67,7 +67,7 @@ func (s sessionWindowedSerde[K]) Decode(b []byte) (w Windowed[K], err error) {
 	if inner < 0 {
 		return w, fmt.Errorf("session key of %d bytes is too short for two timestamps", len(b))
 	}
-	start, end, _ := sessionLayout.parse(b[inner:])
+	start, end, _ := sessionLayout.parse(b[inner:]) // reverses appendSessionSuffix
 	key, err := s.keys.Decode(b[:inner])
 	return newWindowed(key, start, end), err
 }

@@ -67,7 +67,7 @@ func (t Table[K, V]) openCache(task *taskrunner.Task) *entryCache[K, V] {
 }
 
 // openEntryCache returns the task's cache for store s, creating it on first use. order is the index
-// of the owning node.
+// of the owning node; a commit handles upstream caches, which have lower ones, first.
 func openEntryCache[K, V any](
 	task *taskrunner.Task, s *storeSpec, keys serde.Serde[K], values serde.Serde[V], order int,
 ) *entryCache[K, V] {
@@ -75,6 +75,7 @@ func openEntryCache[K, V any](
 		cache := newEntryCache(task.Store(s.name), keys, values, s.sendOldValues)
 		if s.timeToLive.length > 0 {
 			cache.timeToLive = s.timeToLive
+			// All caches of the task share this time, which each lookup sets to its own timestamp.
 			cache.readTime = taskReadTime(task)
 		}
 		var err error
@@ -172,6 +173,8 @@ func (c *entryCache[K, V]) load(key K) (*cacheEntry[K, V], error) {
 // records are processed. It does nothing unless source is a source node (ST-P1).
 func (c *entryCache[K, V]) enablePrefetch(task *taskrunner.Task, source *node) {
 	if source.kind == sourceNode {
+		// The source finds the function under this key. Only the first cache that registers is
+		// used.
 		taskrunner.Once(task, prefetchKey{source}, func() func([][]byte) error { return c.prefetch })
 	}
 }
@@ -381,7 +384,7 @@ func (c *entryCache[K, V]) Save() error {
 		entry := &c.slots[slot]
 		c.key = append(append(c.key[:0], entry.rawKey...), c.keySuffix...)
 		if !entry.present {
-			if entry.stored {
+			if entry.stored { // otherwise the changelog needs no tombstone
 				c.store.Delete(c.key, entry.time)
 			}
 			c.value = c.value[:0]
@@ -406,6 +409,7 @@ func serializeError(key string, err error) error {
 // Committed is the last step of a commit. The saved entries are now clean, and can be evicted.
 func (c *entryCache[K, V]) Committed() {
 	c.markClean()
+	// The limit is the store's share of the memory, plus a part of what other caches leave unused.
 	c.evictToSize(c.store.CacheLimit(c.size))
 }
 

@@ -39,7 +39,7 @@ func (w Windows) layoutName() string {
 	}
 	name := fmt.Sprintf("windows of %d ms every %d ms", w.size, w.advance)
 	if w.months > 0 {
-		name = fmt.Sprintf("windows of %d months from month %d", w.months, w.firstMonth+1)
+		name = fmt.Sprintf("windows of %d months from month %d", w.months, w.firstMonth+1) // January is 0
 	}
 	if w.offset != 0 {
 		name += fmt.Sprintf(" with an offset of %d ms", w.offset)
@@ -51,7 +51,8 @@ func (w Windows) layoutName() string {
 }
 
 // setStoreFormat records the layout and the serdes of s, and returns s. keys encodes a store key
-// without its window.
+// without its window. Build reports declErr, which is set if a serde is certain to lose data of its
+// type.
 func setStoreFormat[K, V any](s *storeSpec, layout string, keys serde.Serde[K], values serde.Serde[V]) *storeSpec {
 	s.format = taskrunner.StoreFormat{Layout: layout, Keys: encodingOf(keys), Values: encodingOf(values)}
 	if err := errors.Join(checkSerdeType(keys, true /* key */), checkSerdeType(values, false /* key */)); err != nil {
@@ -86,6 +87,7 @@ func encodingOf(s any) string {
 	case serde.Bool:
 		return "bool"
 	}
+	// Only the JSON serde implements typeChecker.
 	if _, isJSON := s.(typeChecker); isJSON || s == serde.String { // a string may hold JSON
 		return "text"
 	}

@@ -52,7 +52,7 @@ func (m *groupMembers[K, V]) prefixes(group K) (rowKeys, timestamps string, err 
 }
 
 // apply adds, replaces or removes the row of a change. It ignores a change that was sent before the
-// topology had a lookup.
+// topology had a lookup, and so has no rowKeyHeader.
 func (m *groupMembers[K, V]) apply(r *Record[K, Change[V]]) error {
 	last := len(r.Headers) - 1
 	if last < 0 || !bytes.Equal(r.Headers[last].Key, rowKeyHeader) {
@@ -75,6 +75,7 @@ func (m *groupMembers[K, V]) apply(r *Record[K, Change[V]]) error {
 		return err
 	}
 	if previous.ok {
+		// expiryPrefix encodes a timestamp so that byte order is time order.
 		previousKey := timestamps + expiryPrefix(previousTime) + rowKey
 		if _, err := m.cache.replace(previousKey, None[string](), r.Timestamp); err != nil {
 			return err

@@ -33,7 +33,7 @@ func NewKeyValueStore[K, V any](
 
 func (s KeyValueStore[K, V]) connectTo(b *Builder, n *node) {
 	b.addStore(n, s.store)
-	if s.store.indexesTimestamps { // its entries expire whether or not a processor opens it
+	if s.store.indexesTimestamps { // with a time to live, entries expire even if no processor opens it
 		n.onOpen = append(n.onOpen, func(t *taskrunner.Task) { s.open(t, n) })
 	}
 }
@@ -75,6 +75,7 @@ type KeyValueHandle[K, V any] struct {
 	expiry  *rowExpiry[K, V] // nil without a time to live
 }
 
+// setReadTime makes the next read skip the entries that have expired by the processor's event time.
 func (h *KeyValueHandle[K, V]) setReadTime() {
 	if h.expiry != nil {
 		*h.cache.readTime = h.context.eventTime()
@@ -117,7 +118,7 @@ func (h *KeyValueHandle[K, V]) set(key K, value V, present bool) error {
 		if entry.present {
 			ts = max(ts, entry.time)
 		}
-		h.expiry.beforeWrite(entry, ts)
+		h.expiry.beforeWrite(entry, ts) // schedules the entry's removal
 	}
 	h.cache.markDirty(entry)
 	entry.value = value
@@ -126,6 +127,7 @@ func (h *KeyValueHandle[K, V]) set(key K, value V, present bool) error {
 	if !expires {
 		return nil
 	}
+	// The write advances the store's clock, which may make other entries due for removal.
 	h.expiry.clock.Observe(h.context.eventTime())
 	return h.expiry.removeDue()
 }
@@ -133,7 +135,7 @@ func (h *KeyValueHandle[K, V]) set(key K, value V, present bool) error {
 // changelogTimestamp returns the timestamp for a processor's store write: that of the current
 // record, or stream time if there is none.
 func changelogTimestamp(t *taskrunner.Task) moldau.Timestamp {
-	t.AssertOpen()
+	t.AssertOpen() // panics on a write after the task has closed, as from a processor's Close
 	if t.In != nil {
 		return t.In.Time
 	}

@@ -12,9 +12,10 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// pendingUpdates holds, in one task, the updates of a table that a join must not see yet. For each
-// key of the table, it has a queue of updates with increasing timestamps. Each update is a row of
-// its own, because a hot key can have more of them than fit in one record.
+// pendingUpdates holds, in one task, the updates of a table that a join must not see yet. They make
+// up the join's view of the table, whose store names the table's store in viewOf. For each key of
+// the table, it has a queue of updates with increasing timestamps. Each update is a row of its own,
+// because a hot key can have more of them than fit in one record.
 //
 // A store key is a number of eight bytes, followed by the table's key. The row with number 0 has the
 // range of the numbers in the queue, and a tag that identifies the table. The others have the time of
@@ -54,7 +55,7 @@ func checkPendingUpdates(spec *storeSpec, reader *node, key, value []byte) error
 	}
 	tag := value[rangeBytes:]
 	// Earlier versions wrote no tag, and kept the rows of the join's own table even if that was derived.
-	isOfOwnTable := len(tag) == 0 && !reader.combinesViews
+	isOfOwnTable := len(tag) == 0 && !reader.combinesViews // set if the join's table is derived
 	if isOfOwnTable || bytes.Equal(tag, tagOfView(spec)) {
 		return nil
 	}

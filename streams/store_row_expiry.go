@@ -16,7 +16,8 @@ const maxRemovalsPerCommit = 20_000
 // index its timestamps.
 //
 // Every row has a key in the index whose time is at most the row's timestamp. An update that makes
-// a row younger therefore costs nothing: the row is scheduled again when its old key comes up.
+// a row younger therefore costs nothing: the row is scheduled again when its old key comes up. An
+// index key is the encoded time (expiryPrefix), followed by the row's serialized key.
 type rowExpiry[K, V any] struct {
 	task     *taskrunner.Task
 	cache    *entryCache[K, V]
@@ -53,7 +54,7 @@ func openRowExpiry[K, V any](
 		task.Fail(n.name, err)
 	}
 	if e.nextDue <= clock.Now() { // the removals were interrupted, or the time to live is shorter now
-		e.resume.Set(0)
+		e.resume.Set(0) // a time in the past, so the alarm is due at once
 	}
 	return e
 }
@@ -82,9 +83,10 @@ func (e *rowExpiry[K, V]) findNextDue() error {
 // removeDue removes the rows whose expiry the clock has reached, the oldest first. It invalidates
 // pointers to cache entries.
 func (e *rowExpiry[K, V]) removeDue() error {
-	now := min(e.clock.Now(), maxEventTime)
+	now := min(e.clock.Now(), maxEventTime) // the limit prevents an overflow below
 	previous := ""
 	for e.nextDue <= now {
+		// Present is the latest timestamp that does not count as being in the future.
 		if at := e.earliestRemoval(); at > e.task.Present() {
 			e.resume.Set(at)
 			return nil
@@ -95,7 +97,7 @@ func (e *rowExpiry[K, V]) removeDue() error {
 			return nil
 		}
 		key, ok, err := e.index.popBefore(expiryPrefix(now - e.ttl.length + 1))
-		if ok && key != previous {
+		if ok && key != previous { // the index may have a key twice
 			previous = key
 			e.removals++
 			err = e.removeOrPostpone(key, now)
@@ -117,6 +119,7 @@ const maxRemovalLead = 60_000
 // earliestRemoval returns the wall-clock time from which the next row may be removed. A watermark that
 // a wrong clock has moved into the future never returns, and would otherwise remove every row at once.
 func (e *rowExpiry[K, V]) earliestRemoval() moldau.Timestamp {
+	// UnrelatedClockLead is one day.
 	if rowTime := e.nextDue - e.ttl.length; rowTime > e.task.Now()+taskrunner.UnrelatedClockLead {
 		return 0 // the row is so far ahead that the input has a time of its own, as in a simulation
 	}
@@ -141,6 +144,7 @@ func (e *rowExpiry[K, V]) removeOrPostpone(key string, now moldau.Timestamp) err
 	return err
 }
 
+// Emit, Save and Committed are the steps of a commit.
 func (e *rowExpiry[K, V]) Emit() {}
 
 func (e *rowExpiry[K, V]) Save() error {

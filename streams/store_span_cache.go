@@ -43,7 +43,7 @@ type spanCache[K, V any] struct {
 	ring             []*keySpans[K, V]          // for CLOCK eviction
 	clockHand        int                        // the index in ring of the next candidate for eviction
 	dirty            []*span[K, V]              // in order of first modification
-	uncachedSegments []taskrunner.Segment       // store segments that may hold uncached spans, ascending
+	uncachedSegments []taskrunner.Segment       // time slices of the store that may hold uncached spans, ascending
 	memBytes         int                        // estimated bytes in memory
 	avgValueSize     int                        // in bytes, as of the last commit
 
@@ -111,6 +111,8 @@ func openSpanCache[K, V any](
 	out := new(Record[Windowed[K], Change[V]])
 	emitOnCommit := !o.emitEach && !t.store.emitEach && !o.emitFinal
 	if emitOnCommit || o.emitFinal {
+		// A deferred update is unrelated to the current record, so its failure must not fail that
+		// record.
 		direct := next
 		next = func(r *Record[Windowed[K], Change[V]]) { task.RunIsolated(t.out.node.name, func() { direct(r) }) }
 	}
@@ -197,7 +199,7 @@ func (s *spanCache[K, V]) preload() error {
 func (s *spanCache[K, V]) newKeySpans(key string) *keySpans[K, V] {
 	ks := &keySpans[K, V]{rawKey: key, ringIndex: -1}
 	if len(s.uncachedSegments) > 0 {
-		ks.unloaded = []timeRange{{earliestEnd, latestEnd + 1}}
+		ks.unloaded = []timeRange{{earliestEnd, latestEnd + 1}} // all times
 	}
 	return ks
 }
@@ -331,7 +333,7 @@ func (s *spanCache[K, V]) emitSpan(sp *span[K, V]) {
 	sp.emitted = true
 	sp.old = None[V]()
 	if s.emitOnCommit || s.emitFinal {
-		s.store.NameRow(sp.owner.rawKey)
+		s.store.NameRow(sp.owner.rawKey) // so that a downstream failure can name the key
 	}
 	s.forward(newWindowed(sp.owner.key, sp.start, sp.end), change, ts)
 }
@@ -423,7 +425,7 @@ func (s *spanCache[K, V]) Save() (err error) {
 		if s.value, err = s.values.Append(s.value[:0], sp.value); err != nil {
 			return serializeError(sp.owner.rawKey, err)
 		}
-		if sp.size > 0 {
+		if sp.size > 0 { // otherwise it has expired and left the cache
 			s.updateSize(sp, len(s.value))
 		}
 		written++
@@ -435,6 +437,7 @@ func (s *spanCache[K, V]) Save() (err error) {
 		s.avgValueSize = valueBytes / written
 	}
 	s.committedExpiry = s.closeTime.Now() - s.retention
+	// first is the oldest segment that the store keeps.
 	first := s.store.ExpireSegments(s.expiredBefore() - s.layout.endOffset)
 	s.uncachedSegments = slices.DeleteFunc(s.uncachedSegments, func(segment taskrunner.Segment) bool {
 		return segment < first

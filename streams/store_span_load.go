@@ -11,6 +11,8 @@ import (
 // A span is a time interval with a value, such as a session, and ks holds the spans of one key. A
 // key that is not cached is loaded only around the times that an operator asks for. The cost of a
 // miss is therefore independent of how many spans the key has, and a key may exceed the cache.
+// ks.unloaded has the ranges of span ends that have not been read yet. The store is divided by time
+// into segments, and s.uncachedSegments has those that may hold spans that are not in memory.
 
 // The bounds of all span ends.
 const (
@@ -54,7 +56,7 @@ func (s *spanCache[K, V]) lookupRaw(rawKey string, key K, from, last moldau.Time
 
 // use prepares a cached key for access to the spans that end in [from, last].
 func (s *spanCache[K, V]) use(ks *keySpans[K, V], from, last moldau.Timestamp) error {
-	ks.referenced = true
+	ks.referenced = true // recently used, for eviction
 	if len(ks.unloaded) > 0 {
 		if err := s.load(ks, from, last, spanReadAhead); err != nil {
 			return err
@@ -123,7 +125,7 @@ func (s *spanCache[K, V]) read(
 	ks *keySpans[K, V], gap timeRange, last moldau.Timestamp, readAhead int,
 ) (spans []*span[K, V], end moldau.Timestamp, err error) {
 	end = gap.end
-	from := max(0, gap.from-s.layout.endOffset) // as the store keys have it
+	from := max(0, gap.from-s.layout.endOffset) // a store key has the span's end minus endOffset
 	i, _ := slices.BinarySearch(s.uncachedSegments, s.store.Segment(from))
 	for _, segment := range s.uncachedSegments[i:] {
 		if first := s.store.SegmentStart(segment) + s.layout.endOffset; first > last || first >= end {
@@ -153,7 +155,8 @@ func (s *spanCache[K, V]) read(
 	return spans, end, nil
 }
 
-// decodeSpan returns the span of a store entry.
+// decodeSpan returns the span of a store entry. It counts as emitted downstream, and sp.stored
+// remembers the bounds under which the store has it.
 func (s *spanCache[K, V]) decodeSpan(
 	ks *keySpans[K, V], key, value []byte, time moldau.Timestamp,
 ) (sp *span[K, V], err error) {

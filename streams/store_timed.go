@@ -41,11 +41,11 @@ func openTimedStore[K, V any](
 				keys:      storeKeys(rows, keys),
 				values:    storeValues(rows, values),
 				layout:    layout,
-				closeTime: t.ProcessorClock(),
+				closeTime: t.ProcessorClock(), // the watermark of the task's processors
 				retention: retention,
 			},
 		}
-		store.register(t, n)
+		store.register(t, n) // enrolls the cache in the task's commits, and preloads it
 		return store
 	})
 }
@@ -62,6 +62,7 @@ func (s *timedStore[K, V]) put(key K, start, end moldau.Timestamp, value V) erro
 		return fmt.Errorf("invalid window from %d to %d: the start must not be before 1970 or after the end",
 			start, end)
 	}
+	// ks.list has the key's spans, ordered by start.
 	ks, i, found, err := s.find(s.copyKey(key), start, end)
 	if err != nil {
 		return err
@@ -71,12 +72,12 @@ func (s *timedStore[K, V]) put(key K, start, end moldau.Timestamp, value V) erro
 	}
 	if !found {
 		s.insert(ks, &span[K, V]{start: start, end: end})
-		i = ks.search(start+1) - 1
+		i = ks.search(start+1) - 1 // the new span is the last one with that start
 	}
 	sp := ks.list[i]
 	s.markDirty(sp)
 	sp.value = s.copyValue(value)
-	sp.time = changelogTimestamp(s.task)
+	sp.time = changelogTimestamp(s.task) // that of the current record, or else stream time
 	return nil
 }
 
@@ -92,7 +93,7 @@ func (s *timedStore[K, V]) remove(key K, start, end moldau.Timestamp) error {
 	s.markDirty(sp)
 	sp.removed = true
 	sp.time = changelogTimestamp(s.task)
-	s.releaseSize(sp)
+	s.releaseSize(sp) // from the cache's memory count
 	ks.remove(i, i+1)
 	return nil
 }

@@ -25,9 +25,10 @@ type joinLookAhead [2]moldau.Timestamp
 
 // appendExpiryKey appends the expiry key of an entry: the end of its join window, then its key.
 func (a joinLookAhead) appendExpiryKey(dst, key, _ []byte) []byte {
-	if len(key) < unmatchedPrefixSize || key[sideIndex] > leftSide {
+	if len(key) < unmatchedPrefixSize || key[sideIndex] > leftSide { // the right side is 0, the left 1
 		return dst // malformed entry
 	}
+	// expiryPrefix encodes this time so that byte order is time order.
 	at := moldau.Timestamp(binary.BigEndian.Uint64(key)) + a[key[sideIndex]]
 	return append(append(dst, expiryPrefix(at)...), key...)
 }
@@ -69,6 +70,7 @@ func (u *unmatchedStore) add(side byte, ts moldau.Timestamp, key string, value [
 // markMatched removes all records with the given side, timestamp and key.
 func (u *unmatchedStore) markMatched(side byte, ts moldau.Timestamp, key string, now moldau.Timestamp) error {
 	storeKey := unmatchedKey(side, ts, key)
+	// A complete cache has all entries of the store, so there is nothing to remove.
 	if _, cached := u.index[storeKey]; u.complete && !cached {
 		return nil
 	}
@@ -113,6 +115,7 @@ func (u *unmatchedStore) emitExpired(closeTime moldau.Timestamp) error {
 	}
 }
 
+// Save and Committed are the last two steps of a commit.
 func (u *unmatchedStore) Save() error {
 	u.expiry.Save()
 	return u.entryCache.Save()

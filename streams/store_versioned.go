@@ -86,7 +86,7 @@ func (h *VersionedHandle[K, V]) Delete(key K, at time.Time) (ok bool, err error)
 }
 
 func (h *VersionedHandle[K, V]) put(key K, value Opt[V], ts moldau.Timestamp) (ok bool, err error) {
-	h.task.AssertOpen()
+	h.task.AssertOpen() // panics after the task has closed, as in a processor's Close
 	if ok, err = h.cache.admit(ts); err != nil {
 		return false, err
 	}
@@ -116,6 +116,7 @@ type versionedSpec struct {
 
 func newVersionedSpec(latest *storeSpec, historyRetention time.Duration) versionedSpec {
 	s := versionedSpec{latest: latest, retention: milliseconds(historyRetention)}
+	// The history has the layout of a session store: the end and the start follow each key.
 	s.history = &storeSpec{
 		name:            latest.name + "-history",
 		changelog:       latest.changelog,
@@ -174,7 +175,8 @@ func openVersionCache[K, V any](
 		store := t.Store(s.history.name)
 		c := &versionCache[K, V]{
 			latest: openEntryCache(t, s.latest, keys, values, n.index),
-			due:    t.LocalClock(n.name, s.latest.name, s.retention),
+			// A local clock advances only with the store's own writes, not with the watermark.
+			due: t.LocalClock(n.name, s.latest.name, s.retention),
 			history: &spanCache[string, Opt[any]]{
 				task:      t,
 				store:     store,
@@ -215,7 +217,7 @@ func (c *versionCache[K, V]) admit(ts moldau.Timestamp) (bool, error) {
 func (c *versionCache[K, V]) spansAround(key string, ts moldau.Timestamp) (*keySpans[string, Opt[any]], int, error) {
 	ks, err := c.history.spansFor(key, ts, ts)
 	if err == nil {
-		err = c.history.loadThrough(ks, ts)
+		err = c.history.loadThrough(ks, ts) // also the first span that ends after ts
 	}
 	if err != nil {
 		return nil, 0, err
@@ -277,7 +279,7 @@ func (c *versionCache[K, V]) getAsOf(key K, ts moldau.Timestamp) (v version[V], 
 		return version[V]{value: Some(row.value), start: row.time, end: latestEnd}, nil
 	case ts < c.history.closeTime.Now():
 		return version[V]{expired: true}, nil
-	case ts >= maxEventTime:
+	case ts >= maxEventTime: // Get asks for the latest version, and there is none
 		return v, nil
 	}
 	ks, i, err := c.spansAround(row.rawKey, ts)

@@ -42,6 +42,7 @@ func NewWindowStore[K, V any](
 		size:      milliseconds(size),
 		retention: milliseconds(retention),
 	}
+	// Record how interactive queries read the store, and the format that later runs must keep.
 	s.store.query = windowFormat(keys, values, func(start moldau.Timestamp) moldau.Timestamp { return start + s.size })
 	setStoreFormat(s.store, windowLayoutName, keys, values)
 	if size < 0 || retention < size {
@@ -51,7 +52,8 @@ func NewWindowStore[K, V any](
 	return s
 }
 
-// newTimedStoreSpec returns the spec of a store whose entries expire after retention.
+// newTimedStoreSpec returns the spec of a store whose entries expire after retention. The window's
+// bounds take suffixSize bytes after each key. Build reports declErr.
 func newTimedStoreSpec(name string, suffixSize int, retention time.Duration) *storeSpec {
 	s := &storeSpec{
 		name:            name,
@@ -92,7 +94,7 @@ func (h *WindowHandle[K, V]) Get(key K, start time.Time) (value V, ok bool, err 
 // Put sets the value of key in the window that begins at start. It does nothing if that window has
 // expired.
 func (h *WindowHandle[K, V]) Put(key K, start time.Time, value V) error {
-	return h.store.put(key, timestamp(start), timestamp(start), value)
+	return h.store.put(key, timestamp(start), timestamp(start), value) // the end is not stored
 }
 
 // Delete removes key from the window that begins at start.
@@ -105,6 +107,7 @@ func (h *WindowHandle[K, V]) Delete(key K, start time.Time) error {
 func (h *WindowHandle[K, V]) Fetch(
 	key K, from, to time.Time, opts ...ScanOption,
 ) iter.Seq2[KeyValue[Windowed[K], V], error] {
+	// The caller receives copies, in reverse if opts has Reverse.
 	rows := isolateRows(func(yield func(KeyValue[Windowed[K], V], error) bool) {
 		h.store.fetch(Windowed[K]{Key: h.store.copyKey(key)}, timestamp(from), timestamp(to), h.withWindowEnd(yield))
 	})

@@ -58,6 +58,7 @@ func (c *windowCache[K, V]) loadOpenWindows() error {
 	from := c.firstStartContaining(c.closeTime.Now())
 	for {
 		found := false
+		// The store is ordered by window start, and the bounds of a scan are encoded starts.
 		err := c.store.Each(appendWindowSuffix(nil, from), nil, func(key, _ []byte, _ moldau.Timestamp) (bool, error) {
 			from = moldau.Timestamp(binary.BigEndian.Uint64(key[len(key)-windowSuffixSize:]))
 			found = true
@@ -69,7 +70,7 @@ func (c *windowCache[K, V]) loadOpenWindows() error {
 		if !found {
 			return nil
 		}
-		c.windowAt(from).complete = false
+		c.windowAt(from).complete = false // the store has entries that are not cached
 		from++
 	}
 }
@@ -89,7 +90,7 @@ func (c *windowCache[K, V]) windowAt(start moldau.Timestamp) *window[K, V] {
 		entryCache: newEntryCache(c.store, c.keys, c.values, c.sendOldValues),
 	}
 	w.keySuffix = appendWindowSuffix(nil, start)
-	w.complete = true
+	w.complete = true // the store has no entries of a new window
 	if c.emit != nil {
 		w.emit = func(entry *cacheEntry[K, V]) { c.emit(w, entry) }
 	}
@@ -196,6 +197,8 @@ func (c *windowCache[K, V]) sortedUsed() []*window[K, V] {
 	return c.used
 }
 
+// Emit, Save and Committed are the steps of a commit: forward the modified entries, write them and
+// delete the expired windows, and then drop the closed windows from the cache.
 func (c *windowCache[K, V]) Emit() {
 	for _, w := range c.sortedUsed() {
 		w.Emit()
@@ -208,7 +211,7 @@ func (c *windowCache[K, V]) Save() error {
 			return err
 		}
 	}
-	if err := c.closeWindows(nil); err != nil {
+	if err := c.closeWindows(nil /* f */); err != nil {
 		return err
 	}
 	until := c.oldestRetained()

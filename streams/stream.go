@@ -48,7 +48,7 @@ func requireSerde[T any](b *Builder, s serde.Serde[T], role string) serde.Serde[
 		b.addError("no serde for %s of type %T: set one with WithKeySerde or WithValueSerde, or default to JSON "+
 			"with Builder.UseJSON", role, v)
 	} else if err := checkSerdeType(s, role == "keys"); err != nil {
-		b.addError("%v", err)
+		b.addError("%v", err) // the serde would lose data of T, as JSON does with unexported fields
 	}
 	return s
 }

@@ -90,7 +90,7 @@ func (t Table[K, V]) describeKeyValueStore(values serde.Serde[V]) {
 }
 
 // materialize ensures that the table's rows can be read, from its own store or through its
-// supplier.
+// supplier. A supplier reads a window store, or computes the rows from other tables.
 func (t Table[K, V]) materialize() {
 	if t.supplier != nil {
 		t.supplier.prepare(false /* emitted */)
@@ -125,7 +125,8 @@ func (t Table[K, V]) requireExactOldValues() {
 }
 
 // hasExactOldValues reports whether each change's old value is the value last emitted. If not, a
-// deletion may lack an old value although the row was emitted.
+// deletion may lack an old value although the row was emitted. readsAhead is set if a join can read
+// an update before it receives that update.
 func (t Table[K, V]) hasExactOldValues() bool { return t.supplier == nil || !t.supplier.readsAhead }
 
 // enableOldValues makes the table's changes carry old values and reports whether it succeeded. If
@@ -209,7 +210,7 @@ func (t Table[K, V]) ToStream(opts ...Option) Stream[K, V] {
 			value, ok := r.Value.New.Get()
 			*out = Record[K, V]{
 				Key:       r.Key,
-				Value:     copyValue(value),
+				Value:     copyValue(value), // it may be an aggregate that is updated InPlace later
 				NullValue: !ok,
 				Timestamp: r.Timestamp,
 				Headers:   r.Headers,
@@ -218,7 +219,7 @@ func (t Table[K, V]) ToStream(opts ...Option) Stream[K, V] {
 		}
 	})
 	t.out.addChild(n, open)
-	t.versions.addConsumer(open)
+	t.versions.addConsumer(open) // the stream also gets the out-of-order updates of a versioned table
 	return to
 }
 
@@ -247,6 +248,7 @@ func (t Table[K, V]) openWriter(task *taskrunner.Task, o *options) *tableWriter[
 	if o.emitEach || t.store.emitEach {
 		w.emit = emit
 	} else {
+		// At a commit there is no current record, so RunIsolated handles each failure on its own.
 		cache.emit = func(entry *cacheEntry[K, V]) { task.RunIsolated(w.node.name, func() { emit(entry) }) }
 	}
 	if o.timeToLive.ok {
@@ -271,7 +273,7 @@ func (w *tableWriter[K, V]) beginUpdate(key K) *cacheEntry[K, V] {
 func (w *tableWriter[K, V]) set(entry *cacheEntry[K, V], value Opt[V], ts moldau.Timestamp) {
 	expires := w.expiry != nil && value.ok
 	if expires {
-		w.expiry.beforeWrite(entry, ts)
+		w.expiry.beforeWrite(entry, ts) // schedules the row's removal
 	}
 	w.cache.markDirty(entry)
 	entry.value = value.value

@@ -67,7 +67,7 @@ func (s *storeSpec) applyTimeToLive(o *options) {
 		s.timeToLive = ttl
 		s.timestamped = true
 		s.indexesTimestamps = true
-		s.declErr = ttl.err
+		s.declErr = ttl.err // Build reports it
 	}
 }
 
@@ -90,7 +90,7 @@ func (w *tableWriter[K, V]) openExpiry(spec *storeSpec) {
 	ttl := spec.timeToLive
 	clock := w.task.Clock(w.node.name, spec.name, ttl.grace)
 	w.expiry = openRowExpiry(w.task, w.node, w.cache, ttl, clock, w.expire)
-	w.expiredUntil = min(clock.Now(), w.task.Present())
+	w.expiredUntil = min(clock.Now(), w.task.Present()) // no row is deleted for a future time
 	clock.OnAdvance(w.expiry.removeDue)
 }
 
@@ -100,13 +100,15 @@ func (w *tableWriter[K, V]) expire(entry *cacheEntry[K, V]) { w.expireBy(entry, 
 // expireBy is like expire for a row that may also be replaced at the time nextUpdate, before its grace
 // period has ended.
 func (w *tableWriter[K, V]) expireBy(entry *cacheEntry[K, V], nextUpdate moldau.Timestamp) {
-	w.cache.store.NameRow(entry.rawKey)
+	w.cache.store.NameRow(entry.rawKey) // so that a downstream failure can name the key
 	expiry := w.expiry.ttl.expiryOf(entry.time)
 	w.expiredUntil = max(w.expiredUntil, expiry)
+	// While the tombstone is emitted, this tells downstream operators from when lookups may see it.
 	deletion := taskDeletionTime(w.task)
 	outer := *deletion // a tombstone can make a downstream table expire a row
 	defer func() { *deletion = outer }()
 	*deletion = Some(min(saturate.Add(expiry, w.expiry.ttl.grace), nextUpdate))
+	// A failure here must not fail the current record, which only advanced the clock.
 	w.task.RunIsolated(w.node.name, func() { w.set(entry, None[V](), expiry) })
 }
 
@@ -145,7 +147,7 @@ func (w *tableWriter[K, V]) removeDueRows() {
 // eventTime returns the time at which the processor reads and writes rows that expire. The wall
 // clock may be far ahead of the input, so its timers use stream time, as Init does.
 func (c *ProcessorContext[K, V]) eventTime() moldau.Timestamp {
-	if c.task.In == nil && c.timestamp == 0 {
+	if c.task.In == nil && c.timestamp == 0 { // no record or timer is being processed, as in Init
 		return c.task.StreamTime
 	}
 	return min(c.timestamp, c.task.StreamTime)

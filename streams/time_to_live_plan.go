@@ -23,7 +23,10 @@ const (
 	updatesVary
 )
 
-// expiryPlan has the effect of expiry on each node of a topology.
+// expiryPlan has the effect of expiry on each node of a topology. It reads these properties of a
+// node: table if it emits table changes, custom if it runs a user's Processor, dropsTombstones if
+// its result does not depend on them, and waitsForTombstones if it keeps an upstream row until the
+// tombstone arrives, as ToTable, GroupTable, TopN and Suppress do.
 type expiryPlan struct {
 	*flowGraph
 	b       *Builder
@@ -126,6 +129,8 @@ func (p expiryPlan) prepareLookup(reader, table *node) {
 		for _, parent := range table.parents {
 			p.prepareLookup(reader, parent)
 		}
+	// A GroupTable, TopN or foreign-key join can leave out the expired rows of the tables that it
+	// derives from, provided that those rows still have the timestamps from which they expire.
 	case table.trackExpiry != nil && p.strongestEffect(table.derivedFrom) == expiresByKey:
 		table.trackExpiry()
 	default:
@@ -140,6 +145,7 @@ func (p expiryPlan) prepareLookup(reader, table *node) {
 // checkExpiryCanAdvance rejects n if it holds back the expiry of a table, and its own input waits for
 // that expiry.
 func (p expiryPlan) checkExpiryCanAdvance(n *node) {
+	// Only the node of a foreign-key join that reads the right table holds back an expiry.
 	if !n.holdsExpiry {
 		return
 	}

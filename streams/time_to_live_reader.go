@@ -89,6 +89,7 @@ func (t Table[K, V]) withoutExpired(open func(*taskrunner.Task) rowWithoutExpire
 		open: func(task *taskrunner.Task) tableReader[K, V] {
 			remainder := open(task)
 			readTime := taskReadTime(task)
+			// A mappedReader passes each row of another reader through a function.
 			return mappedReader[K, V, V]{t.openCache(task), func(key K, stored Opt[V]) Opt[V] {
 				if !stored.ok {
 					return stored
@@ -136,8 +137,8 @@ func newRetentionReader[K, V any](windows tableReader[K, V], hasExpired func(K) 
 	return retentionReader[K, V]{visible, hasExpired}
 }
 
-// isPastRetention reports whether reader, a tableReader, reads a table that no longer retains the window
-// key at the task's read time.
+// isPastRetention reports whether reader, a tableReader, reads a table that no longer retains the
+// window key at the task's read time.
 func isPastRetention[K any](reader any, key K) bool {
 	windows, ok := reader.(interface{ isPastRetention(K) bool })
 	return ok && windows.isPastRetention(key)
@@ -152,6 +153,8 @@ func (j joinedReader[K, L, R, O]) isPastRetention(key K) bool {
 	return isPastRetention(j.left, key) || isPastRetention(j.right, key)
 }
 
+// retains implements retainedWindows for fixed windows, as the next method does for sessions and
+// sliding windows.
 func (c *windowCache[K, V]) retains(key Windowed[K], closeTime moldau.Timestamp) bool {
 	return key.start() >= c.firstStartContaining(closeTime-c.retention)
 }

@@ -61,9 +61,9 @@ func (t Timers[K]) Open(c AnyContext, f func(key K, at time.Time) error) *Timers
 		return &index
 	})
 	handle.alarm = task.NewAlarm(n.name, t.wallClock, handle.fireExpired)
-	handle.alarm.Last = handle.lastDeadline
+	handle.alarm.Last = handle.lastDeadline // App.RunToEnd fires the alarm up to that time
 	if !t.wallClock {
-		c.addTimers(handle)
+		c.addTimers(handle) // for fireTimersOfKey
 	}
 	if err := handle.resetAlarm(); err != nil {
 		task.Fail(n.name, err)
@@ -96,6 +96,8 @@ func (t *TimersHandle[K]) Set(key K, at time.Time) error {
 	if err != nil {
 		return err
 	}
+	// expiryPrefix encodes the time so that byte order is time order. The key of an earlier
+	// deadline stays in the index, and fireExpired skips it.
 	t.expiry.add(expiryPrefix(moldau.Timestamp(row.value)) + row.rawKey)
 	return t.resetAlarm()
 }
@@ -178,6 +180,8 @@ func fireTimersOfKey[K, V any](handles []any, r *Record[K, V]) error {
 			if err := timers.Cancel(key); err != nil {
 				return err
 			}
+			// The callback runs without a current record. RunEarly returns false if the task has
+			// failed.
 			if !timers.alarm.RunEarly(func() error { return timers.f(key, at) }) {
 				return nil
 			}

@@ -46,7 +46,7 @@ func (t Table[K, V]) WithRecordTimestampExtractor(
 type timestampExtractor[K, V any] func(r *Record[K, V], partitionTime moldau.Timestamp) moldau.Timestamp
 
 func extractFromValues[K, V any](f func(K, V) time.Time) timestampExtractor[K, V] {
-	f = isolate2(f)
+	f = isolate2(f) // f receives copies of the key and the value
 	return func(r *Record[K, V], partitionTime moldau.Timestamp) moldau.Timestamp {
 		if r.NullValue {
 			return partitionTime

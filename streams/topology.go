@@ -17,9 +17,9 @@ type Topology struct {
 
 func newTopology(nodes []*node, generated map[string]bool) *Topology {
 	t := &Topology{nodes: nodes, subs: splitSubtopologies(nodes), generated: generated}
-	orderAsyncNodes(nodes)
+	orderAsyncNodes(nodes) // keeps other records from overtaking those that AsyncMapValues holds
 	for _, sub := range t.subs {
-		planKeyChecks(sub)
+		planKeyChecks(sub) // decides where tasks verify that keys are in their expected partitions
 	}
 	t.plan = t.buildPlan()
 	return t
@@ -70,15 +70,16 @@ func (t *Topology) hasInternalTopics() bool {
 type plan = taskrunner.Plan
 
 func (t *Topology) buildPlan() *taskrunner.Plan {
+	// The graph says how event time flows. A Flow describes for which other sources a source waits.
 	graph := newFlowGraph(t.subs)
 	plan := &taskrunner.Plan{AdaptFailureHandler: func(f any) func(taskrunner.Failure) taskrunner.FailureAction {
 		return adaptFailureHandler(f.(func(Failure) FailureAction))
 	}}
 	plan.Outputs = graph.outputs
 	for _, nodes := range t.subs {
-		// a global table's sub-topology has no tasks
+		// The sub-topology of a global table gets no sources, and so no tasks.
 		sub := taskrunner.Subtopology{RepartitionSinks: make(map[string]*taskrunner.Flow)}
-		graph.describeTime(&sub, nodes)
+		graph.describeTime(&sub, nodes) // fills in how the clock of each operator advances
 		var sources []*source
 		for _, n := range nodes {
 			if n.global {
@@ -104,7 +105,7 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 				sources = append(sources, n.source)
 			}
 			if n.kind == sinkNode && n.topic == "" {
-				sub.HasDynamicSink = true
+				sub.HasDynamicSink = true // ToFunc chooses the topic per record
 			} else if n.kind == sinkNode && !n.internal {
 				sub.Sinks = append(sub.Sinks, n.topic)
 			}
@@ -128,7 +129,7 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 		}
 		sub.AuxiliaryInputs = graph.auxiliaryInputs(nodes)
 		sub.CopartitionGroups = copartitionGroups(nodes)
-		sub.Names = t.numberedNames(nodes)
+		sub.Names = t.numberedNames(nodes) // to detect generated names that shift between versions
 		sub.Open = func(task *taskrunner.Task) []func(topic string) taskrunner.SourceHandler {
 			heads := make([]func(topic string) taskrunner.SourceHandler, len(sources))
 			for i, s := range sources {
@@ -141,7 +142,9 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 	return plan
 }
 
-// auxiliaryInputs returns, for each auxiliary store of the nodes, the sources whose records update it.
+// auxiliaryInputs returns, for each auxiliary store of the nodes, the sources whose records update
+// it. Build adds such a store only while an operator needs it. It starts empty again if a version
+// of the topology without it has processed records of those sources.
 func (g *flowGraph) auxiliaryInputs(nodes []*node) map[string][]*taskrunner.Flow {
 	byStore := make(map[string][]*taskrunner.Flow)
 	for _, n := range nodes {

@@ -10,7 +10,10 @@ import (
 // results from another, they would take turns, with a commit for each turn. This file decides which
 // sources need not wait, and which joins get a delayedView so that their table need not. Such a
 // view lets a join read its table as it was before the latest updates. The feeders of a source are
-// the sources whose records are written to its repartition topic.
+// the sources whose records are written to its repartition topic. A source is ordered if a
+// downstream result depends on the order of its records. taskSources, taskAncestors and
+// taskDescendants follow the graph without crossing a topic. joinedWith has the tables that a join
+// reads, maxDelay is how far a node's output may lag, and grace is set if it aggregates windows.
 
 // addDelayedViews gives a view to each join that needs one.
 func (b *Builder) addDelayedViews() {
@@ -52,6 +55,7 @@ func (g *flowGraph) needsView(n *node) bool {
 }
 
 // letsTableRunAhead reports whether n is a join that is not affected by later updates of its table.
+// It has views, or reads the history of a versioned table.
 func (n *node) letsTableRunAhead() bool { return len(n.viewStores) > 0 || n.readsHistory }
 
 // delaysUpdates reports whether n is a table that emits an update when the watermark has passed it. The
@@ -137,6 +141,7 @@ func (g *flowGraph) toleratesSkew(a, b *node) bool {
 	return !slices.ContainsFunc(reachable(g.successors, common...), func(n *node) bool {
 		isPlainTable := n.table && n.grace == nil && (n.maxDelay == 0 || n.expiresRows)
 		isPartOfLookup := func() bool { return len(g.lookedUpBy(n)) > 0 || g.isLookedUp(n) }
+		// A user's Processor (custom) may depend on any order.
 		return n.custom || isPartOfLookup() || (isPlainTable && g.dependsOnOrder(n))
 	})
 }
@@ -161,7 +166,7 @@ func (g *flowGraph) competeForStore(a, b *node) bool {
 // orderedStores returns the stores that n must use in timestamp order with other nodes.
 func (n *node) orderedStores() []*storeSpec {
 	switch {
-	case n.recordsForView:
+	case n.recordsForView: // it only appends the table's updates to a view
 		return nil
 	case n.letsTableRunAhead():
 		return n.viewStores

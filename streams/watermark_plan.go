@@ -8,6 +8,13 @@ import (
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
+// An operator's clock follows its watermark, the lowest event time among all that may still deliver
+// records to it. This file finds those inputs. A node has a grace if it aggregates windows, a
+// maxDelay if its output may lag behind its input, expiresRows if it deletes rows by event time,
+// and custom if it runs a user's Processor. joinedWith has the tables that it reads. taskSources
+// and taskAncestors follow the graph without crossing a topic, and g.flows has the runtime's
+// description of each source.
+
 // watermarkInputs returns those of the nodes that a downstream watermark depends on.
 func (g *flowGraph) watermarkInputs(nodes []*node) taskrunner.WatermarkInputs {
 	var inputs taskrunner.WatermarkInputs
@@ -66,6 +73,7 @@ func (g *flowGraph) inputsOfReaders(n *node) []*node {
 func (g *flowGraph) inputsOfLookups(n *node) []*node {
 	isVersioned := slices.ContainsFunc(n.stores, func(s *storeSpec) bool { return s.history != nil })
 	readers := filterNodes(g.nodes, func(reader *node) bool {
+		// holdsExpiry marks the node of a foreign-key join that reads the right table.
 		needsRows := n.expiresRows && (reader.holdsExpiry || len(g.lookedUpBy(reader)) > 0)
 		needsHistory := isVersioned && reader.readsHistory
 		return (needsRows || needsHistory) && slices.Contains(taskAncestors(reader.joinedWith...), n)
@@ -80,6 +88,7 @@ func (g *flowGraph) inputsOfRemoteLookups(n *node) []*node {
 	if !n.hasTimeToLive() {
 		return nil
 	}
+	// derivedFrom has the tables whose rows such an operator receives.
 	receivesRows := func(table *node) bool { return slices.Contains(taskAncestors(table.derivedFrom...), n) }
 	readers := filterNodes(g.nodes, func(reader *node) bool {
 		return slices.ContainsFunc(taskAncestors(g.lookedUpBy(reader)...), receivesRows)
@@ -136,6 +145,7 @@ func (g *flowGraph) describeSinks() {
 	}
 	for _, n := range filterNodes(g.nodes, func(n *node) bool { return n.kind == sinkNode }) {
 		writers := g.sinksOfSameTopic(n)
+		// The records count as retimed if an upstream processor may have changed their timestamps.
 		sink := &taskrunner.Sink{
 			Watermark: g.watermarkInputs(taskAncestors(writers...)),
 			Retimed:   len(g.processorsUpstreamOf(writers)) > 0,
@@ -144,6 +154,7 @@ func (g *flowGraph) describeSinks() {
 		if !n.internal {
 			g.outputs[n.topic] = g.sinks[n]
 		}
+		// These are the sources that read the repartition topic of n.
 		for _, reader := range g.otherEnd(n, sourceNode) {
 			g.flows[reader].Sink = g.sinks[n]
 		}

@@ -89,7 +89,7 @@ func Hopping(size, advance time.Duration, opts ...FixedWindowOption) Windows {
 		w.err = "windows of " + size.String() + " every " + advance.String() + ": the advance must be at least 1ms " +
 			"and at most the size"
 	default:
-		w.align(milliseconds(o.offset), o.zone.value)
+		w.align(milliseconds(o.offset), o.zone.value) // applies Offset and InZone
 	}
 	return w
 }

@@ -93,6 +93,7 @@ func (w Windows) firstStartFrom(ts moldau.Timestamp) moldau.Timestamp {
 // window that starts by ts.
 func (w Windows) boundaryAfter(ts, d moldau.Timestamp) moldau.Timestamp {
 	if w.months > 0 {
+		// Windows of calendar months are numbered, and d is a whole number of advances.
 		return w.calendarStart(w.calendarNumber(ts) + int(d/w.advance))
 	}
 	if w.zone == nil {

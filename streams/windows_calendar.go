@@ -54,7 +54,7 @@ func (w Windows) calendarStart(number int) moldau.Timestamp {
 	if w.zone == nil {
 		return local
 	}
-	return firstTimestampAt(w.zone, local)
+	return firstTimestampAt(w.zone, local) // when the zone's clock first shows that time
 }
 
 // calendarNumber returns the number of the calendar window that contains ts.
@@ -76,5 +76,6 @@ func (w Windows) maxShortfall() moldau.Timestamp {
 		return 0
 	}
 	minDays := w.months/12*365 + w.months%12*28 // no year or month is shorter
+	// maxClockChange allows for daylight saving time.
 	return w.size - moldau.Timestamp(minDays)*dayMillis + maxClockChange
 }

@@ -152,11 +152,13 @@ func (h *handler) query(r *http.Request) (page, error) {
 		prepared:      prepared,
 		authorization: r.Header["Authorization"],
 	}
-	if params.forwarded {
+	if params.forwarded { // another instance asks for one partition of this one
 		return q.readLocal(partitions[0])
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), queryTimeout)
 	defer cancel()
+	// readAll returns one row more than the limit if there is a next page. A row's cursor is its
+	// place in the order of all partitions, and only instances need it.
 	result, err := q.readAll(ctx, partitions)
 	if len(result.Rows) > params.limit {
 		result.Rows = result.Rows[:params.limit]

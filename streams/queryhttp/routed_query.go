@@ -72,6 +72,7 @@ func (q *routedQuery) readAll(ctx context.Context, partitions []int32) (merged p
 
 // readWithRetries reads a partition from the instance that has it, until ctx is done.
 func (q *routedQuery) readWithRetries(ctx context.Context, partition int32) (page, error) {
+	// maxAge is how old the cached location of the partition may be. A retry needs a recent one.
 	for maxAge := storequery.LocationMaxAge; ; maxAge = retryDelay {
 		result, err := q.readAnywhere(ctx, partition, maxAge)
 		if !isUnavailable(err) {
@@ -131,6 +132,7 @@ func (q *routedQuery) readLocal(partition int32) (result page, err error) {
 	}()
 	var bound []byte
 	if q.params.after != nil {
+		// Continue behind the last row of the previous page.
 		bound = q.params.after.bound(partition, q.params.request.Reverse)
 	}
 	result.Rows = []jsonRow{}

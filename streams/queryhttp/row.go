@@ -18,7 +18,7 @@ type jsonRow struct {
 	Timestamp *moldau.Timestamp `json:"timestamp,omitempty"`
 	ValidTo   *moldau.Timestamp `json:"validTo,omitempty"`
 	Partition int32             `json:"partition"`
-	Cursor    string            `json:"cursor,omitempty"` // only between instances
+	Cursor    string            `json:"cursor,omitempty"` // its place in the order of all partitions
 }
 
 func encodeRow(store storequery.Store, partition int32, row storequery.Row) (jsonRow, error) {

@@ -18,7 +18,7 @@ type Memory struct {
 	root atomic.Pointer[node] // nil if the tree is empty
 	mu   struct {
 		sync.Mutex // held by Apply
-		leafWriter
+		leafWriter // scratch space for building leaves
 	}
 }
 
@@ -57,6 +57,8 @@ func (m *Memory) Apply(b *Batch) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	root := m.root.Load()
+	// A step is one range deletion, or point changes in key order. Each returns the nodes that
+	// replace the root, and buildRoot joins them into a tree again.
 	for step := range b.Steps() {
 		var top []*node
 		if step[0].Op == DeleteRange {

@@ -6,6 +6,10 @@ import (
 	"slices"
 )
 
+// The nodes of the B+ tree are immutable. An internal node has children, and keys with the lower
+// bound of each. A leaf has no children. Its rows are concatenated in one slice, and offsets has
+// the start of each. A nil node is an empty leaf.
+
 // merge applies sorted point changes to a copy of n. It returns zero or more nodes of n's height
 // that replace n.
 func (n *node) merge(changes []Change, w *leafWriter) []*node {

@@ -119,11 +119,12 @@ func New(t testing.TB, topology *streams.Topology, opts ...Option) *Driver {
 		SessionTimeout:   forever,
 		RebalanceTimeout: forever,
 		VerifySerdes:     true,
-		UnrelatedClock:   true,
+		UnrelatedClock:   true, // timestamps are not compared with the clock
 	}
 	for _, o := range opts {
 		o(d)
 	}
+	// Asking for the partitions creates the topics.
 	if _, err := d.cluster.Partitions(t.Context(), d.topics); err != nil {
 		t.Fatal(err)
 	}
@@ -147,6 +148,7 @@ func (d *Driver) startInstance() {
 	ctx, kill := context.WithCancel(d.t.Context())
 	d.instance = taskrunner.New(d.cluster, d.plan, d.config)
 	d.kill = kill
+	// A manual instance makes progress only when the driver calls it.
 	if err := d.instance.StartManual(ctx); err != nil {
 		d.t.Fatal(err)
 	}
@@ -169,7 +171,7 @@ func (d *Driver) RunToEnd() {
 	d.t.Helper()
 	for _, bounded := range []bool{true, false} {
 		d.kill()
-		d.config.Bounded = bounded
+		d.config.Bounded = bounded // a bounded run stops at the current end of the input
 		d.startInstance()
 		d.mustRun()
 		if bounded && !d.instance.HasReachedEnd() {
@@ -222,6 +224,7 @@ func (d *Driver) Restart() {
 func (d *Driver) Crash() {
 	d.t.Helper()
 	killed := errors.New("killed")
+	// The cluster calls Fail before each request, and an error replaces the response.
 	d.cluster.Fail = func(request string, _ bool) error {
 		if request != "EndTxn" {
 			return nil

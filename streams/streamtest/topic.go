@@ -35,6 +35,7 @@ func Input[K, V any](d *Driver, topic string, keys serde.Serde[K], values serde.
 	d.t.Helper()
 	in := &InputTopic[K, V]{d: d, topic: topic}
 	var reads []string
+	// Collect the topics that the sub-topologies read, other than repartition topics.
 	for _, sub := range d.plan.Subs {
 		for _, source := range sub.Sources {
 			switch {
@@ -151,7 +152,7 @@ func (in *InputTopic[K, V]) flushPartition(i int) error {
 	if b.Count() == 0 {
 		return nil
 	}
-	batch, err := b.Build(nil)
+	batch, err := b.Build(nil /* codecs */)
 	if err == nil {
 		err = in.d.cluster.append(moldau.TopicPartition{Topic: in.topic, Partition: int32(i)}, batch)
 	}
@@ -246,6 +247,7 @@ func (out *OutputTopic[K, V]) readFrom(next []moldau.Offset, all []streams.Recor
 
 func (out *OutputTopic[K, V]) decode(raw *record.Record) (r streams.Record[K, V], err error) {
 	r = streams.Record[K, V]{Timestamp: raw.Timestamp, NullKey: raw.Key == nil, NullValue: raw.Value == nil}
+	// The library adds a header with the writer's watermark, which tests should not see.
 	raw.Headers = taskrunner.WithoutWatermarkHeader(raw.Headers)
 	if len(raw.Headers) > 0 {
 		r.Headers = raw.Clone().Headers

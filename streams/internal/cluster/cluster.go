@@ -119,6 +119,7 @@ func CodeOf(err error) errcode.Code {
 // IsRetriable reports whether a retry may succeed: the error code is retriable, or no response
 // arrived.
 func IsRetriable(err error) bool {
+	// An error with a Permanent method declares that no retry can help.
 	if err == nil || errors.Is(err, context.Canceled) || errors.As(err, new(interface{ Permanent() })) {
 		return false
 	}

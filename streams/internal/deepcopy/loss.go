@@ -27,6 +27,7 @@ type comparison struct{ remaining int }
 // compare returns the path to the first loss and its description.
 func (c *comparison) compare(a, b reflect.Value) string {
 	c.remaining--
+	// A shared type, such as a time zone or a connection, is not data.
 	if c.remaining < 0 || isEmpty(a) || isShared(a.Type()) {
 		return ""
 	}
@@ -38,7 +39,7 @@ func (c *comparison) compare(a, b reflect.Value) string {
 		return c.compare(a.Elem(), reflect.Zero(a.Type().Elem()))
 	case isEmpty(b):
 		return " is lost"
-	case !a.CanInterface() || marshalsItself(a.Type()):
+	case !a.CanInterface() || marshalsItself(a.Type()): // its representation may differ
 	case kind == reflect.Interface && a.Elem().Type() != b.Elem().Type():
 		return fmt.Sprintf(" changes from type %v to %v", a.Elem().Type(), b.Elem().Type())
 	case kind == reflect.Interface || kind == reflect.Pointer:

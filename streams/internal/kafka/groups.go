@@ -42,6 +42,7 @@ func (c *Cluster) Offsets(
 	ctx context.Context, group string, partitions []moldau.TopicPartition,
 ) ([]cluster.Offset, error) {
 	groupReq := kmsg.NewOffsetFetchRequestGroup()
+	// byTopic groups items by topic. identity says that the items are the partitions themselves.
 	byTopic(partitions, identity, func(topic string, all []moldau.TopicPartition) {
 		t := kmsg.NewOffsetFetchRequestGroupTopic()
 		t.Topic = topic
@@ -133,7 +134,7 @@ func (c *Cluster) Join(ctx context.Context, j cluster.JoinRequest) (cluster.Join
 		joined := cluster.Joined{Member: j.Member, Leader: resp.LeaderID == resp.MemberID}
 		joined.ID = resp.MemberID
 		joined.Generation = resp.Generation
-		if resp.SkipAssignment {
+		if resp.SkipAssignment { // a static leader has rejoined, and the assignment stays (KIP-814)
 			return joined, nil
 		}
 		for _, m := range resp.Members {
@@ -276,6 +277,8 @@ func (c *Cluster) Heartbeat(ctx context.Context, by cluster.Member) error {
 	r.MemberID = by.ID
 	r.InstanceID = nullable(by.InstanceID)
 	if by.DisconnectTimeout > 0 {
+		// This extension, which only Moldau's brokers know, has the member removed that long after
+		// its connection closes.
 		wire.SetDisconnectTimeout(r, by.DisconnectTimeout)
 	}
 	return requestCoordinator(ctx, c, groupKey(by.Group), r, func(resp *kmsg.HeartbeatResponse) error {

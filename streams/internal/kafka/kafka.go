@@ -43,6 +43,7 @@ type Cluster struct {
 // Dial connects to the cluster and determines its transaction version, retrying until ctx is done.
 // It also fails if the options are invalid or authentication fails.
 func Dial(ctx context.Context, options ...kgo.Opt) (*Cluster, error) {
+	// A client's request versions are fixed when it is created, so version 1 needs a new client.
 	for _, version := range []int{2, 1} {
 		client, err := kgo.NewClient(append([]kgo.Opt{kgo.MaxVersions(versions(version))}, options...)...)
 		if err != nil {
@@ -117,12 +118,14 @@ func isAuthenticationFailure(err error) bool {
 func versions(transaction int) *kversion.Versions {
 	v := kversion.Stable()
 	v.SetMaxKeyVersion(int16(wire.Fetch), 13) // the first version with topic IDs
+	// The other limits are the last versions with topic names, unless noted.
 	v.SetMaxKeyVersion(int16(wire.Produce), 12)
 	v.SetMaxKeyVersion(int16(wire.OffsetCommit), 9)
 	v.SetMaxKeyVersion(int16(wire.OffsetFetch), 9)
 	v.SetMaxKeyVersion(int16(wire.AddPartitionsToTxn), 3) // later versions are for brokers
 	v.SetMaxKeyVersion(int16(wire.TxnOffsetCommit), 5)
 	if transaction < 2 {
+		// These are the last versions of transaction version 1.
 		v.SetMaxKeyVersion(int16(wire.Produce), 11)
 		v.SetMaxKeyVersion(int16(wire.TxnOffsetCommit), 4)
 		v.SetMaxKeyVersion(int16(wire.EndTxn), 4)

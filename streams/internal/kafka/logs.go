@@ -34,6 +34,7 @@ const (
 func (c *Cluster) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
 	var mu sync.Mutex
 	var all []cluster.Fetched
+	// fanOut calls the function concurrently for each leader, with the items that it leads.
 	err := fanOut(ctx, c, from, positionPartition, func(to route, led []cluster.Position) error {
 		got, err := c.fetch(ctx, to, led, wait)
 		mu.Lock()
@@ -76,7 +77,7 @@ func (c *Cluster) fetch(
 	})
 	client := c.client
 	if wait > 0 {
-		client = c.pollClient
+		client = c.pollClient // a long poll would block other requests on a shared connection
 	}
 	resp, err := requestBroker[*kmsg.FetchResponse](ctx, client, to, r)
 	if err != nil {
@@ -114,7 +115,7 @@ func (c *Cluster) fetch(
 					First:    moldau.Offset(a.FirstOffset),
 				})
 			}
-			c.checkLeader(f.TopicPartition, f.Code)
+			c.checkLeader(f.TopicPartition, f.Code) // forgets the cached leader if the code calls for it
 			all = append(all, f)
 		}
 	}

@@ -27,6 +27,7 @@ func (c *Cluster) metadata(ctx context.Context, topics []string) (*kmsg.Metadata
 		t.Topic = &name
 		r.Topics = append(r.Topics, t)
 	}
+	// requestAny asks further brokers while the first is silent, and returns the first result.
 	return requestAny[*kmsg.MetadataResponse](ctx, c, r)
 }
 
@@ -67,6 +68,7 @@ func (c *Cluster) applyMetadata(resp *kmsg.MetadataResponse) (map[string]int32, 
 		for _, p := range t.Partitions {
 			key := leaderEpochKey{t.TopicID, p.Partition}
 			epoch := ident.LeaderEpoch(p.LeaderEpoch)
+			// Old brokers report no topic ID or no leader epoch.
 			if key.topic != (ident.TopicID{}) && epoch >= 0 {
 				if epoch < c.mu.leaderEpochs[key] {
 					continue
@@ -93,7 +95,7 @@ func (c *Cluster) TopicID(topic string) ident.TopicID {
 
 // Topics lists all topics.
 func (c *Cluster) Topics(ctx context.Context) ([]string, error) {
-	resp, err := c.metadata(ctx, nil)
+	resp, err := c.metadata(ctx, nil /* all topics */)
 	if err != nil {
 		return nil, err
 	}
@@ -213,6 +215,7 @@ func (c *Cluster) raiseDefaultReplication(ctx context.Context, r *kmsg.CreateTop
 		hasEnoughReplicas := func(result kmsg.CreateTopicsResponseTopic) bool {
 			return result.Topic == t.Topic && result.ReplicationFactor >= want
 		}
+		// A negative factor asks for the broker default.
 		if t.ReplicationFactor < 0 && !slices.ContainsFunc(resp.Topics, hasEnoughReplicas) {
 			t.ReplicationFactor = want
 		}
@@ -223,6 +226,8 @@ func (c *Cluster) raiseDefaultReplication(ctx context.Context, r *kmsg.CreateTop
 // DeleteRecords deletes the records below each position. It does not wait for the followers, one
 // of which may be hung; they delete the records after their next fetch.
 func (c *Cluster) DeleteRecords(ctx context.Context, before []cluster.Position) error {
+	// fanOut calls the function concurrently for each leader, with the positions that it leads. The
+	// timeout of 0 makes it answer at once, so REQUEST_TIMED_OUT is no failure.
 	return fanOut(ctx, c, before, positionPartition, func(to route, led []cluster.Position) error {
 		r := kmsg.NewPtrDeleteRecordsRequest()
 		r.TimeoutMillis = 0

@@ -39,12 +39,13 @@ func (c *Cluster) InitProducer(
 	return id, err
 }
 
-// AddPartitions adds partitions to a version 1 transaction.
+// AddPartitions adds partitions to a transaction. Only transaction version 1 needs it (KIP-890).
 func (c *Cluster) AddPartitions(ctx context.Context, t cluster.Transaction, partitions []moldau.TopicPartition) error {
 	r := kmsg.NewPtrAddPartitionsToTxnRequest()
 	r.TransactionalID = t.ID
 	r.ProducerID = int64(t.Identity.ID)
 	r.ProducerEpoch = int16(t.Epoch)
+	// byTopic groups items by topic. identity says that the items are the partitions themselves.
 	byTopic(partitions, identity, func(topic string, all []moldau.TopicPartition) {
 		rt := kmsg.NewAddPartitionsToTxnRequestTopic()
 		rt.Topic = topic

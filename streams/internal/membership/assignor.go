@@ -15,8 +15,8 @@ type Assignment struct {
 	// WarmUp lists standby tasks that another member is waiting to hand over. The member rejoins
 	// the group when one of them has caught up.
 	WarmUp []TaskID `json:"warmUp,omitempty"`
-	// Peers has the producers of a few other members. If one of those leaves the group, the leader
-	// aborts its open transactions.
+	// Peers has the transactional IDs of a few other members. If one of those leaves the group, the
+	// leader aborts its open transactions.
 	Peers []Producers `json:"peers,omitempty"`
 }
 
@@ -100,6 +100,8 @@ func (a *assignor) findOwners() {
 	}
 }
 
+// position returns the sum of the changelog offsets that c has restored for t, or 0 if it has no
+// state of t.
 func (c *candidate) position(t *placement) moldau.Offset {
 	if c.state == nil {
 		return 0
@@ -108,7 +110,8 @@ func (c *candidate) position(t *placement) moldau.Offset {
 }
 
 // lag returns the number of offsets that m would restore for t, or 0 if that is acceptable. A
-// member that cannot warm up never makes a task wait.
+// member that cannot warm up never makes a task wait. Nor does one that reports itself caught up,
+// because members report their positions at different times.
 func (a *assignor) lag(m *candidate, t *placement) moldau.Offset {
 	if lag := t.end - m.position(t); m.state != nil && lag > a.acceptableLag && !m.state.CaughtUp[t.id] {
 		return lag

@@ -36,6 +36,7 @@ const maxProducers = 4096
 
 // assignPeers gives each member the producers of those that follow it, cyclically.
 func assignPeers(members []*candidate) {
+	// A member of an older version reports no state, and one without transactions no producers.
 	capable := slices.DeleteFunc(slices.Clone(members), func(m *candidate) bool {
 		return m.state == nil || m.state.Producers.Count == 0
 	})
@@ -78,6 +79,8 @@ func (g *Group) fenceProducer(ctx context.Context, id string) {
 	limited, cancel := env.WithTimeout(ctx, g.config.Clock, g.config.SessionTimeout)
 	defer cancel()
 	err := g.retrier.Retry(limited, func() error {
+		// InitProducerId aborts the open transaction. No new one begins, so the timeout is
+		// arbitrary.
 		_, err := g.config.Coordinator.InitProducer(limited, id, time.Second)
 		return err
 	})

@@ -46,7 +46,7 @@ type Topology interface {
 	// TasksOf returns the tasks that read any of the partitions, sorted.
 	TasksOf(partitions []moldau.TopicPartition) []TaskID
 	HasChangelog(task TaskID) bool
-	Summary() Summary
+	Summary() Summary // the topics and stores, which the member publishes in its subscription
 	// Refresh fetches the partition counts, and reports whether the inputs have changed.
 	Refresh(ctx context.Context) bool
 	// Adopt accepts partition counts, by topic, that the group's leader has seen.
@@ -76,8 +76,8 @@ type Config struct {
 	Logger      *slog.Logger
 
 	Group      string
-	InstanceID string // empty for a dynamic member
-	Producers  Producers
+	InstanceID string    // empty for a dynamic member
+	Producers  Producers // the instance's transactional IDs
 	// LeaveOnDisconnect asks the coordinator not to wait for the session timeout if the process dies.
 	LeaveOnDisconnect bool
 	SessionTimeout    time.Duration
@@ -256,7 +256,7 @@ func (g *Group) Join(ctx context.Context, owned []TaskID) (Assignment, error) {
 		return Assignment{}, err
 	}
 	local.Producers = c.Producers
-	local.Peers = g.assigned.Peers
+	local.Peers = g.assigned.Peers // the leader aborts the transactions of those that have left
 	summary := c.Topology.Summary()
 	request := cluster.JoinRequest{
 		Member:           g.Member(),
@@ -344,9 +344,10 @@ func (g *Group) assign(ctx context.Context, members []cluster.Subscription) map[
 	for _, id := range topology.Tasks() {
 		a.tasks = append(a.tasks, &placement{id: id, logged: topology.HasChangelog(id)})
 	}
+	// Abort the open transactions of the instances that members knew and that have not joined.
 	g.fence(ctx, departedProducers(a.members))
 	a.assign()
-	assignPeers(a.members)
+	assignPeers(a.members) // each member learns the transactional IDs of a few others
 	assignments := make(map[string]cluster.Assignment)
 	for _, m := range a.members {
 		assignments[m.id] = cluster.Assignment{

@@ -18,6 +18,7 @@ func (g *Group) Locations(ctx context.Context) (map[TaskID]Location, error) {
 	}
 	byTask := make(map[TaskID]Location)
 	for _, m := range members {
+		// A member publishes its endpoint in the user data of its subscription.
 		s := parseMemberState(m.Subscription)
 		if s == nil || s.Endpoint == "" {
 			continue
@@ -25,7 +26,7 @@ func (g *Group) Locations(ctx context.Context) (map[TaskID]Location, error) {
 		for _, id := range g.config.Topology.TasksOf(m.Assignment.Partitions) {
 			byTask[id] = Location{Active: s.Endpoint, Standbys: byTask[id].Standbys}
 		}
-		for _, id := range parseAssignment(m.Assignment).Replicated() {
+		for _, id := range parseAssignment(m.Assignment).Replicated() { // standby and warm-up tasks
 			byTask[id] = Location{Active: byTask[id].Active, Standbys: append(byTask[id].Standbys, s.Endpoint)}
 		}
 	}

@@ -22,7 +22,8 @@ type State struct {
 	// CaughtUp has the running tasks, and the standby tasks that are within the acceptable lag.
 	// Positions cannot show this for a busy task, because members join at different times.
 	CaughtUp map[TaskID]bool `json:"caughtUp,omitempty"`
-	// Producers are the member's own, and Peers those of its last assignment.
+	// Producers are the member's own transactional IDs. Peers are those of a few other members,
+	// from its last assignment; the leader aborts their transactions if they have left.
 	Producers Producers   `json:"producers,omitzero"`
 	Peers     []Producers `json:"peers,omitempty"`
 }

@@ -15,7 +15,7 @@ type Fit struct {
 	Hashes Set
 
 	partition, partitions int32
-	distinct              []uint32 // of the first keys
+	distinct              []uint32 // hashes of the first keys, so that each key counts once
 	odds                  int64    // against a hash agreeing with those keys by chance
 }
 
@@ -30,7 +30,7 @@ func NewFit(partition, partitions int32) Fit {
 // Add accounts for a key, and reports whether the result of Contradicts may have changed.
 func (f *Fit) Add(key []byte) (changed bool) {
 	before := f.Hashes
-	f.Hashes = before.Placing(key, f.partition, f.partitions)
+	f.Hashes = before.Placing(key, f.partition, f.partitions) // those that put this key here too
 	if f.Hashes == 0 || f.odds >= certainOdds || f.partitions == 1 {
 		return f.Hashes != before
 	}
@@ -107,6 +107,8 @@ func IsExplainedByGrowth(key []byte, a, b Place) bool {
 	return false
 }
 
+// everPlaced reports whether a key with this hash belongs in at.Partition with the current
+// partition count or a lower one.
 func everPlaced(sum uint32, at Place) bool {
 	for n := at.Partition + 1; n <= at.Partitions; n++ {
 		if int32(sum%uint32(n)) == at.Partition {

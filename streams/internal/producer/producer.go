@@ -347,7 +347,7 @@ func (p *Producer) produce(buffers []*Buffer, batches []cluster.Batch) error {
 				retryBatches = append(retryBatches, batches[i])
 				retryBuffers = append(retryBuffers, b)
 				retryErr = batchErr
-			case isRecordError(results[i].Code):
+			case isRecordError(results[i].Code): // the batch is queued again without the bad records
 				if err := b.splitRejected(batches[i].Records, results[i].RecordErrors, batchErr); err != nil {
 					return err
 				}

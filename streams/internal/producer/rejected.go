@@ -63,6 +63,8 @@ func (b *Buffer) splitRejected(batch record.Batch, recordErrors []cluster.Record
 			return err
 		}
 		r = r.Clone()
+		// Only the first of a writer's consecutive records has the headers that describe them all.
+		// Each record gets a copy, because the split may separate it from the first.
 		if p.config.SpreadRunHeaders != nil {
 			runHeaders = p.config.SpreadRunHeaders(&r, runHeaders)
 		}
@@ -101,7 +103,7 @@ func (b *Buffer) splitRejected(batch record.Batch, recordErrors []cluster.Record
 	}
 	b.batches = slices.Insert(b.batches, 1, replacements...) // send removes the first, which is the rejected batch
 	if len(bad) == 0 && isTooLarge(cluster.CodeOf(cause)) {
-		b.shrink = true
+		b.shrink = true // the next flush halves the partition's batch size
 	}
 	p.mu.rejected = append(p.mu.rejected, bad...)
 	return nil

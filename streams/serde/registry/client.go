@@ -109,7 +109,8 @@ type version struct {
 	kind   sr.SchemaType // set only if the schema was fetched
 }
 
-// resolveID returns the ID of s in subject.
+// resolveID returns the ID of s in subject. how says whether to register s or only look it up, and
+// whether the registry normalizes it.
 func (c *Client) resolveID(ctx context.Context, subject string, s Schema, how resolution) (int, error) {
 	if how.normalize {
 		ctx = sr.WithParams(ctx, sr.Normalize)
@@ -163,7 +164,8 @@ func (c *Client) schemaByID(ctx context.Context, id schemaID) (*version, error) 
 	return c.schemas.get(id, func() (*version, error) { return c.fetchByID(ctx, id, "" /* subject */) })
 }
 
-// fetchByID prefers the context in which subject has the schema.
+// fetchByID fetches a schema. Each schema context of a registry has its own IDs, and it prefers the
+// context in which subject has the schema.
 func (c *Client) fetchByID(ctx context.Context, id schemaID, subject string) (_ *version, err error) {
 	var found sr.SubjectSchema
 	if id.isGUID {

@@ -146,9 +146,10 @@ func (u *unboundSerde[T]) newWriter(key writerKey) (*writer[T], error) {
 	if subject == "" {
 		return nil, errors.New("the subject is empty: the subject strategy needs a schema with a name or title")
 	}
-	if c.Locating {
+	if c.Locating { // the key is encoded only to compute its partition in another application's topic
 		return u.newLocatingWriter(subject)
 	}
+	// The record types of a Union are not compatible with each other, so each needs a subject.
 	if key.inUnion && isOwnSubject(c, subject) {
 		subject = TopicRecordName(c, u.RecordName())
 		if c.Key {
@@ -176,6 +177,7 @@ func (u *unboundSerde[T]) newLocatingWriter(subject string) (*writer[T], error) 
 	if !u.useLatest {
 		v.id, err = u.client.resolveID(ctx, subject, u.schema, resolution{kind: u.kind, normalize: u.normalize})
 	}
+	// isDenied means that the schema is absent from the subject, or access to it is forbidden.
 	if u.useLatest || isDenied(err) {
 		v, err = u.client.version(ctx, subject, latestVersion)
 	}

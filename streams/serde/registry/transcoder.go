@@ -84,7 +84,7 @@ func (t *Transcoder) ToJSON(ctx context.Context, c serde.Context, b []byte) (Tra
 	}
 	key := subjectSchema{id: id}
 	if c.Topic != "" {
-		key.subject = TopicName(c, "")
+		key.subject = TopicName(c, "" /* record */)
 	}
 	codec, err := t.codecByID(ctx, key)
 	if err != nil {
@@ -153,7 +153,7 @@ func (t *Transcoder) checkReaders(ctx context.Context, s Selector, id schemaID, 
 		return nil
 	}
 	read, err := t.codecByID(ctx, subjectSchema{s.ReaderSubject, id})
-	if err != nil && !isDenied(err) {
+	if err != nil && !isDenied(err) { // denied means absent or forbidden
 		return err
 	}
 	if err == nil && read.kind == written.kind && reflect.DeepEqual(read.schema, written.schema) {

@@ -132,6 +132,7 @@ func (u *union[T]) Bind(c serde.Context) serde.Serde[T] {
 		b.serdes = append(b.serdes, bound)
 		b.bare = b.bare || bare
 	}
+	// A key that is encoded only to compute its partition (Locating) registers no schema.
 	if c.Usage == serde.External && !c.Locating {
 		b.writeErr = u.checkSubjects(c)
 	}

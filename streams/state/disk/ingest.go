@@ -28,13 +28,13 @@ func (e *Engine) ingest(b *state.Batch) error {
 	if err := e.files.syncWAL(); err != nil {
 		return err
 	}
-	e.scheduler.beforeIngest()
+	e.scheduler.beforeIngest() // postpones compactions while a restore ingests files
 	return e.db.Ingest(context.Background(), []string{name})
 }
 
 // writeSSTable writes b to a new sstable and syncs it.
 func (e *Engine) writeSSTable(name string, b *state.Batch) error {
-	f, err := e.files.Create(name, "load")
+	f, err := e.files.Create(name, "load" /* write category */)
 	if err != nil {
 		return err
 	}
@@ -43,7 +43,7 @@ func (e *Engine) writeSSTable(name string, b *state.Batch) error {
 		Compression: sstable.NoCompression,
 		Comparer:    pebble.DefaultComparer,
 	})
-	for step := range b.Steps() {
+	for step := range b.Steps() { // without range deletions, one step has all changes in key order
 		for _, c := range step {
 			if c.Op == state.Set {
 				err = w.Set(c.Key, c.Value)

@@ -31,6 +31,7 @@ func (c *Cluster) group(name string) *group {
 
 // Groups lists every group that a request has named.
 func (c *Cluster) Groups(ctx context.Context) (names []string, err error) {
+	// serve runs the function under the lock as one request, which a test can make fail.
 	err = c.serve(ctx, "ListGroups", func() error {
 		names = slices.Collect(maps.Keys(c.mu.groups))
 		return nil
@@ -94,7 +95,7 @@ func (c *Cluster) Offsets(
 		for _, p := range partitions {
 			o, ok := c.group(name).offsets[p]
 			if !ok {
-				o = cluster.Offset{Position: cluster.At(p, -1)}
+				o = cluster.Offset{Position: cluster.At(p, -1)} // no committed offset
 			}
 			all = append(all, o)
 		}

@@ -18,7 +18,7 @@ type partition struct {
 	start     moldau.Offset
 	end       moldau.Offset
 	epochs    []moldau.Offset   // start offset of each leader epoch
-	open      []cluster.Aborted // open transactions
+	open      []cluster.Aborted // open transactions, each with its producer and first offset
 	aborted   []abortedTxn
 	producers map[ident.ProducerID]producerState
 }
@@ -51,7 +51,7 @@ func (p *partition) append(b record.Batch) (moldau.Offset, errcode.Code) {
 		nextSequence = (before.last + 1) & 0x7fffffff // it wraps from the largest int32 to 0
 	}
 	switch {
-	case !b.HasProducer():
+	case !b.HasProducer(): // not idempotent, so there is nothing to check
 	case known && b.ProducerEpoch() < before.epoch:
 		return -1, errcode.InvalidProducerEpoch
 	case isSameEpoch && b.LastSequence() == before.last:
@@ -116,6 +116,7 @@ func (p *partition) read(at cluster.Position, f *cluster.Fetched) {
 		f.Code = errcode.OffsetOutOfRange
 		return
 	}
+	// The reader is past the end of its last epoch, so it has read truncated records (KIP-320).
 	if at.Epoch >= 0 && at.Epoch < p.epoch() && from > p.epochs[at.Epoch+1] {
 		f.Diverged = &cluster.Position{TopicPartition: at.TopicPartition, Offset: p.epochs[at.Epoch+1], Epoch: at.Epoch}
 		return
@@ -182,7 +183,7 @@ func (p *partition) compact() error {
 			}
 			builder := record.NewBuilder(r.Offset)
 			builder.Add(r)
-			kept, err := builder.Build(nil)
+			kept, err := builder.Build(nil /* codecs */)
 			if err != nil {
 				return err
 			}

@@ -30,11 +30,12 @@ func (c *Cluster) TransactionVersion() int { return 2 }
 func (c *Cluster) InitProducer(
 	ctx context.Context, transactionalID string, _ time.Duration,
 ) (identity cluster.Identity, err error) {
+	// serve runs the function under the lock as one request, which a test can make fail.
 	err = c.serve(ctx, "InitProducerId", func() error {
 		p := c.mu.producers[transactionalID]
 		if p == nil || transactionalID == "" {
 			c.mu.ids++
-			p = &producer{Identity: cluster.Identity{ID: c.mu.ids, Epoch: -1}}
+			p = &producer{Identity: cluster.Identity{ID: c.mu.ids, Epoch: -1}} // completeTxn bumps it to 0
 			c.mu.producers[transactionalID] = p
 		}
 		if p.pendingMarkers > 0 {
@@ -75,7 +76,8 @@ type pendingMarker struct {
 	write   func()
 }
 
-// scheduleMarker calls write now, or after the delay that Lag specifies.
+// scheduleMarker calls write now, or after as many requests as the test's Lag function returns for
+// the topic. The empty topic stands for the group's offsets.
 func (c *Cluster) scheduleMarker(p *producer, topic string, write func()) {
 	if c.Lag == nil {
 		write()

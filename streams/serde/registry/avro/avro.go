@@ -58,6 +58,7 @@ func parse(s registry.Schema) (*avro.Schema, error) {
 	return parsed, nil
 }
 
+// laxNames accepts the names that Avro's Java library accepts, beyond those of the specification.
 func laxNames() avro.SchemaOpt { return avro.WithLaxNames(avro.JavaNaming) }
 
 // format implements registry.Format.
@@ -102,10 +103,12 @@ func (f format[T]) Encoder(s registry.Schema, _ bool) (func([]byte, T) ([]byte, 
 	if err != nil {
 		return nil, err
 	}
+	// The subject's schema is a union, of which the application's record is one branch.
 	if f.isRecord && len(branches) > 0 {
 		return f.branchEncoder(branches)
 	}
 	encode := format[T]{schema: writer}.Append
+	// Confluent's serdes write a value of the primitive type bytes without its length.
 	if !isBytes(writer) {
 		return encode, nil
 	}
@@ -139,7 +142,7 @@ func (f format[T]) Decoder(s registry.Schema, _ bool) (func([]byte) (T, error), 
 func (f format[T]) resolve(writer *avro.Schema) (func([]byte) (T, error), error) {
 	resolved, err := avro.Resolve(writer, f.schema)
 	if err == nil {
-		err = checkUnits(writer, f.schema)
+		err = checkUnits(writer, f.schema) // Avro's resolution ignores a change of a time unit
 	}
 	if err != nil {
 		return nil, fmt.Errorf("the application's schema is incompatible: %w", err)

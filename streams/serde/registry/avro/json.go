@@ -26,7 +26,7 @@ func NewJSONCodec(s registry.Schema) (registry.JSONCodec, error) {
 	if err != nil {
 		return registry.JSONCodec{}, err
 	}
-	root, err := newNode(schema.Root(), "", map[string]*node{})
+	root, err := newNode(schema.Root(), "" /* namespace */, map[string]*node{})
 	if err != nil {
 		return registry.JSONCodec{}, err
 	}
@@ -47,10 +47,10 @@ func outputBytesMax(inputBytes int) int { return min(1<<20+64*inputBytes, 32<<20
 
 func (c jsonCodec) toJSON(payload []byte) (text []byte, message string, err error) {
 	if c.root.Type == "bytes" {
-		payload = withLength(payload)
+		payload = withLength(payload) // Confluent's serdes omit the length of top-level bytes
 	}
 	p := printer{rest: payload, bytesMax: outputBytesMax(len(payload))}
-	p.print(c.root, 0)
+	p.print(c.root, 0 /* depth */)
 	if p.err == nil && len(p.rest) > 0 {
 		p.err = fmt.Errorf("%d bytes follow the Avro value, so it was written with another schema", len(p.rest))
 	}
@@ -69,7 +69,7 @@ func (c jsonCodec) writer(s registry.Selector) (func([]byte) ([]byte, error), er
 			return nil, errors.New("the data is not valid JSON: text follows the value")
 		}
 		e := encoder{isAvroJSON: s.AvroJSON, budget: outputBytesMax(len(text))}
-		payload, err := e.append(nil, c.root, v, 0)
+		payload, err := e.append(nil, c.root, v, 0 /* depth */)
 		if err == nil && c.root.Type == "bytes" {
 			payload = withoutLength(payload)
 		}

@@ -18,7 +18,8 @@ import (
 )
 
 // encoder converts parsed JSON to Avro's binary encoding. It also takes the Go values in which the
-// schema has its defaults.
+// schema has its defaults. A node is a type of the schema. Its children are its fields, branches or
+// item type, and indexes finds an enum symbol or a union branch by name.
 type encoder struct {
 	isAvroJSON bool // bytes have one character each, also those of a logical type
 	// budget is the work that remains, roughly in bytes. Trying the branches of nested unions can take
@@ -70,6 +71,7 @@ func kindOf(v any) jsonKind {
 	return numberKind
 }
 
+// spend charges the budget for v, without its nested values.
 func (e *encoder) spend(v any) error {
 	e.budget -= 4
 	switch v := v.(type) {
@@ -129,6 +131,8 @@ func (e *encoder) append(dst []byte, n *node, v any, depth int) ([]byte, error) 
 	return nil, fmt.Errorf("expected %s, got bytes", n.name)
 }
 
+// accepts reports whether n can be written from a JSON value of that kind: the usual kind of its
+// logical type, that of its underlying type, or a string such as "NaN" for a float.
 func (n *node) accepts(kind jsonKind) bool {
 	isFloat := n.Type == "float" || n.Type == "double"
 	return kind == n.kind() || kind == n.plainKind() || (isFloat && kind == stringKind)
@@ -241,7 +245,7 @@ func (e *encoder) appendArray(dst []byte, n *node, items []any, depth int) (_ []
 			return nil, within(fmt.Sprintf("[%d]", i), err)
 		}
 	}
-	return append(dst, 0), nil
+	return append(dst, 0), nil // an empty block ends the array
 }
 
 func (e *encoder) appendMap(dst []byte, n *node, entries map[string]any, depth int) (_ []byte, err error) {

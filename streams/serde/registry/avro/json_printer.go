@@ -13,7 +13,9 @@ import (
 	"strings"
 )
 
-// printer converts Avro's binary encoding to JSON. After an error it reads only zeros.
+// printer converts Avro's binary encoding to JSON. After an error it reads only zeros. A node is a
+// type of the schema, whose children are its fields, branches or item type. For a union, indexes
+// has the branches by name, and kinds counts them by JSON type.
 type printer struct {
 	rest     []byte
 	out      []byte
@@ -138,7 +140,7 @@ func (p *printer) printFloat(b []byte) {
 		p.out = appendQuoted(p.out, "Infinity")
 	case math.IsInf(v, -1):
 		p.out = appendQuoted(p.out, "-Infinity")
-	case 1e-6 <= size && size < 1e21:
+	case 1e-6 <= size && size < 1e21: // encoding/json uses no exponent in this range either
 		p.out = strconv.AppendFloat(p.out, v, 'f', -1, 8*len(b))
 	default:
 		p.out = strconv.AppendFloat(p.out, v, 'g', -1, 8*len(b))

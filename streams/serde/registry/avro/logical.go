@@ -57,7 +57,7 @@ const secondsPerDay = 24 * 60 * 60
 
 // timeAt returns the time that is a number of units after 1970.
 func timeAt(number int64, unit time.Duration) time.Time {
-	if unit > time.Second {
+	if unit > time.Second { // a date, in days
 		return time.Unix(number*secondsPerDay, 0).UTC()
 	}
 	perSecond := int64(time.Second / unit)
@@ -87,7 +87,7 @@ func parseTime(logical, text string) (int64, error) {
 		return 0, err
 	}
 	if strings.HasPrefix(logical, "time-") {
-		t = t.AddDate(1970, 0, 0)
+		t = t.AddDate(1970, 0, 0) // a time of day is parsed into year 0
 	}
 	number := t.Unix() / secondsPerDay
 	if unit < time.Second {
@@ -110,6 +110,7 @@ func formatDecimal(b []byte, scale int) (string, error) {
 // parseDecimal returns the bytes of a decimal of type s. It never rounds.
 func parseDecimal(text string, s *avro.SchemaNode) ([]byte, error) {
 	_, exponent, _ := strings.Cut(strings.ToLower(text), "e")
+	// A long text or a large exponent would make the conversion slow.
 	isBounded := len(text) <= 3*decimalDigitsMax && len(strings.TrimLeft(exponent, "+-")) <= 3
 	number := new(big.Rat)
 	ok := isBounded && strings.Trim(text, "0123456789.eE+-") == ""

@@ -25,6 +25,7 @@ type branch struct {
 // branchesOf returns the types of a union, or nil if s is not a union.
 func branchesOf(s *avro.Schema) (all []branch, err error) {
 	for _, node := range s.Root().Branches {
+		// laxNames accepts the names that Avro's Java library accepts.
 		schema, err := node.Schema(laxNames())
 		if err != nil {
 			return nil, fmt.Errorf("invalid Avro schema: %w", err)
@@ -103,7 +104,7 @@ func (f format[T]) branchDecoder(branches []branch) func([]byte) (T, error) {
 	for i, b := range branches {
 		err := f.unknownType(b.name)
 		if f.readsType(b.name) {
-			decoders[i], err = f.resolve(b.schema)
+			decoders[i], err = f.resolve(b.schema) // converts from the writer's schema
 		}
 		if err != nil {
 			decoders[i] = func([]byte) (v T, _ error) { return v, err }

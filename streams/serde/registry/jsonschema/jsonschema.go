@@ -53,6 +53,7 @@ func (format[T]) CanWrite(registry.Schema) bool { return true }
 
 func (format[T]) Aliases() []string { return nil }
 
+// Namer tells a registry.Union the record type of a document, which is the title of its schema.
 func (format[T]) Namer(s registry.Schema) (func([]byte) (string, error), error) {
 	var root struct {
 		Title        string
@@ -68,6 +69,7 @@ func (format[T]) Namer(s registry.Schema) (func([]byte) (string, error), error) 
 	return func([]byte) (string, error) { return root.Title, nil }, nil
 }
 
+// Encoder and Decoder validate only in external topics, which other applications also use.
 func (f format[T]) Encoder(s registry.Schema, external bool) (func([]byte, T) ([]byte, error), error) {
 	if !external || !f.validate {
 		return f.Append, nil

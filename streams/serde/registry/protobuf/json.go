@@ -39,6 +39,7 @@ func NewFileJSONCodec(file protoreflect.FileDescriptor) (registry.JSONCodec, err
 		return registry.JSONCodec{}, fmt.Errorf("invalid Protobuf schema: %w", err)
 	}
 	c := jsonCodec{file: file, types: dynamicpb.NewTypes(files)}
+	// The widths estimate the size of a message's JSON before it is produced.
 	c.widths.byType = map[protoreflect.FullName]int{}
 	for linked := range files.RangeFiles {
 		c.widths.add(linked.Messages())
@@ -71,6 +72,7 @@ type jsonCodec struct {
 const depthMax = 100
 
 func (c jsonCodec) toJSON(payload []byte) (text []byte, message string, err error) {
+	// A payload starts with a path: the indexes of its message and those around it in the file.
 	path, payload, err := cutIndexes(nil, payload)
 	if err != nil {
 		return nil, "", err
@@ -117,7 +119,7 @@ func (t *limitedTypes) FindMessageByURL(url string) (protoreflect.MessageType, e
 }
 
 func (c jsonCodec) writer(s registry.Selector) (func([]byte) ([]byte, error), error) {
-	path := []int{0}
+	path := []int{0} // the first message of the file
 	if s.Message != "" {
 		path = pathOf(c.file, s.Message)
 		if path == nil {
@@ -172,6 +174,7 @@ func compile(s registry.Schema) (protoreflect.FileDescriptor, error) {
 		if !ok {
 			return protocompile.SearchResult{}, fmt.Errorf("import %s: %w", path, fs.ErrNotExist)
 		}
+		// A schema is either the text of a .proto file or its descriptor in base64.
 		if _, err := base64.StdEncoding.DecodeString(text); err != nil {
 			return protocompile.SearchResult{Source: strings.NewReader(text)}, nil
 		}

@@ -15,7 +15,7 @@ type widths struct {
 func (w *widths) add(messages protoreflect.MessageDescriptors) {
 	for i := range messages.Len() {
 		m := messages.Get(i)
-		width := 2
+		width := 2 // the braces
 		for j := range m.Fields().Len() {
 			field := m.Fields().Get(j)
 			width += len(field.Name()) + len(`"":0,`)

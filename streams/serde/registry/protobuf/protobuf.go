@@ -66,6 +66,7 @@ func (format[T]) CheckKey() error      { return nil } // the encoding is determi
 
 func (format[T]) Aliases() []string { return nil }
 
+// Namer tells a registry.Union the full name of the message in a payload.
 func (format[T]) Namer(s registry.Schema) (func([]byte) (string, error), error) {
 	file, err := parse(s.Text)
 	if err != nil {
@@ -76,6 +77,7 @@ func (format[T]) Namer(s registry.Schema) (func([]byte) (string, error), error) 
 		if err != nil {
 			return "", err
 		}
+		// Clients disagree on whether the indexes count the generated entry types of map fields.
 		name := nameAt(file, path, false /* countEntries */)
 		if name == "" {
 			name = nameAt(file, path, true /* countEntries */)
@@ -97,6 +99,7 @@ func (f format[T]) Decode(b []byte) (T, error) {
 	return v, err
 }
 
+// CanWrite reports whether s declares the message.
 func (f format[T]) CanWrite(s registry.Schema) bool {
 	_, err := f.Encoder(s, false /* external */)
 	return err == nil
@@ -107,7 +110,7 @@ func (f format[T]) Encoder(s registry.Schema, _ bool) (func([]byte, T) ([]byte, 
 	if err != nil {
 		return nil, err
 	}
-	indexes := appendIndexes(nil, paths[0])
+	indexes := appendIndexes(nil, paths[0]) // counted without the entry types of maps
 	return func(dst []byte, v T) ([]byte, error) { return f.Append(append(dst, indexes...), v) }, nil
 }
 

@@ -105,8 +105,9 @@ func findMessage(s registry.Schema, message protoreflect.MessageDescriptor) (pat
 	return paths, nil
 }
 
-// nameAt returns the full name of the message at path in file, or "". Like messageAt, it can count
-// the entry types of maps.
+// nameAt returns the full name of the message at path in file, or "". A path has the index of a
+// top-level message, and then of each nested one. With countEntries, those indexes count the entry
+// types of maps.
 func nameAt(file *descriptorpb.FileDescriptorProto, path []int, countEntries bool) string {
 	name := file.GetPackage()
 	messages := file.GetMessageType()
