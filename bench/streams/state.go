@@ -69,6 +69,10 @@ func measureStartup(ctx context.Context, t *trial, rows int) (r resources, err e
 	if err := lines(uniform(max(rows, 1))).fill(ctx, t, t.name+".in", more); err != nil {
 		return r, err
 	}
+	brokerBefore, err := t.cpuTime() // filling the changelog is not part of the restoration
+	if err != nil {
+		return r, err
+	}
 	started := time.Now()
 	a, err := t.start("count")
 	if err != nil {
@@ -82,6 +86,7 @@ func measureStartup(ctx context.Context, t *trial, rows int) (r resources, err e
 	if r, err = a.resources(t); err != nil {
 		return r, err
 	}
+	r.broker -= brokerBefore
 	r.at = time.Time{}.Add(elapsed) // so that two results differ by their elapsed times
 	// The tally of the last counts in the output must equal the number of new words.
 	return r, flow{tally: func(last map[string]int64, _ int) int64 {

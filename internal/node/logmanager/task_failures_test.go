@@ -94,12 +94,18 @@ func TestStopReturnsFailures(t *testing.T) {
 		{"create", "cleanshutdown", syscall.EACCES},
 		{"create", "no such file", nil},
 	} {
-		disk, fails := failingDisk(tc.kind, tc.file, tc.err)
-		h := newHarness(t, disk, "/data,/other")
-		h.addDirtyPartition("t", 8)
-		fails.Store(true)
-		if err := h.Stop(0); !errors.Is(err, tc.err) {
-			t.Errorf("%s of %s: got %v, want %v", tc.kind, tc.file, err, tc.err)
-		}
+		// Virtual time stands still and one record rolls no segment, so only Stop syncs the log.
+		synctest.Test(t, func(t *testing.T) {
+			disk, fails := failingDisk(tc.kind, tc.file, tc.err)
+			h := newHarness(t, disk, "/data,/other")
+			p := h.addDirtyPartition("t", 0 /* records */)
+			changeSettings(p, func(s *partition.Settings) { s.FlushMs = time.Hour.Milliseconds() })
+			h.appendDuplicateKeys(p, 1)
+			synctest.Wait()
+			fails.Store(true)
+			if err := h.Stop(0); !errors.Is(err, tc.err) {
+				t.Errorf("%s of %s: got %v, want %v", tc.kind, tc.file, err, tc.err)
+			}
+		})
 	}
 }
