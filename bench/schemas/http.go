@@ -50,8 +50,23 @@ func (c *connection) exchange(request []byte, out io.Writer) error {
 		text, _ := io.ReadAll(resp.Body) // the status is the error
 		return fmt.Errorf("%.60q: %s: %.300s", request, resp.Status, text)
 	}
-	_, err = io.Copy(out, resp.Body)
-	return err
+	if _, err := io.Copy(out, resp.Body); err != nil {
+		return err
+	}
+	if resp.Close { // Moldau ends the connections of anonymous clients after ten seconds
+		return c.reconnect()
+	}
+	return nil
+}
+
+func (c *connection) reconnect() error {
+	_ = c.Close() // the server has already ended it
+	next, err := connect(c.RemoteAddr().String())
+	if err != nil {
+		return err
+	}
+	*c = *next
+	return nil
 }
 
 // repeat sends the requests in rotation on several connections, and returns the responses per second.
@@ -65,7 +80,7 @@ func repeat(ctx context.Context, address string, clients int, d time.Duration, r
 			if err != nil {
 				return err
 			}
-			defer c.Close()
+			defer func() { _ = c.Close() }() // closes the connection that c has by then
 			for time.Since(start) < d && ctx.Err() == nil {
 				if err := c.exchange(requests[sent.Add(1)%int64(len(requests))], io.Discard); err != nil {
 					return err
