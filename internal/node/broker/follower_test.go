@@ -371,6 +371,8 @@ func TestTruncationRestoresCompactedRecords(t *testing.T) {
 			c.kill(id)
 			c.start(id)
 		}
+		// Without a leader, the election would choose the former leader, whose log is the longest.
+		c.write(client, "other", "is in the new leader's epoch")
 		c.start(c.first)
 		c.awaitISR("t", 0, 3)
 		if got := c.batches(c.first); !bytes.Contains(got, []byte("survives")) {
