@@ -32,14 +32,15 @@ const (
 	// moldauVersionFeature versions Moldau's own rules for writing and replaying metadata. At level 1,
 	// partitions can have followers. At level 2, the log can hold ACLs, SCRAM credentials and quotas.
 	// At level 3, it can hold remote logs. At level 4, the objects of a topic can belong to another
-	// cluster. At level 5, it can hold the schema registry. A release that lacks the finalized level
-	// cannot register.
+	// cluster. At level 5, it can hold the schema registry. RELEASES.md lists the records of level 6. A
+	// release that lacks the finalized level cannot register.
 	moldauVersionFeature   = "moldau.version"
 	moldauVersion          = 1
 	moldauSecurityVersion  = 2
 	moldauTieringVersion   = 3
 	moldauOwnershipVersion = 4
 	moldauRegistryVersion  = 5
+	moldauVersion6         = 6
 )
 
 // SupportedFeatures returns the supported features and their level ranges, sorted by name.
@@ -114,6 +115,24 @@ func withSecurityRecords(im *metadata.Image, recs []schema.Record) []schema.Reco
 		return recs
 	}
 	return append([]schema.Record{SecurityLevel()}, recs...)
+}
+
+// checkNodesSupport returns an error while a node cannot read the records of a level of
+// moldau.version. what names their subject in the plural, such as "mirrors".
+func checkNodesSupport(im *metadata.Image, voters VoterVersions, level int16, what string) *apiError {
+	node := nodeWithout(im, voters, moldauVersionFeature, level)
+	if node != nil && im.Feature(moldauVersionFeature) < level {
+		return apiErrorf(errcode.UnsupportedVersion, "%s runs a release without %s: %s", node, what, node.remedy())
+	}
+	return nil
+}
+
+// withLevel returns recs, preceded by a level of moldau.version if they are the first to need it.
+func withLevel(im *metadata.Image, level int16, recs []schema.Record) []schema.Record {
+	if len(recs) == 0 || im.Feature(moldauVersionFeature) >= level {
+		return recs
+	}
+	return append([]schema.Record{&schema.FeatureLevel{Name: moldauVersionFeature, Level: level}}, recs...)
 }
 
 // UpdateFeatures changes finalized feature levels. It applies all updates or none (C-20).

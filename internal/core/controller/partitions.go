@@ -24,6 +24,9 @@ func CreatePartitions(
 			continue // a duplicate name gets only one result
 		}
 		topicRecs, apiErr := addPartitions(im, placer, &t, env)
+		if mirrorErr := checkNotMirrored(im.Topic(t.Topic)); mirrorErr != nil {
+			apiErr = mirrorErr
+		}
 		if slices.ContainsFunc(req.Topics[i+1:], isSameTopic) {
 			apiErr = apiErrorf(errcode.InvalidRequest, "the topic %.260q is in the request more than once", t.Topic)
 		}

@@ -101,6 +101,12 @@ func (ib *imageBuilder) apply(r schema.Record) {
 		ib.im.tombstones = ib.im.tombstones.remove(r.TopicID)
 	case *schema.RegistrySchema, *schema.RegistryVersion, *schema.RegistrySettings, *schema.RegistryContext:
 		ib.im.registry = ib.im.registry.apply(r)
+	case *schema.Mirror:
+		ib.setMirror(r)
+	case *schema.MirrorTopic:
+		ib.setMirrorTopic(r)
+	case *schema.MirrorPartition:
+		ib.setMirrorPartition(r)
 	}
 }
 
@@ -178,7 +184,7 @@ func (ib *imageBuilder) mutableTopic(id ident.TopicID) *Topic {
 	if t == nil {
 		return nil
 	}
-	clone := &Topic{t.Name, t.ID, slices.Clone(t.Partitions)}
+	clone := &Topic{t.Name, t.ID, slices.Clone(t.Partitions), t.Mirror}
 	ib.setTopic(clone)
 	return clone
 }

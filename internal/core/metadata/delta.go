@@ -74,6 +74,7 @@ type SetRemoteLog struct {
 
 // Reconfigure reports a change to a resource's config. It is emitted for topics that exist in both
 // Images, for this broker and the cluster-wide broker default, and for client metrics and groups.
+// It also reports a change to a topic's TopicMirror.
 type Reconfigure struct {
 	Resource Resource
 }
@@ -137,6 +138,11 @@ func (d *Delta) Steps(self ident.BrokerID) []Step {
 	for _, r := range resources {
 		if d.needsReconfigure(r, self) && !maps.Equal(d.Old.Config(r), d.New.Config(r)) {
 			steps = append(steps, Reconfigure{r})
+		}
+	}
+	for _, c := range changes {
+		if c.before != nil && c.after != nil && c.before.Mirror != c.after.Mirror {
+			steps = append(steps, Reconfigure{Resource{schema.TopicResource, c.name}})
 		}
 	}
 	return steps

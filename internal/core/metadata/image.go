@@ -34,6 +34,7 @@ type Image struct {
 	quotas      tree[QuotaEntity, map[string]float64]
 	acls        *acls
 	registry    *Registry
+	mirrors     tree[string, *schema.Mirror]
 	remoteLogs  tree[partitionKey, *RemoteLog]
 	stagedLogs  tree[partitionKey, *RemoteLog]               // sent by a restore and not yet in effect
 	tombstones  tree[ident.TopicID, *schema.RemoteTombstone] // deleted topics that may still have objects
@@ -58,6 +59,7 @@ func Empty() *Image {
 		quotas:      tree[QuotaEntity, map[string]float64]{compare: compareQuotaEntities},
 		acls:        emptyACLs(),
 		registry:    emptyRegistry(),
+		mirrors:     tree[string, *schema.Mirror]{compare: strings.Compare},
 		remoteLogs:  tree[partitionKey, *RemoteLog]{compare: comparePartitionKeys},
 		stagedLogs:  tree[partitionKey, *RemoteLog]{compare: comparePartitionKeys},
 		tombstones:  tree[ident.TopicID, *schema.RemoteTombstone]{compare: compareTopicIDs},
@@ -69,6 +71,7 @@ type Topic struct {
 	Name       string
 	ID         ident.TopicID
 	Partitions []*Partition
+	Mirror     *TopicMirror // nil unless a mirror has created the topic
 }
 
 // Partition is the registration of one partition. The first replica is the preferred leader.

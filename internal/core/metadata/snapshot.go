@@ -28,6 +28,7 @@ func (im *Image) Records() iter.Seq[schema.Record] {
 			remoteLogRecords(im.stagedLogs, true /* staged */, yield) &&
 			yieldAll(im.RemoteTombstones(), yield) &&
 			im.registry.records(yield) &&
+			yieldAll(im.Mirrors(), yield) &&
 			im.producerIDsRecord(yield) &&
 			im.historyRecord(yield) // identifies the changes behind the Image; must be last
 	}
@@ -90,6 +91,9 @@ func (im *Image) topicRecords(yield func(schema.Record) bool) bool {
 			if !yield(p.record(t.ID, int32(i))) {
 				return false
 			}
+		}
+		if !t.Mirror.records(yield) {
+			return false
 		}
 	}
 	return true

@@ -62,7 +62,7 @@ func (l *loader) environmentSettings(environ []string) []Setting {
 		case strings.HasPrefix(variable, "MOLDAU_"):
 			s.Key = keyOfVariable(strings.TrimPrefix(variable, "MOLDAU_"))
 			s.From = FromEnvironment
-			if _, known := Lookup(ScopeBroker, "moldau."+s.Key); known {
+			if _, _, known := LookupBroker("moldau." + s.Key); known {
 				s.Key = "moldau." + s.Key
 			}
 		default:

@@ -46,6 +46,8 @@ var hiddenKeys = []keyDef{
 		"Maximum bytes per second that throttled leaders send."},
 	{"log.initial.task.delay.ms", TypeLong, "30000", atLeast(0), static, noEffect,
 		"Delay after broker startup before background log tasks begin, in milliseconds."},
+	{mirrorConfigKey, TypeString, "", anyValue, static, implemented,
+		"File with the address and the client properties for the source of the mirror NAME."},
 	{"producer.id.expiration.check.interval.ms", TypeInt, "600000", atLeast(1), static, implemented,
 		"Interval between checks for expired producer IDs, in milliseconds."},
 	{"remote.log.index.file.cache.ttl.ms", TypeLong, "900000", atLeast(-1), static, noEffect,

@@ -17,8 +17,12 @@ const (
 	connectionRateKey = "max.connection.creation.rate"
 )
 
-// LookupBroker finds the broker key for a name that may have a listener prefix.
+// LookupBroker finds the broker key for a name that may have a listener prefix, or contain the name of
+// a mirror.
 func LookupBroker(name string) (k *Key, prefixed, ok bool) {
+	if _, isMirrorKey := mirrorOfKey(name); isMirrorKey {
+		name = mirrorConfigKey
+	}
 	k, ok = Lookup(ScopeBroker, baseName(name))
 	return k, strings.HasPrefix(name, listenerPrefix), ok
 }

@@ -43,6 +43,9 @@ func remoteSamples() []Message {
 		&RegistryVersion{"s", 1, 2, 3, true, false},
 		&RegistrySettings{"s", "{}", "IMPORT"},
 		&RegistryContext{".c", -5},
+		&Mirror{Name: "m", SourceClusterID: "c", ProducerMask: 7, Topics: []string{".*"}, Groups: []string{"g"}},
+		&MirrorTopic{Mirror: "m", State: Promoting, Failover: true, ChangedMs: 3, Stopped: "why"},
+		&MirrorPartition{Partition: 2, Stopped: "why", Skipped: []OffsetRange{{Start: 1, End: 4}}},
 	}
 }
 

@@ -52,6 +52,9 @@ const (
 	RegistryVersionType       Type = 10005 // sets or removes a version of a subject
 	RegistrySettingsType      Type = 10006 // the config and mode of a subject, a context or the registry
 	RegistryContextType       Type = 10007 // the counter of schema IDs of a context, a namespace of subjects
+	MirrorType                Type = 10008 // sets or removes a mirror
+	MirrorTopicType           Type = 10009 // the source and state of a mirrored topic
+	MirrorPartitionType       Type = 10010 // why a mirrored partition has stopped, and what it has skipped
 )
 
 // Record is one metadata record: a pointer to one of the structs of this package.
@@ -103,6 +106,9 @@ var recordTypes = map[Type]struct {
 	RegistryVersionType:          {0, func() Record { return new(RegistryVersion) }},
 	RegistrySettingsType:         {0, func() Record { return new(RegistrySettings) }},
 	RegistryContextType:          {0, func() Record { return new(RegistryContext) }},
+	MirrorType:                   {0, func() Record { return new(Mirror) }},
+	MirrorTopicType:              {0, func() Record { return new(MirrorTopic) }},
+	MirrorPartitionType:          {0, func() Record { return new(MirrorPartition) }},
 }
 
 // Append appends the encoding of r, in the newest version of its type, to dst and returns the

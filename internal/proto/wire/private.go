@@ -49,6 +49,9 @@ const (
 	// AccessRegistry carries a request of the schema registry to the active controller. node/cluster
 	// defines its JSON bodies.
 	AccessRegistry Key = 10070
+	// MirrorStatus asks a broker about the mirrored partitions that it leads. Its bodies are those of
+	// [MirrorStatusTag].
+	MirrorStatus Key = 10080
 )
 
 // privateKeyNames lists the private keys.
@@ -68,6 +71,7 @@ var privateKeyNames = map[Key]string{
 	WriteDeadLetters:     "WriteDeadLetters",
 	LoadSharePartitions:  "LoadSharePartitions",
 	AccessRegistry:       "AccessRegistry",
+	MirrorStatus:         "MirrorStatus",
 }
 
 // Private reports whether k is one of the private keys.
@@ -166,7 +170,7 @@ type HelloMessage struct {
 
 const (
 	// MoldauVersionMax is the highest level of the feature moldau.version that this release supports.
-	MoldauVersionMax = 5
+	MoldauVersionMax = 6
 	// remoteLogsVersion is the level that encodedHello.ReadsRemoteLogs stands for: the node can
 	// read the metadata records of tiered storage.
 	remoteLogsVersion = 3

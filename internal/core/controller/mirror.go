@@ -1,0 +1,320 @@
+package controller
+
+import (
+	"encoding/binary"
+	"maps"
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// skippedRangesMax limits the ranges of skipped offsets that the metadata keeps for a partition.
+const skippedRangesMax = 8
+
+// ChangeMirror decides a change of a mirror or its topics (ADR 0069). now is the cluster's time.
+func ChangeMirror(
+	im *metadata.Image, c *wire.MirrorChange, env Env, now time.Time,
+) (wire.MirrorResult, []schema.Record) {
+	recs, apiErr := changeMirror(im, c, env, now)
+	if apiErr != nil {
+		return wire.MirrorResult{Code: apiErr.code, Message: apiErr.message}, nil
+	}
+	return wire.MirrorResult{}, recs
+}
+
+func changeMirror(im *metadata.Image, c *wire.MirrorChange, env Env, now time.Time) ([]schema.Record, *apiError) {
+	if c.Op == wire.CreateMirror {
+		return createMirror(im, c, env)
+	}
+	if im.Mirror(c.Mirror) == nil {
+		return nil, apiErrorf(errcode.ResourceNotFound, "there is no mirror %.100q", c.Mirror)
+	}
+	switch c.Op {
+	case wire.DeleteMirror:
+		return deleteMirror(im, c.Mirror)
+	case wire.AddMirrorTopic:
+		return addMirrorTopic(im, c, env, now)
+	case wire.SetMirrorState:
+		return setMirrorState(im, c, env, now)
+	case wire.StopMirrorTopic:
+		return stopMirrorTopic(im, c)
+	case wire.StopMirrorPartition, wire.SkipMirrorOffsets:
+		return changeMirrorPartition(im, c)
+	case wire.ResumeMirrorTopics:
+		return resumeMirrorTopics(im, c)
+	}
+	return nil, apiErrorf(errcode.InvalidRequest, "the active controller does not know the mirror operation %.100q", c.Op)
+}
+
+func createMirror(im *metadata.Image, c *wire.MirrorChange, env Env) ([]schema.Record, *apiError) {
+	if apiErr := checkNodesSupport(im, env.VoterVersions, moldauVersion6, "mirrors"); apiErr != nil {
+		return nil, apiErr
+	}
+	if err := config.CheckMirrorName(c.Mirror); err != nil {
+		return nil, apiErrorf(errcode.InvalidRequest, "%v", err)
+	}
+	for _, pattern := range slices.Concat(c.TopicPatterns, c.GroupPatterns) {
+		if _, err := regexp.Compile(pattern); err != nil {
+			return nil, apiErrorf(errcode.InvalidRegularExpression, "%.300v", err)
+		}
+	}
+	switch c.SourceClusterID {
+	case "":
+		return nil, apiErrorf(errcode.InvalidRequest, "the source of mirror %q has no cluster ID", c.Mirror)
+	case env.ClusterID:
+		return nil, apiErrorf(errcode.InvalidRequest, "the source of mirror %q has the ID of this cluster, %s",
+			c.Mirror, env.ClusterID)
+	}
+	if m := im.Mirror(c.Mirror); m != nil {
+		samePatterns := slices.Equal(m.Topics, c.TopicPatterns) && slices.Equal(m.Groups, c.GroupPatterns)
+		if samePatterns && m.SourceClusterID == c.SourceClusterID {
+			return nil, nil
+		}
+		return nil, apiErrorf(errcode.DuplicateResource, "the mirror %q already exists, with other settings", c.Mirror)
+	}
+	m := &schema.Mirror{
+		Name:            c.Mirror,
+		SourceClusterID: c.SourceClusterID,
+		ProducerMask:    producerMask(env.NewTopicID()),
+		Topics:          c.TopicPatterns,
+		Groups:          c.GroupPatterns,
+	}
+	return withLevel(im, moldauVersion6, []schema.Record{m}), nil
+}
+
+// producerMask returns 53 bits, which JSON tools show exactly. The highest is set, so that no ID that a
+// source has counted up to becomes one that this cluster will count up to. The others are random, so that
+// the masks in a chain of mirrors do not cancel out.
+func producerMask(random ident.UUID) int64 {
+	const highest = 1 << 52
+	return highest | int64(binary.BigEndian.Uint64(random[8:])%highest)
+}
+
+func deleteMirror(im *metadata.Image, name string) ([]schema.Record, *apiError) {
+	var recs []schema.Record
+	for t := range im.MirrorTopics(name) {
+		if t.Mirror.ReadOnly() {
+			return nil, apiErrorf(errcode.PolicyViolation,
+				"the mirror %q still has the topic %q: promote, fail over or delete its topics first", name, t.Name)
+		}
+		released := t.Mirror.MirrorTopic
+		released.Mirror = ""
+		recs = append(recs, &released)
+	}
+	return append(recs, &schema.Mirror{Name: name, Remove: true}), nil
+}
+
+// addMirrorTopic creates a topic and marks it in one entry, so that no client can write to it in between.
+func addMirrorTopic(im *metadata.Image, c *wire.MirrorChange, env Env, now time.Time) ([]schema.Record, *apiError) {
+	if ident.IsInternalTopic(c.Topic) {
+		return nil, apiErrorf(errcode.InvalidTopicException, "the internal topic %s cannot be mirrored", c.Topic)
+	}
+	if c.Partitions < 1 {
+		return nil, apiErrorf(errcode.InvalidPartitions, "a mirrored topic cannot have %d partitions", c.Partitions)
+	}
+	if t := im.Topic(c.Topic); t != nil {
+		return addMirrorPartitions(im, t, c, env)
+	}
+	req := kmsg.NewCreateTopicsRequestTopic()
+	req.Topic = c.Topic
+	req.NumPartitions = c.Partitions
+	req.ReplicationFactor = -1
+	if c.ReplicationFactor != 0 {
+		req.ReplicationFactor = c.ReplicationFactor
+	}
+	for _, name := range slices.Sorted(maps.Keys(c.Configs)) {
+		value := c.Configs[name]
+		req.Configs = append(req.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: &value})
+	}
+	creator := topicCreator{im: im, env: env, placer: newReplicaPlacer(im)}
+	created, apiErr := creator.create(&req, 1 /* occurrences */)
+	if apiErr != nil {
+		return nil, apiErr
+	}
+	return append(creator.recs, &schema.MirrorTopic{
+		TopicID:       created.TopicID,
+		Mirror:        c.Mirror,
+		SourceTopicID: c.SourceTopicID,
+		State:         schema.Mirroring,
+		ChangedMs:     now.UnixMilli(),
+	}), nil
+}
+
+func addMirrorPartitions(
+	im *metadata.Image, t *metadata.Topic, c *wire.MirrorChange, env Env,
+) ([]schema.Record, *apiError) {
+	switch {
+	case t.Mirror == nil || t.Mirror.Mirror != c.Mirror:
+		return nil, apiErrorf(errcode.TopicAlreadyExists,
+			"the topic %q already exists in this cluster, and does not belong to the mirror %q", t.Name, c.Mirror)
+	case int(c.Partitions) <= len(t.Partitions):
+		return nil, nil
+	case !t.Mirror.Copies():
+		return nil, apiErrorf(errcode.PolicyViolation, "the topic %q is %s", t.Name, t.Mirror.State)
+	case !t.Mirror.SourceTopicID.IsZero() && t.Mirror.SourceTopicID != c.SourceTopicID:
+		return nil, apiErrorf(errcode.InconsistentTopicID, "the source has recreated the topic %q", t.Name)
+	}
+	req := kmsg.CreatePartitionsRequestTopic{Topic: t.Name, Count: c.Partitions}
+	return addPartitions(im, newReplicaPlacer(im), &req, env)
+}
+
+// mirrorTopics returns the topics that c names, each once.
+func mirrorTopics(im *metadata.Image, c *wire.MirrorChange) ([]*metadata.Topic, *apiError) {
+	var topics []*metadata.Topic
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(c.Topics))) {
+		t := im.Topic(name)
+		if t == nil || t.Mirror == nil || t.Mirror.Mirror != c.Mirror {
+			return nil, apiErrorf(errcode.UnknownTopicOrPartition, "the mirror %q has no topic %.260q", c.Mirror, name)
+		}
+		topics = append(topics, t)
+	}
+	return topics, nil
+}
+
+// setMirrorState changes the state of topics and raises their leader epochs. Each epoch therefore has one
+// writer, and a response or a status from an earlier state is recognized by its epoch.
+func setMirrorState(im *metadata.Image, c *wire.MirrorChange, env Env, now time.Time) ([]schema.Record, *apiError) {
+	topics, apiErr := mirrorTopics(im, c)
+	if apiErr != nil {
+		return nil, apiErr
+	}
+	batch := newChangeBatch(im, env.Sessions)
+	for _, t := range topics {
+		next := t.Mirror.MirrorTopic
+		next.State = c.State
+		next.Failover = next.Failover || (c.Failover && t.Mirror.ReadOnly())
+		if next == t.Mirror.MirrorTopic {
+			continue
+		}
+		if !canBecome(t.Mirror.State, &next) {
+			return nil, apiErrorf(errcode.PolicyViolation, "the topic %q is %s and cannot become %.20s",
+				t.Name, t.Mirror.State, c.State)
+		}
+		next.ChangedMs = now.UnixMilli()
+		batch.recs = append(batch.recs, &next)
+		for index := range t.Partitions {
+			change := batch.change(t, int32(index))
+			change.bumpLeaderEpoch = true
+			change.commit()
+		}
+	}
+	if batch.full() {
+		return nil, apiErrorf(errcode.PolicyViolation, "the topics have too many partitions for one change: name fewer")
+	}
+	return batch.recs, nil
+}
+
+// canBecome reports whether a topic may go from a state to next.
+func canBecome(from schema.MirrorState, next *schema.MirrorTopic) bool {
+	switch next.State {
+	case schema.Mirroring: // abort markers have taken offsets that the source uses for other records
+		return from == schema.Promoting && !next.Failover
+	case schema.Promoting:
+		return from != schema.Promoted
+	case schema.Promoted:
+		return from == schema.Promoting
+	}
+	return false
+}
+
+// copiedTopic returns the topic with c.TopicID if the mirror is copying it.
+func copiedTopic(im *metadata.Image, c *wire.MirrorChange) (*metadata.Topic, *apiError) {
+	t := im.TopicByID(c.TopicID)
+	if t == nil || !t.Mirror.Copies() || t.Mirror.Mirror != c.Mirror {
+		return nil, apiErrorf(errcode.UnknownTopicID, "the mirror %q copies no topic with the ID %s", c.Mirror, c.TopicID)
+	}
+	return t, nil
+}
+
+func stopMirrorTopic(im *metadata.Image, c *wire.MirrorChange) ([]schema.Record, *apiError) {
+	t, apiErr := copiedTopic(im, c)
+	if apiErr != nil || t.Mirror.Stopped != "" { // the first reason stays
+		return nil, apiErr
+	}
+	stopped := t.Mirror.MirrorTopic
+	stopped.Stopped = c.Reason
+	return []schema.Record{&stopped}, nil
+}
+
+func changeMirrorPartition(im *metadata.Image, c *wire.MirrorChange) ([]schema.Record, *apiError) {
+	t, apiErr := copiedTopic(im, c)
+	if apiErr != nil {
+		return nil, apiErr
+	}
+	if c.Partition < 0 || int(c.Partition) >= len(t.Partitions) {
+		return nil, apiErrorf(errcode.UnknownTopicOrPartition, "the topic %q has no partition %d", t.Name, c.Partition)
+	}
+	if epoch := t.Partitions[c.Partition].LeaderEpoch; epoch != c.LeaderEpoch {
+		return nil, apiErrorf(errcode.FencedLeaderEpoch, "the leader epoch is %d, not %d", epoch, c.LeaderEpoch)
+	}
+	p := t.Mirror.Partitions[c.Partition]
+	p.TopicID = t.ID
+	p.Partition = c.Partition
+	if c.Op == wire.SkipMirrorOffsets {
+		p.Skipped = withRange(p.Skipped, c.Skipped)
+	} else if p.Stopped == "" {
+		p.Stopped = c.Reason
+	}
+	return []schema.Record{&p}, nil
+}
+
+// withRange returns the latest of ranges and r. It merges those that touch, and does not modify ranges.
+func withRange(ranges []schema.OffsetRange, r schema.OffsetRange) []schema.OffsetRange {
+	var result []schema.OffsetRange
+	for _, old := range ranges {
+		if old.End < r.Start || old.Start > r.End {
+			result = append(result, old)
+		} else {
+			r = schema.OffsetRange{Start: min(r.Start, old.Start), End: max(r.End, old.End)}
+		}
+	}
+	result = append(result, r)
+	return result[max(len(result)-skippedRangesMax, 0):]
+}
+
+// resumeMirrorTopics raises the leader epochs of the stopped partitions, so that their leaders compare
+// the logs with the source's again.
+func resumeMirrorTopics(im *metadata.Image, c *wire.MirrorChange) ([]schema.Record, *apiError) {
+	topics, apiErr := mirrorTopics(im, c)
+	if apiErr != nil {
+		return nil, apiErr
+	}
+	batch := newChangeBatch(im, nil /* sessions */)
+	for _, t := range topics {
+		if resumed := t.Mirror.MirrorTopic; resumed.Stopped != "" {
+			resumed.Stopped = ""
+			batch.recs = append(batch.recs, &resumed)
+		}
+		for index := range int32(len(t.Partitions)) {
+			if t.Mirror.StopReason(index) == "" {
+				continue
+			}
+			if p := t.Mirror.Partitions[index]; p.Stopped != "" {
+				p.Stopped = ""
+				batch.recs = append(batch.recs, &p)
+			}
+			change := batch.change(t, index)
+			change.bumpLeaderEpoch = true
+			change.commit()
+		}
+	}
+	return batch.recs, nil
+}
+
+// checkNotMirrored returns an error for a topic whose partitions only its mirror may add.
+func checkNotMirrored(t *metadata.Topic) *apiError {
+	if t == nil || !t.Mirror.ReadOnly() {
+		return nil
+	}
+	return apiErrorf(errcode.PolicyViolation,
+		"the topic %q gets its partitions from the mirror %q: add them in the source", t.Name, t.Mirror.Mirror)
+}

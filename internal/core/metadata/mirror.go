@@ -1,0 +1,101 @@
+package metadata
+
+import (
+	"iter"
+	"maps"
+	"slices"
+
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// TopicMirror is the state of a topic that a mirror has created. It outlives the promotion, because the
+// log keeps the gaps of its source. A nil TopicMirror is that of an ordinary topic.
+type TopicMirror struct {
+	schema.MirrorTopic
+	// Partitions has only the partitions that have stopped or skipped offsets.
+	Partitions map[int32]schema.MirrorPartition
+}
+
+// Copies reports whether the mirror may append to the topic.
+func (m *TopicMirror) Copies() bool { return m != nil && m.State == schema.Mirroring }
+
+// ReadOnly reports whether clients and the broker itself must leave the topic's records unchanged.
+func (m *TopicMirror) ReadOnly() bool { return m != nil && m.State != schema.Promoted }
+
+// StopReason returns why a partition, or its whole topic, is not copied any more, or "".
+func (m *TopicMirror) StopReason(partition int32) string {
+	if m.Stopped != "" {
+		return m.Stopped
+	}
+	return m.Partitions[partition].Stopped
+}
+
+// Mirror returns the mirror with the given name, or nil.
+func (im *Image) Mirror(name string) *schema.Mirror {
+	m, _ := im.mirrors.get(name)
+	return m
+}
+
+// Mirrors iterates over all mirrors in name order.
+func (im *Image) Mirrors() iter.Seq[*schema.Mirror] { return values(im.mirrors.all()) }
+
+// MirrorTopics iterates in name order over the topics of a mirror, including the promoted ones.
+func (im *Image) MirrorTopics(name string) iter.Seq[*Topic] {
+	return func(yield func(*Topic) bool) {
+		for t := range im.Topics() {
+			if t.Mirror != nil && t.Mirror.Mirror == name && !yield(t) {
+				return
+			}
+		}
+	}
+}
+
+func (ib *imageBuilder) setMirror(r *schema.Mirror) {
+	if r.Remove {
+		ib.im.mirrors = ib.im.mirrors.remove(r.Name)
+	} else {
+		ib.im.mirrors = ib.im.mirrors.set(r.Name, r)
+	}
+}
+
+func (ib *imageBuilder) setMirrorTopic(r *schema.MirrorTopic) {
+	t := ib.mutableTopic(r.TopicID)
+	if t == nil {
+		return
+	}
+	var next TopicMirror
+	if t.Mirror != nil {
+		next = *t.Mirror
+	}
+	next.MirrorTopic = *r
+	t.Mirror = &next
+}
+
+func (ib *imageBuilder) setMirrorPartition(r *schema.MirrorPartition) {
+	t := ib.mutableTopic(r.TopicID)
+	if t == nil || t.Mirror == nil {
+		return
+	}
+	next := *t.Mirror
+	next.Partitions = map[int32]schema.MirrorPartition{}
+	maps.Copy(next.Partitions, t.Mirror.Partitions)
+	next.Partitions[r.Partition] = *r
+	t.Mirror = &next
+}
+
+// records yields the records that rebuild m, and reports whether the iteration should continue.
+func (m *TopicMirror) records(yield func(schema.Record) bool) bool {
+	if m == nil {
+		return true
+	}
+	if !yield(&m.MirrorTopic) {
+		return false
+	}
+	for _, index := range slices.Sorted(maps.Keys(m.Partitions)) {
+		p := m.Partitions[index]
+		if !yield(&p) {
+			return false
+		}
+	}
+	return true
+}

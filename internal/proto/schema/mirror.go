@@ -1,0 +1,99 @@
+package schema
+
+import (
+	"fmt"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
+)
+
+// Mirror creates, replaces or removes a mirror, which copies topics from another cluster (ADR 0069).
+type Mirror struct {
+	Name            string
+	SourceClusterID string
+	// ProducerMask is XORed with the producer ID of each copied batch. It is random and never changes.
+	ProducerMask int64
+	// Topics and Groups are regular expressions for whole names in the source.
+	Topics, Groups []string
+	Remove         bool
+}
+
+// Type is MirrorType.
+func (*Mirror) Type() Type { return MirrorType }
+
+func (m *Mirror) fields(c *codec) {
+	c.string(&m.Name)
+	c.string(&m.SourceClusterID)
+	int64Field(c, &m.ProducerMask)
+	array(c, &m.Topics, 1 /* minBytes */, c.string)
+	array(c, &m.Groups, 1 /* minBytes */, c.string)
+	c.bool(&m.Remove)
+	c.tags()
+}
+
+// MirrorState says who may append to a topic that a mirror has created.
+type MirrorState string
+
+// The states, in the order in which a topic passes them.
+const (
+	Mirroring MirrorState = "mirroring" // only the mirror appends
+	Promoting MirrorState = "promoting" // neither the mirror nor clients append
+	Promoted  MirrorState = "promoted"  // only clients append
+)
+
+// MirrorTopic sets a topic's relation to its source.
+type MirrorTopic struct {
+	TopicID       ident.TopicID
+	Mirror        string        // empty once the mirror is deleted
+	SourceTopicID ident.TopicID // zero if the source has no topic IDs
+	State         MirrorState
+	// Failover means that the promotion does not wait for the source. The leaders abort the open
+	// transactions, so the topic cannot return to Mirroring.
+	Failover  bool
+	ChangedMs int64  // when State was set, in Unix milliseconds
+	Stopped   string // why no partition is copied any more, or empty
+}
+
+// Type is MirrorTopicType.
+func (*MirrorTopic) Type() Type { return MirrorTopicType }
+
+func (t *MirrorTopic) fields(c *codec) {
+	c.uuid(&t.TopicID)
+	c.string(&t.Mirror)
+	c.uuid(&t.SourceTopicID)
+	c.string((*string)(&t.State))
+	c.bool(&t.Failover)
+	int64Field(c, &t.ChangedMs)
+	c.string(&t.Stopped)
+	c.tags()
+}
+
+// MirrorPartition sets what has gone wrong in the copy of a partition.
+type MirrorPartition struct {
+	TopicID   ident.TopicID
+	Partition int32
+	Stopped   string        // why the partition is not copied any more, or empty
+	Skipped   []OffsetRange // the latest offsets that the source deleted before they were copied
+}
+
+// OffsetRange is the offsets from Start to End, exclusive.
+type OffsetRange struct {
+	Start moldau.Offset `json:"start"`
+	End   moldau.Offset `json:"end"`
+}
+
+func (r OffsetRange) String() string { return fmt.Sprintf("%d to %d", r.Start, r.End-1) }
+
+// Type is MirrorPartitionType.
+func (*MirrorPartition) Type() Type { return MirrorPartitionType }
+
+func (p *MirrorPartition) fields(c *codec) {
+	c.uuid(&p.TopicID)
+	int32Field(c, &p.Partition)
+	c.string(&p.Stopped)
+	array(c, &p.Skipped, 16 /* minBytes */, func(r *OffsetRange) {
+		int64Field(c, &r.Start)
+		int64Field(c, &r.End)
+	})
+	c.tags()
+}

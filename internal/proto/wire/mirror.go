@@ -1,0 +1,149 @@
+package wire
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
+	records "github.com/moldau/moldau/internal/proto/schema"
+)
+
+const (
+	// MirrorChangeTag is the tagged field of UpdateFeatures that holds a MirrorChange, and in the
+	// response a MirrorResult, as JSON. That request reaches the active controller from any node, and
+	// needs ALTER on the cluster.
+	MirrorChangeTag = 10090
+	// MirrorStatusTag is the tagged field of DescribeLogDirs that holds the name of a mirror, or nothing
+	// for all. In the response it holds a JSON array with the MirrorPartitionStatus of each partition
+	// that the broker leads.
+	MirrorStatusTag = 10091
+)
+
+// MirrorOp is the kind of a MirrorChange. Repeating a change does no harm.
+type MirrorOp string
+
+// The operations, with the fields of MirrorChange that each reads in addition to Mirror.
+const (
+	// CreateMirror reads SourceClusterID, TopicPatterns and GroupPatterns.
+	CreateMirror MirrorOp = "create"
+	// DeleteMirror requires that all topics are promoted or deleted.
+	DeleteMirror MirrorOp = "delete"
+	// AddMirrorTopic creates Topic with SourceTopicID, Partitions and Configs, or adds partitions to it.
+	AddMirrorTopic MirrorOp = "add-topic"
+	// SetMirrorState gives all Topics the State, with Failover, or changes none.
+	SetMirrorState MirrorOp = "set-state"
+	// StopMirrorTopic stops the topic with TopicID for a Reason.
+	StopMirrorTopic MirrorOp = "stop-topic"
+	// StopMirrorPartition stops Partition of the topic with TopicID for a Reason.
+	StopMirrorPartition MirrorOp = "stop-partition"
+	// SkipMirrorOffsets notes that Partition of the topic with TopicID lacks the offsets Skipped.
+	SkipMirrorOffsets MirrorOp = "skip"
+	// ResumeMirrorTopics clears the stop reasons of Topics. A cause that persists stops them again.
+	ResumeMirrorTopics MirrorOp = "resume"
+)
+
+// MirrorChange asks the active controller to change a mirror or its topics.
+type MirrorChange struct {
+	Op     MirrorOp `json:"op"`
+	Mirror string   `json:"mirror"`
+
+	SourceClusterID string   `json:"sourceClusterId,omitempty"`
+	TopicPatterns   []string `json:"topicPatterns,omitempty"`
+	GroupPatterns   []string `json:"groupPatterns,omitempty"`
+
+	Topic         string            `json:"topic,omitempty"`
+	SourceTopicID ident.TopicID     `json:"sourceTopicId,omitzero"`
+	Partitions    int32             `json:"partitions,omitempty"`
+	Configs       map[string]string `json:"configs,omitempty"`
+	// ReplicationFactor is that of a new topic, or 0 for default.replication.factor.
+	ReplicationFactor int16 `json:"replicationFactor,omitempty"`
+
+	Topics   []string            `json:"topics,omitempty"`
+	State    records.MirrorState `json:"state,omitempty"`
+	Failover bool                `json:"failover,omitempty"`
+
+	TopicID   ident.TopicID `json:"topicId,omitzero"`
+	Partition int32         `json:"partition,omitempty"`
+	// LeaderEpoch fences a change of one partition, so that a former leader cannot make it.
+	LeaderEpoch ident.LeaderEpoch   `json:"leaderEpoch,omitempty"`
+	Reason      string              `json:"reason,omitempty"`
+	Skipped     records.OffsetRange `json:"skipped,omitzero"`
+}
+
+// MirrorResult is the outcome of a MirrorChange.
+type MirrorResult struct {
+	Code    errcode.Code `json:"code,omitempty"`
+	Message string       `json:"message,omitempty"`
+}
+
+// Error returns the message of a change that has failed.
+func (r *MirrorResult) Error() string { return fmt.Sprintf("%s (%s)", r.Message, r.Code) }
+
+// NewMirrorRequest returns the request that carries c.
+func NewMirrorRequest(c *MirrorChange) *kmsg.UpdateFeaturesRequest {
+	req := kmsg.NewPtrUpdateFeaturesRequest()
+	req.Version = 1
+	encoded, _ := json.Marshal(c) // strings, integers and UUIDs always encode
+	req.UnknownTags.Set(MirrorChangeTag, encoded)
+	return req
+}
+
+// MirrorError returns the error in the response to a request from NewMirrorRequest, or nil. It is a
+// *MirrorResult if the cluster has given an error code.
+func MirrorError(response kmsg.Response) error {
+	resp := response.(*kmsg.UpdateFeaturesResponse)
+	result := &MirrorResult{Code: errcode.Code(resp.ErrorCode)}
+	if resp.ErrorMessage != nil {
+		result.Message = *resp.ErrorMessage
+	}
+	if result.Code != errcode.None {
+		return result
+	}
+	encoded := TaggedField(&resp.UnknownTags, MirrorChangeTag)
+	if encoded == nil {
+		return errors.New("the cluster does not support mirrors; it must run a current build of Moldau")
+	}
+	if err := json.Unmarshal(encoded, result); err != nil {
+		return fmt.Errorf("%w: result of a mirror change: %w", ErrMalformed, err)
+	}
+	if result.Code != errcode.None {
+		return result
+	}
+	return nil
+}
+
+// MirrorPartitionStatus is a leader's view of a partition of a mirror.
+type MirrorPartitionStatus struct {
+	Mirror      string              `json:"mirror"`
+	Topic       string              `json:"topic"`
+	Partition   int32               `json:"partition"`
+	Leader      ident.BrokerID      `json:"leader"`
+	LeaderEpoch ident.LeaderEpoch   `json:"leaderEpoch"`
+	State       records.MirrorState `json:"state"`
+
+	LogStart      moldau.Offset `json:"logStartOffset"`
+	HighWatermark moldau.Offset `json:"highWatermark"`
+	LogEnd        moldau.Offset `json:"logEndOffset"`
+	// Settled reports that all records of the log are committed, and no transaction is open.
+	Settled bool `json:"settled"`
+
+	// SourceEnd is the source's high watermark at LastContact. It is -1, and LastContact is zero, if
+	// this broker has had no response for the partition since it became the leader.
+	SourceEnd   moldau.Offset `json:"sourceEndOffset"`
+	LastContact time.Time     `json:"lastContact,omitzero"`
+	// LagRecords is the number of offsets from HighWatermark to SourceEnd, or 0 if that is unknown.
+	LagRecords int64 `json:"lagRecords"`
+	// LagSeconds is the time since the source was last known to have nothing beyond HighWatermark. It
+	// keeps growing while the source is unreachable.
+	LagSeconds float64 `json:"lagSeconds"`
+
+	Skipped []records.OffsetRange `json:"skipped,omitempty"` // deleted by the source before they were copied
+	Stopped string                `json:"stopped,omitempty"` // why copying has ended until an operator acts
+	Problem string                `json:"problem,omitempty"` // why the last attempt failed; it is repeated
+}
