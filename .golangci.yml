@@ -45,7 +45,7 @@ linters:
       # Only the broker must use kit/env. Clients and test helpers use the real clock and operating system.
       - path-except: ^internal/
         linters: [forbidigo]
-      - path: ^internal/(admin|cli|console|loadgen|recordjson|restproxy|testkit)/
+      - path: ^internal/(admin|cli|console|loadgen|postgres|recordjson|restproxy|testkit)/
         linters: [forbidigo]
       # The simulator's command reports its progress in real time.
       - path: ^internal/sim/simulate/

@@ -11,7 +11,7 @@ import (
 // names is listed after them.
 var commandGroups = []struct{ title, commands string }{
 	{"Run brokers", "serve dev demo"},
-	{"Topics and records", "topic produce consume group queue schema streams txn"},
+	{"Topics and records", "topic produce consume group queue schema streams pg txn"},
 	{"Operate a cluster", "cluster config apply export backup tier import"},
 	{"Secure a cluster", "security user acl quota"},
 	{"Diagnose", "debug log bench"},

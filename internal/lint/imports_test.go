@@ -38,7 +38,7 @@ const (
 	pureCode  = ".$ internal/proto internal/kit/must internal/kit/redact internal/kit/saturate"
 	// clients are the directories whose code talks to brokers through the protocol.
 	clients = "bench internal/admin internal/cli internal/console internal/loadgen internal/restproxy " +
-		"internal/testkit moldautest"
+		"internal/postgres internal/testkit moldautest"
 	// testKit may be imported by the tests of every layer.
 	testKit = "internal/testkit"
 	// belowNode are the directories that only the broker and its tools use.
@@ -168,6 +168,12 @@ var importRules = []importRule{
 		reason:         "the REST proxy is a Kafka client, so that it cannot bypass the ACLs and quotas",
 	},
 	{
+		layer:          "internal/postgres",
+		mayImport:      upToProto + " internal/admin internal/recordjson streams/serde",
+		testsMayImport: anywhere,
+		reason:         "the connectors are Kafka clients, so that they also work with Apache Kafka",
+	},
+	{
 		layer:          "internal/loadgen",
 		testsMayImport: anywhere,
 		reason:         "a load generator must not share code with the broker that it measures",
@@ -175,7 +181,8 @@ var importRules = []importRule{
 	{
 		layer: "internal/cli",
 		mayImport: upToStore + " examples/pageviews internal/admin internal/console internal/core/access " +
-			"internal/loadgen internal/node/broker internal/recordjson internal/restproxy internal/tools streams",
+			"internal/loadgen internal/node/broker internal/postgres internal/recordjson internal/restproxy " +
+			"internal/tools streams",
 		reason: "the CLI acts as a client, starts a whole broker or runs an offline tool",
 	},
 	{
@@ -340,7 +347,7 @@ var importRules = []importRule{
 	},
 	{
 		imports: "github.com/twmb/avro",
-		onlyIn:  "internal/proto/schemaformat streams/serde/registry/avro",
+		onlyIn:  "internal/postgres internal/proto/schemaformat streams/serde/registry/avro",
 		reason:  "applications without Avro must not link it",
 	},
 	{
@@ -370,8 +377,13 @@ var importRules = []importRule{
 	},
 	{
 		imports: "github.com/go-json-experiment/json",
-		onlyIn:  "internal/restproxy",
-		reason:  "only the REST proxy needs strict and fast JSON; Go 1.27 has this as encoding/json/v2",
+		onlyIn:  "internal/postgres internal/restproxy",
+		reason:  "the connectors and the REST proxy need strict and fast JSON; Go 1.27 has this as encoding/json/v2",
+	},
+	{
+		imports: "github.com/jackc",
+		onlyIn:  "bench/postgres internal/postgres",
+		reason:  "only the connectors talk to PostgreSQL",
 	},
 	{
 		imports: "go.yaml.in/yaml",

@@ -69,7 +69,7 @@ var (
 	// goroutines directly.
 	clientDirs = []string{
 		"internal/admin", "internal/cli", "internal/console", "internal/loadgen", "internal/testkit",
-		"internal/restproxy", "internal/tools/tiertool",
+		"internal/postgres", "internal/restproxy", "internal/tools/tiertool",
 	}
 	// synchronousDirs may use neither goroutines nor channels.
 	synchronousDirs = []string{"internal/core", "internal/proto", "internal/store"}

@@ -53,7 +53,7 @@ func TestStorm(t *testing.T) {
 
 func TestConnect(t *testing.T) {
 	nodes, brokers := startCluster(t)
-	database := strconv.Itoa(peers.StartPostgres(t))
+	database := strconv.Itoa(peers.StartPostgres(t).Port)
 	workerPorts, err := freeport.Reserve(1)
 	if err != nil {
 		t.Fatal(err)

@@ -1,0 +1,139 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
+)
+
+func newPostgresStatus(c *cli) *cobra.Command {
+	return c.watchable(&cobra.Command{
+		Use:   "status [NAME]",
+		Short: "Show what the connectors are doing",
+		Long: `Show the state of each connector and its tables. It needs no access to the databases,
+because connectors report to the topic ` + admin.ConnectorStatusTopic + ` every five seconds.
+
+With a NAME, it fails unless that connector and all its tables are working.`,
+		Example: `  moldau pg status
+  moldau pg status shop -o json`,
+		Args: argsBetween(0, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			cl, err := c.connect(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer cl.Close()
+			connectors, err := cl.admin.ListConnectors(cmd.Context(), c.now())
+			if err != nil {
+				return err
+			}
+			if len(args) == 0 {
+				return c.printConnectors(connectors)
+			}
+			connectors = slices.DeleteFunc(connectors, func(s admin.ConnectorStatus) bool { return s.Name != args[0] })
+			if len(connectors) == 0 {
+				return unknownConnector(args[0])
+			}
+			if err := c.printConnectors(connectors); err != nil {
+				return err
+			}
+			for _, s := range connectors {
+				if !s.IsWorking() {
+					return fmt.Errorf("the %s %s is not working", s.Kind, s.Name)
+				}
+			}
+			return nil
+		},
+	})
+}
+
+func unknownConnector(name string) error {
+	return &admin.Error{
+		Message: fmt.Sprintf("no connector named %q has reported", name),
+		Hint:    "list connectors with: moldau pg status",
+	}
+}
+
+func (c *cli) printConnectors(connectors []admin.ConnectorStatus) error {
+	return c.print(connectors, func(w io.Writer) {
+		if len(connectors) == 0 {
+			fmt.Fprintln(w, "no connectors")
+		}
+		for i, s := range connectors {
+			if i > 0 {
+				fmt.Fprintln(w)
+			}
+			writeConnector(w, s, c.now())
+		}
+	})
+}
+
+func writeConnector(w io.Writer, s admin.ConnectorStatus, now time.Time) {
+	age := max(now.Sub(s.Time), 0).Round(time.Second)
+	fields := []string{
+		"Connector", fmt.Sprintf("%s (%s)", s.Name, s.Kind),
+		"State", fmt.Sprintf("%s, reported %v ago by %s", s.State, age, s.Host),
+		"Database", s.Database,
+		"Copies", formatOptional(s.Copies),
+	}
+	if s.Kind == admin.ConnectorSource {
+		fields = append(fields, "Position", orDash(s.Position), "Retained WAL", formatOptionalBytes(s.RetainedWALBytes))
+	}
+	if s.Error != "" {
+		fields = append(fields, "Error", s.Error, "Hint", orDash(s.Hint))
+	}
+	writeFields(w, fields...)
+	var rows [][]string
+	for _, t := range s.Tables {
+		count := humanize.Count(t.Rows)
+		if t.RowsEstimate > 0 {
+			count += " of about " + humanize.Count(t.RowsEstimate)
+		}
+		note := t.Error
+		if t.DeadLetters > 0 {
+			note = humanize.Plural(t.DeadLetters, "dead letter")
+		}
+		rows = append(rows, []string{t.Table, t.Topic, t.State, count, formatOptional(t.Lag), orDash(note)})
+	}
+	if len(rows) > 0 {
+		writeTable(w, []string{"TABLE", "TOPIC", "STATE", "ROWS", "LAG", "NOTE"}, rows)
+	}
+}
+
+func newPostgresForget(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "forget NAME",
+		Short: "Remove a retired connector from the status",
+		Long: `Remove the last report of a connector that no longer runs. Its topics, its position and
+everything in the database stay. The replication slot of a source retains WAL until you drop it.`,
+		Example: "  moldau pg forget reports",
+		Args:    argsBetween(1, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			cl, err := c.connect(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer cl.Close()
+			connectors, err := cl.admin.ListConnectors(cmd.Context(), c.now())
+			if err != nil {
+				return err
+			}
+			connectors = slices.DeleteFunc(connectors, func(s admin.ConnectorStatus) bool { return s.Name != args[0] })
+			if len(connectors) == 0 {
+				return unknownConnector(args[0])
+			}
+			for _, s := range connectors {
+				if err := cl.admin.ForgetConnector(cmd.Context(), s.Kind, s.Name); err != nil {
+					return err
+				}
+			}
+			return c.print(connectors, func(w io.Writer) { fmt.Fprintf(w, "forgot %s\n", args[0]) })
+		},
+	}
+}

@@ -1,0 +1,65 @@
+package postgres
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/moldau/moldau/internal/admin"
+)
+
+func writeDSN(t *testing.T, dsn string) string {
+	file := filepath.Join(t.TempDir(), "dsn")
+	if err := os.WriteFile(file, []byte(dsn+"\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return file
+}
+
+func TestErrorsHaveNoPassword(t *testing.T) {
+	t.Parallel()
+	files := []string{"postgres://u:s3cret@localhost/db"} // the DSN in the place of its file
+	for _, dsn := range []string{
+		"postgres://u:s3cret@127.0.0.1:1/db",
+		"postgres://u:s3cret@127.0.0.1:port/db",
+		"postgres://u:s3cret%zz@127.0.0.1:1/db",
+		"postgres://u:1/s3cret@127.0.0.1:1/db",
+		"postgres://u:a@s3cret@127.0.0.1:1/db",
+		"postgres://u:1?s3cret@127.0.0.1:1/db",
+		"postgres://127.0.0.1:1/db?password=s3cret&sslmode=wrong",
+		"host=127.0.0.1 port=1 password=a s3cret",
+		"host=127.0.0.1 port=1 password='s3cret",
+		"s3cret",
+	} {
+		files = append(files, writeDSN(t, dsn))
+	}
+	for i, file := range files {
+		var shown string
+		database, err := OpenDatabase(file)
+		if err == nil {
+			shown = database.String()
+			_, err = database.Connect(t.Context())
+		}
+		if hinted, ok := errors.AsType[*admin.Error](err); ok {
+			shown += hinted.Hint
+		}
+		if err == nil || strings.Contains(shown+err.Error(), "s3cret") {
+			t.Errorf("case %d: %s: %v", i, shown, err)
+		}
+	}
+}
+
+func TestDSNCannotChangeSessionSettings(t *testing.T) {
+	t.Parallel()
+	database := Database{dsnFile: writeDSN(t, "host=db TimeZone=Asia/Tokyo synchronous_commit=off")}
+	config, err := database.readConfig()
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := config.RuntimeParams
+	if got["TimeZone"] != "" || got["timezone"] != "UTC" || got["synchronous_commit"] != "on" {
+		t.Errorf("got %v", got)
+	}
+}
