@@ -342,8 +342,14 @@ var importRules = []importRule{
 	},
 	{
 		imports: "github.com/bufbuild/protocompile google.golang.org/protobuf",
-		onlyIn:  "internal/node/quorum internal/proto/schemaformat streams/serde/protobuf streams/serde/registry/protobuf",
-		reason:  "only Raft messages, schemas and the protobuf serdes use protobuf",
+		onlyIn: "bench/clients internal/node/quorum internal/proto/otlp internal/proto/schemaformat " +
+			"streams/serde/protobuf streams/serde/registry/protobuf",
+		reason: "only Raft messages, client metrics, schemas and the protobuf serdes use protobuf",
+	},
+	{
+		imports: "go.opentelemetry.io/proto/slim",
+		onlyIn:  "bench/clients internal/proto/otlp",
+		reason:  "proto/otlp limits the memory that decoding the metrics of a client takes",
 	},
 	{
 		imports: "github.com/twmb/avro",

@@ -45,7 +45,7 @@ const reasonOldVersions = "the versions that Kafka 4.0 removed (KIP-896) are ser
 // the test.
 var intended = []difference{
 	// Features that are not implemented yet.
-	{kmsg.ApiVersions, "", `ApiKeys\[(64|67|8[89]|9[34])\]`, "", "nothing",
+	{kmsg.ApiVersions, "", `ApiKeys\[(64|67|8[89]|93)\]`, "", "nothing",
 		"streams groups and separate controllers are not implemented yet, so their APIs are not advertised"},
 	{kmsg.ApiVersions, "", `FinalizedFeatures\[(streams|eligible.leader.replicas)\.version\]`, "", "nothing",
 		"streams groups are not implemented (X-58); eligible leader replicas are always on and have no feature level"},

@@ -9,6 +9,8 @@ package api
 // and features as tagged fields (KIP-584). v4 also lists features whose minimum level is 0 (W-32).
 // v5 names the cluster and node that the client expects; a mismatch returns REBOOTSTRAP_REQUIRED
 // (W-35, KIP-1242).
+// Differs from Apache: GetTelemetrySubscriptions and PushTelemetry are listed while a client metrics
+// subscription exists. Kafka lists them if a Java plug-in receives the metrics.
 
 import (
 	"fmt"
@@ -16,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/core/controller"
+	"github.com/moldau/moldau/internal/core/telemetry"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -45,10 +48,12 @@ func apiVersions(h *Handlers, c *server.Call) server.Pending {
 		}
 		c.SetClientSoftware(versionsReq.ClientSoftwareName, versionsReq.ClientSoftwareVersion)
 	}
+	collectsMetrics := telemetry.HasSubscriptions(h.image())
 	for i := range h.routes {
 		r := &h.routes[i]
 		isServedOnListener := r.On&c.Listener.Kind != 0 // On is a bit set of listener kinds
-		if isServedOnListener {
+		isForMetrics := r.Key == wire.GetTelemetrySubscriptions || r.Key == wire.PushTelemetry
+		if isServedOnListener && (collectsMetrics || !isForMetrics) {
 			resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{
 				ApiKey:     int16(r.Key),
 				MinVersion: r.Advertised.Min,

@@ -25,6 +25,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/throttle"
 	"github.com/moldau/moldau/internal/node/backupsession"
+	"github.com/moldau/moldau/internal/node/clientmetrics"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/deadletter"
 	"github.com/moldau/moldau/internal/node/diagnostics"
@@ -184,6 +185,8 @@ type Handlers struct {
 	// DeadLetters appends the dead letters of all brokers to the partitions that this one leads. A
 	// dead letter reports a record that a share group could not deliver.
 	DeadLetters *deadletter.Appender
+	// ClientMetrics holds the metrics that clients push.
+	ClientMetrics *clientmetrics.Receiver
 }
 
 var _ server.Router = (*Handlers)(nil)
@@ -216,6 +219,7 @@ func New(opt Options) *Handlers {
 		Leader:            h.leaderPartition,
 		ScheduleISRUpdate: opt.ScheduleISRUpdate,
 	}
+	h.ClientMetrics = clientmetrics.NewReceiver(opt.Env.Clock, h.image, opt.Config.Broker.ClientMetrics)
 	h.bindRoutes(routes[:])
 	return h
 }

@@ -100,6 +100,8 @@ func errorResponse(req kmsg.Request, code errcode.Code, message string) kmsg.Res
 		resp.ErrorCode, resp.ErrorMessage = c, m
 	case *kmsg.UnregisterBrokerResponse:
 		resp.ErrorCode, resp.ErrorMessage = c, m
+	case *kmsg.UnregisterControllerResponse:
+		resp.ErrorCode, resp.ErrorMessage = c, m
 	case *kmsg.AddRaftVoterResponse:
 		resp.ErrorCode, resp.ErrorMessage = c, m
 	case *kmsg.RemoveRaftVoterResponse:

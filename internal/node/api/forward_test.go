@@ -91,7 +91,7 @@ func TestForwardedRequestsOutliveTheController(t *testing.T) {
 	}
 	for _, r := range Routes() {
 		needsQuorum := slices.Contains([]wire.Key{
-			wire.UnregisterBroker, wire.AddRaftVoter, wire.RemoveRaftVoter,
+			wire.UnregisterBroker, wire.UnregisterController, wire.AddRaftVoter, wire.RemoveRaftVoter,
 		}, r.Key)
 		if !r.Forwarded() || needsQuorum { // the harness has none
 			continue

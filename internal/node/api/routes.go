@@ -37,7 +37,7 @@ func (r *Route) Forwarded() bool {
 		wire.ElectLeaders, wire.AlterPartitionReassignments, wire.ListPartitionReassignments, wire.UpdateFeatures,
 		wire.CreateAcls, wire.DeleteAcls,
 		wire.AlterClientQuotas, wire.AlterUserScramCredentials,
-		wire.DescribeQuorum, wire.UnregisterBroker, wire.AddRaftVoter, wire.RemoveRaftVoter:
+		wire.DescribeQuorum, wire.UnregisterBroker, wire.UnregisterController, wire.AddRaftVoter, wire.RemoveRaftVoter:
 		return true
 	}
 	return false
@@ -427,6 +427,18 @@ var routes = [...]Route{
 		handle:     asyncHandler(consumerGroupDescribe),
 	},
 	{
+		Key:        wire.GetTelemetrySubscriptions,
+		Advertised: wire.Range{Min: 0, Max: 0},
+		On:         onBroker,
+		handle:     syncHandler(getTelemetrySubscriptions),
+	},
+	{
+		Key:        wire.PushTelemetry,
+		Advertised: wire.Range{Min: 0, Max: 0},
+		On:         onBroker,
+		handle:     syncHandler(pushTelemetry),
+	},
+	{
 		Key:        wire.AssignReplicasToDirs,
 		Advertised: wire.Range{Min: 0, Max: 0},
 		On:         onController,
@@ -533,6 +545,12 @@ var routes = [...]Route{
 		Advertised: wire.Range{Min: 0, Max: 0},
 		On:         onBroker,
 		handle:     asyncHandler(deleteShareGroupOffsets),
+	},
+	{
+		Key:        wire.UnregisterController,
+		Advertised: wire.Range{Min: 0, Max: 0},
+		On:         onBoth,
+		handle:     syncHandler(unregisterController),
 	},
 }
 

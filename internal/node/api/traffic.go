@@ -13,5 +13,9 @@ func (h *Handlers) describeTraffic(c *server.Call, req wire.TrafficRequest) (wir
 	if !h.authorizeCluster(c, access.Describe) {
 		return wire.Traffic{}, errcode.ClusterAuthorizationFailed
 	}
-	return h.Traffic(req), errcode.None
+	traffic := h.Traffic(req)
+	if req.WithAllClients || req.MetricsOf != "" {
+		traffic.Instances = h.ClientMetrics.Describe(req.MetricsOf)
+	}
+	return traffic, errcode.None
 }

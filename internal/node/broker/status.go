@@ -54,6 +54,7 @@ func (b *Broker) reportingComponents() (c status.Components) {
 		c.Add(b.deadLetters)
 		c.Add(transactions.Metrics{Markers: b.markers, LateAfter: b.config.Transactions.TimeoutMax + lateTxnMargin})
 		c.Add(b.shareState)
+		c.Add(b.api.ClientMetrics)
 	} else {
 		c.Add(status.MetricsFunc(b.clock.WriteMetrics))     // the brokers warn about a dedicated controller's clock
 		c.Add(status.WarningsFunc(b.cluster.BuildWarnings)) // nodes whose builds are too old

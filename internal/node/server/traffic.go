@@ -12,7 +12,8 @@ import (
 
 // The limits of the clients in a report of the traffic.
 const (
-	reportedClientsMax   = 200
+	busiestClientsMax    = 200
+	reportedClientsMax   = 20_000
 	reportedNameBytesMax = 256
 )
 
@@ -61,9 +62,13 @@ func (s *Server) Traffic(req wire.TrafficRequest) wire.Traffic {
 	addTimes("Internal", m.Request(otherKeys))
 	addTimes("FetchConsumer", &m.ConsumerFetches)
 	addTimes("FetchFollower", &m.FollowerFetches)
-	if req.WithClients {
+	if req.WithClients || req.WithAllClients {
+		limit := busiestClientsMax
+		if req.WithAllClients {
+			limit = reportedClientsMax
+		}
 		clients := s.trafficByClient()
-		t.Clients = clients[:min(len(clients), reportedClientsMax)]
+		t.Clients = clients[:min(len(clients), limit)]
 		t.OmittedClients = len(clients) - len(t.Clients)
 	}
 	return t

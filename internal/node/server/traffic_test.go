@@ -24,14 +24,14 @@ func TestTrafficByClient(t *testing.T) {
 		busiest := strings.Repeat("x", 1000)
 		connect(busiest)
 		connect(busiest)
-		for i := range reportedClientsMax + 2 {
+		for i := range busiestClientsMax + 2 {
 			connect(fmt.Sprint("User:", i))
 		}
 		h.dial() // it sends nothing
 		synctest.Wait()
 
 		got := h.Traffic(wire.TrafficRequest{WithClients: true})
-		if len(got.Clients) != reportedClientsMax || got.OmittedClients != 3 {
+		if len(got.Clients) != busiestClientsMax || got.OmittedClients != 3 {
 			t.Fatalf("%d clients are listed and %d omitted", len(got.Clients), got.OmittedClients)
 		}
 		first := got.Clients[0]
@@ -40,7 +40,7 @@ func TestTrafficByClient(t *testing.T) {
 		if first.Principal != busiest[:reportedNameBytesMax] || !hasBothConnections || !hasBytes {
 			t.Errorf("the first client is %+v", first)
 		}
-		if n := got.Requests["Metadata"].Total[0]; n != reportedClientsMax+4 {
+		if n := got.Requests["Metadata"].Total[0]; n != busiestClientsMax+4 {
 			t.Errorf("%d requests took no time, want all", n)
 		}
 	})

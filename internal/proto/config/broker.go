@@ -84,7 +84,8 @@ type Broker struct {
 	ListenerMaxConnections         map[string]int32
 	ListenerConnectionCreationRate map[string]int32
 
-	QuotaWindows QuotaWindows
+	QuotaWindows  QuotaWindows
+	ClientMetrics ClientMetricsLimits
 
 	Cleaner       Cleaner
 	RemoteStorage RemoteStorage
@@ -187,6 +188,7 @@ func ResolveBrokerLayers(l Layers) (Broker, error) {
 	r.readRequestLimits(&b)
 	r.readConnectionLimits(&b)
 	r.readQuotaWindows(&b)
+	r.readClientMetricsLimits(&b)
 	r.readBackgroundTasks(&b)
 	r.readCleaner(&b)
 	r.readRemoteStorage(&b)

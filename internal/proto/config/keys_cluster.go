@@ -118,6 +118,8 @@ var clusterKeys = []keyDef{
 		"Number of samples retained for replication quotas."},
 	{"replication.quota.window.size.seconds", TypeInt, "1", atLeast(1), static, noEffect,
 		"Duration of each sample window for replication quotas, in seconds."},
-	{"telemetry.max.bytes", TypeInt, "1048576", atLeast(1), static, noEffect,
+	{"moldau.client.metrics.max.series", TypeInt, "200000", atLeast(0), static, implemented,
+		"Maximum number of series that a broker keeps of the metrics that clients push."},
+	{"telemetry.max.bytes", TypeInt, "1048576", atLeast(1), static, implemented,
 		"Maximum size of the metrics in one PushTelemetry request, in bytes after decompression."},
 }

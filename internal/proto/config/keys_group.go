@@ -71,10 +71,10 @@ var groupKeys = []keyDef{
 // clientMetricsKeys are the keys of a client metrics subscription (C-36, KIP-714).
 var clientMetricsKeys = []keyDef{
 	// Name, type, default, valid values, how it can be changed, whether it has an effect, and description.
-	{"interval.ms", TypeInt, "300000", between(100, 3600000), clusterWide, noEffect,
+	{"interval.ms", TypeInt, "300000", between(100, 3600000), clusterWide, implemented,
 		"Interval at which clients push metrics, in milliseconds."},
-	{"match", TypeList, "", clientMatch, clusterWide, noEffect,
+	{"match", TypeList, "", clientMatch, clusterWide, implemented,
 		"Regular expressions that select the clients of this subscription, as property=expression."},
-	{"metrics", TypeList, "", anyValue, clusterWide, noEffect,
+	{"metrics", TypeList, "", anyValue, clusterWide, implemented,
 		"Name prefixes of the metrics that clients push; an asterisk selects all metrics."},
 }

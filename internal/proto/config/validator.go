@@ -320,23 +320,3 @@ func checkOffsetReset(_ Type, value string) error {
 	}
 	return errors.New("must be latest, earliest, or by_duration: and an ISO 8601 period such as PT1H30M")
 }
-
-// clientProperties are the properties that a client metrics subscription can match on (C-36).
-var clientProperties = []string{"client_instance_id", "client_id", "client_software_name", "client_software_version",
-	"client_source_address", "client_source_port"}
-
-func checkClientMatch(_ Type, value string) error {
-	for _, pattern := range splitList(value) {
-		property, expression, ok := strings.Cut(pattern, "=")
-		if !ok {
-			return fmt.Errorf("%q is not of the form property=expression", abbreviate(pattern))
-		}
-		if !slices.Contains(clientProperties, strings.TrimSpace(property)) {
-			return fmt.Errorf("%q is none of: %s", abbreviate(property), strings.Join(clientProperties, ", "))
-		}
-		if _, err := regexp.Compile(strings.TrimSpace(expression)); err != nil {
-			return fmt.Errorf("the expression for %s: %w", property, err)
-		}
-	}
-	return nil
-}

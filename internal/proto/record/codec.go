@@ -99,7 +99,7 @@ type Codecs struct {
 
 // decompressor returns a decompressor that is suitable for src.
 func (c *Codecs) decompressor(codec Codec, src []byte) *decompressor {
-	if decompressionMemory(codec, src) > pooledBytesMax {
+	if NeedsLargeBuffer(codec, src) {
 		if last := c.largeDecompressor.Swap(nil); last != nil {
 			if d := last.Value(); d != nil {
 				return d
@@ -134,6 +134,12 @@ func (c *Codecs) bufferedWriter(w io.Writer) *bufio.Writer {
 func (c *Codecs) releaseBufferedWriter(b *bufio.Writer) {
 	b.Reset(nil)
 	c.bufferedWriters.Put(b)
+}
+
+// NeedsLargeBuffer reports whether src declares a block or window of more than 8 MiB, which
+// Decompress allocates before it can apply its limit.
+func NeedsLargeBuffer(codec Codec, src []byte) bool {
+	return decompressionMemory(codec, src) > pooledBytesMax
 }
 
 // Decompress appends the decompressed form of src to dst, which must not overlap src. It returns

@@ -1,5 +1,7 @@
 package wire
 
+import "time"
+
 // TrafficTag is the tagged field of DescribeLogDirs that holds a TrafficRequest, and in the response a
 // Traffic, as JSON.
 const TrafficTag = 10120
@@ -7,6 +9,10 @@ const TrafficTag = 10120
 // TrafficRequest asks a broker for its request counters.
 type TrafficRequest struct {
 	WithClients bool `json:"withClients"`
+	// WithAllClients lists thousands of clients instead of the busiest, and adds those that push metrics.
+	WithAllClients bool `json:"withAllClients,omitempty"`
+	// MetricsOf is the ID of a client instance, whose series the response then includes.
+	MetricsOf string `json:"metricsOf,omitempty"`
 }
 
 // Traffic counts what a broker has served on its Kafka listeners since it started.
@@ -20,6 +26,26 @@ type Traffic struct {
 	// Clients holds those that have transferred the most bytes, in that order. OmittedClients counts the others.
 	Clients        []ClientTraffic `json:"clients"`
 	OmittedClients int             `json:"omittedClients"`
+	// Instances holds the clients that have pushed metrics to this broker.
+	Instances []ClientInstance `json:"instances,omitempty"`
+}
+
+// ClientInstance is one producer, consumer or admin client that pushes metrics (KIP-714).
+type ClientInstance struct {
+	Client
+	InstanceID string `json:"instanceId"`
+	// Attributes holds what the client says about itself, such as group_id and transactional_id.
+	Attributes  map[string]string `json:"attributes,omitempty"`
+	PushedAt    time.Time         `json:"pushedAt"`
+	SeriesCount int               `json:"seriesCount"`
+	Series      []ClientSeries    `json:"series,omitempty"` // sorted by name
+}
+
+// ClientSeries is the latest value of a metric of a client, under its name at /metrics.
+type ClientSeries struct {
+	Name   string            `json:"name"`
+	Labels map[string]string `json:"labels,omitempty"`
+	Value  float64           `json:"value"`
 }
 
 // RequestTimes holds two histograms of the requests of one API. Each maps the upper bound of a bucket, in

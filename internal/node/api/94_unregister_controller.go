@@ -1,0 +1,33 @@
+package api
+
+// UnregisterController (key 94), version 0
+//
+// Behaviour: Confirms that a controller is no longer part of the cluster (KIP-1312). A voter is rejected
+// with INVALID_REQUEST; remove it from the quorum first.
+// Differs from Apache: Controllers have no registration besides their place in the quorum, so nothing is
+// left to remove. The request succeeds for any other ID, where Kafka returns
+// CONTROLLER_ID_NOT_REGISTERED for one that it does not know.
+
+import (
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
+)
+
+func unregisterController(h *Handlers, c *server.Call, req *kmsg.UnregisterControllerRequest) kmsg.Response {
+	if !h.authorizeCluster(c, access.Alter) {
+		return errorResponse(req, errcode.ClusterAuthorizationFailed, "ALTER permission on the cluster is required")
+	}
+	for _, voter := range h.Metadata.Quorum().Voters {
+		if voter.ID == ident.BrokerID(req.ControllerID) {
+			return errorResponse(req, errcode.InvalidRequest,
+				fmt.Sprintf("controller %d is a voter; remove it from the quorum first", voter.ID))
+		}
+	}
+	return req.ResponseKind()
+}
