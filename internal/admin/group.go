@@ -23,7 +23,7 @@ import (
 type GroupDescription struct {
 	Name          string           `json:"name"`
 	State         string           `json:"state"`
-	Type          string           `json:"type"` // "classic", "consumer" (KIP-848) or "share" (KIP-932)
+	Type          string           `json:"type"` // "classic", "consumer" (KIP-848), "share" or "streams"
 	ProtocolType  string           `json:"protocolType"`
 	Protocol      string           `json:"protocol"`
 	Coordinator   int32            `json:"coordinator"`
@@ -31,6 +31,8 @@ type GroupDescription struct {
 	Partitions    []GroupPartition `json:"partitions"`
 	LagRecords    int64            `json:"lagRecords"`           // sum over the partitions with a known lag
 	DeletedUnread int64            `json:"deletedUnreadRecords"` // sum over the partitions
+
+	streams *streamsGroup // nil for other types of groups
 }
 
 // GroupMember is a member of a group and the number of partitions assigned to it.
@@ -138,11 +140,14 @@ func (cl *Client) DescribeMembers(ctx context.Context, name string) (GroupDescri
 }
 
 // describeHeartbeatGroup describes a group that is not a classic one, and thus a consumer group
-// (KIP-848) or a share group (KIP-932).
+// (KIP-848), a share group (KIP-932) or a streams group (KIP-1071).
 func (cl *Client) describeHeartbeatGroup(ctx context.Context, name string) (GroupDescription, Assignments, error) {
 	g, assigned, err := cl.describeConsumerProtocolGroup(ctx, name)
 	if errors.Is(err, kerr.GroupIDNotFound) {
 		g, err = cl.describeShareMembers(ctx, name)
+	}
+	if errors.Is(err, kerr.GroupIDNotFound) {
+		g, assigned, err = cl.describeStreamsMembers(ctx, name)
 	}
 	switch {
 	case errors.Is(err, kerr.GroupIDNotFound):
@@ -336,7 +341,7 @@ func (cl *Client) lagSeconds(
 type GroupSummary struct {
 	Name         string `json:"name"`
 	State        string `json:"state"`
-	Type         string `json:"type"` // "classic", "consumer" (KIP-848) or "share" (KIP-932)
+	Type         string `json:"type"` // "classic", "consumer" (KIP-848), "share" or "streams"
 	ProtocolType string `json:"protocolType"`
 	Coordinator  int32  `json:"coordinator"`
 }

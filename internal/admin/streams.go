@@ -67,7 +67,7 @@ func (cl *Client) LoadApplication(ctx context.Context, name string, now time.Tim
 		}
 		a.Group = GroupDescription{Name: name, State: "Dead"}
 	}
-	if p := a.Group.Protocol; p != "" && p != protocolMoldau && p != protocolKafka {
+	if p := a.Group.Protocol; p != "" && libraryOf(a.Group.Type, p) == "" {
 		return nil, &Error{
 			Message: fmt.Sprintf("%s is a plain consumer group (assignor %s), not a streams application", name, p),
 			Hint:    "moldau group describe " + name,

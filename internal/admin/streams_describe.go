@@ -28,6 +28,8 @@ type ApplicationDescription struct {
 type StreamsMember struct {
 	GroupMember
 	Tasks []string `json:"tasks"`
+	// StandbyTasks includes warm-up tasks. It is known only for a streams group.
+	StandbyTasks []string `json:"standbyTasks,omitempty"`
 }
 
 // InternalTopic describes a repartition topic or a changelog.
@@ -48,7 +50,7 @@ func (cl *Client) DescribeApplication(ctx context.Context, a *Application) Appli
 		Topics:     []InternalTopic{},
 		LagRecords: a.Group.LagRecords,
 	}
-	d.Library = libraryOf(a.Group.Protocol)
+	d.Library = libraryOf(a.Group.Type, a.Group.Protocol)
 	d.Ignored = a.ignoredPartitions()
 	d.Watermarks = cl.describeWatermarks(ctx, a)
 	tasks := make(map[string][]string) // by member
@@ -63,7 +65,11 @@ func (cl *Client) DescribeApplication(ctx context.Context, a *Application) Appli
 	}
 	for _, m := range a.Group.Members {
 		slices.Sort(tasks[m.ID])
-		d.Members = append(d.Members, StreamsMember{m, append([]string{}, tasks[m.ID]...)})
+		member := StreamsMember{GroupMember: m, Tasks: append([]string{}, tasks[m.ID]...)}
+		if a.Group.streams != nil {
+			member.StandbyTasks = standbyTasks(a.Group.streams, m.ID)
+		}
+		d.Members = append(d.Members, member)
 	}
 	for _, name := range slices.Sorted(maps.Keys(a.topics)) {
 		t := InternalTopic{Name: name, Kind: topicKind(a.Group.Name, name), Partitions: len(a.topics[name].Partitions)}

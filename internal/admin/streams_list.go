@@ -54,12 +54,10 @@ func selectApplications(groups []GroupSummary, described kadm.DescribedGroups, t
 	apps := []ApplicationSummary{}
 	for _, g := range groups {
 		protocol := described[g.Name].Protocol
-		if g.Type == "streams" { // KIP-1071
-			protocol = protocolKafka
-		}
+		library := libraryOf(g.Type, protocol)
 		// A group without an assignor is stopped or rebalancing.
 		mayBeApplication := protocol == "" && g.Type != "consumer" && g.Type != "share"
-		if library := libraryOf(protocol); library != "" || (mayBeApplication && internalTopics[g.Name] > 0) {
+		if library != "" || (mayBeApplication && internalTopics[g.Name] > 0) {
 			apps = append(apps, ApplicationSummary{g.Name, g.State, library, internalTopics[g.Name]})
 		}
 	}
@@ -84,12 +82,13 @@ func countInternalTopics(groups []GroupSummary, topics []string) map[string]int 
 	return counts
 }
 
-// libraryOf returns the stream processing library that uses an assignor, or "" if none does.
-func libraryOf(protocol string) string {
-	switch protocol {
-	case protocolMoldau:
+// libraryOf returns the stream processing library that uses a type of group and an assignor, or ""
+// if none does.
+func libraryOf(groupType, protocol string) string {
+	switch {
+	case protocol == protocolMoldau:
 		return "moldau"
-	case protocolKafka:
+	case protocol == protocolKafka || groupType == StreamsGroupType:
 		return "kafka"
 	}
 	return ""

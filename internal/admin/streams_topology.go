@@ -53,8 +53,12 @@ func (t *Topology) addSourceTopic(id int, topic string) {
 }
 
 // loadTopology derives the topology and tasks from the members' subscription and assignment user
-// data.
+// data. A streams group has its topology even without members.
 func (cl *Client) loadTopology(ctx context.Context, a *Application) error {
+	if a.Group.streams != nil {
+		a.setTopology(convertTopology(a.Group.streams))
+		return nil
+	}
 	if len(a.Group.Members) == 0 {
 		return nil
 	}
@@ -80,9 +84,13 @@ func (a *Application) decodeSubscription(b []byte) {
 	if json.Unmarshal(b, &decoded) != nil || len(decoded.Subtopologies) == 0 {
 		return // unknown format: the tasks remain unknown
 	}
-	a.Topology = decoded
+	a.setTopology(decoded)
+}
+
+func (a *Application) setTopology(t Topology) {
+	a.Topology = t
 	// a.tasks maps each topic to the sub-topology that reads it or uses it as a changelog.
-	for _, sub := range decoded.Subtopologies {
+	for _, sub := range t.Subtopologies {
 		for _, topic := range sub.Reads {
 			a.tasks[topic] = sub.ID
 		}

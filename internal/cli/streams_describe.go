@@ -63,13 +63,7 @@ func writeApplication(w io.Writer, d admin.ApplicationDescription, a *admin.Appl
 	)
 	if len(d.Members) > 0 {
 		fmt.Fprintln(w)
-		var rows [][]string
-		for _, m := range d.Members {
-			rows = append(rows, []string{
-				m.ID, orDash(m.Instance), m.ClientID, m.Host, orDash(strings.Join(m.Tasks, " ")),
-			})
-		}
-		writeTable(w, []string{"MEMBER", "INSTANCE", "CLIENT", "HOST", "TASKS"}, rows)
+		writeStreamsMembers(w, d.Members, a.Group.Type == admin.StreamsGroupType)
 	}
 	if len(d.Topics) > 0 {
 		fmt.Fprintln(w)
@@ -84,6 +78,22 @@ func writeApplication(w io.Writer, d admin.ApplicationDescription, a *admin.Appl
 		writeWatermarks(w, d.Watermarks)
 	}
 	writeIgnoredPartitions(w, d.Ignored)
+}
+
+func writeStreamsMembers(w io.Writer, members []admin.StreamsMember, withStandbys bool) {
+	header := []string{"MEMBER", "INSTANCE", "CLIENT", "HOST", "TASKS"}
+	if withStandbys {
+		header = append(header, "STANDBY TASKS")
+	}
+	var rows [][]string
+	for _, m := range members {
+		row := []string{m.ID, orDash(m.Instance), m.ClientID, m.Host, orDash(strings.Join(m.Tasks, " "))}
+		if withStandbys {
+			row = append(row, orDash(strings.Join(m.StandbyTasks, " ")))
+		}
+		rows = append(rows, row)
+	}
+	writeTable(w, header, rows)
 }
 
 // writeIgnoredPartitions lists the input partitions that no task reads, because they were added

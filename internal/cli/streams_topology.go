@@ -20,7 +20,8 @@ func newStreamsTopology(c *cli) *cobra.Command {
 application. Each store is listed with its changelog.
 
 The topology is reported by the application's instances, so at least one must be
-running. Kafka Streams instances report only their source topics.
+running. Kafka Streams instances report only their source topics, unless they have
+group.protocol=streams. The brokers then keep the whole topology.
 
 Use --dot or --mermaid to print a Graphviz or Mermaid diagram.`,
 		Example: `  moldau streams topology wordcount

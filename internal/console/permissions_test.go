@@ -98,6 +98,8 @@ func TestOfferedActions(t *testing.T) {
 		}
 	}
 	b.expect(403, "GET /api/broker/traffic?id=1", "")
+	b.expect(403, "GET /api/clients", "")
+	b.expect(403, "GET /api/client?instance=x", "")
 
 	for name, code := range map[string]int{"secret": 403, "shop.missing": 404} {
 		b.expect(200, "GET /api/topics", "")

@@ -20,7 +20,7 @@ import (
 func (c *Console) routes() http.Handler {
 	mux := http.NewServeMux()
 	for _, page := range strings.Fields("{$} brokers broker topics topic groups group queues queue transactions " +
-		"applications application schemas schema users acls quotas") {
+		"clients client applications application schemas schema users acls quotas") {
 		mux.HandleFunc("GET /"+page, func(w http.ResponseWriter, r *http.Request) { serveAsset(w, r, "index.html") })
 	}
 	mux.HandleFunc("GET /assets/{file}", func(w http.ResponseWriter, r *http.Request) {
@@ -71,6 +71,10 @@ func (c *Console) sessionRoutes() map[string]func(*session, *http.Request) (any,
 		"GET /api/permissions":           c.describePermissions,
 		"GET /api/chart":                 drawChart,
 		"POST /api/reassignments/cancel": cancelReassignments,
+
+		"GET /api/clients":              listClients,
+		"GET /api/client":               describeClient,
+		"GET /api/client/subscriptions": listMetricsSubscriptions,
 
 		"GET /api/topics":            listTopics,
 		"GET /api/topic":             describeTopic,

@@ -477,6 +477,9 @@ func (m *matrix) clusterRequests() {
 		VoterDirectoryID: absentID,
 	}, 0)
 	m.send("absent broker", &kmsg.UnregisterBrokerRequest{BrokerID: 9}, 0)
+	m.send("a voter", &kmsg.UnregisterControllerRequest{ControllerID: 1}, 0)
+	m.send("a new client", &kmsg.GetTelemetrySubscriptionsRequest{}, 0)
+	m.send("no instance", &kmsg.PushTelemetryRequest{}, 0)
 
 	unused := newACL(allow, opAll, aclTopic, literal, "unused", "*")
 	unused.Principal = "User:unused"

@@ -92,6 +92,9 @@ var intended = []difference{
 	{kmsg.AlterShareGroupOffsets, "share groups: offsets: minus two", `.*\.ErrorCode`, unset, "42",
 		"no fetch could start at such an offset"},
 
+	// Client metrics.
+	{kmsg.GetTelemetrySubscriptions, "", "SubscriptionID", "", "", "the ID is opaque to clients"},
+
 	// Old request versions.
 	{kmsg.ApiVersions, "", `ApiKeys\[(2|8|9|19|20|23|27|29|30|31|32|34|35|38|39|40|41)\]\.MinVersion`,
 		"1|2", unset, reasonOldVersions},

@@ -54,7 +54,7 @@ func TestEmptyCluster(t *testing.T) {
 	skipInSample(t)
 	b := openTab(t, "http://"+subject.StartNode(t).HTTP)
 	b.visitAll("", "|The cluster is healthy|1 of 1|moldau topic create", "brokers|Metadata quorum|Leader",
-		"topics|No topics yet",
+		"topics|No topics yet", "clients|moldau-console|No subscriptions", "client?instance=x|has not pushed",
 		"groups|No consumer groups", "transactions|No open transactions",
 		"applications|No streams applications", "users|No users",
 		"acls|ACLs are not enforced", "quotas|No quotas", "topic?name=x|does not exist",

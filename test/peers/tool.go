@@ -36,6 +36,7 @@ var toolClasses = map[string]string{
 	"kafka-leader-election":     "org.apache.kafka.tools.LeaderElectionCommand",
 	"kafka-metadata-quorum":     "org.apache.kafka.tools.MetadataQuorumCommand",
 	"kafka-cluster":             "org.apache.kafka.tools.ClusterTool",
+	"kafka-client-metrics":      "org.apache.kafka.tools.ClientMetricsCommand",
 	"kafka-features":            "org.apache.kafka.tools.FeatureCommand",
 
 	"kafka-share-groups":           "org.apache.kafka.tools.consumer.group.ShareGroupCommand",

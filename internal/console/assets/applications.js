@@ -41,7 +41,11 @@ export function applicationPage(page) {
   const tasks = table({ none: ['No tasks'], columns: [{ name: 'Task', value: (p) => p.task ?? '–' }, ...lagColumns] });
   const members = table({
     none: ['No members', 'The application is not running.'],
-    columns: [...memberColumns, { name: 'Tasks', cell: (m) => m.tasks?.map((task) => badge(task)) }],
+    columns: [
+      ...memberColumns,
+      { name: 'Tasks', cell: (m) => m.tasks?.map((task) => badge(task)) },
+      { name: 'Standby tasks', cell: (m) => m.standbyTasks?.map((task) => badge(task)) ?? '–' },
+    ],
   });
   const topics = table({
     none: ['No internal topics'],

@@ -48,6 +48,7 @@ export const groupLink = (name) => link('group', { name }, name || '(no name)');
 const iconPaths = {
   overview: 'M3 12h4l3-8 4 16 3-8h4',
   brokers: 'M4 4h16v6H4zM4 14h16v6H4zM8 7h.01M8 17h.01',
+  clients: 'M5 5h14v10H5zM2 19h20',
   topics: 'M12 3l9 5-9 5-9-5zM3 12.5l9 5 9-5M3 17l9 5 9-5',
   schemas: 'M9 4C5 4 8 12 4 12c4 0 1 8 5 8M15 4c4 0 1 8 5 8-4 0-1 8-5 8',
   groups:

@@ -3,6 +3,7 @@ import { aclsPage } from './acls.js';
 import { get, post } from './api.js';
 import { applicationPage, applicationsPage } from './applications.js';
 import { brokerPage } from './broker.js';
+import { clientPage, clientsPage } from './clients.js';
 import { brokersPage, overviewPage } from './cluster.js';
 import { fill, h, icon, link } from './dom.js';
 import { groupPage, groupsPage, transactionsPage } from './groups.js';
@@ -19,6 +20,8 @@ const pages = {
   '': overviewPage,
   brokers: brokersPage,
   broker: brokerPage,
+  clients: clientsPage,
+  client: clientPage,
   topics: topicsPage,
   topic: topicPage,
   groups: groupsPage,
@@ -41,6 +44,7 @@ const menu = [
     [
       ['', 'Overview'],
       ['brokers', 'Brokers'],
+      ['clients', 'Clients'],
     ],
   ],
   [
@@ -127,6 +131,7 @@ function showLogin(mechanisms) {
 function menuItems(path) {
   const isOffered = {
     schemas: session.subjects,
+    clients: may.describeCluster,
     users: may.describeCluster,
     acls: may.describeCluster,
     quotas: may.describeClusterConfigs,

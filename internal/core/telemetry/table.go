@@ -10,6 +10,8 @@
 package telemetry
 
 import (
+	"container/list"
+	"iter"
 	"time"
 
 	"github.com/moldau/moldau/internal/proto/errcode"
@@ -30,6 +32,8 @@ type Table struct {
 	weight       int // of all series
 	instances    map[instanceKey]*instance
 	byConnection map[Connection]*instance
+	// byAge starts with the instances that have no connection, and ends with the most recently used.
+	byAge list.List
 	sweptAt      time.Time
 	dropped      int64
 }
@@ -54,6 +58,7 @@ type Instance struct {
 type instance struct {
 	Instance
 	connection  Connection // nil once it has closed
+	element *list.Element // in Table.byAge
 	selectionID int32
 	weight      int
 	expiresAt   time.Time
@@ -153,14 +158,15 @@ func (t *Table) Disconnect(connection Connection, now time.Time) {
 	}
 	delete(t.byConnection, connection)
 	in.connection = nil
+	t.byAge.MoveToFront(in.element)
 	in.expiresAt = now.Add(retentionMin)
 }
 
-// Instances returns the clients that have series, in no particular order.
+// Instances returns the clients that have series.
 func (t *Table) Instances(now time.Time) []Instance {
 	t.sweep(now)
 	var all []Instance
-	for _, in := range t.instances {
+	for in := range t.all() {
 		if len(in.Series) > 0 {
 			all = append(all, in.Instance)
 		}
@@ -186,11 +192,13 @@ func (t *Table) touch(r Request) *instance {
 	}
 	if in == nil {
 		if len(t.instances) >= instancesMax {
-			t.remove(t.oldest())
+			t.remove(t.byAge.Front().Value.(*instance))
 		}
 		in = &instance{Instance: Instance{Client: client}}
+		in.element = t.byAge.PushBack(in)
 		t.instances[in.key()] = in
 	}
+	t.byAge.MoveToBack(in.element)
 	if in.selectionID != r.Selection.ID {
 		in.selectionID = r.Selection.ID
 		in.acceptedAt = time.Time{}
@@ -204,28 +212,24 @@ func (t *Table) touch(r Request) *instance {
 	return in
 }
 
-// oldest returns the instance that expires first, among those without a connection if there are any.
-func (t *Table) oldest() (oldest *instance) {
-	for _, in := range t.instances {
-		switch {
-		case oldest == nil:
-			oldest = in
-		case (in.connection == nil) != (oldest.connection == nil):
-			if in.connection == nil {
-				oldest = in
+// all iterates over the instances. The caller may remove the current one.
+func (t *Table) all() iter.Seq[*instance] {
+	return func(yield func(*instance) bool) {
+		for element := t.byAge.Front(); element != nil; {
+			next := element.Next()
+			if !yield(element.Value.(*instance)) {
+				return
 			}
-		case in.expiresAt.Before(oldest.expiresAt):
-			oldest = in
+			element = next
 		}
 	}
-	return oldest
 }
 
 // shrink drops the series of all clients that have disconnected, or else half of the series of the
 // largest client. A client with many series therefore cannot displace one with few.
 func (t *Table) shrink() {
 	var largest *instance
-	for _, in := range t.instances {
+	for in := range t.all() {
 		if in.connection == nil {
 			t.truncate(in, 0)
 		}
@@ -252,7 +256,7 @@ func (t *Table) setSeries(in *instance, series []Series) {
 
 func (t *Table) sweep(now time.Time) {
 	t.sweptAt = now
-	for _, in := range t.instances {
+	for in := range t.all() {
 		if !now.Before(in.expiresAt) {
 			t.remove(in)
 		}
@@ -261,6 +265,7 @@ func (t *Table) sweep(now time.Time) {
 
 func (t *Table) remove(in *instance) {
 	t.setSeries(in, nil)
+	t.byAge.Remove(in.element)
 	delete(t.instances, in.key())
 	delete(t.byConnection, in.connection)
 }

@@ -37,7 +37,11 @@ func (r *Receiver) WriteMetrics(w *metric.Writer) {
 	count := 0
 	for i, in := range instances {
 		c := in.Client
-		identities[i] = []string{"client_id", c.ID, "client_instance_id", c.InstanceID.String(), "principal", c.Principal}
+		identities[i] = []string{
+"client_id", c.ID,
+"client_instance_id", c.InstanceID.String(),
+"principal", c.Principal,
+}
 		labels := slices.Concat(identities[i],
 			[]string{"software_name", c.Software, "software_version", c.SoftwareVersion, "host", c.Host})
 		for _, name := range slices.Sorted(maps.Keys(in.Attributes)) {

@@ -92,6 +92,7 @@ func countMessages(b []byte, message protoreflect.MessageDescriptor, depth int) 
 }
 
 func (m *Metrics) add(metric *metrics.Metric) {
+	const delta = metrics.AggregationTemporality_AGGREGATION_TEMPORALITY_DELTA
 	sum := metric.GetSum()
 	points := metric.GetGauge().GetDataPoints()
 	switch {
@@ -105,7 +106,7 @@ func (m *Metrics) add(metric *metrics.Metric) {
 			Name:        metric.GetName(),
 			Attributes:  convertAttributes(p.GetAttributes()),
 			Value:       p.GetAsDouble() + float64(p.GetAsInt()), // at most one is set
-			IsDelta:     sum.GetAggregationTemporality() == metrics.AggregationTemporality_AGGREGATION_TEMPORALITY_DELTA,
+			IsDelta:     sum.GetAggregationTemporality() == delta,
 			IsMonotonic: sum.GetIsMonotonic(),
 		})
 	}

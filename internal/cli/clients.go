@@ -1,0 +1,264 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+func newClients(c *cli) *cobra.Command {
+	const examples = `  moldau client list
+  moldau client subscribe all --interval 30s
+  moldau client metrics billing`
+	return newParentCommand("client", "List connected clients and collect their metrics", examples,
+		newClientList(c),
+		newClientMetrics(c),
+		newClientSubscribe(c),
+		newClientSubscriptions(c),
+		newClientUnsubscribe(c),
+	)
+}
+
+// withClient returns a RunE that connects to the cluster and calls run.
+func (c *cli) withClient(run func(context.Context, *client, []string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		cl, err := c.connect(cmd.Context())
+		if err != nil {
+			return err
+		}
+		defer cl.Close()
+		return run(cmd.Context(), cl, args)
+	}
+}
+
+func newClientList(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "list",
+		Short: "List the clients that are connected to any broker",
+		Long: `List the clients of all brokers. Connections with the same client ID, principal, host and
+software count as one client. SERIES is the number of metrics that it pushes.`,
+		Example: `  moldau client list
+  moldau client list -o json`,
+		Args: argsBetween(0, 0),
+		RunE: c.withClient(func(ctx context.Context, cl *client, _ []string) error {
+			list, err := cl.admin.ListClients(ctx)
+			if err != nil {
+				return err
+			}
+			return c.print(list, func(w io.Writer) { writeClients(w, list) })
+		}),
+	}
+}
+
+func writeClients(w io.Writer, list admin.ConnectedClients) {
+	var rows [][]string
+	for _, one := range list.Clients {
+		series := 0
+		for _, instance := range one.Instances {
+			series += instance.SeriesCount
+		}
+		rows = append(rows, []string{
+			orDash(printable(one.ID)),
+			printable(one.Principal),
+			one.Host,
+			orDash(one.Software),
+			strconv.Itoa(one.Connections),
+			formatBytes(float64(one.BytesIn)),
+			formatBytes(float64(one.BytesOut)),
+			strconv.Itoa(series),
+		})
+	}
+	writeTable(w, []string{"CLIENT", "PRINCIPAL", "HOST", "SOFTWARE", "CONNECTIONS", "RECEIVED", "SENT", "SERIES"}, rows)
+	for _, warning := range list.Warnings {
+		fmt.Fprintln(w, "incomplete:", warning)
+	}
+}
+
+func newClientMetrics(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "metrics CLIENT",
+		Short: "Show the latest metrics that a client has pushed",
+		Long: `Show the latest metrics of a client, under their names at /metrics. CLIENT is a client ID,
+which may have several instances, or the ID of one instance.`,
+		Example: `  moldau client metrics billing
+  moldau client metrics billing -o json`,
+		Args: argsBetween(1, 1),
+		RunE: c.withClient(func(ctx context.Context, cl *client, args []string) error {
+			instances, err := readClientMetrics(ctx, cl.admin, args[0])
+			if err != nil {
+				return err
+			}
+			return c.print(instances, func(w io.Writer) {
+				for i, instance := range instances {
+					if i > 0 {
+						fmt.Fprintln(w)
+					}
+					writeClientInstance(w, instance)
+				}
+			})
+		}),
+	}
+}
+
+// readClientMetrics returns the instances whose client ID or instance ID is name.
+func readClientMetrics(ctx context.Context, cl *admin.Client, name string) ([]wire.ClientInstance, error) {
+	list, err := cl.ListClients(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var instances []wire.ClientInstance
+	for _, one := range list.Clients {
+		for _, listed := range one.Instances {
+			if name != listed.ID && name != listed.InstanceID {
+				continue
+			}
+			instance, err := cl.ClientMetrics(ctx, listed.InstanceID)
+			if err != nil {
+				return nil, err
+			}
+			instances = append(instances, instance)
+		}
+	}
+	if len(instances) == 0 {
+		message := fmt.Sprintf("client %s has not pushed metrics recently", name)
+		return nil, &admin.Error{
+			Message: strings.Join(append([]string{message}, list.Warnings...), "; "),
+			Hint: "check moldau client subscriptions; a client that was started before the first " +
+				"subscription needs a restart",
+		}
+	}
+	return instances, nil
+}
+
+func writeClientInstance(w io.Writer, instance wire.ClientInstance) {
+	fields := []string{
+		"client", orDash(printable(instance.ID)),
+		"instance", instance.InstanceID,
+		"software", orDash(instance.Software),
+		"host", instance.Host,
+		"pushed", instance.PushedAt.Format(time.RFC3339),
+	}
+	for _, name := range slices.Sorted(maps.Keys(instance.Attributes)) {
+		fields = append(fields, name, printable(instance.Attributes[name]))
+	}
+	writeFields(w, fields...)
+	fmt.Fprintln(w)
+	var rows [][]string
+	for _, series := range instance.Series {
+		var labels []string
+		for _, name := range slices.Sorted(maps.Keys(series.Labels)) {
+			labels = append(labels, name+"="+printable(series.Labels[name]))
+		}
+		value := strconv.FormatFloat(series.Value, 'g', 10, 64)
+		rows = append(rows, []string{series.Name, orDash(strings.Join(labels, " ")), value})
+	}
+	writeTable(w, []string{"METRIC", "LABELS", "VALUE"}, rows)
+}
+
+func newClientSubscribe(c *cli) *cobra.Command {
+	var metrics, match []string
+	var interval time.Duration
+	cmd := &cobra.Command{
+		Use:   "subscribe NAME",
+		Short: "Have clients push their metrics to the brokers",
+		Long: `Create or replace a subscription (KIP-714). The matching clients then push their metrics,
+which appear at /metrics of the brokers. Clients that were started before the cluster's first
+subscription need a restart.
+
+--match takes PROPERTY=REGEX, and a client must match all of them. The properties are client_id,
+client_instance_id, client_software_name, client_software_version, client_source_address and
+client_source_port.`,
+		Example: `  moldau client subscribe all
+  moldau client subscribe billing --match 'client_id=billing-.*' --metrics org.apache.kafka.producer. --interval 10s`,
+		Args: argsBetween(1, 1),
+		RunE: c.withClient(func(ctx context.Context, cl *client, args []string) error {
+			subscription := admin.MetricsSubscription{
+				Name:       args[0],
+				Metrics:    strings.Join(metrics, ","),
+				IntervalMs: strconv.FormatInt(interval.Milliseconds(), 10),
+				Match:      strings.Join(match, ","),
+			}
+			changes := []configChange{
+				{key: "metrics", value: subscription.Metrics, op: opSet},
+				{key: "interval.ms", value: subscription.IntervalMs, op: opSet},
+				{key: "match", value: subscription.Match, op: opSet},
+			}
+			if err := cl.alterConfigs(ctx, kmsg.ConfigResourceTypeClientMetrics, args, changes); err != nil {
+				return err
+			}
+			return c.print(subscription, func(w io.Writer) { fmt.Fprintln(w, "saved subscription", args[0]) })
+		}),
+	}
+	cmd.Flags().StringSliceVar(&metrics, "metrics", []string{"*"}, "prefixes of metric names, or * for all")
+	cmd.Flags().StringArrayVar(&match, "match", nil, "select clients by PROPERTY=REGEX (repeatable)")
+	cmd.Flags().DurationVar(&interval, "interval", time.Minute, "time between the pushes of a client, at most 5m")
+	return cmd
+}
+
+func newClientSubscriptions(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:     "subscriptions",
+		Short:   "List the subscriptions to client metrics",
+		Example: `  moldau client subscriptions`,
+		Args:    argsBetween(0, 0),
+		RunE: c.withClient(func(ctx context.Context, cl *client, _ []string) error {
+			subscriptions, err := cl.admin.ListMetricsSubscriptions(ctx)
+			if err != nil {
+				return err
+			}
+			return c.print(subscriptions, func(w io.Writer) {
+				if len(subscriptions) == 0 {
+					fmt.Fprintln(w, "no subscriptions")
+					return
+				}
+				var rows [][]string
+				for _, s := range subscriptions {
+					rows = append(rows, []string{s.Name, orDash(s.Metrics), s.IntervalMs + " ms", orDash(s.Match)})
+				}
+				writeTable(w, []string{"NAME", "METRICS", "INTERVAL", "MATCH"}, rows)
+			})
+		}),
+	}
+}
+
+func newClientUnsubscribe(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:     "unsubscribe NAME",
+		Short:   "Delete a subscription to client metrics",
+		Example: `  moldau client unsubscribe billing`,
+		Args:    argsBetween(1, 1),
+		RunE: c.withClient(func(ctx context.Context, cl *client, args []string) error {
+			subscriptions, err := cl.admin.ListMetricsSubscriptions(ctx)
+			if err != nil {
+				return err
+			}
+			i := slices.IndexFunc(subscriptions, func(s admin.MetricsSubscription) bool { return s.Name == args[0] })
+			if i < 0 {
+				return &admin.Error{
+					Message: fmt.Sprintf("subscription %s does not exist", args[0]),
+					Hint:    "list subscriptions with: moldau client subscriptions",
+				}
+			}
+			changes := []configChange{
+				{key: "metrics", op: opDelete},
+				{key: "interval.ms", op: opDelete},
+				{key: "match", op: opDelete},
+			}
+			if err := cl.alterConfigs(ctx, kmsg.ConfigResourceTypeClientMetrics, args, changes); err != nil {
+				return err
+			}
+			return c.print(subscriptions[i], func(w io.Writer) { fmt.Fprintln(w, "deleted subscription", args[0]) })
+		}),
+	}
+}
