@@ -26,7 +26,7 @@ func (cl *Client) IsShareGroup(ctx context.Context, name string) bool {
 // not serve share groups.
 func (cl *Client) describeShareMembers(ctx context.Context, name string) (GroupDescription, error) {
 	shard := cl.kafka.RequestSharded(ctx, &kmsg.ShareGroupDescribeRequest{GroupIDs: []string{name}})[0]
-	if shard.Err != nil && cl.lacksShareGroups(ctx) {
+	if shard.Err != nil && cl.lacksRequest(ctx, kmsg.ShareGroupDescribe) {
 		return GroupDescription{}, kerr.GroupIDNotFound
 	}
 	if shard.Err != nil {
@@ -64,14 +64,14 @@ func (cl *Client) describeShareMembers(ctx context.Context, name string) (GroupD
 	return g, nil
 }
 
-// lacksShareGroups reports whether a broker is known to run a release without share groups.
-func (cl *Client) lacksShareGroups(ctx context.Context) bool {
+// lacksRequest reports whether a broker is known to run a release without the request.
+func (cl *Client) lacksRequest(ctx context.Context, key kmsg.Key) bool {
 	brokers, _ := cl.kadm.ApiVersions(ctx) // after an error, nothing is known
 	for _, b := range brokers {
 		if b.Err != nil {
 			continue
 		}
-		if _, ok := b.KeyMaxVersion(kmsg.ShareGroupDescribe.Int16()); !ok {
+		if _, ok := b.KeyMaxVersion(key.Int16()); !ok {
 			return true
 		}
 	}

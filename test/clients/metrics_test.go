@@ -52,7 +52,8 @@ func TestClientMetrics(t *testing.T) {
 	lines, writeLines := io.Pipe()
 	exited := make(chan error, 1)
 	go func() {
-		_, _, err := peers.Tool(t.Context(), io.MultiReader(strings.NewReader("1\n2\n3\n"), lines), "kafka-console-producer",
+		records := io.MultiReader(strings.NewReader("1\n2\n3\n"), lines)
+		_, _, err := peers.Tool(t.Context(), records, "kafka-console-producer",
 			"--bootstrap-server", node.Address, "--topic", topic, "--command-property", "client.id=java")
 		exited <- err
 	}()
@@ -71,7 +72,7 @@ func TestClientMetrics(t *testing.T) {
 		`moldau_client_metrics_dropped_series_total 0\n`,
 	} {
 		poll.Every(100*time.Millisecond).For(time.Minute).Until(t, "/metrics has "+want, func() bool {
-			page = node.Page("/metrics")
+			_, page = node.Page("/metrics")
 			return regexp.MustCompile(want).MatchString(page)
 		})
 	}

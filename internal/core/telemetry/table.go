@@ -33,9 +33,9 @@ type Table struct {
 	instances    map[instanceKey]*instance
 	byConnection map[Connection]*instance
 	// byAge starts with the instances that have no connection, and ends with the most recently used.
-	byAge list.List
-	sweptAt      time.Time
-	dropped      int64
+	byAge   list.List
+	sweptAt time.Time
+	dropped int64
 }
 
 // Connection is a comparable value that identifies an open connection.
@@ -57,8 +57,8 @@ type Instance struct {
 
 type instance struct {
 	Instance
-	connection  Connection // nil once it has closed
-	element *list.Element // in Table.byAge
+	connection  Connection    // nil once it has closed
+	element     *list.Element // in Table.byAge
 	selectionID int32
 	weight      int
 	expiresAt   time.Time

@@ -23,18 +23,17 @@ import (
 )
 
 func TestPayloads(t *testing.T) {
-	image, err := new(metadata.Image).Apply(1, 1, []schema.Record{
+	image, _ := metadata.Empty().Apply(1, 1, []schema.Record{
 		&schema.Config{ResourceType: schema.ClientMetricsResource, ResourceName: "s", Name: "metrics", Value: new("*")},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
 	limits := config.ClientMetricsLimits{PayloadBytesMax: 1 << 20, SeriesMax: 100}
-	r := NewReceiver(env.OS().Clock, func() *metadata.Image { return image }, limits)
+	r := NewReceiver(env.Real().Clock, func() *metadata.Image { return image }, limits)
 
 	gauge := &metrics.Metric_Gauge{Gauge: &metrics.Gauge{DataPoints: []*metrics.NumberDataPoint{{}}}}
 	valid, _ := proto.Marshal(&metrics.MetricsData{ResourceMetrics: []*metrics.ResourceMetrics{{
-		ScopeMetrics: []*metrics.ScopeMetrics{{Metrics: []*metrics.Metric{{Name: "a", Data: gauge}, {Name: "b", Data: gauge}}}},
+		ScopeMetrics: []*metrics.ScopeMetrics{
+			{Metrics: []*metrics.Metric{{Name: "a", Data: gauge}, {Name: "b", Data: gauge}}},
+		},
 	}}})
 	encoder, _ := zstd.NewWriter(nil)
 	defer encoder.Close()
@@ -65,10 +64,10 @@ func TestPayloads(t *testing.T) {
 	var page strings.Builder
 	r.WriteMetrics(metric.NewWriter(&page))
 	for text, want := range map[string]int{
-		"# TYPE kafka_client_a gauge\n":     1,
+		"# TYPE kafka_client_a gauge\n":        1,
 		"\nkafka_client_a{client_id=\"a\\\"?x": 2,
-		"\nmoldau_client_metrics_series 4\n": 1,
-		strings.Repeat("x", 300):            0,
+		"\nmoldau_client_metrics_series 4\n":   1,
+		strings.Repeat("x", 300):               0,
 	} {
 		if got := strings.Count(page.String(), text); got != want {
 			t.Errorf("%q occurs %d times, want %d:\n%s", text, got, want, &page)

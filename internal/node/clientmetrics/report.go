@@ -38,10 +38,10 @@ func (r *Receiver) WriteMetrics(w *metric.Writer) {
 	for i, in := range instances {
 		c := in.Client
 		identities[i] = []string{
-"client_id", c.ID,
-"client_instance_id", c.InstanceID.String(),
-"principal", c.Principal,
-}
+			"client_id", c.ID,
+			"client_instance_id", c.InstanceID.String(),
+			"principal", c.Principal,
+		}
 		labels := slices.Concat(identities[i],
 			[]string{"software_name", c.Software, "software_version", c.SoftwareVersion, "host", c.Host})
 		for _, name := range slices.Sorted(maps.Keys(in.Attributes)) {
