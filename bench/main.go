@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau/bench/apply"
+	"github.com/moldau/moldau/bench/clients"
 	"github.com/moldau/moldau/bench/cluster"
 	"github.com/moldau/moldau/bench/cold"
 	"github.com/moldau/moldau/bench/compaction"
@@ -15,6 +16,7 @@ import (
 	"github.com/moldau/moldau/bench/groups"
 	"github.com/moldau/moldau/bench/logins"
 	"github.com/moldau/moldau/bench/queues"
+	"github.com/moldau/moldau/bench/scaleout"
 	"github.com/moldau/moldau/bench/schemas"
 	"github.com/moldau/moldau/bench/start"
 	"github.com/moldau/moldau/bench/streams"
@@ -48,6 +50,16 @@ func benchmarks() []benchmark {
 			name:    "groups",
 			summary: "rebalances and offset commits, against Apache Kafka",
 			run:     groups.Run,
+		},
+		{
+			name:    "scaleout",
+			summary: "a fourth instance joins a Kafka Streams application, against Apache Kafka",
+			run:     scaleout.Run,
+		},
+		{
+			name:    "clients",
+			summary: "the memory for the metrics that 1,000 clients push",
+			run:     clients.Run,
 		},
 		{
 			name:    "queues",

@@ -73,25 +73,11 @@ func build(ctx context.Context, dir string, o *options, libraries []string) (*pr
 				return nil, err
 			}
 		case libKafka:
-			// This helper program downloads Kafka Streams and prints its class path.
-			tool, err := subject.Build(filepath.Join(dir, "run-kafka"), "test", "./peers/kafka")
+			classPath, err := subject.CompileStreamsApplication(ctx, filepath.Join(root, "bench/streams/App.java"), dir)
 			if err != nil {
 				return nil, err
 			}
-			get := exec.CommandContext(ctx, tool, "streams")
-			get.Stderr = os.Stderr // shows download progress
-			jars, err := get.Output()
-			if err != nil {
-				return nil, fmt.Errorf("get Kafka Streams: %w", err)
-			}
-			classes := filepath.Join(dir, "classes")
-			path := strings.TrimSpace(string(jars))
-			compile := exec.CommandContext(ctx, "javac", "-cp", path, "-d", classes,
-				filepath.Join(root, "bench/streams/App.java"))
-			if out, err := compile.CombinedOutput(); err != nil {
-				return nil, fmt.Errorf("javac (a JDK of version 17 or later is needed): %w\n%s", err, out)
-			}
-			p.javaArgs = []string{"-cp", classes + string(os.PathListSeparator) + path, "App"}
+			p.javaArgs = []string{"-cp", classPath, "App"}
 			if o.Heap != "" {
 				p.javaArgs = append([]string{"-Xmx" + o.Heap}, p.javaArgs...)
 			}

@@ -94,6 +94,8 @@ var intended = []difference{
 
 	// Client metrics.
 	{kmsg.GetTelemetrySubscriptions, "", "SubscriptionID", "", "", "the ID is opaque to clients"},
+	{kmsg.UnregisterController, "telemetry: unregister an unknown controller", "Error.*", "", unset,
+		"controllers have no registration, so Moldau cannot tell a removed voter from an unknown ID"},
 
 	// Old request versions.
 	{kmsg.ApiVersions, "", `ApiKeys\[(2|8|9|19|20|23|27|29|30|31|32|34|35|38|39|40|41)\]\.MinVersion`,
