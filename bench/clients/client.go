@@ -62,7 +62,8 @@ func runClient(ctx context.Context, conn *loadgen.Conn, number int, delay time.D
 // client, each metric has its own resource.
 func encodePayload(number int) ([]byte, error) {
 	attribute := func(key, value string) *common.KeyValue {
-		return &common.KeyValue{Key: key, Value: &common.AnyValue{Value: &common.AnyValue_StringValue{StringValue: value}}}
+		text := &common.AnyValue_StringValue{StringValue: value}
+		return &common.KeyValue{Key: key, Value: &common.AnyValue{Value: text}}
 	}
 	var data metrics.MetricsData
 	for i := range seriesPerClient {

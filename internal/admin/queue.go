@@ -121,7 +121,8 @@ func (cl *Client) findShareGroup(ctx context.Context, name string) (kadm.Describ
 			Err:     err,
 		}
 	}
-	isUnsupported := errors.Is(err, kerr.UnsupportedVersion) || (err != nil && cl.lacksRequest(ctx, kmsg.ShareGroupDescribe))
+	isUnsupported := errors.Is(err, kerr.UnsupportedVersion) ||
+		(err != nil && cl.lacksRequest(ctx, kmsg.ShareGroupDescribe))
 	if isUnsupported {
 		return kadm.DescribedShareGroup{}, ErrQueuesDisabled
 	}

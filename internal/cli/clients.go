@@ -79,7 +79,8 @@ func writeClients(w io.Writer, list admin.ConnectedClients) {
 			strconv.Itoa(series),
 		})
 	}
-	writeTable(w, []string{"CLIENT", "PRINCIPAL", "HOST", "SOFTWARE", "CONNECTIONS", "RECEIVED", "SENT", "SERIES"}, rows)
+	header := []string{"CLIENT", "PRINCIPAL", "HOST", "SOFTWARE", "CONNECTIONS", "RECEIVED", "SENT", "SERIES"}
+	writeTable(w, header, rows)
 	for _, warning := range list.Warnings {
 		fmt.Fprintln(w, "incomplete:", warning)
 	}
