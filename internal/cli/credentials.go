@@ -33,11 +33,14 @@ type credentials struct {
 	Username     string `json:"sasl_username,omitempty"`
 	PasswordFile string `json:"sasl_password_file,omitempty"`
 	TokenFile    string `json:"sasl_token_file,omitempty"`
+	Keytab       string `json:"sasl_keytab,omitempty"`
+	// IsDelegationToken means that the user name and the password are the ID and the HMAC of a token.
+	IsDelegationToken bool `json:"sasl_delegation_token,omitempty"`
 }
 
 // credentialFlags names the flags that register adds.
 var credentialFlags = []string{"command-config", "tls", "tls-ca", "tls-cert", "tls-key", "tls-skip-hostname",
-	"sasl-mechanism", "sasl-username", "sasl-password-file", "sasl-token-file"}
+	"sasl-mechanism", "sasl-username", "sasl-password-file", "sasl-token-file", "sasl-keytab", "sasl-delegation-token"}
 
 func (cs *credentials) register(root *cobra.Command) {
 	f := root.PersistentFlags()
@@ -51,10 +54,14 @@ func (cs *credentials) register(root *cobra.Command) {
 	f.BoolVar(&cs.SkipHostname, "tls-skip-hostname", false,
 		"accept a trusted broker certificate that names another host")
 	f.StringVar(&cs.Mechanism, "sasl-mechanism", "",
-		"PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 (the default for a user) or OAUTHBEARER")
+		"PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 (the default for a user), OAUTHBEARER or GSSAPI (Kerberos)")
 	f.StringVar(&cs.Username, "sasl-username", "", "user name for the SASL login")
 	f.StringVar(&cs.PasswordFile, "sasl-password-file", "", "file with the SASL password (or env MOLDAU_SASL_PASSWORD)")
 	f.StringVar(&cs.TokenFile, "sasl-token-file", "", "file with an OAUTHBEARER token")
+	f.StringVar(&cs.Keytab, "sasl-keytab", "",
+		"Kerberos keytab of the principal in --sasl-username (default for GSSAPI: the ticket cache of kinit)")
+	f.BoolVar(&cs.IsDelegationToken, "sasl-delegation-token", false,
+		"the SASL user name and password are the ID and the HMAC of a delegation token")
 }
 
 // over returns cs, with the values of base where cs has none.
@@ -66,6 +73,8 @@ func (cs credentials) over(base credentials) credentials {
 		base.Username = ""
 		base.PasswordFile = ""
 		base.TokenFile = ""
+		base.Keytab = ""
+		base.IsDelegationToken = false
 	}
 	return credentials{
 		CommandConfig: cmp.Or(cs.CommandConfig, base.CommandConfig),
@@ -78,12 +87,16 @@ func (cs credentials) over(base credentials) credentials {
 		Username:      cmp.Or(cs.Username, base.Username),
 		PasswordFile:  cmp.Or(cs.PasswordFile, base.PasswordFile),
 		TokenFile:     cmp.Or(cs.TokenFile, base.TokenFile),
+		Keytab:        cmp.Or(cs.Keytab, base.Keytab),
+
+		IsDelegationToken: cs.IsDelegationToken || base.IsDelegationToken,
 	}
 }
 
 // absolute returns cs with absolute paths, so that a context works in every directory.
 func (cs credentials) absolute() (_ credentials, err error) {
-	for _, path := range []*string{&cs.CommandConfig, &cs.CA, &cs.Cert, &cs.Key, &cs.PasswordFile, &cs.TokenFile} {
+	paths := []*string{&cs.CommandConfig, &cs.CA, &cs.Cert, &cs.Key, &cs.PasswordFile, &cs.TokenFile, &cs.Keytab}
+	for _, path := range paths {
 		if *path != "" && err == nil {
 			if *path, err = filepath.Abs(*path); err == nil {
 				_, err = os.Stat(*path)
@@ -119,7 +132,7 @@ func (cs credentials) connector(
 			return c, login, fmt.Errorf("invalid TLS settings: %w", err)
 		}
 	}
-	if protocol.UsesSASL() || cs.Mechanism+cs.Username+cs.PasswordFile+cs.TokenFile != "" {
+	if protocol.UsesSASL() || cs.Mechanism+cs.Username+cs.PasswordFile+cs.TokenFile+cs.Keytab != "" {
 		if login, err = cs.saslLogin(properties, env); err == nil {
 			c.SASL, err = saslclient.New(login, nil /* HTTP client */)
 		}
@@ -184,6 +197,9 @@ func (cs credentials) tlsContext(p map[string]string, env environ) (*tlsconfig.C
 // saslLogin combines the SASL flags with the properties p, which it changes.
 func (cs credentials) saslLogin(p map[string]string, env environ) (saslclient.Config, error) {
 	mechanism := cmp.Or(p["sasl.mechanism"], p["sasl.mechanisms"])
+	if cs.Keytab != "" || strings.EqualFold(cmp.Or(cs.Mechanism, mechanism), config.GSSAPI) {
+		return cs.kerberosLogin(p, env)
+	}
 	if cs.TokenFile != "" {
 		delete(p, "sasl.jaas.config")
 		mechanism = config.OAuthBearer
@@ -211,15 +227,38 @@ func (cs credentials) saslLogin(p map[string]string, env environ) (saslclient.Co
 	}
 	p["sasl.mechanism"] = cmp.Or(cs.Mechanism, mechanism)
 	usesToken := strings.EqualFold(p["sasl.mechanism"], config.OAuthBearer)
-	usesKerberos := strings.EqualFold(p["sasl.mechanism"], "GSSAPI")
-	needsPassword := !usesToken && !usesKerberos && p["sasl.jaas.config"] == ""
+	needsPassword := !usesToken && p["sasl.jaas.config"] == ""
 	hasPassword := p["sasl.username"] != "" && p["sasl.password"] != ""
 	if needsPassword && !hasPassword {
 		return saslclient.Config{}, errors.New("a login needs --sasl-username, and a password in " +
 			"--sasl-password-file or MOLDAU_SASL_PASSWORD")
 	}
 	login, err := config.ReadSASLLogin(func(key string) string { return p[key] })
+	if login.Mechanism == config.GSSAPI { // implied by the JAAS line
+		return cs.kerberosLogin(p, env)
+	}
+	login.IsDelegationToken = login.IsDelegationToken || cs.IsDelegationToken
+	if err == nil && login.IsDelegationToken && !strings.HasPrefix(login.Mechanism, "SCRAM-") {
+		err = errors.New("a delegation token needs SCRAM-SHA-256 or SCRAM-SHA-512")
+	}
 	return saslclient.Config(login), err
+}
+
+// kerberosLogin is saslLogin for GSSAPI. It finds krb5.conf and the ticket cache as MIT Kerberos does.
+func (cs credentials) kerberosLogin(p map[string]string, env environ) (saslclient.Config, error) {
+	p["sasl.mechanism"] = config.GSSAPI
+	login, err := config.ReadSASLLogin(func(key string) string { return p[key] })
+	if err != nil {
+		return saslclient.Config{}, err
+	}
+	login.Principal = cmp.Or(cs.Username, login.Principal)
+	login.Keytab = cmp.Or(cs.Keytab, login.Keytab)
+	if login.Keytab != "" && login.Principal == "" {
+		return saslclient.Config{}, errors.New("a keytab needs its principal in --sasl-username")
+	}
+	login.KerberosConfig = cmp.Or(login.KerberosConfig, env.get("KRB5_CONFIG"))
+	login.TicketCache = cmp.Or(login.TicketCache, env.get("KRB5CCNAME"), fmt.Sprint("/tmp/krb5cc_", os.Getuid()))
+	return saslclient.Config(login), nil
 }
 
 // readLimited reads a file with a key, certificates or a password. It may be a pipe.

@@ -331,6 +331,11 @@ var importRules = []importRule{
 		reason:  "the broker is not a Kafka client",
 	},
 	{
+		imports: "github.com/jcmturner/gokrb5",
+		onlyIn:  "internal/kit/kerberos",
+		reason:  "kerberos bounds the library's input, recovers from its panics and hides the secrets in its errors",
+	},
+	{
 		imports: "go.etcd.io/raft",
 		onlyIn:  "internal/node/quorum",
 		reason:  "quorum hides the consensus library",

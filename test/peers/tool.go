@@ -25,6 +25,7 @@ var toolClasses = map[string]string{
 	"kafka-console-producer":    "org.apache.kafka.tools.ConsoleProducer",
 	"kafka-console-consumer":    "org.apache.kafka.tools.consumer.ConsoleConsumer",
 	"kafka-acls":                "org.apache.kafka.tools.AclCommand",
+	"kafka-delegation-tokens":   "org.apache.kafka.tools.DelegationTokenCommand",
 	"kafka-configs":             "org.apache.kafka.tools.ConfigCommand",
 	"kafka-producer-perf-test":  "org.apache.kafka.tools.ProducerPerformance",
 	"kafka-get-offsets":         "org.apache.kafka.tools.GetOffsetShell",

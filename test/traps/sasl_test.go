@@ -46,7 +46,7 @@ func TestX61ScramExtensionsAndMalformedMessages(t *testing.T) {
 		expectEqual(t, "error code with "+extension, beginScram(t, address)("n,,n=alice,r=abc,"+extension).ErrorCode, 0)
 	}
 	expectLoginError(t, beginScram(t, address)("n,,n=alice,r=abc,tokenauth=true"),
-		"delegation tokens are not supported")
+		"delegation tokens are disabled")
 	for _, message := range []string{"", "n,,n=alice", "n,,n=a=b,r=abc"} {
 		expectLoginError(t, beginScram(t, address)(message), "malformed")
 	}

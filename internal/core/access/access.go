@@ -54,8 +54,7 @@ func ParseOperation(name string) (Operation, bool) {
 // Resource is an ACL resource type. The values match Kafka's ResourceType (S-30).
 type Resource int8
 
-// The resource types of Kafka's authorization model. No request uses DelegationToken or User, but
-// their ACLs can be stored.
+// The resource types of Kafka's authorization model.
 const (
 	AnyResource     Resource = 1 // in filters only
 	Topic           Resource = 2

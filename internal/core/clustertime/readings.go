@@ -48,6 +48,13 @@ func (r *Readings) Answer(im *metadata.Image, self ident.BrokerID, local time.Ti
 	out.Set(timeTag, r.verdict(im, self, local).encode())
 }
 
+// Passed returns a time that has passed even if one clock is wrong. isConfirmed is false while the
+// controller self waits for the reading of a second clock.
+func (r *Readings) Passed(im *metadata.Image, self ident.BrokerID, local time.Time) (_ time.Time, isConfirmed bool) {
+	v := r.verdict(im, self, local)
+	return v.earliest, v.clocks > 1 || v.unchecked
+}
+
 // verdict compares the controller's clock with the recent readings, and drops the expired ones.
 // earliest and latest are the lower and the upper median.
 func (r *Readings) verdict(im *metadata.Image, self ident.BrokerID, local time.Time) verdict {

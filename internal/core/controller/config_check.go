@@ -39,7 +39,6 @@ func (a *alteration) checkBrokerEntries() *apiError {
 	for _, name := range slices.Sorted(slices.Values(a.set)) {
 		unsupported := cmp.Or(
 			config.CheckProtection(name, a.after[name]),
-			config.CheckDynamicSASL(name),
 			config.CheckDynamicPlaceholder(name, a.after[name]),
 			a.env.Config.CheckListenerLimit(name),
 		)

@@ -20,7 +20,8 @@ const lostHistoryTag = 10010
 type LostHistory struct {
 	NextProducerID ident.ProducerID `json:"next_producer_id"`
 	Epochs         []UsedEpoch      `json:"epochs"`
-	// SkipSchemaIDs is set because the lost metadata may have given out any number of schema IDs.
+	// SkipSchemaIDs is set because the lost metadata may have given out any number of schema IDs. It
+	// also deletes the delegation tokens, because that metadata may have revoked some.
 	SkipSchemaIDs bool `json:"skip_schema_ids,omitempty"`
 }
 
@@ -55,6 +56,10 @@ func skipLostHistory(im *metadata.Image, sender *metadata.Broker, encoded []byte
 	}
 	if h.SkipSchemaIDs {
 		recs = append(recs, im.SkipLostSchemaIDs())
+		recs = append(recs, RemoveAllTokens(im)...)
+	}
+	if len(recs) >= operationRecordsMax {
+		return errcode.RequestTimedOut, recs[:operationRecordsMax]
 	}
 	for _, used := range h.Epochs {
 		t := im.TopicByID(used.Topic)

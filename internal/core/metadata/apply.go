@@ -77,6 +77,10 @@ func (ib *imageBuilder) apply(r schema.Record) {
 		ib.im.credentials = ib.im.credentials.set(credentialKey{r.User, r.Mechanism}, r)
 	case *schema.RemoveScramCredential:
 		ib.im.credentials = ib.im.credentials.remove(credentialKey{r.User, r.Mechanism})
+	case *schema.DelegationToken:
+		ib.im.tokens = ib.im.tokens.set(r.ID, r)
+	case *schema.RemoveDelegationToken:
+		ib.im.tokens = ib.im.tokens.remove(r.ID)
 	case *schema.ClientQuota:
 		ib.setQuota(r)
 	case *schema.AccessControl:

@@ -31,6 +31,7 @@ type Image struct {
 	configs     tree[Resource, map[string]string]
 	features    tree[string, int16]
 	credentials tree[credentialKey, *schema.ScramCredential]
+	tokens      tree[string, *schema.DelegationToken] // by ID
 	quotas      tree[QuotaEntity, map[string]float64]
 	acls        *acls
 	registry    *Registry
@@ -56,6 +57,7 @@ func Empty() *Image {
 		configs:     tree[Resource, map[string]string]{compare: compareResources},
 		features:    tree[string, int16]{compare: strings.Compare},
 		credentials: tree[credentialKey, *schema.ScramCredential]{compare: compareCredentialKeys},
+		tokens:      tree[string, *schema.DelegationToken]{compare: strings.Compare},
 		quotas:      tree[QuotaEntity, map[string]float64]{compare: compareQuotaEntities},
 		acls:        emptyACLs(),
 		registry:    emptyRegistry(),

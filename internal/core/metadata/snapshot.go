@@ -19,6 +19,7 @@ func (im *Image) Records() iter.Seq[schema.Record] {
 			im.topicRecords(yield) &&
 			im.configRecords(yield) &&
 			yieldAll(im.ScramCredentials(), yield) &&
+			yieldAll(im.DelegationTokens(), yield) &&
 			yieldAll(im.QuotaRecords(), yield) &&
 			yieldAll(im.ACLRecords(), yield) &&
 			// Kafka has no equivalent of the next four: the partitions' lists of remote segments,

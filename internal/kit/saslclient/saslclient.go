@@ -1,5 +1,5 @@
 // Package saslclient builds the client side of a SASL exchange from credentials. The command line
-// and the connections between nodes share it. The mechanisms are those of franz-go.
+// and the connections between nodes share it. All mechanisms but GSSAPI are those of franz-go.
 package saslclient
 
 import (
@@ -18,6 +18,7 @@ import (
 	"golang.org/x/oauth2/clientcredentials"
 
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/kerberos"
 	"github.com/moldau/moldau/internal/kit/redact"
 )
 
@@ -34,6 +35,14 @@ type Config struct {
 	Token                                        string
 	TokenEndpoint, ClientID, ClientSecret, Scope string
 	Extensions                                   map[string]string
+
+	// IsDelegationToken means that Username and Password are the ID and the HMAC of a token, for SCRAM.
+	IsDelegationToken bool
+
+	// GSSAPI logs in as Principal with Keytab, or else with the tickets in TicketCache. It asks for a
+	// ticket of Service/HOST. KerberosConfig is the path of krb5.conf.
+	Principal, Keytab, TicketCache string
+	Service, KerberosConfig        string
 }
 
 const (
@@ -48,9 +57,17 @@ func New(c Config, client *http.Client) (Mechanism, error) {
 	case "PLAIN":
 		return plain.Auth{User: c.Username, Pass: c.Password}.AsMechanism(), nil
 	case "SCRAM-SHA-256":
-		return scram.Auth{User: c.Username, Pass: c.Password}.AsSha256Mechanism(), nil
+		return scram.Auth{User: c.Username, Pass: c.Password, IsToken: c.IsDelegationToken}.AsSha256Mechanism(), nil
 	case "SCRAM-SHA-512":
-		return scram.Auth{User: c.Username, Pass: c.Password}.AsSha512Mechanism(), nil
+		return scram.Auth{User: c.Username, Pass: c.Password, IsToken: c.IsDelegationToken}.AsSha512Mechanism(), nil
+	case "GSSAPI":
+		return &kerberos.Initiator{
+			Principal:   c.Principal,
+			Keytab:      c.Keytab,
+			TicketCache: c.TicketCache,
+			Service:     c.Service,
+			Config:      c.KerberosConfig,
+		}, nil
 	case "OAUTHBEARER":
 		getToken := c.tokenSource(client)
 		return oauthMechanism{oauth.Oauth(func(context.Context) (oauth.Auth, error) {
@@ -63,8 +80,8 @@ func New(c Config, client *http.Client) (Mechanism, error) {
 			return oauth.Auth{Token: token, Extensions: c.Extensions}, nil
 		})}, nil
 	}
-	return nil, fmt.Errorf("unsupported SASL mechanism %.40q; use PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER",
-		c.Mechanism)
+	return nil, fmt.Errorf("unsupported SASL mechanism %.40q; "+
+		"use PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or GSSAPI", c.Mechanism)
 }
 
 // Tokens returns the source of the bearer tokens of an OAUTHBEARER login, and otherwise nil.

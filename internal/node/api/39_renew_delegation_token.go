@@ -2,15 +2,26 @@ package api
 
 // RenewDelegationToken (key 39), versions 0–2
 //
-// Behaviour: Delegation tokens are not supported. An authenticated client gets
-// DELEGATION_TOKEN_AUTH_DISABLED, and an anonymous one DELEGATION_TOKEN_REQUEST_NOT_ALLOWED (S-20).
+// Behaviour: Sets the expiry of a token to at most delegation.token.expiry.time.ms from now, within its
+// lifetime. The caller must be its owner or a renewer, and must have logged in without a
+// token (S-20).
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau/internal/core/controller"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-func renewDelegationToken(_ *Handlers, c *server.Call, _ *kmsg.RenewDelegationTokenRequest) kmsg.Response {
-	return &kmsg.RenewDelegationTokenResponse{ErrorCode: delegationTokenError(c)}
+func renewDelegationToken(h *Handlers, c *server.Call, req *kmsg.RenewDelegationTokenRequest) server.Pending {
+	if !mayManageTokens(c) {
+		return respondNow(errorResponse(req, errcode.DelegationTokenRequestNotAllowed, "" /* message */), c.Version)
+	}
+	env := h.tokenEnv(c)
+	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.RenewDelegationTokenResponse, []schema.Record) {
+		return controller.RenewDelegationToken(head, req, env)
+	})
 }

@@ -22,6 +22,7 @@ import (
 	"net"
 	"net/netip"
 	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -68,6 +69,8 @@ type origin struct {
 	NodeID ident.BrokerID `json:"node_id,omitempty"`
 	// EnforcesACLs is set if the forwarding node has an authorizer. It relies on the controller's.
 	EnforcesACLs bool `json:"enforces_acls,omitempty"`
+	// Time is the cluster's time on the node, for a request about delegation tokens.
+	Time time.Time `json:"time,omitzero"`
 }
 
 func envelope(h *Handlers, c *server.Call, req *kmsg.EnvelopeRequest) server.Pending {
@@ -152,6 +155,7 @@ func (h *Handlers) openEnvelope(c *server.Call, req *kmsg.EnvelopeRequest) (*enc
 		ForwarderRejection:      from.Rejection,
 		ForwarderConfirmedUsers: from.ConfirmedUsers,
 		ForwarderID:             from.NodeID,
+		ForwarderTime:           from.Time,
 	}
 	repeat := wire.TaggedField(&req.UnknownTags, repeatTag)
 	client.Repeated = repeat != nil
@@ -164,6 +168,7 @@ func (h *Handlers) openEnvelope(c *server.Call, req *kmsg.EnvelopeRequest) (*enc
 			return nil, errcode.PrincipalDeserializationFailure
 		}
 		client.Principal = p.Type + ":" + p.Name
+		client.HasTokenLogin = p.TokenAuthenticated
 	}
 	if host, ok := netip.AddrFromSlice(req.ClientHostAddress); ok {
 		client.Remote = host.String()
@@ -195,12 +200,16 @@ func (h *Handlers) newEnvelope(c *server.Call, req kmsg.Request) *kmsg.EnvelopeR
 	}
 	var p kmsg.DefaultPrincipalData
 	p.Type, p.Name, _ = strings.Cut(c.Principal, ":")
+	p.TokenAuthenticated = c.HasTokenLogin
 	e.RequestPrincipal = p.AppendTo(nil)
 	if host, err := netip.ParseAddr(c.Remote); err == nil {
 		e.ClientHostAddress = host.AsSlice()
 	}
 	from := origin{Listener: c.Listener.Name, EnforcesACLs: h.Config.Broker.Authorization.Enabled}
-	if key := wire.Key(req.Key()); key == wire.AlterConfigs || key == wire.IncrementalAlterConfigs {
+	switch wire.Key(req.Key()) {
+	case wire.CreateDelegationToken, wire.RenewDelegationToken, wire.ExpireDelegationToken:
+		from.Time = h.Env.ClusterClock().Now().UTC()
+	case wire.AlterConfigs, wire.IncrementalAlterConfigs:
 		from.Config = h.forwarderConfig() // the static config without passwords
 		from.Rejection = h.checkOwnConfig(c, req)
 	}

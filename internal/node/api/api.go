@@ -104,6 +104,7 @@ type Config struct {
 	PartitionsPerResponse int // max.request.partition.size.limit
 	RequestTimeout        time.Duration
 	StaticUsers           []config.StaticUser // the users in the static config of all SASL listeners
+	Tokens                config.DelegationTokens
 }
 
 // Options holds the dependencies of the Handlers.
@@ -154,9 +155,9 @@ type Options struct {
 	// LeaderThrottle has the rate leader.replication.throttled.rate.
 	LeaderThrottle *throttle.Limiter
 	Quotas         *quota.Manager // nil: client quotas are not enforced
-	// CheckOwnConfig, if not nil, returns an error if this node could not apply next, the result of
-	// changing the named keys of its dynamic config.
-	CheckOwnConfig func(next *config.Broker, changed []string) error
+	// CheckOwnConfig, if not nil, returns an error if this node could not apply dynamic, the result of
+	// changing the named keys of its dynamic config. next is the resulting broker config.
+	CheckOwnConfig func(next *config.Broker, dynamic map[string]string, changed []string) error
 	Resolver       *config.Resolver // of config provider placeholders (KIP-297); may be nil
 
 	Health           Health // nil: the broker is always healthy

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/metadata"
@@ -131,6 +132,11 @@ func describeChanges(im *metadata.Image, recs []schema.Record) (changes []audit.
 			add(access.User, r.User, "set the "+schema.ScramMechanismName(r.Mechanism)+" password")
 		case *schema.RemoveScramCredential:
 			add(access.User, r.User, "delete the "+schema.ScramMechanismName(r.Mechanism)+" password")
+		case *schema.DelegationToken:
+			expiry := time.UnixMilli(r.ExpiryMs).UTC().Format(time.RFC3339)
+			add(access.DelegationToken, r.ID, fmt.Sprintf("admit as %s until %s", r.Owner, expiry))
+		case *schema.RemoveDelegationToken:
+			add(access.DelegationToken, r.ID, "delete")
 		case *schema.ClientQuota:
 			change := audit.Change{ResourceType: "quota", Resource: r.EntityName(), Detail: "set " + r.Setting()}
 			if r.Remove {

@@ -51,7 +51,7 @@ func (h *Handlers) checkOwnConfig(c *server.Call, req kmsg.Request) string {
 	if err != nil {
 		return "" // the controller finds this too
 	}
-	if err := h.CheckOwnConfig(&next, changed); err != nil {
+	if err := h.CheckOwnConfig(&next, layers.Broker, changed); err != nil {
 		return err.Error()
 	}
 	return ""

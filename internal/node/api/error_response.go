@@ -3,6 +3,7 @@ package api
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/kit/must"
 	"github.com/moldau/moldau/internal/proto/errcode"
 )
@@ -89,6 +90,14 @@ func errorResponse(req kmsg.Request, code errcode.Code, message string) kmsg.Res
 		resp.Entries = failQuotaEntries(req.(*kmsg.AlterClientQuotasRequest), c, m)
 	case *kmsg.AlterUserSCRAMCredentialsResponse:
 		resp.Results = failCredentialChanges(req.(*kmsg.AlterUserSCRAMCredentialsRequest), c, m)
+	case *kmsg.CreateDelegationTokenResponse:
+		resp.ErrorCode = c
+	case *kmsg.RenewDelegationTokenResponse:
+		resp.ErrorCode = c
+		resp.ExpiryTimestamp = controller.NoTokenTime
+	case *kmsg.ExpireDelegationTokenResponse:
+		resp.ErrorCode = c
+		resp.ExpiryTimestamp = controller.NoTokenTime
 	case *kmsg.AlterPartitionAssignmentsResponse:
 		resp.ErrorCode, resp.ErrorMessage = c, m
 		resp.Topics = failReassignments(req.(*kmsg.AlterPartitionAssignmentsRequest), c, m)

@@ -37,6 +37,7 @@ func (r *Route) Forwarded() bool {
 		wire.ElectLeaders, wire.AlterPartitionReassignments, wire.ListPartitionReassignments, wire.UpdateFeatures,
 		wire.CreateAcls, wire.DeleteAcls,
 		wire.AlterClientQuotas, wire.AlterUserScramCredentials,
+		wire.CreateDelegationToken, wire.RenewDelegationToken, wire.ExpireDelegationToken,
 		wire.DescribeQuorum, wire.UnregisterBroker, wire.UnregisterController, wire.AddRaftVoter, wire.RemoveRaftVoter:
 		return true
 	}
@@ -261,19 +262,19 @@ var routes = [...]Route{
 		Key:        wire.CreateDelegationToken,
 		Advertised: wire.Range{Min: 0, Max: 3},
 		On:         onBoth,
-		handle:     syncHandler(createDelegationToken),
+		handle:     asyncHandler(createDelegationToken),
 	},
 	{
 		Key:        wire.RenewDelegationToken,
 		Advertised: wire.Range{Min: 0, Max: 2},
 		On:         onBoth,
-		handle:     syncHandler(renewDelegationToken),
+		handle:     asyncHandler(renewDelegationToken),
 	},
 	{
 		Key:        wire.ExpireDelegationToken,
 		Advertised: wire.Range{Min: 0, Max: 2},
 		On:         onBoth,
-		handle:     syncHandler(expireDelegationToken),
+		handle:     asyncHandler(expireDelegationToken),
 	},
 	{
 		Key:        wire.DescribeDelegationToken,

@@ -299,7 +299,9 @@ func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 		return nil, errors.Join(err, b.Stop())
 	}
 	b.warnAboutIgnoredACLs()
+	b.followSASLUpdates()
 	b.warnAboutUsers()
+	b.warnAboutSharedServices()
 	b.logClientAddresses()
 	close(b.router.clientsOpen)
 	b.startupTime = b.env.Clock.Now().Sub(b.startedAt)
@@ -498,7 +500,7 @@ func (b *Broker) createComponents(context.Context) error {
 		ScheduleISRUpdate: b.isr.Schedule,
 		LeaderThrottle:    &b.replicas.LeaderThrottle,
 		Quotas:            b.quotas,
-		CheckOwnConfig:    b.checkTLSUpdate,
+		CheckOwnConfig:    b.checkSecurityUpdate,
 		Config: api.Config{
 			ClusterID:             b.logs.ClusterID(),
 			Self:                  b.config.NodeID,
@@ -510,6 +512,7 @@ func (b *Broker) createComponents(context.Context) error {
 			PartitionsPerResponse: int(b.config.MaxRequestPartitionSizeLimit),
 			RequestTimeout:        b.config.RequestTimeout,
 			StaticUsers:           b.sasl.config.StaticUsers(),
+			Tokens:                b.sasl.tokens,
 		},
 	})
 	b.onStop(b.api.Regexes.Stop) // runs after serve's cleanup has stopped the coordinators

@@ -76,6 +76,10 @@ func (b *Broker) startConsole(newConsole func(ConsoleOptions) (Console, error)) 
 	for _, m := range b.sasl.config.Listeners[c.Listener] {
 		o.Mechanisms = append(o.Mechanisms, m.Name)
 	}
+	// A browser cannot use GSSAPI. If it is the only mechanism, it stays, because none means no login.
+	if len(o.Mechanisms) > 1 {
+		o.Mechanisms = slices.DeleteFunc(o.Mechanisms, func(name string) bool { return name == config.GSSAPI })
+	}
 	o.Hosts = slices.DeleteFunc(o.Hosts, func(host string) bool { return host == "" })
 	console, err := newConsole(o)
 	if err != nil {

@@ -121,7 +121,7 @@ func (b *Broker) passwordLogin(listener string) httpserver.Login {
 	for _, m := range b.sasl.config.Listeners[listener] {
 		if m.Name == config.OAuthBearer {
 			login.Bearer = true
-		} else if login.BasicMechanism == "" {
+		} else if login.BasicMechanism == "" && m.Name != config.GSSAPI {
 			login.BasicMechanism = m.Name
 		}
 	}

@@ -28,13 +28,14 @@ func (b *Broker) createMembership() {
 	})
 	b.registryClient = cluster.NewRegistryClient(b.controllerClient)
 	b.controller = cluster.NewController(cluster.ControllerOptions{
-		Env:          b.env,
-		Logger:       b.logger,
-		Config:       b.dynamic,
-		Metadata:     b.cluster,
-		Identity:     b.identity,
-		Dialer:       b.brokerDialer,
-		InitialUsers: b.sasl.initialUsers,
+		Env:                b.env,
+		Logger:             b.logger,
+		Config:             b.dynamic,
+		Metadata:           b.cluster,
+		Identity:           b.identity,
+		Dialer:             b.brokerDialer,
+		InitialUsers:       b.sasl.initialUsers,
+		TokenCheckInterval: b.sasl.tokens.CheckInterval,
 	})
 	b.member = cluster.NewMember(cluster.MemberOptions{
 		Env:          b.env,

@@ -5,8 +5,12 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
+	"sync/atomic"
 
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/kerberos"
+	"github.com/moldau/moldau/internal/kit/metric"
 	"github.com/moldau/moldau/internal/kit/saslclient"
 	"github.com/moldau/moldau/internal/node/peer"
 	"github.com/moldau/moldau/internal/node/sasl"
@@ -15,12 +19,15 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// nodeSASL holds the SASL state of a node. It does not change once the listeners are bound.
+// nodeSASL holds the SASL state of a node. Only updateProblem changes once the listeners are bound.
 type nodeSASL struct {
 	config         config.SASL
 	logins         map[string]saslclient.Mechanism // for connections to other nodes, by listener name
 	authenticators sasl.Authenticators
 	initialUsers   []*schema.ScramCredential // stored if the cluster has no SCRAM credential
+	tokens         config.DelegationTokens
+	replays        *kerberos.ReplayCache
+	updateProblem  atomic.Pointer[string] // why the dynamic settings are not in effect, or nil
 }
 
 // loadSASL reads the SASL settings and prepares the logins to other nodes.
@@ -28,6 +35,8 @@ func (b *Broker) loadSASL() (err error) {
 	if b.sasl.config, err = config.ResolveSASL(b.static, &b.config); err != nil {
 		return err
 	}
+	b.sasl.tokens = config.ResolveDelegationTokens(b.static)
+	b.sasl.replays = kerberos.NewReplayCache(b.env.Clock.Now())
 	b.sasl.logins = make(map[string]saslclient.Mechanism)
 	for listener, login := range b.sasl.config.Logins {
 		b.sasl.logins[listener], err = saslclient.New(saslclient.Config(login), sasl.NewHTTPClient(b.env))
@@ -53,6 +62,8 @@ func (b *Broker) createAuthenticators(ctx context.Context) (err error) {
 			Image:        b.awaitCurrentImage,
 			ClusterID:    func() string { return b.identity().ClusterID },
 			CurrentImage: b.currentImage,
+			TokenKey:     b.sasl.tokens.Key,
+			Replays:      b.sasl.replays,
 		})
 		if err != nil {
 			return fmt.Errorf("listener %s: %w", listener, err)
@@ -116,7 +127,7 @@ func (b *Broker) warnAboutUsers() {
 	hasStoredUsers := im.ScramCredentialCount() > 0 || len(c.InitialUsers) > 0
 	for _, listener := range slices.Sorted(maps.Keys(c.Listeners)) {
 		hasOtherUsers := slices.ContainsFunc(c.Listeners[listener], func(m config.SASLMechanism) bool {
-			return m.Name == config.OAuthBearer || len(m.Users) > 0
+			return m.Name == config.OAuthBearer || m.Name == config.GSSAPI || len(m.Users) > 0
 		})
 		if !hasStoredUsers && !hasOtherUsers {
 			b.logger.Warn("nobody can log in yet, because the cluster has no user; "+
@@ -150,4 +161,40 @@ func hasOtherPassword(im *metadata.Image, user, password string) bool {
 		stored := im.ScramCredential(user, mechanism)
 		return stored != nil && !sasl.HasPassword(stored, password)
 	})
+}
+
+func (b *Broker) writeSASLMetrics(w *metric.Writer) {
+	if len(b.sasl.authenticators) == 0 {
+		return
+	}
+	w.Gauge("moldau_kerberos_replay_cache_entries", "Recent Kerberos logins that the node remembers",
+		float64(b.sasl.replays.Len()))
+	if im := b.currentImage(); im != nil {
+		w.Gauge("moldau_delegation_tokens", "Delegation tokens, including expired ones that are not removed yet",
+			float64(im.DelegationTokenCount()))
+	}
+}
+
+// warnAboutSharedServices reports the listeners on which another broker accepts the same Kerberos
+// tickets. Each has its own replay cache, so a login can be replayed from one to the other.
+func (b *Broker) warnAboutSharedServices() {
+	im := b.cluster.Committed()
+	self := im.Broker(b.config.NodeID)
+	if self == nil {
+		return
+	}
+	for _, own := range self.Endpoints {
+		isReplayable := slices.ContainsFunc(b.sasl.config.Listeners[own.Name], func(m config.SASLMechanism) bool {
+			return m.Name == config.GSSAPI && !m.Kerberos.RequiresMutual
+		})
+		if !isReplayable || b.config.Security[own.Name].UsesTLS() {
+			continue
+		}
+		for other := range im.Brokers() {
+			if e, _ := other.Endpoint(own.Name); other != self && strings.EqualFold(e.Host, own.Host) {
+				b.logger.Warn("another broker has the same Kerberos principal, so a recorded login can be replayed "+
+					"to it; use TLS, or set "+config.KerberosMutualKey, "listener", own.Name, "broker", other.ID)
+			}
+		}
+	}
 }

@@ -209,7 +209,7 @@ func TestSASLLogin(t *testing.T) {
 				User:    "admin",
 				Pass:    "admin-secret",
 				IsToken: true,
-			}.AsSha512Mechanism(), "delegation tokens are not supported"},
+			}.AsSha512Mechanism(), "delegation tokens are disabled"},
 		} {
 			r, start := c.connect(1), time.Now()
 			_, err := r.login(1, tt.m)

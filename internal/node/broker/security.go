@@ -61,6 +61,11 @@ func (b *Broker) reloadCertificates() {
 	b.certs.Reload(func() *config.Broker { return b.dynamic.Broker(b.cluster.Committed()) })
 }
 
+// checkSecurityUpdate implements api.Options.CheckOwnConfig.
+func (b *Broker) checkSecurityUpdate(next *config.Broker, dynamic map[string]string, changed []string) error {
+	return errors.Join(b.checkTLSUpdate(next, changed), b.checkSASLUpdate(dynamic, changed))
+}
+
 // checkTLSUpdate returns an error if this node could not use the TLS settings that result from a
 // change of its dynamic configs. changed lists the keys that it sets or deletes.
 func (b *Broker) checkTLSUpdate(next *config.Broker, changed []string) error {

@@ -71,6 +71,8 @@ func (b *Broker) reportingComponents() (c status.Components) {
 	c.Add(b.server.Metrics())
 	c.Add(b.prelogin) // connections that have not logged in
 	c.Add(b.sasl.authenticators)
+	c.Add(status.MetricsFunc(b.writeSASLMetrics))
+	c.Add(status.WarningsFunc(b.saslWarnings))
 	c.Add(b.audit)
 	c.Add(b.quotas)
 	if b.startupTask != nil {

@@ -36,6 +36,7 @@ type Controller struct {
 	producerIDFloor ident.ProducerID     // the lowest ID to allocate; it skips IDs whose allocation may have been lost
 	rebalanceAt     time.Time            // of the next preferred leader election
 	clocks          clustertime.Readings // the brokers' clocks, from their heartbeats
+	tokenCheckAt    time.Time            // of the next removal of expired delegation tokens
 
 	// Stats returns these counters.
 	uncleanElections, elrElections             atomic.Int64
@@ -53,6 +54,8 @@ type ControllerOptions struct {
 	Dialer   *peer.Dialer         // used only by Run
 	// InitialUsers are stored whenever the cluster has no SCRAM credential.
 	InitialUsers []*schema.ScramCredential
+	// TokenCheckInterval is the time between two removals of expired delegation tokens.
+	TokenCheckInterval time.Duration
 }
 
 // maintenanceInterval is the longest time between two calls of Tick by Run.
@@ -125,6 +128,9 @@ func (c *Controller) maintain(head *metadata.Image, now time.Time) []schema.Reco
 		c.o.Logger.Info("creating the users of moldau.sasl.initial.users, because the cluster has no SCRAM user")
 		return recs
 	}
+	if recs := c.removeExpiredTokens(head, now); len(recs) > 0 {
+		return recs
+	}
 	recs := controller.Maintain(head, c.sessions, commandEnv)
 	// A broker that has just arrived may be unreachable while DNS caches hold its old address.
 	c.sessions.NoteArrivals(head, c.o.Config.Static.ReadyDNS.CacheTime)
@@ -135,6 +141,22 @@ func (c *Controller) maintain(head *metadata.Image, now time.Time) []schema.Reco
 	recs = controller.ElectPreferred(head, c.sessions)
 	if len(recs) == 0 {
 		c.rebalanceAt = now.Add(elections.ImbalanceCheckInterval)
+	}
+	return recs
+}
+
+// removeExpiredTokens returns the records that delete the expired delegation tokens, if that is due.
+func (c *Controller) removeExpiredTokens(head *metadata.Image, now time.Time) []schema.Record {
+	if head.DelegationTokenCount() == 0 || now.Before(c.tokenCheckAt) {
+		return nil
+	}
+	passed, isConfirmed := c.clocks.Passed(head, c.o.Identity().NodeID, now)
+	if !isConfirmed {
+		return nil
+	}
+	recs := controller.RemoveExpiredTokens(head, passed)
+	if len(recs) == 0 {
+		c.tokenCheckAt = now.Add(c.o.TokenCheckInterval)
 	}
 	return recs
 }

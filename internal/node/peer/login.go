@@ -39,7 +39,8 @@ func (c *Conn) login(ctx context.Context, mechanism saslclient.Mechanism) error 
 	default:
 		return errors.New("the listener does not use SASL; check listener.security.protocol.map on both nodes")
 	}
-	for done := false; !done; {
+	// A mechanism may be done although it still has a last token to send.
+	for done := false; !done || len(token) > 0; {
 		if resp, err = c.Request(ctx, &kmsg.SASLAuthenticateRequest{Version: 2, SASLAuthBytes: token}); err != nil {
 			return err
 		}
@@ -50,6 +51,9 @@ func (c *Conn) login(ctx context.Context, mechanism saslclient.Mechanism) error 
 				reason = *step.ErrorMessage
 			}
 			return fmt.Errorf("%s; check sasl.jaas.config on both nodes", reason)
+		}
+		if done {
+			return nil
 		}
 		if done, token, err = session.Challenge(step.SASLAuthBytes); err != nil {
 			return err

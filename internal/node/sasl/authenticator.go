@@ -1,4 +1,5 @@
-// Package sasl authenticates the clients of SASL listeners with PLAIN, SCRAM and OAUTHBEARER.
+// Package sasl authenticates the clients of SASL listeners with PLAIN, SCRAM, OAUTHBEARER and
+// GSSAPI. SCRAM also accepts delegation tokens.
 //
 // An [Authenticator] belongs to one listener and creates a session for each connection. The server
 // shows every request to the session first. Until the client has logged in, the session lets only
@@ -17,11 +18,13 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/kerberos"
 	"github.com/moldau/moldau/internal/node/audit"
 	"github.com/moldau/moldau/internal/node/prelogin"
 	"github.com/moldau/moldau/internal/node/server"
@@ -43,13 +46,14 @@ type Options struct {
 	CurrentImage func() *metadata.Image
 	// ClusterID returns the ID of the cluster, or "" if the node has not joined one.
 	ClusterID func() string
+	TokenKey  config.TokenKey       // signs delegation tokens; empty if they are disabled
+	Replays   *kerberos.ReplayCache // of the node; needed only for GSSAPI
 }
 
 // Authenticator authenticates the connections of one listener. It is safe for concurrent use.
 type Authenticator struct {
 	opt        Options
-	mechanisms map[string]mechanism
-	names      []string         // of the mechanisms, in the configured order
+	enabled    atomic.Pointer[Mechanisms]
 	remembered rememberedLogins // caches successful logins, by a salted hash of the credentials
 	Counters
 }
@@ -59,6 +63,13 @@ type Counters struct {
 	Logins, Failures                   atomic.Int64 // first authentications of a connection
 	Reauthentications, ReauthsRejected atomic.Int64
 	Expired                            atomic.Int64 // connections closed for a request after expiry
+}
+
+// Mechanisms holds the mechanisms of a listener. It is immutable.
+type Mechanisms struct {
+	opt    Options // with the settings of these mechanisms
+	byName map[string]mechanism
+	names  []string // in the configured order
 }
 
 // mechanism is one enabled SASL mechanism.
@@ -87,6 +98,7 @@ type stepResult struct {
 	user      string // the user that the client claims to be, if known; also set with an error
 	done      bool   // the client has proved that it is user
 	expiry    time.Time
+	tokenID   string // of the delegation token that the client has used, or ""
 	// isNodeLogin is true if the client has used the static login in sasl.jaas.config, which only
 	// nodes may use.
 	isNodeLogin bool
@@ -106,30 +118,61 @@ var (
 	errNotReady = errors.New("the cluster metadata is not loaded yet")
 )
 
-// New returns an Authenticator. For OAUTHBEARER it loads the key set of the identity provider, and
-// fails if it cannot.
+// New returns an Authenticator with opt.Mechanisms. It fails if Prepare does.
 func New(ctx context.Context, opt Options) (*Authenticator, error) {
-	a := &Authenticator{opt: opt, mechanisms: map[string]mechanism{}}
+	a := &Authenticator{opt: opt}
 	opt.Env.Rand(a.remembered.salt[:])
-	for _, c := range opt.Mechanisms {
-		m := mechanism{sessionMax: c.SessionMax}
-		switch c.Name {
-		case config.Plain:
-			m.begin = func(from caller) exchange { return newPlain(opt, c, from) }
-		case config.OAuthBearer:
-			oauth, err := newOAuth(ctx, opt, c.OAuth)
-			if err != nil {
-				return nil, fmt.Errorf("sasl.oauthbearer.jwks.endpoint.url: %w", err)
-			}
-			m.begin = func(caller) exchange { return oauth }
-		default:
-			m.begin = newScram(opt, c).begin
-		}
-		a.mechanisms[c.Name] = m
-		a.names = append(a.names, c.Name)
+	mechanisms, err := a.Prepare(ctx, opt.Mechanisms)
+	if err != nil {
+		return nil, err
 	}
+	a.Enable(mechanisms)
 	return a, nil
 }
+
+// Prepare returns the mechanisms with the given settings. It loads the key set of the identity provider
+// for OAUTHBEARER and the keytab for GSSAPI, and fails if it cannot.
+func (a *Authenticator) Prepare(ctx context.Context, settings []config.SASLMechanism) (*Mechanisms, error) {
+	all := &Mechanisms{opt: a.opt, byName: map[string]mechanism{}}
+	all.opt.Mechanisms = settings
+	for _, c := range settings {
+		begin, err := a.prepareMechanism(ctx, all.opt, c)
+		if err != nil {
+			return nil, err
+		}
+		all.byName[c.Name] = mechanism{begin: begin, sessionMax: c.SessionMax}
+		all.names = append(all.names, c.Name)
+	}
+	return all, nil
+}
+
+func (a *Authenticator) prepareMechanism(
+	ctx context.Context, opt Options, c config.SASLMechanism,
+) (begin func(caller) exchange, err error) {
+	switch c.Name {
+	case config.Plain:
+		return func(from caller) exchange { return newPlain(opt, c, from) }, nil
+	case config.GSSAPI:
+		m, err := newGSSAPI(opt, c.Kerberos)
+		if err != nil {
+			return nil, err
+		}
+		return m.begin, nil
+	case config.OAuthBearer:
+		if current := a.enabled.Load(); current != nil && slices.Contains(current.names, c.Name) {
+			return current.byName[c.Name].begin, nil // its settings are static, and it has the key set
+		}
+		oauth, err := newOAuth(ctx, opt, c.OAuth)
+		if err != nil {
+			return nil, fmt.Errorf("sasl.oauthbearer.jwks.endpoint.url: %w", err)
+		}
+		return func(caller) exchange { return oauth }, nil
+	}
+	return newScram(opt, c).begin, nil
+}
+
+// Enable makes new logins use m, which is a result of Prepare. It closes no connection.
+func (a *Authenticator) Enable(m *Mechanisms) { a.enabled.Store(m) }
 
 // NewSession returns the authentication state of a new connection.
 func (a *Authenticator) NewSession() server.Session { return &session{a: a} }

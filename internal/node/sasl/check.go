@@ -56,13 +56,14 @@ func (a *Authenticator) check(ctx context.Context, origin prelogin.Origin, c sas
 func (a *Authenticator) PasswordMechanism(user, preferred string) string {
 	im := a.opt.CurrentImage() // the cluster metadata; nil while the node starts
 	found := ""
-	for _, m := range a.opt.Mechanisms {
+	opt := a.enabled.Load().opt
+	for _, m := range opt.Mechanisms {
 		_, hasPassword := m.Users[user] // in the static config
 		switch {
 		case hasPassword || im == nil:
 		case m.Name == config.Plain:
-			hasPassword = len(newPlain(a.opt, m, caller{}).storedCredentials(im, user)) > 0
-		case m.Name != config.OAuthBearer:
+			hasPassword = len(newPlain(opt, m, caller{}).storedCredentials(im, user)) > 0
+		case m.Name == config.ScramSHA256 || m.Name == config.ScramSHA512:
 			hasPassword = im.ScramCredential(user, scramID(m.Name)) != nil
 		}
 		if hasPassword && (found == "" || m.Name == preferred) {
@@ -74,7 +75,10 @@ func (a *Authenticator) PasswordMechanism(user, preferred string) string {
 
 // converse returns the server's last step of an exchange with the credentials c.
 func (a *Authenticator) converse(ctx context.Context, origin prelogin.Origin, c saslclient.Config) (stepResult, error) {
-	m, ok := a.mechanisms[c.Mechanism]
+	if c.Mechanism == config.GSSAPI { // the client's side would use the credentials of this process
+		return stepResult{}, errors.New("GSSAPI needs a Kafka client")
+	}
+	m, ok := a.enabled.Load().byName[c.Mechanism]
 	if !ok {
 		return stepResult{}, fmt.Errorf("the SASL mechanism %.40q is not enabled", c.Mechanism)
 	}

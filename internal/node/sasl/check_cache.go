@@ -30,8 +30,9 @@ type rememberedLogins struct {
 }
 
 type rememberedLogin struct {
-	user  string
-	until time.Time
+	user    string
+	until   time.Time
+	enabled *Mechanisms // before the login
 	// stored identifies the user's stored credentials before the login, and offset the latest metadata in
 	// which they were the same.
 	stored [sha256.Size]byte
@@ -53,7 +54,8 @@ func (a *Authenticator) CheckRepeated(
 		origin.Host, c.Mechanism, c.Username, c.Password, c.Token))
 	now := a.opt.Env.Clock.Now()
 	login, ok := a.remembered.get(key)
-	isValid := ok && now.Before(login.until)
+	enabled := a.enabled.Load()
+	isValid := ok && now.Before(login.until) && login.enabled == enabled
 	if isValid && login.offset == int64(im.Offset()) {
 		return login.user, nil
 	}
@@ -63,7 +65,7 @@ func (a *Authenticator) CheckRepeated(
 		if result.user == "" {
 			return "", err
 		}
-		login = rememberedLogin{user: result.user, until: now.Add(rememberedFor), stored: stored}
+		login = rememberedLogin{user: result.user, until: now.Add(rememberedFor), enabled: enabled, stored: stored}
 		if !result.expiry.IsZero() && result.expiry.Before(login.until) {
 			login.until = result.expiry
 		}

@@ -35,6 +35,7 @@ type scramMechanism struct {
 	passwords map[string]string        // of the static users
 	static    map[string]*scram.Client // by user; each caches the keys that it has derived
 	nodeUser  string                   // the static user that only nodes may log in as
+	tokenKeys tokenKeys
 }
 
 func newScram(opt Options, c config.SASLMechanism) *scramMechanism {
@@ -154,6 +155,7 @@ type scramExchange struct {
 	conversation *scram.ServerConversation // nil before the first step
 	nonce        string                    // the attribute "r=..." of the server's first message
 	stored       *schema.ScramCredential   // nil unless the exchange uses a stored credential
+	usesToken    bool                      // the user name is the ID of a delegation token
 }
 
 // isValidIn reports whether the credential that the client has proved is the user's credential in im.
@@ -187,6 +189,8 @@ func (e *scramExchange) step(ctx context.Context, token []byte) (stepResult, err
 		return result, errBadCredentials
 	case id != "" && id != result.user:
 		return result, errOtherIdentity
+	case e.usesToken:
+		return e.m.tokenLogin(e.conversation.Username(), challenge)
 	}
 	if im := e.m.opt.CurrentImage(); im == nil {
 		result.confirm = e.isValidIn // the session calls it once the metadata is current
@@ -202,17 +206,24 @@ func (e *scramExchange) step(ctx context.Context, token []byte) (stepResult, err
 }
 
 func (e *scramExchange) first(ctx context.Context, message string) (stepResult, error) {
-	if strings.Contains(strings.ToLower(message), ",tokenauth=true") {
-		return stepResult{}, errors.New("delegation tokens are not supported; use a SCRAM user or OAUTHBEARER")
+	e.usesToken = hasTokenExtension(message)
+	if e.usesToken && e.m.opt.TokenKey == "" {
+		return stepResult{}, errTokensDisabled
 	}
-	lookUp := func(user string) (scram.StoredCredentials, error) { return e.lookUp(ctx, user) }
+	lookUp := func(user string) (scram.StoredCredentials, error) {
+		if e.usesToken {
+			return e.m.lookUpToken(ctx, user)
+		}
+		return e.lookUp(ctx, user)
+	}
 	server, err := hashOf(e.m.id).NewServer(lookUp)
 	if err != nil {
 		return stepResult{}, err
 	}
 	e.conversation = server.NewConversation()
 	challenge, err := e.conversation.Step(message)
-	if err != nil && !errors.Is(err, errNotReady) { // the library's error quotes the message
+	isFromLookUp := errors.Is(err, errNotReady) || errors.Is(err, errOtherTokenKey)
+	if err != nil && !isFromLookUp { // the library's error quotes the message
 		err = errors.New("malformed message: expected a client-first message without channel binding, with = and , " +
 			"escaped in the username")
 	}

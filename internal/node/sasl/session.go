@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/kerberos"
 	"github.com/moldau/moldau/internal/node/audit"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/errcode"
@@ -35,8 +36,9 @@ type session struct {
 	// The exchange in progress.
 	exchange  exchange // nil if there is none
 	mechanism string
-	raw       bool  // the tokens have no request header (SaslHandshake v0)
-	rejected  error // the failure to report once the client has acknowledged the challenge
+	enabled   *Mechanisms // when the exchange began
+	raw       bool        // the tokens have no request header (SaslHandshake v0)
+	rejected  error       // the failure to report once the client has acknowledged the challenge
 
 	// The current login.
 	user, loginMechanism string    // empty before the first login
@@ -45,7 +47,8 @@ type session struct {
 	// confirm checks a login from before the metadata was current. It is nil if no such check is
 	// pending.
 	confirm     func(*metadata.Image) bool
-	isNodeLogin bool // it has used the static login that only nodes may use
+	tokenID     string // of the delegation token that it has used, or ""
+	isNodeLogin bool   // it has used the static login that only nodes may use
 }
 
 // ExpectsRawToken implements server.Session. It reports whether the next frame is a bare SASL
@@ -71,6 +74,9 @@ func (s *session) Intercept(c *server.Call) (p server.Pending, handled bool) {
 		s.a.Expired.Add(1)
 		return server.CloseConnection(fmt.Errorf("the session of %.100q has expired, "+
 			"and the client has not re-authenticated", c.Principal)), true
+	case s.hasTokenEnded(): // also for a token of a node's principal
+		s.a.Expired.Add(1)
+		return server.CloseConnection(errTokenEnded), true
 	case s.isNodeLogin && !c.Internal() && !c.Key.FormsCluster():
 		// Until it is accepted as a node, the client may only introduce itself or form a cluster.
 		return server.CloseConnection(errOnlyForNodes), true
@@ -78,6 +84,15 @@ func (s *session) Intercept(c *server.Call) (p server.Pending, handled bool) {
 		return s.confirmLogin(c)
 	}
 	return p, false
+}
+
+// hasTokenEnded reports whether the login has used a delegation token that is no longer valid.
+func (s *session) hasTokenEnded() bool {
+	if s.tokenID == "" {
+		return false
+	}
+	_, remaining := s.a.opt.tokenValidity(s.tokenID)
+	return remaining <= 0
 }
 
 // confirmLogin closes the connection if the metadata, once it is current, contradicts a login from
@@ -98,6 +113,9 @@ func (s *session) confirmLogin(c *server.Call) (p server.Pending, handled bool) 
 	}
 	if im == nil {
 		return server.ResetConnection(), true
+	}
+	if s.enabled != s.a.enabled.Load() { // the dynamic configs have replaced the static users
+		return server.CloseConnection(errors.New("the SASL settings have changed since the login")), true
 	}
 	if !s.confirm(im) {
 		cause := fmt.Errorf("the password with which %.100q has logged in was changed or deleted", c.Principal)
@@ -120,13 +138,14 @@ func (s *session) handshake(c *server.Call) server.Pending {
 		return server.CloseConnection(err)
 	}
 	resp := req.ResponseKind().(*kmsg.SASLHandshakeResponse)
-	resp.SupportedMechanisms = s.a.names
+	s.enabled = s.a.enabled.Load()
+	resp.SupportedMechanisms = s.enabled.names
 	s.mechanism = req.(*kmsg.SASLHandshakeRequest).Mechanism
 	s.raw = c.Version == 0
-	m, ok := s.a.mechanisms[s.mechanism]
+	m, ok := s.enabled.byName[s.mechanism]
 	if !ok {
 		err := fmt.Errorf("the SASL mechanism %.40q is not enabled; the listener has %s",
-			s.mechanism, strings.Join(s.a.names, ", "))
+			s.mechanism, strings.Join(s.enabled.names, ", "))
 		s.reportFailure(c, "" /* user */, err)
 		// This waits only while failed logins are frequent.
 		s.a.opt.Prelogin.DelayFailure(server.ContextUntil(c.PrepareToBlock()), s.a.opt.Env.Clock, 0 /* usual delay */)
@@ -156,13 +175,19 @@ func (s *session) authenticate(c *server.Call) server.Pending {
 	}
 	result, err := s.exchange.step(ctx, token)
 	isReauthenticated := err == nil && result.done && s.user != ""
-	changesLogin := result.user != s.user || s.mechanism != s.loginMechanism
+	isTokenLogin := result.tokenID != ""
+	changesLogin := result.user != s.user || s.mechanism != s.loginMechanism || isTokenLogin != (s.tokenID != "")
 	if isReauthenticated && changesLogin {
 		err = errors.New("a re-authentication cannot change the user or the mechanism")
 	}
 	switch {
 	case errors.Is(err, errNotReady): // the cluster metadata is not loaded yet
 		return server.ResetConnection() // clients do not retry after an authentication error
+	case s.enabled != s.a.enabled.Load(): // the new settings may not admit the user
+		return server.ResetConnection()
+	case errors.Is(err, kerberos.ErrUncertain): // a later attempt can succeed
+		s.reportFailure(c, result.user, err)
+		return server.CloseConnection(err)
 	case err != nil:
 		s.reportFailure(c, result.user, err)
 		return s.reject(ctx, c, err)
@@ -189,20 +214,29 @@ func (s *session) authenticate(c *server.Call) server.Pending {
 func (s *session) login(c *server.Call, result stepResult) (lifetime time.Duration) {
 	now := s.a.opt.Env.Clock.Now()
 	if s.user == "" {
+		c.HasTokenLogin = result.tokenID != ""
 		c.SetPrincipal("User:" + result.user)
 		s.a.Logins.Add(1)
 	} else {
 		s.reauthenticatedAt = now
 		s.a.Reauthentications.Add(1)
 	}
-	s.a.opt.Audit.Login(auditClient(c, c.Principal), s.mechanism)
+	method := s.mechanism
+	if result.tokenID != "" {
+		method += " with delegation token " + result.tokenID
+	}
+	s.a.opt.Audit.Login(auditClient(c, c.Principal), method)
+	s.tokenID = result.tokenID
 	s.exchange = nil
 	s.user = result.user
 	s.loginMechanism = s.mechanism
 	s.expiry = time.Time{}
 	s.confirm = result.confirm
+	if s.confirm == nil && s.a.opt.CurrentImage() == nil {
+		s.confirm = func(*metadata.Image) bool { return true } // only the settings can be outdated
+	}
 	s.isNodeLogin = result.isNodeLogin
-	lifetime = s.a.mechanisms[s.mechanism].sessionMax
+	lifetime = s.enabled.byName[s.mechanism].sessionMax
 	if lifetime > 0 {
 		s.expiry = now.Add(lifetime)
 	}

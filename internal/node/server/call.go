@@ -28,6 +28,8 @@ type Peer struct {
 	Listener  *Listener
 	Remote    string // address without port
 	Principal string // such as "User:alice"; Anonymous without authentication
+	// HasTokenLogin is set if the client has logged in with a delegation token.
+	HasTokenLogin bool
 	// The client software reported in ApiVersions (W-31); empty until then.
 	Software, SoftwareVersion string
 	// Node is the identity of the other node on an internal connection, and nil for a client.
@@ -47,6 +49,8 @@ type Peer struct {
 	ForwarderConfirmedUsers []string
 	// ForwarderID is that node's ID. It is set only together with ForwarderConfirmedUsers.
 	ForwarderID ident.BrokerID
+	// ForwarderTime is the cluster's time on that broker, for a request about delegation tokens.
+	ForwarderTime time.Time
 	// Repeated is set if that broker has sent the request before, with an unknown outcome. For
 	// DeleteTopics, OriginalTopics then holds the IDs that the names had at the first attempt.
 	Repeated       bool

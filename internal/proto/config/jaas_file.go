@@ -202,7 +202,7 @@ func findServerEntry(entries map[string]JAASEntry, listener string) (JAASEntry, 
 func (j JAASEntry) moduleFor(mechanism string) (JAAS, error) {
 	merged := JAAS{Module: j.Modules[0].Module, Options: map[string]string{}}
 	for _, module := range slices.Backward(j.Modules) {
-		if err := checkModule(module); err != nil { // rejects Kerberos and Java plug-ins
+		if err := checkModule(module); err != nil { // rejects Java plug-ins
 			return JAAS{}, err
 		}
 		if module.Module == moduleOf(mechanism) {

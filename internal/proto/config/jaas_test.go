@@ -97,9 +97,12 @@ func TestReadSASLLogin(t *testing.T) {
 			err:        "sasl.mechanism is not set",
 		},
 		{properties: properties{"sasl.mechanism": Plain}, err: "needs a username"},
-		{properties: properties{"sasl.mechanism": "GSSAPI"}, err: "Kerberos"},
-		{properties: properties{jaasKey: "com.sun.security.auth.module.Krb5LoginModule required;"}, err: "Kerberos"},
-		{properties: properties{jaasKey: scramModule + ` required tokenauth="true";`}, err: "delegation tokens"},
+		{properties: properties{"sasl.mechanism": GSSAPI}, want: SASLLogin{Mechanism: GSSAPI, Service: "kafka"}},
+		{
+			properties: properties{jaasKey: kerberosModule + ` required useKeyTab=true keyTab=k principal=p serviceName=s;`},
+			want:       SASLLogin{Mechanism: GSSAPI, Keytab: "k", Principal: "p", Service: "s"},
+		},
+		{properties: properties{jaasKey: plainModule + ` required tokenauth="true";`}, err: "needs SCRAM"},
 		{properties: properties{jaasKey: "a.B required;"}, err: "plug-ins"},
 		{
 			properties: properties{jaasKey: oauthModule + ` required unsecuredLoginStringClaim_sub="a";`},

@@ -3,19 +3,25 @@ package config
 // securityKeys are the broker keys for TLS, SASL and delegation tokens.
 var securityKeys = []keyDef{
 	// Name, type, default, valid values, how it can be changed, whether it has an effect, and description.
-	{"delegation.token.expiry.check.interval.ms", TypeLong, "3600000", atLeast(1), static, noEffect,
+	{"delegation.token.expiry.check.interval.ms", TypeLong, "3600000", atLeast(1), static, implemented,
 		"Interval between removals of expired delegation tokens, in milliseconds."},
-	{"delegation.token.expiry.time.ms", TypeLong, "86400000", atLeast(1), static, noEffect,
+	{"delegation.token.expiry.time.ms", TypeLong, "86400000", atLeast(1), static, implemented,
 		"Time for which a delegation token is valid unless it is renewed, in milliseconds."},
-	{"delegation.token.max.lifetime.ms", TypeLong, "604800000", atLeast(1), static, noEffect,
+	{"delegation.token.max.lifetime.ms", TypeLong, "604800000", atLeast(1), static, implemented,
 		"Time after which a delegation token can no longer be renewed, in milliseconds."},
-	{"delegation.token.secret.key", TypePassword, null, anyValue, static, noEffect,
-		"Secret key that signs delegation tokens; it must be the same on every node."},
+	{"delegation.token.secret.key", TypePassword, null, anyValue, static, implemented,
+		"Secret key that signs delegation tokens; it enables them, and must be the same on every node."},
 	{"early.start.listeners", TypeList, null, anyValue, static, noEffect,
 		"Listeners that start before the ACLs are loaded; " +
 			"here, other nodes can connect early on every listener, and clients on none."},
 	{"moldau.sasl.initial.users", TypePassword, null, anyValue, static, implemented,
 		"SCRAM users, as NAME:PASSWORD,..., that the active controller creates whenever the cluster has none."},
+	{KerberosConfigKey, TypeString, "/etc/krb5.conf", anyValue, static, implemented,
+		"Path of krb5.conf, for the default realm and for logins to other nodes; " +
+			"java.security.krb5.conf in KAFKA_OPTS and KRB5_CONFIG also set it."},
+	{KerberosMutualKey, TypeBoolean, "false", anyValue, static, implemented,
+		"Whether a Kerberos client must ask for mutual authentication, " +
+			"so that its login cannot be replayed to any node."},
 	{"moldau.ssl.principal.source", TypeString, "subject", oneOf("subject", PrincipalFromSPIFFE), static, implemented,
 		"Name of a client certificate that ssl.principal.mapping.rules maps: " +
 			"its subject, or with spiffe its SPIFFE ID if it has one."},
@@ -25,19 +31,18 @@ var securityKeys = []keyDef{
 	{"sasl.client.callback.handler.class", TypeClass, null, anyValue, static, noEffect,
 		"Java class that supplies credentials to outgoing SASL connections; Java plug-ins are not loaded."},
 	{"sasl.enabled.mechanisms", TypeList, "GSSAPI", anyValue, perBroker, implemented,
-		"SASL mechanisms that the listener accepts: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER; " +
-			"GSSAPI is an error. Dynamic changes are rejected."},
+		"Mechanisms that the listener accepts: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER and GSSAPI."},
 	{"sasl.jaas.config", TypePassword, null, anyValue, perBroker, implemented,
 		"JAAS line with the credentials for connections to other nodes, " +
-			"and with static users as user_NAME options. Dynamic changes are rejected."},
+			"and with static users as user_NAME options or the keytab for GSSAPI."},
 	{"sasl.kerberos.kinit.cmd", TypeString, "/usr/bin/kinit", anyValue, perBroker, noEffect,
 		"Path of the kinit command."},
 	{"sasl.kerberos.min.time.before.relogin", TypeLong, "60000", anyValue, perBroker, noEffect,
 		"Minimum interval between renewals of a Kerberos ticket, in milliseconds."},
-	{"sasl.kerberos.principal.to.local.rules", TypeList, "DEFAULT", anyValue, perBroker, noEffect,
+	{"sasl.kerberos.principal.to.local.rules", TypeList, "DEFAULT", anyValue, perBroker, implemented,
 		"Rules that map Kerberos principals to short names; the first matching rule applies."},
-	{"sasl.kerberos.service.name", TypeString, null, anyValue, perBroker, noEffect,
-		"Kerberos service name of the brokers."},
+	{"sasl.kerberos.service.name", TypeString, null, anyValue, perBroker, implemented,
+		"Kerberos service name of the other nodes; kafka if it is not set."},
 	{"sasl.kerberos.ticket.renew.jitter", TypeDouble, "0.05", anyValue, perBroker, noEffect,
 		"Random jitter added to the renewal time of a Kerberos ticket, as a fraction."},
 	{"sasl.kerberos.ticket.renew.window.factor", TypeDouble, "0.8", anyValue, perBroker, noEffect,
@@ -66,7 +71,7 @@ var securityKeys = []keyDef{
 		"SASL mechanism for connections to controllers; if it is not set, the first enabled one is used."},
 	{"sasl.mechanism.inter.broker.protocol", TypeString, "GSSAPI", anyValue, perBroker, implemented,
 		"SASL mechanism for connections between brokers; " +
-			"if it is not set, the first enabled one is used. Dynamic changes are rejected."},
+			"if it is not set, the first enabled one is used."},
 	{"sasl.oauthbearer.allow.unverified.audience", TypeBoolean, "false", anyValue, static, implemented,
 		"Whether tokens are accepted without checking their audience."},
 	{"sasl.oauthbearer.allow.unverified.issuer", TypeBoolean, "false", anyValue, static, implemented,

@@ -45,6 +45,7 @@ func Load(src Sources) (*Settings, error) {
 	l.applyImageSecrets(src) // the variables of Kafka's container image that name key stores and passwords
 	l.deriveListeners()      // from KAFKA_ADVERTISED_LISTENERS, if listeners is not set
 	l.applyJAASFile(src.Files)
+	l.applyKerberosConfig(src.Environ)
 	l.checkUnusedSecurity()
 	l.warnAboutSASL()
 	l.warnAboutDefaultLogDir()

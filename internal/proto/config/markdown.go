@@ -63,7 +63,7 @@ func essentialSections() []essentialSection {
 			{"listener.security.protocol.map", "Choose `SSL` or `SASL_SSL` for each listener, by its name."},
 			{"ssl.keystore.location", "Name the file with the node's key and certificate."},
 			{"ssl.truststore.location", "Name the file with the authorities that the node trusts."},
-			{"sasl.enabled.mechanisms", "Set `SCRAM-SHA-512` for passwords. The default is not supported."},
+			{"sasl.enabled.mechanisms", "Set `SCRAM-SHA-512` for passwords. The default is Kerberos."},
 			{"authorizer.class.name", "Set `org.apache.kafka.metadata.authorizer.StandardAuthorizer` to enforce ACLs."},
 			{"super.users", "List the principals of the nodes and the administrator, separated by semicolons."},
 		}},

@@ -102,6 +102,7 @@ const (
 // builtInHandlers are the callback handlers that make the same checks as the mechanisms here, with
 // the login module that each belongs to.
 var builtInHandlers = map[string]string{
+	securityPackage + "authenticator.SaslServerCallbackHandler":                 kerberosModule,
 	securityPackage + "plain.internals.PlainServerCallbackHandler":              plainModule,
 	securityPackage + "scram.internals.ScramServerCallbackHandler":              scramModule,
 	securityPackage + "oauthbearer.OAuthBearerValidatorCallbackHandler":         oauthModule,
@@ -145,6 +146,8 @@ func moduleOf(mechanism string) string {
 		return plainModule
 	case OAuthBearer:
 		return oauthModule
+	case GSSAPI:
+		return kerberosModule
 	}
 	return scramModule
 }
@@ -160,7 +163,7 @@ func (b *Broker) hasUnknownMechanism(name string) bool {
 	prefix := strings.TrimSuffix(name, baseName(name)) // the base name has no prefixes
 	for listener := range b.Security {
 		known := []string{prefixOf(listener)}
-		for _, mechanism := range []string{Plain, ScramSHA256, ScramSHA512, OAuthBearer} {
+		for _, mechanism := range []string{Plain, ScramSHA256, ScramSHA512, OAuthBearer, GSSAPI} {
 			known = append(known, mechanismPrefix(listener, mechanism))
 		}
 		if slices.Contains(known, prefix) {

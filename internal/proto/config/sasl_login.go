@@ -13,6 +13,7 @@ const (
 	ScramSHA256 = "SCRAM-SHA-256"
 	ScramSHA512 = "SCRAM-SHA-512"
 	OAuthBearer = "OAUTHBEARER"
+	GSSAPI      = "GSSAPI"
 )
 
 // The Java login modules of the supported mechanisms.
@@ -36,6 +37,14 @@ type SASLLogin struct {
 	Token                                        string
 	TokenEndpoint, ClientID, ClientSecret, Scope string
 	Extensions                                   map[string]string
+
+	// IsDelegationToken means that Username and Password are the ID and the HMAC of a token, for SCRAM.
+	IsDelegationToken bool
+
+	// GSSAPI logs in as Principal with Keytab, or else with the tickets in TicketCache. It asks for a
+	// ticket of Service/HOST. KerberosConfig is the path of krb5.conf.
+	Principal, Keytab, TicketCache string
+	Service, KerberosConfig        string
 }
 
 // ReadSASLLogin reads the SASL properties of a Java or librdkafka client. get returns the value of
@@ -46,7 +55,7 @@ func ReadSASLLogin(get func(key string) string) (SASLLogin, error) {
 	if err != nil {
 		return SASLLogin{}, err
 	}
-	implied := map[string]string{plainModule: Plain, oauthModule: OAuthBearer}[jaas.Module]
+	implied := map[string]string{plainModule: Plain, oauthModule: OAuthBearer, kerberosModule: GSSAPI}[jaas.Module]
 	l := SASLLogin{Mechanism: strings.ToUpper(cmp.Or(get("sasl.mechanism"), get("sasl.mechanisms"), implied))}
 	if l.Mechanism == "" {
 		return l, errors.New("sasl.mechanism is not set; use " + mechanismNames)
@@ -54,7 +63,15 @@ func ReadSASLLogin(get func(key string) string) (SASLLogin, error) {
 	if err := checkMechanism(l.Mechanism); err != nil {
 		return l, err
 	}
+	if l.Mechanism == GSSAPI {
+		err := l.readKerberos(jaas, get)
+		return l, err
+	}
 	if l.Mechanism != OAuthBearer {
+		l.IsDelegationToken = strings.EqualFold(jaas.Options["tokenauth"], "true")
+		if l.IsDelegationToken && l.Mechanism == Plain {
+			return l, errors.New("a delegation token needs SCRAM-SHA-256 or SCRAM-SHA-512")
+		}
 		l.Username = cmp.Or(jaas.Options["username"], get("sasl.username"))
 		l.Password = cmp.Or(jaas.Options["password"], get("sasl.password"))
 		if l.Username == "" || l.Password == "" {
@@ -96,18 +113,14 @@ func readJAAS(line string) (JAAS, error) {
 	return jaas, nil
 }
 
-// checkModule rejects the login modules and options that are not supported.
+// checkModule rejects the login modules that are not supported.
 func checkModule(jaas JAAS) error {
-	switch {
-	case strings.HasSuffix(jaas.Module, "Krb5LoginModule"):
-		return checkMechanism("GSSAPI")
-	case jaas.Module != plainModule && jaas.Module != scramModule && jaas.Module != oauthModule:
-		return errors.New("the login module is not supported, because Java plug-ins are not loaded; use " +
-			plainModule + ", " + scramModule + " or " + oauthModule)
-	case strings.EqualFold(jaas.Options["tokenauth"], "true"):
-		return errors.New("delegation tokens are not supported; use a SCRAM user or OAUTHBEARER")
+	switch jaas.Module {
+	case plainModule, scramModule, oauthModule, kerberosModule:
+		return nil
 	}
-	return nil
+	return errors.New("the login module is not supported, because Java plug-ins are not loaded; use " +
+		plainModule + ", " + scramModule + ", " + oauthModule + " or " + kerberosModule)
 }
 
 // optionsWithPrefix returns the options whose names start with prefix, without it, or nil.
@@ -123,14 +136,12 @@ func optionsWithPrefix(jaas JAAS, prefix string) (options map[string]string) {
 	return options
 }
 
-const mechanismNames = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER"
+const mechanismNames = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or GSSAPI"
 
 func checkMechanism(name string) error {
 	switch name {
-	case Plain, ScramSHA256, ScramSHA512, OAuthBearer:
+	case Plain, ScramSHA256, ScramSHA512, OAuthBearer, GSSAPI:
 		return nil
-	case "GSSAPI":
-		return errors.New("the SASL mechanism GSSAPI (Kerberos) is not supported; use " + mechanismNames)
 	}
 	return fmt.Errorf("unknown SASL mechanism %.40q; use %s", name, mechanismNames)
 }

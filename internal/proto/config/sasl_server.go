@@ -15,7 +15,7 @@ const InitialUsersKey = "moldau.sasl.initial.users"
 
 const controllerMechanismKey = "sasl.mechanism.controller.protocol"
 
-// SASL holds the SASL settings of a node. They are static.
+// SASL holds the SASL settings of a node.
 type SASL struct {
 	// Listeners holds the enabled mechanisms of each SASL listener that the node binds, by name.
 	Listeners map[string][]SASLMechanism
@@ -41,6 +41,7 @@ type SASLMechanism struct {
 	// place of a static user with its name.
 	StoredUsers bool
 	OAuth       OAuth
+	Kerberos    Kerberos
 }
 
 // OAuth configures the validation of OAUTHBEARER tokens.
@@ -59,7 +60,12 @@ type OAuth struct {
 // because it needs the passwords, which a broker does not forward to the controller. The error lists
 // every problem and contains no secrets.
 func ResolveSASL(static map[string]string, b *Broker) (SASL, error) {
-	r := reader{layers: Layers{Static: static}, scope: ScopeBroker}
+	return ResolveSASLLayers(Layers{Static: static}, b)
+}
+
+// ResolveSASLLayers is like ResolveSASL, with the node's dynamic configs.
+func ResolveSASLLayers(layers Layers, b *Broker) (SASL, error) {
+	r := reader{layers: layers, scope: ScopeBroker}
 	s := SASL{
 		Listeners:    map[string][]SASLMechanism{},
 		Logins:       map[string]SASLLogin{},
@@ -164,6 +170,10 @@ func (r *reader) saslMechanism(listener, name string) (m SASLMechanism, warning 
 	if err := r.checkPlugins(listener, name, jaas); err != nil { // Java classes whose checks would be skipped
 		return m, "", err
 	}
+	if name == GSSAPI {
+		m.Kerberos, err = r.kerberos(jaas)
+		return m, "", err
+	}
 	// A Kafka line is a sasl.jaas.config with the prefix of both the listener and the mechanism. It
 	// admits exactly the users that it admits on Kafka.
 	warning, err = m.readAccounts(jaas, r.hasKafkaLine(listener, name))
@@ -255,15 +265,15 @@ func (r *reader) nodeLogin(listener, mechanism string) (login SASLLogin, err err
 			return map[string]string{"sasl.mechanism": mechanism}[key]
 		})
 	})
+	if login.IsDelegationToken {
+		return login, errors.New("a node cannot log in with a delegation token, because it does so before it " +
+			"has the metadata")
+	}
 	return login, err
 }
 
-// CheckDynamicSASL returns an error if name is a SASL key. Kafka lets some of them change at run
-// time. Ignoring such a change could leave a user enabled that the operator has removed.
-func CheckDynamicSASL(name string) error {
-	if key := baseName(name); strings.HasPrefix(key, "sasl.") || key == "connections.max.reauth.ms" {
-		return fmt.Errorf("%s cannot be changed while the broker runs; change the static config and restart",
-			abbreviate(name))
-	}
-	return nil
+// IsSASLKey reports whether name, which may have a listener prefix, is a setting of SASL logins.
+func IsSASLKey(name string) bool {
+	key := baseName(name)
+	return strings.HasPrefix(key, "sasl.") || key == "connections.max.reauth.ms"
 }

@@ -11,11 +11,12 @@ func TestResolveSASLRejects(t *testing.T) {
 		keys, issuer      = "sasl.oauthbearer.jwks.endpoint.url=https://idp/keys", "sasl.oauthbearer.expected.issuer=idp"
 	)
 	for want, settings := range map[string][]string{
-		"(Kerberos) is not supported": nil, // the default of sasl.enabled.mechanisms
-		"is empty":                    {mechanisms},
-		"unknown SASL mechanism":      {mechanisms + "PLAIN,DIGEST-MD5"},
-		"GSSAPI": {mechanisms + "PLAIN",
-			"sasl.jaas.config=com.sun.security.auth.module.Krb5LoginModule required;"},
+		"(Kerberos) needs":       nil, // the default of sasl.enabled.mechanisms
+		"is empty":               {mechanisms},
+		"unknown SASL mechanism": {mechanisms + "PLAIN,DIGEST-MD5"},
+		"useKeyTab=true":         {"sasl.jaas.config=" + kerberosModule + ` required keyTab="k" principal="kafka/host";`},
+		"with a delegation token": {mechanisms + ScramSHA256, "moldau.join=other:9092",
+			"sasl.jaas.config=" + scramModule + ` required username="a" password="s3cret" tokenauth=true;`},
 		"empty name or password": {mechanisms + "PLAIN",
 			"sasl.jaas.config=" + plainModule + ` required user_a="s3cret" user_b="";`},
 		"sasl.jaas.config": {mechanisms + "PLAIN",
@@ -45,17 +46,6 @@ func TestResolveSASLRejects(t *testing.T) {
 		if (err == nil) != (want == "") ||
 			(err != nil && (!strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "s3cret"))) {
 			t.Errorf("%q: got %v, want %q without the password", settings, err, want)
-		}
-	}
-}
-
-func TestCheckDynamicSASL(t *testing.T) {
-	for name, rejected := range map[string]bool{
-		"listener.name.a.plain.sasl.jaas.config": true, "listener.name.a.sasl.enabled.mechanisms": true,
-		"listener.name.a.scram-sha-256.connections.max.reauth.ms": true, "listener.name.sasl.ssl.client.auth": false,
-	} {
-		if err := CheckDynamicSASL(name); (err != nil) != rejected {
-			t.Errorf("%s: %v", name, err)
 		}
 	}
 }

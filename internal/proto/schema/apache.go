@@ -7,30 +7,26 @@ import (
 
 // The types of metadata records that only Apache Kafka's controllers write.
 const (
-	DelegationTokenType       Type = 10
-	zkMigrationStateType      Type = 21
-	BeginTransactionType      Type = 23
-	EndTransactionType        Type = 24
-	AbortTransactionType      Type = 25
-	RemoveDelegationTokenType Type = 26
-	registerControllerType    Type = 27
-	clearELRType              Type = 28
-	unregisterControllerType  Type = 29
+	zkMigrationStateType     Type = 21
+	BeginTransactionType     Type = 23
+	EndTransactionType       Type = 24
+	AbortTransactionType     Type = 25
+	registerControllerType   Type = 27
+	clearELRType             Type = 28
+	unregisterControllerType Type = 29
 )
 
 // apacheOnlyTypes holds the types that DecodeApache accepts in addition to those that Moldau
 // writes. A type whose content is not needed is decoded as a NoOp. Decode rejects them: Moldau
-// never writes them, and silently skipping a record such as a delegation token would be unsafe.
+// never writes them, and silently skipping a record such as a transaction boundary would be unsafe.
 var apacheOnlyTypes = map[Type]func() Record{
-	DelegationTokenType:       func() Record { return new(DelegationToken) },
-	zkMigrationStateType:      func() Record { return new(NoOp) }, // ZooKeeper migration ended with Kafka 3.9
-	BeginTransactionType:      func() Record { return Boundary(BeginTransactionType) },
-	EndTransactionType:        func() Record { return Boundary(EndTransactionType) },
-	AbortTransactionType:      func() Record { return Boundary(AbortTransactionType) },
-	RemoveDelegationTokenType: func() Record { return new(RemoveDelegationToken) },
-	registerControllerType:    func() Record { return new(NoOp) }, // controllers register again on every start
-	clearELRType:              func() Record { return new(NoOp) }, // a single replica has no eligible leader replicas
-	unregisterControllerType:  func() Record { return new(NoOp) }, // registrations of controllers are not imported
+	zkMigrationStateType:     func() Record { return new(NoOp) }, // ZooKeeper migration ended with Kafka 3.9
+	BeginTransactionType:     func() Record { return Boundary(BeginTransactionType) },
+	EndTransactionType:       func() Record { return Boundary(EndTransactionType) },
+	AbortTransactionType:     func() Record { return Boundary(AbortTransactionType) },
+	registerControllerType:   func() Record { return new(NoOp) }, // controllers register again on every start
+	clearELRType:             func() Record { return new(NoOp) }, // a single replica has no eligible leader replicas
+	unregisterControllerType: func() Record { return new(NoOp) }, // registrations of controllers are not imported
 }
 
 // DecodeApache is like Decode, but also accepts the record types that only Apache Kafka writes. For
@@ -66,34 +62,3 @@ type Boundary Type
 func (b Boundary) Type() Type { return Type(b) }
 
 func (Boundary) fields(*codec) {}
-
-// DelegationToken lets its bearer act as its owner.
-type DelegationToken struct {
-	Owner string
-	ID    string
-}
-
-// Type is DelegationTokenType.
-func (*DelegationToken) Type() Type { return DelegationTokenType }
-
-// fields reads the leading fields in wire order, and keeps only the owner and the ID.
-func (t *DelegationToken) fields(c *codec) {
-	c.string(&t.Owner)
-	var requester string
-	c.string(&requester)
-	var renewers []string
-	array(c, &renewers, 1 /* minBytes */, c.string)
-	var times [3]int64 // issue, maximum and expiry timestamps
-	for i := range times {
-		int64Field(c, &times[i])
-	}
-	c.string(&t.ID)
-}
-
-// RemoveDelegationToken deletes a delegation token.
-type RemoveDelegationToken struct{ ID string }
-
-// Type is RemoveDelegationTokenType.
-func (*RemoveDelegationToken) Type() Type { return RemoveDelegationTokenType }
-
-func (r *RemoveDelegationToken) fields(c *codec) { c.string(&r.ID) }

@@ -13,7 +13,7 @@ import (
 // writes, and Decode rejects those records. Those that Moldau writes too have the same encoding.
 func TestApacheRecords(t *testing.T) {
 	want := map[string]Record{
-		"token":        &DelegationToken{"User:alice", "t-1"},
+		"token":        &DelegationToken{"User:alice", "User:bob", []string{"User:eve", "User:kim"}, 1, 2, 3, "t-1", nil},
 		"remove-token": &RemoveDelegationToken{"t-1"},
 		"quota": &ClientQuota{[]QuotaEntity{{"user", ptr("alice")}, {"client-id", nil}},
 			"producer_byte_rate", 1000.5, true},

@@ -31,6 +31,7 @@ const (
 	FenceBrokerType              Type = 7
 	UnfenceBrokerType            Type = 8
 	RemoveTopicType              Type = 9
+	DelegationTokenType          Type = 10
 	ScramCredentialType          Type = 11
 	FeatureLevelType             Type = 12
 	ClientQuotaType              Type = 14
@@ -40,6 +41,7 @@ const (
 	RemoveAccessControlType      Type = 19
 	NoOpType                     Type = 20
 	RemoveScramCredentialType    Type = 22
+	RemoveDelegationTokenType    Type = 26
 )
 
 // The record types that only Moldau has. They are numbered far above Kafka's.
@@ -91,6 +93,8 @@ var recordTypes = map[Type]struct {
 	RemoveTopicType:              {0, func() Record { return new(RemoveTopic) }},
 	ScramCredentialType:          {0, func() Record { return new(ScramCredential) }},
 	RemoveScramCredentialType:    {0, func() Record { return new(RemoveScramCredential) }},
+	DelegationTokenType:          {0, func() Record { return new(DelegationToken) }},
+	RemoveDelegationTokenType:    {0, func() Record { return new(RemoveDelegationToken) }},
 	ClientQuotaType:              {0, func() Record { return new(ClientQuota) }},
 	FeatureLevelType:             {0, func() Record { return new(FeatureLevel) }},
 	ProducerIDsType:              {0, func() Record { return new(ProducerIDs) }},

@@ -246,9 +246,10 @@ func (p *javaPattern) cutGroupNumber(digits string) (group int, rest string, ok 
 	return 0, "", false
 }
 
-// replaceAll replaces every match. Unlike package regexp, Java also replaces an empty match that
+// replace replaces every match. Unlike package regexp, Java also replaces an empty match that
 // directly follows another match, so ".*" matches twice.
-func (p *javaPattern) replaceAll(name string, replacement []replacementPart) string {
+// Unless all is set, it stops after the first match.
+func (p *javaPattern) replace(name string, replacement []replacementPart, all bool) string {
 	var result strings.Builder
 	copied := 0
 	for from := 0; from <= len(name); {
@@ -266,6 +267,9 @@ func (p *javaPattern) replaceAll(name string, replacement []replacementPart) str
 			}
 		}
 		copied = end
+		if !all {
+			break
+		}
 		from = end
 		if start == end {
 			_, size := utf8.DecodeRuneInString(name[end:])

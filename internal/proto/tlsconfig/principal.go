@@ -108,17 +108,21 @@ func (rules principalRules) apply(name string) (string, error) {
 		if !rule.pattern.whole.MatchString(name) {
 			continue
 		}
-		user := rule.pattern.replaceAll(name, rule.replacement)
-		switch rule.toCase {
-		case "L":
-			return toLower(user), nil
-		case "U":
-			return toUpper(user), nil
-		}
-		return user, nil
+		return changeCase(rule.pattern.replace(name, rule.replacement, true /* all */), rule.toCase), nil
 	}
 	return "", fmt.Errorf("no rule of ssl.principal.mapping.rules matches the certificate of %.200q; "+
 		"add a rule, or DEFAULT", name)
+}
+
+// changeCase applies the flag of a rule, which is "L", "U" or "".
+func changeCase(user, toCase string) string {
+	switch toCase {
+	case "L":
+		return toLower(user)
+	case "U":
+		return toUpper(user)
+	}
+	return user
 }
 
 // toLower and toUpper use Unicode's full case mappings, like Java. strings.ToLower would give "ADMİN"

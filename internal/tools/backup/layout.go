@@ -108,8 +108,8 @@ func (p Plan) assign(r *schema.Partition, n int) []ident.BrokerID {
 }
 
 // rewrite returns the backup's metadata for a new run, and the partitions that p.Node hosts. It drops
-// the broker registrations and the throttles of reassignments, assigns the replicas, and advances
-// leader epochs, producer IDs and schema IDs past those that the original may have used since. s has
+// the broker registrations, delegation tokens and throttles of reassignments, assigns the replicas, and
+// advances leader epochs, producer IDs and schema IDs past those that the original may have used since. s has
 // the distances for the first two.
 func (p Plan) rewrite(recs []schema.Record, s skip) (kept []schema.Record, hosted map[moldau.TopicPartition]bool) {
 	// No broker owns this record, which only sets the next producer ID.
@@ -121,6 +121,8 @@ func (p Plan) rewrite(recs []schema.Record, s skip) (kept []schema.Record, hoste
 		switch rec := rec.(type) {
 		case *schema.RegisterBroker:
 			continue // the first start registers the broker
+		case *schema.DelegationToken:
+			continue // it may have been revoked since
 		case *schema.Config:
 			if listsThrottledReplicas(rec) {
 				continue

@@ -36,7 +36,7 @@ type sourceCluster struct {
 	voters  int                     // size of the controller quorum; 0 if unknown
 	torn    bool                    // the log ended in a torn write
 
-	tokens  map[string]*schema.DelegationToken // which metadata.Image does not support
+	tokens  map[string]*schema.DelegationToken // which are not imported
 	pending []schema.Record                    // records of the open metadata transaction; nil if there is none
 }
 

@@ -22,14 +22,14 @@ type Skipped struct {
 	Reason string `json:"reason"`
 }
 
-// unsupportedMetadata lists the delegation tokens and features that Moldau does not support.
+// unsupportedMetadata lists the delegation tokens, and the features that Moldau does not support.
 func (c *sourceCluster) unsupportedMetadata() []Skipped {
 	var list []Skipped
 	for _, t := range c.tokens {
 		list = append(list, Skipped{
 			Kind:   "token",
 			Name:   fmt.Sprintf("delegation token %s of %s", t.ID, t.Owner),
-			Reason: "delegation tokens are not supported",
+			Reason: "an imported token could have been revoked in the source since; create a new one",
 		})
 	}
 	for name, level := range c.image.Features() {
@@ -62,11 +62,12 @@ func (c *sourceCluster) splitConfigs(r metadata.Resource) (supported map[string]
 func configSkipReason(scope config.Scope, name, value string) string {
 	k, ok := config.Lookup(scope, name)
 	if scope == config.ScopeBroker {
-		// These reject a protection that Moldau does not provide, a SASL key, and an unresolved
-		// placeholder.
+		if config.IsSASLKey(name) {
+			return "a SASL setting must fit the node's static config; set it there, or with `moldau config set`"
+		}
+		// These reject a protection that Moldau does not provide, and an unresolved placeholder.
 		err := cmp.Or(
 			config.CheckProtection(name, value),
-			config.CheckDynamicSASL(name),
 			config.CheckDynamicPlaceholder(name, value),
 		)
 		if err != nil {

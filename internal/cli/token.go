@@ -1,0 +1,176 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/admin"
+)
+
+func newToken(c *cli) *cobra.Command {
+	return newParentCommand("token", "Create, renew and revoke delegation tokens", `  moldau token create --lifetime 12h
+  moldau token list
+  moldau token renew rjJkNfdDS0qmBxkpYxq5Mw
+  moldau token revoke rjJkNfdDS0qmBxkpYxq5Mw`,
+		newTokenCreate(c), newTokenList(c), newTokenDescribe(c), newTokenRenew(c), newTokenRevoke(c))
+}
+
+func newTokenCreate(c *cli) *cobra.Command {
+	var spec admin.TokenSpec
+	cmd := &cobra.Command{
+		Use:   "create",
+		Short: "Create a delegation token",
+		Long: `Create a token with which a program logs in as its owner, and print its ID and its HMAC.
+The HMAC is a password. The command returns when every live broker accepts the token.`,
+		Example: `  moldau token create
+  moldau token create --owner billing --renewer scheduler --lifetime 12h -o json`,
+		Args: argsBetween(0, 0),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if spec.Lifetime < 0 {
+				return usagef("--lifetime must not be negative")
+			}
+			for _, name := range append([]string{spec.Owner}, spec.Renewers...) {
+				if err := checkUserName(name); err != nil {
+					return err
+				}
+			}
+			cl, err := c.connect(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer cl.Close()
+			t, err := cl.admin.CreateToken(cmd.Context(), spec)
+			if err != nil {
+				return err
+			}
+			return c.printToken(t)
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&spec.Owner, "owner", "", "the user as whom the token logs in (default: you)")
+	f.StringArrayVar(&spec.Renewers, "renewer", nil, "another user who may see, renew and revoke the token; repeatable")
+	f.DurationVar(&spec.Lifetime, "lifetime", 0, "time after which no renewal helps (default: the cluster's limit)")
+	return cmd
+}
+
+func (c *cli) printToken(t admin.Token) error {
+	return c.print(t, func(w io.Writer) {
+		writeFields(w,
+			"ID", t.ID,
+			"HMAC", t.HMAC,
+			"Owner", t.Owner,
+			"Requester", t.Requester,
+			"Renewers", strings.Join(t.Renewers, ", "),
+			"Expires", t.ExpiresAt.Format(time.RFC3339),
+			"Renewable until", t.RenewUntil.Format(time.RFC3339))
+	})
+}
+
+func newTokenList(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "list [USER...]",
+		Short: "List delegation tokens, without their HMACs",
+		Long:  "List the tokens that you may see, or those of which a USER is the owner, the requester or a renewer.",
+		Example: `  moldau token list
+  moldau token list billing -o json`,
+		Args: cobra.ArbitraryArgs,
+		RunE: func(cmd *cobra.Command, users []string) error {
+			for _, name := range users {
+				if err := checkUserName(name); err != nil {
+					return err
+				}
+			}
+			cl, err := c.connect(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer cl.Close()
+			tokens, err := cl.admin.ListTokens(cmd.Context(), users...)
+			if err != nil {
+				return err
+			}
+			var rows [][]string
+			for i, t := range tokens {
+				tokens[i].HMAC = ""
+				rows = append(rows, []string{t.ID, t.Owner, t.Requester, t.ExpiresAt.Format(time.RFC3339)})
+			}
+			return c.print(tokens, func(w io.Writer) {
+				if len(tokens) == 0 {
+					fmt.Fprintln(w, "no tokens")
+					return
+				}
+				writeTable(w, []string{"ID", "OWNER", "REQUESTER", "EXPIRES"}, rows)
+			})
+		},
+	}
+}
+
+// withToken completes a command whose argument is a token's ID. The HMAC, which the requests need, is
+// looked up, so that it never appears on a command line.
+func withToken(c *cli, cmd *cobra.Command, run func(context.Context, *admin.Client, admin.Token) error) *cobra.Command {
+	cmd.Args = argsBetween(1, 1)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		cl, err := c.connect(cmd.Context())
+		if err != nil {
+			return err
+		}
+		defer cl.Close()
+		t, err := cl.admin.DescribeToken(cmd.Context(), args[0])
+		if err != nil {
+			return err
+		}
+		return run(cmd.Context(), cl.admin, t)
+	}
+	return cmd
+}
+
+func newTokenDescribe(c *cli) *cobra.Command {
+	return withToken(c, &cobra.Command{
+		Use:     "describe ID",
+		Short:   "Show a delegation token with its HMAC",
+		Example: "  moldau token describe rjJkNfdDS0qmBxkpYxq5Mw",
+	}, func(_ context.Context, _ *admin.Client, t admin.Token) error { return c.printToken(t) })
+}
+
+func newTokenRenew(c *cli) *cobra.Command {
+	var period time.Duration
+	cmd := withToken(c, &cobra.Command{
+		Use:   "renew ID",
+		Short: "Set the expiry of a delegation token",
+		Example: `  moldau token renew rjJkNfdDS0qmBxkpYxq5Mw
+  moldau token renew rjJkNfdDS0qmBxkpYxq5Mw --period 1h`,
+	}, func(ctx context.Context, cl *admin.Client, t admin.Token) (err error) {
+		if period < 0 {
+			return usagef("--period must not be negative")
+		}
+		if t.ExpiresAt, err = cl.RenewToken(ctx, t, period); err != nil {
+			return err
+		}
+		t.HMAC = ""
+		return c.print(t, func(w io.Writer) {
+			fmt.Fprintln(w, "token", t.ID, "expires at", t.ExpiresAt.Format(time.RFC3339))
+		})
+	})
+	cmd.Flags().DurationVar(&period, "period", 0, "time from now until the expiry (default: the cluster's limit)")
+	return cmd
+}
+
+func newTokenRevoke(c *cli) *cobra.Command {
+	return withToken(c, &cobra.Command{
+		Use:     "revoke ID",
+		Short:   "Delete a delegation token",
+		Long:    "Delete a token. The connections that have logged in with it are closed at their next request.",
+		Example: "  moldau token revoke rjJkNfdDS0qmBxkpYxq5Mw",
+	}, func(ctx context.Context, cl *admin.Client, t admin.Token) error {
+		if err := cl.RevokeToken(ctx, t); err != nil {
+			return err
+		}
+		t.HMAC = ""
+		return c.print(t, func(w io.Writer) { fmt.Fprintln(w, "revoked token", t.ID) })
+	})
+}

@@ -1,0 +1,242 @@
+package controller
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+const (
+	// tokenBytesPerRequesterMax limits the tokens that one principal has created, by tokenBytes. That
+	// is enough for about 10,000 tokens.
+	tokenBytesPerRequesterMax = 2 << 20
+	// NoTokenTime is the timestamp in a response that rejects the caller.
+	NoTokenTime = -1
+)
+
+// TokenEnv holds the inputs of the commands for delegation tokens (KIP-48, S-20).
+type TokenEnv struct {
+	Settings      config.DelegationTokens
+	VoterVersions VoterVersions
+	Caller        string    // principal, such as User:alice
+	Now           time.Time // the cluster's time
+	// MayRevokeAny lets the caller delete a token of which it is neither owner nor renewer.
+	MayRevokeAny bool
+}
+
+// TokenOwner returns the principal for which caller requests a token (KIP-373).
+func TokenOwner(req *kmsg.CreateDelegationTokenRequest, caller string) string {
+	if req.OwnerPrincipalName == nil || *req.OwnerPrincipalName == "" {
+		return caller
+	}
+	kind := ""
+	if req.OwnerPrincipalType != nil {
+		kind = *req.OwnerPrincipalType
+	}
+	return kind + ":" + *req.OwnerPrincipalName
+}
+
+// MayRenewToken reports whether a principal is the owner or a renewer of t. As in Kafka, its requester
+// is not enough.
+func MayRenewToken(t *schema.DelegationToken, principal string) bool {
+	return principal == t.Owner || slices.Contains(t.Renewers, principal)
+}
+
+// NewTokenResponse returns the response to req without a token.
+func NewTokenResponse(
+	req *kmsg.CreateDelegationTokenRequest, caller string, code errcode.Code,
+) *kmsg.CreateDelegationTokenResponse {
+	resp := req.ResponseKind().(*kmsg.CreateDelegationTokenResponse)
+	resp.ErrorCode = int16(code)
+	resp.PrincipalType, resp.PrincipalName, _ = strings.Cut(TokenOwner(req, caller), ":")
+	resp.TokenRequesterPrincipalType, resp.TokenRequesterPrincipalName, _ = strings.Cut(caller, ":")
+	if code != errcode.DelegationTokenAuthDisabled { // for which Kafka leaves them at 0
+		resp.IssueTimestamp = NoTokenTime
+		resp.ExpiryTimestamp = NoTokenTime
+		resp.MaxTimestamp = NoTokenTime
+	}
+	return resp
+}
+
+// CreateDelegationToken creates a token with the given ID, which must be random.
+func CreateDelegationToken(
+	im *metadata.Image, req *kmsg.CreateDelegationTokenRequest, id string, env TokenEnv,
+) (*kmsg.CreateDelegationTokenResponse, []schema.Record) {
+	mac := env.Settings.Key.Sign(id)
+	now := env.Now.UnixMilli()
+	t := &schema.DelegationToken{
+		Owner:     TokenOwner(req, env.Caller),
+		Requester: env.Caller,
+		IssueMs:   now,
+		MaxMs:     now + limitPeriod(req.MaxLifetimeMillis, env.Settings.LifetimeMax),
+		ID:        id,
+		Digest:    config.TokenDigest(mac),
+	}
+	t.ExpiryMs = min(t.MaxMs, now+env.Settings.RenewPeriod.Milliseconds())
+	hasOnlyUsers := strings.HasPrefix(t.Owner, "User:")
+	for _, r := range req.Renewers {
+		hasOnlyUsers = hasOnlyUsers && r.PrincipalType == "User"
+		t.Renewers = append(t.Renewers, "User:"+r.PrincipalName)
+	}
+	recs, hasRoom := makeRoomForToken(im, t)
+	code := errcode.None
+	switch {
+	case !hasOnlyUsers:
+		code = errcode.InvalidPrincipalType
+	case env.Settings.Key == "":
+		code = errcode.DelegationTokenAuthDisabled
+	case checkNodesSupport(im, env.VoterVersions, moldauVersion6, "delegation tokens") != nil:
+		code = errcode.UnsupportedVersion
+	case !hasRoom:
+		code = errcode.PolicyViolation
+	}
+	resp := NewTokenResponse(req, env.Caller, code)
+	if code != errcode.None {
+		return resp, nil
+	}
+	resp.IssueTimestamp = t.IssueMs
+	resp.ExpiryTimestamp = t.ExpiryMs
+	resp.MaxTimestamp = t.MaxMs
+	resp.TokenID = id
+	resp.HMAC = mac
+	return resp, withLevel(im, moldauVersion6, append(recs, t))
+}
+
+// limitPeriod returns the requested period, or the limit if that is shorter or none was requested.
+func limitPeriod(requestedMs int64, limit time.Duration) (ms int64) {
+	if requestedMs <= 0 {
+		return limit.Milliseconds()
+	}
+	return min(requestedMs, limit.Milliseconds())
+}
+
+// makeRoomForToken reports whether the requester of t stays within its limit, after the returned
+// records have removed as many of its expired tokens as that takes.
+func makeRoomForToken(im *metadata.Image, t *schema.DelegationToken) (recs []schema.Record, hasRoom bool) {
+	used := tokenBytes(t)
+	var expired []*schema.DelegationToken
+	for other := range im.DelegationTokens() {
+		if other.Requester != t.Requester {
+			continue
+		}
+		used += tokenBytes(other)
+		if other.ExpiryMs < t.IssueMs {
+			expired = append(expired, other)
+		}
+	}
+	for _, other := range expired {
+		if used <= tokenBytesPerRequesterMax {
+			break
+		}
+		used -= tokenBytes(other)
+		recs = append(recs, &schema.RemoveDelegationToken{ID: other.ID})
+	}
+	return recs, used <= tokenBytesPerRequesterMax
+}
+
+// tokenBytes estimates the memory that t takes.
+func tokenBytes(t *schema.DelegationToken) int {
+	const fixedBytes, stringBytes = 180, 16
+	n := fixedBytes + len(t.Owner) + len(t.Requester)
+	for _, renewer := range t.Renewers {
+		n += stringBytes + len(renewer)
+	}
+	return n
+}
+
+// RenewDelegationToken sets the expiry of a token to at most one renewal period from now.
+func RenewDelegationToken(
+	im *metadata.Image, req *kmsg.RenewDelegationTokenRequest, env TokenEnv,
+) (*kmsg.RenewDelegationTokenResponse, []schema.Record) {
+	resp := req.ResponseKind().(*kmsg.RenewDelegationTokenResponse)
+	t, code := findToken(im, req.HMAC, env)
+	switch {
+	case code != errcode.None:
+	case !env.Settings.Key.HasSigned(t.ID, t.Digest): // nobody can log in with it since the key has changed
+		code = errcode.DelegationTokenNotFound
+	case t.ExpiryMs < env.Now.UnixMilli():
+		code = errcode.DelegationTokenExpired
+	case !MayRenewToken(t, env.Caller):
+		code = errcode.DelegationTokenOwnerMismatch
+	default:
+		t = withExpiry(t, env.Now, limitPeriod(req.RenewTimeMillis, env.Settings.RenewPeriod))
+		resp.ExpiryTimestamp = t.ExpiryMs
+		return resp, []schema.Record{t}
+	}
+	resp.ErrorCode = int16(code)
+	return resp, nil
+}
+
+// ExpireDelegationToken sets the expiry of a token, or deletes the token if the period is negative.
+func ExpireDelegationToken(
+	im *metadata.Image, req *kmsg.ExpireDelegationTokenRequest, env TokenEnv,
+) (*kmsg.ExpireDelegationTokenResponse, []schema.Record) {
+	resp := req.ResponseKind().(*kmsg.ExpireDelegationTokenResponse)
+	t, code := findToken(im, req.HMAC, env)
+	isDeletion := req.ExpiryPeriodMillis < 0
+	isAdminDeletion := isDeletion && env.MayRevokeAny
+	switch {
+	case code != errcode.None:
+	case !MayRenewToken(t, env.Caller) && !isAdminDeletion:
+		code = errcode.DelegationTokenOwnerMismatch
+	case isDeletion:
+		resp.ExpiryTimestamp = env.Now.UnixMilli()
+		return resp, []schema.Record{&schema.RemoveDelegationToken{ID: t.ID}}
+	case t.ExpiryMs < env.Now.UnixMilli():
+		code = errcode.DelegationTokenExpired
+	default:
+		t = withExpiry(t, env.Now, req.ExpiryPeriodMillis)
+		resp.ExpiryTimestamp = t.ExpiryMs
+		return resp, []schema.Record{t}
+	}
+	resp.ErrorCode = int16(code)
+	return resp, nil
+}
+
+func findToken(im *metadata.Image, mac []byte, env TokenEnv) (*schema.DelegationToken, errcode.Code) {
+	if env.Settings.Key == "" {
+		return nil, errcode.DelegationTokenAuthDisabled
+	}
+	digest := config.TokenDigest(mac)
+	for t := range im.DelegationTokens() {
+		if bytes.Equal(t.Digest, digest) {
+			return t, errcode.None
+		}
+	}
+	return nil, errcode.DelegationTokenNotFound
+}
+
+// withExpiry returns a copy of t that expires after periodMs, or at the end of its lifetime.
+func withExpiry(t *schema.DelegationToken, now time.Time, periodMs int64) *schema.DelegationToken {
+	changed := *t
+	changed.ExpiryMs = now.UnixMilli() + min(periodMs, t.MaxMs-now.UnixMilli())
+	return &changed
+}
+
+// RemoveExpiredTokens returns the records that delete the tokens that have expired before now, as far
+// as they fit into one entry.
+func RemoveExpiredTokens(im *metadata.Image, now time.Time) (recs []schema.Record) {
+	for t := range im.DelegationTokens() {
+		if t.ExpiryMs < now.UnixMilli() && len(recs) < operationRecordsMax {
+			recs = append(recs, &schema.RemoveDelegationToken{ID: t.ID})
+		}
+	}
+	return recs
+}
+
+// RemoveAllTokens returns the records that delete every token. They follow a loss of metadata, which may
+// have included the revocation of any of them.
+func RemoveAllTokens(im *metadata.Image) (recs []schema.Record) {
+	for t := range im.DelegationTokens() {
+		recs = append(recs, &schema.RemoveDelegationToken{ID: t.ID})
+	}
+	return recs
+}

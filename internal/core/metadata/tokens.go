@@ -1,0 +1,19 @@
+package metadata
+
+import (
+	"iter"
+
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// DelegationToken returns the token with the given ID, or nil. It may have expired.
+func (im *Image) DelegationToken(id string) *schema.DelegationToken {
+	t, _ := im.tokens.get(id)
+	return t
+}
+
+// DelegationTokens iterates over all delegation tokens, in ID order.
+func (im *Image) DelegationTokens() iter.Seq[*schema.DelegationToken] { return values(im.tokens.all()) }
+
+// DelegationTokenCount is the number of delegation tokens, including expired ones.
+func (im *Image) DelegationTokenCount() int { return im.tokens.len() }
