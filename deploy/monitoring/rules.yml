@@ -326,6 +326,32 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           runbook: docs/operate/runbook.md#moldaucertificateexpiring
+      # The connectors are not brokers, so the name of their job must not start with "moldau".
+      - alert: MoldauConnectorStopped
+        expr: |
+          max by (kind, connector) (moldau_pg_stopped_tables) > 0
+          or (
+            max by (kind, connector) (max_over_time(moldau_pg_active[7d]))
+            unless max by (kind, connector) (moldau_pg_running) == 1
+          )
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The PostgreSQL {{ $labels.kind }} {{ $labels.connector }}, or one of its tables, is not working"
+          runbook: docs/operate/runbook.md#moldauconnectorstopped
+      - alert: MoldauConnectorRetainsWAL
+        expr: max by (connector) (moldau_pg_retained_wal_bytes) > 2 * 1024^3
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "PostgreSQL keeps {{ $value | humanize1024 }}B of WAL for the source {{ $labels.connector }}"
+          runbook: docs/operate/runbook.md#moldauconnectorretainswal
+      - alert: MoldauConnectorDeadLetters
+        expr: sum by (connector, topic) (increase(moldau_pg_sink_dead_letters_total[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The sink {{ $labels.connector }} could not apply records of {{ $labels.topic }}"
+          runbook: docs/operate/runbook.md#moldauconnectordeadletters
       - alert: MoldauPanic
         expr: increase(moldau_panics_total{job=~"moldau.*"}[1h]) > 0
         labels: {severity: warning}

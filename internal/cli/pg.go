@@ -17,7 +17,9 @@ import (
 
 func newPostgres(c *cli) *cobra.Command {
 	return newParentCommand("pg", "Copy PostgreSQL tables to topics and topics to tables, exactly once",
-		"  moldau pg status",
+		`  moldau pg sink reports --dsn-file reports.dsn --topics revenue
+  moldau pg status`,
+		newPostgresSink(c),
 		newPostgresStatus(c),
 		newPostgresForget(c),
 	)

@@ -125,6 +125,21 @@ func (d *Database) Connect(ctx context.Context) (*pgx.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	return connect(ctx, config)
+}
+
+// ConnectForWriting opens a connection with the role's search path, on which triggers may depend.
+func (d *Database) ConnectForWriting(ctx context.Context) (*pgx.Conn, error) {
+	config, err := d.readConfig()
+	if err != nil {
+		return nil, err
+	}
+	delete(config.RuntimeParams, "search_path")
+	config.RuntimeParams["jit"] = "off" // compiling takes longer than a batch
+	return connect(ctx, config)
+}
+
+func connect(ctx context.Context, config *pgx.ConnConfig) (*pgx.Conn, error) {
 	delete(config.RuntimeParams, "replication")
 	conn, err := pgx.ConnectConfig(ctx, config)
 	if err != nil {

@@ -56,7 +56,7 @@ func TestEmptyCluster(t *testing.T) {
 	b.visitAll("", "|The cluster is healthy|1 of 1|moldau topic create", "brokers|Metadata quorum|Leader",
 		"topics|No topics yet", "clients|moldau-console|No subscriptions", "client?instance=x|has not pushed",
 		"groups|No consumer groups", "transactions|No open transactions",
-		"applications|No streams applications", "users|No users",
+		"applications|No streams applications", "connectors|No connectors", "users|No users",
 		"acls|ACLs are not enforced", "quotas|No quotas", "topic?name=x|does not exist",
 		"group?name=x|does not exist", "application?name=x|does not exist")
 }

@@ -56,6 +56,7 @@ const iconPaths = {
   queues: 'M3 7v10M8 7v10M13 7v10M16.5 12H22M19.5 9l3 3-3 3',
   transactions: 'M4 8h16l-4-4M20 16H4l4 4',
   applications: 'M3 9h5v6H3zM16 3h5v6h-5zM16 15h5v6h-5zM8 12h4M16 6h-4v12h4',
+  connectors: 'M4 6c0-4 16-4 16 0s-16 4-16 0v12c0 4 16 4 16 0V6M4 12c0 4 16 4 16 0',
   users: 'M12 11a4 4 0 100-8 4 4 0 000 8zM4 21c0-8 16-8 16 0',
   acls: 'M12 3l8 3v6c0 5-4 8-8 9-4-1-8-4-8-9V6zM9 12l2 2 4-4',
   quotas: 'M4.5 19a9 9 0 1115 0M12 14l4-5',

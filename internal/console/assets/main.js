@@ -5,6 +5,7 @@ import { applicationPage, applicationsPage } from './applications.js';
 import { brokerPage } from './broker.js';
 import { clientPage, clientsPage } from './clients.js';
 import { brokersPage, overviewPage } from './cluster.js';
+import { connectorsPage } from './connectors.js';
 import { fill, h, icon, link } from './dom.js';
 import { groupPage, groupsPage, transactionsPage } from './groups.js';
 import { Page } from './page.js';
@@ -33,6 +34,7 @@ const pages = {
   transactions: transactionsPage,
   applications: applicationsPage,
   application: applicationPage,
+  connectors: connectorsPage,
   users: usersPage,
   acls: aclsPage,
   quotas: quotasPage,
@@ -56,6 +58,7 @@ const menu = [
       ['queues', 'Queues'],
       ['transactions', 'Transactions'],
       ['applications', 'Streams'],
+      ['connectors', 'PostgreSQL'],
     ],
   ],
   [

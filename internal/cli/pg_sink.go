@@ -1,0 +1,92 @@
+package cli
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/postgres/sink"
+	"github.com/moldau/moldau/internal/recordjson"
+)
+
+func newPostgresSink(c *cli) *cobra.Command {
+	var common connectorFlags
+	var options sink.Options
+	var topics []string
+	var envelope string
+	cmd := &cobra.Command{
+		Use:   "sink NAME",
+		Short: "Write topics to PostgreSQL tables, exactly once",
+		Long: `Write the committed records of topics to existing tables until interrupted. The rows and the
+offsets commit in one transaction, so no record is lost or applied twice.
+
+A value is a JSON object, or Avro or Protobuf with a schema ID. Fields go to the columns of the same
+name. A table with a primary key gets the last row of each key, and a tombstone deletes it. Other
+tables are appended to.
+
+A topic goes to the table of its name, and a topic SOURCE.SCHEMA.TABLE to SCHEMA.TABLE. Further
+copies with the same NAME stand by.`,
+		Example: `  moldau pg sink reports --dsn-file reports.dsn --topics revenue --check
+  moldau pg sink reports --dsn-file reports.dsn --topics revenue,page-views=web.views --dead-letters`,
+		Args: argsBetween(1, 1),
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if options.Routes, err = parseRoutes(topics); err != nil {
+				return err
+			}
+			options.IsDebezium = envelope == "debezium"
+			options.Schemas = func(ctx context.Context) recordjson.Schemas { return c.schemas(ctx) }
+			runner, err := c.newRunner(admin.ConnectorSink, args[0], common)
+			if err != nil {
+				return err
+			}
+			connector := sink.New(runner, options)
+			if !common.check {
+				return connector.Run(cmd.Context())
+			}
+			findings, err := connector.Check(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return c.printFindings(findings)
+		},
+	}
+	flags := cmd.Flags()
+	flags.SortFlags = false
+	flags.StringSliceVar(&topics, "topics", nil, "topics to write, each as TOPIC or TOPIC=TABLE")
+	common.add(cmd)
+	flags.Var(newEnumFlag(&envelope, "none", "none", "debezium"), "envelope", "what surrounds the row in a value")
+	flags.BoolVar(&options.DeadLetters, "dead-letters", false,
+		"put bad records into the table moldau_dead_letters instead of stopping")
+	flags.BoolVar(&options.AllowRounding, "allow-rounding", false, "let columns round numbers and times")
+	flags.StringSliceVar(&options.IgnoreFields, "ignore-fields", nil, "fields that are not written")
+	flags.BoolVar(&options.IgnoreDeletions, "ignore-deletions", false,
+		"skip tombstones for tables without a primary key")
+	flags.StringVar(&options.Schema, "offsets-schema", "public", "schema of moldau_offsets and moldau_dead_letters")
+	return cmd
+}
+
+func parseRoutes(topics []string) ([]sink.Route, error) {
+	if len(topics) == 0 {
+		return nil, usagef("--topics is required")
+	}
+	var routes []sink.Route
+	for _, text := range topics {
+		topic, table, hasTable := strings.Cut(text, "=")
+		if parts := strings.Split(topic, "."); !hasTable && len(parts) == 3 {
+			table = `"` + parts[1] + `"."` + parts[2] + `"`
+		} else if !hasTable {
+			table = `"` + topic + `"`
+		}
+		if topic == "" || table == "" {
+			return nil, usagef("invalid entry %q in --topics; expected TOPIC or TOPIC=TABLE", text)
+		}
+		if slices.ContainsFunc(routes, func(r sink.Route) bool { return r.Topic == topic }) {
+			return nil, usagef("--topics names %s twice; a second table needs a second sink", topic)
+		}
+		routes = append(routes, sink.Route{Topic: topic, Table: table})
+	}
+	return routes, nil
+}

@@ -1,0 +1,314 @@
+package sink
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/moldau/moldau/internal/postgres"
+)
+
+// Check tests the preconditions without changing anything.
+func (s *Sink) Check(ctx context.Context) (postgres.Findings, error) {
+	opened, err := s.open(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer opened.close()
+	return opened.check(ctx)
+}
+
+func (s *session) check(ctx context.Context) (postgres.Findings, error) {
+	findings, err := s.checkOwnTables(ctx)
+	if err != nil {
+		return nil, err
+	}
+	canReadPositions := len(findings) == 0
+	// The positions are read before the logs' ends, which another copy's positions could otherwise pass.
+	for _, f := range s.feeds {
+		if !canReadPositions {
+			break
+		}
+		if err := s.loadPositions(ctx, f); err != nil {
+			return nil, err
+		}
+	}
+	if err := s.describeTopics(ctx); err != nil {
+		return nil, err
+	}
+	topicOfTable := map[string]string{}
+	for _, f := range s.feeds {
+		ofTable, err := s.checkTable(ctx, f)
+		if err != nil {
+			return nil, err
+		}
+		findings = append(findings, ofTable...)
+		if !f.topic.exists {
+			problem := fmt.Sprintf("the topic %s does not exist, so the sink waits for it", f.Topic)
+			findings = append(findings, postgres.Finding{Problem: problem, IsWarning: true})
+		}
+		if ofTable.Err() != nil || !f.topic.exists || !canReadPositions {
+			continue
+		}
+		if other, isTaken := topicOfTable[f.table.name]; isTaken && f.table.hasKey() {
+			findings = append(findings, postgres.Finding{
+				Problem: fmt.Sprintf("the topics %s and %s both go to %s, in no order", other, f.Topic, f.table.name),
+				Remedy:  "Give each topic its own table.",
+			})
+		}
+		topicOfTable[f.table.name] = f.Topic
+		ofPositions, err := s.checkPositions(ctx, f)
+		if err != nil {
+			return nil, err
+		}
+		findings = append(findings, ofPositions...)
+	}
+	return findings, nil
+}
+
+type ownTable struct{ name, definition string }
+
+func (s *session) ownTables() []ownTable {
+	define := func(name, columns string) ownTable {
+		return ownTable{s.ownTable(name), fmt.Sprintf("CREATE TABLE %s (%s);", s.ownTable(name), columns)}
+	}
+	tables := []ownTable{define(offsetsTable, offsetsColumns)}
+	if s.options.DeadLetters {
+		tables = append(tables, define(deadLettersTable, deadLettersColumns))
+	}
+	return tables
+}
+
+// ownTableProblems takes a table, its schema and its definition, and returns problems and their SQL.
+const ownTableProblems = `
+WITH own AS (
+  SELECT to_regclass($1::text) AS oid, format('GRANT SELECT, INSERT, UPDATE ON %s TO %I;', $1, current_user) AS grants)
+SELECT format('the schema %I for the offsets does not exist', $2::text),
+  format('CREATE SCHEMA %I AUTHORIZATION %I;', $2, current_user)
+WHERE NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = $2)
+UNION ALL SELECT format('%s does not exist, and %I cannot create it', $1, current_user), $3::text || E'\n' || grants
+FROM own, pg_namespace n WHERE own.oid IS NULL AND nspname = $2 AND NOT has_schema_privilege(n.oid, 'CREATE')
+UNION ALL SELECT format('%I lacks rights on %s', current_user, $1), grants FROM own
+WHERE NOT (has_table_privilege(oid, 'SELECT') AND has_table_privilege(oid, 'INSERT') AND has_table_privilege(oid, 'UPDATE'))
+UNION ALL SELECT format('%s is unlogged, so a crash empties it', $1), format('ALTER TABLE %s SET LOGGED;', $1)
+FROM own JOIN pg_class USING (oid) WHERE relpersistence <> 'p'`
+
+const databaseProblems = `
+SELECT format('%I cannot create temporary tables', current_user),
+  format('GRANT TEMPORARY ON DATABASE %I TO %I;', current_database(), current_user)
+WHERE NOT has_database_privilege(current_database(), 'TEMPORARY')`
+
+func (s *session) checkOwnTables(ctx context.Context) (postgres.Findings, error) {
+	findings, err := s.queryProblems(ctx, databaseProblems)
+	if err != nil {
+		return nil, err
+	}
+	for _, own := range s.ownTables() {
+		found, err := s.queryProblems(ctx, ownTableProblems, own.name, s.options.Schema, own.definition)
+		if err != nil {
+			return nil, err
+		}
+		findings = append(findings, found...)
+	}
+	return slices.Compact(findings), nil
+}
+
+func (s *session) queryProblems(ctx context.Context, query string, args ...any) (postgres.Findings, error) {
+	rows, _ := s.conn.Query(ctx, query, args...) // CollectRows returns the error
+	findings, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (f postgres.Finding, err error) {
+		err = row.Scan(&f.Problem, &f.SQL)
+		return f, err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("check the preconditions: %w", err)
+	}
+	return findings, nil
+}
+
+// tableProblems takes a table, all tables of the sink, and the number of the topic's partitions. It
+// returns whatever could make the table differ from the records, with the SQL that fixes it.
+const tableProblems = `
+WITH t AS (
+  SELECT $1::text::regclass AS oid, $1 AS name,
+    (SELECT conkey FROM pg_constraint WHERE conrelid = $1::regclass AND contype = 'p') AS key),
+tree AS (SELECT oid FROM t UNION SELECT relid FROM t, pg_partition_tree(t.oid))
+SELECT format('%I lacks the right to %s on %s', current_user, needed, name),
+  format('GRANT %s ON %s TO %I;', needed, name, current_user)
+FROM t, unnest('{SELECT,INSERT}'::text[] || CASE WHEN key IS NOT NULL THEN '{UPDATE,DELETE}'::text[] END) needed
+WHERE NOT has_table_privilege(oid, needed)
+
+UNION ALL SELECT format('%s is unlogged, so a crash empties it while the offsets stay', oid::regclass),
+  format('ALTER TABLE %s SET LOGGED;', oid::regclass)
+FROM tree JOIN pg_class USING (oid) WHERE relpersistence <> 'p'
+
+UNION ALL SELECT format('row-level security can hide rows of %s from %I', name, current_user),
+  format('ALTER ROLE %I BYPASSRLS;', current_user)
+FROM t WHERE row_security_active(oid)
+
+UNION ALL SELECT format('the rule %I can change what is written to %s', rulename, name),
+  format('DROP RULE %I ON %s;', rulename, name)
+FROM t JOIN pg_rewrite ON ev_class = t.oid
+
+UNION ALL SELECT format('the primary key of %s is deferrable, which upserts do not support', name),
+  format('ALTER TABLE %s DROP CONSTRAINT %I, ADD %s;', name, conname, split_part(pg_get_constraintdef(c.oid), ' DEFERRABLE', 1))
+FROM t JOIN pg_constraint c ON conrelid = t.oid WHERE contype = 'p' AND condeferrable
+
+UNION ALL SELECT format('the foreign key %I of %s refers to %s, %s', conname, conrelid::regclass, name,
+    CASE WHEN confdeltype IN ('a', 'r') THEN 'but a row can arrive before the one that it refers to'
+    ELSE 'and its ON DELETE action would destroy data when a source deletes and copies the rows again' END),
+  format('ALTER TABLE %s DROP CONSTRAINT %I;', conrelid::regclass, conname)
+FROM t, tree JOIN pg_constraint ON confrelid = tree.oid
+WHERE conparentid = 0 AND (confdeltype NOT IN ('a', 'r') AND key IS NOT NULL
+  OR conrelid IN (SELECT to_regclass(other) FROM unnest($2::text[]) other))
+
+UNION ALL SELECT format('the index %s can reject valid rows of %s, because the %s partitions of the topic are applied in no order',
+    indexrelid::regclass, name, $3::int),
+  coalesce('ALTER TABLE ' || name || ' DROP CONSTRAINT ' || quote_ident(conname), 'DROP INDEX ' || indexrelid::regclass) || ';'
+FROM t JOIN pg_index ON indrelid = t.oid LEFT JOIN pg_constraint ON conindid = indexrelid AND contype IN ('u', 'x')
+WHERE $3 > 1 AND (indisunique OR indisexclusion) AND NOT key <@ indkey::int2[]
+  AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = t.oid AND attnum = ANY (indkey) AND attidentity = 'a')`
+
+// checkTable reads the definition of the feed's table, and checks it.
+func (s *session) checkTable(ctx context.Context, f *feed) (postgres.Findings, error) {
+	described, err := describeTable(ctx, s.conn, f.Table)
+	if err != nil {
+		return nil, fmt.Errorf("describe %s: %w", f.Table, err)
+	}
+	if described == nil {
+		return postgres.Findings{{
+			Problem: fmt.Sprintf("there is no table %s for the topic %s", f.Table, f.Topic),
+			Remedy:  "Create it with a column for each field, or name another one: --topics " + f.Topic + "=TABLE",
+		}}, nil
+	}
+	f.table = described
+	var all []string
+	for _, other := range s.feeds {
+		all = append(all, other.Table)
+	}
+	return s.queryProblems(ctx, tableProblems, f.table.name, all, len(f.topic.partitions))
+}
+
+// checkPositions compares the loaded positions with the log and the table.
+func (s *session) checkPositions(ctx context.Context, f *feed) (postgres.Findings, error) {
+	if len(f.positions) > 0 {
+		findings, err := s.checkNotTruncated(ctx, f)
+		return append(findings, s.checkLog(f)...), err
+	}
+	hasRows, err := s.hasRows(ctx, f.table)
+	if err != nil || !hasRows {
+		return nil, err
+	}
+	create := fmt.Sprintf("CREATE TABLE IF NOT EXISTS %s (%s);\n", s.ownTable(offsetsTable), offsetsColumns)
+	grant := fmt.Sprintf("GRANT SELECT, INSERT, UPDATE ON %s TO %s;\n",
+		s.ownTable(offsetsTable), pgx.Identifier{s.conn.Config().User}.Sanitize())
+	return postgres.Findings{{
+		Problem: fmt.Sprintf("%s has rows, but no offsets of the topic %s are stored, so records could repeat",
+			f.table.name, f.Topic),
+		Remedy: "Empty the table or restore its offsets. The SQL keeps the rows and applies the whole topic.",
+		SQL:    create + grant + s.insertPositions(f),
+	}}, nil
+}
+
+func (s *session) hasRows(ctx context.Context, t *table) (bool, error) {
+	return s.queryBool(ctx, "SELECT EXISTS (SELECT FROM "+t.name+")")
+}
+
+// checkNotTruncated finds a table that has other files than before and is empty. A table that was
+// rewritten or restored keeps its rows, and DELETE keeps the files.
+func (s *session) checkNotTruncated(ctx context.Context, f *feed) (postgres.Findings, error) {
+	hasOtherFiles := false
+	for _, p := range f.positions {
+		hasOtherFiles = hasOtherFiles || (p.next > 0 && p.tableFiles != "" && p.tableFiles != f.table.files)
+	}
+	if !hasOtherFiles {
+		return nil, nil
+	}
+	hasRows, err := s.hasRows(ctx, f.table)
+	if err != nil || hasRows {
+		return nil, err
+	}
+	return postgres.Findings{{
+		Problem: fmt.Sprintf("%s was truncated or replaced, and lacks the records below its offsets", f.table.name),
+		Remedy:  "That fills it again. To leave it empty: " + s.updatePositions(f, "table_files = ''") + ";",
+		SQL:     s.deletePositions(f),
+	}}, nil
+}
+
+// checkLog finds positions that do not belong to the log.
+func (s *session) checkLog(f *feed) (findings postgres.Findings) {
+	for _, partition := range slices.Sorted(maps.Keys(f.positions)) {
+		p := f.positions[partition]
+		log, exists := f.topic.partitions[partition]
+		switch {
+		case p.topicID != "" && p.topicID != f.topic.id.String():
+			return postgres.Findings{{
+				Problem: fmt.Sprintf("the topic %s was deleted and created again, or is in another cluster", f.Topic),
+				Remedy:  "That fills the table again from the new topic.",
+				SQL:     s.refill(f),
+			}}
+		case exists && p.next < log.start:
+			findings = append(findings, postgres.Finding{
+				Problem: fmt.Sprintf("offsets %d to %d of %s-%d were deleted before the sink applied them",
+					p.next, log.start-1, f.Topic, partition),
+				Remedy: "That continues without those records.",
+				SQL:    s.movePosition(f, partition, log.start),
+			})
+		case exists && p.next > log.end:
+			findings = append(findings, s.truncatedLog(f, partition, log.end))
+		}
+	}
+	if len(f.topic.partitions) > len(f.positions) {
+		findings = append(findings, postgres.Finding{
+			Problem: fmt.Sprintf("%s has partitions without stored offsets: they are new, or the rows were deleted",
+				f.Topic),
+			Remedy: "That reads them from their start. If keys have moved between partitions, an older record " +
+				"can overwrite a newer one, so write those keys again once the sink has caught up.",
+			SQL: s.insertPositions(f),
+		})
+	}
+	return findings
+}
+
+func (s *session) truncatedLog(f *feed, partition int32, end int64) postgres.Finding {
+	return postgres.Finding{
+		Problem: fmt.Sprintf("%s-%d was truncated to offset %d, but the sink has applied it up to %d",
+			f.Topic, partition, end, f.positions[partition].next),
+		Remedy: "That keeps the rows of the lost records. To fill the table again: " + s.refill(f),
+		SQL:    s.movePosition(f, partition, end),
+	}
+}
+
+func (s *session) expiredTombstones(f *feed, p position) postgres.Finding {
+	return postgres.Finding{
+		Problem: fmt.Sprintf("compaction may have removed deletions from %s: the sink has been behind since %s, "+
+			"which is longer than delete.retention.ms", f.Topic, p.caughtUp.UTC().Format(time.RFC3339)),
+		Remedy: "That fills the table again. To accept leftover rows: " +
+			s.updatePositions(f, "caught_up_at = now()") + ";",
+		SQL: s.refill(f),
+	}
+}
+
+func (s *session) refill(f *feed) string {
+	return fmt.Sprintf("TRUNCATE %s; %s", f.table.name, s.deletePositions(f))
+}
+
+func (s *session) deletePositions(f *feed) string {
+	return fmt.Sprintf("DELETE FROM %s WHERE %s;", s.ownTable(offsetsTable), s.matchPositions(f))
+}
+
+func (s *session) movePosition(f *feed, partition int32, offset int64) string {
+	update := s.updatePositions(f, fmt.Sprintf("next_offset = %d, leader_epoch = -1", offset))
+	return fmt.Sprintf("%s AND partition = %d;", update, partition)
+}
+
+func (s *session) updatePositions(f *feed, assignments string) string {
+	return fmt.Sprintf("UPDATE %s SET %s WHERE %s", s.ownTable(offsetsTable), assignments, s.matchPositions(f))
+}
+
+func (s *session) matchPositions(f *feed) string {
+	return fmt.Sprintf("sink = %s AND topic = %s", quote(s.runner.Name), quote(f.Topic))
+}

@@ -1,0 +1,233 @@
+package sink
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/go-json-experiment/json/jsontext"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/postgres"
+	"github.com/moldau/moldau/internal/recordjson"
+	"github.com/moldau/moldau/streams/serde"
+	"github.com/moldau/moldau/streams/serde/registry"
+)
+
+// change is what a record does to a table.
+type change struct {
+	record     *kgo.Record
+	isDeletion bool
+	texts      [][]byte // by column, in PostgreSQL's input syntax; nil is NULL
+	// defaulted has a byte for each column, which is 1 if it has a default and no field.
+	defaulted string
+}
+
+// decoder turns records into changes of one table.
+type decoder struct {
+	table   *table
+	options *Options
+	schemas recordjson.Schemas
+	json    jsontext.Decoder
+}
+
+// decode returns a *badRecord error if the record does not fit the table.
+func (d *decoder) decode(ctx context.Context, r *kgo.Record) (change, error) {
+	c := change{record: r, texts: make([][]byte, len(d.table.columns))}
+	row, err := d.toJSON(ctx, r, false /* isKey */)
+	if err != nil {
+		return c, err
+	}
+	c.isDeletion = r.Value == nil
+	if d.options.IsDebezium && !c.isDeletion {
+		if row, c.isDeletion, err = openEnvelope(row); err != nil {
+			return c, err
+		}
+	}
+	if c.isDeletion && !d.table.hasKey() && !d.options.IgnoreDeletions {
+		return c, badf("Give the table a primary key, or use --ignore-deletions.",
+			"it is a deletion, but the table has no primary key")
+	}
+	isSet := make([]bool, len(d.table.columns))
+	// The key of a deletion is more complete than the old row of a change event.
+	if !c.isDeletion || (r.Key == nil && row != nil) {
+		if err := d.setFields(&c, isSet, row, c.isDeletion /* onlyKey */); err != nil {
+			return c, err
+		}
+	}
+	if err := d.completeKey(ctx, &c, isSet); err != nil {
+		return c, err
+	}
+	defaulted := make([]byte, len(isSet))
+	for i := range isSet {
+		if !isSet[i] && d.table.columns[i].HasDefault {
+			defaulted[i] = 1
+		}
+	}
+	c.defaulted = string(defaulted)
+	return c, nil
+}
+
+// toJSON converts a key or value that has a schema ID, and returns any other unchanged.
+func (d *decoder) toJSON(ctx context.Context, r *kgo.Record, isKey bool) ([]byte, error) {
+	data, part := r.Value, "value"
+	if isKey {
+		data, part = r.Key, "key"
+	}
+	headers := make(serde.Headers, len(r.Headers))
+	for i, h := range r.Headers {
+		headers[i] = moldau.Header{Key: []byte(h.Key), Value: h.Value}
+	}
+	c := serde.Context{Topic: r.Topic, Key: isKey, Headers: &headers}
+	if _, hasSchema := registry.SchemaIDOf(c, data); data == nil || !hasSchema {
+		return data, nil
+	}
+	converted, err := d.schemas.ToJSON(ctx, c, data)
+	switch {
+	case errors.Is(err, recordjson.ErrNoRegistry):
+		return nil, postgres.Stopf("Name the registry with --registry URL.",
+			"the %s at offset %d of %s-%d: %v", part, r.Offset, r.Topic, r.Partition, err)
+	case errors.Is(err, serde.ErrTemporary) || ctx.Err() != nil:
+		return nil, fmt.Errorf("ask the schema registry: %w", cmp.Or(err, ctx.Err()))
+	case err != nil:
+		return nil, badf("Check that --registry names the registry of the producer.",
+			"the %s cannot be decoded: %v", part, err)
+	}
+	return converted.JSON, nil
+}
+
+// setFields sets the columns that a JSON object has fields for. With onlyKey, it sets only the missing
+// columns of the primary key.
+func (d *decoder) setFields(c *change, isSet []bool, object []byte, onlyKey bool) error {
+	return d.eachField(object, func(name string, value jsontext.Value) (err error) {
+		i, isColumn := d.table.byName[name]
+		switch {
+		case slices.Contains(d.options.IgnoreFields, name):
+			return nil
+		case onlyKey && (!isColumn || !d.table.columns[i].isKey() || isSet[i]):
+			return nil
+		case !isColumn && !d.options.IsDebezium && name == "before":
+			return badf("For change events, use --envelope debezium.", "the table has no column for the field %q", name)
+		case !isColumn:
+			return badf("Add the column, or name the field in --ignore-fields.",
+				"the table has no column for the field %q", name)
+		case d.table.columns[i].IsReadOnly && !onlyKey:
+			return badf("Make it an ordinary column, or name the field in --ignore-fields.",
+				"the column %s is GENERATED ALWAYS, so the field cannot be written", name)
+		}
+		isSet[i] = true
+		if c.texts[i], err = d.table.columns[i].inputText(value, d.options.IsDebezium); err != nil {
+			return badf("", "the field %q: %v", name, err)
+		}
+		return nil
+	})
+}
+
+// eachField rejects anything but one valid object with distinct names.
+func (d *decoder) eachField(object []byte, visit func(name string, value jsontext.Value) error) error {
+	invalid := func(err error) error { return badf("", "it is not a JSON object and has no schema ID: %v", err) }
+	d.json.Reset(bytes.NewBuffer(object))
+	if token, err := d.json.ReadToken(); err != nil || token.Kind() != '{' {
+		return invalid(cmp.Or(err, errors.New("it does not start with {")))
+	}
+	for {
+		token, err := d.json.ReadToken()
+		if err != nil {
+			return invalid(err)
+		}
+		if token.Kind() == '}' {
+			break
+		}
+		name := token.String()
+		value, err := d.json.ReadValue()
+		if err != nil {
+			return invalid(err)
+		}
+		if err := visit(name, value); err != nil {
+			return err
+		}
+	}
+	if _, err := d.json.ReadToken(); err != io.EOF {
+		return invalid(errors.New("text follows the object"))
+	}
+	return nil
+}
+
+// completeKey takes the columns of the primary key that the value lacks from the record's key. That is
+// an object, or the text of the only column.
+func (d *decoder) completeKey(ctx context.Context, c *change, isSet []bool) error {
+	isMissing := func(i int) bool { return !isSet[i] }
+	if slices.ContainsFunc(d.table.key, isMissing) && c.record.Key != nil {
+		key, err := d.toJSON(ctx, c.record, true /* isKey */)
+		if err != nil {
+			return err
+		}
+		if bytes.HasPrefix(bytes.TrimSpace(key), []byte("{")) {
+			if d.options.IsDebezium {
+				key = withoutSchema(key)
+			}
+			err = d.setFields(c, isSet, key, true /* onlyKey */)
+		} else if len(d.table.key) == 1 {
+			c.texts[d.table.key[0]], err = d.scalarKey(key)
+			isSet[d.table.key[0]] = true
+		}
+		if err != nil {
+			return err
+		}
+	}
+	for _, i := range d.table.key {
+		if c.texts[i] == nil {
+			return badf("For a table that only receives new rows, use a unique constraint instead of a primary key.",
+				"neither the value nor the key has the column %s of the primary key", d.table.columns[i].Name)
+		}
+	}
+	return nil
+}
+
+// scalarKey reads a JSON string, or plain text.
+func (d *decoder) scalarKey(key []byte) ([]byte, error) {
+	if !recordjson.IsText(key) {
+		return nil, badf("", "the key is binary, and has no schema ID")
+	}
+	if value := jsontext.Value(key); value.Kind() != '"' || !value.IsValid() {
+		return key, nil
+	}
+	text, err := d.table.columns[d.table.key[0]].inputText(bytes.TrimSpace(key), false /* isDebezium */)
+	if err != nil {
+		return nil, badf("", "the key: %v", err)
+	}
+	return text, nil
+}
+
+// openEnvelope returns the new row of a change event, or the old row of a deletion.
+func openEnvelope(value []byte) (row []byte, isDeletion bool, err error) {
+	var event struct {
+		Op            string
+		Before, After json.RawMessage
+	}
+	if err := json.Unmarshal(withoutSchema(value), &event); err != nil {
+		return nil, false, badf("", "it is not a change event: %v", err)
+	}
+	switch event.Op {
+	case "r", "c", "u":
+		return event.After, false, nil
+	case "d":
+		return event.Before, true, nil
+	}
+	return nil, false, badf("", "the change event has the operation %q, and not r, c, u or d", event.Op)
+}
+
+// withoutSchema removes the wrapper that Kafka Connect's JSON converter adds by default.
+func withoutSchema(data []byte) []byte {
+	var wrapper struct{ Schema, Payload json.RawMessage }
+	if json.Unmarshal(data, &wrapper) != nil || wrapper.Schema == nil || wrapper.Payload == nil {
+		return data
+	}
+	return wrapper.Payload
+}

@@ -1,0 +1,205 @@
+package sink
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/fnv"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/postgres"
+)
+
+const (
+	offsetsTable = "moldau_offsets"
+	// offsetsColumns have defaults, so that an operator can insert a row.
+	offsetsColumns = `sink text, topic text, partition integer, next_offset bigint NOT NULL,
+  leader_epoch integer NOT NULL DEFAULT -1, topic_id text NOT NULL DEFAULT '',
+  table_files text NOT NULL DEFAULT '', caught_up_at timestamptz NOT NULL DEFAULT now(),
+  PRIMARY KEY (sink, topic, partition)`
+
+	// caughtUpPrecision limits how often an idle sink writes to the database.
+	caughtUpPrecision = time.Minute
+)
+
+// position is a row of moldau_offsets.
+type position struct {
+	next        int64
+	leaderEpoch int32  // of the record before next, or -1
+	topicID     string // empty in a row that an operator has inserted
+	tableFiles  string // table.files when the row was written, or empty
+	// caughtUp is a time by which all committed records have been applied, or else that of the first start.
+	caughtUp time.Time
+}
+
+var errFenced = errors.New("another copy or an operator has changed the stored offsets")
+
+func (s *session) ownTable(name string) string {
+	return pgx.Identifier{s.options.Schema, name}.Sanitize()
+}
+
+// takeOver ends the database session of the previous copy, which may be frozen while it holds locks.
+// It then creates the sink's own tables.
+func (s *session) takeOver(ctx context.Context) error {
+	const terminate = `SELECT pg_terminate_backend(pid) FROM pg_locks
+		WHERE locktype = 'advisory' AND classid = $1 AND objid = $2 AND objsubid = 1
+		AND database = (SELECT oid FROM pg_database WHERE datname = current_database())`
+	key := lockKey(s.ownTable(s.runner.Name))
+	if _, err := s.conn.Exec(ctx, terminate, uint32(key>>32), uint32(key)); err != nil {
+		return fmt.Errorf("end the session of the previous copy: %w", err)
+	}
+	if _, err := s.conn.Exec(ctx, "SELECT pg_advisory_lock($1)", key); err != nil {
+		return fmt.Errorf("wait for the previous copy: %w", err)
+	}
+	for _, own := range s.ownTables() {
+		// CREATE TABLE IF NOT EXISTS needs the right to create it even if it exists.
+		exists, err := s.queryBool(ctx, "SELECT to_regclass($1) IS NOT NULL", own.name)
+		if err == nil && !exists {
+			_, err = s.conn.Exec(ctx, own.definition)
+		}
+		if err != nil {
+			return fmt.Errorf("create %s: %w", own.name, err)
+		}
+	}
+	return nil
+}
+
+func lockKey(name string) int64 {
+	hash := fnv.New64a()
+	fmt.Fprint(hash, name)
+	return int64(hash.Sum64())
+}
+
+func (s *session) queryBool(ctx context.Context, sql string, args ...any) (result bool, err error) {
+	err = s.conn.QueryRow(ctx, sql, args...).Scan(&result)
+	return result, err
+}
+
+// loadPositions leaves the positions empty if their table does not exist.
+func (s *session) loadPositions(ctx context.Context, f *feed) error {
+	f.positions = map[int32]position{}
+	query := `SELECT partition, next_offset, leader_epoch, topic_id, table_files, caught_up_at FROM ` +
+		s.ownTable(offsetsTable) + ` WHERE sink = $1 AND topic = $2`
+	rows, _ := s.conn.Query(ctx, query, s.runner.Name, f.Topic) // ForEachRow returns the error
+	var partition int32
+	var p position
+	targets := []any{&partition, &p.next, &p.leaderEpoch, &p.topicID, &p.tableFiles, &p.caughtUp}
+	_, err := pgx.ForEachRow(rows, targets, func() error {
+		f.positions[partition] = p
+		return nil
+	})
+	if err != nil && postgres.SQLState(err) != "42P01" {
+		return fmt.Errorf("read the offsets: %w", err)
+	}
+	return nil
+}
+
+// initializePositions stores the positions of a first start. It fails if another copy has done so.
+func (s *session) initializePositions(ctx context.Context, f *feed) error {
+	if len(f.positions) == 0 {
+		if _, err := s.conn.Exec(ctx, s.insertPositions(f)); err != nil {
+			return fmt.Errorf("store the first offsets: %w", err)
+		}
+	}
+	return s.loadPositions(ctx, f)
+}
+
+// insertPositions returns the statement that starts all partitions without a position at their start.
+func (s *session) insertPositions(f *feed) string {
+	var rows []string
+	for _, partition := range slices.Sorted(maps.Keys(f.topic.partitions)) {
+		if _, isStored := f.positions[partition]; !isStored {
+			rows = append(rows, fmt.Sprintf("(%s, %s, %d, %d)",
+				quote(s.runner.Name), quote(f.Topic), partition, f.topic.partitions[partition].start))
+		}
+	}
+	return fmt.Sprintf("INSERT INTO %s (sink, topic, partition, next_offset) VALUES %s;",
+		s.ownTable(offsetsTable), strings.Join(rows, ", "))
+}
+
+func quote(text string) string { return "'" + strings.ReplaceAll(text, "'", "''") + "'" }
+
+// advancePositions stores the offsets that follow the records, if nobody else has changed them. The
+// session ends if the transaction fails, so f can change before the commit.
+func (s *session) advancePositions(ctx context.Context, f *feed, records []*kgo.Record) error {
+	stored := f.positions
+	if err := s.loadPositions(ctx, f); err != nil {
+		return err
+	}
+	if !maps.EqualFunc(stored, f.positions, func(a, b position) bool { return a.next == b.next }) {
+		return errFenced
+	}
+	findings, err := s.checkNotTruncated(ctx, f)
+	if err != nil {
+		return err
+	}
+	if err := findings.Err(); err != nil {
+		return err
+	}
+	stored = maps.Clone(f.positions)
+	for _, r := range records {
+		p := f.positions[r.Partition]
+		if r.Offset > p.next && f.mayMissTombstones(p) {
+			return postgres.Findings{s.expiredTombstones(f, p)}.Err()
+		}
+		p.next, p.leaderEpoch = r.Offset+1, r.LeaderEpoch
+		f.positions[r.Partition] = p
+	}
+	f.noteProgress()
+
+	update := `UPDATE ` + s.ownTable(offsetsTable) + `
+		SET next_offset = $5, leader_epoch = $6, topic_id = $7, table_files = $8, caught_up_at = $9
+		WHERE sink = $1 AND topic = $2 AND partition = $3 AND next_offset = $4`
+	var updates pgx.Batch
+	for partition, p := range f.positions {
+		if p != stored[partition] {
+			queued := updates.Queue(update, s.runner.Name, f.Topic, partition, stored[partition].next,
+				p.next, p.leaderEpoch, p.topicID, p.tableFiles, p.caughtUp)
+			queued.Exec(expectOneRow)
+		}
+	}
+	return s.conn.SendBatch(ctx, &updates).Close()
+}
+
+func expectOneRow(tag pgconn.CommandTag) error {
+	if tag.RowsAffected() != 1 {
+		return errFenced
+	}
+	return nil
+}
+
+// noteProgress brings the other fields of the positions up to date.
+func (f *feed) noteProgress() {
+	precision := caughtUpPrecision
+	if f.topic.tombstoneLifetime > 0 {
+		precision = min(precision, f.topic.tombstoneLifetime/10)
+	}
+	isCaughtUp := true
+	for partition, p := range f.positions {
+		isCaughtUp = isCaughtUp && p.next >= f.horizon.partitions[partition].stable
+	}
+	for partition, p := range f.positions {
+		p.topicID, p.tableFiles = f.topic.id.String(), f.table.files
+		if isCaughtUp && f.horizon.listed.Sub(p.caughtUp) > precision {
+			p.caughtUp = f.horizon.listed
+		}
+		f.positions[partition] = p
+	}
+	if isCaughtUp {
+		f.horizon = f.topic
+	}
+}
+
+// mayMissTombstones reports whether compaction may have removed a tombstone that the sink has not
+// applied. Such a tombstone was written after the sink last caught up.
+func (f *feed) mayMissTombstones(p position) bool {
+	lifetime := f.topic.tombstoneLifetime
+	return f.table.hasKey() && lifetime > 0 && time.Since(p.caughtUp) > lifetime
+}

@@ -1,0 +1,162 @@
+package sink
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/go-json-experiment/json/jsontext"
+)
+
+// arrayDimensionsMax is PostgreSQL's limit.
+const arrayDimensionsMax = 6
+
+// inputText converts a valid JSON value to the input syntax of the column's type. It returns nil for
+// NULL. A string is that syntax already, and PostgreSQL decides whether it fits.
+func (c *column) inputText(value jsontext.Value, isDebezium bool) ([]byte, error) {
+	if !c.IsArray || value.Kind() == 'n' {
+		return c.scalarText(value, isDebezium)
+	}
+	if value.Kind() == '"' {
+		return unquote(value)
+	}
+	if value.Kind() != '[' {
+		return nil, errors.New("the column is an array, and the value is not")
+	}
+	return c.appendArray(nil, value, isDebezium, 1 /* dimension */)
+}
+
+func (c *column) appendArray(text []byte, array jsontext.Value, isDebezium bool, dimension int) ([]byte, error) {
+	if dimension > arrayDimensionsMax {
+		return nil, fmt.Errorf("the array has more than %d dimensions", arrayDimensionsMax)
+	}
+	var elements []json.RawMessage
+	err := json.Unmarshal(array, &elements)
+	text = append(text, '{')
+	for i := 0; i < len(elements) && err == nil; i++ {
+		if i > 0 {
+			text = append(text, c.BaseDelimiter...)
+		}
+		element := jsontext.Value(elements[i])
+		if element.Kind() == '[' {
+			text, err = c.appendArray(text, element, isDebezium, dimension+1)
+			continue
+		}
+		var scalar []byte
+		scalar, err = c.scalarText(element, isDebezium)
+		text = appendElement(text, scalar)
+	}
+	return append(text, '}'), err
+}
+
+func appendElement(text, element []byte) []byte {
+	if element == nil {
+		return append(text, "NULL"...)
+	}
+	text = append(text, '"')
+	for _, b := range element {
+		if b == '"' || b == '\\' {
+			text = append(text, '\\')
+		}
+		text = append(text, b)
+	}
+	return append(text, '"')
+}
+
+func (c *column) scalarText(value jsontext.Value, isDebezium bool) ([]byte, error) {
+	switch kind := value.Kind(); {
+	case kind == 'n':
+		return nil, nil
+	case kind == '0' && c.isTemporal():
+		if !isDebezium {
+			return nil, errors.New("a number has no unit, so a date, a time or an interval must be a string")
+		}
+		return c.debeziumTime(value)
+	case kind != '"':
+		return bytes.Clone(value), nil
+	}
+	text, err := unquote(value)
+	if err != nil {
+		return nil, err
+	}
+	isHex := bytes.HasPrefix(text, []byte(`\x`))
+	if c.Base == "bytea" && !isHex {
+		if text, err = base64.StdEncoding.AppendDecode([]byte{}, text); err != nil {
+			return nil, errors.New(`bytes must be in base64, or in hex after \x`)
+		}
+	}
+	if isDebezium && string(text) == "__debezium_unavailable_value" {
+		return nil, errors.New("it is Debezium's placeholder; give the source table REPLICA IDENTITY FULL")
+	}
+	if c.Base == "bytea" && !isHex {
+		return hex.AppendEncode([]byte(`\x`), text), nil
+	}
+	return text, nil
+}
+
+func unquote(value jsontext.Value) ([]byte, error) {
+	text, err := jsontext.AppendUnquote(make([]byte, 0, len(value)), value)
+	if bytes.IndexByte(text, 0) >= 0 {
+		return nil, errors.New("PostgreSQL cannot store the character U+0000")
+	}
+	return text, err
+}
+
+func (c *column) isTemporal() bool {
+	switch c.Base {
+	case "date", "time", "timetz", "timestamp", "timestamptz", "interval":
+		return true
+	}
+	return false
+}
+
+// The numbers that Debezium writes for infinite timestamps.
+const debeziumInfinity, debeziumMinusInfinity = 9223372036825200000, -9223372036832400000
+
+// debeziumTime reads days or microseconds. Like Debezium, it uses milliseconds for a timestamp with at
+// most three fractional digits.
+func (c *column) debeziumTime(value jsontext.Value) ([]byte, error) {
+	n, err := strconv.ParseInt(string(value), 10, 64)
+	if err != nil {
+		return nil, errors.New("a time must be an integer or a string")
+	}
+	switch {
+	case c.Base == "interval":
+		return fmt.Appendf(nil, "%d microseconds", n), nil
+	case c.Base == "time":
+		return fmt.Appendf(nil, "%02d:%02d:%02d.%06d", n/3600e6, n/60e6%60, n/1e6%60, n%1e6), nil
+	case c.Base == "date" && n == int64(int32(n)):
+		return formatTime(time.Unix(n*24*60*60, 0), "-01-02"), nil
+	case c.Base != "timestamp":
+		return nil, errors.New("this number is not a value of type " + c.BaseType)
+	case n == debeziumInfinity:
+		return []byte("infinity"), nil
+	case n == debeziumMinusInfinity:
+		return []byte("-infinity"), nil
+	}
+	t := time.UnixMicro(n)
+	// Milliseconds since 1973 would become a time in early 1970, and microseconds one after the year 9999.
+	hasOtherUnit := n >= 1e11 && n < 1e13 && t.Nanosecond() != 0
+	if c.Modifier >= 0 && c.Modifier <= 3 {
+		t = time.UnixMilli(n)
+		hasOtherUnit = t.UTC().Year() > 9999
+	}
+	if hasOtherUnit {
+		return nil, errors.New("the number has another unit; give the column the precision that it has in the source")
+	}
+	return formatTime(t, "-01-02 15:04:05.999999"), nil
+}
+
+// formatTime writes the year as PostgreSQL counts it, and the rest in the given layout.
+func formatTime(t time.Time, layout string) []byte {
+	t = t.UTC()
+	if t.Year() < 1 {
+		return fmt.Appendf(nil, "%04d%s BC", 1-t.Year(), t.Format(layout))
+	}
+	return fmt.Appendf(nil, "%04d%s", t.Year(), t.Format(layout))
+}
