@@ -24,7 +24,7 @@ const (
 )
 
 // runClient waits for delay, fetches its subscription, and pushes once per interval.
-func runClient(ctx context.Context, conn *loadgen.Conn, number int, delay time.Duration, pushes int) error {
+func runClient(ctx context.Context, conn *loadgen.Conn, payload []byte, delay time.Duration, pushes int) error {
 	if err := sleep(ctx, delay); err != nil {
 		return err
 	}
@@ -37,9 +37,7 @@ func runClient(ctx context.Context, conn *loadgen.Conn, number int, delay time.D
 		ClientInstanceID: subscription.ClientInstanceID,
 		SubscriptionID:   subscription.SubscriptionID,
 		CompressionType:  int8(kgo.CodecZstd),
-	}
-	if req.Metrics, err = encodePayload(number); err != nil {
-		return err
+		Metrics:          payload,
 	}
 	for i := range pushes {
 		if i > 0 {
@@ -60,7 +58,7 @@ func runClient(ctx context.Context, conn *loadgen.Conn, number int, delay time.D
 
 // encodePayload returns the compressed metrics of a client that has a topic of its own. As in the Java
 // client, each metric has its own resource.
-func encodePayload(number int) ([]byte, error) {
+func encodePayload(number int, compressor kgo.Compressor) ([]byte, error) {
 	attribute := func(key, value string) *common.KeyValue {
 		text := &common.AnyValue_StringValue{StringValue: value}
 		return &common.KeyValue{Key: key, Value: &common.AnyValue{Value: text}}
@@ -95,10 +93,6 @@ func encodePayload(number int) ([]byte, error) {
 			&metrics.ResourceMetrics{ScopeMetrics: []*metrics.ScopeMetrics{scope}})
 	}
 	plain, err := proto.Marshal(&data)
-	if err != nil {
-		return nil, err
-	}
-	compressor, err := kgo.DefaultCompressor(kgo.ZstdCompression())
 	if err != nil {
 		return nil, err
 	}

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"golang.org/x/sync/errgroup"
 
@@ -157,10 +158,20 @@ func subscribe(ctx context.Context, cluster loadgen.Cluster, interval time.Durat
 // pushAndScrape spreads the clients over the interval. It fails if the broker does not hold all
 // their series.
 func pushAndScrape(ctx context.Context, o *options, broker *subject.Moldau, conns []*loadgen.Conn) error {
+	compressor, err := kgo.DefaultCompressor(kgo.ZstdCompression())
+	if err != nil {
+		return err
+	}
+	payloads := make([][]byte, len(conns))
+	for i := range payloads {
+		if payloads[i], err = encodePayload(i, compressor); err != nil {
+			return err
+		}
+	}
 	clients, ctx := errgroup.WithContext(ctx)
 	for i, conn := range conns {
 		delay := o.interval * time.Duration(i) / time.Duration(len(conns))
-		clients.Go(func() error { return runClient(ctx, conn, i, delay, o.pushes) })
+		clients.Go(func() error { return runClient(ctx, conn, payloads[i], delay, o.pushes) })
 	}
 	const seriesMetric = "moldau_client_metrics_series"
 	clients.Go(func() error {

@@ -10,8 +10,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/otlp"
 )
 
-// Series is one time series of a client, in the terms of Prometheus. Its text is interned, because
-// all clients of one library have the same names.
+// Series is one time series of a client, in the terms of Prometheus. Its name is interned, because
+// all clients of one library have the same names. Labels are too rarely shared to pay for that.
 type Series struct {
 	key       seriesKey
 	Value     float64
@@ -21,7 +21,7 @@ type Series struct {
 
 type seriesKey struct {
 	name   unique.Handle[string]
-	labels unique.Handle[string] // names and values, joined by labelSeparator
+	labels string // names and values, joined by labelSeparator
 }
 
 const (
@@ -40,15 +40,15 @@ func (s Series) Name() string { return s.key.name.Value() }
 
 // Labels returns alternating names and values, sorted by name.
 func (s Series) Labels() []string {
-	if s.key.labels.Value() == "" {
+	if s.key.labels == "" {
 		return nil
 	}
-	return strings.Split(s.key.labels.Value(), labelSeparator)
+	return strings.Split(s.key.labels, labelSeparator)
 }
 
 func weigh(series ...Series) (weight int) {
 	for _, s := range series {
-		weight += 1 + (len(s.Name())+len(s.key.labels.Value()))/bytesPerWeight
+		weight += 1 + (len(s.Name())+len(s.key.labels))/bytesPerWeight
 	}
 	return weight
 }
@@ -87,7 +87,7 @@ func NewPush(m otlp.Metrics, selection Selection) Push {
 		}
 		name := "kafka_client_" + sanitize(strings.TrimPrefix(point.Name, "org.apache.kafka."))
 		series := Series{
-			key:       seriesKey{name: unique.Make(name), labels: unique.Make(labels)},
+			key:       seriesKey{name: unique.Make(name), labels: labels},
 			Value:     point.Value,
 			IsCounter: point.IsMonotonic,
 			isDelta:   point.IsDelta,

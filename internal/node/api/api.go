@@ -220,7 +220,7 @@ func New(opt Options) *Handlers {
 		Leader:            h.leaderPartition,
 		ScheduleISRUpdate: opt.ScheduleISRUpdate,
 	}
-	h.ClientMetrics = clientmetrics.NewReceiver(opt.Env.Clock, h.image, opt.Config.Broker.ClientMetrics)
+	h.ClientMetrics = clientmetrics.NewReceiver(opt.Env, h.image, opt.Config.Broker.ClientMetrics)
 	h.bindRoutes(routes[:])
 	return h
 }

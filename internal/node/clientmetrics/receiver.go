@@ -21,7 +21,7 @@ const decodeSlots = 2
 
 // Receiver serves the requests of KIP-714 for one broker. It is safe for concurrent use.
 type Receiver struct {
-	clock         env.Clock
+	env           env.Env
 	image         func() *metadata.Image
 	limits        config.ClientMetricsLimits
 	subscriptions atomic.Pointer[telemetry.Subscriptions]
@@ -35,8 +35,8 @@ type Receiver struct {
 }
 
 // NewReceiver returns a Receiver that reads the subscriptions from image.
-func NewReceiver(clock env.Clock, image func() *metadata.Image, limits config.ClientMetricsLimits) *Receiver {
-	r := &Receiver{clock: clock, image: image, limits: limits, decoding: make(chan struct{}, decodeSlots)}
+func NewReceiver(e env.Env, image func() *metadata.Image, limits config.ClientMetricsLimits) *Receiver {
+	r := &Receiver{env: e, image: image, limits: limits, decoding: make(chan struct{}, decodeSlots)}
 	r.subscriptions.Store(&telemetry.Subscriptions{})
 	r.mu.table = telemetry.NewTable(limits.SeriesMax)
 	return r
@@ -71,7 +71,12 @@ func (r *Receiver) Push(client telemetry.Client, connection telemetry.Connection
 	if code != errcode.None {
 		return code
 	}
-	push, err := r.decode(payload, request.Selection)
+	// The decoder is recursive, and would leave the goroutine of every connection with a large stack.
+	var push telemetry.Push
+	var err error
+	var decoder sync.WaitGroup
+	r.env.Spawn(&decoder, "client metrics decoder", func() { push, err = r.decode(payload, request.Selection) })
+	decoder.Wait()
 	switch {
 	case errors.Is(err, record.ErrTooLarge), errors.Is(err, otlp.ErrTooLarge):
 		return errcode.TelemetryTooLarge // after INVALID_RECORD, a client would never push again
@@ -86,7 +91,7 @@ func (r *Receiver) Push(client telemetry.Client, connection telemetry.Connection
 
 // Disconnect notes that a connection has closed.
 func (r *Receiver) Disconnect(connection telemetry.Connection) {
-	now := r.clock.Now()
+	now := r.env.Clock.Now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.table.Disconnect(connection, now)
@@ -99,7 +104,7 @@ func (r *Receiver) newRequest(client telemetry.Client, connection telemetry.Conn
 		Client:     client,
 		Connection: connection,
 		Selection:  subscriptions.Select(client),
-		Now:        r.clock.Now(),
+		Now:        r.env.Clock.Now(),
 	}
 }
 

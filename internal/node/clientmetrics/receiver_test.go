@@ -27,7 +27,7 @@ func TestPayloads(t *testing.T) {
 		&schema.Config{ResourceType: schema.ClientMetricsResource, ResourceName: "s", Name: "metrics", Value: new("*")},
 	})
 	limits := config.ClientMetricsLimits{PayloadBytesMax: 1 << 20, SeriesMax: 100}
-	r := NewReceiver(env.Real().Clock, func() *metadata.Image { return image }, limits)
+	r := NewReceiver(env.Real(), func() *metadata.Image { return image }, limits)
 
 	gauge := &metrics.Metric_Gauge{Gauge: &metrics.Gauge{DataPoints: []*metrics.NumberDataPoint{{}}}}
 	valid, _ := proto.Marshal(&metrics.MetricsData{ResourceMetrics: []*metrics.ResourceMetrics{{

@@ -13,7 +13,7 @@ import (
 
 // snapshot returns the clients that have series, sorted by ID, and the count of dropped series.
 func (r *Receiver) snapshot() (instances []telemetry.Instance, dropped int64) {
-	now := r.clock.Now()
+	now := r.env.Clock.Now()
 	r.mu.Lock()
 	instances = r.mu.table.Instances(now)
 	dropped = r.mu.table.Dropped()
