@@ -1,10 +1,12 @@
 package controller
 
 import (
+	"cmp"
 	"encoding/binary"
 	"maps"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -47,7 +49,7 @@ func changeMirror(im *metadata.Image, c *wire.MirrorChange, env Env, now time.Ti
 		return setMirrorState(im, c, env, now)
 	case wire.StopMirrorTopic:
 		return stopMirrorTopic(im, c)
-	case wire.StopMirrorPartition, wire.SkipMirrorOffsets:
+	case wire.StopMirrorPartition, wire.SkipMirrorOffsets, wire.NoteSourceEpoch:
 		return changeMirrorPartition(im, c)
 	case wire.ResumeMirrorTopics:
 		return resumeMirrorTopics(im, c)
@@ -63,7 +65,7 @@ func createMirror(im *metadata.Image, c *wire.MirrorChange, env Env) ([]schema.R
 		return nil, apiErrorf(errcode.InvalidRequest, "%v", err)
 	}
 	for _, pattern := range slices.Concat(c.TopicPatterns, c.GroupPatterns) {
-		if _, err := regexp.Compile(pattern); err != nil {
+		if _, err := regexp.Compile(strings.TrimPrefix(pattern, "!")); err != nil {
 			return nil, apiErrorf(errcode.InvalidRegularExpression, "%.300v", err)
 		}
 	}
@@ -259,10 +261,13 @@ func changeMirrorPartition(im *metadata.Image, c *wire.MirrorChange) ([]schema.R
 	p := t.Mirror.Partitions[c.Partition]
 	p.TopicID = t.ID
 	p.Partition = c.Partition
-	if c.Op == wire.SkipMirrorOffsets {
+	switch c.Op {
+	case wire.SkipMirrorOffsets:
 		p.Skipped = withRange(p.Skipped, c.Skipped)
-	} else if p.Stopped == "" {
-		p.Stopped = c.Reason
+	case wire.NoteSourceEpoch:
+		p.NextSourceEpoch = max(p.NextSourceEpoch, c.SourceEpoch+1)
+	default:
+		p.Stopped = cmp.Or(p.Stopped, c.Reason) // the first reason stays
 	}
 	return []schema.Record{&p}, nil
 }

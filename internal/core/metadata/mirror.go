@@ -12,7 +12,7 @@ import (
 // log keeps the gaps of its source. A nil TopicMirror is that of an ordinary topic.
 type TopicMirror struct {
 	schema.MirrorTopic
-	// Partitions has only the partitions that have stopped or skipped offsets.
+	// Partitions has only the partitions for which there has been a record.
 	Partitions map[int32]schema.MirrorPartition
 }
 

@@ -57,6 +57,9 @@ type Local struct {
 	Electable bool
 	// Compacted reports that cleanup.policy includes compact.
 	Compacted bool
+	// Mirrored reports that a mirror has created the topic. Its batches may have been compacted before
+	// the leader appended them.
+	Mirrored bool
 	// Committed is the offset below which the replica has seen the records committed, and may have
 	// compacted them.
 	Committed moldau.Offset
@@ -257,7 +260,11 @@ func (f *Follower) append(log Log, r FetchResponse) Action {
 		return f.Fail(err)
 	}
 	if run.Bytes > 0 {
-		switch contiguous := run.Base == end && !run.Gaps; {
+		// A mirror appends sparse batches, but leaves no holes. The leader's own compaction has removed no
+		// tombstone or marker from the batches that follow a complete replica or the end of its removals.
+		acceptsSparse := f.Mirrored && (isComplete || end >= r.CompactionRemovals.End)
+		contiguous := run.Base == end && !run.Holes && (acceptsSparse || !run.Sparse)
+		switch {
 		case contiguous, acceptsGaps && run.Base >= end:
 		case restarted && run.Base < r.LogStart: // the leader's log start offset lies inside a batch
 			return f.restart(run.Base, r.LogStart, errBehindLogStart)
@@ -304,7 +311,8 @@ func Backoff(n int) time.Duration { return time.Millisecond << min(n, 16) }
 type BatchRun struct {
 	Bytes     int
 	Base, End moldau.Offset
-	Gaps      bool // an offset between Base and End has no record
+	Holes     bool // an offset between Base and End is in no batch
+	Sparse    bool // an offset in a batch has no record
 }
 
 // CheckBatches verifies the complete batches in records. Their CRCs must match, their offsets must
@@ -331,7 +339,8 @@ func CheckBatches(records []byte, minEpoch, maxEpoch ident.LeaderEpoch) (BatchRu
 		if run.Bytes == 0 {
 			run.Base, run.End = b.BaseOffset(), b.BaseOffset()
 		}
-		run.Gaps = run.Gaps || b.BaseOffset() > run.End || b.Count() <= b.LastOffsetDelta()
+		run.Holes = run.Holes || b.BaseOffset() > run.End
+		run.Sparse = run.Sparse || b.Count() <= b.LastOffsetDelta()
 		run.Bytes += len(b)
 		run.End = b.LastOffset() + 1
 		minEpoch = max(minEpoch, b.LeaderEpoch())

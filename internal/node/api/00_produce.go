@@ -270,6 +270,11 @@ func (p *produceOp) appendPartition(topic *metadata.Topic, code errcode.Code, re
 		stats.FailedProduce.Add(1)
 		return
 	}
+	if code, err := part.Settings().CheckWritable(); err != nil { // the topic belongs to a mirror
+		p.reject(res, topic, code, err.Error())
+		stats.FailedProduce.Add(1)
+		return
+	}
 	switch space := part.LogDir().Space(); {
 	case space.Level == partition.SpaceFull:
 		p.throttle = max(p.throttle, space.Delay)

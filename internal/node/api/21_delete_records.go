@@ -175,6 +175,8 @@ func (h *Handlers) deletePartitionRecords(
 		return int64(low), nil, errcode.None
 	case errors.As(err, &uncommitted) && h.Tier != nil: // the topic is tiered
 		return int64(uncommitted.Change.Start), &uncommitted.Change, errcode.None
+	case errors.Is(err, partition.ErrMirrored):
+		return -1, nil, errcode.PolicyViolation
 	case errors.Is(err, partition.ErrAboveHighWatermark):
 		return -1, nil, errcode.OffsetOutOfRange
 	// A partition is gone once it has been removed from this broker.

@@ -87,6 +87,11 @@ func describeLogDirs(h *Handlers, c *server.Call, req *kmsg.DescribeLogDirsReque
 	if isBackup {
 		return h.serveBackup(c, req)
 	}
+	if mirror := wire.TaggedField(&req.UnknownTags, wire.MirrorStatusTag); mirror != nil {
+		encoded, _ := json.Marshal(h.MirrorStatus(string(mirror))) // cannot fail for this type
+		resp.UnknownTags.Set(wire.MirrorStatusTag, encoded)
+		return resp
+	}
 	if wire.TaggedField(&req.UnknownTags, wire.WarningsTag) != nil {
 		encoded, _ := json.Marshal(h.Warnings()) // cannot fail for this type
 		resp.UnknownTags.Set(wire.WarningsTag, encoded)

@@ -14,6 +14,7 @@ import (
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 func updateFeatures(h *Handlers, c *server.Call, req *kmsg.UpdateFeaturesRequest) server.Pending {
@@ -22,6 +23,9 @@ func updateFeatures(h *Handlers, c *server.Call, req *kmsg.UpdateFeaturesRequest
 		resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
 		resp.ErrorMessage = messagef("ALTER permission on the cluster is required")
 		return respondNow(resp, c.Version)
+	}
+	if change := wire.TaggedField(&req.UnknownTags, wire.MirrorChangeTag); change != nil {
+		return h.changeMirror(c, change)
 	}
 	// head is the active controller's latest metadata. The response waits until the records that
 	// the command returns are committed.

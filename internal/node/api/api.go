@@ -136,6 +136,8 @@ type Options struct {
 	RequestNode func(context.Context, ident.BrokerID, kmsg.Request) (kmsg.Response, error)
 	// Warnings describes the problems of this node that its replicas do not show.
 	Warnings func() []string
+	// MirrorStatus describes the partitions of a mirror, or of all, that this broker leads.
+	MirrorStatus func(mirror string) []wire.MirrorPartitionStatus
 	// Traffic reports the request counters and the clients of this node.
 	Traffic func(wire.TrafficRequest) wire.Traffic
 	// Controllers returns this node's controller listeners, if it has any.

@@ -3,6 +3,7 @@ package api
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -73,6 +74,10 @@ func describeChanges(im *metadata.Image, recs []schema.Record) (changes []audit.
 	add := func(resourceType fmt.Stringer, resource, detail string) {
 		changes = append(changes, audit.Change{ResourceType: resourceType.String(), Resource: resource, Detail: detail})
 	}
+	// A change of a mirror raises leader epochs, which is no reassignment.
+	changesMirror := slices.ContainsFunc(recs, func(r schema.Record) bool {
+		return r.Type() == schema.MirrorTopicType || r.Type() == schema.MirrorPartitionType
+	})
 	for i, rec := range recs {
 		switch r := rec.(type) {
 		case *schema.Topic:
@@ -85,7 +90,7 @@ func describeChanges(im *metadata.Image, recs []schema.Record) (changes []audit.
 				add(access.Topic, topicName(r.TopicID), "set the partition count to "+strconv.Itoa(int(r.Partition)+1))
 			}
 		case *schema.PartitionChange:
-			if !startsWithRemoteLog(recs[i+1:]) { // a new leader epoch is part of clearing the remote log
+			if !changesMirror && !startsWithRemoteLog(recs[i+1:]) { // a new leader epoch is part of clearing the remote log
 				add(access.Topic, topicName(r.TopicID),
 					fmt.Sprintf("reassign partition %d: replicas %v, removing %v", r.Partition, r.Replicas, r.Removing))
 			}
@@ -102,6 +107,10 @@ func describeChanges(im *metadata.Image, recs []schema.Record) (changes []audit.
 				add(access.Topic, topicName(r.TopicID),
 					fmt.Sprintf("attach the remote logs of %d partitions of topic ID %s", len(r.Partitions), r.TopicID))
 			}
+		case *schema.Mirror:
+			add(access.Cluster, access.ClusterName, mirrorDetail(r))
+		case *schema.MirrorTopic:
+			add(access.Topic, topicName(r.TopicID), fmt.Sprintf("set the state in mirror %q to %s", r.Mirror, r.State))
 		case *schema.ProducerIDs:
 			add(access.Cluster, access.ClusterName, fmt.Sprintf("raise the next producer ID to %d", r.Next))
 		case *schema.Config:
@@ -168,4 +177,12 @@ func ownershipDetail(r *schema.Config) string {
 		return "forget the ownership of the remote objects of topic ID " + r.ResourceName
 	}
 	return "set the ownership of the remote objects of topic ID " + r.ResourceName + " to " + *r.Value
+}
+
+func mirrorDetail(r *schema.Mirror) string {
+	if r.Remove {
+		return "delete mirror " + r.Name
+	}
+	return fmt.Sprintf("create mirror %s of cluster %s: topics %q, groups %q",
+		r.Name, r.SourceClusterID, r.Topics, r.Groups)
 }

@@ -36,6 +36,7 @@ import (
 	"github.com/moldau/moldau/internal/node/formation"
 	"github.com/moldau/moldau/internal/node/httpserver"
 	"github.com/moldau/moldau/internal/node/logmanager"
+	"github.com/moldau/moldau/internal/node/mirrorfetcher"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/peer"
 	"github.com/moldau/moldau/internal/node/prelogin"
@@ -152,6 +153,7 @@ type Broker struct {
 	replicas         *replicas.Manager
 	isr              *replicas.ISRUpdater
 	fetchers         *fetcher.Manager
+	mirrorFetchers   *mirrorfetcher.Manager
 	tier             *tier.Manager        // nil without tiered storage
 	remoteReader     *remotereader.Reader // nil without tiered storage
 	coordinators     coordinator.Table    // by internal topic
@@ -436,6 +438,7 @@ func (b *Broker) createComponents(context.Context) error {
 	b.createTier()
 	b.isr = b.newISRUpdater()
 	b.fetchers = b.newFetchers()
+	b.mirrorFetchers = b.newMirrorFetchers()
 	b.replicas = replicas.New(replicas.Options{
 		ISR:             b.isr,
 		Fetchers:        b.fetchers,
@@ -485,6 +488,7 @@ func (b *Broker) createComponents(context.Context) error {
 		Diagnostics:      b.diagnostics,
 		RequestNode:      b.requestNode,
 		Warnings:         b.warnings,
+		MirrorStatus:     b.mirrorFetchers.Status,
 		Traffic:          b.server.Traffic,
 		Health:           b.health,
 		Resolver:         b.resolver,
@@ -553,6 +557,7 @@ func (b *Broker) serve(context.Context) error {
 	}
 	b.logs.StartMaintenance()
 	tasks.Go("replica repairs", b.replicas.RunRepairs)
+	b.runTask("mirror fetchers", b.mirrorFetchers.Run) // stops before the tiered storage that it uses
 	tasks.Go("ISR updates", b.isr.Run)
 	tasks.Every("checkpoint high watermarks", b.config.HWCheckpointInterval, b.logs.CheckpointHighWatermarks)
 	tasks.Every("checkpoint recovery points", b.config.FlushCheckpointInterval, b.logs.CheckpointRecoveryPoints)

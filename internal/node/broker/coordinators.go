@@ -64,6 +64,7 @@ func (b *Broker) onMetadata(delta *metadata.Delta) {
 	// Observe first notes the replicas that may have lost records, and then calls Reconcile.
 	b.txnRecovery.Observe(delta, b.replicas.Reconcile)
 	b.shares.Observe(delta)
+	b.mirrorFetchers.Observe(delta.New)
 	if b.tier != nil {
 		b.tier.Observe(delta)
 	}

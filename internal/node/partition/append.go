@@ -108,6 +108,9 @@ func (p *Partition) appendLocked(
 		return AppendResult{}, notifications{}, errcode.NotLeaderOrFollower, nil
 	case corruption != nil:
 		return AppendResult{}, notifications{}, errcode.KafkaStorageError, corruption
+	case s.Mirror.ReadOnly():
+		code, err := p.rejectLocalAppendLocked(b)
+		return AppendResult{}, notifications{}, code, err
 	case (acksAll || (awaited && leader.Durable())) && !leader.EnoughInSync():
 		return AppendResult{}, notifications{}, errcode.NotEnoughReplicas, nil
 	}

@@ -27,10 +27,14 @@ func (e *UncommittedStartError) Error() string {
 // DeleteRecords advances the log start offset to before, or to the high watermark if before is -1,
 // and returns the new log start offset (L-54). Followers learn of it by fetching.
 // For a tiered topic it changes nothing, and returns an *UncommittedStartError unless the records
-// are deleted already.
+// are deleted already. It returns ErrMirrored for a topic that a mirror keeps read-only.
 func (p *Partition) DeleteRecords(before moldau.Offset) (moldau.Offset, error) {
 	p.mu.Lock()
-	start, err := p.deleteLocked(before)
+	var start moldau.Offset
+	_, err := p.settings.Load().CheckWritable()
+	if err == nil {
+		start, err = p.deleteLocked(before)
+	}
 	var n notifications
 	if err == nil {
 		n = p.publishLogStartLocked()

@@ -48,6 +48,7 @@ func (p *Partition) Local(log *commitlog.Log) replica.Local {
 	return replica.Local{
 		Electable: slices.Contains(l.InSync, l.Self) || l.InELR,
 		Compacted: p.Settings().Log.CompactEnabled,
+		Mirrored:  p.Settings().Mirror != nil,
 		// A restart can lower the high watermark, but compacted records were committed too.
 		Committed:  max(p.HighWatermark(), log.FirstDirty()),
 		DiskFull:   p.isDiskFull(),

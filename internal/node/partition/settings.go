@@ -3,6 +3,7 @@ package partition
 import (
 	"time"
 
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
@@ -33,6 +34,7 @@ type Settings struct {
 	// UncleanElection is unclean.leader.election.enable, which allows the loss of committed records.
 	UncleanElection bool
 	Schemas         config.SchemaValidation // whether the schema IDs of produced records are checked
+	Mirror          *metadata.TopicMirror   // nil unless a mirror has created the topic
 }
 
 // localRetention returns local.retention.ms and local.retention.bytes.

@@ -261,9 +261,9 @@ func (p *Partition) InheritedTransactions() []commitlog.OpenTransaction {
 }
 
 // openTransactions returns the open transactions that satisfy match. It avoids the mutex if no
-// transaction is open.
+// transaction is open. Those that a mirror has copied are for the source to end, so it returns none.
 func (p *Partition) openTransactions(match func(commitlog.OpenTransaction) bool) (open []commitlog.OpenTransaction) {
-	if log := p.Log(); log == nil || p.LastStableOffset() == log.End() {
+	if log := p.Log(); log == nil || p.LastStableOffset() == log.End() || p.Settings().Mirror.ReadOnly() {
 		return nil
 	}
 	_ = p.WithLog(func(log *commitlog.Log) error { // an offline partition has none

@@ -100,6 +100,13 @@ func (m *Manager) resolveSettings(im *metadata.Image, topic string, live *config
 		t.CleanupPolicy = config.CleanupDelete
 		t.RetentionMs, t.RetentionBytes = -1, -1
 	}
+	var mirror *metadata.TopicMirror
+	if registered := im.Topic(topic); registered != nil {
+		mirror = registered.Mirror
+	}
+	if mirror.ReadOnly() { // the log start offset follows the source's
+		t.RetentionMs, t.RetentionBytes = -1, -1
+	}
 	s := &partition.Settings{
 		Log: commitlog.Config{
 			SegmentBytes:         int64(t.SegmentBytes),
@@ -125,6 +132,7 @@ func (m *Manager) resolveSettings(im *metadata.Image, topic string, live *config
 		FlushMs:             t.FlushMs,
 		Tier:                t.Tier,
 		Schemas:             t.Schemas,
+		Mirror:              mirror,
 		UncleanElection:     t.UncleanLeaderElection,
 		ReplicaLagMax:       live.Replication.LagTimeMax,
 		LeaderThrottled:     t.LeaderThrottled.On(m.self),

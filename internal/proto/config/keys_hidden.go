@@ -47,7 +47,7 @@ var hiddenKeys = []keyDef{
 	{"log.initial.task.delay.ms", TypeLong, "30000", atLeast(0), static, noEffect,
 		"Delay after broker startup before background log tasks begin, in milliseconds."},
 	{mirrorConfigKey, TypeString, "", anyValue, static, implemented,
-		"File with the address and the client properties for the source of the mirror NAME."},
+		"Client properties file for the source of a mirror; the key has its name in the third place."},
 	{"producer.id.expiration.check.interval.ms", TypeInt, "600000", atLeast(1), static, implemented,
 		"Interval between checks for expired producer IDs, in milliseconds."},
 	{"remote.log.index.file.cache.ttl.ms", TypeLong, "900000", atLeast(-1), static, noEffect,

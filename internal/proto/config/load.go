@@ -89,9 +89,10 @@ type loader struct {
 
 func newLoader(src Sources) *loader {
 	resolver := &Resolver{
-		public: providers{},
-		files:  src.Files,
-		static: map[string]func() (string, error){},
+		public:  providers{},
+		files:   src.Files,
+		environ: src.Environ,
+		static:  map[string]func() (string, error){},
 	}
 	return &loader{
 		Settings:         &Settings{byKey: make(map[string]Setting), resolver: resolver},

@@ -7,7 +7,7 @@ import (
 )
 
 // mirrorConfigKey stands in the table for the keys of all mirrors.
-const mirrorConfigKey = "moldau.mirror.NAME.config"
+const mirrorConfigKey = "moldau.mirror.name.config"
 
 // mirrorName has no dots, underscores or capitals, so that an environment variable can name the key.
 var mirrorName = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,62}$`)
@@ -38,4 +38,12 @@ func MirrorConfigFile(static map[string]string, mirror string) (string, error) {
 			"for the source", MirrorConfigKey(mirror))
 	}
 	return file, nil
+}
+
+// LoadClientProperties is the function of that name, with the files and the environment of the node.
+func (r *Resolver) LoadClientProperties(file []Setting) (map[string]string, error) {
+	if r == nil {
+		r = &Resolver{}
+	}
+	return LoadClientProperties(Sources{File: file, Environ: r.environ, Files: r.files})
 }

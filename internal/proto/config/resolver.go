@@ -16,6 +16,7 @@ import (
 // repeats. It must also make up the whole value: with text around it, a secret could be wrapped in
 // a certificate that the listener then presents.
 type Resolver struct {
+	environ   []string
 	providers providers
 	public    providers // those that have no secrets
 	files     Files

@@ -141,6 +141,12 @@ func (b Batch) HasProducer() bool { return b.ProducerID() > ident.NoProducer }
 // ProducerID is the id of the idempotent producer, or NoProducer.
 func (b Batch) ProducerID() ident.ProducerID { return ident.ProducerID(b.i64(producerIDAt)) }
 
+// SetProducerID sets the producer ID and updates the CRC.
+func (b Batch) SetProducerID(id ident.ProducerID) {
+	binary.BigEndian.PutUint64(b[producerIDAt:], uint64(id))
+	b.updateCRC()
+}
+
 // ProducerEpoch returns the epoch of the producer that wrote the batch.
 func (b Batch) ProducerEpoch() ident.ProducerEpoch {
 	return ident.ProducerEpoch(b.i16(producerEpochAt))

@@ -68,12 +68,15 @@ func (t *MirrorTopic) fields(c *codec) {
 	c.tags()
 }
 
-// MirrorPartition sets what has gone wrong in the copy of a partition.
+// MirrorPartition sets what a new leader must know about the copy of a partition.
 type MirrorPartition struct {
 	TopicID   ident.TopicID
 	Partition int32
 	Stopped   string        // why the partition is not copied any more, or empty
 	Skipped   []OffsetRange // the latest offsets that the source deleted before they were copied
+	// NextSourceEpoch is above the leader epoch that any copied record has in the source. It is 0 if it is
+	// unknown, which it stays unless the topic is compacted.
+	NextSourceEpoch ident.LeaderEpoch
 }
 
 // OffsetRange is the offsets from Start to End, exclusive.
@@ -95,5 +98,6 @@ func (p *MirrorPartition) fields(c *codec) {
 		int64Field(c, &r.Start)
 		int64Field(c, &r.End)
 	})
+	int32Field(c, &p.NextSourceEpoch)
 	c.tags()
 }

@@ -44,6 +44,8 @@ const (
 	StopMirrorPartition MirrorOp = "stop-partition"
 	// SkipMirrorOffsets notes that Partition of the topic with TopicID lacks the offsets Skipped.
 	SkipMirrorOffsets MirrorOp = "skip"
+	// NoteSourceEpoch notes that Partition of the topic with TopicID gets records up to SourceEpoch.
+	NoteSourceEpoch MirrorOp = "source-epoch"
 	// ResumeMirrorTopics clears the stop reasons of Topics. A cause that persists stops them again.
 	ResumeMirrorTopics MirrorOp = "resume"
 )
@@ -72,6 +74,7 @@ type MirrorChange struct {
 	Partition int32         `json:"partition,omitempty"`
 	// LeaderEpoch fences a change of one partition, so that a former leader cannot make it.
 	LeaderEpoch ident.LeaderEpoch   `json:"leaderEpoch,omitempty"`
+	SourceEpoch ident.LeaderEpoch   `json:"sourceEpoch,omitempty"`
 	Reason      string              `json:"reason,omitempty"`
 	Skipped     records.OffsetRange `json:"skipped,omitzero"`
 }
@@ -137,9 +140,11 @@ type MirrorPartitionStatus struct {
 	// this broker has had no response for the partition since it became the leader.
 	SourceEnd   moldau.Offset `json:"sourceEndOffset"`
 	LastContact time.Time     `json:"lastContact,omitzero"`
+	// LastGap is when this leader last copied offsets whose records the source had removed.
+	LastGap time.Time `json:"lastGap,omitzero"`
 	// LagRecords is the number of offsets from HighWatermark to SourceEnd, or 0 if that is unknown.
 	LagRecords int64 `json:"lagRecords"`
-	// LagSeconds is the time since the source was last known to have nothing beyond HighWatermark. It
+	// LagSeconds is the time since the source was last known to have nothing beyond LogEnd. It
 	// keeps growing while the source is unreachable.
 	LagSeconds float64 `json:"lagSeconds"`
 

@@ -49,9 +49,6 @@ const (
 	// AccessRegistry carries a request of the schema registry to the active controller. node/cluster
 	// defines its JSON bodies.
 	AccessRegistry Key = 10070
-	// MirrorStatus asks a broker about the mirrored partitions that it leads. Its bodies are those of
-	// [MirrorStatusTag].
-	MirrorStatus Key = 10080
 )
 
 // privateKeyNames lists the private keys.
@@ -71,7 +68,6 @@ var privateKeyNames = map[Key]string{
 	WriteDeadLetters:     "WriteDeadLetters",
 	LoadSharePartitions:  "LoadSharePartitions",
 	AccessRegistry:       "AccessRegistry",
-	MirrorStatus:         "MirrorStatus",
 }
 
 // Private reports whether k is one of the private keys.

@@ -1,0 +1,42 @@
+package broker
+
+import (
+	"context"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/mirrorfetcher"
+	"github.com/moldau/moldau/internal/node/mirrorsource"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+func (b *Broker) newMirrorFetchers() *mirrorfetcher.Manager {
+	o := mirrorfetcher.Options{
+		Env:        b.env,
+		Logger:     b.logger,
+		Partitions: b.partitions,
+		Open:       b.openMirrorSource,
+		Change:     b.changeMirror,
+	}
+	if b.tier != nil {
+		o.CommitStarts = b.tier.DeleteRecords
+	}
+	return mirrorfetcher.New(o)
+}
+
+// openMirrorSource is a mirrorsource.Open. Like the broker's own config file, the files for a source are
+// the operator's, and so are on the host even if the logs are in memory.
+func (b *Broker) openMirrorSource(mirror string, opts ...kgo.Opt) (*kgo.Client, error) {
+	opener := mirrorsource.Opener{Env: b.env, Files: env.Real().FS, Static: b.static, Resolver: b.resolver}
+	return opener.Open(mirror, opts...)
+}
+
+// changeMirror has the active controller commit a change, and waits until this broker has applied it.
+func (b *Broker) changeMirror(ctx context.Context, change *wire.MirrorChange) error {
+	resp, err := b.api.ServeLocal(ctx, wire.NewMirrorRequest(change))
+	if err != nil {
+		return err
+	}
+	return wire.MirrorError(resp)
+}

@@ -1,0 +1,178 @@
+package mirrorfetcher
+
+import (
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/mirror"
+	"github.com/moldau/moldau/internal/kit/saturate"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/store/commitlog"
+)
+
+// route says where a partition is in the source.
+type route struct {
+	topicID ident.TopicID // zero if the source has no topic IDs
+	leader  int32
+	epoch   ident.LeaderEpoch // NoEpoch if the source has no leader epochs
+}
+
+// noRoute is that of a partition whose leader in the source is unknown.
+var noRoute = route{leader: -1, epoch: ident.NoEpoch}
+
+// copier is the state of one partition in one local leader epoch.
+type copier struct {
+	part  *partition.Partition
+	epoch ident.LeaderEpoch
+
+	// claim is held by the goroutine that fetches the partition, from the request until the append, and
+	// guards the fields below. Nobody waits for it.
+	claim   sync.Mutex
+	decider *mirror.Copier // nil before the first fetch
+	log     localLog
+	using   route // of the current or last fetch
+	// checkedEpoch is the last leader epoch in which the source is known to have had the local records.
+	checkedEpoch ident.LeaderEpoch
+	servedAt     time.Time // when a response last had records
+	failures     int       // consecutive ones
+	retryAt      time.Time
+
+	mu struct {
+		sync.Mutex
+		route    route
+		progress progress
+		// stop is set once the copier has found a reason to stop, which the metadata may still lack.
+		stop *mirror.StopError
+	}
+}
+
+// progress is what a copier reports.
+type progress struct {
+	sourceEnd   moldau.Offset
+	lastContact time.Time
+	caughtUp    time.Time // see mirror.Lag
+	lastGap     time.Time
+	problem     error
+}
+
+// newCopier returns a copier that continues the progress of previous, which may be nil.
+func newCopier(p *partition.Partition, epoch ident.LeaderEpoch, previous *copier) *copier {
+	c := &copier{part: p, epoch: epoch, using: noRoute, checkedEpoch: ident.NoEpoch}
+	c.mu.route = noRoute
+	c.mu.progress.sourceEnd = -1
+	if previous != nil {
+		c.mu.progress = previous.progress()
+		c.mu.progress.problem = nil
+	}
+	return c
+}
+
+// isActive reports whether the metadata wants the partition copied.
+func (c *copier) isActive() bool {
+	state := c.part.Settings().Mirror
+	return state.Copies() && state.StopReason(c.part.Name.Partition) == "" && c.part.Epoch() == c.epoch
+}
+
+func (c *copier) progress() progress {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.progress
+}
+
+// route returns noRoute once the copier has stopped.
+func (c *copier) route() route {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.stop != nil {
+		return noRoute
+	}
+	return c.mu.route
+}
+
+// setRoute ignores a route that is older than the current one.
+func (c *copier) setRoute(r route) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	// Without topic IDs, the epochs of a recreated topic begin again.
+	if r.epoch >= c.mu.route.epoch || r.topicID.IsZero() {
+		c.mu.route = r
+	}
+}
+
+// setProblem notes the outcome of an attempt. A *mirror.StopError ends the copying.
+func (c *copier) setProblem(err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.stop != nil {
+		return
+	}
+	c.mu.progress.problem = err
+	c.mu.stop, _ = errors.AsType[*mirror.StopError](err)
+}
+
+func (c *copier) stopError() *mirror.StopError {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.stop
+}
+
+// prepare gets a claimed copier ready for a fetch by way of r.
+func (c *copier) prepare(r route, producerMask int64, now time.Time) error {
+	if err := c.part.CheckMirrorAppend(c.epoch); err != nil {
+		return err
+	}
+	c.log = localLog{Log: c.part.Log(), part: c.part}
+	if c.log.Log == nil {
+		return partition.ErrOffline
+	}
+	settings := c.part.Settings()
+	if c.decider == nil {
+		c.decider = &mirror.Copier{
+			Epoch:        c.epoch,
+			ProducerMask: producerMask,
+			Lag:          mirror.InitialLag(c.log, time.UnixMilli(settings.Mirror.ChangedMs), now),
+		}
+		if inherited := c.progress().caughtUp; inherited.After(c.decider.Lag.CaughtUp) {
+			c.decider.Lag.CaughtUp = inherited
+		}
+		c.checkedEpoch = settings.Mirror.Partitions[c.part.Name.Partition].NextSourceEpoch - 1
+	}
+	c.decider.DeleteRetention = -1
+	if settings.Log.CompactEnabled {
+		c.decider.DeleteRetention = saturate.Mul(settings.Log.DeleteRetentionMs, time.Millisecond)
+	}
+	if r != c.using {
+		c.decider.Distrust()
+		c.using = r
+	}
+	return nil
+}
+
+// succeed notes that a claimed copier has handled a response.
+func (c *copier) succeed(sourceEnd moldau.Offset, hasGap bool, now time.Time) {
+	c.failures = 0
+	c.decider.Lag.Observe(now, sourceEnd, c.log.End())
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	p := &c.mu.progress
+	p.sourceEnd = sourceEnd
+	p.lastContact = now
+	p.caughtUp = c.decider.Lag.CaughtUp
+	if hasGap {
+		p.lastGap = now
+	}
+	if c.mu.stop == nil {
+		p.problem = nil
+	}
+}
+
+// localLog adapts a partition to mirror.Log.
+type localLog struct {
+	*commitlog.Log
+	part *partition.Partition
+}
+
+func (l localLog) OpenProducers() []mirror.Producer { return l.part.OpenProducers() }

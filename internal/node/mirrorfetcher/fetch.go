@@ -1,0 +1,404 @@
+package mirrorfetcher
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/mirror"
+	"github.com/moldau/moldau/internal/core/replica"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+const (
+	// fetchBytes limits a response, and so the memory for each broker of the source.
+	fetchBytes = 8 << 20
+	// fetchWait is how long the source waits for records. A partition that is not in the request waits too.
+	fetchWait = 250 * time.Millisecond
+	// The delay before a partition is fetched again after a failure.
+	backoffMin = 20 * time.Millisecond
+	backoffMax = time.Second
+)
+
+var (
+	errNoLeader   = errors.New("the partition has no leader in the source")
+	errNoResponse = errors.New("the source has left the partition out of its response")
+)
+
+// fetcher copies the partitions that one broker of the source leads.
+type fetcher struct {
+	*source
+	conn    *connection
+	broker  int32
+	wake    env.Signal // the routes have changed
+	current atomic.Pointer[round]
+}
+
+// round is one fetch, with the requests that precede and follow it.
+type round struct {
+	copiers []*copier // claimed
+	cancel  context.CancelFunc
+}
+
+func (f *fetcher) run(ctx context.Context) {
+	timer := f.Env.Clock.NewTimer(backoffMax)
+	defer timer.Stop()
+	for ctx.Err() == nil {
+		copiers, wait := f.claim()
+		if len(copiers) > 0 {
+			f.runRound(ctx, copiers)
+			continue
+		}
+		timer.Reset(wait)
+		select {
+		case <-f.wake:
+		case <-timer.C():
+		case <-ctx.Done():
+		}
+	}
+}
+
+// interruptIfStale ends a round that holds a partition which has moved to another broker. The former
+// leader may never respond.
+func (f *fetcher) interruptIfStale() {
+	hasMoved := func(c *copier) bool { return c.route().leader != f.broker }
+	if r := f.current.Load(); r != nil && slices.ContainsFunc(r.copiers, hasMoved) {
+		r.cancel()
+	}
+}
+
+// claim returns the copiers to fetch for, or else how long to wait. Those that have had records most
+// recently come last, because the source fills a response in the order of the request.
+func (f *fetcher) claim() (claimed []*copier, wait time.Duration) {
+	wait = backoffMax
+	now, clusterNow := f.Env.Clock.Now(), f.Env.ClusterClock().Now()
+	for _, c := range *f.copiers.Load() {
+		r := c.route()
+		if r.leader != f.broker || !c.isActive() {
+			continue
+		}
+		if !c.claim.TryLock() { // the fetcher of its former leader is about to release it
+			wait = backoffMin
+			continue
+		}
+		if !now.Before(c.retryAt) {
+			err := c.prepare(r, f.mirror.ProducerMask, clusterNow)
+			if err == nil {
+				claimed = append(claimed, c)
+				continue
+			}
+			f.backOff(c, err)
+		}
+		wait = min(wait, c.retryAt.Sub(now))
+		c.claim.Unlock()
+	}
+	slices.SortFunc(claimed, func(a, b *copier) int {
+		return cmp.Or(a.servedAt.Compare(b.servedAt), cmp.Compare(a.part.Name.Topic, b.part.Name.Topic))
+	})
+	return claimed, wait
+}
+
+func (f *fetcher) backOff(c *copier, err error) {
+	c.setProblem(err)
+	c.failures++
+	c.retryAt = f.Env.Clock.Now().Add(min(max(replica.Backoff(c.failures), backoffMin), backoffMax))
+}
+
+// fail handles an error after which the source's log, or its leader, may be another one.
+func (f *fetcher) fail(c *copier, err error) {
+	f.counters.errors.Add(1)
+	f.backOff(c, err)
+	c.decider.Distrust()
+	f.refresh.Notify()
+}
+
+func (f *fetcher) runRound(ctx context.Context, copiers []*copier) {
+	ctx, cancel := env.WithTimeout(ctx, f.Env.Clock, fetchTimeout)
+	defer cancel()
+	f.current.Store(&round{copiers: copiers, cancel: cancel})
+	defer f.current.Store(nil)
+	outOfRange := f.fetch(ctx, f.checkEpochs(ctx, copiers))
+	f.findLogStarts(ctx, outOfRange)
+	for _, c := range copiers {
+		c.claim.Unlock()
+	}
+}
+
+// pending holds the copiers of a request that have not been found in the response yet.
+type pending map[moldau.TopicPartition]*copier
+
+// take removes and returns the copier of a partition. It returns nil if there is none.
+func (p pending) take(topic string, index int32) *copier {
+	name := moldau.TopicPartition{Topic: topic, Partition: index}
+	c := p[name]
+	delete(p, name)
+	return c
+}
+
+// request sends req for the copiers, and passes the response to handle. It fails the copiers that handle
+// does not take.
+func (f *fetcher) request(
+	ctx context.Context, req kmsg.Request, copiers []*copier, handle func(kmsg.Response, pending),
+) {
+	if len(copiers) == 0 {
+		return
+	}
+	waiting := make(pending, len(copiers))
+	for _, c := range copiers {
+		waiting[c.part.Name] = c
+	}
+	resp, err := f.conn.client.Broker(int(f.broker)).Request(ctx, req)
+	if err == nil {
+		handle(resp, waiting)
+		err = errNoResponse
+	} else {
+		f.conn.hasFailed.Store(true)
+		err = fmt.Errorf("no response from broker %d of the source: %w", f.broker, err)
+	}
+	for _, c := range waiting {
+		f.fail(c, err)
+	}
+}
+
+// byTopic groups copiers by topic, in the order in which the topics first occur.
+func byTopic(copiers []*copier) (groups [][]*copier) {
+	indexes := map[string]int{}
+	for _, c := range copiers {
+		i, ok := indexes[c.part.Name.Topic]
+		if !ok {
+			i = len(groups)
+			indexes[c.part.Name.Topic] = i
+			groups = append(groups, nil)
+		}
+		groups[i] = append(groups[i], c)
+	}
+	return groups
+}
+
+// checkEpochs asks each new leader of the source where the previous leader epoch ends. It returns the
+// copiers that may fetch.
+func (f *fetcher) checkEpochs(ctx context.Context, copiers []*copier) (checked []*copier) {
+	var unchecked []*copier
+	for _, c := range copiers {
+		if c.checkedEpoch == ident.NoEpoch || c.checkedEpoch >= c.using.epoch {
+			checked = append(checked, c)
+		} else {
+			unchecked = append(unchecked, c)
+		}
+	}
+	req := kmsg.NewPtrOffsetForLeaderEpochRequest()
+	req.ReplicaID = -1
+	for _, group := range byTopic(unchecked) {
+		t := kmsg.OffsetForLeaderEpochRequestTopic{Topic: group[0].part.Name.Topic}
+		for _, c := range group {
+			t.Partitions = append(t.Partitions, kmsg.OffsetForLeaderEpochRequestTopicPartition{
+				Partition:          c.part.Name.Partition,
+				CurrentLeaderEpoch: int32(c.using.epoch),
+				LeaderEpoch:        int32(c.checkedEpoch),
+			})
+		}
+		req.Topics = append(req.Topics, t)
+	}
+	f.request(ctx, req, unchecked, func(resp kmsg.Response, waiting pending) {
+		for _, t := range resp.(*kmsg.OffsetForLeaderEpochResponse).Topics {
+			for _, p := range t.Partitions {
+				c := waiting.take(t.Topic, p.Partition)
+				if c == nil {
+					continue
+				}
+				err := cmp.Or(sourceError(p.ErrorCode), mirror.CheckEpochEnd(c.log, moldau.Offset(p.EndOffset)))
+				if err != nil {
+					f.fail(c, err)
+					continue
+				}
+				c.checkedEpoch = c.using.epoch
+				checked = append(checked, c)
+			}
+		}
+	})
+	return checked
+}
+
+// fetchRequest returns the request for the copiers, and the names of its topics by their IDs in the source.
+func fetchRequest(copiers []*copier) (*kmsg.FetchRequest, map[ident.TopicID]string) {
+	req := kmsg.NewPtrFetchRequest()
+	req.ReplicaID = -1
+	req.MaxWaitMillis = int32(fetchWait.Milliseconds())
+	req.MinBytes = 1
+	req.MaxBytes = fetchBytes
+	req.SessionEpoch = -1 // without a session
+	names := map[ident.TopicID]string{}
+	for _, group := range byTopic(copiers) {
+		t := kmsg.FetchRequestTopic{Topic: group[0].part.Name.Topic, TopicID: group[0].using.topicID}
+		names[t.TopicID] = t.Topic
+		for _, c := range group {
+			p := kmsg.NewFetchRequestTopicPartition()
+			p.Partition = c.part.Name.Partition
+			p.CurrentLeaderEpoch = int32(c.using.epoch)
+			p.FetchOffset = int64(c.decider.FetchOffset(c.log))
+			p.PartitionMaxBytes = fetchBytes
+			t.Partitions = append(t.Partitions, p)
+		}
+		req.Topics = append(req.Topics, t)
+	}
+	return req, names
+}
+
+// namedFetch is a Fetch request in a version that names its topics.
+type namedFetch struct{ *kmsg.FetchRequest }
+
+func (namedFetch) MaxVersion() int16 { return 12 }
+
+// fetch fetches and appends records. It returns the copiers whose offsets are out of range.
+func (f *fetcher) fetch(ctx context.Context, copiers []*copier) (outOfRange []*copier) {
+	fetch, names := fetchRequest(copiers)
+	var req kmsg.Request = fetch
+	if _, lacksID := names[ident.TopicID{}]; lacksID {
+		req = namedFetch{fetch}
+	}
+	results := make(map[*copier]*kmsg.FetchResponseTopicPartition, len(copiers))
+	f.request(ctx, req, copiers, func(resp kmsg.Response, waiting pending) {
+		for _, t := range resp.(*kmsg.FetchResponse).Topics {
+			for i, p := range t.Partitions {
+				if c := waiting.take(cmp.Or(t.Topic, names[t.TopicID]), p.Partition); c != nil {
+					results[c] = &t.Partitions[i]
+				}
+			}
+		}
+	})
+	for c, p := range results {
+		if len(p.RecordBatches) > 0 {
+			c.part.Writable() // starts to create its files, so that all partitions share the syncs
+		}
+	}
+	var starts []metadata.RemoteLogChange
+	for _, c := range copiers {
+		p := results[c]
+		if p == nil {
+			continue
+		}
+		if errcode.Code(p.ErrorCode) == errcode.OffsetOutOfRange {
+			outOfRange = append(outOfRange, c)
+			continue
+		}
+		err := f.handleRecords(ctx, c, p)
+		if uncommitted, ok := errors.AsType[*partition.UncommittedStartError](err); ok {
+			starts = append(starts, uncommitted.Change)
+		} else if err != nil {
+			f.fail(c, err)
+		}
+	}
+	if len(starts) > 0 && f.CommitStarts != nil {
+		f.CommitStarts(starts) // the next response repeats those that fail
+	}
+	return outOfRange
+}
+
+// handleRecords applies the response for one partition.
+func (f *fetcher) handleRecords(ctx context.Context, c *copier, p *kmsg.FetchResponseTopicPartition) error {
+	if p.ErrorCode != 0 {
+		return sourceError(p.ErrorCode)
+	}
+	now := f.Env.ClusterClock().Now()
+	r := mirror.Response{
+		LogStart:      moldau.Offset(p.LogStartOffset),
+		HighWatermark: moldau.Offset(p.HighWatermark),
+		Records:       p.RecordBatches,
+	}
+	a, err := c.decider.HandleResponse(c.log, r, now)
+	if err != nil {
+		return err
+	}
+	if !c.decider.IsVerified() { // the response was full before it reached the batch to compare
+		return nil
+	}
+	c.checkedEpoch = c.using.epoch
+	if len(a.Runs) > 0 {
+		if err := f.append(ctx, c, a); err != nil {
+			return err
+		}
+		c.servedAt = now
+	}
+	c.succeed(r.HighWatermark, a.HasGap, now)
+	return c.part.FollowSourceStart(c.epoch, a.LogStart)
+}
+
+func (f *fetcher) append(ctx context.Context, c *copier, a mirror.Append) error {
+	if a.Skipped != (schema.OffsetRange{}) {
+		if err := f.commit(ctx, c, &wire.MirrorChange{Op: wire.SkipMirrorOffsets, Skipped: a.Skipped}); err != nil {
+			return err
+		}
+		f.Logger.Warn("the source has deleted records before they were mirrored",
+			"mirror", f.mirror.Name, "partition", c.part.Name.String(), "offsets", a.Skipped.String())
+	}
+	// Compaction can remove the batch that the next local leader would compare, so it needs the epoch.
+	settings := c.part.Settings()
+	recorded := settings.Mirror.Partitions[c.part.Name.Partition].NextSourceEpoch
+	needsEpoch := settings.Log.CompactEnabled || recorded > 0
+	if needsEpoch && recorded <= c.using.epoch {
+		change := &wire.MirrorChange{Op: wire.NoteSourceEpoch, SourceEpoch: c.using.epoch}
+		if err := f.commit(ctx, c, change); err != nil {
+			return err
+		}
+	}
+	select {
+	case <-c.part.Writable():
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	if err := c.part.AppendMirrored(c.epoch, a.Runs); err != nil {
+		return err
+	}
+	for _, run := range a.Runs {
+		f.counters.bytes.Add(int64(len(run)))
+	}
+	return nil
+}
+
+// findLogStarts asks for the log start offsets that OFFSET_OUT_OF_RANGE does not tell a consumer.
+func (f *fetcher) findLogStarts(ctx context.Context, copiers []*copier) {
+	const earliest = -2 // the timestamp that stands for the log start offset
+	req := kmsg.NewPtrListOffsetsRequest()
+	req.ReplicaID = -1
+	for _, group := range byTopic(copiers) {
+		t := kmsg.ListOffsetsRequestTopic{Topic: group[0].part.Name.Topic}
+		for _, c := range group {
+			p := kmsg.NewListOffsetsRequestTopicPartition()
+			p.Partition = c.part.Name.Partition
+			p.CurrentLeaderEpoch = int32(c.using.epoch)
+			p.Timestamp = earliest
+			t.Partitions = append(t.Partitions, p)
+		}
+		req.Topics = append(req.Topics, t)
+	}
+	f.request(ctx, req, copiers, func(resp kmsg.Response, waiting pending) {
+		for _, t := range resp.(*kmsg.ListOffsetsResponse).Topics {
+			for _, p := range t.Partitions {
+				c := waiting.take(t.Topic, p.Partition)
+				if c == nil {
+					continue
+				}
+				err := sourceError(p.ErrorCode)
+				if err == nil {
+					err = c.decider.HandleOutOfRange(c.log, moldau.Offset(p.Offset))
+				}
+				if err != nil {
+					f.fail(c, err)
+				}
+			}
+		}
+	})
+}
