@@ -38,12 +38,14 @@ const (
 // Name returns the metric name, such as kafka_client_producer_record_send_total.
 func (s Series) Name() string { return s.key.name.Value() }
 
-// Labels returns alternating names and values, sorted by name.
-func (s Series) Labels() []string {
-	if s.key.labels == "" {
-		return nil
+// AppendLabels appends alternating names and values, sorted by name.
+func (s Series) AppendLabels(dst []string) []string {
+	for rest := s.key.labels; rest != ""; {
+		var part string
+		part, rest, _ = strings.Cut(rest, labelSeparator)
+		dst = append(dst, part)
 	}
-	return strings.Split(s.key.labels, labelSeparator)
+	return dst
 }
 
 func weigh(series ...Series) (weight int) {
@@ -71,6 +73,7 @@ func NewPush(m otlp.Metrics, selection Selection) Push {
 			push.attributes[a.Key] = clip(a.Value)
 		}
 	}
+	push.series = make([]Series, 0, min(len(m.Points), instanceWeightMax))
 	weight := 0
 	for _, point := range m.Points {
 		if len(point.Name) > nameBytesMax || weight >= instanceWeightMax {

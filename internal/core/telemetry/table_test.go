@@ -38,7 +38,7 @@ func seriesOf(table *Table, r Request) (lines []string) {
 	for _, in := range table.Instances(r.Now) {
 		if in.Client == r.Client {
 			for _, s := range in.Series {
-				lines = append(lines, fmt.Sprint(strings.TrimPrefix(s.Name(), "kafka_client_"), s.Labels(), s.Value))
+				lines = append(lines, fmt.Sprint(strings.TrimPrefix(s.Name(), "kafka_client_"), s.AppendLabels(nil), s.Value))
 			}
 		}
 	}

@@ -33,6 +33,12 @@ func (r *Receiver) WriteMetrics(w *metric.Writer) {
 	// The samples of one metric must be consecutive.
 	type position struct{ instance, series int32 }
 	byName := map[string][]position{}
+	counts := map[string]int{}
+	for _, in := range instances {
+		for _, series := range in.Series {
+			counts[series.Name()]++
+		}
+	}
 	identities := make([][]string, len(instances))
 	count := 0
 	for i, in := range instances {
@@ -49,7 +55,11 @@ func (r *Receiver) WriteMetrics(w *metric.Writer) {
 		}
 		w.Gauge("moldau_client_info", "A client that pushes metrics to this broker", 1, labels...)
 		for j, series := range in.Series {
-			byName[series.Name()] = append(byName[series.Name()], position{int32(i), int32(j)})
+			positions := byName[series.Name()]
+			if positions == nil {
+				positions = make([]position, 0, counts[series.Name()])
+			}
+			byName[series.Name()] = append(positions, position{int32(i), int32(j)})
 		}
 		count += len(in.Series)
 	}
@@ -64,7 +74,7 @@ func (r *Receiver) WriteMetrics(w *metric.Writer) {
 		for _, at := range byName[name] {
 			series := instances[at.instance].Series[at.series]
 			labels = append(labels[:0], identities[at.instance]...)
-			labels = append(labels, series.Labels()...)
+			labels = series.AppendLabels(labels)
 			if series.IsCounter {
 				w.FloatCounter(name, help, series.Value, labels...)
 			} else {
@@ -107,12 +117,12 @@ func (r *Receiver) Describe(instanceID string) []wire.ClientInstance {
 
 func describeSeries(all []telemetry.Series) []wire.ClientSeries {
 	sorted := slices.SortedFunc(slices.Values(all), func(a, b telemetry.Series) int {
-		return cmp.Or(cmp.Compare(a.Name(), b.Name()), slices.Compare(a.Labels(), b.Labels()))
+		return cmp.Or(cmp.Compare(a.Name(), b.Name()), slices.Compare(a.AppendLabels(nil), b.AppendLabels(nil)))
 	})
 	described := make([]wire.ClientSeries, len(sorted))
 	for i, series := range sorted {
 		labels := map[string]string{}
-		for pair := range slices.Chunk(series.Labels(), 2) {
+		for pair := range slices.Chunk(series.AppendLabels(nil), 2) {
 			labels[pair[0]] = pair[1]
 		}
 		described[i] = wire.ClientSeries{Name: series.Name(), Labels: labels, Value: series.Value}

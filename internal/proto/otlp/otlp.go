@@ -55,7 +55,7 @@ func Decode(payload []byte) (Metrics, error) {
 	if err := options.Unmarshal(payload, &data); err != nil {
 		return Metrics{}, fmt.Errorf("decode OTLP metrics: %w", err)
 	}
-	var m Metrics
+	m := Metrics{Points: make([]Point, 0, len(data.GetResourceMetrics()))} // Java sends one resource per point
 	for _, resource := range data.GetResourceMetrics() {
 		m.Resource = append(m.Resource, convertAttributes(resource.GetResource().GetAttributes())...)
 		for _, scope := range resource.GetScopeMetrics() {
