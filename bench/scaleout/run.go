@@ -37,8 +37,8 @@ const (
 
 type options struct {
 	*subject.Flags
-	tasks, keys int
-	classPath   string
+	tasks, keys, warmups int
+	classPath            string
 }
 
 // Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
@@ -46,6 +46,7 @@ func Run(args []string, stdout, stderr io.Writer) int {
 	o := &options{Flags: subject.NewFlags("scaleout", usage, "moldau,kafka", "short run: 12 tasks, and no warm-up")}
 	o.IntVar(&o.tasks, "tasks", 200, "number of stateful tasks; there are half as many stateless ones")
 	o.IntVar(&o.keys, "keys", 20_000, "number of keys in the store of each task")
+	o.IntVar(&o.warmups, "warmups", 20, "group.streams.num.warmup.replicas, at most 20; the brokers' default is 2")
 	isValid := func() bool { return o.tasks >= instances && o.keys >= 1 }
 	if code, ok := o.ParseArgs(args, stdout, stderr, "-tasks at least 4, -keys at least 1", isValid); !ok {
 		return code
@@ -94,7 +95,11 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*subject.Metr
 }
 
 func measureBroker(ctx context.Context, o *options, name, dir string, all *samples, progress io.Writer) error {
-	broker, err := subject.Start(ctx, name, subject.Options{Moldau: o.Moldau, Heap: o.Heap}, dir)
+	broker, err := subject.Start(ctx, name, subject.Options{
+		Moldau:   o.Moldau,
+		Heap:     o.Heap,
+		Settings: []string{fmt.Sprint("group.streams.num.warmup.replicas=", o.warmups)},
+	}, dir)
 	if err != nil {
 		return err
 	}
