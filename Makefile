@@ -44,7 +44,7 @@ MAIN_TEST = GOFLAGS='$(TEST_GOFLAGS)' GOGC=400 GOMEMLIMIT=3GiB $(TEST)
 PACKAGES := ./streams ./internal/node/broker ./...
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo lint check test test-interop test-registry test-rest test-s3 test-flights test-keycloak test-deploy test-mirror test-integrations test-postgres test-postgres-newest test-console release race bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
+.PHONY: help build demo lint check test test-interop test-registry test-rest test-s3 test-flights test-keycloak test-deploy test-mirror test-integrations test-postgres test-postgres-newest test-debezium test-console release race bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -112,6 +112,9 @@ test-integrations: ## follow the guides for Kafka Connect, Flink, Spark and Stor
 
 test-postgres: ## test the PostgreSQL connectors at full length, with 50 kills (needs PostgreSQL)
 	cd test && MOLDAU_TEST_POSTGRES=1 $(GO) test -v -count=1 -timeout 1h ./postgres
+
+test-debezium: ## compare the source's Debezium envelope with Debezium (needs PostgreSQL, Java and Maven)
+	cd test && MOLDAU_TEST_POSTGRES=1 $(GO) test -v -count=1 -run Debezium ./postgres
 
 test-postgres-newest: ## test the connectors with the newest PostgreSQL of conda-forge (needs micromamba)
 	cd test && MOLDAU_TEST_POSTGRES_PACKAGE=postgresql $(GO) test -v -count=1 -timeout 30m ./postgres

@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"math"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -143,4 +145,42 @@ func (cl *Client) ReadRecords(
 		visit(found)
 		return true
 	})
+}
+
+// ReadCommittedRecords calls visit for each committed record of a partition in a range, until it
+// returns false. It waits for the transactions that are open in the range. Records of any size are
+// complete, so it is not for use inside a broker.
+func (cl *Client) ReadCommittedRecords(
+	ctx context.Context, topic string, partition int32, r OffsetRange, visit func(Record) bool,
+) error {
+	const pause, stallMax = 10 * time.Millisecond, 2 * time.Minute
+	whole := func(b record.Batch, c *record.Codecs) iter.Seq2[record.Excerpt, error] {
+		return b.Excerpts(c, record.Limits{RecordBytes: math.MaxInt32, Headers: RecordHeadersMax})
+	}
+	q := fetchQuery{
+		topic:     topic,
+		partition: partition,
+		offset:    r.Start,
+		isolation: ReadCommitted,
+		bytesMax:  fetchBytesMax,
+	}
+	wantsMore := true
+	for progress := time.Now(); q.offset < r.End; {
+		next, err := cl.visitDecoded(ctx, q, whole, func(found Record) bool {
+			wantsMore = int64(found.Offset) < r.End && visit(found)
+			return wantsMore
+		})
+		switch {
+		case err != nil || !wantsMore:
+			return err
+		case next > q.offset:
+			q.offset, progress = next, time.Now()
+		case time.Since(progress) > stallMax:
+			return fmt.Errorf("partition %d of %s has no leader, or an open transaction at offset %d",
+				partition, topic, q.offset)
+		default:
+			time.Sleep(pause) // the next request fails if ctx has ended
+		}
+	}
+	return nil
 }

@@ -17,9 +17,12 @@ import (
 
 func newPostgres(c *cli) *cobra.Command {
 	return newParentCommand("pg", "Copy PostgreSQL tables to topics and topics to tables, exactly once",
-		`  moldau pg sink reports --dsn-file reports.dsn --topics revenue
+		`  moldau pg source shop --dsn-file shop.dsn --tables public.orders,public.customers
+  moldau pg sink reports --dsn-file reports.dsn --topics revenue
   moldau pg status`,
+		newPostgresSource(c),
 		newPostgresSink(c),
+		newPostgresResync(c),
 		newPostgresStatus(c),
 		newPostgresForget(c),
 	)

@@ -1,0 +1,207 @@
+package source
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/postgres"
+)
+
+const (
+	// copyCommitInterval is also how often the progress of a copy is updated.
+	copyCommitInterval = time.Second
+	copyLogInterval    = 5 * time.Second
+	// liveKeyBytesMax limits the memory for emptying a topic.
+	liveKeyBytesMax = 16 << 20
+)
+
+// copyTables copies the tables that need it from one snapshot. The permanent slot is older than the
+// snapshot, so it has all later changes.
+func (s *session) copyTables(ctx context.Context) error {
+	tables := s.tablesIn(phaseCopying)
+	if len(tables) == 0 {
+		return nil
+	}
+	for _, t := range tables {
+		if err := s.emptyTopic(ctx, t, origin{lsn: s.position.LSN, time: time.Now()}, s.commit); err != nil {
+			return err
+		}
+	}
+	if err := s.commit(ctx); err != nil {
+		return err
+	}
+	snapshot, err := s.beginSnapshot(ctx)
+	if err != nil {
+		return err
+	}
+	// The definitions must be those of the snapshot, so that every later change of them is noticed.
+	if err := s.checkTablesToCopy(ctx); err != nil {
+		return err
+	}
+	if err := s.findings.Err(); err != nil {
+		return err
+	}
+	for _, t := range tables {
+		if err := s.copyTable(ctx, t, snapshot); err != nil {
+			return fmt.Errorf("copy %s: %w", t.Name, err)
+		}
+	}
+	_, err = s.db.Exec(ctx, "COMMIT")
+	return err
+}
+
+// beginSnapshot begins a transaction that sees exactly the transactions that commit before an LSN.
+func (s *session) beginSnapshot(ctx context.Context) (pglogrepl.LSN, error) {
+	conn, err := s.Runner.Database.ConnectReplication(ctx)
+	if err != nil {
+		return 0, err
+	}
+	defer postgres.Close(conn) // that drops the slot, and the imported snapshot stays valid
+	s.Runner.Log.Info("taking a snapshot, which waits for open transactions")
+	slot, err := pglogrepl.CreateReplicationSlot(ctx, conn, fmt.Sprintf("%s_copy%d", s.slot(), conn.PID()), "pgoutput",
+		pglogrepl.CreateReplicationSlotOptions{
+			Temporary:      true,
+			Mode:           pglogrepl.LogicalReplication,
+			SnapshotAction: "EXPORT_SNAPSHOT",
+		})
+	if err != nil {
+		return 0, fmt.Errorf("create a temporary replication slot: %w", err)
+	}
+	const begin = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET TRANSACTION SNAPSHOT '%s'"
+	if _, err := s.db.Exec(ctx, fmt.Sprintf(begin, slot.SnapshotName)); err != nil {
+		return 0, fmt.Errorf("import the snapshot: %w", err)
+	}
+	return pglogrepl.ParseLSN(slot.ConsistentPoint)
+}
+
+// from returns the FROM clause for a table's rows. Tables that inherit from it are not published.
+func (d *definition) from(name TableName) string {
+	if d.Kind == kindPartitioned {
+		return "FROM " + name.quoted()
+	}
+	return "FROM ONLY " + name.quoted()
+}
+
+func (s *session) copyTable(ctx context.Context, t *table, snapshot pglogrepl.LSN) error {
+	d := t.Definition
+	if d.Membership.Version == "" {
+		return fmt.Errorf("the table has left the publication %s", s.slot())
+	}
+	e, err := s.newEncoder(ctx, t, s.server.database.Name, len(d.Columns))
+	if err != nil {
+		return err
+	}
+	var names []string
+	for _, c := range d.Columns {
+		names = append(names, pgx.Identifier{c.Name}.Sanitize())
+	}
+	s.reportedRows -= t.rows // the progress does not count tombstones
+	t.rows = 0
+	log := s.Runner.Log.With("table", t.Name.String(), "rows_estimate", d.estimateRows())
+	log.Info("copying the table")
+	logged := time.Now()
+
+	// The rows arrive in their text form, as in the stream. After an error, closing the connection ends them.
+	query := fmt.Sprintf("SELECT %s %s", strings.Join(names, ", "), d.from(t.Name))
+	rows := s.db.PgConn().ExecParams(ctx, query, nil, nil, nil, nil)
+	c := change{op: opRead, origin: origin{lsn: snapshot, time: time.Now()}}
+	for rows.NextRow() {
+		c.after = rows.Values()
+		if err := s.writer.writeChange(ctx, t, e, &c, c.after, false /* isTombstone */); err != nil {
+			return err
+		}
+		isDue := t.rows%256 == 0 && s.writer.isOlderThan(copyCommitInterval)
+		if !isDue && !s.writer.isFull() {
+			continue
+		}
+		if err := s.commit(ctx); err != nil {
+			return err
+		}
+		if time.Since(logged) >= copyLogInterval {
+			logged = time.Now()
+			log.Info("copying the table", "rows", t.rows)
+		}
+	}
+	if _, err := rows.Close(); err != nil {
+		return err
+	}
+	t.Phase = phaseStreaming
+	t.Snapshot = snapshot
+	t.Encoding = s.Encoding
+	t.KeySchemaID = e.keySchemaID
+	t.isDirty = true
+	if err := s.commit(ctx); err != nil {
+		return err
+	}
+	log.Info("copied the table", "rows", t.rows)
+	return nil
+}
+
+// emptyTopic writes a tombstone for each live key of a table's topic. Deleting the records instead would
+// leave the rows in the consumers. All earlier records must be committed. If it is interrupted, it can
+// be repeated. It calls commit when the Kafka transaction is large or old.
+func (s *session) emptyTopic(ctx context.Context, t *table, from origin, commit func(context.Context) error) error {
+	topics, err := s.kafka.describe(ctx, t.topic)
+	if err != nil {
+		return err
+	}
+	topic := topics[t.topic]
+	if topic == nil || topic.id != t.TopicID || len(topic.ends) != len(t.Starts) {
+		return fmt.Errorf("the topic %s has changed", t.topic)
+	}
+	for p := range topic.ends {
+		// A part of a partition may have keys that a later part deletes. A second tombstone does no harm.
+		for rest := topic.offsets(p); rest.Start < rest.End; {
+			var keys map[string]struct{}
+			if keys, rest.Start, err = s.readLiveKeys(ctx, t.topic, int32(p), rest); err != nil {
+				return err
+			}
+			for key := range keys {
+				if err := s.writer.writeTombstone(ctx, t, int32(p), key, from); err != nil {
+					return err
+				}
+			}
+			if !s.writer.isFull() && !s.writer.isOlderThan(copyCommitInterval) {
+				continue
+			}
+			if err := commit(ctx); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// readLiveKeys reads a range until its end, the memory limit or a time that an open transaction
+// survives, and returns where it has stopped.
+func (s *session) readLiveKeys(
+	ctx context.Context, topic string, partition int32, offsets admin.OffsetRange,
+) (keys map[string]struct{}, next int64, err error) {
+	const entryBytes = 64
+	keys, next = map[string]struct{}{}, offsets.End
+	bytes := 0
+	err = s.kafka.admin.ReadCommittedRecords(ctx, topic, partition, offsets, func(r admin.Record) bool {
+		before := len(keys)
+		if r.Value == nil {
+			delete(keys, string(r.Key))
+		} else {
+			keys[string(r.Key)] = struct{}{}
+		}
+		bytes += (len(keys) - before) * (len(r.Key) + entryBytes)
+		if bytes >= liveKeyBytesMax || s.writer.isOlderThan(transactionAgeMax) {
+			next = int64(r.Offset) + 1
+			return false
+		}
+		return true
+	})
+	if err != nil {
+		return nil, 0, fmt.Errorf("read the keys of the topic %s: %w", topic, err)
+	}
+	return keys, next, nil
+}

@@ -1,0 +1,193 @@
+package source
+
+import (
+	"bytes"
+	"encoding/base64"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgtype"
+)
+
+// debeziumEnvelope returns a function that writes a change as Debezium's JsonConverter does with
+// schemas.enable=false.
+func debeziumEnvelope(
+	name, database string, table TableName, appendRow func([]byte, row) []byte,
+) func([]byte, *change) []byte {
+	quote := func(text string) []byte { return appendString(nil, []byte(text)) }
+	source := fmt.Appendf(nil, `,"source":{"connector":"postgresql","name":%s,"db":%s,"schema":%s,"table":%s`,
+		quote(name), quote(database), quote(table.Schema), quote(table.Table))
+	return func(dst []byte, c *change) []byte {
+		dst = appendRow(append(dst, `{"before":`...), c.before)
+		dst = appendRow(append(dst, `,"after":`...), c.after)
+		dst = append(dst, source...)
+		dst = strconv.AppendBool(append(dst, `,"snapshot":"`...), c.op == opRead)
+		dst = strconv.AppendUint(append(dst, `","txId":`...), uint64(c.xid), 10)
+		dst = strconv.AppendUint(append(dst, `,"lsn":`...), uint64(c.lsn), 10)
+		dst = strconv.AppendInt(append(dst, `,"ts_ms":`...), c.time.UnixMilli(), 10)
+		dst = append(append(dst, `},"op":"`...), byte(c.op))
+		dst = strconv.AppendInt(append(dst, `","ts_ms":`...), time.Now().UnixMilli(), 10)
+		return append(dst, '}')
+	}
+}
+
+// debeziumAppender returns how Debezium writes a column with decimal.handling.mode=string and
+// interval.handling.mode=string.
+func debeziumAppender(c column) appender {
+	unit := time.Microsecond
+	if c.HasMilliseconds {
+		unit = time.Millisecond
+	}
+	var element appender
+	switch c.Base {
+	case pgtype.NumericOID:
+		element = appendDebeziumDecimal
+	case pgtype.ByteaOID:
+		element = base64Appender()
+	case pgtype.DateOID:
+		element = appendDebeziumDate
+	case pgtype.TimeOID:
+		element = func(dst, text []byte) []byte {
+			clock, _ := cutClock(text)
+			return strconv.AppendInt(dst, int64(clock/unit), 10)
+		}
+	case pgtype.TimetzOID:
+		element = appendDebeziumZonedTime
+	case pgtype.TimestampOID:
+		element = func(dst, text []byte) []byte { return appendDebeziumTimestamp(dst, text, unit) }
+	case pgtype.TimestamptzOID:
+		element = appendDebeziumZonedTimestamp
+	case pgtype.IntervalOID:
+		element = appendDebeziumInterval
+	default:
+		return jsonAppender(c)
+	}
+	if c.IsArray {
+		return arrayAppender(element)
+	}
+	return element
+}
+
+func appendDebeziumDecimal(dst, text []byte) []byte {
+	switch string(text) {
+	case "NaN":
+		return append(dst, `"NAN"`...)
+	case "Infinity":
+		return append(dst, `"POSITIVE_INFINITY"`...)
+	case "-Infinity":
+		return append(dst, `"NEGATIVE_INFINITY"`...)
+	}
+	return appendString(dst, text)
+}
+
+func base64Appender() appender {
+	var decoded []byte
+	return func(dst, text []byte) []byte {
+		decoded = appendBytea(decoded[:0], text)
+		dst = base64.StdEncoding.AppendEncode(append(dst, '"'), decoded)
+		return append(dst, '"')
+	}
+}
+
+func appendDebeziumDate(dst, text []byte) []byte {
+	const secondsPerDay = 24 * 60 * 60
+	if isInfinity(text) {
+		return appendString(dst, text)
+	}
+	return strconv.AppendInt(dst, parseTimestamp(text).Unix()/secondsPerDay, 10)
+}
+
+func appendDebeziumTimestamp(dst, text []byte, unit time.Duration) []byte {
+	switch {
+	case string(text) == "infinity": // the values of PostgreSQL's JDBC driver
+		return append(dst, "9223372036825200000"...)
+	case string(text) == "-infinity":
+		return append(dst, "-9223372036832400000"...)
+	case unit == time.Millisecond:
+		return strconv.AppendInt(dst, parseTimestamp(text).UnixMilli(), 10)
+	}
+	t := parseTimestamp(text)
+	if !time.UnixMicro(t.UnixMicro()).Equal(t) { // PostgreSQL's last 30 years overflow
+		return appendString(dst, text)
+	}
+	return strconv.AppendInt(dst, t.UnixMicro(), 10)
+}
+
+func appendDebeziumZonedTimestamp(dst, text []byte) []byte {
+	if isInfinity(text) {
+		return appendString(dst, text)
+	}
+	return parseTimestamp(text).AppendFormat(dst, `"2006-01-02T15:04:05.000000Z"`)
+}
+
+// appendDebeziumZonedTime converts a text such as 03:04:05.6+05:30 to UTC.
+func appendDebeziumZonedTime(dst, text []byte) []byte {
+	clock, zone := cutClock(text)
+	offset, _ := cutClock(bytes.TrimLeft(zone, "+-"))
+	if bytes.HasPrefix(zone, []byte("-")) {
+		offset = -offset
+	}
+	return time.Time{}.Add(clock-offset).AppendFormat(dst, `"15:04:05.999999Z"`)
+}
+
+// appendDebeziumInterval adds the fields that are zero to a text such as P1YT2.5S.
+func appendDebeziumInterval(dst, text []byte) []byte {
+	if isInfinity(text) {
+		return appendString(dst, text)
+	}
+	date, clock, _ := bytes.Cut(bytes.TrimPrefix(text, []byte("P")), []byte("T"))
+	dst = appendIntervalFields(append(dst, `"P`...), date, "YMD")
+	dst = appendIntervalFields(append(dst, 'T'), clock, "HMS")
+	return append(dst, '"')
+}
+
+func appendIntervalFields(dst, text []byte, units string) []byte {
+	for i := range len(units) {
+		length := bytes.IndexByte(text, units[i]) + 1
+		if length == 0 {
+			dst = append(dst, '0', units[i])
+		}
+		dst = append(dst, text[:length]...)
+		text = text[length:]
+	}
+	return dst
+}
+
+func isInfinity(text []byte) bool { return bytes.HasSuffix(text, []byte("infinity")) }
+
+// parseTimestamp reads a date or a time in UTC, such as "0044-03-15 12:00:00.5+00 BC".
+func parseTimestamp(text []byte) time.Time {
+	text, isBC := bytes.CutSuffix(text, []byte(" BC"))
+	year, text := cutNumber(text, "")
+	month, text := cutNumber(text, "-")
+	day, text := cutNumber(text, "-")
+	clock, _ := cutClock(bytes.TrimPrefix(text, []byte(" ")))
+	if isBC {
+		year = 1 - year
+	}
+	return time.Date(year, time.Month(month), day, 0, 0, 0, 0, time.UTC).Add(clock)
+}
+
+// cutClock reads hours, optionally followed by minutes, seconds and a fraction.
+func cutClock(text []byte) (clock time.Duration, rest []byte) {
+	hours, text := cutNumber(text, "")
+	minutes, text := cutNumber(text, ":")
+	seconds, text := cutNumber(text, ":")
+	nanoseconds, rest := cutNumber(text, ".")
+	for digits := len(text) - len(rest) - 1; digits < 9; digits++ {
+		nanoseconds *= 10
+	}
+	clock = time.Duration(hours*3600+minutes*60+seconds) * time.Second
+	return clock + time.Duration(nanoseconds), rest
+}
+
+// cutNumber reads the digits after a prefix. Without the prefix, it returns 0.
+func cutNumber(text []byte, prefix string) (n int, rest []byte) {
+	rest, hasPrefix := bytes.CutPrefix(text, []byte(prefix))
+	for hasPrefix && len(rest) > 0 && isDigit(rest[0]) {
+		n = 10*n + int(rest[0]-'0')
+		rest = rest[1:]
+	}
+	return n, rest
+}

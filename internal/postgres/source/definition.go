@@ -1,0 +1,220 @@
+package source
+
+import (
+	"context"
+	_ "embed"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+)
+
+//go:embed definition.sql
+var definitionQuery string
+
+// TableName names a table as the catalog spells it, without quotes.
+type TableName struct {
+	Schema string `json:"schema"`
+	Table  string `json:"table"`
+}
+
+// ParseTableName reads "schema.table", or "table" for one in the schema public.
+func ParseTableName(text string) (TableName, error) {
+	schema, table, isQualified := strings.Cut(text, ".")
+	if !isQualified {
+		schema, table = "public", text
+	}
+	if schema == "" || table == "" {
+		return TableName{}, fmt.Errorf("invalid table name %q; write schema.table", text)
+	}
+	return TableName{schema, table}, nil
+}
+
+func (n TableName) String() string { return n.Schema + "." + n.Table }
+
+func (n TableName) quoted() string { return pgx.Identifier{n.Schema, n.Table}.Sanitize() }
+
+// A definition is what the catalog says about a table. Some statements change a table's rows, or which
+// changes are sent, without sending anything. Comparing two definitions reveals them. OIDs and the
+// transaction IDs of catalog rows also reveal a statement that was undone in between.
+type definition struct {
+	OID         uint32            `json:"oid"`
+	Kind        string            `json:"kind"` // pg_class.relkind
+	IsPartition bool              `json:"isPartition,omitempty"`
+	Attributes  int               `json:"attributes"`          // the highest column number ever used
+	Columns     []column          `json:"columns"`             // without the generated ones
+	Generated   map[string]string `json:"generated,omitempty"` // "s" for stored or "v" for virtual, by name
+	Key         *primaryKey       `json:"key"`
+	Parts       []part            `json:"parts"`
+	Membership  membership        `json:"membership"`
+
+	IsReadable     bool `json:"isReadable"`
+	IsOwned        bool `json:"isOwned"`
+	HasRowSecurity bool `json:"hasRowSecurity,omitempty"`
+}
+
+type column struct {
+	Number          int               `json:"number"`
+	Name            string            `json:"name"`
+	Type            uint32            `json:"type"`
+	Base            uint32            `json:"base"` // Type without domains; of the elements if IsArray
+	IsArray         bool              `json:"isArray,omitempty"`
+	HasMilliseconds bool              `json:"hasMilliseconds,omitempty"` // a time of precision 3 or less
+	Labels          map[string]string `json:"labels,omitempty"`          // of an enum, by OID
+	Version         string            `json:"version"`                   // the transaction that last altered it
+	HasInitialValue bool              `json:"hasInitialValue,omitempty"` // it was added with a default
+}
+
+type primaryKey struct {
+	OID          uint32 `json:"oid"`
+	Columns      []int  `json:"columns"` // their numbers
+	IsDeferrable bool   `json:"isDeferrable,omitempty"`
+}
+
+// A part is the table itself or one of its partitions, at any level.
+type part struct {
+	OID            uint32 `json:"oid"`
+	Name           string `json:"name"` // quoted
+	Kind           string `json:"kind"`
+	File           uint32 `json:"file"`               // changes with TRUNCATE and with each rewrite
+	Version        string `json:"version"`            // the transaction that last altered it
+	Created        string `json:"created"`            // the transaction that created it
+	Attached       string `json:"attached,omitempty"` // the transaction that made it a partition
+	IsLogged       bool   `json:"isLogged"`
+	Identity       string `json:"identity"` // pg_class.relreplident
+	HasLargeValues bool   `json:"hasLargeValues,omitempty"`
+	Rows           int64  `json:"rows,omitempty"` // an estimate
+}
+
+// membership is a table's entry in the publication. It is zero if there is none.
+type membership struct {
+	Version    string `json:"version"`
+	IsFiltered bool   `json:"isFiltered,omitempty"` // by rows or columns
+}
+
+const (
+	kindTable       = "r"
+	kindPartitioned = "p"
+
+	identityKey  = "d"
+	identityFull = "f"
+)
+
+// readDefinition returns nil if there is no such table.
+func readDefinition(ctx context.Context, db *pgx.Conn, name TableName, publication string) (*definition, error) {
+	var d definition
+	err := db.QueryRow(ctx, definitionQuery, name.Schema, name.Table, publication).Scan(&d)
+	if errors.Is(err, pgx.ErrNoRows) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the definition of %s: %w", name, err)
+	}
+	return &d, nil
+}
+
+// keyIndexes returns the index in Columns of each key column, or -1 for a generated one.
+func (d *definition) keyIndexes() (indexes []int) {
+	for _, number := range d.Key.Columns {
+		indexes = append(indexes, slices.IndexFunc(d.Columns, func(c column) bool { return c.Number == number }))
+	}
+	return indexes
+}
+
+// part returns nil if the table has no such part.
+func (d *definition) part(oid uint32) *part {
+	i, isFound := slices.BinarySearchFunc(d.Parts, oid, func(p part, oid uint32) int { return int(p.OID) - int(oid) })
+	if !isFound {
+		return nil
+	}
+	return &d.Parts[i]
+}
+
+func (d *definition) estimateRows() (rows int64) {
+	for _, p := range d.Parts {
+		if p.Kind == kindTable {
+			rows += p.Rows
+		}
+	}
+	return rows
+}
+
+// incompatibility says why a topic that matched the table under d may not match it under next, or
+// returns "". The caller judges added and rewritten partitions, for which it needs more than the catalog.
+func (d *definition) incompatibility(next *definition) string {
+	switch {
+	case next == nil:
+		return "it was dropped or renamed"
+	case next.OID != d.OID:
+		return "it was replaced by another table of the same name"
+	case next.Membership != d.Membership:
+		return "the publication was altered, so changes may have been left out"
+	case next.IsPartition:
+		return "it has become a partition"
+	case next.Key == nil || next.Key.OID != d.Key.OID:
+		return "its primary key was dropped or replaced"
+	}
+	for _, p := range d.Parts {
+		if now := next.part(p.OID); now == nil || now.Attached != p.Attached {
+			return fmt.Sprintf("the partition %s was detached or dropped", p.Name)
+		}
+	}
+	for _, p := range next.Parts {
+		if !p.isInWAL() {
+			return fmt.Sprintf("%s is unlogged or foreign, so its changes are not sent", p.Name)
+		}
+	}
+	return d.columnIncompatibility(next)
+}
+
+func (p part) isInWAL() bool { return p.IsLogged && (p.Kind == kindTable || p.Kind == kindPartitioned) }
+
+func (d *definition) columnIncompatibility(next *definition) string {
+	// VACUUM FULL and TRUNCATE also replace the files, but they alter no column.
+	isRewritten := d.rewrittenPart(next) != nil
+	for i, c := range d.Columns {
+		if i >= len(next.Columns) || next.Columns[i].Number != c.Number || next.Columns[i].Name != c.Name {
+			return fmt.Sprintf("the column %s was dropped or renamed", c.Name)
+		}
+		now := next.Columns[i]
+		if now.Type != c.Type || now.HasMilliseconds != c.HasMilliseconds {
+			return fmt.Sprintf("the type of the column %s was changed", c.Name)
+		}
+		if isRewritten && now.Version != c.Version {
+			return fmt.Sprintf("the column %s was altered and the table was rewritten", c.Name)
+		}
+		for oid, label := range c.Labels {
+			if now.Labels[oid] != label {
+				return fmt.Sprintf("the value %s of the column %s was renamed", label, c.Name)
+			}
+		}
+	}
+	for _, added := range next.Columns[len(d.Columns):] {
+		wasGenerated := added.Number <= d.Attributes
+		if added.HasInitialValue || isRewritten || wasGenerated {
+			return fmt.Sprintf("the column %s was added, and existing rows may have a value in it", added.Name)
+		}
+	}
+	return ""
+}
+
+// rewrittenPart returns a part that has another file in next, or nil. next must have all parts of d.
+func (d *definition) rewrittenPart(next *definition) *part {
+	for i, p := range d.Parts {
+		if next.part(p.OID).File != p.File {
+			return &d.Parts[i]
+		}
+	}
+	return nil
+}
+
+// hasSameVersions reports whether next, which is compatible with d, need not be stored in its place.
+func (d *definition) hasSameVersions(next *definition) bool {
+	isSameColumn := func(a, b column) bool { return a.Version == b.Version && len(a.Labels) == len(b.Labels) }
+	isSamePart := func(a, b part) bool { return a.File == b.File }
+	return d.Attributes == next.Attributes &&
+		slices.EqualFunc(d.Columns, next.Columns, isSameColumn) &&
+		slices.EqualFunc(d.Parts, next.Parts, isSamePart)
+}

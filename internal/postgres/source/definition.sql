@@ -1,0 +1,74 @@
+-- The definition of the table $2 in the schema $1, with its membership in the publication $3.
+-- It reads only catalog tables, so it takes no lock on the table and obeys the transaction's snapshot.
+WITH RECURSIVE root AS (
+    SELECT c.* FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE n.nspname = $1 AND c.relname = $2
+), tree (oid, attached) AS (
+    SELECT oid, NULL::xid FROM root
+    UNION ALL
+    SELECT i.inhrelid, i.xmin FROM tree
+    JOIN pg_class parent ON parent.oid = tree.oid AND parent.relkind = 'p'
+    JOIN pg_inherits i ON i.inhparent = tree.oid
+), columns AS (
+    SELECT a.*, a.xmin AS version FROM root JOIN pg_attribute a ON a.attrelid = root.oid
+    WHERE a.attnum > 0 AND NOT a.attisdropped
+), types (attnum, depth, oid, modifier, is_array) AS (
+    -- Steps from a domain to its base type, and once from an array to its elements.
+    SELECT attnum, 0, atttypid, atttypmod, false FROM columns
+    UNION ALL
+    SELECT attnum, depth + 1, CASE t.typtype WHEN 'd' THEN t.typbasetype ELSE t.typelem END,
+        greatest(modifier, t.typtypmod), is_array OR t.typtype <> 'd'
+    FROM types JOIN pg_type t USING (oid)
+    WHERE t.typtype = 'd' OR (t.typinput = 'array_in'::regproc AND t.typdelim = ',' AND NOT is_array)
+), bases AS (
+    SELECT DISTINCT ON (attnum) * FROM types ORDER BY attnum, depth DESC
+), missing AS (
+    SELECT DISTINCT a.attname FROM tree JOIN pg_attribute a ON a.attrelid = tree.oid WHERE a.atthasmissing
+)
+SELECT json_build_object(
+    'oid', root.oid::int8,
+    'kind', root.relkind,
+    'isPartition', root.relispartition,
+    'attributes', root.relnatts,
+    'columns', (
+        SELECT json_agg(json_build_object(
+            'number', attnum,
+            'name', attname,
+            'type', atttypid::int8,
+            'base', bases.oid::int8,
+            'isArray', is_array,
+            'hasMilliseconds', bases.oid IN ('time'::regtype, 'timestamp'::regtype) AND modifier BETWEEN 0 AND 3,
+            'labels', (SELECT json_object_agg(e.oid, e.enumlabel) FROM pg_enum e WHERE e.enumtypid = bases.oid),
+            'version', version::text,
+            'hasInitialValue', attname IN (SELECT * FROM missing)
+        ) ORDER BY attnum)
+        FROM columns JOIN bases USING (attnum) WHERE attgenerated = ''),
+    'generated', (SELECT json_object_agg(attname, attgenerated) FROM columns WHERE attgenerated <> ''),
+    'key', (
+        SELECT json_build_object('oid', oid::int8, 'columns', conkey, 'isDeferrable', condeferrable)
+        FROM pg_constraint WHERE conrelid = root.oid AND contype = 'p'),
+    'parts', (
+        SELECT json_agg(json_build_object(
+            'oid', c.oid::int8,
+            'name', c.oid::regclass::text,
+            'kind', c.relkind,
+            'file', c.relfilenode::int8,
+            'version', c.xmin::text,
+            'created', t.xmin::text,
+            'attached', tree.attached::text,
+            'isLogged', c.relpersistence = 'p',
+            'identity', c.relreplident,
+            'hasLargeValues', c.reltoastrelid <> 0,
+            'rows', greatest(c.reltuples, 0)::int8
+        ) ORDER BY c.oid)
+        FROM tree JOIN pg_class c USING (oid) LEFT JOIN pg_type t ON t.oid = c.reltype),
+    'membership', (
+        SELECT json_build_object(
+            'version', concat_ws('/', p.oid, p.xmin, r.oid),
+            'isFiltered', coalesce(to_jsonb(r) ->> 'prqual', to_jsonb(r) ->> 'prattrs') IS NOT NULL)
+        FROM pg_publication p JOIN pg_publication_rel r ON r.prpubid = p.oid
+        WHERE p.pubname = $3 AND r.prrelid = root.oid),
+    'isReadable', has_table_privilege(root.oid, 'SELECT') AND has_schema_privilege(root.relnamespace, 'USAGE'),
+    'isOwned', pg_has_role(root.relowner, 'USAGE'),
+    'hasRowSecurity', row_security_active(root.oid))
+FROM root

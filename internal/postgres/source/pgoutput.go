@@ -1,0 +1,122 @@
+package source
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"time"
+
+	"github.com/jackc/pglogrepl"
+)
+
+// The messages of pgoutput are parsed in place here, because pglogrepl allocates for each value. See
+// "Logical Replication Message Formats" in PostgreSQL's manual.
+
+var (
+	errMalformed = errors.New("PostgreSQL has sent a malformed replication message")
+	// errValueOmitted means that an update has left out a large value, and the old row lacks it too.
+	errValueOmitted = errors.New("an update has omitted a large value")
+)
+
+// postgresEpochMicros is 2000-01-01 in Unix time.
+const postgresEpochMicros = 946_684_800_000_000
+
+// A row has the text form of each column, or nil for NULL. It borrows the connection's buffer.
+type row [][]byte
+
+// A cursor reads the fields of a message. After the end it returns zeros and sets isShort.
+type cursor struct {
+	rest    []byte
+	isShort bool
+}
+
+func (c *cursor) take(n int) []byte {
+	if n < 0 || n > len(c.rest) {
+		c.isShort = true
+		c.rest = nil
+		return nil
+	}
+	field := c.rest[:n:n]
+	c.rest = c.rest[n:]
+	return field
+}
+
+func (c *cursor) unsigned(size int) uint64 {
+	var padded [8]byte
+	copy(padded[8-size:], c.take(size))
+	return binary.BigEndian.Uint64(padded[:])
+}
+
+func (c *cursor) byte() byte         { return byte(c.unsigned(1)) }
+func (c *cursor) uint16() int        { return int(c.unsigned(2)) }
+func (c *cursor) uint32() uint32     { return uint32(c.unsigned(4)) }
+func (c *cursor) lsn() pglogrepl.LSN { return pglogrepl.LSN(c.unsigned(8)) }
+func (c *cursor) time() time.Time    { return time.UnixMicro(int64(c.unsigned(8)) + postgresEpochMicros) }
+
+func (c *cursor) string() string {
+	text := c.take(bytes.IndexByte(c.rest, 0))
+	c.take(1)
+	return string(text)
+}
+
+func (c *cursor) err() error {
+	if c.isShort {
+		return errMalformed
+	}
+	return nil
+}
+
+// A relation is a Relation message: the columns of the changes that follow it.
+type relation struct {
+	oid      uint32
+	identity byte // as pg_class.relreplident
+	columns  []relationColumn
+}
+
+type relationColumn struct {
+	name    string
+	typeOID uint32
+}
+
+func (c *cursor) relation() (relation, error) {
+	r := relation{oid: c.uint32()}
+	c.string() // the schema
+	c.string() // the name
+	r.identity = c.byte()
+	for n := c.uint16(); n > 0 && !c.isShort; n-- {
+		c.byte() // the flags
+		r.columns = append(r.columns, relationColumn{name: c.string(), typeOID: c.uint32()})
+		c.uint32() // the type modifier
+	}
+	return r, c.err()
+}
+
+// tuple appends the columns for which isKept is true to into. A large value that an update has not
+// changed is taken from old.
+func (c *cursor) tuple(into row, isKept []bool, old row) (row, error) {
+	if c.uint16() != len(isKept) {
+		return nil, errMalformed
+	}
+	for _, keep := range isKept {
+		var value []byte
+		switch c.byte() {
+		case 'n':
+		case 't':
+			value = c.take(int(c.uint32()))
+		case 'u':
+			// A large value is not NULL, so a NULL in old is a column outside the replica identity.
+			if keep && (old == nil || old[len(into)] == nil) {
+				return nil, errValueOmitted
+			}
+			if keep {
+				value = old[len(into)]
+			}
+		default:
+			return nil, errMalformed
+		}
+		if keep {
+			into = append(into, value)
+		}
+	}
+	return into, c.err()
+}

@@ -1,0 +1,59 @@
+package source
+
+import (
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/jackc/pglogrepl"
+)
+
+// replay sends transactions of three changes each, then a keepalive. It returns the new changes, each
+// as its commit's LSN plus its number.
+func replay(at position, confirmed pglogrepl.LSN, commits ...commit) (written []int, err error) {
+	p := progress{position: &at, received: confirmed}
+	for _, c := range commits {
+		p.begin(c)
+		for range 3 {
+			isNew, err := p.next()
+			if err != nil {
+				return written, err
+			}
+			if isNew {
+				p.written(p.changes)
+				written = append(written, int(c.LSN)+int(p.changes))
+			}
+		}
+		if err := p.end(c.LSN + 10); err != nil {
+			return written, err
+		}
+	}
+	return written, p.reach(1000)
+}
+
+func TestProgress(t *testing.T) {
+	t.Parallel()
+	a, b, c := commit{100, 1}, commit{110, 2}, commit{200, 3}
+	within := position{LSN: b.LSN, Changes: 2, Last: b}
+	idle := position{LSN: 150, Last: b}
+	for name, test := range map[string]struct {
+		at        position
+		confirmed pglogrepl.LSN
+		commits   []commit
+		want      []int // nil if the history has diverged
+	}{
+		"within a transaction":   {within, 90, []commit{a, b, c}, []int{113, 201, 202, 203}},
+		"at its commit":          {within, 110, []commit{b}, []int{113}},
+		"before an adjacent one": {position{LSN: 110, Last: a}, 90, []commit{a, b}, []int{111, 112, 113}},
+		"after a keepalive":      {idle, 120, []commit{c}, []int{201, 202, 203}},
+		"the last one is gone":   {idle, 90, []commit{a}, nil},
+		"a later one instead":    {idle, 90, []commit{a, c}, nil},
+		"another at its LSN":     {idle, 90, []commit{a, {110, 9}}, nil},
+		"one in the idle range":  {idle, 120, []commit{{130, 9}}, nil},
+	} {
+		got, err := replay(test.at, test.confirmed, test.commits...)
+		if !slices.Equal(got, test.want) || errors.Is(err, errDiverged) != (test.want == nil) {
+			t.Errorf("%s: got %v, %v", name, got, err)
+		}
+	}
+}

@@ -1,0 +1,104 @@
+package source
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+)
+
+type publication struct {
+	exists     bool
+	isOwned    bool
+	isComplete bool // it has the options of publicationOptions
+	isForAll   bool
+}
+
+func (in *inspection) publicationOptions() string {
+	options := "publish = 'insert, update, delete, truncate', publish_via_partition_root = true"
+	if in.server.version >= postgres18 {
+		// Otherwise updates fail on a table with a generated column and REPLICA IDENTITY FULL.
+		options += ", publish_generated_columns = stored"
+	}
+	return options
+}
+
+func (in *inspection) createPublicationSQL() string {
+	return fmt.Sprintf("CREATE PUBLICATION %s WITH (%s);", in.slot(), in.publicationOptions())
+}
+
+func (in *inspection) addTableSQL(name TableName) string {
+	return fmt.Sprintf("ALTER PUBLICATION %s ADD TABLE ONLY %s;", in.slot(), name.quoted())
+}
+
+func (in *inspection) readPublication(ctx context.Context) (p publication, err error) {
+	const query = `SELECT true, pg_has_role(pubowner, 'USAGE'), puballtables,
+			pubinsert AND pubupdate AND pubdelete AND pubtruncate AND pubviaroot
+				AND coalesce(to_jsonb(p) ->> 'pubgencols', 's') = 's'
+		FROM pg_publication p WHERE pubname = $1`
+	err = in.db.QueryRow(ctx, query, in.slot()).Scan(&p.exists, &p.isOwned, &p.isForAll, &p.isComplete)
+	if err != nil && !errors.Is(err, pgx.ErrNoRows) {
+		return p, fmt.Errorf("read the publication %s: %w", in.slot(), err)
+	}
+	return p, nil
+}
+
+// checkPublication returns the publication. If the session will create it, isOwned is set.
+func (in *inspection) checkPublication(ctx context.Context) (publication, error) {
+	p, err := in.readPublication(ctx)
+	switch {
+	case err != nil:
+		return p, err
+	case !p.exists && in.server.canPublish:
+		p.isOwned = true
+	case !p.exists:
+		in.addFixable(in.createPublicationSQL(),
+			"the role %s may not create the publication %s", in.server.role, in.slot())
+	case p.isForAll:
+		in.addFixable(fmt.Sprintf("DROP PUBLICATION %s;", in.slot()), "the publication %s has all tables", in.slot())
+	case !p.isComplete:
+		in.addFixable(fmt.Sprintf("ALTER PUBLICATION %s SET (%s);", in.slot(), in.publicationOptions()),
+			"the publication %s leaves out changes", in.slot())
+	}
+	return p, nil
+}
+
+func (in *inspection) checkMembership(name TableName, d *definition, p publication) {
+	switch {
+	case d.Membership.IsFiltered:
+		drop := fmt.Sprintf("ALTER PUBLICATION %s DROP TABLE ONLY %s; ", in.slot(), name.quoted())
+		in.addFixable(drop+in.addTableSQL(name), "the publication %s leaves out rows or columns of %s", in.slot(), name)
+	case d.Membership.Version != "", p.isOwned && d.IsOwned:
+	case p.isOwned && !p.exists:
+		const create = "DO $$ BEGIN %s EXCEPTION WHEN duplicate_object THEN END $$; " // for each such table
+		in.addFixable(fmt.Sprintf(create, in.createPublicationSQL())+in.addTableSQL(name),
+			"the role %s may not publish the table %s", in.server.role, name)
+	default:
+		in.addFixable(in.addTableSQL(name), "the role %s may not publish the table %s", in.server.role, name)
+	}
+}
+
+// publish adds tables that have passed their checks. PostgreSQL would reject the application's updates
+// of a published table without a replica identity.
+func (in *inspection) publish(ctx context.Context, tables []*table) error {
+	p, err := in.readPublication(ctx)
+	if err != nil {
+		return err
+	}
+	var statements []string
+	if !p.exists && len(tables) > 0 {
+		statements = append(statements, in.createPublicationSQL())
+	}
+	for _, t := range tables {
+		if t.Definition.Membership.Version == "" {
+			statements = append(statements, in.addTableSQL(t.Name))
+		}
+	}
+	for _, sql := range statements {
+		if _, err := in.db.Exec(ctx, sql); err != nil {
+			return fmt.Errorf("run %s: %w", sql, err)
+		}
+	}
+	return nil
+}

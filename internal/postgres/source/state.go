@@ -1,0 +1,184 @@
+package source
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pglogrepl"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/postgres"
+)
+
+// The keys in partition 0 of the position topic. The values are JSON.
+const (
+	positionKey    = "position"
+	tableKeyPrefix = "table/" // followed by schema.table
+	// resyncKeyPrefix, alone or followed by schema.table, is a request of `moldau pg resync`.
+	resyncKeyPrefix = "resync/"
+)
+
+const stateVersion = 1
+
+func positionTopic(name string) string {
+	return admin.ConnectorID(admin.ConnectorSource, name) + ".position"
+}
+
+// A position says what the topics have: all transactions that commit before LSN, and the first Changes
+// changes of the one that commits at LSN. The LSN of a change is neither unique nor ascending.
+type position struct {
+	Version  int           `json:"version"`
+	Database identity      `json:"database"`
+	Timeline int32         `json:"timeline"`
+	LSN      pglogrepl.LSN `json:"lsn"` // 0 until the slot exists
+	Changes  int64         `json:"changes"`
+	// Last is the last transaction that had changes. A database that sends another history after a
+	// restart has been restored from a backup.
+	Last commit `json:"last"`
+}
+
+type identity struct {
+	SystemID string `json:"systemId"`
+	OID      uint32 `json:"oid"`
+	Name     string `json:"name"` // only for messages, because it can be changed
+}
+
+func (i identity) isSame(other identity) bool {
+	return i.SystemID == other.SystemID && i.OID == other.OID
+}
+
+func (i identity) String() string {
+	return fmt.Sprintf("%s (OID %d, system ID %s)", i.Name, i.OID, i.SystemID)
+}
+
+type commit struct {
+	LSN    pglogrepl.LSN `json:"lsn"`
+	Micros int64         `json:"micros"` // its Unix time
+}
+
+type phase string
+
+const (
+	phaseCopying   phase = "copying" // the topic is emptied and filled from a new snapshot
+	phaseStreaming phase = "streaming"
+	phaseStopped   phase = "stopped" // its changes are skipped
+)
+
+// A table is the state of one table and its topic. The exported fields are stored.
+type table struct {
+	Name     TableName `json:"name"`
+	Phase    phase     `json:"phase"`
+	Problem  string    `json:"problem,omitempty"` // why it is stopped
+	Encoding Encoding  `json:"encoding"`
+	// Snapshot is the LSN of the copy, which has all transactions that commit before it.
+	Snapshot    pglogrepl.LSN `json:"snapshot"`
+	Definition  *definition   `json:"definition"`
+	KeySchemaID int32         `json:"keySchemaId,omitempty"`
+
+	TopicID string  `json:"topicId"`
+	Starts  []int64 `json:"starts"` // the log start offsets at the time of the copy
+	// Verified has for each partition the offset below which no other producer has written.
+	Verified []int64 `json:"verified"`
+
+	topic   string
+	output  *output
+	isDirty bool // the stored fields have changed since the last commit
+	rows    int64
+	// rewrittenAt is the end of the WAL when a partition was first seen with a new file, or 0.
+	rewrittenAt pglogrepl.LSN
+}
+
+// state is the content of the position topic.
+type state struct {
+	position *position         // nil if there is none
+	tables   map[string]*table // by schema.table
+	resyncs  map[string]bool   // by schema.table, or "" for all
+	topic    *topicInfo        // nil if the position topic does not exist
+}
+
+// readState waits for an open transaction in the position topic to end.
+func (s *Source) readState(ctx context.Context, kafka *cluster) (*state, error) {
+	name := positionTopic(s.Runner.Name)
+	topics, err := kafka.describe(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	st := &state{tables: map[string]*table{}, resyncs: map[string]bool{}, topic: topics[name]}
+	if st.topic == nil {
+		return st, nil
+	}
+	values := map[string][]byte{}
+	all := st.topic.offsets(0)
+	err = kafka.admin.ReadCommittedRecords(ctx, name, 0 /* partition */, all, func(r admin.Record) bool {
+		if r.Value == nil {
+			delete(values, string(r.Key))
+		} else {
+			values[string(r.Key)] = append(values[string(r.Key)][:0], r.Value...)
+		}
+		return true
+	})
+	if err != nil {
+		return nil, fmt.Errorf("read the topic %s: %w", name, err)
+	}
+	for key, value := range values {
+		if err := st.decode(key, value); err != nil {
+			hint := "if no newer release has written it, delete the topic; then, " + s.resyncHint()
+			return nil, postgres.Stopf(hint, "the record %q of the topic %s is invalid: %v", key, name, err)
+		}
+	}
+	return st, nil
+}
+
+func (st *state) decode(key string, value []byte) error {
+	if name, isResync := strings.CutPrefix(key, resyncKeyPrefix); isResync {
+		st.resyncs[name] = true
+		return nil
+	}
+	if name, isTable := strings.CutPrefix(key, tableKeyPrefix); isTable {
+		t := &table{}
+		st.tables[name] = t
+		if err := json.Unmarshal(value, t); err != nil {
+			return err
+		}
+		if t.Phase == phaseStreaming && (t.Definition == nil || t.Definition.Key == nil) {
+			return fmt.Errorf("the table %s has no definition", name)
+		}
+		return nil
+	}
+	if key != positionKey {
+		return nil
+	}
+	st.position = &position{}
+	if err := json.Unmarshal(value, st.position); err != nil {
+		return err
+	}
+	if st.position.Version != stateVersion {
+		return fmt.Errorf("it has version %d instead of %d", st.position.Version, stateVersion)
+	}
+	return nil
+}
+
+// Resync asks the source with this name to empty the topics of some tables and to copy them again.
+// Without tables, it starts over with a new slot, also in another database. The source obeys when it
+// next verifies its state, or when it starts.
+func Resync(ctx context.Context, client *kgo.Client, name string, tables []TableName) error {
+	kafka := newCluster(client)
+	if _, err := kafka.ensurePositionTopic(ctx, name); err != nil {
+		return err
+	}
+	keys := []string{resyncKeyPrefix}
+	if len(tables) > 0 {
+		keys = nil
+	}
+	for _, table := range tables {
+		keys = append(keys, resyncKeyPrefix+table.String())
+	}
+	var requests []*kgo.Record
+	for _, key := range keys {
+		requests = append(requests, &kgo.Record{Topic: positionTopic(name), Key: []byte(key), Value: []byte("{}")})
+	}
+	return admin.TranslateFor(client.ProduceSync(ctx, requests...).FirstErr(), positionTopic(name))
+}

@@ -1,0 +1,231 @@
+package source
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/jackc/pglogrepl"
+
+	"github.com/moldau/moldau/internal/postgres"
+)
+
+const (
+	commitInterval = 100 * time.Millisecond
+	// idleCommitInterval is how often the position advances without changes, so that WAL is released.
+	idleCommitInterval = 10 * time.Second
+)
+
+// A stream writes the changes of the slot to the topics.
+type stream struct {
+	*session
+	progress    progress
+	replication *replication
+	relations   map[uint32]*tableRelation // by OID; only those of listed tables
+	// partitioned is the relation of a partitioned table, between its Relation message and the next change.
+	partitioned *tableRelation
+
+	change   change // with the origin of the current transaction
+	old, new row    // buffers
+
+	isCommitDue  bool // at the end of the current database transaction
+	isSplit      bool // the current database transaction is in several Kafka transactions
+	lastCommit   time.Time
+	lastVerified time.Time
+}
+
+// follow streams until an error.
+func (s *session) follow(ctx context.Context) error {
+	if err := s.verify(ctx); err != nil {
+		return err
+	}
+	if err := s.commit(ctx); err != nil {
+		return err
+	}
+	r, err := s.startReplication(ctx)
+	if err != nil {
+		return err
+	}
+	defer r.close()
+	// Nobody else can move or replace the slot now.
+	slot, err := s.readSlot(ctx)
+	if err != nil {
+		return err
+	}
+	if gap := slot.gap(s.position.LSN); gap != "" {
+		// The next session stops, unless the cause is a successor that has fenced this one.
+		return fmt.Errorf("the replication slot %s %s", s.slot(), gap)
+	}
+	s.Runner.Log.Info("streaming changes", "position", s.position.LSN.String())
+	st := &stream{
+		session:      s,
+		progress:     progress{position: &s.position, received: slot.confirmed},
+		replication:  r,
+		relations:    map[uint32]*tableRelation{},
+		lastCommit:   time.Now(),
+		lastVerified: time.Now(),
+	}
+	err = st.run(ctx)
+	const undefinedObject = "42704"
+	switch {
+	case errors.Is(err, errDiverged):
+		return postgres.Stopf(s.resyncHint(), "%v", err)
+	case postgres.SQLState(err) == undefinedObject:
+		return postgres.Stopf(s.resyncHint(), "the publication %s was dropped: %v", s.slot(), err)
+	}
+	return err
+}
+
+func (s *stream) run(ctx context.Context) error {
+	for ctx.Err() == nil {
+		if err := s.replication.setDeadline(time.Now().Add(commitInterval)); err != nil {
+			return err
+		}
+		for {
+			message, err := s.replication.receive()
+			if err != nil {
+				return fmt.Errorf("read the replication slot %s: %w", s.slot(), err)
+			}
+			if message == nil {
+				break
+			}
+			if err := s.handle(ctx, &cursor{rest: message}); err != nil {
+				return err
+			}
+		}
+		if err := s.tick(ctx); err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// tick runs after each commitInterval.
+func (s *stream) tick(ctx context.Context) error {
+	s.isCommitDue = true
+	switch {
+	case !s.progress.isInTransaction:
+		return s.settle(ctx)
+	case s.writer.isOlderThan(transactionAgeMax):
+		return s.split(ctx)
+	}
+	return nil
+}
+
+// settle commits and verifies if that is due. It runs between database transactions.
+func (s *stream) settle(ctx context.Context) error {
+	s.isCommitDue = false
+	isIdleCommitDue := s.position != s.committed && time.Since(s.lastCommit) >= idleCommitInterval
+	if s.writer.isInTransaction() || isIdleCommitDue || s.hasDirtyTable() {
+		if err := s.commitAndConfirm(ctx); err != nil {
+			return err
+		}
+	}
+	s.confirm()
+	if time.Since(s.lastVerified) < s.VerifyInterval {
+		return nil
+	}
+	err := s.verify(ctx)
+	s.lastVerified = time.Now()
+	return err
+}
+
+func (s *stream) hasDirtyTable() bool {
+	return slices.ContainsFunc(s.tables, func(t *table) bool { return t.isDirty })
+}
+
+// split commits within a database transaction.
+func (s *stream) split(ctx context.Context) error {
+	if !s.isSplit {
+		s.splitTransactions.Add(1)
+	}
+	s.isSplit = true
+	return s.commitAndConfirm(ctx)
+}
+
+func (s *stream) commitAndConfirm(ctx context.Context) error {
+	hasChanges := s.writer.isInTransaction()
+	if err := s.commit(ctx); err != nil {
+		return err
+	}
+	s.lastCommit = time.Now()
+	s.delay.Store(0)
+	if hasChanges {
+		s.delay.Store(int64(max(s.lastCommit.Sub(time.UnixMicro(s.position.Last.Micros)), 0)))
+	}
+	s.confirm()
+	return nil
+}
+
+func (s *stream) confirm() {
+	if lsn := min(s.committed.LSN, s.progress.received); uint64(lsn) > s.replication.confirmed.Load() {
+		s.replication.confirm(lsn)
+	}
+}
+
+func (s *stream) handle(ctx context.Context, m *cursor) error {
+	if m.byte() == pglogrepl.PrimaryKeepaliveMessageByteID {
+		return s.handleKeepalive(m)
+	}
+	m.take(3 * 8) // two LSNs and a time, which say nothing about the order of changes
+	switch kind := m.byte(); kind {
+	case 'B':
+		return s.handleBegin(m)
+	case 'C':
+		return s.handleCommit(ctx, m)
+	case 'R':
+		return s.handleRelation(m)
+	case 'I', 'U', 'D', 'T':
+		isNew, err := s.progress.next()
+		if err == nil && isNew {
+			err = s.handleChange(ctx, kind, m)
+		}
+		if s.partitioned != nil {
+			s.partitioned.partition, s.partitioned = nil, nil
+		}
+		return err
+	}
+	return m.err() // types and origins do not matter
+}
+
+func (s *stream) handleKeepalive(m *cursor) error {
+	sent := m.lsn()
+	m.time()
+	if wantsReply := m.byte() != 0; wantsReply {
+		// A server that shuts down waits until all that it has sent is confirmed.
+		s.lastCommit = time.Time{}
+	}
+	if err := m.err(); err != nil {
+		return err
+	}
+	return s.progress.reach(sent)
+}
+
+func (s *stream) handleBegin(m *cursor) error {
+	s.change.origin = origin{lsn: m.lsn(), time: m.time(), xid: m.uint32()}
+	s.progress.begin(commit{LSN: s.change.lsn, Micros: s.change.time.UnixMicro()})
+	s.isSplit = false
+	if now := time.Now(); s.change.time.After(now) {
+		s.change.time = now // brokers reject timestamps that are far ahead
+	}
+	return m.err()
+}
+
+func (s *stream) handleCommit(ctx context.Context, m *cursor) error {
+	m.byte() // the flags
+	m.lsn()  // as in Begin
+	end := m.lsn()
+	if err := m.err(); err != nil {
+		return err
+	}
+	if err := s.progress.end(end); err != nil {
+		return err
+	}
+	// Committing early leaves room for the next database transaction to stay whole.
+	if s.isCommitDue || s.writer.transactionBytes >= transactionBytesMax/4 {
+		return s.settle(ctx)
+	}
+	return nil
+}

@@ -1,0 +1,237 @@
+package source
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/admin"
+)
+
+// verify stops the tables whose definition or topic has changed in a way that the stream does not show.
+// No Kafka transaction may be open.
+func (s *session) verify(ctx context.Context) error {
+	for _, t := range s.tablesIn(phaseStreaming) {
+		if err := s.verifyDefinition(ctx, t); err != nil {
+			return err
+		}
+	}
+	tables := s.tablesIn(phaseStreaming)
+	names := append(topicsOf(tables), s.stateOutput.topic)
+	isStable, err := s.awaitMarkers(ctx, names)
+	if err != nil {
+		return err
+	}
+	topics, err := s.kafka.describe(ctx, names...)
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		if topics[name] == nil { // the next session finds out whether only this broker lacks it
+			return fmt.Errorf("the topic %s does not exist", name)
+		}
+	}
+	state := topics[s.stateOutput.topic]
+	if state.id != s.stateOutput.id || state.ends[0] > s.stateOutput.ends[0] {
+		return errStateChanged
+	}
+	findings := state.checkConfigs()
+	for _, t := range tables {
+		topic := topics[t.topic]
+		problem := t.topicProblem(topic)
+		if problem == "" && isStable {
+			if problem, err = s.verifyRecords(ctx, t, topic); err != nil {
+				return err
+			}
+		}
+		if problem != "" {
+			s.stop(t, problem)
+		} else {
+			findings = append(findings, topic.checkConfigs()...)
+		}
+	}
+	return findings.Err()
+}
+
+// awaitMarkers waits briefly until the topics have no open transaction. A commit returns before its
+// markers are written.
+func (s *session) awaitMarkers(ctx context.Context, topics []string) (isStable bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	for range 50 {
+		stable, err := s.kafka.kadm.ListCommittedOffsets(ctx, topics...)
+		ends, endsErr := s.kafka.kadm.ListEndOffsets(ctx, topics...)
+		if err := cmp.Or(err, endsErr, stable.Error(), ends.Error()); err != nil {
+			return false, fmt.Errorf("list the end offsets of the topics: %w", err)
+		}
+		isStable = true
+		ends.Each(func(end kadm.ListedOffset) {
+			isStable = isStable && stable[end.Topic][end.Partition].Offset == end.Offset
+		})
+		if isStable || pause(ctx) != nil {
+			break
+		}
+	}
+	return isStable, nil
+}
+
+// topicProblem says why a topic may lack records that were written to it, or returns "".
+func (t *table) topicProblem(topic *topicInfo) string {
+	if topic.id != t.TopicID {
+		return fmt.Sprintf("its topic %s was deleted", t.topic)
+	}
+	if len(topic.ends) != len(t.Verified) {
+		return fmt.Sprintf("partitions were added to its topic %s, which must be deleted", t.topic)
+	}
+	for p := range topic.ends {
+		if topic.starts[p] > t.Starts[p] || topic.ends[p] < t.Verified[p] {
+			return fmt.Sprintf("records were deleted from partition %d of its topic %s", p, t.topic)
+		}
+	}
+	return ""
+}
+
+// verifyRecords looks for records of other producers. It reads only a partition that is longer than the
+// session's own records and markers explain.
+func (s *session) verifyRecords(ctx context.Context, t *table, topic *topicInfo) (problem string, err error) {
+	isOwn := func(h moldau.Header) bool { return string(h.Key) == positionHeader }
+	for p, end := range topic.ends {
+		if end <= t.output.ends[p] {
+			continue
+		}
+		unverified := admin.OffsetRange{Start: t.Verified[p], End: end}
+		err := s.kafka.admin.ReadCommittedRecords(ctx, t.topic, int32(p), unverified, func(r admin.Record) bool {
+			if !slices.ContainsFunc(r.Headers, isOwn) {
+				problem = fmt.Sprintf("another producer has written offset %d of partition %d of its topic %s",
+					r.Offset, p, t.topic)
+			}
+			return problem == ""
+		})
+		if err != nil || problem != "" {
+			return problem, err
+		}
+	}
+	copy(t.output.ends, topic.ends)
+	if !slices.Equal(t.Verified, topic.ends) {
+		t.Verified = topic.ends
+		t.isDirty = true
+	}
+	return "", nil
+}
+
+// verifyDefinition stops a table, or adopts its current definition.
+func (s *session) verifyDefinition(ctx context.Context, t *table) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	next, err := readDefinition(ctx, s.db, t.Name, s.slot())
+	if err != nil {
+		return err
+	}
+	problem := t.Definition.incompatibility(next)
+	if problem == "" && next.Kind == kindPartitioned {
+		if problem, err = s.verifyPartitions(ctx, t, next); err != nil {
+			return err
+		}
+	}
+	switch {
+	case problem != "":
+		s.stop(t, problem)
+	case !t.Definition.hasSameVersions(next):
+		t.Definition = next
+		t.isDirty = true
+	}
+	return nil
+}
+
+// verifyPartitions looks for rows that came with a new partition, or went with the file of an old one.
+//
+// TRUNCATE of a partition is not sent, but that of the whole table is. So a partition with a new file
+// keeps its old one in next, until the stream has either explained the change or passed it.
+func (s *session) verifyPartitions(ctx context.Context, t *table, next *definition) (problem string, err error) {
+	for _, p := range next.Parts {
+		if t.Definition.part(p.OID) != nil || p.Kind != kindTable {
+			continue
+		}
+		hasRows, err := s.mayHaveBroughtRows(ctx, t, p)
+		if err != nil || hasRows {
+			return fmt.Sprintf("the partition %s was attached, and may have had rows", p.Name), err
+		}
+	}
+	rewritten := t.Definition.rewrittenPart(next)
+	switch {
+	case rewritten == nil:
+		t.rewrittenAt = 0
+	case t.rewrittenAt == 0:
+		if err := s.db.QueryRow(ctx, "SELECT pg_current_wal_insert_lsn()::text").Scan(&t.rewrittenAt); err != nil {
+			return "", fmt.Errorf("read the end of the WAL: %w", err)
+		}
+	case s.position.LSN >= t.rewrittenAt:
+		return fmt.Sprintf("the partition %s was truncated or rewritten", rewritten.Name), nil
+	}
+	for _, p := range t.Definition.Parts {
+		next.part(p.OID).File = p.File
+	}
+	return "", nil
+}
+
+// mayHaveBroughtRows reports whether a new partition has rows that the stream may lack. If it was
+// created and attached in one transaction, those are the rows of that transaction, and otherwise all.
+func (s *session) mayHaveBroughtRows(ctx context.Context, t *table, p part) (hasRows bool, err error) {
+	var bounds string // they let PostgreSQL skip the other partitions
+	err = s.db.QueryRow(ctx, "SELECT coalesce(pg_get_partition_constraintdef($1), 'true')", p.OID).Scan(&bounds)
+	if err == nil {
+		condition := fmt.Sprintf("tableoid = %d AND %s", p.OID, bounds)
+		if p.Created == p.Attached {
+			condition += fmt.Sprintf(" AND xmin = '%s'", p.Attached)
+		}
+		query := fmt.Sprintf("SELECT EXISTS (SELECT %s WHERE %s)", t.Definition.from(t.Name), condition)
+		err = s.db.QueryRow(ctx, query).Scan(&hasRows)
+	}
+	if err != nil {
+		return false, fmt.Errorf("examine the new partition %s: %w", p.Name, err)
+	}
+	return hasRows, nil
+}
+
+// adoptTruncation accepts the new files that a transaction has given to all partitions of a table.
+func (s *session) adoptTruncation(ctx context.Context, t *table, xid uint32) error {
+	now, err := readDefinition(ctx, s.db, t.Name, s.slot())
+	if err != nil || now == nil {
+		return err
+	}
+	for _, p := range now.Parts {
+		if known := t.Definition.part(p.OID); known != nil && p.Version == strconv.FormatUint(uint64(xid), 10) {
+			known.File = p.File
+		}
+	}
+	t.rewrittenAt = 0
+	t.isDirty = true
+	return nil
+}
+
+// awaitVisible waits until queries see a transaction that the stream has sent. Its commit is in the WAL
+// earlier, and much earlier while it waits for a synchronous standby.
+func (s *session) awaitVisible(ctx context.Context, xid uint32) error {
+	const query = `SELECT EXISTS (SELECT FROM pg_locks
+		WHERE transactionid = $1::text::xid AND mode = 'ExclusiveLock' AND granted)`
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	for {
+		var isRunning bool
+		err := s.db.QueryRow(ctx, query, strconv.FormatUint(uint64(xid), 10)).Scan(&isRunning)
+		if err == nil && isRunning {
+			err = pause(ctx)
+		}
+		if err != nil {
+			return fmt.Errorf("wait for the end of transaction %d: %w", xid, err)
+		}
+		if !isRunning {
+			return nil
+		}
+	}
+}

@@ -1,0 +1,203 @@
+package postgres
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// An alteration is applied to its own table, for which @ stands. The statements run one by one. If cause
+// is empty, the source must follow it.
+type alteration struct{ setup, statements, cause string }
+
+const (
+	ordinary    = "CREATE TABLE @ (id int PRIMARY KEY, n int);"
+	partitioned = `CREATE TABLE @ (id int PRIMARY KEY, n int) PARTITION BY RANGE (id);
+		CREATE TABLE @_1 PARTITION OF @ FOR VALUES FROM (0) TO (10);`
+	attach = "ALTER TABLE @ ATTACH PARTITION @_2 FOR VALUES FROM (10) TO (20)"
+	create = "CREATE TABLE @_2 PARTITION OF @ FOR VALUES FROM (10) TO (20)"
+)
+
+var alterations = []alteration{
+	{ordinary, "ALTER TABLE @ ADD x int; UPDATE @ SET x = 1; ALTER TABLE @ ALTER x SET NOT NULL", ""},
+	{ordinary, "VACUUM FULL @; ANALYZE @; CREATE INDEX ON @ (n); REINDEX TABLE @; UPDATE @ SET n = 2", ""},
+	{ordinary, "ALTER TABLE @ REPLICA IDENTITY FULL; UPDATE @ SET id = 2", ""},
+	{ordinary, "ALTER TABLE @ ADD x int DEFAULT 5", "column x was added"},
+	{ordinary, "ALTER TABLE @ ADD x int DEFAULT 5; ALTER TABLE @ ALTER x DROP DEFAULT", "column x was added"},
+	{ordinary, "ALTER TABLE @ ADD x float8 DEFAULT random()", "column x was added"},
+	{ordinary, "ALTER TABLE @ ALTER n TYPE bigint", "type of the column n"},
+	{ordinary, "ALTER TABLE @ ALTER n TYPE int USING n + 1", "table was rewritten"},
+	{ordinary, "ALTER TABLE @ DROP n, ADD n int", "column n was dropped"},
+	{ordinary, "ALTER TABLE @ RENAME n TO m;UPDATE @ SET m = 2;ALTER TABLE @ RENAME m TO n", "column m was dropped"},
+	{ordinary, "ALTER TABLE @ DROP CONSTRAINT @_pkey, ADD PRIMARY KEY (id)", "primary key"},
+	{ordinary, "ALTER TABLE @ DROP CONSTRAINT @_pkey, ADD PRIMARY KEY (id, n)", "primary key"},
+	{ordinary, "ALTER TABLE @ RENAME TO @_old", "dropped or renamed"},
+	{ordinary, "DROP TABLE @;" + ordinary, "replaced by another table"},
+	{ordinary, "ALTER PUBLICATION $ DROP TABLE @;UPDATE @ SET n = 2;ALTER PUBLICATION $ ADD TABLE @", "publication"},
+	{ordinary, "ALTER PUBLICATION $ DROP TABLE @;ALTER PUBLICATION $ ADD TABLE @ WHERE (id > 5)", "publication"},
+	{ordinary, "ALTER PUBLICATION $ DROP TABLE @;ALTER PUBLICATION $ ADD TABLE @ (id)", "publication"},
+	{ordinary, "ALTER PUBLICATION $ DROP TABLE @;ALTER TABLE @ SET UNLOGGED", "publication"},
+	{
+		setup: "CREATE TABLE @ (id int PRIMARY KEY, n int NOT NULL UNIQUE);",
+		statements: "ALTER TABLE @ REPLICA IDENTITY USING INDEX @_n_key;UPDATE @ SET id = 2;" +
+			"ALTER TABLE @ REPLICA IDENTITY DEFAULT",
+		cause: "replica identity",
+	},
+	{
+		setup:      "CREATE TABLE @ (id int PRIMARY KEY, n int, g int GENERATED ALWAYS AS (n) STORED);",
+		statements: "ALTER TABLE @ ALTER g DROP EXPRESSION",
+		cause:      "column g was added",
+	},
+	{
+		setup:      "CREATE TYPE @_e AS ENUM ('x'); CREATE TABLE @ (id int PRIMARY KEY, n int, e @_e DEFAULT 'x');",
+		statements: "ALTER TYPE @_e ADD VALUE 'y'; UPDATE @ SET e = 'y'",
+	},
+	{
+		setup:      "CREATE TYPE @_e AS ENUM ('x'); CREATE TABLE @ (id int PRIMARY KEY, n int, e @_e DEFAULT 'x');",
+		statements: "ALTER TYPE @_e RENAME VALUE 'x' TO 'y'",
+		cause:      "value x of the column e was renamed",
+	},
+	{partitioned, create + "; INSERT INTO @ VALUES (11, 1); UPDATE @ SET id = 12 WHERE id = 1", ""},
+	{partitioned, "CREATE TABLE @_2 (n int, id int NOT NULL);" + attach + "; INSERT INTO @ VALUES (11, 2)", ""},
+	{partitioned, "TRUNCATE @; INSERT INTO @ VALUES (2, 2)", ""},
+	{partitioned, "CREATE TABLE @_2 (LIKE @); INSERT INTO @_2 VALUES (11, 1); " + attach, "was attached"},
+	{partitioned, "CREATE TABLE @_2 (LIKE @);INSERT INTO @_2 VALUES (11, 1);" + attach, "was attached"},
+	{partitioned, "ALTER TABLE @ DETACH PARTITION @_1", "detached or dropped"},
+	{partitioned, "DROP TABLE @_1", "detached or dropped"},
+	{partitioned, create + ";INSERT INTO @ VALUES (11, 1);DROP TABLE @_2", "detached or dropped"},
+	{
+		setup: partitioned,
+		statements: "ALTER TABLE @ DETACH PARTITION @_1;DELETE FROM @_1;" +
+			"ALTER TABLE @ ATTACH PARTITION @_1 FOR VALUES FROM (0) TO (10)",
+		cause: "detached or dropped",
+	},
+	{partitioned, "TRUNCATE @_1", "truncated or rewritten"},
+	{partitioned, "ALTER TABLE @_1 SET UNLOGGED", "unlogged"},
+	{partitioned, "ALTER TABLE @_1 SET UNLOGGED;UPDATE @ SET n = 2;ALTER TABLE @_1 SET LOGGED", "rewritten"},
+}
+
+// Each alteration is made once while the source runs, and once while it is down.
+func TestSourceFollowsOrStopsAlteredTables(t *testing.T) {
+	t.Parallel()
+	for _, isDown := range []bool{false, true} {
+		t.Run(fmt.Sprintf("down=%t", isDown), func(t *testing.T) {
+			t.Parallel()
+			r := withSource(newRig(t), "")
+			var tables []string
+			for i, a := range alterations {
+				tables = append(tables, fmt.Sprintf("t%d", i))
+				r.exec(strings.ReplaceAll(a.setup+"INSERT INTO @ VALUES (1, 1)", "@", tables[i]))
+			}
+			source := r.stream(strings.Join(tables, ","), "--verify-interval", "1s")
+			if isDown {
+				source.stop()
+			}
+			for i, a := range alterations {
+				// Statements that are separated by only a semicolon share a transaction.
+				for sql := range strings.SplitSeq(a.statements, "; ") {
+					r.exec(strings.NewReplacer("@", tables[i], "$", r.slot()).Replace(sql))
+				}
+			}
+			if isDown {
+				source = r.stream(strings.Join(tables, ","), "--verify-interval", "1s")
+			}
+			for i, a := range alterations {
+				if a.cause != "" {
+					r.awaitStopped(source, tables[i], a.cause)
+				}
+			}
+			for i, a := range alterations {
+				if a.cause != "" {
+					continue
+				}
+				const clone = `INSERT INTO @ SELECT (jsonb_populate_record(t, '{"id": 9}')).* FROM @ t LIMIT 1`
+				r.exec(strings.ReplaceAll(clone, "@", tables[i]))
+				r.awaitEqual(tables[i])
+			}
+		})
+	}
+}
+
+func TestSourceKeepsATableStoppedUntilResync(t *testing.T) {
+	t.Parallel()
+	r := withSource(newRig(t), plainTable+"CREATE TABLE b (id int PRIMARY KEY)")
+	r.stream("a,b").stop()
+	r.stream("a").stop()
+	source := r.stream("a,b")
+	r.awaitStopped(source, "b", "left out of --tables")
+
+	r.exec(fmt.Sprintf("ALTER PUBLICATION %s SET (publish = 'insert')", r.slot()))
+	r.exec("UPDATE a SET n = 2")
+	r.awaitStopped(source, "a", "publication was altered")
+	patiently.Until(t, "the status shows the table", func() bool {
+		output, code := r.run("status", r.name)
+		return code == 1 && strings.Contains(output, "publication was altered")
+	})
+	r.resync("--tables", "a")
+	source.awaitStop("leaves out changes", "ALTER PUBLICATION")
+	fixes, _ := r.check("a,b")
+	r.exec(fixes)
+	source = r.stream("a,b")
+	r.awaitEqual("a")
+
+	r.exec("DROP PUBLICATION " + r.slot() + "; UPDATE a SET n = 3")
+	source.awaitOutput("pg resync")
+	source.Terminate(time.Minute)
+	r.resync()
+	r.stream("a,b")
+	r.awaitEqual("a")
+}
+
+func TestSourceNoticesAlteredTopics(t *testing.T) {
+	t.Parallel()
+	testAlteredTopics(newRig(t))
+}
+
+func testAlteredTopics(base *rig) {
+	tables := []string{"a", "recreated", "grown", "trimmed", "written", "written_while_down"}
+	r := withSource(base, "")
+	t, ctx := r.t, r.t.Context()
+	for _, table := range tables {
+		r.exec(strings.ReplaceAll(ordinary+"INSERT INTO @ VALUES (1, 1)", "@", table))
+	}
+	list := strings.Join(tables, ",")
+	must := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	write := func(table string) {
+		must(r.kafka.ProduceSync(ctx, &kgo.Record{Topic: r.topic(table), Key: []byte(`{"id":1}`)}).First())
+	}
+	source := r.stream(list)
+	must(r.kadm.DeleteTopic(ctx, r.topic("recreated")))
+	r.awaitStopped(source, "recreated", "was deleted")
+	must(r.kadm.UpdatePartitions(ctx, 2, r.topic("grown")))
+	r.awaitStopped(source, "grown", "partitions were added")
+	write("written")
+	r.awaitStopped(source, "written", "another producer")
+
+	r.moldau("topic", "alter", r.topic("trimmed"), "-c", "cleanup.policy=delete")
+	source.awaitStop("cleanup.policy=delete", "moldau topic alter")
+	var offsets kadm.Offsets
+	offsets.AddOffset(r.topic("trimmed"), 0 /* partition */, 1 /* offset */, -1 /* epoch */)
+	must(r.kadm.DeleteRecords(ctx, offsets))
+	r.moldau("topic", "alter", r.topic("trimmed"), "-c", "cleanup.policy=compact")
+	write("written_while_down")
+	source = r.stream(list)
+	r.awaitStopped(source, "trimmed", "records were deleted")
+	r.awaitStopped(source, "written_while_down", "another producer")
+
+	r.resync("--tables", "recreated,trimmed,written")
+	for _, table := range []string{"a", "recreated", "trimmed", "written"} {
+		r.exec("INSERT INTO " + table + " VALUES (2, 2)")
+		r.awaitEqual(table)
+	}
+	r.resync("--tables", "grown")
+	source.awaitStop("more partitions than before", "delete the topic")
+}
