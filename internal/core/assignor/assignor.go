@@ -1,6 +1,6 @@
-// Package assignor holds the server-side assignors of the group coordinator (KIP-848). An assignor
-// is a deterministic function from the members' subscriptions and previous assignments to their
-// new assignments.
+// Package assignor holds the server-side assignors of the group coordinator (KIP-848, KIP-1071).
+// An assignor is a deterministic function from the members' subscriptions or tasks and their previous
+// assignments to their new assignments.
 package assignor
 
 import (

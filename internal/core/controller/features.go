@@ -29,6 +29,8 @@ const (
 	groupVersion        = 1
 	// shareVersion is the highest level of metadata.ShareVersionFeature.
 	shareVersion = 2
+	// streamsVersion is the highest level of metadata.StreamsVersionFeature.
+	streamsVersion = 1
 	// moldauVersionFeature versions Moldau's own rules for writing and replaying metadata. At level 1,
 	// partitions can have followers. At level 2, the log can hold ACLs, SCRAM credentials and quotas.
 	// At level 3, it can hold remote logs. At level 4, the objects of a topic can belong to another
@@ -44,8 +46,7 @@ const (
 )
 
 // SupportedFeatures returns the supported features and their level ranges, sorted by name.
-// streams.version is absent because it is not implemented, and eligible.leader.replicas.version
-// because it cannot be turned off.
+// eligible.leader.replicas.version is absent because it cannot be turned off.
 func SupportedFeatures() []schema.Feature {
 	return []schema.Feature{
 		{Name: groupVersionFeature, Min: 0, Max: groupVersion},
@@ -53,6 +54,7 @@ func SupportedFeatures() []schema.Feature {
 		{Name: MetadataVersionFeature, Min: 7, Max: MetadataVersion},
 		{Name: moldauVersionFeature, Min: 0, Max: wire.MoldauVersionMax},
 		{Name: metadata.ShareVersionFeature, Min: 0, Max: shareVersion},
+		{Name: metadata.StreamsVersionFeature, Min: 0, Max: streamsVersion},
 		{Name: transactionVersionFeature, Min: 0, Max: transactionVersion},
 	}
 }
@@ -67,6 +69,7 @@ func Bootstrap() []schema.Record {
 		&schema.FeatureLevel{Name: transactionVersionFeature, Level: transactionVersion},
 		&schema.FeatureLevel{Name: moldauVersionFeature, Level: moldauVersion},
 		&schema.FeatureLevel{Name: metadata.ShareVersionFeature, Level: shareVersion},
+		&schema.FeatureLevel{Name: metadata.StreamsVersionFeature, Level: streamsVersion},
 	}
 }
 
@@ -220,7 +223,11 @@ func checkLevel(im *metadata.Image, voters VoterVersions, feature string, level,
 
 // canDowngrade reports whether a lower level of the feature leaves all metadata readable.
 func canDowngrade(feature string) bool {
-	return feature == transactionVersionFeature || feature == metadata.ShareVersionFeature
+	switch feature {
+	case transactionVersionFeature, metadata.ShareVersionFeature, metadata.StreamsVersionFeature:
+		return true
+	}
+	return false
 }
 
 func findFeature(features []schema.Feature, name string) (schema.Feature, bool) {

@@ -111,16 +111,23 @@ type Counts struct {
 	ByState   map[State]int // classic groups
 	Consumers map[State]int // consumer groups
 	Shares    map[State]int // share groups
+	Streams   map[State]int // streams groups
 	Offsets   int
 }
 
 // Count counts the groups, for metrics.
 func (gs *Groups) Count() Counts {
-	c := Counts{ByState: map[State]int{}, Consumers: map[State]int{}, Shares: map[State]int{}}
+	c := Counts{
+		ByState:   map[State]int{},
+		Consumers: map[State]int{},
+		Shares:    map[State]int{},
+		Streams:   map[State]int{},
+	}
 	byType := map[groupType]map[State]int{
 		groupTypeClassic:  c.ByState,
 		groupTypeConsumer: c.Consumers,
 		groupTypeShare:    c.Shares,
+		groupTypeStreams:  c.Streams,
 	}
 	for _, g := range gs.byID { // order does not matter: they are counted
 		if !g.isVisible() {

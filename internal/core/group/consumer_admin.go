@@ -48,13 +48,19 @@ func (c *consumerGroup) checkCommit(commit *Commit, o CommitOffset) errcode.Code
 	if !owned {
 		assignedEpoch, owned = m.revoking.epochOf(o.Topic, o.Partition.Partition)
 	}
-	if owned && commit.Generation < m.epoch && commit.Generation >= assignedEpoch {
+	if owned && commit.isFromOwnerSince(assignedEpoch, m.epoch) {
 		return errcode.None
 	}
 	if !commit.acceptsGroupErrors() {
 		return errcode.IllegalGeneration
 	}
 	return m.staleEpochCode()
+}
+
+// isFromOwnerSince reports whether the commit's epoch is an earlier one of a member, in which the
+// member already owned what it commits.
+func (c *Commit) isFromOwnerSince(assignedEpoch, memberEpoch int32) bool {
+	return c.Generation >= assignedEpoch && c.Generation < memberEpoch
 }
 
 // staleEpochCode returns the error code for a stale epoch in the member's protocol.

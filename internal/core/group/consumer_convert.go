@@ -91,7 +91,7 @@ func (op *consumerOp) awaitRevocation(m *consumer) {
 
 // deleteClassicGroup writes the classic group's tombstone. Members that are blocked in JoinGroup or
 // SyncGroup are told to rejoin, and then find the consumer group.
-func (op *consumerOp) deleteClassicGroup() {
+func (op *groupOp) deleteClassicGroup() {
 	classic := op.classicOp()
 	for _, m := range classic.members {
 		classic.respondToJoin(m, &kmsg.JoinGroupResponse{

@@ -79,8 +79,9 @@ func (op *consumerOp) ensureConsumerGroup(joins bool) *rejection {
 	switch {
 	case op.hasConsumerRecords():
 		return nil
-	case op.shareGroup() != nil:
-		return rejectf(errcode.GroupIDNotFound, "group %s is a share group, not a consumer group", op.id)
+	case op.shareGroup() != nil || op.streamsGroup() != nil:
+		return rejectf(errcode.GroupIDNotFound, "group %s is a %s group, not a consumer group",
+			op.id, op.membership().groupType())
 	case !joins:
 		return rejectf(errcode.GroupIDNotFound, "consumer group %s not found", op.id)
 	case len(op.classicGroup.members) > 0:

@@ -56,6 +56,14 @@
 // initializes before it assigns the partition, and resets or deletes for an administrator
 // (share_tasks.go).
 //
+// # Streams groups
+//
+// A streams group (streamsGroup, KIP-1071) has the epochs of a consumer group, but assigns the tasks
+// of a topology (package topology) as active, standby and warm-up copies. A task is active on one
+// member, and a process has one copy of it at most (streams_reconcile.go). A task with state moves
+// in two assignments: the first gives its future owner a warm-up copy, and the second follows when
+// that copy has caught up (streams_warmup.go).
+//
 // # Offsets
 //
 // Committed offsets belong to the group regardless of its protocol. Transactional offset commits

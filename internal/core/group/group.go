@@ -45,6 +45,8 @@ type group struct {
 	sharePartitions sharePartitions // empty unless the ID is or was that of a share group
 	shareTasks      shareTasks
 
+	streams streamsRuntime // what a streams group does not persist
+
 	rebalance *activeRebalance // what operators are told about the rebalance in progress, or nil
 
 	timer rsm.QueueEntry

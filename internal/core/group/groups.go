@@ -10,7 +10,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// ConfigLookup returns the timeouts and intervals of a consumer group or share group, including the
+// ConfigLookup returns the timeouts and intervals of a consumer, share or streams group, including the
 // overrides that are set for it in the cluster metadata.
 type ConfigLookup func(cluster *metadata.Image, group string, groupType config.GroupType) config.Group
 
@@ -100,6 +100,9 @@ func (gs *Groups) Replay(at moldau.Offset, r Record) {
 	case *ShareGroupRecord:
 		gs.saveMembership(at, g)
 		g.replayShareRecord(r)
+	case *StreamsGroupRecord:
+		gs.saveMembership(at, g)
+		g.replayStreamsRecord(r)
 	case *OffsetCommitRecord:
 		before := g.view()
 		switch {

@@ -16,6 +16,7 @@ const (
 	groupTypeClassic  groupType = "classic"
 	groupTypeConsumer groupType = "consumer"
 	groupTypeShare    groupType = "share"
+	groupTypeStreams  groupType = "streams"
 )
 
 // membership is the part of a group that depends on its type. Every type implements it. Listing,
@@ -74,6 +75,7 @@ type heartbeatMembership interface {
 var (
 	_ classicProtocol = (*classicGroup)(nil)
 	_ classicProtocol = (*consumerGroup)(nil)
+	_ classicProtocol = (*streamsGroup)(nil)
 )
 
 // membership returns the group's current membership. A group is classic unless the log has records

@@ -305,7 +305,7 @@ func (gs *Groups) DeleteOffsets(now time.Time, to rsm.Ticket, id string, partiti
 			return
 		case op.membership().groupState() == Empty:
 			subscribed, all = nil, true
-		case protocol != consumerProtocolType:
+		case protocol != consumerProtocolType && op.streamsGroup() == nil:
 			op.reply(to, DeleteOffsetsResult{Code: errcode.NonEmptyGroup})
 			return
 		}

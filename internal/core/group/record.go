@@ -13,7 +13,7 @@ import (
 )
 
 // Record is a record of __consumer_offsets: a *GroupMetadataRecord, *ConsumerGroupRecord,
-// *ShareGroupRecord, *OffsetCommitRecord or *TxnMarker.
+// *ShareGroupRecord, *StreamsGroupRecord, *OffsetCommitRecord or *TxnMarker.
 type Record interface {
 	// Group returns the ID of the group that the record belongs to.
 	Group() string
@@ -39,6 +39,15 @@ type ConsumerGroupRecord struct {
 // ShareGroupRecord holds one part of a share group's state, selected by Kind. Member is the member
 // ID, for kinds that have one. A nil Value is a tombstone.
 type ShareGroupRecord struct {
+	ID     string
+	Kind   schema.GroupKind
+	Member string
+	Value  schema.GroupValue
+}
+
+// StreamsGroupRecord holds one part of a streams group's state, selected by Kind. Member is the
+// member ID, for kinds that have one. A nil Value is a tombstone.
+type StreamsGroupRecord struct {
 	ID     string
 	Kind   schema.GroupKind
 	Member string
@@ -86,6 +95,9 @@ func (r *ConsumerGroupRecord) Group() string { return r.ID }
 
 // Group implements Record.
 func (r *ShareGroupRecord) Group() string { return r.ID }
+
+// Group implements Record.
+func (r *StreamsGroupRecord) Group() string { return r.ID }
 
 // Group implements Record.
 func (c *OffsetCommitRecord) Group() string { return c.ID }
@@ -155,6 +167,19 @@ func (r *ShareGroupRecord) AppendValue(dst []byte) []byte {
 }
 
 // AppendKey implements rsm.Record.
+func (r *StreamsGroupRecord) AppendKey(dst []byte) []byte {
+	return schema.AppendGroupKey(dst, r.Kind, r.ID, r.Member)
+}
+
+// AppendValue implements rsm.Record.
+func (r *StreamsGroupRecord) AppendValue(dst []byte) []byte {
+	if r.Value == nil {
+		return dst
+	}
+	return schema.AppendGroupValue(dst, r.Value)
+}
+
+// AppendKey implements rsm.Record.
 func (c *OffsetCommitRecord) AppendKey(dst []byte) []byte {
 	k := kmsg.OffsetCommitKey{
 		Version:   offsetKeyVersion,
@@ -204,6 +229,9 @@ func decodeHeartbeatGroupRecord(key, value []byte) (Record, bool, error) {
 		if err != nil {
 			return nil, false, fmt.Errorf("group %q, %q: %w", group, name, err)
 		}
+	}
+	if kind.IsStreams() {
+		return &StreamsGroupRecord{ID: group, Kind: kind, Member: name, Value: v}, true, nil
 	}
 	if kind.IsShare() {
 		return &ShareGroupRecord{ID: group, Kind: kind, Member: name, Value: v}, true, nil

@@ -146,6 +146,15 @@ var requiredPermissions = map[wire.Key]struct {
 	wire.ShareGroupDescribe: {func() kmsg.Request {
 		return &kmsg.ShareGroupDescribeRequest{GroupIDs: []string{"g"}}
 	}, groupAction(access.Describe)},
+	wire.StreamsGroupHeartbeat: {func() kmsg.Request {
+		return &kmsg.StreamsGroupHeartbeatRequest{Group: "g", MemberID: "m", MemberEpoch: 1}
+	}, groupAction(access.Read)},
+	wire.StreamsGroupDescribe: {func() kmsg.Request {
+		return &kmsg.StreamsGroupDescribeRequest{Groups: []string{"g"}}
+	}, groupAction(access.Describe)},
+	wire.StreamsGroupTopologyDescriptionUpdate: {func() kmsg.Request {
+		return &kmsg.StreamsGroupTopologyDescriptionUpdateRequest{Group: "g", MemberID: "m"}
+	}, groupAction(access.Read)},
 	wire.ShareFetch: {func() kmsg.Request {
 		return &kmsg.ShareFetchRequest{GroupID: new("g"), MemberID: new("m")}
 	}, groupAction(access.Read)},

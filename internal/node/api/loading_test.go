@@ -26,7 +26,8 @@ func TestErrorCodesWhileCoordinatorsLoad(t *testing.T) {
 			wire.ConsumerGroupDescribe, wire.InitProducerID, wire.AddPartitionsToTxn, wire.AddOffsetsToTxn, wire.EndTxn,
 			wire.TxnOffsetCommit, wire.DescribeTransactions, wire.ListTransactions, wire.ShareGroupHeartbeat,
 			wire.ShareGroupDescribe, wire.DescribeShareGroupOffsets, wire.AlterShareGroupOffsets,
-			wire.DeleteShareGroupOffsets,
+			wire.DeleteShareGroupOffsets, wire.StreamsGroupHeartbeat, wire.StreamsGroupDescribe,
+			wire.StreamsGroupTopologyDescriptionUpdate,
 		}
 		for _, key := range keys {
 			req := requiredPermissions[key].request()

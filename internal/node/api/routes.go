@@ -530,6 +530,18 @@ var routes = [...]Route{
 		handle:     asyncHandler(readShareGroupStateSummary),
 	},
 	{
+		Key:        wire.StreamsGroupHeartbeat,
+		Advertised: wire.Range{Min: 0, Max: 1},
+		On:         onBroker,
+		handle:     asyncHandler(streamsGroupHeartbeat),
+	},
+	{
+		Key:        wire.StreamsGroupDescribe,
+		Advertised: wire.Range{Min: 0, Max: 1},
+		On:         onBroker,
+		handle:     asyncHandler(streamsGroupDescribe),
+	},
+	{
 		Key:        wire.DescribeShareGroupOffsets,
 		Advertised: wire.Range{Min: 0, Max: 1},
 		On:         onBroker,
@@ -546,6 +558,12 @@ var routes = [...]Route{
 		Advertised: wire.Range{Min: 0, Max: 0},
 		On:         onBroker,
 		handle:     asyncHandler(deleteShareGroupOffsets),
+	},
+	{
+		Key:        wire.StreamsGroupTopologyDescriptionUpdate,
+		Advertised: wire.Range{Min: 0, Max: 0},
+		On:         onBroker,
+		handle:     asyncHandler(streamsGroupTopologyDescriptionUpdate),
 	},
 	{
 		Key:        wire.UnregisterController,

@@ -22,6 +22,7 @@ type groupSnapshot struct {
 	classic     map[group.State]int
 	consumer    map[group.State]int // groups with the protocol of KIP-848
 	share       map[group.State]int
+	streams     map[group.State]int
 	offsets     int              // committed
 	positions   []group.Position // the committed offset of each group and partition, in any order
 	coordinator rsm.Stats
@@ -38,6 +39,7 @@ func (m groupMetrics) collect() groupSnapshot {
 		classic:  make(map[group.State]int),
 		consumer: make(map[group.State]int),
 		share:    make(map[group.State]int),
+		streams:  make(map[group.State]int),
 	}
 	g.coordinator = m.b.groups.Stats()
 	m.b.groups.Each(func(_ int32, machine *group.Groups) {
@@ -51,6 +53,9 @@ func (m groupMetrics) collect() groupSnapshot {
 		for state, n := range c.Shares {
 			g.share[state] += n
 		}
+		for state, n := range c.Streams {
+			g.streams[state] += n
+		}
 		g.offsets += c.Offsets
 		g.positions = machine.AppendPositions(g.positions)
 	})
@@ -63,8 +68,9 @@ func (g groupSnapshot) write(w *metric.Writer) {
 	classic := countGroups(g.classic)
 	consumer := countGroups(g.consumer)
 	share := countGroups(g.share)
+	streams := countGroups(g.streams)
 	const prefix = "kafka_coordinator_group_groupmetadatamanager_"
-	w.IntGauge(prefix+"numgroups", "Groups that this broker coordinates", classic+consumer+share)
+	w.IntGauge(prefix+"numgroups", "Groups that this broker coordinates", classic+consumer+share+streams)
 	w.IntGauge(prefix+"numoffsets", "Committed offsets stored for the groups that this broker coordinates", g.offsets)
 	w.IntGauge("moldau_group_regex_resolutions_pending",
 		"Regex subscriptions that are being resolved in the background, running or waiting", g.pendingRegexes)
@@ -82,12 +88,19 @@ func (g groupSnapshot) write(w *metric.Writer) {
 	w.IntGauge(counts+"group_count", "Groups by rebalance protocol", classic, "protocol", "classic")
 	w.IntGauge(counts+"group_count", "Groups by rebalance protocol", consumer, "protocol", "consumer")
 	w.IntGauge(counts+"group_count", "Groups by rebalance protocol", share, "protocol", "share")
+	w.IntGauge(counts+"group_count", "Groups by rebalance protocol", streams, "protocol", "streams")
 	for _, state := range [...]group.State{group.Empty, group.Assigning, group.Reconciling, group.Stable, group.Dead} {
 		w.IntGauge(counts+"consumer_group_count", "Consumer groups (KIP-848) by state", g.consumer[state],
 			"state", strings.ToLower(string(state)))
 	}
 	for _, state := range [...]group.State{group.Empty, group.Stable, group.Dead} {
 		w.IntGauge(counts+"share_group_count", "Share groups by state", g.share[state],
+			"state", strings.ToLower(string(state)))
+	}
+	for _, state := range [...]group.State{
+		group.Empty, group.NotReady, group.Assigning, group.Reconciling, group.Stable, group.Dead,
+	} {
+		w.IntGauge(counts+"streams_group_count", "Streams groups (KIP-1071) by state", g.streams[state],
 			"state", strings.ToLower(string(state)))
 	}
 	coordinator.WriteStats(w, "group", counts+"num_partitions", ident.OffsetsTopic, g.coordinator)

@@ -116,6 +116,7 @@ type Groups struct {
 	OffsetsCodec           int32 // compression codec ID for __consumer_offsets
 	Consumers              Consumers
 	Shares                 Shares // limits of share groups (KIP-932)
+	Streams                Streams
 }
 
 // Transactions configures the transaction coordinator.
@@ -292,6 +293,7 @@ func (r *reader) readCoordinators(b *Broker) {
 		OffsetsCodec:           r.i32("offsets.topic.compression.codec"),
 		Consumers:              r.consumers(),
 		Shares:                 r.shares(),
+		Streams:                r.streams(),
 	}
 	if c := b.Groups.OffsetsCodec; c < 0 || c > 4 {
 		r.fail("offsets.topic.compression.codec is %d: choose 0 (none), 1 (gzip), 2 (snappy), 3 (lz4) or 4 (zstd)", c)

@@ -71,6 +71,28 @@ func (r *reader) shares() Shares {
 	}
 }
 
+// Streams configures streams groups (KIP-1071).
+type Streams struct {
+	Enabled    bool
+	MembersMax int // of one group
+}
+
+// StreamsAssignor is the name of the only task assignor.
+const StreamsAssignor = "sticky"
+
+func (r *reader) streams() Streams {
+	const class = "org.apache.kafka.coordinator.group.streams.assignor.StickyTaskAssignor"
+	for _, name := range r.list("group.streams.assignors") {
+		if name != StreamsAssignor && name != class {
+			r.fail("group.streams.assignors: unknown assignor %q; use sticky", abbreviate(name))
+		}
+	}
+	return Streams{
+		Enabled:    slices.Contains(r.list("group.coordinator.rebalance.protocols"), "streams"),
+		MembersMax: int(r.i32("group.streams.max.size")),
+	}
+}
+
 // GroupType is the prefix of the group configs of one type of group.
 type GroupType string
 
@@ -78,6 +100,7 @@ type GroupType string
 const (
 	ConsumerGroup GroupType = "consumer"
 	ShareGroup    GroupType = "share"
+	StreamsGroup  GroupType = "streams"
 )
 
 // Group holds the per-group configs of the group coordinator.
@@ -85,6 +108,18 @@ type Group struct {
 	SessionTimeout     time.Duration
 	HeartbeatInterval  time.Duration // sent to members in heartbeat responses
 	AssignmentInterval time.Duration // minimum time between assignments
+	Tasks              *Tasks        // nil unless the group is a streams group
+}
+
+// Tasks configures how a streams group assigns its tasks.
+type Tasks struct {
+	InitialDelay   time.Duration // before the first assignment of a group that was empty
+	Standbys       int           // per stateful task
+	RackTags       []string      // keys of the client tags in which the copies of a task should differ
+	WarmupsMax     int           // in the whole group
+	WarmupTimeout  time.Duration // for which a warm-up may fail to reduce its lag
+	AcceptableLag  int64         // in offsets, summed over the changelogs of a task
+	OffsetInterval time.Duration // between a member's reports of its task offsets
 }
 
 // ResolveGroup builds the configuration of a group of the given type from its overrides
@@ -104,9 +139,32 @@ func ResolveGroup(l Layers, groupType GroupType) Group {
 		highest := bounds.ms("group." + prefix + "max." + setting)
 		return min(max(value, lowest), highest)
 	}
-	return Group{
+	g := Group{
 		SessionTimeout:     bounded("session.timeout.ms"),
 		HeartbeatInterval:  bounded("heartbeat.interval.ms"),
 		AssignmentInterval: bounded("assignment.interval.ms"),
+	}
+	if groupType == StreamsGroup {
+		g.Tasks = resolveTasks(&r, &bounds)
+	}
+	return g
+}
+
+func resolveTasks(r, bounds *reader) *Tasks {
+	count := func(setting string) int {
+		key := "streams.num." + setting
+		if _, set := r.layers.Resource[key]; !set {
+			return int(r.i32(key))
+		}
+		return int(min(r.i32(key), bounds.i32("group.streams.max."+setting)))
+	}
+	return &Tasks{
+		InitialDelay:   r.ms("streams.initial.rebalance.delay.ms"),
+		Standbys:       count("standby.replicas"),
+		RackTags:       r.list("streams.rack.aware.assignment.tags"),
+		WarmupsMax:     count("warmup.replicas"),
+		WarmupTimeout:  r.ms("moldau.streams.warmup.timeout.ms"),
+		AcceptableLag:  r.i64("streams.acceptable.recovery.lag"),
+		OffsetInterval: r.ms("streams.task.offset.interval.ms"),
 	}
 }

@@ -24,17 +24,17 @@ var hiddenKeys = []keyDef{
 	{"group.share.persister.class.name", TypeString,
 		"org.apache.kafka.server.share.persister.DefaultStatePersister", anyValue, static, noEffect,
 		"Java class that stores the state of share groups; Java plug-ins are not loaded."},
-	{"group.streams.acceptable.recovery.lag", TypeLong, "10000", atLeast(0), static, noEffect,
+	{"group.streams.acceptable.recovery.lag", TypeLong, "10000", atLeast(0), static, implemented,
 		"Maximum changelog lag, in offsets, with which a member of a streams group can take over a task."},
 	{"group.streams.assignor.offload.enable", TypeBoolean, "true", anyValue, clusterWide, noEffect,
 		"Whether the assignments of streams groups are computed on a background thread."},
-	{"group.streams.max.warmup.replicas", TypeInt, "20", atLeast(0), static, noEffect,
+	{"group.streams.max.warmup.replicas", TypeInt, "20", atLeast(0), static, implemented,
 		"Maximum number of warm-up replicas that a streams group may set."},
-	{"group.streams.min.task.offset.interval.ms", TypeInt, "15000", atLeast(1), static, noEffect,
+	{"group.streams.min.task.offset.interval.ms", TypeInt, "15000", atLeast(1), static, implemented,
 		"Minimum task offset interval that a streams group may set, in milliseconds."},
-	{"group.streams.num.warmup.replicas", TypeInt, "2", atLeast(0), static, noEffect,
+	{"group.streams.num.warmup.replicas", TypeInt, "2", atLeast(0), static, implemented,
 		"Number of warm-up replicas that a streams group may have at a time."},
-	{"group.streams.task.offset.interval.ms", TypeInt, "60000", atLeast(1), static, noEffect,
+	{"group.streams.task.offset.interval.ms", TypeInt, "60000", atLeast(1), static, implemented,
 		"Interval between reports of a member's task offsets, in milliseconds."},
 	{"internal.metadata.delete.delay.millis", TypeLong, "60000", anyValue, static, noEffect,
 		"Delay before the file of a deleted metadata segment is removed, in milliseconds."},
@@ -73,4 +73,15 @@ var hiddenKeys = []keyDef{
 		"Whether unreleased API versions are advertised."},
 	{"unstable.feature.versions.enable", TypeBoolean, "false", anyValue, static, noEffect,
 		"Whether unreleased feature levels may be enabled."},
+}
+
+// hiddenGroupKeys are Kafka's internal group keys.
+var hiddenGroupKeys = []keyDef{
+	// Name, type, default, valid values, how it can be changed, whether it has an effect, and description.
+	{"streams.acceptable.recovery.lag", TypeLong, "10000", atLeast(0), clusterWide, implemented,
+		"Maximum changelog lag, in offsets, with which a member of this streams group can take over a task."},
+	{"streams.num.warmup.replicas", TypeInt, "2", atLeast(0), clusterWide, implemented,
+		"Number of warm-up tasks that this streams group may have at a time; 0 moves tasks without a warm-up."},
+	{"streams.task.offset.interval.ms", TypeInt, "60000", atLeast(1), clusterWide, implemented,
+		"Interval at which the members of this streams group report their task offsets, in milliseconds."},
 }

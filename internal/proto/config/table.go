@@ -38,7 +38,7 @@ var tables = map[Scope]table{
 		slices.Concat(logKeys, networkKeys, securityKeys, authorizationKeys, clusterKeys,
 			groupCoordinatorKeys, tierKeys), hiddenKeys),
 	ScopeTopic:         newTable(ScopeTopic, topicKeys, nil /* hidden */),
-	ScopeGroup:         newTable(ScopeGroup, groupKeys, nil /* hidden */),
+	ScopeGroup:         newTable(ScopeGroup, groupKeys, hiddenGroupKeys),
 	ScopeClientMetrics: newTable(ScopeClientMetrics, clientMetricsKeys, nil /* hidden */),
 }
 

@@ -34,7 +34,8 @@ const (
 func (k GroupKind) hasName() bool {
 	switch k {
 	case ConsumerMemberKind, TargetAssignmentKind, CurrentAssignmentKind, RegularExpressionKind,
-		ShareMemberKind, ShareTargetKind, ShareAssignmentKind:
+		ShareMemberKind, ShareTargetKind, ShareAssignmentKind,
+		StreamsMemberKind, StreamsTargetKind, StreamsAssignmentKind:
 		return true
 	}
 	return false
@@ -45,7 +46,7 @@ func (k GroupKind) Name() string {
 	return strings.TrimPrefix(fmt.Sprintf("%T", newGroupValue(k)), "*schema.")
 }
 
-// GroupValue is the value of a record of a consumer group or share group: a pointer to a struct. Its
+// GroupValue is the value of a record of a consumer, share or streams group: a pointer to a struct. Its
 // fields method both reads and writes it, depending on the codec. There, a tagged field is given by
 // its number, whether it is written, and its encoding.
 type GroupValue interface {
@@ -72,6 +73,9 @@ func newGroupValue(kind GroupKind) GroupValue {
 	case RegularExpressionKind:
 		return new(RegularExpression)
 	}
+	if kind.IsStreams() {
+		return newStreamsGroupValue(kind)
+	}
 	return newShareGroupValue(kind)
 }
 
@@ -92,7 +96,7 @@ func appendString16(dst []byte, s string) []byte {
 }
 
 // DecodeGroupKey decodes a record key. known is false, without an error, if it is not the key of a
-// record of a consumer group or share group.
+// record of a consumer, share or streams group.
 func DecodeGroupKey(key []byte) (kind GroupKind, group, name string, known bool, err error) {
 	c := codec{buf: key}
 	c.int16((*int16)(&kind))

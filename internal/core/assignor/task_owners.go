@@ -1,0 +1,139 @@
+package assignor
+
+import (
+	"cmp"
+	"slices"
+)
+
+// chooseOwners adds an owner for each of the tasks to owners. It balances their sum with the tasks
+// of earlier calls.
+func (p *taskPlacement) chooseOwners(tasks []Task, owners map[Task]*worker) {
+	p.owned += len(tasks)
+	q := newTaskQuota(p)
+	// A thread keeps its lowest partitions, so it gives up tasks of all subtopologies alike.
+	byPartition := slices.Clone(tasks)
+	slices.SortStableFunc(byPartition, func(a, b Task) int { return cmp.Compare(a.Partition, b.Partition) })
+	choose := func(order []Task, candidates func(Task) []*worker) {
+		for _, t := range order {
+			if owners[t] != nil {
+				continue
+			}
+			if w := q.leastLoaded(candidates(t)); w != nil {
+				owners[t] = w
+				q.add(w)
+			}
+		}
+	}
+	// The owners that an earlier run has chosen come first, so that its moves are completed.
+	choose(byPartition, func(t Task) []*worker { return p.formerHolders(t, Warmup) })
+	choose(byPartition, func(t Task) []*worker { return p.formerHolders(t, Active) })
+	choose(byPartition, func(t Task) []*worker { return siblingsOf(p.formerHolders(t, Active)) })
+	choose(byPartition, func(t Task) []*worker { return p.formerHolders(t, Standby) })
+	choose(byPartition, func(t Task) []*worker { return p.mostRecentState(t) })
+	choose(byPartition, func(t Task) []*worker { return siblingsOf(p.before[t]) })
+	choose(tasks, func(Task) []*worker { return p.workers }) // spreads each subtopology
+}
+
+// formerHolders returns the threads that had a copy of the task in the given role.
+func (p *taskPlacement) formerHolders(t Task, role Role) (holders []*worker) {
+	for _, w := range p.before[t] {
+		if w.Owned[t] == role {
+			holders = append(holders, w)
+		}
+	}
+	return holders
+}
+
+// mostRecentState returns the threads of the process that has the most state of the task.
+func (p *taskPlacement) mostRecentState(t Task) []*worker {
+	if len(p.before[t]) == 0 {
+		return nil
+	}
+	return slices.MaxFunc(p.before[t], func(a, b *worker) int { return compareState(t, a, b) }).process.workers
+}
+
+// siblingsOf returns all threads of the processes of the given threads.
+func siblingsOf(workers []*worker) (siblings []*worker) {
+	seen := map[*process]bool{}
+	for _, w := range workers {
+		if !seen[w.process] {
+			seen[w.process] = true
+			siblings = append(siblings, w.process.workers...)
+		}
+	}
+	return siblings
+}
+
+// taskQuota keeps each thread and each process within one task of its exact share. Every thread may
+// own base tasks. The remaining tasks are extras, of which a thread may own one. A process has a
+// right to its share of the extras, rounded down, and rounding leaves some that are spare.
+type taskQuota struct {
+	threads, base, extras int
+	spare                 int
+	extrasOwned           map[*process]int
+}
+
+func newTaskQuota(p *taskPlacement) *taskQuota {
+	threads := len(p.workers)
+	q := &taskQuota{
+		threads:     threads,
+		base:        p.owned / threads,
+		extras:      p.owned % threads,
+		extrasOwned: map[*process]int{},
+	}
+	q.spare = q.extras
+	for _, w := range p.workers {
+		q.extrasOwned[w.process] += max(0, w.owned-q.base)
+	}
+	for _, pr := range p.processes {
+		reserved, _ := q.shareOfExtras(pr)
+		q.spare -= max(reserved, q.extrasOwned[pr])
+	}
+	return q
+}
+
+// shareOfExtras returns a process's share of the extras, rounded down and up.
+func (q *taskQuota) shareOfExtras(pr *process) (least, most int) {
+	share := q.extras * len(pr.workers)
+	return share / q.threads, (share + q.threads - 1) / q.threads
+}
+
+func (q *taskQuota) hasRoom(w *worker) bool {
+	if w.owned != q.base {
+		return w.owned < q.base
+	}
+	least, most := q.shareOfExtras(w.process)
+	owned := q.extrasOwned[w.process]
+	return owned < least || (owned < most && q.spare > 0)
+}
+
+func (q *taskQuota) add(w *worker) {
+	w.owned++
+	w.process.owned++
+	if w.owned <= q.base {
+		return
+	}
+	q.extrasOwned[w.process]++
+	if least, _ := q.shareOfExtras(w.process); q.extrasOwned[w.process] > least {
+		q.spare--
+	}
+}
+
+// leastLoaded returns the candidate with room that owns the fewest tasks, or nil.
+func (q *taskQuota) leastLoaded(candidates []*worker) (best *worker) {
+	for _, w := range candidates {
+		isLighter := best == nil || w.compareOwned(best) < 0
+		if isLighter && q.hasRoom(w) {
+			best = w
+		}
+	}
+	return best
+}
+
+// compareOwned orders threads by the tasks that they own, and then by those per thread of their
+// processes.
+func (w *worker) compareOwned(other *worker) int {
+	return cmp.Or(
+		cmp.Compare(w.owned, other.owned),
+		cmp.Compare(w.process.owned*len(other.process.workers), other.process.owned*len(w.process.workers)))
+}
