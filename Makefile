@@ -44,7 +44,7 @@ MAIN_TEST = GOFLAGS='$(TEST_GOFLAGS)' GOGC=400 GOMEMLIMIT=3GiB $(TEST)
 PACKAGES := ./streams ./internal/node/broker ./...
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo lint check test test-interop test-registry test-rest test-s3 test-flights test-keycloak test-deploy test-mirror test-integrations test-postgres test-postgres-newest test-debezium test-console release race bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
+.PHONY: help build demo lint check test test-interop test-registry test-rest test-s3 test-flights test-keycloak test-deploy test-mirror test-integrations test-postgres test-postgres-newest test-debezium test-streams-groups test-console release race bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -103,6 +103,9 @@ test-keycloak: ## test OAUTHBEARER with tokens from Keycloak
 
 test-deploy: ## test the image and deploy/ in namespaces, with Docker and Kubernetes (needs Debian, root and micromamba)
 	cd test && CGO_ENABLED=0 MOLDAU_TEST_DEPLOY=1 $(GO) test -v -count=1 -timeout 1h ./deploy
+
+test-streams-groups: ## count with Kafka Streams and group.protocol=streams while 30 processes are killed
+	cd test && MOLDAU_TEST_STREAMS_KILLS=30 $(GO) test -v -count=1 -timeout 1h ./streamsgroups
 
 test-mirror: ## follow the guide for moving from Apache Kafka with MirrorMaker 2
 	cd test && MOLDAU_TEST_MIRROR=1 $(GO) test -v -count=1 -run '^TestMirrorMaker$$' ./migration

@@ -162,6 +162,7 @@ func scriptAuthorization(r *runner) {
 	m.recordRequests(w)
 	m.topicRequests(w)
 	m.shareRequests()
+	m.streamsRequests()
 	if *record {
 		return // Apache Kafka has more APIs
 	}

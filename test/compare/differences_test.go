@@ -45,13 +45,13 @@ const reasonOldVersions = "the versions that Kafka 4.0 removed (KIP-896) are ser
 // the test.
 var intended = []difference{
 	// Features that are not implemented yet.
-	{kmsg.ApiVersions, "", `ApiKeys\[(64|67|8[89]|93)\]`, "", "nothing",
-		"streams groups and separate controllers are not implemented yet, so their APIs are not advertised"},
-	{kmsg.ApiVersions, "", `FinalizedFeatures\[(streams|eligible.leader.replicas)\.version\]`, "", "nothing",
-		"streams groups are not implemented (X-58); eligible leader replicas are always on and have no feature level"},
+	{kmsg.ApiVersions, "", `ApiKeys\[(64|67)\]`, "", "nothing",
+		"the requests of controllers are not advertised to clients"},
+	{kmsg.ApiVersions, "", `FinalizedFeatures\[eligible.leader.replicas\.version\]`, "", "nothing",
+		"eligible leader replicas are always on and have no feature level"},
 	{kmsg.ApiVersions, "", `(Finalized|Supported)Features\[moldau\.version\]`, "nothing", "",
 		"Moldau's own feature level"},
-	{kmsg.ApiVersions, "", `SupportedFeatures\[(streams|eligible.leader.replicas)\.version\]`, "", "nothing",
+	{kmsg.ApiVersions, "", `SupportedFeatures\[eligible.leader.replicas\.version\]`, "", "nothing",
 		"a feature that cannot be enabled is not listed as supported"},
 	{kmsg.FindCoordinator,
 		"coordinators: coordinator (of type (group|transaction)|without a type|of an empty group|of a bad share key)",

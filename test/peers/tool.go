@@ -40,6 +40,7 @@ var toolClasses = map[string]string{
 	"kafka-client-metrics":      "org.apache.kafka.tools.ClientMetricsCommand",
 	"kafka-features":            "org.apache.kafka.tools.FeatureCommand",
 
+	"kafka-streams-groups":         "org.apache.kafka.tools.streams.StreamsGroupCommand",
 	"kafka-share-groups":           "org.apache.kafka.tools.consumer.group.ShareGroupCommand",
 	"kafka-console-share-consumer": "org.apache.kafka.tools.consumer.ConsoleShareConsumer",
 }

@@ -129,6 +129,7 @@ func newHarness(t rapid.TB) *harness {
 		RegexRefreshInterval: 10 * time.Minute,
 	}
 	s.cfg.Shares.MembersMax = 3
+	s.cfg.Streams.MembersMax = 100
 	s.m = New(s.cfg, s.lookupConfig)
 	s.m.Loaded(s.now)
 	return s
@@ -594,6 +595,7 @@ func (h *harness) formatPersistentState(g *group, generation bool) string {
 		out.WriteString(h.formatConsumerGroup(g.consumerGroup()))
 	}
 	out.WriteString(formatShareGroup(g))
+	out.WriteString(formatStreamsGroup(g.streamsGroup()))
 	if c := g.classicGroup; generation && c.persisted {
 		fmt.Fprintf(&out, "%s %d %s %q %q\n", c.state, c.generation, c.protocolType, c.protocol, c.leader)
 		for _, m := range c.members {
