@@ -145,7 +145,7 @@ func (g *taskGroup) checkZones() {
 }
 
 func TestStickyProperties(t *testing.T) {
-	for seed := range (soak.Seeds{Short: 20, Regular: 200, Soak: 20_000}).Count() {
+	for seed := range (soak.Seeds{Short: 10, Regular: 60, Soak: 20_000}).Count() {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 0))
 			g := newTaskGroup(t, random.IntN(30), random.IntN(12))

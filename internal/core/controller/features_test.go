@@ -23,6 +23,7 @@ func TestUpgrade(t *testing.T) {
 		{Name: transactionVersionFeature, Level: transactionVersion},
 		{Name: groupVersionFeature, Level: groupVersion},
 		{Name: metadata.ShareVersionFeature, Level: shareVersion},
+		{Name: metadata.StreamsVersionFeature, Level: streamsVersion},
 		{Name: MetadataVersionFeature, Level: 30}, // unchanged, so that the older program can still start
 	} {
 		if level := upgraded.Feature(f.Name); level != f.Level {

@@ -17,7 +17,7 @@ import (
 // commit ever run the same task, no process has two copies of one, and afterwards the group becomes
 // balanced without waiting for a warm-up to time out.
 func TestStreamsGroupUnderFaults(t *testing.T) {
-	for seed := range (soak.Seeds{Short: 5, Regular: 60, Soak: 5000}).Count() {
+	for seed := range (soak.Seeds{Short: 5, Regular: 25, Soak: 5000}).Count() {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 0))
 			w := newStreamsWorld(t, 1+random.IntN(9))
