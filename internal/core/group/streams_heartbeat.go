@@ -115,8 +115,14 @@ func (m *streamsMember) hasMissedResponse(epoch int32, reported assignor.Tasks) 
 	return true
 }
 
+// memberIDBytesMax limits a member ID, which is in the key of each of the member's records.
+const memberIDBytesMax = 255
+
 func (op *streamsOp) validateJoin(hb *StreamsHeartbeat) *rejection {
 	req := hb.Request
+	if len(req.MemberID) > memberIDBytesMax {
+		return rejectf(errcode.InvalidRequest, "the member ID has more than %d bytes", memberIDBytesMax)
+	}
 	var replaced *streamsMember
 	if req.InstanceID != nil {
 		replaced = op.working.staticMember(*req.InstanceID)
@@ -174,7 +180,7 @@ func (op *streamsOp) prepareJoin(hb *StreamsHeartbeat) (changed bool) {
 	}
 	mayChangeTopology := op.working.topology == nil || !op.working.isRunning()
 	if mayChangeTopology && (op.working.topology == nil || !op.working.topology.equals(hb.Topology)) {
-		op.replaceTopology(hb.Topology)
+		op.replaceTopology(hb.Topology, hb.Request.MemberID)
 		changed = true
 	}
 	if len(op.working.members) == 0 {
@@ -191,10 +197,15 @@ func (op *streamsOp) prepareJoin(hb *StreamsHeartbeat) (changed bool) {
 }
 
 // replaceTopology stores a new topology. It removes the remaining members, because their tasks
-// belong to the old one.
-func (op *streamsOp) replaceTopology(t *schema.StreamsTopology) {
+// belong to the old one. The joining member loses only its tasks: replaying its tombstone would
+// remove the session deadline that this heartbeat sets.
+func (op *streamsOp) replaceTopology(t *schema.StreamsTopology, joiningID string) {
 	for _, m := range op.working.sortedMembers() {
-		op.removeRecords(m.id)
+		if m.id == joiningID {
+			op.removeTasks(m.id)
+		} else {
+			op.removeRecords(m.id)
+		}
 	}
 	op.write(schema.StreamsTopologyKind, "" /* member */, t)
 	op.updateMetadata(func(g *schema.StreamsGroup) { g.WasReady = false })

@@ -206,9 +206,14 @@ func (op *streamsOp) removeMembers(ids []string) {
 
 // removeRecords writes the tombstones of a member.
 func (op *streamsOp) removeRecords(id string) {
+	op.removeTasks(id)
+	op.write(schema.StreamsMemberKind, id, nil /* tombstone */)
+}
+
+// removeTasks writes the tombstones of a member's assignment and target.
+func (op *streamsOp) removeTasks(id string) {
 	op.write(schema.StreamsAssignmentKind, id, nil /* tombstone */)
 	op.write(schema.StreamsTargetKind, id, nil /* tombstone */)
-	op.write(schema.StreamsMemberKind, id, nil /* tombstone */)
 }
 
 // deleteGroup writes tombstones for all records of an empty group except its offsets.

@@ -8,7 +8,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/core/assignor"
-	"github.com/moldau/moldau/internal/core/topology"
 	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
@@ -51,7 +50,9 @@ func (op *streamsOp) reportOf(id string) *taskReport {
 // After any error a client sends all fields, so one heartbeat gets a retriable one.
 func (op *streamsOp) requireTaskOffsets(m *streamsMember, req *kmsg.StreamsGroupHeartbeatRequest) *rejection {
 	report := op.reportOf(m.id)
-	isKnown := report.offsets != nil || req.TaskOffsets != nil
+	hasOffsets := report.offsets != nil || req.TaskOffsets != nil
+	hasEndOffsets := report.endOffsets != nil || req.TaskEndOffsets != nil
+	isKnown := hasOffsets && hasEndOffsets
 	if isKnown || report.wasAsked || req.Version == 0 || !m.hasWarmup() {
 		return nil
 	}
@@ -99,9 +100,9 @@ func (op *streamsOp) recordReport(m *streamsMember, req *kmsg.StreamsGroupHeartb
 // cannot make the group hold more.
 func (op *streamsOp) offsetsOf(list []kmsg.TaskOffset) map[assignor.Task]int64 {
 	offsets := map[assignor.Task]int64{}
+	taskCounts := op.layout().Tasks
 	for _, o := range list {
-		isTask := op.working.topology.inputs[o.SubtopologyID] != nil && o.Partition >= 0
-		if isTask && len(offsets) < topology.TasksMax {
+		if o.Partition >= 0 && o.Partition < taskCounts[o.SubtopologyID] {
 			offsets[assignor.Task{Subtopology: o.SubtopologyID, Partition: o.Partition}] = o.Offset
 		}
 	}

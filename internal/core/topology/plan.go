@@ -120,6 +120,7 @@ func highestCount(topics []string, counts map[string]int32) (highest int32) {
 // counts of the inputs.
 func (l *Layout) complete(t *schema.StreamsTopology, existing func(topic string) int32) error {
 	total := 0
+	targetBytes := 0
 	changelogCounts := map[string]int32{}
 	var changelogs []schema.InternalTopic
 	for i := range t.Subtopologies {
@@ -130,6 +131,7 @@ func (l *Layout) complete(t *schema.StreamsTopology, existing func(topic string)
 		tasks := highestCount(Inputs(s), l.Partitions)
 		l.Tasks[s.ID] = tasks
 		total += int(tasks)
+		targetBytes += int(tasks) * (len(s.ID) + taskOverheadBytes)
 		for _, topic := range s.Changelogs {
 			if l.Partitions[topic.Name] > 0 {
 				continue // a source topic serves as the changelog of its table
@@ -142,6 +144,10 @@ func (l *Layout) complete(t *schema.StreamsTopology, existing func(topic string)
 	}
 	if total > TasksMax {
 		return fmt.Errorf("the partitions of the topics result in %d tasks, more than %d", total, TasksMax)
+	}
+	if targetBytes > targetBytesMax {
+		return fmt.Errorf("the assignment of %d tasks could exceed %d bytes; use shorter subtopology IDs",
+			total, targetBytesMax)
 	}
 	for _, topic := range changelogs {
 		l.Partitions[topic.Name] = changelogCounts[topic.Name]

@@ -25,6 +25,10 @@ const (
 
 	subtopologiesMax = 1_000
 	idBytesMax       = 64
+
+	// In a target assignment, a task takes at most its subtopology's ID and taskOverheadBytes.
+	taskOverheadBytes = 7
+	targetBytesMax    = 192 << 10
 )
 
 // Check returns an error if the topology is too large or can never run (G-82).
@@ -63,6 +67,10 @@ func checkSubtopology(s *schema.Subtopology) error {
 	}
 	if len(s.Sources)+len(s.RepartitionSources) == 0 {
 		return errors.New("it reads no topic")
+	}
+	distinct := slices.Compact(slices.Sorted(slices.Values(s.Sources)))
+	if len(distinct) < len(s.Sources) {
+		return errors.New("it lists a source topic twice")
 	}
 	for _, topic := range s.Changelogs {
 		if topic.Partitions != 0 {
