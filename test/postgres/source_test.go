@@ -199,9 +199,6 @@ func testFrozenCopy(base *rig) {
 }
 
 func TestSourceWritesAvro(t *testing.T) {
-	if !isLongRun() {
-		t.Skip("run make test-postgres")
-	}
 	subject.SkipIfExternal(t)
 	t.Parallel()
 	broker, registry, _ := subject.StartWithHTTPAPIs(t)
