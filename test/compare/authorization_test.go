@@ -162,13 +162,13 @@ func scriptAuthorization(r *runner) {
 	m.recordRequests(w)
 	m.topicRequests(w)
 	m.shareRequests()
-	m.streamsRequests()
 	if *record {
 		return // Apache Kafka has more APIs
 	}
 	for _, api := range r.sendUnrecorded(0, kmsg.NewPtrApiVersionsRequest()).(*kmsg.ApiVersionsResponse).ApiKeys {
 		isLogin := api.ApiKey == kmsg.SASLHandshake.Int16() || api.ApiKey == kmsg.SASLAuthenticate.Int16()
-		if !m.sent[api.ApiKey] && !isLogin {
+		isStreams := strings.HasPrefix(kmsg.NameForKey(api.ApiKey), "StreamsGroup") // no responses are recorded
+		if !m.sent[api.ApiKey] && !isLogin && !isStreams {
 			r.Errorf("the authorization matrix does not send %s", kmsg.NameForKey(api.ApiKey))
 		}
 	}
