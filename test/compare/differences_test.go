@@ -44,9 +44,7 @@ const reasonOldVersions = "the versions that Kafka 4.0 removed (KIP-896) are ser
 // intended lists all intentional differences. An entry that no longer matches any deviation fails
 // the test.
 var intended = []difference{
-	// Features that are not implemented yet.
-	{kmsg.ApiVersions, "", `ApiKeys\[(64|67)\]`, "", "nothing",
-		"the requests of controllers are not advertised to clients"},
+	// Feature levels.
 	{kmsg.ApiVersions, "", `FinalizedFeatures\[eligible.leader.replicas\.version\]`, "", "nothing",
 		"eligible leader replicas are always on and have no feature level"},
 	{kmsg.ApiVersions, "", `(Finalized|Supported)Features\[moldau\.version\]`, "nothing", "",
