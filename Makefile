@@ -119,8 +119,10 @@ test-postgres: ## test the PostgreSQL connectors at full length, with 50 kills (
 test-debezium: ## compare the source's Debezium envelope with Debezium (needs PostgreSQL, Java and Maven)
 	cd test && MOLDAU_TEST_POSTGRES=1 $(GO) test -v -count=1 -run Debezium ./postgres
 
+# PostgreSQL refuses to run as root, and another user cannot enter the usual cache directory.
 test-postgres-newest: ## test the connectors with the newest PostgreSQL of conda-forge (needs micromamba)
-	cd test && MOLDAU_TEST_POSTGRES_PACKAGE=postgresql $(GO) test -v -count=1 -timeout 30m ./postgres
+	cd test && export MOLDAU_CACHE=$$(mktemp -d) && trap 'rm -rf "$$MOLDAU_CACHE"' EXIT && chmod 755 "$$MOLDAU_CACHE" && \
+		MOLDAU_TEST_POSTGRES_PACKAGE=postgresql $(GO) test -v -count=1 -timeout 30m ./postgres
 
 test-flights: ## compare a year of examples/flights with DuckDB, on Moldau and Apache Kafka, with kills
 	cd test && MOLDAU_TEST_FLIGHTS=365 $(GO) test -v -count=1 -timeout 1h ./flights

@@ -15,6 +15,7 @@ import (
 	"github.com/moldau/moldau/bench/compare"
 	"github.com/moldau/moldau/bench/groups"
 	"github.com/moldau/moldau/bench/logins"
+	"github.com/moldau/moldau/bench/postgres"
 	"github.com/moldau/moldau/bench/queues"
 	"github.com/moldau/moldau/bench/scaleout"
 	"github.com/moldau/moldau/bench/schemas"
@@ -70,6 +71,11 @@ func benchmarks() []benchmark {
 			name:    "schemas",
 			summary: "the schema registry against Apicurio, HTTP produce, and schema ID validation",
 			run:     schemas.Run,
+		},
+		{
+			name:    "postgres",
+			summary: "change data capture from PostgreSQL, against Debezium",
+			run:     postgres.Run,
 		},
 		{
 			name:    "cold",

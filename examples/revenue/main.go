@@ -30,6 +30,7 @@ type revenue struct {
 // topology aggregates a table and not windows, so that an order can be changed or deleted at any time.
 func topology(from, to string) (*streams.Topology, error) {
 	b := streams.NewBuilder()
+	b.UseJSON()
 	orders := streams.TableSource(b, from, serde.String, serde.JSON[order]())
 	byHour := streams.GroupTable(orders, func(_ string, o order) (string, int64) {
 		return o.PlacedAt.UTC().Truncate(time.Hour).Format(time.RFC3339), o.Cents

@@ -377,6 +377,22 @@ func TestSinkStopsAfterDamage(t *testing.T) {
 	}
 }
 
+// The stored offset is inside the log, but the record before it was written by another leader.
+func TestSinkStopsIfTheLogHasDiverged(t *testing.T) {
+	t.Parallel()
+	broker := subject.Start(t, t.TempDir())
+	r := newSinkRigOn(newRigOn(t, broker.Address, sharedServer(t)), appendTable)
+	r.produce(`{"id":1}`)
+	sink := r.startSink()
+	r.await("SELECT id FROM t", "1")
+	sink.stop()
+	r.exec("UPDATE moldau_offsets SET next_offset = 2")
+	broker.Kill()
+	broker.Restart(t)
+	r.produce(`{"id":2}`, `{"id":3}`)
+	r.startSink().awaitStop("was truncated to offset 1")
+}
+
 func TestSinkStopsIfTombstonesMayBeGone(t *testing.T) {
 	r := newSinkRig(t, keyedTable)
 	_, err := r.admin.AlterTopicConfigs(t.Context(), []kadm.AlterConfig{{Name: "cleanup.policy", Value: new("compact")}}, r.name)

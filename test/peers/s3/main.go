@@ -6,10 +6,8 @@ import (
 	"context"
 	"flag"
 	"fmt"
-	"log"
 	"os"
 	"os/signal"
-	"slices"
 	"strings"
 	"syscall"
 
@@ -41,48 +39,11 @@ func main() {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	o := &owner{ctx: ctx, dir: *dir}
-	defer o.cleanUp()
+	o := peers.NewCommandOwner(ctx, *dir)
+	defer o.Close()
 	server := start(o)
 	proxy := peers.StartHTTPProxy(o, server.Endpoint)
 	proxy.SetLatency(*latency)
 	fmt.Println("ready", proxy.URL, server.Bucket, strings.Join(server.Env(), " "))
 	<-ctx.Done()
-}
-
-// owner implements peers.Owner. A failure ends the process.
-type owner struct {
-	ctx      context.Context
-	dir      string
-	cleanups []func()
-	failed   bool
-}
-
-func (o *owner) Context() context.Context          { return o.ctx }
-func (o *owner) Cleanup(f func())                  { o.cleanups = append(o.cleanups, f) }
-func (o *owner) Helper()                           {}
-func (o *owner) Failed() bool                      { return o.failed }
-func (o *owner) Logf(format string, args ...any)   { log.Printf(format, args...) }
-func (o *owner) Fatalf(format string, args ...any) { o.Fatal(fmt.Sprintf(format, args...)) }
-func (o *owner) Skipf(format string, args ...any)  { o.Fatalf(format, args...) }
-
-func (o *owner) Fatal(args ...any) {
-	o.failed = true
-	o.cleanUp()
-	log.Fatal(args...)
-}
-
-func (o *owner) TempDir() string {
-	dir, err := os.MkdirTemp(o.dir, "s3-")
-	if err != nil {
-		o.Fatal(err)
-	}
-	o.Cleanup(func() { _ = os.RemoveAll(dir) }) // best-effort cleanup
-	return dir
-}
-
-func (o *owner) cleanUp() {
-	for _, f := range slices.Backward(o.cleanups) {
-		f()
-	}
 }
