@@ -49,6 +49,7 @@ var setups = []setup{
 	}},
 	{"kafka-share-groups", shareGroupConfigs, []script{{"share groups", scriptShareGroups}}},
 	shareFetchSetup,
+	{"kafka-streams-groups", streamsGroupConfigs, []script{{"streams groups", scriptStreamsGroups}}},
 	{"kafka-downgrade", nil, []script{{"downgrade", scriptTransactionDowngrade}}},
 	{"kafka-quotas", nil, []script{{"users", scriptUsers}, {"quotas", scriptAlterQuotas}}},
 	{"kafka-telemetry", []string{"telemetry.max.bytes=1000"}, []script{{"telemetry", scriptTelemetry}}},

@@ -51,6 +51,17 @@ var intended = []difference{
 		"Moldau's own feature level"},
 	{kmsg.ApiVersions, "", `SupportedFeatures\[eligible.leader.replicas\.version\]`, "", "nothing",
 		"a feature that cannot be enabled is not listed as supported"},
+	// Streams groups.
+	{kmsg.StreamsGroupHeartbeat, "", "Status", `\[\]`, "-",
+		"an error response has null statuses instead of none; clients read only its error"},
+	{kmsg.StreamsGroupHeartbeat, "streams groups: .*", `Status\[\d+\]\.StatusDetail`, "", "", "the wording is free"},
+	{kmsg.StreamsGroupHeartbeat, "streams groups: .*", "TopologyDescriptionRequired", "-", "true",
+		"topology descriptions are stored without a plugin"},
+	{kmsg.StreamsGroupHeartbeat, "streams groups: .*", `EndpointInformationEpoch|PartitionsByUserEndpoint(\[0\])?`,
+		"-|nothing", "", "the endpoint epoch is a hash, and a joining member always receives the endpoints"},
+	{kmsg.StreamsGroupDescribe, "streams groups: stable", `.*\.TaskOffsets\[1\]`, "nothing", "",
+		"the task offsets that a member reports when it joins are described at once"},
+	// Other requests.
 	{kmsg.FindCoordinator,
 		"coordinators: coordinator (of type (group|transaction)|without a type|of an empty group|of a bad share key)",
 		`(Coordinators\[.*\]\.)?(NodeID|Host|Port|ErrorCode)`, "", "",

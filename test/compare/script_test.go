@@ -120,6 +120,7 @@ func commonVersions(key kmsg.Key) []int16 {
 		kmsg.ShareGroupHeartbeat: {1, 1}, kmsg.ShareGroupDescribe: {1, 1},
 		kmsg.ShareFetch: {1, 2}, kmsg.ShareAcknowledge: {1, 2}, kmsg.DescribeShareGroupOffsets: {0, 1},
 		kmsg.AlterShareGroupOffsets: {0, 0}, kmsg.DeleteShareGroupOffsets: {0, 0},
+		kmsg.StreamsGroupHeartbeat: {0, 1}, kmsg.StreamsGroupDescribe: {0, 1},
 	}[key]
 	if !ok {
 		panic(fmt.Sprintf("no versions of key %d", key))
