@@ -82,7 +82,7 @@ func (d *Database) readConfig() (*pgx.ConnConfig, error) {
 	dsn := strings.TrimSpace(string(text))
 	config, err := pgx.ParseConfig(dsn)
 	// The parser's error is dropped, because it can quote a part of a malformed password.
-	if err != nil || dsn == "" || hasUnescapedPassword(dsn) {
+	if err != nil || dsn == "" || hasUnescapedPassword(dsn) || hasMalformedSetting(config) {
 		return nil, Stopf(hint, "the DSN file %s holds no valid connection string", d.dsnFile)
 	}
 	if config.ConnectTimeout == 0 {
@@ -117,6 +117,17 @@ func hasUnescapedPassword(dsn string) bool {
 	}
 	end := strings.IndexAny(rest, "@/?#")
 	return end >= 0 && strings.Contains(rest[end+1:], "@")
+}
+
+// hasMalformedSetting reports whether a URL with an unknown scheme or in quotes was read as a
+// keyword/value string. Its password is then in the name of a setting, which the server's error shows.
+func hasMalformedSetting(config *pgx.ConnConfig) bool {
+	for name := range config.RuntimeParams {
+		if strings.ContainsAny(name, ":/@") {
+			return true
+		}
+	}
+	return false
 }
 
 // Connect opens a connection for queries. Its search path is empty.

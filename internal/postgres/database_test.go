@@ -51,6 +51,18 @@ func TestErrorsHaveNoPassword(t *testing.T) {
 	}
 }
 
+func TestURLThatIsReadAsSettingsIsRejected(t *testing.T) {
+	t.Parallel()
+	for _, dsn := range []string{
+		"postgresql+psycopg://u:s3cret@127.0.0.1/db?sslmode=require",
+		`"postgres://u:s3cret@127.0.0.1/db?sslmode=require"`,
+	} {
+		if _, err := OpenDatabase(writeDSN(t, dsn)); err == nil {
+			t.Errorf("%s was accepted", dsn)
+		}
+	}
+}
+
 func TestDSNCannotChangeSessionSettings(t *testing.T) {
 	t.Parallel()
 	database := Database{dsnFile: writeDSN(t, "host=db TimeZone=Asia/Tokyo synchronous_commit=off")}

@@ -76,6 +76,7 @@ var alterations = []alteration{
 		cause: "detached or dropped",
 	},
 	{partitioned, "TRUNCATE @_1", "truncated or rewritten"},
+	{partitioned, create + "; INSERT INTO @ VALUES (11, 1); TRUNCATE @_2", "truncated or rewritten"},
 	{partitioned, "ALTER TABLE @_1 SET UNLOGGED", "unlogged"},
 	{partitioned, "ALTER TABLE @_1 SET UNLOGGED;UPDATE @ SET n = 2;ALTER TABLE @_1 SET LOGGED", "rewritten"},
 }

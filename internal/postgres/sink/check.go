@@ -165,6 +165,13 @@ FROM t, tree JOIN pg_constraint ON confrelid = tree.oid
 WHERE conparentid = 0 AND (confdeltype NOT IN ('a', 'r') AND key IS NOT NULL
   OR conrelid IN (SELECT to_regclass(other) FROM unnest($2::text[]) other))
 
+UNION ALL SELECT format('equal values of the key column %I of %s can have different texts, and so different partitions',
+    attname, name),
+  '-- Use a topic with one partition, or a key whose equal values have one text.'
+FROM t JOIN pg_attribute a ON attrelid = t.oid AND attnum = ANY (key) JOIN pg_type y ON y.oid = atttypid
+  LEFT JOIN pg_collation c ON c.oid = attcollation
+WHERE $3 > 1 AND (typname IN ('citext', 'interval') OR (typname = 'numeric' AND atttypmod < 0) OR NOT collisdeterministic)
+
 UNION ALL SELECT format('the index %s can reject valid rows of %s, because the %s partitions of the topic are applied in no order',
     indexrelid::regclass, name, $3::int),
   coalesce('ALTER TABLE ' || name || ' DROP CONSTRAINT ' || quote_ident(conname), 'DROP INDEX ' || indexrelid::regclass) || ';'

@@ -131,6 +131,9 @@ func (s *session) copyTable(ctx context.Context, t *table, snapshot pglogrepl.LS
 	if _, err := rows.Close(); err != nil {
 		return err
 	}
+	if err := s.checkNotRewritten(ctx, d); err != nil {
+		return err
+	}
 	t.Phase = phaseStreaming
 	t.Snapshot = snapshot
 	t.Encoding = s.Encoding
@@ -140,6 +143,26 @@ func (s *session) copyTable(ctx context.Context, t *table, snapshot pglogrepl.LS
 		return err
 	}
 	log.Info("copied the table", "rows", t.rows)
+	return nil
+}
+
+// checkNotRewritten returns an error if a table got a new file between the snapshot and its copy, which
+// then saw none of the rewritten rows. The next session copies it again.
+func (s *session) checkNotRewritten(ctx context.Context, d *definition) error {
+	for _, p := range d.Parts {
+		if p.Kind != kindTable {
+			continue
+		}
+		// Unlike a query of pg_class, the function ignores the snapshot.
+		const query = "SELECT coalesce(pg_relation_filenode($1::oid), 0)"
+		var file uint32
+		if err := s.db.QueryRow(ctx, query, p.OID).Scan(&file); err != nil {
+			return fmt.Errorf("read the file of %s: %w", p.Name, err)
+		}
+		if file != p.File {
+			return fmt.Errorf("%s was rewritten after the snapshot", p.Name)
+		}
+	}
 	return nil
 }
 

@@ -157,6 +157,9 @@ func (s *session) verifyPartitions(ctx context.Context, t *table, next *definiti
 		if t.Definition.part(p.OID) != nil || p.Kind != kindTable {
 			continue
 		}
+		if p.File != p.OID { // the first file of a table has its OID
+			return fmt.Sprintf("the new partition %s was truncated or rewritten", p.Name), nil
+		}
 		hasRows, err := s.mayHaveBroughtRows(ctx, t, p)
 		if err != nil || hasRows {
 			return fmt.Sprintf("the partition %s was attached, and may have had rows", p.Name), err
