@@ -326,6 +326,26 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           runbook: docs/operate/runbook.md#moldaucertificateexpiring
+      - alert: MoldauMirrorStopped
+        expr: sum by (job, mirror) (moldau_mirror_stopped_partitions{job=~"moldau.*"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} has stopped copying {{ $value }} partitions"
+          runbook: docs/operate/runbook.md#moldaumirrorstopped
+      - alert: MoldauMirrorLagging
+        expr: max by (job, mirror) (moldau_mirror_lag_seconds{job=~"moldau.*"}) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} is {{ $value | humanizeDuration }} behind its source"
+          runbook: docs/operate/runbook.md#moldaumirrorlagging
+      - alert: MoldauMirrorSkippedRecords
+        expr: sum by (job, mirror) (moldau_mirror_skipped_offsets{job=~"moldau.*"}) > sum by (job, mirror) (moldau_mirror_skipped_offsets{job=~"moldau.*"} offset 1h)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The source of mirror {{ $labels.mirror }} has deleted records before they were copied"
+          runbook: docs/operate/runbook.md#moldaumirrorskippedrecords
       # The connectors are not brokers, so the name of their job must not start with "moldau".
       - alert: MoldauConnectorStopped
         expr: |

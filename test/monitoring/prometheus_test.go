@@ -91,11 +91,11 @@ func TestDashboardAndAlerts(t *testing.T) {
 	}
 	t.Logf("%d queries return data", queries)
 
-	// A misspelled metric would make an alert silent forever. This cluster has no certificates, and
-	// test/postgres checks the metrics of the connectors.
+	// A misspelled metric would make an alert silent forever. This cluster has no certificates and no
+	// mirror, and test/postgres checks the metrics of the connectors.
 	for _, name := range regexp.MustCompile(`\b(kafka|moldau)_[a-z_]+`).FindAllString(readFile(t,
 		"deploy/monitoring/rules.yml"), -1) {
-		p.await(name, !strings.HasPrefix(name, "moldau_tls_") && !strings.HasPrefix(name, "moldau_pg_"))
+		p.await(name, !regexp.MustCompile(`^moldau_(tls|pg|mirror)_`).MatchString(name))
 	}
 	// these depend on the machine
 	const firing = `ALERTS{alertstate="firing", alertname!~"MoldauDiskFillingUp|MoldauProduceLatencyHigh"}`

@@ -18,6 +18,7 @@ var mutants = slices.Concat(
 	clockMutants,
 	replicationMutants,
 	tierMutants,
+	mirrorMutants,
 	simulatedTierMutants,
 	shareStateMutants,
 	shareGroupMutants,

@@ -54,7 +54,7 @@ func changeMirror(im *metadata.Image, c *wire.MirrorChange, env Env, now time.Ti
 	case wire.ResumeMirrorTopics:
 		return resumeMirrorTopics(im, c)
 	}
-	return nil, apiErrorf(errcode.InvalidRequest, "the active controller does not know the mirror operation %.100q", c.Op)
+	return nil, apiErrorf(errcode.InvalidRequest, "the active controller lacks the mirror operation %.100q", c.Op)
 }
 
 func createMirror(im *metadata.Image, c *wire.MirrorChange, env Env) ([]schema.Record, *apiError) {
@@ -232,7 +232,7 @@ func canBecome(from schema.MirrorState, next *schema.MirrorTopic) bool {
 func copiedTopic(im *metadata.Image, c *wire.MirrorChange) (*metadata.Topic, *apiError) {
 	t := im.TopicByID(c.TopicID)
 	if t == nil || !t.Mirror.Copies() || t.Mirror.Mirror != c.Mirror {
-		return nil, apiErrorf(errcode.UnknownTopicID, "the mirror %q copies no topic with the ID %s", c.Mirror, c.TopicID)
+		return nil, apiErrorf(errcode.UnknownTopicID, "the mirror %q copies no topic with ID %s", c.Mirror, c.TopicID)
 	}
 	return t, nil
 }

@@ -100,7 +100,8 @@ func CheckEpochEnd(log Log, end moldau.Offset) error {
 	if end < 0 || end >= log.End() {
 		return nil
 	}
-	return stopf("the source has lost the offsets %v, which were copied", schema.OffsetRange{Start: end, End: log.End()})
+	lost := schema.OffsetRange{Start: end, End: log.End()}
+	return stopf("the source has lost the offsets %v, which were copied", lost)
 }
 
 // HandleOutOfRange handles OFFSET_OUT_OF_RANGE. sourceStart is the log start offset that the source has

@@ -90,7 +90,8 @@ func describeChanges(im *metadata.Image, recs []schema.Record) (changes []audit.
 				add(access.Topic, topicName(r.TopicID), "set the partition count to "+strconv.Itoa(int(r.Partition)+1))
 			}
 		case *schema.PartitionChange:
-			if !changesMirror && !startsWithRemoteLog(recs[i+1:]) { // a new leader epoch is part of clearing the remote log
+			// A new leader epoch is also part of clearing the remote log.
+			if !changesMirror && !startsWithRemoteLog(recs[i+1:]) {
 				add(access.Topic, topicName(r.TopicID),
 					fmt.Sprintf("reassign partition %d: replicas %v, removing %v", r.Partition, r.Replicas, r.Removing))
 			}

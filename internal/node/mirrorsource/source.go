@@ -68,7 +68,8 @@ func (o Opener) options(file string) ([]kgo.Opt, error) {
 	}
 	security := config.Security{Protocol: strings.ToUpper(cmp.Or(properties["security.protocol"], config.PLAINTEXT))}
 	if security.Protocol != config.PLAINTEXT && !security.UsesTLS() && !security.UsesSASL() {
-		return nil, fmt.Errorf("security.protocol=%.40q: use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL", security.Protocol)
+		return nil, fmt.Errorf("security.protocol=%.40q: use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL",
+			security.Protocol)
 	}
 	d := dialer{env: o.Env}
 	if security.UsesTLS() {

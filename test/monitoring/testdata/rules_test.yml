@@ -144,3 +144,18 @@ tests:
           - {labels: '{alertname="MoldauQueueRecordsStuck", job="moldau-long"}', value: 1}
           - {labels: '{alertname="MoldauDeadLettersBlocked", job="moldau-long"}', value: 1}
           - {labels: '{alertname="MoldauQueueStateNotStored", job="moldau-long"}', value: 1}
+  - name: a mirror stops, lags briefly or for long, and skips records
+    interval: 1m
+    input_series:
+      - {series: 'moldau_mirror_stopped_partitions{job="moldau", mirror="stopped"}', values: 0x65 1x5}
+      - {series: 'moldau_mirror_lag_seconds{job="moldau", mirror="long"}', values: 0x60 90x10}
+      - {series: 'moldau_mirror_lag_seconds{job="moldau", mirror="brief"}', values: 0x68 90x1}
+      - {series: 'moldau_mirror_skipped_offsets{job="moldau", mirror="recent"}', values: 0x60 7x10}
+      - {series: 'moldau_mirror_skipped_offsets{job="moldau", mirror="old"}', values: 7x70}
+    promql_expr_test:
+      - expr: count by (alertname, mirror) (ALERTS{alertname=~"MoldauMirror.*", alertstate="firing"})
+        eval_time: 70m
+        exp_samples:
+          - {labels: '{alertname="MoldauMirrorStopped", mirror="stopped"}', value: 1}
+          - {labels: '{alertname="MoldauMirrorLagging", mirror="long"}', value: 1}
+          - {labels: '{alertname="MoldauMirrorSkippedRecords", mirror="recent"}', value: 1}
