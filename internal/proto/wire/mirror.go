@@ -22,7 +22,7 @@ const (
 	// MirrorStatusTag is the tagged field of DescribeLogDirs that holds the name of a mirror, or nothing
 	// for all. In the response it holds a JSON array with the MirrorPartitionStatus of each partition
 	// that the broker leads.
-	MirrorStatusTag = 10091
+	MirrorStatusTag = 10311
 )
 
 // MirrorOp is the kind of a MirrorChange. Repeating a change does no harm.
