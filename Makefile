@@ -107,7 +107,8 @@ test-deploy: ## test the image and deploy/ in namespaces, with Docker and Kubern
 test-streams-groups: ## count with Kafka Streams and group.protocol=streams while 30 processes are killed
 	cd test && MOLDAU_TEST_STREAMS_KILLS=30 $(GO) test -v -count=1 -timeout 1h ./streamsgroups
 
-test-mirror: ## follow the guide for moving from Apache Kafka with MirrorMaker 2
+test-mirror: ## follow the guide for moving from Apache Kafka with a mirror and with MirrorMaker 2
+	cd test && MOLDAU_TEST_MIRROR=1 $(GO) test -v -count=1 ./mirror
 	cd test && MOLDAU_TEST_MIRROR=1 $(GO) test -v -count=1 -run '^TestMirrorMaker$$' ./migration
 
 test-integrations: ## follow the guides for Kafka Connect, Flink, Spark and Storm, with kills (needs PostgreSQL)

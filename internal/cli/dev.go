@@ -39,6 +39,9 @@ type devOptions struct {
 	dir     string
 	set     []string
 	apply   string
+	// mirror is the addresses of a cluster to copy, or a file with client properties for it.
+	mirror       string
+	mirrorTopics []string
 }
 
 // newDev returns the command that runs a local cluster.
@@ -57,6 +60,7 @@ the brokers; use --set, which applies to all of them. Topics with
 remote.storage.enable=true move their segments to the subdirectory "remote".`,
 		Example: `  moldau dev --brokers 3
   moldau dev --apply shop.yaml
+  moldau dev --brokers 1 --mirror kafka1:9092 --mirror-topics 'orders.*'
   moldau dev --dir ./dev-data --port 19092 --set num.partitions=6`,
 		Args: argsBetween(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -75,6 +79,10 @@ remote.storage.enable=true move their segments to the subdirectory "remote".`,
 		"port of the first broker; 0 picks free ports, as does the default if it is in use")
 	cmd.Flags().StringVar(&o.dir, "dir", "", "data directory (default: a temporary directory that is removed on exit)")
 	cmd.Flags().StringVar(&o.apply, "apply", "", applyFlagUsage)
+	cmd.Flags().StringVar(&o.mirror, "mirror", "",
+		"copy topics and groups from this cluster: HOST:PORT, or a Kafka client properties file")
+	cmd.Flags().StringArrayVar(&o.mirrorTopics, "mirror-topics", []string{".*"},
+		"pattern of the topics that --mirror copies (repeatable)")
 	cmd.Flags().StringArrayVar(&o.set, "set", nil, "set a config of all brokers as key=value (repeatable)")
 	return cmd
 }
@@ -90,6 +98,13 @@ func (c *cli) runDev(ctx context.Context, o devOptions) (err error) {
 	}
 	if n := countNodeDirs(o.dir); n > o.brokers {
 		return usagef("%s holds a cluster of %d brokers; use --brokers %[2]d, or another --dir", o.dir, n)
+	}
+	if o.mirror != "" {
+		setting, err := devMirrorSetting(o)
+		if err != nil {
+			return err
+		}
+		o.set = append(o.set, setting)
 	}
 	listeners, err := listenLocally(ctx, o.brokers, o.port)
 	if isAddressInUse(err) && !o.portSet {
@@ -133,7 +148,11 @@ func (c *cli) runDev(ctx context.Context, o devOptions) (err error) {
 			if len(infos) < o.brokers {
 				continue
 			}
-			if failure := applyToDevCluster(ctx, manifest, b, options[0].Logger); failure != nil {
+			failure := c.mirrorToDevCluster(ctx, o, b)
+			if failure == nil {
+				failure = applyToDevCluster(ctx, manifest, b, options[0].Logger)
+			}
+			if failure != nil {
 				err = errors.Join(err, failure)
 				cancel()
 				continue

@@ -19,10 +19,15 @@ import (
 
 type schemaImportOptions struct {
 	schemas.ImportOptions
-	topic         string
+	sourceFlags
+	topic     string
+	toContext string
+}
+
+// sourceFlags name another cluster, from which a command reads.
+type sourceFlags struct {
 	bootstrap     []string
 	commandConfig string
-	toContext     string
 }
 
 func newSchemaImport(c *cli) *cobra.Command {
@@ -90,7 +95,7 @@ func (c *cli) importSchemas(ctx context.Context, cl *schemas.Client, args []stri
 func (c *cli) readSchemaSource(ctx context.Context, args []string, o schemaImportOptions) (*schemas.Snapshot, error) {
 	progress := func(done, total int) { o.Progress("reading the source", done, total) }
 	if o.topic != "" {
-		cl, err := c.forSourceCluster(o).connect(ctx)
+		cl, err := c.forSourceCluster(o.sourceFlags).connect(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -120,9 +125,9 @@ func (c *cli) readSchemaSource(ctx context.Context, args []string, o schemaImpor
 	return source, nil
 }
 
-// forSourceCluster returns the invocation that connects to the brokers with the source's topic. Other
+// forSourceCluster returns the invocation that connects to the brokers that the flags name. Other
 // brokers get none of this cluster's credentials.
-func (c *cli) forSourceCluster(o schemaImportOptions) *cli {
+func (c *cli) forSourceCluster(o sourceFlags) *cli {
 	if len(o.bootstrap) == 0 && o.commandConfig == "" {
 		return c
 	}

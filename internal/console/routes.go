@@ -20,7 +20,7 @@ import (
 func (c *Console) routes() http.Handler {
 	mux := http.NewServeMux()
 	for _, page := range strings.Fields("{$} brokers broker topics topic groups group queues queue transactions " +
-		"clients client applications application connectors schemas schema users acls quotas") {
+		"clients client applications application connectors schemas schema users acls quotas mirrors") {
 		mux.HandleFunc("GET /"+page, func(w http.ResponseWriter, r *http.Request) { serveAsset(w, r, "index.html") })
 	}
 	mux.HandleFunc("GET /assets/{file}", func(w http.ResponseWriter, r *http.Request) {
@@ -110,6 +110,8 @@ func (c *Console) sessionRoutes() map[string]func(*session, *http.Request) (any,
 		"GET /api/applications":       listApplications,
 		"GET /api/application":        describeApplication,
 		"GET /api/connectors":         listConnectors,
+
+		"GET /api/mirrors": listMirrors,
 
 		"GET /api/users":         listUsers,
 		"POST /api/user/set":     withBody(setPassword),

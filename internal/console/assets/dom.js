@@ -54,6 +54,7 @@ const iconPaths = {
   groups:
     'M9 11a3.5 3.5 0 100-7 3.5 3.5 0 000 7zM2 20c0-7 14-7 14 0M16 4.5a3.5 3.5 0 010 6.5M18.5 15c2 .7 3.5 2.4 3.5 5',
   queues: 'M3 7v10M8 7v10M13 7v10M16.5 12H22M19.5 9l3 3-3 3',
+  mirrors: 'M9 9h11v11H9zM15 5V4H4v11h1',
   transactions: 'M4 8h16l-4-4M20 16H4l4 4',
   applications: 'M3 9h5v6H3zM16 3h5v6h-5zM16 15h5v6h-5zM8 12h4M16 6h-4v12h4',
   connectors: 'M4 6c0-4 16-4 16 0s-16 4-16 0v12c0 4 16 4 16 0V6M4 12c0 4 16 4 16 0',

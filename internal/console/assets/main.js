@@ -8,6 +8,7 @@ import { brokersPage, overviewPage } from './cluster.js';
 import { connectorsPage } from './connectors.js';
 import { fill, h, icon, link } from './dom.js';
 import { groupPage, groupsPage, transactionsPage } from './groups.js';
+import { mirrorsPage } from './mirrors.js';
 import { Page } from './page.js';
 import { queuePage, queuesPage } from './queues.js';
 import { schemaPage, schemasPage } from './schemas.js';
@@ -35,6 +36,7 @@ const pages = {
   applications: applicationsPage,
   application: applicationPage,
   connectors: connectorsPage,
+  mirrors: mirrorsPage,
   users: usersPage,
   acls: aclsPage,
   quotas: quotasPage,
@@ -46,6 +48,7 @@ const menu = [
     [
       ['', 'Overview'],
       ['brokers', 'Brokers'],
+      ['mirrors', 'Mirrors'],
       ['clients', 'Clients'],
     ],
   ],

@@ -6,6 +6,7 @@ package api
 // for the caller's listener. On a controller listener it returns the voters of the metadata quorum
 // and the active controller. A tagged field of Moldau asks instead for the build, the recent log or
 // a profile of any node. The build needs DESCRIBE on the cluster, and the others need ALTER.
+// Another carries the commands of `moldau mirror`, which need DESCRIBE to read and ALTER to change.
 // Version notes: v1 adds the endpoint type (KIP-919); v2 fenced brokers (KIP-1073).
 
 import (
@@ -16,6 +17,7 @@ import (
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/mirrorctl"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -28,6 +30,9 @@ func describeCluster(h *Handlers, c *server.Call, req *kmsg.DescribeClusterReque
 	// This private tagged field asks for the build, the recent log or a profile of a node.
 	if field := wire.TaggedField(&req.UnknownTags, wire.DiagnosticsTag); field != nil {
 		return h.serveDiagnostic(c, field)
+	}
+	if field := wire.TaggedField(&req.UnknownTags, mirrorctl.CommandTag); field != nil {
+		return h.serveMirrorCommand(c, field)
 	}
 	return respondNow(h.describeEndpoints(c, req), c.Version)
 }

@@ -46,6 +46,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/mirrorctl"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -134,6 +135,9 @@ type Options struct {
 	// sends a request to any other node, also without a quorum.
 	Diagnostics *diagnostics.Collector
 	RequestNode func(context.Context, ident.BrokerID, kmsg.Request) (kmsg.Response, error)
+	// MirrorCommand carries out a command, or returns the broker that can. It is nil on a dedicated
+	// controller.
+	MirrorCommand func(context.Context, mirrorctl.Command) (mirrorctl.Reply, ident.BrokerID)
 	// Warnings describes the problems of this node that its replicas do not show.
 	Warnings func() []string
 	// MirrorStatus describes the partitions of a mirror, or of all, that this broker leads.

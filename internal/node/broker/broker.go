@@ -36,6 +36,7 @@ import (
 	"github.com/moldau/moldau/internal/node/formation"
 	"github.com/moldau/moldau/internal/node/httpserver"
 	"github.com/moldau/moldau/internal/node/logmanager"
+	"github.com/moldau/moldau/internal/node/mirror"
 	"github.com/moldau/moldau/internal/node/mirrorfetcher"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/peer"
@@ -168,6 +169,7 @@ type Broker struct {
 	api              *api.Handlers
 	deadLetters      *deadletter.Writer // for the records that share groups cannot deliver
 	shares           *share.Manager
+	mirrorTasks      *mirror.Manager // nil on a dedicated controller
 	registryClient   *cluster.RegistryClient
 	registry         *registry.Server  // nil unless this node serves the schema registry
 	reporting        status.Components // those with metrics or warnings
@@ -309,6 +311,9 @@ func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 	b.startupTime = b.env.Clock.Now().Sub(b.startedAt)
 	b.stage.Store(int32(status.Serving))
 	b.runStartupTask()
+	if b.mirrorTasks != nil {
+		b.runTask("mirror tasks", b.mirrorTasks.Run)
+	}
 	return b, nil
 }
 
@@ -523,6 +528,10 @@ func (b *Broker) createComponents(context.Context) error {
 	b.deadLetters = b.newDeadLetterWriter()
 	b.shares = b.newShareManager()
 	b.api.Shares = b.shares
+	if b.config.IsBroker() {
+		b.mirrorTasks = b.newMirrorTasks()
+		b.api.MirrorCommand = b.mirrorTasks.Serve
+	}
 	b.registry = b.newRegistry()
 	b.reporting = b.reportingComponents()
 	return nil

@@ -53,6 +53,7 @@ func (b *Broker) reportingComponents() (c status.Components) {
 		c.Add(groupMetrics{b})
 		c.Add(b.shares)
 		c.Add(b.deadLetters)
+		c.Add(b.mirrorTasks)
 		c.Add(transactions.Metrics{Markers: b.markers, LateAfter: b.config.Transactions.TimeoutMax + lateTxnMargin})
 		c.Add(b.shareState)
 		c.Add(b.api.ClientMetrics)

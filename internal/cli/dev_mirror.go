@@ -1,0 +1,67 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
+	"github.com/moldau/moldau/internal/node/broker"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/mirrorctl"
+)
+
+// devMirror is the name of the mirror that `moldau dev --mirror` creates.
+const devMirror = "source"
+
+// devMirrorSetting returns the broker setting for --mirror. For addresses, it writes a file to o.dir.
+func devMirrorSetting(o devOptions) (string, error) {
+	file := o.mirror
+	if info, err := os.Stat(file); err != nil || info.IsDir() {
+		if strings.ContainsAny(file, `/\`) || strings.HasSuffix(file, ".properties") {
+			return "", usagef("--mirror: there is no file %s", file)
+		}
+		addresses, err := normalizeAddresses(splitList(o.mirror))
+		if err != nil {
+			return "", err
+		}
+		if err := os.MkdirAll(o.dir, 0o750); err != nil {
+			return "", err
+		}
+		file = filepath.Join(o.dir, "mirror.properties")
+		properties := "bootstrap.servers=" + strings.Join(addresses, ",") + "\n"
+		if err := os.WriteFile(file, []byte(properties), 0o600); err != nil {
+			return "", err
+		}
+	}
+	return config.MirrorConfigKey(devMirror) + "=" + file, nil
+}
+
+// mirrorToDevCluster creates the mirror, if the flags ask for one.
+func (c *cli) mirrorToDevCluster(ctx context.Context, o devOptions, b *broker.Broker) error {
+	if o.mirror == "" {
+		return nil
+	}
+	kafka := connectAsNode(b.NodeAccess()).Kafka
+	defer kafka.Close()
+	client := admin.NewClient(kafka)
+	client.AwaitPropagation(ctx)
+	reports, err := client.Mirror(ctx, mirrorctl.Command{
+		Action:        mirrorctl.Create,
+		Mirror:        devMirror,
+		TopicPatterns: o.mirrorTopics,
+		GroupPatterns: []string{".*"},
+	})
+	if ctx.Err() != nil {
+		return nil
+	}
+	for _, r := range reports {
+		fmt.Fprintf(c.stderr, "mirroring %s from cluster %s; see: moldau mirror status %s\n",
+			humanize.Plural(int64(len(r.Topics)), "topic"), printable(r.SourceClusterID), r.Name)
+		writeMirrorFindings(c.stderr, r)
+	}
+	return err
+}

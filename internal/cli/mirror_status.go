@@ -1,0 +1,175 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/kit/humanize"
+	"github.com/moldau/moldau/internal/proto/mirrorctl"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+func newMirrorList(c *cli) *cobra.Command {
+	return c.watchable(&cobra.Command{
+		Use:     "list",
+		Short:   "List mirrors with their lag",
+		Example: "  moldau mirror list",
+		Args:    argsBetween(0, 0),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			reports, err := c.sendToMirror(cmd.Context(), mirrorctl.Command{Action: mirrorctl.Describe})
+			if err != nil {
+				return err
+			}
+			var rows [][]string
+			for _, r := range reports {
+				rows = append(rows, []string{
+					r.Name,
+					printable(r.SourceClusterID),
+					strconv.Itoa(len(r.Topics)),
+					strconv.Itoa(countInState(r, schema.Promoted)),
+					humanize.Count(r.LagRecords),
+					formatMirrorLag(r.LagSeconds),
+					strconv.Itoa(len(r.Problems) + len(r.Warnings) + len(troubledPartitions(r))),
+				})
+			}
+			header := []string{"NAME", "SOURCE", "TOPICS", "PROMOTED", "LAG", "BEHIND", "PROBLEMS"}
+			return c.print(reports, func(w io.Writer) { writeTable(w, header, rows) })
+		},
+	})
+}
+
+func newMirrorStatus(c *cli) *cobra.Command {
+	var showsAll bool
+	cmd := &cobra.Command{
+		Use:   "status NAME",
+		Short: "Show the lag and the problems of a mirror",
+		Long: `Show each topic's lag in records and seconds, the partitions that have stopped or failed, and
+what else cannot be copied. LAG is as of the last contact with the source. BEHIND is the time
+since the copy was last known to be complete, and grows while the source is unreachable.`,
+		Example: `  moldau mirror status prod --watch
+  moldau mirror status prod --partitions`,
+		Args: argsBetween(1, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			command := mirrorctl.Command{Action: mirrorctl.Describe, Mirror: args[0]}
+			return c.printMirror(cmd.Context(), command, func(w io.Writer, r mirrorctl.Report) {
+				c.writeMirrorStatus(w, r, showsAll)
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&showsAll, "partitions", false, "list all partitions, not only those with a problem")
+	return c.watchable(cmd)
+}
+
+func (c *cli) writeMirrorStatus(w io.Writer, r mirrorctl.Report, showsAll bool) {
+	writeFields(w,
+		"mirror", r.Name,
+		"source", printable(r.SourceClusterID),
+		"topics", printable(strings.Join(r.TopicPatterns, " ")),
+		"groups", fmt.Sprintf("%s (%d copied)", printable(strings.Join(r.GroupPatterns, " ")), len(r.Groups)),
+		"last sync", c.formatLastSync(r),
+		"lag", humanize.Plural(r.LagRecords, "record")+", "+formatMirrorLag(r.LagSeconds))
+	var rows [][]string
+	var all []wire.MirrorPartitionStatus
+	for _, topic := range r.Topics {
+		all = append(all, topic.Partitions...)
+		row := []string{topic.Name, string(topic.State), "-", "-"}
+		if topic.State != schema.Promoted {
+			row[2] = humanize.Count(topic.LagRecords)
+			row[3] = formatMirrorLag(topic.LagSeconds)
+		}
+		if slices.ContainsFunc(topic.Partitions, func(p wire.MirrorPartitionStatus) bool { return p.Stopped != "" }) {
+			row[1] = "stopped"
+		}
+		rows = append(rows, row)
+	}
+	fmt.Fprintln(w)
+	writeTable(w, []string{"TOPIC", "STATE", "LAG", "BEHIND"}, rows)
+	if !showsAll {
+		all = troubledPartitions(r)
+	}
+	if len(all) > 0 {
+		fmt.Fprintln(w)
+		writeMirrorPartitions(w, all)
+	}
+	writeMirrorFindings(w, r)
+}
+
+func (c *cli) formatLastSync(r mirrorctl.Report) string {
+	if r.LastSync.IsZero() {
+		return "unknown"
+	}
+	return max(c.now().Sub(r.LastSync), 0).Round(time.Second).String() + " ago"
+}
+
+func writeMirrorPartitions(w io.Writer, partitions []wire.MirrorPartitionStatus) {
+	var rows [][]string
+	for _, p := range partitions {
+		sourceEnd, lag := "unknown", "unknown"
+		if p.SourceEnd >= 0 {
+			sourceEnd = fmt.Sprint(p.SourceEnd)
+			lag = humanize.Count(p.LagRecords)
+		}
+		rows = append(rows, []string{
+			p.Topic,
+			fmt.Sprint(p.Partition),
+			fmt.Sprint(p.HighWatermark),
+			sourceEnd,
+			lag,
+			formatMirrorLag(p.LagSeconds),
+			cmp.Or(printable(partitionProblem(p)), "-"),
+		})
+	}
+	writeTable(w, []string{"TOPIC", "PARTITION", "END", "SOURCE-END", "LAG", "BEHIND", "PROBLEM"}, rows)
+}
+
+func partitionProblem(p wire.MirrorPartitionStatus) string {
+	var parts []string
+	if p.Stopped != "" {
+		parts = append(parts, "stopped: "+p.Stopped)
+	} else if p.Problem != "" {
+		parts = append(parts, p.Problem)
+	}
+	for _, skipped := range p.Skipped {
+		parts = append(parts, fmt.Sprintf("the source deleted the offsets %s before they were copied", skipped))
+	}
+	return strings.Join(parts, "; ")
+}
+
+func troubledPartitions(r mirrorctl.Report) (troubled []wire.MirrorPartitionStatus) {
+	for _, topic := range r.Topics {
+		for _, p := range topic.Partitions {
+			if partitionProblem(p) != "" {
+				troubled = append(troubled, p)
+			}
+		}
+	}
+	return troubled
+}
+
+func writeMirrorFindings(w io.Writer, r mirrorctl.Report) {
+	for _, problem := range r.Problems {
+		fmt.Fprintln(w, "problem:", printable(problem))
+	}
+	for _, warning := range r.Warnings {
+		fmt.Fprintln(w, "warning:", printable(warning))
+	}
+}
+
+func countInState(r mirrorctl.Report, state schema.MirrorState) (n int) {
+	for _, topic := range r.Topics {
+		if topic.State == state {
+			n++
+		}
+	}
+	return n
+}
+
+func formatMirrorLag(seconds float64) string { return fmt.Sprintf("%.1f s", seconds) }

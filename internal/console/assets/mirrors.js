@@ -1,0 +1,43 @@
+// The topics that mirrors copy from other clusters, with their lag and their problems.
+import { get } from './api.js';
+import { duration, fill, h, topicLink } from './dom.js';
+import { badge, bulletList, notice, numeric, table } from './widgets.js';
+
+const stateOf = (topic) => (topic.partitions.some((p) => p.stopped) ? 'stopped' : topic.state);
+const tones = { stopped: 'bad', promoted: 'good' };
+
+function problemsOf(mirror) {
+  const partitions = mirror.topics.flatMap((t) => t.partitions).filter((p) => p.stopped || p.problem);
+  return [
+    ...(mirror.warnings ?? []),
+    ...(mirror.problems ?? []),
+    ...partitions.map((p) => `partition ${p.topic}-${p.partition}: ${p.stopped || p.problem}`),
+  ];
+}
+
+function problemNotice(mirror) {
+  const problems = problemsOf(mirror);
+  return problems.length > 0 && notice('bad', `Mirror ${mirror.name}`, bulletList(problems, { limit: 10 }));
+}
+
+export function mirrorsPage(page) {
+  const notices = h('div');
+  const list = table({
+    filter: 'Filter topics',
+    none: ['No mirrored topics', 'A mirror copies topics from another cluster, at the same offsets.'],
+    columns: [
+      { name: 'Topic', value: (t) => t.name, cell: (t) => topicLink(t.name) },
+      { name: 'Mirror', value: (t) => t.mirror },
+      { name: 'State', value: stateOf, cell: (t) => badge(stateOf(t), tones[stateOf(t)] ?? 'info') },
+      numeric('Lag', (t) => t.lagRecords),
+      numeric('Behind', (t) => t.lagSeconds, duration),
+    ],
+  });
+  page.setHeader({ title: 'Mirrors' });
+  page.show(notices, list);
+  page.poll(async () => {
+    const mirrors = await get('mirrors');
+    fill(notices, mirrors.map(problemNotice));
+    list.update(mirrors.flatMap((m) => m.topics.map((t) => ({ ...t, mirror: m.name }))));
+  });
+}

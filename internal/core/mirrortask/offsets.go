@@ -1,0 +1,84 @@
+package mirrortask
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/moldau/moldau"
+)
+
+// Position is a committed offset, or the start offset of a queue. It has no leader epoch, because those of
+// the source mean nothing here.
+type Position struct {
+	Offset   moldau.Offset `json:"offset"`
+	Metadata string        `json:"metadata,omitempty"`
+}
+
+// Positions are those of one group.
+type Positions map[moldau.TopicPartition]Position
+
+// Ends holds an end offset for each of some partitions.
+type Ends map[moldau.TopicPartition]moldau.Offset
+
+// Group is a consumer group or a queue (share group) in either cluster.
+type Group struct {
+	IsQueue   bool
+	IsActive  bool // it has members
+	Positions Positions
+}
+
+// OffsetPlan says how to update the local copy of a group.
+type OffsetPlan struct {
+	Commit Positions
+	Delete []moldau.TopicPartition
+	// Copied is what the task must remember once it has made these changes.
+	Copied Positions
+}
+
+// ChangesGroup reports whether there is anything to commit or delete.
+func (p OffsetPlan) ChangesGroup() bool { return len(p.Commit) > 0 || len(p.Delete) > 0 }
+
+// PlanOffsets compares a group's positions in the source with the local ones and with those that were last
+// copied. It considers only the partitions in ends, which holds the local high watermarks.
+//
+// A position is copied when it has changed in the source, in either direction. A group that already
+// consumes here therefore keeps its progress. A position beyond the local log becomes its end: the group
+// has processed all records that are here, and must not skip those that are written after a failover.
+func PlanOffsets(source, local, copied Positions, ends Ends) OffsetPlan {
+	plan := OffsetPlan{Commit: Positions{}, Copied: Positions{}}
+	maps.Copy(plan.Copied, copied)
+	for _, tp := range SortedPartitions(source) {
+		end, ok := ends[tp]
+		if !ok {
+			continue
+		}
+		wanted := source[tp]
+		wanted.Offset = min(wanted.Offset, end)
+		plan.Copied[tp] = wanted
+		previous, wasCopied := copied[tp]
+		current, exists := local[tp]
+		hasChanged := !wasCopied || previous != wanted
+		if !exists || (hasChanged && current != wanted) {
+			plan.Commit[tp] = wanted
+		}
+	}
+	for _, tp := range SortedPartitions(copied) {
+		_, isConsidered := ends[tp]
+		if _, inSource := source[tp]; inSource || !isConsidered {
+			continue
+		}
+		delete(plan.Copied, tp)
+		if current, exists := local[tp]; exists && current == copied[tp] {
+			plan.Delete = append(plan.Delete, tp)
+		}
+	}
+	return plan
+}
+
+// SortedPartitions returns the keys of m by topic and partition.
+func SortedPartitions[V any](m map[moldau.TopicPartition]V) []moldau.TopicPartition {
+	return slices.SortedFunc(maps.Keys(m), func(a, b moldau.TopicPartition) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+	})
+}

@@ -1,0 +1,35 @@
+package broker
+
+import (
+	"context"
+	"net"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/node/mirror"
+	"github.com/moldau/moldau/internal/proto/ident"
+)
+
+// newMirrorTasks creates the manager of the mirrors' tasks, which is idle until the broker serves clients.
+func (b *Broker) newMirrorTasks() *mirror.Manager {
+	return mirror.New(mirror.Options{
+		Env:        b.env,
+		Logger:     b.logger,
+		Self:       b.config.NodeID,
+		ClusterID:  b.logs.ClusterID(),
+		Image:      b.cluster.Image,
+		Await:      b.cluster.Await,
+		Change:     b.changeMirror,
+		OpenSource: b.openMirrorSource,
+		Request: func(ctx context.Context, id ident.BrokerID, req kmsg.Request) (kmsg.Response, error) {
+			if id == b.config.NodeID {
+				return b.api.ServeLocal(ctx, req)
+			}
+			return b.brokers.Request(ctx, id, req)
+		},
+		Access: func() (string, func(context.Context, string) (net.Conn, error)) {
+			access := b.NodeAccess()
+			return access.Address, access.Dial
+		},
+	})
+}

@@ -1,0 +1,173 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/mirrortask"
+)
+
+// groupReader reads groups in either cluster. A group that cannot be read completely is left out, so that
+// no error looks like the deletion of an offset.
+type groupReader struct {
+	client  *kgo.Client
+	cluster string // for messages
+	groups  map[string]mirrortask.Group
+	errs    []error
+}
+
+// readSourceGroups returns the selected groups, and those that were copied earlier and may be gone. With
+// requireStable, a group with offsets in an open transaction is an error.
+func (t *task) readSourceGroups(
+	ctx context.Context, client *kgo.Client, requireStable bool,
+) (map[string]mirrortask.Group, error) {
+	if len(t.mirror.Groups) == 0 {
+		return nil, nil
+	}
+	r := groupReader{client: client, cluster: "the source"}
+	r.list(ctx, t.groups.Matches, t.state.groups())
+	r.readPositions(ctx, requireStable)
+	return r.groups, errors.Join(r.errs...)
+}
+
+func (r *groupReader) fail(group string, err error) {
+	delete(r.groups, group)
+	r.errs = append(r.errs, fmt.Errorf("cannot read the group %q in %s: %w", group, r.cluster, err))
+}
+
+// list finds the groups that match, and adds the expected ones even if they are not listed.
+func (r *groupReader) list(ctx context.Context, matches func(string) bool, expected []string) {
+	r.groups = map[string]mirrortask.Group{}
+	isComplete := true
+	for _, shard := range r.client.RequestSharded(ctx, kmsg.NewPtrListGroupsRequest()) {
+		err := shard.Err
+		if err == nil {
+			err = kerr.ErrorForCode(shard.Resp.(*kmsg.ListGroupsResponse).ErrorCode)
+		}
+		if err != nil {
+			isComplete = false
+			r.errs = append(r.errs, fmt.Errorf("cannot list all groups in %s: %w", r.cluster, err))
+			continue
+		}
+		for _, listed := range shard.Resp.(*kmsg.ListGroupsResponse).Groups {
+			if matches(listed.Group) {
+				r.add(ctx, listed)
+			}
+		}
+	}
+	for _, name := range expected {
+		if _, ok := r.groups[name]; !ok && isComplete {
+			r.groups[name] = mirrortask.Group{Positions: mirrortask.Positions{}}
+		}
+	}
+}
+
+func (r *groupReader) add(ctx context.Context, listed kmsg.ListGroupsResponseGroup) {
+	state := listed.GroupState
+	if state == "" { // before Kafka 2.6
+		described, err := kadm.NewClient(r.client).DescribeGroups(ctx, listed.Group)
+		if err = errors.Join(err, described.Error()); err != nil {
+			r.fail(listed.Group, err)
+			return
+		}
+		state = described[listed.Group].State
+	}
+	r.groups[listed.Group] = mirrortask.Group{
+		IsQueue:   strings.EqualFold(listed.GroupType, "share"),
+		IsActive:  !strings.EqualFold(state, "empty") && !strings.EqualFold(state, "dead"),
+		Positions: mirrortask.Positions{},
+	}
+}
+
+func (r *groupReader) readPositions(ctx context.Context, requireStable bool) {
+	req := kmsg.NewPtrOffsetFetchRequest()
+	req.RequireStable = requireStable
+	unanswered := map[string]bool{}
+	for _, name := range slices.Sorted(maps.Keys(r.groups)) {
+		if !r.groups[name].IsQueue {
+			group := kmsg.NewOffsetFetchRequestGroup()
+			group.Group = name
+			req.Groups = append(req.Groups, group)
+			unanswered[name] = true
+		} else if err := r.readQueue(ctx, name); err != nil {
+			r.fail(name, err)
+		}
+	}
+	if len(req.Groups) == 0 {
+		return
+	}
+	cause := errors.New("there was no response")
+	for _, shard := range r.client.RequestSharded(ctx, req) {
+		if shard.Err != nil {
+			cause = shard.Err
+			continue
+		}
+		for _, group := range shard.Resp.(*kmsg.OffsetFetchResponse).Groups {
+			if !unanswered[group.Group] {
+				continue
+			}
+			delete(unanswered, group.Group)
+			if err := addOffsets(r.groups[group.Group].Positions, group); err != nil {
+				r.fail(group.Group, err)
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(unanswered)) {
+		r.fail(name, cause)
+	}
+}
+
+func addOffsets(positions mirrortask.Positions, group kmsg.OffsetFetchResponseGroup) error {
+	if group.ErrorCode == kerr.GroupIDNotFound.Code {
+		return nil
+	}
+	for _, topic := range group.Topics {
+		for _, p := range topic.Partitions {
+			if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
+				return err
+			}
+			position := mirrortask.Position{Offset: moldau.Offset(p.Offset)}
+			if p.Metadata != nil {
+				position.Metadata = *p.Metadata
+			}
+			if p.Offset >= 0 {
+				positions[moldau.TopicPartition{Topic: topic.Topic, Partition: p.Partition}] = position
+			}
+		}
+	}
+	return kerr.ErrorForCode(group.ErrorCode)
+}
+
+func (r *groupReader) readQueue(ctx context.Context, name string) error {
+	req := kmsg.NewPtrDescribeShareGroupOffsetsRequest()
+	req.Groups = []kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: name}}
+	resp, err := req.RequestWith(ctx, r.client)
+	if err != nil {
+		return err
+	}
+	var errs []error
+	for _, group := range resp.Groups {
+		errs = append(errs, kerr.ErrorForCode(group.ErrorCode))
+		for _, topic := range group.Topics {
+			for _, p := range topic.Partitions {
+				errs = append(errs, kerr.ErrorForCode(p.ErrorCode))
+				if p.StartOffset >= 0 {
+					tp := moldau.TopicPartition{Topic: topic.Topic, Partition: p.Partition}
+					r.groups[name].Positions[tp] = mirrortask.Position{Offset: moldau.Offset(p.StartOffset)}
+				}
+			}
+		}
+	}
+	return cmp.Or(errs...)
+}

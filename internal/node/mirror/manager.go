@@ -1,0 +1,228 @@
+// Package mirror runs one task for each mirror of the cluster (ADR 0073). A task creates the source's
+// topics and partitions here, copies their configs and the offsets of their groups, and carries out the
+// commands of an operator. The partitions' leaders copy the records, in package mirrorfetcher.
+//
+// The leader of mirrortask.StateTopic runs all tasks. A task is a Kafka client of both clusters. It does one
+// thing at a time, and each step can be repeated, so that another broker can take over at any point.
+package mirror
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/mirrortask"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/metric"
+	"github.com/moldau/moldau/internal/node/mirrorsource"
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+const (
+	syncInterval = 5 * time.Second
+	// retryBackoff is the pause before a request is repeated, and between two looks at the partitions.
+	retryBackoff = 100 * time.Millisecond
+	retryTimeout = 5 * time.Second
+)
+
+// Options configures a Manager.
+type Options struct {
+	Env       env.Env
+	Logger    *slog.Logger
+	Self      ident.BrokerID
+	ClusterID string
+	Image     func() *metadata.Image
+	// Await waits until Image satisfies a condition.
+	Await func(context.Context, func(*metadata.Image) bool) error
+	// Change has the controller commit a change, and waits until Image has it.
+	Change     func(context.Context, *wire.MirrorChange) error
+	OpenSource mirrorsource.Open
+	// Request sends a request to any broker, including this one.
+	Request func(context.Context, ident.BrokerID, kmsg.Request) (kmsg.Response, error)
+	// Access returns the address of this broker, and a way to connect to any broker as this node.
+	Access func() (address string, dial func(context.Context, string) (net.Conn, error))
+}
+
+// Manager runs the tasks while this broker leads the state topic. It is safe for concurrent use.
+type Manager struct {
+	opt Options
+	mu  struct {
+		sync.Mutex
+		tasks map[string]*task
+	}
+}
+
+// New returns a Manager, which is idle until Run is called.
+func New(opt Options) *Manager {
+	m := &Manager{opt: opt}
+	m.mu.tasks = map[string]*task{}
+	return m
+}
+
+// host returns the broker that runs the tasks, or ident.NoBroker.
+func host(im *metadata.Image) ident.BrokerID {
+	p := im.Partition(moldau.TopicPartition{Topic: mirrortask.StateTopic})
+	if p == nil {
+		return ident.NoBroker
+	}
+	return im.Leader(p)
+}
+
+// assignment is what the tasks of a broker depend on.
+type assignment struct {
+	stateTopic ident.TopicID
+	epoch      ident.LeaderEpoch // in another one, another broker may have changed the state
+	mirror     string
+	mask       int64 // distinguishes mirrors that have had the same name
+}
+
+func (m *Manager) assignments(im *metadata.Image) (assigned []assignment) {
+	if host(im) != m.opt.Self {
+		return nil
+	}
+	state := im.Topic(mirrortask.StateTopic)
+	for mirror := range im.Mirrors() {
+		assigned = append(assigned, assignment{
+			stateTopic: state.ID,
+			epoch:      state.Partitions[0].LeaderEpoch,
+			mirror:     mirror.Name,
+			mask:       mirror.ProducerMask,
+		})
+	}
+	return assigned
+}
+
+// Run starts and stops tasks until ctx ends.
+func (m *Manager) Run(ctx context.Context) {
+	running := map[assignment]func(){}
+	for {
+		im := m.opt.Image()
+		assigned := m.assignments(im)
+		if ctx.Err() != nil {
+			assigned = nil
+		}
+		for a, stop := range running {
+			if !slices.Contains(assigned, a) {
+				stop()
+				delete(running, a)
+			}
+		}
+		for _, a := range assigned {
+			if running[a] == nil {
+				running[a] = m.start(ctx, im.Mirror(a.mirror))
+			}
+		}
+		hasChanged := func(im *metadata.Image) bool { return !slices.Equal(m.assignments(im), assigned) }
+		if ctx.Err() != nil && len(running) == 0 {
+			return
+		}
+		_ = m.opt.Await(ctx, hasChanged) // if ctx has ended, the next pass stops the tasks
+	}
+}
+
+func (m *Manager) start(ctx context.Context, mirror *schema.Mirror) (stop func()) {
+	t, err := newTask(ctx, &m.opt, mirror)
+	if err != nil {
+		m.opt.Logger.Error("the task of a mirror cannot start", "mirror", mirror.Name, "error", err)
+		return func() {}
+	}
+	m.mu.Lock()
+	m.mu.tasks[mirror.Name] = t
+	m.mu.Unlock()
+	return func() {
+		m.mu.Lock()
+		delete(m.mu.tasks, mirror.Name)
+		m.mu.Unlock()
+		t.stop()
+	}
+}
+
+func (m *Manager) tasks() map[string]*task {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return maps.Clone(m.mu.tasks)
+}
+
+// Warnings describes what the tasks on this broker cannot copy, and late activity in their sources.
+func (m *Manager) Warnings() (warnings []string) {
+	tasks := m.tasks()
+	for _, name := range slices.Sorted(maps.Keys(tasks)) {
+		found := tasks[name].findings()
+		for _, text := range abridge(slices.Concat(found.warnings, found.problems)) {
+			warnings = append(warnings, fmt.Sprintf("mirror %s: %s", name, text))
+		}
+	}
+	return warnings
+}
+
+// WriteMetrics writes the metrics of the tasks on this broker.
+func (m *Manager) WriteMetrics(w *metric.Writer) {
+	tasks := m.tasks()
+	names := slices.Sorted(maps.Keys(tasks))
+	for _, name := range names {
+		w.IntGauge("moldau_mirror_task_problems", "Topics, configs and groups that the mirror cannot copy.",
+			len(tasks[name].findings().problems), "mirror", name)
+	}
+	for _, name := range names {
+		w.IntGauge("moldau_mirror_late_changes", "Partitions and groups that changed in the source after a promotion.",
+			len(tasks[name].findings().warnings), "mirror", name)
+	}
+}
+
+// abridge limits a list of messages to what a person would read.
+func abridge(messages []string) []string {
+	const limit = 20
+	if len(messages) <= limit {
+		return messages
+	}
+	return append(messages[:limit:limit], fmt.Sprintf("and %d more", len(messages)-limit))
+}
+
+// clientOptions returns the options of the clients of both clusters.
+func clientOptions() []kgo.Opt {
+	return []kgo.Opt{
+		kgo.RetryTimeout(retryTimeout),
+		kgo.RetryBackoffFn(func(int) time.Duration { return retryBackoff }),
+		kgo.MetadataMinAge(retryBackoff),
+	}
+}
+
+// openLocal returns a client of this cluster, which the caller must close.
+func (o *Options) openLocal(opts ...kgo.Opt) (*kgo.Client, error) {
+	address, dial := o.Access()
+	own := []kgo.Opt{
+		kgo.SeedBrokers(address),
+		kgo.Dialer(func(ctx context.Context, _, address string) (net.Conn, error) { return dial(ctx, address) }),
+		kgo.AlwaysRetryEOF(),
+		kgo.ClientID("moldau-mirror"),
+		kgo.DisableClientMetrics(),
+	}
+	return kgo.NewClient(slices.Concat(own, clientOptions(), opts)...)
+}
+
+// messages returns the text of each error that err joins.
+func messages(err error) (texts []string) {
+	if err == nil {
+		return nil
+	}
+	joined, ok := err.(interface{ Unwrap() []error })
+	if !ok {
+		return []string{err.Error()}
+	}
+	for _, e := range joined.Unwrap() {
+		texts = append(texts, messages(e)...)
+	}
+	return texts
+}

@@ -1,0 +1,160 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/mirrortask"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// concurrentGroups limits the groups whose offsets are written at once.
+const concurrentGroups = 16
+
+// copiedEnds returns the high watermarks of the partitions whose offsets still mean the same in the source.
+func (t *task) copiedEnds(source *sourceCluster, copies mirrortask.Copies) mirrortask.Ends {
+	im := t.opt.Image()
+	ends := mirrortask.Ends{}
+	for tp, status := range copies {
+		topic := im.Topic(tp.Topic)
+		// A new leader's high watermark may be behind, and would move the groups back.
+		isCurrent := status.State == schema.Mirroring && status.Stopped == "" && !status.LastContact.IsZero()
+		if isCurrent && t.owns(topic) && source.has(topic) {
+			ends[tp] = status.HighWatermark
+		}
+	}
+	return ends
+}
+
+// copyOffsets gives the local groups the positions of groups, in the partitions of ends. A group that has
+// members here is left alone, which is an error if this is the final copy.
+func (t *task) copyOffsets(
+	ctx context.Context, groups map[string]mirrortask.Group, ends mirrortask.Ends, isFinal bool,
+) error {
+	if len(groups) == 0 || len(ends) == 0 {
+		return nil
+	}
+	names := slices.Sorted(maps.Keys(groups))
+	local := groupReader{client: t.local, cluster: "this cluster"}
+	local.list(ctx, func(name string) bool { return groups[name].Positions != nil }, names)
+	local.readPositions(ctx, false /* requireStable */)
+	errs := make([]error, len(names))
+	records := make([][]*kgo.Record, len(names))
+	var writers errgroup.Group
+	writers.SetLimit(concurrentGroups)
+	for i, name := range names {
+		current, ok := local.groups[name]
+		plan := mirrortask.PlanOffsets(groups[name].Positions, current.Positions, t.state.copied[name], ends)
+		isInUse := current.IsActive && plan.ChangesGroup()
+		if isInUse && isFinal {
+			errs[i] = fmt.Errorf("the group %q has members here, and other offsets in the source: stop them", name)
+		}
+		if !ok || isInUse {
+			continue
+		}
+		writers.Go(func() error {
+			if err := t.writeOffsets(ctx, name, groups[name].IsQueue || current.IsQueue, plan); err != nil {
+				errs[i] = fmt.Errorf("cannot copy the offsets of the group %q: %w", name, err)
+			} else {
+				records[i] = t.positionRecords(name, plan.Copied)
+			}
+			return nil
+		})
+	}
+	_ = writers.Wait() // the errors are in errs
+	errs = append(errs, t.save(ctx, slices.Concat(records...)))
+	return errors.Join(slices.Concat(local.errs, errs)...)
+}
+
+func (t *task) writeOffsets(ctx context.Context, group string, isQueue bool, plan mirrortask.OffsetPlan) error {
+	if isQueue {
+		return cmp.Or(t.deleteQueueOffsets(ctx, group, plan.Delete), t.alterQueueOffsets(ctx, group, plan.Commit))
+	}
+	client := kadm.NewClient(t.local)
+	if len(plan.Delete) > 0 {
+		var partitions kadm.TopicsSet
+		for _, tp := range plan.Delete {
+			partitions.Add(tp.Topic, tp.Partition)
+		}
+		results, err := client.DeleteOffsets(ctx, group, partitions)
+		if err = cmp.Or(err, results.Error()); err != nil {
+			return err
+		}
+	}
+	if len(plan.Commit) == 0 {
+		return nil
+	}
+	var offsets kadm.Offsets
+	for tp, position := range plan.Commit {
+		offsets.Add(kadm.Offset{
+			Topic:       tp.Topic,
+			Partition:   tp.Partition,
+			At:          int64(position.Offset),
+			LeaderEpoch: -1, // with one of the source's, a consumer would look for a truncation
+			Metadata:    position.Metadata,
+		})
+	}
+	return client.CommitAllOffsets(ctx, group, offsets)
+}
+
+func (t *task) alterQueueOffsets(ctx context.Context, group string, starts mirrortask.Positions) error {
+	if len(starts) == 0 {
+		return nil
+	}
+	req := &kmsg.AlterShareGroupOffsetsRequest{GroupID: group}
+	for name, positions := range byTopic(starts) {
+		topic := kmsg.AlterShareGroupOffsetsRequestTopic{Topic: name}
+		for index, position := range positions {
+			topic.Partitions = append(topic.Partitions, kmsg.AlterShareGroupOffsetsRequestTopicPartition{
+				Partition:   index,
+				StartOffset: int64(position.Offset),
+			})
+		}
+		req.Topics = append(req.Topics, topic)
+	}
+	resp, err := req.RequestWith(ctx, t.local)
+	if err != nil {
+		return err
+	}
+	code := resp.ErrorCode
+	for _, topic := range resp.Topics {
+		for _, p := range topic.Partitions {
+			code = cmp.Or(code, p.ErrorCode)
+		}
+	}
+	return kerr.ErrorForCode(code)
+}
+
+// deleteQueueOffsets deletes the start offsets of the partitions' topics, which is all that the protocol
+// offers in either cluster.
+func (t *task) deleteQueueOffsets(ctx context.Context, group string, sorted []moldau.TopicPartition) error {
+	if len(sorted) == 0 {
+		return nil
+	}
+	req := &kmsg.DeleteShareGroupOffsetsRequest{GroupID: group}
+	for i, tp := range sorted {
+		if i == 0 || sorted[i-1].Topic != tp.Topic {
+			req.Topics = append(req.Topics, kmsg.DeleteShareGroupOffsetsRequestTopic{Topic: tp.Topic})
+		}
+	}
+	resp, err := req.RequestWith(ctx, t.local)
+	if err != nil {
+		return err
+	}
+	code := resp.ErrorCode
+	for _, topic := range resp.Topics {
+		code = cmp.Or(code, topic.ErrorCode)
+	}
+	return kerr.ErrorForCode(code)
+}

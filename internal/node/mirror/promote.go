@@ -1,0 +1,203 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/mirrortask"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/mirrorctl"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+const (
+	// quietPeriod is how long the source's end offsets must stand still before a promotion.
+	quietPeriod = time.Second
+	// catchUpTimeout limits the wait for the last records. The operator's command then tries again.
+	catchUpTimeout = 2 * time.Second
+	// settleTimeout limits the wait for the leaders after a change of state.
+	settleTimeout = 15 * time.Second
+)
+
+// promotion is one attempt to make topics writable without losing or repeating anything.
+type promotion struct {
+	*task
+	command  mirrorctl.Command
+	selected []*metadata.Topic
+}
+
+// promote makes topics writable, or returns the obstacles and leaves them mirroring.
+//
+// The source cannot be locked, so it is read before and after the copying ends. A write after the last
+// reading cannot be prevented, but watchSource reports it.
+func (t *task) promote(ctx context.Context, command mirrorctl.Command) error {
+	if err := t.finishInterrupted(ctx); err != nil {
+		return err
+	}
+	p := promotion{task: t, command: command}
+	first, err := p.prepare(ctx)
+	if err != nil || len(p.selected) == 0 {
+		return err
+	}
+	if err := t.setState(ctx, p.selected, schema.Promoting); err != nil {
+		return err
+	}
+	if err := p.complete(ctx, first); err != nil {
+		return errors.Join(err, t.finishInterrupted(ctx))
+	}
+	t.logger.Info("promoted topics", "topics", len(p.selected))
+	if source, err := t.connect(ctx); err == nil { // otherwise the next sync looks again
+		groups, _ := t.readSourceGroups(ctx, source.client, false /* requireStable */)
+		t.watchSource(ctx, source, groups)
+	}
+	return nil
+}
+
+// prepare selects the topics, and returns the source's log ends once they are at rest and copied.
+func (p *promotion) prepare(ctx context.Context) (mirrortask.Ends, error) {
+	source, err := p.updateTopics(ctx)
+	if err != nil {
+		return nil, err
+	}
+	p.selected, err = p.selectTopics(p.command.Topics, schema.Mirroring)
+	if err != nil || len(p.selected) == 0 {
+		return nil, err
+	}
+	if !p.command.VisibleOnly {
+		if err := source.checkHidden(ctx, p.topics); err != nil {
+			return nil, err
+		}
+	}
+	first, err := source.logEnds(ctx, p.selected)
+	if err != nil {
+		return nil, err
+	}
+	if err := env.Sleep(ctx, p.opt.Env.Clock, quietPeriod); err != nil {
+		return nil, err
+	}
+	if _, err := p.readAtRest(ctx, source, first); err != nil {
+		return nil, err
+	}
+	_, err = p.awaitEnds(ctx, first, catchUpTimeout)
+	return first, err
+}
+
+// updateTopics copies new topics, partitions and configs. A problem with another topic does not hold up a
+// promotion of named ones.
+func (p *promotion) updateTopics(ctx context.Context) (*sourceCluster, error) {
+	source, err := p.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if len(p.command.Topics) == 0 {
+		return source, p.copyTopics(ctx, source)
+	}
+	var names []string
+	for _, name := range p.command.Topics {
+		if _, ok := source.topics[name]; ok && p.topics.Matches(name) && p.follows(source, name) {
+			names = append(names, name)
+		}
+	}
+	return source, p.copyNamedTopics(ctx, source, names)
+}
+
+// readAtRest reads the source, and checks that its groups are idle and its log ends are still first.
+func (p *promotion) readAtRest(
+	ctx context.Context, source *sourceCluster, first mirrortask.Ends,
+) (reading mirrortask.Source, err error) {
+	var groupsErr error
+	reading.Groups, groupsErr = p.readSourceGroups(ctx, source.client, true /* requireStable */)
+	if reading.LogEnds, err = source.logEnds(ctx, p.selected); err != nil {
+		return reading, errors.Join(groupsErr, err)
+	}
+	selected := namesOf(p.selected)
+	remaining := slices.DeleteFunc(namesOf(p.topicsIn(schema.Mirroring)), func(name string) bool {
+		return slices.Contains(selected, name)
+	})
+	obstacles := slices.Concat(
+		mirrortask.GroupObstacles(reading, remaining),
+		mirrortask.GrowthObstacles(first, reading.LogEnds),
+	)
+	return reading, errors.Join(joinTexts(obstacles), groupsErr)
+}
+
+func (p *promotion) awaitEnds(
+	ctx context.Context, ends mirrortask.Ends, timeout time.Duration,
+) (mirrortask.Copies, error) {
+	return p.awaitCopies(ctx, timeout, func(copies mirrortask.Copies) []string {
+		return mirrortask.CopyObstacles(ends, copies)
+	})
+}
+
+// complete checks again, now that nothing is appended here, copies the offsets and switches.
+func (p *promotion) complete(ctx context.Context, first mirrortask.Ends) error {
+	copies, err := p.awaitEnds(ctx, first, settleTimeout)
+	if err != nil {
+		return err
+	}
+	source, err := p.connect(ctx)
+	if err != nil {
+		return err
+	}
+	for _, name := range slices.Sorted(maps.Keys(source.topics)) {
+		isNew := p.topics.Matches(name) && p.opt.Image().Topic(name) == nil && p.follows(source, name)
+		if isNew && len(p.command.Topics) == 0 {
+			return errors.New("the source has just created the topic " + name)
+		}
+	}
+	last, err := p.readAtRest(ctx, source, first)
+	if err != nil {
+		return err
+	}
+	if err := p.copyOffsets(ctx, last.Groups, last.LogEnds, true /* isFinal */); err != nil {
+		return err
+	}
+	if err := p.saveFinalEnds(ctx, p.selected, copies); err != nil {
+		return err
+	}
+	return p.setState(ctx, p.selected, schema.Promoted)
+}
+
+// saveFinalEnds remembers where the copied records of the topics end, for watchSource.
+func (t *task) saveFinalEnds(ctx context.Context, topics []*metadata.Topic, copies mirrortask.Copies) error {
+	var records []*kgo.Record
+	for _, topic := range topics {
+		ends := make([]moldau.Offset, len(topic.Partitions))
+		for index := range ends {
+			ends[index] = copies[moldau.TopicPartition{Topic: topic.Name, Partition: int32(index)}].HighWatermark
+		}
+		records = append(records, t.endsRecord(topic.Name, ends))
+	}
+	return t.save(ctx, records)
+}
+
+// watchSource updates the warnings about clients that still use promoted topics in the source. They stay
+// as they are if the source cannot be read.
+func (t *task) watchSource(ctx context.Context, source *sourceCluster, groups map[string]mirrortask.Group) {
+	final := mirrortask.Ends{}
+	var watched []*metadata.Topic
+	for _, topic := range t.topicsIn(schema.Promoted) {
+		ends, ok := t.state.finalEnds[topic.Name]
+		if !ok || !source.has(topic) {
+			continue
+		}
+		watched = append(watched, topic)
+		for index, end := range ends {
+			final[moldau.TopicPartition{Topic: topic.Name, Partition: int32(index)}] = end
+		}
+	}
+	logEnds, err := source.logEnds(ctx, watched)
+	warnings := mirrortask.LateActivity(mirrortask.Source{LogEnds: logEnds, Groups: groups}, final, t.state.copied)
+	if err != nil && len(warnings) == 0 {
+		return
+	}
+	t.logNew("the source has changed after a promotion", t.findings().warnings, warnings)
+	t.update(func(f *findings) { f.warnings = warnings })
+}

@@ -1,0 +1,150 @@
+package mirror
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/mirrortask"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/mirrorctl"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// statusTimeout limits the wait for a broker's partitions.
+const statusTimeout = 3 * time.Second
+
+// readCopies returns the status of the partitions whose leaders respond in the current leader epoch.
+func (t *task) readCopies(ctx context.Context) mirrortask.Copies {
+	ctx, cancel := env.WithTimeout(ctx, t.opt.Env.Clock, statusTimeout)
+	defer cancel()
+	im := t.opt.Image()
+	brokers := slices.Collect(im.Brokers())
+	reports := make([][]wire.MirrorPartitionStatus, len(brokers))
+	var requests sync.WaitGroup
+	for i, broker := range brokers {
+		if !broker.Fenced {
+			t.opt.Env.Spawn(&requests, "mirror status", func() {
+				reports[i], _ = t.readBroker(ctx, broker.ID) // the callers report the partitions that are missing
+			})
+		}
+	}
+	requests.Wait()
+	copies := mirrortask.Copies{}
+	for _, status := range slices.Concat(reports...) {
+		tp := moldau.TopicPartition{Topic: status.Topic, Partition: status.Partition}
+		if p := im.Partition(tp); p != nil && p.LeaderEpoch == status.LeaderEpoch {
+			copies[tp] = status
+		}
+	}
+	return copies
+}
+
+func (t *task) readBroker(ctx context.Context, id ident.BrokerID) (statuses []wire.MirrorPartitionStatus, err error) {
+	req := kmsg.NewPtrDescribeLogDirsRequest()
+	req.Version = 4
+	req.Topics = []kmsg.DescribeLogDirsRequestTopic{}
+	req.UnknownTags.Set(wire.MirrorStatusTag, []byte(t.mirror.Name))
+	resp, err := t.opt.Request(ctx, id, req)
+	if err != nil {
+		return nil, err
+	}
+	field := wire.TaggedField(&resp.(*kmsg.DescribeLogDirsResponse).UnknownTags, wire.MirrorStatusTag)
+	err = json.Unmarshal(field, &statuses)
+	return statuses, err
+}
+
+// awaitCopies reads the partitions until check finds no obstacle. After the timeout it returns the last.
+func (t *task) awaitCopies(
+	ctx context.Context, timeout time.Duration, check func(mirrortask.Copies) []string,
+) (mirrortask.Copies, error) {
+	clock := t.opt.Env.Clock
+	deadline := clock.Now().Add(timeout)
+	for {
+		copies := t.readCopies(ctx)
+		obstacles := check(copies)
+		if len(obstacles) == 0 || clock.Now().After(deadline) {
+			return copies, joinTexts(obstacles)
+		}
+		if err := env.Sleep(ctx, clock, retryBackoff); err != nil {
+			return nil, err
+		}
+	}
+}
+
+func joinTexts(texts []string) error {
+	var errs []error
+	for _, text := range texts {
+		errs = append(errs, errors.New(text))
+	}
+	return errors.Join(errs...)
+}
+
+// report describes the mirror. It does not wait for an operation or for the source.
+func (t *task) report(ctx context.Context) mirrorctl.Report {
+	copies := t.readCopies(ctx)
+	found := t.findings()
+	r := mirrorctl.Report{
+		Name:            t.mirror.Name,
+		SourceClusterID: t.mirror.SourceClusterID,
+		TopicPatterns:   append([]string{}, t.mirror.Topics...),
+		GroupPatterns:   append([]string{}, t.mirror.Groups...),
+		LastSync:        found.lastSync,
+		Topics:          []mirrorctl.TopicReport{},
+		Groups:          append([]string{}, found.groups...),
+		Problems:        abridge(found.problems),
+		Warnings:        abridge(found.warnings),
+	}
+	for topic := range t.opt.Image().MirrorTopics(t.mirror.Name) {
+		described := describeTopic(topic, copies)
+		r.LagRecords += described.LagRecords
+		r.LagSeconds = max(r.LagSeconds, described.LagSeconds)
+		r.Topics = append(r.Topics, described)
+	}
+	return r
+}
+
+func describeTopic(topic *metadata.Topic, copies mirrortask.Copies) mirrorctl.TopicReport {
+	r := mirrorctl.TopicReport{Name: topic.Name, State: topic.Mirror.State, Partitions: []wire.MirrorPartitionStatus{}}
+	if r.State == schema.Promoted {
+		return r
+	}
+	for index, p := range topic.Partitions {
+		status, ok := copies[moldau.TopicPartition{Topic: topic.Name, Partition: int32(index)}]
+		if !ok {
+			status = wire.MirrorPartitionStatus{
+				Mirror:    topic.Mirror.Mirror,
+				Topic:     topic.Name,
+				Partition: int32(index),
+				Leader:    p.Leader,
+				State:     r.State,
+				SourceEnd: -1,
+				Stopped:   topic.Mirror.StopReason(int32(index)),
+				Problem:   "no leader has reported on it",
+			}
+		}
+		r.LagRecords += status.LagRecords
+		r.LagSeconds = max(r.LagSeconds, status.LagSeconds)
+		r.Partitions = append(r.Partitions, status)
+	}
+	return r
+}
+
+// partitionsOf returns all partitions of the topics.
+func partitionsOf(topics []*metadata.Topic) (partitions []moldau.TopicPartition) {
+	for _, topic := range topics {
+		for index := range int32(len(topic.Partitions)) {
+			partitions = append(partitions, moldau.TopicPartition{Topic: topic.Name, Partition: index})
+		}
+	}
+	return partitions
+}

@@ -1,0 +1,281 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/mirrortask"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/mirrorctl"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// errInterrupted ends an operation that must make way for a command.
+var errInterrupted = errors.New("another command for the mirror has taken precedence")
+
+// task manages one mirror.
+type task struct {
+	opt            *Options
+	logger         *slog.Logger
+	mirror         *schema.Mirror
+	topics, groups mirrortask.Filter
+	local          *kgo.Client
+	background     *env.Tasks
+
+	// turn is full while an operation runs. Only that operation uses the fields that follow.
+	turn  chan struct{}
+	state *state // nil until it is loaded
+
+	mu struct {
+		sync.Mutex
+		source *kgo.Client // nil until an operation needs it
+		// interrupt ends the operation that has the turn. waiting holds the priorities of the others.
+		interrupt context.CancelCauseFunc
+		priority  priority
+		waiting   []priority
+		findings  findings
+	}
+}
+
+// findings are the results of the latest operations. Their slices are not modified.
+type findings struct {
+	lastSync           time.Time
+	groups             []string
+	problems, warnings []string
+}
+
+// An operation interrupts those of a lower priority, which may be waiting for a source that is gone.
+type priority int
+
+const (
+	periodic priority = iota
+	requested
+	urgent
+)
+
+// newTask starts a task. The caller must stop it.
+func newTask(ctx context.Context, opt *Options, mirror *schema.Mirror) (*task, error) {
+	t := &task{
+		opt:    opt,
+		logger: opt.Logger.With("mirror", mirror.Name),
+		mirror: mirror,
+		turn:   make(chan struct{}, 1),
+	}
+	var err error
+	if t.topics, err = mirrortask.NewFilter(mirror.Topics); err != nil {
+		return nil, err
+	}
+	if t.groups, err = mirrortask.NewFilter(mirror.Groups); err != nil {
+		return nil, err
+	}
+	if t.local, err = opt.openLocal(kgo.RecordPartitioner(kgo.ManualPartitioner())); err != nil {
+		return nil, err
+	}
+	t.background = env.NewTasks(ctx, opt.Env)
+	t.background.Go("mirror task", t.run)
+	return t, nil
+}
+
+func (t *task) run(ctx context.Context) {
+	for {
+		err := t.operate(periodic, t.sync)
+		if ctx.Err() == nil && !errors.Is(err, errInterrupted) {
+			t.setProblems(err)
+		}
+		if env.Sleep(ctx, t.opt.Env.Clock, syncInterval) != nil {
+			return
+		}
+	}
+}
+
+// stop ends the current operation, and admits no other.
+func (t *task) stop() {
+	t.local.Close()
+	t.background.Stop()
+	t.turn <- struct{}{}
+	t.closeSource()
+}
+
+// operate runs an operation once no other runs. It does not depend on the client that has asked for it, so
+// an operator who disconnects leaves nothing half done.
+func (t *task) operate(p priority, operation func(context.Context) error) error {
+	limited, cancel := env.WithTimeout(t.background.Context(), t.opt.Env.Clock, mirrorctl.CommandTimeout)
+	defer cancel()
+	ctx, interrupt := context.WithCancelCause(limited)
+	defer interrupt(nil)
+	if err := t.takeTurn(ctx, p, interrupt); err != nil {
+		return err
+	}
+	defer func() { <-t.turn }()
+	// A context does not interrupt the setup of a connection, but closing the client does.
+	defer context.AfterFunc(ctx, t.closeSource)()
+	err := t.loadState(ctx)
+	if err == nil {
+		err = operation(ctx)
+		t.update(func(f *findings) { f.groups = t.state.groups() })
+	}
+	if err != nil && ctx.Err() != nil {
+		return fmt.Errorf("%w: %s", context.Cause(ctx), messages(err)[0])
+	}
+	return err
+}
+
+func (t *task) takeTurn(ctx context.Context, p priority, interrupt context.CancelCauseFunc) (err error) {
+	t.mu.Lock()
+	t.mu.waiting = append(t.mu.waiting, p)
+	if t.mu.interrupt != nil && t.mu.priority < p {
+		t.mu.interrupt(errInterrupted)
+	}
+	t.mu.Unlock()
+	select {
+	case t.turn <- struct{}{}:
+	case <-ctx.Done():
+		err = context.Cause(ctx)
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if err == nil {
+		t.mu.interrupt = interrupt
+		t.mu.priority = p
+		if slices.Max(t.mu.waiting) > p {
+			interrupt(errInterrupted)
+		}
+	}
+	own := slices.Index(t.mu.waiting, p)
+	t.mu.waiting = slices.Delete(t.mu.waiting, own, own+1)
+	return err
+}
+
+// openSource returns the client of the source.
+func (t *task) openSource(ctx context.Context) (*kgo.Client, error) {
+	t.mu.Lock()
+	source := t.mu.source
+	t.mu.Unlock()
+	if source != nil {
+		return source, nil
+	}
+	source, err := t.opt.OpenSource(t.mirror.Name, clientOptions()...)
+	if err != nil {
+		return nil, err
+	}
+	t.mu.Lock()
+	t.mu.source = source
+	t.mu.Unlock()
+	return source, context.Cause(ctx)
+}
+
+// closeSource fails the requests to the source. The next client reads the address and credentials again.
+func (t *task) closeSource() {
+	t.mu.Lock()
+	source := t.mu.source
+	t.mu.source = nil
+	t.mu.Unlock()
+	if source != nil {
+		source.Close()
+	}
+}
+
+func (t *task) findings() findings {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.mu.findings
+}
+
+func (t *task) update(change func(*findings)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	change(&t.mu.findings)
+}
+
+func (t *task) setProblems(err error) {
+	problems := messages(err)
+	t.logNew("the mirror cannot copy everything", t.findings().problems, problems)
+	t.update(func(f *findings) { f.problems = problems })
+}
+
+func (t *task) logNew(event string, known, current []string) {
+	for _, text := range abridge(current) {
+		if !slices.Contains(known, text) {
+			t.logger.Warn(event, "reason", text)
+		}
+	}
+}
+
+// change has the controller commit a change of this mirror.
+func (t *task) change(ctx context.Context, c wire.MirrorChange) error {
+	c.Mirror = t.mirror.Name
+	return t.opt.Change(ctx, &c)
+}
+
+// topicsIn returns the mirror's topics that are in one of the states.
+func (t *task) topicsIn(states ...schema.MirrorState) (topics []*metadata.Topic) {
+	for topic := range t.opt.Image().MirrorTopics(t.mirror.Name) {
+		if slices.Contains(states, topic.Mirror.State) {
+			topics = append(topics, topic)
+		}
+	}
+	return topics
+}
+
+func namesOf(topics []*metadata.Topic) (names []string) {
+	for _, topic := range topics {
+		names = append(names, topic.Name)
+	}
+	return names
+}
+
+// sync is the periodic operation. The error joins all problems, and one does not hold up the rest.
+func (t *task) sync(ctx context.Context) error {
+	unfinished := t.finishInterrupted(ctx)
+	// The groups are read first. The source removes offsets with their topic, and the topics then show that.
+	source, err := t.connect(ctx)
+	var groups map[string]mirrortask.Group
+	var groupsErr error
+	if err == nil {
+		groups, groupsErr = t.readSourceGroups(ctx, source.client, false /* requireStable */)
+		source, err = t.connect(ctx)
+	}
+	if err != nil {
+		isDone := len(t.topicsIn(schema.Mirroring)) == 0 && len(t.state.finalEnds) > 0
+		if isDone { // the source may have been shut down
+			return unfinished
+		}
+		return errors.Join(unfinished, err)
+	}
+	topicsErr := t.copyTopics(ctx, source)
+	copies := t.readCopies(ctx)
+	offsetsErr := t.copyOffsets(ctx, groups, t.copiedEnds(source, copies), false /* isFinal */)
+	t.watchSource(ctx, source, groups)
+	t.update(func(f *findings) { f.lastSync = t.opt.Env.Clock.Now() })
+	return errors.Join(unfinished, topicsErr, groupsErr, offsetsErr)
+}
+
+// finishInterrupted deals with topics that a failed command or another broker has left in the state
+// promoting. A failover is completed. A promotion is undone, because its checks are out of date.
+func (t *task) finishInterrupted(ctx context.Context) error {
+	var failedOver, abandoned []*metadata.Topic
+	for _, topic := range t.topicsIn(schema.Promoting) {
+		if topic.Mirror.Failover {
+			failedOver = append(failedOver, topic)
+		} else {
+			abandoned = append(abandoned, topic)
+		}
+	}
+	return errors.Join(t.setState(ctx, abandoned, schema.Mirroring), t.finishFailover(ctx, failedOver))
+}
+
+func (t *task) setState(ctx context.Context, topics []*metadata.Topic, state schema.MirrorState) error {
+	if len(topics) == 0 {
+		return nil
+	}
+	return t.change(ctx, wire.MirrorChange{Op: wire.SetMirrorState, Topics: namesOf(topics), State: state})
+}

@@ -1,0 +1,165 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/mirrortask"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// copyTopics creates the topics and partitions that are new in the source, and updates the configs.
+func (t *task) copyTopics(ctx context.Context, source *sourceCluster) error {
+	var names []string
+	for _, name := range slices.Sorted(maps.Keys(source.topics)) {
+		if t.topics.Matches(name) && t.follows(source, name) {
+			names = append(names, name)
+		}
+	}
+	return t.copyNamedTopics(ctx, source, names)
+}
+
+// follows reports whether changes to a topic of the source should be copied.
+func (t *task) follows(source *sourceCluster, name string) bool {
+	local := t.opt.Image().Topic(name)
+	if t.owns(local) {
+		return local.Mirror.Copies() && source.has(local)
+	}
+	_, wasPromoted := t.state.finalEnds[name] // and has been deleted here since
+	return !wasPromoted
+}
+
+func (t *task) owns(topic *metadata.Topic) bool {
+	return topic != nil && topic.Mirror != nil && topic.Mirror.Mirror == t.mirror.Name
+}
+
+func (t *task) copyNamedTopics(ctx context.Context, source *sourceCluster, names []string) error {
+	if len(names) == 0 {
+		return nil
+	}
+	described, err := kadm.NewClient(source.client).DescribeTopicConfigs(ctx, names...)
+	if err != nil && len(described) == 0 {
+		return fmt.Errorf("cannot read topic configs in the source, which needs DESCRIBE_CONFIGS: %w", err)
+	}
+	configs := map[string]map[string]string{}
+	for _, resource := range described {
+		if resource.Err == nil {
+			configs[resource.Name] = mirrortask.TopicConfigs(sourceConfigs(resource.Configs))
+		}
+	}
+	var errs []error
+	for _, name := range names {
+		if err := t.copyTopic(ctx, name, source.topics[name], configs[name]); err != nil {
+			errs = append(errs, fmt.Errorf("topic %s: %w", name, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func sourceConfigs(described []kadm.Config) (configs []mirrortask.SourceConfig) {
+	for _, c := range described {
+		origin := mirrortask.SetOnBroker
+		switch c.Source {
+		case kmsg.ConfigSourceDynamicTopicConfig:
+			origin = mirrortask.SetOnTopic
+		case kmsg.ConfigSourceDefaultConfig:
+			origin = mirrortask.BuiltIn
+		}
+		if c.Value != nil {
+			configs = append(configs, mirrortask.SourceConfig{Name: c.Key, Value: *c.Value, Origin: origin})
+		}
+	}
+	return configs
+}
+
+// copyTopic creates or updates a topic. configs is nil if they are unknown.
+func (t *task) copyTopic(ctx context.Context, name string, source sourceTopic, configs map[string]string) error {
+	if configs == nil { // with this cluster's retention, a promotion could delete the records
+		return errors.New("its configs cannot be read in the source, which needs DESCRIBE_CONFIGS")
+	}
+	local := t.opt.Image().Topic(name)
+	if !t.owns(local) || len(local.Partitions) < int(source.partitions) {
+		err := t.change(ctx, wire.MirrorChange{
+			Op:            wire.AddMirrorTopic,
+			Topic:         name,
+			SourceTopicID: source.id,
+			Partitions:    source.partitions,
+			Configs:       configs,
+		})
+		if err != nil {
+			return err
+		}
+	}
+	current := t.opt.Image().Config(metadata.Resource{Type: schema.TopicResource, Name: name})
+	var alterations []kadm.AlterConfig
+	for key, value := range mirrortask.ConfigChanges(current, configs) {
+		op := kadm.SetConfig
+		if value == nil {
+			op = kadm.DeleteConfig
+		}
+		alterations = append(alterations, kadm.AlterConfig{Op: op, Name: key, Value: value})
+	}
+	if len(alterations) == 0 {
+		return nil
+	}
+	results, err := kadm.NewClient(t.local).AlterTopicConfigs(ctx, alterations, name)
+	if err == nil && results[0].Err != nil {
+		return fmt.Errorf("its configs cannot be copied: %s: %w", results[0].ErrMessage, results[0].Err)
+	}
+	return err
+}
+
+// deleteTopics deletes local topics, and waits until this broker's metadata shows that.
+func (t *task) deleteTopics(ctx context.Context, topics []*metadata.Topic) error {
+	if len(topics) == 0 {
+		return nil
+	}
+	var tombstones []*kgo.Record // for the ends that an abandoned promotion has saved
+	for _, topic := range topics {
+		tombstones = append(tombstones, t.endsRecord(topic.Name, nil /* ends */))
+	}
+	if err := t.save(ctx, tombstones); err != nil {
+		return err
+	}
+	results, err := kadm.NewClient(t.local).DeleteTopics(ctx, namesOf(topics)...)
+	if err == nil {
+		err = results.Error()
+	}
+	if err != nil {
+		return fmt.Errorf("cannot delete the topics: %w", err)
+	}
+	return t.opt.Await(ctx, func(im *metadata.Image) bool {
+		return !slices.ContainsFunc(topics, func(topic *metadata.Topic) bool { return im.TopicByID(topic.ID) != nil })
+	})
+}
+
+// resync replaces topics with empty ones, which are copied from the start. It deletes nothing unless the
+// source has them all.
+func (t *task) resync(ctx context.Context, topics []*metadata.Topic) error {
+	source, err := t.connect(ctx)
+	if err != nil {
+		return err
+	}
+	for _, topic := range topics {
+		if _, ok := source.topics[topic.Name]; !ok {
+			return invalidf("the source has no topic %s, so this may be the only copy: fail it over, or delete it",
+				topic.Name)
+		}
+		if topic.Mirror.Failover {
+			return invalidf("the topic %s is failing over", topic.Name)
+		}
+	}
+	if err := t.deleteTopics(ctx, topics); err != nil {
+		return err
+	}
+	return t.copyNamedTopics(ctx, source, namesOf(topics))
+}

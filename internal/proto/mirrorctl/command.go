@@ -1,0 +1,87 @@
+// Package mirrorctl defines the commands that an operator sends to the task of a mirror, and its replies.
+package mirrorctl
+
+import (
+	"time"
+
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// CommandTag is the tagged field of DescribeCluster that holds a Command, and in the response
+// a Reply, as JSON. Any broker passes it to the one that runs the mirrors' tasks.
+const CommandTag = 10092
+
+// CommandTimeout limits the work on a Command.
+const CommandTimeout = 45 * time.Second
+
+// Action is the kind of a Command.
+type Action string
+
+// The actions. Describe needs DESCRIBE on the cluster, and the others need ALTER.
+const (
+	Describe Action = "describe" // all mirrors, unless one is named
+	Create   Action = "create"
+	Promote  Action = "promote"
+	Failover Action = "failover"
+	Resume   Action = "resume"
+	Resync   Action = "resync"
+	Delete   Action = "delete"
+)
+
+// Command is an operator's request to the task of a mirror.
+type Command struct {
+	Action Action `json:"action"`
+	Mirror string `json:"mirror,omitempty"`
+	// Topics limits a promotion, failover, resumption or resync. By default it applies to all topics.
+	Topics []string `json:"topics,omitempty"`
+	// TopicPatterns and GroupPatterns are the regular expressions of a new mirror. One that starts with
+	// "!" excludes names.
+	TopicPatterns []string `json:"topicPatterns,omitempty"`
+	GroupPatterns []string `json:"groupPatterns,omitempty"`
+	// VisibleOnly allows a promotion although the source's ACLs may hide topics or groups.
+	VisibleOnly bool `json:"visibleOnly,omitempty"`
+	// DeleteTopics lets a deletion include the topics that are not promoted.
+	DeleteTopics bool `json:"deleteTopics,omitempty"`
+}
+
+// Reply is the outcome of a Command.
+type Reply struct {
+	Error string `json:"error,omitempty"`
+	// Retriable reports that the command may succeed if it is repeated, such as after a leader election.
+	Retriable bool `json:"retriable,omitempty"`
+	// Obstacles are the reasons for which a promotion has not happened.
+	Obstacles []string `json:"obstacles,omitempty"`
+	Mirrors   []Report `json:"mirrors,omitempty"`
+}
+
+// Report describes a mirror. After a failover, its partitions have the lag that they had before.
+type Report struct {
+	Name            string   `json:"name"`
+	SourceClusterID string   `json:"sourceClusterId"`
+	TopicPatterns   []string `json:"topicPatterns"`
+	GroupPatterns   []string `json:"groupPatterns"`
+	// LastSync is when the task last compared topics, configs and groups with the source. It is zero if
+	// the task has not done so since it moved to its broker.
+	LastSync time.Time `json:"lastSync,omitzero"`
+	// LagRecords is the sum over the topics, and LagSeconds their maximum.
+	LagRecords int64         `json:"lagRecords"`
+	LagSeconds float64       `json:"lagSeconds"`
+	Topics     []TopicReport `json:"topics"`
+	Groups     []string      `json:"groups"` // whose offsets have been copied
+	// Problems say what is not being copied, other than partitions.
+	Problems []string `json:"problems,omitempty"`
+	// Warnings say what has happened in the source since topics were promoted.
+	Warnings []string `json:"warnings,omitempty"`
+}
+
+// TopicReport describes a topic of a mirror.
+type TopicReport struct {
+	Name  string             `json:"name"`
+	State schema.MirrorState `json:"state"`
+	// LagRecords is the sum over the partitions, and LagSeconds their maximum.
+	LagRecords int64   `json:"lagRecords"`
+	LagSeconds float64 `json:"lagSeconds"`
+	// Partitions is empty for a topic that was promoted earlier.
+	Partitions []wire.MirrorPartitionStatus `json:"partitions"`
+}
