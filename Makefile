@@ -44,7 +44,7 @@ MAIN_TEST = GOFLAGS='$(TEST_GOFLAGS)' GOGC=400 GOMEMLIMIT=3GiB $(TEST)
 PACKAGES := ./streams ./internal/node/broker ./...
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo lint check test test-interop test-registry test-rest test-s3 test-flights test-keycloak test-deploy test-mirror test-integrations test-postgres test-postgres-newest test-debezium test-streams-groups test-console release race bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
+.PHONY: help build demo lint check test test-interop test-registry test-rest test-s3 test-flights test-keycloak test-deploy test-failover test-mirror test-integrations test-postgres test-postgres-newest test-debezium test-streams-groups test-console release race bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -110,6 +110,9 @@ test-streams-groups: ## count with Kafka Streams and group.protocol=streams whil
 test-mirror: ## follow the guide for moving from Apache Kafka with a mirror and with MirrorMaker 2
 	cd test && MOLDAU_TEST_MIRROR=1 $(GO) test -v -count=1 ./mirror
 	cd test && MOLDAU_TEST_MIRROR=1 $(GO) test -v -count=1 -run '^TestMirrorMaker$$' ./migration
+
+test-failover: ## fail over 100 times between two clusters during transfers between accounts
+	cd test && MOLDAU_TEST_FAILOVERS=100 $(GO) test -v -count=1 -timeout 30m -run '^TestTransfers$$' ./failover
 
 test-integrations: ## follow the guides for Kafka Connect, Flink, Spark and Storm, with kills (needs PostgreSQL)
 	cd test && MOLDAU_TEST_INTEGRATIONS=1 $(GO) test -v -count=1 -timeout 1h ./integrations

@@ -15,6 +15,7 @@ import (
 	"github.com/moldau/moldau/bench/compare"
 	"github.com/moldau/moldau/bench/groups"
 	"github.com/moldau/moldau/bench/logins"
+	"github.com/moldau/moldau/bench/mirror"
 	"github.com/moldau/moldau/bench/postgres"
 	"github.com/moldau/moldau/bench/queues"
 	"github.com/moldau/moldau/bench/scaleout"
@@ -76,6 +77,11 @@ func benchmarks() []benchmark {
 			name:    "postgres",
 			summary: "change data capture from PostgreSQL, against Debezium",
 			run:     postgres.Run,
+		},
+		{
+			name:    "mirror",
+			summary: "a mirror against MirrorMaker 2, and the cost of its snapshots",
+			run:     mirror.Run,
 		},
 		{
 			name:    "cold",

@@ -169,26 +169,38 @@ func writePromoted(w io.Writer, r mirrorctl.Report) {
 
 func newMirrorFailover(c *cli) *cobra.Command {
 	var confirmed confirmation
+	command := mirrorctl.Command{Action: mirrorctl.Failover}
 	cmd := &cobra.Command{
 		Use:   "failover NAME [TOPIC...]",
 		Short: "Make mirrored topics writable without the source",
 		Long: `Stop copying, abort the open transactions and make the topics writable. The source is not
 contacted. Records that were not copied yet are missing, and groups continue at the offsets
-that were last copied. This cannot be undone. If the source is running, use promote.`,
+that were last copied. This cannot be undone. If the source is running, use promote.
+
+If the mirror has a snapshot of a Moldau source, all topics and groups return to it, so that each
+transaction is complete or invisible. The copied records that follow the snapshot are removed.`,
 		Example: `  moldau mirror failover prod
-  moldau mirror failover prod orders --yes`,
+  moldau mirror failover prod orders --inconsistent --yes`,
 		Args: argsBetween(1, unlimitedArgs),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			err := c.askToProceed(cmd.Context(), confirmed, "fail over", func(w io.Writer) {
 				fmt.Fprintln(w, "The topics will never get the records that have not been copied yet.")
+				if !command.Inconsistent {
+					fmt.Fprintln(w, "If the mirror has a snapshot, they also lose the records that follow it.")
+				}
 			})
 			if err != nil {
 				return err
 			}
-			command := mirrorctl.Command{Action: mirrorctl.Failover, Mirror: args[0], Topics: args[1:]}
+			command.Mirror = args[0]
+			command.Topics = args[1:]
 			return c.printMirror(cmd.Context(), command, c.writeFailover)
 		},
 	}
+	f := cmd.Flags()
+	f.BoolVar(&command.Inconsistent, "inconsistent", false, "keep all copied records, which may split transactions")
+	f.BoolVar(&command.AcceptStale, "accept-stale", false, "return to the snapshot even if it is stale")
+	cmd.MarkFlagsMutuallyExclusive("inconsistent", "accept-stale")
 	confirmed.addFlag(cmd)
 	return cmd
 }
@@ -201,6 +213,14 @@ func (c *cli) writeFailover(w io.Writer, r mirrorctl.Report) {
 		}
 	}
 	writePromoted(w, r)
+	if s := r.Snapshot; s.FailedOver {
+		fmt.Fprintf(w, "The topics and groups are as the source was at %s.\n", s.TakenAt.Format(time.RFC3339))
+		if s.Damage == "" {
+			fmt.Fprintln(w, "Each transaction is complete or invisible. Start streams applications with empty state.")
+			return
+		}
+		fmt.Fprintln(w, "warning: the failover is not consistent:", printable(s.Damage))
+	}
 	if len(partitions) == 0 {
 		return
 	}

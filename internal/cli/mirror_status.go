@@ -75,6 +75,7 @@ func (c *cli) writeMirrorStatus(w io.Writer, r mirrorctl.Report, showsAll bool) 
 		"topics", printable(strings.Join(r.TopicPatterns, " ")),
 		"groups", fmt.Sprintf("%s (%d copied)", printable(strings.Join(r.GroupPatterns, " ")), len(r.Groups)),
 		"last sync", c.formatLastSync(r),
+		"snapshot", formatSnapshot(r.Snapshot),
 		"lag", humanize.Plural(r.LagRecords, "record")+", "+formatMirrorLag(r.LagSeconds))
 	var rows [][]string
 	var all []wire.MirrorPartitionStatus
@@ -100,6 +101,22 @@ func (c *cli) writeMirrorStatus(w io.Writer, r mirrorctl.Report, showsAll bool) 
 		writeMirrorPartitions(w, all)
 	}
 	writeMirrorFindings(w, r)
+}
+
+func formatSnapshot(s mirrorctl.SnapshotReport) string {
+	text := "none, so a failover may split transactions"
+	if !s.TakenAt.IsZero() {
+		text = s.TakenAt.Format(time.RFC3339)
+	}
+	switch {
+	case s.Damage != "":
+		return text + "; the failover to it was not consistent: " + printable(s.Damage)
+	case s.FailedOver:
+		return text + "; failed over to it"
+	case s.Problem != "":
+		return text + "; no new one: " + printable(s.Problem)
+	}
+	return text
 }
 
 func (c *cli) formatLastSync(r mirrorctl.Report) string {

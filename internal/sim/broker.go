@@ -39,6 +39,7 @@ type broker struct {
 	transactions  *coordinator.Coordinator[*txn.Transactions, txn.Record]
 	shareStates   *coordinator.Coordinator[*sharestate.States, schema.ShareRecord]
 	shareSequence int64 // of its latest request to the share coordinator
+	markers       markerPause
 
 	directory *partition.Directory
 	flusher   *partition.Flusher // never run: each replica schedules its own syncs as events

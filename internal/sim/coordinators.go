@@ -54,7 +54,7 @@ func (b *broker) startCoordinators() {
 			})
 		},
 		Effect: func(index int32, epoch ident.LeaderEpoch, effect any) {
-			b.sendMarkers(index, epoch, effect.(*txn.Markers))
+			b.markers.enter(func() { b.sendMarkers(index, epoch, effect.(*txn.Markers)) })
 		},
 	}, options)
 	b.coordinators.Add(ident.TransactionTopic, b.transactions)
@@ -206,7 +206,9 @@ func (b *broker) reportMarkers(index int32, m *txn.Markers, written []moldau.Top
 		Done: func(_ any, err error) {
 			if errors.Is(err, coordinator.ErrAppendFailed) {
 				b.after(retryBackoff, func() { b.reportMarkers(index, m, written) })
+				return
 			}
+			b.markers.inFlight--
 		},
 	})
 }

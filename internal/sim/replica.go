@@ -92,6 +92,9 @@ func (b *broker) settings(topic string) *partition.Settings {
 		ReplicaLagMax: p.timeouts.lag,
 		Checks:        record.Policy{MessageBytesMax: 1 << 20},
 	}
+	if t := b.image.Topic(topic); t != nil {
+		s.Mirror = t.Mirror
+	}
 	// the controller validates it
 	s.MinInSync, _ = strconv.Atoi(b.image.Config(metadata.Resource{Type: schema.TopicResource, Name: topic})[minISRKey])
 	s.Log.SegmentBytes = int64(p.segmentBytes)

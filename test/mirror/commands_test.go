@@ -141,7 +141,7 @@ func promoteAndFailOver(t *testing.T, sourceAddress string, killSource func()) {
 	})
 
 	killSource()
-	r.expect("failover prod --yes", 0, "2 of 2 topics promoted")
+	r.expect("failover prod --inconsistent --yes", 0, "2 of 2 topics promoted")
 	if offset := r.write(r.target, events); offset != 5 {
 		t.Errorf("the first write after the failover has offset %d, want 5", offset)
 	}

@@ -16,6 +16,7 @@ type mutant struct {
 var mutants = slices.Concat(
 	brokerMutants,
 	clockMutants,
+	failoverMutants,
 	replicationMutants,
 	tierMutants,
 	mirrorMutants,

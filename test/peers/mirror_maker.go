@@ -24,15 +24,21 @@ const mirrorMakerPOM = `<project xmlns="http://maven.apache.org/POM/4.0.0">
 </project>
 `
 
+// MirrorMakerClassPath returns the class path of MirrorMaker 2, which it downloads on first use.
+func MirrorMakerClassPath() (string, error) {
+	jars, err := EnsureCached("mirror-maker-"+mirrorMakerVersion, func(dir string) error {
+		return copyDependencies(mirrorMakerPOM, dir)
+	})
+	return filepath.Join(jars, "*"), err
+}
+
 // StartMirrorMaker runs MirrorMaker 2 with the given properties until stop is called or the test ends.
 func StartMirrorMaker(t testing.TB, properties string) (stop func()) {
 	t.Helper()
 	if err := CheckPrerequisites(); err != nil {
 		SkipOrFail(t, err)
 	}
-	jars, err := EnsureCached("mirror-maker-"+mirrorMakerVersion, func(dir string) error {
-		return copyDependencies(mirrorMakerPOM, dir)
-	})
+	classPath, err := MirrorMakerClassPath()
 	if err != nil {
 		SkipOrFail(t, err)
 	}
@@ -46,7 +52,7 @@ func StartMirrorMaker(t testing.TB, properties string) (stop func()) {
 		t.Fatal(err)
 	}
 	defer log.Close()
-	cmd := javaCommand(t.Context(), filepath.Join(jars, "*"),
+	cmd := javaCommand(t.Context(), classPath,
 		"-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "org.apache.kafka.connect.mirror.MirrorMaker", config)
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := cmd.Start(); err != nil {

@@ -53,6 +53,12 @@ func changeMirror(im *metadata.Image, c *wire.MirrorChange, env Env, now time.Ti
 		return changeMirrorPartition(im, c)
 	case wire.ResumeMirrorTopics:
 		return resumeMirrorTopics(im, c)
+	case wire.CommitMirrorSnapshot:
+		return commitMirrorSnapshot(im, c)
+	case wire.FailOverToSnapshot:
+		return failOverToSnapshot(im, c, env, now)
+	case wire.ReportSnapshotDamage:
+		return reportSnapshotDamage(im, c), nil
 	}
 	return nil, apiErrorf(errcode.InvalidRequest, "the active controller lacks the mirror operation %.100q", c.Op)
 }
@@ -142,13 +148,18 @@ func addMirrorTopic(im *metadata.Image, c *wire.MirrorChange, env Env, now time.
 	if apiErr != nil {
 		return nil, apiErr
 	}
-	return append(creator.recs, &schema.MirrorTopic{
+	recs := append(creator.recs, &schema.MirrorTopic{
 		TopicID:       created.TopicID,
 		Mirror:        c.Mirror,
 		SourceTopicID: c.SourceTopicID,
 		State:         schema.Mirroring,
 		ChangedMs:     now.UnixMilli(),
-	}), nil
+	})
+	// A failover to the current snapshot would leave the topic empty.
+	if im.MirrorSnapshot(c.Mirror) != nil && !im.HasFailedOverToSnapshot(c.Mirror) {
+		recs = append(recs, &schema.TopicSnapshot{TopicID: created.TopicID})
+	}
+	return recs, nil
 }
 
 func addMirrorPartitions(
@@ -203,6 +214,9 @@ func setMirrorState(im *metadata.Image, c *wire.MirrorChange, env Env, now time.
 		}
 		next.ChangedMs = now.UnixMilli()
 		batch.recs = append(batch.recs, &next)
+		if leavesSnapshot(t.Mirror, &next) {
+			batch.recs = append(batch.recs, &schema.TopicSnapshot{TopicID: t.ID, Remove: true})
+		}
 		for index := range t.Partitions {
 			change := batch.change(t, int32(index))
 			change.bumpLeaderEpoch = true

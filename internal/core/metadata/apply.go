@@ -111,6 +111,10 @@ func (ib *imageBuilder) apply(r schema.Record) {
 		ib.setMirrorTopic(r)
 	case *schema.MirrorPartition:
 		ib.setMirrorPartition(r)
+	case *schema.MirrorSnapshot:
+		ib.im.mirrorSnapshots = ib.im.mirrorSnapshots.set(r.Mirror, r)
+	case *schema.TopicSnapshot:
+		ib.setTopicSnapshot(r)
 	}
 }
 

@@ -41,6 +41,8 @@ type Image struct {
 	tombstones  tree[ident.TopicID, *schema.RemoteTombstone] // deleted topics that may still have objects
 	partitions  int                                          // in all topics
 	leaderless  int                                          // partitions without a leader
+	// mirrorSnapshots holds the last committed snapshot of each mirror that has one.
+	mirrorSnapshots tree[string, *schema.MirrorSnapshot]
 	// lastTopicCreation is the offset at which a topic was last created.
 	lastTopicCreation moldau.Offset
 	nextProducerID    ident.ProducerID
@@ -65,6 +67,8 @@ func Empty() *Image {
 		remoteLogs:  tree[partitionKey, *RemoteLog]{compare: comparePartitionKeys},
 		stagedLogs:  tree[partitionKey, *RemoteLog]{compare: comparePartitionKeys},
 		tombstones:  tree[ident.TopicID, *schema.RemoteTombstone]{compare: compareTopicIDs},
+
+		mirrorSnapshots: tree[string, *schema.MirrorSnapshot]{compare: strings.Compare},
 	}
 }
 

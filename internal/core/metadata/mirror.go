@@ -14,6 +14,8 @@ type TopicMirror struct {
 	schema.MirrorTopic
 	// Partitions has only the partitions for which there has been a record.
 	Partitions map[int32]schema.MirrorPartition
+	// Snapshot is the state to which a consistent failover returns, or has returned. It may be nil.
+	Snapshot *schema.TopicSnapshot
 }
 
 // Copies reports whether the mirror may append to the topic.
@@ -53,6 +55,7 @@ func (im *Image) MirrorTopics(name string) iter.Seq[*Topic] {
 func (ib *imageBuilder) setMirror(r *schema.Mirror) {
 	if r.Remove {
 		ib.im.mirrors = ib.im.mirrors.remove(r.Name)
+		ib.im.mirrorSnapshots = ib.im.mirrorSnapshots.remove(r.Name)
 	} else {
 		ib.im.mirrors = ib.im.mirrors.set(r.Name, r)
 	}
@@ -97,5 +100,5 @@ func (m *TopicMirror) records(yield func(schema.Record) bool) bool {
 			return false
 		}
 	}
-	return true
+	return m.Snapshot == nil || yield(m.Snapshot)
 }

@@ -30,6 +30,7 @@ func (im *Image) Records() iter.Seq[schema.Record] {
 			yieldAll(im.RemoteTombstones(), yield) &&
 			im.registry.records(yield) &&
 			yieldAll(im.Mirrors(), yield) &&
+			yieldAll(values(im.mirrorSnapshots.all()), yield) &&
 			im.producerIDsRecord(yield) &&
 			im.historyRecord(yield) // identifies the changes behind the Image; must be last
 	}

@@ -89,7 +89,7 @@ func JudgeTail(t Tail, l Local) Discard {
 		return Discard{}
 	case l.Unverified: // the log was written under lost metadata
 		cause = LostHistory
-	case l.Elections.Unclean > writtenIn:
+	case l.Elections.Unclean > writtenIn, t.isVoidedBy(l.Snapshot):
 		return Discard{}
 	case t.From < l.Committed:
 		cause = Committed

@@ -72,6 +72,8 @@ type Local struct {
 	// Unverified reports that the log was written under metadata that the cluster has lost, and has
 	// not been compared with a leader's since.
 	Unverified bool
+	// Snapshot is that of the partition's mirror, or zero.
+	Snapshot schema.PartitionSnapshot
 }
 
 // CompactionRemovals describes the tombstones and markers that compaction has removed from a log.
@@ -231,6 +233,7 @@ func (f *Follower) truncate(log Log, to moldau.Offset, r FetchResponse) Action {
 			log.End(), to))
 	case to < log.Start():
 		return f.discardAll(log, r.LogStart, errNothingShared)
+	case TailOf(log, to).isVoidedBy(f.Snapshot): // compaction has not used these records
 	case f.Compacted && to < f.Committed: // only after an unclean election
 		a := f.restart(r.LogStart, r.LogStart, errSuperseded)
 		a.Discard = JudgeTail(TailOf(log, to), f.Local)

@@ -76,7 +76,9 @@ func (ts *Transactions) Replay(offset moldau.Offset, r Record) {
 // transaction. A transaction that a wrong clock has dated in the future times out from now.
 func (ts *Transactions) Loaded(now time.Time) {
 	for _, id := range slices.Sorted(maps.Keys(ts.byID)) {
-		if tx := ts.byID[id]; tx.state == Ongoing && tx.started.After(now) {
+		tx := ts.byID[id]
+		tx.inherited = tx.isPreparing()
+		if tx.state == Ongoing && tx.started.After(now) {
 			tx.loadedAt = now
 			ts.deadlines.Schedule(ts.scheduled(tx))
 		}

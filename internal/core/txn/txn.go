@@ -110,6 +110,9 @@ type txn struct {
 	// commit is known from the PrepareCommit record, until compaction removes that record.
 	commit commit
 
+	// inherited means that the transaction was loaded in its Prepare state, so markers may have been sent.
+	inherited bool
+
 	// These fields are used only in the Prepare states.
 	unmarked []moldau.TopicPartition // partitions whose marker is not confirmed
 	inFlight *Markers                // the effect whose result is awaited, or nil
@@ -247,6 +250,7 @@ func (tx *txn) replay(v *kmsg.TxnMetadataValue) {
 		tx.loadedAt = time.Time{}
 	}
 	tx.stored = true
+	tx.inherited = tx.inherited && tx.isPreparing() && tx.state == v.State
 	tx.producer = rsm.Producer{ID: ident.ProducerID(v.ProducerID), Epoch: ident.ProducerEpoch(v.ProducerEpoch)}
 	tx.previous = ident.ProducerID(v.PreviousProducerID)
 	tx.next = ident.ProducerID(v.NextProducerID)

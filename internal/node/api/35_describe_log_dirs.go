@@ -16,7 +16,8 @@ package api
 // share group by state, which needs DESCRIBE on the group and the topics. Tagged field 10091 makes
 // finished records deliverable to it again, which needs READ on both. Tagged field 10120 reports the
 // broker's traffic and clients. Tagged field 10121 checks the caller's own permissions, and needs none.
-// Tagged field 10032 lists the broker's storage problems, such as a full log directory.
+// Tagged field 10032 lists the broker's storage problems, such as a full log directory. Tagged field 10130
+// takes a snapshot for the mirror of another cluster (ADR 0070), which needs CLUSTER_ACTION on the cluster.
 
 import (
 	"encoding/json"
@@ -33,6 +34,7 @@ import (
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/node/snapshot"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -71,6 +73,9 @@ func describeLogDirs(h *Handlers, c *server.Call, req *kmsg.DescribeLogDirsReque
 	}
 	if request := wire.TaggedField(&req.UnknownTags, wire.PermissionsTag); request != nil {
 		return serveTaggedRequest(c, wire.PermissionsTag, request, h.checkPermissions)
+	}
+	if request := wire.TaggedField(&req.UnknownTags, snapshot.Tag); request != nil {
+		return h.serveSnapshot(c, request)
 	}
 	isBackup := backupsession.IsRequest(req)
 	authorized := h.authorizeCluster(c, access.Describe)
@@ -205,6 +210,20 @@ func (h *Handlers) serveBackup(c *server.Call, req *kmsg.DescribeLogDirsRequest)
 	}
 	// The context ends when the connection closes.
 	return h.Backups.Serve(server.ContextUntil(c.PrepareToBlock()), op).Encode()
+}
+
+// serveSnapshot needs CLUSTER_ACTION, because it delays all transactions and reveals all offsets. The tagged
+// field of a denial tells the caller that this cluster takes snapshots.
+func (h *Handlers) serveSnapshot(c *server.Call, request []byte) kmsg.Response {
+	resp := kmsg.NewPtrDescribeLogDirsResponse()
+	result := []byte("{}")
+	if h.authorizeCluster(c, access.ClusterAction) {
+		result = h.Snapshots.Serve(server.ContextUntil(c.PrepareToBlock()), request)
+	} else {
+		resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
+	}
+	resp.UnknownTags.Set(snapshot.Tag, result)
+	return resp
 }
 
 // isCordoned reports whether the controller has recorded that dir gets no new replicas.

@@ -41,6 +41,7 @@ import (
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/share"
 	"github.com/moldau/moldau/internal/node/sharestate"
+	"github.com/moldau/moldau/internal/node/snapshot"
 	"github.com/moldau/moldau/internal/node/tier"
 	"github.com/moldau/moldau/internal/node/transactions"
 	"github.com/moldau/moldau/internal/proto/config"
@@ -142,6 +143,7 @@ type Options struct {
 	Warnings func() []string
 	// MirrorStatus describes the partitions of a mirror, or of all, that this broker leads.
 	MirrorStatus func(mirror string) []wire.MirrorPartitionStatus
+	Snapshots    *snapshot.Server // serves the mirrors of other clusters
 	// Traffic reports the request counters and the clients of this node.
 	Traffic func(wire.TrafficRequest) wire.Traffic
 	// Controllers returns this node's controller listeners, if it has any.

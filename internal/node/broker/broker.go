@@ -48,6 +48,7 @@ import (
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/share"
 	"github.com/moldau/moldau/internal/node/sharestate"
+	"github.com/moldau/moldau/internal/node/snapshot"
 	"github.com/moldau/moldau/internal/node/status"
 	"github.com/moldau/moldau/internal/node/tier"
 	"github.com/moldau/moldau/internal/node/transactions"
@@ -155,6 +156,7 @@ type Broker struct {
 	isr              *replicas.ISRUpdater
 	fetchers         *fetcher.Manager
 	mirrorFetchers   *mirrorfetcher.Manager
+	snapshots        *snapshot.Server
 	tier             *tier.Manager        // nil without tiered storage
 	remoteReader     *remotereader.Reader // nil without tiered storage
 	coordinators     coordinator.Table    // by internal topic
@@ -467,6 +469,7 @@ func (b *Broker) createComponents(context.Context) error {
 		Markers:    b.markers,
 	})
 	b.onStop(backups.Stop)
+	b.snapshots = b.newSnapshotServer()
 	if err := b.bindRegistry(); err != nil {
 		return err
 	}
@@ -494,6 +497,7 @@ func (b *Broker) createComponents(context.Context) error {
 		RequestNode:      b.requestNode,
 		Warnings:         b.warnings,
 		MirrorStatus:     b.mirrorFetchers.Status,
+		Snapshots:        b.snapshots,
 		Traffic:          b.server.Traffic,
 		Health:           b.health,
 		Resolver:         b.resolver,

@@ -49,6 +49,7 @@ func (b *Broker) reportingComponents() (c status.Components) {
 		c.Add(b.isr)
 		c.Add(b.fetchers)
 		c.Add(b.mirrorFetchers)
+		c.Add(b.snapshots)
 		c.Add(status.MetricsFunc(b.writeFetchSessions))
 		c.Add(groupMetrics{b})
 		c.Add(b.shares)

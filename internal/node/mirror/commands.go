@@ -165,6 +165,7 @@ func (t *task) serveFailover(ctx context.Context, c mirrorctl.Command) mirrorctl
 	if err := t.operate(urgent, func(ctx context.Context) error { return t.failover(ctx, c) }); err != nil {
 		return failure(err)
 	}
+	before.Snapshot = t.describeSnapshot()
 	im := t.opt.Image()
 	for i, described := range before.Topics {
 		if topic := im.Topic(described.Name); t.owns(topic) {

@@ -3,12 +3,12 @@ package mirror
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/mirrortask"
 	"github.com/moldau/moldau/internal/proto/mirrorctl"
 	"github.com/moldau/moldau/internal/proto/schema"
-	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // failover makes topics writable with the records and offsets that they have. It never contacts the source.
@@ -38,16 +38,18 @@ func (t *task) failover(ctx context.Context, command mirrorctl.Command) error {
 	if err := t.saveFinalEnds(ctx, starting, copies); err != nil {
 		return err
 	}
-	err = t.change(ctx, wire.MirrorChange{
-		Op:       wire.SetMirrorState,
-		Topics:   namesOf(topics),
-		State:    schema.Promoting,
-		Failover: true,
-	})
-	if err != nil {
-		return err
+	if len(starting) > 0 {
+		if err := t.beginFailover(ctx, command, starting, copies); err != nil {
+			return err
+		}
 	}
-	return t.finishFailover(ctx, topics)
+	return t.finishFailover(ctx, t.failingOver())
+}
+
+// failingOver returns the topics whose failover has begun. Those of a consistent one must end it together.
+func (t *task) failingOver() []*metadata.Topic {
+	isPlanned := func(topic *metadata.Topic) bool { return !topic.Mirror.Failover }
+	return slices.DeleteFunc(t.topicsIn(schema.Promoting), isPlanned)
 }
 
 // finishFailover waits until the leaders have aborted the open transactions, and makes the topics writable.
@@ -55,7 +57,7 @@ func (t *task) finishFailover(ctx context.Context, topics []*metadata.Topic) err
 	if len(topics) == 0 {
 		return nil
 	}
-	_, err := t.awaitCopies(ctx, settleTimeout, func(copies mirrortask.Copies) (obstacles []string) {
+	copies, err := t.awaitCopies(ctx, settleTimeout, func(copies mirrortask.Copies) (obstacles []string) {
 		for _, tp := range partitionsOf(topics) {
 			if !copies[tp].Settled {
 				obstacles = append(obstacles, fmt.Sprintf("the failover waits for the replicas of %s", tp))
@@ -64,6 +66,9 @@ func (t *task) finishFailover(ctx context.Context, topics []*metadata.Topic) err
 		return obstacles
 	})
 	if err != nil {
+		return err
+	}
+	if err := t.restoreSnapshot(ctx, topics, copies); err != nil {
 		return err
 	}
 	if err := t.setState(ctx, topics, schema.Promoted); err != nil {

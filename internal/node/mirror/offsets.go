@@ -22,6 +22,15 @@ import (
 // concurrentGroups limits the groups whose offsets are written at once.
 const concurrentGroups = 16
 
+// copyKind says how copyOffsets treats a group that has consumed in this cluster.
+type copyKind int
+
+const (
+	periodicCopy copyKind = iota // it keeps its progress while the source's offsets stay the same
+	finalCopy                    // likewise, but its members must not be in the way
+	exactCopy                    // it loses its progress, whose records may be gone
+)
+
 // copiedEnds returns the high watermarks of the partitions whose offsets still mean the same in the source.
 func (t *task) copiedEnds(source *sourceCluster, copies mirrortask.Copies) mirrortask.Ends {
 	im := t.opt.Image()
@@ -38,9 +47,9 @@ func (t *task) copiedEnds(source *sourceCluster, copies mirrortask.Copies) mirro
 }
 
 // copyOffsets gives the local groups the positions of groups, in the partitions of ends. A group that has
-// members here is left alone, which is an error if this is the final copy.
+// members here is left alone, which is an error unless the copy is periodic.
 func (t *task) copyOffsets(
-	ctx context.Context, groups map[string]mirrortask.Group, ends mirrortask.Ends, isFinal bool,
+	ctx context.Context, groups map[string]mirrortask.Group, ends mirrortask.Ends, kind copyKind,
 ) error {
 	if len(groups) == 0 || len(ends) == 0 {
 		return nil
@@ -55,9 +64,13 @@ func (t *task) copyOffsets(
 	writers.SetLimit(concurrentGroups)
 	for i, name := range names {
 		current, ok := local.groups[name]
-		plan := mirrortask.PlanOffsets(groups[name].Positions, current.Positions, t.state.copied[name], ends)
+		copied := t.state.copied[name]
+		if kind == exactCopy {
+			copied = current.Positions
+		}
+		plan := mirrortask.PlanOffsets(groups[name].Positions, current.Positions, copied, ends)
 		isInUse := current.IsActive && plan.ChangesGroup()
-		if isInUse && isFinal {
+		if isInUse && kind != periodicCopy {
 			errs[i] = fmt.Errorf("the group %q has members here, and other offsets in the source: stop them", name)
 		}
 		if !ok || isInUse {

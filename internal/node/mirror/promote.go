@@ -156,7 +156,7 @@ func (p *promotion) complete(ctx context.Context, first mirrortask.Ends) error {
 	if err != nil {
 		return err
 	}
-	if err := p.copyOffsets(ctx, last.Groups, last.LogEnds, true /* isFinal */); err != nil {
+	if err := p.copyOffsets(ctx, last.Groups, last.LogEnds, finalCopy); err != nil {
 		return err
 	}
 	if err := p.saveFinalEnds(ctx, p.selected, copies); err != nil {

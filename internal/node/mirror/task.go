@@ -14,6 +14,7 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/mirrortask"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/snapshot"
 	"github.com/moldau/moldau/internal/proto/mirrorctl"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -30,6 +31,7 @@ type task struct {
 	topics, groups mirrortask.Filter
 	local          *kgo.Client
 	background     *env.Tasks
+	keeper         *snapshot.Keeper
 
 	// turn is full while an operation runs. Only that operation uses the fields that follow.
 	turn  chan struct{}
@@ -81,6 +83,7 @@ func newTask(ctx context.Context, opt *Options, mirror *schema.Mirror) (*task, e
 		return nil, err
 	}
 	t.background = env.NewTasks(ctx, opt.Env)
+	t.startKeeper()
 	t.background.Go("mirror task", t.run)
 	return t, nil
 }
@@ -253,7 +256,7 @@ func (t *task) sync(ctx context.Context) error {
 	}
 	topicsErr := t.copyTopics(ctx, source)
 	copies := t.readCopies(ctx)
-	offsetsErr := t.copyOffsets(ctx, groups, t.copiedEnds(source, copies), false /* isFinal */)
+	offsetsErr := t.copyOffsets(ctx, groups, t.copiedEnds(source, copies), periodicCopy)
 	t.watchSource(ctx, source, groups)
 	t.update(func(f *findings) { f.lastSync = t.opt.Env.Clock.Now() })
 	return errors.Join(unfinished, topicsErr, groupsErr, offsetsErr)

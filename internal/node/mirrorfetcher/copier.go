@@ -152,7 +152,7 @@ func (c *copier) prepare(r route, producerMask int64, now time.Time) error {
 }
 
 // succeed notes that a claimed copier has handled a response.
-func (c *copier) succeed(sourceEnd moldau.Offset, hasGap bool, now time.Time) {
+func (c *copier) succeed(sourceEnd moldau.Offset, now time.Time) {
 	c.failures = 0
 	c.decider.Lag.Observe(now, sourceEnd, c.log.End())
 	c.mu.Lock()
@@ -161,9 +161,6 @@ func (c *copier) succeed(sourceEnd moldau.Offset, hasGap bool, now time.Time) {
 	p.sourceEnd = sourceEnd
 	p.lastContact = now
 	p.caughtUp = c.decider.Lag.CaughtUp
-	if hasGap {
-		p.lastGap = now
-	}
 	if c.mu.stop == nil {
 		p.problem = nil
 	}
@@ -176,3 +173,9 @@ type localLog struct {
 }
 
 func (l localLog) OpenProducers() []mirror.Producer { return l.part.OpenProducers() }
+
+func (c *copier) noteGap(now time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.progress.lastGap = now
+}

@@ -326,14 +326,17 @@ func (f *fetcher) handleRecords(ctx context.Context, c *copier, p *kmsg.FetchRes
 		return nil
 	}
 	c.checkedEpoch = c.using.epoch
+	if a.HasGap { // first, so that no status shows the records without the gap
+		c.noteGap(now)
+	}
 	if len(a.Runs) > 0 {
 		if err := f.append(ctx, c, a); err != nil {
 			return err
 		}
 		c.servedAt = now
 	}
-	c.succeed(r.HighWatermark, a.HasGap, now)
-	return c.part.FollowSourceStart(c.epoch, a.LogStart)
+	c.succeed(r.HighWatermark, now)
+	return c.part.FollowSourceStart(c.epoch, c.part.LimitMirroredStart(a.LogStart))
 }
 
 func (f *fetcher) append(ctx context.Context, c *copier, a mirror.Append) error {

@@ -68,6 +68,7 @@ func (m *Manager) describe(mirror string, isSettled func(*partition.Partition) b
 			LogStart:      p.LogStart(),
 			HighWatermark: p.HighWatermark(),
 			LogEnd:        log.End(),
+			CopiedEnd:     p.CopiedEnd(),
 			SourceEnd:     -1,
 			Skipped:       state.Partitions[p.Name.Partition].Skipped,
 			Stopped:       state.StopReason(p.Name.Partition),

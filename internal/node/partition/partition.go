@@ -459,6 +459,7 @@ func (p *Partition) publishOffsetsLocked(hw moldau.Offset) notifications {
 	if first, open := p.log.Load().FirstUnstable(hw); open && first < hw {
 		stable = max(first, min(p.LogStart(), hw)) // it may lie in the remote log
 	}
+	stable = p.limitStable(stable)
 	if start, end := p.log.Load().Start(), p.log.Load().End(); hw < start || hw > end {
 		must.True(false, "partition %v: local log start %d ≤ high watermark %d ≤ log end %d (INV-R8)",
 			p.Name, start, hw, end)

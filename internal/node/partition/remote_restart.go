@@ -25,6 +25,8 @@ type remoteRestart struct {
 	// segment ends at at. It is zero if the remote log has no segments, and no snapshot is needed.
 	segment  metadata.RemoteSegment
 	snapshot []byte
+	// keepsPrefix makes step 4 a truncation. A leader needs one in a consistent failover of a mirror.
+	keepsPrefix bool
 }
 
 func (r *remoteRestart) needsSnapshot() bool {
@@ -67,7 +69,8 @@ func (p *Partition) DiscardedTail() bool {
 
 // beginRestartLocked makes r the pending restart, unless it is already.
 func (p *Partition) beginRestartLocked(r remoteRestart) {
-	if old := p.mu.restart; old != nil && old.at == r.at && old.segment == r.segment {
+	old := p.mu.restart
+	if old != nil && old.at == r.at && old.segment == r.segment && old.keepsPrefix == r.keepsPrefix {
 		return
 	}
 	p.mu.restart = &r
@@ -88,12 +91,17 @@ func (p *Partition) suspendLeaderLocked(l Leadership) notifications {
 		p.flusher.logger.Warn("the leader's local log does not continue the log in tiered storage; discarding it",
 			"partition", p.Name.String(), "log_end", int64(log.End()), "remote_log_end", int64(r.at))
 	}
+	p.mu.discardedTail = true
+	return p.suspendLocked(l, r)
+}
+
+// suspendLocked makes the leader reject requests until r is finished.
+func (p *Partition) suspendLocked(l Leadership, r remoteRestart) notifications {
 	p.beginRestartLocked(r)
 	l.Restarting = true
 	p.leadership.Store(&l)
 	p.mu.leader = nil
 	p.mu.verifications = nil
-	p.mu.discardedTail = true
 	return notifications{
 		done:         p.mu.waiting.popAll(),
 		code:         errcode.NotLeaderOrFollower,
@@ -115,15 +123,7 @@ func (p *Partition) continueRestart() {
 	}
 	hasFiles := !log.NeedsCreate()
 	if hasFiles {
-		p.checkpointRequest.Store(&CheckpointRequest{
-			Truncates: true,
-			Committed: true,
-			Restarts:  true,
-			log:       log,
-			to:        r.at,
-			discard:   replica.JudgeRemoteRestart(log, p.Local(log)), // the records to copy to a safe place first
-			restart:   r,
-		})
+		p.checkpointRequest.Store(p.restartRequest(r, log))
 	}
 	p.mu.Unlock()
 	if hasFiles {
@@ -133,6 +133,18 @@ func (p *Partition) continueRestart() {
 	}
 }
 
+// restartRequest returns the request of step 3.
+func (p *Partition) restartRequest(r *remoteRestart, log *commitlog.Log) *CheckpointRequest {
+	request := &CheckpointRequest{Truncates: true, Committed: true, log: log, to: r.at, restart: r}
+	if r.keepsPrefix {
+		request.Floor = log.RecoveryPointBefore(r.at)
+		return request
+	}
+	request.Restarts = true
+	request.discard = replica.JudgeRemoteRestart(log, p.Local(log)) // the records to copy to a safe place first
+	return request
+}
+
 // finishRestartLocked is step 4.
 func (p *Partition) finishRestartLocked(request *CheckpointRequest) (notifications, error) {
 	r := request.restart
@@ -140,7 +152,8 @@ func (p *Partition) finishRestartLocked(request *CheckpointRequest) (notificatio
 	if err != nil {
 		return n, err
 	}
-	if request.log.End() != r.at { // the log is unchanged, and the restart stays pending
+	end := request.log.End()
+	if end > r.at || (end < r.at && !r.keepsPrefix) { // the log is unchanged, and the restart stays pending
 		return n, nil
 	}
 	p.mu.restart = nil

@@ -24,7 +24,8 @@ type Leadership struct {
 	InELR          bool             // Self is an eligible leader replica (KIP-966)
 	Elections      schema.Elections // the last epochs whose leaders came from outside the ISR
 	// Restarting is not from the metadata. It is true while the leader rejects requests, because its
-	// log does not continue the remote log yet, or has a leader epoch that the metadata has not reached.
+	// log does not continue the remote log yet, has a leader epoch that the metadata has not reached, or
+	// has records that a failover has given up.
 	Restarting bool
 }
 
@@ -89,6 +90,9 @@ func (p *Partition) becomeLeaderLocked(l Leadership) (notifications, error) {
 	// A corrupt log may continue beyond the corruption, so it is kept for a repair.
 	if log := p.log.Load(); log.Corruption() == nil && !replica.ContinuesRemote(log, p.RemoteLog()) {
 		return p.suspendLeaderLocked(l), nil
+	}
+	if n, suspended := p.suspendForFailoverLocked(l); suspended {
+		return n, nil
 	}
 	l.Restarting = false
 	p.mu.restart = nil

@@ -45,6 +45,7 @@ func (p *Partition) isCurrentLocked(r *CheckpointRequest) bool {
 // Local returns the state of the replica on which the fate of discarded records depends.
 func (p *Partition) Local(log *commitlog.Log) replica.Local {
 	l := p.Leadership()
+	snapshot, _ := p.snapshot()
 	return replica.Local{
 		Electable: slices.Contains(l.InSync, l.Self) || l.InELR,
 		Compacted: p.Settings().Log.CompactEnabled,
@@ -55,6 +56,7 @@ func (p *Partition) Local(log *commitlog.Log) replica.Local {
 		Remote:     p.RemoteLog(),
 		Elections:  l.Elections,
 		Unverified: p.unverified.Load(),
+		Snapshot:   snapshot,
 	}
 }
 

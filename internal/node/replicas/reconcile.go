@@ -100,6 +100,9 @@ func (rec *reconciler) lead(p *partition.Partition) {
 func (rec *reconciler) becomeFollower(s metadata.BecomeFollower) {
 	p := rec.replica(s.TopicID, s.Topic, s.Partition, s.Directory)
 	p.BecomeFollower(rec.leadership(p))
+	if rec.image.TopicByID(p.ID).Mirror != nil { // the first fetch must know which records a failover gives up
+		p.Reconfigure(rec.topicSettings(p.Name.Topic))
+	}
 	rec.manager.listener.OnFollower(p)
 	rec.maybeScheduleRepair(p)
 	if rec.isOnline(p) { // the metadata assigns it to an online log directory

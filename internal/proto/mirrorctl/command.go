@@ -41,6 +41,10 @@ type Command struct {
 	GroupPatterns []string `json:"groupPatterns,omitempty"`
 	// VisibleOnly allows a promotion although the source's ACLs may hide topics or groups.
 	VisibleOnly bool `json:"visibleOnly,omitempty"`
+	// Inconsistent makes a failover keep all copied records, instead of returning to the snapshot.
+	Inconsistent bool `json:"inconsistent,omitempty"`
+	// AcceptStale lets a failover return to a snapshot after which the mirror has copied for a long time.
+	AcceptStale bool `json:"acceptStale,omitempty"`
 	// DeleteTopics lets a deletion include the topics that are not promoted.
 	DeleteTopics bool `json:"deleteTopics,omitempty"`
 }
@@ -65,14 +69,24 @@ type Report struct {
 	// the task has not done so since it moved to its broker.
 	LastSync time.Time `json:"lastSync,omitzero"`
 	// LagRecords is the sum over the topics, and LagSeconds their maximum.
-	LagRecords int64         `json:"lagRecords"`
-	LagSeconds float64       `json:"lagSeconds"`
-	Topics     []TopicReport `json:"topics"`
-	Groups     []string      `json:"groups"` // whose offsets have been copied
+	LagRecords int64          `json:"lagRecords"`
+	LagSeconds float64        `json:"lagSeconds"`
+	Topics     []TopicReport  `json:"topics"`
+	Groups     []string       `json:"groups"` // whose offsets have been copied
+	Snapshot   SnapshotReport `json:"snapshot"`
 	// Problems say what is not being copied, other than partitions.
 	Problems []string `json:"problems,omitempty"`
 	// Warnings say what has happened in the source since topics were promoted.
 	Warnings []string `json:"warnings,omitempty"`
+}
+
+// SnapshotReport describes the state of the source to which a mirror can fail over consistently (ADR 0070).
+type SnapshotReport struct {
+	TakenAt time.Time `json:"takenAt,omitzero"`  // zero if there is none
+	Problem string    `json:"problem,omitempty"` // why there is no newer one
+	// FailedOver reports that the mirror has returned to it. Damage says why that was not consistent after all.
+	FailedOver bool   `json:"failedOver,omitempty"`
+	Damage     string `json:"damage,omitempty"`
 }
 
 // TopicReport describes a topic of a mirror.

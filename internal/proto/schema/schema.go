@@ -57,6 +57,8 @@ const (
 	MirrorType                Type = 10008 // sets or removes a mirror
 	MirrorTopicType           Type = 10009 // the source and state of a mirrored topic
 	MirrorPartitionType       Type = 10010 // why a mirrored partition has stopped, and what it has skipped
+	MirrorSnapshotType        Type = 10011 // the state of its source to which a mirror can fail over
+	TopicSnapshotType         Type = 10012 // the offsets of a topic in that state
 )
 
 // Record is one metadata record: a pointer to one of the structs of this package.
@@ -113,6 +115,8 @@ var recordTypes = map[Type]struct {
 	MirrorType:                   {0, func() Record { return new(Mirror) }},
 	MirrorTopicType:              {0, func() Record { return new(MirrorTopic) }},
 	MirrorPartitionType:          {0, func() Record { return new(MirrorPartition) }},
+	MirrorSnapshotType:           {0, func() Record { return new(MirrorSnapshot) }},
+	TopicSnapshotType:            {0, func() Record { return new(TopicSnapshot) }},
 }
 
 // Append appends the encoding of r, in the newest version of its type, to dst and returns the

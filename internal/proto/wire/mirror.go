@@ -48,6 +48,13 @@ const (
 	NoteSourceEpoch MirrorOp = "source-epoch"
 	// ResumeMirrorTopics clears the stop reasons of Topics. A cause that persists stops them again.
 	ResumeMirrorTopics MirrorOp = "resume"
+	// CommitMirrorSnapshot replaces the snapshot from SnapshotMs, or none if that is 0, with Snapshot and
+	// TopicSnapshots. Topics no longer exist in the source. Unlike the others, it fails if it is repeated.
+	CommitMirrorSnapshot MirrorOp = "commit-snapshot"
+	// FailOverToSnapshot starts a consistent failover of all topics to the snapshot from SnapshotMs.
+	FailOverToSnapshot MirrorOp = "fail-over-to-snapshot"
+	// ReportSnapshotDamage notes the Reason why that failover has not been consistent.
+	ReportSnapshotDamage MirrorOp = "report-snapshot-damage"
 )
 
 // MirrorChange asks the active controller to change a mirror or its topics.
@@ -77,6 +84,10 @@ type MirrorChange struct {
 	SourceEpoch ident.LeaderEpoch   `json:"sourceEpoch,omitempty"`
 	Reason      string              `json:"reason,omitempty"`
 	Skipped     records.OffsetRange `json:"skipped,omitzero"`
+
+	SnapshotMs     int64                   `json:"snapshotMs,omitempty"` // identifies a snapshot by its TakenMs
+	Snapshot       *records.MirrorSnapshot `json:"snapshot,omitempty"`
+	TopicSnapshots []records.TopicSnapshot `json:"topicSnapshots,omitempty"`
 }
 
 // MirrorResult is the outcome of a MirrorChange.
@@ -133,6 +144,8 @@ type MirrorPartitionStatus struct {
 	LogStart      moldau.Offset `json:"logStartOffset"`
 	HighWatermark moldau.Offset `json:"highWatermark"`
 	LogEnd        moldau.Offset `json:"logEndOffset"`
+	// CopiedEnd is LogEnd without the abort markers of a consistent failover.
+	CopiedEnd moldau.Offset `json:"copiedEndOffset"`
 	// Settled reports that all records of the log are committed, and no transaction is open.
 	Settled bool `json:"settled"`
 

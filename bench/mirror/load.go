@@ -1,0 +1,191 @@
+package mirror
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/bench/subject"
+	"github.com/moldau/moldau/internal/loadgen"
+)
+
+const (
+	valueBytes      = 1000
+	recordsPerBatch = 16     // about batch.size of the Java client
+	lagRecordRate   = 10_000 // per second, which is 10 MB/s
+)
+
+// copyCost writes to the source as fast as it can, and waits for the copy. It returns the CPU seconds per
+// GB of the destination and the copier.
+func (p *pair) copyCost(ctx context.Context, megabytes int64) (float64, error) {
+	fill := loadgen.Payload("text", 1<<20)
+	batch, err := loadgen.NewBatch(recordsPerBatch, valueBytes, 0 /* plainMax */, "none", fill)
+	if err != nil {
+		return 0, err
+	}
+	before, err := sum(p, (*subject.Process).CPUTime)
+	if err != nil {
+		return 0, err
+	}
+	report, err := p.source.Cluster.Produce(ctx, loadgen.ProduceSpec{
+		Topic:    copiedTopic,
+		Batch:    batch,
+		InFlight: 5,
+		Acks:     -1,
+		Requests: megabytes * 1e6 / (partitions * recordsPerBatch * valueBytes),
+	})
+	if err != nil {
+		return 0, err
+	}
+	if err := p.awaitCopy(ctx); err != nil {
+		return 0, err
+	}
+	after, err := sum(p, (*subject.Process).CPUTime)
+	if err != nil {
+		return 0, err
+	}
+	return (after - before).Seconds() / (float64(report.Bytes) / 1e9), p.deleteRecords(ctx)
+}
+
+func connect(node *subject.Subject, opts ...kgo.Opt) (*kgo.Client, error) {
+	return (&subject.Cluster{Nodes: []*subject.Subject{node}}).NewClient(opts...)
+}
+
+// awaitCopy waits until the destination has as many records as the source.
+func (p *pair) awaitCopy(ctx context.Context) error {
+	want, err := endOffsets(ctx, p.source)
+	if err != nil {
+		return err
+	}
+	return subject.Retry(ctx, func() error {
+		got, err := endOffsets(ctx, p.destination)
+		if err == nil && !slices.Equal(got, want) {
+			return fmt.Errorf("the copy ends at %v, and the source at %v", got, want)
+		}
+		return err
+	})
+}
+
+func endOffsets(ctx context.Context, node *subject.Subject) ([]int64, error) {
+	conn, err := node.Cluster.Connect(ctx, node.Cluster.Address)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	topic := kmsg.ListOffsetsRequestTopic{Topic: copiedTopic}
+	for i := range int32(partitions) {
+		latest := kmsg.NewListOffsetsRequestTopicPartition()
+		latest.Partition = i
+		latest.Timestamp = -1
+		topic.Partitions = append(topic.Partitions, latest)
+	}
+	req := kmsg.NewPtrListOffsetsRequest()
+	req.Topics = append(req.Topics, topic)
+	resp, err := conn.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	ends := make([]int64, partitions)
+	for _, p := range resp.(*kmsg.ListOffsetsResponse).Topics[0].Partitions {
+		ends[p.Partition] = p.Offset
+		err = errors.Join(err, kerr.ErrorForCode(p.ErrorCode))
+	}
+	return ends, err
+}
+
+// deleteRecords frees the disk. A mirror follows the source's deletion by itself.
+func (p *pair) deleteRecords(ctx context.Context) error {
+	topic := kmsg.DeleteRecordsRequestTopic{Topic: copiedTopic}
+	for i := range int32(partitions) {
+		topic.Partitions = append(topic.Partitions, kmsg.DeleteRecordsRequestTopicPartition{Partition: i, Offset: -1})
+	}
+	req := kmsg.NewPtrDeleteRecordsRequest()
+	req.Topics = append(req.Topics, topic)
+	nodes := []*subject.Subject{p.source}
+	if p.mirrorMaker != nil {
+		nodes = append(nodes, p.destination)
+	}
+	for _, node := range nodes {
+		client, err := connect(node)
+		if err != nil {
+			return err
+		}
+		_, err = req.RequestWith(ctx, client)
+		client.Close()
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// lag returns the 99th percentile of the time from when a record was due to be sent to the source until a
+// read_uncommitted consumer of the destination has it.
+func (p *pair) lag(ctx context.Context, length time.Duration) (time.Duration, error) {
+	ends, err := endOffsets(ctx, p.destination)
+	if err != nil {
+		return 0, err
+	}
+	from := map[int32]kgo.Offset{}
+	for i, end := range ends {
+		from[int32(i)] = kgo.NewOffset().At(end)
+	}
+	consumer, err := connect(p.destination, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{copiedTopic: from}))
+	if err != nil {
+		return 0, err
+	}
+	defer consumer.Close()
+	ctx, cancel := context.WithTimeout(ctx, length+subject.RecoveryTimeout)
+	defer cancel()
+	count := int(length.Seconds() * lagRecordRate)
+	start := time.Now().Add(200 * time.Millisecond) // the clients connect first
+	sent := make(chan error, 1)
+	go func() { sent <- p.sendOnSchedule(ctx, start, count) }()
+	var lags loadgen.Histogram
+	for lags.Count() < uint64(count) && err == nil {
+		fetches := consumer.PollFetches(ctx)
+		err = fetches.Err()
+		elapsed := time.Since(start)
+		fetches.EachRecord(func(r *kgo.Record) { lags.Add(elapsed - time.Duration(binary.BigEndian.Uint64(r.Value))) })
+	}
+	return lags.Quantile(0.99), errors.Join(err, <-sent)
+}
+
+// sendOnSchedule produces count records. Each starts with the nanoseconds after start at which it is due.
+func (p *pair) sendOnSchedule(ctx context.Context, start time.Time, count int) error {
+	producer, err := connect(p.source, kgo.ProducerBatchCompression(kgo.NoCompression()))
+	if err != nil {
+		return err
+	}
+	defer producer.Close()
+	producer.ForceMetadataRefresh()
+	var outcome kgo.FirstErrPromise
+	const recordsPerMillisecond = lagRecordRate / 1000
+	for i := range count {
+		tick := i / recordsPerMillisecond
+		due := time.Duration(tick) * time.Millisecond
+		time.Sleep(time.Until(start.Add(due)))
+		value := make([]byte, valueBytes)
+		binary.BigEndian.PutUint64(value, uint64(due))
+		r := &kgo.Record{Topic: copiedTopic, Partition: int32(tick % partitions), Value: value}
+		producer.Produce(ctx, r, outcome.Promise())
+	}
+	return outcome.Err()
+}
+
+func (p *pair) transactionRate(ctx context.Context, length time.Duration) (float64, error) {
+	report, err := p.source.Cluster.Transactions(ctx, loadgen.TransactionSpec{
+		Topic:    transactionTopic,
+		Clients:  8,
+		Value:    make([]byte, 100),
+		Duration: length,
+	})
+	return report.RecordsPerSecond(), err
+}

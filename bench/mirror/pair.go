@@ -1,0 +1,163 @@
+package mirror
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/moldau/moldau/bench/subject"
+)
+
+const (
+	copiedTopic      = "events"
+	transactionTopic = "transfers"
+	partitions       = 4
+)
+
+// mirrorMakerProperties has the settings for two single nodes. The others are the defaults, as in the mirror.
+const mirrorMakerProperties = `clusters=a,b
+a.bootstrap.servers=%s
+b.bootstrap.servers=%s
+a->b.enabled=true
+a->b.topics=` + copiedTopic + `
+b->a.emit.heartbeats.enabled=false
+replication.policy.class=org.apache.kafka.connect.mirror.IdentityReplicationPolicy
+replication.factor=1
+checkpoints.topic.replication.factor=1
+heartbeats.topic.replication.factor=1
+offset-syncs.topic.replication.factor=1
+offset.storage.replication.factor=1
+status.storage.replication.factor=1
+config.storage.replication.factor=1
+`
+
+// pair is a source and a destination of one node each.
+type pair struct {
+	binary, dir         string
+	source, destination *subject.Subject
+	mirrorMaker         *subject.Process // nil for a mirror
+}
+
+// startPair starts both nodes and creates the topic in the source. The caller must close the pair.
+func (s *session) startPair(ctx context.Context) (_ *pair, err error) {
+	p := &pair{binary: s.Moldau, dir: filepath.Join(s.dir, "pair")}
+	defer func() {
+		if err != nil {
+			p.close()
+		}
+	}()
+	options := subject.Options{Moldau: s.Moldau, Settings: []string{"log.segment.bytes=134217728"}}
+	if p.source, err = subject.Start(ctx, "moldau", options, filepath.Join(p.dir, "source")); err != nil {
+		return nil, err
+	}
+	file := filepath.Join(p.dir, "source.properties")
+	if err := os.WriteFile(file, []byte("bootstrap.servers="+p.source.Cluster.Address+"\n"), 0o600); err != nil {
+		return nil, err
+	}
+	options.Settings = append(options.Settings, "moldau.mirror.bench.config="+file)
+	if p.destination, err = subject.Start(ctx, "moldau", options, filepath.Join(p.dir, "destination")); err != nil {
+		return nil, err
+	}
+	return p, p.source.Cluster.CreateTopic(ctx, copiedTopic, partitions, nil /* config */)
+}
+
+func (p *pair) close() {
+	if p.mirrorMaker != nil {
+		p.mirrorMaker.Kill()
+	}
+	for _, node := range []*subject.Subject{p.destination, p.source} {
+		if node != nil {
+			node.Crash()
+		}
+	}
+	_ = os.RemoveAll(p.dir) // the end of the run tries again
+}
+
+// command runs a subcommand of moldau mirror on the destination.
+func (p *pair) command(ctx context.Context, args ...string) ([]byte, error) {
+	args = append([]string{"mirror", "-b", p.destination.Cluster.Address}, args...)
+	out, err := exec.CommandContext(ctx, p.binary, args...).Output()
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		return nil, fmt.Errorf("moldau %s: %w: %s", strings.Join(args, " "), err, exit.Stderr)
+	}
+	return out, err
+}
+
+func (p *pair) createMirror(ctx context.Context) error {
+	if _, err := p.command(ctx, "create", "bench", "--topics", copiedTopic, "--groups", ".*"); err != nil {
+		return err
+	}
+	return p.awaitSnapshot(ctx, time.Time{})
+}
+
+func (p *pair) restartDestination(ctx context.Context) error {
+	launched := time.Now()
+	if err := p.destination.Launch(ctx); err != nil {
+		return err
+	}
+	return p.awaitSnapshot(ctx, launched)
+}
+
+func (p *pair) awaitSnapshot(ctx context.Context, after time.Time) error {
+	return subject.Retry(ctx, func() error {
+		out, err := p.command(ctx, "status", "bench", "-o", "json")
+		if err != nil {
+			return err
+		}
+		var status struct{ Snapshot struct{ TakenAt time.Time } }
+		if err := json.Unmarshal(out, &status); err != nil {
+			return err
+		}
+		if !status.Snapshot.TakenAt.After(after) {
+			return fmt.Errorf("the mirror has no new snapshot: %s", out)
+		}
+		return nil
+	})
+}
+
+func (p *pair) startMirrorMaker(ctx context.Context, heap string) error {
+	tool, err := subject.Build(filepath.Join(p.dir, "find-mirrormaker"), "test", "./peers/mirrormaker")
+	if err != nil {
+		return err
+	}
+	classPath, err := exec.CommandContext(ctx, tool).Output()
+	if err != nil {
+		return fmt.Errorf("download MirrorMaker: %w", err)
+	}
+	file := filepath.Join(p.dir, "mirrormaker.properties")
+	properties := fmt.Sprintf(mirrorMakerProperties, p.source.Cluster.Address, p.destination.Cluster.Address)
+	if err := os.WriteFile(file, []byte(properties), 0o600); err != nil {
+		return err
+	}
+	// These are the flags of Kafka's connect-mirror-maker.sh, except for the smaller limit of the heap.
+	command := exec.Command("java", "-Xms256m", "-Xmx"+heap, "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20",
+		"-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", strings.TrimSpace(string(classPath)),
+		"org.apache.kafka.connect.mirror.MirrorMaker", file)
+	command.Stderr = os.Stderr
+	started, err := subject.Run(command)
+	if err != nil {
+		return err
+	}
+	p.mirrorMaker = started
+	ctx, cancel := context.WithTimeout(ctx, subject.RecoveryTimeout)
+	defer cancel()
+	return p.destination.Cluster.AwaitLeaders(ctx, copiedTopic, partitions)
+}
+
+// sum adds up a measure of the destination and, if it runs, of MirrorMaker.
+func sum[T time.Duration | int64](p *pair, measure func(*subject.Process) (T, error)) (T, error) {
+	total, err := measure(&p.destination.Process)
+	if err != nil || p.mirrorMaker == nil {
+		return total, err
+	}
+	more, err := measure(p.mirrorMaker)
+	return total + more, err
+}
+
+func (p *pair) memory() (int64, error) { return sum(p, (*subject.Process).Memory) }

@@ -1,0 +1,222 @@
+// Package mirror measures a mirror against MirrorMaker 2, and what its snapshots cost the source.
+package mirror
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/moldau/moldau/bench/subject"
+)
+
+const usage = `mirror copies between two Moldau nodes, with a mirror and with MirrorMaker 2 (needs Java and Maven).
+
+  copy       CPU per GB and memory of the destination and the copier together, and the lag at 10 MB/s
+  snapshots  the source's transaction rate with and without the snapshots of a mirror
+
+Usage:
+  bench mirror [flags]
+
+Examples:
+  go run ./bench mirror -reps 1
+  go run ./bench mirror -quick -only mirror
+`
+
+// The copiers.
+const (
+	builtIn     = "mirror"
+	mirrorMaker = "mirrormaker"
+)
+
+// The targets. The first three are relative to MirrorMaker 2.
+const (
+	cpuRatioMax     = 0.2
+	memoryRatioMax  = 0.1
+	lagRatioMax     = 0.5
+	snapshotCostMax = 5 // percent
+)
+
+type session struct {
+	*subject.Flags
+	parts            string
+	megabytes        int64
+	duration, warmup time.Duration
+
+	dir              string
+	progress         io.Writer
+	cpu, memory, lag subject.Runs
+	metrics          subject.Metrics
+}
+
+// Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
+func Run(args []string, stdout, stderr io.Writer) int {
+	const quickHelp = "short run: one repetition of 50 MB and 1 second, without a warm-up"
+	s := &session{Flags: subject.NewFlags("mirror", usage, builtIn+","+mirrorMaker, quickHelp), progress: stderr}
+	s.StringVar(&s.parts, "parts", "copy,snapshots", "the parts to run")
+	s.Int64Var(&s.megabytes, "megabytes", 2000, "how much is copied to measure the CPU time")
+	s.DurationVar(&s.duration, "duration", 10*time.Second, "length of a measurement of the lag or of transactions")
+	s.DurationVar(&s.warmup, "warmup", 45*time.Second, "how long MirrorMaker copies before it is measured")
+	parts := map[string]func(context.Context) error{"copy": s.compareCopiers, "snapshots": s.measureSnapshots}
+	isValid := func() bool {
+		isUnknownPart := func(part string) bool { return parts[part] == nil }
+		isUnknownCopier := func(name string) bool { return name != builtIn && name != mirrorMaker }
+		hasUnknown := slices.ContainsFunc(strings.Split(s.parts, ","), isUnknownPart) ||
+			slices.ContainsFunc(strings.Split(s.Only, ","), isUnknownCopier)
+		return !hasUnknown && s.megabytes > 0 && s.duration > 0
+	}
+	const constraints = "parts and subjects must be known, and sizes and durations positive"
+	if code, ok := s.ParseArgs(args, stdout, stderr, constraints, isValid); !ok {
+		return code
+	}
+	if s.Quick {
+		s.Reps = 1
+		s.megabytes = 50
+		s.duration = time.Second
+		s.warmup = 0
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	err := s.run(ctx, parts)
+	return s.PrintResult(&s.metrics, err, stdout, stderr)
+}
+
+func (s *session) run(ctx context.Context, parts map[string]func(context.Context) error) (err error) {
+	if s.dir, err = os.MkdirTemp(s.Dir, "moldau-mirror-"); err != nil {
+		return err
+	}
+	defer os.RemoveAll(s.dir)
+	if s.Moldau == "" {
+		fmt.Fprintln(s.progress, "building Moldau")
+		if s.Moldau, err = subject.Build(filepath.Join(s.dir, "moldau"), ".", "./cmd/moldau"); err != nil {
+			return err
+		}
+	}
+	for part := range strings.SplitSeq(s.parts, ",") {
+		if err := parts[part](ctx); err != nil {
+			return fmt.Errorf("%s: %w", part, err)
+		}
+	}
+	return nil
+}
+
+func (s *session) compareCopiers(ctx context.Context) error {
+	for name := range strings.SplitSeq(s.Only, ",") {
+		fmt.Fprintln(s.progress, "measuring", name)
+		if err := s.measureCopier(ctx, name); err != nil {
+			return fmt.Errorf("%s: %w", name, err)
+		}
+	}
+	s.report("CPU per GB", "s", &s.cpu, cpuRatioMax)
+	s.report("memory", "MiB", &s.memory, memoryRatioMax)
+	s.report("p99 lag at 10 MB/s", "ms", &s.lag, lagRatioMax)
+	return nil
+}
+
+func (s *session) report(what, unit string, runs *subject.Runs, ratioMax float64) {
+	for name := range strings.SplitSeq(s.Only, ",") {
+		s.metrics.Add(what+", "+name, runs.Median[name], unit)
+	}
+	if len(runs.Median) == 2 {
+		s.metrics.AtMost(ratioMax, what+", ratio", runs.Ratio(builtIn, mirrorMaker), "x")
+	}
+}
+
+func (s *session) measureCopier(ctx context.Context, name string) error {
+	p, err := s.startPair(ctx)
+	if err != nil {
+		return err
+	}
+	defer p.close()
+	warmup := time.Duration(0)
+	if name == builtIn {
+		err = p.createMirror(ctx)
+	} else {
+		warmup = s.warmup
+		err = p.startMirrorMaker(ctx, s.Heap)
+	}
+	if err != nil {
+		return err
+	}
+	if err := s.warmUp(ctx, p, warmup); err != nil {
+		return err
+	}
+	for range s.Reps {
+		cost, err := p.copyCost(ctx, s.megabytes)
+		if err != nil {
+			return err
+		}
+		memory, err := p.memory()
+		if err != nil {
+			return err
+		}
+		lag, err := p.lag(ctx, s.duration)
+		if err != nil {
+			return err
+		}
+		s.cpu.Add(name, cost)
+		s.memory.Add(name, float64(memory)/(1<<20))
+		s.lag.Add(name, lag.Seconds()*1000)
+	}
+	return nil
+}
+
+// warmUp runs both workloads at least once, and then until the time is over.
+func (s *session) warmUp(ctx context.Context, p *pair, length time.Duration) error {
+	for start, more := time.Now(), true; more; more = time.Since(start) < length {
+		cost, err := p.copyCost(ctx, max(s.megabytes/8, 1))
+		if err != nil {
+			return err
+		}
+		if _, err := p.lag(ctx, s.duration/10); err != nil {
+			return err
+		}
+		fmt.Fprintf(s.progress, "warming up: CPU per GB %s s\n", subject.FormatNumber(cost))
+	}
+	return nil
+}
+
+// measureSnapshots alternates between a running and a stopped destination. The mirror copies only an idle
+// topic, so the difference is the cost of the snapshots, which pause the markers of all topics.
+func (s *session) measureSnapshots(ctx context.Context) error {
+	fmt.Fprintln(s.progress, "measuring snapshots")
+	p, err := s.startPair(ctx)
+	if err != nil {
+		return err
+	}
+	defer p.close()
+	if err := p.source.Cluster.CreateTopic(ctx, transactionTopic, partitions, nil /* config */); err != nil {
+		return err
+	}
+	if _, err := p.transactionRate(ctx, s.duration/5); err != nil { // creates the coordinator's topic
+		return err
+	}
+	if err := p.createMirror(ctx); err != nil {
+		return err
+	}
+	const with, without = "with snapshots", "without snapshots"
+	var rates subject.Runs
+	for _, variant := range slices.Repeat([]string{with, without, without, with}, s.Reps) {
+		p.destination.Crash()
+		if variant == with {
+			if err := p.restartDestination(ctx); err != nil {
+				return err
+			}
+		}
+		rate, err := p.transactionRate(ctx, s.duration)
+		if err != nil {
+			return err
+		}
+		rates.Add(variant, rate)
+	}
+	s.metrics.Add("transactions "+without, rates.Median[without], "/s")
+	s.metrics.Add("transactions "+with, rates.Median[with], "/s")
+	s.metrics.AtMost(snapshotCostMax, "cost of snapshots", 100*(1-rates.Ratio(with, without)), "%")
+	return nil
+}

@@ -1,0 +1,116 @@
+package controller
+
+import (
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// commitMirrorSnapshot replaces the snapshot of a mirror (ADR 0070). The caller has checked the logs
+// against it, so the leaders must still be those that it asked.
+func commitMirrorSnapshot(im *metadata.Image, c *wire.MirrorChange) ([]schema.Record, *apiError) {
+	if c.Snapshot == nil || c.Snapshot.Mirror != c.Mirror {
+		return nil, apiErrorf(errcode.InvalidRequest, "the request has no snapshot of the mirror %q", c.Mirror)
+	}
+	if last := im.MirrorSnapshot(c.Mirror); snapshotTime(last) != c.SnapshotMs {
+		return nil, errSnapshotReplaced(c.Mirror)
+	}
+	if im.HasFailedOverToSnapshot(c.Mirror) {
+		return nil, apiErrorf(errcode.PolicyViolation, "the mirror %q has failed over", c.Mirror)
+	}
+	recs := []schema.Record{c.Snapshot}
+	for i := range c.TopicSnapshots {
+		s := &c.TopicSnapshots[i]
+		t, apiErr := copiedTopic(im, &wire.MirrorChange{Mirror: c.Mirror, TopicID: s.TopicID})
+		if apiErr != nil {
+			return nil, apiErr
+		}
+		if !hasEpochsOf(t, s) {
+			return nil, apiErrorf(errcode.FencedLeaderEpoch, "a leader of the topic %q has changed", t.Name)
+		}
+		if old := t.Mirror.Snapshot; old == nil || !slices.Equal(old.Partitions, s.Partitions) {
+			recs = append(recs, s)
+		}
+	}
+	for _, name := range c.Topics { // the source has deleted them, and they keep all their records
+		if t := im.Topic(name); t != nil && t.Mirror.Copies() && t.Mirror.Snapshot != nil {
+			recs = append(recs, &schema.TopicSnapshot{TopicID: t.ID, Remove: true})
+		}
+	}
+	return recs, nil
+}
+
+func snapshotTime(s *schema.MirrorSnapshot) (ms int64) {
+	if s == nil {
+		return 0
+	}
+	return s.TakenMs
+}
+
+func errSnapshotReplaced(mirror string) *apiError {
+	return apiErrorf(errcode.InvalidUpdateVersion, "the snapshot of the mirror %q has changed meanwhile", mirror)
+}
+
+func hasEpochsOf(t *metadata.Topic, s *schema.TopicSnapshot) bool {
+	if len(s.Partitions) > len(t.Partitions) {
+		return false
+	}
+	for i, p := range s.Partitions {
+		if p.Epoch != t.Partitions[i].LeaderEpoch {
+			return false
+		}
+	}
+	return true
+}
+
+// failOverToSnapshot starts the failover of all topics that a mirror copies. It keeps their snapshots,
+// and adds the leader epochs from which on the replicas discard what follows them.
+func failOverToSnapshot(im *metadata.Image, c *wire.MirrorChange, env Env, now time.Time) ([]schema.Record, *apiError) {
+	if s := im.MirrorSnapshot(c.Mirror); s == nil || s.TakenMs != c.SnapshotMs {
+		return nil, errSnapshotReplaced(c.Mirror)
+	}
+	start := wire.MirrorChange{Mirror: c.Mirror, State: schema.Promoting, Failover: true}
+	var snapshots []schema.Record
+	for t := range im.MirrorTopics(c.Mirror) {
+		if !t.Mirror.ReadOnly() || t.Mirror.Failover {
+			continue
+		}
+		start.Topics = append(start.Topics, t.Name)
+		if t.Mirror.Snapshot == nil {
+			continue
+		}
+		final := &schema.TopicSnapshot{TopicID: t.ID}
+		for i, p := range t.Partitions {
+			s, _ := t.Mirror.PartitionSnapshot(int32(i))
+			s.FailoverEpoch = p.LeaderEpoch + 1
+			final.Partitions = append(final.Partitions, s)
+		}
+		snapshots = append(snapshots, final)
+	}
+	recs, apiErr := setMirrorState(im, &start, env, now)
+	if apiErr != nil {
+		return nil, apiErr
+	}
+	return append(recs, snapshots...), nil // after the records that remove the snapshots
+}
+
+// reportSnapshotDamage notes why a failover to the snapshot is not consistent.
+func reportSnapshotDamage(im *metadata.Image, c *wire.MirrorChange) []schema.Record {
+	last := im.MirrorSnapshot(c.Mirror)
+	if last == nil || last.Damage != "" {
+		return nil
+	}
+	damaged := *last
+	damaged.Damage = c.Reason
+	return []schema.Record{&damaged}
+}
+
+// leavesSnapshot reports whether a topic that gets the state next keeps the records after its snapshot.
+func leavesSnapshot(m *metadata.TopicMirror, next *schema.MirrorTopic) bool {
+	isFinal := next.Failover || next.State == schema.Promoted
+	return isFinal && m.Snapshot != nil && !m.FailedOverToSnapshot()
+}

@@ -1,0 +1,144 @@
+package failover
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// ErrBehind means that the mirror has not copied all records of a candidate yet. After any other error of
+// a Candidate, the mirror needs a new snapshot.
+var ErrBehind = errors.New("the mirror is behind the snapshot")
+
+// Positions holds what the leaders of the mirror's partitions have reported.
+type Positions map[moldau.TopicPartition]wire.MirrorPartitionStatus
+
+// of returns the report of the leader that a partition has in t.
+func (ps Positions) of(t *metadata.Topic, index int) (wire.MirrorPartitionStatus, error) {
+	p, ok := ps[partitionName(t, index)]
+	if !ok || p.LeaderEpoch != t.Partitions[index].LeaderEpoch {
+		return p, fmt.Errorf("%v has no leader that responds", partitionName(t, index))
+	}
+	return p, nil
+}
+
+// Candidate is a snapshot of the source that the mirror has not committed yet. The steps are Reached,
+// Confirm, and then sending Change to the controller.
+type Candidate struct {
+	// Change commits the snapshot.
+	Change wire.MirrorChange
+
+	source *Snapshot
+	image  *metadata.Image
+	before Positions
+}
+
+// NewCandidate relates a snapshot to the topics of a mirror. The metadata im, the positions before and the
+// time takenAt must all be from before the snapshot was requested.
+func NewCandidate(
+	im *metadata.Image, mirror string, before Positions, takenAt time.Time, s *Snapshot,
+) (*Candidate, error) {
+	c := &Candidate{source: s, image: im, before: before}
+	record := &schema.MirrorSnapshot{Mirror: mirror, TakenMs: takenAt.Add(-s.Age).UnixMilli()}
+	c.Change = wire.MirrorChange{Op: wire.CommitMirrorSnapshot, Mirror: mirror, Snapshot: record}
+	if last := im.MirrorSnapshot(mirror); last != nil {
+		c.Change.SnapshotMs = last.TakenMs
+	}
+	included := map[string]schema.TopicSnapshot{}
+	for _, name := range slices.Sorted(maps.Keys(s.Topics)) {
+		t := im.Topic(name)
+		if t == nil || t.Mirror == nil || t.Mirror.Mirror != mirror {
+			return nil, fmt.Errorf("the topic %q of the source is not mirrored", name)
+		}
+		if !t.Mirror.ReadOnly() { // its clients have moved to this cluster
+			continue
+		}
+		topic, err := localTopic(t, s.Topics[name], before)
+		if err != nil {
+			return nil, err
+		}
+		included[name] = topic
+		record.Topics = append(record.Topics, name)
+		record.Provisional = record.Provisional || t.Mirror.Snapshot == nil
+		c.Change.TopicSnapshots = append(c.Change.TopicSnapshots, topic)
+	}
+	for t := range im.MirrorTopics(mirror) {
+		if _, ok := s.Topics[t.Name]; !ok {
+			c.Change.Topics = append(c.Change.Topics, t.Name)
+		}
+	}
+	record.Offsets = normalize(s.Offsets, included)
+	return c, nil
+}
+
+// localTopic returns source with the ID and the leader epochs of its copy t.
+func localTopic(t *metadata.Topic, source schema.TopicSnapshot, before Positions) (schema.TopicSnapshot, error) {
+	topic := schema.TopicSnapshot{TopicID: t.ID, Partitions: slices.Clone(source.Partitions)}
+	switch {
+	case source.TopicID != t.Mirror.SourceTopicID:
+		return topic, fmt.Errorf("the source has recreated the topic %q", t.Name)
+	case len(source.Partitions) > len(t.Partitions):
+		return topic, fmt.Errorf("the new partitions of the topic %q are not mirrored yet", t.Name)
+	}
+	for i := range topic.Partitions {
+		p, err := before.of(t, i)
+		if err != nil {
+			return topic, err
+		}
+		topic.Partitions[i].Epoch = p.LeaderEpoch
+	}
+	return topic, nil
+}
+
+// Reached returns nil if the partitions have committed all records of the snapshot, and still have them.
+func (c *Candidate) Reached(now Positions) error {
+	var behind error
+	for _, topic := range c.Change.TopicSnapshots {
+		t := c.image.TopicByID(topic.TopicID)
+		for i, s := range topic.Partitions {
+			name := partitionName(t, i)
+			p, err := now.of(t, i)
+			// Without a new response, the log may hold records that the source has lost and replaced.
+			isCompared := p.LastContact.After(c.before[name].LastContact)
+			switch {
+			case err != nil:
+				return err
+			case p.Stopped != "":
+				return fmt.Errorf("%v has stopped: %s", name, p.Stopped)
+			case c.Change.Snapshot.Provisional && p.HighWatermark >= s.End: // no failover returns to it
+			case p.LogStart > s.Start && s.End > s.Start:
+				return fmt.Errorf("the source deleted records of %v before they were copied", name)
+			case !p.LastGap.Equal(c.before[name].LastGap) && c.before[name].HighWatermark < s.End:
+				// The source may have removed a record because of one that follows the snapshot. A
+				// failover would leave the key with neither.
+				return fmt.Errorf("the source compacted records of %v before they were copied", name)
+			case behind == nil && (p.HighWatermark < s.End || !isCompared):
+				behind = fmt.Errorf("%w: %v has reached offset %d of %d", ErrBehind, name, p.HighWatermark, s.End)
+			}
+		}
+	}
+	return behind
+}
+
+// Confirm returns nil if the source's partitions still have the leader epochs of the snapshot. A new leader
+// may have lost records, and the mirror would have copied others at their offsets. epochs must be from
+// after Reached.
+func (c *Candidate) Confirm(epochs map[ident.TopicID][]ident.LeaderEpoch) error {
+	for _, name := range c.Change.Snapshot.Topics {
+		topic := c.source.Topics[name]
+		for i, p := range topic.Partitions {
+			if current := epochs[topic.TopicID]; i >= len(current) || current[i] != p.Epoch {
+				return fmt.Errorf("a leader of the topic %q in the source changed after the snapshot", name)
+			}
+		}
+	}
+	return nil
+}

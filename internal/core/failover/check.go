@@ -1,0 +1,98 @@
+package failover
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// StaleAfter is the age from which a snapshot causes a warning. A failover loses everything after it, and
+// the mirror neither compacts nor deletes those records.
+const StaleAfter = time.Minute
+
+// ErrNoSnapshot means that a mirror has not committed a snapshot to which it could fail over.
+var ErrNoSnapshot = errors.New("the mirror has no snapshot yet")
+
+// Check returns nil if a failover of topics to the last snapshot of a mirror is consistent, and otherwise
+// the reason. It applies both before the failover and after the leaders have truncated their logs.
+func Check(im *metadata.Image, mirror string, topics []string, now Positions) error {
+	s := im.MirrorSnapshot(mirror)
+	if s == nil || s.Provisional {
+		return ErrNoSnapshot
+	}
+	for t := range im.MirrorTopics(mirror) {
+		if t.Mirror.ReadOnly() && !slices.Contains(topics, t.Name) {
+			return fmt.Errorf("it leaves out the topic %q, which may share transactions with the others", t.Name)
+		}
+	}
+	for _, name := range s.Topics {
+		t := im.Topic(name)
+		switch {
+		case t == nil || t.Mirror == nil || t.Mirror.Mirror != mirror:
+			return fmt.Errorf("the topic %q was deleted after the snapshot", name)
+		case t.Mirror.Snapshot == nil || !t.Mirror.ReadOnly():
+			return fmt.Errorf("the topic %q was switched over separately after the snapshot", name)
+		case len(t.Mirror.Snapshot.Partitions) == 0:
+			return fmt.Errorf("the topic %q was copied anew after the snapshot", name)
+		}
+		policy := im.Config(metadata.Resource{Type: schema.TopicResource, Name: name})["cleanup.policy"]
+		for i, p := range t.Mirror.Snapshot.Partitions {
+			if err := checkPartition(t, i, p, now, strings.Contains(policy, "compact")); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func checkPartition(t *metadata.Topic, index int, s schema.PartitionSnapshot, now Positions, isCompacted bool) error {
+	name := partitionName(t, index)
+	p, err := now.of(t, index)
+	switch {
+	case err != nil:
+		return err
+	case s.End == s.Start: // there is nothing to lose
+	case p.CopiedEnd < s.End:
+		return fmt.Errorf("%v has lost the offsets %d to %d of the snapshot", name, p.CopiedEnd, s.End-1)
+	case p.LogStart > s.Start:
+		return fmt.Errorf("%v no longer has the offsets of the snapshot below %d", name, p.LogStart)
+	case isCompacted && t.Partitions[index].Elections.Recovery > s.Epoch:
+		// The source may have compacted them since, because of records that follow the snapshot.
+		return fmt.Errorf("%v may have lost records of the snapshot and copied them again", name)
+	}
+	return nil
+}
+
+// LosesMuch reports whether the mirror may have copied for longer than StaleAfter since the snapshot, so that
+// a failover to it needs consent. A new leader does not know the last contact with the source.
+func LosesMuch(s *schema.MirrorSnapshot, positions Positions, now time.Time) bool {
+	var lastContact time.Time
+	for _, p := range positions { // order does not matter: this computes a maximum
+		if p.LastContact.After(lastContact) {
+			lastContact = p.LastContact
+		}
+	}
+	if lastContact.IsZero() {
+		lastContact = now
+	}
+	return lastContact.Sub(time.UnixMilli(s.TakenMs)) > StaleAfter
+}
+
+// Age returns the age of a mirror's snapshot, and false if no snapshot limits a topic that it copies.
+func Age(im *metadata.Image, mirror string, now time.Time) (time.Duration, bool) {
+	s := im.MirrorSnapshot(mirror)
+	if s == nil {
+		return 0, false
+	}
+	for t := range im.MirrorTopics(mirror) {
+		if t.Mirror.Copies() && t.Mirror.Snapshot != nil {
+			return now.Sub(time.UnixMilli(s.TakenMs)), true
+		}
+	}
+	return 0, false
+}

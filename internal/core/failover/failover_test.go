@@ -1,0 +1,256 @@
+package failover_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/controller"
+	"github.com/moldau/moldau/internal/core/failover"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// standby is the metadata of a cluster with the mirror prod. Each topic has one partition.
+type standby struct {
+	t   *testing.T
+	im  *metadata.Image
+	now time.Time
+}
+
+func topicID(name string) (id ident.TopicID) {
+	copy(id[:], name)
+	return id
+}
+
+// newStandby returns a mirror of the topic a, without a snapshot.
+func newStandby(t *testing.T) *standby {
+	s := &standby{t: t, im: metadata.Empty(), now: time.UnixMilli(1_700_000_000_000)}
+	s.apply(&schema.Mirror{Name: "prod"})
+	s.addTopic("a", topicID("a"))
+	return s
+}
+
+func (s *standby) apply(recs ...schema.Record) { s.im, _ = s.im.Apply(s.im.Offset()+1, 0, recs) }
+
+func (s *standby) addTopic(name string, id ident.TopicID) {
+	s.apply(&schema.Topic{Name: name, ID: id}, &schema.MirrorTopic{
+		TopicID:       id,
+		Mirror:        "prod",
+		SourceTopicID: topicID("source-" + name),
+		State:         schema.Mirroring,
+	})
+	s.addPartition(id, 0)
+	if s.im.MirrorSnapshot("prod") != nil {
+		s.apply(&schema.TopicSnapshot{TopicID: id})
+	}
+}
+
+func (s *standby) addPartition(id ident.TopicID, index int32) {
+	replicas := []ident.BrokerID{1}
+	s.apply(&schema.Partition{TopicID: id, Partition: index, Leader: 1, Replicas: replicas, ISR: replicas})
+}
+
+func (s *standby) change(c wire.MirrorChange) error {
+	c.Mirror = "prod"
+	result, recs := controller.ChangeMirror(s.im, &c, controller.Env{}, s.now)
+	if result.Code != 0 {
+		return &result
+	}
+	s.apply(recs...)
+	return nil
+}
+
+// positions advances the time, and reports that all partitions have reached end.
+func (s *standby) positions(end moldau.Offset, changes ...func(*wire.MirrorPartitionStatus)) failover.Positions {
+	s.now = s.now.Add(time.Second)
+	positions := failover.Positions{}
+	for t := range s.im.Topics() {
+		for i, p := range t.Partitions {
+			status := wire.MirrorPartitionStatus{Topic: t.Name, Partition: int32(i), LeaderEpoch: p.LeaderEpoch}
+			status.HighWatermark, status.CopiedEnd = end, end
+			status.LastContact = s.now
+			for _, change := range changes {
+				change(&status)
+			}
+			positions[moldau.TopicPartition{Topic: t.Name, Partition: int32(i)}] = status
+		}
+	}
+	return positions
+}
+
+// candidate returns a snapshot in which the topics end at offset 10, while their copies end at 5.
+func (s *standby) candidate(topics ...string) (*failover.Candidate, error) {
+	source := &failover.Snapshot{Topics: map[string]schema.TopicSnapshot{}}
+	for _, name := range topics {
+		partitions := []schema.PartitionSnapshot{{Start: 2, Stable: 8, End: 10}}
+		source.Topics[name] = schema.TopicSnapshot{TopicID: topicID("source-" + name), Partitions: partitions}
+		offset := schema.SnapshotOffset{Group: "q", IsQueue: true, Topic: name, Offset: 12}
+		source.Offsets = append(source.Offsets, offset)
+	}
+	return failover.NewCandidate(s.im, "prod", s.positions(5), s.now, source)
+}
+
+func (s *standby) commit(topics ...string) {
+	s.t.Helper()
+	c, err := s.candidate(topics...)
+	wantError(s.t, err, "")
+	wantError(s.t, errors.Join(c.Reached(s.positions(10)), s.change(c.Change)), "")
+}
+
+func (s *standby) check(now failover.Positions, topics ...string) error {
+	return failover.Check(s.im, "prod", topics, now)
+}
+
+// newCommitted returns a mirror that can fail over.
+func newCommitted(t *testing.T) *standby {
+	s := newStandby(t)
+	s.commit("a")
+	s.commit("a")
+	return s
+}
+
+// wantError requires an error that contains text, or none if text is empty.
+func wantError(t *testing.T, err error, text string) {
+	t.Helper()
+	if (err == nil) != (text == "") || (err != nil && !strings.Contains(err.Error(), text)) {
+		t.Fatalf("got the error %v, want %q", err, text)
+	}
+}
+
+func TestFirstSnapshotOnlySetsLimits(t *testing.T) {
+	s := newStandby(t)
+	wantError(t, s.check(s.positions(10), "a"), "no snapshot yet")
+	s.commit("a")
+	wantError(t, s.check(s.positions(10), "a"), "no snapshot yet")
+	s.commit("a")
+	wantError(t, s.check(s.positions(10), "a"), "")
+	if offsets := s.im.MirrorSnapshot("prod").Offsets; len(offsets) != 1 || offsets[0].Offset != 10 {
+		t.Errorf("the offsets are %+v, want one that is lowered to the end", offsets)
+	}
+}
+
+func TestCandidateWaitsOrIsDiscarded(t *testing.T) {
+	type status = wire.MirrorPartitionStatus
+	for want, change := range map[string]func(*status){
+		"":                     func(*status) {},
+		"offset 9 of 10":       func(p *status) { p.HighWatermark = 9 },
+		"behind the snapshot":  func(p *status) { p.LastContact = time.Time{} },
+		"compacted records":    func(p *status) { p.LastGap = p.LastContact },
+		"deleted records":      func(p *status) { p.LogStart = 3 },
+		"has stopped: lost":    func(p *status) { p.Stopped = "lost" },
+		"no leader that respo": func(p *status) { p.LeaderEpoch++ },
+	} {
+		s := newCommitted(t)
+		c, err := s.candidate("a")
+		wantError(t, err, "")
+		wantError(t, c.Reached(s.positions(10, change)), want)
+	}
+}
+
+func TestCandidateNeedsEveryTopicAndTheSameLeaders(t *testing.T) {
+	s := newCommitted(t)
+	_, err := s.candidate("a", "new")
+	wantError(t, err, `"new" of the source is not mirrored`)
+
+	c, _ := s.candidate("a")
+	wantError(t, c.Confirm(map[ident.TopicID][]ident.LeaderEpoch{topicID("source-a"): {0}}), "")
+	wantError(t, c.Confirm(map[ident.TopicID][]ident.LeaderEpoch{topicID("source-a"): {1}}), "changed after")
+	s.commit("a")
+	wantError(t, s.change(c.Change), "has changed meanwhile") // from a task that has lost its leadership
+}
+
+func TestCheckFindsDamage(t *testing.T) {
+	s := newCommitted(t)
+	wantError(t, s.check(s.positions(9), "a"), "has lost the offsets 9 to 9")
+	wantError(t, s.check(s.positions(10, func(p *wire.MirrorPartitionStatus) { p.LogStart = 3 }), "a"), "below 3")
+	wantError(t, s.check(nil, "a"), "no leader")
+
+	s.addTopic("b", topicID("b"))
+	wantError(t, s.check(s.positions(10), "a"), `leaves out the topic "b"`)
+	s.commit("a", "b")
+	s.apply(&schema.RemoveTopic{TopicID: topicID("b")})
+	wantError(t, s.check(s.positions(10), "a"), "was deleted")
+	s.addTopic("b", topicID("b again"))
+	wantError(t, s.check(s.positions(10), "a", "b"), "copied anew")
+}
+
+func TestFailoverEmptiesWhatIsNewerThanTheSnapshot(t *testing.T) {
+	s := newCommitted(t)
+	s.addTopic("b", topicID("b"))
+	s.addPartition(topicID("a"), 1)
+	wantError(t, s.check(s.positions(10), "a", "b"), "")
+	taken := s.im.MirrorSnapshot("prod").TakenMs
+	wantError(t, s.change(wire.MirrorChange{Op: wire.FailOverToSnapshot, SnapshotMs: taken - 1}), "changed meanwhile")
+	wantError(t, s.change(wire.MirrorChange{Op: wire.FailOverToSnapshot, SnapshotMs: taken}), "")
+	ends := map[moldau.TopicPartition]moldau.Offset{{Topic: "a"}: 10, {Topic: "a", Partition: 1}: 0, {Topic: "b"}: 0}
+	for tp, end := range ends {
+		got, ok := s.im.Topic(tp.Topic).Mirror.PartitionSnapshot(tp.Partition)
+		if !ok || got.End != end || got.FailoverEpoch != s.im.Partition(tp).LeaderEpoch {
+			t.Errorf("%v fails over to %+v, want offset %d in its new leader epoch", tp, got, end)
+		}
+	}
+	promote := wire.MirrorChange{Op: wire.SetMirrorState, Topics: []string{"a"}, State: schema.Promoted}
+	wantError(t, s.change(promote), "")
+	s.addPartition(topicID("a"), 2)
+	if _, ok := s.im.Topic("a").Mirror.PartitionSnapshot(2); ok {
+		t.Error("the snapshot limits a partition that was added after the failover")
+	}
+}
+
+func TestTopicThatTheSourceDeletedKeepsItsRecords(t *testing.T) {
+	s := newCommitted(t)
+	s.addTopic("b", topicID("b"))
+	s.commit("a", "b")
+	s.commit("a")
+	if got, ok := s.im.Topic("b").Mirror.PartitionSnapshot(0); ok {
+		t.Errorf("a failover would truncate the topic to %+v", got)
+	}
+}
+
+func TestStaleSnapshot(t *testing.T) {
+	s := newCommitted(t)
+	later := s.now.Add(failover.StaleAfter)
+	if age, _ := failover.Age(s.im, "prod", later); age != failover.StaleAfter+time.Second {
+		t.Errorf("the age of the snapshot is %v", age)
+	}
+	last := s.im.MirrorSnapshot("prod")
+	if failover.LosesMuch(last, s.positions(10), later) { // the source has been gone since
+		t.Error("the snapshot counts as stale, although nothing was copied after it")
+	}
+	s.now = later
+	if !failover.LosesMuch(last, s.positions(10), later) || !failover.LosesMuch(last, nil, later) {
+		t.Error("a failover may remove a minute of records without consent")
+	}
+	plain := wire.MirrorChange{Op: wire.SetMirrorState, Topics: []string{"a"}, State: schema.Promoting, Failover: true}
+	wantError(t, s.change(plain), "")
+	if _, ok := failover.Age(s.im, "prod", later); ok || s.im.Topic("a").Mirror.Snapshot != nil {
+		t.Error("the snapshot still applies after an inconsistent failover")
+	}
+}
+
+func TestMirrorPassesOnItsOwnSnapshot(t *testing.T) {
+	s := newStandby(t)
+	assemble := func(epoch ident.LeaderEpoch) (*failover.Snapshot, error) {
+		log := failover.Log{LogID: failover.LogID{TopicID: topicID("a")}}
+		log.End = 50
+		log.Epoch = epoch
+		report := failover.Report{Logs: []failover.Log{log}, Offsets: []schema.SnapshotOffset{{Group: "q", Topic: "a"}}}
+		return failover.Assemble(s.im, func(string) bool { return true }, []failover.Report{report}, s.now)
+	}
+	_, err := assemble(0)
+	wantError(t, err, "has no snapshot of it")
+	s.commit("a")
+	s.commit("a")
+	_, err = assemble(1)
+	wantError(t, err, "changed during the snapshot")
+	got, err := assemble(0)
+	wantError(t, err, "")
+	if got.Topics["a"].Partitions[0].End != 10 || got.Offsets[0].Offset != 10 || got.Age != time.Second {
+		t.Errorf("the snapshot is %+v, want that of the first cluster", got)
+	}
+}

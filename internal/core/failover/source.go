@@ -1,0 +1,171 @@
+// Package failover decides the consistent failover of a mirror between two Moldau clusters (ADR 0070).
+//
+// A snapshot is a state of the source in which each transaction, with its group offsets, has its markers
+// in all of its partitions or in none. The source assembles it from the reports of its brokers (Assemble).
+// The mirror commits it to its own metadata once it has copied everything in it (Candidate). A failover
+// returns to the last committed snapshot, if the logs still hold it (Check).
+package failover
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/mirrortask"
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// Snapshot is a snapshot as the source reports it, with the source's topic IDs and leader epochs.
+type Snapshot struct {
+	// Age is 0, unless the source is a mirror itself and passes on a snapshot of its own source.
+	Age     time.Duration                   `json:"age"`
+	Topics  map[string]schema.TopicSnapshot `json:"topics"`
+	Offsets []schema.SnapshotOffset         `json:"offsets"`
+}
+
+// Report is what one broker of the source has read while all transaction markers were paused.
+type Report struct {
+	// Logs has the partitions that the broker has led from before the pause, including those of the
+	// coordinators. Start was read before any broker read Offsets, and Stable and End after all had.
+	Logs    []Log                   `json:"logs"`
+	Offsets []schema.SnapshotOffset `json:"offsets"`
+}
+
+// LogID identifies a partition, also across a deletion of its topic.
+type LogID struct {
+	TopicID   ident.TopicID `json:"topicId"`
+	Partition int32         `json:"partition"`
+}
+
+// Log is the state of a partition on its leader.
+type Log struct {
+	LogID
+	schema.PartitionSnapshot
+}
+
+// IsReported reports whether the brokers report the partitions of a topic. selects matches the topics of
+// the mirror.
+func IsReported(topic string, selects func(string) bool) bool {
+	if mirrortask.BelongsToCluster(topic) {
+		return topic == ident.TransactionTopic || topic == ident.OffsetsTopic
+	}
+	return selects(topic)
+}
+
+// Assemble builds a snapshot from the reports of all brokers. im must have every metadata change from
+// before the end of the pause. It fails unless each partition has had one leader epoch all the time:
+// a deposed leader reports old offsets, and a new coordinator may have written markers.
+func Assemble(im *metadata.Image, selects func(string) bool, reports []Report, now time.Time) (*Snapshot, error) {
+	s := &Snapshot{Topics: map[string]schema.TopicSnapshot{}}
+	logs := map[LogID]schema.PartitionSnapshot{}
+	for _, r := range reports {
+		for _, l := range r.Logs {
+			if other, ok := logs[l.LogID]; !ok || other.Epoch < l.Epoch {
+				logs[l.LogID] = l.PartitionSnapshot
+			}
+		}
+		s.Offsets = append(s.Offsets, r.Offsets...)
+	}
+	upstream := map[string]bool{}
+	for t := range im.Topics() {
+		if !IsReported(t.Name, selects) {
+			continue
+		}
+		topic, err := assembleTopic(t, logs)
+		if err != nil {
+			return nil, err
+		}
+		if t.Mirror.ReadOnly() {
+			if err := s.inherit(im, t, topic.Partitions, now); err != nil {
+				return nil, err
+			}
+			upstream[t.Mirror.Mirror] = true
+		}
+		if !ident.IsInternalTopic(t.Name) {
+			s.Topics[t.Name] = topic
+		}
+	}
+	for m := range im.Mirrors() {
+		if upstream[m.Name] { // its offsets come first, and so replace this cluster's copies of them
+			s.Offsets = slices.Concat(im.MirrorSnapshot(m.Name).Offsets, s.Offsets)
+		}
+	}
+	s.Offsets = normalize(s.Offsets, s.Topics)
+	return s, nil
+}
+
+func assembleTopic(t *metadata.Topic, logs map[LogID]schema.PartitionSnapshot) (schema.TopicSnapshot, error) {
+	topic := schema.TopicSnapshot{TopicID: t.ID}
+	for i, p := range t.Partitions {
+		l, ok := logs[LogID{t.ID, int32(i)}]
+		if !ok || l.Epoch != p.LeaderEpoch {
+			return topic, fmt.Errorf("the leader of %v changed during the snapshot", partitionName(t, i))
+		}
+		topic.Partitions = append(topic.Partitions, l)
+	}
+	return topic, nil
+}
+
+// inherit replaces the offsets of a topic that the source copies from a third cluster. The pause does not
+// hold back copied markers, so only the source's own snapshot of that cluster is consistent.
+func (s *Snapshot) inherit(
+	im *metadata.Image, t *metadata.Topic, partitions []schema.PartitionSnapshot, now time.Time,
+) error {
+	own := im.MirrorSnapshot(t.Mirror.Mirror)
+	if own == nil || own.Provisional || !t.Mirror.Copies() {
+		return fmt.Errorf("the source copies the topic %q from a third cluster, and has no snapshot of it", t.Name)
+	}
+	if t.Mirror.Snapshot == nil { // the third cluster has deleted it
+		return nil
+	}
+	for i := range partitions {
+		inherited, _ := t.Mirror.PartitionSnapshot(int32(i))
+		if inherited.End > partitions[i].End {
+			return fmt.Errorf("the source lacks records of its own snapshot in %v", partitionName(t, i))
+		}
+		inherited.Epoch = partitions[i].Epoch
+		partitions[i] = inherited
+	}
+	s.Age = max(s.Age, now.Sub(time.UnixMilli(own.TakenMs)))
+	return nil
+}
+
+// normalize sorts offsets, and keeps the first for each group and partition of topics. It lowers those
+// that a client has committed beyond the end.
+func normalize(offsets []schema.SnapshotOffset, topics map[string]schema.TopicSnapshot) []schema.SnapshotOffset {
+	var kept []schema.SnapshotOffset
+	for _, o := range offsets {
+		if partitions := topics[o.Topic].Partitions; o.Partition >= 0 && int(o.Partition) < len(partitions) {
+			o.Offset = min(o.Offset, partitions[o.Partition].End)
+			kept = append(kept, o)
+		}
+	}
+	slices.SortStableFunc(kept, compareOffsets)
+	return slices.CompactFunc(kept, func(a, b schema.SnapshotOffset) bool { return compareOffsets(a, b) == 0 })
+}
+
+func compareOffsets(a, b schema.SnapshotOffset) int {
+	return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+}
+
+// Epochs returns the leader epochs of the topics that selects matches, by partition.
+func Epochs(im *metadata.Image, selects func(string) bool) map[ident.TopicID][]ident.LeaderEpoch {
+	epochs := map[ident.TopicID][]ident.LeaderEpoch{}
+	for t := range im.Topics() {
+		if !selects(t.Name) {
+			continue
+		}
+		for _, p := range t.Partitions {
+			epochs[t.ID] = append(epochs[t.ID], p.LeaderEpoch)
+		}
+	}
+	return epochs
+}
+
+func partitionName(t *metadata.Topic, index int) moldau.TopicPartition {
+	return moldau.TopicPartition{Topic: t.Name, Partition: int32(index)}
+}

@@ -1,0 +1,28 @@
+package group
+
+import "github.com/moldau/moldau/internal/proto/schema"
+
+// SnapshotOffsets returns the committed offsets of the groups that match, without those of open
+// transactions.
+func (gs *Groups) SnapshotOffsets(matches func(group string) bool) (list []schema.SnapshotOffset) {
+	for _, g := range gs.committedGroups() {
+		if !matches(g.id) {
+			continue
+		}
+		stored := gs.committedOffsets(g.id)
+		for _, tp := range stored.committedPartitions() {
+			o := stored.byPartition[tp]
+			if o.isOfDeletedTopic(gs.cluster, tp.Topic) {
+				continue
+			}
+			list = append(list, schema.SnapshotOffset{
+				Group:     g.id,
+				Topic:     tp.Topic,
+				Partition: tp.Partition,
+				Offset:    o.Next,
+				Metadata:  o.Metadata,
+			})
+		}
+	}
+	return list
+}

@@ -1,0 +1,50 @@
+package metadata
+
+import "github.com/moldau/moldau/internal/proto/schema"
+
+// MirrorSnapshot returns the last snapshot that a mirror has committed, or nil.
+func (im *Image) MirrorSnapshot(mirror string) *schema.MirrorSnapshot {
+	s, _ := im.mirrorSnapshots.get(mirror)
+	return s
+}
+
+// HasFailedOverToSnapshot reports whether a consistent failover of a mirror has begun or ended. The mirror
+// then keeps that snapshot, and takes no other.
+func (im *Image) HasFailedOverToSnapshot(mirror string) bool {
+	for t := range im.MirrorTopics(mirror) {
+		if t.Mirror.FailedOverToSnapshot() {
+			return true
+		}
+	}
+	return false
+}
+
+// PartitionSnapshot returns a partition's offsets in the last committed snapshot, which are zero if the
+// partition is newer than that. It returns false if no snapshot applies to the topic.
+func (m *TopicMirror) PartitionSnapshot(partition int32) (schema.PartitionSnapshot, bool) {
+	switch {
+	case m == nil || m.Snapshot == nil:
+		return schema.PartitionSnapshot{}, false
+	case int(partition) < len(m.Snapshot.Partitions):
+		return m.Snapshot.Partitions[partition], true
+	}
+	return schema.PartitionSnapshot{}, !m.FailedOverToSnapshot()
+}
+
+// FailedOverToSnapshot reports whether a consistent failover of the topic has begun or ended.
+func (m *TopicMirror) FailedOverToSnapshot() bool {
+	return m != nil && m.Failover && m.Snapshot != nil
+}
+
+func (ib *imageBuilder) setTopicSnapshot(r *schema.TopicSnapshot) {
+	t := ib.mutableTopic(r.TopicID)
+	if t == nil || t.Mirror == nil {
+		return
+	}
+	next := *t.Mirror
+	next.Snapshot = r
+	if r.Remove {
+		next.Snapshot = nil
+	}
+	t.Mirror = &next
+}

@@ -1,0 +1,31 @@
+package replica
+
+import (
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// A mirrored partition must be able to return to the last committed snapshot of its source, and does so
+// in a consistent failover (ADR 0070).
+
+// FailoverEnd returns the offset to which a leader must truncate log before it serves, and false if there
+// is none. The rule also holds after the promotion, for a replica that has been away since the failover.
+//
+// It looks at the last record, because a copy of a compacted log does not know the epochs in its gaps.
+func FailoverEnd(log Log, s schema.PartitionSnapshot) (moldau.Offset, bool) {
+	end := max(s.End, log.Start())
+	return end, s.FailoverEpoch > 0 && log.End() > end && log.EpochAt(log.End()-1) < s.FailoverEpoch
+}
+
+// LimitsStable reports whether the last stable offset of log must stay at or below s.Stable. That keeps
+// read_committed consumers, compaction and uploads away from the records that a failover removes, and
+// from the transactions that it aborts.
+func LimitsStable(log Log, s schema.PartitionSnapshot) bool {
+	_, awaitsTruncation := FailoverEnd(log, s)
+	return s.FailoverEpoch == 0 || awaitsTruncation
+}
+
+// isVoidedBy reports whether a failover to s has given up the records.
+func (t Tail) isVoidedBy(s schema.PartitionSnapshot) bool {
+	return s.FailoverEpoch > 0 && t.From >= s.End && t.LastEpoch < s.FailoverEpoch
+}

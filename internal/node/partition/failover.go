@@ -1,0 +1,57 @@
+package partition
+
+import (
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/replica"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// snapshot returns the partition's offsets in the last snapshot of its mirror, and false if it has none.
+func (p *Partition) snapshot() (schema.PartitionSnapshot, bool) {
+	return p.Settings().Mirror.PartitionSnapshot(p.Name.Partition)
+}
+
+// limitStable returns the last stable offset of a log whose transactions below stable have ended.
+func (p *Partition) limitStable(stable moldau.Offset) moldau.Offset {
+	if s, ok := p.snapshot(); ok && replica.LimitsStable(p.log.Load(), s) {
+		return min(stable, max(s.Stable, p.LogStart()))
+	}
+	return stable
+}
+
+// LimitMirroredStart returns how far the log start offset may follow that of the source. The groups of
+// the snapshot may not have consumed the records that the source has deleted since.
+//
+// A full disk lifts the limit, because the mirror could otherwise never reach a later snapshot.
+func (p *Partition) LimitMirroredStart(source moldau.Offset) moldau.Offset {
+	if s, ok := p.snapshot(); ok && !p.isDiskFull() {
+		return min(source, s.Start)
+	}
+	return source
+}
+
+// suspendForFailoverLocked makes a leader reject requests until it has truncated its log to the snapshot
+// of a consistent failover. It returns false if the log has nothing to truncate.
+func (p *Partition) suspendForFailoverLocked(l Leadership) (notifications, bool) {
+	s, _ := p.snapshot()
+	end, ok := replica.FailoverEnd(p.log.Load(), s)
+	if !ok {
+		return notifications{}, false
+	}
+	return p.suspendLocked(l, remoteRestart{at: end, keepsPrefix: true}), true
+}
+
+// CopiedEnd returns the end of the records that the mirror has copied into the log. It differs from the
+// log end offset once a consistent failover has appended abort markers.
+func (p *Partition) CopiedEnd() moldau.Offset {
+	log := p.Log()
+	if log == nil {
+		return -1
+	}
+	if s, _ := p.snapshot(); s.FailoverEpoch > 0 {
+		if _, end := log.EpochEnd(s.FailoverEpoch - 1); end >= 0 {
+			return end
+		}
+	}
+	return log.End()
+}

@@ -1,0 +1,162 @@
+package snapshot
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/core/failover"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+const (
+	// interval is the time from one snapshot to the next, if the mirror keeps up.
+	interval = 10 * time.Second
+	// refusedInterval is the time until a source that gives no snapshots is asked again.
+	refusedInterval = time.Minute
+	// The delay after a failure, or between two looks at the copy, doubles from delayMin to its limit.
+	delayMin     = 50 * time.Millisecond
+	pollDelayMax = time.Second
+	// callTimeout limits a request to either cluster.
+	callTimeout = 2 * requestTimeout
+)
+
+// KeeperOptions holds the dependencies of a Keeper.
+type KeeperOptions struct {
+	Env    env.Env
+	Logger *slog.Logger
+	Mirror string
+	Image  func() *metadata.Image
+	// Source sends a request to one broker of the source, whichever.
+	Source func(context.Context, kmsg.Request) (kmsg.Response, error)
+	// Queues reads the start offsets of the mirror's share groups in the source.
+	Queues func(context.Context) ([]schema.SnapshotOffset, error)
+	// Positions asks the leaders of the mirror's partitions. It omits those that do not respond.
+	Positions func(context.Context) failover.Positions
+	// Change has the controller commit a change, and waits until Image has it.
+	Change func(context.Context, wire.MirrorChange) error
+}
+
+// Keeper requests snapshots of a mirror's source, and commits each once the mirror has copied it.
+type Keeper struct {
+	opt     KeeperOptions
+	problem atomic.Pointer[error]
+}
+
+// NewKeeper returns a Keeper, which is idle until Run.
+func NewKeeper(opt KeeperOptions) *Keeper { return &Keeper{opt: opt} }
+
+// Problem returns why there is no newer snapshot, or nil. It may be called from any goroutine.
+func (k *Keeper) Problem() error {
+	if err := k.problem.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// Run commits snapshots until ctx ends.
+func (k *Keeper) Run(ctx context.Context) {
+	clock := k.opt.Env.Clock
+	for backoff := delayMin; ; backoff = min(2*backoff, interval) {
+		began := clock.Now()
+		err := k.commitNext(ctx)
+		k.problem.Store(&err)
+		wait := backoff
+		switch last := k.opt.Image().MirrorSnapshot(k.opt.Mirror); {
+		case errors.Is(err, ErrUnsupported), errors.Is(err, ErrNotAuthorized):
+			wait = refusedInterval
+		case err != nil:
+			k.opt.Logger.Debug("no snapshot of the mirror's source", "mirror", k.opt.Mirror, "error", err)
+		case last != nil && !last.Provisional:
+			wait = interval - clock.Now().Sub(began)
+			backoff = delayMin
+		}
+		if env.Sleep(ctx, clock, max(wait, 0)) != nil {
+			return
+		}
+	}
+}
+
+func (k *Keeper) commitNext(ctx context.Context) error {
+	im := k.opt.Image()
+	m := im.Mirror(k.opt.Mirror)
+	if m == nil || !isCopying(im, m.Name) || im.HasFailedOverToSnapshot(m.Name) {
+		return errors.New("the mirror copies no topic")
+	}
+	candidate, err := k.requestSnapshot(ctx, im, m)
+	if err != nil {
+		return err
+	}
+	if err := k.awaitCopy(ctx, candidate); err != nil {
+		return err
+	}
+	ctx, cancel := env.WithTimeout(ctx, k.opt.Env.Clock, callTimeout)
+	defer cancel()
+	resp, err := call(ctx, k.opt.Source, request{Op: opEpochs, Topics: m.Topics})
+	if err != nil {
+		return fmt.Errorf("confirm the snapshot: %w", err)
+	}
+	if err := candidate.Confirm(resp.Epochs); err != nil {
+		return err
+	}
+	return k.opt.Change(ctx, candidate.Change)
+}
+
+func isCopying(im *metadata.Image, mirror string) bool {
+	for t := range im.MirrorTopics(mirror) {
+		if t.Mirror.Copies() {
+			return true
+		}
+	}
+	return false
+}
+
+func (k *Keeper) requestSnapshot(
+	ctx context.Context, im *metadata.Image, m *schema.Mirror,
+) (*failover.Candidate, error) {
+	ctx, cancel := env.WithTimeout(ctx, k.opt.Env.Clock, callTimeout)
+	defer cancel()
+	// Queues take no part in transactions. Their start offsets must only be older than the snapshot,
+	// so that no unfinished record is skipped.
+	queues, err := k.opt.Queues(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("read the queues of the source: %w", err)
+	}
+	before := k.opt.Positions(ctx)
+	takenAt := k.opt.Env.ClusterClock().Now()
+	resp, err := call(ctx, k.opt.Source, request{Op: opTake, Topics: m.Topics, Groups: m.Groups})
+	if err != nil {
+		return nil, err
+	}
+	if resp.Snapshot == nil {
+		return nil, ErrUnsupported
+	}
+	resp.Snapshot.Offsets = append(resp.Snapshot.Offsets, queues...)
+	return failover.NewCandidate(im, m.Name, before, takenAt, resp.Snapshot)
+}
+
+// awaitCopy waits as long as the mirror is behind. A newer snapshot would only be further away.
+func (k *Keeper) awaitCopy(ctx context.Context, c *failover.Candidate) error {
+	for delay := delayMin; ; delay = min(2*delay, pollDelayMax) {
+		if err := env.Sleep(ctx, k.opt.Env.Clock, delay); err != nil {
+			return err
+		}
+		pollCtx, cancel := env.WithTimeout(ctx, k.opt.Env.Clock, callTimeout)
+		err := c.Reached(k.opt.Positions(pollCtx))
+		cancel()
+		if !errors.Is(err, failover.ErrBehind) {
+			return err
+		}
+		if delay == pollDelayMax {
+			k.problem.Store(&err)
+		}
+	}
+}

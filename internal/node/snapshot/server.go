@@ -1,0 +1,202 @@
+// Package snapshot takes and commits the snapshots that make the failover of a mirror consistent
+// (ADR 0070). The Server runs on every broker and serves the mirrors of other clusters. A Keeper runs in
+// the task of each mirror. Package core/failover makes their decisions.
+package snapshot
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/core/failover"
+	"github.com/moldau/moldau/internal/core/group"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/mirrortask"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/coordinator"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/node/transactions"
+	"github.com/moldau/moldau/internal/proto/ident"
+)
+
+// requestTimeout limits a request, and so the whole of a snapshot.
+const requestTimeout = 8 * time.Second
+
+// Options holds the dependencies of a Server.
+type Options struct {
+	Env  env.Env
+	Self ident.BrokerID
+	// Image returns this broker's metadata, and CurrentImage every change committed before the call.
+	Image        func() *metadata.Image
+	CurrentImage func(context.Context) (*metadata.Image, error)
+	Partitions   *partition.Table
+	Markers      *transactions.MarkerWriter
+	Transactions *transactions.Coordinator
+	Groups       *coordinator.Coordinator[*group.Groups, group.Record]
+	// Request sends a request to another broker of this cluster.
+	Request func(context.Context, ident.BrokerID, kmsg.Request) (kmsg.Response, error)
+}
+
+// Server is a broker's part in the snapshots of its cluster. It is safe for concurrent use.
+type Server struct {
+	opt Options
+	mu  struct {
+		sync.Mutex
+		pause *pause // nil unless a snapshot is pausing the markers
+	}
+}
+
+// NewServer returns a Server. It starts no goroutines.
+func NewServer(opt Options) *Server { return &Server{opt: opt} }
+
+// Serve executes the request in the field Tag for a caller with CLUSTER_ACTION, and returns that field of
+// the response. It blocks for at most a few seconds.
+func (s *Server) Serve(ctx context.Context, encoded []byte) []byte {
+	ctx, cancel := env.WithTimeout(ctx, s.opt.Env.Clock, requestTimeout)
+	defer cancel()
+	var req request
+	var resp response
+	err := json.Unmarshal(encoded, &req)
+	if err == nil {
+		resp, err = s.serve(ctx, req)
+	}
+	if err != nil {
+		resp = response{Error: err.Error()}
+	}
+	encoded, _ = json.Marshal(resp) // strings and integers always encode
+	return encoded
+}
+
+func (s *Server) serve(ctx context.Context, req request) (resp response, err error) {
+	topics, topicsErr := mirrortask.NewFilter(req.Topics)
+	groups, groupsErr := mirrortask.NewFilter(req.Groups)
+	if err := errors.Join(topicsErr, groupsErr); err != nil {
+		return resp, err
+	}
+	switch req.Op {
+	case opTake:
+		resp.Snapshot, err = s.take(ctx, req, topics.Matches)
+	case opEpochs:
+		resp.Epochs, err = s.currentEpochs(ctx, topics.Matches)
+	case opPause:
+		err = s.beginPause(req.Pause, topics.Matches)
+	case opReadGroups:
+		err = s.readGroups(ctx, req.Pause, groups.Matches)
+	case opReadEnds:
+		err = s.readEnds(req.Pause)
+	case opResume:
+		resp.Report, err = s.endPause(req.Pause)
+	default:
+		err = fmt.Errorf("unknown snapshot operation %.100q", req.Op)
+	}
+	return resp, err
+}
+
+// take takes a snapshot of this cluster. The pause has no round trip to the cluster that asks for it.
+func (s *Server) take(ctx context.Context, req request, selects func(string) bool) (*failover.Snapshot, error) {
+	brokers, err := leaders(s.opt.Image(), selects)
+	if err != nil {
+		return nil, err
+	}
+	req.Pause = ident.NewUUID(s.opt.Env.Rand)
+	readErr := s.pauseAndRead(ctx, brokers, req)
+	reports, resumeErr := s.callAll(ctx, brokers, req, opResume) // also after a failure, to end the pause early
+	if readErr != nil {
+		return nil, readErr
+	}
+	if resumeErr != nil {
+		return nil, resumeErr
+	}
+	im, err := s.opt.CurrentImage(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return failover.Assemble(im, selects, reports, s.opt.Env.Clock.Now())
+}
+
+// leaders returns the sorted IDs of the brokers that take part in a snapshot. It fails if the snapshot
+// would, so that transactions are not paused in vain.
+func leaders(im *metadata.Image, selects func(string) bool) (brokers []ident.BrokerID, err error) {
+	for t := range im.Topics() {
+		if !failover.IsReported(t.Name, selects) {
+			continue
+		}
+		for i, p := range t.Partitions {
+			if im.Leader(p) == ident.NoBroker {
+				return nil, fmt.Errorf("partition %d of the topic %q has no leader in the source", i, t.Name)
+			}
+			brokers = append(brokers, p.Leader)
+		}
+	}
+	slices.Sort(brokers)
+	return slices.Compact(brokers), nil
+}
+
+// pauseAndRead pauses the first broker before the others, so that two snapshots do not wait for each other.
+// Groups are read before the ends of the logs, so that no offset is beyond its partition.
+func (s *Server) pauseAndRead(ctx context.Context, brokers []ident.BrokerID, req request) error {
+	first := min(len(brokers), 1)
+	steps := []struct {
+		op      op
+		brokers []ident.BrokerID
+	}{
+		{op: opPause, brokers: brokers[:first]},
+		{op: opPause, brokers: brokers[first:]},
+		{op: opReadGroups, brokers: brokers},
+		{op: opReadEnds, brokers: brokers},
+	}
+	ctx, cancel := env.WithTimeout(ctx, s.opt.Env.Clock, 2*pauseMax)
+	defer cancel()
+	for _, step := range steps {
+		if _, err := s.callAll(ctx, step.brokers, req, step.op); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// callAll sends an operation to all brokers at once, and waits for all of them even if one fails.
+func (s *Server) callAll(ctx context.Context, brokers []ident.BrokerID, req request, o op) ([]failover.Report, error) {
+	req.Op = o
+	reports := make([]failover.Report, len(brokers))
+	errs := make([]error, len(brokers))
+	var calls sync.WaitGroup
+	for i, id := range brokers {
+		s.opt.Env.Spawn(&calls, "snapshot request", func() {
+			resp, err := s.callBroker(ctx, id, req)
+			reports[i] = resp.Report
+			errs[i] = err
+		})
+	}
+	calls.Wait()
+	for i, err := range errs {
+		if err != nil {
+			return nil, fmt.Errorf("broker %d: %w", brokers[i], err)
+		}
+	}
+	return reports, nil
+}
+
+func (s *Server) callBroker(ctx context.Context, id ident.BrokerID, req request) (response, error) {
+	if id == s.opt.Self {
+		return s.serve(ctx, req)
+	}
+	send := func(ctx context.Context, r kmsg.Request) (kmsg.Response, error) { return s.opt.Request(ctx, id, r) }
+	return call(ctx, send, req)
+}
+
+func (s *Server) currentEpochs(
+	ctx context.Context, selects func(string) bool,
+) (map[ident.TopicID][]ident.LeaderEpoch, error) {
+	im, err := s.opt.CurrentImage(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return failover.Epochs(im, selects), nil
+}
