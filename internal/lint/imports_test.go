@@ -316,7 +316,7 @@ var importRules = []importRule{
 		onlyIn: clients + " internal/core/clustertime internal/core/controller internal/core/group " +
 			"internal/core/txn internal/node/api internal/node/backupsession internal/node/broker " +
 			"internal/node/cluster internal/node/peer internal/node/replicas internal/node/sasl " +
-			"internal/node/mirror internal/node/mirrorfetcher " +
+			"internal/node/mirror internal/node/mirrorfetcher internal/node/snapshot " +
 			"internal/node/transactions internal/proto/wire internal/recordjson internal/sim " +
 			"internal/tools/backup streams/internal/kafka",
 		reason: "only code that sends or handles requests uses the message structs",

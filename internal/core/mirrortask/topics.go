@@ -72,12 +72,12 @@ func TopicConfigs(source []SourceConfig) map[string]string {
 // deletes a config.
 func ConfigChanges(local, wanted map[string]string) map[string]*string {
 	changes := map[string]*string{}
-	for name, value := range wanted {
+	for name, value := range wanted { // order does not matter: the result is a map
 		if current, ok := local[name]; !ok || current != value {
 			changes[name] = &value
 		}
 	}
-	for name := range local {
+	for name := range local { // order does not matter: the result is a map
 		if _, ok := wanted[name]; !ok && isCopied(name) {
 			changes[name] = nil
 		}

@@ -16,12 +16,14 @@ import (
 )
 
 // followSASLUpdates applies the dynamic SASL settings, now and whenever they change. It must run before
-// clients are served, because those settings may have removed a user of the static config.
+// clients are served, because those settings may have removed a user of the static config. For the
+// same reason, a node that cannot apply them at its start refuses logins until it can.
 func (b *Broker) followSASLUpdates() {
 	if len(b.sasl.authenticators) == 0 {
 		return
 	}
 	applied := map[string]string{}
+	isDisabled := false
 	update := func(ctx context.Context) {
 		im := b.cluster.Committed()
 		dynamic := maps.Clone(im.Config(metadata.Resource{
@@ -29,7 +31,7 @@ func (b *Broker) followSASLUpdates() {
 			Name: strconv.Itoa(int(b.config.NodeID)),
 		}))
 		maps.DeleteFunc(dynamic, func(name, _ string) bool { return !config.IsSASLKey(name) })
-		if maps.Equal(dynamic, applied) {
+		if !isDisabled && maps.Equal(dynamic, applied) {
 			b.sasl.updateProblem.Store(nil)
 			return
 		}
@@ -42,12 +44,20 @@ func (b *Broker) followSASLUpdates() {
 			b.sasl.authenticators[listener].Enable(m)
 		}
 		applied = dynamic
+		isDisabled = false
 		b.sasl.updateProblem.Store(nil)
 		b.logger.Info("applied the dynamic SASL settings to new logins")
 	}
 	ready := make(chan struct{})
 	b.runTask("SASL updates", func(ctx context.Context) {
 		update(ctx)
+		if problem := b.sasl.updateProblem.Load(); problem != nil {
+			b.logger.Error("refusing SASL logins", "cause", *problem)
+			isDisabled = true
+			for _, a := range b.sasl.authenticators {
+				a.Disable()
+			}
+		}
 		close(ready)
 		for env.Sleep(ctx, b.env.Clock, reloadInterval) == nil {
 			update(ctx)

@@ -7,12 +7,12 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/mirrortask"
@@ -60,8 +60,8 @@ func (t *task) copyOffsets(
 	local.readPositions(ctx, false /* requireStable */)
 	errs := make([]error, len(names))
 	records := make([][]*kgo.Record, len(names))
-	var writers errgroup.Group
-	writers.SetLimit(concurrentGroups)
+	var writers sync.WaitGroup
+	slots := make(chan struct{}, concurrentGroups)
 	for i, name := range names {
 		current, ok := local.groups[name]
 		copied := t.state.copied[name]
@@ -76,16 +76,17 @@ func (t *task) copyOffsets(
 		if !ok || isInUse {
 			continue
 		}
-		writers.Go(func() error {
+		slots <- struct{}{}
+		t.opt.Env.Spawn(&writers, "mirror offsets", func() {
+			defer func() { <-slots }()
 			if err := t.writeOffsets(ctx, name, groups[name].IsQueue || current.IsQueue, plan); err != nil {
 				errs[i] = fmt.Errorf("cannot copy the offsets of the group %q: %w", name, err)
 			} else {
 				records[i] = t.positionRecords(name, plan.Copied)
 			}
-			return nil
 		})
 	}
-	_ = writers.Wait() // the errors are in errs
+	writers.Wait()
 	errs = append(errs, t.save(ctx, slices.Concat(records...)))
 	return errors.Join(slices.Concat(local.errs, errs)...)
 }

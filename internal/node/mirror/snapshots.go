@@ -132,8 +132,9 @@ func (t *task) beginFailover(
 	case err != nil:
 		return invalidf("the failover cannot be consistent: %v; --inconsistent keeps all copied records instead", err)
 	case !command.AcceptStale && failover.LosesMuch(last, failover.Positions(copies), t.opt.Env.ClusterClock().Now()):
+		takenAt := time.UnixMilli(last.TakenMs).UTC().Format(time.RFC3339)
 		return invalidf("the last snapshot is from %s, and the mirror may have copied much since; --accept-stale "+
-			"removes those records, and --inconsistent keeps them", time.UnixMilli(last.TakenMs).UTC().Format(time.RFC3339))
+			"removes those records, and --inconsistent keeps them", takenAt)
 	}
 	err = t.change(ctx, wire.MirrorChange{Op: wire.FailOverToSnapshot, SnapshotMs: last.TakenMs})
 	if err != nil && t.opt.Image().MirrorSnapshot(t.mirror.Name) != last && ctx.Err() == nil {

@@ -74,7 +74,7 @@ func (s *fakeSource) serve(conn net.Conn) {
 		_ = req.ReadFrom(frame[10+binary.BigEndian.Uint16(frame[8:]):]) // only ApiVersions is flexible, and ignored
 		body := s.respond(req).AppendTo(frame[4:8:8])
 		_, _ = conn.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(body))), body...))
-		time.Sleep(time.Millisecond) // stands in for a long poll
+		<-time.After(time.Millisecond) // stands in for a long poll
 	}
 }
 

@@ -174,5 +174,8 @@ func (a *Authenticator) prepareMechanism(
 // Enable makes new logins use m, which is a result of Prepare. It closes no connection.
 func (a *Authenticator) Enable(m *Mechanisms) { a.enabled.Store(m) }
 
+// Disable refuses all new logins until the next call of Enable.
+func (a *Authenticator) Disable() { a.enabled.Store(&Mechanisms{opt: a.enabled.Load().opt}) }
+
 // NewSession returns the authentication state of a new connection.
 func (a *Authenticator) NewSession() server.Session { return &session{a: a} }

@@ -133,7 +133,9 @@ func (s *session) openTopics(ctx context.Context) (err error) {
 		}
 		t.output = s.writer.open(topic)
 		if t.Phase == phaseCopying {
-			t.TopicID, t.Starts, t.Verified = topic.id, topic.starts, topic.ends
+			t.TopicID = topic.id
+			t.Starts = topic.starts
+			t.Verified = topic.ends
 			t.isDirty = true
 		} else if problem := t.topicProblem(topic); problem != "" {
 			s.stop(t, problem)
