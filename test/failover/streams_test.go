@@ -77,6 +77,7 @@ func TestStreamsApplication(t *testing.T) {
 	if _, kept := standby.endOffsets(t, "words"); kept >= copied {
 		t.Errorf("the failover has kept %d of %d records, although some follow the snapshot", kept, copied)
 	}
+	standby.run(t, "streams", "accept", "counter")
 	startCounter(t, standby)
 	successor := standby.client(t)
 	for n := range 21 {
