@@ -23,22 +23,7 @@ func errorResponse(req kmsg.Request, code errcode.Code, message string) kmsg.Res
 			resp.Topics = append(resp.Topics, out)
 		}
 	case *kmsg.DeleteTopicsResponse:
-		req := req.(*kmsg.DeleteTopicsRequest)
-		for _, name := range req.TopicNames {
-			resp.Topics = append(resp.Topics, kmsg.DeleteTopicsResponseTopic{
-				Topic:        &name,
-				ErrorCode:    c,
-				ErrorMessage: m,
-			})
-		}
-		for _, t := range req.Topics {
-			resp.Topics = append(resp.Topics, kmsg.DeleteTopicsResponseTopic{
-				Topic:        t.Topic,
-				TopicID:      t.TopicID,
-				ErrorCode:    c,
-				ErrorMessage: m,
-			})
-		}
+		failTopicDeletions(req.(*kmsg.DeleteTopicsRequest), resp, c, m)
 	case *kmsg.CreatePartitionsResponse:
 		for _, t := range req.(*kmsg.CreatePartitionsRequest).Topics {
 			resp.Topics = append(resp.Topics, kmsg.CreatePartitionsResponseTopic{
@@ -119,4 +104,22 @@ func errorResponse(req kmsg.Request, code errcode.Code, message string) kmsg.Res
 		must.True(false, "request %d is not forwarded", req.Key())
 	}
 	return resp
+}
+
+func failTopicDeletions(req *kmsg.DeleteTopicsRequest, resp *kmsg.DeleteTopicsResponse, c int16, m *string) {
+	for _, name := range req.TopicNames {
+		resp.Topics = append(resp.Topics, kmsg.DeleteTopicsResponseTopic{
+			Topic:        &name,
+			ErrorCode:    c,
+			ErrorMessage: m,
+		})
+	}
+	for _, t := range req.Topics {
+		resp.Topics = append(resp.Topics, kmsg.DeleteTopicsResponseTopic{
+			Topic:        t.Topic,
+			TopicID:      t.TopicID,
+			ErrorCode:    c,
+			ErrorMessage: m,
+		})
+	}
 }

@@ -131,7 +131,8 @@ func TestExtremeSettings(t *testing.T) {
 				if want.staticOnly {
 					dynamic.fails = "IncrementalAlterConfigs"
 				}
-				keepsDefaultBounds := !k.Effect || strings.HasPrefix(k.Name, "share.")
+				isUnusedProtocol := strings.HasPrefix(k.Name, "share.") || strings.HasPrefix(k.Name, "streams.")
+				keepsDefaultBounds := !k.Effect || isUnusedProtocol
 				if scope == config.ScopeGroup && keepsDefaultBounds {
 					dynamic.mayFail = "IncrementalAlterConfigs"
 				}

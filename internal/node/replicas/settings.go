@@ -105,7 +105,8 @@ func (m *Manager) resolveSettings(im *metadata.Image, topic string, live *config
 		mirror = registered.Mirror
 	}
 	if mirror.ReadOnly() { // the log start offset follows the source's
-		t.RetentionMs, t.RetentionBytes = -1, -1
+		t.RetentionMs = -1
+		t.RetentionBytes = -1
 	}
 	s := &partition.Settings{
 		Log: commitlog.Config{
