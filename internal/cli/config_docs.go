@@ -45,7 +45,7 @@ accepted for compatibility and ignored.`,
 		ValidArgsFunction: func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 			var names []string
 			for _, scope := range documentedScopes {
-				for _, k := range config.Keys(scope) {
+				for _, k := range config.DocumentedKeys(scope) {
 					names = append(names, k.Name)
 				}
 			}
@@ -77,7 +77,7 @@ func documentKeys(names []string) ([]documentedKey, error) {
 	keys := []documentedKey{}
 	if len(names) == 0 {
 		for _, scope := range documentedScopes {
-			for _, k := range config.Keys(scope) {
+			for _, k := range config.DocumentedKeys(scope) {
 				keys = append(keys, newDocumentedKey(k))
 			}
 		}
@@ -103,7 +103,7 @@ func documentKeys(names []string) ([]documentedKey, error) {
 // keysContaining returns the keys whose names contain word.
 func keysContaining(word string) (keys []documentedKey) {
 	for _, scope := range documentedScopes {
-		for _, k := range config.Keys(scope) {
+		for _, k := range config.DocumentedKeys(scope) {
 			if word != "" && strings.Contains(k.Name, strings.ToLower(word)) {
 				keys = append(keys, newDocumentedKey(k))
 			}

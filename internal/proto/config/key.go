@@ -199,6 +199,11 @@ func AllKeys(scope Scope) []*Key {
 	})
 }
 
+// DocumentedKeys returns the listed keys of scope and the hidden ones that have an effect, sorted by name.
+func DocumentedKeys(scope Scope) []*Key {
+	return slices.DeleteFunc(AllKeys(scope), func(k *Key) bool { return !k.Effect && !slices.Contains(Keys(scope), k) })
+}
+
 // Unknown returns a sensitive, read-only Key for an unrecognized name that a broker stores anyway
 // (C-33).
 func Unknown(scope Scope, name string) *Key {

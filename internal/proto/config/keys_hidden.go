@@ -1,7 +1,7 @@
 package config
 
 // hiddenKeys are broker keys that are accepted but not listed by DescribeConfigs: Kafka's internal
-// keys, and the replication throttles, which exist only as dynamic configs.
+// keys, the replication throttles, which exist only as dynamic configs, and the pattern for the keys of mirrors.
 var hiddenKeys = []keyDef{
 	// Name, type, default, valid values, how it can be changed, whether it has an effect, and description.
 	{"controller.performance.always.log.threshold.ms", TypeLong, "2000", atLeast(0), static, noEffect,
@@ -47,7 +47,7 @@ var hiddenKeys = []keyDef{
 	{"log.initial.task.delay.ms", TypeLong, "30000", atLeast(0), static, noEffect,
 		"Delay after broker startup before background log tasks begin, in milliseconds."},
 	{mirrorConfigKey, TypeString, "", anyValue, static, implemented,
-		"Client properties file for the source of a mirror; the key has its name in the third place."},
+		"File with the Kafka client properties for a mirror's source; replace `name` with the mirror's name."},
 	{"producer.id.expiration.check.interval.ms", TypeInt, "600000", atLeast(1), static, implemented,
 		"Interval between checks for expired producer IDs, in milliseconds."},
 	{"remote.log.index.file.cache.ttl.ms", TypeLong, "900000", atLeast(-1), static, noEffect,

@@ -78,7 +78,7 @@ func essentialSections() []essentialSection {
 	}
 }
 
-// WriteMarkdown writes the reference documentation of all listed keys as Markdown tables: the
+// WriteMarkdown writes the reference documentation of the DocumentedKeys as Markdown tables: the
 // essential keys, the keys of each scope that have an effect, and the others. The output is
 // deterministic.
 func WriteMarkdown(w io.Writer) error {
@@ -115,7 +115,7 @@ func writeEssentialKeys(w io.Writer) error {
 }
 
 func writeEffectiveKeys(w io.Writer, title string, scope Scope) {
-	keys := slices.DeleteFunc(slices.Clone(Keys(scope)), func(k *Key) bool { return !k.Effect })
+	keys := slices.DeleteFunc(DocumentedKeys(scope), func(k *Key) bool { return !k.Effect })
 	if len(keys) == 0 {
 		return
 	}
