@@ -6,11 +6,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/mirrortask"
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -26,7 +24,10 @@ type sourceCluster struct {
 type sourceTopic struct {
 	id         ident.TopicID
 	partitions int32
+	leaders    map[int32]sourceLeader // by partition
 }
+
+type sourceLeader struct{ broker, epoch int32 }
 
 func describeSource(ctx context.Context, client *kgo.Client) (*sourceCluster, error) {
 	resp, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, client)
@@ -39,10 +40,24 @@ func describeSource(ctx context.Context, client *kgo.Client) (*sourceCluster, er
 	}
 	for _, topic := range resp.Topics {
 		if topic.Topic != nil && !topic.IsInternal && !mirrortask.BelongsToCluster(*topic.Topic) {
-			s.topics[*topic.Topic] = sourceTopic{id: topic.TopicID, partitions: int32(len(topic.Partitions))}
+			s.topics[*topic.Topic] = newSourceTopic(topic)
 		}
 	}
 	return s, nil
+}
+
+func newSourceTopic(described kmsg.MetadataResponseTopic) sourceTopic {
+	topic := sourceTopic{
+		id:         described.TopicID,
+		partitions: int32(len(described.Partitions)),
+		leaders:    map[int32]sourceLeader{},
+	}
+	for _, p := range described.Partitions {
+		if p.Leader >= 0 {
+			topic.leaders[p.Partition] = sourceLeader{broker: p.Leader, epoch: p.LeaderEpoch}
+		}
+	}
+	return topic
 }
 
 // connect reads the source's topics, and checks that it is still the same cluster.
@@ -68,57 +83,6 @@ func (s *sourceCluster) has(local *metadata.Topic) bool {
 	topic, ok := s.topics[local.Name]
 	copiedID := local.Mirror.SourceTopicID
 	return ok && (copiedID.IsZero() || copiedID == topic.id)
-}
-
-// debuggingReplica is the replica ID for which ListOffsets returns the log end offset instead of the high
-// watermark.
-const debuggingReplica = -2
-
-// logEnds returns the leaders' log end offsets for all partitions that the topics have in the source. With
-// an error, it returns those that it could read.
-func (s *sourceCluster) logEnds(ctx context.Context, topics []*metadata.Topic) (mirrortask.Ends, error) {
-	req := kmsg.NewPtrListOffsetsRequest()
-	req.ReplicaID = debuggingReplica
-	var errs []error
-	expected := 0
-	for _, local := range topics {
-		if !s.has(local) {
-			errs = append(errs, fmt.Errorf("the source has deleted, recreated or hidden the topic %s: "+
-				"resync it or fail it over", local.Name))
-			continue
-		}
-		topic := kmsg.ListOffsetsRequestTopic{Topic: local.Name}
-		for index := range s.topics[local.Name].partitions {
-			p := kmsg.NewListOffsetsRequestTopicPartition()
-			p.Partition = index
-			p.Timestamp = -1 // the latest
-			topic.Partitions = append(topic.Partitions, p)
-		}
-		expected += len(topic.Partitions)
-		req.Topics = append(req.Topics, topic)
-	}
-	ends := mirrortask.Ends{}
-	if expected == 0 {
-		return ends, errors.Join(errs...)
-	}
-	resp, err := req.RequestWith(ctx, s.client)
-	if err != nil {
-		return ends, fmt.Errorf("cannot read the source's end offsets: %w", err)
-	}
-	for _, topic := range resp.Topics {
-		for _, p := range topic.Partitions {
-			tp := moldau.TopicPartition{Topic: topic.Topic, Partition: p.Partition}
-			if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
-				errs = append(errs, fmt.Errorf("cannot read the end of %s in the source: %w", tp, err))
-				continue
-			}
-			ends[tp] = moldau.Offset(p.Offset)
-		}
-	}
-	if len(errs) == 0 && len(ends) != expected {
-		return ends, fmt.Errorf("the source has returned %d of %d end offsets", len(ends), expected)
-	}
-	return ends, errors.Join(errs...)
 }
 
 // checkHidden returns an error unless the source's ACLs are known to hide none of the selected topics. Its
