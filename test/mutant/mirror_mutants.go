@@ -23,4 +23,32 @@ var mirrorMutants = []mutant{
 		newText: "case !p.Serving():",
 		tests:   []string{"TestFailoverOfAMirroredPartition"},
 	},
+	{
+		name:    "mirror-skips-comparison",
+		bug:     "the mirror continues after records that the source has replaced",
+		oldText: "if !isSameBatch(ours, theirs) {",
+		newText: "if !isSameBatch(ours, ours) {",
+		tests:   []string{"TestHandleResponse"},
+	},
+	{
+		name:    "mirror-trusts-timestamps",
+		bug:     "a producer's clock hides that the source may have removed tombstones",
+		oldText: "age := now.Sub(c.Checkpoint.At)",
+		newText: "age := c.Lag.At(now)",
+		tests:   []string{"TestNewLeaderUsesOnlyCheckpointsThatItReaches"},
+	},
+	{
+		name:    "mirror-ignores-checkpoint",
+		bug:     "a new leader of an idle compacted partition stops although nothing is missing",
+		oldText: "mirror.Checkpoint{At: began}, stored, inherited.checkpoint)",
+		newText: "mirror.Checkpoint{At: began, End: stored.End}, inherited.checkpoint)",
+		tests:   []string{"TestGapAfterARestartNeedsACheckpoint"},
+	},
+	{
+		name:    "mirror-fails-when-throttled",
+		bug:     "a throttled fetch counts as an error, after which the last batch is fetched again",
+		oldText: "return !isWithheld, nil",
+		newText: "return !isWithheld || resp.SessionID == 0, nil",
+		tests:   []string{"TestThrottlingAndEvictionAreNoErrors"},
+	},
 }

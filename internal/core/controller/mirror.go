@@ -51,6 +51,8 @@ func changeMirror(im *metadata.Image, c *wire.MirrorChange, env Env, now time.Ti
 		return stopMirrorTopic(im, c)
 	case wire.StopMirrorPartition, wire.SkipMirrorOffsets, wire.NoteSourceEpoch:
 		return changeMirrorPartition(im, c)
+	case wire.StoreMirrorCheckpoints:
+		return storeMirrorCheckpoints(im, c), nil
 	case wire.ResumeMirrorTopics:
 		return resumeMirrorTopics(im, c)
 	case wire.CommitMirrorSnapshot:
@@ -284,6 +286,28 @@ func changeMirrorPartition(im *metadata.Image, c *wire.MirrorChange) ([]schema.R
 		p.Stopped = cmp.Or(p.Stopped, c.Reason) // the first reason stays
 	}
 	return []schema.Record{&p}, nil
+}
+
+// storeMirrorCheckpoints needs no leader epoch, because a checkpoint is true whoever has taken it. It ignores
+// partitions that are no longer copied.
+func storeMirrorCheckpoints(im *metadata.Image, c *wire.MirrorChange) (recs []schema.Record) {
+	for _, checkpoint := range c.Checkpoints {
+		t := im.TopicByID(checkpoint.TopicID)
+		if t == nil || !t.Mirror.Copies() || t.Mirror.Mirror != c.Mirror {
+			continue
+		}
+		p := t.Mirror.Partitions[checkpoint.Partition]
+		exists := checkpoint.Partition >= 0 && int(checkpoint.Partition) < len(t.Partitions)
+		if !exists || checkpoint.AtMs <= p.CheckpointMs {
+			continue
+		}
+		p.TopicID = t.ID
+		p.Partition = checkpoint.Partition
+		p.CheckpointMs = checkpoint.AtMs
+		p.CheckpointEnd = checkpoint.End
+		recs = append(recs, &p)
+	}
+	return recs
 }
 
 // withRange returns the latest of ranges and r. It merges those that touch, and does not modify ranges.

@@ -66,6 +66,7 @@ type Copier struct {
 	// DeleteRetention is delete.retention.ms for a compacted topic, and negative for any other.
 	DeleteRetention time.Duration
 	Lag             Lag
+	Checkpoint      Checkpoint
 
 	// verified means that the source has had the last local batch since the last Distrust.
 	verified bool
@@ -152,14 +153,27 @@ func (c *Copier) HandleResponse(log Log, r Response, now time.Time) (Append, err
 		return Append{}, err
 	}
 	keepsRecords := max(log.Start(), a.LogStart) < log.End()
-	isTooLate := c.DeleteRetention >= 0 && c.Lag.At(now) > c.DeleteRetention
-	if a.HasGap && keepsRecords && isTooLate {
+	if !keepsRecords {
+		c.Checkpoint = Checkpoint{At: now, End: log.End()} // no record is left that a tombstone could delete
+	}
+	age := now.Sub(c.Checkpoint.At)
+	isTooLate := c.DeleteRetention >= 0 && age > c.DeleteRetention
+	if a.HasGap && isTooLate {
 		return Append{}, stopf("the source has compacted records after offset %d while the mirror lagged by %v, "+
-			"more than delete.retention.ms, so tombstones and transaction markers may be gone",
-			log.End()-1, c.Lag.At(now).Round(time.Millisecond))
+			"so tombstones and transaction markers may be gone; raise delete.retention.ms there, and resync",
+			log.End()-1, age.Round(time.Millisecond))
 	}
 	c.verified = true
 	return a, nil
+}
+
+// Observe notes that the source's log ended at sourceEnd at the time now. The caller calls it once it has
+// appended the outcome of a response.
+func (c *Copier) Observe(log Log, sourceEnd moldau.Offset, now time.Time) {
+	hasAdvanced := c.Lag.Observe(now, sourceEnd, log.End())
+	if hasAdvanced && c.Lag.CaughtUp.After(c.Checkpoint.At) {
+		c.Checkpoint = Checkpoint{At: c.Lag.CaughtUp, End: log.End()}
+	}
 }
 
 // verify compares the last local batch with the source's, and returns the records that follow it. It

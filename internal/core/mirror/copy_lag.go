@@ -47,16 +47,23 @@ func InitialLag(log Log, began, now time.Time) Lag {
 func (l *Lag) At(now time.Time) time.Duration { return max(now.Sub(l.CaughtUp), 0) }
 
 // Observe notes that the source's log ended at sourceEnd at the time now, and that the copy has reached end.
-func (l *Lag) Observe(now time.Time, sourceEnd, end moldau.Offset) {
+// It reports whether that has moved CaughtUp.
+func (l *Lag) Observe(now time.Time, sourceEnd, end moldau.Offset) (hasAdvanced bool) {
 	if end >= sourceEnd {
 		l.CaughtUp = now
 		l.samples = l.samples[:0]
-		return
+		return true
 	}
 	for len(l.samples) > 0 && l.samples[0].sourceEnd <= end {
 		l.CaughtUp = l.samples[0].at
 		l.samples = l.samples[1:]
+		hasAdvanced = true
 	}
+	l.addSample(now, sourceEnd)
+	return hasAdvanced
+}
+
+func (l *Lag) addSample(now time.Time, sourceEnd moldau.Offset) {
 	n := len(l.samples)
 	if n > 0 && now.Sub(l.samples[n-1].at) < sampleInterval {
 		return

@@ -143,8 +143,7 @@ func TestHandleResponse(t *testing.T) {
 	} {
 		log := &memoryLog{open: make([]Producer, c.open)}
 		copier := &Copier{Epoch: 3, ProducerMask: mask, DeleteRetention: time.Hour}
-		copier.Lag.CaughtUp = now.Add(-c.lag)
-		a, err := copier.HandleResponse(log, Response{HighWatermark: 2, Records: batch(0, "ab")}, now)
+		a, err := copier.HandleResponse(log, Response{HighWatermark: 2, Records: batch(0, "ab")}, now.Add(-c.lag))
 		if log.append(t, a); err != nil || log.batches[0].ProducerID() != 7^ident.ProducerID(mask) {
 			t.Fatalf("%s: the first response gives %v, %v", c.name, log.batches, err)
 		}
@@ -170,6 +169,49 @@ func TestHandleResponse(t *testing.T) {
 		}
 		if !strings.HasPrefix(got, c.want) {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		}
+	}
+}
+
+// copyAt handles a response with one batch, at a time after now.
+func copyAt(t *testing.T, c *Copier, log *memoryLog, after time.Duration, sourceEnd moldau.Offset, b []byte) error {
+	a, err := c.HandleResponse(log, Response{HighWatermark: sourceEnd, Records: b}, now.Add(after))
+	if err == nil {
+		log.append(t, a)
+		c.Observe(log, sourceEnd, now.Add(after))
+	}
+	return err
+}
+
+// The source was unreachable for a day after the mirror began, and then needs several responses.
+func TestTimeBeforeTheFirstRecordDoesNotStop(t *testing.T) {
+	log := &memoryLog{}
+	c := &Copier{Epoch: 3, DeleteRetention: time.Hour, Checkpoint: Checkpoint{At: now}}
+	const day = 24 * time.Hour
+	err := errors.Join(copyAt(t, c, log, day, 9, batch(2, "a")), copyAt(t, c, log, day+time.Minute, 9, batch(5, "b")))
+	if err != nil {
+		t.Error(err)
+	}
+	if copyAt(t, c, log, 2*day, 9, batch(8, "c")) == nil {
+		t.Error("a gap was accepted a day after the first record")
+	}
+}
+
+func TestNewLeaderUsesOnlyCheckpointsThatItReaches(t *testing.T) {
+	log := &memoryLog{}
+	old := &Copier{Epoch: 3, DeleteRetention: time.Hour}
+	err := errors.Join(copyAt(t, old, log, 0, 1, batch(0, "a")), copyAt(t, old, log, 5*time.Hour, 1, nil /* idle */))
+	if err != nil || !old.Checkpoint.ShouldReplace(now, time.Hour) {
+		t.Fatalf("the checkpoint is %v, with the error %v", old.Checkpoint, err)
+	}
+	unreached := Checkpoint{At: old.Checkpoint.At, End: 2}
+	for stored, wantsStop := range map[Checkpoint]bool{old.Checkpoint: false, unreached: true} {
+		log := &memoryLog{batches: slices.Clone(log.batches)}
+		c := &Copier{Epoch: 3, DeleteRetention: time.Hour}
+		c.Checkpoint = LatestCheckpoint(log, Checkpoint{At: now}, stored)
+		c.Lag.CaughtUp = old.Checkpoint.At // as if a producer's clock was ahead
+		if err := copyAt(t, c, log, 5*time.Hour+time.Minute, 4, batch(3, "b")); (err != nil) != wantsStop {
+			t.Errorf("with the checkpoint %v, a gap gives %v", stored, err)
 		}
 	}
 }

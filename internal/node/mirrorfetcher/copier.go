@@ -7,7 +7,6 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/mirror"
-	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
@@ -54,6 +53,7 @@ type progress struct {
 	sourceEnd   moldau.Offset
 	lastContact time.Time
 	caughtUp    time.Time // see mirror.Lag
+	checkpoint  mirror.Checkpoint
 	lastGap     time.Time
 	problem     error
 }
@@ -130,20 +130,22 @@ func (c *copier) prepare(r route, producerMask int64, now time.Time) error {
 	}
 	settings := c.part.Settings()
 	if c.decider == nil {
+		began := time.UnixMilli(settings.Mirror.ChangedMs)
+		inherited := c.progress()
+		stored := storedCheckpoint(settings, c.part.Name.Partition)
+		checkpoint := mirror.LatestCheckpoint(c.log, mirror.Checkpoint{At: began}, stored, inherited.checkpoint)
 		c.decider = &mirror.Copier{
 			Epoch:        c.epoch,
 			ProducerMask: producerMask,
-			Lag:          mirror.InitialLag(c.log, time.UnixMilli(settings.Mirror.ChangedMs), now),
+			Lag:          mirror.InitialLag(c.log, began, now),
+			Checkpoint:   checkpoint,
 		}
-		if inherited := c.progress().caughtUp; inherited.After(c.decider.Lag.CaughtUp) {
-			c.decider.Lag.CaughtUp = inherited
+		if inherited.caughtUp.After(c.decider.Lag.CaughtUp) {
+			c.decider.Lag.CaughtUp = inherited.caughtUp
 		}
 		c.checkedEpoch = settings.Mirror.Partitions[c.part.Name.Partition].NextSourceEpoch - 1
 	}
-	c.decider.DeleteRetention = -1
-	if settings.Log.CompactEnabled {
-		c.decider.DeleteRetention = saturate.Mul(settings.Log.DeleteRetentionMs, time.Millisecond)
-	}
+	c.decider.DeleteRetention = deleteRetention(settings)
 	if r != c.using {
 		c.decider.Distrust()
 		c.using = r
@@ -154,13 +156,14 @@ func (c *copier) prepare(r route, producerMask int64, now time.Time) error {
 // succeed notes that a claimed copier has handled a response.
 func (c *copier) succeed(sourceEnd moldau.Offset, now time.Time) {
 	c.failures = 0
-	c.decider.Lag.Observe(now, sourceEnd, c.log.End())
+	c.decider.Observe(c.log, sourceEnd, now)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	p := &c.mu.progress
 	p.sourceEnd = sourceEnd
 	p.lastContact = now
 	p.caughtUp = c.decider.Lag.CaughtUp
+	p.checkpoint = c.decider.Checkpoint
 	if c.mu.stop == nil {
 		p.problem = nil
 	}

@@ -24,6 +24,17 @@ type fakeSource struct {
 	epoch      int32
 	epochStart int64 // where all earlier epochs end
 	batches    []record.Batch
+	wanted     kmsg.FetchRequestTopicPartition // by the session
+	// refusals are the responses to the next fetches, and offsets those that all fetches have asked for.
+	refusals []kmsg.FetchResponse
+	offsets  []int64
+}
+
+// with runs f, which may use the fields that the lock guards.
+func (s *fakeSource) with(f func()) {
+	s.Lock()
+	defer s.Unlock()
+	f()
 }
 
 func newFakeSource(t *testing.T) *fakeSource {
@@ -84,7 +95,7 @@ func (s *fakeSource) respond(req kmsg.Request) kmsg.Response {
 	response := req.ResponseKind()
 	switch resp := response.(type) {
 	case *kmsg.ApiVersionsResponse:
-		for key, version := range map[int16]int16{0: 8, 1: 11, 3: 8, 18: 3, 23: 3} {
+		for key, version := range map[int16]int16{0: 8, 1: 11, 2: 5, 3: 8, 18: 3, 23: 3} {
 			resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key, MaxVersion: version})
 		}
 	case *kmsg.MetadataResponse:
@@ -96,11 +107,29 @@ func (s *fakeSource) respond(req kmsg.Request) kmsg.Response {
 	case *kmsg.OffsetForLeaderEpochResponse:
 		partitions := []kmsg.OffsetForLeaderEpochResponseTopicPartition{{EndOffset: s.epochStart}}
 		resp.Topics = []kmsg.OffsetForLeaderEpochResponseTopic{{Topic: "t", Partitions: partitions}}
+	case *kmsg.ListOffsetsResponse:
+		partitions := []kmsg.ListOffsetsResponseTopicPartition{{Offset: 0}} // the log start offset
+		resp.Topics = []kmsg.ListOffsetsResponseTopic{{Topic: "t", Partitions: partitions}}
 	case *kmsg.FetchResponse:
-		partitions := []kmsg.FetchResponseTopicPartition{s.read(req.(*kmsg.FetchRequest).Topics[0].Partitions[0])}
-		resp.Topics = []kmsg.FetchResponseTopic{{Topic: "t", Partitions: partitions}}
+		*resp = s.fetch(req.(*kmsg.FetchRequest))
+		resp.Version = req.GetVersion()
 	}
 	return response
+}
+
+// fetch keeps one session, in which it always reports the partition.
+func (s *fakeSource) fetch(req *kmsg.FetchRequest) kmsg.FetchResponse {
+	if len(req.Topics) > 0 {
+		s.wanted = req.Topics[0].Partitions[0]
+	}
+	s.offsets = append(s.offsets, s.wanted.FetchOffset)
+	if len(s.refusals) > 0 {
+		refusal := s.refusals[0]
+		s.refusals = s.refusals[1:]
+		return refusal
+	}
+	topic := kmsg.FetchResponseTopic{Topic: "t", Partitions: []kmsg.FetchResponseTopicPartition{s.read(s.wanted)}}
+	return kmsg.FetchResponse{SessionID: 1, Topics: []kmsg.FetchResponseTopic{topic}}
 }
 
 func (s *fakeSource) read(req kmsg.FetchRequestTopicPartition) (p kmsg.FetchResponseTopicPartition) {
@@ -113,6 +142,9 @@ func (s *fakeSource) read(req kmsg.FetchRequestTopicPartition) (p kmsg.FetchResp
 		if p.HighWatermark > req.FetchOffset {
 			p.RecordBatches = append(p.RecordBatches, b...)
 		}
+	}
+	if req.FetchOffset > p.HighWatermark {
+		p.ErrorCode = int16(errcode.OffsetOutOfRange)
 	}
 	return p
 }

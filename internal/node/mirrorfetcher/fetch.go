@@ -36,6 +36,7 @@ const (
 var (
 	errNoLeader   = errors.New("the partition has no leader in the source")
 	errNoResponse = errors.New("the source has left the partition out of its response")
+	errThrottled  = errors.New("the mirror is over its fetch quota in the source")
 )
 
 // fetcher copies the partitions that one broker of the source leads.
@@ -43,6 +44,7 @@ type fetcher struct {
 	*source
 	conn    *connection
 	broker  int32
+	session session
 	wake    env.Signal // the routes have changed
 	current atomic.Pointer[round]
 }
@@ -81,7 +83,7 @@ func (f *fetcher) interruptIfStale() {
 }
 
 // claim returns the copiers to fetch for, or else how long to wait. Those that have had records most
-// recently come last, because the source fills a response in the order of the request.
+// recently come last, because a source without a session fills a response in the order of the request.
 func (f *fetcher) claim() (claimed []*copier, wait time.Duration) {
 	wait = backoffMax
 	now, clusterNow := f.Env.Clock.Now(), f.Env.ClusterClock().Now()
@@ -160,17 +162,23 @@ func (f *fetcher) request(
 	for _, c := range copiers {
 		waiting[c.part.Name] = c
 	}
-	resp, err := f.conn.client.Broker(int(f.broker)).Request(ctx, req)
+	resp, err := f.send(ctx, req)
 	if err == nil {
 		handle(resp, waiting)
 		err = errNoResponse
-	} else {
-		f.conn.hasFailed.Store(true)
-		err = fmt.Errorf("no response from broker %d of the source: %w", f.broker, err)
 	}
 	for _, c := range waiting {
 		f.fail(c, err)
 	}
+}
+
+func (f *fetcher) send(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	resp, err := f.conn.client.Broker(int(f.broker)).Request(ctx, req)
+	if err != nil {
+		f.conn.hasFailed.Store(true)
+		return nil, fmt.Errorf("no response from broker %d of the source: %w", f.broker, err)
+	}
+	return resp, nil
 }
 
 // byTopic groups copiers by topic, in the order in which the topics first occur.
@@ -232,62 +240,61 @@ func (f *fetcher) checkEpochs(ctx context.Context, copiers []*copier) (checked [
 	return checked
 }
 
-// fetchRequest returns the request for the copiers, and the names of its topics by their IDs in the source.
-func fetchRequest(copiers []*copier) (*kmsg.FetchRequest, map[ident.TopicID]string) {
-	req := kmsg.NewPtrFetchRequest()
-	req.ReplicaID = -1
-	req.MaxWaitMillis = int32(fetchWait.Milliseconds())
-	req.MinBytes = 1
-	req.MaxBytes = fetchBytes
-	req.SessionEpoch = -1 // without a session
-	names := map[ident.TopicID]string{}
-	for _, group := range byTopic(copiers) {
-		t := kmsg.FetchRequestTopic{Topic: group[0].part.Name.Topic, TopicID: group[0].using.topicID}
-		names[t.TopicID] = t.Topic
-		for _, c := range group {
-			p := kmsg.NewFetchRequestTopicPartition()
-			p.Partition = c.part.Name.Partition
-			p.CurrentLeaderEpoch = int32(c.using.epoch)
-			p.FetchOffset = int64(c.decider.FetchOffset(c.log))
-			p.PartitionMaxBytes = fetchBytes
-			t.Partitions = append(t.Partitions, p)
-		}
-		req.Topics = append(req.Topics, t)
+// fetchRecords sends a Fetch request for the copiers, and reports whether the session has results for them.
+func (f *fetcher) fetchRecords(ctx context.Context, copiers []*copier) (hasResults bool, err error) {
+	positions := make([]position, len(copiers))
+	for i, c := range copiers {
+		positions[i] = position{name: c.part.Name, route: c.using, offset: c.decider.FetchOffset(c.log)}
 	}
-	return req, names
+	response, err := f.send(ctx, f.session.request(positions))
+	if err != nil {
+		f.session.reset()
+		return false, err
+	}
+	resp := response.(*kmsg.FetchResponse)
+	if resp.ErrorCode != 0 && f.session.isIncremental() { // the source may evict a session at any time
+		f.session.reset()
+		return false, nil
+	}
+	if resp.ErrorCode != 0 {
+		return false, sourceError(resp.ErrorCode)
+	}
+	f.session.advance(resp)
+	// Apache Kafka withholds all partitions from a client that is over its quota. The client library waits.
+	isWithheld := resp.ThrottleMillis > 0 && len(resp.Topics) == 0
+	if isWithheld {
+		for _, c := range copiers {
+			c.setProblem(errThrottled)
+		}
+	}
+	return !isWithheld, nil
 }
-
-// namedFetch is a Fetch request in a version that names its topics.
-type namedFetch struct{ *kmsg.FetchRequest }
-
-func (namedFetch) MaxVersion() int16 { return 12 }
 
 // fetch fetches and appends records. It returns the copiers whose offsets are out of range.
 func (f *fetcher) fetch(ctx context.Context, copiers []*copier) (outOfRange []*copier) {
-	fetch, names := fetchRequest(copiers)
-	var req kmsg.Request = fetch
-	if _, lacksID := names[ident.TopicID{}]; lacksID {
-		req = namedFetch{fetch}
+	if len(copiers) == 0 {
+		return nil
 	}
-	results := make(map[*copier]*kmsg.FetchResponseTopicPartition, len(copiers))
-	f.request(ctx, req, copiers, func(resp kmsg.Response, waiting pending) {
-		for _, t := range resp.(*kmsg.FetchResponse).Topics {
-			for i, p := range t.Partitions {
-				if c := waiting.take(cmp.Or(t.Topic, names[t.TopicID]), p.Partition); c != nil {
-					results[c] = &t.Partitions[i]
-				}
-			}
+	hasResults, err := f.fetchRecords(ctx, copiers)
+	if err != nil {
+		for _, c := range copiers {
+			f.fail(c, err)
 		}
-	})
-	for c, p := range results {
-		if len(p.RecordBatches) > 0 {
+	}
+	if !hasResults {
+		return nil
+	}
+	for _, c := range copiers {
+		if p := f.session.result(c.part.Name); p != nil && len(p.RecordBatches) > 0 {
 			c.part.Writable() // starts to create its files, so that all partitions share the syncs
 		}
 	}
 	var starts []metadata.RemoteLogChange
 	for _, c := range copiers {
-		p := results[c]
+		p := f.session.result(c.part.Name)
 		if p == nil {
+			f.session.reset()
+			f.fail(c, errNoResponse)
 			continue
 		}
 		if errcode.Code(p.ErrorCode) == errcode.OffsetOutOfRange {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -17,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
 	"github.com/moldau/moldau/internal/testkit/cluster"
@@ -206,6 +208,12 @@ func TestMirroredTopicIsReadOnly(t *testing.T) {
 	if m.change(wire.MirrorChange{Op: wire.DeleteMirror}) == nil {
 		t.Error("a mirror with a topic was deleted")
 	}
+
+	must(t, m.setState(schema.Promoting, false /* failover */))
+	impatient := m.client(kgo.DisableIdempotentWrite(), kgo.RecordRetries(1))
+	if err := impatient.ProduceSync(t.Context(), kgo.StringRecord("b")).FirstErr(); !kerr.IsRetriable(err) {
+		t.Errorf("during a promotion, Produce returns %v", err)
+	}
 }
 
 func TestLogStartFollowsTheSource(t *testing.T) {
@@ -216,6 +224,8 @@ func TestLogStartFollowsTheSource(t *testing.T) {
 	must(t, source.deleteRecords(1))
 	m := source.mirror(1)
 	m.await("the copy begins at 1", func(p status) bool { return p.LogStart == 1 && p.LogEnd == 3 && p.Skipped == nil })
+	must(t, m.Kill(1)) // the new leader must not take the offset at which it continues for the start
+	must(t, m.Restart(1))
 	must(t, source.deleteRecords(2))
 	m.await("the idle partition follows", func(p status) bool { return p.LogStart == 2 })
 
@@ -251,8 +261,11 @@ func TestOtherClusterStops(t *testing.T) {
 }
 
 func mirrorOfFake(t *testing.T, source *fakeSource, brokers int) *site {
+	return mirrorOfFakeWith(t, source, brokers, map[string]string{"cleanup.policy": "compact"})
+}
+
+func mirrorOfFakeWith(t *testing.T, source *fakeSource, brokers int, configs map[string]string) *site {
 	m := newMirror(t, brokers, source.listener.Addr().String(), "fake")
-	configs := map[string]string{"cleanup.policy": "compact"}
 	must(t, m.change(wire.MirrorChange{Op: wire.AddMirrorTopic, Topic: "t", Partitions: 1, Configs: configs}))
 	return m
 }
@@ -285,4 +298,76 @@ func TestReplacedAndCompactedRecordsStop(t *testing.T) {
 	source.setLog(1 /* epoch */, 1 /* epochStart */, 0, 2)
 	must(t, m.Restart(1))
 	m.awaitStop("lost the offsets 1 to 1", 2)
+}
+
+func TestTruncatedSourceStops(t *testing.T) {
+	t.Parallel()
+	source := newFakeSource(t)
+	source.setLog(0 /* epoch */, 0 /* epochStart */, 0, 1, 2)
+	m := mirrorOfFake(t, source, 1)
+	m.awaitEnd(3)
+	source.setLog(0 /* epoch */, 0 /* epochStart */, 0)
+	m.awaitStop("it has lost records", 3)
+	m.expect("0=v 1=v 2=v")
+}
+
+func TestCorruptBatchIsReportedAndFetchedAgain(t *testing.T) {
+	t.Parallel()
+	source := newFakeSource(t)
+	source.setLog(0 /* epoch */, 0 /* epochStart */, 0, 1)
+	source.with(func() { source.batches[1][record.HeaderLen]++ })
+	m := mirrorOfFake(t, source, 1)
+	m.await("the status names the offset", func(p status) bool {
+		return strings.Contains(p.Problem, "wrong CRC at offset 1") && p.LogEnd == 0
+	})
+	source.setLog(0 /* epoch */, 0 /* epochStart */, 0, 1)
+	m.expect("0=v 1=v")
+}
+
+// After an error, the mirror would fetch its last batch again, which a quota may never allow.
+func TestThrottlingAndEvictionAreNoErrors(t *testing.T) {
+	t.Parallel()
+	source := newFakeSource(t)
+	source.setLog(0 /* epoch */, 0 /* epochStart */, 0)
+	m := mirrorOfFake(t, source, 1)
+	m.awaitEnd(1)
+	source.with(func() {
+		source.refusals = []kmsg.FetchResponse{
+			{SessionID: 1, ThrottleMillis: 1},
+			{ErrorCode: kerr.FetchSessionIDNotFound.Code},
+			{ThrottleMillis: 1},
+		}
+	})
+	source.setLog(0 /* epoch */, 0 /* epochStart */, 0, 1)
+	m.awaitEnd(2)
+	source.with(func() {
+		if !slices.IsSorted(source.offsets) {
+			t.Errorf("the mirror has fetched the offsets %v", slices.Compact(source.offsets))
+		}
+	})
+}
+
+// With this delete.retention.ms, any restart takes too long, unless a checkpoint says otherwise.
+func TestGapAfterARestartNeedsACheckpoint(t *testing.T) {
+	t.Parallel()
+	source := newFakeSource(t)
+	source.setLog(0 /* epoch */, 0 /* epochStart */, 0)
+	m := mirrorOfFakeWith(t, source, 1, map[string]string{"cleanup.policy": "compact", "delete.retention.ms": "0"})
+	m.awaitEnd(1)
+	must(t, m.Kill(1))
+	source.setLog(0 /* epoch */, 0 /* epochStart */, 0, 2)
+	must(t, m.Restart(1))
+	m.awaitStop("tombstones and transaction markers may be gone", 1)
+
+	described, err := kadm.NewClient(m.client()).Metadata(t.Context(), "t")
+	must(t, err)
+	checkpoint := wire.MirrorCheckpoint{
+		TopicID: [16]byte(described.Topics["t"].ID),
+		AtMs:    time.Now().Add(time.Hour).UnixMilli(),
+		End:     1,
+	}
+	checkpoints := []wire.MirrorCheckpoint{checkpoint}
+	must(t, m.change(wire.MirrorChange{Op: wire.StoreMirrorCheckpoints, Checkpoints: checkpoints}))
+	must(t, m.change(wire.MirrorChange{Op: wire.ResumeMirrorTopics, Topics: []string{"t"}}))
+	m.awaitEnd(3)
 }

@@ -58,6 +58,7 @@ func (m *Manager) startSource(ctx context.Context, mirror *schema.Mirror) *sourc
 	}
 	s.copiers.Store(new([]*copier))
 	s.tasks.Go("mirror source", s.run)
+	s.tasks.Go("mirror checkpoints", s.storeCheckpoints)
 	return s
 }
 
@@ -243,10 +244,15 @@ func (s *source) commitStops(ctx context.Context) {
 
 // commit has the controller make a change to the partition of c.
 func (s *source) commit(ctx context.Context, c *copier, change *wire.MirrorChange) error {
-	change.Mirror = s.mirror.Name
 	change.TopicID = c.part.ID
 	change.Partition = c.part.Name.Partition
 	change.LeaderEpoch = c.epoch
+	return s.change(ctx, change)
+}
+
+// change has the controller make a change to the mirror.
+func (s *source) change(ctx context.Context, change *wire.MirrorChange) error {
+	change.Mirror = s.mirror.Name
 	ctx, cancel := env.WithTimeout(ctx, s.Env.Clock, requestTimeout)
 	defer cancel()
 	if err := s.Change(ctx, change); err != nil {

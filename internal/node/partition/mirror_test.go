@@ -9,6 +9,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
 func mirrorSettings(state schema.MirrorState, failover bool) Settings {
@@ -39,6 +40,19 @@ func TestFailoverOfAMirroredPartition(t *testing.T) {
 	h.LogDir().UpdateSpace(1<<30, 0, 1<<20)
 	if err := h.AbortCopiedTransactions(); err != nil || !h.IsSettled() {
 		t.Errorf("the failover does not finish on a full disk: %v", err)
+	}
+}
+
+func TestMirrorWaitsForDiskSpace(t *testing.T) {
+	h := newLeader(t, mirrorSettings(schema.Mirroring, false /* failover */))
+	runs := [][]byte{record.BuildEmptyBatch(0, 4, h.Epoch())}
+	h.LogDir().UpdateSpace(1<<30, 0, 1<<20)
+	if err := h.AppendMirrored(h.Epoch(), runs); !errors.Is(err, commitlog.ErrNoSpace) || h.Log().End() != 0 {
+		t.Errorf("on a full disk the append returns %v, and the log ends at %d", err, h.Log().End())
+	}
+	h.LogDir().UpdateSpace(1<<30, 1<<29, 1<<20)
+	if err := h.AppendMirrored(h.Epoch(), runs); err != nil {
+		t.Error(err)
 	}
 }
 

@@ -77,6 +77,10 @@ type MirrorPartition struct {
 	// NextSourceEpoch is above the leader epoch that any copied record has in the source. It is 0 if it is
 	// unknown, which it stays unless the topic is compacted.
 	NextSourceEpoch ident.LeaderEpoch
+	// CheckpointMs is a time at which a copy up to CheckpointEnd needed no tombstone from the source. It is 0
+	// if it is unknown, which it stays unless the topic is compacted.
+	CheckpointMs  int64
+	CheckpointEnd moldau.Offset
 }
 
 // OffsetRange is the offsets from Start to End, exclusive.
@@ -99,5 +103,8 @@ func (p *MirrorPartition) fields(c *codec) {
 		int64Field(c, &r.End)
 	})
 	int32Field(c, &p.NextSourceEpoch)
-	c.tags()
+	c.tags(tag{0, p.CheckpointMs != 0, func(c *codec) {
+		int64Field(c, &p.CheckpointMs)
+		int64Field(c, &p.CheckpointEnd)
+	}})
 }

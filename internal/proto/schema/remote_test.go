@@ -46,6 +46,7 @@ func remoteSamples() []Message {
 		&Mirror{Name: "m", SourceClusterID: "c", ProducerMask: 7, Topics: []string{".*"}, Groups: []string{"g"}},
 		&MirrorTopic{Mirror: "m", State: Promoting, Failover: true, ChangedMs: 3, Stopped: "why"},
 		&MirrorPartition{Partition: 2, Stopped: "why", Skipped: []OffsetRange{{Start: 1, End: 4}}},
+		&MirrorPartition{Skipped: []OffsetRange{{Start: 1, End: 4}}, CheckpointMs: 5, CheckpointEnd: 6},
 		&MirrorSnapshot{Mirror: "m", Topics: []string{"t"}, Offsets: []SnapshotOffset{{Group: "g", Offset: 3}}},
 		&TopicSnapshot{Partitions: []PartitionSnapshot{{Start: 1, Stable: 2, End: 3, Epoch: 4, FailoverEpoch: 5}}},
 	}

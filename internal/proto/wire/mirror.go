@@ -46,6 +46,8 @@ const (
 	SkipMirrorOffsets MirrorOp = "skip"
 	// NoteSourceEpoch notes that Partition of the topic with TopicID gets records up to SourceEpoch.
 	NoteSourceEpoch MirrorOp = "source-epoch"
+	// StoreMirrorCheckpoints stores those Checkpoints that are later than the ones of their partitions.
+	StoreMirrorCheckpoints MirrorOp = "checkpoints"
 	// ResumeMirrorTopics clears the stop reasons of Topics. A cause that persists stops them again.
 	ResumeMirrorTopics MirrorOp = "resume"
 	// CommitMirrorSnapshot replaces the snapshot from SnapshotMs, or none if that is 0, with Snapshot and
@@ -85,9 +87,19 @@ type MirrorChange struct {
 	Reason      string              `json:"reason,omitempty"`
 	Skipped     records.OffsetRange `json:"skipped,omitzero"`
 
+	Checkpoints []MirrorCheckpoint `json:"checkpoints,omitempty"`
+
 	SnapshotMs     int64                   `json:"snapshotMs,omitempty"` // identifies a snapshot by its TakenMs
 	Snapshot       *records.MirrorSnapshot `json:"snapshot,omitempty"`
 	TopicSnapshots []records.TopicSnapshot `json:"topicSnapshots,omitempty"`
+}
+
+// MirrorCheckpoint says that a copy of a partition up to End needed no tombstone from the source at AtMs.
+type MirrorCheckpoint struct {
+	TopicID   ident.TopicID `json:"topicId"`
+	Partition int32         `json:"partition"`
+	AtMs      int64         `json:"atMs"`
+	End       moldau.Offset `json:"end"`
 }
 
 // MirrorResult is the outcome of a MirrorChange.
