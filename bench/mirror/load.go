@@ -44,7 +44,7 @@ func (p *pair) copyCost(ctx context.Context, megabytes int64) (float64, error) {
 	if err != nil {
 		return 0, err
 	}
-	if err := p.awaitCopy(ctx); err != nil {
+	if err := p.awaitCopy(ctx, copiedTopic, partitions); err != nil {
 		return 0, err
 	}
 	after, err := sum(p, (*subject.Process).CPUTime)
@@ -58,14 +58,14 @@ func connect(node *subject.Subject, opts ...kgo.Opt) (*kgo.Client, error) {
 	return (&subject.Cluster{Nodes: []*subject.Subject{node}}).NewClient(opts...)
 }
 
-// awaitCopy waits until the destination has as many records as the source.
-func (p *pair) awaitCopy(ctx context.Context) error {
-	want, err := endOffsets(ctx, p.source)
+// awaitCopy waits until the destination has as many records of a topic as the source.
+func (p *pair) awaitCopy(ctx context.Context, topic string, partitions int32) error {
+	want, err := endOffsets(ctx, p.source, topic, partitions)
 	if err != nil {
 		return err
 	}
 	return subject.Retry(ctx, func() error {
-		got, err := endOffsets(ctx, p.destination)
+		got, err := endOffsets(ctx, p.destination, topic, partitions)
 		if err == nil && !slices.Equal(got, want) {
 			return fmt.Errorf("the copy ends at %v, and the source at %v", got, want)
 		}
@@ -73,14 +73,14 @@ func (p *pair) awaitCopy(ctx context.Context) error {
 	})
 }
 
-func endOffsets(ctx context.Context, node *subject.Subject) ([]int64, error) {
+func endOffsets(ctx context.Context, node *subject.Subject, name string, partitions int32) ([]int64, error) {
 	conn, err := node.Cluster.Connect(ctx, node.Cluster.Address)
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close()
-	topic := kmsg.ListOffsetsRequestTopic{Topic: copiedTopic}
-	for i := range int32(partitions) {
+	topic := kmsg.ListOffsetsRequestTopic{Topic: name}
+	for i := range partitions {
 		latest := kmsg.NewListOffsetsRequestTopicPartition()
 		latest.Partition = i
 		latest.Timestamp = -1
@@ -129,7 +129,7 @@ func (p *pair) deleteRecords(ctx context.Context) error {
 // lag returns the 99th percentile of the time from when a record was due to be sent to the source until a
 // read_uncommitted consumer of the destination has it.
 func (p *pair) lag(ctx context.Context, length time.Duration) (time.Duration, error) {
-	ends, err := endOffsets(ctx, p.destination)
+	ends, err := endOffsets(ctx, p.destination, copiedTopic, partitions)
 	if err != nil {
 		return 0, err
 	}

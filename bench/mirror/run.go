@@ -1,4 +1,4 @@
-// Package mirror measures a mirror against MirrorMaker 2, and what its snapshots cost the source.
+// Package mirror measures a mirror against MirrorMaker 2, what its snapshots cost the source, and a promotion.
 package mirror
 
 import (
@@ -20,6 +20,7 @@ const usage = `mirror copies between two Moldau nodes, with a mirror and with Mi
 
   copy       CPU per GB and memory of the destination and the copier together, and the lag at 10 MB/s
   snapshots  the source's transaction rate with and without the snapshots of a mirror
+  promote    the time to promote 1,000 partitions
 
 Usage:
   bench mirror [flags]
@@ -59,11 +60,15 @@ type session struct {
 func Run(args []string, stdout, stderr io.Writer) int {
 	const quickHelp = "short run: one repetition of 50 MB and 1 second, without a warm-up"
 	s := &session{Flags: subject.NewFlags("mirror", usage, builtIn+","+mirrorMaker, quickHelp), progress: stderr}
-	s.StringVar(&s.parts, "parts", "copy,snapshots", "the parts to run")
+	s.StringVar(&s.parts, "parts", "copy,snapshots,promote", "the parts to run")
 	s.Int64Var(&s.megabytes, "megabytes", 2000, "how much is copied to measure the CPU time")
 	s.DurationVar(&s.duration, "duration", 10*time.Second, "length of a measurement of the lag or of transactions")
 	s.DurationVar(&s.warmup, "warmup", 45*time.Second, "how long MirrorMaker copies before it is measured")
-	parts := map[string]func(context.Context) error{"copy": s.compareCopiers, "snapshots": s.measureSnapshots}
+	parts := map[string]func(context.Context) error{
+		"copy":      s.compareCopiers,
+		"snapshots": s.measureSnapshots,
+		"promote":   s.measurePromotion,
+	}
 	isValid := func() bool {
 		isUnknownPart := func(part string) bool { return parts[part] == nil }
 		isUnknownCopier := func(name string) bool { return name != builtIn && name != mirrorMaker }
