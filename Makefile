@@ -108,7 +108,7 @@ test-streams-groups: ## count with Kafka Streams and group.protocol=streams whil
 	cd test && MOLDAU_TEST_STREAMS_KILLS=30 $(GO) test -v -count=1 -timeout 1h ./streamsgroups
 
 test-mirror: ## follow the guide for moving from Apache Kafka with a mirror and with MirrorMaker 2
-	cd test && MOLDAU_TEST_MIRROR=1 $(GO) test -v -count=1 ./mirror
+	cd test && MOLDAU_TEST_MIRROR=1 $(GO) test -v -count=1 -timeout 1h ./mirror
 	cd test && MOLDAU_TEST_MIRROR=1 $(GO) test -v -count=1 -run '^TestMirrorMaker$$' ./migration
 
 test-failover: ## fail over 100 times between two clusters during transfers between accounts
@@ -154,6 +154,7 @@ bench: ## benchmark Moldau against Apache Kafka and the hardware limit
 	$(GO) run ./bench apply $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench groups $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench queues $(filter -quick,$(BENCHFLAGS))
+	$(GO) run ./bench mirror $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench cold $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench cluster $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench tier $(filter -quick,$(BENCHFLAGS))

@@ -1,102 +1,37 @@
-// Package mirror tests the moldau mirror commands between real processes.
 package mirror
 
 import (
-	"os"
-	"path/filepath"
+	"encoding/json"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau/internal/testkit/poll"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
+	"github.com/moldau/moldau/internal/testkit/process"
 	"github.com/moldau/moldau/test/peers"
 	"github.com/moldau/moldau/test/subject"
 )
 
-func TestMain(m *testing.M) { os.Exit(subject.Main(m)) }
-
 func TestFromMoldau(t *testing.T) {
 	t.Parallel()
 	source := subject.Start(t, t.TempDir())
-	promoteAndFailOver(t, source.Address, source.Kill)
+	newRig(t, source.Address).promoteAndFailOver(source.Kill, "--inconsistent")
 }
 
 func TestFromKafka(t *testing.T) {
-	if os.Getenv("MOLDAU_TEST_MIRROR") == "" {
-		t.Skip("run make test-mirror")
-	}
-	t.Parallel()
-	source := peers.Start(t, t.TempDir())
-	promoteAndFailOver(t, source.Address, source.Kill)
+	skipUnlessEnabled(t)
+	source := peers.Start(t, t.TempDir(), "offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1")
+	newRig(t, source.Address).promoteAndFailOver(source.Kill, "" /* failoverFlag */)
 }
 
-type rig struct {
-	*testing.T
-	address        string // of the target
-	source, target *kgo.Client
-}
-
-func (r rig) check(err error) {
-	r.Helper()
-	if err != nil {
-		r.Fatal(err)
-	}
-}
-
-func (r rig) connect(address string, opts ...kgo.Opt) *kgo.Client {
-	client, err := kgo.NewClient(append(opts, kgo.SeedBrokers(address), kgo.MetadataMinAge(50*time.Millisecond))...)
-	r.check(err)
-	r.Cleanup(client.Close)
-	return client
-}
-
-func (r rig) run(command string) (output string, code int) {
-	stdout, stderr, code := subject.RunCommand(r.T, strings.Fields("mirror "+command+" -b "+r.address)...)
-	return stdout + stderr, code
-}
-
-func (r rig) expect(command string, wantCode int, want string) {
-	r.Helper()
-	if output, code := r.run(command); code != wantCode || !strings.Contains(output, want) {
-		r.Fatalf("%s: exit code %d, want %d and %q in:\n%s", command, code, wantCode, want, output)
-	}
-}
-
-// write appends a record and returns its offset.
-func (r rig) write(client *kgo.Client, topic string) int64 {
-	r.Helper()
-	record := &kgo.Record{Topic: topic, Value: []byte("value")}
-	r.check(client.ProduceSync(r.Context(), record).FirstErr())
-	return record.Offset
-}
-
-func (r rig) commit(group, topic string, offset int64) {
-	var offsets kadm.Offsets
-	offsets.Add(kadm.Offset{Topic: topic, At: offset, LeaderEpoch: 0, Metadata: "note"})
-	poll.Every(100*time.Millisecond).UntilNoError(r, "the source has the offset", func() error {
-		return kadm.NewClient(r.source).CommitAllOffsets(r.Context(), group, offsets)
-	})
-}
-
-func (r rig) hasOffset(group, topic string, want int64) bool {
-	offsets, _ := kadm.NewClient(r.target).FetchOffsets(r.Context(), group)
-	got, _ := offsets.Lookup(topic, 0)
-	return got.At == want && got.LeaderEpoch == -1 && got.Metadata == "note"
-}
-
-func promoteAndFailOver(t *testing.T, sourceAddress string, killSource func()) {
-	r := rig{T: t}
-	file := filepath.Join(t.TempDir(), "source.properties")
-	r.check(os.WriteFile(file, []byte("bootstrap.servers="+sourceAddress), 0o600))
-	target := subject.Start(t, t.TempDir(), "moldau.mirror.prod.config="+file)
-	r.address = target.Address
-	r.source = r.connect(sourceAddress)
-	r.target = r.connect(target.Address)
-	orders := subject.CreateTopic(t, sourceAddress, 1 /* partitions */)
-	events := subject.CreateTopic(t, sourceAddress, 1 /* partitions */)
+func (r *rig) promoteAndFailOver(killSource func(), failoverFlag string) {
+	target := r.startTarget()
+	const orders, events = "orders", "events"
+	r.createTopic(orders, 1 /* partitions */)
+	r.createTopic(events, 1 /* partitions */)
 	for range 5 {
 		r.write(r.source, orders)
 		r.write(r.source, events)
@@ -107,43 +42,116 @@ func promoteAndFailOver(t *testing.T, sourceAddress string, killSource func()) {
 	r.expect("create other", 1, "moldau.mirror.other.config is not set")
 	r.expect("create prod", 0, "copies 2 topics")
 	r.expect("delete prod", 1, "still copies")
-	poll.Until(t, "the offsets are copied, at most up to the end", func() bool {
+	patiently.Until(r, "the offsets are copied, at most up to the end", func() bool {
 		return r.hasOffset("billing", orders, 4) && r.hasOffset("ahead", events, 5)
 	})
 	target.Kill()
-	target.Restart(t)
+	target.Restart(r.T)
 
-	producer := r.connect(sourceAddress, kgo.TransactionalID("shop"))
+	producer := r.connect(r.sourceAddress, kgo.TransactionalID("shop"))
 	r.check(producer.BeginTransaction())
 	r.write(producer, orders)
-	poll.Until(t, "the promotion names the transaction", func() bool {
+	patiently.Until(r, "the promotion names the transaction", func() bool {
 		output, code := r.run("promote prod " + orders)
 		if code == 0 {
-			t.Fatal("a topic with an open transaction was promoted")
+			r.Fatal("a topic with an open transaction was promoted")
 		}
 		return strings.Contains(output, "open transaction")
 	})
-	r.check(producer.EndTransaction(t.Context(), kgo.TryAbort))
+	r.check(producer.EndTransaction(r.Context(), kgo.TryAbort))
 	r.commit("billing", orders, 2)
 	r.expect("promote prod --wait 1m "+orders, 0, "1 of 2 topics promoted")
 	if !r.hasOffset("billing", orders, 2) {
-		t.Error("the promotion has not copied the rewound offset")
+		r.Error("the promotion has not copied the rewound offset")
 	}
 	if offset := r.write(r.target, orders); offset != 7 {
-		t.Errorf("the first write has offset %d, want 7", offset)
+		r.Errorf("the first write has offset %d, want 7", offset)
 	}
 
 	r.write(r.source, orders)
 	r.commit("billing", orders, 3)
-	poll.Every(200*time.Millisecond).Until(t, "the status warns about the source", func() bool {
-		output, _ := r.run("status prod")
-		return strings.Contains(output, "at offsets 7 to 7") && strings.Contains(output, "committed offset 3")
-	})
+	r.awaitStatus("at offsets 7 to 7", "committed offset 3")
 
 	killSource()
-	r.expect("failover prod --inconsistent --yes", 0, "2 of 2 topics promoted")
+	r.expect("failover prod --yes "+failoverFlag, 0, "2 of 2 topics promoted")
 	if offset := r.write(r.target, events); offset != 5 {
-		t.Errorf("the first write after the failover has offset %d, want 5", offset)
+		r.Errorf("the first write after the failover has offset %d, want 5", offset)
 	}
 	r.expect("delete prod", 0, "deleted mirror prod")
+}
+
+func TestConflictsWithLocalTopics(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, subject.Start(t, t.TempDir()).Address)
+	target := r.startTarget()
+	for _, name := range []string{"early", "late"} {
+		_, err := kadm.NewClient(r.target).CreateTopic(t.Context(), 1, 1, nil /* configs */, name)
+		r.check(err)
+	}
+	r.createTopic("early", 1 /* partitions */)
+	r.writeFile(r.sourceFile, "bootstrap.servers="+target.Address)
+	r.expect("create prod", 1, "the source has the ID of this cluster")
+	r.writeFile(r.sourceFile, "bootstrap.servers="+r.sourceAddress)
+	r.expect("create prod", 1, "already exist here: early")
+
+	const create = "create prod --exclude-topics early"
+	r.expect(create, 0, "copies 0 topics")
+	r.createTopic("late", 1 /* partitions */)
+	r.expect(create, 0, `"late" already exists in this cluster`) // repeating it looks at the source at once
+	r.expect("promote prod", 1, `"late" already exists in this cluster`)
+	r.write(r.target, "late")
+}
+
+// The target crashes in the state that a promotion has while it checks the source for the last time.
+func TestInterruptedPromotionIsUndone(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, subject.Start(t, t.TempDir()).Address)
+	target := r.startTarget()
+	r.createTopic("orders", 1 /* partitions */)
+	r.write(r.source, "orders")
+	r.expect("create prod", 0, "copies 1 topic")
+	r.awaitCopy("orders")
+	resp, err := r.target.Request(t.Context(), wire.NewMirrorRequest(&wire.MirrorChange{
+		Op:     wire.SetMirrorState,
+		Mirror: "prod",
+		Topics: []string{"orders"},
+		State:  schema.Promoting,
+	}))
+	r.check(err)
+	r.check(wire.MirrorError(resp))
+	target.Kill()
+	r.write(r.source, "orders")
+	target.Restart(t)
+	r.awaitCopy("orders")
+	r.expect("promote prod --wait 1m", 0, "1 of 1 topic promoted")
+	r.expectEqual("orders")
+}
+
+func TestDevCluster(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, subject.Start(t, t.TempDir()).Address)
+	r.createTopic("orders", 1 /* partitions */)
+	r.write(r.source, "orders")
+	r.startDevCluster(r.sourceAddress, "orders")
+	r.expectEqual("orders")
+}
+
+// startDevCluster makes moldau dev the target. source is the value of its flag --mirror.
+func (r *rig) startDevCluster(source, topics string) {
+	command := subject.NewCommand(r.T, r.Context(),
+		"dev", "--port", "0", "--dir", r.TempDir(), "--mirror", source, "--mirror-topics", topics, "-o", "json")
+	var stdout, stderr process.Output
+	command.Stdout = &stdout
+	command.Stderr = &stderr
+	dev, err := process.Start(command)
+	r.check(err)
+	r.Cleanup(dev.Kill)
+	var ready struct{ Bootstrap []string }
+	patiently.Until(r, "moldau dev is ready", func() bool {
+		if dev.HasExited() {
+			r.Fatalf("moldau dev has exited:\n%s", stderr.Tail())
+		}
+		return json.Unmarshal([]byte(stdout.String()), &ready) == nil
+	})
+	r.setTarget(strings.Join(ready.Bootstrap, ","))
 }
