@@ -42,6 +42,18 @@ func decode(metadata string) []byte {
 	return b
 }
 
+// firstEntry returns the name and the size of the entry at the start of b, and false if none fits.
+func firstEntry(b []byte) (name string, size int64, ok bool) {
+	if len(b) < nameLengthBytes {
+		return "", 0, false
+	}
+	size = nameLengthBytes + int64(binary.BigEndian.Uint32(b)) + valueBytes
+	if size > int64(len(b)) {
+		return "", 0, false
+	}
+	return string(b[nameLengthBytes : size-valueBytes]), size, true
+}
+
 // IsValid reports whether metadata has this format. Tools that set offsets leave it empty.
 func IsValid(metadata string) bool { return decode(metadata) != nil }
 
@@ -71,12 +83,12 @@ func Accept(metadata string) string {
 	kept := append([]byte(nil), b[:headerBytes+countBytes]...)
 	rest := b[len(kept):]
 	count := uint32(0)
-	for len(rest) >= nameLengthBytes {
-		size := nameLengthBytes + int64(binary.BigEndian.Uint32(rest)) + valueBytes
-		if size > int64(len(rest)) {
+	for {
+		name, size, ok := firstEntry(rest)
+		if !ok {
 			break
 		}
-		switch name := string(rest[nameLengthBytes : size-valueBytes]); {
+		switch {
 		case name == MarkerEntry || strings.HasPrefix(name, acceptedPrefix):
 			kept = append(kept, rest[:size]...)
 		case strings.HasPrefix(name, CheckpointPrefix):

@@ -47,12 +47,7 @@ type checkpoint struct {
 }
 
 // hashTopicID returns 0 for an unknown ID.
-func hashTopicID(id ident.TopicID) uint32 {
-	if id == (ident.TopicID{}) {
-		return 0
-	}
-	return max(crc32.ChecksumIEEE(id[:]), 1) // a known ID must not yield 0
-}
+func hashTopicID(id ident.TopicID) uint32 { return offsetmeta.HashChangelogTopic(id) }
 
 // areDifferentTopics reports whether two results of hashTopicID are known and differ.
 func areDifferentTopics(a, b uint32) bool { return a != 0 && b != 0 && a != b }
@@ -76,7 +71,7 @@ func (c checkpoint) compare(other checkpoint) int {
 
 func (s *Store) entryPrefixes() (ofEnd, ofStart, ofTopic string) {
 	name := fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(s.spec.Name)))
-	return EntryPrefix + name, EntryPrefix + "~" + name, EntryPrefix + "@" + name
+	return EntryPrefix + name, EntryPrefix + "~" + name, offsetmeta.ChangelogTopicPrefix + name
 }
 
 // RequiredEntries is how many of the entries of Store.Checkpoint must be committed together. The one

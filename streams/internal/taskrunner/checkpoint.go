@@ -21,8 +21,8 @@ import (
 // This concerns each task that feeds state: it has a changelog, or writes to a repartition topic
 // whose reader feeds state.
 const (
-	offsetEntry  = store.EntryPrefix + "o" // the offset itself, for tools that copy the metadata
-	topicIDEntry = store.EntryPrefix + "t" // a hash of the ID of the offset's topic
+	offsetEntry  = store.EntryPrefix + "o"    // the offset itself, for tools that copy the metadata
+	topicIDEntry = offsetmeta.InputTopicEntry // a hash of the ID of the offset's topic
 	// initialEndEntry has the partition's end offset at the time of its first checkpoint.
 	initialEndEntry = store.EntryPrefix + "i"
 	// topicEntryPrefix is followed by a hash of the name of a topic that feeds state. The value is the
@@ -38,10 +38,7 @@ func topicEntry(topic string) string {
 // hashTopicID returns 0 for an unknown ID. Like all metadata values, the result has the type of a
 // timestamp.
 func hashTopicID(id ident.TopicID) moldau.Timestamp {
-	if id == (ident.TopicID{}) {
-		return 0
-	}
-	return moldau.Timestamp(crc32.ChecksumIEEE(id[:])) + 1 // a known ID must not yield 0
+	return moldau.Timestamp(offsetmeta.HashInputTopic(id))
 }
 
 // taskCheckpoint is what a running task needs to write its checkpoint.

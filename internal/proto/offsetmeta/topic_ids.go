@@ -1,0 +1,87 @@
+package offsetmeta
+
+import (
+	"encoding/base64"
+	"encoding/binary"
+	"hash/crc32"
+	"math"
+	"strings"
+
+	"github.com/moldau/moldau/internal/proto/ident"
+)
+
+// The entries of a checkpoint with which an application notices that a topic was deleted and created again.
+const (
+	// InputTopicEntry holds HashInputTopic of the topic that the offset belongs to.
+	InputTopicEntry = CheckpointPrefix + "t"
+	// ChangelogTopicPrefix starts the name of a store's entry whose lower 32 bits hold HashChangelogTopic.
+	ChangelogTopicPrefix = CheckpointPrefix + "@"
+)
+
+// HashInputTopic returns 0 only for the zero ID, which is unknown.
+func HashInputTopic(id ident.TopicID) int64 {
+	if id.IsZero() {
+		return 0
+	}
+	return int64(crc32.ChecksumIEEE(id[:])) + 1
+}
+
+// HashChangelogTopic returns 0 only for the zero ID, which is unknown.
+func HashChangelogTopic(id ident.TopicID) uint32 {
+	if id.IsZero() {
+		return 0
+	}
+	return max(crc32.ChecksumIEEE(id[:]), 1)
+}
+
+// Translation makes checkpoints refer to copies of their topics, which have the same records at the same
+// offsets under other IDs.
+type Translation struct {
+	inputs     map[int64]int64
+	changelogs map[uint32]uint32
+}
+
+// NewTranslation takes the ID of each copy, by that of its original.
+func NewTranslation(copies map[ident.TopicID]ident.TopicID) Translation {
+	t := Translation{inputs: map[int64]int64{}, changelogs: map[uint32]uint32{}}
+	for original, copied := range copies { // order does not matter: the results are maps
+		t.inputs[HashInputTopic(original)] = HashInputTopic(copied)
+		t.changelogs[HashChangelogTopic(original)] = HashChangelogTopic(copied)
+	}
+	return t
+}
+
+// Apply returns metadata with the IDs of the copies. It leaves other IDs, so that an application still
+// notices a topic that was recreated before it was copied. Metadata of another format is unchanged.
+func (t Translation) Apply(metadata string) string {
+	b := decode(metadata)
+	hasChanged := false
+	for rest := b[min(len(b), headerBytes+countBytes):]; ; {
+		name, size, ok := firstEntry(rest)
+		if !ok {
+			break
+		}
+		field := rest[size-valueBytes : size]
+		value := binary.BigEndian.Uint64(field)
+		if translated := t.translate(name, value); translated != value {
+			binary.BigEndian.PutUint64(field, translated)
+			hasChanged = true
+		}
+		rest = rest[size:]
+	}
+	if !hasChanged {
+		return metadata
+	}
+	return base64.StdEncoding.EncodeToString(b)
+}
+
+func (t Translation) translate(name string, value uint64) uint64 {
+	name, _ = BeforeAccept(name)
+	if hash, ok := t.inputs[int64(value)]; ok && name == InputTopicEntry {
+		return uint64(hash)
+	}
+	if hash, ok := t.changelogs[uint32(value)]; ok && strings.HasPrefix(name, ChangelogTopicPrefix) {
+		return value&^math.MaxUint32 | uint64(hash)
+	}
+	return value
+}
