@@ -346,6 +346,27 @@ groups:
         annotations:
           summary: "The source of mirror {{ $labels.mirror }} has deleted records before they were copied"
           runbook: docs/operate/runbook.md#moldaumirrorskippedrecords
+      - alert: MoldauMirrorSnapshotStale
+        # Each broker reports the age from its own metadata, which may be behind.
+        expr: min by (job, mirror) (moldau_mirror_snapshot_age_seconds{job=~"moldau.*"}) > 60
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "A failover of mirror {{ $labels.mirror }} would lose the last {{ $value | humanizeDuration }}"
+          runbook: docs/operate/runbook.md#moldaumirrorsnapshotstale
+      - alert: MoldauMirrorIncomplete
+        expr: max by (job, mirror) (moldau_mirror_task_problems{job=~"moldau.*"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} cannot copy some topics, configs or group offsets"
+          runbook: docs/operate/runbook.md#moldaumirrorincomplete
+      - alert: MoldauMirrorSourceInUse
+        expr: max by (job, mirror) (moldau_mirror_late_changes{job=~"moldau.*"}) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The source of mirror {{ $labels.mirror }} has records or offsets that the promoted topics lack"
+          runbook: docs/operate/runbook.md#moldaumirrorsourceinuse
       # The connectors are not brokers, so the name of their job must not start with "moldau".
       - alert: MoldauConnectorStopped
         expr: |

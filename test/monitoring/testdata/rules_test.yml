@@ -144,7 +144,7 @@ tests:
           - {labels: '{alertname="MoldauQueueRecordsStuck", job="moldau-long"}', value: 1}
           - {labels: '{alertname="MoldauDeadLettersBlocked", job="moldau-long"}', value: 1}
           - {labels: '{alertname="MoldauQueueStateNotStored", job="moldau-long"}', value: 1}
-  - name: a mirror stops, lags briefly or for long, and skips records
+  - name: a mirror stops, lags briefly or for long, skips records, and has other problems
     interval: 1m
     input_series:
       - {series: 'moldau_mirror_stopped_partitions{job="moldau", mirror="stopped"}', values: 0x65 1x5}
@@ -152,6 +152,12 @@ tests:
       - {series: 'moldau_mirror_lag_seconds{job="moldau", mirror="brief"}', values: 0x68 90x1}
       - {series: 'moldau_mirror_skipped_offsets{job="moldau", mirror="recent"}', values: 0x60 7x10}
       - {series: 'moldau_mirror_skipped_offsets{job="moldau", mirror="old"}', values: 7x70}
+      - {series: 'moldau_mirror_snapshot_age_seconds{job="moldau", mirror="stale"}', values: 5x64 65+60x5}
+      - {series: 'moldau_mirror_snapshot_age_seconds{job="moldau", mirror="fresh", instance="a"}', values: 5x70}
+      - {series: 'moldau_mirror_snapshot_age_seconds{job="moldau", mirror="fresh", instance="b"}', values: 5x64 65+60x5}
+      - {series: 'moldau_mirror_task_problems{job="moldau", mirror="long"}', values: 0x60 1x10}
+      - {series: 'moldau_mirror_task_problems{job="moldau", mirror="brief"}', values: 0x68 1x1}
+      - {series: 'moldau_mirror_late_changes{job="moldau", mirror="recent"}', values: 0x68 1x1}
     promql_expr_test:
       - expr: count by (alertname, mirror) (ALERTS{alertname=~"MoldauMirror.*", alertstate="firing"})
         eval_time: 70m
@@ -159,3 +165,6 @@ tests:
           - {labels: '{alertname="MoldauMirrorStopped", mirror="stopped"}', value: 1}
           - {labels: '{alertname="MoldauMirrorLagging", mirror="long"}', value: 1}
           - {labels: '{alertname="MoldauMirrorSkippedRecords", mirror="recent"}', value: 1}
+          - {labels: '{alertname="MoldauMirrorSnapshotStale", mirror="stale"}', value: 1}
+          - {labels: '{alertname="MoldauMirrorIncomplete", mirror="long"}', value: 1}
+          - {labels: '{alertname="MoldauMirrorSourceInUse", mirror="recent"}', value: 1}
