@@ -1,6 +1,6 @@
 // The topics that mirrors copy from other clusters, with their lag and their problems.
 import { get } from './api.js';
-import { duration, fill, h, topicLink } from './dom.js';
+import { duration, fill, h, time, topicLink } from './dom.js';
 import { badge, bulletList, notice, numeric, table } from './widgets.js';
 
 const stateOf = (topic) => (topic.partitions.some((p) => p.stopped) ? 'stopped' : topic.state);
@@ -20,6 +20,17 @@ function problemNotice(mirror) {
   return problems.length > 0 && notice('bad', `Mirror ${mirror.name}`, bulletList(problems, { limit: 10 }));
 }
 
+// snapshotNotice says to which state of its source a failover of the mirror would return, or has returned.
+function snapshotNotice({ name, snapshot, topics }) {
+  const { takenAt, failedOver, damage, problem } = snapshot;
+  if (damage) return notice('bad', `The failover of mirror ${name} was not consistent`, bulletList([damage]));
+  if (failedOver) return notice('info', `Mirror ${name} has failed over to the snapshot of ${time(takenAt)}`);
+  if (topics.every((t) => t.state === 'promoted')) return null;
+  const cause = problem && bulletList([problem]);
+  if (!takenAt) return notice('info', `Mirror ${name} has no snapshot, so a failover may split transactions`, cause);
+  return notice(problem ? 'warn' : 'good', `Mirror ${name} can fail over to the snapshot of ${time(takenAt)}`, cause);
+}
+
 export function mirrorsPage(page) {
   const notices = h('div');
   const list = table({
@@ -37,7 +48,7 @@ export function mirrorsPage(page) {
   page.show(notices, list);
   page.poll(async () => {
     const mirrors = await get('mirrors');
-    fill(notices, mirrors.map(problemNotice));
+    fill(notices, mirrors.map(problemNotice), mirrors.map(snapshotNotice));
     list.update(mirrors.flatMap((m) => m.topics.map((t) => ({ ...t, mirror: m.name }))));
   });
 }
