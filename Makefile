@@ -111,8 +111,9 @@ test-mirror: ## follow the guide for moving from Apache Kafka with a mirror and 
 	cd test && MOLDAU_TEST_MIRROR=1 $(GO) test -v -count=1 -timeout 1h ./mirror
 	cd test && MOLDAU_TEST_MIRROR=1 $(GO) test -v -count=1 -run '^TestMirrorMaker$$' ./migration
 
-test-failover: ## fail over 100 times between two clusters during transfers between accounts
-	cd test && MOLDAU_TEST_FAILOVERS=100 $(GO) test -v -count=1 -timeout 30m -run '^TestTransfers$$' ./failover
+test-failover: ## fail over 100 times in the simulator and between real clusters, and test disaster recovery with faults
+	MOLDAU_TEST_SOAK=1 $(GO) test -v -count=1 -timeout 30m -run '^TestConsistentFailovers$$' ./internal/sim
+	cd test && MOLDAU_TEST_FAILOVERS=100 $(GO) test -v -count=1 -timeout 30m -parallel 2 ./failover
 
 test-integrations: ## follow the guides for Kafka Connect, Flink, Spark and Storm, with kills (needs PostgreSQL)
 	cd test && MOLDAU_TEST_INTEGRATIONS=1 $(GO) test -v -count=1 -timeout 1h ./integrations

@@ -183,17 +183,14 @@ transaction is complete or invisible. The copied records that follow the snapsho
   moldau mirror failover prod orders --inconsistent --yes`,
 		Args: argsBetween(1, unlimitedArgs),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			command.Mirror = args[0]
+			command.Topics = args[1:]
 			err := c.askToProceed(cmd.Context(), confirmed, "fail over", func(w io.Writer) {
-				fmt.Fprintln(w, "The topics will never get the records that have not been copied yet.")
-				if !command.Inconsistent {
-					fmt.Fprintln(w, "If the mirror has a snapshot, they also lose the records that follow it.")
-				}
+				c.previewFailover(cmd.Context(), w, command)
 			})
 			if err != nil {
 				return err
 			}
-			command.Mirror = args[0]
-			command.Topics = args[1:]
 			return c.printMirror(cmd.Context(), command, c.writeFailover)
 		},
 	}
@@ -203,6 +200,28 @@ transaction is complete or invisible. The copied records that follow the snapsho
 	cmd.MarkFlagsMutuallyExclusive("inconsistent", "accept-stale")
 	confirmed.addFlag(cmd)
 	return cmd
+}
+
+// previewFailover says what a failover would lose.
+func (c *cli) previewFailover(ctx context.Context, w io.Writer, command mirrorctl.Command) {
+	fmt.Fprintln(w, "The topics will never get the records that have not been copied yet.")
+	if command.Inconsistent {
+		fmt.Fprintln(w, "Transactions may be split.")
+		return
+	}
+	reports, err := c.sendToMirror(ctx, mirrorctl.Command{Action: mirrorctl.Describe, Mirror: command.Mirror})
+	if err != nil || len(reports) == 0 { // the failover reports the error, if it lasts
+		fmt.Fprintln(w, "If the mirror has a snapshot, they also lose the records that follow it.")
+		return
+	}
+	takenAt := reports[0].Snapshot.TakenAt
+	if takenAt.IsZero() {
+		fmt.Fprintln(w, "The mirror has no snapshot, so transactions may be split.")
+		return
+	}
+	age := max(c.now().Sub(takenAt), 0).Round(time.Second)
+	fmt.Fprintf(w, "They return to the snapshot of %s, %v ago, and lose the records that follow it.\n",
+		takenAt.Format(time.RFC3339), age)
 }
 
 func (c *cli) writeFailover(w io.Writer, r mirrorctl.Report) {
@@ -216,7 +235,7 @@ func (c *cli) writeFailover(w io.Writer, r mirrorctl.Report) {
 	if s := r.Snapshot; s.FailedOver {
 		fmt.Fprintf(w, "The topics and groups are as the source was at %s.\n", s.TakenAt.Format(time.RFC3339))
 		if s.Damage == "" {
-			fmt.Fprintln(w, "Each transaction is complete or invisible. Start streams applications with empty state.")
+			fmt.Fprintln(w, "Each transaction is complete or invisible.")
 			return
 		}
 		fmt.Fprintln(w, "warning: the failover is not consistent:", printable(s.Damage))

@@ -138,7 +138,7 @@ func (m *mirrorSimulation) change(change wire.MirrorChange) {
 	c.after(0, func() {
 		c.metadata.Change(func(head *metadata.Image) []schema.Record {
 			if head.Mirror(mirrorName) == nil {
-				return []schema.Record{&schema.Mirror{Name: mirrorName, ProducerMask: 1 << 52}}
+				return []schema.Record{&schema.Mirror{Name: mirrorName, ProducerMask: 1 << 52, Groups: []string{".*"}}}
 			}
 			_, recs := controller.ChangeMirror(head, &change, m.standby.config, c.Now())
 			return recs
@@ -152,14 +152,16 @@ func (m *mirrorSimulation) topic() *metadata.Topic { return m.standby.committed.
 func (m *mirrorSimulation) setUp() {
 	exists := func() bool { return m.source.committed.Topic(dataTopic) != nil }
 	m.repeatUntil("the source's topic", exists, m.source.createTopics)
+	hasBrokers := func() bool { return m.standby.committed.BrokerCount() == len(m.standby.brokers) }
+	m.repeatUntil("the standby's brokers", hasBrokers, func() {})
 	m.repeatUntil("the mirrored topic", func() bool { return m.topic() != nil }, func() {
 		m.change(wire.MirrorChange{
-			Op:                wire.AddMirrorTopic,
-			Topic:             dataTopic,
-			SourceTopicID:     m.source.committed.Topic(dataTopic).ID,
-			Partitions:        accounts,
-			ReplicationFactor: 3,
-			Configs:           map[string]string{minISRKey: "2"},
+			Op:             wire.AddMirrorTopic,
+			Topic:          dataTopic,
+			SourceTopicID:  m.source.committed.Topic(dataTopic).ID,
+			Partitions:     accounts,
+			SourceReplicas: 3,
+			Configs:        map[string]string{minISRKey: "2"},
 		})
 	})
 	for i := range 3 {
@@ -250,6 +252,7 @@ func (m *mirrorSimulation) positions() failover.Positions {
 			LogStart:      r.LogStart(),
 			HighWatermark: r.HighWatermark(),
 			CopiedEnd:     r.CopiedEnd(),
+			IntactEnd:     r.IntactEnd(),
 			Settled:       r.IsSettled(),
 		}
 		if c := m.copiers[r]; c != nil {

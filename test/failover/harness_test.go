@@ -4,14 +4,17 @@ package failover
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/testkit/poll"
@@ -38,10 +41,12 @@ func startCluster(t *testing.T, n int, source cluster, mirrors ...string) cluste
 	file := filepath.Join(t.TempDir(), "source.properties")
 	check(t, os.WriteFile(file, []byte("bootstrap.servers="+source.bootstrap()+"\n"), 0o600))
 	configs := []string{
-		fmt.Sprint("default.replication.factor=", n),
 		"offsets.topic.num.partitions=3",
 		"transaction.state.log.num.partitions=3",
 		"group.initial.rebalance.delay.ms=0",
+	}
+	if source == nil { // a standby must take the replication factors from its source
+		configs = append(configs, fmt.Sprint("default.replication.factor=", n))
 	}
 	for _, name := range mirrors {
 		configs = append(configs, "moldau.mirror."+name+".config="+file)
@@ -80,7 +85,7 @@ func (c cluster) client(t *testing.T, opts ...kgo.Opt) *kgo.Client {
 // try runs a command, and returns its output and whether it has succeeded.
 func (c cluster) try(t *testing.T, args ...string) (output string, ok bool) {
 	t.Helper()
-	stdout, stderr, code := subject.RunCommand(t, append(args, "-b", c.bootstrap())...)
+	stdout, stderr, code := subject.RunCommand(t, append([]string{"-b", c.bootstrap()}, args...)...)
 	if code != 0 {
 		return stdout + stderr, false
 	}
@@ -175,4 +180,112 @@ func (c cluster) readCommitted(t *testing.T, topic string) (records []*kgo.Recor
 		})
 	}
 	return records
+}
+
+// skipUnlessFull skips a test that waits for several snapshots.
+func skipUnlessFull(t *testing.T) {
+	t.Helper()
+	if os.Getenv("MOLDAU_TEST_FAILOVERS") == "" {
+		t.Skip("run make test-failover")
+	}
+}
+
+// freezeSnapshot prevents further snapshots, with a topic of the source whose name is taken in the standby.
+func freezeSnapshot(t *testing.T, source, standby cluster) {
+	t.Helper()
+	standby.run(t, "topic", "create", "taken")
+	source.run(t, "topic", "create", "taken")
+}
+
+// awaitNewSnapshot waits until the mirror prod has a snapshot with everything that its source has now.
+func (c cluster) awaitNewSnapshot(t *testing.T) {
+	t.Helper()
+	now := time.Now()
+	c.awaitSnapshot(t, "prod", func(s snapshotStatus) bool { return s.TakenAt.After(now) })
+}
+
+// awaitOutput repeats a command until its output matches the regular expression.
+func (c cluster) awaitOutput(t *testing.T, command, want string) {
+	t.Helper()
+	patiently.UntilNoError(t, "moldau "+command+" prints "+want, func() error {
+		if output, _ := c.try(t, strings.Fields(command)...); !regexp.MustCompile(want).MatchString(output) {
+			return fmt.Errorf("it prints %s", output)
+		}
+		return nil
+	})
+}
+
+// failOver fails the mirror prod over, and requires that to be consistent.
+func (c cluster) failOver(t *testing.T) {
+	t.Helper()
+	c.awaitOutput(t, "mirror failover prod --yes --accept-stale", "Each transaction is complete or invisible")
+}
+
+// write appends n records of a kilobyte to partition 0.
+func (c cluster) write(t *testing.T, topic string, n int) {
+	t.Helper()
+	client := c.client(t, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchMaxBytes(64<<10),
+		kgo.ProducerBatchCompression(kgo.NoCompression()))
+	defer client.Close()
+	records := make([]*kgo.Record, n)
+	for i := range records {
+		records[i] = &kgo.Record{Topic: topic, Key: fmt.Append(nil, i), Value: make([]byte, 1<<10)}
+	}
+	check(t, client.ProduceSync(t.Context(), records...).FirstErr())
+}
+
+// awaitEnd waits until the end offsets of a topic add up to want.
+func (c cluster) awaitEnd(t *testing.T, topic string, want int64) {
+	t.Helper()
+	patiently.UntilNoError(t, fmt.Sprint(topic, " ends at ", want), func() error {
+		if _, sum := c.endOffsets(t, topic); sum != want {
+			return fmt.Errorf("it ends at %d", sum)
+		}
+		return nil
+	})
+}
+
+// commit sets the offset of a group in partition 0.
+func (c cluster) commit(t *testing.T, group, topic string, offset int64) {
+	t.Helper()
+	client := c.client(t)
+	defer client.Close()
+	var offsets kadm.Offsets
+	offsets.AddOffset(topic, 0, offset, -1 /* leaderEpoch */)
+	patiently.UntilNoError(t, "the commit of "+group, func() error {
+		return kadm.NewClient(client).CommitAllOffsets(t.Context(), group, offsets)
+	})
+}
+
+// noOffset is what awaitOffset takes for a group that has none.
+const noOffset = -1
+
+// awaitOffset waits until a group has an offset in partition 0.
+func (c cluster) awaitOffset(t *testing.T, group, topic string, want int64) {
+	t.Helper()
+	client := c.client(t)
+	defer client.Close()
+	patiently.UntilNoError(t, fmt.Sprint(group, " has the offset ", want), func() error {
+		offsets, err := kadm.NewClient(client).FetchOffsets(t.Context(), group)
+		if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
+			return err
+		}
+		got, ok := offsets.Lookup(topic, 0)
+		if !ok {
+			got.At = noOffset
+		}
+		if got.At != want {
+			return fmt.Errorf("it has %d", got.At)
+		}
+		return nil
+	})
+}
+
+// restart starts a cluster of one node again, on the given log directory.
+func (c cluster) restart(t *testing.T, dir string, configs ...string) {
+	t.Helper()
+	c.kill()
+	c[0].Dir = dir
+	c[0].Restart(t, configs...)
+	c[0].AwaitReady(t)
 }

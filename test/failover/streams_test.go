@@ -14,13 +14,14 @@ import (
 
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/serde"
+	"github.com/moldau/moldau/streams/state/disk"
 )
 
 var noLag = regexp.MustCompile(`(?m)^lag +0\b`)
 
-// startCounter counts the values of the topic words, through a repartition topic and a changelog. It begins
-// with empty state, and runs until stop is called or the test ends.
-func startCounter(t *testing.T, c cluster) (stop func()) {
+// startCounter counts the values of the topic words, through a repartition topic and a changelog. It runs
+// until stop is called or the test ends.
+func startCounter(t *testing.T, c cluster, stateDir string) (stop func()) {
 	t.Helper()
 	b := streams.NewBuilder()
 	words := streams.Source(b, "words", serde.String, serde.String)
@@ -28,21 +29,27 @@ func startCounter(t *testing.T, c cluster) (stop func()) {
 	counts.ToStream().To("counts")
 	topology, err := b.Build()
 	check(t, err)
-	app, err := streams.New(topology, streams.Config{ApplicationID: "counter", Brokers: c.addresses()})
+	engine, err := disk.Open(stateDir, disk.Options{})
 	check(t, err)
-	ctx, stop := context.WithCancel(t.Context())
+	app, err := streams.New(topology, streams.Config{ApplicationID: "counter", Brokers: c.addresses(), State: engine})
+	check(t, err)
+	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	running.Go(func() {
+		defer engine.Close()
 		if err := app.Run(ctx); err != nil && ctx.Err() == nil {
 			t.Errorf("the application has failed: %v", err)
 		}
 	})
 	t.Cleanup(running.Wait)
-	return stop
+	return func() {
+		cancel()
+		running.Wait()
+	}
 }
 
 // TestStreamsApplication follows docs/operate/disaster-recovery.md. The counts must be those of the input that
-// has survived, and of what is written afterwards.
+// has survived, and of what is written afterwards. The application keeps its state directory, which is ahead.
 func TestStreamsApplication(t *testing.T) {
 	t.Parallel()
 	source := startCluster(t, 1, nil)
@@ -64,21 +71,23 @@ func TestStreamsApplication(t *testing.T) {
 		}
 	})
 	t.Cleanup(writer.Wait)
-	stopFirst := startCounter(t, source)
+	stateDir := t.TempDir()
+	stopFirst := startCounter(t, source, stateDir)
 	source.awaitGrowth(t, "counts")
 	standby.createMirror(t, "prod", ".*")
+	standby.awaitGrowth(t, "counts")
+	freezeSnapshot(t, source, standby)
 	standby.awaitGrowth(t, "counts")
 	stopWriting()
 	stopFirst()
 	source.kill()
 
 	_, copied := standby.endOffsets(t, "words")
-	standby.run(t, "mirror", "failover", "prod", "--yes")
+	standby.run(t, "mirror", "failover", "prod", "--yes", "--accept-stale")
 	if _, kept := standby.endOffsets(t, "words"); kept >= copied {
 		t.Errorf("the failover has kept %d of %d records, although some follow the snapshot", kept, copied)
 	}
-	standby.run(t, "streams", "accept", "counter")
-	startCounter(t, standby)
+	startCounter(t, standby, stateDir)
 	successor := standby.client(t)
 	for n := range 21 {
 		check(t, successor.ProduceSync(t.Context(), word(n)).FirstErr())

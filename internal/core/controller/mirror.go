@@ -134,18 +134,23 @@ func addMirrorTopic(im *metadata.Image, c *wire.MirrorChange, env Env, now time.
 	if t := im.Topic(c.Topic); t != nil {
 		return addMirrorPartitions(im, t, c, env)
 	}
+	if im.HasFailedOverToSnapshot(c.Mirror) { // the topic could have parts of transactions that the others lack
+		return nil, apiErrorf(errcode.PolicyViolation, "the mirror %q has failed over", c.Mirror)
+	}
+	placer := newReplicaPlacer(im)
+	brokers := len(placer.active) + len(placer.fenced)
 	req := kmsg.NewCreateTopicsRequestTopic()
 	req.Topic = c.Topic
 	req.NumPartitions = c.Partitions
-	req.ReplicationFactor = -1
-	if c.ReplicationFactor != 0 {
-		req.ReplicationFactor = c.ReplicationFactor
+	req.ReplicationFactor = -1 // the default
+	if factor := min(c.SourceReplicas, brokers); factor > int(env.Config.DefaultReplicationFactor) {
+		req.ReplicationFactor = int16(factor)
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.Configs)) {
 		value := c.Configs[name]
 		req.Configs = append(req.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: &value})
 	}
-	creator := topicCreator{im: im, env: env, placer: newReplicaPlacer(im)}
+	creator := topicCreator{im: im, env: env, placer: placer}
 	created, apiErr := creator.create(&req, 1 /* occurrences */)
 	if apiErr != nil {
 		return nil, apiErr
@@ -157,8 +162,10 @@ func addMirrorTopic(im *metadata.Image, c *wire.MirrorChange, env Env, now time.
 		State:         schema.Mirroring,
 		ChangedMs:     now.UnixMilli(),
 	})
-	// A failover to the current snapshot would leave the topic empty.
-	if im.MirrorSnapshot(c.Mirror) != nil && !im.HasFailedOverToSnapshot(c.Mirror) {
+	// A failover to the current snapshot would leave a newer topic empty. A topic of the snapshot is being
+	// copied anew, which rules that failover out. It gets no limit, because a tiered topic may only fit on the
+	// disk if it is uploaded meanwhile.
+	if last := im.MirrorSnapshot(c.Mirror); last != nil && !slices.Contains(last.Topics, c.Topic) {
 		recs = append(recs, &schema.TopicSnapshot{TopicID: created.TopicID})
 	}
 	return recs, nil

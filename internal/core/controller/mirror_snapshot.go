@@ -36,9 +36,14 @@ func commitMirrorSnapshot(im *metadata.Image, c *wire.MirrorChange) ([]schema.Re
 			recs = append(recs, s)
 		}
 	}
-	for _, name := range c.Topics { // the source has deleted them, and they keep all their records
-		if t := im.Topic(name); t != nil && t.Mirror.Copies() && t.Mirror.Snapshot != nil {
+	for t := range im.MirrorTopics(c.Mirror) {
+		isDeleted := slices.Contains(c.DeletedTopics, t.ID)
+		switch {
+		case !t.Mirror.Copies():
+		case isDeleted && t.Mirror.Snapshot != nil: // it keeps all its records in a failover
 			recs = append(recs, &schema.TopicSnapshot{TopicID: t.ID, Remove: true})
+		case !isDeleted && t.Mirror.Snapshot == nil && !c.Snapshot.Provisional:
+			return nil, apiErrorf(errcode.PolicyViolation, "the topic %q is being copied anew", t.Name)
 		}
 	}
 	return recs, nil

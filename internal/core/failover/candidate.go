@@ -9,6 +9,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/mirrortask"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -72,11 +73,25 @@ func NewCandidate(
 	}
 	for t := range im.MirrorTopics(mirror) {
 		if _, ok := s.Topics[t.Name]; !ok {
-			c.Change.Topics = append(c.Change.Topics, t.Name)
+			c.Change.DeletedTopics = append(c.Change.DeletedTopics, t.ID)
 		}
 	}
-	record.Offsets = normalize(s.Offsets, included)
+	record.Offsets = normalize(localOffsets(im, mirror, s.Offsets), included)
 	return c, nil
+}
+
+// localOffsets returns the offsets of the mirror's groups, with the local topic IDs in their metadata. A source
+// that is a mirror itself passes on those of all its groups.
+func localOffsets(im *metadata.Image, mirror string, source []schema.SnapshotOffset) (local []schema.SnapshotOffset) {
+	groups, _ := mirrortask.NewFilter(im.Mirror(mirror).Groups) // the controller has checked the patterns
+	translator := mirrortask.NewTranslator(im)
+	for _, o := range source {
+		if groups.Matches(o.Group) {
+			o.Metadata = translator.Metadata(o.Metadata)
+			local = append(local, o)
+		}
+	}
+	return local
 }
 
 // localTopic returns source with the ID and the leader epochs of its copy t.
@@ -130,7 +145,7 @@ func (c *Candidate) Reached(now Positions) error {
 
 // Confirm returns nil if the source's partitions still have the leader epochs of the snapshot. A new leader
 // may have lost records, and the mirror would have copied others at their offsets. epochs must be from
-// after Reached.
+// after Reached for the snapshot to be committed.
 func (c *Candidate) Confirm(epochs map[ident.TopicID][]ident.LeaderEpoch) error {
 	for _, name := range c.Change.Snapshot.Topics {
 		topic := c.source.Topics[name]

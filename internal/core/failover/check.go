@@ -35,10 +35,10 @@ func Check(im *metadata.Image, mirror string, topics []string, now Positions) er
 		switch {
 		case t == nil || t.Mirror == nil || t.Mirror.Mirror != mirror:
 			return fmt.Errorf("the topic %q was deleted after the snapshot", name)
+		case t.Mirror.Snapshot == nil && t.Mirror.Copies():
+			return fmt.Errorf("the topic %q was copied anew after the snapshot", name)
 		case t.Mirror.Snapshot == nil || !t.Mirror.ReadOnly():
 			return fmt.Errorf("the topic %q was switched over separately after the snapshot", name)
-		case len(t.Mirror.Snapshot.Partitions) == 0:
-			return fmt.Errorf("the topic %q was copied anew after the snapshot", name)
 		}
 		policy := im.Config(metadata.Resource{Type: schema.TopicResource, Name: name})["cleanup.policy"]
 		for i, p := range t.Mirror.Snapshot.Partitions {
@@ -53,6 +53,12 @@ func Check(im *metadata.Image, mirror string, topics []string, now Positions) er
 func checkPartition(t *metadata.Topic, index int, s schema.PartitionSnapshot, now Positions, isCompacted bool) error {
 	name := partitionName(t, index)
 	p, err := now.of(t, index)
+	// Records that were lost and copied again may be fewer than before. The source may have deleted some since,
+	// or compacted them because of records that follow the snapshot.
+	wasCopiedAgain := p.IntactEnd < s.End
+	hasSkipped := slices.ContainsFunc(p.Skipped, func(r schema.OffsetRange) bool {
+		return r.Start < s.End && r.End > s.Start
+	})
 	switch {
 	case err != nil:
 		return err
@@ -61,9 +67,8 @@ func checkPartition(t *metadata.Topic, index int, s schema.PartitionSnapshot, no
 		return fmt.Errorf("%v has lost the offsets %d to %d of the snapshot", name, p.CopiedEnd, s.End-1)
 	case p.LogStart > s.Start:
 		return fmt.Errorf("%v no longer has the offsets of the snapshot below %d", name, p.LogStart)
-	case isCompacted && t.Partitions[index].Elections.Recovery > s.Epoch:
-		// The source may have compacted them since, because of records that follow the snapshot.
-		return fmt.Errorf("%v may have lost records of the snapshot and copied them again", name)
+	case wasCopiedAgain && (isCompacted || hasSkipped):
+		return fmt.Errorf("%v has lost records of the snapshot, and may not have copied all of them again", name)
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package failover_test
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -30,7 +31,7 @@ func topicID(name string) (id ident.TopicID) {
 // newStandby returns a mirror of the topic a, without a snapshot.
 func newStandby(t *testing.T) *standby {
 	s := &standby{t: t, im: metadata.Empty(), now: time.UnixMilli(1_700_000_000_000)}
-	s.apply(&schema.Mirror{Name: "prod"})
+	s.apply(&schema.Mirror{Name: "prod", Groups: []string{"q|billing"}})
 	s.addTopic("a", topicID("a"))
 	return s
 }
@@ -45,7 +46,7 @@ func (s *standby) addTopic(name string, id ident.TopicID) {
 		State:         schema.Mirroring,
 	})
 	s.addPartition(id, 0)
-	if s.im.MirrorSnapshot("prod") != nil {
+	if last := s.im.MirrorSnapshot("prod"); last != nil && !slices.Contains(last.Topics, name) {
 		s.apply(&schema.TopicSnapshot{TopicID: id})
 	}
 }
@@ -73,6 +74,7 @@ func (s *standby) positions(end moldau.Offset, changes ...func(*wire.MirrorParti
 		for i, p := range t.Partitions {
 			status := wire.MirrorPartitionStatus{Topic: t.Name, Partition: int32(i), LeaderEpoch: p.LeaderEpoch}
 			status.HighWatermark, status.CopiedEnd = end, end
+			status.IntactEnd = end
 			status.LastContact = s.now
 			for _, change := range changes {
 				change(&status)
@@ -179,6 +181,50 @@ func TestCheckFindsDamage(t *testing.T) {
 	wantError(t, s.check(s.positions(10), "a", "b"), "copied anew")
 }
 
+func TestCheckFindsRecordsThatWereCopiedAgain(t *testing.T) {
+	s := newCommitted(t)
+	copiedAgain := func(p *wire.MirrorPartitionStatus) { p.IntactEnd = 6 }
+	skipped := func(p *wire.MirrorPartitionStatus) { p.Skipped = []schema.OffsetRange{{Start: 6, End: 8}} }
+	wantError(t, s.check(s.positions(10, copiedAgain), "a"), "")
+	wantError(t, s.check(s.positions(10, skipped), "a"), "")
+	wantError(t, s.check(s.positions(10, copiedAgain, skipped), "a"), "may not have copied all")
+
+	s.apply(&schema.Config{
+		ResourceType: schema.TopicResource,
+		ResourceName: "a",
+		Name:         "cleanup.policy",
+		Value:        new("compact"),
+	})
+	wantError(t, s.check(s.positions(10), "a"), "")
+	wantError(t, s.check(s.positions(10, copiedAgain), "a"), "may not have copied all")
+}
+
+func TestCandidateKeepsItsGroupsWithLocalTopicIDs(t *testing.T) {
+	s := newStandby(t)
+	source := &failover.Snapshot{
+		Topics: map[string]schema.TopicSnapshot{
+			"a": {TopicID: topicID("source-a"), Partitions: []schema.PartitionSnapshot{{End: 10}}},
+		},
+		Offsets: []schema.SnapshotOffset{
+			{Group: "billing", Topic: "a", Metadata: topicID("source-a").String() + "/7"},
+			{Group: "not selected", Topic: "a"},
+		},
+	}
+	c, err := failover.NewCandidate(s.im, "prod", s.positions(5), s.now, source)
+	wantError(t, err, "")
+	want := []schema.SnapshotOffset{{Group: "billing", Topic: "a", Metadata: topicID("a").String() + "/-1"}}
+	if got := c.Change.Snapshot.Offsets; !slices.Equal(got, want) {
+		t.Errorf("the offsets are %+v, want %+v", got, want)
+	}
+}
+
+func TestNoTopicIsAddedAfterAFailover(t *testing.T) {
+	s := newCommitted(t)
+	taken := s.im.MirrorSnapshot("prod").TakenMs
+	wantError(t, s.change(wire.MirrorChange{Op: wire.FailOverToSnapshot, SnapshotMs: taken}), "")
+	wantError(t, s.change(wire.MirrorChange{Op: wire.AddMirrorTopic, Topic: "late", Partitions: 1}), "has failed over")
+}
+
 func TestFailoverEmptiesWhatIsNewerThanTheSnapshot(t *testing.T) {
 	s := newCommitted(t)
 	s.addTopic("b", topicID("b"))
@@ -212,6 +258,17 @@ func TestTopicThatTheSourceDeletedKeepsItsRecords(t *testing.T) {
 	}
 }
 
+func TestResyncDiscardsASnapshotWithoutTheTopic(t *testing.T) {
+	s := newCommitted(t)
+	s.addTopic("b", topicID("b"))
+	s.commit("a", "b")
+	withoutB, err := s.candidate("a") // the source has deleted b, and is about to create it again
+	wantError(t, err, "")
+	s.apply(&schema.RemoveTopic{TopicID: topicID("b")})
+	s.addTopic("b", topicID("b again"))
+	wantError(t, s.change(withoutB.Change), "copied anew")
+}
+
 func TestStaleSnapshot(t *testing.T) {
 	s := newCommitted(t)
 	later := s.now.Add(failover.StaleAfter)
@@ -239,7 +296,14 @@ func TestMirrorPassesOnItsOwnSnapshot(t *testing.T) {
 		log := failover.Log{LogID: failover.LogID{TopicID: topicID("a")}}
 		log.End = 50
 		log.Epoch = epoch
-		report := failover.Report{Logs: []failover.Log{log}, Offsets: []schema.SnapshotOffset{{Group: "q", Topic: "a"}}}
+		report := failover.Report{
+			Logs: []failover.Log{log},
+			Offsets: []schema.SnapshotOffset{
+				{Group: "q", Topic: "a"},
+				{Group: "billing", Topic: "a", Offset: 40}, // copied, and first committed after the snapshot
+				{Group: "reports", Topic: "a", Offset: 4},  // consumes in this cluster
+			},
+		}
 		return failover.Assemble(s.im, func(string) bool { return true }, []failover.Report{report}, s.now)
 	}
 	_, err := assemble(0)
@@ -250,7 +314,15 @@ func TestMirrorPassesOnItsOwnSnapshot(t *testing.T) {
 	wantError(t, err, "changed during the snapshot")
 	got, err := assemble(0)
 	wantError(t, err, "")
-	if got.Topics["a"].Partitions[0].End != 10 || got.Offsets[0].Offset != 10 || got.Age != time.Second {
+	offsets := []schema.SnapshotOffset{
+		{Group: "q", IsQueue: true, Topic: "a", Offset: 10},
+		{Group: "reports", Topic: "a", Offset: 4},
+	}
+	if got.Topics["a"].Partitions[0].End != 10 || !slices.Equal(got.Offsets, offsets) || got.Age != time.Second {
 		t.Errorf("the snapshot is %+v, want that of the first cluster", got)
 	}
+
+	s.apply(&schema.TopicSnapshot{TopicID: topicID("a"), Remove: true}) // as after a resync
+	_, err = assemble(0)
+	wantError(t, err, "anew")
 }

@@ -70,7 +70,7 @@ func Assemble(im *metadata.Image, selects func(string) bool, reports []Report, n
 		}
 		s.Offsets = append(s.Offsets, r.Offsets...)
 	}
-	upstream := map[string]bool{}
+	upstream := map[string]bool{} // the mirrors of this cluster that copy some of the topics
 	for t := range im.Topics() {
 		if !IsReported(t.Name, selects) {
 			continue
@@ -90,8 +90,8 @@ func Assemble(im *metadata.Image, selects func(string) bool, reports []Report, n
 		}
 	}
 	for m := range im.Mirrors() {
-		if upstream[m.Name] { // its offsets come first, and so replace this cluster's copies of them
-			s.Offsets = slices.Concat(im.MirrorSnapshot(m.Name).Offsets, s.Offsets)
+		if upstream[m.Name] {
+			s.inheritOffsets(im, m)
 		}
 	}
 	s.Offsets = normalize(s.Offsets, s.Topics)
@@ -119,6 +119,9 @@ func (s *Snapshot) inherit(
 	if own == nil || own.Provisional || !t.Mirror.Copies() {
 		return fmt.Errorf("the source copies the topic %q from a third cluster, and has no snapshot of it", t.Name)
 	}
+	if t.Mirror.Snapshot == nil && slices.Contains(own.Topics, t.Name) {
+		return fmt.Errorf("the source is copying the topic %q anew from a third cluster", t.Name)
+	}
 	if t.Mirror.Snapshot == nil { // the third cluster has deleted it
 		return nil
 	}
@@ -132,6 +135,24 @@ func (s *Snapshot) inherit(
 	}
 	s.Age = max(s.Age, now.Sub(time.UnixMilli(own.TakenMs)))
 	return nil
+}
+
+// inheritOffsets replaces the offsets that m has copied from a third cluster with those of its snapshot. The
+// copies are newer, and a group may have had none at the time of the snapshot.
+func (s *Snapshot) inheritOffsets(im *metadata.Image, m *schema.Mirror) {
+	groups, _ := mirrortask.NewFilter(m.Groups) // the controller has checked the patterns
+	isLimited := func(o schema.SnapshotOffset) bool {
+		t := im.Topic(o.Topic)
+		return t != nil && t.Mirror.ReadOnly() && t.Mirror.Mirror == m.Name && t.Mirror.Snapshot != nil
+	}
+	s.Offsets = slices.DeleteFunc(s.Offsets, func(o schema.SnapshotOffset) bool {
+		return isLimited(o) && groups.Matches(o.Group)
+	})
+	for _, o := range im.MirrorSnapshot(m.Name).Offsets {
+		if isLimited(o) {
+			s.Offsets = append(s.Offsets, o)
+		}
+	}
 }
 
 // normalize sorts offsets, and keeps the first for each group and partition of topics. It lowers those

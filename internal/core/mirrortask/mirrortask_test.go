@@ -18,6 +18,7 @@ func TestPlanOffsets(t *testing.T) {
 		deletions                     int
 	}{
 		"new":                       {source: at(3), commit: at(3)},
+		"at the start":              {source: at(0), commit: at(0)},
 		"rewound":                   {source: at(1), local: at(3), copied: at(3), commit: at(1)},
 		"beyond the log":            {source: at(99), commit: at(10)},
 		"consumed here":             {source: at(3), local: at(8), copied: at(3)},
@@ -29,6 +30,38 @@ func TestPlanOffsets(t *testing.T) {
 		if !maps.Equal(plan.Commit, c.commit) || len(plan.Delete) != c.deletions {
 			t.Errorf("%s: got %+v", name, plan)
 		}
+	}
+}
+
+func TestPlanRewind(t *testing.T) {
+	behind := moldau.TopicPartition{Topic: "orders", Partition: 1}
+	local := Positions{orders: {Offset: 11, Metadata: "note"}, behind: {Offset: 10}, {Topic: "own"}: {Offset: 99}}
+	plan := PlanRewind(local, Ends{orders: 10, behind: 10})
+	if want := (Positions{orders: {Offset: 10, Metadata: "note"}}); !maps.Equal(plan.Commit, want) {
+		t.Errorf("got %+v, want %+v", plan.Commit, want)
+	}
+}
+
+func TestQueueKeepsTheOtherPartitionsOfADeletedOffset(t *testing.T) {
+	added := moldau.TopicPartition{Topic: "orders", Partition: 1}
+	source := Positions{orders: {Offset: 3}}
+	local := Positions{orders: {Offset: 3}, added: {Offset: 5}, {Topic: "own"}: {Offset: 7}}
+	plan := PlanOffsets(source, local, local, Ends{orders: 10, added: 0}).ForQueue(local)
+	if !maps.Equal(plan.Commit, source) || len(plan.Delete) != 1 {
+		t.Errorf("got %+v, want the start offset of %v to be written again", plan, orders)
+	}
+}
+
+func TestQueueConfigChanges(t *testing.T) {
+	const deadLetters, lock = "errors.deadletterqueue.topic.name", "share.record.lock.duration.ms"
+	queue := Group{Positions: Positions{orders: {}}, Configs: map[string]string{deadLetters: "dlq", "unknown": "1"}}
+	local := map[string]string{lock: "20000"}
+	changes := QueueConfigChanges(queue, local, []string{"orders"})
+	if value, ok := changes[lock]; len(changes) != 2 || !ok || value != nil || *changes[deadLetters] != "dlq" {
+		t.Errorf("got %v, want the dead-letter topic set and the lock duration deleted", changes)
+	}
+	if changes := QueueConfigChanges(queue, local, []string{"other"}); len(changes) > 0 {
+		t.Errorf("a queue whose topic is promoted gets the changes %v", changes)
 	}
 }
 

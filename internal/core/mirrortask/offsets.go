@@ -26,6 +26,8 @@ type Group struct {
 	IsQueue   bool
 	IsActive  bool // it has members
 	Positions Positions
+	// Configs are those that are set on a queue in the source. They are nil if they have not been read.
+	Configs map[string]string
 }
 
 // OffsetPlan says how to update the local copy of a group.
@@ -74,6 +76,33 @@ func PlanOffsets(source, local, copied Positions, ends Ends) OffsetPlan {
 		}
 	}
 	return plan
+}
+
+// PlanRewind lowers the positions of a group that is not mirrored to ends, after a failover has truncated the
+// logs there. The group would otherwise skip the new records at the offsets that it has passed.
+func PlanRewind(local Positions, ends Ends) OffsetPlan {
+	plan := OffsetPlan{Commit: Positions{}}
+	for _, tp := range SortedPartitions(local) {
+		if end, ok := ends[tp]; ok && local[tp].Offset > end {
+			plan.Commit[tp] = Position{Offset: end, Metadata: local[tp].Metadata}
+		}
+	}
+	return plan
+}
+
+// ForQueue returns the plan for a queue with the local positions. Its start offsets can only be deleted for a
+// whole topic, so those of the topic's other partitions must be written again.
+func (p OffsetPlan) ForQueue(local Positions) OffsetPlan {
+	commit := Positions{}
+	for _, tp := range SortedPartitions(local) {
+		isOfTopic := func(deleted moldau.TopicPartition) bool { return deleted.Topic == tp.Topic }
+		if slices.ContainsFunc(p.Delete, isOfTopic) && !slices.Contains(p.Delete, tp) {
+			commit[tp] = local[tp]
+		}
+	}
+	maps.Copy(commit, p.Commit)
+	p.Commit = commit
+	return p
 }
 
 // SortedPartitions returns the keys of m by topic and partition.

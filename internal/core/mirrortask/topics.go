@@ -1,15 +1,17 @@
 package mirrortask
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // StateTopic holds the state of the tasks. The leader of its only partition runs them.
-const StateTopic = "__moldau_mirrors"
+const StateTopic = ident.MirrorStateTopic
 
 // BelongsToCluster reports whether a topic holds the state of its cluster, which means nothing in another.
 func BelongsToCluster(topic string) bool {
@@ -71,6 +73,28 @@ func TopicConfigs(source []SourceConfig) map[string]string {
 // ConfigChanges returns the changes that give a topic with the local configs the wanted ones. A nil value
 // deletes a config.
 func ConfigChanges(local, wanted map[string]string) map[string]*string {
+	return configChanges(local, wanted, isCopied)
+}
+
+// QueueConfigChanges is ConfigChanges for a queue of the source. A queue that consumes none of the topics that
+// are still mirrored has moved here, or belongs to the source alone, and keeps its local configs.
+func QueueConfigChanges(source Group, local map[string]string, mirrored []string) map[string]*string {
+	isMirrored := slices.ContainsFunc(SortedPartitions(source.Positions), func(tp moldau.TopicPartition) bool {
+		return slices.Contains(mirrored, tp.Topic)
+	})
+	if source.Configs == nil || !isMirrored {
+		return nil
+	}
+	isKnown := func(name string) bool {
+		_, ok := config.Lookup(config.ScopeGroup, name)
+		return ok
+	}
+	wanted := maps.Clone(source.Configs)
+	maps.DeleteFunc(wanted, func(name, _ string) bool { return !isKnown(name) })
+	return configChanges(local, wanted, isKnown)
+}
+
+func configChanges(local, wanted map[string]string, sourceDecides func(string) bool) map[string]*string {
 	changes := map[string]*string{}
 	for name, value := range wanted { // order does not matter: the result is a map
 		if current, ok := local[name]; !ok || current != value {
@@ -78,7 +102,7 @@ func ConfigChanges(local, wanted map[string]string) map[string]*string {
 		}
 	}
 	for name := range local { // order does not matter: the result is a map
-		if _, ok := wanted[name]; !ok && isCopied(name) {
+		if _, ok := wanted[name]; !ok && sourceDecides(name) {
 			changes[name] = nil
 		}
 	}

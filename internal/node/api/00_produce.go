@@ -234,6 +234,8 @@ func (p *produceOp) resolveTopic(t wire.ProduceTopic) (*metadata.Topic, errcode.
 		return nil, errcode.TopicAuthorizationFailed
 	case ident.IsInternalTopic(name):
 		return nil, errcode.InvalidTopicException
+	case name == ident.MirrorStateTopic && !p.handlers.authorizeCluster(p.call, access.ClusterAction):
+		return nil, errcode.TopicAuthorizationFailed // only nodes may write it, also into the reserve of a full disk
 	case topic == nil:
 		return nil, errcode.UnknownTopicOrPartition
 	}
@@ -276,6 +278,7 @@ func (p *produceOp) appendPartition(topic *metadata.Topic, code errcode.Code, re
 		return
 	}
 	switch space := part.LogDir().Space(); {
+	case ident.MayUseDiskReserve(topic.Name):
 	case space.Level == partition.SpaceFull:
 		p.throttle = max(p.throttle, space.Delay)
 		// This asks the controller for another leader, with the partition's next ISR update.

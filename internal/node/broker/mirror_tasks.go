@@ -13,14 +13,15 @@ import (
 // newMirrorTasks creates the manager of the mirrors' tasks, which is idle until the broker serves clients.
 func (b *Broker) newMirrorTasks() *mirror.Manager {
 	return mirror.New(mirror.Options{
-		Env:        b.env,
-		Logger:     b.logger,
-		Self:       b.config.NodeID,
-		ClusterID:  b.logs.ClusterID(),
-		Image:      b.cluster.Image,
-		Await:      b.cluster.Await,
-		Change:     b.changeMirror,
-		OpenSource: b.openMirrorSource,
+		Env:          b.env,
+		Logger:       b.logger,
+		Self:         b.config.NodeID,
+		ClusterID:    b.logs.ClusterID(),
+		Image:        b.cluster.Image,
+		CurrentImage: b.registryClient.Current,
+		Await:        b.cluster.Await,
+		Change:       b.changeMirror,
+		OpenSource:   b.openMirrorSource,
 		Request: func(ctx context.Context, id ident.BrokerID, req kmsg.Request) (kmsg.Response, error) {
 			if id == b.config.NodeID {
 				return b.api.ServeLocal(ctx, req)

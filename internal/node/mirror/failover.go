@@ -2,32 +2,54 @@ package mirror
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"time"
 
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/failover"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/mirrortask"
 	"github.com/moldau/moldau/internal/proto/mirrorctl"
 	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// failover makes topics writable with the records and offsets that they have. It never contacts the source.
+// failover makes topics writable, or completes an earlier attempt. It never contacts the source.
 func (t *task) failover(ctx context.Context, command mirrorctl.Command) error {
 	topics, err := t.selectTopics(command.Topics, schema.Mirroring, schema.Promoting)
 	if err != nil || len(topics) == 0 {
 		return err
 	}
-	var starting []*metadata.Topic
-	for _, topic := range topics {
-		if !topic.Mirror.Failover {
-			starting = append(starting, topic)
+	hasBegun := func(topic *metadata.Topic) bool { return topic.Mirror.Failover }
+	if starting := slices.DeleteFunc(topics, hasBegun); len(starting) > 0 {
+		if err := t.beginFailover(ctx, command, starting); err != nil {
+			return err
 		}
 	}
-	// The ends are read first, because abort markers take offsets that the source uses for other records.
+	// The topics of a consistent failover end it together, unless the operator gives that up for some.
+	var names []string
+	if command.Inconsistent {
+		names = command.Topics
+	}
+	finishing, err := t.selectTopics(names, schema.Promoting)
+	if err != nil {
+		return err
+	}
+	isPlanned := func(topic *metadata.Topic) bool { return !topic.Mirror.Failover }
+	return t.finishFailover(ctx, slices.DeleteFunc(finishing, isPlanned), command.Inconsistent)
+}
+
+// beginFailover makes the topics stop copying. If the mirror has a snapshot, they return to it, unless the
+// command asks to keep all records.
+func (t *task) beginFailover(ctx context.Context, command mirrorctl.Command, topics []*metadata.Topic) error {
+	last := t.opt.Image().MirrorSnapshot(t.mirror.Name)
 	copies, err := t.awaitCopies(ctx, settleTimeout, func(copies mirrortask.Copies) (obstacles []string) {
-		for _, tp := range partitionsOf(starting) {
+		for _, tp := range partitionsOf(topics) {
 			if _, ok := copies[tp]; !ok {
-				obstacles = append(obstacles, fmt.Sprintf("%s has no leader here: name the other topics", tp))
+				obstacles = append(obstacles, fmt.Sprintf(
+					"%s has no leader here: repair that, or name the other topics and add --inconsistent", tp))
 			}
 		}
 		return obstacles
@@ -35,25 +57,48 @@ func (t *task) failover(ctx context.Context, command mirrorctl.Command) error {
 	if err != nil {
 		return err
 	}
-	if err := t.saveFinalEnds(ctx, starting, copies); err != nil {
-		return err
+	im := t.opt.Image()
+	if im.MirrorSnapshot(t.mirror.Name) != last { // the copies were read too early to have reached the new one
+		return t.beginFailover(ctx, command, topics)
 	}
-	if len(starting) > 0 {
-		if err := t.beginFailover(ctx, command, starting, copies); err != nil {
-			return err
-		}
+	positions := failover.Positions(copies)
+	err = failover.Check(im, t.mirror.Name, namesOf(topics), positions)
+	switch {
+	case command.Inconsistent || errors.Is(err, failover.ErrNoSnapshot):
+		return t.beginInconsistentFailover(ctx, topics, copies)
+	case err != nil:
+		return invalidf("the failover cannot be consistent: %v; --inconsistent keeps all copied records instead", err)
+	case !command.AcceptStale && failover.LosesMuch(last, positions, t.opt.Env.ClusterClock().Now()):
+		takenAt := time.UnixMilli(last.TakenMs).UTC().Format(time.RFC3339)
+		return invalidf("the last snapshot is from %s, and the mirror may have copied much since; --accept-stale "+
+			"removes those records, and --inconsistent keeps them", takenAt)
 	}
-	return t.finishFailover(ctx, t.failingOver())
+	err = t.change(ctx, wire.MirrorChange{Op: wire.FailOverToSnapshot, SnapshotMs: last.TakenMs})
+	if err != nil && t.opt.Image().MirrorSnapshot(t.mirror.Name) != last && ctx.Err() == nil {
+		return t.beginFailover(ctx, command, topics) // the keeper has committed a newer one
+	}
+	return err
 }
 
-// failingOver returns the topics whose failover has begun. Those of a consistent one must end it together.
-func (t *task) failingOver() []*metadata.Topic {
-	isPlanned := func(topic *metadata.Topic) bool { return !topic.Mirror.Failover }
-	return slices.DeleteFunc(t.topicsIn(schema.Promoting), isPlanned)
+// beginInconsistentFailover saves the ends first, because abort markers take offsets that the source uses for
+// other records.
+func (t *task) beginInconsistentFailover(
+	ctx context.Context, topics []*metadata.Topic, copies mirrortask.Copies,
+) error {
+	if err := t.saveFinalEnds(ctx, topics, copies); err != nil {
+		return err
+	}
+	return t.change(ctx, wire.MirrorChange{
+		Op:       wire.SetMirrorState,
+		Topics:   namesOf(topics),
+		State:    schema.Promoting,
+		Failover: true,
+	})
 }
 
 // finishFailover waits until the leaders have aborted the open transactions, and makes the topics writable.
-func (t *task) finishFailover(ctx context.Context, topics []*metadata.Topic) error {
+// With acceptsDamage, it also does so if a group cannot get the offsets of the snapshot.
+func (t *task) finishFailover(ctx context.Context, topics []*metadata.Topic, acceptsDamage bool) error {
 	if len(topics) == 0 {
 		return nil
 	}
@@ -65,15 +110,76 @@ func (t *task) finishFailover(ctx context.Context, topics []*metadata.Topic) err
 		}
 		return obstacles
 	})
-	if err != nil {
-		return err
+	if err == nil {
+		err = t.restoreSnapshot(ctx, topics, copies, acceptsDamage)
 	}
-	if err := t.restoreSnapshot(ctx, topics, copies); err != nil {
-		return err
+	if err != nil {
+		return errors.Join(err, errFailoverPending)
 	}
 	if err := t.setState(ctx, topics, schema.Promoted); err != nil {
 		return err
 	}
 	t.logger.Warn("failed over topics", "topics", len(topics))
 	return nil
+}
+
+var errFailoverPending = errors.New("the failover has begun, and ends by itself once that is resolved; " +
+	"to end it now, repeat it with --inconsistent and the topics whose replicas work")
+
+// restoreSnapshot checks the truncated logs of a consistent failover, and gives the groups the offsets of
+// its snapshot. It does nothing in another failover.
+func (t *task) restoreSnapshot(
+	ctx context.Context, topics []*metadata.Topic, copies mirrortask.Copies, acceptsDamage bool,
+) error {
+	truncated := slices.DeleteFunc(slices.Clone(topics), func(topic *metadata.Topic) bool {
+		return !topic.Mirror.FailedOverToSnapshot()
+	})
+	if len(truncated) == 0 {
+		return nil
+	}
+	ends := mirrortask.Ends{}
+	for _, tp := range partitionsOf(truncated) {
+		ends[tp] = copies[tp].CopiedEnd
+	}
+	if err := t.saveFinalEnds(ctx, truncated, copies); err != nil {
+		return err
+	}
+	im := t.opt.Image()
+	all := namesOf(slices.Collect(im.MirrorTopics(t.mirror.Name)))
+	if damage := failover.Check(im, t.mirror.Name, all, failover.Positions(copies)); damage != nil {
+		if err := t.reportDamage(ctx, damage); err != nil {
+			return err
+		}
+	}
+	groups := t.snapshotGroups(im.MirrorSnapshot(t.mirror.Name))
+	err := errors.Join(t.copyOffsets(ctx, groups, ends, exactCopy), t.rewindLocalGroups(ctx, groups, ends))
+	if err != nil && acceptsDamage {
+		return t.reportDamage(ctx, err)
+	}
+	return err
+}
+
+// snapshotGroups returns the groups of a snapshot. Those that were first copied after it have no positions.
+func (t *task) snapshotGroups(s *schema.MirrorSnapshot) map[string]mirrortask.Group {
+	groups := map[string]mirrortask.Group{}
+	for _, name := range t.state.groups() {
+		groups[name] = mirrortask.Group{Positions: mirrortask.Positions{}}
+	}
+	for _, o := range s.Offsets {
+		group := mirrortask.Group{IsQueue: o.IsQueue, Positions: groups[o.Group].Positions}
+		if group.Positions == nil {
+			group.Positions = mirrortask.Positions{}
+		}
+		tp := moldau.TopicPartition{Topic: o.Topic, Partition: o.Partition}
+		group.Positions[tp] = mirrortask.Position{Offset: o.Offset, Metadata: o.Metadata}
+		groups[o.Group] = group
+	}
+	return groups
+}
+
+// reportDamage notes in the metadata why the failover is not consistent.
+func (t *task) reportDamage(ctx context.Context, damage error) error {
+	reason := messages(damage)[0]
+	t.logger.Error("the failover is not consistent", "reason", reason)
+	return t.change(ctx, wire.MirrorChange{Op: wire.ReportSnapshotDamage, Reason: reason})
 }

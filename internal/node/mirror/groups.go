@@ -38,6 +38,7 @@ func (t *task) readSourceGroups(
 	r := groupReader{client: client, cluster: "the source"}
 	r.list(ctx, t.groups.Matches, t.state.groups())
 	r.readPositions(ctx, requireStable)
+	r.readQueueConfigs(ctx)
 	return r.groups, errors.Join(r.errs...)
 }
 

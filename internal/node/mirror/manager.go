@@ -44,6 +44,8 @@ type Options struct {
 	Self      ident.BrokerID
 	ClusterID string
 	Image     func() *metadata.Image
+	// CurrentImage returns metadata with every change that was committed before the call.
+	CurrentImage func(context.Context) (*metadata.Image, error)
 	// Await waits until Image satisfies a condition.
 	Await func(context.Context, func(*metadata.Image) bool) error
 	// Change has the controller commit a change, and waits until Image has it.
@@ -124,12 +126,30 @@ func (m *Manager) Run(ctx context.Context) {
 				running[a] = m.start(ctx, im.Mirror(a.mirror))
 			}
 		}
-		hasChanged := func(im *metadata.Image) bool { return !slices.Equal(m.assignments(im), assigned) }
 		if ctx.Err() != nil && len(running) == 0 {
 			return
 		}
-		_ = m.opt.Await(ctx, hasChanged) // if ctx has ended, the next pass stops the tasks
+		if lacksStateTopic(im) {
+			m.replaceStateTopic(ctx)
+			continue
+		}
+		_ = m.opt.Await(ctx, func(im *metadata.Image) bool { // if ctx has ended, the next pass stops the tasks
+			return lacksStateTopic(im) || !slices.Equal(m.assignments(im), assigned)
+		})
 	}
+}
+
+// lacksStateTopic reports whether somebody has deleted the state topic, without which no task runs.
+func lacksStateTopic(im *metadata.Image) bool {
+	return im.Topic(mirrortask.StateTopic) == nil && len(slices.Collect(im.Mirrors())) > 0
+}
+
+// replaceStateTopic creates the state topic again. The tasks then copy the offsets of all idle groups once more.
+func (m *Manager) replaceStateTopic(ctx context.Context) {
+	if err := m.createStateTopic(ctx); err != nil && ctx.Err() == nil {
+		m.opt.Logger.Error("the tasks of the mirrors cannot run", "error", err)
+	}
+	_ = env.Sleep(ctx, m.opt.Env.Clock, time.Second) // the caller checks ctx
 }
 
 func (m *Manager) start(ctx context.Context, mirror *schema.Mirror) (stop func()) {

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/mirrortask"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
@@ -31,15 +32,25 @@ const (
 	exactCopy                    // it loses its progress, whose records may be gone
 )
 
+// syncOffsets is the periodic copy of the offsets. It asks the controller for the metadata, because a broker
+// that is cut off from it may have missed a failover, and would then overwrite the groups' offsets.
+func (t *task) syncOffsets(ctx context.Context, source *sourceCluster, groups map[string]mirrortask.Group) error {
+	copies := t.readCopies(ctx)
+	im, err := t.opt.CurrentImage(ctx)
+	if err != nil {
+		return fmt.Errorf("cannot copy offsets without the controller: %w", err)
+	}
+	return t.copyOffsets(ctx, groups, t.copiedEnds(im, source, copies), periodicCopy)
+}
+
 // copiedEnds returns the high watermarks of the partitions whose offsets still mean the same in the source.
-func (t *task) copiedEnds(source *sourceCluster, copies mirrortask.Copies) mirrortask.Ends {
-	im := t.opt.Image()
+func (t *task) copiedEnds(im *metadata.Image, source *sourceCluster, copies mirrortask.Copies) mirrortask.Ends {
 	ends := mirrortask.Ends{}
 	for tp, status := range copies {
 		topic := im.Topic(tp.Topic)
 		// A new leader's high watermark may be behind, and would move the groups back.
 		isCurrent := status.State == schema.Mirroring && status.Stopped == "" && !status.LastContact.IsZero()
-		if isCurrent && t.owns(topic) && source.has(topic) {
+		if isCurrent && t.owns(topic) && topic.Mirror.Copies() && source.has(topic) {
 			ends[tp] = status.HighWatermark
 		}
 	}
@@ -60,6 +71,7 @@ func (t *task) copyOffsets(
 	local.readPositions(ctx, false /* requireStable */)
 	errs := make([]error, len(names))
 	records := make([][]*kgo.Record, len(names))
+	translator := mirrortask.NewTranslator(t.opt.Image())
 	var writers sync.WaitGroup
 	slots := make(chan struct{}, concurrentGroups)
 	for i, name := range names {
@@ -68,7 +80,8 @@ func (t *task) copyOffsets(
 		if kind == exactCopy {
 			copied = current.Positions
 		}
-		plan := mirrortask.PlanOffsets(groups[name].Positions, current.Positions, copied, ends)
+		plan := mirrortask.PlanOffsets(translator.Positions(groups[name].Positions), current.Positions, copied, ends)
+		current.IsQueue = current.IsQueue || groups[name].IsQueue
 		isInUse := current.IsActive && plan.ChangesGroup()
 		if isInUse && kind != periodicCopy {
 			errs[i] = fmt.Errorf("the group %q has members here, and other offsets in the source: stop them", name)
@@ -79,7 +92,7 @@ func (t *task) copyOffsets(
 		slots <- struct{}{}
 		t.opt.Env.Spawn(&writers, "mirror offsets", func() {
 			defer func() { <-slots }()
-			if err := t.writeOffsets(ctx, name, groups[name].IsQueue || current.IsQueue, plan); err != nil {
+			if err := t.writeOffsets(ctx, name, current, plan); err != nil {
 				errs[i] = fmt.Errorf("cannot copy the offsets of the group %q: %w", name, err)
 			} else {
 				records[i] = t.positionRecords(name, plan.Copied)
@@ -91,8 +104,32 @@ func (t *task) copyOffsets(
 	return errors.Join(slices.Concat(local.errs, errs)...)
 }
 
-func (t *task) writeOffsets(ctx context.Context, group string, isQueue bool, plan mirrortask.OffsetPlan) error {
-	if isQueue {
+// rewindLocalGroups lowers the positions that groups other than mirrored have beyond ends. It skips a group with
+// members, which find the truncation themselves by the leader epoch (KIP-320).
+func (t *task) rewindLocalGroups(
+	ctx context.Context, mirrored map[string]mirrortask.Group, ends mirrortask.Ends,
+) error {
+	local := groupReader{client: t.local, cluster: "this cluster"}
+	local.list(ctx, func(name string) bool { return mirrored[name].Positions == nil }, nil /* expected */)
+	local.readPositions(ctx, false /* requireStable */)
+	errs := local.errs
+	for name, group := range local.groups {
+		if group.IsActive {
+			continue
+		}
+		if err := t.writeOffsets(ctx, name, group, mirrortask.PlanRewind(group.Positions, ends)); err != nil {
+			errs = append(errs, fmt.Errorf("cannot lower the offsets of the group %q: %w", name, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// writeOffsets carries out the plan for a local group, whose state is current.
+func (t *task) writeOffsets(
+	ctx context.Context, group string, current mirrortask.Group, plan mirrortask.OffsetPlan,
+) error {
+	if current.IsQueue {
+		plan = plan.ForQueue(current.Positions)
 		return cmp.Or(t.deleteQueueOffsets(ctx, group, plan.Delete), t.alterQueueOffsets(ctx, group, plan.Commit))
 	}
 	client := kadm.NewClient(t.local)

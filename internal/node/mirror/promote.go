@@ -82,7 +82,11 @@ func (p *promotion) prepare(ctx context.Context) (mirrortask.Ends, error) {
 	if err := env.Sleep(ctx, p.opt.Env.Clock, quietPeriod); err != nil {
 		return nil, err
 	}
-	if _, err := p.readAtRest(ctx, source, first); err != nil {
+	reading, err := p.readAtRest(ctx, source, first)
+	if err != nil {
+		return nil, err
+	}
+	if err := p.copyQueueConfigs(ctx, reading.Groups); err != nil {
 		return nil, err
 	}
 	_, err = p.awaitEnds(ctx, first, catchUpTimeout)
@@ -171,7 +175,7 @@ func (t *task) saveFinalEnds(ctx context.Context, topics []*metadata.Topic, copi
 	for _, topic := range topics {
 		ends := make([]moldau.Offset, len(topic.Partitions))
 		for index := range ends {
-			ends[index] = copies[moldau.TopicPartition{Topic: topic.Name, Partition: int32(index)}].HighWatermark
+			ends[index] = copies[moldau.TopicPartition{Topic: topic.Name, Partition: int32(index)}].CopiedEnd
 		}
 		records = append(records, t.endsRecord(topic.Name, ends))
 	}

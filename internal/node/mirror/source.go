@@ -25,6 +25,7 @@ type sourceTopic struct {
 	id         ident.TopicID
 	partitions int32
 	leaders    map[int32]sourceLeader // by partition
+	replicas   int                    // the fewest of any partition, because a reassignment adds some
 }
 
 type sourceLeader struct{ broker, epoch int32 }
@@ -52,7 +53,10 @@ func newSourceTopic(described kmsg.MetadataResponseTopic) sourceTopic {
 		partitions: int32(len(described.Partitions)),
 		leaders:    map[int32]sourceLeader{},
 	}
-	for _, p := range described.Partitions {
+	for i, p := range described.Partitions {
+		if i == 0 || len(p.Replicas) < topic.replicas {
+			topic.replicas = len(p.Replicas)
+		}
 		if p.Leader >= 0 {
 			topic.leaders[p.Partition] = sourceLeader{broker: p.Leader, epoch: p.LeaderEpoch}
 		}

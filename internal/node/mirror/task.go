@@ -255,11 +255,11 @@ func (t *task) sync(ctx context.Context) error {
 		return errors.Join(unfinished, err)
 	}
 	topicsErr := t.copyTopics(ctx, source)
-	copies := t.readCopies(ctx)
-	offsetsErr := t.copyOffsets(ctx, groups, t.copiedEnds(source, copies), periodicCopy)
+	queuesErr := t.copyQueueConfigs(ctx, groups)
+	offsetsErr := t.syncOffsets(ctx, source, groups)
 	t.watchSource(ctx, source, groups)
 	t.update(func(f *findings) { f.lastSync = t.opt.Env.Clock.Now() })
-	return errors.Join(unfinished, topicsErr, groupsErr, offsetsErr)
+	return errors.Join(unfinished, topicsErr, groupsErr, queuesErr, offsetsErr)
 }
 
 // finishInterrupted deals with topics that a failed command or another broker has left in the state
@@ -273,7 +273,8 @@ func (t *task) finishInterrupted(ctx context.Context) error {
 			abandoned = append(abandoned, topic)
 		}
 	}
-	return errors.Join(t.setState(ctx, abandoned, schema.Mirroring), t.finishFailover(ctx, failedOver))
+	undoErr := t.setState(ctx, abandoned, schema.Mirroring)
+	return errors.Join(undoErr, t.finishFailover(ctx, failedOver, false /* acceptsDamage */))
 }
 
 func (t *task) setState(ctx context.Context, topics []*metadata.Topic, state schema.MirrorState) error {

@@ -19,6 +19,9 @@ import (
 
 // copyTopics creates the topics and partitions that are new in the source, and updates the configs.
 func (t *task) copyTopics(ctx context.Context, source *sourceCluster) error {
+	if t.opt.Image().HasFailedOverToSnapshot(t.mirror.Name) { // the source may return with topics that are newer
+		return nil
+	}
 	var names []string
 	for _, name := range slices.Sorted(maps.Keys(source.topics)) {
 		if t.topics.Matches(name) && t.follows(source, name) {
@@ -89,11 +92,12 @@ func (t *task) copyTopic(ctx context.Context, name string, source sourceTopic, c
 	local := t.opt.Image().Topic(name)
 	if !t.owns(local) || len(local.Partitions) < int(source.partitions) {
 		err := t.change(ctx, wire.MirrorChange{
-			Op:            wire.AddMirrorTopic,
-			Topic:         name,
-			SourceTopicID: source.id,
-			Partitions:    source.partitions,
-			Configs:       configs,
+			Op:             wire.AddMirrorTopic,
+			Topic:          name,
+			SourceTopicID:  source.id,
+			Partitions:     source.partitions,
+			SourceReplicas: source.replicas,
+			Configs:        configs,
 		})
 		if err != nil {
 			return err
@@ -153,9 +157,6 @@ func (t *task) resync(ctx context.Context, topics []*metadata.Topic) error {
 		if _, ok := source.topics[topic.Name]; !ok {
 			return invalidf("the source has no topic %s, so this may be the only copy: fail it over, or delete it",
 				topic.Name)
-		}
-		if topic.Mirror.Failover {
-			return invalidf("the topic %s is failing over", topic.Name)
 		}
 	}
 	if err := t.deleteTopics(ctx, topics); err != nil {

@@ -121,7 +121,8 @@ func (c *copier) stopError() *mirror.StopError {
 
 // prepare gets a claimed copier ready for a fetch by way of r.
 func (c *copier) prepare(r route, producerMask int64, now time.Time) error {
-	if err := c.part.CheckMirrorAppend(c.epoch); err != nil {
+	// With a full disk, the fetch still tells the log start offset of the source.
+	if err := c.part.CheckMirrorAppend(c.epoch); err != nil && !errors.Is(err, commitlog.ErrNoSpace) {
 		return err
 	}
 	c.log = localLog{Log: c.part.Log(), part: c.part}
@@ -151,6 +152,11 @@ func (c *copier) prepare(r route, producerMask int64, now time.Time) error {
 		c.using = r
 	}
 	return nil
+}
+
+// followStart advances the log start offset towards that of the source.
+func (c *copier) followStart(source moldau.Offset) error {
+	return c.part.FollowSourceStart(c.epoch, c.part.LimitMirroredStart(source))
 }
 
 // succeed notes that a claimed copier has handled a response.

@@ -337,13 +337,16 @@ func (f *fetcher) handleRecords(ctx context.Context, c *copier, p *kmsg.FetchRes
 		c.noteGap(now)
 	}
 	if len(a.Runs) > 0 {
+		if err := c.part.CheckMirrorAppend(c.epoch); err != nil {
+			return cmp.Or(c.followStart(a.LogStart), err) // nothing else frees space on a full disk
+		}
 		if err := f.append(ctx, c, a); err != nil {
 			return err
 		}
 		c.servedAt = now
 	}
 	c.succeed(r.HighWatermark, now)
-	return c.part.FollowSourceStart(c.epoch, c.part.LimitMirroredStart(a.LogStart))
+	return c.followStart(a.LogStart)
 }
 
 func (f *fetcher) append(ctx context.Context, c *copier, a mirror.Append) error {

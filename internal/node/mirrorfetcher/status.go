@@ -69,6 +69,7 @@ func (m *Manager) describe(mirror string, isSettled func(*partition.Partition) b
 			HighWatermark: p.HighWatermark(),
 			LogEnd:        log.End(),
 			CopiedEnd:     p.CopiedEnd(),
+			IntactEnd:     p.IntactEnd(),
 			SourceEnd:     -1,
 			Skipped:       state.Partitions[p.Name.Partition].Skipped,
 			Stopped:       state.StopReason(p.Name.Partition),

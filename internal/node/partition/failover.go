@@ -3,6 +3,7 @@ package partition
 import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/replica"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -44,14 +45,29 @@ func (p *Partition) suspendForFailoverLocked(l Leadership) (notifications, bool)
 // CopiedEnd returns the end of the records that the mirror has copied into the log. It differs from the
 // log end offset once a consistent failover has appended abort markers.
 func (p *Partition) CopiedEnd() moldau.Offset {
+	s, _ := p.snapshot()
+	return p.epochEnd(s.FailoverEpoch - 1)
+}
+
+// IntactEnd returns the end of the records that were copied up to the leader epoch in which the mirror has
+// committed its snapshot. It is below the snapshot's end if the log has lost records, even if it has them again.
+func (p *Partition) IntactEnd() moldau.Offset {
+	s, ok := p.snapshot()
+	if !ok {
+		return p.epochEnd(ident.NoEpoch)
+	}
+	return p.epochEnd(s.Epoch)
+}
+
+// epochEnd returns where the records up to a leader epoch end. That is the log end offset for NoEpoch, and -1
+// if the partition has no log.
+func (p *Partition) epochEnd(epoch ident.LeaderEpoch) moldau.Offset {
 	log := p.Log()
 	if log == nil {
 		return -1
 	}
-	if s, _ := p.snapshot(); s.FailoverEpoch > 0 {
-		if _, end := log.EpochEnd(s.FailoverEpoch - 1); end >= 0 {
-			return end
-		}
+	if _, end := log.EpochEnd(epoch); end >= 0 {
+		return end
 	}
 	return log.End()
 }

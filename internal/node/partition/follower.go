@@ -169,7 +169,7 @@ func (p *Partition) Lag() int64 {
 // isDiskFull reports whether a follower must not append. Like a producer, it leaves the reserve of
 // a full disk to the internal topics. It uses the reserve to finish the promotion of a mirrored topic.
 func (p *Partition) isDiskFull() bool {
-	return p.LogDir().Space().Level == SpaceFull && !ident.IsInternalTopic(p.Name.Topic) && !p.isPromoting()
+	return p.LogDir().Space().Level == SpaceFull && !ident.MayUseDiskReserve(p.Name.Topic) && !p.isPromoting()
 }
 
 // appendReplicatedLocked appends batches from the leader.

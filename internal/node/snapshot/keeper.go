@@ -95,19 +95,29 @@ func (k *Keeper) commitNext(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := k.awaitCopy(ctx, candidate); err != nil {
+	if err := k.awaitCopy(ctx, m, candidate); err != nil {
+		return err
+	}
+	if err := k.confirm(ctx, m, candidate); err != nil {
 		return err
 	}
 	ctx, cancel := env.WithTimeout(ctx, k.opt.Env.Clock, callTimeout)
 	defer cancel()
+	return k.opt.Change(ctx, candidate.Change)
+}
+
+// errUnconfirmed means that the source has not said whether a snapshot is still valid.
+var errUnconfirmed = errors.New("the source has not confirmed the snapshot")
+
+// confirm returns nil if the source's partitions still have the leaders of the snapshot.
+func (k *Keeper) confirm(ctx context.Context, m *schema.Mirror, c *failover.Candidate) error {
+	ctx, cancel := env.WithTimeout(ctx, k.opt.Env.Clock, callTimeout)
+	defer cancel()
 	resp, err := call(ctx, k.opt.Source, request{Op: opEpochs, Topics: m.Topics})
 	if err != nil {
-		return fmt.Errorf("confirm the snapshot: %w", err)
+		return fmt.Errorf("%w: %w", errUnconfirmed, err)
 	}
-	if err := candidate.Confirm(resp.Epochs); err != nil {
-		return err
-	}
-	return k.opt.Change(ctx, candidate.Change)
+	return c.Confirm(resp.Epochs)
 }
 
 func isCopying(im *metadata.Image, mirror string) bool {
@@ -144,7 +154,8 @@ func (k *Keeper) requestSnapshot(
 }
 
 // awaitCopy waits as long as the mirror is behind. A newer snapshot would only be further away.
-func (k *Keeper) awaitCopy(ctx context.Context, c *failover.Candidate) error {
+func (k *Keeper) awaitCopy(ctx context.Context, m *schema.Mirror, c *failover.Candidate) error {
+	confirmedAt := k.opt.Env.Clock.Now()
 	for delay := delayMin; ; delay = min(2*delay, pollDelayMax) {
 		if err := env.Sleep(ctx, k.opt.Env.Clock, delay); err != nil {
 			return err
@@ -157,6 +168,13 @@ func (k *Keeper) awaitCopy(ctx context.Context, c *failover.Candidate) error {
 		}
 		if delay == pollDelayMax {
 			k.problem.Store(&err)
+		}
+		// A source that has lost records of the snapshot may never reach its end again.
+		if now := k.opt.Env.Clock.Now(); now.Sub(confirmedAt) >= interval {
+			confirmedAt = now
+			if err := k.confirm(ctx, m, c); err != nil && !errors.Is(err, errUnconfirmed) {
+				return err
+			}
 		}
 	}
 }

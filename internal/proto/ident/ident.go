@@ -140,6 +140,13 @@ const (
 	MetadataTopic    = "__cluster_metadata"
 )
 
+// MirrorStateTopic holds the state of the mirrors' tasks, which write it as clients of their own cluster.
+const MirrorStateTopic = "__moldau_mirrors"
+
+// MayUseDiskReserve reports whether a topic is still written when its disk is full. The failover of a mirror
+// needs its state topic, and is the only way to free the space of mirrored topics without their source.
+func MayUseDiskReserve(topic string) bool { return IsInternalTopic(topic) || topic == MirrorStateTopic }
+
 // IsInternalTopic reports whether name is one of the topics that only coordinators write.
 func IsInternalTopic(name string) bool {
 	return name == OffsetsTopic || name == TransactionTopic || name == ShareTopic || name == MetadataTopic

@@ -51,7 +51,8 @@ const (
 	// ResumeMirrorTopics clears the stop reasons of Topics. A cause that persists stops them again.
 	ResumeMirrorTopics MirrorOp = "resume"
 	// CommitMirrorSnapshot replaces the snapshot from SnapshotMs, or none if that is 0, with Snapshot and
-	// TopicSnapshots. Topics no longer exist in the source. Unlike the others, it fails if it is repeated.
+	// TopicSnapshots. The source no longer has the originals of DeletedTopics. Unlike the other operations, it
+	// fails if it is repeated.
 	CommitMirrorSnapshot MirrorOp = "commit-snapshot"
 	// FailOverToSnapshot starts a consistent failover of all topics to the snapshot from SnapshotMs.
 	FailOverToSnapshot MirrorOp = "fail-over-to-snapshot"
@@ -72,8 +73,9 @@ type MirrorChange struct {
 	SourceTopicID ident.TopicID     `json:"sourceTopicId,omitzero"`
 	Partitions    int32             `json:"partitions,omitempty"`
 	Configs       map[string]string `json:"configs,omitempty"`
-	// ReplicationFactor is that of a new topic, or 0 for default.replication.factor.
-	ReplicationFactor int16 `json:"replicationFactor,omitempty"`
+	// SourceReplicas is the replication factor in the source. A new topic gets as many replicas if there are
+	// enough brokers, and at least default.replication.factor.
+	SourceReplicas int `json:"sourceReplicas,omitempty"`
 
 	Topics   []string            `json:"topics,omitempty"`
 	State    records.MirrorState `json:"state,omitempty"`
@@ -92,6 +94,7 @@ type MirrorChange struct {
 	SnapshotMs     int64                   `json:"snapshotMs,omitempty"` // identifies a snapshot by its TakenMs
 	Snapshot       *records.MirrorSnapshot `json:"snapshot,omitempty"`
 	TopicSnapshots []records.TopicSnapshot `json:"topicSnapshots,omitempty"`
+	DeletedTopics  []ident.TopicID         `json:"deletedTopics,omitempty"`
 }
 
 // MirrorCheckpoint says that a copy of a partition up to End needed no tombstone from the source at AtMs.
@@ -158,6 +161,9 @@ type MirrorPartitionStatus struct {
 	LogEnd        moldau.Offset `json:"logEndOffset"`
 	// CopiedEnd is LogEnd without the abort markers of a consistent failover.
 	CopiedEnd moldau.Offset `json:"copiedEndOffset"`
+	// IntactEnd is the end of the records that the log has had ever since the mirror committed its snapshot.
+	// Later ones were copied in a later leader epoch. It is LogEnd if there is no snapshot.
+	IntactEnd moldau.Offset `json:"intactEndOffset"`
 	// Settled reports that all records of the log are committed, and no transaction is open.
 	Settled bool `json:"settled"`
 

@@ -1,0 +1,50 @@
+package mirrortask
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/offsetmeta"
+)
+
+// Translator replaces the source's topic IDs in the metadata of committed offsets with those of the copies.
+// The programs that store them there would otherwise take each copy for a recreated topic (ADR 0079).
+type Translator struct {
+	checkpoints offsetmeta.Translation
+	byText      map[string]ident.TopicID
+}
+
+// NewTranslator returns the Translator for the topics of all mirrors, because an application's topics may be
+// spread over several.
+func NewTranslator(im *metadata.Image) Translator {
+	copies := map[ident.TopicID]ident.TopicID{}
+	byText := map[string]ident.TopicID{}
+	for t := range im.Topics() {
+		if t.Mirror != nil && !t.Mirror.SourceTopicID.IsZero() {
+			copies[t.Mirror.SourceTopicID] = t.ID
+			byText[t.Mirror.SourceTopicID.String()] = t.ID
+		}
+	}
+	return Translator{checkpoints: offsetmeta.NewTranslation(copies), byText: byText}
+}
+
+// Metadata translates the checkpoint of a streams application, and the position of `moldau queue redrive`,
+// which is a topic ID and a leader epoch. It returns any other metadata unchanged.
+func (t Translator) Metadata(text string) string {
+	sourceID, _, hasEpoch := strings.Cut(text, "/")
+	if id, ok := t.byText[sourceID]; ok && hasEpoch {
+		return fmt.Sprintf("%s/%d", id, ident.NoEpoch) // the source's leader epochs mean nothing here
+	}
+	return t.checkpoints.Apply(text)
+}
+
+// Positions returns a copy of positions with translated metadata.
+func (t Translator) Positions(positions Positions) Positions {
+	translated := make(Positions, len(positions))
+	for tp, p := range positions { // order does not matter: the result is a map
+		translated[tp] = Position{Offset: p.Offset, Metadata: t.Metadata(p.Metadata)}
+	}
+	return translated
+}

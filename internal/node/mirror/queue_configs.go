@@ -1,0 +1,97 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/mirrortask"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// readQueueConfigs adds the configs that are set on each queue. Without them its copy would have no
+// dead-letter topic, and would drop the records that fail.
+func (r *groupReader) readQueueConfigs(ctx context.Context) {
+	for _, name := range slices.Sorted(maps.Keys(r.groups)) {
+		queue := r.groups[name]
+		if !queue.IsQueue {
+			continue
+		}
+		var err error
+		if queue.Configs, err = r.describeConfigs(ctx, name); err != nil {
+			r.fail(name, fmt.Errorf("the configs of a queue need DESCRIBE_CONFIGS on the group: %w", err))
+			continue
+		}
+		r.groups[name] = queue
+	}
+}
+
+func (r *groupReader) describeConfigs(ctx context.Context, group string) (map[string]string, error) {
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	req.Resources = []kmsg.DescribeConfigsRequestResource{
+		{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: group},
+	}
+	resp, err := req.RequestWith(ctx, r.client)
+	if err != nil {
+		return nil, err
+	}
+	if len(resp.Resources) != 1 {
+		return nil, errors.New("the response does not describe the group")
+	}
+	configs := map[string]string{}
+	for _, c := range resp.Resources[0].Configs {
+		if c.Source == kmsg.ConfigSourceGroupConfig && c.Value != nil {
+			configs[c.Name] = *c.Value
+		}
+	}
+	return configs, kerr.ErrorForCode(resp.Resources[0].ErrorCode)
+}
+
+// copyQueueConfigs gives the queues among groups the configs that they have in the source.
+func (t *task) copyQueueConfigs(ctx context.Context, groups map[string]mirrortask.Group) error {
+	mirrored := namesOf(t.topicsIn(schema.Mirroring))
+	var errs []error
+	for _, name := range slices.Sorted(maps.Keys(groups)) {
+		local := t.opt.Image().Config(metadata.Resource{Type: schema.GroupResource, Name: name})
+		changes := mirrortask.QueueConfigChanges(groups[name], local, mirrored)
+		if err := t.alterGroupConfigs(ctx, name, changes); err != nil {
+			errs = append(errs, fmt.Errorf("cannot copy the configs of the queue %q: %w", name, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// alterGroupConfigs sets the configs of a local group. A nil value deletes one.
+func (t *task) alterGroupConfigs(ctx context.Context, name string, changes map[string]*string) error {
+	if len(changes) == 0 {
+		return nil
+	}
+	resource := kmsg.IncrementalAlterConfigsRequestResource{
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig,
+		ResourceName: name,
+	}
+	for key, value := range changes {
+		change := kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: key, Value: value}
+		if value == nil {
+			change.Op = kmsg.IncrementalAlterConfigOpDelete
+		}
+		resource.Configs = append(resource.Configs, change)
+	}
+	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
+	req.Resources = append(req.Resources, resource)
+	resp, err := req.RequestWith(ctx, t.local)
+	if err != nil {
+		return err
+	}
+	result := resp.Resources[0]
+	if result.ErrorCode != 0 && result.ErrorMessage != nil {
+		return errors.New(*result.ErrorMessage)
+	}
+	return kerr.ErrorForCode(result.ErrorCode)
+}
