@@ -156,6 +156,7 @@ bench: ## benchmark Moldau against Apache Kafka and the hardware limit
 	$(GO) run ./bench groups $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench queues $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench mirror $(filter -quick,$(BENCHFLAGS))
+	$(GO) run ./bench postgres $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench cold $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench cluster $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench tier $(filter -quick,$(BENCHFLAGS))

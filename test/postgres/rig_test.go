@@ -131,6 +131,22 @@ func (r *rig) exec(sql string) {
 	r.query(sql)
 }
 
+// connect returns a function that runs statements on one connection, so that a transaction can stay open.
+func (r *rig) connect() (exec func(sql string)) {
+	r.t.Helper()
+	conn, err := pgconn.Connect(r.t.Context(), r.server.URL(r.name))
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	r.t.Cleanup(func() { conn.Close(context.Background()) })
+	return func(sql string) {
+		r.t.Helper()
+		if err := conn.Exec(r.t.Context(), sql).Close(); err != nil {
+			r.t.Fatalf("%s: %v", sql, err)
+		}
+	}
+}
+
 // await waits until a query returns want. It fails at once if the last connector has exited.
 func (r *rig) await(sql, want string) {
 	r.t.Helper()

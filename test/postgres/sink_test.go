@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os/exec"
 	"regexp"
 	"strings"
 	"syscall"
@@ -158,7 +159,13 @@ func TestSinkUpsertsAndDeletes(t *testing.T) {
 }
 
 func TestSinkAppendsOnlyCommittedRecords(t *testing.T) {
-	r := newSinkRig(t, appendTable)
+	t.Parallel()
+	testCommittedRecords(newRig(t))
+}
+
+func testCommittedRecords(base *rig) {
+	t := base.t
+	r := newSinkRigOn(base, appendTable)
 	sink := r.startSink("--metrics-address", "127.0.0.1:0")
 	producer := r.newProducer(kgo.TransactionalID(r.name))
 	for _, commit := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort, kgo.TryCommit, kgo.TryAbort} {
@@ -200,8 +207,12 @@ func TestSinkAppendsOnlyCommittedRecords(t *testing.T) {
 // A bad record that blocks a sink for good: confluentinc/kafka-connect-jdbc#920.
 func TestSinkBadRecords(t *testing.T) {
 	r := newSinkRig(t, `CREATE TABLE known (id int PRIMARY KEY);
+		CREATE DOMAIN tenths AS numeric(4,1); CREATE DOMAIN list AS real[]; CREATE TYPE span AS RANGE (subtype = tenths);
+		CREATE TYPE part AS (gone int, s varchar(3), n tenths); ALTER TYPE part DROP ATTRIBUTE gone;
+		CREATE TYPE whole AS (s text, parts part[], days daterange);
 		CREATE TABLE t (id int PRIMARY KEY, v varchar(3), n numeric(4,1), ns numeric(4,1)[], f real, d float8,
 			day date, at timestamp, exact timestamptz(0), clock time, m money, c "char", b bytea, q tsquery,
+			part part, whole whole, span span, times tstzmultirange, lists list[],
 			known int REFERENCES known DEFERRABLE INITIALLY DEFERRED, g int GENERATED ALWAYS AS (id) STORED);
 		CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
 		CREATE TRIGGER i BEFORE INSERT ON t FOR EACH ROW WHEN (NEW.v = 'no') EXECUTE FUNCTION f();
@@ -234,8 +245,18 @@ func TestSinkBadRecords(t *testing.T) {
 		{`1=>{"clock":"03:04:05+02"}`, "round or cut"},
 		{`1=>{"m":1.005}`, "round or cut"},
 		{`1=>{"c":"ab"}`, "round or cut"},
+		{`1=>{"part":"(a,1.25)"}`, "round or cut"},
+		{`1=>{"part":"(\"abc \",1)"}`, "round or cut"},
+		{`1=>{"part":" (\",\"\"\"\\,,1.\"2\"5) "}`, "round or cut"},
+		{`1=>{"part":"(a,1"}`, "malformed"},
+		{`1=>{"whole":"(,\"{NULL,\"\"(a,1.25)\"\"}\",)"}`, "round or cut"},
+		{`1=>{"whole":"(\")\",,\"[2026-01-02 03:04,)\")"}`, "round or cut"},
+		{`1=>{"span":"[1,1.25)"}`, "round or cut"},
+		{`1=>{"times":"{empty,(,2025-01-01],[\"2026-01-02 03:04:05.1234567Z\",)}"}`, "round or cut"},
+		{`1=>{"lists":["{1}","{16777217}"]}`, "round or cut"},
 	}
-	r.produce(`0=>{"n":1.50,"f":0.1,"d":0.10000000000000001,"day":"2026-01-02T00:00:00Z","at":"2026-01-02T03:04:05Z"}`)
+	r.produce(`0=>{"n":1.50,"f":0.1,"d":0.10000000000000001,"day":"2026-01-02T00:00:00Z","at":"2026-01-02T03:04:05Z",
+		"part":"(\"\"\"\"\" \",1.50)","whole":"(1.25,\"{\"\"(,)\"\"}\",empty)","span":"(,1.5]","times":"{}","lists":["{1}"]}`)
 	sink := r.startSink()
 	r.await("SELECT id FROM t", "0")
 	r.produce(bad[0].record)
@@ -291,7 +312,8 @@ func TestSinkReadsSchemas(t *testing.T) {
 
 // Change events that became rows of nulls: StarRocks/starrocks-connector-for-kafka#17.
 func TestSinkReadsDebeziumEvents(t *testing.T) {
-	r := newSinkRig(t, "CREATE TABLE t (id int PRIMARY KEY, d date, a timestamp, b timestamp(3), c time, v text)")
+	r := newSinkRig(t, `CREATE TABLE t (id int PRIMARY KEY, d date, a timestamp, b timestamp(3), c time, v text,
+		z timestamptz[])`)
 	r.produce(
 		`{"before":null,"after":{"id":1,"d":-719163,"a":1767225600000001,"b":1767225600001,"c":3600000001},"op":"r"}`,
 		`{"schema":{},"payload":{"after":{"id":2},"op":"c"}}`,
@@ -302,11 +324,15 @@ func TestSinkReadsDebeziumEvents(t *testing.T) {
 		`{"after":{"id":1,"v":"__debezium_unavailable_value"},"op":"u"}`,
 		`{"after":{"id":1,"a":1767225600001},"op":"u"}`,
 		`{"op":"t"}`,
+		`{"after":{"id":4,"d":2146033979,"a":9223372036854775807,"b":-9223372036832400000},"op":"c"}`,
+		`{"after":{"id":5,"z":["+12026-01-01T00:00:00Z","-0043-03-15T12:00:00Z","-infinity"]},"op":"c"}`,
 	)
 	r.startSink().awaitStop("--envelope debezium")
 	r.startSink("--envelope", "debezium", "--dead-letters")
 	r.await("SELECT record_offset FROM moldau_dead_letters ORDER BY 1", "6\n7\n8")
-	r.await(allRows, "1|0001-12-31 BC|2026-01-01 00:00:00.000001|2026-01-01 00:00:00.001|01:00:00.000001|NULL")
+	r.await(allRows, `1|0001-12-31 BC|2026-01-01 00:00:00.000001|2026-01-01 00:00:00.001|01:00:00.000001|NULL|NULL
+4|infinity|infinity|-infinity|NULL|NULL|NULL
+5|NULL|NULL|NULL|NULL|NULL|{"12026-01-01 00:00:00+00","0044-03-15 12:00:00+00 BC",-infinity}`)
 }
 
 func TestSinkCheckPrintsFixes(t *testing.T) {
@@ -330,6 +356,11 @@ func TestSinkCheckPrintsFixes(t *testing.T) {
 // Each case damages what the sink relies on while it runs. It must stop, and the SQL of --check must
 // make it continue.
 func TestSinkStopsAfterDamage(t *testing.T) {
+	t.Parallel()
+	testSinkDamage(t, subject.Address(t))
+}
+
+func testSinkDamage(t *testing.T, bootstrap string) {
 	sql := func(statement string) func(*sinkRig) { return func(r *sinkRig) { r.exec(statement) } }
 	for name, c := range map[string]struct {
 		damage  func(*sinkRig)
@@ -341,6 +372,8 @@ func TestSinkStopsAfterDamage(t *testing.T) {
 		"table truncated":   {sql("TRUNCATE t"), "was truncated or replaced", "1,9"},
 		"table replaced":    {sql("DROP TABLE t; " + appendTable), "was truncated or replaced", "1,9"},
 		"table unlogged":    {sql("ALTER TABLE t SET UNLOGGED"), "unlogged", "1,9"},
+		"table refilled":    {sql("TRUNCATE t; INSERT INTO t VALUES (5)"), "was truncated, replaced", "5,9"},
+		"column replaced":   {sql("ALTER TABLE t DROP v, ADD v text"), `"v" of public.t was replaced`, "1,9"},
 		"log too short":     {sql("UPDATE moldau_offsets SET next_offset = 5"), "was truncated to offset 1", "1,9"},
 		"partitions added": {func(r *sinkRig) {
 			_, err := r.admin.UpdatePartitions(r.t.Context(), 2, r.name)
@@ -363,18 +396,114 @@ func TestSinkStopsAfterDamage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			const ids = "SELECT string_agg(id::text, ',' ORDER BY id) FROM t"
-			r := newSinkRig(t, appendTable)
+			t.Parallel()
+			r := newSinkRigOn(newRigOn(t, bootstrap, sharedServer(t)), appendTable)
 			r.produce(`{"id":1}`)
 			sink := r.startSink()
 			r.await(ids, "1")
 			c.damage(r)
 			sink.awaitStop(c.problem)
 			r.fix(c.problem)
+			if c.problem == "unlogged" { // a crash may have emptied it meanwhile
+				r.fix("rewritten by ALTER TABLE")
+			}
 			r.produce(`{"id":9}`)
 			r.startSink()
 			r.await(ids, c.want)
 		})
 	}
+}
+
+// The statements run one by one, each followed by a start of the sink. Only the last one loses values.
+func TestSinkNoticesLostValues(t *testing.T) {
+	const partitioned = `CREATE TABLE t (id int PRIMARY KEY, v text) PARTITION BY LIST (id);
+		CREATE TABLE t1 (v text, id int NOT NULL); ALTER TABLE t ATTACH PARTITION t1 FOR VALUES IN (1, 5)`
+	const lostRows = "was truncated, replaced"
+	for name, c := range map[string]struct {
+		schema     string
+		statements []string
+		problem    string
+	}{
+		"same key again": {
+			schema:     keyedTable,
+			statements: []string{"CLUSTER t USING t_pkey", "TRUNCATE t; INSERT INTO t VALUES (1); CLUSTER t"},
+			problem:    lostRows,
+		},
+		"partitions": {
+			schema: partitioned,
+			statements: []string{
+				"CREATE TABLE t2 PARTITION OF t DEFAULT; CLUSTER t1 USING t1_pkey",
+				"TRUNCATE t; INSERT INTO t VALUES (5)",
+			},
+			problem: lostRows,
+		},
+		"tables swapped": {
+			schema:     keyedTable,
+			statements: []string{"ALTER TABLE t RENAME TO old; CREATE TABLE t AS SELECT 5 AS id"},
+			problem:    lostRows,
+		},
+		"column added later": {
+			schema:     keyedTable,
+			statements: []string{"ALTER TABLE t RENAME v TO w", "ALTER TABLE t ADD v text"},
+			problem:    `"v" of public.t was replaced`,
+		},
+		"field of a composite type": {
+			schema:     "CREATE TYPE pair AS (a int, b int); CREATE TABLE t (id int, v pair[])",
+			statements: []string{"ALTER TYPE pair DROP ATTRIBUTE b, ADD ATTRIBUTE b int"},
+			problem:    `"v"."b" of public.t was replaced`,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newSinkRig(t, c.schema)
+			r.produce(`{"id":1}`)
+			for _, sql := range c.statements {
+				sink := r.startSink()
+				r.await("SELECT id FROM t", "1")
+				sink.awaitOutput("writing a topic")
+				sink.stop()
+				r.exec(sql)
+			}
+			r.startSink().awaitStop(c.problem, "witness = DEFAULT", "TRUNCATE public.t")
+		})
+	}
+}
+
+// A dump has neither the files, the transactions nor the dropped columns of the original.
+func TestSinkContinuesInARestoredDump(t *testing.T) {
+	r := newSinkRig(t, "CREATE TABLE t (gone int, id int); ALTER TABLE t DROP gone")
+	r.produce(`{"id":1}`)
+	sink := r.startSink()
+	r.await(allRows, "1")
+	sink.stop()
+	const restore = `dump=$("$1" --clean "$3") && printf '%s' "$dump" | "$2" -v ON_ERROR_STOP=1 "$3"`
+	command := exec.Command("sh", "-c", restore, "sh", r.server.Program("pg_dump"), r.server.Program("psql"),
+		r.server.URL(r.name))
+	if output, err := command.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, output)
+	}
+	r.produce(`{"id":2}`)
+	r.startSink()
+	r.await(allRows, "1\n2")
+}
+
+func TestSinkRejectsAmbiguousKeys(t *testing.T) {
+	r := newSinkRig(t, `CREATE EXTENSION citext; CREATE DOMAIN amount AS numeric; CREATE TYPE pair AS (n int, i interval);
+		CREATE TABLE t (a citext, b numeric, c amount, d numeric[], e pair, f numrange, g jsonb, h float8,
+			exact numeric(5,2), plain text, days daterange, other numeric,
+			PRIMARY KEY (a, b, c, d, e, f, g, h, exact, plain, days))`)
+	check := func() (columns string) {
+		output, _ := r.run("sink", r.name, "--topics", r.name+"=t", "--dsn-file", r.dsnFile, "--check")
+		for _, match := range regexp.MustCompile(`key column (\w+) .* different texts`).FindAllStringSubmatch(output, -1) {
+			columns += match[1]
+		}
+		return columns
+	}
+	if got := check(); got != "" {
+		t.Errorf("with one partition, the columns %s are rejected", got)
+	}
+	_, err := r.admin.UpdatePartitions(t.Context(), 2, r.name)
+	r.noError(err)
+	patiently.Until(t, "the columns a to h are rejected", func() bool { return check() == "abcdefgh" })
 }
 
 // The stored offset is inside the log, but the record before it was written by another leader.
@@ -424,7 +553,12 @@ func TestSinkFollowsRestoredAndAlteredTables(t *testing.T) {
 
 // The first copy freezes inside a transaction that has locked the offsets.
 func TestSinkFrozenCopy(t *testing.T) {
-	r := newSinkRig(t, appendTable+`; CREATE TABLE gate (); CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS
+	t.Parallel()
+	testFrozenSink(newRig(t))
+}
+
+func testFrozenSink(base *rig) {
+	r := newSinkRigOn(base, appendTable+`; CREATE TABLE gate (); CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS
 		'BEGIN WHILE NOT EXISTS (SELECT FROM gate) LOOP PERFORM pg_sleep(0.05); END LOOP; RETURN NEW; END';
 		CREATE TRIGGER f BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION f()`)
 	first := r.startSink()

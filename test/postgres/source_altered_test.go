@@ -18,6 +18,11 @@ const (
 	ordinary    = "CREATE TABLE @ (id int PRIMARY KEY, n int);"
 	partitioned = `CREATE TABLE @ (id int PRIMARY KEY, n int) PARTITION BY RANGE (id);
 		CREATE TABLE @_1 PARTITION OF @ FOR VALUES FROM (0) TO (10);`
+	// The column has an array of a domain over a table's row type, which has a composite type with a range.
+	nested = `CREATE TYPE @_e AS ENUM ('x'); CREATE TYPE @_range AS RANGE (subtype = @_e);
+		CREATE TYPE @_c AS (a int, r @_range); CREATE TABLE @_row (c @_c); CREATE DOMAIN @_d AS @_row;
+		CREATE TABLE @ (id int PRIMARY KEY, n int, v @_d[]); ALTER TABLE @ REPLICA IDENTITY FULL;`
+	like   = "CREATE TABLE @_2 (LIKE @);"
 	attach = "ALTER TABLE @ ATTACH PARTITION @_2 FOR VALUES FROM (10) TO (20)"
 	create = "CREATE TABLE @_2 PARTITION OF @ FOR VALUES FROM (10) TO (20)"
 )
@@ -61,6 +66,32 @@ var alterations = []alteration{
 		statements: "ALTER TYPE @_e RENAME VALUE 'x' TO 'y'",
 		cause:      "value x of the column e was renamed",
 	},
+	{
+		setup:      "CREATE TYPE @_e AS ENUM ('x'); CREATE TABLE @ (id int PRIMARY KEY, n int, e @_e DEFAULT 'x');",
+		statements: "ALTER TYPE @_e RENAME VALUE 'x' TO 'y';UPDATE @ SET n = 2;ALTER TYPE @_e RENAME VALUE 'y' TO 'x'",
+		cause:      "value x of the column e was renamed",
+	},
+	{nested, "ALTER TYPE @_c RENAME ATTRIBUTE a TO z; ALTER TYPE @_e ADD VALUE 'y'", ""},
+	{nested, "ALTER TYPE @_c ADD ATTRIBUTE b int", "composite type in the column v"},
+	{nested, "ALTER TYPE @_c DROP ATTRIBUTE a, ADD ATTRIBUTE a int", "composite type in the column v"},
+	{nested, "ALTER TYPE @_c ADD ATTRIBUTE b int;ALTER TYPE @_c DROP ATTRIBUTE b", "composite type in the column v"},
+	{nested, "ALTER TABLE @_row ADD b int", "composite type in the column v"},
+	{nested, "ALTER TYPE @_e RENAME VALUE 'x' TO 'y'", "value x of the column v was renamed"},
+	{partitioned, create + ";SAVEPOINT s;INSERT INTO @ VALUES (11, 1);INSERT INTO @_2 VALUES (12, 1)", ""},
+	{partitioned, like + "SAVEPOINT s;INSERT INTO @_2 VALUES (11, 1);RELEASE s;" + attach, "was attached"},
+	{
+		setup: partitioned,
+		statements: like + "SAVEPOINT s;INSERT INTO @_2 VALUES (11, 1);RELEASE s;" + attach +
+			";SAVEPOINT s;DELETE FROM @_2;ROLLBACK TO s",
+		cause: "was attached",
+	},
+	{partitioned, like + "INSERT INTO @_2 VALUES (11, 1); ALTER TABLE @_2 OWNER TO pg_monitor;" + attach, "was attached"},
+	{
+		setup: partitioned,
+		statements: "CREATE TABLE @_2 (LIKE @) PARTITION BY LIST (id);CREATE TABLE @_3 PARTITION OF @_2 DEFAULT; " +
+			"INSERT INTO @_2 VALUES (11, 1); " + attach,
+		cause: "was attached",
+	},
 	{partitioned, create + "; INSERT INTO @ VALUES (11, 1); UPDATE @ SET id = 12 WHERE id = 1", ""},
 	{partitioned, "CREATE TABLE @_2 (n int, id int NOT NULL);" + attach + "; INSERT INTO @ VALUES (11, 2)", ""},
 	{partitioned, "TRUNCATE @; INSERT INTO @ VALUES (2, 2)", ""},
@@ -100,6 +131,9 @@ func TestSourceFollowsOrStopsAlteredTables(t *testing.T) {
 			for i, a := range alterations {
 				// Statements that are separated by only a semicolon share a transaction.
 				for sql := range strings.SplitSeq(a.statements, "; ") {
+					if strings.Contains(sql, "SAVEPOINT") {
+						sql = "BEGIN;" + sql + ";COMMIT"
+					}
 					r.exec(strings.NewReplacer("@", tables[i], "$", r.slot()).Replace(sql))
 				}
 			}

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -27,7 +28,13 @@ func TestSourceEqualsDebezium(t *testing.T) {
 		INSERT INTO a (id) VALUES (%[1]d + 1);
 		INSERT INTO a (id, date, ts, tz, span, free) VALUES
 			(%[1]d + 2, '1901-01-01', '1969-12-31 23:59:59.5', '2026-01-01Z', '0', 1.500),
-			(%[1]d + 3, NULL, 'infinity', '-infinity', '-1 day -1.5 seconds', -0.001)`
+			(%[1]d + 3, NULL, 'infinity', '-infinity', '-1 day -1.5 seconds', -0.001);
+		INSERT INTO a (id, date, ts, ts3, tz, free, f4, f8, time, timez, span) VALUES
+			(%[1]d + 4, 'infinity', '-infinity', 'infinity', 'infinity', 'Infinity', 'NaN', 'Infinity', '24:00',
+				'00:00-03', '-1 year 25 hours'),
+			(%[1]d + 5, '-infinity', '0044-03-15 12:00 BC', '-infinity', '0044-03-15 12:00Z BC', '-Infinity', 1e20, 3,
+				'00:00', '23:59:59.999999Z', '0.000001 seconds'),
+			(%[1]d + 6, '0044-03-15 BC', '12026-01-01', '1500-01-01', '12026-01-01Z', 1e30, 0, 1e300, NULL, NULL, NULL)`
 	r := withSource(newRig(t), `CREATE TYPE mood AS ENUM ('x');
 		CREATE TABLE a (id int PRIMARY KEY, ok bool, small int2, big int8, f4 float4, f8 float8, fixed numeric(10, 2),
 			free numeric, body text, padded char(3), bytes bytea, date date, time time, time3 time(3), timez timetz,
@@ -49,11 +56,11 @@ func TestSourceEqualsDebezium(t *testing.T) {
 		})
 		return events
 	}
-	await(r.name+"_debezium", 4)
+	await(r.name+"_debezium", 7)
 	r.exec(fmt.Sprintf(rows, 20))
 	r.exec(`UPDATE a SET body = (SELECT string_agg(md5(i::text), '') FROM generate_series(1, 500) i) WHERE id = 20;
 		UPDATE a SET ok = false WHERE id = 20; UPDATE a SET id = 30 WHERE id = 10; DELETE FROM a WHERE id = 22`)
-	const records = 4 + 4 + 2 + 3 + 2
+	const records = 7 + 7 + 2 + 3 + 2
 	got, want := await(r.name, records), await(r.name+"_debezium", records)
 	for i := range want {
 		if len(got[i]) != len(want[i]) {
@@ -84,7 +91,11 @@ func flatten(t *testing.T, record sourceRecord) map[string]any {
 	rows := map[string]map[string]json.RawMessage{"before.": envelope.Before, "after.": envelope.After}
 	for prefix, row := range rows {
 		for name, value := range row {
-			fields[prefix+name] = strings.Replace(string(value), "E-", "e-", 1) // Java's exponent
+			fields[prefix+name] = string(value)
+			number, err := strconv.ParseFloat(string(value), 64)
+			if err == nil && strings.ContainsAny(string(value), "eE") { // Java writes 1e+20 as 1.0E20
+				fields[prefix+name] = number
+			}
 		}
 	}
 	return fields

@@ -4,13 +4,15 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"regexp"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
-
-	"github.com/jackc/pgx/v5"
 
 	"github.com/moldau/moldau/internal/testkit/process"
 	"github.com/moldau/moldau/test/peers"
@@ -22,17 +24,6 @@ const plainTable = "CREATE TABLE a (id int PRIMARY KEY, n int); INSERT INTO a VA
 func TestSourceWritesEachKindOfChange(t *testing.T) {
 	t.Parallel()
 	testEachKindOfChange(newRig(t))
-}
-
-func TestSourceOnApacheKafka(t *testing.T) {
-	if !isLongRun() {
-		t.Skip("run make test-postgres")
-	}
-	t.Parallel()
-	kafka := peers.Start(t, t.TempDir())
-	testEachKindOfChange(newRigOn(t, kafka.Address, sharedServer(t)))
-	testAlteredTopics(newRigOn(t, kafka.Address, sharedServer(t)))
-	testFrozenCopy(newRigOn(t, kafka.Address, sharedServer(t)))
 }
 
 func testEachKindOfChange(base *rig) {
@@ -94,16 +85,7 @@ func TestSourceResumesWithinATransaction(t *testing.T) {
 	r := withSource(newRig(t), `CREATE TABLE a (id int PRIMARY KEY, body text); ALTER TABLE a REPLICA IDENTITY FULL;
 		CREATE TABLE b (id int PRIMARY KEY)`)
 	source := r.stream("a,b", "--partitions", "3")
-	conn, err := pgx.Connect(t.Context(), r.server.URL(r.name))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close(t.Context())
-	run := func(sql string) {
-		if _, err := conn.Exec(t.Context(), sql); err != nil {
-			t.Fatal(err)
-		}
-	}
+	run := r.connect()
 	run("BEGIN; INSERT INTO a VALUES (0)")
 	r.exec("INSERT INTO a VALUES (-1)")
 	run(`INSERT INTO b VALUES (1); TRUNCATE b; COPY a (id) FROM PROGRAM 'seq 1 100'; TRUNCATE b;
@@ -161,10 +143,10 @@ func TestSourceReleasesWALWhileIdle(t *testing.T) {
 	slot := fmt.Sprintf("FROM pg_replication_slots WHERE slot_name = '%s'", r.slot())
 	r.await(fmt.Sprintf("SELECT confirmed_flush_lsn >= '%s' %s", written, slot), "t")
 
-	url := regexp.MustCompile(`http://\S+/metrics`).FindString(source.output.String())
+	address := regexp.MustCompile(`http://\S+/metrics`).FindString(source.output.String())
 	want := regexp.MustCompile(`(?s)moldau_pg_retained_wal_bytes\{.*moldau_pg_source_records_total\{\S+ 1\n`)
 	patiently.Until(t, "the metrics are complete", func() bool {
-		response, err := http.Get(url)
+		response, err := http.Get(address)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -196,6 +178,57 @@ func testFrozenCopy(base *rig) {
 	r.exec("UPDATE a SET n = 4")
 	r.awaitRecords("a", `r {"id":1} {"id":1,"n":1}`, `u {"id":1} {"id":1,"n":2}`, `u {"id":1} {"id":1,"n":3}`,
 		`u {"id":1} {"id":1,"n":4}`)
+}
+
+// The first copy freezes after it has decided to create the slot, while it waits to publish the table.
+func TestSourceFrozenCopyLeavesTheSlotAlone(t *testing.T) {
+	t.Parallel()
+	r := withSource(newRig(t), plainTable)
+	blocker := r.connect()
+	blocker("BEGIN; LOCK a IN SHARE MODE")
+	frozen := r.launch("a")
+	const waiting = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'relation'"
+	r.await(waiting, "1")
+	frozen.Signal(syscall.SIGSTOP)
+	blocker("COMMIT")
+	r.stream("a")
+	frozen.Signal(syscall.SIGCONT)
+	frozen.awaitOutput("no longer the active copy")
+	if strings.Contains(frozen.output.String(), "creating the replication slot") {
+		t.Error("the frozen copy has replaced the slot")
+	}
+	r.exec("UPDATE a SET n = 2")
+	r.awaitRecords("a", `r {"id":1} {"id":1,"n":1}`, `u {"id":1} {"id":1,"n":2}`)
+}
+
+// A rewritten table looks empty to an older snapshot. The source registers its schemas between taking the
+// snapshot and reading the table, so a proxy of the registry can rewrite it at that moment.
+func TestSourceCopiesAgainAfterARewrite(t *testing.T) {
+	subject.SkipIfExternal(t)
+	t.Parallel()
+	broker, registry, _ := subject.StartWithHTTPAPIs(t)
+	r := withSource(newRigOn(t, broker.Address, sharedServer(t)), plainTable)
+	target, err := url.Parse(registry)
+	if err != nil {
+		t.Fatal(err)
+	}
+	rewrite := sync.OnceFunc(func() {
+		if _, err := querySQL(t.Context(), r.server.URL(r.name), "ALTER TABLE a ALTER n TYPE int USING 7"); err != nil {
+			t.Error(err)
+		}
+	})
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
+		if request.Method == http.MethodPost {
+			rewrite()
+		}
+		httputil.NewSingleHostReverseProxy(target).ServeHTTP(w, request)
+	}))
+	defer proxy.Close()
+	r.stream("a", "--format", "avro", "--registry", proxy.URL).awaitOutput("was rewritten after the snapshot")
+	got := r.moldau("consume", r.topic("a"), "--registry", registry, "--max", "1", "--decode", "-f", "%v")
+	if want := `{"id":1,"n":7}`; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
 }
 
 func TestSourceWritesAvro(t *testing.T) {

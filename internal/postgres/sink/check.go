@@ -165,13 +165,6 @@ FROM t, tree JOIN pg_constraint ON confrelid = tree.oid
 WHERE conparentid = 0 AND (confdeltype NOT IN ('a', 'r') AND key IS NOT NULL
   OR conrelid IN (SELECT to_regclass(other) FROM unnest($2::text[]) other))
 
-UNION ALL SELECT format('equal values of the key column %I of %s can have different texts, and so different partitions',
-    attname, name),
-  '-- Use a topic with one partition, or a key whose equal values have one text.'
-FROM t JOIN pg_attribute a ON attrelid = t.oid AND attnum = ANY (key) JOIN pg_type y ON y.oid = atttypid
-  LEFT JOIN pg_collation c ON c.oid = attcollation
-WHERE $3 > 1 AND (typname IN ('citext', 'interval') OR (typname = 'numeric' AND atttypmod < 0) OR NOT collisdeterministic)
-
 UNION ALL SELECT format('the index %s can reject valid rows of %s, because the %s partitions of the topic are applied in no order',
     indexrelid::regclass, name, $3::int),
   coalesce('ALTER TABLE ' || name || ' DROP CONSTRAINT ' || quote_ident(conname), 'DROP INDEX ' || indexrelid::regclass) || ';'
@@ -196,13 +189,28 @@ func (s *session) checkTable(ctx context.Context, f *feed) (postgres.Findings, e
 	for _, other := range s.feeds {
 		all = append(all, other.Table)
 	}
-	return s.queryProblems(ctx, tableProblems, f.table.name, all, len(f.topic.partitions))
+	findings, err := s.queryProblems(ctx, tableProblems, f.table.name, all, len(f.topic.partitions))
+	return append(findings, f.checkKey()...), err
+}
+
+// checkKey finds key columns that let the records of one row go to several partitions, which have no order.
+func (f *feed) checkKey() (findings postgres.Findings) {
+	for _, c := range f.table.columns {
+		if len(f.topic.partitions) > 1 && c.isKey() && c.hasAmbiguousText() {
+			findings = append(findings, postgres.Finding{
+				Problem: fmt.Sprintf("equal values of the key column %s of %s can have different texts, "+
+					"and so different partitions", c.Name, f.table.name),
+				Remedy: "Use a topic with one partition, or a key whose equal values have one text.",
+			})
+		}
+	}
+	return findings
 }
 
 // checkPositions compares the loaded positions with the log and the table.
 func (s *session) checkPositions(ctx context.Context, f *feed) (postgres.Findings, error) {
 	if len(f.positions) > 0 {
-		findings, err := s.checkNotTruncated(ctx, f)
+		_, findings, err := s.checkWitness(ctx, f)
 		return append(findings, s.checkLog(f)...), err
 	}
 	hasRows, err := s.hasRows(ctx, f.table)
@@ -222,27 +230,6 @@ func (s *session) checkPositions(ctx context.Context, f *feed) (postgres.Finding
 
 func (s *session) hasRows(ctx context.Context, t *table) (bool, error) {
 	return s.queryBool(ctx, "SELECT EXISTS (SELECT FROM "+t.name+")")
-}
-
-// checkNotTruncated finds a table that has other files than before and is empty. A table that was
-// rewritten or restored keeps its rows, and DELETE keeps the files.
-func (s *session) checkNotTruncated(ctx context.Context, f *feed) (postgres.Findings, error) {
-	hasOtherFiles := false
-	for _, p := range f.positions {
-		hasOtherFiles = hasOtherFiles || (p.next > 0 && p.tableFiles != "" && p.tableFiles != f.table.files)
-	}
-	if !hasOtherFiles {
-		return nil, nil
-	}
-	hasRows, err := s.hasRows(ctx, f.table)
-	if err != nil || hasRows {
-		return nil, err
-	}
-	return postgres.Findings{{
-		Problem: fmt.Sprintf("%s was truncated or replaced, and lacks the records below its offsets", f.table.name),
-		Remedy:  "That fills it again. To leave it empty: " + s.updatePositions(f, "table_files = ''") + ";",
-		SQL:     s.deletePositions(f),
-	}}, nil
 }
 
 // checkLog finds positions that do not belong to the log.

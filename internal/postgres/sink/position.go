@@ -2,9 +2,9 @@ package sink
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
-	"hash/fnv"
 	"maps"
 	"slices"
 	"strings"
@@ -22,7 +22,7 @@ const (
 	// offsetsColumns have defaults, so that an operator can insert a row.
 	offsetsColumns = `sink text, topic text, partition integer, next_offset bigint NOT NULL,
   leader_epoch integer NOT NULL DEFAULT -1, topic_id text NOT NULL DEFAULT '',
-  table_files text NOT NULL DEFAULT '', caught_up_at timestamptz NOT NULL DEFAULT now(),
+  witness jsonb NOT NULL DEFAULT '{}', caught_up_at timestamptz NOT NULL DEFAULT now(),
   PRIMARY KEY (sink, topic, partition)`
 
 	// caughtUpPrecision limits how often an idle sink writes to the database.
@@ -34,7 +34,6 @@ type position struct {
 	next        int64
 	leaderEpoch int32  // of the record before next, or -1
 	topicID     string // empty in a row that an operator has inserted
-	tableFiles  string // table.files when the row was written, or empty
 	// caughtUp is a time by which all committed records have been applied, or else that of the first start.
 	caughtUp time.Time
 }
@@ -48,15 +47,8 @@ func (s *session) ownTable(name string) string {
 // takeOver ends the database session of the previous copy, which may be frozen while it holds locks.
 // It then creates the sink's own tables.
 func (s *session) takeOver(ctx context.Context) error {
-	const terminate = `SELECT pg_terminate_backend(pid) FROM pg_locks
-		WHERE locktype = 'advisory' AND classid = $1 AND objid = $2 AND objsubid = 1
-		AND database = (SELECT oid FROM pg_database WHERE datname = current_database())`
-	key := lockKey(s.ownTable(s.runner.Name))
-	if _, err := s.conn.Exec(ctx, terminate, uint32(key>>32), uint32(key)); err != nil {
-		return fmt.Errorf("end the session of the previous copy: %w", err)
-	}
-	if _, err := s.conn.Exec(ctx, "SELECT pg_advisory_lock($1)", key); err != nil {
-		return fmt.Errorf("wait for the previous copy: %w", err)
+	if err := postgres.TakeLock(ctx, s.conn, s.ownTable(s.runner.Name)); err != nil {
+		return err
 	}
 	for _, own := range s.ownTables() {
 		// CREATE TABLE IF NOT EXISTS needs the right to create it even if it exists.
@@ -71,29 +63,28 @@ func (s *session) takeOver(ctx context.Context) error {
 	return nil
 }
 
-func lockKey(name string) int64 {
-	hash := fnv.New64a()
-	fmt.Fprint(hash, name)
-	return int64(hash.Sum64())
-}
-
 func (s *session) queryBool(ctx context.Context, sql string, args ...any) (result bool, err error) {
 	err = s.conn.QueryRow(ctx, sql, args...).Scan(&result)
 	return result, err
 }
 
-// loadPositions leaves the positions empty if their table does not exist.
+// loadPositions also loads the witness. It leaves both empty if their table does not exist.
 func (s *session) loadPositions(ctx context.Context, f *feed) error {
 	f.positions = map[int32]position{}
-	query := `SELECT partition, next_offset, leader_epoch, topic_id, table_files, caught_up_at FROM ` +
+	f.witness = witness{}
+	query := `SELECT partition, next_offset, leader_epoch, topic_id, caught_up_at, witness, tableoid FROM ` +
 		s.ownTable(offsetsTable) + ` WHERE sink = $1 AND topic = $2`
 	rows, _ := s.conn.Query(ctx, query, s.runner.Name, f.Topic) // ForEachRow returns the error
 	var partition int32
 	var p position
-	targets := []any{&partition, &p.next, &p.leaderEpoch, &p.topicID, &p.tableFiles, &p.caughtUp}
+	var encodedWitness []byte
+	targets := []any{&partition, &p.next, &p.leaderEpoch, &p.topicID, &p.caughtUp, &encodedWitness, &s.offsetsOID}
 	_, err := pgx.ForEachRow(rows, targets, func() error {
 		f.positions[partition] = p
-		return nil
+		if partition != witnessPartition {
+			return nil
+		}
+		return json.Unmarshal(encodedWitness, &f.witness)
 	})
 	if err != nil && postgres.SQLState(err) != "42P01" {
 		return fmt.Errorf("read the offsets: %w", err)
@@ -136,13 +127,6 @@ func (s *session) advancePositions(ctx context.Context, f *feed, records []*kgo.
 	if !maps.EqualFunc(stored, f.positions, func(a, b position) bool { return a.next == b.next }) {
 		return errFenced
 	}
-	findings, err := s.checkNotTruncated(ctx, f)
-	if err != nil {
-		return err
-	}
-	if err := findings.Err(); err != nil {
-		return err
-	}
 	stored = maps.Clone(f.positions)
 	for _, r := range records {
 		p := f.positions[r.Partition]
@@ -155,13 +139,13 @@ func (s *session) advancePositions(ctx context.Context, f *feed, records []*kgo.
 	f.noteProgress()
 
 	update := `UPDATE ` + s.ownTable(offsetsTable) + `
-		SET next_offset = $5, leader_epoch = $6, topic_id = $7, table_files = $8, caught_up_at = $9
+		SET next_offset = $5, leader_epoch = $6, topic_id = $7, caught_up_at = $8
 		WHERE sink = $1 AND topic = $2 AND partition = $3 AND next_offset = $4`
 	var updates pgx.Batch
 	for partition, p := range f.positions {
 		if p != stored[partition] {
 			queued := updates.Queue(update, s.runner.Name, f.Topic, partition, stored[partition].next,
-				p.next, p.leaderEpoch, p.topicID, p.tableFiles, p.caughtUp)
+				p.next, p.leaderEpoch, p.topicID, p.caughtUp)
 			queued.Exec(expectOneRow)
 		}
 	}
@@ -186,7 +170,7 @@ func (f *feed) noteProgress() {
 		isCaughtUp = isCaughtUp && p.next >= f.horizon.partitions[partition].stable
 	}
 	for partition, p := range f.positions {
-		p.topicID, p.tableFiles = f.topic.id.String(), f.table.files
+		p.topicID = f.topic.id.String()
 		if isCaughtUp && f.horizon.listed.Sub(p.caughtUp) > precision {
 			p.caughtUp = f.horizon.listed
 		}

@@ -10,6 +10,7 @@
 package sink
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -88,6 +89,8 @@ type session struct {
 	kafka   *kgo.Client
 	schemas recordjson.Schemas
 	feeds   []*feed // by route
+	// offsetsOID is that of the table from which positions were last loaded.
+	offsetsOID uint32
 }
 
 // A feed is the state of one route.
@@ -97,6 +100,7 @@ type feed struct {
 	topic     topic
 	table     *table
 	positions map[int32]position // as stored in the database, by partition
+	witness   witness            // as stored in the database
 	// horizon holds end offsets that the sink has not reached yet, and the time when they were listed.
 	horizon topic
 }
@@ -264,15 +268,9 @@ func (s *session) commit(ctx context.Context, b batch) error {
 		if !isInBatch {
 			continue
 		}
-		if err := s.lockTable(ctx, f); err != nil {
-			return err
-		}
-		if err := s.advancePositions(ctx, f, records); err != nil {
-			return err
-		}
-		written, err := s.write(ctx, f, records)
+		written, err := s.applyRecords(ctx, f, records)
 		if err != nil {
-			return fmt.Errorf("write to %s: %w", f.table.name, err)
+			return err
 		}
 		outcomes[f] = written
 	}
@@ -281,6 +279,26 @@ func (s *session) commit(ctx context.Context, b batch) error {
 	}
 	s.report(outcomes)
 	return nil
+}
+
+// applyRecords does one feed's part of a transaction.
+func (s *session) applyRecords(ctx context.Context, f *feed, records []*kgo.Record) (outcome, error) {
+	if err := s.lockTable(ctx, f); err != nil {
+		return outcome{}, err
+	}
+	if err := s.advancePositions(ctx, f, records); err != nil {
+		return outcome{}, err
+	}
+	next, findings, err := s.checkWitness(ctx, f)
+	if err := cmp.Or(err, findings.Err()); err != nil {
+		return outcome{}, err
+	}
+	written, err := s.write(ctx, f, records)
+	if err != nil {
+		return outcome{}, fmt.Errorf("write to %s: %w", f.table.name, err)
+	}
+	next.Row = cmp.Or(written.lastRow, next.Row)
+	return written, s.storeWitness(ctx, f, next)
 }
 
 // lockTable keeps the table's definition from changing until the transaction ends, and checks it.

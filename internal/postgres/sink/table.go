@@ -4,17 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 )
 
 // table is the definition of a table that the sink writes.
 type table struct {
-	name string // qualified and quoted
-	// files identifies the files of the table and its partitions. TRUNCATE replaces them.
-	files   string
+	name    string // qualified and quoted
 	columns []column
 	byName  map[string]int // indexes of columns
 	key     []int          // indexes of the columns of the primary key
@@ -22,19 +18,11 @@ type table struct {
 
 // column is a row of columnsQuery.
 type column struct {
-	Name string
+	field
 	// Type is the SQL type to which the text of a value is cast. It has no length or precision, because
 	// an explicit cast would cut the value.
 	Type      string
 	Collation string // a COLLATE clause, or empty
-	IsArray   bool
-
-	// These describe the base type of a domain, and the elements of an array.
-	Base          string // the name of a built-in type, such as int4, or empty
-	BaseType      string // in SQL, without the modifier
-	BoundedType   string // in SQL, with the modifier
-	Modifier      int32  // the length or the precision, or -1
-	BaseDelimiter string // between the elements of an array
 
 	HasDefault  bool
 	IsIdentity  bool
@@ -44,35 +32,22 @@ type column struct {
 }
 
 const tableQuery = `
-SELECT c.oid, format('%I.%I', nspname, relname), coalesce(pg_relation_filenode(c.oid)::text,
-  (SELECT md5(string_agg(pg_relation_filenode(relid)::text, ',' ORDER BY relid)) FROM pg_partition_tree(c.oid)), '')
+SELECT c.oid, format('%I.%I', nspname, relname)
 FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
 WHERE c.oid = to_regclass($1) AND relkind IN ('r', 'p')`
 
 const columnsQuery = `
-SELECT attname::text,
+SELECT ` + fieldValues + `,
   CASE WHEN base.modifier = -1 THEN format_type(atttypid, -1)
     ELSE format_type(base.oid, -1) || CASE WHEN base.is_array THEN '[]' ELSE '' END END,
   CASE WHEN attcollation = 0 THEN '' ELSE ' COLLATE ' || attcollation::regcollation END,
-  base.is_array,
-  CASE WHEN b.typnamespace = 'pg_catalog'::regnamespace THEN b.typname::text ELSE '' END,
-  format_type(base.oid, -1), format_type(base.oid, base.modifier), base.modifier, b.typdelim::text,
   atthasdef OR attidentity <> '' OR declared.typdefault IS NOT NULL,
   attidentity <> '',
   attgenerated <> '' OR (attidentity = 'a' AND key.equals IS NULL AND i.indrelid IS NOT NULL),
   attgenerated <> '',
   coalesce(key.equals, '')
 FROM pg_attribute a
-JOIN pg_type declared ON declared.oid = atttypid
-CROSS JOIN LATERAL (
-  WITH RECURSIVE step (depth, oid, modifier, is_array) AS (
-    SELECT 0, atttypid, atttypmod, false
-    UNION ALL
-    SELECT depth + 1, CASE WHEN typtype = 'd' THEN typbasetype ELSE typelem END, greatest(modifier, typtypmod),
-      is_array OR typtype <> 'd'
-    FROM step JOIN pg_type USING (oid) WHERE typtype = 'd' OR (typinput = 'array_in'::regproc AND NOT is_array))
-  SELECT * FROM step ORDER BY depth DESC LIMIT 1) base
-JOIN pg_type b ON b.oid = base.oid
+JOIN pg_type declared ON declared.oid = atttypid` + fieldJoins + `
 LEFT JOIN pg_index i ON indrelid = attrelid AND indisprimary
 LEFT JOIN LATERAL (
   SELECT format('OPERATOR(%s.%s)', oprnamespace::regnamespace, oprname) AS equals
@@ -88,7 +63,7 @@ ORDER BY attnum`
 func describeTable(ctx context.Context, conn *pgx.Conn, name string) (*table, error) {
 	t := &table{byName: map[string]int{}}
 	var oid uint32
-	err := conn.QueryRow(ctx, tableQuery, name).Scan(&oid, &t.name, &t.files)
+	err := conn.QueryRow(ctx, tableQuery, name).Scan(&oid, &t.name)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return nil, nil
 	}
@@ -100,6 +75,9 @@ func describeTable(ctx context.Context, conn *pgx.Conn, name string) (*table, er
 		return nil, err
 	}
 	for i, c := range t.columns {
+		if err := t.columns[i].describeParts(ctx, conn); err != nil {
+			return nil, err
+		}
 		t.byName[c.Name] = i
 		if c.isKey() {
 			t.key = append(t.key, i)
@@ -117,9 +95,18 @@ func (t *table) mode() string {
 	return "append"
 }
 
-func (c *column) isKey() bool { return c.KeyEquals != "" }
+// columnNumbers returns the numbers of the columns that records can fill, and of their fields, by name.
+func (t *table) columnNumbers() map[string]int16 {
+	numbers := map[string]int16{}
+	for _, c := range t.columns {
+		if !c.IsReadOnly {
+			c.addNumbers(numbers, c.quotedName())
+		}
+	}
+	return numbers
+}
 
-func (c *column) quotedName() string { return pgx.Identifier{c.Name}.Sanitize() }
+func (c *column) isKey() bool { return c.KeyEquals != "" }
 
 // keyValue returns the SQL expression for a text as the primary key compares it.
 func (c *column) keyValue(text string) string {
@@ -127,43 +114,4 @@ func (c *column) keyValue(text string) string {
 		return fmt.Sprintf("(%s::%s%s)", text, c.Type, c.Collation)
 	}
 	return fmt.Sprintf("(%s::%s%s)", text, c.BoundedType, c.Collation)
-}
-
-// changedByType returns an SQL condition that holds if the column would store another value than the
-// text says without raising an error, or "" if it never does.
-func (c *column) changedByType(text string, allowRounding bool) string {
-	var conditions []string
-	isText := slices.Contains([]string{"varchar", "bpchar", "bit", "varbit", "name", "char"}, c.Base)
-	if c.Base == "" || (allowRounding && !isText) {
-		return ""
-	}
-	if c.Modifier != -1 {
-		conditions = append(conditions, fmt.Sprintf("@::%s <> @::%s", c.BaseType, c.BoundedType))
-	}
-	const belowMicroseconds = `@ ~ '\.\d{6}0*[1-9]'`
-	switch c.Base {
-	case "name", "char":
-		conditions = append(conditions, "@::"+c.BaseType+"::text <> @")
-	case "float4": // the text may be the shortest for its value as a real or as a double
-		conditions = append(conditions, "@::real::text::numeric <> @::numeric AND @::real <> @::float8")
-	case "float8": // some programs always print 17 digits
-		conditions = append(conditions, `@::float8::text::numeric <> @::numeric
-			AND (@ !~ '[.eE]' OR length(btrim(regexp_replace(@, '[eE].*|\D', '', 'g'), '0')) > 17)`)
-	case "money":
-		conditions = append(conditions, `@ ~ '\.\d\d0*[1-9]'`)
-	case "date": // drops a time
-		conditions = append(conditions, "CASE WHEN @ ~ ':' THEN @::timestamp <> @::date END")
-	case "timestamp": // drops an offset from UTC
-		conditions = append(conditions, belowMicroseconds, "@::timestamp <> @::timestamptz::timestamp")
-	case "time": // drops an offset from UTC, or a date
-		conditions = append(conditions, belowMicroseconds, `@::time::timetz <> @::timetz OR @ ~ '^\d{4}-'`)
-	case "timestamptz", "timetz", "interval":
-		conditions = append(conditions, belowMicroseconds)
-	}
-	condition := strings.Join(conditions, " OR ")
-	if c.IsArray && condition != "" {
-		return fmt.Sprintf("EXISTS (SELECT FROM unnest(%s::text[]) element WHERE %s)",
-			text, strings.ReplaceAll(condition, "@", "element"))
-	}
-	return strings.ReplaceAll(condition, "@", text)
 }

@@ -7,10 +7,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"strconv"
 	"time"
 
 	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/moldau/moldau/internal/postgres"
 )
 
 // arrayDimensionsMax is PostgreSQL's limit.
@@ -93,6 +96,9 @@ func (c *column) scalarText(value jsontext.Value, isDebezium bool) ([]byte, erro
 	if isDebezium && string(text) == "__debezium_unavailable_value" {
 		return nil, errors.New("it is Debezium's placeholder; give the source table REPLICA IDENTITY FULL")
 	}
+	if isDebezium && c.Base == "timestamptz" {
+		return withoutSignedYear(text), nil
+	}
 	if c.Base == "bytea" && !isHex {
 		return hex.AppendEncode([]byte(`\x`), text), nil
 	}
@@ -115,8 +121,19 @@ func (c *column) isTemporal() bool {
 	return false
 }
 
-// The numbers that Debezium writes for infinite timestamps.
-const debeziumInfinity, debeziumMinusInfinity = 9223372036825200000, -9223372036832400000
+// withoutSignedYear converts the years of ISO 8601 that PostgreSQL cannot read, such as +12026 and -0043.
+func withoutSignedYear(text []byte) []byte {
+	var year int
+	var rest string
+	_, err := fmt.Sscanf(string(text), "%d-%s", &year, &rest)
+	if err != nil || bytes.ContainsRune(text, ' ') {
+		return text // such as infinity, or PostgreSQL's own form
+	}
+	if year < 1 {
+		return fmt.Appendf(nil, "%04d-%s BC", 1-year, rest)
+	}
+	return bytes.TrimPrefix(text, []byte("+"))
+}
 
 // debeziumTime reads days or microseconds. Like Debezium, it uses milliseconds for a timestamp with at
 // most three fractional digits.
@@ -130,13 +147,17 @@ func (c *column) debeziumTime(value jsontext.Value) ([]byte, error) {
 		return fmt.Appendf(nil, "%d microseconds", n), nil
 	case c.Base == "time":
 		return fmt.Appendf(nil, "%02d:%02d:%02d.%06d", n/3600e6, n/60e6%60, n/1e6%60, n%1e6), nil
+	case c.Base == "date" && n == postgres.DebeziumInfiniteDate:
+		return []byte("infinity"), nil
+	case c.Base == "date" && n == postgres.DebeziumMinusInfiniteDate:
+		return []byte("-infinity"), nil
 	case c.Base == "date" && n == int64(int32(n)):
 		return formatTime(time.Unix(n*24*60*60, 0), "-01-02"), nil
 	case c.Base != "timestamp":
 		return nil, errors.New("this number is not a value of type " + c.BaseType)
-	case n == debeziumInfinity:
+	case n == postgres.DebeziumInfiniteMillis || n == math.MaxInt64:
 		return []byte("infinity"), nil
-	case n == debeziumMinusInfinity:
+	case n == postgres.DebeziumMinusInfiniteMillis || n == math.MinInt64:
 		return []byte("-infinity"), nil
 	}
 	t := time.UnixMicro(n)

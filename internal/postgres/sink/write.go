@@ -57,7 +57,10 @@ func asBadRecord(err error) *badRecord {
 	return nil
 }
 
-type outcome struct{ rows, deadLetters int64 }
+type outcome struct {
+	rows, deadLetters int64
+	lastRow           rowVersion // zero if no row was inserted or updated
+}
 
 // A writer applies the records of one batch to one table. It copies their fields as text into a
 // temporary table, and applies ranges of its rows with SQL.
@@ -145,6 +148,7 @@ func (w *writer) applyOrHalve(ctx context.Context, start, end int) error {
 	if _, err := w.conn.Exec(ctx, "SAVEPOINT attempt"); err != nil {
 		return err
 	}
+	lastRowBefore := w.lastRow
 	failure := w.apply(ctx, start, end)
 	if failure == nil {
 		w.rows += int64(end - start)
@@ -157,6 +161,7 @@ func (w *writer) applyOrHalve(ctx context.Context, start, end int) error {
 	if _, err := w.conn.Exec(ctx, "ROLLBACK TO attempt; RELEASE attempt"); err != nil {
 		return err
 	}
+	w.lastRow = lastRowBefore
 	if end-start == 1 {
 		return w.reject(ctx, w.changes[start].record, failure)
 	}
@@ -274,13 +279,26 @@ func (w *writer) insertRows(ctx context.Context, staged string, shape int) error
 	} else if w.table.hasKey() {
 		insert += " ON CONFLICT (" + strings.Join(keys, ", ") + ") DO UPDATE SET " + strings.Join(assignments, ", ")
 	}
-	query := fmt.Sprintf(`WITH incoming AS (SELECT * FROM %s staged WHERE shape = %d), written AS (%s RETURNING 1)
-		SELECT (SELECT count(*) FROM incoming) = (SELECT count(*) FROM written)`, staged, shape, insert)
-	var isComplete bool
-	if err := w.queryOnce(ctx, query, &isComplete); err != nil || isComplete || !isCounted {
+	// A partitioned table cannot return the xmin of its rows, but a row of the staging table gets the same.
+	// That marker has no seq, so it is never applied.
+	query := fmt.Sprintf(`WITH incoming AS (SELECT * FROM %s staged WHERE shape = %d),
+			written AS (%s RETURNING tableoid AS part),
+			marker AS (INSERT INTO pg_temp.%s DEFAULT VALUES RETURNING xmin AS transaction)
+		SELECT (SELECT count(*) FROM incoming), count(*),
+			coalesce(max(part), 0), coalesce(pg_relation_filenode(max(part)), 0), (SELECT transaction FROM marker)
+		FROM written`, staged, shape, insert, w.staging)
+	var incoming, written int64
+	var row rowVersion
+	if err := w.queryOnce(ctx, query, &incoming, &written, &row.Table, &row.File, &row.Transaction); err != nil {
 		return err
 	}
-	return badf(triggerRemedy, "a trigger has kept the row from being written")
+	if isCounted && written != incoming {
+		return badf(triggerRemedy, "a trigger has kept the row from being written")
+	}
+	if written > 0 {
+		w.lastRow = row
+	}
+	return nil
 }
 
 // reject stores a bad record as a dead letter, or returns the error that stops the sink. It returns any

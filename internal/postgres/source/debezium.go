@@ -4,10 +4,13 @@ import (
 	"bytes"
 	"encoding/base64"
 	"fmt"
+	"math"
 	"strconv"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/moldau/moldau/internal/postgres"
 )
 
 // debeziumEnvelope returns a function that writes a change as Debezium's JsonConverter does with
@@ -43,6 +46,8 @@ func debeziumAppender(c column) appender {
 	switch c.Base {
 	case pgtype.NumericOID:
 		element = appendDebeziumDecimal
+	case pgtype.Float4OID, pgtype.Float8OID:
+		element = appendDebeziumFloat
 	case pgtype.ByteaOID:
 		element = base64Appender()
 	case pgtype.DateOID:
@@ -81,6 +86,15 @@ func appendDebeziumDecimal(dst, text []byte) []byte {
 	return appendString(dst, text)
 }
 
+// appendDebeziumFloat writes 3 as 3.0, which matters to a consumer that infers types.
+func appendDebeziumFloat(dst, text []byte) []byte {
+	dst = appendNumber(dst, text)
+	if isFinite(text) && !bytes.ContainsAny(text, ".e") {
+		dst = append(dst, ".0"...)
+	}
+	return dst
+}
+
 func base64Appender() appender {
 	var decoded []byte
 	return func(dst, text []byte) []byte {
@@ -92,19 +106,27 @@ func base64Appender() appender {
 
 func appendDebeziumDate(dst, text []byte) []byte {
 	const secondsPerDay = 24 * 60 * 60
-	if isInfinity(text) {
-		return appendString(dst, text)
+	switch string(text) {
+	case "infinity":
+		return strconv.AppendInt(dst, postgres.DebeziumInfiniteDate, 10)
+	case "-infinity":
+		return strconv.AppendInt(dst, postgres.DebeziumMinusInfiniteDate, 10)
 	}
 	return strconv.AppendInt(dst, parseTimestamp(text).Unix()/secondsPerDay, 10)
 }
 
 func appendDebeziumTimestamp(dst, text []byte, unit time.Duration) []byte {
+	isMilliseconds := unit == time.Millisecond
 	switch {
-	case string(text) == "infinity": // the values of PostgreSQL's JDBC driver
-		return append(dst, "9223372036825200000"...)
+	case string(text) == "infinity" && isMilliseconds:
+		return strconv.AppendInt(dst, postgres.DebeziumInfiniteMillis, 10)
+	case string(text) == "-infinity" && isMilliseconds:
+		return strconv.AppendInt(dst, postgres.DebeziumMinusInfiniteMillis, 10)
+	case string(text) == "infinity":
+		return strconv.AppendInt(dst, math.MaxInt64, 10)
 	case string(text) == "-infinity":
-		return append(dst, "-9223372036832400000"...)
-	case unit == time.Millisecond:
+		return strconv.AppendInt(dst, math.MinInt64, 10)
+	case isMilliseconds:
 		return strconv.AppendInt(dst, parseTimestamp(text).UnixMilli(), 10)
 	}
 	t := parseTimestamp(text)
@@ -118,7 +140,12 @@ func appendDebeziumZonedTimestamp(dst, text []byte) []byte {
 	if isInfinity(text) {
 		return appendString(dst, text)
 	}
-	return parseTimestamp(text).AppendFormat(dst, `"2006-01-02T15:04:05.000000Z"`)
+	t := parseTimestamp(text)
+	dst = append(dst, '"')
+	if t.Year() > 9999 {
+		dst = append(dst, '+')
+	}
+	return t.AppendFormat(dst, `2006-01-02T15:04:05.000000Z"`)
 }
 
 // appendDebeziumZonedTime converts a text such as 03:04:05.6+05:30 to UTC.

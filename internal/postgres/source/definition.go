@@ -56,15 +56,23 @@ type definition struct {
 }
 
 type column struct {
-	Number          int               `json:"number"`
-	Name            string            `json:"name"`
-	Type            uint32            `json:"type"`
-	Base            uint32            `json:"base"` // Type without domains; of the elements if IsArray
-	IsArray         bool              `json:"isArray,omitempty"`
-	HasMilliseconds bool              `json:"hasMilliseconds,omitempty"` // a time of precision 3 or less
-	Labels          map[string]string `json:"labels,omitempty"`          // of an enum, by OID
-	Version         string            `json:"version"`                   // the transaction that last altered it
-	HasInitialValue bool              `json:"hasInitialValue,omitempty"` // it was added with a default
+	Number          int    `json:"number"`
+	Name            string `json:"name"`
+	Type            uint32 `json:"type"`
+	Base            uint32 `json:"base"` // Type without domains; of the elements if IsArray
+	IsArray         bool   `json:"isArray,omitempty"`
+	HasMilliseconds bool   `json:"hasMilliseconds,omitempty"` // a time of precision 3 or less
+	Version         string `json:"version"`                   // the transaction that last altered it
+	HasInitialValue bool   `json:"hasInitialValue,omitempty"` // it was added with a default
+
+	// These describe the types within Type, at any depth. Altering one changes the text of stored values.
+	EnumValues map[string]enumValue `json:"enumValues,omitempty"` // by OID
+	Fields     string               `json:"fields,omitempty"`     // of composite types, also the dropped ones
+}
+
+type enumValue struct {
+	Label   string `json:"label"`
+	Version string `json:"version"` // the transaction that added or last renamed it
 }
 
 type primaryKey struct {
@@ -80,7 +88,6 @@ type part struct {
 	Kind           string `json:"kind"`
 	File           uint32 `json:"file"`               // changes with TRUNCATE and with each rewrite
 	Version        string `json:"version"`            // the transaction that last altered it
-	Created        string `json:"created"`            // the transaction that created it
 	Attached       string `json:"attached,omitempty"` // the transaction that made it a partition
 	IsLogged       bool   `json:"isLogged"`
 	Identity       string `json:"identity"` // pg_class.relreplident
@@ -185,9 +192,12 @@ func (d *definition) columnIncompatibility(next *definition) string {
 		if isRewritten && now.Version != c.Version {
 			return fmt.Sprintf("the column %s was altered and the table was rewritten", c.Name)
 		}
-		for oid, label := range c.Labels {
-			if now.Labels[oid] != label {
-				return fmt.Sprintf("the value %s of the column %s was renamed", label, c.Name)
+		if now.Fields != c.Fields {
+			return fmt.Sprintf("a composite type in the column %s has gained or lost a field", c.Name)
+		}
+		for oid, value := range c.EnumValues {
+			if now.EnumValues[oid] != value {
+				return fmt.Sprintf("the value %s of the column %s was renamed", value.Label, c.Name)
 			}
 		}
 	}
@@ -212,7 +222,7 @@ func (d *definition) rewrittenPart(next *definition) *part {
 
 // hasSameVersions reports whether next, which is compatible with d, need not be stored in its place.
 func (d *definition) hasSameVersions(next *definition) bool {
-	isSameColumn := func(a, b column) bool { return a.Version == b.Version && len(a.Labels) == len(b.Labels) }
+	isSameColumn := func(a, b column) bool { return a.Version == b.Version && len(a.EnumValues) == len(b.EnumValues) }
 	isSamePart := func(a, b part) bool { return a.File == b.File }
 	return d.Attributes == next.Attributes &&
 		slices.EqualFunc(d.Columns, next.Columns, isSameColumn) &&

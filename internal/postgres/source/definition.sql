@@ -22,6 +22,15 @@ WITH RECURSIVE root AS (
     WHERE t.typtype = 'd' OR (t.typinput = 'array_in'::regproc AND t.typdelim = ',' AND NOT is_array)
 ), bases AS (
     SELECT DISTINCT ON (attnum) * FROM types ORDER BY attnum, depth DESC
+), nested (attnum, oid) AS (
+    -- All types that the values of a column contain, at any depth.
+    SELECT attnum, atttypid FROM columns
+    UNION
+    SELECT nested.attnum, contained.oid FROM nested JOIN pg_type t USING (oid), LATERAL (
+        VALUES (t.typbasetype), (t.typelem)
+        UNION ALL SELECT atttypid FROM pg_attribute WHERE attrelid = t.typrelid AND attnum > 0
+        UNION ALL SELECT rngsubtype FROM pg_range WHERE t.oid IN (rngtypid, rngmultitypid)) contained (oid)
+    WHERE contained.oid <> 0
 ), missing AS (
     SELECT DISTINCT a.attname FROM tree JOIN pg_attribute a ON a.attrelid = tree.oid WHERE a.atthasmissing
 )
@@ -38,7 +47,13 @@ SELECT json_build_object(
             'base', bases.oid::int8,
             'isArray', is_array,
             'hasMilliseconds', bases.oid IN ('time'::regtype, 'timestamp'::regtype) AND modifier BETWEEN 0 AND 3,
-            'labels', (SELECT json_object_agg(e.oid, e.enumlabel) FROM pg_enum e WHERE e.enumtypid = bases.oid),
+            'enumValues', (
+                SELECT json_object_agg(e.oid, json_build_object('label', e.enumlabel, 'version', e.xmin::text))
+                FROM nested JOIN pg_enum e ON e.enumtypid = nested.oid WHERE nested.attnum = columns.attnum),
+            'fields', (
+                SELECT string_agg(concat_ws('/', a.attrelid, a.attnum, a.atttypid), ' ' ORDER BY a.attrelid, a.attnum)
+                FROM nested JOIN pg_type t USING (oid) JOIN pg_attribute a ON a.attrelid = t.typrelid AND a.attnum > 0
+                WHERE nested.attnum = columns.attnum),
             'version', version::text,
             'hasInitialValue', attname IN (SELECT * FROM missing)
         ) ORDER BY attnum)
@@ -54,14 +69,13 @@ SELECT json_build_object(
             'kind', c.relkind,
             'file', c.relfilenode::int8,
             'version', c.xmin::text,
-            'created', t.xmin::text,
             'attached', tree.attached::text,
             'isLogged', c.relpersistence = 'p',
             'identity', c.relreplident,
             'hasLargeValues', c.reltoastrelid <> 0,
             'rows', greatest(c.reltuples, 0)::int8
         ) ORDER BY c.oid)
-        FROM tree JOIN pg_class c USING (oid) LEFT JOIN pg_type t ON t.oid = c.reltype),
+        FROM tree JOIN pg_class c USING (oid)),
     'membership', (
         SELECT json_build_object(
             'version', concat_ws('/', p.oid, p.xmin, r.oid),

@@ -47,6 +47,11 @@ func (s *Source) trySession(ctx context.Context) error {
 		return err
 	}
 	defer w.close()
+	// Kafka cannot fence what a session does to the slot and the publication. With this lock, a copy that
+	// froze after reading the state has lost its connection before a successor reads it.
+	if err := postgres.TakeLock(ctx, in.db, s.slot()); err != nil {
+		return err
+	}
 	if err := in.inspect(ctx); err != nil {
 		return err
 	}
@@ -58,6 +63,9 @@ func (s *Source) trySession(ctx context.Context) error {
 	}
 	se := &session{inspection: in, writer: w}
 	if err := se.prepare(ctx); err != nil {
+		return err
+	}
+	if err := postgres.ReleaseLock(ctx, in.db, s.slot()); err != nil {
 		return err
 	}
 	if err := se.copyTables(ctx); err != nil {

@@ -1,0 +1,108 @@
+package sink
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// In the SQL of this file, @ stands for the text of a value.
+
+// A composite value or a range is a list in brackets, such as (1,"a ""b""",) or [1,5). These regular
+// expressions match what hides a comma or a bracket in it.
+const (
+	escapedCharacter = `\\.`
+	quotedText       = `"(?:[^"\\]|\\.|"")*"`
+)
+
+const (
+	// splitList is a text[] of the items in a list, without their quotes and escapes. An empty item is NULL.
+	splitList = `ARRAY(
+  SELECT (
+    SELECT string_agg(regexp_replace(regexp_replace(piece[1], '^"(.*)"$', '\1'), '\\(.)|"(")', '\1\2', 'g'), '')
+    FROM regexp_matches(item[1], '[^"\\]+|` + escapedCharacter + `|` + quotedText + `', 'g') piece)
+  FROM regexp_matches(substring(@ FROM '^\s*[[(](.*)[])]\s*$') || ',',
+    '((?:[^,"\\]|` + escapedCharacter + `|` + quotedText + `)*),', 'g') item)`
+
+	// splitMultirange is a text[] of the ranges in a multirange.
+	splitMultirange = `ARRAY(
+  SELECT range[1] FROM regexp_matches(@, '[[(](?:[^])"\\]|` + escapedCharacter + `|` + quotedText + `)*[])]', 'g') range)`
+
+	splitArray = `@::text[]`
+)
+
+// changedByType returns an SQL condition that holds if the field would store another value than the
+// text says without raising an error, or "" if it never does.
+func (f *field) changedByType(text string, allowRounding bool) string {
+	var condition string
+	switch f.BaseKind {
+	case kindComposite, kindRange:
+		condition = f.itemChanged(allowRounding)
+	case kindMultirange:
+		condition = anyElement(splitMultirange, f.parts[0].changedByType("@", allowRounding))
+	case kindArray:
+		condition = anyElement(splitArray, f.parts[0].changedByType("@", allowRounding))
+	default:
+		condition = f.scalarChanged(allowRounding)
+	}
+	if f.IsArray {
+		condition = anyElement(splitArray, condition)
+	}
+	return strings.ReplaceAll(condition, "@", text)
+}
+
+// anyElement returns the condition that another one holds for an element of a text[].
+func anyElement(array, condition string) string {
+	if condition == "" {
+		return ""
+	}
+	return fmt.Sprintf("EXISTS (SELECT FROM (SELECT unnest(%s) AS element) elements WHERE %s)",
+		array, strings.ReplaceAll(condition, "@", "element"))
+}
+
+func (f *field) itemChanged(allowRounding bool) string {
+	var conditions []string
+	for i, part := range f.parts {
+		if condition := part.changedByType(fmt.Sprintf("(items[%d])", i+1), allowRounding); condition != "" {
+			conditions = append(conditions, condition)
+		}
+	}
+	if len(conditions) == 0 {
+		return ""
+	}
+	// OFFSET keeps PostgreSQL from splitting the text again for each use of an item.
+	return fmt.Sprintf("EXISTS (SELECT FROM (SELECT %s AS items OFFSET 0) list WHERE %s)",
+		splitList, strings.Join(conditions, " OR "))
+}
+
+func (f *field) scalarChanged(allowRounding bool) string {
+	var conditions []string
+	isText := slices.Contains([]string{"varchar", "bpchar", "bit", "varbit", "name", "char"}, f.Base)
+	if f.Base == "" || (allowRounding && !isText) {
+		return ""
+	}
+	if f.Modifier != -1 {
+		conditions = append(conditions, fmt.Sprintf("@::%s <> @::%s", f.BaseType, f.BoundedType))
+	}
+	const belowMicroseconds = `@ ~ '\.\d{6}0*[1-9]'`
+	switch f.Base {
+	case "name", "char":
+		conditions = append(conditions, "@::"+f.BaseType+"::text <> @")
+	case "float4": // the text may be the shortest for its value as a real or as a double
+		conditions = append(conditions, "@::real::text::numeric <> @::numeric AND @::real <> @::float8")
+	case "float8": // some programs always print 17 digits
+		conditions = append(conditions, `@::float8::text::numeric <> @::numeric
+			AND (@ !~ '[.eE]' OR length(btrim(regexp_replace(@, '[eE].*|\D', '', 'g'), '0')) > 17)`)
+	case "money":
+		conditions = append(conditions, `@ ~ '\.\d\d0*[1-9]'`)
+	case "date": // drops a time
+		conditions = append(conditions, "CASE WHEN @ ~ ':' THEN @::timestamp <> @::date END")
+	case "timestamp": // drops an offset from UTC
+		conditions = append(conditions, belowMicroseconds, "@::timestamp <> @::timestamptz::timestamp")
+	case "time": // drops an offset from UTC, or a date
+		conditions = append(conditions, belowMicroseconds, `@::time::timetz <> @::timetz OR @ ~ '^\d{4}-'`)
+	case "timestamptz", "timetz", "interval":
+		conditions = append(conditions, belowMicroseconds)
+	}
+	return strings.Join(conditions, " OR ")
+}

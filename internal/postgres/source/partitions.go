@@ -1,0 +1,110 @@
+package source
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// verifyPartitions looks for rows that came with a new partition, or went with the file of an old one.
+//
+// TRUNCATE of a partition is not sent, but that of the whole table is. So a partition with a new file
+// keeps its old one in next, until the stream has either explained the change or passed it.
+func (s *session) verifyPartitions(ctx context.Context, t *table, next *definition) (problem string, err error) {
+	for _, p := range next.Parts {
+		if t.Definition.part(p.OID) != nil {
+			continue
+		}
+		if p.Kind == kindTable && p.File != p.OID { // the first file of a table has its OID
+			return fmt.Sprintf("the new partition %s was truncated or rewritten", p.Name), nil
+		}
+		hasRows, err := s.mayHaveBroughtRows(ctx, t, p)
+		if err != nil || hasRows {
+			return fmt.Sprintf("the partition %s was attached, and may have had rows", p.Name), err
+		}
+	}
+	rewritten := t.Definition.rewrittenPart(next)
+	switch {
+	case rewritten == nil:
+		t.rewrittenAt = 0
+	case t.rewrittenAt == 0:
+		if err := s.db.QueryRow(ctx, "SELECT pg_current_wal_insert_lsn()::text").Scan(&t.rewrittenAt); err != nil {
+			return "", fmt.Errorf("read the end of the WAL: %w", err)
+		}
+	case s.position.LSN >= t.rewrittenAt:
+		return fmt.Sprintf("the partition %s was truncated or rewritten", rewritten.Name), nil
+	}
+	for _, p := range t.Definition.Parts {
+		next.part(p.OID).File = p.File
+	}
+	return "", nil
+}
+
+// attachmentQuery tells from the catalog how the table $1 became a partition. The system columns xmin and
+// cmin of any row name the transaction that wrote it and the command within it. Each savepoint has
+// its own xmin, but the commands are counted across savepoints. Once xmax is set, cmin may be overwritten.
+//
+//   - ATTACH PARTITION rewrites the entries of all columns in the command that writes the entry in
+//     pg_inherits. An entry from an earlier command of that transaction means CREATE TABLE ... PARTITION OF.
+//   - The entry of the system column ctid is never rewritten, so it tells when the table was created.
+//   - A vacuum, which makes reltuples positive, may have cleared the xmax of rows.
+const attachmentQuery = `
+SELECT
+  EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = $1 AND a.attnum > 0 AND NOT a.attisdropped
+    AND a.xmin = attached.xmin AND a.cmin::text::int8 < attached.cmin::text::int8 AND a.xmax = 0 AND attached.xmax = 0),
+  created.xmin = attached.xmin AND attached.xmax = 0 AND c.relkind = 'r' AND c.reltuples <= 0,
+  created.cmin::text::int8, attached.cmin::text::int8,
+  coalesce(pg_get_partition_constraintdef($1), 'true')
+FROM pg_inherits attached
+JOIN pg_class c ON c.oid = attached.inhrelid
+JOIN pg_attribute created ON created.attrelid = c.oid AND created.attname = 'ctid'
+WHERE attached.inhrelid = $1`
+
+// An attachment is a row of attachmentQuery.
+type attachment struct {
+	WasAlwaysPartition bool
+	// IsNewTable says that one transaction has created and attached it, with these two commands.
+	IsNewTable                   bool
+	CreateCommand, AttachCommand int64
+	Bounds                       string // the SQL condition for its rows
+}
+
+// mayHaveBroughtRows reports whether a new partition has rows that may be older than its attachment.
+// The stream lacks those.
+func (s *session) mayHaveBroughtRows(ctx context.Context, t *table, p part) (hasRows bool, err error) {
+	rows, _ := s.db.Query(ctx, attachmentQuery, p.OID) // CollectOneRow returns the error
+	a, err := pgx.CollectOneRow(rows, pgx.RowToStructByPos[attachment])
+	if err != nil {
+		return false, fmt.Errorf("read how %s became a partition: %w", p.Name, err)
+	}
+	if a.WasAlwaysPartition {
+		return false, nil
+	}
+	query := fmt.Sprintf("SELECT %s WHERE %s", t.Definition.from(t.Name), a.Bounds)
+	if a.IsNewTable { // only that transaction could see the table, and only between the two commands
+		query += fmt.Sprintf(" AND (xmin = '%s' OR xmax <> 0 OR cmin::text::int8 BETWEEN %d AND %d)",
+			p.Attached, a.CreateCommand+1, a.AttachCommand-1)
+	}
+	if err := s.db.QueryRow(ctx, "SELECT EXISTS ("+query+")").Scan(&hasRows); err != nil {
+		return false, fmt.Errorf("look for rows in the new partition %s: %w", p.Name, err)
+	}
+	return hasRows, nil
+}
+
+// adoptTruncation accepts the new files that a transaction has given to all partitions of a table.
+func (s *session) adoptTruncation(ctx context.Context, t *table, xid uint32) error {
+	now, err := readDefinition(ctx, s.db, t.Name, s.slot())
+	if err != nil || now == nil {
+		return err
+	}
+	for _, p := range now.Parts {
+		if known := t.Definition.part(p.OID); known != nil && p.Version == strconv.FormatUint(uint64(xid), 10) {
+			known.File = p.File
+		}
+	}
+	t.rewrittenAt = 0
+	t.isDirty = true
+	return nil
+}
