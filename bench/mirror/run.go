@@ -63,7 +63,8 @@ func Run(args []string, stdout, stderr io.Writer) int {
 	s.StringVar(&s.parts, "parts", "copy,snapshots,promote", "the parts to run")
 	s.Int64Var(&s.megabytes, "megabytes", 2000, "how much is copied to measure the CPU time")
 	s.DurationVar(&s.duration, "duration", 10*time.Second, "length of a measurement of the lag or of transactions")
-	s.DurationVar(&s.warmup, "warmup", 45*time.Second, "how long MirrorMaker copies before it is measured")
+	s.DurationVar(&s.warmup, "warmup", subject.DefaultWarmupLimit,
+		"the longest that MirrorMaker is warmed up, until its CPU cost is stable")
 	parts := map[string]func(context.Context) error{
 		"copy":      s.compareCopiers,
 		"snapshots": s.measureSnapshots,
@@ -172,17 +173,22 @@ func (s *session) measureCopier(ctx context.Context, name string) error {
 	return nil
 }
 
-// warmUp runs both workloads at least once, and then until the time is over.
-func (s *session) warmUp(ctx context.Context, p *pair, length time.Duration) error {
-	for start, more := time.Now(), true; more; more = time.Since(start) < length {
-		cost, err := p.copyCost(ctx, max(s.megabytes/8, 1))
+// warmUp runs both workloads at least once, and then until the CPU cost is stable or the limit has passed.
+func (s *session) warmUp(ctx context.Context, p *pair, limit time.Duration) error {
+	var costs []float64
+	for start, more := time.Now(), true; more; more = !subject.IsStable(costs) && time.Since(start) < limit {
+		cost, err := p.copyCost(ctx, max(s.megabytes/4, 1))
 		if err != nil {
 			return err
 		}
 		if _, err := p.lag(ctx, s.duration/10); err != nil {
 			return err
 		}
+		costs = append(costs, cost)
 		fmt.Fprintf(s.progress, "warming up: CPU per GB %s s\n", subject.FormatNumber(cost))
+	}
+	if limit > 0 && !subject.IsStable(costs) {
+		fmt.Fprintln(s.progress, "NOT STABLE: the warm-up has reached its limit, so the ratios may be too favourable")
 	}
 	return nil
 }

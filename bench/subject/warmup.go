@@ -55,7 +55,7 @@ func (ws *Warmups) Run(s *Subject, spec WarmupSpec) error {
 		}
 		w.Costs = append(w.Costs, cost)
 		w.Seconds = time.Since(start).Seconds()
-		w.Stable = isStable(w.Costs)
+		w.Stable = IsStable(w.Costs)
 		fmt.Fprintf(spec.Progress, "warming up %s for %s, round %d, %.0f s: %s %s\n",
 			s.Name, w.Workload, len(w.Costs), w.Seconds, w.Unit, FormatNumber(cost))
 		if s.Name != "kafka" {
@@ -69,7 +69,8 @@ func (ws *Warmups) Run(s *Subject, spec WarmupSpec) error {
 	return nil
 }
 
-func isStable(costs []float64) bool {
+// IsStable reports whether the costs of the latest rounds of a warm-up have stopped changing.
+func IsStable(costs []float64) bool {
 	n := len(costs)
 	if n < 2*warmupWindow {
 		return false
