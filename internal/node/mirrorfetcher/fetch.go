@@ -25,7 +25,7 @@ import (
 
 const (
 	// fetchBytes limits a response, and so the memory for each broker of the source.
-	fetchBytes = 8 << 20
+	fetchBytes = 2 << 20
 	// fetchWait is how long the source waits for records. A partition that is not in the request waits too.
 	fetchWait = 250 * time.Millisecond
 	// The delay before a partition is fetched again after a failure.
