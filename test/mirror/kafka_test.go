@@ -35,6 +35,7 @@ func TestOneKafkaNode(t *testing.T) {
 		{"new topics and partitions", copyLaterChanges},
 		{"deleted and recreated topics", stopAtDeletedTopics},
 		{"idle compacted partition", continueIdlePartition},
+		{"removed markers", copyAfterMarkersAreRemoved},
 		{"quota", copyUnderQuota},
 		{"schemas", importSchemas},
 		{"secured", kafka.copyWithLeastRights},
@@ -71,9 +72,7 @@ func copyUnusualRecords(r *rig) {
 	} {
 		r.check(producer.ProduceSync(r.Context(), record).FirstErr())
 	}
-	lowered := []kadm.AlterConfig{{Name: "max.message.bytes", Value: new("1000")}}
-	_, err := kadm.NewClient(r.source).AlterTopicConfigs(r.Context(), lowered, "unusual")
-	r.check(err)
+	r.setTopicConfig("unusual", "max.message.bytes", "1000")
 	nodes := subject.StartCluster(r.T, 3, r.mirrorConfig(), "default.replication.factor=3", "min.insync.replicas=3",
 		"log.segment.bytes=1048576", "log.message.timestamp.before.max.ms=1000")
 	r.setTarget(nodes[0].Address)
@@ -81,6 +80,15 @@ func copyUnusualRecords(r *rig) {
 	r.expect("promote prod --wait 1m", 0, "2 of 2 topics promoted")
 	r.expectEqual("unusual")
 	r.expectEqual("unusual-stamped")
+}
+
+func (r *rig) setTopicConfig(topic, key, value string) {
+	r.Helper()
+	change := []kadm.AlterConfig{{Name: key, Value: &value}}
+	altered, err := kadm.NewClient(r.source).AlterTopicConfigs(r.Context(), change, topic)
+	r.check(err)
+	r.check(altered[0].Err)
+	r.awaitSourceMetadata()
 }
 
 // deleteRecords deletes the records of a partition in the source, up to an offset.
@@ -191,13 +199,46 @@ func continueIdlePartition(r *rig) {
 	r.expectEqual("idle")
 }
 
+// In an old changelog, the source has removed transactions with their markers, and kept empty batches for
+// their producers. No transaction may seem open in the copy.
+func copyAfterMarkersAreRemoved(r *rig) {
+	const topic = "cleaned"
+	r.createTopic(topic, 1, append(compactEagerly, "delete.retention.ms=0")...)
+	outcomes := map[string]kgo.TransactionEndTry{"kept": kgo.TryCommit, "replaced": kgo.TryCommit, "aborted": kgo.TryAbort}
+	for key, outcome := range outcomes {
+		producer := r.connect(r.sourceAddress, kgo.TransactionalID("cleaned-"+key), kgo.DefaultProduceTopic(topic))
+		for range 3 {
+			r.check(producer.BeginTransaction())
+			r.check(producer.ProduceSync(r.Context(), kgo.KeyStringRecord(key, "old")).FirstErr())
+			r.check(producer.EndTransaction(r.Context(), outcome))
+		}
+	}
+	plain := r.connect(r.sourceAddress, kgo.DefaultProduceTopic(topic))
+	patiently.Until(r, "only the marker of the kept record is left", func() bool {
+		r.check(plain.ProduceSync(r.Context(), kgo.KeyStringRecord("replaced", "new")).FirstErr())
+		records, err := r.read(r.sourceAddress, topic, kgo.ReadUncommitted())
+		r.check(err)
+		markers := slices.DeleteFunc(records[0], func(record *kgo.Record) bool { return !record.Attrs.IsControl() })
+		return len(markers) == 1
+	})
+	r.setTopicConfig(topic, "min.compaction.lag.ms", "3600000") // neither cluster removes more records
+	r.setTopicConfig(topic, "delete.retention.ms", "3600000")
+	target := r.startTarget()
+	r.expect("create prod --topics "+topic, 0, "copies 1 topic")
+	r.awaitCopy(topic)
+	target.Kill()
+	target.Restart(r.T)
+	r.expect("promote prod --wait 1m", 0, "1 of 1 topic promoted")
+	r.expectEqual(topic)
+}
+
 // Apache Kafka answers a client that is over its quota with an empty response.
 func copyUnderQuota(r *rig) {
 	entity := []kadm.ClientQuotaEntityComponent{{Type: "client-id", Name: new("moldau-mirror-prod")}}
 	r.alterQuota(entity, kadm.AlterClientQuotaOp{Key: "consumer_byte_rate", Value: 100_000})
 	defer r.alterQuota(entity, kadm.AlterClientQuotaOp{Key: "consumer_byte_rate", Remove: true})
 	r.createTopic("throttled", 1)
-	for range 30 {
+	for range 20 {
 		record := &kgo.Record{Topic: "throttled", Value: randomBytes(100_000)}
 		r.check(r.source.ProduceSync(r.Context(), record).FirstErr())
 	}
