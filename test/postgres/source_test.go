@@ -266,6 +266,7 @@ func TestSourceNeedsLittleMemory(t *testing.T) {
 		patiently.For(10*time.Minute).Until(t, "the source catches up", func() bool {
 			return r.query(fmt.Sprintf("SELECT confirmed_flush_lsn >= '%s' FROM pg_replication_slots", end)) == "t"
 		})
+		subject.AwaitMarkers(t, r.kafka, r.topic("a")) // a commit returns before they are written
 		count := 0
 		err := r.visit(r.topic("a"), func(record sourceRecord) { count += strings.Count(record.op, op) })
 		peak, peakErr := process.Memory(source.PID(), process.PeakResident)
