@@ -154,6 +154,8 @@ bench: ## benchmark Moldau against Apache Kafka and the hardware limit
 	$(GO) run ./bench logins $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench apply $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench groups $(filter -quick,$(BENCHFLAGS))
+	$(GO) run ./bench scaleout $(filter -quick,$(BENCHFLAGS))
+	$(GO) run ./bench clients $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench queues $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench mirror $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench postgres $(filter -quick,$(BENCHFLAGS))

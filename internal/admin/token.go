@@ -131,26 +131,32 @@ func describeTokens(ctx context.Context, broker kmsg.Requestor, users []string) 
 	return tokens, tokenError(resp.ErrorCode)
 }
 
-// DescribeToken returns one token.
-func (cl *Client) DescribeToken(ctx context.Context, id string) (Token, error) {
+// FindToken returns one token, which may lack its HMAC.
+func (cl *Client) FindToken(ctx context.Context, id string) (Token, error) {
 	tokens, err := cl.ListTokens(ctx)
 	if err != nil {
 		return Token{}, err
 	}
 	i := slices.IndexFunc(tokens, func(t Token) bool { return t.ID == id })
-	switch {
-	case i < 0:
+	if i < 0 {
 		return Token{}, &Error{
 			Message: fmt.Sprintf("token %s does not exist, or you may not see it", id),
 			Hint:    "list tokens with: moldau token list",
 		}
-	case tokens[i].HMAC == "":
-		return Token{}, &Error{
-			Message: fmt.Sprintf("token %s was signed with another key than the broker's", id),
-			Hint:    secretKeyHint,
-		}
 	}
 	return tokens[i], nil
+}
+
+// DescribeToken returns one token with its HMAC.
+func (cl *Client) DescribeToken(ctx context.Context, id string) (Token, error) {
+	t, err := cl.FindToken(ctx, id)
+	if err == nil && t.HMAC == "" {
+		return Token{}, &Error{
+			Message: fmt.Sprintf("token %s was signed with another key than the broker's", id),
+			Hint:    secretKeyHint + ", or revoke the token",
+		}
+	}
+	return t, err
 }
 
 // RenewToken makes t expire after period, within the cluster's limits, and returns its new expiry. A
@@ -174,6 +180,9 @@ func (cl *Client) RevokeToken(ctx context.Context, t Token) error {
 	mac, err := base64.StdEncoding.DecodeString(t.HMAC)
 	if err != nil {
 		return err
+	}
+	if len(mac) == 0 { // the secret key has changed, and Moldau accepts the ID instead
+		mac = []byte(t.ID)
 	}
 	req := &kmsg.ExpireDelegationTokenRequest{HMAC: mac, ExpiryPeriodMillis: -1}
 	resp, err := req.RequestWith(ctx, cl.kafka)

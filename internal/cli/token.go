@@ -111,8 +111,12 @@ func newTokenList(c *cli) *cobra.Command {
 }
 
 // withToken completes a command whose argument is a token's ID. The HMAC, which the requests need, is
-// looked up, so that it never appears on a command line.
-func withToken(c *cli, cmd *cobra.Command, run func(context.Context, *admin.Client, admin.Token) error) *cobra.Command {
+// looked up with find, so that it never appears on a command line.
+func withToken(
+	c *cli, cmd *cobra.Command,
+	find func(*admin.Client, context.Context, string) (admin.Token, error),
+	run func(context.Context, *admin.Client, admin.Token) error,
+) *cobra.Command {
 	cmd.Args = argsBetween(1, 1)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		cl, err := c.connect(cmd.Context())
@@ -120,7 +124,7 @@ func withToken(c *cli, cmd *cobra.Command, run func(context.Context, *admin.Clie
 			return err
 		}
 		defer cl.Close()
-		t, err := cl.admin.DescribeToken(cmd.Context(), args[0])
+		t, err := find(cl.admin, cmd.Context(), args[0])
 		if err != nil {
 			return err
 		}
@@ -134,7 +138,9 @@ func newTokenDescribe(c *cli) *cobra.Command {
 		Use:     "describe ID",
 		Short:   "Show a delegation token with its HMAC",
 		Example: "  moldau token describe rjJkNfdDS0qmBxkpYxq5Mw",
-	}, func(_ context.Context, _ *admin.Client, t admin.Token) error { return c.printToken(t) })
+	}, (*admin.Client).DescribeToken, func(_ context.Context, _ *admin.Client, t admin.Token) error {
+		return c.printToken(t)
+	})
 }
 
 func newTokenRenew(c *cli) *cobra.Command {
@@ -144,7 +150,7 @@ func newTokenRenew(c *cli) *cobra.Command {
 		Short: "Set the expiry of a delegation token",
 		Example: `  moldau token renew rjJkNfdDS0qmBxkpYxq5Mw
   moldau token renew rjJkNfdDS0qmBxkpYxq5Mw --period 1h`,
-	}, func(ctx context.Context, cl *admin.Client, t admin.Token) (err error) {
+	}, (*admin.Client).DescribeToken, func(ctx context.Context, cl *admin.Client, t admin.Token) (err error) {
 		if period < 0 {
 			return usagef("--period must not be negative")
 		}
@@ -166,7 +172,7 @@ func newTokenRevoke(c *cli) *cobra.Command {
 		Short:   "Delete a delegation token",
 		Long:    "Delete a token. The connections that have logged in with it are closed at their next request.",
 		Example: "  moldau token revoke rjJkNfdDS0qmBxkpYxq5Mw",
-	}, func(ctx context.Context, cl *admin.Client, t admin.Token) error {
+	}, (*admin.Client).FindToken, func(ctx context.Context, cl *admin.Client, t admin.Token) error {
 		if err := cl.RevokeToken(ctx, t); err != nil {
 			return err
 		}

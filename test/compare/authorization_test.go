@@ -112,6 +112,9 @@ func authorizationConfigs() []string {
 		"offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1",
 		"share.coordinator.state.topic.num.partitions=1",
 		"group.initial.rebalance.delay.ms=0",
+		"group.streams.initial.rebalance.delay.ms=0",
+		"group.streams.assignment.interval.ms=0",
+		"group.streams.assignor.offload.enable=false",
 	}
 }
 
@@ -162,13 +165,13 @@ func scriptAuthorization(r *runner) {
 	m.recordRequests(w)
 	m.topicRequests(w)
 	m.shareRequests()
+	m.streamsRequests()
 	if *record {
 		return // Apache Kafka has more APIs
 	}
 	for _, api := range r.sendUnrecorded(0, kmsg.NewPtrApiVersionsRequest()).(*kmsg.ApiVersionsResponse).ApiKeys {
 		isLogin := api.ApiKey == kmsg.SASLHandshake.Int16() || api.ApiKey == kmsg.SASLAuthenticate.Int16()
-		isStreams := strings.HasPrefix(kmsg.NameForKey(api.ApiKey), "StreamsGroup") // no responses are recorded
-		if !m.sent[api.ApiKey] && !isLogin && !isStreams {
+		if !m.sent[api.ApiKey] && !isLogin {
 			r.Errorf("the authorization matrix does not send %s", kmsg.NameForKey(api.ApiKey))
 		}
 	}
@@ -415,8 +418,12 @@ func (m *matrix) clusterRequests() {
 		name, key string
 	}{{2, "grouped", "retention.ms"}, {2, "grouped-absent", "retention.ms"}, {4, "1", "log.retention.ms"},
 		{4, "", "log.retention.ms"},
+		{8, "1", "root"},
 		{16, "subscription", "interval.ms"}, {32, "grouped", "consumer.session.timeout.ms"}} {
 		step, value := fmt.Sprintf("resource %d '%s'", r.kind, r.name), ptr("50000")
+		if r.kind == kmsg.ConfigResourceTypeBrokerLogger {
+			value = ptr("WARN")
+		}
 		m.send(step, &kmsg.DescribeConfigsRequest{
 			Resources: []resource{{ResourceType: r.kind, ResourceName: r.name, ConfigNames: []string{r.key}}},
 		})

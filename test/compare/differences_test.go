@@ -52,8 +52,6 @@ var intended = []difference{
 	{kmsg.ApiVersions, "", `SupportedFeatures\[eligible.leader.replicas\.version\]`, "", "nothing",
 		"a feature that cannot be enabled is not listed as supported"},
 	// Streams groups.
-	{kmsg.StreamsGroupHeartbeat, "", "Status", `\[\]`, "-",
-		"an error response has null statuses instead of none; clients read only its error"},
 	{kmsg.StreamsGroupHeartbeat, "streams groups: .*", `Status\[\d+\]\.StatusDetail`, "", "", "the wording is free"},
 	{kmsg.StreamsGroupHeartbeat, "streams groups: .*", "TopologyDescriptionRequired", "-", "true",
 		"topology descriptions are stored without a plugin"},
@@ -61,6 +59,16 @@ var intended = []difference{
 		"-|nothing", "", "the endpoint epoch is a hash, and a joining member always receives the endpoints"},
 	{kmsg.StreamsGroupDescribe, "streams groups: stable", `.*\.TaskOffsets\[1\]`, "nothing", "",
 		"the task offsets that a member reports when it joins are described at once"},
+	{kmsg.StreamsGroupTopologyDescriptionUpdate, "authorization: unknown member", `.*\.gets`, ":Error35", ":Error25",
+		"Kafka supports the request only with a plugin; the same principals pass the authorization"},
+	// Changes at run time.
+	{kmsg.DescribeConfigs, "loggers: .*", `.*\.Documentation`, "<text>", unset, "a logger has no documentation"},
+	{kmsg.AlterConfigs, "authorization: resource 8 .*", `.*\.(ErrorCode|gets)`, "42|:Error42|-", "31|:Error(31|42)",
+		"both reject this request for a logger, but Moldau checks the permission first"},
+	{kmsg.IncrementalAlterConfigs, `dynamic keys: (listeners|listener\.security\.protocol\.map)`, `.*\.ErrorCode`,
+		unset, "42", "ports are bound at startup"},
+	{kmsg.IncrementalAlterConfigs, `dynamic keys: min\.insync\.replicas`, `.*\.Error(Code|Message)`, "40|<text>", unset,
+		"Kafka rejects a value for a single broker, and Moldau accepts it"},
 	// Other requests.
 	{kmsg.FindCoordinator,
 		"coordinators: coordinator (of type (group|transaction)|without a type|of an empty group|of a bad share key)",
@@ -103,8 +111,6 @@ var intended = []difference{
 
 	// Client metrics.
 	{kmsg.GetTelemetrySubscriptions, "", "SubscriptionID", "", "", "the ID is opaque to clients"},
-	{kmsg.UnregisterController, "telemetry: unregister an unknown controller", "Error.*", "", unset,
-		"controllers have no registration, so Moldau cannot tell a removed voter from an unknown ID"},
 
 	// Old request versions.
 	{kmsg.ApiVersions, "", `ApiKeys\[(2|8|9|19|20|23|27|29|30|31|32|34|35|38|39|40|41)\]\.MinVersion`,

@@ -223,3 +223,16 @@ func (s streamsGroupScript) staticMember() {
 	s.heartbeat("static rejoin", asInstance(newStreamsJoin(id, "new")))
 	s.heartbeat("replaced member", asInstance(newStreamsHeartbeat(id, "old", epoch)))
 }
+
+// streamsRequests sends the requests of streams groups as each grantee.
+func (m *matrix) streamsRequests() {
+	const id = "grouped-streams"
+	m.sendUnrecorded(1, newStreamsJoin(id, "member"))
+	m.send("describe", newStreamsDescribe(id))
+	m.send("unknown member", newStreamsHeartbeat(id, "nobody", 5))
+	m.send("unknown member", &kmsg.StreamsGroupTopologyDescriptionUpdateRequest{Group: id, MemberID: "nobody"}, 0)
+	// A join needs DESCRIBE on the topics. The group rejects this one afterwards, so nothing changes.
+	m.send("changed topology", newStreamsJoin(id, "other", inSubtopology(func(t *subtopology) {
+		t.SourceTopics = []string{"grouped-queue"}
+	})))
+}

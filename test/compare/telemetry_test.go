@@ -57,8 +57,22 @@ func scriptTelemetry(r *runner) {
 	fetch("after an unknown codec")
 	newInstance("before a large push")
 	push("push too much", kmsg.PushTelemetryRequest{Metrics: make([]byte, 1001)})
+	newInstance("before a null payload")
+	r.recordOne("push a null payload", 0, nullPush{&kmsg.PushTelemetryRequest{
+		ClientInstanceID: instance,
+		SubscriptionID:   subscription,
+	}})
 	r.recordOne("list subscriptions", 0, &kmsg.ListConfigResourcesRequest{})
 
 	r.recordOne("unregister a voter", 0, &kmsg.UnregisterControllerRequest{ControllerID: 1})
 	r.recordOne("unregister an unknown controller", 0, &kmsg.UnregisterControllerRequest{ControllerID: 9})
+}
+
+// nullPush is a request without metrics that encodes them as null, which the schema does not allow.
+type nullPush struct{ *kmsg.PushTelemetryRequest }
+
+func (p nullPush) AppendTo(dst []byte) []byte {
+	dst = p.PushTelemetryRequest.AppendTo(dst)
+	dst[len(dst)-2] = 0 // the length plus one, which precedes the count of tagged fields
+	return dst
 }

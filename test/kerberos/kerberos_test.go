@@ -2,6 +2,7 @@ package kerberos
 
 import (
 	"archive/zip"
+	"context"
 	"encoding/json"
 	"io"
 	"os"
@@ -13,6 +14,8 @@ import (
 	"github.com/jcmturner/gokrb5/v8/keytab"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/sasl"
 	franzkerberos "github.com/twmb/franz-go/pkg/sasl/kerberos"
 
 	"github.com/moldau/moldau/internal/testkit/poll"
@@ -69,13 +72,19 @@ func (r *rig) tokenTool(property string, args ...string) (string, error) {
 	return out, err
 }
 
-func (r *rig) franzClient(name, keytabName string) *kadm.Client {
-	keys, err := keytab.Load(r.path(keytabName))
-	check(r.t, err)
-	settings, err := config.Load(r.path("krb5.conf"))
-	check(r.t, err)
+// franzLogin returns franz-go's mechanism, which does not ask for mutual authentication.
+func (k *kdc) franzLogin(name, keytabName string) sasl.Mechanism {
+	keys, err := keytab.Load(k.path(keytabName))
+	check(k.t, err)
+	settings, err := config.Load(k.path("krb5.conf"))
+	check(k.t, err)
 	login := franzkerberos.Auth{Client: client.NewWithKeytab(name, realm, keys, settings), Service: "kafka"}
-	cl, err := kgo.NewClient(kgo.SeedBrokers(r.address), kgo.SASL(login.AsMechanismWithClose()))
+	k.t.Cleanup(login.Client.Destroy)
+	return login.AsMechanism()
+}
+
+func (r *rig) franzClient(name, keytabName string) *kadm.Client {
+	cl, err := kgo.NewClient(kgo.SeedBrokers(r.address), kgo.SASL(r.franzLogin(name, keytabName)))
 	check(r.t, err)
 	r.t.Cleanup(cl.Close)
 	return kadm.NewClient(cl)
@@ -204,6 +213,22 @@ func TestTokensStaySecretAndRevoked(t *testing.T) {
 	}
 }
 
+func TestTokenCanBeRevokedAfterTheKeyHasChanged(t *testing.T) {
+	r := startRig(t)
+	created := r.createToken()
+	restartWithKey := func(key string) {
+		r.broker.Stop(t)
+		r.broker.Restart(t, "delegation.token.secret.key="+key)
+		subject.AwaitServing(t, r.broker.Address)
+	}
+	restartWithKey("another-key")
+	moldau(t, append(r.asAlice("token", "revoke"), "--", created.ID)...)
+	restartWithKey(secretKey)
+	if r.accepts(created) {
+		t.Error("the former key has revived the token")
+	}
+}
+
 func TestNodesLogInWithKerberos(t *testing.T) {
 	k := startKDC(t)
 	nodes := subject.StartCluster(t, 3,
@@ -212,4 +237,39 @@ func TestNodesLogInWithKerberos(t *testing.T) {
 	for _, n := range nodes {
 		subject.CreateTopic(t, n.Address, 1)
 	}
+
+	// The nodes have one principal. Each gets the tokens that a client has sent to the first.
+	login := &recording{Mechanism: k.franzLogin("alice", "alice.keytab")}
+	for i, n := range nodes {
+		cl, err := kgo.NewClient(kgo.SeedBrokers(n.Controller), kgo.SASL(login), kgo.RequestRetries(0))
+		check(t, err)
+		_, err = cl.SeedBrokers()[0].Request(t.Context(), kmsg.NewPtrDescribeQuorumRequest())
+		cl.Close()
+		if i == 0 {
+			check(t, err)
+		} else if err == nil || !strings.Contains(err.Error(), "is a replay") {
+			t.Errorf("the replay to node %d has ended with %v", i+1, err)
+		}
+	}
+}
+
+// recording performs one login, and then repeats its two tokens.
+type recording struct {
+	sasl.Mechanism
+	session     sasl.Session
+	first, last []byte
+}
+
+func (r *recording) Authenticate(ctx context.Context, host string) (_ sasl.Session, _ []byte, err error) {
+	if r.first == nil {
+		r.session, r.first, err = r.Mechanism.Authenticate(ctx, host)
+	}
+	return r, r.first, err
+}
+
+func (r *recording) Challenge(offer []byte) (done bool, _ []byte, err error) {
+	if r.last == nil {
+		_, r.last, err = r.session.Challenge(offer)
+	}
+	return true, r.last, err
 }

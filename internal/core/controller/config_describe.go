@@ -175,10 +175,7 @@ func (d *configDescriber) broker(res metadata.Resource) ([]kmsg.DescribeConfigsR
 }
 
 func (d *configDescriber) logger(res metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *apiError) {
-	if res.Name == "" {
-		return nil, apiErrorf(errcode.InvalidRequest, "a broker logger resource requires a broker ID as its name")
-	}
-	if apiErr := checkBroker(d.env, res.Name); apiErr != nil {
+	if apiErr := checkLoggerResource(d.env, res.Name); apiErr != nil {
 		return nil, apiErr
 	}
 	var entries []kmsg.DescribeConfigsResponseResourceConfig

@@ -176,12 +176,17 @@ func RenewDelegationToken(
 }
 
 // ExpireDelegationToken sets the expiry of a token, or deletes the token if the period is negative.
+// For a deletion, the token's ID can take the place of its HMAC, which no broker can tell anybody once
+// the secret key has changed.
 func ExpireDelegationToken(
 	im *metadata.Image, req *kmsg.ExpireDelegationTokenRequest, env TokenEnv,
 ) (*kmsg.ExpireDelegationTokenResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.ExpireDelegationTokenResponse)
 	t, code := findToken(im, req.HMAC, env)
 	isDeletion := req.ExpiryPeriodMillis < 0
+	if named := im.DelegationToken(string(req.HMAC)); named != nil && isDeletion {
+		t, code = named, errcode.None
+	}
 	isAdminDeletion := isDeletion && env.MayRevokeAny
 	switch {
 	case code != errcode.None:

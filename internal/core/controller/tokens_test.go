@@ -94,3 +94,43 @@ func TestLostHistoryDeletesTokens(t *testing.T) {
 		t.Errorf("%d tokens before and %d after the loss", before, after)
 	}
 }
+
+func TestAdministratorCanOnlyDeleteTheTokenOfAnother(t *testing.T) {
+	c := newTokenCluster()
+	token := c.create(&kmsg.CreateDelegationTokenRequest{})
+	c.env.Caller = "User:admin"
+	c.env.MayRevokeAny = true
+	for periodMs, want := range map[int64]errcode.Code{
+		-1:            errcode.None,
+		math.MaxInt64: errcode.DelegationTokenOwnerMismatch,
+	} {
+		req := &kmsg.ExpireDelegationTokenRequest{HMAC: token.HMAC, ExpiryPeriodMillis: periodMs}
+		if resp, _ := ExpireDelegationToken(c.im, req, c.env); errcode.Code(resp.ErrorCode) != want {
+			t.Errorf("a period of %d returns %v, want %v", periodMs, errcode.Code(resp.ErrorCode), want)
+		}
+	}
+}
+
+func TestTokenIDOnlyDeletes(t *testing.T) {
+	c := newTokenCluster()
+	id := []byte(c.create(&kmsg.CreateDelegationTokenRequest{}).TokenID)
+	c.env.Settings.Key = "changed"
+	for _, step := range []struct {
+		caller   string
+		periodMs int64
+		want     errcode.Code
+	}{
+		{"User:bob", -1, errcode.DelegationTokenOwnerMismatch},
+		{"User:alice", math.MaxInt64, errcode.DelegationTokenNotFound},
+		{"User:alice", -1, errcode.None},
+		{"User:alice", -1, errcode.DelegationTokenNotFound},
+	} {
+		c.env.Caller = step.caller
+		req := &kmsg.ExpireDelegationTokenRequest{HMAC: id, ExpiryPeriodMillis: step.periodMs}
+		resp, recs := ExpireDelegationToken(c.im, req, c.env)
+		c.apply(recs)
+		if got := errcode.Code(resp.ErrorCode); got != step.want {
+			t.Errorf("%+v: got %v", step, got)
+		}
+	}
+}

@@ -44,6 +44,7 @@ func (gs *Groups) StreamsHeartbeat(now time.Time, to rsm.Ticket, hb *StreamsHear
 			r := kmsg.NewPtrStreamsGroupHeartbeatResponse()
 			r.ErrorCode = int16(rej.code)
 			r.ErrorMessage = &rej.message
+			r.Status = []streamsStatus{} // not null, as in Kafka
 			op.reply(to, StreamsResult{Response: r})
 		case hb.Request.MemberEpoch < JoinEpoch:
 			op.reply(to, StreamsResult{Response: streams.handleLeave(hb.Request)})

@@ -59,6 +59,38 @@ func TestWarmupFinishesAfterReload(t *testing.T) {
 	w.wantActive(b, 2)
 }
 
+// The client omits each of the two lists while it is unchanged, and the lag needs both.
+func TestEndOffsetsAreRequestedAfterReload(t *testing.T) {
+	w, _, b := startScaleOut(t)
+	w.m = w.loadAll()
+	b.lag = 0
+	req := b.request()
+	req.TaskEndOffsets = nil
+	if code := errcode.Code(w.send(req).ErrorCode); code != errcode.CoordinatorLoadInProgress {
+		t.Fatalf("a heartbeat without end offsets returns %v", code)
+	}
+	b.sentTasks = nil // after an error, the client sends everything
+	w.rounds(5)
+	w.wantActive(b, 2)
+}
+
+func TestMemberThatRejoinsWithANewTopologyCanExpire(t *testing.T) {
+	w := newStreamsWorld(t, 2)
+	a := w.add("a", "p1")
+	a.instance = new("one")
+	w.rounds(3)
+	w.leave(a, StaticLeaveEpoch)
+	w.config = "changed"
+	a.epoch = JoinEpoch
+	if code := w.heartbeat(a); code != errcode.None {
+		t.Fatalf("the join returns %v", code)
+	}
+	w.wait((w.groupConfig.SessionTimeout + time.Second).String())
+	if w.group().hasMember(a.id) {
+		t.Errorf("the member has outlasted its session:\n%s", formatStreamsGroup(w.group()))
+	}
+}
+
 func TestWarmupContinuesOnlyWhileItGains(t *testing.T) {
 	w, _, b := startScaleOut(t)
 	for range 10 {
@@ -186,5 +218,52 @@ func TestStreamsGroupTakesOverClassicOffsets(t *testing.T) {
 	w.applyOutput(w.m.Join(w.now, 1, Client{}, join, "id"))
 	if after := w.m.byID["g"].offsets.byPartition; w.group() != nil || len(after) != 1 || !maps.Equal(before, after) {
 		t.Errorf("the offsets were %v and are %v; the group is %s", before, after, formatStreamsGroup(w.group()))
+	}
+}
+
+// After all instances have been down, only their first heartbeats say where the state is (KAFKA-20719).
+func TestColdStartUsesTheOffsetsOfTheJoin(t *testing.T) {
+	w := newStreamsWorld(t, 4)
+	former := w.add("former", "p1")
+	w.rounds(3)
+	w.leave(former, LeaveEpoch)
+	w.groupConfig.Tasks.InitialDelay = 3 * time.Second
+	onDisk := map[string][]int32{"a": {1, 2}, "b": {0, 3}}
+	for _, id := range []string{"a", "b"} {
+		c := w.add(id, "process-"+id)
+		join := c.request()
+		for _, p := range onDisk[id] {
+			join.TaskOffsets = append(join.TaskOffsets, kmsg.TaskOffset{SubtopologyID: "1", Partition: p, Offset: 5000})
+		}
+		c.epoch = w.send(join).MemberEpoch
+	}
+	w.rounds(6)
+	for _, c := range w.clients {
+		for _, p := range onDisk[c.id] {
+			if c.owned[assignor.Task{Subtopology: "1", Partition: p}] != assignor.Active {
+				t.Errorf("%s has the state of partition %d, but runs %v", c.id, p, c.owned)
+			}
+		}
+	}
+}
+
+// A store in memory is lost if its task moves to another thread of the same process (KAFKA-10079).
+func TestTasksStayOnTheirThreads(t *testing.T) {
+	w := newStreamsWorld(t, 12)
+	threads := []*streamsClient{w.add("a1", "p1"), w.add("a2", "p1"), w.add("a3", "p1")}
+	w.rounds(10)
+	var before []assignor.Tasks
+	for _, c := range threads {
+		before = append(before, c.owned)
+	}
+	w.add("b", "p2")
+	w.rounds(20)
+	for i, c := range threads {
+		w.wantActive(c, 3)
+		for task := range c.owned {
+			if before[i][task] != assignor.Active {
+				t.Errorf("%v has moved to %s within its process", task, c.id)
+			}
+		}
 	}
 }

@@ -2,6 +2,8 @@ package kerberos
 
 import (
 	"cmp"
+	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -44,8 +46,12 @@ type AcceptorOptions struct {
 	Principal      string
 	Config         string // path of krb5.conf, which need not exist
 	RequiresMutual bool
-	Replays        *ReplayCache // shared by all acceptors of the process
+	Admit          AdmitFunc
 }
+
+// An AdmitFunc returns an error if a login without mutual authentication may have been used before, as
+// ReplayCache.Admit does. serviceHost is the last component of the name of the ticket's service.
+type AdmitFunc func(ctx context.Context, a Authenticator, serviceHost string) error
 
 // An Acceptor checks tickets against a keytab, which it reads again when it changes. It does not
 // connect to the KDC. It is safe for concurrent use.
@@ -155,14 +161,14 @@ type Exchange struct {
 func (a *Acceptor) Begin() *Exchange { return &Exchange{a: a} }
 
 // Step processes a token of the client and returns the answer. An error ends the exchange. It contains
-// no secret, and is ErrUncertain if the client should try again.
-func (e *Exchange) Step(token []byte) (challenge []byte, done bool, err error) {
+// no secret, and wraps ErrUncertain if the client should try again.
+func (e *Exchange) Step(ctx context.Context, token []byte) (challenge []byte, done bool, err error) {
 	defer recoverAs(&err, errMalformed)
 	switch {
 	case len(token) > tokenBytesMax:
 		return nil, false, errors.New("malformed message: too long")
 	case e.signer == nil:
-		challenge, err = e.accept(token)
+		challenge, err = e.accept(ctx, token)
 	case !e.hasOffered:
 		challenge, err = e.offer()
 	default:
@@ -172,7 +178,7 @@ func (e *Exchange) Step(token []byte) (challenge []byte, done bool, err error) {
 	return challenge, done, err
 }
 
-func (e *Exchange) accept(token []byte) ([]byte, error) {
+func (e *Exchange) accept(ctx context.Context, token []byte) ([]byte, error) {
 	message, err := unframe(requestPrefix, token)
 	var req messages.APReq
 	if err != nil || req.Unmarshal(message) != nil {
@@ -204,8 +210,10 @@ func (e *Exchange) accept(token []byte) ([]byte, error) {
 	if e.a.opt.RequiresMutual {
 		return nil, ErrMutualRequired
 	}
-	err = e.a.opt.Replays.admit(e.Client.String(), req.EncryptedAuthenticator.Cipher, timeOf(auth), now)
-	if err != nil {
+	hash := sha256.Sum256(req.EncryptedAuthenticator.Cipher)
+	stamp := Stamp{Micros: timeOf(auth).UnixMicro(), Hash: [16]byte(hash[:])}
+	service := req.Ticket.SName.NameString
+	if err := e.a.opt.Admit(ctx, Authenticator{e.Client.String(), stamp}, service[len(service)-1]); err != nil {
 		return nil, err
 	}
 	return e.offer()

@@ -12,6 +12,7 @@
 //
 // With step 2, a recorded exchange is useless, because the last token must be signed with the new key.
 // Without it, nothing in the client's tokens depends on the server, so a [ReplayCache] must reject them.
+// Only the client can ask for step 2, and Java's copies no part of the offer into its choice.
 package kerberos
 
 import (

@@ -2,6 +2,7 @@ package kerberos
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"log/slog"
 	"os"
@@ -9,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/jcmturner/gokrb5/v8/gssapi"
@@ -50,6 +52,18 @@ func writeKeytab(t testing.TB, path string, keys *keytab.Keytab) []byte {
 	return content
 }
 
+// openCache returns the cache of a process that has started at the given time.
+func openCache(t testing.TB, dir string, started time.Time) *ReplayCache {
+	c, err := OpenReplayCache(env.Real(), dir)
+	check(t, err)
+	c.mu.floor = started.UnixMicro() - 1
+	return c
+}
+
+func admitWith(c *ReplayCache) AdmitFunc {
+	return func(ctx context.Context, a Authenticator, _ string) error { return c.Admit(ctx, a) }
+}
+
 func newAcceptor(t testing.TB, started time.Time) *Acceptor {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "keytab")
@@ -60,7 +74,7 @@ func newAcceptor(t testing.TB, started time.Time) *Acceptor {
 		Keytab:    path,
 		Principal: testService,
 		Config:    filepath.Join(dir, "krb5.conf"),
-		Replays:   NewReplayCache(started),
+		Admit:     admitWith(openCache(t, dir, started)),
 	})
 	check(t, err)
 	return a
@@ -108,7 +122,7 @@ func (at attempt) login(t testing.TB, a *Acceptor) (sent [][]byte, err error) {
 	check(t, err)
 	for e := a.Begin(); ; {
 		sent = append(sent, token)
-		challenge, done, err := e.Step(token)
+		challenge, done, err := e.Step(t.Context(), token)
 		if err != nil || done {
 			return sent, err
 		}
@@ -124,7 +138,7 @@ func (at attempt) login(t testing.TB, a *Acceptor) (sent [][]byte, err error) {
 func replay(a *Acceptor, tokens [][]byte) error {
 	e := a.Begin()
 	for _, token := range tokens {
-		if _, done, err := e.Step(token); err != nil || done {
+		if _, done, err := e.Step(context.Background(), token); err != nil || done {
 			return err
 		}
 	}
@@ -179,6 +193,45 @@ func TestReplaysAreRejected(t *testing.T) {
 	}
 }
 
+func TestReplayAfterRestartIsRejectedIfTheClientIsAhead(t *testing.T) {
+	for _, lead := range []time.Duration{0, leadWaitMax, leadWaitMax + time.Millisecond, 4 * time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			dir := t.TempDir()
+			a := newAcceptor(t, time.Now())
+			var recorded [][][]byte
+			for range 3 {
+				<-time.After(time.Microsecond)
+				a.opt.Admit = admitWith(openCache(t, dir, time.Now()))
+				for i, sent := range recorded {
+					if replay(a, sent) == nil {
+						t.Errorf("login %d, which is %v ahead, was replayed after a restart", i, lead)
+					}
+				}
+				_, err := attempt{}.login(t, a) // another host of the principal has the right time
+				check(t, err)
+				sent, err := attempt{skew: lead}.login(t, a)
+				check(t, err)
+				recorded = append(recorded, sent)
+			}
+		})
+	}
+}
+
+func TestReplayFileFaultsAdmitNothing(t *testing.T) {
+	dir := t.TempDir()
+	a := newAcceptor(t, longAgo())
+	a.opt.Admit = admitWith(openCache(t, filepath.Join(dir, "absent"), longAgo()))
+	if _, err := (attempt{skew: time.Minute}).login(t, a); !errors.Is(err, ErrUncertain) {
+		t.Errorf("a login that cannot be saved has ended with %v", err)
+	}
+	_, err := attempt{}.login(t, a)
+	check(t, err)
+	check(t, os.WriteFile(filepath.Join(dir, replayFileName), []byte(`{"alice`), 0o600))
+	if _, err := OpenReplayCache(env.Real(), dir); err == nil {
+		t.Error("a truncated file was read")
+	}
+}
+
 // The service name is outside the encrypted part of a ticket, so an attacker can change it.
 func TestReplayUnderAnotherServiceNameIsRejected(t *testing.T) {
 	a := newAcceptor(t, longAgo())
@@ -194,16 +247,16 @@ func TestReplayUnderAnotherServiceNameIsRejected(t *testing.T) {
 	check(t, err)
 	sent[0], err = frame(requestPrefix, message)
 	check(t, err)
-	if err := replay(a, sent); !errors.Is(err, errReplay) {
+	if err := replay(a, sent); !errors.Is(err, ErrReplay) {
 		t.Errorf("got %v", err)
 	}
 }
 
 func TestFloodAllowsNoReplayAndSparesOthers(t *testing.T) {
 	now := time.Now()
-	c := NewReplayCache(longAgo())
+	c := openCache(t, t.TempDir(), longAgo())
 	admit := func(client string, n int) error {
-		return c.admit(client, []byte(strconv.Itoa(n)), now.Add(time.Duration(n)*time.Microsecond), now)
+		return c.insert(client, Stamp{Micros: now.UnixMicro() + int64(n)}, now)
 	}
 	const flooders = replaysMax/replaysPerClientMax + 2
 	for client := range flooders {
@@ -222,10 +275,10 @@ func TestFloodAllowsNoReplayAndSparesOthers(t *testing.T) {
 		}
 	}
 	check(t, admit("alice", -1000))
-	check(t, c.admit("alice", []byte("a concurrent login"), now.Add(-time.Millisecond), now))
+	check(t, c.insert("alice", Stamp{Micros: now.UnixMicro() - 1000, Hash: [16]byte{1}}, now)) // a concurrent login
 
 	later := now.Add(time.Hour)
-	check(t, c.admit("bob", nil, later, later))
+	check(t, c.insert("bob", Stamp{Micros: later.UnixMicro()}, later))
 	if c.Len() != 1 || admit("alice", -1000) == nil {
 		t.Errorf("%d entries remain, or setting the clock back has allowed a replay", c.Len())
 	}
@@ -265,7 +318,7 @@ func FuzzAcceptor(f *testing.F) {
 		check(f, err)
 		f.Add(sent[0], sent[len(sent)-1])
 	}
-	a.opt.Replays = NewReplayCache(time.Now().Add(time.Hour)) // the seeds come from another process
+	a.opt.Admit = admitWith(openCache(f, f.TempDir(), time.Now().Add(time.Hour))) // the seeds come from another process
 	f.Fuzz(func(t *testing.T, first, last []byte) {
 		if replay(a, [][]byte{first, last, last}) == nil {
 			t.Error("the login was accepted")

@@ -1,11 +1,14 @@
 package kerberos
 
 import (
-	"crypto/sha256"
+	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/moldau/moldau/internal/kit/env"
 )
 
 const (
@@ -19,44 +22,48 @@ const (
 )
 
 var (
-	errReplay = errors.New("the login is a replay")
-	// ErrUncertain rejects a login that is older than what the ReplayCache remembers. A new attempt
-	// succeeds once the client's clock has passed that time.
-	ErrUncertain = errors.New("the login could be a replay, because its time is before the node's start or before " +
-		"the oldest login that the node remembers; check the client's clock")
+	// ErrReplay rejects a login that has been admitted before.
+	ErrReplay = errors.New("the login is a replay")
+	// ErrUncertain rejects a login that is not known to be new. A later attempt can succeed.
+	ErrUncertain = errors.New("the login could be a replay")
 )
 
-// A ReplayCache admits each authenticator once. Whenever it forgets one, it rejects all of that client
-// that are not newer. A flood of logins therefore allows no replay, and affects no other client. It is
-// safe for concurrent use.
+// An Authenticator identifies one login of a client.
+type Authenticator struct {
+	Client string `json:"client"` // the principal
+	Stamp
+}
+
+// A Stamp tells the logins of a client apart.
+type Stamp struct {
+	Micros int64 `json:"micros"` // the client's time
+	// Hash covers the ciphertext, because concurrent logins can have the same time.
+	Hash [16]byte `json:"hash"`
+}
+
+// A ReplayCache admits each authenticator once, also across restarts. Whenever it forgets one, it rejects
+// all of that client that are not newer. A flood of logins therefore allows no replay, and affects no
+// other client. It is safe for concurrent use.
 type ReplayCache struct {
+	env env.Env
+	dir string // has the file replayFileName
+
+	saving        chan struct{} // has one slot, which is held while the file is written
+	savedAdmitted int64         // mu.admitted as of the file's content; guarded by saving
+
 	mu struct {
 		sync.Mutex
-		clients map[string]*clientHistory // by principal
-		entries int
-		floor   int64 // as in clientHistory, for all clients
-		sweptAt time.Time
+		clients  map[string]*clientHistory // by principal
+		entries  int
+		admitted int64 // counts all admissions
+		floor    int64 // as in clientHistory, for all clients
+		sweptAt  time.Time
 	}
 }
 
 type clientHistory struct {
-	seen  []seenAuthenticator // oldest first
-	floor int64               // authenticators up to this time may have been forgotten
-}
-
-type seenAuthenticator struct {
-	micros int64 // the client's time
-	// hash covers the ciphertext, because concurrent logins can have the same time.
-	hash [16]byte
-}
-
-// NewReplayCache returns the cache of a process that starts now. It rejects older authenticators,
-// which an earlier process may have admitted.
-func NewReplayCache(now time.Time) *ReplayCache {
-	c := &ReplayCache{}
-	c.mu.clients = map[string]*clientHistory{}
-	c.mu.floor = now.UnixMicro() - 1
-	return c
+	Seen  []Stamp `json:"seen"`  // oldest first
+	Floor int64   `json:"floor"` // authenticators up to this time may have been forgotten
 }
 
 // Len returns the number of authenticators in the cache.
@@ -66,10 +73,19 @@ func (c *ReplayCache) Len() int {
 	return c.mu.entries
 }
 
-// admit records an authenticator that the client has created at the given time.
-func (c *ReplayCache) admit(client string, ciphertext []byte, created, now time.Time) error {
-	hash := sha256.Sum256(ciphertext)
-	entry := seenAuthenticator{micros: created.UnixMicro(), hash: [16]byte(hash[:])}
+// Admit records an authenticator. Unless it is new, the error is ErrReplay or wraps ErrUncertain.
+// Admit blocks for a moment if the client's clock is ahead.
+func (c *ReplayCache) Admit(ctx context.Context, a Authenticator) error {
+	if err := c.insert(a.Client, a.Stamp, c.env.Clock.Now()); err != nil {
+		return err
+	}
+	if err := c.outlastRestart(ctx, a); err != nil {
+		return fmt.Errorf("%w after a restart: %w", ErrUncertain, err)
+	}
+	return nil
+}
+
+func (c *ReplayCache) insert(client string, entry Stamp, now time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if now.Sub(c.mu.sweptAt) >= replaySweepInterval {
@@ -80,22 +96,24 @@ func (c *ReplayCache) admit(client string, ciphertext []byte, created, now time.
 		h = &clientHistory{}
 		c.mu.clients[client] = h
 	}
-	if entry.micros <= max(h.floor, c.mu.floor) {
-		return ErrUncertain
+	if entry.Micros <= max(h.Floor, c.mu.floor) {
+		return fmt.Errorf("%w, because its time is before the node's start or before the oldest login that the "+
+			"node remembers; check the client's clock", ErrUncertain)
 	}
-	start, end := h.countUpTo(entry.micros-1), h.countUpTo(entry.micros)
-	if slices.Contains(h.seen[start:end], entry) {
-		return errReplay
+	start, end := h.countUpTo(entry.Micros-1), h.countUpTo(entry.Micros)
+	if slices.Contains(h.Seen[start:end], entry) {
+		return ErrReplay
 	}
-	h.seen = slices.Insert(h.seen, end, entry)
+	h.Seen = slices.Insert(h.Seen, end, entry)
 	c.mu.entries++
+	c.mu.admitted++
 	limit := replaysPerClientMax
 	if c.mu.entries > replaysMax {
 		limit = replaysPerClientMin
 	}
-	if len(h.seen) > limit {
-		h.floor = h.seen[0].micros
-		h.seen = h.seen[1:]
+	if len(h.Seen) > limit {
+		h.Floor = h.Seen[0].Micros
+		h.Seen = h.Seen[1:]
 		c.mu.entries--
 	}
 	return nil
@@ -108,11 +126,11 @@ func (c *ReplayCache) sweepLocked(now time.Time) {
 	expired := now.Add(-clockSkewMax).UnixMicro()
 	for client, h := range c.mu.clients {
 		if n := h.countUpTo(expired); n > 0 {
-			c.mu.floor = max(c.mu.floor, h.seen[n-1].micros)
+			c.mu.floor = max(c.mu.floor, h.Seen[n-1].Micros)
 			c.mu.entries -= n
-			h.seen = slices.Clone(h.seen[n:])
+			h.Seen = slices.Clone(h.Seen[n:])
 		}
-		if len(h.seen) == 0 {
+		if len(h.Seen) == 0 {
 			delete(c.mu.clients, client)
 		}
 	}
@@ -120,8 +138,8 @@ func (c *ReplayCache) sweepLocked(now time.Time) {
 
 // countUpTo returns the number of authenticators whose time is at most micros.
 func (h *clientHistory) countUpTo(micros int64) int {
-	n, _ := slices.BinarySearchFunc(h.seen, micros, func(s seenAuthenticator, micros int64) int {
-		if s.micros <= micros {
+	n, _ := slices.BinarySearchFunc(h.Seen, micros, func(s Stamp, micros int64) int {
+		if s.Micros <= micros {
 			return -1
 		}
 		return 1

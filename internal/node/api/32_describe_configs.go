@@ -8,7 +8,7 @@ package api
 // DEFAULT_CONFIG; v3 adds types and documentation (KIP-569).
 // Differs from Apache: A resource or key that a request repeats is described once. A request
 // describes at most 10,000 groups and client-metrics resources that have no config. Further ones
-// get INVALID_REQUEST.
+// get INVALID_REQUEST. The only broker logger is root.
 
 import (
 	"slices"
@@ -37,8 +37,8 @@ func describeConfigs(h *Handlers, c *server.Call, req *kmsg.DescribeConfigsReque
 		rejected = append(rejected, out)
 		return true
 	})
-	// controllerEnv supplies this node's static config. There are no named loggers to describe.
-	resp := controller.DescribeConfigs(h.Metadata.Image(), req, h.controllerEnv(), nil /* loggers */)
+	// controllerEnv supplies this node's static config.
+	resp := controller.DescribeConfigs(h.Metadata.Image(), req, h.controllerEnv(), controller.Loggers(h.Log.Level()))
 	resp.Resources = append(resp.Resources, rejected...)
 	return resp
 }

@@ -6,7 +6,8 @@ package api
 // negative. The caller must be its owner or a renewer, and must have logged in without a
 // token (S-20).
 // Differs from Apache: The connections that have logged in with the token are closed at their next
-// request after that. With an authorizer, ALTER on the cluster allows deleting any token.
+// request after that. With an authorizer, ALTER on the cluster allows deleting any token. For a
+// deletion, the HMAC field may hold the ID of the token, whose HMAC is lost if the secret key changes.
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"

@@ -3,10 +3,11 @@ package api
 // IncrementalAlterConfigs (key 44), versions 0–1
 //
 // Behaviour: Applies SET, DELETE, APPEND and SUBTRACT operations to individual configs (KIP-339).
-// Each resource succeeds or fails independently.
+// Each resource succeeds or fails independently. The node that receives a change of its broker logger
+// applies it until its next start, also without a quorum (C-39).
 // Differs from Apache: The name of a group's dead-letter topic must be a valid topic name with the
 // configured prefix. Setting it, or enabling copies, needs WRITE permission on that topic and READ
-// permission on the group.
+// permission on the group. The only broker logger is root.
 
 import (
 	"slices"
@@ -23,8 +24,8 @@ import (
 func incrementalAlterConfigs(h *Handlers, c *server.Call, req *kmsg.IncrementalAlterConfigsRequest) server.Pending {
 	var rejected []kmsg.IncrementalAlterConfigsResponseResource
 	req.Resources = slices.DeleteFunc(req.Resources, func(r kmsg.IncrementalAlterConfigsRequestResource) bool {
-		// This rejects a missing permission, a broker logger, and a change that the forwarding
-		// broker could not apply to itself.
+		// This rejects a missing permission, and a change that the forwarding broker could not apply
+		// to itself.
 		rejection := h.checkAlterConfig(c, r.ResourceType, r.ResourceName)
 		for _, e := range r.Configs {
 			if rejection == nil && e.Op != kmsg.IncrementalAlterConfigOpDelete {

@@ -44,6 +44,7 @@ const (
 func streamsGroupHeartbeat(h *Handlers, c *server.Call, req *kmsg.StreamsGroupHeartbeatRequest) server.Pending {
 	reject := func(o group.Outcome) *kmsg.StreamsGroupHeartbeatResponse {
 		resp := kmsg.NewPtrStreamsGroupHeartbeatResponse()
+		resp.Status = []kmsg.StreamsGroupHeartbeatResponseStatus{} // not null, as in Kafka
 		writeOutcome(o, &resp.ErrorCode, &resp.ErrorMessage)
 		return resp
 	}

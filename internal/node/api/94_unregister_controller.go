@@ -3,10 +3,10 @@ package api
 // UnregisterController (key 94), version 0
 //
 // Behaviour: Confirms that a controller is no longer part of the cluster (KIP-1312). A voter is rejected
-// with INVALID_REQUEST; remove it from the quorum first.
+// with INVALID_REQUEST; remove it from the quorum first. An ID that was never a voter gets
+// CONTROLLER_ID_NOT_REGISTERED.
 // Differs from Apache: Controllers have no registration besides their place in the quorum, so nothing is
-// left to remove. The request succeeds for any other ID, where Kafka returns
-// CONTROLLER_ID_NOT_REGISTERED for one that it does not know.
+// left to remove, and a repeated request for a former voter succeeds too.
 
 import (
 	"fmt"
@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/formation"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -23,11 +24,15 @@ func unregisterController(h *Handlers, c *server.Call, req *kmsg.UnregisterContr
 	if !h.authorizeCluster(c, access.Alter) {
 		return errorResponse(req, errcode.ClusterAuthorizationFailed, "ALTER permission on the cluster is required")
 	}
+	id := ident.BrokerID(req.ControllerID)
 	for _, voter := range h.Metadata.Quorum().Voters {
-		if voter.ID == ident.BrokerID(req.ControllerID) {
+		if voter.ID == id {
 			return errorResponse(req, errcode.InvalidRequest,
 				fmt.Sprintf("controller %d is a voter; remove it from the quorum first", voter.ID))
 		}
+	}
+	if _, isFormerVoter := formation.Seats(h.Metadata.Committed())[id]; !isFormerVoter {
+		return errorResponse(req, errcode.ControllerIDNotRegistered, fmt.Sprintf("node %d was never a voter", id))
 	}
 	return req.ResponseKind()
 }

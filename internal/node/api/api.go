@@ -23,6 +23,7 @@ import (
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/kerberos"
 	"github.com/moldau/moldau/internal/kit/throttle"
 	"github.com/moldau/moldau/internal/node/backupsession"
 	"github.com/moldau/moldau/internal/node/clientmetrics"
@@ -136,6 +137,10 @@ type Options struct {
 	// sends a request to any other node, also without a quorum.
 	Diagnostics *diagnostics.Collector
 	RequestNode func(context.Context, ident.BrokerID, kmsg.Request) (kmsg.Response, error)
+	// Log has the level of Logger, which an operator can change.
+	Log *diagnostics.RecentLog
+	// KerberosReplays remembers the Kerberos logins of this node and, on a voter, of all nodes.
+	KerberosReplays *kerberos.ReplayCache
 	// MirrorCommand carries out a command, or returns the broker that can. It is nil on a dedicated
 	// controller.
 	MirrorCommand func(context.Context, mirrorctl.Command) (mirrorctl.Reply, ident.BrokerID)

@@ -47,7 +47,7 @@ func (h *Handlers) checkAlterConfig(
 		out.ErrorMessage = messagef("ALTER_CONFIGS permission is required")
 	case schema.ResourceType(t) == schema.BrokerLoggerResource:
 		code = errcode.InvalidRequest
-		out.ErrorMessage = messagef("named loggers are not supported; set moldau.log.level and restart the broker")
+		out.ErrorMessage = messagef("send IncrementalAlterConfigs to a broker to change its logger")
 	case isForwardingBroker && c.ForwarderRejection != "":
 		code = errcode.InvalidRequest
 		out.ErrorMessage = messagef("%s", c.ForwarderRejection)

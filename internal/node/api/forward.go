@@ -24,6 +24,11 @@ import (
 // forward sends a client's admin request to the active controller, which may be this node, and
 // returns the controller's response once the change is visible on this broker.
 func forward(h *Handlers, c *server.Call, req kmsg.Request) server.Pending {
+	return forwardAndAmend(h, c, req, func(kmsg.Response) {})
+}
+
+// forwardAndAmend is like forward, and lets amend change the response before it is sent.
+func forwardAndAmend(h *Handlers, c *server.Call, req kmsg.Request, amend func(kmsg.Response)) server.Pending {
 	// This resolves the placeholders (KIP-297) of those config providers that hold no secrets.
 	h.resolvePublicPlaceholders(c, req)
 	e := h.newEnvelope(c, req)
@@ -34,6 +39,7 @@ func forward(h *Handlers, c *server.Call, req kmsg.Request) server.Pending {
 		defer cancel()
 		resp := h.sendEnvelope(ctx, e, req)
 		h.awaitLogsLoaded(topicsWithNewPartitions(resp), logDeadline, ctx.Done())
+		amend(resp)
 		return resp
 	})
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/throttle"
 	"github.com/moldau/moldau/internal/node/coordinator"
+	"github.com/moldau/moldau/internal/node/diagnostics"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
@@ -163,6 +164,7 @@ func newHarness(t testing.TB) *harness {
 		LeaderThrottle:    new(throttle.Limiter),
 		Env:               e,
 		Logger:            logger,
+		Log:               diagnostics.NewRecentLog(),
 		Metadata:          h,
 		Partitions:        table,
 		Groups:            groups,

@@ -597,6 +597,8 @@ var privateRoutes = map[wire.Key]handler{
 	wire.WriteDeadLetters: writeDeadLetters,
 	// A node has the active controller change the schema registry.
 	wire.AccessRegistry: accessRegistry,
+	// A node asks a voter whether a Kerberos login is a replay.
+	wire.AdmitKerberosLogin: admitKerberosLogin,
 }
 
 // Routes returns the routing table, sorted by key. The caller must not modify it.
@@ -613,7 +615,10 @@ func (h *Handlers) bindRoutes(routes []Route) {
 		r := &routes[i]
 		h.byKey[r.Key] = r
 		handle := r.handle
-		if r.Forwarded() {
+		switch {
+		case r.Key == wire.IncrementalAlterConfigs:
+			handle = asyncHandler(alterLoggerAndForward)
+		case r.Forwarded():
 			handle = asyncHandler(forward)
 		}
 		h.serverRoutes[r.Key] = server.Route{

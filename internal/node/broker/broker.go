@@ -113,8 +113,9 @@ type Broker struct {
 	quotas        *quota.Manager
 	prelogin      *prelogin.Limiter // limits the connections that have not logged in
 	diagnostics   *diagnostics.Collector
+	recentLog     *diagnostics.RecentLog // has the level of logger
 	certs         *certs.Manager
-	sasl          nodeSASL // createAuthenticators adds the authenticators
+	sasl          nodeSASL // createAuthenticators completes it
 
 	// Set by createPeers, also before the steps. The dialers are not used before form.
 	incarnation ident.UUID // new for every start
@@ -272,6 +273,7 @@ func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 		objects:        opt.ObjectStore,
 		lostRetention:  opt.lostRetention,
 		resolver:       opt.Resolver,
+		recentLog:      opt.recentLog,
 		startupTask:    opt.StartupTask,
 	}
 	var err error
@@ -307,7 +309,6 @@ func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 	b.warnAboutIgnoredACLs()
 	b.followSASLUpdates()
 	b.warnAboutUsers()
-	b.warnAboutSharedServices()
 	b.logClientAddresses()
 	close(b.router.clientsOpen)
 	b.startupTime = b.env.Clock.Now().Sub(b.startedAt)
@@ -495,6 +496,8 @@ func (b *Broker) createComponents(context.Context) error {
 		Remote:           b.remoteReader,
 		Diagnostics:      b.diagnostics,
 		RequestNode:      b.requestNode,
+		Log:              b.recentLog,
+		KerberosReplays:  b.sasl.replays,
 		Warnings:         b.warnings,
 		MirrorStatus:     b.mirrorFetchers.Status,
 		Snapshots:        b.snapshots,

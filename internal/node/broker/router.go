@@ -40,11 +40,11 @@ func (r *router) Route(key wire.Key, version int16, kind server.Kind) (server.Ro
 
 // isForControllers reports whether key is sent only by nodes, to the listener for controllers.
 // Besides Kafka's, these are Moldau's requests for Raft, for the admission of new nodes and voters,
-// and for changes of the schema registry.
+// for changes of the schema registry, and for Kerberos logins.
 func isForControllers(key wire.Key) bool {
 	switch key {
 	case wire.QuorumMessage, wire.QuorumRequest, wire.AssignNodeID, wire.PromoteVoter, wire.Envelope,
-		wire.AlterPartition, wire.AccessRegistry,
+		wire.AlterPartition, wire.AccessRegistry, wire.AdmitKerberosLogin,
 		wire.BrokerRegistration, wire.BrokerHeartbeat, wire.AllocateProducerIDs, wire.AssignReplicasToDirs:
 		return true
 	}

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync/atomic"
 
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/kerberos"
 	"github.com/moldau/moldau/internal/kit/metric"
 	"github.com/moldau/moldau/internal/kit/saslclient"
@@ -26,8 +26,11 @@ type nodeSASL struct {
 	authenticators sasl.Authenticators
 	initialUsers   []*schema.ScramCredential // stored if the cluster has no SCRAM credential
 	tokens         config.DelegationTokens
-	replays        *kerberos.ReplayCache
 	updateProblem  atomic.Pointer[string] // why the dynamic settings are not in effect, or nil
+
+	replays              *kerberos.ReplayCache // also on a voter without SASL, which other nodes ask
+	voterRequests        *env.Tasks            // ask the replay caches of the voters
+	hasPlaintextListener bool                  // with SASL, so that a login can be recorded
 }
 
 // loadSASL reads the SASL settings and prepares the logins to other nodes.
@@ -36,7 +39,6 @@ func (b *Broker) loadSASL() (err error) {
 		return err
 	}
 	b.sasl.tokens = config.ResolveDelegationTokens(b.static)
-	b.sasl.replays = kerberos.NewReplayCache(b.env.Clock.Now())
 	b.sasl.logins = make(map[string]saslclient.Mechanism)
 	for listener, login := range b.sasl.config.Logins {
 		b.sasl.logins[listener], err = saslclient.New(saslclient.Config(login), sasl.NewHTTPClient(b.env))
@@ -50,8 +52,16 @@ func (b *Broker) loadSASL() (err error) {
 
 // createAuthenticators creates the authenticator of each SASL listener.
 func (b *Broker) createAuthenticators(ctx context.Context) (err error) {
+	if b.sasl.replays, err = kerberos.OpenReplayCache(b.env, b.config.MetadataLogDir); err != nil {
+		return err
+	}
+	b.sasl.voterRequests = env.NewTasks(context.Background(), b.env)
+	b.onStop(b.sasl.voterRequests.Stop)
 	b.sasl.authenticators = make(sasl.Authenticators)
 	for listener, mechanisms := range b.sasl.config.Listeners {
+		if !b.config.Security[listener].UsesTLS() {
+			b.sasl.hasPlaintextListener = true
+		}
 		b.sasl.authenticators[listener], err = sasl.New(ctx, sasl.Options{
 			Env:          b.env,
 			Logger:       b.logger,
@@ -63,7 +73,8 @@ func (b *Broker) createAuthenticators(ctx context.Context) (err error) {
 			ClusterID:    func() string { return b.identity().ClusterID },
 			CurrentImage: b.currentImage,
 			TokenKey:     b.sasl.tokens.Key,
-			Replays:      b.sasl.replays,
+
+			AdmitKerberosLogin: b.admitKerberosLogin,
 		})
 		if err != nil {
 			return fmt.Errorf("listener %s: %w", listener, err)
@@ -172,29 +183,5 @@ func (b *Broker) writeSASLMetrics(w *metric.Writer) {
 	if im := b.currentImage(); im != nil {
 		w.Gauge("moldau_delegation_tokens", "Delegation tokens, including expired ones that are not removed yet",
 			float64(im.DelegationTokenCount()))
-	}
-}
-
-// warnAboutSharedServices reports the listeners on which another broker accepts the same Kerberos
-// tickets. Each has its own replay cache, so a login can be replayed from one to the other.
-func (b *Broker) warnAboutSharedServices() {
-	im := b.cluster.Committed()
-	self := im.Broker(b.config.NodeID)
-	if self == nil {
-		return
-	}
-	for _, own := range self.Endpoints {
-		isReplayable := slices.ContainsFunc(b.sasl.config.Listeners[own.Name], func(m config.SASLMechanism) bool {
-			return m.Name == config.GSSAPI && !m.Kerberos.RequiresMutual
-		})
-		if !isReplayable || b.config.Security[own.Name].UsesTLS() {
-			continue
-		}
-		for other := range im.Brokers() {
-			if e, _ := other.Endpoint(own.Name); other != self && strings.EqualFold(e.Host, own.Host) {
-				b.logger.Warn("another broker has the same Kerberos principal, so a recorded login can be replayed "+
-					"to it; use TLS, or set "+config.KerberosMutualKey, "listener", own.Name, "broker", other.ID)
-			}
-		}
 	}
 }

@@ -18,29 +18,48 @@ const (
 	lineBytesMax = 16 << 10
 )
 
-// RecentLog keeps the newest lines of a node's own log. It is safe for concurrent use.
-type RecentLog struct{ all, warnings lineBuffer }
+// RecentLog keeps the newest lines of a node's own log, and has the log's level. It is safe for
+// concurrent use.
+type RecentLog struct {
+	all, warnings lineBuffer
+	level         slog.LevelVar
+}
 
 // NewRecentLog returns an empty RecentLog.
 func NewRecentLog() *RecentLog {
 	return &RecentLog{all: lineBuffer{bytesMax: logBytesMax}, warnings: lineBuffer{bytesMax: warningsBytesMax}}
 }
 
-// Tee returns a logger that writes to next and keeps a copy of what next accepts.
+// Tee returns a logger that writes to next and keeps a copy. It has the level of next until SetLevel.
 func (l *RecentLog) Tee(next *slog.Logger) *slog.Logger {
+	level := slog.LevelDebug
+	for level <= slog.LevelError && !next.Enabled(context.Background(), level) {
+		level++
+	}
+	l.level.Set(level)
 	return slog.New(teeHandler{
+		level:    &l.level,
 		next:     next.Handler(),
 		all:      slog.NewTextHandler(&l.all, nil /* options */),
 		warnings: slog.NewTextHandler(&l.warnings, nil /* options */),
 	})
 }
 
-// teeHandler differs from slog.MultiHandler in that Handle passes on every record. The audit log relies
-// on that to bypass the log level.
-type teeHandler struct{ next, all, warnings slog.Handler }
+// Level returns the lowest level that is logged.
+func (l *RecentLog) Level() slog.Level { return l.level.Level() }
 
-func (h teeHandler) Enabled(ctx context.Context, level slog.Level) bool {
-	return h.next.Enabled(ctx, level)
+// SetLevel changes the lowest level that is logged.
+func (l *RecentLog) SetLevel(level slog.Level) { l.level.Set(level) }
+
+// teeHandler differs from slog.MultiHandler in that Handle passes on every record, whatever the level of
+// next. SetLevel and the audit log rely on that.
+type teeHandler struct {
+	level               *slog.LevelVar
+	next, all, warnings slog.Handler
+}
+
+func (h teeHandler) Enabled(_ context.Context, level slog.Level) bool {
+	return level >= h.level.Level()
 }
 
 // Handle keeps the record first, because next blocks if nobody reads the standard error.
@@ -53,11 +72,11 @@ func (h teeHandler) Handle(ctx context.Context, r slog.Record) error {
 }
 
 func (h teeHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return teeHandler{h.next.WithAttrs(attrs), h.all.WithAttrs(attrs), h.warnings.WithAttrs(attrs)}
+	return teeHandler{h.level, h.next.WithAttrs(attrs), h.all.WithAttrs(attrs), h.warnings.WithAttrs(attrs)}
 }
 
 func (h teeHandler) WithGroup(name string) slog.Handler {
-	return teeHandler{h.next.WithGroup(name), h.all.WithGroup(name), h.warnings.WithGroup(name)}
+	return teeHandler{h.level, h.next.WithGroup(name), h.all.WithGroup(name), h.warnings.WithGroup(name)}
 }
 
 // lineBuffer is a writer that keeps the newest lines. Each write is one line.

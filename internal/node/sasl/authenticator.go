@@ -46,8 +46,9 @@ type Options struct {
 	CurrentImage func() *metadata.Image
 	// ClusterID returns the ID of the cluster, or "" if the node has not joined one.
 	ClusterID func() string
-	TokenKey  config.TokenKey       // signs delegation tokens; empty if they are disabled
-	Replays   *kerberos.ReplayCache // of the node; needed only for GSSAPI
+	TokenKey  config.TokenKey // signs delegation tokens; empty if they are disabled
+	// AdmitKerberosLogin rejects replays. It is needed only for GSSAPI.
+	AdmitKerberosLogin kerberos.AdmitFunc
 }
 
 // Authenticator authenticates the connections of one listener. It is safe for concurrent use.

@@ -28,7 +28,7 @@ func newGSSAPI(opt Options, c config.Kerberos) (*gssapiMechanism, error) {
 		Principal:      c.Principal,
 		Config:         c.Config,
 		RequiresMutual: c.RequiresMutual,
-		Replays:        opt.Replays,
+		Admit:          opt.AdmitKerberosLogin,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("GSSAPI: %w", err)
@@ -45,8 +45,8 @@ type gssapiExchange struct {
 	exchange *kerberos.Exchange
 }
 
-func (e *gssapiExchange) step(_ context.Context, token []byte) (stepResult, error) {
-	challenge, done, err := e.exchange.Step(token)
+func (e *gssapiExchange) step(ctx context.Context, token []byte) (stepResult, error) {
+	challenge, done, err := e.exchange.Step(ctx, token)
 	client := e.exchange.Client
 	if errors.Is(err, kerberos.ErrMutualRequired) {
 		err = fmt.Errorf("%w; in a Java client, set javax.security.sasl.server.authentication=true", err)

@@ -49,6 +49,16 @@ const (
 	// AccessRegistry carries a request of the schema registry to the active controller. node/cluster
 	// defines its JSON bodies.
 	AccessRegistry Key = 10070
+	// AdmitKerberosLogin asks a voter whether a login is new, and has it remember the login. Its body is a
+	// kerberos.Authenticator in JSON. The response is LoginAdmitted, LoginReplayed, or a text that says why
+	// the voter cannot tell.
+	AdmitKerberosLogin Key = 10080
+)
+
+// The definite responses to AdmitKerberosLogin.
+const (
+	LoginAdmitted = "admitted"
+	LoginReplayed = "replayed"
 )
 
 // privateKeyNames lists the private keys.
@@ -68,6 +78,7 @@ var privateKeyNames = map[Key]string{
 	WriteDeadLetters:     "WriteDeadLetters",
 	LoadSharePartitions:  "LoadSharePartitions",
 	AccessRegistry:       "AccessRegistry",
+	AdmitKerberosLogin:   "AdmitKerberosLogin",
 }
 
 // Private reports whether k is one of the private keys.

@@ -1,0 +1,107 @@
+package broker
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/kerberos"
+	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// voterAnswerTimeout is how long a Kerberos login waits for the voters.
+const voterAnswerTimeout = 2 * time.Second
+
+var errVoterSilent = errors.New("the voter has not answered")
+
+// admitKerberosLogin returns an error if a login without mutual authentication may have been used
+// before. serviceHost is the host in the name of its ticket's service.
+//
+// Nodes can share a service key, so the replay caches of a majority of the voters must admit a login
+// that could have been recorded. Any two majorities have a voter in common (ADR 0076).
+func (b *Broker) admitKerberosLogin(ctx context.Context, a kerberos.Authenticator, serviceHost string) error {
+	local := b.sasl.replays.Admit(ctx, a)
+	if errors.Is(local, kerberos.ErrReplay) || !b.sasl.hasPlaintextListener {
+		return local
+	}
+	im := b.awaitCurrentImage(ctx)
+	if im == nil {
+		return fmt.Errorf("%w: the node is starting", kerberos.ErrUncertain)
+	}
+	voters := b.cluster.Quorum().Voters
+	answers := make(chan error, len(voters))
+	for _, v := range voters {
+		if v.ID == b.config.NodeID {
+			answers <- local
+			continue
+		}
+		// The request may outlast the login, because canceling it would close its connection.
+		b.sasl.voterRequests.Go("Kerberos login", func(ctx context.Context) { answers <- b.askVoter(ctx, v.Voter, a) })
+	}
+	majority := len(voters)/2 + 1
+	admitted := 0
+	var doubt error
+	for range voters {
+		err := <-answers
+		switch {
+		case err == nil:
+			admitted++
+		case errors.Is(err, kerberos.ErrReplay):
+			return err
+		case !errors.Is(err, errVoterSilent):
+			doubt = err
+		}
+		if admitted == majority {
+			return nil
+		}
+	}
+	switch {
+	case doubt != nil:
+		return doubt
+	case isOnlyBrokerOnHost(im, b.config.NodeID, serviceHost): // its clients do not depend on the quorum
+		return local
+	}
+	return fmt.Errorf("%w: other nodes may accept tickets for %.200q too, and only %d of %d voters have answered",
+		kerberos.ErrUncertain, serviceHost, admitted, len(voters))
+}
+
+// askVoter returns the result of another voter's ReplayCache.Admit, or errVoterSilent.
+func (b *Broker) askVoter(ctx context.Context, v quorum.Voter, a kerberos.Authenticator) error {
+	ctx, cancel := env.WithTimeout(ctx, b.env.Clock, voterAnswerTimeout)
+	defer cancel()
+	request, _ := json.Marshal(a) // a string and integers always encode
+	response, err := b.controllerPool.RoundTrip(ctx, v.Address, v.ID, wire.AdmitKerberosLogin, 0 /* version */, request)
+	if err != nil {
+		return errVoterSilent
+	}
+	answer := string(response)
+	switch answer {
+	case wire.LoginAdmitted:
+		return nil
+	case wire.LoginReplayed:
+		return kerberos.ErrReplay
+	default:
+		return fmt.Errorf("%w: node %d says: %s", kerberos.ErrUncertain, v.ID, answer)
+	}
+}
+
+// isOnlyBrokerOnHost reports whether the broker id, and no other, advertises host.
+func isOnlyBrokerOnHost(im *metadata.Image, id ident.BrokerID, host string) bool {
+	var onHost []ident.BrokerID
+	hasHost := func(e schema.Endpoint) bool { return strings.EqualFold(e.Host, host) }
+	for broker := range im.Brokers() {
+		if slices.ContainsFunc(broker.Endpoints, hasHost) {
+			onHost = append(onHost, broker.ID)
+		}
+	}
+	return slices.Equal(onHost, []ident.BrokerID{id})
+}
