@@ -127,7 +127,8 @@ func bootstrapMetadata(e env.Env, logger *slog.Logger, dir *logdir.Directory, re
 		return errors.Join(err, log.Close())
 	}
 	err = md.AwaitActive(ctx)
-	for recs = append(controller.Bootstrap(), recs...); len(recs) > 0 && err == nil; {
+	recs = append(controller.Bootstrap(), recs...)
+	for len(recs) > 0 && err == nil {
 		entry := firstBatch(recs) // one entry of the metadata log has a limited size
 		err = md.changeAndWait(func(*metadata.Image) []schema.Record { return entry })
 		recs = recs[len(entry):]

@@ -25,7 +25,7 @@ func (c *Controller) watchBrokers(ctx context.Context) {
 	}
 	watches := make(map[registration]context.CancelFunc)
 	for ctx.Err() == nil {
-		im, changed := c.o.Metadata.committed.watch()
+		im, changed := c.opt.Metadata.committed.watch()
 		for r, cancel := range watches {
 			if b := im.Broker(r.id); b == nil || b.Epoch != r.epoch {
 				cancel()
@@ -34,14 +34,14 @@ func (c *Controller) watchBrokers(ctx context.Context) {
 		}
 		for b := range im.Brokers() {
 			r := registration{b.ID, b.Epoch}
-			if watches[r] != nil || b.ID == c.o.Config.Static.NodeID || len(b.Endpoints) == 0 {
+			if watches[r] != nil || b.ID == c.opt.Config.Static.NodeID || len(b.Endpoints) == 0 {
 				continue
 			}
 			watchCtx, cancel := context.WithCancel(ctx)
 			watches[r] = cancel
 			w := c.newBrokerWatch(b)
-			c.o.Env.Spawn(&tasks, "broker exit watch", func() { w.reportExits(watchCtx) })
-			c.o.Env.Spawn(&tasks, "broker address check", func() { w.awaitReachable(watchCtx) })
+			c.opt.Env.Spawn(&tasks, "broker exit watch", func() { w.reportExits(watchCtx) })
+			c.opt.Env.Spawn(&tasks, "broker address check", func() { w.awaitReachable(watchCtx) })
 		}
 		select {
 		case <-changed:
@@ -65,10 +65,10 @@ type brokerWatch struct {
 // newBrokerWatch chooses the listener at which b is watched. A dedicated controller has no settings
 // for an inter-broker listener. It takes the broker's first endpoint, which is that listener.
 func (c *Controller) newBrokerWatch(b *metadata.Broker) *brokerWatch {
-	w := &brokerWatch{c: c, broker: b, dialer: c.o.Dialer}
-	e, ok := b.Endpoint(c.o.Config.Static.InterBrokerListener)
+	w := &brokerWatch{c: c, broker: b, dialer: c.opt.Dialer}
+	e, ok := b.Endpoint(c.opt.Config.Static.InterBrokerListener)
 	if !ok {
-		plaintext := *c.o.Dialer
+		plaintext := *c.opt.Dialer
 		plaintext.Security = peer.Security{}
 		e = b.Endpoints[0]
 		w.dialer = &plaintext
@@ -108,7 +108,7 @@ func (w *brokerWatch) reportExits(ctx context.Context) {
 		case <-ctx.Done():
 		}
 		if w.reached.Swap(false) {
-			_ = w.c.o.Metadata.committed.await(ctx, w.isUnfenced) // awaitExit notices the end of ctx
+			_ = w.c.opt.Metadata.committed.await(ctx, w.isUnfenced) // awaitExit notices the end of ctx
 		} else {
 			w.awaitReachable(ctx)
 		}
@@ -119,7 +119,7 @@ func (w *brokerWatch) reportExits(ctx context.Context) {
 // logs an error if the broker stays unfenced for two session timeouts, and so is alive, but does
 // not answer.
 func (w *brokerWatch) awaitReachable(ctx context.Context) {
-	o := w.c.o
+	o := w.c.opt
 	var failingSince time.Time
 	for backoff := reachBackoffMin; ; backoff = min(2*backoff, reachBackoffMax) {
 		if !w.isUnfenced(o.Metadata.Committed()) {
@@ -138,7 +138,7 @@ func (w *brokerWatch) awaitReachable(ctx context.Context) {
 			return
 		case failingSince.IsZero():
 			failingSince = begun
-		case begun.Sub(failingSince)/2 > o.Config.Static.Membership.SessionTimeout:
+		case begun.Sub(failingSince)/2 > o.Config.Static.Membership.SessionTimeout: // two session timeouts
 			w.unreachable.Do(func() {
 				o.Logger.Error("cannot reach a broker that sends heartbeats; "+
 					"the exit of its process will be detected late, "+

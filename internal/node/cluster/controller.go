@@ -28,7 +28,7 @@ import (
 // quorum. Only Run blocks. The other methods queue a command for the quorum's loop, and their
 // callbacks must not block either.
 type Controller struct {
-	o ControllerOptions
+	opt ControllerOptions
 
 	// The quorum's loop owns these fields, which start anew whenever this node becomes active.
 	epoch           ident.LeaderEpoch
@@ -62,13 +62,13 @@ type ControllerOptions struct {
 const maintenanceInterval = time.Second
 
 // NewController returns a Controller. It must not be used before the quorum is open.
-func NewController(o ControllerOptions) *Controller { return &Controller{o: o, epoch: notActive} }
+func NewController(o ControllerOptions) *Controller { return &Controller{opt: o, epoch: notActive} }
 
 // Run ticks and watches the brokers' processes whenever this node is active, until ctx ends.
 func (c *Controller) Run(ctx context.Context) {
 	for ctx.Err() == nil {
-		epoch, changed := c.o.Metadata.activeEpoch.watch()
-		tasks := env.NewTasks(ctx, c.o.Env)
+		epoch, changed := c.opt.Metadata.activeEpoch.watch()
+		tasks := env.NewTasks(ctx, c.opt.Env)
 		if epoch != notActive {
 			tasks.Go("controller ticks", c.runTicks)
 			tasks.Go("broker watches", c.watchBrokers)
@@ -87,7 +87,7 @@ func (c *Controller) runTicks(ctx context.Context) {
 		c.Tick(func(at time.Time) { next <- at })
 		select {
 		case at := <-next:
-			if env.Sleep(ctx, c.o.Env.Clock, at.Sub(c.o.Env.Clock.Now())) != nil {
+			if env.Sleep(ctx, c.opt.Env.Clock, at.Sub(c.opt.Env.Clock.Now())) != nil {
 				return
 			}
 		case <-ctx.Done():
@@ -114,7 +114,7 @@ func (c *Controller) Tick(done func(next time.Time)) {
 		return recs
 	}, func(err error) {
 		if err != nil {
-			next = c.o.Env.Clock.Now().Add(maintenanceInterval)
+			next = c.opt.Env.Clock.Now().Add(maintenanceInterval)
 		}
 		done(next)
 	})
@@ -123,9 +123,9 @@ func (c *Controller) Tick(done func(next time.Time)) {
 // maintain returns the records of the next background change that is due, or none.
 func (c *Controller) maintain(head *metadata.Image, now time.Time) []schema.Record {
 	commandEnv := c.commandEnv()
-	commandEnv.VoterVersions = c.o.Metadata.VoterVersions()
-	if recs := controller.CreateInitialUsers(head, c.o.InitialUsers, commandEnv.VoterVersions); len(recs) > 0 {
-		c.o.Logger.Info("creating the users of moldau.sasl.initial.users, because the cluster has no SCRAM user")
+	commandEnv.VoterVersions = c.opt.Metadata.VoterVersions()
+	if recs := controller.CreateInitialUsers(head, c.opt.InitialUsers, commandEnv.VoterVersions); len(recs) > 0 {
+		c.opt.Logger.Info("creating the users of moldau.sasl.initial.users, because the cluster has no SCRAM user")
 		return recs
 	}
 	if recs := c.removeExpiredTokens(head, now); len(recs) > 0 {
@@ -133,8 +133,8 @@ func (c *Controller) maintain(head *metadata.Image, now time.Time) []schema.Reco
 	}
 	recs := controller.Maintain(head, c.sessions, commandEnv)
 	// A broker that has just arrived may be unreachable while DNS caches hold its old address.
-	c.sessions.NoteArrivals(head, c.o.Config.Static.ReadyDNS.CacheTime)
-	elections := c.o.Config.Static.Elections
+	c.sessions.NoteArrivals(head, c.opt.Config.Static.ReadyDNS.CacheTime)
+	elections := c.opt.Config.Static.Elections
 	if len(recs) > 0 || !elections.AutoRebalance || now.Before(c.rebalanceAt) {
 		return recs
 	}
@@ -150,13 +150,14 @@ func (c *Controller) removeExpiredTokens(head *metadata.Image, now time.Time) []
 	if head.DelegationTokenCount() == 0 || now.Before(c.tokenCheckAt) {
 		return nil
 	}
-	passed, isConfirmed := c.clocks.Passed(head, c.o.Identity().NodeID, now)
+	// passed is a time that has been reached even if one node's clock is wrong.
+	passed, isConfirmed := c.clocks.Passed(head, c.opt.Identity().NodeID, now)
 	if !isConfirmed {
 		return nil
 	}
 	recs := controller.RemoveExpiredTokens(head, passed)
 	if len(recs) == 0 {
-		c.tokenCheckAt = now.Add(c.o.TokenCheckInterval)
+		c.tokenCheckAt = now.Add(c.opt.TokenCheckInterval)
 	}
 	return recs
 }
@@ -172,8 +173,8 @@ func (c *Controller) fenceExpired(updateSessions func(), done func(error)) {
 	var exited, expired []ident.BrokerID
 	c.change(func(head *metadata.Image, now time.Time) []schema.Record {
 		updateSessions()
-		controller.ReviewHealth(head, c.sessions, c.o.Metadata.Raft().Contact, now, c.commandEnv())
-		c.suspicions.record(c.o.Logger, c.sessions.Verdict(), head)
+		controller.ReviewHealth(head, c.sessions, c.opt.Metadata.Raft().Contact, now, c.commandEnv())
+		c.suspicions.record(c.opt.Logger, c.sessions.Verdict(), head)
 		fenced, recs := controller.FenceExpired(head, c.sessions, now)
 		for _, id := range fenced {
 			if c.sessions.HasExited(head.Broker(id)) {
@@ -195,7 +196,7 @@ func (c *Controller) fenceExpired(updateSessions func(), done func(error)) {
 func (c *Controller) recordFencing(brokers []ident.BrokerID, count *atomic.Int64, reason string) {
 	if len(brokers) > 0 {
 		count.Add(int64(len(brokers)))
-		c.o.Logger.Warn("fenced broker and moved its leaderships: "+reason, "brokers", brokers)
+		c.opt.Logger.Warn("fenced broker and moved its leaderships: "+reason, "brokers", brokers)
 	}
 }
 
@@ -207,10 +208,11 @@ func (c *Controller) Handle(req kmsg.Request, done func(kmsg.Response, error)) {
 	var resp kmsg.Response
 	c.change(func(head *metadata.Image, now time.Time) (recs []schema.Record) {
 		resp, recs = c.decide(head, now, req)
-		if c.sessions.IsReviewDue() {
+		if c.sessions.IsReviewDue() { // the brokers' health must be reviewed before the next regular tick
 			c.Tick(func(time.Time) {}) // runs after this command
 		}
-		c.clocks.Answer(head, c.o.Identity().NodeID, now, req, resp)
+		// This notes the time that a broker has sent, and adds the cluster's time to the response.
+		c.clocks.Answer(head, c.opt.Identity().NodeID, now, req, resp)
 		return recs
 	}, func(err error) {
 		if err != nil {
@@ -227,11 +229,12 @@ func (c *Controller) Handle(req kmsg.Request, done func(kmsg.Response, error)) {
 	}
 }
 
+// decide returns the response to req and the metadata records that it causes.
 func (c *Controller) decide(head *metadata.Image, now time.Time, req kmsg.Request) (kmsg.Response, []schema.Record) {
 	switch req := req.(type) {
 	case *kmsg.BrokerRegistrationRequest:
 		// This node has locked the directories of its predecessor, which therefore has exited.
-		self := c.o.Identity()
+		self := c.opt.Identity()
 		before := head.Broker(self.NodeID)
 		if before != nil && before.Incarnation != self.Incarnation && req.IncarnationID == self.Incarnation {
 			c.sessions.ProcessExited(before.ID, before.Incarnation)
@@ -240,7 +243,7 @@ func (c *Controller) decide(head *metadata.Image, now time.Time, req kmsg.Reques
 	case *kmsg.BrokerHeartbeatRequest:
 		return controller.BrokerHeartbeat(head, req, c.sessions, now)
 	case *kmsg.AlterPartitionRequest:
-		return controller.AlterPartition(head, req, c.sessions, c.o.Metadata.VoterVersions())
+		return controller.AlterPartition(head, req, c.sessions, c.opt.Metadata.VoterVersions())
 	case *kmsg.AllocateProducerIDsRequest:
 		return controller.AllocateProducerIDs(head, req, c.producerIDFloor)
 	case *kmsg.AssignReplicasToDirsRequest:
@@ -256,7 +259,7 @@ func (c *Controller) decide(head *metadata.Image, now time.Time, req kmsg.Reques
 
 // bootstrap queues the first records of a new cluster ahead of the caller's command.
 func (c *Controller) bootstrap() {
-	if !c.o.Metadata.IsEmpty() {
+	if !c.opt.Metadata.IsEmpty() {
 		return
 	}
 	c.change(func(head *metadata.Image, _ time.Time) []schema.Record {
@@ -273,14 +276,14 @@ func (c *Controller) bootstrap() {
 func (c *Controller) change(decide func(head *metadata.Image, now time.Time) []schema.Record, done func(error)) {
 	var elections controller.Elections
 	var firstUnclean moldau.TopicPartition
-	c.o.Metadata.Change(func(head *metadata.Image) []schema.Record {
-		now, cfg := c.o.Env.Clock.Now(), c.o.Config.Static
-		if epoch := c.o.Metadata.activeEpoch.load(); epoch != c.epoch {
+	c.opt.Metadata.Change(func(head *metadata.Image) []schema.Record {
+		now, cfg := c.opt.Env.Clock.Now(), c.opt.Config.Static
+		if epoch := c.opt.Metadata.activeEpoch.load(); epoch != c.epoch {
 			c.epoch = epoch
 			c.sessions = controller.NewSessions(cfg.Membership.SessionTimeout, now)
-			c.producerIDFloor = controller.ProducerIDFloor(head, c.o.Metadata.random())
+			c.producerIDFloor = controller.ProducerIDFloor(head, c.opt.Metadata.random())
 			c.clocks = clustertime.Readings{}
-			c.sessions.SetLocal(c.o.Identity().Incarnation)
+			c.sessions.SetLocal(c.opt.Identity().Incarnation)
 			c.sessions.AwaitBrokers()
 			c.suspicions.last = health.Verdict{}
 			c.rebalanceAt = now.Add(cfg.Elections.ImbalanceCheckInterval)
@@ -300,7 +303,7 @@ func (c *Controller) recordElections(n controller.Elections, firstUnclean moldau
 	c.elrElections.Add(n.FromELR)
 	c.uncleanElections.Add(n.Unclean)
 	if n.Unclean > 0 {
-		c.o.Logger.Warn("elected leaders that may lack acknowledged records, "+
+		c.opt.Logger.Warn("elected leaders that may lack acknowledged records, "+
 			"because no replica known to be complete was available",
 			"partitions", n.Unclean, "first_partition", firstUnclean)
 	}
@@ -330,9 +333,9 @@ func (c *Controller) Stats() ControllerStats {
 
 func (c *Controller) commandEnv() controller.Env {
 	return controller.Env{
-		ClusterID: c.o.Identity().ClusterID,
-		Config:    c.o.Config.Static,
-		Static:    c.o.Config.Properties,
+		ClusterID: c.opt.Identity().ClusterID,
+		Config:    c.opt.Config.Static,
+		Static:    c.opt.Config.Properties,
 		Sessions:  c.sessions,
 	}
 }

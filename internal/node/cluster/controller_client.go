@@ -30,7 +30,7 @@ const (
 const handoverGrace = 100 * time.Millisecond
 
 // ControllerClient sends requests to the active controller. It is safe for concurrent use.
-type ControllerClient struct{ o ClientOptions }
+type ControllerClient struct{ opt ClientOptions }
 
 // ClientOptions holds the dependencies of a ControllerClient.
 type ClientOptions struct {
@@ -46,7 +46,7 @@ func NewControllerClient(o ClientOptions) *ControllerClient { return &Controller
 
 // HasController reports whether this node knows of an active controller.
 func (c *ControllerClient) HasController() bool {
-	leader, _ := c.o.Metadata.Raft().WatchLeader()
+	leader, _ := c.opt.Metadata.Raft().WatchLeader()
 	return leader != nil
 }
 
@@ -81,14 +81,14 @@ func (c *ControllerClient) Request(ctx context.Context, req kmsg.Request) (kmsg.
 func (c *ControllerClient) retry(ctx context.Context, attempt func(quorum.Voter) (repeat bool, err error)) error {
 	var previous <-chan struct{}
 	for backoff := retryBackoffMin; ; backoff = min(2*backoff, retryBackoffMax) {
-		leader, changed := c.o.Metadata.Raft().WatchLeader()
+		leader, changed := c.opt.Metadata.Raft().WatchLeader()
 		if changed != previous { // each change of the leader brings a new channel
 			previous = changed
 			backoff = retryBackoffMin
 		}
 		var cause error
 		if leader == nil {
-			cause = cmp.Or(c.o.Metadata.Quorum().NoLeader, quorum.ErrNoLeader)
+			cause = cmp.Or(c.opt.Metadata.Quorum().NoLeader, quorum.ErrNoLeader)
 		} else {
 			repeat, err := attempt(*leader)
 			if !repeat {
@@ -106,16 +106,16 @@ func (c *ControllerClient) retry(ctx context.Context, attempt func(quorum.Voter)
 // send makes one attempt.
 func (c *ControllerClient) send(ctx context.Context, leader quorum.Voter, req kmsg.Request) (kmsg.Response, error) {
 	if c.isSelf(leader) {
-		return c.o.Local(ctx, req)
+		return c.opt.Local(ctx, req)
 	}
 	ctx, stop := c.whileLeading(ctx, leader)
 	defer stop()
-	return c.o.Pool.Request(ctx, leader.Address, leader.ID, req)
+	return c.opt.Pool.Request(ctx, leader.Address, leader.ID, req)
 }
 
 // isSelf compares directories and not node IDs, which may be duplicates.
 func (c *ControllerClient) isSelf(v quorum.Voter) bool {
-	return v.Directory == c.o.Metadata.self.Directory
+	return v.Directory == c.opt.Metadata.self.Directory
 }
 
 // whileLeading returns a context that ends when another node becomes the leader, because a controller
@@ -123,12 +123,12 @@ func (c *ControllerClient) isSelf(v quorum.Voter) bool {
 func (c *ControllerClient) whileLeading(ctx context.Context, leader quorum.Voter) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	ended := make(chan struct{})
-	c.o.Env.Go("controller watch", func() { // ends with ctx
+	c.opt.Env.Go("controller watch", func() { // ends with ctx
 		defer close(ended)
 		for ctx.Err() == nil {
-			current, changed := c.o.Metadata.Raft().WatchLeader()
+			current, changed := c.opt.Metadata.Raft().WatchLeader()
 			if current != nil && current.ID != leader.ID {
-				_ = env.Sleep(ctx, c.o.Env.Clock, handoverGrace) // ends early with the request
+				_ = env.Sleep(ctx, c.opt.Env.Clock, handoverGrace) // ends early with the request
 				cancel(fmt.Errorf("node %d has become the active controller", current.ID))
 			}
 			select {
@@ -148,8 +148,8 @@ func (c *ControllerClient) whileLeading(ctx context.Context, leader quorum.Voter
 func (c *ControllerClient) awaitOutage(ctx context.Context, d time.Duration) error {
 	var giveUpAt time.Time
 	for ctx.Err() == nil {
-		leader, changed := c.o.Metadata.Raft().WatchLeader()
-		now, wait := c.o.Env.Clock.Now(), d
+		leader, changed := c.opt.Metadata.Raft().WatchLeader()
+		now, wait := c.opt.Env.Clock.Now(), d
 		switch {
 		case leader != nil:
 			giveUpAt = time.Time{}
@@ -168,7 +168,7 @@ func (c *ControllerClient) awaitOutage(ctx context.Context, d time.Duration) err
 
 // sleep waits until d has passed, changed is closed or ctx ends.
 func (c *ControllerClient) sleep(ctx context.Context, d time.Duration, changed <-chan struct{}) {
-	timer := c.o.Env.Clock.NewTimer(d)
+	timer := c.opt.Env.Clock.NewTimer(d)
 	defer timer.Stop()
 	select {
 	case <-timer.C():

@@ -75,7 +75,7 @@ func (m *Member) sendAssignments(batch []assignment) (map[replicaID]int16, error
 	for m.ctx.Err() == nil {
 		resp, err := m.request(m.assignmentRequest(batch))
 		if err != nil || resp.(*kmsg.AssignReplicasToDirsResponse).ErrorCode != 0 {
-			_ = env.Sleep(m.ctx, m.o.Env.Clock, retryBackoffMax) // the heartbeat loop reports the cause
+			_ = env.Sleep(m.ctx, m.opt.Env.Clock, retryBackoffMax) // the heartbeat loop reports the cause
 			continue
 		}
 		codes := make(map[replicaID]int16, len(batch))
@@ -93,7 +93,7 @@ func (m *Member) sendAssignments(batch []assignment) (map[replicaID]int16, error
 
 func (m *Member) assignmentRequest(batch []assignment) *kmsg.AssignReplicasToDirsRequest {
 	req := kmsg.NewPtrAssignReplicasToDirsRequest()
-	req.BrokerID = int32(m.o.Config.Static.NodeID)
+	req.BrokerID = int32(m.opt.Config.Static.NodeID)
 	req.BrokerEpoch = int64(m.Epoch())
 	batch = slices.Clone(batch)
 	slices.SortStableFunc(batch, func(a, b assignment) int {

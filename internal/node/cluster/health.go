@@ -16,7 +16,7 @@ import (
 // Health performs the I/O of a broker's health.Monitor. None of its methods waits for a disk or for a
 // lock that is held across a file operation. It is safe for concurrent use.
 type Health struct {
-	o             HealthOptions
+	opt           HealthOptions
 	status        atomic.Pointer[health.Status]
 	reportChanged env.Signal // wakes the heartbeat loop
 	probeWanted   env.Signal // makes Run test the disks with a write
@@ -55,7 +55,7 @@ const redialTimeout = 3 * time.Second
 
 // NewHealth returns the Health of a broker, which is healthy until Run is called.
 func NewHealth(o HealthOptions) *Health {
-	h := &Health{o: o, reportChanged: env.NewSignal(), probeWanted: env.NewSignal()}
+	h := &Health{opt: o, reportChanged: env.NewSignal(), probeWanted: env.NewSignal()}
 	membership := o.Config.Static.Membership
 	// The broker is cut off after this long without a response from the controller. One late heartbeat
 	// must not be enough, even if the session timeout is configured that low.
@@ -77,10 +77,10 @@ func (h *Health) Fetched(follower ident.BrokerID, end time.Time) {
 
 // MayBeDeposed reports whether another replica may have led p without this broker's knowledge.
 func (h *Health) MayBeDeposed(p *metadata.Partition) bool {
-	leader, _ := h.o.Metadata.Raft().WatchLeader()
+	leader, _ := h.opt.Metadata.Raft().WatchLeader()
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.mu.monitor.MayBeDeposed(p, leader != nil, h.o.Env.Clock.Now())
+	return h.mu.monitor.MayBeDeposed(p, leader != nil, h.opt.Env.Clock.Now())
 }
 
 // answered records that the controller has accepted a heartbeat. v lists the brokers that it
@@ -96,7 +96,7 @@ func (h *Health) answered(v health.Verdict) {
 // update calls change under the lock and publishes the resulting status.
 func (h *Health) update(change func(m *health.Monitor, now time.Time)) {
 	h.mu.Lock()
-	change(h.mu.monitor, h.o.Env.Clock.Now())
+	change(h.mu.monitor, h.opt.Env.Clock.Now())
 	after := h.mu.monitor.Status()
 	before := h.status.Swap(&after)
 	h.mu.Unlock()
@@ -112,39 +112,39 @@ func (h *Health) Run(ctx context.Context) {
 	defer tasks.Wait()
 	var dialing sync.Map           // has the brokers to which a connection attempt is in progress
 	h.answered(h.Status().Verdict) // the time without a response from the controller counts from here
-	timer := h.o.Env.Clock.NewTimer(env.UntilTick(h.o.Env.Clock, health.SampleInterval))
+	timer := h.opt.Env.Clock.NewTimer(env.UntilTick(h.opt.Env.Clock, health.SampleInterval))
 	defer timer.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-h.probeWanted:
-			h.o.Env.Spawn(&tasks, "disk probe", h.probe)
+			h.opt.Env.Spawn(&tasks, "disk probe", h.probe)
 			continue
 		case <-timer.C():
 		}
 		h.sample()
-		timer.Reset(env.UntilTick(h.o.Env.Clock, health.SampleInterval))
-		for _, o := range h.Status().Report.Unreachable {
-			if _, busy := dialing.LoadOrStore(o.Broker, true); busy {
+		timer.Reset(env.UntilTick(h.opt.Env.Clock, health.SampleInterval))
+		for _, outage := range h.Status().Report.Unreachable {
+			if _, busy := dialing.LoadOrStore(outage.Broker, true); busy {
 				continue
 			}
-			h.o.Env.Spawn(&tasks, "leader probe", func() {
-				defer dialing.Delete(o.Broker)
-				h.redial(ctx, o.Broker)
+			h.opt.Env.Spawn(&tasks, "leader probe", func() {
+				defer dialing.Delete(outage.Broker)
+				h.redial(ctx, outage.Broker)
 			})
 		}
 	}
 }
 
 func (h *Health) sample() {
-	leader, _ := h.o.Metadata.Raft().WatchLeader()
-	s := health.Sample{Image: h.o.Metadata.Committed(), Overdue: h.o.Overdue(), HasController: leader != nil}
-	s.File, s.Latency = h.o.SlowestFile()
+	leader, _ := h.opt.Metadata.Raft().WatchLeader()
+	s := health.Sample{Image: h.opt.Metadata.Committed(), Overdue: h.opt.Overdue(), HasController: leader != nil}
+	s.File, s.Latency = h.opt.SlowestFile()
 	h.update(func(m *health.Monitor, now time.Time) { m.Observe(s, now) })
 	status := h.Status()
-	if status.HasGivenUpDisk(h.o.Config.Static.NodeID, s.Image) {
-		h.o.ReleaseClients()
+	if status.HasGivenUpDisk(h.opt.Config.Static.NodeID, s.Image) {
+		h.opt.ReleaseClients()
 	}
 	if status.CutOff {
 		h.releaseAbandonedWrites(status, s.Image)
@@ -162,22 +162,22 @@ func (h *Health) releaseAbandonedWrites(status *health.Status, im *metadata.Imag
 			continue
 		}
 		for index, p := range topic.Partitions {
-			if status.Abandons(h.o.Config.Static.NodeID, p) {
-				h.o.ReleaseWrites(topic.ID, int32(index))
+			if status.Abandons(h.opt.Config.Static.NodeID, p) {
+				h.opt.ReleaseWrites(topic.ID, int32(index))
 			}
 		}
 	}
 }
 
 func (h *Health) probe() {
-	h.o.ProbeDisks()
+	h.opt.ProbeDisks()
 	h.update((*health.Monitor).Probed)
 }
 
 func (h *Health) redial(ctx context.Context, id ident.BrokerID) {
-	ctx, cancel := env.WithTimeout(ctx, h.o.Env.Clock, redialTimeout)
+	ctx, cancel := env.WithTimeout(ctx, h.opt.Env.Clock, redialTimeout)
 	defer cancel()
-	if h.o.Dial(ctx, id) == nil {
+	if h.opt.Dial(ctx, id) == nil {
 		h.update(func(m *health.Monitor, _ time.Time) { m.Reached(id) })
 	}
 }
@@ -195,9 +195,10 @@ func (h *Health) Warnings() (all []string) {
 }
 
 func (h *Health) logChanges(before, after *health.Status) {
-	logger := h.o.Logger
-	self := h.o.Config.Static.NodeID
-	switch disk := after.Report.Disk; {
+	logger := h.opt.Logger
+	self := h.opt.Config.Static.NodeID
+	disk := after.Report.Disk
+	switch {
 	case disk.IsStuck() && !before.Report.Disk.IsStuck():
 		logger.Error("a disk hangs or is very slow; check the device and its file system",
 			"file", disk.File, "latency", disk.Latency.Round(time.Millisecond))

@@ -24,7 +24,7 @@ func TestCutOffBrokerKeepsWritesOfCoordinators(t *testing.T) {
 	im, _ := metadata.Empty().Apply(0 /* offset */, 1 /* epoch */, recs)
 
 	var released []ident.TopicID
-	h := &Health{o: HealthOptions{
+	h := &Health{opt: HealthOptions{
 		Config:        Config{Static: &config.Broker{NodeID: self}},
 		ReleaseWrites: func(topic ident.TopicID, _ int32) { released = append(released, topic) },
 	}}

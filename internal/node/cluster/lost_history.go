@@ -21,11 +21,11 @@ func (m *Member) ReportLostHistory(ctx context.Context, h controller.LostHistory
 	defer cancel()
 	for {
 		// The report travels in an AssignReplicasToDirs request.
-		resp, err := m.request(h.Request(m.o.Config.Static.NodeID, m.Epoch()))
+		resp, err := m.request(h.Request(m.opt.Config.Static.NodeID, m.Epoch()))
 		if err == nil && resp.(*kmsg.AssignReplicasToDirsResponse).ErrorCode == 0 {
 			return nil
 		}
-		if env.Sleep(ctx, m.o.Env.Clock, retryBackoffMax) != nil {
+		if env.Sleep(ctx, m.opt.Env.Clock, retryBackoffMax) != nil {
 			return context.Cause(ctx)
 		}
 	}

@@ -24,7 +24,7 @@ import (
 // Unfence, ShutDown and Close in this order, and may skip to Close. All methods are safe for
 // concurrent use.
 type Member struct {
-	o      MemberOptions
+	opt    MemberOptions
 	ctx    context.Context // ends with Close, or with the error that ended the membership
 	cancel context.CancelCauseFunc
 	tasks  sync.WaitGroup
@@ -77,7 +77,7 @@ var errClosed = errors.New("the broker is stopping")
 
 // NewMember returns a Member that is not registered yet. The caller must close it.
 func NewMember(o MemberOptions) *Member {
-	m := &Member{o: o, wake: env.NewSignal()}
+	m := &Member{opt: o, wake: env.NewSignal()}
 	m.ctx, m.cancel = context.WithCancelCause(context.Background())
 	m.status.store(memberStatus{state: controller.Registering, epoch: -1})
 	return m
@@ -88,7 +88,8 @@ func (m *Member) Epoch() ident.BrokerEpoch { return m.status.load().epoch }
 
 // Waiting says why Register or Unfence has not returned.
 func (m *Member) Waiting() string {
-	switch s := m.status.load(); {
+	s := m.status.load()
+	switch {
 	case s.err != nil:
 		return s.err.Error()
 	case s.epoch < 0:
@@ -103,11 +104,11 @@ func (m *Member) Waiting() string {
 // When Register returns nil, Metadata.Image includes the registration. Older metadata may name the
 // broker's previous incarnation as a leader, so the broker must not act on metadata before that.
 func (m *Member) Register(ctx context.Context, r controller.Registration) error {
-	lifecycle := controller.NewLifecycle(r, m.o.Config.Static.Membership.HeartbeatInterval)
+	lifecycle := controller.NewLifecycle(r, m.opt.Config.Static.Membership.HeartbeatInterval)
 	m.spawn("broker heartbeats", func() {
 		if err := m.sendHeartbeats(lifecycle); err != nil {
 			m.cancel(err)
-			m.o.Fail(err)
+			m.opt.Fail(err)
 		}
 	})
 	ctx, cancel := m.join(ctx)
@@ -116,7 +117,7 @@ func (m *Member) Register(ctx context.Context, r controller.Registration) error 
 		return err
 	}
 	// A broker epoch is the offset of the registration in the metadata log.
-	return m.o.Metadata.Await(ctx, func(im *metadata.Image) bool { return im.Offset() >= moldau.Offset(m.Epoch()) })
+	return m.opt.Metadata.Await(ctx, func(im *metadata.Image) bool { return im.Offset() >= moldau.Offset(m.Epoch()) })
 }
 
 // Unfence tells the controller that the broker is ready to lead, and waits until Metadata.Image
@@ -138,30 +139,30 @@ func (m *Member) ReportOfflineDir(dir ident.DirectoryID) {
 // leaderships and the broker has applied that change. It gives up after timeout, or earlier if
 // there is no active controller; the leaderships then move when the process has exited.
 func (m *Member) ShutDown(timeout time.Duration) {
-	if !m.o.Config.Static.Membership.ControlledShutdown {
+	if !m.opt.Config.Static.Membership.ControlledShutdown {
 		return
 	}
 	isMember := m.Epoch() >= 0 && m.ctx.Err() == nil
 	if !isMember || !m.hasActivePeer() {
 		return
 	}
-	ctx, cancel := env.WithTimeout(m.ctx, m.o.Env.Clock, timeout)
+	ctx, cancel := env.WithTimeout(m.ctx, m.opt.Env.Clock, timeout)
 	defer cancel()
 	ctx, abandon := context.WithCancelCause(ctx)
 	defer abandon(nil)
-	m.spawn("controlled shutdown", func() { abandon(m.o.Controller.awaitOutage(ctx, shutdownElectionTimeout)) })
+	m.spawn("controlled shutdown", func() { abandon(m.opt.Controller.awaitOutage(ctx, shutdownElectionTimeout)) })
 	m.update(func() { m.mu.stopping = true })
 	err := m.status.await(ctx, func(s memberStatus) bool { return s.state == controller.Stopped })
 	if err != nil {
-		m.o.Logger.Warn("controlled shutdown did not complete; stopping anyway, and partitions fail over afterwards",
+		m.opt.Logger.Warn("controlled shutdown did not complete; stopping anyway, and partitions fail over afterwards",
 			"error", err)
 	}
 }
 
 // hasActivePeer reports whether there is another broker to which leadership could move.
 func (m *Member) hasActivePeer() bool {
-	for b := range m.o.Metadata.Committed().Brokers() {
-		if b.ID != m.o.Config.Static.NodeID && b.Active() {
+	for b := range m.opt.Metadata.Committed().Brokers() {
+		if b.ID != m.opt.Config.Static.NodeID && b.Active() {
 			return true
 		}
 	}
@@ -182,7 +183,7 @@ func (m *Member) spawn(name string, fn func()) {
 	m.mu.Lock()
 	open := m.ctx.Err() == nil
 	if open {
-		m.o.Env.Spawn(&m.tasks, name, fn)
+		m.opt.Env.Spawn(&m.tasks, name, fn)
 	}
 	m.mu.Unlock()
 	if !open {
@@ -210,41 +211,41 @@ func (m *Member) update(change func()) {
 
 // sendHeartbeats performs the I/O of the lifecycle until it has stopped or the Member is closed. It
 // returns an error if the lifecycle fails.
-func (m *Member) sendHeartbeats(l *controller.Lifecycle) error {
-	clock := m.o.Env.Clock
+func (m *Member) sendHeartbeats(lifecycle *controller.Lifecycle) error {
+	clock := m.opt.Env.Clock
 	var outage outageLog
 	var failure error
 	for m.ctx.Err() == nil {
-		im, imageChanged := m.o.Metadata.publisher.published.watch()
-		_, controllerChanged := m.o.Metadata.Raft().WatchLeader()
-		req := m.poll(l, im)
-		m.status.store(memberStatus{state: l.State(), epoch: l.Epoch(), err: failure})
+		im, imageChanged := m.opt.Metadata.publisher.published.watch()
+		_, controllerChanged := m.opt.Metadata.Raft().WatchLeader()
+		req := m.poll(lifecycle, im)
+		m.status.store(memberStatus{state: lifecycle.State(), epoch: lifecycle.Epoch(), err: failure})
 		switch {
-		case l.State() == controller.Failed:
-			return l.Err()
-		case l.State() == controller.Stopped:
+		case lifecycle.State() == controller.Failed:
+			return lifecycle.Err()
+		case lifecycle.State() == controller.Stopped:
 			return nil
 		case req != nil:
 			sent := clock.Now()
-			receive := m.o.Clock.Send(req) // adds this node's time; the response has the cluster's
+			receive := m.opt.Clock.Send(req) // adds this node's time; the response has the cluster's
 			resp, err := m.request(req)
 			receive(resp)
-			l.HandleResponse(clock.Now(), resp)
+			lifecycle.HandleResponse(clock.Now(), resp)
 			if verdict, ok := controller.HeartbeatVerdict(resp); ok { // the brokers that the controller suspects
-				m.o.Health.answered(verdict)
+				m.opt.Health.answered(verdict)
 			}
-			failure = cmp.Or(err, l.Err())
-			if m.ctx.Err() == nil && l.Epoch() >= 0 {
-				outage.record(m.o.Logger, sent, clock.Now(), failure)
+			failure = cmp.Or(err, lifecycle.Err())
+			if m.ctx.Err() == nil && lifecycle.Epoch() >= 0 {
+				outage.record(m.opt.Logger, sent, clock.Now(), failure)
 			}
 			continue
 		}
-		timer := clock.NewTimer(l.Deadline().Sub(clock.Now()))
+		timer := clock.NewTimer(lifecycle.Deadline().Sub(clock.Now()))
 		select {
 		case <-timer.C():
 		case <-imageChanged:
 		case <-controllerChanged:
-		case <-m.o.Health.reportChanged:
+		case <-m.opt.Health.reportChanged:
 		case <-m.wake:
 		case <-m.ctx.Done():
 		}
@@ -254,31 +255,31 @@ func (m *Member) sendHeartbeats(l *controller.Lifecycle) error {
 }
 
 // poll passes the broker's current status to the lifecycle and returns the request to send, or nil.
-func (m *Member) poll(l *controller.Lifecycle, im *metadata.Image) kmsg.Request {
+func (m *Member) poll(lifecycle *controller.Lifecycle, im *metadata.Image) kmsg.Request {
 	m.mu.Lock()
 	status := controller.BrokerStatus{
 		Image:       im,
 		Ready:       m.mu.ready,
 		OfflineDirs: slices.Clone(m.mu.offlineDirs),
-		ReportLog:   m.o.ReportLog,
+		ReportLog:   m.opt.ReportLog,
 	}
 	stopping := m.mu.stopping
 	m.mu.Unlock()
-	status.SeeksClock = !m.o.Clock.IsConfirmed() // no second node has agreed on the time yet
-	status.CordonedDirs = m.o.CordonedDirs(im)
-	status.Health = m.o.Health.Status().Report
-	status.ControllerEpoch = m.o.Metadata.ControllerEpoch()
+	status.SeeksClock = !m.opt.Clock.IsConfirmed() // no second node has agreed on the time yet
+	status.CordonedDirs = m.opt.CordonedDirs(im)
+	status.Health = m.opt.Health.Status().Report
+	status.ControllerEpoch = m.opt.Metadata.ControllerEpoch()
 	if stopping {
-		l.BeginShutdown()
+		lifecycle.BeginShutdown()
 	}
-	return l.Poll(m.o.Env.Clock.Now(), status)
+	return lifecycle.Poll(m.opt.Env.Clock.Now(), status)
 }
 
 // request makes one attempt to get the controller's response to req.
 func (m *Member) request(req kmsg.Request) (kmsg.Response, error) {
-	ctx, cancel := env.WithTimeout(m.ctx, m.o.Env.Clock, controllerTimeout)
+	ctx, cancel := env.WithTimeout(m.ctx, m.opt.Env.Clock, controllerTimeout)
 	defer cancel()
-	return m.o.Controller.Request(ctx, req)
+	return m.opt.Controller.Request(ctx, req)
 }
 
 // AllocateProducerIDs asks the controller for a block of count producer IDs that start at first. It
@@ -286,7 +287,7 @@ func (m *Member) request(req kmsg.Request) (kmsg.Response, error) {
 func (m *Member) AllocateProducerIDs(done func(first ident.ProducerID, count int32, err error)) {
 	m.spawn("allocate producer IDs", func() {
 		req := kmsg.NewPtrAllocateProducerIDsRequest()
-		req.BrokerID = int32(m.o.Config.Static.NodeID)
+		req.BrokerID = int32(m.opt.Config.Static.NodeID)
 		req.BrokerEpoch = int64(m.Epoch())
 		resp, err := m.request(req)
 		if err != nil {

@@ -20,10 +20,10 @@ const controllerPrefix = "kafka_controller_kafkacontroller_"
 
 // WriteMetrics writes the metrics of a node with the controller role. The quorum must be open.
 func (c *Controller) WriteMetrics(w *metric.Writer) {
-	q := c.o.Metadata.Quorum()
-	writeController(w, q, c.o.Metadata.Image())
+	q := c.opt.Metadata.Quorum()
+	writeController(w, q, c.opt.Metadata.Image())
 	writeControllerCounters(w, c.Stats())
-	writeQuorumReplicas(w, q, c.o.Metadata.Raft().Observers, c.o.Env.Clock.Now())
+	writeQuorumReplicas(w, q, c.opt.Metadata.Raft().Observers, c.opt.Env.Clock.Now())
 }
 
 // writeController writes the KafkaController metrics from the metadata image (O-23). The gauges
@@ -172,7 +172,7 @@ const voterSilenceMax = 5 * time.Second
 
 // QuorumWarnings describes a quorum without a leader and, on the active controller, the silent voters.
 func (c *Controller) QuorumWarnings() []string {
-	return quorumWarnings(c.o.Metadata.Quorum(), c.o.Config.Static.NodeID, c.o.Env.Clock.Now())
+	return quorumWarnings(c.opt.Metadata.Quorum(), c.opt.Config.Static.NodeID, c.opt.Env.Clock.Now())
 }
 
 func quorumWarnings(q quorum.Status, self ident.BrokerID, now time.Time) (all []string) {
@@ -193,11 +193,11 @@ func quorumWarnings(q quorum.Status, self ident.BrokerID, now time.Time) (all []
 
 // WriteMetrics writes a broker's view of its own health. A dedicated controller has none.
 func (h *Health) WriteMetrics(w *metric.Writer) {
-	if !h.o.Config.Static.IsBroker() {
+	if !h.opt.Config.Static.IsBroker() {
 		return
 	}
 	status := h.Status()
-	self := h.o.Config.Static.NodeID
+	self := h.opt.Config.Static.NodeID
 	w.Gauge("moldau_disk_blocked_seconds",
 		"Duration of the slowest recent file operation if it is a second or more, and otherwise 0",
 		status.Report.Disk.Latency.Seconds())

@@ -54,9 +54,9 @@ func (md *Metadata) ServeRegistry(req RegistryRequest, now time.Time, done func(
 	md.Change(func(head *metadata.Image) (recs []schema.Record) {
 		epoch := md.activeEpoch.load()
 		status := md.Quorum()
-		// idGap is how many schema IDs to skip, so that none is given out twice. IDs may be in use
-		// that this log lacks: after a loss of metadata, and before this controller's first ID if a
-		// voter does not respond, because that one may hold the only copy.
+		// idGap is how many schema IDs to skip, so that none is given out twice. This log may lack
+		// IDs that are in use if the cluster has lost metadata. Until this controller has given out
+		// its first ID, it may also lack some that only an unresponsive voter has.
 		idGap := controller.LostSchemaIDGap(head, md.random())
 		if epoch != md.schemaIDEpoch && status.Responding() < len(status.Voters) {
 			idGap += controller.SchemaIDGap(md.random())
@@ -89,11 +89,11 @@ func NewRegistryClient(c *ControllerClient) *RegistryClient {
 }
 
 // Local returns the metadata that this node has, which may be old.
-func (c *RegistryClient) Local() *metadata.Image { return c.controller.o.Metadata.Committed() }
+func (c *RegistryClient) Local() *metadata.Image { return c.controller.opt.Metadata.Committed() }
 
 // Current returns metadata with every change that any node had acknowledged before the call.
 func (c *RegistryClient) Current(ctx context.Context) (*metadata.Image, error) {
-	ctx, cancel := env.WithTimeout(ctx, c.controller.o.Env.Clock, registryTimeout)
+	ctx, cancel := env.WithTimeout(ctx, c.controller.opt.Env.Clock, registryTimeout)
 	defer cancel()
 	askedBefore := c.asked.Load()
 	select {
@@ -116,7 +116,7 @@ func (c *RegistryClient) Current(ctx context.Context) (*metadata.Image, error) {
 // Execute has the active controller decide a command, and waits until Local has its changes. After an
 // error the outcome is unknown.
 func (c *RegistryClient) Execute(ctx context.Context, command *registry.Command) (registry.Result, error) {
-	ctx, cancel := env.WithTimeout(ctx, c.controller.o.Env.Clock, registryTimeout)
+	ctx, cancel := env.WithTimeout(ctx, c.controller.opt.Env.Clock, registryTimeout)
 	defer cancel()
 	return c.call(ctx, RegistryRequest{Command: command})
 }
@@ -145,7 +145,7 @@ func (c *RegistryClient) call(ctx context.Context, req RegistryRequest) (registr
 		return registry.Result{}, err
 	}
 	hasChanges := func(im *metadata.Image) bool { return im.Offset() >= resp.Offset }
-	if err := c.controller.o.Metadata.committed.await(ctx, hasChanges); err != nil {
+	if err := c.controller.opt.Metadata.committed.await(ctx, hasChanges); err != nil {
 		return registry.Result{}, fmt.Errorf("this node's metadata is behind the active controller's: %w", err)
 	}
 	return resp.Result, nil
@@ -154,7 +154,7 @@ func (c *RegistryClient) call(ctx context.Context, req RegistryRequest) (registr
 func (c *RegistryClient) send(
 	ctx context.Context, leader quorum.Voter, req RegistryRequest,
 ) (resp RegistryResponse, err error) {
-	o := &c.controller.o
+	o := &c.controller.opt
 	if c.controller.isSelf(leader) {
 		responses := make(chan RegistryResponse, 1)
 		o.Metadata.ServeRegistry(req, o.Env.ClusterClock().Now(), func(r RegistryResponse) { responses <- r })

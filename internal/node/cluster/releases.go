@@ -38,7 +38,8 @@ func (md *Metadata) supportsLevel(id ident.BrokerID) bool {
 // controller, because the others need not connect to it again after their upgrade.
 func (md *Metadata) BuildWarnings() (all []string) {
 	var nodes []ident.BrokerID
-	switch status := md.Quorum(); {
+	status := md.Quorum()
+	switch {
 	case status.Leading:
 		nodes = slices.Sorted(slices.Values(md.Replicas()))
 	case status.Leader != nil:

@@ -35,7 +35,7 @@ func (m *Member) CommitRemoteLogs(ctx context.Context, changes []metadata.Remote
 		isAppliedOrDeleted := func(im *metadata.Image) bool {
 			return im.RemoteLog(c.Topic, c.Partition).Version() >= results[i].Version || im.TopicByID(c.Topic) == nil
 		}
-		if err := m.o.Metadata.Await(ctx, isAppliedOrDeleted); err != nil {
+		if err := m.opt.Metadata.Await(ctx, isAppliedOrDeleted); err != nil {
 			return nil, fmt.Errorf("wait for the committed remote log: %w", err)
 		}
 	}
@@ -51,7 +51,7 @@ func (m *Member) RemoveRemoteTombstones(ctx context.Context, topics []ident.Topi
 	if _, err := m.commitRemote(ctx, &schema.RemoteCommit{Cleaned: topics}); err != nil {
 		return err
 	}
-	return m.o.Metadata.Await(ctx, func(im *metadata.Image) bool {
+	return m.opt.Metadata.Await(ctx, func(im *metadata.Image) bool {
 		return !slices.ContainsFunc(topics, func(id ident.TopicID) bool { return im.RemoteTombstone(id) != nil })
 	})
 }
@@ -64,18 +64,19 @@ func (m *Member) RemoveRemoteTombstones(ctx context.Context, topics []ident.Topi
 func (m *Member) ChangeOwner(ctx context.Context, change *schema.OwnerChange) error {
 	ctx, cancel := m.joinWithTimeout(ctx)
 	defer cancel()
-	req := controller.RemoteCommitRequest(m.o.Config.Static.NodeID, m.Epoch(), &schema.RemoteCommit{Owner: change})
-	r, err := m.o.Controller.Request(ctx, req)
+	req := controller.RemoteCommitRequest(m.opt.Config.Static.NodeID, m.Epoch(), &schema.RemoteCommit{Owner: change})
+	r, err := m.opt.Controller.Request(ctx, req)
 	if err != nil {
 		return err
 	}
-	switch resp := r.(*kmsg.AlterPartitionResponse); {
+	resp := r.(*kmsg.AlterPartitionResponse) // the change travels in an AlterPartition request
+	switch {
 	case resp.ErrorCode != 0:
 		return rejection(resp.ErrorCode)
 	case !controller.KnowsOwners(resp):
 		return errors.ErrUnsupported
 	}
-	return m.o.Metadata.Await(ctx, func(im *metadata.Image) bool {
+	return m.opt.Metadata.Await(ctx, func(im *metadata.Image) bool {
 		own := im.Heartbeat()
 		return own.Owner != change.Owner || own.Sequence >= change.Next.Sequence
 	})
@@ -84,7 +85,8 @@ func (m *Member) ChangeOwner(ctx context.Context, change *schema.OwnerChange) er
 // commitRemote sends commit, which travels in an AlterPartition request, and returns a result for
 // each of its changes. A top-level error with a known outcome becomes the result of each.
 func (m *Member) commitRemote(ctx context.Context, commit *schema.RemoteCommit) ([]schema.RemoteCommitResult, error) {
-	r, err := m.o.Controller.Request(ctx, controller.RemoteCommitRequest(m.o.Config.Static.NodeID, m.Epoch(), commit))
+	req := controller.RemoteCommitRequest(m.opt.Config.Static.NodeID, m.Epoch(), commit)
+	r, err := m.opt.Controller.Request(ctx, req)
 	if err != nil {
 		return nil, err
 	}
@@ -104,7 +106,7 @@ func (m *Member) commitRemote(ctx context.Context, commit *schema.RemoteCommit) 
 // or after controllerTimeout.
 func (m *Member) joinWithTimeout(ctx context.Context) (context.Context, func()) {
 	ctx, leave := m.join(ctx)
-	ctx, cancel := env.WithTimeout(ctx, m.o.Env.Clock, controllerTimeout)
+	ctx, cancel := env.WithTimeout(ctx, m.opt.Env.Clock, controllerTimeout)
 	return ctx, func() {
 		cancel()
 		leave()

@@ -34,7 +34,9 @@ func (l *suspicionLog) record(logger *slog.Logger, v health.Verdict, im *metadat
 			"broker", s.Broker, "cause", s.Cause, "reason", s.String())
 	}
 	for _, s := range l.last.Suspects {
-		if b := im.Broker(s.Broker); v.Suspect(s.Broker) == nil && b != nil && !b.Fenced {
+		b := im.Broker(s.Broker)
+		isUnfenced := b != nil && !b.Fenced
+		if isUnfenced && v.Suspect(s.Broker) == nil {
 			logger.Info("a broker is no longer suspected", "broker", s.Broker)
 		}
 	}
