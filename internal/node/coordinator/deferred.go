@@ -42,15 +42,15 @@ func (l *loop[M, R]) deferOrFail(partition int32, w *waiter, cause error, retry 
 // partition was resigned.
 func (l *loop[M, R]) retryDeferred(partition int32) {
 	var commands []deferredCommand
-	l.deferred = slices.DeleteFunc(l.deferred, func(e deferredCommand) bool {
-		if e.partition == partition {
-			commands = append(commands, e)
+	l.deferred = slices.DeleteFunc(l.deferred, func(command deferredCommand) bool {
+		if command.partition == partition {
+			commands = append(commands, command)
 		}
-		return e.partition == partition
+		return command.partition == partition
 	})
-	for _, e := range commands {
-		if !e.completed.Load() { // skip canceled commands
-			e.retry()
+	for _, command := range commands {
+		if !command.completed.Load() { // skip canceled commands
+			command.retry()
 		}
 	}
 }

@@ -14,7 +14,8 @@ import (
 // one partition of the internal topic during one leader epoch. Commands that arrive during its load are
 // deferred.
 func (l *loop[M, R]) lead(p *partition.Partition, epoch ident.LeaderEpoch) {
-	switch s := l.shards[p.Name.Partition]; {
+	s := l.shards[p.Name.Partition]
+	switch {
 	case s == nil:
 	case s.partition != p || s.epoch != epoch || s.failed:
 		l.discard(s, ErrNotCoordinator)
@@ -22,7 +23,7 @@ func (l *loop[M, R]) lead(p *partition.Partition, epoch ident.LeaderEpoch) {
 		l.markDirty(s) // has the loop flush s at the end of this round of jobs
 		l.retryStalled(s)
 		return
-	default:
+	default: // it is loading or loaded
 		return
 	}
 	l.startLoad(p, epoch)

@@ -124,7 +124,7 @@ func (l *loop[M, R]) readyShard(partition int32, access Access) (*shard[M, R], e
 		return nil, ErrNotLoaded
 	case !s.active:
 		return nil, ErrLoading
-	case l.checkAppendable(s): // ready
+	case l.checkAppendable(s): // it is ready; otherwise the call has stalled or discarded it
 	case l.shards[partition] != s:
 		return nil, ErrNotCoordinator // checkAppendable has resigned
 	case access == Writes || !s.partition.Online() || s.batch.Size() >= batchFlushBytes:
@@ -171,7 +171,8 @@ func (l *loop[M, R]) appendTxnBatch(s *shard[M, R], ticket rsm.Ticket, build fun
 		l.failOutput(ticket, txn.output.replies, &AppendError{code, err})
 		return
 	}
-	switch err := s.appendAndReplay(l, txn); {
+	err = s.appendAndReplay(l, txn)
+	switch {
 	case isRetriable(err):
 		l.rejectedAppends++
 		l.failOutput(ticket, txn.output.replies, err)
@@ -191,7 +192,8 @@ func (l *loop[M, R]) applyOutput(s *shard[M, R], ticket rsm.Ticket, out rsm.Outp
 		room = limit - record.HeaderLen
 	}
 	encoded, size := l.encoder.encode(out.Records, l.now(), room)
-	if half := len(out.Records) / 2; size > room && out.NonAtomic && half > 0 {
+	half := len(out.Records) / 2
+	if size > room && out.NonAtomic && half > 0 {
 		l.applyOutput(s, ticket, rsm.Output[R]{
 			Records:   out.Records[:half],
 			NonAtomic: true,
@@ -269,7 +271,9 @@ func (l *loop[M, R]) flushShard(s *shard[M, R]) {
 
 // awaitCommit arranges for onCommit to be called for all records that s has loaded or appended.
 func (l *loop[M, R]) awaitCommit(s *shard[M, R]) {
-	if pending, code := s.partition.AwaitCommit(s.epoch, s.next, commitWaiter[M, R]{l, s, s.next}); !pending {
+	waiter := commitWaiter[M, R]{loop: l, shard: s, end: s.next}
+	pending, code := s.partition.AwaitCommit(s.epoch, s.next, waiter)
+	if !pending {
 		l.onCommit(s, s.next, code)
 	}
 }

@@ -42,7 +42,7 @@ type shard[M rsm.Machine[R], R rsm.Record] struct {
 	// batch holds records that have been replayed but not appended. The first of them will get
 	// offset next.
 	batch       *record.Builder
-	sync        bool // an output in the batch has Output.Sync set
+	sync        bool // an output in the batch must be on the leader's disk before it commits
 	next        moldau.Offset
 	committed   moldau.Offset   // the records below this offset are committed
 	unappended  []pendingOutput // outputs whose records are in batch
