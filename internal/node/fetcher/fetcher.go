@@ -99,8 +99,8 @@ func (f *fetcher) connectAndFetch(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	c := f.manager.config.Load()
-	timeout := c.SocketTimeout + max(c.FetchWaitMax, 0)
+	cfg := f.manager.config.Load()
+	timeout := cfg.SocketTimeout + max(cfg.FetchWaitMax, 0)
 	watchdog := f.clock.AfterFunc(timeout, func() { cancel(errTimeout) })
 	defer watchdog.Stop()
 	f.wait.begin(nil /* conn */, f.clock.Now())
@@ -242,26 +242,28 @@ func (f *fetcher) shouldWarn(backoff time.Duration) bool {
 
 // fetch sends the next request of the session and decodes the response into f.response.
 func (f *fetcher) fetch(ctx context.Context, conn *peer.Conn) error {
-	c, q := f.manager.config.Load(), &f.request
+	cfg := f.manager.config.Load()
+	req := &f.request
 	// The sizes are at least 1. A partition's limit of 0 would tell the leader that the disk is full.
-	f.session.fill(q, max(c.FetchMaxBytes, 1))
-	wait := f.untilRetry(max(c.FetchWaitMax, time.Millisecond))
-	if q.SessionEpoch == 0 { // a full fetch, which asks for a new session
+	f.session.fill(req, max(cfg.FetchMaxBytes, 1))
+	wait := f.untilRetry(max(cfg.FetchWaitMax, time.Millisecond))
+	if req.SessionEpoch == 0 { // a full fetch, which asks for a new session
 		wait = min(wait, fullFetchWait)
 	} else {
 		// From here on, a change of the partitions interrupts the long poll. beginPoll stores the
 		// request with which another goroutine makes the leader respond at once.
-		mayWait := f.inbox.beginPoll(conn, wire.WakeFetchRequest{SessionID: q.SessionID, SessionEpoch: q.SessionEpoch})
+		wake := wire.WakeFetchRequest{SessionID: req.SessionID, SessionEpoch: req.SessionEpoch}
+		mayWait := f.inbox.beginPoll(conn, wake)
 		if !mayWait { // changes are pending
 			wait = 0
 		}
 	}
-	q.Replica = f.manager.opt.Self
-	q.ReplicaEpoch = f.manager.opt.BrokerEpoch()
-	q.MaxWaitMs = int32((wait + time.Millisecond - 1).Milliseconds()) // rounded up
-	q.MinBytes = max(c.FetchMinBytes, 1)
-	q.MaxBytes = max(c.FetchResponseMaxBytes, 1)
-	f.body = q.AppendTo(f.body[:0])
+	req.Replica = f.manager.opt.Self
+	req.ReplicaEpoch = f.manager.opt.BrokerEpoch()
+	req.MaxWaitMs = int32((wait + time.Millisecond - 1).Milliseconds()) // rounded up
+	req.MinBytes = max(cfg.FetchMinBytes, 1)
+	req.MaxBytes = max(cfg.FetchResponseMaxBytes, 1)
+	f.body = req.AppendTo(f.body[:0])
 	f.wait.begin(conn, f.clock.Now().Add(wait)) // the response is due by then
 	frame, err := conn.RoundTrip(ctx, wire.Fetch, wire.ReplicaFetchVersion, f.body, f.frame)
 	f.inbox.endPoll()
@@ -273,10 +275,10 @@ func (f *fetcher) fetch(ctx context.Context, conn *peer.Conn) error {
 		return err
 	}
 	if f.response.Code != errcode.None { // the session is lost
-		return fmt.Errorf("fetch session %d: %w", q.SessionID, replica.LeaderError(f.response.Code))
+		return fmt.Errorf("fetch session %d: %w", req.SessionID, replica.LeaderError(f.response.Code))
 	}
 	f.session.advance(f.response.SessionID)
-	isIdle := len(f.response.Partitions) == 0 && len(q.Partitions) == 0
+	isIdle := len(f.response.Partitions) == 0 && len(req.Partitions) == 0
 	switch {
 	case cap(frame) > cap(f.frame):
 		f.frame = make([]byte, 0, cap(frame)+cap(frame)/2) // responses grow in small steps
@@ -302,10 +304,10 @@ func (f *fetcher) handleResponse(ctx context.Context, conn *peer.Conn) {
 		if e == nil || !e.active {
 			continue
 		}
-		// The action a says what the partition has done with the result. CompactionRemovals is an
+		// The action says what the partition has done with the result. CompactionRemovals is an
 		// extension of Moldau's: it describes the tombstones and markers that compaction has
 		// removed from the leader's log.
-		a := e.partition.HandleFetch(e.pos, replica.FetchResponse{
+		action := e.partition.HandleFetch(e.pos, replica.FetchResponse{
 			Code:               r.Code,
 			HighWatermark:      r.HighWatermark,
 			LogStart:           r.LogStart,
@@ -315,20 +317,20 @@ func (f *fetcher) handleResponse(ctx context.Context, conn *peer.Conn) {
 			DivergingEpoch:     r.Diverging.Epoch,
 			DivergingEnd:       r.Diverging.EndOffset,
 		})
-		appended += len(a.Records)
+		appended += len(action.Records)
 		if isThrottled(e.partition) {
 			throttled += len(r.Records)
 		}
 		if slices.Contains(e.partition.Leadership().NewReplicas, f.manager.opt.Self) { // being added by a reassignment
-			f.manager.reassignmentBytes.Add(int64(len(a.Records)))
+			f.manager.reassignmentBytes.Add(int64(len(action.Records)))
 		}
-		switch a.Kind {
+		switch action.Kind {
 		// AwaitSnapshot is a retry during which the partition gets the producer snapshot of a
 		// remote segment, to restart its log after that segment.
 		case replica.Retry, replica.AwaitSnapshot:
-			f.backOff(ctx, conn, e, a, now)
+			f.backOff(ctx, conn, e, action, now)
 		case replica.Truncate, replica.Restart:
-			report.add(e, a)
+			report.add(e, action)
 		}
 		f.handled = append(f.handled, e)
 	}

@@ -71,11 +71,11 @@ func (s *session) markDirty(e *entry) {
 }
 
 // fill sets the session fields and the partitions of the next request, and drops removed entries.
-func (s *session) fill(q *wire.ReplicaFetch, partitionMaxBytes int32) {
-	q.SessionID = s.id
-	q.SessionEpoch = s.epoch
-	q.Partitions = q.Partitions[:0]
-	q.Forgotten = q.Forgotten[:0]
+func (s *session) fill(req *wire.ReplicaFetch, partitionMaxBytes int32) {
+	req.SessionID = s.id
+	req.SessionEpoch = s.epoch
+	req.Partitions = req.Partitions[:0]
+	req.Forgotten = req.Forgotten[:0]
 	for _, e := range s.dirty {
 		p := wire.ReplicaFetchPartition{Topic: e.key.topic, FetchPartition: wire.FetchPartition{Index: e.key.index}}
 		switch {
@@ -89,9 +89,9 @@ func (s *session) fill(q *wire.ReplicaFetch, partitionMaxBytes int32) {
 			if e.pos.DiskFull {
 				p.MaxBytes = 0 // tells the leader that the disk is full
 			}
-			q.Partitions = append(q.Partitions, p)
+			req.Partitions = append(req.Partitions, p)
 		case e.inSession:
-			q.Forgotten = append(q.Forgotten, p)
+			req.Forgotten = append(req.Forgotten, p)
 		}
 		e.inSession, e.dirty = e.active, false
 		if e.partition == nil {
