@@ -154,7 +154,8 @@ func (m *Manager) Resolve(ctx context.Context) (Outcome, error) {
 	// This detects that an operator has recovered the quorum without this node, after it had lost
 	// its majority. Each such recovery begins a new generation of the cluster.
 	err := m.checkGeneration(ctx)
-	switch _, state := m.current(); {
+	_, state := m.current()
+	switch {
 	case err != nil:
 	case state == formation.Member:
 		if err = m.checkNewSeeds(ctx); err == nil {
@@ -171,7 +172,7 @@ func (m *Manager) Resolve(ctx context.Context) (Outcome, error) {
 	case !m.opt.Config.IsController():
 		err = errors.New("process.roles=broker needs a cluster to join; " +
 			"set controller.quorum.bootstrap.servers or use --join")
-	default:
+	default: // it founds a cluster of its own
 		self := m.self()
 		self.Directory = ident.NewUUID(m.opt.Env.Rand)
 		err = m.found([]formation.Replica{self})
@@ -214,23 +215,23 @@ func (m *Manager) discover(ctx context.Context) error {
 			return context.Cause(ctx)
 		}
 		mayFound := len(m.opt.Config.Quorum.Join) == 0 // --join names members of an existing cluster
-		d, err := formation.Decide(m.report(), results, mayFound)
+		decision, err := formation.Decide(m.report(), results, mayFound)
 		switch {
 		case err != nil:
 			return err
-		case d.Found != nil: // the voters of a new cluster
-			return m.found(d.Found)
-		case d.Adopt != nil: // the report of a member, whose cluster this node joins
-			d.Wait, err = m.adopt(ctx, d.Adopt, results)
+		case decision.Found != nil: // the voters of a new cluster
+			return m.found(decision.Found)
+		case decision.Adopt != nil: // the report of a member, whose cluster this node joins
+			decision.Wait, err = m.adopt(ctx, decision.Adopt, results)
 			if err != nil {
 				return err
 			}
-			if d.Wait == "" {
+			if decision.Wait == "" {
 				return nil
 			}
 		}
 		m.mu.Lock()
-		m.mu.controllers, m.mu.waiting = d.Controllers, d.Wait
+		m.mu.controllers, m.mu.waiting = decision.Controllers, decision.Wait
 		m.mu.Unlock()
 		if env.Sleep(ctx, m.opt.Env.Clock, backoff) != nil {
 			return context.Cause(ctx)
@@ -255,7 +256,7 @@ func (m *Manager) storeDirectoryID() error {
 	return nil
 }
 
-// found founds a cluster. This node is the first of voters.
+// found creates a new cluster with the given initial voters. This node is the first of voters.
 func (m *Manager) found(voters []formation.Replica) error {
 	r, _ := m.current()
 	r.ClusterID = cmp.Or(r.ClusterID, ident.NewUUID(m.opt.Env.Rand).String())

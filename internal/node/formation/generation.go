@@ -20,9 +20,9 @@ import (
 
 // A recovery makes one node the only voter of a quorum that has lost its majority, and begins a new
 // generation of the cluster. The old voters may return with their disks and be a majority of the
-// old quorum. Only a node of the new generation can tell them. They ask before they open their
-// logs, a node states its generation on each connection (Hello), and the new leader keeps
-// calling their addresses.
+// old quorum. Only a node of the new generation can tell them. So every node asks the others before
+// it opens its log, and states its generation in Hello, the first request of each connection. The
+// new leader also keeps calling the old voters' addresses.
 
 const (
 	// generationTimeout limits how long a silent node delays the start of another.

@@ -175,7 +175,9 @@ func (m *Manager) handlePromote(ctx context.Context, req promoteRequest) (settle
 	if !status.Leading {
 		return false, quorum.ErrNotLeader
 	}
-	switch change := formation.NextVoterChange(md.Membership(), m.noteCandidate(req, status)); {
+	candidate := m.noteCandidate(req, status)
+	change := formation.NextVoterChange(md.Membership(), candidate)
+	switch {
 	case change.Replace != nil: // a silent voter has the candidate's node ID
 		return false, m.removePredecessor(ctx, *change.Replace, req.Candidate)
 	case change.Add:

@@ -77,9 +77,9 @@ func (m *Manager) Recover(ctx context.Context, dirs []*logdir.Directory, dryRun 
 	if err := formation.CheckRecoverable(m.report(), local.Voters, results); err != nil {
 		return nil, err
 	}
-	a := m.assess(local, survivor, results)
-	if dryRun || a.AlreadyRecovered {
-		return a, nil
+	assessment := m.assess(local, survivor, results)
+	if dryRun || assessment.AlreadyRecovered {
+		return assessment, nil
 	}
 	if !m.opt.Config.IsController() {
 		return nil, errors.New("this node will be the only voter, so add controller to its process.roles, " +
@@ -94,7 +94,7 @@ func (m *Manager) Recover(ctx context.Context, dirs []*logdir.Directory, dryRun 
 	if !r.Unfinished {
 		r = m.beginGeneration(local, results)
 	}
-	return a, errors.Join(m.refound(r, log, survivor), log.Close())
+	return assessment, errors.Join(m.refound(r, log, survivor), log.Close())
 }
 
 // readLocalCopy reads the node's metadata log, which must not be empty.
@@ -199,7 +199,8 @@ func (m *Manager) assess(local *cluster.LocalCopy, s *formation.Survivor, result
 
 func (m *Manager) describePeer(r formation.Result, ownEnd moldau.Offset) Peer {
 	p := Peer{Address: r.Seed.Address}
-	switch other := r.Report; {
+	other := r.Report
+	switch {
 	case other == nil:
 		p.State = "no answer (" + r.Err.Error() + ")"
 	case other.State != formation.Member:

@@ -55,7 +55,8 @@ func (m *Manager) Warnings() []string {
 func describeQuorum(q formation.Quorum, responding int) (all []string) {
 	voters := len(q.Voters)
 	// AutoVoters is the size up to which the quorum grows by itself.
-	if voters >= formation.AutoVoters && voters%2 == 1 && responding == voters {
+	isComplete := voters >= formation.AutoVoters && voters%2 == 1
+	if isComplete && responding == voters {
 		return nil // other nodes may have taken the places
 	}
 	for _, id := range q.Vacancies() {
