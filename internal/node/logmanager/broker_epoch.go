@@ -38,8 +38,8 @@ func (lm *Manager) findPreviousEpoch() ident.BrokerEpoch {
 	return epoch
 }
 
-// recordEpoch sets the epoch that the next start may claim if this process is killed. -1 withdraws
-// the claim.
+// recordEpoch writes to each directory the epoch that the next start reports as PreviousEpoch if
+// this process is killed. -1 removes it.
 func (lm *Manager) recordEpoch(epoch ident.BrokerEpoch) {
 	for _, d := range lm.dirs {
 		if err := d.WriteBrokerEpoch(lm.env.FS, epoch); err != nil {

@@ -62,7 +62,8 @@ func (c checkpointKind) currentOffset(p *partition.Partition) moldau.Offset {
 	// A pending truncation limits the offsets. Its request is read first, because it is cleared
 	// after the truncation.
 	request := p.CheckpointRequest()
-	switch log := p.Log(); {
+	log := p.Log()
+	switch {
 	case log != nil && log.NeedsCreate(): // it has never been written, and has no files
 		return -1 // any saved entry belongs to a deleted topic of the same name
 	case log != nil && log.Corruption() == nil:

@@ -89,9 +89,10 @@ func (c *cleaner) selectDirtiestLog(cfg config.Cleaner) *partition.Partition {
 	defer c.mu.Unlock()
 	now := c.lm.env.ClusterClock().Now() // the time on which the nodes agree
 	var best *partition.Partition
-	highest, delay := 0.0, time.Duration(0)
+	var highestRatio float64
+	var delayMax time.Duration
 	c.mu.status.DirtyRatioMax = 0
-	reported := c.mu.unmeasurable
+	alreadyLogged := c.mu.unmeasurable
 	c.mu.unmeasurable = make(map[*partition.Partition]error)
 	for _, p := range c.lm.partitions.All() {
 		if c.mu.active[p] || c.mu.failed[p] != nil {
@@ -102,7 +103,7 @@ func (c *cleaner) selectDirtiestLog(cfg config.Cleaner) *partition.Partition {
 		cleanable, ok, err := p.CleanableRange(now, math.MaxInt64)
 		if err != nil && !p.IsGone() && !errors.Is(err, commitlog.ErrClosed) {
 			c.mu.unmeasurable[p] = err
-			if reported[p] == nil {
+			if alreadyLogged[p] == nil {
 				c.lm.logger.Error("cannot read a log to select it for compaction; "+
 					"it is uncleanable until that succeeds",
 					"partition", p.Name.String(), "error", err)
@@ -111,21 +112,21 @@ func (c *cleaner) selectDirtiestLog(cfg config.Cleaner) *partition.Partition {
 		if !ok || cleanable.DirtyBytes == 0 {
 			continue
 		}
-		s := p.Settings()
+		settings := p.Settings()
 		ratio := cleanable.Ratio()
-		overdue := cleanable.Overdue(now, s.Log.MaxCompactionLagMs)
+		overdue := cleanable.Overdue(now, settings.Log.MaxCompactionLagMs)
 		c.mu.status.DirtyRatioMax = max(c.mu.status.DirtyRatioMax, ratio)
 		if overdue {
 			age := now.Sub(time.UnixMilli(int64(cleanable.Oldest)))
-			delay = max(delay, age-saturate.Millis(s.Log.MaxCompactionLagMs))
+			delayMax = max(delayMax, age-saturate.Millis(settings.Log.MaxCompactionLagMs))
 		}
-		needsCleaning := overdue || ratio > s.DirtyRatioMin
-		isDirtiest := best == nil || ratio > highest
+		needsCleaning := overdue || ratio > settings.DirtyRatioMin
+		isDirtiest := best == nil || ratio > highestRatio
 		if needsCleaning && isDirtiest {
-			best, highest = p, ratio
+			best, highestRatio = p, ratio
 		}
 	}
-	c.mu.status.DelayMax = delay
+	c.mu.status.DelayMax = delayMax
 	if best == nil || len(c.mu.active) >= int(cfg.Threads) {
 		return nil
 	}
@@ -161,7 +162,7 @@ func (c *cleaner) runPass(ctx context.Context, p *partition.Partition, cfg confi
 		return
 	}
 	switch {
-	case ctx.Err() != nil || p.IsGone():
+	case ctx.Err() != nil || p.IsGone(): // the pass was interrupted on purpose
 	case errors.Is(err, partition.ErrNotCompacted) || errors.Is(err, commitlog.ErrTruncated): // the pass is obsolete
 	case errors.Is(err, commitlog.ErrPinned): // a backup is copying the log, which is selected again later
 	case errors.Is(err, partition.ErrOffline) || errors.Is(err, commitlog.ErrClosed):
@@ -246,7 +247,7 @@ func (c *cleaner) compact(
 		defer yielder.Lap() // time spent throttled does not count as work
 		return c.throttler.wait(ctx, ioBytes)
 	})
-	if err == nil && result.End <= result.From {
+	if err == nil && result.End <= result.From { // nothing was cleaned
 		return result, errNotDurable // the flush may have failed on a full disk; back off
 	}
 	if err == nil {
@@ -284,9 +285,9 @@ func (lm *Manager) WakeCleaner() { lm.cleaner.wakeUp() }
 // CompactOnce runs one compaction pass on the caller's goroutine, if a log is due and a cleaner
 // thread is free. CleanerStatus reports the outcome.
 func (lm *Manager) CompactOnce(ctx context.Context) {
-	o := lm.broker.liveConfig().Cleaner
-	if p := lm.cleaner.selectDirtiestLog(o); p != nil {
-		lm.cleaner.runPass(ctx, p, o)
+	cfg := lm.broker.liveConfig().Cleaner
+	if p := lm.cleaner.selectDirtiestLog(cfg); p != nil {
+		lm.cleaner.runPass(ctx, p, cfg)
 	}
 }
 
@@ -294,12 +295,12 @@ func (lm *Manager) CompactOnce(ctx context.Context) {
 func (c *cleaner) currentStatus() CleanerStatus {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s := c.mu.status
-	s.Now = c.lm.env.Clock.Now()
-	s.SinceLast = s.Now.Sub(c.mu.lastPassEnd)
-	s.ActivePasses = len(c.mu.active)
-	s.Uncleanable = make(map[*partition.Partition]error, len(c.mu.failed))
-	s.Incomplete = make(map[*partition.Partition]error)
+	status := c.mu.status
+	status.Now = c.lm.env.Clock.Now()
+	status.SinceLast = status.Now.Sub(c.mu.lastPassEnd)
+	status.ActivePasses = len(c.mu.active)
+	status.Uncleanable = make(map[*partition.Partition]error, len(c.mu.failed))
+	status.Incomplete = make(map[*partition.Partition]error)
 	failed := maps.Clone(c.mu.failed)
 	maps.Copy(failed, c.mu.unmeasurable)
 	for p, err := range failed {
@@ -307,17 +308,17 @@ func (c *cleaner) currentStatus() CleanerStatus {
 			delete(c.mu.failed, p)
 			continue
 		}
-		s.Uncleanable[p] = err
+		status.Uncleanable[p] = err
 		if !isRetriableCompaction(err) {
-			s.Incomplete[p] = err
+			status.Incomplete[p] = err
 		}
 	}
 	for p, batch := range c.mu.unreadable {
 		if log := p.Log(); p.IsGone() || (log != nil && log.Start() > batch.Last) {
 			delete(c.mu.unreadable, p)
-		} else if s.Incomplete[p] == nil {
-			s.Incomplete[p] = fmt.Errorf("tombstones after offset %d are kept: %w", batch.Base, batch.Err)
+		} else if status.Incomplete[p] == nil {
+			status.Incomplete[p] = fmt.Errorf("tombstones after offset %d are kept: %w", batch.Base, batch.Err)
 		}
 	}
-	return s
+	return status
 }

@@ -16,7 +16,8 @@ type Integrity struct {
 	Restored bool
 }
 
-// Integrity assesses p's log. It is meaningful after WaitLoaded (ADR 0019).
+// Integrity assesses p's log, so that crash recovery knows which transactions may have lost records
+// (ADR 0019). It is meaningful after WaitLoaded.
 func (lm *Manager) Integrity(p *partition.Partition) Integrity {
 	d := lm.dirOf(p.LogDir())
 	// A leader is restarting while its log does not continue the remote log yet, or has a leader
@@ -60,7 +61,8 @@ func (lm *Manager) ForgetCrash() {
 	for _, d := range lm.dirs {
 		if err := d.ForgetEarlierBoots(lm.env.BootID()); err != nil {
 			lm.logger.Error("failed to record completion of crash recovery", "directory", d.path, "error", err)
-			cleared = cleared && d.shared.Failure() != nil // an offline directory does not count
+			isOffline := d.shared.Failure() != nil
+			cleared = cleared && isOffline // an offline directory does not count
 		}
 	}
 	lm.crashForgotten.Store(cleared)

@@ -167,9 +167,9 @@ func (d *logDir) load() (err error) {
 }
 
 // dirOf returns the logDir that owns the given partition.Directory, or nil if there is none.
-func (lm *Manager) dirOf(home *partition.Directory) *logDir {
+func (lm *Manager) dirOf(shared *partition.Directory) *logDir {
 	for _, d := range lm.dirs {
-		if d.shared == home {
+		if d.shared == shared {
 			return d
 		}
 	}

@@ -24,7 +24,8 @@ func (lm *Manager) monitorLogDirs(ctx context.Context) {
 	for ctx.Err() == nil {
 		worst := partition.SpaceOK
 		for _, d := range lm.dirs {
-			switch cause := d.shared.Failure(); {
+			cause := d.shared.Failure()
+			switch {
 			case cause == nil:
 				worst = max(worst, lm.checkDiskSpace(d))
 			case !d.monitor.failureHandled:
@@ -139,10 +140,11 @@ func (lm *Manager) handleLogDirFailure(d *logDir, cause error) {
 	}
 	lm.recordEpoch(-1) // unsynced writes may be lost, so the next start must not claim this broker epoch
 	lm.broker.controller.ReportOfflineDir(d.id)
+	isOnline := func(other *logDir) bool { return other.shared.Failure() == nil }
 	switch {
 	case d.path == lm.metadataLogDirPath():
 		lm.fail(fmt.Errorf("the log directory that holds the metadata log failed: %w", cause))
-	case !slices.ContainsFunc(lm.dirs, func(other *logDir) bool { return other.shared.Failure() == nil }):
+	case !slices.ContainsFunc(lm.dirs, isOnline):
 		lm.fail(fmt.Errorf("all log directories have failed: %w", cause))
 	}
 }

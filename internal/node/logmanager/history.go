@@ -17,7 +17,7 @@ import (
 // The next startup learns from it whether the cluster still has that change, whatever has happened
 // to the node's own metadata log in between.
 
-// markInterval is the shortest time between two writes of the marks that no new log waits for.
+// markInterval is the shortest time between two background writes of the marks.
 const markInterval = 100 * time.Millisecond
 
 // DependOn records that the logs may from now on depend on the metadata im. The directories' marks
@@ -60,8 +60,9 @@ func (lm *Manager) saveAllMarks() bool {
 	return current
 }
 
-// saveMark brings the mark of d up to date. It leaves the old one while that is still needed to
-// judge a log after a crash: an unassigned one, or one that no leader has confirmed.
+// saveMark brings the mark of d up to date. It keeps the old mark while the next startup would
+// still need it to decide whether a log may be deleted: a log that the metadata does not assign to
+// this broker, or one that has not been compared with a leader's.
 func (lm *Manager) saveMark(d *logDir) (saved bool, err error) {
 	d.history.mu.Lock()
 	defer d.history.mu.Unlock()

@@ -61,8 +61,8 @@ func (lm *Manager) loadLogs(d *logDir, batch *loadBatch) {
 	}
 }
 
-// loadLog opens p's log. If the disk is full, it schedules a retry. Any other error takes p
-// offline.
+// loadLog opens p's log. clean means that its files are as a clean shutdown left them. If the disk
+// is full, it schedules a retry. Any other error takes p offline.
 func (lm *Manager) loadLog(d *logDir, batch *loadBatch, p *partition.Partition, clean bool) {
 	if p.IsGone() || lm.workers.stopping.Load() {
 		lm.finishLoad(d)
@@ -191,12 +191,12 @@ func (lm *Manager) LogRecoveryResult(partition, directory string, r commitlog.Re
 const automaticRepair = "none if another replica is in sync, which is then copied; otherwise "
 
 // logCorruption logs corruption that recovery must not repair by truncating.
-func (lm *Manager) logCorruption(partition string, d *commitlog.Corruption) {
+func (lm *Manager) logCorruption(partition string, c *commitlog.Corruption) {
 	lm.logger.Error("log is corrupt; records before the corruption are served and appends are rejected",
 		"partition", partition,
-		"offset", int64(d.Offset), "file", d.File, "byte", d.Byte, "reason", d.Reason,
-		"batches_after", d.HasLaterBatches,
-		"remedy", automaticRepair+"stop the broker and run: moldau log repair "+filepath.Dir(d.File))
+		"offset", int64(c.Offset), "file", c.File, "byte", c.Byte, "reason", c.Reason,
+		"batches_after", c.HasLaterBatches,
+		"remedy", automaticRepair+"stop the broker and run: moldau log repair "+filepath.Dir(c.File))
 }
 
 func (lm *Manager) closeLog(tp moldau.TopicPartition, log *commitlog.Log) {

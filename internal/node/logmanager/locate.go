@@ -27,7 +27,7 @@ func (lm *Manager) locatePartition(
 ) (d *logDir, hasLog bool, err error) {
 	lm.setAsideSuperseded(tp, id, assigned) // if several directories list the log, only one keeps it
 	for _, d := range lm.dirs {
-		found, ok := d.found[tp]
+		found, exists := d.found[tp]
 		delete(d.found, tp)
 		// d.undecided has the interrupted moves between directories whose outcome is unknown.
 		if m, moving := d.undecided[tp]; moving && m.TopicID == id {
@@ -36,23 +36,24 @@ func (lm *Manager) locatePartition(
 				"which is missing: the location of its newest records is unknown; restore that directory", d.path, m.To)
 		}
 		isListed := d.listed[tp] == id
-		mayBeOnDisk := ok && (found.Err != nil || found.TopicID == id)
+		mayBeOnDisk := exists && (found.Err != nil || found.TopicID == id)
 		if isListed || mayBeOnDisk {
 			d.partitionCount++
-			return d, true, d.checkFound(found, ok, id)
+			return d, true, d.checkFound(found, exists, id)
 		}
-		if !ok && d.ManifestLost() && lm.hasCheckpointedRecords(d, tp) {
+		if !exists && d.ManifestLost() && lm.hasCheckpointedRecords(d, tp) {
 			d.partitionCount++
 			return d, true, d.recordLostPartition(tp, id)
 		}
-		if ok && !d.removeUnused(found) {
+		if exists && !d.removeUnused(found) {
 			if err := lm.disposeOfOtherTopic(d, found); err != nil {
 				return nil, false, err
 			}
 		}
 	}
 	// If a log directory could not be opened, the partition's files may be there.
-	if leastLoaded := lm.leastLoadedDir(); assigned.IsZero() && len(lm.unopened) == 0 && leastLoaded != nil {
+	mayUseAny := assigned.IsZero() && len(lm.unopened) == 0
+	if leastLoaded := lm.leastLoadedDir(); mayUseAny && leastLoaded != nil {
 		leastLoaded.partitionCount++
 		return leastLoaded, false, nil
 	}
@@ -108,9 +109,9 @@ func (d *logDir) recordLostPartition(tp moldau.TopicPartition, id ident.TopicID)
 // checkFound verifies that a partition's directory exists and has the topic ID that the metadata
 // expects. It accepts a directory without partition.metadata, because the manifest lists it: the
 // file was lost, or a crash preceded its creation.
-func (d *logDir) checkFound(found logdir.PartitionDir, ok bool, id ident.TopicID) error {
+func (d *logDir) checkFound(found logdir.PartitionDir, exists bool, id ident.TopicID) error {
 	switch {
-	case !ok:
+	case !exists:
 		return missingLogError{fmt.Errorf("the partition's files are missing from log directory %s", d.path)}
 	case found.Err != nil:
 		return found.Err
@@ -128,7 +129,7 @@ func (d *logDir) removeUnused(found logdir.PartitionDir) bool {
 	return found.Err == nil && found.TopicID.IsZero() && d.fs.Remove(found.Dir) == nil
 }
 
-// isLog reports whether a directory is more than something whose name looks like a partition's.
+// isLog reports whether a directory holds a log, and does not merely have the name of a partition.
 func (d *logDir) isLog(found logdir.PartitionDir) bool {
 	_, listed := d.listed[found.Partition]
 	hasTopicIDFile := found.Err != nil || !found.TopicID.IsZero()
@@ -218,7 +219,9 @@ func (lm *Manager) pruneManifest(d *logDir) {
 	listed := d.ManifestPartitions() // a new topic of the same name may have been added since startup
 	var deleted []moldau.TopicPartition
 	for tp, id := range d.listed {
-		if _, exists := d.found[tp]; !exists && listed[tp] == id && lm.partitions.Get(id, tp.Partition) == nil {
+		_, isOnDisk := d.found[tp]
+		isStillListed := listed[tp] == id
+		if !isOnDisk && isStillListed && lm.partitions.Get(id, tp.Partition) == nil {
 			deleted = append(deleted, tp)
 			delete(d.listed, tp)
 		}

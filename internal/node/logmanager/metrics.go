@@ -30,7 +30,7 @@ func (lm *Manager) WriteBlockingMetrics(w *metric.Writer) {
 	if !lm.config.IsBroker() {
 		return
 	}
-	c := lm.CleanerStatus()
+	cleaner := lm.CleanerStatus()
 	dirs := lm.DescribeDirs()
 	const managerPrefix = "kafka_log_logcleanermanager_"
 	const cleanerPrefix = "kafka_log_logcleaner_"
@@ -39,15 +39,15 @@ func (lm *Manager) WriteBlockingMetrics(w *metric.Writer) {
 	var dirtyBytes int64
 	for _, p := range lm.partitions.All() {
 		dir := p.LogDir().Path
-		if c.Uncleanable[p] != nil {
+		if cleaner.Uncleanable[p] != nil {
 			count[dir]++
 			if log := p.Log(); log != nil {
 				bytes[dir] += log.Size()
 			}
 		}
 		// The whole range counts, without an upper limit.
-		if d, ok, err := p.CleanableRange(c.Now, math.MaxInt64); ok && err == nil {
-			dirtyBytes += d.DirtyBytes
+		if cleanable, ok, err := p.CleanableRange(cleaner.Now, math.MaxInt64); ok && err == nil {
+			dirtyBytes += cleanable.DirtyBytes
 		}
 	}
 	for _, d := range dirs {
@@ -59,27 +59,27 @@ func (lm *Manager) WriteBlockingMetrics(w *metric.Writer) {
 			float64(bytes[d.Path]), "logDirectory", d.Path)
 	}
 	w.IntGauge(managerPrefix+"max_dirty_percent",
-		"Highest dirty ratio among logs waiting to be compacted, in percent", int(100*c.DirtyRatioMax))
+		"Highest dirty ratio among logs waiting to be compacted, in percent", int(100*cleaner.DirtyRatioMax))
 	w.Gauge(managerPrefix+"time_since_last_run_ms", "Milliseconds since the last compaction ended",
-		float64(c.SinceLast.Milliseconds()))
+		float64(cleaner.SinceLast.Milliseconds()))
 	w.IntGauge(cleanerPrefix+"deadthreadcount", "Dead log cleaner threads; always 0", 0)
 	w.IntGauge(cleanerPrefix+"max_buffer_utilization_percent",
-		"Offset map utilization in the last compaction, in percent", int(100*c.MapFillLast))
+		"Offset map utilization in the last compaction, in percent", int(100*cleaner.MapFillLast))
 	w.IntGauge(cleanerPrefix+"cleaner_recopy_percent",
-		"Bytes written by the last compaction, as a percentage of bytes read", int(100*c.RecopyLast))
+		"Bytes written by the last compaction, as a percentage of bytes read", int(100*cleaner.RecopyLast))
 	w.Gauge(cleanerPrefix+"max_clean_time_secs", "Duration of the last compaction, in seconds",
-		c.LastDuration.Seconds())
+		cleaner.LastDuration.Seconds())
 	w.Gauge(cleanerPrefix+"max_compaction_delay_secs",
-		"Compaction delay of the most overdue log, in seconds", c.DelayMax.Seconds())
+		"Compaction delay of the most overdue log, in seconds", cleaner.DelayMax.Seconds())
 	w.Gauge("moldau_cleaner_dirty_bytes", "Uncompacted bytes that are currently eligible for compaction",
 		float64(dirtyBytes))
 	w.IntGauge("moldau_log_maintenance_failing_tasks", "Retention and checkpoint tasks whose latest run has failed",
 		len(lm.FailingTasks()))
-	w.IntGauge("moldau_cleaner_passes_active", "Compactions in progress", c.ActivePasses)
-	w.Counter("moldau_cleaner_passes_total", "Completed compaction passes", c.Passes)
-	w.Counter("moldau_cleaner_read_bytes_total", "Bytes read by compactions", c.BytesRead)
-	w.Counter("moldau_cleaner_written_bytes_total", "Bytes written by compactions", c.BytesWritten)
-	w.Counter("moldau_cleaner_dropped_records_total", "Records that compactions dropped", c.RecordsDropped)
+	w.IntGauge("moldau_cleaner_passes_active", "Compactions in progress", cleaner.ActivePasses)
+	w.Counter("moldau_cleaner_passes_total", "Completed compaction passes", cleaner.Passes)
+	w.Counter("moldau_cleaner_read_bytes_total", "Bytes read by compactions", cleaner.BytesRead)
+	w.Counter("moldau_cleaner_written_bytes_total", "Bytes written by compactions", cleaner.BytesWritten)
+	w.Counter("moldau_cleaner_dropped_records_total", "Records that compactions dropped", cleaner.RecordsDropped)
 }
 
 // writeDirs writes the state and the space of the log directories (O-25).

@@ -233,8 +233,9 @@ func (lm *Manager) ensureLogFiles(ctx context.Context, m *move) error {
 	return nil
 }
 
-// awaitPreviousMove waits until an earlier move of the replica is fully cleaned up. Its entry in a
-// directory's move list must be gone, because startup could not tell which of two entries is newer.
+// awaitPreviousMove waits until an earlier move of the replica is fully cleaned up. A directory's
+// move list is a file that records the replicas that have left it, until the metadata does. The
+// entry of that move must be gone, because startup could not tell which of two entries is newer.
 // Its old files must be gone too, because this move may return to that directory.
 func (lm *Manager) awaitPreviousMove(ctx context.Context, m *move) error {
 	for backoff := time.Millisecond; ; backoff = min(2*backoff, time.Second) {
@@ -277,13 +278,14 @@ func (lm *Manager) catchUpFutureLog(ctx context.Context, m *move, future *commit
 			return err
 		}
 		unsynced += n
-		if unsynced >= flushBytes || (n < caughtUpBytes && err == nil) {
+		isCaughtUp := err == nil && n < caughtUpBytes
+		if unsynced >= flushBytes || isCaughtUp {
 			unsynced = 0
 			if _, err := future.Flush(); err != nil && !commitlog.IsTransient(err) {
 				return err
 			}
 		}
-		if err == nil && n < caughtUpBytes {
+		if isCaughtUp {
 			return nil
 		}
 		pause := time.Second // wait for disk space
@@ -312,7 +314,7 @@ func (lm *Manager) promoteFutureLog(m *move, from *logDir, future *commitlog.Log
 		if m.cancelled.Load() {
 			return errCancelled
 		}
-		for n := 1; n > 0; {
+		for n := 1; n > 0; { // until nothing is left to copy
 			var err error
 			if n, err = future.CopyFrom(old, copyBytes); err != nil {
 				return err
@@ -359,7 +361,7 @@ func (lm *Manager) promoteFutureLog(m *move, from *logDir, future *commitlog.Log
 	if err != nil {
 		return fmt.Errorf("promote future log: %w", errors.Join(err, lm.rollBackMove(from, entry, m.to)))
 	}
-	lm.markStale(from, p.Name)
+	lm.markStale(from, p.Name) // its checkpoint entries in the source are obsolete
 	lm.assignDirectory(p, m.to)
 	return nil
 }

@@ -93,7 +93,7 @@ func (lm *Manager) setAside(d *logDir, tp moldau.TopicPartition, id ident.TopicI
 	d.manifestMu.Lock()
 	path, err := d.SetAside(tp, id)
 	d.manifestMu.Unlock()
-	lm.markStale(d, tp)
+	lm.markStale(d, tp) // its checkpoint entries are obsolete
 	if path != "" {
 		lm.damaged.add(d, logdir.DamagedCopy{TopicID: id, Partition: tp, Dir: path})
 	}
@@ -109,7 +109,8 @@ func (lm *Manager) setAsideSuperseded(tp moldau.TopicPartition, id ident.TopicID
 			holders = append(holders, d)
 		}
 	}
-	keep := max(slices.IndexFunc(holders, func(d *logDir) bool { return d.id == assigned }), 0)
+	keep := slices.IndexFunc(holders, func(d *logDir) bool { return d.id == assigned })
+	keep = max(keep, 0) // the first one, if none is assigned
 	for i, d := range holders {
 		if i == keep {
 			continue
@@ -278,7 +279,7 @@ func (lm *Manager) disposeDamaged(c damagedCopy, note logdir.StrayNote) bool {
 		note = lm.noteFor(c.partition, id, replica.Discard{Cause: replica.UnknownLog})
 	}
 	var err error
-	if replica.Cause(note.Cause) == replica.Explained {
+	if replica.Cause(note.Cause) == replica.Explained { // the empty cause: nothing needs to be kept
 		err = c.dir.fs.RemoveAll(c.path)
 	} else {
 		err = lm.setAsideDir(c.dir.fs, c.path, note)

@@ -81,11 +81,11 @@ func (p scrubPosition) compare(q scrubPosition) int {
 // until ctx is done.
 func (s *scrubber) run(ctx context.Context) {
 	position, corrupt := s.load()
-	for _, p := range corrupt {
-		for _, part := range s.partitionsFrom(scrubPosition{partition: p.partition}) {
-			if part.Name == p.partition {
+	for _, segment := range corrupt {
+		for _, p := range s.partitionsFrom(scrubPosition{partition: segment.partition}) {
+			if p.Name == segment.partition {
 				// This is not throttled, because consumers get corrupt data until it is found.
-				s.scrubSegment(ctx, part, p.base, s.countRead)
+				s.scrubSegment(ctx, p, segment.base, s.countRead)
 			}
 		}
 	}
