@@ -51,14 +51,15 @@ func (p *Partition) Append(b record.Batch, acksAll bool, w Waiter, index int) (A
 func (p *Partition) AppendWith(
 	opts AppendOptions, b record.Batch, acksAll bool, w Waiter, index int,
 ) (AppendResult, errcode.Code, error) {
-	res, n, code, err := p.appendAndAddWaiter(opts, b, acksAll, w, index)
+	res, toNotify, code, err := p.appendAndAddWaiter(opts, b, acksAll, w, index)
 	if code == errcode.OutOfOrderSequenceNumber { // it may repeat a batch that the producer state has forgotten
-		res, n, code, err = p.appendLateRetry(opts, b, acksAll, w, index)
+		res, toNotify, code, err = p.appendLateRetry(opts, b, acksAll, w, index)
 	}
-	if err != nil && code == errcode.KafkaStorageError && n.stateChanged { // this append took the partition offline
+	tookOffline := err != nil && code == errcode.KafkaStorageError && toNotify.stateChanged
+	if tookOffline {
 		p.flusher.logger.Error("append failed; partition is offline", "partition", p.Name.String(), "error", err)
 	}
-	p.notify(n)
+	p.notify(toNotify)
 	return res, code, err
 }
 
@@ -71,19 +72,19 @@ func (p *Partition) appendAndAddWaiter(
 	p.mu.Lock()
 	defer func() {
 		if panicValue := recover(); panicValue != nil {
-			n := p.failLocked(fmt.Errorf("panic during append: %v", panicValue))
+			toNotify := p.failLocked(fmt.Errorf("panic during append: %v", panicValue))
 			p.mu.Unlock()
-			p.notify(n)
+			p.notify(toNotify)
 			panic(panicValue)
 		}
 		p.mu.Unlock()
 	}()
-	res, n, code, err := p.appendLocked(opts, b, acksAll, w != nil)
+	res, toNotify, code, err := p.appendLocked(opts, b, acksAll, w != nil)
 	res.Pending = res.Pending && w != nil
 	if res.Pending {
 		p.mu.waiting.add(waiter{end: res.Last + 1, Waiter: w, index: index})
 	}
-	return res, n, code, err
+	return res, toNotify, code, err
 }
 
 // CanAppend reports whether the partition is online, is the leader and has enough in-sync replicas
@@ -102,28 +103,29 @@ func (p *Partition) appendLocked(
 	if code := p.unavailableCode(); code != errcode.None {
 		return AppendResult{}, notifications{}, code, p.failureLocked()
 	}
-	leader, s := p.mu.leader, p.settings.Load()
-	switch corruption := p.log.Load().Corruption(); {
+	leader, settings := p.mu.leader, p.settings.Load()
+	corruption := p.log.Load().Corruption()
+	switch {
 	case !p.leadsLocked(opts):
 		return AppendResult{}, notifications{}, errcode.NotLeaderOrFollower, nil
 	case corruption != nil:
 		return AppendResult{}, notifications{}, errcode.KafkaStorageError, corruption
-	case s.Mirror.ReadOnly():
+	case settings.Mirror.ReadOnly(): // only its mirror may write to the topic
 		code, err := p.rejectLocalAppendLocked(b)
 		return AppendResult{}, notifications{}, code, err
 	case (acksAll || (awaited && leader.Durable())) && !leader.EnoughInSync():
 		return AppendResult{}, notifications{}, errcode.NotEnoughReplicas, nil
 	}
-	res, written, err := p.writeLocked(opts, b, s)
+	res, written, err := p.writeLocked(opts, b, settings)
 	if err != nil {
 		code := errorCodeFor(err)
-		var n notifications
+		var toNotify notifications
 		if code == errcode.KafkaStorageError {
-			n = p.failLocked(err)
+			toNotify = p.failLocked(err)
 		}
-		return AppendResult{}, n, code, err
+		return AppendResult{}, toNotify, code, err
 	}
-	var n notifications
+	var toNotify notifications
 	if written {
 		before := p.HighWatermark()
 		if opts.Sync {
@@ -131,20 +133,20 @@ func (p *Partition) appendLocked(
 			p.flusher.enqueue(p)
 		}
 		leader.Appended(res.Last+1, p.flusher.env.Clock.Now())
-		n = p.publishHighWatermarkLocked()
-		// If exactly this batch was committed, consumers can count its size towards
-		// fetch.min.bytes.
-		if n.committed != 0 && before == res.Base {
-			n.committed = len(b)
+		toNotify = p.publishHighWatermarkLocked()
+		// committed and appended are the new bytes for the waiting fetches of consumers and of
+		// followers. If exactly this batch was committed, its size counts towards fetch.min.bytes.
+		if toNotify.committed != 0 && before == res.Base {
+			toNotify.committed = len(b)
 		}
-		n.appended = len(b)
-		p.requestFlushLocked(int64(len(b)), int64(b.Count()), s)
+		toNotify.appended = len(b)
+		p.requestFlushLocked(int64(len(b)), int64(b.Count()), settings)
 	}
 	if !p.Online() { // another log failed the directory during the write; do not acknowledge
-		return AppendResult{}, n, errcode.KafkaStorageError, p.failureLocked()
+		return AppendResult{}, toNotify, errcode.KafkaStorageError, p.failureLocked()
 	}
 	res.Pending = (acksAll || leader.Durable()) && p.HighWatermark() <= res.Last
-	return res, n, errcode.None, nil
+	return res, toNotify, errcode.None, nil
 }
 
 // writeLocked appends b unless it duplicates a batch that is already in the log (L-20). For a
@@ -186,6 +188,8 @@ func (p *Partition) writeLocked(
 // flush.messages and flush.ms. Only appends to durable topics wait for that flush.
 func (p *Partition) requestFlushLocked(bytes, records int64, s *Settings) {
 	p.logDir.Load().written.Add(bytes)
+	// The flusher counts the unsynced bytes of the whole directory, and syncs early above its
+	// limit.
 	unsynced := p.flusher.unsynced.Add(bytes)
 	if unsynced > p.flusher.unsyncedMax {
 		p.flusher.wakeBackground()
@@ -227,7 +231,8 @@ func (p *Partition) Flush() error {
 // FlushIfDirty is Flush, unless everything is synced already. It returns ErrOffline if the log is
 // not open, so that nil means that all earlier appends are on disk.
 func (p *Partition) FlushIfDirty() error {
-	switch log := p.Log(); {
+	log := p.Log()
+	switch {
 	case log == nil:
 		return ErrOffline
 	case log.RecoveryPoint() >= log.End():
@@ -240,7 +245,7 @@ func (p *Partition) FlushIfDirty() error {
 // flusher's byte counts and schedules the next flush if one is needed.
 func (p *Partition) finishFlush(log *commitlog.Log, err error) error {
 	switch {
-	case err == nil || commitlog.IsTransient(err):
+	case err == nil || commitlog.IsTransient(err): // the partition stays online
 	case p.IsGone() || p.log.Load() != log:
 		return nil // the log was closed during the flush
 	default:
@@ -248,11 +253,11 @@ func (p *Partition) finishFlush(log *commitlog.Log, err error) error {
 		return err
 	}
 	p.mu.Lock()
-	var n notifications
+	var toNotify notifications
 	if p.Online() && p.log.Load() == log { // a log that has moved needs nothing: its copy is already synced
 		if p.mu.leader != nil {
 			p.mu.leader.Flushed(min(log.RecoveryPoint(), log.End()))
-			n = p.publishHighWatermarkLocked()
+			toNotify = p.publishHighWatermarkLocked()
 		}
 		if err == nil {
 			p.resumeFetchesLocked()
@@ -274,10 +279,10 @@ func (p *Partition) finishFlush(log *commitlog.Log, err error) error {
 			p.flusher.unschedule(p)
 		}
 		// A restart from the remote log that could not create its files is retried by this timer.
-		n.restart = p.mu.restart != nil
+		toNotify.restart = p.mu.restart != nil
 	}
 	p.mu.Unlock()
-	p.notify(n)
+	p.notify(toNotify)
 	return err
 }
 

@@ -38,7 +38,7 @@ func (p *Partition) TryFailWaiters() {
 		return
 	}
 	// The waiters are called only after the mutex is released.
-	n := notifications{done: p.mu.waiting.popAll(), code: errcode.NotEnoughReplicasAfterAppend}
+	toNotify := notifications{done: p.mu.waiting.popAll(), code: errcode.NotEnoughReplicasAfterAppend}
 	p.mu.Unlock()
-	p.notify(n)
+	p.notify(toNotify)
 }

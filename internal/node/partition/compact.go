@@ -90,8 +90,9 @@ func (p *Partition) compact(c *commitlog.Compaction, throttle func(bytes int64) 
 }
 
 // commitCompactionLocked swaps in the cleaned segment, and lets followers know if it lacks
-// tombstones or markers. They get a count of such removals with each fetch. It changes
-// on both sides of the swap, because reads take no lock.
+// tombstones or markers. They get a count of such removals with each fetch. Reads take no lock, so
+// the count is incremented both before and after the swap: a read that overlaps the swap then sees
+// it change.
 func (p *Partition) commitCompactionLocked(c *commitlog.Compaction) error {
 	if end := c.RemovedDeletionsEnd(); end > 0 { // 0 if it has removed none
 		p.raiseRemovalsEndLocked(end)
@@ -108,7 +109,8 @@ func (p *Partition) raiseRemovalsEndLocked(end moldau.Offset) {
 }
 
 // maybeKeepDeletionsLocked stops c from removing tombstones and markers if a follower is copying the
-// range that it cleans. The follower would otherwise have to start again.
+// range that it cleans. The follower would otherwise have to start its copy again, because it may
+// have the records that they delete.
 func (p *Partition) maybeKeepDeletionsLocked(c *commitlog.Compaction) {
 	if p.mu.leader != nil && p.mu.leader.IsCopiedBelow(c.End(), p.flusher.env.Clock.Now()) {
 		c.KeepDeletions()

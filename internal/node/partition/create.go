@@ -33,17 +33,17 @@ func (p *Partition) FinishCreate(err error) {
 	p.mu.Lock()
 	close(p.mu.creating)
 	p.mu.creating = nil
-	p.resumeFetchesLocked() // a follower does not fetch while its files are being created
-	var n notifications     // delivered after the mutex is released
+	p.resumeFetchesLocked()    // a follower does not fetch while its files are being created
+	var toNotify notifications // delivered after the mutex is released
 	switch {
 	case err != nil && !commitlog.IsTransient(err):
-		n = p.failLocked(err)
+		toNotify = p.failLocked(err)
 	case p.mu.restart == nil: // no restart of the log from the remote log waits for the files
 	case err == nil:
-		n.restart = true // that restart can take its next step
+		toNotify.restart = true // that restart can take its next step
 	default: // no append retries for a restarting leader, so the flusher's timer does
 		p.scheduleFlushLocked(flushRetryInterval)
 	}
 	p.mu.Unlock()
-	p.notify(n)
+	p.notify(toNotify)
 }

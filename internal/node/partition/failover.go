@@ -7,12 +7,16 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// snapshot returns the partition's offsets in the last snapshot of its mirror, and false if it has none.
+// snapshot returns the partition's offsets in the last snapshot of its mirror, and false if it has
+// none. A mirror copies topics from another cluster, the source. A snapshot holds the source's
+// offsets at a moment when no transaction had only some of its markers. A consistent failover
+// truncates the logs to it (ADR 0070).
 func (p *Partition) snapshot() (schema.PartitionSnapshot, bool) {
 	return p.Settings().Mirror.PartitionSnapshot(p.Name.Partition)
 }
 
 // limitStable returns the last stable offset of a log whose transactions below stable have ended.
+// It hides from read_committed consumers the records that a consistent failover could still remove.
 func (p *Partition) limitStable(stable moldau.Offset) moldau.Offset {
 	if s, ok := p.snapshot(); ok && replica.LimitsStable(p.log.Load(), s) {
 		return min(stable, max(s.Stable, p.LogStart()))

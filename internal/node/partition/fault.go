@@ -40,8 +40,8 @@ func (p *Partition) notifyFault() {
 // Verify reads the batches that a follower's fetch of maxBytes at offset returns, and reports
 // corruption if they fail the follower's checks.
 func (p *Partition) Verify(offset moldau.Offset, maxBytes int) {
-	log, l := p.Log(), p.Leadership()
-	if log == nil || !l.isLeader() || p.Corruption() != nil {
+	log, leadership := p.Log(), p.Leadership()
+	if log == nil || !leadership.isLeader() || p.Corruption() != nil {
 		return
 	}
 	region, err := log.Read(offset, maxBytes, log.End(), true /* minOne */)
@@ -53,13 +53,14 @@ func (p *Partition) Verify(offset moldau.Offset, maxBytes int) {
 	if err != nil {
 		return
 	}
-	// run is the leading batches that pass the checks. Their offsets must fit those of the region.
-	run, err := replica.CheckBatches(batches, log.EpochAt(offset-1), l.Epoch)
+	// run describes the leading batches that pass the checks. Their offsets must fit those of the
+	// region.
+	run, err := replica.CheckBatches(batches, log.EpochAt(offset-1), leadership.Epoch)
 	endsInRegion := offset < run.End && run.End <= region.Next
 	if err == nil && run.Bytes > 0 && !endsInRegion {
 		err = errors.New("a batch has the wrong base offset")
 	}
-	if err != nil && p.InEpoch(l) { // a leader's log is not truncated
+	if err != nil && p.InEpoch(leadership) { // a leader's log is not truncated
 		p.ReportCorruption(fmt.Errorf("%w: records from offset %d: %w", commitlog.ErrCorrupt, offset, err))
 	}
 }

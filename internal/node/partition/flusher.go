@@ -99,7 +99,8 @@ func (f *Flusher) enqueue(p *Partition) {
 }
 
 func (f *Flusher) enqueueLocked(p *Partition) {
-	switch state := &p.flushState; {
+	state := &p.flushState
+	switch {
 	case state.syncing:
 		state.requeue = true
 	case !state.queued:

@@ -31,10 +31,11 @@ func (p *Partition) NextFetch(epoch ident.LeaderEpoch, resume func()) (replica.F
 		if err != nil {
 			return replica.FetchPosition{}, err
 		}
-		switch pos, ok := f.NextFetch(log, p.settings.Load().durable()); {
+		pos, ok := f.NextFetch(log, p.settings.Load().durable())
+		switch {
 		case !ok: // a durable topic must sync its records before it reports them
 			p.flusher.enqueue(p)
-		case p.mu.creating == nil && p.checkpointRequest.Load() == nil:
+		case p.mu.creating == nil && p.checkpointRequest.Load() == nil: // no disk work is pending
 			return pos, nil
 		}
 	}
@@ -79,65 +80,68 @@ func (p *Partition) followerLocked(epoch ident.LeaderEpoch) (*replica.Follower, 
 func (p *Partition) HandleFetch(pos replica.FetchPosition, r replica.FetchResponse) replica.Action {
 	p.mu.Lock()
 	before := p.checkpointRequest.Load()
-	a, n := p.handleFetchLocked(pos, r)
+	action, toNotify := p.handleFetchLocked(pos, r)
 	requested := p.checkpointRequest.Load() != before
 	p.mu.Unlock()
-	p.notify(n)
+	p.notify(toNotify)
 	switch {
 	case requested:
 		p.logDir.Load().Checkpoint(p)
-	case errors.Is(a.Err, commitlog.ErrNotCreated):
+	case errors.Is(action.Err, commitlog.ErrNotCreated):
 		p.Writable() // starts to create the files
 	}
-	return a
+	return action
 }
 
 // handleFetchLocked also returns the waiting requests to wake once the mutex is released.
 func (p *Partition) handleFetchLocked(
 	pos replica.FetchPosition, r replica.FetchResponse,
 ) (replica.Action, notifications) {
-	f, log, err := p.followerLocked(pos.Epoch)
+	follower, log, err := p.followerLocked(pos.Epoch)
 	if err != nil || p.checkpointRequest.Load() != nil {
 		return replica.Action{Kind: replica.Retry}, notifications{} // NextFetch reports the reason
 	}
-	a := f.HandleResponse(log, pos.Offset, r)
+	action := follower.HandleResponse(log, pos.Offset, r)
 	if r.HighWatermark >= 0 { // most errors come without one
 		p.offsets.leaderHighWatermark.Store(int64(r.HighWatermark))
 	}
 	switch {
-	case a.Kind == replica.Retry:
-		return a, notifications{}
-	case a.Kind == replica.Verified: // the log predates a loss of the cluster's metadata, and matches the leader's
+	case action.Kind == replica.Retry:
+		return action, notifications{}
+	case action.Kind == replica.Verified:
+		// The log was unverified, because it predates a loss of the cluster's metadata. It has now
+		// been found to match the leader's.
 		p.unverified.Store(false)
-		return a, notifications{}
-	case a.Kind == replica.AwaitSnapshot: // the next records are only in the remote log
-		p.beginRestartLocked(remoteRestart{at: a.Segment.End, segment: a.Segment})
-		return a, notifications{}
+		return action, notifications{}
+	case action.Kind == replica.AwaitSnapshot: // the next records are only in the remote log
+		p.beginRestartLocked(remoteRestart{at: action.Segment.End, segment: action.Segment})
+		return action, notifications{}
 	}
 	p.mu.restart = nil // the follower needs no restart from the remote log any more
 	switch {
-	case log.NeedsCreate() && (a.Kind != replica.Append || len(a.Records) > 0):
+	case log.NeedsCreate() && (action.Kind != replica.Append || len(action.Records) > 0):
 		return replica.Action{
 			Kind:  replica.Retry,
 			Err:   commitlog.ErrNotCreated,
-			Delay: f.Fail(nil /* err */).Delay, // the next backoff
+			Delay: follower.Fail(nil /* err */).Delay, // the next backoff
 		}, notifications{}
-	case a.Kind != replica.Append: // a truncation or a restart
-		p.requestTruncationLocked(log, pos.Epoch, a)
-		return a, notifications{}
+	case action.Kind != replica.Append: // a truncation or a restart
+		p.requestTruncationLocked(log, pos.Epoch, action)
+		return action, notifications{}
 	}
 	if p.unverified.Load() { // only an empty log gets here without having been compared
 		p.unverified.Store(false)
 	}
-	p.raiseRemovalsEndLocked(r.CompactionRemovals.End) // a copy lacks what its source lacks
-	err = p.appendReplicatedLocked(log, a.Records)
-	hw := min(a.HighWatermark, log.End())
-	start := min(a.LogStart, log.End())
+	// This log now also lacks the tombstones and markers that the leader's compaction has removed.
+	p.raiseRemovalsEndLocked(r.CompactionRemovals.End)
+	err = p.appendReplicatedLocked(log, action.Records)
+	hw := min(action.HighWatermark, log.End())
+	start := min(action.LogStart, log.End())
 	switch {
 	case err == nil:
-		f.Appended()
+		follower.Appended()
 	case commitlog.IsTransient(err):
-		a = f.Fail(err)
+		action = follower.Fail(err)
 		err = nil // the offsets still advance, so that deletions can free a full disk
 	}
 	if err == nil && start > pos.LogStart {
@@ -150,11 +154,11 @@ func (p *Partition) handleFetchLocked(
 			"partition", p.Name.String(), "error", err)
 		return replica.Action{Kind: replica.Retry}, p.failLocked(err)
 	}
-	n := p.publishOffsetsLocked(max(p.HighWatermark(), hw)) // a new leader's may still be lower
+	toNotify := p.publishOffsetsLocked(max(p.HighWatermark(), hw)) // a new leader may report a lower one
 	if start > pos.LogStart {
-		n.stateChanged = true // wake fetches that are now out of range (W-45)
+		toNotify.stateChanged = true // wake fetches that are now out of range (W-45)
 	}
-	return a, n
+	return action, toNotify
 }
 
 // Lag returns how many committed records a follower lacks, according to the leader's last response.
@@ -166,8 +170,9 @@ func (p *Partition) Lag() int64 {
 	return max(p.offsets.leaderHighWatermark.Load()-int64(log.End()), 0)
 }
 
-// isDiskFull reports whether a follower must not append. Like a producer, it leaves the reserve of
-// a full disk to the internal topics. It uses the reserve to finish the promotion of a mirrored topic.
+// isDiskFull reports whether a follower must not append. Like a producer, it leaves the reserved
+// space of a full disk to the internal topics. The exception is a mirrored topic that is being made
+// writable (promoted), which may use that space to finish.
 func (p *Partition) isDiskFull() bool {
 	return p.LogDir().Space().Level == SpaceFull && !ident.MayUseDiskReserve(p.Name.Topic) && !p.isPromoting()
 }
@@ -216,13 +221,19 @@ type CheckpointRequest struct {
 // CheckpointRequest returns the unfinished request, or nil. It takes no lock.
 func (p *Partition) CheckpointRequest() *CheckpointRequest { return p.checkpointRequest.Load() }
 
-func (p *Partition) requestTruncationLocked(log *commitlog.Log, epoch ident.LeaderEpoch, a replica.Action) {
-	r := &CheckpointRequest{Truncates: true, Restarts: a.Kind == replica.Restart, log: log, epoch: epoch, to: a.Offset}
-	r.Committed = r.Restarts || a.Offset < p.HighWatermark()
-	if !r.Restarts {
-		r.Floor = log.RecoveryPointBefore(a.Offset)
+func (p *Partition) requestTruncationLocked(log *commitlog.Log, epoch ident.LeaderEpoch, action replica.Action) {
+	r := &CheckpointRequest{
+		Truncates: true,
+		Restarts:  action.Kind == replica.Restart,
+		log:       log,
+		epoch:     epoch,
+		to:        action.Offset,
 	}
-	r.discard = a.Discard
+	r.Committed = r.Restarts || action.Offset < p.HighWatermark()
+	if !r.Restarts {
+		r.Floor = log.RecoveryPointBefore(action.Offset)
+	}
+	r.discard = action.Discard
 	p.checkpointRequest.Store(r)
 }
 
@@ -231,30 +242,30 @@ func (p *Partition) requestTruncationLocked(log *commitlog.Log, epoch ident.Lead
 // error takes the partition offline and is returned.
 func (p *Partition) FinishCheckpoint(written bool) (err error) {
 	p.mu.Lock()
-	var n notifications
+	var toNotify notifications
 	r := p.checkpointRequest.Load()
 	switch {
 	case !written || r.AwaitsSetAside() || !p.isCurrentLocked(r):
 		// There is no truncation to do, or it is not safe yet: r.discard has not been copied.
 	case r.restart != nil:
-		n, err = p.finishRestartLocked(r)
+		toNotify, err = p.finishRestartLocked(r)
 	default:
-		n, err = p.truncateLocked(r)
+		toNotify, err = p.truncateLocked(r)
 	}
-	n.restart = p.mu.restart != nil
-	if err == nil { // a failed truncation keeps limiting the checkpoints
+	toNotify.restart = p.mu.restart != nil // a restart from the remote log may take its next step
+	if err == nil {                        // a failed truncation keeps limiting the checkpoints
 		p.checkpointRequest.Store(nil)
 	}
 	p.resumeFetchesLocked()
 	p.mu.Unlock()
-	p.notify(n)
+	p.notify(toNotify)
 	return err
 }
 
 // errFloorMoved abandons a truncation because compaction has merged its segment with earlier ones.
 var errFloorMoved = errors.New("the checkpointed recovery point is too high")
 
-func (p *Partition) truncateLocked(r *CheckpointRequest) (n notifications, err error) {
+func (p *Partition) truncateLocked(r *CheckpointRequest) (toNotify notifications, err error) {
 	hw, log := p.HighWatermark(), r.log
 	// Readers take no lock. Hide the records first, so that none reads their replacements as
 	// committed.
@@ -279,8 +290,8 @@ func (p *Partition) truncateLocked(r *CheckpointRequest) (n notifications, err e
 		return p.failLocked(err), err
 	}
 	// Any other error has left the log unchanged. The next fetch finds the divergence again.
-	n = p.publishOffsetsLocked(max(log.Start(), min(hw, log.End()))) // it must lie within the log
-	n.stateChanged = true
+	toNotify = p.publishOffsetsLocked(max(log.Start(), min(hw, log.End()))) // it must lie within the log
+	toNotify.stateChanged = true
 	p.scheduleFlushLocked(p.settings.Load().flushInterval()) // raises the recovery point again
-	return n, nil
+	return toNotify, nil
 }

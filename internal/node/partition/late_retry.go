@@ -27,7 +27,8 @@ func (p *Partition) appendLateRetry(
 	p.mu.Unlock()
 	if late {
 		var err error
-		if opts.original, err = log.FindDuplicate(b, windowStart); err != nil {
+		opts.original, err = log.FindDuplicate(b, windowStart)
+		if err != nil {
 			return AppendResult{}, notifications{}, errcode.KafkaStorageError, err
 		}
 	}

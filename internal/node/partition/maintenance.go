@@ -35,12 +35,12 @@ func (p *Partition) DeleteRecords(before moldau.Offset) (moldau.Offset, error) {
 	if err == nil {
 		start, err = p.deleteLocked(before)
 	}
-	var n notifications
+	var toNotify notifications
 	if err == nil {
-		n = p.publishLogStartLocked()
+		toNotify = p.publishLogStartLocked()
 	}
 	p.mu.Unlock()
-	p.notify(n)
+	p.notify(toNotify)
 	return start, err
 }
 
@@ -48,14 +48,14 @@ func (p *Partition) DeleteRecords(before moldau.Offset) (moldau.Offset, error) {
 // an open transaction were deleted, the last stable offset advances too (INV-R8). It returns the
 // waiting requests to wake, which the caller passes to notify once it has released the mutex.
 func (p *Partition) publishLogStartLocked() notifications {
-	var n notifications
+	var toNotify notifications
 	if p.mu.leader != nil {
-		n = p.publishHighWatermarkLocked()
+		toNotify = p.publishHighWatermarkLocked()
 	} else {
-		n = p.publishOffsetsLocked(p.HighWatermark())
+		toNotify = p.publishOffsetsLocked(p.HighWatermark())
 	}
-	n.stateChanged = true // wake fetches that are now out of range (W-45)
-	return n
+	toNotify.stateChanged = true // wake fetches that are now out of range (W-45)
+	return toNotify
 }
 
 func (p *Partition) deleteLocked(before moldau.Offset) (moldau.Offset, error) {
@@ -115,15 +115,15 @@ func (p *Partition) deleteSegments(
 		p.scheduleFlushLocked(0 /* delay */)
 		p.notifySealedLocked() // tiered storage may upload the segment that was rolled
 	}
-	var n notifications
+	var toNotify notifications
 	switch {
 	case err != nil && !commitlog.IsTransient(err):
-		n = p.failLocked(err)
+		toNotify = p.failLocked(err)
 	case res.Segments > 0:
-		n = p.publishLogStartLocked()
+		toNotify = p.publishLogStartLocked()
 	}
 	p.mu.Unlock()
-	p.notify(n)
+	p.notify(toNotify)
 	return res, err
 }
 
@@ -149,12 +149,12 @@ func (p *Partition) DeleteObsoleteFiles(now time.Time, start moldau.Offset) erro
 func (p *Partition) Reconfigure(s *Settings) {
 	p.mu.Lock()
 	p.setSettingsLocked(s)
-	var n notifications
+	var toNotify notifications
 	if p.Online() && p.mu.leader != nil {
-		n = p.configureLeaderLocked(p.Leadership())
+		toNotify = p.configureLeaderLocked(p.Leadership())
 	}
 	p.mu.Unlock()
-	p.notify(n)
+	p.notify(toNotify)
 }
 
 // setSettingsLocked applies s to everything except the leader state.
@@ -184,9 +184,9 @@ func (p *Partition) Move(
 	finish func(old *commitlog.Log) (*commitlog.Log, error),
 ) error {
 	p.mu.Lock()
-	n, err := p.moveLocked(to, prepare, finish)
+	toNotify, err := p.moveLocked(to, prepare, finish)
 	p.mu.Unlock()
-	p.notify(n)
+	p.notify(toNotify)
 	return err
 }
 

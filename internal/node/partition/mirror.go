@@ -14,7 +14,9 @@ import (
 )
 
 var (
-	// ErrMirrored means that only the topic's mirror may change its records.
+	// ErrMirrored means that only the topic's mirror may change its records. A mirror copies the
+	// topic from another cluster, the source, until a promotion makes the topic writable. A
+	// failover is a promotion that does not wait for the source.
 	ErrMirrored        = errors.New("the topic is read-only")
 	errNotEnoughInSync = errors.New("the partition has fewer in-sync replicas than min.insync.replicas")
 )
@@ -37,7 +39,8 @@ func (s *Settings) CheckWritable() (errcode.Code, error) {
 // add the partition although it cannot write to it. Its marker succeeds without a write, because its
 // coordinator would repeat it forever.
 func (p *Partition) rejectLocalAppendLocked(b record.Batch) (errcode.Code, error) {
-	if _, isCopied := p.log.Load().InTransaction(b.ProducerID(), b.ProducerEpoch()); b.IsControl() && !isCopied {
+	_, isCopied := p.log.Load().InTransaction(b.ProducerID(), b.ProducerEpoch()) // the log knows the producer
+	if b.IsControl() && !isCopied {
 		return errcode.None, nil
 	}
 	return p.settings.Load().CheckWritable()
@@ -74,13 +77,13 @@ func (p *Partition) copiesLocked(epoch ident.LeaderEpoch) bool {
 // was in flight during a promotion changes nothing. After another error the log may have some of the batches.
 func (p *Partition) AppendMirrored(epoch ident.LeaderEpoch, runs [][]byte) error {
 	p.mu.Lock()
-	var n notifications
+	var toNotify notifications
 	err := p.checkMirrorAppendLocked(epoch)
 	if err == nil {
-		n, err = p.appendRunsLocked(runs)
+		toNotify, err = p.appendRunsLocked(runs)
 	}
 	p.mu.Unlock()
-	p.notify(n)
+	p.notify(toNotify)
 	return err
 }
 
@@ -96,7 +99,7 @@ func (p *Partition) appendRunsLocked(runs [][]byte) (notifications, error) {
 		bytes += len(runs[i])
 		if rolled {
 			p.mu.unsynced.rolled = true
-			p.notifySealedLocked()
+			p.notifySealedLocked() // tiered storage may upload the previous segment
 		}
 	}
 	if log.Poisoned() != nil { // a write has failed
@@ -106,10 +109,10 @@ func (p *Partition) appendRunsLocked(runs [][]byte) (notifications, error) {
 		return notifications{}, err
 	}
 	p.mu.leader.Appended(log.End(), p.flusher.env.Clock.Now())
-	n := p.publishHighWatermarkLocked()
-	n.appended = bytes
+	toNotify := p.publishHighWatermarkLocked()
+	toNotify.appended = bytes
 	p.requestFlushLocked(int64(bytes), int64(log.End()-before), p.settings.Load())
-	return n, err
+	return toNotify, err
 }
 
 // FollowSourceStart is DeleteRecords for the mirror. It advances the log start offset to that of the
@@ -119,25 +122,25 @@ func (p *Partition) FollowSourceStart(epoch ident.LeaderEpoch, start moldau.Offs
 		return nil
 	}
 	p.mu.Lock()
-	var n notifications
+	var toNotify notifications
 	err := ErrNotLeader
 	if p.copiesLocked(epoch) {
 		_, err = p.deleteLocked(min(start, p.HighWatermark()))
 	}
 	if err == nil {
-		n = p.publishLogStartLocked()
+		toNotify = p.publishLogStartLocked()
 	}
 	p.mu.Unlock()
-	p.notify(n)
+	p.notify(toNotify)
 	return err
 }
 
 // AbortCopiedTransactions aborts the open transactions of a topic in a failover, whose markers will never
-// arrive. It does nothing in any other state, or unless this replica serves as the leader. It may use the
-// reserve of a full disk.
+// arrive. It does nothing in any other state, or unless this replica serves as the leader. It may
+// use the reserved space of a full disk.
 func (p *Partition) AbortCopiedTransactions() error {
 	p.mu.Lock()
-	var n notifications
+	var toNotify notifications
 	var err error
 	if m := p.settings.Load().Mirror; p.Serving() && m.ReadOnly() && m.Failover {
 		log := p.log.Load()
@@ -146,10 +149,10 @@ func (p *Partition) AbortCopiedTransactions() error {
 			at := log.End() + moldau.Offset(i)
 			markers = append(markers, producer.AbortMarker(at, p.mu.leader.Epoch(), p.clusterClock().Now()))
 		}
-		n, err = p.appendRunsLocked(markers)
+		toNotify, err = p.appendRunsLocked(markers)
 	}
 	p.mu.Unlock()
-	p.notify(n)
+	p.notify(toNotify)
 	return err
 }
 

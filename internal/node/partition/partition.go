@@ -122,7 +122,7 @@ type Partition struct {
 		// These fields belong to the role of leader.
 		leader        *replica.Leader
 		waiting       waitlist
-		verifications map[ident.ProducerID][]verification // transactions that await the coordinator's word
+		verifications map[ident.ProducerID][]verification // transactions being verified (KIP-890)
 		lastGuard     VerificationGuard                   // most recently issued guard
 		discardedTail bool                                // it led with a log that did not continue the remote log
 
@@ -199,26 +199,29 @@ func (p *Partition) FinishLoading(log *commitlog.Log, hw moldau.Offset) error {
 		return ErrOffline
 	}
 	if cause := p.logDir.Load().Failure(); cause != nil {
-		n := p.failLocked(cause)
+		toNotify := p.failLocked(cause)
 		p.mu.Unlock()
-		p.notify(n)
+		p.notify(toNotify)
 		return cause
 	}
-	// A log with a leader epoch that the metadata has not reached was written under lost metadata.
-	if l := p.Leadership(); l.Self != ident.NoBroker && replica.IsEpochUsed(l.Epoch+1, log.EpochAt(log.End()-1)) {
+	// A log with a leader epoch that the metadata has not reached was written under metadata that
+	// the cluster has since lost.
+	leadership := p.Leadership()
+	hasMetadata := leadership.Self != ident.NoBroker
+	if hasMetadata && replica.IsEpochUsed(leadership.Epoch+1, log.EpochAt(log.End()-1)) {
 		p.MarkUnverified()
 	}
 	p.log.Store(log)
-	p.raiseRemovalsEndLocked(log.End())       // earlier processes have left no record of their removals
+	p.raiseRemovalsEndLocked(log.End())       // earlier runs may have removed tombstones anywhere
 	hw = max(log.Start(), min(hw, log.End())) // the checkpoint may be older or newer than the log
 	p.offsets.highWatermark.Store(int64(hw))
 	p.offsets.lastStable.Store(int64(hw))
-	var n notifications
+	var toNotify notifications
 	var err error
 	if p.IsLeader() {
-		n, err = p.becomeLeaderLocked(*p.Leadership())
+		toNotify, err = p.becomeLeaderLocked(*p.Leadership())
 	} else {
-		n = p.publishOffsetsLocked(hw)
+		toNotify = p.publishOffsetsLocked(hw)
 	}
 	if err == nil && state(p.state.Load()) != loading {
 		err = ErrOffline // the directory failed in the meantime
@@ -227,7 +230,8 @@ func (p *Partition) FinishLoading(log *commitlog.Log, hw moldau.Offset) error {
 		p.log.Store(nil) // never online, so no reader has the log
 	} else {
 		p.state.Store(int32(online))
-		if s := p.settings.Load(); log.RecoveryPoint() < log.End() { // recovery found unsynced records
+		s := p.settings.Load()
+		if log.RecoveryPoint() < log.End() { // recovery found unsynced records
 			p.scheduleFlushLocked(s.flushInterval())
 			if s.durable() {
 				p.flusher.enqueue(p) // again: a worker may have dequeued p before it was online
@@ -237,10 +241,10 @@ func (p *Partition) FinishLoading(log *commitlog.Log, hw moldau.Offset) error {
 			p.notifyFault()
 		}
 		p.signalLoadedLocked()
-		n.stateChanged = true
+		toNotify.stateChanged = true
 	}
 	p.mu.Unlock()
-	p.notify(n)
+	p.notify(toNotify)
 	return err
 }
 
@@ -248,9 +252,9 @@ func (p *Partition) FinishLoading(log *commitlog.Log, hw moldau.Offset) error {
 // directory failed.
 func (p *Partition) Fail(cause error) {
 	p.mu.Lock()
-	n := p.failLocked(cause)
+	toNotify := p.failLocked(cause)
 	p.mu.Unlock()
-	p.notify(n)
+	p.notify(toNotify)
 }
 
 // failLocked takes the partition offline and fails all waiters, including those whose batches were
@@ -280,11 +284,11 @@ func (p *Partition) MarkGone() *commitlog.Log {
 		p.signalLoadedLocked()
 	}
 	p.mu.leader = nil
-	n := notifications{done: p.mu.waiting.popAll(), code: errcode.NotLeaderOrFollower, stateChanged: true}
+	toNotify := notifications{done: p.mu.waiting.popAll(), code: errcode.NotLeaderOrFollower, stateChanged: true}
 	log := p.log.Load()
 	p.cancelFlushLocked()
 	p.mu.Unlock()
-	p.notify(n)
+	p.notify(toNotify)
 	if before == gone {
 		return nil
 	}
@@ -428,17 +432,17 @@ type notifications struct {
 }
 
 // notify completes waiters and wakes fetches. The caller must not hold the mutex.
-func (p *Partition) notify(n notifications) {
-	for _, w := range n.done {
-		w.Committed(w.index, n.code)
+func (p *Partition) notify(toNotify notifications) {
+	for _, w := range toNotify.done {
+		w.Committed(w.index, toNotify.code)
 	}
 	switch {
-	case n.stateChanged:
+	case toNotify.stateChanged:
 		p.watchers.mark(-1 /* committed */, -1 /* appended */)
-	case n.committed != 0 || n.appended != 0:
-		p.watchers.mark(n.committed, n.appended)
+	case toNotify.committed != 0 || toNotify.appended != 0:
+		p.watchers.mark(toNotify.committed, toNotify.appended)
 	}
-	if n.restart {
+	if toNotify.restart {
 		p.continueRestart()
 	}
 }
@@ -459,7 +463,7 @@ func (p *Partition) publishOffsetsLocked(hw moldau.Offset) notifications {
 	if first, open := p.log.Load().FirstUnstable(hw); open && first < hw {
 		stable = max(first, min(p.LogStart(), hw)) // it may lie in the remote log
 	}
-	stable = p.limitStable(stable)
+	stable = p.limitStable(stable) // a mirrored topic hides what a failover could still remove
 	if start, end := p.log.Load().Start(), p.log.Load().End(); hw < start || hw > end {
 		must.True(false, "partition %v: local log start %d ≤ high watermark %d ≤ log end %d (INV-R8)",
 			p.Name, start, hw, end)
@@ -467,9 +471,9 @@ func (p *Partition) publishOffsetsLocked(hw moldau.Offset) notifications {
 	oldHW := p.offsets.highWatermark.Swap(int64(hw))
 	oldStable := p.offsets.lastStable.Swap(int64(stable))
 	moved := oldHW != int64(hw) || oldStable != int64(stable)
-	n := notifications{done: p.mu.waiting.popCommitted(hw)}
+	toNotify := notifications{done: p.mu.waiting.popCommitted(hw)}
 	if moved {
-		n.committed = -1 // the number of bytes is unknown, so every consumer's fetch is woken
+		toNotify.committed = -1 // the number of bytes is unknown, so every consumer's fetch is woken
 	}
-	return n
+	return toNotify
 }

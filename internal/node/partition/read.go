@@ -90,21 +90,22 @@ func (p *Partition) Read(r ReadRequest) ReadResult {
 	}
 }
 
-// checkPosition validates the client's offset and last fetched epoch against t, a view of the local
-// and the remote log. The result is final if it has an error or is diverging. A follower copies only
-// the local log.
-func checkPosition(t Tiers, r ReadRequest) (res ReadResult) {
-	log := t.Local
-	res.LogStartOffset = t.Start
+// checkPosition validates the client's offset and last fetched epoch against tiers, a view of the
+// local and the remote log. The result is final if it has an error or is diverging. A follower
+// copies only the local log.
+func checkPosition(tiers Tiers, r ReadRequest) (res ReadResult) {
+	log := tiers.Local
+	res.LogStartOffset = tiers.Start
 	if r.Offset >= log.End() && log.Corruption() != nil {
 		// The true end of a corrupt log is unknown. An empty response would make the client wait
 		// forever, and OffsetOutOfRange would make it skip records that a repair can restore.
 		res.Code = errcode.KafkaStorageError
 		return res
 	}
-	inRange := r.Offset >= t.Start && (r.Replica == nil || r.Offset >= t.LocalStart)
+	inRange := r.Offset >= tiers.Start && (r.Replica == nil || r.Offset >= tiers.LocalStart)
 	if inRange && r.LastFetchedEpoch != ident.NoEpoch {
-		switch epoch, end := t.EpochEnd(r.LastFetchedEpoch); {
+		epoch, end := tiers.EpochEnd(r.LastFetchedEpoch)
+		switch {
 		case end < 0: // unknown epoch: the divergence point cannot be determined
 			inRange = false
 		case epoch < r.LastFetchedEpoch || end < r.Offset:

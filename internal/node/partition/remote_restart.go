@@ -25,7 +25,8 @@ type remoteRestart struct {
 	// segment ends at at. It is zero if the remote log has no segments, and no snapshot is needed.
 	segment  metadata.RemoteSegment
 	snapshot []byte
-	// keepsPrefix makes step 4 a truncation. A leader needs one in a consistent failover of a mirror.
+	// keepsPrefix makes step 4 a truncation. A leader needs one if a topic copied from another
+	// cluster fails over to an earlier, consistent point.
 	keepsPrefix bool
 }
 
@@ -148,20 +149,22 @@ func (p *Partition) restartRequest(r *remoteRestart, log *commitlog.Log) *Checkp
 // finishRestartLocked is step 4.
 func (p *Partition) finishRestartLocked(request *CheckpointRequest) (notifications, error) {
 	r := request.restart
-	n, err := p.truncateLocked(request)
+	toNotify, err := p.truncateLocked(request)
 	if err != nil {
-		return n, err
+		return toNotify, err
 	}
 	end := request.log.End()
-	if end > r.at || (end < r.at && !r.keepsPrefix) { // the log is unchanged, and the restart stays pending
-		return n, nil
+	isDone := end == r.at || (end < r.at && r.keepsPrefix) // a truncation removes whole batches
+	if !isDone {                                           // the log is unchanged, and the restart stays pending
+		return toNotify, nil
 	}
 	p.mu.restart = nil
-	switch l := p.Leadership(); {
+	l := p.Leadership()
+	switch {
 	case l.isLeader():
 		return p.becomeLeaderLocked(*l)
 	case p.mu.follower != nil:
 		p.mu.follower.RestartedFromRemote(r.at)
 	}
-	return n, nil
+	return toNotify, nil
 }

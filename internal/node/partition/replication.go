@@ -34,7 +34,7 @@ func (p *Partition) recordFetch(
 ) (waitsFor bool, code errcode.Code) {
 	now := p.flusher.env.Clock.Now()
 	from := r.Replica
-	var n notifications // the waiting requests to wake once the mutex is released
+	var toNotify notifications // the waiting requests to wake once the mutex is released
 	p.mu.Lock()
 	if leader := p.mu.leader; leader == nil || leader.Epoch() != epoch || !p.Online() {
 		code = errcode.NotLeaderOrFollower
@@ -49,7 +49,7 @@ func (p *Partition) recordFetch(
 			Suspected:   from.Suspected,
 		}, from.Brokers, now)
 		if leader.HighWatermark() != p.HighWatermark() {
-			n = p.publishHighWatermarkLocked()
+			toNotify = p.publishHighWatermarkLocked()
 		}
 		if leader.FollowerEnd(from.ID) < before {
 			// The follower's offset has gone back, so this may be a late request from an abandoned
@@ -57,14 +57,14 @@ func (p *Partition) recordFetch(
 			// position, so the partition must be read again for it. appended is the number of new
 			// bytes for the followers' waiting fetches, and a negative value wakes them regardless
 			// of their minimum.
-			n.appended = -1
+			toNotify.appended = -1
 		}
 		waitsFor = leader.WaitsFor(from.ID)
 		res.OutOfSync = !slices.Contains(leader.InSync(), from.ID)
 		res.ISRUnsettled = leader.Unsettled() // an ISR change is due or under way
 	}
 	p.mu.Unlock()
-	p.notify(n)
+	p.notify(toNotify)
 	if code == errcode.UnknownLeaderEpoch && r.Epoch == ident.NoEpoch {
 		// A replica that sent no leader epoch cannot be told that its epoch is unknown.
 		code = errcode.NotLeaderOrFollower
@@ -75,15 +75,15 @@ func (p *Partition) recordFetch(
 // withLeader calls fn with the mutex held and then publishes the high watermark. It returns false
 // without calling fn unless the partition is online and the leader.
 func (p *Partition) withLeader(fn func(*replica.Leader)) bool {
-	var n notifications
+	var toNotify notifications
 	p.mu.Lock()
 	leads := p.mu.leader != nil && p.Online()
 	if leads {
 		fn(p.mu.leader)
-		n = p.publishHighWatermarkLocked()
+		toNotify = p.publishHighWatermarkLocked()
 	}
 	p.mu.Unlock()
-	p.notify(n)
+	p.notify(toNotify)
 	return leads
 }
 

@@ -64,15 +64,15 @@ func (p *Partition) BecomeLeader(l Leadership, s *Settings) error {
 	l.Leader = l.Self
 	p.mu.Lock()
 	p.setSettingsLocked(s)
-	var n notifications
+	var toNotify notifications
 	var err error
 	if state(p.state.Load()) == online {
-		n, err = p.becomeLeaderLocked(l)
+		toNotify, err = p.becomeLeaderLocked(l)
 	} else {
 		p.leadership.Store(&l)
 	}
 	p.mu.Unlock()
-	p.notify(n)
+	p.notify(toNotify)
 	return err
 }
 
@@ -91,8 +91,9 @@ func (p *Partition) becomeLeaderLocked(l Leadership) (notifications, error) {
 	if log := p.log.Load(); log.Corruption() == nil && !replica.ContinuesRemote(log, p.RemoteLog()) {
 		return p.suspendLeaderLocked(l), nil
 	}
-	if n, suspended := p.suspendForFailoverLocked(l); suspended {
-		return n, nil
+	// The failover of a mirrored topic may have to truncate the log first.
+	if toNotify, suspended := p.suspendForFailoverLocked(l); suspended {
+		return toNotify, nil
 	}
 	l.Restarting = false
 	p.mu.restart = nil
@@ -106,14 +107,14 @@ func (p *Partition) becomeLeaderLocked(l Leadership) (notifications, error) {
 		p.offsets.epochStart.Store(int64(p.log.Load().End()))
 		p.mu.verifications = nil // a new epoch invalidates all verification guards
 	}
-	n := p.configureLeaderLocked(&l)
+	toNotify := p.configureLeaderLocked(&l)
 	p.applyRemoteStartLocked() // takes over the log start offset of the remote log
 	// Wake the followers' fetches. One that has left the ISR can only return by a new read.
-	n.appended = -1
+	toNotify.appended = -1 // a negative byte count wakes them regardless of their minimum
 	if newEpoch {
-		n.stateChanged = true // wake fetches in the old epoch so that they are fenced (W-45)
+		toNotify.stateChanged = true // wake fetches in the old epoch so that they are fenced (W-45)
 	}
-	return n, nil
+	return toNotify, nil
 }
 
 // configureLeaderLocked creates or updates the leader state from l and the topic config.
@@ -148,12 +149,12 @@ func (p *Partition) configureLeaderLocked(l *Leadership) notifications {
 	if cfg.Durable && flushed < end { // with flush.messages=1, the high watermark waits for the sync
 		p.flusher.enqueue(p)
 	}
-	n := p.publishHighWatermarkLocked()
-	if !p.mu.leader.EnoughInSync() && n.code == errcode.None {
-		n.done = append(n.done, p.mu.waiting.popAll()...)
-		n.code = errcode.NotEnoughReplicasAfterAppend
+	toNotify := p.publishHighWatermarkLocked()
+	if !p.mu.leader.EnoughInSync() && toNotify.code == errcode.None {
+		toNotify.done = append(toNotify.done, p.mu.waiting.popAll()...)
+		toNotify.code = errcode.NotEnoughReplicasAfterAppend
 	}
-	return n
+	return toNotify
 }
 
 // BecomeFollower makes this replica a follower of l.Leader, which may be NoBroker. It also works
@@ -164,15 +165,15 @@ func (p *Partition) configureLeaderLocked(l *Leadership) notifications {
 // other records at the same offsets.
 func (p *Partition) BecomeFollower(l Leadership) {
 	p.mu.Lock()
-	n := notifications{done: p.mu.waiting.popAll(), code: errcode.NotLeaderOrFollower}
+	toNotify := notifications{done: p.mu.waiting.popAll(), code: errcode.NotLeaderOrFollower}
 	old := p.leadership.Swap(&l)
 	if old.Epoch != l.Epoch || old.Leader != l.Leader {
-		n.stateChanged = true
+		toNotify.stateChanged = true
 		p.mu.restart = nil // abandons a restart of the log from the remote log
 	}
 	p.mu.leader, p.mu.verifications = nil, nil
 	p.mu.Unlock()
-	p.notify(n)
+	p.notify(toNotify)
 }
 
 // leadsLocked reports whether this replica is the leader in the epoch that opts expects.

@@ -42,12 +42,13 @@ func (p *Partition) isCurrentLocked(r *CheckpointRequest) bool {
 	return r.Truncates && err == nil && log == r.log
 }
 
-// Local returns the state of the replica on which the fate of discarded records depends.
+// Local returns the state from which package replica decides whether truncated records must be
+// kept.
 func (p *Partition) Local(log *commitlog.Log) replica.Local {
 	l := p.Leadership()
-	snapshot, _ := p.snapshot()
+	snapshot, _ := p.snapshot() // the offsets to which a mirrored topic would fail over
 	return replica.Local{
-		Electable: slices.Contains(l.InSync, l.Self) || l.InELR,
+		Electable: slices.Contains(l.InSync, l.Self) || l.InELR, // eligible leader replicas (KIP-966)
 		Compacted: p.Settings().Log.CompactEnabled,
 		Mirrored:  p.Settings().Mirror != nil,
 		// A restart can lower the high watermark, but compacted records were committed too.

@@ -16,6 +16,8 @@ type TopicStats struct {
 	FailedProduce, FailedFetch                   atomic.Int64
 	InvalidCRC, InvalidRecord, InvalidSequence   atomic.Int64
 
+	// These count the requests to tiered storage: uploads, deletions and reads of producer
+	// snapshots.
 	RemoteCopyBytes, RemoteCopyRequests, RemoteCopyErrors atomic.Int64
 	RemoteDeleteRequests, RemoteDeleteErrors              atomic.Int64
 	RemoteSnapshotRequests, RemoteSnapshotErrors          atomic.Int64

@@ -30,22 +30,23 @@ func (p *Partition) SetRemoteLog(remote *metadata.RemoteLog) {
 	p.mu.Lock()
 	before := p.LogStart()
 	p.remote.Store(remote)
-	var n notifications // the waiting requests to wake once the mutex is released
-	switch r := p.mu.restart; {
+	var toNotify notifications // the waiting requests to wake once the mutex is released
+	restart := p.mu.restart    // a pending restart of the local log at the end of a remote segment
+	switch {
 	case !p.Online():
 	case p.Leadership().Restarting: // the leader waits for a log that continues the remote log, which has changed
-		n, _ = p.becomeLeaderLocked(*p.Leadership()) // an error has taken the partition offline
+		toNotify, _ = p.becomeLeaderLocked(*p.Leadership()) // an error has taken the partition offline
 	case p.LogStart() != before:
 		p.applyRemoteStartLocked()
-		n = p.publishLogStartLocked()
+		toNotify = p.publishLogStartLocked()
 		fallthrough
 	default:
-		if r != nil && !remote.Contains(r.segment) { // the local log was to restart at the end of that segment
+		if restart != nil && !remote.Contains(restart.segment) {
 			p.mu.restart = nil // the follower's next fetch chooses another segment
 		}
 	}
 	p.mu.Unlock()
-	p.notify(n)
+	p.notify(toNotify)
 }
 
 // applyRemoteStartLocked raises a leader's local log start offset to that of the remote log. It

@@ -57,7 +57,8 @@ func (t Tiers) EpochEnd(requested ident.LeaderEpoch) (ident.LeaderEpoch, moldau.
 	if len(remote) == 0 || requested < 0 {
 		return epoch, end
 	}
-	switch next := sort.Search(len(remote), func(i int) bool { return remote[i].Epoch > requested }); {
+	next := sort.Search(len(remote), func(i int) bool { return remote[i].Epoch > requested })
+	switch {
 	case next == 0: // the requested epoch precedes all known ones
 		return requested, remote[0].Start
 	case next < len(remote):

@@ -48,7 +48,7 @@ type ReadyList struct {
 	mu    sync.Mutex
 	list  []*Watch
 	bytes int64 // marked since the last Drain
-	want  int64 // by the last Wait
+	want  int64 // the bytes that the last Wait asked for
 	// urgent is true if a watch was marked with a negative byte count.
 	urgent bool
 	wake   chan struct{} // closed when bytes reaches want; nil if there is no waiter
@@ -177,11 +177,12 @@ func (ws *watchers) remove(w *Watch) {
 func (ws *watchers) mark(committed, appended int) {
 	ws.mu.Lock()
 	for _, w := range ws.all {
-		switch follower := w.ready.Follower; {
+		follower := w.ready.Follower
+		switch {
 		case follower && appended != 0:
 			w.Mark(appended)
-		case committed == 0:
-		case follower:
+		case committed == 0: // nothing has changed for this watch
+		case follower: // only the high watermark has moved
 			w.MarkOffsets()
 		default:
 			w.Mark(committed)
