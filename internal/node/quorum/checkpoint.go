@@ -76,8 +76,9 @@ func openCheckpoint(fsys env.FS, dir string) (checkpoint, error) {
 		return checkpoint{}, err
 	}
 	for _, e := range entries {
-		if strings.HasSuffix(e.Name(), checkpointSuffix+".tmp") ||
-			strings.HasSuffix(e.Name(), checkpointSuffix+deletedSuffix) {
+		isTemporary := strings.HasSuffix(e.Name(), checkpointSuffix+".tmp")
+		isDeleted := strings.HasSuffix(e.Name(), checkpointSuffix+deletedSuffix)
+		if isTemporary || isDeleted {
 			if err := fsys.Remove(filepath.Join(dir, e.Name())); err != nil {
 				return checkpoint{}, err
 			}
@@ -148,18 +149,18 @@ func removeCheckpoints(o Options, keep entryID) error {
 
 // restore loads the file of a checkpoint into the state machine.
 func (q *Quorum) restore(c checkpoint) error {
-	path := filepath.Join(q.o.Dir, c.name())
-	err := q.o.Machine.Restore(Snapshot{
+	path := filepath.Join(q.opt.Dir, c.name())
+	err := q.opt.Machine.Restore(Snapshot{
 		End:     c.end(),
 		Epoch:   ident.LeaderEpoch(c.term),
-		Records: checkpointRecords(q.o.Env.FS, path),
+		Records: checkpointRecords(q.opt.Env.FS, path),
 	})
 	if err != nil {
 		return fmt.Errorf("restore %s: %w", path, err)
 	}
 	q.applied = c.entryID
 	q.appliedBytes = 0
-	q.snapshotAt = q.o.Env.Clock.Now()
+	q.snapshotAt = q.opt.Env.Clock.Now()
 	return nil
 }
 
@@ -170,9 +171,9 @@ const snapshotRetryBackoff = time.Minute
 // applied since the last snapshot, which is q.storage.snap. snapshotWanted asks for another attempt
 // after a full disk.
 func (q *Quorum) maybeSnapshot() {
-	now := q.o.Env.Clock.Now()
-	isDueBySize := q.appliedBytes >= q.o.SnapshotBytes
-	isDueByAge := now.Sub(q.snapshotAt) >= q.o.SnapshotInterval
+	now := q.opt.Env.Clock.Now()
+	isDueBySize := q.appliedBytes >= q.opt.SnapshotBytes
+	isDueByAge := now.Sub(q.snapshotAt) >= q.opt.SnapshotInterval
 	isDue := isDueBySize || isDueByAge || q.snapshotWanted
 	hasNewEntries := q.applied.index != q.storage.snap.index
 	isBackingOff := now.Before(q.snapshotNotBefore)
@@ -183,15 +184,15 @@ func (q *Quorum) maybeSnapshot() {
 	if len(q.state.voters) == 0 || q.state.index > q.applied.index {
 		return // the voters as of the applied entry are unknown
 	}
-	records := q.o.Machine.Snapshot()
+	records := q.opt.Machine.Snapshot()
 	c := checkpoint{entryID: q.applied, voters: q.state.voters}
 	q.snapshotting = true
 	q.snapshotWanted = false
 	q.appliedBytes = 0
-	q.snapshotAt = q.o.Env.Clock.Now()
+	q.snapshotAt = q.opt.Env.Clock.Now()
 	// Run waits for snapshotDone before it returns, so this goroutine does not outlive it.
-	q.o.Env.Go("quorum-snapshot", func() {
-		n, err := writeCheckpoint(q.o, c, records)
+	q.opt.Env.Go("quorum-snapshot", func() {
+		n, err := writeCheckpoint(q.opt, c, records)
 		q.snapshotDone <- snapshotResult{c.entryID, n, err}
 		q.inbox.wake.Notify() // makes the quorum's loop call finishSnapshot
 	})
@@ -201,9 +202,9 @@ func (q *Quorum) maybeSnapshot() {
 func (q *Quorum) finishSnapshot(result snapshotResult) error {
 	q.snapshotting = false
 	if env.NoSpace(result.err) { // not fatal: the log still has the entries
-		q.o.Logger.Warn("no disk space for metadata snapshot; will retry", "error", result.err)
+		q.opt.Logger.Warn("no disk space for metadata snapshot; will retry", "error", result.err)
 		q.snapshotWanted = true
-		q.snapshotNotBefore = q.o.Env.Clock.Now().Add(snapshotRetryBackoff)
+		q.snapshotNotBefore = q.opt.Env.Clock.Now().Add(snapshotRetryBackoff)
 		return nil
 	}
 	if result.err != nil {
@@ -211,7 +212,7 @@ func (q *Quorum) finishSnapshot(result snapshotResult) error {
 	}
 	if result.index > q.storage.snap.index { // the leader may have sent a newer one
 		q.storage.snap = result.entryID
-		q.o.Logger.Debug("metadata snapshot taken", "end", result.end(), "epoch", result.term, "bytes", result.bytes)
+		q.opt.Logger.Debug("metadata snapshot taken", "end", result.end(), "epoch", result.term, "bytes", result.bytes)
 	}
 	return q.compact()
 }
@@ -219,10 +220,10 @@ func (q *Quorum) finishSnapshot(result snapshotResult) error {
 // compact removes the log prefix and the older checkpoints that the newest checkpoint covers.
 func (q *Quorum) compact() error {
 	to := q.storage.snap
-	if err := q.o.Log.DropPrefix(to.end()); err != nil {
+	if err := q.opt.Log.DropPrefix(to.end()); err != nil {
 		return fmt.Errorf("drop the metadata log before offset %d: %w", to.end(), err)
 	}
-	return removeCheckpoints(q.o, to)
+	return removeCheckpoints(q.opt, to)
 }
 
 // applySnapshot replaces the log and the state machine's state with a snapshot from the leader. If
@@ -231,17 +232,18 @@ func (q *Quorum) compact() error {
 func (q *Quorum) applySnapshot(snap *pb.Snapshot) error {
 	c, err := decodeCheckpoint(snap.GetData())
 	must.True(err == nil && !q.snapshotting, "a snapshot was installed without validation or during another: %v", err)
-	if err := env.WriteFile(q.o.Env.FS, q.o.Dir, c.name(), snap.GetData()); err != nil {
+	if err := env.WriteFile(q.opt.Env.FS, q.opt.Dir, c.name(), snap.GetData()); err != nil {
 		return fmt.Errorf("write %s: %w", c.name(), err)
 	}
 	if err := q.storage.reset(c.entryID); err != nil {
 		return err
 	}
 	q.state.index, q.state.voters = c.index, c.voters
-	if err := removeCheckpoints(q.o, c.entryID); err != nil {
+	if err := removeCheckpoints(q.opt, c.entryID); err != nil {
 		return err
 	}
-	q.o.Logger.Info("metadata snapshot received from the leader", "end", c.index, "epoch", c.term, "bytes", len(c.data))
+	q.opt.Logger.Info("metadata snapshot received from the leader",
+		"end", c.index, "epoch", c.term, "bytes", len(c.data))
 	c.data, snap.Data = nil, nil // make room for the new state, which exists next to the old one at first
 	return q.restore(c)
 }

@@ -172,7 +172,7 @@ func (c *cluster) start(n byte, voters ...byte) *replica {
 func (c *cluster) stop(n byte) {
 	c.t.Helper()
 	c.n.mu.Lock()
-	delete(c.n.mu.replicas, c.running[n].o.Self.Address)
+	delete(c.n.mu.replicas, c.running[n].opt.Self.Address)
 	c.n.mu.Unlock()
 	if err := c.running[n].stop(); err != nil {
 		c.t.Errorf("replica %d: %v", n, err)
@@ -504,7 +504,7 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 	if err := r.Receive(nil, nil); err == nil {
 		t.Error("an empty message was accepted")
 	}
-	if _, err := os.Stat(filepath.Join(r.o.Dir, StateFile)); err != nil {
+	if _, err := os.Stat(filepath.Join(r.opt.Dir, StateFile)); err != nil {
 		t.Error(err)
 	}
 }

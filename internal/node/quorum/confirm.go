@@ -10,7 +10,7 @@ import (
 // which Raft returns with its answer. An answer also confirms all earlier calls.
 type confirmations struct {
 	waiting []proposal
-	ended   uint64 // counts the earlier ones, and is therefore the number of waiting[0]
+	ended   uint64 // counts the calls that have ended, and is therefore the number of waiting[0]
 }
 
 // Confirm checks that a majority of the voters still follows this leader, without writing an entry

@@ -18,7 +18,7 @@ import (
 //  2. Raft gets no message from a replica of another history. That replica finds no leader, so it
 //     fetches, and says in the request if it has noticed the contradiction itself.
 //  3. A leader that has a live majority answers with divergedResponse, and Run returns ErrDiverged.
-//     Without such a leader nobody gives way.
+//     Without such a leader, no replica stops.
 
 // ErrDiverged means that the quorum has gone on without entries that this replica has applied. The
 // replica's directory must not be used again.
@@ -35,16 +35,16 @@ type History interface {
 }
 
 func (q *Quorum) position() schema.Position {
-	if q.o.History == nil {
+	if q.opt.History == nil {
 		return schema.Position{}
 	}
-	return q.o.History.Position()
+	return q.opt.History.Position()
 }
 
 // lastApplied returns the highest Raft index in the log that the node is known to have applied
 // before its restart (Options.Applied), or 0.
 func (q *Quorum) lastApplied() (index uint64) {
-	for _, p := range q.o.Applied {
+	for _, p := range q.opt.Applied {
 		e := entryID{entryIndex(p.Offset), uint64(p.Epoch)}
 		if !p.IsZero() && q.hasEntry(e) {
 			index = max(index, e.index)
@@ -53,18 +53,19 @@ func (q *Quorum) lastApplied() (index uint64) {
 	return index
 }
 
-// compareHistory updates c.diverged from a message of the replica that c describes. m.contradicted
-// is the Raft ID of a replica whose history the sender has found to contradict its own. Repeated
-// heartbeats, the chunks of a checkpoint and the Raft messages of older releases state no applied
-// entry, and change nothing.
-func (q *Quorum) compareHistory(c *contact, m *message) {
+// compareHistory updates sender.diverged from a message of the replica that it describes.
+// m.contradicted is the Raft ID of a replica whose history the sender has found to contradict its
+// own. Repeated heartbeats, the chunks of a checkpoint and the Raft messages of older releases
+// state no applied entry, and change nothing.
+func (q *Quorum) compareHistory(sender *contact, m *message) {
 	if m.applied.index == 0 {
 		return
 	}
-	c.diverged = m.contradicted == q.id || q.lacksApplied(m)
-	if c.diverged && !c.reportedDiverged {
-		c.reportedDiverged = true
-		q.o.Logger.Error("another node's metadata history contradicts this node's; a voter's disk was rolled back or "+
+	sender.diverged = m.contradicted == q.id || q.lacksApplied(m)
+	if sender.diverged && !sender.reportedDiverged {
+		sender.reportedDiverged = true
+		q.opt.Logger.Error("another node's metadata history contradicts this node's; "+
+			"a voter's disk was rolled back or "+
 			"replaced, and the nodes that disagree with the active controller will set their metadata aside",
 			"node", m.from.ID, "its_offset", int64(entryOffset(m.applied.index)))
 	}
@@ -75,11 +76,11 @@ func (q *Quorum) lacksApplied(m *message) bool {
 	// Entries before the newest snapshot are no longer in the log, and cannot be compared.
 	lacksEntry := m.applied.index >= q.storage.snap.index && !q.hasEntry(m.applied)
 	if m.applied.index <= q.applied.index {
-		return lacksEntry || (q.o.History != nil && q.o.History.Contradicts(m.history))
+		return lacksEntry || (q.opt.History != nil && q.opt.History.Contradicts(m.history))
 	}
 	// A leader has every entry that was committed up to its term.
-	st := q.node.BasicStatus()
-	return lacksEntry && st.RaftState == raft.StateLeader && m.applied.term <= st.GetTerm()
+	status := q.node.BasicStatus()
+	return lacksEntry && status.RaftState == raft.StateLeader && m.applied.term <= status.GetTerm()
 }
 
 // rejectFetch answers the fetch of a replica that has another history. A divergedResponse stops
@@ -108,7 +109,7 @@ func (q *Quorum) hasAgreeingMajority() bool {
 }
 
 // rejectResponse handles a fetch response from a replica that has another history. That replica may
-// be the leader, so it is asked once more, and told of the contradiction.
+// be the leader, so the next fetch goes to it again and tells it of the contradiction.
 func (q *Quorum) rejectResponse(from Voter) {
 	f := &q.fetcher // the state of this replica's fetch requests
 	if id := raftID(from.Directory); f.contradicted != id {
@@ -123,5 +124,5 @@ func (q *Quorum) rejectResponse(from Voter) {
 // divergedError is the result of a divergedResponse from leader.
 func (q *Quorum) divergedError(leader Voter) error {
 	return fmt.Errorf("%w: the leader, %s, does not have the entries of %s up to offset %d",
-		ErrDiverged, leader, q.o.Dir, entryOffset(q.applied.index))
+		ErrDiverged, leader, q.opt.Dir, entryOffset(q.applied.index))
 }

@@ -32,22 +32,23 @@ type election struct {
 // runElectionTimers sends heartbeats, forgets a silent leader, and campaigns.
 func (q *Quorum) runElectionTimers() error {
 	e := &q.election
-	if q.now >= q.electionDeadline() && e.lead != raft.None && e.lead != q.id {
+	isFollower := e.lead != raft.None && e.lead != q.id
+	if isFollower && q.now >= q.electionDeadline() {
 		if q.isVoter() {
-			q.o.Logger.Warn("the leader of the metadata quorum is silent; starting an election",
-				"timeout", q.o.ElectionTimeout, "epoch", e.term)
+			q.opt.Logger.Warn("the leader of the metadata quorum is silent; starting an election",
+				"timeout", q.opt.ElectionTimeout, "epoch", e.term)
 		}
 		q.forgetLeader()
 	}
 	switch {
-	case q.now < q.electionDeadline():
+	case q.now < q.electionDeadline(): // nothing is due
 	case e.lead == q.id:
 		e.tickAt = q.now + q.heartbeat
-		q.node.Tick()
+		q.node.Tick() // sends the heartbeats
 	default:
 		// A failed pre-vote writes nothing and disturbs nobody, so it is repeated soon. The delay
 		// starts at a twentieth of the election timeout, and doubles three times.
-		e.campaignAt = q.now + q.randomize(q.o.ElectionTimeout/20<<min(e.preVotes, 3))
+		e.campaignAt = q.now + q.randomize(q.opt.ElectionTimeout/20<<min(e.preVotes, 3))
 		e.preVotes++
 		return q.node.Campaign()
 	}
@@ -57,7 +58,8 @@ func (q *Quorum) runElectionTimers() error {
 // electionDeadline returns the value of q.now, the running time of the loop, at which
 // runElectionTimers has work.
 func (q *Quorum) electionDeadline() time.Duration {
-	switch e := &q.election; {
+	e := &q.election
+	switch {
 	case e.lead == q.id:
 		return e.tickAt
 	case e.lead != raft.None:
@@ -70,28 +72,28 @@ func (q *Quorum) electionDeadline() time.Duration {
 
 // leaderSilenceMax is how long a follower waits for its leader. The last heartbeat may precede a
 // pause by a whole interval, so a pause of the election timeout needs that margin to be harmless.
-func (q *Quorum) leaderSilenceMax() time.Duration { return q.o.ElectionTimeout + 2*q.heartbeat }
+func (q *Quorum) leaderSilenceMax() time.Duration { return q.opt.ElectionTimeout + 2*q.heartbeat }
 
 // observeRole restarts the timers if Raft's leader, term or vote has changed.
 func (q *Quorum) observeRole() {
 	e := &q.election
-	st := q.node.BasicStatus()
+	status := q.node.BasicStatus()
 	switch {
-	case st.Lead != raft.None:
+	case status.Lead != raft.None:
 		e.preVotes, e.rounds = 0, 0
 		e.warnedOfUnfit = false
-	case st.GetTerm() != e.term || st.GetVote() != e.vote:
+	case status.GetTerm() != e.term || status.GetVote() != e.vote:
 		// An election is under way, and its votes must be synced. Each further round waits twice as
 		// long, so that one completes even on slow disks. The delay starts at a fifth of the election
 		// timeout, and doubles four times.
-		e.campaignAt = q.now + q.randomize(q.o.ElectionTimeout/5<<min(e.rounds, 4))
+		e.campaignAt = q.now + q.randomize(q.opt.ElectionTimeout/5<<min(e.rounds, 4))
 		e.rounds++
 	case e.lead != raft.None: // the leader has just been lost
 		q.scheduleCampaign(e.lead)
 	}
-	e.lead = st.Lead
-	e.term = st.GetTerm()
-	e.vote = st.GetVote()
+	e.lead = status.Lead
+	e.term = status.GetTerm()
+	e.vote = status.GetVote()
 	if e.lead == q.id || q.fetcher.term < e.term {
 		q.fetcher.leader = nil // the leader from which this replica has fetched is out of date
 	}
@@ -108,13 +110,13 @@ func (q *Quorum) scheduleCampaign(lost uint64) {
 		}
 	}
 	const turnsPerTimeout = 40 // each voter with a lower Raft ID gets a head start of one turn
-	q.election.campaignAt = q.now + time.Duration(ahead)*q.o.ElectionTimeout/turnsPerTimeout
+	q.election.campaignAt = q.now + time.Duration(ahead)*q.opt.ElectionTimeout/turnsPerTimeout
 }
 
 // randomize returns a random duration in [d, 2d).
 func (q *Quorum) randomize(d time.Duration) time.Duration {
 	var b [8]byte
-	q.o.Env.Rand(b[:])
+	q.opt.Env.Rand(b[:])
 	return d + time.Duration(binary.BigEndian.Uint64(b[:])%uint64(d))
 }
 
@@ -129,7 +131,7 @@ func (q *Quorum) forgetLeader() {
 }
 
 // mayLead reports false for a voter whose build is too old for the cluster's metadata.
-func (q *Quorum) mayLead(v Voter) bool { return q.o.MayLead == nil || q.o.MayLead(v.ID) }
+func (q *Quorum) mayLead(v Voter) bool { return q.opt.MayLead == nil || q.opt.MayLead(v.ID) }
 
 // warnOfUnfitCandidate logs an ignored candidate, once per election. If no other running voter has all
 // of that candidate's entries, the quorum has no leader until one returns or the candidate is upgraded.
@@ -139,7 +141,7 @@ func (q *Quorum) warnOfUnfitCandidate(candidate Voter) {
 		return
 	}
 	e.warnedOfUnfit = true
-	q.o.Logger.Warn("a voter gets no vote because its build is too old to lead the metadata quorum; "+
+	q.opt.Logger.Warn("a voter gets no vote because its build is too old to lead the metadata quorum; "+
 		"restart it with the current build", "candidate", candidate.ID)
 }
 
@@ -151,7 +153,7 @@ func (q *Quorum) handleExit(id uint64) {
 	q.node.ReportUnreachable(id)
 	if q.node.BasicStatus().Lead == id {
 		leader, _ := q.replica(id)
-		q.o.Logger.Info("the leader of the metadata quorum has exited; starting an election", "leader", leader.ID)
+		q.opt.Logger.Info("the leader of the metadata quorum has exited; starting an election", "leader", leader.ID)
 		q.forgetLeader()
 	}
 }
@@ -178,25 +180,27 @@ func (q *Quorum) SubmitTransfer(done func(error)) {
 }
 
 func (q *Quorum) startTransfer(p proposal) {
-	switch successor := q.successor(); {
+	successor := q.successor()
+	switch {
 	case q.transfer != nil:
 		p.finish(errors.New("leadership of the metadata quorum is already being transferred"))
 	case successor == raft.None:
 		p.finish(nil)
 	default:
-		q.transfer = &transfer{p, q.now + q.o.ElectionTimeout}
+		q.transfer = &transfer{p, q.now + q.opt.ElectionTimeout}
 		q.node.TransferLeader(successor)
 	}
 }
 
 // checkTransfer completes a transfer once another voter leads or its time is up.
 func (q *Quorum) checkTransfer() {
+	hasOtherLeader := !slices.Contains([]uint64{raft.None, q.id}, q.election.lead)
 	switch {
 	case q.transfer == nil:
-	case !slices.Contains([]uint64{raft.None, q.id}, q.election.lead):
+	case hasOtherLeader:
 		q.finishTransfer(nil)
 	case q.now >= q.transfer.deadline:
-		q.finishTransfer(fmt.Errorf("no other voter took over the metadata quorum within %s", q.o.ElectionTimeout))
+		q.finishTransfer(fmt.Errorf("no other voter took over the metadata quorum within %s", q.opt.ElectionTimeout))
 	}
 }
 

@@ -144,10 +144,11 @@ func Records(data []byte) iter.Seq2[[]byte, error] {
 				yield(nil, errRecordList)
 				return
 			}
-			if !yield(data[width:width+int(n):width+int(n)], nil) {
+			end := width + int(n)
+			if !yield(data[width:end:end], nil) {
 				return
 			}
-			data = data[width+int(n):]
+			data = data[end:]
 		}
 	}
 }

@@ -70,7 +70,7 @@ func (q *Quorum) needsFetch() bool {
 	if d := q.fetcher.download; d != nil {
 		return !d.complete
 	}
-	return q.o.Transport != nil && (q.election.lead == raft.None || !q.isVoter())
+	return q.opt.Transport != nil && (q.election.lead == raft.None || !q.isVoter())
 }
 
 // fetchDeadline returns the value of q.now at which runFetcher or serveFetches has work.
@@ -117,15 +117,15 @@ func (q *Quorum) candidates() []Voter {
 	if q.fetcher.suspect != nil {
 		all = append(all, *q.fetcher.suspect)
 	}
-	for _, address := range q.o.Seeds {
+	for _, address := range q.opt.Seeds {
 		all = append(all, Voter{ID: ident.NoBroker, Address: address})
 	}
 	var distinct []Voter
 	for _, v := range all {
 		i := slices.IndexFunc(distinct, func(w Voter) bool { return w.Address == v.Address })
-		if i >= 0 && v.ID == ident.NoBroker {
+		if i >= 0 && v.ID == ident.NoBroker { // a seed has the address of a voter
 			distinct[i] = v // another node may have taken over the address
-		} else if i < 0 && v.Address != "" && v.Address != q.o.Self.Address {
+		} else if i < 0 && v.Address != "" && v.Address != q.opt.Self.Address {
 			distinct = append(distinct, v)
 		}
 	}
@@ -135,7 +135,7 @@ func (q *Quorum) candidates() []Voter {
 func (q *Quorum) startCall(to Voter, toLeader bool, request *message) {
 	// A request to a silent leader times out at about the time at which the voters replace it. The
 	// timeout then grows, so that a large response can pass a slow link.
-	timeout := q.o.ElectionTimeout * 5 / 4
+	timeout := q.opt.ElectionTimeout * 5 / 4
 	if toLeader {
 		timeout <<= min(q.fetcher.timeouts, 2)
 	}
@@ -156,7 +156,7 @@ func (q *Quorum) startCall(to Voter, toLeader bool, request *message) {
 
 // call sends a request and calls done on the loop with the decoded response or an error.
 func (q *Quorum) call(to Voter, request *message, done func(*message, error) error) (cancel func()) {
-	return q.o.Transport.Call(to, q.encode(request), func(response []byte, err error) {
+	return q.opt.Transport.Call(to, q.encode(request), func(response []byte, err error) {
 		var m *message
 		if err == nil && len(response) == 0 {
 			err = fmt.Errorf("%s does not serve the metadata log yet", to)
@@ -206,7 +206,7 @@ func (q *Quorum) backOff() {
 	f := &q.fetcher
 	f.failures++
 	if f.failures > 2 {
-		f.notBefore = q.now + q.randomize(q.o.ElectionTimeout/100<<min(f.failures-3, 3))
+		f.notBefore = q.now + q.randomize(q.opt.ElectionTimeout/100<<min(f.failures-3, 3))
 	}
 }
 
@@ -215,7 +215,7 @@ func (q *Quorum) backOff() {
 func (q *Quorum) learnLeader(leader Voter, term uint64) bool {
 	f := &q.fetcher
 	isStale := term < max(f.term, q.node.BasicStatus().GetTerm())
-	isSelf := leader.Directory == q.o.Self.Directory
+	isSelf := leader.Directory == q.opt.Self.Directory
 	if isStale || isSelf || leader.Address == "" {
 		return false
 	}
@@ -250,7 +250,7 @@ func (q *Quorum) handleResponse(c *call, m *message) error {
 	case m.kind == chunkResponse:
 		f.failures, f.timeouts = 0, 0
 		q.addChunk(m)
-	case m.raft != nil && m.raft.GetTerm() >= q.node.BasicStatus().GetTerm():
+	case m.raft != nil && m.raft.GetTerm() >= q.node.BasicStatus().GetTerm(): // from the current leader
 		f.failures = 0
 		f.timeouts = 0
 		f.lastError = nil
@@ -277,9 +277,9 @@ func (q *Quorum) handleResponse(c *call, m *message) error {
 //
 // Raft takes a commit index only from a leader, so the response is passed to it as a heartbeat.
 func (q *Quorum) learnCommit(m *message) error {
-	st := q.node.BasicStatus()
-	hasLeader := st.Lead != raft.None
-	isKnownCommit := m.applied.index <= st.GetCommit()
+	status := q.node.BasicStatus()
+	hasLeader := status.Lead != raft.None
+	isKnownCommit := m.applied.index <= status.GetCommit()
 	isDiskFull := q.stalled != nil
 	if hasLeader || isKnownCommit || !q.hasEntry(m.applied) || isDiskFull {
 		return nil
@@ -289,7 +289,7 @@ func (q *Quorum) learnCommit(m *message) error {
 		Type:    pb.MsgHeartbeat.Enum(),
 		From:    new(raftID(m.from.Directory)),
 		To:      &q.id,
-		Term:    new(max(m.term, st.GetTerm())),
+		Term:    new(max(m.term, status.GetTerm())),
 		Commit:  &m.applied.index,
 		Context: []byte(localContext), // keeps Raft's response from being sent
 	})
@@ -342,9 +342,9 @@ func (q *Quorum) installDownload() error {
 		err = errors.New("it has the content of another checkpoint")
 	}
 	if err != nil {
-		q.o.Logger.Error("the metadata snapshot from the leader is invalid; check that file on the leader",
+		q.opt.Logger.Error("the metadata snapshot from the leader is invalid; check that file on the leader",
 			"leader", d.from.ID, "file", d.name(), "error", err)
-		q.fetcher.notBefore = q.now + 10*q.o.ElectionTimeout
+		q.fetcher.notBefore = q.now + 10*q.opt.ElectionTimeout
 		return nil
 	}
 	conf := confState(c.voters)

@@ -44,7 +44,8 @@ func (q *Quorum) updateKeepalive() {
 	e := &q.election
 	m := &pb.Message{From: &q.id, Term: new(e.term)}
 	// Nothing is repeated without a leader, or before the term is on disk (q.saved).
-	switch leader, _ := q.replica(e.lead); {
+	leader, _ := q.replica(e.lead)
+	switch {
 	case e.lead == raft.None || e.term != q.saved.term || q.stalled != nil: // stalled: the disk is full
 		q.keepalive.clear()
 	case e.lead == q.id:
@@ -61,7 +62,7 @@ func (q *Quorum) updateKeepalive() {
 // startKeepalive must be called before a step, and stopKeepalive after it. A step is one pass of
 // the Run loop. A sole voter cannot be replaced, so it needs no keepalive.
 func (q *Quorum) startKeepalive() {
-	if q.isSoleVoter() || q.o.Transport == nil {
+	if q.isSoleVoter() || q.opt.Transport == nil {
 		return
 	}
 	k := &q.keepalive
@@ -69,7 +70,7 @@ func (q *Quorum) startKeepalive() {
 	defer k.mu.Unlock()
 	step := k.mu.step
 	blocked := time.Duration(0)
-	k.mu.timer = q.o.Env.Clock.AfterFunc(q.heartbeat, func() {
+	k.mu.timer = q.opt.Env.Clock.AfterFunc(q.heartbeat, func() {
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		if k.mu.step != step {
@@ -77,15 +78,15 @@ func (q *Quorum) startKeepalive() {
 		}
 		blocked += q.heartbeat
 		if q.isStuck(blocked) {
-			err := fmt.Errorf("a write to %s has been blocked for %s; check the disk", q.o.Dir, blocked)
-			q.o.Logger.Error("this node has stopped taking part in the metadata quorum", "error", err)
+			err := fmt.Errorf("a write to %s has been blocked for %s; check the disk", q.opt.Dir, blocked)
+			q.opt.Logger.Error("this node has stopped taking part in the metadata quorum", "error", err)
 			q.published.withdrawLeader(err) // Status now reports no leader, with err as the reason
 			return
 		}
 		for _, to := range k.mu.to {
 			k.mu.message.To = new(raftID(to.Directory))
-			m := message{kind: raftMessage, from: q.o.Self, raft: k.mu.message}
-			q.o.Transport.Send(to, m.encode())
+			m := message{kind: raftMessage, from: q.opt.Self, raft: k.mu.message}
+			q.opt.Transport.Send(to, m.encode())
 		}
 		k.mu.timer.Reset(q.heartbeat)
 	})
@@ -94,10 +95,10 @@ func (q *Quorum) startKeepalive() {
 // isStuck reports whether a step that has been blocked for so long is not expected to end soon.
 // IsDiskHung reports whether some file operation of the node has been blocked for seconds.
 func (q *Quorum) isStuck(blocked time.Duration) bool {
-	if blocked >= stuckTimeouts*q.o.ElectionTimeout {
+	if blocked >= stuckTimeouts*q.opt.ElectionTimeout {
 		return true
 	}
-	return blocked >= q.o.ElectionTimeout && q.o.IsDiskHung != nil && q.o.IsDiskHung()
+	return blocked >= q.opt.ElectionTimeout && q.opt.IsDiskHung != nil && q.opt.IsDiskHung()
 }
 
 func (q *Quorum) stopKeepalive() {

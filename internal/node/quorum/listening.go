@@ -29,7 +29,7 @@ func (q *Quorum) startListening() {
 	l.steppedSince = q.now
 	l.inherited = 0
 	if c := q.contacts[raftID(l.predecessor)]; c != nil {
-		// After a longer time without a leader, it must have a chance to respond to the new one.
+		// The limit gives the predecessor time to respond, even after a long time without a leader.
 		l.inherited = min(q.now-c.steppedAt, q.leaderSilenceMax())
 	}
 }
@@ -43,7 +43,8 @@ func (q *Quorum) hearsMajority() bool {
 	for _, v := range q.state.voters {
 		id := raftID(v.Directory)
 		c := q.contacts[id]
-		if id == q.id || (c != nil && q.now-c.steppedAt <= 2*q.heartbeat) {
+		isRecent := c != nil && q.now-c.steppedAt <= 2*q.heartbeat
+		if id == q.id || isRecent {
 			heard++
 		}
 	}
@@ -55,7 +56,7 @@ func (q *Quorum) hearsMajority() bool {
 // observer falls silent.
 func (q *Quorum) expectsObserver() bool {
 	for _, c := range q.contacts {
-		if q.now-c.steppedAt < stuckTimeouts*q.o.ElectionTimeout {
+		if q.now-c.steppedAt < stuckTimeouts*q.opt.ElectionTimeout {
 			return true
 		}
 	}
@@ -67,8 +68,9 @@ func (q *Quorum) expectsObserver() bool {
 // runs on the quorum's loop.
 func (q *Quorum) Contact(node ident.BrokerID) health.Contact {
 	l := &q.listening
-	// An observer needs some time to give up on the previous leader and to find this one.
-	unheard := health.Contact{Silence: l.clock - l.since, Interval: 4 * q.o.ElectionTimeout}
+	// unheard is the result if the node has sent nothing to this leader. An observer needs some
+	// time to give up on the previous leader and to find this one.
+	unheard := health.Contact{Silence: l.clock - l.since, Interval: 4 * q.opt.ElectionTimeout}
 	for _, v := range q.state.voters {
 		if v.ID != node {
 			continue
@@ -89,8 +91,9 @@ func (q *Quorum) Contact(node ident.BrokerID) health.Contact {
 	switch {
 	case latest == nil:
 		return unheard
-	case indexOfVoter(q.state.voters, raftID(latest.Directory)) < 0: // an observer, whose fetches wait that long
-		return health.Contact{Silence: l.clock - latest.listenedAt, Interval: q.o.ElectionTimeout / 2}
+	case indexOfVoter(q.state.voters, raftID(latest.Directory)) < 0: // an observer
+		// Its fetches wait at the leader for half an election timeout.
+		return health.Contact{Silence: l.clock - latest.listenedAt, Interval: q.opt.ElectionTimeout / 2}
 	}
 	return health.Contact{Silence: l.clock - latest.listenedAt, Interval: q.heartbeat}
 }

@@ -16,7 +16,7 @@ import (
 // log must not be used. Run must be called only once, and completes all commands before it returns.
 func (q *Quorum) Run(ctx context.Context) error {
 	defer q.stop()
-	timer := q.o.Env.Clock.NewTimer(idleWait)
+	timer := q.opt.Env.Clock.NewTimer(idleWait)
 	defer timer.Stop()
 	for {
 		// While a step is blocked, a timer repeats the last heartbeat or response to prevent an
@@ -62,7 +62,7 @@ func (q *Quorum) stop() {
 	q.finishTransfer(ErrStopped)
 	if q.snapshotting {
 		if err := q.finishSnapshot(<-q.snapshotDone); err != nil {
-			q.o.Logger.Error("the last metadata snapshot failed", "error", err)
+			q.opt.Logger.Error("the last metadata snapshot failed", "error", err)
 		}
 	}
 	for _, p := range q.inbox.close() {
@@ -120,7 +120,7 @@ func (q *Quorum) leadsAlone() bool {
 // advanceTime updates q.now. A pause of this process or a slow write counts as two heartbeat
 // intervals at most, because it says nothing about the health of the other replicas.
 func (q *Quorum) advanceTime() {
-	now := q.o.Env.Clock.Now()
+	now := q.opt.Env.Clock.Now()
 	elapsed := min(max(now.Sub(q.steppedAt), 0), 2*q.heartbeat)
 	if q.hearsMajority() {
 		// The silence of other nodes is measured on this clock, which stops while the leader is cut
@@ -135,7 +135,8 @@ func (q *Quorum) advanceTime() {
 // leader to Raft, and recoverError turns Raft's panic about a storage error into that error.
 func (q *Quorum) runPhases() (err error) {
 	defer q.storage.recoverError(&err)
-	for _, phase := range [...]func() error{q.handleEvents, q.runElectionTimers, q.installDownload, q.propose} {
+	phases := [...]func() error{q.handleEvents, q.runElectionTimers, q.installDownload, q.propose}
+	for _, phase := range phases {
 		if err := phase(); err != nil {
 			return err
 		}
@@ -164,14 +165,14 @@ func (q *Quorum) handleEvents() error {
 		}
 	}
 	select {
-	case w := <-q.snapshotDone:
-		if err := q.finishSnapshot(w); err != nil {
+	case result := <-q.snapshotDone:
+		if err := q.finishSnapshot(result); err != nil {
 			return err
 		}
 	default:
 	}
-	for _, e := range q.inbox.takeEvents() {
-		if err := e(); err != nil {
+	for _, handle := range q.inbox.takeEvents() {
+		if err := handle(); err != nil {
 			return err
 		}
 	}
@@ -201,10 +202,12 @@ func (q *Quorum) processReady() error {
 		default:
 			rd = q.stalled.ready
 		}
-		if err := q.handleReady(&rd); isNoSpace(err) {
-			q.stall(rd, err)
+		err := q.handleReady(&rd)
+		if isNoSpace(err) {
+			q.stall(rd, err) // keeps rd for a retry
 			return nil
-		} else if err != nil {
+		}
+		if err != nil {
 			return err
 		}
 		q.resume() // ends a stall, if there is one
@@ -286,7 +289,7 @@ func (q *Quorum) saveState() error {
 
 func (q *Quorum) writeState() error {
 	q.state.applied = max(q.state.applied, q.applied.index)
-	if err := writeState(q.o, q.state); err != nil {
+	if err := writeState(q.opt, q.state); err != nil {
 		return err
 	}
 	q.saved = q.state
@@ -301,7 +304,7 @@ func (q *Quorum) apply(e *pb.Entry) error {
 	if e.GetType() == pb.EntryNormal {
 		entry.Data = e.GetData()
 	}
-	if err := q.o.Machine.Apply(entry); err != nil {
+	if err := q.opt.Machine.Apply(entry); err != nil {
 		return fmt.Errorf("apply the metadata at offset %d: %w", at, err)
 	}
 	q.applied = entryID{e.GetIndex(), e.GetTerm()}
@@ -328,9 +331,9 @@ func (q *Quorum) maybeBecomeLeader() {
 	q.nextIndex = q.storage.last() + 1
 	q.pendingConfIndex = 0 // no voter change is in progress
 	q.startListening()     // starts measuring for how long the other replicas are silent
-	q.o.Logger.Debug("became leader of the metadata quorum", "epoch", term, "end", q.storage.last())
+	q.opt.Logger.Debug("became leader of the metadata quorum", "epoch", term, "end", q.storage.last())
 	q.publishStatus()
-	q.o.Machine.BecomeLeader(ident.LeaderEpoch(term))
+	q.opt.Machine.BecomeLeader(ident.LeaderEpoch(term))
 }
 
 // maybeStepDown steps down if Raft has left the term in which this replica was leader.
@@ -339,7 +342,7 @@ func (q *Quorum) maybeStepDown() {
 		return
 	}
 	if st := q.node.BasicStatus(); st.RaftState != raft.StateLeader || st.GetTerm() != q.epoch {
-		q.o.Logger.Info("lost leadership of the metadata quorum", "epoch", q.epoch)
+		q.opt.Logger.Info("lost leadership of the metadata quorum", "epoch", q.epoch)
 		q.stepDown()
 	}
 }
@@ -352,7 +355,7 @@ func (q *Quorum) stepDown() {
 	}
 	q.leading = false
 	q.publishStatus() // a failed caller must not find this replica leading
-	q.o.Machine.BecomeFollower()
+	q.opt.Machine.BecomeFollower()
 	q.confirmations.fail(ErrNotLeader)
 	q.failPending(fmt.Errorf("%w: leadership in epoch %d was lost before the entry committed",
 		ErrUnknownOutcome, q.epoch))

@@ -40,8 +40,8 @@ func (q *Quorum) stall(rd raft.Ready, cause error) {
 	if !first {
 		return
 	}
-	q.o.Logger.Error("no disk space for the metadata log; rejecting metadata changes until space is freed",
-		"directory", q.o.Dir, "error", cause)
+	q.opt.Logger.Error("no disk space for the metadata log; rejecting metadata changes until space is freed",
+		"directory", q.opt.Dir, "error", cause)
 	// Entries already proposed may still be appended and committed, so their outcome is unknown.
 	q.failPending(fmt.Errorf("%w: %w: %w", ErrUnknownOutcome, ErrNoSpace, cause))
 	// A transfer of leadership and this replica's own fetch end too.
@@ -62,7 +62,7 @@ func (q *Quorum) stall(rd raft.Ready, cause error) {
 // resume ends a stall.
 func (q *Quorum) resume() {
 	if q.stalled != nil {
-		q.o.Logger.Info("disk space is available for the metadata log; accepting metadata changes again")
+		q.opt.Logger.Info("disk space is available for the metadata log; accepting metadata changes again")
 		q.stalled = nil
 		q.election.leaderHeardAt = q.now // the leader was ignored, not silent
 	}

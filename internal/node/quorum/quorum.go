@@ -179,8 +179,8 @@ const (
 
 // Quorum is one replica of the metadata log.
 type Quorum struct {
-	o         Options
-	id        uint64
+	opt       Options
+	id        uint64        // this replica's Raft ID
 	heartbeat time.Duration // the interval between heartbeats
 	node      *raft.RawNode
 	storage   *storage
@@ -190,9 +190,9 @@ type Quorum struct {
 	keepalive keepalive // repeats heartbeats while a step is blocked
 
 	// The remaining fields are owned by the Run goroutine.
-	state   state // the current term, vote and voters, possibly not yet persisted
-	saved   state // last state written to quorum-state
-	applied entryID
+	state   state         // the current term, vote and voters, possibly not yet persisted
+	saved   state         // last state written to quorum-state
+	applied entryID       // the index and term of the last entry that the state machine has applied
 	stalled *stalledReady // nil unless the disk is full
 
 	// now is the time for which the loop has been running, without its pauses. Timeouts refer to
@@ -209,11 +209,11 @@ type Quorum struct {
 	warnedMisaddressed bool      // a message for an earlier disk of this node has been logged
 	replayed           bool      // the entries that were known to be committed at Open have been applied
 
-	leading          bool
-	epoch            uint64 // the term in which this replica leads
-	nextIndex        uint64 // the index of the leader's next entry
-	pendingConfIndex uint64 // index of the last proposed voter change
-	pending          []pendingProposal
+	leading          bool              // this replica is the Raft leader and has applied its whole log
+	epoch            uint64            // the term in which this replica leads
+	nextIndex        uint64            // the index of the leader's next entry
+	pendingConfIndex uint64            // index of the last proposed voter change
+	pending          []pendingProposal // proposed but not yet applied, oldest first
 	pendingBytes     int
 	confirmations    confirmations // callers that wait for a majority to confirm this leader
 	transfer         *transfer     // nil unless leadership is being transferred
@@ -245,7 +245,8 @@ func Open(o Options) (q *Quorum, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("quorum: %w", err)
 	}
-	// A crash while a downloaded checkpoint replaces the log also leaves it empty.
+	// A crash while a downloaded checkpoint replaces the log also leaves the log empty. Only a
+	// checkpoint that names other voters can have been downloaded.
 	downloaded := slices.ContainsFunc(snap.voters, func(v Voter) bool { return v.Directory != o.Self.Directory })
 	startsFromScratch := len(o.Voters) > 0 && o.Log.End() == 0 && !downloaded
 	if startsFromScratch && o.CheckEmptyLog != nil {
@@ -264,7 +265,7 @@ func Open(o Options) (q *Quorum, err error) {
 		}
 	}
 	q = &Quorum{
-		o:            o,
+		opt:          o,
 		id:           id,
 		heartbeat:    o.ElectionTimeout / electionTicks,
 		state:        st,
@@ -291,7 +292,7 @@ func Open(o Options) (q *Quorum, err error) {
 	}
 	if o.Transport == nil && o.Dialer != nil {
 		q.network = newNetwork(o.Dialer, q.PeerExited)
-		q.o.Transport = q.network
+		q.opt.Transport = q.network
 	}
 	q.scheduleCampaign(raft.None /* lost leader */)
 	q.publishStatus()
@@ -357,20 +358,21 @@ func checkIDs(self Voter, voters []Voter) error {
 // startNode creates the raft.RawNode from the persisted log and state.
 func (q *Quorum) startNode() (err error) {
 	defer q.storage.recoverError(&err)
-	last, err := q.storage.Term(q.storage.last())
+	lastTerm, err := q.storage.Term(q.storage.last())
 	if err != nil {
 		return err
 	}
 	// A sole voter does not persist its vote for itself, so recover the term from the
 	// last entry. With several voters, any vote is persisted before the entries of its term.
-	if last > q.state.term {
-		q.state.term, q.state.vote = last, 0
+	if lastTerm > q.state.term {
+		q.state.term, q.state.vote = lastTerm, 0
 		if q.isSoleVoter() {
 			q.state.vote = q.id
 		}
 	}
 	// This is a lower bound; the leader knows the actual commit index.
-	commit := max(q.storage.snap.index, min(max(q.storage.commit, q.state.applied), q.storage.last()))
+	recorded := max(q.storage.commit, q.state.applied) // in the last entry, and in quorum-state
+	commit := max(q.storage.snap.index, min(recorded, q.storage.last()))
 	commit = max(commit, q.lastApplied()) // from Options.Applied
 	term, vote := q.state.term, q.state.vote
 	q.storage.hard = &pb.HardState{Term: &term, Vote: &vote, Commit: &commit}
@@ -390,7 +392,7 @@ func (q *Quorum) startNode() (err error) {
 		// Proposals depend on the leader's uncommitted state, so followers cannot create them.
 		DisableProposalForwarding: true,
 		StepDownOnRemoval:         true,
-		Logger:                    raftLogger{q.o.Logger, func() []Voter { return q.state.voters }},
+		Logger:                    raftLogger{q.opt.Logger, func() []Voter { return q.state.voters }},
 	})
 	q.applied = q.storage.snap
 	q.election.term, q.election.vote = term, vote
@@ -402,5 +404,5 @@ func (q *Quorum) isVoter() bool { return indexOfVoter(q.state.voters, q.id) >= 0
 
 // isSoleVoter reports whether this replica is the only voter.
 func (q *Quorum) isSoleVoter() bool {
-	return len(q.state.voters) == 1 && q.state.voters[0].Directory == q.o.Self.Directory
+	return len(q.state.voters) == 1 && q.state.voters[0].Directory == q.opt.Self.Directory
 }

@@ -33,7 +33,7 @@ func (q *Quorum) handleFetch(c *contact, m *message, respond func([]byte)) error
 		respond(nil) // too many fetches wait; an empty response fails the request
 		return nil
 	}
-	q.parked = append(q.parked, parkedFetch{m, respond, q.now + q.o.ElectionTimeout/2})
+	q.parked = append(q.parked, parkedFetch{m, respond, q.now + q.opt.ElectionTimeout/2})
 	st := q.node.BasicStatus()
 	if st.RaftState != raft.StateLeader {
 		return nil
@@ -47,7 +47,8 @@ func (q *Quorum) handleFetch(c *contact, m *message, respond func([]byte)) error
 		// An observer counts as caught up if it has everything that was committed at its previous
 		// fetch, because under constant load it never has the newest entry.
 		c.End = m.applied.end()
-		if c.End >= q.applied.end() || (c.endAtFetch > 0 && c.End >= c.endAtFetch) {
+		hasPreviousCommits := c.endAtFetch > 0 && c.End >= c.endAtFetch
+		if c.End >= q.applied.end() || hasPreviousCommits {
 			c.LastCaughtUp = c.LastFetch
 		}
 		c.endAtFetch = q.applied.end()
@@ -62,18 +63,17 @@ func (q *Quorum) serveFetches() (err error) {
 		return nil
 	}
 	leader, term := q.knownLeader()
-	leads := leader != nil && leader.Directory == q.o.Self.Directory
+	leads := leader != nil && leader.Directory == q.opt.Self.Directory
 	responses := make(map[[2]entryID][]byte) // most observers are at the same position
 	q.parked = slices.DeleteFunc(q.parked, func(f parkedFetch) bool {
 		// f.leader is the leader that the fetching replica knows, or has failed to reach.
-		news := leader != nil && (f.leader == nil || (*f.leader != *leader && !leads))
-		if leads {
-			news = news || f.term != term || f.applied.index < q.applied.index
-		}
-		if err != nil {
+		learnsLeader := leader != nil && (f.leader == nil || (*f.leader != *leader && !leads))
+		isBehind := leads && (f.term != term || f.applied.index < q.applied.index)
+		hasNews := learnsLeader || isBehind
+		if err != nil { // reading the log has failed for an earlier fetch
 			return false
 		}
-		if !news && q.now < f.deadline && !q.isSidelined() { // a replica with a full disk will have no news
+		if !hasNews && q.now < f.deadline && !q.isSidelined() { // a replica with a full disk will have no news
 			return false
 		}
 		if !leads || f.term > term {
@@ -109,7 +109,7 @@ func (q *Quorum) readForFetch(request *message, term uint64) ([]byte, error) {
 		}
 	case q.storage.err != nil:
 		err = q.storage.err
-	case prev.index < q.storage.snap.index:
+	case prev.index < q.storage.snap.index: // the log no longer has the entries that it needs
 		m.Type = pb.MsgSnap.Enum()
 		m.Snapshot, err = q.storage.Snapshot()
 	default:
@@ -140,7 +140,7 @@ func (q *Quorum) hasEntry(e entryID) bool {
 // state for a download, so a slow or dead receiver costs it nothing.
 func (q *Quorum) serveChunk(request *message, respond func([]byte)) error {
 	m := &message{kind: chunkResponse, checkpoint: request.checkpoint, position: request.position}
-	path := filepath.Join(q.o.Dir, m.checkpoint.name())
+	path := filepath.Join(q.opt.Dir, m.checkpoint.name())
 	err := q.readChunk(path, m)
 	// If the file cannot be opened for one of these reasons, the empty chunk ends the download.
 	if err != nil && !errors.Is(err, fs.ErrNotExist) && !env.TooManyFiles(err) {
@@ -152,7 +152,7 @@ func (q *Quorum) serveChunk(request *message, respond func([]byte)) error {
 
 // readChunk fills in m.size and m.data.
 func (q *Quorum) readChunk(path string, m *message) error {
-	f, err := q.o.Env.FS.OpenRead(path)
+	f, err := q.opt.Env.FS.OpenRead(path)
 	if err != nil {
 		return err
 	}
@@ -165,7 +165,7 @@ func (q *Quorum) readChunk(path string, m *message) error {
 		return nil
 	}
 	m.size = uint64(size)
-	m.data = make([]byte, min(m.size-m.position, uint64(min(q.o.SnapshotChunkBytes, EntryBytesMax))))
+	m.data = make([]byte, min(m.size-m.position, uint64(min(q.opt.SnapshotChunkBytes, EntryBytesMax))))
 	_, err = f.ReadAt(m.data, int64(m.position))
 	return err
 }
@@ -173,5 +173,5 @@ func (q *Quorum) readChunk(path string, m *message) error {
 // isCaughtUp reports whether an observer had all committed entries within the election timeout.
 func (q *Quorum) isCaughtUp(c *contact) bool {
 	return c.LastCaughtUp != moldau.NoTimestamp &&
-		q.o.Env.Clock.Now().Sub(time.UnixMilli(int64(c.LastCaughtUp))) <= q.o.ElectionTimeout
+		q.opt.Env.Clock.Now().Sub(time.UnixMilli(int64(c.LastCaughtUp))) <= q.opt.ElectionTimeout
 }

@@ -75,9 +75,9 @@ func (q *Quorum) Status() Status {
 	q.published.mu.Unlock()
 	s.Voters = slices.Clone(s.Voters)
 	if s.Leading { // the leader is always caught up
-		now := moldau.Timestamp(q.o.Env.Clock.Now().UnixMilli())
+		now := moldau.Timestamp(q.opt.Env.Clock.Now().UnixMilli())
 		for i := range s.Voters {
-			if s.Voters[i].Directory == q.o.Self.Directory {
+			if s.Voters[i].Directory == q.opt.Self.Directory {
 				s.Voters[i].LastFetch, s.Voters[i].LastCaughtUp = now, now
 			}
 		}
@@ -103,13 +103,14 @@ func (q *Quorum) WatchLeader() (leader *Voter, changed <-chan struct{}) {
 // sorted by node and directory. It is safe for concurrent use.
 func (q *Quorum) Observers() []VoterStatus {
 	p := &q.published
-	oldest := moldau.Timestamp(q.o.Env.Clock.Now().Add(-contactLifetime).UnixMilli())
+	oldest := moldau.Timestamp(q.opt.Env.Clock.Now().Add(-contactLifetime).UnixMilli())
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.DeleteFunc(slices.SortedFunc(maps.Values(p.mu.observers), compareReplicas), func(o VoterStatus) bool {
-		return o.LastFetch < oldest || slices.ContainsFunc(p.mu.status.Voters, func(v VoterStatus) bool {
-			return v.Directory == o.Directory
-		})
+	observers := slices.SortedFunc(maps.Values(p.mu.observers), compareReplicas)
+	return slices.DeleteFunc(observers, func(o VoterStatus) bool {
+		isSameReplica := func(v VoterStatus) bool { return v.Directory == o.Directory }
+		hasBecomeVoter := slices.ContainsFunc(p.mu.status.Voters, isSameReplica)
+		return o.LastFetch < oldest || hasBecomeVoter
 	})
 }
 
@@ -157,7 +158,8 @@ func (p *published) setLocked(s Status) {
 // leader's own messages. An observer uses the leader from which it fetches.
 func (q *Quorum) knownLeader() (*Voter, uint64) {
 	st := q.node.BasicStatus()
-	switch leader, ok := q.replica(st.Lead); {
+	leader, ok := q.replica(st.Lead)
+	switch {
 	case q.isSidelined(): // a full disk keeps it from following anyone
 	case !q.isVoter():
 		return q.fetcher.leader, max(q.fetcher.term, st.GetTerm())
@@ -176,7 +178,7 @@ func (q *Quorum) publishStatus() {
 		Leading:       q.leading,
 		IsVoter:       q.isVoter(),
 		Start:         q.storage.snap.end(),
-		End:           q.o.Log.End(),
+		End:           q.opt.Log.End(),
 		HighWatermark: moldau.Offset(q.node.BasicStatus().GetCommit()),
 		CommandsMax:   commandsMax,
 	}
@@ -235,14 +237,15 @@ func (q *Quorum) explainNoLeader() error {
 	if q.isSidelined() {
 		return fmt.Errorf("%w that this node can follow: %w", ErrNoLeader, ErrNoSpace)
 	}
-	now := q.o.Env.Clock.Now()
+	now := q.opt.Env.Clock.Now()
 	// The limit is shorter than the delay of the log message, so that it lists a leader that has died.
-	silenceMax := (leaderlessTimeouts - 1) * q.o.ElectionTimeout
+	silenceMax := (leaderlessTimeouts - 1) * q.opt.ElectionTimeout
 	silent := slices.DeleteFunc(q.otherVoters(), func(v Voter) bool {
 		c := q.contacts[raftID(v.Directory)]
 		return c != nil && now.Sub(c.heardAt) < silenceMax
 	})
-	switch total := len(q.state.voters); {
+	total := len(q.state.voters)
+	switch {
 	case total > 0 && 2*len(silent) >= total: // the others are no majority
 		return fmt.Errorf("%w: a majority of its %d voters must be running, but this node cannot reach %v; "+
 			"start them or repair the network; %s", ErrNoLeader, total, silent, RecoveryAdvice)
@@ -265,12 +268,12 @@ func (q *Quorum) logLeader(s Status) {
 	switch {
 	case s.Leader != nil:
 		if (s.Epoch != l.epoch || l.reported) && !q.isSoleVoter() {
-			q.o.Logger.Info("the metadata quorum has a leader", "leader", s.Leader.ID, "epoch", s.Epoch)
+			q.opt.Logger.Info("the metadata quorum has a leader", "leader", s.Leader.ID, "epoch", s.Epoch)
 		}
 		*l = leaderLog{epoch: s.Epoch, knownAt: q.now}
-	case !l.reported && q.now-l.knownAt >= leaderlessTimeouts*q.o.ElectionTimeout:
+	case !l.reported && q.now-l.knownAt >= leaderlessTimeouts*q.opt.ElectionTimeout:
 		l.reported = true
-		q.o.Logger.Error("cluster metadata cannot change, so topics cannot be created and failed brokers are "+
+		q.opt.Logger.Error("cluster metadata cannot change, so topics cannot be created and failed brokers are "+
 			"not replaced", "error", s.NoLeader)
 	}
 }

@@ -53,12 +53,12 @@ func (m *message) validate() error {
 	if m.raft == nil {
 		return nil
 	}
-	t := m.raft.GetType()
+	messageType := m.raft.GetType()
 	isFromSender := m.raft.GetFrom() == raftID(m.from.Directory)
-	isNeverSent := m.raft.GetTerm() == 0 || raft.IsLocalMsg(t) || t == pb.MsgProp
+	isNeverSent := m.raft.GetTerm() == 0 || raft.IsLocalMsg(messageType) || messageType == pb.MsgProp
 	if !isFromSender || isNeverSent {
 		return fmt.Errorf("%s sent the Raft message %v from %016x in term %d",
-			m.from, t, m.raft.GetFrom(), m.raft.GetTerm())
+			m.from, messageType, m.raft.GetFrom(), m.raft.GetTerm())
 	}
 	return nil
 }
@@ -77,7 +77,7 @@ func (q *Quorum) PeerExited(node ident.BrokerID) {
 }
 
 func (q *Quorum) handleMessage(m *message, respond func([]byte)) error {
-	if m.from.Directory == q.o.Self.Directory { // a seed that names this replica
+	if m.from.Directory == q.opt.Self.Directory { // a seed that names this replica
 		if respond != nil {
 			respond(nil)
 		}
@@ -100,9 +100,9 @@ func (q *Quorum) handleMessage(m *message, respond func([]byte)) error {
 	if m.raft.GetTo() != q.id {
 		if !q.warnedMisaddressed {
 			q.warnedMisaddressed = true
-			q.o.Logger.Info("the metadata quorum still lists an earlier disk of this node as a voter; "+
+			q.opt.Logger.Info("the metadata quorum still lists an earlier disk of this node as a voter; "+
 				"a node with the controller "+
-				"role replaces that entry by itself", "directory_id", q.o.Self.Directory)
+				"role replaces that entry by itself", "directory_id", q.opt.Self.Directory)
 		}
 		return nil
 	}
@@ -126,8 +126,8 @@ func (q *Quorum) stepMessage(from Voter, m *pb.Message) error {
 	if q.stalled != nil { // the disk is full
 		return nil
 	}
-	st := q.node.BasicStatus()
-	fromLeader := m.GetTerm() >= st.GetTerm() &&
+	status := q.node.BasicStatus()
+	fromLeader := m.GetTerm() >= status.GetTerm() &&
 		slices.Contains([]pb.MessageType{pb.MsgApp, pb.MsgHeartbeat, pb.MsgSnap}, m.GetType())
 	switch {
 	case m.GetType() == pb.MsgPreVote || m.GetType() == pb.MsgVote:
@@ -137,13 +137,13 @@ func (q *Quorum) stepMessage(from Voter, m *pb.Message) error {
 		}
 	case m.GetType() == pb.MsgAppResp && !m.GetReject() && m.GetIndex() > q.storage.last():
 		return nil // from a diverged replica of an older release, which states no applied entry
-	case !fromLeader:
+	case !fromLeader: // Raft gets the message unchanged
 	case m.GetType() == pb.MsgHeartbeat && m.GetCommit() > q.storage.last():
 		return fmt.Errorf("the metadata log in %s ends at offset %d, "+
 			"but this voter has acknowledged offset %d to %s; the log was "+
 			"truncated or restored from a backup: move %[1]s elsewhere to fetch the metadata again",
-			q.o.Dir, q.storage.last(), entryOffset(m.GetCommit()), from)
-	case m.GetType() == pb.MsgSnap && m.GetSnapshot().GetMetadata().GetIndex() > st.GetCommit():
+			q.opt.Dir, q.storage.last(), entryOffset(m.GetCommit()), from)
+	case m.GetType() == pb.MsgSnap && m.GetSnapshot().GetMetadata().GetIndex() > status.GetCommit():
 		// The message only names the checkpoint. Until that is downloaded, it counts as a heartbeat.
 		q.startDownload(from, m)
 		m = &pb.Message{
@@ -155,7 +155,7 @@ func (q *Quorum) stepMessage(from Voter, m *pb.Message) error {
 		}
 	}
 	if err := q.node.Step(m); err != nil && !errors.Is(err, raft.ErrStepPeerNotFound) {
-		q.o.Logger.Debug("rejected Raft message", "type", m.GetType().String(), "from", from.ID, "error", err)
+		q.opt.Logger.Debug("rejected Raft message", "type", m.GetType().String(), "from", from.ID, "error", err)
 	}
 	if fromLeader {
 		q.election.leaderHeardAt = q.now
@@ -168,7 +168,7 @@ func (q *Quorum) stepMessage(from Voter, m *pb.Message) error {
 
 // encode encodes m as a message from this replica. Only the loop may call it.
 func (q *Quorum) encode(m *message) []byte {
-	m.from = q.o.Self
+	m.from = q.opt.Self
 	if !m.kind.isChunk() {
 		m.applied = q.applied
 		m.history = q.position()
@@ -193,8 +193,8 @@ func (q *Quorum) send(messages []*pb.Message) {
 		if c := q.contacts[m.GetTo()]; c != nil && c.diverged {
 			continue
 		}
-		if to, ok := q.replica(m.GetTo()); ok && to.Address != "" && q.o.Transport != nil {
-			q.o.Transport.Send(to, q.encode(&message{kind: raftMessage, raft: m}))
+		if to, ok := q.replica(m.GetTo()); ok && to.Address != "" && q.opt.Transport != nil {
+			q.opt.Transport.Send(to, q.encode(&message{kind: raftMessage, raft: m}))
 		}
 	}
 }
@@ -207,8 +207,8 @@ type contact struct {
 	followedIn  uint64    // the term of its last response to a Raft message
 	// diverged is true while its history contradicts this replica's, and reportedDiverged once it has.
 	diverged, reportedDiverged bool
-	// The time of its last message, on the clock of the loop and on the one that stops while this
-	// replica does not lead a live majority.
+	// steppedAt is the time of its last message on Quorum.now, the running time of the loop.
+	// listenedAt is the same on a clock that runs only while this replica leads a live majority.
 	steppedAt, listenedAt time.Duration
 
 	// On the leader, for an observer.
@@ -224,7 +224,7 @@ const contactLifetime = 5 * time.Minute
 
 // recordContact records that a message was received from a replica.
 func (q *Quorum) recordContact(from Voter) *contact {
-	id, now := raftID(from.Directory), q.o.Env.Clock.Now()
+	id, now := raftID(from.Directory), q.opt.Env.Clock.Now()
 	c := q.contacts[id]
 	if c == nil {
 		q.expireContacts(now)
@@ -261,14 +261,14 @@ func (q *Quorum) isAlive(id uint64) bool {
 		return true
 	}
 	c := q.contacts[id]
-	return c != nil && q.o.Env.Clock.Now().Sub(c.heardAt) <= q.o.ElectionTimeout
+	return c != nil && q.opt.Env.Clock.Now().Sub(c.heardAt) <= q.opt.ElectionTimeout
 }
 
 // replica returns the replica with a Raft ID. The address that it has stated itself takes
 // precedence over the one in the voter set.
 func (q *Quorum) replica(id uint64) (Voter, bool) {
 	if id == q.id {
-		return q.o.Self, true
+		return q.opt.Self, true
 	}
 	if c := q.contacts[id]; c != nil && c.Address != "" {
 		return c.Voter, true
@@ -292,5 +292,5 @@ func (q *Quorum) currentVoters() []Voter {
 
 // otherVoters returns currentVoters without this replica.
 func (q *Quorum) otherVoters() []Voter {
-	return slices.DeleteFunc(q.currentVoters(), func(v Voter) bool { return v.Directory == q.o.Self.Directory })
+	return slices.DeleteFunc(q.currentVoters(), func(v Voter) bool { return v.Directory == q.opt.Self.Directory })
 }

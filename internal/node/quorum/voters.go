@@ -39,7 +39,7 @@ func (q *Quorum) retryUntilReady(ctx context.Context, submit func(done func(erro
 		if !errors.Is(err, ErrVoterNotReady) && !errors.Is(err, ErrVoterChange) {
 			return err
 		}
-		if env.Sleep(ctx, q.o.Env.Clock, q.heartbeat/5) != nil {
+		if env.Sleep(ctx, q.opt.Env.Clock, q.heartbeat/5) != nil {
 			return err
 		}
 	}
@@ -75,8 +75,8 @@ func (q *Quorum) checkReady(v Voter) error {
 	}
 	c := q.contacts[raftID(v.Directory)] // what the leader knows from the observer's messages
 	switch {
-	case q.o.Transport == nil || q.o.Self.Address == "":
-		return fmt.Errorf("%w: the leader, node %d, has no controller listener", ErrInvalidVoterChange, q.o.Self.ID)
+	case q.opt.Transport == nil || q.opt.Self.Address == "":
+		return fmt.Errorf("%w: the leader, node %d, has no controller listener", ErrInvalidVoterChange, q.opt.Self.ID)
 	case c == nil || c.ID != v.ID || c.Directory != v.Directory:
 		return fmt.Errorf("%w: node %d with directory %s has not fetched the metadata log; start it first",
 			ErrVoterNotReady, v.ID, v.Directory)
@@ -86,7 +86,8 @@ func (q *Quorum) checkReady(v Voter) error {
 	case !q.isCaughtUp(c):
 		return fmt.Errorf("%w: node %d has not caught up: it is at offset %d of %d",
 			ErrVoterNotReady, v.ID, c.End, q.applied.end())
-	case c.probed != c.Voter || q.o.Env.Clock.Now().Sub(c.probedAt) > q.o.ElectionTimeout: // no recent answer
+	case c.probed != c.Voter || q.opt.Env.Clock.Now().Sub(c.probedAt) > q.opt.ElectionTimeout:
+		// It has not answered a probe recently.
 		q.probe(c)
 		return fmt.Errorf("%w: the leader has not reached %s; check its advertised controller listener",
 			ErrVoterNotReady, c.Voter)
@@ -98,16 +99,16 @@ func (q *Quorum) checkReady(v Voter) error {
 // leader does not prove that.
 func (q *Quorum) probe(c *contact) {
 	if c.cancelProbe != nil {
-		if q.o.Env.Clock.Now().Sub(c.probeSentAt) < q.o.ElectionTimeout {
+		if q.opt.Env.Clock.Now().Sub(c.probeSentAt) < q.opt.ElectionTimeout {
 			return
 		}
 		c.cancelProbe()
 	}
 	to := c.Voter
-	c.probeSentAt = q.o.Env.Clock.Now()
+	c.probeSentAt = q.opt.Env.Clock.Now()
 	c.cancelProbe = q.call(to, &message{kind: probeRequest}, func(m *message, err error) error {
 		if err == nil && m.from == to {
-			c.probed, c.probedAt = to, q.o.Env.Clock.Now()
+			c.probed, c.probedAt = to, q.opt.Env.Clock.Now()
 		}
 		return nil
 	})
@@ -148,7 +149,7 @@ func (q *Quorum) updateAddresses() {
 	// currentVoters has the stated addresses, and q.state the stored ones. No caller awaits the
 	// result.
 	if voters := q.currentVoters(); !slices.Equal(voters, q.state.voters) {
-		q.proposeVoters(proposal{}, pb.ConfChangeUpdateNode, q.o.Self, voters)
+		q.proposeVoters(proposal{}, pb.ConfChangeUpdateNode, q.opt.Self, voters)
 	}
 }
 
@@ -196,7 +197,7 @@ func (q *Quorum) applyConfChange(e *pb.Entry) error {
 		return nil
 	}
 	q.setVoters(voters, e.GetIndex())
-	q.o.Logger.Info("metadata quorum voters changed", "offset", at, "voters", fmt.Sprint(voters))
+	q.opt.Logger.Info("metadata quorum voters changed", "offset", at, "voters", fmt.Sprint(voters))
 	lead := q.node.BasicStatus().Lead
 	if change.GetType() == pb.ConfChangeRemoveNode && change.GetNodeId() == lead && lead != raft.None {
 		q.forgetLeader() // it steps down when it applies this entry
