@@ -73,7 +73,9 @@ func (r *Reader) requestLocked(it item, w *Waiter, now time.Time) (*entry, error
 		return e, nil
 	case e != nil && e.state == failed:
 		return nil, e.err
-	case w == nil || (e == nil && queue.Len() >= queuedMax && !w.blocks):
+	case w == nil:
+		return nil, nil
+	case e == nil && queue.Len() >= queuedMax && !w.blocks: // the queue is full
 		return nil, nil
 	case e == nil:
 		e = r.addLocked(it)
@@ -130,7 +132,8 @@ func (r *Reader) dispatchLocked(now time.Time) {
 		if first == nil {
 			return
 		}
-		switch e := first.Value.(*entry); {
+		e := first.Value.(*entry)
+		switch {
 		case len(e.waiters) == 0 && now.Sub(e.usedAt) >= abandonedAfter:
 			r.removeLocked(e)
 		case e.isIndex():

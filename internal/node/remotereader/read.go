@@ -122,7 +122,8 @@ func (r *Reader) selectLocked(l *Log, req Request, b *Batches, now time.Time) (R
 			}
 			res.Next = next
 			req.Waiter = nil // later chunks are read only if they are cached
-			if to < len(e.data) || next >= min(l.End, req.UpTo) || b.Len() >= req.MaxBytes {
+			endsInChunk := to < len(e.data)
+			if endsInChunk || next >= min(l.End, req.UpTo) || b.Len() >= req.MaxBytes {
 				return res, nil
 			}
 		}
@@ -140,7 +141,8 @@ func (r *Reader) collectAbortedLocked(l *Log, req Request, res *Result, now time
 			res.LocalMarkers = l.Segments.At(i - 1).End
 			return nil
 		}
-		switch e, err := r.requestLocked(item{object: l.object(s)}, req.Waiter, now); {
+		e, err := r.requestLocked(item{object: l.object(s)}, req.Waiter, now) // the index of s
+		switch {
 		case err != nil:
 			return err
 		case e == nil:

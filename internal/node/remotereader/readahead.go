@@ -48,7 +48,8 @@ func (r *Reader) readAheadLocked(l *Log, req Request, res *Result, now time.Time
 	}
 	s.waited, s.usedAt = res.Pending, now
 	if !res.Pending {
-		key.offset, s.sequential = res.Next, true
+		key.offset = res.Next
+		s.sequential = true
 		s.window = max(s.window, r.takeStreamLocked(key).window) // merges with a stream that is there
 	}
 	end := min(l.End, req.UpTo)
@@ -60,9 +61,10 @@ func (r *Reader) readAheadLocked(l *Log, req Request, res *Result, now time.Time
 	if s.window == 0 {
 		return
 	}
-	r.mu.windows++
+	r.mu.windows++ // counts the streams that have a window
 	// All windows together get half of the cache.
-	if window := min(s.window, r.mu.settings.CacheBytes/2/int64(r.mu.windows)); window >= remote.ChunkBytes {
+	window := min(s.window, r.mu.settings.CacheBytes/2/int64(r.mu.windows))
+	if window >= remote.ChunkBytes {
 		r.fillWindowLocked(l, key.offset, end, window, now)
 	}
 }

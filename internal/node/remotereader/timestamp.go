@@ -61,9 +61,8 @@ func (r *Reader) MaxTimestamp(
 		return ts > best.Timestamp || (isTie && from < best.Offset)
 	}
 	segments := min(l.Segments.Find(l.End-1)+1, l.Segments.Len()) // the number that begin before the local log
-	for i := range byDescendingTimestamp(segments, func(i int) moldau.Timestamp {
-		return l.Segments.At(i).MaxTimestamp
-	}) {
+	segmentTimestamp := func(i int) moldau.Timestamp { return l.Segments.At(i).MaxTimestamp }
+	for i := range byDescendingTimestamp(segments, segmentTimestamp) {
 		s := l.Segments.At(i)
 		if !canWin(s.MaxTimestamp, s.Base) {
 			break
@@ -72,9 +71,8 @@ func (r *Reader) MaxTimestamp(
 		if err != nil {
 			return best, err
 		}
-		for j := range byDescendingTimestamp(len(chunks), func(j int) moldau.Timestamp {
-			return chunks[j].MaxTimestamp
-		}) {
+		chunkTimestamp := func(j int) moldau.Timestamp { return chunks[j].MaxTimestamp }
+		for j := range byDescendingTimestamp(len(chunks), chunkTimestamp) {
 			from := s.Base
 			if j > 0 {
 				from = chunks[j-1].End
@@ -109,7 +107,8 @@ func byDescendingTimestamp(n int, timestamp func(i int) moldau.Timestamp) iter.S
 		for last := -1; ; { // -1 stands for no index yet
 			next := -1
 			for i := range n {
-				if (last < 0 || precedes(last, i)) && (next < 0 || precedes(i, next)) {
+				isRemaining := last < 0 || precedes(last, i)
+				if isRemaining && (next < 0 || precedes(i, next)) {
 					next = i
 				}
 			}
