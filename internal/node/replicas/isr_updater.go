@@ -100,16 +100,17 @@ func (u *ISRUpdater) Run(ctx context.Context) {
 			return
 		}
 		u.mu.Lock()
-		ps := u.mu.queue
+		partitions := u.mu.queue
 		u.mu.queue, u.mu.queued = nil, nil
 		u.mu.Unlock()
 		if now := clock.Now(); !now.Before(nextCheck) {
 			nextCheck = now.Add(interval)
-			ps = slices.DeleteFunc(u.opt.Partitions.All(), func(p *partition.Partition) bool { return !p.IsLeader() })
+			isFollower := func(p *partition.Partition) bool { return !p.IsLeader() }
+			partitions = slices.DeleteFunc(u.opt.Partitions.All(), isFollower)
 		}
-		u.update(ctx, ps)
+		u.update(ctx, partitions)
 		wait := nextCheck.Sub(clock.Now())
-		for _, p := range ps {
+		for _, p := range partitions {
 			if p.ISRUnsettled() {
 				u.enqueue(p)
 				wait = min(wait, isrPollInterval)
@@ -125,13 +126,14 @@ type ISRChange struct {
 	Proposal  replica.Proposal
 }
 
-// update sends the proposals that are due among ps.
-func (u *ISRUpdater) update(ctx context.Context, ps []*partition.Partition) {
-	for len(ps) > 0 && ctx.Err() == nil {
+// update sends the proposals that are due among partitions.
+func (u *ISRUpdater) update(ctx context.Context, partitions []*partition.Partition) {
+	for len(partitions) > 0 && ctx.Err() == nil {
 		var batch []ISRChange
-		for im := u.opt.Image(); len(ps) > 0 && len(batch) < isrBatchMax; ps = ps[1:] {
-			if proposal, ok := ps[0].ProposeISR(im); ok {
-				batch = append(batch, ISRChange{ps[0], proposal})
+		im := u.opt.Image()
+		for ; len(partitions) > 0 && len(batch) < isrBatchMax; partitions = partitions[1:] {
+			if proposal, ok := partitions[0].ProposeISR(im); ok {
+				batch = append(batch, ISRChange{partitions[0], proposal})
 			}
 		}
 		if len(batch) > 0 {

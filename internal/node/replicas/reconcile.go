@@ -100,7 +100,9 @@ func (rec *reconciler) lead(p *partition.Partition) {
 func (rec *reconciler) becomeFollower(s metadata.BecomeFollower) {
 	p := rec.replica(s.TopicID, s.Topic, s.Partition, s.Directory)
 	p.BecomeFollower(rec.leadership(p))
-	if rec.image.TopicByID(p.ID).Mirror != nil { // the first fetch must know which records a failover gives up
+	// If the topic is copied from another cluster, the first fetch must already know which records
+	// a failover has given up.
+	if rec.image.TopicByID(p.ID).Mirror != nil {
 		p.Reconfigure(rec.topicSettings(p.Name.Topic))
 	}
 	rec.manager.listener.OnFollower(p)

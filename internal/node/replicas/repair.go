@@ -164,6 +164,8 @@ func (m *Manager) repair() *repairPass {
 	return pass
 }
 
+// step takes the next step of p's repair. requested is the partition epoch for which the controller
+// was already asked, or notRequested.
 func (r *repairPass) step(p *partition.Partition, requested int32) {
 	m := r.manager
 	state := m.image.TopicByID(p.ID).Partitions[p.Name.Partition]
@@ -195,7 +197,8 @@ func (r *repairPass) step(p *partition.Partition, requested int32) {
 }
 
 func conditionOf(p *partition.Partition) replica.Condition {
-	switch fault := p.Fault(); {
+	fault := p.Fault()
+	switch {
 	case fault == nil:
 		return replica.Intact
 	case logmanager.IsLogMissing(fault) && p.RemoteLog().Len() > 0 && p.Settings().UncleanElection:

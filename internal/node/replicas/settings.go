@@ -83,7 +83,8 @@ func (rec *reconciler) reconfigure(r metadata.Resource) {
 		rec.manager.listener.OnBrokerConfig(rec.brokerConfig())
 	}
 	for _, p := range rec.manager.partitions.All() {
-		if topic := p.Name.Topic; r.Type == schema.BrokerResource || topic == r.Name {
+		topic := p.Name.Topic
+		if r.Type == schema.BrokerResource || topic == r.Name {
 			p.Reconfigure(rec.topicSettings(topic))
 			// Enabling unclean elections lets a replica without files continue from tiered storage.
 			if conditionOf(p) == replica.OnlyRemote {
@@ -104,7 +105,7 @@ func (m *Manager) resolveSettings(im *metadata.Image, topic string, live *config
 	if registered := im.Topic(topic); registered != nil {
 		mirror = registered.Mirror
 	}
-	if mirror.ReadOnly() { // the log start offset follows the source's
+	if mirror.ReadOnly() { // it is copied from another cluster, whose log start offset it follows
 		t.RetentionMs = -1
 		t.RetentionBytes = -1
 	}
