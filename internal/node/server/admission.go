@@ -42,7 +42,7 @@ func (s *Server) startServing(c *conn) {
 // register adds c to the connections that Close closes and waits for, or says why c is refused.
 func (s *Server) register(c *conn) error {
 	if s.opt.AdmitConnection != nil && c.listener.Kind == ForBrokers {
-		// Unlike the rates of the broker and the listener, the quota holds up no other address.
+		// The address's connection rate quota delays only this connection, and not the accept loop.
 		delay, ok := s.opt.AdmitConnection(c.ip)
 		if !ok {
 			return errors.New("the address exceeds its connection_creation_rate quota")
@@ -192,7 +192,7 @@ func (s *Server) removeClientLocked(c *conn) {
 
 // beforeLogin returns the limits as they apply to connections that have not logged in.
 func (l *ConnectionLimits) beforeLogin() prelogin.Limits {
-	of := func(origin prelogin.Origin) int {
+	limitOf := func(origin prelogin.Origin) int {
 		limit := math.MaxInt
 		if n, limited := l.limitFor(origin.Host); limited {
 			limit = n
@@ -202,5 +202,5 @@ func (l *ConnectionLimits) beforeLogin() prelogin.Limits {
 		}
 		return limit
 	}
-	return prelogin.Limits{Total: cmp.Or(l.Connections, math.MaxInt), Of: of}
+	return prelogin.Limits{Total: cmp.Or(l.Connections, math.MaxInt), Of: limitOf}
 }

@@ -45,7 +45,9 @@ func (b *Budget) tryAcquire(n int) bool {
 
 // release returns n bytes and wakes one waiter if usage drops below the limit.
 func (b *Budget) release(n int) {
-	if left := b.used.Add(-int64(n)); left < b.limit && left+int64(n) >= b.limit {
+	used := b.used.Add(-int64(n))
+	wasExhausted := used+int64(n) >= b.limit
+	if wasExhausted && used < b.limit {
 		b.freed.Notify()
 	}
 }

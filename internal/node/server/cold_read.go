@@ -67,7 +67,8 @@ func (c *conn) sendCold(region Region, write func([]byte) error) (left Region, e
 			}
 			env.YieldProcessor()
 		}
-		region.Pos, region.Len = region.Pos+int64(len(b)), region.Len-len(b)
+		region.Pos += int64(len(b))
+		region.Len -= len(b)
 		c.srv.metrics.ColdBytesOut.Add(int64(len(b)))
 		c.throttleColdRead(len(b))
 	}

@@ -42,8 +42,8 @@ type conn struct {
 	tlsSocket *tlsSocket
 
 	// Read side, touched by the reader only.
-	in             []byte // bytes read ahead: in[r:w]
-	r, w           int
+	in             []byte // in[inStart:inEnd] has been read from the socket and not yet consumed
+	inStart, inEnd int
 	largestRequest int                 // capped at framePreallocMax
 	memoryWait     time.Duration       // time the current request waited for the budget
 	hadRequest     bool                // it has sent one that is not part of a login

@@ -91,7 +91,8 @@ func capacity(n int) int {
 	return n
 }
 
-// classFor returns the size class for n bytes. Classes beyond the last pool are not pooled.
+// classFor returns the size class for n bytes: 0 up to 512 bytes, 1 up to 1 KiB, and so on. Classes
+// beyond the last pool are not pooled.
 func classFor(n int) int {
 	return max(bits.Len(uint(max(n, 1)-1)), minBufferBits) - minBufferBits
 }

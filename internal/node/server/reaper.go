@@ -15,6 +15,7 @@ const reapInterval = time.Second
 
 var errStalled = errors.New("timed out waiting for the client to send its request or read its response")
 
+// reapConnections closes the idle and the stalled connections until the server is closed.
 func (s *Server) reapConnections() {
 	for env.Sleep(s.ctx, s.opt.Env.Clock, env.UntilTick(s.opt.Env.Clock, reapInterval)) == nil {
 		now := s.opt.Env.Clock.Now().UnixNano()
@@ -44,7 +45,9 @@ func (s *Server) IsConnectedTo(id ident.BrokerID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c := range s.mu.conns {
-		if node := c.node.Load(); node != nil && node.NodeID == id && !c.busy.Load() && !c.isClosed() {
+		node := c.node.Load()
+		isFromNode := node != nil && node.NodeID == id
+		if isFromNode && !c.busy.Load() && !c.isClosed() {
 			return true
 		}
 	}

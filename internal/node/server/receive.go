@@ -29,8 +29,8 @@ const (
 const internalFrameMax = 64 << 20
 
 // readFrame reads the next request. It validates the size first, charges the connection's memory budget
-// before each allocation, and grows the buffer only as bytes arrive. c.in[c.r:c.w] holds the bytes that
-// have been read from the socket and not yet consumed.
+// before each allocation, and grows the buffer only as bytes arrive. c.in[c.inStart:c.inEnd] holds
+// the bytes that have been read from the socket and not yet consumed.
 func (c *conn) readFrame() (*Frame, error) {
 	if err := c.fill(lengthBytes); err != nil {
 		return nil, err
@@ -42,7 +42,7 @@ func (c *conn) readFrame() (*Frame, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.r += lengthBytes
+	c.inStart += lengthBytes
 	initialBytes := min(size, max(frameInitialBytes, c.largestRequest))
 	if !c.peer.Authenticated() { // clients that have not logged in share a separate budget
 		initialBytes = min(size, readAhead)
@@ -56,8 +56,8 @@ func (c *conn) readFrame() (*Frame, error) {
 		return nil, err
 	}
 	f := newFrame(initialBytes, c.budget)
-	got := copy(f.bytes, c.in[c.r:c.w])
-	c.r += got
+	got := copy(f.bytes, c.in[c.inStart:c.inEnd])
+	c.inStart += got
 	if got < size {
 		if err := c.readRest(f, got, size); err != nil {
 			f.Release()
@@ -70,10 +70,11 @@ func (c *conn) readFrame() (*Frame, error) {
 
 // frameSize returns the size of the next request, if the connection may send that much.
 func (c *conn) frameSize() (int, error) {
-	prefix := [lengthBytes]byte(c.in[c.r:])
+	prefix := [lengthBytes]byte(c.in[c.inStart:])
 	limit := c.srv.opt.Limits.FrameMax
 	if c.internal.Load() { // the peer is another node
-		// The dead letter of the largest record that a client may send is larger than that record.
+		// Twice the limit leaves room for a share group's dead letter, which is larger than the
+		// client's record that it copies.
 		limit = int32(min(max(2*int64(limit), internalFrameMax), math.MaxInt32))
 	}
 	size, err := wire.FrameSize(prefix, limit)
@@ -166,26 +167,26 @@ func (c *conn) acquireMemory(n int) error {
 // fill reads until at least n bytes (n ≤ readAhead) are buffered. It flushes finished responses
 // before it blocks.
 func (c *conn) fill(n int) error {
-	for c.w-c.r < n {
+	for c.inEnd-c.inStart < n {
 		if err := c.flush(); err != nil {
 			return err
 		}
-		if c.r > 0 {
-			copy(c.in, c.in[c.r:c.w])
-			c.w -= c.r
-			c.r = 0
+		if c.inStart > 0 {
+			copy(c.in, c.in[c.inStart:c.inEnd])
+			c.inEnd -= c.inStart
+			c.inStart = 0
 		}
-		if c.w > 0 && !c.readDeadline.isArmed() {
+		if c.inEnd > 0 && !c.readDeadline.isArmed() {
 			c.readDeadline.arm(0 /* bytes */) // a request has begun
 		}
-		m, err := c.read(c.in[c.w:], 0 /* missing */)
-		c.w += m
+		m, err := c.read(c.in[c.inEnd:], 0 /* missing */)
+		c.inEnd += m
 		if m > 0 && !c.receivedData.Load() {
 			c.receivedData.Store(true)
 		}
-		if err != nil && c.w < n {
-			if c.w > 0 {
-				err = truncatedRequestError(err, c.w, n)
+		if err != nil && c.inEnd < n {
+			if c.inEnd > 0 {
+				err = truncatedRequestError(err, c.inEnd, n)
 			}
 			return err
 		}
@@ -196,8 +197,8 @@ func (c *conn) fill(n int) error {
 
 // hasBufferedRequest reports whether the read buffer holds a complete request.
 func (c *conn) hasBufferedRequest() bool {
-	have := c.w - c.r
-	return have >= lengthBytes && uint32(have-lengthBytes) >= binary.BigEndian.Uint32(c.in[c.r:])
+	have := c.inEnd - c.inStart
+	return have >= lengthBytes && uint32(have-lengthBytes) >= binary.BigEndian.Uint32(c.in[c.inStart:])
 }
 
 // mute makes the connection's next request wait until d has passed.

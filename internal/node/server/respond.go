@@ -197,8 +197,9 @@ func (c *conn) countParked(key wire.Key, by int32) {
 func (c *conn) writeLoop(queue <-chan pendingResponse) {
 	reply := Reply{Buf: buffers.get(replyInitialBytes)[:0]}
 	for p := range queue {
-		if err := c.writeParked(&reply, &p); isDisconnect(err) {
-			c.closeWithError(nil)
+		err := c.writeParked(&reply, &p)
+		if isDisconnect(err) {
+			c.closeWithError(nil /* cause */) // a normal disconnect is not logged
 		} else if err != nil {
 			c.closeWithError(err)
 		}

@@ -295,7 +295,8 @@ func (s *Server) accept(ln net.Listener, l Listener) {
 			}
 			continue
 		}
-		if d := s.connectionDelay(l, listenerRate); d > 0 && env.Sleep(s.ctx, s.opt.Env.Clock, d) != nil {
+		delay := s.connectionDelay(l, listenerRate)
+		if delay > 0 && env.Sleep(s.ctx, s.opt.Env.Clock, delay) != nil {
 			_ = nc.Close()
 			return
 		}
