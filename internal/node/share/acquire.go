@@ -20,7 +20,8 @@ const (
 	readsMax = 16
 )
 
-// scratch is the memory for examining one read.
+// scratch is the memory for examining one read. scan says where the read starts, and collects the
+// records in it that can be delivered.
 type scratch struct {
 	scan    share.Scan
 	batches []batchBounds

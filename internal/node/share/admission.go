@@ -32,7 +32,7 @@ func (m *Manager) openSession(key sessionKey, req *Request) (*session, errcode.C
 	m.mu.Unlock()
 	if evicted != nil {
 		m.droppedSessions.Add(1)
-		evicted.end((*share.Partition).CloseMember) // as an orderly close: its records are not at fault
+		evicted.end((*share.Partition).CloseMember) // releases its records as after an orderly close
 	}
 	if s == nil {
 		return nil, errcode.ShareSessionLimitReached
@@ -79,9 +79,9 @@ func (m *Manager) newSessionLocked(key sessionKey) *session {
 	return s
 }
 
-// chooseVictimLocked returns the oldest session of the owner that has the most, or nil unless that
-// would keep at least as many as the newcomer. The victim can therefore not take its session back.
-// An owner is a principal at one address.
+// chooseVictimLocked returns the session to evict: the oldest one of the owner that has the most.
+// An owner is a principal at one address. It returns nil if that owner would be left with fewer
+// sessions than the newcomer, so the two cannot keep evicting each other.
 func (m *Manager) chooseVictimLocked(newcomer string) (victim *session) {
 	most := m.mu.owned.SizeOf(newcomer) + 1
 	for s, count := range m.mu.owned.All() {

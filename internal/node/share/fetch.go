@@ -122,7 +122,8 @@ func (f *fetch) attempt(expired bool) bool {
 			continue
 		}
 		before := f.records
-		if code := f.acquireFrom(s, expired || f.wantsMinBytes()); code != errcode.None {
+		ignoresTurn := expired || f.wantsMinBytes()
+		if code := f.acquireFrom(s, ignoresTurn); code != errcode.None {
 			f.fail(s, code)
 		}
 		if f.records > before {

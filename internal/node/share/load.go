@@ -84,7 +84,8 @@ func (sp *sharePartition) closeUnlessConsumed() bool {
 // the group then starts a little early. That repeats no delivery, and loses nothing.
 func (sp *sharePartition) chooseStart(settings config.ShareDelivery) (moldau.Offset, error) {
 	end := sp.readableEnd(settings.ReadCommitted) // an open transaction has yet to deliver its records
-	switch reset := settings.OffsetReset; {
+	reset := settings.OffsetReset
+	switch {
 	case reset.Earliest:
 		return sp.replica.LogStart(), nil
 	case reset.ByDuration:

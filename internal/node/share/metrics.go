@@ -124,9 +124,9 @@ func (m *Manager) WriteMetrics(w *metric.Writer) {
 	w.Counter(cache+"sharesessionevictions_total", "Share sessions that ended with their connection, or were evicted",
 		m.droppedSessions.Load())
 	// The index is the acknowledgement type in the protocol.
-	for t, name := range []string{"Gap", "Accept", "Release", "Reject", "Renew"} {
+	for ackType, name := range []string{"Gap", "Accept", "Release", "Reject", "Renew"} {
 		w.Counter("kafka_server_sharegroupmetrics_recordacknowledgements_total",
-			"Records that members of share groups have acknowledged", total.Acknowledged[t], "ackType", name)
+			"Records that members of share groups have acknowledged", total.Acknowledged[ackType], "ackType", name)
 	}
 	w.Counter("kafka_server_sharepartitionmetrics_acquisitionlocktimeout_total",
 		"Records whose lock expired before they were acknowledged", total.LocksExpired)

@@ -204,7 +204,8 @@ func (op *Operation) withholdStaleRecords() {
 	}
 }
 
-// markSent reports whether the member still holds all locks of a result, and starts them again.
+// markSent reports whether the member still holds all locks of a result, and restarts their
+// timeouts.
 func (r *Result) markSent() (isLocked bool) {
 	r.partition.withState(func(state *share.Partition, now time.Time) { isLocked = state.Send(now, r.acquisition) })
 	return isLocked
