@@ -30,10 +30,11 @@ const (
 	parallelDeletes = 8
 )
 
-// cleanupState is what the cleanup task of a leadership remembers between its runs.
+// cleanupState is what the cleanup task remembers between its runs. A leadership, the state of a
+// partition in one leader epoch of this broker, has one such task.
 type cleanupState struct {
 	described description // by the last run that succeeded
-	written   description // by the last manifest
+	written   description // by the last manifest that was written
 	notBefore time.Time   // of the next run, which would rewrite the manifest
 	manifests uint32      // written in this leadership
 }
@@ -130,9 +131,9 @@ func (m *Manager) cleanUp(l *leadership) (again time.Duration, err error) {
 }
 
 // replaceManifests leaves the partition with one current manifest, or none if it is not tiered.
-//
-// The nonce orders the manifests of one version by leader epoch and then by time. A leader deletes
-// only manifests below its own, so an old and a new leader cannot both delete the other's.
+// The nonce, a part of the key, orders the manifests of one version by leader epoch and then by
+// time. A leader deletes only manifests below its own, so an old and a new leader cannot both
+// delete the other's.
 func (m *Manager) replaceManifests(l *leadership, im *metadata.Image, d description) error {
 	manifests, err := m.checkOwnership(l) // fails if another cluster has written a newer one
 	if err != nil {

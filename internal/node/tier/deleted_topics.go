@@ -24,8 +24,9 @@ type deletedTopic struct {
 	sequence int64
 }
 
-// predates reports whether a manifest has a partition or a version that the topic did not have when it
-// was deleted. Another cluster has then written it.
+// predates reports whether a manifest, the store's list of a partition's segments, has a partition
+// or a version that the topic did not have when it was deleted. Another cluster has then written
+// it.
 func (t *deletedTopic) predates(manifest remote.Key) bool {
 	index := int(manifest.Partition.Index)
 	return index >= len(t.Versions) || manifest.Version > t.Versions[index]

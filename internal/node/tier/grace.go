@@ -29,9 +29,10 @@ func (g *guard) defersDeletions() bool {
 // that the store has refused.
 const refusedDisputeIntervals = 6
 
-// writeDispute writes an object that tells a cluster that has displaced this one to delete nothing.
-// It reports whether the heartbeat task must run again for that. A failure is not reported, because
-// a cluster that only rehearses a restore may have read-only credentials.
+// writeDispute writes a dispute, an object that tells the cluster which has taken over this one's
+// objects to delete nothing. It reports whether the heartbeat task must run again for that. A
+// failure is not reported, because a cluster that only rehearses a restore may have read-only
+// credentials.
 func (g *guard) writeDispute() (isPending bool) {
 	g.mu.Lock()
 	isStarted := g.mu.keeper != nil

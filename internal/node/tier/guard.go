@@ -135,7 +135,7 @@ func (g *guard) check(owners listing, topic ident.TopicID) (<-chan struct{}, err
 	switch {
 	case !im.Owns(topic):
 		return nil, errReadOnly
-	case keeper == nil:
+	case keeper == nil: // the heartbeat task has not started
 		return g.mu.changed, nil
 	case keeper.Permits(im, owners.Owners, topic):
 		return nil, nil
@@ -179,7 +179,8 @@ func (g *guard) list(ctx context.Context, maxAge time.Duration) (listing, error)
 	return l, nil
 }
 
-// recentListing returns the last listing, and whether it is later than number or younger than maxAge.
+// recentListing returns the last listing, and whether it began after the listing with the given
+// number, or less than maxAge ago.
 func (g *guard) recentListing(number int64, maxAge time.Duration) (listing, bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

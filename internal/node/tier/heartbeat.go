@@ -66,6 +66,8 @@ func (g *guard) keepOwnership(struct{}) (again time.Duration, err error) {
 	return again, err
 }
 
+// runPlan lists the markers and makes the writes that the keeper asks for. It returns the delay
+// until the next run.
 func (g *guard) runPlan() (again time.Duration, err error) {
 	g.mu.Lock()
 	keeper := g.mu.keeper
@@ -80,7 +82,7 @@ func (g *guard) runPlan() (again time.Duration, err error) {
 	g.mu.Lock()
 	im := g.m.image.Load()
 	plan := keeper.Plan(im, owners.Owners, g.m.Env.Clock.Now())
-	next := keeper.Next(im, owners.Owners, ident.NewUUID(g.m.Env.Rand), g.writeTime, g.m.graceMs.Load())
+	proposal := keeper.Next(im, owners.Owners, ident.NewUUID(g.m.Env.Rand), g.writeTime, g.m.graceMs.Load())
 	isConfirmed := keeper.IsConfirmed(im)
 	g.mu.Unlock()
 
@@ -103,7 +105,7 @@ func (g *guard) runPlan() (again time.Duration, err error) {
 		return notAgain, err
 	}
 	if plan.Advance { // the next heartbeat is due
-		if isSupported, err := g.advance(next, owners); !isSupported || err != nil {
+		if isSupported, err := g.advance(proposal, owners); !isSupported || err != nil {
 			return g.interval, err
 		}
 	}
@@ -149,7 +151,7 @@ func (g *guard) advance(change *schema.OwnerChange, owners listing) (isSupported
 	if tier.HasObsoleteDispute(im, owners.Owners) {
 		keys = append(keys, remote.DisputeKey(change.Next.Owner))
 	}
-	for _, key := range keys[:min(len(keys), claimsPerRun)] { // the same limit, for the same reason
+	for _, key := range keys[:min(len(keys), claimsPerRun)] { // more could delay the next heartbeat
 		_ = g.Store.Delete(g.m.ctx, key) // the next heartbeat tries again
 	}
 	return true, nil

@@ -230,7 +230,8 @@ func (m *Manager) Observe(delta *metadata.Delta) {
 }
 
 func (m *Manager) reconfigure(im *metadata.Image, r metadata.Resource) {
-	switch t := im.Topic(r.Name); {
+	t := im.Topic(r.Name)
+	switch {
 	case r.Type == schema.TopicResource && t != nil:
 		for i := range t.Partitions {
 			m.updatePartition(im, t.ID, int32(i))

@@ -52,7 +52,8 @@ type task struct {
 func (q *queue[K]) schedule(key K, delay time.Duration) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	switch t := q.mu.tasks[key]; {
+	t := q.mu.tasks[key]
+	switch {
 	case q.mu.closed:
 	case t == nil:
 		if q.mu.tasks == nil {
@@ -154,7 +155,8 @@ func (q *queue[K]) finish(key K, t *task, again time.Duration, err error) (first
 func (q *queue[K]) backoff(failures int) time.Duration {
 	const longest = 24 * time.Hour // avoids an overflow
 	c := q.config
-	d := min(float64(c.RetryBackoff)*math.Exp2(float64(failures-1)), float64(min(c.RetryBackoffMax, longest)))
+	doubled := float64(c.RetryBackoff) * math.Exp2(float64(failures-1))
+	d := min(doubled, float64(min(c.RetryBackoffMax, longest)))
 	spread := 2*float64(randomUint64(q.env))/math.MaxUint64 - 1 // uniform from -1 to 1
 	return time.Duration(d * (1 + c.RetryJitter*spread))
 }

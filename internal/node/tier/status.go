@@ -73,7 +73,7 @@ func (m *Manager) probeStore(struct{}) (again time.Duration, err error) {
 	if err == nil {
 		m.storeChecked.Store(true)
 		m.writeFailure.Store(nil)
-	} else if m.ctx.Err() == nil && m.writeFailure.Swap(&err) == nil {
+	} else if m.ctx.Err() == nil && m.writeFailure.Swap(&err) == nil { // logs only the first failure
 		m.Logger.Warn("the remote store can be read but not written; that suffices only for read-only topics",
 			"error", err)
 	}
