@@ -18,7 +18,7 @@ func (w *MarkerWriter) ResumeMarkers() { w.barrier.unblock() }
 // markerBarrier lets a backup read offsets while no transaction markers are in flight. Marker
 // writers never block: while the barrier is closed, their writes are queued.
 type markerBarrier struct {
-	closer chan struct{} // semaphore; queued writes run between two holders
+	closer chan struct{} // held while the barrier is closed; the queued writes start before its release
 	mu     struct {
 		sync.Mutex
 		inFlight int

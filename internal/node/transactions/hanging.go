@@ -102,8 +102,8 @@ func (c *Cluster) checkParticipants(open []txn.Participant) (known []bool, ok bo
 		if len(replies[index]) != len(open) {
 			return nil, false
 		}
-		for i, k := range replies[index] {
-			known[i] = known[i] || k
+		for i, knows := range replies[index] {
+			known[i] = known[i] || knows
 		}
 	}
 	return known, true
@@ -113,7 +113,7 @@ func (c *Cluster) participantQuery() queryType[[]txn.Participant, []bool] {
 	return queryType[[]txn.Participant, []bool]{wire.CheckTxnParticipants, func(open []txn.Participant) txnCommand {
 		return func(_ int32, ts *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 			if c.opt.Coordinator.Unreadable() > 0 { // an unreadable record may be the commit
-				return ts.CheckParticipants(now, ticket, nil) // an incomplete reply
+				return ts.CheckParticipants(now, ticket, nil) // an empty reply prevents all aborts
 			}
 			return ts.CheckParticipants(now, ticket, open)
 		}
@@ -126,16 +126,18 @@ func (c *Cluster) ServeCheckParticipants(body []byte) (respond func() []byte, er
 	return c.participantQuery().serve(c, body)
 }
 
-func (w *MarkerWriter) writeAbortMarker(tp moldau.TopicPartition, o commitlog.OpenTransaction, m coordinator.Marker) {
+func (w *MarkerWriter) writeAbortMarker(
+	tp moldau.TopicPartition, open commitlog.OpenTransaction, m coordinator.Marker,
+) {
 	w.AppendMarkers(m, []moldau.TopicPartition{tp}, func(codes []errcode.Code) {
 		if codes[0] != errcode.None {
 			return // the next scan retries if it is still hanging
 		}
 		w.hangingAborted.Add(1)
 		w.opt.Logger.Warn("aborted hanging transaction; no coordinator knew it and it blocked read_committed consumers",
-			"partition", tp.String(), "producer", int64(o.ID), "epoch", int16(o.Epoch),
-			"first_offset", int64(o.TxnStart),
-			"idle_for", w.opt.Clock.Now().Sub(o.LastActive).Round(time.Second))
+			"partition", tp.String(), "producer", int64(open.ID), "epoch", int16(open.Epoch),
+			"first_offset", int64(open.TxnStart),
+			"idle_for", w.opt.Clock.Now().Sub(open.LastActive).Round(time.Second))
 	})
 }
 

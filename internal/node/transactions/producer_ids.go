@@ -84,7 +84,8 @@ func (p *ProducerIDPool) take() (id ident.ProducerID, request *blockRequest, isN
 	if p.mu.current.unused() == 0 {
 		p.mu.current, p.mu.spare = p.mu.spare, block{}
 	}
-	isNew = p.mu.request == nil && p.mu.spare.unused() == 0 && p.mu.current.unused() <= p.mu.current.size/2
+	isRunningLow := p.mu.spare.unused() == 0 && p.mu.current.unused() <= p.mu.current.size/2
+	isNew = p.mu.request == nil && isRunningLow
 	if isNew {
 		p.mu.request = &blockRequest{done: make(chan struct{})}
 	}

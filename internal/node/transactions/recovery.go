@@ -119,28 +119,29 @@ func (r *CrashRecovery) Run(ctx context.Context, markers *MarkerWriter) {
 	if r.opt.Logs.WaitLoaded(ctx) != nil {
 		return
 	}
-	forgotten := false // step 3 is done
-	orphans := false   // step 4 may still find open transactions
+	isCrashForgotten := false // step 3 is done
+	mayHaveOrphans := false   // step 4 may still find open transactions
 	backoff := minRecoveryBackoff
 	for ctx.Err() == nil {
 		// A replica that waits for an election may still become a suspect, also after a restart.
 		// This is checked first, because the election is observed before the replica has a leader.
-		awaitsElection := !forgotten && r.opt.Logs.LostPower() &&
+		awaitsElection := !isCrashForgotten && r.opt.Logs.LostPower() &&
 			slices.ContainsFunc(r.opt.Partitions.All(), isLeaderless)
 		if r.assessSuspects(ctx) {
-			orphans, backoff = true, minRecoveryBackoff
+			mayHaveOrphans = true
+			backoff = minRecoveryBackoff
 		}
 		delivered := r.deliverReports(markers.opt.Cluster) && ctx.Err() == nil
-		if delivered && !forgotten && !awaitsElection {
+		if delivered && !isCrashForgotten && !awaitsElection {
 			r.opt.Logs.ForgetCrash()
-			forgotten = true
+			isCrashForgotten = true
 		}
 		var retry <-chan time.Time
 		if !delivered {
 			retry = r.opt.Env.Clock.NewTimer(min(backoff, maxReportBackoff)).C()
 		} else {
-			orphans = orphans && markers.AbortOrphanedTransactions()
-			if orphans {
+			mayHaveOrphans = mayHaveOrphans && markers.AbortOrphanedTransactions()
+			if mayHaveOrphans {
 				retry = r.opt.Env.Clock.NewTimer(backoff).C()
 			}
 		}
@@ -196,7 +197,8 @@ func (r *CrashRecovery) assess(ctx context.Context, batch *suspectBatch) *pendin
 		case <-ctx.Done():
 			return report
 		}
-		switch log := r.opt.Logs.Integrity(p); {
+		log := r.opt.Logs.Integrity(p)
+		switch {
 		case log.Intact && s.HadAllRecords: // nothing is lost
 		case p.Name.Topic == ident.TransactionTopic:
 			// Output.Sync syncs only the leader's disk, so it does not help after an election.
@@ -287,7 +289,9 @@ func (r *CrashRecovery) firstReport(index int32) (first *pendingReport) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, report := range r.mu.reports {
-		if _, own := report.States[index]; slices.Contains(report.coordinators, index) && (own || first == nil) {
+		_, concernsOwnLog := report.States[index]
+		isPending := slices.Contains(report.coordinators, index)
+		if isPending && (concernsOwnLog || first == nil) {
 			first = report
 		}
 	}
