@@ -202,7 +202,8 @@ func (b Batch) withPayload(mem []byte, c *Codecs, compression Compression, plain
 	if compression.Codec != Uncompressed {
 		sizeHint = len(plain)/2 + 64 // a guess; the buffer grows if it is too small
 	}
-	out, err := c.Compress(append(slices.Grow(mem[:0], HeaderLen+sizeHint), b[:HeaderLen]...), compression, plain)
+	header := append(slices.Grow(mem[:0], HeaderLen+sizeHint), b[:HeaderLen]...)
+	out, err := c.Compress(header, compression, plain)
 	if err != nil {
 		return nil, err
 	}

@@ -62,12 +62,12 @@ func (c *Cursor) Keys(dst [][]byte) [][]byte {
 		return dst
 	}
 	scan := scanner{bytes: c.scan.bytes, at: c.scan.at} // collects no headers
-	var it rawRecord
+	var raw rawRecord
 	for range c.batch.Count() - c.at {
-		if scan.next(&it) != nil {
+		if scan.next(&raw) != nil {
 			break
 		}
-		dst = append(dst, it.key)
+		dst = append(dst, raw.key)
 	}
 	return dst
 }

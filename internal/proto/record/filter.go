@@ -43,8 +43,8 @@ func (f *RecordFilter) Each(b Batch, fn func(KeyInfo) bool) error {
 		return err
 	}
 	// Only the offset, the key and whether the value is null are decoded.
-	return b.forEach(f.codecs, false /* whole */, func(it rawRecord) bool {
-		return fn(KeyInfo{b.BaseOffset() + moldau.Offset(it.offsetDelta), it.key, it.value == nil})
+	return b.forEach(f.codecs, false /* whole */, func(raw rawRecord) bool {
+		return fn(KeyInfo{b.BaseOffset() + moldau.Offset(raw.offsetDelta), raw.key, raw.value == nil})
 	})
 }
 
@@ -90,10 +90,11 @@ func (f *RecordFilter) Filter(b Batch, o FilterOptions, keep func(KeyInfo) bool)
 	}
 	needsHorizon := tombstones || o.Marker
 	setHorizon := needsHorizon && !b.HasDeleteHorizon() && o.Horizon != moldau.NoTimestamp
+	isMaxTimestampRight := highest == max(b.MaxTimestamp(), moldau.NoTimestamp)
 	switch {
 	case result.Kept == 0:
 		return result, nil
-	case result.Kept == seen && !setHorizon && highest == max(b.MaxTimestamp(), moldau.NoTimestamp):
+	case result.Kept == seen && !setHorizon && isMaxTimestampRight:
 		result.Batch = b
 		return result, nil
 	}

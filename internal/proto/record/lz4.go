@@ -27,7 +27,7 @@ const (
 	lz4BlockMax     = 4 << 20
 	lz4WindowBytes  = 64 << 10 // how far a linked block can refer back
 	lz4RatioMax     = 255      // the most that a block can expand
-	lz4LastLiterals = 5
+	lz4LastLiterals = 5        // the last bytes of a block must be literals
 )
 
 var (
@@ -60,7 +60,8 @@ func (f *lz4Frame) begin(src []byte, portableOnly bool) ([]byte, error) {
 	flags := src[4]
 	descriptor := src[5]
 	end := 6
-	*f = lz4Frame{flags: flags, blockMax: 1 << (8 + 2*(descriptor>>4&7)), window: f.window[:0]}
+	sizeCode := (descriptor >> 4) & 7 // 4 means 64 KiB, and each step is four times as much
+	*f = lz4Frame{flags: flags, blockMax: 1 << (8 + 2*sizeCode), window: f.window[:0]}
 	if flags&lz4ContentSize != 0 {
 		end += 8
 		if len(src) <= end {
@@ -154,8 +155,8 @@ func (d *decompressor) consumeChecksum(want uint32) bool {
 	return true
 }
 
-// xxh32 computes xxHash32 with seed 0, which the LZ4 library does not export. The zero value is
-// ready to use.
+// xxh32 computes xxHash32 with seed 0, which the LZ4 library does not export. The primes and
+// rotations are those of the xxHash specification. The zero value is ready to use.
 type xxh32 struct {
 	lanes   [4]uint32
 	pending [16]byte // the last total%16 bytes

@@ -30,11 +30,11 @@ func BuildMarker(
 	epoch ident.ProducerEpoch,
 	m Marker,
 ) Batch {
-	key := make([]byte, 4) // version 0, type
+	key := make([]byte, 4) // version 0 and the type, in two bytes each
 	if m.Commit {
 		binary.BigEndian.PutUint16(key[2:], commitType)
 	}
-	value := make([]byte, 6) // version 0, coordinator epoch
+	value := make([]byte, 6) // version 0 in two bytes, and the coordinator epoch in four
 	binary.BigEndian.PutUint32(value[2:], uint32(m.CoordinatorEpoch))
 
 	b := NewBuilder(base)
@@ -53,22 +53,22 @@ func (b Batch) Marker() (Marker, error) {
 		return Marker{}, fmt.Errorf("%v holds no marker: it is not an uncompressed control batch", b)
 	}
 	scan := scanner{bytes: b.payload()}
-	var it rawRecord
-	if err := scan.next(&it); err != nil {
+	var raw rawRecord
+	if err := scan.next(&raw); err != nil {
 		return Marker{}, fmt.Errorf("read the marker of %v: %w", b, err)
 	}
 	if b.Count() != 1 || scan.more() {
 		return Marker{}, fmt.Errorf("%v holds no marker: it must have exactly one record", b)
 	}
-	if len(it.key) < 4 {
-		return Marker{}, fmt.Errorf("%v holds no marker: the control key has %d of 4 bytes", b, len(it.key))
+	if len(raw.key) < 4 {
+		return Marker{}, fmt.Errorf("%v holds no marker: the control key has %d of 4 bytes", b, len(raw.key))
 	}
-	kind := int16(binary.BigEndian.Uint16(it.key[2:]))
+	kind := int16(binary.BigEndian.Uint16(raw.key[2:]))
 	if kind != abortType && kind != commitType {
 		return Marker{}, fmt.Errorf("%v holds no marker but a control record of type %d", b, kind)
 	}
-	if len(it.value) < 6 {
-		return Marker{}, fmt.Errorf("%v holds no marker: its value has %d of 6 bytes", b, len(it.value))
+	if len(raw.value) < 6 {
+		return Marker{}, fmt.Errorf("%v holds no marker: its value has %d of 6 bytes", b, len(raw.value))
 	}
-	return Marker{Commit: kind == commitType, CoordinatorEpoch: int32(binary.BigEndian.Uint32(it.value[2:]))}, nil
+	return Marker{Commit: kind == commitType, CoordinatorEpoch: int32(binary.BigEndian.Uint32(raw.value[2:]))}, nil
 }

@@ -43,7 +43,7 @@ func (r Record) Clone() Record {
 // with the error and stops. It does not check the CRC.
 func (b Batch) Records(c *Codecs) iter.Seq2[Record, error] {
 	return func(yield func(Record, error) bool) {
-		err := b.forEach(c, true /* whole */, func(it rawRecord) bool { return yield(b.record(&it), nil) })
+		err := b.forEach(c, true /* whole */, func(raw rawRecord) bool { return yield(b.record(&raw), nil) })
 		if err != nil {
 			yield(Record{}, err)
 		}
@@ -76,14 +76,14 @@ func (b Batch) excerpts(c *Codecs, read excerptReader) iter.Seq2[Excerpt, error]
 		// Stored batches are read even if some clients could not decompress them.
 		s.open(c, b, false /* portableOnly */)
 		defer s.close()
-		var it rawRecord
+		var raw rawRecord
 		for i := range b.Count() {
-			tooLarge, err := read(&s, &it)
+			tooLarge, err := read(&s, &raw)
 			if err != nil {
 				yield(Excerpt{}, fmt.Errorf("%w: %v: record %d: %w", ErrUnreadable, b, i, err))
 				return
 			}
-			if !yield(Excerpt{b.record(&it), tooLarge}, nil) {
+			if !yield(Excerpt{b.record(&raw), tooLarge}, nil) {
 				return
 			}
 		}
@@ -100,8 +100,8 @@ func (b Batch) FindTimestamp(
 	if b.Codec() != Uncompressed {
 		defer c.admit(b).release()
 	}
-	err = b.forEach(c, false /* whole */, func(it rawRecord) bool {
-		if r := b.record(&it); r.Timestamp >= ts && r.Offset >= from && r.Offset < end {
+	err = b.forEach(c, false /* whole */, func(raw rawRecord) bool {
+		if r := b.record(&raw); r.Timestamp >= ts && r.Offset >= from && r.Offset < end {
 			found = Record{Offset: r.Offset, Timestamp: r.Timestamp}
 			ok = true
 		}
@@ -129,13 +129,14 @@ func (b Batch) CheckRecords(c *Codecs) (moldau.Timestamp, error) {
 func (b Batch) forEachOrdered(c *Codecs, fn func(Record)) error {
 	var orderErr error
 	previous := int32(-1)
-	err := b.forEach(c, false /* whole */, func(it rawRecord) bool {
-		if it.offsetDelta <= previous || it.offsetDelta > b.LastOffsetDelta() {
-			orderErr = fmt.Errorf("%w: %v: offset delta %d is out of order or range", ErrUnreadable, b, it.offsetDelta)
+	err := b.forEach(c, false /* whole */, func(raw rawRecord) bool {
+		if raw.offsetDelta <= previous || raw.offsetDelta > b.LastOffsetDelta() {
+			orderErr = fmt.Errorf("%w: %v: offset delta %d is out of order or range",
+				ErrUnreadable, b, raw.offsetDelta)
 			return false
 		}
-		previous = it.offsetDelta
-		fn(b.record(&it))
+		previous = raw.offsetDelta
+		fn(b.record(&raw))
 		return true
 	})
 	return cmp.Or(err, orderErr)
@@ -147,18 +148,18 @@ func (b Batch) forEach(c *Codecs, whole bool, fn func(rawRecord) bool) error {
 	var s stream
 	s.open(c, b, false /* portableOnly */)
 	defer s.close()
-	var it rawRecord
+	var raw rawRecord
 	for i := range b.Count() {
 		var err error
 		if whole {
-			err = s.read(&it)
+			err = s.read(&raw)
 		} else {
-			err = s.skim(&it)
+			err = s.skim(&raw)
 		}
 		if err != nil {
 			return fmt.Errorf("%w: %v: record %d: %w", ErrUnreadable, b, i, err)
 		}
-		if !fn(it) {
+		if !fn(raw) {
 			return nil
 		}
 	}

@@ -63,8 +63,11 @@ func (h recordHead) write(w *bufio.Writer, restBytes int) error {
 	if length > math.MaxInt32 {
 		return ErrTooLarge
 	}
-	p := append(appendVarint(w.AvailableBuffer(), length), h.attributes)
-	_, err := w.Write(appendVarint(appendVarint(p, h.timestampDelta), int64(h.offsetDelta)))
+	head := appendVarint(w.AvailableBuffer(), length)
+	head = append(head, h.attributes)
+	head = appendVarint(head, h.timestampDelta)
+	head = appendVarint(head, int64(h.offsetDelta))
+	_, err := w.Write(head)
 	return err
 }
 

@@ -113,7 +113,9 @@ func nullable(b []byte, at int) ([]byte, int) {
 }
 
 // varint decodes a 32-bit zigzag varint at b[at:] and returns it with the position after it, or -1
-// on error. As in Apache Kafka, it reads at most five bytes and discards bits above the 32nd.
+// on error. As in Apache Kafka, it reads at most five bytes and discards bits above the 32nd. Each
+// byte holds seven bits, and has 0x80 set if another follows. The lowest bit of the first byte is
+// the sign. Values of one and two bytes have a fast path.
 func varint(b []byte, at int) (int32, int) {
 	if uint(at) < uint(len(b)) {
 		c := b[at]

@@ -166,7 +166,8 @@ func (p *Policy) checkHeader(b Batch) *Rejection {
 			"the record batch of %d bytes is corrupt: its CRC %08x does not match its content",
 			len(b), b.CRC())
 	}
-	switch count := int64(b.LastOffsetDelta()) + 1; {
+	count := int64(b.LastOffsetDelta()) + 1
+	switch {
 	case !b.Codec().Known():
 		return reject(errcode.InvalidRecord, "the record batch has unknown compression %v", b.Codec())
 	case count <= 0:
@@ -287,11 +288,11 @@ func (p *Policy) bounds(now moldau.Timestamp) timestampBounds {
 	if p.LogAppendTime {
 		return timestampBounds{math.MinInt64, math.MaxInt64}
 	}
-	in := timestampBounds{first: now - moldau.Timestamp(p.TimestampBeforeMaxMs), last: math.MaxInt64}
-	if after := moldau.Timestamp(p.TimestampAfterMaxMs); after < in.last-now { // otherwise the sum would overflow
-		in.last = now + after
+	bounds := timestampBounds{first: now - moldau.Timestamp(p.TimestampBeforeMaxMs), last: math.MaxInt64}
+	if after := moldau.Timestamp(p.TimestampAfterMaxMs); after < bounds.last-now { // otherwise the sum would overflow
+		bounds.last = now + after
 	}
-	return in
+	return bounds
 }
 
 // contains reports whether at is a valid timestamp. NoTimestamp is always valid.
@@ -337,48 +338,48 @@ const maxRecordErrors = 1000
 func (v *recordValidator) checkAll(s *stream, count int32) error {
 	v.inOrder = true
 	v.max = moldau.NoTimestamp
-	var it rawRecord
+	var raw rawRecord
 	for i := range count {
 		v.count = i
 		var problem string
 		var err error
 		if v.inspector == nil {
-			err = s.skim(&it) // decodes only the deltas and the key
+			err = s.skim(&raw) // decodes only the deltas and the key
 		} else {
-			problem, err = v.inspectNext(s, &it)
+			problem, err = v.inspectNext(s, &raw)
 		}
 		if err != nil {
 			return err
 		}
-		at := v.base + moldau.Timestamp(it.timestampDelta)
-		v.max = max(v.max, at)
-		v.inOrder = v.inOrder && it.offsetDelta == i
+		timestamp := v.base + moldau.Timestamp(raw.timestampDelta)
+		v.max = max(v.max, timestamp)
+		v.inOrder = v.inOrder && raw.offsetDelta == i
 		switch {
 		case problem != "":
 			v.addFailure(i, problem)
-		case v.requireKey && it.key == nil:
+		case v.requireKey && raw.key == nil:
 			v.addFailure(i, "the topic is compacted: a record needs a key")
-		case !v.bounds.contains(at):
-			v.addTimestampFailure(i, at)
+		case !v.bounds.contains(timestamp):
+			v.addTimestampFailure(i, timestamp)
 		}
 	}
 	return s.end()
 }
 
-// inspectNext reads the next record into it, and returns why the inspector rejects it, or "".
-func (v *recordValidator) inspectNext(s *stream, it *rawRecord) (problem string, err error) {
+// inspectNext reads the next record into raw, and returns why the inspector rejects it, or "".
+func (v *recordValidator) inspectNext(s *stream, raw *rawRecord) (problem string, err error) {
 	limits := Limits{RecordBytes: s.recordBytesMax, Headers: inspectedHeadersMax + 1}
 	if s.source != nil { // the batch is compressed
 		limits.RecordBytes = min(limits.RecordBytes, inspectedBytesMax)
 	}
-	tooLarge, err := s.readLimited(it, limits)
+	tooLarge, err := s.readLimited(raw, limits)
 	switch {
 	case err != nil:
 		return "", err
-	case tooLarge || len(it.headers) > inspectedHeadersMax:
+	case tooLarge || len(raw.headers) > inspectedHeadersMax:
 		return "the record is too large for the topic's validation, or has too many headers", nil
 	}
-	return v.inspector.Inspect(it.key, it.value, it.headers), nil
+	return v.inspector.Inspect(raw.key, raw.value, raw.headers), nil
 }
 
 // addFailure records that record i violates the policy.

@@ -97,7 +97,8 @@ func measureZstdBlocks(src []byte) (content, size int64) {
 		header := int64(src[size-3]) | int64(src[size-2])<<8 | int64(src[size-1])<<16
 		last = header&1 != 0
 		length := header >> 3
-		switch header >> 1 & 3 {
+		blockType := (header >> 1) & 3
+		switch blockType {
 		case 0: // raw
 			content += length
 			size += length
