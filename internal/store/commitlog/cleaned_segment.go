@@ -23,12 +23,12 @@ type cleanedSegment struct {
 	written     int64      // bytes written to the file
 	synced      int64      // the value of written at the last sync
 	buf         []byte
-	bufferBytes int    // buf is written once it reaches this size
-	yield       func() // lets other work use the CPU
-	aborted     []AbortedTxn
+	bufferBytes int          // buf is written once it reaches this size
+	yield       func()       // lets other work use the CPU
+	aborted     []AbortedTxn // the transaction index of the output
 
 	pinned   bool // the files are held open until they have their final names
-	swapStep int  // completed steps of swapFiles
+	swapStep int  // completed steps of swapFiles, from which a retry continues
 }
 
 // cleanedSyncBytes is the number of bytes between syncs of a cleaned segment. One large sync would
@@ -247,7 +247,7 @@ func (c *cleanedSegment) unpin() {
 // discard deletes a segment that was never committed. The next Open removes any files that remain.
 func (c *cleanedSegment) discard() {
 	c.unpin()
-	c.seg.drop()
+	c.seg.drop() // closes its files
 	if !c.created {
 		return
 	}
@@ -260,12 +260,12 @@ func (c *cleanedSegment) discard() {
 // the file renames. It returns false if an input segment has left the view.
 func (l *Log) replaceSegments(c *cleanedSegment) bool {
 	v := l.view.Load()
-	i := slices.Index(v.segs, c.old[0])
-	n := i + len(c.old)
-	if i < 0 || n > len(v.segs) || !slices.Equal(v.segs[i:n], c.old) {
+	first := slices.Index(v.segs, c.old[0])
+	end := first + len(c.old)
+	if first < 0 || end > len(v.segs) || !slices.Equal(v.segs[first:end], c.old) {
 		return false
 	}
-	segs := slices.Concat(v.segs[:i:i], []*segment{c.seg}, v.segs[n:])
+	segs := slices.Concat(v.segs[:first:first], []*segment{c.seg}, v.segs[end:])
 	l.view.Store(&view{start: v.start, segs: segs, tail: v.tail})
 	l.deletionQueue().markObsolete(obsoleteSegment{replacedBy: c})
 	l.txnSizesStale.Store(true) // the next flush saves the sizes of the transaction indexes
@@ -275,8 +275,9 @@ func (l *Log) replaceSegments(c *cleanedSegment) bool {
 // swapFiles durably gives the files of c their final names and deletes the segments it replaces:
 //
 //  1. Rename .log.cleaned to .log.swap. From here on, recovery uses the new segment.
-//  2. Rename the old files to *.deleted, and the new indexes to their final names.
-//  3. Rename .log.swap to .log.
+//  2. Rename the old files to *.deleted.
+//  3. Give the new indexes their final names.
+//  4. Rename .log.swap to .log.
 //
 // After a crash, recovery finds the old segments, the .log.swap file or the new segment. swapFiles
 // may be retried after an error. The caller must hold Log.flushMu. wrapNoFiles marks a lack of file
@@ -314,8 +315,9 @@ func (c *cleanedSegment) swapFiles() error {
 		}
 		c.swapStep++
 	}
+	exts := [...]string{logExt, indexExt, timeExt} // in the order of c.files
 	for i, f := range c.files() {
-		f.SetName(path + [...]string{logExt, indexExt, timeExt}[i])
+		f.SetName(path + exts[i])
 	}
 	c.unpin()
 	for _, s := range c.old {

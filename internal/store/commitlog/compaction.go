@@ -79,7 +79,7 @@ const (
 //   - Only sealed segments whose records and transaction markers are durable are cleaned. Otherwise
 //     a power loss could remove a record after it had superseded another.
 //   - A tombstone, or a marker whose transaction has no data left, is kept until its delete
-//     horizon, which the first pass over it sets (L-62, L-63).
+//     horizon: delete.retention.ms after the first pass over it (L-62, L-63).
 //   - The last batch of each live producer, of each output segment and of the pass is kept, as an
 //     empty batch if necessary (L-64). So is the batch at which the leader epoch changes.
 //
@@ -111,8 +111,8 @@ type Compaction struct {
 	opt         CompactionOptions
 	cfg         Config
 	cleanable   CleanableRange
-	truncations int64 // the pass fails once Log.truncations differs
-	lastBatches map[ident.ProducerID]lastBatch
+	truncations int64                          // the pass fails once Log.truncations differs
+	lastBatches map[ident.ProducerID]lastBatch // of the live producers
 	// prevFirstDirty is the first dirty offset when the pass began. Only markers below it may be
 	// dropped. Recovery assumes that transactions that began below the first dirty offset have
 	// ended, because it may load a snapshot that predates a dropped marker.
@@ -136,12 +136,12 @@ type Compaction struct {
 
 	// The second phase copies segs in groups, each of which becomes one segment. group and remaining
 	// are adjacent parts of segs.
-	group               []*segment // the segments being copied
-	remaining           []*segment // the segments after group
-	out                 *cleanedSegment
-	unread              int64         // bytes of the group from the current batch on
-	removedDeletionsEnd moldau.Offset // follows the last tombstone or marker that the group has lost
-	skippedDirty        bool          // a group in the dirty range was skipped
+	group               []*segment      // the segments being copied
+	remaining           []*segment      // the segments after group
+	out                 *cleanedSegment // the segment that replaces group
+	unread              int64           // bytes of the group from the current batch on
+	removedDeletionsEnd moldau.Offset   // offset after the last tombstone or marker removed from group
+	skippedDirty        bool            // a group in the dirty range was skipped
 	// keepTombstones is set once the pass has left records in place without looking at them. Any
 	// later tombstone may delete one of them, and removing it would resurrect the key.
 	keepTombstones bool
@@ -203,8 +203,8 @@ func (l *Log) BeginCompaction(o CompactionOptions) (*Compaction, error) {
 	}
 	for id, p := range l.producers.byID {
 		last := lastBatch{noOffset, p.epoch}
-		if p.n > 0 { // it has data batches in its current epoch
-			last.data = p.window[p.n-1].last // the window holds its latest batches
+		if p.windowLen > 0 { // it has data batches in its current epoch
+			last.data = p.window[p.windowLen-1].last // the window holds its latest batches
 		}
 		c.lastBatches[id] = last
 	}
@@ -399,15 +399,15 @@ func (c *Compaction) addKeys(b record.Batch) (full bool, err error) {
 	if isAborted {
 		return false, nil
 	}
-	err = c.recordFilter.Each(b, func(it record.KeyInfo) bool {
+	err = c.recordFilter.Each(b, func(rec record.KeyInfo) bool {
 		c.stats.KeysRead++
 		c.countRecord()
-		if it.Key == nil || it.Offset < c.cleanable.From {
+		if rec.Key == nil || rec.Offset < c.cleanable.From {
 			return true
 		}
-		full = !c.keys.put(it.Key, it.Offset)
+		full = !c.keys.put(rec.Key, rec.Offset)
 		if full {
-			c.end = it.Offset
+			c.end = rec.Offset
 		}
 		return !full
 	})
@@ -436,7 +436,7 @@ func (c *Compaction) yieldIfLarge(b record.Batch) {
 func (c *Compaction) beginCopy() error {
 	c.close()
 	c.stats.End = c.end
-	c.stats.MapFill = float64(c.keys.n) / float64(c.keys.limit)
+	c.stats.MapFill = float64(c.keys.entries) / float64(c.keys.limit)
 	for n := len(c.segs); n > 0 && c.segs[n-1].base >= c.end; n-- { // not covered by the offset map
 		c.segs = c.segs[:n-1]
 	}
@@ -477,9 +477,9 @@ func (c *Compaction) beginGroup() error {
 // segment.index.bytes and the range of relative offsets.
 func (c *Compaction) groupLen() (int, error) {
 	first := c.remaining[0]
-	var size, offsets, times int64
+	var size, offsetIndexBytes, timeIndexBytes int64
 	for n, s := range c.remaining {
-		o, t, err := s.indexSizes()
+		offsetBytes, timeBytes, err := s.indexSizes()
 		if errors.Is(err, errDropped) { // copyBatches will skip the group
 			return max(n, 1), nil
 		}
@@ -487,9 +487,9 @@ func (c *Compaction) groupLen() (int, error) {
 			return 0, wrapSegmentError(s, 0, err)
 		}
 		size += s.size
-		offsets += o + offsetEntryLen
-		times += t + timeEntryLen
-		filesFit := size <= c.cfg.SegmentBytes && max(offsets, times) <= c.cfg.IndexBytesMax
+		offsetIndexBytes += offsetBytes + offsetEntryLen
+		timeIndexBytes += timeBytes + timeEntryLen
+		filesFit := size <= c.cfg.SegmentBytes && max(offsetIndexBytes, timeIndexBytes) <= c.cfg.IndexBytesMax
 		offsetsFit := s.next-1-first.base <= MaxRelativeOffset
 		if n > 0 && (!filesFit || !offsetsFit) {
 			return n, nil
@@ -580,8 +580,8 @@ func (c *Compaction) filterBatch(b record.Batch) (record.Batch, error) {
 			return b, nil
 		}
 		return nil, nil
-	case !discard && b.IsControl() && (!emptyTxnMarker || b.HasDeleteHorizon()): // it needs no new horizon
-		return b, nil
+	case !discard && b.IsControl() && (!emptyTxnMarker || b.HasDeleteHorizon()):
+		return b, nil // the marker stays, and needs no new delete horizon
 	}
 	var filtered record.FilterResult
 	if !discard {
@@ -608,16 +608,16 @@ func (c *Compaction) filterBatch(b record.Batch) (record.Batch, error) {
 // filter removes the superseded records of b. The result can be larger than b, because of a delete
 // horizon or a weaker compressor, and positions in a segment have 32 bits. If it does not fit, the
 // horizon is left out; if it still does not fit, the pass fails instead of keeping the records.
-func (c *Compaction) filter(b record.Batch, marker bool) (record.FilterResult, error) {
+func (c *Compaction) filter(b record.Batch, emptyTxnMarker bool) (record.FilterResult, error) {
 	unread := c.unread - int64(len(b))
 	o := record.FilterOptions{
 		Horizon:  c.deleteHorizon(),
-		Marker:   marker,
+		Marker:   emptyTxnMarker,
 		MaxBytes: int(math.MaxInt32 - c.out.size - unread),
 	}
-	keep := func(it record.KeyInfo) bool {
+	keep := func(rec record.KeyInfo) bool {
 		c.countRecord()
-		return b.IsControl() || c.shouldRetainRecord(b, it)
+		return b.IsControl() || c.shouldRetainRecord(b, rec)
 	}
 	filtered, err := c.recordFilter.Filter(b, o, keep)
 	if errors.Is(err, record.ErrTooLarge) {
@@ -647,16 +647,16 @@ func (c *Compaction) classifyBatch(b record.Batch) (discard, emptyTxnMarker bool
 }
 
 // shouldRetainRecord reports whether a data record survives compaction (L-61, L-62).
-func (c *Compaction) shouldRetainRecord(b record.Batch, it record.KeyInfo) bool {
+func (c *Compaction) shouldRetainRecord(b record.Batch, rec record.KeyInfo) bool {
 	switch {
-	case it.Offset >= c.end:
+	case rec.Offset >= c.end:
 		return true
-	case it.Key == nil:
+	case rec.Key == nil:
 		return false // records without a key are dropped (L-65)
-	case it.Offset < c.keys.latestOffset(it.Key):
+	case rec.Offset < c.keys.latestOffset(rec.Key):
 		return false
-	case it.Tombstone && b.HasDeleteHorizon() && c.horizonPassed(b) && !c.keepTombstones:
-		c.removedDeletionsEnd = it.Offset + 1
+	case rec.Tombstone && b.HasDeleteHorizon() && c.horizonPassed(b) && !c.keepTombstones:
+		c.removedDeletionsEnd = rec.Offset + 1
 		return false
 	}
 	return true

@@ -71,7 +71,7 @@ const corruptionMarkerName = "moldau.damaged"
 // marks the log corrupt and deletes nothing.
 func (r *recoverer) handleInvalidBatch(i int) error {
 	s := r.segs[i]
-	at := min(r.scanner.pos, r.segs[i].size)
+	at := min(r.scanner.pos, s.size) // the byte at which the invalid data begins
 	following, err := r.findFollowingBatches(i, at)
 	if err != nil {
 		return fmt.Errorf("search for batches after invalid data in segment %d: %w", s.base, err)
@@ -154,34 +154,34 @@ type followingBatches struct {
 }
 
 // findFollowingBatches searches for valid batches from byte at of segment i to the end of the log.
-func (r *recoverer) findFollowingBatches(i int, at int64) (b followingBatches, err error) {
+func (r *recoverer) findFollowingBatches(i int, at int64) (following followingBatches, err error) {
 	lost := r.segs[i].next
-	fn := func(batch record.Batch) bool {
-		b.found = true
-		b.later = b.later || batch.BaseOffset() > lost
+	visit := func(batch record.Batch) bool {
+		following.found = true
+		following.later = following.later || batch.BaseOffset() > lost
 		// durableAt tells how far the log had been synced when the batch was written.
-		b.durable = r.durableAt != nil && r.durableAt(batch) > lost
+		following.durable = r.durableAt != nil && r.durableAt(batch) > lost
 		// Go on while a further batch could change the result.
-		return !b.later || (r.durableAt != nil && !b.durable)
+		return !following.later || (r.durableAt != nil && !following.durable)
 	}
 	for j, s := range r.segs[i:] {
 		if j == 0 {
-			err = forEachBatchAfter(&r.scanner, s.file, at, s.size, batchValidator{base: s.base, next: s.next}, fn)
+			err = forEachBatchAfter(&r.scanner, s.file, at, s.size, batchValidator{base: s.base, next: s.next}, visit)
 		} else {
 			err = forEachValidBatch(&r.scanner, s.file, 0, s.size, batchValidator{
 				base:  s.base,
 				next:  s.base,
 				epoch: ident.NoEpoch,
-			}, fn)
+			}, visit)
 		}
 		if err != nil {
-			return b, err
+			return following, err
 		}
-		if (b.later && r.durableAt == nil) || b.durable {
-			return b, nil
+		if (following.later && r.durableAt == nil) || following.durable {
+			return following, nil
 		}
 	}
-	return b, nil
+	return following, nil
 }
 
 // forEachBatchAfter calls fn with each valid batch of f from byte at to size, until fn returns
@@ -253,11 +253,13 @@ func forEachValidBatch(
 // bytes that merely resemble a header. The batch is valid until the scanner is used again.
 func findBatch(sc *scanner, file io.ReaderAt, from, end int64, validator batchValidator) (record.Batch, int64, error) {
 	const magicAt, magic = 16, 2 // the position and the value of the magic byte in a batch header
-	for sc.reset(file, from, end); sc.end-sc.pos >= record.HeaderLen; sc.pos++ {
+	sc.reset(file, from, end)
+	for ; sc.end-sc.pos >= record.HeaderLen; sc.pos++ {
 		if _, err := sc.peek(record.HeaderLen); err != nil {
 			return nil, 0, err
 		}
 		ahead := sc.buf[sc.pos-sc.at:] // the buffered bytes from the scanner's position on
+		// Skip to the next position at which a header would have the right magic byte.
 		i := bytes.IndexByte(ahead[magicAt:], magic)
 		if i < 0 {
 			sc.pos += int64(len(ahead) - magicAt - 1)

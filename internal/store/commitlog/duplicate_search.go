@@ -22,10 +22,10 @@ const (
 // them, below which FindDuplicate may find the original of b.
 func (l *Log) PrecedesWindow(b record.Batch) (windowStart moldau.Offset, ok bool) {
 	p := l.producers.byID[b.ProducerID()]
-	if p == nil || p.n == 0 || p.epoch != b.ProducerEpoch() {
+	if p == nil || p.windowLen == 0 || p.epoch != b.ProducerEpoch() {
 		return 0, false
 	}
-	oldest := p.window[0] // the window holds the producer's last p.n batches
+	oldest := p.window[0] // the window holds the producer's last p.windowLen batches
 	return oldest.last - moldau.Offset(oldest.delta), sequenceBefore(b.LastSequence(), oldest.lastSequence)
 }
 

@@ -33,8 +33,9 @@ type Export struct {
 // if the log was not truncated during the call.
 func (l *Log) Export(from moldau.Offset) (*Export, error) {
 	for {
-		epochs, v := *l.epochs.Load(), l.view.Load() // in this order, because deletions trim the epochs last
-		i := v.find(from)                            // v is an immutable list of the segments; the last one is active
+		epochs := *l.epochs.Load() // before the view, because a deletion trims the epochs last
+		v := l.view.Load()         // an immutable list of the segments; the last one is active
+		i := v.find(from)
 		if from < v.start || i == len(v.segs)-1 {
 			return nil, fmt.Errorf("export log %v from offset %d: %w", l.partition, from, ErrOutOfRange)
 		}
@@ -109,12 +110,13 @@ func (l *Log) producersAt(v *view, at moldau.Offset) (t producerTable, err error
 			return t, err
 		}
 	}
-	// Compaction never passes an open transaction, but may have removed the markers of those it
-	// passed.
+	// A transaction that began in the compacted range has ended, even if compaction has removed its
+	// marker.
 	if dirty := l.FirstDirty(); at < dirty {
 		t.endTxnsBelow(dirty)
 	}
-	t.end, t.unreplicated = at, nil // no ended transaction holds back the last stable offset
+	t.end = at
+	t.unreplicated = nil // no ended transaction holds back the last stable offset
 	return t, nil
 }
 

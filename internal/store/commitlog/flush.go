@@ -55,6 +55,7 @@ func FlushTogether(volume env.Volume, logs []*Log) []error {
 			continue
 		}
 		f := l.beginFlush()
+		// Changed leader epochs go to a temporary file, which is renamed after the sync.
 		f.stagedEpochs = l.unsavedEpochs()
 		if f.stagedEpochs != nil {
 			if err := f.stagedEpochs.stage(l.fsys, l.dir); err != nil {
@@ -83,7 +84,8 @@ func FlushTogether(volume env.Volume, logs []*Log) []error {
 		syncErr = volume.Sync()
 	}
 	for i, l := range logs {
-		switch f := flushes[i]; {
+		f := flushes[i]
+		switch {
 		case f.view == nil: // skipped above
 		case syncErr != nil:
 			errs[i] = l.handleFlushError(syncErr)
@@ -182,9 +184,13 @@ func (l *Log) endFlush(f pendingFlush) {
 // they are still only in memory.
 func (f pendingFlush) markIndexesSynced() {
 	for _, s := range f.view.segs[:len(f.view.segs)-1] {
-		if !s.indexesSynced() && s.offsets.mem.Load() == nil && s.times.mem.Load() == nil {
+		if s.indexesSynced() {
+			continue
+		}
+		areInFiles := s.offsets.mem.Load() == nil && s.times.mem.Load() == nil
+		if areInFiles {
 			s.indexSynced.Store(true)
-			s.abortedDirty.Store(false)
+			s.abortedDirty.Store(false) // the transaction index is durable too
 		}
 	}
 }
@@ -197,14 +203,15 @@ func (l *Log) UnsyncedBytes() int64 { return max(l.bytesAppended.Load()-l.bytesS
 // segment that retention has just deleted still have their names, because DeleteObsoleteFiles waits
 // for flushMu.
 func (l *Log) syncSegment(s *segment, sealed bool) error {
-	switch err := s.acquire(); {
+	err := s.acquire()
+	switch {
 	case err == errDropped: // the segment has been deleted or replaced
 		return nil
 	case err != nil:
 		return wrapNoFiles(err)
 	}
 	defer s.release()
-	err := s.file.Sync()
+	err = s.file.Sync()
 	if err == nil && sealed {
 		err = s.syncIndexes()
 	}
@@ -319,7 +326,7 @@ func (l *Log) dropSegments() {
 func (l *Log) saveForClose() error {
 	v := l.view.Load()
 	end := v.tail.end()
-	if s := v.active(); !s.indexSaved && end.pos > 0 {
+	if s := v.active(); !s.indexSaved && end.pos > 0 { // pos is the size of s, and next the log end offset
 		if err := s.seal(end.next, end.pos); err != nil {
 			return err
 		}

@@ -23,8 +23,8 @@ func (l *Log) CopyFrom(old *Log, bytesMax int) (n int, err error) {
 	at := max(l.End(), old.Start())
 	b, err := old.readCopy(at, bytesMax)
 	// Check after the read: the batches may have been appended in place of truncated ones.
-	// lowestTruncation is nil unless old was truncated since the last call, and -1 if it was
-	// emptied.
+	// lowestTruncation is the lowest offset to which old was truncated since the last call, -1 if
+	// it was emptied, and otherwise nil.
 	if to := old.lowestTruncation.Swap(nil); to != nil {
 		if *to < l.Start() {
 			err = l.restartLike(old, old.Start())
@@ -167,10 +167,11 @@ func (l *Log) persistCopiedProducers(end moldau.Offset) error {
 		return err
 	}
 	for id, p := range l.producers.byID {
-		// The window holds the producer's last p.n batches.
-		if p.n > 0 && p.window[p.n-1].last >= base {
+		// The window holds the producer's last p.windowLen batches.
+		if p.windowLen > 0 && p.window[p.windowLen-1].last >= base {
 			continue // replaying its batches restores it
 		}
+		// Only a transaction that was open at base belongs in that snapshot.
 		atBase := *p
 		if before := t.byID[id]; before != nil {
 			atBase.txnStart = before.txnStart

@@ -192,7 +192,9 @@ func searchFile[E entry[E]](
 	width := e.size()
 	lo, hi := 0, int((f.size+indexPage-1)/indexPage) // pages that may hold the entry
 	mid := min(max(int(guess*float64(hi)), 0), hi-1)
-	for step := 0; lo < hi; step = step*4 + 1 { // a wrong guess is usually close, so probe nearby first
+	// A wrong guess is usually close, so the number of pages skipped grows as 0, 1, 5, 21 and so
+	// on.
+	for step := 0; lo < hi; step = step*4 + 1 {
 		page, err := readUpTo(f, scratch[:indexPage], int64(mid)*indexPage)
 		if err != nil {
 			return e, false, fmt.Errorf("read index %s: %w", f.Name(), err)
@@ -206,7 +208,7 @@ func searchFile[E entry[E]](
 				j = m
 			}
 		}
-		if i == 0 {
+		if i == 0 { // the entry is in an earlier page
 			hi = mid
 			mid = max(hi-1-step, lo)
 			continue
@@ -215,7 +217,7 @@ func searchFile[E entry[E]](
 		if i < n {
 			return e, ok, nil
 		}
-		lo = mid + 1
+		lo = mid + 1 // a later page may have a later match
 		mid = min(lo+step, hi-1)
 	}
 	return e, ok, nil

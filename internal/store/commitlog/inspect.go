@@ -51,8 +51,9 @@ func (in *Inspector) Segment(
 		if errors.Is(err, io.EOF) {
 			return validator.next, validator.epoch, nil
 		}
-		if reason := (invalidBatchError{}); errors.As(err, &reason) {
-			at, err := in.skipCorruptRange(f, size, &validator, reason.reason, onCorrupt)
+		var invalid invalidBatchError
+		if errors.As(err, &invalid) {
+			at, err := in.skipCorruptRange(f, size, &validator, invalid.reason, onCorrupt)
 			if err != nil {
 				return validator.next, validator.epoch, err
 			}
@@ -92,16 +93,16 @@ func (in *Inspector) checkWithLookahead(validator batchValidator) (record.Batch,
 	at := sc.pos
 	size := b.Size()
 	sc.skip(size)
-	h, err := sc.header()
+	nextHeader, err := sc.header()
 	sc.pos = at
-	if err == nil && validator.checkOrder(h) == nil {
+	if err == nil && validator.checkOrder(nextHeader) == nil {
 		switch {
-		case h.BaseOffset() < base:
+		case nextHeader.BaseOffset() < base:
 			return nil, invalidBatchError{fmt.Sprintf("offset %d is above offset %d of the next batch",
-				base, h.BaseOffset())}
-		case validator.epoch >= 0 && h.LeaderEpoch() >= 0 && h.LeaderEpoch() < epoch:
+				base, nextHeader.BaseOffset())}
+		case validator.epoch >= 0 && nextHeader.LeaderEpoch() >= 0 && nextHeader.LeaderEpoch() < epoch:
 			return nil, invalidBatchError{fmt.Sprintf("leader epoch %d is above epoch %d of the next batch",
-				epoch, h.LeaderEpoch())}
+				epoch, nextHeader.LeaderEpoch())}
 		}
 	}
 	return validator.check(sc, 0 /* crcFrom */)

@@ -44,7 +44,8 @@ func (t epochTable) latest() ident.LeaderEpoch {
 // which appended nothing, and now replicates further records of the epoch before its own.
 func (t epochTable) assign(epoch ident.LeaderEpoch, start moldau.Offset) epochTable {
 	n := len(t)
-	if epoch < 0 || (n > 0 && t[n-1].epoch == epoch && t[n-1].start <= start) {
+	continuesLatest := n > 0 && t[n-1].epoch == epoch && t[n-1].start <= start
+	if epoch < 0 || continuesLatest {
 		return t
 	}
 	t = t.truncateTo(start)
@@ -130,11 +131,11 @@ func (t epochTable) appendRow(dst []byte, i int) []byte {
 
 // parseEpochStart parses a checkpoint row and checks that it follows the entries of t.
 func (t epochTable) parseEpochStart(f []string) (epochStart, error) {
-	epoch, err := strconv.ParseUint(f[0], 10, 31)
+	epoch, err := strconv.ParseUint(f[0], 10, 31) // fits an int32
 	if err != nil {
 		return epochStart{}, fmt.Errorf("%q is not a leader epoch", f[0])
 	}
-	start, err := strconv.ParseUint(f[1], 10, 63)
+	start, err := strconv.ParseUint(f[1], 10, 63) // fits an int64
 	if err != nil {
 		return epochStart{}, fmt.Errorf("%q is not an offset", f[1])
 	}
@@ -177,7 +178,9 @@ func (l *Log) AssignEpoch(e ident.LeaderEpoch) error {
 
 // setEpochs publishes t, unless it is the same slice as the current table.
 func (l *Log) setEpochs(t epochTable) {
-	if old := *l.epochs.Load(); len(old) != len(t) || (len(t) > 0 && &old[0] != &t[0]) {
+	old := *l.epochs.Load()
+	isSameSlice := len(old) == len(t) && (len(t) == 0 || &old[0] == &t[0])
+	if !isSameSlice {
 		l.epochs.Store(&t)
 	}
 }

@@ -223,7 +223,8 @@ func (l *Log) checkAppend(b record.Batch, end boundary) error {
 	}
 	epochs := *l.epochs.Load()
 	// The latest epoch may have no records, so the epoch of the last record decides.
-	if epoch := b.LeaderEpoch(); epoch >= 0 && epoch < epochs.latest() && epoch < epochs.at(end.next-1) {
+	epoch := b.LeaderEpoch() // negative if the batch has none
+	if epoch >= 0 && epoch < epochs.latest() && epoch < epochs.at(end.next-1) {
 		return fmt.Errorf("append %v to log %v: %w: its last epoch is %d",
 			b, l.partition, ErrOutOfOrder, epochs.at(end.next-1))
 	}
@@ -241,7 +242,8 @@ func (l *Log) publishBatch(b record.Batch, pos int64, now time.Time) {
 	s := v.active()
 	s.modifiedMs = now.UnixMilli()
 	s.indexBatch(b, pos, l.cfg.Load().IndexIntervalBytes)
-	if epochs, epoch := *l.epochs.Load(), b.LeaderEpoch(); epoch >= 0 && epoch != epochs.latest() {
+	epochs := *l.epochs.Load()
+	if epoch := b.LeaderEpoch(); epoch >= 0 && epoch != epochs.latest() {
 		l.setEpochs(epochs.assign(epoch, b.BaseOffset()))
 	}
 	if b.HasProducer() {
@@ -321,6 +323,8 @@ func (l *Log) shouldRoll(v *view, end boundary, b record.Batch, now time.Time) b
 		return false
 	}
 	cfg := l.cfg.Load()
+	// As in Kafka, record timestamps measure the age if there are any, and otherwise the clock
+	// does.
 	ageMs := now.UnixMilli() - s.createdMs
 	if s.firstTimestamp >= 0 && b.MaxTimestamp() >= 0 {
 		ageMs = int64(b.MaxTimestamp() - s.firstTimestamp)
@@ -338,19 +342,20 @@ func (l *Log) roll(base moldau.Offset, now time.Time) error {
 	end := v.tail.end()
 	old := v.active()
 	segs := v.segs
-	if len(segs) == 1 && end.pos > 0 && l.RecoveryPoint() <= old.base {
+	hasBatches := end.pos > 0
+	if len(segs) == 1 && hasBatches && l.RecoveryPoint() <= old.base {
 		// No flush has synced the name of the first segment. If a power loss kept only the new one,
 		// recovery could not tell the missing records from deleted ones.
 		if err := l.fsys.SyncDir(l.dir); err != nil {
 			return wrapNoFiles(err)
 		}
 	}
-	if old.base == 0 && end.pos > 0 { // a marker file lets recovery notice the loss of this first segment
+	if old.base == 0 && hasBatches { // a marker file lets recovery notice the loss of this first segment
 		if err := l.markUntrimmed(); err != nil {
 			return WrapTransient(err)
 		}
 	}
-	if end.pos == 0 {
+	if !hasBatches {
 		segs = segs[:len(segs)-1]
 	} else if err := old.saveIndexes(); err != nil {
 		return WrapTransient(err)
@@ -372,7 +377,7 @@ func (l *Log) roll(base moldau.Offset, now time.Time) error {
 			return l.removeSnapshot(base)
 		})
 	}
-	if end.pos > 0 {
+	if hasBatches {
 		old.markSealed(end.next, end.pos)
 	}
 	l.dirDirty.Store(true)
@@ -382,7 +387,7 @@ func (l *Log) roll(base moldau.Offset, now time.Time) error {
 		tail:  newTail(tailLen, boundary{next: base, pos: 0}),
 	})
 	l.txnSizesStale.Store(true)
-	if end.pos == 0 {
+	if !hasBatches {
 		l.deletionQueue().markObsolete(obsoleteSegment{seg: old})
 	}
 	return nil

@@ -10,8 +10,8 @@ import (
 )
 
 // offsetMap maps each key in a range of the log to its latest offset (L-61). It stores a keyed
-// 128-bit hash instead of the key, so every entry takes 24 bytes. docs/adr/0013-compaction.md
-// explains why collisions are not a concern.
+// 128-bit hash instead of the key, so every entry takes 24 bytes. Accidental collisions are too
+// unlikely to matter, and the secret prevents deliberate ones (docs/adr/0013-compaction.md).
 //
 // The table uses linear probing and is kept sorted by hash: an entry's home slot is proportional to
 // its hash. A lookup of a missing key stops at the first larger hash, so it stays fast at a load
@@ -21,7 +21,7 @@ type offsetMap struct {
 	free      func()      // frees slots
 	homeSlots uint64      // the slots after these take overflow
 	limit     int         // maximum number of entries
-	n         int
+	entries   int
 	buf       []byte // hash input: the secret followed by the key
 }
 
@@ -44,14 +44,15 @@ const overflowSlots = 512
 // larger than keysMax keys need. The caller must call free.
 func newOffsetMap(memory int64, load float64, keysMax int64, secret [keySecretLen]byte) *offsetMap {
 	homeSlots := max(memory/slotLen-overflowSlots, 1)
-	load = min(max(load, 0.01), 1)
+	const loadMin = 0.01
+	load = min(max(load, loadMin), 1)
 	if float64(homeSlots)*load > float64(keysMax) {
 		homeSlots = int64(float64(keysMax)/load) + 1
 	}
 	m := &offsetMap{
 		homeSlots: uint64(homeSlots),
 		limit:     max(int(float64(homeSlots)*load), 1),
-		buf:       make([]byte, keySecretLen, 256),
+		buf:       make([]byte, keySecretLen, 256), // grows for longer keys
 	}
 	m.slots, m.free = env.OffHeap[slotEntry](int(homeSlots + overflowSlots))
 	copy(m.buf, secret[:])
@@ -88,7 +89,7 @@ func (m *offsetMap) put(key []byte, offset moldau.Offset) bool {
 		m.slots[at].offset = int64(offset) + 1
 		return true
 	}
-	if m.n >= m.limit {
+	if m.entries >= m.limit {
 		return false
 	}
 	end := at
@@ -100,7 +101,7 @@ func (m *offsetMap) put(key []byte, offset moldau.Offset) bool {
 	}
 	copy(m.slots[at+1:end+1], m.slots[at:end])
 	m.slots[at] = slotEntry{hi, lo, int64(offset) + 1}
-	m.n++
+	m.entries++
 	return true
 }
 

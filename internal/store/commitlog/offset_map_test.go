@@ -22,8 +22,8 @@ func TestOffsetMap(t *testing.T) {
 			_, known := want[k]
 			if ok := m.put(key(k), o); ok {
 				want[k] = o
-			} else if rejected = true; known || m.n < m.limit {
-				t.Fatalf("%d slots: key %d was rejected with %d of %d entries", slots, k, m.n, m.limit)
+			} else if rejected = true; known || m.entries < m.limit {
+				t.Fatalf("%d slots: key %d was rejected with %d of %d entries", slots, k, m.entries, m.limit)
 			}
 		}
 		if !rejected {

@@ -77,7 +77,7 @@ func Open(o Options) (*Log, error) {
 
 func newLog(o Options) *Log {
 	if o.Files == nil {
-		o.Files = filecache.New(0)
+		o.Files = filecache.New(0 /* no limit */)
 	}
 	if o.Pools == nil {
 		o.Pools = new(Pools)
@@ -144,7 +144,7 @@ func (l *Log) open(o Options) error {
 		return err
 	}
 	l.sharePath()
-	l.txnSizesStale.Store(!o.Clean)
+	l.txnSizesStale.Store(!o.Clean) // if set, the next flush saves the sizes again
 	if report := r.report; report.Scanned > 0 || report.Reason != "" || len(report.Notes) > 0 {
 		l.recovery = &report // a copy, so that the recoverer and its buffers can be freed
 	}
@@ -314,7 +314,8 @@ func parseName(name string) (base moldau.Offset, ext string, ok bool) {
 		return 0, "", false
 	}
 	n, err := strconv.ParseInt(digits, 10, 64)
-	if err != nil || n < 0 || len(digits) != 20 { // offsets are padded with zeros
+	const offsetDigits = 20 // offsets are padded with zeros
+	if err != nil || n < 0 || len(digits) != offsetDigits {
 		return 0, "", false
 	}
 	return moldau.Offset(n), ext, true
@@ -342,7 +343,9 @@ func (l *Log) finishSwaps(f dirListing) error {
 			return err
 		}
 		for _, old := range slices.Sorted(maps.Keys(f.names)) {
-			if o, _, ok := parseName(old); ok && o >= base && o < end && !strings.HasSuffix(old, snapshotExt) {
+			oldBase, _, ok := parseName(old)
+			isReplaced := ok && oldBase >= base && oldBase < end
+			if isReplaced && !strings.HasSuffix(old, snapshotExt) {
 				if err := l.removeFile(f, old); err != nil {
 					return err
 				}

@@ -118,21 +118,21 @@ func (l *Log) syncSnapshotFile(at moldau.Offset) error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
-// encode returns the snapshot file for t. A producer's window holds its last n batches, and
+// encode returns the snapshot file for t. A producer's window holds its last windowLen batches, and
 // txnStart is the first offset of its open transaction, or noOffset (-1).
 func (t *producerTable) encode() []byte {
 	b := make([]byte, snapshotHeadLen, snapshotHeadLen+len(t.byID)*snapshotEntryLen)
 	binary.BigEndian.PutUint16(b, snapshotVersion)
 	count := 0
 	for _, p := range t.sorted() {
-		if p.n == 0 { // no batch in its current epoch
+		if p.windowLen == 0 { // no batch in its current epoch
 			b = p.appendEntry(b, batchMetadata{lastSequence: -1, last: noOffset, timestamp: p.timestamp}, p.txnStart)
 			count++
 		}
-		for i := range p.n {
+		for i := range p.windowLen {
 			batch := p.window[i]
 			txnStart := noOffset
-			if i == p.n-1 {
+			if i == p.windowLen-1 {
 				batch.timestamp = p.timestamp
 				txnStart = p.txnStart
 			}

@@ -13,7 +13,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// Errors returned by CheckProducer (L-21, L-22, L-27).
+// Errors with which CheckProducer rejects a batch or a transaction marker (L-21, L-22, L-27).
 var (
 	ErrOutOfOrderSequence = errors.New("out-of-order sequence number")
 	ErrStaleProducerEpoch = errors.New("stale producer epoch")
@@ -43,31 +43,31 @@ type producer struct {
 	coordinatorEpoch int32         // of the latest marker, or -1
 	txnStart         moldau.Offset // first offset of the open transaction, or noOffset
 	timestamp        moldau.Timestamp
-	lastActiveMs     int64 // by the broker's clock; determines expiry
-	n                int   // batches in the window
-	window           [producerWindow]batchMetadata
+	lastActiveMs     int64                         // by the broker's clock; determines expiry
+	windowLen        int                           // batches in the window
+	window           [producerWindow]batchMetadata // its latest batches in this epoch, oldest first
 }
 
 func (p *producer) lastSequence() ident.Sequence {
-	if p.n == 0 {
+	if p.windowLen == 0 {
 		return -1
 	}
-	return p.window[p.n-1].lastSequence
+	return p.window[p.windowLen-1].lastSequence
 }
 
 func (p *producer) push(batch batchMetadata) {
-	if p.n == producerWindow {
+	if p.windowLen == producerWindow {
 		copy(p.window[:], p.window[1:])
-		p.n--
+		p.windowLen--
 	}
-	p.window[p.n] = batch
-	p.n++
+	p.window[p.windowLen] = batch
+	p.windowLen++
 }
 
 // setEpoch switches to epoch e and clears the window if the epoch changes.
 func (p *producer) setEpoch(e ident.ProducerEpoch) {
 	if p.epoch != e {
-		p.epoch, p.n = e, 0
+		p.epoch, p.windowLen = e, 0
 	}
 }
 
@@ -76,7 +76,7 @@ func (p *producer) findDuplicate(b record.Batch) *batchMetadata {
 	if b.ProducerEpoch() != p.epoch {
 		return nil
 	}
-	for i := range p.n {
+	for i := range p.windowLen {
 		batch := &p.window[i]
 		if batch.lastSequence == b.LastSequence() && batch.delta == b.LastOffsetDelta() {
 			return batch
@@ -95,9 +95,11 @@ type transaction struct {
 // producerTable is the state of all producers of a log, derived from the batches before offset end
 // (KIP-98). Only batches that were successfully appended change it (KAFKA-6683).
 type producerTable struct {
-	byID         map[ident.ProducerID]*producer // nil until the first producer
-	open         []transaction                  // without a marker, ascending by first
-	unreplicated []transaction                  // marker possibly not below the high watermark; ascending by first
+	byID map[ident.ProducerID]*producer // nil until the first producer
+	open []transaction                  // without a marker, ascending by first
+	// unreplicated holds the ended transactions whose marker the high watermark may not have passed
+	// yet, ascending by first.
+	unreplicated []transaction
 	end          moldau.Offset
 }
 
@@ -175,8 +177,10 @@ func (l *Log) InTransaction(id ident.ProducerID, epoch ident.ProducerEpoch) (ope
 	return p.txnStart != noOffset && p.epoch == epoch, true
 }
 
+// check validates the epoch, the sequence and the transactional flag of a data batch.
 func (p *producer) check(b record.Batch) error {
-	switch epoch, first := b.ProducerEpoch(), b.BaseSequence(); {
+	epoch, first := b.ProducerEpoch(), b.BaseSequence()
+	switch {
 	case epoch < p.epoch:
 		return fmt.Errorf("%w: %d, newest %d", ErrStaleProducerEpoch, epoch, p.epoch)
 	case epoch > p.epoch && first != 0:

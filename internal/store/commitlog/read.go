@@ -211,11 +211,13 @@ func (l *Log) locate(v *view, i int, at moldau.Offset, end boundary, buf *readBu
 		}
 	}
 	rel := int32(at - s.base) // index entries hold relative offsets
+	// The search starts at guess, a fraction of the index.
 	guess := float64(rel) / float64(max(end.next-s.base, 1))
 	e, indexed, err := s.offsets.search(s.fsys, buf.index[:], guess, func(e offsetEntry) bool { return e.rel <= rel })
 	if err != nil {
 		return boundary{}, err
 	}
+	// The index entry says that the batch at byte e.pos ends at or below relative offset e.rel.
 	b := boundary{next: at, pos: int64(e.pos)}
 	indexMatches := true
 	err = buf.walkHeaders(s, b.pos, end, func(pos int64, h record.Batch) bool {
@@ -263,7 +265,8 @@ func (l *Log) lastBoundaryWithin(
 			return false
 		}
 		after := boundary{next: h.LastOffset() + 1, pos: pos + int64(h.Size())}
-		if after.pos > limit && !(minOne && pos == from.pos) {
+		isRequired := minOne && pos == from.pos
+		if after.pos > limit && !isRequired {
 			// If the walk skipped the previous batch, derive the boundary from this batch's base
 			// offset.
 			if b.pos < pos {
@@ -299,9 +302,9 @@ type readBuffer struct {
 // caller must have acquired s.
 func (r *readBuffer) walkHeaders(s *segment, pos int64, end boundary, fn func(pos int64, h record.Batch) bool) error {
 	var window []byte
-	at := pos
+	at := pos // the file position of window
 	for pos < end.pos {
-		if off := pos - at; off < 0 || off+record.HeaderLen > int64(len(window)) {
+		if off := pos - at; off < 0 || off+record.HeaderLen > int64(len(window)) { // not in the window
 			b, err := readUpTo(s.file.Underlying(), r.batch[:min(headerWindowBytes, end.pos-pos)], pos)
 			if err != nil {
 				return err

@@ -58,9 +58,8 @@ func (l *Log) Recovery() Recovery {
 //  2. Load each sealed segment that ends below the recovery point, checking only the end of its
 //     indexes and its last batches (loadSealedSegment).
 //  3. Scan the other segments and rebuild their indexes, checking CRCs from the recovery point
-//     onward. The scan of the active segment starts at its resume point, a saved
-//     state of an earlier scan, if it has one. After a
-//     clean shutdown the saved indexes are loaded instead.
+//     onward. The scan of the active segment starts at its resume point, a saved state of an
+//     earlier scan, if it has one. After a clean shutdown the saved indexes are loaded instead.
 //  4. At the first invalid batch, truncate the log or mark it corrupt (handleInvalidBatch).
 //  5. Check the log against the checkpointed log start offset and recovery point (checkBounds).
 //  6. Rebuild the leader epochs, producer state and transaction indexes, and publish the view.
@@ -93,7 +92,7 @@ type recoverer struct {
 	durableAt       func(record.Batch) moldau.Offset
 	progress        func(done, total int64, segments int)
 
-	segs         []*segment
+	segs         []*segment // ascending; a segment's next is its exclusive end offset
 	scanner      scanner
 	totalBytes   int64             // bytes to scan
 	segmentsLeft int               // including the one being scanned
@@ -198,8 +197,9 @@ func (r *recoverer) checkBounds() error {
 	if r.log.corruption != nil || !r.requireComplete {
 		return nil
 	}
-	// If all synced records are deleted, an earlier recovery may have crashed in resetTo.
 	n := len(r.segs)
+	// If the recovery point is below the log start offset, segments may be missing without any
+	// loss: an earlier recovery may have crashed in resetTo.
 	hasSyncedRecords := r.recoveryPoint > 0 && r.recoveryPoint >= r.logStart
 	if n == 0 {
 		if hasSyncedRecords || (r.clean && r.logStart > 0) {
@@ -311,7 +311,9 @@ func (r *recoverer) recoverSegments() error {
 		if last {
 			continue
 		}
-		if gap := next - s.next; gap < 0 || (gap > 0 && gap <= MaxRelativeOffset && !r.compacted) {
+		gap := next - s.next
+		lacksRecords := gap > 0 && gap <= MaxRelativeOffset && !r.compacted
+		if gap < 0 || lacksRecords {
 			// Adjacent segments have contiguous offsets here, because only synced data is
 			// compacted. A gap beyond the range of relative offsets forces a roll, and so is valid.
 			r.setReason("", discontinuityReason(s, next))
@@ -491,12 +493,12 @@ func (r *recoverer) checkLastBatches(s *segment, e offsetEntry, next moldau.Offs
 // scanWithCRCFallback scans s and, if it finds an invalid batch, scans again with all CRCs checked.
 // The real fault may be a wrong size in the preceding batch, which only its CRC reveals.
 func (r *recoverer) scanWithCRCFallback(s *segment, crcFrom moldau.Offset) (valid bool, err error) {
-	known, epoch := len(r.epochs), r.epoch
+	knownEpochs, epoch := len(r.epochs), r.epoch
 	valid, err = r.scan(s, crcFrom)
 	if valid || err != nil || crcFrom <= s.base {
 		return valid, err
 	}
-	r.epochs, r.epoch = r.epochs[:known], epoch
+	r.epochs, r.epoch = r.epochs[:knownEpochs], epoch // forget what the first scan found
 	return r.scan(s, 0 /* crcFrom */)
 }
 

@@ -23,8 +23,9 @@ func (r *recoverer) recoverEpochs(start, end moldau.Offset) error {
 		// A crash may have undone the deletion of segments whose epochs had left the checkpoint.
 		err = r.checkEpochAt(t, start)
 	}
-	// The file may be an older copy, which lacks the last epoch before those that the scan has found.
-	// It may also have an epoch without records, in whose place the previous epoch has continued.
+	// Check the batch before each epoch change that the scan has found, and the last batch. The
+	// file may be an older copy that lacks their epoch, or may list an epoch that never got
+	// records.
 	for _, next := range append(slices.Clone(r.epochs), epochStart{start: end}) {
 		if err == nil && start < next.start {
 			err = r.checkEpochAt(t, next.start-1)
@@ -151,7 +152,8 @@ func (r *recoverer) recoverProducers(start, end moldau.Offset) error {
 		l.firstDirty.Store(0)
 	}
 	err := l.loadProducers(&r.scanner, r.segs, min(end, r.firstScanned), end, r.resume, r.addNote)
-	// Compaction never passes an open transaction, but may have removed the markers of ended ones.
+	// A transaction that began in the compacted range has ended, even if compaction has removed its
+	// marker.
 	l.producers.endTxnsBelow(l.FirstDirty())
 	l.snapshotDurable = noOffset // no snapshot is known to be synced
 	if r.clean {                 // a clean shutdown has synced the last snapshot
@@ -205,17 +207,17 @@ func (l *Log) loadProducers(
 				return err
 			}
 		}
-		var known []AbortedTxn
+		var abortedBeforeResume []AbortedTxn
 		if resume != nil && resume.base == s.base {
 			l.producers = resume.producers
 			begin = resume.next
-			known = resume.aborted
+			abortedBeforeResume = resume.aborted
 		}
 		aborted, err := l.replaySegment(sc, s, begin)
 		if err != nil {
 			return fmt.Errorf("replay producer state of segment %d: %w", s.base, err)
 		}
-		aborted = append(known, aborted...)
+		aborted = append(abortedBeforeResume, aborted...)
 		if rebuild && l.corruption != nil {
 			s.aborted.Store(&aborted) // the files of a corrupt log stay as they are
 		} else if rebuild {

@@ -99,9 +99,11 @@ func (l *Log) ResumePoint(intervalBytes int64) *ResumePoint {
 	}
 	producers := l.producers.encode()
 
-	b := make([]byte, resumeFrameLen, resumeFrameLen+resumeHeadLen+len(producers)+
-		(p.covered.offsets-p.from.offsets)*offsetEntryLen+
-		(p.covered.times-p.from.times)*timeEntryLen+(len(aborted)-p.from.aborted)*abortedEntryLen)
+	newOffsets := p.covered.offsets - p.from.offsets
+	newTimes := p.covered.times - p.from.times
+	newAborted := p.covered.aborted - p.from.aborted
+	entryBytes := newOffsets*offsetEntryLen + newTimes*timeEntryLen + newAborted*abortedEntryLen
+	b := make([]byte, resumeFrameLen, resumeFrameLen+resumeHeadLen+entryBytes+len(producers))
 	b = binary.BigEndian.AppendUint16(b, resumeVersion)
 	b = binary.BigEndian.AppendUint64(b, uint64(s.base))
 	b = binary.BigEndian.AppendUint64(b, uint64(end.next))
@@ -111,9 +113,9 @@ func (l *Log) ResumePoint(intervalBytes int64) *ResumePoint {
 	b = binary.BigEndian.AppendUint64(b, uint64(s.maxTimestamp.Load()))
 	b = binary.BigEndian.AppendUint32(b, uint32(s.maxTimestampRel))
 	b = binary.BigEndian.AppendUint64(b, uint64(s.bytesSinceIndex))
-	b = binary.BigEndian.AppendUint32(b, uint32(p.covered.offsets-p.from.offsets))
-	b = binary.BigEndian.AppendUint32(b, uint32(p.covered.times-p.from.times))
-	b = binary.BigEndian.AppendUint32(b, uint32(p.covered.aborted-p.from.aborted))
+	b = binary.BigEndian.AppendUint32(b, uint32(newOffsets))
+	b = binary.BigEndian.AppendUint32(b, uint32(newTimes))
+	b = binary.BigEndian.AppendUint32(b, uint32(newAborted))
 	b = binary.BigEndian.AppendUint32(b, uint32(len(producers)))
 	for i := p.from.offsets; i < p.covered.offsets; i++ {
 		b = offsets.at(i).append(b)
@@ -222,9 +224,9 @@ var errResumePoint = errors.New("invalid resume point for the last segment")
 
 // resumeState is the state accumulated from the resume points of a segment.
 type resumeState struct {
-	base, next                   moldau.Offset
-	pos                          int64
-	epoch                        ident.LeaderEpoch
+	base, next                   moldau.Offset     // of the segment, and of the first record after the resume point
+	pos                          int64             // the byte position of the resume point
+	epoch                        ident.LeaderEpoch // of the last batch before it
 	firstTimestamp, maxTimestamp moldau.Timestamp
 	maxRel                       int32 // relative last offset of the batch with maxTimestamp
 	sinceIndex                   int64 // bytes after the last index entry
@@ -236,26 +238,26 @@ type resumeState struct {
 	size                         int64         // total bytes of the sections read
 }
 
-// readResumeFile returns the state of s at the last resume point that is not above point, and at
-// the last valid resume point. Either is nil if there is none. An error means that the file was not
-// read to its end.
-func (l *Log) readResumeFile(s *segment, point moldau.Offset) (below, all *resumeState, err error) {
+// readResumeFile returns the state of s at the last resume point that is not above recoveryPoint,
+// and at the last valid resume point. Either is nil if there is none. An error means that the file
+// was not read to its end.
+func (l *Log) readResumeFile(s *segment, recoveryPoint moldau.Offset) (below, all *resumeState, err error) {
 	b, err := env.ReadFile(l.fsys, filepath.Join(l.dir, resumeName), resumeBytesMax)
 	if err != nil {
 		return nil, nil, err
 	}
 	for len(b) > 0 {
 		section, rest, ok := cutResumeSection(b)
-		next := resumeState{}
+		state := resumeState{}
 		if all != nil {
-			next = *all
+			state = *all
 		}
-		if !ok || next.applySection(section) != nil || next.base != s.base {
+		if !ok || state.applySection(section) != nil || state.base != s.base {
 			return below, all, errResumePoint
 		}
-		next.size += int64(len(b) - len(rest))
-		all, b = &next, rest
-		if next.next <= point && next.pos <= s.size {
+		state.size += int64(len(b) - len(rest))
+		all, b = &state, rest
+		if state.next <= recoveryPoint && state.pos <= s.size {
 			below = all
 		}
 	}

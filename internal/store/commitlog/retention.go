@@ -107,7 +107,8 @@ func (l *Log) RollIfDue(now time.Time, r Retention) (rolled bool, err error) {
 	if err != nil {
 		return false, l.poisonUnlessTransient(wrapNoFiles(err))
 	}
-	firstAppendMs := max(s.createdMs, min(int64(s.firstTimestamp), s.modifiedMs)) // an estimate
+	// The first record timestamp estimates the first append, within the segment's lifetime.
+	firstAppendMs := max(s.createdMs, min(int64(s.firstTimestamp), s.modifiedMs))
 	isRetained := !expired && r.Bytes != 0
 	isYoung := now.UnixMilli()-firstAppendMs <= cfg.SegmentMs-cfg.jitter(l.partition, s.base)
 	if isRetained && isYoung {
@@ -129,10 +130,11 @@ func (l *Log) sealActive(now time.Time) error {
 func (l *Log) countDeletable(
 	v *view, now time.Time, limit moldau.Offset, r Retention, res *RetentionResult,
 ) (n int, reason *int, err error) {
-	excess := l.Size() - r.Bytes
+	excess := l.Size() - r.Bytes // bytes above the size limit
 	for ; n < len(v.segs); n++ {
 		end := v.bounds(n) // the segment's end offset (next) and size (pos)
-		if end.next > limit || (end.pos == 0 && n == len(v.segs)-1) {
+		isActive := n == len(v.segs)-1
+		if end.next > limit || (end.pos == 0 && isActive) {
 			break
 		}
 		expired, err := r.isExpired(v.segs[n], now)
@@ -144,7 +146,7 @@ func (l *Log) countDeletable(
 		case r.Bytes >= 0 && excess >= end.pos:
 			reason = &res.BySize
 		// Only RollBelowStart allows deleting the active segment for this reason.
-		case end.next <= v.start && (n < len(v.segs)-1 || r.RollBelowStart):
+		case end.next <= v.start && (!isActive || r.RollBelowStart):
 			reason = &res.ByStart
 		default:
 			res.FutureTimestamp = r.futureTimestamp(v.segs[n], now)

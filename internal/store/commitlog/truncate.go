@@ -44,11 +44,12 @@ func (l *Log) TruncateTo(to moldau.Offset, checkpoint func() error) (moldau.Offs
 	l.beginTruncation(to)        // tells running compactions and backups
 	err = l.removeResumePoints() // they would let recovery skip to byte positions that no longer hold
 	switch {
-	case err != nil:
+	case err != nil: // handled below
 	case to < v.segs[0].base:
 		err = l.resetTo(producerTable{end: to})
 	default:
-		err = l.truncate(v, to, checkpoint != nil)
+		inPlace := checkpoint != nil
+		err = l.truncate(v, to, inPlace)
 	}
 	if err != nil {
 		return l.End(), l.poison(fmt.Errorf("truncate log %v to offset %d: %w", l.partition, to, err))
@@ -177,6 +178,7 @@ func (l *Log) syncTruncation(end moldau.Offset) error {
 		return err
 	}
 	l.recoveryPoint.Store(min(l.recoveryPoint.Load(), int64(end)))
+	// The first dirty offset must not pass the log end or the start of an open transaction.
 	dirty := end
 	if open := l.producers.open; len(open) > 0 {
 		dirty = min(dirty, open[0].first) // its marker may have been truncated

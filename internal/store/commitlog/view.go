@@ -74,7 +74,8 @@ func (t *tail) at(i int64) (boundary, bool) {
 	b := boundary{next: moldau.Offset(s.next.Load()), pos: s.pos.Load()}
 	// Slot i is reused by boundary i+len, written while count is i+len. A tail with one slot is
 	// never written again: the next append replaces it with a longer one.
-	return b, t.count.Load() < i+int64(len(t.slots)) || len(t.slots) == 1
+	isReused := t.count.Load() >= i+int64(len(t.slots)) && len(t.slots) != 1
+	return b, !isReused
 }
 
 // end returns the newest boundary.
