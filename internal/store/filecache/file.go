@@ -7,8 +7,8 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// File.refs holds two flags above a reference count. The owner holds one reference, and unsynced
-// data holds another.
+// File.refs holds two flags above a reference count. The owner, who got the File from FS.File,
+// holds one reference, and unsynced data holds another.
 const (
 	ownedFlag    = 1 << 40 // the owner still has its reference, so the file can be evicted
 	notOpenFlag  = 1 << 41 // the file has no open descriptor
@@ -47,15 +47,15 @@ func (f *File) Create() error {
 // error from opening the file, in which case the File is unchanged.
 func (f *File) Acquire() error {
 	for {
-		n := f.refs.Load()
+		refs := f.refs.Load()
 		switch {
-		case n&refCountMask == 0:
+		case refs&refCountMask == 0:
 			return ErrClosed
-		case n&notOpenFlag != 0:
+		case refs&notOpenFlag != 0:
 			if err := f.open(f.fsys.Open); err != errAlreadyOpen {
 				return err
 			}
-		case f.refs.CompareAndSwap(n, n+1):
+		case f.refs.CompareAndSwap(refs, refs+1):
 			if !f.used.Load() {
 				f.used.Store(true)
 			}
@@ -86,16 +86,16 @@ func (f *File) Close() error {
 // open for remaining references and is never reopened, so the file name may be reused.
 func (f *File) Drop() (last bool) {
 	if f.unsynced.Swap(false) {
-		f.refs.Add(-1)
+		f.refs.Add(-1) // the reference of the unsynced data
 	}
 	for {
-		n := f.refs.Load()
-		after := n - 1
-		if n&ownedFlag != 0 {
-			after = n - ownedFlag - 1
+		refs := f.refs.Load()
+		after := refs - 1
+		if refs&ownedFlag != 0 {
+			after = refs - ownedFlag - 1
 		}
 		switch {
-		case !f.refs.CompareAndSwap(n, after): // try again
+		case !f.refs.CompareAndSwap(refs, after): // try again
 		case after == 0:
 			f.closeDescriptor()
 			return true
@@ -149,15 +149,15 @@ func (f *File) install(file env.File) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for {
-		n := f.refs.Load()
+		refs := f.refs.Load()
 		switch {
-		case n&refCountMask == 0:
+		case refs&refCountMask == 0:
 			return ErrClosed
-		case n&notOpenFlag == 0:
+		case refs&notOpenFlag == 0:
 			return errAlreadyOpen
 		}
 		f.file = file // there are no readers while notOpenFlag is set
-		if f.refs.CompareAndSwap(n, n&^notOpenFlag+1) {
+		if f.refs.CompareAndSwap(refs, (refs&^notOpenFlag)+1) {
 			break
 		}
 		f.file = nil
@@ -227,8 +227,9 @@ func (f *File) acquireToWrite() error {
 	return f.Acquire()
 }
 
-// markUnsynced must be called after a write completes. If it were called before, a concurrent sync
-// could clear the mark without covering the write.
+// markUnsynced takes the reference of unsynced data, which keeps the file open. It must be called
+// after a write completes. If it were called before, a concurrent sync could clear the mark without
+// covering the write.
 func (f *File) markUnsynced() {
 	if f.unsynced.Load() {
 		return

@@ -123,7 +123,7 @@ func (c *Cache) pickVictim() (victim env.File, dirty *File) {
 		case f.used.Swap(false): // it gets a second chance
 		case f.refs.CompareAndSwap(ownedFlag|1, ownedFlag|notOpenFlag|1):
 			return c.removeLocked(f), nil // the hand stays: another file moves into this slot
-		case dirty == nil && f.unsynced.Load() && f.refs.Load() == ownedFlag|2:
+		case dirty == nil && f.unsynced.Load() && f.refs.Load() == ownedFlag|2: // only its data keeps it open
 			dirty = f
 		}
 		c.mu.hand++
