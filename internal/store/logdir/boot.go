@@ -19,7 +19,7 @@ const (
 	bootName    = "moldau.boot"
 	bootVersion = "version: 0"
 	bootKey     = "boot: "
-	unknownBoot = "unknown"
+	unknownBoot = "unknown" // stands for a boot whose ID is not known
 )
 
 // BeginBoot records the current boot ID and returns the kind of the last shutdown. Call it before
@@ -30,25 +30,25 @@ func (d *Directory) BeginBoot(boot string, trusted bool) (commitlog.ShutdownKind
 	if boot == "" {
 		boot = unknownBoot
 	}
-	before, err := d.readBoots()
+	saved, err := d.readBoots()
 	if err != nil {
 		return commitlog.ShutdownUnknown, err
 	}
-	var after []string
+	var boots []string
 	if !trusted {
-		after = before
-		if len(before) == 0 {
-			after = []string{unknownBoot}
+		boots = saved
+		if len(saved) == 0 {
+			boots = []string{unknownBoot}
 		}
 	}
-	kind := classifyShutdown(after, boot)
-	if !slices.Contains(after, boot) {
-		after = append(slices.Clone(after), boot)
+	kind := classifyShutdown(boots, boot)
+	if !slices.Contains(boots, boot) {
+		boots = append(slices.Clone(boots), boot)
 	}
-	if slices.Equal(before, after) {
+	if slices.Equal(saved, boots) {
 		return kind, nil
 	}
-	return kind, d.writeBoots(after)
+	return kind, d.writeBoots(boots)
 }
 
 // ForgetEarlierBoots removes all boot IDs but the current one. Call it after every log in the
@@ -73,7 +73,7 @@ func classifyShutdown(boots []string, current string) commitlog.ShutdownKind {
 	switch {
 	case slices.Contains(boots, unknownBoot) || current == unknownBoot:
 		return commitlog.ShutdownUnknown
-	case slices.ContainsFunc(boots, func(l string) bool { return l != current }):
+	case slices.ContainsFunc(boots, func(boot string) bool { return boot != current }):
 		return commitlog.ShutdownRebooted
 	}
 	return commitlog.ShutdownKilled

@@ -69,12 +69,13 @@ func ReadOffsets(fsys env.FS, dir string, c Checkpoint) (map[moldau.TopicPartiti
 	return m, err
 }
 
+// parseOffsetRow parses the fields topic, partition and offset.
 func parseOffsetRow(f []string) (moldau.TopicPartition, moldau.Offset, error) {
-	partition, err := strconv.ParseUint(f[1], 10, 31)
+	partition, err := strconv.ParseUint(f[1], 10, 31) // fits an int32
 	if err != nil || f[0] == "" {
 		return moldau.TopicPartition{}, 0, fmt.Errorf("%q %q is not a partition", f[0], f[1])
 	}
-	o, err := strconv.ParseUint(f[2], 10, 63)
+	o, err := strconv.ParseUint(f[2], 10, 63) // fits an int64
 	if err != nil {
 		return moldau.TopicPartition{}, 0, fmt.Errorf("%q is not an offset", f[2])
 	}

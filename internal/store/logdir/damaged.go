@@ -58,7 +58,7 @@ func (d *Directory) damagedDir(tp moldau.TopicPartition, id ident.TopicID) strin
 }
 
 // KeepFutureLog turns an unfinished copy from a move between log directories into a damaged copy.
-// After a crash it may be either.
+// The rename is not synced, so after a crash the directory may have either name.
 func (d *Directory) KeepFutureLog(future PartitionDir) (DamagedCopy, error) {
 	c := DamagedCopy{
 		TopicID:   future.TopicID,
@@ -82,7 +82,8 @@ func (d *Directory) DamagedCopies() ([]DamagedCopy, error) {
 			continue
 		}
 		tp, tpErr := ident.ParseTopicPartition(name[:dot])
-		if id, err := hex.DecodeString(name[dot+1:]); err == nil && tpErr == nil && len(id) == len(ident.TopicID{}) {
+		id, idErr := hex.DecodeString(name[dot+1:])
+		if tpErr == nil && idErr == nil && len(id) == len(ident.TopicID{}) {
 			copies = append(copies, DamagedCopy{
 				TopicID:   ident.TopicID(id),
 				Partition: tp,

@@ -30,10 +30,9 @@ type Directory struct {
 	lock      io.Closer
 	identity  Identity
 	formatted bool
-	manifest  *manifest // the file that lists the partitions; nil until Claim
-	// The manifest lists the partitions that have files here. manifestLost reports that Claim found
-	// the directory formatted but without a manifest.
-	manifestLost bool
+	// The manifest is the file that lists the partitions that have files here.
+	manifest     *manifest // nil until Claim
+	manifestLost bool      // Claim found the directory formatted but without a manifest
 }
 
 // Open locks the log directory at path, creating it if necessary, and reads its identity: the
@@ -146,12 +145,12 @@ func (d *Directory) CheckPresent() error {
 // the cluster and node IDs match (L-43). A formatted directory keeps its directory ID. Claim also
 // opens the manifest, so it must precede all operations on partitions.
 func (d *Directory) Claim(want Identity) error {
-	formatted := d.formatted
+	wasFormatted := d.formatted
 	if err := d.formatOrCheckIdentity(want); err != nil {
 		return err
 	}
 	_, err := d.fsys.Stat(filepath.Join(d.path, manifestName))
-	d.manifestLost = formatted && errors.Is(err, fs.ErrNotExist)
+	d.manifestLost = wasFormatted && errors.Is(err, fs.ErrNotExist)
 	m, err := openManifest(d.fsys, d.path)
 	if err != nil {
 		return fmt.Errorf("log directory %s: %w", d.path, err)

@@ -33,8 +33,8 @@ func (d *Directory) ReadBrokerEpoch() ident.BrokerEpoch {
 	return epoch
 }
 
-// WriteBrokerEpoch records that the directory has every write that the broker made up to and in the
-// given epoch. A negative epoch removes the record. fsys is a parameter so that the caller can
+// WriteBrokerEpoch records that the directory has all writes of the given broker epoch and of
+// earlier ones. A negative epoch removes the record. fsys is a parameter so that the caller can
 // bypass a wrapper that rejects all operations after a failure.
 func (d *Directory) WriteBrokerEpoch(fsys env.FS, epoch ident.BrokerEpoch) error {
 	path := filepath.Join(d.path, EpochName)

@@ -82,7 +82,7 @@ func parseIdentity(text string) (id Identity, err error) {
 	case props["cluster.id"] == "":
 		return id, errors.New("cluster.id is missing")
 	}
-	node, err := strconv.ParseUint(props["node.id"], 10, 31)
+	node, err := strconv.ParseUint(props["node.id"], 10, 31) // fits an int32
 	if err != nil {
 		return id, fmt.Errorf("node.id is %q, want a number", props["node.id"])
 	}

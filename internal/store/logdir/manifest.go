@@ -30,9 +30,9 @@ const (
 	manifestVersion = 1
 	manifestMax     = 256 << 20 // bytes
 
-	manifestHead  = len(manifestMagic) + 4
-	entryHead     = 8          // length and CRC
-	entryFixed    = 1 + 4 + 16 // the payload without the topic name
+	manifestHead  = len(manifestMagic) + 4 // magic and version
+	entryHead     = 8                      // length and CRC
+	entryFixed    = 1 + 4 + 16             // the payload without the topic name
 	entryMax      = entryFixed + ident.TopicNameMax
 	addOp         = 1
 	removeOp      = 2
@@ -75,7 +75,7 @@ func (m *manifest) load(b []byte) error {
 	if err != nil {
 		return err
 	}
-	if m.entries > 2*len(m.live)+manifestSlack {
+	if m.entries > 2*len(m.live)+manifestSlack { // most entries are superseded
 		if err := m.rewrite(); !env.NoSpace(err) { // without space, keep using the old journal
 			return err
 		}
@@ -90,6 +90,7 @@ func (m *manifest) load(b []byte) error {
 	return nil
 }
 
+// replay applies the entries of the journal b, and returns the length of its valid prefix.
 func (m *manifest) replay(b []byte) (validLen int, err error) {
 	if len(b) < manifestHead || string(b[:len(manifestMagic)]) != manifestMagic {
 		return 0, errors.New("not a manifest file")
@@ -120,18 +121,21 @@ func parseEntry(b []byte, fn func(op byte, tp moldau.TopicPartition, id ident.To
 	if len(b) < entryHead {
 		return 0
 	}
-	n := binary.BigEndian.Uint32(b)
-	if n <= entryFixed || n > entryMax || int(n) > len(b)-entryHead {
+	payloadLen := binary.BigEndian.Uint32(b)
+	if payloadLen <= entryFixed || payloadLen > entryMax || int(payloadLen) > len(b)-entryHead {
 		return 0
 	}
-	p := b[entryHead : entryHead+int(n)] // the payload: op at 0, partition at 1, topic ID at 5
-	isKnownOp := p[0] == addOp || p[0] == removeOp
-	if crc32.Checksum(p, castagnoli) != binary.BigEndian.Uint32(b[4:]) || !isKnownOp {
+	payload := b[entryHead : entryHead+int(payloadLen)] // the payload: op at 0, partition at 1, topic ID at 5
+	isKnownOp := payload[0] == addOp || payload[0] == removeOp
+	if crc32.Checksum(payload, castagnoli) != binary.BigEndian.Uint32(b[4:]) || !isKnownOp {
 		return 0
 	}
-	tp := moldau.TopicPartition{Topic: string(p[entryFixed:]), Partition: int32(binary.BigEndian.Uint32(p[1:]))}
-	fn(p[0], tp, ident.TopicID(p[5:entryFixed]))
-	return entryHead + int(n)
+	tp := moldau.TopicPartition{
+		Topic:     string(payload[entryFixed:]),
+		Partition: int32(binary.BigEndian.Uint32(payload[1:])),
+	}
+	fn(payload[0], tp, ident.TopicID(payload[5:entryFixed]))
+	return entryHead + int(payloadLen)
 }
 
 func (m *manifest) apply(op byte, tp moldau.TopicPartition, id ident.TopicID) {

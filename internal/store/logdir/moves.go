@@ -77,7 +77,8 @@ func (d *Directory) FutureLogs() ([]PartitionDir, error) {
 	for _, e := range entries {
 		name, ok := strings.CutSuffix(e.Name(), futureSuffix)
 		dot := strings.LastIndexByte(name, '.')
-		if !ok || !e.IsDir() || dot < 0 || len(name)-dot-1 != hex.EncodedLen(len(ident.UUID{})) {
+		endsWithUUID := dot >= 0 && len(name)-dot-1 == hex.EncodedLen(len(ident.UUID{}))
+		if !ok || !e.IsDir() || !endsWithUUID {
 			continue
 		}
 		tp, err := ident.ParseTopicPartition(name[:dot])

@@ -46,63 +46,63 @@ type StrayNote struct {
 }
 
 // strayName returns the name of a stray directory, shortening the topic to fit FileNameMax.
-func strayName(n StrayNote, unique ident.UUID) string {
-	suffix := fmt.Sprintf("-%d.%x%s", n.Partition, unique[:], straySuffix)
-	return n.Topic[:min(len(n.Topic), FileNameMax-len(suffix))] + suffix
+func strayName(note StrayNote, unique ident.UUID) string {
+	suffix := fmt.Sprintf("-%d.%x%s", note.Partition, unique[:], straySuffix)
+	return note.Topic[:min(len(note.Topic), FileNameMax-len(suffix))] + suffix
 }
 
 // RenameToStray durably turns the directory at path, whose files must be closed, into a Stray next to
 // it. It needs no free space.
-func RenameToStray(fsys env.FS, path string, n StrayNote, unique ident.UUID) (Stray, error) {
+func RenameToStray(fsys env.FS, path string, note StrayNote, unique ident.UUID) (Stray, error) {
 	parent := filepath.Dir(path)
-	to := filepath.Join(parent, strayName(n, unique))
+	to := filepath.Join(parent, strayName(note, unique))
 	if err := fsys.Rename(path, to); err != nil {
 		return Stray{}, fmt.Errorf("set aside %s: %w", path, commitlog.WrapTransient(err))
 	}
 	if err := fsys.SyncDir(parent); err != nil {
 		return Stray{}, fmt.Errorf("set aside %s: %w", path, err)
 	}
-	if err := writeStrayNote(fsys, to, n); err != nil && !env.NoSpace(err) {
+	if err := writeStrayNote(fsys, to, note); err != nil && !env.NoSpace(err) {
 		return Stray{}, err
 	}
-	return Stray{StrayNote: n, Dir: to, Bytes: segmentBytes(fsys, to)}, nil
+	return Stray{StrayNote: note, Dir: to, Bytes: segmentBytes(fsys, to)}, nil
 }
 
-// CopyToStray durably makes a Stray in the log directory parent from the records of log from n.From
-// on. It replaces an earlier Stray of the same records, so it may be repeated after any error or
-// crash.
-func CopyToStray(fsys env.FS, parent string, log *commitlog.Log, n StrayNote) (Stray, error) {
+// CopyToStray durably makes a Stray in the log directory parent from the records of log from
+// note.From on. It replaces an earlier Stray of the same records, so it may be repeated after any
+// error or crash.
+func CopyToStray(fsys env.FS, parent string, log *commitlog.Log, note StrayNote) (Stray, error) {
 	last, err := log.HeaderAt(log.End() - 1)
 	if err != nil {
 		last = make(record.Batch, record.HeaderLen) // compaction has removed it
 	}
-	id := recordsID(n, log.End(), last)
-	to := filepath.Join(parent, strayName(n, id))
+	id := recordsID(note, log.End(), last)
+	to := filepath.Join(parent, strayName(note, id))
 	// Until it is complete, the copy has the name of a deleted partition, which a startup removes.
-	draft := filepath.Join(parent, deletedName(moldau.TopicPartition{Topic: n.Topic, Partition: n.Partition}, id))
-	if err := writeStray(fsys, draft, to, log, n); err != nil {
+	draft := filepath.Join(parent, deletedName(moldau.TopicPartition{Topic: note.Topic, Partition: note.Partition}, id))
+	if err := writeStray(fsys, draft, to, log, note); err != nil {
 		return Stray{}, errors.Join(commitlog.WrapTransient(err), fsys.RemoveAll(draft))
 	}
-	return Stray{StrayNote: n, Dir: to, Bytes: segmentBytes(fsys, to)}, fsys.SyncDir(parent)
+	return Stray{StrayNote: note, Dir: to, Bytes: segmentBytes(fsys, to)}, fsys.SyncDir(parent)
 }
 
 // recordsID identifies a range of records by its offsets and by the epoch and CRC of its last batch.
-func recordsID(n StrayNote, end moldau.Offset, last record.Batch) ident.UUID {
-	sum := sha256.Sum256(fmt.Append(nil, n.TopicID, n.From, end, last.LeaderEpoch(), last.CRC()))
+func recordsID(note StrayNote, end moldau.Offset, last record.Batch) ident.UUID {
+	sum := sha256.Sum256(fmt.Append(nil, note.TopicID, note.From, end, last.LeaderEpoch(), last.CRC()))
 	return ident.UUID(sum[:])
 }
 
-func writeStray(fsys env.FS, draft, to string, log *commitlog.Log, n StrayNote) error {
+func writeStray(fsys env.FS, draft, to string, log *commitlog.Log, note StrayNote) error {
 	if err := fsys.RemoveAll(draft); err != nil {
 		return err
 	}
 	if err := fsys.MkdirAll(draft); err != nil {
 		return err
 	}
-	if err := log.CopyTail(n.From, draft); err != nil {
+	if err := log.CopyTail(note.From, draft); err != nil {
 		return err
 	}
-	if err := writeStrayNote(fsys, draft, n); err != nil && !env.NoSpace(err) {
+	if err := writeStrayNote(fsys, draft, note); err != nil && !env.NoSpace(err) {
 		return err
 	}
 	if err := fsys.RemoveAll(to); err != nil {
@@ -111,8 +111,8 @@ func writeStray(fsys env.FS, draft, to string, log *commitlog.Log, n StrayNote) 
 	return fsys.Rename(draft, to)
 }
 
-func writeStrayNote(fsys env.FS, dir string, n StrayNote) error {
-	b, err := json.Marshal(n)
+func writeStrayNote(fsys env.FS, dir string, note StrayNote) error {
+	b, err := json.Marshal(note)
 	if err != nil {
 		return err
 	}
@@ -148,16 +148,16 @@ func Strays(fsys env.FS, parent string) ([]Stray, error) {
 
 // readStrayNote returns the note in dir, or what the directory itself tells.
 func readStrayNote(fsys env.FS, dir string, tp moldau.TopicPartition) StrayNote {
-	var n StrayNote
+	var note StrayNote
 	b, err := env.ReadFile(fsys, filepath.Join(dir, strayNoteName), smallFileBytesMax)
-	if err == nil && json.Unmarshal(b, &n) == nil {
-		return n
+	if err == nil && json.Unmarshal(b, &note) == nil {
+		return note
 	}
-	n = StrayNote{Topic: tp.Topic, Partition: tp.Partition}
+	note = StrayNote{Topic: tp.Topic, Partition: tp.Partition}
 	if info, err := fsys.Stat(dir); err == nil {
-		n.Time = info.ModTime()
+		note.Time = info.ModTime()
 	}
-	return n
+	return note
 }
 
 // segmentFiles lists the segment files in dir by base offset.
