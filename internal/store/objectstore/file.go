@@ -203,8 +203,9 @@ func (s *fileStore) Delete(ctx context.Context, key string) error {
 	if err := s.explainMissing(s.env.FS.Remove(s.path(key))); err != nil && !errors.Is(err, ErrNotFound) {
 		return s.wrap("delete", key, err)
 	}
-	// Remove fails for the first directory that is not empty.
-	for dir := path.Dir(key); dir != "." && s.env.FS.Remove(s.path(dir)) == nil; {
+	// Remove the parent directories that are now empty. Remove fails for the first one that is not.
+	dir := path.Dir(key)
+	for dir != "." && s.env.FS.Remove(s.path(dir)) == nil {
 		dir = path.Dir(dir)
 	}
 	return nil

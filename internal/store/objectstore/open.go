@@ -47,7 +47,8 @@ func ParseURL(rawURL string) (Location, error) {
 	}
 	isLocalFile := u.Scheme == "file" && (u.Host == "" || u.Host == "localhost")
 	isBucket := u.Scheme == "s3" && u.Host != "" && u.Port() == ""
-	switch prefix := strings.Trim(u.Path, "/"); {
+	prefix := strings.Trim(u.Path, "/")
+	switch {
 	case isLocalFile && prefix != "":
 		path := filepath.FromSlash(u.Path)
 		if filepath.VolumeName(path[1:]) != "" { // file:///C:/data
@@ -78,7 +79,8 @@ func checkKey(key string) error {
 }
 
 func checkPrefix(prefix string) error {
-	if folder, ok := strings.CutSuffix(prefix, "/"); prefix != "" && (!ok || checkKey(folder) != nil) {
+	folder, endsWithSlash := strings.CutSuffix(prefix, "/")
+	if prefix != "" && (!endsWithSlash || checkKey(folder) != nil) {
 		return fmt.Errorf("invalid prefix %q", prefix)
 	}
 	return nil

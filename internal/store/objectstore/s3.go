@@ -219,13 +219,14 @@ func (s *S3) getRange(ctx context.Context, key string, offset, length int64) (*s
 	size := info.Size
 	if contentRange := header.Get("Content-Range"); contentRange != "" && info.Size != 0 {
 		if _, err := fmt.Sscanf(contentRange, "bytes %d-%d/%d", &first, &last, &size); err != nil {
-			size = -1
+			size = -1 // unknown
 		}
 	}
 	if size >= 0 {
 		err = checkRange(offset, length, size) // servers shorten a range that is too long
 	}
-	if err == nil && (size < 0 || first != offset || last < offset+length-1) {
+	coversRange := size >= 0 && first == offset && last >= offset+length-1
+	if err == nil && !coversRange {
 		err = fmt.Errorf("%w: %s does not support range requests: it sent Content-Range %q for %d bytes at %d",
 			ErrEndpoint, s.client.EndpointURL(), header.Get("Content-Range"), length, offset)
 	}

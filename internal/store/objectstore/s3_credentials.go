@@ -104,7 +104,7 @@ func (c *credentialChain) RetrieveWithCredContext(*credentials.CredContext) (cre
 		c.sourceName.Store(source)
 	case c.current.AccessKeyID != "" && !isExpired:
 		c.refreshAt = now.Add(refreshBackoff)
-	case errors.As(err, new(*url.Error)):
+	case errors.As(err, new(*url.Error)): // the source could not be reached
 		return value, credentialError{fmt.Errorf("%w: cannot get credentials from %s: %v", ErrUnavailable, source, err)}
 	default:
 		return value, credentialError{fmt.Errorf("%w: cannot get credentials from %s: %v", ErrCredentials, source, err)}

@@ -77,9 +77,9 @@ func (t *stallTransport) RoundTrip(request *http.Request) (*http.Response, error
 	response, err := t.send(request, factor)
 	now := t.clock.Now()
 	if errors.Is(err, errStalled) {
-		t.writes.require(2*factor, now)
+		t.writes.require(2*factor, now) // later writes get twice the time
 	} else if err == nil && now.Sub(start) > t.timeout {
-		t.writes.require(factor, now)
+		t.writes.require(factor, now) // the raised timeout was needed, so it stays
 	}
 	return response, err
 }
