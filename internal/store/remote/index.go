@@ -125,7 +125,8 @@ func decodeIndex(b []byte, s schema.RemoteSegment) (*Index, error) {
 			MaxTimestamp: moldau.Timestamp(be.Uint64(b[12:])),
 			CRC:          be.Uint32(b[20:]),
 		}
-		pos, b = pos+ix.Chunks[i].Len, b[chunkEntryLen:]
+		pos += ix.Chunks[i].Len
+		b = b[chunkEntryLen:]
 	}
 	for i := range ix.Aborted {
 		ix.Aborted[i] = commitlog.AbortedTxn{

@@ -78,6 +78,7 @@ func ParseKey(key string) (Key, bool) {
 		return Key{}, false
 	}
 	// A malformed part parses as some other value, which the final comparison rejects.
+	// With 31 or 63 bits, the result fits an int32 or an int64.
 	number := func(s string, base, bits int) uint64 {
 		n, _ := strconv.ParseUint(s, base, bits)
 		return n

@@ -54,6 +54,8 @@ const (
 	manifestMagic   = "MLDM"
 	manifestVersion = 1
 
+	// The header holds the magic, a version, a CRC of the rest, and three counts: the bytes of the
+	// JSON description, the leader epochs and the segments, which follow in this order.
 	manifestHeaderLen = 22
 	manifestCRCAt     = 6
 	manifestCountsAt  = 10

@@ -15,7 +15,7 @@ import (
 // OwnersPrefix is the prefix of the keys of heartbeats, claims and disputes. A claim names the
 // cluster that owns a topic's objects, and heartbeats show that it is running. Of two claims, the
 // one with the higher generation counts. A dispute says that another cluster has lost objects to an
-// owner. Their keys say everything, so one listing reads them all.
+// owner. All their fields are in their keys, so one listing reads them all.
 const OwnersPrefix = "owners/"
 
 // HeartbeatKey returns the key of the object of h.

@@ -150,7 +150,8 @@ func SelectBatches(chunk []byte, at, upTo moldau.Offset, maxBytes int, minOne bo
 		case to+len(b)-from > maxBytes && !(minOne && to == from): // to == from: this is the first batch
 			return from, to, next
 		default:
-			to, next = to+len(b), b.LastOffset()+1
+			to += len(b)
+			next = b.LastOffset() + 1
 		}
 	}
 }
