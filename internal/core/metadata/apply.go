@@ -94,7 +94,8 @@ func (ib *imageBuilder) apply(r schema.Record) {
 	// The remaining records are not Kafka's. RemoteLog changes a partition's list of segments in
 	// remote storage, and AttachRemoteLogs puts the lists that a restore has staged into effect. A
 	// tombstone marks a deleted topic that may still have objects there. The Registry records hold
-	// the schema registry.
+	// the schema registry. The Mirror and Snapshot records describe mirrors, which copy topics from
+	// another cluster.
 	case *schema.RemoteLog:
 		ib.changeRemoteLog(r)
 	case *schema.AttachRemoteLogs:
@@ -192,7 +193,7 @@ func (ib *imageBuilder) mutableTopic(id ident.TopicID) *Topic {
 	if t == nil {
 		return nil
 	}
-	clone := &Topic{t.Name, t.ID, slices.Clone(t.Partitions), t.Mirror}
+	clone := &Topic{Name: t.Name, ID: t.ID, Partitions: slices.Clone(t.Partitions), Mirror: t.Mirror}
 	ib.setTopic(clone)
 	return clone
 }
@@ -279,7 +280,8 @@ func (ib *imageBuilder) changePartition(r *schema.PartitionChange) {
 		ib.countLeaderless(&p, -1)
 		p.Leader = r.Leader
 		ib.countLeaderless(&p, 1)
-		p.LeaderEpoch += 1 + max(r.SkippedEpochs, 0) // skips epochs that lost metadata has used
+		// After a loss of metadata, SkippedEpochs passes over the epochs that may have been used.
+		p.LeaderEpoch += 1 + max(r.SkippedEpochs, 0)
 	}
 	if r.Recovering != schema.NoRecoveryChange {
 		p.Recovering = r.Recovering == leaderRecovering

@@ -74,7 +74,7 @@ type SetRemoteLog struct {
 
 // Reconfigure reports a change to a resource's config. It is emitted for topics that exist in both
 // Images, for this broker and the cluster-wide broker default, and for client metrics and groups.
-// It also reports a change to a topic's TopicMirror.
+// It also reports a change to the mirror state of a topic that is copied from another cluster.
 type Reconfigure struct {
 	Resource Resource
 }
@@ -153,13 +153,14 @@ func (d *Delta) Steps(self ident.BrokerID) []Step {
 func (d *Delta) ReconfiguredTopics(self ident.BrokerID) []string {
 	var names []string
 	for _, c := range d.topicChanges() {
-		if (c.before == nil) != (c.after == nil) {
+		isCreatedOrDeleted := (c.before == nil) != (c.after == nil)
+		if isCreatedOrDeleted {
 			names = append(names, c.name)
 		}
 	}
 	for _, r := range d.resources {
 		switch {
-		case maps.Equal(d.Old.Config(r), d.New.Config(r)):
+		case maps.Equal(d.Old.Config(r), d.New.Config(r)): // unchanged
 		case r.Type == schema.TopicResource:
 			names = append(names, r.Name)
 		case r.Type == schema.BrokerResource && d.needsReconfigure(r, self):

@@ -25,8 +25,9 @@ const (
 // begins with each new active controller and each start of a broker.
 const historySpansMax = 16384
 
-// history lists the spans that have led to an Image, like the timeline history of PostgreSQL. It
-// is a suffix of the cluster's history, because the snapshots of older releases have none.
+// history lists the spans that have led to an Image, like the timeline history of PostgreSQL. The
+// earliest spans may be missing, because of historySpansMax and because the snapshots of older
+// releases have none.
 type history struct {
 	past    []schema.HistorySpan // shared; never modified
 	current schema.HistorySpan   // zero if the history is empty
@@ -58,7 +59,7 @@ func (h *history) add(r schema.Record, epoch ident.LeaderEpoch, at moldau.Offset
 		last := len(noOp.History) - 1
 		h.past = nilIfEmpty(noOp.History[:last])
 		h.current = noOp.History[last]
-	case h.isEmpty():
+	case h.isEmpty(): // no span has begun, so there is none to extend
 	case h.current.Epoch != epoch:
 		h.begin(0 /* id */, epoch, at) // the new controller runs a release that writes no spans
 	default:
@@ -136,7 +137,8 @@ func (p *Partition) recordElection(old *Partition, r *schema.PartitionChange) {
 		return
 	}
 	wasEligible := slices.Contains(old.ReassignmentAndELR().ELR, r.Leader)
-	if len(old.ISR) > 0 && !wasEligible && !p.Recovering {
+	hasJoinedISR := len(old.ISR) > 0 && !wasEligible && !p.Recovering
+	if hasJoinedISR {
 		return
 	}
 	p.Elections.OutsideISR = p.LeaderEpoch

@@ -35,13 +35,13 @@ type Image struct {
 	quotas      tree[QuotaEntity, map[string]float64]
 	acls        *acls
 	registry    *Registry
-	mirrors     tree[string, *schema.Mirror]
-	remoteLogs  tree[partitionKey, *RemoteLog]
+	mirrors     tree[string, *schema.Mirror]                 // by name; each copies topics from another cluster
+	remoteLogs  tree[partitionKey, *RemoteLog]               // the segments in remote storage
 	stagedLogs  tree[partitionKey, *RemoteLog]               // sent by a restore and not yet in effect
 	tombstones  tree[ident.TopicID, *schema.RemoteTombstone] // deleted topics that may still have objects
 	partitions  int                                          // in all topics
 	leaderless  int                                          // partitions without a leader
-	// mirrorSnapshots holds the last committed snapshot of each mirror that has one.
+	// mirrorSnapshots holds, by mirror, the last consistent state to which a failover can return.
 	mirrorSnapshots tree[string, *schema.MirrorSnapshot]
 	// lastTopicCreation is the offset at which a topic was last created.
 	lastTopicCreation moldau.Offset
@@ -237,8 +237,8 @@ func (im *Image) Partition(tp moldau.TopicPartition) *Partition {
 }
 
 // Leader returns the broker to which clients should send requests for p, or NoBroker. It differs
-// from p.Leader while that broker is fenced or unregistered, because a partition with one replica
-// keeps its leader (ADR 0024).
+// from p.Leader while that broker is fenced or unregistered, because the controller leaves the
+// leader of a partition with one replica unchanged (ADR 0024).
 func (im *Image) Leader(p *Partition) ident.BrokerID {
 	if b := im.Broker(p.Leader); b == nil || b.Fenced {
 		return ident.NoBroker

@@ -8,13 +8,15 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// TopicMirror is the state of a topic that a mirror has created. It outlives the promotion, because the
-// log keeps the gaps of its source. A nil TopicMirror is that of an ordinary topic.
+// TopicMirror is the state of a topic that a mirror copies from another cluster. The topic is
+// read-only until it is promoted, which ends the copying. The state is kept after that, because the
+// log keeps the offset gaps of its source. An ordinary topic has a nil TopicMirror.
 type TopicMirror struct {
 	schema.MirrorTopic
-	// Partitions has only the partitions for which there has been a record.
+	// Partitions has only the partitions for which a MirrorPartition record was written.
 	Partitions map[int32]schema.MirrorPartition
-	// Snapshot is the state to which a consistent failover returns, or has returned. It may be nil.
+	// Snapshot holds offsets at which the mirror's topics are consistent with each other. A
+	// consistent failover returns the topic to them. It may be nil.
 	Snapshot *schema.TopicSnapshot
 }
 

@@ -2,6 +2,10 @@ package metadata
 
 import "github.com/moldau/moldau/internal/proto/schema"
 
+// A mirror copies topics from another cluster. Its snapshot is a set of offsets at which the copies
+// are consistent with each other. A consistent failover returns the topics to that snapshot before
+// it makes them writable.
+
 // MirrorSnapshot returns the last snapshot that a mirror has committed, or nil.
 func (im *Image) MirrorSnapshot(mirror string) *schema.MirrorSnapshot {
 	s, _ := im.mirrorSnapshots.get(mirror)

@@ -55,10 +55,10 @@ type Registry struct {
 	schemas  tree[schemaKey, *schema.RegistrySchema] // one without text is the tombstone of a deleted schema
 	versions tree[versionKey, *schema.RegistryVersion]
 	settings tree[string, *schema.RegistrySettings] // by scope: a subject, a context, or "" for all
-	counters tree[string, int64]                    // by context: the next schema ID, less the skipped IDs
-	bytes    int64
+	counters tree[string, int64]                    // by context: the next schema ID, less skippedSchemaIDs
+	bytes    int64                                  // estimated memory
 
-	// Indexes.
+	// The remaining trees are indexes of schemas and versions.
 	byContent tree[indexKey[uint64], *schema.RegistrySchema]
 	byGUID    tree[indexKey[ident.UUID], *schema.RegistrySchema]
 	referrers tree[indexKey[versionKey], *schema.RegistrySchema]  // by the version that they refer to
@@ -95,12 +95,14 @@ func newIndex[T comparable](compare func(a, b T) int) tree[indexKey[T], *schema.
 	}}
 }
 
+// schemasWith iterates over the schemas that have the given value in an index.
 func schemasWith[T comparable](
 	index tree[indexKey[T], *schema.RegistrySchema], value T,
 ) iter.Seq[*schema.RegistrySchema] {
 	return valuesWhile(index.from(indexKey[T]{value: value}), func(k indexKey[T]) bool { return k.value == value })
 }
 
+// valuesWhile iterates over the values of entries until the first key that does not match.
 func valuesWhile[K, V any](entries iter.Seq2[K, V], matches func(K) bool) iter.Seq[V] {
 	return func(yield func(V) bool) {
 		for k, v := range entries {
@@ -176,7 +178,8 @@ func EqualContent(a, b *schema.SchemaContent) bool {
 	return isSameText && a.Metadata == b.Metadata && slices.Equal(a.References, b.References)
 }
 
-// contentHash does not use the GUID, because an import chooses that, and MD5 collisions are easy to make.
+// contentHash returns the key of a schema in byContent. It does not use the schema's GUID, which is
+// an MD5 hash that can be made to collide, or a value that an import has chosen.
 func contentHash(context string, c *schema.SchemaContent) uint64 {
 	sum := sha256.Sum256(append(schema.EncodeMessage(c), context...))
 	return binary.BigEndian.Uint64(sum[:])
@@ -269,8 +272,9 @@ func (im *Image) SetNextSchemaID(context string, next int64) schema.Record {
 	return &schema.RegistryContext{Context: context, Counter: next - im.skippedSchemaIDs()}
 }
 
-// The configs of RegistryResource. Earlier releases replicate a config without reading it, so any
-// cluster can skip IDs, whether or not it knows of a registry.
+// The skipped schema IDs are stored as configs of RegistryResource, a resource type that Kafka
+// lacks. Earlier releases replicate a config without reading it, so any cluster can skip IDs,
+// whether or not it knows of a registry.
 const (
 	// skippedIDsKey holds the number that is added to the ID counter of every context.
 	skippedIDsKey = "skipped.ids"
@@ -278,7 +282,8 @@ const (
 	resumedIDsKey = "skipped.ids.resumed"
 )
 
-// lostSchemaIDs is several times the number of IDs that a registry of the default size holds.
+// lostSchemaIDs is how many IDs are skipped after a loss of metadata. It is several times the
+// number of IDs that a registry of the default size holds.
 const lostSchemaIDs = 1_000_000
 
 // SkipLostSchemaIDs returns the record that advances the next schema ID of every context after metadata

@@ -120,6 +120,7 @@ func (im *Image) hasPartition(key partitionKey) bool {
 	return t != nil && key.partition >= 0 && int(key.partition) < len(t.Partitions)
 }
 
+// hasTopic reports whether logs has an entry for any partition of the topic.
 func hasTopic(logs tree[partitionKey, *RemoteLog], topic ident.TopicID) bool {
 	for key := range logs.from(partitionKey{topic: topic}) {
 		return key.topic == topic
@@ -144,7 +145,7 @@ func remoteLogRecords(logs tree[partitionKey, *RemoteLog], staged bool, yield fu
 		for page := range log.Pages(SegmentsPerRecord) {
 			page.Topic = key.topic
 			page.Partition = key.partition
-			page.LeaderEpoch = ident.NoEpoch
+			page.LeaderEpoch = ident.NoEpoch // no leader has made this change
 			if !yield(&schema.RemoteLog{RemoteLogChange: page, Version: log.Version(), Staged: staged}) {
 				return false
 			}

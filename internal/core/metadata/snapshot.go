@@ -29,6 +29,7 @@ func (im *Image) Records() iter.Seq[schema.Record] {
 			remoteLogRecords(im.stagedLogs, true /* staged */, yield) &&
 			yieldAll(im.RemoteTombstones(), yield) &&
 			im.registry.records(yield) &&
+			// Nor has it mirrors, which copy topics from another cluster, and their failover points.
 			yieldAll(im.Mirrors(), yield) &&
 			yieldAll(values(im.mirrorSnapshots.all()), yield) &&
 			im.producerIDsRecord(yield) &&
