@@ -68,6 +68,7 @@ func (r *Readings) verdict(im *metadata.Image, self ident.BrokerID, local time.T
 		case reading.value.IsZero():
 			hasOldBroker = true
 		case id != self:
+			// The broker's clock has advanced since the reading.
 			times = append(times, reading.value.Add(age))
 		}
 	}
