@@ -11,7 +11,8 @@ import (
 )
 
 // Series is one time series of a client, in the terms of Prometheus. Its name is interned, because
-// all clients of one library have the same names. Labels are too rarely shared to pay for that.
+// all clients of one library have the same names. Labels are not, because clients rarely share
+// them.
 type Series struct {
 	key       seriesKey
 	Value     float64
@@ -30,9 +31,9 @@ const (
 	nameBytesMax   = 200
 	labelsBytesMax = 1024
 	labelsMax      = 16
-	// A series counts once towards the limits for each started bytesPerWeight bytes of its text.
+	// The weight of a series is 1, plus 1 for every bytesPerWeight bytes of its name and labels.
 	bytesPerWeight    = 256
-	instanceWeightMax = 5000
+	instanceWeightMax = 5000 // of all series of one client instance
 )
 
 // Name returns the metric name, such as kafka_client_producer_record_send_total.
@@ -58,8 +59,8 @@ func weigh(series ...Series) (weight int) {
 // Push is the content of one PushTelemetry request, within the limits for one client.
 type Push struct {
 	series     []Series
-	attributes map[string]string
-	dropped    int
+	attributes map[string]string // by the names in attributeNames
+	dropped    int               // points that were unsupported, invalid or beyond a limit
 }
 
 // attributeNames are the attributes with which a client describes itself (KIP-714).
@@ -134,9 +135,11 @@ func encodeLabels(attributes []otlp.Attribute) (string, bool) {
 // reservedLabels are set by the broker or by Prometheus. A client must not pose as another.
 var reservedLabels = []string{"client_id", "client_instance_id", "principal", "instance", "job"}
 
+// labelName converts the key of an attribute to a Prometheus label name that is valid and not
+// reserved.
 func labelName(key string) string {
 	name := sanitize(key)
-	startsWithLetter := name != "" && name[0] != '_' && name[0] > '9'
+	startsWithLetter := name != "" && name[0] != '_' && name[0] > '9' // letters sort after digits
 	if !startsWithLetter || slices.Contains(reservedLabels, name) {
 		return "exported_" + name
 	}
@@ -173,6 +176,7 @@ func merge(before, pushed []Series) []Series {
 	positions := make(map[seriesKey]int, len(pushed))
 	for _, s := range pushed {
 		if s.isDelta {
+			// The sum must stay finite.
 			s.Value = min(max(sums[s.key]+s.Value, -math.MaxFloat64), math.MaxFloat64)
 			sums[s.key] = s.Value
 		}

@@ -27,6 +27,7 @@ type Client struct {
 	Port            int
 }
 
+// property returns the value that a subscription's match config calls name (KIP-714).
 func (c Client) property(name string) string {
 	switch name {
 	case "client_instance_id":
@@ -47,8 +48,8 @@ func (c Client) property(name string) string {
 
 // Subscriptions holds the parsed subscriptions of a cluster. It is immutable.
 type Subscriptions struct {
-	configs []map[string]string
-	parsed  []config.Subscription
+	configs []map[string]string   // as stored in the metadata; Update compares them
+	parsed  []config.Subscription // those of configs that are valid
 }
 
 // HasSubscriptions reports whether the cluster has a client metrics subscription.
@@ -81,7 +82,7 @@ func (s *Subscriptions) Update(im *metadata.Image) *Subscriptions {
 // Selection is the union of the subscriptions that match one client.
 type Selection struct {
 	ID       int32    // the same on all brokers; it changes with the other fields
-	Prefixes []string // sorted; only allMetrics if that is among them
+	Prefixes []string // of metric names, sorted; allMetrics replaces all others
 	Interval time.Duration
 }
 
@@ -114,7 +115,8 @@ func (s *Subscriptions) Select(c Client) Selection {
 // PrefixesFor returns the prefixes in the form that the client understands. franz-go takes an
 // asterisk literally, and expects the empty prefix of KIP-714 for all metrics.
 func (s Selection) PrefixesFor(c Client) []string {
-	if c.Software == "kgo" && slices.Contains(s.Prefixes, allMetrics) {
+	isFranzGo := c.Software == "kgo"
+	if isFranzGo && slices.Contains(s.Prefixes, allMetrics) {
 		return []string{""}
 	}
 	return s.Prefixes

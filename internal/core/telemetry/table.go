@@ -29,13 +29,13 @@ const (
 // Table holds the client instances of one broker. It is not safe for concurrent use.
 type Table struct {
 	weightMax    int
-	weight       int // of all series
+	weight       int // the number of series; one with a long name or labels counts several times
 	instances    map[instanceKey]*instance
 	byConnection map[Connection]*instance
 	// byAge starts with the instances that have no connection, and ends with the most recently used.
 	byAge   list.List
 	sweptAt time.Time
-	dropped int64
+	dropped int64 // see Dropped
 }
 
 // Connection is a comparable value that identifies an open connection.
@@ -59,14 +59,14 @@ type instance struct {
 	Instance
 	connection  Connection    // nil once it has closed
 	element     *list.Element // in Table.byAge
-	selectionID int32
-	weight      int
+	selectionID int32         // identifies the subscriptions that matched at the latest request
+	weight      int           // its part of Table.weight
 	expiresAt   time.Time
 
 	acceptedAt    time.Time // of the latest request that was not too early
 	mayPush       bool      // it has fetched its subscription, and not pushed since
 	mayFetch      bool      // an error has told it to fetch its subscription
-	hasTerminated bool
+	hasTerminated bool      // it has sent its last push
 }
 
 func (in *instance) key() instanceKey { return instanceKey{in.Client.Principal, in.Client.InstanceID} }
@@ -144,6 +144,7 @@ func (t *Table) Store(r Request, push Push) {
 	in.PushedAt = r.Now
 	in.Attributes = push.attributes
 	t.dropped += int64(push.dropped)
+	// merge adds pushed deltas to their sums, and replaces all other values.
 	t.setSeries(in, merge(in.Series, push.series))
 	for t.weight > t.weightMax {
 		t.shrink()
@@ -184,6 +185,7 @@ func (t *Table) touch(r Request) *instance {
 	}
 	client := r.Client
 	for _, text := range []*string{&client.ID, &client.Principal, &client.Software, &client.SoftwareVersion} {
+		// clip limits the length of a text that the client has chosen.
 		*text = clip(*text)
 	}
 	in := t.instances[instanceKey{client.Principal, client.InstanceID}]
