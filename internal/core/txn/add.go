@@ -29,8 +29,9 @@ func (ts *Transactions) AddPartitions(now time.Time, ticket rsm.Ticket, req *Add
 	return ts.step(ts.find(req.ID), now, func(t *txnOp) {
 		t.add(ticket, req)
 		// proveLeadership makes a reply wait for a write, which a deposed coordinator cannot
-		// commit. A successful verification skips it, because every version 1 transaction needs
-		// one. An outdated success can admit a late batch, which only version 2 rules out.
+		// commit. A successful verification skips that write, which would slow down every version 1
+		// transaction. A deposed coordinator can thus admit a late batch, a risk that only version
+		// 2 removes.
 		if !req.VerifyOnly || !t.isVerified(req) {
 			t.proveLeadership()
 		}
@@ -38,24 +39,24 @@ func (ts *Transactions) AddPartitions(now time.Time, ticket rsm.Ticket, req *Add
 }
 
 func (t *txnOp) add(ticket rsm.Ticket, req *Add) {
-	all := func(code errcode.Code) []errcode.Code {
+	forAll := func(code errcode.Code) []errcode.Code {
 		return slices.Repeat([]errcode.Code{code}, len(req.Partitions))
 	}
 	code := t.checkProducer(req)
 	switch {
 	case code == errcode.ConcurrentTransactions && !req.VerifyOnly:
-		t.deferRequest(ticket, cmp.Or(req.MaxMarkerWait, t.cfg.MaxMarkerWait), all(code), func(t *txnOp) {
+		t.deferRequest(ticket, cmp.Or(req.MaxMarkerWait, t.cfg.MaxMarkerWait), forAll(code), func(t *txnOp) {
 			t.add(ticket, req)
 		})
 	case code != errcode.None:
-		t.reply(ticket, all(code))
+		t.reply(ticket, forAll(code))
 	case req.VerifyOnly:
 		t.reply(ticket, t.verify(req.Partitions))
 	case t.state == Ongoing && t.hasPartitions(req.Partitions...):
-		t.reply(ticket, all(errcode.None))
+		t.reply(ticket, forAll(errcode.None))
 	default:
 		t.addToTransaction(req)
-		t.reply(ticket, all(errcode.None))
+		t.reply(ticket, forAll(errcode.None))
 	}
 }
 
@@ -64,15 +65,15 @@ func (t *txnOp) add(ticket rsm.Ticket, req *Add) {
 // transaction. A producer is fenced by recovery if a crash may have lost some of its writes.
 func (t *txnOp) checkProducer(req *Add) errcode.Code {
 	switch p := req.Producer; {
-	case t.isNextProducer(p):
+	case t.isNextProducer(p): // it has the epoch for the next transaction, but markers are pending
 		return errcode.ConcurrentTransactions
 	case t.isCurrentProducer(p):
 		return errcode.None
 	case t.isFencedByRecovery(p) && req.Version >= transactionV2 && !req.VerifyOnly:
-		return errcode.TransactionAbortable // version 1 clients recover from the code below instead
+		return errcode.TransactionAbortable // only version 2 clients recover from this code
 	case t.isFencedByRecovery(p):
 		return errcode.InvalidProducerIDMapping
-	case !t.stored || p.ID != t.producer.ID:
+	case !t.stored || p.ID != t.producer.ID: // the transactional ID is unknown, or has another producer
 		return errcode.InvalidProducerIDMapping
 	}
 	return errcode.ProducerFenced

@@ -64,8 +64,9 @@ func (ts *Transactions) Recover(now time.Time, ticket rsm.Ticket, loss *DataLoss
 	open, unreadable := loss.openProducers()
 	for _, tx := range ts.sorted() {
 		commitLost := tx.confirmsCommit() && loss.affectsCommit(tx, now)
-		// An earlier transaction that lost its marker would become part of the producer's next one.
-		// That is not a reason to abort an intact transaction unless such a transaction is known.
+		// If a partition has lost a marker, the earlier transaction is open there again, and would
+		// become part of the producer's next one. An unreadable partition might hide such a
+		// transaction, but that suspicion alone does not abort an ongoing one.
 		markerLost := open[tx.producer.ID] || (unreadable && tx.state != Ongoing)
 		affected := !loss.StateIntact || markerLost || slices.ContainsFunc(tx.partitions, loss.affects)
 		alreadyFenced := tx.needsNewProducerID() && tx.state != Ongoing
@@ -74,11 +75,13 @@ func (ts *Transactions) Recover(now time.Time, ticket rsm.Ticket, loss *DataLoss
 			continue
 		}
 		after := *tx
-		after.previous = ident.NoProducer // this is how the record marks the producer as fenced
+		// A record without a previous producer ID marks its producer as fenced. needsNewProducerID
+		// tests for that.
+		after.previous = ident.NoProducer
 		switch {
 		case tx.state == Ongoing:
 			after.state = PrepareAbort
-			after.version = 0 // the markers keep the producer's epoch
+			after.version = 0 // below transaction version 2, the markers keep the producer's epoch
 			after.next = ident.NoProducer
 		case commitLost:
 			after.started = time.Time{} // a repeated commit no longer succeeds

@@ -72,7 +72,8 @@ func (t *txnOp) endV1(ticket rsm.Ticket, req *End) {
 }
 
 // endV2 handles EndTxn under transaction version 2, in which the response gives the client a new
-// epoch (T-6). A retried request carries the previous epoch.
+// epoch (T-6). A retried request carries the previous epoch. A producer is fenced by recovery if a
+// crash may have lost some of its writes.
 func (t *txnOp) endV2(ticket rsm.Ticket, req *End) {
 	switch {
 	case t.isNextProducer(req.Producer):
@@ -104,12 +105,13 @@ func (t *txnOp) endV2(ticket rsm.Ticket, req *End) {
 
 // handleRepeatedEnd responds to a retried EndTxn, or to one for a transaction that has timed out.
 func (t *txnOp) handleRepeatedEnd(ticket rsm.Ticket, req *End) {
-	code, p := t.repeatedEndCode(req.Commit), t.producer
+	code := t.repeatedEndCode(req.Commit)
+	p := t.producer
 	if code != errcode.None {
 		t.reply(ticket, errorReply(code))
 		return
 	}
-	if req.Commit && !t.confirmsCommit() {
+	if req.Commit && !t.confirmsCommit() { // a crash may have lost part of the committed transaction
 		t.reply(ticket, errorReply(errcode.InvalidTxnState))
 		return
 	}

@@ -80,8 +80,10 @@ func (t *txnOp) mayInit(expected rsm.Producer) bool {
 // used. A client that missed the previous response gets the same producer ID and epoch again.
 func (t *txnOp) assignProducer(ticket rsm.Ticket, req *Init) {
 	p := rsm.Producer{ID: t.producer.ID, Epoch: t.producer.Epoch + 1}
+	// needsNewProducerID is true after recovery has fenced the producer.
+	isUsable := t.producer.Epoch <= maxClientEpoch && !t.needsNewProducerID()
 	switch {
-	case t.isRetryOfEpochBump(req.Expected) && t.producer.Epoch <= maxClientEpoch && !t.needsNewProducerID():
+	case t.isRetryOfEpochBump(req.Expected) && isUsable:
 		p = t.producer
 	case !t.stored || t.isEpochExhausted() || t.needsNewProducerID():
 		if req.NewProducerID == ident.NoProducer {
@@ -90,7 +92,7 @@ func (t *txnOp) assignProducer(ticket rsm.Ticket, req *Init) {
 		}
 		p = rsm.Producer{ID: req.NewProducerID}
 	}
-	t.bumpedFrom, t.bumpedTo = req.Expected, p
+	t.bumpedFrom, t.bumpedTo = req.Expected, p // lets isRetryOfEpochBump recognize a retry
 	t.emitRecord(func(tx *txn) {
 		tx.producer = p
 		tx.timeout = req.Timeout

@@ -40,9 +40,10 @@ func (m *Markers) Route(
 	im *metadata.Image, index int32, epoch ident.LeaderEpoch,
 ) (routes []MarkerRoute, deleted []moldau.TopicPartition) {
 	own := im.Partition(moldau.TopicPartition{Topic: ident.TransactionTopic, Partition: index})
+	includesElection := own != nil && own.LeaderEpoch >= epoch
 	for _, tp := range m.Partitions {
 		p := im.Partition(tp)
-		if p == nil && own != nil && own.LeaderEpoch >= epoch {
+		if p == nil && includesElection {
 			deleted = append(deleted, tp)
 		}
 		if p == nil || p.Leader == ident.NoBroker {
@@ -99,6 +100,7 @@ func (t *txnOp) complete() {
 	t.emitRecord(func(tx *txn) {
 		tx.state = completeState(tx.state == PrepareCommit)
 		tx.partitions = nil
+		// If the epochs were exhausted, the new producer ID takes effect now.
 		if tx.next != ident.NoProducer {
 			tx.producer = rsm.Producer{ID: tx.next}
 			tx.next = ident.NoProducer
@@ -124,13 +126,17 @@ func (ts *Transactions) OnMarkersWritten(
 		for _, tp := range written {
 			done[tp] = struct{}{}
 		}
-		t.unmarked = slices.DeleteFunc(t.unmarked, func(tp moldau.TopicPartition) bool { _, ok := done[tp]; return ok })
+		t.unmarked = slices.DeleteFunc(t.unmarked, func(tp moldau.TopicPartition) bool {
+			_, ok := done[tp]
+			return ok
+		})
 		if len(t.unmarked) == 0 {
 			t.complete()
 			return
 		}
 		t.inFlight = nil
-		t.retryAt = t.now.Add(min(minMarkerBackoff<<min(t.attempts, maxDoublings), maxMarkerBackoff))
+		backoff := min(minMarkerBackoff<<min(t.attempts, maxDoublings), maxMarkerBackoff)
+		t.retryAt = t.now.Add(backoff)
 		t.attempts++
 	})
 }

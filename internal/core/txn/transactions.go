@@ -18,8 +18,8 @@ type Config struct {
 	// MaxMarkerWait is how long a request may wait for the markers of the previous transaction
 	// (T-9).
 	MaxMarkerWait time.Duration
-	// Confirms reports whether a time is known to have passed. No transactional ID expires until then.
-	// If it is nil, every time is trusted.
+	// Confirms reports whether other nodes' clocks agree that a time has passed, so that one wrong
+	// clock expires no transactional ID. If it is nil, every time is trusted.
 	Confirms func(time.Time) bool
 }
 

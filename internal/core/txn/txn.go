@@ -107,7 +107,8 @@ type txn struct {
 	// producer.
 	bumpedFrom, bumpedTo rsm.Producer
 
-	// commit is known from the PrepareCommit record, until compaction removes that record.
+	// commit holds the marker epoch and the partitions of the last transaction if that was
+	// committed. It is known from the PrepareCommit record, until compaction removes that record.
 	commit commit
 
 	// inherited means that the transaction was loaded in its Prepare state, so markers may have been sent.
@@ -285,7 +286,7 @@ func (tx *txn) replay(v *kmsg.TxnMetadataValue) {
 	switch {
 	case tx.state == Ongoing:
 		tx.bumpedFrom = rsm.NoProducer() // the client has used its new epoch
-	case tx.state == Empty || tx.version < transactionV2:
+	case tx.state == Empty || tx.version < transactionV2: // the record implies no bump
 	case tx.producer.Epoch > 0:
 		tx.bumpedFrom = rsm.Producer{ID: tx.producer.ID, Epoch: tx.producer.Epoch - 1}
 		tx.bumpedTo = tx.producer
