@@ -94,12 +94,15 @@ func (p *Partition) Acknowledge(now time.Time, member Member, a Acknowledgements
 	if code := p.checkAcknowledgements(member, a); code != errcode.None {
 		return 0, code
 	}
+	// The state is a list of spans, which are ranges of offsets with equal state. An edit splits
+	// them as needed, and settle merges them again.
 	e := p.edit()
 	for _, b := range a.Batches {
 		for run := range b.runs {
 			apply := func(s *span) { p.acknowledge(s, run.Types[0], a.IsClosing) }
 			for s := range p.within(run.First, run.Last+1) {
-				if s.state == schema.Acquired { // a request could split a finished span without limit
+				// Finished spans are left alone, or a request could split them without limit.
+				if s.state == schema.Acquired {
 					e.update(s.first, s.end, apply)
 				}
 			}
@@ -128,7 +131,8 @@ func (p *Partition) checkAcknowledgements(member Member, a Acknowledgements) err
 		for run := range b.runs {
 			isAllowed := run.Types[0] != Renew || p.config.MayRenew
 			for s := range p.within(run.First, run.Last+1) {
-				isRepeated := s.first == previous // Check lets a batch begin at the last offset of the previous one
+				// Check lets a batch begin at the last offset of the previous one.
+				isRepeated := s.first == previous
 				isValid := isAllowed && !isRepeated && s.isHeldBy(member)
 				isIgnored := s.isSkipped() && !a.NeedsLocks
 				if !isValid && !isIgnored {
@@ -141,6 +145,8 @@ func (p *Partition) checkAcknowledgements(member Member, a Acknowledgements) err
 	return errcode.None
 }
 
+// acknowledge applies one acknowledgement to a locked span. giveUp makes the records dead letters,
+// or archives them if the group has no dead-letter topic.
 func (p *Partition) acknowledge(s *span, ackType int8, isClosing bool) {
 	p.version++
 	p.stats.Acknowledged[ackType] += s.size()
@@ -160,9 +166,9 @@ func (p *Partition) acknowledge(s *span, ackType int8, isClosing bool) {
 	}
 }
 
-// CloseMember releases the records of a member that has closed its session (G-53). They keep
-// at least one more delivery, and are available at once unless that has happened repeatedly during
-// their last one.
+// CloseMember releases the records of a member that has closed its session (G-53). Each can be
+// delivered at least once more, even at the delivery limit. They are available at once, unless
+// sessions have closed repeatedly during their last delivery.
 func (p *Partition) CloseMember(now time.Time, member Member) {
 	p.releaseAll(now, member, p.handBack)
 }

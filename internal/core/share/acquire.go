@@ -31,9 +31,9 @@ type Range struct {
 	DeliveryCount int16
 }
 
-// Acquire locks the lowest deliverable records of a scan for a member (G-52, G-55). The ranges hold
-// no markers, aborted records or compacted offsets (G-56). The locks run from the time at which the
-// acquisition is written, and start again when it is sent.
+// Acquire locks for a member the lowest deliverable records of sc, which describes one read of the
+// log (G-52, G-55). The ranges hold no markers, aborted records or compacted offsets (G-56). The
+// locks run from the time at which the acquisition is written, and start again when it is sent.
 //
 // If the scan has a batch and the result is empty, the partition has changed, and NextRead gives
 // another read or none.
@@ -56,7 +56,7 @@ func (p *Partition) Acquire(now time.Time, member Member, mode Mode, sc *Scan) A
 	for _, r := range a.Ranges {
 		e.update(r.First, r.Last+1, func(s *span) {
 			if s.count == 0 {
-				s.batchSize = a.Records
+				s.batchSize = a.Records // the size of the first delivery, for suspectsMax
 			}
 			s.count++
 			s.state = schema.Acquired
@@ -103,7 +103,8 @@ func (p *Partition) choose(mode Mode, sc *Scan) Acquisition {
 	return a
 }
 
-// deliverable yields the spans of the scan that can be acquired, each with the end of its batch.
+// deliverable yields the spans of the scan that can be acquired, each with the end of its batch. A
+// span is a range of offsets with equal state.
 func (p *Partition) deliverable(sc *Scan) iter.Seq2[span, moldau.Offset] {
 	return func(yield func(span, moldau.Offset) bool) {
 		for _, x := range sc.extents {
@@ -143,7 +144,8 @@ func (p *Partition) suspectsMax(s *span) int64 {
 	if s.count+1 >= p.config.DeliveryLimit {
 		return 1
 	}
-	return max(1, int64(s.batchSize)>>(s.failures()-p.suspectCount()+1))
+	halvings := s.failures() - p.suspectCount() + 1
+	return max(1, int64(s.batchSize)>>halvings)
 }
 
 // Send is the last step before the records of a written acquisition are sent. It returns false if
@@ -156,7 +158,8 @@ func (p *Partition) Send(now time.Time, a Acquisition) bool {
 		if s := &p.spans[i]; s.isLockedBy(a) {
 			locked += s.size()
 			s.isSent = true
-			s.due = p.dueIn(p.config.LockDuration) // an earlier p.deadline does no harm
+			// The lock starts again. p.deadline may now be too early, which only costs a Tick.
+			s.due = p.dueIn(p.config.LockDuration)
 		}
 	}
 	return locked == int64(a.Records)

@@ -39,8 +39,8 @@ type Stats struct {
 func (p *Partition) Stats() Stats { return p.stats }
 
 // Counts describes the partition as of the latest ObserveLog. end is the offset up to which the
-// group can read. Unexamined records count as delayed from delayedFrom on: that is the first offset
-// whose timestamp lies within the group's delay before now, or else end.
+// group can read. Records that no fetch has read yet count as delayed from delayedFrom on: that is
+// the first offset whose timestamp lies within the group's delay before now, or else end.
 //
 // The records from end on count too, because the group has not finished them. They follow an open
 // transaction, or the high watermark of a new leader has yet to reach them.

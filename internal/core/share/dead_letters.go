@@ -42,8 +42,9 @@ func (p *Partition) giveUp(s *span, cause Cause) {
 	s.version = p.version
 }
 
-// awaitsDeadLetter is false until the decision is written, which resets the version to 0. Before
-// that, the next leader might deliver the records again.
+// awaitsDeadLetter reports whether the dead letters may be produced. That requires the state
+// Archiving to be stored, which resets the version to 0. Before that, the next leader might deliver
+// the records again.
 func (s *status) awaitsDeadLetter() bool { return s.state == schema.Archiving && s.version == 0 }
 
 // DeadLetters returns all records whose dead letters are to be produced, in ascending order. It

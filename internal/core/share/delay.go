@@ -13,7 +13,7 @@ import (
 // arrivals. Each says that the offsets from the previous arrival's End to before its own reached
 // the log between the times After and Before. After is 0 for offsets that are older than the list.
 
-// arrivalsPerDelay is the precision with which the partition remembers when records arrived.
+// arrivalsPerDelay is the number of arrivals that one delay is divided into.
 const arrivalsPerDelay = 16
 
 // ArrivalPrecision returns how often the leader of a group with a delay should call ObserveLog.
@@ -62,7 +62,9 @@ func (p *Partition) correctDelayedFrom(offset moldau.Offset) moldau.Offset {
 	return offset
 }
 
-// noteArrivals remembers that the offsets up to the log end exist by now.
+// noteArrivals remembers that the offsets up to the log end exist by now. p.wall is the current
+// time, and p.observedAt the time at which the log end was last seen. Raising p.version has the
+// state stored.
 func (p *Partition) noteArrivals() {
 	if p.config.Delay == 0 {
 		if len(p.arrivals) > 0 {
@@ -83,7 +85,8 @@ func (p *Partition) noteArrivals() {
 		if p.logEnd <= last.End {
 			return
 		}
-		isBacklog := last.After == 0             // it was there before the delay was, so any timestamp fits
+		// The offsets of a backlog are older than the list, so newer ones must not join them.
+		isBacklog := last.After == 0
 		if p.wall <= last.Before && !isBacklog { // the period of the last arrival is not over
 			p.version++ // the next leader would otherwise start their delay again
 			last.End = p.logEnd

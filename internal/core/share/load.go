@@ -18,7 +18,7 @@ type Log struct {
 	LeaderEpoch ident.LeaderEpoch
 	Start       moldau.Offset // of both tiers
 	End         moldau.Offset // the log end offset, because a new leader's high watermark may lag
-	// ClockOffset is the first value for SetClockOffset.
+	// ClockOffset is how far the cluster's agreed time is ahead of the caller's clock.
 	ClockOffset time.Duration
 	// EpochEnd returns the latest epoch of the log that is at most the given one, and its end offset,
 	// as OffsetForLeaderEpoch does. It returns ident.NoEpoch if the log has no such answer.
@@ -51,7 +51,7 @@ func Load(now time.Time, c config.ShareDelivery, stored schema.ShareState, log L
 	}
 	p.Tick(now)
 	p.update(0, p.start, (*span).skip)
-	p.restore(stored.Redriven, 0, p.start)
+	p.restore(stored.Redriven, 0, p.start) // archived records that an operator has put back
 	p.restore(stored.Batches, p.start, validEnd)
 	// The arrivals say when offsets reached the log, which a delivery delay depends on.
 	p.arrivals = slices.Clone(stored.Arrivals)
@@ -96,6 +96,7 @@ func (p *Partition) restoredStatus(b schema.StateBatch) status {
 			}
 		}
 	default:
+		// HandBacks counts the sessions that were closed during the records' last delivery.
 		s.handBacks = min(max(b.HandBacks, 0), handBacksMax)
 		// A backoff goes on, but no longer than a whole one: the last leader's clock may have been
 		// ahead.

@@ -15,7 +15,7 @@ import (
 type Partition struct {
 	config config.ShareDelivery
 
-	start moldau.Offset // all offsets below it are finished, unless they were redriven
+	start moldau.Offset // all offsets below it are finished, unless an operator has put them back
 	spans []span        // ranges of offsets with equal state; ascending, and covering all offsets
 	spare []span        // memory for the next edit
 
@@ -53,6 +53,8 @@ func (p *Partition) Configure(now time.Time, c config.ShareDelivery) {
 	if c == p.config {
 		return
 	}
+	// A read examines a record to find whether it is aborted, its key and its delay. The result
+	// depends on some of the settings.
 	mustExamine := examinationOf(c) != examinationOf(p.config)
 	p.config = c
 	for i := range p.spans {

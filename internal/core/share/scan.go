@@ -51,12 +51,13 @@ type extent struct {
 
 	batchEnd  moldau.Offset    // the end of the record batch that holds the offsets
 	timestamp moldau.Timestamp // the latest of the batch
-	key       uint64           // hash of the record's key under order per key; otherwise, and for a null key, 0
+	key       uint64           // hash of the record's key; 0 if it is null or the group ignores keys
 	isKeyRead bool             // the batch was decoded, or cannot be, so key is final
 }
 
-// NeedsRecords reports whether Add needs the whole batch, given at least its header. That is so
-// under order per key, and for a batch from which compaction has removed records.
+// NeedsRecords reports whether Add needs the whole batch, given at least its header. That is so if
+// the group delivers the records of each key in order, and for a batch from which compaction has
+// removed records.
 func (sc *Scan) NeedsRecords(header record.Batch) bool {
 	isSparse := int64(header.Count()) <= int64(header.LastOffsetDelta())
 	needsKeys := header.LastOffset() >= sc.keysFrom

@@ -25,11 +25,13 @@ type status struct {
 	// due is when a lock or a wait ends, measured from the load of the partition. It is 0 for a
 	// record that does not wait, and for a lock whose acquisition is not yet written.
 	due time.Duration
-	// version is the change that acquired the records, or the unwritten one that made them Archiving.
+	// version numbers the change that acquired the records, or that made them Archiving. In the
+	// second case it becomes 0 once that change is stored.
 	version Version
 	member  Member // holds the lock
-	key     uint64 // hash of the key under order per key; 0 for a null key
-	// batchSize is the number of records of the first delivery, which later ones halve (G-52).
+	key     uint64 // hash of the record's key if the group orders deliveries by key; otherwise 0
+	// batchSize is the number of records of the first delivery. Records that keep failing are
+	// delivered in ever smaller parts of it (G-52).
 	batchSize  int32
 	count      int16 // deliveries, including the current one
 	state      schema.DeliveryState

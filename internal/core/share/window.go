@@ -74,7 +74,7 @@ func (p *Partition) NextRead(now time.Time, maxRecords int32, sc *Scan) bool {
 		keysFrom:      endless,
 		extents:       sc.extents[:0],
 	}
-	room := int64(p.config.LocksMax) // what the spans so far leave of the window
+	room := int64(p.config.LocksMax) // the part of the window that earlier spans have not used
 	for i := 0; i < len(p.spans) && sc.wanted < int64(maxRecords); i++ {
 		s := &p.spans[i]
 		first := min(max(s.first, sc.SkipBelow), s.end) // the first offset of s that the caller can read
@@ -149,6 +149,7 @@ func (p *Partition) examineGap(s *span, isInWindow bool) {
 	}
 }
 
+// examineRecords notes the key of the records of s and, before their first delivery, their delay.
 func (p *Partition) examineRecords(s *span, x extent) {
 	if s.isFinished() || s.isExamined {
 		return

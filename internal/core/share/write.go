@@ -31,6 +31,7 @@ func (p *Partition) NextWrite(now time.Time) (Write, bool) {
 		Arrivals:     slices.Clone(p.arrivals),
 		ExpiredCount: p.expiredBefore + p.stats.Expired,
 	}
+	// Redriven holds the archived records below the start offset that an operator has put back.
 	var complete int64 // finished records from the start offset on
 	for i := range p.spans {
 		s := &p.spans[i]
@@ -39,7 +40,7 @@ func (p *Partition) NextWrite(now time.Time) (Write, bool) {
 		switch {
 		case s.first < p.start && !s.isFinished():
 			state.Redriven = appendBatch(state.Redriven, b)
-		case s.first < p.start, isUndelivered: // a load assumes this state for offsets without a batch
+		case s.first < p.start, isUndelivered: // Load assumes these states, so no batch is needed
 		default:
 			state.Batches = appendBatch(state.Batches, b)
 			if s.isFinished() {
