@@ -40,7 +40,7 @@ type command struct {
 type outcome struct {
 	result schema.ShareResult
 	record *schema.ShareRecord
-	sync   bool
+	sync   bool // the record must be on disk before the reply
 }
 
 // Execute runs a request and replies to ticket with a schema.ShareResult. It retains the slices of
@@ -74,8 +74,9 @@ func (s *States) execute(c command) outcome {
 	// Two kinds of request need no existing topic. The state of a deleted topic is deleted anyway,
 	// and the group coordinator must be able to forget it.
 	isBrokerDeletion := c.Op == schema.DeleteShare && isSequenced(c.Token)
-	// Kafka's reads and writes report the missing state instead.
-	lacksState := !isSequenced(c.Token) && c.state == nil && (c.Op == schema.ReadShare || c.Op == schema.UpdateShare)
+	// A read or write through Kafka's API reports that the state is missing, not the topic.
+	isReadOrUpdate := c.Op == schema.ReadShare || c.Op == schema.UpdateShare
+	lacksState := !isSequenced(c.Token) && c.state == nil && isReadOrUpdate
 	if !isBrokerDeletion && !lacksState && !HasPartition(s.image, c.Key) {
 		return reject(errcode.UnknownTopicOrPartition, "partition %d of topic %v does not exist",
 			c.Key.Partition, c.Key.Topic)

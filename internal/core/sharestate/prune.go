@@ -31,7 +31,7 @@ type pruning struct {
 	liveBytes int       // estimate for one snapshot of each share partition
 	last      time.Time // when the latest pruning began, or the log was loaded
 
-	running bool
+	running bool              // a pruning is under way; end and pending are valid only then
 	end     moldau.Offset     // of the records to delete
 	pending []schema.ShareKey // the share partitions that need a snapshot at or above end
 }

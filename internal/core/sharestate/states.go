@@ -49,7 +49,7 @@ type States struct {
 	image     *metadata.Image // the newest that a command has passed, or nil
 	// orphans are the keys of deleted topics that await their tombstones.
 	orphans []schema.ShareKey
-	pruning pruning
+	pruning pruning // the progress of deleting obsolete records
 }
 
 // New returns an empty state machine.
@@ -61,7 +61,7 @@ func New() *States {
 func (s *States) Replay(at moldau.Offset, r schema.ShareRecord) {
 	before := s.byKey[r.Key]
 	after := apply(before, r)
-	if s.summaries.IsActive() { // it is from the first call of Committed on
+	if s.summaries.IsActive() { // false while the log is loading
 		s.summaries.Add(at, r.Key, summarize(before))
 	}
 	if after == nil {
@@ -86,6 +86,7 @@ func apply(state *schema.ShareValue, r schema.ShareRecord) *schema.ShareValue {
 		return r.Value
 	case r.Kind == schema.ShareSnapshotKind: // Kafka does not promise an order
 		snapshot := *r.Value
+		// combine sorts the batches, and resolves overlaps in favour of the higher delivery count.
 		snapshot.State.Batches = combine(slices.Clone(snapshot.State.Batches), snapshot.State.Start)
 		return &snapshot
 	case state == nil:
@@ -125,7 +126,7 @@ func (s *States) Loaded(now time.Time) { s.pruning.last = now }
 // Deadline implements rsm.Machine.
 func (s *States) Deadline() (time.Time, bool) {
 	if len(s.orphans) > 0 {
-		return s.pruning.last, true // in the past
+		return s.pruning.last, true // any past time will do, since the tombstones are due at once
 	}
 	return s.pruning.deadline()
 }
