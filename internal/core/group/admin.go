@@ -42,7 +42,8 @@ func (v groupView) describe(version int16) kmsg.DescribeGroupsResponseGroup {
 		}
 		return r
 	}
-	r.State, r.ProtocolType = string(c.state), c.protocolType
+	r.State = string(c.state)
+	r.ProtocolType = c.protocolType
 	stable := c.state == Stable
 	if stable {
 		r.Protocol = c.protocol
@@ -86,8 +87,8 @@ func (gs *Groups) List(to rsm.Ticket, f Filter) Output {
 	return replyNow(to, list)
 }
 
-// Delete deletes an empty group and its offsets or delivery state. The reply is an errcode.Code,
-// and may come from a later operation.
+// Delete deletes an empty group and its offsets, or the delivery state of a share group. The reply
+// is an errcode.Code, and may come from a later operation.
 func (gs *Groups) Delete(now time.Time, to rsm.Ticket, id string) Output {
 	return gs.runOp(gs.getOrNew(id), now, func(op *groupOp) {
 		switch {

@@ -35,9 +35,14 @@ type classicGroup struct {
 	// to join.
 	delayedAssignment []kmsg.SyncGroupRequestGroupAssignment
 	delayedUntil      time.Time // zero if no assignment is delayed
-	handover          handover  // delays SyncGroup responses between the generations of a cooperative rebalance
 
-	unowned []pausedPartitions // left unassigned by the last rebalance; the next one reports their pause
+	// handover holds back the SyncGroup responses of members without partitions while other members
+	// revoke theirs in a cooperative rebalance.
+	handover handover
+
+	// unowned counts the partitions that the last rebalance has revoked without assigning them. The
+	// next one reports to operators how long they had no consumer.
+	unowned []pausedPartitions
 }
 
 // pendingMember is a member ID that was issued to a client that has yet to join with it.
@@ -57,8 +62,9 @@ func (c *classicGroup) awaitsPendingMember() bool {
 	return slices.ContainsFunc(c.pendingMembers, func(p pendingMember) bool { return !p.awaitedUntil.IsZero() })
 }
 
-// classicOp is an operation on a classic group. Unlike consumerOp, it modifies the group in place.
-// State that must survive a restart is also written as a record by persistGroup.
+// classicOp is an operation on a classic group. Unlike the operations on other group types, it
+// modifies the group in place. State that must survive a restart is also written as a record by
+// persistGroup.
 type classicOp struct {
 	*groupOp
 	*classicGroup
@@ -98,7 +104,9 @@ func (c *classicGroup) forEachDeadline(visit func(time.Time)) {
 	visit(c.delayedUntil)
 	visit(c.handover.until)
 	for _, m := range c.members {
-		if !m.isAwaitingResponse() || m.isNew { // a waiting member cannot heartbeat; a new one has a limit anyway
+		// A member that waits for a response cannot heartbeat, so its session does not expire. A new
+		// member is the exception: it waits for its first response only for a limited time.
+		if !m.isAwaitingResponse() || m.isNew {
 			visit(m.expires)
 		}
 	}
@@ -117,8 +125,10 @@ func (c *classicGroup) replay(v *kmsg.GroupMetadataValue) {
 	}
 	before := c.members
 	c.persisted = true
-	c.generation, c.protocolType = v.Generation, v.ProtocolType
-	c.protocol, c.leader = deref(v.Protocol), deref(v.Leader)
+	c.generation = v.Generation
+	c.protocolType = v.ProtocolType
+	c.protocol = deref(v.Protocol)
+	c.leader = deref(v.Leader)
 	c.members = nil
 	for i := range v.Members {
 		stored := &v.Members[i]

@@ -16,9 +16,9 @@ import (
 // leaves (KAFKA-20254).
 type consumerGroup struct {
 	heartbeatState[*consumer]
-	regexes         map[string]*schema.RegularExpression
-	owners          map[ident.TopicID]map[int32]string // member IDs; includes partitions pending revocation
-	hasLegacyTopics bool                               // a pre-4.1 SubscribedTopics record needs a tombstone
+	regexes         map[string]*schema.RegularExpression // the topics that each expression matches
+	owners          map[ident.TopicID]map[int32]string   // member ID by partition, until it has revoked it
+	hasLegacyTopics bool                                 // a pre-4.1 SubscribedTopics record needs a tombstone
 }
 
 // consumer is a member of a consumer group. It is immutable: replaying a record replaces it with a
@@ -26,10 +26,10 @@ type consumerGroup struct {
 type consumer struct {
 	id string
 	*schema.ConsumerMember
-	memberProgress
-	target   assignor.Assignment
-	assigned partitionEpochs
-	revoking partitionEpochs // pending revocation
+	memberProgress // the member's epochs and reconciliation state
+	target         assignor.Assignment
+	assigned       partitionEpochs
+	revoking       partitionEpochs // pending revocation
 }
 
 // partitionEpochs maps a member's partitions to the epoch in which each was assigned.
@@ -92,7 +92,8 @@ func (g *group) replayConsumerRecord(r *ConsumerGroupRecord) {
 		g.heartbeatGroup = c
 	}
 	if r.Kind == schema.ConsumerMemberKind && r.Value == nil {
-		g.deadlines.remove(r.Name) // done here because a consumerOp may still be rejected
+		// Only now is the removal certain. The request that wrote it could still have been rejected.
+		g.deadlines.remove(r.Name)
 	}
 	c.replay(r)
 	if !c.exists() {
@@ -100,7 +101,8 @@ func (g *group) replayConsumerRecord(r *ConsumerGroupRecord) {
 	}
 }
 
-// restartDeadlines also drops the members that have assignment records but no member record.
+// restartDeadlines gives every member new timeouts after a load. It also drops the members that
+// have assignment records but no member record.
 func (c *consumerGroup) restartDeadlines(op *groupOp) {
 	maps.DeleteFunc(c.members, func(_ string, m *consumer) bool { return m.ConsumerMember == nil })
 	for id, m := range c.members { // order does not matter: members are independent
@@ -185,8 +187,8 @@ func (c *consumerGroup) replayTombstone(r *ConsumerGroupRecord) {
 	}
 }
 
-// updateMember replaces a member with a copy modified by fn. The member is deleted once all three
-// of its records have been tombstoned.
+// updateMember replaces a member with a copy modified by fn. The member is deleted once its member
+// record, its target assignment and its current assignment all have tombstones.
 func (c *consumerGroup) updateMember(id string, fn func(*consumer)) {
 	next := consumer{id: id}
 	if m := c.members[id]; m != nil {

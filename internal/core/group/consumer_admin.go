@@ -51,7 +51,7 @@ func (c *consumerGroup) checkCommit(commit *Commit, o CommitOffset) errcode.Code
 	if owned && commit.isFromOwnerSince(assignedEpoch, m.epoch) {
 		return errcode.None
 	}
-	if !commit.acceptsGroupErrors() {
+	if !commit.acceptsGroupErrors() { // its version predates STALE_MEMBER_EPOCH
 		return errcode.IllegalGeneration
 	}
 	return m.staleEpochCode()

@@ -97,6 +97,8 @@ func (c *consumerGroup) join(op *groupOp, to rsm.Ticket, client Client, req *kms
 	op.reply(to, r)
 }
 
+// join handles the JoinGroup of a classic member. op.working is the group with the changes of this
+// request so far. idSuffix makes the ID of a new member unique.
 func (op *consumerOp) join(
 	client Client, req *kmsg.JoinGroupRequest, idSuffix string,
 ) (*kmsg.JoinGroupResponse, *rejection) {
@@ -155,7 +157,8 @@ func (op *consumerOp) joinClassicMember(
 	changed := op.writeMember(id, before, updated)
 	op.maybeBumpEpoch(changed || !op.working.persisted) // a new group needs its epoch record
 	if op.working.isTargetStale() {
-		op.updateTarget() // ignore the interval: with a stale epoch the client would rejoin in a loop
+		// The assignment interval is ignored. With a stale epoch the client would rejoin in a loop.
+		op.updateTarget()
 	}
 	reported := assignor.Assignment{}
 	for _, t := range owned {
@@ -242,7 +245,7 @@ func (c *consumerGroup) sync(op *groupOp, to rsm.Ticket, req *kmsg.SyncGroupRequ
 			code = errcode.InconsistentGroupProtocol
 		case m.epoch < c.epoch && m.state != schema.MemberRevoking:
 			code = op.requestRejoin(m)
-		case !op.hasMetadata():
+		case !op.hasMetadata(): // the topic names are unknown just after a load
 			code = errcode.CoordinatorNotAvailable
 		}
 	}

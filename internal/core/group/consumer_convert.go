@@ -56,6 +56,7 @@ func (op *consumerOp) upgradeFromClassic() *rejection {
 	for _, m := range members {
 		op.awaitRevocation(op.working.members[m.id])
 	}
+	// These two records belong to the whole group, so they name no member.
 	op.write(schema.TargetEpochKind, "", &schema.TargetEpoch{Epoch: before.generation})
 	op.write(schema.ConsumerGroupKind, "", &schema.ConsumerGroup{Epoch: before.generation})
 	return nil
@@ -117,7 +118,7 @@ func (op *consumerOp) shouldDowngrade() bool {
 }
 
 // downgradeToClassic converts the group into a classic group without a leader. The missing leader
-// triggers an immediate rebalance.
+// triggers an immediate rebalance. op.working is the group with the changes of this request so far.
 func (op *consumerOp) downgradeToClassic() {
 	members := op.working.sortedMembers()
 	protocol := op.working.commonProtocol()
@@ -184,7 +185,7 @@ func (op classicOp) rebalanceAfterDowngrade() {
 		m.renewSession(op.now)
 	}
 	op.leader = op.members[0].id
-	op.recordTrigger(CauseProtocol, op.members[0], nil /* reason */)
+	op.recordTrigger(CauseProtocol, op.members[0], nil /* reason */) // for the history of rebalances
 	op.startOrAdvanceRebalance()
 }
 

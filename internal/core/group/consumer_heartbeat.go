@@ -36,12 +36,15 @@ func (gs *Groups) ConsumerHeartbeat(now time.Time, to rsm.Ticket, hb *Heartbeat)
 		if rej != nil {
 			op.out.Records = nil // a rejected request writes nothing
 			r = kmsg.NewPtrConsumerGroupHeartbeatResponse()
-			r.ErrorCode, r.ErrorMessage = int16(rej.code), &rej.message
+			r.ErrorCode = int16(rej.code)
+			r.ErrorMessage = &rej.message
 		}
 		op.reply(to, r)
 	})
 }
 
+// handleHeartbeat writes the records for one heartbeat. Each takes effect at once in op.working,
+// which is a copy of the group.
 func (op *consumerOp) handleHeartbeat(hb *Heartbeat) (*kmsg.ConsumerGroupHeartbeatResponse, *rejection) {
 	req := hb.Request
 	if req.MemberEpoch < JoinEpoch { // -1 leaves, and -2 leaves with the intent to rejoin
@@ -132,7 +135,7 @@ func (op *consumerOp) validateMember(id string, req *kmsg.ConsumerGroupHeartbeat
 // already a member, its previous state is overwritten and the group epoch is bumped.
 func (op *consumerOp) replaceStaticMember(old *consumer, id string) {
 	overwritten := op.working.members[id]
-	op.removeRecords(old) // the successor inherits the expression, so its result stays
+	op.removeRecords(old) // keeps the topics that its regex matches, because the successor inherits it
 	inherited := *old.ConsumerMember
 	op.write(schema.ConsumerMemberKind, id, &inherited)
 	op.write(schema.TargetAssignmentKind, id, targetRecordOf(old.target))
@@ -143,7 +146,9 @@ func (op *consumerOp) replaceStaticMember(old *consumer, id string) {
 	if overwritten != nil {
 		op.maybeDeleteRegex(deref(overwritten.Expression))
 		op.maybeBumpEpoch(true /* changed */)
-		op.topicsHashedAt = noOffset // force a rehash, because the request may still be rejected
+		// The request may still be rejected, which discards the new hash of the subscribed topics.
+		// The next request must then compute it again.
+		op.topicsHashedAt = noOffset
 	}
 }
 
@@ -154,8 +159,10 @@ func isSubset(reported assignor.Assignment, assigned partitionEpochs) bool {
 		return false
 	}
 	for topic, partitions := range reported { // order does not matter: any will do
-		if slices.ContainsFunc(partitions, func(p int32) bool { _, ok := assigned.epochOf(topic, p); return !ok }) {
-			return false
+		for _, p := range partitions {
+			if _, isAssigned := assigned.epochOf(topic, p); !isAssigned {
+				return false
+			}
 		}
 	}
 	return true
@@ -276,6 +283,7 @@ func (op *consumerOp) heartbeatResponse(
 ) *kmsg.ConsumerGroupHeartbeatResponse {
 	r := kmsg.NewPtrConsumerGroupHeartbeatResponse()
 	r.MemberID, r.MemberEpoch = &m.id, m.epoch
+	// A member whose assignment is about to change gets a shorter heartbeat interval.
 	expectsChange := !m.isReconciledTo(op.working.epoch) || op.isRegexStale(deref(m.Expression))
 	interval := op.working.heartbeatInterval(op.now, op.groupConfig().HeartbeatInterval, expectsChange)
 	r.HeartbeatIntervalMillis = int32(interval.Milliseconds())

@@ -35,7 +35,7 @@ func (op *consumerOp) write(kind schema.GroupKind, name string, v schema.GroupVa
 	r := &ConsumerGroupRecord{ID: op.id, Kind: kind, Name: name, Value: v}
 	op.appendRecord(r)
 	op.working.replay(r)
-	op.updated = op.working
+	op.updated = op.working // for the history of rebalances, which compares it with the group
 }
 
 // rejection is the error code and message of a rejected request.
@@ -115,8 +115,8 @@ func (op *consumerOp) deleteGroup() {
 	op.write(schema.ConsumerGroupKind, "" /* name */, nil /* tombstone */)
 }
 
-// hasConsumerRecords reports whether the group is a consumer group with a live record. One that
-// consisted only of incomplete members has none after a load.
+// hasConsumerRecords reports whether the group is a consumer group with a live record. A load drops
+// the members that lack a member record, which can leave a group without any.
 func (g *group) hasConsumerRecords() bool {
 	c := g.consumerGroup()
 	return c != nil && c.exists()

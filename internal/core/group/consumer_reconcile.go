@@ -47,8 +47,10 @@ func (r *reconciler) stillOwnsAny(revoking partitionEpochs) bool {
 		return true
 	}
 	for topic, partitions := range r.reported { // order does not matter: any will do
-		if slices.ContainsFunc(partitions, func(p int32) bool { _, has := revoking.epochOf(topic, p); return has }) {
-			return true
+		for _, p := range partitions {
+			if _, isRevoking := revoking.epochOf(topic, p); isRevoking {
+				return true
+			}
 		}
 	}
 	return false
@@ -119,7 +121,7 @@ func (r *reconciler) advance(m consumer) consumer {
 	m.assigned = kept
 	m.revoking = partitionEpochs{}
 	if hasUnreleased {
-		m.state = schema.MemberAwaiting
+		m.state = schema.MemberAwaiting // it waits for other members to revoke partitions
 	}
 	if m.epoch != r.epoch {
 		m.previousEpoch, m.epoch = m.epoch, r.epoch
@@ -127,6 +129,7 @@ func (r *reconciler) advance(m consumer) consumer {
 	return m
 }
 
+// put adds a partition with the member epoch in which it was assigned.
 func (e partitionEpochs) put(topic ident.TopicID, partition, epoch int32) {
 	if e[topic] == nil {
 		e[topic] = map[int32]int32{}

@@ -52,7 +52,8 @@ func (gs *Groups) UpdateRegex(now time.Time, to rsm.Ticket, id string, r *RegexR
 }
 
 // hasNewerRegex reports whether a heartbeat has stored a result for later metadata while r was
-// being matched. An offset beyond the current metadata comes from an import and does not count.
+// being matched. An offset beyond the current metadata comes from data imported from Apache Kafka,
+// and does not count.
 func (op *consumerOp) hasNewerRegex(r *RegexResult) bool {
 	stored := op.working.regexes[r.Expression]
 	return stored != nil && r.AsOf < stored.MetadataOffset && stored.MetadataOffset <= op.cluster.Offset()
@@ -133,7 +134,9 @@ func (op *consumerOp) isRegexStale(expression string) bool {
 	if e == nil {
 		return expression != ""
 	}
-	at := time.UnixMilli(int64(e.ResolvedAt))
-	newTopics := e.MetadataOffset < op.cluster.LastTopicCreation() && !op.now.Before(at.Add(regexRefreshMin))
-	return newTopics || !op.now.Before(at.Add(op.cfg.Consumers.RegexRefreshInterval))
+	resolvedAt := time.UnixMilli(int64(e.ResolvedAt))
+	predatesTopic := e.MetadataOffset < op.cluster.LastTopicCreation()
+	mayRefresh := !op.now.Before(resolvedAt.Add(regexRefreshMin))
+	hasExpired := !op.now.Before(resolvedAt.Add(op.cfg.Consumers.RegexRefreshInterval))
+	return (predatesTopic && mayRefresh) || hasExpired
 }

@@ -25,6 +25,8 @@ func (c *consumerGroup) subscription(m *consumer) []string {
 	return slices.Compact(names)
 }
 
+// subscribedTopics returns the sorted topics of all members. all, which says that the list is
+// complete, is always true for a consumer group.
 func (c *consumerGroup) subscribedTopics() (topics []string, all bool) {
 	var distinct [][]string       // most members have the same subscription
 	for _, m := range c.members { // order does not matter: the names are sorted below
@@ -41,6 +43,8 @@ func (c *consumerGroup) subscribedTopics() (topics []string, all bool) {
 	return slices.Compact(topics), true
 }
 
+// topicUsage returns a function that reports whether a topic has no subscriber, so that its offsets
+// can expire. Their retention counts from emptied, when the last member left, at the earliest.
 func (c *consumerGroup) topicUsage(emptied time.Time) func(topic string) (since time.Time, unused bool) {
 	subscribed, _ := c.subscribedTopics()
 	return func(topic string) (time.Time, bool) { return emptied, !slices.Contains(subscribed, topic) }

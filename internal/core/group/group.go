@@ -33,23 +33,24 @@ type group struct {
 
 	// The membership method chooses between these two. A conversion replaces one with the other.
 	classicGroup   classicGroup
-	heartbeatGroup heartbeatMembership // nil for a classic group
+	heartbeatGroup heartbeatMembership // a consumer, share or streams group; nil for a classic one
 	emptySince     time.Time           // when the last member left
 
 	deadlines      deadlineTable // of the members of heartbeatGroup
-	topicsHashedAt moldau.Offset // metadata offset at which the topics hash was computed
+	topicsHashedAt moldau.Offset // metadata offset at which the subscribed topics were last hashed
 
 	offsets offsets
 	sweepAt time.Time // when to delete expired offsets; zero if not scheduled
 
-	sharePartitions sharePartitions // empty unless the ID is or was that of a share group
-	shareTasks      shareTasks
+	// These two are empty unless the ID is or was that of a share group.
+	sharePartitions sharePartitions // the partitions for which the share coordinator has state
+	shareTasks      shareTasks      // the requests to the share coordinator that create or delete that state
 
 	streams streamsRuntime // what a streams group does not persist
 
 	rebalance *activeRebalance // what operators are told about the rebalance in progress, or nil
 
-	timer rsm.QueueEntry
+	timer rsm.QueueEntry // the group's place in the queue of deadlines
 }
 
 func newGroup(id string) *group {
@@ -81,7 +82,9 @@ func (g *group) Due() (at time.Time, ok bool) {
 	}
 	g.classicGroup.forEachDeadline(consider)
 	if g.classicGroup.isLeaderless() {
-		consider(g.emptySince) // the time of the downgrade's record, so the rebalance is due at once
+		// A downgrade from the consumer protocol leaves no leader, and needs a rebalance at once.
+		// emptySince is then the time of the downgrade's record, which has passed.
+		consider(g.emptySince)
 	}
 	consider(g.deadlines.earliest)
 	consider(g.sweepAt)

@@ -27,14 +27,14 @@ type Groups struct {
 	timers          rsm.DeadlineQueue[*group]
 	nextExpiryCheck time.Time       // when to scan for expired offsets
 	cluster         *metadata.Image // latest metadata image; empty after a load
-	stateLeaders    stateLeaders    // of __share_group_state, when share groups were last checked
+	stateLeaders    stateLeaders    // reveals elections in __share_group_state, which may lose state
 	// lastRemoval is the offset of the latest record that removed a group. A reply that says that a
 	// group does not exist depends on it.
 	lastRemoval moldau.Offset
 	undo        undoLogs // what uncommitted records have replaced, so that reads see committed state
 
-	// Confirms reports whether a time is known to have passed. No offset expires until then. If it is
-	// nil, every time is trusted.
+	// Confirms reports whether other nodes' clocks agree that a time has passed, so that one wrong
+	// clock expires no offset. If it is nil, every time is trusted.
 	Confirms func(time.Time) bool
 }
 
@@ -64,7 +64,7 @@ func (gs *Groups) OnMetadataUpdate(now time.Time, im *metadata.Image) {
 	gs.cluster = im
 	if first {
 		gs.stateLeaders = stateLeadersOf(im)
-		gs.adoptTopics()
+		gs.adoptTopics() // gives the offsets from old records the IDs of their topics
 		gs.scheduleTopicCleanup(now)
 	}
 }
@@ -87,11 +87,12 @@ func (gs *Groups) Replay(at moldau.Offset, r Record) {
 		g = gs.getOrNew(r.Group())
 		gs.byID[g.id] = g
 	}
+	// The save methods keep what the record replaces, for reads until the record is committed.
 	switch r := r.(type) {
 	case *GroupMetadataRecord:
 		gs.saveMembership(at, g)
 		g.replayGroupMetadata(r.Value)
-		if g.classicGroup.isLeaderless() {
+		if g.classicGroup.isLeaderless() { // after a downgrade, which needs a rebalance
 			gs.timers.Schedule(g)
 		}
 	case *ConsumerGroupRecord:
@@ -152,7 +153,9 @@ func (gs *Groups) Tick(now time.Time) Output {
 		gs.nextExpiryCheck = now.Add(gs.cfg.OffsetRetentionCheck)
 		for _, g := range gs.sorted() {
 			at, ok := g.earliestExpiry(gs.cfg.OffsetRetention)
-			if (ok && !now.Before(at)) || g.lagsBehindTopics(gs.cluster) {
+			hasExpired := ok && !now.Before(at)
+			// A group lags if it has yet to react to a deleted topic or an added partition.
+			if hasExpired || g.lagsBehindTopics(gs.cluster) {
 				g.sweepAt = now
 				gs.timers.Schedule(g)
 			}

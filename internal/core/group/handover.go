@@ -30,7 +30,7 @@ type handover struct {
 // detectHandover returns the handover that an assignment starts, or the zero value. A handover
 // starts if a member owns a partition that the assignment gives to no member.
 func (op classicOp) detectHandover(assignment func(*member) []byte) handover {
-	after := op.decodeOwners(assignment)
+	after := op.decodeOwners(assignment) // member name by partition; nil if they cannot be decoded
 	if after == nil {
 		return handover{}
 	}
@@ -38,7 +38,8 @@ func (op classicOp) detectHandover(assignment func(*member) []byte) handover {
 	for _, name := range after { // order does not matter: it is a set
 		hasPartitions[name] = true
 	}
-	unassigned, revoked := map[*member]bool{}, false
+	unassigned := map[*member]bool{}
+	revoked := false
 	for _, m := range op.members {
 		s, ownedCount := op.decodeSubscription(m.protocols)
 		unassigned[m] = ownedCount == 0 && !hasPartitions[m.identity().name()]

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// deadlineTable holds the deadlines of the members of a heartbeatMembership. Deadlines are not
-// persisted and restart after a load. A rejected request can leave an entry for an ID that is not a
-// member, which is dropped when it expires. The zero value is empty.
+// deadlineTable holds the deadlines of the members of a consumer, share or streams group. Deadlines
+// are not persisted and restart after a load. A rejected request can leave an entry for an ID that
+// is not a member, which is dropped when it expires. The zero value is empty.
 type deadlineTable struct {
 	byMember map[string]*memberDeadlines
 	earliest time.Time // a lower bound of all deadlines; zero if there are none
@@ -104,6 +104,8 @@ func (op *groupOp) expireHeartbeatMembers() {
 	op.heartbeatGroup.removeExpired(op, members)
 }
 
+// expiryOf tells which of a member's deadlines has passed. All but the session's belong to a
+// rebalance.
 func (op *groupOp) expiryOf(id string) memberExpiry {
 	d := op.deadlines.byMember[id]
 	if !d.session.Equal(d.earliest()) {

@@ -27,7 +27,7 @@ const (
 // initialGroupEpoch is the epoch of a group before its first member joins, as in Kafka.
 const initialGroupEpoch = 1
 
-// heartbeatState is the persistent state that does not depend on what a heartbeat protocol assigns:
+// heartbeatState is the persistent state that consumer, share and streams groups have in common:
 // the members, the epochs and the hash of the subscribed topics. M is a pointer to an immutable
 // member, which embeds [memberProgress].
 type heartbeatState[M heartbeatMember] struct {

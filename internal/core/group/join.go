@@ -65,7 +65,9 @@ func (c *classicGroup) join(op *groupOp, to rsm.Ticket, client Client, req *kmsg
 }
 
 // joinOp handles one JoinGroup request for a classic group. Its calls of recordTrigger, recordJoin
-// and recordDeparture only feed the journal, the history of rebalances that operators read.
+// and recordDeparture only feed the journal, the history of rebalances that operators read. A
+// member's pendingJoin identifies its JoinGroup that awaits a response, and is NoTicket if there is
+// none.
 type joinOp struct {
 	classicOp
 	to        rsm.Ticket
@@ -75,7 +77,7 @@ type joinOp struct {
 }
 
 func (j *joinOp) run(idSuffix string) errcode.Code {
-	if j.req.MemberID != "" && !j.isVisible() {
+	if j.req.MemberID != "" && !j.isVisible() { // the group does not exist
 		return errcode.UnknownMemberID
 	}
 	if !j.hasRoom() {
@@ -102,8 +104,11 @@ func (j *joinOp) run(idSuffix string) errcode.Code {
 		}
 	} else if j.req.Version >= memberIDRequiredVersion {
 		id := prefix + "-" + idSuffix
-		j.pendingMembers = append(j.pendingMembers,
-			pendingMember{id, j.now.Add(pendingMemberWait), j.now.Add(millis(j.req.SessionTimeoutMillis))})
+		j.pendingMembers = append(j.pendingMembers, pendingMember{
+			id:           id,
+			awaitedUntil: j.now.Add(pendingMemberWait),
+			expires:      j.now.Add(millis(j.req.SessionTimeoutMillis)),
+		})
 		j.reply(j.to, &kmsg.JoinGroupResponse{ErrorCode: int16(errcode.MemberIDRequired), MemberID: id, Generation: -1})
 		return errcode.None
 	}
@@ -142,11 +147,11 @@ func (j *joinOp) joinWithMemberID() errcode.Code {
 	if code != errcode.None {
 		return code
 	}
-	same := equalProtocols(m.protocols, j.protocols)
+	isUnchanged := equalProtocols(m.protocols, j.protocols)
 	switch {
 	case j.state == Empty:
 		return errcode.UnknownMemberID
-	case j.state == Completing && same, j.state == Stable && same && m.id != j.leader:
+	case j.state == Completing && isUnchanged, j.state == Stable && isUnchanged && m.id != j.leader:
 		// The member lost its response, or rejoined without a change. Return the current generation
 		// without a rebalance (G-4).
 		m.renewSession(j.now)
@@ -191,14 +196,16 @@ func (j *joinOp) deferResponse(m *member) {
 		MemberID:   m.id,
 		Generation: -1,
 	})
-	m.pendingJoin, m.joinVersion = j.to, j.req.Version
+	m.pendingJoin = j.to
+	m.joinVersion = j.req.Version
 	j.recordJoin(m)
 }
 
 // replaceStaticMember gives the restarted static member m a new member ID, which fences the old ID.
 // A stable group does not rebalance unless the selected protocol changes (KIP-345).
 func (j *joinOp) replaceStaticMember(m *member, id string) {
-	old, wasLeader := m.id, j.leader == m.id
+	old := m.id
+	wasLeader := j.leader == m.id
 	j.respondToJoin(m, &kmsg.JoinGroupResponse{
 		ErrorCode:  int16(errcode.FencedInstanceID),
 		MemberID:   old,
@@ -211,7 +218,8 @@ func (j *joinOp) replaceStaticMember(m *member, id string) {
 	}
 	m.updateFromJoin(j.client, j.req)
 	m.renewSession(j.now)
-	if sameProtocol := j.selectProtocol() == j.protocol; j.state != Stable || !sameProtocol {
+	sameProtocol := j.selectProtocol() == j.protocol
+	if j.state != Stable || !sameProtocol {
 		if j.state == Stable {
 			j.recordTrigger(CauseAssignor, m, j.req.Reason)
 		} else if j.state == Completing {
@@ -226,8 +234,9 @@ func (j *joinOp) replaceStaticMember(m *member, id string) {
 		assignments[o.id] = o.assignment
 	}
 	j.persistGroup(assignments)
-	r := j.joinResponse(m, wasLeader && j.req.Version >= skipAssignmentVersion)
-	if wasLeader && j.req.Version >= skipAssignmentVersion {
+	asLeader := wasLeader && j.req.Version >= skipAssignmentVersion
+	r := j.joinResponse(m, asLeader)
+	if asLeader {
 		r.SkipAssignment = true
 	} else if wasLeader {
 		r.LeaderID = old // keeps the client from acting as leader and reassigning
@@ -347,7 +356,8 @@ func (op classicOp) completeJoin() {
 		op.persistGroup(nil /* assignments */)
 		return
 	}
-	op.state, op.protocol = Completing, op.selectProtocol()
+	op.state = Completing
+	op.protocol = op.selectProtocol()
 	op.syncDeadline = op.now.Add(op.rebalanceTimeout())
 	for _, m := range op.members {
 		m.needsSync = true
@@ -360,7 +370,9 @@ func (op classicOp) completeJoin() {
 // ensureLeaderJoined makes a member that has rejoined the leader, if the current leader has not. It
 // returns false if the group has members but none has rejoined.
 func (op classicOp) ensureLeaderJoined() bool {
-	if m := op.member(op.leader); len(op.members) == 0 || (m != nil && m.pendingJoin != rsm.NoTicket) {
+	leader := op.member(op.leader)
+	hasRejoined := leader != nil && leader.pendingJoin != rsm.NoTicket
+	if len(op.members) == 0 || hasRejoined {
 		return true
 	}
 	for _, m := range op.members {

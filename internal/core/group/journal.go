@@ -156,9 +156,8 @@ func (r *activeRebalance) recordJoin(now time.Time, member MemberIdentity, still
 // startPause records that some of a member's partitions are no longer consumed. Only the first call
 // for a member counts.
 func (r *activeRebalance) startPause(member MemberIdentity, partitions int, since time.Time) {
-	if partitions > 0 && !slices.ContainsFunc(r.paused, func(paused pausedPartitions) bool {
-		return paused.owner.name() == member.name()
-	}) {
+	isOfMember := func(paused pausedPartitions) bool { return paused.owner.name() == member.name() }
+	if partitions > 0 && !slices.ContainsFunc(r.paused, isOfMember) {
 		r.paused = append(r.paused, pausedPartitions{member, partitions, since})
 	}
 }

@@ -86,9 +86,11 @@ func (op classicOp) decodeOwners(assignment func(*member) []byte) owners {
 	for _, m := range op.members {
 		name := m.identity().name()
 		a := kmsg.ConsumerMemberAssignment{}
-		if raw := assignment(m); len(raw) == 0 {
+		raw := assignment(m)
+		if len(raw) == 0 {
 			continue
-		} else if err := a.ReadFrom(raw); err != nil {
+		}
+		if err := a.ReadFrom(raw); err != nil {
 			return nil
 		}
 		for _, topic := range a.Topics {
@@ -125,7 +127,7 @@ func (op classicOp) rejoinCause(before, after []protocol) Cause {
 	case !slices.Equal(oldSub.Topics, newSub.Topics):
 		return CauseSubscription
 	case newOwned < oldOwned:
-		return CauseRelease
+		return CauseRelease // it has revoked partitions for other members
 	}
 	return CauseRequest
 }

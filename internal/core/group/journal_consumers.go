@@ -82,7 +82,7 @@ func (op *groupOp) recordEpochBump(before, after *consumerGroup, changed []strin
 		}
 		op.rebalance = newActiveRebalance(op.id, op.now, owners, nil /* paused */)
 	}
-	n := len(op.rebalance.entry.Triggers)
+	triggersBefore := len(op.rebalance.entry.Triggers)
 	for _, id := range changed {
 		old, next := before.members[id], after.members[id]
 		switch {
@@ -96,7 +96,7 @@ func (op *groupOp) recordEpochBump(before, after *consumerGroup, changed []strin
 			op.rebalance.addTrigger(Trigger{At: op.now, Cause: CauseSubscription, Member: next.identity()})
 		}
 	}
-	if len(op.rebalance.entry.Triggers) == n { // no member explains the new epoch
+	if len(op.rebalance.entry.Triggers) == triggersBefore { // no member explains the new epoch
 		op.rebalance.addTrigger(Trigger{At: op.now, Cause: CauseTopics})
 	}
 	if began {

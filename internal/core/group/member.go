@@ -32,8 +32,9 @@ type member struct {
 	needsSync   bool       // has not sent SyncGroup in this generation
 	isNew       bool       // has not received its first JoinGroup response
 
-	connection     string    // the member has asked to be removed soon after this one closes
-	disconnectedAt time.Time // when Disconnect shortened the session; zero if it is not shortened
+	// A member can ask to be removed soon after its connection closes, which shortens its session.
+	connection     string    // identifies that connection; empty if the member has not asked
+	disconnectedAt time.Time // when it closed; zero unless the session is shortened
 }
 
 // protocol is an assignment strategy that a member supports, with its opaque metadata (for

@@ -55,7 +55,7 @@ func (gs *Groups) offsetOf(r *OffsetCommitRecord, at moldau.Offset) Offset {
 		topic:        v.TopicID,
 		recordOffset: at,
 	}
-	c.adoptTopic(gs.cluster, r.Partition.Topic)
+	c.adoptTopic(gs.cluster, r.Partition.Topic) // looks up the topic ID if the record has none
 	if v.Version < offsetEpochVersion {
 		c.Epoch = ident.NoEpoch
 	}
@@ -157,7 +157,8 @@ func (gs *Groups) CommitOffsets(now time.Time, to rsm.Ticket, c *Commit) Output 
 
 func (op *groupOp) newOffsetValue(c *Commit, o CommitOffset) kmsg.OffsetCommitValue {
 	v := kmsg.NewOffsetCommitValue()
-	v.Version, v.TopicID = offsetValueVersion, o.Topic
+	v.Version = offsetValueVersion
+	v.TopicID = o.Topic
 	v.Offset = int64(o.Next)
 	v.LeaderEpoch = int32(o.Epoch)
 	v.Metadata = o.Metadata
@@ -167,6 +168,7 @@ func (op *groupOp) newOffsetValue(c *Commit, o CommitOffset) kmsg.OffsetCommitVa
 		v.CommitTimestamp = min(v.CommitTimestamp, int64(o.Timestamp))
 	}
 	if c.Retention >= 0 {
+		// Only this old version of the record has an expiry time. It has no leader epoch.
 		v.Version = offsetExpiryVersion
 		v.LeaderEpoch = -1
 		v.ExpireTimestamp = op.now.Add(c.Retention).UnixMilli()
@@ -181,7 +183,7 @@ func (c *classicGroup) validateCommit(op *groupOp, commit *Commit) errcode.Code 
 }
 
 func (op classicOp) checkCommit(c *Commit) errcode.Code {
-	if !op.isVisible() {
+	if !op.isVisible() { // the group does not exist
 		switch {
 		case c.Generation < 0:
 			return errcode.None // creates a group that only stores offsets
@@ -275,7 +277,8 @@ func (gs *Groups) fetch(f *Fetch, g groupView, stored offsets) FetchResult {
 		ok = ok && !o.isOfDeletedTopic(gs.cluster, tp.Topic)
 		code := errcode.None
 		if f.Stable && stored.hasPending(tp) {
-			ok, code = false, errcode.UnstableOffsetCommit
+			ok = false
+			code = errcode.UnstableOffsetCommit
 		}
 		if !ok {
 			o = Offset{Next: -1, Epoch: ident.NoEpoch}
@@ -313,7 +316,8 @@ func (gs *Groups) DeleteOffsets(now time.Time, to rsm.Ticket, id string, partiti
 		codes := make([]errcode.Code, len(partitions))
 		deleted := map[moldau.TopicPartition]bool{}
 		for i, tp := range partitions {
-			if _, known := op.offsets.byPartition[tp]; !all || slices.Contains(subscribed, tp.Topic) {
+			_, known := op.offsets.byPartition[tp]
+			if !all || slices.Contains(subscribed, tp.Topic) {
 				codes[i] = errcode.GroupSubscribedToTopic
 			} else if !deleted[tp] && (known || op.offsets.hasPending(tp)) {
 				deleted[tp] = true
@@ -328,6 +332,8 @@ func (gs *Groups) DeleteOffsets(now time.Time, to rsm.Ticket, id string, partiti
 // protocol types is opaque to the coordinator.
 const consumerProtocolType = "consumer"
 
+// subscribedTopics returns the sorted topics of all members. all is false if a subscription cannot
+// be decoded, so that the list may be incomplete.
 func (c *classicGroup) subscribedTopics() (topics []string, all bool) {
 	all = c.protocolType == consumerProtocolType
 	for _, m := range c.members {
@@ -344,6 +350,8 @@ func (c *classicGroup) subscribedTopics() (topics []string, all bool) {
 	return slices.Compact(topics), all
 }
 
+// topicUsage returns a function that reports whether the offsets of a topic are unused, and since
+// when. A zero time means since their commit. emptied is when the last member left.
 func (c *classicGroup) topicUsage(emptied time.Time) func(topic string) (since time.Time, unused bool) {
 	subscribed, known := c.subscribedTopics()
 	return func(topic string) (time.Time, bool) {

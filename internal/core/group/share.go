@@ -23,7 +23,7 @@ type shareGroup struct{ heartbeatState[*shareMember] }
 type shareMember struct {
 	id string
 	*schema.ShareMember
-	memberProgress
+	memberProgress                       // the member's epochs
 	target, assigned assignor.Assignment // nil without a record
 }
 
@@ -84,7 +84,8 @@ func (s *shareGroup) sessionTimeout(op *groupOp, _ string) time.Duration {
 	return op.configOf(config.ShareGroup).SessionTimeout
 }
 
-// restartDeadlines also drops the members that have assignment records but no member record.
+// restartDeadlines gives every member a new session timeout after a load. It also drops the members
+// that have assignment records but no member record.
 func (s *shareGroup) restartDeadlines(op *groupOp) {
 	maps.DeleteFunc(s.members, func(_ string, m *shareMember) bool { return m.ShareMember == nil })
 	for id := range s.members { // order does not matter: members are independent
@@ -96,6 +97,7 @@ func (s *shareGroup) removeExpired(op *groupOp, ids []string) { op.shareOp().rem
 
 // replayShareRecord applies r, creating or deleting the share group as necessary.
 func (g *group) replayShareRecord(r *ShareGroupRecord) {
+	// This record lists the partitions that have delivery state. It can outlive the membership.
 	if r.Kind == schema.SharePartitionsKind {
 		value, _ := r.Value.(*schema.SharePartitions)
 		g.sharePartitions = sharePartitionsOf(value)
@@ -161,8 +163,8 @@ func (s *shareGroup) replayTombstone(r *ShareGroupRecord) {
 	}
 }
 
-// updateMember replaces a member with a copy modified by fn. The member is deleted once all three
-// of its records have been tombstoned.
+// updateMember replaces a member with a copy modified by fn. The member is deleted once its member
+// record, its target assignment and its current assignment all have tombstones.
 func (s *shareGroup) updateMember(id string, fn func(*shareMember)) {
 	next := shareMember{id: id}
 	if m := s.members[id]; m != nil {

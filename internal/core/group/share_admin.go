@@ -160,8 +160,9 @@ func checkShareOffset(im *metadata.Image, o ShareOffset) Outcome {
 	return Outcome{}
 }
 
-// startResets starts to replace the state of partitions. It bumps the group epoch, by which the
-// share coordinator tells a new reset from the repetition of an earlier one.
+// startResets marks partitions as initializing, so that the share coordinator is asked to replace
+// their state. It bumps the group epoch, by which the share coordinator tells a new reset from the
+// repetition of an earlier one.
 func (op *shareOp) startResets(offsets []ShareOffset) {
 	op.maybeBumpEpoch(true /* changed */)
 	op.changeSharePartitions(func(p *sharePartitions) {

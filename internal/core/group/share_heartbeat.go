@@ -121,6 +121,8 @@ func (op *shareOp) handleHeartbeat(c Client, req *kmsg.ShareGroupHeartbeatReques
 	r := kmsg.NewPtrShareGroupHeartbeatResponse()
 	r.MemberID = &id
 	r.MemberEpoch = m.epoch
+	// A member whose assignment is about to change gets a shorter heartbeat interval. That includes
+	// the time in which the share coordinator creates or deletes delivery state.
 	expectsChange := op.working.isTargetStale() || op.currentSharePartitions().isChanging()
 	interval := op.working.heartbeatInterval(op.now, cfg.HeartbeatInterval, expectsChange)
 	r.HeartbeatIntervalMillis = int32(interval.Milliseconds())
@@ -196,7 +198,7 @@ func (op *shareOp) maybeBumpEpoch(changed bool) {
 // missing although an earlier operation subscribed to it was therefore created during the
 // subscription, and the group must receive all of its records.
 func (op *shareOp) addSubscribedPartitions() {
-	op.followShareTopics()
+	op.followShareTopics() // notes added partitions and deleted topics
 	var earlier []string
 	if s := op.shareGroup(); s != nil {
 		earlier, _ = s.subscribedTopics()

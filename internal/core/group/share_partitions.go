@@ -15,8 +15,8 @@ import (
 // of that state which the share coordinator has yet to confirm. It is stored in one record, which
 // outlives a deleted group until the state is deleted too. The zero value is empty.
 type sharePartitions struct {
-	// topics can include a deleted topic, until the group notices the deletion. A topic that the
-	// group's config names stays until it is created again.
+	// topics can include a deleted topic, until the group notices the deletion. A topic in the
+	// group's moldau.queue.topics stays until one of that name is created again.
 	topics map[ident.TopicID]*sharedTopic
 	// deleting holds the names of the topics whose state is being deleted. Such a topic can be in
 	// topics again, and its partitions are then initialized after the deletion.
@@ -29,8 +29,8 @@ type sharedTopic struct {
 	// originalPartitions is the number of partitions that the topic had when the group first used
 	// it.
 	originalPartitions int32
-	initializing       map[int32]schema.ShareStart
-	initialized        map[int32]bool
+	initializing       map[int32]schema.ShareStart // the start offsets to send to the share coordinator
+	initialized        map[int32]bool              // confirmed by it, and so ready to be assigned
 }
 
 // currentSharePartitions returns the group's share partitions, including the changes of this
@@ -142,7 +142,7 @@ func sharePartitionsOf(v *schema.SharePartitions) sharePartitions {
 	}
 	for _, stored := range v.Initialized {
 		if p.isDeleting(stored.ID) {
-			continue // whoever wrote the record, this state will be gone
+			continue // the deletion will remove this state
 		}
 		t := p.restoreTopic(stored)
 		for _, partition := range stored.Partitions {

@@ -52,8 +52,9 @@ type shareTasks struct {
 	nextAt  time.Time     // when to start the next task; zero if none is scheduled
 	backoff time.Duration // before nextAt; 0 if the latest task succeeded
 	// unverified means that the state of the initialized partitions may be missing. It is set after
-	// a load, because a restore or an import need not have copied both logs at the same instant,
-	// and after each election in __share_group_state, which may have lost records.
+	// a load, because a backup need not have copied __consumer_offsets and __share_group_state at
+	// the same instant. It is also set after each election in __share_group_state, which may have
+	// lost records.
 	unverified bool
 	// isStale means that state may have been lost since the running task started.
 	isStale bool
@@ -143,7 +144,7 @@ func (op *groupOp) startShareTask() {
 	verifications := op.shareVerifications()
 	requests := append(op.shareRequests(), verifications...)
 	if len(requests) == 0 {
-		*tasks = shareTasks{waiting: tasks.waiting}
+		*tasks = shareTasks{waiting: tasks.waiting} // nothing is left to do or to retry
 		return
 	}
 	tasks.running = &ShareTask{Group: op.id, Requests: requests, Verifications: len(verifications)}
@@ -245,7 +246,7 @@ func (op *shareOp) finishTask(task *ShareTask, codes []errcode.Code) {
 		tasks.backoff = min(max(2*tasks.backoff, shareRetryMin), shareRetryMax)
 	} else {
 		tasks.backoff = 0
-		tasks.unverified = tasks.isStale
+		tasks.unverified = tasks.isStale // a loss during this task needs another verification
 	}
 	tasks.nextAt = op.now.Add(tasks.backoff)
 }

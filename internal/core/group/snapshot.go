@@ -3,7 +3,8 @@ package group
 import "github.com/moldau/moldau/internal/proto/schema"
 
 // SnapshotOffsets returns the committed offsets of the groups that match, without those of open
-// transactions.
+// transactions. A mirror, which copies topics to another cluster, stores them for a consistent
+// failover.
 func (gs *Groups) SnapshotOffsets(matches func(group string) bool) (list []schema.SnapshotOffset) {
 	for _, g := range gs.committedGroups() {
 		if !matches(g.id) {

@@ -87,7 +87,8 @@ func (op classicOp) applyAssignment(list []kmsg.SyncGroupRequestGroupAssignment)
 	for _, a := range list {
 		assignments[a.MemberID] = a.MemberAssignment
 	}
-	op.delayedAssignment, op.delayedUntil = nil, time.Time{}
+	op.delayedAssignment = nil
+	op.delayedUntil = time.Time{}
 	assignment := func(m *member) []byte { return assignments[m.id] }
 	op.finishJournalEntry(assignment) // completes this rebalance in the history that operators read
 	op.persistGroup(assignments)
@@ -126,9 +127,11 @@ func (op classicOp) failSync(m *member, code errcode.Code) {
 func (gs *Groups) Heartbeat(now time.Time, to rsm.Ticket, req *kmsg.HeartbeatRequest) Output {
 	return gs.runOp(gs.getOrNew(req.Group), now, func(op *groupOp) {
 		code := op.classicProtocol().heartbeat(op, req)
+		// The response waits until the group's last membership record is committed. Two codes need
+		// not wait, because they tell the member nothing that a lost record could take back.
 		op.out.After = op.lastMembershipRecord
 		if code == errcode.None || code == errcode.RebalanceInProgress {
-			op.out.After = noOffset // these tell the member nothing that a lost record could take back
+			op.out.After = noOffset
 		}
 		op.reply(to, &kmsg.HeartbeatResponse{ErrorCode: int16(code)})
 	})
@@ -190,7 +193,7 @@ func (op classicOp) leaveMember(id string, instance, reason *string) errcode.Cod
 	if code != errcode.None {
 		return code
 	}
-	op.recordDeparture(m, cause, reason, op.now)
+	op.recordDeparture(m, cause, reason, op.now) // for the history of rebalances
 	op.removeAndRebalance(m)
 	return errcode.None
 }
@@ -213,7 +216,7 @@ func (op classicOp) onPendingMemberGone() {
 // handleTimeouts processes the deadlines that have passed: pending member IDs, sessions, the join
 // phase, a delayed assignment, a handover and the sync phase.
 func (op classicOp) handleTimeouts() {
-	if op.isLeaderless() {
+	if op.isLeaderless() { // the group was just converted from the consumer protocol
 		op.rebalanceAfterDowngrade()
 	}
 	awaited := op.awaitsPendingMember()
@@ -231,7 +234,9 @@ func (op classicOp) handleTimeouts() {
 		}
 	}
 	for _, m := range slices.Clone(op.members) {
-		if (!m.isAwaitingResponse() || m.isNew) && !op.now.Before(m.expires) {
+		// A member that waits for a response cannot heartbeat, but a new one has a time limit.
+		canExpire := !m.isAwaitingResponse() || m.isNew
+		if canExpire && !op.now.Before(m.expires) {
 			op.recordExpiry(m)
 			op.removeAndRebalance(m)
 		}

@@ -37,7 +37,9 @@ func (gs *Groups) replayTxnMarker(at moldau.Offset, e *TxnMarker) {
 		for p, o := range g.offsets.pending[e.Producer.ID] { // order does not matter: partitions are independent
 			// Transactions may end in a different order than they wrote their offsets. The offset
 			// whose record is later in the log wins.
-			if before, ok := g.offsets.byPartition[p]; e.Commit && (!ok || before.recordOffset < o.recordOffset) {
+			before, ok := g.offsets.byPartition[p]
+			isLatest := !ok || before.recordOffset < o.recordOffset
+			if e.Commit && isLatest {
 				gs.saveOffset(at, g, p) // reads see the old offset until the marker is committed
 				g.offsets.set(p, o)
 			}
