@@ -40,8 +40,9 @@ func (l *loadIndex) reset(members []int32) {
 	slices.Sort(l.keys)
 	l.sorted = l.sorted[:0]
 	for _, k := range l.keys {
-		l.sorted = append(l.sorted, int32(k))
+		l.sorted = append(l.sorted, int32(k)) // the low 32 bits are the member
 	}
+	// Both ranges start empty, with a load one step outside, so that the first call begins a pass.
 	n := len(l.sorted)
 	l.minLoad = l.load[l.sorted[0]] - 1
 	l.nextReceiver = 0

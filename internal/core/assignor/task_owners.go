@@ -5,8 +5,10 @@ import (
 	"slices"
 )
 
-// chooseOwners adds an owner for each of the tasks to owners. It balances their sum with the tasks
-// of earlier calls.
+// chooseOwners adds to owners the thread (worker) on which each of the tasks of a streams group is
+// to be active. It balances the threads' task counts, including the tasks of earlier calls, and
+// prefers a thread that has state for the task. p.before lists those threads, and a thread's Owned
+// is its previous assignment.
 func (p *taskPlacement) chooseOwners(tasks []Task, owners map[Task]*worker) {
 	p.owned += len(tasks)
 	q := newTaskQuota(p)
@@ -24,7 +26,8 @@ func (p *taskPlacement) chooseOwners(tasks []Task, owners map[Task]*worker) {
 			}
 		}
 	}
-	// The owners that an earlier run has chosen come first, so that its moves are completed.
+	// A thread with a warm-up copy was chosen by an earlier run. It comes first, so that the move
+	// is completed.
 	choose(byPartition, func(t Task) []*worker { return p.formerHolders(t, Warmup) })
 	choose(byPartition, func(t Task) []*worker { return p.formerHolders(t, Active) })
 	choose(byPartition, func(t Task) []*worker { return siblingsOf(p.formerHolders(t, Active)) })
@@ -69,7 +72,7 @@ func siblingsOf(workers []*worker) (siblings []*worker) {
 // right to its share of the extras, rounded down, and rounding leaves some that are spare.
 type taskQuota struct {
 	threads, base, extras int
-	spare                 int
+	spare                 int // the extras that no process has a right to, and that are still free
 	extrasOwned           map[*process]int
 }
 
@@ -130,8 +133,8 @@ func (q *taskQuota) leastLoaded(candidates []*worker) (best *worker) {
 	return best
 }
 
-// compareOwned orders threads by the tasks that they own, and then by those per thread of their
-// processes.
+// compareOwned orders threads by the number of tasks that they own, and then by the average per
+// thread of their processes. It compares the averages by cross-multiplying.
 func (w *worker) compareOwned(other *worker) int {
 	return cmp.Or(
 		cmp.Compare(w.owned, other.owned),

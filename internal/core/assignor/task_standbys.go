@@ -5,10 +5,15 @@ import (
 	"slices"
 )
 
-// placeStandbys places the standby copies of the stateful tasks. Different rack tags matter most,
-// then state that a thread already has, and then balance.
+// placeStandbys places the standby copies of the stateful tasks of a streams group on its threads
+// (workers). Different rack tags matter most, then state that a thread already has, and then
+// balance.
+//
+// p.copies lists the threads that have got a copy of a task in this run, and p.before those that
+// have state for it. A thread's Owned holds its role in the previous assignment, or 0 for none.
 func (p *taskPlacement) placeStandbys() {
-	wanted := min(p.Standbys, len(p.processes)-1)
+	wanted := min(p.Standbys, len(p.processes)-1) // a process holds one copy at most
+	// First keep the copies of the previous assignment, unless another thread has better tags.
 	for _, t := range p.Stateful {
 		for range wanted {
 			best := p.bestStandby(t, p.before[t])
@@ -18,14 +23,15 @@ func (p *taskPlacement) placeStandbys() {
 			p.place(t, best, Standby)
 		}
 	}
-	// A warm-up displaces no standby, but it saves starting a new one.
+	// Then add the missing ones. A warm-up copy, which prepares the move of an active task, never
+	// displaces a kept standby, but it counts as one here.
 	for _, t := range p.Stateful {
 		for len(p.copies[t]) < 1+wanted {
 			p.place(t, p.bestStandby(t, p.workers), Standby)
 		}
 	}
-	// A standby that moves starts without state. That waits until the active tasks have moved,
-	// because each of them leaves a copy behind.
+	// Finally balance the standbys. One that moves starts without state, so this waits until no
+	// warm-up is left: each active task that moves leaves a copy behind anyway.
 	for moved := p.warmups == 0; moved; {
 		moved = false
 		for _, t := range p.Stateful {
@@ -42,6 +48,7 @@ func (p *taskPlacement) bestStandby(t Task, candidates []*worker) (best *worker)
 		if sharesProcess(w, copies) {
 			continue
 		}
+		// Prefer more diverse tags, then a previous copy, then state on disk, then fewer standbys.
 		isBetter := best == nil || 0 < cmp.Or(
 			cmp.Compare(p.diversity(w, copies), p.diversity(best, copies)),
 			compareBools(w.Owned[t] != 0, best.Owned[t] != 0),
@@ -105,7 +112,8 @@ func (p *taskPlacement) diversity(w *worker, others []*worker) (n int) {
 	return n
 }
 
-// compareStandbys orders threads by their standbys, and then by those per thread of their processes.
+// compareStandbys orders threads by their number of standbys, and then by the average per thread of
+// their processes. It compares the averages by cross-multiplying.
 func (w *worker) compareStandbys(other *worker) int {
 	return cmp.Or(
 		cmp.Compare(w.standbys, other.standbys),

@@ -94,9 +94,10 @@ type taskPlacement struct {
 	before    map[Task][]*worker // the threads that had a copy, or whose process has state on disk
 	copies    map[Task][]*worker // the threads on which a copy has been placed
 	owned     int                // tasks for which an owner has been chosen
-	warmups   int
+	warmups   int                // warm-up copies that have been placed
 }
 
+// worker is a Thread with what this run has placed on it.
 type worker struct {
 	*Thread
 	process  *process
@@ -159,7 +160,8 @@ func (p *taskPlacement) placeStateful(owners map[Task]*worker) {
 		p.place(t, interim, Active)
 		waiting = append(waiting, t)
 	}
-	// Warm-ups that have begun continue, and standbys have the least left to restore.
+	// The warm-ups are limited. Those that have begun come first, then the owners with a standby,
+	// which have the least left to restore, and then those without a copy (role 0).
 	for _, role := range []Role{Warmup, Standby, 0} {
 		for _, t := range waiting {
 			if owners[t].Owned[t] == role && p.warmups < p.WarmupsMax {
