@@ -35,6 +35,8 @@ const versionsMax = 10_000
 // config, its versions, and the versions that the new one refers to.
 func Basis(state *metadata.Registry, subject string, references []schema.SchemaReference) []byte {
 	var data []byte
+	// A version is encoded as 0 if it is missing or deleted, and otherwise as 1, its number and its
+	// ID.
 	addVersion := func(v *schema.RegistryVersion) {
 		if v == nil || v.Deleted {
 			data = append(data, 0)
@@ -44,7 +46,7 @@ func Basis(state *metadata.Registry, subject string, references []schema.SchemaR
 		data = binary.AppendVarint(data, int64(v.Version))
 		data = binary.AppendVarint(data, int64(v.ID))
 	}
-	for _, scope := range scopesOf(subject) {
+	for _, scope := range scopesOf(subject) { // the subject, its context and the whole registry
 		data = fmt.Appendf(data, "%s\n", state.Settings(scope).Config)
 	}
 	for _, ref := range references {
@@ -199,7 +201,7 @@ func (d *decision) importSchema(r *Register) *Error {
 	context := metadata.ContextOf(d.subject)
 	old := d.state.SchemaOrTombstone(context, r.ID)
 	switch {
-	case old == nil:
+	case old == nil: // the ID is free
 	case metadata.EqualContent(&old.SchemaContent, &r.Content):
 		return nil
 	case old.Text != "": // otherwise old is the tombstone of a permanently deleted schema

@@ -53,7 +53,8 @@ func NewValidator(state *metadata.Registry, topic string, fields config.SchemaVa
 	return v
 }
 
-// FoundUnknownID reports whether a record was rejected that a newer registry might accept.
+// FoundUnknownID reports whether a record was rejected for an unknown schema ID or GUID. That
+// schema may have been registered after the state that the Validator has.
 func (v *Validator) FoundUnknownID() bool { return v.foundUnknownID }
 
 // Inspect returns why a record is rejected, or "". A null key or value has no schema and is accepted.
