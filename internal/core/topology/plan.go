@@ -119,8 +119,8 @@ func highestCount(topics []string, counts map[string]int32) (highest int32) {
 // complete adds the tasks, the changelog topics and the missing topics to a layout that has the
 // counts of the inputs.
 func (l *Layout) complete(t *schema.StreamsTopology, existing func(topic string) int32) error {
-	total := 0
-	targetBytes := 0
+	total := 0       // tasks
+	targetBytes := 0 // an upper bound for the encoded target assignment
 	changelogCounts := map[string]int32{}
 	var changelogs []schema.InternalTopic
 	for i := range t.Subtopologies {
@@ -165,8 +165,9 @@ func (l *Layout) complete(t *schema.StreamsTopology, existing func(topic string)
 	return nil
 }
 
-// copartition gives the repartition topics of each copartition group the count of the group's other
-// topics. It returns an error if topics whose count is fixed disagree.
+// copartition gives the repartition topics of each copartition group, whose topics must have equal
+// partition counts, the count of the group's other topics. It returns an error if topics whose
+// count is fixed disagree.
 func copartition(s *schema.Subtopology, counts map[string]int32) error {
 	groups := make([][]string, len(s.CopartitionGroups))
 	for i, g := range s.CopartitionGroups {
