@@ -38,8 +38,7 @@ func (gs *Groups) replayTxnMarker(at moldau.Offset, e *TxnMarker) {
 			// Transactions may end in a different order than they wrote their offsets. The offset
 			// whose record is later in the log wins.
 			before, ok := g.offsets.byPartition[p]
-			isLatest := !ok || before.recordOffset < o.recordOffset
-			if e.Commit && isLatest {
+			if e.Commit && (!ok || before.recordOffset < o.recordOffset) {
 				gs.saveOffset(at, g, p) // reads see the old offset until the marker is committed
 				g.offsets.set(p, o)
 			}
