@@ -32,8 +32,8 @@ type Contact struct {
 	Interval time.Duration
 }
 
-// IsSilent reports whether the next message is overdue by silenceMax, so that the node is
-// suspected.
+// IsSilent reports whether the next message is overdue by silenceMax, about a second, so that the
+// node is suspected.
 func (c Contact) IsSilent() bool { return c.overdue() >= silenceMax }
 
 func (c Contact) overdue() time.Duration { return c.Silence - c.Interval }
@@ -72,7 +72,8 @@ type record struct {
 	slowest, slowUntil time.Duration
 	cause              Cause // of the latest symptom
 	// probation keeps a broker suspected for a while after repeated failures. links does the same
-	// for each follower's connection to it.
+	// for each follower's connection to it. The symptom of a probation says whether the last review
+	// found a problem.
 	probation probation
 	links     map[ident.BrokerID]*probation
 }

@@ -35,10 +35,10 @@ type Monitor struct {
 	sessionTimeout time.Duration
 
 	observedAt   time.Time                    // of the latest sample
-	runningSince time.Time                    // the end of the last pause
+	runningSince time.Time                    // the end of the last pause of this process
 	slowSince    time.Time                    // zero unless the disk is slow
 	outages      map[ident.BrokerID]time.Time // by leader: since when it has not responded
-	fetchEnds    map[ident.BrokerID]time.Time // by follower
+	fetchEnds    map[ident.BrokerID]time.Time // by follower: until when its last fetch may wait
 	answeredAt   time.Time                    // when the controller last accepted a heartbeat
 	probing      bool                         // a probe of the disks is in progress
 	probedAt     time.Time                    // the start of the latest probe
@@ -230,7 +230,8 @@ func (s *Status) HasGivenUpDisk(self ident.BrokerID, im *metadata.Image) bool {
 	return s.Verdict.IsSick(self) || s.IsIsolated(self, im)
 }
 
-// IsAlone reports whether the broker has lost the controller, its leaders and its followers.
+// IsAlone reports whether the broker has lost the controller, no follower fetches from it, and it
+// cannot reach some of its leaders.
 func (s *Status) IsAlone() bool {
 	return s.CutOff && len(s.Fetching) == 0 && len(s.Report.Unreachable) > 0
 }
