@@ -72,7 +72,7 @@ func TailOf(log Log, from moldau.Offset) Tail {
 }
 
 // JudgeTail decides whether to set aside records that the leader does not have. l is this broker's
-// knowledge of the partition.
+// knowledge of the partition, and l.Committed the offset below which it has seen records committed.
 //
 // The high watermark proves only that records are committed, never that they are not. That proof
 // comes from the elections since they were written: a leader from the ISR has been running, so it
@@ -80,7 +80,7 @@ func TailOf(log Log, from moldau.Offset) Tail {
 //
 // l.Elections has the last leader epoch of each kind of election from outside the ISR. One counts
 // if it is later than the epoch of the records. An unclean one has the operator's consent to a
-// loss.
+// loss. So has the failover of a mirrored topic, which returns it to the offsets in l.Snapshot.
 func JudgeTail(t Tail, l Local) Discard {
 	writtenIn := max(t.LastEpoch, 0) // 0 in l.Elections means that there was no such election
 	var cause Cause

@@ -5,8 +5,11 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// A mirrored partition must be able to return to the last committed snapshot of its source, and does so
-// in a consistent failover (ADR 0070).
+// A mirrored partition is a copy of a partition in another cluster. Its snapshot holds offsets at
+// which all mirrored partitions are consistent with each other: End is the high watermark, and
+// Stable the last stable offset. A consistent failover truncates the log to End before the topic is
+// promoted, that is, made writable (ADR 0070). FailoverEpoch is 0 until that failover, and then the
+// first leader epoch after it.
 
 // FailoverEnd returns the offset to which a leader must truncate log before it serves, and false if there
 // is none. The rule also holds after the promotion, for a replica that has been away since the failover.
@@ -25,7 +28,8 @@ func LimitsStable(log Log, s schema.PartitionSnapshot) bool {
 	return s.FailoverEpoch == 0 || awaitsTruncation
 }
 
-// isVoidedBy reports whether a failover to s has given up the records.
+// isVoidedBy reports whether a failover to s has given up the records of t, which are the end of a
+// log.
 func (t Tail) isVoidedBy(s schema.PartitionSnapshot) bool {
 	return s.FailoverEpoch > 0 && t.From >= s.End && t.LastEpoch < s.FailoverEpoch
 }

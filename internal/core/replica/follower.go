@@ -57,8 +57,8 @@ type Local struct {
 	Electable bool
 	// Compacted reports that cleanup.policy includes compact.
 	Compacted bool
-	// Mirrored reports that a mirror has created the topic. Its batches may have been compacted before
-	// the leader appended them.
+	// Mirrored reports that the topic is a copy of one in another cluster. Its batches may have
+	// been compacted there, before the leader appended them.
 	Mirrored bool
 	// Committed is the offset below which the replica has seen the records committed, and may have
 	// compacted them.
@@ -72,7 +72,8 @@ type Local struct {
 	// Unverified reports that the log was written under metadata that the cluster has lost, and has
 	// not been compared with a leader's since.
 	Unverified bool
-	// Snapshot is that of the partition's mirror, or zero.
+	// Snapshot holds the offsets to which a failover returns a mirrored partition. Otherwise it is
+	// zero.
 	Snapshot schema.PartitionSnapshot
 }
 
@@ -176,7 +177,7 @@ type Action struct {
 	HighWatermark, LogStart moldau.Offset
 	Delay                   time.Duration
 	Err                     error   // the reason for a Retry or Restart
-	Discard                 Discard // the records that a Truncate or Restart must set aside first
+	Discard                 Discard // records that a Truncate or Restart must first save for an operator
 }
 
 // ErrCorruptBatch means that a batch from the leader has a wrong CRC, size, offset or epoch.
@@ -226,6 +227,8 @@ func (f *Follower) HandleResponse(log Log, fetchOffset moldau.Offset, r FetchRes
 	return f.append(log, r)
 }
 
+// truncate returns the action for a log that diverges from the leader's at offset to. JudgeTail
+// decides whether the removed records may have been committed, and so must be saved.
 func (f *Follower) truncate(log Log, to moldau.Offset, r FetchResponse) Action {
 	switch {
 	case to < 0 || to >= log.End() || r.LogStart < 0:
@@ -233,7 +236,8 @@ func (f *Follower) truncate(log Log, to moldau.Offset, r FetchResponse) Action {
 			log.End(), to))
 	case to < log.Start():
 		return f.discardAll(log, r.LogStart, errNothingShared)
-	case TailOf(log, to).isVoidedBy(f.Snapshot): // compaction has not used these records
+	case TailOf(log, to).isVoidedBy(f.Snapshot):
+		// A mirror's failover has given up these records. Compaction was kept away from them.
 	case f.Compacted && to < f.Committed: // only after an unclean election
 		a := f.restart(r.LogStart, r.LogStart, errSuperseded)
 		a.Discard = JudgeTail(TailOf(log, to), f.Local)
@@ -242,6 +246,8 @@ func (f *Follower) truncate(log Log, to moldau.Offset, r FetchResponse) Action {
 	return Action{Kind: Truncate, Offset: to, Discard: JudgeTail(TailOf(log, to), f.Local)}
 }
 
+// restart returns the action that discards the log and starts an empty one at offset at. The next
+// fetch asks for leaderStart.
 func (f *Follower) restart(at, leaderStart moldau.Offset, reason error) Action {
 	f.restartedAt = at
 	f.restartedFor = leaderStart
@@ -250,12 +256,15 @@ func (f *Follower) restart(at, leaderStart moldau.Offset, reason error) Action {
 }
 
 func (f *Follower) append(log Log, r FetchResponse) Action {
-	end, restarted := log.End(), f.isRestarted(log)
+	end := log.End()
+	restarted := f.isRestarted(log)
 	if restarted {
-		f.copying, f.removalCount = true, r.CompactionRemovals.Count
+		f.copying = true
+		f.removalCount = r.CompactionRemovals.Count
 	}
 	f.copying = f.copying && f.removalCount == r.CompactionRemovals.Count
-	// A member of the ELR that lacks committed records has a bad disk, and catches up like any other.
+	// A complete replica is in the ISR or ELR and has all committed records. A member of the ELR
+	// that lacks some has a bad disk, and catches up like any other replica.
 	isComplete := f.Electable && end >= r.HighWatermark
 	acceptsGaps := f.copying || (f.Compacted && !isComplete && end >= r.CompactionRemovals.End)
 	run, err := CheckBatches(r.Records, log.EpochAt(end-1), f.epoch)
@@ -263,8 +272,9 @@ func (f *Follower) append(log Log, r FetchResponse) Action {
 		return f.Fail(err)
 	}
 	if run.Bytes > 0 {
-		// A mirror appends sparse batches, but leaves no holes. The leader's own compaction has removed no
-		// tombstone or marker from the batches that follow a complete replica or the end of its removals.
+		// A mirrored topic has sparse batches from the source's compaction, but no holes between
+		// them. They are safe where this leader's compaction has removed no tombstone or marker:
+		// beyond the end of a complete replica, and from CompactionRemovals.End on.
 		acceptsSparse := f.Mirrored && (isComplete || end >= r.CompactionRemovals.End)
 		contiguous := run.Base == end && !run.Holes && (acceptsSparse || !run.Sparse)
 		switch {

@@ -74,7 +74,8 @@ func (l *Leader) Propose(brokers Brokers, now time.Time) (Proposal, bool) {
 	var removed []ident.BrokerID
 	withdraw := false
 	for i := range l.followers {
-		// A new member needs all committed records, which may reach up to the start of the epoch.
+		// A new member needs all committed records. A new leader's high watermark may lag, so they
+		// can reach up to the offset at which its epoch started.
 		switch f := &l.followers[i]; {
 		case f.membership == outOfSync:
 		case f.membership == inSync:
@@ -84,7 +85,9 @@ func (l *Leader) Propose(brokers Brokers, now time.Time) (Proposal, bool) {
 		case f.end >= max(l.highWatermark, l.epochStart) && !l.isLagging(f, now) && l.isEligible(f, brokers):
 			added = append(added, f)
 		case f.membership == proposed:
-			withdraw = true // any accepted proposal ends the partition epoch, even with the same ISR
+			// It no longer qualifies. Any accepted proposal, even of the same ISR, raises the
+			// partition epoch and so invalidates the one that included it.
+			withdraw = true
 		}
 	}
 	if len(removed) == 0 && !withdraw && !l.cfg.Recovering && len(added) == 0 {
@@ -211,11 +214,12 @@ func (l *Leader) isEligible(f *progress, brokers Brokers) bool {
 	return epochUnknown || f.brokerEpoch == b.Epoch
 }
 
-// isLagging reports whether f must leave the maximal ISR.
+// isLagging reports whether f must leave the maximal ISR. f.end is the offset of its last
+// fetch, and f.caughtUpAt the last time at which it had all of the leader's records.
 func (l *Leader) isLagging(f *progress, now time.Time) bool {
 	lagMax := l.cfg.MaxLag
 	if f.membership == proposed && l.proposal.ineligible {
-		lagMax = min(lagMax, joinLagMax) // the controller may know that it has failed again
+		lagMax = min(lagMax, joinLagMax) // the controller refuses it, so stop waiting soon
 	}
 	return (f.end < l.end && now.Sub(f.caughtUpAt) > lagMax) || l.cannotKeepUp(f)
 }

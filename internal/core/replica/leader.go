@@ -52,11 +52,11 @@ type Leader struct {
 	epochStart    moldau.Offset // the log end offset when the leader epoch began
 	end           moldau.Offset // the leader's log end offset
 	durable       moldau.Offset // the leader's log is flushed below this offset
-	syncEnd       moldau.Offset // the high watermark follows durable until that has reached syncEnd
+	syncEnd       moldau.Offset // until durable reaches it, only flushed records are committed
 	highWatermark moldau.Offset
-	followers     []progress // sorted by ID
-	proposal      proposalState
-	wantsHandover bool // its disk is full, so the next proposal tries to give up the leadership
+	followers     []progress    // sorted by ID
+	proposal      proposalState // of the ISR changes sent to the controller
+	wantsHandover bool          // its disk is full, so the next proposal tries to give up the leadership
 }
 
 // progress is what the leader knows about one follower.
@@ -90,7 +90,8 @@ func (l *Leader) Reconfigured(cfg Config, now time.Time) {
 	must.True(cfg.Self == l.cfg.Self && cfg.Epoch >= l.cfg.Epoch,
 		"broker %d, epoch %d: reconfigured as broker %d, epoch %d", l.cfg.Self, l.cfg.Epoch, cfg.Self, cfg.Epoch)
 	if cfg.Epoch != l.cfg.Epoch {
-		l.epochStart, l.followers = l.end, nil
+		l.epochStart = l.end
+		l.followers = nil
 	}
 	proposalsVoid := cfg.Epoch != l.cfg.Epoch || cfg.PartitionEpoch != l.cfg.PartitionEpoch
 	if proposalsVoid {
@@ -110,7 +111,8 @@ func (l *Leader) Reconfigured(cfg Config, now time.Time) {
 		proposalFailed := f.membership == proposed && proposalsVoid
 		switch {
 		case committed && f.membership != inSync:
-			f.membership, f.caughtUpAt = inSync, now // it needs time to find a new leader
+			f.membership = inSync
+			f.caughtUpAt = now // it needs time to find a new leader
 		case !committed && (f.membership == inSync || proposalFailed):
 			// The controller may have removed the follower because it lost data, so only a later
 			// fetch can bring it back.
@@ -219,9 +221,10 @@ func (l *Leader) Fetched(fetch Fetch, brokers Brokers, now time.Time) errcode.Co
 	f.logStart = fetch.LogStart
 	f.end = fetch.Offset
 	f.diskFull = fetch.DiskFull
-	f.fetchedAt, f.endAtFetch = now, l.end
+	f.fetchedAt = now
+	f.endAtFetch = l.end
 	f.suspected = fetch.Suspected
-	l.maybeStartJoining(f, brokers, now)
+	l.maybeStartJoining(f, brokers, now) // adds it to the maximal ISR if it has nearly caught up
 	l.maybeAdvanceHighWatermark()
 	return errcode.None
 }

@@ -74,7 +74,8 @@ func (f *Follower) awaitSnapshot(leaderLocalStart moldau.Offset) Action {
 		return f.Fail(errRemoteUnknown)
 	}
 	a := f.Fail(errMovedToRemote)
-	a.Kind, a.Segment = AwaitSnapshot, f.Remote.At(i)
+	a.Kind = AwaitSnapshot
+	a.Segment = f.Remote.At(i)
 	return a
 }
 

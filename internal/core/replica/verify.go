@@ -60,7 +60,7 @@ func (f *Follower) verify(log Log, r FetchResponse) Action {
 }
 
 // discardAll restarts the log at the leader's log start offset. The leader may have none of its
-// records, so JudgeTail decides whether to set them aside.
+// records, so JudgeTail decides whether to save them for an operator.
 func (f *Follower) discardAll(log Log, leaderStart moldau.Offset, reason error) Action {
 	a := f.restart(leaderStart, leaderStart, reason)
 	a.Discard = JudgeTail(TailOf(log, 0 /* from */), f.Local)
