@@ -92,7 +92,8 @@ func (k *Keeper) Plan(im *metadata.Image, listing *schema.Owners, now time.Time)
 	report.Rival, report.RivalAppeared = k.rival(own, listing)
 	var p Plan
 	for id := range im.OwnedTopics() {
-		switch claim, state := ownClaim(im, listing, id); state {
+		claim, state := ownClaim(im, listing, id)
+		switch state {
 		case claimLost:
 			report.Lost = append(report.Lost, claim)
 		case claimMissing:
@@ -111,13 +112,14 @@ func (k *Keeper) Plan(im *metadata.Image, listing *schema.Owners, now time.Time)
 		return Plan{Wait: min(k.trustedAt.Sub(now), k.interval)}
 	}
 	listed := LastHeartbeat(listing, own.Owner)
+	// A listed heartbeat that is newer than the inherited one has passed rule 2.
 	if listed.Owner != k.inherited.Owner || listed.Sequence > k.inherited.Sequence {
 		k.confirmed = cmp.Or(listed.Owner, k.confirmed)
 	}
 	if !k.IsConfirmed(im) {
 		p.Claims = nil
 	}
-	if listed != own {
+	if listed != own { // the committed heartbeat is not in the bucket yet
 		p.Heartbeat = own
 		return p
 	}
@@ -218,9 +220,9 @@ func (k *Keeper) IsAbandoned(im *metadata.Image, listing *schema.Owners, topic i
 type claimState int
 
 const (
-	claimMissing claimState = iota
-	claimHeld
-	claimLost
+	claimMissing claimState = iota // the cluster must write it
+	claimHeld                      // it is listed, without a competitor
+	claimLost                      // another cluster may use the topic
 )
 
 // ownClaim returns the claim that the cluster needs for a topic. Each takeover raises the
