@@ -49,7 +49,7 @@ func CreateACLs(
 		}
 		return resp, nil
 	}
-	return resp, withSecurityRecords(im, recs)
+	return resp, withSecurityRecords(im, recs) // the first ACL also raises the feature level
 }
 
 // DeleteACLs deletes the ACLs that match the filters of a request. An ACL that several filters
@@ -95,7 +95,8 @@ type aclDeletion struct {
 }
 
 // aclScansMax limits the comparisons of one DeleteAcls request, because the controller runs on the
-// quorum's loop. A filter that does not name its resources is compared with every ACL.
+// goroutine of the metadata quorum. A filter that does not name its resources is compared with
+// every ACL.
 const aclScansMax = 10_000_000
 
 func (d *aclDeletion) delete(f access.Filter) ([]access.ACL, *apiError) {

@@ -69,7 +69,7 @@ func (b *changeBatch) changeByID(topic ident.TopicID, index int32) (*partitionCh
 		return nil, errcode.UnknownTopicID
 	case index < 0 || int(index) >= len(t.Partitions):
 		return nil, errcode.UnknownTopicOrPartition
-	case b.full() || !b.claim(t, index):
+	case b.full() || !b.claim(t, index): // claim fails if the request has named the partition before
 		return nil, errcode.OperationNotAttempted
 	}
 	return b.change(t, index), errcode.None
@@ -80,7 +80,8 @@ const unknownBrokerEpoch = -1
 
 // alterISR validates and commits one proposal.
 func (c *partitionChange) alterISR(sender ident.BrokerID, req *kmsg.AlterPartitionRequestTopicPartition) errcode.Code {
-	p, leaderEpoch := c.old, ident.LeaderEpoch(req.LeaderEpoch)
+	p := c.old
+	leaderEpoch := ident.LeaderEpoch(req.LeaderEpoch)
 	switch {
 	case leaderEpoch > p.LeaderEpoch || req.PartitionEpoch > p.PartitionEpoch:
 		return errcode.NotController // the sender has seen a newer controller's decisions
@@ -131,7 +132,7 @@ func (c *partitionChange) alterISR(sender ident.BrokerID, req *kmsg.AlterPartiti
 	c.isr = isr
 	c.recovering = recovering
 	c.bumpPartitionEpoch = true
-	c.commit()
+	c.commit() // elects a leader if one is needed, and adds the record
 	if c.changesLeaderEpoch() {
 		return errcode.NewLeaderElected
 	}

@@ -7,10 +7,11 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// An arrival is the start of a broker's process, as far as the active controller has seen it.
+// An arrival is the start of a broker's process, as far as the active controller has seen it. Until
+// staleUntil, a DNS cache may hold the broker's previous address.
 type arrival struct {
 	incarnation ident.UUID
-	staleUntil  time.Duration // on Sessions.clock; until then a DNS cache may hold the previous address
+	staleUntil  time.Duration // on Sessions.clock, which counts the controller's active time
 }
 
 // NoteArrivals records the brokers that have registered since the last call. For dnsCacheTime from

@@ -58,7 +58,7 @@ func RegisterBroker(
 		Settings: rec.Settings,
 	}
 	s.brokers[rec.Broker] = session{contacted: true, lastContact: s.clock}
-	batch.reconcile()
+	batch.reconcile() // updates the ISR, ELR and leader of every partition
 	if batch.full() {
 		delete(s.brokers, rec.Broker)
 		resp.ErrorCode = int16(errcode.RequestTimedOut)
@@ -146,9 +146,8 @@ func checkRegistration(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, 
 		}
 	}
 	for b := range im.Brokers() {
-		if b.ID != self && slices.ContainsFunc(req.LogDirs, func(d [16]byte) bool {
-			return slices.Contains(b.LogDirs, d)
-		}) {
+		isRegistered := func(d [16]byte) bool { return slices.Contains(b.LogDirs, d) }
+		if b.ID != self && slices.ContainsFunc(req.LogDirs, isRegistered) {
 			return errcode.InvalidRegistration
 		}
 	}

@@ -21,9 +21,10 @@ type changeBatch struct {
 	sessions *Sessions // may be nil
 	// brokers holds the registrations as they will be after the command. It is only used for lookups.
 	brokers map[ident.BrokerID]*metadata.Broker
-	// lostRecords reports whether a replica may have lost records in a restart. It may be nil.
+	// lostRecords reports whether a replica may have lost records in a restart. It is set only by a
+	// registration.
 	lostRecords func(c *partitionChange, replica ident.BrokerID) bool
-	defaults    map[brokerSetting]string // cache for setting
+	defaults    map[brokerSetting]string // caches the broker configs that the method setting reads
 	claimed     map[partitionKey]bool    // the partitions that the request has named
 	recs        []schema.Record
 	bytes       int // an upper bound of the encoded partition changes

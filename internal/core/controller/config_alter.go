@@ -95,6 +95,7 @@ func (b *alterBatch) run(validateOnly bool) (errs []*apiError, recs []schema.Rec
 		recs = append(recs, resourceRecs...)
 	}
 	changes, complete := clearELRs(b.im, recs)
+	// Turning off tiered storage empties a topic's lists of remote segments.
 	cleared, allCleared := clearRemoteLogs(b.im, slices.Concat(recs, changes))
 	changes = append(changes, cleared...)
 	if len(recs) > operationRecordsMax || !complete || !allCleared {
@@ -106,6 +107,7 @@ func (b *alterBatch) run(validateOnly bool) (errs []*apiError, recs []schema.Rec
 	if validateOnly {
 		return errs, nil
 	}
+	// The first tiered topic also raises the feature level.
 	return errs, withTieringLevel(b.im, append(recs, changes...))
 }
 
@@ -124,7 +126,8 @@ func clearELRs(im *metadata.Image, recs []schema.Record) (changes []schema.Recor
 	after := newChangeBatch(next, nil /* sessions */)
 	for t, n := range after.partitions() {
 		p := t.Partitions[n]
-		if extra := p.ReassignmentAndELR(); p.Leader == ident.NoBroker || len(extra.ELR)+len(extra.LastKnownELR) == 0 {
+		extra := p.ReassignmentAndELR()
+		if p.Leader == ident.NoBroker || len(extra.ELR)+len(extra.LastKnownELR) == 0 {
 			continue
 		}
 		if before.configuredMinISR(t, p.Replicas) != after.configuredMinISR(t, p.Replicas) {
@@ -202,14 +205,15 @@ func (a *alteration) replaceAll(entries []kmsg.AlterConfigsRequestResourceConfig
 }
 
 // checkOmissions rejects a replacement that would make a share group drop its failed records, or their
-// content, only because the caller has not repeated a key.
+// content, only because the caller has not repeated a key. Such records go to the group's
+// dead-letter topic.
 func (a *alteration) checkOmissions() *apiError {
 	if a.res.Type != schema.GroupResource {
 		return nil
 	}
 	before := config.ResolveDeadLetters(a.layers(a.before))
 	after := config.ResolveDeadLetters(a.layers(a.after))
-	var key, off string
+	var key, off string // the omitted key, and the value that turns it off on purpose
 	switch {
 	case before.Topic != "" && !slices.Contains(a.set, config.DeadLetterTopicKey):
 		key, off = config.DeadLetterTopicKey, ""

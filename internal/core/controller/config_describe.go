@@ -53,7 +53,7 @@ type configDescriber struct {
 	im             *metadata.Image
 	env            Env
 	loggers        map[string]string
-	synonyms, docs bool
+	synonyms, docs bool     // the response includes them
 	only           []string // the requested keys of the current resource; empty means all
 	unconfigured   int      // resources so far that need not exist and have no configuration
 }
@@ -217,7 +217,8 @@ func (d *configDescriber) entry(k *config.Key, e config.Entry) kmsg.DescribeConf
 	}
 	for _, s := range e.Synonyms {
 		rs := kmsg.NewDescribeConfigsResponseResourceConfigConfigSynonym()
-		rs.Name, rs.Source = s.Name, kmsg.ConfigSource(s.Source)
+		rs.Name = s.Name
+		rs.Source = kmsg.ConfigSource(s.Source)
 		if !s.Null {
 			rs.Value = &s.Value
 		}

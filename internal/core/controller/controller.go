@@ -32,10 +32,10 @@ type Env struct {
 	Static     map[string]string    // the raw settings of Config (Settings.Static)
 	NewTopicID func() ident.TopicID // random, never zero or reserved (C-42)
 	Seed       uint64               // random starting point for replica placement
-	Sessions   *Sessions            // of the active controller; nil elsewhere
-	// VoterVersions tell which levels of moldau.version the controllers support.
+	Sessions   *Sessions            // the brokers' liveness and health; nil unless the controller is active
+	// VoterVersions tell which levels of the feature moldau.version the controllers support.
 	VoterVersions VoterVersions
-	// StaticUsers are the users in the static config of the active controller.
+	// StaticUsers are the SASL users in the static config of the active controller.
 	StaticUsers []config.StaticUser
 	// ConfirmedUsers are the users to whom an AlterUserScramCredentials request gives the password that
 	// they already have in the static config of the node that received it. That node compares the

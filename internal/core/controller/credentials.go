@@ -70,7 +70,7 @@ func AlterUserScramCredentials(
 			remaining++
 		}
 	}
-	requestErr := checkSecurityRecords(im, env.VoterVersions)
+	requestErr := checkSecurityRecords(im, env.VoterVersions) // fails while a node's release lacks SCRAM
 	if remaining == 0 && im.ScramCredentialCount() > 0 && hasInitialUsers(im, env) {
 		requestErr = apiErrorf(errcode.InvalidRequest, "deleting the last credential would create the users "+
 			"of %s again, "+
@@ -161,7 +161,8 @@ func newCredential(u kmsg.AlterUserSCRAMCredentialsRequestUpsertion) (*schema.Sc
 	}, nil
 }
 
-// CreateInitialUsers returns the records that store credentials if the cluster has no SCRAM user.
+// CreateInitialUsers returns the records that store credentials, which come from the static config,
+// if the cluster has no SCRAM user.
 func CreateInitialUsers(
 	im *metadata.Image, credentials []*schema.ScramCredential, voters VoterVersions,
 ) (recs []schema.Record) {

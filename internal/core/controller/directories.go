@@ -58,6 +58,8 @@ func AssignReplicasToDirs(
 	return resp, batch.recs
 }
 
+// assignDirectory moves b's replica to dir. settle removes unavailable replicas from the ISR and
+// ELR, and elects a leader if one is needed.
 func (c *partitionChange) assignDirectory(b *metadata.Broker, dir ident.DirectoryID) errcode.Code {
 	switch {
 	case !c.old.HasReplica(b.ID):

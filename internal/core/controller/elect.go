@@ -17,12 +17,13 @@ const (
 
 // ElectLeaders performs preferred or unclean leader elections. If the request has no topic list, it
 // considers all partitions and omits from the response those that need no election. An unclean
-// election takes the longest log that has been reported to env.Sessions.
+// election takes the longest log that the brokers have reported in their heartbeats.
 func ElectLeaders(
 	im *metadata.Image, req *kmsg.ElectLeadersRequest, env Env,
 ) (*kmsg.ElectLeadersResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.ElectLeadersResponse)
-	requested, all := req.Topics, req.Topics == nil
+	requested := req.Topics
+	all := req.Topics == nil
 	known := req.ElectionType == electPreferred || req.ElectionType == electUnclean
 	switch {
 	case !known && (all || len(requested) > 0):
@@ -67,7 +68,8 @@ func electOne(batch *changeBatch, tp moldau.TopicPartition, kind int8) *apiError
 		return apiErrorf(errcode.InvalidRequest, "unknown election type %d: expected 0 (preferred) or 1 (unclean)",
 			kind)
 	}
-	t, p := batch.im.Topic(tp.Topic), batch.im.Partition(tp)
+	t := batch.im.Topic(tp.Topic)
+	p := batch.im.Partition(tp)
 	switch {
 	case t == nil:
 		return apiErrorf(errcode.UnknownTopicOrPartition, "there is no topic %.260q", tp.Topic)

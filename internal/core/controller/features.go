@@ -34,8 +34,8 @@ const (
 	// moldauVersionFeature versions Moldau's own rules for writing and replaying metadata. At level 1,
 	// partitions can have followers. At level 2, the log can hold ACLs, SCRAM credentials and quotas.
 	// At level 3, it can hold remote logs. At level 4, the objects of a topic can belong to another
-	// cluster. At level 5, it can hold the schema registry. RELEASES.md lists the records of level 6. A
-	// release that lacks the finalized level cannot register.
+	// cluster. At level 5, it can hold the schema registry. At level 6, it can hold mirrors and
+	// delegation tokens. A release that lacks the finalized level cannot register.
 	moldauVersionFeature   = "moldau.version"
 	moldauVersion          = 1
 	moldauSecurityVersion  = 2
@@ -51,7 +51,7 @@ func SupportedFeatures() []schema.Feature {
 	return []schema.Feature{
 		{Name: groupVersionFeature, Min: 0, Max: groupVersion},
 		{Name: KRaftVersionFeature, Min: 0, Max: KRaftVersion},
-		{Name: MetadataVersionFeature, Min: 7, Max: MetadataVersion},
+		{Name: MetadataVersionFeature, Min: 7, Max: MetadataVersion}, // 7 is 3.3-IV3, as in Kafka 4
 		{Name: moldauVersionFeature, Min: 0, Max: wire.MoldauVersionMax},
 		{Name: metadata.ShareVersionFeature, Min: 0, Max: shareVersion},
 		{Name: metadata.StreamsVersionFeature, Min: 0, Max: streamsVersion},
@@ -192,6 +192,8 @@ func finalizedLevel(im *metadata.Image, feature string) int16 {
 	return im.Feature(feature)
 }
 
+// checkLevel returns an error unless the feature can go from level to want. kind is the upgrade
+// type.
 func checkLevel(im *metadata.Image, voters VoterVersions, feature string, level, want int16, kind int8) *apiError {
 	bad := func(format string, args ...any) *apiError {
 		apiErr := apiErrorf(errcode.InvalidUpdateVersion, format, args...)

@@ -55,7 +55,8 @@ func BrokerHeartbeat(
 
 	batch := newChangeBatch(im, s)
 	hasDirs := updateLogDirs(batch, b, req)
-	switch canServe := hasDirs && !req.WantFence; {
+	canServe := hasDirs && !req.WantFence
+	switch {
 	case req.WantShutdown || b.ShuttingDown:
 		resp.ShouldShutdown = advanceShutdown(batch, b)
 	case b.Fenced && canServe && resp.IsCaughtUp:
@@ -64,9 +65,9 @@ func BrokerHeartbeat(
 		batch.changeBroker(b.ID, &schema.FenceBroker{Broker: b.ID, Epoch: b.Epoch})
 	}
 	if len(batch.recs) > 0 {
-		batch.reconcile()
+		batch.reconcile() // the registration has changed, which can affect any partition
 	} else {
-		batch.recoverPartitions(reported)
+		batch.recoverPartitions(reported) // only the leaderless partitions with a reported log
 	}
 	if resp.ShouldShutdown {
 		s.ProcessExited(b.ID, b.Incarnation) // so that its successor can register at once
@@ -109,6 +110,7 @@ func advanceShutdown(batch *changeBatch, b *metadata.Broker) bool {
 	}
 	s := batch.sessions
 	session := s.brokers[b.ID]
+	// shutdownOffset is the metadata offset at which the shutdown last moved leaders, or 0.
 	starting := session.shutdownOffset == 0 || !b.ShuttingDown || leadsReplicatedPartition(batch.im, b.ID)
 	if starting {
 		// A new controller writes the record again, to have an offset that all brokers will reach.
@@ -116,7 +118,8 @@ func advanceShutdown(batch *changeBatch, b *metadata.Broker) bool {
 		session.shutdownOffset = batch.im.Offset() + 1
 		s.brokers[b.ID] = session
 	}
-	hasOthers, allHaveSeen := false, true
+	hasOthers := false
+	allHaveSeen := true
 	for other := range batch.im.Brokers() {
 		if other.Active() && !s.Verdict().IsSick(other.ID) { // an unhealthy broker is not waited for
 			hasOthers = true

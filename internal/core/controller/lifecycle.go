@@ -38,7 +38,8 @@ type Lifecycle struct {
 	backoff  time.Duration // nonzero if the last request failed
 	sent     heartbeatNews // as of the last heartbeat
 	reported health.Report // in the last heartbeat
-	// incomplete is set if the last heartbeat lacked a log end that recovery may be waiting for.
+	// incomplete is set if the last heartbeat lacked the report of a log that is still loading. The
+	// election of that partition's leader may be waiting for it.
 	incomplete bool
 	// duplicateSince is when the current series of DUPLICATE_BROKER_REGISTRATION began, or zero.
 	duplicateSince time.Time
@@ -81,11 +82,12 @@ type BrokerStatus struct {
 	Ready        bool            // the broker wants to be unfenced
 	OfflineDirs  []ident.DirectoryID
 	CordonedDirs []ident.DirectoryID
-	Health       health.Report
+	Health       health.Report // its slow disk and the leaders that it cannot reach
 	// ControllerEpoch is the quorum epoch of the active controller, or 0 if none is known. A new
 	// controller gets a heartbeat at once.
 	ControllerEpoch ident.LeaderEpoch
-	// SeeksClock asks for a heartbeat whenever a broker arrives, whose clock may confirm the time.
+	// SeeksClock means that no other node's clock has confirmed the broker's time yet. The broker
+	// then sends a heartbeat whenever another broker arrives.
 	SeeksClock bool
 	// ReportLog describes a local replica. ok is false while its log is loading. It is called only if
 	// Ready is set, and only for partitions that have no leader in Image.
@@ -149,7 +151,8 @@ func (l *Lifecycle) Poll(now time.Time, status BrokerStatus) kmsg.Request {
 	imageCoversRegistration := status.Image.Offset() >= moldau.Offset(l.epoch)
 	switch {
 	case hasRegistered && imageCoversRegistration && self == nil:
-		l.state, l.err = Failed, l.lostRegistration(status.Image)
+		l.state = Failed
+		l.err = l.lostRegistration(status.Image)
 	case l.state == CatchingUp && self != nil && !self.Fenced:
 		l.state = Running
 	case l.state == Running && (self == nil || self.Fenced):
@@ -283,7 +286,8 @@ func (l *Lifecycle) HandleResponse(now time.Time, resp kmsg.Response) {
 		}
 	}
 	if accepted {
-		l.backoff, l.err = 0, nil
+		l.backoff = 0
+		l.err = nil
 		return
 	}
 	l.backoff = min(max(2*l.backoff, retryBackoffMin), retryBackoffMax, l.interval)

@@ -174,7 +174,8 @@ func parseLogReports(req *kmsg.BrokerHeartbeatRequest) (map[partitionKey]partiti
 		r.key.index = int32(binary.BigEndian.Uint32(ends[16:]))
 		r.leaderEpoch = ident.LeaderEpoch(binary.BigEndian.Uint32(ends[20:]))
 		r.Last = parsePosition(ends[24:])
-		r.LastEpochStart = r.Last.End // without details, the value with which lacks concludes least
+		// An older release sends no details. This value never makes the log seem to lack records.
+		r.LastEpochStart = r.Last.End
 		if len(details) >= logDetailsBytes {
 			r.LastEpochStart = moldau.Offset(binary.BigEndian.Uint64(details))
 			r.Committed = parsePosition(details[8:])

@@ -27,11 +27,12 @@ func Maintain(im *metadata.Image, s *Sessions, env Env) []schema.Record {
 	if recs := Upgrade(im, env.VoterVersions); len(recs) > 0 {
 		return recs
 	}
+	// A tiered topic that has become read-only needs a gap in its leader epochs.
 	if recs := skipRemainingEpochs(im); len(recs) > 0 {
 		return recs
 	}
 	batch := newChangeBatch(im, s)
-	batch.reconcile()
+	batch.reconcile() // brings each partition's leader, ISR and ELR in line with the brokers' state
 	if len(batch.recs) > 0 {
 		return batch.recs
 	}

@@ -63,7 +63,7 @@ func (c *partitionChange) commit() {
 	c.addRecord()
 }
 
-// settle restores the invariants.
+// settle restores the invariants. c.old is the partition before the change.
 func (c *partitionChange) settle() {
 	if len(c.replicas) == 1 && c.leader == c.replicas[0] {
 		c.ELR, c.LastKnownELR = nil, nil
@@ -101,7 +101,7 @@ func (c *partitionChange) elect() {
 	}
 	c.leader = c.firstAvailable(c.isr)
 	if c.leader == ident.NoBroker {
-		c.electFromReports()
+		c.electFromReports() // the brokers report their log ends in heartbeats
 	}
 	if c.leader == ident.NoBroker && slices.Contains(c.ELR, c.old.Leader) {
 		c.LastKnownELR = union(c.LastKnownELR, []ident.BrokerID{c.old.Leader})

@@ -24,6 +24,7 @@ func CreatePartitions(
 			continue // a duplicate name gets only one result
 		}
 		topicRecs, apiErr := addPartitions(im, placer, &t, env)
+		// A topic that is copied from another cluster gets its partitions from there.
 		if mirrorErr := checkNotMirrored(im.Topic(t.Topic)); mirrorErr != nil {
 			apiErr = mirrorErr
 		}
@@ -31,7 +32,7 @@ func CreatePartitions(
 			apiErr = apiErrorf(errcode.InvalidRequest, "the topic %.260q is in the request more than once", t.Topic)
 		}
 		if apiErr == nil {
-			apiErr = env.chargeMutation(len(topicRecs), req.ValidateOnly)
+			apiErr = env.chargeMutation(len(topicRecs), req.ValidateOnly) // the client's quota (KIP-599)
 		}
 		if apiErr == nil {
 			recs = append(recs, topicRecs...)

@@ -46,7 +46,7 @@ func AlterClientQuotas(
 		resp.Entries = append(resp.Entries, result)
 		operations += len(c.recs)
 	}
-	requestErr := checkSecurityRecords(im, voters)
+	requestErr := checkSecurityRecords(im, voters) // fails while a node's release cannot read quotas
 	if operations > operationRecordsMax {
 		requestErr = tooLarge(operations, "records")
 	}
@@ -89,7 +89,8 @@ func alterQuotas(
 }
 
 func checkQuota(entity metadata.QuotaEntity, key string, value float64) *apiError {
-	limit, whole := math.MaxFloat64, false // whole: the value must be an integer
+	limit := math.MaxFloat64
+	whole := false // the value must be an integer
 	switch ip := entity.IP.Present; {
 	case ip && key == metadata.ConnectionCreationRate:
 		limit, whole = math.MaxInt32, true

@@ -43,7 +43,8 @@ func AlterPartitionReassignments(
 func alterReassignment(
 	batch *changeBatch, tp moldau.TopicPartition, brokers []int32, allowFactorChange bool,
 ) *apiError {
-	t, p := batch.im.Topic(tp.Topic), batch.im.Partition(tp)
+	t := batch.im.Topic(tp.Topic)
+	p := batch.im.Partition(tp)
 	switch {
 	case p == nil:
 		return apiErrorf(errcode.UnknownTopicOrPartition, "there is no partition %d of a topic %.260q",

@@ -10,15 +10,16 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// A cluster with the topic of Confluent's registry has records with its IDs. This registry leaves them
-// free, so that it decodes none of those records wrongly and can import them at any time.
+// If a cluster has the topic of Confluent's schema registry, its records carry that registry's
+// schema IDs. This registry leaves those IDs free, so that it decodes none of those records wrongly
+// and can import them at any time.
 const (
 	foreignRegistryTopic = "_schemas"
 	foreignSchemaIDs     = 1_000_000 // how many are left free
 )
 
-// ChangeRegistry decides a command of the schema registry. The first one raises moldau.version. If the
-// command needs a new schema ID, idGap IDs are skipped first.
+// ChangeRegistry decides a command of the schema registry. The first one raises the feature level
+// moldau.version. If the command needs a new schema ID, idGap IDs are skipped first.
 func ChangeRegistry(
 	im *metadata.Image, c *registry.Command, voters VoterVersions, idGap int64, now time.Time,
 ) (registry.Result, []schema.Record) {

@@ -25,7 +25,8 @@ const restoredEpochGap = 10_000
 // attach: it stores their lists of segments in the metadata, where no topic uses them yet.
 // If attach is the last step, it also creates the topic with its old ID and the staged
 // remote logs, or replaces the remote logs of an existing topic. The topic is read-only, unless the
-// step is a takeover (ADR 0050). A step without pages and partitions only discards what was staged.
+// step is a takeover, by which this cluster becomes the owner of the objects (ADR 0050). A step
+// without pages and partitions only discards what was staged.
 func AttachRemoteLogs(
 	im *metadata.Image, topic *kmsg.CreateTopicsRequestTopic, attach *schema.RemoteAttach, env Env,
 ) (kmsg.CreateTopicsResponseTopic, []schema.Record) {
@@ -100,7 +101,7 @@ func (a *attacher) check() (map[string]string, *apiError) {
 		return nil, apiErrorf(errcode.InvalidRequest, "the topic %.260q has a reserved ID or no partitions", name)
 	case a.req.NextProducerID > math.MaxInt64/2:
 		return nil, apiErrorf(errcode.InvalidRequest, "the next producer ID %d is out of range", a.req.NextProducerID)
-	case a.im.RemoteTombstone(id) != nil:
+	case a.im.RemoteTombstone(id) != nil: // marks a deleted topic that may still have objects
 		return nil, apiErrorf(errcode.InvalidRequest,
 			"the topic with the ID %s was deleted from this cluster, which is removing its objects", id)
 	case existing == nil:
@@ -212,6 +213,7 @@ func (a *attacher) attach() *apiError {
 	ownership := schema.Ownership{ReadOnly: true, Former: a.im.Ownership(rec.TopicID).Former}
 	if a.takesOver() {
 		ownership = a.req.Takeover
+		// A copy of a cluster has made even its untiered topics read-only. A takeover frees them.
 		a.add(releaseUntieredTopics(a.im, ownership.Former)...)
 		a.add(RestartGrace(a.im)) // deletions wait, in case the former owner returns
 	}

@@ -13,10 +13,10 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// CommitRemoteLogs applies a leader's changes to remote logs, each one atomically and in order, and
-// removes the tombstones of deleted topics whose objects are gone (ADR 0040). The caller has
-// checked the broker epoch of sender. Repeating a committed change succeeds. The error codes of a
-// change are:
+// CommitRemoteLogs applies a leader's changes to remote logs, which list the partitions' segments
+// in remote storage. It applies each one atomically and in order. It also removes the tombstones of
+// deleted topics whose objects are gone (ADR 0040). The caller has checked the broker epoch of
+// sender. Repeating a committed change succeeds. The error codes of a change are:
 //
 //   - UNKNOWN_TOPIC_ID and UNKNOWN_TOPIC_OR_PARTITION
 //   - FENCED_LEADER_EPOCH or NOT_LEADER_OR_FOLLOWER if the sender does not lead in that epoch
@@ -45,7 +45,7 @@ func CommitRemoteLogs(
 			recs = append(recs, forgetOwnership(im, id)...)
 		}
 	}
-	if commit.Owner != nil {
+	if commit.Owner != nil { // the broker's findings about which cluster owns the objects
 		recs = append(recs, ChangeOwner(im, commit.Owner, voters)...)
 	}
 	return results, recs

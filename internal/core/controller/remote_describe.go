@@ -6,9 +6,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// DescribeRemoteLogs returns the next page of the remote logs that req asks for, in the order of
-// topic names and partitions. A page has at most limit partitions and limit segments. It leaves out
-// the topics for which allowed returns false.
+// DescribeRemoteLogs returns the next page of the remote logs (the partitions' lists of segments in
+// remote storage) that req asks for, in the order of topic names and partitions. A page has at most
+// limit partitions and limit segments. It leaves out the topics for which allowed returns false.
 func DescribeRemoteLogs(
 	im *metadata.Image, req *schema.RemoteDescribe, limit int, allowed func(topic string) bool,
 ) *schema.RemoteDescribeResponse {

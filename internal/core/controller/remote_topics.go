@@ -18,12 +18,12 @@ func checkTopicConfig(
 	if err := config.CheckTopic(after); err != nil {
 		return apiErrorf(errcode.InvalidConfig, "%v", err)
 	}
-	was := config.Tiered(before)
-	is := config.Tiered(after.Resource)
+	wasTiered := config.Tiered(before)
+	isTiered := config.Tiered(after.Resource)
 	switch {
-	case is && !was:
+	case isTiered && !wasTiered:
 		return checkTieringPossible(im, env, name)
-	case was && !is:
+	case wasTiered && !isTiered:
 		if t, _ := config.ResolveTopic(after); !t.Tier.DeleteOnDisable { // CheckTopic has found no error
 			return apiErrorf(errcode.InvalidConfig,
 				"turning off %s deletes the records that are only in remote storage: "+

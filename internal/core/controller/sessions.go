@@ -44,11 +44,11 @@ type session struct {
 	contacted      bool          // this controller has heard from the broker
 	lastContact    time.Duration // on Sessions.clock
 	exited         bool          // the process with exitedID is known to have ended
-	exitedID       ident.UUID
+	exitedID       ident.UUID    // an incarnation
 	metadataOffset moldau.Offset // from the last heartbeat
 	// shutdownOffset is the offset at which the broker's controlled shutdown last moved leaders, or 0.
 	shutdownOffset moldau.Offset
-	logReports     map[partitionKey]partitionReport // from the last heartbeat
+	logReports     map[partitionKey]partitionReport // its logs of leaderless partitions, from the last heartbeat
 	contact        health.Contact                   // its traffic in the metadata quorum, at the last ReviewHealth
 }
 
@@ -142,7 +142,8 @@ func (s *Sessions) remaining(b *metadata.Broker) time.Duration {
 		return s.checkInterval()
 	}
 	if !session.contacted && session.contact.IsSilent() {
-		// The silence of the previous controller began before this one became active.
+		// The broker may have fallen silent before this controller became active, for example
+		// because it was the previous controller. That time counts too.
 		return s.timeout - max(s.clock, session.contact.Silence)
 	}
 	return session.lastContact + s.timeout - s.clock

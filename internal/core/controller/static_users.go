@@ -18,9 +18,10 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// A broker's registration and a dedicated controller's UserDeclaration name the users of the node's
-// static config, so that the controller can refuse a change that would leave one of their passwords
-// valid. They have one setting per user, whose value is the quoted name.
+// Each node tells the controller the names of the SASL users in its static config: a broker in its
+// registration, and a dedicated controller in a UserDeclaration. The controller can then refuse a
+// change that would leave one of their passwords valid. There is one setting per user, whose value
+// is the quoted name.
 const (
 	yieldingUserSetting    = "static.user"       // a stored SCRAM user of that name takes its place
 	independentUserSetting = "static.plain.user" // its PLAIN password stays valid beside a stored one
@@ -125,7 +126,7 @@ func (s staticUsers) checkDeletion(name string) *apiError {
 func (s staticUsers) checkNewPassword(name string, replaces bool, env Env) *apiError {
 	isConfirmed := slices.Contains(env.ConfirmedUsers, name)
 	for _, user := range s[name] {
-		staysInForce := replaces && !user.yieldsToStored
+		staysInForce := replaces && !user.yieldsToStored // the old PLAIN password would remain valid
 		var remedy string
 		switch {
 		case staysInForce && (!isConfirmed || user.node != env.ConfirmedBy):

@@ -72,8 +72,9 @@ func (s *Sessions) Verdict() health.Verdict {
 func (s *Sessions) IsReviewDue() bool { return s.reviewDue }
 
 // avoidSuspects moves the leadership from a suspected leader to a healthy member of the ISR, and
-// removes the members that cannot follow. It never leaves the partition without a leader or below its
-// min ISR, so a false suspicion costs little. It assumes that the invariants hold, and keeps them.
+// removes the members that cannot follow. It never leaves the partition without a leader or below
+// its min ISR, so a false suspicion costs little. The leader must already be in the ISR. A sick
+// broker can neither lead nor follow, unlike one that only some followers cannot reach.
 func (c *partitionChange) avoidSuspects() {
 	v := c.batch.sessions.Verdict()
 	if len(v.Suspects) == 0 || len(c.isr) < 2 {

@@ -49,7 +49,7 @@ func CreateTopics(
 	if req.ValidateOnly {
 		return resp, nil
 	}
-	return resp, withTieringLevel(im, c.recs)
+	return resp, withTieringLevel(im, c.recs) // the first tiered topic also raises the feature level
 }
 
 // notCreated returns the result for a rejected topic: counts of -1 and an empty, non-null config
@@ -110,7 +110,8 @@ func (c *topicCreator) create(
 	for n, brokers := range replicas {
 		c.recs = append(c.recs, newPartition(c.im, id, int32(n), brokers))
 	}
-	rt.Topic, rt.TopicID = req.Topic, id
+	rt.Topic = req.Topic
+	rt.TopicID = id
 	rt.NumPartitions = int32(len(replicas))
 	rt.ReplicationFactor = int16(len(replicas[0]))
 	layers := configLayers(c.im, c.env, configs)
@@ -258,7 +259,8 @@ func (c *topicCreator) manualAssignment(req *kmsg.CreateTopicsRequestTopic) ([][
 			return nil, apiErrorf(errcode.InvalidReplicaAssignment, "partition %d is assigned more than once",
 				a.Partition)
 		}
-		replicas[a.Partition], factor = brokers, len(brokers)
+		replicas[a.Partition] = brokers
+		factor = len(brokers)
 	}
 	return replicas, nil
 }

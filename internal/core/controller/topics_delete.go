@@ -20,13 +20,15 @@ func DeleteTopics(
 		seen[v]++
 	}
 	var recs []schema.Record
-	var tombstones []schema.Record // they settle what becomes of the topics' objects in remote storage
+	// A tombstone makes a broker delete a topic's objects in remote storage. A topic without objects
+	// of its own only needs its ownership entry removed.
+	var tombstones []schema.Record
 	for _, v := range targets {
 		occurrences := seen[v]
 		if occurrences == 0 {
 			continue // a duplicate topic gets only one result
 		}
-		if v.malformed == 0 {
+		if v.malformed == 0 { // it is well-formed
 			seen[v] = 0
 		}
 		rt := kmsg.NewDeleteTopicsResponseTopic()

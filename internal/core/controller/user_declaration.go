@@ -25,7 +25,7 @@ type UserDeclaration struct {
 }
 
 const (
-	declarationTag = 10090
+	declarationTag = 10090   // unknown to Apache Kafka
 	declarationKey = "users" // the only entry of a StaticUsersResource
 )
 
