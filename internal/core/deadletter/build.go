@@ -292,12 +292,13 @@ func (b *Builder) flush() (err error) {
 }
 
 // withoutLastLap keeps a record from growing while it circles, as it does if a group reads its own
-// dead-letter topic. Each pass through a queue adds a set of headers. If two sets already name the queue
-// of o, the later one and all after it are those of the last lap, and are left out. The first lap stays,
-// with the original's offset and timestamp. Appending to the result does not change headers.
+// dead-letter topic. Each time that a record becomes a dead letter, it gets another set of headers,
+// which names the group and the topic. If two sets already name those of o, the later one and all
+// after it are left out. The first set stays, with the original's offset and timestamp. Appending
+// to the result does not change headers.
 func withoutLastLap(headers []moldau.Header, o dlq.Origin) []moldau.Header {
 	kept := headers
-	passes := 0 // through the queue of o, counted from the last header backwards
+	passes := 0 // sets that name the group and topic of o, counted from the last header backwards
 	for rest := headers; passes < 2; {
 		earlier, before, err := dlq.Parse(rest)
 		if err != nil || !isBrokersSet(rest[len(before):]) {
@@ -314,7 +315,8 @@ func withoutLastLap(headers []moldau.Header, o dlq.Origin) []moldau.Header {
 	return slices.Clip(kept)
 }
 
-// isBrokersSet reports whether no application has added a header to those of the broker.
+// isBrokersSet reports whether a set has only headers that the broker adds, and none of an
+// application.
 func isBrokersSet(headers []moldau.Header) bool {
 	return !slices.ContainsFunc(headers, func(h moldau.Header) bool { return !dlq.IsAdded(h) })
 }
