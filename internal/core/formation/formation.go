@@ -168,7 +168,8 @@ func Decide(self Report, results []Result, mayFound bool) (Decision, error) {
 			continue
 		}
 		if member != nil {
-			if a, b := member.Report.Identity(), r.Report.Identity(); !a.SameCluster(b) {
+			a, b := member.Report.Identity(), r.Report.Identity()
+			if !a.SameCluster(b) {
 				// ForeignRemedy replaces this advice if a recovery of the quorum has separated the
 				// two seeds.
 				remedy := ForeignRemedy(a, b, "correct the addresses, or give the node that is in the wrong cluster "+
@@ -249,7 +250,7 @@ func describe(self Report, results []Result) string {
 		switch {
 		case r.Report == nil:
 			parts = append(parts, r.Err.Error())
-		case r.Report.Incarnation == self.Incarnation:
+		case r.Report.Incarnation == self.Incarnation: // the seed is this node
 		case r.Report.State == Lost:
 			parts = append(parts, fmt.Sprintf("%s has lost its metadata log", r.Seed))
 		case r.Report.Self.Address == "":

@@ -155,5 +155,6 @@ func NextVoterChange(q Quorum, c Candidate) VoterChange {
 	case c.Promotion == Never, len(q.Voters) >= AutoVoters:
 		return VoterChange{Settled: true}
 	}
-	return VoterChange{Add: len(q.Voters)+1+c.Others >= AutoVoters}
+	votersIfAllJoin := len(q.Voters) + 1 + c.Others
+	return VoterChange{Add: votersIfAllJoin >= AutoVoters}
 }

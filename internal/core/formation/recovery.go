@@ -72,7 +72,9 @@ func CheckRecoverable(self Report, voters []Replica, results []Result) error {
 		}
 	}
 	if len(running) == 0 {
-		return nil // nothing is evident; a sole voter may also have to supersede another recovery
+		// No other node shows that the quorum works. Even a sole voter may need a recovery, to
+		// supersede another one.
+		return nil
 	}
 	running[self.Self.Directory] = true
 	intact := slices.DeleteFunc(slices.Clone(voters), func(v Replica) bool { return !running[v.Directory] })

@@ -128,6 +128,7 @@ func (r *Recovery) Records(s *Survivor, founder ident.DirectoryID) iter.Seq[sche
 	// Broker and Epoch are unset, because the skipped IDs are allocated to no broker.
 	changes := []schema.Record{&schema.ProducerIDs{Broker: ident.NoBroker, Epoch: -1, Next: next}}
 	changes = append(changes, s.Image.SkipLostSchemaIDs())
+	// The lost entries may have revoked any delegation token.
 	changes = append(changes, controller.RemoveAllTokens(s.Image)...)
 	// A seat records why a node is missing from the voters. The survivor is a voter, so its seat is
 	// cleared. A node with a reserved seat becomes a voter again.
