@@ -100,12 +100,13 @@ type produceOp struct {
 	filesRequested bool         // file creation was started for all partitions of the request
 	topics         []producedTopic
 	results        []wire.ProduceResult
-	endpoints      []wire.NodeEndpoint
-	unverified     []unverifiedBatch
+	endpoints      []wire.NodeEndpoint // of the leaders that the response names (KIP-951)
+	unverified     []unverifiedBatch   // wait for the transaction coordinator's confirmation
 	throttle       time.Duration       // nonzero if a disk is nearly full
 	reply          func(*server.Reply) // p.write, bound once to avoid an allocation per request
 
-	// hasCurrentSchemas is true once the node has every schema that was registered before the request.
+	// hasCurrentSchemas is true once the node has every schema that was registered before the
+	// request. It matters only for topics that validate schema IDs.
 	hasCurrentSchemas bool
 
 	// Appends that wait for the high watermark report to Committed from other goroutines.
@@ -272,7 +273,7 @@ func (p *produceOp) appendPartition(topic *metadata.Topic, code errcode.Code, re
 		stats.FailedProduce.Add(1)
 		return
 	}
-	if code, err := part.Settings().CheckWritable(); err != nil { // the topic belongs to a mirror
+	if code, err := part.Settings().CheckWritable(); err != nil { // the topic is a read-only mirror
 		p.reject(res, topic, code, err.Error())
 		stats.FailedProduce.Add(1)
 		return
@@ -468,7 +469,8 @@ func (p *produceOp) write(r *server.Reply) {
 
 // reject sets the error of a partition's result. topic may be nil.
 func (p *produceOp) reject(res *wire.ProduceResult, topic *metadata.Topic, code errcode.Code, message string) {
-	res.Code, res.ErrorMessage = code, message
+	res.Code = code
+	res.ErrorMessage = message
 	if topic == nil {
 		return
 	}

@@ -174,17 +174,20 @@ func (ol *offsetLookup) open(
 	replica := ident.BrokerID(whole.ReplicaID)
 	deadline := c.Arrived.Add(ol.handlers.Config.RequestTimeout)
 	leaderOnly := replica != debuggingReplica // -2, which tools use to ask a follower
-	log, l, code := ol.handlers.openLog(c, ol.part, ident.LeaderEpoch(ol.req.CurrentLeaderEpoch), leaderOnly, deadline)
+	clientEpoch := ident.LeaderEpoch(ol.req.CurrentLeaderEpoch)
+	// openLog waits for the log to load and validates the client's epoch.
+	log, leadership, code := ol.handlers.openLog(c, ol.part, clientEpoch, leaderOnly, deadline)
 	if code != errcode.None {
 		return code
 	}
-	ol.leadership = l
+	ol.leadership = leadership
 	// This check precedes the read of the high watermark, so that its result applies to end.
 	ol.caughtUp = ol.part.HighWatermarkCaughtUp()
 	ol.end = ol.part.HighWatermark()
 	switch {
 	case replica != ident.NoBroker: // not a consumer
-		ol.caughtUp, ol.end = true, log.End()
+		ol.caughtUp = true
+		ol.end = log.End()
 	case whole.IsolationLevel == readCommitted:
 		ol.end = ol.part.LastStableOffset()
 	}
@@ -193,7 +196,8 @@ func (ol *offsetLookup) open(
 
 // run returns the result. It has REQUEST_TIMED_OUT if ctx ends during a wait for remote storage.
 func (ol *offsetLookup) run(ctx context.Context) kmsg.ListOffsetsResponseTopicPartition {
-	p, timestamp := ol.part, ol.req.Timestamp
+	p := ol.part
+	timestamp := ol.req.Timestamp
 	for {
 		log := p.Log()
 		if log == nil {

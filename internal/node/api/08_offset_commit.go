@@ -107,7 +107,8 @@ func (op *offsetCommitOp) addTopic(topic *metadata.Topic, t kmsg.OffsetCommitReq
 	op.commit.Offsets = slices.Grow(op.commit.Offsets, len(t.Partitions))
 	for _, p := range t.Partitions {
 		rp := kmsg.NewOffsetCommitResponseTopicPartition()
-		rp.Partition, rp.ErrorCode = p.Partition, int16(topicCode)
+		rp.Partition = p.Partition
+		rp.ErrorCode = int16(topicCode)
 		switch {
 		case topicCode != errcode.None:
 		case p.Partition < 0 || int(p.Partition) >= len(topic.Partitions):
@@ -145,11 +146,12 @@ func (op *offsetCommitOp) setResult(codes []errcode.Code, commandCode errcode.Co
 	for _, t := range op.resp.Topics {
 		for i := range t.Partitions {
 			switch p := &t.Partitions[i]; {
-			case errcode.Code(p.ErrorCode) != errcode.None:
+			case errcode.Code(p.ErrorCode) != errcode.None: // rejected earlier, so it has no code in codes
 			case commandCode != errcode.None:
 				p.ErrorCode = int16(commandCode)
 			default:
-				p.ErrorCode, codes = int16(codes[0]), codes[1:]
+				p.ErrorCode = int16(codes[0])
+				codes = codes[1:]
 			}
 		}
 	}

@@ -126,8 +126,11 @@ type offsetFetchOp struct {
 	version         int16
 	requireStable   bool // pending transactional commits give UNSTABLE_OFFSET_COMMIT (KIP-447)
 	fetch           group.Fetch
-	responseIndexes [][2]int // topic and partition index in out, per fetch.Partitions entry
+	responseIndexes []responsePosition // where each of fetch.Partitions is in out
 }
+
+// responsePosition holds the indexes of a topic in a response, and of a partition in that topic.
+type responsePosition struct{ topic, partition int }
 
 func (f *offsetFetchOp) start(done func()) (cancel func()) {
 	f.out.Default()
@@ -200,7 +203,8 @@ func (f *offsetFetchOp) addTopic(t kmsg.OffsetFetchRequestGroupTopic, code errco
 	for _, index := range t.Partitions {
 		if lookUp {
 			f.fetch.Partitions = append(f.fetch.Partitions, moldau.TopicPartition{Topic: name, Partition: index})
-			f.responseIndexes = append(f.responseIndexes, [2]int{len(f.out.Topics), len(out.Partitions)})
+			at := responsePosition{topic: len(f.out.Topics), partition: len(out.Partitions)}
+			f.responseIndexes = append(f.responseIndexes, at)
 		}
 		out.Partitions = append(out.Partitions, emptyOffsetResult(index, code))
 	}
@@ -234,7 +238,7 @@ func (f *offsetFetchOp) setResult(r group.FetchResult, code errcode.Code) {
 		return
 	}
 	for i, at := range f.responseIndexes {
-		fillOffset(&f.out.Topics[at[0]].Partitions[at[1]], r.Offsets[i], r.Codes[i])
+		fillOffset(&f.out.Topics[at.topic].Partitions[at.partition], r.Offsets[i], r.Codes[i])
 	}
 }
 
@@ -249,7 +253,8 @@ func fillOffset(p *kmsg.OffsetFetchResponseGroupTopicPartition, o group.Offset, 
 // the code.
 func (f *offsetFetchOp) reject(code errcode.Code) {
 	if f.version >= 2 {
-		f.out.ErrorCode, f.out.Topics = int16(code), nil
+		f.out.ErrorCode = int16(code)
+		f.out.Topics = nil
 		return
 	}
 	for i := range f.out.Topics {

@@ -206,11 +206,11 @@ func (h *Handlers) coordinatorEndpoint(c *server.Call, name, key string) (wire.C
 // ID may contain colons.
 func isSharePartitionKey(key string) bool {
 	parts := strings.Split(key, ":")
-	id := len(parts) - 2
-	if id < 1 || strings.TrimSpace(strings.Join(parts[:id], ":")) == "" {
+	idIndex := len(parts) - 2 // the topic ID and the partition are the last two parts
+	if idIndex < 1 || strings.TrimSpace(strings.Join(parts[:idIndex], ":")) == "" {
 		return false
 	}
-	_, badID := ident.ParseUUID(parts[id])
-	_, badPartition := strconv.ParseInt(parts[id+1], 10, 32)
+	_, badID := ident.ParseUUID(parts[idIndex])
+	_, badPartition := strconv.ParseInt(parts[idIndex+1], 10, 32)
 	return badID == nil && badPartition == nil
 }

@@ -36,7 +36,8 @@ func describeGroups(h *Handlers, c *server.Call, req *kmsg.DescribeGroupsRequest
 		out := &resp.Groups[i]
 		reject := func(code errcode.Code) {
 			*out = kmsg.NewDescribeGroupsResponseGroup()
-			out.Group, out.ErrorCode = req.Groups[i], int16(code)
+			out.Group = req.Groups[i]
+			out.ErrorCode = int16(code)
 		}
 		if code := h.authorizeGroup(c, access.Describe, req.Groups[i]); code != errcode.None {
 			reject(code)

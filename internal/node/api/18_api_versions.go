@@ -41,7 +41,8 @@ func apiVersions(h *Handlers, c *server.Call) server.Pending {
 		return server.CloseConnection(fmt.Errorf("malformed ApiVersions request, version %d: %w", c.Version, err))
 	}
 	// v3 adds the client's software name and version, and the features in the response.
-	if versionsReq := req.(*kmsg.ApiVersionsRequest); c.Version >= 3 {
+	if c.Version >= 3 {
+		versionsReq := req.(*kmsg.ApiVersionsRequest)
 		if code := h.checkAPIVersionsRequest(versionsReq); code != errcode.None {
 			resp.ErrorCode = int16(code)
 			return respondNow(resp, c.Version)

@@ -41,7 +41,8 @@ func deleteRecords(h *Handlers, c *server.Call, req *kmsg.DeleteRecordsRequest) 
 		authorized := h.authorizeTopic(c, access.Delete, t.Topic)
 		for i, rp := range t.Partitions {
 			p := &out.Partitions[i]
-			p.Partition, p.LowWatermark = rp.Partition, -1
+			p.Partition = rp.Partition
+			p.LowWatermark = -1
 			code := errcode.TopicAuthorizationFailed
 			if authorized {
 				h.auditRequest(c, "topic", t.Topic, "delete the records of partition %d before offset %d",
@@ -73,7 +74,8 @@ func deleteRecords(h *Handlers, c *server.Call, req *kmsg.DeleteRecordsRequest) 
 				code = errcode.KafkaStorageError
 			}
 			if code != errcode.None {
-				out.ErrorCode, out.LowWatermark = int16(code), -1
+				out.ErrorCode = int16(code)
+				out.LowWatermark = -1
 				continue
 			}
 			waiting = append(waiting, pendingDeletion{part, moldau.Offset(out.LowWatermark), out})
@@ -175,7 +177,7 @@ func (h *Handlers) deletePartitionRecords(
 		return int64(low), nil, errcode.None
 	case errors.As(err, &uncommitted) && h.Tier != nil: // the topic is tiered
 		return int64(uncommitted.Change.Start), &uncommitted.Change, errcode.None
-	case errors.Is(err, partition.ErrMirrored):
+	case errors.Is(err, partition.ErrMirrored): // a read-only copy of a topic in another cluster
 		return -1, nil, errcode.PolicyViolation
 	case errors.Is(err, partition.ErrAboveHighWatermark):
 		return -1, nil, errcode.OffsetOutOfRange

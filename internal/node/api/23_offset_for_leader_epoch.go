@@ -66,7 +66,8 @@ func (h *Handlers) fillEpochEnd(
 	if code != errcode.None {
 		return code
 	}
-	epoch, end := ident.LeaderEpoch(req.LeaderEpoch), log.End()
+	epoch := ident.LeaderEpoch(req.LeaderEpoch)
+	end := log.End()
 	// mayBeDeposed means that another replica may have led without this broker's knowledge. The
 	// client may then rightly be ahead, and the usual result would make it reset its offset.
 	if epoch > l.Epoch && h.mayBeDeposed(topic.ID, req.Partition) {

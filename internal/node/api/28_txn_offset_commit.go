@@ -87,7 +87,7 @@ type txnOffsetCommitOp struct {
 	resp            *kmsg.TxnOffsetCommitResponse
 	producer        rsm.Producer
 	commit          group.Commit
-	responseIndexes [][2]int // topic and partition index in resp, per commit.Offsets entry
+	responseIndexes []responsePosition // where each of commit.Offsets is in resp
 }
 
 // addTopic adds one topic's offsets to the commit. If topicCode is an error, all its partitions get
@@ -99,7 +99,8 @@ func (op *txnOffsetCommitOp) addTopic(
 	out.Topic, out.TopicID = t.Topic, t.TopicID
 	for _, p := range t.Partitions {
 		rp := kmsg.NewTxnOffsetCommitResponseTopicPartition()
-		rp.Partition, rp.ErrorCode = p.Partition, int16(topicCode)
+		rp.Partition = p.Partition
+		rp.ErrorCode = int16(topicCode)
 		switch {
 		case topicCode != errcode.None:
 		case p.Partition < 0 || int(p.Partition) >= len(topic.Partitions):
@@ -115,7 +116,8 @@ func (op *txnOffsetCommitOp) addTopic(
 				o.Metadata = *p.Metadata
 			}
 			op.commit.Offsets = append(op.commit.Offsets, o)
-			op.responseIndexes = append(op.responseIndexes, [2]int{len(op.resp.Topics), len(out.Partitions)})
+			at := responsePosition{topic: len(op.resp.Topics), partition: len(out.Partitions)}
+			op.responseIndexes = append(op.responseIndexes, at)
 		}
 		out.Partitions = append(out.Partitions, rp)
 	}
@@ -265,6 +267,6 @@ func (op *txnOffsetCommitOp) setResults(codes []errcode.Code, code errcode.Code)
 		}
 		// Versions that do not know TRANSACTION_ABORTABLE get INVALID_TXN_STATE.
 		partitionCode = abortableCode(partitionCode, op.version, abortableOffsetsVersion)
-		op.resp.Topics[at[0]].Partitions[at[1]].ErrorCode = int16(partitionCode)
+		op.resp.Topics[at.topic].Partitions[at.partition].ErrorCode = int16(partitionCode)
 	}
 }

@@ -57,6 +57,7 @@ func describeLogDirs(h *Handlers, c *server.Call, req *kmsg.DescribeLogDirsReque
 	if operation := wire.TaggedField(&req.UnknownTags, wire.SetAsideOperationTag); operation != nil {
 		return h.serveSetAside(c, operation)
 	}
+	// This uploads a lost segment of tiered storage again.
 	if request := wire.TaggedField(&req.UnknownTags, wire.RemoteRepairTag); request != nil {
 		return h.serveRemoteRepair(c, request)
 	}
@@ -92,6 +93,7 @@ func describeLogDirs(h *Handlers, c *server.Call, req *kmsg.DescribeLogDirsReque
 	if isBackup {
 		return h.serveBackup(c, req)
 	}
+	// A mirror copies topics from another cluster. This describes its partitions on this broker.
 	if mirror := wire.TaggedField(&req.UnknownTags, wire.MirrorStatusTag); mirror != nil {
 		encoded, _ := json.Marshal(h.MirrorStatus(string(mirror))) // cannot fail for this type
 		resp.UnknownTags.Set(wire.MirrorStatusTag, encoded)
@@ -212,7 +214,8 @@ func (h *Handlers) serveBackup(c *server.Call, req *kmsg.DescribeLogDirsRequest)
 	return h.Backups.Serve(server.ContextUntil(c.PrepareToBlock()), op).Encode()
 }
 
-// serveSnapshot needs CLUSTER_ACTION, because it delays all transactions and reveals all offsets. The tagged
+// serveSnapshot gives the mirror of another cluster a consistent set of this cluster's offsets. It
+// needs CLUSTER_ACTION, because it delays all transactions and reveals all offsets. The tagged
 // field of a denial tells the caller that this cluster takes snapshots.
 func (h *Handlers) serveSnapshot(c *server.Call, request []byte) kmsg.Response {
 	resp := kmsg.NewPtrDescribeLogDirsResponse()

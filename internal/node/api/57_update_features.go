@@ -24,6 +24,7 @@ func updateFeatures(h *Handlers, c *server.Call, req *kmsg.UpdateFeaturesRequest
 		resp.ErrorMessage = messagef("ALTER permission on the cluster is required")
 		return respondNow(resp, c.Version)
 	}
+	// This private tagged field changes a mirror, which copies topics from another cluster.
 	if change := wire.TaggedField(&req.UnknownTags, wire.MirrorChangeTag); change != nil {
 		return h.changeMirror(c, change)
 	}

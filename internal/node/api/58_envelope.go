@@ -69,7 +69,8 @@ type origin struct {
 	NodeID ident.BrokerID `json:"node_id,omitempty"`
 	// EnforcesACLs is set if the forwarding node has an authorizer. It relies on the controller's.
 	EnforcesACLs bool `json:"enforces_acls,omitempty"`
-	// Time is the cluster's time on the node, for a request about delegation tokens.
+	// Time is the time on which the nodes' clocks agree, as this node knows it. It is set for a
+	// request about delegation tokens.
 	Time time.Time `json:"time,omitzero"`
 }
 

@@ -31,6 +31,7 @@ func describeCluster(h *Handlers, c *server.Call, req *kmsg.DescribeClusterReque
 	if field := wire.TaggedField(&req.UnknownTags, wire.DiagnosticsTag); field != nil {
 		return h.serveDiagnostic(c, field)
 	}
+	// This one carries a command for a mirror, which copies topics from another cluster.
 	if field := wire.TaggedField(&req.UnknownTags, mirrorctl.CommandTag); field != nil {
 		return h.serveMirrorCommand(c, field)
 	}

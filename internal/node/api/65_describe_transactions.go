@@ -33,7 +33,8 @@ func describeTransactions(h *Handlers, c *server.Call, req *kmsg.DescribeTransac
 		out := &resp.TransactionStates[i]
 		reject := func(code errcode.Code) {
 			*out = kmsg.NewDescribeTransactionsResponseTransactionState()
-			out.TransactionalID, out.ErrorCode = id, int16(code)
+			out.TransactionalID = id
+			out.ErrorCode = int16(code)
 		}
 		switch {
 		case !h.authorize(c, access.Describe, access.TransactionalID, id):

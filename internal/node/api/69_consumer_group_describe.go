@@ -31,7 +31,8 @@ func consumerGroupDescribe(h *Handlers, c *server.Call, req *kmsg.ConsumerGroupD
 		out := &resp.Groups[i]
 		reject := func(code errcode.Code) {
 			*out = kmsg.NewConsumerGroupDescribeResponseGroup()
-			out.Group, out.ErrorCode = req.Groups[i], int16(code)
+			out.Group = req.Groups[i]
+			out.ErrorCode = int16(code)
 		}
 		code := h.authorizeGroup(c, access.Describe, req.Groups[i])
 		switch {

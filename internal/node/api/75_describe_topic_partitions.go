@@ -32,19 +32,21 @@ func describeTopicPartitions(h *Handlers, c *server.Call, req *kmsg.DescribeTopi
 	resp := kmsg.NewPtrDescribeTopicPartitionsResponse()
 	// This is the applied metadata, or the newest received if this broker cannot keep up with it.
 	im := h.routingImage()
-	from, first := "", int32(0) // the topic and the partition at which the page starts
+	// The page starts at this topic and partition.
+	var firstTopic string
+	var firstPartition int32
 	if req.Cursor != nil {
 		if !hasValidCursor(req) {
 			return invalidCursorResponse(req)
 		}
-		from, first = req.Cursor.Topic, req.Cursor.Partition
+		firstTopic, firstPartition = req.Cursor.Topic, req.Cursor.Partition
 	}
 	page := topicPage{handlers: h, c: c, im: im, resp: resp}
 	page.remaining = min(max(int(req.ResponsePartitionLimit), 1), h.Config.PartitionsPerResponse)
-	for name := range h.pagedTopics(c, im, req, from) {
+	for name := range h.pagedTopics(c, im, req, firstTopic) {
 		start := int32(0)
-		if name == from {
-			start = first
+		if name == firstTopic {
+			start = firstPartition
 		}
 		if !page.add(name, start) {
 			break

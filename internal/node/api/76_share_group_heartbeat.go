@@ -40,6 +40,8 @@ func shareGroupHeartbeat(h *Handlers, c *server.Call, req *kmsg.ShareGroupHeartb
 		return &kmsg.ShareGroupHeartbeatResponse{ErrorCode: int16(code)}
 	}
 	client := clientOf(c)
+	// The command runs on the group's coordinator, where the ticket identifies the waiting caller.
+	// MostlyReads lets it run even while the coordinator's log accepts no records.
 	return respondFromGroup(h, c, req.GroupID, coordinator.MostlyReads, reject,
 		func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.ShareHeartbeat(now, ticket, client, req)
@@ -51,6 +53,7 @@ func (h *Handlers) admitShareHeartbeat(c *server.Call, req *kmsg.ShareGroupHeart
 	invalid := func(message string) group.Outcome {
 		return group.Outcome{Code: errcode.InvalidRequest, Message: message}
 	}
+	// This checks that share groups are enabled, the permission, and the group ID.
 	admission := h.admitShareGroup(c, access.Read, req.GroupID)
 	switch {
 	case admission.Code == errcode.InvalidGroupID:

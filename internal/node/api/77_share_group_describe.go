@@ -27,11 +27,14 @@ func shareGroupDescribe(h *Handlers, c *server.Call, req *kmsg.ShareGroupDescrib
 	// Each group is described concurrently, and the response waits until all have called done. The
 	// function for a group returns a function that cancels its command, or nil.
 	return startFanOut(len(ids), func(i int, done func()) func() {
+		// This checks that share groups are enabled, the permission, and the group ID.
 		if o := h.admitShareGroup(c, access.Describe, ids[i]); o.Code != errcode.None {
 			resp.Groups[i] = undescribedShareGroup(ids[i], o)
 			done()
 			return nil
 		}
+		// MostlyReads lets the command run even while the coordinator's log accepts no records. The
+		// ticket identifies the caller that awaits the reply.
 		return submitGroupCommand(h, ids[i], coordinator.MostlyReads,
 			func(g *group.Groups, _ time.Time, ticket rsm.Ticket) group.Output {
 				return g.DescribeShareGroup(ticket, ids[i])

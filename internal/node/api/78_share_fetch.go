@@ -42,8 +42,8 @@ const shareThrottleMax = time.Second
 type shareFetchOp struct {
 	handlers  *Handlers
 	client    *server.Peer
-	operation *share.Operation
-	payer     *quota.Client // nil unless the records are charged to a consumer_byte_rate
+	operation *share.Operation // applies the acknowledgements and acquires the records
+	payer     *quota.Client    // nil unless the records are charged to a consumer_byte_rate
 }
 
 func shareFetch(h *Handlers, c *server.Call, req *kmsg.ShareFetchRequest) server.Pending {
@@ -69,6 +69,7 @@ func shareFetch(h *Handlers, c *server.Call, req *kmsg.ShareFetchRequest) server
 	f.operation, code = h.Shares.Begin(request)
 	switch code {
 	case errcode.None:
+		// The connection waits for the operation and then calls write, or Abandon if it closes first.
 		return server.Poll(waitUntilClosed(f.operation), f.write, f.operation.Abandon).Throttled(throttle)
 	case errcode.ShareSessionLimitReached: // delayed, because the client retries at once (G-53)
 		wait := func(closed <-chan struct{}) {

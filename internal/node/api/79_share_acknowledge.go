@@ -36,7 +36,7 @@ func shareAcknowledge(h *Handlers, c *server.Call, req *kmsg.ShareAcknowledgeReq
 	switch {
 	case code != errcode.None:
 		return reject(code, message)
-	case request.Epoch == share.OpeningEpoch:
+	case request.Epoch == share.OpeningEpoch: // session epoch 0
 		return reject(errcode.InvalidShareSessionEpoch, "only ShareFetch opens a share session")
 	}
 	addShareAcknowledgements(request, req)
@@ -51,6 +51,7 @@ func shareAcknowledge(h *Handlers, c *server.Call, req *kmsg.ShareAcknowledgeReq
 		h.addShareAcknowledgeResults(resp, client, operation.Results())
 		encodeResponse(r, resp)
 	}
+	// The connection waits for the operation and then calls write, or Abandon if it closes first.
 	return server.Poll(waitUntilClosed(operation), write, operation.Abandon)
 }
 

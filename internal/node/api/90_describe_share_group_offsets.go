@@ -43,6 +43,7 @@ func describeShareGroupOffsets(h *Handlers, c *server.Call, req *kmsg.DescribeSh
 	resp := kmsg.NewPtrDescribeShareGroupOffsetsResponse()
 	resp.Groups = make([]shareOffsetsGroup, len(groups))
 	used := make([][]group.SharePartition, len(groups)) // the partitions of each group, from its coordinator
+	// startFanOut starts one operation per group. Each calls done when it ends.
 	pending := startFanOut(len(groups), func(i int, done func()) func() {
 		out := &resp.Groups[i]
 		out.GroupID = groups[i].GroupID
@@ -52,6 +53,8 @@ func describeShareGroupOffsets(h *Handlers, c *server.Call, req *kmsg.DescribeSh
 			done()
 			return nil
 		}
+		// MostlyReads lets the command run even while the coordinator's log accepts no records. The
+		// ticket identifies the caller that awaits the reply.
 		return submitGroupCommand(h, out.GroupID, coordinator.MostlyReads,
 			func(g *group.Groups, _ time.Time, ticket rsm.Ticket) group.Output {
 				return g.SharePartitions(ticket, groups[i].GroupID)
@@ -192,6 +195,7 @@ func (d *shareOffsetsDescription) computeLags(ctx context.Context) {
 	for i, e := range entries {
 		partitions[i] = e.TopicPartition
 	}
+	// Each range has the log start offset and the high watermark, from the partition's leader.
 	ranges := d.handlers.logRanges(ctx, distinct(partitions))
 	for _, e := range entries {
 		if r, ok := ranges[e.TopicPartition]; ok {

@@ -29,6 +29,7 @@ func alterShareGroupOffsets(h *Handlers, c *server.Call, req *kmsg.AlterShareGro
 		writeOutcome(o, &resp.ErrorCode, &resp.ErrorMessage)
 		return resp
 	}
+	// This checks that share groups are enabled, the permission, and the group ID.
 	if o := h.admitShareGroup(c, access.Read, req.GroupID); o.Code != errcode.None {
 		return respondNow(reject(o), c.Version)
 	}
@@ -57,6 +58,8 @@ func alterShareGroupOffsets(h *Handlers, c *server.Call, req *kmsg.AlterShareGro
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
+	// The command runs on the group's coordinator, where the ticket identifies the waiting caller.
+	// result is filled in before the response is built.
 	pending, result := h.changeShareOffsets(req.GroupID,
 		func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.AlterShareOffsets(now, ticket, req.GroupID, offsets)

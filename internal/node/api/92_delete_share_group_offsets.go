@@ -23,6 +23,7 @@ import (
 
 func deleteShareGroupOffsets(h *Handlers, c *server.Call, req *kmsg.DeleteShareGroupOffsetsRequest) server.Pending {
 	resp := kmsg.NewPtrDeleteShareGroupOffsetsResponse()
+	// This checks that share groups are enabled, the permission, and the group ID.
 	if o := h.admitShareGroup(c, access.Delete, req.GroupID); o.Code != errcode.None {
 		writeOutcome(o, &resp.ErrorCode, &resp.ErrorMessage)
 		return respondNow(resp, c.Version)
@@ -42,6 +43,8 @@ func deleteShareGroupOffsets(h *Handlers, c *server.Call, req *kmsg.DeleteShareG
 		}
 	}
 	im := h.image() // for the topic IDs in the response
+	// The command runs on the group's coordinator, where the ticket identifies the waiting caller.
+	// result is filled in before the response is built.
 	pending, result := h.changeShareOffsets(req.GroupID,
 		func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.DeleteShareOffsets(now, ticket, req.GroupID, names)

@@ -141,14 +141,14 @@ type Options struct {
 	Log *diagnostics.RecentLog
 	// KerberosReplays remembers the Kerberos logins of this node and, on a voter, of all nodes.
 	KerberosReplays *kerberos.ReplayCache
-	// MirrorCommand carries out a command, or returns the broker that can. It is nil on a dedicated
-	// controller.
+	// MirrorCommand carries out a command for a mirror, which copies topics from another cluster,
+	// or returns the broker that can. It is nil on a dedicated controller.
 	MirrorCommand func(context.Context, mirrorctl.Command) (mirrorctl.Reply, ident.BrokerID)
 	// Warnings describes the problems of this node that its replicas do not show.
 	Warnings func() []string
 	// MirrorStatus describes the partitions of a mirror, or of all, that this broker leads.
 	MirrorStatus func(mirror string) []wire.MirrorPartitionStatus
-	Snapshots    *snapshot.Server // serves the mirrors of other clusters
+	Snapshots    *snapshot.Server // gives the mirrors of other clusters consistent offsets
 	// Traffic reports the request counters and the clients of this node.
 	Traffic func(wire.TrafficRequest) wire.Traffic
 	// Controllers returns this node's controller listeners, if it has any.
@@ -185,8 +185,8 @@ type Handlers struct {
 	byKey        [keyEnd]*Route // by API key; nil if the key is not served
 	serverRoutes [keyEnd]server.Route
 	sessions     *fetchsession.Cache
-	reads        logreader.Broker
-	keyComparer  keyComparer // throttles guesses of SCRAM passwords
+	reads        logreader.Broker // see Reads
+	keyComparer  keyComparer      // throttles guesses of SCRAM passwords
 
 	// These keep a warning that each retry of a client would repeat from flooding the log.
 	internalTopicWarnings, shareTaskWarnings warningLimiter

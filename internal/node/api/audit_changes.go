@@ -44,11 +44,12 @@ type metadataChange struct {
 }
 
 // auditMetadataChange records a change that has ended with err, and then calls done. It does not
-// block, because it runs on the quorum's loop.
+// block, because it runs on the goroutine of the metadata quorum.
 func (h *Handlers) auditMetadataChange(m *metadataChange, err error, done func()) {
 	outcome := audit.Committed
 	if errors.Is(err, quorum.ErrUnknownOutcome) {
-		outcome, err = audit.Unknown, nil
+		outcome = audit.Unknown
+		err = nil // the change may have happened, so it is recorded
 	}
 	if h.Audit == nil || err != nil || len(m.recs) == 0 {
 		done()
@@ -74,7 +75,8 @@ func describeChanges(im *metadata.Image, recs []schema.Record) (changes []audit.
 	add := func(resourceType fmt.Stringer, resource, detail string) {
 		changes = append(changes, audit.Change{ResourceType: resourceType.String(), Resource: resource, Detail: detail})
 	}
-	// A change of a mirror raises leader epochs, which is no reassignment.
+	// A change of a mirror, which copies topics from another cluster, raises leader epochs, which
+	// is no reassignment.
 	changesMirror := slices.ContainsFunc(recs, func(r schema.Record) bool {
 		return r.Type() == schema.MirrorTopicType || r.Type() == schema.MirrorPartitionType
 	})

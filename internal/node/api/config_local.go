@@ -67,16 +67,18 @@ func (h *Handlers) previewConfigChange(
 	}
 	switch req := req.(type) {
 	case *kmsg.AlterConfigsRequest:
-		if i := slices.IndexFunc(req.Resources, func(r kmsg.AlterConfigsRequestResource) bool {
+		i := slices.IndexFunc(req.Resources, func(r kmsg.AlterConfigsRequestResource) bool {
 			return matches(r.ResourceType, r.ResourceName)
-		}); i >= 0 {
-			_, recs = controller.AlterConfigs(im,
-				&kmsg.AlterConfigsRequest{Resources: req.Resources[i : i+1]}, h.controllerEnv())
+		})
+		if i >= 0 {
+			only := &kmsg.AlterConfigsRequest{Resources: req.Resources[i : i+1]}
+			_, recs = controller.AlterConfigs(im, only, h.controllerEnv())
 		}
 	case *kmsg.IncrementalAlterConfigsRequest:
-		if i := slices.IndexFunc(req.Resources, func(r kmsg.IncrementalAlterConfigsRequestResource) bool {
+		i := slices.IndexFunc(req.Resources, func(r kmsg.IncrementalAlterConfigsRequestResource) bool {
 			return matches(r.ResourceType, r.ResourceName)
-		}); i >= 0 {
+		})
+		if i >= 0 {
 			only := &kmsg.IncrementalAlterConfigsRequest{Resources: req.Resources[i : i+1]}
 			_, recs = controller.IncrementalAlterConfigs(im, only, h.controllerEnv())
 		}

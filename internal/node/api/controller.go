@@ -36,7 +36,8 @@ func respondWhenDone(
 ) server.Pending {
 	var resp kmsg.Response
 	var failure error
-	version, ready := c.Version, make(chan struct{})
+	version := c.Version
+	ready := make(chan struct{})
 	start(func(r kmsg.Response, err error) {
 		resp, failure = r, err
 		close(ready)

@@ -16,13 +16,15 @@ import (
 )
 
 // writeDeadLetters serves the private request with which the leader of a share partition appends to
-// a dead-letter partition that this broker leads.
+// a dead-letter partition that this broker leads. A dead letter reports a record that a share group
+// could not deliver (KIP-1191).
 func writeDeadLetters(h *Handlers, c *server.Call) server.Pending {
 	req, err := wire.ParseDeadLettersRequest(slices.Clone(c.Body))
 	if err != nil {
 		return server.CloseConnection(err)
 	}
 	var resp wire.DeadLettersResponse
+	// The connection runs the first function until it returns, and then responds with the second.
 	return server.Poll(func(closed <-chan struct{}) {
 		resp = h.DeadLetters.Append(server.ContextUntil(closed), req)
 	}, func(r *server.Reply) {

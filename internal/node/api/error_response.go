@@ -8,28 +8,28 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
-// errorResponse returns the response that fails every part of a forwarded request with code.
-func errorResponse(req kmsg.Request, code errcode.Code, message string) kmsg.Response {
+// errorResponse returns the response that fails every part of a forwarded request with errorCode.
+func errorResponse(req kmsg.Request, errorCode errcode.Code, text string) kmsg.Response {
 	resp := req.ResponseKind()
-	c := int16(code)
-	m := &message
+	code := int16(errorCode)
+	message := &text
 	switch resp := resp.(type) {
 	case *kmsg.CreateTopicsResponse:
 		for _, t := range req.(*kmsg.CreateTopicsRequest).Topics {
 			out := kmsg.NewCreateTopicsResponseTopic()
 			out.Topic = t.Topic
-			out.ErrorCode = c
-			out.ErrorMessage = m
+			out.ErrorCode = code
+			out.ErrorMessage = message
 			resp.Topics = append(resp.Topics, out)
 		}
 	case *kmsg.DeleteTopicsResponse:
-		failTopicDeletions(req.(*kmsg.DeleteTopicsRequest), resp, c, m)
+		failTopicDeletions(req.(*kmsg.DeleteTopicsRequest), resp, code, message)
 	case *kmsg.CreatePartitionsResponse:
 		for _, t := range req.(*kmsg.CreatePartitionsRequest).Topics {
 			resp.Topics = append(resp.Topics, kmsg.CreatePartitionsResponseTopic{
 				Topic:        t.Topic,
-				ErrorCode:    c,
-				ErrorMessage: m,
+				ErrorCode:    code,
+				ErrorMessage: message,
 			})
 		}
 	case *kmsg.AlterConfigsResponse:
@@ -37,8 +37,8 @@ func errorResponse(req kmsg.Request, code errcode.Code, message string) kmsg.Res
 			resp.Resources = append(resp.Resources, kmsg.AlterConfigsResponseResource{
 				ResourceType: r.ResourceType,
 				ResourceName: r.ResourceName,
-				ErrorCode:    c,
-				ErrorMessage: m,
+				ErrorCode:    code,
+				ErrorMessage: message,
 			})
 		}
 	case *kmsg.IncrementalAlterConfigsResponse:
@@ -46,80 +46,82 @@ func errorResponse(req kmsg.Request, code errcode.Code, message string) kmsg.Res
 			resp.Resources = append(resp.Resources, kmsg.IncrementalAlterConfigsResponseResource{
 				ResourceType: r.ResourceType,
 				ResourceName: r.ResourceName,
-				ErrorCode:    c,
-				ErrorMessage: m,
+				ErrorCode:    code,
+				ErrorMessage: message,
 			})
 		}
 	case *kmsg.CreateACLsResponse:
 		for range req.(*kmsg.CreateACLsRequest).Creations {
-			resp.Results = append(resp.Results, kmsg.CreateACLsResponseResult{ErrorCode: c, ErrorMessage: m})
+			resp.Results = append(resp.Results, kmsg.CreateACLsResponseResult{ErrorCode: code, ErrorMessage: message})
 		}
 	case *kmsg.DeleteACLsResponse:
 		for range req.(*kmsg.DeleteACLsRequest).Filters {
-			resp.Results = append(resp.Results, kmsg.DeleteACLsResponseResult{ErrorCode: c, ErrorMessage: m})
+			resp.Results = append(resp.Results, kmsg.DeleteACLsResponseResult{ErrorCode: code, ErrorMessage: message})
 		}
 	case *kmsg.ElectLeadersResponse:
-		resp.ErrorCode = c // absent in version 0
+		resp.ErrorCode = code // absent in version 0
 		for _, t := range req.(*kmsg.ElectLeadersRequest).Topics {
 			out := kmsg.ElectLeadersResponseTopic{Topic: t.Topic}
 			for _, p := range t.Partitions {
 				out.Partitions = append(out.Partitions, kmsg.ElectLeadersResponseTopicPartition{
 					Partition:    p,
-					ErrorCode:    c,
-					ErrorMessage: m,
+					ErrorCode:    code,
+					ErrorMessage: message,
 				})
 			}
 			resp.Topics = append(resp.Topics, out)
 		}
 	case *kmsg.AlterClientQuotasResponse:
-		resp.Entries = failQuotaEntries(req.(*kmsg.AlterClientQuotasRequest), c, m)
+		resp.Entries = failQuotaEntries(req.(*kmsg.AlterClientQuotasRequest), code, message)
 	case *kmsg.AlterUserSCRAMCredentialsResponse:
-		resp.Results = failCredentialChanges(req.(*kmsg.AlterUserSCRAMCredentialsRequest), c, m)
+		resp.Results = failCredentialChanges(req.(*kmsg.AlterUserSCRAMCredentialsRequest), code, message)
 	case *kmsg.CreateDelegationTokenResponse:
-		resp.ErrorCode = c
+		resp.ErrorCode = code
 	case *kmsg.RenewDelegationTokenResponse:
-		resp.ErrorCode = c
+		resp.ErrorCode = code
 		resp.ExpiryTimestamp = controller.NoTokenTime
 	case *kmsg.ExpireDelegationTokenResponse:
-		resp.ErrorCode = c
+		resp.ErrorCode = code
 		resp.ExpiryTimestamp = controller.NoTokenTime
 	case *kmsg.AlterPartitionAssignmentsResponse:
-		resp.ErrorCode, resp.ErrorMessage = c, m
-		resp.Topics = failReassignments(req.(*kmsg.AlterPartitionAssignmentsRequest), c, m)
+		resp.ErrorCode, resp.ErrorMessage = code, message
+		resp.Topics = failReassignments(req.(*kmsg.AlterPartitionAssignmentsRequest), code, message)
 	case *kmsg.ListPartitionReassignmentsResponse:
-		resp.ErrorCode, resp.ErrorMessage = c, m
+		resp.ErrorCode, resp.ErrorMessage = code, message
 	case *kmsg.UpdateFeaturesResponse:
-		resp.ErrorCode, resp.ErrorMessage = c, m
+		resp.ErrorCode, resp.ErrorMessage = code, message
 	case *kmsg.DescribeQuorumResponse:
-		resp.ErrorCode, resp.ErrorMessage = c, m
+		resp.ErrorCode, resp.ErrorMessage = code, message
 	case *kmsg.UnregisterBrokerResponse:
-		resp.ErrorCode, resp.ErrorMessage = c, m
+		resp.ErrorCode, resp.ErrorMessage = code, message
 	case *kmsg.UnregisterControllerResponse:
-		resp.ErrorCode, resp.ErrorMessage = c, m
+		resp.ErrorCode, resp.ErrorMessage = code, message
 	case *kmsg.AddRaftVoterResponse:
-		resp.ErrorCode, resp.ErrorMessage = c, m
+		resp.ErrorCode, resp.ErrorMessage = code, message
 	case *kmsg.RemoveRaftVoterResponse:
-		resp.ErrorCode, resp.ErrorMessage = c, m
+		resp.ErrorCode, resp.ErrorMessage = code, message
 	default:
 		must.True(false, "request %d is not forwarded", req.Key())
 	}
 	return resp
 }
 
-func failTopicDeletions(req *kmsg.DeleteTopicsRequest, resp *kmsg.DeleteTopicsResponse, c int16, m *string) {
+func failTopicDeletions(
+	req *kmsg.DeleteTopicsRequest, resp *kmsg.DeleteTopicsResponse, code int16, message *string,
+) {
 	for _, name := range req.TopicNames {
 		resp.Topics = append(resp.Topics, kmsg.DeleteTopicsResponseTopic{
 			Topic:        &name,
-			ErrorCode:    c,
-			ErrorMessage: m,
+			ErrorCode:    code,
+			ErrorMessage: message,
 		})
 	}
 	for _, t := range req.Topics {
 		resp.Topics = append(resp.Topics, kmsg.DeleteTopicsResponseTopic{
 			Topic:        t.Topic,
 			TopicID:      t.TopicID,
-			ErrorCode:    c,
-			ErrorMessage: m,
+			ErrorCode:    code,
+			ErrorMessage: message,
 		})
 	}
 }

@@ -28,9 +28,10 @@ func (f *fetchOp) resolveReplica(entry *fetchsession.Partition) (*partition.Part
 		return nil, code
 	}
 	if topic != nil {
-		entry.TopicID, entry.Topic = topic.ID, topic.Name
+		entry.TopicID = topic.ID
+		entry.Topic = topic.Name
 	}
-	p, code := f.handlers.Partitions.Hosted(topic, entry.Index)
+	p, code := f.handlers.Partitions.Hosted(topic, entry.Index) // the local replica, in either role
 	if code != errcode.None {
 		return nil, code
 	}

@@ -61,12 +61,13 @@ func (f *fetchOp) writePartition(
 	w *wire.FetchResponse, r *partitionResult, endpoints []wire.NodeEndpoint,
 ) []wire.NodeEndpoint {
 	out := wire.FetchResult{
-		Index:              r.entry.Index,
-		Code:               r.Code,
-		HighWatermark:      r.HighWatermark,
-		LastStable:         r.LastStableOffset,
-		LogStart:           r.LogStartOffset,
-		PreferredReplica:   r.PreferredReplica,
+		Index:            r.entry.Index,
+		Code:             r.Code,
+		HighWatermark:    r.HighWatermark,
+		LastStable:       r.LastStableOffset,
+		LogStart:         r.LogStartOffset,
+		PreferredReplica: r.PreferredReplica,
+		// Not in Kafka: tells a follower up to where compaction has removed tombstones and markers.
 		CompactionRemovals: wire.CompactionRemovals(r.CompactionRemovals),
 	}
 	if f.reader.ReadCommitted && r.Code == errcode.None {
@@ -108,8 +109,8 @@ func (f *fetchOp) recordStats(r *partitionResult) {
 	}
 }
 
-// regionOf returns records of the replica source for the server to send and release. They must not
-// be empty.
+// regionOf returns r in the form in which the server sends and then releases it. r must not be
+// empty. source is the replica from which it was read.
 func regionOf(r logreader.Records, source *partition.Partition) server.Region {
 	if r.Batches != nil { // from the remote log
 		return server.Region{Source: r.Batches, Len: r.Batches.Len(), Release: r.Batches.Release}

@@ -186,7 +186,8 @@ func (h *Handlers) forwarderEnv(c *server.Call) (controller.Env, error) {
 		return e, fmt.Errorf("the active controller cannot interpret the static config of the forwarding broker: %w",
 			err)
 	}
-	e.Config, e.Static = &resolved, c.ForwarderConfig
+	e.Config = &resolved
+	e.Static = c.ForwarderConfig
 	return e, nil
 }
 

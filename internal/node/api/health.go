@@ -39,7 +39,8 @@ func (h *Handlers) suspects() (all []wire.Suspect) {
 		return nil
 	}
 	const hung = "has a disk that hangs"
-	status, self := h.Health.Status(), h.Config.Self
+	status := h.Health.Status()
+	self := h.Config.Self
 	for _, s := range status.Verdict.Suspects {
 		// Disability is set only for a broker that cannot serve its replicas.
 		suspect := wire.Suspect{Broker: int32(s.Broker), Message: s.String()}
@@ -104,14 +105,15 @@ func partitionByID(im *metadata.Image, id ident.TopicID, index int32) *metadata.
 }
 
 // referToOtherBrokers removes this broker from the response to a Metadata request that names topics, if
-// it is isolated and serves none of their partitions.
-// Clients that keep asking the broker to which they are connected then ask another one, which knows
-// the new leaders. Tools, which name no topics, still find this broker.
+// it is isolated and serves none of their partitions. Clients that keep asking the broker to which
+// they are connected then ask another one, which knows the new leaders. Tools, which name no
+// topics, still find this broker.
 func (h *Handlers) referToOtherBrokers(resp *kmsg.MetadataResponse) {
 	if !h.isTroubled() || len(resp.Topics) == 0 || len(resp.Brokers) < 2 {
 		return
 	}
-	im, self := h.routingImage(), int32(h.Config.Self)
+	im := h.routingImage()
+	self := int32(h.Config.Self)
 	isolated := h.Health.Status().IsAlone() // it has lost the controller, its leaders and its followers
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {

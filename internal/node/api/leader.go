@@ -26,14 +26,15 @@ func (h *Handlers) openLog(
 	if p.Loading() && (!p.IsLeader() || !h.awaitLoaded(c, p, deadline)) {
 		return nil, nil, errcode.NotLeaderOrFollower
 	}
-	log, l := p.Log(), p.Leadership()
+	log := p.Log()
+	leadership := p.Leadership()
 	switch {
 	case p.IsGone(): // removed from this broker
 		return nil, nil, errcode.NotLeaderOrFollower
 	case log == nil: // offline
 		return nil, nil, errcode.KafkaStorageError
 	}
-	return log, l, l.Check(clientEpoch, leaderOnly)
+	return log, leadership, leadership.Check(clientEpoch, leaderOnly)
 }
 
 // leaderOf returns a partition's current leader and that broker's endpoint for the client (W-8). It

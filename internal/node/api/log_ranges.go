@@ -108,7 +108,7 @@ func offsetsRequest(partitions []moldau.TopicPartition, timestamp int64) *kmsg.L
 // localOffset looks up an offset without a connection, because a broker need not be able to reach
 // the address that it advertises. It returns false if this broker cannot answer as the leader now.
 func (h *Handlers) localOffset(ctx context.Context, tp moldau.TopicPartition, timestamp int64) (int64, bool) {
-	p, code := h.Partitions.Hosted(h.image().Topic(tp.Topic), tp.Partition)
+	p, code := h.Partitions.Hosted(h.image().Topic(tp.Topic), tp.Partition) // the local replica
 	if code != errcode.None || p.Loading() {
 		return 0, false
 	}
@@ -116,6 +116,7 @@ func (h *Handlers) localOffset(ctx context.Context, tp moldau.TopicPartition, ti
 	if leadership.Check(ident.NoEpoch, true /* leaderOnly */) != errcode.None {
 		return 0, false
 	}
+	// This is the lookup of the ListOffsets handler, as a consumer would get it.
 	lookup := offsetLookup{handlers: h, version: logRangesVersion, part: p, leadership: leadership}
 	lookup.req.Timestamp = timestamp
 	lookup.caughtUp = p.HighWatermarkCaughtUp()

@@ -41,8 +41,8 @@ func serveTaggedRequest[Q, R any](
 	return resp
 }
 
-// describeQueue returns the state of a share group in partitions that this broker leads. It needs
-// DESCRIBE on the group and the topics, as DescribeShareGroupOffsets does.
+// describeQueue returns the state of a queue, that is, a share group, in partitions that this
+// broker leads. It needs DESCRIBE on the group and the topics, as DescribeShareGroupOffsets does.
 func (h *Handlers) describeQueue(
 	c *server.Call, req wire.DescribeQueueRequest,
 ) ([]wire.QueuePartitionState, errcode.Code) {
@@ -52,9 +52,11 @@ func (h *Handlers) describeQueue(
 	if len(req.Partitions) > wire.QueuePartitionsMax {
 		return nil, errcode.InvalidRequest
 	}
+	// PrepareToBlock sends the buffered responses. The context ends when the connection closes.
 	ctx, cancel := context.WithCancel(server.ContextUntil(c.PrepareToBlock()))
 	defer cancel()
-	defer h.Env.Clock.AfterFunc(describeQueueWait, cancel).Stop()
+	timer := h.Env.Clock.AfterFunc(describeQueueWait, cancel)
+	defer timer.Stop()
 	states := make([]wire.QueuePartitionState, len(req.Partitions))
 	var running sync.WaitGroup
 	for i, p := range req.Partitions {

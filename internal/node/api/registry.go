@@ -36,7 +36,8 @@ func accessRegistry(h *Handlers, c *server.Call) server.Pending {
 	}, nil /* cancel */)
 }
 
-// schemaWaitMin is added to the timeout of a request that waits for the current schemas, which may be 0.
+// schemaWaitMin is added to the timeout of a Produce request, which may be 0, while it waits for
+// this node to learn the latest schemas.
 const schemaWaitMin = time.Second
 
 // validateBatch checks the records for one partition, and their schema IDs if the topic asks for it.
@@ -60,6 +61,7 @@ func (p *produceOp) validateBatch(
 	timeout := max(p.deadline.Add(schemaWaitMin).Sub(clock.Now()), 0)
 	ctx, cancel := env.WithTimeout(server.ContextUntil(p.call.PrepareToBlock()), clock, timeout)
 	defer cancel()
+	// Current waits until this node has all schemas that the controller has committed.
 	if _, err := p.handlers.Registry.Current(ctx); err != nil {
 		return nil, &record.Rejection{
 			Code:    errcode.NotEnoughReplicas, // every client retries it

@@ -23,7 +23,7 @@ type Route struct {
 	// advertised but rejected: Produce advertises v0 for old librdkafka clients.
 	Advertised wire.Range
 	ServedFrom int16
-	On         server.Kind
+	On         server.Kind // the kinds of listener that serve it
 	// Overlap allows the connection's next request to start before this one has its response (W-5).
 	Overlap bool
 	handle  handler

@@ -42,8 +42,8 @@ func writeOutcome(o group.Outcome, code *int16, message **string) {
 	}
 }
 
-// changeShareOffsets runs a command that replies with a group.ShareOffsetsResult. result is valid
-// once pending is complete.
+// changeShareOffsets runs a command that replies with a group.ShareOffsetsResult. It runs on the
+// group's coordinator, and result is valid once pending is complete.
 func (h *Handlers) changeShareOffsets(
 	id string, command groupCommand,
 ) (pending *fanOut, result *group.ShareOffsetsResult) {
@@ -85,6 +85,7 @@ func (h *Handlers) finishShareTask(index int32, task *group.ShareTask, results [
 		codes[i] = r.Code
 	}
 	failed := slices.IndexFunc(codes, func(code errcode.Code) bool { return code != errcode.None })
+	// due limits the warning, which each retry would repeat.
 	if failed >= 0 && h.shareTaskWarnings.due(task.Group, h.Env.Clock.Now()) {
 		h.Logger.Warn("could not initialize or delete the delivery state of a share group; retrying",
 			"group", task.Group, "share_partition", task.Requests[failed].Key.String(),
@@ -93,7 +94,7 @@ func (h *Handlers) finishShareTask(index int32, task *group.ShareTask, results [
 	h.warnOfLostShareState(task, results)
 	im := h.image()
 	h.Groups.Do(index, coordinator.Command[*group.Groups, group.Record]{
-		Internal: true,
+		Internal: true, // exempt from the limits on clients' commands
 		Execute: func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			g.OnMetadataUpdate(now, im)
 			return g.FinishShareTask(now, ticket, task, codes)

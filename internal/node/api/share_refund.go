@@ -20,8 +20,9 @@ func refundOnFailure(region server.Region, operation *share.Operation) server.Re
 	return region
 }
 
-// refundingRegion intercepts the read errors of a region. Records from the remote log have a source,
-// which returns them. Those in a local file have an owner, the partition, which is told of them.
+// refundingRegion intercepts the read errors of a region. Records from the remote log have a
+// source, whose Send returns such errors. Records in a local file have an owner, the partition, to
+// which the server reports them.
 type refundingRegion struct {
 	source    server.Source
 	owner     interface{ ReportCorruption(error) }
@@ -41,7 +42,8 @@ func (r *refundingRegion) Send(ctx context.Context, write func([]byte) error) er
 		writeErr = write(b)
 		return writeErr
 	})
-	if err != nil && writeErr == nil && ctx.Err() == nil {
+	isReadError := err != nil && writeErr == nil && ctx.Err() == nil
+	if isReadError {
 		r.operation.Refund()
 	}
 	return err

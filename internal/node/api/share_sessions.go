@@ -25,6 +25,7 @@ func (h *Handlers) newShareRequest(
 	if group == nil || len(*group) > shareGroupIDMax {
 		return nil, errcode.InvalidRequest, "the group ID is missing or too long"
 	}
+	// This checks that share groups are enabled, the permission, and the group ID.
 	if outcome := h.admitShareGroup(c, access.Read, *group); outcome.Code != errcode.None {
 		return nil, outcome.Code, outcome.Message
 	}
@@ -47,7 +48,8 @@ func (h *Handlers) newShareRequest(
 	}, errcode.None, ""
 }
 
-// waitUntilClosed returns the wait of an operation for server.Poll.
+// waitUntilClosed returns a function that waits until the operation is complete or the connection
+// closes.
 func waitUntilClosed(operation *share.Operation) func(closed <-chan struct{}) {
 	return func(closed <-chan struct{}) { operation.Wait(server.ContextUntil(closed)) }
 }

@@ -75,6 +75,7 @@ func groupShareResults(reqs []schema.ShareRequest, results schema.ShareResults) 
 // once commands is ready.
 func (h *Handlers) executeShareState(reqs []schema.ShareRequest) (results schema.ShareResults, commands *fanOut) {
 	results = make(schema.ShareResults, len(reqs))
+	// startFanOut starts one operation per request. Each calls done when it ends.
 	return results, startFanOut(len(reqs), func(i int, done func()) (cancel func()) {
 		h.ShareCoordinator.Execute(&reqs[i], func(r schema.ShareResult) {
 			results[i] = r

@@ -14,6 +14,7 @@ func (h *Handlers) describeTraffic(c *server.Call, req wire.TrafficRequest) (wir
 		return wire.Traffic{}, errcode.ClusterAuthorizationFailed
 	}
 	traffic := h.Traffic(req)
+	// The instances are the clients that push their own metrics (KIP-714).
 	if req.WithAllClients || req.MetricsOf != "" {
 		traffic.Instances = h.ClientMetrics.Describe(req.MetricsOf)
 	}

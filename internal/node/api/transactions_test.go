@@ -586,7 +586,7 @@ func TestLoadingErrorCodeByVersion(t *testing.T) {
 		op := &txnOffsetCommitOp{
 			version:         int16(version),
 			resp:            kmsg.NewPtrTxnOffsetCommitResponse(),
-			responseIndexes: [][2]int{{0, 0}},
+			responseIndexes: []responsePosition{{0, 0}},
 		}
 		op.resp.Topics = []kmsg.TxnOffsetCommitResponseTopic{
 			{Partitions: make([]kmsg.TxnOffsetCommitResponseTopicPartition, 1)},
