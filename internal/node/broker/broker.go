@@ -99,8 +99,8 @@ type Broker struct {
 	env           env.Env
 	logger        *slog.Logger
 	version       string
-	config        config.Broker      // locateMetadataLog may change MetadataLogDir, and form NodeID
-	static        map[string]string  // form may replace it, to add the node ID
+	config        config.Broker      // two startup steps may change MetadataLogDir and NodeID
+	static        map[string]string  // the step form may replace it, to add the node ID
 	dynamic       cluster.Config     // resolves dynamic configs
 	resolver      *config.Resolver   // may be nil
 	startupTask   StartupTask        // may be nil
@@ -156,11 +156,11 @@ type Broker struct {
 	replicas         *replicas.Manager
 	isr              *replicas.ISRUpdater
 	fetchers         *fetcher.Manager
-	mirrorFetchers   *mirrorfetcher.Manager
-	snapshots        *snapshot.Server
-	tier             *tier.Manager        // nil without tiered storage
-	remoteReader     *remotereader.Reader // nil without tiered storage
-	coordinators     coordinator.Table    // by internal topic
+	mirrorFetchers   *mirrorfetcher.Manager // copy the records of mirrored topics from other clusters
+	snapshots        *snapshot.Server       // gives the mirrors of other clusters consistent offsets
+	tier             *tier.Manager          // nil without tiered storage
+	remoteReader     *remotereader.Reader   // nil without tiered storage
+	coordinators     coordinator.Table      // by internal topic
 	groups           *api.GroupCoordinator
 	transactions     *transactions.Coordinator
 	producerIDs      *transactions.ProducerIDPool
@@ -172,16 +172,15 @@ type Broker struct {
 	api              *api.Handlers
 	deadLetters      *deadletter.Writer // for the records that share groups cannot deliver
 	shares           *share.Manager
-	mirrorTasks      *mirror.Manager // nil on a dedicated controller
+	mirrorTasks      *mirror.Manager // manages the mirrors; nil on a dedicated controller
 	registryClient   *cluster.RegistryClient
 	registry         *registry.Server  // nil unless this node serves the schema registry
 	reporting        status.Components // those with metrics or warnings
 
 	// Set by StartContext after the steps.
-	hasConsole bool
-	// The addresses of the schema registry and of the HTTP access as bound, or "".
-	registryListener             net.Listener
-	registryAddress, restAddress string
+	hasConsole                   bool
+	registryListener             net.Listener  // nil unless this node serves the schema registry
+	registryAddress, restAddress string        // of the schema registry and the REST proxy as bound, or ""
 	startupTime                  time.Duration // time from startup until the ports opened
 
 	// These change while the node runs, and any goroutine may use them.
@@ -325,8 +324,10 @@ func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 func (b *Broker) runStartupSteps(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	defer context.AfterFunc(b.running, func() { cancel(context.Cause(b.running)) })()
-	defer b.startTask("startup log", b.logWaiting)()
+	stopWatching := context.AfterFunc(b.running, func() { cancel(context.Cause(b.running)) })
+	defer stopWatching()
+	stopLogging := b.startTask("startup log", b.logWaiting)
+	defer stopLogging()
 	steps := []func(context.Context) error{
 		b.locateMetadataLog,    // the config names the directory that has the metadata log
 		b.lockLogs,             // the log directories are locked
@@ -352,7 +353,7 @@ func (b *Broker) runStartupSteps(ctx context.Context) error {
 			b.startTier,           // uploads and deletions run
 		)
 	}
-	steps = append(steps, b.declareUsers)
+	steps = append(steps, b.declareUsers) // reports a dedicated controller's static SASL users
 	for _, step := range steps {
 		if err := step(ctx); err != nil {
 			return cmp.Or(context.Cause(ctx), err)

@@ -76,7 +76,8 @@ func (b *Broker) startConsole(newConsole func(ConsoleOptions) (Console, error)) 
 	for _, m := range b.sasl.config.Listeners[c.Listener] {
 		o.Mechanisms = append(o.Mechanisms, m.Name)
 	}
-	// A browser cannot use GSSAPI. If it is the only mechanism, it stays, because none means no login.
+	// A browser cannot use GSSAPI. If it is the only mechanism it stays, because an empty list would
+	// mean that no login is needed.
 	if len(o.Mechanisms) > 1 {
 		o.Mechanisms = slices.DeleteFunc(o.Mechanisms, func(name string) bool { return name == config.GSSAPI })
 	}

@@ -2,7 +2,8 @@ package broker
 
 import "github.com/moldau/moldau/internal/node/deadletter"
 
-// newDeadLetterWriter creates the writer of dead letters, which is idle until a share partition wakes it.
+// newDeadLetterWriter creates the writer of dead letters, which report the records that a share
+// group could not deliver (KIP-1191). It is idle until a share partition wakes it.
 func (b *Broker) newDeadLetterWriter() *deadletter.Writer {
 	return deadletter.NewWriter(deadletter.Options{
 		Env:         b.env,

@@ -120,9 +120,9 @@ func (b *Broker) requestNode(ctx context.Context, id ident.BrokerID, req kmsg.Re
 	return nil, fmt.Errorf("node %d is neither a registered broker nor a voter", id)
 }
 
-// diagnosticsRoute returns the route of /debug/. A client needs ALTER on the cluster, which everybody has
-// without ACLs. The HTTP port is often open to more clients than the Kafka ports, so one without
-// credentials must also be on this machine.
+// diagnosticsRoute returns the route of /debug/. A client needs ALTER on the cluster, which
+// everybody has if ACLs are off. The HTTP port is often open to more clients than the Kafka ports,
+// so a client without credentials must also be on this machine.
 func (b *Broker) diagnosticsRoute() httpserver.Route {
 	pages := diagnostics.Handler(b.diagnostics)
 	serve := func(w http.ResponseWriter, r *http.Request) {
@@ -143,7 +143,8 @@ func (b *Broker) diagnosticsRoute() httpserver.Route {
 	}
 }
 
-// diagnosticsLogin admits nobody whom all the node's Kafka listeners would keep out.
+// diagnosticsLogin returns how clients log in to /debug/. It admits only those who could also use
+// one of the node's Kafka listeners.
 func (b *Broker) diagnosticsLogin() httpserver.Login {
 	listeners := slices.Concat(b.config.Listeners, b.config.ControllerListeners)
 	usesSASL := func(l config.Listener) bool { return b.config.Security[l.Name].UsesSASL() }

@@ -115,9 +115,9 @@ func countGroups(byState map[group.State]int) (total int) {
 	return total
 }
 
-// writeCommittedOffsets writes one side of consumer lag, with the name that kafka_exporter uses. A
-// partition's leader writes the other side, and a recording rule subtracts them. A scrape therefore
-// never waits for another broker.
+// writeCommittedOffsets writes the groups' committed offsets, with the name that kafka_exporter
+// uses. Each partition's leader writes its end offset, and a Prometheus recording rule computes the
+// lag from the two. A scrape therefore never waits for another broker.
 func writeCommittedOffsets(w *metric.Writer, positions []group.Position) {
 	slices.SortFunc(positions, func(a, b group.Position) int {
 		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic),

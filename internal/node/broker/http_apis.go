@@ -96,8 +96,9 @@ func (b *Broker) serveBoundAPI(ln net.Listener, address string, route httpserver
 		Prelogin: b.prelogin,
 		TLS:      b.httpTLS(),
 		Default:  route,
-		// A consumer of the REST proxy sends its position with each request, and that grows with the
-		// partitions of its topic. A client that has not logged in can buffer as much in a TLS handshake.
+		// A consumer of the REST proxy sends its position in a header of each request, and that
+		// grows with the partitions of its topic. The limit adds no risk: a client that has not
+		// logged in can make the node buffer as much in a TLS handshake.
 		HeaderBytesMax: 32 << 10,
 	})
 	b.onStop(server.Close)

@@ -84,7 +84,8 @@ func (b *Broker) Info() Info {
 		info.Listeners = append(info.Listeners, l.String())
 		if info.Bootstrap == "" && bound.kind == server.ForBrokers {
 			l.Host = localHost(l.Host)
-			info.Bootstrap, info.Protocol = l.Addr(), l.Protocol
+			info.Bootstrap = l.Addr()
+			info.Protocol = l.Protocol
 		}
 	}
 	return info

@@ -11,6 +11,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
+// newMirrorFetchers creates the fetchers that copy the records of mirrored topics from other
+// clusters.
 func (b *Broker) newMirrorFetchers() *mirrorfetcher.Manager {
 	o := mirrorfetcher.Options{
 		Env:        b.env,
@@ -20,19 +22,21 @@ func (b *Broker) newMirrorFetchers() *mirrorfetcher.Manager {
 		Change:     b.changeMirror,
 	}
 	if b.tier != nil {
-		o.CommitStarts = b.tier.DeleteRecords
+		o.CommitStarts = b.tier.DeleteRecords // a tiered topic's log start offset is in the metadata
 	}
 	return mirrorfetcher.New(o)
 }
 
-// openMirrorSource is a mirrorsource.Open. Like the broker's own config file, the files for a source are
-// the operator's, and so are on the host even if the logs are in memory.
+// openMirrorSource returns a client of the cluster from which a mirror copies. The files that its
+// settings name belong to the operator, like the broker's own config file. They are therefore read
+// from the real file system, even if the logs are in memory.
 func (b *Broker) openMirrorSource(mirror string, opts ...kgo.Opt) (*kgo.Client, error) {
 	opener := mirrorsource.Opener{Env: b.env, Files: env.Real().FS, Static: b.static, Resolver: b.resolver}
 	return opener.Open(mirror, opts...)
 }
 
-// changeMirror has the active controller commit a change, and waits until this broker has applied it.
+// changeMirror has the active controller commit a change of a mirror, and waits until this broker
+// has applied it.
 func (b *Broker) changeMirror(ctx context.Context, change *wire.MirrorChange) error {
 	resp, err := b.api.ServeLocal(ctx, wire.NewMirrorRequest(change))
 	if err != nil {

@@ -10,7 +10,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// newMirrorTasks creates the manager of the mirrors' tasks, which is idle until the broker serves clients.
+// newMirrorTasks creates the manager of the mirrors, which copy topics from other clusters. It is
+// idle until the broker serves clients.
 func (b *Broker) newMirrorTasks() *mirror.Manager {
 	return mirror.New(mirror.Options{
 		Env:          b.env,
@@ -28,6 +29,7 @@ func (b *Broker) newMirrorTasks() *mirror.Manager {
 			}
 			return b.brokers.Request(ctx, id, req)
 		},
+		// Access lets a client in this process connect with the node's own authority.
 		Access: func() (string, func(context.Context, string) (net.Conn, error)) {
 			access := b.NodeAccess()
 			return access.Address, access.Dial

@@ -16,7 +16,10 @@ import (
 
 // The timeouts of a request to the REST proxy cover its longest wait for records. The proxy extends them
 // for streams.
-const restReadTimeout, restWriteTimeout = 30 * time.Second, 2 * time.Minute
+const (
+	restReadTimeout  = 30 * time.Second
+	restWriteTimeout = 2 * time.Minute
+)
 
 // RESTProxy serves produce, consume and queues over HTTP.
 type RESTProxy interface {
@@ -33,7 +36,7 @@ type RESTOptions struct {
 	// Advertised is the address of the Kafka listener, and Local the one to dial in its place.
 	Advertised, Local string
 	TLS               func() *tlsconfig.Context // nil if that listener has no TLS
-	RequestsMax       int                       // that hold a Kafka client at once
+	RequestsMax       int                       // limits the requests that hold a Kafka client at once
 	// Login returns the client of a request, and the credentials that the proxy uses for it.
 	Login func(*http.Request) (principal string, credentials saslclient.Config)
 	// IsLoginValid reports whether those credentials would still be accepted.

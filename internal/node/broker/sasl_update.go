@@ -22,8 +22,8 @@ func (b *Broker) followSASLUpdates() {
 	if len(b.sasl.authenticators) == 0 {
 		return
 	}
-	applied := map[string]string{}
-	isDisabled := false
+	applied := map[string]string{} // the dynamic SASL settings that are in effect
+	isDisabled := false            // logins are refused, because the first update has failed
 	update := func(ctx context.Context) {
 		im := b.cluster.Committed()
 		dynamic := maps.Clone(im.Config(metadata.Resource{
@@ -93,7 +93,8 @@ func (b *Broker) checkSASLUpdate(dynamic map[string]string, changed []string) er
 	if !slices.ContainsFunc(changed, config.IsSASLKey) {
 		return nil
 	}
-	ctx, cancel := env.WithTimeout(context.Background(), b.env.Clock, startupWaitMax) // for an OAuth key set
+	// Preparing OAUTHBEARER may download a key set.
+	ctx, cancel := env.WithTimeout(context.Background(), b.env.Clock, startupWaitMax)
 	defer cancel()
 	_, err := b.prepareSASL(ctx, dynamic)
 	return err

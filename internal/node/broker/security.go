@@ -61,7 +61,8 @@ func (b *Broker) reloadCertificates() {
 	b.certs.Reload(func() *config.Broker { return b.dynamic.Broker(b.cluster.Committed()) })
 }
 
-// checkSecurityUpdate implements api.Options.CheckOwnConfig.
+// checkSecurityUpdate returns an error if this node could not use the TLS or SASL settings that
+// result from a change of its dynamic configs. It implements api.Options.CheckOwnConfig.
 func (b *Broker) checkSecurityUpdate(next *config.Broker, dynamic map[string]string, changed []string) error {
 	return errors.Join(b.checkTLSUpdate(next, changed), b.checkSASLUpdate(dynamic, changed))
 }

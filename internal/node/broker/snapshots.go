@@ -2,13 +2,15 @@ package broker
 
 import "github.com/moldau/moldau/internal/node/snapshot"
 
-// newSnapshotServer creates the server of the snapshots that the mirrors of other clusters ask for.
+// newSnapshotServer creates the server that another cluster asks for snapshots while it mirrors
+// this one. A snapshot is a consistent set of log and group offsets, to which that cluster can fail
+// over.
 func (b *Broker) newSnapshotServer() *snapshot.Server {
 	return snapshot.NewServer(snapshot.Options{
 		Env:          b.env,
 		Self:         b.config.NodeID,
 		Image:        b.cluster.Image,
-		CurrentImage: b.registryClient.Current,
+		CurrentImage: b.registryClient.Current, // waits for all metadata that any node has acknowledged
 		Partitions:   b.partitions,
 		Markers:      b.markers,
 		Transactions: b.transactions,

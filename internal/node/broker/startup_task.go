@@ -52,6 +52,7 @@ func (b *Broker) NodeAccess() NodeAccess {
 		HasPeers:      namesPeers || !b.config.IsController(),
 		ActiveBrokers: b.activeBrokerIDs,
 		ClusterConfig: func(key string) string {
+			// The broker resource without a name holds the defaults of all brokers.
 			return b.cluster.Committed().Config(metadata.Resource{Type: schema.BrokerResource})[key]
 		},
 	}

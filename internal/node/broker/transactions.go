@@ -54,5 +54,6 @@ func (b *Broker) hangingTxnMargin() time.Duration {
 // abortHanging aborts the transactions that have outlived the maximum timeout and that no
 // coordinator will end.
 func (b *Broker) abortHanging() {
-	b.markers.AbortHanging(b.clock.Now().Add(-b.config.Transactions.TimeoutMax - b.hangingTxnMargin()))
+	idleMax := b.config.Transactions.TimeoutMax + b.hangingTxnMargin()
+	b.markers.AbortHanging(b.clock.Now().Add(-idleMax))
 }
