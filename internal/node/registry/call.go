@@ -35,15 +35,15 @@ type call struct {
 	hasContextPrefix bool     // the path starts with /contexts/NAME
 	principal        string
 	origin           prelogin.Origin
-	state            *metadata.Registry // this node's, and current after refresh
+	state            *metadata.Registry // this node's copy, which may be behind until refresh is called
 	isRefreshed      bool
 
 	startedAt time.Time
-	waited    time.Duration // is not charged to the client's quota
+	waited    time.Duration // time spent blocked, which is not charged to the client's quota
 	ctx       context.Context
 	cancel    func() // nil until the first wait
 	heldBytes int64  // the call's part of Server.bodyBytes, the memory of all large requests
-	textBytes int64  // the part of heldBytes that is for a printed schema
+	textBytes int64  // the part of heldBytes for a schema that was parsed and formatted again
 }
 
 func newCall(s *Server, r *http.Request) *call {
@@ -265,8 +265,8 @@ func (c *call) holdText(text string) error {
 }
 
 // filterVersions returns the versions for which keep is true. keep may decode the metadata, sort the
-// references and compare the text. That takes seconds for a large subject, so only the first batch of
-// versions needs no turn.
+// references and compare the text. That takes seconds for a large subject, so all batches of
+// versions but the first wait for the client's turn.
 func (c *call) filterVersions(
 	versions []*schema.RegistryVersion, keep func(*schema.RegistryVersion) bool,
 ) (kept []*schema.RegistryVersion, err error) {

@@ -54,8 +54,8 @@ func (c *call) decodeSchemaRequest() (*schemaRequest, error) {
 	case len(req.References) > referencesMax:
 		return nil, registry.Errorf(registry.InvalidSchema, "the schema has more than %d references", referencesMax)
 	}
-	// Work that may take long runs in a turn, of which the clients share a few. The metadata is later
-	// encoded outside one, so that of a large request must be shown to be small first.
+	// inTurn limits how much slow work runs at once. The metadata is later encoded without that
+	// limit, so a large request must first prove that its metadata is small.
 	isLarge := c.heldBytes > 0
 	if isLarge && req.Metadata != nil {
 		if err := c.inTurn(func() error { return checkMetadata(req.Metadata.Encode()) }); err != nil {
@@ -191,7 +191,7 @@ func (c *call) validate(n *candidate) error {
 	if n.source.Text == n.content.Text {
 		return nil
 	}
-	// The printed text can exceed a limit that the request keeps.
+	// The printed text can exceed a limit although the request's text does not.
 	_, err := schemaformat.Parse(sourceOf(n.subject, &n.content), c.resolve)
 	return invalidSchema(err)
 }

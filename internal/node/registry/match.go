@@ -103,12 +103,14 @@ func matchesApartFromText(n *candidate, v *schema.RegistryVersion, s *schema.Reg
 	if !hasVersion || !hasMetadata || s.Format != n.content.Format || len(s.References) != len(n.content.References) {
 		return false
 	}
+	// sourceOf qualifies each referenced subject with its context.
 	ours := schema.SchemaContent{References: sortedReferences(n.content.References)}
 	theirs := schema.SchemaContent{References: sortedReferences(s.References)}
 	return slices.Equal(sourceOf(n.subject, &ours).References, sourceOf(n.subject, &theirs).References)
 }
 
-// fingerprint identifies the two printed forms of a schema. It is zero if the schema cannot be parsed.
+// fingerprint holds hashes of a schema as printed, and as printed after normalization. It is zero
+// if the schema cannot be parsed.
 type fingerprint struct{ text, normalized [sha256.Size]byte }
 
 func fingerprintOf(text, normalized string) fingerprint {
@@ -136,7 +138,7 @@ func (c *call) fingerprintOfVersion(v *schema.RegistryVersion) (fingerprint, err
 	return f, err
 }
 
-// fingerprintsMax lets the cache hold the longest subject, in about 3 MB.
+// fingerprintsMax lets the cache hold all versions of the largest possible subject, in about 3 MB.
 const fingerprintsMax = 1 << 14
 
 // fingerprintCache saves parsing all versions of a subject for each new one.

@@ -148,8 +148,8 @@ func (c *call) importVersion(subject string, req *schemaRequest) (*schema.Regist
 	return result.Version, err
 }
 
-// checkImport validates the content of an import. If the ID has the same schema in another spelling, as
-// when a client repeats an import, it puts that spelling into the command.
+// checkImport validates the content of an import. If the ID already has the same schema with other
+// formatting, as when a client repeats an import, it puts the stored text into the command.
 func (c *call) checkImport(subject string, command *registry.Register) error {
 	content := &command.Content
 	if err := checkContent(content); err != nil {
@@ -158,7 +158,9 @@ func (c *call) checkImport(subject string, command *registry.Register) error {
 	return c.inTurn(func() error { // parsing is expensive, so the clients take turns
 		source := sourceOf(subject, content)
 		parsed, err := schemaformat.ParseStored(source, c.resolve)
-		if err == nil && parsed.IsFromDescriptor() { // it is stored as text, which must not lack an option
+		if err == nil && parsed.IsFromDescriptor() {
+			// A binary Protobuf descriptor is stored as text. The strict parser makes sure that the
+			// text loses none of its options.
 			parsed, err = schemaformat.Parse(source, c.resolve)
 		}
 		if err != nil && c.flag("unparsed") {
@@ -189,7 +191,8 @@ type maxIDJSON struct {
 	MaxID int32 `json:"maxId"`
 }
 
-// putMaxID makes the new schemas of a context get higher IDs than maxId. An import can still use the others.
+// putMaxID makes the new schemas of a context, which is a namespace of subjects and IDs, get higher
+// IDs than maxId. An import can still use the others.
 func (c *call) putMaxID() (any, error) {
 	if err := c.requireOnCluster(access.Alter); err != nil {
 		return nil, err

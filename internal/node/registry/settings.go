@@ -171,6 +171,7 @@ func (c *call) getMode() (any, error) {
 	return c.ownMode(scope, registry.ModeNotFound)
 }
 
+// ownMode returns the mode of exactly this scope. ifMissing is the error code if it has none.
 func (c *call) ownMode(scope string, ifMissing registry.Code) (modeJSON, error) {
 	if scope == "" {
 		return modeJSON{registry.EffectiveMode(c.state, scope)}, nil

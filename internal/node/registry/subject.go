@@ -90,8 +90,9 @@ func (c *call) openSubject(op access.Operation) (string, error) {
 	return subject, c.require(op, subject)
 }
 
-// topicOf returns the name of the topic whose ACLs apply to a subject. The ACL requests of Kafka's
-// protocol cannot carry a new type of resource, and its tools could no longer list the ACLs.
+// topicOf returns the name of the topic whose ACLs apply to a subject. Subjects have no resource
+// type of their own, because Kafka's ACL requests cannot carry one, and Kafka's tools could then no
+// longer list the ACLs.
 func topicOf(subject string) string {
 	if topic, ok := strings.CutSuffix(subject, "-value"); ok {
 		return topic

@@ -27,7 +27,7 @@ func (c *call) listVersions() (any, error) {
 	return paginate(c, numbers), nil
 }
 
-// findVersion returns the version that the path names.
+// findVersion returns the version that the path names. c.args holds its subject and its number.
 func (c *call) findVersion(withDeleted bool) (*schema.RegistryVersion, error) {
 	number, err := parseVersion(c.args[1])
 	if err != nil {
