@@ -18,7 +18,8 @@ type AuthorizeFunc func(r *http.Request, group string, quiet bool) bool
 // DESCRIBE on the cluster. A group's journal of rebalances needs DESCRIBE on the group instead.
 func Guard(next http.Handler, authorize AuthorizeFunc, clock env.Clock) http.Handler {
 	require := func(w http.ResponseWriter, r *http.Request) {
-		group, resource := r.PathValue("group"), "the cluster"
+		group := r.PathValue("group")
+		resource := "the cluster"
 		if group != "" {
 			resource = "the group"
 		}

@@ -23,7 +23,8 @@ func (e *endpoints) health(w http.ResponseWriter, _ *http.Request) {
 }
 
 func writeHealth(w http.ResponseWriter, problems, warnings []string) {
-	code, lines := http.StatusServiceUnavailable, problems
+	code := http.StatusServiceUnavailable
+	lines := problems
 	if len(lines) == 0 {
 		code = http.StatusOK
 		lines = []string{"healthy"}

@@ -100,8 +100,8 @@ func newJournalEntry(r group.Rebalance) journalEntry {
 	if r.Ended.IsZero() { // the rebalance is in progress, or its end was not observed
 		return e
 	}
-	ended, took := r.Ended.UTC(), r.Ended.Sub(r.Began).Seconds()
-	e.Ended, e.Seconds = &ended, &took
+	e.Ended = new(r.Ended.UTC())
+	e.Seconds = new(r.Ended.Sub(r.Began).Seconds())
 	if r.LastToJoin != (group.MemberIdentity{}) {
 		e.LastToJoin = &journalJoin{journalMemberOf(r.LastToJoin), r.LastJoined.Seconds()}
 	}

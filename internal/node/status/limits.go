@@ -44,7 +44,8 @@ func limitResponses(handle http.HandlerFunc) http.Handler {
 			return
 		}
 		defer turns.Release()
-		defer failWritesAfter(ctx, w)()
+		stop := failWritesAfter(ctx, w)
+		defer stop()
 		handle(w, r)
 	})
 }
@@ -84,7 +85,8 @@ const probeAgeMax = time.Second
 
 // statusOf returns the status code with which next responds to a GET request like r.
 func (p *probeCache) statusOf(next http.Handler, r *http.Request) int {
-	// A client may close its half of the connection and still wait, so the request's context is no guide.
+	// A client may close its half of the connection and still wait, so the end of the request's
+	// context must not end the wait.
 	_ = p.turn.Acquire(context.Background(), prelogin.HTTPOrigin(r).Owner())
 	defer p.turn.Release()
 	start := p.clock.Now()

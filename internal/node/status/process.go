@@ -54,7 +54,8 @@ func (i *idleRatio) measure(now, started time.Time, cpu time.Duration, processor
 		i.ratio = 1
 	}
 	if d := now.Sub(i.at); d >= idleWindow {
-		i.ratio = min(max(1-float64(cpu-i.cpu)/float64(d)/float64(processors), 0), 1)
+		busy := float64(cpu-i.cpu) / float64(d) / float64(processors)
+		i.ratio = min(max(1-busy, 0), 1)
 		i.at, i.cpu = now, cpu
 	}
 	return i.ratio
@@ -132,7 +133,8 @@ func (s *scrape) writeProcess(opt Options) {
 		if samples[i].Value.Kind() != metrics.KindUint64 {
 			continue // not supported by this Go version
 		}
-		if v := samples[i].Value.Uint64(); m.counter {
+		v := samples[i].Value.Uint64()
+		if m.counter {
 			s.Counter(m.name, m.help, int64(v))
 		} else {
 			s.Gauge(m.name, m.help, float64(v))

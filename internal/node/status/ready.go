@@ -64,7 +64,8 @@ func (e *endpoints) notReadyReasons() []string {
 // without a leader, because the leader may be a node that only starts once this one is ready. It
 // also omits offline replicas and those that a reassignment is adding.
 func countCatchingUp(src Source) (n int, example moldau.TopicPartition) {
-	im, self := src.Image(), src.Self()
+	im := src.Image()
+	self := src.Self()
 	for _, p := range src.Partitions() {
 		meta := partitionMetadata(im, p)
 		if meta == nil {

@@ -70,9 +70,9 @@ func (s *scrape) writeLeaders() {
 		"Partitions that this broker leads and that are being reassigned", led.reassigning)
 }
 
-// writeLeaderOffsets writes the partitions' side of consumer lag, with the names that
+// writeLeaderOffsets writes the high watermarks and log start offsets, with the names that
 // kafka_exporter uses. A group's coordinator writes the committed offsets, and a Prometheus
-// recording rule subtracts them.
+// recording rule computes the consumer lag from the two.
 func (s *scrape) writeLeaderOffsets() {
 	var led []partitionInfo
 	for _, p := range s.partitions {

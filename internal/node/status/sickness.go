@@ -13,7 +13,8 @@ const blockedScrapeAfter = 2 * time.Second
 // brokers have taken over from this one (HasGivenUpDisk), so that a probe does not restart all
 // brokers when shared storage is slow.
 func (e *endpoints) hungDiskProblems() []string {
-	s, self := e.Health(), e.Source.Self() // the broker's view of its own health, and its ID
+	s := e.Health() // the broker's view of its own health
+	self := e.Source.Self()
 	// Latency is that of the slowest recent file operation, which may be unfinished.
 	if s.Report.Disk.Latency >= hungDiskMax || s.HasGivenUpDisk(self, e.Source.Image()) {
 		return []string{s.Report.Disk.String()}

@@ -183,7 +183,8 @@ func acceptsGzip(lines []string) bool {
 			continue
 		}
 		_, q, given := strings.Cut(weight, "=")
-		if quality, err := strconv.ParseFloat(strings.TrimSpace(q), 64); !given || (err == nil && quality > 0) {
+		quality, err := strconv.ParseFloat(strings.TrimSpace(q), 64)
+		if !given || (err == nil && quality > 0) {
 			return true
 		}
 	}
