@@ -7,8 +7,8 @@ import "time"
 // use Env.Clock.
 type ClusterClock interface {
 	Clock
-	// Confirms reports whether t is known to have passed. Nothing may be deleted because of its age at
-	// t otherwise.
+	// Confirms reports whether t is known to have passed. Data may be deleted for its age at t only
+	// if it has.
 	Confirms(t time.Time) bool
 	// ConfirmedAt returns when another node first confirmed this clock, or the zero time. Earlier
 	// readings of it may have been wrong, and so may the times of files.

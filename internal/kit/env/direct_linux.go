@@ -73,7 +73,7 @@ func (f *directFile) ReadAt(p []byte, off int64) (int, error) {
 // readDirect reads n bytes at off and returns them as a slice of buf, which must be aligned and
 // hold n+2*directAlign bytes. A short read returns io.EOF.
 func readDirect(fd int, buf []byte, off int64, n int) ([]byte, error) {
-	from := off &^ (directAlign - 1)
+	from := off &^ (directAlign - 1) // rounded down; the length below is rounded up
 	skip := int(off - from)
 	b := buf[:(skip+n+directAlign-1)&^(directAlign-1)]
 	got := 0
@@ -99,7 +99,7 @@ func readDirect(fd int, buf []byte, off int64, n int) ([]byte, error) {
 // allocAligned allocates n bytes at an address that is a multiple of align, a power of two.
 func allocAligned(n, align int) []byte {
 	b := make([]byte, n+align)
-	at := -int(uintptr(unsafe.Pointer(&b[0]))) & (align - 1)
+	at := -int(uintptr(unsafe.Pointer(&b[0]))) & (align - 1) // the distance to the next multiple
 	return b[at : at+n]
 }
 
@@ -108,7 +108,7 @@ const hugePage = 2 << 20
 
 // DirectBuffer reads from a file with O_DIRECT while other readers keep using the page cache. The
 // zero value is ready to use and allocates 2 MiB on first use, as one huge page if possible, so
-// that the device fills one segment instead of 512.
+// that the device writes to one contiguous piece of memory instead of 512 small pages.
 type DirectBuffer struct{ page []byte }
 
 // Load reads n bytes of f at off, or as many as fit in the buffer. The result is valid until the
