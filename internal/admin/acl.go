@@ -191,20 +191,20 @@ func (cl *Client) ExplainActions(ctx context.Context, actions []access.Action) (
 	}
 	policy, policyErr := cl.AuthorizerPolicy(ctx)
 	for _, a := range actions {
-		d := policy.Decide(&index, a)
-		e := explain(a, d)
+		decision := policy.Decide(&index, a)
+		explanation := explain(a, decision)
 		if policyErr != nil {
-			e.Notes = append(e.Notes,
+			explanation.Notes = append(explanation.Notes,
 				"super.users and allow.everyone.if.no.acl.found are assumed to be unset: "+policyErr.Error())
 		}
-		if d.Reason == access.NoMatchingACL && policy.AllowIfNoACL {
-			e.Notes = append(e.Notes,
+		if decision.Reason == access.NoMatchingACL && policy.AllowIfNoACL {
+			explanation.Notes = append(explanation.Notes,
 				"allow.everyone.if.no.acl.found does not apply, because the resource has other ACLs")
 		}
-		if d.Reason != access.SuperUser {
-			e.Notes = append(e.Notes, hostNotes(acls, a, d)...)
+		if decision.Reason != access.SuperUser {
+			explanation.Notes = append(explanation.Notes, hostNotes(acls, a, decision)...)
 		}
-		explanations = append(explanations, e)
+		explanations = append(explanations, explanation)
 	}
 	return explanations, nil
 }
@@ -251,7 +251,9 @@ func hostNotes(acls []access.ACL, a access.Action, d access.Decision) (notes []s
 		anyHost.Host = access.Wildcard
 		// The ACL is tested alone and for every host, to see whether all else in it matches the
 		// action.
-		if index := (access.Index{}).Add(anyHost); new(access.Policy).Decide(&index, a).ACL != nil {
+		index := (access.Index{}).Add(anyHost)
+		matchesAction := new(access.Policy).Decide(&index, a).ACL != nil
+		if matchesAction {
 			notes = append(notes, fmt.Sprintf("a client in %s also matches: %s", acl.Host, acl))
 		}
 	}
@@ -264,6 +266,7 @@ func (cl *Client) AuthorizerPolicy(ctx context.Context) (p access.Policy, err er
 	if err != nil {
 		return p, Translate(err)
 	}
+	// The controller that Metadata names is always a live broker.
 	entries, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker,
 		strconv.Itoa(int(brokers.Controller)), nil /* keys */, false /* all */)
 	if err != nil {

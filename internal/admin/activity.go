@@ -9,7 +9,7 @@ import (
 
 // Activity holds the offsets and sizes of all partitions and groups that the client may describe.
 // The difference between two of them is the traffic in between. What a broker did not report is
-// missing.
+// missing. The type Offsets holds any int64 by topic and partition, also a size or a lag.
 type Activity struct {
 	Topics       kadm.TopicDetails
 	OffsetBounds                    // Start and End: the log start and end offsets, by topic and partition
@@ -24,6 +24,7 @@ func (cl *Client) ReadActivity(ctx context.Context) (a Activity, err error) {
 	if a.Topics, err = cl.TopicDetails(ctx); err != nil {
 		return a, err
 	}
+
 	withLeader := ledPartitions(a.Topics) // the partitions that have a leader
 	var wg sync.WaitGroup
 	wg.Go(func() { a.Sizes = cl.allReplicaSizes(ctx) })

@@ -7,6 +7,8 @@ import (
 )
 
 const (
+	// moldauVersionFeature is a feature (KIP-584) whose finalized level says which builds can read
+	// the cluster's metadata.
 	moldauVersionFeature = "moldau.version"
 	// checkedBuildsLevel is the first level of moldau.version whose controllers report the nodes
 	// with outdated builds.
@@ -14,10 +16,13 @@ const (
 )
 
 // buildWarnings names the nodes whose builds lack the cluster's level of moldau.version. The active
-// controller knows them, unless it is one of them.
+// controller knows them, unless it is one of them. The survey s holds each broker's ApiVersions
+// response, and the active controller's description of the quorum.
 func (s *survey) buildWarnings() []string {
 	level := s.finalizedMoldauVersion()
-	if s.quorumErr != nil || s.quorum.checksBuilds || level < checkedBuildsLevel {
+	// checksBuilds means that the controller has sent a list of such nodes, even an empty one.
+	isControllerOutdated := s.quorumErr == nil && !s.quorum.checksBuilds && level >= checkedBuildsLevel
+	if !isControllerOutdated {
 		return s.quorum.buildWarnings
 	}
 	// The controller reports nothing, although every build with the cluster's level does.

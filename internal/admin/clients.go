@@ -19,16 +19,17 @@ import (
 // ConnectedClients lists the clients of a cluster, without its own nodes.
 type ConnectedClients struct {
 	Clients []ConnectedClient `json:"clients"` // sorted by ID
-	// Warnings names the brokers whose clients are missing from the list.
+	// Warnings names the brokers of which some or all clients are missing from the list.
 	Warnings []string `json:"warnings"`
 }
 
-// ConnectedClient holds the sums over the open connections of a client to all brokers. It has no
-// connection if only its last metrics are left.
+// ConnectedClient holds the sums over the open connections of a client to all brokers. A client
+// that has disconnected is still listed, without connections, while a broker keeps the last metrics
+// that it pushed (KIP-714).
 type ConnectedClient struct {
-	wire.ClientTraffic
-	Brokers   []int32               `json:"brokers"`
-	Instances []wire.ClientInstance `json:"instances"` // those that push metrics, without their series
+	wire.ClientTraffic                       // the client's identity, and its counts of connections, requests and bytes
+	Brokers            []int32               `json:"brokers"`
+	Instances          []wire.ClientInstance `json:"instances"` // those that push metrics, without their series
 }
 
 // ListClients returns the clients of all brokers. It needs DESCRIBE on the cluster.
@@ -64,6 +65,7 @@ func (cl *Client) ListClients(ctx context.Context) (ConnectedClients, error) {
 	}
 	list := ConnectedClients{Clients: []ConnectedClient{}, Warnings: warnings}
 	for _, sum := range sums {
+		// The brokers and controllers of the cluster connect to each other as clients, too.
 		if !sum.IsNode {
 			list.Clients = append(list.Clients, *sum)
 		}

@@ -51,7 +51,13 @@ func (cl *Client) DescribeConfigs(
 			if !ok {
 				source = strconv.Itoa(int(entry.Source))
 			}
-			configs = append(configs, ConfigEntry{entry.Name, entry.Value, source, entry.ReadOnly, entry.IsSensitive})
+			configs = append(configs, ConfigEntry{
+				Key:       entry.Name,
+				Value:     entry.Value,
+				Source:    source,
+				ReadOnly:  entry.ReadOnly,
+				Sensitive: entry.IsSensitive,
+			})
 		}
 	}
 	slices.SortFunc(configs, func(a, b ConfigEntry) int { return strings.Compare(a.Key, b.Key) })
@@ -92,6 +98,7 @@ func (cl *Client) topicConfigs(
 	configs := map[string]map[string]string{}
 	for _, r := range resp.Resources {
 		if r.ErrorCode != 0 {
+			// Only the first error is kept.
 			if err == nil && r.ErrorCode != kerr.UnknownTopicOrPartition.Code {
 				err = TranslateConfigError(r.ErrorCode, r.ErrorMessage, r.ResourceType, r.ResourceName)
 			}
@@ -107,7 +114,7 @@ func (cl *Client) topicConfigs(
 	return configs, err
 }
 
-// sourceNames maps a config source to its name in the SOURCE column.
+// sourceNames maps a config source to the name that ConfigEntry.Source shows to users.
 var sourceNames = map[kmsg.ConfigSource]string{
 	kmsg.ConfigSourceDynamicTopicConfig:         "topic",
 	kmsg.ConfigSourceDynamicBrokerConfig:        "broker",

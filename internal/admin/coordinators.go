@@ -28,21 +28,22 @@ func askCoordinators[T any](
 	ctx context.Context, cl *Client, topic string, ask func(context.Context, *kgo.Broker, int32) ([]T, error),
 ) ([]T, error) {
 	var list []T
-	var final error // of the last attempt
-	timeout := probeTimeout
+	var lastErr error       // of the last attempt
+	timeout := probeTimeout // the time after which a broker counts as unreachable
+	// retryFor repeats the function while it returns an error.
 	err := retryFor(ctx, listRetryTimeout, func() error {
 		limited, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
-		list, final = askCoordinatorsOnce(limited, cl, topic, ask)
+		list, lastErr = askCoordinatorsOnce(limited, cl, topic, ask)
 		if limited.Err() != nil {
 			timeout *= 2 // the list may just be long
 		}
-		if code, ok := errors.AsType[*kerr.Error](final); ok && !code.Retriable {
+		if code, ok := errors.AsType[*kerr.Error](lastErr); ok && !code.Retriable {
 			return nil // ends the retries
 		}
-		return final
+		return lastErr
 	})
-	return list, cmp.Or(err, final)
+	return list, cmp.Or(err, lastErr)
 }
 
 func askCoordinatorsOnce[T any](
@@ -58,7 +59,8 @@ func askCoordinatorsOnce[T any](
 	for i, id := range brokers {
 		wg.Go(func() {
 			lists[i], errs[i] = ask(ctx, cl.kafka.Broker(int(id)), id)
-			if isAbsent && ctx.Err() != nil { // a silent broker cannot have coordinated anything
+			// Without the internal topic, no broker is a coordinator, so a timeout hides nothing.
+			if isAbsent && ctx.Err() != nil {
 				errs[i] = nil
 			}
 			if errs[i] != nil {
@@ -100,7 +102,8 @@ func (cl *Client) ListTransactions(ctx context.Context, states []string) (kadm.L
 	return byID, err
 }
 
-// coordinatorsOf returns the leaders of an internal topic, or all brokers if it is absent or hidden.
+// coordinatorsOf returns the leaders of an internal topic, or all brokers if the topic does not
+// exist (isAbsent) or the user may not describe it.
 //
 // It bypasses the client's metadata cache. franz-go 1.22 would keep the topic's error there, and then
 // return it in the list of all topics (findings/franz-go-lists-topics-that-do-not-exist.sh).

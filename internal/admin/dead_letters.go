@@ -74,9 +74,11 @@ func (d DeadLetterRanges) unread() (n int64) {
 // failoverTimeout limits the retries of one step. It outlasts the session of a failed broker.
 const failoverTimeout = 30 * time.Second
 
+// retryUnlessPermanent repeats try for up to failoverTimeout, until it succeeds or a broker answers
+// with an error that is not retriable.
 func retryUnlessPermanent(ctx context.Context, try func() error) error {
 	var last error
-	_ = retryFor(ctx, failoverTimeout, func() error { // last has the result
+	_ = retryFor(ctx, failoverTimeout, func() error { // its error is also in last
 		last = try()
 		if isPermanent(last) {
 			return nil
@@ -117,7 +119,8 @@ const lettersMax = 200_000
 // addedHeadersMax is more than the headers that a broker adds to a dead letter.
 const addedHeadersMax = 32
 
-// lastHeaders decodes what identifies a dead letter of any size.
+// lastHeaders decodes only the last headers of each record, which is where the broker describes the
+// original. It therefore works for records of any size.
 func lastHeaders(b record.Batch, c *record.Codecs) iter.Seq2[record.Excerpt, error] {
 	return b.LastHeaders(c, addedHeadersMax)
 }
@@ -129,7 +132,7 @@ type letterScan struct {
 	recordsMin       int64                     // this many records are read even after the deadline
 	onRecord         func()                    // may be nil
 	latest           map[original]deadLetter   // the last dead letter of each original
-	reached          map[int32]redrivePosition // after the last record read in each partition
+	reached          map[int32]redrivePosition // by partition, the offset after the last record read
 	read             int64
 	duplicates       int64
 }
@@ -223,10 +226,12 @@ type DeadLetterCount struct {
 	IsUpperBound bool `json:"isUpperBound,omitempty"`
 }
 
-// countRecordsMin makes a small count exact also on a busy cluster.
+// countRecordsMin is the number of records that a count reads even if its time is up, so that a
+// small count is exact also on a busy cluster.
 const countRecordsMin = 1000
 
 func (cl *Client) countDeadLetters(ctx context.Context, q Queue, budget time.Duration) (*DeadLetterCount, error) {
+	// The scan ends after budget. leaderTimeout leaves time for a slow leader's last response.
 	ctx, cancel := context.WithTimeout(ctx, budget+leaderTimeout)
 	defer cancel()
 	ranges, err := cl.FindDeadLetters(ctx, q)
@@ -243,10 +248,12 @@ func (cl *Client) countDeadLetters(ctx context.Context, q Queue, budget time.Dur
 func (cl *Client) readRange(
 	ctx context.Context, topic string, partition int32, r *OffsetRange, decode decoder, visit func(Record) bool,
 ) error {
+	// The fetches start small, because few records may be needed, and then double in size.
 	q := fetchQuery{topic: topic, partition: partition, isolation: ReadUncommitted, bytesMax: firstFetchBytes}
 	isStopped := false
 	fetch := func() error {
 		q.offset = r.Start
+		// visitDecoded sends one Fetch request, and returns the offset at which to continue.
 		next, err := cl.visitDecoded(ctx, q, decode, func(found Record) bool {
 			isStopped = int64(found.Offset) >= r.End || !visit(found)
 			return !isStopped

@@ -43,6 +43,7 @@ const (
 func (cl *Client) VisitDeadLetters(
 	ctx context.Context, rest DeadLetterRanges, visit func(Record, *LetterOrigin) bool,
 ) error {
+	// rest is the part of the dead-letter topic that has not been scanned yet.
 	for rest.unread() > 0 {
 		scan := newLetterScan(rest, visitScanBudget, visitScanRecordsMin)
 		if err := scan.run(ctx, cl); err != nil {

@@ -44,14 +44,14 @@ func (cl *Client) PlanDecommission(ctx context.Context, nodes []int32) (*Decommi
 	d := &Decommission{Unregister: []int32{}, Running: []int32{}}
 	var brokers []int32
 	for _, id := range nodes {
-		voter := slices.IndexFunc(q.Members, func(m QuorumMember) bool { return m.Node == id && m.IsVoter() })
+		voterIndex := slices.IndexFunc(q.Members, func(m QuorumMember) bool { return m.Node == id && m.IsVoter() })
 		switch {
 		case slices.Contains(live.NodeIDs(), id):
 			d.Running = append(d.Running, id)
 		case slices.ContainsFunc(fenced, func(b BrokerInfo) bool { return b.ID == id }):
 			d.Unregister = append(d.Unregister, id)
-		case voter >= 0: // a dedicated controller, which has no replicas to drain
-			if q.Members[voter].isLive() {
+		case voterIndex >= 0: // a dedicated controller, which has no replicas to drain
+			if q.Members[voterIndex].isLive() {
 				d.Running = append(d.Running, id)
 			}
 			continue
@@ -110,6 +110,7 @@ func replaceVoters(q Quorum, leaving, ineligible []int32) (add, remove []int32, 
 			if m.isLive() {
 				live++
 			}
+			// All voters have been counted by now, so before and after are complete.
 		case isCandidate && after+len(add) < wantedVoters(before):
 			add = append(add, m.Node)
 		}

@@ -31,7 +31,8 @@ const (
 	unknownNodeID      = -1
 )
 
-// A DiagnosticsSource reads the diagnostics of one node (ADR 0064). It is safe for concurrent use.
+// A DiagnosticsSource reads the diagnostics of one node, such as its log, config and profiles. It
+// is safe for concurrent use.
 type DiagnosticsSource interface {
 	// Read returns a diagnostic, such as a log or a profile. One that is recorded over time, such
 	// as a CPU profile, takes duration. Only ctx limits the wait.
@@ -58,6 +59,7 @@ func (cl *Client) FindNodes(ctx context.Context) ([]Node, error) {
 	if seed.Err != nil && len(addresses) == 0 {
 		return nil, seed.Err
 	}
+	// A node that has opened the metadata log also reports the nodes that it knows.
 	if q := seed.Report.Quorum; q != nil {
 		ids = slices.Concat([]int32{seed.ID}, seed.Report.Brokers, q.Voters)
 	}
@@ -85,8 +87,9 @@ func (cl *Client) FindNode(ctx context.Context, id *int32) Node {
 
 func (cl *Client) seedAddresses() []string { return cl.kafka.OptValue(kgo.SeedBrokers).([]string) }
 
-// routesTo returns the brokers that may reach a node: the seeds, which forward a request, and the node
-// itself if it has an address for clients. Either way alone can be cut.
+// routesTo returns the brokers that may reach a node: the seeds, which forward a request, and the
+// node itself if it has an address for clients. Both are tried, because a network fault may block
+// either one.
 func (cl *Client) routesTo(address string) []string {
 	seeds := cl.seedAddresses()
 	if address == "" || slices.Contains(seeds, address) {
@@ -95,8 +98,8 @@ func (cl *Client) routesTo(address string) []string {
 	return append(slices.Clone(seeds), address)
 }
 
-// brokerAddresses returns the advertised addresses of the live and the fenced brokers. It returns none
-// if the seed does not tell, as a controller does not.
+// brokerAddresses returns the advertised addresses of the live and the fenced brokers. It returns
+// none if the first bootstrap address does not list them, as with a dedicated controller.
 func (cl *Client) brokerAddresses(ctx context.Context) map[int32]string {
 	ctx, cancel := context.WithTimeout(ctx, nodeSearchTimeout)
 	defer cancel()
@@ -189,6 +192,7 @@ func requestDiagnostic(ctx context.Context, broker *kgo.Broker, r wire.Diagnosti
 		return nil, err
 	}
 	req := kmsg.NewPtrDescribeClusterRequest()
+	// The request and its response are JSON in a private tagged field of DescribeCluster.
 	req.UnknownTags.Set(wire.DiagnosticsTag, field)
 	resp, err := req.RequestWith(ctx, broker)
 	if err != nil {

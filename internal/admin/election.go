@@ -19,7 +19,7 @@ import (
 )
 
 // PendingElection is a partition without a leader, although one of its replicas is running. The
-// controller waits for other replicas, because they may have records that this one lacks (ADR 0024).
+// controller waits for other replicas, because they may have records that this one lacks.
 type PendingElection struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
@@ -116,14 +116,14 @@ func (cl *Client) describePartitions(ctx context.Context, topics []string) ([]de
 
 // electionAdvice returns one sentence for each set of brokers that elections are waiting for.
 func electionAdvice(pending []PendingElection) (advice []string) {
-	groups := map[string][]PendingElection{}
+	byAwaited := map[string][]PendingElection{}
 	for _, e := range pending {
 		key := joinIDs(e.Awaited)
-		groups[key] = append(groups[key], e)
+		byAwaited[key] = append(byAwaited[key], e)
 	}
-	for _, ids := range slices.Sorted(maps.Keys(groups)) {
-		first := groups[ids][0]
-		count := humanize.Plural(int64(len(groups[ids])), "partition")
+	for _, ids := range slices.Sorted(maps.Keys(byAwaited)) {
+		first := byAwaited[ids][0]
+		count := humanize.Plural(int64(len(byAwaited[ids])), "partition")
 		subject := fmt.Sprintf("the election of %s, such as %s-%d,", count, first.Topic, first.Partition)
 		if ids == "" {
 			const sentence = " waits until the running brokers have opened their logs; see their /readyz"

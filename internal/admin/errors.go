@@ -70,6 +70,7 @@ func TranslateError(err error, topic, message string) error {
 	}
 	wording, known := errorTexts[errcode.Code(kafkaErr.Code)]
 	hint := hintFor(errcode.Code(kafkaErr.Code), message)
+	// A hint that names the topic is useless without one.
 	if topic == "" && strings.Contains(hint, "%s") {
 		hint = "check the cluster with: moldau cluster health"
 	}
@@ -166,8 +167,8 @@ const missingPermissionHint = "use other credentials, or ask an administrator to
 // unknownBroker is the text of kgo's unexported error for a broker ID that is not in the metadata.
 const unknownBroker = "unknown broker"
 
-// connectionDied starts an unexported error of the client. Its text promises a retry, but a caller
-// only sees it after the last retry.
+// connectionDied starts the text of another unexported error of kgo. Its text promises a retry, but
+// a caller only sees it after the last retry.
 const connectionDied = "the broker connection has died"
 
 // hintFor returns the hint for an error code. For codes with several causes, the broker's message

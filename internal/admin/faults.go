@@ -15,6 +15,7 @@ import (
 
 // Faults holds the replicas that their brokers report as offline or corrupt. The metadata still
 // shows such a replica as in sync, or as the leader, while no other replica can take over.
+// A fault has a Reason, and says whether the replica is Offline rather than only corrupt.
 type Faults map[replicaID]wire.ReplicaFault
 
 type replicaID struct {
@@ -47,7 +48,8 @@ func (cl *Client) ReadReplicaHealth(ctx context.Context, topics kadm.TopicDetail
 	if errors.Join(errs...) == nil {
 		return h
 	}
-	quorum, _ := describeQuorum(ctx, cl.seed(), probeTimeout) // after an error, it vouches for no broker
+	// After an error, the quorum is empty, and so shows no contact with any broker.
+	quorum, _ := describeQuorum(ctx, cl.seed(), probeTimeout)
 	for i, id := range brokers {
 		if errs[i] != nil && !quorum.hasRecentContact(id) {
 			h.down[id] = isUnanswered // "does not respond"

@@ -16,9 +16,9 @@ import (
 // NextRecordOffset returns the first offset >= at that has a record visible at the isolation level.
 // If one Fetch response contains no such record, it returns the offset after the fetched data.
 func (cl *Client) NextRecordOffset(
-	ctx context.Context, topic string, partition int32, at int64, level int8,
+	ctx context.Context, topic string, partition int32, at int64, isolation int8,
 ) (int64, error) {
-	records, next, err := cl.fetchRecords(ctx, topic, partition, at, level)
+	records, next, err := cl.fetchRecords(ctx, topic, partition, at, isolation)
 	if len(records) > 0 {
 		next = records[0].Offset
 	}
@@ -28,11 +28,11 @@ func (cl *Client) NextRecordOffset(
 // VisibleOffsets returns the offsets in [at, end) that have a record visible at the isolation
 // level.
 func (cl *Client) VisibleOffsets(
-	ctx context.Context, topic string, partition int32, at, end int64, level int8,
+	ctx context.Context, topic string, partition int32, at, end int64, isolation int8,
 ) ([]int64, error) {
 	var visible []int64
 	for at < end {
-		records, next, err := cl.fetchRecords(ctx, topic, partition, at, level)
+		records, next, err := cl.fetchRecords(ctx, topic, partition, at, isolation)
 		if err != nil {
 			return visible, err
 		}
@@ -56,13 +56,13 @@ const fetchBytesMax = 1 << 20
 // at the isolation level, and the offset after the fetched data. It decodes them all at once, as
 // the client's consumer does, including old message formats.
 func (cl *Client) fetchRecords(
-	ctx context.Context, topic string, partition int32, at int64, level int8,
+	ctx context.Context, topic string, partition int32, at int64, isolation int8,
 ) ([]*kgo.Record, int64, error) {
 	rp, err := cl.fetchPartition(ctx, fetchQuery{
 		topic:     topic,
 		partition: partition,
 		offset:    at,
-		isolation: level,
+		isolation: isolation,
 		bytesMax:  fetchBytesMax,
 	})
 	if rp == nil {
@@ -74,7 +74,7 @@ func (cl *Client) fetchRecords(
 		Topic:          topic,
 		Partition:      partition,
 	}
-	if level == ReadCommitted {
+	if isolation == ReadCommitted {
 		opts.IsolationLevel = kgo.ReadCommitted()
 	}
 	fetched, next := kgo.ProcessFetchPartition(opts, rp,
@@ -130,10 +130,10 @@ func (cl *Client) fetchPartition(ctx context.Context, q fetchQuery) (*kmsg.Fetch
 	if len(resp.Topics) == 0 || len(resp.Topics[0].Partitions) == 0 {
 		return nil, nil // a throttled response is empty
 	}
-	rp := &resp.Topics[0].Partitions[0]
-	switch err := kerr.ErrorForCode(rp.ErrorCode); {
+	fetched := &resp.Topics[0].Partitions[0]
+	switch err := kerr.ErrorForCode(fetched.ErrorCode); {
 	case err == nil:
-		return rp, nil
+		return fetched, nil
 	case errors.Is(err, kerr.KafkaStorageError): // retriable in the protocol, but corruption needs an operator
 		return nil, &Error{
 			Message: fmt.Sprintf("partition %d of %s cannot be read at offset %d: "+
@@ -152,7 +152,7 @@ func (cl *Client) fetchPartition(ctx context.Context, q fetchQuery) (*kmsg.Fetch
 
 // CheckEnds returns an error for each partition whose reported end offset is really the start of a
 // corrupt range. ListOffsets cannot distinguish the two, but a Fetch at that offset fails with a
-// storage error. See ADR 0006.
+// storage error.
 func (cl *Client) CheckEnds(ctx context.Context, partitions map[string][]int32) error {
 	// The high watermark is needed, because a transaction's marker may come after the corruption.
 	ends, err := cl.ListOffsets(ctx, partitions, TimestampLatest, ReadUncommitted)

@@ -29,6 +29,7 @@ func (c Connector) DialResponsive(ctx context.Context, network, address string) 
 		return nil, err
 	}
 	stopClosing := context.AfterFunc(waiting, func() { _ = conn.Close() }) // Read reports the cause
+	// endWait returns nil if it is called before the connection has been closed for its silence.
 	endWait := func() error {
 		defer cancel()
 		if stopClosing() {
@@ -39,7 +40,7 @@ func (c Connector) DialResponsive(ctx context.Context, network, address string) 
 		}
 		return waiting.Err()
 	}
-	return &newConn{Conn: conn, endWait: sync.OnceValue(endWait)}, nil
+	return &firstReadConn{Conn: conn, endWait: sync.OnceValue(endWait)}, nil
 }
 
 func (c Connector) limitFirstResponse(ctx context.Context) (context.Context, context.CancelFunc) {
@@ -58,14 +59,14 @@ func (c Connector) silenceError(address string) error {
 	}
 }
 
-// newConn is a connection that is closed if its first Read takes too long.
-type newConn struct {
+// firstReadConn is a connection that is closed if its first Read takes too long.
+type firstReadConn struct {
 	net.Conn
 	// endWait lifts the limit. If that has already closed the connection, it returns the reason.
 	endWait func() error
 }
 
-func (c *newConn) Read(p []byte) (int, error) {
+func (c *firstReadConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if expired := c.endWait(); expired != nil {
 		return 0, expired

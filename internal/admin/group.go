@@ -238,19 +238,24 @@ func (cl *Client) measureLag(ctx context.Context, g *GroupDescription, assigned 
 	for _, topic := range slices.Sorted(maps.Keys(partitions)) {
 		metadata, _ := cl.TopicDetails(ctx, topic) // after an error, LagSeconds may stay unknown
 		for _, p := range partitions[topic] {
-			at := GroupPartition{Topic: topic, Partition: p, End: ends.Lookup(topic, p), Member: assigned[topic][p]}
-			if r, ok := responses.Lookup(topic, p); ok && r.Err == nil && r.At >= 0 {
-				at.Offset = &r.At
+			progress := GroupPartition{
+				Topic:     topic,
+				Partition: p,
+				End:       ends.Lookup(topic, p),
+				Member:    assigned[topic][p],
 			}
-			if at.Offset != nil && at.End != nil && !at.IsBeyondEnd() {
-				waiting, deleted := splitLag(*at.Offset, starts.Lookup(topic, p), *at.End)
-				at.Lag = &waiting
-				at.DeletedUnread = deleted
-				at.LagSeconds = cl.lagSeconds(ctx, metadata, at, *at.Offset+deleted, now)
+			if r, ok := responses.Lookup(topic, p); ok && r.Err == nil && r.At >= 0 {
+				progress.Offset = &r.At
+			}
+			if progress.Offset != nil && progress.End != nil && !progress.IsBeyondEnd() {
+				waiting, deleted := splitLag(*progress.Offset, starts.Lookup(topic, p), *progress.End)
+				progress.Lag = &waiting
+				progress.DeletedUnread = deleted
+				progress.LagSeconds = cl.lagSeconds(ctx, metadata, progress, *progress.Offset+deleted, now)
 				g.LagRecords += waiting
 				g.DeletedUnread += deleted
 			}
-			g.Partitions = append(g.Partitions, at)
+			g.Partitions = append(g.Partitions, progress)
 		}
 	}
 	return nil
@@ -305,9 +310,9 @@ func union[K comparable, A, B any](a map[K]A, b map[K]B) map[K]bool {
 // lagSeconds returns the age in seconds of the first record at or after offset next, or nil if it
 // cannot be determined.
 func (cl *Client) lagSeconds(
-	ctx context.Context, metadata kadm.TopicDetails, at GroupPartition, next int64, now time.Time,
+	ctx context.Context, metadata kadm.TopicDetails, progress GroupPartition, next int64, now time.Time,
 ) *float64 {
-	if *at.Lag == 0 {
+	if *progress.Lag == 0 {
 		return new(0.0)
 	}
 	// The first batch is usually enough, unless it is a transaction marker.
@@ -315,8 +320,8 @@ func (cl *Client) lagSeconds(
 	for _, bytesMax := range []int32{firstBatchOnly, fetchBytesMax} {
 		var timestamp *moldau.Timestamp
 		query := fetchQuery{
-			topic:     at.Topic,
-			partition: at.Partition,
+			topic:     progress.Topic,
+			partition: progress.Partition,
 			offset:    next,
 			isolation: ReadUncommitted,
 			bytesMax:  bytesMax,

@@ -66,7 +66,8 @@ func (cl *Client) Health(ctx context.Context) (Health, error) {
 	return s.health(ctx, s.readReplicas(ctx))
 }
 
-func (s *survey) health(ctx context.Context, r replicaDetails) (Health, error) {
+// health judges the survey. In it, s.down says for each broker that is down what is wrong with it.
+func (s *survey) health(ctx context.Context, replicas replicaDetails) (Health, error) {
 	h := Health{Nodes: []string{}, Partitions: []PartitionProblem{}}
 	if errors.Is(s.quorumErr, kerr.ClusterAuthorizationFailed) {
 		return h, s.quorumErr // a missing permission is not a problem of the cluster
@@ -81,23 +82,24 @@ func (s *survey) health(ctx context.Context, r replicaDetails) (Health, error) {
 	// disabled has the brokers that are down and the suspects that cannot serve their replicas.
 	suspected, disabled := s.suspectProblems(ctx)
 	h.Nodes = append(h.Nodes, suspected...)
-	h.Nodes = append(h.Nodes, r.storageProblems...)
+	h.Nodes = append(h.Nodes, replicas.storageProblems...)
 	for _, t := range s.meta.Topics.Sorted() {
 		for _, p := range t.Partitions.Sorted() {
-			if problem, ok := diagnose(p, disabled, r.faults, r.adding[t.Topic][p.Partition], r.minISR[t.Topic]); ok {
+			adding := replicas.adding[t.Topic][p.Partition]
+			if problem, ok := diagnose(p, disabled, replicas.faults, adding, replicas.minISR[t.Topic]); ok {
 				h.Partitions = append(h.Partitions, problem)
 			}
 		}
 	}
 	// These are the leaderless partitions whose election waits for a broker. After an error, they
 	// are still listed above, only without advice.
-	pending, _ := s.client.pendingElections(ctx, s.meta, r.faults)
+	pending, _ := s.client.pendingElections(ctx, s.meta, replicas.faults)
 	h.Nodes = append(h.Nodes, electionAdvice(pending)...)
 	// Records that a broker has set aside, instead of discarding them, wait for an operator's
 	// decision.
 	h.Nodes = append(h.Nodes, s.client.setAsideProblems(ctx, s.responding())...)
 	h.Warnings = s.client.brokerWarnings(ctx, s.responding())
-	h.Warnings = append(h.Warnings, r.spaceWarnings...)
+	h.Warnings = append(h.Warnings, replicas.spaceWarnings...)
 	h.Warnings = append(h.Warnings, s.buildWarnings()...) // builds that lack the cluster's moldau.version
 	h.Healthy = len(h.Nodes) == 0 && len(h.Partitions) == 0
 	return h, ctx.Err()
@@ -111,18 +113,20 @@ func (s *survey) brokerProblems() (problems []string) {
 			problems = append(problems, fmt.Sprintf("broker %d %s", b.ID, problem))
 		}
 	}
+	// These brokers are running, but this client cannot reach them.
 	unreachable := s.onlyUnreachable()
-	led := 0
+	ledByUnreachable := 0
 	s.meta.Topics.EachPartition(func(p kadm.PartitionDetail) {
 		if slices.Contains(unreachable, p.Leader) {
-			led++
+			ledByUnreachable++
 		}
 	})
 	switch {
-	case led == 1:
+	case ledByUnreachable == 1:
 		problems = append(problems, "1 partition has a leader that this client cannot reach")
-	case led > 1:
-		problems = append(problems, fmt.Sprintf("%d partitions have a leader that this client cannot reach", led))
+	case ledByUnreachable > 1:
+		problems = append(problems,
+			fmt.Sprintf("%d partitions have a leader that this client cannot reach", ledByUnreachable))
 	}
 	return problems
 }
@@ -132,20 +136,21 @@ func (s *survey) brokerProblems() (problems []string) {
 type replicaDetails struct {
 	faults Faults                       // the replicas that their brokers report as offline or corrupt
 	adding map[string]map[int32][]int32 // by topic and partition, the replicas that a reassignment adds
-	minISR map[string]int
+	minISR map[string]int               // by topic
 
 	storageProblems, spaceWarnings []string // about the disks that hold the replicas
 }
 
+// readReplicas reads the replicaDetails from the brokers that have responded to the survey.
 func (s *survey) readReplicas(ctx context.Context) (r replicaDetails) {
 	r.faults = s.client.faultsOn(ctx, s.responding())
 	r.storageProblems, r.spaceWarnings = s.client.storageProblems(ctx, s.responding())
-	suspects := degraded(s.meta.Topics, s.down, r.faults)
+	degradedPartitions := degraded(s.meta.Topics, s.down, r.faults)
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	r.minISR, _ = s.client.minISRs(ctx, suspects.Topics())
+	r.minISR, _ = s.client.minISRs(ctx, degradedPartitions.Topics())
 	if s.quorumErr == nil {
-		r.adding = s.client.addingReplicas(ctx, suspects)
+		r.adding = s.client.addingReplicas(ctx, degradedPartitions)
 	}
 	return r
 }

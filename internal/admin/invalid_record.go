@@ -30,6 +30,7 @@ func (cl *Client) ExplainInvalidRecord(ctx context.Context, topic string, err er
 	}
 	for _, part := range []struct{ name, configKey string }{{"key", keysKey}, {"value", valuesKey}} {
 		if !isKnown || strings.EqualFold(configs[part.configKey], "true") {
+			// A record in the registry's format starts with the ID of its schema.
 			const rule = "each %[1]s has the schema ID of a version of subject %[2]s-%[1]s"
 			rules = append(rules, fmt.Sprintf(rule, part.name, topic))
 			hints = append(hints, fmt.Sprintf("write the %[1]s as JSON and use --%[1]s-schema latest", part.name))

@@ -29,7 +29,9 @@ type Rebalance struct {
 	Generation int32              `json:"generation"`
 	Members    int                `json:"members"`
 	Triggers   []RebalanceTrigger `json:"triggers"` // the first one started the rebalance
-	Moved      *int               `json:"moved"`    // partitions; nil if the assignments cannot be decoded
+	// Moved counts the partitions that changed their member. It is nil if the assignments cannot be
+	// decoded.
+	Moved *int `json:"moved"`
 	// Stops are the longest intervals in which partitions had no consumer.
 	Stops []struct {
 		Partitions int     `json:"partitions"`

@@ -25,7 +25,8 @@ type ControllerInfo struct {
 
 func processOf(r wire.NodeReport) Process { return Process{Build: r.Build, StartedAt: &r.StartedAt} }
 
-// readProcesses sets the Process of the brokers that have responded. It returns the voters that they know.
+// readProcesses sets the Process of the brokers that have responded. It returns the voters that
+// they know. The survey s holds the cluster's brokers, and the time limit of a request.
 func (s *survey) readProcesses(ctx context.Context) (voters []int32) {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()

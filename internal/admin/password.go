@@ -47,6 +47,7 @@ func (cl *Client) HasPassword(ctx context.Context, user, mechanism, password str
 		return false, err
 	}
 	question.StoredKey = derived.StoredKey
+	// After a wrong key, the broker compares none for PasswordPause, and reports IsThrottled.
 	for {
 		answer, err = cl.askAboutPassword(ctx, question)
 		if err != nil || !answer.IsThrottled {

@@ -67,42 +67,42 @@ func (m Move) topicPartition() moldau.TopicPartition {
 // empties brokers whose log directories are all cordoned. It fails if a broker is down, or if the
 // user may not describe all topics.
 func (cl *Client) PlanBalance(ctx context.Context, tolerance float64) (*Plan, error) {
-	s, err := cl.readAssignment(ctx, nil /* draining */)
+	current, err := cl.readAssignment(ctx, nil /* draining */)
 	if err != nil {
 		return nil, err
 	}
 	if err := cl.CheckAllTopicsVisible(ctx); err != nil {
 		return nil, err
 	}
-	targets, err := placement.Balance(s.brokers, s.partitions, tolerance)
+	targets, err := placement.Balance(current.brokers, current.partitions, tolerance)
 	if err != nil {
 		return nil, explainPlacementError(err)
 	}
 	// Every partition returns to its preferred leader.
-	return s.plan(targets, func(placement.Partition) bool { return true })
+	return current.plan(targets, func(placement.Partition) bool { return true })
 }
 
 // PlanDrain plans moves that take all replicas off the given brokers, which may be down. Applying
 // the plan also cordons them, so that they get no new replicas. It fails if another broker is down,
 // if the user may not describe all topics, or if too few brokers remain for a replication factor.
 func (cl *Client) PlanDrain(ctx context.Context, brokers []int32) (*Plan, error) {
-	s, err := cl.readAssignment(ctx, brokers)
+	current, err := cl.readAssignment(ctx, brokers)
 	if err != nil {
 		return nil, err
 	}
 	if err := cl.CheckAllTopicsVisible(ctx); err != nil {
 		return nil, err
 	}
-	targets, err := placement.Repair(s.brokers, s.partitions)
+	targets, err := placement.Repair(current.brokers, current.partitions)
 	if err != nil {
 		return nil, explainPlacementError(err)
 	}
-	plan, err := s.plan(targets, electNone)
+	plan, err := current.plan(targets, electNone)
 	if err != nil {
 		return nil, err
 	}
 	plan.drain = brokers
-	plan.cordon = slices.DeleteFunc(slices.Clone(brokers), func(id int32) bool { return s.down[id] != "" })
+	plan.cordon = slices.DeleteFunc(slices.Clone(brokers), func(id int32) bool { return current.down[id] != "" })
 	return plan, nil
 }
 
@@ -117,21 +117,21 @@ func (cl *Client) PlanReplicationFactor(ctx context.Context, topics []string, fa
 	if err != nil {
 		return nil, err
 	}
-	s, err := cl.readAssignmentDespiteFenced(ctx)
+	current, err := cl.readAssignmentDespiteFenced(ctx)
 	if err != nil {
 		return nil, err
 	}
 	var draining []int32
-	for _, b := range s.brokers {
+	for _, b := range current.brokers {
 		if b.Draining {
 			draining = append(draining, b.ID)
 		}
 	}
-	changes := func(p placement.Partition) bool { return p.Factor != factor && slices.Contains(topics, p.Topic) }
-	wanted := slices.Clone(s.partitions)
-	for i, p := range s.partitions {
+	needsChange := func(p placement.Partition) bool { return p.Factor != factor && slices.Contains(topics, p.Topic) }
+	wanted := slices.Clone(current.partitions)
+	for i, p := range current.partitions {
 		switch {
-		case !changes(p): // it only counts as load, so it must not appear to need repair
+		case !needsChange(p): // it only counts as load, so it must not appear to need repair
 			wanted[i].Replicas = without(p.Replicas, draining)
 			wanted[i].Factor = len(wanted[i].Replicas)
 		case factor < p.Factor && factor < minISR[p.Topic]:
@@ -145,16 +145,16 @@ func (cl *Client) PlanReplicationFactor(ctx context.Context, topics []string, fa
 			wanted[i].Factor = factor
 		}
 	}
-	targets, err := placement.Repair(s.brokers, wanted)
+	targets, err := placement.Repair(current.brokers, wanted)
 	if err != nil {
 		return nil, explainPlacementError(err)
 	}
 	for i := range targets {
-		if !changes(s.partitions[i]) {
-			targets[i] = s.partitions[i].Replicas
+		if !needsChange(current.partitions[i]) {
+			targets[i] = current.partitions[i].Replicas
 		}
 	}
-	return s.plan(targets, electNone)
+	return current.plan(targets, electNone)
 }
 
 // assignment is the state that a plan starts from.
@@ -199,28 +199,30 @@ func (cl *Client) readAssignment(ctx context.Context, draining []int32) (*assign
 	if err != nil {
 		return nil, Translate(err)
 	}
-	s := &assignment{topics: meta.Topics, running: running, down: nodes.down}
+	current := &assignment{topics: meta.Topics, running: running, down: nodes.down}
 	sizes, err := cl.replicaSizes(ctx, nil /* all partitions */)
-	if err != nil && len(s.down) == 0 { // a broker that is down cannot report its sizes
+	if err != nil && len(current.down) == 0 { // a broker that is down cannot report its sizes
 		return nil, err
 	}
 	for _, b := range meta.Brokers {
 		rack := newBrokerInfo(b.NodeID, b.Host, b.Port, b.Rack).Rack
-		s.brokers = append(s.brokers, placement.Broker{
+		current.brokers = append(current.brokers, placement.Broker{
 			ID:       b.NodeID,
 			Rack:     rack,
 			Draining: sizes.cordoned[b.NodeID] || slices.Contains(draining, b.NodeID),
 		})
 	}
-	known := slices.Concat(meta.Brokers.NodeIDs(), slices.Sorted(maps.Keys(s.down)))
+	known := slices.Concat(meta.Brokers.NodeIDs(), slices.Sorted(maps.Keys(current.down)))
 	for _, t := range meta.Topics.Sorted() {
 		for _, p := range t.Partitions.Sorted() {
 			tp := moldau.TopicPartition{Topic: p.Topic, Partition: p.Partition}
 			replicas := p.Replicas
 			if r, ok := running[tp]; ok {
+				// This is the target of the reassignment. without(a, b) is the elements of a that b
+				// lacks.
 				replicas = without(r.Replicas, r.Removing)
 			}
-			s.partitions = append(s.partitions, placement.Partition{
+			current.partitions = append(current.partitions, placement.Partition{
 				Topic:    p.Topic,
 				Index:    p.Partition,
 				Replicas: replicas,
@@ -231,18 +233,19 @@ func (cl *Client) readAssignment(ctx context.Context, draining []int32) (*assign
 			known = append(known, without(p.Replicas, known)...) // a broker that was unregistered by force
 		}
 	}
-	for _, id := range without(draining, known) {
+	if unknown := without(draining, known); len(unknown) > 0 {
 		return nil, &Error{
-			Message: fmt.Sprintf("broker %d is not registered", id),
+			Message: fmt.Sprintf("broker %d is not registered", unknown[0]),
 			Hint:    "list brokers with: moldau cluster info",
 		}
 	}
+	// Metadata lists only live brokers. The other known ones must be emptied.
 	for _, id := range without(known, meta.Brokers.NodeIDs()) {
-		s.brokers = append(s.brokers, placement.Broker{ID: id, Draining: true})
+		current.brokers = append(current.brokers, placement.Broker{ID: id, Draining: true})
 	}
-	slices.SortFunc(s.brokers, func(a, b placement.Broker) int { return cmp.Compare(a.ID, b.ID) })
-	s.brokers = slices.Compact(s.brokers)
-	return s, nil
+	slices.SortFunc(current.brokers, func(a, b placement.Broker) int { return cmp.Compare(a.ID, b.ID) })
+	current.brokers = slices.Compact(current.brokers)
+	return current, nil
 }
 
 // checkMovable returns an error unless the quorum has a leader and every broker responds. The brokers

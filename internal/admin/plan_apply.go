@@ -78,21 +78,21 @@ func (cl *Client) Apply(ctx context.Context, plan *Plan, o ApplyOptions) error {
 		}
 	}
 	last := a.progress()
-	advanced := time.Now()
-	succeeded := time.Now()
+	lastAdvance := time.Now()
+	lastSuccess := time.Now()
 	for len(a.pending)+len(a.running) > 0 {
 		err := a.step(ctx)
 		if err == nil {
-			succeeded = time.Now()
-		} else if !isTransient(err) || time.Since(succeeded) > applyRetryMax {
+			lastSuccess = time.Now()
+		} else if !isTransient(err) || time.Since(lastSuccess) > applyRetryMax {
 			return err
 		}
 		p := a.progress()
 		if p.MovesDone > last.MovesDone || p.Bytes-p.BytesDone < last.Bytes-last.BytesDone {
 			last = p
-			advanced = time.Now()
+			lastAdvance = time.Now()
 		}
-		p.Stalled = time.Since(advanced)
+		p.Stalled = time.Since(lastAdvance)
 		p.Err = err
 		if o.OnProgress != nil {
 			o.OnProgress(p)
@@ -103,6 +103,7 @@ func (cl *Client) Apply(ctx context.Context, plan *Plan, o ApplyOptions) error {
 		case <-time.After(applyInterval):
 		}
 	}
+	// removeThrottles deletes the replication throttle configs (KIP-73) of topics and brokers.
 	err := errors.Join(cl.removeThrottles(ctx), cl.electPreferred(ctx, plan.elect))
 	if err != nil {
 		return err
@@ -119,7 +120,8 @@ func (cl *Client) checkDrained(ctx context.Context, brokers []int32) error {
 	return retryFor(ctx, metadataDelayMax, func() error {
 		topics, err := cl.kadm.ListTopicsWithInternal(ctx)
 		topics.EachPartition(func(p kadm.PartitionDetail) {
-			if len(without(p.Replicas, brokers)) < len(p.Replicas) {
+			isOnDrainedBroker := len(without(p.Replicas, brokers)) < len(p.Replicas)
+			if isOnDrainedBroker {
 				err = &Error{
 					Message: fmt.Sprintf("%s-%d has been assigned to the brokers %v since the plan was made",
 						p.Topic, p.Partition, p.Replicas),
@@ -158,8 +160,8 @@ type applier struct {
 
 type runningMove struct {
 	Move
-	copied   int64     // bytes
-	unlisted time.Time // since when the controller has not listed it; zero while it does
+	copied        int64     // bytes
+	unlistedSince time.Time // since when the controller has not listed it; zero while it does
 }
 
 // isComplete reports whether the metadata of a move that the controller no longer lists shows that it
@@ -213,17 +215,19 @@ func (a *applier) observe(ctx context.Context) (settled bool, err error) {
 		topic := meta.Topics[tp.Topic]
 		r, isListed := listed[tp]
 		// After this delay, the metadata must show how the move has ended.
-		isCurrent := !m.unlisted.IsZero() && time.Since(m.unlisted) >= metadataDelayMax
+		isCurrent := !m.unlistedSince.IsZero() && time.Since(m.unlistedSince) >= metadataDelayMax
 		switch {
 		case isListed && slices.Equal(without(r.Replicas, r.Removing), m.To):
 			m.Bytes, m.copied = sizes.progress(tp, without(m.To, m.From))
-			m.unlisted = time.Time{}
+			m.unlistedSince = time.Time{}
 		case !isListed && m.isComplete(topic.Partitions[tp.Partition], isCurrent):
 			a.finish(m.Move)
 		case errors.Is(topic.Err, kerr.UnknownTopicOrPartition): // the topic was deleted
 			a.finish(m.Move)
-		case m.unlisted.IsZero():
-			m.unlisted = time.Now()
+			// The controller no longer lists the planned move, but the metadata may be behind. Wait
+			// for it.
+		case m.unlistedSince.IsZero():
+			m.unlistedSince = time.Now()
 			settled = false
 		case !isCurrent:
 			settled = false
@@ -254,13 +258,14 @@ func (a *applier) nextMoves() (next []Move) {
 		return m.To[:1] // a move that copies nothing counts too, to limit the size of a request
 	}
 	add := func(m Move) { receiving.add(receivers(m), -1 /* leader */, m.Bytes/int64(len(receivers(m)))) }
+	isBusy := func(id int32) bool {
+		return receiving[id].Replicas >= movesPerBroker || receiving[id].Bytes >= bytesPerBroker
+	}
 	for _, m := range a.running {
 		add(m.Move)
 	}
 	for _, m := range a.pending {
-		if !slices.ContainsFunc(receivers(m), func(id int32) bool {
-			return receiving[id].Replicas >= movesPerBroker || receiving[id].Bytes >= bytesPerBroker
-		}) {
+		if !slices.ContainsFunc(receivers(m), isBusy) {
 			add(m)
 			next = append(next, m)
 		}
@@ -368,8 +373,8 @@ func (cl *Client) electPreferred(ctx context.Context, partitions kadm.TopicsSet)
 		}
 		for _, tp := range chunk {
 			r := results[tp.Topic][tp.Partition]
-			if !slices.Contains([]error{nil, kerr.ElectionNotNeeded, kerr.PreferredLeaderNotAvailable,
-				kerr.UnknownTopicOrPartition}, r.Err) {
+			harmless := []error{kerr.ElectionNotNeeded, kerr.PreferredLeaderNotAvailable, kerr.UnknownTopicOrPartition}
+			if r.Err != nil && !slices.Contains(harmless, r.Err) {
 				return TranslateError(r.Err, tp.Topic, r.ErrMessage)
 			}
 		}

@@ -96,6 +96,7 @@ func (a *assignment) checkReplicas(p placement.Partition, r MoveRequest, minISR 
 				name, humanize.Plural(int64(len(after)), "running replica"), minISR),
 			Hint: "name more brokers, or first lower min.insync.replicas with: moldau topic alter " + p.Topic,
 		}
+		// Force accepts the two remaining risks.
 	case r.Force:
 	case isSmaller:
 		return &Error{
@@ -120,7 +121,7 @@ func (a *assignment) checkReceiver(id int32) error {
 	switch {
 	case i < 0:
 		return &Error{Message: fmt.Sprintf("broker %d is not registered", id), Hint: hint}
-	case a.down[id] != "": // it says in which way
+	case a.down[id] != "": // down has a description for each broker that is down
 		return &Error{Message: fmt.Sprintf("broker %d is down, so the move would not finish", id), Hint: hint}
 	case a.brokers[i].Draining:
 		return &Error{

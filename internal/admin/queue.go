@@ -28,8 +28,9 @@ const (
 	orderKey           = "moldau.share.order"
 	deadLetterTopicKey = "errors.deadletterqueue.topic.name"
 	deadLetterCopyKey  = "errors.deadletterqueue.copy.record.enable"
-	topicsKey          = "moldau.queue.topics"
-	createdTopicsKey   = "moldau.queue.created.topic.ids"
+	// The last two are written by CreateQueue, as described at Queue.
+	topicsKey        = "moldau.queue.topics"
+	createdTopicsKey = "moldau.queue.created.topic.ids"
 )
 
 // Queue is a share group (KIP-932) with the topics that it consumes and its dead-letter topic

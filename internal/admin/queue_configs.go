@@ -7,7 +7,9 @@ import (
 	"time"
 )
 
-// QueueConfigs is the meaning of the configs that are set on a share group.
+// QueueConfigs is the meaning of the configs that are set on a share group. A queue is such a group
+// with the topics that it consumes and a dead-letter topic, and a QueueSpec describes one to
+// create.
 type QueueConfigs struct {
 	// Topics are those that the group declares. Only a group from CreateQueue has any.
 	Topics []string
@@ -43,6 +45,8 @@ func ParseQueueConfigs(group string, own map[string]string) QueueConfigs {
 	if order, isSet := own[orderKey]; isSet {
 		q.Spec.OrderByKey = new(order == "key")
 	}
+	// These are the configs that CreateQueue would set for the spec's fields, and those that it
+	// would add.
 	given, defaults := q.Spec.givenConfigs(), q.Spec.defaultConfigs()
 	maps.DeleteFunc(q.Other, func(key, value string) bool {
 		return key == topicsKey || key == createdTopicsKey || value == given[key] || value == defaults[key]

@@ -24,7 +24,8 @@ type CreatedQueue struct {
 	Partitions      int    `json:"partitions"`
 	DeadLetterTopic string `json:"deadLetterTopic"`
 	Existed         bool   `json:"existed"` // all parts existed, so nothing was changed
-	// HasEarlierRecords means that a new group has got a dead-letter topic with records, which it ignores.
+	// HasEarlierRecords means that the dead-letter topic already had records when the group was
+	// created. The queue ignores them.
 	HasEarlierRecords bool `json:"hasEarlierRecords,omitempty"`
 	// IsCompacted means that compaction may remove records of the topic before they are finished.
 	IsCompacted bool `json:"isCompacted,omitempty"`
@@ -50,7 +51,8 @@ func (cl *Client) CreateQueue(ctx context.Context, spec QueueSpec) (CreatedQueue
 	}
 	spec = plan.spec
 	created := CreatedQueue{Name: spec.Name, Topic: spec.Topic, DeadLetterTopic: spec.DeadLetterTopic}
-	// What the dead-letter topic already holds is marked as redriven, so that the queue ignores it.
+	// What the dead-letter topic already holds is marked as redriven, which means offered to the
+	// queue again, so that the queue ignores it.
 	if err := cl.passDeadLetters(ctx, plan.earlier); err != nil {
 		return created, err
 	}
@@ -143,6 +145,7 @@ func (cl *Client) planQueue(ctx context.Context, spec QueueSpec) (plan queuePlan
 	if err != nil {
 		return plan, err
 	}
+	// effective includes the inherited configs, and current has only those set on the group.
 	current := ownConfigs(effective)
 	spec = spec.withTopicNames(current)
 	plan.spec = spec
@@ -153,6 +156,7 @@ func (cl *Client) planQueue(ctx context.Context, spec QueueSpec) (plan queuePlan
 	if err != nil {
 		return plan, err
 	}
+	// An earlier call has at least written the group's configs.
 	isBegun := configValue(current, deadLetterTopicKey) != ""
 	mayUseExisting := isBegun || spec.UseExisting
 	if isBegun && len(plan.configs) > 0 && !spec.UseExisting {

@@ -57,6 +57,7 @@ func (cl *Client) DeleteQueue(ctx context.Context, name string, o DeleteQueueOpt
 	if o.ValidateOnly {
 		return deleted, nil
 	}
+	// CreateQueue has noted the IDs of the topics that it created in this config of the group.
 	created := configList(d.Configs, createdTopicsKey)
 	for _, t := range topics {
 		if o.Topics && slices.Contains(created, ident.TopicID(t.ID).String()) {
@@ -141,6 +142,7 @@ func (cl *Client) deleteUnsharedTopics(ctx context.Context, queue string, topics
 		return err
 	}
 	for _, g := range groups {
+		// The redrive group only stores how far the queue's dead letters have been offered again.
 		if g.Name == queue || g.Name == RedriveGroup(queue) {
 			continue
 		}

@@ -28,7 +28,7 @@ type QueueDescription struct {
 
 // QueueBacklog describes the records that a queue has not finished.
 type QueueBacklog struct {
-	wire.QueueCounts
+	wire.QueueCounts // the number of records in each state
 	// OldestSeconds is the age, by its timestamp, of the first unfinished record. It is nil if there is none.
 	OldestSeconds *float64 `json:"oldestSeconds"`
 }
@@ -57,8 +57,9 @@ type QueuePartition struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
 	Leader    int32  `json:"leader"`
-	// Start is the offset below which all records were finished once. It is nil if the group has not
-	// started to consume the partition.
+	// Start is the share-partition start offset. All records below it have been finished, although
+	// a dead one may have been offered again since. It is nil if the group has not started to
+	// consume the partition.
 	Start         *int64 `json:"startOffset"`
 	End           *int64 `json:"endOffset"`
 	*QueueBacklog        // nil if there is an error
@@ -117,6 +118,7 @@ func (cl *Client) describeQueueTopic(
 	var wg sync.WaitGroup
 	for _, led := range byLeader {
 		wg.Go(func() {
+			// After one error, the leader's remaining partitions fail without another request.
 			var err error
 			for chunk := range slices.Chunk(led, wire.QueuePartitionsMax) {
 				if err == nil {

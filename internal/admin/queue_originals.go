@@ -29,6 +29,9 @@ const (
 	isNotConsumed  = "is in a topic that the queue does not consume"
 )
 
+// A redrive offers the originals of dead letters to their queue again. This file finds out whether
+// an original still exists, and otherwise can produce the copy that the dead letter holds.
+
 // markGone sets the reason in each letter whose original is no longer at its offset. The letters have
 // their originals in one partition. It returns how many leading ones it has examined within
 // ReadBudget, at least one.
@@ -54,18 +57,20 @@ func (r *redrive) markGone(ctx context.Context, letters []deadLetter) (int, erro
 		Start: bounds.Start[from.topic][from.sourcePartition],
 		End:   bounds.End[from.topic][from.sourcePartition],
 	}
-	n := 0
+	examined := 0
 	for {
-		first := letters[n].sourceOffset
-		near := leading(letters[n:], func(l deadLetter) bool {
+		first := letters[examined].sourceOffset
+		// leading returns the longest prefix that matches. Originals that lie close together are
+		// read in one go.
+		near := leading(letters[examined:], func(l deadLetter) bool {
 			return max(l.sourceOffset-first, first-l.sourceOffset) <= readAcrossMax
 		})
 		if err := r.findOriginals(ctx, near, log); err != nil {
 			return 0, err
 		}
-		n += len(near)
-		if n == len(letters) || time.Now().After(deadline) {
-			return n, nil
+		examined += len(near)
+		if examined == len(letters) || time.Now().After(deadline) {
+			return examined, nil
 		}
 	}
 }

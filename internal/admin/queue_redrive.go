@@ -93,7 +93,8 @@ type redrive struct {
 	result    RedriveResult
 }
 
-// batchesPerSecond is the least number of steps over which a second's records are spread.
+// batchesPerSecond makes a rate limit smooth: a batch has at most this fraction (a tenth) of one
+// second's records.
 const batchesPerSecond = 10
 
 func newRedrive(cl *Client, q Queue, o RedriveOptions) *redrive {
@@ -118,6 +119,8 @@ func newRedrive(cl *Client, q Queue, o RedriveOptions) *redrive {
 // run alternates between reading as many dead letters as it may, and redriving them.
 func (r *redrive) run(ctx context.Context) error {
 	for {
+		// A scan reads the dead-letter topic for up to ReadBudget, and collects the distinct
+		// letters.
 		scan := newLetterScan(r.ranges, r.ReadBudget, 1 /* recordsMin */)
 		scan.onRecord = func() {
 			r.result.Read++
@@ -248,6 +251,7 @@ const stepGrace = 5 * time.Second
 
 // step handles some leading letters of a batch, commits the position after them and returns their number.
 func (r *redrive) step(parent context.Context, batch []deadLetter) (n int, err error) {
+	// ctx ends stepGrace after parent does.
 	ctx, cancel := context.WithCancel(context.WithoutCancel(parent))
 	defer cancel()
 	defer context.AfterFunc(parent, func() { time.AfterFunc(stepGrace, cancel) })()
@@ -258,7 +262,8 @@ func (r *redrive) step(parent context.Context, batch []deadLetter) (n int, err e
 		n, err = r.makeDeliverable(ctx, leading(batch, func(l deadLetter) bool { return l.gone == "" }))
 		r.result.Redriven += int64(n)
 	} else {
-		n, err = 1, r.handleGone(ctx, batch[0])
+		n = 1
+		err = r.handleGone(ctx, batch[0])
 	}
 	if err != nil || n == 0 {
 		return 0, err
@@ -328,6 +333,8 @@ func (r *redrive) makeDeliverable(ctx context.Context, letters []deadLetter) (in
 	if err != nil {
 		return 0, GroupError(r.queue.Name, fmt.Errorf("%s-%d: %w", from.topic, from.sourcePartition, err))
 	}
+	// Done counts the offsets that the broker has handled, and IsGone says why it stopped at the
+	// next one.
 	if resp.Done < len(letters) && resp.IsGone {
 		letters[resp.Done].gone = wasDeleted
 	}

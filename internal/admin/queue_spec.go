@@ -23,8 +23,9 @@ const (
 	DefaultBackoffMax = 5 * time.Minute // or the first wait, if that is longer
 )
 
-// QueueSpec describes a queue to create. A zero field matches whatever an existing queue has. For a new
-// queue, it selects the broker's default unless it names another.
+// QueueSpec describes a queue to create: a share group with a topic and a dead-letter topic. A zero
+// field matches whatever an existing queue has. For a new queue, it selects the default that its
+// comment names, or else the broker's.
 type QueueSpec struct {
 	Name            string
 	Topic           string // default: Name
@@ -46,6 +47,7 @@ type QueueSpec struct {
 
 // withTopicNames fills in the names that are not given, preferably from the configs of the group.
 func (s QueueSpec) withTopicNames(current []ConfigEntry) QueueSpec {
+	// The config moldau.queue.topics lists the topics that the queue consumes.
 	declared := configList(current, topicsKey)
 	if len(declared) > 0 && !slices.Contains(declared, s.Name) {
 		s.Topic = cmp.Or(s.Topic, declared[0])

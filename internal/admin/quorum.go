@@ -164,15 +164,16 @@ func newQuorum(resp *kmsg.DescribeQuorumResponse) Quorum {
 }
 
 // findMember returns the voter or the observer with a node ID.
-func (cl *Client) findMember(ctx context.Context, node int32, voter bool) (QuorumMember, error) {
+func (cl *Client) findMember(ctx context.Context, node int32, wantVoter bool) (QuorumMember, error) {
 	q, err := cl.Quorum(ctx)
 	if err != nil {
 		return QuorumMember{}, err
 	}
 	matches := slices.DeleteFunc(slices.Clone(q.Members), func(m QuorumMember) bool {
-		return m.Node != node || m.IsVoter() != voter
+		return m.Node != node || m.IsVoter() != wantVoter
 	})
-	// The leader lists a node's earlier disk as an observer for some minutes.
+	// After a node's disk is replaced, the leader also lists its former directory ID for some
+	// minutes, so the live entry is preferred.
 	if i := slices.IndexFunc(matches, QuorumMember.isLive); i >= 0 {
 		return matches[i], nil
 	}
@@ -181,7 +182,7 @@ func (cl *Client) findMember(ctx context.Context, node int32, voter bool) (Quoru
 	}
 	var message string
 	switch {
-	case voter:
+	case wantVoter:
 		message = fmt.Sprintf("node %d is not a voter", node)
 	case slices.ContainsFunc(q.Members, func(m QuorumMember) bool { return m.Node == node }):
 		message = fmt.Sprintf("node %d is already a voter", node)
@@ -194,7 +195,7 @@ func (cl *Client) findMember(ctx context.Context, node int32, voter bool) (Quoru
 // AddVoter makes a running observer a voter (KIP-853). The request names no listeners, because Moldau
 // uses the address that the node advertises. Apache Kafka rejects such a request.
 func (cl *Client) AddVoter(ctx context.Context, node int32) error {
-	m, err := cl.findMember(ctx, node, false /* voter */)
+	m, err := cl.findMember(ctx, node, false /* wantVoter */)
 	if err != nil {
 		return err
 	}
@@ -209,7 +210,7 @@ func (cl *Client) AddVoter(ctx context.Context, node int32) error {
 
 // RemoveVoter removes a node from the voters (KIP-853). If it is running, it becomes an observer.
 func (cl *Client) RemoveVoter(ctx context.Context, node int32) error {
-	m, err := cl.findMember(ctx, node, true /* voter */)
+	m, err := cl.findMember(ctx, node, true /* wantVoter */)
 	if err != nil {
 		return err
 	}
@@ -226,7 +227,9 @@ func (cl *Client) RemoveVoter(ctx context.Context, node int32) error {
 // broker that is still live. Unless force is true, it also rejects one that has replicas or is a voter.
 func (cl *Client) UnregisterBroker(ctx context.Context, broker int32, force bool) error {
 	q, err := cl.Quorum(ctx)
-	if errors.Is(err, ErrNoQuorum) || (err != nil && !force) { // without a leader, the request would wait much longer
+	// force overrides every error but a missing leader, for which the request would wait much
+	// longer.
+	if errors.Is(err, ErrNoQuorum) || (err != nil && !force) {
 		return err
 	}
 	meta, err := cl.kadm.Metadata(ctx)

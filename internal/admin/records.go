@@ -53,6 +53,7 @@ func (cl *Client) visitRecords(ctx context.Context, q fetchQuery, visit func(Rec
 func (cl *Client) visitDecoded(
 	ctx context.Context, q fetchQuery, decode decoder, visit func(Record) bool,
 ) (next int64, err error) {
+	// The result is nil without an error if a retry may succeed, as when there is no leader.
 	rp, err := cl.fetchPartition(ctx, q)
 	if rp == nil {
 		return q.offset, err
@@ -124,8 +125,9 @@ func newAbortFilter(aborted []kmsg.FetchResponseTopicPartitionAbortedTransaction
 
 // isVisible must be called for each batch, in order.
 func (f *abortFilter) isVisible(b record.Batch) bool {
-	for ; len(f.pending) > 0 && f.pending[0].FirstOffset <= int64(b.LastOffset()); f.pending = f.pending[1:] {
+	for len(f.pending) > 0 && f.pending[0].FirstOffset <= int64(b.LastOffset()) {
 		f.aborting[f.pending[0].ProducerID] = true
+		f.pending = f.pending[1:]
 	}
 	if !b.IsControl() {
 		return !b.IsTransactional() || !f.aborting[int64(b.ProducerID())]
@@ -153,7 +155,8 @@ func (cl *Client) ReadRecords(
 func (cl *Client) ReadCommittedRecords(
 	ctx context.Context, topic string, partition int32, r OffsetRange, visit func(Record) bool,
 ) error {
-	const pause, stallMax = 10 * time.Millisecond, 2 * time.Minute
+	const pause = 10 * time.Millisecond // between fetches that return nothing
+	const stallMax = 2 * time.Minute    // without any progress
 	whole := func(b record.Batch, c *record.Codecs) iter.Seq2[record.Excerpt, error] {
 		return b.Excerpts(c, record.Limits{RecordBytes: math.MaxInt32, Headers: RecordHeadersMax})
 	}
@@ -165,7 +168,7 @@ func (cl *Client) ReadCommittedRecords(
 		bytesMax:  fetchBytesMax,
 	}
 	wantsMore := true
-	for progress := time.Now(); q.offset < r.End; {
+	for lastProgress := time.Now(); q.offset < r.End; {
 		next, err := cl.visitDecoded(ctx, q, whole, func(found Record) bool {
 			wantsMore = int64(found.Offset) < r.End && visit(found)
 			return wantsMore
@@ -174,8 +177,8 @@ func (cl *Client) ReadCommittedRecords(
 		case err != nil || !wantsMore:
 			return err
 		case next > q.offset:
-			q.offset, progress = next, time.Now()
-		case time.Since(progress) > stallMax:
+			q.offset, lastProgress = next, time.Now()
+		case time.Since(lastProgress) > stallMax:
 			return fmt.Errorf("partition %d of %s has no leader, or an open transaction at offset %d",
 				partition, topic, q.offset)
 		default:

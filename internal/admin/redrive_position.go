@@ -50,6 +50,7 @@ func (cl *Client) redrivePositions(ctx context.Context, d DeadLetterRanges) (map
 	}
 	stored := map[int32]redrivePosition{}
 	for partition, c := range committed[d.Topic.Topic] {
+		// A position with another topic ID belongs to a deleted topic of the same name.
 		topicID, epoch, _ := strings.Cut(c.Metadata, "/")
 		if topicID != "" && topicID != d.topicID() { // `moldau group seek` commits no metadata
 			continue

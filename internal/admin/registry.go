@@ -20,6 +20,7 @@ const registryURLsMax = 3
 // broker that could not be asked.
 func (cl *Client) RegistryURLs(ctx context.Context) (urls []string, firstErr error) {
 	req := kmsg.NewPtrMetadataRequest()
+	// Only the brokers are needed. A nil list would ask for all topics.
 	req.Topics = []kmsg.MetadataRequestTopic{}
 	metadata, err := req.RequestWith(ctx, cl.kafka)
 	if err != nil {
@@ -47,6 +48,8 @@ func (cl *Client) brokerConfigsBriefly(ctx context.Context, broker int32) ([]Con
 	return cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker, id, nil /* keys */, false /* all */)
 }
 
+// registryURL returns the registry's URL on a broker with the given configs, or "" if it serves
+// none.
 func registryURL(host string, entries []ConfigEntry) string {
 	values := map[string]string{}
 	for _, e := range entries {

@@ -35,7 +35,7 @@ type RemoteLogInfo struct {
 	ReadOnly                      bool // the cluster does not own the objects
 	// A cluster proves that it is running by writing heartbeat objects into the bucket, under its
 	// owner ID. A claim is an object by which it declares that it owns a topic.
-	Owner    ident.UUID // of the cluster's heartbeats; zero before the first
+	Owner    ident.UUID // this cluster's owner ID; zero before its first heartbeat
 	Original ident.UUID // the owner ID to watch if a read-only topic has no claim
 
 	Segments []schema.RemoteSegment // only if requested
@@ -64,6 +64,8 @@ func (cl *Client) RemoteLogs(ctx context.Context, topic string, withSegments boo
 		if err != nil {
 			return nil, err
 		}
+		// From is the cursor of the listing. If a log changes between two of its pages, it is read
+		// again.
 		if describe.From.Segment > 0 { // the page continues the last log
 			last := &logs[len(logs)-1]
 			if len(page.Logs) == 0 || !last.extend(page.Logs[0]) {

@@ -99,8 +99,9 @@ func ScanRecords[T any](ctx context.Context, cl *Client, s Scan[T]) ScanResult[T
 		// The matches beyond the limit go back into the remaining ranges.
 		for _, dropped := range best[min(s.Limit, len(best)):] {
 			r := result.Remaining[dropped.partition]
-			result.Remaining[dropped.partition] = OffsetRange{min(r.Start, dropped.offset),
-				max(r.End, dropped.offset+1)}
+			r.Start = min(r.Start, dropped.offset)
+			r.End = max(r.End, dropped.offset+1)
+			result.Remaining[dropped.partition] = r
 		}
 		best = best[:min(s.Limit, len(best))]
 	}
@@ -120,6 +121,7 @@ func ScanRecords[T any](ctx context.Context, cl *Client, s Scan[T]) ScanResult[T
 func mergeMatches[T any](a, b []match[T], backward bool) []match[T] {
 	merged := make([]match[T], 0, len(a)+len(b))
 	for len(a) > 0 && len(b) > 0 {
+		// A forward scan takes the older match first, and a backward scan the newer one.
 		if (a[0].timestamp < b[0].timestamp) != backward {
 			merged = append(merged, a[0])
 			a = a[1:]
@@ -152,6 +154,8 @@ func (p *partitionScan[T]) run(ctx context.Context) {
 			p.err = fmt.Errorf("cannot decode a record: %v", r)
 		}
 	}()
+	// A log can only be read forward, so a backward scan reads windows of offsets from the end of
+	// the range.
 	window := int64(p.Limit)
 	for p.rest.Start < p.rest.End && len(p.matches) < p.Limit && p.err == nil {
 		if !p.Backward {
@@ -159,8 +163,9 @@ func (p *partitionScan[T]) run(ctx context.Context) {
 		} else {
 			before := p.scanned
 			p.err = p.readWindow(ctx, window)
-			if window < windowMax || p.scanned == before {
-				window *= 2 // also across a range that compaction has emptied
+			wasEmpty := p.scanned == before // as in a range that compaction has emptied
+			if window < windowMax || wasEmpty {
+				window *= 2
 			}
 		}
 		if time.Now().After(p.deadline) {
@@ -183,13 +188,14 @@ func (p *partitionScan[T]) readForward(ctx context.Context) error {
 // readWindow reads the last size offsets of the rest.
 func (p *partitionScan[T]) readWindow(ctx context.Context, size int64) error {
 	window := OffsetRange{max(p.rest.Start, p.rest.End-size), p.rest.End}
-	end, wanted := window.Start, p.Limit-len(p.matches)
+	restEnd := window.Start // where the rest ends after this window
+	wanted := p.Limit - len(p.matches)
 	var found []match[T]
 	for window.Start < window.End {
 		err := p.fetch(ctx, &window, func(r Record) bool {
 			found = p.appendIfMatch(found, r)
 			if len(found) > wanted {
-				end = found[0].offset + 1 // the next scan reads the dropped match again
+				restEnd = found[0].offset + 1 // the next scan reads the dropped match again
 				found = found[1:]
 			}
 			return true
@@ -200,7 +206,7 @@ func (p *partitionScan[T]) readWindow(ctx context.Context, size int64) error {
 	}
 	slices.Reverse(found)
 	p.matches = append(p.matches, found...)
-	p.rest.End = end
+	p.rest.End = restEnd
 	return nil
 }
 

@@ -29,6 +29,7 @@ func (cl *Client) SeekGroup(ctx context.Context, group string, o SeekOptions) ([
 	before, err := cl.FetchCommittedOffsets(ctx, group)
 	hasNoOffsets := errors.Is(err, errNoOffsets) || errors.Is(err, kerr.GroupIDNotFound)
 	needsOffsets := len(o.Offsets) == 0 && len(o.Topics) == 0
+	// The committed offsets are needed only to tell which topics to seek in.
 	if err != nil && (needsOffsets || !hasNoOffsets) {
 		return nil, err
 	}
@@ -95,15 +96,15 @@ func (cl *Client) resolveSeekOffsets(ctx context.Context, o SeekOptions, before 
 	if err != nil {
 		return nil, err
 	}
-	b, err := cl.FetchOffsetBounds(ctx, partitions, ReadUncommitted)
+	bounds, err := cl.FetchOffsetBounds(ctx, partitions, ReadUncommitted)
 	if err != nil {
 		return nil, err
 	}
-	after, err := cl.ResolvePosition(ctx, o.To, partitions, b)
+	after, err := cl.ResolvePosition(ctx, o.To, partitions, bounds)
 	if err != nil {
 		return nil, err
 	}
-	return after, b.CheckInRange(after,
+	return after, bounds.CheckInRange(after,
 		"specify an offset that is valid in all partitions, or set offsets per partition with --file")
 }
 
@@ -126,17 +127,17 @@ func (cl *Client) validateSeekOffsets(ctx context.Context, saved Offsets, source
 			}
 		}
 	}
-	b, err := cl.FetchOffsetBounds(ctx, partitions, ReadUncommitted)
+	bounds, err := cl.FetchOffsetBounds(ctx, partitions, ReadUncommitted)
 	if err != nil {
 		return nil, err
 	}
 	after := make(Offsets)
 	for topic := range saved {
 		for p, at := range saved[topic] {
-			after.Set(topic, p, max(at, b.Start[topic][p]))
+			after.Set(topic, p, max(at, bounds.Start[topic][p]))
 		}
 	}
-	return after, b.CheckInRange(after, "correct the line in "+source)
+	return after, bounds.CheckInRange(after, "correct the line in "+source)
 }
 
 // errNoOffsets means that a group has no committed offsets.

@@ -154,6 +154,7 @@ func (cl *Client) measureShareLag(ctx context.Context, g *GroupDescription, now 
 			continue
 		}
 		p.Lag = lag
+		// These are the records between the group's start offset and the log start offset.
 		_, p.DeletedUnread = splitLag(*p.Offset, logStarts.Lookup(p.Topic, p.Partition), *p.End)
 		p.LagSeconds = cl.lagSeconds(ctx, metadata, *p, *p.Offset+p.DeletedUnread, now)
 		g.LagRecords += *lag

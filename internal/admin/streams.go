@@ -44,7 +44,7 @@ func topicKind(name, topic string) string {
 	switch found := internalTopicSuffix.FindStringSubmatch(rest); {
 	case !hasPrefix || found == nil:
 		return "input"
-	case found[1] == "changelog":
+	case found[1] == "changelog": // the other suffixes belong to repartition topics, also those of foreign-key joins
 		return "changelog"
 	}
 	return "repartition"
@@ -67,6 +67,7 @@ func (cl *Client) LoadApplication(ctx context.Context, name string, now time.Tim
 		}
 		a.Group = GroupDescription{Name: name, State: "Dead"}
 	}
+	// libraryOf is "" for an assignor that no stream processing library uses.
 	if p := a.Group.Protocol; p != "" && libraryOf(a.Group.Type, p) == "" {
 		return nil, &Error{
 			Message: fmt.Sprintf("%s is a plain consumer group (assignor %s), not a streams application", name, p),

@@ -56,8 +56,9 @@ func (cl *Client) DescribeApplication(ctx context.Context, a *Application) Appli
 	tasks := make(map[string][]string) // by member
 	for _, p := range a.Group.Partitions {
 		// The task ID, such as "1_0", is empty if the topology is unknown.
-		if t := a.taskID(p.Topic, p.Partition); p.Member != "" && t != "" && !slices.Contains(tasks[p.Member], t) {
-			tasks[p.Member] = append(tasks[p.Member], t)
+		task := a.taskID(p.Topic, p.Partition)
+		if p.Member != "" && task != "" && !slices.Contains(tasks[p.Member], task) {
+			tasks[p.Member] = append(tasks[p.Member], task)
 		}
 		if topicKind(a.Group.Name, p.Topic) == "input" && !slices.Contains(d.Inputs, p.Topic) {
 			d.Inputs = append(d.Inputs, p.Topic)
@@ -66,7 +67,7 @@ func (cl *Client) DescribeApplication(ctx context.Context, a *Application) Appli
 	for _, m := range a.Group.Members {
 		slices.Sort(tasks[m.ID])
 		member := StreamsMember{GroupMember: m, Tasks: append([]string{}, tasks[m.ID]...)}
-		if a.Group.streams != nil {
+		if a.Group.streams != nil { // a streams group (KIP-1071)
 			member.StandbyTasks = standbyTasks(a.Group.streams, m.ID)
 		}
 		d.Members = append(d.Members, member)

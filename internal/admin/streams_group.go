@@ -180,6 +180,7 @@ func convertTopology(d *streamsGroup) Topology {
 	return t
 }
 
+// sinkNodeType is the NodeType of a sink in a topology description.
 const sinkNodeType = 3
 
 // addNode adds the stores and the sink topic of a node, unless they are known.
@@ -190,6 +191,7 @@ func (s *Subtopology) addNode(application string, node kmsg.TopologyDescriptionN
 		}
 	}
 	if node.SinkTopic == nil {
+		// A sink without a topic chooses one for each record.
 		s.DynamicSink = s.DynamicSink || node.NodeType == sinkNodeType
 		return
 	}

@@ -49,8 +49,11 @@ func (cl *Client) StreamsLag(ctx context.Context, a *Application) (StreamsLag, e
 		Ignored:       a.ignoredPartitions(),
 	}
 	for _, p := range a.Group.Partitions {
-		lag.Partitions = append(lag.Partitions,
-			SourcePartition{a.taskID(p.Topic, p.Partition), topicKind(a.Group.Name, p.Topic), p})
+		lag.Partitions = append(lag.Partitions, SourcePartition{
+			Task:           a.taskID(p.Topic, p.Partition),
+			Kind:           topicKind(a.Group.Name, p.Topic),
+			GroupPartition: p,
+		})
 		if p.LagSeconds != nil {
 			lag.LagSeconds = max(lag.LagSeconds, *p.LagSeconds)
 		}

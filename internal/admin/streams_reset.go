@@ -53,7 +53,8 @@ func (cl *Client) ResetApplication(ctx context.Context, a *Application, o ResetO
 			return result, err
 		}
 	}
-	before, inputs := make(Offsets), o.Inputs
+	before := make(Offsets) // the committed offsets in the input topics
+	inputs := o.Inputs
 	for _, p := range a.Group.Partitions {
 		if p.Offset == nil || topicKind(name, p.Topic) != "input" {
 			continue
@@ -91,7 +92,7 @@ func (cl *Client) ResetApplication(ctx context.Context, a *Application, o ResetO
 			return result, TranslateError(r.Err, r.Topic, r.ErrMessage)
 		}
 	}
-	cl.AwaitPropagation(ctx) // the application does not create a topic that a broker still reports
+	cl.AwaitPropagation(ctx) // a restarted application would not recreate a topic that a broker still lists
 	return result, nil
 }
 

@@ -55,7 +55,7 @@ func (t *Topology) addSourceTopic(id int, topic string) {
 // loadTopology derives the topology and tasks from the members' subscription and assignment user
 // data. A streams group has its topology even without members.
 func (cl *Client) loadTopology(ctx context.Context, a *Application) error {
-	if a.Group.streams != nil {
+	if a.Group.streams != nil { // the coordinator's description of a streams group (KIP-1071)
 		a.setTopology(convertTopology(a.Group.streams))
 		return nil
 	}
@@ -134,8 +134,10 @@ func (a *Application) decodeAssignment(m *kmsg.ConsumerMemberAssignment) {
 		return // unknown format: the tasks remain unknown
 	}
 	for _, p := range partitions {
-		sub, number := next(), next()
-		if version >= 10 {
+		sub := next()    // the ID of the sub-topology
+		number := next() // the partition
+		const firstVersionWithNames = 10
+		if version >= firstVersionWithNames {
 			nameBytes := 2 * max(next(), 0) // the topology's name has two bytes per character
 			b = b[min(len(b), nameBytes):]
 		}

@@ -20,9 +20,10 @@ const (
 	// waits up to probeTimeoutMax if its first request shows that the network or the broker is slow.
 	probeTimeout    = 1500 * time.Millisecond
 	probeTimeoutMax = 5 * time.Second
-	// contactAgeMax is how recently the active controller must have heard from an unreachable broker
-	// to vouch for it. Voters respond every 100 ms and observers every 500 ms. It is less than
-	// probeTimeout, so the controller cannot vouch for a broker that was silent during its probe.
+	// contactAgeMax is how recently the active controller must have heard from an unreachable
+	// broker for that broker to count as running. Voters respond every 100 ms and observers every
+	// 500 ms. It is less than probeTimeout, so a broker that was silent during its whole probe
+	// counts as down.
 	contactAgeMax = time.Second
 )
 

@@ -166,6 +166,8 @@ func (cl *Client) findAttachedTxns(ctx context.Context, topic string) ([]OpenTxn
 		return nil, &Error{Message: "the topic " + topic + " has no remote log"}
 	}
 	open, err := cl.listOpenTxns(ctx, partitions)
+	// logs is indexed by partition. A transaction after the end of a remote log began in this
+	// cluster.
 	open = slices.DeleteFunc(open, func(o OpenTxn) bool { return o.Start >= int64(logs[o.Partition].End) })
 	if err != nil {
 		return nil, err
@@ -173,7 +175,8 @@ func (cl *Client) findAttachedTxns(ctx context.Context, topic string) ([]OpenTxn
 	if len(open) == 0 {
 		return nil, nil
 	}
-	// A transaction is hanging if no coordinator knows it.
+	// A transaction is hanging if no coordinator knows it. isPartOf compares producer and
+	// partition.
 	known, err := cl.describeProducerTxns(ctx, open...)
 	return slices.DeleteFunc(open, func(o OpenTxn) bool { return slices.ContainsFunc(known, o.isPartOf) }), err
 }

@@ -154,6 +154,8 @@ func (cl *Client) logSizes(ctx context.Context, details ...kadm.TopicDetail) Off
 	for _, d := range details {
 		topics[d.Topic] = d
 	}
+	// Of the sizes of all replicas on these brokers, leaderSizes keeps that of each partition's
+	// leader.
 	return Activity{Topics: topics, Sizes: cl.sizesOnLeaders(ctx, topics)}.leaderSizes()
 }
 

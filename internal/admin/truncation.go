@@ -18,6 +18,7 @@ func IsHarmlessRewind(err error, next int64) bool {
 	if !errors.As(err, &loss) {
 		return false
 	}
+	// The client has gone back from the offset ConsumedTo to the offset ResetTo.
 	isInSameEpoch := loss.ResetToEpoch == loss.ConsumedToEpoch
 	keepsConsumedRecords := next <= loss.ResetTo
 	return isInSameEpoch && keepsConsumedRecords && loss.ResetTo < loss.ConsumedTo

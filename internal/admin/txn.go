@@ -103,8 +103,7 @@ func (cl *Client) AbortTxn(ctx context.Context, id string, timeout time.Duration
 }
 
 // fenceProducer sends InitProducerId for d's transactional ID, as a new producer would, keeping the
-// transaction timeout unchanged. It returns once the markers of the open transaction are written
-// (rule T-3 of the broker contract).
+// transaction timeout unchanged. It returns once the markers of the open transaction are written.
 func (cl *Client) fenceProducer(ctx context.Context, d TxnDescription) error {
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.TransactionalID = &d.ID

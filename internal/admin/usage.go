@@ -23,8 +23,8 @@ type TopicUsage struct {
 	Bytes   *int64 `json:"bytes"`   // on the leaders' disks, so without replicas and remote segments
 }
 
-// ReadUsage returns an Activity with the offsets and sizes of some topics, but without groups. It has
-// what their leaders report within UsageTimeout.
+// ReadUsage returns an Activity with the start offsets, end offsets and replica sizes of some
+// topics, but without groups. It has what their leaders report within UsageTimeout.
 func (cl *Client) ReadUsage(ctx context.Context, topics kadm.TopicDetails) Activity {
 	ctx, cancel := context.WithTimeout(ctx, UsageTimeout)
 	defer cancel()

@@ -115,9 +115,12 @@ func (cl *Client) alterUser(
 	return translateAlterError(altered[name].Err, altered[name].ErrMessage)
 }
 
-// translateAlterError is TranslateError for a change that concerns no topic.
+// translateAlterError words the error of a change of users or quotas. It prefers the broker's
+// message.
 func translateAlterError(err error, message string) error {
-	if code, ok := errors.AsType[*kerr.Error](err); ok && message != "" && code != kerr.ClusterAuthorizationFailed {
+	code, isFromBroker := errors.AsType[*kerr.Error](err)
+	// A missing permission gets the usual wording, which has a hint.
+	if isFromBroker && message != "" && code != kerr.ClusterAuthorizationFailed {
 		return &Error{Message: fmt.Sprintf("%s (%s)", message, code.Message), Err: err}
 	}
 	return Translate(err)

@@ -65,6 +65,7 @@ func describeLoss(key string, value *string) string {
 // or nil. A Risk is a consequence that a later change cannot undo, and needs the user's consent.
 func (p *planner) findInheritedRisk(ctx context.Context, clusterKey string, value *string) *Risk {
 	topicKey := inheritingKey(clusterKey)
+	// With an unknown old value, a rule assumes the one that keeps the most records.
 	if topicKey == "" || (value != nil && !lossRules[topicKey]("" /* unknown */, *value)) {
 		return nil
 	}

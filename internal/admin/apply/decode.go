@@ -148,7 +148,8 @@ func (d *decoder) decodeGroup(item field) group {
 }
 
 func (d *decoder) decodeConfigs(configs field, scope config.Scope) (settings []setting) {
-	// An empty "configs:" is the same as none. An empty clusterConfigs lets pruning delete, so it needs {}.
+	// An empty "configs:" is the same as none. An empty clusterConfigs section would let --prune
+	// delete all cluster configs, so it must be written explicitly as {}.
 	isEmpty := configs.value != nil && isNull(configs.value)
 	if isEmpty && scope != config.ScopeBroker {
 		return nil

@@ -104,7 +104,7 @@ func (e *exporter) exportTopics(ctx context.Context) (all []mapping, err error) 
 	var resources []resource
 	for _, name := range sortedKeys(e.topics) {
 		switch {
-		case !e.scope.match(name), strings.HasPrefix(name, "__"):
+		case !e.scope.match(name), strings.HasPrefix(name, "__"): // out of scope, or internal
 		case admin.IsStreamsTopic(name):
 			e.Notes = append(e.Notes, fmt.Sprintf("topic %s is omitted, because it is named like one that a "+
 				"streams application creates", name))
@@ -245,6 +245,7 @@ func (e *exporter) exportACLs(ctx context.Context) (all []mapping, err error) {
 			continue
 		}
 		operation := strings.ReplaceAll(strings.ToLower(acl.Operation.String()), "_", "-")
+		// Without its operation, the ACL is the key of its entry.
 		acl.Operation = 0
 		if operations[acl] == nil {
 			entries = append(entries, acl)

@@ -58,6 +58,7 @@ func (p *planner) planQueue(ctx context.Context, q queue, current describedConfi
 	}
 	var isComplete bool // all parts of the queue exist
 	err := retryQueueOperation(ctx, func() (err error) {
+		// CheckQueue changes nothing.
 		isComplete, err = p.cluster.admin().CheckQueue(ctx, spec)
 		return err
 	})
@@ -70,7 +71,7 @@ func (p *planner) planQueue(ctx context.Context, q queue, current describedConfi
 		return fmt.Errorf("it consumes the topic %s, not %s", strings.Join(consumed, ", "), q.topic.name)
 	}
 	c := &Change{Action: Update, Kind: "queue", Name: spec.Name, at: q.at}
-	update := p.compareConfigs(c, groupResource(spec.Name), q.settings(), current.only(q.settings()), noRisk)
+	update := p.compareConfigs(c, groupResource(spec.Name), q.settings(), current.onlyKeysOf(q.settings()), noRisk)
 	if isComplete {
 		p.addConfigUpdates([]configUpdate{update})
 		return nil
@@ -178,7 +179,7 @@ func retryQueueOperation(ctx context.Context, operation func() error) error {
 }
 
 // only returns the configs as if none were set but those with the keys of settings.
-func (d describedConfigs) only(settings []setting) describedConfigs {
+func (d describedConfigs) onlyKeysOf(settings []setting) describedConfigs {
 	own := map[string]string{}
 	for _, s := range settings {
 		if value, isSet := d.own[s.key]; isSet {
@@ -206,7 +207,7 @@ func (p *planner) planGroups(ctx context.Context) error {
 			continue
 		}
 		if q := admin.ParseQueueConfigs(g.name, current.own); len(q.Topics) > 0 {
-			current = current.only(g.configs) // the other configs make it a queue, and must not be deleted
+			current = current.onlyKeysOf(g.configs) // the other configs make it a queue, and must not be deleted
 		}
 		c := &Change{Action: Update, Kind: "group", Name: g.name, at: g.at}
 		updates = append(updates, p.compareConfigs(c, groupResource(g.name), g.configs, current, noRisk))

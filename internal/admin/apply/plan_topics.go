@@ -15,8 +15,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// A controller refuses a request that results in more than 10,000 metadata records. The first limit leaves
-// room for topics with the broker's number of partitions.
+// A controller refuses a request that results in more than 10,000 metadata records. The records of
+// a topic with the broker's default number of partitions cannot be counted here, so the number of
+// topics is limited too.
 const (
 	topicsPerRequest  = 100
 	recordsPerRequest = 5000

@@ -11,7 +11,8 @@ import (
 	"github.com/moldau/moldau/internal/admin"
 )
 
-// unusualName is matched only by the patterns that match every user, such as * and ?*.
+// unusualName serves to test whether --scope covers every user: only patterns such as * and ?*
+// match it.
 const unusualName = "\x00\x00"
 
 // defaultIterations is the number of SCRAM iterations of a new credential, as in Kafka.
@@ -91,9 +92,9 @@ func mechanismsOf(u admin.User) (mechanisms []string) {
 }
 
 func (a *accessPlanner) planUser(ctx context.Context, u user, current admin.User) error {
-	has := mechanismsOf(current)
+	existing := mechanismsOf(current)
 	if u.password == "" {
-		isAsDeclared := len(has) > 0 && (u.mechanisms == nil || slices.Equal(u.mechanisms, has))
+		isAsDeclared := len(existing) > 0 && (u.mechanisms == nil || slices.Equal(u.mechanisms, existing))
 		err := fmt.Errorf("user %s needs a password, because it is new or has other mechanisms", u.name)
 		switch {
 		case isAsDeclared:
@@ -109,13 +110,13 @@ func (a *accessPlanner) planUser(ctx context.Context, u user, current admin.User
 		u.mechanisms = scramMechanisms
 	}
 	c := &Change{Action: Update, Kind: "user", Name: u.name, at: u.at}
-	if len(has) == 0 {
+	if len(existing) == 0 {
 		c.Action = Create
 		a.addUserChange(c, current, u)
 		return nil
 	}
-	if !slices.Equal(has, u.mechanisms) {
-		c.Details = []string{fmt.Sprintf("mechanisms: %v -> %v", has, u.mechanisms)}
+	if !slices.Equal(existing, u.mechanisms) {
+		c.Details = []string{fmt.Sprintf("mechanisms: %v -> %v", existing, u.mechanisms)}
 	}
 	isSame, err := a.cluster.hasPassword(ctx, current, u.password)
 	switch {
@@ -133,7 +134,7 @@ func (a *accessPlanner) planUser(ctx context.Context, u user, current admin.User
 	if u.name == a.cluster.Username && !c.MayBeNeedless {
 		risks = append(risks, Risk{Text: "it changes the credentials with which you are logged in"})
 	}
-	if slices.ContainsFunc(has, func(mechanism string) bool { return !slices.Contains(u.mechanisms, mechanism) }) {
+	if slices.ContainsFunc(existing, func(mechanism string) bool { return !slices.Contains(u.mechanisms, mechanism) }) {
 		risks = append(risks, Risk{Text: "clients that use the removed mechanism can no longer log in"})
 	}
 	for _, risk := range risks {

@@ -146,7 +146,7 @@ func (c Cluster) readQueueTopics(ctx context.Context) (map[string]string, error)
 
 func (p *planner) planTopicDeletion(ctx context.Context, name string) {
 	c := &Change{Action: Delete, Kind: "topic", Name: name, isPruned: true}
-	isUnused := !p.hasRecords(ctx, name)
+	isUnused := !p.hasRecords(ctx, name) // nothing was ever written to it
 	if !isUnused {
 		c.Risks = []Risk{{Text: "the records of the topic are lost", DataLoss: []string{name}}}
 	}
@@ -174,6 +174,7 @@ func (c Cluster) checkMayDeleteTopic(ctx context.Context, name string) error {
 		return admin.TranslateFor(err, name)
 	}
 	for _, t := range resp.Topics {
+		// permits tests the operation's bit in the authorized operations (KIP-430).
 		if t.ErrorCode == 0 && !permits(t.AuthorizedOperations, access.Delete) {
 			return admin.TranslateError(kerr.TopicAuthorizationFailed, name, "DELETE permission is required")
 		}

@@ -43,6 +43,7 @@ func (a *accessPlanner) findACLsToPrune() (allows, denials []access.ACL) {
 		return acl.Permission == access.Allow && isProtected(acl)
 	})
 	for _, acl := range undeclared {
+		// A DENY may limit a kept ALLOW if either of them applies to all principals.
 		limitsKeptAllow := protectsEveryone || (keepsAnAllow && acl.Principal == access.WildcardPrincipal)
 		switch {
 		case acl.Permission == access.Allow && isProtected(acl):

@@ -87,6 +87,7 @@ func (p *planner) noteTypo(at position, kind, name string, known []string) {
 // Names that differ in a digit are taken to be numbered on purpose.
 func isTypo(a, b string) bool {
 	a, b = strings.ToLower(a), strings.ToLower(b)
+	// Removing the common prefix and suffix leaves the parts that differ.
 	for a != "" && b != "" && a[0] == b[0] {
 		a, b = a[1:], b[1:]
 	}

@@ -17,8 +17,8 @@ type unit struct {
 	factor int64
 }
 
-// The units of milliseconds and of bytes. Output uses the first that divides the value, and none
-// from the factor 1 on.
+// The units of milliseconds and of bytes. Output uses the first unit that divides the value. The
+// unit with the factor 1 and those after it are only for input.
 var (
 	timeUnits = []unit{{"d", 24 * 3_600_000}, {"h", 3_600_000}, {"m", 60_000}, {"s", 1000}, {"ms", 1}}
 	byteUnits = []unit{
@@ -135,7 +135,7 @@ func parseDuration(text string) (time.Duration, error) {
 		return 0, fmt.Errorf("%s needs a unit, such as %[1]ss or %[1]sms", text)
 	}
 	ms, err := parseInteger(text, timeUnits)
-	if err == nil && int64(int32(ms)) != ms {
+	if err == nil && int64(int32(ms)) != ms { // the configs are 32-bit numbers
 		return 0, fmt.Errorf("%s is out of range", text)
 	}
 	return time.Duration(ms) * time.Millisecond, err

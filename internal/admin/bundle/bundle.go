@@ -1,5 +1,5 @@
 // Package bundle collects the state of a cluster and the diagnostics of its nodes into one zip file for a
-// bug report (ADR 0064).
+// bug report.
 //
 // A bundle is needed most when the cluster is broken. So all files are collected at the same time, each
 // has a deadline, and one that cannot be had is listed in the manifest instead of failing the bundle.
@@ -26,14 +26,14 @@ type Options struct {
 	// Client describes the cluster. It is nil if no broker responds, and Unreachable then says why.
 	Client      *admin.Client
 	Unreachable error
-	Nodes       []admin.Node
+	Nodes       []admin.Node // the brokers and controllers whose diagnostics to read
 	Attachments []Attachment
 	// Recording is the duration of the CPU and mutex profiles. With 0 there are none.
 	Recording time.Duration
 	// Timeout limits the wait for each file, beyond Recording.
 	Timeout  time.Duration
-	Scrubber *redact.Scrubber
-	Version  string // of the program that writes the bundle
+	Scrubber *redact.Scrubber // removes secrets from the files
+	Version  string           // of the program that writes the bundle
 	// OnProgress is called before each file.
 	OnProgress func(done, total int)
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/moldau/moldau/internal/admin"
 )
 
-// clusterJobs returns the jobs that describe the whole cluster. None of them reads records or
-// credentials.
+// clusterJobs returns the jobs that describe the whole cluster. A job is a list of tasks that run
+// in order, and each task collects one file. None of them reads records or credentials.
 func (o Options) clusterJobs(m *Manifest) []job {
 	cl := o.Client
 	if cl == nil {
@@ -75,7 +75,7 @@ func respondingBrokers(info admin.ClusterInfo) (ids []int32) {
 func (o Options) describeACLs(ctx context.Context) (any, error) {
 	acls, err := o.Client.ListACLs(ctx)
 	if errors.Is(err, kerr.SecurityDisabled) {
-		return nil, errLeftOut
+		return nil, errLeftOut // without an authorizer, the file does not count as missing
 	}
 	lines := make([]string, len(acls))
 	for i, acl := range acls {

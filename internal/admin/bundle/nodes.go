@@ -8,7 +8,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// nodeJobs returns the jobs for all nodes, and adds the nodes to the manifest.
+// nodeJobs returns the jobs for all nodes, and adds the nodes to the manifest. A job is a list of
+// tasks that run in order, and each task collects one file.
 func (o Options) nodeJobs(m *Manifest) (jobs []job) {
 	type process struct {
 		host string
@@ -38,7 +39,8 @@ func (o Options) nodeJobs(m *Manifest) (jobs []job) {
 }
 
 // snapshotJob reads a node's files one at a time, so that a large cluster does not need hundreds of
-// connections to the broker that forwards the requests. The files that take no lock of the node come first.
+// connections to the broker that forwards the requests. The files for which the node needs no lock
+// come first, so that a deadlocked node still delivers them.
 func (o Options) snapshotJob(dir string, n admin.Node) (tasks job) {
 	for _, file := range []struct {
 		name       string

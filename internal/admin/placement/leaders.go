@@ -20,6 +20,7 @@ func (c *cluster) balanceLeaders(partitions []*partition) {
 				}
 				return cmp.Compare(a.leaders, b.leaders)
 			})
+			// A transfer makes two counts more even only if they differ by at least 2.
 			evensBrokers := from.leaders-to.leaders >= 2
 			evensTopic := p.topic.leaders[from.index]-p.topic.leaders[to.index] >= 2
 			if evensBrokers && (evensTopic || !spreadTopics) {
@@ -27,7 +28,9 @@ func (c *cluster) balanceLeaders(partitions []*partition) {
 			}
 		}
 	}
-	for slices.ContainsFunc(c.brokers, func(b *broker) bool { return c.shiftLeadership(b, partitions) }) {
+	shiftsFrom := func(b *broker) bool { return c.shiftLeadership(b, partitions) }
+	for slices.ContainsFunc(c.brokers, shiftsFrom) {
+		// Each round applies one chain of transfers.
 	}
 }
 
@@ -46,6 +49,7 @@ func (c *cluster) shiftLeadership(source *broker, partitions []*partition) bool 
 	for queue := []*broker{source}; len(queue) > 0; queue = queue[1:] {
 		b := queue[0]
 		if source.leaders-b.leaders >= 2 {
+			// Walk the chain back to source, and transfer each leadership on the way.
 			for p := via[b]; p != nil; p = via[b] {
 				previous := p.replicas[0]
 				p.prefer(b)

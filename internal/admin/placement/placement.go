@@ -56,6 +56,7 @@ func Repair(brokers []Broker, partitions []Partition) ([][]int32, error) {
 	c := newCluster(brokers, partitions)
 	var changed []*partition
 	for _, p := range c.bySize {
+		// p.replicas lacks those of p.Replicas that are on draining brokers.
 		if len(p.replicas) != p.Factor || len(p.replicas) != len(p.Replicas) {
 			changed = append(changed, p)
 		}
@@ -157,6 +158,8 @@ func (p *partition) assign(replicas []*broker) {
 	p.count(1)
 }
 
+// count adds the replicas of p to the counts of their brokers and their topic, or with a sign of -1
+// subtracts them.
 func (p *partition) count(sign int) {
 	for i, b := range p.replicas {
 		b.bytes += int64(sign) * p.Bytes
@@ -181,10 +184,10 @@ func (p *partition) canMove(from, to *broker) bool {
 	if slices.Contains(p.replicas, to) {
 		return false
 	}
-	return from.Rack == to.Rack || p.inRack(to.Rack) < p.inRack(from.Rack)
+	return from.Rack == to.Rack || p.countInRack(to.Rack) < p.countInRack(from.Rack)
 }
 
-func (p *partition) inRack(rack string) (n int) {
+func (p *partition) countInRack(rack string) (n int) {
 	for _, b := range p.replicas {
 		if b.Rack == rack {
 			n++
@@ -219,7 +222,8 @@ func (c *cluster) repair(partitions []*partition) error {
 		}
 		for len(p.replicas) < len(c.brokers) {
 			from, to := c.worstReplica(p), c.bestNewReplica(p)
-			if p.inRack(from.Rack)-p.inRack(to.Rack) < 2 {
+			// A move makes the racks more even only if their counts differ by at least 2.
+			if p.countInRack(from.Rack)-p.countInRack(to.Rack) < 2 {
 				break
 			}
 			p.move(from, to)
@@ -238,7 +242,7 @@ func (c *cluster) worstReplica(p *partition) *broker {
 		return 0
 	}
 	return slices.MaxFunc(p.replicas, func(a, b *broker) int {
-		return cmp.Or(cmp.Compare(p.inRack(a.Rack), p.inRack(b.Rack)), cmp.Compare(lags(a), lags(b)),
+		return cmp.Or(cmp.Compare(p.countInRack(a.Rack), p.countInRack(b.Rack)), cmp.Compare(lags(a), lags(b)),
 			cmp.Compare(c.load(p, a), c.load(p, b)))
 	})
 }
@@ -247,7 +251,8 @@ func (c *cluster) worstReplica(p *partition) *broker {
 func (c *cluster) bestNewReplica(p *partition) *broker {
 	free := slices.DeleteFunc(slices.Clone(c.brokers), func(b *broker) bool { return slices.Contains(p.replicas, b) })
 	return slices.MinFunc(free, func(a, b *broker) int {
-		return cmp.Or(cmp.Compare(p.inRack(a.Rack), p.inRack(b.Rack)), cmp.Compare(c.load(p, a), c.load(p, b)))
+		return cmp.Or(cmp.Compare(p.countInRack(a.Rack), p.countInRack(b.Rack)),
+			cmp.Compare(c.load(p, a), c.load(p, b)))
 	})
 }
 

@@ -11,7 +11,11 @@ type target struct{ mean, low, high float64 }
 // newTarget widens the range to whole numbers: 7 replicas on 2 brokers are even as 3 and 4.
 func newTarget(total float64, brokers int, tolerance float64) target {
 	mean := total / float64(max(brokers, 1))
-	return target{mean, min(mean*(1-tolerance), math.Floor(mean)), max(mean*(1+tolerance), math.Ceil(mean))}
+	return target{
+		mean: mean,
+		low:  min(mean*(1-tolerance), math.Floor(mean)),
+		high: max(mean*(1+tolerance), math.Ceil(mean)),
+	}
 }
 
 // share returns x as a multiple of the mean.
@@ -98,7 +102,8 @@ func (c *cluster) moveReplicas(
 			for _, to := range c.brokers {
 				// canMove refuses a broker that has the partition already, and a less even spread
 				// over racks.
-				if gain := c.gain(from, to, p.Bytes, 1); gain > best && p.canMove(from, to) && allowed(p, from, to) {
+				gain := c.gain(from, to, p.Bytes, 1 /* replicas */)
+				if gain > best && p.canMove(from, to) && allowed(p, from, to) {
 					bestFrom = from
 					bestTo = to
 					best = gain
@@ -132,12 +137,17 @@ func (c *cluster) swapReplicas() (swapped bool) {
 	}
 	for _, full := range c.brokers {
 		for _, empty := range c.brokers {
-			if full.bytes <= empty.bytes ||
-				c.bytes.excess(float64(full.bytes))+c.bytes.excess(float64(empty.bytes)) == 0 {
+			if full.bytes <= empty.bytes {
+				continue
+			}
+			bothInRange := c.bytes.excess(float64(full.bytes))+c.bytes.excess(float64(empty.bytes)) == 0
+			if bothInRange {
 				continue
 			}
 			large, small := held[full.index], held[empty.index]
-			if c.swap(full, empty, large[:min(len(large), swapCandidates)], small[max(len(small)-swapCandidates, 0):]) {
+			largest := large[:min(len(large), swapCandidates)]
+			smallest := small[max(len(small)-swapCandidates, 0):]
+			if c.swap(full, empty, largest, smallest) {
 				// Both lists are outdated until the next call.
 				held[full.index] = nil
 				held[empty.index] = nil

@@ -37,7 +37,7 @@ type Version struct {
 	Number  int32  `json:"version,omitempty"`
 	ID      int32  `json:"id"`
 	GUID    string `json:"guid,omitempty"`
-	Deleted bool   `json:"deleted"` // softly
+	Deleted bool   `json:"deleted"` // soft-deleted: hidden from lists, but still readable by ID
 	Schema
 }
 
@@ -64,8 +64,9 @@ func (c *Client) get(ctx context.Context, path string, into any) error {
 	return c.do(ctx, http.MethodGet, path, nil, into)
 }
 
-// segment returns a subject as the next part of a path, or "" for the scope of the whole registry.
-func segment(subject string) string {
+// pathSegment returns a subject as the next part of a path, or "" for the scope of the whole
+// registry.
+func pathSegment(subject string) string {
 	switch subject {
 	case "":
 		return ""
@@ -75,7 +76,7 @@ func segment(subject string) string {
 	return "/" + url.PathEscape(subject)
 }
 
-func versionsPath(subject string) string { return "/subjects" + segment(subject) + "/versions" }
+func versionsPath(subject string) string { return "/subjects" + pathSegment(subject) + "/versions" }
 
 func versionPath(subject string, number int32) string {
 	if number == Latest {
@@ -190,7 +191,7 @@ func (c *Client) Check(ctx context.Context, subject string, s Schema, normalize 
 		return v, err
 	}
 	settings, err := c.Settings(ctx, subject)
-	if err != nil && statusOf(err) != http.StatusForbidden && !isAbsent(err) {
+	if err != nil && statusOf(err) != http.StatusForbidden && !isAbsent(err) { // absent: not set, or no such endpoint
 		return v, err
 	}
 	switch {
@@ -203,7 +204,8 @@ func (c *Client) Check(ctx context.Context, subject string, s Schema, normalize 
 		return v, nil
 	}
 	// In any mode, registering a version that the subject has returns its ID.
-	err = c.do(ctx, http.MethodPost, "/subjects"+segment(subject)+query, s, new(any))
+	// This request looks the schema up without registering it.
+	err = c.do(ctx, http.MethodPost, "/subjects"+pathSegment(subject)+query, s, new(any))
 	if statusOf(err) == http.StatusNotFound {
 		v.RejectingMode = settings.Mode
 		v.Messages = append(v.Messages, fmt.Sprintf("the mode %s allows no new version", settings.Mode))
@@ -218,7 +220,7 @@ func (c *Client) Register(ctx context.Context, subject string, s Schema, normali
 	query := fmt.Sprintf("?normalize=%t", normalize)
 	err := c.do(ctx, http.MethodPost, versionsPath(subject)+query, s, &v)
 	if err == nil && v.Number == 0 { // older registries return only the ID
-		err = c.do(ctx, http.MethodPost, "/subjects"+segment(subject)+query, s, &v)
+		err = c.do(ctx, http.MethodPost, "/subjects"+pathSegment(subject)+query, s, &v)
 	}
 	return v, err
 }
@@ -226,7 +228,7 @@ func (c *Client) Register(ctx context.Context, subject string, s Schema, normali
 // Find returns the version of a subject that has a schema, or nil. The registry decides what is equal.
 func (c *Client) Find(ctx context.Context, subject string, s Schema) (*Version, error) {
 	var v Version
-	err := c.do(ctx, http.MethodPost, "/subjects"+segment(subject), s, &v)
+	err := c.do(ctx, http.MethodPost, "/subjects"+pathSegment(subject), s, &v)
 	if statusOf(err) == http.StatusNotFound {
 		return nil, nil
 	}
@@ -240,7 +242,7 @@ func (c *Client) Find(ctx context.Context, subject string, s Schema) (*Version, 
 // includes the soft one that has to precede it.
 func (c *Client) Delete(ctx context.Context, subject string, number int32, permanent bool) ([]int32, error) {
 	var numbers []int32
-	path := "/subjects" + segment(subject)
+	path := "/subjects" + pathSegment(subject)
 	var into any = &numbers
 	if number != 0 {
 		numbers = []int32{number}

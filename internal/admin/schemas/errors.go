@@ -10,7 +10,8 @@ import (
 	"github.com/moldau/moldau/internal/admin"
 )
 
-// forceRemedy ends the rejection of the mode IMPORT, in the terms of the REST API.
+// forceRemedy is the end of the registry's message when it refuses the mode IMPORT. It names a
+// parameter of the REST API, which WithHint replaces with the flag.
 const forceRemedy = "; add force=true to do so"
 
 // WithHint adds the remedy on the command line to a rejection by the registry. It returns other
@@ -36,7 +37,8 @@ func WithHint(err error) error {
 	return hinted
 }
 
-// Hint returns the remedy for a negative verdict.
+// Hint returns the remedy if the verdict of a compatibility check is that the subject would reject
+// the schema.
 func (v Verdict) Hint() string {
 	if v.RejectingMode != "" {
 		return modeHint

@@ -41,8 +41,9 @@ const (
 	readOnlyMode = "READONLY"
 )
 
-// Import copies a snapshot into the registry, with its IDs and version numbers. It changes nothing if
-// one of those has another meaning there. It skips what is present, so it can be repeated.
+// Import copies a snapshot of another registry into this one, with its IDs and version numbers. It
+// changes nothing if one of those has another meaning there. It skips what is present, so it can be
+// repeated.
 //
 // The registry is in IMPORT mode meanwhile, because a new schema could take an ID that is still to
 // come. The error is nil if only single versions or settings have failed.
@@ -76,6 +77,7 @@ func (c *Client) Import(ctx context.Context, source *Snapshot, opt ImportOptions
 	return im.result, err
 }
 
+// contextID identifies a schema. A context is a namespace of the registry, with its own schema IDs.
 type contextID struct {
 	context string
 	id      int32
@@ -101,7 +103,8 @@ func (c *Client) readTombstones(ctx context.Context) (map[contextID]string, erro
 	return guids, nil
 }
 
-// hasGUID reports whether the registry would give v that GUID. Older sources report none.
+// hasGUID reports whether the registry would give v that GUID, which is a hash of the schema, its
+// references and its metadata. Older sources report none, so it is computed for them.
 func (v Version) hasGUID(guid string) bool {
 	own := v.GUID
 	if own == "" {
@@ -117,6 +120,8 @@ func (v Version) hasGUID(guid string) bool {
 	return strings.EqualFold(strings.ReplaceAll(own, "-", ""), strings.ReplaceAll(guid, "-", ""))
 }
 
+// checkConflicts returns an error if a version number or an ID of source means something else in
+// target.
 func checkConflicts(source, target *Snapshot, deletedGUIDs map[contextID]string) error {
 	byID := make(map[contextID]Version)
 	for _, v := range target.sorted() {
@@ -225,7 +230,9 @@ func (im *importer) copyVersions(ctx context.Context) error {
 	for i, v := range versions {
 		im.opt.Progress("importing versions", i, len(versions))
 		// A deletion is copied, but one in the target is never undone.
-		if own, exists := im.target.versions[v.key()]; exists && (own.Deleted || !v.Deleted) {
+		own, exists := im.target.versions[v.key()]
+		needsDeletion := v.Deleted && !own.Deleted
+		if exists && !needsDeletion {
 			im.result.Present++
 			continue
 		}
@@ -244,7 +251,8 @@ func (im *importer) copyVersion(ctx context.Context, v Version, item string) err
 		return err
 	}
 	v.RuleSet = nil
-	// The source's clients may understand what our parser does not.
+	// A schema that this parser rejects is stored unparsed, because the source's clients may still
+	// use it.
 	_, parseErr := im.source.parse(v)
 	path := fmt.Sprintf("%s?unparsed=%t", versionsPath(v.Subject), parseErr != nil)
 	if err := im.write(ctx, http.MethodPost, path, v); err != nil {
@@ -284,7 +292,7 @@ func (im *importer) reserveIDs(ctx context.Context) error {
 			continue
 		}
 		// A path cannot hold the empty prefix of the default context, whose other form is ":.:".
-		path := "/contexts" + segment(cmp.Or(context, ":.:")) + "/schemas/max-id"
+		path := "/contexts" + pathSegment(cmp.Or(context, ":.:")) + "/schemas/max-id"
 		err := im.write(ctx, http.MethodPut, path, map[string]int32{"maxId": id})
 		if err := im.record(fmt.Sprintf("reserve the IDs up to %d", id), err); err != nil {
 			return err
@@ -314,7 +322,7 @@ func (im *importer) copySettings(ctx context.Context) error {
 		if !isSubject || im.source.modes[scope] != readOnlyMode || im.target.modes[scope] != "" {
 			continue
 		}
-		if err := im.write(ctx, http.MethodPut, "/mode"+segment(scope), modeBody{readOnlyMode}); err != nil {
+		if err := im.write(ctx, http.MethodPut, "/mode"+pathSegment(scope), modeBody{readOnlyMode}); err != nil {
 			return fmt.Errorf("set the mode of %q: %w", scope, err)
 		}
 		im.result.Settings = append(im.result.Settings, scope)
@@ -344,7 +352,7 @@ func (im *importer) copyConfig(ctx context.Context, scope, item string) error {
 	if len(changes) == 0 {
 		return nil
 	}
-	if err := im.write(ctx, http.MethodPut, "/config"+segment(scope), changes); err != nil {
+	if err := im.write(ctx, http.MethodPut, "/config"+pathSegment(scope), changes); err != nil {
 		return err
 	}
 	im.result.Settings = append(im.result.Settings, scope)

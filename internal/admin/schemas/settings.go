@@ -23,7 +23,7 @@ func (c *Client) Settings(ctx context.Context, scope string) (Settings, error) {
 		Settings
 		ReportedLevel string `json:"compatibilityLevel"`
 	}
-	path := segment(scope) + "?defaultToGlobal=true"
+	path := pathSegment(scope) + "?defaultToGlobal=true"
 	if err := c.get(ctx, "/config"+path, &found); err != nil {
 		return Settings{}, err
 	}
@@ -43,13 +43,13 @@ func (c *Client) ChangeSettings(ctx context.Context, scope string, change Settin
 		if change == (Settings{}) {
 			return nil
 		}
-		return c.do(ctx, http.MethodPut, "/config"+segment(scope), change, new(any))
+		return c.do(ctx, http.MethodPut, "/config"+pathSegment(scope), change, new(any))
 	}
 	setMode := func() error {
 		if mode == "" {
 			return nil
 		}
-		path := fmt.Sprintf("/mode%s?force=%t", segment(scope), force)
+		path := fmt.Sprintf("/mode%s?force=%t", pathSegment(scope), force)
 		return c.do(ctx, http.MethodPut, path, modeBody{mode}, new(any))
 	}
 	first, second := setMode, setConfig
@@ -65,7 +65,7 @@ func (c *Client) ChangeSettings(ctx context.Context, scope string, change Settin
 // ResetSettings removes the mode and the whole config of a scope, which then inherits them.
 func (c *Client) ResetSettings(ctx context.Context, scope string) error {
 	for _, path := range []string{"/mode", "/config"} {
-		err := c.do(ctx, http.MethodDelete, path+segment(scope), nil, new(any))
+		err := c.do(ctx, http.MethodDelete, path+pathSegment(scope), nil, new(any))
 		if err != nil && statusOf(err) != http.StatusNotFound {
 			return err
 		}

@@ -55,7 +55,8 @@ func (s *Snapshot) noteID(context string, id int32) {
 	s.highestIDs[context] = max(s.highestIDs[context], id)
 }
 
-// contextOf returns the prefix of a subject such as ":.staging:", or "" for the default context.
+// contextOf returns the prefix of a subject such as ":.staging:", or "" for the default context. A
+// context is a namespace of the registry, with its own subjects and schema IDs.
 func contextOf(subject string) string {
 	rest, isQualified := strings.CutPrefix(subject, ":.")
 	name, _, _ := strings.Cut(rest, ":")
@@ -226,14 +227,14 @@ func (c *Client) readContext(ctx context.Context, s *Snapshot, v Version) error 
 
 func (c *Client) readSettings(ctx context.Context, s *Snapshot, scope string) error {
 	var found config
-	if err := c.get(ctx, "/config"+segment(scope), &found); err != nil && !isAbsent(err) {
+	if err := c.get(ctx, "/config"+pathSegment(scope), &found); err != nil && !isAbsent(err) {
 		return err
 	}
 	if len(found) > 0 {
 		s.configs[scope] = found
 	}
 	var response modeBody
-	if err := c.get(ctx, "/mode"+segment(scope), &response); err != nil && !isAbsent(err) {
+	if err := c.get(ctx, "/mode"+pathSegment(scope), &response); err != nil && !isAbsent(err) {
 		return err
 	}
 	if response.Mode != "" {

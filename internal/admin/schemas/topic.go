@@ -12,7 +12,7 @@ import (
 )
 
 // ReadTopic replays the topic in which Confluent Schema Registry, Karapace or Redpanda keep their
-// state, usually _schemas. progress gets the count of offsets read.
+// state, usually _schemas, and returns that state. progress gets the count of offsets read.
 func ReadTopic(ctx context.Context, cl *admin.Client, topic string, progress func(done, total int)) (*Snapshot, error) {
 	details, err := cl.TopicDetails(ctx, topic)
 	if err != nil {
