@@ -37,6 +37,7 @@ topics and, if it uses transactions, on its transactional ID.`,
   moldau acl add --principal '*' --deny --operation delete --topic '*'`,
 		Args: argsBetween(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			// There is one ACL for each combination of the flags' values.
 			acls, err := f.combinations()
 			if err != nil {
 				return err
@@ -70,7 +71,7 @@ selects the wildcard and prefix ACLs that apply to it.`,
   moldau acl list --principal alice -o json`,
 		Args: argsBetween(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := f.parse()
+			selected, err := f.parse()
 			if err != nil {
 				return err
 			}
@@ -83,11 +84,11 @@ selects the wildcard and prefix ACLs that apply to it.`,
 			if err != nil {
 				return err
 			}
-			if s.principals != nil {
-				s.principals = append(s.principals, access.WildcardPrincipal)
+			if selected.principals != nil {
+				selected.principals = append(selected.principals, access.WildcardPrincipal)
 			}
 			// With Match, a name also selects the wildcard and prefix ACLs that apply to it.
-			acls = slices.DeleteFunc(acls, func(a access.ACL) bool { return !s.selects(a, access.Match) })
+			acls = slices.DeleteFunc(acls, func(a access.ACL) bool { return !selected.selects(a, access.Match) })
 			return c.printACLs(acls, humanize.Plural(int64(len(acls)), "ACL"))
 		},
 	}
@@ -110,11 +111,11 @@ does not select the wildcard and prefix ACLs that apply to it.`,
   moldau acl remove --principal '*' --deny --topic '*'`,
 		Args: argsBetween(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := f.parse()
+			selected, err := f.parse()
 			if err != nil {
 				return err
 			}
-			if s.principals == nil && s.resources == nil {
+			if selected.principals == nil && selected.resources == nil {
 				return usagef("name a principal or a resource whose ACLs should be removed")
 			}
 			cl, err := c.connect(cmd.Context())
@@ -128,7 +129,7 @@ does not select the wildcard and prefix ACLs that apply to it.`,
 			}
 			acls = slices.DeleteFunc(acls, func(a access.ACL) bool {
 				// With Literal, a name selects only the ACLs that have exactly that name.
-				return a.Permission != f.permission() || !s.selects(a, access.Literal)
+				return a.Permission != f.permission() || !selected.selects(a, access.Literal)
 			})
 			switch {
 			case len(acls) == 0:
@@ -167,6 +168,7 @@ and allow.everyone.if.no.acl.found into account.`,
   moldau acl explain --principal alice --host 10.1.2.3 --topic orders -o json`,
 		Args: argsBetween(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			// An action is one operation of one principal on one resource.
 			actions, err := f.actions()
 			if err != nil {
 				return err

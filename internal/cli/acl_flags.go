@@ -100,13 +100,14 @@ func (s aclSelection) selects(a access.ACL, names access.Pattern) bool {
 		if r.Pattern == access.Literal {
 			r.Pattern = names
 		}
-		return access.Filter{
+		filter := access.Filter{
 			Resource:   r.Resource,
 			Pattern:    r.Pattern,
 			Name:       &r.Name,
 			Operation:  access.AnyOperation,
 			Permission: access.AnyPermission,
-		}.Matches(a)
+		}
+		return filter.Matches(a)
 	}
 	hasPrincipal := s.principals == nil || slices.Contains(s.principals, a.Principal)
 	hasHost := s.hosts == nil || slices.Contains(s.hosts, a.Host)

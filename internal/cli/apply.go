@@ -22,7 +22,8 @@ import (
 	"github.com/moldau/moldau/internal/recordjson"
 )
 
-// errDrift makes the program exit with code 3, which tells a difference from a failure.
+// errDrift makes the program exit with code 3, so that a script can tell a difference between the
+// cluster and the files from a failure.
 var errDrift = errors.New("the cluster differs from the files")
 
 // applyOptions are the flags of the apply command.
@@ -253,6 +254,7 @@ func writeApplyOutcome(w io.Writer, plan *apply.Plan) {
 		if len(done) > 0 {
 			fmt.Fprintln(w, "applied", humanize.Plural(int64(len(done)), "change"))
 		}
+		// A change is overtaken if another client has changed the same thing first.
 		if overtaken := byStatus[apply.Overtaken]; len(overtaken) > 0 {
 			fmt.Fprintln(w, "another client was first with", humanize.Plural(int64(len(overtaken)), "change"))
 		}

@@ -70,6 +70,8 @@ func (c *cli) runWithStartupFile(ctx context.Context, opt broker.Options, ready 
 	}
 	applier := startupApplier{apply.NewStartup(manifest, opt.Logger)}
 	opt.StartupTask = applier
+	// The call of ready waits in a goroutine, because the broker must serve while the file is
+	// applied.
 	var announcement sync.WaitGroup
 	defer announcement.Wait()
 	ctx, cancel := context.WithCancel(ctx)

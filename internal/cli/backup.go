@@ -130,7 +130,7 @@ larger cluster, the command lists the partitions that it lacks or had out of syn
 			Repo:           repo,
 			From:           from,
 			Wait:           wait,
-			BytesPerSecond: int64(limit * (1 << 20)),
+			BytesPerSecond: int64(limit * (1 << 20)), // limit is in MiB/s
 		})
 	})
 }
@@ -213,6 +213,7 @@ func (c *cli) createBackup(cmd *cobra.Command, o backup.Options) error {
 func writeStoppedMember(w io.Writer, m *backup.StoppedMember) {
 	fmt.Fprintf(w, "It has what node %d had when it stopped, and its last transactions may be incomplete. "+
 		"The metadata last changed %s.\n", m.NodeID, formatAge(time.UnixMilli(m.MetadataChangedMs)))
+	// writeGap lists names under a heading, if there are any.
 	writeGap(w, m.OutOfSync, outOfSyncHeading)
 	writeGap(w, m.Unknown, "Logs that the metadata does not know, which are not in the backup")
 }
@@ -314,8 +315,17 @@ func newBackupList(c *cli) *cobra.Command {
 				manifestErrs = append(manifestErrs, err)
 				continue
 			}
-			list = append(list, listedBackup{id, time.UnixMilli(m.CreatedMs).UTC(), m.ClusterID, m.NodeID,
-				m.BrokerIDs(), len(m.Partitions), len(m.Missing), len(m.CorruptPartitions()), m.Bytes()})
+			list = append(list, listedBackup{
+				ID:         id,
+				Created:    time.UnixMilli(m.CreatedMs).UTC(),
+				ClusterID:  m.ClusterID,
+				NodeID:     m.NodeID,
+				Brokers:    m.BrokerIDs(),
+				Partitions: len(m.Partitions),
+				Missing:    len(m.Missing),
+				Corrupt:    len(m.CorruptPartitions()),
+				Bytes:      m.Bytes(),
+			})
 		}
 		err = c.print(list, func(w io.Writer) {
 			var rows [][]string
@@ -470,6 +480,7 @@ it upload and delete objects, start it and run 'moldau tier take-ownership'.`,
 		if err != nil {
 			return usagef("%v", err)
 		}
+		// A broker that is started on an unfinished restore shows this command line.
 		o.Command = restoreCommand(cmd, o, m.ID, plan, fmt.Sprint(plan.Node))
 		return c.restoreBackup(cmd, m, o, plan, dryRun)
 	})
@@ -498,8 +509,8 @@ func (c *cli) restoreBackup(
 ) error {
 	open := []string{}
 	o.OnOpenTransaction = func(line string) { open = append(open, line) }
-	// Check validates the options. share is the part of the backup that this node gets.
-	share, err := m.Check(cmd.Context(), o)
+	// Check validates the options. nodePart is the part of the backup that this node gets.
+	nodePart, err := m.Check(cmd.Context(), o)
 	if err == nil && !dryRun {
 		status := c.newThrottledProgress()
 		o.Progress = status.showBytes
@@ -523,16 +534,17 @@ func (c *cli) restoreBackup(
 		Brokers:    plan.Brokers,
 		Controller: plan.Controller,
 		DryRun:     dryRun,
-		Partitions: len(share.Partitions),
-		Bytes:      share.Bytes(),
+		Partitions: len(nodePart.Partitions),
+		Bytes:      nodePart.Bytes(),
 		Missing:    missingPartitions(m.Missing),
-		Corrupt:    share.CorruptPartitions(),
+		Corrupt:    nodePart.CorruptPartitions(),
 		Open:       slices.Sorted(slices.Values(open)),
-		ReadOnly:   append([]string{}, share.ReadOnlyTopics...),
+		ReadOnly:   append([]string{}, nodePart.ReadOnlyTopics...),
 	}
 	err = c.print(out, func(w io.Writer) {
 		summary := fmt.Sprintf("node %d of cluster %s from backup %s, %s, %s", plan.Node, m.ClusterID, m.ID,
 			humanize.Plural(int64(out.Partitions), "partition"), formatBytes(float64(out.Bytes)))
+		// This note is deferred so that it comes last, whichever way the function returns.
 		if n := len(out.ReadOnly); n > 0 {
 			defer fmt.Fprintf(w, "the brokers need moldau.remote.storage.url, and only read the objects of %s; "+
 				"unless this is a rehearsal, run before producers connect: moldau tier take-ownership --replace\n",
@@ -554,6 +566,6 @@ func (c *cli) restoreBackup(
 		fmt.Fprintf(w, "then start them with their cluster configuration, "+
 			"or start node %d and give the others --join with its address\n", plan.Controller)
 	})
-	return errors.Join(err, corruptPartitionsError(share, fmt.Sprintf("run 'moldau log repair' on these partitions "+
+	return errors.Join(err, corruptPartitionsError(nodePart, fmt.Sprintf("run 'moldau log repair' on these partitions "+
 		"in %s before starting the broker; the other partitions are intact", o.To)))
 }

@@ -86,6 +86,7 @@ func (o *benchOptions) addLimitFlags(cmd *cobra.Command, unit string) {
 
 // validate checks the flag values and their combination.
 func (o *benchOptions) validate() error {
+	isRateOutOfRange := o.rate > 1e9 || (o.rate != 0 && o.rate < 0.001)
 	switch {
 	case o.clients < 1:
 		return usagef("--clients must be at least 1")
@@ -93,7 +94,7 @@ func (o *benchOptions) validate() error {
 		return usagef("numeric flags must not be negative")
 	case o.records == 0 && o.duration == 0:
 		return usagef("specify --records or --duration")
-	case math.IsNaN(o.rate) || o.rate > 1e9 || (o.rate != 0 && o.rate < 0.001):
+	case math.IsNaN(o.rate) || isRateOutOfRange:
 		return usagef("--rate must be between 0.001 and 1e9 records per second")
 	case o.batchBytes < 1 || o.batchBytes > 64<<20:
 		return usagef("--batch-bytes must be between 1 and 64 MiB")
@@ -195,13 +196,13 @@ func (c *cli) runBench(ctx context.Context, o *benchOptions, measure workload) (
 // benchError explains why a run has ended. The load generator does not follow a leader change,
 // because a measurement that spans one describes neither the cluster before nor the cluster after.
 func benchError(err error, topic string) error {
-	moved := isClosed(err) || errors.Is(err, syscall.ECONNREFUSED)
+	hasLostLeader := isClosed(err) || errors.Is(err, syscall.ECONNREFUSED)
 	for _, code := range []error{
 		kerr.NotLeaderForPartition, kerr.LeaderNotAvailable, kerr.FencedLeaderEpoch, kerr.NotCoordinator,
 	} {
-		moved = moved || errors.Is(err, code)
+		hasLostLeader = hasLostLeader || errors.Is(err, code)
 	}
-	if !moved {
+	if !hasLostLeader {
 		return admin.TranslateFor(err, topic)
 	}
 	return &admin.Error{
@@ -259,7 +260,8 @@ func (b benchmark) run(ctx context.Context, p *progress, measure workload) (benc
 	wg.Go(func() { showThroughput(ctx, p, meter) }) // exits when ctx is cancelled above
 	if b.warmup > 0 {
 		warmup := b
-		warmup.records, warmup.duration = 0, b.warmup
+		warmup.records = 0
+		warmup.duration = b.warmup
 		if _, err := measure(ctx, warmup); err != nil {
 			return benchReport{}, err
 		}

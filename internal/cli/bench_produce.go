@@ -59,10 +59,11 @@ func benchProduce(ctx context.Context, b benchmark) (benchReport, error) {
 		Meter:                b.meter,
 	}
 	if b.acks == "all" {
-		spec.Acks = -1
+		spec.Acks = -1 // all in-sync replicas
 		spec.Idempotent = true
 	}
 	if b.inflight > 0 {
+		// --inflight counts records, and InFlight counts requests of one batch each.
 		spec.InFlight = min(b.inflight/batch.Records, maxRequestsInFlight)
 	}
 	if b.records > 0 {

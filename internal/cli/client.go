@@ -120,10 +120,12 @@ func normalizeAddresses(list []string) ([]string, error) {
 			address = strings.TrimPrefix(address, protocol+"://") // as in listeners; Kafka's clients ignore it too
 		}
 		_, port, err := net.SplitHostPort(address)
+		portNumber, portErr := strconv.ParseUint(port, 10, 16)
+		isValidPort := portErr == nil && portNumber != 0
 		var missing *net.AddrError
 		if errors.As(err, &missing) && missing.Err == "missing port in address" {
 			address = net.JoinHostPort(strings.Trim(address, "[]"), "9092")
-		} else if n, numErr := strconv.ParseUint(port, 10, 16); err != nil || numErr != nil || n == 0 {
+		} else if err != nil || !isValidPort {
 			return nil, usagef("invalid broker address %q; expected host:port", redact.URL(address))
 		}
 		out[i] = address
@@ -174,8 +176,8 @@ func (c *cli) connectQuietly(ctx context.Context, opts ...kgo.Opt) (*client, err
 	return connected, nil
 }
 
-// The client waits for a response as long as --timeout, within these limits, after the time that the
-// request gives the broker.
+// Some requests tell the broker how long it may take. Beyond that time, the client waits for the
+// response as long as --timeout, but within these limits.
 const responseGraceMin, responseGraceMax = 3 * time.Second, 10 * time.Second
 
 // connectionAttempts is how many connections to silent brokers fit into --timeout.
@@ -223,7 +225,7 @@ type connectWarner struct {
 	w  io.Writer
 	mu struct {
 		sync.Mutex
-		warned map[int32]bool
+		warned map[int32]bool // by broker ID: the last connection attempt has failed
 	}
 }
 
@@ -233,7 +235,8 @@ func (w *connectWarner) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration
 		return // seed brokers have negative IDs and need not all be reachable
 	}
 	w.mu.Lock()
-	wasDown, isDown := w.mu.warned[meta.NodeID], err != nil
+	wasDown := w.mu.warned[meta.NodeID]
+	isDown := err != nil
 	if w.mu.warned == nil {
 		w.mu.warned = make(map[int32]bool)
 	}

@@ -63,19 +63,21 @@ software count as one client. SERIES is the number of metrics that it pushes.`,
 
 func writeClients(w io.Writer, list admin.ConnectedClients) {
 	var rows [][]string
-	for _, one := range list.Clients {
+	for _, connected := range list.Clients {
 		series := 0
-		for _, instance := range one.Instances {
+		// An instance is a client object that pushes metrics (KIP-714). A series is one of its
+		// metrics.
+		for _, instance := range connected.Instances {
 			series += instance.SeriesCount
 		}
 		rows = append(rows, []string{
-			orDash(printable(one.ID)),
-			printable(one.Principal),
-			one.Host,
-			orDash(one.Software),
-			strconv.Itoa(one.Connections),
-			formatBytes(float64(one.BytesIn)),
-			formatBytes(float64(one.BytesOut)),
+			orDash(printable(connected.ID)),
+			printable(connected.Principal),
+			connected.Host,
+			orDash(connected.Software),
+			strconv.Itoa(connected.Connections),
+			formatBytes(float64(connected.BytesIn)),
+			formatBytes(float64(connected.BytesOut)),
 			strconv.Itoa(series),
 		})
 	}
@@ -119,8 +121,8 @@ func readClientMetrics(ctx context.Context, cl *admin.Client, name string) ([]wi
 		return nil, err
 	}
 	var instances []wire.ClientInstance
-	for _, one := range list.Clients {
-		for _, listed := range one.Instances {
+	for _, connected := range list.Clients {
+		for _, listed := range connected.Instances {
 			if name != listed.ID && name != listed.InstanceID {
 				continue
 			}
@@ -251,6 +253,7 @@ func newClientUnsubscribe(c *cli) *cobra.Command {
 					Hint:    "list subscriptions with: moldau client subscriptions",
 				}
 			}
+			// A subscription exists only as long as it has configs.
 			changes := []configChange{
 				{key: "metrics", op: opDelete},
 				{key: "interval.ms", op: opDelete},

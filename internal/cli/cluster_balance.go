@@ -98,30 +98,31 @@ func (c *cli) decommission(ctx context.Context, nodes []int32, o moveOptions) er
 		return err
 	}
 	defer cl.Close()
-	d, err := cl.admin.PlanDecommission(ctx, nodes)
+	plan, err := cl.admin.PlanDecommission(ctx, nodes)
 	if err != nil {
 		return err
 	}
-	if err := c.print(d, func(w io.Writer) {
-		writeMovePlan(w, d.Plan, o.dryRun)
-		if len(d.RemoveVoters) > 0 {
-			fmt.Fprintf(w, "voters to remove: %s; to add: %s\n", formatInts(d.RemoveVoters), formatInts(d.AddVoters))
+	if err := c.print(plan, func(w io.Writer) {
+		writeMovePlan(w, plan.Plan, o.dryRun)
+		if len(plan.RemoveVoters) > 0 {
+			fmt.Fprintf(w, "voters to remove: %s; to add: %s\n",
+				formatInts(plan.RemoveVoters), formatInts(plan.AddVoters))
 		}
 	}); err != nil {
 		return err
 	}
 	if err := c.applyMoves(ctx, o, func(a admin.ApplyOptions) error {
-		return cl.admin.Decommission(ctx, d, a)
+		return cl.admin.Decommission(ctx, plan, a)
 	}); err != nil {
 		return err
 	}
 	if o.dryRun {
 		return nil
 	}
-	for _, id := range d.Unregister {
+	for _, id := range plan.Unregister {
 		fmt.Fprintf(c.stderr, "node %d is removed from the cluster\n", id)
 	}
-	for _, id := range d.Running {
+	for _, id := range plan.Running {
 		fmt.Fprintf(c.stderr, "node %d is no longer needed: stop it, and run this command again to unregister it\n", id)
 	}
 	return nil
@@ -140,7 +141,8 @@ func (o *moveOptions) addFlags(cmd *cobra.Command) {
 }
 
 func (c *cli) connectToMove(ctx context.Context, o moveOptions) (*client, error) {
-	if !(o.throttle == 0 || (o.throttle >= 0.001 && o.throttle <= 1e9)) {
+	isInRange := o.throttle >= 0.001 && o.throttle <= 1e9 // false for NaN
+	if o.throttle != 0 && !isInRange {
 		return nil, usagef("--throttle must be 0, or between 0.001 and 1000000000")
 	}
 	return c.connect(ctx)
@@ -174,7 +176,8 @@ func (c *cli) applyMoves(ctx context.Context, o moveOptions, apply func(admin.Ap
 		fmt.Fprintln(c.stderr, "dry run: nothing was changed")
 		return nil
 	}
-	start, status := c.now(), c.newThrottledProgress()
+	start := c.now()
+	status := c.newThrottledProgress()
 	var last admin.Progress
 	err := apply(admin.ApplyOptions{
 		BytesPerSecond: int64(o.throttle * (1 << 20)),

@@ -101,6 +101,7 @@ func (c *cli) confirmLoss(ctx context.Context, cl *client, o electOptions) ([]ad
 	if len(elections) == 0 {
 		return []admin.Election{}, err
 	}
+	// These are the log end offsets of the replicas that could be elected, by broker.
 	ends := cl.admin.CandidateLogEnds(ctx, elections)
 	preview := func(w io.Writer) { writeLoss(w, elections, ends, o.Without) }
 	if o.DryRun || o.yes.isGiven {

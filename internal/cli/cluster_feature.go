@@ -14,7 +14,7 @@ import (
 
 func newClusterUpgradeFeature(c *cli) *cobra.Command {
 	var update admin.FeatureUpdate
-	var yes confirmation
+	var yes confirmation // --yes, which skips the question before the change
 	cmd := &cobra.Command{
 		Use:   "upgrade-feature NAME=LEVEL",
 		Short: "Raise the level of a feature after an upgrade",

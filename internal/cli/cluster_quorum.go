@@ -136,7 +136,7 @@ func (c *cli) changeNode(
 func parseNodeIDs(args ...string) ([]int32, error) {
 	var nodes []int32
 	for _, arg := range args {
-		node, err := strconv.ParseUint(arg, 10, 31)
+		node, err := strconv.ParseUint(arg, 10, 31) // 31 bits: an int32 that is not negative
 		if err != nil {
 			return nil, usagef("invalid node ID %q; list the nodes with: moldau cluster quorum", arg)
 		}

@@ -16,8 +16,9 @@ import (
 
 func newClusterReassignments(c *cli) *cobra.Command {
 	var cancel bool
-	var topics selection
+	var topics selection // the arguments: names or, with --regex, patterns
 	var partitionList []string
+	// watchable adds --watch and --interval, which repeat a command.
 	cmd := c.watchable(&cobra.Command{
 		Use:   "reassignments [TOPIC...]",
 		Short: "Show or cancel the replica moves in progress",

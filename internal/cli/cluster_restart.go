@@ -34,6 +34,8 @@ even in a healthy cluster. Waiting does not help there; --accept-downtime allows
 			if err != nil {
 				return err
 			}
+			// Reasons are interruptions that end once other nodes have recovered. Unavoidable ones
+			// would also occur in a healthy cluster.
 			check.Safe = check.Safe && (acceptDowntime || len(check.Unavoidable) == 0)
 			if err := c.print(check, func(w io.Writer) { writeRestartCheck(w, check) }); err != nil {
 				return err

@@ -81,7 +81,7 @@ func writeSetAside(w io.Writer, list admin.SetAsideList) {
 	}
 }
 
-// anyBroker is the default of --broker.
+// anyBroker is the default of --broker, and selects the copies on all brokers.
 const anyBroker = -1
 
 // findSetAside returns the copies of the named records on one broker, or on any. It fails if a name

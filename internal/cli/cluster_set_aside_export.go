@@ -60,7 +60,7 @@ type setAsideExport struct {
 	// marker, and open those that have no marker yet. Both are nil if all records are exported.
 	committed         map[moldau.Offset]bool
 	open              map[ident.ProducerID][]moldau.Offset
-	exported, omitted int64
+	exported, omitted int64 // numbers of records
 }
 
 func (c *cli) exportSetAside(ctx context.Context, cl *client, s wire.SetAside, uncommitted bool) error {

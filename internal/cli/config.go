@@ -47,9 +47,11 @@ func parseConfigChange(s string) (configChange, error) {
 	key, value, ok := strings.Cut(s, "=")
 	change := configChange{key: key, value: value, op: opSet}
 	if k, found := strings.CutSuffix(key, "+"); found {
-		change.key, change.op = k, opAppend
+		change.key = k
+		change.op = opAppend
 	} else if k, found := strings.CutSuffix(key, "-"); found {
-		change.key, change.op = k, opSubtract
+		change.key = k
+		change.op = opSubtract
 	}
 	if !ok || change.key == "" {
 		return configChange{}, usagef("%q is not of the form key=value, key+=value or key-=value", s)
@@ -174,7 +176,7 @@ is its ID; omit it to change all brokers.`,
 		Args:              argsBetween(1, unlimitedArgs),
 		ValidArgsFunction: c.completeSet,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			resourceArgs := 1
+			resourceArgs := 1 // the number of arguments that name the resource: TYPE, or TYPE and NAME
 			if len(args) > 1 && !strings.Contains(args[1], "=") {
 				resourceArgs = 2
 			}
@@ -198,16 +200,15 @@ is its ID; omit it to change all brokers.`,
 				return err
 			}
 			return c.print(map[string]any{"type": args[0], "name": name, "changed": len(changes)}, func(w io.Writer) {
-				for _, done := range []struct {
-					n    int
-					verb string
-				}{{len(changes) - len(deletes), "set"}, {len(deletes), "reset"}} {
-					if done.n > 0 {
+				report := func(count int, verb string) {
+					if count > 0 {
 						fmt.Fprintf(w, "%s %s for %s\n",
-							humanize.Plural(int64(done.n), "configuration"), done.verb,
+							humanize.Plural(int64(count), "configuration"), verb,
 							strings.Join(args[:resourceArgs], " "))
 					}
 				}
+				report(len(changes)-len(deletes), "set")
+				report(len(deletes), "reset")
 			})
 		},
 	}

@@ -84,16 +84,16 @@ func documentKeys(names []string) ([]documentedKey, error) {
 		return keys, nil
 	}
 	for _, name := range names {
-		found := len(keys)
+		countBefore := len(keys)
 		for _, scope := range documentedScopes {
 			if k, ok := config.Lookup(scope, name); ok {
 				keys = append(keys, newDocumentedKey(k))
 			}
 		}
-		if len(keys) == found {
+		if len(keys) == countBefore {
 			keys = append(keys, keysContaining(name)...)
 		}
-		if len(keys) == found {
+		if len(keys) == countBefore {
 			return nil, unknownKey(name)
 		}
 	}

@@ -120,7 +120,8 @@ func parsePartitions(list []string) ([]int32, error) {
 		if err == nil && ranged {
 			to, err = strconv.ParseInt(high, 10, 32)
 		}
-		if err != nil || from < 0 || to < from || to-from > 100_000 {
+		const rangeWidthMax = 100_000 // keeps a typo from exhausting the memory
+		if err != nil || from < 0 || to < from || to-from > rangeWidthMax {
 			return nil, fmt.Errorf("invalid partition %q: expected a number or a range such as 2-4", item)
 		}
 		for p := from; p <= to; p++ {
@@ -211,8 +212,8 @@ func recoverTimestamp(t time.Time) time.Time {
 	if t.Nanosecond()%1e6 == 0 {
 		return t // a wrapped timestamp in that range is never a whole number of milliseconds
 	}
-	const inverse = 0x790fb65668c26139 // of 5^6, modulo 2^64
-	return time.UnixMilli(int64(uint64(t.UnixNano())*inverse) >> 6)
+	const inverse = 0x790fb65668c26139                              // of 5^6, modulo 2^64
+	return time.UnixMilli(int64(uint64(t.UnixNano())*inverse) >> 6) // the shift divides by 2^6
 }
 
 // ignoreIfInterrupted returns nil if ctx is done, and err otherwise. An interrupt is the normal way
@@ -230,27 +231,27 @@ func (co *directConsumer) start(ctx context.Context, from admin.Position, until 
 	if err != nil {
 		return err
 	}
-	b, err := co.client.admin.FetchOffsetBounds(ctx, partitions, co.isolation)
+	bounds, err := co.client.admin.FetchOffsetBounds(ctx, partitions, co.isolation)
 	if err != nil {
 		return err
 	}
-	if co.next, err = co.client.admin.ResolvePosition(ctx, from, partitions, b); err != nil {
+	if co.next, err = co.client.admin.ResolvePosition(ctx, from, partitions, bounds); err != nil {
 		return err
 	}
-	if err := b.CheckInRange(co.next, "select a partition with --partition, or use --from start"); err != nil {
+	if err := bounds.CheckInRange(co.next, "select a partition with --partition, or use --from start"); err != nil {
 		return err
 	}
 	if from.Kind == admin.PositionEnd && from.N > 0 { // such as --from -10
-		if err := co.seekToLastRecords(ctx, from.N, b); err != nil {
+		if err := co.seekToLastRecords(ctx, from.N, bounds); err != nil {
 			return err
 		}
 	}
 	if until != nil {
-		if co.until, err = co.client.admin.ResolvePosition(ctx, *until, partitions, b); err != nil {
+		if co.until, err = co.client.admin.ResolvePosition(ctx, *until, partitions, bounds); err != nil {
 			return err
 		}
 		if until.Kind != admin.PositionOffset {
-			co.toEnd = b.PartitionsAtEnd(co.until)
+			co.toEnd = bounds.PartitionsAtEnd(co.until)
 		}
 	}
 	co.client.AddConsumePartitions(co.next.ToConsumeOffsets())
@@ -265,18 +266,19 @@ func (co *directConsumer) start(ctx context.Context, from admin.Position, until 
 // seekToLastRecords moves the start offset of each partition back until n records remain before the
 // end. Subtracting n is not enough: transaction markers, aborted records and compaction leave
 // offsets without a visible record, and a transactional topic always ends with a marker.
-func (co *directConsumer) seekToLastRecords(ctx context.Context, n int64, b admin.OffsetBounds) error {
+func (co *directConsumer) seekToLastRecords(ctx context.Context, n int64, bounds admin.OffsetBounds) error {
 	for topic, partitions := range co.next {
 		for p, from := range partitions {
-			start, end := b.Start[topic][p], b.End[topic][p]
+			start, end := bounds.Start[topic][p], bounds.End[topic][p]
+			// Search ever larger ranges before the end, until one has n visible records.
 			for span := end - from; from > start; span *= 4 {
 				from = max(end-span, start)
 				visible, err := co.client.admin.VisibleOffsets(ctx, topic, p, from, end, co.isolation)
 				if err != nil {
 					return err
 				}
-				if more := int64(len(visible)) - n; more >= 0 {
-					from = visible[more]
+				if surplus := int64(len(visible)) - n; surplus >= 0 {
+					from = visible[surplus]
 					break
 				}
 			}
@@ -296,9 +298,10 @@ func (co *directConsumer) run(ctx context.Context) error {
 	}
 	lastCheck := time.Now()
 	for !co.finished() {
-		limit := 0
+		const pollRecordsMax = 10_000
+		limit := 0 // no limit
 		if co.max > 0 {
-			limit = int(min(co.max-co.printed, 10_000))
+			limit = int(min(co.max-co.printed, pollRecordsMax))
 		}
 		pollCtx, cancel := context.WithTimeout(ctx, checkInterval)
 		fetches := co.client.PollRecords(pollCtx, limit)
@@ -351,7 +354,8 @@ func (co *directConsumer) printFetches(fetches kgo.Fetches) error {
 	for it := fetches.RecordIter(); !it.Done(); {
 		r := it.Next()
 		end, bounded := co.until[r.Topic][r.Partition]
-		if co.until != nil && (!bounded || r.Offset >= end) {
+		isPastStop := !bounded || r.Offset >= end // a finished partition is no longer in co.until
+		if co.until != nil && isPastStop {
 			co.advance(r.Topic, r.Partition, r.Offset)
 			continue
 		}

@@ -37,23 +37,27 @@ func (d *drain) start(ctx context.Context, cl *client, topics kadm.TopicDetails,
 	for name, t := range topics {
 		d.partitions[name] = t.Partitions.Numbers()
 	}
-	b, err := cl.admin.FetchOffsetBounds(ctx, d.partitions, d.isolation)
+	bounds, err := cl.admin.FetchOffsetBounds(ctx, d.partitions, d.isolation)
 	if err != nil {
 		return err
 	}
-	if d.from, err = cl.admin.ResolvePosition(ctx, from, d.partitions, b); err != nil {
+	if d.from, err = cl.admin.ResolvePosition(ctx, from, d.partitions, bounds); err != nil {
 		return err
 	}
-	if d.until, err = cl.admin.ResolvePosition(ctx, until, d.partitions, b); err != nil {
+	if d.until, err = cl.admin.ResolvePosition(ctx, until, d.partitions, bounds); err != nil {
 		return err
 	}
 	if until.Kind != admin.PositionOffset {
-		d.toEnd = b.PartitionsAtEnd(d.until)
+		d.toEnd = bounds.PartitionsAtEnd(d.until)
 	}
-	for begun := time.Now(); ; time.Sleep(retryBackoff) { // a new cluster must first create its group coordinator
-		if err := d.checkProgress(ctx, cl); !kerr.IsRetriable(err) || time.Since(begun) > d.timeout {
+	// The first check is retried, because a new cluster must first create its group coordinator.
+	begun := time.Now()
+	for {
+		err := d.checkProgress(ctx, cl)
+		if !kerr.IsRetriable(err) || time.Since(begun) > d.timeout {
 			return err
 		}
+		time.Sleep(retryBackoff)
 	}
 }
 
@@ -65,6 +69,7 @@ func (d *drain) pinStartOffsets(
 ) (map[string]map[int32]kgo.Offset, error) {
 	for topic, partitions := range fetched {
 		for p, offset := range partitions {
+			// The client passes its reset offset for a partition without a committed offset.
 			if from, known := d.from[topic][p]; known && offset == d.reset {
 				partitions[p] = kgo.NewOffset().At(from)
 			}
@@ -124,6 +129,8 @@ func (d *drain) checkProgress(ctx context.Context, cl *client) error {
 			if member, ok := assigned[topic][p]; ok && member != me {
 				continue
 			}
+			// at is this member's position: the committed offset if the log still has it, or else
+			// --from.
 			at := max(d.from[topic][p], starts[topic][p])
 			if c, ok := committed.Lookup(topic, p); ok && c.At >= starts[topic][p] {
 				at = c.At

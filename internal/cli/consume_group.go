@@ -51,8 +51,8 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions) error {
 	brokenPipe := make(chan os.Signal, 1)
 	signal.Notify(brokenPipe, syscall.SIGPIPE)
 	defer signal.Stop(brokenPipe)
-	m := &groupConsumer{group: o.group, max: o.max, isRegex: o.topics.isRegex}
-	m.recordOutput = recordOutput{out: bufio.NewWriterSize(c.stdout, 64<<10), write: write}
+	member := &groupConsumer{group: o.group, max: o.max, isRegex: o.topics.isRegex}
+	member.recordOutput = recordOutput{out: bufio.NewWriterSize(c.stdout, 64<<10), write: write}
 	opts := []kgo.Opt{
 		kgo.ConsumerGroup(o.group), kgo.ConsumeResetOffset(reset), kgo.DisableAutoCommit(),
 		kgo.BlockRebalanceOnPoll(), kgo.FetchIsolationLevel(isolation),
@@ -62,34 +62,34 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions) error {
 		kgo.FetchMaxWait(250 * time.Millisecond), // a partition that becomes ready must wait for the in-flight fetch
 	}
 	if until != nil {
-		m.drain = &drain{group: o.group, isolation: level, timeout: c.timeout, reset: reset}
-		opts = append(opts, kgo.AdjustFetchOffsetsFn(m.drain.pinStartOffsets))
+		member.drain = &drain{group: o.group, isolation: level, timeout: c.timeout, reset: reset}
+		opts = append(opts, kgo.AdjustFetchOffsetsFn(member.drain.pinStartOffsets))
 	}
 	if o.topics.isRegex && until == nil {
 		opts = append(opts, o.topics.subscription()...) // subscribes to the patterns
 	}
-	if m.client, err = c.connect(ctx, opts...); err != nil {
+	if member.client, err = c.connect(ctx, opts...); err != nil {
 		return ignoreIfInterrupted(ctx, err)
 	}
-	defer m.client.leaveGroupAndClose()
-	topics, err := c.topicsToConsume(ctx, m.client, o)
+	defer member.client.leaveGroupAndClose()
+	topics, err := c.topicsToConsume(ctx, member.client, o)
 	if err != nil {
 		return ignoreIfInterrupted(ctx, err)
 	}
-	details, err := m.client.admin.TopicDetails(ctx, topics...)
-	if err == nil && m.drain != nil {
-		err = m.drain.start(ctx, m.client, details, from, *until)
+	details, err := member.client.admin.TopicDetails(ctx, topics...)
+	if err == nil && member.drain != nil {
+		err = member.drain.start(ctx, member.client, details, from, *until)
 	}
 	if err != nil {
 		return ignoreIfInterrupted(ctx, err)
 	}
 	// A subscription to patterns ignores these topics.
-	if !m.drained() { // with nothing to read, do not join: it would cause two rebalances
-		m.client.AddConsumeTopics(topics...)
+	if !member.drained() { // with nothing to read, do not join: it would cause two rebalances
+		member.client.AddConsumeTopics(topics...)
 	}
-	err = m.run(ctx)
+	err = member.run(ctx)
 	// If the group is a queue, which is a share group, the error is reworded to say so.
-	return ignoreIfInterrupted(ctx, m.client.admin.ExplainQueueJoin(ctx, o.group, err))
+	return ignoreIfInterrupted(ctx, member.client.admin.ExplainQueueJoin(ctx, o.group, err))
 }
 
 // leaveGroupAndClose leaves the group and closes the client. It does not hang if the last poll
@@ -160,7 +160,7 @@ func (c *groupConsumer) drained() bool { return c.drain != nil && len(c.drain.un
 // poll returns the next records to print and the first fetch error. Rebalances are blocked until
 // the caller calls AllowRebalance.
 func (c *groupConsumer) poll(ctx context.Context) ([]*kgo.Record, error) {
-	limit := 10_000
+	limit := 10_000 // records per poll
 	if c.max > 0 {
 		limit = int(min(c.max-c.printed, int64(limit)))
 	}
@@ -191,7 +191,7 @@ func (c *groupConsumer) firstFetchError(fetches kgo.Fetches) (firstErr error) {
 	fetches.EachError(func(topic string, partition int32, err error) {
 		switch {
 		case firstErr != nil:
-		case c.isRegex && c.drain == nil && isDeletedTopic(err):
+		case c.isRegex && c.drain == nil && isDeletedTopic(err): // the subscription follows the patterns
 		case topic == "": // an error of the group and not of a partition
 			firstErr = admin.GroupError(c.group, err)
 		case admin.IsHarmlessRewind(err, c.client.CommittedOffsets()[topic][partition].Offset):

@@ -124,7 +124,8 @@ func (c *cli) recordWriter(
 
 func (p *recordPrinter) append(ctx context.Context, dst []byte, r *kgo.Record) ([]byte, error) {
 	// A header can name the schema of data that looks like text.
-	isDecoded := p.isRequested || (p.isImplied && (len(r.Headers) > 0 || !recordjson.IsText(r.Value)))
+	mayBeEncoded := p.isImplied && (len(r.Headers) > 0 || !recordjson.IsText(r.Value))
+	isDecoded := p.isRequested || mayBeEncoded
 	var record recordjson.Record
 	if isDecoded || !p.filter.IsEmpty() {
 		var err error
@@ -152,7 +153,9 @@ func (p *recordPrinter) decodeAndFilter(ctx context.Context, r *kgo.Record) (rec
 	record := p.decoder.Decode(ctx, r)
 	var err error
 	switch {
-	case !p.filter.IsEmpty(): // a group would commit a record that the filter has not seen
+	// A missing schema is fatal with a filter, or a group would commit a record that the filter has
+	// not been able to test.
+	case !p.filter.IsEmpty():
 		err = record.SchemaError()
 	case p.isRequested:
 		err = record.RegistryError()

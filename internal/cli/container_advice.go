@@ -17,8 +17,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
-// isInContainer reports whether the program runs in its image, or under an engine such as Podman
-// that sets the same variable.
+// isInContainer reports whether the program runs in a container. Moldau's image sets the variable
+// "container", and so do engines such as Podman.
 func (c *cli) isInContainer() bool { return c.env.get("container") != "" }
 
 // withVolumeHint adds the remedy to an error that says that the broker may not use one of its log

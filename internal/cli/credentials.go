@@ -132,7 +132,8 @@ func (cs credentials) connector(
 			return c, login, fmt.Errorf("invalid TLS settings: %w", err)
 		}
 	}
-	if protocol.UsesSASL() || cs.Mechanism+cs.Username+cs.PasswordFile+cs.TokenFile+cs.Keytab != "" {
+	hasSASLFlag := cmp.Or(cs.Mechanism, cs.Username, cs.PasswordFile, cs.TokenFile, cs.Keytab) != ""
+	if protocol.UsesSASL() || hasSASLFlag {
 		if login, err = cs.saslLogin(properties, env); err == nil {
 			c.SASL, err = saslclient.New(login, nil /* HTTP client */)
 		}
@@ -143,26 +144,28 @@ func (cs credentials) connector(
 	return c, login, nil
 }
 
-// tlsContext combines the TLS flags with the properties p, under their Java and their librdkafka
-// names, and loads the certificates.
-func (cs credentials) tlsContext(p map[string]string, env environ) (*tlsconfig.Context, error) {
+// tlsContext combines the TLS flags with the client properties, under their Java and their
+// librdkafka names, and loads the certificates.
+func (cs credentials) tlsContext(props map[string]string, env environ) (*tlsconfig.Context, error) {
 	// librdkafka turns the host name check off with "none", and Java with an empty value.
-	if strings.EqualFold(p["ssl.endpoint.identification.algorithm"], "none") || cs.SkipHostname {
-		p["ssl.endpoint.identification.algorithm"] = ""
+	if strings.EqualFold(props["ssl.endpoint.identification.algorithm"], "none") || cs.SkipHostname {
+		props["ssl.endpoint.identification.algorithm"] = ""
 	}
-	t, err := config.ResolveClientTLS(p)
+	settings, err := config.ResolveClientTLS(props)
 	if err != nil {
 		return nil, err
 	}
-	t.KeyPassword = cmp.Or(env.get("MOLDAU_TLS_KEY_PASSWORD"), t.KeyPassword)
-	t.TrustedCertificates = cmp.Or(t.TrustedCertificates, p["ssl.ca.pem"])
-	t.Key = cmp.Or(t.Key, p["ssl.key.pem"])
-	t.CertificateChain = cmp.Or(t.CertificateChain, p["ssl.certificate.pem"])
-	if ca := cmp.Or(cs.CA, p["ssl.ca.location"]); ca != "" && ca != "probe" { // librdkafka's word for the system's
-		t.TrustStoreLocation, t.TrustedCertificates = ca, ""
+	settings.KeyPassword = cmp.Or(env.get("MOLDAU_TLS_KEY_PASSWORD"), settings.KeyPassword)
+	settings.TrustedCertificates = cmp.Or(settings.TrustedCertificates, props["ssl.ca.pem"])
+	settings.Key = cmp.Or(settings.Key, props["ssl.key.pem"])
+	settings.CertificateChain = cmp.Or(settings.CertificateChain, props["ssl.certificate.pem"])
+	// In librdkafka, "probe" selects the system's certificate authorities.
+	if ca := cmp.Or(cs.CA, props["ssl.ca.location"]); ca != "" && ca != "probe" {
+		settings.TrustStoreLocation = ca
+		settings.TrustedCertificates = ""
 	}
-	cert := p["ssl.certificate.location"]
-	key := cmp.Or(cs.Key, p["ssl.key.location"])
+	cert := props["ssl.certificate.location"]
+	key := cmp.Or(cs.Key, props["ssl.key.location"])
 	if cs.Cert != "" {
 		cert, key = cs.Cert, cs.Key
 	}
@@ -175,67 +178,67 @@ func (cs credentials) tlsContext(p map[string]string, env environ) (*tlsconfig.C
 		if err := cmp.Or(certErr, keyErr); err != nil {
 			return nil, err
 		}
-		t.KeyStoreLocation = ""
-		t.CertificateChain = string(certPEM)
-		t.Key = string(keyPEM)
+		settings.KeyStoreLocation = ""
+		settings.CertificateChain = string(certPEM)
+		settings.Key = string(keyPEM)
 	case cert != "":
-		t.KeyStoreLocation = cert
-		t.CertificateChain = ""
-		t.Key = ""
+		settings.KeyStoreLocation = cert
+		settings.CertificateChain = ""
+		settings.Key = ""
 	}
-	stores, err := tlsconfig.ReadStores(t, readLimited)
+	stores, err := tlsconfig.ReadStores(settings, readLimited)
 	if err != nil {
 		return nil, err
 	}
-	ctx, err := tlsconfig.New(t, stores, time.Now)
+	ctx, err := tlsconfig.New(settings, stores, time.Now)
 	if err != nil {
 		return nil, err
 	}
 	return ctx, ctx.CheckValidity()
 }
 
-// saslLogin combines the SASL flags with the properties p, which it changes.
-func (cs credentials) saslLogin(p map[string]string, env environ) (saslclient.Config, error) {
-	mechanism := cmp.Or(p["sasl.mechanism"], p["sasl.mechanisms"])
+// saslLogin combines the SASL flags with the client properties, which it changes.
+func (cs credentials) saslLogin(props map[string]string, env environ) (saslclient.Config, error) {
+	mechanism := cmp.Or(props["sasl.mechanism"], props["sasl.mechanisms"]) // the latter is librdkafka's name
 	if cs.Keytab != "" || strings.EqualFold(cmp.Or(cs.Mechanism, mechanism), config.GSSAPI) {
-		return cs.kerberosLogin(p, env)
+		return cs.kerberosLogin(props, env)
 	}
 	if cs.TokenFile != "" {
-		delete(p, "sasl.jaas.config")
+		delete(props, "sasl.jaas.config")
 		mechanism = config.OAuthBearer
-		p["sasl.oauthbearer.token.endpoint.url"] = "file:" + cs.TokenFile
+		props["sasl.oauthbearer.token.endpoint.url"] = "file:" + cs.TokenFile
 	}
-	if line := p["sasl.jaas.config"]; line != "" && (cs.Username != "" || cs.PasswordFile != "") {
+	if line := props["sasl.jaas.config"]; line != "" && (cs.Username != "" || cs.PasswordFile != "") {
 		jaas, _ := config.ParseJAAS(line) // the flags replace the line, so only its user name matters
-		p["sasl.username"] = jaas.Options["username"]
-		delete(p, "sasl.jaas.config")
+		props["sasl.username"] = jaas.Options["username"]
+		delete(props, "sasl.jaas.config")
 	}
 	if cs.Username != "" {
-		p["sasl.username"], p["sasl.password"] = cs.Username, ""
+		props["sasl.username"], props["sasl.password"] = cs.Username, ""
 	}
-	p["sasl.password"] = cmp.Or(p["sasl.password"], env.get("MOLDAU_SASL_PASSWORD"))
+	props["sasl.password"] = cmp.Or(props["sasl.password"], env.get("MOLDAU_SASL_PASSWORD"))
 	if cs.PasswordFile != "" {
 		content, err := readLimited(cs.PasswordFile)
 		if err != nil {
 			return saslclient.Config{}, err
 		}
 		line, _, _ := strings.Cut(string(content), "\n")
-		p["sasl.password"] = strings.TrimSuffix(line, "\r")
+		props["sasl.password"] = strings.TrimSuffix(line, "\r")
 	}
-	if p["sasl.username"] != "" {
+	if props["sasl.username"] != "" {
 		mechanism = cmp.Or(mechanism, config.ScramSHA512)
 	}
-	p["sasl.mechanism"] = cmp.Or(cs.Mechanism, mechanism)
-	usesToken := strings.EqualFold(p["sasl.mechanism"], config.OAuthBearer)
-	needsPassword := !usesToken && p["sasl.jaas.config"] == ""
-	hasPassword := p["sasl.username"] != "" && p["sasl.password"] != ""
+	props["sasl.mechanism"] = cmp.Or(cs.Mechanism, mechanism)
+	usesToken := strings.EqualFold(props["sasl.mechanism"], config.OAuthBearer)
+	needsPassword := !usesToken && props["sasl.jaas.config"] == ""
+	hasPassword := props["sasl.username"] != "" && props["sasl.password"] != ""
 	if needsPassword && !hasPassword {
 		return saslclient.Config{}, errors.New("a login needs --sasl-username, and a password in " +
 			"--sasl-password-file or MOLDAU_SASL_PASSWORD")
 	}
-	login, err := config.ReadSASLLogin(func(key string) string { return p[key] })
+	login, err := config.ReadSASLLogin(func(key string) string { return props[key] })
 	if login.Mechanism == config.GSSAPI { // implied by the JAAS line
-		return cs.kerberosLogin(p, env)
+		return cs.kerberosLogin(props, env)
 	}
 	login.IsDelegationToken = login.IsDelegationToken || cs.IsDelegationToken
 	if err == nil && login.IsDelegationToken && !strings.HasPrefix(login.Mechanism, "SCRAM-") {
@@ -245,9 +248,9 @@ func (cs credentials) saslLogin(p map[string]string, env environ) (saslclient.Co
 }
 
 // kerberosLogin is saslLogin for GSSAPI. It finds krb5.conf and the ticket cache as MIT Kerberos does.
-func (cs credentials) kerberosLogin(p map[string]string, env environ) (saslclient.Config, error) {
-	p["sasl.mechanism"] = config.GSSAPI
-	login, err := config.ReadSASLLogin(func(key string) string { return p[key] })
+func (cs credentials) kerberosLogin(props map[string]string, env environ) (saslclient.Config, error) {
+	props["sasl.mechanism"] = config.GSSAPI
+	login, err := config.ReadSASLLogin(func(key string) string { return props[key] })
 	if err != nil {
 		return saslclient.Config{}, err
 	}

@@ -92,12 +92,15 @@ func (c *cli) httpSource(text string) (admin.HTTPSource, error) {
 		return admin.HTTPSource{}, usagef("invalid URL %q; expected one like http://host:9644", redact.URL(text))
 	}
 	source := t.httpSourceWithoutLogin(text)
-	if isDowngrade := t.connector.TLS != nil && u.Scheme == "http"; !isDowngrade {
+	isDowngrade := t.connector.TLS != nil && u.Scheme == "http"
+	if !isDowngrade {
 		source.Authorize = t.authorizeHTTP
 	}
 	return source, nil
 }
 
+// httpSourceWithoutLogin uses the TLS settings of t, the cluster that the command connects to, but
+// sends no password or token.
 func (t target) httpSourceWithoutLogin(url string) admin.HTTPSource {
 	transport := &http.Transport{}
 	if t.connector.TLS != nil {

@@ -198,7 +198,8 @@ func readAttachment(path string) (string, error) {
 		return "", err
 	}
 	// A crash can leave zeros at the end of a text file.
-	if isBinary := strings.Contains(strings.TrimRight(text, "\x00"), "\x00"); isBinary {
+	isBinary := strings.Contains(strings.TrimRight(text, "\x00"), "\x00")
+	if isBinary {
 		return "", usagef("--attach %s: the file is not text, so secrets could not be removed from it", path)
 	}
 	return text, nil
@@ -241,6 +242,7 @@ func (c *cli) reportBundle(path string, m bundle.Manifest) error {
 	} else if err := c.print(result, write); err != nil {
 		return err
 	}
+	// The command fails unless the bundle has the log of at least one node.
 	if slices.ContainsFunc(m.Files, func(name string) bool { return strings.HasSuffix(name, "/recent.log") }) {
 		return nil
 	}

@@ -53,20 +53,22 @@ compressed with gzip. A page is the requested path without its query.`,
 // demoSettings configures the demo's brokers on the first free ports from Kafka's default port, and
 // their consoles on those from the default HTTP port.
 func demoSettings(ctx context.Context, dir string) ([][]string, error) {
-	listeners, err := listenFrom(ctx, demo.Brokers, 9092)
+	const firstKafkaPort, firstHTTPPort = 9092, 9644
+	listeners, err := listenFrom(ctx, demo.Brokers, firstKafkaPort)
 	if err != nil {
 		return nil, err
 	}
 	defer closeListeners(listeners) // the child processes bind the ports again
-	pages, err := listenFrom(ctx, demo.Brokers, 9644)
+	httpListeners, err := listenFrom(ctx, demo.Brokers, firstHTTPPort)
 	if err != nil {
 		return nil, err
 	}
-	defer closeListeners(pages)
+	defer closeListeners(httpListeners)
 	// These are the settings of `moldau dev`: node IDs, voters, listeners and log directories.
 	nodes := localClusterSettings(dir, listeners)
 	for i := range nodes {
-		nodes[i] = append(nodes[i], "moldau.http.listener="+pages[i].Addr().String()) // the same after a restart
+		// A fixed port keeps the console's address the same after a restart.
+		nodes[i] = append(nodes[i], "moldau.http.listener="+httpListeners[i].Addr().String())
 		// The counter is the only group member, so a rebalance need not wait for others.
 		nodes[i] = append(nodes[i], "group.initial.rebalance.delay.ms=0")
 	}

@@ -224,7 +224,8 @@ func localClusterSettings(dir string, listeners []net.Listener) (nodes [][]strin
 	minISR := "1"
 	numVoters := 1
 	if len(listeners) >= 3 {
-		minISR, numVoters = "2", 3
+		minISR = "2"
+		numVoters = 3
 	}
 	var voters []string
 	for i, ln := range listeners[:numVoters] {
@@ -265,14 +266,14 @@ func (c *cli) devBrokerOptions(o devOptions, listeners []net.Listener) ([]broker
 	stderr := &lockedWriter{w: c.stderr}
 	var all []broker.Options
 	for i, own := range localClusterSettings(o.dir, listeners) {
-		hasUsualPorts := i == 0 && o.port != 0
+		hasUsualPorts := i == 0 && o.port != 0 // only one broker can have them
 		own = append(own, devAPISettings(hasUsualPorts)...)
 		flags := slices.Concat(own, []string{config.RemoteStorageURLKey + "=" + storeURL.String()}, o.set)
 		settings, err := config.Merge(nil /* file */, nil /* environ */, flags)
 		if err != nil {
 			return nil, err
 		}
-		static, ln := settings.Static(), listeners[i]
+		static := settings.Static() // the values by key
 		resolved, err := config.ResolveBroker(static)
 		if err != nil {
 			return nil, err
@@ -281,7 +282,7 @@ func (c *cli) devBrokerOptions(o devOptions, listeners []net.Listener) ([]broker
 		// process's limit of open files.
 		e := env.Real()
 		files := e.FilesMax() / o.brokers
-		e.Net = boundNet{e.Net, ln}
+		e.Net = boundNet{e.Net, listeners[i]}
 		e.FilesMax = func() int { return files }
 		logger := newLogger(stderr, resolved.LogFormat, resolved.LogLevel).With("node", i+1)
 		all = append(all, broker.Options{
@@ -317,7 +318,9 @@ func devAPISettings(wantsUsualPorts bool) []string {
 		"moldau.http.listener=" + address("127.0.0.1:9644"),
 		config.RegistryListenerKey + "=" + address("127.0.0.1:8081"),
 		config.RESTListenerKey + "=" + address("127.0.0.1:8082"),
-		"moldau.http.login.listener.name=PLAINTEXT", // also if --set enables ACLs
+		// HTTP clients authenticate as on this listener, so without a login, also if --set enables
+		// ACLs.
+		"moldau.http.login.listener.name=PLAINTEXT",
 	}
 }
 
@@ -349,16 +352,16 @@ func (l *lockedWriter) Write(p []byte) (int, error) {
 // printDevReady announces that all brokers are serving.
 func (c *cli) printDevReady(infos []broker.Info, dir string, temporary bool) {
 	slices.SortFunc(infos, func(a, b broker.Info) int { return int(a.NodeID - b.NodeID) })
-	var addresses, pages []string
+	var addresses, httpAddresses []string
 	var took time.Duration
 	for _, info := range infos {
 		addresses = append(addresses, info.Bootstrap)
-		pages = append(pages, info.HTTP)
+		httpAddresses = append(httpAddresses, info.HTTP)
 		took = max(took, info.StartupTime)
 	}
 	if c.output == "json" {
 		_ = json.NewEncoder(c.stdout).Encode(map[string]any{ // the brokers keep running if this write fails
-			"ready": true, "cluster_id": infos[0].ClusterID, "bootstrap": addresses, "http": pages,
+			"ready": true, "cluster_id": infos[0].ClusterID, "bootstrap": addresses, "http": httpAddresses,
 			"console": infos[0].Console, "schema_registry": infos[0].Registry, "rest": infos[0].REST, "dir": dir,
 			"ready_ms": float64(took.Microseconds()) / 1000,
 		})

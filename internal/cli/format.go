@@ -144,6 +144,7 @@ func parseVerb(s string) (func(dst []byte, r recordjson.Record) []byte, int, err
 	if end < 0 {
 		return nil, 0, fmt.Errorf("%%%c{ has no closing brace; write \\x7b for a brace", s[1])
 	}
+	// s starts with a verb and its encoding, as in "%v{hex}".
 	encode := encodings[s[3:end]]
 	if encode == nil {
 		return nil, 0, fmt.Errorf("unknown encoding %q; must be hex, base64, "+

@@ -7,7 +7,7 @@ import (
 	"runtime/metrics"
 )
 
-// The heap may grow by between gcPercentMin and gcPercentMax before the next collection.
+// The heap may grow by between gcPercentMin and gcPercentMax percent before the next collection.
 const (
 	gcPercentMin, gcPercentMax = 50, 200
 	// gcHeadroomBytes is the growth that the heap is allowed however few pointers it has, up to

@@ -193,11 +193,12 @@ func rebalanceRow(r admin.Rebalance) []string {
 	if r.Seconds == nil { // the duration is not known yet
 		return []string{began, "in progress", "-", "-", "-", "-", describeCause(r)}
 	}
-	moved, stops := "-", "-"
-	if r.Moved != nil { // nil if the coordinator could not decode the assignments
+	moved, stops := "-", "-" // the columns MOVED and STOPPED
+	if r.Moved != nil {      // nil if the coordinator could not decode the assignments
 		moved = strconv.Itoa(*r.Moved)
 	}
-	stopped, longest := 0, 0.0
+	stopped := 0   // partitions
+	longest := 0.0 // seconds
 	// Stops are the longest intervals in which partitions had no consumer.
 	for _, s := range r.Stops {
 		stopped += s.Partitions

@@ -98,12 +98,12 @@ func (c *cli) seek(ctx context.Context, group string, o seekOptions) error {
 func (c *cli) readOffsets(name string) (admin.Offsets, error) {
 	in := c.stdin
 	if name != "-" {
-		f, err := os.Open(name)
+		fields, err := os.Open(name)
 		if err != nil {
 			return nil, err
 		}
-		defer f.Close()
-		in = f
+		defer fields.Close()
+		in = fields
 	}
 	found := make(admin.Offsets)
 	lines := bufio.NewScanner(in)
@@ -112,16 +112,16 @@ func (c *cli) readOffsets(name string) (admin.Offsets, error) {
 		if line == "" || strings.HasPrefix(line, "#") {
 			continue
 		}
-		f := strings.Split(line, ",")
-		if len(f) != 3 {
+		fields := strings.Split(line, ",")
+		if len(fields) != 3 {
 			return nil, fmt.Errorf("%s, line %d: expected topic,partition,offset but got %q", name, n, line)
 		}
-		p, badPartition := strconv.ParseInt(f[1], 10, 32)
-		at, badOffset := strconv.ParseInt(f[2], 10, 64)
-		if err := errors.Join(badPartition, badOffset); err != nil || p < 0 || at < 0 {
+		p, badPartition := strconv.ParseInt(fields[1], 10, 32)
+		offset, badOffset := strconv.ParseInt(fields[2], 10, 64)
+		if err := errors.Join(badPartition, badOffset); err != nil || p < 0 || offset < 0 {
 			return nil, fmt.Errorf("%s, line %d: expected topic,partition,offset but got %q", name, n, line)
 		}
-		found.Set(f[0], int32(p), at)
+		found.Set(fields[0], int32(p), offset)
 	}
 	if err := lines.Err(); err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)

@@ -191,7 +191,9 @@ func hintFor(cmd *cobra.Command, word string) string {
 	name, isLongFlag := strings.CutPrefix(word, "--")
 	isShortFlag := len(word) == 2 && word[0] == '-'
 	isOwnFlag := (isLongFlag && cmd.Flag(name) != nil) || (isShortFlag && cmd.Flags().ShorthandLookup(word[1:]) != nil)
-	if isOwnFlag && word != "-o" { // an -o with a format never gets here; see hintWord
+	// An -o that gets here has no output format as its value (see hintWord), so it is probably the
+	// offset flag of rpk or kcat.
+	if isOwnFlag && word != "-o" {
 		return ""
 	}
 	if advice := adviceFor(cmd, word); advice != "" {

@@ -139,11 +139,14 @@ func writePlan(w io.Writer, p *importer.Plan) {
 		fmt.Fprintf(w, "configs of %s: %s\n", r.Name, formatConfigs(r.Set))
 	}
 	// The SCRAM users, ACLs and quotas are already formatted, one per line.
-	for i, lines := range [][]string{p.Security.Users, p.Security.ACLs, p.Security.Quotas} {
+	writeLines := func(kind string, lines []string) {
 		for _, line := range lines {
-			fmt.Fprintln(w, [...]string{"user", "acl", "quota"}[i], line)
+			fmt.Fprintln(w, kind, line)
 		}
 	}
+	writeLines("user", p.Security.Users)
+	writeLines("acl", p.Security.ACLs)
+	writeLines("quota", p.Security.Quotas)
 	if len(p.Skipped) > 0 {
 		rows = nil
 		for _, l := range p.Skipped {

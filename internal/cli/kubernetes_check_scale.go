@@ -49,6 +49,8 @@ index exists. An installation, or an upgrade that repairs a cluster, therefore p
 	return cmd
 }
 
+// checkScale fails unless the StatefulSet can shrink to replicas pods. A pod's index is its node
+// ID.
 func (c *cli) checkScale(ctx context.Context, replicas int32, podName string) (scaleCheck, error) {
 	needed, err := c.neededNodes(ctx, replicas)
 	if err != nil {

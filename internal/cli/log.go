@@ -30,7 +30,8 @@ and verify are read-only and also work on Apache Kafka's log directories.`
 // openLogPath opens and locks the log directory, partition directory or file at path. The caller
 // must close the result.
 func openLogPath(fsys env.FS, path string) (*logtool.Target, error) {
-	// "." names neither the partition nor the parent log directory, which holds the lock
+	// The path "." has neither the partition's name nor that of its log directory, which holds the
+	// lock. The absolute path has both.
 	if filepath.Clean(path) == "." {
 		var err error
 		if path, err = filepath.Abs(path); err != nil {

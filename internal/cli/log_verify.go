@@ -59,7 +59,8 @@ The exit code is 1 if there is a finding that is not benign.`,
 // verify checks all files of target and shows progress if that takes more than a second.
 func (c *cli) verify(ctx context.Context, target *logtool.Target) (*logtool.Report, error) {
 	const interval = time.Second
-	line, last := newProgress(c.stderr), c.now()
+	line := newProgress(c.stderr)
+	last := c.now() // when the line was last updated
 	report, err := target.Verify(func(done, total int64) error {
 		if now := c.now(); now.Sub(last) >= interval {
 			last = now

@@ -17,10 +17,9 @@ import (
 const addressCheckTimeout = 2 * time.Second
 
 // redirectToOnlyBroker returns the Connector.Redirect for a cluster of one broker whose advertised
-// address does not lead to it, and warns about that. Otherwise it returns nil.
-//
-// That is a container behind another port than it advertises. Its bootstrap address is then the
-// only way to it, and the advertised one may even belong to another broker on this machine.
+// address does not lead to it, and warns about that. Otherwise it returns nil. The usual cause is a
+// container whose port is mapped to another one than it advertises. Its bootstrap address is then
+// the only way to it, and the advertised one may even belong to another broker on this machine.
 func (c *cli) redirectToOnlyBroker(ctx context.Context, t target) func(address string) string {
 	if len(t.addresses) != 1 {
 		return nil

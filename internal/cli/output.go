@@ -29,9 +29,14 @@ func (c *cli) print(v any, text func(w io.Writer)) error {
 	return err
 }
 
+// newColumnWriter aligns tab-separated cells, with two spaces between the columns.
+func newColumnWriter(w io.Writer) *tabwriter.Writer {
+	return tabwriter.NewWriter(w, 0 /* minwidth */, 0 /* tabwidth */, 2 /* padding */, ' ', 0 /* flags */)
+}
+
 // writeTable writes a header and rows in aligned columns.
 func writeTable(w io.Writer, header []string, rows [][]string) {
-	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	tw := newColumnWriter(w)
 	fmt.Fprintln(tw, strings.Join(header, "\t"))
 	for _, row := range rows {
 		cells := make([]string, len(row))
@@ -45,7 +50,7 @@ func writeTable(w io.Writer, header []string, rows [][]string) {
 
 // writeFields writes alternating names and values as two aligned columns.
 func writeFields(w io.Writer, pairs ...string) {
-	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	tw := newColumnWriter(w)
 	for i := 0; i+1 < len(pairs); i += 2 {
 		fmt.Fprintf(tw, "%s\t%s\n", pairs[i], printable(pairs[i+1]))
 	}

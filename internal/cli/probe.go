@@ -123,17 +123,16 @@ func probeLogin(
 	}
 	var versions kmsg.ApiVersionsResponse
 	_ = versions.ReadFrom(apiVersions) // checkAPIKeys has decoded it
-	if !slices.ContainsFunc(versions.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool {
+	supportsSASL := slices.ContainsFunc(versions.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool {
 		return k.ApiKey == kmsg.SASLHandshake.Int16()
-	}) {
+	})
+	if !supportsSASL {
 		return nil
 	}
 	// A listener that requires a login closes the connection on this Metadata request, which asks
 	// for no topics. Kafka brokers since 1.0 support v4.
-	if _, err := admin.Request(ctx, conn, &kmsg.MetadataRequest{
-		Version: 4,
-		Topics:  []kmsg.MetadataRequestTopic{},
-	}); !isClosed(err) {
+	req := &kmsg.MetadataRequest{Version: 4, Topics: []kmsg.MetadataRequestTopic{}}
+	if _, err := admin.Request(ctx, conn, req); !isClosed(err) {
 		return nil // the command itself reports any other problem
 	}
 	conn, err := connector.Dial(ctx, "tcp", address)
@@ -164,7 +163,7 @@ func sendProbe(ctx context.Context, conn net.Conn) ([]byte, error) {
 	// length.
 	request := binary.BigEndian.AppendUint32(nil, uint32(2+2+4+2+len(clientID)))
 	request = binary.BigEndian.AppendUint16(request, uint16(kmsg.ApiVersions.Int16()))
-	request = binary.BigEndian.AppendUint16(request, 0)
+	request = binary.BigEndian.AppendUint16(request, 0 /* version */)
 	request = binary.BigEndian.AppendUint32(request, probeCorrelationID)
 	request = binary.BigEndian.AppendUint16(request, uint16(len(clientID)))
 	request = append(request, clientID...)

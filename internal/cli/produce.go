@@ -184,7 +184,8 @@ func (c *cli) produce(cmd *cobra.Command, o produceOptions, topic string, files 
 		progress:      newProgress(c.stderr),
 	}
 	details, err := cl.admin.TopicDetails(cmd.Context(), topic)
-	if err != nil && !(o.autoCreate && errors.Is(err, kerr.UnknownTopicOrPartition)) {
+	willBeCreated := o.autoCreate && errors.Is(err, kerr.UnknownTopicOrPartition)
+	if err != nil && !willBeCreated {
 		return withCreateTopicHint(err, topic)
 	}
 	if err == nil {

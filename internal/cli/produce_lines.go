@@ -28,7 +28,7 @@ type lineProducer struct {
 
 	mu struct {
 		sync.Mutex
-		read, acked, failed int64
+		read, acked, failed int64     // records; those that are read but neither of the others are in flight
 		bytes               int64     // acknowledged key and value bytes
 		lastProgress        time.Time // time of the last acknowledgement, or when the wait for one began
 		err                 error     // first error
@@ -131,7 +131,7 @@ func (p *lineProducer) monitor(
 			p.progress.clear()
 			return
 		case <-interrupted:
-			interrupted = nil
+			interrupted = nil // a nil channel is not selected again
 			defer time.AfterFunc(timeout, func() {
 				cancelSend(errors.New("interrupted before all records were acknowledged"))
 			}).Stop()

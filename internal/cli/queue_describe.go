@@ -154,7 +154,8 @@ func queuePartitionCells(p admin.QueuePartition) []string {
 	return append(cells, formatOldest(p.OldestSeconds))
 }
 
-// formatTotal formats a sum over the partitions of a queue.
+// formatTotal formats a sum over the partitions of a queue. It is only a lower bound if some of
+// them could not be asked.
 func formatTotal(q admin.QueueDescription, n int64) string {
 	if q.IsPartial {
 		return ">=" + humanize.Count(n)

@@ -48,7 +48,7 @@ func withEntityFlags(
 				entity[k.flag] = nil
 			}
 		}
-		if _, ip := entity["ip"]; ip && len(entity) > 1 {
+		if _, hasIP := entity["ip"]; hasIP && len(entity) > 1 {
 			return usagef("an IP address cannot be combined with a user or a client ID")
 		}
 		if required && len(entity) == 0 {
@@ -119,10 +119,10 @@ var byteUnits = map[string]float64{
 // parseQuota parses KEY=VALUE. The broker validates the key and the range of the value.
 func parseQuota(arg string) (key string, value float64, err error) {
 	key, text, _ := strings.Cut(arg, "=")
-	number := strings.TrimRight(text, "kKMGiB")
+	number := strings.TrimRight(text, "kKMGiB") // the letters of byteUnits
 	unit := 1.0
 	if number != text {
-		unit = byteUnits[text[len(number):]]
+		unit = byteUnits[text[len(number):]] // 0 if the unit is unknown
 	}
 	value, err = strconv.ParseFloat(number, 64)
 	hasMisplacedUnit := number != text && !strings.HasSuffix(key, "_byte_rate")

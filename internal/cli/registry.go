@@ -127,7 +127,8 @@ func (c *cli) discoverRegistry(ctx context.Context) ([]string, error) {
 	}
 }
 
-// lazySchemas finds the registry when a record first needs it.
+// lazySchemas converts between JSON and data with a schema. It finds the schema registry only when
+// a record first needs it, so that commands work without one.
 type lazySchemas func() (recordjson.Schemas, error)
 
 func (c *cli) schemas(ctx context.Context) lazySchemas {

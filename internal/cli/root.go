@@ -262,7 +262,8 @@ func (c *cli) initHelpAndCompletion(root *cobra.Command) {
 	c.registerFlagCompletions(root)
 	if completion, _, err := root.Find([]string{"completion"}); err == nil && completion != root {
 		group := newParentCommand("", "", "") // only its RunE is used
-		completion.Args, completion.RunE = nil, group.RunE
+		completion.Args = nil
+		completion.RunE = group.RunE
 	}
 	root.SetHelpCommand(&cobra.Command{
 		Use:     "help [COMMAND]",

@@ -200,15 +200,16 @@ func schemaVersionName(v schemas.Version) string {
 // are given. The new one defaults to the latest, and the old one to the version before the latest.
 func diffSchemaVersions(ctx context.Context, cl *schemas.Client, subject string, numbers []string) (schemaDiff, error) {
 	if len(numbers) == 0 {
-		live, err := cl.VersionNumbers(ctx, subject, false /* withDeleted */)
+		undeleted, err := cl.VersionNumbers(ctx, subject, false /* withDeleted */)
 		if err != nil {
 			return schemaDiff{}, err
 		}
-		if len(live) < 2 {
+		if len(undeleted) < 2 {
 			return schemaDiff{}, fmt.Errorf("subject %s has only one version", subject)
 		}
-		numbers = []string{fmt.Sprint(live[len(live)-2])}
+		numbers = []string{fmt.Sprint(undeleted[len(undeleted)-2])}
 	}
+	// Index 0 is the old version, and 1 the new one.
 	var names, texts [2]string
 	for i, number := range slices.Concat(numbers, []string{"latest"})[:2] {
 		v, err := findSchema(ctx, cl, 0 /* id */, []string{subject, number})

@@ -84,11 +84,15 @@ func (a *authority) issue(name string, hosts []string) (issuedCertificate, error
 	}
 	dir := filepath.Join(a.dir, name)
 	configFile := clientFile
-	if len(hosts) > 0 {
+	if len(hosts) > 0 { // only a node's certificate has host names
 		configFile = serverFile
 	}
-	issued := issuedCertificate{"User:" + name, filepath.Join(dir, keyStoreFile),
-		filepath.Join(dir, configFile), cert.Leaf.NotAfter}
+	issued := issuedCertificate{
+		Principal: "User:" + name,
+		KeyStore:  filepath.Join(dir, keyStoreFile),
+		Config:    filepath.Join(dir, configFile),
+		Expires:   cert.Leaf.NotAfter,
+	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return issued, err
 	}

@@ -21,8 +21,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
-// A node uses three consecutive ports. These are their distances from the first, which the methods
-// of securedNode take as port.
+// A node uses three consecutive ports. These are their offsets from the first.
 const (
 	clientPort = iota
 	internalPort
@@ -39,16 +38,16 @@ type securedNode struct {
 
 func (n securedNode) name() string { return "node-" + strconv.Itoa(n.id) }
 
-func (n securedNode) address(port int) string {
-	return net.JoinHostPort(n.host, strconv.Itoa(n.port+port))
+func (n securedNode) address(portOffset int) string {
+	return net.JoinHostPort(n.host, strconv.Itoa(n.port+portOffset))
 }
 
 // bindAddress is every interface unless the node is for this machine only.
-func (n securedNode) bindAddress(port int) string {
+func (n securedNode) bindAddress(portOffset int) string {
 	if n.host != "localhost" && !net.ParseIP(n.host).IsLoopback() {
 		n.host = ""
 	}
-	return n.address(port)
+	return n.address(portOffset)
 }
 
 // securedCluster is the result of `moldau security init`.
@@ -136,8 +135,10 @@ func parseSecuredNodes(addresses []string) (nodes []securedNode, err error) {
 			}
 		}
 		ip := net.ParseIP(n.host)
+		isValidHost := (ip != nil || hostName.MatchString(n.host)) && !ip.IsUnspecified()
+		areValidPorts := n.port >= 1 && n.port+portsPerNode <= 1<<16
 		switch {
-		case ip == nil && !hostName.MatchString(n.host), ip.IsUnspecified(), n.port < 1, n.port+portsPerNode > 1<<16:
+		case !isValidHost || !areValidPorts:
 			return nil, usagef("--nodes: %q is not a host or host:port that clients can connect to", address)
 		case overlaps(n):
 			return nil, usagef("--nodes: the ports of %s overlap those of another node; each node uses %d",
@@ -200,10 +201,10 @@ func (a *authority) initCluster(nodes []securedNode) (cluster securedCluster, er
 		writePrivateFile(cluster.CA, a.ca.CertPEM), writePrivateFile(filepath.Join(a.dir, caKeyFile), a.ca.KeyPEM))
 }
 
-func addressesOf(nodes []securedNode, port int) string {
+func addressesOf(nodes []securedNode, portOffset int) string {
 	var addresses []string
 	for _, n := range nodes {
-		addresses = append(addresses, n.address(port))
+		addresses = append(addresses, n.address(portOffset))
 	}
 	return strings.Join(addresses, ",")
 }

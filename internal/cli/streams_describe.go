@@ -99,10 +99,10 @@ func writeStreamsMembers(w io.Writer, members []admin.StreamsMember, withStandby
 // writeIgnoredPartitions lists the input partitions that no task reads, because they were added
 // after the application had started.
 func writeIgnoredPartitions(w io.Writer, ignored []admin.IgnoredPartitions) {
-	for _, one := range ignored {
-		numbers := strings.Trim(fmt.Sprint(one.Partitions), "[]")
+	for _, input := range ignored {
+		numbers := strings.Trim(fmt.Sprint(input.Partitions), "[]")
 		fmt.Fprintf(w, "\nNo task reads these partitions of %s: %s (%s).\n%s\n",
-			one.Topic, numbers, humanize.Plural(one.Records, "record"), one.Remedy)
+			input.Topic, numbers, humanize.Plural(input.Records, "record"), input.Remedy)
 	}
 }
 
@@ -110,12 +110,12 @@ func writeIgnoredPartitions(w io.Writer, ignored []admin.IgnoredPartitions) {
 // HeldBy is the input partition that the watermark waits for, and is empty if all are idle.
 func writeWatermarks(w io.Writer, watermarks []admin.OperatorWatermark) {
 	var rows [][]string
-	for _, one := range watermarks {
+	for _, mark := range watermarks {
 		at := ""
-		if one.Time != nil {
-			at = one.Time.Format(time.RFC3339)
+		if mark.Time != nil {
+			at = mark.Time.Format(time.RFC3339)
 		}
-		rows = append(rows, []string{one.Operator, strconv.Itoa(int(one.Partition)), orDash(at), orDash(one.HeldBy)})
+		rows = append(rows, []string{mark.Operator, strconv.Itoa(int(mark.Partition)), orDash(at), orDash(mark.HeldBy)})
 	}
 	writeTable(w, []string{"OPERATOR", "PARTITION", "WATERMARK", "HELD BY"}, rows)
 }

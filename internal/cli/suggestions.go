@@ -65,7 +65,8 @@ func reorderedCommand(root *cobra.Command, args []string) *cobra.Command {
 
 // similarNames returns the candidates that word starts or misspells, by cobra's rules for commands.
 func similarNames(word string, candidates []string) []string {
-	// Despite its name, the field is the greatest edit distance. A short word is close to too many.
+	// Despite its name, the field is the greatest edit distance. It is less for a short word, which
+	// would otherwise resemble too many names.
 	parent := &cobra.Command{SuggestionsMinimumDistance: min(2, len(word)/3)}
 	for _, name := range candidates {
 		parent.AddCommand(&cobra.Command{Use: name, Run: func(*cobra.Command, []string) {}})

@@ -8,19 +8,20 @@ import (
 // throttledProgress updates a progress line at most once per second, starting after the first
 // second.
 type throttledProgress struct {
-	p    *progress
+	line *progress // the status line on standard error
 	now  func() time.Time
-	last time.Time
+	last time.Time // when the line was last updated
 }
 
 func (c *cli) newThrottledProgress() *throttledProgress {
-	return &throttledProgress{newProgress(c.stderr), c.now, c.now()}
+	return &throttledProgress{line: newProgress(c.stderr), now: c.now, last: c.now()}
 }
 
-func (p *throttledProgress) show(line func() string) {
+// show calls text only if the line is due for an update.
+func (p *throttledProgress) show(text func() string) {
 	if now := p.now(); now.Sub(p.last) >= time.Second {
 		p.last = now
-		p.p.show(line())
+		p.line.show(text())
 	}
 }
 
@@ -28,4 +29,4 @@ func (p *throttledProgress) showBytes(done, total int64) {
 	p.show(func() string { return fmt.Sprintf("%s of %s", formatBytes(float64(done)), formatBytes(float64(total))) })
 }
 
-func (p *throttledProgress) clear() { p.p.clear() }
+func (p *throttledProgress) clear() { p.line.clear() }

@@ -75,7 +75,9 @@ func writeTieredTopics(w io.Writer, statuses []admin.TierStatus) {
 	defer writeReadOnlyTopics(w, statuses)
 	var rows [][]string
 	for len(statuses) > 0 {
-		sum, n := statuses[0], 1
+		// The statuses are sorted by topic. sum adds up the n partitions of the first topic.
+		sum := statuses[0]
+		n := 1
 		for ; n < len(statuses) && statuses[n].Topic == sum.Topic; n++ {
 			s := statuses[n]
 			sum.RemoteSegments += s.RemoteSegments

@@ -242,6 +242,7 @@ func (t *restoredTopic) writeNotes(w io.Writer) {
 			fmt.Fprintf(w, "%s: %s\n", t.Name, fmt.Sprintf(format, humanize.Plural(int64(n), noun)))
 		}
 	}
+	// Each note is printed only if its count is positive.
 	note(t.Expired, "segment",
 		"retention.ms has expired for %s, which the cluster drops after the restore; "+
 			"-c retention.ms=-1 prevents that")

@@ -39,6 +39,8 @@ func (t *restoredTopic) conflictingRecords() (local, stored int64) {
 		} else if i < len(t.current) { // the cluster has the partition, but its status was not fetched
 			continue
 		}
+		// RemoteEnd is the end of the cluster's remote log, or 0 for a partition that the cluster
+		// lacks.
 		ahead := int64(t.stored.End(i)) - s.RemoteEnd
 		if ahead <= 0 {
 			continue

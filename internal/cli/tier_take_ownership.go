@@ -144,7 +144,7 @@ func (r *tierRestorer) watchOwners(ctx context.Context) error {
 	status := newProgress(r.c.stderr)
 	defer status.clear()
 	err := tiertool.WatchOwners(ctx, env.Real().Clock, r.store, takeovers, func(left time.Duration) {
-		if status.terminal || !status.shown {
+		if status.terminal || !status.shown { // a log file gets the line only once
 			status.show(fmt.Sprintf("watching for signs of life of the owner, %v left", left.Round(time.Second)))
 		}
 	})
@@ -233,7 +233,8 @@ func (r *tierRestorer) checkClaims(ctx context.Context) (isSettled bool, err err
 	for _, t := range r.topics {
 		if l := byTopic[t.stored.ID]; t.takeover != nil {
 			t.ReadOnly = l.ReadOnly || !tiertool.IsHeld(owners, l.TopicID, l.Owner)
-			hasFailed, hasSucceeded := l.ReadOnly, !t.ReadOnly
+			hasFailed := l.ReadOnly // the brokers have given up
+			hasSucceeded := !t.ReadOnly
 			isSettled = isSettled && (hasFailed || hasSucceeded)
 		}
 	}

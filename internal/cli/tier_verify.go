@@ -115,9 +115,8 @@ func (c *cli) verifyTier(ctx context.Context, o tierVerifyOptions, topics []stri
 		return err
 	}
 	for _, t := range inventory {
-		if len(topics) == 0 && !slices.ContainsFunc(logs, func(l tiertool.Log) bool {
-			return l.Partition.Topic == t.ID
-		}) {
+		isOfTopic := func(l tiertool.Log) bool { return l.Partition.Topic == t.ID }
+		if len(topics) == 0 && !slices.ContainsFunc(logs, isOfTopic) {
 			out.UnknownTopics = append(out.UnknownTopics, t.Name())
 		}
 	}

@@ -110,9 +110,11 @@ func (c *cli) createTopics(ctx context.Context, names []string, o topicCreateOpt
 		return err
 	}
 	defer cl.Close()
-	create, createdVerb := cl.kadm.CreateTopics, "created"
+	create := cl.kadm.CreateTopics
+	createdVerb := "created"
 	if o.dryRun {
-		create, createdVerb = cl.kadm.ValidateCreateTopics, "would be created"
+		create = cl.kadm.ValidateCreateTopics
+		createdVerb = "would be created"
 	}
 	responses, err := create(ctx, o.partitions, o.replication, o.configs, names...)
 	if err != nil {

@@ -14,11 +14,11 @@ import (
 
 // topicAlterOptions are the flags of `topic alter`.
 type topicAlterOptions struct {
-	topics             selection
-	yes                confirmation
+	topics             selection    // the arguments: names or, with --regex, patterns
+	yes                confirmation // --yes, which skips the question before the change
 	partitions, factor int
 	configs, deletes   []string
-	moves              moveOptions
+	moves              moveOptions // --dry-run and --throttle
 }
 
 func newTopicAlter(c *cli) *cobra.Command {

@@ -18,8 +18,8 @@ import (
 
 // topicDeleteOptions are the flags of `topic delete`.
 type topicDeleteOptions struct {
-	topics                     selection
-	yes                        confirmation
+	topics                     selection    // the arguments: names or, with --regex, patterns
+	yes                        confirmation // --yes, which skips the question before the deletion
 	ifExists, internal, dryRun bool
 }
 

@@ -14,13 +14,13 @@ import (
 
 // listedTopic is one row of `topic list`.
 type listedTopic struct {
-	admin.TopicSummary
-	admin.TopicUsage
+	admin.TopicSummary // the name, and the numbers of partitions, replicas and problems
+	admin.TopicUsage   // the numbers of records and bytes
 }
 
 // topicListOptions are the flags of `topic list`.
 type topicListOptions struct {
-	topics                             selection
+	topics                             selection // the arguments: names or, with --regex, patterns
 	internal, underReplicated, offline bool
 }
 
@@ -84,8 +84,8 @@ func (c *cli) listTopics(ctx context.Context, o topicListOptions) error {
 }
 
 func (cl *client) summarizeTopics(ctx context.Context, details kadm.TopicDetails) (topics []listedTopic) {
-	replicas := cl.admin.ReadReplicaHealth(ctx, details)
-	activity := cl.admin.ReadUsage(ctx, details)
+	replicas := cl.admin.ReadReplicaHealth(ctx, details) // failures that the metadata may not show
+	activity := cl.admin.ReadUsage(ctx, details)         // offsets and sizes
 	for _, d := range details.Sorted() {
 		topics = append(topics, listedTopic{admin.SummarizeTopic(d, replicas), activity.Usage(d)})
 	}

@@ -19,7 +19,7 @@ type topicMoveOptions struct {
 	leader, broker int32
 	logDir         string
 	force          bool
-	moves          moveOptions
+	moves          moveOptions // --dry-run and --throttle
 }
 
 func newTopicMove(c *cli) *cobra.Command {

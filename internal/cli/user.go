@@ -75,10 +75,12 @@ func withPasswordFlags(c *cli, create bool, cmd *cobra.Command) *cobra.Command {
 		if err := checkUserName(args[0]); err != nil && create {
 			return err
 		}
+		isPasswordEmpty := cmd.Flags().Changed("password") && o.password == ""
+		isFileNameEmpty := cmd.Flags().Changed("password-file") && o.file == ""
 		switch {
 		case cmd.Flags().Changed("iterations") && (o.iterations < iterationsMin || o.iterations > iterationsMax):
 			return usagef("--iterations must be between %d and %d", iterationsMin, iterationsMax)
-		case cmd.Flags().Changed("password") && o.password == "", cmd.Flags().Changed("password-file") && o.file == "":
+		case isPasswordEmpty || isFileNameEmpty:
 			return usagef("the value of the password flag is empty")
 		}
 		return c.setPassword(cmd.Context(), args[0], create, o)
@@ -284,11 +286,12 @@ authenticated until connections.max.reauth.ms has passed.`,
 					deleted = append(deleted, name)
 				}
 			}
-			return errors.Join(append(errs, c.print(map[string][]string{"deleted": deleted}, func(w io.Writer) {
+			printErr := c.print(map[string][]string{"deleted": deleted}, func(w io.Writer) {
 				if len(deleted) > 0 {
 					fmt.Fprintln(w, "deleted user", strings.Join(deleted, "\ndeleted user "))
 				}
-			}))...)
+			})
+			return errors.Join(append(errs, printErr)...)
 		},
 	}
 }

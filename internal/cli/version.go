@@ -48,8 +48,9 @@ func readVersion(version string) buildVersion {
 func (c *cli) softwareVersion() string {
 	out := []byte(readVersion(c.version).Version)
 	for i, b := range out {
-		ok := (b >= 'a' && b <= 'z') || (b >= 'A' && b <= 'Z') || (b >= '0' && b <= '9') || b == '.' || b == '-'
-		if !ok {
+		isLetter := (b >= 'a' && b <= 'z') || (b >= 'A' && b <= 'Z')
+		isDigit := b >= '0' && b <= '9'
+		if !isLetter && !isDigit && b != '.' && b != '-' {
 			out[i] = '-'
 		}
 	}

@@ -64,6 +64,7 @@ func (l accessLog) eachView(fn func(page, line string)) (skipped int, err error)
 		raw, err = lines.ReadSlice('\n')
 		empty := len(raw) == 0
 		line := strings.TrimRight(string(raw), "\r\n")
+		// Skip the rest of a line that is too long.
 		for errors.Is(err, bufio.ErrBufferFull) {
 			line = ""
 			_, err = lines.ReadSlice('\n')

@@ -37,21 +37,24 @@ func (d *demo) countLive(ctx context.Context) (map[string]int, error) {
 		return nil, err
 	}
 	defer counts.client.Close()
-	board, killed := newScoreboard(d), 0 // killed is the index of the killed broker
+	board := newScoreboard(d)
+	killed := 0 // the index of the killed broker
+	killCounter := func() error {
+		d.counter.kill()
+		board.logf("the counter was killed (kill -9) after %d views and restarted", counts.total)
+		return d.startCounter()
+	}
+	killBroker := func() (err error) {
+		if killed, err = d.cluster.killLeader(ctx, client, topicID); err == nil {
+			board.logf("broker %d, a partition leader, was killed (kill -9) after %d views; "+
+				"the other two take over",
+				d.cluster.brokers[killed].info.NodeID, counts.total)
+		}
+		return err
+	}
 	stages := []stage{
-		{d.total / 3, func() error {
-			d.counter.kill()
-			board.logf("the counter was killed (kill -9) after %d views and restarted", counts.total)
-			return d.startCounter()
-		}, make(chan struct{})},
-		{d.total * 2 / 3, func() (err error) {
-			if killed, err = d.cluster.killLeader(ctx, client, topicID); err == nil {
-				board.logf("broker %d, a partition leader, was killed (kill -9) after %d views; "+
-					"the other two take over",
-					d.cluster.brokers[killed].info.NodeID, counts.total)
-			}
-			return err
-		}, make(chan struct{})},
+		{views: d.total / 3, inject: killCounter, done: make(chan struct{})},
+		{views: d.total * 2 / 3, inject: killBroker, done: make(chan struct{})},
 	}
 	var producing sync.WaitGroup
 	defer producing.Wait()
@@ -92,11 +95,12 @@ func clientOptions(brokers []string) []kgo.Opt {
 func (d *demo) produceLog(ctx context.Context, client *kgo.Client, stages []stage) {
 	sent := 0
 	_, err := d.log.eachView(func(page, line string) {
-		for ; len(stages) > 0 && sent >= stages[0].views+d.total/6; stages = stages[1:] {
+		for len(stages) > 0 && sent >= stages[0].views+d.total/6 {
 			select {
 			case <-stages[0].done:
 			case <-ctx.Done():
 			}
+			stages = stages[1:]
 		}
 		sent++
 		client.Produce(ctx, &kgo.Record{Key: []byte(page), Value: []byte(line)}, func(_ *kgo.Record, err error) {

@@ -36,7 +36,7 @@ func (s *scoreboard) erase() string {
 		return ""
 	}
 	defer func() { s.drawn = 0 }()
-	return fmt.Sprintf("\x1b[%dA\x1b[J", s.drawn)
+	return fmt.Sprintf("\x1b[%dA\x1b[J", s.drawn) // moves the cursor up, and clears all below it
 }
 
 // logf prints a permanent line above the table.
@@ -81,5 +81,5 @@ func (s *scoreboard) show(counts *countsReader, last bool) {
 // printable returns a page from the log as text that is safe to print on one line of a terminal.
 func printable(page string) string {
 	quoted := strconv.Quote(page)
-	return fmt.Sprintf("%.70s", quoted[1:len(quoted)-1])
+	return fmt.Sprintf("%.70s", quoted[1:len(quoted)-1]) // without the quotes, and at most 70 characters
 }

@@ -21,10 +21,11 @@ import (
 // processes that a command has left behind with its standard input or output.
 const killDelay = 3 * time.Second
 
-// runCommand runs the command for a record, and stops it with its child processes if ctx ends. An
-// error means that it has not run.
+// runCommand runs the user's command for a delivered record, and stops it with its child processes
+// if ctx ends. An error means that it has not run.
 func (w *worker) runCommand(ctx context.Context, d *delivery) (*os.ProcessState, error) {
-	// Linux sends the parent-death signal when the thread ends that has started the process.
+	// On Linux, the command is killed when the thread that started it ends, so this goroutine keeps
+	// its thread until the command has exited.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	cmd := exec.CommandContext(ctx, w.Command[0], w.Command[1:]...)

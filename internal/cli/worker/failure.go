@@ -18,10 +18,10 @@ const attemptLimitTimeout = 3 * time.Second
 // reportFailure says what has become of a record whose command has failed. status is the confirmed
 // acknowledgement. It returns true if the record is known to have been released on its last attempt.
 func (r *runner) reportFailure(d *delivery, status kgo.AckStatus) (isExhausted bool) {
-	if d.failure == "" {
+	if d.failure == "" { // the command has succeeded, or the record is not at fault
 		return false
 	}
-	if status == noAck {
+	if status == noAck { // the broker has confirmed no acknowledgement
 		r.warnf("%s: %s", describe(d), d.failure)
 		return false
 	}

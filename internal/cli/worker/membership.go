@@ -40,6 +40,8 @@ func (w *worker) leave(member *kgo.Client) {
 
 // watchMembership reports the errors of the member until the worker stops, and returns a fatal one.
 func (w *worker) watchMembership(member *kgo.Client) error {
+	// The member fetches nothing, so its polls return only errors. w.polling ends when the worker
+	// stops.
 	member.PauseFetchTopics(w.Topics...)
 	for {
 		failures := member.PollFetches(w.polling).Errors()
@@ -64,6 +66,7 @@ const (
 // ready. That no record arrives would not suffice: it also happens if a leader or a coordinator is down.
 func (w *worker) stopWhenIdle(client *admin.Client) {
 	var emptySince time.Time // the first of the consecutive checks that found no record
+	// w.Idle is the value of --idle. sleep returns false once the worker stops.
 	for sleep(w.polling, min(max(w.Idle/4, idleCheckMin), idleCheckMax)) {
 		if w.runningCommands() > 0 {
 			continue

@@ -13,8 +13,9 @@ import (
 )
 
 const (
-	// A runner asks one broker at a time, so that it locks only one record. Its wait is therefore short,
-	// unless other idle runners cover the other brokers meanwhile.
+	// A runner fetches one record at a time and runs the user's command for it. It has a share
+	// session with each leader, but asks one broker at a time, so that it locks only one record.
+	// Its wait is therefore short, unless other idle runners cover the other brokers meanwhile.
 	fetchWaitPerIdleRunner = 50 * time.Millisecond
 	fetchWaitMax           = 500 * time.Millisecond
 	// leadersMaxAge limits the time until a runner notices added partitions.
@@ -66,7 +67,8 @@ func (r *runner) fetchFrom(s *session, wait time.Duration) (*delivery, error) {
 		return nil, nil
 	}
 	if err != nil && !s.isOpen() {
-		// A broker that hangs gets at most a fifth of the runner's time.
+		// Waiting four times as long as the fetch took gives a broker that hangs at most a fifth of
+		// the runner's time.
 		s.retryAt = time.Now().Add(max(retryBackoff, 4*time.Since(sent)))
 	}
 	return d, r.retryUnlessFatal(err)

@@ -50,6 +50,7 @@ func (w *worker) runCommands() error {
 		if !w.begin() { // the worker has stopped; closing the session returns the record
 			return nil
 		}
+		// d is a delivery: a locked record and its delivery count.
 		status, err := r.process(d)
 		status = r.settle(d, status)
 		isExhausted := r.reportFailure(d, status)

@@ -23,7 +23,7 @@ const (
 	fetchTimeoutMax = 30 * time.Second
 	// fetchBytesMax does not apply to the first batch, which is the only one that a runner needs.
 	fetchBytesMax   = 1 << 20
-	recordLimitMode = 1  // KIP-1206
+	recordLimitMode = 1  // the acquire mode in which MaxRecords is a strict limit (KIP-1206)
 	finalEpoch      = -1 // closes a session
 )
 
@@ -117,7 +117,7 @@ func (s *session) fetch(wait time.Duration) (*delivery, error) {
 }
 
 func partitionError(p partition, code int16) error {
-	if code == kerr.UnknownServerError.Code { // a broker's answer until the state is initialized (G-53)
+	if code == kerr.UnknownServerError.Code { // until the coordinator has initialized the state
 		return fmt.Errorf("the group has no state for partition %d of %s yet", p.index, p.topic)
 	}
 	return admin.TranslateFor(kerr.ErrorForCode(code), p.topic)

@@ -1,11 +1,11 @@
 // Package worker implements `moldau queue work`: it runs a command for each record of a share group
 // (KIP-932), and acknowledges the record according to the command's exit status.
 //
-// The worker is one member of the group. Each of the commands that may run at once has a runner, which
-// locks one record at a time, in any partition. The runners send their own fetches. A share consumer of
-// franz-go accepts the records of a poll at the next one, so each runner would need a member, and would
-// be idle whenever the few partitions assigned to it are. A broker serves a fetch whatever the
-// assignment (G-53).
+// The worker is one member of the group. Each of the commands that may run at once has a runner,
+// which locks one record at a time, in any partition. The runners send their own fetches. A share
+// consumer of franz-go accepts the records of a poll at the next one, so each runner would need a
+// member, and would be idle whenever the few partitions assigned to it are. A broker serves a fetch
+// whatever the assignment.
 //
 // A record that has not failed by its own fault is never acknowledged. The runner closes its session
 // instead, which returns the record and cannot make it a dead letter.
@@ -152,7 +152,7 @@ func (w *worker) begin() bool {
 	}
 	w.mu.started++
 	w.mu.running++
-	if w.mu.started == w.Max {
+	if w.mu.started == w.Max { // never with a Max of 0
 		w.stop()
 	}
 	return true
