@@ -76,6 +76,7 @@ func (b *bucket) hasManifest(ctx context.Context, id string) (bool, error) {
 
 // hasLostManifest reports whether a backup without a manifest has files and is not a draft.
 func (b *bucket) hasLostManifest(ctx context.Context, id string) (bool, error) {
+	// The marker of a draft is an object below this prefix.
 	isDraft, err := b.hasObjects(ctx, markerPrefix+id+"/")
 	if err != nil {
 		return false, err
@@ -189,7 +190,7 @@ func (r *objectReader) Read(p []byte) (n int, err error) {
 		}
 		r.offset += int64(n)
 		if n > 0 {
-			return nil
+			return nil // after an error, the next Read continues with a new request
 		}
 		return err
 	})

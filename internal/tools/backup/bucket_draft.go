@@ -31,7 +31,7 @@ type bucketDraft struct {
 	*bucket
 	id, marker string
 	renewed    time.Time       // when the marker was written
-	dirs       map[string]bool // those that may have objects
+	dirs       map[string]bool // the folders into which objects may have been written
 	committing bool            // the manifest may exist
 }
 
@@ -51,7 +51,7 @@ func (b *bucket) begin(ctx context.Context, id string) (draft, string, error) {
 		if reserved {
 			return d, id, nil
 		}
-		id = nextID(id)
+		id = nextID(id) // the same time with a higher sequence number
 	}
 	return nil, "", fmt.Errorf("other backups are starting in %s; run this one again", b.url)
 }
@@ -113,7 +113,11 @@ func (b *bucket) deleteAbandonedDrafts(ctx context.Context) {
 		if active[id] || !isAssignedID(id) { // only a timestamp is an ID that a backup has assigned
 			continue
 		}
-		if finished, err := b.hasManifest(ctx, id); err == nil && (finished || b.deleteAll(ctx, id+"/") == nil) {
+		isFinished, err := b.hasManifest(ctx, id)
+		if err == nil && !isFinished {
+			err = b.deleteAll(ctx, id+"/")
+		}
+		if err == nil { // otherwise the marker stays, so that the next backup tries again
 			_ = b.deleteAll(ctx, markerPrefix+id+"/")
 		}
 	}
@@ -186,7 +190,7 @@ func (d *bucketDraft) commit(ctx context.Context, m *Manifest) error {
 	if err := m.write(ctx, d); err != nil {
 		return err
 	}
-	_ = d.store.Delete(ctx, d.marker) // the manifest overrides it
+	_ = d.store.Delete(ctx, d.marker) // a backup with a manifest is finished even with a marker
 	return nil
 }
 

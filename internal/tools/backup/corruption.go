@@ -26,6 +26,8 @@ func corruptionf(format string, args ...any) error {
 // copyVerbatim copies every byte of a corrupt log. It ignores the end offset that the broker
 // reported, which may be where the corruption starts.
 func (l *logCopy) copyVerbatim(ctx context.Context) error {
+	// l.partition is the log's entry in the backup's manifest, and l.listing describes the source's
+	// files.
 	l.partition.Start = max(l.partition.Start, l.listing.CheckpointedStart)
 	if l.stopped != nil { // the source is a stopped broker, whose End is only the placeholder MaxInt64
 		l.partition.End = 0
@@ -75,7 +77,7 @@ func (l *logCopy) checkEnds(first backupsession.File) error {
 }
 
 // checkTail returns nil if the invalid bytes in a stopped broker's last segment are a torn write
-// and not corruption (ADR 0006).
+// and not corruption.
 func (l *logCopy) checkTail() error {
 	dir := l.stopped.partitionDirs[l.from.name]
 	report, err := logtool.VerifyLog(logtool.VerifyOptions{

@@ -84,9 +84,10 @@ func Create(ctx context.Context, o Options) (CreateResult, error) {
 
 // work is what the attempts to create one backup share.
 type work struct {
-	draft  draft // the unfinished backup; nil until the first attempt has begun it
-	id     string
-	sealed map[string]sealedSegments // by directory, for each one that the draft may have
+	draft draft // the unfinished backup; nil until the first attempt has begun it
+	id    string
+	// sealed has an entry for each partition directory into which an attempt may have written.
+	sealed map[string]sealedSegments
 }
 
 // sealedSegments lists the complete copies of sealed segments in one directory of a draft.
@@ -111,7 +112,7 @@ func (w *work) attemptUntilDone(ctx context.Context, o Options) (CreateResult, e
 		src.close()
 		switch {
 		case err == nil:
-			return CreateResult{&c.manifest, c.copied + c.copiedBefore, c.shared}, nil
+			return CreateResult{Manifest: &c.manifest, Copied: c.copied + c.copiedBefore, Shared: c.shared}, nil
 		case !isInterrupted(err) || ctx.Err() != nil: // only after an interruption may a new snapshot succeed
 			return CreateResult{}, err
 		case attempt >= attemptsMax(len(c.snapshot.brokers)):
@@ -197,6 +198,7 @@ func (c *creator) beginDraft(ctx context.Context, ids []string) (err error) {
 	now := c.opt.Env.Clock.Now().UTC()
 	c.started = now
 	id := now.Format(idLayout)
+	// The new ID must sort last even if the clock has gone back, or has not advanced by a second.
 	if n := len(ids); n > 0 && isAssignedID(ids[n-1]) && ids[n-1] >= id {
 		id = nextID(ids[n-1])
 	}
@@ -325,7 +327,8 @@ func (c *creator) dropDeletedTopics(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	gone, copied := make(map[string]bool), make(map[string]int)
+	gone := make(map[string]bool)  // by topic ID
+	copied := make(map[string]int) // the number of copied partitions, by topic ID
 	for _, p := range c.manifest.Partitions {
 		copied[p.TopicID]++
 	}

@@ -86,16 +86,16 @@ func (p Plan) founder(m *Manifest) formation.Replica {
 
 // assign returns the replicas of r, which is the nth partition of the backup.
 //
-// With as many brokers as before, each takes the place of the broker with the same rank, which keeps
-// a placement across racks. Otherwise the partitions are dealt out in turn, with their replication
-// factor or as many replicas as there are brokers.
+// With as many brokers as before, each takes the place of the broker with the same rank, which
+// keeps a placement across racks. Otherwise the partitions are assigned round-robin, with their
+// replication factor or as many replicas as there are brokers.
 func (p Plan) assign(r *schema.Partition, n int) []ident.BrokerID {
 	before := r.Replicas
 	if len(r.Original) > 0 { // a reassignment was running
 		before = r.Original
 	}
-	keepsRanks := len(p.Brokers) == len(p.original) &&
-		!slices.ContainsFunc(before, func(id ident.BrokerID) bool { return !slices.Contains(p.original, int32(id)) })
+	isUnregistered := func(id ident.BrokerID) bool { return !slices.Contains(p.original, int32(id)) }
+	keepsRanks := len(p.Brokers) == len(p.original) && !slices.ContainsFunc(before, isUnregistered)
 	replicas := make([]ident.BrokerID, min(len(before), len(p.Brokers)))
 	for i := range replicas {
 		rank := (n + i) % len(p.Brokers)
@@ -107,10 +107,10 @@ func (p Plan) assign(r *schema.Partition, n int) []ident.BrokerID {
 	return replicas
 }
 
-// rewrite returns the backup's metadata for a new run, and the partitions that p.Node hosts. It drops
-// the broker registrations, delegation tokens and throttles of reassignments, assigns the replicas, and
-// advances leader epochs, producer IDs and schema IDs past those that the original may have used since. s has
-// the distances for the first two.
+// rewrite returns the backup's metadata for a new run, and the partitions that p.Node hosts. It
+// drops the broker registrations, delegation tokens and throttles of reassignments, assigns the
+// replicas, and advances leader epochs, producer IDs and schema IDs past those that the original
+// may have used since. s says by how much the leader epochs and the producer IDs advance.
 func (p Plan) rewrite(recs []schema.Record, s skip) (kept []schema.Record, hosted map[moldau.TopicPartition]bool) {
 	// No broker owns this record, which only sets the next producer ID.
 	ids := &schema.ProducerIDs{Broker: ident.NoBroker, Epoch: -1, Next: s.producerIDs}
@@ -156,16 +156,16 @@ func listsThrottledReplicas(c *schema.Config) bool {
 	return strings.HasSuffix(c.Name, ".replication.throttled.replicas") && c.Value != nil && *c.Value != "*"
 }
 
-// resetPartition gives r the state that it would have after all its replicas had lost power (ADR
-// 0024). Its leader then reports a possible loss, so that the coordinators fence the producers that
-// have continued after the backup (ADR 0028).
+// resetPartition gives r the state that it would have after all its replicas had lost power. Its
+// leader then reports a possible loss, so that the coordinators fence the producers that have
+// continued after the backup.
 func resetPartition(r *schema.Partition, replicas []ident.BrokerID) {
 	*r = schema.Partition{
 		TopicID:        r.TopicID,
 		Partition:      r.Partition,
 		Replicas:       replicas,
 		Leader:         ident.NoBroker,
-		LastKnownELR:   replicas,
+		LastKnownELR:   replicas, // last known eligible leader replicas (KIP-966)
 		LeaderEpoch:    r.LeaderEpoch,
 		PartitionEpoch: r.PartitionEpoch,
 	}

@@ -108,7 +108,7 @@ func (l *logCopy) removeOutdatedFiles(ctx context.Context) error {
 	var keep []string
 	if before.topicID == l.partition.TopicID && l.listing.Corruption == "" {
 		segments, _ := l.selectFiles(l.partition.End)
-		for i, f := range segments[:max(len(segments)-1, 0)] {
+		for i, f := range segments[:max(len(segments)-1, 0)] { // all but the last are sealed
 			old, ok := before.files[l.path(f.Name)]
 			// Source identifies a version of a segment file: its size, its mtime and its end
 			// offset.
@@ -146,13 +146,17 @@ func (l *logCopy) copyValidated(ctx context.Context) (err error) {
 		}
 	}
 	if l.stopped != nil {
+		// No leader has reported offsets, so the files decide, once they agree with the
+		// checkpoints.
 		if err := l.checkEnds(segments[0]); err != nil {
 			return err
 		}
 		l.partition.End = l.next
 		l.partition.Start = min(max(l.partition.Start, segments[0].Base), l.partition.End)
 	}
-	if (segments[0].Base > l.partition.Start && l.stopped == nil) || l.next < l.partition.End {
+	lacksStart := l.stopped == nil && segments[0].Base > l.partition.Start
+	lacksEnd := l.next < l.partition.End
+	if lacksStart || lacksEnd {
 		return fmt.Errorf("the log's files have offsets %d to %d, but should have %d to %d",
 			segments[0].Base, l.next, l.partition.Start, l.partition.End)
 	}

@@ -26,8 +26,8 @@ const (
 	unfinishedName = ".unfinished"
 
 	manifestMagic = "moldau backup"
-	// Version 2 has the format of version 1. Earlier releases reject it, because the cluster that
-	// they restore would change the tiered storage objects of the original (ADR 0050).
+	// Version 2 has the format of version 1. It exists so that earlier releases reject the backup:
+	// the cluster that they restore would change the tiered storage objects of the original.
 	manifestVersion = 2
 	manifestMax     = 1 << 30 // bytes
 )
@@ -186,8 +186,7 @@ func ReadManifest(ctx context.Context, repo Repository, id string) (*Manifest, e
 	}
 	if m.Magic != manifestMagic || m.Version < 1 || m.Version > manifestVersion {
 		return nil, fmt.Errorf("%s has format version %d of %q, but this program reads up to version %d of %q; "+
-			"use the release "+
-			"that wrote it or a later one",
+			"use the release that wrote it or a later one",
 			repo.Path(name), m.Version, m.Magic, manifestVersion, manifestMagic)
 	}
 	m.ID = id // the directory may have been renamed or copied

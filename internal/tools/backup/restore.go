@@ -115,26 +115,28 @@ func (m *Manifest) newRestorer(ctx context.Context, o RestoreOptions) (*restorer
 	// rewrite assigns the replicas to the new brokers. hosted has the partitions of this node.
 	recs, hosted := plan.rewrite(recs, m.skipAt(o.Env.Clock.Now()))
 	recs, tiered := withReadOnlyTopics(recs)
-	share := *m
-	share.ReadOnlyTopics = tiered
-	share.Partitions = slices.DeleteFunc(slices.Clone(m.Partitions), func(p Partition) bool {
+	nodePart := *m
+	nodePart.ReadOnlyTopics = tiered
+	nodePart.Partitions = slices.DeleteFunc(slices.Clone(m.Partitions), func(p Partition) bool {
 		return !hosted[p.topicPartition()]
 	})
-	share.Missing = slices.DeleteFunc(slices.Clone(m.Missing), func(l Missing) bool {
+	nodePart.Missing = slices.DeleteFunc(slices.Clone(m.Missing), func(l Missing) bool {
 		return !hosted[moldau.TopicPartition{Topic: l.Topic, Partition: l.Partition}]
 	})
-	r := &restorer{manifest: &share, opt: o, plan: plan, records: recs, total: share.Bytes()}
+	r := &restorer{manifest: &nodePart, opt: o, plan: plan, records: recs, total: nodePart.Bytes()}
 	r.mu.logs = make(map[moldau.TopicPartition]cluster.BootstrapLog)
 	return r, nil
 }
 
 // withReadOnlyTopics makes the tiered topics read-only, because the original cluster may still use
-// their objects (ADR 0050). It also returns the names of these topics.
+// their objects. It also returns the names of these topics.
 func withReadOnlyTopics(recs []schema.Record) (changed []schema.Record, topics []string) {
 	im, _ := metadata.Empty().Apply(0 /* offset */, 0 /* epoch */, recs)
 	for t := range im.TieredTopics() {
 		topics = append(topics, t.Name)
 	}
+	// DisownAsCopy returns the metadata records with which a copy of a cluster gives up those
+	// objects.
 	return append(recs, controller.DisownAsCopy(im, nil /* voters */)...), topics
 }
 
@@ -145,11 +147,11 @@ type restorer struct {
 	records  []schema.Record // the metadata of the restored cluster
 	opt      RestoreOptions
 	dir      *logdir.Directory
-	total    int64
+	total    int64 // bytes to restore
 
 	mu struct {
 		sync.Mutex
-		done int64
+		done int64 // bytes restored
 		logs map[moldau.TopicPartition]cluster.BootstrapLog
 	}
 }
@@ -165,6 +167,7 @@ func (r *restorer) restoreAll(ctx context.Context) error {
 		NodeID:      ident.BrokerID(r.plan.Node),
 		DirectoryID: founder.Directory,
 	}
+	// Every node but the founder starts without metadata, and fetches it after joining.
 	joins := id.NodeID != founder.ID
 	if joins {
 		id.DirectoryID = ident.NewUUID(r.opt.Env.Rand)
@@ -227,7 +230,8 @@ func (m *Manifest) readMetadata(ctx context.Context, repo Repository) (recs []sc
 
 // restorePartition copies one log into place and recovers it.
 func (r *restorer) restorePartition(ctx context.Context, p Partition) error {
-	fsys, tp := r.opt.Env.FS, p.topicPartition()
+	fsys := r.opt.Env.FS
+	tp := p.topicPartition()
 	to := r.dir.PartitionDir(tp)
 	if err := fsys.MkdirAll(to); err != nil {
 		return err
@@ -244,7 +248,9 @@ func (r *restorer) restorePartition(ctx context.Context, p Partition) error {
 	if err != nil {
 		return err
 	}
-	if p.Corruption != "" { // the broker detects it from the same checkpoints; an operator repairs it
+	// A corrupt log is not opened. The broker finds the corruption again, and an operator repairs
+	// it.
+	if p.Corruption != "" {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.mu.logs[tp] = cluster.BootstrapLog{TopicID: id, RecoveryPoint: p.End, HighWatermark: p.End, Start: p.Start}

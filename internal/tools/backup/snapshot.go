@@ -56,13 +56,14 @@ func openRunning(ctx context.Context, o Options, reached bool) (*runningCluster,
 	}
 }
 
-// takeSnapshot makes one attempt to get end offsets that split no transaction (ADR 0039):
+// takeSnapshot makes one attempt to get end offsets that split no transaction:
 //
 //  1. Every broker pins the logs that it leads, so that their files stay unchanged.
 //  2. Every broker pauses its transaction markers, so no transaction ends.
-//  3. All brokers report the end offsets of one stage after the other. They report the stage of the
-//     groups twice, and the share state counts from the second time. A share group that is missing from
-//     the backup because it was deleted has then no state either, which a later group would inherit.
+//  3. All brokers report the end offsets of one stage, or group of logs, after the other. The stage
+//     of the group and share coordinators is reported twice: the first report counts for the groups,
+//     and the second for the share state. The backup then has no state of a deleted share group,
+//     which a later group of that name would inherit.
 //  4. Every broker resumes its markers and confirms that the pause has not timed out.
 //  5. The current metadata must show that each offset came from the partition's leader, and that the
 //     leader has not changed since. Otherwise a deposed leader may have reported an old offset, or a

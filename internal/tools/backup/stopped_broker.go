@@ -101,7 +101,8 @@ func (s *stoppedBroker) open() error {
 	if err != nil {
 		return err
 	}
-	im, self := local.Image, s.identity.NodeID
+	im := local.Image
+	self := s.identity.NodeID
 	// The survivor compares this node's logs with its metadata. Its gaps are the partitions that
 	// are absent here or out of sync, and the logs that the metadata does not know.
 	survivor, err := cluster.ReadSurvivor(self, im, s.dirs)
@@ -167,7 +168,8 @@ func (s *stoppedBroker) locatePartitions() error {
 		}
 		for _, p := range parts {
 			topic := s.state.image.Topic(p.Partition.Topic)
-			isFallback := p.TopicID.IsZero() && s.partitionDirs[p.Partition] == "" // until one has the topic's ID
+			// A directory without a topic ID is used only until one with the topic's ID is found.
+			isFallback := p.TopicID.IsZero() && s.partitionDirs[p.Partition] == ""
 			if topic != nil && (p.TopicID == topic.ID || isFallback) {
 				s.partitionDirs[p.Partition] = p.Dir
 			}

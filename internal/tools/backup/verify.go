@@ -22,7 +22,8 @@ type Problem struct {
 // errors; Verify returns an error only if ctx is done or the bucket is not accessible.
 func Verify(ctx context.Context, repo Repository, m *Manifest, progress func(done, total int64)) ([]Problem, error) {
 	problems := []Problem{}
-	done, total := int64(0), m.Bytes()
+	var done int64
+	total := m.Bytes()
 	for _, f := range m.files() {
 		onChunk := func(p []byte) error {
 			done += int64(len(p))

@@ -85,7 +85,8 @@ func newestSnapshot(fsys env.FS, dir string) (name string, end moldau.Offset, er
 		}
 		at, err := strconv.ParseInt(stem[:endDigits], 10, 64)
 		if err == nil && moldau.Offset(at) > end {
-			name, end = e.Name(), moldau.Offset(at)
+			name = e.Name()
+			end = moldau.Offset(at)
 		}
 	}
 	return name, end, nil
@@ -116,7 +117,7 @@ func (c *sourceCluster) readLog(fsys env.FS, dir string, clean bool) error {
 				"a snapshot or segment is missing", f.Name, f.Base, c.end)
 		}
 		err := c.readFile(fsys, filepath.Join(dir, f.Name), c.end)
-		if errors.Is(err, commitlog.ErrInvalidBatch) && last && !clean {
+		if errors.Is(err, commitlog.ErrInvalidBatch) && last && !clean { // a torn write
 			c.torn = true
 			err = nil
 		}

@@ -314,6 +314,7 @@ func fillGaps(fsys env.FS, dir string, end moldau.Offset) error {
 	if len(report.Findings) == 0 {
 		return nil
 	}
+	// This repair mode fills each gap with empty batches.
 	if err := logtool.PlanLogRepair(fsys, report, logtool.RepairSkipCorrupt).Apply(); err != nil {
 		return fmt.Errorf("fill offset gaps left by compaction: %w", err)
 	}

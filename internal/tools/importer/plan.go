@@ -100,9 +100,8 @@ func NewPlan(fsys env.FS, paths []string) (p *Plan, err error) {
 	}()
 	metadataDir := ""
 	for i, path := range paths {
-		if slices.ContainsFunc(paths[:i], func(other string) bool {
-			return filepath.Clean(other) == filepath.Clean(path)
-		}) {
+		isSamePath := func(other string) bool { return filepath.Clean(other) == filepath.Clean(path) }
+		if slices.ContainsFunc(paths[:i], isSamePath) {
 			return p, fmt.Errorf("%s is specified twice", path)
 		}
 		d, err := p.lockSource(fsys, path)
@@ -141,7 +140,8 @@ func (p *Plan) lockSource(fsys env.FS, path string) (*logdir.Directory, error) {
 			path, path)
 	}
 	if len(p.lockedDirs) == 0 {
-		p.ClusterID, p.NodeID = id.ClusterID, int32(id.NodeID)
+		p.ClusterID = id.ClusterID
+		p.NodeID = int32(id.NodeID)
 	}
 	if id.ClusterID != p.ClusterID || int32(id.NodeID) != p.NodeID {
 		return nil, fmt.Errorf("%s belongs to node %d of cluster %s, but %s belongs to node %d of cluster %s; all "+
@@ -332,9 +332,9 @@ func (p *Plan) planTopic(fsys env.FS, c *sourceCluster, t *metadata.Topic, s sou
 	topic.Configs, skipped = c.splitConfigs(metadata.Resource{Type: schema.TopicResource, Name: t.Name})
 	p.Skipped = append(p.Skipped, skipped...)
 	node := ident.BrokerID(p.NodeID)
-	for i, reg := range t.Partitions {
+	for i, registration := range t.Partitions {
 		tp := moldau.TopicPartition{Topic: t.Name, Partition: int32(i)}
-		if reason := partitionSkipReason(reg, node, tp, t.ID, s); reason != "" {
+		if reason := partitionSkipReason(registration, node, tp, t.ID, s); reason != "" {
 			topic.SkipReason = reason
 			return topic, nil
 		}
@@ -358,8 +358,8 @@ func (p *Plan) planTopic(fsys env.FS, c *sourceCluster, t *metadata.Topic, s sou
 				"or give them up with kafka-delete-records.sh", part.LogStart, part.localStart-1, i)
 			return topic, nil
 		}
-		part.LeaderEpoch = int32(reg.LeaderEpoch)
-		part.partitionEpoch = reg.PartitionEpoch
+		part.LeaderEpoch = int32(registration.LeaderEpoch)
+		part.partitionEpoch = registration.PartitionEpoch
 		topic.Partitions = append(topic.Partitions, part)
 	}
 	return topic, nil
@@ -367,7 +367,7 @@ func (p *Plan) planTopic(fsys env.FS, c *sourceCluster, t *metadata.Topic, s sou
 
 // partitionSkipReason explains why a partition cannot be imported from this node, or returns "".
 func partitionSkipReason(
-	reg *metadata.Partition,
+	registration *metadata.Partition,
 	node ident.BrokerID,
 	tp moldau.TopicPartition,
 	id ident.TopicID,
@@ -375,11 +375,11 @@ func partitionSkipReason(
 ) string {
 	found, ok := s.found[tp]
 	switch {
-	case !reg.HasReplica(node):
-		return fmt.Sprintf("partition %d is on the brokers %v and not on %d", tp.Partition, reg.Replicas, node)
-	case !hasAllCommitted(reg, node):
+	case !registration.HasReplica(node):
+		return fmt.Sprintf("partition %d is on the brokers %v and not on %d", tp.Partition, registration.Replicas, node)
+	case !hasAllCommitted(registration, node):
 		return fmt.Sprintf("the replica of partition %d on broker %d was not in sync (ISR: %v)",
-			tp.Partition, node, reg.ISR)
+			tp.Partition, node, registration.ISR)
 	case !ok:
 		return fmt.Sprintf("partition %d has no directory here; specify all of log.dirs", tp.Partition)
 	case found.Err != nil:
@@ -393,9 +393,9 @@ func partitionSkipReason(
 // hasAllCommitted reports whether the replica on node has all committed records. That holds if it
 // is in the ISR, is an eligible leader replica because it left the ISR at shutdown (KIP-966), or is
 // the only replica.
-func hasAllCommitted(reg *metadata.Partition, node ident.BrokerID) bool {
-	isEligible := slices.Contains(reg.ReassignmentAndELR().ELR, node)
-	return slices.Contains(reg.ISR, node) || isEligible || len(reg.Replicas) == 1
+func hasAllCommitted(registration *metadata.Partition, node ident.BrokerID) bool {
+	isEligible := slices.Contains(registration.ReassignmentAndELR().ELR, node)
+	return slices.Contains(registration.ISR, node) || isEligible || len(registration.Replicas) == 1
 }
 
 // planPartition lists the files to import for one log. After an unclean shutdown it includes the

@@ -41,6 +41,7 @@ func (c *copier) write(b []byte) {
 	}
 }
 
+// copy appends the bytes of f from position from up to, but not including, position to.
 func (c *copier) copy(f io.ReaderAt, from, to int64) {
 	for from < to && c.err == nil {
 		b := c.buf[:min(to-from, int64(len(c.buf)))]

@@ -108,6 +108,7 @@ func (CorruptItem) item()  {}
 func (RowItem) item()      {}
 func (MetadataItem) item() {}
 
+// row builds a RowItem from alternating names and values.
 func row(pairs ...any) RowItem {
 	var r RowItem
 	for i := 0; i+1 < len(pairs); i += 2 {
@@ -241,20 +242,21 @@ func (d *dumper) kindOf(path string) (string, func(string) error) {
 	return "", nil
 }
 
-// eachBatch walks the batches of a segment.
+// eachBatch calls onBatch with the position of each valid batch of a segment, and onCorrupt for
+// each range of invalid bytes.
 func eachBatch(
 	fsys env.FS,
-	in *commitlog.Inspector,
+	inspector *commitlog.Inspector,
 	s commitlog.SegmentFile,
-	fn func(int64, record.Batch) error,
-	bad func(commitlog.CorruptRange) error,
+	onBatch func(int64, record.Batch) error,
+	onCorrupt func(commitlog.CorruptRange) error,
 ) error {
 	f, err := fsys.Open(s.Path)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	_, _, err = in.Segment(f, s.Size, s.Base, ident.NoEpoch, fn, bad)
+	_, _, err = inspector.Segment(f, s.Size, s.Base, ident.NoEpoch, onBatch, onCorrupt)
 	return err
 }
 
@@ -264,13 +266,13 @@ func (d *dumper) dumpSegment(path string) error {
 		return err
 	}
 	base, _, _ := commitlog.BaseOf(path)
-	metadata := holdsMetadata(filepath.Dir(path))
+	isMetadataLog := holdsMetadata(filepath.Dir(path))
 	return eachBatch(d.fsys, &d.inspector, commitlog.SegmentFile{Base: base, Path: path, Size: info.Size()},
 		func(pos int64, b record.Batch) error {
 			if err := d.emit(batchItem(pos, b)); err != nil {
 				return err
 			}
-			if metadata {
+			if isMetadataLog {
 				return d.dumpMetadataEntry(b)
 			}
 			if d.opt.Records || d.opt.Keys {
@@ -478,7 +480,7 @@ func (d *dumper) dumpManifest(path string) error {
 			return err
 		}
 	}
-	if torn > 0 {
+	if torn > 0 { // the bytes of an incomplete entry at the end of the file
 		return d.emit(row("tornBytes", torn))
 	}
 	return nil

@@ -16,9 +16,9 @@ type indexChecker struct {
 	times           []commitlog.TimeEntry
 	offsetReadErr   string // why the index is unreadable
 	timeReadErr     string
-	offsetMismatch  string
+	offsetMismatch  string // the first wrong entry, or ""
 	timeMismatch    string
-	nextOffsetEntry int
+	nextOffsetEntry int // the first entry that has not been compared yet
 	nextTimeEntry   int
 	highest         moldau.Timestamp // maximum record timestamp so far
 	highestEmpty    moldau.Timestamp // of batches emptied by compaction, which Apache Kafka indexes
@@ -37,6 +37,7 @@ func newIndexChecker(fsys env.FS, s commitlog.SegmentFile) *indexChecker {
 	return c
 }
 
+// observe checks the index entries up to the batch b, which begins at byte pos of the segment.
 func (c *indexChecker) observe(pos int64, b record.Batch) {
 	for ; c.nextOffsetEntry < len(c.offsets) && c.offsets[c.nextOffsetEntry].Position <= pos; c.nextOffsetEntry++ {
 		e := c.offsets[c.nextOffsetEntry]

@@ -95,14 +95,18 @@ func (t *Target) planTopicID(plan *RepairPlan, f Finding, r *Repair) {
 // Apply repairs each log and updates its checkpoint entries. If it is interrupted, the directory
 // can be verified and repaired again.
 func (r *Repair) Apply() error {
-	if len(r.Logs) > 0 && r.target.Root != "" { // force recovery to validate the repaired logs on the next start
+	// The next start must recover and validate the repaired logs. Root is the enclosing log
+	// directory, or empty for a lone partition directory.
+	if len(r.Logs) > 0 && r.target.Root != "" {
 		// Both the clean shutdown marker and the saved broker epoch would claim that no write was
 		// lost.
 		if err := errors.Join(r.removeFromRoot(cleanName), r.removeFromRoot(logdir.EpochName)); err != nil {
 			return err
 		}
 	}
-	if r.Lost > 0 && r.target.Root != "" { // acknowledged records are lost even in topics that sync every write
+	// This file lists the topics that sync every write. The broker would assume that they have lost
+	// no acknowledged record.
+	if r.Lost > 0 && r.target.Root != "" {
 		if err := r.removeFromRoot(logdir.SyncedTopicsName); err != nil {
 			return err
 		}
@@ -147,7 +151,9 @@ func setOffset(fsys env.FS, root string, c logdir.Checkpoint, tp moldau.TopicPar
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if at, ok := m[tp]; c == logdir.RecoveryPoints && (!ok || at <= to) {
+	current, hasEntry := m[tp]
+	isLower := hasEntry && to < current
+	if c == logdir.RecoveryPoints && !isLower {
 		return nil
 	}
 	m[tp] = to

@@ -46,7 +46,7 @@ type RepairPlan struct {
 	// NeedsMode reports that records are unreadable and no RepairMode was given.
 	NeedsMode bool
 
-	prepare func() error
+	prepare func() error // runs before the first step
 }
 
 // RepairStep is one step of a RepairPlan.
@@ -110,7 +110,7 @@ func PlanLogRepair(fsys env.FS, report LogReport, mode RepairMode) *RepairPlan {
 	default:
 		p.plan.NeedsMode = true
 	}
-	p.planRebuild(other, len(lost) == 0)
+	p.planRebuild(other, len(lost) == 0 /* intact */)
 	if !p.plan.NeedsMode {
 		p.planRemoveMarker()
 	}
@@ -167,7 +167,7 @@ func (p *repairPlanner) planTruncate(lost []Finding, report LogReport) {
 				"set aside %s, a producer snapshot after the truncation point", name)
 		}
 	}
-	p.planRewrite(first.File, []edit{{first.From, math.MaxInt64, nil}}, "truncate %s at byte %d, offset %d",
+	p.planRewrite(first.File, []edit{{from: first.From, to: math.MaxInt64}}, "truncate %s at byte %d, offset %d",
 		filepath.Base(first.File), first.From, first.Offset)
 }
 
@@ -202,7 +202,7 @@ func (p *repairPlanner) planSkipCorrupt(lost []Finding) {
 func (p *repairPlanner) buildFillerBatches(f Finding) (b []byte) {
 	for base := f.Offset; base < f.Next; {
 		last := min(f.Next-1, base+commitlog.MaxRelativeOffset)
-		epoch := f.epoch
+		epoch := f.epoch // of the batch before the loss
 		for _, e := range p.epochs {
 			if e.Start <= base {
 				epoch = max(epoch, e.Epoch)
@@ -323,7 +323,7 @@ func (p *repairPlanner) unusedAsideName(name string) (string, error) {
 // records.
 func (p *repairPlanner) planRebuild(findings []Finding, intact bool) {
 	var segments []string
-	aborted := false
+	rebuildsTxnIndexes := false
 	for _, f := range findings {
 		name := filepath.Base(f.File)
 		switch f.Kind {
@@ -341,8 +341,8 @@ func (p *repairPlanner) planRebuild(findings []Finding, intact bool) {
 					"correct the max timestamps in segment %s", name)
 			}
 		case BadTxnIndex:
-			if !aborted {
-				aborted = true
+			if !rebuildsTxnIndexes {
+				rebuildsTxnIndexes = true
 				p.addStep(func() error { return commitlog.RebuildTxnIndexes(p.fsys, p.dir) },
 					"rebuild the transaction indexes from the batches")
 			}

@@ -54,22 +54,22 @@ type Target struct {
 // bootID is the operating system's boot ID (env.Env.BootID), which distinguishes a process crash
 // from a power loss. Open returns env.ErrLocked if a broker holds the lock.
 func Open(fsys env.FS, path, bootID string) (*Target, error) {
-	p, err := OpenUnlocked(fsys, path)
+	t, err := OpenUnlocked(fsys, path)
 	if err != nil {
 		return nil, err
 	}
-	p.bootID = bootID
-	if p.Root == "" {
-		return p, nil
+	t.bootID = bootID
+	if t.Root == "" {
+		return t, nil
 	}
-	p.lock, err = fsys.Lock(filepath.Join(p.Root, lockName))
+	t.lock, err = fsys.Lock(filepath.Join(t.Root, lockName))
 	switch {
 	case errors.Is(err, env.ErrLocked):
-		return nil, fmt.Errorf("log directory %s is in use: %w", p.Root, err)
+		return nil, fmt.Errorf("log directory %s is in use: %w", t.Root, err)
 	case err != nil && !errors.Is(err, fs.ErrNotExist): // a directory that no broker has opened has no lock file
-		return nil, fmt.Errorf("lock log directory %s: %w", p.Root, err)
+		return nil, fmt.Errorf("lock log directory %s: %w", t.Root, err)
 	}
-	return p, nil
+	return t, nil
 }
 
 // OpenUnlocked is like Open but takes no lock. The target may only be used for Dump, which reads
@@ -80,24 +80,25 @@ func OpenUnlocked(fsys env.FS, path string) (*Target, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &Target{Path: path, File: !info.IsDir(), fsys: fsys}
+	t := &Target{Path: path, File: !info.IsDir(), fsys: fsys}
 	dir := path
-	if p.File {
+	if t.File {
 		dir = filepath.Dir(path)
 	}
 	for _, root := range []string{dir, filepath.Dir(dir)} {
-		if p.Root == "" && isRoot(fsys, root) {
-			p.Root = root
+		if t.Root == "" && isRoot(fsys, root) {
+			t.Root = root
 		}
 	}
-	p.Partition = !p.File && p.Root != path
-	_, named := partitionOf(path)
-	expected := p.Root != "" && (named || filepath.Base(path) == metadataDir) // a log even if it has lost all its files
-	if p.Partition && !expected && !isLog(fsys, path) {
+	t.Partition = !t.File && t.Root != path
+	// Inside a log directory, the name alone makes it a log, even if it has lost all its files.
+	_, hasPartitionName := partitionOf(path)
+	isLogByName := t.Root != "" && (hasPartitionName || filepath.Base(path) == metadataDir)
+	if t.Partition && !isLogByName && !isLog(fsys, path) {
 		return nil, fmt.Errorf("%s is neither a log directory (it has no %s) nor a partition directory (it has "+
 			"no segments)", path, metaName)
 	}
-	return p, nil
+	return t, nil
 }
 
 // Close unlocks the log directory.

@@ -55,11 +55,11 @@ func (c *txnIndexChecker) observe(b record.Batch) {
 		delete(c.open, id)
 		return
 	}
-	end, err := b.Marker()
+	marker, err := b.Marker()
 	if err != nil {
 		return // not a transaction marker
 	}
-	if !end.Commit {
+	if !marker.Commit {
 		m := abortMarker{
 			producer:       id,
 			offset:         b.LastOffset(),
@@ -82,6 +82,8 @@ func (c *txnIndexChecker) observe(b record.Batch) {
 // findMismatch compares the transaction index of the segment just read with the observed markers.
 // It describes the first mismatch, or returns "".
 func (c *txnIndexChecker) findMismatch(list []commitlog.AbortedTxn) string {
+	// An entry has the first offset of an aborted transaction, and as Last the offset of its
+	// marker.
 	indexed := make(map[moldau.Offset]commitlog.AbortedTxn, len(list))
 	for _, a := range list {
 		indexed[a.Last] = a

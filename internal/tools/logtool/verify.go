@@ -39,10 +39,10 @@ func (r *Report) All() []Finding {
 func (r *Report) Worst() Severity {
 	worst := Harmless
 	for _, f := range r.All() {
-		switch g := SeverityOf(f.Kind); {
-		case g == Lost:
+		switch severity := SeverityOf(f.Kind); {
+		case severity == Lost:
 			return Lost
-		case g == Repairable:
+		case severity == Repairable:
 			worst = Repairable
 		}
 	}

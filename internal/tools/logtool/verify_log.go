@@ -97,9 +97,9 @@ type logVerifier struct {
 	opt           VerifyOptions
 	inspector     commitlog.Inspector
 	report        LogReport
-	epoch         ident.LeaderEpoch
-	end           moldau.Offset // end offset of the last verified segment
-	epochs        []commitlog.Epoch
+	epoch         ident.LeaderEpoch // of the last batch of the verified segments
+	end           moldau.Offset     // end offset of the last verified segment
+	epochs        []commitlog.Epoch // from the leader epoch checkpoint
 	epochsErr     error
 	markedCorrupt bool            // the corruption marker file exists
 	epochMismatch bool            // already reported
@@ -133,8 +133,8 @@ func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset)
 		return err
 	}
 	defer f.Close()
-	last := next == math.MaxInt64
-	var bad []commitlog.CorruptRange
+	isLast := next == math.MaxInt64
+	var damaged []commitlog.CorruptRange
 	misdated := 0 // batches with a wrong max timestamp
 	check := newIndexChecker(v.opt.FS, s)
 	v.aborted.markers = nil
@@ -150,7 +150,7 @@ func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset)
 		}
 		return nil
 	}, func(damage commitlog.CorruptRange) error {
-		bad = append(bad, damage)
+		damaged = append(damaged, damage)
 		v.aborted.reset()
 		return nil
 	})
@@ -163,14 +163,14 @@ func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset)
 	}
 	v.epoch, v.end = epoch, end
 	v.report.End = max(v.report.End, end)
-	for i, damage := range bad {
-		kind, err := v.classifyRange(damage, f, s, last, i == len(bad)-1)
+	for i, damage := range damaged {
+		kind, err := v.classifyRange(damage, f, s, isLast, i == len(damaged)-1)
 		if err != nil {
 			return err
 		}
 		switch {
 		case damage.Next >= 0: // a valid batch follows in this segment
-		case !last:
+		case !isLast:
 			damage.Next = next
 		case v.opt.RecoveryPoint > damage.Offset:
 			damage.Next = v.opt.RecoveryPoint
@@ -186,11 +186,11 @@ func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset)
 			epoch:       damage.Epoch,
 		})
 	}
-	endsInDamage := len(bad) > 0 && bad[len(bad)-1].To >= s.Size
+	endsInDamage := len(damaged) > 0 && damaged[len(damaged)-1].To >= s.Size
 	// Compaction leaves gaps, and so does a roll for an offset that does not fit the segment's index.
 	mayHaveGap := v.opt.Compacted || next-end > commitlog.MaxRelativeOffset
 	switch {
-	case last:
+	case isLast:
 	case end > next:
 		v.add(Finding{
 			Kind:        CorruptData,
@@ -215,8 +215,8 @@ func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset)
 		})
 	}
 	// Recovery rebuilds the indexes of the segments that it scans, so those may be incomplete.
-	keepsIndexes := v.isTrusted(min(next, end+1)) && (!last || v.opt.Clean)
-	if len(bad) == 0 && keepsIndexes {
+	keepsIndexes := v.isTrusted(min(next, end+1)) && (!isLast || v.opt.Clean)
+	if len(damaged) == 0 && keepsIndexes {
 		v.verifyIndexes(s, check)
 	}
 	return nil
@@ -336,12 +336,12 @@ func (v *logVerifier) verifyBounds(segments []commitlog.SegmentFile) {
 			})
 		}
 	}
-	covered := false // a CorruptData finding already explains the missing end
+	isExplained := false // a CorruptData finding already explains the missing end
 	for _, f := range v.report.Findings {
-		covered = covered || (f.Kind == CorruptData && f.Next >= v.opt.RecoveryPoint)
+		isExplained = isExplained || (f.Kind == CorruptData && f.Next >= v.opt.RecoveryPoint)
 	}
 	switch {
-	case covered:
+	case isExplained:
 	case end < v.opt.RecoveryPoint:
 		v.add(Finding{
 			Kind:   MissingEnd,

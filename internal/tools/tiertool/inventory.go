@@ -2,8 +2,9 @@
 // `moldau tier restore`. It never writes to the bucket.
 //
 // Only a commit in the cluster's metadata makes an object part of a log. Without the cluster, the
-// newest manifest of each partition stands in for that metadata (ADR 0040). A listing serves only to
-// find the manifests and to count the objects that nothing refers to.
+// newest manifest of each partition stands in for that metadata. A manifest is an object that lists
+// the partition's segments and the topic's configs. A listing serves only to find the manifests and
+// to count the objects that nothing refers to.
 package tiertool
 
 import (
@@ -106,16 +107,17 @@ func (t *Topic) ensurePartitions(n int32) {
 	t.Partitions = append(t.Partitions, make([]Partition, max(int(n)-len(t.Partitions), 0))...)
 }
 
+// add records a listed object, which is a manifest or a segment.
 func (p *Partition) add(k remote.Key, size int64) {
+	// The nonce, a random part of each key, orders the manifests of one version.
+	isNewer := cmp.Or(cmp.Compare(k.Version, p.newest.Version), cmp.Compare(k.Nonce, p.newest.Nonce)) > 0
 	switch {
 	case !k.Manifest:
 		if p.objects == nil {
 			p.objects = map[remote.Key]int64{}
 		}
 		p.objects[k] = size
-	// k is the first manifest, or a newer one. The nonce orders the manifests of one version.
-	case !p.newest.Manifest ||
-		cmp.Or(cmp.Compare(k.Version, p.newest.Version), cmp.Compare(k.Nonce, p.newest.Nonce)) > 0:
+	case !p.newest.Manifest, isNewer:
 		p.newest = k
 	}
 }
@@ -145,7 +147,7 @@ func (p *Partition) readManifest(ctx context.Context, store objectstore.Store) e
 		switch {
 		case err != nil:
 			return err
-		case len(keys) > 0 && keys[0] != p.newest:
+		case len(keys) > 0 && keys[0] != p.newest: // keys[0] is the newest
 			p.newest = keys[0]
 		case isStoreFailure(p.Err): // as opposed to a missing or corrupt object
 			return p.Err

@@ -24,9 +24,9 @@ var (
 		"earlier releases and clusters without tiered topics write none")
 )
 
-// Takeover is the attempt to make a cluster the owner of a topic's objects (ADR 0050). An owner
-// writes a claim for each of its topics to the store, and heartbeats with sequence numbers from 1. For
-// each partition it writes a manifest, which lists the segments.
+// Takeover is the attempt to make a cluster the owner of a topic's objects, which alone may upload
+// and delete them. An owner writes a claim for each of its topics to the store, and heartbeats with
+// sequence numbers from 1. For each partition it writes a manifest, which lists the segments.
 type Takeover struct {
 	Ownership schema.Ownership // the new claim's generation, and the former owner's last heartbeat
 	// Err is nil, ErrOwnerAlive or ErrOwnerUnknown.
@@ -58,6 +58,7 @@ func (t *Topic) PlanTakeover(owners *schema.Owners, c Claimant, force bool) *Tak
 		isObservable = false // another cluster may have written manifests without a claim
 	}
 	takeover := &Takeover{Ownership: ownership, topic: t}
+	// Another cluster may be using the objects, and heartbeats cannot rule that out.
 	isAtRisk := !isObservable && (c.ReadOnly || len(t.Partitions) > 0)
 	if isAtRisk && !force {
 		takeover.Err = ErrOwnerUnknown
@@ -110,7 +111,8 @@ func checkManifests(ctx context.Context, store objectstore.Store, takeovers []*T
 		return err
 	}
 	for _, takeover := range takeovers {
-		if !slices.Equal(takeover.topic.manifestKeys(), cmp.Or(current[takeover.topic.ID], &Topic{}).manifestKeys()) {
+		now := cmp.Or(current[takeover.topic.ID], &Topic{}) // empty if the topic has no objects
+		if !slices.Equal(takeover.topic.manifestKeys(), now.manifestKeys()) {
 			takeover.Err = ErrOwnerAlive
 		}
 	}
