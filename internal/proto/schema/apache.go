@@ -38,7 +38,8 @@ func DecodeApache(value []byte) (Record, error) {
 		return r, err
 	}
 	c := codec{buf: value}
-	frame, typ := c.uvarint(), Type(c.uvarint())
+	frame := c.uvarint()
+	typ := Type(c.uvarint())
 	c.uvarint() // skip the version; later versions only append fields
 	newRecord, ok := apacheOnlyTypes[typ]
 	if c.failed || frame != frameVersion || !ok {

@@ -17,10 +17,16 @@ type codec struct {
 	failed  bool
 }
 
+// fail marks the input as malformed and drops the rest of it.
+func (c *codec) fail() {
+	c.failed = true
+	c.buf = nil
+}
+
 // consume returns the next n bytes. If fewer remain, it sets failed and returns nil.
 func (c *codec) consume(n int) []byte {
 	if c.failed || n > len(c.buf) {
-		c.failed, c.buf = true, nil
+		c.fail()
 		return nil
 	}
 	b := c.buf[:n]
@@ -30,8 +36,8 @@ func (c *codec) consume(n int) []byte {
 
 func (c *codec) uvarint() uint64 {
 	v, n := binary.Uvarint(c.buf)
-	if n <= 0 || v > 1<<31-1 {
-		c.failed, c.buf = true, nil
+	if n <= 0 || v > 1<<31-1 { // truncated, or too large for an int32
+		c.fail()
 		return 0
 	}
 	c.buf = c.buf[n:]
@@ -48,7 +54,7 @@ func (c *codec) length(n, minBytes int) int {
 	}
 	n = int(c.uvarint()) - 1
 	if n > 0 && n > len(c.buf)/minBytes {
-		c.failed, c.buf = true, nil
+		c.fail()
 		return 0
 	}
 	return n
@@ -58,7 +64,8 @@ func (c *codec) length(n, minBytes int) int {
 func (c *codec) nonNullLength(n, minBytes int) int {
 	n = c.length(n, minBytes)
 	if n < 0 {
-		c.failed, n = true, 0
+		c.failed = true
+		return 0
 	}
 	return n
 }
@@ -206,7 +213,7 @@ type tag struct {
 }
 
 // tags reads or writes the tagged fields, which must be given in ascending ID order. Reading skips
-// unknown tags (W-3).
+// unknown tags.
 func (c *codec) tags(known ...tag) {
 	if c.writing {
 		c.writeTags(known)
@@ -239,6 +246,7 @@ func (c *codec) writeTags(known []tag) {
 		c.buf = binary.AppendUvarint(c.buf, t.id)
 		start := len(c.buf)
 		t.field(c)
+		// The size precedes the field, but is known only now.
 		var size [binary.MaxVarintLen64]byte
 		c.buf = slices.Insert(c.buf, start, binary.AppendUvarint(size[:0], uint64(len(c.buf)-start))...)
 	}

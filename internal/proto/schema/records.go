@@ -123,7 +123,7 @@ func (t *Topic) fields(c *codec) {
 	c.tags()
 }
 
-// Partition creates a partition of a topic. Versions 0–2.
+// Partition creates a partition of a topic. Versions 0–2.
 type Partition struct {
 	Partition      int32
 	TopicID        ident.TopicID
@@ -170,7 +170,7 @@ func (p *Partition) fields(c *codec) {
 }
 
 // ResourceType is the type of resource that a config belongs to. The numbers are those of the wire
-// protocol (C-30).
+// protocol.
 type ResourceType int8
 
 // The kinds of resources that have a configuration.
@@ -255,7 +255,8 @@ func (p *PartitionChange) fields(c *codec) {
 	int32Field(c, &p.Partition)
 	c.uuid(&p.TopicID)
 	// Unlike a list built with append, a literal does not allocate. A failover writes many of these.
-	v1, v2 := c.version >= 1, c.version >= 2
+	v1 := c.version >= 1
+	v2 := c.version >= 2
 	c.tags(
 		tag{0, p.ISR != nil, func(c *codec) { c.nullableBrokers(&p.ISR) }},
 		tag{1, p.Leader != NoLeaderChange, func(c *codec) { int32Field(c, &p.Leader) }},
@@ -315,7 +316,7 @@ func (r *RemoveTopic) fields(c *codec) {
 	c.tags()
 }
 
-// FeatureLevel finalises a feature at a level; level 0 disables it (C-20).
+// FeatureLevel finalises a feature at a level; level 0 disables it.
 type FeatureLevel struct {
 	Name  string
 	Level int16

@@ -2,16 +2,16 @@ package schema
 
 import "github.com/moldau/moldau/internal/proto/ident"
 
-// The records of the schema registry (ADR 0059). A subject is written with its context, as in
-// ":.staging:orders-value", unless that is the default context. A context is written as ".staging", and
-// the default context as ".".
+// The records of the schema registry. A context is a namespace with its own subjects and schema
+// IDs. A subject is written with its context, as in ":.staging:orders-value", unless that is the
+// default context. A context is written as ".staging", and the default context as ".".
 
 // RegistrySchema gives a schema its ID in a context. An empty Text marks an ID whose schema was deleted
 // permanently. Only its GUID is kept, so that no import gives the ID another meaning by accident.
 type RegistrySchema struct {
 	Context string
 	ID      int32
-	GUID    ident.UUID
+	GUID    ident.UUID // a hash of the content
 	SchemaContent
 }
 
@@ -33,6 +33,7 @@ type SchemaReference struct {
 // Type is RegistrySchemaType.
 func (*RegistrySchema) Type() Type { return RegistrySchemaType }
 
+// fields reads or writes the fields in wire order, depending on c.
 func (s *RegistrySchema) fields(c *codec) {
 	c.string(&s.Context)
 	int32Field(c, &s.ID)

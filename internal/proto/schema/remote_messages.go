@@ -44,7 +44,7 @@ type RemoteCommit struct {
 }
 
 func (r *RemoteCommit) fields(c *codec) {
-	changes(c, &r.Changes)
+	changesField(c, &r.Changes)
 	c.uuids(&r.Cleaned)
 	c.tags(tag{ownerTag, r.Owner != nil, func(c *codec) {
 		if r.Owner == nil {
@@ -54,7 +54,7 @@ func (r *RemoteCommit) fields(c *codec) {
 	}})
 }
 
-func changes(c *codec, v *[]RemoteLogChange) {
+func changesField(c *codec, v *[]RemoteLogChange) {
 	array(c, v, 35 /* minBytes */, func(r *RemoteLogChange) {
 		r.fields(c)
 		c.tags(tag{0, r.Reindex, func(c *codec) { c.bool(&r.Reindex) }})
@@ -119,7 +119,7 @@ func (a *RemoteAttach) fields(c *codec) {
 	c.uuid(&a.TopicID)
 	c.bool(&a.Replace)
 	c.bool(&a.Restart)
-	changes(c, &a.Pages)
+	changesField(c, &a.Pages)
 	array(c, &a.Partitions, 24 /* minBytes */, func(p *RemoteAttachPartition) {
 		int32Field(c, &p.LeaderEpoch)
 		int64Field(c, &p.Version)

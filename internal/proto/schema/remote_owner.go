@@ -2,7 +2,7 @@ package schema
 
 import "github.com/moldau/moldau/internal/proto/ident"
 
-// Heartbeat shows that an owner of objects in remote storage is running (ADR 0050). The owner is
+// Heartbeat shows that an owner of objects in remote storage is running. The owner is
 // the one cluster that may write and delete a topic's objects. A cluster commits each heartbeat to
 // its metadata before it writes it to the bucket.
 type Heartbeat struct {

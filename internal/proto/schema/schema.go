@@ -1,5 +1,5 @@
 // Package schema encodes and decodes the records of Apache Kafka's internal topics, byte for byte
-// as Kafka does (C-1). It covers the metadata log (records.go), the consumer group records of
+// as Kafka does. It covers the metadata log (records.go), the consumer group records of
 // __consumer_offsets (group.go), and metadata records that are only read from Apache Kafka's logs
 // (apache.go). The records of tiered storage (remote.go) and of the schema registry (registry.go) are
 // Moldau's own.

@@ -47,6 +47,7 @@ type ShareMember struct {
 // Kind implements GroupValue.
 func (*ShareMember) Kind() GroupKind { return ShareMemberKind }
 
+// fields reads or writes the fields in wire order, depending on c.
 func (m *ShareMember) fields(c *codec) {
 	c.nullableString(&m.Rack)
 	c.string(&m.ClientID)
@@ -168,6 +169,7 @@ func (t *ShareTopic) fields(c *codec) {
 	if !c.writing {
 		t.OriginalPartitions = -1 // unknown, unless the tag is present
 	}
+	// Each tag has its number, whether it is written, and its encoding.
 	c.tags(
 		tag{originalPartitionsTag, t.OriginalPartitions != -1, func(c *codec) { int32Field(c, &t.OriginalPartitions) }},
 		tag{startsTag, len(t.Starts) > 0, t.startsField})

@@ -80,6 +80,7 @@ const (
 	shareResultSizeMin  = 22
 )
 
+// fields reads or writes the fields in wire order, depending on c.
 func (rs *ShareRequests) fields(c *codec) {
 	array(c, (*[]ShareRequest)(rs), shareRequestSizeMin, func(r *ShareRequest) {
 		c.int8((*int8)(&r.Op))

@@ -19,7 +19,7 @@ const (
 
 const shareValueVersion = 0
 
-// ShareRecord is a record of __share_group_state in Kafka's format (G-57). A nil Value is a
+// ShareRecord is a record of __share_group_state in Kafka's format. A nil Value is a
 // tombstone.
 type ShareRecord struct {
 	Kind  ShareRecordKind
@@ -54,6 +54,8 @@ type ShareInitializer struct {
 	Deleted bool
 }
 
+// fields reads or writes the fields in wire order, depending on c. A tag has the number of a tagged
+// field, whether it is written, and its encoding.
 func (v *ShareValue) fields(c *codec, kind ShareRecordKind) {
 	isSnapshot := kind == ShareSnapshotKind
 	int32Field(c, &v.SnapshotEpoch)

@@ -70,6 +70,8 @@ type StreamsGroup struct {
 // Kind implements GroupValue.
 func (*StreamsGroup) Kind() GroupKind { return StreamsGroupKind }
 
+// fields reads or writes the fields in wire order, depending on c. A tag has the number of a tagged
+// field, whether it is written, and its encoding.
 func (g *StreamsGroup) fields(c *codec) {
 	int32Field(c, &g.Epoch)
 	int64Field(c, &g.TopicsHash)

@@ -5,7 +5,9 @@ import "slices"
 // An avroChecker applies the section "Schema Resolution" of the Avro specification, and gives the
 // verdicts of Apache Avro's SchemaCompatibility. Like that, it ignores namespaces and logical types,
 // so a changed decimal scale or time unit passes.
-type avroChecker struct{ *checker }
+type avroChecker struct {
+	*checker // has the budget, and in reader and writer what messages call the two schemas
+}
 
 func (s *avroSchema) checkReads(writer model, c *checker) []problem {
 	var root *path

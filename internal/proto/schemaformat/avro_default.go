@@ -8,7 +8,7 @@ import (
 
 // checkDefaults checks that the default of each field is a value of its type.
 func checkDefaults(records []*avroType) error {
-	c := defaultChecker{stepsLeft: maxSteps}
+	c := defaultChecker{stepsLeft: maxSteps} // the same budget as for a comparison of two schemas
 	for _, record := range records {
 		if record.isImported {
 			continue // it was accepted when its own schema was registered
@@ -59,9 +59,9 @@ func (c *defaultChecker) fits(v *jsonValue, t *avroType, depth int) bool {
 	case "boolean":
 		return v.is(jsonBool)
 	case "int":
-		return isInteger(v, 32)
+		return isInteger(v, 32 /* bits */)
 	case "long":
-		return isInteger(v, 64)
+		return isInteger(v, 64 /* bits */)
 	case "float", "double":
 		return v.is(jsonNumber)
 	case avroArray:

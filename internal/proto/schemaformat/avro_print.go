@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// An avroPrinter prints a schema as Avro for Java does, because other registries derive the GUID
-// from that text. A named type is defined where it is first used.
+// An avroPrinter prints a schema as Avro for Java does, because other registries derive a schema's
+// GUID from a hash of that text. A named type is defined where it is first used.
 type avroPrinter struct {
 	schema *avroSchema
 	out    *textBuffer
@@ -250,7 +250,7 @@ func javaNumber(text string) string {
 		}
 		return digits + ".0"
 	}
-	isPlain := math.Abs(f) >= 1e-3 && math.Abs(f) < 1e7
+	isPlain := math.Abs(f) >= 1e-3 && math.Abs(f) < 1e7 // outside this range, Java writes an exponent
 	if f == 0 || isPlain {
 		return withFraction(strconv.FormatFloat(f, 'f', -1, 64))
 	}

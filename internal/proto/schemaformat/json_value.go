@@ -147,7 +147,7 @@ type jsonPrinter struct {
 	number   func(string) string // respells numbers, unless it is nil
 }
 
-func (p jsonPrinter) print(out *textBuffer, v *jsonValue) { p.printAt(out, v, 0) }
+func (p jsonPrinter) print(out *textBuffer, v *jsonValue) { p.printAt(out, v, 0 /* depth */) }
 
 func (p jsonPrinter) printAt(out *textBuffer, v *jsonValue, depth int) {
 	switch {
@@ -191,7 +191,8 @@ func (p jsonPrinter) printList(out *textBuffer, brackets string, count, depth in
 	out.write(brackets[1:])
 }
 
-// quoteJSON escapes only what JSON requires, as Java's libraries do. The GUID depends on that.
+// quoteJSON escapes only what JSON requires, as Java's libraries do. A schema's GUID is a hash of
+// its text, so it would otherwise differ from that in other registries.
 func quoteJSON(s string) string {
 	const (
 		escaped = "\"\\\b\f\n\r\t"

@@ -22,7 +22,8 @@ type shapeChecker struct {
 }
 
 func (s *jsonSchema) checkReads(writer model, c *checker) []problem {
-	return shapeChecker{c, make(map[string]*regexp.Regexp)}.compare(s.root, writer.(*jsonSchema).root, nil)
+	shapes := shapeChecker{checker: c, patterns: make(map[string]*regexp.Regexp)}
+	return shapes.compare(s.root, writer.(*jsonSchema).root, nil /* at */)
 }
 
 // compare returns the reasons why reader may reject a document of writer. A shape is one group of
@@ -147,9 +148,10 @@ func (c shapeChecker) compareCombinations(reader, writer *shape, at *path) []pro
 		return nil
 	}
 	// A single branch means the same under each keyword.
-	isWider := reader.kind == writer.kind || reader.kind == anyOfShape ||
-		(len(writers) == 1 && reader.kind == oneOfShape) ||
-		(len(readers) == 1 && (len(writers) == 1 || writer.kind == allOfShape))
+	writerFitsOneOf := len(writers) == 1 && reader.kind == oneOfShape
+	readerFitsWriter := len(readers) == 1 && (len(writers) == 1 || writer.kind == allOfShape)
+	// The reader's keyword must allow at least what the writer's does, given the same branches.
+	isWider := reader.kind == writer.kind || reader.kind == anyOfShape || writerFitsOneOf || readerFitsWriter
 	hasMoreConditions := reader.kind == allOfShape && len(readers) > len(writers)
 	if !isWider || hasMoreConditions {
 		return c.mismatch(reader, writer, at)

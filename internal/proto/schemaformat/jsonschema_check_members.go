@@ -7,8 +7,10 @@ import (
 )
 
 // This file compares the members of objects and arrays. An object or a tuple is open if it allows
-// any further member, and closed if it allows none. Each call of spend takes steps from the budget of
-// the comparison. Once that is spent, the whole check fails as too complex.
+// any further member, and closed if it allows none. A shape is the parsed form of a schema:
+// anyShape allows every value, noShape allows none, and target follows a $ref. Each call of spend
+// takes steps from the budget of the comparison. Once that is spent, the whole check fails as too
+// complex.
 
 func (c shapeChecker) compareObjects(reader, writer *shape, at *path) (problems []problem) {
 	for _, name := range reader.properties.names {
@@ -24,11 +26,11 @@ func (c shapeChecker) compareObjects(reader, writer *shape, at *path) (problems 
 		if reader.properties.shapes[name] != nil {
 			continue
 		}
-		if allowed := c.undeclared(reader, name); c.heeds(allowed) {
+		if allowed := c.undeclared(reader, name); c.isChecked(allowed) {
 			problems = c.merge(problems, c.compareRemoved(allowed, writer.properties.shapes[name], at.child(name)))
 		}
 	}
-	if c.heeds(reader.additional) && c.heeds(writer.additional) {
+	if c.isChecked(reader.additional) && c.isChecked(writer.additional) {
 		problems = c.merge(problems, c.compareAdditional("properties", reader, writer, at.child(anyKey)))
 	}
 	return c.merge(problems, c.compareDependents(reader, writer, at))
@@ -36,7 +38,7 @@ func (c shapeChecker) compareObjects(reader, writer *shape, at *path) (problems 
 
 // heeds reports whether the policy checks what an object allows for undeclared properties. Lenient
 // ignores whether an object is open or closed, but not a schema, such as that of a map's values.
-func (c shapeChecker) heeds(allowed *shape) bool {
+func (c shapeChecker) isChecked(allowed *shape) bool {
 	if !c.isLenient {
 		return true
 	}
@@ -55,7 +57,7 @@ func (c shapeChecker) compareProperty(name string, reader, writer *shape, at *pa
 		if allowed == nil && property.target().kind == anyShape {
 			return nil
 		}
-		if c.heeds(allowed) {
+		if c.isChecked(allowed) {
 			problems = c.merge(problems, c.compareAdded(property, allowed, at))
 		}
 	}

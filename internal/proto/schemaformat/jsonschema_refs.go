@@ -29,7 +29,8 @@ type resource struct {
 	anchors  map[string]*jsonValue
 }
 
-// A shapeLoader follows each $ref within a schema and its references.
+// A shapeLoader follows each $ref within a schema and its references. It turns each schema object
+// into a shape, the parsed form of its keywords that comparisons use.
 type shapeLoader struct {
 	byURL  map[string]*resource
 	byName map[string]*resource
@@ -251,6 +252,7 @@ func (r *resource) find(fragment string) *jsonValue {
 		if isIndex {
 			v = v.items[i]
 		} else {
+			// A JSON pointer escapes "/" as "~1" and "~" as "~0".
 			v = v.get(strings.ReplaceAll(strings.ReplaceAll(step, "~1", "/"), "~0", "~"))
 		}
 	}

@@ -40,7 +40,8 @@ type protoSchema struct {
 	symbols          map[string]protoSymbol
 	isFromDescriptor bool
 	// fullNames maps each type or option name in the descriptors to what it means, without the
-	// leading dot. A name that means nothing is missing.
+	// leading dot. A name that cannot be resolved is missing. The key is the pointer in the
+	// descriptor, because the same text can mean different types in different scopes.
 	fullNames map[*string]string
 }
 

@@ -12,7 +12,7 @@ import (
 // It accepts these changes although they can lose or misread values: renumbering a field, changing
 // its type while it moves into or out of a oneof, and making a field without a label repeated.
 type protoChecker struct {
-	*checker
+	*checker                   // has the budget, and in reader and writer what messages call the two schemas
 	readerSchema, writerSchema *protoSchema
 }
 
@@ -56,6 +56,7 @@ func (c protoChecker) compareMessages(name string, at *path) []problem {
 	if reader.message == nil || writer.message == nil {
 		return nil // a stored schema lacks an import
 	}
+	// Each pair is compared only once, which also ends the recursion of a recursive message.
 	return c.compareOnce(typePair{reader.message, writer.message}, func() []problem {
 		c.spend(len(reader.message.GetField()) + len(writer.message.GetField()))
 		readerFields, writerFields := fieldsOf(reader), fieldsOf(writer)

@@ -42,7 +42,9 @@ func (p *protoPrinter) compactOptions(options protoOptions, first ...protoOption
 	return " [" + strings.Join(texts, ", ") + "]"
 }
 
-// listOptions returns the options of a descriptor, which are fields, and those of a text.
+// listOptions returns first, followed by both kinds of options. In a compiled descriptor they are
+// interpreted: each is a field of the options message. In parsed text they are uninterpreted: each
+// is a name and a literal.
 func (p *protoPrinter) listOptions(options protoOptions, first ...protoOption) []protoOption {
 	if p.out.err != nil {
 		return nil
@@ -87,7 +89,7 @@ func uninterpretedValue(o *descriptorpb.UninterpretedOption) string {
 	case o.NegativeIntValue != nil:
 		return strconv.FormatInt(o.GetNegativeIntValue(), 10)
 	case o.DoubleValue != nil:
-		return formatProtoFloat(o.GetDoubleValue(), 64)
+		return formatProtoFloat(o.GetDoubleValue(), 64 /* bits */)
 	case o.AggregateValue != nil:
 		return "{ " + o.GetAggregateValue() + " }"
 	}
@@ -132,9 +134,9 @@ func (p *protoPrinter) optionValue(field protoreflect.FieldDescriptor, v protore
 	case protoreflect.BytesKind:
 		return quoteProto(string(v.Bytes()))
 	case protoreflect.FloatKind:
-		return formatProtoFloat(v.Float(), 32)
+		return formatProtoFloat(v.Float(), 32 /* bits */)
 	case protoreflect.DoubleKind:
-		return formatProtoFloat(v.Float(), 64)
+		return formatProtoFloat(v.Float(), 64 /* bits */)
 	case protoreflect.EnumKind:
 		if value := field.Enum().Values().ByNumber(v.Enum()); value != nil {
 			return string(value.Name())

@@ -53,7 +53,7 @@ func unmarshalDescriptor(encoded []byte, extensions protoregistry.ExtensionTypeR
 }
 
 func parseProtoText(path, text string) (file *fileProto, err error) {
-	// The compiler guards its parser in the same way.
+	// A panic of the parser becomes an error, as it does when protocompile calls the parser itself.
 	defer func() {
 		if cause := recover(); cause != nil {
 			file, err = nil, fmt.Errorf("the text cannot be parsed: %v", cause)
@@ -83,7 +83,12 @@ const (
 // count as nesting. It also breaks long lines, because computing a column reads its whole line.
 func prepareProtoText(text string) (string, error) {
 	var prepared strings.Builder
-	var depth, dots, elements, column int
+	var (
+		depth    int // open brackets
+		dots     int // in the current name
+		elements int // statements, list items and strings so far
+		column   int // bytes in the current line
+	)
 	for text != "" {
 		piece := text[:protoPieceLength(text)]
 		text = text[len(piece):]

@@ -44,7 +44,8 @@ func (p *protoPrinter) startLine() {
 	if p.isOpen || p.needsBlank {
 		p.out.write("\n")
 	}
-	p.isOpen, p.needsBlank = false, false
+	p.isOpen = false
+	p.needsBlank = false
 	p.out.write(strings.Repeat("  ", p.depth))
 }
 
@@ -66,7 +67,8 @@ func (p *protoPrinter) block(header string, printBody func()) {
 	if !p.isOpen {
 		p.out.write(strings.Repeat("  ", p.depth))
 	}
-	p.isOpen, p.needsBlank = false, false
+	p.isOpen = false
+	p.needsBlank = false
 	p.out.write("}\n")
 }
 
@@ -156,6 +158,8 @@ func isGroup(field *fieldProto) bool {
 	return field.GetType() == descriptorpb.FieldDescriptorProto_TYPE_GROUP
 }
 
+// isMapEntry reports whether m is the message that a map field implies, with the key in field 1 and
+// the value in field 2.
 func isMapEntry(m *messageProto) bool {
 	fields := m.GetField()
 	return m.GetOptions().GetMapEntry() && len(fields) == 2 && fields[0].GetNumber() == 1 && fields[1].GetNumber() == 2

@@ -6,7 +6,7 @@
 // principals from client certificates, and [Explain] rewords the errors of a handshake.
 //
 // Key stores and trust stores may be PEM, PKCS#12 or JKS. The format is detected from the content,
-// as Java does for the last two. Nobody is admitted whom Kafka would refuse (ADR 0047).
+// as Java does for the last two. Nobody is admitted whom Kafka would refuse.
 package tlsconfig
 
 import (
@@ -22,7 +22,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
-// Anonymous is the principal of a client that has not proved an identity (S-14).
+// Anonymous is the principal of a client that has not proved an identity.
 const Anonymous = "User:ANONYMOUS"
 
 // Context holds the decoded TLS settings of one listener or client. It is safe for concurrent use.

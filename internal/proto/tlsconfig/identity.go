@@ -45,6 +45,7 @@ func mayHaveIssued(issuer, cert *x509.Certificate) bool {
 // sortIdentities puts the identities that a client would accept first. Key stores also hold expired
 // entries, entries for clients, and the key of the authority that signed the others.
 func sortIdentities(identities []identity, now time.Time) {
+	// A lower rank is preferred.
 	rank := func(id identity) int {
 		switch leaf := id.chain[0]; {
 		case checkValidity(leaf, now) != nil:

@@ -253,7 +253,7 @@ func (p *javaPattern) replace(name string, replacement []replacementPart, all bo
 	var result strings.Builder
 	copied := 0
 	for from := 0; from <= len(name); {
-		groups := p.find(name, from)
+		groups := p.find(name, from) // a start and an end for each group; -1 if it is unmatched
 		if groups == nil {
 			break
 		}
@@ -271,7 +271,7 @@ func (p *javaPattern) replace(name string, replacement []replacementPart, all bo
 			break
 		}
 		from = end
-		if start == end {
+		if start == end { // step over one character, or the empty match would be found again
 			_, size := utf8.DecodeRuneInString(name[end:])
 			from += max(size, 1)
 		}

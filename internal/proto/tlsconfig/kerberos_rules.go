@@ -49,8 +49,13 @@ func parseKerberosRule(text string) (rule kerberosRule, err error) {
 	if m == nil {
 		return rule, fmt.Errorf("expected DEFAULT or a rule such as %s", "RULE:[1:$1@$0](.*@EXAMPLE.COM)s/@.*//")
 	}
-	rule = kerberosRule{format: m[2], replacesAll: m[8] != "", toCase: m[9]}
-	if rule.components, err = strconv.Atoi(m[1]); err != nil {
+	// The groups of RULE:[components:format](filter)s/pattern/replacement/g/L.
+	components, format := m[1], m[2]
+	hasFilter, filter := m[3] != "", m[4]
+	hasSubstitution := m[5] != ""
+	pattern, replacement := m[6], m[7]
+	rule = kerberosRule{format: format, replacesAll: m[8] != "", toCase: m[9]}
+	if rule.components, err = strconv.Atoi(components); err != nil {
 		return rule, err
 	}
 	for _, parameter := range formatParameter.FindAllString(rule.format, -1) {
@@ -58,16 +63,16 @@ func parseKerberosRule(text string) (rule kerberosRule, err error) {
 			return rule, fmt.Errorf("%s names neither the realm nor a component", parameter)
 		}
 	}
-	if hasFilter := m[3] != ""; hasFilter {
-		if rule.filter, err = compileJavaPattern(m[4]); err != nil {
+	if hasFilter {
+		if rule.filter, err = compileJavaPattern(filter); err != nil {
 			return rule, err
 		}
 	}
-	if hasSubstitution := m[5] != ""; hasSubstitution {
-		if rule.pattern, err = compileJavaPattern(m[6]); err != nil {
+	if hasSubstitution {
+		if rule.pattern, err = compileJavaPattern(pattern); err != nil {
 			return rule, err
 		}
-		rule.replacement, err = rule.pattern.parseReplacement(m[7])
+		rule.replacement, err = rule.pattern.parseReplacement(replacement)
 	}
 	return rule, err
 }

@@ -21,7 +21,8 @@ var stringTags = []int{
 	asn1.TagBMPString,
 }
 
-// attributeSET is a relative distinguished name. encoding/asn1 takes the suffix for the ASN.1 type.
+// attributeSET is a relative distinguished name. Its name must end in SET, which makes
+// encoding/asn1 decode it as a SET instead of a SEQUENCE.
 type attributeSET []struct {
 	Type  asn1.ObjectIdentifier
 	Value asn1.RawValue
@@ -45,7 +46,7 @@ func distinguishedName(der []byte) string {
 			}
 			// Java 17 reads every type of string as UTF-8, even those with another encoding.
 			text, err := unicode.UTF8.NewDecoder().Bytes(a.Value.Bytes)
-			if known && err == nil && slices.Contains(stringTags, int(a.Value.FullBytes[0])) {
+			if known && err == nil && slices.Contains(stringTags, int(a.Value.FullBytes[0] /* the tag */)) {
 				attributes = append(attributes, keyword+"="+escapeAttribute(string(text)))
 			} else {
 				attributes = append(attributes, fmt.Sprintf("%s=#%x", keyword, a.Value.FullBytes))

@@ -153,6 +153,7 @@ var subtreeTests = map[int]func(base, name []byte) bool{
 		return err == nil && hasHost(string(base), uri.Hostname())
 	},
 	nameIP: func(base, name []byte) bool {
+		// The base is an address followed by a mask of the same length.
 		network := net.IPNet{IP: base[:len(base)/2], Mask: base[len(base)/2:]}
 		return len(base) == 2*len(name) && network.Contains(name)
 	},

@@ -210,6 +210,7 @@ func describeSyntaxError(err error) error {
 // checkMAC has the library decode the file. It checks the MAC first, so its errors about the
 // contents do not matter.
 func checkMAC(file pfx, password string) error {
+	// RFC 7292 defines only version 3.
 	if file.Version != 3 || !file.AuthSafe.Type.Equal(oidData) || file.MAC.Iterations > iterationsMax {
 		return errors.New("the store is corrupt")
 	}

@@ -87,7 +87,7 @@ func escapeMissingGroups(replacement string, groups int) string {
 	}
 	escaped := []byte(replacement)
 	for _, at := range groupReference.FindAllStringIndex(replacement, -1) {
-		if group := int(replacement[at[0]+1] - '0'); group > groups {
+		if group := int(replacement[at[0]+1] - '0'); group > groups { // the digit follows the $
 			escaped = slices.Insert(escaped, at[0], '\\')
 		}
 	}

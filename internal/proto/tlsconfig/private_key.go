@@ -84,7 +84,7 @@ func parseKey(der []byte) (crypto.PrivateKey, error) {
 func checkKeyType(key crypto.PrivateKey) error {
 	switch key := key.(type) {
 	case *rsa.PrivateKey:
-		if key.N.BitLen() < 1024 {
+		if key.N.BitLen() < 1024 { // the minimum of crypto/rsa
 			return unsupportedKey(fmt.Sprintf("RSA with %d bits", key.N.BitLen()))
 		}
 	case *ecdsa.PrivateKey:

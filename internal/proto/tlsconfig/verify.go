@@ -93,7 +93,8 @@ func checkChain(chain []*x509.Certificate, usage x509.ExtKeyUsage) error {
 			continue
 		}
 		for j, cert := range chain[:i] {
-			if j > 0 && bytes.Equal(cert.RawSubject, cert.RawIssuer) { // RFC 5280, 6.1.3 (b)
+			// A self-issued certificate is exempt unless it is the leaf (RFC 5280, 6.1.3 (b)).
+			if j > 0 && bytes.Equal(cert.RawSubject, cert.RawIssuer) {
 				continue
 			}
 			if err := checkNameConstraints(cert, constraints.Value, isAnchor); err != nil {
@@ -105,8 +106,8 @@ func checkChain(chain []*x509.Certificate, usage x509.ExtKeyUsage) error {
 	return nil
 }
 
-// checkCertificate checks the certificate at index in a chain of that length. The error is the
-// predicate of a sentence about it.
+// checkCertificate checks the certificate at index in a chain of that length, in which the leaf has
+// index 0. The error completes the sentence "the certificate of X ...".
 func checkCertificate(cert *x509.Certificate, index, length int, usage x509.ExtKeyUsage) error {
 	names := extensionOf(cert, oidAlternativeNames)
 	if Subject(cert) == "" && (names == nil || !names.Critical) {

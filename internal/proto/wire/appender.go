@@ -20,6 +20,8 @@ func (a *appender) int64(v int64) { a.buf = binary.BigEndian.AppendUint64(a.buf,
 
 func (a *appender) uuid(id ident.UUID) { a.buf = append(a.buf, id[:]...) }
 
+// uvarint writes v in groups of 7 bits, lowest first. The high bit of a byte means that more
+// follow.
 func (a *appender) uvarint(v uint32) {
 	for v >= 0x80 {
 		a.buf = append(a.buf, byte(v)|0x80)

@@ -8,8 +8,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// DeadLettersRequest is the body of a WriteDeadLetters request. It differs from a Produce request with
-// acks=all in that the topic's limits for sizes and timestamps do not apply.
+// DeadLettersRequest is the body of WriteDeadLetters, Moldau's own request with which one broker
+// has another append a batch to a share group's dead-letter topic. It differs from a Produce
+// request with acks=all in that the topic's limits for sizes and timestamps do not apply.
 type DeadLettersRequest struct {
 	Topic ident.TopicID
 	Index int32
@@ -26,7 +27,7 @@ func (r DeadLettersRequest) AppendTo(dst []byte) []byte {
 // ParseDeadLettersRequest decodes a request, whose batch aliases body and is not checked. It returns
 // ErrMalformed if body is too short.
 func ParseDeadLettersRequest(body []byte) (r DeadLettersRequest, err error) {
-	const batchAt = len(r.Topic) + 4
+	const batchAt = len(r.Topic) + 4 // after the topic ID and the partition index
 	if len(body) < batchAt {
 		return r, fmt.Errorf("%w: WriteDeadLetters request of %d bytes", ErrMalformed, len(body))
 	}

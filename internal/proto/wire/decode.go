@@ -24,11 +24,11 @@ func stringSize(n int) int64 { return int64(n+15) &^ 15 }
 // could make it allocate 79 times the frame size. Decode therefore validates the body first,
 // without allocating: every length must fit in the body, null may appear only in nullable fields,
 // and arrays, strings and unknown tags are charged at their size in memory. Trailing bytes are
-// ignored (W-3).
+// ignored.
 //
 // Strings in the result are copies. Byte slices alias body and must be copied to outlive it. Decode
 // returns ErrUnknownKey, ErrUnknownVersion, ErrMalformed or ErrBudget; the caller must then close
-// the connection (W-4).
+// the connection.
 func Decode(key Key, version int16, body []byte, budget int64) (kmsg.Request, error) {
 	s := schemaOf(key)
 	switch {

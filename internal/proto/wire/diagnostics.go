@@ -6,7 +6,7 @@ import "time"
 // response a DiagnosticsResponse, as JSON. The response then describes nothing else.
 const DiagnosticsTag = 10200
 
-// A Diagnostic names something that a node reports about itself (ADR 0064).
+// A Diagnostic names something that a node reports about itself.
 type Diagnostic string
 
 // The diagnostics. All are text unless a comment says otherwise.

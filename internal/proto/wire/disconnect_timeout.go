@@ -10,7 +10,7 @@ import (
 )
 
 // disconnectTimeoutTag is the tagged field of Heartbeat with which a member asks to be removed soon
-// after its connection has closed (ADR 0052). It holds milliseconds, as 4 bytes.
+// after its connection has closed. It holds milliseconds, as 4 bytes.
 const disconnectTimeoutTag = 10080
 
 // SetDisconnectTimeout asks the coordinator to end the member's session d after the connection of

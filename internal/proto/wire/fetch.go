@@ -25,7 +25,7 @@ type FetchRequest struct {
 	MinBytes     int32
 	MaxBytes     int32
 	Isolation    int8  // 0 read_uncommitted, 1 read_committed
-	SessionID    int32 // 0 if the client has no fetch session (W-40)
+	SessionID    int32 // 0 if the client has no fetch session
 	SessionEpoch int32
 	// TopicCount and ForgottenCount count topics. PartitionCount counts the partitions to fetch.
 	TopicCount, ForgottenCount, PartitionCount int
@@ -76,31 +76,31 @@ func ParseFetch(version int16, body []byte) (FetchRequest, error) {
 			FetchVersions.Min, FetchVersions.Max)
 	}
 	r := reader{src: body, flexible: Fetch.Flexible(version)}
-	q := FetchRequest{version: version, Replica: ident.NoBroker, ReplicaEpoch: -1, SessionEpoch: -1}
+	request := FetchRequest{version: version, Replica: ident.NoBroker, ReplicaEpoch: -1, SessionEpoch: -1}
 	if version <= 14 { // later versions have it in a tagged field
-		q.Replica = ident.BrokerID(r.int32())
+		request.Replica = ident.BrokerID(r.int32())
 	}
-	q.MaxWaitMs = r.int32()
-	q.MinBytes = r.int32()
-	q.MaxBytes = r.int32()
-	q.Isolation = r.int8()
+	request.MaxWaitMs = r.int32()
+	request.MinBytes = r.int32()
+	request.MaxBytes = r.int32()
+	request.Isolation = r.int8()
 	hasSessions := version >= 7 // KIP-227
 	if hasSessions {
-		q.SessionID, q.SessionEpoch = r.int32(), r.int32()
+		request.SessionID, request.SessionEpoch = r.int32(), r.int32()
 	}
-	q.readTopics(&r)
+	request.readTopics(&r)
 	if hasSessions {
-		q.readForgotten(&r)
+		request.readForgotten(&r)
 	}
 	if version >= 11 { // KIP-392
-		q.Rack = r.string()
+		request.Rack = r.string()
 	}
-	q.readTags(&r)
+	request.readTags(&r)
 	if !r.ok() {
 		return FetchRequest{}, fmt.Errorf("%w: %s v%d: at byte %d of the body: %s", ErrMalformed, Fetch, version, r.pos,
 			r.failure)
 	}
-	return q, nil
+	return request, nil
 }
 
 func (f *FetchRequest) readTopics(r *reader) {
@@ -130,7 +130,7 @@ func (f *FetchRequest) readTags(r *reader) {
 	for n := r.tagCount(); n > 0 && r.ok(); n-- {
 		tag, outer := r.openTag() // limits the reader to the field until closeTag
 		switch tag {
-		case 0:
+		case 0: // ClusterId
 			f.ClusterID = r.nullableString()
 		case 1: // ReplicaState
 			f.Replica = ident.BrokerID(r.int32())
@@ -183,9 +183,9 @@ func readFetchPartition(r *reader, version int16) FetchPartition {
 	for n := r.tagCount(); n > 0 && r.ok(); n-- {
 		tag, outer := r.openTag() // limits the reader to the field until closeTag
 		switch tag {
-		case 0:
+		case 0: // ReplicaDirectoryId
 			p.DirectoryID = r.uuid()
-		case 1:
+		case 1: // HighWatermark
 			p.HighWatermark = moldau.Offset(r.int64())
 		}
 		r.closeTag(outer, tag <= 1 /* known */)
@@ -218,7 +218,7 @@ func (t FetchTopic) Partitions() iter.Seq[FetchPartition] {
 }
 
 // Forgotten yields the topics with partitions to remove from the session. A topic ID may be zero,
-// which matches no topic in the session.
+// which matches no topic in the session.
 func (f *FetchRequest) Forgotten() iter.Seq[ForgottenTopic] {
 	return decodeEach(f.forgotten, Fetch, f.version, readForgottenTopic)
 }

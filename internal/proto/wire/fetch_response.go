@@ -30,11 +30,11 @@ type FetchResult struct {
 	Index         int32
 	Code          errcode.Code
 	HighWatermark moldau.Offset
-	// LastStable is set for both isolation levels (L-29). LogStart is encoded since v5. Both are -1
+	// LastStable is set for both isolation levels. LogStart is encoded since v5. Both are -1
 	// on error.
 	LastStable moldau.Offset
 	LogStart   moldau.Offset
-	// Aborted is nil for read_uncommitted and non-nil for read_committed (L-29).
+	// Aborted is nil for read_uncommitted and non-nil for read_committed.
 	Aborted []AbortedTransaction
 	// PreferredReplica is NoBroker, or the replica to fetch from instead; the result then has no
 	// records (v11+, KIP-392).
@@ -48,7 +48,7 @@ type FetchResult struct {
 }
 
 // CompactionRemovals describes the tombstones and markers that compaction has removed from the
-// leader's log (ADR 0027). A follower that has not fetched a removed tombstone or marker would
+// leader's log. A follower that has not fetched a removed tombstone or marker would
 // never apply it, so it may have to copy the log again.
 type CompactionRemovals struct {
 	Count int64         // changes with every removal
@@ -89,7 +89,8 @@ func (r *FetchResponse) Begin(dst []byte, version int16, throttleMs int32, code 
 	must.True(FetchVersions.Contains(version), "unsupported Fetch response version %d", version)
 	r.appender = appender{buf: dst, version: version, flexible: Fetch.Flexible(version)}
 	r.nesting = nesting{topics: topics}
-	r.Splices, r.Omitted = r.Splices[:0], 0
+	r.Splices = r.Splices[:0]
+	r.Omitted = 0
 	r.int32(throttleMs)
 	if version >= 7 {
 		r.int16(int16(code))

@@ -19,7 +19,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/must"
 )
 
-// Errors returned by FrameSize. The connection must be closed after any of them (W-1).
+// Errors returned by FrameSize. The connection must be closed after any of them.
 var (
 	// ErrTLS means that the peer started a TLS handshake on a listener without TLS.
 	ErrTLS = errors.New("a TLS client on a listener without TLS: set security.protocol of the client to PLAINTEXT or " +
@@ -33,7 +33,7 @@ var (
 )
 
 // FrameSize decodes a frame's four-byte size prefix and checks it against limit, which is
-// socket.request.max.bytes or, before authentication, sasl.server.max.receive.size (W-1). Most
+// socket.request.max.bytes or, before authentication, sasl.server.max.receive.size. Most
 // invalid sizes come from clients of another protocol, so FrameSize tries to identify that
 // protocol. It returns ErrTLS, ErrHTTP or ErrFrameSize.
 func FrameSize(prefix [4]byte, limit int32) (int, error) {

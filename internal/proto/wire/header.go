@@ -9,7 +9,7 @@ import (
 )
 
 // Errors from decoding a request. The protocol has no response for them, so the connection is
-// closed (W-4).
+// closed.
 var (
 	// ErrMalformed means that the bytes are not a valid message of this key and version.
 	ErrMalformed = errors.New("malformed request")
@@ -31,8 +31,8 @@ type Header struct {
 }
 
 // ParseHeader parses a request header and returns the rest of the frame as body; both alias frame.
-// It does not validate the version, because ApiVersions requests of any version get a response
-// (W-30). It returns ErrMalformed, or ErrUnknownKey with Key, Version and CorrelationID set.
+// It does not validate the version, because ApiVersions requests of any version get a response.
+// It returns ErrMalformed, or ErrUnknownKey with Key, Version and CorrelationID set.
 func ParseHeader(frame []byte) (h Header, body []byte, err error) {
 	r := reader{src: frame}
 	h.Key = Key(r.int16())
@@ -41,7 +41,7 @@ func ParseHeader(frame []byte) (h Header, body []byte, err error) {
 	if r.ok() && !h.Key.Known() && !h.Key.Private() { // private keys are Moldau's own, between nodes
 		return h, nil, fmt.Errorf("%w %d, version %d", ErrUnknownKey, int16(h.Key), h.Version)
 	}
-	h.ClientID = r.nullableString() // an int16 length even in flexible versions (W-2)
+	h.ClientID = r.nullableString() // an int16 length even in flexible versions
 	r.flexible = h.Key.Flexible(h.Version)
 	r.skipTags()
 	if !r.ok() {
@@ -52,7 +52,7 @@ func ParseHeader(frame []byte) (h Header, body []byte, err error) {
 
 // AppendResponseHeader appends the response header for the given key and version. ApiVersions
 // responses always use the non-flexible header, so that a client can parse them before it knows the
-// broker's versions (W-2).
+// broker's versions.
 func AppendResponseHeader(dst []byte, key Key, version int16, correlation int32) []byte {
 	dst = binary.BigEndian.AppendUint32(dst, uint32(correlation))
 	if key.Flexible(version) && key != ApiVersions {
@@ -62,7 +62,7 @@ func AppendResponseHeader(dst []byte, key Key, version int16, correlation int32)
 }
 
 // AppendResponse appends a complete response frame. The response must have its version set, which
-// is 0 for an ApiVersions request of an unknown version (W-30).
+// is 0 for an ApiVersions request of an unknown version.
 func AppendResponse(dst []byte, response kmsg.Response, correlation int32) []byte {
 	at := len(dst)
 	dst = BeginFrame(dst, Header{Key: Key(response.Key()), Version: response.GetVersion(), CorrelationID: correlation})

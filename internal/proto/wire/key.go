@@ -105,7 +105,7 @@ const (
 // keyEnd is one more than the highest key.
 const keyEnd = UnregisterController + 1
 
-// neverFlexible is the first flexible version of a request that has no flexible versions (W-2).
+// neverFlexible is the first flexible version of a request that has no flexible versions.
 const neverFlexible = 1<<15 - 1
 
 // Range is an inclusive range of versions. It is empty if Max is less than Min.
@@ -125,8 +125,8 @@ const (
 
 // keyInfo holds each key's name, its first flexible version (KIP-482), and the versions and
 // listener types that Apache Kafka 4.4.0 advertises. Produce is advertised from v0 but served from
-// v3, because librdkafka before 2.8 otherwise disables compression and idempotence (X-3,
-// KAFKA-18659). InitProducerId v6 exists in 4.4.0 but is unstable.
+// v3, because librdkafka before 2.8 otherwise disables compression and idempotence (KAFKA-18659).
+// InitProducerId v6 exists in 4.4.0 but is unstable.
 var keyInfo = [...]struct {
 	name          string
 	flexibleSince int16

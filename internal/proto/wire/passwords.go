@@ -16,7 +16,7 @@ const PasswordPause = 50 * time.Millisecond
 // A PasswordQuestion asks whether a SCRAM credential has a key.
 type PasswordQuestion struct {
 	User      string `json:"user"`
-	Mechanism int8   `json:"mechanism"`
+	Mechanism int8   `json:"mechanism"`           // 1 for SCRAM-SHA-256, 2 for SCRAM-SHA-512
 	StoredKey []byte `json:"storedKey,omitempty"` // see section 3 of RFC 5802
 }
 

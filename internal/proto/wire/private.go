@@ -127,7 +127,8 @@ func (id Identity) SameCluster(other Identity) bool {
 // DiffersByRecovery reports whether the two nodes were in one cluster until a recovery of its quorum
 // separated them.
 func (id Identity) DiffersByRecovery(other Identity) bool {
-	if id.ClusterID != other.ClusterID || id.SameCluster(other) || id.Generation+other.Generation == 0 {
+	neitherRecovered := id.Generation+other.Generation == 0
+	if id.ClusterID != other.ClusterID || id.SameCluster(other) || neitherRecovered {
 		return false
 	}
 	ours, theirs := id.FirstFounder(), other.FirstFounder()

@@ -8,7 +8,7 @@ import (
 )
 
 // NodeEndpoint is a leader's advertised address on the request's listener, which lets a client
-// retry without refreshing its metadata (W-8, KIP-951). An empty Rack is encoded as null.
+// retry without refreshing its metadata (KIP-951). An empty Rack is encoded as null.
 type NodeEndpoint struct {
 	ID   ident.BrokerID
 	Host string

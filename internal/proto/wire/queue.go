@@ -18,8 +18,8 @@ const (
 	RedriveTag = 10091
 )
 
-// NoShareSession is the session epoch of a ShareFetch or ShareAcknowledge request that uses no session
-// (G-53). Its locks belong to the member ID and outlive the connection, so any client that knows the ID
+// NoShareSession is the session epoch of a ShareFetch or ShareAcknowledge request that uses no session.
+// Its locks belong to the member ID and outlive the connection, so any client that knows the ID
 // can acknowledge them. A broker without this extension answers SHARE_SESSION_NOT_FOUND.
 const NoShareSession int32 = math.MinInt32
 

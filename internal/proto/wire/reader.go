@@ -103,7 +103,8 @@ func (r *reader) uuid() (id ident.UUID) {
 }
 
 // uvarint reads an unsigned varint. It rejects values above 32 bits but accepts non-minimal
-// encodings of up to five bytes.
+// encodings of up to five bytes. Each byte has 7 bits of the value, and its high bit means that
+// more follow.
 func (r *reader) uvarint() uint32 {
 	if r.pos < len(r.src) && r.src[r.pos] < 0x80 {
 		r.pos++
@@ -116,7 +117,7 @@ func (r *reader) uvarint() uint32 {
 			return 0
 		}
 		c := r.src[r.pos+i]
-		if i == 4 && c > 0x0f {
+		if i == 4 && c > 0x0f { // only 4 of the 32 bits are left for the fifth byte
 			break
 		}
 		x |= uint32(c&0x7f) << (7 * i)
@@ -227,7 +228,7 @@ func (r *reader) openTag() (tag uint32, outer int) {
 }
 
 // closeTag lifts the restriction of openTag. A known field must have been read completely; an
-// unknown one is skipped (W-3).
+// unknown one is skipped.
 func (r *reader) closeTag(outer int, known bool) {
 	if known && r.remaining() > 0 {
 		r.fail("tagged field has %d bytes too many", r.remaining())

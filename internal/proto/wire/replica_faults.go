@@ -5,7 +5,7 @@ package wire
 const ReplicaFaultsTag = 10002
 
 // ReplicaFault is a replica that is offline or corrupt. The cluster metadata does not show such a
-// fault while no other replica can take over (ADR 0027).
+// fault while no other replica can take over.
 type ReplicaFault struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
@@ -21,12 +21,12 @@ type ReplicaFault struct {
 // outdated build of Moldau.
 const WarningsTag = 10003
 
-// SuspectsTag is the tagged field of DescribeLogDirs that requests the brokers that are unfenced but
-// sick, as far as a broker knows. In the response it holds a JSON array of Suspect.
+// SuspectsTag is the tagged field of DescribeLogDirs that requests the brokers that are unhealthy
+// although the controller has not fenced them, as far as a broker knows. In the response it holds a
+// JSON array of Suspect.
 const SuspectsTag = 10031
 
-// Suspect is a broker that the active controller regards as unhealthy, or whose disk hangs (ADR
-// 0043).
+// Suspect is a broker that the active controller regards as unhealthy, or whose disk hangs.
 type Suspect struct {
 	Broker  int32  `json:"broker"`
 	Message string `json:"message"` // a sentence that names the broker

@@ -154,13 +154,13 @@ func readFetchedPartition(r *reader, topic ident.TopicID) FetchedPartition {
 	for n := r.tagCount(); n > 0 && r.ok(); n-- {
 		tag, outer := r.openTag()
 		switch tag {
-		case 0: // DivergingEpoch
+		case divergingEpochTag:
 			p.Diverging = EpochEndOffset{ident.LeaderEpoch(r.int32()), moldau.Offset(r.int64())}
 			r.skipTags()
 		case removalsTag:
 			p.CompactionRemovals = CompactionRemovals{r.int64(), moldau.Offset(r.int64())}
 		}
-		r.closeTag(outer, tag == 0 || tag == removalsTag)
+		r.closeTag(outer, tag == divergingEpochTag || tag == removalsTag /* known */)
 	}
 	return p
 }

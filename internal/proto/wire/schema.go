@@ -139,7 +139,8 @@ func (p *schemaParser) parseField(t reflect.Type) (f field, tagged bool) {
 		case strings.HasPrefix(w, "#"):
 			tag, err := strconv.ParseUint(w[1:], 10, 32)
 			must.NoError(err, "the tag of %s in the schema of %s", f.name, p.key)
-			f.tag, tagged = uint32(tag), true
+			f.tag = uint32(tag)
+			tagged = true
 		case w != "" && w[0] >= '0' && w[0] <= '9':
 			f.min, f.max = p.parseVersions(w)
 		default:
@@ -186,7 +187,8 @@ func (p *schemaParser) parseType(f *field, t reflect.Type) {
 	want := reflect.Slice
 	switch element, isArray := strings.CutPrefix(word, "[]"); {
 	case word == "string":
-		f.kind, want = kindString, reflect.String
+		f.kind = kindString
+		want = reflect.String
 		if t.Kind() == reflect.Pointer {
 			t = t.Elem()
 			f.size = int64(t.Size())
@@ -194,12 +196,15 @@ func (p *schemaParser) parseType(f *field, t reflect.Type) {
 	case word == "bytes":
 		f.kind = kindBytes
 	case element == "string":
-		f.kind, f.size = kindStringArray, int64(t.Elem().Size())
+		f.kind = kindStringArray
+		f.size = int64(t.Elem().Size())
 	case word == "[":
-		f.kind, f.size = kindStructArray, int64(t.Elem().Size())
+		f.kind = kindStructArray
+		f.size = int64(t.Elem().Size())
 		f.layout = p.parseStruct("]", t.Elem())
 	case word == "{":
-		f.kind, want = kindStruct, reflect.Struct
+		f.kind = kindStruct
+		want = reflect.Struct
 		if t.Kind() == reflect.Pointer {
 			t = t.Elem()
 			f.size = int64(t.Size())
