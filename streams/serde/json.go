@@ -40,6 +40,8 @@ func (jsonSerde[T]) CheckType(key bool) error {
 	return checkJSONType(reflect.TypeFor[T](), key, make(map[reflect.Type]bool))
 }
 
+// checkJSONType implements CheckType for t and the types in it. seen ends the recursion of a
+// recursive type.
 func checkJSONType(t reflect.Type, key bool, seen map[reflect.Type]bool) error {
 	if t.PkgPath() == "github.com/moldau/moldau/streams" && strings.HasPrefix(t.Name(), "Windowed[") {
 		return checkJSONType(t.Field(0).Type, key, seen) // its marshaler encodes the inner key as usual
@@ -54,7 +56,8 @@ func checkJSONType(t reflect.Type, key bool, seen map[reflect.Type]bool) error {
 	if t.Kind() != reflect.Struct || t.PkgPath() == "sync" {
 		return nil
 	}
-	omitted, encoded := "", false
+	omitted := ""    // the first unexported field that has data
+	encoded := false // at least one field is encoded
 	for f := range t.Fields() {
 		hasNoData := f.Name == "_" || f.Type.Size() == 0 || f.Type.PkgPath() == "sync"
 		isEmbeddedStruct := f.Anonymous && (f.Type.Kind() == reflect.Struct || f.Type.Kind() == reflect.Pointer)

@@ -185,7 +185,8 @@ func UUID[T ~[16]byte]() Serde[T] { return uuid[T]{} }
 
 type uuid[T ~[16]byte] struct{}
 
-// uuidGroups holds the text offset and the decoded size in bytes of each group of digits.
+// uuidGroups holds the text offset and the decoded size in bytes of each group of digits. A byte
+// takes two hex digits, and a dash precedes each group but the first.
 var uuidGroups = [...]struct{ at, size int }{{0, 4}, {9, 2}, {14, 2}, {19, 2}, {24, 6}}
 
 const uuidSize = 36

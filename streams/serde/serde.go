@@ -10,15 +10,15 @@ import "fmt"
 // Serde encodes and decodes values of type T. It must be stateless and safe for concurrent use.
 type Serde[T any] interface {
 	// Append appends the encoding of v to dst and returns the extended slice. After an error, the
-	// appended bytes are undefined (ST-D1).
+	// appended bytes are undefined.
 	Append(dst []byte, v T) ([]byte, error)
 	// Decode decodes a value that occupies all of b, or returns a descriptive error. The value must
-	// not alias b, which the caller reuses (ST-D2).
+	// not alias b, which the caller reuses.
 	Decode(b []byte) (T, error)
 }
 
 // Ordered is implemented by serdes whose encodings sort bytewise in the same order as their values.
-// Range queries require such a key serde (ST-D5).
+// Range queries require such a key serde.
 type Ordered interface {
 	Ordered() bool
 }
@@ -43,7 +43,7 @@ func (s funcSerde[T]) Append(dst []byte, v T) ([]byte, error) { return s.appendT
 func (s funcSerde[T]) Decode(b []byte) (T, error)             { return s.decode(b) }
 
 // For returns the default serde for T. Defaults exist for string, []byte, int, int16, int32,
-// int64, float32, float64 and bool (ST-D3).
+// int64, float32, float64 and bool.
 func For[T any]() (Serde[T], bool) {
 	for _, s := range defaults {
 		if s, ok := s.(Serde[T]); ok {

@@ -88,9 +88,10 @@ func (b *Batch) All() iter.Seq[Change] {
 }
 
 func (b *Batch) at(i int) Change {
-	c, key := &b.changes[i], b.key(i)
-	value := b.keyOffset(i) + len(key)
-	return Change{c.op, key, b.bytes[value:c.end:c.end]}
+	c := &b.changes[i]
+	key := b.key(i)
+	valueOffset := b.keyOffset(i) + len(key)
+	return Change{c.op, key, b.bytes[valueOffset:c.end:c.end]}
 }
 
 // keyOffset returns the position of change i's key in b.bytes.
@@ -103,7 +104,7 @@ func (b *Batch) keyOffset(i int) int {
 
 // Steps iterates over the batch in groups that are cheap to apply. A group is either a single
 // DeleteRange, or point changes in key order with only the last change of each key. Changes that
-// were added in key order are not sorted again (ST-P4). A group is valid until the next one is
+// were added in key order are not sorted again. A group is valid until the next one is
 // yielded.
 func (b *Batch) Steps() iter.Seq[[]Change] {
 	return func(yield func([]Change) bool) {
@@ -156,7 +157,8 @@ type sortKey struct {
 }
 
 // sortKeys returns a sortKey for each change in [from, end), and reports whether they are already
-// in order. It estimates the common prefix from a sample.
+// in order. It estimates the common prefix from a sample. A key that lacks that prefix gets the
+// abbreviation 0 or MaxUint64, depending on its side of the prefix.
 func (b *Batch) sortKeys(from, end int) (order []sortKey, sorted bool) {
 	const samples = 8
 	common := b.key(from)

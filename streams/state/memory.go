@@ -13,7 +13,7 @@ import (
 // It is a copy-on-write B+ tree. Apply copies the nodes that a batch touches and publishes them by
 // replacing the root, so readers need no lock and every Scan is a snapshot. A leaf stores its rows
 // in one pointer-free slice, which gives the garbage collector about a hundredth of the work of a
-// map of slices (ST-P11).
+// map of slices.
 type Memory struct {
 	root atomic.Pointer[node] // nil if the tree is empty
 	mu   struct {
@@ -107,7 +107,7 @@ func (r *memoryRows) Seek(key []byte) {
 	r.backward = false
 	r.leaf, r.next = r.root.leafOf(key)
 	at, _ := r.leaf.search(key)
-	r.at = at - 1
+	r.at = at - 1 // Next advances before it reads
 }
 
 func (r *memoryRows) SeekBackward(end []byte) {
@@ -191,7 +191,7 @@ func (n *node) row(i int) (key, value []byte) {
 		end = int(n.offsets[i+1])
 	}
 	row := n.rows[n.offsets[i]:end:end]
-	size, w := binary.Uvarint(row)
+	size, w := binary.Uvarint(row) // w is the width of the varint
 	keyEnd := w + int(size)
 	return row[w:keyEnd:keyEnd], row[keyEnd:]
 }

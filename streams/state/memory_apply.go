@@ -24,6 +24,7 @@ func (n *node) merge(changes []Change, w *leafWriter) []*node {
 				return bytes.Compare(c.Key, key)
 			})
 		}
+		// end counts the changes that belong to this child.
 		if end == 0 {
 			all.add(child, n.keys[i])
 			continue
@@ -34,8 +35,9 @@ func (n *node) merge(changes []Change, w *leafWriter) []*node {
 	return all.parents()
 }
 
+// mergeRows is merge for a leaf. It copies the rows between the changed keys.
 func (n *node) mergeRows(changes []Change, w *leafWriter) []*node {
-	i := 0
+	i := 0 // the first row that is neither copied nor replaced
 	for _, c := range changes {
 		at, found := n.search(c.Key)
 		w.copy(n, i, at)
@@ -63,12 +65,12 @@ func (n *node) deleteRange(low, high []byte, w *leafWriter) []*node {
 	}
 	var all siblings
 	for i, child := range n.children {
-		bounded := i+1 < len(n.keys)
+		hasUpperBound := i+1 < len(n.keys)
 		switch {
-		case bounded && bytes.Compare(n.keys[i+1], low) <= 0, bytes.Compare(n.keys[i], high) >= 0:
+		case hasUpperBound && bytes.Compare(n.keys[i+1], low) <= 0, bytes.Compare(n.keys[i], high) >= 0:
 			// the child lies entirely outside the range
 			all.add(child, n.keys[i])
-		case bounded && bytes.Compare(low, n.keys[i]) <= 0 && bytes.Compare(n.keys[i+1], high) <= 0:
+		case hasUpperBound && bytes.Compare(low, n.keys[i]) <= 0 && bytes.Compare(n.keys[i+1], high) <= 0:
 			// the child lies entirely within the range
 		default:
 			all.addAll(child.deleteRange(low, high, w))
@@ -195,6 +197,7 @@ func (w *leafWriter) leaves() []*node {
 	targetBytes := uint32(len(w.rows) / count)
 	for from := 0; from < len(w.offsets); {
 		begin, stop := w.offsets[from], uint32(len(w.rows))
+		// The leaf takes the rows that start within targetBytes of its first, so at least one.
 		end, _ := slices.BinarySearch(w.offsets, begin+targetBytes+1)
 		if end < len(w.offsets) {
 			stop = w.offsets[end]
@@ -207,6 +210,7 @@ func (w *leafWriter) leaves() []*node {
 		leaves = append(leaves, leaf)
 		from = end
 	}
-	w.rows, w.offsets = w.rows[:0], w.offsets[:0]
+	w.rows = w.rows[:0]
+	w.offsets = w.offsets[:0]
 	return leaves
 }

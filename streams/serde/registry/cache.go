@@ -62,6 +62,7 @@ func (c *cache[K, V]) findOrAdd(key K) (_ *cacheEntry[V], isNew bool) {
 		}
 		delete(c.mu.entries, other)
 	}
+	// load overwrites the error, unless it panics.
 	e = &cacheEntry[V]{loaded: make(chan struct{}), createdAt: time.Now(), err: errLoadPanicked}
 	c.mu.entries[key] = e
 	return e, true

@@ -164,8 +164,8 @@ func (c *Client) schemaByID(ctx context.Context, id schemaID) (*version, error) 
 	return c.schemas.get(id, func() (*version, error) { return c.fetchByID(ctx, id, "" /* subject */) })
 }
 
-// fetchByID fetches a schema. Each schema context of a registry has its own IDs, and it prefers the
-// context in which subject has the schema.
+// fetchByID fetches a schema. A schema context is a namespace with its own IDs, so one ID can mean
+// several schemas. The registry prefers the context in which subject has the schema.
 func (c *Client) fetchByID(ctx context.Context, id schemaID, subject string) (_ *version, err error) {
 	var found sr.SubjectSchema
 	if id.isGUID {

@@ -33,7 +33,7 @@ func parseSchemaID(text string) (schemaID, error) {
 	if guid, err := serde.UUID[[16]byte]().Decode([]byte(text)); err == nil {
 		return schemaID{isGUID: true, guid: guid}, nil
 	}
-	number, err := strconv.ParseUint(text, 10, 31)
+	number, err := strconv.ParseUint(text, 10, 31) // 31 bits, so that it is a positive int32
 	if err != nil || number == 0 {
 		return schemaID{}, fmt.Errorf("the schema ID %.40q is neither a positive number nor a GUID", text)
 	}
@@ -82,6 +82,7 @@ func cutSchemaID(c serde.Context, b []byte) (id schemaID, payload []byte, err er
 	return id, b, err
 }
 
+// cutPrefix reads a magic byte, and then a number of 4 bytes or a GUID of 16.
 func cutPrefix(b []byte) (id schemaID, rest []byte, err error) {
 	switch {
 	case len(b) >= 1+4 && b[0] == magicNumber:

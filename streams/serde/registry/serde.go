@@ -80,7 +80,8 @@ type config struct {
 
 func (c *config) settings() *config { return c }
 
-// unboundSerde holds what all topics of a serde share.
+// unboundSerde holds what all topics of a serde share. It cannot encode or decode until Bind has
+// given it a topic.
 type unboundSerde[T any] struct {
 	config
 	RecordType
@@ -199,6 +200,9 @@ func isOwnSubject(c serde.Context, subject string) bool {
 	return c.Usage != serde.External && strings.HasPrefix(subject, c.Topic)
 }
 
+// chooseVersion returns the schema to write with: the subject's latest one with UseLatest, and
+// otherwise the application's. The keys of an internal topic keep the first schema of their
+// subject.
 func (u *unboundSerde[T]) chooseVersion(c serde.Context, subject string) (version, error) {
 	ctx := context.Background() // the client has a timeout
 	isOwn := isOwnSubject(c, subject)

@@ -63,7 +63,7 @@ func open(fs vfs.FS, dir string, o Options) (*Engine, error) {
 		return nil, fmt.Errorf("state in %s: %w", dir, err)
 	}
 	e := &Engine{dir: dir, files: &walFS{FS: fs}, scheduler: newCompactionScheduler()}
-	// See docs/adr/0015-pebble.md for the measurements behind these options (ST-P13).
+	// See docs/adr/0015-pebble.md for the measurements behind these options.
 	options := &pebble.Options{
 		FS:        e.files,
 		CacheSize: o.CacheBytes,

@@ -23,7 +23,7 @@ func checkFreeSpace(fs vfs.FS, dir string, bytes uint64) error {
 	if disk.AvailBytes < bytes {
 		return fmt.Errorf("%w: %d MiB are free and %d MiB needed; free up space or use a directory on another disk",
 			state.ErrNoSpace,
-			disk.AvailBytes>>20, (bytes+1<<20-1)>>20)
+			disk.AvailBytes>>20, (bytes+1<<20-1)>>20 /* rounded up */)
 	}
 	return nil
 }

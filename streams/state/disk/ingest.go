@@ -12,7 +12,7 @@ import (
 )
 
 // ingest applies a large batch as an sstable, which bypasses the WAL, the memtable and one
-// compaction. A restore consists of such batches (ST-P12). b must have no range deletions.
+// compaction. A restore consists of such batches. b must have no range deletions.
 func (e *Engine) ingest(b *state.Batch) error {
 	// Pebble takes over the file. The name follows its pattern for temporary files, so it removes a
 	// leftover after a crash.

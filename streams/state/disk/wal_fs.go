@@ -35,6 +35,8 @@ func (fs *walFS) ReuseForWrite(old, name string, category vfs.DiskWriteCategory)
 // Unwrap implements vfs.FS.
 func (fs *walFS) Unwrap() vfs.FS { return fs.FS }
 
+// wrap returns a function that takes the results of opening a file. If the file is the WAL, it
+// replaces it with one that skips syncs.
 func (fs *walFS) wrap(category vfs.DiskWriteCategory) func(vfs.File, error) (vfs.File, error) {
 	return func(f vfs.File, err error) (vfs.File, error) {
 		if err != nil {

@@ -41,8 +41,9 @@ const depthMax = 500
 
 var errTooDeep = fmt.Errorf("the value is nested more than %d levels deep", depthMax)
 
-// outputBytesMax limits the result of a conversion. A few bytes can stand for billions of nulls, and
-// an empty object for a large default.
+// outputBytesMax limits the result of a conversion. A few bytes can stand for billions of nulls,
+// and an empty object for a large default. The limit is 1 MiB plus 64 times the input, but for
+// large inputs only 32 MiB plus 8 times the input.
 func outputBytesMax(inputBytes int) int { return min(1<<20+64*inputBytes, 32<<20+8*inputBytes) }
 
 func (c jsonCodec) toJSON(payload []byte) (text []byte, message string, err error) {
@@ -98,7 +99,7 @@ func newNode(s *avro.SchemaNode, namespace string, named map[string]*node) (*nod
 	case "record", "error", "enum", "fixed":
 		n.name = fullName(s)
 		named[n.name] = n
-		namespace = n.name[:strings.LastIndex(n.name, ".")+1]
+		namespace = n.name[:strings.LastIndex(n.name, ".")+1] // with its final dot, or empty
 		for i := 0; isRecord(s) && i < len(s.Fields); i++ {
 			children = append(children, &s.Fields[i].Type)
 		}

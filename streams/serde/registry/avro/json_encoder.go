@@ -38,8 +38,9 @@ type mismatch struct {
 func (m *mismatch) Unwrap() error { return m.err }
 
 func (m *mismatch) Error() string {
+	const stepsMax = 20 // only the innermost steps are shown
 	path := ""
-	for _, step := range m.reversedPath[:min(len(m.reversedPath), 20)] {
+	for _, step := range m.reversedPath[:min(len(m.reversedPath), stepsMax)] {
 		path = step + path
 	}
 	return fmt.Sprintf("field %s: %v", path, m.err)
@@ -73,7 +74,7 @@ func kindOf(v any) jsonKind {
 
 // spend charges the budget for v, without its nested values.
 func (e *encoder) spend(v any) error {
-	e.budget -= 4
+	e.budget -= 4 // a fixed cost for each value
 	switch v := v.(type) {
 	case string:
 		e.budget -= len(v)
@@ -307,7 +308,7 @@ func choices(union *node, v any) (list []choice) {
 		}
 	}
 	kind := kindOf(v)
-	var unusual []choice
+	var unusual []choice // branches that accept this kind of JSON value but usually have another
 	for i, branch := range union.children {
 		if branch.kind() == kind {
 			list = append(list, choice{i, v})

@@ -123,6 +123,7 @@ func (p *printer) printInteger(n *node) {
 	p.out = strconv.AppendInt(p.out, v, 10)
 }
 
+// printFloat prints a float of 4 bytes or a double of 8. b is nil after an error.
 func (p *printer) printFloat(b []byte) {
 	var v float64
 	switch len(b) {
@@ -191,9 +192,9 @@ func (p *printer) printBlocks(n *node, depth int) {
 	p.out = append(p.out, brackets[0])
 	start := len(p.out)
 	for count := p.readLong(); count != 0; count = p.readLong() {
-		if count < 0 {
+		if count < 0 { // a negative count is followed by the block's size in bytes
 			count = -count
-			p.readLong() // the size of the block
+			p.readLong()
 		}
 		for ; count > 0 && p.err == nil; count-- {
 			if len(p.out) > start {

@@ -167,6 +167,8 @@ func parseDecimalBytes(text string, s *avro.SchemaNode) ([]byte, error) {
 
 // twosComplement returns n in as few big-endian bytes as possible, but in at least sizeMin.
 func twosComplement(n *big.Int, sizeMin int) []byte {
+	// A negative number is the bitwise complement of -n-1. The extra byte leaves room for the sign
+	// bit.
 	magnitude := n
 	if n.Sign() < 0 {
 		magnitude = new(big.Int).Not(n)

@@ -84,6 +84,7 @@ func compareBranchUnits(writer, reader []avro.SchemaNode) error {
 	return nil
 }
 
+// branches returns the branches of a union, or else n itself.
 func branches(n *avro.SchemaNode) []avro.SchemaNode {
 	if len(n.Branches) > 0 {
 		return n.Branches

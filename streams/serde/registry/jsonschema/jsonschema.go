@@ -137,13 +137,15 @@ func (l referenceLoader) Load(location string) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	best, bestLen := "", 0
+	best := "" // the text of the matching reference with the longest name
+	bestLen := 0
 	for _, r := range l {
 		// A relative name has been resolved against the $id of the referring schema.
 		name := strings.TrimLeft(r.Name, "./")
 		matches := location == name || strings.HasSuffix(unescaped, "/"+name)
 		if matches && len(name) > bestLen {
-			best, bestLen = r.Text, len(name)
+			best = r.Text
+			bestLen = len(name)
 		}
 	}
 	if bestLen == 0 {

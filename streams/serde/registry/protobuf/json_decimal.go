@@ -47,7 +47,7 @@ func decimalToNumber(text []byte) ([]byte, error) {
 		return text, nil
 	}
 	unscaled := new(big.Int).SetBytes(d.Value)
-	if len(d.Value) > 0 && int8(d.Value[0]) < 0 {
+	if len(d.Value) > 0 && int8(d.Value[0]) < 0 { // the sign bit is set
 		unscaled.Sub(unscaled, powerOf256(len(d.Value)))
 	}
 	const plainScaleMax = 40 // more leading zeros would be hard to count

@@ -2,8 +2,9 @@ package protobuf
 
 import "google.golang.org/protobuf/reflect/protoreflect"
 
-// jsonBytesMax limits the JSON of a payload. An empty message takes two bytes in the payload, but its
-// JSON names all its fields.
+// jsonBytesMax limits the JSON of a payload. An empty message takes two bytes in the payload, but
+// its JSON names all its fields. The limit is 4 MiB plus 256 times the payload, but for large
+// payloads only 64 MiB plus 8 times the payload.
 func jsonBytesMax(payloadBytes int) int { return min(4<<20+256*payloadBytes, 64<<20+8*payloadBytes) }
 
 // widths holds, for each message type, the size of its JSON without the content of strings and messages.
@@ -36,7 +37,8 @@ func (w *widths) estimate(m protoreflect.Message) int {
 	m.Range(func(field protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		switch {
 		case isAny && field.Kind() == protoreflect.BytesKind && !field.IsList():
-			size += (1 + len(v.Bytes())/2) * w.largest // its content is not parsed yet
+			// The content is not parsed yet, so assume the widest message for every two bytes.
+			size += (1 + len(v.Bytes())/2) * w.largest
 		case field.IsMap():
 			v.Map().Range(func(_ protoreflect.MapKey, entry protoreflect.Value) bool {
 				size += w.estimateValue(field.MapValue(), entry)

@@ -55,8 +55,9 @@ func isWellKnown(path string) bool {
 // entry types of maps behind the other nested messages. Clients disagree on whether message indexes
 // count them, and in that order it makes no difference.
 func normalize(messages []*descriptorpb.DescriptorProto) {
-	copy(messages, slices.Concat(withoutMapEntries(messages), slices.DeleteFunc(slices.Clone(messages),
-		func(m *descriptorpb.DescriptorProto) bool { return !isMapEntry(m) })))
+	isDeclared := func(m *descriptorpb.DescriptorProto) bool { return !isMapEntry(m) }
+	mapEntries := slices.DeleteFunc(slices.Clone(messages), isDeclared)
+	copy(messages, slices.Concat(withoutMapEntries(messages), mapEntries))
 	for _, m := range messages {
 		for _, field := range m.GetField() {
 			if field.GetJsonName() == defaultJSONName(field.GetName()) {
