@@ -60,7 +60,7 @@ type graphNode struct {
 }
 
 type graphEdge struct {
-	from, to int
+	from, to int           // indexes in graph.Nodes
 	Lag      *int64        `json:"lag"` // of an edge from a topic
 	Points   []dagro.Point `json:"points"`
 	Label    dagro.Point   `json:"label"`
@@ -72,7 +72,8 @@ const graphSizeMax = 600
 // buildGraph returns the nodes and edges of a topology. Only running members publish one. Without it,
 // the graph shows the topics that the application has consumed.
 func buildGraph(t admin.Topology, lag admin.StreamsLag) (g graph) {
-	lags, kinds := map[string]*int64{}, map[string]string{}
+	lags := map[string]*int64{}  // by topic
+	kinds := map[string]string{} // by topic, such as "repartition"
 	var consumed []string
 	for _, p := range lag.Partitions {
 		if kinds[p.Topic] == "" {
@@ -82,6 +83,7 @@ func buildGraph(t admin.Topology, lag admin.StreamsLag) (g graph) {
 		lags[p.Topic] = addLag(lags[p.Topic], p.Lag)
 	}
 	indexes := map[graphNode]int{}
+	// node and topic add a node unless the graph has it, and return its index.
 	node := func(n graphNode) int {
 		if _, ok := indexes[n]; !ok {
 			indexes[n] = len(g.Nodes)
@@ -95,6 +97,7 @@ func buildGraph(t admin.Topology, lag admin.StreamsLag) (g graph) {
 		}
 		return node(graphNode{Kind: "topic", Name: name, Topic: name})
 	}
+	// read adds an edge from each topic to the node by, and adds their lags to that node.
 	read := func(by int, topics []string) {
 		for _, name := range slices.Compact(slices.Sorted(slices.Values(topics))) {
 			g.Edges = append(g.Edges, graphEdge{from: topic(name), to: by, Lag: lags[name]})

@@ -75,7 +75,8 @@ func drawChart(s *session, r *http.Request) (any, error) {
 	if minutes, err := strconv.ParseUint(r.FormValue("minutes"), 10, 16); err == nil {
 		times, series = samplesSince(time.Now().Add(-time.Duration(minutes)*time.Minute), times, series)
 	}
-	return renderChart(times, series, kind.scale, min(max(width, 240), 4000), time.FixedZone("", zone*60))
+	const widthMin, widthMax = 240, 4000 // in pixels
+	return renderChart(times, series, kind.scale, min(max(width, widthMin), widthMax), time.FixedZone("", zone*60))
 }
 
 // samplesSince drops the samples before start. It changes the elements of series.
@@ -168,7 +169,7 @@ func splitAtGaps(times []int64, values []*float32, class string) (lines []chartd
 		FillColor:   chartdraw.ColorBlack,
 	}
 	line := chartdraw.ContinuousSeries{Style: style}
-	for i, v := range append(slices.Clip(values), nil) {
+	for i, v := range append(slices.Clip(values), nil) { // the final nil ends the last line
 		if v != nil {
 			line.XValues = append(line.XValues, float64(times[i]))
 			line.YValues = append(line.YValues, float64(*v))
@@ -194,7 +195,8 @@ func timeTicks(from, to time.Time, width int, zone *time.Location) []chartdraw.T
 		layout = "15:04"
 	}
 	ticks := []chartdraw.Tick{{Value: float64(from.UnixMilli())}}
-	margin := to.Sub(from) * 30 / time.Duration(width) // a label at the edge would shift the plot
+	// The first 30 pixels get no label, because one at the edge would shift the plot.
+	margin := to.Sub(from) * 30 / time.Duration(width)
 	for t := from.Add(margin).Truncate(step).Add(step); t.Before(to); t = t.Add(step) {
 		ticks = append(ticks, chartdraw.Tick{Value: float64(t.UnixMilli()), Label: t.In(zone).Format(layout)})
 	}
@@ -208,6 +210,8 @@ func (s scale) ticks(highest float64) (ticks []chartdraw.Tick) {
 	exponent := min(int(math.Log(highest)/math.Log(s.base)), len(s.units)-1)
 	unit := math.Pow(s.base, float64(exponent))
 	highest /= unit
+	// The step is 1, 2, 5 or 10 times a power of ten: the smallest with which the intervals reach
+	// highest.
 	magnitude := math.Pow(10, math.Floor(math.Log10(highest/intervals)))
 	step := magnitude
 	for _, factor := range []float64{2, 5, 10} {

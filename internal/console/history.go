@@ -14,7 +14,7 @@ import (
 const (
 	sampleInterval = 5 * time.Second
 	samplesMax     = int(time.Hour / sampleInterval)
-	seriesMax      = 1000
+	seriesMax      = 1000 // for each session
 )
 
 // metric is a quantity that the console samples.

@@ -27,7 +27,7 @@ const (
 	// as its token. A changed password is noticed at once.
 	recheckInterval = time.Minute
 
-	loginBytesMax = 64 << 10
+	loginBytesMax = 64 << 10 // of the body of a login request
 	// anonymousToken is the key of the login that all browsers share if no credentials are needed.
 	anonymousToken = ""
 )

@@ -24,6 +24,8 @@ type action struct {
 	anyOf    []wire.Permission // one of them is needed, unless it is empty
 }
 
+// viewing and changing return an action that needs all the permissions. A read-only console offers
+// no changes.
 func viewing(needs ...wire.Permission) action  { return action{allOf: needs} }
 func changing(needs ...wire.Permission) action { return action{isChange: true, allOf: needs} }
 

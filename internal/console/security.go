@@ -31,6 +31,7 @@ func setPassword(ctx context.Context, s *session, req passwordChange) (any, erro
 		return nil, invalidf("user %s already exists", req.Name)
 	case req.Create && errors.Is(err, admin.ErrUnknownUser):
 		user = admin.User{Name: req.Name}
+		// 4096 is the lowest number of iterations that Kafka accepts.
 		credentials = []admin.Credential{
 			{Mechanism: "SCRAM-SHA-256", Iterations: 4096},
 			{Mechanism: "SCRAM-SHA-512", Iterations: 4096},

@@ -98,6 +98,7 @@ type newTopic struct {
 }
 
 func createTopic(ctx context.Context, s *session, req newTopic) (any, error) {
+	// In the request, -1 selects the broker's default.
 	resp, err := s.kadm.CreateTopic(ctx, cmp.Or(req.Partitions, -1), cmp.Or(req.Replication, -1), req.Configs, req.Name)
 	if err != nil {
 		return nil, admin.TranslateError(err, req.Name, resp.ErrMessage)
