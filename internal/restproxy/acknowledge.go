@@ -24,7 +24,8 @@ const (
 	ackRenew
 )
 
-// receipt identifies one delivery of a record. It holds all that another node needs to acknowledge it.
+// receipt identifies one delivery of a queue's record, by the member ID under which it is locked.
+// It holds all that another node needs to acknowledge it.
 type receipt struct {
 	member    member
 	topicID   [16]byte
@@ -96,6 +97,7 @@ func (a *acknowledgement) parse() error {
 	return nil
 }
 
+// acknowledge accepts, releases, rejects or renews the deliveries whose receipts are in the body.
 func (rq *request) acknowledge() error {
 	queue := rq.r.PathValue("queue")
 	if err := cmp.Or(rq.authorize(access.Read, access.Group, queue), rq.requireJSON()); err != nil {

@@ -35,7 +35,7 @@ type producerEpoch struct {
 // nextProducerEpoch returns an epoch that no batch has had. An idempotent producer may raise its own epoch,
 // and its sequences then start at 0 (KIP-360). So a request does not depend on the outcome of earlier ones.
 func (c *client) nextProducerEpoch(ctx context.Context) (producerEpoch, error) {
-	const epochMax = math.MaxInt16 - 1
+	const epochMax = math.MaxInt16 - 1 // beyond it, the client gets a new producer ID
 	if c.producer != nil && c.producer.epoch < epochMax {
 		c.producer.epoch++
 		return *c.producer, nil

@@ -20,8 +20,8 @@ const (
 	retryBackoff  = 100 * time.Millisecond
 )
 
-// login identifies the requests that may use the same client. It includes the secret, so that a client
-// never serves a request on the strength of another one's token.
+// login identifies the requests that may use the same client. It includes the password or token, so
+// that a request never uses a connection that logged in with other credentials.
 type login struct{ user, host, mechanism, username, password, token string }
 
 // client is a Kafka client of the pool. One request at a time uses it, which may ask several brokers at once.

@@ -66,7 +66,7 @@ func badRequest(format string, args ...any) *apiError {
 func (e *apiError) Error() string { return e.Message }
 
 func (e *apiError) status() int {
-	if e.Code >= 1000 {
+	if e.Code >= 1000 { // such as 40401, whose first three digits are the status
 		return e.Code / 100
 	}
 	return e.Code

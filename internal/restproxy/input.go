@@ -52,14 +52,14 @@ type (
 
 // UnmarshalJSON implements json.Unmarshaler.
 func (i *jsonInt32) UnmarshalJSON(text []byte) error {
-	n, err := parseInteger(string(text), 32)
+	n, err := parseInteger(string(text), 32 /* bits */)
 	*i = jsonInt32(n)
 	return err
 }
 
 // UnmarshalJSON implements json.Unmarshaler.
 func (i *jsonInt64) UnmarshalJSON(text []byte) error {
-	n, err := parseInteger(string(text), 64)
+	n, err := parseInteger(string(text), 64 /* bits */)
 	*i = jsonInt64(n)
 	return err
 }
@@ -70,7 +70,8 @@ func parseInteger(text string, bits int) (int64, error) {
 	if err == nil || len(text) > lengthMax {
 		return n, err
 	}
-	// The rounded value bounds the exponent, and so the cost of the exact one.
+	// Exact parsing is slow for a huge exponent. Such a number overflows a float64 or rounds to 0,
+	// so it is handled first.
 	switch rounded, floatErr := strconv.ParseFloat(text, 64); {
 	case floatErr != nil:
 		return 0, floatErr

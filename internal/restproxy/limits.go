@@ -13,7 +13,8 @@ import (
 const (
 	// memoryMax limits the memory that requests reserve. One user may have half of it.
 	memoryMax = 256 << 20
-	// deliveryMemory is added to memoryMax for records that are locked, and so have spent a delivery.
+	// deliveryMemory is added to memoryMax for records of a queue that are already locked. Failing
+	// their request would use up one of their delivery attempts.
 	deliveryMemory = memoryMax / 2
 	// throttleWaitMax is the longest that a request waits for its user's quota instead of failing.
 	throttleWaitMax = time.Second
@@ -39,8 +40,8 @@ type limits struct {
 
 	mu struct {
 		sync.Mutex
-		waiting        fair.Set[*request]
-		memory         fair.Set[*request]
+		waiting        fair.Set[*request] // the requests that may wait for records, by user
+		memory         fair.Set[*request] // the bytes that each request has reserved, by user
 		throttledUntil map[quotaKey]time.Time
 	}
 }

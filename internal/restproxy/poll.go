@@ -13,7 +13,8 @@ import (
 
 const (
 	waitDefault, waitMax = 5 * time.Second, time.Minute
-	// sharedWait is how long one of several leaders is asked to wait for records, and soleWait the only one.
+	// A leader is asked to wait for records for sharedWait if other leaders must be polled too, and
+	// for soleWait if it is the only one.
 	sharedWait, soleWait = 50 * time.Millisecond, 5 * time.Second
 	// fetchBytesMax limits a fetch, except for its first batch.
 	fetchBytesMax = 1 << 20

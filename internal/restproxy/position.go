@@ -80,6 +80,7 @@ func (p position) pack() string {
 	return packedPrefix + base64.RawURLEncoding.EncodeToString(b)
 }
 
+// format returns the text of p, followed by the tag of its topic.
 func (p position) format(tag string) string {
 	partitions := slices.Sorted(maps.Keys(p))
 	// Only a position without gaps can be packed, so its last partition must be len(p)-1.
@@ -109,6 +110,7 @@ func (p position) lookup(partition int32) *int64 {
 	return nil
 }
 
+// missing returns those of the partitions for which p has no offset.
 func (p position) missing(partitions []int32) []int32 {
 	return slices.DeleteFunc(slices.Clone(partitions), func(partition int32) bool {
 		_, ok := p[partition]

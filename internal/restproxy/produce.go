@@ -76,7 +76,8 @@ func encodeBinary(v jsontext.Value) ([]byte, error) {
 	if !bytes.HasSuffix(text, []byte("=")) {
 		encoding = base64.RawStdEncoding
 	}
-	b, err := encoding.AppendDecode(text[:0], text) // the output never catches up with the input
+	// Decoding in place is safe, because the output is shorter than the input that has been read.
+	b, err := encoding.AppendDecode(text[:0], text)
 	if err != nil {
 		return nil, unprocessable("%v", err)
 	}
@@ -103,6 +104,7 @@ func parseHeaders(text jsontext.Value) ([]moldau.Header, error) {
 	}
 	parsed := make([]moldau.Header, len(headers))
 	for i, h := range headers {
+		// Exactly one of the two must be set.
 		switch {
 		case (h.Key == nil) == (h.Name == nil):
 			return nil, badRequest("a header needs either a key or a name")
@@ -135,10 +137,10 @@ type producer struct {
 	keyed       kgo.Record // the argument of the partitioner, which is reused
 	// keyless is the partition of all records without a key, which thus keep their order.
 	keyless int32
-	now     moldau.Timestamp // the default timestamp
-	bytes   int              // of the records in memory
-	formats map[formatChoice]resolution
-	turn    turn // measures how long the request has had the CPU
+	now     moldau.Timestamp            // the default timestamp
+	bytes   int                         // of the records in memory
+	formats map[formatChoice]resolution // caches the schemas that this request has looked up
+	turn    turn                        // measures how long the request has had the CPU
 }
 
 // beginProduce checks the permission, and reads the parameters.

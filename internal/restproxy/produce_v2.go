@@ -58,6 +58,7 @@ func (rq *request) readV2Request() (body *v2Request, err error) {
 		return nil, err
 	}
 	err = rq.compute(rq.ctx, func() error {
+		// Each record begins with a brace.
 		estimate := min(bytes.Count(body.text, []byte("{")), recordsMax)
 		body.Records = make(list[v2Record], 0, estimate)
 		return unmarshal(body.text, body)

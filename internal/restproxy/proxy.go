@@ -1,4 +1,4 @@
-// Package restproxy serves produce, consume and queues over HTTP (ADR 0060). openapi.json describes the API.
+// Package restproxy serves produce, consume and queues over HTTP. openapi.json describes the API.
 //
 // The proxy is a Kafka client with the credentials of each request, so the brokers apply their ACLs and
 // quotas. A request has a client to itself, which it takes from a pool. Its long poll, its rejected batch

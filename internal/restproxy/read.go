@@ -57,6 +57,8 @@ func (p *page) add(record []byte) {
 	p.count++
 }
 
+// read responds with the next records of a topic or partition, or streams them as server-sent
+// events.
 func (rq *request) read() error {
 	r, err := rq.newReader()
 	if err != nil {
@@ -115,6 +117,7 @@ func (rq *request) newReader() (r *reader, err error) {
 	if err := q.finish(); err != nil {
 		return nil, err
 	}
+	// A client that reconnects to an event stream sends the last event's ID, which is a position.
 	if id := rq.r.Header.Get("Last-Event-ID"); id != "" {
 		resumed = id
 	}

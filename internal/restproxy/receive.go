@@ -57,6 +57,7 @@ type lockedRecords struct {
 	next    int64 // the first offset that has not been converted
 }
 
+// receive locks records of a queue, and responds with them and a receipt for acknowledging each.
 func (rq *request) receive() error {
 	q := rq.query()
 	r := &receiver{
@@ -88,8 +89,9 @@ func (rq *request) receive() error {
 	if err := pollLeaders(ctx, r, wait); err != nil {
 		return err
 	}
-	// Ending the request now would spend a delivery of its records. So it stops counting as
-	// waiting, which other requests could displace, and only the loss of its connection ends it.
+	// Ending the request now would use up a delivery attempt of its records. A waiting request can
+	// be cancelled to make room for others, so it leaves that set, and from here on only the loss
+	// of its connection ends it.
 	rq.proxy.limits.remove(rq)
 	return r.deliver(rq.r.Context())
 }
@@ -199,7 +201,7 @@ func shareFailure(queue string, leader int32, code int16) error {
 }
 
 // joinAndLeave makes the group start in partitions that were added to its topics, which only a heartbeat
-// does (G-50).
+// does.
 func (r *receiver) joinAndLeave(ctx context.Context) error {
 	c := r.rq.client
 	topics, err := c.queueTopics(ctx, r.queue, r.requested, 0 /* ageMax */) // joining would restore a deleted queue
@@ -295,7 +297,8 @@ func (r *receiver) fill(ctx context.Context, p *page) error {
 	return nil
 }
 
-// formatDelivery never fails, because the record has spent a delivery already.
+// formatDelivery never fails, because locking the record has already used up one of its delivery
+// attempts.
 func (r *receiver) formatDelivery(ctx context.Context, t *topic, record admin.Record, count int16) []byte {
 	rc := receipt{
 		member:    r.member,

@@ -73,8 +73,9 @@ func (rq *request) schemas() recordjson.Schemas {
 	return schemas
 }
 
-// withRegistry runs work that may wait for the registry and compile a schema. It must not hold a turn of the
-// CPU, or else a registry that is unavailable would stop the requests without schemas too.
+// withRegistry runs work that may wait for the registry and compile a schema. The caller must not
+// hold one of the proxy's CPUs (request.compute), or else a registry that is unavailable would stop
+// the requests without schemas too.
 func (rq *request) withRegistry(ctx context.Context, work func() error) error {
 	if err := rq.proxy.registryCalls.Acquire(ctx, rq.user); err != nil {
 		return fmt.Errorf("%w: too many requests are waiting for schemas", serde.ErrTemporary)
