@@ -28,8 +28,10 @@ const (
 	protocolKafka  = "stream"
 )
 
-// internalTopicSuffix matches the part of an internal topic's name after the application ID.
-var internalTopicSuffix = regexp.MustCompile(`^-.+-(changelog|repartition|subscription-registration-topic|subscription-response-topic|SUBSCRIPTION-(?:REGISTRATION|RESPONSE)-\d{10}-topic)$`)
+// internalTopicSuffix matches the part of an internal topic's name after the application ID. Joins
+// add the subscription topics (by foreign key) and the pending topics (with a table of the same input).
+var internalTopicSuffix = regexp.MustCompile(`^-.+-(changelog|repartition|pending-topic|` +
+	`subscription-(?:registration|response)-topic|SUBSCRIPTION-(?:REGISTRATION|RESPONSE)-\d{10}-topic)$`)
 
 // IsStreamsTopic reports whether a topic is named like a changelog or repartition topic of any
 // application. The name is all that is left once the group of a stopped application has expired.

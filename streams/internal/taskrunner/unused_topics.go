@@ -11,9 +11,10 @@ import (
 
 const changelogSuffix = "-changelog"
 
-// internalTopicSuffix matches the names of changelogs, repartition topics and the topics of
-// foreign-key joins.
-var internalTopicSuffix = regexp.MustCompile(`-(changelog|repartition|subscription-(registration|response)-topic|SUBSCRIPTION-(REGISTRATION|RESPONSE)-\d{10}-topic)$`)
+// internalTopicSuffix matches the names of changelogs, repartition topics and the topics of joins:
+// pending topics (with a table of the same input) and subscription topics (by foreign key).
+var internalTopicSuffix = regexp.MustCompile(`-(changelog|repartition|.+-pending-topic|` +
+	`subscription-(registration|response)-topic|SUBSCRIPTION-(REGISTRATION|RESPONSE)-\d{10}-topic)$`)
 
 // logUnusedTopics warns about internal topics that the topology no longer uses. These can reveal a
 // renamed store, which starts empty. The check is advisory and is not retried.
