@@ -1,7 +1,6 @@
 package controller
 
 import (
-	"log/slog"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -12,24 +11,28 @@ import (
 // rootLogger is the only logger of a node. Kafka's others are named after Java classes (C-39).
 const rootLogger = "root"
 
-// logLevel is a level of a logger under Kafka's name.
-type logLevel struct {
+// LogLevel is the severity from which a node logs. Its values are those of slog.Level, which core may
+// not import.
+type LogLevel int
+
+// namedLevel is a log level under Kafka's name.
+type namedLevel struct {
 	name  string
-	level slog.Level
+	level LogLevel
 }
 
 // logLevels is in ascending order.
-var logLevels = []logLevel{
-	{"TRACE", slog.LevelDebug - 4},
-	{"DEBUG", slog.LevelDebug},
-	{"INFO", slog.LevelInfo},
-	{"WARN", slog.LevelWarn},
-	{"ERROR", slog.LevelError},
-	{"FATAL", slog.LevelError + 4},
+var logLevels = []namedLevel{
+	{"TRACE", -8},
+	{"DEBUG", -4},
+	{"INFO", 0},
+	{"WARN", 4},
+	{"ERROR", 8},
+	{"FATAL", 12},
 }
 
 // Loggers returns the levels by logger name of a node that logs from the given level on.
-func Loggers(level slog.Level) map[string]string {
+func Loggers(level LogLevel) map[string]string {
 	name := logLevels[0].name
 	for _, l := range logLevels {
 		if l.level <= level {
@@ -42,8 +45,8 @@ func Loggers(level slog.Level) map[string]string {
 // AlterLogger returns the log level that results from the changes to a broker logger resource. That is
 // current if they are rejected.
 func AlterLogger(
-	current slog.Level, r kmsg.IncrementalAlterConfigsRequestResource, env Env,
-) (slog.Level, kmsg.IncrementalAlterConfigsResponseResource) {
+	current LogLevel, r kmsg.IncrementalAlterConfigsRequestResource, env Env,
+) (LogLevel, kmsg.IncrementalAlterConfigsResponseResource) {
 	result := kmsg.NewIncrementalAlterConfigsResponseResource()
 	result.ResourceType = r.ResourceType
 	result.ResourceName = r.ResourceName
@@ -56,7 +59,7 @@ func AlterLogger(
 	return next, result
 }
 
-func alteredLevel(level slog.Level, r kmsg.IncrementalAlterConfigsRequestResource, env Env) (slog.Level, *apiError) {
+func alteredLevel(level LogLevel, r kmsg.IncrementalAlterConfigsRequestResource, env Env) (LogLevel, *apiError) {
 	if apiErr := checkLoggerResource(env, r.ResourceName); apiErr != nil {
 		return 0, apiErr
 	}
@@ -65,7 +68,7 @@ func alteredLevel(level slog.Level, r kmsg.IncrementalAlterConfigsRequestResourc
 		if !isSet && c.Op != kmsg.IncrementalAlterConfigOpDelete {
 			return 0, apiErrorf(errcode.InvalidRequest, "the level of a logger can only be set")
 		}
-		named := slices.IndexFunc(logLevels, func(l logLevel) bool { return isSet && l.name == *c.Value })
+		named := slices.IndexFunc(logLevels, func(l namedLevel) bool { return isSet && l.name == *c.Value })
 		switch {
 		case c.Name != rootLogger:
 			return 0, apiErrorf(errcode.InvalidConfig, "logger %.100q does not exist; the only logger is root", c.Name)

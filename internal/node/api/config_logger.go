@@ -1,6 +1,7 @@
 package api
 
 import (
+	"log/slog"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -35,7 +36,8 @@ func (h *Handlers) alterLogger(
 	c *server.Call, r kmsg.IncrementalAlterConfigsRequestResource, validateOnly bool,
 ) kmsg.IncrementalAlterConfigsResponseResource {
 	current := h.Log.Level()
-	next, result := controller.AlterLogger(current, r, h.controllerEnv())
+	altered, result := controller.AlterLogger(controller.LogLevel(current), r, h.controllerEnv())
+	next := slog.Level(altered)
 	switch {
 	case !h.authorizeCluster(c, access.AlterConfigs):
 		result.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
