@@ -89,7 +89,7 @@ func (k *Keeper) commitNext(ctx context.Context) error {
 	im := k.opt.Image()
 	m := im.Mirror(k.opt.Mirror)
 	if m == nil || !isCopying(im, m.Name) || im.HasFailedOverToSnapshot(m.Name) {
-		return errors.New("the mirror copies no topic")
+		return errors.New("no topic was being copied at the last attempt")
 	}
 	candidate, err := k.requestSnapshot(ctx, im, m)
 	if err != nil {
