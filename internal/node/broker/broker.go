@@ -518,19 +518,7 @@ func (b *Broker) createComponents(context.Context) error {
 		LeaderThrottle:    &b.replicas.LeaderThrottle,
 		Quotas:            b.quotas,
 		CheckOwnConfig:    b.checkSecurityUpdate,
-		Config: api.Config{
-			ClusterID:             b.logs.ClusterID(),
-			Self:                  b.config.NodeID,
-			Broker:                &b.config,
-			Static:                b.reportedStaticConfig(),
-			AutoCreateTopics:      b.config.AutoCreateTopics,
-			FetchMaxBytes:         int(b.config.FetchMaxBytes),
-			FetchSessions:         int(b.config.FetchSessionSlots),
-			PartitionsPerResponse: int(b.config.MaxRequestPartitionSizeLimit),
-			RequestTimeout:        b.config.RequestTimeout,
-			StaticUsers:           b.sasl.config.StaticUsers(),
-			Tokens:                b.sasl.tokens,
-		},
+		Config:            b.handlerConfig(),
 	})
 	b.onStop(b.api.Regexes.Stop) // runs after serve's cleanup has stopped the coordinators
 	b.deadLetters = b.newDeadLetterWriter()
@@ -543,6 +531,23 @@ func (b *Broker) createComponents(context.Context) error {
 	b.registry = b.newRegistry()
 	b.reporting = b.reportingComponents()
 	return nil
+}
+
+// handlerConfig returns the settings that the request handlers read.
+func (b *Broker) handlerConfig() api.Config {
+	return api.Config{
+		ClusterID:             b.logs.ClusterID(),
+		Self:                  b.config.NodeID,
+		Broker:                &b.config,
+		Static:                b.reportedStaticConfig(),
+		AutoCreateTopics:      b.config.AutoCreateTopics,
+		FetchMaxBytes:         int(b.config.FetchMaxBytes),
+		FetchSessions:         int(b.config.FetchSessionSlots),
+		PartitionsPerResponse: int(b.config.MaxRequestPartitionSizeLimit),
+		RequestTimeout:        b.config.RequestTimeout,
+		StaticUsers:           b.sasl.config.StaticUsers(),
+		Tokens:                b.sasl.tokens,
+	}
 }
 
 // liveConfig returns the static broker config with the current dynamic overrides applied.
