@@ -56,6 +56,8 @@ func TestJavaApplicationAndItsMetrics(t *testing.T) {
 	b.await(`() => document.querySelector('a[href*="instance="]') !== null`)
 	b.inspect("java-clients")
 	b.clickOn(`a[href*="instance="]`, "")
-	b.see("Last push", "kafka_client_consumer_", "kafka_client_stream_")
+	b.see("Last push", "kafka_client_consumer_")
+	b.fill("[type=search]", "kafka_client_stream_") // the table shows only its first page
+	b.see("kafka_client_stream_")
 	b.inspect("java-client")
 }
