@@ -58,6 +58,8 @@ func (b *Builder) Build() (*Topology, error) {
 	b.addDelayedViews()
 	// Reject the operators whose results would depend on when rows with a time to live are deleted.
 	b.planExpiry()
+	// Reject the lookups whose table cannot wait for their records.
+	b.checkLookups()
 	if len(b.errs) > 0 {
 		return nil, errors.Join(b.errs...)
 	}

@@ -55,6 +55,9 @@ func newFlowGraph(subs [][]*node) *flowGraph {
 			g.flows[feeder].FeedsOrdered = g.flows[feeder].FeedsOrdered || g.flows[n].Ordered
 		}
 	}
+	for _, n := range g.sources {
+		g.flows[n].FlushedAfter = g.flushWaitsFor(g.otherEnd(n, sinkNode)...)
+	}
 	g.rankSources()
 	// Decide which sources of a task wait for each other, and which may run ahead of another.
 	g.findMeetingSources()
@@ -237,6 +240,8 @@ func (g *flowGraph) observesEachUpdate(n, table *node) bool {
 	switch {
 	case n.recordsForView: // it writes each update to a delayed view
 		return true
+	case n.suppressesWindows() && len(g.lookupsIn(n)) > 0: // a lookup reads the buffered updates that are due
+		return true
 	case n.custom:
 		return len(n.joinedWith) > 0 || hasTimers(n)
 	case !g.receivesChanges(n):
@@ -260,10 +265,12 @@ func (g *flowGraph) describeTime(sub *taskrunner.Subtopology, nodes []*node) {
 	sub.Operators = make(map[string]*taskrunner.OperatorTime)
 	for _, n := range nodes {
 		op := g.operatorTime(slices.Concat(n.parents, g.lookedUpBy(n))) // a delayed lookup also waits for its table
+		op.Sources = append(op.Sources, g.flushWaitsFor(n)...)
 		op.Index = n.index
 		op.MaxDelay = n.maxDelay
 		// The limiting nodes are those whose watermarks the clock of n must not pass.
 		op.Watermark = g.watermarkInputs(g.limitingNodes(n))
+		g.describeReaders(op, n)
 		if n.hasTimeToLive() {
 			// The expiry waits for the lookups in other tasks that need these rows.
 			op.RemoteLookups = g.sinks[n]
@@ -282,14 +289,25 @@ func (g *flowGraph) describeTime(sub *taskrunner.Subtopology, nodes []*node) {
 	}
 	sub.WatermarkSinks = g.sinksFedBy(nodes)
 	if custom := filterNodes(nodes, func(n *node) bool { return n.custom }); len(custom) > 0 {
-		op := g.operatorTime(filterNodes(nodes, func(n *node) bool {
-			return n.kind == sourceNode && g.flows[n].Ordered
-		}))
-		op.Index = custom[0].index
-		op.Watermark = g.watermarkInputs(taskSources(custom...))
-		// The user's processors of a task share this one clock.
-		sub.Operators[taskrunner.StreamTimeOperator] = op
+		sub.Operators[taskrunner.StreamTimeOperator] = g.processorTime(nodes, custom)
 	}
+}
+
+// processorTime describes the one clock that the user's processors among the nodes of a task share.
+func (g *flowGraph) processorTime(nodes, processors []*node) *taskrunner.OperatorTime {
+	op := g.operatorTime(filterNodes(nodes, func(n *node) bool {
+		return n.kind == sourceNode && g.flows[n].Ordered
+	}))
+	op.Index = processors[0].index
+	// An operator behind a processor may be waiting for its timers. The clock then cannot wait for the
+	// records that this operator holds, and only the processors' stores do.
+	holders := filterNodes(taskAncestors(processors...), (*node).holdsRecords)
+	awaited := filterNodes(holders, func(n *node) bool { return len(g.processorsUpstreamOf(g.limitingNodes(n))) == 0 })
+	op.Watermark = g.watermarkInputs(slices.Concat(taskSources(processors...), awaited))
+	if len(awaited) < len(holders) {
+		op.Readers = g.watermarkInputs(slices.Concat(taskSources(processors...), holders))
+	}
+	return op
 }
 
 // closeAfter returns how far the clock of an operator that holds records must move for it to emit

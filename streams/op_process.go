@@ -38,10 +38,11 @@ type ProcessorContext[K, V any] struct {
 	keyTimers  []any            // the *TimersHandle of each stream-time Timers that the processor has opened
 	// retiming notes whether the processor forwards earlier timestamps than it receives. The
 	// watermark says nothing about such records, so downstream clocks must not pass them.
-	retiming taskrunner.Retiming
-	fixedKey bool // forwarded records keep the input record's key
-	key      K    // of the input record, for fixedKey
-	nullKey  bool // that key is null
+	retiming  taskrunner.Retiming
+	fixedKey  bool // forwarded records keep the input record's key
+	key       K    // of the input record, for fixedKey
+	nullKey   bool // that key is null
+	inProcess bool // key is valid, because Process is running; its record may have been held upstream
 }
 
 // AnyContext is a ProcessorContext with any type arguments.
@@ -78,7 +79,7 @@ func (c *ProcessorContext[K, V]) Forward(r Record[K, V]) {
 	}
 	c.retiming.Observe(c.timestamp, c.out.Timestamp)
 	if c.fixedKey {
-		if c.task.In == nil { // there is no current input record
+		if !c.inProcess {
 			c.task.Fail(c.node.name,
 				errors.New("ProcessValues cannot forward without an input record: use Process to forward from a timer"))
 			return
@@ -193,6 +194,8 @@ func ProcessValues[K, V, W any](
 			c.key = r.Key
 			c.nullKey = r.NullKey
 			c.timestamp = r.Timestamp
+			c.inProcess = true
+			defer func() { c.inProcess = false }() // also after a panic
 			if err := p.Process(c, copyRecord(r)); err != nil {
 				t.Fail(n.name, err)
 			}

@@ -30,6 +30,9 @@ func (t Table[K, V]) Suppress(d time.Duration, opts ...SuppressOption) Table[K, 
 // window closed is never emitted. Updates and deletions that arrive after the close, from an
 // upstream join or Suppress, are emitted immediately. See Table.Suppress for how readers see the
 // result (ST-55), and EmitEarly for results before the close.
+//
+// A stream or a processor also finds a result that is due by its own timestamp, although the watermark
+// may not have got that far. Build rejects such a reader if its records are delayed.
 func SuppressUntilWindowCloses[K, V any](t Table[Windowed[K], V], opts ...SuppressWindowsOption) Table[Windowed[K], V] {
 	o := parseOptions(opts)
 	grace, open := t.out.node.upstreamGrace()
@@ -158,6 +161,7 @@ func suppress[K, V any](
 			exactOldValues: t.hasExactOldValues(),
 			maxRecords:     o.maxRecords,
 			streamTime:     task.Clock(n.name, storeName, 0 /* lag */),
+			readTime:       taskReadTime(task),
 			task:           task,
 			node:           n.name,
 			next:           to.openForwarder(task, false /* skipNoOps */),
@@ -228,6 +232,7 @@ type suppressBuffer[K, V any] struct {
 	maxRecords     int                      // 0 for no limit
 	count          int                      // buffered keys; accurate only if maxRecords is set
 	streamTime     *taskrunner.Clock        // the watermark of the input changes
+	readTime       *moldau.Timestamp        // the timestamp of the task's current lookup
 	task           *taskrunner.Task
 	node           string
 	next           func(*Record[K, Change[V]])
@@ -238,6 +243,12 @@ type suppressBuffer[K, V any] struct {
 // first record.
 func taskSuppressBuffer[K, V any](task *taskrunner.Task, s *storeSpec) *suppressBuffer[K, V] {
 	return taskrunner.Once(task, s, func() *suppressBuffer[K, V] { return new(suppressBuffer[K, V]) })
+}
+
+// isDueForReader reports whether a buffered window would have been emitted if the watermark were at the
+// timestamp of the current lookup. How far the watermark trails that depends on timing.
+func (s *suppressBuffer[K, V]) isDueForReader(buffered suppressedRecord) bool {
+	return s.windowEnd != nil && buffered.bufferTime <= *s.readTime-s.wait
 }
 
 // suppressedReader reads a suppressed table: the parent's rows, with the prior value for buffered
@@ -255,6 +266,10 @@ func (r suppressedReader[K, V]) get(key K, emitted bool) (value Opt[V], at molda
 	row, err := r.buffer.cache.find(key)
 	if err != nil {
 		return value, 0, err
+	}
+	if row.present && !emitted && r.buffer.isDueForReader(row.value) {
+		value, err = r.buffer.decode(row.value.new)
+		return value, row.value.time, err
 	}
 	if row.present {
 		value, err = r.buffer.decode(row.value.prior)

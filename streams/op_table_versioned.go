@@ -13,7 +13,8 @@ import (
 // and JoinTable looks up the version that was valid at the stream record's timestamp.
 //
 // Versions are kept for historyRetention before the highest timestamp of the table's partition. An
-// older update is dropped as late, and an older lookup finds only the current row.
+// older update is dropped as late, and an older lookup finds only the current row. Versions are kept
+// longer for a stream that is behind the table.
 //
 // The table emits every update immediately. An update that is older than the current row reaches
 // ToStream, but not joins, aggregations or Suppress. Filter and MapTable return a versioned table,

@@ -56,7 +56,7 @@ func taskSpanCache[K, V any](task *taskrunner.Task, s *storeSpec) *spanCache[K, 
 
 // oldestRetained returns the earliest window start that is within retention.
 func (c *windowCache[K, V]) oldestRetained() moldau.Timestamp {
-	return c.firstStartContaining(c.closeTime.Now() - c.retention)
+	return c.firstStartContaining(c.closeTime.Retained() - c.retention)
 }
 
 // visibleFrom returns the earliest window start that readers can see. Updates emitted during a
@@ -149,7 +149,9 @@ func (c *windowCache[K, V]) fetch(
 	if n := len(c.open); n > 0 {
 		last = max(last, c.open[n-1].start)
 	}
-	from = max(from, c.visibleFrom())
+	// The reader does not see what has expired by its own time, however far the watermark is behind.
+	expiredByReadTime := *taskReadTime(c.task) - c.grace - c.retention
+	from = max(from, c.visibleFrom(), c.firstStartContaining(expiredByReadTime))
 	last = min(to, last)
 	if from > last {
 		return

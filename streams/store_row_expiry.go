@@ -53,7 +53,7 @@ func openRowExpiry[K, V any](
 	if err := e.findNextDue(); err != nil {
 		task.Fail(n.name, err)
 	}
-	if e.nextDue <= clock.Now() { // the removals were interrupted, or the time to live is shorter now
+	if e.nextDue <= clock.Retained() { // the removals were interrupted, or the time to live is shorter now
 		e.resume.Set(0) // a time in the past, so the alarm is due at once
 	}
 	return e
@@ -83,7 +83,7 @@ func (e *rowExpiry[K, V]) findNextDue() error {
 // removeDue removes the rows whose expiry the clock has reached, the oldest first. It invalidates
 // pointers to cache entries.
 func (e *rowExpiry[K, V]) removeDue() error {
-	now := min(e.clock.Now(), maxEventTime) // the limit prevents an overflow below
+	now := min(e.clock.Retained(), maxEventTime) // the limit prevents an overflow below
 	previous := ""
 	for e.nextDue <= now {
 		// Present is the latest timestamp that does not count as being in the future.

@@ -254,7 +254,7 @@ func (s *spanCache[K, V]) expiredBefore() moldau.Timestamp {
 	if s.hasReaders {
 		return s.committedExpiry
 	}
-	return s.closeTime.Now() - s.retention
+	return s.closeTime.Retained() - s.retention
 }
 
 // visibleFrom returns the earliest end of a span that readers can see. Updates emitted during a
@@ -264,7 +264,7 @@ func (s *spanCache[K, V]) visibleFrom() moldau.Timestamp {
 	if s.hasReaders && s.task.EmittingBuffered() {
 		return s.committedExpiry
 	}
-	return s.closeTime.Now() - s.retention
+	return s.closeTime.Retained() - s.retention
 }
 
 // dropExpired removes the expired spans from ks.
@@ -436,7 +436,7 @@ func (s *spanCache[K, V]) Save() (err error) {
 	if written > 0 {
 		s.avgValueSize = valueBytes / written
 	}
-	s.committedExpiry = s.closeTime.Now() - s.retention
+	s.committedExpiry = s.closeTime.Retained() - s.retention
 	// first is the oldest segment that the store keeps.
 	first := s.store.ExpireSegments(s.expiredBefore() - s.layout.endOffset)
 	s.uncachedSegments = slices.DeleteFunc(s.uncachedSegments, func(segment taskrunner.Segment) bool {

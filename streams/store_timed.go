@@ -8,9 +8,10 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// timedStore implements WindowStore and SessionStore in one task. An entry expires when its end is
-// more than the retention before stream time (ST-48, ST-91). The cache holds each entry as a span:
-// its bounds with its value.
+// timedStore implements WindowStore and SessionStore in one task. An entry is deleted when its end is
+// more than the retention before the watermark (ST-48, ST-91). How far that trails a record depends on
+// timing, so a read also omits the entries that have expired by the processor's own time, now. The
+// cache holds each entry as a span: its bounds with its value.
 type timedStore[K, V any] struct {
 	spanCache[K, V]
 	copyKey func(K) K
@@ -51,10 +52,25 @@ func openTimedStore[K, V any](
 }
 
 // lookup returns a copy of the value of a window.
-func (s *timedStore[K, V]) lookup(w Windowed[K]) (value V, ok bool, err error) {
+func (s *timedStore[K, V]) lookup(w Windowed[K], now moldau.Timestamp) (value V, ok bool, err error) {
+	if !s.retains(w, now) {
+		return value, false, nil
+	}
 	w.Key = s.copyKey(w.Key)
 	found, _, err := s.get(w, false /* emitted */)
 	return s.copyValue(found.value), found.ok, err
+}
+
+// withoutExpired wraps yield to skip the entries that have expired by now.
+func (s *timedStore[K, V]) withoutExpired(
+	now moldau.Timestamp, yield func(KeyValue[Windowed[K], V], error) bool,
+) func(KeyValue[Windowed[K], V], error) bool {
+	return func(row KeyValue[Windowed[K], V], err error) bool {
+		if err == nil && !s.retains(row.Key, now) {
+			return true
+		}
+		return yield(row, err)
+	}
 }
 
 func (s *timedStore[K, V]) put(key K, start, end moldau.Timestamp, value V) error {

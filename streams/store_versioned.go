@@ -144,8 +144,9 @@ type versionCache[K, V any] struct {
 	latest  *entryCache[K, V]
 	history *spanCache[string, Opt[any]] // by the encoded keys of latest; untyped, to compile it once
 	// due is the highest timestamp minus the retention. The history's clock follows it, but only
-	// after beforeExpiry has run.
+	// after beforeExpiry has run. The history then also waits for its readers.
 	due          *taskrunner.Clock
+	retention    moldau.Timestamp
 	beforeExpiry []func(until moldau.Timestamp) error
 }
 
@@ -174,7 +175,8 @@ func openVersionCache[K, V any](
 	return taskrunner.Once(t, s.history, func() *versionCache[K, V] {
 		store := t.Store(s.history.name)
 		c := &versionCache[K, V]{
-			latest: openEntryCache(t, s.latest, keys, values, n.index),
+			latest:    openEntryCache(t, s.latest, keys, values, n.index),
+			retention: s.retention,
 			// A local clock advances only with the store's own writes, not with the watermark.
 			due: t.LocalClock(n.name, s.latest.name, s.retention),
 			history: &spanCache[string, Opt[any]]{
@@ -183,7 +185,7 @@ func openVersionCache[K, V any](
 				keys:      serde.String,
 				values:    optSerde{boxSerde(storeValues(store, values))},
 				layout:    sessionLayout,
-				closeTime: t.LocalClock(n.name, s.history.name, 0 /* lag */),
+				closeTime: t.LocalClock(n.name, s.history.name, s.retention),
 			},
 		}
 		c.history.register(t, n)
@@ -210,7 +212,8 @@ func (c *versionCache[K, V]) admit(ts moldau.Timestamp) (bool, error) {
 			return false, err
 		}
 	}
-	return ts >= c.history.closeTime.Observe(until), nil
+	c.history.closeTime.Observe(until + c.retention)
+	return ts >= until, nil
 }
 
 // spansAround returns the spans of an encoded key and the index of the first one that ends after ts.
@@ -277,7 +280,7 @@ func (c *versionCache[K, V]) getAsOf(key K, ts moldau.Timestamp) (v version[V], 
 		return v, err
 	case row.present && row.time <= ts:
 		return version[V]{value: Some(row.value), start: row.time, end: latestEnd}, nil
-	case ts < c.history.closeTime.Now():
+	case ts < c.history.closeTime.Retained():
 		return version[V]{expired: true}, nil
 	case ts >= maxEventTime: // Get asks for the latest version, and there is none
 		return v, nil

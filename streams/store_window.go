@@ -31,7 +31,7 @@ type WindowStore[K, V any] struct {
 
 // NewWindowStore declares a store for windows of the given size. A window may start at any time;
 // size only determines its end. A window expires when its start is more than retention before
-// stream time. retention must be positive and at least size.
+// the watermark or the reading record. retention must be positive and at least size.
 func NewWindowStore[K, V any](
 	name string, keys serde.Serde[K], values serde.Serde[V], size, retention time.Duration,
 ) WindowStore[K, V] {
@@ -76,19 +76,20 @@ func (s WindowStore[K, V]) Open(c AnyContext) *WindowHandle[K, V] {
 	if store == nil {
 		return nil
 	}
-	return &WindowHandle[K, V]{store, s.size}
+	return &WindowHandle[K, V]{store, s.size, c}
 }
 
 // WindowHandle accesses one task's partition of a WindowStore. Writes are committed together with
 // the task's other effects.
 type WindowHandle[K, V any] struct {
-	store *timedStore[K, V]
-	size  moldau.Timestamp
+	store   *timedStore[K, V]
+	size    moldau.Timestamp
+	context AnyContext
 }
 
 // Get returns the value of key in the window that begins at start.
 func (h *WindowHandle[K, V]) Get(key K, start time.Time) (value V, ok bool, err error) {
-	return h.store.lookup(Windowed[K]{Key: key, Start: start})
+	return h.store.lookup(Windowed[K]{Key: key, Start: start}, h.context.eventTime())
 }
 
 // Put sets the value of key in the window that begins at start. It does nothing if that window has
@@ -109,7 +110,8 @@ func (h *WindowHandle[K, V]) Fetch(
 ) iter.Seq2[KeyValue[Windowed[K], V], error] {
 	// The caller receives copies, in reverse if opts has Reverse.
 	rows := isolateRows(func(yield func(KeyValue[Windowed[K], V], error) bool) {
-		h.store.fetch(Windowed[K]{Key: h.store.copyKey(key)}, timestamp(from), timestamp(to), h.withWindowEnd(yield))
+		yield = h.store.withoutExpired(h.context.eventTime(), h.withWindowEnd(yield))
+		h.store.fetch(Windowed[K]{Key: h.store.copyKey(key)}, timestamp(from), timestamp(to), yield)
 	})
 	return inScanOrder(rows, opts)
 }
@@ -118,7 +120,9 @@ func (h *WindowHandle[K, V]) Fetch(
 // the order of keys is unspecified. A window that is modified during the iteration is yielded with
 // its value at that point; one that is added may be missed. Iteration stops after the first error.
 func (h *WindowHandle[K, V]) All() iter.Seq2[KeyValue[Windowed[K], V], error] {
-	return isolateRows(func(yield func(KeyValue[Windowed[K], V], error) bool) { h.store.all(h.withWindowEnd(yield)) })
+	return isolateRows(func(yield func(KeyValue[Windowed[K], V], error) bool) {
+		h.store.all(h.store.withoutExpired(h.context.eventTime(), h.withWindowEnd(yield)))
+	})
 }
 
 // withWindowEnd wraps yield to fill in each window's end, which is not stored.
@@ -142,7 +146,7 @@ type SessionStore[K, V any] struct {
 }
 
 // NewSessionStore declares a session store. A session expires when its end is more than retention
-// before stream time.
+// before the watermark or the reading record.
 func NewSessionStore[K, V any](
 	name string, keys serde.Serde[K], values serde.Serde[V], retention time.Duration,
 ) SessionStore[K, V] {
@@ -160,16 +164,19 @@ func (s SessionStore[K, V]) Open(c AnyContext) *SessionHandle[K, V] {
 	if store == nil {
 		return nil
 	}
-	return &SessionHandle[K, V]{store}
+	return &SessionHandle[K, V]{store, c}
 }
 
 // SessionHandle accesses one task's partition of a SessionStore. Writes are committed together with
 // the task's other effects.
-type SessionHandle[K, V any] struct{ store *timedStore[K, V] }
+type SessionHandle[K, V any] struct {
+	store   *timedStore[K, V]
+	context AnyContext
+}
 
 // Get returns the value of a session.
 func (s *SessionHandle[K, V]) Get(w Windowed[K]) (value V, ok bool, err error) {
-	return s.store.lookup(w)
+	return s.store.lookup(w, s.context.eventTime())
 }
 
 // Put sets the value of a session. It does nothing if the session has expired. Sessions with
@@ -189,6 +196,7 @@ func (s *SessionHandle[K, V]) Fetch(
 	key K, from, to time.Time, opts ...ScanOption,
 ) iter.Seq2[KeyValue[Windowed[K], V], error] {
 	rows := isolateRows(func(yield func(KeyValue[Windowed[K], V], error) bool) {
+		yield = s.store.withoutExpired(s.context.eventTime(), yield)
 		s.store.fetch(Windowed[K]{Key: s.store.copyKey(key)}, timestamp(from), timestamp(to), yield)
 	})
 	return inScanOrder(rows, opts)
@@ -198,5 +206,7 @@ func (s *SessionHandle[K, V]) Fetch(
 // modified during the iteration is yielded with its value at that point; one that is added may be
 // missed. Iteration stops after the first error.
 func (s *SessionHandle[K, V]) All() iter.Seq2[KeyValue[Windowed[K], V], error] {
-	return isolateRows(s.store.all)
+	return isolateRows(func(yield func(KeyValue[Windowed[K], V], error) bool) {
+		s.store.all(s.store.withoutExpired(s.context.eventTime(), yield))
+	})
 }

@@ -109,6 +109,7 @@ type retainedWindows[K, V any] interface {
 	tableReader[Windowed[K], V]
 	// retains reports whether a window is kept while the operator's clock is at closeTime.
 	retains(key Windowed[K], closeTime moldau.Timestamp) bool
+	clock() *taskrunner.Clock
 }
 
 // hideExpiredWindows returns a reader without the windows that are deleted once the watermark is at the
@@ -118,23 +119,39 @@ func hideExpiredWindows[K, V any](
 ) tableReader[Windowed[K], V] {
 	readTime := taskReadTime(task)
 	hasExpired := func(key Windowed[K]) bool { return !windows.retains(key, *readTime-lag) }
-	return expiringReader[Windowed[K], V]{tableReader: newRetentionReader(windows, hasExpired), stored: windows}
+	reader := newRetentionReader(windows, hasExpired)
+	reader.countIfLate = func(key Windowed[K]) {
+		clock := windows.clock()
+		if !hasExpired(key) && !windows.retains(key, clock.Retained()) {
+			task.DropCounters(clock.Node()).PartlyLate()
+		}
+	}
+	return expiringReader[Windowed[K], V]{tableReader: reader, stored: windows}
 }
 
 // retentionReader omits the windows that are past their retention at the task's read time.
 type retentionReader[K, V any] struct {
 	mappedReader[K, V, V]
 	hasExpired func(K) bool
+	// countIfLate counts a lookup that is too far behind the watermark to find its window. It may be nil.
+	countIfLate func(K)
 }
 
-func newRetentionReader[K, V any](windows tableReader[K, V], hasExpired func(K) bool) tableReader[K, V] {
+func newRetentionReader[K, V any](windows tableReader[K, V], hasExpired func(K) bool) retentionReader[K, V] {
 	visible := mappedReader[K, V, V]{windows, func(key K, row Opt[V]) Opt[V] {
 		if row.ok && !hasExpired(key) {
 			return row
 		}
 		return None[V]()
 	}}
-	return retentionReader[K, V]{visible, hasExpired}
+	return retentionReader[K, V]{mappedReader: visible, hasExpired: hasExpired}
+}
+
+func (r retentionReader[K, V]) get(key K, emitted bool) (Opt[V], moldau.Timestamp, error) {
+	if r.countIfLate != nil {
+		r.countIfLate(key)
+	}
+	return r.mappedReader.get(key, emitted)
 }
 
 // isPastRetention reports whether reader, a tableReader, reads a table that no longer retains the
@@ -162,3 +179,6 @@ func (c *windowCache[K, V]) retains(key Windowed[K], closeTime moldau.Timestamp)
 func (s *spanCache[K, V]) retains(key Windowed[K], closeTime moldau.Timestamp) bool {
 	return s.endOfKey(key) >= closeTime-s.retention
 }
+
+func (c *windowCache[K, V]) clock() *taskrunner.Clock { return c.closeTime }
+func (s *spanCache[K, V]) clock() *taskrunner.Clock   { return s.closeTime }

@@ -44,15 +44,17 @@ func (g *flowGraph) limitingNodes(n *node) []*node {
 		}
 		return all
 	}
-	// A delayed lookup also waits for its table, and windows must not expire before a reader arrives.
+	// A delayed lookup also waits for its table, and windows must not close before a reader arrives.
 	others := slices.Concat(taskSources(g.lookedUpBy(n)...), g.inputsOfReaders(n), g.inputsOfLookups(n))
+	// A lookup may derive from n itself. If its records are delayed, it may be waiting for the clock of n.
 	derived := g.downstream(n)
-	others = filterNodes(others, func(other *node) bool { return !slices.Contains(derived, other) })
+	mayWaitForClock := func(other *node) bool { return slices.Contains(derived, other) && g.isDelayed(other) }
+	others = slices.DeleteFunc(others, mayWaitForClock)
 	return slices.Concat(taskAncestors(n.parents...), others)
 }
 
 // inputsOfReaders returns the nodes that deliver records to the joins that read the windows of n. It
-// omits sources whose records were delayed upstream, for which the windows have a retention.
+// omits sources whose records were delayed upstream, for which only the deletion of the windows waits.
 func (g *flowGraph) inputsOfReaders(n *node) []*node {
 	var all []*node
 	for _, reader := range g.nodes {
@@ -68,15 +70,12 @@ func (g *flowGraph) inputsOfReaders(n *node) []*node {
 }
 
 // inputsOfLookups returns the nodes that deliver records to the lookups for which n must keep its
-// expired rows or its history. It omits tables whose rows expire, which would otherwise wait for each
-// other.
+// expired rows. It omits tables whose rows expire, which would otherwise wait for each other.
 func (g *flowGraph) inputsOfLookups(n *node) []*node {
-	isVersioned := slices.ContainsFunc(n.stores, func(s *storeSpec) bool { return s.history != nil })
 	readers := filterNodes(g.nodes, func(reader *node) bool {
 		// holdsExpiry marks the node of a foreign-key join that reads the right table.
 		needsRows := n.expiresRows && (reader.holdsExpiry || len(g.lookedUpBy(reader)) > 0)
-		needsHistory := isVersioned && reader.readsHistory
-		return (needsRows || needsHistory) && slices.Contains(taskAncestors(reader.joinedWith...), n)
+		return needsRows && slices.Contains(taskAncestors(reader.joinedWith...), n)
 	})
 	return filterNodes(taskAncestors(readers...), func(a *node) bool { return !a.expiresRows })
 }
@@ -212,7 +211,7 @@ func (g *flowGraph) groupSources() {
 			g.mergeGroups(filterNodes(g.nodes, sharesClock))
 		}
 		if len(n.parents) > 1 || n.grace != nil || n.maxDelay > 0 {
-			g.mergeGroups(slices.Concat(g.limitingNodes(n), g.inputsOfRemoteLookups(n)))
+			g.mergeGroups(slices.Concat(g.limitingNodes(n), g.inputsOfRemoteLookups(n), g.inputsOfWindowReaders(n)))
 		}
 	}
 }

@@ -163,7 +163,7 @@ func (p *inputPartition) isDrained(s *progressSnapshot) bool {
 	if !p.source.Internal && !s.groups[p.source.Flow.Group].atRunEnd { // the watermark is not final yet
 		return false
 	}
-	for feeder := range s.partitionsOf(p.source.Flow.Feeders) {
+	for feeder := range s.partitionsOf(slices.Concat(p.source.Flow.Feeders, p.source.Flow.FlushedAfter)) {
 		if !s.hasFinished(feeder) {
 			return false
 		}

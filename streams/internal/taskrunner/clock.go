@@ -23,6 +23,7 @@ type Clock struct {
 	now       *moldau.Timestamp
 	high      *moldau.Timestamp // the highest timestamp that the operator has seen
 	watermark watermark
+	readers   *readerTime  // nil unless the operator's store waits for its readers
 	jump      clockJump    // the last large step, which may explain late records
 	onAdvance func() error // nil if the operator has no time-driven work
 	local     bool         // it advances only with the operator's own records
@@ -49,6 +50,7 @@ func (t *Task) Clock(node, name string, lag moldau.Timestamp) *Clock {
 			*c.now = max(min(*c.now, *limit-lag), moldau.NoTimestamp)
 		}
 	}
+	t.openReaderTime(c, name)
 	t.clocks = append(t.clocks, c)
 	return c
 }
@@ -97,6 +99,9 @@ func (t *Task) metadataEntry(name string) *moldau.Timestamp {
 	return t.metadata[name]
 }
 
+// Node returns the name of the operator.
+func (c *Clock) Node() string { return c.node }
+
 // Now returns the operator's time.
 func (c *Clock) Now() moldau.Timestamp { return *c.now }
 
@@ -138,6 +143,7 @@ func (t *Task) advanceClocks(s *progressSnapshot) error {
 		if t.waitsForRemoteLookups(c) {
 			c.watermark.limit = s.sinks[c.RemoteLookups].lowest
 		}
+		t.followActiveReaders(c, s)
 		t.updateWatermarks()
 		target := c.watermark.time
 		if c.followsRecords() {

@@ -32,6 +32,9 @@ type Flow struct {
 	Ordered bool
 	// Feeders are the sources whose records reach this repartition topic without crossing another.
 	Feeders []*Flow
+	// FlushedAfter are other sources of the feeders' task. At the end of a bounded run, an operator
+	// that writes this topic emits what it holds only when they are drained too.
+	FlushedAfter []*Flow
 	// FeedsOrdered is set if the source is a feeder of an ordered one.
 	FeedsOrdered bool
 	// RunsAheadOf lists sources of the same task for which this one does not wait, because they trail
@@ -66,8 +69,13 @@ type Sink struct {
 // OperatorTime describes how the clock of an operator advances.
 type OperatorTime struct {
 	Index     int     // topological position
-	Sources   []*Flow // the task's sources that feed the operator
+	Sources   []*Flow // those of the task that a bounded run must drain before it flushes the operator
 	Watermark WatermarkInputs
+	// Readers deliver records to the joins and processors that read the operator's store. The store
+	// deletes nothing that they may still need; see Clock.Retained.
+	Readers WatermarkInputs
+	// ActiveReaders are sources that count like Readers unless they are idle.
+	ActiveReaders []*Flow
 	// RemoteLookups has the watermark of the lookups in other tasks that need the operator's expiring
 	// rows. The clock waits for it. It is nil if there are none.
 	RemoteLookups *Sink

@@ -94,6 +94,7 @@ func (t *Task) connectWatermarks() {
 		if t.waitsForRemoteLookups(c) {
 			c.watermark.limit = moldau.NoTimestamp
 		}
+		t.connectReaders(c)
 	}
 	for _, s := range t.sinks {
 		s.input = t.newWatermark(s.sink.Watermark)
@@ -114,6 +115,10 @@ func (t *Task) waitsForRemoteLookups(c *Clock) bool {
 func (t *Task) updateWatermarks() {
 	for _, c := range t.clocks {
 		c.watermark.update(t.nextAlarm)
+		if c.readers != nil {
+			c.readers.watermark.update(t.nextAlarm)
+			c.advanceRetained()
+		}
 	}
 	for _, s := range t.sinks {
 		s.input.update(t.nextAlarm)

@@ -27,6 +27,7 @@ func (c *Clock) moveTo(now moldau.Timestamp) {
 		return
 	}
 	*c.now = now
+	c.advanceRetained()
 	isLarge := now-before >= minReportedJump && before != moldau.NoTimestamp
 	if isLarge && now-c.jump.to >= c.jump.to-c.jump.from {
 		c.jump = clockJump{from: before, to: now}
