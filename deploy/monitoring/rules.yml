@@ -354,6 +354,13 @@ groups:
         annotations:
           summary: "A failover of mirror {{ $labels.mirror }} would lose the last {{ $value | humanizeDuration }}"
           runbook: docs/operate/runbook.md#moldaumirrorsnapshotstale
+      - alert: MoldauMirrorSnapshotMissing
+        expr: max by (job, mirror) (moldau_mirror_snapshot_missing_seconds{job=~"moldau.*"}) > 60
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} has no snapshot after {{ $value | humanizeDuration }}, so a failover may split transactions"
+          runbook: docs/operate/runbook.md#moldaumirrorsnapshotmissing
       - alert: MoldauMirrorIncomplete
         expr: max by (job, mirror) (moldau_mirror_task_problems{job=~"moldau.*"}) > 0
         for: 5m

@@ -51,4 +51,18 @@ var mirrorMutants = []mutant{
 		newText: "return !isWithheld || resp.SessionID == 0, nil",
 		tests:   []string{"TestThrottlingAndEvictionAreNoErrors"},
 	},
+	{
+		name:    "mirror-takes-backlog-for-gap",
+		bug:     "records that did not fit into a response are skipped as a gap",
+		oldText: "suspects = f.withoutRecords(ctx, suspects)",
+		newText: "",
+		tests:   []string{"TestWithheldRecordsAreNoGap"},
+	},
+	{
+		name:    "mirror-task-is-not-fenced",
+		bug:     "a task that was paused overwrites offsets after its successor",
+		oldText: "if isTask && im.IsMirrorTaskFenced(task.Mirror, task.Epoch) {",
+		newText: "if isTask && im.IsMirrorTaskFenced(task.Mirror, 1<<62) {",
+		tests:   []string{"TestLateWritesOfATaskHaveNoEffect"},
+	},
 }

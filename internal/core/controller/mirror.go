@@ -40,7 +40,13 @@ func changeMirror(im *metadata.Image, c *wire.MirrorChange, env Env, now time.Ti
 	if im.Mirror(c.Mirror) == nil {
 		return nil, apiErrorf(errcode.ResourceNotFound, "there is no mirror %.100q", c.Mirror)
 	}
+	if c.TaskEpoch != 0 && im.IsMirrorTaskFenced(c.Mirror, c.TaskEpoch) {
+		return nil, apiErrorf(errcode.FencedLeaderEpoch, "epoch %d of the task of mirror %q has ended",
+			c.TaskEpoch, c.Mirror)
+	}
 	switch c.Op {
+	case wire.RaiseTaskEpoch:
+		return raiseTaskEpoch(im, c)
 	case wire.DeleteMirror:
 		return deleteMirror(im, c.Mirror)
 	case wire.AddMirrorTopic:

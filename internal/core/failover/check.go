@@ -101,3 +101,17 @@ func Age(im *metadata.Image, mirror string, now time.Time) (time.Duration, bool)
 	}
 	return 0, false
 }
+
+// MissingFor returns for how long a mirror has copied topics without a snapshot that applies to any of them.
+// It is 0 if there is one, for which Age applies.
+func MissingFor(im *metadata.Image, mirror string, now time.Time) (longest time.Duration) {
+	if _, ok := Age(im, mirror, now); ok {
+		return 0
+	}
+	for t := range im.MirrorTopics(mirror) {
+		if t.Mirror.Copies() {
+			longest = max(longest, now.Sub(time.UnixMilli(t.Mirror.ChangedMs)))
+		}
+	}
+	return longest
+}

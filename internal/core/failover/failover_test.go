@@ -269,6 +269,21 @@ func TestResyncDiscardsASnapshotWithoutTheTopic(t *testing.T) {
 	wantError(t, s.change(withoutB.Change), "copied anew")
 }
 
+func TestMissingSnapshot(t *testing.T) {
+	if s := newStandby(t); failover.MissingFor(s.im, "prod", time.UnixMilli(7)) != 7*time.Millisecond {
+		t.Error("a mirror without a snapshot does not wait for one")
+	}
+	s := newCommitted(t)
+	if missing := failover.MissingFor(s.im, "prod", s.now); missing != 0 {
+		t.Errorf("a committed snapshot has been missing for %v", missing)
+	}
+	s.apply(&schema.RemoveTopic{TopicID: topicID("a")})
+	s.addTopic("a", topicID("a again"))
+	if failover.MissingFor(s.im, "prod", s.now) == 0 {
+		t.Error("the snapshot still counts after the only topic was copied anew")
+	}
+}
+
 func TestStaleSnapshot(t *testing.T) {
 	s := newCommitted(t)
 	later := s.now.Add(failover.StaleAfter)

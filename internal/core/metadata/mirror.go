@@ -43,6 +43,12 @@ func (im *Image) Mirror(name string) *schema.Mirror {
 // Mirrors iterates over all mirrors in name order.
 func (im *Image) Mirrors() iter.Seq[*schema.Mirror] { return values(im.mirrors.all()) }
 
+// IsMirrorTaskFenced reports whether the task of a mirror must not write in the given epoch any more.
+func (im *Image) IsMirrorTaskFenced(mirror string, epoch int64) bool {
+	m := im.Mirror(mirror)
+	return m == nil || epoch < m.TaskEpoch
+}
+
 // MirrorTopics iterates in name order over the topics of a mirror, including the promoted ones.
 func (im *Image) MirrorTopics(name string) iter.Seq[*Topic] {
 	return func(yield func(*Topic) bool) {

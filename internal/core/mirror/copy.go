@@ -120,6 +120,27 @@ type Response struct {
 	LogStart      moldau.Offset // -1 if the source does not report it
 	HighWatermark moldau.Offset
 	Records       []byte // batches, of which the last may be incomplete
+	// EndsInGap means that the source is known to have no batch from FetchOffset to HighWatermark.
+	EndsInGap bool
+}
+
+// MayEndInGap reports whether r may lack records because compaction has removed the end of the source's log.
+// The caller must rule out the other causes before it sets EndsInGap.
+func (c *Copier) MayEndInGap(log Log, r Response) bool {
+	isCompacted := c.DeleteRetention >= 0
+	return isCompacted && len(r.Records) == 0 && c.FetchOffset(log) < r.HighWatermark
+}
+
+// NextTimestamp returns the first timestamp after those of the last batch, or 0 if that is unknown.
+func NextTimestamp(log Log) moldau.Timestamp {
+	if log.Start() == log.End() {
+		return 0
+	}
+	last, err := log.HeaderAt(log.End() - 1)
+	if err != nil {
+		return 0 // the comparison with the source reports it
+	}
+	return max(last.MaxTimestamp()+1, 0)
 }
 
 // Append is the outcome of a Response.
@@ -149,7 +170,12 @@ func (c *Copier) HandleResponse(log Log, r Response, now time.Time) (Append, err
 	if err != nil {
 		return Append{}, err
 	}
-	if err := c.rewrite(&a, end, records, r.HighWatermark); err != nil {
+	if r.EndsInGap {
+		err = c.fill(&a, end, r.HighWatermark)
+	} else {
+		err = c.rewrite(&a, end, records, r.HighWatermark)
+	}
+	if err != nil {
 		return Append{}, err
 	}
 	keepsRecords := max(log.Start(), a.LogStart) < log.End()
@@ -185,10 +211,10 @@ func (c *Copier) verify(log Log, r Response) ([]byte, error) {
 			r.HighWatermark, log.End())
 	}
 	theirs, rest, err := splitBatch(r.Records, last)
-	if theirs == nil {
+	if theirs == nil && !r.EndsInGap {
 		return nil, err
 	}
-	if theirs.BaseOffset() > last { // compaction has removed the batch
+	if r.EndsInGap || theirs.BaseOffset() > last { // compaction has removed the batch
 		c.verified = true
 		return r.Records, nil
 	}
@@ -261,7 +287,7 @@ func (c *Copier) skip(a *Append, log Log, r Response, now time.Time) (moldau.Off
 	// The log start offset may lie inside the first batch, so that must be known.
 	if len(r.Records) >= record.HeaderLen {
 		to = min(to, record.Batch(r.Records).BaseOffset())
-	} else if to < r.HighWatermark {
+	} else if to < r.HighWatermark && !r.EndsInGap {
 		return from, nil
 	}
 	if to <= from {

@@ -82,6 +82,7 @@ func TestHandleResponse(t *testing.T) {
 		open        int           // transactions
 		lag         time.Duration
 		records     [][]byte
+		gapEnd      moldau.Offset // of a source that has no more batches, unless it is 0
 		want        string
 	}{
 		{
@@ -109,6 +110,10 @@ func TestHandleResponse(t *testing.T) {
 		},
 		{name: "late without a gap", lag: 2 * time.Hour, records: [][]byte{batch(2, "c")}, want: "records 2-2"},
 		{name: "late gap", lag: 2 * time.Hour, records: [][]byte{batch(3, "c")}, want: "stop: the source has comp"},
+		{name: "final gap", gapEnd: 5, want: "empty 2-4"},
+		{name: "final gap with the last batch", distrust: true, gapEnd: 5, want: "empty 2-4"},
+		{name: "final gap after a deletion", sourceStart: 4, gapEnd: 6, want: "empty 2-3, empty 4-5, skipped 2 to 3"},
+		{name: "late final gap", lag: 2 * time.Hour, gapEnd: 5, want: "stop: the source has compacted"},
 		{name: "same batch", distrust: true, records: [][]byte{batch(0, "ab"), batch(2, "c")}, want: "records 2-2"},
 		{
 			name:     "replaced",
@@ -156,6 +161,9 @@ func TestHandleResponse(t *testing.T) {
 		a = Append{}
 		if err == nil {
 			r := Response{HighWatermark: 1 << 48, Records: slices.Concat(c.records...)}
+			if c.gapEnd > 0 {
+				r = Response{HighWatermark: c.gapEnd, EndsInGap: true}
+			}
 			a, err = copier.HandleResponse(log, r, now)
 		}
 		got := log.append(t, a)

@@ -12,6 +12,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -310,12 +311,17 @@ func changeMetadata[R kmsg.Response](
 ) server.Pending {
 	return respondWhenDone(c, (*server.Reply).Fail, func(done func(kmsg.Response, error)) {
 		var resp R
+		var fenced error // the client is the task of a mirror, and has been replaced
+		clientID := c.ClientID
 		change := &metadataChange{client: auditClient(c), request: c.Key.String()}
 		h.Metadata.Change(func(head *metadata.Image) []schema.Record {
 			change.before = head
-			resp, change.recs = command(head)
+			fenced = checkTaskEpoch(head, clientID)
+			if fenced == nil {
+				resp, change.recs = command(head)
+			}
 			return change.recs
-		}, func(err error) { h.auditMetadataChange(change, err, func() { done(resp, err) }) })
+		}, func(err error) { h.auditMetadataChange(change, err, func() { done(resp, cmp.Or(err, fenced)) }) })
 	})
 }
 

@@ -111,7 +111,9 @@ func describeChanges(im *metadata.Image, recs []schema.Record) (changes []audit.
 					fmt.Sprintf("attach the remote logs of %d partitions of topic ID %s", len(r.Partitions), r.TopicID))
 			}
 		case *schema.Mirror:
-			add(access.Cluster, access.ClusterName, mirrorDetail(r))
+			if r.TaskEpoch == 0 { // otherwise the record only raises the epoch of the mirror's task
+				add(access.Cluster, access.ClusterName, mirrorDetail(r))
+			}
 		case *schema.MirrorTopic:
 			add(access.Topic, topicName(r.TopicID), fmt.Sprintf("set the state in mirror %q to %s", r.Mirror, r.State))
 		case *schema.ProducerIDs:

@@ -620,6 +620,8 @@ func (h *Handlers) bindRoutes(routes []Route) {
 			handle = asyncHandler(alterLoggerAndForward)
 		case r.Forwarded():
 			handle = asyncHandler(forward)
+		case isUnforwardedTaskWrite(r.Key):
+			handle = fenceMirrorTasks(handle)
 		}
 		h.serverRoutes[r.Key] = server.Route{
 			Handle: func(c *server.Call) server.Pending {

@@ -59,7 +59,8 @@ func (m *Manager) Serve(ctx context.Context, c mirrorctl.Command) (mirrorctl.Rep
 func failure(err error) mirrorctl.Reply {
 	isInvalid := errors.As(err, new(invalidError))
 	if result, ok := errors.AsType[*wire.MirrorResult](err); ok {
-		isInvalid = result.Code != errcode.RequestTimedOut && result.Code != errcode.NotController
+		transient := []errcode.Code{errcode.RequestTimedOut, errcode.NotController, errcode.FencedLeaderEpoch}
+		isInvalid = !slices.Contains(transient, result.Code)
 	}
 	return mirrorctl.Reply{Error: strings.Join(abridge(messages(err)), "; "), Retriable: !isInvalid}
 }

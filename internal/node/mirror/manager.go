@@ -4,6 +4,7 @@
 //
 // The leader of mirrortask.StateTopic runs all tasks. A task is a Kafka client of both clusters. It does one
 // thing at a time, and each step can be repeated, so that another broker can take over at any point.
+// Its writes carry an epoch, so that none takes effect after that (ADR 0081).
 package mirror
 
 import (
@@ -123,7 +124,7 @@ func (m *Manager) Run(ctx context.Context) {
 		}
 		for _, a := range assigned {
 			if running[a] == nil {
-				running[a] = m.start(ctx, im.Mirror(a.mirror))
+				running[a] = m.start(ctx, a, im.Mirror(a.mirror))
 			}
 		}
 		if ctx.Err() != nil && len(running) == 0 {
@@ -152,8 +153,8 @@ func (m *Manager) replaceStateTopic(ctx context.Context) {
 	_ = env.Sleep(ctx, m.opt.Env.Clock, time.Second) // the caller checks ctx
 }
 
-func (m *Manager) start(ctx context.Context, mirror *schema.Mirror) (stop func()) {
-	t, err := newTask(ctx, &m.opt, mirror)
+func (m *Manager) start(ctx context.Context, a assignment, mirror *schema.Mirror) (stop func()) {
+	t, err := newTask(ctx, &m.opt, a, mirror)
 	if err != nil {
 		m.opt.Logger.Error("the task of a mirror cannot start", "mirror", mirror.Name, "error", err)
 		return func() {}
@@ -175,12 +176,13 @@ func (m *Manager) tasks() map[string]*task {
 	return maps.Clone(m.mu.tasks)
 }
 
-// Warnings describes what the tasks on this broker cannot copy, and late activity in their sources.
+// Warnings describes what the tasks on this broker cannot copy, missing snapshots, and late activity in
+// their sources.
 func (m *Manager) Warnings() (warnings []string) {
 	tasks := m.tasks()
 	for _, name := range slices.Sorted(maps.Keys(tasks)) {
 		found := tasks[name].findings()
-		for _, text := range abridge(slices.Concat(found.warnings, found.problems)) {
+		for _, text := range abridge(slices.Concat(tasks[name].keeper.Warnings(), found.warnings, found.problems)) {
 			warnings = append(warnings, fmt.Sprintf("mirror %s: %s", name, text))
 		}
 	}
@@ -198,6 +200,11 @@ func (m *Manager) WriteMetrics(w *metric.Writer) {
 	for _, name := range names {
 		w.IntGauge("moldau_mirror_late_changes", "Partitions and groups that changed in the source after a promotion.",
 			len(tasks[name].findings().warnings), "mirror", name)
+	}
+	for _, name := range names {
+		w.Gauge("moldau_mirror_snapshot_missing_seconds",
+			"Time for which a mirror of a Moldau cluster has copied without a first snapshot, or 0.",
+			tasks[name].keeper.MissingFor().Seconds(), "mirror", name)
 	}
 }
 

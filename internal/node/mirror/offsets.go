@@ -33,7 +33,7 @@ const (
 )
 
 // syncOffsets is the periodic copy of the offsets. It asks the controller for the metadata, because a broker
-// that is cut off from it may have missed a failover, and would then overwrite the groups' offsets.
+// that is cut off from it may have missed a failover, and coordinators of earlier builds do not fence it.
 func (t *task) syncOffsets(ctx context.Context, source *sourceCluster, groups map[string]mirrortask.Group) error {
 	copies := t.readCopies(ctx)
 	im, err := t.opt.CurrentImage(ctx)

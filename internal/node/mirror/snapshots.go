@@ -14,6 +14,7 @@ import (
 	"github.com/moldau/moldau/internal/node/snapshot"
 	"github.com/moldau/moldau/internal/proto/mirrorctl"
 	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // snapshotSource is the keeper's client of the source. The task's own is closed whenever a command
@@ -35,7 +36,7 @@ func (t *task) startKeeper() {
 		Source:    source.request,
 		Queues:    source.readQueues,
 		Positions: func(ctx context.Context) failover.Positions { return failover.Positions(t.readCopies(ctx)) },
-		Change:    t.change,
+		Change:    func(ctx context.Context, c wire.MirrorChange) error { return t.opt.Change(ctx, &c) },
 	})
 	t.background.Go("mirror snapshots", func(ctx context.Context) {
 		defer source.close()

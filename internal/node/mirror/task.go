@@ -29,13 +29,15 @@ type task struct {
 	logger         *slog.Logger
 	mirror         *schema.Mirror
 	topics, groups mirrortask.Filter
-	local          *kgo.Client
+	assignment     assignment
 	background     *env.Tasks
 	keeper         *snapshot.Keeper
 
 	// turn is full while an operation runs. Only that operation uses the fields that follow.
 	turn  chan struct{}
-	state *state // nil until it is loaded
+	state *state      // nil until it is loaded
+	epoch *taskEpoch  // nil until the first has begun
+	local *kgo.Client // the client of this cluster in that epoch
 
 	mu struct {
 		sync.Mutex
@@ -65,21 +67,19 @@ const (
 )
 
 // newTask starts a task. The caller must stop it.
-func newTask(ctx context.Context, opt *Options, mirror *schema.Mirror) (*task, error) {
+func newTask(ctx context.Context, opt *Options, a assignment, mirror *schema.Mirror) (*task, error) {
 	t := &task{
-		opt:    opt,
-		logger: opt.Logger.With("mirror", mirror.Name),
-		mirror: mirror,
-		turn:   make(chan struct{}, 1),
+		opt:        opt,
+		logger:     opt.Logger.With("mirror", mirror.Name),
+		mirror:     mirror,
+		assignment: a,
+		turn:       make(chan struct{}, 1),
 	}
 	var err error
 	if t.topics, err = mirrortask.NewFilter(mirror.Topics); err != nil {
 		return nil, err
 	}
 	if t.groups, err = mirrortask.NewFilter(mirror.Groups); err != nil {
-		return nil, err
-	}
-	if t.local, err = opt.openLocal(kgo.RecordPartitioner(kgo.ManualPartitioner())); err != nil {
 		return nil, err
 	}
 	t.background = env.NewTasks(ctx, opt.Env)
@@ -102,9 +102,9 @@ func (t *task) run(ctx context.Context) {
 
 // stop ends the current operation, and admits no other.
 func (t *task) stop() {
-	t.local.Close()
 	t.background.Stop()
 	t.turn <- struct{}{}
+	t.closeLocal()
 	t.closeSource()
 }
 
@@ -121,7 +121,10 @@ func (t *task) operate(p priority, operation func(context.Context) error) error 
 	defer func() { <-t.turn }()
 	// A context does not interrupt the setup of a connection, but closing the client does.
 	defer context.AfterFunc(ctx, t.closeSource)()
-	err := t.loadState(ctx)
+	err := t.ensureEpoch(ctx)
+	if err == nil {
+		err = t.loadState(ctx)
+	}
 	if err == nil {
 		err = operation(ctx)
 		t.update(func(f *findings) { f.groups = t.state.groups() })
@@ -213,9 +216,16 @@ func (t *task) logNew(event string, known, current []string) {
 	}
 }
 
-// change has the controller commit a change of this mirror.
+// change has the controller commit a change of this mirror. A change of the topics' state begins an epoch,
+// so that no write that was meant for their old state arrives in the new one.
 func (t *task) change(ctx context.Context, c wire.MirrorChange) error {
+	if c.Op == wire.SetMirrorState || c.Op == wire.FailOverToSnapshot {
+		if err := t.beginEpoch(ctx); err != nil {
+			return err
+		}
+	}
 	c.Mirror = t.mirror.Name
+	c.TaskEpoch = t.epoch.number
 	return t.opt.Change(ctx, &c)
 }
 

@@ -24,7 +24,13 @@ type fakeSource struct {
 	epoch      int32
 	epochStart int64 // where all earlier epochs end
 	batches    []record.Batch
+	end        int64                           // of the log, if compaction has removed its last batches
 	wanted     kmsg.FetchRequestTopicPartition // by the session
+	// withholds decides whether a fetch gets no records, and may change its response. It may be nil.
+	withholds func(*kmsg.FetchRequest, *kmsg.FetchResponse) bool
+	// foundByTime is the result of a search by timestamp, and searches counts those.
+	foundByTime int64
+	searches    int
 	// refusals are the responses to the next fetches, and offsets those that all fetches have asked for.
 	refusals []kmsg.FetchResponse
 	offsets  []int64
@@ -40,7 +46,7 @@ func (s *fakeSource) with(f func()) {
 func newFakeSource(t *testing.T) *fakeSource {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
-	s := &fakeSource{listener: listener}
+	s := &fakeSource{listener: listener, foundByTime: -1}
 	var serving sync.WaitGroup
 	serving.Go(func() {
 		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
@@ -109,6 +115,10 @@ func (s *fakeSource) respond(req kmsg.Request) kmsg.Response {
 		resp.Topics = []kmsg.OffsetForLeaderEpochResponseTopic{{Topic: "t", Partitions: partitions}}
 	case *kmsg.ListOffsetsResponse:
 		partitions := []kmsg.ListOffsetsResponseTopicPartition{{Offset: 0}} // the log start offset
+		if req.(*kmsg.ListOffsetsRequest).Topics[0].Partitions[0].Timestamp >= 0 {
+			s.searches++
+			partitions[0].Offset = s.foundByTime
+		}
 		resp.Topics = []kmsg.ListOffsetsResponseTopic{{Topic: "t", Partitions: partitions}}
 	case *kmsg.FetchResponse:
 		*resp = s.fetch(req.(*kmsg.FetchRequest))
@@ -129,7 +139,11 @@ func (s *fakeSource) fetch(req *kmsg.FetchRequest) kmsg.FetchResponse {
 		return refusal
 	}
 	topic := kmsg.FetchResponseTopic{Topic: "t", Partitions: []kmsg.FetchResponseTopicPartition{s.read(s.wanted)}}
-	return kmsg.FetchResponse{SessionID: 1, Topics: []kmsg.FetchResponseTopic{topic}}
+	resp := kmsg.FetchResponse{SessionID: 1, Topics: []kmsg.FetchResponseTopic{topic}}
+	if s.withholds != nil && s.withholds(req, &resp) {
+		resp.Topics[0].Partitions[0].RecordBatches = nil
+	}
+	return resp
 }
 
 func (s *fakeSource) read(req kmsg.FetchRequestTopicPartition) (p kmsg.FetchResponseTopicPartition) {
@@ -143,6 +157,7 @@ func (s *fakeSource) read(req kmsg.FetchRequestTopicPartition) (p kmsg.FetchResp
 			p.RecordBatches = append(p.RecordBatches, b...)
 		}
 	}
+	p.HighWatermark = max(p.HighWatermark, s.end)
 	if req.FetchOffset > p.HighWatermark {
 		p.ErrorCode = int16(errcode.OffsetOutOfRange)
 	}

@@ -47,6 +47,8 @@ type fetcher struct {
 	session session
 	wake    env.Signal // the routes have changed
 	current atomic.Pointer[round]
+	// nextGapCheck is when findFinalGaps may ask the source again.
+	nextGapCheck time.Time
 }
 
 // round is one fetch, with the requests that precede and follow it.
@@ -240,13 +242,17 @@ func (f *fetcher) checkEpochs(ctx context.Context, copiers []*copier) (checked [
 	return checked
 }
 
-// fetchRecords sends a Fetch request for the copiers, and reports whether the session has results for them.
-func (f *fetcher) fetchRecords(ctx context.Context, copiers []*copier) (hasResults bool, err error) {
+func positionsOf(copiers []*copier) []position {
 	positions := make([]position, len(copiers))
 	for i, c := range copiers {
 		positions[i] = position{name: c.part.Name, route: c.using, offset: c.decider.FetchOffset(c.log)}
 	}
-	response, err := f.send(ctx, f.session.request(positions))
+	return positions
+}
+
+// fetchRecords sends a Fetch request for the copiers, and reports whether the session has results for them.
+func (f *fetcher) fetchRecords(ctx context.Context, copiers []*copier) (hasResults bool, err error) {
+	response, err := f.send(ctx, f.session.request(positionsOf(copiers)))
 	if err != nil {
 		f.session.reset()
 		return false, err
@@ -289,6 +295,7 @@ func (f *fetcher) fetch(ctx context.Context, copiers []*copier) (outOfRange []*c
 			c.part.Writable() // starts to create its files, so that all partitions share the syncs
 		}
 	}
+	finalGaps := f.findFinalGaps(ctx, copiers)
 	var starts []metadata.RemoteLogChange
 	for _, c := range copiers {
 		p := f.session.result(c.part.Name)
@@ -301,7 +308,7 @@ func (f *fetcher) fetch(ctx context.Context, copiers []*copier) (outOfRange []*c
 			outOfRange = append(outOfRange, c)
 			continue
 		}
-		err := f.handleRecords(ctx, c, p)
+		err := f.handleRecords(ctx, c, p, finalGaps[c])
 		if uncommitted, ok := errors.AsType[*partition.UncommittedStartError](err); ok {
 			starts = append(starts, uncommitted.Change)
 		} else if err != nil {
@@ -314,17 +321,24 @@ func (f *fetcher) fetch(ctx context.Context, copiers []*copier) (outOfRange []*c
 	return outOfRange
 }
 
-// handleRecords applies the response for one partition.
-func (f *fetcher) handleRecords(ctx context.Context, c *copier, p *kmsg.FetchResponseTopicPartition) error {
-	if p.ErrorCode != 0 {
-		return sourceError(p.ErrorCode)
-	}
-	now := f.Env.ClusterClock().Now()
-	r := mirror.Response{
+func responseOf(p *kmsg.FetchResponseTopicPartition) mirror.Response {
+	return mirror.Response{
 		LogStart:      moldau.Offset(p.LogStartOffset),
 		HighWatermark: moldau.Offset(p.HighWatermark),
 		Records:       p.RecordBatches,
 	}
+}
+
+// handleRecords applies the response for one partition.
+func (f *fetcher) handleRecords(
+	ctx context.Context, c *copier, p *kmsg.FetchResponseTopicPartition, endsInGap bool,
+) error {
+	if p.ErrorCode != 0 {
+		return sourceError(p.ErrorCode)
+	}
+	now := f.Env.ClusterClock().Now()
+	r := responseOf(p)
+	r.EndsInGap = endsInGap
 	a, err := c.decider.HandleResponse(c.log, r, now)
 	if err != nil {
 		return err

@@ -152,7 +152,9 @@ func (m *Manager) updateSources(ctx context.Context, im *metadata.Image, copiers
 		}
 	}
 	for name, s := range m.sources {
-		if byMirror[s.mirror] == nil {
+		// The mask distinguishes mirrors that have had the same name.
+		current := im.Mirror(name)
+		if byMirror[current] == nil || current.ProducerMask != s.mirror.ProducerMask {
 			s.tasks.Stop()
 			delete(m.sources, name)
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -124,9 +125,13 @@ func (s *site) awaitEnd(end moldau.Offset) {
 	s.await(fmt.Sprint("the copy ends at ", end), func(p status) bool { return p.HighWatermark == end })
 }
 
+// awaitStop fails at once if the copy passes end, because a mirror never truncates.
 func (s *site) awaitStop(reason string, end moldau.Offset) {
 	s.t.Helper()
 	s.await("the partition stops", func(p status) bool {
+		if p.LogEnd > end {
+			s.t.Fatalf("the copy has passed offset %d: %+v", end, p)
+		}
 		return strings.Contains(p.Stopped, reason) && p.LogEnd == end
 	})
 }
@@ -368,6 +373,80 @@ func TestGapAfterARestartNeedsACheckpoint(t *testing.T) {
 	}
 	checkpoints := []wire.MirrorCheckpoint{checkpoint}
 	must(t, m.change(wire.MirrorChange{Op: wire.StoreMirrorCheckpoints, Checkpoints: checkpoints}))
+	var stoppedIn ident.LeaderEpoch
+	m.await("the metadata has the stop", func(p status) bool {
+		stoppedIn = p.LeaderEpoch
+		return p.Stopped != ""
+	})
 	must(t, m.change(wire.MirrorChange{Op: wire.ResumeMirrorTopics, Topics: []string{"t"}}))
-	m.awaitEnd(3)
+	m.await("the copy continues", func(p status) bool {
+		if p.LeaderEpoch > stoppedIn && p.Stopped != "" {
+			t.Fatalf("the partition has stopped again: %s", p.Stopped)
+		}
+		return p.HighWatermark == 3
+	})
+}
+
+// A promotion needs the copy to reach the end of the source's log, where no batch is left.
+func TestSourceEndsInAGap(t *testing.T) {
+	t.Parallel()
+	source := newFakeSource(t)
+	source.setLog(0 /* epoch */, 0 /* epochStart */, 0, 1)
+	source.with(func() { source.end = 5 })
+	m := mirrorOfFake(t, source, 1)
+	m.awaitEnd(5)
+
+	must(t, m.Kill(1)) // the new leader finds no batch to compare
+	must(t, m.Restart(1))
+	m.await("the source is confirmed", func(p status) bool { return p.SourceEnd == 5 && p.HighWatermark == 5 })
+	source.setLog(0 /* epoch */, 0 /* epochStart */, 0, 1, 5)
+	m.expect("0=v 1=v 5=v")
+}
+
+func TestWithheldRecordsAreNoGap(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		withholds   func(*kmsg.FetchRequest, *kmsg.FetchResponse) bool
+		foundByTime int64
+	}{
+		"other partitions fill the session's responses": {
+			withholds:   func(req *kmsg.FetchRequest, _ *kmsg.FetchResponse) bool { return req.SessionEpoch >= 0 },
+			foundByTime: -1,
+		},
+		"the mirror is throttled": {
+			withholds: func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) bool {
+				resp.ThrottleMillis = 1
+				return true
+			},
+			foundByTime: -1,
+		},
+		"the source is slow to read": {
+			withholds:   func(*kmsg.FetchRequest, *kmsg.FetchResponse) bool { return true },
+			foundByTime: 0,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			source := newFakeSource(t)
+			source.setLog(0 /* epoch */, 0 /* epochStart */, 0, 1)
+			source.with(func() {
+				source.withholds = c.withholds
+				source.foundByTime = c.foundByTime
+			})
+			m := mirrorOfFake(t, source, 1)
+			m.await("a response is handled", func(p status) bool {
+				if p.LogEnd > 0 {
+					t.Fatalf("the records were taken for a gap: %+v", p)
+				}
+				return p.SourceEnd == 2
+			})
+			source.with(func() {
+				source.withholds = nil
+				if source.searches == 0 {
+					t.Error("the mirror has not looked for a gap")
+				}
+			})
+			m.expect("0=v 1=v")
+		})
+	}
 }

@@ -45,6 +45,14 @@ type namedFetch struct{ *kmsg.FetchRequest }
 
 func (namedFetch) MaxVersion() int16 { return 12 }
 
+// fetchOf returns the fields of a request that a session has built.
+func fetchOf(req kmsg.Request) *kmsg.FetchRequest {
+	if named, ok := req.(namedFetch); ok {
+		return named.FetchRequest
+	}
+	return req.(*kmsg.FetchRequest)
+}
+
 // reset makes the next request a full one, which also closes the old session.
 func (s *session) reset() { s.epoch = 0 }
 

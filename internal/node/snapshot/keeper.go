@@ -49,6 +49,8 @@ type KeeperOptions struct {
 type Keeper struct {
 	opt     KeeperOptions
 	problem atomic.Pointer[error]
+	// isSupported is set if the source's last response has come from a cluster that takes snapshots.
+	isSupported atomic.Bool
 }
 
 // NewKeeper returns a Keeper, which is idle until Run.
@@ -60,6 +62,25 @@ func (k *Keeper) Problem() error {
 		return *err
 	}
 	return nil
+}
+
+// MissingFor returns for how long the mirror has waited for its first snapshot. It is 0 unless the source
+// takes snapshots, which Apache Kafka does not. It may be called from any goroutine.
+func (k *Keeper) MissingFor() time.Duration {
+	if !k.isSupported.Load() {
+		return 0
+	}
+	return failover.MissingFor(k.opt.Image(), k.opt.Mirror, k.opt.Env.ClusterClock().Now())
+}
+
+// Warnings reports a first snapshot that is overdue. Server.Warnings reports the later ones, which needs no
+// knowledge of the source.
+func (k *Keeper) Warnings() []string {
+	if k.MissingFor() < failover.StaleAfter {
+		return nil
+	}
+	return []string{"there is no snapshot of the source yet, so a failover may split transactions; " +
+		"moldau mirror status " + k.opt.Mirror + " gives the cause"}
 }
 
 // Run commits snapshots until ctx ends.
@@ -143,6 +164,12 @@ func (k *Keeper) requestSnapshot(
 	before := k.opt.Positions(ctx)
 	takenAt := k.opt.Env.ClusterClock().Now()
 	resp, err := call(ctx, k.opt.Source, request{Op: opTake, Topics: m.Topics, Groups: m.Groups})
+	switch {
+	case errors.Is(err, ErrUnsupported):
+		k.isSupported.Store(false)
+	case err == nil, resp.Error != "", errors.Is(err, ErrNotAuthorized):
+		k.isSupported.Store(true)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -16,6 +16,8 @@ type Mirror struct {
 	// Topics and Groups are regular expressions for whole names in the source.
 	Topics, Groups []string
 	Remove         bool
+	// TaskEpoch fences the mirror's task: the cluster rejects its writes of earlier epochs (ADR 0081).
+	TaskEpoch int64
 }
 
 // Type is MirrorType.
@@ -28,7 +30,7 @@ func (m *Mirror) fields(c *codec) {
 	array(c, &m.Topics, 1 /* minBytes */, c.string)
 	array(c, &m.Groups, 1 /* minBytes */, c.string)
 	c.bool(&m.Remove)
-	c.tags()
+	c.tags(tag{0, m.TaskEpoch != 0, func(c *codec) { int64Field(c, &m.TaskEpoch) }})
 }
 
 // MirrorState says who may append to a topic that a mirror has created.

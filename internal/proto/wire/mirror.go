@@ -34,6 +34,8 @@ const (
 	CreateMirror MirrorOp = "create"
 	// DeleteMirror requires that all topics are promoted or deleted.
 	DeleteMirror MirrorOp = "delete"
+	// RaiseTaskEpoch sets TaskEpoch, if the tasks' state topic still has the TopicID and the LeaderEpoch.
+	RaiseTaskEpoch MirrorOp = "raise-task-epoch"
 	// AddMirrorTopic creates Topic with SourceTopicID, Partitions and Configs, or adds partitions to it.
 	AddMirrorTopic MirrorOp = "add-topic"
 	// SetMirrorState gives all Topics the State, with Failover, or changes none.
@@ -64,6 +66,9 @@ const (
 type MirrorChange struct {
 	Op     MirrorOp `json:"op"`
 	Mirror string   `json:"mirror"`
+	// TaskEpoch is that of the mirror's task, which cannot make a change with an outdated one. It is 0 if
+	// the change is not the task's.
+	TaskEpoch int64 `json:"taskEpoch,omitempty"`
 
 	SourceClusterID string   `json:"sourceClusterId,omitempty"`
 	TopicPatterns   []string `json:"topicPatterns,omitempty"`

@@ -155,6 +155,8 @@ tests:
       - {series: 'moldau_mirror_snapshot_age_seconds{job="moldau", mirror="stale"}', values: 5x64 65+60x5}
       - {series: 'moldau_mirror_snapshot_age_seconds{job="moldau", mirror="fresh", instance="a"}', values: 5x70}
       - {series: 'moldau_mirror_snapshot_age_seconds{job="moldau", mirror="fresh", instance="b"}', values: 5x64 65+60x5}
+      - {series: 'moldau_mirror_snapshot_missing_seconds{job="moldau", mirror="long"}', values: 0x60 60+60x10}
+      - {series: 'moldau_mirror_snapshot_missing_seconds{job="moldau", mirror="brief"}', values: 0x67 30 90 0}
       - {series: 'moldau_mirror_task_problems{job="moldau", mirror="long"}', values: 0x60 1x10}
       - {series: 'moldau_mirror_task_problems{job="moldau", mirror="brief"}', values: 0x68 1x1}
       - {series: 'moldau_mirror_late_changes{job="moldau", mirror="recent"}', values: 0x68 1x1}
@@ -166,5 +168,6 @@ tests:
           - {labels: '{alertname="MoldauMirrorLagging", mirror="long"}', value: 1}
           - {labels: '{alertname="MoldauMirrorSkippedRecords", mirror="recent"}', value: 1}
           - {labels: '{alertname="MoldauMirrorSnapshotStale", mirror="stale"}', value: 1}
+          - {labels: '{alertname="MoldauMirrorSnapshotMissing", mirror="long"}', value: 1}
           - {labels: '{alertname="MoldauMirrorIncomplete", mirror="long"}', value: 1}
           - {labels: '{alertname="MoldauMirrorSourceInUse", mirror="recent"}', value: 1}

@@ -1,0 +1,23 @@
+package controller
+
+import (
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// raiseTaskEpoch fences all earlier requests of a mirror's task (ADR 0081). Only the current leader of the
+// tasks' state topic may do that, so a task that has been replaced cannot fence its successor.
+func raiseTaskEpoch(im *metadata.Image, c *wire.MirrorChange) ([]schema.Record, *apiError) {
+	state := im.TopicByID(c.TopicID)
+	if state == nil || state.Partitions[0].LeaderEpoch != c.LeaderEpoch {
+		return nil, apiErrorf(errcode.FencedLeaderEpoch, "the task of the mirror %q has been replaced", c.Mirror)
+	}
+	raised := *im.Mirror(c.Mirror)
+	if c.TaskEpoch <= raised.TaskEpoch { // the request is a repetition
+		return nil, nil
+	}
+	raised.TaskEpoch = c.TaskEpoch
+	return []schema.Record{&raised}, nil
+}
