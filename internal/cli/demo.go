@@ -38,7 +38,12 @@ compressed with gzip. A page is the requested path without its query.`,
 				return usagef("--lines applies to a generated log and cannot be combined with --input")
 			}
 			o.Program, o.Stdout = c.program, c.stdout
-			o.Settings = func(dir string) ([][]string, error) { return demoSettings(cmd.Context(), dir) }
+			ports, err := reserveDemoPorts(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer closeListeners(ports.guards)
+			o.Settings = ports.settings
 			return demo.Run(cmd.Context(), o)
 		},
 	}
@@ -50,29 +55,44 @@ compressed with gzip. A page is the requested path without its query.`,
 	return cmd
 }
 
-// demoSettings configures the demo's brokers on the first free ports from Kafka's default port, and
-// their consoles on those from the default HTTP port.
-func demoSettings(ctx context.Context, dir string) ([][]string, error) {
+// demoPorts are the ports of the demo's brokers, which are child processes and bind them again.
+type demoPorts struct {
+	kafka, http []net.Listener // closed
+	// guards stay open on the port after each block. They keep another demo from choosing the same blocks
+	// while the brokers start.
+	guards []net.Listener
+}
+
+// reserveDemoPorts chooses the first free ports from Kafka's default port, and for the consoles those from
+// the default HTTP port. The caller must close the guards.
+func reserveDemoPorts(ctx context.Context) (demoPorts, error) {
 	const firstKafkaPort, firstHTTPPort = 9092, 9644
-	listeners, err := listenFrom(ctx, demo.Brokers, firstKafkaPort)
+	const n = demo.Brokers
+	kafka, err := listenFrom(ctx, n+1, firstKafkaPort)
 	if err != nil {
-		return nil, err
+		return demoPorts{}, err
 	}
-	defer closeListeners(listeners) // the child processes bind the ports again
-	httpListeners, err := listenFrom(ctx, demo.Brokers, firstHTTPPort)
+	http, err := listenFrom(ctx, n+1, firstHTTPPort)
 	if err != nil {
-		return nil, err
+		closeListeners(kafka)
+		return demoPorts{}, err
 	}
-	defer closeListeners(httpListeners)
+	closeListeners(kafka[:n])
+	closeListeners(http[:n])
+	return demoPorts{kafka: kafka[:n], http: http[:n], guards: []net.Listener{kafka[n], http[n]}}, nil
+}
+
+// settings returns the settings of each broker of the demo.
+func (p demoPorts) settings(dir string) [][]string {
 	// These are the settings of `moldau dev`: node IDs, voters, listeners and log directories.
-	nodes := localClusterSettings(dir, listeners)
+	nodes := localClusterSettings(dir, p.kafka)
 	for i := range nodes {
 		// A fixed port keeps the console's address the same after a restart.
-		nodes[i] = append(nodes[i], "moldau.http.listener="+httpListeners[i].Addr().String())
+		nodes[i] = append(nodes[i], "moldau.http.listener="+p.http[i].Addr().String())
 		// The counter is the only group member, so a rebalance need not wait for others.
 		nodes[i] = append(nodes[i], "group.initial.rebalance.delay.ms=0")
 	}
-	return nodes, nil
+	return nodes
 }
 
 // listenFrom binds the first free block of n loopback ports from firstPort. The demo cannot let the

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math"
 	"net"
 	"net/url"
@@ -118,7 +119,9 @@ func (c *cli) runDev(ctx context.Context, o devOptions) (err error) {
 		}
 	}
 	defer closeListeners(listeners) // unless the brokers have closed them
-	options, err := c.devBrokerOptions(o, listeners)
+	apiListeners := listenOnUsualAPIPorts(ctx, o)
+	defer closeListeners(slices.Collect(maps.Values(apiListeners)))
+	options, err := c.devBrokerOptions(o, listeners, apiListeners)
 	if err != nil {
 		return usagef("%v", err)
 	}
@@ -249,8 +252,11 @@ func localClusterSettings(dir string, listeners []net.Listener) (nodes [][]strin
 	return nodes
 }
 
-// devBrokerOptions applies --set to localClusterSettings and hands each broker its listener.
-func (c *cli) devBrokerOptions(o devOptions, listeners []net.Listener) ([]broker.Options, error) {
+// devBrokerOptions applies --set to localClusterSettings and hands each broker its listener. The first broker
+// also gets apiListeners, by their config keys.
+func (c *cli) devBrokerOptions(
+	o devOptions, listeners []net.Listener, apiListeners map[string]net.Listener,
+) ([]broker.Options, error) {
 	for _, setting := range o.set {
 		switch key, _, _ := strings.Cut(setting, "="); strings.TrimSpace(key) {
 		case "node.id", "process.roles", "controller.quorum.voters", "listeners", "advertised.listeners",
@@ -266,8 +272,11 @@ func (c *cli) devBrokerOptions(o devOptions, listeners []net.Listener) ([]broker
 	stderr := &lockedWriter{w: c.stderr}
 	var all []broker.Options
 	for i, own := range localClusterSettings(o.dir, listeners) {
-		hasUsualPorts := i == 0 && o.port != 0 // only one broker can have them
-		own = append(own, devAPISettings(hasUsualPorts)...)
+		var ownAPIs map[string]net.Listener
+		if i == 0 {
+			ownAPIs = apiListeners
+		}
+		own = append(own, devAPISettings(ownAPIs)...)
 		flags := slices.Concat(own, []string{config.RemoteStorageURLKey + "=" + storeURL.String()}, o.set)
 		settings, err := config.Merge(nil /* file */, nil /* environ */, flags)
 		if err != nil {
@@ -282,7 +291,7 @@ func (c *cli) devBrokerOptions(o devOptions, listeners []net.Listener) ([]broker
 		// process's limit of open files.
 		e := env.Real()
 		files := e.FilesMax() / o.brokers
-		e.Net = boundNet{e.Net, listeners[i]}
+		e.Net = boundNet{Net: e.Net, bound: append(slices.Collect(maps.Values(ownAPIs)), listeners[i])}
 		e.FilesMax = func() int { return files }
 		logger := newLogger(stderr, resolved.LogFormat, resolved.LogLevel).With("node", i+1)
 		all = append(all, broker.Options{
@@ -300,39 +309,61 @@ func (c *cli) devBrokerOptions(o devOptions, listeners []net.Listener) ([]broker
 	return all, nil
 }
 
-// devAPISettings enables the console, the schema registry and the HTTP access of one broker, on their usual
-// ports if those are wanted and free.
-func devAPISettings(wantsUsualPorts bool) []string {
-	address := func(usual string) string {
-		if !wantsUsualPorts {
-			return "127.0.0.1:0"
-		}
-		ln, err := env.Real().Net.Listen(context.Background(), usual)
-		if err != nil {
-			return "127.0.0.1:0"
-		}
-		closeListeners([]net.Listener{ln})
-		return usual
-	}
-	return []string{
-		"moldau.http.listener=" + address("127.0.0.1:9644"),
-		config.RegistryListenerKey + "=" + address("127.0.0.1:8081"),
-		config.RESTListenerKey + "=" + address("127.0.0.1:8082"),
-		// HTTP clients authenticate as on this listener, so without a login, also if --set enables
-		// ACLs.
-		"moldau.http.login.listener.name=PLAINTEXT",
+// usualAPIAddresses returns the addresses of the console, the schema registry and HTTP access, by config key.
+func usualAPIAddresses() map[string]string {
+	return map[string]string{
+		"moldau.http.listener":     "127.0.0.1:9644",
+		config.RegistryListenerKey: "127.0.0.1:8081",
+		config.RESTListenerKey:     "127.0.0.1:8082",
 	}
 }
 
-// boundNet is a network on which one address is already bound.
+// listenOnUsualAPIPorts binds those of usualAPIAddresses that are free and that the flags leave as they are.
+// The broker takes over the listeners, because another process could bind a port that was released.
+func listenOnUsualAPIPorts(ctx context.Context, o devOptions) map[string]net.Listener {
+	if o.port == 0 {
+		return nil
+	}
+	addresses := usualAPIAddresses()
+	for _, setting := range o.set {
+		key, _, _ := strings.Cut(setting, "=")
+		delete(addresses, strings.TrimSpace(key))
+	}
+	listeners := map[string]net.Listener{}
+	for key, address := range addresses {
+		if ln, err := env.Real().Net.Listen(ctx, address); err == nil {
+			listeners[key] = ln
+		}
+	}
+	return listeners
+}
+
+// devAPISettings enables the console, the schema registry and the HTTP access of one broker. Those without a
+// listener get free ports.
+func devAPISettings(listeners map[string]net.Listener) []string {
+	// HTTP clients authenticate as on this listener, so without a login, also if --set enables ACLs.
+	settings := []string{"moldau.http.login.listener.name=PLAINTEXT"}
+	for key := range usualAPIAddresses() {
+		address := "127.0.0.1:0"
+		if ln := listeners[key]; ln != nil {
+			address = ln.Addr().String()
+		}
+		settings = append(settings, key+"="+address)
+	}
+	return settings
+}
+
+// boundNet is a network on which some addresses are already bound.
 type boundNet struct {
 	env.Net
-	bound net.Listener
+	bound []net.Listener
 }
 
 func (n boundNet) Listen(ctx context.Context, address string) (net.Listener, error) {
-	if address == n.bound.Addr().String() {
-		return n.bound, nil
+	for _, ln := range n.bound {
+		if address == ln.Addr().String() {
+			return ln, nil
+		}
 	}
 	return n.Net.Listen(ctx, address)
 }

@@ -37,7 +37,7 @@ type Options struct {
 	Stdout  io.Writer
 
 	// Settings returns the key=value settings of each broker of a cluster in dir.
-	Settings func(dir string) ([][]string, error)
+	Settings func(dir string) [][]string
 }
 
 // demo is the state of one run.
@@ -100,10 +100,7 @@ func (d *demo) countAndVerify(ctx context.Context) (err error) {
 	if d.want, d.total, skipped, err = d.log.countDirectly(); err != nil {
 		return err
 	}
-	settings, err := d.Settings(d.Dir)
-	if err != nil {
-		return err
-	}
+	settings := d.Settings(d.Dir)
 	begin := time.Now()
 	if err := d.cluster.start(ctx, settings); err != nil {
 		return err
