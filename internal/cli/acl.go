@@ -182,7 +182,7 @@ and allow.everyone.if.no.acl.found into account.`,
 			if err != nil {
 				return err
 			}
-			return c.print(explanations, func(w io.Writer) {
+			return c.printWithAdvice(explanations, func(w io.Writer) {
 				for _, e := range explanations {
 					writeExplanation(w, e)
 				}

@@ -119,7 +119,7 @@ func (c *cli) runApply(ctx context.Context, o applyOptions) error {
 		return err
 	}
 	var text strings.Builder
-	writeApplyPlan(&text, plan, cluster.Address)
+	c.writeApplyPlan(&text, plan, cluster.Address)
 	if c.output != "json" {
 		if _, err := io.WriteString(c.stdout, text.String()); err != nil {
 			return err
@@ -220,7 +220,7 @@ func (c *cli) connectToRegistry(ctx context.Context) (*schemas.Client, error) {
 
 var actionSigns = map[apply.Action]string{apply.Create: "+", apply.Update: "~", apply.Delete: "-"}
 
-func writeApplyPlan(w io.Writer, plan *apply.Plan, address string) {
+func (c *cli) writeApplyPlan(w io.Writer, plan *apply.Plan, address string) {
 	counts := map[apply.Action]int{}
 	for _, change := range plan.Changes {
 		counts[change.Action]++
@@ -233,7 +233,7 @@ func writeApplyPlan(w io.Writer, plan *apply.Plan, address string) {
 		}
 	}
 	for _, note := range plan.Notes {
-		fmt.Fprintln(w, "note:", note)
+		fmt.Fprintln(w, "note:", c.advise(note))
 	}
 	summary := "no changes"
 	if len(plan.Changes) > 0 {

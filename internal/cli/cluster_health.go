@@ -46,7 +46,7 @@ Warnings, such as those about tiered storage or certificates, do not change the 
 			if err != nil {
 				return err
 			}
-			if err := c.print(h, func(w io.Writer) { writeHealth(w, h) }); err != nil {
+			if err := c.printWithAdvice(h, func(w io.Writer) { writeHealth(w, h) }); err != nil {
 				return err
 			}
 			if h.Healthy {

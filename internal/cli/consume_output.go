@@ -84,7 +84,8 @@ type recordPrinter struct {
 	// isRequested means that the user has asked for decoding, and isImplied that the output has the
 	// default form, which is decoded as far as possible.
 	isRequested, isImplied bool
-	warnings               io.Writer // nil after the first warning
+	warnings               io.Writer           // nil after the first warning
+	advise                 func(string) string // completes the commands that a warning suggests
 }
 
 // recordWriter returns the function that appends a record to dst, as JSON or according to --format. It
@@ -97,6 +98,7 @@ func (c *cli) recordWriter(
 		isRequested: o.decode || o.keyFormat != "" || o.valueFormat != "",
 		isImplied:   c.output != "json" && !o.hasTemplate,
 		warnings:    c.stderr,
+		advise:      c.advise,
 	}
 	var err error
 	if p.template, err = parseFormat(o.template); err != nil {
@@ -183,7 +185,7 @@ func (p *recordPrinter) warn(r *kgo.Record, part string, err error) {
 	fmt.Fprintf(p.warnings, "moldau: the %s at offset %d of partition %d of %s is not decoded: %v "+
 		"(further ones are not reported)\n", part, r.Offset, r.Partition, r.Topic, err)
 	if hinted, ok := errors.AsType[*admin.Error](err); ok && hinted.Hint != "" {
-		fmt.Fprintf(p.warnings, "  hint: %s\n", hinted.Hint)
+		fmt.Fprintf(p.warnings, "  hint: %s\n", p.advise(hinted.Hint))
 	}
 	p.warnings = nil
 }

@@ -59,8 +59,9 @@ func (c *cli) mirrorToDevCluster(ctx context.Context, o devOptions, b *broker.Br
 		return nil
 	}
 	for _, r := range reports {
-		fmt.Fprintf(c.stderr, "mirroring %s from cluster %s; see: moldau mirror status %s\n",
-			humanize.Plural(int64(len(r.Topics)), "topic"), printable(r.SourceClusterID), r.Name)
+		fmt.Fprintf(c.stderr, "mirroring %s from cluster %s; see: %s mirror status %s -b %s\n",
+			humanize.Plural(int64(len(r.Topics)), "topic"), printable(r.SourceClusterID),
+			c.program, r.Name, b.Info().Bootstrap)
 		writeMirrorFindings(c.stderr, r)
 	}
 	return err

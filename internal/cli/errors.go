@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/moldau/moldau/internal/admin"
 )
@@ -27,6 +28,13 @@ func withLocation(location string, err error) error {
 		located.Hint = inner.Hint
 	}
 	return located
+}
+
+// reportError writes err to the standard error. The commands that it suggests reach the same cluster.
+func (c *cli) reportError(err error) {
+	var message strings.Builder
+	printError(&message, err)
+	fmt.Fprint(c.stderr, c.advise(message.String()))
 }
 
 // printError writes err and its hint to w. Joined errors are printed one by one.

@@ -176,7 +176,8 @@ func (c *cli) deletableGroups(ctx context.Context, cl *client, s *selection) ([]
 		switch {
 		case !s.matches(g.Name):
 		case s.isRegex && g.BelongsToQueue():
-			fmt.Fprintf(c.stderr, "left out %s, which belongs to a queue; see moldau queue delete\n", printable(g.Name))
+			fmt.Fprintf(c.stderr, "left out %s, which belongs to a queue; see %s\n",
+				printable(g.Name), c.advise("moldau queue delete"))
 		default:
 			names = append(names, g.Name)
 		}

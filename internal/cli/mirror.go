@@ -50,7 +50,7 @@ func (c *cli) printMirror(
 	if len(reports) == 0 {
 		return fmt.Errorf("the mirror %q has been deleted", command.Mirror)
 	}
-	return c.print(reports[0], func(w io.Writer) { text(w, reports[0]) })
+	return c.printWithAdvice(reports[0], func(w io.Writer) { text(w, reports[0]) })
 }
 
 // withExclusions returns the patterns as a mirror stores them. An empty pattern selects nothing.
@@ -143,7 +143,8 @@ func (c *cli) promoteMirror(ctx context.Context, command mirrorctl.Command, wait
 	})
 	progress.clear()
 	if ctx.Err() != nil {
-		fmt.Fprintln(c.stderr, "an attempt that has begun may still succeed; see: moldau mirror status", command.Mirror)
+		advice := c.advise("an attempt that has begun may still succeed; see: moldau mirror status")
+		fmt.Fprintln(c.stderr, advice, command.Mirror)
 	}
 	if err != nil {
 		return err
@@ -152,7 +153,7 @@ func (c *cli) promoteMirror(ctx context.Context, command mirrorctl.Command, wait
 		return fmt.Errorf("the mirror %q has been deleted", command.Mirror)
 	}
 	r := reports[0]
-	err = c.print(r, func(w io.Writer) {
+	err = c.printWithAdvice(r, func(w io.Writer) {
 		writePromoted(w, r)
 		writeMirrorFindings(w, r)
 	})
@@ -358,7 +359,7 @@ their IDs, use 'moldau schema import'.`,
 			if err != nil {
 				return err
 			}
-			return c.print(result, func(w io.Writer) { writeAccessCopy(w, result, isDryRun) })
+			return c.printWithAdvice(result, func(w io.Writer) { writeAccessCopy(w, result, isDryRun) })
 		},
 	}
 	f := cmd.Flags()

@@ -47,8 +47,8 @@ func (c *cli) redirectToOnlyBroker(ctx context.Context, t target) func(address s
 	}
 	fmt.Fprintf(c.stderr, "moldau: broker %d is advertised as %s: %s; using %s instead, which other clients do not\n"+
 		"  hint: start it with advertised.listeners=LISTENER://%[4]s (the default LISTENER is PLAINTEXT), or run:\n"+
-		"  moldau config set broker %[1]d %[5]s=LISTENER://%[4]s\n",
-		only.NodeID, advertised, problem, seed, config.MappedListenersKey)
+		"  %[6]s broker %[1]d %[5]s=LISTENER://%[4]s\n",
+		only.NodeID, advertised, problem, seed, config.MappedListenersKey, c.advise("moldau config set"))
 	return func(address string) string {
 		if address == advertised {
 			return seed

@@ -56,8 +56,9 @@ type cli struct {
 	stderr io.Writer
 	now    func() time.Time
 
-	program string // how to invoke this program, for suggested commands
-	version string // release version; empty in a development build
+	root    *cobra.Command // of the command tree, with the parsed flags
+	program string         // how to invoke this program, for suggested commands
+	version string         // release version; empty in a development build
 
 	bootstrap   []string      // --bootstrap-server
 	context     string        // --context
@@ -80,6 +81,7 @@ func Run(ctx context.Context, version string, args, env []string, stdin io.Reade
 		version: version,
 	}
 	root := newRoot(c)
+	c.root = root
 	root.SetArgs(args)
 	root.SetIn(stdin)
 	root.SetOut(stdout)
@@ -104,7 +106,7 @@ func Run(ctx context.Context, version string, args, env []string, stdin io.Reade
 		fmt.Fprintf(stderr, "Run '%s --help' for usage.\n", cmd.CommandPath())
 		return exitUsage
 	}
-	printError(stderr, err)
+	c.reportError(err)
 	return exitFailed
 }
 
@@ -202,6 +204,7 @@ func checkNoEmptyLists(cmd *cobra.Command) (err error) {
 // flags from the command's help and rejects them if they are set.
 func withoutClientFlags(cmd *cobra.Command) *cobra.Command {
 	clientFlags := append([]string{"bootstrap-server", "context", "registry", "timeout"}, credentialFlags...)
+	cmd.Annotations = map[string]string{offlineAnnotation: "true"}
 	cmd.SetHelpFunc(func(cmd *cobra.Command, args []string) {
 		for _, name := range clientFlags {
 			cmd.Flag(name).Hidden = true

@@ -193,8 +193,8 @@ func TestCommandsOfARestrictedUser(t *testing.T) {
 	b.mustRun("x\n", b.args("produce hidden"+asAlice)...)
 	b.mustRun("", b.args("acl add --principal ANONYMOUS --operation all --topic seen"+asAlice)...)
 	b.expect(b.expand("topic describe seen hidden"+anonymous), exitFailed, "not authorized to access topic hidden")
-	b.expect(b.expand("config describe broker 1"+anonymous), exitFailed, "moldau acl explain")
-	b.expect(b.expand("cluster health"+anonymous), exitFailed, "moldau acl explain")
+	b.expect(b.expand("config describe broker 1"+anonymous), exitFailed, " acl explain")
+	b.expect(b.expand("cluster health"+anonymous), exitFailed, " acl explain")
 
 	// Metadata omits the hidden topic, so these commands would overlook its replicas.
 	b.mustRun("", b.args("acl add --principal ANONYMOUS --operation all --cluster"+asAlice)...)

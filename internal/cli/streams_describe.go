@@ -29,7 +29,7 @@ partition 0 of sub-topology 1.`,
 		ValidArgsFunction: c.completeGroups,
 		RunE: c.withApplication(func(ctx context.Context, cl *client, a *admin.Application) error {
 			d := cl.admin.DescribeApplication(ctx, a)
-			return c.print(d, func(w io.Writer) { writeApplication(w, d, a) })
+			return c.printWithAdvice(d, func(w io.Writer) { writeApplication(w, d, a) })
 		}),
 	}
 }

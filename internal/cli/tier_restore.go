@@ -126,7 +126,7 @@ func (c *cli) restoreTier(ctx context.Context, o tierRestoreOptions, names []str
 	if err == nil && !o.dryRun {
 		err = r.attach(ctx)
 	}
-	return errors.Join(c.print(r.topics, r.write), err)
+	return errors.Join(c.printWithAdvice(r.topics, r.write), err)
 }
 
 // attach creates or updates the topics from the bucket's records. It does so for all before it

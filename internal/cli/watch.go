@@ -55,7 +55,7 @@ func (c *cli) watch(ctx context.Context, title string, interval time.Duration, r
 		}
 		fmt.Fprint(c.stderr, messages)
 		if err != nil {
-			printError(c.stderr, err)
+			c.reportError(err)
 		}
 		select {
 		case <-ctx.Done():

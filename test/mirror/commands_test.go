@@ -109,7 +109,7 @@ func TestInterruptedPromotionIsUndone(t *testing.T) {
 	target := r.startTarget()
 	r.createTopic("orders", 1 /* partitions */)
 	r.write(r.source, "orders")
-	r.expect("create prod", 0, "copies 1 topic")
+	r.expect("create prod", 0, "follow it with: moldau -b "+r.targetAddress+" mirror status prod")
 	r.awaitCopy("orders")
 	resp, err := r.target.Request(t.Context(), wire.NewMirrorRequest(&wire.MirrorChange{
 		Op:     wire.SetMirrorState,
@@ -154,4 +154,7 @@ func (r *rig) startDevCluster(source, topics string) {
 		return json.Unmarshal([]byte(stdout.String()), &ready) == nil
 	})
 	r.setTarget(strings.Join(ready.Bootstrap, ","))
+	patiently.Until(r, "the suggested command names a broker", func() bool {
+		return strings.Contains(stderr.String(), " mirror status source -b 127.0.0.1:")
+	})
 }
