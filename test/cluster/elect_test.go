@@ -21,7 +21,7 @@ func TestElectCommand(t *testing.T) {
 	c.node(2).Restart(t)
 	c.node(2).AwaitReady(t)
 	c.awaitPartition("t", "leader -1, replicas [1 2], ISR []")
-	c.awaitOutput("cluster health", `such as t-0, waits for broker 1, .*: moldau cluster elect --without 1\n`)
+	c.awaitOutput("cluster health", `such as t-0, waits for broker 1, .*: moldau -b \S+ cluster elect --without 1\n`)
 	c.expect(c.moldau("cluster elect t --without 3"), `left out: it waits for broker 1`, "exit 1")
 	c.expect(c.moldau("cluster elect t --without 1 --dry-run"),
 		`t-0 +1 if broker 2 leads`, `t-0 +\[2\] +would be elected`, "exit 0")

@@ -121,7 +121,7 @@ func scaleWithGuards(m *machine) {
 	before := m.run(podIDs)
 	m.run(upgrade + "--set replicas=4 && kubectl exec moldau-0 -- moldau cluster balance")
 	m.fail(upgrade + "--set replicas=3")
-	m.run("kubectl logs job/moldau-check-scale", "moldau cluster decommission 3")
+	m.run("kubectl logs job/moldau-check-scale", " cluster decommission 3")
 	m.fail("helm rollback moldau 1")
 	m.run("kubectl delete secret -l name=moldau,status=pending-rollback")
 	m.fail("kubectl scale statefulset moldau --replicas 3", "change the value replicas")

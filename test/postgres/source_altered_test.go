@@ -218,7 +218,7 @@ func testAlteredTopics(base *rig) {
 	r.awaitStopped(source, "written", "another producer")
 
 	r.moldau("topic", "alter", r.topic("trimmed"), "-c", "cleanup.policy=delete")
-	source.awaitStop("cleanup.policy=delete", "moldau topic alter")
+	source.awaitStop("cleanup.policy=delete", " topic alter ")
 	var offsets kadm.Offsets
 	offsets.AddOffset(r.topic("trimmed"), 0 /* partition */, 1 /* offset */, -1 /* epoch */)
 	must(r.kadm.DeleteRecords(ctx, offsets))

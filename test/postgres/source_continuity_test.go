@@ -46,7 +46,7 @@ func (r *sourceRig) stopAndRelease(source *connector) {
 
 func (r *sourceRig) stopsUntilResync(problem string) {
 	r.t.Helper()
-	r.launch("a").awaitStop(problem, "moldau pg resync "+r.name)
+	r.launch("a").awaitStop(problem, " pg resync "+r.name)
 	r.resync()
 	source := r.stream("a")
 	r.awaitEqual("a")
