@@ -42,6 +42,7 @@ func sessionSettings() map[string]string {
 		"search_path":                 "",    // nobody can put a function in the place of a built-in one
 		"row_security":                "off", // a policy causes an error instead of hiding rows
 		"synchronous_commit":          "on",
+		"jit":                         "off", // compiling takes far longer than a batch or a catalog query
 
 		"default_transaction_isolation":       "read committed",
 		"statement_timeout":                   "0",
@@ -146,7 +147,6 @@ func (d *Database) ConnectForWriting(ctx context.Context) (*pgx.Conn, error) {
 		return nil, err
 	}
 	delete(config.RuntimeParams, "search_path")
-	config.RuntimeParams["jit"] = "off" // compiling takes longer than a batch
 	return connect(ctx, config)
 }
 

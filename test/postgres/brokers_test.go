@@ -1,12 +1,15 @@
 package postgres
 
 import (
+	"encoding/json"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/moldau/moldau/internal/proto/mirrorctl"
 	"github.com/moldau/moldau/test/peers"
 	"github.com/moldau/moldau/test/subject"
 )
@@ -27,6 +30,74 @@ func TestOnApacheKafka(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) { test(newRigOn(t, kafka.Address, sharedServer(t))) })
 	}
+}
+
+// Both connectors move to a mirror of their cluster, as docs/operate/disaster-recovery.md describes.
+func TestConnectorsMoveToAMirror(t *testing.T) {
+	if !isLongRun() {
+		t.Skip("run make test-postgres")
+	}
+	t.Parallel()
+	for _, command := range []string{"promote", "failover"} {
+		t.Run(command, func(t *testing.T) {
+			t.Parallel()
+			testMoveToAMirror(t, command)
+		})
+	}
+}
+
+func testMoveToAMirror(t *testing.T, command string) {
+	primary := subject.Start(t, t.TempDir(), quickBroker()...)
+	properties := filepath.Join(t.TempDir(), "primary.properties")
+	if err := os.WriteFile(properties, []byte("bootstrap.servers="+primary.Address), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	standby := subject.StartNode(t, append(quickBroker(), "moldau.mirror.prod.config="+properties)...)
+	from := withSource(newRigOn(t, primary.Address, sharedServer(t)), plainTable)
+	to := newRigOn(t, primary.Address, sharedServer(t))
+	to.exec("CREATE TABLE a (id int PRIMARY KEY, n int)")
+	startSink := func() *connector { return to.start("sink", to.name, "--topics", from.topic("a")) }
+	source := from.stream("a")
+	sink := startSink()
+	to.await("TABLE a", "1|1")
+
+	from.bootstrap = standby.Address
+	from = withSource(from.rig, "")
+	to.bootstrap = standby.Address
+	from.moldau("mirror", "create", "prod", "--topics", ".*", "--groups", ".*")
+	from.awaitEqual("a")
+	if command == "failover" {
+		patiently.Until(t, "the mirror has a snapshot", func() bool {
+			var report mirrorctl.Report
+			err := json.Unmarshal([]byte(from.moldau("mirror", "status", "prod", "-o", "json")), &report)
+			return err == nil && !report.Snapshot.TakenAt.IsZero()
+		})
+	}
+	from.exec("INSERT INTO a VALUES (2, 2)") // a failover loses this record, unless a snapshot follows at once
+	to.await("SELECT count(*) FROM a", "2")
+	sink.stop()
+	from.stopAndRelease(source)
+	if command == "failover" {
+		primary.Kill()
+		from.moldau("mirror", "failover", "prod", "--yes")
+	} else {
+		from.moldau("mirror", "promote", "prod")
+	}
+	from.exec("DELETE FROM a WHERE id = 2; INSERT INTO a VALUES (3, 3)")
+
+	source = from.launch("a")
+	source.awaitOutput("moldau pg resync " + from.name)
+	source.awaitOutput("mirror")
+	source.Terminate(time.Minute)
+	from.resync()
+	from.stream("a")
+	from.awaitEqual("a")
+	sink = startSink()
+	sink.awaitStop("is in another cluster")
+	condition := map[string]string{"promote": "If it is a mirror that was promoted", "failover": "If it has all rows"}
+	to.exec(sink.remedy(condition[command]))
+	startSink()
+	to.await("TABLE a ORDER BY id", "1|1\n3|3")
 }
 
 // TestTableToTableWithACLs follows the first example of docs/develop/postgres.md, with the ACLs of that page.

@@ -90,7 +90,10 @@ var extremeValues = map[string]string{
 	"regrole":        "postgres",
 	"regtype":        "integer",
 
-	"mood":     "so so",
+	"mood":     `so so |  | NULL | empty | "{[(,\)]}`,
+	"moods":    `empty | [empty,) | ("",NULL] | ["so so","""{[(,\\)]}"]`,
+	"moodsets": `{} | {["so so",""),[NULL,empty]}`,
+	"entry":    `(,,) | (1,"",{NULL}) | (,"""{[(,\\)]}","[0:0]={""NULL""}")`,
 	"pair":     `(1,"a ""b""") | (,)`,
 	"positive": "1.5",
 }
@@ -102,7 +105,9 @@ func typesTable() (create, query string) {
 	for i, name := range slices.Sorted(maps.Keys(extremeValues)) {
 		columns = append(columns, fmt.Sprintf("c%d %s, a%[1]d %[2]s[]", i, name))
 	}
-	create = `CREATE TYPE mood AS ENUM ('so so'); CREATE TYPE pair AS (n int, s text);
+	create = `CREATE TYPE mood AS ENUM ('so so', '', 'NULL', 'empty', '"{[(,\)]}');
+		CREATE TYPE moods AS RANGE (subtype = mood, multirange_type_name = moodsets);
+		CREATE TYPE entry AS (n int, one mood, many mood[]); CREATE TYPE pair AS (n int, s text);
 		CREATE DOMAIN positive AS numeric(3,1) CHECK (VALUE > 0);
 		CREATE TABLE t (` + strings.Join(columns, ", ") + "); ALTER TABLE t REPLICA IDENTITY FULL"
 	return create, "SELECT t FROM t ORDER BY id"
@@ -131,9 +136,10 @@ func insertExtremes(firstID int) string {
 
 func TestEveryTypeMakesTheRoundTrip(t *testing.T) {
 	t.Parallel()
-	broker, _, _ := subject.StartWithHTTPAPIs(t)
+	broker, _, _ := subject.StartWithHTTPAPIs(t, quickBroker()...)
 	for _, format := range []string{"json", "avro"} {
 		t.Run(format, func(t *testing.T) {
+			t.Parallel()
 			from, to := newRigOn(t, broker.Address, sharedServer(t)), newRigOn(t, broker.Address, sharedServer(t))
 			create, query := typesTable()
 			from.exec(create)

@@ -2,9 +2,11 @@ package postgres
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -21,6 +23,11 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	// The tests mostly wait, for a group's session to expire or for a connector's next inspection. The
+	// command line can still override this.
+	if err := flag.Set("test.parallel", "8"); err != nil {
+		panic(err)
+	}
 	code := subject.Main(m)
 	for _, cleanup := range slices.Backward(shared.cleanups) {
 		cleanup()
@@ -29,6 +36,13 @@ func TestMain(m *testing.M) {
 }
 
 func isLongRun() bool { return os.Getenv("MOLDAU_TEST_POSTGRES") != "" }
+
+// quickBroker returns the configs with which a test's own broker lets a connector start at once.
+func quickBroker() []string {
+	return []string{
+		"group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1",
+	}
+}
 
 // shared is the server of the tests that neither kill nor reconfigure it.
 var shared struct {
@@ -216,6 +230,16 @@ func (c *connector) awaitOutput(text string) {
 		}
 		return isPrinted
 	})
+}
+
+// remedy returns the SQL that the connector has printed after a condition, up to the next sentence.
+func (c *connector) remedy(condition string) string {
+	c.t.Helper()
+	match := regexp.MustCompile(regexp.QuoteMeta(condition) + `[^:]*: (.*?;)( If |\n)`).FindStringSubmatch(c.output.String())
+	if match == nil {
+		c.t.Fatalf("the connector has printed no remedy for %q", condition)
+	}
+	return match[1]
 }
 
 // awaitStop waits until the connector fails with a message that has all the texts.

@@ -288,7 +288,7 @@ func TestSinkBadRecords(t *testing.T) {
 
 func TestSinkReadsSchemas(t *testing.T) {
 	t.Parallel()
-	broker, url, _ := subject.StartWithHTTPAPIs(t)
+	broker, url, _ := subject.StartWithHTTPAPIs(t, quickBroker()...)
 	r := newSinkRigOn(newRigOn(t, broker.Address, sharedServer(t)), "CREATE TABLE t (id int PRIMARY KEY, b bytea)")
 	registry, err := sr.NewClient(sr.URLs(url))
 	r.noError(err)
@@ -385,7 +385,7 @@ func testSinkDamage(t *testing.T, bootstrap string) {
 			r.createTopic()
 			r.kafka = r.newProducer()
 			r.produce(`{"id":2}`, `{"id":3}`)
-		}, "deleted and created again", "2,3,9"},
+		}, "deleted and created again", "1,2,3,9"},
 		"records deleted": {func(r *sinkRig) {
 			var offsets kadm.Offsets
 			offsets.AddOffset(r.name, 0, 1, -1)
@@ -404,6 +404,9 @@ func testSinkDamage(t *testing.T, bootstrap string) {
 			c.damage(r)
 			sink.awaitStop(c.problem)
 			r.fix(c.problem)
+			if name == "topic recreated" { // only the operator knows what the new topic has
+				r.exec(sink.remedy("If it has only new records"))
+			}
 			if c.problem == "unlogged" { // a crash may have emptied it meanwhile
 				r.fix("rewritten by ALTER TABLE")
 			}
@@ -509,7 +512,7 @@ func TestSinkRejectsAmbiguousKeys(t *testing.T) {
 // The stored offset is inside the log, but the record before it was written by another leader.
 func TestSinkStopsIfTheLogHasDiverged(t *testing.T) {
 	t.Parallel()
-	broker := subject.Start(t, t.TempDir())
+	broker := subject.Start(t, t.TempDir(), quickBroker()...)
 	r := newSinkRigOn(newRigOn(t, broker.Address, sharedServer(t)), appendTable)
 	r.produce(`{"id":1}`)
 	sink := r.startSink()
@@ -549,6 +552,26 @@ func TestSinkFollowsRestoredAndAlteredTables(t *testing.T) {
 	r.exec("ALTER TABLE t ADD w int; DELETE FROM t WHERE id = 2; UPDATE moldau_offsets SET next_offset = 1")
 	r.produce(`{"id":3,"w":4}`)
 	r.await("SELECT id, w FROM t ORDER BY 1", "1|NULL\n2|NULL\n3|4")
+}
+
+// The table has a part of the source's primary key, so the rows of two tenants would become one.
+func TestSinkRejectsANarrowerKey(t *testing.T) {
+	r := newSinkRig(t, "CREATE TABLE t (id int PRIMARY KEY, tenant int)")
+	r.produce(`{"tenant":1,"id":5}=>{"tenant":1,"id":5}`, `{"tenant":2,"id":5}=>{"tenant":2,"id":5}`)
+	r.startSink("--dead-letters").awaitStop(`the fields ["tenant"]`, "primary key")
+	r.exec("ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (tenant, id)")
+	r.startSink()
+	r.await("SELECT * FROM t ORDER BY tenant", "5|1\n5|2")
+}
+
+// A deadlock is no fault of the record. The sequence makes only the first attempt fail.
+func TestSinkRetriesAfterADeadlock(t *testing.T) {
+	r := newSinkRig(t, appendTable+`; CREATE SEQUENCE attempts; CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS
+		$$BEGIN IF nextval('attempts') = 1 THEN RAISE deadlock_detected; END IF; RETURN NEW; END$$;
+		CREATE TRIGGER f BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION f()`)
+	r.produce(`{"id":1}`)
+	r.startSink("--dead-letters").awaitOutput("40P01")
+	r.await("SELECT id FROM t", "1")
 }
 
 // The first copy freezes inside a transaction that has locked the offsets.

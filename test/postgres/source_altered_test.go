@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -22,9 +23,16 @@ const (
 	nested = `CREATE TYPE @_e AS ENUM ('x'); CREATE TYPE @_range AS RANGE (subtype = @_e);
 		CREATE TYPE @_c AS (a int, r @_range); CREATE TABLE @_row (c @_c); CREATE DOMAIN @_d AS @_row;
 		CREATE TABLE @ (id int PRIMARY KEY, n int, v @_d[]); ALTER TABLE @ REPLICA IDENTITY FULL;`
-	like   = "CREATE TABLE @_2 (LIKE @);"
-	attach = "ALTER TABLE @ ATTACH PARTITION @_2 FOR VALUES FROM (10) TO (20)"
-	create = "CREATE TABLE @_2 PARTITION OF @ FOR VALUES FROM (10) TO (20)"
+	enum = "CREATE TYPE @_e AS ENUM ('x'); CREATE TABLE @ (id int PRIMARY KEY, n int, e @_e DEFAULT 'x');"
+	// nestedY uses the label y in a column of the table nested.
+	nestedY = "UPDATE @ SET v = ARRAY[NULL, ROW(ROW(1, @_range('x', 'y')))::@_row::@_d]"
+	// The table has no column of its composite type yet.
+	composite = ordinary + "ALTER TABLE @ REPLICA IDENTITY FULL; CREATE TYPE @_c AS (a int, b int);"
+	addY      = "ALTER TYPE @_e ADD VALUE 'y'; "
+	renameY   = "ALTER TYPE @_e RENAME VALUE 'y' TO 'z'"
+	like      = "CREATE TABLE @_2 (LIKE @);"
+	attach    = "ALTER TABLE @ ATTACH PARTITION @_2 FOR VALUES FROM (10) TO (20)"
+	create    = "CREATE TABLE @_2 PARTITION OF @ FOR VALUES FROM (10) TO (20)"
 )
 
 var alterations = []alteration{
@@ -71,6 +79,45 @@ var alterations = []alteration{
 		statements: "ALTER TYPE @_e RENAME VALUE 'x' TO 'y';UPDATE @ SET n = 2;ALTER TYPE @_e RENAME VALUE 'y' TO 'x'",
 		cause:      "value x of the column e was renamed",
 	},
+	// These alter something that the source has not seen before, or undo what they have altered.
+	{enum, addY + "UPDATE @ SET e = 'y'; " + renameY, "was renamed"},
+	{enum, addY + "UPDATE @ SET e = 'y'; " + renameY + ";ALTER TYPE @_e ADD VALUE 'y'", "was renamed"},
+	{
+		setup: enum,
+		statements: addY + "ALTER TYPE @_e ADD VALUE 'w'; UPDATE @ SET e = 'y'; " + renameY +
+			";ALTER TYPE @_e RENAME VALUE 'w' TO 'y';ALTER TYPE @_e RENAME VALUE 'z' TO 'w'",
+		cause: "was renamed",
+	},
+	{nested, addY + nestedY, ""},
+	{nested, addY + nestedY + "; " + renameY, "was renamed"},
+	{
+		setup:      ordinary,
+		statements: "SAVEPOINT s;CREATE TYPE @_e AS ENUM ('y');RELEASE s;ALTER TABLE @ ADD e @_e;UPDATE @ SET e = 'y'",
+	},
+	{ordinary, "CREATE TYPE @_e AS ENUM ('y');ALTER TABLE @ ADD e @_e;UPDATE @ SET e = 'y';" + renameY, "was renamed"},
+	{
+		setup:      composite,
+		statements: "ALTER TABLE @ ADD v @_c;UPDATE @ SET v = (1, 2);ALTER TYPE @_c DROP ATTRIBUTE b, ADD ATTRIBUTE b int",
+		cause:      "composite type in the column v",
+	},
+	{ordinary, "ALTER TABLE @ ADD x int;UPDATE @ SET x = 1;ALTER TABLE @ DROP x", "column x was dropped"},
+	{ordinary, "ALTER TABLE @ ADD x int;UPDATE @ SET x = 1;ALTER TABLE @ DROP x, ADD x int", "added and dropped"},
+	{ordinary, "ALTER TABLE @ ADD x int;UPDATE @ SET x = 1;ALTER TABLE @ RENAME x TO y;ALTER TABLE @ ADD x int", "column x"},
+	{ordinary, "ALTER TABLE @ ALTER n TYPE bool USING false;ALTER TABLE @ ALTER n TYPE int USING 0", "table was rewritten"},
+	{ordinary, "ALTER TABLE @ RENAME TO @_old;UPDATE @_old SET n = 2;ALTER TABLE @_old RENAME TO @", ""},
+	{
+		setup: ordinary + "CREATE TABLE @_p (LIKE @) PARTITION BY LIST (id);",
+		statements: "ALTER TABLE @_p ATTACH PARTITION @ DEFAULT;TRUNCATE @;" +
+			"ALTER TABLE @_p DETACH PARTITION @",
+		cause: "attached as a partition and detached",
+	},
+	{
+		setup: partitioned,
+		statements: create + "; INSERT INTO @ VALUES (11, 1); ALTER TABLE @ DETACH PARTITION @_2;DELETE FROM @_2;" +
+			attach,
+		cause: "detached",
+	},
+
 	{nested, "ALTER TYPE @_c RENAME ATTRIBUTE a TO z; ALTER TYPE @_e ADD VALUE 'y'", ""},
 	{nested, "ALTER TYPE @_c ADD ATTRIBUTE b int", "composite type in the column v"},
 	{nested, "ALTER TYPE @_c DROP ATTRIBUTE a, ADD ATTRIBUTE a int", "composite type in the column v"},
@@ -151,10 +198,39 @@ func TestSourceFollowsOrStopsAlteredTables(t *testing.T) {
 				}
 				const clone = `INSERT INTO @ SELECT (jsonb_populate_record(t, '{"id": 9}')).* FROM @ t LIMIT 1`
 				r.exec(strings.ReplaceAll(clone, "@", tables[i]))
-				r.awaitEqual(tables[i])
+				if a.setup == nested { // to_json has another form for composite values
+					r.awaitTopic(tables[i], hasKey(`{"id":9}`))
+				} else {
+					r.awaitEqual(tables[i])
+				}
 			}
 		})
 	}
+}
+
+func hasKey(key string) func([]sourceRecord) error {
+	return func(records []sourceRecord) error {
+		if !slices.ContainsFunc(records, func(r sourceRecord) bool { return r.key == key }) {
+			return fmt.Errorf("no record has the key %s", key)
+		}
+		return nil
+	}
+}
+
+// A sink that applied the tombstone of a row's old key after the row with its new key would delete it.
+func TestSourceKeepsKeysInTheirPartitions(t *testing.T) {
+	t.Parallel()
+	r := withSource(newRig(t), plainTable)
+	r.stream("a", "--partitions", "2").stop()
+	r.exec("ALTER TABLE a ALTER id TYPE bigint") // JSON has the same text for it
+	r.resync()
+	r.stream("a").stop()
+	r.exec("ALTER TABLE a ALTER id TYPE text, REPLICA IDENTITY FULL")
+	r.resync()
+	r.launch("a").awaitStop("from json (id integer) to json (id text)", "delete the topic")
+	r.moldau("topic", "delete", r.topic("a"), "--yes")
+	r.stream("a", "--partitions", "2")
+	r.awaitEqual("a")
 }
 
 func TestSourceKeepsATableStoppedUntilResync(t *testing.T) {

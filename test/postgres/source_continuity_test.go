@@ -11,6 +11,7 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
+// A recreated slot that lost changes: debezium/debezium#3970.
 func TestSourceStopsIfChangesAreMissing(t *testing.T) {
 	t.Parallel()
 	const drop = "SELECT pg_drop_replication_slot('%s')"

@@ -59,7 +59,8 @@ func testEachKindOfChange(base *rig) {
 	r.awaitRecords("a", append(want, `t {"id":4}`, `r {"id":4} {"id":4,"n":4,"note":1}`)...)
 }
 
-// An update omits a large value that it does not change, also in the transaction of the insert.
+// An update omits a large value that it does not change, also in the transaction of the insert
+// (bruin-data/ingestr#805).
 func TestSourceKeepsLargeValues(t *testing.T) {
 	t.Parallel()
 	r := withSource(newRig(t), `CREATE TABLE a (id int PRIMARY KEY, n int, body text);
@@ -80,6 +81,7 @@ func TestSourceKeepsLargeValues(t *testing.T) {
 
 // The rows of one COPY share an LSN, and interleaved transactions have descending ones. The source is
 // interrupted within a transaction that needs several Kafka transactions.
+// See debezium/debezium#7531 and #4357, and electric-sql/electric#1548.
 func TestSourceResumesWithinATransaction(t *testing.T) {
 	t.Parallel()
 	r := withSource(newRig(t), `CREATE TABLE a (id int PRIMARY KEY, body text); ALTER TABLE a REPLICA IDENTITY FULL;
@@ -100,6 +102,7 @@ func TestSourceResumesWithinATransaction(t *testing.T) {
 }
 
 // Writers that run while tables are published and copied, one of them with an open transaction.
+// A copy that was older than the slot: Hornetlabs/synchdb#256.
 func TestSourceCopiesUnderLoad(t *testing.T) {
 	t.Parallel()
 	r := withSource(newRig(t), "CREATE TABLE a (id serial PRIMARY KEY); CREATE TABLE b (id serial PRIMARY KEY)")
@@ -134,6 +137,7 @@ func TestSourceCopiesUnderLoad(t *testing.T) {
 }
 
 // Writes to other tables must not make the slot retain WAL, and the slot never passes the position.
+// Unconfirmed keepalives that filled a disk: rocicorp/mono#3463.
 func TestSourceReleasesWALWhileIdle(t *testing.T) {
 	t.Parallel()
 	r := withSource(newRig(t), plainTable)
@@ -206,7 +210,7 @@ func TestSourceFrozenCopyLeavesTheSlotAlone(t *testing.T) {
 func TestSourceCopiesAgainAfterARewrite(t *testing.T) {
 	subject.SkipIfExternal(t)
 	t.Parallel()
-	broker, registry, _ := subject.StartWithHTTPAPIs(t)
+	broker, registry, _ := subject.StartWithHTTPAPIs(t, quickBroker()...)
 	r := withSource(newRigOn(t, broker.Address, sharedServer(t)), plainTable)
 	target, err := url.Parse(registry)
 	if err != nil {
@@ -234,7 +238,7 @@ func TestSourceCopiesAgainAfterARewrite(t *testing.T) {
 func TestSourceWritesAvro(t *testing.T) {
 	subject.SkipIfExternal(t)
 	t.Parallel()
-	broker, registry, _ := subject.StartWithHTTPAPIs(t)
+	broker, registry, _ := subject.StartWithHTTPAPIs(t, quickBroker()...)
 	r := withSource(newRigOn(t, broker.Address, sharedServer(t)), `CREATE TABLE a (id bigint PRIMARY KEY, "is ok" bool,
 			f float4, d float8, n numeric, b bytea, at timestamptz, list int[]); ALTER TABLE a REPLICA IDENTITY FULL;
 		INSERT INTO a VALUES (-1, true, 1.5, -2.25, 1.10, 'ab', '2026-01-02 03:04:05.6Z', '{1,2}')`)

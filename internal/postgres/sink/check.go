@@ -239,11 +239,7 @@ func (s *session) checkLog(f *feed) (findings postgres.Findings) {
 		log, exists := f.topic.partitions[partition]
 		switch {
 		case p.topicID != "" && p.topicID != f.topic.id.String():
-			return postgres.Findings{{
-				Problem: fmt.Sprintf("the topic %s was deleted and created again, or is in another cluster", f.Topic),
-				Remedy:  "That fills the table again from the new topic.",
-				SQL:     s.refill(f),
-			}}
+			return postgres.Findings{s.replacedTopic(f)}
 		case exists && p.next < log.start:
 			findings = append(findings, postgres.Finding{
 				Problem: fmt.Sprintf("offsets %d to %d of %s-%d were deleted before the sink applied them",
@@ -265,6 +261,19 @@ func (s *session) checkLog(f *feed) (findings postgres.Findings) {
 		})
 	}
 	return findings
+}
+
+// replacedTopic has no SQL for --check to print, because each remedy loses or repeats rows in some case:
+// the new topic may have all of the old one's records, some of them, or none.
+func (s *session) replacedTopic(f *feed) postgres.Finding {
+	return postgres.Finding{
+		Problem: fmt.Sprintf("the topic %s was deleted and created again, or is in another cluster", f.Topic),
+		Remedy: "If it is a mirror that was promoted, or that has failed over and has had no producer since, " +
+			"continue at the same offsets: " + s.updatePositions(f, "topic_id = '', leader_epoch = -1") + "; " +
+			"If it has only new records, keep the rows and read it from its start: " +
+			s.updatePositions(f, "topic_id = '', leader_epoch = -1, next_offset = 0") + "; " +
+			"If it has all rows, as after a resync of its source, fill the table again: " + s.refill(f),
+	}
 }
 
 func (s *session) truncatedLog(f *feed, partition int32, end int64) postgres.Finding {

@@ -190,6 +190,54 @@ func (d *decoder) completeKey(ctx context.Context, c *change, isSet []bool) erro
 	return nil
 }
 
+// checkKeyFields stops the sink if the records' keys have more fields than the primary key, such as a
+// tenant besides an ID. Records of different keys would then replace and delete each other's rows. The
+// keys of a topic have the same fields, so the last one of each batch stands for all.
+func (d *decoder) checkKeyFields(ctx context.Context, records []*kgo.Record) error {
+	for _, r := range slices.Backward(records) {
+		if r.Attrs.IsControl() || r.Key == nil {
+			continue
+		}
+		extra := d.fieldsBeyondKey(ctx, r)
+		if len(extra) == 0 {
+			return nil
+		}
+		return postgres.Stopf("Add those columns to the primary key.",
+			"the keys of %s also have the fields %q, which the primary key of %s lacks, "+
+				"so different keys would share a row", r.Topic, extra, d.table.name)
+	}
+	return nil
+}
+
+// fieldsBeyondKey returns the other fields of a record's key that has all columns of the primary key.
+// It returns none for any other key, which may only choose the partition and need not be readable.
+func (d *decoder) fieldsBeyondKey(ctx context.Context, r *kgo.Record) (extra []string) {
+	if !d.table.hasKey() {
+		return nil
+	}
+	key, err := d.toJSON(ctx, r, true /* isKey */)
+	if err != nil {
+		return nil
+	}
+	if d.options.IsDebezium {
+		key = withoutSchema(key)
+	}
+	keyColumns := 0
+	err = d.eachField(key, func(name string, _ jsontext.Value) error {
+		i, isColumn := d.table.byName[name]
+		if isColumn && d.table.columns[i].isKey() {
+			keyColumns++
+		} else if !slices.Contains(d.options.IgnoreFields, name) {
+			extra = append(extra, name)
+		}
+		return nil
+	})
+	if err != nil || keyColumns < len(d.table.key) {
+		return nil
+	}
+	return extra
+}
+
 // scalarKey reads a JSON string, or plain text.
 func (d *decoder) scalarKey(key []byte) ([]byte, error) {
 	if !recordjson.IsText(key) {

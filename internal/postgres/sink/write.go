@@ -81,6 +81,9 @@ func (s *session) write(ctx context.Context, f *feed, records []*kgo.Record) (ou
 		staging: fmt.Sprintf("moldau_staging_%d_%d", f.index, len(f.table.columns)),
 	}
 	d := decoder{table: f.table, options: &s.options, schemas: s.schemas}
+	if err := d.checkKeyFields(ctx, records); err != nil {
+		return w.outcome, err
+	}
 	for _, r := range records {
 		if r.Attrs.IsControl() {
 			continue

@@ -319,6 +319,11 @@ func (in *inspection) checkTopics(ctx context.Context) error {
 		case isOwn && len(topic.ends) != len(t.Starts):
 			in.addProblem("delete the topic, and let its consumers start over",
 				"the topic %s has more partitions than before, so a key's records would have no order", t.topic)
+		case len(topic.ends) > 1 && !topic.isEmpty() && t.changesKeyForm(in.Encoding):
+			in.addProblem("delete the topic, and let its consumers start over",
+				"the keys of the topic %s would change from %s to %s, so a row and the tombstone of its old key "+
+					"could be in different partitions, which have no order",
+				t.topic, t.KeyForm, t.Definition.keyForm(in.Encoding))
 		case !mayBeEmptied && !topic.isEmpty():
 			in.addProblem("delete the topic, or, "+in.resyncHint(t.Name),
 				"the topic %s has records of which the source knows nothing", t.topic)

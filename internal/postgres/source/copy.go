@@ -97,6 +97,8 @@ func (s *session) copyTable(ctx context.Context, t *table, snapshot pglogrepl.LS
 	if err != nil {
 		return err
 	}
+	t.KeyForm = d.keyForm(s.Encoding)
+	t.isDirty = true // it is stored with the first rows
 	var names []string
 	for _, c := range d.Columns {
 		names = append(names, pgx.Identifier{c.Name}.Sanitize())

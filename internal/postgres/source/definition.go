@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
 )
 
@@ -50,6 +51,9 @@ type definition struct {
 	Parts       []part            `json:"parts"`
 	Membership  membership        `json:"membership"`
 
+	// NextTransaction is a 64-bit transaction ID that is above those of all completed transactions.
+	NextTransaction int64 `json:"nextTransaction"`
+
 	IsReadable     bool `json:"isReadable"`
 	IsOwned        bool `json:"isOwned"`
 	HasRowSecurity bool `json:"hasRowSecurity,omitempty"`
@@ -68,11 +72,19 @@ type column struct {
 	// These describe the types within Type, at any depth. Altering one changes the text of stored values.
 	EnumValues map[string]enumValue `json:"enumValues,omitempty"` // by OID
 	Fields     string               `json:"fields,omitempty"`     // of composite types, also the dropped ones
+	// FieldsSince is the 64-bit ID of the last transaction that had altered those fields when the source
+	// first saw the column, or 0 if they are as they were created.
+	FieldsSince int64 `json:"fieldsSince,omitempty"`
+	// Types has by OID the types that are enums or consist of other types.
+	Types map[uint32]containedType `json:"types,omitempty"`
 }
 
 type enumValue struct {
+	Type    uint32 `json:"type"`
 	Label   string `json:"label"`
 	Version string `json:"version"` // the transaction that added or last renamed it
+	// Since is Version as a 64-bit ID, or 0 if that transaction has created the enum.
+	Since int64 `json:"since,omitempty"`
 }
 
 type primaryKey struct {
@@ -93,6 +105,10 @@ type part struct {
 	Identity       string `json:"identity"` // pg_class.relreplident
 	HasLargeValues bool   `json:"hasLargeValues,omitempty"`
 	Rows           int64  `json:"rows,omitempty"` // an estimate
+
+	Parent uint32 `json:"parent,omitempty"` // the OID of the part of which it is a partition
+	// EmptyAt is the end of the WAL when the source found this newly attached partition empty, or 0.
+	EmptyAt pglogrepl.LSN `json:"emptyAt,omitempty"`
 }
 
 // membership is a table's entry in the publication. It is zero if there is none.
@@ -160,6 +176,8 @@ func (d *definition) incompatibility(next *definition) string {
 		return "the publication was altered, so changes may have been left out"
 	case next.IsPartition:
 		return "it has become a partition"
+	case d.mayHaveBeenPartition(next):
+		return "all its columns were altered, as when a table is attached as a partition and detached again"
 	case next.Key == nil || next.Key.OID != d.Key.OID:
 		return "its primary key was dropped or replaced"
 	}
@@ -174,6 +192,14 @@ func (d *definition) incompatibility(next *definition) string {
 		}
 	}
 	return d.columnIncompatibility(next)
+}
+
+// mayHaveBeenPartition reports whether the catalog entries of the table and of all its columns were
+// rewritten, as ATTACH PARTITION does. The changes of a partition are sent as those of its parent.
+func (d *definition) mayHaveBeenPartition(next *definition) bool {
+	isRewritten := func(c, now column) bool { return c.Version != now.Version }
+	kept := next.Columns[:min(len(d.Columns), len(next.Columns))]
+	return next.part(d.OID).Version != d.part(d.OID).Version && slices.EqualFunc(d.Columns, kept, isRewritten)
 }
 
 func (p part) isInWAL() bool { return p.IsLogged && (p.Kind == kindTable || p.Kind == kindPartitioned) }
@@ -196,18 +222,33 @@ func (d *definition) columnIncompatibility(next *definition) string {
 			return fmt.Sprintf("a composite type in the column %s has gained or lost a field", c.Name)
 		}
 		for oid, value := range c.EnumValues {
-			if now.EnumValues[oid] != value {
+			if now.EnumValues[oid].Version != value.Version {
 				return fmt.Sprintf("the value %s of the column %s was renamed", value.Label, c.Name)
 			}
 		}
 	}
 	for _, added := range next.Columns[len(d.Columns):] {
-		wasGenerated := added.Number <= d.Attributes
+		wasGenerated := added.Number <= d.Attributes || d.Generated[added.Name] != ""
 		if added.HasInitialValue || isRewritten || wasGenerated {
 			return fmt.Sprintf("the column %s was added, and existing rows may have a value in it", added.Name)
 		}
 	}
+	// Changes name their columns, so the values of a dropped column would pass for those of a new one.
+	addedCount := len(next.Columns) - len(d.Columns)
+	if addedCount > 0 && next.Attributes-d.Attributes > addedCount {
+		return "a column was added and dropped, and a new one may have its name"
+	}
 	return ""
+}
+
+// wasFoundEmptyAfter reports whether a partition, or one above it, was found empty after a commit.
+func (d *definition) wasFoundEmptyAfter(partition uint32, commit pglogrepl.LSN) bool {
+	for p := d.part(partition); p != nil; p = d.part(p.Parent) {
+		if commit < p.EmptyAt {
+			return true
+		}
+	}
+	return false
 }
 
 // rewrittenPart returns a part that has another file in next, or nil. next must have all parts of d.

@@ -3,10 +3,10 @@
 WITH RECURSIVE root AS (
     SELECT c.* FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
     WHERE n.nspname = $1 AND c.relname = $2
-), tree (oid, attached) AS (
-    SELECT oid, NULL::xid FROM root
+), tree (oid, parent, attached) AS (
+    SELECT oid, 0::oid, NULL::xid FROM root
     UNION ALL
-    SELECT i.inhrelid, i.xmin FROM tree
+    SELECT i.inhrelid, i.inhparent, i.xmin FROM tree
     JOIN pg_class parent ON parent.oid = tree.oid AND parent.relkind = 'p'
     JOIN pg_inherits i ON i.inhparent = tree.oid
 ), columns AS (
@@ -31,6 +31,23 @@ WITH RECURSIVE root AS (
         UNION ALL SELECT atttypid FROM pg_attribute WHERE attrelid = t.typrelid AND attnum > 0
         UNION ALL SELECT rngsubtype FROM pg_range WHERE t.oid IN (rngtypid, rngmultitypid)) contained (oid)
     WHERE contained.oid <> 0
+), next_transaction (id) AS (
+    SELECT pg_snapshot_xmax(pg_current_snapshot())::text::int8
+), members (attnum, type, enum_value, label, version) AS (
+    -- The values of the enums and the fields of the composite types, also the dropped fields.
+    SELECT attnum, enumtypid, e.oid, enumlabel, e.xmin FROM nested JOIN pg_enum e ON e.enumtypid = nested.oid
+    UNION ALL
+    SELECT nested.attnum, t.oid, NULL, NULL, a.xmin
+    FROM nested JOIN pg_type t USING (oid) JOIN pg_attribute a ON a.attrelid = t.typrelid AND a.attnum > 0
+), dated_members AS (
+    -- since is version as a 64-bit ID, or 0 if that transaction has created the type. The dependency of
+    -- a type's array on it is written when the type is created, and never again.
+    SELECT members.*, CASE WHEN version = created.xmin THEN 0
+        ELSE next.id - (next.id - version::text::int8) % 4294967296 END AS since
+    FROM next_transaction next, members
+    LEFT JOIN pg_depend created ON created.refclassid = 'pg_type'::regclass AND created.refobjid = members.type
+        AND created.classid = 'pg_type'::regclass
+        AND created.objid = (SELECT typarray FROM pg_type WHERE oid = members.type)
 ), missing AS (
     SELECT DISTINCT a.attname FROM tree JOIN pg_attribute a ON a.attrelid = tree.oid WHERE a.atthasmissing
 )
@@ -39,6 +56,7 @@ SELECT json_build_object(
     'kind', root.relkind,
     'isPartition', root.relispartition,
     'attributes', root.relnatts,
+    'nextTransaction', (SELECT id FROM next_transaction),
     'columns', (
         SELECT json_agg(json_build_object(
             'number', attnum,
@@ -48,8 +66,23 @@ SELECT json_build_object(
             'isArray', is_array,
             'hasMilliseconds', bases.oid IN ('time'::regtype, 'timestamp'::regtype) AND modifier BETWEEN 0 AND 3,
             'enumValues', (
-                SELECT json_object_agg(e.oid, json_build_object('label', e.enumlabel, 'version', e.xmin::text))
-                FROM nested JOIN pg_enum e ON e.enumtypid = nested.oid WHERE nested.attnum = columns.attnum),
+                SELECT json_object_agg(enum_value, json_build_object(
+                    'type', m.type::int8, 'label', label, 'version', m.version::text, 'since', since))
+                FROM dated_members m WHERE m.attnum = columns.attnum AND enum_value IS NOT NULL),
+            'fieldsSince', (
+                SELECT max(since) FROM dated_members m WHERE m.attnum = columns.attnum AND enum_value IS NULL),
+            'types', (
+                SELECT json_object_agg(t.oid, json_build_object(
+                    'kind', CASE WHEN t.typtype = 'b' THEN 'a' ELSE t.typtype::text END,
+                    'parts', CASE t.typtype
+                        WHEN 'b' THEN ARRAY[t.typelem::int8]
+                        WHEN 'd' THEN ARRAY[t.typbasetype::int8]
+                        WHEN 'c' THEN ARRAY(SELECT atttypid::int8 FROM pg_attribute a
+                            WHERE attrelid = t.typrelid AND a.attnum > 0 AND NOT attisdropped ORDER BY a.attnum)
+                        ELSE ARRAY(SELECT rngsubtype::int8 FROM pg_range WHERE t.oid IN (rngtypid, rngmultitypid))
+                    END))
+                FROM nested JOIN pg_type t USING (oid)
+                WHERE nested.attnum = columns.attnum AND (t.typtype <> 'b' OR t.typinput = 'array_in'::regproc)),
             'fields', (
                 SELECT string_agg(concat_ws('/', a.attrelid, a.attnum, a.atttypid), ' ' ORDER BY a.attrelid, a.attnum)
                 FROM nested JOIN pg_type t USING (oid) JOIN pg_attribute a ON a.attrelid = t.typrelid AND a.attnum > 0
@@ -69,6 +102,7 @@ SELECT json_build_object(
             'kind', c.relkind,
             'file', c.relfilenode::int8,
             'version', c.xmin::text,
+            'parent', tree.parent::int8,
             'attached', tree.attached::text,
             'isLogged', c.relpersistence = 'p',
             'identity', c.relreplident,

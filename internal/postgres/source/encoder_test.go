@@ -2,6 +2,7 @@ package source
 
 import (
 	"encoding/json"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgtype"
@@ -65,6 +66,39 @@ func TestRowsDoNotAllocate(t *testing.T) {
 	}
 }
 
+// enumInEverything has the enum 1 with the label x, which transaction 5 has added, and a type around it of each kind.
+func enumInEverything() *column {
+	return &column{
+		EnumValues: map[string]enumValue{"9": {Type: 1, Label: "x", Since: 5}},
+		Types: map[uint32]containedType{
+			1: {Kind: kindEnum},
+			2: {Kind: kindArray, Parts: []uint32{1}},
+			3: {Kind: kindRange, Parts: []uint32{1}},
+			4: {Kind: kindMultirange, Parts: []uint32{1}},
+			5: {Kind: kindComposite, Parts: []uint32{pgtype.TextOID, 1, 2}},
+			6: {Kind: kindDomain, Parts: []uint32{5}},
+		},
+	}
+}
+
+func TestLabels(t *testing.T) {
+	t.Parallel()
+	for oid, text := range map[uint32]string{
+		1: `@`,
+		2: `[0:1][1:1]={{NULL},{@}}`,
+		3: `(,@]`,
+		4: `{(,x),["@",)}`,
+		5: `("a"",)",@,)`,
+		6: `(y,,"{x,""@""}")`,
+	} {
+		check := enumInEverything().newLabelCheck(oid)
+		with := func(label string) []byte { return []byte(strings.ReplaceAll(text, "@", label)) }
+		if !check(with("x"), 6) || check(with("y"), 6) || check(with("x"), 5) {
+			t.Errorf("%s must pass only with the label x, and only after transaction 5", text)
+		}
+	}
+}
+
 func FuzzMessages(f *testing.F) {
 	f.Add([]byte("\x00\x02t\x00\x00\x00\x01xu"))
 	f.Add([]byte(`{"a\`))
@@ -72,6 +106,10 @@ func FuzzMessages(f *testing.F) {
 		(&cursor{rest: data}).relation()
 		(&cursor{rest: data}).tuple(nil, []bool{true, true}, row{nil, data})
 		arrayAppender(appendString)(nil, data)
+		c := enumInEverything()
+		for oid := range c.Types {
+			c.newLabelCheck(oid)(data, 6 /* transaction */)
+		}
 		if text := appendString(nil, data); !json.Valid(text) {
 			t.Errorf("invalid JSON: %s", text)
 		}

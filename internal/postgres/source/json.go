@@ -134,11 +134,12 @@ func arrayAppender(element appender) appender {
 // appendUnquoted appends the quoted element with which text starts, and returns its length in text.
 func appendUnquoted(dst, text []byte) (_ []byte, length int) {
 	for i := 1; i < len(text); i++ {
-		if text[i] == '"' {
-			return dst, i + 1
-		}
-		if text[i] == '\\' && i+1 < len(text) {
+		isDoubledQuote := bytes.HasPrefix(text[i:], []byte(`""`)) // in a composite value or a range
+		isEscape := isDoubledQuote || (text[i] == '\\' && i+1 < len(text))
+		if isEscape {
 			i++
+		} else if text[i] == '"' {
+			return dst, i + 1
 		}
 		dst = append(dst, text[i])
 	}

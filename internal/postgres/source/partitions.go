@@ -13,8 +13,10 @@ import (
 // TRUNCATE of a partition is not sent, but that of the whole table is. So a partition with a new file
 // keeps its old one in next, until the stream has either explained the change or passed it.
 func (s *session) verifyPartitions(ctx context.Context, t *table, next *definition) (problem string, err error) {
-	for _, p := range next.Parts {
-		if t.Definition.part(p.OID) != nil {
+	for i := range next.Parts {
+		p := &next.Parts[i]
+		if known := t.Definition.part(p.OID); known != nil {
+			p.EmptyAt = known.EmptyAt
 			continue
 		}
 		if p.Kind == kindTable && p.File != p.OID { // the first file of a table has its OID
@@ -72,8 +74,8 @@ type attachment struct {
 }
 
 // mayHaveBroughtRows reports whether a new partition has rows that may be older than its attachment.
-// The stream lacks those.
-func (s *session) mayHaveBroughtRows(ctx context.Context, t *table, p part) (hasRows bool, err error) {
+// The stream lacks those. If it looks for any row at all, it sets p.EmptyAt.
+func (s *session) mayHaveBroughtRows(ctx context.Context, t *table, p *part) (hasRows bool, err error) {
 	rows, _ := s.db.Query(ctx, attachmentQuery, p.OID) // CollectOneRow returns the error
 	a, err := pgx.CollectOneRow(rows, pgx.RowToStructByPos[attachment])
 	if err != nil {
@@ -86,6 +88,8 @@ func (s *session) mayHaveBroughtRows(ctx context.Context, t *table, p part) (has
 	if a.IsNewTable { // only that transaction could see the table, and only between the two commands
 		query += fmt.Sprintf(" AND (xmin = '%s' OR xmax <> 0 OR cmin::text::int8 BETWEEN %d AND %d)",
 			p.Attached, a.CreateCommand+1, a.AttachCommand-1)
+	} else if err := s.db.QueryRow(ctx, "SELECT pg_current_wal_insert_lsn()::text").Scan(&p.EmptyAt); err != nil {
+		return false, fmt.Errorf("read the end of the WAL: %w", err)
 	}
 	if err := s.db.QueryRow(ctx, "SELECT EXISTS ("+query+")").Scan(&hasRows); err != nil {
 		return false, fmt.Errorf("look for rows in the new partition %s: %w", p.Name, err)

@@ -1,8 +1,10 @@
 package source
 
 import (
+	"encoding/binary"
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pglogrepl"
@@ -29,6 +31,40 @@ func replay(at position, confirmed pglogrepl.LSN, commits ...commit) (written []
 		}
 	}
 	return written, p.reach(1000)
+}
+
+// An empty transaction that confirmed the slot past unwritten changes: spiceai/spiceai#11582.
+// PostgreSQL 14 sends such a transaction, and later versions send a keepalive instead.
+func TestOnlyCommittedPositionsAreConfirmed(t *testing.T) {
+	t.Parallel()
+	s := &stream{session: &session{writer: &writer{}}, replication: &replication{}}
+	s.position = position{LSN: 90}
+	s.committed = s.position
+	s.progress = progress{position: &s.position, received: 90}
+	s.progress.begin(commit{LSN: 100, Micros: 1})
+	s.progress.written(1) // the change is in the open Kafka transaction
+
+	lsn := func(n uint64) string { return string(binary.BigEndian.AppendUint64(nil, n)) }
+	data := "w" + strings.Repeat(lsn(0), 3)
+	for i, message := range []string{
+		data + "C\x00" + lsn(100) + lsn(110) + lsn(0),
+		data + "B" + lsn(200) + lsn(0) + "\x00\x00\x00\x07",
+		data + "C\x00" + lsn(200) + lsn(210) + lsn(0),
+		"k" + lsn(300) + lsn(0) + "\x01",
+	} {
+		if err := s.handle(t.Context(), &cursor{rest: []byte(message)}); err != nil {
+			t.Fatal(err)
+		}
+		s.confirm()
+		if got := s.replication.confirmed.Load(); got != 90 {
+			t.Fatalf("after message %d, the slot is confirmed at %d, want 90", i, got)
+		}
+	}
+	s.committed = s.position
+	s.confirm()
+	if got := s.replication.confirmed.Load(); got != 300 {
+		t.Errorf("after the commit, the slot is confirmed at %d, want 300", got)
+	}
 }
 
 func TestProgress(t *testing.T) {

@@ -25,6 +25,8 @@ type session struct {
 	committed   position
 	// reportedRows is the sum of the tables' rows at the last commit.
 	reportedRows int64
+	// nextTransaction is the 64-bit ID that the database had reached at the last verification.
+	nextTransaction int64
 }
 
 func (s *Source) runSession(ctx context.Context) error {

@@ -45,7 +45,7 @@ func (slot *slotInfo) gap(position pglogrepl.LSN) string {
 		return "is invalid, because PostgreSQL has removed its WAL (see max_slot_wal_keep_size)"
 	case slot.confirmed > position:
 		return fmt.Sprintf("is at %s, ahead of the position %s; it was recreated or advanced, "+
-			"or the Kafka cluster was restored", slot.confirmed, position)
+			"or the Kafka cluster was restored or has failed over to a mirror", slot.confirmed, position)
 	}
 	return ""
 }

@@ -77,6 +77,8 @@ type table struct {
 	Snapshot    pglogrepl.LSN `json:"snapshot"`
 	Definition  *definition   `json:"definition"`
 	KeySchemaID int32         `json:"keySchemaId,omitempty"`
+	// KeyForm describes how the keys in the topic are written. It is empty before the first copy.
+	KeyForm string `json:"keyForm,omitempty"`
 
 	TopicID string  `json:"topicId"`
 	Starts  []int64 `json:"starts"` // the log start offsets at the time of the copy

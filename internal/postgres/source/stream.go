@@ -24,8 +24,9 @@ type stream struct {
 	progress    progress
 	replication *replication
 	relations   map[uint32]*tableRelation // by OID; only those of listed tables
-	// partitioned is the relation of a partitioned table, between its Relation message and the next change.
-	partitioned *tableRelation
+	// described is the last Relation message since the previous change, or nil. If the next change
+	// belongs to a partitioned table, it is that of the partition.
+	described *relation
 
 	change   change // with the origin of the current transaction
 	old, new row    // buffers
@@ -182,9 +183,7 @@ func (s *stream) handle(ctx context.Context, m *cursor) error {
 		if err == nil && isNew {
 			err = s.handleChange(ctx, kind, m)
 		}
-		if s.partitioned != nil {
-			s.partitioned.partition, s.partitioned = nil, nil
-		}
+		s.described = nil
 		return err
 	}
 	return m.err() // types and origins do not matter

@@ -1,6 +1,7 @@
 package source
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,12 +11,11 @@ import (
 type tableRelation struct {
 	relation
 	table *table
-	// partition is that of the next change, if the server has described it.
-	partition *relation
 
 	// These are nil until a change needs them. Earlier messages may be older than the table's copy.
 	encoder *encoder
 	isKept  []bool // false for a generated column
+	types   typeChecker
 }
 
 // handleRelation takes a description, which precedes a table's first change, and the first after any
@@ -26,18 +26,11 @@ func (s *stream) handleRelation(m *cursor) error {
 		return err
 	}
 	for _, t := range s.tablesIn(phaseStreaming) {
-		if t.Definition.OID != r.oid {
-			continue
+		if t.Definition.OID == r.oid {
+			s.relations[r.oid] = &tableRelation{relation: r, table: t}
 		}
-		s.relations[r.oid] = &tableRelation{relation: r, table: t}
-		if t.Definition.Kind == kindPartitioned {
-			s.partitioned = s.relations[r.oid]
-		}
-		return nil
 	}
-	if s.partitioned != nil {
-		s.partitioned.partition = &r
-	}
+	s.described = &r
 	return nil
 }
 
@@ -75,7 +68,11 @@ func (s *stream) relationOf(ctx context.Context, oid uint32) (*tableRelation, er
 		return nil, err
 	}
 	n, problem := r.match(t.Definition)
+	if t.Definition.Kind == kindPartitioned && s.described != nil {
+		problem = cmp.Or(problem, s.partitionProblem(t.Definition, s.described))
+	}
 	if problem == "" {
+		r.types = newTypeChecker(t.Definition.Columns[:n])
 		var err error
 		if r.encoder, err = s.newEncoder(ctx, t, s.server.database.Name, n); err != nil {
 			return nil, err
@@ -91,18 +88,28 @@ func (s *stream) relationOf(ctx context.Context, oid uint32) (*tableRelation, er
 	return r, nil
 }
 
+// partitionProblem says why the current change, which is in a partition, cannot be followed, or returns "".
+func (s *stream) partitionProblem(d *definition, partition *relation) string {
+	if d.part(partition.oid) == nil {
+		return "a partition with rows was detached or dropped"
+	}
+	if d.wasFoundEmptyAfter(partition.oid, s.change.lsn) {
+		return "a partition has lost its rows, perhaps while it was detached"
+	}
+	return partition.identityProblem()
+}
+
+func (r *relation) identityProblem() string {
+	if identity := string(r.identity); identity != identityKey && identity != identityFull {
+		return "its replica identity was changed, so a change of a key may not be sent"
+	}
+	return ""
+}
+
 // match sets isKept, and returns how many columns of d the relation has. d is newer, so it may have more.
 func (r *tableRelation) match(d *definition) (n int, problem string) {
-	for _, described := range []*relation{&r.relation, r.partition} {
-		if described == nil {
-			continue
-		}
-		if d.part(described.oid) == nil {
-			return 0, "a partition with rows was detached or dropped"
-		}
-		if identity := string(described.identity); identity != identityKey && identity != identityFull {
-			return 0, "its replica identity was changed, so a change of a key may not be sent"
-		}
+	if problem := r.identityProblem(); problem != "" {
+		return 0, problem
 	}
 	r.isKept = make([]bool, len(r.columns))
 	for i, c := range r.columns {
@@ -136,6 +143,9 @@ func (s *stream) changeRow(ctx context.Context, kind byte, m *cursor) error {
 	if err != nil {
 		return err
 	}
+	if err := s.verifyTypes(ctx, r); err != nil || r.table.Phase != phaseStreaming {
+		return err
+	}
 	c := &s.change
 	switch {
 	case kind == 'I':
@@ -152,6 +162,29 @@ func (s *stream) changeRow(ctx context.Context, kind byte, m *cursor) error {
 		return s.writeRow(ctx, r, opUpdate, c.before, c.after)
 	}
 	return s.writeRow(ctx, r, opUpdate, nil, c.after)
+}
+
+// verifyTypes stops the table if an enum or a composite type in the new row was altered after the change.
+func (s *stream) verifyTypes(ctx context.Context, r *tableRelation) error {
+	newRow := s.change.after
+	// The stream has only the low 32 bits of the ID. No transaction in it is 2^31 away from a recent one.
+	transaction := s.nextTransaction + int64(int32(s.change.xid-uint32(s.nextTransaction)))
+	if newRow == nil || r.types.problem(newRow, transaction) == "" {
+		return nil
+	}
+	// An enum may just have a new value, for which PostgreSQL sends no Relation message.
+	t := r.table
+	if err := s.awaitVisible(ctx, s.change.xid); err != nil {
+		return err
+	}
+	if err := s.verifyDefinition(ctx, t); err != nil || t.Phase != phaseStreaming {
+		return err
+	}
+	r.types = newTypeChecker(t.Definition.Columns[:len(newRow)])
+	if problem := r.types.problem(newRow, transaction); problem != "" {
+		s.stop(t, problem)
+	}
+	return nil
 }
 
 // readRows sets the rows of s.change. Without REPLICA IDENTITY FULL, the old row has only the key, and
@@ -197,9 +230,7 @@ func (s *stream) writeDeletion(ctx context.Context, r *tableRelation, before row
 // truncate empties the topics of some tables. The position stays before this change until that is done,
 // so a restart finishes it.
 func (s *stream) truncate(ctx context.Context, m *cursor) error {
-	if s.partitioned != nil {
-		s.partitioned.partition = nil // it was another table of the statement
-	}
+	s.described = nil // it is one of the statement's tables, and no partition
 	n := m.uint32()
 	m.byte() // the options
 	var tables []*table

@@ -83,7 +83,7 @@ func (s *session) awaitMarkers(ctx context.Context, topics []string) (isStable b
 // topicProblem says why a topic may lack records that were written to it, or returns "".
 func (t *table) topicProblem(topic *topicInfo) string {
 	if topic.id != t.TopicID {
-		return fmt.Sprintf("its topic %s was deleted", t.topic)
+		return fmt.Sprintf("its topic %s was deleted, or is a mirror's copy that may lack changes", t.topic)
 	}
 	if len(topic.ends) != len(t.Verified) {
 		return fmt.Sprintf("partitions were added to its topic %s, which must be deleted", t.topic)
@@ -132,6 +132,9 @@ func (s *session) verifyDefinition(ctx context.Context, t *table) error {
 	if err != nil {
 		return err
 	}
+	if next != nil {
+		s.nextTransaction = next.NextTransaction
+	}
 	problem := t.Definition.incompatibility(next)
 	if problem == "" && next.Kind == kindPartitioned {
 		if problem, err = s.verifyPartitions(ctx, t, next); err != nil {
@@ -142,6 +145,9 @@ func (s *session) verifyDefinition(ctx context.Context, t *table) error {
 	case problem != "":
 		s.stop(t, problem)
 	case !t.Definition.hasSameVersions(next):
+		for i, c := range t.Definition.Columns {
+			next.Columns[i].FieldsSince = c.FieldsSince // since then, a field can only have been renamed
+		}
 		t.Definition = next
 		t.isDirty = true
 	}
