@@ -85,6 +85,10 @@ func testMoveToAMirror(t *testing.T, command string) {
 	}
 	from.exec("DELETE FROM a WHERE id = 2; INSERT INTO a VALUES (3, 3)")
 
+	from.launch("a").awaitStop("moldau topic alter", "flush.messages=1") // a mirror does not copy this config
+	for _, topic := range []string{"moldau-pg-source-" + from.name + ".position", from.topic("a")} {
+		from.moldau("topic", "alter", topic, "-c", "flush.messages=1")
+	}
 	source = from.launch("a")
 	source.awaitOutput("moldau pg resync " + from.name)
 	source.awaitOutput("mirror")
