@@ -92,7 +92,9 @@ func newRigOn(t *testing.T, bootstrap string, server *peers.Postgres) *rig {
 		server:    server,
 		dsnFile:   filepath.Join(t.TempDir(), "dsn"),
 	}
-	if _, err := querySQL(t.Context(), server.URL("postgres"), "CREATE DATABASE "+r.name); err != nil {
+	// By default the new database goes through the WAL, which every source on this server must then read.
+	create := "CREATE DATABASE " + r.name + " STRATEGY file_copy"
+	if _, err := querySQL(t.Context(), server.URL("postgres"), create); err != nil {
 		t.Fatal(err)
 	}
 	r.writeDSN(server.URL(r.name))
