@@ -60,6 +60,8 @@ func (b *Builder) Build() (*Topology, error) {
 	b.planExpiry()
 	// Reject the lookups whose table cannot wait for their records.
 	b.checkLookups()
+	// An operator whose inputs would still wait for each other gets some of them through a topic.
+	b.addDetours()
 	if len(b.errs) > 0 {
 		return nil, errors.Join(b.errs...)
 	}

@@ -27,6 +27,18 @@ type flowGraph struct {
 }
 
 func newFlowGraph(subs [][]*node) *flowGraph {
+	g := newWaitGraph(subs)
+	// Record what the watermark of each sink depends on. Then group the sources whose records meet,
+	// so that an idle one can follow the watermark of its group.
+	g.describeSinks()
+	g.groupSources()
+	g.forceEmitEach()
+	return g
+}
+
+// newWaitGraph returns a flowGraph that only knows which sources wait for each other. It changes
+// nothing in the nodes.
+func newWaitGraph(subs [][]*node) *flowGraph {
 	g := &flowGraph{flows: make(map[*node]*taskrunner.Flow), subOf: make(map[*node]int)}
 	for sub, nodes := range subs {
 		for _, n := range nodes {
@@ -40,7 +52,11 @@ func newFlowGraph(subs [][]*node) *flowGraph {
 	for _, n := range g.nodes {
 		if n.kind == sourceNode {
 			g.sources = append(g.sources, n)
-			g.flows[n] = &taskrunner.Flow{Topic: n.topic, ExtractsTimestamps: n.source.extractTime != nil}
+			g.flows[n] = &taskrunner.Flow{
+				Topic:              n.topic,
+				ExtractsTimestamps: n.source.extractTime != nil,
+				IsDetour:           n.detourFrom != nil,
+			}
 		}
 	}
 	for _, n := range g.sources {
@@ -62,11 +78,6 @@ func newFlowGraph(subs [][]*node) *flowGraph {
 	// Decide which sources of a task wait for each other, and which may run ahead of another.
 	g.findMeetingSources()
 	g.markLaggingSources()
-	// Record what the watermark of each sink depends on. Then group the sources whose records meet,
-	// so that an idle one can follow the watermark of its group.
-	g.describeSinks()
-	g.groupSources()
-	g.forceEmitEach()
 	return g
 }
 
@@ -187,11 +198,22 @@ func (g *flowGraph) rankSources() {
 	for _, n := range g.sources {
 		before[n] = g.feeders(n)
 	}
+	rankBefore := func(first, second *node) { // unless the opposite order has been chosen already
+		if !slices.Contains(reachable(func(n *node) []*node { return before[n] }, first), second) {
+			before[second] = append(before[second], first)
+		}
+	}
+	// A record precedes its repartitioned copies, also if it takes a detour through a topic.
+	for _, n := range filterNodes(g.sources, func(n *node) bool { return n.detourFrom != nil }) {
+		for _, copies := range reachable(g.successors, g.feeders(n)...) {
+			if copies.kind == sourceNode && copies.detourFrom == nil && g.subOf[copies] == g.subOf[n] {
+				rankBefore(n, copies)
+			}
+		}
+	}
 	for _, n := range g.sources {
 		for _, table := range g.tableSources(n) {
-			if !slices.Contains(reachable(func(n *node) []*node { return before[n] }, table), n) {
-				before[n] = append(before[n], table)
-			}
+			rankBefore(table, n)
 		}
 	}
 	var ranked []*node
@@ -279,14 +301,12 @@ func (g *flowGraph) describeTime(sub *taskrunner.Subtopology, nodes []*node) {
 			op.CloseAfter = n.closeAfter
 		}
 		sub.Operators[n.name] = op
-		if n.kind == sourceNode && n.internal && g.flows[n].Ordered {
-			// A task takes turns if it waits for records that result from its own earlier ones.
-			sub.TakesTurns = sub.TakesTurns || g.takesTurns(n)
-		}
 		for _, reader := range g.otherEnd(n, sourceNode) {
 			sub.RepartitionSinks[n.topic] = g.flows[reader]
 		}
 	}
+	// A task takes turns if it waits for records that result from its own earlier ones.
+	sub.TakesTurns = slices.ContainsFunc(nodes, g.takesTurns)
 	sub.WatermarkSinks = g.sinksFedBy(nodes)
 	if custom := filterNodes(nodes, func(n *node) bool { return n.custom }); len(custom) > 0 {
 		sub.Operators[taskrunner.StreamTimeOperator] = g.processorTime(nodes, custom)

@@ -154,7 +154,7 @@ func findKeySource(n *node, keyType reflect.Type) *node {
 		if n := upstream[i]; n.isPlacedByKey() && n.source.keys.valueType() == keyType {
 			return n
 		}
-		for _, from := range slices.Concat(upstream[i].parents, upstream[i].joinedWith) {
+		for _, from := range slices.Concat(upstream[i].declaredParents(), upstream[i].joinedWith) {
 			if !slices.Contains(upstream, from) {
 				upstream = append(upstream, from)
 			}

@@ -9,7 +9,8 @@ import (
 
 // Tasks check that keys are in the partitions where joins and queries look for them. This file
 // decides where. A node is custom if it runs a user's Processor, and internal if it reads or writes
-// a repartition topic. joinedWith has its join inputs other than its parents.
+// a repartition topic. joinedWith has its join inputs other than its parents. declaredParents skips
+// the detours, which are topics that return each record to the task that wrote it.
 
 // keyGroup is a set of sources whose records meet by key, in joins or after a merge.
 type keyGroup struct {
@@ -42,10 +43,10 @@ func (n *node) isKeyed() bool {
 	return usesState && !n.custom && !n.global
 }
 
-// isPlacedByKey reports whether n is a source other than the responses of a foreign-key join, which
-// return to the partition of their request.
+// isPlacedByKey reports whether n is a source other than a detour or the responses of a foreign-key
+// join, which return to the partition that they came from.
 func (n *node) isPlacedByKey() bool {
-	if n.source == nil {
+	if n.source == nil || n.detourFrom != nil {
 		return false
 	}
 	// Only the topics whose records are sent to an explicit partition use this serde.
@@ -59,7 +60,7 @@ func (n *node) needsCopartitioning() bool {
 	if len(n.joinedWith) > 0 {
 		return true
 	}
-	sources := filterNodes(n.ancestors(nil), func(n *node) bool { return n.source != nil })
+	sources := filterNodes(reachable((*node).declaredParents, n), func(n *node) bool { return n.source != nil })
 	hasInternal := slices.ContainsFunc(sources, func(n *node) bool { return n.internal })
 	return n.isKeyed() && len(n.stores) > 0 && len(sources) > 1 && hasInternal
 }
@@ -69,7 +70,7 @@ func (n *node) needsCopartitioning() bool {
 func (n *node) upstream() []*node {
 	all := []*node{n}
 	for i := 0; i < len(all); i++ {
-		for _, from := range slices.Concat(all[i].parents, all[i].joinedWith) {
+		for _, from := range slices.Concat(all[i].declaredParents(), all[i].joinedWith) {
 			if !from.rekeyed && !slices.Contains(all, from) {
 				all = append(all, from)
 			}
@@ -169,8 +170,8 @@ func addKeyChecks(n *node, stores []*storeSpec, groupOf map[*node]*keyGroup) {
 	sources := filterNodes(upstream, (*node).isPlacedByKey)
 	hasSeveralTopics := len(sources) > 1 || (len(sources) == 1 && sources[0].source.pattern != nil)
 	for _, site := range upstream[1:] {
-		feedsState := slices.ContainsFunc(site.children, func(child *node) bool {
-			return slices.Contains(upstream, child) && (child.isKeyed() || child == n)
+		feedsState := slices.ContainsFunc(upstream, func(child *node) bool {
+			return slices.Contains(child.declaredParents(), site) && (child.isKeyed() || child == n)
 		})
 		source := site.findUncheckedSource()
 		if !feedsState || source == nil {
@@ -215,7 +216,7 @@ func (n *node) findUncheckedSource() *node {
 		case at.isPlacedByKey():
 			return at
 		case !at.isKeyed() && !at.rekeyed:
-			pending = append(pending, filterNodes(at.parents, func(p *node) bool {
+			pending = append(pending, filterNodes(at.declaredParents(), func(p *node) bool {
 				return !slices.Contains(pending, p)
 			})...)
 		}

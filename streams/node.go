@@ -67,18 +67,29 @@ type node struct {
 	// Its part in a delayedView, through which a join reads a table as it was before its latest
 	// updates. The table can then run ahead of the join. Each update sends a marker through a
 	// topic, and becomes visible to the join when that marker returns.
-	addView        func()       // lets the table of a join run ahead of it; nil for other nodes
-	viewStores     []*storeSpec // of the views of the stored tables that the join reads
-	combinesViews  bool         // it computes its row from the views, because its table is derived
-	readsHistory   bool         // it needs no view, because its versioned table keeps the history for it
-	recordsForView bool         // it writes the updates of its parent to a delayedView
-	advancesView   bool         // it applies the markers of a delayedView
+	addView         func()       // lets the table of a join run ahead of it; nil for other nodes
+	viewStores      []*storeSpec // of the views of the stored tables that the join reads
+	computesRow     bool         // its table is derived, and it computes each row from the stored tables
+	readsHistory    bool         // it needs no view, because its versioned table keeps the history for it
+	emitsForMarkers bool         // each marker of its view causes output, so none may be lost
+	recordsForView  bool         // it writes the updates of its parent to a delayedView
+	advancesView    bool         // it applies the markers of a delayedView
+
+	// Its part in a detour, which sends the input of an operator through a topic to the same task.
+	offeredDetours []*detour // for its inputs; Build adds those that are needed
+	detourFrom     *node     // for the source of a detour, the node whose records it continues
 }
 
 // connect adds an edge to the graph.
 func connect(from, to *node) {
 	from.children = append(from.children, to)
 	to.parents = append(to.parents, from)
+}
+
+// disconnectChild removes one edge from the children of a node. The caller replaces the parent of to.
+func disconnectChild(from, to *node) {
+	at := slices.Index(from.children, to)
+	from.children = slices.Concat(from.children[:at], from.children[at+1:])
 }
 
 // shareUpstreamTable reports whether one table update can reach both a and b on paths that avoid

@@ -1,6 +1,8 @@
 package streams
 
 import (
+	"fmt"
+
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
@@ -137,6 +139,9 @@ type aggregatePlan[K, V any] struct {
 type aggregateInput[K, V any] struct {
 	stream Stream[K, V]
 	node   *node
+	// detour can send an input of a cogroup through a topic before its aggregator is bound to its
+	// values. It is nil for other inputs, and if the stream has no serdes.
+	detour *detour
 }
 
 // connectInputs attaches the state store to each input node and routes all inputs to the record
@@ -145,9 +150,14 @@ func (a aggregatePlan[K, V]) connectInputs(spec *storeSpec, open func(*taskrunne
 	if len(a.inputs) > 1 {
 		open = oncePerTask(a.node, open)
 	}
-	for _, in := range a.inputs {
+	for i, in := range a.inputs {
 		in.stream.b.addStore(in.node, spec)
+		if in.node.cogroup == nil {
+			in.stream.addOrderedChild(in.node, spec.name, open)
+			continue
+		}
 		in.stream.out.addChild(in.node, open)
+		in.detour.offer(in.node, fmt.Sprintf("%s-%d", spec.name, i+1))
 	}
 }
 
@@ -174,7 +184,7 @@ func (g GroupedStream[K, V]) addAggregation(prefix string, o *options) aggregate
 	n := b.addNamedNode(processorNode, name)
 	return aggregatePlan[K, V]{
 		grouped: g.stream.out,
-		inputs:  []aggregateInput[K, V]{{s, n}},
+		inputs:  []aggregateInput[K, V]{{stream: s, node: n}},
 		keys:    s.keys,
 		node:    n,
 		store:   store,

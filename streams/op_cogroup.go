@@ -13,7 +13,7 @@ import (
 //	users := activity.Aggregate(newUser, streams.Materialized("users"))
 type CogroupedStream[K, A any] struct {
 	b      *Builder
-	inputs []func(name string) Stream[K, boundAggregator[K, A]] // name is used for a repartition topic
+	inputs []func(name string) aggregateInput[K, boundAggregator[K, A]] // name is used for a repartition topic
 }
 
 // boundAggregator is an aggregator bound to one record's value. It hides the value type, so that
@@ -24,9 +24,11 @@ type boundAggregator[K, A any] func(K, A) A
 func Cogroup[K, V, A any](g GroupedStream[K, V], f func(K, V, A) A) CogroupedStream[K, A] {
 	return CogroupedStream[K, A]{
 		b: g.stream.b,
-		inputs: []func(string) Stream[K, boundAggregator[K, A]]{
-			func(name string) Stream[K, boundAggregator[K, A]] {
-				return bindAggregator(g.maybeRepartition(name, false /* generated */), f)
+		inputs: []func(string) aggregateInput[K, boundAggregator[K, A]]{
+			func(name string) aggregateInput[K, boundAggregator[K, A]] {
+				s := g.maybeRepartition(name, false /* generated */)
+				bound := bindAggregator(s, f)
+				return aggregateInput[K, boundAggregator[K, A]]{stream: bound, detour: s.detourOfLastChild()}
 			},
 		},
 	}
@@ -110,10 +112,10 @@ func (c CogroupedStream[K, A]) addAggregation(prefix string, o *options) aggrega
 		if i > 0 && c.b.topics[store+"-repartition"] != nil {
 			name += "-" + strconv.Itoa(i) // Kafka Streams rejects two unnamed groupings
 		}
-		s := repartition(name)
-		p.inputs = append(p.inputs, aggregateInput[K, boundAggregator[K, A]]{stream: s})
+		in := repartition(name)
+		p.inputs = append(p.inputs, in)
 		if p.keys == nil {
-			p.keys = s.keys
+			p.keys = in.stream.keys
 		}
 	}
 	addProcessor := func(prefix, suffix string) *node {

@@ -23,10 +23,10 @@ func (t Table[K, V]) offerDelayedLookup(reader *node) lookupOpener[K, V] {
 		reader.addView = func() { reader.readsHistory = true }
 		return func(task *taskrunner.Task) rowLookup[K, V] { return t.versions.openLookup(task, reader) }
 	}
+	reader.computesRow = t.parts != nil
 	open := t.openRowLookup
 	reader.addView = func() {
 		if t.supportsViews() {
-			reader.combinesViews = t.parts != nil // the rows of t are computed from other tables
 			open = t.addDelayedViews(reader)
 		}
 	}

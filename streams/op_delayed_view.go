@@ -1,6 +1,7 @@
 package streams
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -30,6 +31,8 @@ type delayedView[K, V any] struct {
 	table  Table[K, V]
 	reader *node
 	store  *storeSpec
+	// markers has them as they return from their topic, after the view has applied them.
+	markers *nodeOutput[[]byte, []byte]
 }
 
 // addDelayedView adds the store and the nodes of a view of t for reader. Each change of t must have the
@@ -56,18 +59,25 @@ func (t Table[K, V]) addDelayedView(reader *node) *delayedView[K, V] {
 	recorder.recordsForView = true
 	b.addStore(recorder, spec)
 	markers := &nodeOutput[[]byte, []byte]{node: recorder}
-	t.out.addChild(recorder, oncePerTask(recorder, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
+	// With EmitFinal, lookups see the updates of open windows, which the table does not emit.
+	changes := cmp.Or(t.unemitted, t.out)
+	changes.addChild(recorder, oncePerTask(recorder, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		// failOnError passes the handler's errors to the task.
 		return failOnError(task, recorder, v.open(task).recordTo(markers.open(task)))
 	}))
-	addMarkerConsumer(b, markers, spec, reader, t.out.node)
+	v.markers = addMarkerConsumer(b, markers, spec, reader, t.out.node)
 	return v
 }
 
 // addMarkerConsumer adds the topic through which markers return to their task, and the node that
-// applies them to spec, the store of the reader's view of table.
-func addMarkerConsumer(b *Builder, markers *nodeOutput[[]byte, []byte], spec *storeSpec, reader, table *node) {
+// applies them to spec, the store of the reader's view of table. It returns the output of the topic.
+func addMarkerConsumer(
+	b *Builder, markers *nodeOutput[[]byte, []byte], spec *storeSpec, reader, table *node,
+) *nodeOutput[[]byte, []byte] {
 	topic := spec.name + "-topic"
+	if reader.emitsForMarkers {
+		topic = reader.name + taskrunner.DetourTopicSuffix // which must not be removed while it has records
+	}
 	sink := b.addNamedNode(sinkNode, spec.name+"-sink")
 	sink.internal = true
 	sink.openRouter = routeToOwnPartition
@@ -89,6 +99,7 @@ func addMarkerConsumer(b *Builder, markers *nodeOutput[[]byte, []byte], spec *st
 			return err
 		})
 	})
+	return returned
 }
 
 func routeToOwnPartition(t *taskrunner.Task) router[[]byte, []byte] {
@@ -104,21 +115,27 @@ func (v *delayedView[K, V]) openLookup(task *taskrunner.Task, current rowLookup[
 		return current
 	}
 	view := v.open(task)
-	return func(key K, ts moldau.Timestamp) (row Opt[V], err error) {
-		if view.key, err = view.keys.Append(view.key[:0], key); err != nil {
+	return func(key K, ts moldau.Timestamp) (Opt[V], error) {
+		row, hasPending, err := view.replacedRow(key, ts)
+		if hasPending || err != nil {
 			return row, err
 		}
-		// advance ends the key's pending updates up to ts. It returns the encoded row that the
-		// first remaining update replaced, or "" if none remains.
-		field, err := view.pending.advance(view.key, ts)
-		if err != nil {
-			return row, err
-		}
-		if field == "" {
-			return current(key, ts)
-		}
-		return view.decodeRow(field, ts)
+		return current(key, ts)
 	}
+}
+
+// replacedRow ends the pending updates of key up to ts. If any remain, it returns the row that the
+// first one replaced.
+func (v *taskView[K, V]) replacedRow(key K, ts moldau.Timestamp) (row Opt[V], hasPending bool, err error) {
+	if v.key, err = v.keys.Append(v.key[:0], key); err != nil {
+		return row, false, err
+	}
+	encoded, err := v.pending.advance(v.key, ts)
+	if err != nil || encoded == "" {
+		return row, false, err
+	}
+	row, err = v.decodeRow(encoded, ts)
+	return row, true, err
 }
 
 // taskView is a delayedView in one task.
@@ -131,7 +148,8 @@ type taskView[K, V any] struct {
 	// effectiveTime returns a change's timestamp or, for the tombstone of an expired row, the time
 	// at which the row is deleted.
 	effectiveTime func(*Record[K, Change[V]]) moldau.Timestamp
-	key, value    []byte // scratch
+	dueTime       *moldau.Timestamp // at which a suppression emits the current change, or NoTimestamp
+	key, value    []byte            // scratch
 }
 
 func (v *delayedView[K, V]) open(task *taskrunner.Task) *taskView[K, V] {
@@ -144,6 +162,7 @@ func (v *delayedView[K, V]) open(task *taskrunner.Task) *taskView[K, V] {
 		// A table without a supplier has its rows in a key-value store, whatever its keys are.
 		sessions:      isSessionSerde(v.table.keys).value && v.table.supplier != nil,
 		effectiveTime: v.table.openEffectiveTime(task),
+		dueTime:       taskDueTime(task),
 	}
 }
 
@@ -157,7 +176,7 @@ func (v *taskView[K, V]) recordTo(send func(*Record[[]byte, []byte])) func(*Reco
 		if err := v.encodeReplacedRow(r); err != nil {
 			return err
 		}
-		at := v.timeOf(r)
+		at := max(v.timeOf(r), *v.dueTime)
 		if err := v.pending.add(v.key, at, string(v.value)); err != nil {
 			return err
 		}
@@ -167,7 +186,7 @@ func (v *taskView[K, V]) recordTo(send func(*Record[[]byte, []byte])) func(*Reco
 	}
 }
 
-// timeOf returns the time from which a change is visible.
+// timeOf returns the time from which a change is visible, unless a suppression has delayed it.
 func (v *taskView[K, V]) timeOf(r *Record[K, Change[V]]) moldau.Timestamp {
 	in := v.task.In // the current input record; nil in a timer or a commit
 	switch {

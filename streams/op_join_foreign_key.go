@@ -74,6 +74,7 @@ type foreignKeyJoin[K, L, F, R, O any] struct {
 	subscriptions *storeSpec
 	responder     *node              // of the subscriptions
 	leftView      *delayedView[K, L] // lets step 3 read the left row as of the response's timestamp; may be nil
+	rightView     *delayedView[F, R] // lets step 2 read the right row as of a timestamp; may be nil
 	rightTimes    *storeSpec         // nil unless lookups in the result need to know when the right rows expire
 	isLookedUp    bool               // lookups in the result hide the rows that have expired
 	responseTopic string
@@ -124,6 +125,7 @@ func joinForeignKey[K, L, F, R, O any](
 		spec.name = b.generateName(foreignKeyPrefix + "OUTPUT-STATE-STORE-")
 	}
 	result := tableFromStream(resolved, output, spec, o)
+	output.offeredDetours = nil // the resolver reads the result, so no topic may come between them
 	// If a table has a time to live and the result is looked up, this sets rightTimes and
 	// isLookedUp.
 	j.offerExpiryTracking(&result)
@@ -214,6 +216,7 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addResponders(
 		addSink(b, sent, sink, j.responseTopic, borrowedBytes{}, responseSerde{})
 		return func(t *taskrunner.Task) *responder[F, R] {
 			return &responder[F, R]{
+				view:          j.openRightView(t),
 				subscriptions: openSubscriptionStore(t, j.subscriptions, receive.index),
 				rows:          j.right.openReader(t),
 				keys:          storeKeys(t.Store(j.subscriptions.name), j.right.keys),
@@ -237,12 +240,16 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addResponders(
 	j.right.connectReader(lookup)
 	j.right.trackEmittedValues() // each later change of the row then causes another response
 	j.right.out.addChild(fanOut, func(t *taskrunner.Task) func(*Record[F, Change[R]]) {
+		if j.rightView != nil { // the markers of the view notify the subscribers instead
+			return func(*Record[F, Change[R]]) {}
+		}
 		notify := failOnError(t, fanOut, openFanOut(t).notifySubscribers)
 		if j.isLookedUp {
 			return j.right.atEffectiveTime(t, notify)
 		}
 		return notify
 	})
+	j.offerRightView(fanOut, openFanOut)
 	source := j.addNode(sourceNode, "KTABLE-SOURCE-", "-subscription-response-source")
 	return newSourceOutput[[]byte, subscriptionResponse](b, source, j.responseTopic, borrowedBytes{},
 		responseSerde{}, &options{})
@@ -369,6 +376,7 @@ func hashValue(value []byte) Opt[valueHash] {
 type responder[F, R any] struct {
 	subscriptions *subscriptionStore
 	rows          tableReader[F, R]
+	view          *taskView[F, R] // hides the latest updates of rows; may be nil
 	keys          serde.Serde[F]
 	values        serde.Serde[R]
 	sendsRowTimes bool // a header has the right row's timestamp, from which the row expires
@@ -394,8 +402,7 @@ func (res *responder[F, R]) subscribe(r *Record[F, subscription]) (err error) {
 		if r.Value.instruction == unsubscribe {
 			return nil
 		}
-		// Read the value that the table last emitted, not a newer one in its cache.
-		if row, rowTime, err = res.rows.get(r.Key, true /* emitted */); err != nil {
+		if row, rowTime, err = res.rowAt(r.Key, ts); err != nil {
 			return err
 		}
 		if row.ok {
@@ -414,6 +421,19 @@ func (res *responder[F, R]) subscribe(r *Record[F, subscription]) (err error) {
 	res.out.Timestamp = ts
 	res.respond(r.Value)
 	return nil
+}
+
+// rowAt returns the right row for a record with the timestamp ts, and the row's own timestamp. A view
+// does not know that, and returns ts instead.
+func (res *responder[F, R]) rowAt(key F, ts moldau.Timestamp) (Opt[R], moldau.Timestamp, error) {
+	if res.view != nil {
+		row, hasPending, err := res.view.replacedRow(key, ts)
+		if hasPending || err != nil {
+			return row, ts, err
+		}
+	}
+	// Read the value that the table last emitted, not a newer one in its cache.
+	return res.rows.get(key, true /* emitted */)
 }
 
 // notifySubscribers sends a change of a right row to all of its subscribers.

@@ -76,7 +76,7 @@ func joinTable[K, V, T, R any](
 	if o.grace.ok {
 		open = addGraceBuffer(s, t, n, o.grace.value, open)
 	}
-	s.out.addChild(n, open)
+	s.addOrderedChild(n, n.name, open)
 	t.connectTo(b, n)
 	return to
 }

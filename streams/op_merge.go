@@ -16,7 +16,7 @@ func (s Stream[K, V]) mergeAt(n *node, other Stream[K, V]) Stream[K, V] {
 	to := newStream(s.b, n, s.keys, s.values, repartitionRequired)
 	// Both parents share one downstream handler in each task.
 	open := oncePerTask(n, func(t *taskrunner.Task) func(*Record[K, V]) { return to.out.open(t) })
-	s.out.addChild(n, open)
-	other.out.addChild(n, open)
+	s.addOrderedChild(n, n.name+"-1", open)
+	other.addOrderedChild(n, n.name+"-2", open)
 	return to
 }

@@ -95,19 +95,17 @@ func (c *ProcessorContext[K, V]) Context() context.Context { return c.task.Conte
 
 // RecordMetadata returns the position of the current input record. ok is false in a timer (ST-1).
 func (c *ProcessorContext[K, V]) RecordMetadata() (topic string, partition int32, offset moldau.Offset, ok bool) {
-	if in := c.task.In; in != nil {
-		return in.Topic, in.Partition, in.Offset, true
-	}
-	return "", 0, 0, false
+	return c.task.RecordOrigin()
 }
 
 // StreamTime returns the highest record timestamp that the task has seen, or the zero Time before
-// the first record.
+// the first record. It does not count the inputs that run ahead of the processor's in a loop.
 func (c *ProcessorContext[K, V]) StreamTime() time.Time {
-	if c.task.StreamTime == moldau.NoTimestamp {
+	at := c.task.StreamTimeOf(c.node.name)
+	if at == moldau.NoTimestamp {
 		return time.Time{}
 	}
-	return timeOf(c.task.StreamTime)
+	return timeOf(at)
 }
 
 // Watermark returns the event time that all input of the task's processors has reached, or the zero
@@ -149,7 +147,7 @@ func Process[K, V, L, W any](
 ) Stream[L, W] {
 	n, connectStores := s.addProcessorNode("KSTREAM-PROCESSOR-", opts)
 	to := newStream[L, W](s.b, n, nil /* keys */, nil /* values */, true /* repartitionRequired */)
-	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
+	s.addOrderedChild(n, n.name, func(t *taskrunner.Task) func(*Record[K, V]) {
 		c := &ProcessorContext[L, W]{task: t, node: n, next: to.out.open(t), copyRecord: recordCopier[L, W]()}
 		p := initProcessor(c, supplier)
 		copyRecord := recordCopier[K, V]()
@@ -176,7 +174,7 @@ func ProcessValues[K, V, W any](
 ) Stream[K, W] {
 	n, connectStores := s.addProcessorNode("KSTREAM-PROCESSVALUES-", opts)
 	to := newStream[K, W](s.b, n, s.keys, nil /* values */, s.repartitionRequired)
-	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
+	s.addOrderedChild(n, n.name, func(t *taskrunner.Task) func(*Record[K, V]) {
 		c := &ProcessorContext[K, W]{
 			task:       t,
 			node:       n,

@@ -162,6 +162,7 @@ func suppress[K, V any](
 			maxRecords:     o.maxRecords,
 			streamTime:     task.Clock(n.name, storeName, 0 /* lag */),
 			readTime:       taskReadTime(task),
+			dueTime:        taskDueTime(task),
 			task:           task,
 			node:           n.name,
 			next:           to.openForwarder(task, false /* skipNoOps */),
@@ -233,6 +234,7 @@ type suppressBuffer[K, V any] struct {
 	count          int                      // buffered keys; accurate only if maxRecords is set
 	streamTime     *taskrunner.Clock        // the watermark of the input changes
 	readTime       *moldau.Timestamp        // the timestamp of the task's current lookup
+	dueTime        *moldau.Timestamp        // of the change that the task is emitting, or NoTimestamp
 	task           *taskrunner.Task
 	node           string
 	next           func(*Record[K, Change[V]])
@@ -486,7 +488,22 @@ func (s *suppressBuffer[K, V]) release(row *cacheEntry[K, suppressedRecord]) {
 		return // no tombstone is needed
 	}
 	s.cache.store.NameRow(row.rawKey) // so that a downstream failure can name the key
+	outer := *s.dueTime
+	*s.dueTime = saturate.Add(buffered.bufferTime, s.wait)
+	if s.maxRecords > 0 && s.count >= s.maxRecords { // the buffer was full, so the change may be early
+		*s.dueTime = min(*s.dueTime, s.streamTime.Now())
+	}
 	s.emitChange(row.key, buffered)
+	*s.dueTime = outer
+}
+
+// dueTimeKey is the key under which a task holds its due time.
+type dueTimeKey struct{}
+
+// taskDueTime returns a value that is NoTimestamp, except while a suppression of the task emits a change.
+// It is then the event time at which the change became due, before which no lookup may see it.
+func taskDueTime(task *taskrunner.Task) *moldau.Timestamp {
+	return taskrunner.Once(task, dueTimeKey{}, func() *moldau.Timestamp { return new(moldau.NoTimestamp) })
 }
 
 // emitChange decodes a buffered change and forwards it.

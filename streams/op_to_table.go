@@ -49,7 +49,7 @@ func tableFromStream[K, V any](s Stream[K, V], n *node, spec *storeSpec, o *opti
 	if o.store == "" && o.timeToLive.ok {
 		s.b.deferUntilBuild(t.markAuxiliaryIfUnread)
 	}
-	s.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, V]) {
+	s.addOrderedChild(n, spec.name, func(task *taskrunner.Task) func(*Record[K, V]) {
 		if !t.isMaterialized() {
 			return t.openPassThrough(task)
 		}

@@ -117,6 +117,7 @@ func aggregateSessions[K, V, A any](
 	if o.emitFinal {
 		n.maxDelay = n.openFor
 		n.awaitsWindows = true
+		t.unemitted = &nodeOutput[Windowed[K], Change[A]]{node: n}
 	}
 	late := in.offerLateOutput() // for GroupedStream.Late
 	in.connectInputs(spec, func(task *taskrunner.Task) func(*Record[K, V]) {
@@ -125,6 +126,7 @@ func aggregateSessions[K, V, A any](
 			f:              f,
 			merge:          merge,
 			late:           late.open(task),
+			announce:       openAnnouncer(t, task),
 			emitEach:       (o.emitEach || spec.emitEach) && !o.emitFinal,
 			spanCache:      openSpanCache(task, t, inner, sessionLayout, grace, o),
 		}
@@ -154,6 +156,7 @@ type sessionAggregator[K, V, A any] struct {
 	f            func(K, V, Opt[A]) Opt[A] // adds a record to an aggregate
 	merge        func(K, Opt[A], Opt[A]) Opt[A]
 	late         func(*Record[K, V]) // handles a record that is too late
+	announce     announceFunc[K, A]  // nil unless a view needs the updates that EmitFinal withholds
 	emitEach     bool                // every update is emitted at once, not at the next commit
 	mergeableFor moldau.Timestamp    // how long a closed session can still be merged
 }
@@ -196,6 +199,13 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 		a.dropped.PartlyLate() // it counts as late, but is still aggregated
 	}
 	overlapping := sessions.list[i:n]
+	if a.announce != nil {
+		for _, sp := range overlapping {
+			a.announce(r.Key, sp.start, sp.end, Some(sp.value), ts)
+		}
+		// If one of those has the same bounds, a view keeps its value and ignores this one.
+		a.announce(r.Key, start, end, None[A](), ts)
+	}
 	sum := None[A]()
 	for _, sp := range overlapping {
 		a.saveOldValue(sp)

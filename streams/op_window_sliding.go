@@ -32,6 +32,7 @@ type slidingAggregator[K, V, A any] struct {
 	*spanCache[K, A]
 	f        func(K, V, Opt[A]) Opt[A] // adds a record to an aggregate
 	late     func(*Record[K, V])       // handles a record that is too late
+	announce announceFunc[K, A]        // nil unless a view needs the updates that EmitFinal withholds
 	emitEach bool                      // every update is emitted at once, not at the next commit
 }
 
@@ -48,6 +49,7 @@ func openSlidingAggregator[K, V, A any](
 		Windows:   w,
 		f:         f,
 		late:      late,
+		announce:  openAnnouncer(t, task),
 		emitEach:  (o.emitEach || t.store.emitEach) && !o.emitFinal,
 		spanCache: openSpanCache(task, t, keys, slidingLayout(w.size), w.grace, o),
 	}
@@ -129,7 +131,9 @@ func (a *slidingAggregator[K, V, A]) process(r *Record[K, V]) error {
 	}
 	createRightWindow := func() { // starts just after this record
 		if value, ok := rightSeed.value.Get(); ok && !windows.hasStart(ts+1) {
-			a.set(a.newWindow(windows, ts+1), value, rightSeed.time)
+			right := a.newWindow(windows, ts+1)
+			a.announceUpdate(right, r)
+			a.set(right, value, rightSeed.time)
 		}
 	}
 	// The order of the updates is that of Kafka Streams.
@@ -189,8 +193,17 @@ func (a *slidingAggregator[K, V, A]) add(sp *span[K, A], agg Opt[A], r *Record[K
 	if agg.ok {
 		ts = max(ts, sp.time)
 	}
+	a.announceUpdate(sp, r)
 	a.saveOldValue(sp)
 	a.set(sp, a.f(r.Key, r.Value, agg).value, ts)
+}
+
+// announceUpdate must be called before r changes or creates the window sp.
+func (a *slidingAggregator[K, V, A]) announceUpdate(sp *span[K, A], r *Record[K, V]) {
+	if a.announce != nil {
+		exists := sp.owner.hasStart(sp.start)
+		a.announce(r.Key, sp.start, sp.end, Opt[A]{sp.value, exists}, r.Timestamp)
+	}
 }
 
 func (a *slidingAggregator[K, V, A]) set(sp *span[K, A], value A, ts moldau.Timestamp) {

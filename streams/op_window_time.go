@@ -53,6 +53,9 @@ func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string,
 	}
 	w.configure(b, n, spec, o)
 	t := newTable[Windowed[K], A](b, n, timeWindowedSerde[K]{inner, w}, values, spec)
+	if o.emitFinal {
+		t.unemitted = &nodeOutput[Windowed[K], Change[A]]{node: n}
+	}
 	// The supplier tells joins and processors how to read the windows. Sliding windows depend on
 	// each key's records, so they have another cache, of spans.
 	t.supplier = &readerSupplier[Windowed[K], A]{
@@ -132,6 +135,7 @@ type windowAggregator[K, V, A any] struct {
 	cache               *windowCache[K, A]
 	f                   func(K, V, Opt[A]) Opt[A]
 	emit                func(*window[K, A], *cacheEntry[K, A])
+	announce            announceFunc[K, A] // nil unless a view needs the updates that EmitFinal withholds
 	late                func(*Record[K, V])
 	emitEach, emitFinal bool
 	dropped             *taskrunner.DropCounters
@@ -154,6 +158,7 @@ func openWindowAggregator[K, V, A any](
 		emitEach:  o.emitEach || spec.emitEach,
 		emitFinal: o.emitFinal,
 		emit:      openWindowEmitter(t, task),
+		announce:  openAnnouncer(t, task),
 		dropped:   task.DropCounters(n.name),
 		cache:     taskWindowCache[K, A](task, spec),
 	}
@@ -211,6 +216,9 @@ func (a *windowAggregator[K, V, A]) process(r *Record[K, V]) (err error) {
 		win, row, err := a.cache.findEntry(start, r.Key)
 		if err != nil {
 			return err
+		}
+		if a.announce != nil {
+			a.announce(r.Key, start, a.endOf(start), Opt[A]{row.value, row.present}, r.Timestamp)
 		}
 		win.saveOldValue(row)
 		agg := a.f(r.Key, r.Value, Opt[A]{row.value, row.present})

@@ -55,7 +55,7 @@ func checkPendingUpdates(spec *storeSpec, reader *node, key, value []byte) error
 	}
 	tag := value[rangeBytes:]
 	// Earlier versions wrote no tag, and kept the rows of the join's own table even if that was derived.
-	isOfOwnTable := len(tag) == 0 && !reader.combinesViews // set if the join's table is derived
+	isOfOwnTable := len(tag) == 0 && !reader.computesRow // set if the join's table is derived
 	if isOfOwnTable || bytes.Equal(tag, tagOfView(spec)) {
 		return nil
 	}

@@ -13,6 +13,7 @@ import (
 type Table[K, V any] struct {
 	b                     *Builder
 	out                   *nodeOutput[K, Change[V]]
+	unemitted             *nodeOutput[K, Change[V]] // has the updates that EmitFinal withholds; nil without it
 	keys                  serde.Serde[K]
 	values                *serde.Serde[V] // shared by all copies; WithValueSerde can change it until Build
 	source                *node           // nil unless TableSource returned the table

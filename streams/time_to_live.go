@@ -147,10 +147,14 @@ func (w *tableWriter[K, V]) removeDueRows() {
 // eventTime returns the time at which the processor reads and writes rows that expire. The wall
 // clock may be far ahead of the input, so its timers use stream time, as Init does.
 func (c *ProcessorContext[K, V]) eventTime() moldau.Timestamp {
-	if c.task.In == nil && c.timestamp == 0 { // no record or timer is being processed, as in Init
-		return c.task.StreamTime
+	if c.task.In != nil {
+		return min(c.timestamp, c.task.StreamTime)
 	}
-	return min(c.timestamp, c.task.StreamTime)
+	streamTime := c.task.StreamTimeOf(c.node.name)
+	if c.timestamp == 0 { // no timer is being processed either, as in Init
+		return streamTime
+	}
+	return min(c.timestamp, streamTime)
 }
 
 // storeExpiryKey is the key under which a task holds the rowExpiry of a KeyValueStore.

@@ -98,7 +98,7 @@ func (p expiryPlan) copiesTable(n *node) bool {
 		return false
 	}
 	for len(n.parents) == 1 && !n.custom { // a new key would need a repartition topic, whose source has no parent
-		n = n.parents[0]
+		n = n.declaredParents()[0] // skips a detour, which keeps the keys
 		if n.table {
 			return true
 		}

@@ -38,8 +38,10 @@ func splitSubtopologies(nodes []*node) (subs [][]*node) {
 		for _, neighbor := range slices.Concat(n.parents, n.children) {
 			visit(neighbor)
 		}
+		isStoreOfN := func(s *storeSpec) bool { return slices.Contains(n.stores, s) }
 		for _, other := range nodes {
-			if slices.ContainsFunc(other.stores, func(s *storeSpec) bool { return slices.Contains(n.stores, s) }) {
+			isOnDetour := other.detourFrom == n || n.detourFrom == other // which stays within a task
+			if isOnDetour || slices.ContainsFunc(other.stores, isStoreOfN) {
 				visit(other)
 			}
 		}
@@ -186,6 +188,9 @@ func groupSources(nodes []*node, meets func(*node) bool) (groups [][]int) {
 			}
 			for _, p := range n.parents {
 				addSources(p)
+			}
+			if n.detourFrom != nil { // n returns the records of that node to their partition
+				addSources(n.detourFrom)
 			}
 		}
 		addSources(n)

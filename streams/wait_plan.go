@@ -4,35 +4,35 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
 // A task processes its inputs in timestamp order, so each of them waits for the others. If one input
 // results from another, they would take turns, with a commit for each turn. This file decides which
-// sources need not wait, and which joins get a delayedView so that their table need not. Such a
-// view lets a join read its table as it was before the latest updates. The feeders of a source are
-// the sources whose records are written to its repartition topic. A source is ordered if a
-// downstream result depends on the order of its records. taskSources, taskAncestors and
+// sources need not wait, which joins get a delayedView so that their table need not, and which inputs
+// get a detour so that their stream need not. A view lets a join read its table as it was before the
+// latest updates. A detour is a topic that returns an operator's input to the same task.
+//
+// The feeders of a source are the sources whose records are written to its repartition topic. A source
+// is ordered if a downstream result depends on the order of its records. taskSources, taskAncestors and
 // taskDescendants follow the graph without crossing a topic. joinedWith has the tables that a join
 // reads, maxDelay is how far a node's output may lag, and grace is set if it aggregates windows.
 
 // addDelayedViews gives a view to each join that needs one.
 func (b *Builder) addDelayedViews() {
-	g := newFlowGraph(splitSubtopologies(b.nodes))
+	g := newWaitGraph(splitSubtopologies(b.nodes))
 	for _, n := range filterNodes(g.nodes, g.needsView) {
 		n.addView()
 	}
 }
 
-// needsView reports whether the records that n joins with its table wait for a repartition topic whose
-// writers wait for that table.
+// needsView reports whether n waits for a repartition topic whose writers wait for the table of n.
+// That topic has the records that n joins, or another part of the table.
 func (g *flowGraph) needsView(n *node) bool {
 	if n.addView == nil || n.letsTableRunAhead() {
 		return false
 	}
-	if ident.CheckTopicName(n.name+"-pending-changelog") != nil { // the name would be part of topic names
-		return false
-	}
-	if slices.ContainsFunc(taskAncestors(n.joinedWith...), (*node).delaysUpdates) {
+	if ident.CheckTopicName(n.name+taskrunner.DetourTopicSuffix) != nil { // the name would be part of topic names
 		return false
 	}
 	inputs := taskSources(n)
@@ -51,16 +51,22 @@ func (g *flowGraph) needsView(n *node) bool {
 	for _, source := range reachable(otherTables, inputs...) {
 		writers = append(writers, g.feeders(source)...)
 	}
-	return sharesNode(reachable(g.dependencies, writers...), tables)
+	return sharesNode(reachable(g.dependencies, writers...), tables) || g.joinsTableWithItsGroups(n)
+}
+
+// joinsTableWithItsGroups reports whether n computes its row from several tables, of which one
+// receives the changes of another through a repartition topic.
+func (g *flowGraph) joinsTableWithItsGroups(n *node) bool {
+	tables := taskSources(n.joinedWith...)
+	regroupsAnother := func(table *node) bool {
+		return g.receivesChanges(table) && sharesNode(reachable(g.feeders, g.feeders(table)...), tables)
+	}
+	return n.computesRow && slices.ContainsFunc(tables, regroupsAnother)
 }
 
 // letsTableRunAhead reports whether n is a join that is not affected by later updates of its table.
 // It has views, or reads the history of a versioned table.
 func (n *node) letsTableRunAhead() bool { return len(n.viewStores) > 0 || n.readsHistory }
-
-// delaysUpdates reports whether n is a table that emits an update when the watermark has passed it. The
-// update's timestamp then does not tell from when a reader sees it.
-func (n *node) delaysUpdates() bool { return n.table && n.maxDelay > 0 && !n.expiresRows }
 
 func sharesNode(a, b []*node) bool {
 	return slices.ContainsFunc(a, func(n *node) bool { return slices.Contains(b, n) })
@@ -134,15 +140,35 @@ func (g *flowGraph) toleratesSkew(a, b *node) bool {
 	for _, n := range taskDescendants(a) {
 		for _, other := range ofB {
 			if other == n || g.competeForStore(n, other) {
-				common = append(common, n, other)
+				common = append(common, g.affectedByOrder(n, other)...)
 			}
 		}
 	}
 	return !slices.ContainsFunc(reachable(g.successors, common...), func(n *node) bool {
 		isPlainTable := n.table && n.grace == nil && (n.maxDelay == 0 || n.expiresRows)
-		isPartOfLookup := func() bool { return len(g.lookedUpBy(n)) > 0 || g.isLookedUp(n) }
+		isPartOfLookup := func() bool { return len(g.lookedUpBy(n)) > 0 || g.isLookedUpAsStored(n) }
 		// A user's Processor (custom) may depend on any order.
 		return n.custom || isPartOfLookup() || (isPlainTable && g.dependsOnOrder(n))
+	})
+}
+
+// affectedByOrder returns those of two nodes whose output can depend on the order in which they use a
+// store. A join of two tables only reads that of the other table.
+func (g *flowGraph) affectedByOrder(a, b *node) []*node {
+	pair := []*node{a, b}
+	joinsTables := func(n *node) bool { return len(n.joinedWith) > 0 && g.receivesChanges(n) && !n.advancesView }
+	if readers := filterNodes(pair, joinsTables); len(readers) > 0 {
+		return readers
+	}
+	return pair
+}
+
+// isLookedUpAsStored reports whether a lookup reads table itself, instead of computing its row from the
+// views of the tables that it derives from.
+func (g *flowGraph) isLookedUpAsStored(table *node) bool {
+	return table.table && slices.ContainsFunc(g.nodes, func(n *node) bool {
+		combinesViews := n.computesRow && len(n.viewStores) > 0
+		return !combinesViews && slices.Contains(g.lookedUpBy(n), table)
 	})
 }
 
@@ -174,8 +200,11 @@ func (n *node) orderedStores() []*storeSpec {
 	return n.stores
 }
 
-// takesTurns reports whether the writers of the repartition topic of source wait for that source.
+// takesTurns reports whether source reads a repartition topic whose writers wait for that source.
 func (g *flowGraph) takesTurns(source *node) bool {
+	if source.kind != sourceNode || !source.internal || !g.flows[source].Ordered {
+		return false
+	}
 	awaited := func(n *node) []*node {
 		isAwaited := func(peer *node) bool { return !slices.Contains(g.flows[n].RunsAheadOf, g.flows[peer]) }
 		return slices.Concat(g.feeders(n), filterNodes(g.orderedPeers(n), isAwaited))

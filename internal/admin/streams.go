@@ -4,13 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/moldau/moldau/internal/proto/streamstopic"
 )
 
 // Application is a Moldau streams or Kafka Streams application as seen from the cluster: a group,
@@ -28,25 +29,19 @@ const (
 	protocolKafka  = "stream"
 )
 
-// internalTopicSuffix matches the part of an internal topic's name after the application ID. Joins
-// add the subscription topics (by foreign key) and the pending topics (with a table of the same input).
-var internalTopicSuffix = regexp.MustCompile(`^-.+-(changelog|repartition|pending-topic|` +
-	`subscription-(?:registration|response)-topic|SUBSCRIPTION-(?:REGISTRATION|RESPONSE)-\d{10}-topic)$`)
-
 // IsStreamsTopic reports whether a topic is named like a changelog or repartition topic of any
 // application. The name is all that is left once the group of a stopped application has expired.
 func IsStreamsTopic(topic string) bool {
 	start := strings.Index(topic, "-")
-	return start > 0 && internalTopicSuffix.MatchString(topic[start:])
+	return start > 0 && streamstopic.IsInternal(topic[:start], topic)
 }
 
 // topicKind classifies a topic as "input", "repartition" or "changelog" for the application name.
 func topicKind(name, topic string) string {
-	rest, hasPrefix := strings.CutPrefix(topic, name)
-	switch found := internalTopicSuffix.FindStringSubmatch(rest); {
-	case !hasPrefix || found == nil:
+	switch {
+	case !streamstopic.IsInternal(name, topic):
 		return "input"
-	case found[1] == "changelog": // the other suffixes belong to repartition topics, also those of foreign-key joins
+	case strings.HasSuffix(topic, "-changelog"):
 		return "changelog"
 	}
 	return "repartition"

@@ -9,6 +9,7 @@ func TestTopicKind(t *testing.T) {
 		"app-join-pending-changelog":                    "changelog",
 		"app-counts-repartition":                        "repartition",
 		"app-join-pending-topic":                        "repartition",
+		"app-join-detour-repartition":                   "repartition",
 		"app-join-2-pending-topic":                      "repartition",
 		"app-join-subscription-registration-topic":      "repartition",
 		"app-FK-SUBSCRIPTION-RESPONSE-0000000014-topic": "repartition",

@@ -38,7 +38,7 @@ func TestInMemory(t *testing.T) {
 	for seed := range *generatedSeeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			if err := runGenerated(t, seed, func(*taskrunner.Plan) {}); err != nil {
+			if err := runGenerated(t, seed, scenario{}, func(*taskrunner.Plan) {}); err != nil {
 				t.Error(err)
 			}
 		})
@@ -63,7 +63,7 @@ func TestComparisonCanFail(t *testing.T) {
 	} {
 		failed := false
 		for seed := uint64(0); seed < 100 && !failed; seed++ {
-			failed = errors.Is(runGenerated(t, seed, func(p *taskrunner.Plan) {
+			failed = errors.Is(runGenerated(t, seed, scenario{}, func(p *taskrunner.Plan) {
 				for i := range p.Subs {
 					disable(&p.Subs[i])
 				}
@@ -86,8 +86,8 @@ type generatedRun struct {
 	elapsed   time.Duration // on the clocks of the instances
 }
 
-func runGenerated(t *testing.T, seed uint64, changePlan func(*taskrunner.Plan)) error {
-	g := generate(seed, scenario{})
+func runGenerated(t *testing.T, seed uint64, s scenario, changePlan func(*taskrunner.Plan)) error {
+	g := generate(seed, s)
 	topology, err := g.b.Build()
 	if err != nil {
 		t.Fatal(g, err)

@@ -33,6 +33,7 @@ type scenario struct {
 	chained      bool  // another application writes the streams
 	days         bool  // timestamps count days, and time windows are calendar months
 	arrivalOrder bool
+	loops        bool // many operators have a repartition topic that leads back to their task
 	late         lateness
 }
 
@@ -80,6 +81,7 @@ func TestImperfectInput(t *testing.T) {
 		"chained":          {chained: true, lagging: true},
 		"months":           {days: true},
 		"arrival order":    {arrivalOrder: true, lagging: true},
+		"loops":            {loops: true, lagging: true, outliers: 1},
 		"one late":         {late: oneLate, partitions: 1},
 		"late and lagging": {late: someLate, lagging: true, outages: true},
 		"late outliers":    {late: someLate, outliers: 3, partitions: 1},

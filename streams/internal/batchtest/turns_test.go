@@ -77,7 +77,7 @@ func (in loopInput) foreignKeyHistory(left, right generatedTable) generatedTable
 	joined := in.joinForeignKey(left, right)
 	return in.history(joined.Table, func(key string, at int64) int64 {
 		l := rowAt(left.updates, key, at)
-		return innerPair(l, rowAt(right.updates, keyOf(uint32(l), loopKeys), at))
+		return innerPair(l, rowAt(right.updates, keyOf(uint32(l), in.keys), at))
 	})
 }
 
@@ -165,7 +165,37 @@ func loops() map[string]func(loopInput) *generatedStream {
 		},
 	}
 	maps.Copy(all, loopsOverOtherTables())
+	maps.Copy(all, loopsOverOwnRecords())
 	return all
+}
+
+// loopsOverOwnRecords has operators that receive one input both directly and through a repartition topic.
+func loopsOverOwnRecords() map[string]func(loopInput) *generatedStream {
+	return map[string]func(loopInput) *generatedStream{
+		"stream feeds its table": func(in loopInput) *generatedStream {
+			return in.lookUpOwnSums(in.stream(2, 3, 4, 5))
+		},
+		"cogroup by two keys": func(in loopInput) *generatedStream {
+			return lookUp(in.stream(7), in.cogroupByTwoKeys(in.stream(2, 3, 4, 5)))
+		},
+		"processor": func(in loopInput) *generatedStream { return in.foldByTwoKeys(in.stream(2, 3, 4, 5)) },
+		"two processors with one store": func(in loopInput) *generatedStream {
+			s := in.stream(2, 3, 4, 5)
+			store := streams.NewKeyValueStore("folds", serde.String, serde.Int64)
+			copies := in.repartitionByNewKey(withParity(s, 1))
+			direct := withParity(s, 0)
+			first := foldInProcessor(copies.Stream, store)
+			second := foldInProcessor(direct.Stream, store)
+			return derive(first.Merge(second), batchFold(slices.Concat(direct.want, copies.want), pair), "folds")
+		},
+		"foreign key of itself": func(in loopInput) *generatedStream {
+			t := in.table(0)
+			return lookUp(in.stream(2, 5), in.foreignKeyHistory(t, t))
+		},
+		"joined with its groups": func(in loopInput) *generatedStream {
+			return lookUp(in.stream(2, 5), in.joinWithGroups(in.table(0)))
+		},
+	}
 }
 
 // loopsOverOtherTables has second lookups in tables that do not just store the last value of each key.
@@ -203,8 +233,20 @@ func loopsOverOtherTables() map[string]func(loopInput) *generatedStream {
 			}
 			return lookUpWrapped(in.rekey(lookUpWrapped(in.stream(2, 3, 4))))
 		},
-		"windows":  lookUpWindowsTwice,
-		"sessions": lookUpSessionsTwice,
+		"windows": func(in loopInput) *generatedStream {
+			return in.lookUpWindowsTwice(in.stream(2, 4, 6, 8), in.stream(0), 200)
+		},
+		"final windows": func(in loopInput) *generatedStream {
+			return in.lookUpWindowsTwice(in.stream(2, 4, 6, 8), in.stream(0), 200, streams.EmitFinal())
+		},
+		"suppressed windows": func(in loopInput) *generatedStream {
+			return in.lookUpClosedWindowsTwice(in.stream(2, 4, 6, 8), in.stream(0), 100)
+		},
+		"sessions": func(in loopInput) *generatedStream { return in.lookUpSessionsTwice() },
+		"final sessions": func(in loopInput) *generatedStream {
+			return in.lookUpSessionsTwice(streams.EmitFinal())
+		},
+		"final sliding windows": lookUpFinalSlidingWindowsTwice,
 	}
 }
 
@@ -231,26 +273,69 @@ func lookUpWindow(
 	return derive(streams.MapKeys(joined, func(w streams.Windowed[string]) string { return w.Key }), want, "window", s)
 }
 
-func lookUpWindowsTwice(in loopInput) *generatedStream {
-	const size = 200
-	updates := in.stream(0)
-	windows := streams.Tumbling(size * time.Millisecond)
-	t := streams.ReduceWindows(updates.GroupByKey(), windows, sum)
+// lookUpWindowsTwice looks each record of s up in its own window of updates, by its key and by another one.
+func (g *generator) lookUpWindowsTwice(
+	s, updates *generatedStream, size int64, opts ...streams.WindowAggregateOption,
+) *generatedStream {
+	windows := streams.Tumbling(g.duration(size))
+	t := streams.ReduceWindows(updates.GroupByKey(), windows, sum, opts...)
 	keys := streams.TimeWindowedSerde(serde.String, windows)
 	boundsOf := func(at int64) (start, end int64) { return at - at%size, at - at%size + size }
 	rowOf := func(key string, at int64) int64 {
 		start, _ := boundsOf(at)
 		return batchHopping(eventsUntil(updates.want, at), size, size)[windowID{key, start}]
 	}
+	return lookUpWindow(g.rekey(lookUpWindow(s, t, keys, boundsOf, rowOf)), t, keys, boundsOf, rowOf)
+}
+
+// lookUpClosedWindowsTwice is like lookUpWindowsTwice for a table that shows only closed windows. Records
+// with an even hash of their time look up the previous window, and the others find nothing in their own.
+func (g *generator) lookUpClosedWindowsTwice(s, updates *generatedStream, size int64) *generatedStream {
+	windows := streams.Tumbling(g.duration(size))
+	sums := streams.ReduceWindows(updates.GroupByKey(), windows, sum, streams.Retention(g.duration(3*size)))
+	t := streams.SuppressUntilWindowCloses(sums)
+	keys := streams.TimeWindowedSerde(serde.String, windows)
+	boundsOf := func(at int64) (start, end int64) {
+		start = at - at%size
+		if mix(uint32(at), 1)%2 == 0 {
+			start -= size
+		}
+		return start, start + size
+	}
+	rows := batchHopping(updates.want, size, size)
+	rowOf := func(key string, at int64) int64 {
+		if start, end := boundsOf(at); end <= at {
+			return rows[windowID{key, start}]
+		}
+		return 0
+	}
+	return lookUpWindow(g.rekey(lookUpWindow(s, t, keys, boundsOf, rowOf)), t, keys, boundsOf, rowOf)
+}
+
+// lookUpFinalSlidingWindowsTwice looks up open windows, which exist if they start just after a record.
+func lookUpFinalSlidingWindowsTwice(in loopInput) *generatedStream {
+	const size = 100
+	updates := in.stream(0, 5)
+	windows := streams.Sliding(size * time.Millisecond)
+	t := streams.ReduceWindows(updates.GroupByKey(), windows, sum, streams.EmitFinal())
+	keys := streams.TimeWindowedSerde(serde.String, windows)
+	boundsOf := func(at int64) (start, end int64) {
+		start = at - at%10 - size/2 + 1
+		return start, start + size
+	}
+	rowOf := func(key string, at int64) int64 {
+		start, _ := boundsOf(at)
+		return batchSliding(eventsUntil(updates.want, at), size)[windowID{key, start}]
+	}
 	first := lookUpWindow(in.stream(2, 4, 6, 8), t, keys, boundsOf, rowOf)
 	return lookUpWindow(in.rekey(first), t, keys, boundsOf, rowOf)
 }
 
 // lookUpSessionsTwice looks up sessions of one instant, which vanish when a later record extends them.
-func lookUpSessionsTwice(in loopInput) *generatedStream {
+func (in loopInput) lookUpSessionsTwice(opts ...streams.WindowAggregateOption) *generatedStream {
 	const gap = 100
 	updates := in.stream(0)
-	t := streams.ReduceSessions(updates.GroupByKey(), streams.Session(gap*time.Millisecond), sum)
+	t := streams.ReduceSessions(updates.GroupByKey(), streams.Session(gap*time.Millisecond), sum, opts...)
 	keys := streams.SessionWindowedSerde(serde.String)
 	boundsOf := func(at int64) (start, end int64) { return at - at%10, at - at%10 }
 	rowOf := func(key string, at int64) int64 {
@@ -273,25 +358,34 @@ func TestLoopsNeedFewCommits(t *testing.T) {
 			t.Parallel()
 			in := newLoopInput(1, 1000)
 			r, plan := in.start(t, topology(in))
-			for _, e := range in.input {
-				r.send(e)
-			}
-			r.settle()
+			r.expectFewCommits(maxCommits)
 			if err := r.compare(true, r.read); err != nil {
 				t.Error(err)
 			}
-			commits := 0.0
-			for _, i := range r.instances {
-				commits += i.metricSum("commits_total")
-			}
-			t.Logf("%v commits", commits)
-			if commits == 0 || commits > maxCommits {
-				t.Errorf("got %v commits, want at most %d", commits, maxCommits)
-			}
-			if slices.ContainsFunc(plan.Subs, func(s taskrunner.Subtopology) bool { return s.TakesTurns }) {
+			if takesTurns(plan) {
 				t.Error("the plan says that tasks take turns")
 			}
 		})
+	}
+}
+
+func takesTurns(plan *taskrunner.Plan) bool {
+	return slices.ContainsFunc(plan.Subs, func(s taskrunner.Subtopology) bool { return s.TakesTurns })
+}
+
+// expectFewCommits processes the input as a backlog, and checks the commits of all instances together.
+func (r *generatedRun) expectFewCommits(limit float64) {
+	for _, e := range r.input {
+		r.send(e)
+	}
+	r.settle()
+	commits := 0.0
+	for _, i := range r.instances {
+		commits += i.metricSum("commits_total")
+	}
+	r.t.Logf("%v commits", commits)
+	if commits == 0 || commits > limit {
+		r.t.Errorf("got %v commits, want at most %v", commits, limit)
 	}
 }
 
@@ -375,6 +469,10 @@ func TestForeignKeyJoinWithViewConverges(t *testing.T) {
 		}
 		left.updates = slices.Collect(maps.Values(last["in0"]))
 		right.updates = slices.Collect(maps.Values(last["in1"]))
+		if seed%4 >= 2 { // the join then has a view of its right table too
+			right = left
+			in.input = slices.DeleteFunc(in.input, func(e inputEvent) bool { return e.topic == "in1" })
+		}
 		joined := in.joinForeignKey(left, right)
 		joined.WithValueSerde(serde.Int64).ToStream().To("rows")
 		in.topics = append(in.topics, "rows")

@@ -71,8 +71,8 @@ func checkPlan(t *testing.T, p *plan, b *builder, golden map[string]string) (dif
 	if slices.ContainsFunc(p.operators, func(line string) bool { return readCall(line).op == "fkjoin" }) {
 		ours, theirs = dropRedundantTombstones(ours), dropRedundantTombstones(theirs)
 	}
-	want, got := sortNeighbors(p.describe), sortNeighbors(description)
-	if strings.Contains(got, viewSuffix) {
+	want, got := sortNeighbors(p.describe), sortNeighbors(withoutDetours(description))
+	if strings.Contains(description, viewSuffix) || strings.Contains(description, detourSuffix) {
 		want, got = withoutViews(want), withoutViews(got)
 	}
 	if want != got {
@@ -250,6 +250,23 @@ func sortNeighbors(description string) string {
 		}
 	}
 	return strings.Join(lines, "\n")
+}
+
+// detourSuffix is in the names of the sink and the source of a detour, which Kafka Streams does not have.
+const detourSuffix = "-detour-"
+
+// withoutDetours replaces each detour in a description by the edge that it stands for.
+func withoutDetours(description string) string {
+	sinks := regexp.MustCompile(`\n    Sink: (\S+)` + detourSuffix + `sink .*\n      <-- (\S+)`)
+	for _, sink := range sinks.FindAllStringSubmatch(description, -1) {
+		name, from := sink[1]+detourSuffix, sink[2]
+		sources := regexp.MustCompile(`\n    Source: ` + regexp.QuoteMeta(name) + `source .*\n      --> (\S+)`)
+		source := sources.FindStringSubmatch(description)
+		to := source[1]
+		description = strings.NewReplacer(sink[0], "", source[0], "").Replace(description)
+		description = strings.NewReplacer(name+"sink", to, name+"source", from).Replace(description)
+	}
+	return description
 }
 
 // viewSuffix is in the names of all parts of a delayed view, which Kafka Streams does not have.

@@ -49,6 +49,8 @@ type Flow struct {
 	Group int
 	// ExtractsTimestamps is set if the source replaces the timestamps of its records.
 	ExtractsTimestamps bool
+	// IsDetour is set if each task sends the input of an operator through this topic to itself.
+	IsDetour bool
 }
 
 // WatermarkInputs lists what may still deliver old records to a node of a task. The node's watermark

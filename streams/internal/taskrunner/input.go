@@ -52,6 +52,7 @@ type Input struct {
 	handler   SourceHandler
 	cursor    record.Cursor
 	raw       record.Record
+	origin    []byte        // in a detour, the value of the origin header of raw
 	ready     bool          // the next record is decoded
 	next      moldau.Offset // earlier records are processed, and are skipped if they are read again
 	suspended bool          // this is a copy that an asynchronous operator holds
@@ -74,6 +75,9 @@ func (t *Task) loadNext(in *Input) error {
 			in.stripWriterHeader()
 		default:
 			t.stripWatermarkHeader(in)
+		}
+		if in.source.Flow.IsDetour {
+			in.stripOriginHeader()
 		}
 		if in.raw.Offset < in.next {
 			continue

@@ -40,6 +40,9 @@ func (i *Instance) prepareTopics(ctx context.Context) error {
 	if err := i.checkNames(ctx); err != nil {
 		return err
 	}
+	if err := i.checkRemovedDetours(ctx); err != nil {
+		return err
+	}
 	if err := i.resolvePatterns(ctx); err != nil {
 		return err
 	}
@@ -47,6 +50,9 @@ func (i *Instance) prepareTopics(ctx context.Context) error {
 		return err
 	}
 	if err := i.checkCopartitioning(); err != nil {
+		return err
+	}
+	if err := i.checkDetourPartitions(); err != nil {
 		return err
 	}
 	i.tasks = i.allTasks()

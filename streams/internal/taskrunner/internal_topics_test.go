@@ -33,7 +33,7 @@ func TestStartWithNewTopics(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		plan := &Plan{Subs: []Subtopology{{Sources: []Source{{Topic: "in"}}, Sinks: []string{"out"}}}}
+		plan := &Plan{Subs: []Subtopology{{Sources: []Source{{Topic: "in", Flow: &Flow{}}}, Sinks: []string{"out"}}}}
 		i := New(&laggingCluster{Cluster: c}, plan, Config{Application: "app"})
 		if err := i.prepareTopics(t.Context()); err != nil || len(i.tasks) != 2 {
 			t.Errorf("got the tasks %v and the error %v, want 2 tasks", i.tasks, err)

@@ -154,15 +154,19 @@ func shiftedNames(before map[string]Name, current []Name) (changes []string) {
 	return changes
 }
 
+// addedSuffix matches what the name of a delayed view or a detour adds to that of its operator.
+var addedSuffix = regexp.MustCompile(`(-\d{1,2})?-(pending|detour)$`)
+
 // remedy returns a hint on how to keep using the old name.
 func (n Name) remedy() string {
+	chosen := addedSuffix.ReplaceAllString(n.Name, "")
 	switch {
 	case strings.HasSuffix(n.Name, "-store"), strings.Contains(n.Name, "SUPPRESS-STATE"),
 		strings.Contains(n.Name, "FK-JOIN-SUBSCRIPTION"),
 		strings.HasSuffix(n.Name, "-history"):
 		return ", and starts empty under any name set with streams.Named or streams.Materialized"
 	case strings.Contains(n.Name, "-STATE-STORE"):
-		return fmt.Sprintf(" (keep it with streams.Materialized(%q))", n.Name)
+		return fmt.Sprintf(" (keep it with streams.Materialized(%q))", chosen)
 	}
-	return fmt.Sprintf(" (keep it with streams.Named(%q))", n.Name)
+	return fmt.Sprintf(" (keep it with streams.Named(%q))", chosen)
 }

@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/moldau/moldau/internal/proto/streamstopic"
 )
 
 // A pattern source reads all matching topics, including those created later. Each topic has one
@@ -17,7 +19,7 @@ func (i *Instance) matchPatterns(topics []string) map[string]*regexp.Regexp {
 	matched := make(map[string]*regexp.Regexp)
 	used := i.usedTopics()
 	isExcluded := func(topic string) bool {
-		return used[topic] || strings.HasPrefix(topic, "__") || isInternalTopicOf(i.config.Application, topic)
+		return used[topic] || strings.HasPrefix(topic, "__") || streamstopic.IsInternal(i.config.Application, topic)
 	}
 	for _, sub := range i.plan.Subs {
 		for _, source := range sub.Sources {

@@ -53,6 +53,7 @@ func (t *Task) Suspend() SuspendedRecord {
 			Time:           in.Time,
 			inputPartition: in.inputPartition,
 			raw:            in.raw.Clone(),
+			origin:         slices.Clone(in.origin),
 			suspended:      true,
 		}
 		s.in.Headers = s.in.raw.Headers

@@ -2,6 +2,7 @@ package taskrunner
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -265,6 +266,29 @@ func (t *Task) advanceToRecord(in *Input) error {
 		return t.fireAlarms(false /* wallClock */, c.Now())
 	}
 	return nil
+}
+
+// StreamTimeOf returns StreamTime for the processor node. It leaves out the sources that run ahead of
+// the processor's own, because how far they have got depends on timing.
+func (t *Task) StreamTimeOf(node string) moldau.Timestamp {
+	own := t.sub.Operators[node].Sources
+	highest := t.processorClock.Now()
+	isTrailing := false
+	for _, p := range t.inputs {
+		trails := func(f *Flow) bool { return slices.Contains(p.source.Flow.RunsAheadOf, f) }
+		if slices.ContainsFunc(own, trails) {
+			isTrailing = true
+		} else {
+			highest = max(highest, p.time)
+		}
+	}
+	switch {
+	case !isTrailing:
+		return t.StreamTime
+	case t.In != nil && t.In.suspended: // the partitions have moved on since this record
+		return t.In.Time
+	}
+	return highest
 }
 
 // fireStreamTime fires the alarms and timers that the processors' clock has reached.

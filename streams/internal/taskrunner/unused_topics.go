@@ -4,17 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/moldau/moldau/internal/proto/streamstopic"
 )
 
 const changelogSuffix = "-changelog"
-
-// internalTopicSuffix matches the names of changelogs, repartition topics and the topics of joins:
-// pending topics (with a table of the same input) and subscription topics (by foreign key).
-var internalTopicSuffix = regexp.MustCompile(`-(changelog|repartition|.+-pending-topic|` +
-	`subscription-(registration|response)-topic|SUBSCRIPTION-(REGISTRATION|RESPONSE)-\d{10}-topic)$`)
 
 // logUnusedTopics warns about internal topics that the topology no longer uses. These can reveal a
 // renamed store, which starts empty. The check is advisory and is not retried.
@@ -46,7 +42,7 @@ func (i *Instance) unusedTopics(ctx context.Context) ([]string, error) {
 	}
 	used := i.usedTopics()
 	topics = slices.DeleteFunc(topics, func(t string) bool {
-		return used[t] || !isInternalTopicOf(i.config.Application, t)
+		return used[t] || !streamstopic.IsInternal(i.config.Application, t)
 	})
 	if len(topics) == 0 {
 		return nil, nil
@@ -57,16 +53,11 @@ func (i *Instance) unusedTopics(ctx context.Context) ([]string, error) {
 	}
 	topics = slices.DeleteFunc(topics, func(t string) bool {
 		return slices.ContainsFunc(groups, func(g string) bool {
-			return strings.HasPrefix(g, i.config.Application+"-") && isInternalTopicOf(g, t)
+			return strings.HasPrefix(g, i.config.Application+"-") && streamstopic.IsInternal(g, t)
 		})
 	})
 	slices.Sort(topics)
 	return topics, nil
-}
-
-// isInternalTopicOf reports whether topic is named like an internal topic of application.
-func isInternalTopicOf(application, topic string) bool {
-	return strings.HasPrefix(topic, application+"-") && internalTopicSuffix.MatchString(topic)
 }
 
 // usedTopics returns the topics that the plan names.

@@ -1,0 +1,20 @@
+// Package streamstopic recognizes the internal topics of a streams application by their names. The
+// streams library and the tools that reset or describe an application must agree on them.
+package streamstopic
+
+import (
+	"regexp"
+	"strings"
+)
+
+// internalSuffix matches what follows the application ID in the name of a streams application's
+// internal topic. Besides changelogs and repartition topics, there are the subscription topics of
+// foreign-key joins, and the pending topics of joins that read a delayed view of a table.
+var internalSuffix = regexp.MustCompile(`^-.+-(changelog|repartition|pending-topic|` +
+	`subscription-(registration|response)-topic|SUBSCRIPTION-(REGISTRATION|RESPONSE)-\d{10}-topic)$`)
+
+// IsInternal reports whether topic is named like an internal topic of a streams application.
+func IsInternal(application, topic string) bool {
+	suffix, ok := strings.CutPrefix(topic, application)
+	return ok && internalSuffix.MatchString(suffix)
+}

@@ -1,0 +1,103 @@
+package streams
+
+import "slices"
+
+// A source takes turns if it reads a repartition topic whose writers wait for that source. Each turn then
+// takes a commit. A detour can end this. It sends the input of an operator through a topic to the same
+// task, so that the source of that input no longer waits for the operator. This file chooses the detours
+// among those that the operators have offered.
+
+// addDetours adds detours to each sub-topology that then no longer takes turns.
+func (b *Builder) addDetours() {
+	needed := b.findUsefulDetours()
+	if len(needed) == 0 {
+		return
+	}
+	g, undo := b.previewDetours(needed)
+	objections := filterNodes(g.sources, func(source *node) bool {
+		return g.takesTurns(source) || g.mergesWithOwnOrigin(source)
+	})
+	needed = slices.DeleteFunc(needed, func(d *detour) bool {
+		return slices.ContainsFunc(objections, func(source *node) bool { return g.subOf[source] == g.subOf[d.to] })
+	})
+	undo()
+	for _, d := range needed {
+		d.add(b)
+	}
+}
+
+// findUsefulDetours returns detours of which none can be omitted without more sources taking turns. It
+// starts with all that the sub-topologies with turns offer, and omits the upstream ones first.
+func (b *Builder) findUsefulDetours() []*detour {
+	var useful []*detour
+	g := newWaitGraph(splitSubtopologies(b.nodes))
+	takingTurns := filterNodes(g.sources, g.takesTurns)
+	for _, n := range g.nodes {
+		if slices.ContainsFunc(takingTurns, func(source *node) bool { return g.subOf[source] == g.subOf[n] }) {
+			useful = append(useful, n.offeredDetours...)
+		}
+	}
+	useful = slices.DeleteFunc(useful, g.separatesUpdatesFromLookup)
+	for hasOmitted := len(useful) > 0; hasOmitted; {
+		hasOmitted = false
+		fewest := b.countSourcesTakingTurns(useful)
+		for _, d := range slices.Clone(useful) {
+			others := slices.DeleteFunc(slices.Clone(useful), func(other *detour) bool { return other == d })
+			if count := b.countSourcesTakingTurns(others); count <= fewest {
+				useful = others
+				fewest = count
+				hasOmitted = true
+			}
+		}
+	}
+	return useful
+}
+
+// separatesUpdatesFromLookup reports whether d lies between a table that changes by its clock and a lookup
+// in that table. Such a lookup must get each update at once, because the clock cannot wait for it.
+func (g *flowGraph) separatesUpdatesFromLookup(d *detour) bool {
+	return slices.ContainsFunc(taskAncestors(d.from), func(n *node) bool {
+		changesByClock := n.expiresRows || n.suppressesWindows()
+		return changesByClock && sharesNode(g.lookupsIn(n), taskDescendants(d.to))
+	})
+}
+
+func (b *Builder) countSourcesTakingTurns(detours []*detour) int {
+	g, undo := b.previewDetours(detours)
+	defer undo()
+	return len(filterNodes(g.sources, g.takesTurns))
+}
+
+// previewDetours returns the graph that the topology would have with the detours. The edges of the nodes
+// stay changed until undo is called.
+func (b *Builder) previewDetours(detours []*detour) (_ *flowGraph, undo func()) {
+	nodes := b.nodes
+	var undos []func()
+	for _, d := range detours {
+		added, undo := d.preview(len(nodes))
+		nodes = slices.Concat(nodes, added)
+		undos = append(undos, undo)
+	}
+	return newWaitGraph(splitSubtopologies(nodes)), func() {
+		for _, undo := range slices.Backward(undos) { // two detours may have changed the same node
+			undo()
+		}
+	}
+}
+
+// mergesWithOwnOrigin reports whether source is a detour whose records must stay in order with others
+// from the same input partition. The task would merge them by timestamp, but without the detour they
+// have the order of their offsets, also if their timestamps are equal or decrease.
+func (g *flowGraph) mergesWithOwnOrigin(source *node) bool {
+	if source.detourFrom == nil {
+		return false
+	}
+	beforeDetour := func(n *node) []*node {
+		if n.detourFrom == nil {
+			return nil
+		}
+		return g.feeders(n)
+	}
+	// g.meets has the sources of the task with which a source must stay in order.
+	return sharesNode(reachable(beforeDetour, source), reachable(beforeDetour, g.meets[source]...))
+}

@@ -1,0 +1,172 @@
+package batchtest
+
+import (
+	"flag"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+var loopSeeds = flag.Uint64("loop-topologies", 12, "number of generated topologies with many loops")
+
+// TestGeneratedLoops is like TestInMemory for topologies in which repartition topics lead back to the
+// tasks that write them.
+func TestGeneratedLoops(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	for seed := range *loopSeeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			t.Parallel()
+			if err := runGenerated(t, seed, scenario{loops: true}, func(*taskrunner.Plan) {}); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
+
+// loop returns the result of operators whose inputs would take turns if each waited for all the others.
+// The updates of a table have even timestamps, and the records that look it up have odd ones.
+func (g *generator) loop(depth int) *generatedStream {
+	s := g.stream(depth, false)
+	if strings.HasPrefix(strings.TrimPrefix(s.text, "async("), "rekey(") {
+		s = derive(s.Repartition(), s.want, "repartition", s)
+	}
+	kind := g.IntN(8)
+	if !g.isOrdered() || (kind < 3 && !s.unique) {
+		return g.passThroughProcessor(s)
+	}
+	switch kind {
+	case 0:
+		return g.passThroughProcessor(s)
+	case 1:
+		return g.foldByTwoKeys(s)
+	case 2:
+		return g.lookUpInOwnTable(s)
+	case 3:
+		return g.lookUpOwnSums(s)
+	}
+	updates := withParity(s, 0)
+	readers := withParity(g.stream(depth, false), 1)
+	sums := generatedTable{Table: updates.GroupByKey().Reduce(sum), updates: batchFold(updates.want, sum)}
+	in := loopInput{generator: g, records: 240}
+	var to *generatedStream
+	switch size := 2 + g.Int64N(40); kind {
+	case 4:
+		to = lookUp(readers, in.foreignKeyHistory(sums, sums))
+	case 5:
+		to = lookUp(readers, in.joinWithGroups(sums))
+	case 6:
+		to = g.lookUpWindowsTwice(readers, updates, size, streams.EmitFinal())
+	default:
+		to = g.lookUpClosedWindowsTwice(readers, updates, size)
+	}
+	name := []string{"foreignKeyOfItself", "joinedWithGroups", "finalWindowsTwice", "closedWindowsTwice"}[kind-4]
+	to.text = fmt.Sprintf("%s{%s}(%s)", name, s.text, readers.text)
+	to.origins |= s.origins
+	return to
+}
+
+func withParity(s *generatedStream, parity int64) *generatedStream {
+	return filterStream(s, func(v int64) bool { return timeOf(v)%2 == parity })
+}
+
+func (g *generator) repartitionByNewKey(s *generatedStream) *generatedStream {
+	s = g.rekey(s)
+	return derive(s.Repartition(), s.want, "repartition", s)
+}
+
+// lookUpOwnSums looks the odd records of s up in the sums of the even ones by another key.
+func (g *generator) lookUpOwnSums(s *generatedStream) *generatedStream {
+	updates := g.rekey(withParity(s, 0))
+	t := generatedTable{Table: updates.GroupByKey().Reduce(sum), updates: batchFold(updates.want, sum)}
+	to := lookUp(withParity(s, 1), t)
+	to.text = "ownSums(" + s.text + ")"
+	return to
+}
+
+// lookUpInOwnTable looks the odd records of another stream up in a cogroup of the even ones of s.
+func (g *generator) lookUpInOwnTable(s *generatedStream) *generatedStream {
+	readers := withParity(g.source(), 1)
+	to := lookUp(readers, g.cogroupByTwoKeys(withParity(s, 0)))
+	to.text = fmt.Sprintf("cogroupByTwoKeys{%s}(%s)", s.text, readers.text)
+	to.origins |= s.origins
+	return to
+}
+
+// splitByTwoKeys returns some records of s as they are, and the others repartitioned by another key.
+func (g *generator) splitByTwoKeys(s *generatedStream) (direct, copies *generatedStream) {
+	isDirect := func(v int64) bool { return mix(uint32(v), 1)%2 == 0 }
+	others := filterStream(s, func(v int64) bool { return !isDirect(v) })
+	return filterStream(s, isDirect), g.repartitionByNewKey(others)
+}
+
+func (g *generator) cogroupByTwoKeys(s *generatedStream) generatedTable {
+	fold := func(_ string, v, aggregate int64) int64 { return pair(aggregate, v) }
+	direct, copies := g.splitByTwoKeys(s)
+	both := streams.Cogroup(direct.GroupByKey(), fold).And(streams.Cogroup(copies.GroupByKey(), fold))
+	updates := batchFold(slices.Concat(direct.want, copies.want), pair)
+	return generatedTable{Table: both.Aggregate(zeroValue), updates: updates}
+}
+
+// foldByTwoKeys is like cogroupByTwoKeys with a processor, and returns each update.
+func (g *generator) foldByTwoKeys(s *generatedStream) *generatedStream {
+	direct, copies := g.splitByTwoKeys(s)
+	store := streams.NewKeyValueStore(fmt.Sprint("folds", g.Uint32()), serde.String, serde.Int64)
+	folds := foldInProcessor(direct.Merge(copies.Stream), store)
+	return derive(folds, batchFold(slices.Concat(direct.want, copies.want), pair), "foldByTwoKeys", s)
+}
+
+// passThroughProcessor returns the records of splitByTwoKeys from a processor, for which Build must assume
+// that their order matters.
+func (g *generator) passThroughProcessor(s *generatedStream) *generatedStream {
+	direct, copies := g.splitByTwoKeys(s)
+	passed := processWith(direct.Merge(copies.Stream), func(c *valueContext, r valueRecord) error {
+		c.Forward(r)
+		return nil
+	})
+	return derive(passed, slices.Concat(direct.want, copies.want), "processByTwoKeys", s)
+}
+
+// joinWithGroups returns the join of a table with the sums of its rows by another key.
+func (in loopInput) joinWithGroups(t generatedTable) generatedTable {
+	groups := in.regroup(t)
+	return in.history(streams.JoinTables(t.Table, groups.Table, pair), func(key string, at int64) int64 {
+		return innerPair(rowAt(t.updates, key, at), rowAt(groups.updates, key, at))
+	})
+}
+
+type (
+	valueStream  = streams.Stream[string, int64]
+	valueRecord  = streams.Record[string, int64]
+	valueContext = streams.ProcessorContext[string, int64]
+)
+
+// valueProcessor is a function that serves as a processor.
+type valueProcessor func(*valueContext, valueRecord) error
+
+func (f valueProcessor) Process(c *valueContext, r valueRecord) error { return f(c, r) }
+
+func processWith(s valueStream, f valueProcessor, opts ...streams.ProcessOption) valueStream {
+	return streams.ProcessValues(s, func() streams.Processor[string, int64, string, int64] { return f }, opts...)
+}
+
+// foldInProcessor returns each update of the fold of s by key.
+func foldInProcessor(s valueStream, store streams.KeyValueStore[string, int64]) valueStream {
+	return processWith(s, func(c *valueContext, r valueRecord) error {
+		folds := store.Open(c)
+		aggregate, _, err := folds.Get(r.Key)
+		if err != nil {
+			return err
+		}
+		r.Value = pair(aggregate, r.Value)
+		c.Forward(r)
+		return folds.Put(r.Key, r.Value)
+	}, streams.WithStores(store))
+}

@@ -1,0 +1,115 @@
+package streams
+
+import (
+	"slices"
+
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+)
+
+// A detour sends the input of an operator through an internal topic, back to the same task.
+//
+// An operator may receive a stream directly, and also records that result from that stream and have
+// passed a repartition topic. For example, a cogroup receives each payment by payer and by payee. If
+// the operator depends on timestamp order, each direct record must wait for the repartitioned copy of
+// its predecessor, and that takes a commit. With a detour, the task writes both topics without
+// waiting, and merges them by timestamp. Build decides which inputs get one; see docs/adr/0074.
+type detour struct {
+	name     string // starts the names of its nodes and its topic
+	from, to *node  // the edge of the graph that it replaces
+	// route makes the records of the edge pass sink and source. The edge must have been cut.
+	route func(sink, source *node)
+}
+
+// addOrderedChild is like addChild for an operator whose result can depend on the order between its
+// inputs. Build may give this input a detour, which is named after name.
+func (s Stream[K, V]) addOrderedChild(n *node, name string, open func(*taskrunner.Task) func(*Record[K, V])) {
+	s.out.addChild(n, open)
+	s.detourOfLastChild().offer(n, name)
+}
+
+// detourOfLastChild returns a detour for the handler that was last added to s. It returns nil if the
+// records of s cannot be written to a topic.
+func (s Stream[K, V]) detourOfLastChild() *detour {
+	b, out := s.b, s.out
+	keys := serdeOrDefault(b, s.keys)
+	values := serdeOrDefault(b, s.values)
+	if keys == nil || values == nil {
+		return nil
+	}
+	if checkSerdeType(keys, true /* key */) != nil || checkSerdeType(values, false /* key */) != nil {
+		return nil // a serde would lose data
+	}
+	child := len(out.children) - 1
+	d := &detour{from: out.node}
+	d.route = func(sink, source *node) {
+		topic := d.name + taskrunner.DetourTopicSuffix
+		returned := newSourceOutput(b, source, topic, keys, values, &options{})
+		returned.children = append(returned.children, out.children[child])
+		out.children[child] = func(*taskrunner.Task) func(*Record[K, V]) { return func(*Record[K, V]) {} }
+		sink.openRouter = func(t *taskrunner.Task) router[K, V] {
+			w := t.NewDetourWriter()
+			return func(_ *Record[K, V], to *taskrunner.Topic, raw *record.Record) error { return w.Send(to, raw) }
+		}
+		addSink(b, out, sink, topic, keys, values)
+	}
+	return d
+}
+
+// offer lets Build put d before the node to. It does nothing if d is nil or name is too long.
+func (d *detour) offer(to *node, name string) {
+	if d == nil || ident.CheckTopicName(name+taskrunner.DetourTopicSuffix) != nil {
+		return
+	}
+	d.name = name
+	d.to = to
+	to.offeredDetours = append(to.offeredDetours, d)
+}
+
+// add puts the nodes and the topic of d into the topology.
+func (d *detour) add(b *Builder) {
+	sink := b.addNamedNode(sinkNode, d.name+"-detour-sink")
+	sink.internal = true
+	source := b.addNamedNode(sourceNode, d.name+"-detour-source")
+	d.cutEdge(source)
+	d.route(sink, source)
+	d.to.offeredDetours = slices.DeleteFunc(d.to.offeredDetours, func(other *detour) bool { return other == d })
+}
+
+// cutEdge makes source the parent of d.to, in place of d.from.
+func (d *detour) cutEdge(source *node) {
+	source.internal = true
+	source.detourFrom = d.from
+	source.children = []*node{d.to}
+	d.to.parents = slices.Clone(d.to.parents)
+	d.to.parents[slices.Index(d.to.parents, d.from)] = source
+	disconnectChild(d.from, d.to)
+}
+
+// preview changes the edges of the graph as add does, without affecting any handler. It returns the
+// new nodes, which get the indexes from firstIndex, and a function that undoes the change.
+func (d *detour) preview(firstIndex int) (added []*node, undo func()) {
+	children, parents := d.from.children, d.to.parents
+	topic := d.name + taskrunner.DetourTopicSuffix
+	sink := &node{kind: sinkNode, index: firstIndex, topic: topic, internal: true}
+	returned := &node{kind: sourceNode, index: firstIndex + 1, topic: topic, source: &source{}}
+	d.cutEdge(returned)
+	connect(d.from, sink)
+	return []*node{sink, returned}, func() {
+		d.from.children = children
+		d.to.parents = parents
+	}
+}
+
+// declaredParents returns the parents that n had before Build added detours. A detour keeps each
+// record in its partition, so these determine how the input of n is partitioned.
+func (n *node) declaredParents() []*node {
+	parents := slices.Clone(n.parents)
+	for i, parent := range parents {
+		if parent.detourFrom != nil {
+			parents[i] = parent.detourFrom
+		}
+	}
+	return parents
+}
