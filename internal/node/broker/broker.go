@@ -26,7 +26,6 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/api"
 	"github.com/moldau/moldau/internal/node/audit"
-	"github.com/moldau/moldau/internal/node/backupsession"
 	"github.com/moldau/moldau/internal/node/certs"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/coordinator"
@@ -201,57 +200,6 @@ type Broker struct {
 	stopErrors []error  // what has failed in them
 }
 
-// Run runs a node until ctx is done or a fatal error occurs. If ready is not nil, Run calls it once
-// the node is serving. It returns nil if ctx ends, also during startup.
-//
-// In two cases the node starts again within Run, and ready is not called a second time. Either the
-// cluster has lost metadata that this node has applied, and the node continues without its metadata
-// log. Or the node is superseded: an operator has recovered the quorum from another node after it
-// had lost its majority.
-func Run(ctx context.Context, opt Options, ready func(*Broker)) error {
-	return runWithRejoins(ctx, opt.withRecentLog(), func(b *Broker) {
-		if ready != nil {
-			ready(b)
-		}
-		ready = nil
-	})
-}
-
-// runWithRejoins is Run, but calls ready after each start, with the Broker that now serves.
-func runWithRejoins(ctx context.Context, opt Options, ready func(*Broker)) error {
-	err := runOnce(ctx, opt, ready)
-	if errors.Is(err, formation.ErrSuperseded) {
-		opt.Logger.Warn("the node starts again in order to join the recovered cluster", "cause", err)
-		return runWithRejoins(ctx, opt, ready)
-	}
-	var rejoin *rejoinError
-	// A rejoinError means that the cluster's metadata contradicts this node's. The node can start
-	// again only if its metadata log has been moved away.
-	if !errors.As(err, &rejoin) || !rejoin.isSetAside {
-		return err
-	}
-	opt.lostRetention = rejoin.retention                     // to warn about topics that may now delete records earlier
-	return runWithRejoins(ctx, rejoin.withPeers(opt), ready) // joins through the voters that it knew
-}
-
-func runOnce(ctx context.Context, opt Options, ready func(*Broker)) error {
-	b, err := StartContext(ctx, opt)
-	if err != nil {
-		if ctx.Err() != nil && errors.Is(err, context.Cause(ctx)) {
-			opt.Logger.Info("stopped before the node was ready")
-			return nil
-		}
-		return err
-	}
-	ready(b)
-	select {
-	case <-ctx.Done():
-		return b.Stop()
-	case <-b.running.Done():
-		return errors.Join(context.Cause(b.running), b.Stop())
-	}
-}
-
 // Start is StartContext without a way to interrupt it.
 func Start(opt Options) (*Broker, error) { return StartContext(context.Background(), opt) }
 
@@ -391,32 +339,6 @@ func (b *Broker) onStopChecked(fn func() error) {
 	b.onStop(func() { b.stopErrors = append(b.stopErrors, fn()) })
 }
 
-// createPeers prepares the connections to other nodes. They are closed after everything else.
-func (b *Broker) createPeers() {
-	b.incarnation = ident.NewUUID(b.env.Rand)
-	// paths tells a refusal by a proxy or a firewall from the exit of the other node's process.
-	paths := peer.NewPaths(func(id ident.BrokerID) bool { return b.server.IsConnectedTo(id) })
-	newDialer := func(s config.Security) *peer.Dialer {
-		return &peer.Dialer{
-			Env:            b.env,
-			Security:       b.peerSecurity(s),
-			Self:           b.identity,
-			OnWrongCluster: b.meetForeignNode,
-			Paths:          paths,
-		}
-	}
-	b.brokerDialer = newDialer(b.config.InterBrokerSecurity())
-	b.controllerDialer = newDialer(b.config.ControllerSecurity())
-	b.controllerPool = peer.NewPool(b.controllerDialer)
-	b.brokers = &peer.Brokers{
-		Pool:     peer.NewPool(b.brokerDialer),
-		Image:    b.cluster.Image,
-		Listener: b.config.InterBrokerListener,
-	}
-	b.onStop(b.controllerPool.Close)
-	b.onStop(b.brokers.Pool.Close)
-}
-
 // identity returns the identity that this node states to other nodes.
 func (b *Broker) identity() peer.Identity { return b.formation.Identity() }
 
@@ -437,117 +359,6 @@ func (b *Broker) lockLogs(context.Context) (err error) {
 		b.onStop(b.logs.Close)
 	}
 	return err
-}
-
-// createComponents creates the components that need the node's identity. They are idle until the
-// later steps start them.
-func (b *Broker) createComponents(context.Context) error {
-	b.createHealth()
-	b.createMembership()
-	b.createTier()
-	b.isr = b.newISRUpdater()
-	b.fetchers = b.newFetchers()
-	b.mirrorFetchers = b.newMirrorFetchers()
-	b.replicas = replicas.New(replicas.Options{
-		ISR:             b.isr,
-		Fetchers:        b.fetchers,
-		Clock:           b.env.Clock,
-		AssignDirectory: b.member.AssignDirectory,
-		Logger:          b.logger,
-		Config:          b.dynamic,
-		Partitions:      b.partitions,
-		Logs:            b.logs,
-		Listener:        replicaListener{b},
-		TopicExists:     b.topicExists,
-	})
-	b.newCoordinators()
-	b.producerIDs = transactions.NewProducerIDPool(b.member)
-	backups := backupsession.NewManager(backupsession.Options{
-		Env:        b.env,
-		Logger:     b.logger,
-		Self:       b.config.NodeID,
-		Metadata:   b.cluster,
-		Partitions: b.partitions,
-		Markers:    b.markers,
-	})
-	b.onStop(backups.Stop)
-	b.snapshots = b.newSnapshotServer()
-	if err := b.bindRegistry(); err != nil {
-		return err
-	}
-	b.api = api.New(api.Options{
-		Env:              b.env,
-		Logger:           b.logger,
-		Metadata:         b.cluster,
-		Partitions:       b.partitions,
-		Brokers:          b.brokers,
-		Groups:           b.groups,
-		Transactions:     b.transactions,
-		TxnCluster:       b.txnCluster,
-		ShareCoordinator: b.shareCoordinator,
-		ShareState:       b.shareState,
-		Markers:          b.markers,
-		ProducerIDs:      b.producerIDs,
-		Guard:            b.guard,
-		Backups:          backups,
-		Tier:             b.tier,
-		Controller:       b.controller,
-		ControllerClient: b.controllerClient,
-		Raft:             b.cluster.Raft,
-		Remote:           b.remoteReader,
-		Diagnostics:      b.diagnostics,
-		RequestNode:      b.requestNode,
-		Log:              b.recentLog,
-		KerberosReplays:  b.sasl.replays,
-		Warnings:         b.warnings,
-		MirrorStatus:     b.mirrorFetchers.Status,
-		Snapshots:        b.snapshots,
-		Traffic:          b.server.Traffic,
-		Health:           b.health,
-		Resolver:         b.resolver,
-		RemoveVoter:      b.cluster.RemoveVoter,
-		ServeRegistry:    b.cluster.ServeRegistry,
-		Registry:         b.registryClient,
-		Journal: func(group string) []byte {
-			return status.EncodeJournal(statusSource{b}, b.startedAt, group)
-		},
-		Controllers:       func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
-		Logs:              b.logs,
-		NewUUID:           func() ident.UUID { return ident.NewUUID(b.env.Rand) },
-		ScheduleISRUpdate: b.isr.Schedule,
-		LeaderThrottle:    &b.replicas.LeaderThrottle,
-		Quotas:            b.quotas,
-		CheckOwnConfig:    b.checkSecurityUpdate,
-		Config:            b.handlerConfig(),
-	})
-	b.onStop(b.api.Regexes.Stop) // runs after serve's cleanup has stopped the coordinators
-	b.deadLetters = b.newDeadLetterWriter()
-	b.shares = b.newShareManager()
-	b.api.Shares = b.shares
-	if b.config.IsBroker() {
-		b.mirrorTasks = b.newMirrorTasks()
-		b.api.MirrorCommand = b.mirrorTasks.Serve
-	}
-	b.registry = b.newRegistry()
-	b.reporting = b.reportingComponents()
-	return nil
-}
-
-// handlerConfig returns the settings that the request handlers read.
-func (b *Broker) handlerConfig() api.Config {
-	return api.Config{
-		ClusterID:             b.logs.ClusterID(),
-		Self:                  b.config.NodeID,
-		Broker:                &b.config,
-		Static:                b.reportedStaticConfig(),
-		AutoCreateTopics:      b.config.AutoCreateTopics,
-		FetchMaxBytes:         int(b.config.FetchMaxBytes),
-		FetchSessions:         int(b.config.FetchSessionSlots),
-		PartitionsPerResponse: int(b.config.MaxRequestPartitionSizeLimit),
-		RequestTimeout:        b.config.RequestTimeout,
-		StaticUsers:           b.sasl.config.StaticUsers(),
-		Tokens:                b.sasl.tokens,
-	}
 }
 
 // liveConfig returns the static broker config with the current dynamic overrides applied.
