@@ -37,8 +37,10 @@ NOT_INLINED := bench/... examples/... internal/admin internal/cli/... internal/n
 TEST_GOFLAGS := $(GOFLAGS) -tags=synctests \
 	$(foreach p,$(NOT_INLINED),"-gcflags=github.com/moldau/moldau/$(p)=-l -dwarf=false")
 
-# Rarer garbage collections save a fifth of the compiler's time. The limit is for the tests of streams.
-MAIN_TEST = GOFLAGS='$(TEST_GOFLAGS)' GOGC=400 GOMEMLIMIT=3GiB $(TEST)
+# Rarer garbage collections save a fifth of the time of the compiler and the linters. The limit is for
+# the linters and the tests of streams.
+RARE_GC   := GOGC=400 GOMEMLIMIT=3GiB
+MAIN_TEST  = GOFLAGS='$(TEST_GOFLAGS)' $(RARE_GC) $(TEST)
 
 # The packages that take longest come first, so that no core is idle at the end.
 PACKAGES := ./streams ./internal/node/broker ./...
@@ -67,12 +69,12 @@ demo: ## start three brokers and count page views exactly once
 	$(GO) run ./cmd/moldau demo
 
 lint: $(GOLANGCI) ## run golangci-lint and the repository checks in internal/lint
-	GOFLAGS='$(TEST_GOFLAGS)' "$(GOLANGCI)" run --build-tags synctests ./...
-	cd test && "$(GOLANGCI)" run ./...
+	GOFLAGS='$(TEST_GOFLAGS)' $(RARE_GC) "$(GOLANGCI)" run --build-tags synctests ./...
+	cd test && $(RARE_GC) "$(GOLANGCI)" run ./...
 	$(MAIN_TEST) ./internal/lint
 
 $(GOLANGCI):
-	GOBIN="$(GOLANGCI_DIR)" $(GO) install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_VERSION)
+	GOBIN="$(GOLANGCI_DIR)" $(RARE_GC) $(GO) install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_VERSION)
 
 check: lint ## run lint and the short tests; use this before each commit
 	$(MAIN_TEST) -short $(PACKAGES)
@@ -83,7 +85,9 @@ test test-interop: export RAPID_SEED ?= 1
 test: ## run the unit and integration tests (needs only Go)
 	$(MAIN_TEST) -timeout 20m $(PACKAGES)
 
+# The first command only compiles: the brokers of the tests must collect garbage as they do in production.
 test-interop: ## test against other clients, Apache Kafka and Flink, and run the long crash tests
+	$(RARE_GC) $(GO) build -o bin/test/moldau ./cmd/moldau
 	cd test && $(TEST) -v -p 2 -count=1 -timeout 30m ./...
 	MOLDAU_TEST_BENCH=1 $(TEST) -v -count=1 -run '^TestMoldauAlone$$' ./bench/cold ./bench/streams
 
@@ -146,7 +150,7 @@ RACEFLAGS ?= -short
 # (golang.org/issue/78156). It compares happens-before relations, so it also finds races on one.
 race: export RAPID_SEED ?= 1
 race: ## run the short tests with the race detector, or all with RACEFLAGS= (needs a C compiler)
-	@CGO_ENABLED=1 $(TEST) -race -cpu 1 $(UNOPTIMIZED) $(RACEFLAGS) -timeout 30m $(CONCURRENT)
+	@CGO_ENABLED=1 $(RARE_GC) $(TEST) -race -cpu 1 $(UNOPTIMIZED) $(RACEFLAGS) -timeout 30m $(CONCURRENT)
 
 bench: ## benchmark Moldau against Apache Kafka and the hardware limit
 	$(GO) run ./bench start $(filter -quick,$(BENCHFLAGS))
@@ -206,7 +210,7 @@ docs: ## regenerate docs/reference from the code
 	$(GO) test -count=1 -run 'Reference$$' ./internal/lint ./internal/cli -rewrite
 
 cross: ## type-check the code and its tests for macOS, Windows and linux/arm64
-	cd test && $(GO) run ./cross .. darwin/arm64 windows/amd64 linux/arm64
+	cd test && $(RARE_GC) $(GO) run ./cross .. darwin/arm64 windows/amd64 linux/arm64
 
 clean: ## remove bin/
 	rm -rf bin

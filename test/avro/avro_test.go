@@ -4,7 +4,6 @@ package avro
 import (
 	"cmp"
 	"flag"
-	"os/exec"
 	"strings"
 	"testing"
 
@@ -53,7 +52,7 @@ func askJava(t *testing.T, pairs []string) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	java := exec.CommandContext(t.Context(), "java", "-XX:TieredStopAtLevel=1", "-cp", classPath, "Verdicts.java")
+	java := peers.JavaCommand(t.Context(), "-cp", classPath, "Verdicts.java")
 	java.Stdin = strings.NewReader(strings.Join(pairs, "\n"))
 	var stderr strings.Builder
 	java.Stderr = &stderr

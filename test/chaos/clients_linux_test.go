@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/testkit/history"
+	"github.com/moldau/moldau/test/peers"
 )
 
 // copyPrefix precedes the value of a record that a copier has copied.
@@ -33,10 +34,7 @@ const copyPrefix = "copy of "
 // and the client prints a line. When standard input ends, the client finishes its requests and exits.
 // If the environment has CHAOS_CA, they log in as clientUser with SCRAM-SHA-512 over TLS.
 func clientCommands() map[string][]string {
-	java := []string{
-		"java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Dpeer.log.level=ERROR",
-		"-Dpeer.log.target=SYSTEM_ERR",
-	}
+	java := peers.JavaCommandLine("-Dpeer.log.level=ERROR", "-Dpeer.log.target=SYSTEM_ERR")
 	if os.Getenv(caEnv) != "" { // with SASL, the client looks up the name of each address, and there is no DNS server
 		java = append(java, "-Djdk.net.hosts.file=/etc/hosts")
 	}

@@ -215,11 +215,13 @@ func compileJava(t *testing.T, program string) func(*testing.T) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	javac := requireProgram(t, "javac", "it compiles the program that uses the Java client")
+	requireProgram(t, "javac", "it compiles the program that uses the Java client")
 	classes := t.TempDir()
-	runProgram(t, nil, javac, "-d", classes, "-cp", classPath, filepath.Join("testdata", program+".java"))
+	if err := peers.CompileJava(classPath, classes, filepath.Join("testdata", program+".java")); err != nil {
+		t.Fatal(err)
+	}
 	return func(*testing.T) []string {
-		return []string{"java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Dpeer.log.level=WARN",
-			"-Dpeer.log.target=SYSTEM_ERR", "-cp", classes + ":" + classPath, program}
+		return peers.JavaCommandLine("-Dpeer.log.level=WARN", "-Dpeer.log.target=SYSTEM_ERR",
+			"-cp", classes+":"+classPath, program)
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -132,16 +131,15 @@ func compile(t *testing.T, dir string) (run func(program string, input io.Reader
 	if err != nil {
 		t.Fatal(err)
 	}
-	if out, err := exec.Command("javac",
-		append([]string{"-d", classes, "-cp", classPath}, sources...)...).CombinedOutput(); err != nil {
-		t.Fatalf("javac: %v\n%s", err, out)
+	if err := peers.CompileJava(classPath, classes, sources...); err != nil {
+		t.Fatal(err)
 	}
 	return func(program string, input io.Reader) []byte {
 		t.Helper()
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
 		var stderr bytes.Buffer
-		java := exec.CommandContext(ctx, "java", "-Xmx512m", "-XX:+UseSerialGC",
+		java := peers.JavaCommand(ctx, "-Xmx512m",
 			"-Djava.io.tmpdir="+fastTempDir(t), "-cp", classes+string(os.PathListSeparator)+classPath, program)
 		java.Stdin, java.Stderr = input, &stderr
 		out, err := java.Output()

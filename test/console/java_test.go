@@ -1,7 +1,7 @@
 package console
 
 import (
-	"os/exec"
+	"context"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -18,7 +18,7 @@ func startCounter(t *testing.T, address string) {
 	if err != nil {
 		peers.SkipOrFail(t, err)
 	}
-	command := exec.Command("java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-Djava.io.tmpdir="+t.TempDir(),
+	command := peers.JavaCommand(context.Background(), "-Djava.io.tmpdir="+t.TempDir(),
 		"-cp", classPath, "../streamsgroups/testdata/Counter.java",
 		"bootstrap.servers="+address, "state.dir="+t.TempDir(), "client.id=java-counter")
 	_, err = command.StdinPipe() // it stops at the end of its input

@@ -94,9 +94,8 @@ func (j *jvm) start() error {
 	if err != nil {
 		return err
 	}
-	flags := []string{"-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", classPath, "-d", j.dir}
-	if output, err := exec.Command("javac", append(flags, sources...)...).CombinedOutput(); err != nil {
-		return fmt.Errorf("javac: %w\n%s", err, output)
+	if err := peers.CompileJava(classPath, j.dir, sources...); err != nil {
+		return err
 	}
 	log, err := os.Create(filepath.Join(j.dir, "java.log"))
 	if err != nil {

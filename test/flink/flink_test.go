@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"context"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -77,9 +76,8 @@ func newJob(t *testing.T, address, topic string) *job {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	if out, err := exec.Command("javac", "-proc:none", "-d", dir, "-cp", classPath,
-		"testdata/SinkJob.java").CombinedOutput(); err != nil {
-		t.Fatalf("javac: %v\n%s", err, out)
+	if err := peers.CompileJava(classPath, dir, "testdata/SinkJob.java"); err != nil {
+		t.Fatal(err)
 	}
 	return &job{
 		t:         t,
@@ -113,7 +111,7 @@ func (j *job) run(pending bool) (stop func()) {
 
 // start runs the job until it has taken a snapshot of the given kind.
 func (j *job) start(ctx context.Context, kind string) (stop func()) {
-	java := exec.Command("java", "-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Djava.io.tmpdir="+j.dir,
+	java := peers.JavaCommand(context.Background(), "-Xmx512m", "-Djava.io.tmpdir="+j.dir,
 		"-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "--add-opens=java.base/java.util=ALL-UNNAMED",
 		"-cp", j.classPath,
 		"SinkJob", j.address, j.topic, j.dir, j.snapshot, kind, strconv.Itoa(perRun), strconv.Itoa(extra))

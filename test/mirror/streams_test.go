@@ -3,7 +3,6 @@ package mirror
 import (
 	"context"
 	"fmt"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"time"
@@ -31,9 +30,8 @@ func moveStreamsApplication(r *rig, protocol string) {
 	classPath, err := peers.StreamsClassPath()
 	r.check(err)
 	classes := r.TempDir()
-	javac := exec.Command("javac", "-d", classes, "-cp", classPath, "../streamsgroups/testdata/Counter.java")
-	if out, err := javac.CombinedOutput(); err != nil {
-		r.Fatalf("javac: %v\n%s", err, out)
+	if err := peers.CompileJava(classPath, classes, "../streamsgroups/testdata/Counter.java"); err != nil {
+		r.Fatal(err)
 	}
 	c := &counter{rig: r, id: "counter-" + protocol, protocol: protocol}
 	c.classPath = classes + string(filepath.ListSeparator) + classPath
@@ -67,7 +65,7 @@ func moveStreamsApplication(r *rig, protocol string) {
 
 // start runs an instance with an empty state directory.
 func (c *counter) start(address string) *process.Process {
-	command := exec.Command("java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1",
+	command := peers.JavaCommand(context.Background(),
 		"-Djava.io.tmpdir="+c.TempDir(), "-cp", c.classPath, "Counter",
 		"bootstrap.servers="+address, "state.dir="+c.TempDir(), "application.id="+c.id, "group.protocol="+c.protocol,
 		"repartition.purge.interval.ms=500")

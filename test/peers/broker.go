@@ -29,6 +29,9 @@ type Options struct {
 	// Properties are additional "key=value" broker configs. The last value of a key wins, and
 	// "<address>" stands for the broker's Address.
 	Properties []string
+	// Production gives the JVM the flags of Kafka's start script, which a benchmark needs. Otherwise
+	// the JVM is tuned for a run of seconds.
+	Production bool
 }
 
 // Broker is a running Apache Kafka process in combined broker and controller mode.
@@ -41,6 +44,9 @@ type Broker struct {
 	logPath string
 	process *process.Process // the latest run
 }
+
+// clusterID is the ID of every cluster that Run formats.
+const clusterID = "bW9sZGF1LXRlc3QtcGVlcg"
 
 // startTimeout bounds the time from process start until the broker is ready.
 const startTimeout = 3 * time.Minute
@@ -72,17 +78,27 @@ func Run(ctx context.Context, o Options) (*Broker, error) {
 		return nil, err
 	}
 	if _, err := os.Stat(filepath.Join(b.DataDir, "meta.properties")); errors.Is(err, os.ErrNotExist) {
-		format := javaCommand(ctx, classPath, "kafka.tools.StorageTool", "format", "-t",
-			"bW9sZGF1LXRlc3QtcGVlcg", "-c", config)
+		format, err := toolCommand(ctx, "kafka.tools.StorageTool", "format", "-t", clusterID, "-c", config)
+		if err != nil {
+			return nil, err
+		}
 		if out, err := format.CombinedOutput(); err != nil {
 			return nil, fmt.Errorf("format %s: %w\n%s", b.DataDir, err, out)
 		}
 	}
 	heap := cmp.Or(o.Heap, "1g")
-	// The GC flags match those of kafka-run-class.sh.
-	b.args = []string{"-Xmx" + heap, "-Xms" + heap, "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20",
-		"-XX:InitiatingHeapOccupancyPercent=35", "-XX:+ExplicitGCInvokesConcurrent", "-Djava.awt.headless=true",
-		"-cp", classPath, "kafka.Kafka", config}
+	b.args = quickJVM()
+	if o.Production {
+		b.args = []string{ // as in kafka-run-class.sh
+			"-server",
+			"-XX:+UseG1GC",
+			"-XX:MaxGCPauseMillis=20",
+			"-XX:InitiatingHeapOccupancyPercent=35",
+			"-XX:+ExplicitGCInvokesConcurrent",
+		}
+	}
+	b.args = append(b.args, "-Xmx"+heap, "-Xms"+heap, "-Djava.awt.headless=true")
+	b.args = append(b.args, "-cp", classPath, "kafka.Kafka", config)
 	return b, b.Launch(ctx)
 }
 

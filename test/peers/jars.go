@@ -96,7 +96,8 @@ func SkipOrFail(t Owner, err error) {
 	t.Skipf("SKIPPED, NOT TESTED: %v", err)
 }
 
-// ClassPath downloads Apache Kafka if necessary and returns a class path with all its jars.
+// ClassPath downloads Apache Kafka if necessary and returns a class path with two entries: all its
+// jars, and the directory with the logging configuration.
 func ClassPath() (string, error) {
 	if err := CheckPrerequisites(); err != nil {
 		return "", err
@@ -105,7 +106,7 @@ func ClassPath() (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("get Apache Kafka %s: %w", Version, err)
 	}
-	return dir + string(os.PathListSeparator) + filepath.Join(dir, "*"), nil
+	return filepath.Join(dir, "*") + string(os.PathListSeparator) + dir, nil
 }
 
 func downloadJars(dir string) error {

@@ -52,7 +52,7 @@ func StartMirrorMaker(t testing.TB, properties string) (stop func()) {
 		t.Fatal(err)
 	}
 	defer log.Close()
-	cmd := javaCommand(t.Context(), classPath,
+	cmd := JavaCommand(t.Context(), "-cp", classPath,
 		"-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "org.apache.kafka.connect.mirror.MirrorMaker", config)
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := cmd.Start(); err != nil {

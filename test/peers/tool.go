@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -61,13 +60,12 @@ func Tool(ctx context.Context, in io.Reader, name string, args ...string) (out, 
 // Java runs a class or a single source file with the Kafka jars on the class path. Log output goes
 // to standard error.
 func Java(ctx context.Context, in io.Reader, args ...string) (out, errs string, err error) {
-	classPath, err := ClassPath()
+	ctx, cancel := context.WithTimeout(ctx, toolTimeout)
+	defer cancel()
+	c, err := toolCommand(ctx, args...)
 	if err != nil {
 		return "", "", err
 	}
-	ctx, cancel := context.WithTimeout(ctx, toolTimeout)
-	defer cancel()
-	c := javaCommand(ctx, classPath, args...)
 	var stdout, stderr bytes.Buffer
 	c.Stdin = in
 	c.Stdout = &stdout
@@ -77,14 +75,6 @@ func Java(ctx context.Context, in io.Reader, args ...string) (out, errs string, 
 			strings.Join(args, " "), err, tail(stderr.Bytes()), tail(stdout.Bytes()))
 	}
 	return stdout.String(), stderr.String(), nil
-}
-
-// javaCommand returns a command for a short-lived JVM that is tuned for fast startup.
-func javaCommand(ctx context.Context, classPath string, args ...string) *exec.Cmd {
-	flags := []string{"-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto",
-		"-Dpeer.log.level=WARN",
-		"-Dpeer.log.target=SYSTEM_ERR", "-cp", classPath}
-	return exec.CommandContext(ctx, "java", append(flags, args...)...)
 }
 
 // RunTool runs a tool and returns its standard output. It fails the test if the tool fails.

@@ -1,8 +1,8 @@
 package streams
 
 import (
+	"context"
 	"maps"
-	"os/exec"
 	"strings"
 	"syscall"
 	"testing"
@@ -38,8 +38,7 @@ func TestTakeOver(t *testing.T) {
 		minuteReader.readUntilTotal(r.total)
 	}
 	java := func(part int) {
-		c := exec.Command("java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp",
-			classPath, "testdata/Count.java",
+		c := peers.JavaCommand(context.Background(), "-cp", classPath, "testdata/Count.java",
 			address, "take-"+from, from, to, toMinutes, t.TempDir())
 		stderr := &strings.Builder{}
 		c.Stderr = stderr

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -62,9 +61,8 @@ func newApplication(t *testing.T) *application {
 		peers.SkipOrFail(t, err)
 	}
 	classes := t.TempDir()
-	javac := exec.Command("javac", "-d", classes, "-cp", classPath, "testdata/Counter.java")
-	if out, err := javac.CombinedOutput(); err != nil {
-		t.Fatalf("javac: %v\n%s", err, out)
+	if err := peers.CompileJava(classPath, classes, "testdata/Counter.java"); err != nil {
+		t.Fatal(err)
 	}
 	a := &application{T: t, classPath: classes + string(filepath.ListSeparator) + classPath, counts: map[string]int{}}
 	a.nodes = subject.StartCluster(t, 3,
@@ -122,9 +120,8 @@ func (a *application) add(name, zone string, configs ...string) *instance {
 }
 
 func (a *application) start(in *instance) {
-	args := []string{"-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Djava.io.tmpdir=" + a.TempDir(),
-		"-cp", a.classPath, "Counter"}
-	command := exec.Command("java", append(args, in.configs...)...)
+	args := []string{"-Djava.io.tmpdir=" + a.TempDir(), "-cp", a.classPath, "Counter"}
+	command := peers.JavaCommand(context.Background(), append(args, in.configs...)...)
 	command.Stderr = &in.log
 	output, err := command.StdoutPipe()
 	if err != nil {

@@ -18,6 +18,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -68,14 +69,36 @@ func binary() (string, error) {
 		return "", err
 	}
 	path := filepath.Join(dir, "moldau")
-	build := exec.Command("go", "build", "-o", path, "./cmd/moldau")
-	build.Dir = root
-	if out, err := build.CombinedOutput(); err != nil {
+	if err := build(root, path); err != nil {
 		_ = os.RemoveAll(dir) // best-effort cleanup
-		return "", fmt.Errorf("build moldau: %w\n%s", err, out)
+		return "", err
 	}
 	built.path = path
 	return path, nil
+}
+
+// build brings bin/test/moldau in the repository root up to date, and copies it to path. All test
+// processes share that file, so only the first of them compiles and links. The copy stays as it is
+// if the source changes during the test.
+func build(root, path string) error {
+	shared := filepath.Join(root, "bin", "test", "moldau")
+	if err := os.MkdirAll(filepath.Dir(shared), 0o755); err != nil {
+		return err
+	}
+	lock, err := os.Create(shared + ".lock")
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
+		return fmt.Errorf("lock %s: %w", lock.Name(), err)
+	}
+	if err := runIn(root, "go", "build", "-o", shared, "./cmd/moldau"); err != nil {
+		return err
+	}
+	// If this process wrote the copy, a child that it forks meanwhile would hold the file open for
+	// writing, and running it would fail with ETXTBSY.
+	return runIn(root, "cp", shared, path)
 }
 
 // shared holds the broker that all tests of one test process share.

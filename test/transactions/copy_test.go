@@ -236,7 +236,7 @@ func javaClient(t *testing.T, address, from, to, _ string) ([]string, string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return []string{"java", "-cp", classPath, "testdata/Copier.java", address, from, to}, ""
+	return peers.JavaCommandLine("-cp", classPath, "testdata/Copier.java", address, from, to), ""
 }
 
 func newBroker(t *testing.T) *subject.Broker {

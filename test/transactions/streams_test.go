@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"os/exec"
 	"strconv"
 	"syscall"
 	"testing"
@@ -33,18 +32,15 @@ func TestKafkaStreams(t *testing.T) {
 		peers.SkipOrFail(t, err)
 	}
 	classes := t.TempDir()
-	if out, err := exec.Command("javac", "-d", classes, "-cp", classPath,
-		"testdata/WordCount.java").CombinedOutput(); err != nil {
-		t.Fatalf("javac: %v\n%s", err, out)
+	if err := peers.CompileJava(classPath, classes, "testdata/WordCount.java"); err != nil {
+		t.Fatal(err)
 	}
 	b := subject.Start(t, t.TempDir(), "group.initial.rebalance.delay.ms=0")
 	from := subject.CreateTopic(t, b.Address, partitions)
 	to := subject.CreateTopic(t, b.Address, partitions)
 	c := &copier{
-		t: t,
-		args: []string{"java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp",
-			classes + ":" + classPath, "WordCount",
-			b.Address, from, to, t.TempDir()},
+		t:    t,
+		args: peers.JavaCommandLine("-cp", classes+":"+classPath, "WordCount", b.Address, from, to, t.TempDir()),
 	}
 	c.start()
 	t.Cleanup(func() {

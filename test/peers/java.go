@@ -1,0 +1,83 @@
+package peers
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+)
+
+// quickJVM returns the flags for a JVM that runs for seconds. The optimizing compiler and a
+// concurrent garbage collector would cost more CPU time than they save.
+func quickJVM() []string { return []string{"-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"} }
+
+// JavaCommandLine returns the command line of a short-lived JVM with the given arguments. The heap
+// is limited to 256 MiB, unless args has another -Xmx.
+func JavaCommandLine(args ...string) []string {
+	return slices.Concat([]string{"java", "-Xmx256m"}, quickJVM(), args)
+}
+
+// JavaCommand returns a command for [JavaCommandLine].
+func JavaCommand(ctx context.Context, args ...string) *exec.Cmd {
+	line := JavaCommandLine(args...)
+	return exec.CommandContext(ctx, line[0], line[1:]...)
+}
+
+// CompileJava compiles source files to classes in dir.
+func CompileJava(classPath, dir string, sources ...string) error {
+	args := []string{"-proc:none", "-cp", classPath, "-d", dir}
+	for _, flag := range quickJVM() {
+		args = append(args, "-J"+flag)
+	}
+	out, err := exec.Command("javac", append(args, sources...)...).CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("javac: %w\n%s", err, out)
+	}
+	return nil
+}
+
+// toolCommand returns a command that runs a class or a source file with Kafka's jars, and logs
+// warnings to standard error.
+func toolCommand(ctx context.Context, args ...string) (*exec.Cmd, error) {
+	classPath, err := ClassPath()
+	if err != nil {
+		return nil, err
+	}
+	archive, err := classArchive(classPath)
+	if err != nil {
+		return nil, err
+	}
+	flags := []string{
+		"-XX:SharedArchiveFile=" + archive,
+		"-Xlog:disable", // another JDK ignores the archive, and would say so on standard output
+		"-Dpeer.log.level=WARN",
+		"-Dpeer.log.target=SYSTEM_ERR",
+		"-cp", classPath,
+	}
+	return JavaCommand(ctx, append(flags, args...)...), nil
+}
+
+// classArchive returns the path of a class data sharing archive (JEP 350) with the classes that each
+// of Kafka's tools loads at its start. It saves a third of a tool's CPU time.
+func classArchive(classPath string) (string, error) {
+	const name = "tools.jsa"
+	// An archive is made from jars alone, and is valid for any class path that starts with them.
+	entries := filepath.SplitList(classPath)
+	jars, configDir := entries[0], entries[1]
+	dir, err := EnsureCached("kafka-"+Version+"-archive", func(dir string) error {
+		java := JavaCommand(context.Background(),
+			"-XX:ArchiveClassesAtExit="+filepath.Join(dir, name),
+			"-Dlog4j2.configurationFile="+filepath.Join(configDir, "log4j2.xml"),
+			"-cp", jars,
+			toolClasses["kafka-topics"], "--version")
+		out, err := java.CombinedOutput()
+		if err != nil {
+			// Some builds of the JDK cannot make archives. The tools also run without one.
+			fmt.Fprintf(os.Stderr, "Kafka's tools will start slowly: archive their classes: %v\n%s", err, tail(out))
+		}
+		return nil
+	})
+	return filepath.Join(dir, name), err
+}
