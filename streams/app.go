@@ -90,27 +90,32 @@ type Config struct {
 	TransactionTimeout time.Duration
 	// MaxTaskIdle is how long a record waits for older ones to be written to the other partitions
 	// of the input topics, like max.task.idle.ms. Set it if a table's producer may lag behind the
-	// stream that is joined with it; windows do not need it. By default, a record waits only for those
-	// that were written before it.
+	// stream that is joined with it; windows do not need it. By default, a record waits only for
+	// the older ones that were written before it.
 	MaxTaskIdle time.Duration
 	// ArrivalOrder processes each record without waiting for older ones, like max.task.idle.ms=-1, so
 	// that a slow or failed instance does not delay the others. Windows and stream-stream joins still
 	// follow the watermarks and lose nothing, but a stream-table join may see an older or newer row.
 	ArrivalOrder bool
-	// IdleTimeout is how long an input partition may have no records before it stops holding back the
-	// watermark. If it later receives records for windows that have closed meanwhile, they are late.
-	// Time with a backlog, or in which brokers are unreachable, does not count, and neither does time
-	// in which an upstream application has more to write. The default is 10 s.
+	// IdleTimeout is how long an input partition may have no records before it stops holding back
+	// the watermark, the event time that all input has reached. If it later receives records for
+	// windows that have closed meanwhile, they are late. Time with a backlog, or in which brokers
+	// are unreachable, does not count, and neither does time in which an upstream application has
+	// more to write. The default is 10 s.
 	IdleTimeout time.Duration
 	// AdvanceWhenIdle lets the watermark advance with the wall clock while all partitions are idle, so
 	// that windows close and timers fire without further input.
 	AdvanceWhenIdle bool
-	// MaxTimestampLead limits the damage that a wrong clock can do. A record whose timestamp is further
-	// ahead of this machine's clock fails with ErrFutureTimestamp; see OnFailure. Records that are
-	// further ahead of the earlier ones in their partition are processed. They move the watermark only
-	// once ten in a row span this duration, or once the input has paused for the excess. Choose more than
-	// the usual gap between records. The default, 0, sets no limit; a single outlier then moves the
-	// watermark only if it is the last record of idle input.
+	// MaxTimestampLead limits the damage that a producer's wrong clock can do, in two ways:
+	//   - A record whose timestamp is ahead of this machine's clock by more than this fails with
+	//     ErrFutureTimestamp; see OnFailure.
+	//   - A record that is ahead of the earlier ones in its partition by more than this is
+	//     processed, but does not move the watermark at first. That takes ten such records in a row
+	//     whose timestamps span this duration, or a pause of the input as long as the jump exceeds
+	//     the limit.
+	//
+	// Choose more than the usual gap between records. The default, 0, sets no limit; a single
+	// outlier then moves the watermark only if it is the last record of idle input.
 	MaxTimestampLead time.Duration
 	// RemainInGroup keeps the instance in the consumer group after a clean shutdown, so that its
 	// tasks wait for it to restart instead of being restored elsewhere. SessionTimeout must then be
@@ -127,13 +132,19 @@ type Config struct {
 	// TopicConfigs sets configs of the internal topics, like the prefix "topic." and
 	// withLoggingEnabled in Kafka Streams. A key is a topic's name without the application ID, or a
 	// pattern for path.Match: "*" for all, "*-changelog", or "counts-*" for the topics of one
-	// operator. Of two keys that match, the longer one counts. Run also sets the configs of topics
-	// that exist. New rejects a config that could lose data, such as a limited retention.
+	// operator. If two keys match and set the same config, the longer key wins. Run also sets the
+	// configs of topics that exist. New rejects a config that could lose data, such as a limited
+	// retention.
 	TopicConfigs map[string]map[string]string
 	Logger       *slog.Logger // default slog.Default()
 }
 
-const defaultIdleTimeout = 10 * time.Second
+// The defaults of Config.
+const (
+	defaultIdleTimeout           = 10 * time.Second
+	defaultSessionTimeout        = 10 * time.Second
+	defaultAcceptableRecoveryLag = 10_000
+)
 
 // The limits for the time between commits if Config.CommitInterval is 0.
 const (
@@ -198,8 +209,8 @@ func New(t *Topology, c Config) (*App, error) {
 	if err := ident.CheckTopicName(c.ApplicationID); err != nil && t.hasInternalTopics() {
 		return nil, fmt.Errorf("invalid config: ApplicationID is the prefix of internal topics: %w", err)
 	}
-	c.SessionTimeout = cmp.Or(c.SessionTimeout, 10*time.Second)
-	c.AcceptableRecoveryLag = cmp.Or(c.AcceptableRecoveryLag, 10_000)
+	c.SessionTimeout = cmp.Or(c.SessionTimeout, defaultSessionTimeout)
+	c.AcceptableRecoveryLag = cmp.Or(c.AcceptableRecoveryLag, defaultAcceptableRecoveryLag)
 	c.Workers = cmp.Or(c.Workers, runtime.GOMAXPROCS(0))
 	if c.State == nil {
 		c.State = state.NewMemory()

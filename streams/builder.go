@@ -14,12 +14,12 @@ import (
 // reports all of them, each with the caller's file and line.
 type Builder struct {
 	nodes            []*node
-	names            map[string]bool
+	names            map[string]bool // of the nodes
 	stores           map[string]*storeSpec
 	topics           map[string]*node // source node by topic
-	joinRepartitions map[*node]any    // repartitioned Stream that a node's joins share
-	nextNameIndex    int
-	generated        map[string]bool // the numbered default names, such as KSTREAM-MAP-0000000001
+	joinRepartitions map[*node]any    // by node, the repartitioned Stream that its joins share
+	nextNameIndex    int              // the number in the next generated name
+	generated        map[string]bool  // the numbered default names, such as KSTREAM-MAP-0000000001
 	defaultJSON      bool
 	errs             []error
 	deferred         []deferredStep
@@ -53,8 +53,9 @@ func (b *Builder) Build() (*Topology, error) {
 	if !slices.ContainsFunc(b.nodes, func(n *node) bool { return n.kind == sourceNode && !n.global }) {
 		return nil, errors.New("topology has no source: add one with Source")
 	}
-	// A join whose records derive from its own table gets a view that hides the table's latest
-	// updates, so that the table need not wait for those records.
+	// A join's records may derive from its own table, through a repartition topic. Such a join gets
+	// a view that hides the table's latest updates, so that the table need not wait for those
+	// records.
 	b.addDelayedViews()
 	// Reject the operators whose results would depend on when rows with a time to live are deleted.
 	b.planExpiry()
@@ -79,7 +80,8 @@ type deferredStep struct {
 	run      func()
 }
 
-// deferUntilBuild makes Build call run. The errors that run records have the current position.
+// deferUntilBuild makes Build call run. Its errors get the file and line of the operator that is
+// being added now.
 func (b *Builder) deferUntilBuild(run func()) {
 	b.deferred = append(b.deferred, deferredStep{callerPosition(), run})
 }

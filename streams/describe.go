@@ -24,6 +24,7 @@ func (t *Topology) Describe() string {
 		for _, n := range sorted {
 			n.describe(&out, predecessors[n], successors[n])
 		}
+		// Kafka Streams prints no empty line after a global sub-topology.
 		if !nodes[0].global {
 			out.WriteString("\n")
 		}
@@ -48,6 +49,7 @@ func (t *Topology) describeOrder() (sizes map[*node]int, predecessors, successor
 		if slices.Contains(into, n) { // a stream merged with itself
 			return into
 		}
+		// Find the first node that sorts after n, by the sizes so far.
 		at := slices.IndexFunc(into, func(other *node) bool {
 			return cmp.Or(sizes[other]-sizes[n], strings.Compare(n.name, other.name)) < 0
 		})

@@ -47,6 +47,8 @@ type diagramSyntax struct {
 func (t *Topology) render(syntax *diagramSyntax) string {
 	var out, links strings.Builder
 	ids, counts := make(map[string]string), make(map[string]int)
+	// id returns the diagram's ID for an operator, store or topic, such as "store2", and whether it
+	// is the first use.
 	id := func(kind, name string) (id string, isNew bool) {
 		if id, ok := ids[kind+" "+name]; ok {
 			return id, false

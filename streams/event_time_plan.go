@@ -12,6 +12,9 @@ import (
 // writes a repartition topic. joinedWith has its join inputs other than its parents. maxDelay is
 // how far its output may lag behind its input, and grace is set if it aggregates windows. A delayed
 // view is a store through which a join reads a table as it was before its latest updates.
+//
+// A watermark is the lowest timestamp that is still expected at a node. An operator that acts on
+// event time has a clock, which follows its watermark.
 
 // flowGraph is the operator graph with its repartition topics as edges. It derives what the runtime
 // needs to know to process records in event-time order: a Flow for each source, which says whose
@@ -20,9 +23,11 @@ type flowGraph struct {
 	nodes   []*node // without those of global tables, in creation order
 	sources []*node
 	flows   map[*node]*taskrunner.Flow // by source
-	subOf   map[*node]int
-	meets   map[*node][]*node           // by source, those of its task with which it must stay in order
-	sinks   map[*node]*taskrunner.Sink  // by sink node, and by expiring table for its remote lookups
+	subOf   map[*node]int              // the index of each node's sub-topology
+	meets   map[*node][]*node          // by source, those of its task with which it must stay in order
+	// sinks also has an entry for each expiring table that other tasks look up, which describes the
+	// watermark of those lookups.
+	sinks   map[*node]*taskrunner.Sink  // what each sink node's watermark depends on
 	outputs map[string]*taskrunner.Sink // by output topic; "" is for topics chosen per record
 }
 
@@ -99,7 +104,8 @@ func filterNodes(nodes []*node, keep func(*node) bool) []*node {
 	return slices.DeleteFunc(slices.Clone(nodes), func(n *node) bool { return !keep(n) })
 }
 
-// otherEnd returns the nodes of the given kind on the internal topic of n.
+// otherEnd returns the nodes at the other end of the repartition topic of n: its sources or its
+// sinks, as kind says. It returns nil if n has no such topic, or is of that kind itself.
 func (g *flowGraph) otherEnd(n *node, kind nodeKind) []*node {
 	if !n.internal || n.kind == kind {
 		return nil
@@ -152,7 +158,8 @@ func (g *flowGraph) receivesChanges(n *node) bool {
 }
 
 // dependsOnOrder reports whether the final result of n depends on how the records of different
-// upstream tasks are interleaved. That of an operator on tables does not, unless it has a clock.
+// upstream tasks are interleaved. For an operator whose input is a table, that is so only if it has
+// a clock.
 func (g *flowGraph) dependsOnOrder(n *node) bool {
 	// These have a clock: they hold records, delete rows, or advance a delayed view by event time.
 	if n.maxDelay > 0 || n.expiresRows || n.advancesView {
@@ -160,7 +167,8 @@ func (g *flowGraph) dependsOnOrder(n *node) bool {
 	}
 	mayKeepState := n.table || n.custom || len(n.stores) > 0
 	mergesInputs := len(n.parents) > 1
-	return !n.anyOrder && !g.receivesChanges(n) && (mayKeepState || mergesInputs) // Count has anyOrder
+	// anyOrder marks an aggregation such as Count, whose result is the same in any order.
+	return !n.anyOrder && !g.receivesChanges(n) && (mayKeepState || mergesInputs)
 }
 
 // lookedUpBy returns the tables in which n looks up the records of a stream.
@@ -190,9 +198,9 @@ func (g *flowGraph) tableSources(source *node) []*node {
 	return taskSources(tables...)
 }
 
-// rankSources sets the ranks, which order records with equal timestamps. It ranks each source after
-// its feeders and, unless it feeds them, after the tables that it is joined with. It leaves
-// g.sources sorted by rank.
+// rankSources sets the ranks, which order records with equal timestamps. Each source comes after
+// its feeders. It also comes after the sources of the tables that it is joined with, unless that
+// would form a cycle. It leaves g.sources sorted by rank.
 func (g *flowGraph) rankSources() {
 	before := make(map[*node][]*node)
 	for _, n := range g.sources {
@@ -268,11 +276,12 @@ func (g *flowGraph) observesEachUpdate(n, table *node) bool {
 		return len(n.joinedWith) > 0 || hasTimers(n)
 	case !g.receivesChanges(n):
 		return n.table || len(n.stores) > 0
-	case n.maxDelay > 0 && table.grace != nil: // caches emit only fixed windows in order
-		// The order is lost if the updates are delayed or take several paths, if the table is a
-		// cogroup, whose node has no store, or if it has sessions or sliding windows, whose stores
-		// have segments.
-		return n.parents[0].mayReorderWindows() || len(table.stores) == 0 || table.stores[0].segmentInterval > 0
+	case n.maxDelay > 0 && table.grace != nil:
+		// n holds the table's windows back and needs their updates in window order. A cache keeps
+		// that order only for the fixed windows of a plain aggregation, on a direct path.
+		isCogroup := len(table.stores) == 0 // its inputs have the store
+		hasSessionsOrSlidingWindows := !isCogroup && table.stores[0].segmentInterval > 0
+		return n.parents[0].mayReorderWindows() || isCogroup || hasSessionsOrSlidingWindows
 	}
 	// A lookup in a table that is derived through a repartition topic would see the cached updates
 	// late.
@@ -338,7 +347,7 @@ func (n *node) closeAfter(high moldau.Timestamp) moldau.Timestamp {
 		return 0
 	case n.awaitsWindows: // it holds each row until the row's window closes
 		return n.timeUntilClosed(high)
-	case n.table:
+	case n.table: // Suppress with a time limit
 		return n.maxDelay
 	}
 	return n.maxDelay + 1 // a join holds a record until its clock has passed the deadline

@@ -16,7 +16,7 @@ var ErrFutureTimestamp = taskrunner.ErrFutureTimestamp
 const maxEventTime moldau.Timestamp = 1 << 62
 
 // checkEventTime returns an error if at is too far from 1970 to compute windows with. An operator
-// calls it before it advances its clock.
+// calls it before it advances its event time to at.
 func checkEventTime(at moldau.Timestamp) error {
 	if at > maxEventTime || at < -maxEventTime {
 		return fmt.Errorf("timestamp %d is out of range for event time: the limit is %d", at, maxEventTime)

@@ -29,15 +29,13 @@ func GlobalTableSource[K, V any](
 	b.registerSource(source, topic)
 	keys = requireSerde(b, keys, "keys")
 	values = requireSerde(b, values, "values")
-	// The converter checks that each record can be decoded, and turns it into the stored row.
-	// globalSerdes returns the serdes for such rows, and spec.query lets interactive queries read
-	// them.
+	// convertRow checks that a record can be decoded, and turns it into the stored row.
 	spec := &storeSpec{name: name, convertRow: globalRowConverter(topic, keys, values)}
 	source.global, table.global = true, true
 	connect(source, table)
 	b.addStore(table, spec)
-	keys, values = globalSerdes(topic, keys, values)
-	spec.query = keyValueFormat(keys, values)
+	keys, values = globalSerdes(topic, keys, values) // the serdes for those rows
+	spec.query = keyValueFormat(keys, values)        // lets interactive queries read the store
 	return GlobalTable[K, V]{store: spec, keys: keys, values: values}
 }
 
@@ -46,7 +44,7 @@ func GlobalTableSource[K, V any](
 type globalTableCache[K, V any] struct {
 	entryCache[K, V]
 	table       *taskrunner.GlobalTable
-	seenChanges int64 // position in the table's sequence of changes
+	seenChanges int64 // how many changes of the table have been applied to the cache
 }
 
 func (t GlobalTable[K, V]) open(task *taskrunner.Task) *globalTableCache[K, V] {
@@ -57,7 +55,7 @@ func (t GlobalTable[K, V]) open(task *taskrunner.Task) *globalTableCache[K, V] {
 			entryCache: newEntryCache(store, t.keys, t.values, false /* trackOldValues */),
 			table:      table,
 		}
-		task.RegisterCache(0 /* order */, store, cache)
+		task.RegisterCache(0 /* order */, store, cache) // it emits nothing, so its order is irrelevant
 		return cache
 	})
 }

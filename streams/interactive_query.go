@@ -74,7 +74,8 @@ func (q KeyValueQuery[K, V]) Get(key K) (value V, ok bool, err error) {
 }
 
 // GetAsOf returns the version of key that was valid at the given time (KIP-960). The store must be
-// versioned. Before the history retention, it may find only the latest version.
+// versioned. For a time that is older than the history retention, it may find only the latest
+// version.
 func (q KeyValueQuery[K, V]) GetAsOf(key K, at time.Time) (v Version[V], ok bool, err error) {
 	for row, err := range q.q.scan(storeRequest{key: Some[any](key), asOf: Some(timestamp(at))}) {
 		// export converts to the public Version. The value was just decoded, so it needs no copy.

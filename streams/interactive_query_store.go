@@ -118,10 +118,11 @@ type storeQuery struct {
 	app      *App
 	spec     *storeSpec
 	versions serde.Serde[Opt[any]] // of the history; nil unless the store is versioned
-	source   *node                 // whose partitioning the keys have; nil if it is unknown
-	global   bool
+	source   *node                 // the source topic that the store is partitioned like; nil if unknown
+	global   bool                  // the store belongs to a GlobalTable
 }
 
+// bind returns a query for the store spec of app, with the serdes bound to the store's changelog.
 func (f *queryFormat) bind(app *App, spec *storeSpec, o queryOptions) *storeQuery {
 	q := &storeQuery{queryFormat: *f, queryOptions: o, app: app, spec: spec}
 	contextOf := func(s *storeSpec, key bool) serde.Context {
@@ -149,8 +150,8 @@ func (f *queryFormat) bind(app *App, spec *storeSpec, o queryOptions) *storeQuer
 func findKeySource(n *node, keyType reflect.Type) *node {
 	upstream := []*node{n}
 	for i := 0; i < len(upstream); i++ {
-		// Every source is placed by key, except those whose records return to the task that caused
-		// them.
+		// isPlacedByKey is true for a source whose partitions are chosen by key. That excludes
+		// internal topics whose records are sent back to the task that caused them.
 		if n := upstream[i]; n.isPlacedByKey() && n.source.keys.valueType() == keyType {
 			return n
 		}
@@ -231,7 +232,7 @@ func (q *storeQuery) checkPartition(i *taskrunner.Instance) error {
 
 // partitionsFor returns the partitions that r reads. ok is false if the request does not limit them.
 func (q *storeQuery) partitionsFor(i *taskrunner.Instance, r storeRequest) (partitions []int32, ok bool, err error) {
-	if !r.key.ok && !q.partition.ok {
+	if !r.key.ok && !q.partition.ok { // neither a key nor InPartition was given
 		return nil, false, nil
 	}
 	partition, err := q.partitionOf(i, r.key.value)
@@ -344,7 +345,7 @@ func (q *storeQuery) mergePartitions(r storeRequest, yield func(storeRow) bool) 
 	return nil
 }
 
-// mergeRows merges sequences that are sorted by position.
+// mergeRows merges sequences that are sorted by position, in descending order if reverse is set.
 func mergeRows(inputs []iter.Seq2[storeRow, error], reverse bool) iter.Seq2[storeRow, error] {
 	if len(inputs) == 1 {
 		return inputs[0]
@@ -353,6 +354,7 @@ func mergeRows(inputs []iter.Seq2[storeRow, error], reverse bool) iter.Seq2[stor
 		if len(inputs) == 0 {
 			return
 		}
+		// Merge each half recursively, and then merge the two results.
 		next, stop := iter.Pull2(mergeRows(inputs[len(inputs)/2:], reverse))
 		defer stop()
 		right, rightErr, more := next()
@@ -402,6 +404,7 @@ func (q *storeQuery) read(
 				return
 			}
 		}
+		// The latest version is too new or absent, so look among the earlier ones.
 		if r.asOf.ok {
 			q.readHistory(snapshot, r, selection.Key, yield)
 		}

@@ -12,8 +12,9 @@ import (
 // with its arguments and results. Types without slices, maps or pointers need no copy. See
 // docs/adr/0031.
 //
-// The exception is an aggregate that is updated InPlace. A table's change may refer to it, so an
-// operator that retains a change's value, or passes it on to a stream, copies it.
+// The exception is an aggregate that is updated InPlace. The update that a table emits may share
+// memory with that aggregate. An operator that retains the update's value, or passes it on to a
+// stream, must therefore copy it.
 
 // copier returns a function that copies a T deeply, or returns its argument if T is immutable.
 func copier[T any]() func(T) T {

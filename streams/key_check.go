@@ -11,12 +11,16 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// Build gives a node a keyCheck if results depend on the partitions of the keys that it emits. The
-// check says whether those keys are joined, merged with those of another topic, or queried in named
-// stores, and which store has earlier ones. Its group has the sources whose records meet by key,
-// and isComputed if one is a repartition topic, whose partitions the application computes. A
-// keyLocator computes the partition of a key. In source.source, the first is a node and the second
-// its settings.
+// Build gives a node a keyCheck if results depend on the partitions of the keys that it emits. A
+// keyCheck has these fields:
+//   - joined and merged say that the keys meet those of another topic, in a join or in a store.
+//   - queried names the stores in which interactive queries look the keys up. ofTable says that one
+//     of them is a table's.
+//   - store, if set, has keys that have passed the node earlier. They came from storeSources.
+//   - group has the source nodes whose records meet by key. Its isComputed is set if one of them
+//     reads a repartition topic, whose partitions the application computes.
+//
+// A keyLocator computes the partition of a key. The field source of a source node has its settings.
 
 // A join or a query that looks for a key in the wrong partition finds nothing, and nothing fails. So
 // a task checks the keys that such results depend on. See docs/adr/0054.
@@ -49,7 +53,7 @@ func checkKeys[K, V any](t *taskrunner.Task, n *node, next func(*Record[K, V])) 
 			topic = c.topic(in.Topic)
 			locator = locatorOf[K](t, topic)
 		}
-		if locator != nil && topic.takeTurn() {
+		if locator != nil && topic.shouldCheckNext() {
 			checkKey(c, topic, locator, r.Key, in.Offset)
 			if t.Stopped() || t.Failed() { // the check has ended the task, or failed this record
 				return
@@ -59,6 +63,8 @@ func checkKeys[K, V any](t *taskrunner.Task, n *node, next func(*Record[K, V])) 
 	}
 }
 
+// locatorOf returns nil if the keys of topic are not checked. That includes a source whose keys
+// have another type than K, because its partitioner could not take them.
 func locatorOf[K any](t *taskrunner.Task, topic *checkedTopic) *keyLocator[K] {
 	if topic.source == nil || topic.source.source.keys.valueType() != reflect.TypeFor[K]() {
 		return nil
@@ -79,7 +85,7 @@ func checkKey[K any](c *keyChecker, topic *checkedTopic, l *keyLocator[K], key K
 		c.task.Fail(c.node, encodeErr)
 		return
 	}
-	if c.isStrict || len(c.queried) > 0 { // otherwise any partitioner will do
+	if c.needsExactPartition || len(c.queried) > 0 { // otherwise any partitioner will do
 		expected := l.partitioner.keyHash().Partition(encoded, topic.Partitions)
 		err := encodeErr
 		if l.partitioner.isFunction() {
@@ -89,7 +95,7 @@ func checkKey[K any](c *keyChecker, topic *checkedTopic, l *keyLocator[K], key K
 			c.handleMisplaced(misplacedKey{topic, key, encoded, offset, expected, err})
 		}
 	}
-	if !c.compares {
+	if !c.needsSamePartitioning {
 		return
 	}
 	if encodeErr != nil { // the key can still be recognized in other partitions
@@ -108,12 +114,16 @@ type keyChecker struct {
 	*keyCheck
 	task *taskrunner.Task
 	node string
-	// isStrict is set if results depend on each key being where the partitioner places it. compares
-	// is set if they depend only on the topics being partitioned alike.
-	isStrict, compares bool
-	topics             map[string]*checkedTopic   // shared by the task's checkers of the group
-	sample             *partitioning.Sample       // shared by the instance's; nil unless compares is set
-	reported           map[*checkedTopic]struct{} // the topics whose misplaced keys make queries fail
+	// needsExactPartition is set if results depend on each key being where the partitioner places
+	// it, because the application itself places the keys that it meets.
+	needsExactPartition bool
+	// needsSamePartitioning is set if results depend only on the topics being partitioned alike, by
+	// whatever partitioner.
+	needsSamePartitioning bool
+
+	topics   map[string]*checkedTopic   // by name; shared by the task's checkers of a group
+	sample   *partitioning.Sample       // shared by all tasks; nil unless needsSamePartitioning
+	reported map[*checkedTopic]struct{} // topics whose misplaced keys have made queries fail
 }
 
 // checkedTopic is the task's partition of a topic.
@@ -123,11 +133,11 @@ type checkedTopic struct {
 	locator       any              // a *keyLocator for the source's key type; nil until it is needed
 	transientKeys boxedSerde       // encodes keys only for comparisons in this process
 	fit           partitioning.Fit // which hashes explain the keys seen so far
-	checked       int              // keys of a repartition topic
+	checked       int              // counts the keys of a repartition topic
 }
 
-// takeTurn reports whether the next key is to be checked.
-func (c *checkedTopic) takeTurn() bool {
+// shouldCheckNext reports whether the next key is to be checked, and counts it.
+func (c *checkedTopic) shouldCheckNext() bool {
 	if !c.source.internal {
 		return true
 	}
@@ -143,16 +153,17 @@ func openKeyChecker(t *taskrunner.Task, n *node) *keyChecker {
 	if !meetsOthers && len(n.keyCheck.queried) == 0 {
 		return nil
 	}
+	newTopics := func() map[string]*checkedTopic { return make(map[string]*checkedTopic) }
 	c := &keyChecker{
-		keyCheck: n.keyCheck,
-		task:     t,
-		node:     n.name,
-		isStrict: meetsOthers && g.isComputed,
-		compares: meetsOthers && !g.isComputed,
-		topics:   taskrunner.Once(t, g, func() map[string]*checkedTopic { return make(map[string]*checkedTopic) }),
-		reported: make(map[*checkedTopic]struct{}),
+		keyCheck:              n.keyCheck,
+		task:                  t,
+		node:                  n.name,
+		needsExactPartition:   meetsOthers && g.isComputed,
+		needsSamePartitioning: meetsOthers && !g.isComputed,
+		topics:                taskrunner.Once(t, g, newTopics),
+		reported:              make(map[*checkedTopic]struct{}),
 	}
-	if c.compares {
+	if c.needsSamePartitioning {
 		// The sample remembers the partitions of some keys, for all tasks of the instance.
 		sample, ok := t.Shared().Load(g)
 		if !ok {
@@ -178,10 +189,11 @@ func (c *keyChecker) addTopic(name string, source *node) *checkedTopic {
 	place := partitioning.Place{Topic: name, Partition: c.task.ID.Partition, Partitions: c.task.InputPartitions(name)}
 	topic := &checkedTopic{Place: place, fit: partitioning.NewFit(place.Partition, place.Partitions)}
 	c.topics[name] = topic
-	// A key cannot be misplaced in a single partition, but it may be compared with other input
-	// topics.
-	hasChoice := place.Partitions > 1 || (place.Partitions == 1 && !c.group.isComputed && len(c.group.sources) > 1)
-	if source != nil && hasChoice && !source.source.skipKeyCheck {
+	// A key cannot be misplaced in a topic with one partition. Its keys are still needed if they
+	// are compared with those of other input topics.
+	isCompared := !c.group.isComputed && len(c.group.sources) > 1
+	needsCheck := place.Partitions > 1 || (place.Partitions == 1 && isCompared)
+	if source != nil && needsCheck && !source.source.skipKeyCheck {
 		topic.source = source
 		// The model is the source whose serde defines the key bytes for the whole group.
 		topic.transientKeys = source.source.encoding.model.source.keys.bind(serde.Context{Usage: serde.Transient})
@@ -231,7 +243,7 @@ func (c *keyChecker) checkStoredKeys() error {
 	keys := c.storeKeys.bind(serde.Context{Topic: store.ChangelogTopic(), Key: true, Usage: serde.Store})
 	locator := openKeyLocator[any](c.task, topic.source)
 	n := 0
-	return store.Each(nil, nil, func(stored, _ []byte, _ moldau.Timestamp) (bool, error) {
+	return store.Each(nil /* low */, nil /* high */, func(stored, _ []byte, _ moldau.Timestamp) (bool, error) {
 		key, err := keys.Decode(stored[:len(stored)-c.store.keySuffixSize])
 		if err != nil {
 			return false, nil // the operator that reads the entry reports that
@@ -245,12 +257,13 @@ func (c *keyChecker) checkStoredKeys() error {
 // misplacedStore is the key under which Instance.Shared holds the error for lookups in a store.
 type misplacedStore struct{ name string }
 
-// handleMisplaced handles a key that is not where the partitioner places it. If only queries in this
-// process could depend on that, they fail instead of the task, because there may be none.
+// handleMisplaced handles a key that is not where the partitioner places it. If a join or another
+// instance depends on that, it stops the application. If only queries in this process do, it makes
+// those fail instead, because the application may never make one.
 func (c *keyChecker) handleMisplaced(key misplacedKey) {
 	// Other instances forward their queries of a table by the computed partition.
 	isRouted := c.ofTable && c.task.HasQueryEndpoint() && key.err == nil
-	if c.isStrict || isRouted {
+	if c.needsExactPartition || isRouted {
 		c.task.Stop(key.explain(c.task))
 		return
 	}

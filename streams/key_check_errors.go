@@ -57,7 +57,8 @@ func (k misplacedKey) findCause(t *taskrunner.Task) string {
 	hashes := topic.hashesOf(keys)
 	// The declared partitioner is either a user's function or one of the known hashes.
 	isAsDeclared := !declared.isFunction() && hashes.Has(declared.keyHash())
-	// Offset storedKey fetches the first keys of the partition, which need not include this one.
+	// For a stored key, the fetch starts at the beginning of the partition and may not reach that
+	// key.
 	isEncodedAlike := slices.ContainsFunc(keys, func(key []byte) bool { return bytes.Equal(key, k.encoded) })
 	switch {
 	case len(keys) == 0:
@@ -111,7 +112,7 @@ func optionFor(hashes partitioning.Set) string {
 // explainHashes returns the error for joined topics whose keys fit different hashes.
 func explainHashes(t *taskrunner.Task, a, b *checkedTopic) error {
 	describe := func(topic *checkedTopic) string {
-		hashes := topic.hashesOf(topic.fetchKeys(t, 0))
+		hashes := topic.hashesOf(topic.fetchKeys(t, 0 /* from */))
 		switch {
 		case topic.fit.Hashes != 0:
 			return fmt.Sprintf("the keys of %s fit %s", topic.Topic, optionFor(topic.fit.Hashes))

@@ -115,8 +115,8 @@ func storesByOwner(nodes []*node) map[*node][]*storeSpec {
 	seen := make(map[*storeSpec]bool)
 	for _, n := range nodes {
 		for _, s := range n.stores {
-			// A view only holds a table's latest updates back from a join, so it has no keys of its
-			// own.
+			// Skip a store that only hides a table's latest updates from a join. It has that
+			// table's keys.
 			if seen[s] || s.viewOf != "" {
 				continue
 			}
@@ -131,7 +131,8 @@ func storesByOwner(nodes []*node) map[*node][]*storeSpec {
 	return owned
 }
 
-// chooseEncodings gives the sources of each key type one encoding.
+// chooseEncodings gives the sources of each key type one encoding. An encoding says which serde
+// gives the bytes that are hashed to find a key's partition.
 func (g *keyGroup) chooseEncodings() {
 	// The encoding is that of the source with the lowest rank: an input topic if there is one.
 	rank := func(n *node) int {
@@ -149,8 +150,7 @@ func (g *keyGroup) chooseEncodings() {
 		keyType := n.source.keys.valueType()
 		e := encodings[keyType]
 		if e == nil {
-			// The serde of the model gives the bytes that are hashed, or that of the fallback if it
-			// fails.
+			// The key serde of the model is used. If it fails, that of the fallback is.
 			e = &keyEncoding{model: n}
 			encodings[keyType] = e
 		}
@@ -169,6 +169,7 @@ func addKeyChecks(n *node, stores []*storeSpec, groupOf map[*node]*keyGroup) {
 	upstream := n.upstream()
 	sources := filterNodes(upstream, (*node).isPlacedByKey)
 	hasSeveralTopics := len(sources) > 1 || (len(sources) == 1 && sources[0].source.pattern != nil)
+	// A site is an upstream node whose output is checked. upstream[0] is n itself.
 	for _, site := range upstream[1:] {
 		feedsState := slices.ContainsFunc(upstream, func(child *node) bool {
 			return slices.Contains(child.declaredParents(), site) && (child.isKeyed() || child == n)

@@ -21,22 +21,25 @@ type keyEncoding struct {
 }
 
 // keyLocator computes the partitions of keys in the topic of a source. Repartition topics, queries
-// and the key check all use it, so the check verifies exactly what the other two assume. K is the
-// source's key type or any.
+// and the check for misplaced keys all use it, so the check verifies exactly what the other two
+// assume. K is the source's key type or any.
 type keyLocator[K any] struct {
 	partitioner    *partitioner
 	keys, fallback serde.Serde[K] // fallback may be nil
 	windowed       keyPartitioner // nil unless the keys have windows
 	unknown        *unknownEncodings
 	inTask         bool             // a task uses it, so it records encoding errors in unknown
-	function       func(K, int) int // that of partitioner, if it has these types
+	function       func(K, int) int // the user's partitioner, if it takes a K
 	buf            []byte
 }
 
-// unknownEncodings holds each serde.ErrUnknownEncoding that a task of the instance has seen. It
-// means that a serde cannot tell how the producers encode a key, as when the subject has no schema.
-// The fallback then stays in use, because keys would otherwise move. That concerns only keys of the
-// same dynamic type, because each member of a registry.Union has a schema subject of its own.
+// unknownEncodings holds each serde.ErrUnknownEncoding that a task of the instance has seen. That
+// error means that a serde cannot tell how the producers encode a key, for example because the
+// schema registry has no schema for the topic. The fallback serde is then used for the life of the
+// instance, because keys would otherwise change their partition.
+//
+// The errors are kept by the key's dynamic type, because each member of a registry.Union has a
+// schema of its own.
 type unknownEncodings struct {
 	hasAny atomic.Bool // byType is not empty; saves a lookup for each key
 	byType sync.Map    // the error, by the key's dynamic type
@@ -71,6 +74,8 @@ func newKeyLocator[K any](source *node, application string, shared *sync.Map) *k
 		c.Locating = !n.internal
 		return n.source.keys.bind(c)
 	}
+	// source.source has the settings of the source node. Sources that share an encoding also share
+	// its errors.
 	encoding := source.source.encoding
 	unknown, _ := shared.LoadOrStore(encoding, new(unknownEncodings))
 	keys := bind(encoding.model)
@@ -79,11 +84,12 @@ func newKeyLocator[K any](source *node, application string, shared *sync.Map) *k
 		keys:        unboxSerde[K](keys),
 		unknown:     unknown.(*unknownEncodings),
 	}
-	// Closures of one function literal count as equal but may disagree, so all are held to the same one.
+	// Closures of one function literal count as the same partitioner but may give different
+	// results. All sources therefore use the model's closure.
 	if model := encoding.model.partitioner; model.equal(l.partitioner) {
 		l.partitioner = model
 	}
-	// The serde of windowed keys can cut off the window, which is not hashed.
+	// A windowed key is hashed without its window, which its serde can cut off.
 	l.windowed, _ = keys.unwrap().(keyPartitioner)
 	if encoding.fallback != nil {
 		l.fallback = unboxSerde[K](bind(encoding.fallback))

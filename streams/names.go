@@ -20,9 +20,9 @@ func (t *Topology) numberedNames(sub []*node) (names []taskrunner.Name) {
 		if generated == "" || slices.ContainsFunc(names, hasSameName) {
 			return
 		}
-		// Explicit marks a name that the user chose and that only looks generated. From hashes all
-		// upstream topics. To has a bit for each downstream topic, so that a later version can add
-		// some.
+		// Explicit marks a name that the user chose and that only looks generated. From is a hash
+		// of the upstream topics. Each downstream topic sets one of the 32 bits of To, so that the
+		// name is still recognized if a later version of the topology writes more topics.
 		entry := taskrunner.Name{Name: name, Explicit: !t.generated[generated]}
 		entry.From = hash(strings.Join(t.reachableTopics(n, sourceNode, func(n *node) []*node {
 			return n.parents

@@ -26,43 +26,43 @@ type node struct {
 	internal     bool         // topic is internal and prefixed with the application ID
 	partitions   int32        // of an internal topic; 0 inherits the upstream count
 	partitioner  *partitioner // of a source's topic or an external sink; nil for murmur2
-	openRouter   any          // a sink's func(*taskrunner.Task) router[K, V], which picks the partitions
-	source       *source
-	keepNullKeys bool // a join needs null keys from this repartition source
+	openRouter   any          // if set, opens the function that picks a sink's partitions
+	source       *source      // the settings of a source; nil for other nodes
+	keepNullKeys bool         // a join needs null keys from this repartition source
 
 	// What the operator is and what it emits. Build plans the order of records from these
 	// properties.
 	stores      []*storeSpec
 	onOpen      []func(*taskrunner.Task) // called before a processor is created
-	lateOutputs []any                    // a *lateOutput for each input whose records can be late
+	lateOutputs []any                    // for each input, the *lateOutput that gets its late records
 	table       bool                     // emits table changes
 	toStream    bool                     // turns table changes into records
 	custom      bool                     // runs a user's Processor
 	anyOrder    bool                     // its final result does not depend on the order of its input
-	async       bool                     // AsyncMapValues
+	async       bool                     // it is AsyncMapValues
 	synchronous bool                     // its asynchronous calls must not overlap, because order matters downstream
 
 	// Its keys.
 	rekeyed  bool      // the keys that it emits may not be those by which its input was partitioned
-	keyCheck *keyCheck // nil if nothing depends on the partitions of the keys that it emits
+	keyCheck *keyCheck // verifies the partitions of the keys that it emits; may be nil
 
 	// Its use of event time. The durations are in milliseconds.
-	grace           *moldau.Timestamp // time from the end of its windows until they close
+	grace           *moldau.Timestamp // from the end of its windows until they close; nil without windows
 	openFor         moldau.Timestamp  // maximum time from a window's last record until it closes
 	maxDelay        moldau.Timestamp  // how far its output may lag behind its stream time
 	zonedWindows    *Windows          // its windows, if their length depends on a time zone or the calendar
-	hasInclusiveEnd bool              // a window is still open when the clock is at its end
+	hasInclusiveEnd bool              // its windows include their end, as sessions do
 	awaitsWindows   bool              // it holds each row until the row's window closes
 	expiresRows     bool              // a table that deletes its rows by event time
 
 	// Its part in lookups of rows that have a time to live. A lookup must not find a row that has
 	// expired by its timestamp, even if the row's tombstone has not reached the table that it
 	// reads.
-	waitsForTombstones bool    // a table that stores a row, or its contribution, until it receives the tombstone
+	waitsForTombstones bool    // a table that keeps an expired upstream row until its tombstone arrives
 	dropsTombstones    bool    // an operator on streams whose result does not depend on tombstones
 	derivedFrom        []*node // the tables whose rows this table receives, if it has trackExpiry
-	trackExpiry        func()  // lets lookups in this table ignore the expired rows; nil if they cannot
-	holdsExpiry        bool    // the rows of joinedWith are not deleted until its input has passed their expiry
+	trackExpiry        func()  // makes lookups in this table ignore expired rows; nil if it cannot
+	holdsExpiry        bool    // expired rows of joinedWith are kept until its input has passed their expiry
 
 	// Its part in a delayedView, through which a join reads a table as it was before its latest
 	// updates. The table can then run ahead of the join. Each update sends a marker through a

@@ -95,11 +95,11 @@ func aggregate[K, V, A any](
 		dropped := task.DropCounters(t.out.node.name)
 		return func(r *Record[K, V]) {
 			if r.NullKey || r.NullValue {
-				dropped.Null(r.NullKey)
+				dropped.Null(r.NullKey) // counts the record under its reason
 				return
 			}
-			// This first deletes the row if its time to live has ended. nil means that the task has
-			// failed.
+			// beginUpdateAt returns the key's row, after deleting it if its time to live has ended.
+			// It returns nil if the task has failed.
 			row := writer.beginUpdateAt(r.Key, r.Timestamp)
 			if row == nil {
 				return
@@ -148,7 +148,7 @@ type aggregateInput[K, V any] struct {
 // handler that open creates, once per task.
 func (a aggregatePlan[K, V]) connectInputs(spec *storeSpec, open func(*taskrunner.Task) func(*Record[K, V])) {
 	if len(a.inputs) > 1 {
-		open = oncePerTask(a.node, open)
+		open = oncePerTask(a.node, open) // all inputs share one handler
 	}
 	for i, in := range a.inputs {
 		in.stream.b.addStore(in.node, spec)

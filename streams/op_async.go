@@ -73,7 +73,7 @@ type asyncMapper[K, V, W any] struct {
 // make it the current record again, so that a failure is attributed to it.
 type asyncCall[K, W any] struct {
 	taskrunner.SuspendedRecord
-	rawKey Opt[string]
+	rawKey Opt[string]   // the serialized key; None if the key or the value is null
 	done   chan struct{} // closed when out and err are set
 	out    Record[K, W]
 	err    error
@@ -112,13 +112,13 @@ func (m *asyncMapper[K, V, W]) process(r *Record[K, V]) {
 	switch {
 	case m.task.Stopped(): // a failure has ended the task
 		return
-	case r.NullValue:
+	case r.NullValue: // f is not called for it, but it keeps its place in the order
 		close(c.done)
 	default:
 		m.start(c, r.Value)
 	}
 	m.pending = append(m.pending, c)
-	if m.node.synchronous { // set by orderAsyncNodes
+	if m.node.synchronous { // calls must not overlap; see orderAsyncNodes
 		m.drain()
 	}
 }
@@ -206,16 +206,19 @@ func orderAsyncNodes(nodes []*node) {
 			continue
 		}
 		for _, n := range nodes {
-			orderMatters := len(n.stores) > 0 || n.internal
+			orderMatters := len(n.stores) > 0 || n.internal // internal marks a repartition topic
 			if !orderMatters || !slices.Contains(n.ancestors(nil /* except */), async) {
 				continue
 			}
+			// A timer must not fire before an earlier record has been processed, so calls cannot
+			// overlap.
 			async.synchronous = async.synchronous || slices.ContainsFunc(n.stores, func(s *storeSpec) bool {
 				return s.timers
 			})
 			for _, source := range competingSources(nodes, n, async) {
 				// The task completes the calls in flight before each record of this source.
 				source.source.drainFirst = true
+				// If the source feeds async too, each of its records takes both paths.
 				async.synchronous = async.synchronous || slices.Contains(async.ancestors(nil /* except */), source)
 			}
 		}

@@ -36,7 +36,7 @@ func Cogroup[K, V, A any](g GroupedStream[K, V], f func(K, V, A) A) CogroupedStr
 
 // And returns a CogroupedStream with the inputs of c and of others.
 func (c CogroupedStream[K, A]) And(others ...CogroupedStream[K, A]) CogroupedStream[K, A] {
-	all := c.inputs[:len(c.inputs):len(c.inputs)]
+	all := c.inputs[:len(c.inputs):len(c.inputs)] // the append must not modify c.inputs
 	for _, other := range others {
 		all = append(all, other.inputs...)
 	}
@@ -54,8 +54,8 @@ func (c CogroupedStream[K, A]) Aggregate(initializer func() A, opts ...Aggregate
 func (c CogroupedStream[K, A]) AggregateWindows(
 	w Windows, initializer func() A, opts ...WindowCogroupOption,
 ) Table[Windowed[K], A] {
-	return aggregateWindows(c, w, cogroupPrefix, nil /* values */, false, /* countNulls */
-		aggregator(initializer, applyAggregator[K, A]), parseOptions(opts))
+	f := aggregator(initializer, applyAggregator[K, A])
+	return aggregateWindows(c, w, cogroupPrefix, nil /* values */, false /* countNulls */, f, parseOptions(opts))
 }
 
 // AggregateSessions is like Aggregate, per key and session. Records of all inputs form the sessions
@@ -99,7 +99,8 @@ func bindAggregator[K, V, A any](s Stream[K, V], f func(K, V, A) A) Stream[K, bo
 
 func (c CogroupedStream[K, A]) builder() *Builder { return c.b }
 
-// addAggregation adds one node per input, all sharing the state store, and a merge node.
+// addAggregation adds one node per input, all sharing the state store, and a merge node. An
+// aggregatePlan lists these nodes for the functions that build aggregations.
 func (c CogroupedStream[K, A]) addAggregation(prefix string, o *options) aggregatePlan[K, boundAggregator[K, A]] {
 	store := o.store
 	if store == "" {

@@ -45,10 +45,12 @@ func Deduplicate[K, V, I any](
 	input := s.out
 	s = s.repartition(name, generated, o.partitions)
 	s.out.node.keepNullKeys = true
-	// The topic is partitioned by the hash of the ID, which the router below computes, not by key.
+	// The topic is partitioned by ID, so a later operator by key needs another repartition. The
+	// router below chooses the partition of each record.
 	s.repartitionRequired = true
 	b.sinkOf(s.out.node).openRouter = func(*taskrunner.Task) router[K, V] {
-		ids, buf := transient(ids), []byte(nil)
+		ids := transient(ids) // for bytes that are only hashed
+		var buf []byte
 		return func(r *Record[K, V], to *taskrunner.Topic, raw *record.Record) (err error) {
 			if r.NullValue {
 				to.Send(raw)
@@ -87,8 +89,8 @@ func (b *Builder) sinkOf(source *node) *node {
 	panic("repartition topic " + source.topic + " has no sink")
 }
 
-// deduplicate adds the node that drops the duplicates of s, which is input partitioned by ID. Records
-// for which idOf returns None are forwarded.
+// deduplicate adds the node that drops the duplicates of s. input is the original stream, and s has
+// the same records partitioned by ID. Records for which idOf returns None are forwarded.
 func deduplicate[K, V, I any](
 	input *nodeOutput[K, V],
 	s Stream[K, V],
@@ -117,15 +119,15 @@ func deduplicate[K, V, I any](
 	// Stream.Late can ask for the late records, which sets lateOutput.late.
 	lateOutput := offerLateOutput(n, n, input, s)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
-		// The clock is the watermark minus the grace period. Observe advances it and returns its
-		// time.
+		// closeTime is the operator's event time: the time that all its input has reached, minus
+		// the grace period. Observe advances it for a record and returns it.
 		closeTime := t.Clock(n.name, spec.name, grace)
-		// seen has an entry (a span of zero length) at the timestamp of each forwarded record, by
-		// ID.
+		// seen has an entry for each forwarded record, by ID and timestamp. It is a cache of spans
+		// (time intervals), which here all have zero length.
 		seen := openJoinBuffer(t, spec, serde.String, serde.Bool, within, closeTime)
 		ids := storeKeys(seen.store, ids)
 		encoded := []byte(nil)
-		seen.register(t, n)
+		seen.register(t, n) // includes it in the task's commits
 		next := to.out.open(t)
 		late := lateOutput.open(t)
 		dropped := t.DropCounters(n.name)
@@ -141,19 +143,21 @@ func deduplicate[K, V, I any](
 			if encoded, err = ids.Append(encoded[:0], id.value); err != nil {
 				return err
 			}
-			oldest := closeTime.Observe(ts) - within
+			oldest := closeTime.Observe(ts) - within // entries before this time have expired
 			// earlier.list has the ID's entries in time order, and search finds the first from a
 			// given time.
 			earlier, err := seen.spansFor(string(encoded), ts-within, ts+within)
 			if err != nil {
 				return err
 			}
-			switch i := earlier.search(ts - within); {
-			case i < len(earlier.list) && earlier.list[i].start <= ts+within:
+			i := earlier.search(ts - within)
+			isDuplicate := i < len(earlier.list) && earlier.list[i].start <= ts+within
+			switch {
+			case isDuplicate:
 				dropped.Duplicate()
 			case ts >= oldest:
 				if ts < closeTime.Now() { // the earliest records that it could duplicate have expired
-					dropped.PartlyLate()
+					dropped.PartlyLate() // it counts as late, but is still forwarded
 				}
 				sp := &span[string, bool]{start: ts, end: ts, time: ts, value: true}
 				seen.insert(earlier, sp)
@@ -161,8 +165,7 @@ func deduplicate[K, V, I any](
 				seen.store.TrackWriteOnce(int(sp.size))
 				seen.markDirty(sp)
 				next(r)
-			// PartlyLate counts a record that is forwarded although it is late.
-			case !lateOutput.late.ok: // its original may have expired
+			case !lateOutput.late.ok: // its original may have expired, and nobody has asked for late records
 				dropped.PartlyLate()
 				next(r)
 			default:

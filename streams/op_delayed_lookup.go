@@ -33,8 +33,9 @@ func (t Table[K, V]) offerDelayedLookup(reader *node) lookupOpener[K, V] {
 	return func(task *taskrunner.Task) rowLookup[K, V] { return open(task) }
 }
 
-// supportsViews reports whether the changes of the stored tables determine what a lookup in t finds.
-// That is not so if the lookup has to remove expired rows of other tasks from a stored row.
+// supportsViews reports whether the changes of the stored tables determine what a lookup in t
+// finds. They do not if a stored row combines expiring rows from other tasks, because a lookup then
+// subtracts the expired ones itself.
 func (t Table[K, V]) supportsViews() bool {
 	if t.parts != nil {
 		return t.parts.supportViews

@@ -19,11 +19,12 @@ import (
 // the table does not wait:
 //  1. For each update, a store keeps the value that it replaced. The update is then pending.
 //  2. The task sends a marker with the key and the time of the update to itself, through a topic.
-//  3. The markers are merged with the join's records, as the updates would have been. A marker, or a
-//     lookup of its key, ends the pending updates up to its timestamp.
+//  3. The task processes the markers and the join's records in timestamp order. A marker, or a
+//     lookup of its key, makes the key's pending updates up to its timestamp visible.
 //
-// An expired row is deleted before its key is updated, so a pending update never hides an expiry. The
-// deletion stays pending during the grace period, and lookups then compare their time with the expiry.
+// If the table has a time to live, an expired row is deleted before its key is updated again, so
+// that deletion is an update of its own. It stays pending for the grace period of the time to live.
+// Meanwhile a lookup finds the row only if its timestamp is before the expiry.
 //
 // A view without pending updates equals its table, so an existing application can start with an empty
 // store. Build decides which joins get a view; see docs/adr/0055.
@@ -159,7 +160,7 @@ func (v *delayedView[K, V]) open(task *taskrunner.Task) *taskView[K, V] {
 		pending: openPendingUpdates(task, v.store, v.reader),
 		keys:    storeKeys(store, v.table.keys),
 		values:  storeValues(store, *v.table.values),
-		// A table without a supplier has its rows in a key-value store, whatever its keys are.
+		// Session keys are not enough: only a table with a supplier reads a session store.
 		sessions:      isSessionSerde(v.table.keys).value && v.table.supplier != nil,
 		effectiveTime: v.table.openEffectiveTime(task),
 		dueTime:       taskDueTime(task),

@@ -68,8 +68,9 @@ func (g GroupedStream[K, V]) maybeRepartition(name string, generated bool) Strea
 	return *g.repartitioned
 }
 
-// skipRepartitionNames consumes the three name indexes that Kafka Streams allocates before it finds
-// that a repartition topic can be reused.
+// skipRepartitionNames advances the counter of generated names past those of a sink, a filter and a
+// source. Kafka Streams uses up these three even if it reuses a repartition topic, and later names
+// must match its names.
 func (b *Builder) skipRepartitionNames() { b.nextNameIndex += 3 }
 
 // repartition routes the stream through an internal repartition topic. Records with a null key are

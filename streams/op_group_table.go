@@ -16,10 +16,11 @@ type GroupedTable[K, V any] struct {
 	values  serde.Serde[V]
 	table   *node      // the table that was grouped
 	ttl     timeToLive // of its rows
-	// sendsRowKeys says whether the changes get a rowKeyHeader, with the key of the original row.
-	// Build sets it for all copies.
+	// sendsRowKeys says whether the changes get a rowKeyHeader, which has the key of the original
+	// row. It is a pointer, so that Build can set it for all copies of the GroupedTable.
 	sendsRowKeys *bool
-	// isLookedUp says whether lookups hide the expired rows of the result. Build sets it for all copies.
+	// isLookedUp says that the rows have a time to live and that a join or processor looks up the
+	// result. Build sets it likewise.
 	isLookedUp *bool
 }
 
@@ -68,8 +69,9 @@ func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W
 			regroup = failOnError(task, n, addRowKeyHeader(transient(t.keys), regroup))
 		}
 		if *g.isLookedUp {
-			// The tombstone of an expired row gets the time of its deletion, so that lookups that
-			// are out of order still come before it.
+			// The tombstone of an expired row is stamped with the end of its grace period instead
+			// of its expiry. Lookups that are out of order by up to that period then still precede
+			// it.
 			regroup = t.atEffectiveTime(task, regroup)
 		}
 		return regroup
@@ -155,7 +157,7 @@ func aggregateTable[K, V, A any](
 ) Table[K, A] {
 	b := g.b
 	o := parseOptions(opts)
-	add = isolateAggregator(add, o)
+	add = isolateAggregator(add, o) // it gets copies, except of the aggregate with InPlace
 	subtract = isolateAggregator(subtract, o)
 	name := o.store
 	if name == "" {
@@ -167,7 +169,7 @@ func aggregateTable[K, V, A any](
 		changelog:   !o.loggingDisabled,
 		timestamped: true,
 	})
-	t.materialize()
+	t.materialize() // adds the store to the topology
 	// An expired row stays in the aggregate until its tombstone arrives.
 	t.out.node.waitsForTombstones = true
 	openMembers := offerExpiryTracking(g, &t, subtract)
@@ -202,10 +204,10 @@ func aggregateTable[K, V, A any](
 	return t
 }
 
-// offerExpiryTracking lets Build prepare t, an aggregation of g, for lookups if the grouped rows have a
-// time to live. The function that it returns opens the store for that, or returns nil if there is
-// none. The store has the rows of each group by timestamp, so that a lookup can subtract the
-// expired ones.
+// offerExpiryTracking matters if the rows of g have a time to live. A lookup in t, their
+// aggregation, must then leave out the rows that have expired by its timestamp, even if their
+// tombstones have not arrived. For that, Build can add a store with the rows of each group by
+// timestamp. The returned function opens that store, or returns nil if Build has not added it.
 func offerExpiryTracking[K, V, A any](
 	g GroupedTable[K, V], t *Table[K, A], subtract func(K, V, Opt[A]) Opt[A],
 ) func(*taskrunner.Task) *groupMembers[K, V] {
@@ -221,7 +223,8 @@ func offerExpiryTracking[K, V, A any](
 	if g.ttl.length == 0 {
 		return open
 	}
-	n.derivedFrom = []*node{g.table}
+	n.derivedFrom = []*node{g.table} // tells Build whose rows expire, across the repartition topic
+	// Build calls this if an operator looks up t.
 	n.trackExpiry = func() {
 		if spec == nil {
 			// An auxiliary store starts empty again after a version of the topology has run without

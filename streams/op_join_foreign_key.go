@@ -52,8 +52,9 @@ func LeftJoinForeignKey[K, L, F, R, O any](
 	return joinForeignKey(left, right, true /* leftJoin */, foreignKey, join, opts)
 }
 
-// foreignKeyJoin describes a foreign-key join. It has the nodes, topics and formats of Kafka
-// Streams:
+// foreignKeyJoin describes a foreign-key join. K and L are the key and value types of the left
+// table, F and R those of the right table, and O is the type of the result. The join has the nodes,
+// topics and formats of Kafka Streams:
 //  1. For each change of a left row, the row's task sends a subscription to the partition of the
 //     foreign key, and cancels the subscription to the previous foreign key.
 //  2. The task of the right row stores the subscription and responds with the row's value. It
@@ -61,9 +62,9 @@ func LeftJoinForeignKey[K, L, F, R, O any](
 //  3. The left task joins a response with the current left row, unless the row has a different
 //     foreign key by then.
 //
-// The result converges because the last change of a row's foreign key always gets a response, and
-// so does each later change of the row if it has a match. From then on, only responses for that
-// foreign key are accepted. Those come from one task, in the order of the right row's changes. See
+// The result converges. The last change of a left row's foreign key always gets a response, and so
+// does each later change of that row if it has a match. Step 3 accepts only responses for that
+// foreign key. They all come from one task, in the order of the right row's changes. See
 // docs/adr/0032 for how this differs from Kafka Streams.
 type foreignKeyJoin[K, L, F, R, O any] struct {
 	left          Table[K, L]
@@ -71,12 +72,12 @@ type foreignKeyJoin[K, L, F, R, O any] struct {
 	leftJoin      bool
 	foreignKey    func(K, L) Opt[F]
 	join          func(L, Opt[R]) Opt[O]
-	subscriptions *storeSpec
-	responder     *node              // of the subscriptions
+	subscriptions *storeSpec         // the store of step 2
+	responder     *node              // the node that responds to new subscriptions
 	leftView      *delayedView[K, L] // lets step 3 read the left row as of the response's timestamp; may be nil
 	rightView     *delayedView[F, R] // lets step 2 read the right row as of a timestamp; may be nil
 	rightTimes    *storeSpec         // nil unless lookups in the result need to know when the right rows expire
-	isLookedUp    bool               // lookups in the result hide the rows that have expired
+	isLookedUp    bool               // a table has a time to live, and an operator looks up the result
 	responseTopic string
 	name          string // from the Named option
 }
@@ -154,7 +155,7 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addNode(kind nodeKind, prefix, suffix st
 		prefix = foreignKeyPrefix + prefix
 	}
 	n := j.left.b.addNamedNode(kind, j.generateName(prefix, suffix))
-	n.internal = kind != processorNode
+	n.internal = kind != processorNode // sources and sinks use internal topics
 	return n
 }
 
@@ -173,13 +174,14 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addSubscriber() *nodeOutput[F, subscript
 			next:            sent.open(t),
 			dropped:         t.DropCounters(n.name),
 		}
-		// If the join reads the left table as of each response's timestamp, only the response to an
-		// update is certain to see that update.
+		// With leftView, a response sees the left row as of its own timestamp. An earlier response
+		// may thus miss an update, so each update needs a response of its own.
 		s.needsResponse = j.leftJoin || j.leftView != nil
 		subscribe := failOnError(t, n, s.process)
 		if j.isLookedUp {
-			// The tombstone of an expired row gets the time of its deletion, so that lookups that
-			// are out of order still come before it.
+			// The tombstone of an expired row is stamped with the end of its grace period instead
+			// of its expiry. Lookups that are out of order by up to that period then still precede
+			// it.
 			return j.left.atEffectiveTime(t, subscribe)
 		}
 		return subscribe
@@ -228,7 +230,8 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addResponders(
 	}
 	openLookup := addResponder(lookup)
 	openFanOut := addResponder(fanOut)
-	forwarded := &nodeOutput[F, subscription]{node: receive} // lookup also does the work of receive
+	// Kafka Streams stores the subscription in receive. Here that node only forwards it to lookup.
+	forwarded := &nodeOutput[F, subscription]{node: receive}
 	received.addChild(receive, forwarded.open)
 	forwarded.addChild(lookup, func(t *taskrunner.Task) func(*Record[F, subscription]) {
 		r := openLookup(t)
@@ -514,8 +517,9 @@ func (j *foreignKeyJoin[K, L, F, R, O]) openResolver(
 		join:            j.join,
 		next:            next,
 	}
-	// A binder's encoding depends on the topic, so the keys of responses may differ from the
-	// store's.
+	// Load the left rows for a batch of responses at once. That needs equal key bytes in the topic
+	// and in the store, so it is skipped for a serde whose encoding depends on the topic (a
+	// binder).
 	if cache, ok := rows.(*entryCache[K, L]); ok && !isBinder(j.left.keys) {
 		cache.enablePrefetch(t, source)
 	}
@@ -553,6 +557,7 @@ func (rr *responseResolver[K, L, F, R, O]) resolve(r *Record[[]byte, subscriptio
 		result = rr.join(left.value, right)
 	}
 	headers, rightTime := cutRowTimeHeader(headers)
+	// Only the timestamp of this entry matters. It tells lookups when the right row expires.
 	if rr.rightTimes != nil {
 		entry := Opt[bool]{ok: result.ok && rightTime.ok}
 		if _, err := rr.rightTimes.replace(key, entry, rightTime.value); err != nil {
@@ -579,8 +584,9 @@ func (rr *responseResolver[K, L, F, R, O]) resolve(r *Record[[]byte, subscriptio
 	return nil
 }
 
-// isCurrent reports whether a response is for the current foreign key of the left row. Kafka
-// Streams does not send the prefix, so its responses are recognized by the hash of the left value.
+// isCurrent reports whether a response is for the current foreign key of the left row. prefix is
+// the encoded foreign key from the response's header. Kafka Streams does not send that header, so
+// its responses are recognized by the hash of the left value.
 func (rr *responseResolver[K, L, F, R, O]) isCurrent(
 	key K, left Opt[L], prefix Opt[[]byte], hash Opt[valueHash],
 ) (_ bool, err error) {

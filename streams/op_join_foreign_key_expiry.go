@@ -9,9 +9,11 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// A lookup in a foreign-key join must not find a row that has expired by its timestamp, although the
-// tombstone may be in transit. The left row is in the same task. For the right row, each response has
-// the row's timestamp in a header, and a store keeps that by the key of the result.
+// A lookup in a foreign-key join must not find a row that has expired by its timestamp, although
+// the tombstone may be in transit. The left row is in the same task, so the lookup can check it
+// directly. The right row is in another task, which sends it in a message called a response. Each
+// response therefore has the row's timestamp in a header, and the store j.rightTimes keeps that by
+// the key of the result.
 
 // rowTimeHeader precedes the last header of such a response, which has the foreign key. Its value
 // is the right row's timestamp, in eight bytes.
@@ -30,7 +32,9 @@ func (j *foreignKeyJoin[K, L, F, R, O]) offerExpiryTracking(result *Table[K, O])
 		if !j.right.expires() || j.rightTimes != nil {
 			return
 		}
-		j.responder.holdsExpiry = true // right rows are kept until the subscriptions have passed their expiry
+		// An expired right row is kept until the requests for it have passed its expiry in event
+		// time.
+		j.responder.holdsExpiry = true
 		// An auxiliary store starts empty again after a version of the topology has run without it.
 		j.rightTimes = newAuxiliaryStore(result.store.name+"-expiry", n)
 		j.left.b.addStore(n, j.rightTimes)
@@ -64,6 +68,7 @@ func (j *foreignKeyJoin[K, L, F, R, O]) openRightTimes(t *taskrunner.Task, n *no
 	if j.rightTimes == nil {
 		return nil
 	}
+	// At a commit, the caches of a task emit in the order of their nodes, n.index.
 	return openEntryCache(t, j.rightTimes, j.left.keys, serde.Bool, n.index)
 }
 

@@ -32,7 +32,7 @@ func joinGlobal[K, V, L, T, R any](
 	n.dropsTombstones = true // tells Build that tombstones of expired rows produce no output
 	to := newStream[K, R](s.b, n, s.keys, nil /* values */, s.repartitionRequired)
 	s.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, V]) {
-		rows := t.open(task)
+		rows := t.open(task) // the task's cache of the table
 		next := to.out.open(task)
 		out := new(Record[K, R])
 		dropped := task.DropCounters(n.name)

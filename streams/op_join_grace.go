@@ -9,9 +9,10 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// The buffer reuses the store in which an outer join keeps its unmatched records. That store emits
-// each record once a given time has passed its join window. Here all records are on the left side,
-// and the zero joinLookAhead makes the window end at the record's timestamp.
+// With Grace, a stream-table join buffers each stream record before it looks it up. The buffer
+// reuses unmatchedStore, in which an outer join keeps its unmatched records. That store's
+// emitExpired emits the records whose join window ends before a given time. Here all records are on
+// the left side, and the zero joinLookAhead makes each window end at the record's timestamp.
 
 // addGraceBuffer adds the store in which join node n buffers the records of s. It wraps openJoin,
 // so that the join's handler receives the records from that buffer.
@@ -46,8 +47,8 @@ func addGraceBuffer[K, V, T any](s Stream[K, V], t Table[K, T], n *node, period 
 		}
 		g.records.emitBySide[leftSide] = g.release
 		task.RegisterCache(n.index, store, g.records)
-		// Records are also released when the clock advances without a record, and before the
-		// table's history for their timestamps expires.
+		// Records are also released when g.due advances without a record, and before the table's
+		// history for their timestamps expires.
 		g.due.OnAdvance(g.releaseDue)
 		t.versions.open(task).onExpiry(g.records.emitExpired)
 		return failOnError(task, n, g.process)
@@ -75,7 +76,8 @@ func (g *graceBuffer[K, V]) process(r *Record[K, V]) error {
 	if err := checkEventTime(r.Timestamp); err != nil {
 		return err
 	}
-	// The clock is the watermark minus the grace period. Observe advances it and returns its time.
+	// g.due is the event time that the join's input has reached, minus the grace period. Observe
+	// advances it for this record and returns it.
 	due := g.due.Observe(r.Timestamp)
 	if err := g.releaseDue(); err != nil {
 		return err

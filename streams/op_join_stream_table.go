@@ -96,7 +96,8 @@ func (s Stream[K, V]) repartitionForJoin(name string, keepNullKeys bool) Stream[
 	case !ok:
 		to = s.repartition(from.name, true /* generated */, 0 /* partitions */)
 	default:
-		// Kafka Streams consumes the name indexes of a repartition topic even if it reuses one.
+		// Kafka Streams advances the counter of generated names even if it reuses a repartition
+		// topic.
 		s.b.skipRepartitionNames()
 	}
 	s.b.joinRepartitions[from] = to

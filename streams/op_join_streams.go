@@ -40,11 +40,11 @@ func Join[K, L, R, O any](
 	left Stream[K, L], right Stream[K, R], windows JoinWindows, f func(L, R) O, opts ...JoinOption,
 ) Stream[K, O] {
 	f = isolate2(f) // f receives and returns copies
-	return joinStreams(left, right, windows, joinPlan{
+	plan := joinPlan{
 		this:  joinSideName{"KSTREAM-JOINTHIS-", "-this-join"},
 		other: joinSideName{"KSTREAM-JOINOTHER-", "-other-join"},
-	},
-		f, nil /* leftOnly */, nil /* rightOnly */, parseOptions(opts))
+	}
+	return joinStreams(left, right, windows, plan, f, nil /* leftOnly */, nil /* rightOnly */, parseOptions(opts))
 }
 
 // LeftJoin is like Join, but also calls f with None for each left record that is still unmatched
@@ -57,12 +57,14 @@ func LeftJoin[K, L, R, O any](
 	opts ...OuterJoinOption,
 ) Stream[K, O] {
 	f = isolate2(f)
-	return joinStreams(left, right, windows, joinPlan{
+	plan := joinPlan{
 		this:         joinSideName{"KSTREAM-JOINTHIS-", "-this-join"},
 		other:        joinSideName{"KSTREAM-OUTEROTHER-", "-outer-other-join"},
 		sharedSuffix: "-left-shared-join-store",
-	},
-		func(l L, r R) O { return f(l, Some(r)) }, func(l L) O { return f(l, None[R]()) }, nil, parseOptions(opts))
+	}
+	joiner := func(l L, r R) O { return f(l, Some(r)) }
+	leftOnly := func(l L) O { return f(l, None[R]()) }
+	return joinStreams(left, right, windows, plan, joiner, leftOnly, nil /* rightOnly */, parseOptions(opts))
 }
 
 // OuterJoin is like LeftJoin, but emits the unmatched records of both streams (ST-72).
@@ -74,21 +76,26 @@ func OuterJoin[K, L, R, O any](
 	opts ...OuterJoinOption,
 ) Stream[K, O] {
 	f = isolate2(f)
-	return joinStreams(left, right, windows, joinPlan{
+	plan := joinPlan{
 		this:         joinSideName{"KSTREAM-OUTERTHIS-", "-outer-this-join"},
 		other:        joinSideName{"KSTREAM-OUTEROTHER-", "-outer-other-join"},
 		sharedSuffix: "-outer-shared-join-store",
-	},
-		func(l L, r R) O { return f(Some(l), Some(r)) }, func(l L) O { return f(Some(l), None[R]()) },
-		func(r R) O { return f(None[L](), Some(r)) }, parseOptions(opts))
+	}
+	joiner := func(l L, r R) O { return f(Some(l), Some(r)) }
+	leftOnly := func(l L) O { return f(Some(l), None[R]()) }
+	rightOnly := func(r R) O { return f(None[L](), Some(r)) }
+	return joinStreams(left, right, windows, plan, joiner, leftOnly, rightOnly, parseOptions(opts))
 }
 
 // joinStreams builds a stream-stream join. leftOnly and rightOnly compute the result for an
-// unmatched record of their side; if nil, such records produce no output. In a task, both sides
-// share the clock closeTime, which is the watermark minus the grace period. A joinMatcher buffers
-// the records of its side and probes the other buffer. offerLateOutput lets Stream.Late ask for a
-// side's late records. setStoreFormat and joinKeys let tasks verify the encoding and the partitions
-// of stored keys.
+// unmatched record of their side; if nil, such records produce no output.
+//
+// In a task, each side has a joinMatcher, which buffers its records and probes the other side's
+// buffer. They share closeTime, the event time that both inputs have reached minus the grace
+// period. Join windows that end before it are closed.
+//
+// offerLateOutput lets Stream.Late ask for a side's late records. setStoreFormat and joinKeys let
+// tasks verify the encoding and the partitions of stored keys.
 func joinStreams[K, L, R, O any](
 	left Stream[K, L],
 	right Stream[K, R],
@@ -109,8 +116,8 @@ func joinStreams[K, L, R, O any](
 		leftName, rightName = o.name+"-left", o.name+"-right"
 	}
 	leftInput, rightInput := left.out, right.out
-	left = left.repartitionForJoin(leftName, leftOnly != nil)
-	right = right.repartitionForJoin(rightName, rightOnly != nil)
+	left = left.repartitionForJoin(leftName, leftOnly != nil /* keepNullKeys */)
+	right = right.repartitionForJoin(rightName, rightOnly != nil /* keepNullKeys */)
 	p.addNodes(b, o, windows)
 	keys := requireSerde(b, left.keys, "keys")
 	leftValues := requireSerde(b, left.values, "values")
@@ -119,7 +126,7 @@ func joinStreams[K, L, R, O any](
 	setStoreFormat(p.stores[1], joinLayoutName, keys, rightValues)
 	p.stores[0].joinKeys = boxSerde(keys)
 	p.stores[1].joinKeys = boxSerde(keys)
-	to := newStream[K, O](b, p.merge, keys, nil, repartitionRequired)
+	to := newStream[K, O](b, p.merge, keys, nil /* values */, repartitionRequired)
 	lateLeft := offerLateOutput(p.merge, p.joins[0], leftInput, left)
 	lateRight := offerLateOutput(p.merge, p.joins[1], rightInput, right)
 	open := func(t *taskrunner.Task) *streamJoin[K, L, R, O] {
@@ -127,7 +134,7 @@ func joinStreams[K, L, R, O any](
 			closeTime := t.Clock(p.merge.name, p.stores[0].name, windows.grace)
 			l := openJoinBuffer(t, p.stores[0], keys, leftValues, windows.after, closeTime)
 			r := openJoinBuffer(t, p.stores[1], keys, rightValues, windows.before, closeTime)
-			l.register(t, p.windowed[0])
+			l.register(t, p.windowed[0]) // includes it in the task's commits
 			r.register(t, p.windowed[1])
 			m := &joinOutput[K, O]{
 				closeTime: closeTime,
@@ -265,6 +272,7 @@ func (p *joinPlan) addNodes(b *Builder, o *options, windows JoinWindows) {
 		b.addStore(p.windowed[i], p.stores[i])
 		connect(p.joins[i], p.merge)
 	}
+	// Each side probes the store of the other.
 	p.joins[0].stores = append(p.joins[0].stores, p.stores[1])
 	p.joins[1].stores = append(p.joins[1].stores, p.stores[0])
 	if p.sharedSuffix != "" {
@@ -283,7 +291,7 @@ func (p *joinPlan) addNodes(b *Builder, o *options, windows JoinWindows) {
 		// later record.
 		p.merge.maxDelay = max(1, max(windows.before, windows.after)+windows.grace)
 	}
-	p.joins[0].joinedWith = []*node{p.joins[1]}
+	p.joins[0].joinedWith = []*node{p.joins[1]} // the inputs must be co-partitioned
 }
 
 // openJoinBuffer returns the window store of one join side. Each record is a span (a time interval

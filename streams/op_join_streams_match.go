@@ -9,9 +9,9 @@ import (
 )
 
 // joinOutput is the state that both sides of a stream-stream join share in a task. They use one
-// clock, so the result does not depend on which input was consumed faster.
+// clock (one event time), so the result does not depend on which input was consumed faster.
 type joinOutput[K, O any] struct {
-	closeTime *taskrunner.Clock // stream time minus grace; earlier join windows are closed
+	closeTime *taskrunner.Clock // event time minus grace; join windows that end earlier are closed
 	next      func(*Record[K, O])
 	out       Record[K, O]
 	unmatched *unmatchedStore // nil for an inner join
@@ -35,11 +35,12 @@ const (
 	leftSide  = 1
 )
 
-// joinMatcher processes the records of one join side and matches them against the other side.
+// joinMatcher processes the records of one join side and matches them against the other side. A is
+// the value type of its own side, B that of the other, and O that of the result.
 type joinMatcher[K, A, B, O any] struct {
 	*joinOutput[K, O]
 	side                byte
-	own                 *spanCache[K, A]
+	own                 *spanCache[K, A] // the buffered records of this side
 	other               *spanCache[K, B]
 	lookBack, lookAhead moldau.Timestamp // the join window around a record's timestamp
 	joiner              func(A, B) O
@@ -56,11 +57,12 @@ func (m *joinMatcher[K, A, B, O]) process(r *Record[K, A]) error {
 		return err
 	}
 	closeTime := m.closeTime.Observe(ts)
-	late := false // only with EmitUnmatchedEarly: the stream time has passed the record's window
+	emitsEarly := false // with EmitUnmatchedEarly, stream time has passed the record's window
 	if m.streamTime != nil {
-		late = ts+m.lookAhead < m.streamTime.Observe(ts)
+		emitsEarly = ts+m.lookAhead < m.streamTime.Observe(ts)
 	}
 	if m.unmatched != nil {
+		// Emit the unmatched records whose windows have now closed.
 		if err := m.unmatched.emitExpired(closeTime); err != nil {
 			return err
 		}
@@ -85,7 +87,9 @@ func (m *joinMatcher[K, A, B, O]) process(r *Record[K, A]) error {
 		return err
 	}
 	if others != nil {
-		for _, o := range others.list[others.search(ts-m.lookBack):others.search(ts+m.lookAhead+1)] {
+		first := others.search(ts - m.lookBack)
+		end := others.search(ts + m.lookAhead + 1)
+		for _, o := range others.list[first:end] {
 			if o.start+m.lookBack < closeTime { // the other record's own window has closed
 				continue
 			}
@@ -113,7 +117,7 @@ func (m *joinMatcher[K, A, B, O]) process(r *Record[K, A]) error {
 	}
 	switch {
 	case matched || m.joinUnmatched == nil:
-	case windowOpen && !late:
+	case windowOpen && !emitsEarly: // it may still get a match
 		value, err := m.own.values.Append(nil, r.Value)
 		if err != nil {
 			return err
@@ -148,7 +152,7 @@ func (m *joinMatcher[K, A, B, O]) emitUnmatched(key, value []byte, ts moldau.Tim
 			m.task.Fail(m.node, err)
 			return
 		}
-		m.emit(k, false /* nullKey */, m.joinUnmatched(v), ts, nil)
+		m.emit(k, false /* nullKey */, m.joinUnmatched(v), ts, nil /* headers */)
 	})
 }
 

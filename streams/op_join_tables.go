@@ -39,6 +39,8 @@ func JoinTables[K, L, R, O any](
 func LeftJoinTables[K, L, R, O any](
 	left Table[K, L], right Table[K, R], f func(L, Opt[R]) O, opts ...DerivedTableOption,
 ) Table[K, O] {
+	// As in Kafka Streams, the changes of an outer side carry old values, even if that needs a
+	// store.
 	left.enableOldValues(true /* force */)
 	return joinTables(left, right, needsMatch{right: true}, func(l Opt[L], r Opt[R]) Opt[O] {
 		if !l.ok {
@@ -93,10 +95,12 @@ func joinTables[K, L, R, O any](
 		spec.name = merge.name + "-STATE-STORE"
 	}
 	to := newTable[K, O](b, merge, left.keys, nil /* values */, spec)
+	// If both sides derive from one table, a single update can change both.
 	sharedUpstream := shareUpstreamTable(left.out.node, right.out.node, nil /* except */)
-	// A supplier computes the joined row from both sides on each read. It replaces the store of an
-	// unnamed or windowed result. If a stored row can expire in part, only lookups use it
-	// (computed). parts lets a stream-table join compute the row from earlier states of both sides.
+	// A supplier computes the joined row from both sides on each read. An unnamed or windowed
+	// result has no store, and all readers use the supplier. A stored result may combine rows of
+	// which one has expired, so lookups then use the supplier (as to.computed) instead of the
+	// store.
 	supplier := joinedSupplier(left.supplierForChild(), right.supplierForChild(), left.keys, sharedUpstream, f)
 	if o.store == "" || supplier.windowed {
 		to.supplier = supplier
@@ -104,10 +108,13 @@ func joinTables[K, L, R, O any](
 		to.computed = supplier
 	}
 	if to.supplier != nil || to.computed != nil {
+		// This lets a stream-table join compute the row from earlier states of both sides.
 		to.parts = joinedParts(left, right, f)
 	}
 	to.materializeIfNamed(o.store)
-	left.trackEmittedValues() // both sides may change in one commit; each joins the other's emitted value
+	// Both sides may change in one commit, so each must join the value that the other has last
+	// emitted.
+	left.trackEmittedValues()
 	right.trackEmittedValues()
 	if sharedUpstream {
 		left.enableOldValues(true /* force */) // to distinguish a deleted row from an absent one
@@ -119,7 +126,8 @@ func joinTables[K, L, R, O any](
 			s.emitEach = true // each side must see the effect of the same update on the other
 		}
 	}
-	// Downstream operators call these hooks if they need every update, or old values.
+	// Downstream operators call these hooks if they need every update, or old values. force allows
+	// a table to be materialized in order to get its old values.
 	to.enableParentEmitEach = func() {
 		left.enableEmitEach()
 		right.enableEmitEach()
@@ -143,7 +151,8 @@ func joinTables[K, L, R, O any](
 	return to
 }
 
-// validateJoinSide records a build error if joining side with other could produce wrong rows.
+// validateJoinSide records a build error if joining side with other could produce wrong rows. A
+// table delays its windows if it emits them late, as with EmitFinal or suppression.
 func validateJoinSide[K, V, W any](side Table[K, V], other Table[K, W]) {
 	// openFor is how long the store's windows are open, and 0 for other stores.
 	hasDefaultWindowRetention := func(s *storeSpec) bool { return s.openFor > 0 && s.retention == 0 }
@@ -187,7 +196,7 @@ func addTableJoinSide[K, V, W, O any](
 				return
 			}
 			switch {
-			case other.ok:
+			case other.ok: // the other side has the key, so every change counts
 			case r.Value.New.ok:
 				if needsMatch {
 					return
@@ -208,5 +217,5 @@ func addTableJoinSide[K, V, W, O any](
 			next(out)
 		}
 	})
-	otherSide.connectReader(n)
+	otherSide.connectReader(n) // gives n its stores, and requires co-partitioning
 }

@@ -86,9 +86,9 @@ func placeholderStream[K, V any]() Stream[K, V] {
 type lateOutput[K, V any] struct {
 	input       *nodeOutput[K, V] // the stream that the operator was applied to
 	partitioned Stream[K, V]      // that stream behind the operator's repartition topic, if it has one
-	from        *node
+	from        *node             // the node that finds the records late
 	late        Opt[Stream[K, V]] // None until Late asks for it
-	bothSides   Opt[Stream[K, V]] // likewise, for a self-join
+	bothSides   Opt[Stream[K, V]] // the late records of both sides of a self-join; None until asked for
 }
 
 // offerLateOutput lets Late find the records of input that are late for the node from. result is the
@@ -114,7 +114,8 @@ func (l *lateOutput[K, V]) stream() Stream[K, V] {
 	return l.late.value
 }
 
-// mergedWith returns the late records of both sides of a self-join. It uses no name index either.
+// mergedWith returns the late records of both sides of a self-join. Its node takes no number
+// either.
 func (l *lateOutput[K, V]) mergedWith(other *lateOutput[K, V]) Stream[K, V] {
 	if !l.bothSides.ok {
 		left := l.stream()

@@ -20,7 +20,7 @@ func MapValues[K, V, W any](s Stream[K, V], f func(V) W, opts ...Option) Stream[
 func MapValuesWithKey[K, V, W any](s Stream[K, V], f func(K, V) W, opts ...Option) Stream[K, W] {
 	f = isolate2(f)
 	n := s.b.addNode(processorNode, "KSTREAM-MAPVALUES-", parseOptions(opts))
-	to := newStream[K, W](s.b, n, s.keys, nil, s.repartitionRequired)
+	to := newStream[K, W](s.b, n, s.keys, nil /* values */, s.repartitionRequired)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		next, out := to.out.open(t), new(Record[K, W])
 		return func(r *Record[K, V]) {
@@ -44,7 +44,7 @@ func MapValuesWithKey[K, V, W any](s Stream[K, V], f func(K, V) W, opts ...Optio
 func Map[K, V, L, W any](s Stream[K, V], f func(K, V) (L, W), opts ...Option) Stream[L, W] {
 	f = isolatePair(f)
 	n := s.b.addNode(processorNode, "KSTREAM-MAP-", parseOptions(opts))
-	to := newStream[L, W](s.b, n, nil, nil, true /* repartitionRequired */)
+	to := newStream[L, W](s.b, n, nil /* keys */, nil /* values */, true /* repartitionRequired */)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		next, out := to.out.open(t), new(Record[L, W])
 		dropped := t.DropCounters(n.name)
@@ -68,7 +68,7 @@ func FlatMap[K, V, L, W any](s Stream[K, V], f func(K, V) iter.Seq2[L, W], opts 
 	copyKey := copier[L]()
 	copyValue := copier[W]()
 	n := s.b.addNode(processorNode, "KSTREAM-FLATMAP-", parseOptions(opts))
-	to := newStream[L, W](s.b, n, nil, nil, true /* repartitionRequired */)
+	to := newStream[L, W](s.b, n, nil /* keys */, nil /* values */, true /* repartitionRequired */)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		next, out := to.out.open(t), new(Record[L, W])
 		yield := func(k L, v W) bool {
@@ -97,9 +97,10 @@ func FlatMapValues[K, V, W any](s Stream[K, V], f func(V) iter.Seq[W], opts ...O
 
 // FlatMapValuesWithKey is like FlatMapValues, but f also receives the key.
 func FlatMapValuesWithKey[K, V, W any](s Stream[K, V], f func(K, V) iter.Seq[W], opts ...Option) Stream[K, W] {
-	f, copyValue := isolate2(f), copier[W]()
+	f = isolate2(f)
+	copyValue := copier[W]()
 	n := s.b.addNode(processorNode, "KSTREAM-FLATMAPVALUES-", parseOptions(opts))
-	to := newStream[K, W](s.b, n, s.keys, nil, s.repartitionRequired)
+	to := newStream[K, W](s.b, n, s.keys, nil /* values */, s.repartitionRequired)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		next, out := to.out.open(t), new(Record[K, W])
 		yield := func(v W) bool {
@@ -125,7 +126,7 @@ func FlatMapValuesWithKey[K, V, W any](s Stream[K, V], f func(K, V) iter.Seq[W],
 func SelectKey[K, V, L any](s Stream[K, V], f func(K, V) L, opts ...Option) Stream[L, V] {
 	f = isolate2(f)
 	n := s.b.addNode(processorNode, "KSTREAM-KEY-SELECT-", parseOptions(opts))
-	to := newStream[L, V](s.b, n, nil, s.values, true /* repartitionRequired */)
+	to := newStream[L, V](s.b, n, nil /* keys */, s.values, true /* repartitionRequired */)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		next, out := to.out.open(t), new(Record[L, V])
 		dropped := t.DropCounters(n.name)
@@ -146,7 +147,7 @@ func SelectKey[K, V, L any](s Stream[K, V], f func(K, V) L, opts ...Option) Stre
 func MapKeys[K, V, L any](s Stream[K, V], f func(K) L, opts ...Option) Stream[L, V] {
 	f = isolate1(f)
 	n := s.b.addNode(processorNode, "KSTREAM-KEY-SELECT-", parseOptions(opts))
-	to := newStream[L, V](s.b, n, nil, s.values, true /* repartitionRequired */)
+	to := newStream[L, V](s.b, n, nil /* keys */, s.values, true /* repartitionRequired */)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		next, out := to.out.open(t), new(Record[L, V])
 		return func(r *Record[K, V]) {

@@ -14,7 +14,8 @@ func (s Stream[K, V]) ForEach(f func(K, V), opts ...Option) {
 	s.addPeek(s.b.addNode(processorNode, "KSTREAM-FOREACH-", parseOptions(opts)), f).countNullValues()
 }
 
-// countNullValues counts the tombstones that a terminal operator has not handled. s is its output.
+// countNullValues counts the tombstones in s as dropped. s is the output of a terminal operator,
+// whose function is not called for them. It adds no node to the topology.
 func (s Stream[K, V]) countNullValues() {
 	s.out.children = append(s.out.children, func(t *taskrunner.Task) func(*Record[K, V]) {
 		dropped := t.DropCounters(s.out.node.name)
@@ -27,7 +28,7 @@ func (s Stream[K, V]) countNullValues() {
 }
 
 func (s Stream[K, V]) addPeek(n *node, f func(K, V)) Stream[K, V] {
-	copyKey, copyValue := copier[K](), copier[V]()
+	copyKey, copyValue := copier[K](), copier[V]() // f receives deep copies
 	to := newStream(s.b, n, s.keys, s.values, s.repartitionRequired)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		next := to.out.open(t)

@@ -34,7 +34,7 @@ type ProcessorContext[K, V any] struct {
 	next       func(*Record[K, V])
 	out        Record[K, V]
 	copyRecord func(*Record[K, V]) Record[K, V]
-	timestamp  moldau.Timestamp // of the current record or timer
+	timestamp  moldau.Timestamp // of the current record or timer; 0 before the first
 	keyTimers  []any            // the *TimersHandle of each stream-time Timers that the processor has opened
 	// retiming notes whether the processor forwards earlier timestamps than it receives. The
 	// watermark says nothing about such records, so downstream clocks must not pass them.
@@ -73,7 +73,7 @@ func (c *ProcessorContext[K, V]) callback(f func(at time.Time) error) func(molda
 func (c *ProcessorContext[K, V]) Forward(r Record[K, V]) {
 	c.task.AssertOpen()
 	c.out = r
-	c.out = c.copyRecord(&c.out) // r itself would escape to the heap
+	c.out = c.copyRecord(&c.out) // passing &r would allocate r on the heap
 	if c.out.Timestamp == 0 {
 		c.out.Timestamp = c.timestamp
 	}

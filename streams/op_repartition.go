@@ -10,6 +10,6 @@ func (s Stream[K, V]) Repartition(opts ...RepartitionOption) Stream[K, V] {
 		name = s.b.generateName("KSTREAM-REPARTITION-")
 	}
 	s = s.repartition(name, o.name == "" /* generated */, o.partitions)
-	s.b.applyHashPartitioner(s.out.node, o)
+	s.b.applyHashPartitioner(s.out.node, o) // if that option was given
 	return s
 }

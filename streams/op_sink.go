@@ -98,7 +98,7 @@ func addSink[K, V any](
 // sinkWriter serializes records into reusable buffers and sends them.
 type sinkWriter[K, V any] struct {
 	to         *taskrunner.Topic
-	route      router[K, V] // nil to partition by the hash of the key
+	route      router[K, V] // picks the partitions; nil to use the hash of the key
 	hash       partitioning.Hash
 	keys       serde.Serde[K]
 	values     serde.Serde[V]
@@ -125,8 +125,7 @@ type keyPartitioner interface {
 // writeOrFail writes r for the sink n. A failed write has no effect, so it may be retried in place.
 func (w *sinkWriter[K, V]) writeOrFail(t *taskrunner.Task, n *node, r *Record[K, V]) {
 	if err := w.write(r); err != nil && !t.Failed() {
-		// With no retries of its own, the retrier asks Config.OnFailure at once whether to try
-		// again.
+		// With 0 retries, Config.OnFailure is asked at once whether to try again.
 		if err = t.Retrier(n.name, 0 /* retries */).Retry(err, func() error { return w.write(r) }); err != nil {
 			t.Fail(n.name, err)
 		}

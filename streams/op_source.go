@@ -13,8 +13,8 @@ import (
 
 // source holds the settings of a source node.
 type source struct {
-	keys         boxedSerde
-	encoding     *keyEncoding // which bytes of a key are hashed; nil unless that chooses the partition
+	keys         boxedSerde   // the key serde, for values of type any
+	encoding     *keyEncoding // says which bytes of a key are hashed; nil if keys do not choose the partition
 	skipKeyCheck bool         // do not verify that keys are in the partitions that they map to
 	latest       bool         // without a committed offset, it starts at the end of the topic
 	extractTime  any          // a timestampExtractor, or nil
@@ -60,8 +60,9 @@ func newSourceStream[K, V any](
 	return Stream[K, V]{b: b, out: newSourceOutput(b, n, topic, keys, values, o), keys: keys, values: values}
 }
 
-// newSourceOutput makes n the source node of topic and returns its output. Operators use it for
-// internal record types, for which the methods of Stream need not be compiled.
+// newSourceOutput makes n the source node of topic and returns its output. Operators call it
+// directly for their internal record types, because a Stream of those would make the compiler
+// instantiate all its methods.
 func newSourceOutput[K, V any](
 	b *Builder, n *node, topic string, keys serde.Serde[K], values serde.Serde[V], o *options,
 ) *nodeOutput[K, V] {
@@ -91,13 +92,15 @@ func initSource[K, V any](
 					}
 				}
 			}
-			// While it was opened above, a downstream store may have registered a function that
-			// loads the rows for a batch of keys. Otherwise prefetch is nil.
+			// During out.open, a downstream store may have registered a function that loads the
+			// rows for a batch of keys. Once returns that function, or nil if there is none.
 			prefetch := taskrunner.Once(t, prefetchKey{n}, func() func([][]byte) error { return nil })
 			return func(topic string) taskrunner.SourceHandler {
 				in := &sourceDecoder[K, V]{task: t, extractTime: extract, next: next}
 				in.keys, in.values = topicSerdes(topic, n.internal, &in.record.Headers, keys, values)
-				if !isBinder(keys) { // a serde that depends on its topic may encode a store's keys differently
+				// Prefetching needs equal key bytes in the topic and in the store. A binder is a
+				// serde whose encoding depends on the topic.
+				if !isBinder(keys) {
 					in.prefetch = prefetch
 				}
 				return in

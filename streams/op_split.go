@@ -38,7 +38,7 @@ func (s Stream[K, V]) Split(opts ...SplitOption) BranchedStream[K, V] {
 					return
 				}
 			}
-			dropped.NoBranch()
+			dropped.NoBranch() // counts the record
 		}
 	})
 	return b
@@ -70,7 +70,7 @@ func (b BranchedStream[K, V]) DefaultBranch(name string) Stream[K, V] {
 	if name == "" {
 		name = "0"
 	}
-	return b.add(name, nil)
+	return b.add(name, nil /* predicate */)
 }
 
 func (b BranchedStream[K, V]) add(name string, f func(K, V) bool) Stream[K, V] {

@@ -35,7 +35,7 @@ func (t Table[K, V]) Suppress(d time.Duration, opts ...SuppressOption) Table[K, 
 // may not have got that far. Build rejects such a reader if its records are delayed.
 func SuppressUntilWindowCloses[K, V any](t Table[Windowed[K], V], opts ...SuppressWindowsOption) Table[Windowed[K], V] {
 	o := parseOptions(opts)
-	grace, open := t.out.node.upstreamGrace()
+	grace, open := t.out.node.upstreamGrace() // open is how long a window stays open
 	if grace < 0 {
 		t.b.addError("SuppressUntilWindowCloses requires windows that close and are aggregated in this " +
 			"topology, so that their grace period is known")
@@ -57,10 +57,11 @@ const (
 )
 
 // upstreamGrace returns the longest grace period of the windows that reach n, and how long those
-// windows stay open. grace is noWindows if there are none, and neverCloses if any never closes.
-// Only the node of a windowed aggregation has a grace of its own.
+// windows stay open (node.openFor). grace is noWindows if there are none, and neverCloses if any
+// never closes. Only the node of a windowed aggregation has a grace of its own.
 func (n *node) upstreamGrace() (grace, open moldau.Timestamp) {
-	if n.grace != nil && n.hasInclusiveEnd { // a record at the last moment still changes the window
+	// Sessions and sliding windows include their end, so they close one millisecond later.
+	if n.grace != nil && n.hasInclusiveEnd {
 		return *n.grace + 1, n.openFor + 1
 	}
 	if n.grace != nil {
@@ -110,9 +111,9 @@ func (n *node) mayReorderWindows() bool {
 	return reordersItself || slices.ContainsFunc(n.parents, (*node).mayReorderWindows)
 }
 
-// suppress adds a suppress operator. It emits a buffered change when stream time is wait past the
-// change's buffer time, which is windowEnd(key) or, if windowEnd is nil, the timestamp of the key's
-// first buffered change. The emitted change is then at most maxDelay old.
+// suppress adds a suppress operator. Each buffered change has a buffer time: windowEnd(key) or, if
+// windowEnd is nil, the timestamp of the key's first buffered change. The change is emitted when
+// stream time reaches its buffer time plus wait. It is then at most maxDelay old.
 func suppress[K, V any](
 	t Table[K, V], wait, maxDelay moldau.Timestamp, windowEnd func(K) moldau.Timestamp, o *options,
 ) Table[K, V] {
@@ -133,7 +134,7 @@ func suppress[K, V any](
 		name:            storeName,
 		changelog:       !o.loggingDisabled,
 		appendExpiryKey: appendSuppressExpiryKey,
-		headers:         []Header{{Key: []byte("v"), Value: []byte{suppressFormatVersion}}},
+		headers:         []Header{{Key: []byte("v"), Value: []byte{suppressFormatVersion}}}, // as in Kafka Streams
 	}
 	b.addStore(n, spec)
 	keys := requireSerde(b, t.keys, "keys")
@@ -186,17 +187,21 @@ func suppress[K, V any](
 	return to
 }
 
-// suppressedSupplier returns the readerSupplier of table to, which suppresses t using the store
-// buffer. A reader sees t's rows, except that buffered keys have their prior value. That is correct
-// only if the operator receives each change, with its old value, before a reader can see the change
-// in t. Otherwise the table materializes the rows that it emits.
+// suppressedSupplier returns the readerSupplier, which tells joins and processors how to read a
+// table. The table is to, the result of suppressing t in the store buffer.
+//
+// A reader sees the rows of t, except that a buffered key has its prior value, the one last
+// emitted. That is correct only if each change of t is buffered before a reader can see it in t.
+// Otherwise to gets a store of its own, with the rows that it has emitted.
 func suppressedSupplier[K, V any](t, to Table[K, V], buffer *storeSpec) *readerSupplier[K, V] {
-	// A supplier says how a table's rows are read. With readsAhead or emitFinal, a reader can see
-	// an update before the table has emitted it.
+	// If parent has readsAhead or emitFinal, a reader can see an update of t before t has emitted
+	// it.
 	parent := t.supplierForChild()
 	buffer.onConnectReader = func(readerNode *node) {
+		mayReadUnbuffered := parent.readsAhead || parent.emitFinal ||
+			shareUpstreamTable(readerNode, t.out.node, to.out.node) // an update reaches it by another path
 		switch {
-		case !parent.readsAhead && !parent.emitFinal && !shareUpstreamTable(readerNode, t.out.node, to.out.node):
+		case !mayReadUnbuffered:
 		case parent.windowed: // windows would never expire from a key-value store
 			t.b.addError("a suppressed windowed table cannot be read by an operator derived from the same table, or " +
 				"after a self-join or EmitFinal: put SuppressUntilWindowCloses after the join and read the " +
@@ -261,8 +266,10 @@ type suppressedReader[K, V any] struct {
 	windowed bool // the parent's rows are not in serialized key order
 }
 
+// get returns the row of key as the suppression has emitted it. emitted is set by table joins,
+// which also need the windows that have expired for other readers.
 func (r suppressedReader[K, V]) get(key K, emitted bool) (value Opt[V], at moldau.Timestamp, err error) {
-	if !emitted && r.isPastRetention(key) { // the window has closed, and the parent hides what has expired
+	if !emitted && r.isPastRetention(key) { // the parent hides the expired window
 		return r.parent.get(key, false /* emitted */)
 	}
 	row, err := r.buffer.cache.find(key)
@@ -357,7 +364,8 @@ func (s *suppressBuffer[K, V]) fetch(
 		suffixSize = sessionLayout.size
 	}
 	inner := string(b[:size-suffixSize])
-	low, high := inner+expiryPrefix(from), inner+"\x80" // timestamps are not negative
+	// expiryPrefix encodes a time. Times are not negative, so their first byte is below 0x80.
+	low, high := inner+expiryPrefix(from), inner+"\x80"
 	if !sessions.value {
 		high = max(low, inner+expiryPrefix(saturate.Add(to, 1)))
 	}
@@ -385,7 +393,7 @@ func (s *suppressBuffer[K, V]) preload() (err error) {
 	if s.maxRecords == 0 {
 		return nil // only the limit needs the count
 	}
-	return s.cache.store.Each(nil, nil, func(_, _ []byte, _ moldau.Timestamp) (bool, error) {
+	return s.cache.store.Each(nil /* low */, nil /* high */, func(_, _ []byte, _ moldau.Timestamp) (bool, error) {
 		s.count++
 		return true, nil
 	})
@@ -397,7 +405,8 @@ func (s *suppressBuffer[K, V]) process(r *Record[K, Change[V]]) error {
 	if err := checkEventTime(r.Timestamp); err != nil {
 		return err
 	}
-	// The clock does not pass this timestamp, because upstream caches may still hold later windows.
+	// Stream time advances only up to this timestamp, because upstream caches may still hold
+	// updates of later windows.
 	s.streamTime.ObserveUpdate(r.Timestamp)
 	old, err := s.encode(r.Value.Old)
 	if err != nil {
@@ -412,7 +421,9 @@ func (s *suppressBuffer[K, V]) process(r *Record[K, Change[V]]) error {
 		return err
 	}
 	emitsEarly := s.early.interval > 0
-	if emitsEarly && row.present && row.value.bufferTime <= r.Timestamp { // due, though the watermark lags
+	// An early result must not include this update if it was due before it, even if stream time has
+	// not got that far.
+	if emitsEarly && row.present && row.value.bufferTime <= r.Timestamp {
 		s.release(row)
 		if row, err = s.cache.find(r.Key); err != nil {
 			return err
@@ -454,6 +465,7 @@ func (s *suppressBuffer[K, V]) process(r *Record[K, Change[V]]) error {
 // maxRecords.
 func (s *suppressBuffer[K, V]) emitExpired() error {
 	for {
+		// limit is exclusive: a change is due if its buffer time plus wait is at most stream time.
 		limit := expiryPrefix(saturate.Add(s.streamTime.Now(), 1-s.wait))
 		if s.maxRecords > 0 && s.count > s.maxRecords {
 			limit = expiryPrefix(math.MaxInt64)

@@ -24,7 +24,8 @@ type earlyResults struct {
 	grace    moldau.Timestamp // from the end of a window until it closes
 }
 
-// dueTime returns when to emit a row that changed at time ts, in a window with the given end.
+// dueTime returns when to emit a row that changed at time ts, in a window with the given end. That
+// is the next multiple of the interval, or the close of the window if that comes first.
 func (e earlyResults) dueTime(ts, end moldau.Timestamp) moldau.Timestamp {
 	return min(ts-floorMod(ts, e.interval)+e.interval, end+e.grace)
 }

@@ -60,8 +60,10 @@ func transformTable[K, V, W any](
 		return f(k, v.value)
 	}
 	to := newTable(t.b, n, t.keys, values, spec)
-	// A supplier computes a row from the parent's on each read. It replaces the store of an unnamed
-	// or windowed table. If a stored row can expire in part, only lookups use it (computed).
+	// A supplier computes a row from the parent's on each read. An unnamed or windowed table has no
+	// store, and all readers use the supplier. If the parent's rows combine others that expire, a
+	// stored row may be outdated, so lookups use the supplier (as to.computed) instead of the
+	// store.
 	if parent := t.supplierForChild(); o.store == "" || parent.windowed {
 		to.supplier = mappedSupplier(parent, transform)
 		// Readers see the open rows of an EmitFinal table, and a filter may remove one without a
@@ -75,7 +77,8 @@ func transformTable[K, V, W any](
 		// This lets a stream-table join compute the row from an earlier state of t.
 		to.parts = mappedParts(t, transform)
 	}
-	// Without force, this fails if t would have to be materialized for it.
+	// A filter uses old values to omit needless tombstones, but only if t has them without a new
+	// store.
 	sendOldValues := filter && t.enableOldValues(false /* force */)
 	to.materializeIfNamed(o.store)
 	// Downstream operators call these hooks if they need old values, or every update.

@@ -11,7 +11,8 @@ func TableSource[K, V any](
 	o := parseOptions(opts)
 	source, table, name := b.addTableSourceNodes(topic, o)
 	s := newSourceStream(b, source, topic, keys, values, o)
-	t := tableFromStream(s, table, &storeSpec{name: name, changelog: !o.loggingDisabled, timestamped: true}, o)
+	spec := &storeSpec{name: name, changelog: !o.loggingDisabled, timestamped: true}
+	t := tableFromStream(s, table, spec, o)
 	t.source = source // for WithPartitioner and WithTimestampExtractor, which change the source node
 	return t
 }

@@ -33,11 +33,11 @@ type tableVersions[K, V any] struct {
 	// outOfOrder carries the updates that are older than the current row. The table's own output
 	// has only the others, so an operator ignores them unless it also consumes this one.
 	outOfOrder *nodeOutput[K, Change[V]]
-	late       *lateOutput[K, V] // nil for a derived table
+	late       *lateOutput[K, V] // gets the updates that are too old; nil for a derived table
 }
 
-// versionReader reads the history of a table in one task. onExpiry registers f to be called before
-// the history of the times before until expires.
+// versionReader reads the history of a table in one task. onExpiry registers f, which is called
+// with a time until just before the versions older than that are dropped.
 type versionReader[K, V any] interface {
 	getAsOf(key K, ts moldau.Timestamp) (version[V], error)
 	onExpiry(f func(until moldau.Timestamp) error)
@@ -95,6 +95,7 @@ func versionedTableFromStream[K, V any](s Stream[K, V], n *node, latest *storeSp
 			if row == nil { // the task has failed
 				return nil
 			}
+			// updateHistory records an older version, or moves the current row to the history.
 			isLatest, err := versions.updateHistory(row, value, r.Timestamp)
 			if isLatest {
 				writer.set(row, value, r.Timestamp)

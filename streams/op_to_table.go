@@ -61,8 +61,8 @@ func tableFromStream[K, V any](s Stream[K, V], n *node, spec *storeSpec, o *opti
 				dropped.NullKey()
 				return
 			}
-			// This first deletes the row if its time to live has ended. nil means that the task has
-			// failed.
+			// beginUpdateAt returns the key's row, after deleting it if its time to live has ended.
+			// It returns nil if the task has failed.
 			if row := writer.beginUpdateAt(r.Key, r.Timestamp); row != nil {
 				writer.set(row, Opt[V]{r.Value, !r.NullValue}, r.Timestamp)
 			}
@@ -71,10 +71,10 @@ func tableFromStream[K, V any](s Stream[K, V], n *node, spec *storeSpec, o *opti
 	return t
 }
 
-// markAuxiliaryIfUnread marks the store of t as auxiliary if only the time to live requires it. An
-// auxiliary store starts empty again after a version of the topology has run without it. Otherwise
-// rows from before the option was last removed would emit tombstones for keys that have been
-// updated since.
+// markAuxiliaryIfUnread marks the store of t as auxiliary if only the time to live requires it.
+// Such a store disappears when the option is removed, and misses updates. An auxiliary store then
+// starts empty when the option is added again. Otherwise its stale rows would expire, and emit
+// tombstones for keys that have been updated since.
 func (t Table[K, V]) markAuxiliaryIfUnread() {
 	reads := func(n *node) bool { return n != t.out.node && slices.Contains(n.stores, t.store) }
 	if !t.store.sendOldValues && !slices.ContainsFunc(t.b.nodes, reads) {

@@ -70,6 +70,7 @@ func TopNWindows[K, V any, G comparable, S Score](
 	o.emitEach = true // a cache would emit the windows out of order, and tombstones when they expire
 	top := newTopN(grouped, keys.keys, *t.values, n, rank, o)
 	result := top.result.out.node
+	// The result has the windows of t, which a downstream SuppressUntilWindowCloses must know.
 	result.grace = &grace
 	result.openFor = open
 	// Windows that close are deleted later, which needs an index of the rows by timestamp.
@@ -85,9 +86,10 @@ func TopNWindows[K, V any, G comparable, S Score](
 
 // hideExpiredWindows makes lookups ignore the windows whose retention has ended by their timestamp.
 func (t *topN[G, K, V]) hideExpiredWindows() {
-	// Lookups read computed instead of the store. The read time is the timestamp of the lookup.
+	// Lookups read through computed instead of the store. Each lookup first sets the task's read
+	// time to its own timestamp.
 	t.result.computed = &readerSupplier[G, []KeyValue[K, V]]{
-		prepare: func(bool) {},
+		prepare: func(bool) {}, // a new reader needs nothing from Build
 		open: func(task *taskrunner.Task) tableReader[G, []KeyValue[K, V]] {
 			readTime := taskReadTime(task)
 			hasExpired := func(window G) bool { return windowStart(window)+t.retention <= *readTime }
@@ -100,10 +102,10 @@ func (t *topN[G, K, V]) hideExpiredWindows() {
 type topN[G, K, V any] struct {
 	n           int
 	result      Table[G, []KeyValue[K, V]]
-	ranking     *storeSpec // has each row under its rank key
+	ranking     *storeSpec // has every row, under a key that sorts by group and score
 	rows        rowSerde[K, V]
-	appendScore func([]byte, KeyValue[K, V]) []byte
-	retention   moldau.Timestamp // of a window, from its start; 0 if nothing expires
+	appendScore func([]byte, KeyValue[K, V]) []byte // appends a row's score so that the highest sorts first
+	retention   moldau.Timestamp                    // of a window, from its start; 0 if nothing expires
 }
 
 func newTopN[G, K, V, L any, S Score](
@@ -147,9 +149,11 @@ func newTopN[G, K, V, L any, S Score](
 // ranked rows.
 func (t *topN[G, K, V]) hideExpiredRows(ranked GroupedTable[G, KeyValue[K, V]]) {
 	n := t.result.out.node
-	n.derivedFrom = []*node{ranked.table}
+	n.derivedFrom = []*node{ranked.table} // tells Build whose rows expire, across the repartition topic
 	// Build calls this if an operator looks up the result.
-	n.trackExpiry = func() { *ranked.isLookedUp = true } // the ranking has all that lookups need
+	// isLookedUp delays the tombstones of expired rows by the grace period, so that lookups which
+	// are out of order still precede them. The ranking has all else that lookups need.
+	n.trackExpiry = func() { *ranked.isLookedUp = true }
 	t.ranking.timeToLive = ranked.ttl
 	t.result.computed = t.result.withoutExpired(func(task *taskrunner.Task) rowWithoutExpired[G, []KeyValue[K, V]] {
 		ranking := t.openRanking(task)
@@ -169,7 +173,8 @@ func (t *topN[G, K, V]) openRanking(task *taskrunner.Task) *entryCache[string, K
 	return openEntryCache(task, t.ranking, serde.String, t.rows, t.result.out.node.index)
 }
 
-// groupPrefix returns what the rank keys of a group start with.
+// groupPrefix returns what the keys of a group's rows in the ranking start with: the group's length
+// and bytes.
 func groupPrefix[G any](groups serde.Serde[G], group G) ([]byte, error) {
 	encoded, err := groups.Append(nil, group)
 	return append(binary.AppendUvarint(nil, uint64(len(encoded))), encoded...), err
@@ -187,7 +192,8 @@ func (t *topN[G, K, V]) readTop(
 	return top, failed
 }
 
-// sortableScore returns a number that has the order of score.
+// sortableScore returns an unsigned number that has the order of score. Non-negative scores get the
+// top bit. The bits of a negative float are inverted, because they grow with its magnitude.
 func sortableScore[S Score](score S) uint64 {
 	const signBit = 1 << 63
 	isInteger := S(1)/2 == 0
@@ -209,15 +215,15 @@ func sortableScore[S Score](score S) uint64 {
 // is therefore the start of a prefix scan.
 type ranker[G, K, V any] struct {
 	*topN[G, K, V]
-	top      *tableWriter[G, []KeyValue[K, V]]
-	all      *entryCache[string, KeyValue[K, V]]
-	readTime *moldau.Timestamp // the task's reads skip the rows that have expired by this time
+	top      *tableWriter[G, []KeyValue[K, V]]   // the result
+	all      *entryCache[string, KeyValue[K, V]] // the ranking
+	readTime *moldau.Timestamp                   // the task's reads skip the rows that have expired by this time
 	groups   serde.Serde[G]
 	keys     serde.Serde[K]
 	dropped  *taskrunner.DropCounters
 
 	// These are nil unless there is a retention.
-	clock     *taskrunner.Clock
+	clock     *taskrunner.Clock // the event time that the input has reached
 	topExpiry *rowExpiry[G, []KeyValue[K, V]]
 	allExpiry *rowExpiry[string, KeyValue[K, V]]
 }
@@ -325,7 +331,8 @@ func (r *ranker[G, K, V]) updateTop(in *Record[G, Change[KeyValue[K, V]]], prefi
 			return nil
 		}
 	}
-	*r.readTime = moldau.NoTimestamp // the stored top has a row until its tombstone arrives
+	// Read expired rows too, because the stored top keeps a row until its tombstone arrives.
+	*r.readTime = moldau.NoTimestamp
 	top, err := r.readTop(r.all, prefix)
 	if err != nil {
 		return err

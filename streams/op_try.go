@@ -22,9 +22,11 @@ func TryMapValues[K, V, W any](
 
 // TryForEach is like ForEach for a function that can fail. See TryMapValues.
 func (s Stream[K, V]) TryForEach(f func(ctx context.Context, key K, value V) error, opts ...CallOption) {
-	var none V // a method cannot instantiate Stream with another value type
-	tryMapValues(s, "KSTREAM-FOREACH-",
-		func(ctx context.Context, k K, v V) (V, error) { return none, f(ctx, k, v) }, opts).countNullValues()
+	// The result is unused. It has type V, because a method cannot instantiate Stream with another
+	// one.
+	var none V
+	call := func(ctx context.Context, k K, v V) (V, error) { return none, f(ctx, k, v) }
+	tryMapValues(s, "KSTREAM-FOREACH-", call, opts).countNullValues() // tombstones count as dropped
 }
 
 // Retries repeats a failed call up to n times before Config.OnFailure is asked. The backoff is that

@@ -42,8 +42,8 @@ func AggregateSessions[K, V, A any](
 	merge func(K, A, A) A,
 	opts ...WindowAggregateOption,
 ) Table[Windowed[K], A] {
-	return aggregateSessions(g, w, "KSTREAM-AGGREGATE-", nil, false /* countNulls */, aggregator(initializer, f),
-		sessionMerger(initializer, merge), parseOptions(opts))
+	return aggregateSessions(g, w, "KSTREAM-AGGREGATE-", nil /* values */, false, /* countNulls */
+		aggregator(initializer, f), sessionMerger(initializer, merge), parseOptions(opts))
 }
 
 // sessionMerger adapts merge to start from initializer(), as Kafka Streams does for every record.
@@ -80,6 +80,7 @@ func aggregateSessions[K, V, A any](
 	in := g.addAggregation(prefix, o)
 	n := in.node
 	inner := requireSerde(b, in.keys, "keys")
+	// A session's end and start follow its key. The store expires sessions in segments of time.
 	spec := &storeSpec{
 		name:            in.store,
 		changelog:       !o.loggingDisabled,
@@ -87,7 +88,7 @@ func aggregateSessions[K, V, A any](
 		segmentInterval: max(w.gap+w.grace, 1),
 	}
 	if o.emitFinal {
-		spec.appendExpiryKey = sessionLayout.appendExpiryKey
+		spec.appendExpiryKey = sessionLayout.appendExpiryKey // an index by end finds the sessions that close
 	}
 	spec.setRetention(b, w.gap+w.grace, o)
 	t := newTable(b, n, SessionWindowedSerde(inner), values, spec)
@@ -115,7 +116,7 @@ func aggregateSessions[K, V, A any](
 	n.openFor = grace
 	n.hasInclusiveEnd = true
 	if o.emitFinal {
-		n.maxDelay = n.openFor
+		n.maxDelay = n.openFor // how far the output may lag behind the input
 		n.awaitsWindows = true
 		t.unemitted = &nodeOutput[Windowed[K], Change[A]]{node: n}
 	}
@@ -134,7 +135,7 @@ func aggregateSessions[K, V, A any](
 			a.mergeableFor = w.gap // an on-time record can still extend such a session (ST-45)
 		}
 		a.retention = max(a.retention, a.mergeableFor)
-		a.register(task, n)
+		a.register(task, n) // includes the cache in the task's commits
 		return func(r *Record[K, V]) {
 			if r.NullKey || (r.NullValue && !countNulls) {
 				a.dropped.Null(r.NullKey)
@@ -168,7 +169,8 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 	if err := checkEventTime(ts); err != nil {
 		return err
 	}
-	// Sessions that end before closeTime are closed. With EmitFinal, emitClosed emits them.
+	// closeTime is the event time that the input has reached, minus the gap and the grace period.
+	// Sessions that end before it are closed. With EmitFinal, emitClosed emits them.
 	closeTime := a.closeTime.Observe(ts)
 	if err := a.emitClosed(); err != nil {
 		return err
@@ -208,14 +210,16 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 	}
 	sum := None[A]()
 	for _, sp := range overlapping {
-		a.saveOldValue(sp)
+		a.saveOldValue(sp) // for the change that is emitted later
 		sum = a.merge(r.Key, sum, Some(sp.value))
 	}
 	value := a.f(r.Key, r.Value, sum).value // if this panics, the sessions keep their bounds
 	for _, sp := range overlapping {
 		a.trackResize(sp, start, end) // joins find it by its old bounds until the commit
 		a.markDirty(sp)
-		if a.emitEach && start != end { // as in Kafka Streams, a session of one instant is not retracted
+		// Retract the old session. As in Kafka Streams, that is skipped if the result is a single
+		// instant.
+		if a.emitEach && start != end {
 			a.emitTombstone(sp, sp.start, sp.end)
 		}
 	}
@@ -237,7 +241,7 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 	merged.time = ts
 	merged.value = value
 	if boundsChanged {
-		a.scheduleFinalEmit(merged)
+		a.scheduleFinalEmit(merged) // only with EmitFinal
 	}
 	if a.emitEach {
 		a.emitSpan(merged)

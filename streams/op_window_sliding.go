@@ -23,8 +23,9 @@ func Sliding(difference time.Duration, opts ...WindowOption) Windows {
 	return w
 }
 
-// slidingAggregator runs a sliding window aggregation in one task. It does not store records: a new
-// window starts from the aggregate of an existing window that contains the same records. That
+// slidingAggregator runs a sliding window aggregation in one task. A record's left window ends at
+// its timestamp, and its right window starts just after it. The aggregator does not store records:
+// a new window starts from the aggregate of an existing window that contains the same records. That
 // aggregate is the new window's seed. The cache holds each window as a span: its bounds, its
 // aggregate and its highest timestamp.
 type slidingAggregator[K, V, A any] struct {
@@ -54,14 +55,15 @@ func openSlidingAggregator[K, V, A any](
 		spanCache: openSpanCache(task, t, keys, slidingLayout(w.size), w.grace, o),
 	}
 	a.retention = max(a.retention, 2*w.size) // new windows are seeded from windows this old
-	a.register(task, t.out.node)
+	a.register(task, t.out.node)             // includes the cache in the task's commits
 	return a.process
 }
 
 // process adds r to the windows that contain its timestamp and creates the windows that r defines.
-// Windows that end before closeTime are closed, and emitClosed emits them if EmitFinal is set.
-// PartlyLate counts a record as late although it is still aggregated. windows.list has the key's
-// windows by start, and search finds the first from a given start.
+//
+// closeTime is the event time that the input has reached, minus the grace period. Windows that end
+// before it are closed, and emitClosed emits them if EmitFinal is set. windows.list has the key's
+// windows ordered by start, and search finds the first from a given start.
 func (a *slidingAggregator[K, V, A]) process(r *Record[K, V]) error {
 	ts := r.Timestamp
 	if err := checkEventTime(ts); err != nil {
@@ -77,7 +79,7 @@ func (a *slidingAggregator[K, V, A]) process(r *Record[K, V]) error {
 		return nil
 	}
 	if ts < closeTime { // the earliest windows that contain it have closed
-		a.dropped.PartlyLate()
+		a.dropped.PartlyLate() // it counts as late, but is still aggregated
 	}
 	windows, err := a.spansFor(r.Key, ts-a.size, ts+1+a.size) // those that start in [ts-2*size, ts+1]
 	if err != nil {
@@ -154,9 +156,9 @@ func (a *slidingAggregator[K, V, A]) process(r *Record[K, V]) error {
 	return nil
 }
 
-// rightWindowSeed returns the aggregate for the window that starts just after ts. That is the
-// aggregate of the last window containing ts, provided it has records after ts, because it then has
-// no earlier ones.
+// rightWindowSeed returns the aggregate for the window that starts just after ts. It takes that of
+// the last window that contains ts, if that has a record after ts. Such a window has no record
+// before ts, because the right window of that record would be a later window that contains ts.
 func (a *slidingAggregator[K, V, A]) rightWindowSeed(
 	leftWindow *span[K, A], containing []*span[K, A], ts moldau.Timestamp,
 ) (found struct {

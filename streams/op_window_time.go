@@ -30,8 +30,8 @@ func AggregateWindows[K, V, A any](
 	f func(K, V, A) A,
 	opts ...WindowAggregateOption,
 ) Table[Windowed[K], A] {
-	return aggregateWindows(g, w, "KSTREAM-AGGREGATE-", nil, false /* countNulls */, aggregator(initializer, f),
-		parseOptions(opts))
+	return aggregateWindows(g, w, "KSTREAM-AGGREGATE-", nil /* values */, false, /* countNulls */
+		aggregator(initializer, f), parseOptions(opts))
 }
 
 // aggregateWindows builds an aggregation with one row per key and window.
@@ -46,9 +46,11 @@ func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string,
 	inner := requireSerde(b, a.keys, "keys")
 	spec := &storeSpec{name: a.store, changelog: !o.loggingDisabled, timestamped: true, keySuffixSize: windowSuffixSize}
 	if w.isSliding() {
-		spec.segmentInterval = 2*w.size + w.grace // the retention of sliding windows (ST-48)
+		// The store expires its entries in time slices. Their length is the retention of sliding
+		// windows (ST-48).
+		spec.segmentInterval = 2*w.size + w.grace
 		if o.emitFinal {
-			spec.appendExpiryKey = slidingLayout(w.size).appendExpiryKey
+			spec.appendExpiryKey = slidingLayout(w.size).appendExpiryKey // an index finds the windows that close
 		}
 	}
 	w.configure(b, n, spec, o)
@@ -109,7 +111,7 @@ func (w Windows) configure(b *Builder, n *node, spec *storeSpec, o *options) {
 		n.hasInclusiveEnd = w.isSliding()
 		spec.setRetention(b, n.openFor, o)
 		if spec.retention > 0 {
-			spec.retention += w.maxShortfall() // size is only an upper bound for calendar months
+			spec.retention += w.maxShortfall() // a window of calendar months may be shorter than w.size
 		}
 		if w.varyInLength() {
 			n.openFor += maxClockChange // daylight saving time can lengthen a window
@@ -125,7 +127,7 @@ func (w Windows) configure(b *Builder, n *node, spec *storeSpec, o *options) {
 	}
 	if o.emitFinal {
 		n.maxDelay = n.openFor // how far the output may lag behind the input
-		n.awaitsWindows = true
+		n.awaitsWindows = true // it holds each row until its window closes
 	}
 }
 
@@ -173,7 +175,8 @@ func openWindowAggregator[K, V, A any](
 		sendOldValues: spec.sendOldValues && !o.emitFinal,
 		closeTime:     task.Clock(n.name, spec.name, w.grace),
 	}
-	// A deferred row is unrelated to the current record, so its failure must not fail that record.
+	// A row that is emitted at a commit or at the close of its window is unrelated to the current
+	// record. RunIsolated keeps its failure from failing that record.
 	if !a.emitEach || o.emitFinal {
 		direct := a.emit
 		a.emit = func(w *window[K, A], r *cacheEntry[K, A]) { task.RunIsolated(n.name, func() { direct(w, r) }) }
@@ -200,7 +203,8 @@ func (a *windowAggregator[K, V, A]) process(r *Record[K, V]) (err error) {
 	if a.cache.key, err = a.cache.keys.Append(a.cache.key[:0], r.Key); err != nil {
 		return err
 	}
-	// The clock is the watermark minus the grace period. Observe advances it and returns its time.
+	// closeTime is the event time that the input has reached, minus the grace period. Observe
+	// advances it for this record and returns it.
 	closeTime := a.cache.closeTime.Observe(r.Timestamp)
 	if a.emitFinal { // emit before calling f, which may panic
 		if err := a.cache.closeWindows(a.emitWindow); err != nil {

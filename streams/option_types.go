@@ -1,8 +1,9 @@
 package streams
 
-// Each operator takes an interface of its own. The function that makes an option returns an
-// interface that embeds those of all operators that accept it, so the compiler rejects the option
-// elsewhere. Behind all of these interfaces is an optionFunc.
+// Each operator takes its options as an interface type of its own, which an unexported marker
+// method tells apart. A function such as Materialized returns an interface that embeds the types of
+// all operators that accept the option, so the compiler rejects it elsewhere. The only
+// implementation is optionFunc, a function that sets a field of the parsed options.
 
 // Option is an option that every operator accepts: [Named]. An operator that has further options
 // takes a type that lists them, such as [SourceOption]. Operators ignore a nil option.

@@ -163,6 +163,8 @@ func (w Windowed[K]) innerKey() any { return w.Key }
 // partitionOf returns the partition of key in a topic with n partitions.
 func (p *partitioner) partitionOf(key any, n int) (int, error) {
 	partition, ok := p.untyped(key, n)
+	// A function for the plain key also serves windowed keys, which stay in the partition of that
+	// key.
 	if w, windowed := key.(windowedKey); windowed && !ok {
 		return p.partitionOf(w.innerKey(), n)
 	}
@@ -189,7 +191,7 @@ func (n *node) declaredPartition(topic string, key []byte, partitions int32) (in
 	}
 	decoded, err := keys.Decode(key)
 	if err != nil {
-		return 0, nil // the source reports that
+		return 0, nil // the source reports the error when it reads the record
 	}
 	if !n.partitioner.isFunction() {
 		return n.partitioner.keyHash().Partition(windowed.partitionKey(key), partitions), nil
@@ -225,17 +227,17 @@ func (b *Builder) requireDefaultPartitioner(n *node) {
 func (w *sinkWriter[K, V]) setPartitioner(t *taskrunner.Task, b *Builder, n *node) {
 	p := n.partitioner
 	var source *node
-	if n.internal {
+	if n.internal { // the partitioner of a repartition topic is kept in the source that reads it
 		source = b.topics[n.topic]
 		p = source.partitioner
 	}
 	switch {
-	case n.openRouter != nil:
+	case n.openRouter != nil: // set by WithMulticast
 		w.route = n.openRouter.(func(*taskrunner.Task) router[K, V])(t)
 	case p.isFunction():
 		w.route = functionRouter[K, V](p)
-	// The model is the source whose key bytes are hashed. Here it is a topic that this one is
-	// joined with.
+	// Joined topics must hash the same bytes for a key, so they all use the key serde of one
+	// source, the model. Here the model is another topic than the one that is written.
 	case n.internal && source.source.encoding.model != source:
 		w.route = locatingRouter[K, V](openKeyLocator[K](t, source))
 	default:
@@ -243,7 +245,8 @@ func (w *sinkWriter[K, V]) setPartitioner(t *taskrunner.Task, b *Builder, n *nod
 	}
 }
 
-// locatingRouter returns a router that hashes each key as the topic that it is joined with has it.
+// locatingRouter returns a router that hashes each key in the encoding of the joined topic, which l
+// knows.
 func locatingRouter[K, V any](l *keyLocator[K]) router[K, V] {
 	return func(r *Record[K, V], to *taskrunner.Topic, raw *record.Record) error {
 		if r.NullKey {
@@ -307,8 +310,7 @@ func (t *Topology) resolvePartitioners() error {
 
 // partitionedAlike reports whether the records of a and b come from topics with one partitioner.
 func partitionedAlike(a, b *node) bool {
-	sources := slices.DeleteFunc(append(a.ancestors(nil), b.ancestors(nil)...), func(n *node) bool {
-		return n.kind != sourceNode
-	})
+	upstream := append(a.ancestors(nil /* except */), b.ancestors(nil /* except */)...)
+	sources := slices.DeleteFunc(upstream, func(n *node) bool { return n.kind != sourceNode })
 	return !slices.ContainsFunc(sources, func(n *node) bool { return !n.partitioner.equal(sources[0].partitioner) })
 }

@@ -9,9 +9,10 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// The cache holds decoded entries in slots, and its index finds a slot by serialized key. dirty has
-// the slots that were modified since the last commit, and sorted has the first of those in key
-// order. An entry that is not present records that its key is absent.
+// This file scans an entryCache together with its store, which has only committed entries. The
+// cache holds decoded entries in c.slots, and c.index finds a slot by serialized key. An entry that
+// is not present records that its key is absent. c.dirty has the slots that were modified since the
+// last commit. c.sorted has the first len(c.sorted) of those, in key order.
 
 // KeyValue is an entry of a state store or table.
 type KeyValue[K, V any] struct {
@@ -71,8 +72,8 @@ func (c *entryCache[K, V]) scan(keys rawRange, yield func(KeyValue[K, V], error)
 	if keys.reverse {
 		slices.Reverse(changed)
 	}
-	readTime := c.currentReadTime()
-	more := true // false once yield has stopped the iteration
+	readTime := c.currentReadTime() // entries that have expired by this time are skipped
+	more := true                    // false once yield has stopped the iteration
 	yieldSlot := func(slot int32) {
 		entry := &c.slots[slot]
 		entry.referenced = true // recently used, for eviction

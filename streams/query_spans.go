@@ -8,10 +8,15 @@ import (
 	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
-// This file reads a cache of spans. A span is a session or a window with its value, and ks holds
-// the spans of one key, ordered by start. Spans that end before visibleFrom have expired. A span's
-// emitted says that downstream operators know it, old has the value that they last received if it
-// has changed since, and stored has its bounds as of the last commit.
+// This file reads a cache of spans. A span is a session or a window with its value. Spans that end
+// before s.visibleFrom have expired. ks.list has the spans of one key, ordered by start, and
+// ks.resized those whose bounds have changed since they were emitted. A span has these fields:
+//   - emitted says that downstream operators have received it.
+//   - old is the value that they last received, if it has changed since.
+//   - stored has its bounds as of the last commit.
+//   - removed says that it was deleted or merged.
+//
+// s.layout.timestamped is set for windows of a fixed size, and not for sessions.
 
 // get returns the current value of a window or, if emitted is set, the value last emitted
 // downstream.
@@ -145,10 +150,12 @@ func (s *spanCache[K, V]) all(yield func(KeyValue[Windowed[K], V], error) bool) 
 		return
 	}
 	more := true // false once yield has stopped the iteration
-	err := s.store.Each(nil, nil, func(key, value []byte, _ moldau.Timestamp) (_ bool, err error) {
+	err := s.store.Each(nil /* low */, nil /* high */, func(key, value []byte, _ moldau.Timestamp) (_ bool, err error) {
 		inner := key[:len(key)-s.layout.size]
 		ks := s.index[string(inner)]
-		if ks != nil && ks.ringIndex < len(cached) { // already yielded: keys are evicted only at commit
+		// New keys are appended to s.ring, and none is evicted before the commit. A key with a low
+		// index was therefore yielded above.
+		if ks != nil && ks.ringIndex < len(cached) {
 			return true, nil
 		}
 		start, end, _ := s.layout.parse(key[len(inner):])

@@ -63,14 +63,17 @@ func scanReaderRange[K, V any](r tableReader[K, V], keys keyRange[K], yield func
 // A derived table that is not materialized computes its rows from its parents on each lookup
 // (ST-63).
 type readerSupplier[K, V any] struct {
-	stores           []*storeSpec
+	stores           []*storeSpec       // the stores that it reads
 	windowed         bool               // derives from a windowed table; cannot be materialized
-	readsAhead       bool               // a join can read an update before receiving it (self-join, EmitFinal)
-	emitFinal        bool               // readers see rows that have not been emitted yet
-	mayVanish        bool               // an unemitted row can vanish silently (session merge, filter)
+	emitFinal        bool               // it uses EmitFinal, so readers see rows that have not been emitted yet
+	mayVanish        bool               // such a row can vanish without a tombstone, by a session merge or a filter
 	hasExpiringParts bool               // its rows combine others that have a time to live
 	prepare          func(emitted bool) // called at build time for each reader of the table
 	open             func(*taskrunner.Task) tableReader[K, V]
+	// readsAhead is set for a join in which one side can read an update of the other side before
+	// that update has reached the join. This happens if both sides derive from one table, or if one
+	// uses EmitFinal. The old values in the join's changes may then be missing.
+	readsAhead bool
 }
 
 // supplierForChild returns the readerSupplier through which a derived table reads t.
@@ -127,9 +130,9 @@ func (t Table[K, V]) backingStores() []*storeSpec {
 // requireCurrentRows makes the table readable and up to date between commits.
 func (t Table[K, V]) requireCurrentRows() {
 	t.materialize()
-	// Only a table that is derived from other tables of its task has enableParentEmitEach. Its store
-	// changes when they emit an update, which their caches would otherwise delay until the commit. Any
-	// other store changes with each record, and a supplier has been prepared by materialize.
+	// The store of a derived table changes only when its parents emit an update, so they must not
+	// wait for the commit. Only such a table has enableParentEmitEach. Any other store changes with
+	// each record.
 	storesDerivedRows := t.supplier == nil && t.enableParentEmitEach != nil
 	if storesDerivedRows {
 		t.enableParentEmitEach()
@@ -145,7 +148,8 @@ func (t Table[K, V]) openReader(task *taskrunner.Task) tableReader[K, V] {
 		return t.supplier.open(task)
 	}
 	if t.computed != nil {
-		// It reads the stored rows for emitted values, and the computed ones otherwise.
+		// Table joins, which ask for emitted values, read the store. Lookups read the computed
+		// rows.
 		return expiringReader[K, V]{tableReader: t.computed.open(task), stored: t.openCache(task)}
 	}
 	return t.openCache(task)

@@ -18,9 +18,11 @@ import (
 // Returned keys and values are copies. Use FetchWindows to read the windows of a key in a windowed
 // table.
 type TableView[K, V any] struct {
-	reader    tableReader[K, V]
-	versions  versionReader[K, V] // nil unless the table is versioned
-	refresh   func()              // runs before each read: it sets the read time, or evicts changed rows
+	reader   tableReader[K, V]
+	versions versionReader[K, V] // nil unless the table is versioned
+	// refresh runs before each read. For a Table, it sets the time by which rows count as expired.
+	// For a GlobalTable, it evicts the cached rows that have changed.
+	refresh   func()
 	copyKey   func(K) K
 	copyValue func(V) V
 }
@@ -69,6 +71,7 @@ func (t GlobalTable[K, V]) connectTo(*Builder, *node) {} // every task can alrea
 // Get returns the value of key. ok is false if the key is absent.
 func (v *TableView[K, V]) Get(key K) (value V, ok bool, err error) {
 	v.refresh()
+	// Read the current value, and not the one that was last emitted downstream.
 	found, _, err := v.reader.get(v.copyKey(key), false /* emitted */)
 	return v.copyValue(found.value), found.ok, err
 }

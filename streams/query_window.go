@@ -8,9 +8,10 @@ import (
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
-// This file reads a cache of fixed windows. c.open has the cached windows, ordered by start. Those
-// that end by c.closeTime are closed, and after a commit they are only in the store. A store key is
-// the record key, followed by a suffix with the window's start.
+// This file reads a cache of fixed windows. c.open has the cached windows, ordered by start.
+// c.closeTime is the event time minus the grace period. Windows that end by then are closed, and
+// after the next commit they are only in the store. A store key is the record key, followed by a
+// suffix with the window's start.
 
 // prepareWindowReader records that a join or processor reads this windowed store. emitted says that
 // the reader needs the last emitted values.
@@ -31,8 +32,9 @@ func (s *storeSpec) setRetention(b *Builder, open moldau.Timestamp, o *options) 
 }
 
 // retentionAfterClose returns how long the store keeps closed windows. It is valid once the
-// topology is built. With readers, the default equals the time that a window is open: updates reach
-// readers at commit, when the window may have closed, and other input topics may lag (ST-48).
+// topology is built. If joins or processors read the store, the default is the time that a window
+// is open (ST-48). They may ask for a window after it has closed, because updates reach them only
+// at a commit, and because their other inputs may lag.
 func (s *storeSpec) retentionAfterClose() moldau.Timestamp {
 	switch {
 	case s.retention > 0:
@@ -63,7 +65,7 @@ func (c *windowCache[K, V]) oldestRetained() moldau.Timestamp {
 // commit cover the whole commit interval, so their lookups see the windows that were visible at its
 // start.
 func (c *windowCache[K, V]) visibleFrom() moldau.Timestamp {
-	if c.task.EmittingBuffered() { // it is emitting updates that waited for a commit or a clock
+	if c.task.EmittingBuffered() { // the task is emitting updates that it has held back
 		return c.deletedBefore // the store still has the windows from this start on
 	}
 	return c.oldestRetained()
@@ -145,7 +147,7 @@ func (c *windowCache[K, V]) all(yield func(KeyValue[Windowed[K], V], error) bool
 func (c *windowCache[K, V]) fetch(
 	key Windowed[K], from, to moldau.Timestamp, yield func(KeyValue[Windowed[K], V], error) bool,
 ) {
-	last := c.firstStartContaining(c.closeTime.Now()) - 1 // of the closed windows
+	last := c.firstStartContaining(c.closeTime.Now()) - 1 // an upper bound for the starts of closed windows
 	if n := len(c.open); n > 0 {
 		last = max(last, c.open[n-1].start)
 	}

@@ -12,8 +12,8 @@ import (
 // both are, the new value is prefixed with its varint length (ST-90b).
 type changeSerde[V any] struct{ values serde.Serde[V] }
 
-// Values of the flag byte. Kafka Streams' versioned tables use three more, starting at versioned,
-// and precede the flag with a byte that says whether the change is the latest.
+// Values of the flag byte. For a versioned table, Kafka Streams adds the constant versioned to the
+// flag, and precedes the flag with a byte that says whether the change is the latest.
 const (
 	onlyOld byte = iota
 	onlyNew
@@ -23,7 +23,8 @@ const (
 
 var errInvalidChange = errors.New("invalid table change encoding")
 
-// Bind withholds the headers, because the two values of a change cannot share them.
+// Bind tells the value serde its topic. It withholds the record's headers, in which a serde may put
+// a schema ID, because the two values of a change could need different ones.
 func (s changeSerde[V]) Bind(c serde.Context) serde.Serde[Change[V]] {
 	c.Headers = nil
 	return changeSerde[V]{serde.Bind(s.values, c)}

@@ -38,7 +38,7 @@ func (s verifyingSerde[V]) Append(dst []byte, v V) ([]byte, error) {
 	if !s.store.SampleWrite() { // only some writes are checked
 		return b, nil
 	}
-	// ReportLoss returns an error with Config.VerifySerdes, and otherwise only logs a warning. A
+	// ReportLoss returns an error in the test driver, and otherwise only logs a warning. A
 	// temporary error, such as an unreachable schema registry, says nothing about the serde.
 	decoded, err := s.Decode(b[len(dst):])
 	switch {

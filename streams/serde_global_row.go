@@ -9,9 +9,11 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// A global table stores the records of its topic as they are. Serdes that depend on their context
-// need two changes. A key is converted to its store encoding, so that a lookup finds it whichever
-// schema ID its producer used. A value is stored with its record's headers.
+// A global table stores the records of its topic as they are. That needs two exceptions for a
+// binder, which is a serde that depends on the topic or the headers, as those of a schema registry
+// do. A key is converted to its store encoding, so that a lookup finds it whichever schema ID its
+// producer used. A value is stored with its record's headers, which the serde may need to decode
+// it.
 
 // globalSerdes returns the serdes for the rows of a global table of topic.
 func globalSerdes[K, V any](topic string, keys serde.Serde[K], values serde.Serde[V]) (serde.Serde[K], serde.Serde[V]) {

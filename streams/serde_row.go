@@ -13,6 +13,7 @@ type rowSerde[K, V any] struct {
 	values serde.Serde[V]
 }
 
+// Bind tells both serdes the topic that they are used for, and the first that it handles keys.
 func (s rowSerde[K, V]) Bind(c serde.Context) serde.Serde[KeyValue[K, V]] {
 	values := serde.Bind(s.values, c)
 	c.Key = true

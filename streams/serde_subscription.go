@@ -8,8 +8,9 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// The messages of a foreign-key join have the formats of Kafka Streams (ST-90c). Unlike other
-// serdes, those in this file return slices of their input, which the join does not retain.
+// In a foreign-key join, each left row subscribes to the right row that it refers to, whose task
+// sends responses. These messages have the formats of Kafka Streams (ST-90c). Unlike other serdes,
+// those in this file return slices of their input, which the join does not retain.
 
 // subscription asks the task of a right row to start or stop sending that row to a left row.
 type subscription struct {
@@ -31,8 +32,8 @@ const hashBytes = 16
 type instruction byte
 
 const (
-	unsubscribe instruction = iota
-	unsubscribeAndRespond
+	unsubscribe           instruction = iota
+	unsubscribeAndRespond             // the response deletes the row of the result
 	subscribe
 	subscribeIfPresent // gets no response if the right row is absent
 )
@@ -44,9 +45,10 @@ type subscriptionResponse struct {
 	partition int32          // from the subscription; not serialized
 }
 
-// The last header of a response has one of these keys. Its value is the subscription prefix of the
-// foreign key, or empty in a response to a row without one. The second key means that the right row
-// exists although its serialized value is empty, which the format cannot express.
+// The last header of a response has one of these keys. Its value is the foreign key as
+// appendSubscriptionPrefix encodes it, or empty if the left row has no foreign key. The second key
+// means that the right row exists although its serialized value is empty, which the format cannot
+// express.
 var foreignKeyHeader, foreignKeyHeaderEmptyValue = []byte("__fk"), []byte("__fk0")
 
 // splitResponseHeaders returns the application's headers of a response, the subscription prefix,
@@ -110,6 +112,7 @@ func (s subscription) appendTo(dst []byte) []byte {
 }
 
 func (subscriptionSerde) Decode(b []byte) (s subscription, err error) {
+	// The first two bytes are the version and the instruction.
 	if len(b) < 2 || b[0]&^noHashFlag > subscriptionVersion || instruction(b[1]) > subscribeIfPresent {
 		return s, errInvalidSubscription
 	}

@@ -15,7 +15,7 @@ type suppressedRecord struct {
 	old        []byte // value that the latest change replaced
 	new        []byte
 	bufferTime moldau.Timestamp // start of the wait; determines the emit order
-	time       moldau.Timestamp
+	time       moldau.Timestamp // of the latest change
 
 	topic     string // position of the input record that caused the latest change
 	partition int32
@@ -43,7 +43,8 @@ func (suppressedRecordSerde) Decode(b []byte) (suppressedRecord, error) {
 	return r, err
 }
 
-// appendSuppressExpiryKey appends the expiry key of a store entry: its buffer time and its key.
+// appendSuppressExpiryKey appends the key of a store entry in the index that orders the entries for
+// emission: its buffer time, which ends the value, and then its key.
 func appendSuppressExpiryKey(dst, key, value []byte) []byte {
 	if len(value) < timestampBytes {
 		return dst // malformed entry

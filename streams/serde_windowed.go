@@ -11,8 +11,8 @@ import (
 // timestampBytes is the size of an encoded timestamp.
 const timestampBytes = 8
 
-// TimeWindowedSerde returns a serde for the keys of the windows w in Kafka Streams' format: the key,
-// then the window start as eight big-endian bytes. The end is not encoded, but computed from w
+// TimeWindowedSerde returns a serde for the keys of the windows w in Kafka Streams' format: the
+// key, then the window start as eight big-endian bytes. The end is not encoded, but computed from w
 // (ST-90a). For a WindowStore, pass Tumbling windows of its size.
 func TimeWindowedSerde[K any](keys serde.Serde[K], w Windows) serde.Serde[Windowed[K]] {
 	return timeWindowedSerde[K]{keys, w}

@@ -18,7 +18,7 @@ type Status struct {
 	Running          []string
 	Restoring        []string // assigned tasks whose state stores are being restored
 	Stuck            []string // running tasks with a call that has outlasted Config.TransactionTimeout
-	Waiting          []string // running tasks that have waited unusually long for an upstream task or a partition
+	Waiting          []string // running tasks that have waited unusually long for earlier records
 	Standby          []string // tasks of other instances whose stores this instance replicates
 	WarmingUp        []string // like Standby, but another instance hands them over once they are caught up
 	RemainingRecords int64    // changelog records still to be restored or warmed up
@@ -99,7 +99,7 @@ func (a *App) watchStatus(done <-chan struct{}) {
 		case <-tick.C:
 		}
 		current := a.Status()
-		reported.Watermarks = current.Watermarks
+		reported.Watermarks = current.Watermarks // so that they do not count as a change
 		if !reflect.DeepEqual(current, reported) {
 			reported = current
 			a.config.OnStatus(current)

@@ -25,7 +25,7 @@ type entryCache[K, V any] struct {
 	copyValue func(V) V
 
 	timeToLive timeToLive
-	readTime   *moldau.Timestamp // event time of the current read; nil without a time to live
+	readTime   *moldau.Timestamp // reads skip what has expired by this time; nil without a time to live
 
 	keySuffix []byte // appended to each store key if the cache belongs to a window
 	complete  bool   // the store has no entries besides the cached ones
@@ -75,7 +75,7 @@ func openEntryCache[K, V any](
 		cache := newEntryCache(task.Store(s.name), keys, values, s.sendOldValues)
 		if s.timeToLive.length > 0 {
 			cache.timeToLive = s.timeToLive
-			// All caches of the task share this time, which each lookup sets to its own timestamp.
+			// All caches of the task share this time. Each lookup sets it to its own timestamp.
 			cache.readTime = taskReadTime(task)
 		}
 		var err error
@@ -173,8 +173,8 @@ func (c *entryCache[K, V]) load(key K) (*cacheEntry[K, V], error) {
 // records are processed. It does nothing unless source is a source node (ST-P1).
 func (c *entryCache[K, V]) enablePrefetch(task *taskrunner.Task, source *node) {
 	if source.kind == sourceNode {
-		// The source finds the function under this key. Only the first cache that registers is
-		// used.
+		// Once keeps the first function that is registered under this key, where the source finds
+		// it.
 		taskrunner.Once(task, prefetchKey{source}, func() func([][]byte) error { return c.prefetch })
 	}
 }
@@ -205,7 +205,7 @@ func (c *entryCache[K, V]) prefetch(keys [][]byte) error {
 		}
 		loaded = n + 1
 	}
-	insertAbsent := func() { insert(loaded, nil, 0, false /* present */) }
+	insertAbsent := func() { insert(loaded, nil /* value */, 0 /* ts */, false /* present */) }
 	err := c.store.GetMany(keys, func(n int, value []byte, ts moldau.Timestamp) {
 		for loaded < n {
 			insertAbsent()
@@ -222,7 +222,8 @@ func (c *entryCache[K, V]) prefetch(keys [][]byte) error {
 // complete and misses need no store lookup.
 func (c *entryCache[K, V]) preload() error {
 	c.complete = true
-	return c.store.Each(nil, nil, func(key, value []byte, ts moldau.Timestamp) (_ bool, err error) {
+	var low, high []byte // no bounds
+	return c.store.Each(low, high, func(key, value []byte, ts moldau.Timestamp) (_ bool, err error) {
 		c.complete = c.size <= c.maxSize/2
 		if !c.complete {
 			return false, nil

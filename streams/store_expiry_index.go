@@ -112,7 +112,8 @@ func (e *expiryIndex) loadMore() error {
 // maxBytes returns the memory limit of the index, a quarter of the store's cache size.
 func (e *expiryIndex) maxBytes() int { return e.store.CacheBytes() / 4 }
 
-// Save deletes popped keys from the store once enough have accumulated.
+// Save is called during a commit. It deletes popped keys from the store once enough have
+// accumulated.
 func (e *expiryIndex) Save() {
 	if e.popped < expiryPurgeThreshold {
 		return

@@ -17,7 +17,8 @@ import (
 // misreading it. The runtime commits the store's format with the offsets and compares it when a task
 // starts. The serdes are also tried on the store's first row, which covers formats that have no name.
 
-// The layouts of stores. They are part of committed formats and must not change.
+// A layout names the kind of content of a store. The hashes of these texts are committed, so they
+// must not change.
 const (
 	keyValueLayoutName = "key-value pairs"
 	windowLayoutName   = "the windows of a processor"
@@ -99,7 +100,8 @@ func encodingOf(s any) string {
 func checkStoredKey[K any](store *taskrunner.Store, keys serde.Serde[K], stored []byte) error {
 	bound := storeKeys(store, keys)
 	key, err := bound.Decode(stored)
-	if err != nil && encodingOf(keys) == "" && !errors.Is(err, serde.ErrTemporary) { // it may never decode, as a hash
+	// A user's serde may be unable to decode at all, for example if it hashes the keys.
+	if err != nil && encodingOf(keys) == "" && !errors.Is(err, serde.ErrTemporary) {
 		store.Warn("the key serde of changelog "+store.ChangelogTopic()+" cannot decode a stored key; "+
 			"if it has changed, the existing rows are not found", err)
 		return nil
@@ -131,14 +133,14 @@ func checkStoredFields[V any](store *taskrunner.Store, values serde.Serde[V], st
 	if err != nil {
 		return err
 	}
-	before := jsonFields(stored, "")
-	after := jsonFields(encoded, "")
+	before := jsonFields(stored, "" /* prefix */)
+	after := jsonFields(encoded, "" /* prefix */)
 	var lost []string
 	anyKept := false
 	for _, path := range slices.Sorted(maps.Keys(before)) {
 		if _, kept := after[path]; kept {
 			anyKept = true
-		} else if before[path] {
+		} else if before[path] { // a zero value may just have been omitted
 			lost = append(lost, path)
 		}
 	}

@@ -16,9 +16,9 @@ var rowKeyHeader = []byte("__row")
 // groupMembers holds, in one task, the rows of an expiring table that have been added to an aggregate.
 // A lookup subtracts those that have expired by its timestamp and still wait for their tombstone.
 //
-// Each row has two entries, whose keys start with a kind and the group with its length. That of kind
-// byRowKey continues with the row's key, and has the row's timestamp. That of kind byTimestamp continues
-// with the timestamp and the row's key, and has the row's value.
+// Each row has two entries. Their keys start with a kind, the group's length and the group:
+//   - byRowKey is followed by the row's key. The entry has only the row's timestamp.
+//   - byTimestamp is followed by that timestamp and the row's key. The entry has the row's value.
 type groupMembers[K, V any] struct {
 	cache  *entryCache[string, string]
 	groups serde.Serde[K]

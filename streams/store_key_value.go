@@ -33,7 +33,9 @@ func NewKeyValueStore[K, V any](
 
 func (s KeyValueStore[K, V]) connectTo(b *Builder, n *node) {
 	b.addStore(n, s.store)
-	if s.store.indexesTimestamps { // with a time to live, entries expire even if no processor opens it
+	// A store with a time to live has this index. Its entries must expire even if no processor
+	// opens it.
+	if s.store.indexesTimestamps {
 		n.onOpen = append(n.onOpen, func(t *taskrunner.Task) { s.open(t, n) })
 	}
 }
@@ -85,6 +87,7 @@ func (h *KeyValueHandle[K, V]) setReadTime() {
 // Get returns a copy of the value of key. ok is false if the key is absent.
 func (h *KeyValueHandle[K, V]) Get(key K) (value V, ok bool, err error) {
 	h.setReadTime()
+	// Read the current value, and not the one that was last emitted downstream.
 	found, _, err := h.cache.get(h.cache.copyKey(key), false /* emitted */)
 	if err != nil {
 		return value, false, err
@@ -127,7 +130,7 @@ func (h *KeyValueHandle[K, V]) set(key K, value V, present bool) error {
 	if !expires {
 		return nil
 	}
-	// The write advances the store's clock, which may make other entries due for removal.
+	// The write advances the store's event time, which may make other entries due for removal.
 	h.expiry.clock.Observe(h.context.eventTime())
 	return h.expiry.removeDue()
 }

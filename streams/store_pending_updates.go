@@ -12,14 +12,16 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// pendingUpdates holds, in one task, the updates of a table that a join must not see yet. They make
-// up the join's view of the table, whose store names the table's store in viewOf. For each key of
-// the table, it has a queue of updates with increasing timestamps. Each update is a row of its own,
-// because a hot key can have more of them than fit in one record.
+// pendingUpdates holds, in one task, the updates of a table that a join must not see yet. The join
+// reads the table through a view that hides them. The view has a store of its own, whose viewOf is
+// the name of the table's store. For each key of the table, it has a queue of updates with
+// increasing timestamps. Each update is a row of its own, because a hot key can have more of them
+// than fit in one record.
 //
-// A store key is a number of eight bytes, followed by the table's key. The row with number 0 has the
-// range of the numbers in the queue, and a tag that identifies the table. The others have the time of
-// an update and the value that it replaced, which is never empty.
+// A store key is a number of eight bytes, followed by the table's key. The row with number 0
+// (rangeRow) has the range of the numbers in the queue, and a tag that identifies the table. Each
+// other row is an update: it has the update's timestamp, and the encoded value that it replaced,
+// which is never empty.
 type pendingUpdates struct {
 	cache *entryCache[string, string]
 	tag   []byte
@@ -46,8 +48,8 @@ func tagOfView(spec *storeSpec) []byte {
 	return binary.BigEndian.AppendUint32(nil, crc32.ChecksumIEEE([]byte(spec.viewOf)))
 }
 
-// checkPendingUpdates returns an error if the first row of a view's store belongs to another table. The
-// store is named after the join reader, so it keeps its name when the join reads other tables.
+// checkPendingUpdates returns an error if the first row of a view's store belongs to another table.
+// That can happen because the store is named after the join, reader, whichever table that reads.
 func checkPendingUpdates(spec *storeSpec, reader *node, key, value []byte) error {
 	isRange := len(key) >= numberBytes && binary.BigEndian.Uint64(key) == rangeRow
 	if !isRange || len(value) < rangeBytes {
@@ -63,8 +65,8 @@ func checkPendingUpdates(spec *storeSpec, reader *node, key, value []byte) error
 		"and let the previous version process all input before you start this one", spec.viewOf)
 }
 
-// add appends an update of key. The updates before it that do not have lower timestamps merge with it,
-// because no reader can see them without it.
+// add appends an update of key. Earlier updates with the same or a higher timestamp are merged into
+// it, because a reader that may see them may see this one too.
 func (p *pendingUpdates) add(key []byte, at moldau.Timestamp, replaced string) error {
 	queue, err := p.loadRange(key)
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 // expire at once, as when a time to live is added to a large store.
 const maxRemovalsPerCommit = 20_000
 
-// rowExpiry removes the rows of a key-value store when a clock passes their expiry. The store must
-// index its timestamps.
+// rowExpiry removes the rows of a key-value store when a clock, the event time of its operator,
+// passes their expiry. The store must have an index of its rows by timestamp.
 //
 // Every row has a key in the index whose time is at most the row's timestamp. An update that makes
 // a row younger therefore costs nothing: the row is scheduled again when its old key comes up. An
@@ -27,7 +27,7 @@ type rowExpiry[K, V any] struct {
 	remove   func(*cacheEntry[K, V])
 	nextDue  moldau.Timestamp  // no row expires earlier
 	removals int               // attempted since the last commit
-	resume   *taskrunner.Alarm // continues the removals without further input
+	resume   *taskrunner.Alarm // a wall-clock timer that continues postponed removals
 }
 
 // openRowExpiry returns the rowExpiry of a cache that belongs to node n. The caller must call
@@ -86,7 +86,7 @@ func (e *rowExpiry[K, V]) removeDue() error {
 	now := min(e.clock.Retained(), maxEventTime) // the limit prevents an overflow below
 	previous := ""
 	for e.nextDue <= now {
-		// Present is the latest timestamp that does not count as being in the future.
+		// Present is the wall-clock time, or no limit if a test simulates the clock.
 		if at := e.earliestRemoval(); at > e.task.Present() {
 			e.resume.Set(at)
 			return nil
@@ -116,8 +116,9 @@ func (e *rowExpiry[K, V]) removeDue() error {
 // tombstones for a producer with a slightly fast clock are not delayed.
 const maxRemovalLead = 60_000
 
-// earliestRemoval returns the wall-clock time from which the next row may be removed. A watermark that
-// a wrong clock has moved into the future never returns, and would otherwise remove every row at once.
+// earliestRemoval returns the wall-clock time from which the next row may be removed. Wrong
+// timestamps can move event time far into the future, and it never moves back. Without this limit,
+// every row would then be removed at once.
 func (e *rowExpiry[K, V]) earliestRemoval() moldau.Timestamp {
 	// UnrelatedClockLead is one day.
 	if rowTime := e.nextDue - e.ttl.length; rowTime > e.task.Now()+taskrunner.UnrelatedClockLead {

@@ -14,6 +14,8 @@ import (
 //
 // The spans of a key are cached together, in time order. When the cache is full, keys that were not
 // used recently are evicted after a commit, and reloaded as far as they are needed (ST-P2, ST-P9).
+//
+// The store is divided by time into segments, and expires a whole segment at once.
 type spanCache[K, V any] struct {
 	task      *taskrunner.Task
 	store     *taskrunner.Store
@@ -23,11 +25,11 @@ type spanCache[K, V any] struct {
 	layout    spanLayout
 
 	// When spans close and expire.
-	closeTime       *taskrunner.Clock // spans that end earlier are closed
+	closeTime       *taskrunner.Clock // event time minus grace; spans that end earlier are closed
 	retention       moldau.Timestamp  // how long closed spans remain readable
 	hasReaders      bool              // joins or processors read the store
 	committedExpiry moldau.Timestamp  // spans that end earlier had expired at the last commit
-	expiry          expiryIndex       // spans awaiting their final emit
+	expiry          expiryIndex       // with emitFinal, the spans that are not emitted yet, by end
 	lastExpired     string            // last key popped from expiry, to skip duplicates
 
 	// What is sent downstream.
@@ -57,7 +59,7 @@ type keySpans[K, V any] struct {
 	rawKey     string
 	key        K
 	unloaded   []timeRange   // spans that end in these ranges may be in the store only; ascending
-	resized    []*span[K, V] // known downstream by their old bounds until the commit
+	resized    []*span[K, V] // spans that were emitted with other bounds, until the commit
 	ringIndex  int           // -1 if the key is not cached
 	referenced bool          // CLOCK reference bit
 }
@@ -90,8 +92,8 @@ type spanLayout struct {
 	endOffset   moldau.Timestamp // from the suffix's leading timestamp to the span's end
 }
 
-// appendExpiryKey appends the expiry key of a store entry: its suffix, then its key. Entries thus
-// expire in order of their ends.
+// appendExpiryKey appends the key of a store entry in the expiry index: its suffix, then its key.
+// The index thus has the spans in order of their ends.
 func (l spanLayout) appendExpiryKey(dst, key, _ []byte) []byte {
 	inner := max(0, len(key)-l.size)
 	return append(append(dst, key[inner:]...), key[:inner]...)
@@ -111,8 +113,8 @@ func openSpanCache[K, V any](
 	out := new(Record[Windowed[K], Change[V]])
 	emitOnCommit := !o.emitEach && !t.store.emitEach && !o.emitFinal
 	if emitOnCommit || o.emitFinal {
-		// A deferred update is unrelated to the current record, so its failure must not fail that
-		// record.
+		// An update that is emitted later is unrelated to the current record. RunIsolated keeps its
+		// failure from failing that record.
 		direct := next
 		next = func(r *Record[Windowed[K], Change[V]]) { task.RunIsolated(t.out.node.name, func() { direct(r) }) }
 	}
@@ -126,7 +128,7 @@ func openSpanCache[K, V any](
 		layout:    layout,
 		copyValue: copier[V](),
 		closeTime: task.Clock(t.out.node.name, t.store.name, grace),
-		// a span's end is inclusive, so it closes 1 ms later than a window
+		// A span's end is inclusive, so it closes 1 ms later than a fixed window.
 		retention:       t.store.retentionAfterClose() - 1,
 		hasReaders:      t.store.hasReaders,
 		committedExpiry: moldau.NoTimestamp,
@@ -164,7 +166,8 @@ func (s *spanCache[K, V]) closedLimit() string {
 func (s *spanCache[K, V]) preload() error {
 	s.index = make(map[string]*keySpans[K, V])
 	limit := s.store.CacheBytes() / 2
-	err := s.store.Each(nil, nil, func(key, value []byte, ts moldau.Timestamp) (_ bool, err error) {
+	var low, high []byte // no bounds
+	err := s.store.Each(low, high, func(key, value []byte, ts moldau.Timestamp) (_ bool, err error) {
 		inner := key[:len(key)-s.layout.size]
 		ks := s.index[string(inner)]
 		if ks == nil {
@@ -249,7 +252,8 @@ func (s *spanCache[K, V]) releaseSize(sp *span[K, V]) {
 	sp.size = 0
 }
 
-// expiredBefore returns the time before which spans must end to be safely discarded.
+// expiredBefore returns a time such that the spans that end before it can be discarded. Readers may
+// need those that have expired since the last commit; see visibleFrom.
 func (s *spanCache[K, V]) expiredBefore() moldau.Timestamp {
 	if s.hasReaders {
 		return s.committedExpiry
@@ -392,8 +396,8 @@ func (sp *span[K, V]) isSuperseded() bool {
 	return sp.removed || sp.stored.start != sp.start || sp.stored.end != sp.end
 }
 
-// Emit emits the spans modified since the last commit, with a tombstone for the old bounds of each
-// superseded one.
+// Emit is the first step of a commit. It emits the spans modified since the last commit, with a
+// tombstone for the old bounds of each superseded one.
 func (s *spanCache[K, V]) Emit() {
 	if !s.emitOnCommit {
 		return
@@ -409,6 +413,8 @@ func (s *spanCache[K, V]) Emit() {
 	}
 }
 
+// Save is the second step of a commit. It writes the modified spans and deletes the expired
+// segments.
 func (s *spanCache[K, V]) Save() (err error) {
 	written, valueBytes := 0, 0
 	if s.emitFinal {
@@ -445,6 +451,7 @@ func (s *spanCache[K, V]) Save() (err error) {
 	return nil
 }
 
+// Committed is the last step of a commit. The saved spans are now clean, and can be evicted.
 func (s *spanCache[K, V]) Committed() {
 	for _, sp := range s.dirty {
 		sp.stored.start = sp.start
@@ -452,9 +459,9 @@ func (s *spanCache[K, V]) Committed() {
 		sp.stored.exists = true
 		sp.dirty = false
 	}
-	// Evicting a key moves the newest key into its ring position, and that key uses up a step too.
-	// With only two steps per modified span, keys could be added as fast as they are evicted, and
-	// the cache would never shrink.
+	// Sweep three keys per modified span. Evicting a key takes up to two steps, and a third goes to
+	// the key that is moved into its place in the ring. With fewer steps, keys could be added as
+	// fast as they are evicted, and the cache would never shrink.
 	s.sweep(3*len(s.dirty) + 1)
 	clear(s.dirty)
 	s.dirty = s.dirty[:0]

@@ -14,7 +14,7 @@ import (
 // A hot key can have very many spans. They expire at the front, and a lagging input inserts near
 // the front too, so the list keeps free space at both ends. An insertion moves the shorter side.
 type spanList[K, V any] struct {
-	list []*span[K, V] // a slice of buf that extends to its capacity
+	list []*span[K, V] // the spans; a slice of buf whose capacity reaches the end of buf
 	buf  []*span[K, V]
 	// nested is set once a span lies within another, so that the ends are not in order. That
 	// happens only in a SessionStore, to which a user's processor can write sessions with any

@@ -14,7 +14,7 @@ import (
 // ks.unloaded has the ranges of span ends that have not been read yet. The store is divided by time
 // into segments, and s.uncachedSegments has those that may hold spans that are not in memory.
 
-// The bounds of all span ends.
+// The bounds of all span ends. They leave room to add or subtract without an overflow.
 const (
 	earliestEnd moldau.Timestamp = math.MinInt64 / 2
 	latestEnd   moldau.Timestamp = math.MaxInt64 - 1
@@ -110,6 +110,7 @@ func (s *spanCache[K, V]) load(ks *keySpans[K, V], from, last moldau.Timestamp, 
 			s.memBytes += int(sp.size)
 			ks.insert(sp)
 		}
+		// What remains of the gap, before and after the range that was read, stays unloaded.
 		rest := slices.DeleteFunc([]timeRange{{gap.from, from}, {end, gap.end}}, func(r timeRange) bool {
 			return r.from >= r.end
 		})
@@ -119,8 +120,8 @@ func (s *spanCache[K, V]) load(ks *keySpans[K, V], from, last moldau.Timestamp, 
 	return nil
 }
 
-// read returns the stored spans of ks that end in [gap.from, end). It chooses end after last, but
-// not after gap.end.
+// read returns the stored spans of ks that end in [gap.from, end), and end. It reads through last
+// and up to readAhead further spans, but never beyond gap.end.
 func (s *spanCache[K, V]) read(
 	ks *keySpans[K, V], gap timeRange, last moldau.Timestamp, readAhead int,
 ) (spans []*span[K, V], end moldau.Timestamp, err error) {

@@ -6,11 +6,13 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// subscriptionStore holds the subscriptions of a foreign-key join in one task, ordered by foreign
-// key and then by primary key. A subscription is written without being read, and read only by a
-// scan, so the cache holds only the uncommitted ones. A subscription asks for the updates of a
-// right row on behalf of a left row. The embedded cache keeps its entries in slots, by index; dirty
-// and sorted list the modified ones, and key and value are scratch buffers.
+// subscriptionStore holds the subscriptions of a foreign-key join in one task. A subscription asks
+// for the updates of a right row on behalf of a left row. Its key is the foreign key (the prefix),
+// followed by the left row's primary key.
+//
+// Subscriptions are never looked up by key, so the embedded cache holds only the uncommitted ones.
+// It keeps its entries in slots, and index finds a slot by key. dirty and sorted list the modified
+// slots, and key and value are scratch buffers.
 type subscriptionStore struct {
 	entryCache[string, string]
 }
@@ -74,5 +76,5 @@ func (s *subscriptionStore) Committed() {
 	s.dirty = s.dirty[:0]
 	s.sorted = s.sorted[:0]
 	s.size = 0
-	s.maxSize = s.store.CacheLimit(0) // reports the size, so that other caches can use the memory
+	s.maxSize = s.store.CacheLimit(0 /* used */) // lets other caches borrow the unused memory
 }

@@ -42,7 +42,7 @@ func openTimedStore[K, V any](
 				keys:      storeKeys(rows, keys),
 				values:    storeValues(rows, values),
 				layout:    layout,
-				closeTime: t.ProcessorClock(), // the watermark of the task's processors
+				closeTime: t.ProcessorClock(), // the event time of the task's processors
 				retention: retention,
 			},
 		}

@@ -15,15 +15,16 @@ import (
 // 1.9 of docs/internals/streams-contract.md).
 type unmatchedStore struct {
 	entryCache[string, [][]byte]
-	expiry     expiryIndex // ordered by the end of the join window
+	expiry     expiryIndex // the entries, ordered by the end of their join window
 	lookAhead  joinLookAhead
-	emitBySide [2]func(key, value []byte, at moldau.Timestamp)
+	emitBySide [2]func(key, value []byte, at moldau.Timestamp) // emits an unmatched record of that side
 }
 
 // joinLookAhead holds, per side, how far the join window extends past a record's timestamp.
 type joinLookAhead [2]moldau.Timestamp
 
-// appendExpiryKey appends the expiry key of an entry: the end of its join window, then its key.
+// appendExpiryKey appends the key of an entry in the expiry index: the end of its join window, then
+// its key.
 func (a joinLookAhead) appendExpiryKey(dst, key, _ []byte) []byte {
 	if len(key) < unmatchedPrefixSize || key[sideIndex] > leftSide { // the right side is 0, the left 1
 		return dst // malformed entry
@@ -45,7 +46,7 @@ func openUnmatchedStore(store *taskrunner.Store, lookAhead joinLookAhead) (*unma
 		expiry:     openExpiryIndex(store, "" /* from */),
 		lookAhead:  lookAhead,
 	}
-	return u, u.preload()
+	return u, u.preload() // fills the cache, so that lookups can skip a store that fits in it
 }
 
 func unmatchedKey(side byte, ts moldau.Timestamp, key string) string {

@@ -67,15 +67,15 @@ func (h *VersionedHandle[K, V]) Get(key K) (v Version[V], ok bool, err error) {
 	return h.GetAsOf(key, timeOf(maxEventTime))
 }
 
-// GetAsOf returns the version of key that was valid at the given time. For a time before the
-// history retention, it finds only the latest version.
+// GetAsOf returns the version of key that was valid at the given time. For a time that is older
+// than the history retention, it finds only the latest version.
 func (h *VersionedHandle[K, V]) GetAsOf(key K, at time.Time) (v Version[V], ok bool, err error) {
 	found, err := h.cache.getAsOf(h.copyKey(key), timestamp(at))
 	return found.export(h.copyValue), found.value.ok, err
 }
 
 // Put adds a version of key that is valid from the given time, or replaces the one with that time.
-// ok is false if the time is before the history retention; the version is then dropped as late.
+// ok is false if the time is older than the history retention; the version is then dropped as late.
 func (h *VersionedHandle[K, V]) Put(key K, at time.Time, value V) (ok bool, err error) {
 	return h.put(key, Some(h.copyValue(value)), timestamp(at))
 }
@@ -139,7 +139,8 @@ func newVersionedSpec(latest *storeSpec, historyRetention time.Duration) version
 // ends the validity of an older version that arrives later.
 //
 // Kafka Streams logs all versions under the record key, and relies on min.compaction.lag.ms to keep
-// them. That would lose the history of an application that processes old data; compare ST-J10.
+// them. That would lose the history of an application that processes old data, because the broker
+// compares the timestamps with the wall clock.
 type versionCache[K, V any] struct {
 	latest  *entryCache[K, V]
 	history *spanCache[string, Opt[any]] // by the encoded keys of latest; untyped, to compile it once
@@ -193,7 +194,8 @@ func openVersionCache[K, V any](
 	})
 }
 
-// onExpiry registers f to be called before the history of the times before until expires.
+// onExpiry registers f, which is called with a time until just before the versions older than that
+// are dropped.
 func (c *versionCache[K, V]) onExpiry(f func(until moldau.Timestamp) error) {
 	c.beforeExpiry = append(c.beforeExpiry, f)
 }

@@ -53,7 +53,8 @@ func NewWindowStore[K, V any](
 }
 
 // newTimedStoreSpec returns the spec of a store whose entries expire after retention. The window's
-// bounds take suffixSize bytes after each key. Build reports declErr.
+// bounds take suffixSize bytes after each key. An invalid retention is noted in declErr, which
+// Build reports.
 func newTimedStoreSpec(name string, suffixSize int, retention time.Duration) *storeSpec {
 	s := &storeSpec{
 		name:            name,

@@ -12,8 +12,8 @@ import (
 )
 
 // windowCache is a task's write-back cache over a store of fixed-size windows. Each open window has
-// its own entryCache, so a closed window is dropped as a whole, and a new window needs no store
-// lookups (ST-P9).
+// its own entryCache (decoded entries in slots, with an index by serialized key), so a closed
+// window is dropped as a whole, and a new window needs no store lookups (ST-P9).
 type windowCache[K, V any] struct {
 	Windows
 	task          *taskrunner.Task
@@ -22,7 +22,7 @@ type windowCache[K, V any] struct {
 	values        serde.Serde[V]
 	retention     moldau.Timestamp  // how long the store keeps closed windows
 	sendOldValues bool              // a downstream operator needs old values
-	closeTime     *taskrunner.Clock // windows that end at or before it are closed
+	closeTime     *taskrunner.Clock // event time minus grace; windows that end by then are closed
 
 	open          []*window[K, V]                        // ordered by start
 	used          []*window[K, V]                        // the windows of open that were used since the last commit
@@ -40,7 +40,7 @@ type windowCache[K, V any] struct {
 type window[K, V any] struct {
 	start, end moldau.Timestamp
 	used       bool // the window is in windowCache.used
-	counted    int  // contribution to windowCache.memBytes
+	counted    int  // the size that windowCache.memBytes includes for it
 	entryCache[K, V]
 }
 
@@ -59,7 +59,8 @@ func (c *windowCache[K, V]) loadOpenWindows() error {
 	for {
 		found := false
 		// The store is ordered by window start, and the bounds of a scan are encoded starts.
-		err := c.store.Each(appendWindowSuffix(nil, from), nil, func(key, _ []byte, _ moldau.Timestamp) (bool, error) {
+		low := appendWindowSuffix(nil, from)
+		err := c.store.Each(low, nil /* high */, func(key, _ []byte, _ moldau.Timestamp) (bool, error) {
 			from = moldau.Timestamp(binary.BigEndian.Uint64(key[len(key)-windowSuffixSize:]))
 			found = true
 			return false, nil
@@ -216,6 +217,8 @@ func (c *windowCache[K, V]) Save() error {
 	}
 	until := c.oldestRetained()
 	isFirstDeletion := c.deletedBefore == 0
+	// A range deletion is written only when a window has closed, and once after the task has
+	// opened, for the windows that an earlier run has left.
 	if until > c.deletedBefore && (c.numClosed > 0 || isFirstDeletion) {
 		c.store.Expire(appendWindowSuffix(nil, c.deletedBefore), appendWindowSuffix(nil, until))
 		c.deletedBefore = until
@@ -246,7 +249,7 @@ func (c *windowCache[K, V]) evict() {
 		c.clockHand = (c.clockHand + 1) % len(c.open)
 		w := c.open[c.clockHand]
 		w.evictToSize(max(w.size/2, w.size-(c.memBytes-limit)))
-		w.maxSize = limit
+		w.maxSize = limit // evictToSize has lowered it only for this eviction
 		c.recount(w)
 	}
 }

@@ -29,7 +29,7 @@ func (s Stream[K, V]) WithValueSerde(values serde.Serde[V]) Stream[K, V] {
 func newStream[K, V any](
 	b *Builder, n *node, keys serde.Serde[K], values serde.Serde[V], repartitionRequired bool,
 ) Stream[K, V] {
-	n.rekeyed = repartitionRequired
+	n.rekeyed = repartitionRequired // its keys then need not match the partitions of its input
 	return Stream[K, V]{
 		b:                   b,
 		out:                 &nodeOutput[K, V]{node: n},
@@ -60,8 +60,10 @@ func serdeOrDefault[T any](b *Builder, s serde.Serde[T]) serde.Serde[T] {
 		return s
 	}
 	s, _ = serde.For[T]()
+	// With UseJSON, int is JSON although it has a built-in serde, because the existing topics and
+	// stores of such applications hold their ints as JSON.
 	_, isInt := any(s).(serde.Serde[int])
-	if b.defaultJSON && (s == nil || isInt) { // UseJSON also overrides the built-in serde of int
+	if b.defaultJSON && (s == nil || isInt) {
 		return serde.JSON[T]()
 	}
 	return s

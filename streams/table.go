@@ -18,11 +18,11 @@ type Table[K, V any] struct {
 	values                *serde.Serde[V] // shared by all copies; WithValueSerde can change it until Build
 	source                *node           // nil unless TableSource returned the table
 	store                 *storeSpec
-	enableParentOldValues func(force bool) bool // overrides enableOldValues; nil unless the table is derived
-	enableParentEmitEach  func()                // overrides enableEmitEach; nil unless the table is derived
-	supplier              *readerSupplier[K, V] // nil if the rows are read from store
-	computed              *readerSupplier[K, V] // replaces store for lookups if parts of its rows can expire
-	parts                 *tableParts[K, V]     // nil unless lookups compute its rows from other tables of the task
+	enableParentOldValues func(force bool) bool // implements enableOldValues for a derived table; else nil
+	enableParentEmitEach  func()                // implements enableEmitEach for a derived table; else nil
+	supplier              *readerSupplier[K, V] // reads a table that has no key-value store; else nil
+	computed              *readerSupplier[K, V] // lets lookups skip what has expired in store; may be nil
+	parts                 *tableParts[K, V]     // the tables of the task that lookups compute it from; may be nil
 	versions              *tableVersions[K, V]  // nil unless the table is versioned
 }
 
@@ -32,18 +32,18 @@ type storeSpec struct {
 	changelog         bool                                // its changes are written to a changelog topic
 	timestamped       bool                                // each value is stored with a timestamp
 	sendOldValues     bool                                // a downstream operator needs old values (ST-12)
-	emitEach          bool                                // a derived table is read between commits
+	emitEach          bool                                // its table emits each update at once, not at the commit
 	keySuffixSize     int                                 // bytes of window bounds at the end of each key
 	hasReaders        bool                                // joins or processors read it, which extends retention
 	openFor           moldau.Timestamp                    // how long a window is open; 0 means forever
 	retention         moldau.Timestamp                    // total window retention; 0 if not set
 	viewOf            string                              // the store whose updates it hides from a join, or ""
-	auxiliaryOf       *node                               // the writer of an auxiliary store, or nil
+	auxiliaryOf       *node                               // its writer if it is auxiliary (see newAuxiliaryStore)
 	timers            bool                                // holds a processor's Timers
 	timeToLive        timeToLive                          // readers do not see rows that have expired
-	indexesTimestamps bool                                // its expiry index has each row by timestamp
-	segmentInterval   moldau.Timestamp                    // time range per segment; 0 if it has no segments
-	appendExpiryKey   func(dst, key, value []byte) []byte // nil if the store has no expiry index
+	indexesTimestamps bool                                // an index has its rows by timestamp, for their expiry
+	segmentInterval   moldau.Timestamp                    // length of the time slices that expire together, or 0
+	appendExpiryKey   func(dst, key, value []byte) []byte // gives an entry's key in an index by time; may be nil
 	headers           []Header                            // added to changelog records
 	onConnectReader   func(reader *node)                  // optional; called for each node that reads the table
 	convertRow        func(*record.Record) error          // turns a record of a global table into its row
@@ -54,8 +54,9 @@ type storeSpec struct {
 	declErr           string                              // error in the declaration, reported by Build
 }
 
-// newAuxiliaryStore returns a store that Build adds only while an operator needs it. If a version of the
-// topology without it has processed input of its writer, it starts empty again.
+// newAuxiliaryStore returns an auxiliary store, which Build adds only while an operator needs it. A
+// version of the topology may thus run without it, so that it misses the updates of writer. It then
+// starts empty again.
 func newAuxiliaryStore(name string, writer *node) *storeSpec {
 	return &storeSpec{name: name, changelog: true, timestamped: true, auxiliaryOf: writer}
 }
@@ -109,9 +110,10 @@ func (t Table[K, V]) materializeOwnStore() {
 	}
 }
 
-// requireExactOldValues ensures that each change's old value is the value last emitted. A self-join
-// receives one update twice, and its first result already reflects both, so it needs its own store
-// to know what it emitted.
+// requireExactOldValues ensures that each change's old value is the value last emitted. That is not
+// so in a self-join, which receives each update on both sides, and sees it in the other side's
+// store before it arrives from there. Such a table needs a store of its own to know what it has
+// emitted.
 func (t Table[K, V]) requireExactOldValues() {
 	t.enableOldValues(true /* force */)
 	switch {

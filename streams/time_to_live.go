@@ -17,15 +17,17 @@ import (
 // processor finds nothing, and an aggregation starts again from its initial value. That holds
 // however long ago the row was written, so a replay gives the same result as a live run. It also
 // holds for lookups through Filter, MapTable, table joins, GroupTable and TopN. Build rejects the
-// topologies in which it could not; docs/develop/streams/time-to-live.md lists them.
+// topologies in which it would not hold; docs/develop/streams/time-to-live.md lists them.
 //
-// The row is deleted from the store and its changelog when the watermark passes the expiry by the
-// Grace period in opts. A record that is further out of order may find it deleted too early, and an
-// aggregation then counts the record as late. A table emits the deletion as a tombstone with the time
-// of the expiry. Table joins and aggregations of the table apply that tombstone, and interactive
-// queries see the row until then. If wrong timestamps move the watermark into the future, the deletion
-// also waits until the wall clock is within a minute of that time, unless the row itself is more than
-// a day ahead.
+// The row is deleted from the store and its changelog when the watermark, the event time that all
+// input has reached, passes the expiry by the Grace period in opts. A record that is further out of
+// order may find it deleted too early, and an aggregation then counts the record as late. A table
+// emits the deletion as a tombstone with the time of the expiry. Table joins and aggregations of
+// the table apply that tombstone, and interactive queries see the row until then.
+//
+// Wrong timestamps can move the watermark into the future, so a deletion also waits until the wall
+// clock is within a minute of the time at which it is due. A row whose own timestamp is more than a
+// day ahead of the wall clock is exempt.
 //
 // The option can be added, changed and removed for an existing store. It then applies to the
 // existing rows by their timestamps. It cannot be combined with Versioned.
@@ -88,7 +90,7 @@ func (t Table[K, V]) expires() bool { return t.store.timeToLive.length > 0 }
 // openExpiry makes the writer delete the rows of a table with a time to live.
 func (w *tableWriter[K, V]) openExpiry(spec *storeSpec) {
 	ttl := spec.timeToLive
-	clock := w.task.Clock(w.node.name, spec.name, ttl.grace)
+	clock := w.task.Clock(w.node.name, spec.name, ttl.grace) // the watermark minus the grace period
 	w.expiry = openRowExpiry(w.task, w.node, w.cache, ttl, clock, w.expire)
 	w.expiredUntil = min(clock.Now(), w.task.Present()) // no row is deleted for a future time
 	clock.OnAdvance(w.expiry.removeDue)
@@ -97,8 +99,8 @@ func (w *tableWriter[K, V]) openExpiry(spec *storeSpec) {
 // expire deletes a row whose grace period has ended, and emits its tombstone.
 func (w *tableWriter[K, V]) expire(entry *cacheEntry[K, V]) { w.expireBy(entry, math.MaxInt64) }
 
-// expireBy is like expire for a row that may also be replaced at the time nextUpdate, before its grace
-// period has ended.
+// expireBy is like expire, for a row that an update with the timestamp nextUpdate is about to
+// replace. The deletion then takes effect at that time, if the grace period has not ended by then.
 func (w *tableWriter[K, V]) expireBy(entry *cacheEntry[K, V], nextUpdate moldau.Timestamp) {
 	w.cache.store.NameRow(entry.rawKey) // so that a downstream failure can name the key
 	expiry := w.expiry.ttl.expiryOf(entry.time)
@@ -112,9 +114,9 @@ func (w *tableWriter[K, V]) expireBy(entry *cacheEntry[K, V], nextUpdate moldau.
 	w.task.RunIsolated(w.node.name, func() { w.set(entry, None[V](), expiry) })
 }
 
-// mayHaveMissedRow reports whether a record with timestamp ts is behind the watermark by more than the
-// grace period, and should perhaps have found an expired row in entry. A row that has replaced that one
-// is younger than the record.
+// mayHaveMissedRow reports whether a record with timestamp ts is so late that the row it belongs to
+// may have been deleted already. The key's entry is then absent, or holds a new row that is younger
+// than the record.
 func (w *tableWriter[K, V]) mayHaveMissedRow(entry *cacheEntry[K, V], ts moldau.Timestamp) bool {
 	if w.expiry == nil || ts >= min(w.expiredUntil, w.expiry.clock.Now()) {
 		return false
@@ -144,8 +146,9 @@ func (w *tableWriter[K, V]) removeDueRows() {
 	}
 }
 
-// eventTime returns the time at which the processor reads and writes rows that expire. The wall
-// clock may be far ahead of the input, so its timers use stream time, as Init does.
+// eventTime returns the time at which the processor reads and writes rows that expire. That is the
+// timestamp of the current record or timer, but at most stream time, because the time of a
+// wall-clock timer may be far ahead of the input.
 func (c *ProcessorContext[K, V]) eventTime() moldau.Timestamp {
 	if c.task.In != nil {
 		return min(c.timestamp, c.task.StreamTime)

@@ -2,12 +2,14 @@ package streams
 
 import "slices"
 
-// The watermark decides when an expired row is deleted, so it depends on timing where the tombstone
-// falls among the updates of other rows. This file makes sure that no lookup and no aggregate can
-// tell. It turns on the tracking that lookups need, and rejects the operators that would still give
-// another result in a live run than in a replay. See docs/adr/0062.
+// An expired row is deleted when the watermark, the event time that all input has reached, passes
+// its expiry. The place of its tombstone among the updates of other rows thus depends on timing.
+// This file makes sure that no lookup and no aggregate depends on that. It makes lookups leave out
+// the expired rows themselves, and rejects the operators that would still give another result in a
+// live run than in a replay. See docs/adr/0062.
 
-// expiryEffect says how a time to live shows in the output of a node.
+// expiryEffect says how a time to live shows in the output of a node. A higher value guarantees
+// less.
 type expiryEffect int
 
 const (
@@ -27,6 +29,10 @@ const (
 // node: table if it emits table changes, custom if it runs a user's Processor, dropsTombstones if
 // its result does not depend on them, and waitsForTombstones if it keeps an upstream row until the
 // tombstone arrives, as ToTable, GroupTable, TopN and Suppress do.
+//
+// The embedded flowGraph relates the nodes: predecessors crosses repartition topics,
+// receivesChanges says that a node's input is a table, and lookedUpBy returns the tables in which a
+// node looks up records.
 type expiryPlan struct {
 	*flowGraph
 	b       *Builder
@@ -106,7 +112,8 @@ func (p expiryPlan) copiesTable(n *node) bool {
 	return false
 }
 
-// checkAggregation rejects n if it keeps state of each record of a stream whose records vary.
+// checkAggregation rejects n if it aggregates or stores a stream whose records differ from run to
+// run.
 func (p expiryPlan) checkAggregation(n *node) {
 	if p.receivesChanges(n) || p.strongestEffect(n.parents) != updatesVary {
 		return
@@ -149,6 +156,7 @@ func (p expiryPlan) checkExpiryCanAdvance(n *node) {
 	if !n.holdsExpiry {
 		return
 	}
+	// A node waits for its input. A table's expiry also waits for the input of the lookups in it.
 	awaited := func(a *node) []*node { return slices.Concat(p.predecessors(a), p.inputsOfLookups(a)) }
 	held := filterNodes(taskAncestors(n.joinedWith...), (*node).hasTimeToLive)
 	if sharesNode(reachable(awaited, n), held) {

@@ -5,8 +5,9 @@ import (
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
-// How far the watermark trails a record depends on timing. A lookup or a processor therefore decides by
-// its own timestamp which rows have expired, whether or not they have been deleted yet.
+// Expired rows are deleted when the watermark, the event time that all input has reached, passes
+// them. When that happens depends on timing. A lookup or a processor therefore decides by its own
+// timestamp which rows have expired, whether or not they have been deleted yet.
 
 // readTimeKey is the key under which a task holds its read time.
 type readTimeKey struct{}
@@ -26,9 +27,10 @@ func taskDeletionTime(task *taskrunner.Task) *Opt[moldau.Timestamp] {
 	return taskrunner.Once(task, deletionTimeKey{}, func() *Opt[moldau.Timestamp] { return new(Opt[moldau.Timestamp]) })
 }
 
-// openEffectiveTime returns a function that tells from when lookups may see a change of t. That is its
-// timestamp, except for the tombstone of an expired row. Lookups hide that row themselves, and those
-// that are out of order by up to the grace period must still find it.
+// openEffectiveTime returns a function that gives the effective time of a change of t: the time
+// from which lookups may see it. That is normally its timestamp. For the tombstone of an expired
+// row it is the deletion time, because lookups that are out of order by up to the grace period must
+// still find the row. Later lookups ignore the row by themselves.
 func (t Table[K, V]) openEffectiveTime(task *taskrunner.Task) func(*Record[K, Change[V]]) moldau.Timestamp {
 	deletion := taskDeletionTime(task)
 	expires := t.expires()
@@ -63,6 +65,7 @@ type expiringReader[K, V any] struct {
 }
 
 func (r expiringReader[K, V]) get(key K, emitted bool) (Opt[V], moldau.Timestamp, error) {
+	// Only table joins ask for the value that was last emitted.
 	if emitted {
 		return r.stored.get(key, true /* emitted */)
 	}
@@ -81,8 +84,8 @@ func (r expiringReader[K, V]) fetch(key K, from, to moldau.Timestamp, yield func
 // expire. It must not modify the stored row.
 type rowWithoutExpired[K, V any] = func(key K, stored V, now moldau.Timestamp) (Opt[V], error)
 
-// withoutExpired returns the supplier for lookups in t, whose rows derive from expiring ones in other
-// tasks.
+// withoutExpired returns the readerSupplier through which lookups read t, whose rows derive from
+// expiring ones in other tasks. It passes each stored row through the function that open returns.
 func (t Table[K, V]) withoutExpired(open func(*taskrunner.Task) rowWithoutExpired[K, V]) *readerSupplier[K, V] {
 	return &readerSupplier[K, V]{
 		prepare: func(bool) {},
@@ -107,13 +110,14 @@ func (t Table[K, V]) withoutExpired(open func(*taskrunner.Task) rowWithoutExpire
 // retainedWindows is the cache of a windowed table.
 type retainedWindows[K, V any] interface {
 	tableReader[Windowed[K], V]
-	// retains reports whether a window is kept while the operator's clock is at closeTime.
+	// retains reports whether a window is still kept when the windows that end before closeTime
+	// have closed.
 	retains(key Windowed[K], closeTime moldau.Timestamp) bool
 	clock() *taskrunner.Clock
 }
 
-// hideExpiredWindows returns a reader without the windows that are deleted once the watermark is at the
-// read time. lag is how far the clock of the windows trails the watermark.
+// hideExpiredWindows returns a reader that omits the windows that would have been deleted if the
+// watermark were at the read time. lag is how far the windows' close time trails the watermark.
 func hideExpiredWindows[K, V any](
 	task *taskrunner.Task, windows retainedWindows[K, V], lag moldau.Timestamp,
 ) tableReader[Windowed[K], V] {

@@ -14,9 +14,10 @@ import (
 //
 //	var unanswered = streams.NewTimers("unanswered", serde.String)
 //
-// By default a timer fires when the watermark reaches its time, so it does not fire while the input
-// is idle, unless Config.AdvanceWhenIdle is set. It fires earlier if the processor is about to receive
-// a record at or after that time whose key is the timer's. See also Timers.WallClock.
+// By default a timer fires when the watermark (the event time that all input has reached) reaches
+// its time, so it does not fire while the input is idle, unless Config.AdvanceWhenIdle is set. It
+// fires earlier if the processor is about to receive a record with the timer's key and a timestamp
+// at or after its time. See also Timers.WallClock.
 type Timers[K any] struct {
 	store     *storeSpec
 	keys      serde.Serde[K]
@@ -52,9 +53,11 @@ func (t Timers[K]) Open(c AnyContext, f func(key K, at time.Time) error) *Timers
 		},
 	}
 	handle.f = func(key K, at time.Time) error {
+		// Records that f forwards get the timer's time.
 		c.setTimestamp(timestamp(at))
 		return f(key, at)
 	}
+	// Once creates one index per task, which all processors that open these timers share.
 	handle.expiry = taskrunner.Once(task, timerIndexKey{t.store}, func() *expiryIndex {
 		index := openExpiryIndex(handle.deadlines.cache.store, "" /* from */)
 		task.RegisterCache(n.index, index.store, timerIndexCommitter{&index})
@@ -78,7 +81,7 @@ type timerIndexKey struct{ *storeSpec }
 type TimersHandle[K any] struct {
 	deadlines KeyValueHandle[K, int64] // by key, in Unix milliseconds
 	expiry    *expiryIndex             // the same timers, ordered by deadline
-	alarm     *taskrunner.Alarm        // set to the earliest deadline
+	alarm     *taskrunner.Alarm        // the task's one-shot timer, set to the earliest deadline
 	f         func(K, time.Time) error
 }
 

@@ -72,7 +72,8 @@ func (t *Topology) hasInternalTopics() bool {
 type plan = taskrunner.Plan
 
 func (t *Topology) buildPlan() *taskrunner.Plan {
-	// The graph says how event time flows. A Flow describes for which other sources a source waits.
+	// The graph derives how records are ordered by event time. It has a Flow for each source, which
+	// says for which other sources its records wait.
 	graph := newFlowGraph(t.subs)
 	plan := &taskrunner.Plan{AdaptFailureHandler: func(f any) func(taskrunner.Failure) taskrunner.FailureAction {
 		return adaptFailureHandler(f.(func(Failure) FailureAction))
@@ -133,11 +134,11 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 		sub.CopartitionGroups = copartitionGroups(nodes)
 		sub.Names = t.numberedNames(nodes) // to detect generated names that shift between versions
 		sub.Open = func(task *taskrunner.Task) []func(topic string) taskrunner.SourceHandler {
-			heads := make([]func(topic string) taskrunner.SourceHandler, len(sources))
+			handlers := make([]func(topic string) taskrunner.SourceHandler, len(sources))
 			for i, s := range sources {
-				heads[i] = s.open(task)
+				handlers[i] = s.open(task)
 			}
-			return heads
+			return handlers
 		}
 		plan.Subs = append(plan.Subs, sub)
 	}

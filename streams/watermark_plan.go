@@ -8,12 +8,17 @@ import (
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
-// An operator's clock follows its watermark, the lowest event time among all that may still deliver
-// records to it. This file finds those inputs. A node has a grace if it aggregates windows, a
-// maxDelay if its output may lag behind its input, expiresRows if it deletes rows by event time,
-// and custom if it runs a user's Processor. joinedWith has the tables that it reads. taskSources
-// and taskAncestors follow the graph without crossing a topic, and g.flows has the runtime's
-// description of each source.
+// An operator's clock is its event time. It follows the operator's watermark: the lowest timestamp
+// that any source or upstream operator may still deliver to it. This file finds those inputs.
+//
+// A node has a grace if it aggregates windows, a maxDelay if its output may lag behind its input,
+// expiresRows if it deletes rows by event time, and custom if it runs a user's Processor.
+// joinedWith has the tables that it reads, and lookedUpBy returns those in which it looks up a
+// stream's records.
+//
+// taskSources and taskAncestors follow the graph without crossing a topic. g.flows has the
+// runtime's description of each source, and a taskrunner.Sink says what the watermark of a topic
+// depends on.
 
 // watermarkInputs returns those of the nodes that a downstream watermark depends on.
 func (g *flowGraph) watermarkInputs(nodes []*node) taskrunner.WatermarkInputs {

@@ -17,10 +17,10 @@ type Windows struct {
 	offset     moldau.Timestamp // of the window starts; less than advance
 	zone       *time.Location   // nil if all windows are equally long
 	months     int              // per window; 0 unless they are calendar months, whose size is an upper bound
-	firstMonth int              // of calendar window 0, counted from January 1970
+	firstMonth int              // the month in which calendar window 0 starts; 0 is January 1970
 	unlimited  bool             // a single window that starts at from
 	from       moldau.Timestamp
-	err        string
+	err        string // why the windows are invalid; Build reports it
 }
 
 func (w Windows) isSliding() bool { return w.advance == 0 }
@@ -30,7 +30,7 @@ func (w Windows) isSliding() bool { return w.advance == 0 }
 type SessionWindows struct {
 	gap   moldau.Timestamp
 	grace moldau.Timestamp
-	err   string
+	err   string // why the sessions are invalid; Build reports it
 }
 
 // Grace sets how far records may be out of order, in event time. The default is zero.

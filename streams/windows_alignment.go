@@ -26,8 +26,9 @@ const (
 // align applies an offset and a time zone, which may be nil, to windows with a valid advance.
 func (w *Windows) align(offset moldau.Timestamp, zone *time.Location) {
 	if zone != nil && hourMillis%w.advance == 0 {
-		// Daylight saving time does not move such boundaries, and the hour that occurs twice must
-		// be divided like any other. The date is fixed so that the boundaries never change.
+		// If the advance divides an hour, daylight saving time does not move the boundaries, so a
+		// constant offset replaces the zone. The hour that occurs twice is then divided like any
+		// other. The date is arbitrary but fixed, so that the boundaries never change.
 		offset -= utcOffset(zone, timestamp(time.Date(2025, time.January, 1, 0, 0, 0, 0, time.UTC)))
 		zone = nil
 	}
@@ -89,8 +90,8 @@ func (w Windows) firstStartFrom(ts moldau.Timestamp) moldau.Timestamp {
 	return w.boundaryAfter(ts-1, w.advance)
 }
 
-// boundaryAfter returns the timestamp that is d, on the local clock, after the start of the last
-// window that starts by ts.
+// boundaryAfter finds the last window that starts at or before ts. It returns the timestamp that is
+// d after that start, measured on the local clock.
 func (w Windows) boundaryAfter(ts, d moldau.Timestamp) moldau.Timestamp {
 	if w.months > 0 {
 		// Windows of calendar months are numbered, and d is a whole number of advances.
@@ -110,6 +111,7 @@ func (w Windows) boundaryAfter(ts, d moldau.Timestamp) moldau.Timestamp {
 // firstTimestampAt returns the first timestamp at which the clock of zone shows local or a later
 // time. time.Date does not specify its result for a time that is repeated or skipped.
 func firstTimestampAt(zone *time.Location, local moldau.Timestamp) moldau.Timestamp {
+	// These are the zone's offsets before and after a clock change near local, if there is one.
 	before := utcOffset(zone, local-dayMillis)
 	after := utcOffset(zone, local+dayMillis)
 	switch {

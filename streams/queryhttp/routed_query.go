@@ -38,6 +38,7 @@ type routedQuery struct {
 }
 
 // readAll returns the first rows of all partitions, one more than the limit if there are that many.
+// The extra row tells the caller that there is another page.
 func (q *routedQuery) readAll(ctx context.Context, partitions []int32) (merged page, failed error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -59,6 +60,7 @@ func (q *routedQuery) readAll(ctx context.Context, partitions []int32) (merged p
 			}
 			merged.Stale = merged.Stale || result.Stale
 			merged.Rows = append(merged.Rows, result.Rows...)
+			// A row's cursor is its place in the order across all partitions.
 			slices.SortFunc(merged.Rows, func(a, b jsonRow) int { return strings.Compare(a.Cursor, b.Cursor) })
 			if q.params.request.Reverse {
 				slices.Reverse(merged.Rows)
@@ -154,7 +156,7 @@ func (q *routedQuery) forward(
 	defer cancel()
 	values := maps.Clone(q.params.values)
 	values.Set("partition", strconv.Itoa(int(partition)))
-	values.Set(forwardedParam, "true")
+	values.Set(forwardedParam, "true") // the other instance must not forward the request again
 	target := strings.TrimSuffix(endpoint, "/") + "/stores/" + url.PathEscape(q.store.Name) + "?" + values.Encode()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, target, nil)
 	if err != nil {

@@ -113,7 +113,7 @@ func New(t testing.TB, topology *streams.Topology, opts ...Option) *Driver {
 	d.config = taskrunner.Config{
 		Application:      application,
 		InstanceID:       "p",
-		CommitInterval:   forever,
+		CommitInterval:   forever, // the driver decides when to commit
 		ExactlyOnce:      true,
 		Engine:           state.NewMemory(),
 		SessionTimeout:   forever,

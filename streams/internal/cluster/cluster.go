@@ -50,7 +50,7 @@ type Cluster interface {
 	// Bounds returns the start and end offsets of partitions.
 	Bounds(ctx context.Context, partitions []moldau.TopicPartition) ([]Bounds, error)
 	// UpdateBounds is like Bounds for partitions whose earlier bounds are known. It needs fewer
-	// requests, because it may return the known LogStart of a log that has only grown.
+	// requests, because it keeps the known LogStart if the log seems only to have grown.
 	UpdateBounds(ctx context.Context, known []Bounds) ([]Bounds, error)
 
 	// Produce appends at most one batch per partition with acks=all. The results are in the order
@@ -265,7 +265,8 @@ type JoinRequest struct {
 type Joined struct {
 	Member
 	Leader bool
-	// only for the leader; empty if a static leader must skip the assignment (KIP-814)
+	// Members is set only for the leader, unless it is static and must skip the assignment
+	// (KIP-814).
 	Members []Subscription
 }
 

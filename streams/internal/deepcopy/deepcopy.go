@@ -106,8 +106,8 @@ func (c compiler) compileKind(t reflect.Type) detacher {
 
 // isShared reports whether the references in a value of type t must not be followed, because they
 // lead to immutable data whose identity matters, such as a time zone or a Protobuf descriptor, or
-// to a resource such as a connection pool. A resource is recognized by having a lock, a
-// channel, function or interface, and no exported fields.
+// to a resource such as a connection pool. A struct counts as a resource if it has a field from
+// package sync, a field that is a channel, function or interface, and no exported fields.
 func isShared(t reflect.Type) bool {
 	if t.Kind() != reflect.Struct {
 		return false
@@ -115,14 +115,15 @@ func isShared(t reflect.Type) bool {
 	if strings.HasPrefix(t.PkgPath(), "google.golang.org/protobuf/internal/") || isProtobufDescriptor(t) {
 		return true
 	}
-	var exported, unexported, locked, active bool
+	var exported, unexported, hasLock, hasBehavior bool
 	for f := range t.Fields() {
 		exported = exported || f.IsExported()
 		unexported = unexported || !f.IsExported()
-		locked = locked || f.Type.PkgPath() == "sync"
+		hasLock = hasLock || f.Type.PkgPath() == "sync"
 		kind := f.Type.Kind()
-		active = active || kind == reflect.Chan || kind == reflect.Func || kind == reflect.Interface
+		hasBehavior = hasBehavior || kind == reflect.Chan || kind == reflect.Func || kind == reflect.Interface
 	}
+	// The hidden state of these standard packages is a resource, or is immutable.
 	switch t.PkgPath() {
 	case "context", "log/slog", "net", "net/http", "net/netip", "os", "reflect", "regexp", "strings",
 		"sync", "sync/atomic", "unique", "weak":
@@ -130,7 +131,7 @@ func isShared(t reflect.Type) bool {
 	case "time":
 		return t.Name() != "Time" // a Time is data; its Location is shared
 	}
-	return locked && active && !exported
+	return hasLock && hasBehavior && !exported
 }
 
 // isProtobufDescriptor recognizes the descriptors of other implementations, such as a compiler's.
@@ -187,7 +188,7 @@ func (d detacher) each(first unsafe.Pointer, n int, size uintptr, seen *visited)
 func (c compiler) compilePointer(t reflect.Type) detacher {
 	target := t.Elem()
 	elem := c.compile(target)
-	cyclic := mayReach(target, t, map[reflect.Type]bool{})
+	cyclic := mayReach(target, t, map[reflect.Type]bool{}) // only such pointers need to be remembered
 	return func(p unsafe.Pointer, seen *visited) {
 		at := (*unsafe.Pointer)(p)
 		original := *at

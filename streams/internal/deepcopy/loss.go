@@ -24,7 +24,8 @@ const maxCompared = 10_000
 
 type comparison struct{ remaining int }
 
-// compare returns the path to the first loss and its description.
+// compare returns the path to the first part of the original a that the decoded b has lost, and a
+// description of the loss. It returns "" if there is none.
 func (c *comparison) compare(a, b reflect.Value) string {
 	c.remaining--
 	// A shared type, such as a time zone or a connection, is not data.

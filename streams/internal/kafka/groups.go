@@ -42,7 +42,8 @@ func (c *Cluster) Offsets(
 	ctx context.Context, group string, partitions []moldau.TopicPartition,
 ) ([]cluster.Offset, error) {
 	groupReq := kmsg.NewOffsetFetchRequestGroup()
-	// byTopic groups items by topic. identity says that the items are the partitions themselves.
+	// byTopic calls the function once per topic, with that topic's items. Its second argument
+	// returns the partition of an item, and is identity because these items are partitions.
 	byTopic(partitions, identity, func(topic string, all []moldau.TopicPartition) {
 		t := kmsg.NewOffsetFetchRequestGroupTopic()
 		t.Topic = topic

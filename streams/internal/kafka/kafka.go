@@ -26,7 +26,8 @@ import (
 // Cluster is a client of a real cluster.
 type Cluster struct {
 	client *kgo.Client
-	// for long-polling fetches, which would block other requests on a shared connection
+	// pollClient sends the long-polling fetches, which would block other requests on a shared
+	// connection.
 	pollClient *kgo.Client
 	version    int            // transaction version; 2 adds partitions implicitly and bumps the epoch (KIP-890)
 	hedged     sync.WaitGroup // requests that were sent to several brokers and may outlive their call
@@ -50,8 +51,8 @@ func Dial(ctx context.Context, options ...kgo.Opt) (*Cluster, error) {
 			return nil, fmt.Errorf("create client: %w", err)
 		}
 		c := newCluster(client, version)
-		has, err := c.fetchTransactionVersion(ctx)
-		if err == nil && has >= version {
+		supported, err := c.fetchTransactionVersion(ctx)
+		if err == nil && supported >= version {
 			c.pollClient, err = kgo.NewClient(client.Opts()...)
 			if err == nil {
 				return c, nil

@@ -91,6 +91,7 @@ func (c *Cluster) fetch(
 	}
 	var all []cluster.Fetched
 	for _, t := range resp.Topics {
+		// From version 13 on, the response has topic IDs instead of names.
 		if t.TopicID != (ident.TopicID{}) {
 			t.Topic = names[t.TopicID]
 		}
@@ -228,8 +229,9 @@ func (c *Cluster) UpdateBounds(ctx context.Context, known []cluster.Bounds) ([]c
 	if isStable {
 		return bounds, nil
 	}
-	// This includes the partitions that seemed unchanged: a record that was appended before one
-	// below a high watermark must be below the last stable offset of its own partition.
+	// List the last stable offsets of all partitions, including those that seemed unchanged.
+	// Callers rely on the order: a committed record that was appended before any record below a
+	// high watermark must be below the last stable offset of its own partition.
 	ends, err := c.listOffsets(ctx, partitions, latest, readCommitted)
 	if err != nil {
 		return nil, err

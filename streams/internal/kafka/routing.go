@@ -20,8 +20,8 @@ import (
 
 // A hung broker accepts connections but never responds. Request timeouts are too long to detect
 // that, because transactions and group sessions expire first. A request that any broker can answer
-// is therefore hedged, and a request for a leader or coordinator is abandoned once that role has
-// moved to another broker.
+// is therefore hedged (also sent to further brokers), and a request for a leader or coordinator is
+// abandoned once that role has moved to another broker.
 const (
 	hedgeDelay         = 200 * time.Millisecond // before a request is also sent to the next broker
 	maxHedgedRequests  = 5
@@ -42,6 +42,7 @@ func request[R kmsg.Response](ctx context.Context, c *Cluster, r kmsg.Request) (
 
 // requestAny sends an idempotent request to one broker after another, hedgeDelay apart, and returns
 // the first result. Each attempt has its own shallow copy of r, because franz-go sets its version.
+// The constraint P lets it copy the struct T that r points to.
 func requestAny[R kmsg.Response, T any, P interface {
 	*T
 	kmsg.Request

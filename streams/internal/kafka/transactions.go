@@ -45,7 +45,7 @@ func (c *Cluster) AddPartitions(ctx context.Context, t cluster.Transaction, part
 	r.TransactionalID = t.ID
 	r.ProducerID = int64(t.Identity.ID)
 	r.ProducerEpoch = int16(t.Epoch)
-	// byTopic groups items by topic. identity says that the items are the partitions themselves.
+	// byTopic calls the function once per topic, with that topic's partitions.
 	byTopic(partitions, identity, func(topic string, all []moldau.TopicPartition) {
 		rt := kmsg.NewAddPartitionsToTxnRequestTopic()
 		rt.Topic = topic

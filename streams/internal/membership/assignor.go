@@ -12,8 +12,8 @@ import (
 type Assignment struct {
 	Active  []TaskID `json:"-"` // sent as input partitions, which standard tools can decode
 	Standby []TaskID `json:"standby,omitempty"`
-	// WarmUp lists standby tasks that another member is waiting to hand over. The member rejoins
-	// the group when one of them has caught up.
+	// WarmUp lists standby tasks that must catch up before another member hands them over, or drops
+	// its own standby. The member rejoins the group when one of them has caught up.
 	WarmUp []TaskID `json:"warmUp,omitempty"`
 	// Peers has the transactional IDs of a few other members. If one of those leaves the group, the
 	// leader aborts its open transactions.
@@ -34,12 +34,12 @@ func (a Assignment) hasSameTasks(other Assignment) bool {
 // candidate is a member during an assignment.
 type candidate struct {
 	id         string
-	generation int32 // in which owned was assigned
-	owned      []TaskID
-	state      *State // nil if the member's version has no standby tasks
+	generation int32    // in which owned was assigned
+	owned      []TaskID // the active tasks that it had, sorted
+	state      *State   // nil if the member's version has no standby tasks
 
-	active, standby int         // tasks in the target assignment
-	activeBySub     map[int]int // active, by sub-topology
+	active, standby int         // counts of its tasks in the target assignment
+	activeBySub     map[int]int // active, by sub-topology (TaskID.Sub)
 	result          Assignment
 }
 
@@ -47,7 +47,7 @@ type candidate struct {
 type placement struct {
 	id       TaskID
 	logged   bool          // the task has a changelog
-	end      moldau.Offset // the highest position that any member has
+	end      moldau.Offset // the highest changelog position that any member has
 	owner    *candidate    // in the previous generation; may be nil
 	current  *candidate    // can run the task without a long restore
 	target   *candidate    // runs the task once the assignment is balanced
@@ -130,6 +130,8 @@ func (p *placement) setTarget(m *candidate) {
 	m.activeBySub[p.id.Sub]++
 }
 
+// placeOnCaughtUpMembers is step 1. A task whose owner is missing or behind goes to the member with
+// the lowest lag, then the fewest tasks of its sub-topology, the fewest tasks, and the most state.
 func (a *assignor) placeOnCaughtUpMembers() {
 	for _, t := range a.tasks {
 		if t.owner != nil && a.lag(t.owner, t) == 0 {
@@ -161,11 +163,14 @@ func (a *assignor) moveOneTask() bool {
 		to   *candidate
 		// How many more tasks the old target has than the new one: of the sub-topology, and in all.
 		subExcess, excess int
-		// The cost: the lag unless it is acceptable, 1 if the task would leave its owner, and the
-		// whole lag.
+		// The costs, in order of importance. lag is 0 if the new target's lag is acceptable. owns
+		// is 1 if the task would leave its owner. exactLag is the lag, whether acceptable or not.
 		lag, owns, exactLag moldau.Offset
 	}
-	best := move{subExcess: 1, excess: 1, lag: math.MinInt64} // only better moves reduce the imbalance
+	// A move helps only if it beats this one: with an excess of 1, it would just reverse the
+	// imbalance. Its lag is the lowest possible, so that it also wins against any move with the
+	// same excess.
+	best := move{subExcess: 1, excess: 1, lag: math.MinInt64}
 	for _, t := range a.tasks {
 		from := t.target
 		for _, to := range a.members {
@@ -212,7 +217,7 @@ func (a *assignor) placeStandbys() {
 			total += min(a.standbyReplicas, len(a.members)-1)
 		}
 	}
-	share := (total + len(a.members) - 1) / len(a.members)
+	share := (total + len(a.members) - 1) / len(a.members) // per member, rounded up
 	// The first pass places only the standbys whose members already have the state.
 	for _, keepOnly := range []bool{true, false} {
 		for _, t := range a.tasks {
@@ -256,10 +261,11 @@ func (a *assignor) assignTask(t *placement) {
 	if a.lag(t.target, t) == 0 {
 		active = t.target
 	}
-	handover := t.owner != nil && t.owner != active
+	handover := t.owner != nil && t.owner != active // the owner must revoke the task first
 	if !handover {
 		active.result.Active = append(active.result.Active, t.id)
 	} else if t.logged && active.state != nil {
+		// The next owner follows the changelog meanwhile, so that it stays caught up.
 		active.result.WarmUp = append(active.result.WarmUp, t.id)
 	}
 	if t.target != active {

@@ -31,7 +31,7 @@ func (p Producers) ID(n int) string { return p.Prefix + strconv.Itoa(n) }
 // all those that know it, its transactions time out.
 const maxPeers = 3
 
-// maxProducers limits the count that a member is believed to have.
+// maxProducers limits the Count that the leader accepts from another member.
 const maxProducers = 4096
 
 // assignPeers gives each member the producers of those that follow it, cyclically.

@@ -93,13 +93,14 @@ type Config struct {
 type Group struct {
 	config    Config
 	retrier   cluster.Retrier
-	applied   env.Signal // signaled when the runner may have closed its revoked tasks
-	lastCheck time.Time  // of NeedsRebalance
-	fencing   sync.WaitGroup
+	applied   env.Signal     // signaled when the runner may have closed its revoked tasks
+	lastCheck time.Time      // of NeedsRebalance
+	fencing   sync.WaitGroup // the goroutines that abort the transactions of departed members
 	isLeader  bool
 	assigned  Assignment
-	// lostState is set if the member has received tasks on startup for which it has no state. A
-	// static member gets them without a rebalance, although their standbys could take over.
+	// lostState is set if the member has started without any local state and has received stateful
+	// tasks. A static member gets its old tasks back without a rebalance, so it must request one to
+	// let their standbys take over.
 	lostState bool
 
 	refreshRequested atomic.Bool // the inputs seem to have changed
@@ -283,6 +284,7 @@ func (g *Group) Join(ctx context.Context, owned []TaskID) (Assignment, error) {
 	isFirst := g.Rebalances.Add(1) == 1
 	lacksState := len(local.Positions) == 0 && slices.ContainsFunc(assigned.Active, c.Topology.HasChangelog)
 	g.lostState = isFirst && c.StandbyReplicas > 0 && lacksState
+	// The first generation is logged even if it assigns nothing to this member.
 	if !assigned.hasSameTasks(g.assigned) || joined.Generation == 1 {
 		c.Logger.Info("assigned tasks", "active", len(assigned.Active), "standby", len(assigned.Standby),
 			"warm_up", len(assigned.WarmUp), "total", len(c.Topology.Tasks()))
@@ -296,6 +298,7 @@ func (g *Group) sync(ctx context.Context, joined cluster.Joined) (Assignment, er
 	c.Topology.Refresh(ctx)
 	g.isLeader = joined.Leader
 	var assignments map[string]cluster.Assignment
+	// Only the leader receives the members.
 	if len(joined.Members) > 0 {
 		assignments = g.assign(ctx, joined.Members)
 	}
@@ -358,8 +361,9 @@ func (g *Group) assign(ctx context.Context, members []cluster.Subscription) map[
 	return assignments
 }
 
-// NeedsRebalance reports whether this member should rejoin: a warm-up has finished, the inputs have
-// changed or some tasks are unassigned. It checks the last two once per Config.RefreshInterval.
+// NeedsRebalance reports whether this member should rejoin: a standby that it is warming up has
+// caught up, the inputs have changed or some tasks are unassigned. It checks the last two once per
+// Config.RefreshInterval.
 func (g *Group) NeedsRebalance(ctx context.Context, now time.Time) bool {
 	if g.lostState || slices.ContainsFunc(g.assigned.WarmUp, g.config.Runner.IsCaughtUp) {
 		return true

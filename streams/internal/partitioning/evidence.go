@@ -7,8 +7,11 @@ import (
 )
 
 // Topics that are only joined with each other may share any partitioner, also one that the
-// application does not know. Two kinds of evidence show that they do not: a Fit needs only one
-// partition but a known hash, and a Sample works for any partitioner but needs several partitions.
+// application does not know. Two kinds of evidence can show that they use different ones:
+//   - A Fit shows that a known hash placed the keys of one topic but not those of the other. One
+//     partition of each topic is enough.
+//   - A Sample shows that the same key is in different partitions of the two topics. That works for
+//     any partitioner, but needs the keys of several partitions.
 
 // Fit tracks which hashes agree with all the keys of one partition.
 type Fit struct {
@@ -16,7 +19,7 @@ type Fit struct {
 
 	partition, partitions int32
 	distinct              []uint32 // hashes of the first keys, so that each key counts once
-	odds                  int64    // against a hash agreeing with those keys by chance
+	odds                  int64    // a wrong hash agrees with those keys with a chance of 1 in odds
 }
 
 // certainOdds is the value of Fit.odds from which an agreement is not taken for chance.
@@ -57,8 +60,9 @@ type Place struct {
 type Sample struct {
 	seed  maphash.Seed
 	slots [sampleSlots]atomic.Pointer[sampledKey]
-	// limits has the complement of a hash that each slot has had, or 0. Most keys have a higher hash,
-	// and are rejected without the cache miss of following the slot's pointer.
+	// limits has, for each slot, an upper bound for the hash of its key. It is stored with all bits
+	// inverted, so that the zero value means no limit. Most keys have a higher hash, and are
+	// rejected without the cache miss of following the slot's pointer.
 	limits [sampleSlots]atomic.Uint64
 }
 
@@ -121,8 +125,9 @@ func everPlaced(sum uint32, at Place) bool {
 // maxCountFactor limits the partition counts that FindOtherCount tries, relative to the actual one.
 const maxCountFactor = 4
 
-// FindOtherCount returns a partition count other than n with which h places the first key in
-// partition, and all other keys that it does not place there with n. It returns 0 if there is none.
+// FindOtherCount looks for a partition count other than n that explains why keys are in partition.
+// With that count, h must place the first key there, and also each key that it does not place there
+// with n. The result is 0 if there is no such count.
 func (h Hash) FindOtherCount(keys [][]byte, partition, n int32) int32 {
 	for count := max(2, partition+1); count <= maxCountFactor*n; count++ {
 		isMisplaced := func(key []byte) bool {

@@ -34,10 +34,10 @@ func (h Hash) sum(key []byte) uint32 {
 	switch h {
 	case CRC32:
 		return crc32.ChecksumIEEE(key)
-	case FNV1a:
+	case FNV1a: // the absolute value of the hash as an int32
 		signed := int64(int32(fnv1a(key)))
 		return uint32(max(signed, -signed))
-	case FNV1aMasked:
+	case FNV1aMasked: // the hash without its sign bit, as for murmur2 below
 		return fnv1a(key) & 0x7fffffff
 	}
 	return murmur2(key) & 0x7fffffff
@@ -81,6 +81,7 @@ func (s Set) String() string {
 	return strings.Join(names, " or ")
 }
 
+// fnv1a is the 32-bit FNV-1a hash, with its standard offset basis and prime.
 func fnv1a(b []byte) uint32 {
 	h := uint32(2166136261)
 	for _, c := range b {
@@ -89,7 +90,7 @@ func fnv1a(b []byte) uint32 {
 	return h
 }
 
-// murmur2 is the hash of Kafka's Java producer.
+// murmur2 is the hash of Kafka's Java producer: MurmurHash2 with Kafka's seed.
 func murmur2(b []byte) uint32 {
 	const m = 0x5bd1e995
 	h := uint32(0x9747b28c) ^ uint32(len(b))

@@ -54,8 +54,10 @@ type Config struct {
 	// CheckTopic, if set, is called before a request for a topic is retried. An error, which must not
 	// be retriable, ends the attempts.
 	CheckTopic func(topic string) error
-	// SpreadRunHeaders, if set, is called for each record of a batch that must be split. It appends
-	// the headers of the record's run (see Buffer.StartRun) unless r has them, and returns them.
+	// SpreadRunHeaders, if set, is called for each record of a batch that must be split. A run is a
+	// sequence of records of one writer, of which only the first has the headers that describe them
+	// all. The function appends those headers, given in previous, unless r starts a new run. It
+	// returns the headers of r's run.
 	SpreadRunHeaders func(r *record.Record, previous []moldau.Header) []moldau.Header
 }
 
@@ -79,9 +81,9 @@ type Producer struct {
 
 	mu struct {
 		sync.Mutex
-		idle     sync.Cond
-		ready    []*Buffer // buffers with queued batches and none in flight
-		bytes    int
+		idle     sync.Cond               // signaled when a produce call ends
+		ready    []*Buffer               // buffers with queued batches and none in flight
+		bytes    int                     // of all queued batches, including those in flight
 		sending  map[ident.BrokerID]bool // leaders with a produce call in flight
 		err      error                   // the first error, which stops the senders
 		rejected []Rejected              // since the last flush
@@ -102,7 +104,7 @@ type Buffer struct {
 	shrink        bool           // halve batchBytes at the next flush; guarded by the producer's mu
 	written       *atomic.Int64  // records
 	end           moldau.Offset  // one past the last acknowledged record; read only after a flush
-	overwrote     bool           // a batch was appended before end; read only after a flush
+	overwrote     bool           // a batch got an offset below end; read only after a flush
 }
 
 // New returns a producer that needs a call of Init. Its requests end with ctx.
@@ -221,7 +223,7 @@ func (b *Buffer) SetEnd(end moldau.Offset) {
 	b.overwrote = false
 }
 
-// Overwrote reports whether a batch was appended before End since SetEnd, which means that the
+// Overwrote reports whether a batch has got an offset below End since SetEnd, which means that the
 // partition has lost records. The producer must be flushed.
 func (b *Buffer) Overwrote() bool { return b.overwrote }
 
@@ -416,7 +418,7 @@ func (p *Producer) Flush() ([]Rejected, error) {
 		p.mu.idle.Wait()
 	}
 	for _, b := range p.order {
-		b.buildSequence = b.sendSequence
+		b.buildSequence = b.sendSequence // rejected records have used no sequence numbers
 		if b.shrink {
 			b.batchBytes /= 2
 			b.shrink = false

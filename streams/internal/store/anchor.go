@@ -11,6 +11,10 @@ import (
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
+// A store's position is the offset up to which its local rows reflect the changelog. Store.last is
+// the anchor of the last record below that position. The engine is the local key-value database
+// that holds both.
+
 // anchor identifies a changelog record by its offset and content. A changelog that was truncated or
 // replaced, and has grown again, has another record at that offset.
 type anchor struct {
@@ -51,8 +55,8 @@ func (r *recentRecord) take(end moldau.Offset) anchor {
 type anchorStatus int
 
 const (
-	anchorIntact    anchorStatus = iota // its record, as far as that can be known
-	anchorCompacted                     // nothing
+	anchorIntact    anchorStatus = iota // the anchor's record, as far as that can be known
+	anchorCompacted                     // no record, because compaction has removed it
 	anchorReplaced                      // another record, an aborted one or a marker
 )
 
@@ -98,10 +102,12 @@ func (s *Store) find(ctx context.Context, a anchor, bounds cluster.Bounds) (anch
 	}
 }
 
-// anchorBytes is the size of the engine row that holds Store.position, the offset and the hash of
-// Store.last, and Store.endWhenEmpty. It is separate from the row of the position, which earlier
-// versions must be able to read. They update only that row, so this one repeats the position and is
-// ignored if the two differ.
+// anchorBytes is the size of an engine row with four fields: Store.position, the offset and the
+// hash of Store.last, and Store.endWhenEmpty (where the changelog ended when the store was last
+// empty).
+//
+// Earlier versions know only another row, which has the position. They leave this one outdated, so
+// it is ignored unless the two positions agree.
 const anchorBytes = 8 + 8 + 4 + 8
 
 func (s *Store) anchorKey() []byte { return append(slices.Clip(s.positionKey), 'a') }
@@ -123,7 +129,9 @@ func (s *Store) loadAnchor() error {
 
 // setAnchor adds the last record to the pending batch.
 func (s *Store) setAnchor() {
-	if s.recent.isSet && s.changelog == nil { // for an open store, Checkpoint does this
+	// s.recent is the last record that a restore has read. A running task has s.changelog, and its
+	// commit has already updated s.last.
+	if s.recent.isSet && s.changelog == nil {
 		s.last = s.recent.take(s.last.end)
 	}
 	row := binary.BigEndian.AppendUint64(make([]byte, 0, anchorBytes), uint64(s.position))

@@ -22,9 +22,11 @@ type changelogPrefix struct {
 const maxPrefixes = 64
 
 // PopExpiredPrefix records the current changelog position, and returns the offset below which the
-// changelog may be deleted. It returns 0 if that has not advanced. The last checkpoint must have been
-// committed, because the next owner would otherwise miss those records.
+// changelog may be deleted. It returns 0 if that has not advanced. A task commits that offset with
+// its input offsets, in a checkpoint. The last checkpoint must have been committed, or the next
+// owner would report the deleted records as lost.
 func (s *Store) PopExpiredPrefix() moldau.Offset {
+	// Only a windowed store has keys that end in a time.
 	if s.changelog == nil || s.spec.TimeSuffixLen == 0 {
 		return 0
 	}
@@ -57,8 +59,8 @@ func (s *Store) dropExpiredPrefixes() {
 	}
 }
 
-// loadLatestTimestamp initializes s.latest from the engine, so that the first prefix accounts for
-// the restored entries.
+// loadLatestTimestamp initializes s.latest, the highest key timestamp, from the local rows, so that
+// the first prefix accounts for the restored entries.
 func (s *Store) loadLatestTimestamp() error {
 	if s.spec.TimeSuffixLen == 0 {
 		return nil
@@ -67,7 +69,8 @@ func (s *Store) loadLatestTimestamp() error {
 	if rows.Next() {
 		at := moldau.Timestamp(binary.BigEndian.Uint64(rows.Key()[len(s.prefix):]))
 		if s.spec.SegmentInterval > 0 {
-			// The key starts with the number of a segment, so take the last time in that segment.
+			// The key starts with the number of a segment (a time slice), so take the last time in
+			// that segment.
 			at = (at+1)*s.spec.SegmentInterval - 1
 		}
 		s.latest = max(s.latest, at)

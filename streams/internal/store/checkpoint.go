@@ -14,18 +14,21 @@ import (
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
-// A task commits a checkpoint of each changelog in the metadata of its input offsets. It says which
-// state those offsets assume: where the changelog starts, which record is its last, and the store's
-// format. The next owner compares it with the changelog, so it need not know what has happened to
-// that. Compaction changes neither the start nor the last record, unless that is a tombstone.
+// A task commits a checkpoint of each changelog in the metadata of its input offsets. It describes
+// the state that those offsets assume: where the changelog starts, which record is its last, and
+// the store's format. The next owner compares it with the changelog, and so notices any loss of
+// records, whatever the cause. Compaction changes neither the start nor the last record, unless
+// that is a tombstone.
 
 // EntryPrefix starts the names of the metadata entries that belong to checkpoints. A store has three:
-//   - The hash of its name and the hashes of its format. The value is the changelog's end.
-//   - "~", the hash of its name, the hash of the last record, and "x" if the commit was a
-//     transaction or else "-". The value is the changelog's start. Earlier versions lack this entry.
-//   - "@" and the hash of its name. The value has the generation in its upper 32 bits, and the hash
-//     of the changelog's topic ID in the others. Earlier versions lack this entry, and a task omits it
-//     if the metadata has no room.
+//   - The first is named by the hash of the store's name and the hashes of its format. Its value is
+//     the changelog's end.
+//   - The second is named by "~", the hash of the store's name, the hash of the last record, and
+//     "x" if the commit was a transaction or else "-". Its value is the changelog's start. Earlier
+//     versions lack this entry.
+//   - The third is named by "@" and the hash of the store's name. Its value has the generation in
+//     its upper 32 bits, and the hash of the changelog's topic ID in the others. Earlier versions
+//     lack this entry, and a task omits it if the metadata has no room.
 const EntryPrefix = offsetmeta.CheckpointPrefix
 
 // CommittedEntry is an entry in the metadata of a committed offset.
@@ -39,7 +42,7 @@ type checkpoint struct {
 	last          anchor        // the offset and hash of the changelog's last record
 	format        string        // the hashes of the store's Format; empty if there is no checkpoint
 	hasStart      bool          // false if an earlier version committed it
-	start         moldau.Offset // the task itself has given up the records below it
+	start         moldau.Offset // the records below it have expired, and may be deleted
 	transactional bool          // no record can have been committed after last
 	isAccepted    bool          // `moldau streams accept` has allowed any mismatch with the changelog
 	topicHash     uint32        // of the changelog's topic ID; 0 if unknown
@@ -53,9 +56,11 @@ func hashTopicID(id ident.TopicID) uint32 { return offsetmeta.HashChangelogTopic
 func areDifferentTopics(a, b uint32) bool { return a != 0 && b != 0 && a != b }
 
 // nextGeneration returns the generation of the checkpoints that follow c if the changelog's end may
-// have moved back: after a refill (the changelog was written again from the local rows), after an
-// accepted mismatch, or if there is no checkpoint. It is at least the Unix time in seconds, so that
-// it also exceeds those of inputs that the task now lacks.
+// have moved back. That is so after the changelog was written again from the local rows, after an
+// accepted mismatch, and if there is no checkpoint.
+//
+// The result is at least the Unix time in seconds. It thus also exceeds a generation that was
+// committed with an input that the task does not read now.
 func (c checkpoint) nextGeneration(now moldau.Timestamp) uint32 {
 	return max(c.generation+1, uint32(max(now, 0)/1000))
 }
@@ -86,10 +91,10 @@ func (s *Store) Checkpoint() ([3]CommittedEntry, error) {
 		return [3]CommittedEntry{}, s.lostStateError("it had reached offset %d, but then gave a lower one to a "+
 			"new record", s.position)
 	}
-	if s.recent.isSet {
+	if s.recent.isSet { // a record was written since the last checkpoint
 		s.last = s.recent.take(s.changelog.End())
 	}
-	s.dropExpiredPrefixes()
+	s.dropExpiredPrefixes() // advances s.start past the records whose entries have all expired
 	mode := "-"
 	if s.manager.config.ExactlyOnce {
 		mode = "x"
@@ -108,13 +113,15 @@ func (s *Store) NeedsCheckpoint() bool { return s.recent.isSet }
 // hashDigits is the length of a 32-bit hash in hexadecimal.
 const hashDigits = 8
 
-// findCheckpoint returns the store's checkpoint among the entries of a task's inputs. The offset of
-// an input that the topology did not have for a while has an older one.
+// findCheckpoint returns the store's checkpoint among the entries of a task's inputs. It takes the
+// newest, because an input that the topology did not read for a while has an older one.
 func (s *Store) findCheckpoint(byInput [][]CommittedEntry) (newest checkpoint) {
 	ofEnd, ofStart, ofTopic := s.entryPrefixes()
 	for _, entries := range byInput {
 		var c checkpoint
 		for _, e := range entries {
+			// `moldau streams accept` marks the names of the entries. BeforeAccept removes that
+			// mark.
 			name, isAccepted := offsetmeta.BeforeAccept(e.Name)
 			if format, ok := strings.CutPrefix(name, ofEnd); ok {
 				c.isAccepted = isAccepted
@@ -143,6 +150,7 @@ func (s *Store) findCheckpoint(byInput [][]CommittedEntry) (newest checkpoint) {
 // checkChangelog returns an error if the changelog lacks records that c assumes. It does not touch
 // the local rows, which may be the last copy.
 func (s *Store) checkChangelog(ctx context.Context, c checkpoint, bounds cluster.Bounds, current ident.TopicID) error {
+	// An end of 0 means that there is no checkpoint, or that the changelog was empty.
 	if c.last.end == 0 {
 		return nil
 	}
@@ -151,7 +159,7 @@ func (s *Store) checkChangelog(ctx context.Context, c checkpoint, bounds cluster
 			"from the other brokers, start again when that is resolved)", c.last.end, bounds.HighWatermark)
 	}
 	committedTopic := c.topicHash
-	// The checkpoint does not name its topic, but local rows that end with its last record do.
+	// If the checkpoint lacks the topic ID, local rows that end with its last record can supply it.
 	if committedTopic == 0 && s.hasRowsOf(c) {
 		committedTopic = hashTopicID(s.changelogID)
 	}
@@ -162,6 +170,8 @@ func (s *Store) checkChangelog(ctx context.Context, c checkpoint, bounds cluster
 		return s.lostStateError("it is needed from offset %d, but now starts at %d, because of DeleteRecords or "+
 			"a retention setting", c.start, bounds.LogStart)
 	}
+	// Fetch the record at the checkpoint's last offset, and compare its hash. It is intact, removed
+	// by compaction, or replaced by another record.
 	found, err := s.find(ctx, c.last, bounds)
 	if err != nil {
 		return err

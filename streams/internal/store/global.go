@@ -25,8 +25,9 @@ func (m *Manager) Global(topic string, spec Spec) *Global {
 	return &Global{manager: m, topic: topic, spec: spec}
 }
 
-// Open loads the positions of the topic's partitions, and clears the rows if they are stale. It
-// returns the bounds of the partitions.
+// Open loads the positions of the topic's partitions, and clears the rows if they cannot be brought
+// up to date from there, for example because tombstones may have been removed since. It returns the
+// bounds of the partitions.
 func (g *Global) Open(ctx context.Context, count int32, now moldau.Timestamp) ([]cluster.Bounds, error) {
 	log, err := g.manager.describe(ctx, g.topic)
 	if err != nil {
@@ -125,7 +126,8 @@ func (g *Global) Apply(ctx context.Context, f *cluster.Fetched, c Converter, now
 	if next.Offset >= f.LastStable {
 		s.caughtUpAt = now
 	}
-	// The engine gets the offset at which the next run starts, while this run reads on from next.
+	// The stored position is where the next run starts. It may be lower than next, from which this
+	// run reads on.
 	s.setPosition(c.ResumeOffset(next.Offset))
 	s.position = next.Offset
 	return s.flush(ctx)

@@ -1,5 +1,5 @@
-// Package store keeps the state stores of an instance: their entries in the engine, their
-// changelogs, and the restores, standbys and snapshots that read them.
+// Package store keeps the state stores of an instance: their entries in the engine (the local
+// key-value database), their changelogs, and the restores, standbys and snapshots that read them.
 //
 // The engine is a cache of the changelogs and holds only committed data. A store's entries and its
 // position in the changelog are always written in one batch, so any store can resume from where it
@@ -50,7 +50,7 @@ type Config struct {
 	Logger   *slog.Logger
 
 	// IsCommitted reports whether the local rows of s are the state that belongs to the current
-	// offsets of its task. It calls s.MatchesCheckpoint with them.
+	// offsets of its task. It passes their metadata to s.MatchesCheckpoint.
 	IsCommitted func(ctx context.Context, s *Store) (bool, error)
 
 	Application    string // for the remedies in errors
@@ -64,8 +64,8 @@ type Config struct {
 type Manager struct {
 	config  Config
 	retrier cluster.Retrier
-	caches  cacheBudget
-	warned  sync.Map // the set of warnings that have been logged
+	caches  cacheBudget // divides Config.CacheBytes among the open stores
+	warned  sync.Map    // the set of warnings that have been logged
 
 	// The changelog records that restores and standbys have applied.
 	RestoredRecords, StandbyRecords atomic.Int64
@@ -89,7 +89,8 @@ func NewManager(c Config) *Manager {
 // Store returns a partition of a store, which can be read at once. To write to it, the caller must
 // call Restore and Open, and ensure that nothing else writes to the same partition.
 func (m *Manager) Store(spec Spec, partition int32) *Store {
-	// The store's engine keys start with a hash of the changelog's name and the partition number.
+	// The store's engine keys start with a byte for their kind (a row, the expiry index or the
+	// position), a hash of the changelog's name and the partition number.
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(m.config.ChangelogTopic(spec.Name))) // never fails
 	id := binary.BigEndian.AppendUint32(h.Sum(nil), uint32(partition))
@@ -127,9 +128,9 @@ func (m *Manager) now() time.Time { return m.config.Clock.Now() }
 // Pending is what the open stores of one worker have written since its last commit.
 type Pending struct {
 	batch           state.Batch
-	writeOnceBytes  int // the size of the entries that will never be updated
+	writeOnceBytes  int // of the entries that will never be updated, such as buffered join records
 	commitRequested bool
-	rowName         string // the serialized key that identifies the next buffered update
+	rowName         string // the serialized key of the update that is emitted next, for errors
 }
 
 // Reset discards the writes.

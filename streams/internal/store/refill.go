@@ -12,15 +12,17 @@ import (
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
-// The engine holds only committed rows, together with the last changelog record that they include.
-// If that is the record of the committed checkpoint, the rows are the state that belongs to the input
-// offsets, whatever has happened to the changelog. The task then writes them to it again. That is
-// called a refill.
+// A refill repairs a changelog that has lost records, by writing the local rows to it again.
+//
+// The engine (the local key-value database) holds only committed rows, together with the offset and
+// hash of the last changelog record that they include. A task commits the same with its input
+// offsets, as a checkpoint. If the two agree, the rows are the state that belongs to those offsets,
+// whatever has happened to the changelog.
 
 // refill is the work that Restore leaves for Refill.
 type refill struct {
 	cause    string // how the changelog has lost records, for the log
-	discards bool   // the changelog has lost nothing, but its rows are stale
+	discards bool   // nothing is lost; the refill only empties an outdated changelog
 	// obsolete has the keys that the changelog has and the store has not, with their timestamps.
 	obsolete map[string]moldau.Timestamp
 	now      moldau.Timestamp
@@ -44,9 +46,12 @@ func (s *Store) hasRowsOf(c checkpoint) bool {
 	return hasLastRecord && !areDifferentTopics(c.topicHash, hashTopicID(s.changelogID))
 }
 
-// canRefill reports whether the local rows replace a changelog that has lost records. A changelog
-// that only ends early may be that of a deposed leader, so the operator must accept that loss first.
+// canRefill reports whether the local rows may replace a changelog that has lost records. If the
+// same topic merely ends too early, a deposed leader may have responded. An administrator must then
+// first confirm the loss with `moldau streams accept`.
 func (s *Store) canRefill(c checkpoint, bounds cluster.Bounds, current ident.TopicID) bool {
+	// The layouts differ if a setting such as the window size has changed since the rows were
+	// written.
 	isIntact := s.hasRowsOf(c) && s.storedLayout == s.layout
 	mayBeDeposed := bounds.HighWatermark < c.last.end && current == s.changelogID
 	return isIntact && (c.isAccepted || !mayBeDeposed)
@@ -75,16 +80,18 @@ func (s *Store) prepareRefill(ctx context.Context, bounds cluster.Bounds, r *ref
 		}
 		at = next
 	}
+	// recent holds the last record that was seen, and take turns it into an offset and a hash.
 	if s.recent.isSet {
 		s.last = s.recent.take(s.last.end)
 	}
+	// The store now counts as up to date with what is left of the changelog.
 	s.position = bounds.HighWatermark
-	s.start = bounds.LogStart
-	s.purged = bounds.LogStart
-	s.endWhenEmpty = 0
+	s.start = bounds.LogStart  // the first offset that the store needs
+	s.purged = bounds.LogStart // the records below it need no DeleteRecords
+	s.endWhenEmpty = 0         // the store was not built up from this changelog
 	s.caughtUpAt = r.now
 	s.refill = r
-	return s.loadLatestTimestamp()
+	return s.loadLatestTimestamp() // of the rows; it decides when the changelog may be purged
 }
 
 // noteRemaining handles a record that the changelog still has: its key needs a tombstone if the
@@ -92,6 +99,7 @@ func (s *Store) prepareRefill(ctx context.Context, bounds cluster.Bounds, r *ref
 func (s *Store) noteRemaining(r *refill, found *record.Record) error {
 	s.recent.set(found.Key, found.Value)
 	s.last.end = found.Offset + 1
+	// A key that lacks the time suffix of a window store cannot belong to any row.
 	if found.Key == nil || len(found.Key) < s.spec.TimeSuffixLen {
 		return nil
 	}
@@ -109,13 +117,15 @@ func (s *Store) noteRemaining(r *refill, found *record.Record) error {
 // NeedsRefill reports whether the task must call Refill before it uses the restored store.
 func (s *Store) NeedsRefill() bool { return s.refill != nil }
 
-// Refill writes all rows of an open store to its changelog. It calls commit at the start, at intervals
-// and at the end. That must flush the producer and commit its records with the task's old offsets and
-// checkpoint, so that the changelog counts as incomplete until the task commits a new checkpoint.
+// Refill writes all rows of an open store to its changelog. It calls commit at the start, at
+// intervals and at the end. commit must flush the producer, and commit its records with the task's
+// old offsets and checkpoint. The changelog thus counts as incomplete until the task commits a new
+// checkpoint.
 func (s *Store) Refill(commit func() error) error {
 	r := s.refill
 	logger := s.manager.config.Logger.With("store", s.spec.Name, "changelog", s.Changelog())
-	// Without transactions, only this commit keeps a former owner of the task from writing old rows.
+	// The group rejects this commit if the task has moved. Without transactions, nothing else keeps
+	// a former owner from writing old rows.
 	if err := commit(); err != nil {
 		return err
 	}
@@ -181,7 +191,8 @@ func (s *Store) isLastCopy(ctx context.Context, bounds cluster.Bounds) (bool, er
 }
 
 // hasReadLostRecords reports whether the changelog was recreated or truncated after the store has
-// read it. A refill that is not complete may since have taken it past the store's position.
+// read it. The offsets alone do not tell, because an unfinished refill may have made the changelog
+// longer than the store's position.
 func (s *Store) hasReadLostRecords(ctx context.Context, bounds cluster.Bounds) (bool, error) {
 	log, err := s.manager.describe(ctx, bounds.Topic)
 	if err != nil {
@@ -190,6 +201,7 @@ func (s *Store) hasReadLostRecords(ctx context.Context, bounds cluster.Bounds) (
 	if s.changelogID != log.ID || s.position > bounds.HighWatermark {
 		return true, nil
 	}
+	// Check that the changelog still has the record that the store has read last.
 	found, err := s.find(ctx, s.last, bounds)
 	return found == anchorReplaced, err
 }

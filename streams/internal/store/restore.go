@@ -13,10 +13,15 @@ import (
 	"github.com/moldau/moldau/streams/state"
 )
 
+// The engine is the local key-value database. It holds a store's rows and its position, the offset
+// up to which they reflect the changelog. A store is stale if it cannot resume from its position,
+// for example because it may have missed a tombstone.
+
 // Restore replays the rest of the store's changelog into the engine. entries has the metadata of
 // the task's committed offsets, which includes a checkpoint: the offset and hash of the changelog's
 // last record at that commit. Restore returns a MismatchError unless the result is the state of
-// that checkpoint. bounds must have been fetched after the offsets, and not before now.
+// that checkpoint. bounds must have been fetched after the offsets, and no earlier than the
+// wall-clock time now.
 //
 // If the changelog has lost records but the local rows are still that state, Restore keeps the
 // rows. NeedsRefill is then true, and the task must write the rows to the changelog again (a
@@ -77,6 +82,7 @@ func (s *Store) restoreOnce(
 	s.generation = committed.generation
 	hasCheckpoint := committed.format != ""
 	switch {
+	// The local rows are still the committed state, so they can replace the lost records.
 	case hasLostRecords && s.canRefill(committed, bounds, log.ID):
 		s.generation = committed.nextGeneration(now)
 		s.changelogID = log.ID
@@ -106,11 +112,12 @@ func (s *Store) replayAndCheck(
 	if err := s.checkRestored(committed); err != nil {
 		return err
 	}
-	// The replay does not see a last record that was purged or compacted, but other instances have.
+	// If the last record was purged or compacted, the replay has not seen it. Take it from the
+	// checkpoint, so that all instances agree on it.
 	if committed.last.isKnown() && committed.last.end > s.last.end {
 		s.last = committed.last
 	}
-	return s.loadLatestTimestamp()
+	return s.loadLatestTimestamp() // of the rows; it decides when the changelog may be purged
 }
 
 // maxLeaderLookups is how often a restore looks for a newer leader before it reports that a
@@ -151,7 +158,8 @@ func (s *Store) prepareReplay(ctx context.Context, bounds cluster.Bounds, now mo
 		if err != nil {
 			return err
 		}
-		// Compaction alone may be why the last record is gone, but it would also hide a replacement.
+		// If compaction has removed the record, it is unknown whether it had been replaced. The
+		// store is rebuilt in that case too.
 		if found != anchorIntact {
 			reason = "the changelog no longer has the last record that the store has read"
 		}
@@ -168,8 +176,8 @@ func (s *Store) prepareReplay(ctx context.Context, bounds cluster.Bounds, now mo
 	}
 	s.changelogID = log.ID
 	if s.position == 0 {
-		// An interrupted replay can resume: the tombstone of a record that is read after now is
-		// retained for the full time from now on.
+		// An empty store counts as up to date, so that an interrupted replay can resume. Any
+		// tombstone that it will need is retained for at least delete.retention.ms from now.
 		s.caughtUpAt = now
 		// The store is empty, so it misses nothing that compaction removes below the current end.
 		s.endWhenEmpty = bounds.HighWatermark

@@ -8,9 +8,9 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// Segment is the index of a time interval in a segmented store. Engine keys sort by segment and
-// then by key, so a lookup by key and time scans few ranges, and a segment expires with one range
-// deletion.
+// Segment is the index of a time interval in a segmented store, such as one of sessions. Its keys
+// in the engine (the local key-value database) sort by segment and then by key, so a lookup by key
+// and time scans few ranges, and a segment expires with one range deletion.
 type Segment int64
 
 // Segment returns the segment that contains at. Negative times belong to segment 0.

@@ -41,7 +41,8 @@ func (s *Snapshot) Close() error {
 	return s.rows.Close()
 }
 
-// Selection selects entries of a store.
+// Selection selects entries of a store. In a store of windows or sessions, each key ends in a time
+// suffix, which has the bounds.
 type Selection struct {
 	// Key, if not nil, selects the entries of one serialized key, without its time suffix.
 	Key []byte
@@ -100,8 +101,8 @@ type snapshotScan struct {
 // if the store has a time suffix.
 const bucketBytes = 8
 
-// bucketOf returns the bucket for time at: the segment, or the time itself if the store is not
-// segmented.
+// bucketOf returns the bucket for time at: the number of its segment (a time slice of the store),
+// or the time itself if the store is not segmented.
 func (s *Store) bucketOf(at moldau.Timestamp) uint64 {
 	if s.spec.SegmentInterval > 0 {
 		return uint64(s.Segment(at))
@@ -140,10 +141,13 @@ func (s *snapshotScan) rangeIn(bucket uint64) (start, end []byte) {
 	switch {
 	case s.Key == nil:
 		return start, binary.BigEndian.AppendUint64(nil, bucket+1)
-	case s.store.spec.SegmentInterval == 0: // the rest of the suffix is a sequence number of 0
+	// Without segments, a position is the time suffix and then the key. The bucket is the start of
+	// the suffix, and the rest is a sequence number of 0.
+	case s.store.spec.SegmentInterval == 0:
 		start = slices.Concat(start, make([]byte, s.store.spec.TimeSuffixLen-bucketBytes), s.Key)
 		return start, successor(start)
 	}
+	// With segments, a position is the bucket, the key and then the time suffix.
 	key := slices.Clip(append(start, s.Key...))
 	segmentEnd := (bucket + 1) * uint64(s.store.spec.SegmentInterval)
 	return binary.BigEndian.AppendUint64(key, uint64(max(0, s.First))), binary.BigEndian.AppendUint64(key, segmentEnd)

@@ -4,12 +4,13 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// Spec describes a state store.
+// Spec describes a state store. Its entries are in the engine, which is the local key-value
+// database. A store may also have an expiry index there, whose keys order the entries by time.
 type Spec struct {
 	Name      string
 	Changelog bool
-	// Auxiliary stores are valid when empty, but not when they have missed updates. If the task has
-	// committed their input without them, it calls Discard instead of Restore.
+	// Auxiliary marks a store that is valid when empty, but not when it has missed updates. If a
+	// version of the topology without it has committed its input, the task empties it.
 	Auxiliary bool
 	// Timestamped stores prefix each value in the engine with its timestamp. In the changelog it is
 	// the record timestamp (section 1.9 of docs/internals/streams-contract.md).
@@ -17,8 +18,8 @@ type Spec struct {
 	// TimeSuffixLen is the number of bytes at the end of each key that encode its time. The engine
 	// key has them first, so that entries sort by time and expire with one range deletion.
 	TimeSuffixLen int
-	// SegmentInterval is the length of a Segment in milliseconds, or 0 if the store is not
-	// segmented.
+	// SegmentInterval is the length in milliseconds of the time slices (segments) in which the
+	// store expires its entries, or 0 if it has none.
 	SegmentInterval moldau.Timestamp
 	// AppendExpiryKey, if set, appends an entry's key in the expiry index to dst. The index key is
 	// written with the entry, and is not removed when the entry is updated or deleted.

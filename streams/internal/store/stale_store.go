@@ -24,7 +24,7 @@ func (s *Store) staleReason(log cluster.Bounds, topic cluster.Description, now m
 	switch {
 	case s.position == 0:
 		return ""
-	case s.storedLayout != s.layout:
+	case s.storedLayout != s.layout: // hashes of the settings that determine the local format
 		return "its windows, grace period, retention or time to live have changed"
 	case s.changelogID != topic.ID:
 		return "the topic was deleted and recreated"
@@ -41,14 +41,17 @@ func (s *Store) staleReason(log cluster.Bounds, topic cluster.Description, now m
 	return ""
 }
 
-// LacksCheckpoint reports whether some inputs have been committed, and none with the store's checkpoint.
+// LacksCheckpoint reports whether some inputs have been committed, and none with the store's
+// checkpoint: the entries in the offset metadata that describe its changelog. The task has then run
+// without the store.
 func (s *Store) LacksCheckpoint(byInput [][]CommittedEntry) bool {
 	return len(byInput) > 0 && s.findCheckpoint(byInput).format == ""
 }
 
-// Discard is like Restore, but leaves the store empty. It deletes the local rows, and prepares a refill
-// that deletes those of the changelog. The task commits the store's checkpoint only after that, so an
-// interrupted attempt is repeated.
+// Discard is like Restore, but leaves the store empty. It deletes the local rows, and prepares a
+// refill (a rewrite of the changelog from the local rows), which writes a tombstone for each of its
+// keys. The task commits the store's checkpoint only after that, so an interrupted attempt is
+// repeated.
 func (s *Store) Discard(
 	ctx context.Context, entries [][]CommittedEntry, bounds cluster.Bounds, now moldau.Timestamp,
 ) error {
@@ -58,6 +61,7 @@ func (s *Store) Discard(
 	}
 	s.batch = &state.Batch{}
 	s.changelogID = log.ID
+	// The generation orders checkpoints where their changelog offsets cannot, as after a refill.
 	s.generation = s.findCheckpoint(entries).nextGeneration(now)
 	s.clear()
 	if err := s.flush(ctx); err != nil {
@@ -68,8 +72,9 @@ func (s *Store) Discard(
 
 // missedCompacted reports whether compaction has removed records of f, which was fetched for the
 // offsets [start, end), that the store has not read. They may have been tombstones, whatever the
-// clocks and delete.retention.ms say now. Records below s.endWhenEmpty, the changelog's end when the
-// store was last empty, do not matter.
+// clocks and delete.retention.ms say now. s.endWhenEmpty is where the changelog ended when the
+// store was last empty. Records below it do not matter, because a replay from the start may skip
+// what compaction removes.
 func (s *Store) missedCompacted(f *cluster.Fetched, start, end moldau.Offset) bool {
 	return f.IsCompacted(max(start, s.endWhenEmpty), end)
 }
@@ -106,9 +111,9 @@ func (m *Manager) describe(ctx context.Context, topic string) (cluster.Descripti
 	return d, nil
 }
 
-// LocalPosition returns how far the engine has the store's changelog. It is 0 if the store would
-// have to be rebuilt because the changelog was recreated, unless its rows are the committed state
-// and can be written to the changelog again.
+// LocalPosition returns the offset up to which the local rows reflect the changelog. If the
+// changelog was recreated, it returns 0, unless the rows are the committed state and can be written
+// to it again.
 func (s *Store) LocalPosition(ctx context.Context) (moldau.Offset, error) {
 	if s.loadPosition() != nil {
 		return 0, nil // a restore reports the error

@@ -21,7 +21,8 @@ const (
 	// standbyPollInterval is the time between fetches of a standby that has reached the end. It
 	// does not long-poll, which would delay the inputs' fetches on the same connection.
 	standbyPollInterval = 100 * time.Millisecond
-	// standbyIdleInterval replaces it while no changelog has had a record for standbyIdleAfter.
+	// standbyIdleInterval replaces standbyPollInterval while no changelog has had a record for
+	// standbyIdleAfter.
 	standbyIdleInterval = time.Second
 	standbyIdleAfter    = 3 * time.Second
 	// standbyCheckInterval is the time between checks for a stale store and for expired entries.
@@ -33,8 +34,8 @@ const (
 // Standbys keeps the stores of the instance's standby tasks up to date.
 //
 // A standby task is a restore that does not end: it applies committed changelog records and their
-// position to the engine. Promotion therefore needs no code of its own. The standby stops, and the
-// ordinary restore continues from the stored position.
+// position to the engine, the local key-value database. Promotion therefore needs no code of its
+// own. The standby stops, and the ordinary restore continues from the stored position.
 //
 // One goroutine calls Start and StopUnless. The other methods are safe for concurrent use.
 type Standbys struct {
@@ -57,11 +58,11 @@ type Standbys struct {
 type standbyStore struct {
 	*Store
 	changelog moldau.TopicPartition
-	expiry    standbyExpiry
-	checkAt   time.Time // when to reload and validate the position; zero after an error
-	pollAt    time.Time // when to fetch from the changelog next; zero means at once
-	isStale   bool      // it may have missed a tombstone, so the next check must clear it
-	polling   bool      // a goroutine is using the store
+	expiry    standbyExpiry // deletes expired entries, for which the changelog has no tombstones
+	checkAt   time.Time     // when to reload and validate the position; zero after an error
+	pollAt    time.Time     // when to fetch from the changelog next; zero means at once
+	isStale   bool          // it may have missed a tombstone, so the next check must clear it
+	polling   bool          // a goroutine is using the store
 
 	lag      atomic.Int64              // offsets behind the last stable offset
 	withinAt atomic.Pointer[time.Time] // when lag was last acceptable; nil if it never was
@@ -303,6 +304,7 @@ func (s *Standbys) check(ctx context.Context, stores []*standbyStore, now moldau
 			}
 			store.isStale = false
 		}
+		// This clears the store if it cannot resume from its position.
 		err = store.prepareReplay(ctx, bounds[n], now)
 		if cluster.CodeOf(err) == errcode.OffsetOutOfRange {
 			return errStandbyRetry
@@ -310,6 +312,7 @@ func (s *Standbys) check(ctx context.Context, stores []*standbyStore, now moldau
 		if err != nil {
 			return err
 		}
+		// A store that is empty, or was just cleared, is no longer caught up.
 		if store.position == 0 {
 			store.withinAt.Store(nil)
 		}
@@ -354,8 +357,9 @@ func (s *standbyStore) apply(reader *batchReader, f *cluster.Fetched, now moldau
 	if lag > 0 && len(f.Records) > 0 {
 		s.pollAt = time.Time{} // fetch the rest at once
 	}
-	// caughtUpAt is stored with the position, and an old value makes the store stale. So an idle
-	// store writes its position again from time to time.
+	// caughtUpAt is stored with the position. If it is nearly as old as delete.retention.ms, a
+	// restore rebuilds the store. An idle store therefore writes its position again from time to
+	// time.
 	isRefreshDue := now-s.caughtUpAt > moldau.Timestamp(standbyCheckInterval.Milliseconds())
 	if lag == 0 && (advanced || isRefreshDue) {
 		s.caughtUpAt = now
@@ -373,6 +377,7 @@ func (s *standbyStore) updateCaughtUp(acceptableLag moldau.Offset) {
 	if !s.isStale && s.lag.Load() <= int64(acceptableLag) {
 		now := s.manager.now()
 		s.withinAt.Store(&now)
+		// Interactive queries that allow stale results may read the store from now on.
 		s.manager.config.Observer.SetReadable(s.ID(), false /* running */)
 	}
 }

@@ -14,10 +14,10 @@ import (
 const maxTimestamp = moldau.Timestamp(math.MaxInt64)
 
 // standbyExpiry deletes from a standby store what the active task deletes without tombstones:
-// expired windows, and stale keys of the expiry index.
+// expired windows, and outdated keys of the expiry index, which orders the entries by time.
 //
-// A standby does not know the active task's clocks. It therefore deletes only what a restore from
-// an empty store would not have either, which cannot change any result.
+// A standby does not know the active task's event time. It therefore deletes only what a restore
+// from an empty store would not have either, which cannot change any result.
 type standbyExpiry struct {
 	spans         []changelogSpan // cover the changelog from coveredFrom to the store's position
 	coveredFrom   moldau.Offset
@@ -38,7 +38,7 @@ func (e *standbyExpiry) observe(s *Store, r *record.Record) {
 		return
 	}
 	e.written++
-	if s.spec.TimeSuffixLen > 0 {
+	if s.spec.TimeSuffixLen > 0 { // a windowed store, whose keys end in a time
 		last := &e.spans[len(e.spans)-1]
 		last.earliest = min(last.earliest, s.timeOf(r.Key))
 	}
@@ -76,7 +76,7 @@ func (e *standbyExpiry) deleteWindows(s *Store, logStart moldau.Offset) {
 	for len(e.spans) > 1 && e.spans[1].start <= logStart {
 		e.spans = e.spans[1:]
 	}
-	if len(e.spans) > maxPrefixes { // merge the two neighbors that are closest together
+	if len(e.spans) > maxPrefixes { // limit the memory: merge the two neighbors that are shortest together
 		at := 1
 		for n := 2; n < len(e.spans)-1; n++ {
 			if e.spans[n+1].start-e.spans[n-1].start < e.spans[at+1].start-e.spans[at-1].start {
@@ -96,6 +96,8 @@ func (e *standbyExpiry) deleteWindows(s *Store, logStart moldau.Offset) {
 		return
 	}
 	e.deletedBefore = earliest
+	// After the store's prefix, each key has its bucket: its time, or the time slice that contains
+	// it.
 	s.batch.DeleteRange(s.prefix, binary.BigEndian.AppendUint64(slices.Clone(s.prefix), s.bucketOf(earliest)))
 }
 

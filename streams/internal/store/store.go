@@ -14,7 +14,8 @@ import (
 	"github.com/moldau/moldau/streams/state"
 )
 
-// The first byte of an engine key separates the expiry index, the entries and the changelog
+// The engine is the local key-value database, which all stores share. The first byte of its keys
+// separates the expiry indexes (which order entries by time), the entries and the changelog
 // positions.
 const (
 	expirySpace   = 'd'
@@ -24,6 +25,10 @@ const (
 
 // Store is the durable part of a task's state store: its entries in the engine, and its changelog.
 // Operators keep decoded values in a cache, which writes to the Store at commit.
+//
+// The key of a window or session ends in a time suffix. A segment is a time slice of such a store
+// that expires as a whole. A checkpoint describes the changelog in the metadata of the task's
+// offsets.
 type Store struct {
 	spec        Spec
 	partition   int32
@@ -52,7 +57,7 @@ type Store struct {
 	// Evidence that the entries belong to the changelog's current history.
 	generation   uint32        // orders its checkpoints; it grows when the changelog's end may move back
 	last         anchor        // the offset and hash of the last changelog record below position
-	recent       recentRecord  // replaces last once its offset is final
+	recent       recentRecord  // the newest record; it becomes last once its offset is known
 	verified     anchor        // a record that the current restore has found in the changelog
 	endWhenEmpty moldau.Offset // where the changelog ended when the store was last empty
 	refill       *refill       // nil unless the entries must be written to the changelog again
@@ -152,13 +157,13 @@ func (s *Store) AdvancePosition(now moldau.Timestamp, consumed moldau.Offset) {
 // rowKey returns the engine key of key, which is valid until s.key is used again. After the store's
 // prefix comes the segment if the store has segments, and otherwise the key's time suffix.
 func (s *Store) rowKey(key []byte) []byte {
-	times := len(key) - s.spec.TimeSuffixLen
+	suffixStart := len(key) - s.spec.TimeSuffixLen
 	s.key = append(s.key[:0], s.prefix...)
 	if s.spec.SegmentInterval > 0 {
 		segment := s.Segment(s.timeOf(key))
 		s.key = append(binary.BigEndian.AppendUint64(s.key, uint64(segment)), key...)
 	} else {
-		s.key = append(append(s.key, key[times:]...), key[:times]...)
+		s.key = append(append(s.key, key[suffixStart:]...), key[:suffixStart]...)
 	}
 	return s.key
 }
@@ -193,6 +198,7 @@ func (s *Store) scan(low, high []byte, backward bool, f Visitor) error {
 	var key []byte
 	var err error
 	for more := true; more && err == nil && rows.Next(); {
+		// Undo the rearrangement of rowKey, so that f gets the key followed by its time suffix.
 		inner, suffix := s.splitPosition(rows.Key()[len(s.prefix):])
 		key = append(append(key[:0], inner...), suffix...)
 		var value []byte
@@ -357,6 +363,8 @@ func (s *Store) put(key, value []byte, at moldau.Timestamp) {
 	if s.spec.TimeSuffixLen > 0 {
 		s.latest = max(s.latest, s.timeOf(key))
 	}
+	// A store has an expiry index if its operator derives the index keys, or if it indexes the
+	// timestamps of its entries.
 	if s.spec.AppendExpiryKey != nil {
 		s.key = s.spec.AppendExpiryKey(append(s.key[:0], s.expiryPrefix...), key, value)
 		s.batch.Set(s.key, nil /* value */)
@@ -450,7 +458,7 @@ func (s *Store) loadPosition() error {
 		s.caughtUpAt = moldau.Timestamp(binary.BigEndian.Uint64(row[8:]))
 		s.changelogID = ident.TopicID(row[16:])
 	}
-	return s.loadAnchor()
+	return s.loadAnchor() // reads s.last
 }
 
 // setPosition adds the changelog position to the pending batch, so that it is applied atomically

@@ -15,12 +15,13 @@ type Format struct {
 	CheckRow func(s *Store, key, value []byte) error
 }
 
+// unknownFormat is the hash of an empty field.
 const unknownFormat = "0000"
 
 // hashes returns four hexadecimal digits each for the layout, the keys and the values.
 func (f Format) hashes() (hashes string) {
 	for _, part := range []string{f.Layout, f.Keys, f.Values} {
-		hashes += fmt.Sprintf("%04x", uint16(crc32.ChecksumIEEE([]byte(part)))) // unknownFormat if it is empty
+		hashes += fmt.Sprintf("%04x", uint16(crc32.ChecksumIEEE([]byte(part)))) // the CRC of "" is 0
 	}
 	return hashes
 }
@@ -35,7 +36,10 @@ func (f Format) compare(before string) error {
 		"it now holds " + f.Layout, "its keys are now encoded as " + f.Keys,
 		"its values are now encoded as " + f.Values,
 	} {
-		if a, b := before[4*i:][:4], now[4*i:][:4]; a != b && a != unknownFormat && b != unknownFormat {
+		const digits = len(unknownFormat) // of each hash
+		stored := before[digits*i:][:digits]
+		current := now[digits*i:][:digits]
+		if stored != current && stored != unknownFormat && current != unknownFormat {
 			return errors.New(what)
 		}
 	}
@@ -50,7 +54,8 @@ func (s *Store) IncompatibleError(cause error) error {
 }
 
 // engineLayout returns a hash of the settings that determine the store's keys and values in the
-// engine. If they change, as with the grace period of sessions, the store is rebuilt.
+// engine, the local key-value database. If they change, as with the grace period of sessions, the
+// store is rebuilt.
 func (s *Spec) engineLayout() uint32 {
 	interval := int64(s.SegmentInterval)
 	settings := fmt.Append(nil, s.Timestamped, s.TimeSuffixLen, interval, s.hasExpiryIndex(), s.Format.Layout)

@@ -3,7 +3,8 @@ package taskrunner
 import "github.com/moldau/moldau"
 
 // Alarm is a one-shot timer that can be set repeatedly. An alarm on stream time fires when the
-// processors' clock reaches that time, before the record that advanced the clock is processed.
+// event time that the task's processors share reaches that time, before the record that advanced
+// the clock is processed.
 type Alarm struct {
 	task      *Task
 	node      string
@@ -12,9 +13,10 @@ type Alarm struct {
 	at moldau.Timestamp
 	f  func(now moldau.Timestamp) error
 	// Last, if set, returns the latest time to which the operator is going to set the alarm, or
-	// NoTimestamp. The end of a bounded run fires the alarm up to that time.
+	// NoTimestamp. A bounded run, which stops at the end of the existing input, finishes by firing
+	// the alarm up to that time.
 	Last       func() (moldau.Timestamp, error)
-	flushedRun int64 // the number of the last bounded run whose end has fired the alarm
+	flushedRun int64 // the last bounded run that has done so; successive runs are numbered
 }
 
 // NewAlarm returns an unset alarm that calls f on behalf of the named operator.
@@ -53,6 +55,8 @@ func (t *Task) scheduleAlarms() {
 
 // fireAlarms fires the due wall-clock alarms, or the due stream-time alarms.
 func (t *Task) fireAlarms(wallClock bool, now moldau.Timestamp) error {
+	// Records that asynchronous operators still hold precede the alarm, so they are completed
+	// first.
 	if !wallClock && t.Drain() != nil {
 		return t.fatal
 	}

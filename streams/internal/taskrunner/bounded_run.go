@@ -14,13 +14,15 @@ import (
 //  1. Runs are numbered. An instance joins the newest run if that is unfinished, and otherwise
 //     starts the next one.
 //  2. A task records the end offset of each partition of an input topic, and stops there.
-//  3. A repartition partition is drained when the partitions that feed it have finished and it has been read to the
-//     end.
-//  4. When all sources of an operator are drained, its clock jumps far enough to emit everything,
-//     unless Config.KeepOpen is set. The drained partitions are then committed as finished.
+//  3. A partition is drained when it has been read to the end. For a repartition partition, the
+//     upstream partitions whose records it receives (its feeders) must have finished too.
+//  4. When all sources of an operator are drained, its clock (its event time) jumps far enough to
+//     emit everything, unless Config.KeepOpen is set. The drained partitions are then committed as
+//     finished.
 //  5. The run is complete when all partitions have finished.
 
-// runState is the state of one input partition in a bounded run.
+// runState is the state of one input partition in a bounded run. A progressSnapshot has it for all
+// partitions, from one poll of the group's committed offsets.
 type runState struct {
 	number   int64         // 0 outside a bounded run
 	end      moldau.Offset // where the run ends; maxOffset for a repartition topic
@@ -78,7 +80,7 @@ func (s *progressSnapshot) remainingRecords() (n int64) {
 	return n
 }
 
-// isComplete reports whether the snapshot shows the end of a bounded run.
+// isComplete reports whether the snapshot shows the end of a bounded run. s may be nil.
 func (s *progressSnapshot) isComplete() bool {
 	return s != nil && s.run != 0 && s.finishedPartitions() == len(s.partitions)
 }
@@ -138,13 +140,14 @@ func (t *Task) syncRun() {
 		p.run = runState{number: s.run, end: maxOffset}
 		if !p.source.Internal {
 			p.run.end = bounds.LastStable
+			// The idle timeout counts from the last run that found new records.
 			if p.position < p.run.end || p.clock.activeAt == moldau.NoTimestamp {
 				p.clock.activeAt = t.worker.now
 			}
 		}
-		// What the previous run has learned about the end of the input no longer holds, neither for
-		// the lanes (the partition's records, by writer) nor for the grant (those that need not
-		// wait).
+		// The input has a new end, so two cached results are void. Each lane (the records of one
+		// upstream task) forgets the snapshots that it has caught up with or is waiting for. The
+		// partition forgets its grant, which says which records need not wait for other inputs.
 		for _, in := range p.lanes {
 			in.known = nil
 			in.awaited = nil
@@ -157,10 +160,13 @@ func (t *Task) syncRun() {
 // isDrained reports whether the partition will deliver no more records in the run.
 func (p *inputPartition) isDrained(s *progressSnapshot) bool {
 	bounds := s.partitions[p.queue.TopicPartition]
-	if p.run.number != s.run || slices.ContainsFunc(p.lanes, func(in *Input) bool { return in.ready }) {
+	hasDecodedRecord := func(in *Input) bool { return in.ready }
+	if p.run.number != s.run || slices.ContainsFunc(p.lanes, hasDecodedRecord) {
 		return false
 	}
-	if !p.source.Internal && !s.groups[p.source.Flow.Group].atRunEnd { // the watermark is not final yet
+	// Input topics whose records meet form a group with a common watermark. It is final only when
+	// all of them have reached the end.
+	if !p.source.Internal && !s.groups[p.source.Flow.Group].atRunEnd {
 		return false
 	}
 	for feeder := range s.partitionsOf(slices.Concat(p.source.Flow.Feeders, p.source.Flow.FlushedAfter)) {
@@ -194,7 +200,7 @@ func (t *Task) finishRun(s *progressSnapshot) error {
 	t.worker.commitAt = time.Time{} // commit at once
 	t.worker.progressed = true
 	t.commitNeeded = true
-	if !wasClean { // a clock has just advanced
+	if !wasClean { // a clock has just advanced, which must be committed before the next step
 		return nil
 	}
 	if flush := t.nextFlush(s.run, undrained); flush != nil {
@@ -212,24 +218,29 @@ func (t *Task) nextFlush(run int64, undrained []*Flow) (flush func() error) {
 	if t.worker.instance.config.KeepOpen {
 		return nil
 	}
-	first := math.MaxInt
+	first := math.MaxInt // the topological position of the best operator so far
 	isNext := func(op *OperatorTime) bool {
 		return op.Index < first && !slices.ContainsFunc(op.Sources, func(f *Flow) bool {
 			return slices.Contains(undrained, f)
 		})
 	}
 	for _, c := range t.clocks {
+		// Skip an operator that holds no records back or has seen none. c.high is its highest
+		// timestamp.
 		if c.onAdvance == nil || c.CloseAfter == nil || *c.high == moldau.NoTimestamp {
 			continue
 		}
-		// end is the time at which the operator has emitted all that it holds.
+		// end is the time at which the operator has emitted all that it holds. Its clock, c.now,
+		// runs behind the timestamps by c.lag.
 		if end := *c.high - c.lag + c.CloseAfter(*c.high); *c.now < end && isNext(c.OperatorTime) {
 			first = c.Index
 			flush = func() error { return t.advanceClock(c, end) }
 		}
 	}
 	for _, a := range t.alarms {
-		if op := t.sub.Operators[a.node]; !a.wallClock && a.Last != nil && a.flushedRun != run && isNext(op) {
+		op := t.sub.Operators[a.node]
+		needsFlush := !a.wallClock && a.Last != nil && a.flushedRun != run
+		if needsFlush && isNext(op) {
 			first = op.Index
 			flush = func() error { return t.flushAlarm(a, run) }
 		}
@@ -243,7 +254,7 @@ func (t *Task) flushAlarm(a *Alarm, run int64) error {
 	a.flushedRun = run
 	last, err := a.Last()
 	for err == nil && a.at <= last {
-		a.at = maxTimestamp
+		a.at = maxTimestamp // unset, unless the callback sets it again
 		err = t.runCallback(a.node, a.f, last)
 	}
 	t.scheduleAlarms()

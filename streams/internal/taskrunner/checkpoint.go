@@ -15,8 +15,9 @@ import (
 )
 
 // State is right only for the input offsets that it was committed with. The metadata of those
-// offsets therefore has a checkpoint (ADR 0052). Package store describes the part for the
-// changelogs, and offset_check.go compares the rest with the group's offsets.
+// offsets therefore has a checkpoint: named entries that say where each changelog ended, and which
+// offset and topic were committed. The next owner of the task uses it to notice a changelog that
+// has lost records, or an offset that a tool has moved. See docs/adr/0052.
 //
 // This concerns each task that feeds state: it has a changelog, or writes to a repartition topic
 // whose reader feeds state.
@@ -25,9 +26,10 @@ const (
 	topicIDEntry = offsetmeta.InputTopicEntry // a hash of the ID of the offset's topic
 	// initialEndEntry has the partition's end offset at the time of its first checkpoint.
 	initialEndEntry = store.EntryPrefix + "i"
-	// topicEntryPrefix is followed by a hash of the name of a topic that feeds state. The value is the
-	// number of its partitions, which have all been committed by tasks. Partition 0 of each stateful
-	// sub-topology has these entries, which outlive a reset of another topic's offsets.
+	// topicEntryPrefix starts a topic entry, and is followed by a hash of the name of a topic that
+	// feeds state. The entry says that tasks have committed all partitions of that topic, and its
+	// value is their number. Task 0 of each stateful sub-topology commits the entries of all such
+	// topics, so they survive if a tool resets the offsets of one.
 	topicEntryPrefix = store.EntryPrefix + ">"
 )
 
@@ -100,7 +102,8 @@ func checkpointEntries(o cluster.Offset) (found map[string]moldau.Timestamp, isO
 	return found, o.Offset >= 0 && offsetmeta.IsValid(o.Metadata)
 }
 
-// committedEntries returns the checkpoint of each offset that a task has committed.
+// committedEntries returns the checkpoint of each offset that a task has committed. It skips a
+// missing offset, and one that a tool has set without copying the metadata.
 func committedEntries(offsets []cluster.Offset) (byInput [][]store.CommittedEntry) {
 	for _, o := range offsets {
 		var list []store.CommittedEntry
@@ -130,8 +133,9 @@ func (t *Task) openCheckpoint() error {
 			return err
 		}
 	}
+	// A task commits its first checkpoint even if it has no input to process.
 	t.commitNeeded = t.commitNeeded || c.isFirst
-	t.metadataEntry(offsetEntry)
+	t.metadataEntry(offsetEntry) // creates the entry, so that it counts against the size limit
 	t.metadataEntry(topicIDEntry)
 	t.metadataEntry(initialEndEntry)
 	if err := t.fitStoreEntries(); err != nil {
@@ -143,8 +147,9 @@ func (t *Task) openCheckpoint() error {
 	return t.updateCheckpoint()
 }
 
-// fitStoreEntries decides how many entries of each store's checkpoint the task commits. Auxiliary stores
-// come first, because the next owner would empty one that has no checkpoint.
+// fitStoreEntries decides how many entries of each store's checkpoint the task commits. Auxiliary
+// stores come first. They are the stores that are valid when empty, and the next owner would empty
+// one that has no checkpoint.
 func (t *Task) fitStoreEntries() error {
 	c := &t.checkpoint
 	c.fitting = make(map[*Store]int)
@@ -159,7 +164,8 @@ func (t *Task) fitStoreEntries() error {
 		}
 	}
 	room := t.metadataRoom()
-	// The optional entries get only the room that the required ones of all stores leave.
+	// The first pass fits the required entries of all stores. The second uses the remaining room
+	// for the one optional entry of each.
 	for _, count := range []int{store.RequiredEntries, store.RequiredEntries + 1} {
 		for _, s := range slices.Concat(auxiliary, others) {
 			all, err := s.Checkpoint()
@@ -183,7 +189,8 @@ func (t *Task) fitStoreEntries() error {
 	return nil
 }
 
-// guardInput checks the topic ID of an input, and forbids the fetcher to move its position.
+// guardInput checks the topic ID of an input. It also keeps the fetcher from resetting the position
+// after OFFSET_OUT_OF_RANGE or a truncation, which would skip or repeat records.
 func (t *Task) guardInput(in *inputPartition) error {
 	p := in.queue.TopicPartition
 	at := slices.IndexFunc(t.committed, func(o cluster.Offset) bool { return o.TopicPartition == p })
@@ -192,13 +199,14 @@ func (t *Task) guardInput(in *inputPartition) error {
 	t.checkpoint.isFirst = t.checkpoint.isFirst || !hasCheckpoint
 	in.queue.guard = positionGuard{
 		feedsState: true,
-		isArmed:    hasCheckpoint,
+		isArmed:    hasCheckpoint, // otherwise the first successful fetch arms it
 		initialEnd: moldau.Offset(found[initialEndEntry]),
 	}
+	// A new application may lose the records below initialEnd to retention without an error.
 	if !hasCheckpoint && !in.source.Internal { // repartition topics have no retention
 		in.queue.guard.initialEnd = t.bounds[p].HighWatermark
 	}
-	in.queue.mu.topic = t.bounds[p].ID
+	in.queue.mu.topic = t.bounds[p].ID // lets the fetcher notice that the topic is recreated later
 	before := found[topicIDEntry]
 	now := hashTopicID(t.bounds[p].ID)
 	isRecreated := before != 0 && now != 0 && before != now
@@ -234,6 +242,7 @@ func (t *Task) updateCheckpoint() error {
 
 // checkpointInput sets the entries that describe the input whose offset is committed next.
 func (t *Task) checkpointInput(in *inputPartition) {
+	// The entries are shared by the task's inputs, so each input overwrites them before its turn.
 	if t.checkpoint.feedsState {
 		*t.metadataEntry(offsetEntry) = moldau.Timestamp(in.position)
 		*t.metadataEntry(topicIDEntry) = hashTopicID(in.queue.topicID())
@@ -247,8 +256,9 @@ func (q *queue) topicID() ident.TopicID {
 	return q.mu.topic
 }
 
-// recordCommittedTopics adds the topic entries that are missing and have become true. Each task
-// commits as soon as it is open, so this sends requests only for a short time.
+// recordCommittedTopics adds the topic entry of each topic whose partitions have now all been
+// committed by tasks. Each task commits as soon as it is open, so this sends requests only for a
+// short time.
 func (w *Worker) recordCommittedTopics() {
 	if !slices.ContainsFunc(w.tasks, func(t *Task) bool { return len(t.checkpoint.uncommitted) > 0 }) {
 		return

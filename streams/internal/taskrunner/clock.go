@@ -11,23 +11,24 @@ import (
 )
 
 // Clock is an operator's event time, which for example decides which windows are closed. It is the
-// operator's watermark minus a lag, and never decreases. It is committed in the offset metadata, so
-// that the task's next owner resumes from the same time (ST-5, ST-6).
+// operator's watermark (the lowest timestamp that is still expected) minus a constant lag, and
+// never decreases. It is committed in the offset metadata, so that the task's next owner resumes
+// from the same time (ST-5, ST-6).
 //
 // Between two commits, a clock advances only with the operator's records, and not beyond them.
 type Clock struct {
 	*OperatorTime
 	node      string
-	highEntry string // the name of the metadata entry for high
+	highEntry string // the name under which high is committed
 	lag       moldau.Timestamp
-	now       *moldau.Timestamp
+	now       *moldau.Timestamp // the time; like high, it points into the task's offset metadata
 	high      *moldau.Timestamp // the highest timestamp that the operator has seen
 	watermark watermark
 	readers   *readerTime  // nil unless the operator's store waits for its readers
 	jump      clockJump    // the last large step, which may explain late records
 	onAdvance func() error // nil if the operator has no time-driven work
 	local     bool         // it advances only with the operator's own records
-	retimed   bool         // the timestamps of the records may be any distance behind the watermark
+	retimed   bool         // an upstream processor may set timestamps far behind the watermark
 }
 
 // Clock creates the clock of the operator node, which is committed under name.
@@ -35,7 +36,7 @@ func (t *Task) Clock(node, name string, lag moldau.Timestamp) *Clock {
 	c := &Clock{
 		OperatorTime: t.sub.Operators[node],
 		node:         node,
-		highEntry:    shortEntry("^", name),
+		highEntry:    shortEntry(highEntryPrefix, name),
 		lag:          lag,
 		now:          t.metadataEntry(name),
 		watermark:    watermark{time: moldau.NoTimestamp},
@@ -43,7 +44,8 @@ func (t *Task) Clock(node, name string, lag moldau.Timestamp) *Clock {
 	c.retimed = len(c.Processors) > 0
 	_, hasHigh := t.metadata[c.highEntry]
 	c.high = t.metadataEntry(c.highEntry)
-	if !hasHigh && *c.now != moldau.NoTimestamp { // an earlier version or Kafka Streams has committed
+	// An earlier version or Kafka Streams has committed only the time, so derive high from it.
+	if !hasHigh && *c.now != moldau.NoTimestamp {
 		*c.high = *c.now + lag
 		if limit := t.metadata[legacyWatermarkEntry]; limit != nil {
 			// No time may be below NoTimestamp.
@@ -62,6 +64,9 @@ func (t *Task) LocalClock(node, name string, lag moldau.Timestamp) *Clock {
 	c.local = true
 	return c
 }
+
+// highEntryPrefix starts the name of the metadata entry with a clock's highest timestamp.
+const highEntryPrefix = "^"
 
 // legacyWatermarkEntry is a limit for all clocks of a task, which earlier versions committed.
 const legacyWatermarkEntry = "/watermark"
@@ -84,7 +89,8 @@ func (t *Task) openProcessorClock() {
 	})
 }
 
-// shortEntry returns the name of a metadata entry that belongs to name. Space there is scarce.
+// shortEntry returns prefix and a hash of name, as the name of a metadata entry. Brokers limit the
+// size of offset metadata, so the full name would be too long.
 func shortEntry(prefix, name string) string {
 	return fmt.Sprintf("%s%08x", prefix, crc32.ChecksumIEEE([]byte(name)))
 }
@@ -122,9 +128,11 @@ func (c *Clock) ObserveUpdate(at moldau.Timestamp) {
 // OnAdvance registers f to be called when the clock advances without a record.
 func (c *Clock) OnAdvance(f func() error) { c.onAdvance = f }
 
-// followsRecords reports whether the clock must not pass the operator's highest timestamp.
+// followsRecords reports whether the clock must not pass the operator's highest timestamp. That is
+// so if it is local, or if the watermark says nothing about the operator's records.
 func (c *Clock) followsRecords() bool {
-	return c.local || c.retimed || len(c.watermark.inputs) == 0 || c.watermark.time == maxTimestamp
+	hasNoWatermark := len(c.watermark.inputs) == 0 || c.watermark.time == maxTimestamp
+	return c.local || c.retimed || hasNoWatermark
 }
 
 // outputWatermark returns the lowest timestamp that the operator may still emit for the records that
@@ -136,10 +144,12 @@ func (c *Clock) outputWatermark() moldau.Timestamp {
 	return *c.now + c.lag - c.MaxDelay
 }
 
-// advanceClocks moves the clocks to their watermarks, upstream first.
+// advanceClocks moves the clocks to their watermarks, upstream first. s has what all tasks of the
+// application have committed.
 func (t *Task) advanceClocks(s *progressSnapshot) error {
 	for _, c := range t.clocks {
 		c.retimed = slices.ContainsFunc(c.Processors, func(node string) bool { return !t.keepsTimestamps(node, s) })
+		// Rows must not expire before the joins in other tasks have looked them up.
 		if t.waitsForRemoteLookups(c) {
 			c.watermark.limit = s.sinks[c.RemoteLookups].lowest
 		}
@@ -159,8 +169,9 @@ func (t *Task) advanceClocks(s *progressSnapshot) error {
 	return nil
 }
 
-// highestTimestamp returns the limit of a clock that follows records. If the records are retimed, a task
-// that has no input left counts the records of the other tasks too, or its windows would never close.
+// highestTimestamp returns the limit of a clock that follows records, which is normally the highest
+// timestamp that its operator has seen. If the clock is not local and its inputs have no records
+// left, the same operator in the other tasks counts too. Otherwise its windows would never close.
 func (t *Task) highestTimestamp(c *Clock, s *progressSnapshot) moldau.Timestamp {
 	inputs := c.watermark.inputs
 	hasInput := slices.ContainsFunc(inputs, func(p *inputPartition) bool { return !p.isQuiet(s) })
@@ -171,6 +182,7 @@ func (t *Task) highestTimestamp(c *Clock, s *progressSnapshot) moldau.Timestamp 
 	if high == moldau.NoTimestamp {
 		return high
 	}
+	// With Config.AdvanceWhenIdle, the time for which the input has been idle is added.
 	return saturate.Add(high, s.groups[inputs[0].source.Flow.Group].wallClockAdvance)
 }
 
@@ -185,10 +197,11 @@ func (t *Task) advanceClock(c *Clock, now moldau.Timestamp) error {
 	if c.onAdvance == nil {
 		return nil
 	}
+	// What an operator emits now was buffered earlier. That is not so for the timers of processors.
 	t.emittingBuffered = c.node != StreamTimeOperator
 	defer func() { t.emittingBuffered = false }()
 	if err := t.runCallback(c.node, func(moldau.Timestamp) error { return c.onAdvance() }, now); err != nil {
 		return err
 	}
-	return t.Drain()
+	return t.Drain() // completes the records that asynchronous operators hold
 }

@@ -12,11 +12,12 @@ import (
 // # Protocol
 //
 // A commit has to update four things consistently: the output topics, the changelogs, the input
-// offsets and the local state engine. The first three are in the cluster and share one transaction.
-// The engine cannot join that transaction, so it is treated as a cache of the changelogs and is
-// written last:
+// offsets and the state engine (the local key-value database). The first three are in the cluster
+// and share one transaction. The engine cannot join that transaction, so it is treated as a cache
+// of the changelogs and is written last:
 //  1. Store caches emit their buffered updates downstream, in topological order. They then
-//     serialize each dirty entry once, into both the changelog and w.pending.
+//     serialize each dirty entry once, into both the changelog and w.pending, the batch of writes
+//     for the engine.
 //  2. The producer is flushed, so the brokers have acknowledged every output and changelog record,
 //     and the end offset of each changelog is known.
 //  3. The input offsets are added to the transaction, and the transaction is committed. This is the
@@ -51,10 +52,11 @@ import (
 // Without Config.ExactlyOnce the steps are the same but there is no transaction. Records that were
 // produced before a failure stay visible, and processing is at-least-once.
 func (w *Worker) commit() error {
-	// A task's checkpoint lists the input topics whose partitions have all been committed.
+	// Note in the offset metadata which input topics have an offset for every partition, so that a
+	// later run can tell if offsets were deleted.
 	w.recordCommittedTopics()
 	if !w.needsCommit() {
-		w.maybePurge()
+		w.maybePurge() // deletes the records of internal topics that are no longer needed
 		return nil
 	}
 	begun := w.instance.now()
@@ -70,7 +72,8 @@ func (w *Worker) commit() error {
 			cache.task.commitNeeded = true
 		}
 	}
-	// The read positions of a partition with very many writers do not fit into the offset metadata.
+	// A task has a read position for each upstream task that writes its repartition partition. If
+	// those are too many for the offset metadata, they are written as a record.
 	if err := w.saveLanePositions(); err != nil {
 		return err
 	}
@@ -79,14 +82,16 @@ func (w *Worker) commit() error {
 		if !t.commitNeeded {
 			continue
 		}
+		// The checkpoint is the part of the offset metadata that says where the changelogs end.
 		if err := t.updateCheckpoint(); err != nil {
 			return err
 		}
 		// Commit every input, even if its position is unchanged: the offset commit is how the group
 		// coordinator fences a member that was removed.
 		for _, in := range t.inputs {
-			t.checkpointInput(in)
+			t.checkpointInput(in) // sets the entries of t.metadata that differ for each input
 			at := cluster.Position{TopicPartition: in.queue.TopicPartition, Offset: in.position, Epoch: in.epoch}
+			// publish encodes t.metadata with the input's event time, which other tasks read.
 			offsets = append(offsets, cluster.Offset{Position: at, Metadata: in.publish(t.metadata)})
 		}
 	}
@@ -95,6 +100,7 @@ func (w *Worker) commit() error {
 	}
 	for _, cache := range w.caches {
 		if cache.task.commitNeeded || cache.store.Spec().Changelog {
+			// A store without a changelog takes the sum of the input offsets as its position.
 			cache.store.AdvancePosition(w.now, cache.task.inputOffsetSum())
 		}
 	}
@@ -110,11 +116,11 @@ func (w *Worker) commit() error {
 			in.queue.time.Store(int64(in.time))
 		}
 		t.commitNeeded = false
-		t.onCommitted()
+		t.onCommitted() // resets the counters of uncommitted work
 	}
-	w.early.observe(begun, w.instance.now(), &w.instance.config) // limits the rate of early commits
+	w.early.observe(begun, w.instance.now(), &w.instance.config) // spaces the commits that precede the interval
 	w.instance.stats.commits.Observe(w.instance.now().Sub(begun))
-	w.instance.poller.committed.Notify()
+	w.instance.poller.committed.Notify() // there is new progress to poll for
 	w.maybePurge()
 	return nil
 }
@@ -122,7 +128,7 @@ func (w *Worker) commit() error {
 // needsCommit reports whether any task has something to commit.
 func (w *Worker) needsCommit() (needed bool) {
 	for _, t := range w.tasks {
-		t.updateProgress()
+		t.updateProgress() // sets commitNeeded if a position or a watermark has moved
 		needed = needed || t.commitNeeded
 	}
 	return needed
@@ -131,6 +137,7 @@ func (w *Worker) needsCommit() (needed bool) {
 // flushCaches emits the buffered updates of all store caches and then writes their dirty entries.
 // Stores are written in engine key order, so that the batch does not need sorting.
 func (w *Worker) flushCaches() error {
+	// The pacer lowers the number of records per commit if emitting takes too long.
 	err := w.pacer.paceEmit(func() (total time.Duration, err error) {
 		for _, t := range w.tasks {
 			took, err := t.emitBuffered()

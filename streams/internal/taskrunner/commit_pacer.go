@@ -74,7 +74,8 @@ func (p *commitPacer) beginInterval() {
 
 func (p *commitPacer) mustCommit() bool { return p.due.Load() || p.records >= p.limit }
 
-// waitDeadline returns until when the worker can wait without endangering the transaction.
+// waitDeadline returns until when the worker can wait without endangering the transaction. It
+// leaves half of the slack for the commit.
 func (p *commitPacer) waitDeadline() time.Time { return p.begun.Add(p.interval).Add(p.slack() / 2) }
 
 // errSlowCommit abandons a commit whose updates cannot be emitted within the transaction timeout.
@@ -92,16 +93,16 @@ func (p *commitPacer) paceEmit(emit func() (time.Duration, error)) error {
 		defer time.AfterFunc(p.slack(), func() { p.overdue.Store(true) }).Stop()
 	}
 	took, err := emit()
-	// Aim for an emit that takes one interval, or a tenth of the slack if that is longer. After an
-	// abandoned commit, try a tenth of the updates that fitted, and at most half the records.
+	// Emitting should take one interval, or a tenth of the slack if that is longer.
 	target := max(p.interval, p.slack()/10)
 	switch {
 	case p.timer == nil: // a test controls the time
 	case errors.Is(err, errSlowCommit):
+		// Try a tenth of the updates that were emitted in time, and at most half the records.
 		p.limit = max(1, min(p.records/2, p.emitted/10))
-	case took > target:
+	case took > target: // shrink in proportion
 		p.limit = max(1, int(float64(p.records)*float64(target)/float64(took)))
-	case took < target/2 && p.records >= p.limit:
+	case took < target/2 && p.records >= p.limit: // the limit was reached, and there is time for more
 		p.limit *= 2
 	}
 	return err
@@ -119,7 +120,7 @@ func (p *commitPacer) explainRollback(err error) error {
 	if p.records < p.limit {
 		p.limit = max(1, p.records-1) // the last record is the slow one
 	} else {
-		p.limit = max(1, p.records/4) // the batch was full, so any record may be the slow one
+		p.limit = max(1, p.records/4) // the limit was reached, so any record may be the slow one
 	}
 	return fmt.Errorf("the transaction timed out after %v, because a function or a broker was slow; the limit is "+
 		"Config.TransactionTimeout, %v: %w", open.Round(time.Millisecond), p.timeout, err)

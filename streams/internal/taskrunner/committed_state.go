@@ -21,6 +21,7 @@ type committedState struct {
 // that transaction, its records are already below the changelog's high watermark, and the restore
 // reads up to there. In the opposite order, a store could miss updates that the offsets include.
 func (i *Instance) fetchCommittedState(ctx context.Context, tasks []TaskID) (committedState, error) {
+	// Refuse to start if a tool has moved or deleted offsets that the state depends on.
 	if err := i.checkOffsets(ctx); err != nil {
 		return committedState{}, err
 	}

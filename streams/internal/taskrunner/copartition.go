@@ -9,12 +9,12 @@ import (
 // from each of them (ST-92).
 
 // repartitionCount returns the partition count for a repartition topic. If the topic is joined with
-// one whose count is fixed, it takes that count. Otherwise it takes the largest count upstream of
-// the joined topics. The result is 0 while an upstream count is unknown, unless ignoreUnknown is
-// set.
+// one whose count is fixed, it takes that count. Otherwise it takes the largest task count among
+// the sub-topologies that write any of the joined topics. The result is 0 while such a count is
+// unknown, unless ignoreUnknown is set.
 func (i *Instance) repartitionCount(topic string, ignoreUnknown bool) int32 {
-	most := i.upstreamTaskCount(topic, ignoreUnknown)
-	if most == 0 {
+	largest := i.upstreamTaskCount(topic, ignoreUnknown)
+	if largest == 0 {
 		return 0
 	}
 	for _, sub := range i.plan.Subs {
@@ -26,24 +26,26 @@ func (i *Instance) repartitionCount(topic string, ignoreUnknown bool) int32 {
 				other := sub.Sources[at]
 				known, isKnown := i.cachedPartitionCount(i.topicName(other.Topic, true /* internal */))
 				switch {
-				case !other.Internal:
+				case !other.Internal: // an input topic, whose count is fixed
 					n, _ := i.cachedPartitionCount(i.topicsOf(other)[0])
 					return n
-				case other.Partitions > 0:
+				case other.Partitions > 0: // the user has set it
 					return other.Partitions
-				case isKnown: // in a cycle, the upstream counts were incomplete when it was chosen
+				case isKnown:
+					// Computing it again could give another result, because in a cycle of
+					// sub-topologies it was chosen before all upstream counts were known.
 					return known
 				default:
 					n := i.upstreamTaskCount(other.Topic, ignoreUnknown)
 					if n == 0 && !ignoreUnknown {
 						return 0
 					}
-					most = max(most, n)
+					largest = max(largest, n)
 				}
 			}
 		}
 	}
-	return most
+	return largest
 }
 
 // checkCopartitioning verifies that joined topics have equal partition counts.
@@ -51,7 +53,7 @@ func (i *Instance) checkCopartitioning() error {
 	for _, sub := range i.plan.Subs {
 		for _, group := range sub.CopartitionGroups {
 			one := sub.Sources[group[0]]
-			first := i.topicsOf(one)[0] // checkPatternPartitions covers a pattern's other topics
+			first := i.topicsOf(one)[0] // a pattern's other topics are compared with it elsewhere
 			want, _ := i.cachedPartitionCount(first)
 			for _, at := range group[1:] {
 				other := sub.Sources[at]
@@ -59,7 +61,7 @@ func (i *Instance) checkCopartitioning() error {
 				n, _ := i.cachedPartitionCount(name)
 				switch {
 				case n == want:
-				case other.Internal && other.Partitions == 0:
+				case other.Internal && other.Partitions == 0: // its count was derived, and is outdated
 					return i.partitionMismatchError(name, n, want)
 				case one.Internal && one.Partitions == 0:
 					return i.partitionMismatchError(first, want, n)

@@ -100,7 +100,8 @@ func (i *Instance) logDrop(operator, reason string, cause error, position []any)
 	i.log("operator is dropping records", cause, attrs...)
 }
 
-// inputAttrs returns the log attributes of the current record of in. A deferred update has no input.
+// inputAttrs returns the log attributes of the current record of in. in is nil for an update that a
+// cache emits at commit.
 func inputAttrs(in *Input) []any {
 	if in == nil {
 		return nil

@@ -6,10 +6,11 @@ import (
 
 // A result is invisible until it is committed, and each repartition topic on its way adds a commit.
 // A worker that has processed all its input therefore does not wait for the commit interval. Two
-// rules keep such commits from costing throughput:
+// rules keep such early commits from costing throughput:
 //   - A worker that is merely waiting for the next fetch of a backlog does not commit early.
-//   - After a commit, the worker waits for as long as commits take, so they take at most half its
-//     time. Slow or loaded brokers thus get fewer of them, down to one per commit interval.
+//   - The pause after a commit is at least as long as an average commit, so commits take at most
+//     half of the worker's time. Slow or loaded brokers thus get fewer of them, down to one per
+//     commit interval.
 
 // earlyCommits limits the rate of a worker's early commits.
 type earlyCommits struct {
@@ -52,5 +53,6 @@ func (w *Worker) awaitsFetch() bool {
 func (q *queue) awaitsFetch() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return len(q.mu.batches) == 0 && q.mu.next.Offset < q.mu.end
+	hasUnfetchedRecords := q.mu.next.Offset < q.mu.end
+	return len(q.mu.batches) == 0 && hasUnfetchedRecords
 }

@@ -32,8 +32,9 @@ type FailureAction struct {
 	DeadLetter string // topic that receives the skipped record, if any
 }
 
-// decide returns the action for f. A temporary failure is always retried. A stored value that
-// cannot be decoded is not the fault of the current record, so that record is never skipped.
+// decide returns the action for f. A temporary failure of a serde, such as an unreachable schema
+// registry, is always retried. A stored value that cannot be decoded is not the fault of the
+// current record, so that record is never skipped.
 func (i *Instance) decide(f Failure) FailureAction {
 	switch {
 	case isTemporary(f.Err):
@@ -50,7 +51,8 @@ func (i *Instance) decide(f Failure) FailureAction {
 	return action
 }
 
-// isSkipped reports whether the serde of an input has chosen to skip the record of f.
+// isSkipped reports whether the serde of an input has chosen to skip the record of f. The same
+// error from the serde of a store does not count, because it is not about that record.
 func isSkipped(f Failure) bool {
 	return f.In != nil && errors.Is(f.Err, serde.ErrSkip) && !errors.As(f.Err, new(*store.DecodeError))
 }
@@ -137,6 +139,7 @@ func (t *Task) handleFailure(in *Input) error {
 	}
 	f := t.newFailure(t.failure.node, in)
 	action := FailureAction{}
+	// An operator that has retried its call in place has already asked the failure handler.
 	if decided, ok := errors.AsType[*decidedError](t.failure.err); ok {
 		f.Err = decided.failure.Err
 		f.Attempt = decided.failure.Attempt
@@ -149,12 +152,12 @@ func (t *Task) handleFailure(in *Input) error {
 	}
 	switch {
 	case action.Retry:
-		return &retryError{t, f}
+		return &retryError{t, f} // makes the worker roll back and process the record again
 	case !action.Skip:
 		return t.worker.instance.withRemedy(f.wrap(), f)
 	}
 	t.failure.err = nil
-	t.commitNeeded = true
+	t.commitNeeded = true // to commit the offset after the skipped record
 	t.worker.instance.countSkipped(f, t.worker.now)
 	if action.DeadLetter == "" || in == nil {
 		return nil
@@ -180,7 +183,7 @@ func newDeadLetter(f Failure) *record.Record {
 	if errors.As(f.Err, &p) {
 		add("stacktrace", string(p.stack))
 	}
-	if f.In == nil {
+	if f.In == nil { // the record is an output that a broker has rejected
 		add("topic", f.To.Topic)
 		add("partition", strconv.Itoa(int(f.To.Partition)))
 		return &r

@@ -25,13 +25,16 @@ const (
 // After idleAfter without records, errors or new tasks, fetches wait for idleFetchWait. Records still
 // end the wait at once, but a new task must wait for the fetch in flight.
 const (
-	idleAfter     = 3 * time.Second
-	idleFetchWait = 800 * time.Millisecond // below the time after which a silent broker is suspected
+	idleAfter = 3 * time.Second
+	// A request that gets no response for a second makes the client check whether the leader has
+	// moved, so the wait is shorter than that.
+	idleFetchWait = 800 * time.Millisecond
 )
 
-// Fetcher fetches records for all tasks of an instance and fills their queues. Each leader has its
-// own fetch in flight, so an idle or hung broker does not delay the partitions of the others. One
-// goroutine plans the fetches and handles their responses.
+// Fetcher fetches records for all tasks of an instance and fills their queues. A queue holds the
+// fetched batches of one input partition. Each leader has its own fetch in flight, so an idle or
+// hung broker does not delay the partitions of the others. One goroutine plans the fetches and
+// handles their responses.
 type Fetcher struct {
 	instance *Instance
 	wake     env.Signal // a queue has drained or was added
@@ -61,7 +64,7 @@ type fetchRequest struct {
 	leader  ident.BrokerID
 	from    []cluster.Position // those of queues, and then those of global tables
 	queues  []*queue
-	skipped bool // the leader has queues that are not in this request
+	skipped bool // it omits queues of this leader that are full or backing off
 	wait    time.Duration
 	fetched []cluster.Fetched
 	err     error
@@ -171,6 +174,7 @@ func (ft *Fetcher) setInFlight(request *fetchRequest, inFlight bool) {
 // recordOutcome backs off from a leader after an error, and logs the end of a long outage.
 func (ft *Fetcher) recordOutcome(leader ident.BrokerID, err error) {
 	b, now := ft.brokers[leader], ft.instance.now()
+	// A metadata request returns at once even if there is still no leader, so it backs off too.
 	if err != nil || leader == ident.NoBroker {
 		b.retryAt = now.Add(retryDelay)
 	}
@@ -178,8 +182,9 @@ func (ft *Fetcher) recordOutcome(leader ident.BrokerID, err error) {
 	case err != nil && b.failingSince.IsZero():
 		b.failingSince = now
 	case err == nil && !b.failingSince.IsZero():
-		if d := now.Sub(b.failingSince); d > time.Second && leader != ident.NoBroker {
-			ft.instance.log("broker is reachable again", nil, "broker", leader, "outage", d.Round(time.Second))
+		outage := now.Sub(b.failingSince)
+		if outage > time.Second && leader != ident.NoBroker {
+			ft.instance.log("broker is reachable again", nil, "broker", leader, "outage", outage.Round(time.Second))
 		}
 		b.failingSince = time.Time{}
 	}
@@ -203,14 +208,16 @@ func (ft *Fetcher) planFetches(now time.Time) (requests []*fetchRequest) {
 	ft.mu.Lock()
 	queuedBytes := 0
 	for _, q := range ft.mu.queues {
-		queuedBytes += q.sampleSize()
+		queuedBytes += q.sampleSize() // the queue wakes the fetcher when half of that is consumed
 	}
 	for _, q := range ft.mu.queues {
 		request := requestFor(q.TopicPartition)
 		if request == nil {
 			continue
 		}
-		if at, ok := q.nextFetch(queuedBytes < maxReadAheadBytes, now); ok {
+		// Without room, only the partitions whose queues are empty are fetched.
+		hasRoom := queuedBytes < maxReadAheadBytes
+		if at, ok := q.nextFetch(hasRoom, now); ok {
 			request.from = append(request.from, at)
 			request.queues = append(request.queues, q)
 		} else {
@@ -231,7 +238,9 @@ func (ft *Fetcher) planFetches(now time.Time) (requests []*fetchRequest) {
 // prepare sets the wait time and partition order of a request and reports whether to send it.
 func (b *brokerFetchState) prepare(request *fetchRequest, now time.Time) bool {
 	n := len(request.queues)
-	if n == 0 && request.skipped { // do not block on global tables while the queues drain
+	if n == 0 && request.skipped {
+		// Only global tables are left in the request. It must not long-poll, because the omitted
+		// queues will need the leader soon.
 		if len(request.from) == 0 || now.Before(b.globalsAt) {
 			return false
 		}
@@ -297,13 +306,17 @@ func (ft *Fetcher) handleResponse(ctx context.Context, request *fetchRequest) er
 	return err
 }
 
+// handleFetch adds the response for one partition to its queue, or resets the fetch position if the
+// partition cannot be read at from.
 func (ft *Fetcher) handleFetch(ctx context.Context, q *queue, from cluster.Position, f *cluster.Fetched) error {
-	if recreated := q.isRecreated(f); recreated || f.Diverged != nil || f.Code == errcode.OffsetOutOfRange {
+	recreated := q.isRecreated(f)
+	if recreated || f.Diverged != nil || f.Code == errcode.OffsetOutOfRange {
 		to, reason, err := ft.resetPosition(ctx, from, f, recreated)
 		if errors.Is(err, errDeposedLeader) {
 			return ft.awaitLeader(ctx, q, from, err)
 		}
-		// An input that feeds a state store must not skip or repeat records.
+		// The guard refuses a reset if the input's records can reach a state store, which must not
+		// miss or repeat any.
 		if err == nil && !q.guard.allowsReset(from.Offset, to.Offset, recreated) {
 			return ft.refuseReset(ctx, q, from, reason)
 		}
@@ -341,6 +354,7 @@ var errDeposedLeader = errors.New("the broker has been replaced as the leader an
 
 // awaitLeader keeps the fetch position of q and looks up its leader again.
 func (ft *Fetcher) awaitLeader(ctx context.Context, q *queue, from cluster.Position, cause error) error {
+	// Log the wait only once per leader epoch.
 	if q.awaitedEpoch != from.Epoch {
 		q.awaitedEpoch = from.Epoch
 		ft.instance.log("waiting for the current leader", cause, "partition", q.TopicPartition)
@@ -351,8 +365,8 @@ func (ft *Fetcher) awaitLeader(ctx context.Context, q *queue, from cluster.Posit
 
 // resetPosition returns where to resume a partition that cannot be read at from, and the reason.
 // After log truncation it resumes at the truncation point; records that were already processed are
-// not undone (ST-P16). It returns errDeposedLeader if the log is only outdated, because the records
-// after its end would be processed twice.
+// not undone (ST-P16). It returns errDeposedLeader if the log only seems short because a former
+// leader has responded. A reset would then process records twice.
 func (ft *Fetcher) resetPosition(
 	ctx context.Context, from cluster.Position, f *cluster.Fetched, recreated bool,
 ) (to cluster.Position, reason string, err error) {

@@ -10,12 +10,15 @@ import (
 //
 // Two mechanisms make the result independent of how tasks are spread over workers and instances.
 // Both get their knowledge of other tasks from the group's committed offsets. See docs/adr/0051.
-//   - Watermarks decide when windows close and which records are late. They start at the partitions
-//     of the input topics (source_watermark.go), and pass operators and repartition topics
-//     (watermark.go) and output topics (output_watermark.go). They drive the clocks (clock.go).
+//   - A watermark is the lowest timestamp that is still expected. Watermarks decide when windows
+//     close and which records are late. They start at the partitions of the input topics
+//     (source_watermark.go), and pass operators and repartition topics (watermark.go) and output
+//     topics (output_watermark.go). They drive the clocks, which hold the event time of each
+//     operator (clock.go).
 //   - The merge decides the order of records. The reader of a repartition partition separates its
-//     records into one lane per writer (lane.go), and merges all its inputs by timestamp (merge.go).
-//     It waits for an empty lane while the writer has earlier records to process (progress.go).
+//     records into lanes, one for each upstream task that writes them (lane.go), and merges all its
+//     inputs by timestamp (merge.go). It waits for an empty lane while the writer has earlier
+//     records to process (progress.go).
 //
 // The types in this file describe how records flow through a topology. Package streams derives them
 // from the operator graph, which is acyclic even if the graph of sub-topologies is not.
@@ -30,22 +33,24 @@ type Flow struct {
 	// Ordered is set if a downstream result depends on the order of the records. Otherwise they
 	// neither wait nor are waited for.
 	Ordered bool
-	// Feeders are the sources whose records reach this repartition topic without crossing another.
+	// Feeders is set for a repartition topic. It has the sources of the upstream tasks whose
+	// records are written directly to that topic.
 	Feeders []*Flow
 	// FlushedAfter are other sources of the feeders' task. At the end of a bounded run, an operator
 	// that writes this topic emits what it holds only when they are drained too.
 	FlushedAfter []*Flow
 	// FeedsOrdered is set if the source is a feeder of an ordered one.
 	FeedsOrdered bool
-	// RunsAheadOf lists sources of the same task for which this one does not wait, because they trail
-	// it: each record would wait for the previous one's round trip.
+	// RunsAheadOf lists sources of the same task for which this one does not wait. Their records
+	// arrive at least a commit later, for example because they result from this one's, so waiting
+	// would cost a commit for each record.
 	RunsAheadOf []*Flow
 	// Lagging is set if another source runs ahead of this one.
 	Lagging bool
 	// Sink writes this repartition topic. It is nil for an input topic.
 	Sink *Sink
-	// Group is equal for the sources whose records meet in a clock or in an output topic. An idle
-	// source follows the watermark of the others.
+	// Group is a number that sources share if their records reach the same clock or the same output
+	// topic. An idle source follows the watermark of the others in its group.
 	Group int
 	// ExtractsTimestamps is set if the source replaces the timestamps of its records.
 	ExtractsTimestamps bool
@@ -57,11 +62,12 @@ type Flow struct {
 // is the lowest of their watermarks.
 type WatermarkInputs struct {
 	Sources   []*Flow
-	Operators []string // that delay records
-	Timers    bool     // stream-time timers
+	Operators []string // the names of upstream operators that hold records back
+	Timers    bool     // stream-time timers may emit records
 }
 
-// Sink stands for all sinks whose watermarks have the same inputs.
+// Sink describes the watermark of the records that are written to a topic. Sink nodes whose
+// watermarks have the same inputs share one Sink.
 type Sink struct {
 	ID        string // short, and the same on all instances
 	Watermark WatermarkInputs
@@ -83,10 +89,12 @@ type OperatorTime struct {
 	RemoteLookups *Sink
 	// MaxDelay is the time by which the operator's output may trail its input.
 	MaxDelay moldau.Timestamp
-	// CloseAfter returns how far the clock must move, from the highest timestamp minus the lag, for
-	// the operator to emit everything. It is nil if the operator holds nothing.
+	// CloseAfter returns how much further the clock must move for the operator to emit all that it
+	// holds. high is the highest timestamp that the operator has seen, and the distance counts from
+	// the clock's time for that timestamp. CloseAfter is nil if the operator holds nothing.
 	CloseAfter func(high moldau.Timestamp) moldau.Timestamp
-	// Processors are those upstream, in any sub-topology. They may change timestamps; see Retiming.
+	// Processors has the names of the user's processors upstream, in any sub-topology. They may
+	// change the timestamps of records.
 	Processors []string
 }
 

@@ -24,10 +24,10 @@ type GlobalTable struct {
 	convert func(*record.Record) error // validates a record and turns it into a row; may be nil
 	rows    *store.Global
 	failed  map[string]*globalRecordError // by key, the records that the initial load could not convert
-	count   atomic.Int64                  // of all changes so far
+	count   atomic.Int64                  // the number of changes so far
 	mu      struct {
 		sync.Mutex
-		changed []string // the most recent of the count keys changed so far
+		changed []string // the keys of the most recent changes, oldest first
 	}
 }
 
@@ -93,6 +93,7 @@ func (g *globals) load(ctx context.Context, now moldau.Timestamp) error {
 }
 
 func (g *globals) open(ctx context.Context, t *GlobalTable, now moldau.Timestamp) error {
+	// A new topic may be unknown to the broker that responds, so wait up to metadataLagMax for it.
 	n, err := g.instance.countPartitions(ctx, t.topic, metadataLagMax)
 	if err != nil {
 		return err
@@ -105,6 +106,8 @@ func (g *globals) open(ctx context.Context, t *GlobalTable, now moldau.Timestamp
 	if err := g.catchUp(ctx, t, bounds, now); err != nil {
 		return err
 	}
+	// A record that could not be converted is an error only now, because a later record with its
+	// key might have replaced it.
 	return t.firstFailure()
 }
 
@@ -179,6 +182,7 @@ func (g *globals) apply(ctx context.Context, t *GlobalTable, f *cluster.Fetched,
 			}
 			return ok, err
 		},
+		// The next run must read the records in t.failed again, so it may have to start earlier.
 		ResumeOffset: func(next moldau.Offset) moldau.Offset { return t.resumeOffset(f.TopicPartition, next) },
 	}
 	if err := t.rows.Apply(ctx, f, converter, now); err != nil {

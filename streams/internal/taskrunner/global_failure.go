@@ -28,8 +28,9 @@ func (e *globalRecordError) Permanent() {}
 
 // convert turns r into a row of t, or handles its failure. It reports whether r is to be stored.
 //
-// During the initial load, a fatal failure is kept in t.failed, and forgotten if a later record
-// replaces its row. Otherwise producing a valid record could not repair the table.
+// During the initial load, a failure that would stop the application is only noted in t.failed, and
+// is forgotten if a later record has the same key. Otherwise producing a valid record could not
+// repair the table.
 func (g *globals) convert(
 	ctx context.Context, t *GlobalTable, from moldau.TopicPartition, r *record.Record,
 ) (ok bool, err error) {
@@ -49,6 +50,7 @@ func (g *globals) convert(
 		consumed := raw
 		f := Failure{Node: t.spec.Name, Err: err, In: &Input{Offset: raw.Offset}, Raw: &consumed, Attempt: attempt}
 		f.In.Topic, f.In.Partition = from.Topic, from.Partition
+		// decide asks Config.OnFailure. Without one, the action neither skips nor retries.
 		action := g.instance.decide(f)
 		if !action.Retry {
 			return false, g.handleFailure(ctx, t, f, action)
@@ -82,8 +84,8 @@ func (g *globals) handleFailure(ctx context.Context, t *GlobalTable, f Failure, 
 	return nil
 }
 
-// sendDeadLetter writes a dead letter outside the workers' transactions. A global table has no
-// committed offsets that such a transaction could include.
+// sendDeadLetter writes a dead letter without a transaction, because a global table has no
+// committed offsets that the write could be atomic with.
 func (g *globals) sendDeadLetter(ctx context.Context, topic string, letter *record.Record) error {
 	n, err := g.instance.countPartitions(ctx, topic, metadataLagMax)
 	if err != nil {

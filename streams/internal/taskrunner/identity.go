@@ -10,8 +10,8 @@ import (
 	"github.com/moldau/moldau/streams/state"
 )
 
-// identitySpace is the engine key of the instance's identity: 8 bytes of ID and a 4-byte worker
-// count.
+// identitySpace is the key under which the state engine, the local key-value database, holds the
+// instance's identity: 8 bytes of ID and a 4-byte worker count.
 const identitySpace = 'i'
 
 const (
@@ -19,8 +19,9 @@ const (
 	identityBytes   = instanceIDBytes + 4
 )
 
-// LoadIdentity returns the instance ID stored in e. For a new engine it generates one with fill. It
-// also stores the current number of workers and returns the previous one.
+// LoadIdentity returns the instance ID stored in e. For a new engine it generates one with fill,
+// which supplies random bytes. It also stores the current number of workers and returns the
+// previous one.
 //
 // A stable ID lets a restarted process abort the transactions of its previous run and get its tasks
 // back without waiting for the session timeout.
@@ -51,7 +52,7 @@ func (i *Instance) fenceRemovedWorkers(ctx context.Context) error {
 			_, err := i.cluster.InitProducer(ctx, i.transactionalID(n), time.Second /* transaction timeout */)
 			return err
 		})
-		if err != nil && !isAbortable(err) {
+		if err != nil && !isAbortable(err) { // an error that only dooms a transaction is harmless here
 			return err
 		}
 	}

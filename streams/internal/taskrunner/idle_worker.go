@@ -7,8 +7,8 @@ import (
 	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
-// maxIdleWait is the longest time for which an idle worker waits. Records, assignments and progress
-// snapshots wake it earlier, so this matters only while polls fail.
+// maxIdleWait is the longest time for which an idle worker waits. Records, assignments and each
+// poll of the group's offsets wake it earlier, so this matters only while those polls fail.
 const maxIdleWait = 2 * idlePollInterval
 
 // awaitWork blocks a worker that has nothing to process until it is woken or its next commit is due.
@@ -17,7 +17,7 @@ func (w *Worker) awaitWork(timer *time.Timer) {
 	wait := w.commitAt.Sub(w.instance.now())
 	if w.isIdle() {
 		wait = max(wait, w.idleWait()) // it need not wake before its commit interval ends
-		w.pacer.suspend()
+		w.pacer.suspend()              // stops the timer of the commit interval
 		defer w.pacer.beginInterval()
 	}
 	timer.Reset(wait)
@@ -28,9 +28,10 @@ func (w *Worker) awaitWork(timer *time.Timer) {
 	}
 }
 
-// isIdle reports whether the end of the commit interval would find no work. A worker without early
-// commits is never idle, because it keeps to its interval exactly.
+// isIdle reports whether the worker would have nothing to do at the end of the commit interval. If
+// Config.MinCommitInterval is 0, commits keep to the interval exactly, so the worker is never idle.
 func (w *Worker) isIdle() bool {
+	// Unless the last iteration has committed and advanced event time, that work is still to come.
 	if !w.timeAdvanced || w.instance.config.MinCommitInterval == 0 {
 		return false
 	}
@@ -38,7 +39,7 @@ func (w *Worker) isIdle() bool {
 		return false
 	}
 	for _, t := range w.tasks {
-		if t.isTimeSuspended() {
+		if t.isTimeSuspended() { // it is retrying a failure, or searching for the record at fault
 			return false
 		}
 	}

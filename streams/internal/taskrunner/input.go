@@ -13,8 +13,8 @@ type inputPartition struct {
 	source     Source
 	queue      *queue
 	newHandler func(topic string) SourceHandler
-	prefetch   func(keys [][]byte) error
-	keys       [][]byte // scratch
+	prefetch   func(keys [][]byte) error // loads the state of a batch's keys; may be nil
+	keys       [][]byte                  // scratch
 	codecs     record.Codecs
 	position   moldau.Offset // the offset to commit: all earlier records are processed
 	// epoch is committed with position. It is the leader epoch of the last processed record, or of a
@@ -23,19 +23,20 @@ type inputPartition struct {
 	purged       moldau.Offset       // records below this offset have been deleted
 	time         moldau.Timestamp    // partition time: the highest timestamp processed (ST-4)
 	recent       [2]moldau.Timestamp // the timestamps of the last two records
-	published    inputProgress       // as of the last commit
-	run          runState            // of a bounded run
+	published    inputProgress       // what the last commit told other tasks
+	run          runState            // where a run to the end of the input stops
 	watermark    moldau.Timestamp    // the lowest timestamp that is still expected
 	lanesChanged bool                // watermark must be derived again from those of the lanes
-	clock        sourceClock         // of a partition of an input topic
+	clock        sourceClock         // yields the watermark; only for an input topic
 	saved        savedLanes          // the lanes' positions, if they are too many for the offset metadata
 
 	// A lane is the sequence of records that one upstream task (a writer) has put into a
-	// repartition partition. lanes[0] has the records that name no writer, which are all records
-	// unless split is set. lanes[1+n] has those of writer n.
+	// repartition partition. A header on the records names the writer. lanes[1+n] has the records
+	// of writer n, and lanes[0] those without that header. If split is nil, lanes[0] is the only
+	// lane and has all records.
 	lanes []*Input
 	split *splitter // nil unless the partition is split into lanes
-	grant grant     // which records need not wait for other inputs
+	grant grant     // caches which records need not wait for other inputs
 }
 
 // Input is a sequence of records in one partition, positioned at its next record. It is either the
@@ -70,6 +71,7 @@ func (t *Task) loadNext(in *Input) error {
 			return nil
 		}
 		switch {
+		// The runtime's own headers carry watermarks, and operators must not see them.
 		case len(in.raw.Headers) == 0:
 		case in.source.Internal:
 			in.stripWriterHeader()
@@ -89,9 +91,9 @@ func (t *Task) loadNext(in *Input) error {
 			t.Fail("the source", err)
 		} else if err = t.checkTimestamp(in); err != nil {
 			t.Fail("the source", err)
-		} else if !t.markPoisonRecord(in) {
+		} else if !t.markPoisonRecord(in) { // it fails a record that is known to break the commit
 			if !in.source.Internal {
-				t.confirmTime(in)
+				t.confirmTime(in) // this timestamp may confirm a jump by the previous record
 			}
 			// Timers may fire before the record is processed.
 			in.ready = true
@@ -101,15 +103,15 @@ func (t *Task) loadNext(in *Input) error {
 		if err := t.handleFailure(in); err != nil {
 			return err
 		}
-		in.advance() // skip the failed record
-		if t.uncommitted.poisonHandled {
+		in.advance()                     // skip the failed record
+		if t.uncommitted.poisonHandled { // such a skip must be committed before the next record
 			return nil
 		}
 	}
 	return nil
 }
 
-// decode decodes in.raw and sets in.Time. A failure may be retried in place.
+// decode decodes in.raw and sets in.Time. The failure handler may have the call repeated.
 func (t *Task) decode(in *Input) error {
 	t.worker.activity.at(in)
 	call := func() (err error) {
@@ -128,7 +130,7 @@ func (in *Input) PartitionTime() moldau.Timestamp { return in.time }
 // readRecord reads the next record into in.raw and reports whether there was one.
 func (in *Input) readRecord() (bool, error) {
 	if in.split != nil {
-		return in.readFromRuns()
+		return in.readFromRuns() // from the records that were sorted into this lane
 	}
 	for {
 		more, err := in.cursor.Next(&in.raw)
@@ -146,7 +148,7 @@ func (in *Input) readRecord() (bool, error) {
 			return false, nil
 		}
 		in.next, in.epoch = from.Offset, from.Epoch
-		in.clock.current = nil
+		in.clock.current = nil // the producer of the new batch is not known yet
 		in.clock.backlog = in.queue.lastStableOffset()-from.Offset >= minBacklog
 		if err := in.openBatch(&in.cursor, b); err != nil {
 			return false, err
@@ -185,21 +187,24 @@ func (p *inputPartition) observe(at moldau.Timestamp) {
 	p.recent = [2]moldau.Timestamp{p.recent[1], at}
 }
 
-// floor returns the time from which the partition's unread records are expected. It is not the
-// partition time, because a single wrong timestamp would then stop all waiting for this partition.
+// floor returns the time from which the partition's unread records are expected: the lower of the
+// last two timestamps. The partition time would not do, because one timestamp far in the future
+// would then stop all waiting for this partition.
 func (p *inputPartition) floor() moldau.Timestamp { return min(p.recent[0], p.recent[1]) }
 
-// writersFloor returns the time from which the unprocessed records of a split partition are expected,
-// according to the progress of its writers, or NoTimestamp. At low rates it is well ahead of floor,
-// whose lag would otherwise add up over a chain of repartition topics.
+// writersFloor is like floor for a split partition, but uses the progress that its writers have
+// committed. It returns NoTimestamp if that is unknown. If records are rare, it is well ahead of
+// floor, whose delay would add up over a chain of repartition topics.
 func (p *inputPartition) writersFloor() moldau.Timestamp {
 	hasWriterLanes := p.split != nil && len(p.lanes) != 1
+	// Nothing is known about records without a writer, which lane 0 has or may have missed.
 	if !hasWriterLanes || !p.lanes[0].isEmpty() || p.lanes[0].isBehind() {
 		return moldau.NoTimestamp
 	}
 	lowest := maxTimestamp
 	for _, in := range p.writerLanes() {
-		if in.known == nil { // the lane has not caught up with any poll of its writer's progress
+		// in.known is the newest poll of the group's offsets that the lane has caught up with.
+		if in.known == nil {
 			return moldau.NoTimestamp
 		}
 		// floors has, by writer, the lowest timestamp that it may still send.
@@ -216,7 +221,8 @@ func (p *inputPartition) writersFloor() moldau.Timestamp {
 	return lowest
 }
 
-// progress returns what the task tells other tasks, and its next owner, about the partition.
+// progress returns what the task tells other tasks, and its next owner, about the partition. head
+// is the lowest timestamp of a decoded record, and no record below the offset scanned is older.
 func (p *inputPartition) progress() inputProgress {
 	progress := inputProgress{
 		head:    maxTimestamp,
@@ -232,10 +238,11 @@ func (p *inputPartition) progress() inputProgress {
 			progress.scanned = p.position
 		case !in.isEmpty():
 			progress.scanned = -1 // unknown, because the lane has records that are not decoded
-		case in.index > 0 || in.isBehind(): // no task writes to lane 0, so it is not searched for
+		case in.index > 0 || in.isBehind():
+			// No task writes to lane 0, so it counts only if it may have missed records.
 			progress.scanned = min(progress.scanned, in.scanned)
 		}
-		if p.split != nil && !p.hasManyLanes() {
+		if p.split != nil && !p.hasManyLanes() { // many positions are saved in a record instead
 			progress.lanes = append(progress.lanes, in.resumeOffset()-p.position)
 		}
 	}

@@ -34,7 +34,7 @@ type Config struct {
 	// StandbyReplicas is the number of standbys of each task. The group leader's value applies.
 	StandbyReplicas int
 	// AcceptableRecoveryLag is how many changelog offsets a member may be behind to take over a
-	// task without a warm-up.
+	// task at once. A member that is further behind first catches up as a standby.
 	AcceptableRecoveryLag moldau.Offset
 	// QueryEndpoint is published to the other members, which route queries to it.
 	QueryEndpoint string
@@ -59,15 +59,17 @@ type Config struct {
 
 	// MaxTaskIdle is how long records wait for an empty partition of an input topic.
 	MaxTaskIdle time.Duration
-	// ArrivalOrder keeps records from waiting for earlier ones.
+	// ArrivalOrder processes records as they arrive, without waiting for earlier ones from other
+	// inputs.
 	ArrivalOrder bool
 	// IdleTimeout is the time without records after which an input partition no longer holds back
-	// the watermark. If it is 0, that is as soon as the partition has been processed to its end.
+	// the watermark, which is the event time that all input has reached. If it is 0, that is as
+	// soon as the partition has been processed to its end.
 	IdleTimeout time.Duration
 	// AdvanceWhenIdle lets the watermark follow the wall clock while all partitions are idle.
 	AdvanceWhenIdle bool
-	// MaxTimestampLead, if not 0, limits how far a timestamp may be ahead of the wall clock, and how far
-	// a few records can move the watermark.
+	// MaxTimestampLead, if not 0, limits how far a timestamp may be ahead of the wall clock. A
+	// larger step of the watermark also needs a series of records to confirm it.
 	MaxTimestampLead time.Duration
 	// UnrelatedClock means that the clock is simulated, and does not tell which timestamps lie in the
 	// future.
@@ -115,8 +117,8 @@ type Instance struct {
 	globals    globals
 	poller     progressPoller // reads the progress of all tasks from the group's offsets
 	topicWatch topicWatch     // notices deleted topics
-	queries    queryState
-	locations  locationCache
+	queries    queryState     // which stores interactive queries may read
+	locations  locationCache  // which instance has which task
 
 	// What the group goroutine knows about the input topics.
 	tasks        []TaskID         // of the whole application; only the group goroutine modifies it
@@ -129,8 +131,8 @@ type Instance struct {
 	hasStarted      atomic.Bool            // the partition counts of all inputs are known
 	// outputGrowths counts the times that an output topic has gained partitions.
 	outputGrowths atomic.Int64
-	shared        sync.Map // values that tasks and queries share
-	watermarks    watermarkBoard
+	shared        sync.Map       // values that tasks and queries share
+	watermarks    watermarkBoard // of the open tasks, for the status and the metrics
 	stats         stats
 
 	mu struct {
@@ -138,8 +140,8 @@ type Instance struct {
 		counts   map[string]int32          // partition counts by topic
 		matched  map[string]*regexp.Regexp // the source pattern that reads each topic
 		added    map[string]int32          // by topic, the first partition added since startup
-		draining bool
-		joined   bool // an assignment has been received
+		draining bool                      // the shutdown has begun
+		joined   bool                      // an assignment has been received
 		assigned membership.Assignment
 	}
 }
@@ -164,7 +166,7 @@ func New(c cluster.Cluster, plan *Plan, config Config) *Instance {
 	i.stores = i.newStoreManager()
 	i.standbys = i.stores.NewStandbys(config.AcceptableRecoveryLag)
 	i.queries.mu.readable = make(map[storeID]bool)
-	i.locations.refreshing = make(chan struct{}, 1)
+	i.locations.refreshing = make(chan struct{}, 1) // one refresh at a time
 	i.globals.instance = i
 	i.poller.init(i)
 	i.topicWatch.init(i)
@@ -194,7 +196,7 @@ func (i *Instance) Run(ctx context.Context) error {
 	defer i.queries.close()
 	err := i.prepareTopics(ctx)
 	if err == nil {
-		err = i.fenceRemovedWorkers(ctx)
+		err = i.fenceRemovedWorkers(ctx) // aborts the transactions of the previous run's extra workers
 	}
 	if err == nil {
 		err = i.globals.load(ctx, moldau.Timestamp(i.now().UnixMilli()))
@@ -286,6 +288,7 @@ func (i *Instance) drain(workers *sync.WaitGroup, cancel func()) error {
 		defer close(done)
 		workers.Wait()
 	}()
+	// This gives up, with an error, on a worker whose user code does not return.
 	err := i.awaitWorkers(done)
 	if !timer.Stop() {
 		i.log("shutdown timed out; the next owner of the tasks resumes from the last commit", context.DeadlineExceeded,

@@ -37,6 +37,7 @@ func (i *Instance) prepareTopics(ctx context.Context) error {
 	if err := i.checkExternalTopics(ctx); err != nil {
 		return err
 	}
+	// Generated store and topic names must still mean what they did in the previous deployment.
 	if err := i.checkNames(ctx); err != nil {
 		return err
 	}
@@ -64,14 +65,16 @@ func (i *Instance) prepareTopics(ctx context.Context) error {
 	}
 	i.hasStarted.Store(true)
 	i.logUnusedTopics(ctx)
-	i.logTurnTaking()
+	i.logTurnTaking() // about tasks that wait for the results of their own records
 	return nil
 }
 
 // ensureSourceTopics resolves the partition count of every source topic and creates the repartition
 // topics. Their counts derive from upstream topics, so it iterates until all are known (ST-92).
 func (i *Instance) ensureSourceTopics(ctx context.Context) error {
-	stuck := false // a cycle blocks progress; decide from the counts known so far
+	// stuck is set after a pass that has found no new count, which means that the topics form a
+	// cycle. The next pass then decides from the counts that are known so far.
+	stuck := false
 	for unknown := true; unknown; {
 		var missing string
 		progress := false
@@ -195,11 +198,11 @@ func (i *Instance) taskCount(sub *Subtopology, ignoreUnknown bool) (most int32) 
 func (i *Instance) upstreamTaskCount(topic string, ignoreUnknown bool) (most int32) {
 	for n := range i.plan.Subs {
 		if _, feeds := i.plan.Subs[n].RepartitionSinks[topic]; feeds {
-			w := i.taskCount(&i.plan.Subs[n], ignoreUnknown)
-			if w == 0 && !ignoreUnknown {
+			tasks := i.taskCount(&i.plan.Subs[n], ignoreUnknown)
+			if tasks == 0 && !ignoreUnknown {
 				return 0
 			}
-			most = max(most, w)
+			most = max(most, tasks)
 		}
 	}
 	return most
@@ -221,15 +224,17 @@ func (i *Instance) ensureSourceTopic(ctx context.Context, name string, source So
 		}
 	}
 	if source.Internal {
-		defaults := map[string]string{"segment.bytes": "52428800"} // a purge frees only whole segments
+		// Segments have only 50 MiB, because DeleteRecords frees whole segments.
+		defaults := map[string]string{"segment.bytes": "52428800"}
 		return i.createInternalTopic(ctx, cluster.Topic{Name: name, Partitions: partitions, Config: defaults})
 	}
 	_, err := i.countPartitions(ctx, name, metadataLagMax)
 	return err
 }
 
-// createInternalTopic creates t if it is missing; t.Config has only defaults. It rejects an existing
-// topic with a different partition count, which would send keys to the wrong tasks.
+// createInternalTopic creates t if it is missing. The application's configs for the topic override
+// those in t.Config. It rejects an existing topic with a different partition count, which would
+// send keys to the wrong tasks.
 func (i *Instance) createInternalTopic(ctx context.Context, t cluster.Topic) error {
 	t.Replicas = cmp.Or(i.config.Replicas, -1) // -1 asks for the default
 	defaults := t.Config

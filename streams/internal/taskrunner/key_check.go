@@ -11,7 +11,8 @@ import (
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
-// This file has what package streams needs to check that keys are in the right partitions.
+// Package streams checks that the keys of joined topics are in the partitions that the topology
+// assumes. This file gives that check access to the instance.
 
 // Shared returns a map in which tasks and queries share values for the life of the instance.
 func (i *Instance) Shared() *sync.Map { return &i.shared }
@@ -31,7 +32,8 @@ func (t *Task) InputPartitions(topic string) int32 {
 	return n
 }
 
-// Stop ends the task without a commit, and the application with err. Config.OnFailure has no say.
+// Stop ends the task without a commit, and the application with err. Config.OnFailure is not
+// called.
 func (t *Task) Stop(err error) {
 	if t.fatal == nil {
 		t.fatal = fmt.Errorf("task %v: %w", t.ID, err)
@@ -50,8 +52,9 @@ func (t *Task) WarnOnce(msg, topic string, cause error) {
 // maxFetchedKeys limits the result of FetchKeys.
 const maxFetchedKeys = 100
 
-// FetchKeys returns the first keys that are not empty in the task's partition of topic, from an
-// offset or the start of the log. They only serve to explain an error, so a failure returns fewer.
+// FetchKeys returns the first non-empty keys in the task's partition of topic. It starts at offset,
+// or at the log start if that is later. The keys only serve to explain an error, so it makes a
+// single fetch and ignores failures.
 func (t *Task) FetchKeys(topic string, offset moldau.Offset) (keys [][]byte) {
 	ctx, cancel := context.WithTimeout(t.worker.ctx, advisoryTimeout)
 	defer cancel()

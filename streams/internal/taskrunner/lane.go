@@ -10,11 +10,13 @@ import (
 )
 
 // The tasks that write a repartition partition advance at different speeds, so only the records of
-// each one are in timestamp order. The reader splits the partition into one lane per writer.
+// each one are in timestamp order. The reader therefore splits the partition into lanes. Lane 1+n
+// has the records of the upstream task (writer) with partition number n, which a header names. Lane
+// 0 has the records without that header.
 //
 // A writer can be any distance ahead of another. Its lane is then full, and the reader discards its
 // records while it searches for those of the other. Each lane remembers how far it has been filled,
-// and the fetch position returns there when the lane runs empty. Memory is thus bounded, and
+// and the reader fetches again from there when the lane runs empty. Memory is thus bounded, and
 // writers never wait for readers.
 
 // maxLanes is more than the partitions that a topic can have in practice.
@@ -22,14 +24,16 @@ const maxLanes = 1 << 20
 
 const maxOffset = moldau.Offset(math.MaxInt64)
 
-// lane is the part of an Input that concerns the merge with other inputs.
+// lane is the part of an Input that concerns the merge with other inputs. The Input itself holds
+// the current record: if ready is set, it is decoded and unprocessed, and is at Offset. next is the
+// offset after the last record that was processed.
 type lane struct {
 	order     int           // among the lanes of the task; breaks ties between timestamps
 	index     int           // in inputPartition.lanes
-	runs      []recordRun   // unread
+	runs      []recordRun   // the runs of records that are not yet read
 	remaining int32         // unread records of the current run
-	charged   int           // bytes of the current run
-	bytes     int           // of the current and the unread runs
+	charged   int           // memory of the current run
+	bytes     int           // memory of the current and the unread runs
 	scanned   moldau.Offset // the lane's records below this offset are processed or in its runs
 	lastBatch moldau.Offset // base offset of the batch that the lane was last charged for
 	skipping  bool          // the lane is full, and takes no more runs of the current batch
@@ -37,8 +41,9 @@ type lane struct {
 	// writerWatermark is the lowest timestamp that is still expected from the lane's writer.
 	writerWatermark moldau.Timestamp
 	// A snapshot has the committed progress of all tasks and the end offsets at one poll. known is
-	// the newest snapshot whose records the lane has all processed. awaited is the next one. It is
-	// kept, because a newer one could be even further ahead.
+	// the newest snapshot up to whose end offset the lane is processed. awaited is the snapshot
+	// that the lane is catching up with. It is not replaced by newer ones, or a busy lane might
+	// never catch up.
 	known, awaited *progressSnapshot
 }
 
@@ -72,7 +77,7 @@ func (t *Task) addLanes(p *inputPartition, n int) {
 		}
 		in.lane = lane{index: len(p.lanes), order: p.laneOrder(len(p.lanes)), lastBatch: -1 /* none */}
 		in.writerWatermark = moldau.NoTimestamp
-		p.lanesChanged = p.source.Internal
+		p.lanesChanged = p.source.Internal // the partition's watermark must be derived again
 		if p.split != nil {
 			in.scanned = p.split.scanned
 		}
@@ -81,7 +86,8 @@ func (t *Task) addLanes(p *inputPartition, n int) {
 	}
 }
 
-// laneOrder returns the position of a lane among records with equal timestamps.
+// laneOrder returns the position of a lane among records with equal timestamps. Sources are ordered
+// by their rank, which puts upstream ones first, and the lanes of a source by index.
 func (p *inputPartition) laneOrder(lane int) int { return p.source.Flow.Rank*maxLanes + lane }
 
 // isEmpty reports whether a lane has no record in memory.
@@ -118,7 +124,7 @@ func (in *Input) readFromRuns() (bool, error) {
 		in.split.bytes -= in.charged
 		in.charged = 0
 		if len(in.runs) == 0 {
-			// release the batch
+			// Release the batch.
 			in.cursor = record.Cursor{}
 			in.raw = record.Record{}
 			in.lastBatch = -1 // none
@@ -159,7 +165,9 @@ func (t *Task) fillLanes(p *inputPartition) (bool, error) {
 	// fetched.
 	if from < s.offset || (from > s.offset && !p.queue.hasFetched(from)) {
 		s.full = false
-		for n := p.queue.batchCount(); n > 0 && !s.full; n-- { // otherwise each batch could need a fetch
+		// Use the queued batches first, because the move discards them. Otherwise each batch could
+		// need a fetch of its own.
+		for n := p.queue.batchCount(); n > 0 && !s.full; n-- {
 			if _, err := t.splitNextBatch(p); err != nil {
 				return false, err
 			}
@@ -194,6 +202,7 @@ func (t *Task) splitNextBatch(p *inputPartition) (bool, error) {
 		}
 	}
 	for _, in := range p.lanes {
+		// A lane advances only if it has missed nothing before or in this batch.
 		if in.scanned >= s.offset && !in.skipping {
 			in.scanned = max(in.scanned, end)
 		}
@@ -202,9 +211,8 @@ func (t *Task) splitNextBatch(p *inputPartition) (bool, error) {
 	if s.scanned >= s.offset {
 		s.scanned = max(s.scanned, end)
 	}
-	// other lanes may be ahead after a rewind
 	s.offset = end
-	p.epoch = max(p.epoch, at.Epoch)
+	p.epoch = max(p.epoch, at.Epoch) // after a rewind, other lanes may have read a later epoch
 	return true, nil
 }
 
@@ -217,7 +225,7 @@ func (p *inputPartition) truncateLanes(end moldau.Offset) {
 	for _, in := range p.lanes {
 		in.scanned = min(in.resumeOffset(), end)
 		if in.ready && in.Offset < end {
-			in.scanned++
+			in.scanned++ // past the decoded record, which stays
 		} else if in.ready {
 			in.Offset = end - 1 // it is already decoded, and must not move the lane past end
 		}
@@ -254,7 +262,7 @@ func (t *Task) splitBatch(p *inputPartition, b record.Batch) error {
 		if more && len(r.Headers) > 0 {
 			if tag, ok := parseWriterHeader(r.Headers); ok {
 				next = 1 + tag.partition
-			} else if isLanePositions(&r) {
+			} else if isLanePositions(&r) { // the reader's own record, with its positions in the lanes
 				next = noLane
 			}
 		}
@@ -319,6 +327,7 @@ func (in *Input) refresh(latest *progressSnapshot) {
 	if in.split != nil {
 		processed = in.scanned
 	}
+	// A lane that still holds records has not processed all that it has scanned.
 	for in.known != latest && (in.isEmpty() || in.split == nil) {
 		if in.awaited == nil {
 			in.awaited = latest
@@ -330,8 +339,9 @@ func (in *Input) refresh(latest *progressSnapshot) {
 		}
 		in.known = in.awaited
 		in.awaited = nil
-		if in.next <= end || in.split == nil { // otherwise the last record told a newer watermark
-			in.setWriterWatermark(in.writerWatermarkIn(in.known))
+		// If the lane has read beyond end, a record's header has given it a newer watermark.
+		if in.next <= end || in.split == nil {
+			in.setWriterWatermark(in.writerWatermarkIn(in.known)) // what the writer had committed
 		}
 	}
 }

@@ -17,11 +17,11 @@ import (
 // A lane is the sequence of records that one upstream task has put into a repartition partition.
 // The reader has a position in each lane.
 //
-// Brokers limit the size of offset metadata, so it has room for the positions of only maxInlineLanes.
-// With more lanes, it has just the highest position. If some lanes are behind that, the reader lists
-// them in a record that it appends to the repartition partition itself, in the transaction of the
-// commit, and the metadata refers to that record. The record follows the committed offset, so it is
-// not purged while it is needed.
+// The committed offset is the lowest of these positions, and the offset metadata normally has all
+// of them. Brokers limit its size, so with more than maxInlineLanes it has only the highest. The
+// reader lists the lanes that are behind that in a record, which it appends to the repartition
+// partition in the transaction of the commit. The metadata says where that record is. It follows
+// the committed offset, so it is not purged while it is needed.
 
 const maxInlineLanes = 1 + 256 // the lane of the records that name no writer, and 256 writers
 
@@ -31,10 +31,10 @@ const lanePositionsHeaderKey = "moldau.lanes"
 
 // The metadata entries of a partition with many lanes.
 const (
-	laneCountEntry    = partitionEntryPrefix + "n"
-	laneEndEntry      = partitionEntryPrefix + "e"
-	laneRecordEntry   = partitionEntryPrefix + "r"
-	laneChecksumEntry = partitionEntryPrefix + "s"
+	laneCountEntry    = partitionEntryPrefix + "n" // the number of lanes
+	laneEndEntry      = partitionEntryPrefix + "e" // the highest position
+	laneRecordEntry   = partitionEntryPrefix + "r" // the offset from which to search for the record
+	laneChecksumEntry = partitionEntryPrefix + "s" // identifies the record by its value
 )
 
 // savedLanes describes the positions of many lanes for a commit.
@@ -51,6 +51,8 @@ func isLanePositions(r *record.Record) bool {
 	return ok
 }
 
+// laneChecksum returns a checksum of a record's value. Like all values in the offset metadata, it
+// has the type of a timestamp.
 func laneChecksum(behind []byte) moldau.Timestamp {
 	return moldau.Timestamp(crc64.Checksum(behind, crc64.MakeTable(crc64.ECMA)))
 }

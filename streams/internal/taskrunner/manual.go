@@ -79,7 +79,7 @@ func (i *Instance) RunUntilIdle(now time.Time) error {
 }
 
 // findWork does what the other goroutines and the commit timer do under Run, one step at a time,
-// until the worker has work again. It reports whether it has.
+// until the worker has work again. It reports whether the worker has work.
 func (w *Worker) findWork(now time.Time) (busy bool, err error) {
 	i := w.instance
 	for _, step := range []func() error{
@@ -104,13 +104,14 @@ func (w *Worker) findWork(now time.Time) (busy bool, err error) {
 	return w.needsCommit(), nil
 }
 
-// PollOnce makes one attempt to take a progress snapshot, and does nothing else. Time that a test
-// skips counts as observed unless a poll fails, whereas Run also notices a gap between polls.
+// PollOnce makes one attempt to read the progress of all tasks from the group's offsets. The idle
+// timeout of a partition counts only the time in which polls have succeeded. Here that includes the
+// time that a test skips between two polls, whereas Run treats a long gap as an outage.
 func (i *Instance) PollOnce(now time.Time) error {
 	return i.poller.poll(i.ctx, func() time.Time { return now })
 }
 
-// pollProgress takes a progress snapshot. It does not wait for the transactions of other instances,
+// pollProgress is PollOnce with retries. It does not wait for the transactions of other instances,
 // which run only when the test calls them, or for a topic that was deleted.
 func (w *Worker) pollProgress(now time.Time) error {
 	return w.instance.retry(w.ctx, func() error {

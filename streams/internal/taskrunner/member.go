@@ -21,7 +21,8 @@ func (i *Instance) newGroup() *membership.Group {
 		Logger:      i.config.Logger,
 		Group:       i.config.Application,
 		Producers:   i.producers(),
-		// Without standbys, a restart is faster than a restore on another instance.
+		// The coordinator removes a member whose connection closes only if standbys can take over.
+		// Without them, waiting for a restart is faster than a restore on another instance.
 		LeaveOnDisconnect:     i.config.StandbyReplicas > 0 && !i.config.RemainInGroup,
 		SessionTimeout:        i.config.SessionTimeout,
 		RebalanceTimeout:      i.config.RebalanceTimeout,
@@ -55,11 +56,12 @@ func (m member) Assign(ctx context.Context, a membership.Assignment, joined bool
 	}
 	m.standbys.StopUnless(replicas)
 	m.setAssigned(joined, a)
-	m.retainReadable(a)
+	m.forgetUnassignedStores(a) // queries may no longer read the stores of other tasks
 	m.distribute(a.Active)
 	m.standbys.Start(ctx, replicas, m.assignmentApplied)
 }
 
+// IsCaughtUp reports whether the task is a standby whose stores are all within the acceptable lag.
 func (m member) IsCaughtUp(id TaskID) bool {
 	specs := m.loggedStores(id)
 	for _, spec := range specs {
@@ -70,13 +72,14 @@ func (m member) IsCaughtUp(id TaskID) bool {
 	return len(specs) > 0
 }
 
+// State tells the group's leader how far this instance has the changelogs of each task.
 func (m member) State(ctx context.Context) (*membership.State, error) {
 	s := &membership.State{
 		Endpoint:  m.config.QueryEndpoint,
 		Positions: make(map[TaskID]moldau.Offset),
 		CaughtUp:  make(map[TaskID]bool),
 	}
-	open := m.fetcher.waitsByTask()
+	open := m.fetcher.waitsByTask() // only the keys matter: they are the open tasks
 	for _, id := range m.tasks {
 		for _, spec := range m.loggedStores(id) {
 			position, err := m.stores.Store(spec, id.Partition).LocalPosition(ctx)

@@ -9,13 +9,19 @@ import (
 
 // merge chooses a task's next record among its inputs and their lanes: the one with the lowest
 // timestamp, once no empty lane can still receive an earlier one (ST-7). A lane is the sequence of
-// records that one upstream task has put into a repartition partition.
+// records that one upstream task has put into a repartition partition. Lane 1+n belongs to the task
+// with partition number n, and lane 0 to other producers. A partition that has such lanes is called
+// split.
+//
+// An Input is one lane, or a whole partition that is not split. It is ready while it holds a
+// decoded record that has not been processed.
 type merge struct {
 	heads []*Input // a min-heap of the inputs that have a record; only the root may be processed
 	empty []*Input // the inputs that have no record
-	// A source is lagging if it trails another one, which therefore does not wait for it. parked
-	// has the lagging inputs whose record waits. They stay out of the heap until the next round, so
-	// that they do not block the sources that run ahead of them.
+	// A source is lagging if its records arrive at least a commit after those of another source,
+	// which therefore does not wait for it. parked has the lagging inputs whose next record must
+	// wait. They stay out of the heap until the task's next round of records, so that they do not
+	// block the other sources.
 	parked  []*Input
 	awaited *Input // the empty input for which the oldest record waits, or nil
 }
@@ -23,7 +29,7 @@ type merge struct {
 // mergeKey is a position in the merge order.
 type mergeKey struct {
 	time  moldau.Timestamp
-	order int
+	order int // breaks ties by source, upstream sources first, and then by lane
 }
 
 func (k mergeKey) less(other mergeKey) bool {
@@ -32,11 +38,18 @@ func (k mergeKey) less(other mergeKey) bool {
 
 func (in *Input) key() mergeKey { return mergeKey{in.Time, in.order} }
 
-// grant caches which records of a partition need not wait: those below both limits. It is void when
-// another lane runs empty or is parked.
+// grant caches which records of a partition need not wait for other inputs: those below both
+// limits. It is reset when another lane runs empty or is parked.
 type grant struct {
 	offset moldau.Offset
 	key    mergeKey
+}
+
+// unlimitedGrant returns the grant of a partition that waits for nothing. The order in its key
+// matters only for a record at maxTimestamp. If that falls outside the grant, it merely takes the
+// slower way through searchNextInput.
+func unlimitedGrant() grant {
+	return grant{offset: maxOffset, key: mergeKey{time: maxTimestamp, order: 1}}
 }
 
 func (in *Input) isGranted() bool { return in.Offset < in.grant.offset && in.key().less(in.grant.key) }
@@ -53,7 +66,7 @@ func (t *Task) nextInput() (*Input, error) {
 			if err := t.loadNext(in); err != nil {
 				return nil, err
 			}
-			if t.uncommitted.poisonHandled { // a record was skipped, which must be committed first
+			if t.uncommitted.poisonHandled { // a record that broke a commit was skipped; commit that first
 				return nil, nil
 			}
 			if !in.ready {
@@ -100,8 +113,9 @@ func (t *Task) searchNextInput() (*Input, error) {
 	return nil, nil
 }
 
-// parkLagging parks the oldest records as long as they belong to the flow of the root, if that is
-// lagging. It reports whether it parked any.
+// parkLagging does nothing unless the oldest record belongs to a lagging source. It then parks the
+// inputs at the top of the heap until one of another source comes up. It reports whether it parked
+// any.
 func (m *merge) parkLagging(t *Task) bool {
 	if len(m.heads) == 0 || !m.heads[0].source.Flow.Lagging {
 		return false
@@ -114,8 +128,11 @@ func (m *merge) parkLagging(t *Task) bool {
 	return true
 }
 
-// startRound looks for new records in the inputs that no record waits for.
+// startRound loads the new records of the empty inputs. It also fills the lanes of the sources that
+// nothing may be waiting for, which searchNextInput would not get to.
 func (t *Task) startRound() error {
+	// A bounded run (App.RunToEnd) stops at the offsets where the input ended when it began. If a
+	// new one has begun, syncRun sets these offsets in the inputs.
 	t.syncRun()
 	if m := &t.merge; len(m.heads) > 0 && !m.heads[0].ready { // restore the heap order first
 		if _, err := t.nextInput(); err != nil {
@@ -124,8 +141,10 @@ func (t *Task) startRound() error {
 	}
 	t.merge.unpark()
 	arrivalOrder := t.worker.instance.config.ArrivalOrder
+	// A source is not Ordered if no result depends on the order of its records.
+	mayHaveNoWaiter := func(f *Flow) bool { return f.Lagging || !f.Ordered || arrivalOrder }
 	for range maxFillSteps {
-		changed, err := t.fillInputs(func(f *Flow) bool { return f.Lagging || !f.Ordered || arrivalOrder })
+		changed, err := t.fillInputs(mayHaveNoWaiter)
 		if err != nil {
 			return err
 		}
@@ -136,7 +155,7 @@ func (t *Task) startRound() error {
 	return t.loadEmptyInputs()
 }
 
-// fillInputs calls fillLanes for the selected split partitions.
+// fillInputs moves fetched records into the empty lanes of the selected split partitions.
 func (t *Task) fillInputs(selected func(*Flow) bool) (changed bool, err error) {
 	for _, p := range t.inputs {
 		if p.split == nil || !selected(p.source.Flow) {
@@ -148,6 +167,7 @@ func (t *Task) fillInputs(selected func(*Flow) bool) (changed bool, err error) {
 		}
 		changed = changed || filled
 	}
+	// A worker that has progressed gives its tasks another round instead of sleeping.
 	t.worker.progressed = t.worker.progressed || changed
 	return changed, nil
 }
@@ -218,19 +238,20 @@ func (m *merge) siftDown() {
 // renewGrant computes the grant for the partition of head. It returns the empty or parked input that
 // is furthest behind, or nil if the grant covers head.
 func (t *Task) renewGrant(head *Input) (awaited *Input) {
-	g := grant{offset: maxOffset, key: mergeKey{time: maxTimestamp, order: 1}} // no limit so far
+	g := unlimitedGrant() // each input that head must wait for lowers the limits
 	if t.worker.instance.config.ArrivalOrder {
 		head.grant = g
 		return nil
 	}
 	latest := t.worker.instance.poller.latest.Load()
+	containsHead := func(c *cut) bool { return head.Offset < c.offsets[head.queue.TopicPartition] }
 	for _, in := range t.merge.empty {
 		if !head.source.Flow.waitsFor(in.source.Flow) {
 			continue
 		}
-		bound, c := in.bound(latest, func(c *cut) bool { return head.Offset < c.offsets[head.queue.TopicPartition] })
-		if c != nil {
-			g.offset = min(g.offset, c.offsets[head.queue.TopicPartition])
+		bound, usedCut := in.bound(latest, containsHead)
+		if usedCut != nil { // the bound holds only for the records of that cut
+			g.offset = min(g.offset, usedCut.offsets[head.queue.TopicPartition])
 		}
 		if key := (mergeKey{bound, in.order}); bound != maxTimestamp && key.less(g.key) {
 			g.key = key
@@ -250,13 +271,18 @@ func (t *Task) renewGrant(head *Input) (awaited *Input) {
 	return awaited
 }
 
-// bound returns the lowest timestamp that an empty input may still deliver, according to the best
-// of the accepted cuts, and that cut. The cut is nil if the result does not depend on one. A cut is
-// the input that existed at one moment; records that were appended later do not delay those of the
-// cut.
+// bound returns the lowest timestamp that an empty input may still deliver. latest is the last poll
+// of the committed progress of all tasks, or nil.
+//
+// A cut is the input of the application that existed at one moment. The records of a cut do not
+// wait for records that were appended later, so each cut gives its own bound. The result is the
+// highest bound among the accepted cuts, and that cut. The cut is nil if the result does not depend
+// on one.
 func (in *Input) bound(latest *progressSnapshot, accept func(*cut) bool) (best moldau.Timestamp, by *cut) {
 	const unknown = moldau.NoTimestamp
 	if in.split != nil && in.index == 0 { // no task writes to this lane
+		// A full lane discards its records while the reader fetches on for the other lanes. It is
+		// behind until they have been fetched again, and they may have any timestamp.
 		if in.isBehind() {
 			return unknown, nil
 		}
@@ -269,7 +295,7 @@ func (in *Input) bound(latest *progressSnapshot, accept func(*cut) bool) (best m
 		return in.unsplitBound(latest, accept)
 	}
 	best = unknown
-	in.refresh(latest)
+	in.refresh(latest) // sets in.known to the newest poll that the lane has caught up with
 	if in.known != nil {
 		for _, c := range in.known.cuts {
 			if bound := c.boundOf(in.source.Flow, in.index-1); bound > best && accept(c.cut) {
@@ -283,12 +309,15 @@ func (in *Input) bound(latest *progressSnapshot, accept func(*cut) bool) (best m
 // unsplitBound is bound for an input topic. Nothing is known about its future records, so the task
 // waits until it has read the partition to the end of a cut.
 func (in *Input) unsplitBound(latest *progressSnapshot, accept func(*cut) bool) (moldau.Timestamp, *cut) {
+	// Bounded runs are numbered. An input that has reached the end of the current run delivers
+	// nothing more, whereas the end of an earlier run is about to move.
 	if in.isAtEnd() && in.run.number == latest.run {
 		return maxTimestamp, nil
 	}
 	p := in.queue.TopicPartition
 	for _, c := range latest.cuts {
 		end, ok := c.inputEnds[p]
+		// If the log was truncated after the cut, the end of the cut may never be reached.
 		if ok && in.position >= min(end, latest.partitions[p].HighWatermark) && accept(c.cut) {
 			return maxTimestamp, c.cut
 		}

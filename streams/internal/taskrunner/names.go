@@ -19,9 +19,9 @@ import (
 type Name struct {
 	Name     string
 	Explicit bool // the user chose the name, and it only looks generated
-	// From and To identify the named object independently of its index. From is a hash of the
-	// upstream topics. To has a bit for each downstream topic, and may gain bits in a later version
-	// of the topology.
+	// From and To identify the store or topic by its place in the topology, whatever its index.
+	// From is a hash of the names of the upstream topics. To is a bit set in which each downstream
+	// topic sets one bit, so it may gain bits in a later version of the topology.
 	From, To uint32
 }
 
@@ -34,17 +34,19 @@ func GeneratedPrefix(name string) string { return generatedPattern.FindString(na
 // stripIndex returns name without its operator index.
 func stripIndex(name string) string {
 	generated := GeneratedPrefix(name)
-	// The index has ten digits, and generated is empty if there is none.
-	return generated[:max(0, len(generated)-10)] + name[len(generated):]
+	const indexDigits = 10
+	// generated is empty if name has no index.
+	return generated[:max(0, len(generated)-indexDigits)] + name[len(generated):]
 }
 
-// namePrefix distinguishes names from clocks in the offset metadata. Kafka Streams preserves
-// entries that it does not know (ST-6).
+// namePrefix starts the entries of the offset metadata that record names. Their values have From in
+// the upper 32 bits and To in the lower. Kafka Streams preserves entries that it does not know
+// (ST-6).
 const namePrefix = "#"
 
 // recordNames adds the generated names to the offset metadata of partition 0 of each sub-topology
-// and forces a commit, so that checkNames can compare the next deployment with this one. Names that
-// do not fit beside the clocks are omitted.
+// and forces a commit, so that checkNames can compare the next deployment with this one. Names for
+// which the metadata has no room are omitted.
 func (t *Task) recordNames() {
 	if t.ID.Partition != 0 {
 		return
@@ -69,8 +71,9 @@ func (t *Task) metadataRoom() int {
 	return maxMetadataBytes - metadataBytes(t.metadata) - reserved
 }
 
-// restoreEntry advances a metadata entry to its committed value. It ignores the entries of names and
-// stores, which each task writes anew.
+// restoreEntry raises a metadata entry of the task, such as the time of an operator, to its
+// committed value. It ignores the entries that describe a single partition, and those that each
+// task writes anew: the watermarks for tools, the names and the checkpoints of stores.
 func (t *Task) restoreEntry(name string, committed moldau.Timestamp) {
 	for _, prefix := range []string{partitionEntryPrefix, watermarkEntryPrefix, heldByEntryPrefix} {
 		if strings.HasPrefix(name, prefix) {
@@ -126,6 +129,7 @@ func (i *Instance) checkNames(ctx context.Context) error {
 // names of the same kind, trying the strictest rule first. Names without a partner were added or
 // removed, which is allowed. It consumes both arguments.
 func shiftedNames(before map[string]Name, current []Name) (changes []string) {
+	// old.To&^n.To is 0 if n still reaches all the topics that old did.
 	for _, matches := range []func(old, n Name) bool{
 		func(old, n Name) bool { return old.From == n.From && old.Name == n.Name && old.To&^n.To == 0 },
 		func(old, n Name) bool { return old.From == n.From && old.To == n.To },
@@ -161,6 +165,7 @@ var addedSuffix = regexp.MustCompile(`(-\d{1,2})?-(pending|detour)$`)
 func (n Name) remedy() string {
 	chosen := addedSuffix.ReplaceAllString(n.Name, "")
 	switch {
+	// The names of these stores are derived from another name, so no option reproduces them.
 	case strings.HasSuffix(n.Name, "-store"), strings.Contains(n.Name, "SUPPRESS-STATE"),
 		strings.Contains(n.Name, "FK-JOIN-SUBSCRIPTION"),
 		strings.HasSuffix(n.Name, "-history"):

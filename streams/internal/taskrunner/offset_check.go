@@ -13,8 +13,9 @@ import (
 )
 
 // An input feeds state if its records can reach a store with a changelog. Its tasks commit a
-// checkpoint in the offset metadata, which repeats the offset and counts the partitions of such
-// topics.
+// checkpoint: entries in the offset metadata that repeat the offset, and that give the partition
+// count of each such topic once tasks have committed all its partitions. An offset is called own if
+// this library or Kafka Streams has committed it, and not a tool.
 
 // checkOffsets returns an error if something other than a task has changed offsets that feed state.
 // It checks the whole application before any task opens. A task upstream of a repartition topic has
@@ -47,6 +48,7 @@ func (i *Instance) checkOffsets(ctx context.Context) error {
 		maps.Copy(committed, found)
 	}
 	for _, topic := range slices.Sorted(maps.Keys(topics)) {
+		// These partitions are known to have had an own offset.
 		for n := range int32(committed[topicEntry(topic)]) {
 			p := moldau.TopicPartition{Topic: topic, Partition: n}
 			isOwn, exists := own[p]
@@ -78,8 +80,9 @@ func (i *Instance) foreignOffsetError(p moldau.TopicPartition, exists bool) erro
 		"offsets with `moldau group seek %[1]s --topic %[3]s --to end`", application, p, p.Topic)
 }
 
-// checkChangelogsHaveOffsets finds a task behind a repartition topic that has state although no
-// checkpoint is left. It gives up if a request fails, because checkStateHasOffsets repeats the check.
+// checkChangelogsHaveOffsets returns an error if a task that reads a repartition topic has
+// changelog records but no own offset. It gives up if a request fails, because checkStateHasOffsets
+// repeats the check.
 func (i *Instance) checkChangelogsHaveOffsets(ctx context.Context, own map[moldau.TopicPartition]bool) error {
 	taskOf := make(map[moldau.TopicPartition]TaskID)
 	for _, id := range i.allTasks() {
@@ -135,8 +138,10 @@ func (t *Task) checkStateHasOffsets() error {
 	return nil
 }
 
-// confirmMismatch returns err, which may be nil, unless it is a mismatch that another owner of the
-// task explains: this instance was removed from the group during the restore, and does not know yet.
+// confirmMismatch returns err, which may be nil, unless it is a false alarm. A mismatch between
+// state and offsets is one if the offsets have changed since the restore began: this instance was
+// removed from the group, and another one runs the task. The result is then an error that causes a
+// rollback.
 func (t *Task) confirmMismatch(ctx context.Context, err error) error {
 	if !errors.As(err, new(*store.MismatchError)) {
 		return err
@@ -156,8 +161,8 @@ func (t *Task) confirmMismatch(ctx context.Context, err error) error {
 	return err
 }
 
-// positionGuard keeps the fetcher from moving the position of an input that feeds state. Once the
-// queue has been added, only the fetcher changes it, and only isArmed.
+// positionGuard keeps the fetcher from moving the position of an input that feeds state. It is set
+// before fetching starts. After that, only isArmed changes, on the fetcher's goroutine.
 type positionGuard struct {
 	feedsState bool // the input can reach a changelog; otherwise the guard is never armed
 	isArmed    bool // the position comes from a checkpoint, or a fetch has shown it to be valid
@@ -167,7 +172,8 @@ type positionGuard struct {
 	initialEnd moldau.Offset
 }
 
-// allowsReset reports whether the fetcher may move the position. recreated refers to the topic.
+// allowsReset reports whether the fetcher may move the position. recreated says that the topic was
+// deleted and recreated.
 func (g *positionGuard) allowsReset(from, to moldau.Offset, recreated bool) bool {
 	skipsInitialRecords := !recreated && from < to && to <= g.initialEnd
 	return !g.isArmed || to == from || skipsInitialRecords

@@ -16,8 +16,9 @@ import (
 
 // The metadata of a committed offset carries the partition time, so that it survives a restart. The
 // format is that of Kafka Streams: base64 of a version byte, the time and, in version 2, a map from
-// processor names to 64-bit values (ST-6). An inputProgress may follow the map. Kafka Streams
-// ignores it.
+// processor names to 64-bit values (ST-6). This library keeps other named values in that map too,
+// called entries. They all have the type Timestamp, whatever they mean. An inputProgress may follow
+// the map, and Kafka Streams ignores it.
 const metadataVersion = 2
 
 // The sizes of the fields of the metadata.
@@ -31,10 +32,10 @@ const (
 // default.
 const maxMetadataBytes = 3072
 
-// metadataBytes returns the size of the metadata for clocks before base64 encoding.
-func metadataBytes(clocks map[string]*moldau.Timestamp) int {
+// metadataBytes returns the size of metadata with the given entries, before base64 encoding.
+func metadataBytes(all map[string]*moldau.Timestamp) int {
 	n := mapOffset + lengthBytes
-	for name := range clocks {
+	for name := range all {
 		n += entryBytes(name)
 	}
 	return n
@@ -42,13 +43,22 @@ func metadataBytes(clocks map[string]*moldau.Timestamp) int {
 
 func entryBytes(name string) int { return lengthBytes + len(name) + valueBytes }
 
-// inputProgress is the part of the offset metadata that orders records across tasks.
+// inputProgress is the part of the offset metadata that orders records across tasks. A task
+// downstream of a repartition topic reads it to learn how old a record the upstream task may still
+// send, and holds back its own later records until then.
 type inputProgress struct {
-	head  moldau.Timestamp // of the oldest decoded record, or maxTimestamp
-	floor moldau.Timestamp // the time from which unread records are expected
-	// scanned is the offset below which no record is older than head, or -1 if that is not known.
+	// head is the lowest timestamp among the records that the task has read but not yet processed.
+	// It is maxTimestamp if there is none.
+	head moldau.Timestamp
+	// floor estimates the lowest timestamp of the records that the task has not read yet, from the
+	// last ones that it has read or from the progress of their writers.
+	floor moldau.Timestamp
+	// scanned is the offset below which no unprocessed record is older than head, or -1 if that is
+	// not known. If it has reached the end of the partition, floor is not needed.
 	scanned moldau.Offset
-	run     runState // of a bounded run
+	// run is set while the application processes only the input that existed at its start
+	// (App.RunToEnd). It has the number of that run, its end offset, and whether it has finished.
+	run runState
 	// lanes says how far the reader is ahead of the committed offset in the records of each
 	// upstream task.
 	lanes []moldau.Offset
@@ -73,12 +83,19 @@ const progressFields = 6
 
 // maxPartitionBytes returns the space to reserve for the inputProgress and the entries of p.
 func (p *inputPartition) maxPartitionBytes() int {
-	const smallEntries = 5 // those with a name as short as confirmedTimeEntry
-	const laneBytes = 5    // a varint with the position of one lane
+	// Room is kept for five entries whose names are as short as that of confirmedTimeEntry. One is
+	// offsetmeta.MarkerEntry. The other four locate the read positions of a repartition partition,
+	// or hold the times of a partition of an input topic.
+	const smallEntries = 5
+	const laneBytes = 5 // a varint with the position in the records of one upstream task
 	n := len(progressMarker) + progressFields*binary.MaxVarintLen64 + smallEntries*entryBytes(confirmedTimeEntry)
 	if p.source.Internal {
 		return n + laneBytes*min(len(p.lanes), maxInlineLanes)
 	}
+	// Upstream applications that write an input topic each advance in event time at their own pace,
+	// so the slowest few get an entry with their time. Its name is producerEntryPrefix and at most
+	// maxUpstreamSinkBytes that identify the writer. Without such writers, two more short entries
+	// may use this room.
 	return n + maxCommittedProducers*(entryBytes(producerEntryPrefix)+maxUpstreamSinkBytes)
 }
 
@@ -133,8 +150,9 @@ func parseProgress(b []byte) (inputProgress, bool) {
 type entries map[string]moldau.Timestamp
 
 // partitionEntryPrefix starts the names of the entries that describe one partition. The others
-// describe the task, and are committed with all its inputs. Earlier versions and Kafka Streams treat
-// all entries that way, so these are valid only beside offsetmeta.MarkerEntry.
+// describe the task, and are committed with all its inputs. Earlier versions and Kafka Streams copy
+// all entries to all inputs. So the entries of a partition are valid only if offsetmeta.MarkerEntry
+// shows that this version has committed them.
 const partitionEntryPrefix = "~"
 
 // get returns NoTimestamp for a missing entry.
@@ -191,7 +209,8 @@ func decodeOffsets(offsets []cluster.Offset) []committedOffset {
 	return all
 }
 
-// publish returns the metadata to commit with the partition's position.
+// publish returns the metadata to commit with the partition's position. ofTask has the entries that
+// describe the task.
 func (p *inputPartition) publish(ofTask map[string]*moldau.Timestamp) string {
 	all := make(entries, len(ofTask)+3) // with room for a few entries of the partition
 	all[offsetmeta.MarkerEntry] = 0     // only its presence counts
@@ -199,19 +218,22 @@ func (p *inputPartition) publish(ofTask map[string]*moldau.Timestamp) string {
 		all[name] = *at
 	}
 	if p.source.Internal {
-		p.addLaneEntries(all)
+		p.addLaneEntries(all) // the read positions, if they are too many for inputProgress.lanes
 	} else {
+		// The event time that the partition has reached. All instances combine these times into the
+		// topic's watermark, the lowest timestamp that is still expected from it.
 		p.addClockEntries(all)
 	}
-	p.published = p.progress()
+	p.published = p.progress() // kept to tell whether there is anything new to commit
 	return encodeMetadata(p.time, all, p.published)
 }
 
 // encodeMetadata returns the offset metadata.
 func encodeMetadata(partitionTime moldau.Timestamp, all entries, progress inputProgress) string {
 	b := binary.BigEndian.AppendUint64([]byte{metadataVersion}, uint64(partitionTime))
-	// The entries of the checkpoint come last and are left out of the count. Kafka Streams
-	// therefore does not read them, and does not commit them again with other offsets.
+	// The checkpoint consists of the entries that tie the state to this very offset. They come last
+	// and are left out of the count. Kafka Streams therefore does not read them, and does not
+	// commit them again with other offsets.
 	var counted, uncounted []string
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		if strings.HasPrefix(name, offsetmeta.CheckpointPrefix) {

@@ -16,25 +16,28 @@ func (w *Worker) openTask(t *Task) error {
 		s.Open(&w.pending, w.producer)
 	}
 	t.processed = w.instance.stats.processedBy(t.ID)
-	t.search = w.searches[t.ID]
+	t.search = w.searches[t.ID] // for a record that made a commit fail; usually nil
 	t.ctx, t.cancel = context.WithCancel(w.ctx)
-	t.retry = w.retries[t.ID]
+	t.retry = w.retries[t.ID] // for a failure that is retried by a rollback; usually nil
+	// If a changelog has lost records, write the local rows to it again.
 	if err := t.refillChangelogs(); err != nil {
 		return err
 	}
 	w.activity.enter(t) // the watchdog observes the user code from here until enter(nil)
 	for _, s := range t.stores {
+		// A stored row that the serdes cannot read reveals an incompatible change at once.
 		if err := checkFirstRow(s); err != nil {
 			t.Fail("store "+s.Spec().Name, err)
 		}
 	}
-	t.openSinks()
-	t.openProcessorClock()
+	t.openSinks()          // creates the watermarks of the outputs
+	t.openProcessorClock() // creates the event time that the user's processors share
 	newHandlers := t.sub.Open(t)
 	w.activity.enter(nil)
 	if err := cmp.Or(t.fatal, t.lifecycleError()); err != nil {
 		return err
 	}
+	// A cache that emits at a commit may modify those downstream, so they are in topological order.
 	slices.SortStableFunc(t.caches, func(a, b registeredCache) int { return a.order - b.order })
 	for i, source := range t.sub.Sources {
 		for _, topic := range w.instance.topicsOf(source) {
@@ -47,15 +50,16 @@ func (w *Worker) openTask(t *Task) error {
 			t.seek(in, t.bounds[p])
 		}
 	}
-	t.connectWatermarks()
-	t.recordNames()
+	t.connectWatermarks() // tells each clock and sink which inputs determine its watermark
+	t.recordNames()       // lets the next deployment check that generated names have not shifted
+	// The checkpoint is the part of the offset metadata that ties the state to the offsets.
 	if err := t.openCheckpoint(); err != nil {
 		return err
 	}
 	for _, in := range t.inputs {
 		w.instance.fetcher.add(in.queue, w)
 	}
-	t.setRunning(true)
+	t.setRunning(true) // queries no longer count its stores as stale
 	return nil
 }
 
@@ -90,8 +94,8 @@ func (t *Task) close() error {
 	return t.lifecycleError()
 }
 
-// seek positions an input at its committed offset and creates its lanes. Without such an offset, the
-// source decides between the start and the end of the partition.
+// seek positions an input at its committed offset and restores its times from the metadata. Without
+// such an offset, the source decides between the start and the end of the partition.
 func (t *Task) seek(p *inputPartition, bounds cluster.Bounds) {
 	i := t.worker.instance
 	from := cluster.At(p.queue.TopicPartition, bounds.LogStart)
@@ -101,7 +105,7 @@ func (t *Task) seek(p *inputPartition, bounds cluster.Bounds) {
 	p.time = moldau.NoTimestamp
 	p.published = noProgress()
 	p.watermark = moldau.NoTimestamp
-	noOffset := true
+	lacksOffset := true
 	var committed entries
 	for _, o := range t.committed {
 		if o.TopicPartition == p.queue.TopicPartition && o.Offset >= 0 {
@@ -110,36 +114,40 @@ func (t *Task) seek(p *inputPartition, bounds cluster.Bounds) {
 			p.time = decoded.time
 			p.published = decoded.progress
 			committed = decoded.entries
-			noOffset = false
+			lacksOffset = false
 		}
 	}
 	// Commit a "latest" start position at once, because the task's next owner would see a different
 	// log end.
-	t.commitNeeded = t.commitNeeded || (noOffset && p.source.Latest)
+	t.commitNeeded = t.commitNeeded || (lacksOffset && p.source.Latest)
 	p.position = from.Offset
 	p.epoch = from.Epoch
+	// recent normally has the timestamps of the last two records. They start at floor, the time
+	// from which the previous owner expected further records.
 	p.recent = [2]moldau.Timestamp{p.published.floor, p.published.floor}
 	p.queue.mu.next = from
 	p.queue.committed.Store(int64(from.Offset))
 	p.queue.time.Store(int64(p.time))
 	t.StreamTime = max(t.StreamTime, p.time)
+	// A bounded run (App.RunToEnd) stops at the end of the existing input. p.run has that end
+	// offset and a number that tells successive runs apart, which is 0 outside of one.
 	p.run = p.published.run
 	switch {
 	case !i.config.Bounded:
-		p.run = noProgress().run
+		p.run = noProgress().run // no end
 	case p.run.number == 0:
 		p.run.end = 0 // nothing is read until the task has joined a bounded run
 	}
 	if !p.source.Internal {
-		t.restoreClock(p, committed)
+		t.restoreClock(p, committed) // the event time that the partition's producers had reached
 	}
 	t.openLanes(p)
 }
 
-// openLanes creates the lanes of p at their committed positions. A repartition partition whose
-// order matters is split into one lane per upstream task, after lane 0 for the records that name no
-// writer. A partition that is no longer ordered is still split if it was before, because its lanes
-// may be at different offsets.
+// openLanes creates the lanes of p at their committed positions. A lane is a sequence of records
+// with its own read position. A repartition partition whose order matters is split into one lane
+// per upstream task, after lane 0 for the records that name no writer. A partition that is no
+// longer ordered is still split if it was before, because its lanes may be at different offsets.
 func (t *Task) openLanes(p *inputPartition) {
 	positions := p.published.lanes
 	if saved, ok := t.savedLanes[p.queue.TopicPartition]; ok {

@@ -14,9 +14,11 @@ import (
 )
 
 // The tasks of an application write an output topic in no common order, so a downstream application
-// cannot derive a watermark from the timestamps. It gets the upstream watermark in two ways:
+// cannot derive a watermark (the lowest timestamp that is still expected) from the timestamps. It
+// gets the upstream watermark in two ways:
 //   - The first record of each batch has a header with the lowest watermark that the writing tasks
-//     had committed before. All their later records follow that record in the log.
+//     have committed. It is valid there, because whatever those tasks wrote before that commit is
+//     earlier in the log.
 //   - The header also names the upstream application. Once the reader is at the end of a partition,
 //     it takes the watermark from that application's committed offsets. Time thus advances although
 //     nothing more is written, and stands still if the upstream application has stopped.
@@ -34,7 +36,8 @@ func WithoutWatermarkHeader(headers []moldau.Header) []moldau.Header {
 	return headers
 }
 
-// upstreamSink identifies the watermark of a Sink in the offsets of an application.
+// upstreamSink says where to find the watermark of an output in the offset metadata of the
+// application that writes it.
 type upstreamSink struct {
 	application string
 	id          string // Sink.ID
@@ -68,8 +71,8 @@ func parseUpstreamSink(text string) (upstreamSink, bool) {
 // outputWriter is a task's output to an output topic.
 type outputWriter struct {
 	sink    *Sink
-	latest  *atomic.Pointer[progressSnapshot]
-	suffix  string // of the header's value
+	latest  *atomic.Pointer[progressSnapshot] // the last poll of the progress of all tasks
+	suffix  string                            // the header's value after the watermark
 	headers headerBuffer
 }
 
@@ -87,7 +90,7 @@ func (t *Task) newOutputWriter(topic string, sink *Sink) *outputWriter {
 // countCommittingPartitions returns the number of offsets with which the watermark of a sink is
 // committed. A task commits it with all its inputs.
 func (i *Instance) countCommittingPartitions(sink *Sink) int {
-	var flows []*Flow
+	var flows []*Flow // each identifies one source of the plan
 	for _, sub := range i.plan.Subs {
 		if slices.Contains(sub.WatermarkSinks, sink) {
 			for _, source := range sub.Sources {
@@ -102,7 +105,7 @@ func topicHash(topic string) string { return shortEntry("" /* prefix */, topic) 
 
 // addTo copies r to a buffer, with a watermark header if r starts a batch.
 func (w *outputWriter) addTo(buffer *producer.Buffer, r *record.Record) {
-	if buffer.ExtendRun(w.sink, r) {
+	if buffer.ExtendRun(w.sink, r) { // r follows a record of this sink in the same batch
 		return
 	}
 	watermark := moldau.NoTimestamp
@@ -115,7 +118,8 @@ func (w *outputWriter) addTo(buffer *producer.Buffer, r *record.Record) {
 }
 
 // stripWatermarkHeader removes the watermark header from the current record of an input topic, and
-// makes the upstream application the producer of the rest of the batch.
+// records that the upstream application has reached that watermark. The rest of the batch counts as
+// that application's.
 func (t *Task) stripWatermarkHeader(in *Input) {
 	value, ok := lastHeader(in.raw.Headers, watermarkHeaderKey)
 	if !ok {
@@ -134,8 +138,9 @@ func (t *Task) stripWatermarkHeader(in *Input) {
 	if i := t.worker.instance; sink.application == i.config.Application && i.plan.feedsItself(in.source.Flow) {
 		return // the watermark would wait for itself
 	}
+	// The partition keeps a separate event time for each upstream sink that writes it.
 	upstream := in.producer(parts[2], t.worker.now)
-	upstream.confirmed = max(upstream.confirmed, moldau.Timestamp(watermark))
+	upstream.confirmed = max(upstream.confirmed, moldau.Timestamp(watermark)) // the time that this producer has reached
 	in.clock.current = upstream
 }
 
@@ -143,10 +148,12 @@ func (t *Task) stripWatermarkHeader(in *Input) {
 func (p *Plan) feedsItself(source *Flow) bool {
 	upstream := []*Flow{source}
 	for n := 0; n < len(upstream); n++ {
+		// Find the sink of this application that may write the source's topic.
 		sink := cmp.Or(upstream[n].Sink, p.Outputs[upstream[n].Topic], p.Outputs[dynamicTopics])
 		if sink == nil {
 			continue
 		}
+		// These are the sources whose records reach the sink.
 		for _, f := range sink.Watermark.Sources {
 			if f == source {
 				return true
@@ -159,8 +166,8 @@ func (p *Plan) feedsItself(source *Flow) bool {
 	return false
 }
 
-// followUpstreamSinks takes over the committed watermarks of the applications that write p. The task
-// must have processed p up to its end in s.
+// followUpstreamSinks takes over the watermarks that the applications which write p had committed
+// at the poll s. The task must have processed p up to its end offset in s.
 func (t *Task) followUpstreamSinks(p *inputPartition, s *progressSnapshot) {
 	for _, upstream := range p.clock.producers {
 		if progress, ok := s.upstream[upstream.name]; ok && progress.watermark > upstream.confirmed {

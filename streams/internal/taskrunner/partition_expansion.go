@@ -48,8 +48,9 @@ func (i *Instance) refreshMetadata(ctx context.Context) bool {
 	return i.adoptPartitions(counts) || gone
 }
 
-// requestRefreshIfChanged has the group assign added partitions, and drop deleted topics, at once.
-// Downstream tasks wait for the progress of those.
+// requestRefreshIfChanged makes the group check its inputs at once if a partition count has
+// changed. Until it has assigned new partitions or dropped a deleted topic, downstream tasks wait
+// for their progress.
 func (i *Instance) requestRefreshIfChanged(topics []string, counts map[string]int32) {
 	for _, topic := range topics {
 		if known, _ := i.cachedPartitionCount(topic); counts[topic] != known {
@@ -96,7 +97,7 @@ func (i *Instance) adoptPartitions(counts map[string]int32) (changed bool) {
 		}
 		i.log("reading partitions added to an input topic", nil, "topic", name, "from", known, "to", n)
 		i.recordExpansion(name, known, n)
-		// a global table has no tasks
+		// If only a global table reads the topic, no task gains an input.
 		changed = changed || slices.ContainsFunc(i.plan.Subs, func(sub Subtopology) bool { return i.reads(&sub, name) })
 	}
 	if changed {
@@ -131,7 +132,7 @@ func (i *Instance) recordExpansion(topic string, known, n int32) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.mu.counts[topic] = n
-	i.outputGrowths.Add(1) // an input may also be an output
+	i.outputGrowths.Add(1) // tells the workers, which may also write to the topic
 	if _, ok := i.mu.added[topic]; !ok {
 		i.mu.added[topic] = known
 	}

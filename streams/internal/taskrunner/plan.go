@@ -3,15 +3,15 @@
 // typed operators through a [Plan].
 //
 // An [Instance] is one member of the application's consumer group. It has one goroutine for the
-// group membership, one [Fetcher] that fills a queue per input partition, one progress poller for
-// event time (see [Flow]), and several workers. A [Worker] is a goroutine with its own
-// transactional producer and a set of tasks. A [Task] is one partition of a sub-topology. Only its
-// worker touches it, so operators need no locks.
+// group membership, one [Fetcher] that fills a queue per input partition, one poller that reads the
+// progress of all tasks from the group's committed offsets (see [Flow]), and several workers. A
+// [Worker] is a goroutine with its own transactional producer and a set of tasks. A [Task] is one
+// partition of a sub-topology. Only its worker touches it, so operators need no locks.
 //
 // Everything that a task writes, including its changelogs, goes into the worker's transaction. The
-// state engine is updated only after that transaction commits. There is therefore a single recovery
-// path for all failures: discard the tasks and reopen them from the last commit. Worker.commit
-// describes the protocol.
+// state engine, which is the local key-value database, is updated only after that transaction
+// commits. There is therefore a single recovery path for all failures: discard the tasks and reopen
+// them from the last commit. Worker.commit describes the protocol.
 //
 // Because the engine holds only committed data, standby tasks and interactive queries need no
 // worker. A standby writes changelog records to the engine, and a query reads a [Snapshot] of it.
@@ -32,9 +32,11 @@ import (
 type Plan struct {
 	Subs    []Subtopology
 	Globals []Global
-	// Outputs has the Sink of each output topic. The key "" stands for topics that are chosen per record.
+	// Outputs has the Sink of each output topic, which says what the topic's watermark depends on.
+	// The key "" stands for topics that are chosen per record.
 	Outputs map[string]*Sink
-	// AdaptFailureHandler converts the OnFailure function of package streams, for package streamtest.
+	// AdaptFailureHandler converts a function with the type of streams.Config.OnFailure to the type
+	// that the runtime calls. Package streamtest uses it.
 	AdaptFailureHandler func(any) func(Failure) FailureAction
 }
 
@@ -60,19 +62,23 @@ type Subtopology struct {
 	// CopartitionGroups lists sets of joined sources, as indexes into Sources. The topics of a set
 	// must have equal partition counts.
 	CopartitionGroups [][]int
-	// RepartitionSinks has the reader's Flow for each repartition topic that the sub-topology writes.
+	// RepartitionSinks has the repartition topics that the sub-topology writes. The value is the
+	// Flow (the event-time properties) of the source that reads the topic.
 	RepartitionSinks map[string]*Flow
 	Sinks            []string // external output topics
 	HasDynamicSink   bool     // some output topics are chosen per record
 	Names            []Name   // generated names of its stores and repartition sources
-	// Operators has an entry for each node, and one for StreamTimeOperator if there are processors.
+	// Operators says, by node name, how the event time of each operator advances. The user's
+	// processors share one more entry, under the key StreamTimeOperator.
 	Operators map[string]*OperatorTime
-	// AuxiliaryInputs has, by the name of each auxiliary store, the sources whose records update it.
+	// AuxiliaryInputs has, by the name of each auxiliary store, the sources whose records update
+	// it. An auxiliary store is one that is valid when empty, so it is emptied if it has missed
+	// updates.
 	AuxiliaryInputs map[string][]*Flow
 	// WatermarkSinks are the sinks, internal or not, to which the sub-topology writes.
 	WatermarkSinks []*Sink
-	// TakesTurns is set if a task waits for records that result from its own earlier ones. Commits
-	// and polls are then on the critical path.
+	// TakesTurns is set if a task waits for records that result from its own earlier ones, through
+	// a repartition topic. It then advances only after a commit and a poll of the group's offsets.
 	TakesTurns bool
 	// Open builds the operators of one task. For each source it returns a function that creates a
 	// handler for one of the source's topics. Errors are reported through Task.Fail.
@@ -96,7 +102,7 @@ type Source struct {
 	// Partitions is its partition count; 0 means the largest count upstream (ST-92).
 	Internal   bool
 	Partitions int32
-	Flow       *Flow
+	Flow       *Flow // how the source's records are ordered with those of other sources
 	// PartitionOf returns the partition that the declared partitioner chooses for a serialized key of
 	// the given topic. It is for package streamtest.
 	PartitionOf func(topic string, key []byte, partitions int32) (int32, error)

@@ -33,7 +33,7 @@ type poisonRecordSearch struct {
 	commitSize int              // records per commit; 0 once all candidates have committed
 	record     cluster.Position // set once the record is isolated
 	cause      *storeCommitError
-	timer      bool // a wall-clock timer may be the cause; those are suspended during the search
+	timer      bool // a wall-clock timer may be the cause; none fires during the search
 }
 
 // narrowSearch starts or continues the bisection after a failed commit. It returns an error if no
@@ -48,12 +48,14 @@ func (w *Worker) narrowSearch(cause *storeCommitError) error {
 	}
 	allCandidatesCommitted := prev != nil && prev.commitSize == 0
 	switch {
+	// No record was processed, or the records have all committed while the timers were off.
 	case t.uncommitted.records == 0, t.uncommitted.wallClockFired && allCandidatesCommitted:
 		return fmt.Errorf("%w (caused by a wall-clock timer, not by a record; fix the timer's callback)", cause)
 	case cluster.CodeOf(cause) != errcode.None && !w.instance.config.ExactlyOnce:
-		// Other changelogs already have the updates, which would be applied twice.
+		// A broker has rejected a changelog record. Without a transaction, the other changelog
+		// records stay, so reprocessing would apply their updates twice.
 		return cause
-	case t.uncommitted.records == 1 && prev != nil && prev.commitSize == 1:
+	case t.uncommitted.records == 1 && prev != nil && prev.commitSize == 1: // it has failed alone
 		next.record = recordPosition(t.lastInput)
 	case prev == nil || allCandidatesCommitted:
 		w.instance.log("commit failed; reprocessing from the last commit to find the record that caused it", cause)
@@ -80,8 +82,8 @@ func (t *Task) markPoisonRecord(in *Input) bool {
 	return true
 }
 
-// recordBudget returns how many records the task may process in its next round. 0 means that it
-// must commit first, or wait for a retry.
+// recordBudget returns how many records the task may process before the worker turns to the next
+// task. 0 means that it must commit first, or wait for a retry.
 func (t *Task) recordBudget() int {
 	return min(t.searchBudget(), t.retryBudget(), t.worker.pacer.limit-t.worker.pacer.records)
 }
@@ -107,6 +109,8 @@ func (t *Task) onCommitted() {
 		if t.uncommitted.poisonHandled || s.candidates <= 0 {
 			s.commitSize = 0
 		}
+		// If a timer is suspected, the search is kept, so that the next failure can be blamed on
+		// it.
 		if t.uncommitted.poisonHandled || (s.commitSize == 0 && !s.timer) {
 			delete(t.worker.searches, t.ID)
 			t.search = nil

@@ -7,32 +7,39 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// An outlier looks like the first record after a gap in the input, whatever the wall clock shows.
-// A record is therefore compared with the time that is expected of its producer: the confirmed time
-// plus the wall-clock time that has passed since. If it is further ahead, it is a jump, and moves the
-// watermark only when one of these confirms it:
-//   - The next record. Beyond Config.MaxTimestampLead, it takes a run of records.
+// One wrong timestamp far ahead must not move the watermark, because that would close windows and
+// make the following records late. But it looks just like the first record after a gap in the
+// input.
+//
+// A time is therefore confirmed only when two consecutive records have reached it. The expected
+// time of a record is its producer's confirmed time plus the wall-clock time that has passed since.
+// A record that is further ahead is a jump, and moves the watermark only when one of these confirms
+// it:
+//   - The next record, or a series of records if the jump exceeds Config.MaxTimestampLead.
 //   - The same jump in all other active partitions, or input that has become idle.
 
 const (
 	// maxClockSkew is how far an unconfirmed time may be ahead of the expected time and the wall clock.
 	maxClockSkew = moldau.Timestamp(time.Second / time.Millisecond)
-	// UnrelatedClockLead is the lead over the wall clock from which input is taken to have a time of
-	// its own, as in a simulation or a test.
+	// UnrelatedClockLead is how far input must be ahead of the wall clock to count as unrelated to
+	// it, as in a simulation or a test.
 	UnrelatedClockLead = moldau.Timestamp(24 * time.Hour / time.Millisecond)
 	// minJumpRecords is the number of records that confirm a jump beyond Config.MaxTimestampLead.
 	minJumpRecords = 10
 )
 
-// producerTime is how far one producer of a partition has come in event time. All ordinary producers
-// count as one, and each upstream application as another.
+// producerTime is how far one producer of a partition has come in event time. Each upstream
+// application that uses this library and sends its watermark is one producer. All other, ordinary
+// producers together count as one.
 type producerTime struct {
-	name      string           // of an upstreamSink; empty for ordinary producers
+	name      string           // identifies an upstream application's output; empty if ordinary
 	confirmed moldau.Timestamp // the highest timestamp that two consecutive records have reached
 	last      moldau.Timestamp // of the last processed record
-	expected  moldau.Timestamp // of that record; NoTimestamp if nothing preceded it
+	expected  moldau.Timestamp // the expected time of that record; NoTimestamp for the first
 	run       jumpRun
-	capped    bool // the watermark of this upstream application may be ahead of the records
+	// capped is set if either application has changed the timestamps. The upstream watermark may
+	// then be ahead of the records, so it counts only up to their timestamps.
+	capped bool
 
 	// Wall-clock times:
 	confirmedAt moldau.Timestamp // when the producer was last seen at the confirmed time
@@ -40,8 +47,9 @@ type producerTime struct {
 	heardAt     moldau.Timestamp // of the last batch or upstream watermark
 }
 
-// jumpRun describes the records that have led by more than Config.MaxTimestampLead since the last one
-// at the expected time. They confirm the jump once there are minJumpRecords that span that lead.
+// jumpRun describes a series of records that are ahead of their expected time by more than
+// Config.MaxTimestampLead. They confirm the jump once there are minJumpRecords of them, and their
+// timestamps span at least MaxTimestampLead.
 type jumpRun struct {
 	start   moldau.Timestamp // their lowest timestamp
 	records int64
@@ -49,11 +57,13 @@ type jumpRun struct {
 
 func compareProducerTimes(a, b *producerTime) int { return cmp.Compare(a.confirmed, b.confirmed) }
 
-// confirm compares the last record with the timestamp of the next one. maxLead may be 0.
+// confirm compares the last record with the timestamp of the next one. It raises the confirmed time
+// to the lower of the two, unless that is a jump beyond maxLead that needs more records. A maxLead
+// of 0 means no limit.
 func (t *producerTime) confirm(next, maxLead moldau.Timestamp) {
 	reached := min(t.last, next)
 	if maxLead > 0 && t.expected != moldau.NoTimestamp {
-		if reached < t.confirmed-maxLead { // a straggler neither confirms nor contradicts a jump
+		if reached < t.confirmed-maxLead { // a very late record says nothing about a jump
 			return
 		}
 		if reached > t.expected+maxLead {
@@ -123,10 +133,13 @@ func (c *Config) present(now moldau.Timestamp) moldau.Timestamp {
 // Present returns the latest timestamp that is not in the future.
 func (t *Task) Present() moldau.Timestamp { return t.worker.instance.config.present(t.Now()) }
 
-// plausibleTime returns the time of a partition that has no further record. A last record from the
-// future counts only once the wall clock, now, has reached it.
+// plausibleTime returns the time of a partition that has no further record to confirm its last one.
+// That is latest, the time including the last record, unless latest is ahead of the wall clock,
+// now. Input that is unrelated to the wall clock is exempt from this check.
 func plausibleTime(confirmed, latest, now moldau.Timestamp) moldau.Timestamp {
-	if latest > now+maxClockSkew && confirmed <= now+UnrelatedClockLead {
+	isInFuture := latest > now+maxClockSkew
+	followsWallClock := confirmed <= now+UnrelatedClockLead
+	if isInFuture && followsWallClock {
 		return confirmed
 	}
 	return latest

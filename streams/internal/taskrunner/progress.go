@@ -12,7 +12,9 @@ import (
 
 // progressSnapshot is the result of one poll of the group's committed offsets and of the end
 // offsets of its inputs. A lane is the sequence of records that one upstream task has put into a
-// repartition partition, and a feeder is a source whose records reach such a partition.
+// repartition partition, and a feeder is a source whose records reach such a partition. A watermark
+// is the lowest timestamp that is still expected. A bounded run stops at the end of the input that
+// existed when it started.
 //
 // A snapshot is immutable once it is published.
 type progressSnapshot struct {
@@ -21,16 +23,18 @@ type progressSnapshot struct {
 	// observedSince is the start of the period in which this instance has seen all partitions without
 	// an interruption.
 	observedSince  time.Time
-	sources        []trackedSource
+	sources        []trackedSource // in rank order: feeders precede the topics that they feed
 	partitions     map[moldau.TopicPartition]partitionProgress
-	groups         map[int]groupProgress    // by Flow.Group
-	origins        map[*Flow]inputWatermark // of each source; for a repartition topic, the lowest upstream
-	sinks          map[*Sink]sinkProgress
-	upstream       map[string]upstreamProgress  // by upstreamSink
-	highestEntries map[int]entries              // by sub-topology, the highest committed value of each entry
-	cuts           []cutProgress                // newest first
-	laneFloors     map[*Flow][]moldau.Timestamp // like cutProgress.bounds, for all records
-	run            int64                        // the number of the bounded run, or 0
+	groups         map[int]groupProgress       // the watermarks of input topics whose records meet
+	origins        map[*Flow]inputWatermark    // each source's watermark, or the lowest one upstream
+	sinks          map[*Sink]sinkProgress      // the watermarks that the writing tasks have committed
+	upstream       map[string]upstreamProgress // of other applications that write our input
+	highestEntries map[int]entries             // by sub-topology, the maximum of each metadata entry
+	cuts           []cutProgress               // newest first
+	// laneFloors has, for each lane of a repartition topic, the lowest timestamp that its writer
+	// may still send.
+	laneFloors map[*Flow][]moldau.Timestamp
+	run        int64 // the number of the bounded run, or 0
 }
 
 // trackedSource is a source with its partitions.
@@ -44,19 +48,20 @@ type trackedSource struct {
 // bounds at a later time.
 type partitionProgress struct {
 	cluster.Bounds
-	inputProgress
-	offset  moldau.Offset
-	time    moldau.Timestamp
-	entries entries
-	older   bool // the metadata has a partition time, but no inputProgress
+	inputProgress // what the task has told of its unprocessed records and of a bounded run
+	offset        moldau.Offset
+	time          moldau.Timestamp
+	entries       entries // the named values in the offset metadata
+	predatesLanes bool    // it was committed by an older version or by Kafka Streams
 
 	// For a partition of an input topic:
 	quietSince time.Time     // since when it has been seen unchanged
-	quiet      time.Duration // without records, also before a bounded run
+	quiet      time.Duration // how long it has had no records, including before a bounded run
 	idle       bool          // it has ended or timed out, and does not hold back the watermark
 }
 
-// hasEnd reports whether the partition's leader has responded to the poll.
+// hasEnd reports whether the partition's leader has responded to the poll. If it has not, the
+// poller sets the high watermark to maxOffset.
 func (p partitionProgress) hasEnd() bool { return p.HighWatermark != maxOffset }
 
 func newProgressSnapshot(now time.Time, sources []trackedSource, offsets []committedOffset,
@@ -84,7 +89,7 @@ func newProgressSnapshot(now time.Time, sources []trackedSource, offsets []commi
 		p.time = o.time
 		p.entries = o.entries
 		p.inputProgress = o.progress
-		p.older = !o.hasProgress && o.time != moldau.NoTimestamp
+		p.predatesLanes = !o.hasProgress && o.time != moldau.NoTimestamp
 		s.partitions[o.TopicPartition] = p
 	}
 	for _, source := range sources {
@@ -123,12 +128,13 @@ func (s *progressSnapshot) hasAllEnds() bool {
 func (s *progressSnapshot) hasOlderWriter() bool {
 	return slices.ContainsFunc(s.sources, func(source trackedSource) bool {
 		return source.publishesProgress() && slices.ContainsFunc(source.partitions, func(p moldau.TopicPartition) bool {
-			return s.partitions[p].older
+			return s.partitions[p].predatesLanes
 		})
 	})
 }
 
-// publishesProgress reports whether other tasks depend on the inputProgress of the source.
+// publishesProgress reports whether other tasks depend on the progress that the source's tasks
+// commit. They do if it is a repartition topic that is read in timestamp order, or feeds one.
 func (s Source) publishesProgress() bool {
 	return s.Flow.FeedsOrdered || (s.Flow.Ordered && s.Internal)
 }
@@ -156,7 +162,7 @@ func (s *progressSnapshot) partitionsOf(flows []*Flow) iter.Seq[moldau.TopicPart
 // timestamps, stops the others.
 //
 // The poller keeps cuts of several ages, because a busy partition is never exhausted for the newest
-// one. The cut at level n is replaced after 4^n polls.
+// one. There are cutLevels of them, and the one at level n is replaced after 4^n polls.
 type cut struct {
 	sequence int64 // higher for a newer cut
 	at       time.Time
@@ -206,9 +212,9 @@ func newCutTracker(s *progressSnapshot, sequence int64) *cutTracker {
 // evaluate computes the progress of the cut.
 func (c *cutTracker) evaluate(s *progressSnapshot, maxTaskIdle time.Duration) cutProgress {
 	if c.inputEnds == nil && s.at.Sub(c.at) >= maxTaskIdle {
-		// An open transaction of another application does not make the tasks wait. Bounds reads the
-		// last stable offsets after the high watermarks, so a record that was appended before one
-		// of the cut is below them.
+		// The ends are last stable offsets, so that an open transaction of another application does
+		// not make the tasks wait. They were fetched after the high watermarks in c.offsets. So
+		// they cover each committed record that was appended before a record of the cut.
 		c.inputEnds = make(map[moldau.TopicPartition]moldau.Offset, len(s.partitions))
 		for p, at := range s.partitions {
 			c.inputEnds[p] = at.LastStable
@@ -223,8 +229,10 @@ func (c *cutTracker) evaluate(s *progressSnapshot, maxTaskIdle time.Duration) cu
 // laneBounds returns cutProgress.bounds. It visits the sources by rank, so feeders come first.
 func (c *cutTracker) laneBounds(s *progressSnapshot, run int64) map[*Flow][]moldau.Timestamp {
 	bounds := make(map[*Flow][]moldau.Timestamp)
+	// pending has the lowest timestamp that each partition may still deliver to its task.
 	pending := make(map[moldau.TopicPartition]moldau.Timestamp, len(s.partitions))
 	for _, source := range s.sources {
+		// If no result depends on the order of its records, a source is not waited for.
 		if !source.Flow.Ordered {
 			continue
 		}
@@ -260,6 +268,7 @@ func (s *progressSnapshot) deriveLaneFloors() {
 // its task, or maxTimestamp if it is exhausted.
 func (c *cutTracker) pendingInput(p partitionProgress, run int64) moldau.Timestamp {
 	end, known := c.inputEnds[p.TopicPartition]
+	// If the log was truncated after the cut, end may never be reached.
 	isExhausted := known && p.offset >= min(end, p.HighWatermark)
 	isAtRunEnd := run != 0 && p.run.number == run && p.offset >= p.run.end
 	switch {
@@ -282,7 +291,7 @@ func (c *cutTracker) pendingRepartitioned(p partitionProgress, upstream moldau.T
 	switch {
 	case known && p.offset >= min(end, p.HighWatermark):
 		return maxTimestamp
-	case p.offset >= p.HighWatermark:
+	case p.offset >= p.HighWatermark: // all that exists is processed
 		return upstream
 	case p.scanned >= p.HighWatermark: // the task had seen the next record of every lane
 		return min(upstream, p.head)

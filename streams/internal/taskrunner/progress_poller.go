@@ -15,22 +15,28 @@ import (
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
-// The time between polls grows with the time since a task last committed something new:
-//   - While a record waits, it is between minPollInterval and the busy interval, which is half the
-//     commit interval but at most maxBusyPollInterval.
-//   - Otherwise only watermarks depend on polls, and it is between that and idlePollInterval.
+// The time between polls grows with the time since a task last committed something new. Its limits
+// depend on the busy interval, which is half the commit interval but at most maxBusyPollInterval:
+//   - While a record waits for the progress of another task, polls are between minPollInterval and
+//     the busy interval apart.
+//   - Otherwise only watermarks depend on polls, which are then between the busy interval and
+//     idlePollInterval apart.
 const (
 	minPollInterval     = 2 * time.Millisecond
 	maxBusyPollInterval = 250 * time.Millisecond
 	idlePollInterval    = time.Second
 )
 
-// maxObservationGap is the longest time between the start of one poll and the end of the next for
-// which the input counts as observed. A client hides short outages by retrying.
+// A partition becomes idle only after it has been observed without records for a while.
+// maxObservationGap is the longest time from the start of one poll to the end of the next that does
+// not interrupt this observation. A longer gap may be an outage that the client has hidden by
+// retrying.
 const maxObservationGap = idlePollInterval + 1500*time.Millisecond
 
 // progressPoller derives the event-time progress of all tasks of the application from the group's
-// committed offsets. Instances exchange no messages for this.
+// committed offsets. Instances exchange no messages for this. The result of a poll is a snapshot. A
+// bounded run, which stops at the end of the existing input, also learns from the snapshots that it
+// is complete.
 type progressPoller struct {
 	instance  *Instance
 	wake      env.Signal // a record waits for a new snapshot
@@ -42,8 +48,9 @@ type progressPoller struct {
 	counts      map[string]int32 // by input topic, with the partitions that are not yet assigned
 	countedAt   time.Time        // when counts was last requested
 	logStartsAt time.Time        // when the log start offsets were last fetched
-	// A cut is the input that existed at one moment. Each level keeps its cut four times as long as
-	// the level below.
+	// A cut is the input that existed at one moment. Its records do not wait for those that were
+	// appended later. The poller keeps cuts of several ages: each level keeps its cut four times as
+	// long as the level below.
 	cuts           [cutLevels]*cutTracker
 	sequence       int64 // numbers the cuts
 	loggedOlder    bool  // offsets of an older version have been reported
@@ -124,7 +131,8 @@ func (p *Plan) takesTurns() bool {
 	return slices.ContainsFunc(p.Subs, func(s Subtopology) bool { return s.TakesTurns })
 }
 
-// logTurnTaking names the sub-topologies that are slow because their tasks take turns.
+// logTurnTaking names the sub-topologies whose tasks take turns: they wait for records that result
+// from their own earlier ones, which costs a commit each time.
 func (i *Instance) logTurnTaking() {
 	if i.config.ArrivalOrder {
 		return
@@ -154,9 +162,13 @@ func (pp *progressPoller) poll(ctx context.Context, now func() time.Time) error 
 	if previous == nil || !snapshot.hasSameProgress(previous) {
 		pp.changedAt = snapshot.at
 	}
+	// Another bounded run has another end of the input, so the cuts start again.
 	if previous != nil && snapshot.run != previous.run {
 		pp.cuts = [cutLevels]*cutTracker{}
 	}
+	// Work out how early a record each upstream task may still send. This must wait while an older
+	// version may be in the group, because it could not take over a partition that is read in that
+	// order.
 	if !snapshot.hasOlderWriter() {
 		pp.advanceCuts(snapshot)
 		snapshot.deriveLaneFloors()
@@ -181,6 +193,7 @@ func (pp *progressPoller) observedSince(previous, next *progressSnapshot, now ti
 	if wasInterrupted || pp.interrupted {
 		return now
 	}
+	// A test that drives the instance manually moves the clock in large steps, which are no outage.
 	if !pp.instance.manual && now.Sub(previous.at) > maxObservationGap {
 		return now
 	}
@@ -197,8 +210,9 @@ func (pp *progressPoller) fetchSnapshot(ctx context.Context, now time.Time) (*pr
 	if err != nil {
 		return nil, err
 	}
+	// present is the latest timestamp that does not count as being in the future.
 	present := pp.instance.config.present(moldau.Timestamp(now.UnixMilli()))
-	upstream := pp.fetchUpstreamProgress(ctx, offsets, present)
+	upstream := pp.fetchUpstreamProgress(ctx, offsets, present) // of the applications that write our input
 	previous := pp.latest.Load()
 	if now.Sub(pp.logStartsAt) >= logStartInterval {
 		previous = nil // fetch the log start offsets too
@@ -214,7 +228,7 @@ func (pp *progressPoller) fetchSnapshot(ctx context.Context, now time.Time) (*pr
 	snapshot.present = present
 	snapshot.upstream = upstream
 	if i.config.Bounded {
-		snapshot.chooseRun(pp.latest.Load(), offsets)
+		snapshot.chooseRun(pp.latest.Load(), offsets) // resumes an unfinished run, or starts the next
 	}
 	return snapshot, nil
 }
@@ -233,6 +247,7 @@ func (pp *progressPoller) fetchOffsets(ctx context.Context, partitions []moldau.
 		isInput[p] = true
 	}
 	offsets := decodeOffsets(slices.DeleteFunc(all, func(o cluster.Offset) bool { return !isInput[o.TopicPartition] }))
+	// Only the first poll of a bounded instance that finds no run to resume starts a new run.
 	if _, unfinished := newestRun(offsets); !i.config.Bounded || pp.latest.Load() != nil || unfinished {
 		return offsets, nil
 	}
@@ -243,9 +258,9 @@ func (pp *progressPoller) fetchOffsets(ctx context.Context, partitions []moldau.
 // boundsTimeout is how long a poll waits for all leaders before it continues without some of them.
 const boundsTimeout = 2 * time.Second
 
-// fetchBounds returns the bounds of the partitions. Those of a leader that does not respond have no
-// end, so only the tasks that depend on them wait. The log starts may be those of previous, unless it
-// is nil.
+// fetchBounds returns the bounds of the partitions. If a leader does not respond, its partitions
+// get the end offset maxOffset, so only the tasks that depend on them wait. If previous is not nil,
+// its log start offsets may be reused.
 func (pp *progressPoller) fetchBounds(ctx context.Context, partitions []moldau.TopicPartition,
 	previous *progressSnapshot) ([]cluster.Bounds, error) {
 	c := pp.instance.cluster
@@ -265,6 +280,7 @@ func (pp *progressPoller) fetchBounds(ctx context.Context, partitions []moldau.T
 	if bounds, err := fetch(partitions); !cluster.IsRetriable(err) {
 		return bounds, err
 	}
+	// Ask each leader separately, to find those that respond.
 	groups := slices.Collect(maps.Values(byLeader))
 	errs := make([]error, len(groups))
 	var probes sync.WaitGroup
@@ -290,7 +306,7 @@ func (pp *progressPoller) fetchBounds(ctx context.Context, partitions []moldau.T
 	if len(reachable) == 0 { // the delay may be on this side
 		return updateBounds(ctx, c, partitions, previous)
 	}
-	bounds, err := fetch(reachable) // in one call, because a cut depends on the order of its requests
+	bounds, err := fetch(reachable) // one call, so all high watermarks precede the last stable offsets
 	return append(bounds, unknown...), err
 }
 
@@ -328,6 +344,7 @@ func (pp *progressPoller) advanceCuts(snapshot *progressSnapshot) {
 		}
 	}
 	for level, c := range pp.cuts {
+		// Levels that were replaced in the same poll share a cut, which is evaluated once.
 		if !slices.Contains(pp.cuts[:level], c) {
 			snapshot.cuts = append(snapshot.cuts, c.evaluate(snapshot, pp.instance.config.MaxTaskIdle))
 		}
@@ -335,7 +352,7 @@ func (pp *progressPoller) advanceCuts(snapshot *progressSnapshot) {
 	slices.SortFunc(snapshot.cuts, func(a, b cutProgress) int { return int(b.sequence - a.sequence) })
 }
 
-// countInterval is the time between two calls of countInputPartitions that take effect.
+// countInterval is the shortest time between two requests for the partition counts.
 const countInterval = time.Second
 
 // countInputPartitions looks for added partitions that tasks are going to read, so that they hold the
@@ -366,8 +383,8 @@ func (pp *progressPoller) countInputPartitions(ctx context.Context, now time.Tim
 	}
 }
 
-// trackedSources returns the sources by rank, and all their partitions.
-// It includes the partitions that counts has beyond those that the instance knows.
+// trackedSources returns the sources, upstream ones first, and all their partitions. It includes
+// the partitions that counts has beyond those that the instance knows.
 func (i *Instance) trackedSources(counts map[string]int32) (sources []trackedSource, all []moldau.TopicPartition) {
 	for n, sub := range i.plan.Subs {
 		for _, source := range sub.Sources {
@@ -386,8 +403,8 @@ func (i *Instance) trackedSources(counts map[string]int32) (sources []trackedSou
 	return sources, all
 }
 
-// writerLanes returns the number of lanes of a repartition topic: one for each partition number of
-// the tasks that write it.
+// writerLanes returns the number of writers that the reader of a repartition topic tells apart: one
+// for each partition number of the tasks that write the topic.
 func (i *Instance) writerLanes(source Source) (n int) {
 	for _, t := range i.allTasks() {
 		if i.plan.Subs[t.Sub].WritesTo(source) {

@@ -11,8 +11,9 @@ import (
 // These topics have no retention limit of their own (ST-95).
 const purgeInterval = moldau.Timestamp(30_000)
 
-// maybePurge deletes repartition records below the committed offsets, and expired prefixes of
-// windowed changelogs. A failure is logged, and the next purge tries again.
+// maybePurge deletes repartition records below the committed offsets, and the start of each
+// windowed changelog as far as all its windows have expired. A failure is logged, and the next
+// purge tries again.
 func (w *Worker) maybePurge() {
 	if w.now < w.purgeAt {
 		return
@@ -32,7 +33,7 @@ func (w *Worker) maybePurge() {
 			}
 		}
 	}
-	if w.pending.IsEmpty() { // otherwise an expiry may yet be rolled back
+	if w.pending.IsEmpty() { // no store has uncommitted writes, so no expiry can be rolled back
 		for _, cache := range w.caches {
 			if offset := cache.store.PopExpiredPrefix(); offset > 0 {
 				before = append(before, cluster.At(cache.store.Changelog(), offset))

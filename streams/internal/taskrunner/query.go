@@ -21,8 +21,9 @@ var (
 
 type storeID = store.ID
 
-// queryState tracks which stores queries may read. The engine holds only committed data, so a
-// query needs nothing from a worker but the knowledge that a store is complete and current.
+// queryState tracks which stores queries may read. The state engine (the local key-value database)
+// holds only committed data, so a query needs nothing from a worker but the knowledge that a store
+// is complete and current.
 type queryState struct {
 	// inProgress counts snapshots and requests. Run waits for them, because its caller then closes
 	// the engine and the cluster client.
@@ -80,18 +81,19 @@ func (t *Task) setRunning(running bool) {
 	}
 }
 
-// retainReadable forgets the stores of the tasks that are not in a. They fall behind from now on.
-func (i *Instance) retainReadable(a membership.Assignment) {
+// forgetUnassignedStores keeps queries from reading the stores of the tasks that are not in a,
+// because those stores fall behind from now on.
+func (i *Instance) forgetUnassignedStores(a membership.Assignment) {
 	assigned := make(map[storeID]bool)
 	for _, g := range i.plan.Globals {
-		assigned[storeID{Name: g.Store.Name, Partition: 0}] = true
+		assigned[storeID{Name: g.Store.Name, Partition: 0}] = true // a global table has one partition
 	}
 	for _, id := range a.Active {
 		for _, spec := range i.plan.Subs[id.Sub].Stores {
 			assigned[storeID{Name: spec.Name, Partition: id.Partition}] = true
 		}
 	}
-	for _, id := range a.Replicated() {
+	for _, id := range a.Replicated() { // standby tasks, which have only the stores with changelogs
 		for _, spec := range i.loggedStores(id) {
 			assigned[storeID{Name: spec.Name, Partition: id.Partition}] = true
 		}
@@ -127,7 +129,7 @@ func (i *Instance) OpenSnapshot(store string, partition int32, allowStale bool) 
 	joined := i.mu.joined
 	active := slices.Contains(i.mu.assigned.Active, TaskID{Sub: sub, Partition: partition})
 	i.mu.Unlock()
-	inSession := i.group.IsInSession()
+	inSession := i.group.IsInSession() // the coordinator cannot have removed this member yet
 	q := &i.queries
 	id := storeID{Name: store, Partition: partition}
 	q.mu.Lock()

@@ -26,17 +26,17 @@ type queue struct {
 	// The task's committed offset and partition time, for metrics.
 	committed, time atomic.Int64
 	waited          atomic.Int64 // nanoseconds for which the task has been waiting for this partition
-	laneBytes       atomic.Int64 // of the records that have left the queue and wait, separated by writer, in the task
+	laneBytes       atomic.Int64 // memory of the unprocessed records that the task has taken out
 
-	drained      env.Signal        // wakes the fetcher when the queue has drained to mu.half
-	awaitedEpoch ident.LeaderEpoch // of the last wait for a leader that the fetcher has logged
-	guard        positionGuard     // forbids a reset of the position if the partition feeds state
+	drained      env.Signal        // wakes the fetcher when half of the queue is consumed
+	awaitedEpoch ident.LeaderEpoch // keeps the fetcher from logging a wait for the same leader twice
+	guard        positionGuard     // forbids a position reset that would corrupt a store
 
 	mu struct {
 		sync.Mutex
 		batches []queuedBatch
 		bytes   int
-		half    int              // half the size that the fetcher last saw
+		half    int              // the value of bytes at which to signal drained
 		next    cluster.Position // to be fetched
 		topic   ident.TopicID    // zero before the first response
 		retryAt time.Time        // no fetch before this time

@@ -26,7 +26,8 @@ const (
 	maxBackoff = 10 * time.Second
 )
 
-// manualAttempts is the number of attempts that need no backoff if a test controls the time.
+// If a test controls the time, the attempts before number manualAttempts are not followed by a
+// backoff.
 const manualAttempts = 10
 
 // hasManualTime reports whether a test controls the time.
@@ -50,7 +51,7 @@ type Retrier struct {
 	ctx      context.Context
 	failure  Failure
 	retries  int
-	deadline time.Time
+	deadline time.Time // waiting beyond it would endanger the transaction
 }
 
 // Retrier returns a Retrier for a call of the named operator on behalf of the current record.
@@ -59,8 +60,10 @@ func (t *Task) Retrier(node string, retries int) Retrier {
 	return t.RetrierFor(t.recordContext(), node, retries)
 }
 
-// RetrierFor is like Retrier for a suspended record.
+// RetrierFor is like Retrier for a record that an asynchronous operator has put aside.
 func (t *Task) RetrierFor(s SuspendedRecord, node string, retries int) Retrier {
+	// blamed is the input record, or nil for a table's buffered update, which combines many
+	// records.
 	f := t.newFailure(node, s.blamed())
 	f.Row = s.update.row
 	return Retrier{worker: t.worker, ctx: t.ctx, failure: f, retries: retries, deadline: t.worker.pacer.waitDeadline()}
@@ -150,11 +153,15 @@ func (w *Worker) scheduleRetry(e *retryError) {
 		// The failed call may have been slow.
 		r.resumeAt = moldau.Timestamp(w.instance.now().Add(backoff).UnixMilli())
 	}
+	// The records before the failed one can be committed first. Their number is unknown if an
+	// asynchronous operator had put that record aside.
 	if f.In != nil && !f.In.suspended {
 		r.before = e.task.uncommitted.records
 	}
 	w.retries[f.Task] = r
-	delete(w.searches, f.Task) // the poison record must be processed again
+	// End any search for a record that made a commit fail, because the retry must process that
+	// record again.
+	delete(w.searches, f.Task)
 	w.instance.stats.retries.Add(1)
 	w.instance.log("attempt failed; the task resumes from the last commit and retries", e,
 		"task", f.Task, "attempt", f.Attempt, "backoff", backoff)
@@ -176,6 +183,7 @@ func (t *Task) attempt(in *Input) int {
 }
 
 // retryBudget returns how many records the task may process before it must wait for a retry.
+// Without such a wait, that is maxRoundRecords, the limit of any one turn of a task.
 func (t *Task) retryBudget() int {
 	r := t.retry
 	isAtFailure := r != nil && r.before <= 0 && t.uncommitted.records == 0
@@ -195,13 +203,18 @@ func (t *Task) advanceRetry() {
 		return
 	}
 	r.before -= t.uncommitted.records
-	if r.resumeAt == 0 && r.record.Topic == "" && t.uncommitted.records > 0 { // the next failure is another one
+	// A failure without a record has no position to recognize it by. Once the task has resumed and
+	// committed records, a further failure counts as a new one.
+	hasResumed := r.resumeAt == 0
+	hadNoRecord := r.record.Topic == ""
+	if hasResumed && hadNoRecord && t.uncommitted.records > 0 {
 		delete(t.worker.retries, t.ID)
 		t.retry = nil
 	}
 }
 
-// awaitSerde waits after a serde failed temporarily while a task was being opened.
+// awaitSerde waits after a serde failed temporarily while a task was being opened. A test that
+// controls the time gets the error instead, because it would wait forever.
 func (w *Worker) awaitSerde(err error) error {
 	if w.hasManualTime() {
 		return err

@@ -18,6 +18,7 @@ func (t *Task) needsRefill() bool { return slices.ContainsFunc(t.stores, (*Store
 // The worker's other tasks must have nothing to commit.
 func (t *Task) refillChangelogs() error {
 	w := t.worker
+	// Each transaction commits the old offsets again, which fences a former owner of the task.
 	offsets := slices.DeleteFunc(slices.Clone(t.committed), func(o cluster.Offset) bool { return o.Offset < 0 })
 	commit := func() error {
 		if err := w.flush(); err != nil {
@@ -54,14 +55,15 @@ func (i *Instance) isCommitted(ctx context.Context, s *Store) (bool, error) {
 	return s.MatchesCheckpoint(committedEntries(offsets)), nil
 }
 
-// awaitRefills delays the error of tasks that have lost state until the instance's other tasks have
-// opened. Each instance thus refills what it can before it stops, and the last one finds all state.
+// awaitRefills waits until each of the instance's stateful tasks is open or is known to have lost
+// state. It is called before a loss is reported, which stops the instance. Each instance thus first
+// refills the changelogs that it can, and the last one to start finds them all complete.
 func (i *Instance) awaitRefills(ctx context.Context) {
 	for {
 		i.mu.Lock()
 		assigned := i.mu.assigned.Active
 		i.mu.Unlock()
-		open := i.fetcher.waitsByTask()
+		open := i.fetcher.waitsByTask() // only the keys matter: they are the open tasks
 		isPending := func(id TaskID) bool {
 			_, isOpen := open[id]
 			_, isLost := i.lostTasks.Load(id)
@@ -73,7 +75,8 @@ func (i *Instance) awaitRefills(ctx context.Context) {
 	}
 }
 
-// noteLostState reports whether err, the result of restoring a task, means that it has lost state.
+// noteLostState records and reports whether err, the result of restoring a task, means that its
+// changelog has lost records that this instance cannot refill.
 func (i *Instance) noteLostState(id TaskID, err error) bool {
 	if !store.IsLostState(err) {
 		i.lostTasks.Delete(id)

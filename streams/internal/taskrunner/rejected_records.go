@@ -19,9 +19,11 @@ func (w *Worker) flush() error {
 		if len(rejected) == 0 {
 			return nil
 		}
+		// A rejected changelog record causes a rollback. Look for those first, or the failure
+		// handler would see the other records again after it.
 		for i := range rejected {
 			err := w.checkChangelogRejection(&rejected[i])
-			if err != nil { // check first: a rollback would call the handler twice for a record
+			if err != nil {
 				return err
 			}
 		}
@@ -77,7 +79,7 @@ func (w *Worker) handleRejected(r *producer.Rejected) error {
 		return w.sendDeadLetter(r.To.Topic, &r.Record)
 	}
 	f := Failure{Node: "topic " + r.To.Topic, Err: err, To: r.To, Raw: &r.Record, Attempt: 1}
-	action := w.instance.decide(f)
+	action := w.instance.decide(f) // asks Config.OnFailure, if it is set
 	if !action.Skip {
 		if r.IsTooLarge() {
 			err = fmt.Errorf("%w: the record exceeds the topic's max.message.bytes", err)

@@ -92,6 +92,7 @@ func (r *restoreJob) restoreGroup(ctx context.Context, w *Worker, ids []TaskID, 
 		}
 		t, err := w.restoreTask(ctx, id, prior, now)
 		<-r.slots
+		// If a changelog has lost records, go on with the other tasks and report that at the end.
 		if i.noteLostState(id, err) {
 			lostState = cmp.Or(lostState, err)
 			continue
@@ -110,7 +111,9 @@ func (r *restoreJob) restoreGroup(ctx context.Context, w *Worker, ids []TaskID, 
 		w.wakeUp()
 	}
 	if lostState != nil {
-		i.awaitRefills(ctx) // the other tasks may still repair their changelogs from the local rows
+		// The error stops the instance. Other tasks may be able to rewrite their lost changelogs
+		// from local rows, so wait for them first.
+		i.awaitRefills(ctx)
 	}
 	return lostState
 }
@@ -140,17 +143,19 @@ func (w *Worker) openRestored() error {
 		}
 	}
 	needsFirstCheckpoint := func(t *Task) bool { return t.checkpoint.isFirst }
-	// Without transactions, a crash during a task's first commit would leave state without offsets.
+	// A new task commits its offsets before it processes anything. Without transactions, a crash
+	// during its first commit could otherwise leave state without offsets.
 	if !w.instance.config.ExactlyOnce && slices.ContainsFunc(tasks, needsFirstCheckpoint) {
 		return w.commit()
 	}
 	return nil
 }
 
-// addTask opens a restored task. If its changelog has lost records, the task refills it from the
-// local rows, in transactions of its own.
+// addTask opens a restored task. If its changelog has lost records, the task refills it: it writes
+// its local rows to the changelog again, in transactions of their own.
 func (w *Worker) addTask(t *Task) error {
 	refills := t.needsRefill()
+	// The refill commits several times, which must not include the pending work of other tasks.
 	if refills {
 		if err := w.commit(); err != nil {
 			return err
@@ -225,22 +230,29 @@ func (w *Worker) restoreTask(
 		}
 		t.stores = append(t.stores, s)
 	}
+	// Load the read positions that did not fit into the offset metadata.
 	if err := t.loadLanePositions(ctx); err != nil {
 		return nil, err
 	}
+	// confirmMismatch rules out that another instance has taken over the task meanwhile.
 	return t, t.confirmMismatch(ctx, t.checkStateHasOffsets())
 }
 
 // progressLogInterval is how often a long restore logs its progress.
 const progressLogInterval = 5 * time.Second
 
-// restoreStore restores s to the task's last commit. It empties an auxiliary store that has missed updates.
+// restoreStore restores s to the task's last commit.
+//
+// A task commits a checkpoint of each store in its offset metadata. If that is missing, the task
+// has run without the store, which has missed updates. An auxiliary store, which is one that is
+// valid when empty, is then emptied. Any other store gets a warning.
 func (t *Task) restoreStore(ctx context.Context, s *Store, changelog cluster.Bounds, now moldau.Timestamp) error {
 	entries := committedEntries(t.committed)
 	spec := s.Spec()
 	hasRecords := spec.Changelog && changelog.HighWatermark > 0
-	// Only the inputs of the store tell. One that was removed together with the store still has its old
-	// checkpoint, and one that has joined the task never had any.
+	// Only the inputs that update the store count. Another input may be new to the task and never
+	// have had the checkpoint. An input that was removed and added again together with the store
+	// still has it.
 	ownInputs := t.offsetsOf(t.sub.AuxiliaryInputs[spec.Name])
 	if hasRecords && spec.Auxiliary && s.LacksCheckpoint(committedEntries(ownInputs)) {
 		return s.Discard(ctx, entries, changelog, now)
@@ -254,7 +266,8 @@ func (t *Task) restoreStore(ctx context.Context, s *Store, changelog cluster.Bou
 	return s.Restore(ctx, entries, changelog, now)
 }
 
-// offsetsOf returns the committed offsets of the task's inputs that belong to one of the flows.
+// offsetsOf returns the committed offsets of the task's inputs that belong to the sources that
+// flows describes.
 func (t *Task) offsetsOf(flows []*Flow) []cluster.Offset {
 	var topics []string
 	for _, source := range t.sub.Sources {

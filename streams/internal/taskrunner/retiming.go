@@ -3,17 +3,21 @@ package taskrunner
 import "github.com/moldau/moldau"
 
 // Retiming records whether a processor forwards records with earlier timestamps than those of its
-// input, for example because it takes them from the values. The watermark says nothing about such
-// records, so downstream clocks do not pass them. That also holds until a first record shows which
-// kind of processor it is.
+// input, for example because it takes them from the values. Such records may be far behind the
+// watermark, the event time that all input has reached. The event time of downstream operators then
+// follows only the records that they see. The same applies until the processor has forwarded its
+// first record.
 type Retiming struct{ state *moldau.Timestamp }
 
-// The values of a processor's metadata entry. The highest among the tasks counts.
+// The state of a processor is committed as an entry of the offset metadata, whose values all have
+// the type Timestamp. It is NoTimestamp before the first record. The highest state among the tasks
+// counts.
 const (
 	keptTimestamps moldau.Timestamp = iota
 	loweredTimestamps
 )
 
+// retimingEntry returns the name of a processor's entry: "%" and a hash of the processor's name.
 func retimingEntry(node string) string { return shortEntry("%", node) }
 
 // Retiming returns the state of the processor node. It is not committed if more than a quarter of
@@ -35,7 +39,8 @@ func (r Retiming) Observe(input, output moldau.Timestamp) {
 	}
 }
 
-// keepsTimestamps reports whether a processor has forwarded records, and none with an earlier timestamp.
+// keepsTimestamps reports whether a processor has forwarded records, and none with an earlier
+// timestamp. It considers t, and what all tasks had committed at the poll s.
 func (t *Task) keepsTimestamps(node string, s *progressSnapshot) bool {
 	name := retimingEntry(node)
 	state := moldau.NoTimestamp

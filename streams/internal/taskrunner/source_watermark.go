@@ -11,18 +11,22 @@ import (
 	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
-// Watermarks start at the input topics:
+// A watermark is the lowest timestamp that is still expected. Watermarks start at the input topics:
 //  1. The task that reads a partition tracks its time, and commits that with the offset. A record
 //     far ahead of the expected time (a jump) counts only once it is confirmed, for example by the
 //     next record.
 //  2. Each instance derives the watermark of each source from the committed times. It is the lowest
-//     time among the source's partitions that are not idle, or the highest time if all are idle. A
-//     source that is idle also follows the watermark of its Flow.Group, which is defined likewise.
+//     time among the source's partitions that are not idle, or the highest time if all are idle.
+//     Sources whose records meet downstream form a group, whose watermark is defined likewise. An
+//     idle source also follows that.
 //  3. Each task raises the watermarks of its partitions to that of their source. An idle partition
 //     thus follows the others, and nothing downstream needs to know that it is idle.
 //
 // A partition does not wait for step 3 if it is alone in its group, or if it has a large backlog,
 // for which the task would otherwise have to keep all windows open.
+//
+// A snapshot (progressSnapshot) is one poll of the committed offsets and end offsets of all
+// partitions. A bounded run stops at the end of the input that existed when it started.
 
 // minBacklog is the number of unread offsets from which a partition has a large backlog.
 const minBacklog = 1000
@@ -35,13 +39,15 @@ type sourceClock struct {
 	config    *Config
 	producers []*producerTime
 	current   *producerTime // of the current batch; nil until it is known
-	alone     bool          // in its group
+	alone     bool          // the partition is the only one in its group
 	backlog   bool          // at least minBacklog offsets are unread
 	// activeAt is the wall-clock time of the last bounded run that found new records.
 	activeAt moldau.Timestamp
 }
 
-// ordinaryProducers is the name that all producers other than upstream applications share.
+// A partition's time is tracked for each of its producers. An upstream application that uses this
+// library sends its watermark, and is tracked under its own name. All other producers share the
+// name ordinaryProducers.
 const ordinaryProducers = ""
 
 // producer returns the time of the named producer, and creates it if necessary.
@@ -58,6 +64,8 @@ func (p *inputPartition) producer(name string, now moldau.Timestamp) *producerTi
 			lastAt:      now,
 		}
 		if sink, ok := parseUpstreamSink(name); ok {
+			// If either side has changed the timestamps, the upstream watermark may be ahead of
+			// them.
 			added.capped = sink.retimed || p.source.Flow.ExtractsTimestamps
 		}
 		p.clock.producers = append(p.clock.producers, added)
@@ -68,7 +76,7 @@ func (p *inputPartition) producer(name string, now moldau.Timestamp) *producerTi
 
 // partitionTimes are the times of a partition of an input topic, in ascending order.
 type partitionTimes struct {
-	confirmed moldau.Timestamp
+	confirmed moldau.Timestamp // reached by two consecutive records, or by an upstream watermark
 	latest    moldau.Timestamp // with the last record, unless that is a jump
 	jump      moldau.Timestamp // with the last record in any case
 }
@@ -108,11 +116,13 @@ func (t *Task) checkTimestamp(in *Input) error {
 		ErrFutureTimestamp, formatTime(in.Time), lead)
 }
 
-// confirmTime is called when the next record of a partition of an input topic has been decoded.
+// confirmTime is called when the next record of a partition of an input topic has been decoded. Its
+// timestamp may confirm that of the previous record.
 func (t *Task) confirmTime(in *Input) {
 	if in.clock.current == nil {
 		in.clock.current = in.producer(ordinaryProducers, t.worker.now)
 	}
+	// The time of an upstream application comes from its watermarks, and not from its records.
 	if p := in.clock.current; p.name == ordinaryProducers && in.Time <= maxWatermark {
 		p.confirm(in.Time, in.clock.config.maxLead())
 	}
@@ -138,13 +148,14 @@ func (t *Task) followSource(p *inputPartition, s *progressSnapshot) {
 	if !ok { // the partition is newer than the snapshot
 		return
 	}
+	// The group may have changed since the task was opened, for example by a new partition.
 	p.clock.alone = s.groups[p.source.Flow.Group].partitions == 1
 	p.watermark = max(p.watermark, s.origins[p.source.Flow].watermark)
 	if p.position >= progress.LastStable {
 		t.forgetQuietProducers(p, s)
 	}
 	if p.position >= progress.HighWatermark {
-		t.followUpstreamSinks(p, s)
+		t.followUpstreamSinks(p, s) // takes over the watermarks that upstream applications have committed
 	}
 }
 
@@ -170,13 +181,14 @@ func (t *Task) forgetQuietProducers(p *inputPartition, s *progressSnapshot) {
 	})
 }
 
-// The metadata entries of a partition of an input topic.
+// The entries in the offset metadata of a partition of an input topic. They hold its
+// partitionTimes, its sourceClock and the times of its producers.
 const (
 	confirmedTimeEntry  = partitionEntryPrefix + "c"
 	latestTimeEntry     = partitionEntryPrefix + "l"
 	jumpTimeEntry       = partitionEntryPrefix + "j"  // only if it is after the latest time
-	jumpStartEntry      = partitionEntryPrefix + "js" // the start and the size of an unconfirmed run of jumps
-	jumpRecordsEntry    = partitionEntryPrefix + "jn"
+	jumpStartEntry      = partitionEntryPrefix + "js" // the lowest timestamp in a series of unconfirmed jumps
+	jumpRecordsEntry    = partitionEntryPrefix + "jn" // the length of that series
 	activeAtEntry       = partitionEntryPrefix + "a"
 	producerEntryPrefix = partitionEntryPrefix + "@" // followed by the producer's name
 )
@@ -186,6 +198,7 @@ const maxCommittedProducers = 3
 
 // addClockEntries adds the state of p.clock to the entries for a commit.
 func (p *inputPartition) addClockEntries(to entries) {
+	// Only a bounded run has a number.
 	if p.run.number != 0 {
 		to[activeAtEntry] = p.clock.activeAt
 	}
@@ -198,6 +211,8 @@ func (p *inputPartition) addClockEntries(to entries) {
 	if times.jump > times.latest {
 		to[jumpTimeEntry] = times.jump
 	}
+	// With only ordinary producers, the times above are theirs. Just their series of unconfirmed
+	// jumps (run) remains to be saved.
 	if only := p.clock.producers[0]; len(p.clock.producers) == 1 && only.name == ordinaryProducers {
 		if only.run.records > 0 {
 			to[jumpStartEntry] = only.run.start
@@ -216,6 +231,7 @@ func (t *Task) restoreClock(p *inputPartition, from entries) {
 	now := t.worker.now
 	p.clock.config = &t.worker.instance.config
 	p.clock.activeAt = from.get(activeAtEntry)
+	// Only a repartition topic has a Sink.
 	isInputOfGroup := func(f *Flow) bool { return f.Sink == nil && f.Group == p.source.Flow.Group }
 	p.clock.alone = t.worker.instance.countPartitionsOf(isInputOfGroup) == 1
 	for name, at := range from.withPrefix(producerEntryPrefix) {
@@ -223,6 +239,7 @@ func (t *Task) restoreClock(p *inputPartition, from entries) {
 	}
 	if len(p.clock.producers) == 0 && p.time != moldau.NoTimestamp {
 		seenAt := now
+		// The time between bounded runs counts as time in which the producer was silent.
 		if p.clock.config.Bounded && p.clock.activeAt != moldau.NoTimestamp {
 			seenAt = p.clock.activeAt
 		}
@@ -274,9 +291,10 @@ type groupProgress struct {
 // with a jump by its last record.
 func (p partitionProgress) eventTime(now moldau.Timestamp) (at, jump moldau.Timestamp) {
 	times := committedTimes(p.entries, p.time)
-	if p.offset < p.LastStable {
+	if p.offset < p.LastStable { // the unread records will confirm the last one or not
 		return times.confirmed, times.confirmed
 	}
+	// plausibleTime falls back to the confirmed time if the other one is in the future.
 	at = plausibleTime(times.confirmed, times.latest, now)
 	return at, max(at, plausibleTime(times.confirmed, times.jump, now))
 }
@@ -297,8 +315,11 @@ func (s *progressSnapshot) markIdlePartitions(previous *progressSnapshot, config
 				p.quietSince = laterOf(previous.partitions[id].quietSince, s.observedSince)
 			}
 			quietSince := p.quietSince
-			if activeAt, ok := p.entries[activeAtEntry]; ok && s.isAtRunEnd(p) && p.run.end >= p.HighWatermark {
-				quietSince = time.UnixMilli(int64(activeAt)) // a run is usually shorter than the timeout
+			// A bounded run is usually shorter than the timeout. If nothing follows its end, the
+			// quiet time therefore counts from the last run that found records.
+			activeAt, hasActiveAt := p.entries[activeAtEntry]
+			if hasActiveAt && s.isAtRunEnd(p) && p.run.end >= p.HighWatermark {
+				quietSince = time.UnixMilli(int64(activeAt))
 			}
 			p.quiet = s.at.Sub(quietSince)
 			timedOut := p.offset >= p.HighWatermark && p.quiet >= config.IdleTimeout
@@ -337,7 +358,7 @@ func (s *progressSnapshot) deriveWatermarks(config *Config) {
 		s.groups[group] = s.groupProgressOf(partitions, config)
 	}
 	s.origins = make(map[*Flow]inputWatermark, len(s.sources))
-	for _, source := range s.sources { // by rank, so feeders come first
+	for _, source := range s.sources { // sorted so that upstream sources come first
 		s.origins[source.Flow] = s.originOf(source, config)
 	}
 }
@@ -346,7 +367,7 @@ func (s *progressSnapshot) deriveWatermarks(config *Config) {
 func (s *progressSnapshot) originOf(source trackedSource, config *Config) inputWatermark {
 	if source.Internal {
 		lowest := inputWatermark{watermark: maxTimestamp}
-		for _, feeder := range source.Flow.Feeders {
+		for _, feeder := range source.Flow.Feeders { // the sources whose records are written to it
 			if s.origins[feeder].watermark < lowest.watermark {
 				lowest = s.origins[feeder]
 			}
@@ -361,6 +382,8 @@ func (s *progressSnapshot) originOf(source trackedSource, config *Config) inputW
 	return own
 }
 
+// watermarkOf returns the lowest time among the partitions that are not idle, or the highest time
+// if all are idle.
 func (s *progressSnapshot) watermarkOf(partitions []moldau.TopicPartition, config *Config) inputWatermark {
 	active := inputWatermark{watermark: maxTimestamp}
 	highest := moldau.NoTimestamp
@@ -381,8 +404,9 @@ func (s *progressSnapshot) watermarkOf(partitions []moldau.TopicPartition, confi
 	return active
 }
 
-// commonJump returns the time to which all active partitions have jumped, if there are several. A
-// partition that is at that time without a jump confirms nothing, because its producer may be ahead.
+// commonJump reports whether at least two partitions are active and have all jumped to about the
+// same time, and returns that time. A partition that is there without a jump confirms nothing,
+// because its producer may always be ahead of the others.
 func (s *progressSnapshot) commonJump(partitions []moldau.TopicPartition) (moldau.Timestamp, bool) {
 	lowest := maxTimestamp
 	highest := moldau.NoTimestamp
@@ -400,12 +424,14 @@ func (s *progressSnapshot) commonJump(partitions []moldau.TopicPartition) (molda
 		highest = max(highest, jump)
 		count++
 	}
+	// maxClockSkew is how far the clocks of two producers may differ.
 	return lowest, count > 1 && highest-lowest <= maxClockSkew
 }
 
 // idleJump returns the highest time of partitions that are all idle, with the jumps by their last
-// records. A jump beyond Config.MaxTimestampLead waits until the input has been quiet for the excess,
-// because a producer that then resumes has advanced about as far.
+// records. A jump beyond Config.MaxTimestampLead counts only once the input has been quiet for as
+// long as the jump exceeds that limit. A producer that resumes after such a pause has advanced
+// about as far.
 func (s *progressSnapshot) idleJump(partitions []moldau.TopicPartition, from moldau.Timestamp,
 	config *Config) moldau.Timestamp {
 	quiet := time.Duration(math.MaxInt64)
@@ -441,7 +467,7 @@ func (s *progressSnapshot) groupProgressOf(partitions []moldau.TopicPartition, c
 		g.atRunEnd = g.atRunEnd && s.isAtRunEnd(s.partitions[id])
 	}
 	if config.advancesWhenIdle() && g.isIdle() && g.watermark != moldau.NoTimestamp {
-		quiet := s.at.Sub(quietSince).Truncate(time.Second) // each step takes a commit
+		quiet := s.at.Sub(quietSince).Truncate(time.Second) // whole seconds, because each step costs a commit
 		g.wallClockAdvance = moldau.Timestamp(quiet.Milliseconds())
 		g.watermark += g.wallClockAdvance
 	}

@@ -40,9 +40,10 @@ type dropCounters struct {
 
 	duplicate, late, partlyLate, noMatch atomic.Int64
 	// The records that were late for at least a part of their results, by cause.
+	// A jump is a large step of the operator's watermark that has passed the record's timestamp.
 	lateAfterJump, lateOtherwise atomic.Int64
 
-	nextJumpLog atomic.Int64                     // wall-clock time
+	nextJumpLog atomic.Int64                     // wall-clock time of the next warning about a jump
 	logFirst    func(reason string, cause error) // logs the first drop for a reason
 }
 
@@ -64,6 +65,7 @@ func (d *DropCounters) PartlyLate() {
 	}
 }
 
+// countLate counts a late record by its cause.
 func (d *DropCounters) countLate() {
 	c := d.clock()
 	if in := d.task.In; c == nil || in == nil || !c.jump.covers(in.Time) {
@@ -74,7 +76,8 @@ func (d *DropCounters) countLate() {
 	d.logJump(c)
 }
 
-// clock returns the operator's first clock, or nil.
+// clock returns the event time of the operator, or nil if it has none. Of several, it returns the
+// first.
 func (d *DropCounters) clock() *Clock {
 	at := slices.IndexFunc(d.task.clocks, func(c *Clock) bool { return c.node == d.node })
 	if at < 0 {

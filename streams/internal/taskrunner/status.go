@@ -12,7 +12,7 @@ type Status struct {
 	Running, Restoring []TaskID // sorted
 	Stuck              []TaskID // running tasks whose user code does not return
 	Waiting            []TaskID // running tasks that have waited long for earlier records; sorted
-	Standby, WarmingUp []TaskID // sorted
+	Standby, WarmingUp []TaskID // sorted; a warm-up is a standby that will take over its task
 	RemainingRecords   int64    // of the changelogs that are being restored or warmed up
 }
 
@@ -51,7 +51,7 @@ func (i *Instance) Status() (s Status) {
 func (i *Instance) setAssigned(joined bool, a membership.Assignment) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if !i.mu.draining {
+	if !i.mu.draining { // once the shutdown has begun, the status stays empty
 		i.mu.joined = joined
 		i.mu.assigned = a
 	}

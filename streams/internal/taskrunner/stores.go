@@ -35,13 +35,16 @@ func (i *Instance) newStoreManager() *store.Manager {
 	})
 }
 
-// perSplitPartition returns the limit for the records that wait, separated by writer, in one
-// repartition partition. All such partitions together may use half as much again as the caches.
+// perSplitPartition returns a memory limit in bytes. The reader of a repartition partition may
+// split its records by upstream task, to merge them by timestamp. The records that wait in all such
+// partitions may take half of Config.CacheBytes, in addition to the caches, and each partition gets
+// an equal share.
 func (i *Instance) perSplitPartition() int {
 	return int(i.config.CacheBytes / 2 / max(i.splitPartitions.Load(), 1))
 }
 
-// checkFirstRow applies StoreFormat.CheckRow to the first row of the store, if it has one.
+// checkFirstRow returns an error if the store's serdes would misread its first row, which reveals
+// an incompatible change of the topology.
 func checkFirstRow(s *Store) error {
 	check := s.Spec().Format.CheckRow
 	if check == nil {
@@ -49,7 +52,7 @@ func checkFirstRow(s *Store) error {
 	}
 	return s.Each(nil /* low */, nil /* high */, func(key, value []byte, _ moldau.Timestamp) (bool, error) {
 		err := Try(func() error { return check(s, key, value) })
-		if err != nil && !isTemporary(err) {
+		if err != nil && !isTemporary(err) { // an unreachable schema registry says nothing about the format
 			err = s.IncompatibleError(err)
 		}
 		return false, err

@@ -13,13 +13,14 @@ import (
 
 // SuspendedRecord is the context in which the rest of a record is processed.
 type SuspendedRecord struct {
-	in               *Input // nil if there was no current record
-	update           bufferedUpdate
+	in               *Input           // nil if there was no current record
+	update           bufferedUpdate   // set if a cache was emitting an update instead of a record
 	streamTime       moldau.Timestamp // the task's stream time at the suspension
 	emittingBuffered bool             // the task was emitting the updates that its operators had buffered
 }
 
-// blamed returns the input record that is at fault for a failure, or nil.
+// blamed returns the input record that is at fault for a failure, or nil. A cache's update combines
+// many records, so none is at fault for it.
 func (s SuspendedRecord) blamed() *Input {
 	if s.update.active {
 		return nil
@@ -36,7 +37,7 @@ func (t *Task) setRecordContext(s SuspendedRecord) {
 	t.update = s.update
 	t.StreamTime = s.streamTime
 	t.emittingBuffered = s.emittingBuffered
-	t.worker.activity.enter(t)
+	t.worker.activity.enter(t) // tells the watchdog whose user code runs next
 	if s.in != nil {
 		t.worker.activity.at(s.in)
 	}

@@ -11,6 +11,10 @@ import (
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
+// An asynchronous operator may suspend a record: the task continues with later records, and resumes
+// that one when its result is ready. A poison record is one whose store updates make the commit
+// fail. The task searches for it by committing ever fewer records at a time.
+
 // Task runs one partition of a sub-topology. Only its worker's goroutine may use it once it is
 // open.
 //
@@ -24,30 +28,34 @@ type Task struct {
 
 	// The results of the restore. The inputs start from here, and commits do not update these
 	// fields.
-	committed  []cluster.Offset                          // the group's offsets of the inputs
-	bounds     partitionBounds                           // of the inputs, at the end of the restore
-	savedLanes map[moldau.TopicPartition][]moldau.Offset // per upstream task, how far reading is ahead
+	committed []cluster.Offset // the group's offsets of the inputs
+	bounds    partitionBounds  // of the inputs, at the end of the restore
+	// savedLanes says how far the task had read beyond the committed offset in the records of each
+	// upstream task (a lane). It has only the partitions with too many lanes for the offset
+	// metadata.
+	savedLanes map[moldau.TopicPartition][]moldau.Offset
 
 	// The inputs and outputs.
 	inputs []*inputPartition
-	merge  merge // chooses the input of the next record
-	wait   inputWait
-	sinks  []*sinkWatermark
+	merge  merge            // chooses the input of the next record
+	wait   inputWait        // how long the task has waited for an empty input
+	sinks  []*sinkWatermark // the watermarks of the outputs
 
 	// The state. A commit makes the stores, the metadata and the input positions durable together.
 	stores     []*Store
-	caches     []registeredCache // at most one per store; sorted upstream first when the task opens
-	checkpoint taskCheckpoint
+	caches     []registeredCache            // at most one per store; sorted upstream first when the task opens
+	checkpoint taskCheckpoint               // records in the metadata which state belongs to the offsets
 	metadata   map[string]*moldau.Timestamp // committed with the offsets
 
 	// StreamTime is the highest timestamp processed so far (ST-4). While a suspended record is
 	// resumed, it has the value that it had for that record.
 	StreamTime     moldau.Timestamp
-	clocks         []*Clock // in topological order
-	processorClock *Clock   // nil without processors
+	clocks         []*Clock // the event times of the operators, in topological order
+	processorClock *Clock   // shared by the user's processors; nil if there are none
 
-	// nextTimer and nextAlarm are the earliest stream-time deadlines in timers and alarms, or
-	// maxTimestamp. They spare each record a scan, and are recomputed whenever a deadline changes.
+	// nextTimer and nextAlarm are the earliest stream-time deadlines in timers (periodic) and
+	// alarms (one-shot), or maxTimestamp. They spare each record a scan, and are recomputed
+	// whenever a deadline changes.
 	timers    []*Timer
 	alarms    []*Alarm
 	nextTimer moldau.Timestamp
@@ -57,8 +65,8 @@ type Task struct {
 	// during a commit.
 	In *Input
 
-	// The rest of the current record. Resume and RunIsolated process other work in the middle of a
-	// record, and put back the fields that they replace.
+	// More context of the current record. Resume and RunIsolated process other work in the middle
+	// of a record, and put back the fields that they replace.
 	update           bufferedUpdate
 	emittingBuffered bool // the update was buffered until a commit or until a clock advanced
 	failure          operatorFailure
@@ -171,7 +179,7 @@ func (t *Task) runRound() (n int, err error) {
 	i := t.worker.instance
 	began := i.now()
 	limit := t.recordBudget()
-	// Doubling keeps clock reads rare.
+	// The clock is read once per chunk of records. The chunks double, so that this is rare.
 	for chunk := 1; n < limit && i.now().Sub(began) < maxRoundTime; chunk *= 2 {
 		chunkLimit := min(chunk, limit-n)
 		failed, done, err := t.process(chunkLimit, n == 0 /* startsRound */)
@@ -184,14 +192,14 @@ func (t *Task) runRound() (n int, err error) {
 		if stoppedEarly {
 			return n, nil
 		}
-		if failed != nil { // partway through the operators
+		if failed != nil { // an operator has failed; the record is skipped unless that is fatal
 			if err := t.handleFailure(failed); err != nil {
 				return n, err
 			}
 			failed.advance()
 			n++
 		}
-		if t.worker.pacer.due.Load() {
+		if t.worker.pacer.due.Load() { // it is time to commit
 			break
 		}
 	}
@@ -232,6 +240,7 @@ func (t *Task) process(limit int, startsRound bool) (failed *Input, n int, err e
 		}
 		t.In = in
 		t.lastInput = in
+		// The watchdog reports this record if user code does not return.
 		t.worker.activity.at(in)
 		in.handler.Process()
 		t.In = nil
@@ -256,6 +265,7 @@ func (t *Task) process(limit int, startsRound bool) (failed *Input, n int, err e
 func (t *Task) advanceToRecord(in *Input) error {
 	t.StreamTime = max(t.StreamTime, in.Time)
 	in.observe(in.Time)
+	// Watermarks start at the input topics, so only their records move a source's time.
 	if !in.source.Internal {
 		t.advanceSource(in)
 	}
@@ -330,13 +340,14 @@ func (t *Task) emitBuffered() (took time.Duration, err error) {
 // so a failure is handled on its own and does not fail that record. If the failure is fatal, later
 // calls do nothing.
 func (t *Task) RunIsolated(node string, send func()) {
+	// Give up if emitting has taken so long that the transaction cannot commit in time.
 	if t.fatal == nil && t.worker.pacer.overdue.Load() {
 		t.fatal = errSlowCommit
 	}
 	if t.fatal != nil {
 		return
 	}
-	t.worker.pacer.emitted++
+	t.worker.pacer.emitted++ // the pacer sizes the next commit by this count
 	recordFailure := t.failure
 	outer := t.update
 	t.failure.err = nil

@@ -11,7 +11,7 @@ import (
 // Timer calls a function periodically until it is stopped.
 type Timer struct {
 	task      *Task
-	node      string
+	node      string // the operator to which failures are attributed
 	interval  moldau.Timestamp
 	next      moldau.Timestamp
 	wallClock bool // false for stream time
@@ -65,6 +65,8 @@ func (t *Task) scheduleTimers() {
 
 // fireTimers fires the due wall-clock timers, or the due stream-time timers.
 func (t *Task) fireTimers(wallClock bool, now moldau.Timestamp) error {
+	// Records that asynchronous operators still hold precede the timer, so they are completed
+	// first.
 	if !wallClock && t.Drain() != nil {
 		return t.fatal
 	}
@@ -103,6 +105,6 @@ func (t *Task) fireWallClock() error {
 	return t.fireAlarms(true /* wallClock */, t.worker.now)
 }
 
-// isTimeSuspended reports whether the task may do no work without a record, because it searches for
-// a poison record or waits for a retry.
+// isTimeSuspended reports whether timers and clocks must stand still. That is so while the task
+// searches for the record that made a commit fail, or waits to retry a failure.
 func (t *Task) isTimeSuspended() bool { return t.searching() || t.retryBudget() <= 0 }

@@ -14,7 +14,7 @@ import (
 type Topic struct {
 	*topicBuffers
 	keyless int       // number of records sent with a null key
-	writer  runWriter // nil if the records get no headers
+	writer  runWriter // adds the headers that carry the watermark; nil if there are none
 }
 
 // topicBuffers has a worker's buffer for each partition of a topic. It grows with the topic.
@@ -29,12 +29,14 @@ func (t *Task) Topic(name string, internal bool) *Topic {
 		return topic
 	}
 	if !internal {
+		// Batches of an output topic carry the watermark for downstream applications.
 		outputs := t.worker.instance.plan.Outputs
 		return &Topic{
 			topicBuffers: topic.topicBuffers,
 			writer:       t.newOutputWriter(name, cmp.Or(outputs[name], outputs[dynamicTopics])),
 		}
 	}
+	// A reader that merges by timestamp must know which task wrote each record, and its watermark.
 	if f := t.sub.RepartitionSinks[name]; f != nil && f.Ordered {
 		writer := Once(t, f, func() *repartitionWriter {
 			return &repartitionWriter{partition: t.ID.Partition, watermark: t.sinkWatermark(f.Sink).entry}
@@ -58,6 +60,7 @@ func (t *Task) TopicName(name string, internal bool) string {
 	return t.worker.instance.topicName(name, internal)
 }
 
+// stickyRecords is how many consecutive records without a key go to the same partition.
 const stickyRecords = 4096
 
 // Send copies r to the partition that Java's default partitioner chooses for its key. Records with
@@ -120,7 +123,7 @@ func (w *Worker) addBuffers(t *Topic, name string, n int32) {
 
 // adoptOutputPartitions starts writing to the partitions that were added to output topics.
 func (w *Worker) adoptOutputPartitions() {
-	growths := w.instance.outputGrowths.Load()
+	growths := w.instance.outputGrowths.Load() // changes whenever a topic has gained partitions
 	if growths == w.outputGrowths {
 		return
 	}

@@ -40,7 +40,9 @@ func (p *Plan) requiredConfigs() map[string]map[string]string {
 	all := make(map[string]map[string]string)
 	add := func(name, policy string) {
 		all[name] = map[string]string{"cleanup.policy": policy, "message.timestamp.type": "CreateTime"}
-		if policy != "compact" { // maybePurge deletes by offset or event time, which retention cannot do (ST-J10)
+		// The application deletes these records itself once they are consumed or have expired in
+		// event time. Retention by wall clock or size would delete them too early (ST-J10).
+		if policy != "compact" {
 			all[name]["retention.ms"] = "-1"
 			all[name]["retention.bytes"] = "-1"
 		}
@@ -53,7 +55,7 @@ func (p *Plan) requiredConfigs() map[string]map[string]string {
 		}
 		for _, s := range sub.Stores {
 			switch {
-			case s.Changelog && s.TimeSuffixLen > 0:
+			case s.Changelog && s.TimeSuffixLen > 0: // its keys end in a time, as those of windows do
 				add(s.Name+changelogSuffix, "compact,delete")
 			case s.Changelog:
 				add(s.Name+changelogSuffix, "compact")
@@ -159,7 +161,7 @@ func (i *Instance) updateTopicConfigs(ctx context.Context) error {
 	})
 	code := cluster.CodeOf(err)
 	isDenied := code == errcode.TopicAuthorizationFailed || code == errcode.PolicyViolation
-	if isDenied && len(i.config.TopicConfigs) == 0 {
+	if isDenied && len(i.config.TopicConfigs) == 0 { // configs that the user has set must take effect
 		i.log("cannot ensure that the configs of the internal topics keep all records", err)
 		return nil
 	}

@@ -19,7 +19,7 @@ import (
 const (
 	topicCheckInterval   = 5 * time.Second
 	topicRecheckInterval = 400 * time.Millisecond // while a topic may have been deleted
-	topicLookups         = 8                      // that must agree in a row
+	topicLookups         = 8                      // consecutive lookups that must find the topic gone
 )
 
 // topicWatch stops the instance when a topic that it needs has been deleted. Requests for that topic
@@ -35,8 +35,8 @@ type topicWatch struct {
 }
 
 type watchedTopic struct {
-	// isRequired is false for a topic that a pattern matches or that a record has named. Its deletion
-	// matters only to the requests that use it.
+	// isRequired is false for a topic that a pattern matches or that a sink has chosen for a single
+	// record. Its deletion matters only to the requests that use it.
 	isRequired bool
 	id         ident.TopicID // of an internal topic; others may be recreated
 	misses     int           // consecutive lookups that have found a problem
@@ -64,6 +64,7 @@ func (w *topicWatch) run(ctx context.Context) error {
 		if err := w.lookUp(ctx); err != nil {
 			return err
 		}
+		// However often wake is signaled, lookups are at least this far apart.
 		if sleep(ctx, topicRecheckInterval) != nil {
 			return nil
 		}
@@ -87,7 +88,7 @@ func (w *topicWatch) addRequiredTopics() {
 			}
 		}
 	}
-	for name := range i.wantedConfigs() {
+	for name := range i.wantedConfigs() { // the internal topics
 		required[name] = &watchedTopic{isRequired: true, id: i.cluster.TopicID(name)}
 	}
 	w.mu.Lock()
@@ -168,6 +169,7 @@ func (w *topicWatch) check(topic string) error {
 		return nil
 	}
 	if !t.isRequired && len(w.instance.matchPatterns([]string{topic})) > 0 {
+		// A rebalance removes the topic from the tasks' inputs.
 		w.instance.group.RequestRefresh()
 		return deletedTopicError{fmt.Errorf("%w: %s", errMatchedTopicDeleted, topic)}
 	}

@@ -6,12 +6,14 @@ import (
 	"github.com/moldau/moldau/streams/internal/membership"
 )
 
-// summarizeTopology returns what the instance publishes in its subscription.
+// summarizeTopology returns the topics and stores of the topology. The instance publishes them in
+// its group subscription, for the command `moldau streams`.
 func (i *Instance) summarizeTopology() (summary membership.Summary) {
 	for n, sub := range i.plan.Subs {
 		if len(sub.Sources) == 0 {
 			continue // it is a global table
 		}
+		// Chooses says that some output topics are chosen per record, and are missing from Writes.
 		entry := membership.SubtopologySummary{ID: n, Chooses: sub.HasDynamicSink}
 		for _, source := range sub.Sources {
 			entry.Reads = append(entry.Reads, i.topicsOf(source)...)

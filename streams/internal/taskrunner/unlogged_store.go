@@ -6,7 +6,7 @@ import (
 
 // A store without a changelog exists on one machine only. It records the sum of the task's input
 // offsets as its position, which reveals missed updates: the task ran elsewhere in the meantime, or
-// the process died between a commit and the engine write.
+// the process died between a commit and the write to the local store.
 
 // inputOffsetSum returns the sum of the task's input positions.
 func (t *Task) inputOffsetSum() (sum moldau.Offset) {

@@ -10,10 +10,14 @@ import (
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
+// An input topic may be the output of another application that uses this library. That upstream
+// application commits the watermark of each sink (the lowest timestamp that it may still write) as
+// an entry in its offset metadata. This file reads those entries.
+
 // upstreamProgress is what the committed offsets of an application say about one of its sinks,
 // which writes an input topic of this application.
 type upstreamProgress struct {
-	watermark moldau.Timestamp // NoTimestamp if it is unavailable; readers then have only the headers
+	watermark moldau.Timestamp // NoTimestamp if it is unavailable; record headers carry it too
 	// pending is set unless the application is known to have nothing left to write. Its silence then
 	// is no idle time, because it may be down, restoring, or holding records in open windows.
 	pending bool
@@ -45,7 +49,9 @@ func (pp *progressPoller) fetchUpstreamProgress(ctx context.Context, own []commi
 				byApplication[sink.application] = r
 			}
 			progress := upstreamProgress{watermark: sink.watermarkIn(r.offsets), pending: true}
-			if r.ok && progress.watermark <= reached { // otherwise the reader is not quiet anyway
+			// A watermark that the reader has yet to reach keeps the partition from being idle
+			// anyway.
+			if r.ok && progress.watermark <= reached {
 				progress.pending = pp.hasPendingOutput(ctx, sink.inputsIn(r.offsets), progress.watermark, now)
 			}
 			all[name] = progress
@@ -83,6 +89,7 @@ func (pp *progressPoller) hasPendingOutput(ctx context.Context, inputs []committ
 	committed := make(map[moldau.TopicPartition]moldau.Offset, len(inputs))
 	var partitions []moldau.TopicPartition
 	for _, o := range inputs {
+		// These two entries give the event time that the application has reached in this input.
 		confirmed := o.entries.get(confirmedTimeEntry)
 		latest := o.entries.get(latestTimeEntry)
 		if watermark < plausibleTime(confirmed, latest, now) {
@@ -104,8 +111,9 @@ func (pp *progressPoller) hasPendingOutput(ctx context.Context, inputs []committ
 	})
 }
 
-// inputsIn returns those offsets of its application on which s may depend. The offsets do not show
-// what feeds a repartition topic, so behind one these are all.
+// inputsIn returns the offsets of the partitions on which s may depend, among those of its
+// application. If one is a repartition partition, it returns all, because the offsets do not show
+// what feeds that.
 func (s upstreamSink) inputsIn(offsets []committedOffset) []committedOffset {
 	name := sinkEntry(s.id)
 	var inputs []committedOffset

@@ -24,11 +24,12 @@ func (c *Config) longWait() time.Duration {
 	return saturate.Add(saturate.Add(c.MaxTaskIdle, 10*time.Second), saturate.Mul(4, c.CommitInterval))
 }
 
-// reportWait updates the log, the status and the metrics after a round.
+// reportWait updates the log, the status and the metrics after the task has had its turn, in which
+// it has processed the given number of records.
 func (t *Task) reportWait(processed int) {
 	i := t.worker.instance
 	w := &t.wait
-	awaited := t.merge.awaited
+	awaited := t.merge.awaited // the empty input for which the oldest record waits, or nil
 	switch {
 	case awaited == nil || processed > 0:
 		if w.logged {
@@ -46,7 +47,7 @@ func (t *Task) reportWait(processed int) {
 		} else {
 			p.queue.waited.Store(0)
 		}
-		if p.split != nil {
+		if p.split != nil { // the task holds records of this partition, sorted by upstream task
 			p.queue.laneBytes.Store(int64(p.split.bytes))
 		}
 	}

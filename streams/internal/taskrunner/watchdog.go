@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// activity publishes which task and record a worker is running user code for. The watchdog samples
-// it, so the worker does not have to read the clock.
+// activity publishes which task and record a worker is running user code for. The watchdog
+// (Worker.watch) samples it on another goroutine, so the worker does not have to read the clock.
 type activity struct {
 	task   atomic.Pointer[Task]  // nil outside user code
 	queue  atomic.Pointer[queue] // of the record
@@ -64,7 +64,7 @@ var errStuck = errors.New("a function, processor or serde has not returned, " +
 // watch reports the worker as stuck, in the log and in stuck, while one call of user code has
 // taken longer than a transaction can wait. It returns when ctx is done.
 func (w *Worker) watch(ctx context.Context, stuck *atomic.Pointer[Task]) {
-	limit := w.pacer.slack()
+	limit := w.pacer.slack() // the transaction timeout minus the commit interval
 	ticker := time.NewTicker(max(limit/10, time.Millisecond))
 	defer ticker.Stop()
 	var last activitySample
@@ -76,6 +76,7 @@ func (w *Worker) watch(ctx context.Context, stuck *atomic.Pointer[Task]) {
 		case <-ticker.C:
 		}
 		current := w.activity.sample()
+		// A worker that waits for the brokers to acknowledge its output is not stuck in user code.
 		if current != last || current.task == nil || w.producer.IsBlocked() {
 			if t := stuck.Swap(nil); t != nil {
 				w.instance.log("task is no longer stuck", nil, "task", t.ID)

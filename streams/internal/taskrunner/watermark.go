@@ -8,14 +8,19 @@ import (
 	"github.com/moldau/moldau"
 )
 
+// A lane is the sequence of records that one upstream task (a writer) has put into a repartition
+// partition. A partition is split if its lanes are read separately. A Clock is the event time of
+// one operator. A snapshot (progressSnapshot) is one poll of the committed offsets, their metadata
+// entries and the end offsets of all partitions.
+
 // watermark is the lowest timestamp that is still expected at one node of a task. It is NoTimestamp
 // while that is unknown, and maxTimestamp if the node has no inputs.
 type watermark struct {
 	time      moldau.Timestamp
 	inputs    []*inputPartition
-	operators []*Clock         // that delay records
+	operators []*Clock         // of the upstream operators that hold records back
 	timers    bool             // stream-time timers may emit records too
-	limit     moldau.Timestamp // the watermark of lookups in other tasks, or maxTimestamp
+	limit     moldau.Timestamp // maxTimestamp unless waitsForRemoteLookups is true
 }
 
 // newWatermark finds the given inputs in the task.
@@ -34,6 +39,8 @@ func (t *Task) newWatermark(of WatermarkInputs) watermark {
 	return w
 }
 
+// update recomputes w.time. nextAlarm is the earliest deadline of the task's one-shot stream-time
+// timers.
 func (w *watermark) update(nextAlarm moldau.Timestamp) {
 	lowest := w.limit
 	if w.timers {
@@ -85,9 +92,10 @@ func (t *Task) sinkWatermark(sink *Sink) *sinkWatermark {
 	return t.sinks[slices.Index(t.sub.WatermarkSinks, sink)]
 }
 
-// connectWatermarks must run after the operators and the inputs have been opened.
+// connectWatermarks gives each clock and sink the inputs of its watermark. It must run after the
+// operators and the inputs have been opened.
 func (t *Task) connectWatermarks() {
-	delete(t.metadata, legacyWatermarkEntry)
+	delete(t.metadata, legacyWatermarkEntry) // only earlier versions use it
 	slices.SortStableFunc(t.clocks, func(a, b *Clock) int { return a.Index - b.Index })
 	for _, c := range t.clocks {
 		c.watermark = t.newWatermark(c.Watermark)
@@ -104,14 +112,15 @@ func (t *Task) connectWatermarks() {
 	}
 }
 
-// waitsForRemoteLookups reports whether c must not pass the watermark of lookups in other tasks. A bounded
-// run has all its input from the start, so those tasks merge the lookups and the tombstones in order.
+// waitsForRemoteLookups reports whether c expires rows that joins in other tasks look up, and must
+// not pass the watermark of those lookups. A run to the end of the existing input (Config.Bounded)
+// need not wait, because those tasks then merge the lookups and the tombstones by timestamp.
 func (t *Task) waitsForRemoteLookups(c *Clock) bool {
 	return c.RemoteLookups != nil && !t.worker.instance.config.Bounded
 }
 
 // updateWatermarks must run between records, when the operators have emitted all that is due and no
-// record is suspended.
+// asynchronous operator holds a record.
 func (t *Task) updateWatermarks() {
 	for _, c := range t.clocks {
 		c.watermark.update(t.nextAlarm)
@@ -169,7 +178,9 @@ func (p *inputPartition) isQuiet(s *progressSnapshot) bool {
 	if !p.source.Internal {
 		return s.partitions[p.queue.TopicPartition].idle && !p.lanes[0].ready
 	}
-	return !slices.ContainsFunc(p.writerLanes(), func(in *Input) bool { return in.known != s || !in.isEmpty() })
+	// in.known is the newest snapshot that the lane has caught up with.
+	hasMore := func(in *Input) bool { return in.known != s || !in.isEmpty() }
+	return !slices.ContainsFunc(p.writerLanes(), hasMore)
 }
 
 // advanceTime advances the watermarks and clocks by the progress of other tasks. The task must have
@@ -178,6 +189,7 @@ func (p *inputPartition) isQuiet(s *progressSnapshot) bool {
 func (t *Task) advanceTime() error {
 	i := t.worker.instance
 	latest := i.poller.latest.Load()
+	// Time also stands still while the task retries a failure or searches for the record at fault.
 	if latest == nil || i.paused() || t.isTimeSuspended() {
 		return nil
 	}
@@ -193,7 +205,7 @@ func (t *Task) advanceTime() error {
 	}
 	t.updateWatermarks()
 	t.reportWatermarks(latest)
-	return t.finishRun(latest)
+	return t.finishRun(latest) // closes the windows if a run has reached the end of the input
 }
 
 // followWriters gives the lanes of a repartition partition the watermarks that their writers have
@@ -211,7 +223,9 @@ func (t *Task) followWriters(p *inputPartition, s *progressSnapshot) {
 // learn of a change.
 func (t *Task) updateProgress() {
 	for _, p := range t.inputs {
-		p.updatePosition()
+		p.updatePosition() // to that of the slowest lane
+		// p.run is the state of a run to the end of the input, and p.published is what was last
+		// committed.
 		moved := moldau.Offset(p.queue.committed.Load()) != p.position || p.run != p.published.run
 		if moved || (p.source.publishesProgress() && !p.progress().equal(p.published)) {
 			t.commitNeeded = true
@@ -230,7 +244,7 @@ func (t *Task) updateProgress() {
 
 // sinkProgress has the watermarks that the tasks have committed for a Sink.
 type sinkProgress struct {
-	byTask []moldau.Timestamp // by partition
+	byTask []moldau.Timestamp // by the task's partition number
 	lowest moldau.Timestamp
 }
 

@@ -7,6 +7,10 @@ import (
 	"github.com/moldau/moldau"
 )
 
+// A Clock is the event time of an operator: its watermark minus the constant c.lag. If it takes a
+// large step, the records that it has stepped over are late. This file remembers such steps in
+// order to name them as the cause.
+
 const (
 	// minReportedJump is the smallest step of a clock that is named as the cause of late records.
 	minReportedJump = moldau.Timestamp(5 * time.Second / time.Millisecond)
@@ -19,8 +23,8 @@ type clockJump struct{ from, to moldau.Timestamp }
 
 func (j clockJump) covers(at moldau.Timestamp) bool { return j.from <= at && at < j.to }
 
-// moveTo sets the clock to now, if that is later. The clock remembers a large step until it takes a
-// larger one, or has advanced as far again.
+// moveTo sets the clock to now, if that is later. A large step replaces the remembered one if it
+// ends at least that one's length after it.
 func (c *Clock) moveTo(now moldau.Timestamp) {
 	before := *c.now
 	if now <= before {
@@ -29,7 +33,8 @@ func (c *Clock) moveTo(now moldau.Timestamp) {
 	*c.now = now
 	c.advanceRetained()
 	isLarge := now-before >= minReportedJump && before != moldau.NoTimestamp
-	if isLarge && now-c.jump.to >= c.jump.to-c.jump.from {
+	isFarPastLastJump := now-c.jump.to >= c.jump.to-c.jump.from
+	if isLarge && isFarPastLastJump {
 		c.jump = clockJump{from: before, to: now}
 	}
 }

@@ -11,7 +11,8 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// OperatorWatermark is the watermark of one operator in one task.
+// OperatorWatermark is the watermark of one operator in one task: the event time that all its input
+// has reached.
 type OperatorWatermark struct {
 	Task     TaskID
 	Operator string           // a node's name, or ProcessorsLabel
@@ -45,8 +46,8 @@ func (b *watermarkBoard) set(id TaskID, all []OperatorWatermark) {
 	b.mu.byTask[id] = all
 }
 
-// Watermarks returns the watermarks of the operators that have a clock, by task and then in
-// topological order. It is safe for concurrent use.
+// Watermarks returns the watermarks of the operators that keep an event time (a Clock), by task and
+// then in topological order. It is safe for concurrent use.
 func (i *Instance) Watermarks() []OperatorWatermark {
 	b := &i.watermarks
 	b.mu.Lock()
@@ -63,7 +64,7 @@ func (t *Task) reportWatermarks(s *progressSnapshot) {
 	var all []OperatorWatermark
 	for _, c := range t.clocks {
 		name := c.node
-		if name == StreamTimeOperator {
+		if name == StreamTimeOperator { // the clock that the user's processors share
 			name = ProcessorsLabel
 		}
 		if len(all) == 0 || all[len(all)-1].Operator != name { // an operator may have several clocks
@@ -83,9 +84,12 @@ func (t *Task) reportWatermarks(s *progressSnapshot) {
 	}
 }
 
-// For tools, a task commits two metadata entries for each operator, as far as there is room: the
-// watermark under the operator's name, and under a hash of that name the partition that holds it back,
-// as the topic's CRC-32 and the partition's number. Package admin reads them.
+// A task commits two entries for each operator in its offset metadata, as far as there is room.
+// Package admin reads them for tools.
+//   - watermarkEntryPrefix and the operator's name. The value is the watermark.
+//   - heldByEntryPrefix and a hash of that name. The value is the partition that holds the
+//     watermark back: the CRC-32 of the topic in the upper 32 bits, and the partition number in the
+//     lower.
 const (
 	watermarkEntryPrefix = "!"
 	heldByEntryPrefix    = "?"
@@ -110,11 +114,12 @@ func (c *Clock) reportedWatermark() moldau.Timestamp {
 	if *c.now == moldau.NoTimestamp {
 		return moldau.NoTimestamp
 	}
-	return *c.now + c.lag
+	return *c.now + c.lag // the clock runs behind the watermark by its lag
 }
 
-// heldBy returns the repartition partition with the lowest watermark if the task is behind in it, and
-// otherwise the slowest partition of the input topics.
+// heldBy returns the repartition partition with the lowest watermark if the task has a backlog of
+// minBacklog offsets in it. Otherwise it returns the slowest partition of the input topics,
+// according to s, the last poll of the progress of all tasks.
 func (w *watermark) heldBy(s *progressSnapshot) moldau.TopicPartition {
 	if len(w.inputs) == 0 {
 		return moldau.TopicPartition{}

@@ -17,9 +17,9 @@ import (
 
 // Worker is a goroutine that processes a set of tasks and commits them in one transaction.
 //
-// Other goroutines assign tasks through mu, and use wake. The watchdog also uses pacer, activity
-// and producer. A rollback discards the tasks together with pending, caches and topics; see
-// discardTasks.
+// Other goroutines assign tasks through mu, and use wake. The watchdog, a goroutine that reports
+// user code that does not return, also uses pacer, activity and producer. A rollback discards the
+// tasks together with pending, caches and topics; see discardTasks.
 type Worker struct {
 	instance *Instance
 	ctx      context.Context // outlives stop, so that the final commit can run
@@ -45,13 +45,13 @@ type Worker struct {
 	deadLetterTopics map[string]bool
 
 	// The state of failed tasks, which survives rollbacks.
-	searches map[TaskID]*poisonRecordSearch
+	searches map[TaskID]*poisonRecordSearch // for a record that made a commit fail
 	retries  map[TaskID]*pendingRetry
 
 	// When to commit and to purge repartition topics.
-	commitAt time.Time // zero requests a commit in this iteration
-	pacer    commitPacer
-	early    earlyCommits
+	commitAt time.Time    // zero requests a commit in this iteration
+	pacer    commitPacer  // keeps slow user functions from delaying a commit
+	early    earlyCommits // spaces the commits that happen when all input is processed
 	purgeAt  moldau.Timestamp
 
 	// The current iteration.
@@ -78,13 +78,15 @@ func newWorker(ctx context.Context, i *Instance, transactionalID string) *Worker
 	}
 	w.pacer.init(&i.config)
 	w.producer = producer.New(ctx, producer.Config{
-		Cluster:          i.cluster,
-		Clock:            i.config.Clock,
-		Logger:           i.config.Logger,
-		TransactionalID:  transactionalID,
-		Compression:      i.config.Compression,
-		Written:          i.stats.writtenTo,
-		CheckTopic:       i.topicWatch.check,
+		Cluster:         i.cluster,
+		Clock:           i.config.Clock,
+		Logger:          i.config.Logger,
+		TransactionalID: transactionalID,
+		Compression:     i.config.Compression,
+		Written:         i.stats.writtenTo,
+		CheckTopic:      i.topicWatch.check,
+		// Only the first of consecutive records of a task names it in a header. If a batch must be
+		// split, this copies the header to the others.
 		SpreadRunHeaders: spreadWriterHeader,
 	})
 	return w
@@ -137,7 +139,7 @@ func (w *Worker) run(ctx context.Context) error {
 // drain commits a last time and closes the tasks. If the commit is rejected, the next owner
 // reprocesses the records.
 func (w *Worker) drain() error {
-	w.purgeAt = 0 // there may be no next owner to purge the repartition topics
+	w.purgeAt = 0 // purge now, because there may be no next owner to do it
 	err := w.commit()
 	if err != nil && w.ctx.Err() == nil && isResolvedByReprocessing(err) {
 		w.instance.log("final commit was rejected", err)
@@ -152,12 +154,13 @@ func isResolvedByReprocessing(err error) bool {
 	return isAbortable(err) || isTemporary(err) || errors.As(err, new(*retryError))
 }
 
-// runOnce is one iteration of the worker loop: it applies the assignment, gives each task a round
-// and commits if a commit is due. busy reports whether any record was processed.
+// runOnce is one iteration of the worker loop: it applies the assignment, lets each task process a
+// limited number of records (a round) and commits if a commit is due. busy reports whether any
+// record was processed.
 func (w *Worker) runOnce(now time.Time) (busy bool, err error) {
 	w.now = moldau.Timestamp(now.UnixMilli())
 	w.timeAdvanced = false
-	w.adoptOutputPartitions()
+	w.adoptOutputPartitions() // starts to use the partitions that were added to output topics
 	if err := w.applyAssignment(); err != nil {
 		return false, err
 	}
@@ -165,13 +168,14 @@ func (w *Worker) runOnce(now time.Time) (busy bool, err error) {
 		return false, err
 	}
 	busy = w.takeProgressed() || busy
-	if !busy && w.instance.plan.takesTurns() { // tasks wait for records that result from this commit
+	// In some topologies, tasks wait for records that only this commit makes visible.
+	if !busy && w.instance.plan.takesTurns() {
 		w.commitAt = time.Time{}
 	}
 	if !busy {
 		w.advanceCommit() // commit early if all input is processed
 	}
-	if w.pending.TakeCommitRequest() {
+	if w.pending.TakeCommitRequest() { // a store has asked for a commit
 		w.commitAt = time.Time{}
 	}
 	// Rejected records are held in memory until the commit, so they make it due.
@@ -212,6 +216,8 @@ func (w *Worker) runRounds() (busy bool, err error) {
 		t.processed.Add(int64(n))
 		t.uncommitted.records += n
 		w.pacer.records += n
+		// The budget limits the records per commit, for example during a retry or a search for a
+		// bad record. Once it is used up, only a commit lets the task go on.
 		if t.uncommitted.records > 0 && t.recordBudget() <= 0 {
 			w.commitAt = time.Time{}
 		}
@@ -219,15 +225,16 @@ func (w *Worker) runRounds() (busy bool, err error) {
 			return false, err
 		}
 		busy = busy || n > 0
+		// This updates the log and the metrics if the task waits for an input.
 		t.reportWait(n)
-		if t.merge.awaited != nil {
+		if t.merge.awaited != nil { // a record waits for the progress of another task, so poll soon
 			w.instance.poller.wake.Notify()
 		}
 	}
 	return busy, nil
 }
 
-// advanceTime advances the clocks of all tasks by the progress of other tasks.
+// advanceTime advances the event time of all tasks by what other tasks have committed.
 func (w *Worker) advanceTime() error {
 	defer w.activity.enter(nil)
 	for _, t := range w.tasks {
@@ -284,6 +291,7 @@ func (w *Worker) isOpen(id TaskID) bool {
 func (w *Worker) revokeTasks(assigned []TaskID) error {
 	w.restoring.stop()
 	w.restoring = nil
+	// The member ID changes if the instance was removed from the group and has joined again.
 	if m := w.instance.group.Member().ID; m != w.member {
 		if len(w.tasks) > 0 { // other members may have owned them in the meantime
 			return w.memberLostError(m)
@@ -353,7 +361,7 @@ func (w *Worker) recoverFrom(err error) error {
 		w.scheduleRetry(&retryError{storeErr.task, f})
 	case storeErr != nil:
 		err = w.narrowSearch(storeErr) // bisect for the record that made the commit fail
-	case isTemporary(err):
+	case isTemporary(err): // a serde has failed while a task was being opened
 		err = w.awaitSerde(err)
 	case isAbortable(err):
 		w.instance.log("rolling back to the last commit", w.pacer.explainRollback(err))

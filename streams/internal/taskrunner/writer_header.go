@@ -8,10 +8,12 @@ import (
 	"github.com/moldau/moldau/streams/internal/producer"
 )
 
-// writerHeaderKey names the header that tells the reader of an ordered repartition topic which task
-// wrote a record. It is the last header of the first record of each batch, and of each record whose
-// writer differs from that of the previous one. The value is the writer's partition as an unsigned
-// varint and its watermark as a signed one. Kafka Streams treats it like any other header.
+// writerHeaderKey names the header that tells the reader of a repartition topic which task wrote a
+// record, so that it can merge the records of all writers by timestamp. It is the last header of
+// the first record of each batch, and of each record whose writer differs from that of the previous
+// one. The value is the writer's partition as an unsigned varint and its watermark (the lowest
+// timestamp that it still expects to write) as a signed one. Kafka Streams treats it like any other
+// header.
 const writerHeaderKey = "moldau.writer"
 
 // writerTag is the content of a writer header.
@@ -26,15 +28,16 @@ type runWriter interface {
 	addTo(*producer.Buffer, *record.Record)
 }
 
-// repartitionWriter is a task's output to an ordered repartition topic.
+// repartitionWriter is a task's output to a repartition topic that is read in timestamp order.
 type repartitionWriter struct {
 	partition int32
 	watermark *moldau.Timestamp
 	headers   headerBuffer
 }
 
-// addTo copies r to a buffer. A record that is behind the watermark starts a run too, so that it does
-// not depend on the batches whether the record is late.
+// addTo copies r to a buffer. A record that is behind the watermark always gets a header. Otherwise
+// the reader might have an older watermark, and batch boundaries would decide whether the record is
+// late.
 func (w *repartitionWriter) addTo(buffer *producer.Buffer, r *record.Record) {
 	if r.Timestamp >= *w.watermark && buffer.ExtendRun(w, r) {
 		return
@@ -79,7 +82,8 @@ func parseWriterHeader(headers []moldau.Header) (writerTag, bool) {
 	return writerTag{int(partition), moldau.Timestamp(watermark)}, n > 0
 }
 
-// stripWriterHeader removes the writer header from the current record and applies it to the lane.
+// stripWriterHeader removes the writer header from the current record and takes over its watermark
+// if in has the records of only that writer.
 func (in *Input) stripWriterHeader() {
 	tag, ok := parseWriterHeader(in.raw.Headers)
 	if !ok {

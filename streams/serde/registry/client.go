@@ -59,8 +59,8 @@ type Config struct {
 type Client struct {
 	api               *sr.Client
 	schemas           cache[schemaID, version]
-	references        cache[subjectVersion, sr.Schema]
-	referenceVersions cache[resolvedReference, int]
+	references        cache[subjectVersion, sr.Schema] // the schemas that other schemas refer to
+	referenceVersions cache[resolvedReference, int]    // the version numbers of the application's references
 }
 
 // NewClient checks c and returns a client. It does not contact the registry.
@@ -97,6 +97,7 @@ func NewClient(c Config) (*Client, error) {
 		return nil, fmt.Errorf("invalid schema registry config: %w", err)
 	}
 	client := &Client{api: api}
+	// Unlike a schema ID, a version number is used again after its subject is permanently deleted.
 	client.references.maxAge = referenceMaxAge
 	client.referenceVersions.maxAge = referenceMaxAge
 	return client, nil

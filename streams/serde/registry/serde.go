@@ -134,6 +134,8 @@ func (u *unboundSerde[T]) isBare(c serde.Context) bool {
 		return false // newWriter reports the error
 	}
 	isStoreKey := c.Usage == serde.Store && c.Key
+	// Transient bytes never leave the process. A store key with an ID would no longer be found once
+	// the ID changes, so it has one only with the option FramedStoreKeys.
 	return c.Usage == serde.Transient || (isStoreKey && !u.framedStoreKeys)
 }
 
@@ -209,6 +211,7 @@ func (u *unboundSerde[T]) chooseVersion(c serde.Context, subject string) (versio
 	if u.useLatest && !isOwn {
 		return u.client.version(ctx, subject, latestVersion)
 	}
+	// Nobody else registers the schemas of internal topics, so lookUpOnly does not apply to them.
 	how := resolution{kind: u.kind, register: isOwn || !u.lookUpOnly, normalize: u.normalize}
 	id, err := u.client.resolveID(ctx, subject, u.schema, how)
 	if err != nil {

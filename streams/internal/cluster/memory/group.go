@@ -16,8 +16,8 @@ type group struct {
 	offsets    map[moldau.TopicPartition]cluster.Offset
 	member     string
 	generation int32
-	members    int // that have ever joined; it numbers their IDs
-	described  cluster.MemberDescription
+	members    int                       // that have ever joined; it numbers their IDs
+	described  cluster.MemberDescription // the member's subscription and assignment
 }
 
 func (c *Cluster) group(name string) *group {

@@ -33,8 +33,8 @@ type Cluster struct {
 
 	mu struct {
 		sync.Mutex
-		requests      int
-		pending       []pendingMarker
+		requests      int             // counts the requests served, which is the time by which Lag delays markers
+		pending       []pendingMarker // transaction markers that Lag has delayed
 		topics        map[string][]*partition
 		topicsCreated int // used for topic IDs
 		described     map[string]cluster.Description
@@ -273,6 +273,7 @@ func (c *Cluster) Produce(
 ) ([]cluster.Appended, error) {
 	results := make([]cluster.Appended, len(batches))
 	for i := range results {
+		// This code remains if an injected failure keeps the request from being served.
 		results[i].Code = errcode.LeaderNotAvailable
 	}
 	return results, c.serve(ctx, "Produce", func() error {

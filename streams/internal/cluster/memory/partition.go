@@ -36,8 +36,8 @@ type abortedTxn struct {
 // producerState describes a producer's last batch.
 type producerState struct {
 	epoch ident.ProducerEpoch
-	last  ident.Sequence
-	base  moldau.Offset
+	last  ident.Sequence // its last sequence number
+	base  moldau.Offset  // its base offset
 }
 
 // append appends b if it has the producer's next sequence number. A duplicate of the last batch
@@ -152,7 +152,7 @@ func (p *partition) isAborted(b record.Batch) bool {
 }
 
 // compact rewrites the last record of each key into its own batch and drops tombstones. The final
-// batch is left unchanged.
+// batch is left unchanged, as a broker never compacts the end of its log.
 func (p *partition) compact() error {
 	if len(p.batches) == 0 {
 		return nil

@@ -94,6 +94,8 @@ func (f format[T]) Decode(b []byte) (v T, err error) {
 	return v, err
 }
 
+// Encoder returns a function that writes a value in schema s. Avro is encoded alike for external
+// and internal topics, so it ignores the flag that tells them apart.
 func (f format[T]) Encoder(s registry.Schema, _ bool) (func([]byte, T) ([]byte, error), error) {
 	writer, err := parse(s)
 	if err != nil {
@@ -118,6 +120,7 @@ func (f format[T]) Encoder(s registry.Schema, _ bool) (func([]byte, T) ([]byte, 
 	}, nil
 }
 
+// Decoder returns a function that reads a payload that was written with schema s.
 func (f format[T]) Decoder(s registry.Schema, _ bool) (func([]byte) (T, error), error) {
 	writer, err := parse(s)
 	if err != nil {
@@ -162,6 +165,7 @@ func (f format[T]) CheckKey() error {
 	return nil
 }
 
+// CanWrite reports whether s describes the application's payloads as they are.
 func (f format[T]) CanWrite(s registry.Schema) bool {
 	other, err := parse(s)
 	return err == nil && bytes.Equal(other.Canonical(), f.schema.Canonical()) && checkUnits(other, f.schema) == nil

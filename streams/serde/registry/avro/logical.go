@@ -17,6 +17,7 @@ const decimalDigitsMax = 2000
 
 // logicalTypeOf returns the logical type of s if JSON shows it, and otherwise "".
 func logicalTypeOf(s *avro.SchemaNode) string {
+	// A logical type on a string, such as a UUID, is already text and needs no conversion.
 	if !s.OkLogicalType() || s.Type == "string" {
 		return ""
 	}

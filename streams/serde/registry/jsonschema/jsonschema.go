@@ -51,6 +51,7 @@ func (f format[T]) RecordName() string          { return f.schema.Title }
 func (format[T]) CheckKey() error               { return nil } // encoding/json sorts maps
 func (format[T]) CanWrite(registry.Schema) bool { return true }
 
+// Aliases returns the earlier names of the record type, which JSON Schema cannot declare.
 func (format[T]) Aliases() []string { return nil }
 
 // Namer tells a registry.Union the record type of a document, which is the title of its schema.

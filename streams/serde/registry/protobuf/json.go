@@ -82,7 +82,8 @@ func (c jsonCodec) toJSON(payload []byte) (text []byte, message string, err erro
 		descriptor = messageAt(c.file, path, true /* countEntries */)
 	}
 	if descriptor == nil {
-		return nil, "", fmt.Errorf("the schema has no message %v", path[:min(len(path), 10)])
+		const shownIndexesMax = 10 // corrupt data can have a very long path
+		return nil, "", fmt.Errorf("the schema has no message %v", path[:min(len(path), shownIndexesMax)])
 	}
 	m := dynamicpb.NewMessage(descriptor)
 	unmarshal := proto.UnmarshalOptions{Resolver: c.types, RecursionLimit: depthMax}

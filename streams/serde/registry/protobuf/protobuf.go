@@ -105,6 +105,8 @@ func (f format[T]) CanWrite(s registry.Schema) bool {
 	return err == nil
 }
 
+// Encoder returns a function that writes a message of schema s. Protobuf is encoded alike for
+// external and internal topics, so it ignores the flag that tells them apart.
 func (f format[T]) Encoder(s registry.Schema, _ bool) (func([]byte, T) ([]byte, error), error) {
 	paths, err := findMessage(s, f.descriptor)
 	if err != nil {
