@@ -92,7 +92,7 @@ func measure(ctx context.Context, flags *subject.Flags, topics int) (*subject.Me
 	metrics.Add("create the topics", creation.Seconds(), "s")
 	metrics.Add("list them with their configs", runs.Median["list"], "ms")
 	metrics.Add("apply the unchanged file", runs.Median["apply"], "ms")
-	const ratioMax = 2
+	const ratioMax = 2 // the target
 	metrics.AtMost(ratioMax, "applying relative to listing", runs.Ratio("apply", "list"), "x")
 	return metrics, nil
 }

@@ -23,7 +23,8 @@ const (
 	seriesPerClient = commonSeries + partitionSeries
 )
 
-// runClient waits for delay, fetches its subscription, and pushes once per interval.
+// runClient waits for delay, fetches its telemetry subscription (KIP-714), and pushes the payload
+// of metrics once per interval.
 func runClient(ctx context.Context, conn *loadgen.Conn, payload []byte, delay time.Duration, pushes int) error {
 	if err := sleep(ctx, delay); err != nil {
 		return err
@@ -67,7 +68,7 @@ func encodePayload(number int, compressor kgo.Compressor) ([]byte, error) {
 	for i := range seriesPerClient {
 		point := &metrics.NumberDataPoint{
 			TimeUnixNano: uint64(time.Now().UnixNano()),
-			Value:        &metrics.NumberDataPoint_AsDouble{AsDouble: float64(number+i) / 7},
+			Value:        &metrics.NumberDataPoint_AsDouble{AsDouble: float64(number+i) / 7}, // any fraction will do
 		}
 		points := []*metrics.NumberDataPoint{point}
 		metric := &metrics.Metric{
@@ -81,7 +82,7 @@ func encodePayload(number int, compressor kgo.Compressor) ([]byte, error) {
 				attribute("topic", fmt.Sprint("orders-", number)),
 				attribute("partition", fmt.Sprint(i)),
 			}
-		case i%3 == 0:
+		case i%3 == 0: // every third metric is a counter
 			metric.Data = &metrics.Metric_Sum{Sum: &metrics.Sum{
 				DataPoints:             points,
 				AggregationTemporality: metrics.AggregationTemporality_AGGREGATION_TEMPORALITY_DELTA,

@@ -32,17 +32,19 @@ Examples:
   go run ./bench clients -clients 5000 -o json
 `
 
+// addedMiBMax is the target for the memory that the clients' metrics add to the broker.
 const addedMiBMax = 50
 
 type options struct {
-	*subject.Flags
+	*subject.Flags  // the flags of all benchmarks, such as -reps, -quick and -moldau (the binary)
 	clients, pushes int
 	interval        time.Duration
 }
 
 // Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
 func Run(args []string, stdout, stderr io.Writer) int {
-	o := &options{Flags: subject.NewFlags("clients", usage, "", "short run: one repetition with an interval of 2 s")}
+	o := &options{Flags: subject.NewFlags("clients", usage, "", // only Moldau is measured
+		"short run: one repetition with an interval of 2 s")}
 	o.IntVar(&o.clients, "clients", 1000, "number of clients")
 	o.IntVar(&o.pushes, "pushes", 6, "number of pushes of each client")
 	o.DurationVar(&o.interval, "interval", 10*time.Second, "time between the pushes of a client")

@@ -74,7 +74,8 @@ func (b *benchmark) warmUp(ctx context.Context, workload string, partitions int,
 				if err != nil {
 					return 0, err
 				}
-				total, records = total+cpu, records+report.Records
+				total += cpu
+				records += report.Records
 			}
 			return total.Seconds() * 1e6 / float64(records), nil
 		}
@@ -87,7 +88,7 @@ func (b *benchmark) warmUp(ctx context.Context, workload string, partitions int,
 
 // newBatch returns an uncompressed batch of 64 KiB with as many 1 KiB records as fit.
 func newBatch() (loadgen.Batch, error) {
-	return loadgen.NewBatch(0, 1024, 64<<10, "none", loadgen.Payload("text", 64<<10))
+	return loadgen.NewBatch(0 /* records */, 1024 /* valueLen */, 64<<10, "none", loadgen.Payload("text", 64<<10))
 }
 
 const producePartitions = 6
@@ -98,7 +99,9 @@ func (b *benchmark) newProduceLoad(ctx context.Context) (load, error) {
 	if err != nil {
 		return nil, err
 	}
-	requests := int64(b.mib) << 20 / int64(batch.UncompressedBytes*producePartitions/3) // one client per leader
+	// A request has one batch for each partition that one of the three nodes leads.
+	requestBytes := batch.UncompressedBytes * producePartitions / 3
+	requests := int64(b.mib) << 20 / int64(requestBytes)
 	return func(c loadgen.Cluster, topic string) (*loadgen.Report, error) {
 		return c.Produce(ctx, loadgen.ProduceSpec{
 			Topic:    topic,
@@ -167,6 +170,6 @@ func (b *benchmark) endToEnd(ctx context.Context) error {
 	b.report("end to end: p50", "ms", &p50, 0, func(_ float64, name string, v float64, unit string) {
 		b.result.Metrics.Add(name, v, unit)
 	})
-	b.report("end to end: p99", "ms", &p99, 0.33, b.result.Metrics.AtMost)
+	b.report("end to end: p99", "ms", &p99, 0.33 /* target */, b.result.Metrics.AtMost)
 	return err
 }

@@ -22,8 +22,9 @@ func (b *benchmark) manyPartitions(ctx context.Context) error {
 	if c == nil {
 		return nil
 	}
-	// The result is compared with the write stall of a topic of 12 partitions after a broker is
-	// killed. That is measured here unless the failover workload has done so.
+	// The result is compared with the write stall, the longest wait for an acknowledgement, of a
+	// topic of 12 partitions after a broker is killed. Measure that unless the failover workload
+	// has done so.
 	if b.stalls.Median[c.Name] == 0 {
 		if err := b.measureStall(ctx, c, killedBroker, &b.stalls); err != nil {
 			return err

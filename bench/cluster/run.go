@@ -64,11 +64,12 @@ type benchmark struct {
 	busy, restarts     int
 	baseline           string
 
-	dir          string // holds the data of all clusters
-	progress     io.Writer
-	clusters     []*subject.Cluster
-	topics       int // created so far
-	result       result
+	dir      string // holds the data of all clusters
+	progress io.Writer
+	clusters []*subject.Cluster
+	topics   int // created so far
+	result   result
+	// A write stall is the longest that a record waits for its acknowledgement.
 	stalls       subject.Runs // in seconds, after a broker was killed
 	silentStalls subject.Runs // the same after SIGSTOP
 }

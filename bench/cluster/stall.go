@@ -17,6 +17,9 @@ import (
 	"github.com/moldau/moldau/bench/subject"
 )
 
+// A write stall is the longest time that any record waits for its acknowledgement while a node
+// fails.
+
 const (
 	// stallPartitions is the partition count of the topic on which write stalls are measured.
 	stallPartitions = 12
@@ -55,7 +58,7 @@ func runCommand(program string, args ...string) error {
 
 // failover measures the write stall after a node is killed.
 func (b *benchmark) failover(ctx context.Context) error {
-	const target = 0.05
+	const target = 0.05 // relative to Kafka's stall
 	if err := b.compareStalls(ctx, killedBroker, target, &b.stalls); err != nil {
 		return err
 	}
@@ -65,7 +68,7 @@ func (b *benchmark) failover(ctx context.Context) error {
 
 // silent measures the write stall after a node is frozen, which leaves its connections open.
 func (b *benchmark) silent(ctx context.Context) error {
-	const target = 0.25
+	const target = 0.25 // relative to Kafka's stall
 	f := fault{name: "SIGSTOP of a broker", inject: freeze}
 	if err := b.compareStalls(ctx, f, target, &b.silentStalls); err != nil {
 		return err

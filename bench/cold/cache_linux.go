@@ -32,7 +32,7 @@ func evict(names []string) error {
 }
 
 // cachedBytes returns how many bytes of the files are in the page cache, and their total size.
-func cachedBytes(names []string) (in, size int64, err error) {
+func cachedBytes(names []string) (cached, size int64, err error) {
 	for _, name := range names {
 		f, err := os.Open(name)
 		if err != nil {
@@ -48,8 +48,8 @@ func cachedBytes(names []string) (in, size int64, err error) {
 		if err = errors.Join(err, statErr); err != nil {
 			return 0, 0, fmt.Errorf("get page cache statistics of %s: %w", name, err)
 		}
-		in += int64(found.Cache) * int64(os.Getpagesize())
+		cached += int64(found.Cache) * int64(os.Getpagesize())
 		size += s.Size()
 	}
-	return in, size, nil
+	return cached, size, nil
 }

@@ -67,11 +67,11 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 	}
 	modes := b.readModes()
 	for rep := range o.Reps {
-		for _, w := range modes {
+		for _, mode := range modes {
 			for i := range b.subjects {
 				s := b.subjects[(i+rep)%len(b.subjects)]
-				if err := b.run(ctx, s, w, rep); err != nil {
-					return nil, fmt.Errorf("%s %s: %w", s.Name, w.name, err)
+				if err := b.run(ctx, s, mode, rep); err != nil {
+					return nil, fmt.Errorf("%s %s: %w", s.Name, mode.name, err)
 				}
 			}
 		}
@@ -86,14 +86,15 @@ func (b *bench) logf(format string, args ...any) {
 
 // prepare writes the cold data, warms up the tail and evicts the cold data from the page cache.
 func (b *bench) prepare(ctx context.Context, s *subject.Subject) error {
+	config := map[string]string{"retention.ms": "-1"}
 	for _, topic := range [...]string{coldTopic, tailTopic} {
-		if err := s.Cluster.CreateTopic(ctx, topic, 1, map[string]string{"retention.ms": "-1"}); err != nil {
+		if err := s.Cluster.CreateTopic(ctx, topic, 1 /* partitions */, config); err != nil {
 			return err
 		}
 	}
 	b.logf("writing %g GiB to %s", b.gib, s.Name)
 	// The batch has 64 KiB, with as many 1 KiB records as fit.
-	batch, err := loadgen.NewBatch(0, 1024, 64<<10, "none", bytes.Repeat([]byte("moldau "), 10_000))
+	batch, err := loadgen.NewBatch(0 /* records */, 1024, 64<<10, "none", bytes.Repeat([]byte("moldau "), 10_000))
 	if err != nil {
 		return err
 	}
@@ -154,8 +155,10 @@ func segments(s *subject.Subject) ([]string, error) {
 func (b *bench) evictAndPause(ctx context.Context, files []string) error {
 	// The kernel keeps the pages that are still being read ahead or that a socket refers to.
 	err := evict(files)
-	for start := time.Now(); err != nil && time.Since(start) < evictTimeout &&
-		sleep(ctx, 100*time.Millisecond) == nil; {
+	for start := time.Now(); err != nil && time.Since(start) < evictTimeout; {
+		if sleep(ctx, 100*time.Millisecond) != nil {
+			break
+		}
 		err = evict(files)
 	}
 	if err != nil {
@@ -192,13 +195,13 @@ func (b *bench) readModes() []readMode {
 }
 
 // run measures one broker's tail latency, first alone and then during a cold read.
-func (b *bench) run(ctx context.Context, s *subject.Subject, w readMode, rep int) error {
+func (b *bench) run(ctx context.Context, s *subject.Subject, mode readMode, rep int) error {
 	files, err := segments(s)
 	if err != nil {
 		return err
 	}
 	from := files
-	if w.command == consume {
+	if mode.command == consume {
 		from = []string{s.Cluster.Address}
 		if err := b.waitForReaderGap(ctx, s); err != nil {
 			return err
@@ -213,19 +216,19 @@ func (b *bench) run(ctx context.Context, s *subject.Subject, w readMode, rep int
 	latencyAlone := formatLatencies(report)
 	var r readStats
 	report, err = b.tail(ctx, s, tailDurationMax, func(ctx context.Context) (err error) {
-		r, err = spawnReader(ctx, w.command, w.rate, from)
+		r, err = spawnReader(ctx, mode.command, mode.rate, from)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	b.result.addTail(withReader+w.name, s.Name, report)
-	b.result.add("rate of "+w.name, "MB/s", s.Name, r.rate())
+	b.result.addTail(withReader+mode.name, s.Name, report)
+	b.result.add("rate of "+mode.name, "MB/s", s.Name, r.rate())
 	b.logf("%d of %d, %s, alone: %s; with %s, %.0f MB/s: %s",
-		rep+1, b.Reps, s.Name, latencyAlone, w.name, r.rate(), formatLatencies(report))
-	if w.command == consume {
+		rep+1, b.Reps, s.Name, latencyAlone, mode.name, r.rate(), formatLatencies(report))
+	if mode.command == consume {
 		b.lastColdRead[s] = time.Now()
-		if err := b.recordCacheUsage(s, w, files); err != nil {
+		if err := b.recordCacheUsage(s, mode, files); err != nil {
 			return err
 		}
 	}
@@ -245,18 +248,18 @@ func (b *bench) waitForReaderGap(ctx context.Context, s *subject.Subject) error 
 
 // recordCacheUsage records how much cold data the reader left in the page cache. The active segment
 // is expected to stay cached.
-func (b *bench) recordCacheUsage(s *subject.Subject, w readMode, files []string) error {
+func (b *bench) recordCacheUsage(s *subject.Subject, mode readMode, files []string) error {
 	in, _, err := cachedBytes(files)
 	if err != nil {
 		return err
 	}
-	b.result.add("old data in the page cache after "+w.name, "MiB", s.Name, float64(in)/(1<<20))
+	b.result.add("old data in the page cache after "+mode.name, "MiB", s.Name, float64(in)/(1<<20))
 	if sealed := files[:len(files)-1]; len(sealed) > 0 {
 		in, size, err := cachedBytes(sealed)
 		if err != nil {
 			return err
 		}
-		b.result.add(cachedAfter+w.name, "%", s.Name, 100*float64(in)/float64(size))
+		b.result.add(cachedAfter+mode.name, "%", s.Name, 100*float64(in)/float64(size))
 	}
 	return nil
 }

@@ -45,8 +45,8 @@ type options struct {
 
 // Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
 func Run(args []string, stdout, stderr io.Writer) int {
-	// The empty argument means that only Moldau is measured. The last one is the help of -quick.
-	o := &options{Flags: subject.NewFlags("compaction", usage, "", "short run: one repetition, 1,000,000 keys")}
+	o := &options{Flags: subject.NewFlags("compaction", usage, "", // only Moldau is measured
+		"short run: one repetition, 1,000,000 keys")}
 	o.IntVar(&o.keys, "keys", 10_000_000,
 		"number of distinct keys; needs 2.5 * keys * size bytes of disk space, plus 4 GiB for the latency runs")
 	o.IntVar(&o.size, "size", 1024, "size of each random value, in bytes")
@@ -63,8 +63,8 @@ func Run(args []string, stdout, stderr io.Writer) int {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	f, err := measure(ctx, o)
-	return o.PrintResult(f, err, stdout, stderr)
+	metrics, err := measure(ctx, o)
+	return o.PrintResult(metrics, err, stdout, stderr)
 }
 
 func measure(ctx context.Context, o *options) (*subject.Metrics, error) {
@@ -93,11 +93,11 @@ func measure(ctx context.Context, o *options) (*subject.Metrics, error) {
 	}
 	defer client.Close()
 	r := runner{o: o, b: b, client: client, admin: kadm.NewClient(client)}
-	f := new(subject.Metrics)
-	if err := r.measureThroughput(ctx, f); err != nil {
+	metrics := new(subject.Metrics)
+	if err := r.measureThroughput(ctx, metrics); err != nil {
 		return nil, err
 	}
-	return f, r.measureProduceLatency(ctx, f)
+	return metrics, r.measureProduceLatency(ctx, metrics)
 }
 
 type runner struct {
@@ -108,7 +108,7 @@ type runner struct {
 }
 
 // measureThroughput compacts one topic on an otherwise idle broker.
-func (r *runner) measureThroughput(ctx context.Context, f *subject.Metrics) error {
+func (r *runner) measureThroughput(ctx context.Context, metrics *subject.Metrics) error {
 	fmt.Fprintf(os.Stderr, "writing %d keys\n", r.o.keys)
 	if err := r.fill(ctx, "whole", r.o.keys); err != nil {
 		return err
@@ -136,11 +136,12 @@ func (r *runner) measureThroughput(ctx context.Context, f *subject.Metrics) erro
 	}
 	mb := float64(r.o.keys) * 1.25 * float64(r.o.size) / 1e6 // the keys and a quarter as many overwrites
 	// The first argument of AtLeast and AtMost is the metric's target.
-	f.AtLeast(150, fmt.Sprintf("compaction of %d keys, %.0f MB: throughput per core", r.o.keys, mb),
+	metrics.AtLeast(150, fmt.Sprintf("compaction of %d keys, %.0f MB: throughput per core", r.o.keys, mb),
 		mb/(after.cpu-before.cpu).Seconds(), "MB/s")
-	f.Add("wall-clock throughput", mb/elapsed.Seconds(), "MB/s")
-	f.Add("rounds", after.passes-before.passes, "")
-	f.AtMost(300, "extra memory, including the 256 MiB offset map", float64(peakMemory-before.memory)/(1<<20), "MiB")
+	metrics.Add("wall-clock throughput", mb/elapsed.Seconds(), "MB/s")
+	metrics.Add("rounds", after.passes-before.passes, "")
+	metrics.AtMost(300, "extra memory, including the 256 MiB offset map",
+		float64(peakMemory-before.memory)/(1<<20), "MiB")
 	return nil
 }
 
@@ -165,7 +166,8 @@ func (r *runner) sampleUsage() (t brokerUsage, err error) {
 // fill creates a topic whose compaction is deferred, and writes the keys plus a quarter as many
 // overwrites.
 func (r *runner) fill(ctx context.Context, topic string, keys int) error {
-	compact, never := "compact", strconv.Itoa(1<<40)
+	compact := "compact"
+	never := strconv.Itoa(1 << 40) // 35 years, in milliseconds
 	_, err := r.admin.CreateTopic(ctx, 1 /* partitions */, 1 /* replicas */, map[string]*string{
 		"cleanup.policy":        &compact,
 		"min.compaction.lag.ms": &never,
@@ -174,6 +176,7 @@ func (r *runner) fill(ctx context.Context, topic string, keys int) error {
 		return err
 	}
 	random := rand.New(rand.NewPCG(1, 2))
+	// Each value is a slice of this random buffer, starting anywhere in its first MiB.
 	values := make([]byte, 1<<20+r.o.size)
 	for at := 0; at+8 <= len(values); at += 8 {
 		binary.LittleEndian.PutUint64(values[at:], random.Uint64())
@@ -268,7 +271,7 @@ func (r *runner) isClean(passesBefore float64) (bool, error) {
 const latencyRunKeys = 800_000
 
 // measureProduceLatency measures a producer's p99, alternately without and during a compaction.
-func (r *runner) measureProduceLatency(ctx context.Context, f *subject.Metrics) error {
+func (r *runner) measureProduceLatency(ctx context.Context, metrics *subject.Metrics) error {
 	c := loadgen.Cluster{Address: r.b.Address}
 	if err := c.CreateTopic(ctx, "beside", 1 /* partitions */, nil /* config */); err != nil {
 		return err
@@ -328,8 +331,8 @@ func (r *runner) measureProduceLatency(ctx context.Context, f *subject.Metrics) 
 		}
 		fmt.Fprintf(os.Stderr, "p99 %.2f ms alone, %.2f ms during compaction\n", alone[i], during[i])
 	}
-	f.Add(fmt.Sprintf("p99 of a producer at %d records a second, alone", r.o.rate), subject.Median(alone), "ms")
-	f.Add("during a compaction", subject.Median(during), "ms")
-	f.AtMost(2, "ratio", subject.Median(during)/subject.Median(alone), "times")
+	metrics.Add(fmt.Sprintf("p99 of a producer at %d records a second, alone", r.o.rate), subject.Median(alone), "ms")
+	metrics.Add("during a compaction", subject.Median(during), "ms")
+	metrics.AtMost(2, "ratio", subject.Median(during)/subject.Median(alone), "times")
 	return nil
 }

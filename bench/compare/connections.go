@@ -27,6 +27,7 @@ func (l connectionsLoad) measure(ctx context.Context, s *subject.Subject, topic 
 		return nil, err
 	}
 	conns := make([]*loadgen.Conn, l.count)
+	// Each goroutine opens every tenth connection, starting at first.
 	errs := make([]error, connectingClients)
 	var wg sync.WaitGroup
 	for first := range connectingClients {

@@ -26,21 +26,32 @@ func (t target) atLeast() bool { return t.metric == "rate" }
 const memory = "memory"
 
 var targets = []target{
-	{"produce", "CPU per GB", "kafka", 0.35}, {"produce", "CPU per GB", "floor", 1.5},
-	{"produce", "rate", "kafka", 1.5},
-	{"produce-6", "CPU per GB", "kafka", 0.35}, {"produce-6", "CPU per GB", "floor", 1.5},
-	{"produce-6", "rate", "kafka", 1.5},
-	{"produce-lz4", "CPU per GB", "kafka", 0.6}, {"produce-zstd", "CPU per GB", "kafka", 0.9},
-	{"fetch", "CPU per GB", "kafka", 1.1}, {"fetch", "CPU per GB", "floor", 1.3},
-	{"acks-50", "CPU per record", "kafka", 0.5},
-	{"synced-50", "rate", "kafka", 10}, {"synced-50-200", "rate", "kafka", 5},
-	{"e2e-1000", "p50", "kafka", 0.5}, {"e2e-1000", "p99", "kafka", 0.5},
-	{"e2e-20000", "p50", "kafka", 0.5}, {"e2e-20000", "p99", "kafka", 0.5},
-	{"txn-1", "p50", "kafka", 0.1}, {"txn-20", "rate", "kafka", 5}, {"txn-20", "CPU per transaction", "kafka", 0.3},
-	{"synced-txn-20", "rate", "kafka", 5}, {"synced-txn-20", "CPU per transaction", "kafka", 0.3},
-	{"tls-produce", "CPU per GB", "kafka", 0.5}, {"tls-fetch", "CPU per GB", "kafka", 0.5},
-	{"tls-5000", "resident memory", "kafka", 0.3},
-	{memory, "peak", "kafka", 0.1},
+	{workload: "produce", metric: "CPU per GB", against: "kafka", factor: 0.35},
+	{workload: "produce", metric: "CPU per GB", against: "floor", factor: 1.5},
+	{workload: "produce", metric: "rate", against: "kafka", factor: 1.5},
+	{workload: "produce-6", metric: "CPU per GB", against: "kafka", factor: 0.35},
+	{workload: "produce-6", metric: "CPU per GB", against: "floor", factor: 1.5},
+	{workload: "produce-6", metric: "rate", against: "kafka", factor: 1.5},
+	{workload: "produce-lz4", metric: "CPU per GB", against: "kafka", factor: 0.6},
+	{workload: "produce-zstd", metric: "CPU per GB", against: "kafka", factor: 0.9},
+	{workload: "fetch", metric: "CPU per GB", against: "kafka", factor: 1.1},
+	{workload: "fetch", metric: "CPU per GB", against: "floor", factor: 1.3},
+	{workload: "acks-50", metric: "CPU per record", against: "kafka", factor: 0.5},
+	{workload: "synced-50", metric: "rate", against: "kafka", factor: 10},
+	{workload: "synced-50-200", metric: "rate", against: "kafka", factor: 5},
+	{workload: "e2e-1000", metric: "p50", against: "kafka", factor: 0.5},
+	{workload: "e2e-1000", metric: "p99", against: "kafka", factor: 0.5},
+	{workload: "e2e-20000", metric: "p50", against: "kafka", factor: 0.5},
+	{workload: "e2e-20000", metric: "p99", against: "kafka", factor: 0.5},
+	{workload: "txn-1", metric: "p50", against: "kafka", factor: 0.1},
+	{workload: "txn-20", metric: "rate", against: "kafka", factor: 5},
+	{workload: "txn-20", metric: "CPU per transaction", against: "kafka", factor: 0.3},
+	{workload: "synced-txn-20", metric: "rate", against: "kafka", factor: 5},
+	{workload: "synced-txn-20", metric: "CPU per transaction", against: "kafka", factor: 0.3},
+	{workload: "tls-produce", metric: "CPU per GB", against: "kafka", factor: 0.5},
+	{workload: "tls-fetch", metric: "CPU per GB", against: "kafka", factor: 0.5},
+	{workload: "tls-5000", metric: "resident memory", against: "kafka", factor: 0.3},
+	{workload: memory, metric: "peak", against: "kafka", factor: 0.1},
 }
 
 // row is one metric of one workload for all subjects.
@@ -114,12 +125,13 @@ func (r *row) checkTargets() {
 	if !ok {
 		return
 	}
-	for _, b := range targets {
-		other, ok := r.Median[b.against]
-		if b.workload != r.Workload || b.metric != r.Metric || !ok || other == 0 {
+	for _, t := range targets {
+		other, ok := r.Median[t.against]
+		isForRow := t.workload == r.Workload && t.metric == r.Metric
+		if !isForRow || !ok || other == 0 {
 			continue
 		}
-		v := verdict{Against: b.against, Ratio: ours / other, Target: b.factor, AtLeast: b.atLeast()}
+		v := verdict{Against: t.against, Ratio: ours / other, Target: t.factor, AtLeast: t.atLeast()}
 		v.Pass = v.Ratio <= v.Target
 		if v.AtLeast {
 			v.Pass = v.Ratio >= v.Target

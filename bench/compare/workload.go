@@ -73,44 +73,114 @@ var (
 	p99 = metric{"p99", "ms", func(m *measurement) float64 { return m.Latency.Quantile(0.99).Seconds() * 1e3 }}
 )
 
-// workloads lists the name, title, metrics and load of each. The values of a load are, in order:
-// for produceLoad the partitions, clients, codec and synced; for acksLoad the clients, partitions
-// and synced; for transactionLoad the clients and synced.
+// workloads lists the workloads without TLS.
 var workloads = []workload{
-	{"produce", "1 KiB records in 64 KiB batches, acks=all, one partition",
-		[]metric{cpuPerGB, megabytes, p50, p99}, produceLoad{1, 1, "none", false}},
-	{"produce-6", "the same to six partitions from two clients", []metric{cpuPerGB, megabytes, p50, p99},
-		produceLoad{6, 2, "none", false}},
-	{"produce-lz4", "the same to one partition with lz4; the records are a web access log",
-		[]metric{cpuPerGB, megabytes, p50, p99}, produceLoad{1, 1, "lz4", false}},
-	{"produce-zstd", "the same with zstd", []metric{cpuPerGB, megabytes, p50, p99}, produceLoad{1, 1, "zstd", false}},
-	{"fetch", "one partition read by one client, 1 MiB a response", []metric{cpuPerGB, megabytes}, fetchLoad{}},
-	{"acks-50", "50 clients that each wait for every 100-byte record's ack, acks=all",
-		[]metric{cpuPerRecord, records, p50, p99}, acksLoad{50, 1, false}},
-	{"synced-50", "the same with flush.messages=1: every ack waits for the disk",
-		[]metric{records, p50, p99, cpuPerRecord}, acksLoad{50, 1, true}},
-	{"synced-50-200", "the same over 200 partitions", []metric{records, p50, p99, cpuPerRecord},
-		acksLoad{50, 200, true}},
-	{"synced-produce", "1 KiB records in 64 KiB batches, acks=all, one partition, every ack waits for the disk",
-		[]metric{megabytes, p50, p99, cpuPerGB}, produceLoad{1, 1, "none", true}},
-	{"e2e-1000", "end to end at 1,000 records a second, one a millisecond",
-		[]metric{p50, p99, cpuPerRecord}, endToEndLoad{1000}},
-	{"e2e-20000", "end to end at 20,000 records a second, 20 a millisecond",
-		[]metric{p50, p99, cpuPerRecord}, endToEndLoad{20000}},
-	{"txn-1", "one client committing single-record transactions back to back; latency from begin to commit",
-		[]metric{p50, p99, cpuPerTxn}, transactionLoad{1, false}},
-	{"txn-20", "20 such clients", []metric{transactions, p50, p99, cpuPerTxn}, transactionLoad{20, false}},
-	{"synced-txn-20", "20 such clients on a topic with flush.messages=1",
-		[]metric{transactions, p50, p99, cpuPerTxn}, transactionLoad{20, true}},
+	{
+		name:    "produce",
+		title:   "1 KiB records in 64 KiB batches, acks=all, one partition",
+		metrics: []metric{cpuPerGB, megabytes, p50, p99},
+		spec:    produceLoad{partitions: 1, clients: 1, codec: "none"},
+	},
+	{
+		name:    "produce-6",
+		title:   "the same to six partitions from two clients",
+		metrics: []metric{cpuPerGB, megabytes, p50, p99},
+		spec:    produceLoad{partitions: 6, clients: 2, codec: "none"},
+	},
+	{
+		name:    "produce-lz4",
+		title:   "the same to one partition with lz4; the records are a web access log",
+		metrics: []metric{cpuPerGB, megabytes, p50, p99},
+		spec:    produceLoad{partitions: 1, clients: 1, codec: "lz4"},
+	},
+	{
+		name:    "produce-zstd",
+		title:   "the same with zstd",
+		metrics: []metric{cpuPerGB, megabytes, p50, p99},
+		spec:    produceLoad{partitions: 1, clients: 1, codec: "zstd"},
+	},
+	{
+		name:    "fetch",
+		title:   "one partition read by one client, 1 MiB a response",
+		metrics: []metric{cpuPerGB, megabytes},
+		spec:    fetchLoad{},
+	},
+	{
+		name:    "acks-50",
+		title:   "50 clients that each wait for every 100-byte record's ack, acks=all",
+		metrics: []metric{cpuPerRecord, records, p50, p99},
+		spec:    acksLoad{clients: 50, partitions: 1},
+	},
+	{
+		name:    "synced-50",
+		title:   "the same with flush.messages=1: every ack waits for the disk",
+		metrics: []metric{records, p50, p99, cpuPerRecord},
+		spec:    acksLoad{clients: 50, partitions: 1, synced: true},
+	},
+	{
+		name:    "synced-50-200",
+		title:   "the same over 200 partitions",
+		metrics: []metric{records, p50, p99, cpuPerRecord},
+		spec:    acksLoad{clients: 50, partitions: 200, synced: true},
+	},
+	{
+		name:    "synced-produce",
+		title:   "1 KiB records in 64 KiB batches, acks=all, one partition, every ack waits for the disk",
+		metrics: []metric{megabytes, p50, p99, cpuPerGB},
+		spec:    produceLoad{partitions: 1, clients: 1, codec: "none", synced: true},
+	},
+	{
+		name:    "e2e-1000",
+		title:   "end to end at 1,000 records a second, one a millisecond",
+		metrics: []metric{p50, p99, cpuPerRecord},
+		spec:    endToEndLoad{rate: 1000},
+	},
+	{
+		name:    "e2e-20000",
+		title:   "end to end at 20,000 records a second, 20 a millisecond",
+		metrics: []metric{p50, p99, cpuPerRecord},
+		spec:    endToEndLoad{rate: 20000},
+	},
+	{
+		name:    "txn-1",
+		title:   "one client committing single-record transactions back to back; latency from begin to commit",
+		metrics: []metric{p50, p99, cpuPerTxn},
+		spec:    transactionLoad{clients: 1},
+	},
+	{
+		name:    "txn-20",
+		title:   "20 such clients",
+		metrics: []metric{transactions, p50, p99, cpuPerTxn},
+		spec:    transactionLoad{clients: 20},
+	},
+	{
+		name:    "synced-txn-20",
+		title:   "20 such clients on a topic with flush.messages=1",
+		metrics: []metric{transactions, p50, p99, cpuPerTxn},
+		spec:    transactionLoad{clients: 20, synced: true},
+	},
 }
 
 // tlsWorkloads replace workloads if the brokers use TLS.
 var tlsWorkloads = []workload{
-	{"tls-produce", "as produce, over TLS 1.3 with AES-128-GCM", []metric{cpuPerGB, megabytes},
-		produceLoad{1, 1, "none", false}},
-	{"tls-fetch", "as fetch, over TLS", []metric{cpuPerGB, megabytes}, fetchLoad{}},
-	{"tls-5000", "5,000 open TLS connections, each of which has produced 16 KiB", []metric{resident},
-		connectionsLoad{5000}},
+	{
+		name:    "tls-produce",
+		title:   "as produce, over TLS 1.3 with AES-128-GCM",
+		metrics: []metric{cpuPerGB, megabytes},
+		spec:    produceLoad{partitions: 1, clients: 1, codec: "none"},
+	},
+	{
+		name:    "tls-fetch",
+		title:   "as fetch, over TLS",
+		metrics: []metric{cpuPerGB, megabytes},
+		spec:    fetchLoad{},
+	},
+	{
+		name:    "tls-5000",
+		title:   "5,000 open TLS connections, each of which has produced 16 KiB",
+		metrics: []metric{resident},
+		spec:    connectionsLoad{count: 5000},
+	},
 }
 
 // measurement is the load report of one run and the broker's CPU time during it.
@@ -274,8 +344,8 @@ func (w workload) prepare(
 		if err != nil {
 			return nil, err
 		}
-		if _, err := s.Cluster.Produce(ctx,
-			produceLoad{1, 1, "none", false}.produceSpec(o, topic, batch, 0)); err != nil {
+		fill := produceLoad{partitions: 1, clients: 1, codec: "none"}
+		if _, err := s.Cluster.Produce(ctx, fill.produceSpec(o, topic, batch, 0 /* by size */)); err != nil {
 			return nil, err
 		}
 		return func(d time.Duration) (*loadgen.Report, error) {

@@ -114,6 +114,7 @@ type topics struct {
 	}
 }
 
+// key names partition n of a topic.
 type key struct {
 	topic string
 	n     int32

@@ -19,10 +19,16 @@ const frameMax = 100 << 20
 // the kernel autotunes it to several megabytes, sendfile takes twice as long.
 const sendBuffer = 100 << 10
 
-// supportedVersions lists the API keys and versions advertised by ApiVersions: Produce, Fetch,
-// ListOffsets, Metadata, ApiVersions, CreateTopics, DeleteTopics and InitProducerId.
+// supportedVersions lists the API keys and versions advertised by ApiVersions.
 var supportedVersions = []struct{ key, min, max int16 }{
-	{0, 3, 12}, {1, 4, 12}, {2, 1, 7}, {3, 0, 9}, {18, 0, 4}, {19, 2, 6}, {20, 1, 5}, {22, 0, 4},
+	{key: 0, min: 3, max: 12}, // Produce
+	{key: 1, min: 4, max: 12}, // Fetch
+	{key: 2, min: 1, max: 7},  // ListOffsets
+	{key: 3, min: 0, max: 9},  // Metadata
+	{key: 18, min: 0, max: 4}, // ApiVersions
+	{key: 19, min: 2, max: 6}, // CreateTopics
+	{key: 20, min: 1, max: 5}, // DeleteTopics
+	{key: 22, min: 0, max: 4}, // InitProducerId
 }
 
 type server struct {
@@ -85,7 +91,7 @@ func (c *conn) nextFrame() ([]byte, error) {
 	for {
 		if have := c.w - c.r; have >= 4 {
 			n := int(binary.BigEndian.Uint32(c.in[c.r:]))
-			if n > frameMax || n < 8 {
+			if n > frameMax || n < 8 { // the API key, version and correlation ID take 8 bytes
 				return nil, fmt.Errorf("invalid frame size of %d bytes", n)
 			}
 			if have >= 4+n {
@@ -121,7 +127,8 @@ func (c *conn) reserve(n int) {
 		to = make([]byte, n)
 	}
 	c.w = copy(to, c.in[c.r:c.w])
-	c.r, c.in = 0, to
+	c.r = 0
+	c.in = to
 }
 
 func (c *conn) flush() error {
@@ -144,8 +151,8 @@ func (c *conn) handle(frame []byte) error {
 	version := int16(be.Uint16(frame[2:]))
 	id := be.Uint32(frame[4:])
 	var request kmsg.Request
-	flexible := version >= 9 // correct for Produce; other requests override it below
-	if k != 0 {              // Produce, key 0, has a parser of its own
+	flexible := version >= 9      // correct for Produce; other requests override it below
+	if k != int16(kmsg.Produce) { // Produce has a parser of its own
 		request = kmsg.RequestForKey(k)
 		if request == nil {
 			return fmt.Errorf("unknown API key %d", k)
@@ -166,10 +173,10 @@ func (c *conn) handle(frame []byte) error {
 	c.out = append(c.out, 0, 0, 0, 0) // room for the length prefix
 	at := len(c.out) - 4
 	c.out = be.AppendUint32(c.out, id)
-	if flexible && k != 18 { // the header of an ApiVersions response never has tagged fields
+	if flexible && k != int16(kmsg.ApiVersions) { // its response header never has tagged fields
 		c.out = append(c.out, 0)
 	}
-	if k == 0 {
+	if k == int16(kmsg.Produce) {
 		err := c.handleProduce(version, body)
 		c.setFrameSize(at, 0)
 		return err
@@ -231,7 +238,7 @@ func (c *conn) handleFetch(f *kmsg.FetchRequest, at int) error {
 		pos, n int64
 	}
 	var regions []region
-	var more int64
+	var more int64 // the bytes of the response that are not in c.out yet
 	for _, p := range t.Partitions {
 		part, err := c.server.topics.partition([]byte(t.Topic), p.Partition)
 		if err != nil {

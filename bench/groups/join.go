@@ -88,7 +88,7 @@ func newAssignmentTracker(members int) *assignmentTracker {
 func (t *assignmentTracker) addPartitions(member, delta int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	one := func() int {
+	one := func() int { // the member's contribution to withOne
 		if t.mu.assigned[member] == 1 {
 			return 1
 		}

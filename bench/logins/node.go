@@ -141,8 +141,9 @@ func (c *client) operations() []operation {
 	return []operation{
 		{"PLAIN login", func(ctx context.Context) error { return c.logInWithSASL(ctx, plainMechanism, password) }},
 		{"SCRAM login", func(ctx context.Context) error { return c.logInWithSASL(ctx, scramSHA256, password) }},
-		// The client presents its certificate.
-		{"certificate login", func(ctx context.Context) error { return c.logInWithTLS(ctx, true) }},
+		{"certificate login", func(ctx context.Context) error {
+			return c.logInWithTLS(ctx, true /* hasCertificate */)
+		}},
 		{"console login", func(ctx context.Context) error { return c.logInToConsole(ctx, scramSHA256, password) }},
 		{"health probe", c.probe},
 	}
@@ -167,8 +168,7 @@ const (
 // measure runs the operations in rotation beside a producer, and returns the 99th percentiles by name.
 // It fails if any of them fails.
 func (n *node) measure(ctx context.Context, d time.Duration) (map[string]time.Duration, error) {
-	// The batch has one record of 1 KiB.
-	batch, err := loadgen.NewBatch(1, 1024, 0, "none", []byte("0123456789"))
+	batch, err := loadgen.NewBatch(1 /* records */, 1024 /* valueLen */, 0 /* no limit */, "none", []byte("0123456789"))
 	if err != nil {
 		return nil, err
 	}

@@ -44,8 +44,8 @@ func Run(args []string, stdout, stderr io.Writer) int {
 	if spec := os.Getenv(floodVariable); spec != "" {
 		return runFlood(spec, os.Stdin, stdout, stderr)
 	}
-	// The empty argument means that only Moldau is measured. The last one is the help of -quick.
-	o := &options{Flags: subject.NewFlags("logins", usage, "", "short run: one repetition of 3 seconds")}
+	o := &options{Flags: subject.NewFlags("logins", usage, "", // only Moldau is measured
+		"short run: one repetition of 3 seconds")}
 	o.IntVar(&o.flood.Idle, "idle", 2000, "idle connections on each port; a closed one is opened again")
 	o.IntVar(&o.flood.Failing, "failing", 200, "clients on each port that repeat a failing login without a pause")
 	o.DurationVar(&o.flood.Patience, "patience", 30*time.Second, "how long a failing client waits for its answer")

@@ -16,6 +16,9 @@ import (
 	"github.com/moldau/moldau/internal/loadgen"
 )
 
+// These methods load a pair: a source node, and a destination node to which a copier (Moldau's
+// built-in mirror or MirrorMaker 2) copies a topic.
+
 const (
 	valueBytes      = 1000
 	recordsPerBatch = 16     // about batch.size of the Java client
@@ -26,7 +29,7 @@ const (
 // GB of the destination and the copier.
 func (p *pair) copyCost(ctx context.Context, megabytes int64) (float64, error) {
 	fill := loadgen.Payload("text", 1<<20)
-	batch, err := loadgen.NewBatch(recordsPerBatch, valueBytes, 0 /* plainMax */, "none", fill)
+	batch, err := loadgen.NewBatch(recordsPerBatch, valueBytes, 0 /* no byte limit */, "none", fill)
 	if err != nil {
 		return 0, err
 	}
@@ -102,6 +105,7 @@ func endOffsets(ctx context.Context, node *subject.Subject, name string, partiti
 
 // deleteRecords frees the disk. A mirror follows the source's deletion by itself.
 func (p *pair) deleteRecords(ctx context.Context) error {
+	// The offset -1 deletes up to the high watermark.
 	topic := kmsg.DeleteRecordsRequestTopic{Topic: copiedTopic}
 	for i := range int32(partitions) {
 		topic.Partitions = append(topic.Partitions, kmsg.DeleteRecordsRequestTopicPartition{Partition: i, Offset: -1})

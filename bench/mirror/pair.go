@@ -37,11 +37,12 @@ status.storage.replication.factor=1
 config.storage.replication.factor=1
 `
 
-// pair is a source and a destination of one node each.
+// pair is a source and a destination cluster of one node each. Either Moldau's built-in mirror or
+// MirrorMaker 2 copies between them.
 type pair struct {
 	binary, dir         string
 	source, destination *subject.Subject
-	mirrorMaker         *subject.Process // nil for a mirror
+	mirrorMaker         *subject.Process // nil with the built-in mirror
 }
 
 // startPair starts both nodes and creates the topic in the source. The caller must close the pair.
@@ -104,6 +105,9 @@ func (p *pair) restartDestination(ctx context.Context) error {
 	return p.awaitSnapshot(ctx, launched)
 }
 
+// awaitSnapshot waits until the mirror has a snapshot from after the given time, which shows that
+// it works. A snapshot is a set of offsets that the mirror regularly takes for a consistent
+// failover.
 func (p *pair) awaitSnapshot(ctx context.Context, after time.Time) error {
 	return subject.Retry(ctx, func() error {
 		out, err := p.command(ctx, "status", "bench", "-o", "json")

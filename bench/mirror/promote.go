@@ -15,7 +15,8 @@ const (
 	promotionSecondsMax = 5
 )
 
-// measurePromotion times the command for a mirror that has caught up.
+// measurePromotion times `moldau mirror promote`, which ends the copying and makes the copies
+// writable, for a mirror that has caught up with its source cluster.
 func (s *session) measurePromotion(ctx context.Context) error {
 	fmt.Fprintln(s.progress, "measuring a promotion")
 	p, err := s.startPair(ctx)

@@ -1,4 +1,7 @@
-// Package mirror measures a mirror against MirrorMaker 2, what its snapshots cost the source, and a promotion.
+// Package mirror measures Moldau's built-in copying between clusters (a mirror) against MirrorMaker
+// 2. It also measures what the mirror's snapshots cost the source, which pauses its transaction
+// markers to take a consistent set of offsets, and the time of a promotion, which makes the copies
+// writable.
 package mirror
 
 import (
@@ -45,14 +48,14 @@ const (
 )
 
 type session struct {
-	*subject.Flags
+	*subject.Flags   // the flags of all benchmarks, such as -reps, -quick and -only (the copiers)
 	parts            string
 	megabytes        int64
 	duration, warmup time.Duration
 
 	dir              string
 	progress         io.Writer
-	cpu, memory, lag subject.Runs
+	cpu, memory, lag subject.Runs // samples and their median, by copier
 	metrics          subject.Metrics
 }
 
@@ -129,7 +132,7 @@ func (s *session) report(what, unit string, runs *subject.Runs, ratioMax float64
 	for name := range strings.SplitSeq(s.Only, ",") {
 		s.metrics.Add(what+", "+name, runs.Median[name], unit)
 	}
-	if len(runs.Median) == 2 {
+	if len(runs.Median) == 2 { // both copiers were measured
 		s.metrics.AtMost(ratioMax, what+", ratio", runs.Ratio(builtIn, mirrorMaker), "x")
 	}
 }

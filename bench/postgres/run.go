@@ -77,6 +77,7 @@ type bench struct {
 	conn     *pgx.Conn
 	tables   int // created so far
 
+	// These hold samples and their median, by connector.
 	copyCPU, copyMemory, backlogCPU, backlogMemory, latency subject.Runs
 }
 
@@ -120,7 +121,8 @@ func (b *bench) run(ctx context.Context, size workload) (_ *subject.Metrics, err
 		if err != nil {
 			return nil, err
 		}
-		metrics.AtMost(100, fmt.Sprintf("one transaction of %d rows, memory", 5*size.rows), memory, "MiB")
+		const mebibytesMax = 100
+		metrics.AtMost(mebibytesMax, fmt.Sprintf("one transaction of %d rows, memory", 5*size.rows), memory, "MiB")
 	}
 	return metrics, nil
 }
@@ -182,6 +184,7 @@ func (b *bench) measureConnector(ctx context.Context, name string, size workload
 
 func (b *bench) compare() *subject.Metrics {
 	metrics := &subject.Metrics{}
+	// target is the highest acceptable ratio of Moldau's median to Debezium's.
 	add := func(what, unit string, runs subject.Runs, target float64) {
 		for name := range strings.SplitSeq(b.flags.Only, ",") {
 			metrics.Add(what+", "+name, runs.Median[name], unit)

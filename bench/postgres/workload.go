@@ -61,7 +61,8 @@ func (b *bench) newTrial(ctx context.Context) (*trial, error) {
 		return nil, err
 	}
 	configs := map[string]*string{"cleanup.policy": new("compact"), "flush.messages": new("1")}
-	if _, err := kadm.NewClient(t.consumer).CreateTopic(ctx, 1, 1, configs, topic); err != nil {
+	admin := kadm.NewClient(t.consumer)
+	if _, err := admin.CreateTopic(ctx, 1 /* partitions */, 1 /* replicas */, configs, topic); err != nil {
 		t.consumer.Close()
 		return nil, err
 	}
@@ -75,6 +76,8 @@ func (t *trial) insert(ctx context.Context, conn *pgx.Conn, first, last int) err
 	return err
 }
 
+// measure runs a connector on a new table in three phases: the first copy of the rows, a backlog of
+// updates that were made while it was stopped, and live inserts.
 func (b *bench) measure(ctx context.Context, c connector, size workload) (r result, err error) {
 	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
 	defer cancel()
@@ -111,7 +114,7 @@ func (b *bench) measure(ctx context.Context, c connector, size workload) (r resu
 	return r, t.finish(ctx, c)
 }
 
-// stop waits until the connector has let go of its slot.
+// stop waits until the connector has let go of its replication slot.
 func (t *trial) stop(ctx context.Context, c connector) error {
 	if err := c.stop(ctx, t.table); err != nil {
 		return err

@@ -18,7 +18,7 @@ import (
 // broker is a running broker or cluster under test.
 type broker struct {
 	name      string
-	protocol  string // as test/peers/queues names it
+	protocol  string // for the clients' -protocol flag: kafka, amqp091 or amqp10
 	address   string
 	processes []*subject.Process // whose CPU time and memory count
 	stop      func()

@@ -19,7 +19,7 @@ type load struct {
 	broker  *broker
 	clients *subject.Process
 	pipe    *os.File
-	counts  *bufio.Scanner // of acknowledged records, one per line
+	counts  *bufio.Scanner // reads the clients' reports: the total acknowledged, one per line
 	errors  *process.Output
 }
 

@@ -27,12 +27,13 @@ type comparison struct {
 	Memory     *row     `json:"backlog_memory,omitempty"`
 }
 
-// row is one metric. Its targets bound the ratio of Moldau's median to that of each other subject.
+// row is one metric. Its targets bound the ratio of Moldau's median to that of each other subject,
+// or broker under test. A target of 0 means none.
 type row struct {
-	Metric string `json:"metric"`
-	subject.Runs
-	AtLeast float64 `json:"at_least,omitempty"`
-	AtMost  float64 `json:"at_most,omitempty"`
+	Metric       string  `json:"metric"`
+	subject.Runs         // the samples and their median, by broker
+	AtLeast      float64 `json:"at_least,omitempty"`
+	AtMost       float64 `json:"at_most,omitempty"`
 }
 
 const (

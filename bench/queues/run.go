@@ -39,7 +39,7 @@ const (
 )
 
 type options struct {
-	*subject.Flags
+	*subject.Flags        // the flags of all benchmarks, such as -reps, -quick and -only (the brokers)
 	consumers, partitions int
 	nodes                 int // 0 for both comparisons
 	backlog               int
@@ -158,7 +158,7 @@ func (s *session) measureBacklog(ctx context.Context, b *broker, c *comparison) 
 
 // flowRetention bounds the disk space of a topic, and keeps far more than the clients' backlog.
 func flowRetention() map[string]string {
-	return map[string]string{"retention.bytes": "134217728", "segment.bytes": "134217728"}
+	return map[string]string{"retention.bytes": "134217728", "segment.bytes": "134217728"} // 128 MiB
 }
 
 // measureFlow measures throughput and CPU time while the consumers keep up with the producer.

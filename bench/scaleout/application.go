@@ -32,11 +32,12 @@ const (
 )
 
 type outcome struct {
-	pause, duration time.Duration
-	imbalance       int
+	pause     time.Duration // the longest that a record has waited
+	duration  time.Duration // until the last task has moved
+	imbalance int           // the most stateful tasks of any instance, minus the fewest
 }
 
-// application is one run of ScaleOut.java.
+// application is one run of ScaleOut.java, a Kafka Streams application with several instances.
 type application struct {
 	*options
 	broker *subject.Subject

@@ -31,12 +31,12 @@ Examples:
 `
 
 const (
-	pauseRatioMax = 0.33
-	imbalanceMax  = 1
+	pauseRatioMax = 0.33 // the target for the longest pause, relative to Kafka's
+	imbalanceMax  = 1    // the target for the imbalance, in tasks
 )
 
 type options struct {
-	*subject.Flags
+	*subject.Flags       // the flags of all benchmarks, such as -reps, -quick and -only (the brokers)
 	tasks, keys, warmups int
 	classPath            string
 }

@@ -53,7 +53,7 @@ func (s *session) alternate(ctx context.Context, workloads ...workload) (rates s
 }
 
 func (s *session) produceNatively(ctx context.Context, n *node, value []byte) (float64, error) {
-	batch, err := loadgen.NewBatch(batchBytes/len(value), len(value), 0 /* plainMax */, "none" /* codec */, value)
+	batch, err := loadgen.NewBatch(batchBytes/len(value), len(value), 0 /* no limit */, "none" /* codec */, value)
 	if err != nil {
 		return 0, err
 	}
@@ -71,7 +71,7 @@ func (s *session) produceNatively(ctx context.Context, n *node, value []byte) (f
 	return report.RecordsPerSecond(), nil
 }
 
-// produceOverHTTP uses REST v2 with binary values.
+// produceOverHTTP uses version 2 of the REST Proxy API, with binary values.
 func (s *session) produceOverHTTP(ctx context.Context, n *node, value []byte) (float64, error) {
 	count := batchBytes / len(value)
 	records := slices.Repeat([]map[string][]byte{{"value": value}}, count)

@@ -24,7 +24,8 @@ const (
 // registry is a running schema registry.
 type registry struct {
 	*subject.Process
-	address, prefix string // of the paths
+	address string // host:port
+	prefix  string // of the paths of the Confluent-compatible API
 }
 
 // avroSchema returns a record of ten fields, whose name and first field depend on n.
@@ -68,7 +69,8 @@ func (r registry) await(ctx context.Context) (c *connection, err error) {
 
 type registryResult struct{ lookups, mebibytes float64 }
 
-// measureRegistry reads the memory of the whole process after the lookups.
+// measureRegistry registers schemas and measures the rate of lookups by ID. It then reads the
+// memory of the whole process.
 func (s *session) measureRegistry(ctx context.Context, r registry, warmup time.Duration) (registryResult, error) {
 	c, err := r.await(ctx)
 	if err != nil {
@@ -131,7 +133,7 @@ func (s *session) compareRegistries(ctx context.Context) error {
 	return nil
 }
 
-// startApicurio runs it with its in-memory storage.
+// startApicurio starts Apicurio Registry with its in-memory storage.
 func (s *session) startApicurio(ctx context.Context) (registry, error) {
 	installer, err := subject.Build(filepath.Join(s.dir, "apicurio"), "test", "./peers/apicurio")
 	if err != nil {

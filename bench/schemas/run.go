@@ -44,7 +44,7 @@ const (
 )
 
 type session struct {
-	*subject.Flags
+	*subject.Flags   // the flags of all benchmarks, such as -reps, -quick and -moldau (the binary)
 	parts, baseline  string
 	schemas, starts  int
 	duration, warmup time.Duration

@@ -44,9 +44,8 @@ type options struct {
 // Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
 func Run(args []string, stdout, stderr io.Writer) int {
 	o := &options{
-		// The empty argument means that only Moldau is measured. The last one is the help of
-		// -quick.
-		Flags: subject.NewFlags("start", usage, "", "short run: one repetition, 1 GiB, 10,000 idle partitions"),
+		Flags: subject.NewFlags("start", usage, "", // only Moldau is measured
+			"short run: one repetition, 1 GiB, 10,000 idle partitions"),
 	}
 	o.IntVar(&o.partitions, "partitions", 1000, "partitions to recover")
 	o.Float64Var(&o.gib, "gib", 10, "total GiB in those partitions; needs as much disk space")
@@ -65,8 +64,8 @@ func Run(args []string, stdout, stderr io.Writer) int {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	f, err := measure(ctx, o)
-	return o.PrintResult(f, err, stdout, stderr)
+	metrics, err := measure(ctx, o)
+	return o.PrintResult(metrics, err, stdout, stderr)
 }
 
 func measure(ctx context.Context, o *options) (*subject.Metrics, error) {
@@ -75,7 +74,7 @@ func measure(ctx context.Context, o *options) (*subject.Metrics, error) {
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	f := new(subject.Metrics)
+	metrics := new(subject.Metrics)
 	if o.Moldau == "" {
 		if o.Moldau, err = subject.Build(filepath.Join(dir, "moldau"), ".", "./cmd/moldau"); err != nil {
 			return nil, err
@@ -86,19 +85,19 @@ func measure(ctx context.Context, o *options) (*subject.Metrics, error) {
 		return nil, err
 	}
 	// The first argument of AtMost is the target that the metric must not exceed.
-	f.AtMost(30, "binary", float64(binary.Size())/1e6, "MB")
+	metrics.AtMost(30, "binary", float64(binary.Size())/1e6, "MB")
 	for _, part := range []func(context.Context, *options, string, *subject.Metrics) error{
 		measureEmptyStart, measureRecovery, measureIdlePartitions,
 	} {
-		if err := part(ctx, o, dir, f); err != nil {
+		if err := part(ctx, o, dir, metrics); err != nil {
 			return nil, err
 		}
 	}
-	return f, nil
+	return metrics, nil
 }
 
 // measureEmptyStart measures startup time and idle memory on empty directories.
-func measureEmptyStart(_ context.Context, o *options, dir string, f *subject.Metrics) error {
+func measureEmptyStart(_ context.Context, o *options, dir string, metrics *subject.Metrics) error {
 	fmt.Fprintln(os.Stderr, "starting on empty directories")
 	var opened, idle []float64
 	for i := range o.Reps {
@@ -115,8 +114,8 @@ func measureEmptyStart(_ context.Context, o *options, dir string, f *subject.Met
 		opened = append(opened, ms(b.Opened)) // from the start until the port accepted connections
 		idle = append(idle, mib(memory))
 	}
-	f.AtMost(50, "start to open port, empty directory", subject.Median(opened), "ms")
-	f.AtMost(40, "idle memory", subject.Median(idle), "MiB")
+	metrics.AtMost(50, "start to open port, empty directory", subject.Median(opened), "ms")
+	metrics.AtMost(40, "idle memory", subject.Median(idle), "MiB")
 	return nil
 }
 
@@ -125,7 +124,7 @@ func mib(bytes int64) float64    { return float64(bytes) / (1 << 20) }
 
 // measureRecovery fills a directory and measures, after kill -9, the time until the port opens and
 // until all partitions are online.
-func measureRecovery(ctx context.Context, o *options, dir string, f *subject.Metrics) error {
+func measureRecovery(ctx context.Context, o *options, dir string, metrics *subject.Metrics) error {
 	dir = filepath.Join(dir, "full")
 	defer os.RemoveAll(dir)
 	b, err := subject.StartMoldau(o.Moldau, dir)
@@ -154,14 +153,14 @@ func measureRecovery(ctx context.Context, o *options, dir string, f *subject.Met
 		}
 	}
 	prefix := fmt.Sprintf("after kill -9, %d partitions with %g GiB: ", o.partitions, o.gib)
-	f.AtMost(300, prefix+"to open port", subject.Median(opened), "ms")
-	f.AtMost(2, prefix+"until all are online", subject.Median(served), "s")
+	metrics.AtMost(300, prefix+"to open port", subject.Median(opened), "ms")
+	metrics.AtMost(2, prefix+"until all are online", subject.Median(served), "s")
 	return nil
 }
 
 // measureIdlePartitions creates empty partitions. It measures recovery after kill -9, the memory
 // used afterwards, and the latency of listing all partitions.
-func measureIdlePartitions(ctx context.Context, o *options, dir string, f *subject.Metrics) error {
+func measureIdlePartitions(ctx context.Context, o *options, dir string, metrics *subject.Metrics) error {
 	dir = filepath.Join(dir, "idle")
 	b, err := subject.StartMoldau(o.Moldau, dir)
 	if err != nil {
@@ -193,10 +192,10 @@ func measureIdlePartitions(ctx context.Context, o *options, dir string, f *subje
 	}
 	listed, err := measureListTopics(ctx, b.Address, o)
 	prefix := fmt.Sprintf("%d idle partitions: ", o.idle)
-	f.Add(prefix+"create", createTime.Seconds(), "s")
-	f.AtMost(5, prefix+"after kill -9 until all are online", served.Seconds(), "s")
-	f.AtMost(500, prefix+"memory after recovery", mib(memory), "MiB")
-	f.AtMost(1000, prefix+"list all", listed, "ms")
+	metrics.Add(prefix+"create", createTime.Seconds(), "s")
+	metrics.AtMost(5, prefix+"after kill -9 until all are online", served.Seconds(), "s")
+	metrics.AtMost(500, prefix+"memory after recovery", mib(memory), "MiB")
+	metrics.AtMost(1000, prefix+"list all", listed, "ms")
 	return err
 }
 

@@ -23,7 +23,8 @@ const (
 // measure times a backlog of two months and one of twelve, and reports both and their ratio. t is
 // one run of the workload with one library.
 func (hotKeys) measure(ctx context.Context, t *trial) (measurement, error) {
-	name, m := t.name, measurement{}
+	name := t.name
+	m := measurement{}
 	for _, run := range []struct {
 		months int
 		metric metric

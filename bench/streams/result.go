@@ -133,7 +133,7 @@ func (r *result) row(workload, title string, m metric) *row {
 }
 
 // checkTarget compares the medians with the target.
-func (r *row) checkTarget(b target, absolute bool) {
+func (r *row) checkTarget(goal target, absolute bool) {
 	v, unit := r.Median[libMoldau], ""
 	if !absolute {
 		kafka := r.Median[libKafka]
@@ -143,12 +143,12 @@ func (r *row) checkTarget(b target, absolute bool) {
 		r.Ratio = v / kafka
 		v, unit = r.Ratio, " times"
 	}
-	pass, sign := v <= b.value, "≤"
-	if b.atLeast {
-		pass, sign = v >= b.value, "≥"
+	pass, sign := v <= goal.value, "≤"
+	if goal.atLeast {
+		pass, sign = v >= goal.value, "≥"
 	}
 	r.Pass = &pass
-	r.Target = fmt.Sprintf("%s %s%s", sign, subject.FormatNumber(b.value), unit)
+	r.Target = fmt.Sprintf("%s %s%s", sign, subject.FormatNumber(goal.value), unit)
 }
 
 // Failed reports whether a target was missed.

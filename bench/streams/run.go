@@ -70,7 +70,9 @@ func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 			"short run of five minutes: one repetition, fewer records, one Kafka Streams configuration"),
 	}
 	o.StringVar(&o.workloads, "workloads", "", "comma-separated name prefixes of the workloads to run")
-	o.Heap, o.Lookup("heap").DefValue = "", "" // the JVM's own default
+	// Unlike the other benchmarks, this one leaves the heap size to the JVM by default.
+	o.Heap = ""
+	o.Lookup("heap").DefValue = ""
 	o.StringVar(&o.baseline, "baseline", "", "Git revision of an older streams library to compare with")
 	o.IntVar(&o.records, "records", 2_000_000, "number of records to measure, after a warm-up with a quarter as many")
 	o.IntVar(&o.seconds, "seconds", 240,
@@ -91,7 +93,12 @@ func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 
 // kafkaConfigs lists the thread counts and cache sizes that are tried for Kafka Streams. With
 // -quick, only the first is used.
-var kafkaConfigs = []appConfig{{1, 256 << 20}, {1, 10 << 20}, {2, 256 << 20}, {2, 10 << 20}}
+var kafkaConfigs = []appConfig{
+	{Threads: 1, CacheBytes: 256 << 20},
+	{Threads: 1, CacheBytes: 10 << 20},
+	{Threads: 2, CacheBytes: 256 << 20},
+	{Threads: 2, CacheBytes: 10 << 20},
+}
 
 func measure(ctx context.Context, o *options, progress io.Writer) (*result, error) {
 	chosen := slices.DeleteFunc(slices.Clone(workloads), func(w workload) bool {

@@ -24,7 +24,8 @@ const (
 // measure feeds both input topics for t.seconds. It reports the peak memory of the last quarter of
 // that time, and its growth since the second quarter.
 func (soak) measure(ctx context.Context, t *trial) (m measurement, err error) {
-	name, length := t.name, time.Duration(t.seconds)*time.Second
+	name := t.name
+	length := time.Duration(t.seconds) * time.Second
 	topics := []string{name + ".in", name + ".with"}
 	for _, topic := range append(topics, name+".out", name+".counts") {
 		if err := t.cluster.CreateTopic(ctx, topic, partitions, nil); err != nil {
@@ -37,7 +38,8 @@ func (soak) measure(ctx context.Context, t *trial) (m measurement, err error) {
 	}
 	defer func() { err = errors.Join(err, a.cleanUp(ctx)) }()
 
-	started, records := time.Now(), 0
+	started := time.Now()
+	records := 0
 	words := zipf(100_000) // picks one of 100,000 words, with a Zipf distribution
 	from := started.Add(-soakSpeedup * length)
 	// A generator makes record n of a topic and chooses its partition.

@@ -16,7 +16,7 @@ type workload struct {
 	spec        interface {
 		measure(ctx context.Context, t *trial) (measurement, error)
 	}
-	targets []target // each has a metric, a value, and true for "at least" or false for "at most"
+	targets []target
 	// moldauOnly is true if Kafka Streams has no equivalent or would take minutes. The targets are
 	// then absolute values instead of ratios.
 	moldauOnly bool
@@ -42,10 +42,13 @@ type generator func(r *rand.Rand, n int) (partition int, record loadgen.Record)
 // tableRows is the size of the table in the table-join workload.
 const tableRows = 100_000
 
+func atLeast(m metric, value float64) target { return target{metric: m, value: value, atLeast: true} }
+func atMost(m metric, value float64) target  { return target{metric: m, value: value} }
+
 // The targets are ratios to Kafka Streams of the throughput, the CPU time and the peak memory.
 var (
-	countTargets = []target{{rate, 3, true}, {cpu, 1. / 3, false}, {peak, 1. / 3, false}}
-	joinTargets  = []target{{rate, 2, true}, {cpu, 1. / 2, false}, {peak, 1. / 3, false}}
+	countTargets = []target{atLeast(rate, 3), atMost(cpu, 1./3), atMost(peak, 1./3)}
+	joinTargets  = []target{atLeast(rate, 2), atMost(cpu, 1./2), atMost(peak, 1./3)}
 )
 
 // workloads lists all workloads. A flow sends the generated records through a topology, and checks
@@ -108,13 +111,13 @@ var workloads = []workload{
 		name: "foreign-key",
 		title: "foreign-key join of up to 1,000,000 orders with 100,000 customers; " +
 			"one update in 21 changes a customer",
-		targets: []target{{rate, 4, true}},
+		targets: []target{atLeast(rate, 4)},
 		spec:    foreignKey{},
 	},
 	{
 		name:       "replicated-count",
 		title:      "count-zipf on three brokers with a replication factor of 3",
-		targets:    []target{{rate, 5, true}},
+		targets:    []target{atLeast(rate, 5)},
 		replicated: true,
 		spec: flow{
 			topology:    "count",
@@ -128,21 +131,21 @@ var workloads = []workload{
 		title: "two processes left-join a backlog with three keys and 340,000 records per year; " +
 			"compares twelve months with two",
 		spec:       hotKeys{},
-		targets:    []target{{slowdown, 8, false}},
+		targets:    []target{atMost(slowdown, 8)},
 		moldauOnly: true,
 	},
 	{
 		name:    "restore",
 		title:   "a store of 5,000,000 counts (3,000,000 with -quick) is read from its changelog",
 		spec:    restore{},
-		targets: []target{{rate, 2.5, true}},
+		targets: []target{atLeast(rate, 2.5)},
 	},
 	{
 		name: "takeover",
 		title: "time to the first commit after killing and restarting a process with 2 GiB of state (256 MiB " +
 			"with -quick)",
 		spec:       takeover{},
-		targets:    []target{{seconds, 2, false}},
+		targets:    []target{atMost(seconds, 2)},
 		moldauOnly: true,
 	},
 	{
@@ -150,7 +153,7 @@ var workloads = []workload{
 		title: "200 records per second through three repartitions and a table join, on three brokers; " +
 			"then no input",
 		spec:       latency{},
-		targets:    []target{{medianLatency, 0.5, false}, {idleCPU, 1, false}},
+		targets:    []target{atMost(medianLatency, 0.5), atMost(idleCPU, 1)},
 		replicated: true,
 		untuned:    true,
 	},
@@ -158,7 +161,7 @@ var workloads = []workload{
 		name:       "failover",
 		title:      "the same with two processes and a standby of each task; one process is killed",
 		spec:       failover{},
-		targets:    []target{{resumeTime, 3, false}},
+		targets:    []target{atMost(resumeTime, 3)},
 		replicated: true,
 		untuned:    true,
 	},
@@ -167,14 +170,14 @@ var workloads = []workload{
 		title: "windowed word count and stream join for -seconds; " +
 			"compares memory in the last and the second quarter",
 		spec:       soak{},
-		targets:    []target{{growth, 1.1, false}},
+		targets:    []target{atMost(growth, 1.1)},
 		moldauOnly: true,
 	},
 	{
 		name:       "driver",
 		title:      "streamtest, without brokers: a stateless topology and a windowed count",
 		spec:       driver{},
-		targets:    []target{{stateless, 500_000, true}, {windowed, 150_000, true}},
+		targets:    []target{atLeast(stateless, 500_000), atLeast(windowed, 150_000)},
 		moldauOnly: true,
 	},
 }

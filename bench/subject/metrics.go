@@ -7,7 +7,7 @@ import (
 	"text/tabwriter"
 )
 
-// Metrics is the result of a benchmark that measures only Moldau.
+// Metrics is the result of a benchmark: a list of measured values.
 type Metrics []Metric
 
 // Metric is one measured value, with its target if it has one.

@@ -76,8 +76,8 @@ func Run(args []string, stdout, stderr io.Writer) int {
 		names = append(names, w.name)
 	}
 	b := &benchmark{progress: stderr, readMiB: 2048, duration: 15 * time.Second}
-	// The empty argument means that only Moldau is measured. The last one is the help of -quick.
-	b.Flags = subject.NewFlags("tier", help, "", "short run: one repetition and small workloads")
+	b.Flags = subject.NewFlags("tier", help, "", // only Moldau is measured
+		"short run: one repetition and small workloads")
 	b.StringVar(&b.workloads, "workloads", strings.Join(names, ","), "comma-separated workloads to run")
 	b.StringVar(&b.server, "server", "minio", "S3 server: minio or seaweedfs")
 	b.IntVar(&b.mib, "mib", 10<<10, "MiB on the broker that the replace workload empties")

@@ -104,7 +104,7 @@ func (s *store) segments(ctx context.Context) (objects []minio.ObjectInfo, bytes
 		}
 		if strings.Contains(o.Key, "/segments/") {
 			objects = append(objects, o)
-			bytes = bytes + o.Size
+			bytes += o.Size
 		}
 	}
 	return objects, bytes, ctx.Err()

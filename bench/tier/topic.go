@@ -55,7 +55,7 @@ func (b *benchmark) createTopic(ctx context.Context, topic string, replicas [][]
 
 // newBatch returns an uncompressed batch of the given size, with as many random records as fit.
 func newBatch(bytes int) (loadgen.Batch, error) {
-	return loadgen.NewBatch(0, recordBytes, bytes, "none", loadgen.Payload("random", bytes))
+	return loadgen.NewBatch(0 /* records */, recordBytes, bytes, "none", loadgen.Payload("random", bytes))
 }
 
 // fill writes mib MiB to a topic in which each node leads at most one partition.
@@ -107,7 +107,7 @@ func (b *benchmark) awaitLocalBytes(ctx context.Context, topic string, limit int
 			for _, n := range b.cluster.Nodes {
 				bytes := localBytes(n, topic)
 				largest = max(largest, bytes)
-				total = total + bytes
+				total += bytes
 			}
 			if largest > limit && total == previous {
 				return fmt.Errorf("a node still has %d bytes of %s", largest, topic)
