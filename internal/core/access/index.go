@@ -83,6 +83,7 @@ func (n *node) update(path string, change func(*node)) *node {
 	}
 	i, found := slices.BinarySearch([]byte(n.initials), path[0])
 	child := &node{label: path}
+	// The children from i to end are replaced: the one that shares a first byte with path, or none.
 	end := i
 	if found {
 		child, end = n.children[i].split(path), i+1
@@ -194,6 +195,7 @@ func (ix *Index) Select(f Filter) (acls []ACL) {
 		} else {
 			n = n.find(*f.Name)
 			if n != nil {
+				// Without its children, the node yields only the ACLs with exactly that name.
 				(&node{literal: n.literal, prefixed: n.prefixed}).walk(add)
 			}
 		}

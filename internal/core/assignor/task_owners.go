@@ -52,6 +52,7 @@ func (p *taskPlacement) mostRecentState(t Task) []*worker {
 	if len(p.before[t]) == 0 {
 		return nil
 	}
+	// By compareState, the thread that can process the task sooner is the greater.
 	return slices.MaxFunc(p.before[t], func(a, b *worker) int { return compareState(t, a, b) }).process.workers
 }
 

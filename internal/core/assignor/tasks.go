@@ -72,6 +72,8 @@ func Sticky(threads []Thread, w Workload) []Tasks {
 	}
 	p := newTaskPlacement(threads, w)
 	owners := map[Task]*worker{}
+	// The stateful tasks come first, so that they are balanced among themselves. The second call
+	// balances the totals.
 	p.chooseOwners(w.Stateful, owners)
 	p.chooseOwners(w.Stateless, owners)
 	for _, t := range w.Stateless {
@@ -127,6 +129,7 @@ func newTaskPlacement(threads []Thread, w Workload) *taskPlacement {
 			p.before[t] = append(p.before[t], next)
 		}
 		for t, offset := range thread.Offsets { // order does not matter: likewise
+			// The thread had no copy (role 0), but its process has state on disk.
 			if offset > 0 && thread.Owned[t] == 0 {
 				p.before[t] = append(p.before[t], next)
 			}
@@ -181,10 +184,13 @@ func (p *taskPlacement) interimOwner(t Task, owner *worker) *worker {
 		return nil
 	}
 	best := slices.MaxFunc(p.before[t], func(a, b *worker) int { return compareState(t, a, b) })
+	// The threads of a process share their state directory.
 	if best.process == owner.process {
 		return nil
 	}
 	hasOnlyFiles := best.Owned[t] == 0
+	// No thread has the task open, and the owner is not far behind the best files, so a warm-up
+	// would gain little.
 	if hasOnlyFiles && best.Offsets[t]-owner.Offsets[t] <= p.AcceptableLag {
 		return nil
 	}

@@ -182,6 +182,7 @@ const balanceRoundsMax = 16
 // topic allows an improvement.
 func (ab *assignmentBuilder) balance() {
 	order := slices.DeleteFunc(ab.topicsByPartitionsPerSubscriber(), func(t int) bool {
+		// The partitions of a topic with one subscriber cannot move.
 		return len(ab.topics[t].members) < 2
 	})
 	loads := loadIndex{load: ab.load}
@@ -207,6 +208,7 @@ func (ab *assignmentBuilder) balanceTopic(t int, loads *loadIndex) (moved bool) 
 	for {
 		from := loads.nextMostLoaded()
 		for from != noMember && len(ownedBy[from]) == 0 {
+			// This member has no partition of the topic to give up.
 			loads.excludeLastDonor()
 			from = loads.nextMostLoaded()
 		}

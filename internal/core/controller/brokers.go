@@ -26,6 +26,7 @@ import (
 func RegisterBroker(
 	im *metadata.Image, req *kmsg.BrokerRegistrationRequest, s *Sessions, now time.Time, env Env,
 ) (*kmsg.BrokerRegistrationResponse, []schema.Record) {
+	// The sessions have their own clock, which excludes pauses of the controller.
 	s.advance(now)
 	resp := req.ResponseKind().(*kmsg.BrokerRegistrationResponse)
 	resp.BrokerEpoch = -1
@@ -60,6 +61,8 @@ func RegisterBroker(
 	s.brokers[rec.Broker] = session{contacted: true, lastContact: s.clock}
 	batch.reconcile() // updates the ISR, ELR and leader of every partition
 	if batch.full() {
+		// The new process is not registered yet, so it must not have a session. The old one is
+		// fenced meanwhile.
 		delete(s.brokers, rec.Broker)
 		resp.ErrorCode = int16(errcode.RequestTimedOut)
 		if before != nil {
@@ -83,6 +86,7 @@ func lostInRestart(
 	lostWrites := before == nil || previous != before.Epoch
 	lostDirectory := before != nil && slices.ContainsFunc(before.LogDirs, isMissing)
 	return func(c *partitionChange, id ident.BrokerID) bool {
+		// A replica whose directory is not recorded may have been in the missing one.
 		mayBeInLostDirectory := lostDirectory && c.directory(id).IsZero()
 		return id == rec.Broker && (lostWrites || mayBeInLostDirectory)
 	}
@@ -183,11 +187,12 @@ func UnregisterBroker(
 	}
 	batch := newChangeBatch(im, nil /* sessions */)
 	batch.changeBroker(b.ID, &schema.UnregisterBroker{Broker: b.ID, Epoch: b.Epoch})
-	batch.reconcile()
+	batch.reconcile() // updates the ISR, ELR and leader of every partition
 	// A drained broker is cordoned. A new node that is given its ID must not inherit that.
 	const cordonKey = "cordoned.log.dirs"
 	res := metadata.Resource{Type: schema.BrokerResource, Name: strconv.Itoa(int(b.ID))}
 	if _, ok := im.Config(res)[cordonKey]; ok {
+		// A Config record without a value deletes the key.
 		batch.recs = append(batch.recs, &schema.Config{ResourceType: res.Type, ResourceName: res.Name, Name: cordonKey})
 	}
 	return resp, batch.recs

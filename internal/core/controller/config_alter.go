@@ -98,6 +98,7 @@ func (b *alterBatch) run(validateOnly bool) (errs []*apiError, recs []schema.Rec
 	// Turning off tiered storage empties a topic's lists of remote segments.
 	cleared, allCleared := clearRemoteLogs(b.im, slices.Concat(recs, changes))
 	changes = append(changes, cleared...)
+	// All changes must fit into one batch of the metadata log.
 	if len(recs) > operationRecordsMax || !complete || !allCleared {
 		for i := range errs {
 			errs[i] = tooManyRecords(len(recs) + len(changes))
@@ -121,6 +122,7 @@ func clearELRs(im *metadata.Image, recs []schema.Record) (changes []schema.Recor
 	if !slices.ContainsFunc(recs, func(r schema.Record) bool { return r.(*schema.Config).Name == minISRKey }) {
 		return nil, true
 	}
+	// Images are immutable, so this only previews the metadata after recs.
 	next, _ := im.Apply(im.Offset(), im.Epoch(), recs)
 	before := newChangeBatch(im, nil /* sessions */)
 	after := newChangeBatch(next, nil /* sessions */)
@@ -134,6 +136,7 @@ func clearELRs(im *metadata.Image, recs []schema.Record) (changes []schema.Recor
 			c := after.change(t, n)
 			c.LastKnownELR = union(c.LastKnownELR, c.ELR)
 			c.ELR = nil
+			// commit adds the partition's record to after.recs.
 			c.commit()
 		}
 	}
@@ -171,6 +174,7 @@ func (a *alteration) records() []schema.Record {
 	var recs []schema.Record
 	for _, key := range slices.Sorted(maps.Keys(a.before)) {
 		if _, ok := a.after[key]; !ok {
+			// A record without a value deletes the key.
 			recs = append(recs, &schema.Config{ResourceType: a.res.Type, ResourceName: a.res.Name, Name: key})
 		}
 	}
@@ -294,6 +298,7 @@ func (a *alteration) layers(overrides map[string]string) config.Layers {
 	if a.res.Type != schema.BrokerResource {
 		return l
 	}
+	// A broker's overrides belong into one of the two dynamic layers instead.
 	l.Resource = nil
 	if a.res.Name == "" { // the default for all brokers
 		l.Default = overrides

@@ -97,6 +97,7 @@ func (d *configDescriber) topic(res metadata.Resource) ([]kmsg.DescribeConfigsRe
 	if apiErr := checkTopic(d.im, res.Name, errcode.InvalidTopicException); apiErr != nil {
 		return nil, apiErr
 	}
+	// The layers are the topic's overrides, above the dynamic and the static config of this broker.
 	return d.keys(config.ScopeTopic, configLayers(d.im, d.env, d.im.Config(res))), nil
 }
 
@@ -122,6 +123,7 @@ func (d *configDescriber) groupOrClientMetrics(
 func (d *configDescriber) keys(scope config.Scope, layers config.Layers) []kmsg.DescribeConfigsResponseResourceConfig {
 	var entries []kmsg.DescribeConfigsResponseResourceConfig
 	for _, k := range config.Keys(scope) {
+		// The confluent.* keys are listed only if they are set, because tools copy the whole list.
 		if d.isRequested(k.Name) && k.IsListedFor(layers.Resource) {
 			entries = append(entries, d.entry(k, layers.Effective(k)))
 		}
@@ -146,6 +148,8 @@ func (d *configDescriber) broker(res metadata.Resource) ([]kmsg.DescribeConfigsR
 	for _, k := range keys {
 		listed[k.Name] = true
 	}
+	// The dynamic layers can hold further keys. One that this release does not know is described as
+	// sensitive, so its value stays hidden.
 	for _, dynamic := range []map[string]string{layers.Broker, layers.Default} {
 		for _, name := range slices.Sorted(maps.Keys(dynamic)) {
 			if listed[name] {

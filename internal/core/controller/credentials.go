@@ -98,6 +98,7 @@ func AlterUserScramCredentials(
 	if former := formerCredentials(im, recs); len(former) > 0 {
 		recs = append(recs, im.RevocationRecords(former, static.has)...)
 	}
+	// withSecurityRecords first raises the feature level, if it does not allow such records yet.
 	return resp, withSecurityRecords(im, recs)
 }
 

@@ -42,7 +42,7 @@ const (
 	moldauTieringVersion   = 3
 	moldauOwnershipVersion = 4
 	moldauRegistryVersion  = 5
-	moldauVersion6         = 6
+	moldauVersion6         = 6 // mirrors and delegation tokens
 )
 
 // SupportedFeatures returns the supported features and their level ranges, sorted by name.
@@ -80,8 +80,9 @@ func Upgrade(im *metadata.Image, voters VoterVersions) (recs []schema.Record) {
 	for _, r := range Bootstrap() {
 		f := r.(*schema.FeatureLevel)
 		if f.Name == moldauVersionFeature && im.BrokerCount() < 2 {
-			continue // a single node has no followers
+			continue // level 1 is only for followers, so a single node does not need it
 		}
+		// nodeWithout returns a broker or a voter that does not support the level, or nil.
 		if !im.HasFeatureLevel(f.Name) && nodeWithout(im, voters, f.Name, f.Level) == nil {
 			recs = append(recs, f)
 		}
@@ -146,6 +147,8 @@ func UpdateFeatures(
 	var recs []schema.Record
 	levels := map[string]int16{}
 	for _, u := range req.FeatureUpdates {
+		// If the request names a feature twice, the second update starts from the result of the
+		// first.
 		level, ok := levels[u.Feature]
 		if !ok {
 			level = finalizedLevel(im, u.Feature)

@@ -27,7 +27,7 @@ import (
 func BrokerHeartbeat(
 	im *metadata.Image, req *kmsg.BrokerHeartbeatRequest, s *Sessions, now time.Time,
 ) (*kmsg.BrokerHeartbeatResponse, []schema.Record) {
-	s.advance(now)
+	s.advance(now) // moves s.clock, on which the sessions are timed
 	resp := req.ResponseKind().(*kmsg.BrokerHeartbeatResponse)
 	b := currentBroker(im, req.BrokerID, req.BrokerEpoch)
 	if b == nil {
@@ -43,7 +43,7 @@ func BrokerHeartbeat(
 	if v := s.Verdict(); len(v.Suspects) > 0 || v.WantsProbe {
 		resp.UnknownTags.Set(healthTag, health.Encode(v))
 	}
-	logReports, reported := parseLogReports(req)
+	logReports, reported := parseLogReports(req) // the log ends of leaderless partitions
 	s.brokers[b.ID] = session{
 		contacted:      true,
 		lastContact:    s.clock,

@@ -148,6 +148,8 @@ func (l *Lifecycle) BeginShutdown() {
 func (l *Lifecycle) Poll(now time.Time, status BrokerStatus) kmsg.Request {
 	self := currentBroker(status.Image, int32(l.registration.Broker), int64(l.epoch))
 	hasRegistered := l.state == CatchingUp || l.state == Running
+	// A broker epoch is an offset of the metadata log, from the batch with the registration. self
+	// is nil unless the Image has the broker in that epoch.
 	imageCoversRegistration := status.Image.Offset() >= moldau.Offset(l.epoch)
 	switch {
 	case hasRegistered && imageCoversRegistration && self == nil:
@@ -199,14 +201,18 @@ func (l *Lifecycle) news(status BrokerStatus, self *metadata.Broker) heartbeatNe
 		wantShutdown: l.state == ShuttingDown,
 		offlineDirs:  len(status.OfflineDirs),
 	}
+	// Losing sight of the controller is no news, so an unknown epoch keeps the last value.
 	n.controllerEpoch = cmp.Or(status.ControllerEpoch, l.sent.controllerEpoch)
 	for _, dir := range status.CordonedDirs {
+		// The IDs are joined into a string so that heartbeatNews can be compared with ==.
 		n.cordonedDirs += string(dir[:])
 	}
 	if !n.wantUnfence {
 		return n
 	}
 	n.fenced = self.Fenced
+	// An election waits for the brokers' log ends, and a controlled shutdown until they have seen
+	// the new leaders.
 	awaited := status.Image.LeaderlessCount() > 0
 	for b := range status.Image.Brokers() {
 		awaited = awaited || (b.ShuttingDown && !b.Fenced)
@@ -230,6 +236,7 @@ func (l *Lifecycle) heartbeat(status BrokerStatus) *kmsg.BrokerHeartbeatRequest 
 	req.WantShutdown = l.state == ShuttingDown
 	req.OfflineLogDirs = toArrays(status.OfflineDirs)
 	req.CordonedLogDirs = toArrays(status.CordonedDirs)
+	// Apache Kafka does not have this tagged field.
 	req.UnknownTags.Set(healthTag, health.Encode(status.Health))
 	l.incomplete = false
 	if l.sent.wantUnfence && status.Image.LeaderlessCount() > 0 {
@@ -277,6 +284,7 @@ func (l *Lifecycle) HandleResponse(now time.Time, resp kmsg.Response) {
 	case *kmsg.BrokerHeartbeatResponse:
 		accepted = l.handleHeartbeat(resp)
 		l.deadline = now.Add(l.interval)
+		// A stuck disk has been slow for long enough that the controller will suspect this broker.
 		if v, _ := HeartbeatVerdict(resp); len(v.Suspects) > 0 || l.reported.Disk.IsStuck() {
 			l.deadline = now.Add(min(l.interval, suspicionInterval))
 		}
@@ -394,6 +402,8 @@ func (r Registration) Request() *kmsg.BrokerRegistrationRequest {
 			MaxSupportedVersion: f.Max,
 		})
 	}
+	// The controller needs these static settings of each broker. They travel as lines "name=value"
+	// in a private tagged field, followed by the broker's static users.
 	var settings []byte
 	for _, key := range []string{SessionTimeoutKey, minISRKey, config.RemoteStorageURLKey, uncleanKey} {
 		if v, ok := r.Static[key]; ok {

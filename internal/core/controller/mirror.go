@@ -19,10 +19,16 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
+// A mirror copies topics from another cluster, the source. Each of its topics passes through the
+// states mirroring, promoting (nobody writes) and promoted (clients write). A failover is a
+// promotion that does without the source. It may truncate the topics to the mirror's snapshot, a
+// set of offsets at which no transaction is copied only in part.
+
 // skippedRangesMax limits the ranges of skipped offsets that the metadata keeps for a partition.
 const skippedRangesMax = 8
 
-// ChangeMirror decides a change of a mirror or its topics (ADR 0069). now is the cluster's time.
+// ChangeMirror checks a change of a mirror or its topics, and returns the result and the metadata
+// records to commit. now is the time on which the cluster's nodes agree.
 func ChangeMirror(
 	im *metadata.Image, c *wire.MirrorChange, env Env, now time.Time,
 ) (wire.MirrorResult, []schema.Record) {
@@ -104,12 +110,14 @@ func createMirror(im *metadata.Image, c *wire.MirrorChange, env Env) ([]schema.R
 		Topics:          c.TopicPatterns,
 		Groups:          c.GroupPatterns,
 	}
+	// withLevel first raises the feature moldau.version to the level that has mirrors, if needed.
 	return withLevel(im, moldauVersion6, []schema.Record{m}), nil
 }
 
-// producerMask returns 53 bits, which JSON tools show exactly. The highest is set, so that no ID that a
-// source has counted up to becomes one that this cluster will count up to. The others are random, so that
-// the masks in a chain of mirrors do not cancel out.
+// producerMask returns the value that the mirror XORs with each copied producer ID, so that copied
+// IDs do not collide with local ones. It has 53 bits, the most that JSON tools show exactly. The
+// highest bit is set, which puts the results far above the IDs that a cluster allocates. The other
+// bits are random, so that the masks in a chain of mirrors do not cancel out.
 func producerMask(random ident.UUID) int64 {
 	const highest = 1 << 52
 	return highest | int64(binary.BigEndian.Uint64(random[8:])%highest)
@@ -129,7 +137,8 @@ func deleteMirror(im *metadata.Image, name string) ([]schema.Record, *apiError) 
 	return append(recs, &schema.Mirror{Name: name, Remove: true}), nil
 }
 
-// addMirrorTopic creates a topic and marks it in one entry, so that no client can write to it in between.
+// addMirrorTopic creates a topic and marks it as mirrored in one entry of the metadata log, so that
+// no client can write to it in between. If the topic exists, it adds the missing partitions.
 func addMirrorTopic(im *metadata.Image, c *wire.MirrorChange, env Env, now time.Time) ([]schema.Record, *apiError) {
 	if ident.IsInternalTopic(c.Topic) {
 		return nil, apiErrorf(errcode.InvalidTopicException, "the internal topic %s cannot be mirrored", c.Topic)
@@ -168,9 +177,11 @@ func addMirrorTopic(im *metadata.Image, c *wire.MirrorChange, env Env, now time.
 		State:         schema.Mirroring,
 		ChangedMs:     now.UnixMilli(),
 	})
-	// A failover to the current snapshot would leave a newer topic empty. A topic of the snapshot is being
-	// copied anew, which rules that failover out. It gets no limit, because a tiered topic may only fit on the
-	// disk if it is uploaded meanwhile.
+	// A topic's snapshot also limits its compaction and its uploads to tiered storage. A topic that
+	// is newer than the mirror's snapshot gets an empty one, because a failover would leave it
+	// empty. A topic that the snapshot lists is being copied again from the start, which rules out
+	// a failover to that snapshot. It gets none, because it may fit on the disk only if it is
+	// uploaded meanwhile.
 	if last := im.MirrorSnapshot(c.Mirror); last != nil && !slices.Contains(last.Topics, c.Topic) {
 		recs = append(recs, &schema.TopicSnapshot{TopicID: created.TopicID})
 	}
@@ -208,8 +219,9 @@ func mirrorTopics(im *metadata.Image, c *wire.MirrorChange) ([]*metadata.Topic, 
 	return topics, nil
 }
 
-// setMirrorState changes the state of topics and raises their leader epochs. Each epoch therefore has one
-// writer, and a response or a status from an earlier state is recognized by its epoch.
+// setMirrorState changes the state of topics and raises their leader epochs. In one epoch,
+// therefore, either the mirror or the clients write, and a fetch response or a status from an
+// earlier state is recognized by its epoch.
 func setMirrorState(im *metadata.Image, c *wire.MirrorChange, env Env, now time.Time) ([]schema.Record, *apiError) {
 	topics, apiErr := mirrorTopics(im, c)
 	if apiErr != nil {
@@ -229,6 +241,7 @@ func setMirrorState(im *metadata.Image, c *wire.MirrorChange, env Env, now time.
 		}
 		next.ChangedMs = now.UnixMilli()
 		batch.recs = append(batch.recs, &next)
+		// A topic that becomes writable with all its records no longer needs its snapshot.
 		if leavesSnapshot(t.Mirror, &next) {
 			batch.recs = append(batch.recs, &schema.TopicSnapshot{TopicID: t.ID, Remove: true})
 		}
@@ -247,7 +260,9 @@ func setMirrorState(im *metadata.Image, c *wire.MirrorChange, env Env, now time.
 // canBecome reports whether a topic may go from a state to next.
 func canBecome(from schema.MirrorState, next *schema.MirrorTopic) bool {
 	switch next.State {
-	case schema.Mirroring: // abort markers have taken offsets that the source uses for other records
+	case schema.Mirroring:
+		// A failover cannot be undone: its abort markers take offsets that the source uses for
+		// other records.
 		return from == schema.Promoting && !next.Failover
 	case schema.Promoting:
 		return from != schema.Promoted
@@ -301,8 +316,9 @@ func changeMirrorPartition(im *metadata.Image, c *wire.MirrorChange) ([]schema.R
 	return []schema.Record{&p}, nil
 }
 
-// storeMirrorCheckpoints needs no leader epoch, because a checkpoint is true whoever has taken it. It ignores
-// partitions that are no longer copied.
+// storeMirrorCheckpoints stores, for compacted partitions, a time at which the copy lacked none of
+// the source's tombstones. It checks no leader epoch, because such a checkpoint is true whichever
+// leader has taken it. It ignores partitions that are no longer copied.
 func storeMirrorCheckpoints(im *metadata.Image, c *wire.MirrorChange) (recs []schema.Record) {
 	for _, checkpoint := range c.Checkpoints {
 		t := im.TopicByID(checkpoint.TopicID)
@@ -323,7 +339,8 @@ func storeMirrorCheckpoints(im *metadata.Image, c *wire.MirrorChange) (recs []sc
 	return recs
 }
 
-// withRange returns the latest of ranges and r. It merges those that touch, and does not modify ranges.
+// withRange returns ranges with r added, merged with those that it touches. It keeps only the last
+// skippedRangesMax, and does not modify ranges.
 func withRange(ranges []schema.OffsetRange, r schema.OffsetRange) []schema.OffsetRange {
 	var result []schema.OffsetRange
 	for _, old := range ranges {

@@ -10,12 +10,18 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// commitMirrorSnapshot replaces the snapshot of a mirror (ADR 0070). The caller has checked the logs
-// against it, so the leaders must still be those that it asked.
+// A mirror copies topics from another cluster. Its snapshot is a set of offsets at which no
+// transaction is copied only in part. A consistent failover truncates the topics to the snapshot
+// and makes them writable.
+
+// commitMirrorSnapshot replaces the snapshot of a mirror. The caller has asked the leaders whether
+// their logs reach the new snapshot, so the change fails if a leader has changed since.
 func commitMirrorSnapshot(im *metadata.Image, c *wire.MirrorChange) ([]schema.Record, *apiError) {
 	if c.Snapshot == nil || c.Snapshot.Mirror != c.Mirror {
 		return nil, apiErrorf(errcode.InvalidRequest, "the request has no snapshot of the mirror %q", c.Mirror)
 	}
+	// A snapshot is identified by its time. SnapshotMs names the one that the caller means to
+	// replace.
 	if last := im.MirrorSnapshot(c.Mirror); snapshotTime(last) != c.SnapshotMs {
 		return nil, errSnapshotReplaced(c.Mirror)
 	}
@@ -37,12 +43,14 @@ func commitMirrorSnapshot(im *metadata.Image, c *wire.MirrorChange) ([]schema.Re
 		}
 	}
 	for t := range im.MirrorTopics(c.Mirror) {
-		isDeleted := slices.Contains(c.DeletedTopics, t.ID)
+		isDeleted := slices.Contains(c.DeletedTopics, t.ID) // in the source
 		switch {
 		case !t.Mirror.Copies():
 		case isDeleted && t.Mirror.Snapshot != nil: // it keeps all its records in a failover
 			recs = append(recs, &schema.TopicSnapshot{TopicID: t.ID, Remove: true})
 		case !isDeleted && t.Mirror.Snapshot == nil && !c.Snapshot.Provisional:
+			// No earlier snapshot has held back this topic's compaction. Only a provisional
+			// snapshot, which no failover uses, may include such a topic.
 			return nil, apiErrorf(errcode.PolicyViolation, "the topic %q is being copied anew", t.Name)
 		}
 	}
@@ -60,6 +68,7 @@ func errSnapshotReplaced(mirror string) *apiError {
 	return apiErrorf(errcode.InvalidUpdateVersion, "the snapshot of the mirror %q has changed meanwhile", mirror)
 }
 
+// hasEpochsOf reports whether the partitions of t still have the leader epochs that s records.
 func hasEpochsOf(t *metadata.Topic, s *schema.TopicSnapshot) bool {
 	if len(s.Partitions) > len(t.Partitions) {
 		return false
@@ -72,8 +81,9 @@ func hasEpochsOf(t *metadata.Topic, s *schema.TopicSnapshot) bool {
 	return true
 }
 
-// failOverToSnapshot starts the failover of all topics that a mirror copies. It keeps their snapshots,
-// and adds the leader epochs from which on the replicas discard what follows them.
+// failOverToSnapshot starts the failover of all topics that a mirror copies. Each partition's
+// snapshot gets a FailoverEpoch, which is the next leader epoch. From that epoch on, the replicas
+// discard the copied records that follow the snapshot.
 func failOverToSnapshot(im *metadata.Image, c *wire.MirrorChange, env Env, now time.Time) ([]schema.Record, *apiError) {
 	if s := im.MirrorSnapshot(c.Mirror); s == nil || s.TakenMs != c.SnapshotMs {
 		return nil, errSnapshotReplaced(c.Mirror)
@@ -81,7 +91,7 @@ func failOverToSnapshot(im *metadata.Image, c *wire.MirrorChange, env Env, now t
 	start := wire.MirrorChange{Mirror: c.Mirror, State: schema.Promoting, Failover: true}
 	var snapshots []schema.Record
 	for t := range im.MirrorTopics(c.Mirror) {
-		if !t.Mirror.ReadOnly() || t.Mirror.Failover {
+		if !t.Mirror.ReadOnly() || t.Mirror.Failover { // it is writable, or already failing over
 			continue
 		}
 		start.Topics = append(start.Topics, t.Name)
@@ -100,7 +110,8 @@ func failOverToSnapshot(im *metadata.Image, c *wire.MirrorChange, env Env, now t
 	if apiErr != nil {
 		return nil, apiErr
 	}
-	return append(recs, snapshots...), nil // after the records that remove the snapshots
+	// The records of setMirrorState remove the topics' snapshots, so the final ones must come last.
+	return append(recs, snapshots...), nil
 }
 
 // reportSnapshotDamage notes why a failover to the snapshot is not consistent.

@@ -71,17 +71,19 @@ func (c *partitionChange) settle() {
 	}
 	c.removeUnavailable()
 	c.elect()
-	eligible := intersect(c.ELR, c.old.ReassignmentAndELR().ELR)
+	alreadyEligible := intersect(c.ELR, c.old.ReassignmentAndELR().ELR)
 	c.trimELR() // by the min ISR that applied so far, which completing a reassignment can raise
 	isCompleted := c.completeReassignment()
 	if isCompleted {
 		// No leader has seen the larger ISR that included the removed replicas, so the high watermark
 		// has not passed the replicas that were eligible before this change.
-		c.ELR = union(c.ELR, intersect(eligible, c.replicas))
+		c.ELR = union(c.ELR, intersect(alreadyEligible, c.replicas))
 		c.elect()
 		c.trimELR()
 	}
-	c.avoidSuspects() // the brokers that the controller regards as unhealthy
+	// This moves the leadership away from brokers that the controller regards as unhealthy, and
+	// removes those that cannot follow from the ISR.
+	c.avoidSuspects()
 }
 
 // removeUnavailable shrinks the ISR to the available replicas. Former members move to the last known
@@ -103,6 +105,7 @@ func (c *partitionChange) elect() {
 	if c.leader == ident.NoBroker {
 		c.electFromReports() // the brokers report their log ends in heartbeats
 	}
+	// As in Kafka, a leaderless partition lists its last leader in the last known ELR.
 	if c.leader == ident.NoBroker && slices.Contains(c.ELR, c.old.Leader) {
 		c.LastKnownELR = union(c.LastKnownELR, []ident.BrokerID{c.old.Leader})
 	}
@@ -131,6 +134,7 @@ func (c *partitionChange) trimELR() {
 // that is the factor from before it.
 func (c *partitionChange) minISR() int {
 	factor := len(c.replicas)
+	// Original holds the replicas from before a running reassignment.
 	if c.Original != nil {
 		factor = len(c.Original)
 	}

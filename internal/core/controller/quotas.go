@@ -58,6 +58,7 @@ func AlterClientQuotas(
 			recs = append(recs, c.recs...)
 		}
 	}
+	// withSecurityRecords first raises the feature level, if it does not allow such records yet.
 	return resp, withSecurityRecords(im, recs)
 }
 

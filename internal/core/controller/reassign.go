@@ -72,7 +72,7 @@ func alterReassignment(
 	if isFirstMention := batch.claim(t, tp.Partition); !isFirstMention {
 		return apiErrorf(errcode.InvalidRequest, "%v is in the request more than once", tp)
 	}
-	c.commit()
+	c.commit() // elects a leader if one is needed, and adds the record to the batch
 	return nil
 }
 

@@ -24,6 +24,7 @@ type recoveryElection struct {
 // electFromReports elects a leader from outside the ISR, unless it has to wait for more reports.
 func (c *partitionChange) electFromReports() {
 	e := recoveryElection{change: c}
+	// Intersecting with the replicas puts each list in assignment order, which breaks ties.
 	e.lastInSync = union(intersect(c.replicas, c.ELR), intersect(c.replicas, c.LastKnownELR))
 	leader := e.bestReplica()
 	if leader == ident.NoBroker && c.forceUnclean {
@@ -32,6 +33,7 @@ func (c *partitionChange) electFromReports() {
 	if leader == ident.NoBroker {
 		return
 	}
+	// An operator's request or unclean.leader.election.enable consents to a loss of records.
 	mayBeUnclean := c.forceUnclean || c.batch.allowsUnclean(c.topic, leader)
 	switch {
 	case e.hasSecondOpinion(): // the best log is complete
@@ -150,8 +152,8 @@ func (e recoveryElection) report(id ident.BrokerID) (LogReport, bool) {
 		return LogReport{}, false
 	}
 	r, ok := c.batch.sessions.brokers[id].logReports[partitionKey{c.topic.ID, c.index}]
-	// No leader has had a higher epoch, so it is corrupt. The CRC of a batch does not cover its
-	// epoch.
+	// No leader has had an epoch above the partition's, so a log that ends in one is corrupt. The
+	// CRC of a batch does not cover its epoch.
 	if r.Last.Epoch > c.old.LeaderEpoch {
 		r.Damaged = true
 	}
@@ -178,7 +180,7 @@ func (e recoveryElection) readableReport(id ident.BrokerID) (LogReport, bool) {
 func (b *changeBatch) recoverPartitions(reported []partitionKey) {
 	for _, key := range reported {
 		if c, code := b.changeByID(key.topic, key.index); code == errcode.None {
-			c.commit()
+			c.commit() // holds the election, and adds a record if the partition changes
 		}
 	}
 }

@@ -26,6 +26,7 @@ func ChangeRegistry(
 	if err := CheckRegistryLevel(im, voters); err != nil {
 		return registry.Result{Error: err}, nil
 	}
+	// Each context, which is a namespace of subjects, has its own IDs.
 	if im.Topic(foreignRegistryTopic) != nil && im.NextSchemaID(metadata.ContextOf(c.Subject)) <= foreignSchemaIDs {
 		idGap += foreignSchemaIDs
 	}

@@ -69,6 +69,7 @@ func (a *attacher) run() *apiError {
 	if apiErr != nil {
 		return apiErr
 	}
+	// The level keeps out the releases that would delete the objects of a read-only topic.
 	if a.im.Feature(moldauVersionFeature) < moldauOwnershipVersion {
 		a.add(&schema.FeatureLevel{Name: moldauVersionFeature, Level: moldauOwnershipVersion})
 	}
@@ -99,6 +100,7 @@ func (a *attacher) check() (map[string]string, *apiError) {
 	switch existing := a.im.TopicByID(id); {
 	case isReservedID(id) || a.topic.NumPartitions < 1:
 		return nil, apiErrorf(errcode.InvalidRequest, "the topic %.260q has a reserved ID or no partitions", name)
+	// The upper half is kept free, so that later allocations cannot overflow.
 	case a.req.NextProducerID > math.MaxInt64/2:
 		return nil, apiErrorf(errcode.InvalidRequest, "the next producer ID %d is out of range", a.req.NextProducerID)
 	case a.im.RemoteTombstone(id) != nil: // marks a deleted topic that may still have objects
@@ -137,6 +139,7 @@ func (a *attacher) stage(page metadata.RemoteLogChange) *apiError {
 	code := errcode.InvalidRequest
 	if page.Partition >= 0 && page.Partition < a.topic.NumPartitions && isWellFormed(page) {
 		log := a.im.StagedRemoteLog(page.Topic, page.Partition)
+		// A repeated request may hold segments that are staged already. They are dropped.
 		page.Append, code = newSegments(log, page.Append)
 	}
 	if code != errcode.None {
@@ -210,6 +213,7 @@ func (a *attacher) attach() *apiError {
 		}
 		rec.Partitions = append(rec.Partitions, attached)
 	}
+	// Former identifies the cluster that owned the objects before.
 	ownership := schema.Ownership{ReadOnly: true, Former: a.im.Ownership(rec.TopicID).Former}
 	if a.takesOver() {
 		ownership = a.req.Takeover

@@ -63,7 +63,8 @@ func changeRemoteLog(
 		return reindexSegment(log, c)
 	}
 	for _, s := range c.Append {
-		if s.Epoch != c.LeaderEpoch { // garbage collection relies on it
+		// Garbage collection relies on a leader committing only objects of its own epoch.
+		if s.Epoch != c.LeaderEpoch {
 			return nil, errcode.InvalidRequest
 		}
 	}
@@ -71,6 +72,8 @@ func changeRemoteLog(
 	if code != errcode.None {
 		return nil, code
 	}
+	// The change neither appends a segment nor advances the log start offset, so it is a
+	// repetition.
 	if len(segments) == 0 && c.Start <= log.Start() {
 		return nil, errcode.None
 	}
@@ -87,6 +90,7 @@ func reindexSegment(log *metadata.RemoteLog, c metadata.RemoteLogChange) ([]sche
 	}
 	segment := c.Append[0]
 	switch {
+	// HasObject ignores the index of a segment, and Contains compares that too.
 	case !log.HasObject(segment):
 		return nil, errcode.OffsetOutOfRange
 	case !log.At(log.Find(segment.Base)).SameBatches(segment):
@@ -102,6 +106,7 @@ func reindexSegment(log *metadata.RemoteLog, c metadata.RemoteLogChange) ([]sche
 		if i := slices.IndexFunc(page.Append, segment.SameObject); i >= 0 {
 			page.Append[i] = segment
 		}
+		// The first record clears the log, and together they append all its segments again.
 		recs = append(recs, &schema.RemoteLog{RemoteLogChange: page, Version: log.Version() + 1, Clear: len(recs) == 0})
 	}
 	return recs, errcode.None

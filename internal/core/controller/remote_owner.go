@@ -29,9 +29,12 @@ func ChangeOwner(im *metadata.Image, c *schema.OwnerChange, voters VoterVersions
 		return removePendingDispute(im, c.DisputeWritten)
 	}
 	own := im.Heartbeat()
+	// The broker's metadata is out of date.
 	if c.Owner != own.Owner {
 		return nil
 	}
+	// A copy of this cluster uses the same owner ID. This cluster gives up its topics, and tells
+	// the other to delete nothing.
 	if isRival(own, c) {
 		recs := withSkippedEpochs(im, DisownAsCopy(im, voters), voters)
 		return append(recs, addPendingDisputes(im, []ident.UUID{own.Owner})...)
@@ -42,6 +45,8 @@ func ChangeOwner(im *metadata.Image, c *schema.OwnerChange, voters VoterVersions
 	for _, claim := range c.LostTo {
 		winnerOf[claim.Topic] = claim.Owner
 	}
+	// Lost has the claims of this cluster that another has overridden, and LostTo those that have
+	// prevailed. A finding about another generation is out of date.
 	for _, claim := range c.Lost {
 		if im.Owns(claim.Topic) && im.Ownership(claim.Topic).Generation == claim.Generation {
 			former := im.Ownership(claim.Topic).Former
@@ -53,6 +58,8 @@ func ChangeOwner(im *metadata.Image, c *schema.OwnerChange, voters VoterVersions
 	}
 	recs = withSkippedEpochs(im, recs, voters)
 	recs = append(recs, addPendingDisputes(im, winners)...)
+	// Next is the heartbeat that the broker wants to write. Only the first one may introduce an
+	// owner ID.
 	keepsOwner := own.Owner.IsZero() || c.Next.Owner == own.Owner
 	if keepsOwner && c.Next.Sequence == own.Sequence+1 {
 		recs = append(recs, metadata.SetHeartbeat(c.Next))
@@ -157,6 +164,8 @@ func skipEpochs(t *metadata.Topic) (recs []schema.Record) {
 // nextGrace returns the grace period after a heartbeat. It counts only the time in which the cluster
 // writes heartbeats, so it depends on no wall clock.
 func nextGrace(g schema.Grace, step schema.GraceStep) schema.Grace {
+	// A gap, in which no broker was running, starts the period from zero. A dispute stops it from
+	// elapsing.
 	if !g.Active && !step.FollowsGap {
 		return g
 	}
@@ -197,6 +206,8 @@ func isRival(own schema.Heartbeat, c *schema.OwnerChange) bool {
 	if c.Rival.Sequence == 0 || c.Rival == own {
 		return false
 	}
+	// This cluster cannot have written a heartbeat that it has not committed. An older one is
+	// foreign only if it appeared after a later one was committed, which RivalAppeared says.
 	return c.Rival.Sequence >= own.Sequence || c.RivalAppeared
 }
 
@@ -223,6 +234,7 @@ func markReadOnly(id ident.TopicID, original ident.UUID) schema.Record {
 // releaseUntieredTopics removes the marks that DisownAsCopy has given to topics without tiered storage,
 // after a takeover from former. Only a takeover from its original shows that the copy has replaced it.
 func releaseUntieredTopics(im *metadata.Image, former schema.Heartbeat) []schema.Record {
+	// The takeover has seen no heartbeat of the former owner.
 	if !former.Owner.IsZero() && former.Sequence == 0 { // the command may have watched another store
 		return nil
 	}

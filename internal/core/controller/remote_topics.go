@@ -69,6 +69,7 @@ func hasTieredTopics(im *metadata.Image) bool {
 }
 
 // checkTieredTopics rejects a change of a broker config that would make a tiered topic compacted.
+// a.before and a.after are the dynamic configs of the broker resource around the change.
 func (a *alteration) checkTieredTopics() *apiError {
 	const key = "log.cleanup.policy"
 	if a.before[key] == a.after[key] {

@@ -82,6 +82,7 @@ func (s *Sessions) isHolding(im *metadata.Image) bool {
 	for b := range im.Brokers() {
 		session := s.brokers[b.ID]
 		isKnownAlive := session.contacted || s.isLocal(b)
+		// A broker is silent if its next message in the metadata quorum is about a second overdue.
 		isKnownGone := session.contact.IsSilent() || s.remaining(b) <= 0
 		if !b.Fenced && !isKnownAlive && !isKnownGone {
 			return true
@@ -96,6 +97,7 @@ func (s *Sessions) defersRegistration(im *metadata.Image, before *metadata.Broke
 	if before == nil || before.Fenced || s.holdUntil == 0 { // 0: AwaitBrokers was not called
 		return false
 	}
+	// A new process of the broker suggests that the registered one has ended.
 	s.ProcessExited(before.ID, before.Incarnation)
 	deferred := s.isHolding(im)
 	for b := range im.Brokers() {
@@ -199,6 +201,6 @@ func FenceExpired(im *metadata.Image, s *Sessions, now time.Time) (fenced []iden
 	for _, id := range fenced {
 		batch.changeBroker(id, &schema.FenceBroker{Broker: id, Epoch: im.Broker(id).Epoch})
 	}
-	batch.reconcile()
+	batch.reconcile() // updates the ISR, ELR and leader of every partition
 	return fenced, batch.recs
 }

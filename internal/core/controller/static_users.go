@@ -42,7 +42,8 @@ func userSettings(users []config.StaticUser, static map[string]string) (settings
 	return settings
 }
 
-// appendUserSettings appends the lines of settingsTag that describe the broker's users.
+// appendUserSettings appends the lines that describe the broker's users to settingsTag, the tagged
+// field of its registration.
 func appendUserSettings(lines []byte, r Registration) []byte {
 	for _, s := range userSettings(r.StaticUsers, r.Static) {
 		lines = fmt.Appendf(lines, "%s=%s\n", s.Name, s.Value)

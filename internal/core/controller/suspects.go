@@ -25,11 +25,11 @@ const SessionTimeoutKey = "broker.session.timeout.ms"
 func ReviewHealth(
 	im *metadata.Image, s *Sessions, contact func(ident.BrokerID) health.Contact, now time.Time, env Env,
 ) {
-	s.advance(now)
+	s.advance(now) // moves s.clock, on which the sessions are timed
 	var brokers []health.Broker
 	for b := range im.Brokers() {
 		h := health.Broker{ID: b.ID, Epoch: b.Epoch, Fenced: b.Fenced, Tolerance: s.tolerance(b, env)}
-		if !s.isLocal(b) {
+		if !s.isLocal(b) { // a broker in the controller's own process sends it no quorum traffic
 			h.Contact = contact(b.ID)
 		}
 		session := s.brokers[b.ID]
@@ -38,6 +38,7 @@ func ReviewHealth(
 		brokers = append(brokers, h)
 	}
 	before := s.Verdict()
+	// Review updates the verdict, and returns the time until it must run again.
 	s.reviewAt = s.clock + s.detector.Review(brokers, s.clock)
 	s.reviewDue = false
 	if !reflect.DeepEqual(before.Suspects, s.Verdict().Suspects) {

@@ -15,19 +15,19 @@ import (
 )
 
 const (
-	// tokenBytesPerRequesterMax limits the tokens that one principal has created, by tokenBytes. That
-	// is enough for about 10,000 tokens.
+	// tokenBytesPerRequesterMax limits the estimated memory of the tokens that one principal has
+	// created. It is enough for about 10,000 tokens.
 	tokenBytesPerRequesterMax = 2 << 20
 	// NoTokenTime is the timestamp in a response that rejects the caller.
 	NoTokenTime = -1
 )
 
-// TokenEnv holds the inputs of the commands for delegation tokens (KIP-48, S-20).
+// TokenEnv holds the inputs of the commands for delegation tokens (KIP-48).
 type TokenEnv struct {
 	Settings      config.DelegationTokens
-	VoterVersions VoterVersions
-	Caller        string    // principal, such as User:alice
-	Now           time.Time // the cluster's time
+	VoterVersions VoterVersions // the feature levels that the voters support
+	Caller        string        // principal, such as User:alice
+	Now           time.Time     // the time on which the cluster's nodes agree
 	// MayRevokeAny lets the caller delete a token of which it is neither owner nor renewer.
 	MayRevokeAny bool
 }
@@ -44,8 +44,8 @@ func TokenOwner(req *kmsg.CreateDelegationTokenRequest, caller string) string {
 	return kind + ":" + *req.OwnerPrincipalName
 }
 
-// MayRenewToken reports whether a principal is the owner or a renewer of t. As in Kafka, its requester
-// is not enough.
+// MayRenewToken reports whether a principal is the owner or a renewer of t. As in Kafka, having
+// requested the token does not allow renewing it.
 func MayRenewToken(t *schema.DelegationToken, principal string) bool {
 	return principal == t.Owner || slices.Contains(t.Renewers, principal)
 }
@@ -91,6 +91,7 @@ func CreateDelegationToken(
 	switch {
 	case !hasOnlyUsers:
 		code = errcode.InvalidPrincipalType
+	// Key is delegation.token.secret.key, without which tokens are disabled.
 	case env.Settings.Key == "":
 		code = errcode.DelegationTokenAuthDisabled
 	case checkNodesSupport(im, env.VoterVersions, moldauVersion6, "delegation tokens") != nil:
@@ -107,6 +108,7 @@ func CreateDelegationToken(
 	resp.MaxTimestamp = t.MaxMs
 	resp.TokenID = id
 	resp.HMAC = mac
+	// withLevel first raises the feature moldau.version to the level that has tokens, if needed.
 	return resp, withLevel(im, moldauVersion6, append(recs, t))
 }
 
@@ -144,7 +146,8 @@ func makeRoomForToken(im *metadata.Image, t *schema.DelegationToken) (recs []sch
 
 // tokenBytes estimates the memory that t takes.
 func tokenBytes(t *schema.DelegationToken) int {
-	const fixedBytes, stringBytes = 180, 16
+	const fixedBytes = 180 // the struct, the ID and the digest
+	const stringBytes = 16 // the header of a string
 	n := fixedBytes + len(t.Owner) + len(t.Requester)
 	for _, renewer := range t.Renewers {
 		n += stringBytes + len(renewer)
@@ -176,8 +179,8 @@ func RenewDelegationToken(
 }
 
 // ExpireDelegationToken sets the expiry of a token, or deletes the token if the period is negative.
-// For a deletion, the token's ID can take the place of its HMAC, which no broker can tell anybody once
-// the secret key has changed.
+// For a deletion, the request may hold the token's ID in place of its HMAC, because no broker can
+// compute the HMAC once the secret key has changed.
 func ExpireDelegationToken(
 	im *metadata.Image, req *kmsg.ExpireDelegationTokenRequest, env TokenEnv,
 ) (*kmsg.ExpireDelegationTokenResponse, []schema.Record) {
@@ -206,6 +209,7 @@ func ExpireDelegationToken(
 	return resp, nil
 }
 
+// findToken returns the token with the HMAC mac. The metadata stores only a digest of each HMAC.
 func findToken(im *metadata.Image, mac []byte, env TokenEnv) (*schema.DelegationToken, errcode.Code) {
 	if env.Settings.Key == "" {
 		return nil, errcode.DelegationTokenAuthDisabled
@@ -227,7 +231,7 @@ func withExpiry(t *schema.DelegationToken, now time.Time, periodMs int64) *schem
 }
 
 // RemoveExpiredTokens returns the records that delete the tokens that have expired before now, as far
-// as they fit into one entry.
+// as they fit into one entry of the metadata log.
 func RemoveExpiredTokens(im *metadata.Image, now time.Time) (recs []schema.Record) {
 	for t := range im.DelegationTokens() {
 		if t.ExpiryMs < now.UnixMilli() && len(recs) < operationRecordsMax {
@@ -237,8 +241,8 @@ func RemoveExpiredTokens(im *metadata.Image, now time.Time) (recs []schema.Recor
 	return recs
 }
 
-// RemoveAllTokens returns the records that delete every token. They follow a loss of metadata, which may
-// have included the revocation of any of them.
+// RemoveAllTokens returns the records that delete every token. It is used after metadata has been
+// lost, because the lost records may have revoked any of the tokens.
 func RemoveAllTokens(im *metadata.Image) (recs []schema.Record) {
 	for t := range im.DelegationTokens() {
 		recs = append(recs, &schema.RemoveDelegationToken{ID: t.ID})

@@ -102,6 +102,7 @@ func (c *topicCreator) create(
 	if apiErr != nil {
 		return rt, apiErr
 	}
+	// The partitions count against the client's controller mutation quota (KIP-599).
 	if apiErr := c.env.chargeMutation(len(replicas), c.validateOnly); apiErr != nil {
 		return rt, apiErr
 	}
@@ -116,6 +117,7 @@ func (c *topicCreator) create(
 	rt.ReplicationFactor = int16(len(replicas[0]))
 	layers := configLayers(c.im, c.env, configs)
 	for _, k := range config.Keys(config.ScopeTopic) {
+		// As in DescribeConfigs, the confluent.* keys are listed only if they are set.
 		if !k.IsListedFor(configs) {
 			continue
 		}
@@ -218,6 +220,8 @@ func (c *topicCreator) assignReplicas(req *kmsg.CreateTopicsRequestTopic) ([][]i
 	if apiErr := c.placer.checkReplicationFactor(factor); apiErr != nil {
 		return nil, apiErr
 	}
+	// The placement starts at a random position, and continues from one topic of the request to the
+	// next.
 	start := c.env.Seed + uint64(c.partitions)
 	c.partitions += count
 	if c.partitions > operationRecordsMax {
@@ -298,6 +302,7 @@ func AutoTopic(im *metadata.Image, name string, env Env) kmsg.CreateTopicsReques
 		// Without a usable broker the factor is still 1, so that the error is about the brokers.
 		t.ReplicationFactor = int16(min(defaultInternalFactor, max(1, len(placer.active)+len(placer.fenced))))
 	}
+	// As in Kafka, the offsets topic has no min ISR setting of its own, and inherits the broker's.
 	if name != ident.OffsetsTopic {
 		minISR := settings.MinInSyncReplicas
 		if minISR == 0 {

@@ -28,12 +28,13 @@ func DeleteTopics(
 		if occurrences == 0 {
 			continue // a duplicate topic gets only one result
 		}
-		if v.malformed == 0 { // it is well-formed
+		if v.malformed == 0 { // malformed entries differ by their position, so each gets a result
 			seen[v] = 0
 		}
 		rt := kmsg.NewDeleteTopicsResponseTopic()
 		apiErr := v.check(im, occurrences, req.Version, env)
 		if apiErr == nil {
+			// The partitions count against the client's quota (KIP-599).
 			apiErr = env.chargeMutation(len(im.TopicByID(v.id).Partitions), false /* validateOnly */)
 		}
 		if v.named {

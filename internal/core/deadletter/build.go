@@ -137,7 +137,7 @@ func (b *Builder) addBatch(source record.Batch) error {
 	if err := b.addMissing(source.BaseOffset(), dlq.Deleted); err != nil {
 		return err
 	}
-	if source.IsControl() {
+	if source.IsControl() { // a transaction marker needs no dead letter
 		for b.waitsBelow(end) {
 			b.advance()
 		}
@@ -158,10 +158,12 @@ func (b *Builder) addBatch(source record.Batch) error {
 func (b *Builder) addRecords(source record.Batch) error {
 	end := source.LastOffset() + 1
 	limits := record.Limits{RecordBytes: decodedBytesMax, Headers: decodedHeadersMax}
+	// An excerpt is a record that is decoded only within the limits.
 	for r, err := range source.Excerpts(b.Codecs, limits) {
 		if err != nil {
 			return err
 		}
+		// A record beyond the batch's last offset means that the batch is malformed.
 		if r.Offset >= end {
 			return record.ErrUnreadable
 		}
@@ -219,6 +221,7 @@ func (b *Builder) addCopy(source record.Batch, original record.Excerpt) error {
 	o := b.origin()
 	o.IsCopy = true
 	o.Timestamp = original.Timestamp
+	// The excerpt lacks a part of the record.
 	if original.TooLarge || len(original.Headers) == decodedHeadersMax {
 		return b.addStreamed(source, o)
 	}

@@ -31,8 +31,9 @@ func (ps Positions) of(t *metadata.Topic, index int) (wire.MirrorPartitionStatus
 	return p, nil
 }
 
-// Candidate is a snapshot of the source that the mirror has not committed yet. The steps are Reached,
-// Confirm, and then sending Change to the controller.
+// Candidate is a snapshot of the source that the mirror has not committed yet. A snapshot is a set
+// of offsets at which the topics are consistent, and to which a failover can return. The steps are
+// Reached, Confirm, and then sending Change to the controller.
 type Candidate struct {
 	// Change commits the snapshot.
 	Change wire.MirrorChange
@@ -68,6 +69,8 @@ func NewCandidate(
 		}
 		included[name] = topic
 		record.Topics = append(record.Topics, name)
+		// A snapshot is provisional if a topic is in none yet, so that nothing has held back its
+		// compaction. No failover returns to such a snapshot.
 		record.Provisional = record.Provisional || t.Mirror.Snapshot == nil
 		c.Change.TopicSnapshots = append(c.Change.TopicSnapshots, topic)
 	}
@@ -131,6 +134,7 @@ func (c *Candidate) Reached(now Positions) error {
 			case c.Change.Snapshot.Provisional && p.HighWatermark >= s.End: // no failover returns to it
 			case p.LogStart > s.Start && s.End > s.Start:
 				return fmt.Errorf("the source deleted records of %v before they were copied", name)
+			// LastGap is when the leader last copied offsets whose records the source had removed.
 			case !p.LastGap.Equal(c.before[name].LastGap) && c.before[name].HighWatermark < s.End:
 				// The source may have removed a record because of one that follows the snapshot. A
 				// failover would leave the key with neither.

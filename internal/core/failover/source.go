@@ -50,6 +50,8 @@ type Log struct {
 // IsReported reports whether the brokers report the partitions of a topic. selects matches the topics of
 // the mirror.
 func IsReported(topic string, selects func(string) bool) bool {
+	// Internal topics are not mirrored. The two of the coordinators are still reported, so that
+	// Assemble notices a change of their leaders.
 	if mirrortask.BelongsToCluster(topic) {
 		return topic == ident.TransactionTopic || topic == ident.OffsetsTopic
 	}
@@ -79,6 +81,7 @@ func Assemble(im *metadata.Image, selects func(string) bool, reports []Report, n
 		if err != nil {
 			return nil, err
 		}
+		// The source itself copies this topic, and has not promoted it.
 		if t.Mirror.ReadOnly() {
 			if err := s.inherit(im, t, topic.Partitions, now); err != nil {
 				return nil, err
@@ -116,6 +119,8 @@ func (s *Snapshot) inherit(
 	im *metadata.Image, t *metadata.Topic, partitions []schema.PartitionSnapshot, now time.Time,
 ) error {
 	own := im.MirrorSnapshot(t.Mirror.Mirror)
+	// No failover may use a provisional snapshot. Copies is false once the mirror may no longer
+	// append to the topic.
 	if own == nil || own.Provisional || !t.Mirror.Copies() {
 		return fmt.Errorf("the source copies the topic %q from a third cluster, and has no snapshot of it", t.Name)
 	}
@@ -130,6 +135,7 @@ func (s *Snapshot) inherit(
 		if inherited.End > partitions[i].End {
 			return fmt.Errorf("the source lacks records of its own snapshot in %v", partitionName(t, i))
 		}
+		// The offsets are those of the earlier snapshot, but the epoch must be the current one.
 		inherited.Epoch = partitions[i].Epoch
 		partitions[i] = inherited
 	}
@@ -141,6 +147,8 @@ func (s *Snapshot) inherit(
 // copies are newer, and a group may have had none at the time of the snapshot.
 func (s *Snapshot) inheritOffsets(im *metadata.Image, m *schema.Mirror) {
 	groups, _ := mirrortask.NewFilter(m.Groups) // the controller has checked the patterns
+	// An offset is limited by the snapshot if m still copies its topic, and the snapshot covers
+	// that topic.
 	isLimited := func(o schema.SnapshotOffset) bool {
 		t := im.Topic(o.Topic)
 		return t != nil && t.Mirror.ReadOnly() && t.Mirror.Mirror == m.Name && t.Mirror.Snapshot != nil

@@ -169,6 +169,7 @@ func Decide(self Report, results []Result, mayFound bool) (Decision, error) {
 		}
 		if member != nil {
 			a, b := member.Report.Identity(), r.Report.Identity()
+			// a.Cluster(b) names the cluster of a, in enough detail to tell it from that of b.
 			if !a.SameCluster(b) {
 				// ForeignRemedy replaces this advice if a recovery of the quorum has separated the
 				// two seeds.
@@ -200,6 +201,7 @@ func Decide(self Report, results []Result, mayFound bool) (Decision, error) {
 func decideFounding(self Report, results []Result) (Decision, error) {
 	var voters []Replica
 	for _, r := range results {
+		// A node without an address is only a broker.
 		if r.Report == nil || r.Report.State != Empty || r.Report.Self.Address == "" {
 			return Decision{Wait: "waiting for all initial controllers, " +
 				"because a new cluster needs each of them once: " +
@@ -220,6 +222,7 @@ func decideFounding(self Report, results []Result) (Decision, error) {
 	for _, v := range voters {
 		d.Controllers = append(d.Controllers, v.ID)
 	}
+	// Only the controller with the lowest node ID founds the cluster.
 	if voters[0].Directory != self.Self.Directory {
 		d.Wait = fmt.Sprintf("waiting for node %d to found the cluster", voters[0].ID)
 		return d, nil

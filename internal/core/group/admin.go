@@ -90,6 +90,8 @@ func (gs *Groups) List(to rsm.Ticket, f Filter) Output {
 // Delete deletes an empty group and its offsets, or the delivery state of a share group. The reply
 // is an errcode.Code, and may come from a later operation.
 func (gs *Groups) Delete(now time.Time, to rsm.Ticket, id string) Output {
+	// runOp returns the records and replies that the function adds to op. An unknown ID gets an
+	// empty group, which is not visible.
 	return gs.runOp(gs.getOrNew(id), now, func(op *groupOp) {
 		switch {
 		case !op.isVisible():

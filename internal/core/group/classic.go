@@ -89,6 +89,8 @@ func (c *classicGroup) snapshot() membership {
 	return &copied
 }
 
+// expiresWhenUnused reports whether the group has a record to delete once it has neither members
+// nor offsets.
 func (c *classicGroup) expiresWhenUnused() bool { return c.persisted }
 
 // exists reports whether the group has a record, members or pending member IDs.
@@ -162,6 +164,8 @@ func (op classicOp) persistGroup(assignments map[string][]byte) {
 	op.appendRecord(&GroupMetadataRecord{ID: op.id, Value: &v})
 }
 
+// validateFetch accepts every OffsetFetch, because a classic member does not identify itself in
+// one.
 func (c *classicGroup) validateFetch(*Fetch) errcode.Code { return errcode.None }
 
 func (c *classicGroup) writeTombstones(op *groupOp) { op.appendRecord(&GroupMetadataRecord{ID: op.id}) }
@@ -245,6 +249,7 @@ func (c *classicGroup) selectProtocol() string {
 	votes := map[string]int{}
 	best := ""
 	for _, m := range c.members {
+		// A member votes for the first of its protocols that all members support.
 		if v := m.vote(counts, len(c.members)); v != "" {
 			votes[v]++
 		}
@@ -271,6 +276,8 @@ func (op classicOp) removeMember(m *member, code errcode.Code) {
 	}
 }
 
+// respondToJoin answers the JoinGroup that m is waiting in, if there is one. A ticket identifies a
+// waiting request, and a reply to NoTicket is dropped.
 func (op classicOp) respondToJoin(m *member, r *kmsg.JoinGroupResponse) {
 	to := m.pendingJoin
 	m.pendingJoin = rsm.NoTicket

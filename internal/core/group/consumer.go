@@ -108,6 +108,7 @@ func (c *consumerGroup) restartDeadlines(op *groupOp) {
 	for id, m := range c.members { // order does not matter: members are independent
 		op.deadlines.update(id, func(d *memberDeadlines) {
 			d.session = op.now.Add(c.sessionTimeout(op, id))
+			// A classic member has no deadline for a revocation. It gets one for rejoining instead.
 			if !m.isClassic() && m.state == schema.MemberRevoking {
 				d.revoke = op.now.Add(millis(m.RebalanceTimeoutMs))
 			}
@@ -139,6 +140,7 @@ func (c *consumerGroup) replay(r *ConsumerGroupRecord) {
 		c.epoch = v.Epoch
 		c.topicsHash = v.TopicsHash
 	case *schema.SubscribedTopics:
+		// The content of the record is not used.
 		c.hasLegacyTopics = true
 	case *schema.TargetEpoch:
 		c.target = *v

@@ -44,6 +44,7 @@ func (c *consumerGroup) checkCommit(commit *Commit, o CommitOffset) errcode.Code
 	case commit.Generation == m.epoch:
 		return errcode.None
 	}
+	// In a consumer group, Generation is the member epoch. A member still owns what it is revoking.
 	assignedEpoch, owned := m.assigned.epochOf(o.Topic, o.Partition.Partition)
 	if !owned {
 		assignedEpoch, owned = m.revoking.epochOf(o.Topic, o.Partition.Partition)

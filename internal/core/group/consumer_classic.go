@@ -166,6 +166,8 @@ func (op *consumerOp) joinClassicMember(
 			reported[topic.ID] = append(reported[topic.ID], t.Partitions...)
 		}
 	}
+	// This moves the member towards its target: it first revokes partitions, and then acquires free
+	// ones.
 	op.reconcile(id, reported, changed)
 	op.deadlines.update(id, func(d *memberDeadlines) {
 		*d = memberDeadlines{
@@ -243,6 +245,8 @@ func (c *consumerGroup) sync(op *groupOp, to rsm.Ticket, req *kmsg.SyncGroupRequ
 		switch {
 		case wrongType || wrongProtocol:
 			code = errcode.InconsistentGroupProtocol
+		// The group has moved on. A member that is revoking keeps its old epoch, and needs this
+		// response to learn what to give up.
 		case m.epoch < c.epoch && m.state != schema.MemberRevoking:
 			code = op.requestRejoin(m)
 		case !op.hasMetadata(): // the topic names are unknown just after a load
@@ -282,6 +286,7 @@ func (c *consumerGroup) leave(op *groupOp, req *kmsg.LeaveGroupRequest) *kmsg.Le
 	r := &kmsg.LeaveGroupResponse{}
 	var leaving []*consumer
 	leave := func(id string, instance *string) errcode.Code {
+		// An administrator may name a static member by its instance ID alone.
 		if m := c.staticMember(instance); m != nil && id == "" {
 			id = m.id
 		}

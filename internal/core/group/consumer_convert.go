@@ -13,7 +13,7 @@ import (
 
 // A group can change protocol while in use (G-29). The first member that joins with the consumer
 // protocol upgrades a classic group; the existing members keep using the classic protocol. When the
-// last such member leaves, the group is downgraded again.
+// last member with the consumer protocol leaves, the group is downgraded again.
 
 // upgradeFromClassic converts a non-empty classic group into a consumer group, or rejects the
 // request if that is not possible.
@@ -54,6 +54,8 @@ func (op *consumerOp) upgradeFromClassic() *rejection {
 		op.deadlines.update(m.id, func(d *memberDeadlines) { d.session = op.now.Add(m.sessionTimeout) })
 	}
 	for _, m := range members {
+		// This needs the owners of all partitions, so it follows the conversion of all members.
+		// op.working is the group with the records written so far.
 		op.awaitRevocation(op.working.members[m.id])
 	}
 	// These two records belong to the whole group, so they name no member.
@@ -114,6 +116,7 @@ func (op *consumerOp) shouldDowngrade() bool {
 	n := len(op.working.members)
 	allClassic := n > 0 && op.working.countMembers((*consumer).isClassic) == n
 	isAllowed := op.cfg.Consumers.Downgrade && n <= op.cfg.MembersMax
+	// Classic assignments name their topics, and the names are unknown just after a load.
 	return allClassic && isAllowed && op.hasMetadata()
 }
 

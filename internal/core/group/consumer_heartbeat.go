@@ -72,6 +72,8 @@ func (op *consumerOp) handleHeartbeat(hb *Heartbeat) (*kmsg.ConsumerGroupHeartbe
 	before := op.working.members[id].assigned
 	op.reconcile(id, reportedPartitions(req.Topics), changed)
 	op.deadlines.update(id, func(d *memberDeadlines) { d.session = op.now.Add(op.groupConfig().SessionTimeout) })
+	// Regular expressions are matched against the topics outside the state machine, which this
+	// requests.
 	op.requestStaleRegexes(op.working.members[id], hb.CanDescribe)
 	return op.heartbeatResponse(op.working.members[id], before, hb), nil
 }
@@ -139,6 +141,7 @@ func (op *consumerOp) replaceStaticMember(old *consumer, id string) {
 	inherited := *old.ConsumerMember
 	op.write(schema.ConsumerMemberKind, id, &inherited)
 	op.write(schema.TargetAssignmentKind, id, targetRecordOf(old.target))
+	// The epochs stay 0, as for any joining member.
 	op.write(schema.CurrentAssignmentKind, id, &schema.CurrentAssignment{
 		State:    old.state,
 		Assigned: old.assigned.toRecord(),
@@ -207,6 +210,8 @@ func (op *consumerOp) updateMemberFromHeartbeat(id string, hb *Heartbeat) (chang
 		updated.Topics = slices.Compact(slices.Sorted(slices.Values(req.SubscribedTopicNames)))
 	}
 	changed = op.writeMember(id, before, &updated)
+	// This stores the topics that the request's expression matches, unless the group has a current
+	// result.
 	topicsChanged, rej := op.acceptRegex(hb.Regex)
 	return changed || topicsChanged, rej
 }
@@ -243,6 +248,8 @@ func (op *consumerOp) maybeUpdateTarget() {
 // changed. reported holds the partitions that the member claims to own, or is nil.
 func (op *consumerOp) reconcile(id string, reported assignor.Assignment, subscriptionChanged bool) {
 	m := op.working.members[id]
+	// The reconciler first revokes the partitions that are not in the target, and then acquires
+	// those of the target that no other member owns.
 	r := &reconciler{
 		target:              m.target,
 		epoch:               op.working.target.Epoch,

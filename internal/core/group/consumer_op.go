@@ -57,6 +57,7 @@ func (op *consumerOp) maybeBumpEpoch(changed bool) {
 		return
 	}
 	op.write(schema.ConsumerGroupKind, "", &schema.ConsumerGroup{Epoch: op.working.epoch + 1, TopicsHash: hash})
+	// Before 4.1, Kafka stored the subscribed topics in a record, which the hash replaces.
 	if op.working.hasLegacyTopics {
 		op.write(schema.SubscribedTopicsKind, "" /* name */, nil /* tombstone */)
 	}

@@ -32,6 +32,7 @@ func (gs *Groups) HeartbeatWithWatch(now time.Time, to rsm.Ticket, req *kmsg.Hea
 // Disconnect shortens the session of the member whose watched connection has closed. It does nothing
 // if the member has since sent a heartbeat on another connection. The reply is an empty struct.
 func (gs *Groups) Disconnect(now time.Time, to rsm.Ticket, w Watch) Output {
+	// runOp also reschedules the group's timer, for the earlier expiry.
 	return gs.runOp(gs.getOrNew(w.Group), now, func(op *groupOp) {
 		m, code := op.group.classicGroup.validateMember(w.Member, nil /* instance */)
 		expires := now.Add(w.Timeout)

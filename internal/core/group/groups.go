@@ -130,6 +130,7 @@ func (gs *Groups) Loaded(now time.Time) {
 	for _, g := range gs.sorted() {
 		op := gs.newOp(g, now)
 		op.restartDeadlines()
+		// This resumes the changes of delivery state that the previous coordinator had begun.
 		op.restartShareTasks()
 		gs.timers.Schedule(g)
 	}
@@ -156,6 +157,7 @@ func (gs *Groups) Tick(now time.Time) Output {
 			hasExpired := ok && !now.Before(at)
 			// A group lags if it has yet to react to a deleted topic or an added partition.
 			if hasExpired || g.lagsBehindTopics(gs.cluster) {
+				// handleTimeouts then deletes the offsets, in an operation of this group.
 				g.sweepAt = now
 				gs.timers.Schedule(g)
 			}
@@ -169,6 +171,8 @@ func (gs *Groups) Tick(now time.Time) Output {
 // or removes it if it has no state left.
 func (gs *Groups) runOp(g *group, now time.Time, fn func(*groupOp)) Output {
 	op := gs.newOp(g, now)
+	// The first record of this operation must save the membership again, for reads of the committed
+	// state.
 	g.membershipSaved = false
 	fn(op)
 	op.advanceShareTasks()
@@ -202,6 +206,7 @@ func (gs *Groups) getOrNew(id string) *group {
 		return g
 	}
 	g := newGroup(id)
+	// The group may be missing only because of an uncommitted record, which replies must wait for.
 	g.lastRecord = gs.lastRemoval
 	g.lastMembershipRecord = gs.lastRemoval
 	return g
@@ -240,6 +245,7 @@ func (op *groupOp) handleTimeouts() {
 	if !op.sweepAt.IsZero() && !op.now.Before(op.sweepAt) {
 		op.sweepAt = time.Time{}
 		op.deleteExpiredOffsets()
+		// A share group notices added partitions and deleted topics.
 		op.followShareTopics()
 	}
 }

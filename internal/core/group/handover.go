@@ -42,6 +42,7 @@ func (op classicOp) detectHandover(assignment func(*member) []byte) handover {
 	revoked := false
 	for _, m := range op.members {
 		s, ownedCount := op.decodeSubscription(m.protocols)
+		// A member's name is its instance ID, or else its member ID.
 		unassigned[m] = ownedCount == 0 && !hasPartitions[m.identity().name()]
 		for _, topic := range s.OwnedPartitions {
 			for _, p := range topic.Partitions {

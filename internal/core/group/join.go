@@ -52,6 +52,8 @@ func (gs *Groups) Join(now time.Time, to rsm.Ticket, c Client, req *kmsg.JoinGro
 	}
 	return gs.runOp(gs.getOrNew(req.Group), now, func(op *groupOp) {
 		op.out.After = op.lastMembershipRecord // the response waits for its commit, but not for offsets
+		// A consumer group also accepts classic members, so the type of the group selects the
+		// handler.
 		op.classicProtocol().join(op, to, c, req, idSuffix)
 	})
 }
@@ -80,6 +82,7 @@ func (j *joinOp) run(idSuffix string) errcode.Code {
 	if j.req.MemberID != "" && !j.isVisible() { // the group does not exist
 		return errcode.UnknownMemberID
 	}
+	// If the group is full, even a sender that is already a member is removed.
 	if !j.hasRoom() {
 		j.removePendingMember(j.req.MemberID)
 		if m := j.member(j.req.MemberID); m != nil {
@@ -151,6 +154,7 @@ func (j *joinOp) joinWithMemberID() errcode.Code {
 	switch {
 	case j.state == Empty:
 		return errcode.UnknownMemberID
+	// The leader of a stable group is excluded, because it rejoins in order to request a rebalance.
 	case j.state == Completing && isUnchanged, j.state == Stable && isUnchanged && m.id != j.leader:
 		// The member lost its response, or rejoined without a change. Return the current generation
 		// without a rebalance (G-4).

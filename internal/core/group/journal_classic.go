@@ -20,6 +20,7 @@ func (m *member) identity() MemberIdentity { return MemberIdentity{m.id, deref(m
 func (op classicOp) recordTrigger(cause Cause, m *member, reason *string) {
 	began := op.rebalance == nil
 	if began {
+		// op.unowned are the partitions that the previous rebalance has revoked and not assigned.
 		op.rebalance = newActiveRebalance(op.id, op.now, op.decodeOwners((*member).currentAssignment), op.unowned)
 		op.unowned = nil
 	}

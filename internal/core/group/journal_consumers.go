@@ -40,6 +40,8 @@ func (op *groupOp) updateConsumerJournal() {
 		return
 	}
 	for _, id := range changed {
+		// All revocations are recorded first, so that an acquisition in the same operation finds
+		// its pause.
 		op.recordRevoked(before.members[id], after.members[id])
 	}
 	for _, id := range changed {
@@ -100,6 +102,7 @@ func (op *groupOp) recordEpochBump(before, after *consumerGroup, changed []strin
 		op.rebalance.addTrigger(Trigger{At: op.now, Cause: CauseTopics})
 	}
 	if began {
+		// The entry is emitted twice, so that operators also see a rebalance that is in progress.
 		op.out.Effects = append(op.out.Effects, op.rebalance.entry)
 	}
 }
@@ -112,6 +115,7 @@ type topicIDPartition struct {
 // recordRevoked starts a pause for each partition that the member no longer owns.
 func (op *groupOp) recordRevoked(old, next *consumer) {
 	since := op.now
+	// The partitions of a member that timed out have had no consumer since before its removal.
 	if old != nil && next == nil && !op.expired[old.id].since.IsZero() {
 		since = op.expired[old.id].since
 	}

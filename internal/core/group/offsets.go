@@ -195,6 +195,7 @@ func (op classicOp) checkCommit(c *Commit) errcode.Code {
 	if c.Transactional {
 		return op.checkTxnCommit(c)
 	}
+	// A negative generation marks a sender outside the group, such as an admin client.
 	if c.Generation < 0 && op.state == Empty {
 		return errcode.None
 	}
@@ -300,14 +301,14 @@ type DeleteOffsetsResult struct {
 // all partitions if the subscriptions cannot be decoded.
 func (gs *Groups) DeleteOffsets(now time.Time, to rsm.Ticket, id string, partitions []moldau.TopicPartition) Output {
 	return gs.runOp(gs.getOrNew(id), now, func(op *groupOp) {
-		subscribed, all := op.membership().subscribedTopics()
+		subscribed, isComplete := op.membership().subscribedTopics()
 		protocol := op.membership().memberProtocolType()
 		switch {
 		case !op.isVisible() || op.shareGroup() != nil:
 			op.reply(to, DeleteOffsetsResult{Code: errcode.GroupIDNotFound})
 			return
 		case op.membership().groupState() == Empty:
-			subscribed, all = nil, true
+			subscribed, isComplete = nil, true
 		case protocol != consumerProtocolType && op.streamsGroup() == nil:
 			op.reply(to, DeleteOffsetsResult{Code: errcode.NonEmptyGroup})
 			return
@@ -317,7 +318,7 @@ func (gs *Groups) DeleteOffsets(now time.Time, to rsm.Ticket, id string, partiti
 		deleted := map[moldau.TopicPartition]bool{}
 		for i, tp := range partitions {
 			_, known := op.offsets.byPartition[tp]
-			if !all || slices.Contains(subscribed, tp.Topic) {
+			if !isComplete || slices.Contains(subscribed, tp.Topic) {
 				codes[i] = errcode.GroupSubscribedToTopic
 			} else if !deleted[tp] && (known || op.offsets.hasPending(tp)) {
 				deleted[tp] = true
@@ -425,6 +426,7 @@ func (op *groupOp) deleteExpiredOffsets() {
 			remaining--
 		}
 	}
+	// A client that was just issued a member ID is about to join, so its group must stay.
 	if remaining == 0 && op.expiresWithLastOffset() && len(op.classicGroup.pendingMembers) == 0 {
 		op.membership().writeTombstones(op)
 	}

@@ -218,6 +218,8 @@ func Decode(key, value []byte) (r Record, known bool, err error) {
 	return r, err == nil, err
 }
 
+// decodeHeartbeatGroupRecord is Decode for consumer, share and streams groups, whose members join
+// by sending heartbeats.
 func decodeHeartbeatGroupRecord(key, value []byte) (Record, bool, error) {
 	kind, group, name, known, err := schema.DecodeGroupKey(key)
 	if err != nil || !known {

@@ -80,6 +80,8 @@ func (gs *Groups) SharePartitions(to rsm.Ticket, id string) Output {
 		}
 		for index := range int32(len(topic.Partitions)) {
 			isAdded := index >= t.originalPartitions // since the group first used the topic
+			// A partition that the group has not noticed yet is listed too, because it will start
+			// at offset 0.
 			if t.has(index) || isAdded {
 				list = append(list, SharePartition{
 					TopicPartition: moldau.TopicPartition{Topic: topic.Name, Partition: index},
@@ -138,6 +140,8 @@ func (gs *Groups) AlterShareOffsets(now time.Time, to rsm.Ticket, id string, off
 		if len(valid) > 0 {
 			shares.startResets(valid)
 		}
+		// The reply waits a few seconds for the share coordinator, so that the next fetch sees the
+		// change.
 		op.replyAfterShareTasks(to, ShareOffsetsResult{Items: outcomes})
 	})
 }
@@ -193,6 +197,7 @@ func (gs *Groups) DeleteShareOffsets(now time.Time, to rsm.Ticket, id string, to
 					outcomes[i] = Outcome{errcode.UnknownTopicOrPartition, "the topic does not exist"}
 				case p.topics[topic.ID] != nil:
 					p.startDeletion(topic.ID)
+				// A deletion that is already in progress counts as a success.
 				case !p.isDeleting(topic.ID):
 					outcomes[i] = Outcome{errcode.UnknownTopicOrPartition, "the group has no offsets for the topic"}
 				}

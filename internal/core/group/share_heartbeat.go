@@ -72,6 +72,7 @@ func (op *shareOp) checkType(creates bool) *rejection {
 	switch {
 	case op.shareGroup() != nil:
 		return nil
+	// The ID has a record, members or offsets of another type of group.
 	case op.isVisible():
 		return rejectf(errcode.GroupIDNotFound, "group %s is a %s group, not a share group",
 			op.id, op.membership().groupType())
@@ -183,6 +184,7 @@ func (op *shareOp) removeMembers(ids []string) {
 // maybeBumpEpoch bumps the group epoch if the caller reports a change, or if the hash of the
 // subscribed topics changed. It then starts to initialize the partitions that the group lacks.
 func (op *shareOp) maybeBumpEpoch(changed bool) {
+	// The hash covers the IDs and the partition counts of the topics.
 	hash := op.currentTopicsHash(op.working, op.working.topicsHash, changed)
 	if !changed && hash == op.working.topicsHash {
 		return

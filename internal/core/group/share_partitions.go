@@ -46,6 +46,7 @@ func (op *groupOp) currentSharePartitions() *sharePartitions {
 // record if it differs.
 func (op *groupOp) changeSharePartitions(change func(*sharePartitions)) {
 	before := op.currentSharePartitions().toRecord()
+	// The round trip through the record makes a deep copy.
 	next := sharePartitionsOf(before)
 	change(&next)
 	after := next.toRecord()

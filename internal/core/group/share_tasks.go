@@ -137,6 +137,7 @@ func (op *groupOp) startShareTask() {
 	tasks.running = nil
 	tasks.isStale = false
 	if !op.hasMetadata() {
+		// The topics are unknown just after a load, so the task is tried again later.
 		tasks.nextAt = op.now.Add(shareRetryMax)
 		return
 	}
@@ -230,12 +231,12 @@ func (gs *Groups) FinishShareTask(now time.Time, to rsm.Ticket, task *ShareTask,
 }
 
 func (op *shareOp) finishTask(task *ShareTask, codes []errcode.Code) {
-	gained := false
+	hasNewPartitions := false
 	op.changeSharePartitions(func(p *sharePartitions) {
-		gained = p.confirmInitializations(task, codes)
+		hasNewPartitions = p.confirmInitializations(task, codes)
 		p.confirmDeletions(task, codes)
 	})
-	if gained && len(op.working.members) > 0 {
+	if hasNewPartitions && len(op.working.members) > 0 {
 		// Members are waiting for these partitions, so the assignment interval does not apply.
 		op.maybeBumpEpoch(true /* changed */)
 		op.updateTarget()
@@ -248,6 +249,8 @@ func (op *shareOp) finishTask(task *ShareTask, codes []errcode.Code) {
 		tasks.backoff = 0
 		tasks.unverified = tasks.isStale // a loss during this task needs another verification
 	}
+	// Another task follows even after a success, for the changes that were made meanwhile. It ends
+	// the series if it finds nothing to do.
 	tasks.nextAt = op.now.Add(tasks.backoff)
 }
 

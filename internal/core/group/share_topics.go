@@ -33,7 +33,7 @@ func (gs *Groups) CheckShareGroups(now time.Time, to rsm.Ticket, im *metadata.Im
 	slices.SortFunc(affected, func(a, b *group) int { return strings.Compare(a.id, b.id) })
 	for _, g := range affected {
 		if mayBeLost {
-			g.shareTasks.requireVerification()
+			g.shareTasks.requireVerification() // asks whether the share coordinator still has the state
 		}
 		g.shareTasks.schedule(now)
 		gs.timers.Schedule(g)

@@ -20,7 +20,8 @@ const NotReady State = "NotReady"
 const streamsProtocolType = "streams"
 
 // streamsGroup is the persistent state of a streams group (KIP-1071). As in a consumerGroup, each
-// record sets an independent part of it.
+// record sets an independent part of it. heartbeatState has the members and the epochs, and
+// noClassicProtocol rejects JoinGroup and the other classic requests.
 type streamsGroup struct {
 	heartbeatState[*streamsMember]
 	noClassicProtocol
@@ -95,6 +96,7 @@ func (s *streamsGroup) snapshot() membership { return s.clone() }
 func (s *streamsGroup) groupType() groupType { return groupTypeStreams }
 
 func (s *streamsGroup) groupState() State {
+	// The epoch is set only while the topology can run on the existing topics.
 	if len(s.members) > 0 && s.metadata.ValidatedTopologyEpoch == schema.NoTopologyEpoch {
 		return NotReady
 	}
@@ -163,6 +165,8 @@ func (g *group) replayStreamsRecord(r *StreamsGroupRecord) {
 	}
 	if r.Kind == schema.StreamsMemberKind && r.Value == nil {
 		g.deadlines.remove(r.Member)
+		// g.streams is the state that is not persisted, such as the task offsets that members
+		// report.
 		delete(g.streams.reports, r.Member)
 	}
 	s.replay(r)

@@ -24,6 +24,8 @@ func (s *streamsGroup) subscribedTopics() (topics []string, all bool) {
 	return slices.Sorted(maps.Keys(s.topology.readers)), true
 }
 
+// topicUsage tells the expiry of offsets which topics are unused. They count as unused since
+// emptied, the time at which the last member left.
 func (s *streamsGroup) topicUsage(emptied time.Time) func(topic string) (since time.Time, unused bool) {
 	subscribed, _ := s.subscribedTopics()
 	return func(topic string) (time.Time, bool) { return emptied, !slices.Contains(subscribed, topic) }
@@ -42,6 +44,7 @@ func (s *streamsGroup) validateCommit(_ *groupOp, commit *Commit) errcode.Code {
 	switch {
 	case m == nil || s.topology == nil:
 		return errcode.UnknownMemberID
+	// These versions cannot report a stale member epoch.
 	case !commit.Transactional && commit.Version <= lastClassicCommitVersion:
 		return errcode.UnsupportedVersion
 	case commit.Generation == m.epoch && m.epoch != StaticLeaveEpoch:
@@ -104,8 +107,10 @@ func (gs *Groups) DescribeStreamsGroup(to rsm.Ticket, id string, withDescription
 	r.Epoch = s.epoch
 	r.AssignmentEpoch = s.target.Epoch
 	r.AssignorName = new(config.StreamsAssignor)
+	// The layout has the partition count that each topic has or needs.
 	r.Topology = describeTopology(s.topology.layoutOn(gs.cluster))
 	for _, m := range s.sortedMembers() {
+		// The reports of task offsets are not persisted, so they come from the live group.
 		r.Members = append(r.Members, m.describe(gs.getOrNew(id).streams.reports[m.id]))
 	}
 	if withDescription {
@@ -228,6 +233,8 @@ func (op *streamsOp) updateDescription(req *kmsg.StreamsGroupTopologyDescription
 	if req.TopologyEpoch != stored.Epoch {
 		return rejectf(errcode.InvalidRequest, "the topology epoch is %d, not %d", stored.Epoch, req.TopologyEpoch)
 	}
+	// The description is stored as an encoded request, without the group and the member, so that
+	// equal descriptions have equal bytes.
 	anonymous := kmsg.StreamsGroupTopologyDescriptionUpdateRequest{TopologyDescription: req.TopologyDescription}
 	updated := *stored.StreamsTopology
 	updated.Description = anonymous.AppendTo(nil)

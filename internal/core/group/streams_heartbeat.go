@@ -46,7 +46,7 @@ func (gs *Groups) StreamsHeartbeat(now time.Time, to rsm.Ticket, hb *StreamsHear
 			r.ErrorMessage = &rej.message
 			r.Status = []streamsStatus{} // not null, as in Kafka
 			op.reply(to, StreamsResult{Response: r})
-		case hb.Request.MemberEpoch < JoinEpoch:
+		case hb.Request.MemberEpoch < JoinEpoch: // -1 leaves, and -2 leaves with the intent to rejoin
 			op.reply(to, StreamsResult{Response: streams.handleLeave(hb.Request)})
 		default:
 			op.reply(to, streams.handleHeartbeat(hb, reported))
@@ -99,6 +99,8 @@ func (op *streamsOp) validateHeartbeat(hb *StreamsHeartbeat, reported assignor.T
 	case req.ProcessID != nil && *req.ProcessID != m.Process:
 		return rejectf(errcode.FencedMemberEpoch, "the process ID has changed; the member must rejoin")
 	}
+	// After a load, a member with a warm-up task gets one retriable error, which makes it repeat
+	// its offsets.
 	return op.requireTaskOffsets(m, req)
 }
 
@@ -109,6 +111,7 @@ func (m *streamsMember) hasMissedResponse(epoch int32, reported assignor.Tasks) 
 		return false
 	}
 	for t, role := range reported { // order does not matter: any will do
+		// An active copy covers every role, and a standby or warm-up copy every role but active.
 		if !covers(m.assigned[t], role) && !covers(m.revoking[t], role) {
 			return false
 		}
@@ -137,6 +140,8 @@ func (op *streamsOp) validateJoin(hb *StreamsHeartbeat) *rejection {
 			"instance ID %s is still in use by member %s, which has not left", *req.InstanceID, replaced.id)
 	}
 	stored := op.working.topology
+	// The topology may change only while no member runs. A member with an older topology epoch may
+	// join, but gets no tasks.
 	if stored == nil || !op.working.isRunning() || hb.Topology.Epoch < stored.Epoch || stored.equals(hb.Topology) {
 		return nil
 	}
@@ -146,6 +151,7 @@ func (op *streamsOp) validateJoin(hb *StreamsHeartbeat) *rejection {
 
 // equals reports whether other has the same epoch and subtopologies.
 func (t *streamsTopology) equals(other *schema.StreamsTopology) bool {
+	// The stored description of the processors is left out, because a heartbeat has none.
 	undescribed := schema.StreamsTopology{Epoch: t.Epoch, Subtopologies: t.Subtopologies}
 	return bytes.Equal(schema.AppendGroupValue(nil, &undescribed), schema.AppendGroupValue(nil, other))
 }
@@ -156,6 +162,8 @@ func (op *streamsOp) handleHeartbeat(hb *StreamsHeartbeat, reported assignor.Tas
 	changed := joins && op.prepareJoin(hb)
 	changed = op.updateMember(hb) || changed
 	op.noteShutdown(req)
+	// The report has the member's task offsets. A warm-up that has caught up needs a new
+	// assignment, which makes the task active there.
 	op.recordReport(op.working.members[req.MemberID], req)
 	op.maybeBumpEpoch(changed || op.completesWarmup(op.working.members[req.MemberID]))
 	op.maybeUpdateTarget()
@@ -185,6 +193,7 @@ func (op *streamsOp) prepareJoin(hb *StreamsHeartbeat) (changed bool) {
 		changed = true
 	}
 	if len(op.working.members) == 0 {
+		// The first assignment waits for the other members that may be starting.
 		op.streams.delayedUntil = op.now.Add(op.config.Tasks.InitialDelay)
 	}
 	id := hb.Request.MemberID

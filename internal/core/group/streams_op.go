@@ -20,11 +20,12 @@ import (
 type streamsRuntime struct {
 	reports            map[string]*taskReport // by member ID
 	delayedUntil       time.Time              // the end of the initial delay
-	descriptionAskedAt time.Time
-	layout             *streamsLayout // the latest one; may be outdated
+	descriptionAskedAt time.Time              // when a member was last asked to describe its topology
+	layout             *streamsLayout         // the latest one; may be outdated
 }
 
-// streamsLayout is the layout of a topology on the topics of one metadata image.
+// streamsLayout says how a topology runs on the topics of one metadata image: the numbers of
+// partitions and tasks, the missing internal topics, or the problem that prevents it.
 type streamsLayout struct {
 	*topology.Layout
 	of         *streamsTopology
@@ -36,6 +37,7 @@ type streamsLayout struct {
 func (t *streamsTopology) layoutOn(im *metadata.Image) *streamsLayout {
 	l := &streamsLayout{of: t, at: im.Offset(), topicsHash: hashTopics(im, t.topics)}
 	if t.invalid != nil {
+		// An invalid topology is reported like wrongly partitioned topics, so it gets no tasks.
 		l.Layout = &topology.Layout{Problem: topology.WrongPartitions, Detail: t.invalid.Error()}
 		return l
 	}
@@ -104,6 +106,8 @@ func (op *streamsOp) maybeBumpEpoch(changed bool) {
 	if layout.Problem == topology.NoProblem {
 		validated = op.working.topology.Epoch
 	}
+	// The assignor's configs are stored with the epoch, so that a change of them is noticed, also
+	// after a load.
 	configs := []schema.KeyValue{
 		{Key: "num.standby.replicas", Value: strconv.Itoa(op.config.Tasks.Standbys)},
 		{Key: "num.warmup.replicas", Value: strconv.Itoa(op.config.Tasks.WarmupsMax)},
@@ -143,6 +147,7 @@ func (op *streamsOp) maybeUpdateTarget() {
 	for _, m := range members {
 		var target assignor.Tasks
 		if !op.hasStaleTopology(m) {
+			// Sticky returns one target for each thread, in the same order.
 			target, targets = targets[0], targets[1:]
 		}
 		if m.target == nil || !maps.Equal(target, m.target) {

@@ -17,7 +17,8 @@ import (
 // A copy counts until its revocation is confirmed. A copy whose role changes stays on its member
 // throughout, because the client discards a store in memory when it closes a task.
 
-// covers reports whether a member that holds a copy in one role may use it in another.
+// covers reports whether a member that holds a copy in one role may use it in another. The role 0
+// means that it has no copy.
 func covers(held, used assignor.Role) bool {
 	return held == assignor.Active || (held != 0 && used != assignor.Active)
 }

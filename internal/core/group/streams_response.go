@@ -39,8 +39,9 @@ const (
 	descriptionInterval = 30 * time.Second
 )
 
-// heartbeatResponse builds the response for a member that had the tasks before, and has reported
-// others or nil.
+// heartbeatResponse builds the response to a heartbeat. before is the member's assignment before
+// the heartbeat, and reported holds the tasks that it says it has, or nil if it sent none.
+// op.working is the group with the changes of this heartbeat.
 func (op *streamsOp) heartbeatResponse(
 	req *kmsg.StreamsGroupHeartbeatRequest, before, reported assignor.Tasks,
 ) *kmsg.StreamsGroupHeartbeatResponse {
@@ -56,6 +57,8 @@ func (op *streamsOp) heartbeatResponse(
 	if op.working.countMembers(func(m *streamsMember) bool { return m.hasWarmup() }) > 0 {
 		interval = min(interval, warmupInterval)
 	}
+	// A member that has not reached its target assignment gets a shorter interval, so that a
+	// rebalance does not take several full ones.
 	interval = op.working.heartbeatInterval(op.now, interval, !m.isReconciledTo(op.working.epoch))
 	r.HeartbeatIntervalMillis = int32(interval.Milliseconds())
 	offsetInterval := op.config.Tasks.OffsetInterval
@@ -142,8 +145,8 @@ func (op *streamsOp) endpointsEpoch() int32 {
 	if sum == 0 {
 		return 0
 	}
-	sum += uint32(op.layout().topicsHash)
-	return int32(sum%math.MaxInt32) + 1
+	sum += uint32(op.layout().topicsHash) // the partitions of a task also depend on the topics
+	return int32(sum%math.MaxInt32) + 1   // positive, because 0 means no endpoints
 }
 
 // partitionsByEndpoint returns the input partitions of the active and standby tasks of each
@@ -185,6 +188,7 @@ func (op *streamsOp) partitionsByEndpoint() []endpointPartitions {
 func (op *streamsOp) inputPartitions(tasks []assignor.Task) (topics []activePartitions) {
 	for _, s := range bySubtopology(tasks, nil /* epochs */) {
 		for _, name := range op.working.topology.inputs[s.Subtopology] {
+			// Keep the partitions below the topic's partition count.
 			end, _ := slices.BinarySearch(s.Partitions, op.layout().Partitions[name])
 			if end > 0 {
 				topics = append(topics, activePartitions{Topic: name, Partitions: s.Partitions[:end]})

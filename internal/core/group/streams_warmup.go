@@ -100,6 +100,8 @@ func (op *streamsOp) recordReport(m *streamsMember, req *kmsg.StreamsGroupHeartb
 // cannot make the group hold more.
 func (op *streamsOp) offsetsOf(list []kmsg.TaskOffset) map[assignor.Task]int64 {
 	offsets := map[assignor.Task]int64{}
+	// The layout is the topology applied to the current topics. It has each subtopology's task
+	// count.
 	taskCounts := op.layout().Tasks
 	for _, o := range list {
 		if o.Partition >= 0 && o.Partition < taskCounts[o.SubtopologyID] {

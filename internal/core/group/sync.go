@@ -16,6 +16,8 @@ import (
 func (gs *Groups) Sync(now time.Time, to rsm.Ticket, req *kmsg.SyncGroupRequest) Output {
 	return gs.runOp(gs.getOrNew(req.Group), now, func(op *groupOp) {
 		op.out.After = op.lastMembershipRecord // the response waits for its commit, but not for offsets
+		// The handler is the classic group below, or a consumer group that still has classic
+		// members.
 		op.classicProtocol().sync(op, to, req)
 	})
 }
@@ -219,6 +221,8 @@ func (op classicOp) handleTimeouts() {
 	if op.isLeaderless() { // the group was just converted from the consumer protocol
 		op.rebalanceAfterDowngrade()
 	}
+	// A pending member has been issued a member ID but has not joined with it (KIP-394). The join
+	// phase waits for it until awaitedUntil, and the ID stays valid until expires.
 	awaited := op.awaitsPendingMember()
 	for i := range op.pendingMembers {
 		if p := &op.pendingMembers[i]; !op.now.Before(p.awaitedUntil) {

@@ -93,9 +93,11 @@ func (d *Detector) Reported(id ident.BrokerID, epoch ident.BrokerEpoch, encoded 
 	}
 	if latency := report.Disk.Latency; latency > 0 {
 		r.slowest = max(r.slowest, latency)
+		// Until then, this disk does not count as a fast one with which others are compared.
 		r.slowUntil = now + min(slowerFactor*r.slowest, slowMemoryMax)
 	}
 	hasSymptom := report.Disk.For > 0 || len(report.Unreachable) > 0
+	// Even a healthy report can matter: it may bring the wanted probe, or clear a suspect.
 	return hasSymptom || d.verdict.WantsProbe || len(d.verdict.Suspects) > 0
 }
 
@@ -172,6 +174,7 @@ func (r *record) diagnose(witnesses []*record, trustsSilence bool) Cause {
 	// persists reports whether the last review found the same cause.
 	persists := func(c Cause) bool { return r.probation.symptom && r.cause == c }
 	slow := r.report.Disk.For > 0
+	// With an explicit session timeout, silence alone is no reason to suspect a broker.
 	silent := r.Contact.IsSilent() && r.Tolerance == 0
 	switch {
 	case slow && persists(HungDisk):
@@ -191,6 +194,7 @@ func (r *record) isSlowerThan(witnesses []*record) bool {
 	others := count(witnesses, func(w *record) bool { return w != r })
 	faster := count(witnesses, func(w *record) bool {
 		isFaster := w.report.Probe > 0 && max(w.report.Probe, w.slowest) <= r.report.Disk.Latency/slowerFactor
+		// A broker of an earlier release cannot be probed, so it is assumed to be faster.
 		return w != r && w.report.Disk.For == 0 && (w.sendsNoReports || isFaster)
 	})
 	return faster > 0 && 2*faster >= others

@@ -233,7 +233,7 @@ func (ib *imageBuilder) removeTopic(id ident.TopicID) {
 	ib.im.topics = ib.im.topics.remove(t.Name)
 	ib.im.topicsByID = ib.im.topicsByID.remove(id)
 	ib.im.remoteLogs = withoutTopic(ib.im.remoteLogs, id)
-	ib.im.stagedLogs = withoutTopic(ib.im.stagedLogs, id)
+	ib.im.stagedLogs = withoutTopic(ib.im.stagedLogs, id) // remote logs of an unfinished restore
 	if r := (Resource{schema.TopicResource, t.Name}); ib.im.Config(r) != nil {
 		ib.touchConfig(r, nil)
 		ib.im.configs = ib.im.configs.remove(r)

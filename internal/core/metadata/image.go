@@ -175,7 +175,8 @@ type Broker struct {
 	Settings        []schema.Setting    // static configs that the controller needs
 }
 
-// LostDirectory returns the directory ID of a replica whose data is corrupt or gone (KIP-858).
+// LostDirectory returns the directory ID of a replica whose data is corrupt or gone (KIP-858). It
+// is the UUID with the value 1, which Kafka reserves for this.
 func LostDirectory() ident.DirectoryID { return ident.DirectoryID{15: 1} }
 
 // DirectoryOnline reports whether the broker can use a replica that is assigned to dir. A replica

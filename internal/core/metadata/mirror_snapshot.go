@@ -32,6 +32,8 @@ func (m *TopicMirror) PartitionSnapshot(partition int32) (schema.PartitionSnapsh
 	case int(partition) < len(m.Snapshot.Partitions):
 		return m.Snapshot.Partitions[partition], true
 	}
+	// The partition is newer than the snapshot. A failover records all partitions that exist, so
+	// after one this partition was added later, and no snapshot applies.
 	return schema.PartitionSnapshot{}, !m.FailedOverToSnapshot()
 }
 

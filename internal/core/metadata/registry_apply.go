@@ -33,6 +33,7 @@ func (r *Registry) apply(rec schema.Record) *Registry {
 	case *schema.RegistrySettings:
 		next.setSettings(rec)
 	case *schema.RegistryContext:
+		// A context is a namespace of subjects, and its counter yields the next schema ID.
 		next.counters = next.counters.set(rec.Context, rec.Counter)
 	}
 	return &next
@@ -61,6 +62,7 @@ func (r *Registry) index(s, value *schema.RegistrySchema) {
 	}
 }
 
+// updateIndex sets the entry that relates indexed to the schema key, or removes it if value is nil.
 func updateIndex[T comparable, V any](index *tree[indexKey[T], *V], indexed T, key schemaKey, value *V) {
 	if value == nil {
 		*index = index.remove(indexKey[T]{indexed, key})

@@ -112,7 +112,7 @@ func (ib *imageBuilder) attachRemoteLogs(r *schema.AttachRemoteLogs) {
 
 func (ib *imageBuilder) setRemoteLog(key partitionKey, log *RemoteLog) {
 	ib.im.remoteLogs = ib.im.remoteLogs.set(key, log)
-	ib.remoteLogs = append(ib.remoteLogs, key)
+	ib.remoteLogs = append(ib.remoteLogs, key) // the Delta lists the logs that have changed
 }
 
 func (im *Image) hasPartition(key partitionKey) bool {

@@ -7,17 +7,21 @@ import (
 )
 
 const (
-	// checkpointsPerRetention is how often per delete.retention.ms a checkpoint is stored. A new leader
-	// overestimates the age of its copy by up to that fraction.
+	// checkpointsPerRetention is how many checkpoints are stored per delete.retention.ms. The
+	// stored checkpoint, from which a new leader starts, is thus up to a tenth of that time out of
+	// date.
 	checkpointsPerRetention = 10
-	// storedRetentionMin is the delete.retention.ms below which no checkpoint would outlast a leader change.
+	// storedRetentionMin is the smallest delete.retention.ms for which checkpoints are stored. With
+	// a smaller one, a checkpoint would be too old by the time that a new leader reads it.
 	storedRetentionMin = 5 * time.Second
 )
 
-// Checkpoint says that a copy which reaches End needed no tombstone or transaction marker from the source
-// at the time At. The source keeps any later one for at least delete.retention.ms.
+// Checkpoint says that at the time At, a copy that reaches the offset End lacked no tombstone or
+// transaction marker of the source cluster. The source keeps later ones for at least
+// delete.retention.ms, so until that much time after At, compaction has removed none that the copy
+// needs.
 //
-// Unlike a [Lag], it never relies on the timestamps of records, because a producer's clock may be ahead.
+// It never relies on the timestamps of records, because a producer's clock may be ahead.
 type Checkpoint struct {
 	At  time.Time
 	End moldau.Offset
@@ -34,7 +38,7 @@ func LatestCheckpoint(log Log, checkpoints ...Checkpoint) (latest Checkpoint) {
 }
 
 // ShouldReplace reports whether c should be stored in the metadata, in the place of the one from storedAt.
-// deleteRetention is that of a [Copier].
+// deleteRetention is the topic's delete.retention.ms, or negative if it is not compacted.
 func (c Checkpoint) ShouldReplace(storedAt time.Time, deleteRetention time.Duration) bool {
 	return deleteRetention >= storedRetentionMin && c.At.Sub(storedAt) > deleteRetention/checkpointsPerRetention
 }

@@ -20,8 +20,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// gapMax limits the offsets that one gap may have. No CRC covers a base offset, and each 2³¹ offsets need a
-// segment.
+// gapMax is the largest gap in the source's offsets that is filled. A larger one is taken for a
+// corrupt base offset, which no CRC covers. Filling it would take a segment for every 2³¹ offsets.
 const gapMax = 1 << 43
 
 // StopError means that copying must end until an operator acts. Any other error is worth another attempt.
@@ -62,13 +62,14 @@ func (p Producer) AbortMarker(at moldau.Offset, epoch ident.LeaderEpoch, now tim
 // Copier decides what the leader of one epoch fetches from the source, and what it appends.
 type Copier struct {
 	Epoch        ident.LeaderEpoch // the local one
-	ProducerMask int64
+	ProducerMask int64             // XORed with the source's producer IDs, so that they differ from local ones
 	// DeleteRetention is delete.retention.ms for a compacted topic, and negative for any other.
 	DeleteRetention time.Duration
-	Lag             Lag
-	Checkpoint      Checkpoint
+	Lag             Lag        // how far the copy is behind, in time
+	Checkpoint      Checkpoint // when the copy last lacked none of the source's tombstones and markers
 
-	// verified means that the source has had the last local batch since the last Distrust.
+	// verified means that, since the last Distrust, a response has shown that the source's log
+	// continues the local one.
 	verified bool
 	// sourceStart is the source's log start offset, if a fetch below it has failed.
 	sourceStart moldau.Offset
@@ -90,6 +91,8 @@ func (c *Copier) FetchOffset(log Log) moldau.Offset {
 	return max(log.End(), c.sourceStart)
 }
 
+// isVerifying reports whether the next fetch must read the last copied batch again, to compare it.
+// That is possible only if both logs still have its offset.
 func (c *Copier) isVerifying(log Log) bool {
 	return !c.verified && max(log.Start(), c.sourceStart) < log.End()
 }
@@ -235,7 +238,8 @@ func isSameBatch(ours, theirs record.Batch) bool {
 	if ours.LastOffset() != theirs.LastOffset() {
 		return false
 	}
-	if theirs.Count() == 0 && !theirs.HasProducer() { // the source is a mirror, and has filled a gap
+	// If the source is a mirror itself, an empty batch without a producer is its filling of a gap.
+	if theirs.Count() == 0 && !theirs.HasProducer() {
 		return true
 	}
 	sameProducer := ours.ProducerID() == theirs.ProducerID() && ours.BaseSequence() == theirs.BaseSequence()
@@ -246,6 +250,7 @@ func isSameBatch(ours, theirs record.Batch) bool {
 	return isCompacted(ours) || isCompacted(theirs) || ours.CRC() == theirs.CRC()
 }
 
+// isSparse reports whether b has fewer records than offsets, as after compaction.
 func isSparse(b record.Batch) bool { return b.Count() <= b.LastOffsetDelta() }
 
 // splitBatch returns the first batch of records, which must reach the offset next. It returns no batch
@@ -275,16 +280,19 @@ func (c *Copier) translate(b record.Batch) {
 	}
 }
 
-// skip covers the offsets between the local log and the source's log start offset, and returns their end.
+// skip handles offsets that the source deleted before they were copied: those from the local log
+// end to the source's log start offset. It adds empty batches for them to a, and returns the offset
+// that follows.
 //
-// The markers of the open transactions may have been among them, so it aborts these transactions. No
-// record is hidden by that, because the log start offset is about to pass them all.
+// The markers of the open transactions may have been among them, so it aborts these transactions.
+// No record is hidden by that, because the log start offset is about to pass them all.
 func (c *Copier) skip(a *Append, log Log, r Response, now time.Time) (moldau.Offset, error) {
 	from, to := log.End(), c.sourceStart
 	if to <= from {
 		return from, nil
 	}
-	// The log start offset may lie inside the first batch, so that must be known.
+	// The source's log start offset may lie inside its first batch, which is copied whole. So skip
+	// only up to that batch, and wait for it if the source has records but has sent none.
 	if len(r.Records) >= record.HeaderLen {
 		to = min(to, record.Batch(r.Records).BaseOffset())
 	} else if to < r.HighWatermark && !r.EndsInGap {
@@ -325,7 +333,8 @@ func (c *Copier) fill(a *Append, start, end moldau.Offset) error {
 	return nil
 }
 
-// rewrite adds the complete batches of records, which follow the offset end.
+// rewrite translates the complete batches of records and adds them to a, with empty batches for any
+// gaps. end is the offset at which the local log will continue.
 func (c *Copier) rewrite(a *Append, end moldau.Offset, records []byte, highWatermark moldau.Offset) error {
 	run := records[:0] // the batches since the last gap
 	for {

@@ -7,7 +7,8 @@ import (
 )
 
 const (
-	// sampleInterval is the precision of a Lag, until it has more than samplesMax samples.
+	// sampleInterval is the least time between two samples, and thus the precision of a Lag. When
+	// there are samplesMax samples, every second one is dropped.
 	sampleInterval = 100 * time.Millisecond
 	samplesMax     = 64
 )
@@ -20,14 +21,15 @@ type Lag struct {
 	samples  []sample // those that the copy has not reached, in ascending order
 }
 
+// sample is the source's end offset at one time.
 type sample struct {
 	at        time.Time
 	sourceEnd moldau.Offset
 }
 
-// InitialLag returns the Lag of a leader that has had no response yet. began is when copying began. Whatever
-// follows the last local batch was written after it, so its timestamp is the best estimate that survives a
-// leader change.
+// InitialLag returns the Lag of a leader that has had no response from the source yet. began is
+// when copying began. The records that the copy lacks were written after its last batch, so the
+// timestamp of that batch serves as an estimate of CaughtUp.
 func InitialLag(log Log, began, now time.Time) Lag {
 	lag := Lag{CaughtUp: began}
 	if log.Start() == log.End() {
@@ -35,7 +37,7 @@ func InitialLag(log Log, began, now time.Time) Lag {
 	}
 	last, err := log.HeaderAt(log.End() - 1)
 	if err != nil {
-		return lag // the comparison with the source reports it
+		return lag // the first fetch reads this header too, and reports the error
 	}
 	if written := time.UnixMilli(int64(last.MaxTimestamp())); written.After(began) && !written.After(now) {
 		lag.CaughtUp = written

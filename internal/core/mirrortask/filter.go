@@ -1,6 +1,7 @@
-// Package mirrortask holds the decisions of a mirror's task: which topics, configs and group offsets to
-// copy, whether a promotion would lose or repeat anything, and what the source has done since. Package
-// node/mirror reads both clusters and acts (ADR 0073).
+// Package mirrortask holds the decisions of a mirror's task, which copies topics, configs and group
+// offsets from another cluster, the source. It decides what to copy, whether a promotion (making
+// the copies writable) would lose or repeat anything, and what has changed in the source after one.
+// Package node/mirror reads both clusters and acts.
 package mirrortask
 
 import (
@@ -22,7 +23,7 @@ func NewFilter(patterns []string) (Filter, error) {
 		if err != nil {
 			return Filter{}, fmt.Errorf("the pattern %q is invalid: %w", expression, err)
 		}
-		compiled.Longest()
+		compiled.Longest() // so that a match of the whole name wins over a shorter one
 		if excludes {
 			f.excluded = append(f.excluded, compiled)
 		} else {

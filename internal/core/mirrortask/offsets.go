@@ -8,8 +8,8 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// Position is a committed offset, or the start offset of a queue. It has no leader epoch, because those of
-// the source mean nothing here.
+// Position is a consumer group's committed offset, or the start offset of a queue (share group). It
+// has no leader epoch, because those of the source cluster mean nothing here.
 type Position struct {
 	Offset   moldau.Offset `json:"offset"`
 	Metadata string        `json:"metadata,omitempty"`
@@ -78,8 +78,9 @@ func PlanOffsets(source, local, copied Positions, ends Ends) OffsetPlan {
 	return plan
 }
 
-// PlanRewind lowers the positions of a group that is not mirrored to ends, after a failover has truncated the
-// logs there. The group would otherwise skip the new records at the offsets that it has passed.
+// PlanRewind returns the plan for a local group that is not mirrored, after a failover has
+// truncated the logs to ends. It lowers each position beyond the end. The group would otherwise
+// skip the new records that are written at offsets it has already passed.
 func PlanRewind(local Positions, ends Ends) OffsetPlan {
 	plan := OffsetPlan{Commit: Positions{}}
 	for _, tp := range SortedPartitions(local) {
@@ -90,8 +91,9 @@ func PlanRewind(local Positions, ends Ends) OffsetPlan {
 	return plan
 }
 
-// ForQueue returns the plan for a queue with the local positions. Its start offsets can only be deleted for a
-// whole topic, so those of the topic's other partitions must be written again.
+// ForQueue adapts the plan to a queue whose current positions are local. A queue's start offsets
+// can be deleted only for a whole topic, so the plan must commit those of the topic's other
+// partitions again.
 func (p OffsetPlan) ForQueue(local Positions) OffsetPlan {
 	commit := Positions{}
 	for _, tp := range SortedPartitions(local) {

@@ -9,6 +9,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
+// A promotion makes the copies of another cluster's topics writable. An obstacle is a sentence for
+// the operator that says why a promotion would now lose or repeat records.
+
 // Source is a reading of the source's partitions and groups.
 type Source struct {
 	// LogEnds include the records above the high watermark. A producer with acks=1 has been told that
@@ -55,7 +58,7 @@ func copyObstacle(end moldau.Offset, copies Copies, tp moldau.TopicPartition) st
 		return fmt.Sprintf("has records up to offset %d that the source has not replicated yet", end-1)
 	case local.HighWatermark < end:
 		return fmt.Sprintf("is copied up to offset %d of %d", local.HighWatermark, end)
-	case !local.Settled:
+	case !local.Settled: // all records are committed here, so a transaction must be open
 		return "has an open transaction in the source: let its producer end it, or wait for its timeout"
 	}
 	return ""
@@ -87,9 +90,9 @@ func GroupObstacles(source Source, remaining []string) (obstacles []string) {
 	return obstacles
 }
 
-// LateActivity describes what clients have done in the source since some topics became writable here.
-// final holds the local ends at that time, and copied the groups' positions. source.LogEnds has the
-// partitions of these topics.
+// LateActivity describes what clients have done in the source since some topics became writable
+// here. final holds the local end offsets at that time, and copied the positions that the groups
+// then had. source.LogEnds has only the partitions of these topics.
 func LateActivity(source Source, final Ends, copied map[string]Positions) (warnings []string) {
 	for _, tp := range SortedPartitions(source.LogEnds) {
 		if end := source.LogEnds[tp]; end > final[tp] {
@@ -102,7 +105,8 @@ func LateActivity(source Source, final Ends, copied map[string]Positions) (warni
 		for _, tp := range SortedPartitions(positions) {
 			end, ok := final[tp]
 			previous, wasCopied := copied[name][tp]
-			if ok && (!wasCopied || previous.Offset != min(positions[tp].Offset, end)) {
+			hasMoved := !wasCopied || previous.Offset != min(positions[tp].Offset, end)
+			if ok && hasMoved {
 				warnings = append(warnings, fmt.Sprintf("the group %q has committed offset %d of %s in the source, "+
 					"which is not copied: records may be processed in both clusters", name, positions[tp].Offset, tp))
 				break

@@ -9,11 +9,12 @@ import (
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
 )
 
-// Translator replaces the source's topic IDs in the metadata of committed offsets with those of the copies.
-// The programs that store them there would otherwise take each copy for a recreated topic (ADR 0079).
+// Translator rewrites the metadata of committed offsets that a mirror copies from another cluster,
+// the source. Some programs store topic IDs there to detect a recreated topic. A copy has another
+// ID than its original, so the source's IDs must be replaced with those of the copies.
 type Translator struct {
-	checkpoints offsetmeta.Translation
-	byText      map[string]ident.TopicID
+	checkpoints offsetmeta.Translation   // for the metadata that streams applications commit
+	byText      map[string]ident.TopicID // the ID of each copy, by the text of the source's ID
 }
 
 // NewTranslator returns the Translator for the topics of all mirrors, because an application's topics may be
@@ -30,8 +31,9 @@ func NewTranslator(im *metadata.Image) Translator {
 	return Translator{checkpoints: offsetmeta.NewTranslation(copies), byText: byText}
 }
 
-// Metadata translates the checkpoint of a streams application, and the position of `moldau queue redrive`,
-// which is a topic ID and a leader epoch. It returns any other metadata unchanged.
+// Metadata translates two formats: the checkpoint that a streams application commits, and the
+// "topic ID/leader epoch" that `moldau queue redrive` commits. It returns any other metadata
+// unchanged.
 func (t Translator) Metadata(text string) string {
 	sourceID, _, hasEpoch := strings.Cut(text, "/")
 	if id, ok := t.byText[sourceID]; ok && hasEpoch {

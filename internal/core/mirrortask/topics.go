@@ -10,7 +10,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// StateTopic holds the state of the tasks. The leader of its only partition runs them.
+// StateTopic holds the state of the mirrors' tasks, which copy topics, configs and group offsets
+// from another cluster, the source. The leader of its only partition runs the tasks.
 const StateTopic = ident.MirrorStateTopic
 
 // BelongsToCluster reports whether a topic holds the state of its cluster, which means nothing in another.
@@ -19,7 +20,7 @@ func BelongsToCluster(topic string) bool {
 	return ident.IsInternalTopic(topic) || slices.Contains(others, topic)
 }
 
-// ConfigOrigin says where the source has a topic's config from.
+// ConfigOrigin says at which level a topic's config is set in the source.
 type ConfigOrigin int
 
 // The origins.
@@ -35,8 +36,9 @@ type SourceConfig struct {
 	Origin      ConfigOrigin
 }
 
-// isCopied reports whether the source decides a config. Placement, durability and tiering depend on the
-// cluster, and a schema is validated against another registry.
+// isCopied reports whether a topic config follows the source. Those for placement, durability and
+// tiering do not, because they depend on the cluster. Nor do those for schema validation, because
+// each cluster has its own registry.
 func isCopied(name string) bool {
 	local := []string{
 		"min.insync.replicas", "unclean.leader.election.enable", "leader.replication.", "follower.replication.",
@@ -46,8 +48,9 @@ func isCopied(name string) bool {
 	return isKnown && !slices.ContainsFunc(local, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 }
 
-// isWanted reports whether the copy of a topic gets the config as its own. What decides which records are
-// kept or accepted must not fall back to the defaults of this cluster, which may differ.
+// isWanted reports whether the config is set on the copy of the topic. A config that decides which
+// records are kept or accepted is set even if the source only inherits it, because this cluster's
+// default may differ.
 func (c SourceConfig) isWanted() bool {
 	switch c.Name {
 	case "cleanup.policy", "retention.ms", "retention.bytes":
@@ -76,8 +79,9 @@ func ConfigChanges(local, wanted map[string]string) map[string]*string {
 	return configChanges(local, wanted, isCopied)
 }
 
-// QueueConfigChanges is ConfigChanges for a queue of the source. A queue that consumes none of the topics that
-// are still mirrored has moved here, or belongs to the source alone, and keeps its local configs.
+// QueueConfigChanges is ConfigChanges for a queue (share group) of the source. It returns no
+// changes unless the queue consumes one of the mirrored topics. Any other queue has either moved to
+// this cluster or exists only for the source's topics.
 func QueueConfigChanges(source Group, local map[string]string, mirrored []string) map[string]*string {
 	isMirrored := slices.ContainsFunc(SortedPartitions(source.Positions), func(tp moldau.TopicPartition) bool {
 		return slices.Contains(mirrored, tp.Topic)

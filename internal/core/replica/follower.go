@@ -203,12 +203,15 @@ func (f *Follower) HandleResponse(log Log, fetchOffset moldau.Offset, r FetchRes
 	case fetchOffset != f.fetchOffset(log):
 		return Action{Kind: Retry} // the log has changed since the request
 	case r.Code == errcode.OffsetMovedToTieredStorage && fetchOffset < r.LogStart:
+		// The next records are only in remote storage; see AwaitSnapshot.
 		return f.awaitSnapshot(r.LogStart)
 	case r.Code == errcode.OffsetOutOfRange && log.EpochAt(log.End()-1) > f.epoch:
 		// The epoch is from lost metadata, or it is corrupt: the CRC of a batch does not cover it.
 		_, end := log.EpochEnd(f.epoch)
 		return f.truncate(log, end, r)
 	case f.isVerifying(log) && !r.Diverging:
+		// The log is unverified, and has fetched its own last batch to compare it with the
+		// leader's.
 		return f.verify(log, r)
 	case r.Code == errcode.OffsetOutOfRange && fetchOffset < r.LogStart:
 		return f.restart(r.LogStart, r.LogStart, errBehindLogStart)
@@ -239,6 +242,8 @@ func (f *Follower) truncate(log Log, to moldau.Offset, r FetchResponse) Action {
 	case TailOf(log, to).isVoidedBy(f.Snapshot):
 		// A mirror's failover has given up these records. Compaction was kept away from them.
 	case f.Compacted && to < f.Committed: // only after an unclean election
+		// The records to remove may have replaced older ones of their keys, which a truncation
+		// would not bring back.
 		a := f.restart(r.LogStart, r.LogStart, errSuperseded)
 		a.Discard = JudgeTail(TailOf(log, to), f.Local)
 		return a
@@ -266,6 +271,8 @@ func (f *Follower) append(log Log, r FetchResponse) Action {
 	// A complete replica is in the ISR or ELR and has all committed records. A member of the ELR
 	// that lacks some has a bad disk, and catches up like any other replica.
 	isComplete := f.Electable && end >= r.HighWatermark
+	// Compaction leaves gaps in the offsets. They are safe during a copy from the start, and beyond
+	// the last tombstone or marker that the leader has removed.
 	acceptsGaps := f.copying || (f.Compacted && !isComplete && end >= r.CompactionRemovals.End)
 	run, err := CheckBatches(r.Records, log.EpochAt(end-1), f.epoch)
 	if err != nil {

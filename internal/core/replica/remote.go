@@ -68,6 +68,7 @@ var (
 )
 
 // awaitSnapshot chooses the first remote segment after which the leader has all records locally.
+// Fail returns an Action with a growing delay, whose Kind here asks for that segment's snapshot.
 func (f *Follower) awaitSnapshot(leaderLocalStart moldau.Offset) Action {
 	i := f.Remote.Find(leaderLocalStart - 1)
 	if i == f.Remote.Len() {
@@ -81,6 +82,8 @@ func (f *Follower) awaitSnapshot(leaderLocalStart moldau.Offset) Action {
 
 // RestartedFromRemote records that the caller has restarted the log at the end of a remote segment.
 func (f *Follower) RestartedFromRemote(at moldau.Offset) {
+	// restartedAt is where the empty log begins, and restartedFor the offset to fetch. They differ
+	// only for a restart inside a batch.
 	f.restartedAt = at
 	f.restartedFor = at
 	f.copying = false // the next response begins a new copy of the leader's log

@@ -56,7 +56,7 @@ func PlanRepair(im Cluster, p *metadata.Partition, self ident.BrokerID, c Condit
 	missingOnFollower := missing && p.Leader != self
 	hasOtherLeader := p.Leader != ident.NoBroker && p.Leader != self
 	switch {
-	case c == Intact && !online:
+	case c == Intact && !online: // the metadata still has it in a lost or offline directory
 		return AssignDirectory
 	case c == OnlyRemote && len(p.Replicas) == 1:
 		return ReplaceLog

@@ -33,14 +33,14 @@ func (f *Follower) verify(log Log, r FetchResponse) Action {
 	last := log.End() - 1
 	epoch := log.EpochAt(last)
 	switch {
-	case r.Code == errcode.OffsetOutOfRange && last >= r.LogStart:
+	case r.Code == errcode.OffsetOutOfRange && last >= r.LogStart: // the leader's log is shorter
 		return f.truncate(log, min(last, r.HighWatermark), r)
 	case r.Code == errcode.OffsetOutOfRange:
 		return f.discardAll(log, r.LogStart, errBehindLogStart)
 	case r.Code != errcode.None:
 		return f.Fail(LeaderError(r.Code))
 	}
-	theirs, _, err := record.Split(r.Records)
+	theirs, _, err := record.Split(r.Records) // fails if the response has no whole batch
 	switch {
 	case err != nil && r.HighWatermark > last:
 		return f.Fail(errLastBatchWithheld)

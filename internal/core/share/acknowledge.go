@@ -134,7 +134,7 @@ func (p *Partition) checkAcknowledgements(member Member, a Acknowledgements) err
 				// Check lets a batch begin at the last offset of the previous one.
 				isRepeated := s.first == previous
 				isValid := isAllowed && !isRepeated && s.isHeldBy(member)
-				isIgnored := s.isSkipped() && !a.NeedsLocks
+				isIgnored := s.isSkipped() && !a.NeedsLocks // skipped: below the start offset, or never delivered
 				if !isValid && !isIgnored {
 					return errcode.InvalidRecordState
 				}
@@ -148,7 +148,7 @@ func (p *Partition) checkAcknowledgements(member Member, a Acknowledgements) err
 // acknowledge applies one acknowledgement to a locked span. giveUp makes the records dead letters,
 // or archives them if the group has no dead-letter topic.
 func (p *Partition) acknowledge(s *span, ackType int8, isClosing bool) {
-	p.version++
+	p.version++ // the change must be stored
 	p.stats.Acknowledged[ackType] += s.size()
 	switch {
 	case ackType == Accept:
@@ -160,9 +160,9 @@ func (p *Partition) acknowledge(s *span, ackType int8, isClosing bool) {
 	case ackType == Gap: // only records are acquired, so this one must not vanish
 		p.giveUp(s, ReportedAsGap)
 	case isClosing: // a Release of records that the member has not processed
-		p.handBack(s)
+		p.handBack(s) // they can be delivered again even at the delivery limit
 	default: // a Release
-		p.fail(s)
+		p.fail(s) // retries after a backoff, or gives up at the delivery limit
 	}
 }
 

@@ -52,7 +52,7 @@ func (p *Partition) Acquire(now time.Time, member Member, mode Mode, sc *Scan) A
 	}
 	p.version++
 	a.Version = p.version
-	e := p.edit()
+	e := p.edit() // changes the spans, which are ranges of offsets with equal state, until commit
 	for _, r := range a.Ranges {
 		e.update(r.First, r.Last+1, func(s *span) {
 			if s.count == 0 {
@@ -65,7 +65,7 @@ func (p *Partition) Acquire(now time.Time, member Member, mode Mode, sc *Scan) A
 		})
 	}
 	p.commit(e)
-	p.settle()
+	p.settle() // merges the spans, and finds the next deadline
 	p.stats.Acquired += int64(a.Records)
 	return a
 }

@@ -50,8 +50,9 @@ func (p *Partition) Counts(now time.Time, end, delayedFrom moldau.Offset) Counts
 		Start:    p.start,
 		Oldest:   -1,
 		Redriven: p.redriven(),
-		Expired:  p.expiredBefore + p.stats.Expired,
+		Expired:  p.expiredBefore + p.stats.Expired, // before and since Load
 	}
+	// Of the records that no fetch has read, those below readyEnd count as ready.
 	readyEnd := p.logEnd
 	if p.config.Delay > 0 {
 		readyEnd = p.correctDelayedFrom(delayedFrom)

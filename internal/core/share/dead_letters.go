@@ -29,7 +29,7 @@ type DeadLetter struct {
 // giveUp ends the deliveries of records that were not accepted. If the group has a dead-letter
 // topic, they stay unfinished until their dead letters are written (INV-Q1).
 func (p *Partition) giveUp(s *span, cause Cause) {
-	p.version++
+	p.version++ // a new version has the state stored
 	if !p.config.HasDeadLetterTopic {
 		p.stats.Discarded += s.size()
 		s.finish(schema.Archived)
@@ -89,5 +89,5 @@ func (p *Partition) DeadLettersWritten(now time.Time, letters []DeadLetter) {
 		})
 	}
 	p.commit(e)
-	p.settle()
+	p.settle() // merges the spans, and advances the start offset
 }

@@ -70,7 +70,7 @@ func (p *Partition) restore(batches []schema.StateBatch, first, end moldau.Offse
 	for _, b := range batches {
 		e.update(min(max(b.First, first), end), min(b.Last, end-1)+1, func(s *span) {
 			s.status = p.restoredStatus(b)
-			p.applyConfig(s)
+			p.applyConfig(s) // the group's settings may have changed since the state was stored
 		})
 	}
 	p.commit(e)

@@ -64,6 +64,7 @@ func (p *Partition) Configure(now time.Time, c config.ShareDelivery) {
 		}
 		p.applyConfig(s)
 	}
+	// A delivery delay counts from when records reached the log, which this notes.
 	p.noteArrivals()
 	p.settle()
 }
@@ -72,7 +73,7 @@ func (p *Partition) Configure(now time.Time, c config.ShareDelivery) {
 func (p *Partition) applyConfig(s *span) {
 	switch {
 	case s.state == schema.Archiving && !p.config.HasDeadLetterTopic:
-		p.giveUp(s, s.cause)
+		p.giveUp(s, s.cause) // archives the records instead of awaiting their dead letters
 	case s.state == schema.Available && s.count > 0 && s.due != 0: // the backoff may be shorter now
 		s.due = p.dueIn(min(s.due-p.now, p.retryWait(&s.status)))
 	}
@@ -142,12 +143,12 @@ func (p *Partition) dueIn(wait time.Duration) time.Duration {
 // fail ends a delivery that did not succeed (G-52).
 func (p *Partition) fail(s *span) {
 	if s.count >= p.config.DeliveryLimit {
-		p.giveUp(s, LimitReached)
+		p.giveUp(s, LimitReached) // makes them dead letters, or archives them
 		return
 	}
 	p.version++
 	s.unlock()
-	s.handBacks = 0
+	s.handBacks = 0 // restarts the count of consumers that shut down during the last delivery
 	s.due = p.dueIn(p.backoff(s.count))
 }
 
@@ -163,7 +164,7 @@ func (p *Partition) backoff(count int16) time.Duration {
 // settle derives everything that follows from a change of the spans.
 func (p *Partition) settle() {
 	p.dropDeleted()
-	p.merge()
+	p.merge() // joins adjacent spans with equal state
 	if p.config.KeyOrder {
 		p.blockKeys()
 	}

@@ -68,7 +68,7 @@ func (p *Partition) redrive(offset moldau.Offset) RedriveStop {
 			s.status = status{} // available, and never delivered
 		}
 	})
-	p.merge()
+	p.merge() // joins adjacent spans (ranges of offsets) that have the same state
 	return stop
 }
 

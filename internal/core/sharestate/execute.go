@@ -47,11 +47,11 @@ type outcome struct {
 // req. Every request that succeeds writes a record, so a deposed coordinator confirms nothing. The
 // exception is SummarizeShare, which only reads the committed start offset and epochs.
 func (s *States) Execute(now time.Time, ticket rsm.Ticket, im *metadata.Image, req *schema.ShareRequest) Output {
-	s.observe(im)
+	s.observe(im) // updates s.image
 	c := command{ShareRequest: req, now: now, initializer: schema.NoToken()}
 	if stored := s.byKey[req.Key]; stored != nil {
 		c.initializer = stored.Initializer.Token
-		if exists(stored) {
+		if exists(stored) { // a deletion leaves a value that holds only the token
 			c.state = stored
 		}
 	}
@@ -280,6 +280,7 @@ func (c command) write() outcome {
 	} else {
 		record = *c.update(c.State)
 	}
+	// apply only computes the resulting state, without storing it.
 	after := &apply(c.state, record).State
 	// The record that is written now must fit, and so must a later snapshot of the merged state.
 	if max(countBatches(c.State), countBatches(*after)) > BatchesMax {

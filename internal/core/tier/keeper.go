@@ -145,7 +145,8 @@ func (k *Keeper) rival(own schema.Heartbeat, listing *schema.Owners) (rival sche
 	// The broker is in the wait of rule 3, and the bucket has the cluster's heartbeats but not its
 	// last.
 	isWatching := own == k.inherited && k.firstListed > 0 && !slices.Contains(listing.Heartbeats, own)
-	// A cluster commits a heartbeat only after it has listed the previous one.
+	// A cluster commits a heartbeat only after it has listed the previous one. A bucket that lacks
+	// the previous one too is therefore not the one that this cluster has used.
 	last := LastHeartbeat(listing, own.Owner)
 	if isWatching && last.Sequence > 0 && last.Sequence < own.Sequence-1 {
 		return last, true

@@ -45,6 +45,7 @@ func (t *txnOp) add(ticket rsm.Ticket, req *Add) {
 	code := t.checkProducer(req)
 	switch {
 	case code == errcode.ConcurrentTransactions && !req.VerifyOnly:
+		// Try again once the markers are written, or reply with code if the wait times out.
 		t.deferRequest(ticket, cmp.Or(req.MaxMarkerWait, t.cfg.MaxMarkerWait), forAll(code), func(t *txnOp) {
 			t.add(ticket, req)
 		})

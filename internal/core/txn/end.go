@@ -26,7 +26,7 @@ type End struct {
 func (ts *Transactions) EndTransaction(now time.Time, ticket rsm.Ticket, req *End) Output {
 	return ts.step(ts.find(req.ID), now, func(t *txnOp) {
 		switch {
-		case !t.stored:
+		case !t.stored: // the transactional ID is unknown
 			t.reply(ticket, errorReply(errcode.InvalidProducerIDMapping))
 		case req.Version < transactionV2:
 			t.endV1(ticket, req)
@@ -43,6 +43,7 @@ func (t *txnOp) endV1(ticket rsm.Ticket, req *End) {
 	fencedByRecovery := t.isFencedByRecovery(req.Producer) // a crash may have lost some of its writes
 	// Flink commits with EndTxn v5, and repeats the commit with v4 when it restores a checkpoint.
 	committedWithV2 := t.version >= transactionV2 && t.isCommitted() && t.isRetryOfEpochBump(req.Producer)
+	// confirmsCommit is false if a crash may have lost part of the committed transaction.
 	committedWithV1 := t.version < transactionV2 && t.confirmsCommit() && req.Producer == t.producer
 	committedBeforeRecovery := committedWithV1 && fencedByRecovery
 	switch {
@@ -61,7 +62,7 @@ func (t *txnOp) endV1(ticket rsm.Ticket, req *End) {
 		t.emitRecord(func(tx *txn) {
 			tx.state = prepareState(req.Commit)
 			tx.version = req.Version
-			tx.next = ident.NoProducer
+			tx.next = ident.NoProducer // the producer ID stays the same
 		})
 		t.reply(ticket, ProducerReply{Producer: t.producer})
 	case code == errcode.None:
@@ -82,6 +83,7 @@ func (t *txnOp) endV2(ticket rsm.Ticket, req *End) {
 		t.deferRequest(ticket, t.cfg.MaxMarkerWait, errorReply(errcode.ConcurrentTransactions), func(t *txnOp) {
 			t.endV2(ticket, req)
 		})
+	// The request has the producer ID and epoch from before the last bump.
 	case t.state != Empty && t.isRetryOfEpochBump(req.Producer):
 		t.handleRepeatedEnd(ticket, req)
 	case t.isRetryOfEpochBump(req.Producer) && req.Producer.ID != t.producer.ID && !req.Commit:
@@ -123,6 +125,7 @@ func (t *txnOp) handleRepeatedEnd(ticket rsm.Ticket, req *End) {
 			return
 		}
 		p = rsm.Producer{ID: req.NewProducerID}
+		// If the response is lost, these make the next request count as a retry.
 		t.bumpedFrom, t.bumpedTo = req.Producer, p
 		t.emitRecord(func(tx *txn) { tx.producer, tx.previous = p, t.producer.ID })
 	}

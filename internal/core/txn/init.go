@@ -58,6 +58,7 @@ func (t *txnOp) init(ticket rsm.Ticket, req *Init) {
 		if t.state == Ongoing {
 			t.abortAndFence()
 		}
+		// Try again once the markers are written, or reply with the error if the wait times out.
 		t.deferRequest(ticket, t.cfg.MaxMarkerWait, errorReply(errcode.ConcurrentTransactions), func(t *txnOp) {
 			t.init(ticket, req)
 		})

@@ -59,7 +59,7 @@ func (ts *Transactions) Replay(offset moldau.Offset, r Record) {
 		return // it removes nothing, so no other reply has to wait for it
 	}
 	tx := ts.find(r.ID)
-	ts.saveState(offset, tx)
+	ts.saveState(offset, tx) // reads see this state until the record is committed
 	if r.Value == nil {
 		ts.lastRemoval = offset
 		delete(ts.byID, r.ID)
@@ -77,7 +77,7 @@ func (ts *Transactions) Replay(offset moldau.Offset, r Record) {
 func (ts *Transactions) Loaded(now time.Time) {
 	for _, id := range slices.Sorted(maps.Keys(ts.byID)) {
 		tx := ts.byID[id]
-		tx.inherited = tx.isPreparing()
+		tx.inherited = tx.isPreparing() // the previous coordinator may have sent markers
 		if tx.state == Ongoing && tx.started.After(now) {
 			tx.loadedAt = now
 			ts.deadlines.Schedule(ts.scheduled(tx))
