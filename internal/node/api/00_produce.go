@@ -235,6 +235,7 @@ func (p *produceOp) resolveTopic(t wire.ProduceTopic) (*metadata.Topic, errcode.
 		return nil, errcode.TopicAuthorizationFailed
 	case ident.IsInternalTopic(name):
 		return nil, errcode.InvalidTopicException
+	// This topic holds the progress of the mirrors, which copy topics from other clusters.
 	case name == ident.MirrorStateTopic && !p.handlers.authorizeCluster(p.call, access.ClusterAction):
 		return nil, errcode.TopicAuthorizationFailed // only nodes may write it, also into the reserve of a full disk
 	case topic == nil:
@@ -279,6 +280,8 @@ func (p *produceOp) appendPartition(topic *metadata.Topic, code errcode.Code, re
 		return
 	}
 	switch space := part.LogDir().Space(); {
+	// The broker's own topics are neither throttled nor rejected, because space is reserved for
+	// them.
 	case ident.MayUseDiskReserve(topic.Name):
 	case space.Level == partition.SpaceFull:
 		p.throttle = max(p.throttle, space.Delay)

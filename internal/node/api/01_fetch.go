@@ -46,6 +46,8 @@ func (h *Handlers) fetch(c *server.Call) server.Pending {
 	if f.fromFollower() && h.Health != nil {
 		h.Health.Fetched(f.replica, f.reader.Deadline)
 	}
+	// A consumer over its quota gets an empty response to the first fetch of a connection. It could
+	// otherwise escape the quota by reconnecting.
 	if throttle := f.applyQuota(c); throttle > 0 {
 		return server.Now(f.write).Throttled(throttle)
 	}
@@ -217,7 +219,7 @@ func (f *fetchOp) markLostLeaderships() {
 // addResult reads one partition. A full response includes every partition, and an incremental one
 // only those that changed (W-41). force means that the request cannot wait any longer.
 func (f *fetchOp) addResult(entry *fetchsession.Partition, force bool) {
-	if entry.IsForgotten() {
+	if entry.IsForgotten() { // the client has removed it from the session
 		return
 	}
 	r, ready := f.readPartition(entry)
@@ -296,7 +298,7 @@ func (f *fetchOp) discardResults() {
 		r.Release()
 		switch {
 		case f.fromFollower() && f.offsetsAreNew(r):
-			r.entry.MarkOffsets() // also shortens the wait
+			r.entry.MarkOffsets() // the follower must learn them soon, so this also shortens the wait
 		case !f.session.IsFull():
 			r.entry.MarkReady(0) // it may have only new offsets, and then is not among the unfinished
 		}

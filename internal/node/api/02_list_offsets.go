@@ -105,6 +105,7 @@ func listOffsets(h *Handlers, c *server.Call, req *kmsg.ListOffsetsRequest) serv
 				*lookup.out = offsetsError(rp.Partition, code)
 			} else {
 				*lookup.out = lookup.run(ended)
+				// A timeout means that the lookup needs remote storage. It is repeated below.
 				if errcode.Code(lookup.out.ErrorCode) == errcode.RequestTimedOut {
 					waiting = append(waiting, new(lookup))
 				}

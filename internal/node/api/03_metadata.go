@@ -89,6 +89,7 @@ func (h *Handlers) topicsToAutoCreate(
 		}
 		switch {
 		case !h.canSeeTopic(c, name): // metadataByName rejects it
+		// Only the second check audits a denial, because either permission is enough.
 		case !h.isAuthorizedOnCluster(c, access.Create) && !h.authorizeTopic(c, access.Create, name):
 			denied[name] = errcode.TopicAuthorizationFailed
 		case !slices.Contains(missing, name):
@@ -98,6 +99,7 @@ func (h *Handlers) topicsToAutoCreate(
 	return missing, denied
 }
 
+// metadataBrokers returns a response with the brokers and the cluster's fields, but no topics.
 func (h *Handlers) metadataBrokers(c *server.Call, req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 	// Unlike the applied image, this one stays current while a replica is blocked on its disk.
 	im := h.routingImage()

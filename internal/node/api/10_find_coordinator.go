@@ -115,6 +115,7 @@ func (h *Handlers) coordinatorTopic(c *server.Call, req *kmsg.FindCoordinatorReq
 		return ""
 	}
 	isServed := func(key string) bool {
+		// Unlike authorize, which follows for each key, isAuthorized does not audit a denial.
 		return h.isAuthorized(c, keys.operation, keys.resource, keys.resourceName(key)) &&
 			checkCoordinatorKey(req.CoordinatorType, c.Version, key) == nil
 	}

@@ -30,6 +30,8 @@ func offsetForLeaderEpoch(h *Handlers, c *server.Call, req *kmsg.OffsetForLeader
 	for _, t := range req.Topics {
 		out := kmsg.NewOffsetForLeaderEpochResponseTopic()
 		out.Topic = t.Topic
+		// Brokers have CLUSTER_ACTION, and clients need DESCRIBE. Only the second check audits a
+		// denial.
 		authorized := h.isAuthorizedOnCluster(c, access.ClusterAction) || h.authorizeTopic(c, access.Describe, t.Topic)
 		for _, rp := range t.Partitions {
 			p := kmsg.NewOffsetForLeaderEpochResponseTopicPartition()

@@ -30,6 +30,7 @@ import (
 const markerCommitTimeout = 5 * time.Second
 
 func writeTxnMarkers(h *Handlers, c *server.Call, req *kmsg.WriteTxnMarkersRequest) server.Pending {
+	// Either permission is enough. Only the second check audits a denial.
 	authorized := h.isAuthorizedOnCluster(c, access.ClusterAction) || h.authorizeCluster(c, access.Alter)
 	req.Markers = slices.DeleteFunc(req.Markers, func(m kmsg.WriteTxnMarkersRequestMarker) bool {
 		return !slices.ContainsFunc(m.Topics, func(t kmsg.WriteTxnMarkersRequestMarkerTopic) bool {
@@ -79,6 +80,7 @@ func writeTxnMarkers(h *Handlers, c *server.Call, req *kmsg.WriteTxnMarkersReque
 			done()
 			return nil
 		}
+		// The timeout and the append race to finish, and the first one sets the codes.
 		var once sync.Once
 		finish := func(code func(j int) errcode.Code) {
 			once.Do(func() {

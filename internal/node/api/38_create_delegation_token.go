@@ -46,7 +46,9 @@ func (h *Handlers) tokenEnv(c *server.Call) controller.TokenEnv {
 		Settings:      h.Config.Tokens,
 		VoterVersions: h.Metadata.VoterVersions(),
 		Caller:        c.Principal,
-		Now:           c.ForwarderTime, // a dedicated controller has only its own clock
+		// Prefer the time of the broker that forwarded the request. Brokers agree on a time,
+		// whereas a dedicated controller has only its own clock.
+		Now: c.ForwarderTime,
 	}
 	if env.Now.IsZero() {
 		env.Now = h.Env.ClusterClock().Now()

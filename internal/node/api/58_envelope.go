@@ -212,6 +212,7 @@ func (h *Handlers) newEnvelope(c *server.Call, req kmsg.Request) *kmsg.EnvelopeR
 		from.Time = h.Env.ClusterClock().Now().UTC()
 	case wire.AlterConfigs, wire.IncrementalAlterConfigs:
 		from.Config = h.forwarderConfig() // the static config without passwords
+		// Only this node can check a change of its own config, such as a key store on its disk.
 		from.Rejection = h.checkOwnConfig(c, req)
 	}
 	if change, ok := req.(*kmsg.AlterUserSCRAMCredentialsRequest); ok {

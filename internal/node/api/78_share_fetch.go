@@ -58,7 +58,8 @@ func shareFetch(h *Handlers, c *server.Call, req *kmsg.ShareFetchRequest) server
 	f := &shareFetchOp{handlers: h, client: c.Peer}
 	request.Fetch = h.shareFetchLimits(c, req)
 	throttle := f.applyQuota(c, request)
-	// These requests need a new session. If all are in use, the owner with the most loses one.
+	// Both epochs need a new session: NoShareSession (-2147483648) takes one while the request
+	// runs. If all are in use, the owner with the most loses one.
 	if request.Epoch == share.OpeningEpoch || request.Epoch == wire.NoShareSession {
 		request.Owner = c.Peer.Principal + " " + c.Peer.Remote
 	}
@@ -163,7 +164,7 @@ func (f *shareFetchOp) applyQuota(c *server.Call, request *share.Request) time.D
 func shareFetchError(code errcode.Code, message string) func(*server.Reply) {
 	return func(r *server.Reply) {
 		resp := wire.ShareFetchResponse{ThrottleMs: r.ThrottleMillis(), Code: code, Message: message}
-		r.Outcome(code)
+		r.Outcome(code) // counts the code in the metrics
 		r.Buf, _ = resp.AppendTo(r.Buf)
 	}
 }
@@ -181,6 +182,7 @@ func (f *shareFetchOp) write(r *server.Reply) {
 	for i, result := range results {
 		out := &resp.Partitions[i]
 		*out = shareFetchResultOf(result)
+		// If this broker is not the leader, the response names the current one.
 		out.Leader, resp.Endpoints = f.handlers.shareLeaderHint(f.client, result, resp.Endpoints)
 		r.Outcome(out.Code)
 		if out.AckCode != errcode.None {

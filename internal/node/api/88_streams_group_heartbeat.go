@@ -53,6 +53,8 @@ func streamsGroupHeartbeat(h *Handlers, c *server.Call, req *kmsg.StreamsGroupHe
 		return respondNow(reject(o), c.Version)
 	}
 	var result group.StreamsResult
+	// The function runs on the group's coordinator, and pending completes with its reply.
+	// MostlyReads lets it run even while the coordinator's log accepts no records.
 	pending := startFanOut(1, func(_ int, done func()) func() {
 		return submitGroupCommand(h, req.Group, coordinator.MostlyReads,
 			func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
@@ -70,7 +72,7 @@ func streamsGroupHeartbeat(h *Handlers, c *server.Call, req *kmsg.StreamsGroupHe
 		if !pending.wait(closed) {
 			return reject(group.Outcome{Code: errcode.CoordinatorNotAvailable})
 		}
-		if len(result.Missing) > 0 {
+		if len(result.Missing) > 0 { // internal topics that the topology needs
 			h.createStreamsTopics(server.ContextUntil(closed), &caller, req.Group, result)
 		}
 		return result.Response
@@ -184,6 +186,7 @@ func (h *Handlers) createStreamsTopics(ctx context.Context, c *server.Call, id s
 	for _, t := range result.Missing {
 		topics = append(topics, h.streamsTopic(t))
 	}
+	// due limits how often the warning is logged for a topic.
 	if result.WereDeleted && h.internalTopicWarnings.due(topics[0].Topic, h.Env.Clock.Now()) {
 		h.Logger.Warn("internal topics of a streams group were deleted, and are created again without their "+
 			"records; reset the application to rebuild its state",
@@ -192,6 +195,7 @@ func (h *Handlers) createStreamsTopics(ctx context.Context, c *server.Call, id s
 	resp := result.Response
 	rejected := h.createAndAwait(ctx, c, topics)
 	if len(rejected) == 0 {
+		// The member should return soon, because its assignment waits for these topics.
 		resp.HeartbeatIntervalMillis = min(resp.HeartbeatIntervalMillis, topicCreationIntervalMs)
 		return
 	}
@@ -206,7 +210,7 @@ func (h *Handlers) createStreamsTopics(ctx context.Context, c *server.Call, id s
 }
 
 func (h *Handlers) streamsTopic(t schema.InternalTopic) kmsg.CreateTopicsRequestTopic {
-	topic := h.autoTopic(t.Name)
+	topic := h.autoTopic(t.Name) // with the defaults of an auto-created topic
 	topic.NumPartitions = t.Partitions
 	if t.ReplicationFactor > 0 {
 		topic.ReplicationFactor = t.ReplicationFactor

@@ -27,12 +27,17 @@ func streamsGroupDescribe(h *Handlers, c *server.Call, req *kmsg.StreamsGroupDes
 	resp := kmsg.NewPtrStreamsGroupDescribeResponse()
 	resp.Groups = make([]kmsg.StreamsGroupDescribeResponseGroup, len(ids))
 	caller := *c // copied for authorization after the handler returns
+	// Each group is described concurrently, and the response waits until all have called done. The
+	// function for a group returns a function that cancels its command, or nil.
 	return startFanOut(len(ids), func(i int, done func()) func() {
+		// This checks that streams groups are enabled, and the permission.
 		if o := h.admitStreamsGroup(c, access.Describe, ids[i]); o.Code != errcode.None {
 			resp.Groups[i] = undescribedStreamsGroup(ids[i], o)
 			done()
 			return nil
 		}
+		// MostlyReads lets the command run even while the coordinator's log accepts no records. The
+		// ticket identifies the caller that awaits the reply.
 		return submitGroupCommand(h, ids[i], coordinator.MostlyReads,
 			func(g *group.Groups, _ time.Time, ticket rsm.Ticket) group.Output {
 				return g.DescribeStreamsGroup(ticket, ids[i], req.IncludeTopologyDescription)

@@ -38,7 +38,7 @@ type (
 func describeShareGroupOffsets(h *Handlers, c *server.Call, req *kmsg.DescribeShareGroupOffsetsRequest) server.Pending {
 	seen := set[string]{}
 	groups := filter(req.Groups, func(g *kmsg.DescribeShareGroupOffsetsRequestGroup) bool {
-		return seen.add(g.GroupID)
+		return seen.add(g.GroupID) // false for a repeated group
 	})
 	resp := kmsg.NewPtrDescribeShareGroupOffsetsResponse()
 	resp.Groups = make([]shareOffsetsGroup, len(groups))
@@ -167,6 +167,8 @@ func (d *shareOffsetsDescription) readSummaries(ctx context.Context) {
 	var entries []*shareOffsetsEntry // parallel to requests
 	for i := range d.entries {
 		e := &d.entries[i]
+		// A partition whose state is not initialized yet keeps the start offset from the group
+		// coordinator.
 		if e.Initialized {
 			key := schema.ShareKey{Group: e.groupID, Topic: e.TopicID, Partition: e.Partition}
 			requests = append(requests, schema.ShareRequest{Op: schema.SummarizeShare, Key: key})

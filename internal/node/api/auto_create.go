@@ -67,6 +67,7 @@ func (h *Handlers) createAndAwait(
 	h.awaitLogsLoaded(names, deadline, ctx.Done())
 	for _, t := range resp.Topics {
 		switch errcode.Code(t.ErrorCode) {
+		// The topic exists, or the failure is transient.
 		case errcode.None, errcode.TopicAlreadyExists, errcode.RequestTimedOut, errcode.KafkaStorageError,
 			errcode.ThrottlingQuotaExceeded:
 		default:

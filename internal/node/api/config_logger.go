@@ -43,6 +43,7 @@ func (h *Handlers) alterLogger(
 		result.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
 		result.ErrorMessage = messagef("ALTER_CONFIGS permission is required")
 	case next != current && !validateOnly:
+		// The level has changed, so AlterLogger has accepted exactly one config, with a value.
 		h.Log.SetLevel(min(current, next)) // the higher one could suppress the audit event
 		h.auditRequest(c, "broker logger", r.ResourceName, "set root=%s", *r.Configs[0].Value)
 		h.Log.SetLevel(next)

@@ -9,13 +9,15 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// admitKerberosLogin serves the private request with which another node has this voter remember a
-// Kerberos login, and asks whether it has seen that login before.
+// admitKerberosLogin serves a private request between nodes that detects replayed Kerberos logins.
+// This metadata voter adds the login's authenticator to its replay cache, and answers whether it is
+// new, is a replay, or why it cannot tell.
 func admitKerberosLogin(h *Handlers, c *server.Call) server.Pending {
 	var a kerberos.Authenticator
 	if err := json.Unmarshal(c.Body, &a); err != nil {
 		return server.CloseConnection(err)
 	}
+	// Admit may wait or write to disk. The context ends when the connection closes.
 	err := h.KerberosReplays.Admit(server.ContextUntil(c.PrepareToBlock()), a)
 	answer := wire.LoginAdmitted
 	switch {

@@ -13,8 +13,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// changeMirror executes the wire.MirrorChange in a tagged field of UpdateFeatures, on the active controller.
-// The caller has checked that the client has ALTER on the cluster.
+// changeMirror changes the metadata of a mirror, which copies topics from another cluster. It runs
+// on the active controller. encoded is a wire.MirrorChange in JSON, from a private tagged field of
+// UpdateFeatures. The caller has checked that the client has ALTER on the cluster.
 func (h *Handlers) changeMirror(c *server.Call, encoded []byte) server.Pending {
 	resp := kmsg.NewPtrUpdateFeaturesResponse()
 	var change wire.MirrorChange

@@ -17,10 +17,13 @@ import (
 	"github.com/moldau/moldau/internal/proto/mirrorctl"
 )
 
-// mirrorCommandGrace is how much longer than the work on a command its forwarding may take.
+// mirrorCommandGrace is added to the timeout of a command, to allow for forwarding it to another
+// broker.
 const mirrorCommandGrace = 10 * time.Second
 
-// serveMirrorCommand responds to the tagged field mirrorctl.CommandTag of DescribeCluster.
+// serveMirrorCommand serves an operator's command for a mirror, which copies topics from another
+// cluster. field is the command in JSON, from a private tagged field of DescribeCluster. One broker
+// runs the tasks of all mirrors, and the others forward the command to it.
 func (h *Handlers) serveMirrorCommand(c *server.Call, field []byte) server.Pending {
 	var command mirrorctl.Command
 	if err := json.Unmarshal(field, &command); err != nil {
@@ -49,7 +52,7 @@ func (h *Handlers) serveMirrorCommand(c *server.Call, field []byte) server.Pendi
 	return respondAfterContext(c, func(ctx context.Context) kmsg.Response {
 		ctx, cancel := env.WithTimeout(ctx, h.Env.Clock, mirrorctl.CommandTimeout+mirrorCommandGrace)
 		defer cancel()
-		reply, other := h.MirrorCommand(ctx, command)
+		reply, other := h.MirrorCommand(ctx, command) // other runs the tasks, if this broker does not
 		switch {
 		case other != ident.NoBroker && isForwarded:
 			return mirrorResponse(mirrorctl.Reply{Error: "the mirror's task is moving", Retriable: true})
@@ -67,7 +70,7 @@ func (h *Handlers) forwardMirrorCommand(ctx context.Context, id ident.BrokerID, 
 	defer watcher.Stop()
 	watcher.Go("mirror command", func(ctx context.Context) {
 		defer cancel()
-		_ = h.Metadata.Await(ctx, func(im *metadata.Image) bool { // fails once the response is there
+		_ = h.Metadata.Await(ctx, func(im *metadata.Image) bool { // fails when watcher is stopped
 			return im.Broker(id) == nil || im.Broker(id).Fenced
 		})
 	})

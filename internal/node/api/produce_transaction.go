@@ -83,6 +83,7 @@ func (p *produceOp) finishVerification(u unverifiedBatch, code errcode.Code) {
 	case errcode.TransactionAbortable:
 		const abortableVersion = 11                             // the first that knows TRANSACTION_ABORTABLE
 		code = abortableCode(code, p.version, abortableVersion) // INVALID_TXN_STATE in older versions
+	// These are no failures of the coordinator, so the client gets them unchanged.
 	case errcode.InvalidProducerIDMapping, errcode.InvalidTxnState, errcode.InvalidRequest:
 	default:
 		u.part.Stats().CountFailed(errcode.NotEnoughReplicas)

@@ -90,7 +90,7 @@ func (f *fetchOp) chargeFetch() time.Duration {
 // mutationMeter charges the partitions that one request creates or deletes to the client's
 // controller_mutation_rate (S-52, KIP-599).
 type mutationMeter struct {
-	quotas *quota.Manager // nil if no quota applies
+	quotas *quota.Manager // nil if no quota applies; a nil Manager throttles nothing
 	client quota.Client
 	// strict rejects topics while the client is over its quota. Older request versions lack the
 	// error code, so their topics are admitted and the connection is muted.

@@ -50,6 +50,7 @@ func (p *produceOp) validateBatch(
 	}
 	validator := registry.NewValidator(p.handlers.Registry.Local().Registry(), topic.Name, settings.Schemas)
 	checks := settings.Checks
+	// The validator checks the schema IDs while Validate walks over the records.
 	checks.Inspector = validator
 	batch, rejection := record.Validate(records, now, p.version, &checks)
 	if rejection == nil || !validator.FoundUnknownID() || p.hasCurrentSchemas {

@@ -114,6 +114,7 @@ func (b *Broker) loadACLs(ctx context.Context) error {
 		end, err := b.committedMetadataEnd(ctx)
 		if err == nil {
 			b.setWaiting(func() string { return "loading the ACLs from the active controller" })
+			// An image has the offset of its last entry, whereas end is exclusive.
 			if err := b.cluster.Await(ctx, func(im *metadata.Image) bool { return im.Offset() >= end-1 }); err != nil {
 				return err
 			}

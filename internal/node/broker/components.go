@@ -21,7 +21,7 @@ func (b *Broker) createComponents(context.Context) error {
 	b.createTier()
 	b.isr = b.newISRUpdater()
 	b.fetchers = b.newFetchers()
-	b.mirrorFetchers = b.newMirrorFetchers()
+	b.mirrorFetchers = b.newMirrorFetchers() // copy partitions from other clusters
 	b.replicas = replicas.New(replicas.Options{
 		ISR:             b.isr,
 		Fetchers:        b.fetchers,
@@ -45,7 +45,7 @@ func (b *Broker) createComponents(context.Context) error {
 		Markers:    b.markers,
 	})
 	b.onStop(backups.Stop)
-	b.snapshots = b.newSnapshotServer()
+	b.snapshots = b.newSnapshotServer() // gives consistent offsets to the clusters that copy this one
 	if err := b.bindRegistry(); err != nil {
 		return err
 	}
@@ -103,7 +103,7 @@ func (b *Broker) createComponents(context.Context) error {
 		b.api.MirrorCommand = b.mirrorTasks.Serve
 	}
 	b.registry = b.newRegistry()
-	b.reporting = b.reportingComponents()
+	b.reporting = b.reportingComponents() // those with metrics or health warnings
 	return nil
 }
 
@@ -126,7 +126,7 @@ func (b *Broker) handlerConfig() api.Config {
 
 // createPeers prepares the connections to other nodes. They are closed after everything else.
 func (b *Broker) createPeers() {
-	b.incarnation = ident.NewUUID(b.env.Rand)
+	b.incarnation = ident.NewUUID(b.env.Rand) // tells this start of the node from earlier ones
 	// paths tells a refusal by a proxy or a firewall from the exit of the other node's process.
 	paths := peer.NewPaths(func(id ident.BrokerID) bool { return b.server.IsConnectedTo(id) })
 	newDialer := func(s config.Security) *peer.Dialer {

@@ -70,6 +70,7 @@ func (b *Broker) form(ctx context.Context) (err error) {
 	if b.place, err = b.formation.Resolve(ctx); err != nil {
 		return err
 	}
+	// Without node.id in the config, the ID may come from the disk or from the cluster.
 	if id := b.place.Self.ID; id != b.config.NodeID {
 		b.config.NodeID = id
 		b.static = maps.Clone(b.static)
@@ -135,10 +136,10 @@ func (b *Broker) startQuorum(context.Context) error {
 		return fmt.Errorf("node %d is a voter of the metadata quorum, but process.roles does not include controller; "+
 			"start it with that role and run 'moldau cluster remove-voter' first", self.ID)
 	}
-	b.formation.Attach(b.cluster)
-	b.openStatus()
-	close(b.router.nodesOpen) // the requests of other nodes are served from now on
-	b.leaveOnStop()           // before the quorum stops
+	b.formation.Attach(b.cluster) // from now on, it can admit new nodes
+	b.openStatus()                // serves all status pages
+	close(b.router.nodesOpen)     // the requests of other nodes are served from now on
+	b.leaveOnStop()               // before the quorum stops
 	// This task expires the records that were kept for the operator instead of being deleted.
 	b.runTask("records set aside", b.logs.WatchStrays)
 	b.runTask("controller", b.controller.Run)

@@ -32,6 +32,7 @@ func (b *Broker) bindHTTP() error {
 		return fmt.Errorf("%s: cannot listen on %s: %w", httpListenerKey, b.config.HTTPListener, err)
 	}
 	b.httpAddress = ln.Addr().String()
+	// Anybody may connect. status.Guard checks the ACLs for each page.
 	pages := httpserver.Route{
 		Handler: status.Guard(http.HandlerFunc(b.serveStatusPage), b.authorizeHTTP, b.env.Clock),
 		Login:   httpserver.Login{Certificate: true, Anonymous: true},
@@ -43,6 +44,7 @@ func (b *Broker) bindHTTP() error {
 		TLS:      b.httpTLS(),
 		Default:  pages, // until the console takes its place
 	})
+	// Each Serves reports whether a URL path belongs to its package.
 	b.http.Mount(status.Serves, pages)
 	b.http.Mount(diagnostics.Serves, b.diagnosticsRoute())
 	b.onStop(b.http.Close)

@@ -23,11 +23,12 @@ const voterAnswerTimeout = 2 * time.Second
 
 var errVoterSilent = errors.New("the voter has not answered")
 
-// admitKerberosLogin returns an error if a login without mutual authentication may have been used
-// before. serviceHost is the host in the name of its ticket's service.
+// admitKerberosLogin returns an error if a login without mutual authentication may be a replay.
+// serviceHost is the host in the name of its ticket's service.
 //
-// Nodes can share a service key, so the replay caches of a majority of the voters must admit a login
-// that could have been recorded. Any two majorities have a voter in common (ADR 0076).
+// An eavesdropper can record a login on a plaintext listener, and replay it to any node that has
+// the same service key. So the replay caches of a majority of the metadata voters must admit the
+// login. Any two majorities have a voter in common, which rejects the second use.
 func (b *Broker) admitKerberosLogin(ctx context.Context, a kerberos.Authenticator, serviceHost string) error {
 	local := b.sasl.replays.Admit(ctx, a)
 	if errors.Is(local, kerberos.ErrReplay) || !b.sasl.hasPlaintextListener {
@@ -49,7 +50,7 @@ func (b *Broker) admitKerberosLogin(ctx context.Context, a kerberos.Authenticato
 	}
 	majority := len(voters)/2 + 1
 	admitted := 0
-	var doubt error
+	var doubt error // from a voter that has answered, but cannot tell whether the login is new
 	for range voters {
 		err := <-answers
 		switch {
@@ -67,7 +68,9 @@ func (b *Broker) admitKerberosLogin(ctx context.Context, a kerberos.Authenticato
 	switch {
 	case doubt != nil:
 		return doubt
-	case isOnlyBrokerOnHost(im, b.config.NodeID, serviceHost): // its clients do not depend on the quorum
+	case isOnlyBrokerOnHost(im, b.config.NodeID, serviceHost):
+		// Too few voters have answered, but the ticket is for this broker alone. Its own cache
+		// decides, so that clients can log in while the quorum is down.
 		return local
 	}
 	return fmt.Errorf("%w: other nodes may accept tickets for %.200q too, and only %d of %d voters have answered",

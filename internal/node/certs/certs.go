@@ -263,6 +263,8 @@ func (m *Manager) Reload(current func() *config.Broker) {
 	}
 }
 
+// reload loads the stores of one listener if their source has changed. It also checks a rejected
+// context again, because its certificate may have become valid since.
 func (m *Manager) reload(l *listener, settings config.TLS) (changed bool, err error) {
 	s, err := m.read(settings)
 	if err != nil {

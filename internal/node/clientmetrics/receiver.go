@@ -17,6 +17,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
+// decodeSlots is the number of payloads that are decoded at once.
 const decodeSlots = 2
 
 // Receiver serves the requests of KIP-714 for one broker. It is safe for concurrent use.
@@ -47,6 +48,8 @@ func (r *Receiver) Fetch(client telemetry.Client, connection telemetry.Connectio
 	request := r.newRequest(client, connection)
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	// The selection is the union of the subscriptions that match the client. AdmitFetch rejects a
+	// client that asks too often.
 	return request.Selection, r.mu.table.AdmitFetch(request)
 }
 
@@ -109,6 +112,8 @@ func (r *Receiver) newRequest(client telemetry.Client, connection telemetry.Conn
 }
 
 func (r *Receiver) decode(payload Payload, selection telemetry.Selection) (telemetry.Push, error) {
+	// A compressed payload can declare a large buffer, which Decompress would allocate before it
+	// applies its limit.
 	if len(payload.Bytes) > int(r.limits.PayloadBytesMax) || record.NeedsLargeBuffer(payload.Codec, payload.Bytes) {
 		return telemetry.Push{}, record.ErrTooLarge
 	}

@@ -33,6 +33,7 @@ func (r *Receiver) WriteMetrics(w *metric.Writer) {
 	// The samples of one metric must be consecutive.
 	type position struct{ instance, series int32 }
 	byName := map[string][]position{}
+	// counts lets each list in byName be allocated once, with its final size.
 	counts := map[string]int{}
 	for _, in := range instances {
 		for _, series := range in.Series {

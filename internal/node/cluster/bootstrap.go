@@ -71,6 +71,7 @@ func Bootstrap(e env.Env, logger *slog.Logger, dir *logdir.Directory, state Boot
 	if listed == nil {
 		listed = make(map[moldau.TopicPartition]ident.TopicID)
 	}
+	// FirstDirty is the log cleaner's checkpoint, which is written without entries.
 	files := []logdir.Checkpoint{logdir.RecoveryPoints, logdir.HighWatermarks, logdir.LogStarts, logdir.FirstDirty}
 	offsets := make(map[logdir.Checkpoint]map[moldau.TopicPartition]moldau.Offset)
 	for _, file := range files {

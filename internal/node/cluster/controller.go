@@ -123,6 +123,7 @@ func (c *Controller) Tick(done func(next time.Time)) {
 // maintain returns the records of the next background change that is due, or none.
 func (c *Controller) maintain(head *metadata.Image, now time.Time) []schema.Record {
 	commandEnv := c.commandEnv()
+	// The voters' releases decide which records all of them can read.
 	commandEnv.VoterVersions = c.opt.Metadata.VoterVersions()
 	if recs := controller.CreateInitialUsers(head, c.opt.InitialUsers, commandEnv.VoterVersions); len(recs) > 0 {
 		c.opt.Logger.Info("creating the users of moldau.sasl.initial.users, because the cluster has no SCRAM user")
@@ -283,7 +284,9 @@ func (c *Controller) change(decide func(head *metadata.Image, now time.Time) []s
 			c.sessions = controller.NewSessions(cfg.Membership.SessionTimeout, now)
 			c.producerIDFloor = controller.ProducerIDFloor(head, c.opt.Metadata.random())
 			c.clocks = clustertime.Readings{}
-			c.sessions.SetLocal(c.opt.Identity().Incarnation)
+			c.sessions.SetLocal(c.opt.Identity().Incarnation) // the session of a broker in this process never times out
+			// Fencing waits briefly, so that brokers that have died together leave each ISR in one
+			// change, and all become eligible leader replicas.
 			c.sessions.AwaitBrokers()
 			c.suspicions.last = health.Verdict{}
 			c.rebalanceAt = now.Add(cfg.Elections.ImbalanceCheckInterval)

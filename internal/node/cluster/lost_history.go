@@ -34,8 +34,9 @@ func (m *Member) ReportLostHistory(ctx context.Context, h controller.LostHistory
 // deletionsMax limits the topic deletions that a node remembers for TakeDeletedTopics.
 const deletionsMax = 10_000
 
-// deletions holds the topics whose deletion the node has applied while it was starting. They explain
-// a leftover log even if the cluster has no history yet, as during an upgrade.
+// deletions holds the topics whose deletion the node has applied while it was starting. They tell
+// the log manager that a leftover log is that of a deleted topic, even if the metadata does not
+// record its own history yet, as during an upgrade.
 type deletions struct {
 	mu struct {
 		sync.Mutex

@@ -72,8 +72,8 @@ func NewMetadata() *Metadata {
 // Open opens a replica of the metadata quorum with md as its state machine. The caller must run it.
 func (md *Metadata) Open(o quorum.Options) (*quorum.Quorum, error) {
 	o.Machine = md
-	o.History = md // lets the quorum tell apart diverged logs that have the same offsets and epochs
-	o.MayLead = md.supportsLevel
+	o.History = md               // lets the quorum tell apart diverged logs that have the same offsets and epochs
+	o.MayLead = md.supportsLevel // a voter whose release is too old for the metadata must not lead
 	md.self = o.Self
 	md.publisher.env = o.Env
 	md.rand = o.Env.Rand
@@ -197,6 +197,7 @@ func (md *Metadata) Apply(e quorum.Entry) error {
 	if err != nil {
 		return fmt.Errorf("metadata entry at offset %d: %w", e.Offset, err)
 	}
+	// An entry may name the change that it follows. A mismatch means that the logs have diverged.
 	if !md.Committed().CanFollow(recs) {
 		return fmt.Errorf("%w: the entry at offset %d follows other changes", quorum.ErrDiverged, e.Offset)
 	}

@@ -77,6 +77,8 @@ func (m *Member) ChangeOwner(ctx context.Context, change *schema.OwnerChange) er
 		return errors.ErrUnsupported
 	}
 	return m.opt.Metadata.Await(ctx, func(im *metadata.Image) bool {
+		// The last heartbeat in the metadata has another owner ID, or has reached the proposed
+		// number.
 		own := im.Heartbeat()
 		return own.Owner != change.Owner || own.Sequence >= change.Next.Sequence
 	})

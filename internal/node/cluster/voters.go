@@ -47,6 +47,8 @@ func (md *Metadata) RemoveVoter(ctx context.Context, v quorum.Voter) error {
 	if i < 0 {
 		return fmt.Errorf("%w: node %d with directory %s", quorum.ErrVoterNotFound, v.ID, v.Directory)
 	}
+	// A running node stays an observer even with a new disk. A silent one counts as a new node if
+	// it returns with a new disk.
 	isSilent := !voters[i].Responding
 	if err := md.SetSeat(ctx, v.ID, formation.SeatAfterRemoval(isSilent)); err != nil {
 		return err

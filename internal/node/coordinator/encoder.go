@@ -12,7 +12,8 @@ import (
 // value.
 const recordOverhead = 40
 
-// encoder converts a machine's records to log records and batches, reusing its buffers.
+// encoder converts a machine's records to log records and batches, reusing its buffers. It keeps
+// none above batchFlushBytes, the size at which a coordinator appends a batch.
 type encoder[R rsm.Record] struct {
 	records []record.Record
 	bytes   []byte // backs the keys and values of records

@@ -105,7 +105,7 @@ func (l *loop[M, R]) finishLoad(s *shard[M, R], ld *loader[M, R], m M, end molda
 		s.firstCommand = ld.firstCommand
 		s.next = end // the offset of its next append
 		s.batch = s.newBuilder(end)
-		l.awaitCommit(s)
+		l.awaitCommit(s) // leads to activate
 	}
 }
 

@@ -67,6 +67,7 @@ func (l *loop[M, R]) run() {
 }
 
 func (l *loop[M, R]) runRound(jobs []func(*loop[M, R])) {
+	// After the clock has gone back, sessions and timeouts would last too long without a reload.
 	l.reloadIfClockWentBack()
 	for _, job := range jobs {
 		job(l)
@@ -127,6 +128,7 @@ func (l *loop[M, R]) readyShard(partition int32, access Access) (*shard[M, R], e
 	case l.checkAppendable(s): // it is ready; otherwise the call has stalled or discarded it
 	case l.shards[partition] != s:
 		return nil, ErrNotCoordinator // checkAppendable has resigned
+	// The shard is stalled. Only a command that mostly reads may run, while the batch has room.
 	case access == Writes || !s.partition.Online() || s.batch.Size() >= batchFlushBytes:
 		// Reject the command before it modifies the machine, because its records could not be
 		// written.

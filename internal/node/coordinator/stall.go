@@ -70,6 +70,7 @@ func (l *loop[M, R]) retryStalled(s *shard[M, R]) {
 		return
 	}
 	if err := s.appendBatch(l); err != nil {
+		// Depending on the error, s stays stalled, resigns or is reloaded.
 		l.recoverFrom(s, err)
 		return
 	}
@@ -79,6 +80,7 @@ func (l *loop[M, R]) retryStalled(s *shard[M, R]) {
 			"partition", s.partition.Name.String())
 	}
 	if s.active && l.coordinator.kind.ResetTimeouts != nil {
+		// No member may expire because it was not heard during the stall.
 		l.coordinator.kind.ResetTimeouts(s.machine, l.now())
 	}
 	l.awaitCommit(s) // the partition may have failed the earlier waiters

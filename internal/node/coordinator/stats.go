@@ -33,7 +33,8 @@ func (c *Coordinator[M, R]) Stats() rsm.Stats {
 	return sum
 }
 
-// Unreadable returns Stats.Unreadable without waiting for the loops.
+// Unreadable returns the number of records and batches that loads could not decode. Unlike Stats,
+// it does not wait for the loops.
 func (c *Coordinator[M, R]) Unreadable() int { return int(c.unreadable.Load()) }
 
 func (l *loop[M, R]) addTo(sum *rsm.Stats) {

@@ -72,18 +72,19 @@ const ticksMax = 1000
 func (l *loop[M, R]) tick() {
 	l.timer.stop()
 	now := l.now()
-	l.expireDeferred(now)
+	l.expireDeferred(now) // the commands that have waited too long for a load
 	for _, s := range l.sortedShards() {
 		if at, ok := s.deadline(); !ok || now.Before(at) {
 			l.scheduleWakeup(s)
 			continue
 		}
+		// The loop flushes a dirty shard at the end of this round of jobs.
 		l.markDirty(s)
 		if s.isStalled() { // its partition has rejected appends, and the next attempt is due
 			l.retryStalled(s)
 			continue
 		}
-		l.expireReplies(s, now)
+		l.expireReplies(s, now) // those whose records were not committed in time
 		for n := 0; n < ticksMax && s.needsTick(now) && l.checkAppendable(s); n++ {
 			l.applyOutput(s, rsm.NoTicket, s.machine.Tick(now))
 		}

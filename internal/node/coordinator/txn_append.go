@@ -17,10 +17,13 @@ type txnBatch[R rsm.Record] struct {
 	batch   record.Batch
 	opts    partition.AppendOptions
 	records []R // replayed from the batch's base offset
-	output  pendingOutput
+
+	// output holds the replies and effects that wait until the batch is committed.
+	output pendingOutput
 }
 
-// buildTxnBatch builds a batch with the records of out in the producer's transaction.
+// buildTxnBatch builds a batch with the records of out in the producer's transaction. guard makes
+// the append fail if the transaction has ended since it was verified (KIP-890).
 func (s *shard[M, R]) buildTxnBatch(
 	producer rsm.Producer, guard partition.VerificationGuard, out rsm.Output[R], now time.Time,
 ) (txnBatch[R], error) {

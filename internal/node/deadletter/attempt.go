@@ -97,7 +97,7 @@ func (q *Queue) attempt(ctx context.Context, waiting []share.DeadLetter) (err er
 	var originals logreader.Result
 	// A slot limits the attempts that hold records in memory. The download comes first, so that a
 	// slow object store delays no other queue.
-	if settings.Copy {
+	if settings.Copy { // the dead letters contain the original records
 		if originals, err = q.locate(ctx, waiting[0].First); err != nil {
 			return err
 		}

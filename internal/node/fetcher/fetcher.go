@@ -103,6 +103,7 @@ func (f *fetcher) connectAndFetch(ctx context.Context) error {
 	timeout := cfg.SocketTimeout + max(cfg.FetchWaitMax, 0)
 	watchdog := f.clock.AfterFunc(timeout, func() { cancel(errTimeout) })
 	defer watchdog.Stop()
+	// The time to connect also counts as a wait for the leader.
 	f.wait.begin(nil /* conn */, f.clock.Now())
 	conn, err := f.manager.opt.Dialer.Dial(ctx, addr, f.id.source)
 	if err != nil {
@@ -196,6 +197,7 @@ func (f *fetcher) refresh(e *entry, now time.Time) {
 		return
 	}
 	f.session.activate(e, pos)
+	// Nothing signals that space has been freed, so the entry is refreshed periodically.
 	if pos.DiskFull && !e.recheckAt.After(now) {
 		e.recheckAt = now.Truncate(fullDiskRecheck).Add(fullDiskRecheck) // the same for all partitions
 		heap.Push(&f.retries, retry{e.recheckAt, e})

@@ -118,7 +118,7 @@ func (m *Manager) load() error {
 	stored := m.opt.Stored
 	state := formation.Member
 	switch {
-	case r.ClusterID != "":
+	case r.ClusterID != "": // formation.json has the node's cluster
 		isOtherCluster := cfg.ClusterID != "" && cfg.ClusterID != r.ClusterID
 		isOtherNode := cfg.NodeIDSet && cfg.NodeID != r.NodeID
 		if isOtherCluster || isOtherNode {
@@ -126,7 +126,7 @@ func (m *Manager) load() error {
 				"correct node.id or CLUSTER_ID, or use another directory",
 				logdir.ErrForeign, m.opt.Dir, r.NodeID, r.ClusterID)
 		}
-	case stored != nil:
+	case stored != nil: // only the log directories have it
 		r.ClusterID, r.NodeID = stored.ClusterID, stored.NodeID
 		if !hasLog {
 			state = formation.Lost
@@ -139,6 +139,7 @@ func (m *Manager) load() error {
 		r.ClusterID = cfg.ClusterID
 		r.NodeID = cfg.NodeID
 		if !cfg.NodeIDSet && len(cfg.Quorum.Join) > 0 {
+			// The cluster that the node joins assigns its ID.
 			r.NodeID = ident.NoBroker
 		}
 	}

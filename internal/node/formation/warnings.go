@@ -41,9 +41,9 @@ func (m *Manager) Warnings() []string {
 			"the active controller cannot reach it at %s",
 			self.Directory, describeTolerance(voters, len(others)), self.ID, self.Address)}
 	}
-	r, _ := m.current()
+	stored, _ := m.current() // the content of formation.json
 	// The node no longer asks to become a voter, although it is one of the configured controllers.
-	if r.Promotion == formation.Never && m.joiner(self.ID).IsSeed {
+	if stored.Promotion == formation.Never && m.joiner(self.ID).IsSeed {
 		return []string{fmt.Sprintf("the configuration names this node as a voter of the metadata quorum, but it was "+
 			"removed, so %s; run 'moldau cluster add-voter %d', or take the node off the list",
 			describeTolerance(voters, voters), self.ID)}
@@ -59,6 +59,7 @@ func describeQuorum(q formation.Quorum, responding int) (all []string) {
 	if isComplete && responding == voters {
 		return nil // other nodes may have taken the places
 	}
+	// A vacancy is a node ID that the metadata expects to be a voter, and that no voter has.
 	for _, id := range q.Vacancies() {
 		all = append(all, fmt.Sprintf("node %d should be a voter of the metadata quorum but is not, so %s; start it, "+
 			"with an empty disk only if its own is lost, or add another voter",

@@ -241,6 +241,7 @@ func (c *cleaner) compact(
 		Secret:      c.secret,
 		Yield:       yielder.Yield,
 	}, func(ioBytes int64) error {
+		// The pass calls this function with the bytes that it has read or written, to be throttled.
 		if err := yielder.MaybeSleep(ctx); err != nil {
 			return err
 		}

@@ -168,7 +168,7 @@ func (lm *Manager) runMoveLoop(ctx context.Context) {
 // resumeMoves restarts the moves that the previous run left unfinished.
 func (lm *Manager) resumeMoves(ctx context.Context) {
 	for _, d := range lm.dirs {
-		for _, f := range d.futures {
+		for _, f := range d.futures { // the future logs that were on disk at startup
 			if p := lm.partitions.Get(f.TopicID, f.Partition.Partition); p != nil {
 				select {
 				case <-p.Loaded():
@@ -210,6 +210,7 @@ func (lm *Manager) executeMove(ctx context.Context, m *move) (err error) {
 	}
 	if err != nil {
 		err = errors.Join(err, future.Close())
+		// At a shutdown the future log stays, so that the next startup restarts the move.
 		if _, statErr := m.to.fs.Stat(dir); statErr == nil && ctx.Err() == nil {
 			err = errors.Join(err, m.to.fs.RemoveAll(dir))
 		}

@@ -121,7 +121,7 @@ func (lm *Manager) loadDir(d *logDir) error {
 	}
 	hasLostNothing := clean || !d.previousRun.formatted
 	if hasLostNothing {
-		lm.previousRun.takenMarkers[d] = epoch
+		lm.previousRun.takenMarkers[d] = epoch // Close writes the marker again if the startup fails
 	}
 	d.previousRun.clean = clean
 	lm.previousRun.clean = lm.previousRun.clean && clean
@@ -196,6 +196,7 @@ func (lm *Manager) MetadataLogDir() (id ident.DirectoryID, e env.Env, shutdown c
 	e = lm.env
 	d := lm.dirs[slices.IndexFunc(lm.dirs, func(d *logDir) bool { return d.path == lm.metadataLogDirPath() })]
 	if d.path != lm.config.MetadataLogDir {
+		// The metadata log is outside the log directories, whose state says nothing about it.
 		return d.id, e, commitlog.ShutdownUnknown
 	}
 	e.FS = d.fs

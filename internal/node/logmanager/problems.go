@@ -24,6 +24,7 @@ func describeProblems(
 	dirs []DirInfo, hosted []*partition.Partition, cleaning CleanerStatus, scrubs ScrubStatus,
 ) (all []string) {
 	for _, p := range dirProblems(dirs) {
+		// Low space is only a warning, which SpaceWarnings reports.
 		if p.Condition != wire.DirLowOnSpace {
 			all = append(all, p.Message)
 		}

@@ -58,6 +58,8 @@ func (lm *Manager) ApplyRetention() {
 				log.RevokePins() // a backup keeps deleted segments, but must not fill the disk
 			}
 		}
+		// This deletes the files whose delay ends by due, as far as the checkpointed log start
+		// offset allows.
 		err := p.DeleteObsoleteFiles(due, lm.savedOffset(logStarts, p))
 		errs = appendFailure(errs, p, err)
 		if err != nil && !commitlog.IsTransient(err) {

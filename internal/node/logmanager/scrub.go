@@ -34,7 +34,7 @@ const (
 	scrubSaveInterval = time.Minute
 	// scrubFileName is the file in a log directory that stores the scrub position.
 	scrubFileName = "moldau.scrub"
-	scrubVersion  = "version: 0"
+	scrubVersion  = "version: 0" // its first line
 	// maxScrubFindings bounds the findings kept per directory. Further corruption is logged, and a
 	// later round finds it again.
 	maxScrubFindings = 1000

@@ -32,6 +32,7 @@ func newThrottler(clock env.Clock) *throttler {
 func (t *throttler) setRate(bytesPerSecond float64) {
 	now := t.clock.Now()
 	t.limiter.SetLimitAt(now, rate.Limit(max(bytesPerSecond, 1)))
+	// The burst is at least one byte, so that wait makes progress.
 	t.limiter.SetBurstAt(now, int(min(max(bytesPerSecond*throttleBurst.Seconds(), 1), math.MaxInt32)))
 }
 

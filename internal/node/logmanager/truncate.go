@@ -16,8 +16,8 @@ import (
 const checkpointRetryInterval = 200 * time.Millisecond
 
 // checkpointQueue holds the followers that wait for the checkpoint files to be written, each at
-// most once. The files must allow for a truncation before it begins, because a crash may interrupt
-// it.
+// most once. The offsets in the files must be lowered before a truncation begins, because a crash
+// may interrupt it.
 type checkpointQueue struct {
 	mu struct {
 		sync.Mutex
@@ -73,6 +73,7 @@ func (lm *Manager) checkpointAndTruncate(partitions []*partition.Partition) (ok 
 		restarts = restarts || r.Restarts
 		needed[recoveryPoints] = needed[recoveryPoints] || r.Truncates
 		needed[highWatermarks] = needed[highWatermarks] || r.Committed
+		// firstDirty is the checkpoint of the offset from which the log cleaner has not compacted.
 		needed[firstDirty] = needed[firstDirty] || r.Committed
 		needed[logStarts] = needed[logStarts] || r.Restarts || !r.Truncates
 	}

@@ -19,6 +19,12 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
+// A mirror copies topics from another cluster, the source. Its task carries out the operator's
+// commands, and runs on the broker that leads the mirrors' state topic. A promotion makes the
+// topics writable once they are fully copied, and a failover does so without the source. The task
+// runs one operation at a time, with the method operate. An urgent operation interrupts a requested
+// one.
+
 // invalidError is a failure that repeating the command does not cure.
 type invalidError struct{ error }
 
@@ -46,7 +52,7 @@ func (m *Manager) Serve(ctx context.Context, c mirrorctl.Command) (mirrorctl.Rep
 	if err := m.createStateTopic(ctx); err != nil {
 		return failure(err), ident.NoBroker
 	}
-	switch other := host(m.opt.Image()); other {
+	switch other := host(m.opt.Image()); other { // the broker that runs the tasks
 	case ident.NoBroker:
 		return failure(errNoHost), ident.NoBroker
 	case m.opt.Self:
@@ -56,6 +62,8 @@ func (m *Manager) Serve(ctx context.Context, c mirrorctl.Command) (mirrorctl.Rep
 	}
 }
 
+// failure returns the reply for err. It is retriable unless the command is invalid or the
+// controller has rejected it. abridge shortens a long list of messages.
 func failure(err error) mirrorctl.Reply {
 	isInvalid := errors.As(err, new(invalidError))
 	if result, ok := errors.AsType[*wire.MirrorResult](err); ok {
@@ -176,6 +184,8 @@ func (t *task) serveFailover(ctx context.Context, c mirrorctl.Command) mirrorctl
 	return mirrorctl.Reply{Mirrors: []mirrorctl.Report{before}}
 }
 
+// repair resumes the stopped partitions of topics, or resyncs topics: it deletes them and copies
+// them from the start.
 func (t *task) repair(ctx context.Context, c mirrorctl.Command) error {
 	topics, err := t.selectTopics(c.Topics, schema.Mirroring)
 	switch {

@@ -16,6 +16,12 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
+// A failover makes a mirror's topics writable without their source cluster. The topics go from the
+// state mirroring through promoting to promoted. A consistent failover truncates them to the
+// mirror's snapshot, a set of offsets at which no transaction is copied only in part. An
+// inconsistent one keeps all copied records. "Copies" are the leaders' reports on the local
+// partitions.
+
 // failover makes topics writable, or completes an earlier attempt. It never contacts the source.
 func (t *task) failover(ctx context.Context, command mirrorctl.Command) error {
 	topics, err := t.selectTopics(command.Topics, schema.Mirroring, schema.Promoting)
@@ -28,7 +34,8 @@ func (t *task) failover(ctx context.Context, command mirrorctl.Command) error {
 			return err
 		}
 	}
-	// The topics of a consistent failover end it together, unless the operator gives that up for some.
+	// All topics of a consistent failover become writable together. With --inconsistent, only the
+	// named ones do.
 	var names []string
 	if command.Inconsistent {
 		names = command.Topics
@@ -37,14 +44,14 @@ func (t *task) failover(ctx context.Context, command mirrorctl.Command) error {
 	if err != nil {
 		return err
 	}
-	isPlanned := func(topic *metadata.Topic) bool { return !topic.Mirror.Failover }
-	return t.finishFailover(ctx, slices.DeleteFunc(finishing, isPlanned), command.Inconsistent)
+	isOrdinaryPromotion := func(topic *metadata.Topic) bool { return !topic.Mirror.Failover }
+	return t.finishFailover(ctx, slices.DeleteFunc(finishing, isOrdinaryPromotion), command.Inconsistent)
 }
 
 // beginFailover makes the topics stop copying. If the mirror has a snapshot, they return to it, unless the
 // command asks to keep all records.
 func (t *task) beginFailover(ctx context.Context, command mirrorctl.Command, topics []*metadata.Topic) error {
-	last := t.opt.Image().MirrorSnapshot(t.mirror.Name)
+	snapshot := t.opt.Image().MirrorSnapshot(t.mirror.Name)
 	copies, err := t.awaitCopies(ctx, settleTimeout, func(copies mirrortask.Copies) (obstacles []string) {
 		for _, tp := range partitionsOf(topics) {
 			if _, ok := copies[tp]; !ok {
@@ -58,30 +65,32 @@ func (t *task) beginFailover(ctx context.Context, command mirrorctl.Command, top
 		return err
 	}
 	im := t.opt.Image()
-	if im.MirrorSnapshot(t.mirror.Name) != last { // the copies were read too early to have reached the new one
+	if im.MirrorSnapshot(t.mirror.Name) != snapshot { // copies may predate the new snapshot, so start over
 		return t.beginFailover(ctx, command, topics)
 	}
 	positions := failover.Positions(copies)
+	// Check says why a return to the snapshot would not be consistent, for example because a topic
+	// is left out or was deleted since.
 	err = failover.Check(im, t.mirror.Name, namesOf(topics), positions)
 	switch {
 	case command.Inconsistent || errors.Is(err, failover.ErrNoSnapshot):
 		return t.beginInconsistentFailover(ctx, topics, copies)
 	case err != nil:
 		return invalidf("the failover cannot be consistent: %v; --inconsistent keeps all copied records instead", err)
-	case !command.AcceptStale && failover.LosesMuch(last, positions, t.opt.Env.ClusterClock().Now()):
-		takenAt := time.UnixMilli(last.TakenMs).UTC().Format(time.RFC3339)
+	case !command.AcceptStale && failover.LosesMuch(snapshot, positions, t.opt.Env.ClusterClock().Now()):
+		takenAt := time.UnixMilli(snapshot.TakenMs).UTC().Format(time.RFC3339)
 		return invalidf("the last snapshot is from %s, and the mirror may have copied much since; --accept-stale "+
 			"removes those records, and --inconsistent keeps them", takenAt)
 	}
-	err = t.change(ctx, wire.MirrorChange{Op: wire.FailOverToSnapshot, SnapshotMs: last.TakenMs})
-	if err != nil && t.opt.Image().MirrorSnapshot(t.mirror.Name) != last && ctx.Err() == nil {
-		return t.beginFailover(ctx, command, topics) // the keeper has committed a newer one
+	err = t.change(ctx, wire.MirrorChange{Op: wire.FailOverToSnapshot, SnapshotMs: snapshot.TakenMs})
+	if err != nil && t.opt.Image().MirrorSnapshot(t.mirror.Name) != snapshot && ctx.Err() == nil {
+		return t.beginFailover(ctx, command, topics) // a newer snapshot was committed meanwhile
 	}
 	return err
 }
 
-// beginInconsistentFailover saves the ends first, because abort markers take offsets that the source uses for
-// other records.
+// beginInconsistentFailover saves where the copied records end, and then starts the failover.
+// Afterwards the log ends no longer show that, because the leaders append abort markers.
 func (t *task) beginInconsistentFailover(
 	ctx context.Context, topics []*metadata.Topic, copies mirrortask.Copies,
 ) error {
@@ -96,15 +105,16 @@ func (t *task) beginInconsistentFailover(
 	})
 }
 
-// finishFailover waits until the leaders have aborted the open transactions, and makes the topics writable.
-// With acceptsDamage, it also does so if a group cannot get the offsets of the snapshot.
+// finishFailover waits until the leaders have aborted the open transactions, and makes the topics
+// writable. With acceptsDamage, it also does so if a group cannot get the offsets of the snapshot.
+// The failover is then recorded as damaged, which means not consistent.
 func (t *task) finishFailover(ctx context.Context, topics []*metadata.Topic, acceptsDamage bool) error {
 	if len(topics) == 0 {
 		return nil
 	}
 	copies, err := t.awaitCopies(ctx, settleTimeout, func(copies mirrortask.Copies) (obstacles []string) {
 		for _, tp := range partitionsOf(topics) {
-			if !copies[tp].Settled {
+			if !copies[tp].Settled { // it has uncommitted records or an open transaction
 				obstacles = append(obstacles, fmt.Sprintf("the failover waits for the replicas of %s", tp))
 			}
 		}
@@ -127,7 +137,7 @@ var errFailoverPending = errors.New("the failover has begun, and ends by itself 
 	"to end it now, repeat it with --inconsistent and the topics whose replicas work")
 
 // restoreSnapshot checks the truncated logs of a consistent failover, and gives the groups the offsets of
-// its snapshot. It does nothing in another failover.
+// its snapshot. It does nothing in an inconsistent failover.
 func (t *task) restoreSnapshot(
 	ctx context.Context, topics []*metadata.Topic, copies mirrortask.Copies, acceptsDamage bool,
 ) error {
@@ -152,6 +162,8 @@ func (t *task) restoreSnapshot(
 		}
 	}
 	groups := t.snapshotGroups(im.MirrorSnapshot(t.mirror.Name))
+	// exactCopy overwrites the groups' local progress, because those records may have been removed.
+	// The offsets of all other local groups are lowered to the new log ends.
 	err := errors.Join(t.copyOffsets(ctx, groups, ends, exactCopy), t.rewindLocalGroups(ctx, groups, ends))
 	if err != nil && acceptsDamage {
 		return t.reportDamage(ctx, err)
@@ -159,7 +171,8 @@ func (t *task) restoreSnapshot(
 	return err
 }
 
-// snapshotGroups returns the groups of a snapshot. Those that were first copied after it have no positions.
+// snapshotGroups returns the groups of a snapshot. Those that were first copied after it have no
+// positions. A queue is a share group.
 func (t *task) snapshotGroups(s *schema.MirrorSnapshot) map[string]mirrortask.Group {
 	groups := map[string]mirrortask.Group{}
 	for _, name := range t.state.groups() {

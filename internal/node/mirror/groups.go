@@ -18,8 +18,10 @@ import (
 	"github.com/moldau/moldau/internal/core/mirrortask"
 )
 
-// groupReader reads groups in either cluster. A group that cannot be read completely is left out, so that
-// no error looks like the deletion of an offset.
+// groupReader reads the positions of groups, in the mirror's source cluster or in this one. A
+// position is a consumer group's committed offset, or the start offset of a queue (share group). A
+// group that cannot be read completely is left out, so that no error looks like the deletion of an
+// offset.
 type groupReader struct {
 	client  *kgo.Client
 	cluster string // for messages
@@ -47,7 +49,8 @@ func (r *groupReader) fail(group string, err error) {
 	r.errs = append(r.errs, fmt.Errorf("cannot read the group %q in %s: %w", group, r.cluster, err))
 }
 
-// list finds the groups that match, and adds the expected ones even if they are not listed.
+// list finds the groups that match. If all brokers have answered, it adds the expected groups that
+// were not listed, without positions: they have been deleted or do not exist yet.
 func (r *groupReader) list(ctx context.Context, matches func(string) bool, expected []string) {
 	r.groups = map[string]mirrortask.Group{}
 	isComplete := true

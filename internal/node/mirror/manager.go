@@ -1,6 +1,7 @@
-// Package mirror runs one task for each mirror of the cluster (ADR 0073). A task creates the source's
-// topics and partitions here, copies their configs and the offsets of their groups, and carries out the
-// commands of an operator. The partitions' leaders copy the records, in package mirrorfetcher.
+// Package mirror runs one task for each mirror of the cluster. A mirror copies topics from another
+// cluster, the source. Its task creates the source's topics and partitions here, copies their
+// configs and the offsets of their groups, and carries out the commands of an operator. The
+// partitions' leaders copy the records, in package mirrorfetcher.
 //
 // The leader of mirrortask.StateTopic runs all tasks. A task is a Kafka client of both clusters. It does one
 // thing at a time, and each step can be repeated, so that another broker can take over at any point.
@@ -32,6 +33,7 @@ import (
 )
 
 const (
+	// syncInterval is the pause between two passes of a task over the source's topics and groups.
 	syncInterval = 5 * time.Second
 	// retryBackoff is the pause before a request is repeated, and between two looks at the partitions.
 	retryBackoff = 100 * time.Millisecond
@@ -83,12 +85,12 @@ func host(im *metadata.Image) ident.BrokerID {
 	return im.Leader(p)
 }
 
-// assignment is what the tasks of a broker depend on.
+// assignment identifies one run of a task. If any field changes, the task is restarted.
 type assignment struct {
 	stateTopic ident.TopicID
-	epoch      ident.LeaderEpoch // in another one, another broker may have changed the state
+	epoch      ident.LeaderEpoch // of the state topic; between epochs, another broker may have written it
 	mirror     string
-	mask       int64 // distinguishes mirrors that have had the same name
+	mask       int64 // the mirror's random ProducerMask, which tells mirrors of one name apart
 }
 
 func (m *Manager) assignments(im *metadata.Image) (assigned []assignment) {

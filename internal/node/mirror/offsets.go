@@ -20,6 +20,10 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
+// A mirror copies the positions of groups from another cluster, the source. A position is a
+// consumer group's committed offset, or the start offset of a queue (share group). A failover makes
+// the copied topics writable without the source, and may truncate them.
+
 // concurrentGroups limits the groups whose offsets are written at once.
 const concurrentGroups = 16
 
@@ -27,9 +31,13 @@ const concurrentGroups = 16
 type copyKind int
 
 const (
-	periodicCopy copyKind = iota // it keeps its progress while the source's offsets stay the same
-	finalCopy                    // likewise, but its members must not be in the way
-	exactCopy                    // it loses its progress, whose records may be gone
+	// periodicCopy keeps the group's local progress until its offsets change in the source.
+	periodicCopy copyKind = iota
+	// finalCopy is the last copy before the topics become writable. It is like periodicCopy, but
+	// fails if local members prevent a change.
+	finalCopy
+	// exactCopy overwrites the local progress, because a failover may have removed those records.
+	exactCopy
 )
 
 // syncOffsets is the periodic copy of the offsets. It asks the controller for the metadata, because a broker
@@ -43,12 +51,14 @@ func (t *task) syncOffsets(ctx context.Context, source *sourceCluster, groups ma
 	return t.copyOffsets(ctx, groups, t.copiedEnds(im, source, copies), periodicCopy)
 }
 
-// copiedEnds returns the high watermarks of the partitions whose offsets still mean the same in the source.
+// copiedEnds returns the local high watermarks of the partitions that are still being copied, so
+// that an offset names the same record here and in the source. copies has their leaders' reports.
 func (t *task) copiedEnds(im *metadata.Image, source *sourceCluster, copies mirrortask.Copies) mirrortask.Ends {
 	ends := mirrortask.Ends{}
 	for tp, status := range copies {
 		topic := im.Topic(tp.Topic)
-		// A new leader's high watermark may be behind, and would move the groups back.
+		// Skip a new leader until it has reached the source. Its high watermark may be behind, and
+		// would move the groups back.
 		isCurrent := status.State == schema.Mirroring && status.Stopped == "" && !status.LastContact.IsZero()
 		if isCurrent && t.owns(topic) && topic.Mirror.Copies() && source.has(topic) {
 			ends[tp] = status.HighWatermark
@@ -71,12 +81,12 @@ func (t *task) copyOffsets(
 	local.readPositions(ctx, false /* requireStable */)
 	errs := make([]error, len(names))
 	records := make([][]*kgo.Record, len(names))
-	translator := mirrortask.NewTranslator(t.opt.Image())
+	translator := mirrortask.NewTranslator(t.opt.Image()) // replaces topic IDs in the offsets' metadata
 	var writers sync.WaitGroup
 	slots := make(chan struct{}, concurrentGroups)
 	for i, name := range names {
 		current, ok := local.groups[name]
-		copied := t.state.copied[name]
+		copied := t.state.copied[name] // a position is written only if the source's differs from these
 		if kind == exactCopy {
 			copied = current.Positions
 		}
@@ -104,8 +114,9 @@ func (t *task) copyOffsets(
 	return errors.Join(slices.Concat(local.errs, errs)...)
 }
 
-// rewindLocalGroups lowers the positions that groups other than mirrored have beyond ends. It skips a group with
-// members, which find the truncation themselves by the leader epoch (KIP-320).
+// rewindLocalGroups lowers the positions of the groups that are not in mirrored to at most ends. It
+// skips a group with members, because they detect the truncation themselves by the leader epoch
+// (KIP-320).
 func (t *task) rewindLocalGroups(
 	ctx context.Context, mirrored map[string]mirrortask.Group, ends mirrortask.Ends,
 ) error {
@@ -124,7 +135,7 @@ func (t *task) rewindLocalGroups(
 	return errors.Join(errs...)
 }
 
-// writeOffsets carries out the plan for a local group, whose state is current.
+// writeOffsets carries out the plan for a local group. current is the group as it was just read.
 func (t *task) writeOffsets(
 	ctx context.Context, group string, current mirrortask.Group, plan mirrortask.OffsetPlan,
 ) error {

@@ -26,7 +26,9 @@ const (
 	settleTimeout = 15 * time.Second
 )
 
-// promotion is one attempt to make topics writable without losing or repeating anything.
+// promotion is one attempt to make a mirror's topics writable without losing or repeating anything
+// of the source cluster. The topics go from the state mirroring through promoting, in which nothing
+// is appended, to promoted.
 type promotion struct {
 	*task
 	command  mirrorctl.Command
@@ -38,18 +40,19 @@ type promotion struct {
 // The source cannot be locked, so it is read before and after the copying ends. A write after the last
 // reading cannot be prevented, but watchSource reports it.
 func (t *task) promote(ctx context.Context, command mirrorctl.Command) error {
+	// First deal with topics that an earlier attempt has left in the state promoting.
 	if err := t.finishInterrupted(ctx); err != nil {
 		return err
 	}
 	p := promotion{task: t, command: command}
-	first, err := p.prepare(ctx)
+	firstEnds, err := p.prepare(ctx)
 	if err != nil || len(p.selected) == 0 {
 		return err
 	}
 	if err := t.setState(ctx, p.selected, schema.Promoting); err != nil {
 		return err
 	}
-	if err := p.complete(ctx, first); err != nil {
+	if err := p.complete(ctx, firstEnds); err != nil {
 		return errors.Join(err, t.finishInterrupted(ctx))
 	}
 	t.logger.Info("promoted topics", "topics", len(p.selected))
@@ -60,7 +63,8 @@ func (t *task) promote(ctx context.Context, command mirrorctl.Command) error {
 	return nil
 }
 
-// prepare selects the topics, and returns the source's log ends once they are at rest and copied.
+// prepare selects the topics, and returns the source's log end offsets once they have stopped
+// moving and the copies have reached them.
 func (p *promotion) prepare(ctx context.Context) (mirrortask.Ends, error) {
 	source, err := p.updateTopics(ctx)
 	if err != nil {
@@ -70,27 +74,29 @@ func (p *promotion) prepare(ctx context.Context) (mirrortask.Ends, error) {
 	if err != nil || len(p.selected) == 0 {
 		return nil, err
 	}
+	// Unless the operator accepts that, refuse if the source's ACLs may hide topics or groups.
 	if !p.command.VisibleOnly {
 		if err := source.checkHidden(ctx, p.topics); err != nil {
 			return nil, err
 		}
 	}
-	first, err := source.logEnds(ctx, p.selected)
+	firstEnds, err := source.logEnds(ctx, p.selected)
 	if err != nil {
 		return nil, err
 	}
 	if err := env.Sleep(ctx, p.opt.Env.Clock, quietPeriod); err != nil {
 		return nil, err
 	}
-	reading, err := p.readAtRest(ctx, source, first)
+	reading, err := p.readAtRest(ctx, source, firstEnds)
 	if err != nil {
 		return nil, err
 	}
+	// A queue is a share group. It gets the group configs that it has in the source.
 	if err := p.copyQueueConfigs(ctx, reading.Groups); err != nil {
 		return nil, err
 	}
-	_, err = p.awaitEnds(ctx, first, catchUpTimeout)
-	return first, err
+	_, err = p.awaitEnds(ctx, firstEnds, catchUpTimeout)
+	return firstEnds, err
 }
 
 // updateTopics copies new topics, partitions and configs. A problem with another topic does not hold up a
@@ -105,6 +111,8 @@ func (p *promotion) updateTopics(ctx context.Context) (*sourceCluster, error) {
 	}
 	var names []string
 	for _, name := range p.command.Topics {
+		// p.topics is the mirror's topic filter. follows is false for a topic that is no longer
+		// copied, such as one that was promoted before.
 		if _, ok := source.topics[name]; ok && p.topics.Matches(name) && p.follows(source, name) {
 			names = append(names, name)
 		}
@@ -112,9 +120,10 @@ func (p *promotion) updateTopics(ctx context.Context) (*sourceCluster, error) {
 	return source, p.copyNamedTopics(ctx, source, names)
 }
 
-// readAtRest reads the source, and checks that its groups are idle and its log ends are still first.
+// readAtRest reads the source. It fails if a group of the selected topics has members or also reads
+// a topic that stays mirrored, or if the log end offsets differ from firstEnds, an earlier reading.
 func (p *promotion) readAtRest(
-	ctx context.Context, source *sourceCluster, first mirrortask.Ends,
+	ctx context.Context, source *sourceCluster, firstEnds mirrortask.Ends,
 ) (reading mirrortask.Source, err error) {
 	var groupsErr error
 	reading.Groups, groupsErr = p.readSourceGroups(ctx, source.client, true /* requireStable */)
@@ -127,11 +136,13 @@ func (p *promotion) readAtRest(
 	})
 	obstacles := slices.Concat(
 		mirrortask.GroupObstacles(reading, remaining),
-		mirrortask.GrowthObstacles(first, reading.LogEnds),
+		mirrortask.GrowthObstacles(firstEnds, reading.LogEnds),
 	)
 	return reading, errors.Join(joinTexts(obstacles), groupsErr)
 }
 
+// awaitEnds waits until the local partitions have committed all records up to ends and have no open
+// transaction. It returns their leaders' reports.
 func (p *promotion) awaitEnds(
 	ctx context.Context, ends mirrortask.Ends, timeout time.Duration,
 ) (mirrortask.Copies, error) {
@@ -140,9 +151,10 @@ func (p *promotion) awaitEnds(
 	})
 }
 
-// complete checks again, now that nothing is appended here, copies the offsets and switches.
-func (p *promotion) complete(ctx context.Context, first mirrortask.Ends) error {
-	copies, err := p.awaitEnds(ctx, first, settleTimeout)
+// complete repeats the checks now that nothing is appended here, copies the groups' offsets, and
+// makes the topics writable. firstEnds holds the source's log end offsets from prepare.
+func (p *promotion) complete(ctx context.Context, firstEnds mirrortask.Ends) error {
+	copies, err := p.awaitEnds(ctx, firstEnds, settleTimeout)
 	if err != nil {
 		return err
 	}
@@ -156,10 +168,11 @@ func (p *promotion) complete(ctx context.Context, first mirrortask.Ends) error {
 			return errors.New("the source has just created the topic " + name)
 		}
 	}
-	last, err := p.readAtRest(ctx, source, first)
+	last, err := p.readAtRest(ctx, source, firstEnds)
 	if err != nil {
 		return err
 	}
+	// Unlike a periodic copy, finalCopy fails if a group's local members prevent a change.
 	if err := p.copyOffsets(ctx, last.Groups, last.LogEnds, finalCopy); err != nil {
 		return err
 	}

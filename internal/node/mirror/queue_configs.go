@@ -15,8 +15,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// readQueueConfigs adds the configs that are set on each queue. Without them its copy would have no
-// dead-letter topic, and would drop the records that fail.
+// readQueueConfigs adds the configs that are set on each queue (share group) in the source cluster.
+// Without them, the queue's copy would have no dead-letter topic, and would drop the records that
+// fail.
 func (r *groupReader) readQueueConfigs(ctx context.Context) {
 	for _, name := range slices.Sorted(maps.Keys(r.groups)) {
 		queue := r.groups[name]
@@ -59,6 +60,7 @@ func (t *task) copyQueueConfigs(ctx context.Context, groups map[string]mirrortas
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(groups)) {
 		local := t.opt.Image().Config(metadata.Resource{Type: schema.GroupResource, Name: name})
+		// There are no changes unless the queue consumes one of the mirrored topics.
 		changes := mirrortask.QueueConfigChanges(groups[name], local, mirrored)
 		if err := t.alterGroupConfigs(ctx, name, changes); err != nil {
 			errs = append(errs, fmt.Errorf("cannot copy the configs of the queue %q: %w", name, err))

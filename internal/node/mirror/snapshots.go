@@ -17,15 +17,19 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// snapshotSource is the keeper's client of the source. The task's own is closed whenever a command
-// interrupts an operation. Only the keeper's goroutine uses it.
+// A mirror's snapshot is a set of offsets at which no transaction of the source cluster is copied
+// only in part. A failover can return to it. The keeper is the goroutine that regularly asks the
+// source for a snapshot, and commits it to the metadata once the copies have reached it.
+
+// snapshotSource is the keeper's client of the source. The keeper cannot share the task's client,
+// which is closed whenever a command interrupts an operation. Only the keeper's goroutine uses it.
 type snapshotSource struct {
 	task     *task
 	client   *kgo.Client // nil until it is needed
-	failures int         // chooses the broker
+	failures int         // selects the broker, so that each failure moves on to the next
 }
 
-// startKeeper starts to commit snapshots of the source (ADR 0070).
+// startKeeper starts to commit snapshots of the source.
 func (t *task) startKeeper() {
 	source := &snapshotSource{task: t}
 	t.keeper = snapshot.NewKeeper(snapshot.KeeperOptions{
@@ -83,6 +87,7 @@ func (s *snapshotSource) request(ctx context.Context, req kmsg.Request) (resp km
 	return resp, err
 }
 
+// readQueues returns the start offsets of the mirrored queues (share groups) in the source.
 func (s *snapshotSource) readQueues(ctx context.Context) (offsets []schema.SnapshotOffset, err error) {
 	if len(s.task.mirror.Groups) == 0 {
 		return nil, nil
@@ -112,6 +117,8 @@ func (s *snapshotSource) readQueues(ctx context.Context) (offsets []schema.Snaps
 func (t *task) describeSnapshot() (r mirrorctl.SnapshotReport) {
 	im := t.opt.Image()
 	r.FailedOver = im.HasFailedOverToSnapshot(t.mirror.Name)
+	// A snapshot is in use while it applies to a topic that is still copied. A provisional one only
+	// holds back compaction and uploads, and no failover can return to it.
 	_, isInUse := failover.Age(im, t.mirror.Name, t.opt.Env.ClusterClock().Now())
 	if last := im.MirrorSnapshot(t.mirror.Name); (isInUse || r.FailedOver) && !last.Provisional {
 		r.TakenAt = time.UnixMilli(last.TakenMs).UTC()

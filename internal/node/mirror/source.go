@@ -14,11 +14,12 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// sourceCluster is the source, with its topics as of one Metadata response.
+// sourceCluster is the cluster from which a mirror copies, with its topics as of one Metadata
+// response.
 type sourceCluster struct {
 	client *kgo.Client
 	id     string
-	topics map[string]sourceTopic // other than those of the cluster itself
+	topics map[string]sourceTopic // by name, without internal topics
 }
 
 type sourceTopic struct {
@@ -40,6 +41,8 @@ func describeSource(ctx context.Context, client *kgo.Client) (*sourceCluster, er
 		s.id = *resp.ClusterID
 	}
 	for _, topic := range resp.Topics {
+		// A topic belongs to a cluster if it holds that cluster's own state, which means nothing in
+		// another.
 		if topic.Topic != nil && !topic.IsInternal && !mirrortask.BelongsToCluster(*topic.Topic) {
 			s.topics[*topic.Topic] = newSourceTopic(topic)
 		}
@@ -86,12 +89,14 @@ func (t *task) connect(ctx context.Context) (*sourceCluster, error) {
 func (s *sourceCluster) has(local *metadata.Topic) bool {
 	topic, ok := s.topics[local.Name]
 	copiedID := local.Mirror.SourceTopicID
+	// Without a stored topic ID, only the name can be compared.
 	return ok && (copiedID.IsZero() || copiedID == topic.id)
 }
 
-// checkHidden returns an error unless the source's ACLs are known to hide none of the selected topics. Its
-// listings omit what a client may not describe, but DESCRIBE on the cluster reveals all groups, and all
-// topics in the log directories.
+// checkHidden returns an error unless the source's ACLs are known to hide none of the selected
+// topics. Metadata and ListGroups silently omit what a client may not describe. With DESCRIBE on
+// the cluster, however, ListGroups shows all groups and DescribeLogDirs all topics. Without that
+// permission, DescribeLogDirs returns no directories.
 func (s *sourceCluster) checkHidden(ctx context.Context, topics mirrortask.Filter) error {
 	var hidden []string
 	for _, shard := range s.client.RequestSharded(ctx, kmsg.NewPtrDescribeLogDirsRequest()) {

@@ -19,11 +19,12 @@ import (
 // watermark. Followers answer it too, with their own log end.
 const debuggingReplica = -2
 
-// logEnds returns the leaders' log end offsets for all partitions that the topics have in either cluster.
-// With an error, it returns those that it could read.
+// logEnds returns the log end offsets in the source cluster, for all partitions that the mirrored
+// topics have in either cluster. With an error, it returns those that it could read.
 //
-// Each request goes to the leader in the source's metadata, with that leader's epoch. A broker that has
-// become a follower since rejects it, and does not report a log end that may be behind.
+// Each request goes to the leader in the source's metadata, with that leader's epoch. A broker that
+// has become a follower since then rejects the request instead of reporting a log end that may be
+// behind.
 func (s *sourceCluster) logEnds(ctx context.Context, topics []*metadata.Topic) (mirrortask.Ends, error) {
 	byBroker := map[int32][]moldau.TopicPartition{}
 	var errs []error

@@ -16,7 +16,8 @@ import (
 	"github.com/moldau/moldau/internal/core/mirrortask"
 )
 
-// state is what a task keeps in mirrortask.StateTopic.
+// state is what the task of a mirror, which copies topics and group offsets from another cluster,
+// keeps in the compacted topic mirrortask.StateTopic.
 type state struct {
 	copied map[string]mirrortask.Positions // by group: the positions that were last copied
 	// finalEnds holds the local end offsets of topics at their latest attempt to become writable.
@@ -26,13 +27,14 @@ type state struct {
 // stateKey is the JSON key of a record. With a group, the value is the group's copied positions in the
 // topic, by partition. Without, it is the topic's final end offsets.
 type stateKey struct {
-	Mirror int64   `json:"mirror"` // its producer mask, because a name can be used again
+	Mirror int64   `json:"mirror"` // its random ProducerMask serves as an ID; a name can be reused
 	Topic  string  `json:"topic"`
 	Group  *string `json:"group,omitempty"`
 }
 
 func (s *state) groups() []string { return slices.Sorted(maps.Keys(s.copied)) }
 
+// apply updates s with one record of the topic. A nil value is a tombstone.
 func (s *state) apply(key stateKey, value []byte) error {
 	if key.Group == nil {
 		delete(s.finalEnds, key.Topic)
@@ -79,8 +81,8 @@ func (m *Manager) createStateTopic(ctx context.Context) error {
 	defer local.Close()
 	configs := map[string]*string{
 		"cleanup.policy":    new("compact"),
-		"segment.bytes":     new("16777216"),
-		"max.message.bytes": new("8388608"),
+		"segment.bytes":     new("16777216"), // 16 MiB
+		"max.message.bytes": new("8388608"),  // 8 MiB
 	}
 	replicas := int16(min(im.BrokerCount(), 3))
 	_, err = kadm.NewClient(local).CreateTopic(ctx, 1 /* partitions */, replicas, configs, mirrortask.StateTopic)
@@ -122,6 +124,7 @@ func (t *task) loadState(ctx context.Context) error {
 	return nil
 }
 
+// applyRecord applies r to s, unless it belongs to another mirror. All mirrors share the topic.
 func (t *task) applyRecord(s *state, r *kgo.Record) error {
 	var key stateKey
 	if err := json.Unmarshal(r.Key, &key); err != nil || key.Mirror != t.mirror.ProducerMask {

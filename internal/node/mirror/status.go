@@ -23,7 +23,9 @@ import (
 // statusTimeout limits the wait for a broker's partitions.
 const statusTimeout = 3 * time.Second
 
-// readCopies returns the status of the partitions whose leaders respond in the current leader epoch.
+// readCopies asks all brokers for the status of the mirror's partitions, which are copies of those
+// in the source cluster. It omits a partition unless its leader responds in the current leader
+// epoch.
 func (t *task) readCopies(ctx context.Context) mirrortask.Copies {
 	ctx, cancel := env.WithTimeout(ctx, t.opt.Env.Clock, statusTimeout)
 	defer cancel()
@@ -49,6 +51,8 @@ func (t *task) readCopies(ctx context.Context) mirrortask.Copies {
 	return copies
 }
 
+// readBroker asks one broker, with a private tagged field of a DescribeLogDirs request for no
+// topics.
 func (t *task) readBroker(ctx context.Context, id ident.BrokerID) (statuses []wire.MirrorPartitionStatus, err error) {
 	req := kmsg.NewPtrDescribeLogDirsRequest()
 	req.Version = 4
@@ -63,7 +67,9 @@ func (t *task) readBroker(ctx context.Context, id ident.BrokerID) (statuses []wi
 	return statuses, err
 }
 
-// awaitCopies reads the partitions until check finds no obstacle. After the timeout it returns the last.
+// awaitCopies reads the status of the partitions until check returns no obstacles, which are the
+// reasons to keep waiting. After the timeout it returns the last status, and the obstacles as an
+// error.
 func (t *task) awaitCopies(
 	ctx context.Context, timeout time.Duration, check func(mirrortask.Copies) []string,
 ) (mirrortask.Copies, error) {
@@ -92,7 +98,7 @@ func joinTexts(texts []string) error {
 // report describes the mirror. It does not wait for an operation or for the source.
 func (t *task) report(ctx context.Context) mirrorctl.Report {
 	copies := t.readCopies(ctx)
-	found := t.findings()
+	found := t.findings() // the results of the task's latest operations
 	r := mirrorctl.Report{
 		Name:            t.mirror.Name,
 		SourceClusterID: t.mirror.SourceClusterID,
@@ -116,7 +122,7 @@ func (t *task) report(ctx context.Context) mirrorctl.Report {
 
 func describeTopic(topic *metadata.Topic, copies mirrortask.Copies) mirrorctl.TopicReport {
 	r := mirrorctl.TopicReport{Name: topic.Name, State: topic.Mirror.State, Partitions: []wire.MirrorPartitionStatus{}}
-	if r.State == schema.Promoted {
+	if r.State == schema.Promoted { // it is writable and no longer copied
 		return r
 	}
 	for index, p := range topic.Partitions {
@@ -128,7 +134,7 @@ func describeTopic(topic *metadata.Topic, copies mirrortask.Copies) mirrorctl.To
 				Partition: int32(index),
 				Leader:    p.Leader,
 				State:     r.State,
-				SourceEnd: -1,
+				SourceEnd: -1, // unknown
 				Stopped:   topic.Mirror.StopReason(int32(index)),
 				Problem:   "no leader has reported on it",
 			}

@@ -23,7 +23,8 @@ import (
 // errInterrupted ends an operation that must make way for a command.
 var errInterrupted = errors.New("another command for the mirror has taken precedence")
 
-// task manages one mirror.
+// task manages one mirror, which copies topics and group offsets from another cluster, the source.
+// It runs one operation at a time: the periodic sync, or a command of an operator.
 type task struct {
 	opt            *Options
 	logger         *slog.Logger
@@ -31,9 +32,9 @@ type task struct {
 	topics, groups mirrortask.Filter
 	assignment     assignment
 	background     *env.Tasks
-	keeper         *snapshot.Keeper
+	keeper         *snapshot.Keeper // commits the offsets to which a failover can return
 
-	// turn is full while an operation runs. Only that operation uses the fields that follow.
+	// turn is a lock: it holds a value while an operation runs. Only that operation uses state.
 	turn  chan struct{}
 	state *state      // nil until it is loaded
 	epoch *taskEpoch  // nil until the first has begun
@@ -42,7 +43,8 @@ type task struct {
 	mu struct {
 		sync.Mutex
 		source *kgo.Client // nil until an operation needs it
-		// interrupt ends the operation that has the turn. waiting holds the priorities of the others.
+		// interrupt and priority belong to the operation that took the turn last. waiting holds the
+		// priorities of the operations that wait for it.
 		interrupt context.CancelCauseFunc
 		priority  priority
 		waiting   []priority
@@ -52,18 +54,19 @@ type task struct {
 
 // findings are the results of the latest operations. Their slices are not modified.
 type findings struct {
-	lastSync           time.Time
-	groups             []string
-	problems, warnings []string
+	lastSync time.Time
+	groups   []string // those whose offsets have been copied
+	problems []string // what cannot be copied
+	warnings []string // what clients have done in the source since topics became writable here
 }
 
 // An operation interrupts those of a lower priority, which may be waiting for a source that is gone.
 type priority int
 
 const (
-	periodic priority = iota
-	requested
-	urgent
+	periodic  priority = iota // the sync
+	requested                 // most commands
+	urgent                    // a failover or a deletion
 )
 
 // newTask starts a task. The caller must stop it.
@@ -135,6 +138,8 @@ func (t *task) operate(p priority, operation func(context.Context) error) error 
 	return err
 }
 
+// takeTurn waits until no other operation runs. It interrupts a running one of a lower priority. If
+// one of a higher priority is waiting by then, it interrupts the caller's own.
 func (t *task) takeTurn(ctx context.Context, p priority, interrupt context.CancelCauseFunc) (err error) {
 	t.mu.Lock()
 	t.mu.waiting = append(t.mu.waiting, p)
@@ -208,6 +213,7 @@ func (t *task) setProblems(err error) {
 	t.update(func(f *findings) { f.problems = problems })
 }
 
+// logNew logs the messages in current that are not in known.
 func (t *task) logNew(event string, known, current []string) {
 	for _, text := range abridge(current) {
 		if !slices.Contains(known, text) {
@@ -249,7 +255,9 @@ func namesOf(topics []*metadata.Topic) (names []string) {
 // sync is the periodic operation. The error joins all problems, and one does not hold up the rest.
 func (t *task) sync(ctx context.Context) error {
 	unfinished := t.finishInterrupted(ctx)
-	// The groups are read first. The source removes offsets with their topic, and the topics then show that.
+	// connect reads the source's topics, and is called again after the groups are read. Deleting a
+	// topic also deletes its offsets. The second reading shows that the topic is gone, so that the
+	// offsets of its copy are kept.
 	source, err := t.connect(ctx)
 	var groups map[string]mirrortask.Group
 	var groupsErr error
@@ -273,7 +281,8 @@ func (t *task) sync(ctx context.Context) error {
 }
 
 // finishInterrupted deals with topics that a failed command or another broker has left in the state
-// promoting. A failover is completed. A promotion is undone, because its checks are out of date.
+// promoting, the step before they become writable. A failover, which does without the source, is
+// completed. An ordinary promotion is undone, because its checks of the source are out of date.
 func (t *task) finishInterrupted(ctx context.Context) error {
 	var failedOver, abandoned []*metadata.Topic
 	for _, topic := range t.topicsIn(schema.Promoting) {

@@ -17,9 +17,14 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
+// A mirror copies topics from another cluster, the source, until a promotion or a failover makes
+// them writable here.
+
 // copyTopics creates the topics and partitions that are new in the source, and updates the configs.
 func (t *task) copyTopics(ctx context.Context, source *sourceCluster) error {
-	if t.opt.Image().HasFailedOverToSnapshot(t.mirror.Name) { // the source may return with topics that are newer
+	// After a consistent failover, a new topic could hold parts of transactions that the others
+	// lack.
+	if t.opt.Image().HasFailedOverToSnapshot(t.mirror.Name) {
 		return nil
 	}
 	var names []string
@@ -35,12 +40,16 @@ func (t *task) copyTopics(ctx context.Context, source *sourceCluster) error {
 func (t *task) follows(source *sourceCluster, name string) bool {
 	local := t.opt.Image().Topic(name)
 	if t.owns(local) {
+		// The topic is still being mirrored, and the source has not deleted or recreated it.
 		return local.Mirror.Copies() && source.has(local)
 	}
-	_, wasPromoted := t.state.finalEnds[name] // and has been deleted here since
+	// The task remembers the end offsets of promoted topics. Do not copy one again after its
+	// deletion here.
+	_, wasPromoted := t.state.finalEnds[name]
 	return !wasPromoted
 }
 
+// owns reports whether this mirror has created the local topic, which may be nil.
 func (t *task) owns(topic *metadata.Topic) bool {
 	return topic != nil && topic.Mirror != nil && topic.Mirror.Mirror == t.mirror.Name
 }
@@ -86,7 +95,7 @@ func sourceConfigs(described []kadm.Config) (configs []mirrortask.SourceConfig) 
 
 // copyTopic creates or updates a topic. configs is nil if they are unknown.
 func (t *task) copyTopic(ctx context.Context, name string, source sourceTopic, configs map[string]string) error {
-	if configs == nil { // with this cluster's retention, a promotion could delete the records
+	if configs == nil { // this cluster's default retention could delete the records after a promotion
 		return errors.New("its configs cannot be read in the source, which needs DESCRIBE_CONFIGS")
 	}
 	local := t.opt.Image().Topic(name)

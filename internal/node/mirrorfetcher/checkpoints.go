@@ -18,8 +18,10 @@ const (
 	checkpointsMax = 1000
 )
 
-// storeCheckpoints keeps the checkpoints of compacted partitions in the metadata current, until ctx is
-// done. From them a new leader learns whether the source may have removed tombstones that it lacks.
+// storeCheckpoints keeps the checkpoints of compacted partitions in the metadata current, until ctx
+// is done. A checkpoint is a time at which the local copy lacked no tombstone of the source
+// cluster. From it, a new leader learns whether the source may have removed tombstones that were
+// never copied.
 func (s *source) storeCheckpoints(ctx context.Context) {
 	for env.Sleep(ctx, s.Env.Clock, checkpointInterval) == nil {
 		due := s.dueCheckpoints()
@@ -33,6 +35,8 @@ func (s *source) storeCheckpoints(ctx context.Context) {
 	}
 }
 
+// dueCheckpoints returns the checkpoints that are enough newer than the stored ones to replace
+// them. Each copier is the state of one partition that this broker leads.
 func (s *source) dueCheckpoints() (due []wire.MirrorCheckpoint) {
 	for _, c := range *s.copiers.Load() {
 		settings := c.part.Settings()

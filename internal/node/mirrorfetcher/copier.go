@@ -12,7 +12,7 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// route says where a partition is in the source.
+// route says where a partition is in the source, the cluster from which the mirror copies.
 type route struct {
 	topicID ident.TopicID // zero if the source has no topic IDs
 	leader  int32
@@ -22,18 +22,19 @@ type route struct {
 // noRoute is that of a partition whose leader in the source is unknown.
 var noRoute = route{leader: -1, epoch: ident.NoEpoch}
 
-// copier is the state of one partition in one local leader epoch.
+// copier is the state of copying one partition in one local leader epoch.
 type copier struct {
 	part  *partition.Partition
 	epoch ident.LeaderEpoch
 
-	// claim is held by the goroutine that fetches the partition, from the request until the append, and
-	// guards the fields below. Nobody waits for it.
+	// claim is held by the goroutine that fetches the partition, from the request until the append,
+	// and guards the fields up to mu. It is taken only with TryLock.
 	claim   sync.Mutex
-	decider *mirror.Copier // nil before the first fetch
+	decider *mirror.Copier // decides what to fetch and append; nil before the first fetch
 	log     localLog
 	using   route // of the current or last fetch
-	// checkedEpoch is the last leader epoch in which the source is known to have had the local records.
+	// checkedEpoch is the source's last leader epoch in which it is known to have had the local
+	// records.
 	checkedEpoch ident.LeaderEpoch
 	servedAt     time.Time // when a response last had records
 	failures     int       // consecutive ones
@@ -50,12 +51,12 @@ type copier struct {
 
 // progress is what a copier reports.
 type progress struct {
-	sourceEnd   moldau.Offset
+	sourceEnd   moldau.Offset // the source's high watermark at lastContact, or -1
 	lastContact time.Time
-	caughtUp    time.Time // see mirror.Lag
-	checkpoint  mirror.Checkpoint
-	lastGap     time.Time
-	problem     error
+	caughtUp    time.Time         // when the source last had nothing that the copy now lacks
+	checkpoint  mirror.Checkpoint // when the copy last lacked none of the source's tombstones
+	lastGap     time.Time         // when it last copied offsets whose records the source had removed
+	problem     error             // why the last attempt failed, or nil
 }
 
 // newCopier returns a copier that continues the progress of previous, which may be nil.
@@ -119,9 +120,11 @@ func (c *copier) stopError() *mirror.StopError {
 	return c.mu.stop
 }
 
-// prepare gets a claimed copier ready for a fetch by way of r.
+// prepare gets the copier ready for a fetch from the leader in r. The caller holds c.claim.
+// producerMask is XORed with the copied producer IDs.
 func (c *copier) prepare(r route, producerMask int64, now time.Time) error {
-	// With a full disk, the fetch still tells the log start offset of the source.
+	// Fetch even with a full disk: the response has the source's log start offset, which may free
+	// space.
 	if err := c.part.CheckMirrorAppend(c.epoch); err != nil && !errors.Is(err, commitlog.ErrNoSpace) {
 		return err
 	}
@@ -134,6 +137,9 @@ func (c *copier) prepare(r route, producerMask int64, now time.Time) error {
 		began := time.UnixMilli(settings.Mirror.ChangedMs)
 		inherited := c.progress()
 		stored := storedCheckpoint(settings, c.part.Name.Partition)
+		// A checkpoint is a time at which the copy lacked none of the source's tombstones. Until
+		// delete.retention.ms after it, the source has removed none that the copy needs. Take the
+		// latest that is known: from the start of copying, the metadata or the previous copier.
 		checkpoint := mirror.LatestCheckpoint(c.log, mirror.Checkpoint{At: began}, stored, inherited.checkpoint)
 		c.decider = &mirror.Copier{
 			Epoch:        c.epoch,
@@ -144,17 +150,19 @@ func (c *copier) prepare(r route, producerMask int64, now time.Time) error {
 		if inherited.caughtUp.After(c.decider.Lag.CaughtUp) {
 			c.decider.Lag.CaughtUp = inherited.caughtUp
 		}
+		// The metadata stores this epoch plus one, so that its zero value yields NoEpoch.
 		c.checkedEpoch = settings.Mirror.Partitions[c.part.Name.Partition].NextSourceEpoch - 1
 	}
 	c.decider.DeleteRetention = deleteRetention(settings)
 	if r != c.using {
-		c.decider.Distrust()
+		c.decider.Distrust() // the next fetch compares the last copied batch with the source's
 		c.using = r
 	}
 	return nil
 }
 
-// followStart advances the log start offset towards that of the source.
+// followStart advances the log start offset towards that of the source. LimitMirroredStart holds it
+// back for records that groups may need after a failover.
 func (c *copier) followStart(source moldau.Offset) error {
 	return c.part.FollowSourceStart(c.epoch, c.part.LimitMirroredStart(source))
 }
@@ -183,6 +191,7 @@ type localLog struct {
 
 func (l localLog) OpenProducers() []mirror.Producer { return l.part.OpenProducers() }
 
+// noteGap records that the copy has passed offsets whose records the source had removed.
 func (c *copier) noteGap(now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -26,7 +26,8 @@ import (
 const (
 	// fetchBytes limits a response, and so the memory for each broker of the source.
 	fetchBytes = 2 << 20
-	// fetchWait is how long the source waits for records. A partition that is not in the request waits too.
+	// fetchWait is how long the source waits for records. A partition that becomes ready meanwhile
+	// must wait as long for the next request.
 	fetchWait = 250 * time.Millisecond
 	// The delay before a partition is fetched again after a failure.
 	backoffMin = 20 * time.Millisecond
@@ -39,7 +40,10 @@ var (
 	errThrottled  = errors.New("the mirror is over its fetch quota in the source")
 )
 
-// fetcher copies the partitions that one broker of the source leads.
+// fetcher copies the partitions that one broker of the source cluster leads. Each partition has a
+// copier, which holds its state. A fetcher claims (locks) the copiers for one round. A copier's
+// route is the partition's topic ID, leader and leader epoch in the source, and its decider chooses
+// what to fetch and append.
 type fetcher struct {
 	*source
 	conn    *connection
@@ -84,8 +88,9 @@ func (f *fetcher) interruptIfStale() {
 	}
 }
 
-// claim returns the copiers to fetch for, or else how long to wait. Those that have had records most
-// recently come last, because a source without a session fills a response in the order of the request.
+// claim locks and returns the copiers to fetch for. If there are none, it returns how long to wait.
+// Those that have had records most recently come last, because a source without a fetch session
+// fills a response in the order of the request.
 func (f *fetcher) claim() (claimed []*copier, wait time.Duration) {
 	wait = backoffMax
 	now, clusterNow := f.Env.Clock.Now(), f.Env.ClusterClock().Now()
@@ -121,7 +126,8 @@ func (f *fetcher) backOff(c *copier, err error) {
 	c.retryAt = f.Env.Clock.Now().Add(min(max(replica.Backoff(c.failures), backoffMin), backoffMax))
 }
 
-// fail handles an error after which the source's log, or its leader, may be another one.
+// fail handles an error after which the source may have another leader or another log. The next
+// fetch compares the last copied batch again, and the source's metadata is read again.
 func (f *fetcher) fail(c *copier, err error) {
 	f.counters.errors.Add(1)
 	f.backOff(c, err)
@@ -210,7 +216,7 @@ func (f *fetcher) checkEpochs(ctx context.Context, copiers []*copier) (checked [
 		}
 	}
 	req := kmsg.NewPtrOffsetForLeaderEpochRequest()
-	req.ReplicaID = -1
+	req.ReplicaID = -1 // a consumer
 	for _, group := range byTopic(unchecked) {
 		t := kmsg.OffsetForLeaderEpochRequestTopic{Topic: group[0].part.Name.Topic}
 		for _, c := range group {
@@ -371,7 +377,10 @@ func (f *fetcher) append(ctx context.Context, c *copier, a mirror.Append) error 
 		f.Logger.Warn("the source has deleted records before they were mirrored",
 			"mirror", f.mirror.Name, "partition", c.part.Name.String(), "offsets", a.Skipped.String())
 	}
-	// Compaction can remove the batch that the next local leader would compare, so it needs the epoch.
+	// A new local leader detects replaced records by comparing the last copied batch with the
+	// source's. Compaction can remove that batch, so for a compacted topic the metadata also
+	// records the source's leader epoch, with which the new leader can ask OffsetForLeaderEpoch.
+	// recorded is that epoch plus 1, or 0 if there is none.
 	settings := c.part.Settings()
 	recorded := settings.Mirror.Partitions[c.part.Name.Partition].NextSourceEpoch
 	needsEpoch := settings.Log.CompactEnabled || recorded > 0
@@ -395,11 +404,12 @@ func (f *fetcher) append(ctx context.Context, c *copier, a mirror.Append) error 
 	return nil
 }
 
-// findLogStarts asks for the log start offsets that OFFSET_OUT_OF_RANGE does not tell a consumer.
+// findLogStarts asks for the source's log start offsets after OFFSET_OUT_OF_RANGE, because that
+// response does not include them.
 func (f *fetcher) findLogStarts(ctx context.Context, copiers []*copier) {
 	const earliest = -2 // the timestamp that stands for the log start offset
 	req := kmsg.NewPtrListOffsetsRequest()
-	req.ReplicaID = -1
+	req.ReplicaID = -1 // a consumer
 	for _, group := range byTopic(copiers) {
 		t := kmsg.ListOffsetsRequestTopic{Topic: group[0].part.Name.Topic}
 		for _, c := range group {

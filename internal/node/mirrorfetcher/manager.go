@@ -1,8 +1,10 @@
-// Package mirrorfetcher copies the mirrored partitions that this broker leads from their sources (ADR 0069).
+// Package mirrorfetcher copies the mirrored partitions that this broker leads from other clusters,
+// their sources.
 //
-// The [Manager] keeps a copier for each such partition and leader epoch. Each mirror has one goroutine that
-// reads the source's metadata (source.go), and one for each broker of the source, which fetches all
-// partitions of that broker in one request (fetch.go). Package core/mirror decides what to append.
+// The [Manager] keeps a copier, the state of the copying, for each such partition and leader epoch.
+// Each mirror has one goroutine that reads the source's metadata (source.go), and one for each
+// broker of the source, which fetches all partitions of that broker in one request (fetch.go).
+// Package core/mirror decides what to append.
 package mirrorfetcher
 
 import (
@@ -48,7 +50,8 @@ type Manager struct {
 	mu struct {
 		sync.Mutex
 		image *metadata.Image
-		// copiers has the led partitions that are mirroring or promoting. Run replaces the whole map.
+		// copiers has the led partitions that are not yet writable for clients. Run replaces the
+		// whole map.
 		copiers map[*partition.Partition]*copier
 	}
 	counters sync.Map // a mirror's name to its *counters
@@ -131,7 +134,8 @@ func (m *Manager) updateCopiers() (*metadata.Image, map[*partition.Partition]*co
 	return im, copiers
 }
 
-// abortTransactions does the leaders' part of a failover, and reports whether one is in progress.
+// abortTransactions aborts the open transactions of the partitions in a failover, which makes them
+// writable without the source. It reports whether a failover is in progress.
 func (m *Manager) abortTransactions(copiers map[*partition.Partition]*copier) (isFailingOver bool) {
 	for p, c := range copiers {
 		if p.Settings().Mirror.Failover {

@@ -14,7 +14,7 @@ import (
 // position is what a fetch asks of one partition.
 type position struct {
 	name   moldau.TopicPartition
-	route  route
+	route  route // the topic ID, leader and leader epoch in the source cluster
 	offset moldau.Offset
 }
 
@@ -33,14 +33,15 @@ type session struct {
 type sessionEntry struct {
 	position
 	wantedBy int // the last request that wanted the partition
-	// idle is what the source means when it leaves the partition out. It is nil before the first response
-	// and after an error.
+	// idle is the result if a response omits the partition: the last known offsets and no records.
+	// It is nil before the first response and after an error.
 	idle *kmsg.FetchResponseTopicPartition
 	// news is the partition's part of the last response, or nil.
 	news *kmsg.FetchResponseTopicPartition
 }
 
-// namedFetch is a Fetch request in a version that names its topics.
+// namedFetch is a Fetch request that is limited to version 12, the last that has topic names
+// instead of IDs.
 type namedFetch struct{ *kmsg.FetchRequest }
 
 func (namedFetch) MaxVersion() int16 { return 12 }
@@ -71,7 +72,7 @@ func (s *session) request(positions []position) kmsg.Request {
 		s.topicNames = map[ident.TopicID]string{}
 	}
 	req := kmsg.NewPtrFetchRequest()
-	req.ReplicaID = -1
+	req.ReplicaID = -1 // a consumer
 	req.MaxWaitMillis = int32(fetchWait.Milliseconds())
 	req.MinBytes = 1
 	req.MaxBytes = fetchBytes
@@ -97,7 +98,7 @@ func (s *session) changesTopicID(p position) bool {
 	return e != nil && e.route.topicID != p.route.topicID
 }
 
-// want keeps or adds a partition, and reports whether the request must name it.
+// want keeps or adds a partition in the session, and reports whether the request must list it.
 func (s *session) want(p position) bool {
 	e := s.entries[p.name]
 	if e == nil {
@@ -114,8 +115,8 @@ func (s *session) want(p position) bool {
 	return isNamed
 }
 
-// addPartition keeps the order of the partitions, in which the source fills its response. A topic may
-// therefore occur several times.
+// addPartition appends p to req. It keeps the order of the partitions, because the source fills its
+// response in that order. A topic may therefore occur several times.
 func addPartition(req *kmsg.FetchRequest, p position) {
 	if n := len(req.Topics); n == 0 || req.Topics[n-1].Topic != p.name.Topic {
 		req.Topics = append(req.Topics, kmsg.FetchRequestTopic{Topic: p.name.Topic, TopicID: p.route.topicID})

@@ -22,7 +22,8 @@ const (
 	// The source's metadata is read at least once per metadataAgeMax, and at most once per metadataAgeMin.
 	metadataAgeMin = 100 * time.Millisecond
 	metadataAgeMax = 5 * time.Second
-	// requestTimeout limits a request to the source or the controller. A fetch may transfer many megabytes.
+	// requestTimeout limits a request to the source or the controller. A fetch gets longer, because
+	// it may transfer many megabytes.
 	requestTimeout = 10 * time.Second
 	fetchTimeout   = time.Minute
 	// reopenInterval is the minimum age at which a client is replaced after a failed request. The new one
@@ -31,11 +32,14 @@ const (
 	// deletedAfter is how long the source must deny that a topic exists. One of its brokers may do so
 	// merely because its metadata is behind.
 	deletedAfter = 10 * time.Second
-	// responseBytesMax leaves room for a batch that is larger than fetchBytes.
+	// responseBytesMax is far above the size limit of a fetch, because a single batch may exceed
+	// that.
 	responseBytesMax = 1 << 30
 )
 
-// source copies the partitions of one mirror.
+// source copies the partitions of one mirror from the other cluster. Each partition has a copier,
+// which holds its state and its route: the topic ID, leader and leader epoch in that cluster. One
+// fetcher runs for each broker there.
 type source struct {
 	*Manager
 	mirror   *schema.Mirror
@@ -58,6 +62,8 @@ func (m *Manager) startSource(ctx context.Context, mirror *schema.Mirror) *sourc
 	}
 	s.copiers.Store(new([]*copier))
 	s.tasks.Go("mirror source", s.run)
+	// This task stores when each copy last lacked none of the source's tombstones. A new leader
+	// learns from that whether the source may have removed some that were never copied.
 	s.tasks.Go("mirror checkpoints", s.storeCheckpoints)
 	return s
 }
@@ -112,7 +118,7 @@ func (s *source) serve(ctx context.Context, conn *connection) {
 			}
 		}
 		for _, f := range fetchers {
-			f.interruptIfStale()
+			f.interruptIfStale() // cancels a fetch of a partition whose leader has changed
 			f.wake.Notify()
 		}
 		s.commitStops(ctx)
@@ -169,6 +175,7 @@ func (s *source) updateRoutes(ctx context.Context, conn *connection) error {
 	return nil
 }
 
+// stopTopicf returns an error that stops the copying of a whole topic until an operator acts.
 func stopTopicf(format string, args ...any) error {
 	return &mirror.StopError{Reason: fmt.Sprintf(format, args...), WholeTopic: true}
 }
@@ -183,10 +190,11 @@ func (s *source) routeTopic(t *kmsg.MetadataResponseTopic, copiers []*copier) {
 		r, ok := leaders[c.part.Name.Partition]
 		// The source's ID is zero for a topic that was first mirrored from a release without topic IDs.
 		expected := c.part.Settings().Mirror.SourceTopicID
+		isRecreated := !expected.IsZero() && !ident.TopicID(t.TopicID).IsZero() && expected != t.TopicID
 		switch {
 		case topicErr != nil:
 			c.setProblem(topicErr)
-		case !expected.IsZero() && !ident.TopicID(t.TopicID).IsZero() && expected != t.TopicID:
+		case isRecreated:
 			c.setProblem(stopTopicf("the source has recreated the topic: its ID is %s instead of %s",
 				ident.TopicID(t.TopicID), expected))
 		case !ok || r.leader < 0:

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// contactInterval is the age up to which a response counts as current. An idle partition gets one per
-	// fetchWait.
+	// contactInterval is the age up to which a response of the source cluster counts as current.
+	// Even an idle partition gets a response after fetchWait, the maximum wait of a fetch.
 	contactInterval = 4 * fetchWait
 	// warnAfter keeps the errors of an ordinary leader change out of /healthz.
 	warnAfter = 10 * time.Second
@@ -36,7 +36,8 @@ func (m *Manager) Status(mirror string) []wire.MirrorPartitionStatus {
 	return m.describe(mirror, (*partition.Partition).IsSettled)
 }
 
-// lockFreeStatus is Status without the field Settled, which needs the locks of the partitions.
+// lockFreeStatus is Status without the field Settled (all records are committed and no transaction
+// is open), which needs the locks of the partitions.
 func (m *Manager) lockFreeStatus() []wire.MirrorPartitionStatus {
 	return m.describe("" /* mirror */, func(*partition.Partition) bool { return false })
 }
@@ -70,7 +71,7 @@ func (m *Manager) describe(mirror string, isSettled func(*partition.Partition) b
 			LogEnd:        log.End(),
 			CopiedEnd:     p.CopiedEnd(),
 			IntactEnd:     p.IntactEnd(),
-			SourceEnd:     -1,
+			SourceEnd:     -1, // unknown
 			Skipped:       state.Partitions[p.Name.Partition].Skipped,
 			Stopped:       state.StopReason(p.Name.Partition),
 		}

@@ -1,7 +1,8 @@
-// Package mirrorsource connects a broker to the source of a mirror, as an ordinary Kafka client.
+// Package mirrorsource connects a broker, as an ordinary Kafka client, to the source of a mirror:
+// the cluster from which the mirror copies topics.
 //
-// The address and the credentials come only from the file that the broker's static config names for the
-// mirror, so no request can make a broker connect elsewhere (ADR 0069).
+// The address and the credentials come only from the file that the broker's static config names for
+// the mirror, so no request can make a broker connect elsewhere.
 package mirrorsource
 
 import (
@@ -123,7 +124,7 @@ func (o Opener) loadTLS(properties map[string]string) (*tlsconfig.Context, error
 }
 
 func loadSASL(properties map[string]string) (saslclient.Mechanism, error) {
-	properties["sasl.mechanism"] = cmp.Or(properties["sasl.mechanism"], properties["sasl.mechanisms"])
+	properties["sasl.mechanism"] = cmp.Or(properties["sasl.mechanism"], properties["sasl.mechanisms"]) // librdkafka
 	login, err := config.ReadSASLLogin(func(key string) string { return properties[key] })
 	if err != nil {
 		return nil, err

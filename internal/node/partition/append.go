@@ -179,7 +179,7 @@ func (p *Partition) writeLocked(
 		p.mu.unsynced.rolled = true
 		p.notifySealedLocked() // tiered storage may upload the previous segment
 	}
-	p.clearVerificationsLocked(opts, b)
+	p.clearVerificationsLocked(opts, b) // ends the guards that b has used or invalidated (KIP-890)
 	res.Base, res.Last = at.Base, at.Last
 	return res, true, nil
 }

@@ -43,6 +43,7 @@ func (p *Partition) suspendForFailoverLocked(l Leadership) (notifications, bool)
 	if !ok {
 		return notifications{}, false
 	}
+	// With keepsPrefix, the restart is a truncation that keeps the records below end.
 	return p.suspendLocked(l, remoteRestart{at: end, keepsPrefix: true}), true
 }
 
@@ -50,6 +51,8 @@ func (p *Partition) suspendForFailoverLocked(l Leadership) (notifications, bool)
 // log end offset once a consistent failover has appended abort markers.
 func (p *Partition) CopiedEnd() moldau.Offset {
 	s, _ := p.snapshot()
+	// FailoverEpoch is the first leader epoch after the failover. Before one it is 0, which makes
+	// the argument NoEpoch.
 	return p.epochEnd(s.FailoverEpoch - 1)
 }
 

@@ -231,6 +231,7 @@ func (p *Partition) requestTruncationLocked(log *commitlog.Log, epoch ident.Lead
 	}
 	r.Committed = r.Restarts || action.Offset < p.HighWatermark()
 	if !r.Restarts {
+		// This is the base offset of the segment that the truncation cuts.
 		r.Floor = log.RecoveryPointBefore(action.Offset)
 	}
 	r.discard = action.Discard

@@ -35,11 +35,12 @@ func (s *Settings) CheckWritable() (errcode.Code, error) {
 	return errcode.None, nil
 }
 
-// rejectLocalAppendLocked returns the outcome of appending b to a read-only topic. A local transaction can
-// add the partition although it cannot write to it. Its marker succeeds without a write, because its
-// coordinator would repeat it forever.
+// rejectLocalAppendLocked returns the outcome of appending b to a read-only topic. It is an error,
+// with one exception. A local transaction can add the partition although it cannot write to it. The
+// marker of such a transaction succeeds without a write, because its coordinator would otherwise
+// repeat it forever.
 func (p *Partition) rejectLocalAppendLocked(b record.Batch) (errcode.Code, error) {
-	_, isCopied := p.log.Load().InTransaction(b.ProducerID(), b.ProducerEpoch()) // the log knows the producer
+	_, isCopied := p.log.Load().InTransaction(b.ProducerID(), b.ProducerEpoch()) // a copied transaction is open
 	if b.IsControl() && !isCopied {
 		return errcode.None, nil
 	}
@@ -72,9 +73,10 @@ func (p *Partition) copiesLocked(epoch ident.LeaderEpoch) bool {
 	return p.Serving() && p.leadsLocked(AppendOptions{ExpectedEpoch: &epoch}) && p.settings.Load().Mirror.Copies()
 }
 
-// AppendMirrored appends runs of batches from the mirror's source, which must continue the log. It returns
-// ErrNotLeader unless this replica still leads in epoch and the topic is still mirroring, so a response that
-// was in flight during a promotion changes nothing. After another error the log may have some of the batches.
+// AppendMirrored appends batches from the mirror's source, which must continue the log. Each run is
+// a buffer of consecutive batches. It returns ErrNotLeader unless this replica still leads in epoch
+// and the topic is still mirroring, so a response that was in flight during a promotion changes
+// nothing. After another error the log may have some of the batches.
 func (p *Partition) AppendMirrored(epoch ident.LeaderEpoch, runs [][]byte) error {
 	p.mu.Lock()
 	var toNotify notifications

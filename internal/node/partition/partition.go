@@ -238,7 +238,7 @@ func (p *Partition) FinishLoading(log *commitlog.Log, hw moldau.Offset) error {
 			}
 		}
 		if log.Corruption() != nil {
-			p.notifyFault()
+			p.notifyFault() // schedules a repair from another replica
 		}
 		p.signalLoadedLocked()
 		toNotify.stateChanged = true

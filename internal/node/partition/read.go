@@ -168,6 +168,7 @@ func (p *Partition) readFrom(log *commitlog.Log, l *Leadership, r ReadRequest) (
 	}
 	region, err := log.Read(r.Offset, r.MaxBytes, res.End, r.MinOneBatch)
 	if err == nil {
+		// Records are sent unread and some clients check no CRC, so stop before known corruption.
 		region, err = region.TrimAtCorruption()
 	}
 	switch {
@@ -197,6 +198,7 @@ func (p *Partition) readFrom(log *commitlog.Log, l *Leadership, r ReadRequest) (
 func (p *Partition) positionError(log *commitlog.Log, r ReadRequest, code errcode.Code) ReadResult {
 	res := ErrorResult(code)
 	if code == errcode.OffsetOutOfRange && r.Replica != nil {
+		// The code becomes OFFSET_MOVED_TO_TIERED_STORAGE if the offset is only in the remote log.
 		res.Code, res.LogStartOffset = replica.RejectFetch(r.Offset, log.Start(), p.RemoteLog())
 		res.HighWatermark = p.HighWatermark()
 	}
@@ -227,6 +229,6 @@ func (p *Partition) ReportCorruption(err error) {
 	before := p.faults.foundByRead.Swap(&err)
 	if before == nil || (*before).Error() != err.Error() { // log once, although clients retry
 		p.flusher.logger.Error("read found corrupt data", "partition", p.Name.String(), "error", err)
-		p.notifyFault()
+		p.notifyFault() // schedules a repair from another replica
 	}
 }

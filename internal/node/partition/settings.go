@@ -37,7 +37,9 @@ type Settings struct {
 	Mirror          *metadata.TopicMirror   // nil unless a mirror has created the topic
 }
 
-// localRetention returns local.retention.ms and local.retention.bytes.
+// localRetention returns local.retention.ms and local.retention.bytes. It deletes only local
+// copies, so a segment with a timestamp in the future may expire by the time of its last append
+// (IgnoreFuture).
 func (s *Settings) localRetention() commitlog.Retention {
 	return commitlog.Retention{Ms: s.Tier.LocalRetentionMs, Bytes: s.Tier.LocalRetentionBytes, IgnoreFuture: true}
 }

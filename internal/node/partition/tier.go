@@ -115,7 +115,9 @@ func (p *Partition) localRetentionEndLocked(now time.Time, limit moldau.Offset) 
 		return 0, false
 	}
 	end, err := log.StartAfterDeletion(now, min(limit, p.HighWatermark()), s.localRetention())
-	// After an error, the next retention check tries again.
+	// After an error, the next retention check tries again. A replica that has diverged from the
+	// remote log keeps its records, so that the leader can still detect the divergence from their
+	// epochs.
 	return end, err == nil && end > log.Start() && replica.MatchesRemote(log, remote, end)
 }
 

@@ -75,6 +75,7 @@ func describeLocalPart(l *tier.Log, log *commitlog.Log, undatedSince moldau.Time
 	startsInSealed := len(sealed) > 0 && sealed[0].Base < from
 	needsActiveSize := len(sealed) == 0 && l.RetentionBytes >= 0
 	if startsInSealed || needsActiveSize {
+		// The read only finds the position of from in its segment file.
 		first, err := log.Read(from, 0 /* maxBytes */, log.End(), true /* minOne */)
 		if err != nil && !errors.Is(err, commitlog.ErrOutOfRange) { // out of range: deleted meanwhile
 			return err

@@ -174,6 +174,7 @@ func (d *Dialer) AwaitExit(ctx context.Context, addr string, id ident.BrokerID, 
 			case <-ctx.Done():
 			}
 			c.Close()
+			// The connection has lasted, so its end may be the exit. Check again soon.
 			if d.Env.Clock.Now().Sub(connected) > probeBackoffMax {
 				backoff = probeBackoffMin
 			}

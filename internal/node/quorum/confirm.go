@@ -18,6 +18,7 @@ type confirmations struct {
 // acknowledged before the call. done is called once, with ErrNotLeader, ErrBusy or ErrStopped otherwise,
 // and must not block.
 func (q *Quorum) Confirm(done func(error)) {
+	// The function runs on the quorum's loop, and p.finish calls done.
 	q.submitOperation(func(p proposal) {
 		c := &q.confirmations
 		if len(c.waiting) >= commandsMax {

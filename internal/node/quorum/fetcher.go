@@ -92,6 +92,7 @@ func (q *Quorum) sendFetch() {
 	f := &q.fetcher
 	lastTerm, _ := q.storage.Term(q.storage.last()) // recoverError reports a failure
 	m := &message{kind: fetchRequest, term: q.election.term, last: entryID{q.storage.last(), lastTerm}}
+	// This tells a replica that has responded from another history that it was rejected.
 	m.contradicted = f.contradicted
 	if f.leader != nil && f.suspect == nil {
 		m.leader = f.leader
@@ -344,6 +345,7 @@ func (q *Quorum) installDownload() error {
 	if err != nil {
 		q.opt.Logger.Error("the metadata snapshot from the leader is invalid; check that file on the leader",
 			"leader", d.from.ID, "file", d.name(), "error", err)
+		// The next download would probably get the same file, so it waits long.
 		q.fetcher.notBefore = q.now + 10*q.opt.ElectionTimeout
 		return nil
 	}

@@ -88,6 +88,7 @@ func (l *CommitLog) End() moldau.Offset { return l.log.End() }
 
 // Append implements Log.
 func (l *CommitLog) Append(b record.Batch) error {
+	// Raft has assigned the offset and the epoch, and an append as a follower keeps them.
 	_, err := l.log.AppendAsFollower(b)
 	return err
 }

@@ -33,6 +33,7 @@ func (q *Quorum) handleFetch(c *contact, m *message, respond func([]byte)) error
 		respond(nil) // too many fetches wait; an empty response fails the request
 		return nil
 	}
+	// A fetch waits for at most half an election timeout. q.now is the running time of the loop.
 	q.parked = append(q.parked, parkedFetch{m, respond, q.now + q.opt.ElectionTimeout/2})
 	st := q.node.BasicStatus()
 	if st.RaftState != raft.StateLeader {

@@ -108,6 +108,7 @@ func (s *storage) recoverError(err *error) {
 	*err = s.err
 }
 
+// fail records the first storage error for recoverError, and returns it.
 func (s *storage) fail(err error) error {
 	if s.err == nil {
 		s.err = err

@@ -170,6 +170,7 @@ func (q *Quorum) stepMessage(from Voter, m *pb.Message) error {
 func (q *Quorum) encode(m *message) []byte {
 	m.from = q.opt.Self
 	if !m.kind.isChunk() {
+		// The receiver compares these with its own history, to detect that the two have diverged.
 		m.applied = q.applied
 		m.history = q.position()
 	}

@@ -56,7 +56,7 @@ func (c *call) decodeSchemaRequest() (*schemaRequest, error) {
 	}
 	// inTurn limits how much slow work runs at once. The metadata is later encoded without that
 	// limit, so a large request must first prove that its metadata is small.
-	isLarge := c.heldBytes > 0
+	isLarge := c.heldBytes > 0 // only the bodies of large requests are counted
 	if isLarge && req.Metadata != nil {
 		if err := c.inTurn(func() error { return checkMetadata(req.Metadata.Encode()) }); err != nil {
 			return nil, err
@@ -151,8 +151,9 @@ func (c *call) pinReferences(subject string, references []schema.SchemaReference
 	return pinned, nil
 }
 
-// parse replaces the candidate's text with the one to store. It tolerates the mistakes that an imported
-// schema may have, so that its producers can find it. It must be called in a turn.
+// parse replaces the candidate's text with the one to store. It tolerates the mistakes that an
+// imported schema may have, so that its producers can find it. It must be called in a turn, that
+// is, through inTurn, because parsing takes much time and memory.
 func (c *call) parse(n *candidate) error {
 	n.source = sourceOf(n.subject, &n.content)
 	parsed, err := schemaformat.ParseStored(n.source, c.resolve)
@@ -174,7 +175,7 @@ func (c *call) parse(n *candidate) error {
 		n.content.Text = normalized
 		n.content.References = sortedReferences(n.content.References)
 	}
-	return c.holdText(n.content.Text)
+	return c.holdText(n.content.Text) // counts against the memory for requests
 }
 
 // validate rejects a parsed candidate that may not become a new version. It must be called in a turn.

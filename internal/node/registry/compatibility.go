@@ -31,44 +31,46 @@ func directionsOf(level string) ([]schemaformat.Direction, bool) {
 
 // checkPredecessors checks a parsed candidate, the schema of a request, against the versions that the
 // subject's compatibility level names, latest first.
-func (c *call) checkPredecessors(n *candidate) (problems []string, err error) {
-	versions, err := c.inGroupOf(n, registry.Versions(c.state, n.subject, false /* withDeleted */))
+func (c *call) checkPredecessors(cand *candidate) (problems []string, err error) {
+	versions, err := c.inGroupOf(cand, registry.Versions(c.state, cand.subject, false /* withDeleted */))
 	if err != nil {
 		return nil, err
 	}
 	slices.Reverse(versions)
-	if !strings.HasSuffix(n.config.Level, transitiveSuffix) {
+	if !strings.HasSuffix(cand.config.Level, transitiveSuffix) {
 		versions = versions[:min(len(versions), 1)]
 	}
-	return c.check(n, versions)
+	return c.check(cand, versions)
 }
 
 // inGroupOf returns the versions that are in the candidate's compatibility group. The config may name
 // a metadata property, and a group is the versions with the same value for it.
-func (c *call) inGroupOf(n *candidate, versions []*schema.RegistryVersion) ([]*schema.RegistryVersion, error) {
-	if n.config.Group == nil {
+func (c *call) inGroupOf(cand *candidate, versions []*schema.RegistryVersion) ([]*schema.RegistryVersion, error) {
+	if cand.config.Group == nil {
 		return versions, nil
 	}
-	group := propertiesOf(&n.content)[*n.config.Group]
+	group := propertiesOf(&cand.content)[*cand.config.Group]
+	// Filtering a large subject waits for turns at the CPU, and only that wait can fail.
 	return c.filterVersions(versions, func(v *schema.RegistryVersion) bool {
-		return propertiesOf(&c.state.SchemaOf(v).SchemaContent)[*n.config.Group] == group
+		return propertiesOf(&c.state.SchemaOf(v).SchemaContent)[*cand.config.Group] == group
 	})
 }
 
-// check validates a parsed candidate, and returns what it breaks in the first of versions with which it is
-// incompatible. Clients take turns at the CPU. Each comparison takes a turn of its own, so that a long
-// history does not delay the others.
-func (c *call) check(n *candidate, versions []*schema.RegistryVersion) (problems []string, err error) {
-	if err := c.inTurn(func() error { return c.validate(n) }); err != nil {
+// check validates a parsed candidate, and returns what it breaks in the first of versions with
+// which it is incompatible. Clients take turns at the CPU. Each comparison takes a turn of its own,
+// so that a long history does not delay the others. inTurn waits for one, and runs its function in
+// it.
+func (c *call) check(cand *candidate, versions []*schema.RegistryVersion) (problems []string, err error) {
+	if err := c.inTurn(func() error { return c.validate(cand) }); err != nil {
 		return nil, err
 	}
-	directions, _ := directionsOf(n.config.Level) // putConfig has checked it
+	directions, _ := directionsOf(cand.config.Level) // putConfig has checked it
 	if len(directions) == 0 {
 		return nil, nil
 	}
 	for _, v := range versions {
 		err := c.inTurn(func() (err error) {
-			problems, err = c.compare(n, v, directions)
+			problems, err = c.compare(cand, v, directions)
 			return err
 		})
 		if err != nil || len(problems) > 0 {
@@ -80,18 +82,18 @@ func (c *call) check(n *candidate, versions []*schema.RegistryVersion) (problems
 
 // compare parses the candidate anew, so that a request that waits for its next turn holds only text.
 func (c *call) compare(
-	n *candidate, v *schema.RegistryVersion, directions []schemaformat.Direction,
+	cand *candidate, v *schema.RegistryVersion, directions []schemaformat.Direction,
 ) (problems []string, err error) {
 	previous, err := c.parseVersion(v)
 	if err != nil {
 		return nil, err
 	}
-	next, err := schemaformat.ParseStored(n.source, c.resolve)
+	next, err := schemaformat.ParseStored(cand.source, c.resolve)
 	if err != nil {
 		return nil, invalidSchema(err)
 	}
 	for _, direction := range directions {
-		found, err := schemaformat.Check(previous, next, direction, schemaformat.Policy(n.config.Policy))
+		found, err := schemaformat.Check(previous, next, direction, schemaformat.Policy(cand.config.Policy))
 		if err != nil {
 			return nil, invalidSchema(err)
 		}
@@ -102,9 +104,10 @@ func (c *call) compare(
 	if len(problems) == 0 {
 		return nil, nil
 	}
-	// The problems name fields and values, which may be those of a referenced schema.
+	// The problems name fields and values, which may be those of a referenced schema. hidden is a
+	// referenced subject that the client may not read.
 	previousContent := &c.state.SchemaOf(v).SchemaContent
-	hidden := cmp.Or(c.hiddenReference(n.subject, &n.content), c.hiddenReference(v.Subject, previousContent))
+	hidden := cmp.Or(c.hiddenReference(cand.subject, &cand.content), c.hiddenReference(v.Subject, previousContent))
 	if hidden != "" {
 		return []string{fmt.Sprintf("the details need the permission DESCRIBE on topic %q (version %d)",
 			topicOf(hidden), v.Version)}, nil
@@ -141,14 +144,14 @@ func (c *call) testCompatibility() (any, error) {
 
 func (c *call) findProblems(subject string, req *schemaRequest) ([]string, error) {
 	if len(c.args) == 1 { // the path names no version
-		n, known, err := c.findLive(subject, req)
+		cand, known, err := c.findLive(subject, req)
 		if err != nil {
 			return nil, err
 		}
 		if known != nil { // the subject already has the schema
 			return nil, nil
 		}
-		return c.checkPredecessors(n)
+		return c.checkPredecessors(cand)
 	}
 	number, err := parseVersion(c.args[1])
 	if err != nil {
@@ -160,16 +163,16 @@ func (c *call) findProblems(subject string, req *schemaRequest) ([]string, error
 	} else if number != registry.Latest {
 		return nil, registry.Errorf(registry.VersionNotFound, "version %d of subject %q not found", number, subject)
 	}
-	n, err := c.newCandidate(subject, req)
+	cand, err := c.newCandidate(subject, req)
 	if err != nil {
 		return nil, err
 	}
-	if err := c.inTurn(func() error { return c.parse(n) }); err != nil {
+	if err := c.inTurn(func() error { return c.parse(cand) }); err != nil {
 		return nil, err
 	}
-	versions, err = c.inGroupOf(n, versions)
+	versions, err = c.inGroupOf(cand, versions)
 	if err != nil {
 		return nil, err
 	}
-	return c.check(n, versions)
+	return c.check(cand, versions)
 }

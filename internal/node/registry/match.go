@@ -25,13 +25,13 @@ func (c *call) lookUp() (any, error) {
 	if len(registry.Versions(c.state, subject, withDeleted)) == 0 {
 		return nil, registry.NoSubject(subject)
 	}
-	n, err := c.newCandidate(subject, req)
+	cand, err := c.newCandidate(subject, req)
 	if err != nil {
 		return nil, err
 	}
-	v, err := c.findMatch(n, false /* deleted */)
+	v, err := c.findMatch(cand, false /* deleted */)
 	if v == nil && err == nil && withDeleted {
-		v, err = c.findMatch(n, true /* deleted */)
+		v, err = c.findMatch(cand, true /* deleted */)
 	}
 	if err != nil {
 		return nil, err
@@ -39,6 +39,7 @@ func (c *call) lookUp() (any, error) {
 	if v == nil {
 		return nil, registry.Errorf(registry.SchemaNotFound, "subject %q does not have this schema", subject)
 	}
+	// This applies the query parameter "format" to the schema.
 	return c.describeInFormat(v)
 }
 
@@ -51,33 +52,35 @@ func (c *call) lookUp() (any, error) {
 //  2. The stored text is the one that would be stored.
 //  3. The two are equal once both are printed in the same way. Another registry has printed an imported
 //     text, and only some clients ask for normalization.
-func (c *call) findMatch(n *candidate, deleted bool) (*schema.RegistryVersion, error) {
-	all := slices.Collect(c.state.Versions(n.subject))
+func (c *call) findMatch(cand *candidate, deleted bool) (*schema.RegistryVersion, error) {
+	all := slices.Collect(c.state.Versions(cand.subject))
 	versions, err := c.filterVersions(all, func(v *schema.RegistryVersion) bool {
-		return v.Deleted == deleted && matchesApartFromText(n, v, c.state.SchemaOf(v))
+		return v.Deleted == deleted && matchesApartFromText(cand, v, c.state.SchemaOf(v))
 	})
 	if err != nil {
 		return nil, err
 	}
 	slices.Reverse(versions)
-	if v, err := c.findText(versions, n.content.Text); v != nil || err != nil {
+	if v, err := c.findText(versions, cand.content.Text); v != nil || err != nil {
 		return v, err
 	}
-	if !n.isParsed {
-		if err := c.inTurn(func() error { return c.parse(n) }); err != nil {
+	// Parsing can take a second of CPU time, so it waits for the client's turn. It replaces
+	// content.Text with the text that would be stored.
+	if !cand.isParsed {
+		if err := c.inTurn(func() error { return c.parse(cand) }); err != nil {
 			return nil, err
 		}
-		if v, err := c.findText(versions, n.content.Text); v != nil || err != nil {
+		if v, err := c.findText(versions, cand.content.Text); v != nil || err != nil {
 			return v, err
 		}
 	}
-	want := n.fingerprint
+	want := cand.fingerprint
 	for _, v := range versions {
 		got, err := c.fingerprintOfVersion(v)
 		if err != nil {
 			return nil, err
 		}
-		if got.text == want.text || (n.matchesNormalized && got.normalized == want.normalized) {
+		if got.text == want.text || (cand.matchesNormalized && got.normalized == want.normalized) {
 			return v, nil
 		}
 	}
@@ -96,17 +99,18 @@ func (c *call) findText(versions []*schema.RegistryVersion, text string) (*schem
 }
 
 // matchesApartFromText ignores the order of the references, on which no client's data depends.
-func matchesApartFromText(n *candidate, v *schema.RegistryVersion, s *schema.RegistrySchema) bool {
+func matchesApartFromText(cand *candidate, v *schema.RegistryVersion, s *schema.RegistrySchema) bool {
 	// A request without a version number or without metadata accepts any.
-	hasVersion := n.version == 0 || n.version == v.Version
-	hasMetadata := !n.hasMetadata || n.content.Metadata == s.Metadata
-	if !hasVersion || !hasMetadata || s.Format != n.content.Format || len(s.References) != len(n.content.References) {
+	hasVersion := cand.version == 0 || cand.version == v.Version
+	hasMetadata := !cand.hasMetadata || cand.content.Metadata == s.Metadata
+	hasFormat := s.Format == cand.content.Format
+	if !hasVersion || !hasMetadata || !hasFormat || len(s.References) != len(cand.content.References) {
 		return false
 	}
 	// sourceOf qualifies each referenced subject with its context.
-	ours := schema.SchemaContent{References: sortedReferences(n.content.References)}
+	ours := schema.SchemaContent{References: sortedReferences(cand.content.References)}
 	theirs := schema.SchemaContent{References: sortedReferences(s.References)}
-	return slices.Equal(sourceOf(n.subject, &ours).References, sourceOf(n.subject, &theirs).References)
+	return slices.Equal(sourceOf(cand.subject, &ours).References, sourceOf(cand.subject, &theirs).References)
 }
 
 // fingerprint holds hashes of a schema as printed, and as printed after normalization. It is zero

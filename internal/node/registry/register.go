@@ -15,7 +15,7 @@ import (
 )
 
 func (c *call) register() (any, error) {
-	subject, err := c.openSubject(access.Write)
+	subject, err := c.openSubject(access.Write) // authorizes, refreshes c.state and resolves an alias
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +65,7 @@ func (c *call) addVersion(subject string, req *schemaRequest) (*schema.RegistryV
 		if !errors.As(err, &rejection) || rejection.Code != registry.Stale {
 			return v, err
 		}
-		c.staleChecks.Add(1)
+		c.staleChecks.Add(1) // for the metrics
 	}
 }
 
@@ -85,6 +85,7 @@ func (c *call) checkAndAdd(n *candidate) (*schema.RegistryVersion, error) {
 	if err := registry.CheckRegisterMode(c.state, n.subject, 0 /* id */); err != nil {
 		return nil, err
 	}
+	// The compatibility level says which earlier versions the schema is checked against.
 	problems, err := c.checkPredecessors(n)
 	if err != nil {
 		return nil, err
@@ -94,6 +95,7 @@ func (c *call) checkAndAdd(n *candidate) (*schema.RegistryVersion, error) {
 			n.subject, n.config.Level, strings.Join(problems, "; "))
 	}
 	command := &registry.Register{Content: n.content, GUID: guidOf(&n.content), Version: n.version}
+	// A soft-deleted version may have the same schema.
 	former, err := c.findMatch(n, true /* deleted */)
 	if err != nil {
 		return nil, err

@@ -313,6 +313,7 @@ func (c *call) versionsWithPrefix(defaultPrefix string) (versions []*schema.Regi
 	if !c.query.Has("subjectPrefix") && !c.hasContextPrefix {
 		prefix = defaultPrefix
 	}
+	// anyContext is ":*:", which starts a prefix that matches in every context.
 	namePrefix, inAnyContext := strings.CutPrefix(prefix, anyContext)
 	storedPrefix := "" // with its context, as subjects are stored
 	if !inAnyContext {

@@ -81,6 +81,8 @@ func New(opt Options) *Server {
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c := newCall(s, r)
 	defer c.release()
+	// A client that has exceeded its quota is delayed, because serializers would not retry a
+	// rejection.
 	c.awaitQuota()
 	response, err := c.dispatch(w.Header())
 	status := http.StatusOK

@@ -16,7 +16,7 @@ import (
 // those of a context or of the registry needs no permission, because every subject inherits them.
 func (c *call) openScope(changes bool) (string, error) {
 	text := ""
-	if len(c.args) > 0 {
+	if len(c.args) > 0 { // the path has a subject or a context
 		text = c.args[0]
 	}
 	scope, err := parseScope(c.context, text)
@@ -94,6 +94,7 @@ func (r *configRequest) validate(scope string) (*registry.Config, error) {
 	}
 	config.Level = strings.ToUpper(config.Level)
 	config.Policy = strings.ToUpper(config.Policy)
+	// directionsOf, which returns the checks that a level requires, knows all valid levels.
 	if _, ok := directionsOf(config.Level); !ok && config.Level != "" {
 		return nil, registry.Errorf(registry.InvalidConfig, "invalid compatibility level %.40q: use NONE, BACKWARD, "+
 			"FORWARD or FULL, or one of the last three with _TRANSITIVE", config.Level)
@@ -137,6 +138,7 @@ func (c *call) putConfig() (any, error) {
 		return nil, registry.Errorf(registry.InvalidConfig, "the config has more than %d bytes", metadataBytesMax)
 	}
 	command := &registry.Command{Subject: scope, SetConfig: &registry.SetConfig{Config: config}}
+	// execute has the controller carry out the command. The text is for the audit log.
 	_, err = c.execute(command, "set config "+string(encoded))
 	response := configRequest{Compatibility: config.Level, Config: *config}
 	response.Level = "" // this response has the level only under the name "compatibility"

@@ -73,8 +73,9 @@ func parseVersion(text string) (int32, error) {
 	return int32(n), nil
 }
 
-// openSubject authorizes op on the subject in the path, refreshes the state, and returns the subject
-// that the request is about. If that is the target of an alias, op must be allowed on it too.
+// openSubject authorizes op on the subject in the path, waits until c.state has every change that
+// was acknowledged before the request, and returns the subject that the request is about. If that
+// is the target of an alias, op must be allowed on it too.
 func (c *call) openSubject(op access.Operation) (string, error) {
 	named, err := parseSubject(c.context, c.args[0])
 	if err != nil {

@@ -9,6 +9,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
+// listVersions returns the version numbers of the subject in the path. openSubject authorizes the
+// client and resolves an alias, and flag reads a boolean query parameter.
 func (c *call) listVersions() (any, error) {
 	subject, err := c.openSubject(access.Describe)
 	if err != nil {
@@ -78,6 +80,7 @@ func (c *call) getVersionByMetadata() (any, error) {
 	if len(versions) == 0 {
 		return nil, registry.NoSubject(subject)
 	}
+	// Filtering a large subject waits for turns at the CPU, and only that wait can fail.
 	versions, err = c.filterVersions(versions, func(v *schema.RegistryVersion) bool {
 		properties := propertiesOf(&c.state.SchemaOf(v).SchemaContent)
 		hasValue := func(key, want string) bool {
@@ -102,6 +105,7 @@ func propertiesOf(content *schema.SchemaContent) map[string]string {
 	return nil
 }
 
+// listReferrers returns the IDs of the schemas that refer to the version in the path.
 func (c *call) listReferrers() (any, error) {
 	v, err := c.findVersion(true /* withDeleted */)
 	if err != nil {
@@ -139,8 +143,8 @@ func (c *call) deleteVersions(number int32) ([]int32, error) {
 		return nil, err
 	}
 	command := &registry.Delete{Version: number, Permanent: c.flag("permanent")}
-	change := fmt.Sprintf("delete, permanent=%t", command.Permanent)
-	result, err := c.execute(&registry.Command{Subject: subject, Delete: command}, change)
+	auditDetail := fmt.Sprintf("delete, permanent=%t", command.Permanent)
+	result, err := c.execute(&registry.Command{Subject: subject, Delete: command}, auditDetail)
 	// The error names the version that refers to the deleted one only if the client may read it.
 	if user := result.Referrer; user != nil && c.canSee(user.Subject) {
 		return nil, registry.Errorf(registry.ReferenceExists, "%v: version %d of subject %q",

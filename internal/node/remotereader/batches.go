@@ -60,7 +60,8 @@ func (b *Batches) Send(ctx context.Context, write func([]byte) error) error {
 	return nil
 }
 
-// borrowPiece borrows the chunk of p, and downloads it again if necessary.
+// borrowPiece borrows the chunk of p, and downloads it again if necessary. The data stays valid
+// until returnLocked, even if the chunk is evicted.
 func (r *Reader) borrowPiece(ctx context.Context, p *piece) (data []byte, err error) {
 	r.mu.Lock()
 	if p.entry.state == loaded {

@@ -129,7 +129,7 @@ func (r *Reader) returnLocked(e *entry, leaseLeft time.Duration) {
 		e.leaseEnd = end
 	}
 	e.borrowers--
-	r.dispatchLocked(now)
+	r.dispatchLocked(now) // a queued download may now be able to evict the chunk
 }
 
 func (e *entry) isEvictable(now time.Time) bool {
@@ -186,6 +186,7 @@ func (r *Reader) freeLocked(e *entry) {
 	} else {
 		r.mu.chunkBytes -= e.bytes
 	}
+	// Reuse a buffer of the usual size, unless a goroutine is still reading it.
 	if cap(e.data) == remote.ChunkBytes && e.borrowers == 0 {
 		r.buffers.Put((*chunkBuffer)(e.data[:remote.ChunkBytes]))
 	}

@@ -178,7 +178,7 @@ func (r *Reader) startLocked(entries []*entry, now time.Time) {
 		}
 	}
 	r.mu.running++
-	r.topicLocked(entries[0].name.Topic).Requests++
+	r.topicLocked(entries[0].name.Topic).Requests++ // for the topic's metrics
 	r.opt.Env.Spawn(&r.loads, "remote log reader", func() {
 		var unloaded []*entry
 		var err error
@@ -249,7 +249,7 @@ func (r *Reader) publishLocked(e *entry, downloadedBytes uint32) {
 		e.moveTo(&r.mu.readAhead)
 	}
 	r.mu.stats.DownloadedBytes += int64(downloadedBytes)
-	r.clearFailuresLocked(e)
+	r.clearFailuresLocked(e) // the reported failures that this download disproves
 	e.wakeWaiters()
 }
 

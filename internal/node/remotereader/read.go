@@ -49,6 +49,7 @@ func (r *Reader) Read(l *Log, req Request) (Result, error) {
 	}
 	res, err := r.read(l, req)
 	if gap, ok := errors.AsType[*gapError](err); ok {
+		// A download reports its own failure. A gap is found only here.
 		r.recordFailure(&item{object: gap.after}, err)
 	}
 	return res, err
@@ -106,6 +107,8 @@ func (r *Reader) selectLocked(l *Log, req Request, b *Batches, now time.Time) (R
 		if !ok {
 			break
 		}
+		// An item without a chunk is the segment's index. requestLocked returns nil unless the item
+		// is cached, and starts its download if there is a waiter.
 		index, err := r.requestLocked(item{object: l.object(s)}, req.Waiter, now)
 		if index == nil {
 			return missing(err)

@@ -87,13 +87,15 @@ func (r *Reader) fillWindowLocked(l *Log, at, end moldau.Offset, window int64, n
 		if !ok || s.Base >= end {
 			return
 		}
+		// An item without a chunk is the segment's index, which locates its chunks. A chunk is the
+		// unit of a download.
 		index := item{object: l.object(s)}
 		e := r.findLocked(index.key(), now)
 		if e == nil {
 			e = r.addLocked(index)
 			r.startLocked([]*entry{e}, now)
 		}
-		if e.state != loaded {
+		if e.state != loaded { // its chunks are not known yet, so the whole segment counts
 			window -= max(int64(s.Bytes), segmentCost)
 			continue
 		}

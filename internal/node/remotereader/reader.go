@@ -107,7 +107,7 @@ func (r *Reader) Configure(s config.RemoteStorage) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.settings = s
-	r.dispatchLocked(r.now())
+	r.dispatchLocked(r.now()) // higher limits may let queued downloads start
 }
 
 // Settings returns the current settings.

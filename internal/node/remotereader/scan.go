@@ -30,7 +30,9 @@ func (b *Batches) scanPiece(ctx context.Context, p *piece, fn func(record.Batch)
 	defer func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.returnLocked(p.entry, lease) // ends the loan from borrowPiece
+		// This ends the loan from borrowPiece. The chunk keeps its protection from eviction, for
+		// Send.
+		r.returnLocked(p.entry, lease)
 	}()
 	for rest := data[p.from:p.to]; len(rest) > 0; {
 		var batch record.Batch

@@ -141,6 +141,7 @@ type repairPass struct {
 }
 
 func (m *Manager) repair() *repairPass {
+	// This excludes Reconcile, which applies new metadata to the replicas.
 	m.updating <- struct{}{}
 	defer func() { <-m.updating }()
 	queued := m.repairs.takeAll()
@@ -232,6 +233,7 @@ func (r *repairPass) replaceLogs() {
 	if m.repairs.copying == nil {
 		m.repairs.copying = make(map[*partition.Partition]bool)
 	}
+	// The reconciler gives the new partitions their roles, as it does after a metadata change.
 	rec := m.newReconciler(m.image)
 	for _, old := range r.replace {
 		p := rec.logs.ReplacePartition(old)

@@ -24,6 +24,8 @@ func (rec *reconciler) topicSettings(topic string) *partition.Settings {
 		s.FlushMessages = 1
 	}
 	if t := rec.image.Topic(topic); t != nil {
+		// The log manager may postpone the end of flush.messages=1, and then returns other
+		// settings.
 		s = rec.logs.ConfigureTopic(t.ID, s)
 	}
 	rec.settings[topic] = s

@@ -169,6 +169,7 @@ func (a *Authenticator) prepareMechanism(
 		}
 		return func(caller) exchange { return oauth }, nil
 	}
+	// The remaining mechanisms are the two of SCRAM.
 	return newScram(opt, c).begin, nil
 }
 
@@ -179,4 +180,4 @@ func (a *Authenticator) Enable(m *Mechanisms) { a.enabled.Store(m) }
 func (a *Authenticator) Disable() { a.enabled.Store(&Mechanisms{opt: a.enabled.Load().opt}) }
 
 // NewSession returns the authentication state of a new connection.
-func (a *Authenticator) NewSession() server.Session { return &session{a: a} }
+func (a *Authenticator) NewSession() server.Session { return &session{auth: a} }

@@ -57,7 +57,8 @@ func (e *gssapiExchange) step(ctx context.Context, token []byte) (stepResult, er
 	if err != nil {
 		return stepResult{}, err
 	}
-	// The rules apply at every step, because some clients do not read the response to their last token.
+	// Map the principal at every step, so that a client without a matching rule fails early. Some
+	// clients do not read the response to their last token, and would miss the error.
 	user, err := e.m.rules.User(client.Components, client.Realm, e.m.acceptor.DefaultRealm())
 	return stepResult{challenge: challenge, user: user, done: done}, err
 }

@@ -94,6 +94,7 @@ func (k publicKey) decode() (crypto.PublicKey, error) {
 		if err != nil || len(number) == 0 {
 			return nil, fmt.Errorf("its member %s is missing or is not base64", name)
 		}
+		// A coordinate must have exactly the curve's size, with leading zeros.
 		if k.Type == "EC" {
 			number = bytes.TrimLeft(number, "\x00")
 			number = append(make([]byte, max(curve.bytes-len(number), 0)), number...)

@@ -35,7 +35,7 @@ type scramMechanism struct {
 	passwords map[string]string        // of the static users
 	static    map[string]*scram.Client // by user; each caches the keys that it has derived
 	nodeUser  string                   // the static user that only nodes may log in as
-	tokenKeys tokenKeys
+	tokenKeys tokenKeys                // caches the keys of delegation tokens, which are slow to derive
 }
 
 func newScram(opt Options, c config.SASLMechanism) *scramMechanism {
@@ -120,6 +120,8 @@ func (e *scramExchange) lookUp(ctx context.Context, user string) (scram.StoredCr
 	m := e.m
 	im := m.opt.CurrentImage() // nil while the node starts
 	static := m.static[user]
+	// The nodes must log in to each other before they have metadata, so static users do not wait
+	// for it.
 	mayUseStatic := static != nil && (user != m.nodeUser || e.from.claimsToBeNode) // by its client ID
 	if im == nil && !mayUseStatic {
 		im = m.opt.Image(ctx) // waits for the metadata, for a limited time

@@ -23,7 +23,8 @@ var (
 	errTokenEnded = errors.New("the delegation token has expired or was revoked")
 )
 
-// tokenKeys caches SCRAM keys by token ID, so that knowing an ID does not let a client waste CPU time.
+// tokenKeys caches SCRAM keys by token ID. Deriving them is slow on purpose, so without the cache
+// any client that knows an ID could waste the node's CPU time.
 type tokenKeys struct {
 	mu struct {
 		sync.Mutex
@@ -59,6 +60,8 @@ func (m *scramMechanism) lookUpToken(ctx context.Context, id string) (scram.Stor
 	if im == nil {
 		return scram.StoredCredentials{}, errNotReady
 	}
+	// The salt and the iteration count are the same on every attempt and every broker, even for an
+	// unknown ID.
 	factors := m.derivedFactors(id, defaultShape())
 	t := im.DelegationToken(id)
 	if t == nil {
@@ -73,7 +76,7 @@ func (m *scramMechanism) lookUpToken(ctx context.Context, id string) (scram.Stor
 	password := base64.StdEncoding.EncodeToString(m.opt.TokenKey.Sign(id))
 	keys, err := newKeyDeriver(m.id, id, password).GetStoredCredentialsWithError(factors)
 	if err == nil {
-		m.tokenKeys.put(t.ID, keys) // id would retain the client's message
+		m.tokenKeys.put(t.ID, keys) // id is a substring that would keep the client's message in memory
 	}
 	return keys, err
 }

@@ -30,7 +30,7 @@ const (
 // session is the authentication state of one connection (W-20 to W-23). Only the connection's reader
 // uses it.
 type session struct {
-	a           *Authenticator
+	auth        *Authenticator
 	apiVersions int // ApiVersions requests before the login
 
 	// The exchange in progress.
@@ -71,11 +71,11 @@ func (s *session) Intercept(c *server.Call) (p server.Pending, handled bool) {
 	case s.user == "":
 		return server.CloseConnection(fmt.Errorf("the client sent %s instead of SaslHandshake", c.Key)), true
 	case !s.expiry.IsZero() && !c.Arrived.Before(s.expiry) && !c.Internal():
-		s.a.Expired.Add(1)
+		s.auth.Expired.Add(1)
 		return server.CloseConnection(fmt.Errorf("the session of %.100q has expired, "+
 			"and the client has not re-authenticated", c.Principal)), true
 	case s.hasTokenEnded(): // also for a token of a node's principal
-		s.a.Expired.Add(1)
+		s.auth.Expired.Add(1)
 		return server.CloseConnection(errTokenEnded), true
 	case s.isNodeLogin && !c.Internal() && !c.Key.FormsCluster():
 		// Until it is accepted as a node, the client may only introduce itself or form a cluster.
@@ -91,7 +91,7 @@ func (s *session) hasTokenEnded() bool {
 	if s.tokenID == "" {
 		return false
 	}
-	_, remaining := s.a.opt.tokenValidity(s.tokenID)
+	_, remaining := s.auth.opt.tokenValidity(s.tokenID)
 	return remaining <= 0
 }
 
@@ -101,7 +101,7 @@ func (s *session) confirmLogin(c *server.Call) (p server.Pending, handled bool) 
 	if s.confirm == nil {
 		return p, false
 	}
-	im := s.a.opt.CurrentImage()
+	im := s.auth.opt.CurrentImage()               // nil until this node has caught up with the metadata
 	isFromNode := c.Internal() || c.Key.Private() // private API keys are those that only nodes use
 	// The metadata can become current only through such requests, so they must not wait for it.
 	if im == nil && (isFromNode || c.Listener.Kind == server.ForControllers) {
@@ -109,12 +109,12 @@ func (s *session) confirmLogin(c *server.Call) (p server.Pending, handled bool) 
 	}
 	if im == nil {
 		// PrepareToBlock flushes the buffered responses. The wait ends if the connection closes.
-		im = s.a.opt.Image(server.ContextUntil(c.PrepareToBlock()))
+		im = s.auth.opt.Image(server.ContextUntil(c.PrepareToBlock()))
 	}
 	if im == nil {
 		return server.ResetConnection(), true
 	}
-	if s.enabled != s.a.enabled.Load() { // the dynamic configs have replaced the static users
+	if s.enabled != s.auth.enabled.Load() { // the dynamic configs have replaced the static users
 		return server.CloseConnection(errors.New("the SASL settings have changed since the login")), true
 	}
 	if !s.confirm(im) {
@@ -138,7 +138,7 @@ func (s *session) handshake(c *server.Call) server.Pending {
 		return server.CloseConnection(err)
 	}
 	resp := req.ResponseKind().(*kmsg.SASLHandshakeResponse)
-	s.enabled = s.a.enabled.Load()
+	s.enabled = s.auth.enabled.Load()
 	resp.SupportedMechanisms = s.enabled.names
 	s.mechanism = req.(*kmsg.SASLHandshakeRequest).Mechanism
 	s.raw = c.Version == 0
@@ -148,10 +148,12 @@ func (s *session) handshake(c *server.Call) server.Pending {
 			s.mechanism, strings.Join(s.enabled.names, ", "))
 		s.reportFailure(c, "" /* user */, err)
 		// This waits only while failed logins are frequent.
-		s.a.opt.Prelogin.DelayFailure(server.ContextUntil(c.PrepareToBlock()), s.a.opt.Env.Clock, 0 /* usual delay */)
+		ctx := server.ContextUntil(c.PrepareToBlock())
+		s.auth.opt.Prelogin.DelayFailure(ctx, s.auth.opt.Env.Clock, 0 /* usual delay */)
 		resp.ErrorCode = int16(errcode.UnsupportedSaslMechanism)
 		return respond(resp, errcode.UnsupportedSaslMechanism).ThenClose(err)
 	}
+	// The client ID is only a claim. Intercept confines such a login until the node is accepted.
 	s.exchange = m.begin(caller{
 		origin:         c.Origin(),
 		claimsToBeNode: strings.HasPrefix(c.ClientID, wire.NodeClientIDPrefix),
@@ -183,7 +185,7 @@ func (s *session) authenticate(c *server.Call) server.Pending {
 	switch {
 	case errors.Is(err, errNotReady): // the cluster metadata is not loaded yet
 		return server.ResetConnection() // clients do not retry after an authentication error
-	case s.enabled != s.a.enabled.Load(): // the new settings may not admit the user
+	case s.enabled != s.auth.enabled.Load(): // the new settings may not admit the user
 		return server.ResetConnection()
 	case errors.Is(err, kerberos.ErrUncertain): // a later attempt can succeed
 		s.reportFailure(c, result.user, err)
@@ -191,7 +193,7 @@ func (s *session) authenticate(c *server.Call) server.Pending {
 	case err != nil:
 		s.reportFailure(c, result.user, err)
 		return s.reject(ctx, c, err)
-	case result.rejected != nil:
+	case result.rejected != nil: // the challenge is sent first, and the error follows the next token
 		s.rejected = result.rejected
 		s.reportFailure(c, result.user, result.rejected)
 	}
@@ -212,27 +214,27 @@ func (s *session) authenticate(c *server.Call) server.Pending {
 // login completes the exchange and returns the lifetime of the session, or 0 if it has no limit.
 // As in Kafka, it is also 0 for a token that has expired within the clock skew, whose session has ended.
 func (s *session) login(c *server.Call, result stepResult) (lifetime time.Duration) {
-	now := s.a.opt.Env.Clock.Now()
+	now := s.auth.opt.Env.Clock.Now()
 	if s.user == "" {
 		c.HasTokenLogin = result.tokenID != ""
 		c.SetPrincipal("User:" + result.user)
-		s.a.Logins.Add(1)
+		s.auth.Logins.Add(1)
 	} else {
 		s.reauthenticatedAt = now
-		s.a.Reauthentications.Add(1)
+		s.auth.Reauthentications.Add(1)
 	}
 	method := s.mechanism
 	if result.tokenID != "" {
 		method += " with delegation token " + result.tokenID
 	}
-	s.a.opt.Audit.Login(auditClient(c, c.Principal), method)
+	s.auth.opt.Audit.Login(auditClient(c, c.Principal), method)
 	s.tokenID = result.tokenID
 	s.exchange = nil
 	s.user = result.user
 	s.loginMechanism = s.mechanism
 	s.expiry = time.Time{}
 	s.confirm = result.confirm
-	if s.confirm == nil && s.a.opt.CurrentImage() == nil {
+	if s.confirm == nil && s.auth.opt.CurrentImage() == nil {
 		s.confirm = func(*metadata.Image) bool { return true } // only the settings can be outdated
 	}
 	s.isNodeLogin = result.isNodeLogin
@@ -250,7 +252,7 @@ func (s *session) login(c *server.Call, result stepResult) (lifetime time.Durati
 
 // reject fails the exchange and closes the connection. The delay slows down password guessing.
 func (s *session) reject(ctx context.Context, c *server.Call, cause error) server.Pending {
-	s.a.opt.Prelogin.DelayFailure(ctx, s.a.opt.Env.Clock, s.a.opt.FailureDelay)
+	s.auth.opt.Prelogin.DelayFailure(ctx, s.auth.opt.Env.Clock, s.auth.opt.FailureDelay)
 	cause = fmt.Errorf("SASL %s authentication failed: %w", s.mechanism, cause)
 	if s.raw { // raw tokens cannot carry an error
 		return server.CloseConnection(cause)
@@ -265,14 +267,14 @@ func (s *session) reject(ctx context.Context, c *server.Call, cause error) serve
 
 func (s *session) reportFailure(c *server.Call, user string, cause error) {
 	if s.user == "" {
-		s.a.Failures.Add(1)
+		s.auth.Failures.Add(1)
 	} else {
-		s.a.ReauthsRejected.Add(1)
+		s.auth.ReauthsRejected.Add(1)
 	}
 	if user != "" {
 		user = "User:" + user
 	}
-	s.a.opt.Audit.LoginFailed(auditClient(c, user), s.mechanism, cause)
+	s.auth.opt.Audit.LoginFailed(auditClient(c, user), s.mechanism, cause)
 }
 
 func auditClient(c *server.Call, principal string) audit.Client {

@@ -35,8 +35,9 @@ func NewTokenValidator(ctx context.Context, e env.Env, logger *slog.Logger, c co
 	return &TokenValidator{c, e.Clock, keys}, nil
 }
 
-// Validate returns the user of a token and its expiry, which the clock skew allows to be in the past.
-// With an error, user is set if the signature is right. The errors are meant for the client and the log.
+// Validate returns the user of a token and its expiry. The expiry may be in the past by up to the
+// allowed clock skew. With an error, user may still be set, but only if the signature is right. The
+// errors are meant for the client and the log.
 func (v *TokenValidator) Validate(ctx context.Context, token string) (user string, expiry time.Time, err error) {
 	payload, err := v.keys.verify(ctx, token)
 	if err != nil {
@@ -69,6 +70,7 @@ type tokenHeader struct {
 	ContentType string  `json:"cty"`
 }
 
+// parseHeader decodes the part of a token before its first dot. It does not verify the signature.
 func parseHeader(token string) (header tokenHeader, err error) {
 	encoded, _, _ := strings.Cut(token, ".")
 	text, err := decodeBase64(encoded)
@@ -131,7 +133,7 @@ func (v *TokenValidator) checkClaims(claims tokenClaims) error {
 	return checkScopes(claims, v.config.ScopeClaim)
 }
 
-// checkScopes rejects the scopes that Kafka rejects. They grant nothing.
+// checkScopes rejects the scope claims that Kafka rejects. Scopes have no effect on authorization.
 func checkScopes(claims tokenClaims, name string) error {
 	scopes, ok := claims.list(name)
 	if _, isArray := claims[name].([]any); isArray && !ok {

@@ -21,6 +21,7 @@ func (s *Server) admit(nc net.Conn, l Listener) {
 		return
 	}
 	if c.isLoggingIn() {
+		// Connections that have not logged in have limits of their own, at which some are closed.
 		c.prelogin = s.opt.Prelogin.Add(c.origin(), c.closeBeforeLogin)
 	} else {
 		s.addClient(c)
@@ -110,6 +111,7 @@ func (s *Server) addClient(c *conn) {
 		s.removeClientLocked(victim)
 		victims = append(victims, victim)
 	}
+	// The set groups the connections by owner, so that an eviction hits whoever has the most.
 	owner := c.ip + " " + c.peer.Principal
 	s.mu.clients.Add(c, owner, 1 /* size */)
 	s.mu.perIP[c.ip]++

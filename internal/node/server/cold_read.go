@@ -65,6 +65,7 @@ func (c *conn) sendCold(region Region, write func([]byte) error) (left Region, e
 			if err := write(piece); err != nil {
 				return region, err
 			}
+			// Linux may otherwise leave a newly woken thread waiting for several milliseconds.
 			env.YieldProcessor()
 		}
 		region.Pos += int64(len(b))

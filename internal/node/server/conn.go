@@ -44,7 +44,7 @@ type conn struct {
 	// Read side, touched by the reader only.
 	in             []byte // in[inStart:inEnd] has been read from the socket and not yet consumed
 	inStart, inEnd int
-	largestRequest int                 // capped at framePreallocMax
+	largestRequest int                 // in bytes; sizes the first buffer of the next request
 	memoryWait     time.Duration       // time the current request waited for the budget
 	hadRequest     bool                // it has sent one that is not part of a login
 	isLargeLogin   bool                // the current request is large, and precedes the login
@@ -148,6 +148,7 @@ func (c *conn) serve() {
 		if errors.As(err, new(respondedError)) {
 			c.linger()
 		} else if c.isLoggingIn() {
+			// This counts as a failed login, whose outcome is delayed while failures are frequent.
 			c.srv.opt.Prelogin.DelayFailure(ContextUntil(c.closed), c.srv.opt.Env.Clock, 0 /* usual delay */)
 		}
 	}
@@ -225,6 +226,7 @@ func (c *conn) readLoop() error {
 			return err
 		}
 		if c.isLoggingIn() {
+			// A flood of idle connections then cannot evict this login.
 			c.prelogin.MarkActive()
 		}
 		c.busy.Store(true)

@@ -208,6 +208,7 @@ func (c *conn) writeLoop(queue <-chan pendingResponse) {
 	buffers.put(reply.Buf)
 }
 
+// writeParked waits until p is ready, and sends it. reply is the buffer that the writer reuses.
 func (c *conn) writeParked(reply *Reply, p *pendingResponse) error {
 	if err := c.await(p); err != nil {
 		c.discard(p)

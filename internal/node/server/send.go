@@ -60,7 +60,9 @@ func (w *writeBatch) recycle() {
 // send writes a reply, using writev for bytes and small regions and sendfile for large regions. A
 // partial write breaks the framing, so any error must close the connection.
 func (c *conn) send(r *Reply) error {
-	c.mute(r.mute) // first, because the client may send as soon as it has the response
+	// Muting delays the connection's next request by the throttle time. It comes first, because the
+	// client may send as soon as it has the response.
+	c.mute(r.mute)
 	if c.tls != nil {
 		return c.sendEncrypted(r)
 	}

@@ -12,6 +12,8 @@ import (
 // a slow client makes progress.
 const sendfileStep = 1 << 20
 
+// canSendfile reports whether the region is in a file of the operating system, and the connection
+// is an unencrypted socket. c.raw is nil for any other.
 func (c *conn) canSendfile(region Region) bool {
 	_, ok := osFile(region.File)
 	return ok && c.raw != nil

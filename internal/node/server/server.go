@@ -142,12 +142,12 @@ type Server struct {
 	metrics Metrics
 
 	internalBudget *Budget       // request memory of the connections from other nodes
-	loginBudget    *Budget       // counts the request memory before logins; mu.largeLogins limits it
+	loginBudget    *Budget       // only counts the request memory before logins; see mu.largeLogins
 	sendBudget     *Budget       // memory for encrypting responses in batches
 	loginLog       *rate.Limiter // for messages about connections that have not authenticated
 	clientLog      *rate.Limiter // for messages about the connections of clients
 
-	coldBuffers      coldBuffers
+	coldBuffers      coldBuffers      // for reading old log data past the page cache
 	rejectedVersions rejectedVersions // the unsupported request versions that were logged
 	refusalLog       *rate.Limiter    // for messages about connections over a limit
 
@@ -161,6 +161,8 @@ type Server struct {
 		conns     map[*conn]struct{}
 		closed    bool
 
+		// largeLogins has the connections that are sending a large request before their login. Some
+		// are closed if these take too much memory. A fair.Set tracks how much each owner holds.
 		largeLogins fair.Set[*conn] // by origin; the sizes are those of their current requests
 
 		// Clients are the connections that have logged in or need not, except those of other nodes.

@@ -31,6 +31,8 @@ var errHandshake = errors.New("the TLS handshake failed")
 // on a goroutine of its own, because it needs a large stack that the connection would keep.
 func (c *conn) handshake() error {
 	socket := &tlsSocket{Socket: prelogin.Socket{Conn: c.nc}}
+	// The TLS state is allocated only once the client has sent something, so idle connections are
+	// cheap.
 	if socket.AwaitHello() != nil {
 		return net.ErrClosed // a check of the port, or this server has closed the connection
 	}
@@ -40,6 +42,8 @@ func (c *conn) handshake() error {
 	c.stream = c.tls
 	done := make(chan error, 1)
 	c.srv.opt.Env.Go("TLS handshake", func() { // ends when the connection is closed, at the latest
+		// socket.Handshake runs the function within the limits on connections that have not logged
+		// in.
 		done <- socket.Handshake(ContextUntil(c.closed), c.prelogin, func() error {
 			err := c.tls.Handshake()
 			// On a SASL listener, which has a session, the login sets the principal instead.
@@ -189,7 +193,7 @@ func (e *encrypter) flush() error {
 	b := e.plain[:e.used]
 	e.used = 0
 	if len(b) > recordBytes {
-		e.c.tlsSocket.batchWrites(len(b))
+		e.c.tlsSocket.batchWrites(len(b)) // collects the TLS records of b for one system call
 	}
 	return e.c.write(b)
 }

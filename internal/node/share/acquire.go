@@ -38,7 +38,7 @@ type scratchPool struct{ pool sync.Pool }
 
 func (p *scratchPool) get() *scratch {
 	if s, ok := p.pool.Get().(*scratch); ok {
-		s.scan.SkipBelow = 0
+		s.scan.SkipBelow = 0 // forgets the remote segments that its last user has skipped
 		return s
 	}
 	return new(scratch)
@@ -54,6 +54,8 @@ func (f *fetch) acquireFrom(s *source, ignoresTurn bool) errcode.Code {
 	before := f.records // the number that the fetch has acquired
 	firstError := errcode.None
 	for reads := 0; reads < readsMax; {
+		// beginRead points the scan at the next records. It is false if there are none for this
+		// fetch.
 		if !s.partition.beginRead(s.waiter, ignoresTurn, f.limits.MaxRecords-f.records, &memory.scan) {
 			return firstError
 		}
@@ -127,6 +129,7 @@ func (f *fetch) readAndAcquire(s *source, memory *scratch) (again bool, code err
 	for _, records := range r.Records {
 		f.reader.AddRecords(records)
 	}
+	// The read-ahead of the remote log continues after the acquired records.
 	f.reader.ContinueAt(sp.replica, &read, r.Acquired[len(r.Acquired)-1].Last+1)
 	f.op.session.noteCode(s.entry, errcode.None) // the next error is new to the client again
 	return false, errcode.None
@@ -209,6 +212,7 @@ func (f *fetch) hasMinBytes() bool {
 	defer f.op.manager.scratches.put(memory)
 	f.reader.BeginAttempt()
 	for i := range f.entries {
+		// source opens the partition on the first visit.
 		s := f.source(i)
 		const ignoresTurn = true
 		if !f.isUsable(s) || !s.partition.beginRead(s.waiter, ignoresTurn, f.limits.MaxRecords, &memory.scan) {
@@ -218,6 +222,7 @@ func (f *fetch) hasMinBytes() bool {
 		f.reader.Add(&read)
 		isCutShort := read.Region.Len > 0 && read.Region.Next < read.End // by a limit, or the end of a segment
 		read.Release()
+		// A read from the remote log is urgent, because more records follow it.
 		if isCutShort || read.IsUrgent() || f.reader.Bytes() >= f.limits.MinBytes {
 			return true
 		}

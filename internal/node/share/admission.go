@@ -84,6 +84,8 @@ func (m *Manager) newSessionLocked(key sessionKey) *session {
 // sessions than the newcomer, so the two cannot keep evicting each other.
 func (m *Manager) chooseVictimLocked(newcomer string) (victim *session) {
 	most := m.mu.owned.SizeOf(newcomer) + 1
+	// All yields each owner's sessions oldest first, and the count with the oldest includes them
+	// all.
 	for s, count := range m.mu.owned.All() {
 		if count > most {
 			victim, most = s, count
@@ -111,6 +113,7 @@ func (m *Manager) Disconnect(connection any) {
 	m.mu.Unlock()
 	m.droppedSessions.Add(int64(len(dropped)))
 	for _, s := range dropped {
+		// One of its records may have crashed the consumer, so their deliveries count as failed.
 		s.end((*share.Partition).DropMember)
 	}
 }

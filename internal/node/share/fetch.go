@@ -109,6 +109,8 @@ func (f *fetch) attempt(expired bool) bool {
 	if f.isInterrupted.Load() {
 		return true
 	}
+	// Nothing is acquired until MinBytes are available, because the locks would run while the fetch
+	// waits.
 	if f.wantsMinBytes() && !expired && !f.hasMinBytes() {
 		return f.hasNews
 	}
@@ -141,6 +143,8 @@ func (f *fetch) source(i int) *source {
 	}
 	f.sources = append(f.sources, source{entry: f.entries[(f.first+i)%len(f.entries)]})
 	s := &f.sources[i]
+	// resolve authorizes the client, and finds the replica if this broker serves it. open starts to
+	// load the share partition if necessary.
 	replica, code := f.op.resolve(s.entry.id)
 	if code == errcode.None {
 		s.partition, code = f.op.manager.open(f.op.request.Group, replica, consuming)
@@ -149,7 +153,7 @@ func (f *fetch) source(i int) *source {
 		f.fail(s, code)
 		return s
 	}
-	f.op.session.bind(s.entry, s.partition)
+	f.op.session.bind(s.entry, s.partition) // the session notes where its member may hold locks
 	return s
 }
 
@@ -174,7 +178,7 @@ func (f *fetch) fail(s *source, code errcode.Code) {
 	s.stopWaiting()
 	s.partition = nil
 	f.op.result(s.entry.id).Code = code
-	if f.op.session.noteCode(s.entry, code) {
+	if f.op.session.noteCode(s.entry, code) { // the code differs from the partition's previous one
 		f.hasNews = true
 	}
 }

@@ -178,6 +178,7 @@ func (sp *sharePartition) countExisting(ctx context.Context, offsets []moldau.Of
 	return len(offsets), nil
 }
 
+// headerOnly is the needsRecords of a caller of withBatch that reads no records.
 func headerOnly(record.Batch) bool { return false }
 
 // isSparse reports whether compaction has removed records from a batch.
@@ -198,6 +199,7 @@ func (sp *sharePartition) withBatch(
 	defer reader.Close()
 	var read logreader.Result
 	isDownloading := false
+	// Wait repeats the function after each wakeup, until it reports that it is complete.
 	reader.Wait(ctx.Done(), func(expired bool) (complete bool, missingBytes int) {
 		reader.Ready.Drain(nil /* into */) // resets the wakeup from the end of a download
 		reader.BeginAttempt()

@@ -156,6 +156,8 @@ func (m *Manager) leaderReplica(topic *metadata.Topic, index int32) (*partition.
 		return nil, code
 	case replica.IsOffline():
 		return nil, errcode.KafkaStorageError
+	// HasLostLeadership means that another broker has probably taken over, although the metadata
+	// here does not show that yet.
 	case !replica.Serving() || m.opt.Reads.HasLostLeadership(topic.ID, index):
 		return nil, errcode.NotLeaderOrFollower
 	}

@@ -111,7 +111,7 @@ func (m *Manager) Begin(req *Request) (*Operation, errcode.Code) {
 	req.Add, req.Forget = nil, nil
 	switch {
 	case req.Epoch == FinalEpoch:
-		s.end((*share.Partition).CloseMember)
+		s.end((*share.Partition).CloseMember) // releases the member's records in each partition
 	case req.Fetch != nil:
 		op.fetch = newFetch(op)
 		op.fetch.begin()
@@ -144,6 +144,8 @@ func (op *Operation) resolve(id PartitionID) (*partition.Partition, errcode.Code
 }
 
 func (op *Operation) acknowledge(r *Result, batches []share.Acknowledgement) {
+	// NeedsLocks makes it an error to acknowledge a finished record. A client without a session has
+	// no other way to learn that its lock has ended.
 	acks := share.Acknowledgements{
 		Batches:    batches,
 		MayRenew:   op.request.MayRenew,

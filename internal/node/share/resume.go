@@ -30,6 +30,7 @@ func (m *Manager) Resume(ctx context.Context) {
 		return
 	}
 	byLeader := make(map[ident.BrokerID][]schema.ShareKey)
+	// This searches the states that this broker's share coordinators store.
 	for _, key := range m.opt.State.Find(share.NeedsLeader) {
 		topic := im.TopicByID(key.Topic)
 		if topic != nil && key.Partition >= 0 && int(key.Partition) < len(topic.Partitions) {

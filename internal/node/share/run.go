@@ -126,6 +126,7 @@ func (r *runner) observeArrivals(now time.Time) (next time.Time, ok bool) {
 	}
 	if !now.Before(r.nextObservation) { // each one that finds new records causes a write
 		r.update(r.observeLog)
+		// ArrivalPrecision is a fixed fraction of the delay.
 		r.nextObservation = now.Add(max(share.ArrivalPrecision(delay), observeIntervalMin))
 	}
 	return r.nextObservation, true
@@ -238,7 +239,7 @@ func (r *runner) startCheck() {
 }
 
 // checkNow is like startCheck, but waits for the result. It gives up after a short time, because
-// describing a queue must also work while its coordinator is down.
+// describing a share group must also work while its coordinator is down.
 func (sp *sharePartition) checkNow(ctx context.Context) {
 	ctx, cancel := env.WithTimeout(ctx, sp.manager.opt.Env.Clock, stalledAfter)
 	defer cancel()

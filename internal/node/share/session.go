@@ -30,17 +30,21 @@ type PartitionID struct {
 
 type sessionKey struct {
 	group, member string
-	singleUse     *Request // the only request of the session, or nil
+	// singleUse is nil in an ordinary session. A request that uses no session gets one that ends
+	// with it, and this is that request.
+	singleUse *Request
 }
 
 // session is the share session of one member (G-53). It belongs to the connection that last opened
 // it.
 type session struct {
 	key    sessionKey
-	member share.Member
+	member share.Member // the number under which the share partitions record its locks
 	// connection identifies the client's connection. It is guarded by the Manager's mutex.
 	connection any
-	// skipsResetCheck is set if the first fetch of a partition need not look for a reset of the offsets.
+	// skipsResetCheck keeps the first fetch of a partition from asking the coordinator whether the
+	// group's offsets were reset. An idle client without a session gets a new single-use session
+	// for each long poll, and would otherwise ask each time.
 	skipsResetCheck bool
 
 	mu struct {

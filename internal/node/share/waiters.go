@@ -76,9 +76,11 @@ func (sp *sharePartition) wakeWaitersLocked(now time.Time) {
 	}
 }
 
-// nextReadLocked prepares scan for a read, and reports whether that read is of any use.
+// nextReadLocked prepares scan for a read, and reports whether that read is of any use. A caller
+// that only needs this answer passes sp.mu.probe, a scratch scan.
 func (sp *sharePartition) nextReadLocked(now time.Time, maxRecords int32, scan *share.Scan) bool {
 	state := sp.mu.state
+	// pendingSince is when the oldest unconfirmed write to the share coordinator began.
 	isStalled := !sp.mu.pendingSince.IsZero() && now.Sub(sp.mu.pendingSince) > stalledAfter
 	if state == nil || isStalled {
 		return false
@@ -100,7 +102,7 @@ func (sp *sharePartition) beginRead(w *waiter, ignoresTurn bool, maxRecords int3
 		version := state.Version()
 		shouldRead = sp.nextReadLocked(now, maxRecords, scan)
 		if state.Version() != version { // locks have expired, or records were deleted
-			sp.wake.Notify()
+			sp.wake.Notify() // so that the change is stored
 		}
 	})
 	return shouldRead

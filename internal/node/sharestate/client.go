@@ -83,6 +83,7 @@ func (c *Client) Stop() {
 	c.mu.Unlock()
 	c.tasks.Stop()
 	c.queues.Stop()
+	// The calls fail in the order in which Do has numbered them, and not in that of the map.
 	bySequence := func(a, b *call) int { return a.req.Token.Compare(b.req.Token) }
 	for _, call := range slices.SortedFunc(maps.Keys(waiting), bySequence) {
 		waiting[call].Stop()

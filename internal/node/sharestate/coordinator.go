@@ -69,8 +69,9 @@ func (c *Coordinator) prepare(
 	}
 }
 
-// prune advances the log start offset. It runs on the partition's event loop, so it cannot overtake
-// a load. A failure needs no retry, because the next pruning deletes these records too.
+// prune advances the log start offset past the records that the state machine no longer needs. It
+// runs on the partition's event loop, so it cannot overtake a load. A failure needs no retry,
+// because the next pruning deletes these records too.
 func (c *Coordinator) prune(index int32, e sharestate.Prune) {
 	topic := c.opt.Image().Topic(ident.ShareTopic)
 	if topic == nil {
@@ -113,6 +114,7 @@ func (c *Coordinator) Execute(req *schema.ShareRequest, done func(schema.ShareRe
 		done(sharestate.Failure(errcode.CoordinatorNotAvailable, ident.ShareTopic+" does not exist"))
 		return
 	}
+	// A MostlyReads command runs even while the coordinator's log accepts no records.
 	access := coordinator.Writes
 	if req.Op == schema.SummarizeShare {
 		access = coordinator.MostlyReads

@@ -25,7 +25,9 @@ var (
 	errPauseEnded    = fmt.Errorf("the snapshot took longer than %v, so transactions have resumed", pauseMax)
 )
 
-// pause is one snapshot's state on this broker. Server.mu guards report.
+// pause is one snapshot's state on this broker. A snapshot holds the offsets of the groups and the
+// ends of the logs while no transaction marker is being written. A mirror, which copies topics to
+// another cluster, can fail over to it. Server.mu guards report.
 type pause struct {
 	id     ident.UUID
 	expiry env.Timer
@@ -33,15 +35,19 @@ type pause struct {
 	report failover.Report
 }
 
-// beginPause notes the leader epochs and the log start offsets, and pauses the markers of this broker's
-// coordinators. A start offset that was read later could be above a group's offset in the snapshot.
+// beginPause notes the leader epochs and the log start offsets, and pauses the markers of this
+// broker's coordinators. A start offset that was read later could be above a group's offset in the
+// snapshot. selects matches the mirrored topics.
 func (s *Server) beginPause(id ident.UUID, selects func(string) bool) error {
 	p := &pause{id: id}
 	for _, part := range s.opt.Partitions.All() {
 		role := part.Leadership()
+		// IsReported also accepts __consumer_offsets and __transaction_state, so that a change of a
+		// coordinator is noticed.
 		if role.Leader != s.opt.Self || !failover.IsReported(part.Name.Topic, selects) {
 			continue
 		}
+		// A restarting leader does not serve yet, because its log is being replaced or truncated.
 		if !part.Online() || role.Restarting {
 			return fmt.Errorf("%v is not online", part.Name)
 		}
@@ -91,8 +97,9 @@ func (s *Server) withPause(id ident.UUID, use func(*pause) error) error {
 	return use(s.mu.pause)
 }
 
-// readGroups reads the committed offsets of the groups. It fails if a transaction has only some of its
-// markers, because a mirror does not get the coordinator's decision, as a backup does.
+// readGroups reads the committed offsets of the groups. It fails if a transaction has only some of
+// its markers, because a mirror does not copy __transaction_state, from which it could complete
+// them. selects matches the mirrored groups.
 func (s *Server) readGroups(ctx context.Context, id ident.UUID, selects func(string) bool) error {
 	indexes := map[string][]int32{}
 	err := s.withPause(id, func(p *pause) error {
@@ -139,6 +146,8 @@ func query[M rsm.Machine[R], R rsm.Record, T any](
 	}
 	results := make(chan result, len(indexes))
 	for _, index := range indexes {
+		// The command is exempt from the limits on clients' commands, and runs even while the log
+		// accepts no records. With After -1, its reply waits for no commit.
 		c.Do(index, coordinator.Command[M, R]{
 			Internal: true,
 			Access:   coordinator.MostlyReads,

@@ -14,8 +14,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// Tag is the tagged field of DescribeLogDirs that holds a request or a response of this package, as JSON.
-// A mirror is an ordinary client of its source, and so cannot use a private API key.
+// Tag is the tagged field of DescribeLogDirs that holds a request or a response of this package, as
+// JSON. A mirror copies topics from another cluster, its source. It is an ordinary client there,
+// and so cannot use a private API key.
 const Tag = 10130
 
 // Errors of a source that gives no snapshots.
@@ -28,21 +29,21 @@ type op string
 
 const (
 	// A mirror sends these to any broker of its source.
-	opTake   op = "take"   // returns Snapshot
-	opEpochs op = "epochs" // returns Epochs
+	opTake   op = "take"   // returns Snapshot, the offsets to which the mirror can fail over
+	opEpochs op = "epochs" // returns Epochs, the current leader epochs of the mirrored topics
 
 	// The broker that takes a snapshot sends these to all brokers, in this order.
-	opPause      op = "pause"
-	opReadGroups op = "read-groups"
-	opReadEnds   op = "read-ends"
-	opResume     op = "resume" // returns Report
+	opPause      op = "pause"       // stops the transaction markers
+	opReadGroups op = "read-groups" // notes the committed offsets
+	opReadEnds   op = "read-ends"   // notes the high watermarks and last stable offsets
+	opResume     op = "resume"      // ends the pause, and returns what was noted in Report
 )
 
 type request struct {
 	Op     op         `json:"op"`
 	Topics []string   `json:"topics,omitempty"` // the patterns of the mirror
 	Groups []string   `json:"groups,omitempty"`
-	Pause  ident.UUID `json:"pause,omitzero"`
+	Pause  ident.UUID `json:"pause,omitzero"` // identifies the snapshot that is being taken
 }
 
 type response struct {

@@ -1,6 +1,9 @@
-// Package snapshot takes and commits the snapshots that make the failover of a mirror consistent
-// (ADR 0070). The Server runs on every broker and serves the mirrors of other clusters. A Keeper runs in
-// the task of each mirror. Package core/failover makes their decisions.
+// Package snapshot takes and commits the snapshots that make the failover of a mirror, a copy of
+// topics from another cluster, consistent (ADR 0070). A snapshot has the offsets of the groups and
+// the ends of the logs, read while transaction markers are paused.
+//
+// The Server runs on every broker and serves the mirrors of other clusters. A Keeper runs in the
+// task of each mirror. Package core/failover makes their decisions.
 package snapshot
 
 import (
@@ -55,8 +58,8 @@ type Server struct {
 // NewServer returns a Server. It starts no goroutines.
 func NewServer(opt Options) *Server { return &Server{opt: opt} }
 
-// Serve executes the request in the field Tag for a caller with CLUSTER_ACTION, and returns that field of
-// the response. It blocks for at most a few seconds.
+// Serve executes a request for a caller with CLUSTER_ACTION, and returns the response. Both travel
+// as JSON in a tagged field (Tag) of DescribeLogDirs. It blocks for at most a few seconds.
 func (s *Server) Serve(ctx context.Context, encoded []byte) []byte {
 	ctx, cancel := env.WithTimeout(ctx, s.opt.Env.Clock, requestTimeout)
 	defer cancel()
@@ -79,6 +82,8 @@ func (s *Server) serve(ctx context.Context, req request) (resp response, err err
 	if err := errors.Join(topicsErr, groupsErr); err != nil {
 		return resp, err
 	}
+	// A mirror sends opTake and opEpochs. The broker that takes the snapshot sends the others, in
+	// which req.Pause identifies the snapshot.
 	switch req.Op {
 	case opTake:
 		resp.Snapshot, err = s.take(ctx, req, topics.Matches)
@@ -124,7 +129,7 @@ func (s *Server) take(ctx context.Context, req request, selects func(string) boo
 // would, so that transactions are not paused in vain.
 func leaders(im *metadata.Image, selects func(string) bool) (brokers []ident.BrokerID, err error) {
 	for t := range im.Topics() {
-		if !failover.IsReported(t.Name, selects) {
+		if !failover.IsReported(t.Name, selects) { // the selected topics, and those of offsets and transactions
 			continue
 		}
 		for i, p := range t.Partitions {
@@ -151,6 +156,7 @@ func (s *Server) pauseAndRead(ctx context.Context, brokers []ident.BrokerID, req
 		{op: opReadGroups, brokers: brokers},
 		{op: opReadEnds, brokers: brokers},
 	}
+	// Each broker ends its pause by itself after pauseMax.
 	ctx, cancel := env.WithTimeout(ctx, s.opt.Env.Clock, 2*pauseMax)
 	defer cancel()
 	for _, step := range steps {
@@ -191,6 +197,7 @@ func (s *Server) callBroker(ctx context.Context, id ident.BrokerID, req request)
 	return call(ctx, send, req)
 }
 
+// currentEpochs returns the leader epoch of each partition of the selected topics.
 func (s *Server) currentEpochs(
 	ctx context.Context, selects func(string) bool,
 ) (map[ident.TopicID][]ident.LeaderEpoch, error) {

@@ -85,6 +85,7 @@ func (d description) equal(o description) bool {
 
 // cleanUp brings a partition's objects in line with the metadata. It replaces the manifest first, so
 // that the newest manifest never refers to a deleted object.
+// again is the delay until its next run, or notAgain.
 func (m *Manager) cleanUp(l *leadership) (again time.Duration, err error) {
 	im, now := m.image.Load(), m.Env.Clock.Now()
 	topic := im.TopicByID(l.keys.Topic)
@@ -219,6 +220,7 @@ func (m *Manager) sweep(l *leadership, stats *partition.TopicStats, log *metadat
 	cleaned := l.cleaned.Load()
 	err := m.deleteObjects(l.ctx, stats, m.listKeys(l.ctx, l.keys.SegmentsPrefix(), func(k remote.Key) bool {
 		uploaded := metadata.RemoteSegment{Base: k.Base, End: k.End, Epoch: k.Epoch, Nonce: k.Nonce}
+		// An object is garbage if it is not in the remote log and can never be added to it.
 		if k.Manifest || !tier.IsGarbage(log, l.epoch, uploaded) {
 			return false
 		}

@@ -39,7 +39,8 @@ type copyState struct {
 }
 
 // copySegments uploads the next segments of a partition and commits them. It then goes to the end of
-// the queue, so that partitions with a backlog take turns.
+// the queue, so that partitions with a backlog take turns. To commit is to have the controller add
+// them to the remote log in the metadata. again is the delay until the next run, or notAgain.
 func (m *Manager) copySegments(l *leadership) (again time.Duration, err error) {
 	if len(l.copy.uncommitted.Append) == 0 {
 		log, ok, err := m.tierLog(l)
@@ -159,8 +160,10 @@ func (m *Manager) uploadSegment(l *leadership, p *partition.Partition, s tier.Lo
 	if e.End != s.End {
 		return fmt.Errorf("the segment at offset %d was compacted before its upload", s.Base)
 	}
-	batches := m.newSegmentReader(l.ctx, e.Region)
+	batches := m.newSegmentReader(l.ctx, e.Region) // yields the CPU and the page cache to clients
 	defer batches.close()
+	// FirstOpen is the first offset of the oldest transaction that is open at End, and Snapshot the
+	// producer state there. The random number makes the key of the object unique.
 	object, err := remote.Build(remote.Source{
 		Base:      e.Base,
 		End:       e.End,

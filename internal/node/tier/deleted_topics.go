@@ -66,15 +66,19 @@ func (m *Manager) deletes(im *metadata.Image, id ident.TopicID) bool {
 	return false
 }
 
-// deleteTopic deletes the objects of a deleted topic. A former leader may still be uploading, so the
-// tombstone is removed only when a later run finds no object. A leader that is cut off does not learn
-// of the deletion, and writes its missing manifest again, so the tombstone also stays until the
-// heartbeats have stopped such a leader. One of an earlier release ignores them, but is soon fenced.
+// deleteTopic deletes the objects of a deleted topic. A former leader may still be uploading, so
+// the tombstone is removed only when a later run finds no object. A leader that is cut off does not
+// learn of the deletion, and writes its missing manifest again, so the tombstone also stays until
+// the heartbeats have stopped such a leader. One of an earlier release ignores them, but is soon
+// fenced. again is the delay until the next run, and m.interval the usual one between runs of a
+// task.
 func (m *Manager) deleteTopic(t *deletedTopic) (again time.Duration, err error) {
 	im := m.image.Load()
 	if !m.deletes(im, t.TopicID) {
 		return notAgain, nil
 	}
+	// The guard confirms that this cluster owns the topic's objects, from a listing of the store
+	// that is at most one heartbeat interval old.
 	if err := m.guard.await(m.ctx, t.TopicID, m.guard.interval); errors.Is(err, errReadOnly) {
 		return notAgain, nil // the cluster no longer owns the objects: the tombstone is gone
 	} else if err != nil {

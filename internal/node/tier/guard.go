@@ -71,12 +71,13 @@ func (g *guard) Put(ctx context.Context, key string, r io.ReaderAt, size int64) 
 	if err := g.await(ctx, k.Partition.Topic, g.interval); err != nil {
 		return err
 	}
+	// owner is the ID under which the cluster writes its heartbeats.
 	owner := g.m.image.Load().Heartbeat().Owner
 	err := g.Store.Put(ctx, key, r, size)
 	// A failed write may still take effect, and a topic may be deleted during a write. Either can
 	// leave an object behind that no cleanup looks for.
 	if err != nil || g.m.image.Load().TopicByID(k.Partition.Topic) == nil {
-		g.m.watchLateWrite(k, owner)
+		g.m.watchLateWrite(k, owner) // a task looks for that object later
 	}
 	return err
 }
@@ -113,6 +114,7 @@ func (g *guard) await(ctx context.Context, topic ident.TopicID, maxAge time.Dura
 			return err
 		}
 		if isFirst {
+			// The heartbeat task writes what the listing lacks. Its queue has only this one key.
 			g.m.heartbeats.schedule(struct{}{}, atOnce)
 		}
 		select {
@@ -139,6 +141,7 @@ func (g *guard) check(owners listing, topic ident.TopicID) (<-chan struct{}, err
 		return g.mu.changed, nil
 	case keeper.Permits(im, owners.Owners, topic):
 		return nil, nil
+	// Without heartbeats, it is enough that the listing shows no other cluster using the topic.
 	case g.mu.isUnsupported && !keeper.IsContested(im, owners.Owners, topic):
 		return nil, nil
 	case g.mu.failure != nil:

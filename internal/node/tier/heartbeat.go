@@ -83,6 +83,7 @@ func (g *guard) runPlan() (again time.Duration, err error) {
 	im := g.m.image.Load()
 	plan := keeper.Plan(im, owners.Owners, g.m.Env.Clock.Now())
 	proposal := keeper.Next(im, owners.Owners, ident.NewUUID(g.m.Env.Rand), g.writeTime, g.m.graceMs.Load())
+	// Confirmed means that a listing has shown that this cluster is no copy of another one.
 	isConfirmed := keeper.IsConfirmed(im)
 	g.mu.Unlock()
 
@@ -136,6 +137,7 @@ func (g *guard) advance(change *schema.OwnerChange, owners listing) (isSupported
 	if err := g.putHeartbeat(change.Next); err != nil {
 		return true, err
 	}
+	// At this cluster's first heartbeat, any claim belongs to another cluster.
 	if change.Next.Sequence == 1 && len(owners.Claims) > 0 {
 		g.m.Logger.Warn("another cluster has topics in this remote store; both leave each other's objects alone, " +
 			"but a prefix of its own for each cluster makes a restore simpler")

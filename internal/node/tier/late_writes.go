@@ -29,7 +29,7 @@ func (m *Manager) watchLateWrite(key remote.Key, owner ident.UUID) {
 }
 
 // deleteLateWrite deletes the object if its topic is gone. It runs at doubling gaps, until they
-// exceed the longest gap between a leader's listings.
+// exceed the longest gap between a leader's listings, which is sweepGapMax task intervals.
 func (m *Manager) deleteLateWrite(w *lateWrite) (again time.Duration, err error) {
 	im, topic := m.image.Load(), w.key.Partition.Topic
 	isGone := im.TopicByID(topic) == nil && im.RemoteTombstone(topic) == nil
@@ -49,6 +49,7 @@ func (m *Manager) deleteLateWrite(w *lateWrite) (again time.Duration, err error)
 // isAbandoned reports whether the cluster still has the given owner ID, and no other cluster uses a
 // topic that it has deleted.
 func (g *guard) isAbandoned(topic ident.TopicID, owner ident.UUID) bool {
+	// This is a fresh listing of the marker objects that say which cluster owns which topic.
 	owners, err := g.list(g.m.ctx, 0 /* maxAge */)
 	if err != nil {
 		return false

@@ -81,7 +81,7 @@ type Manager struct {
 	copies, cleanups         queue[*leadership]
 	verifications, snapshots queue[*partition.Partition]
 	topicDeletions           queue[*deletedTopic]
-	probes, heartbeats       queue[struct{}]
+	probes, heartbeats       queue[struct{}] // one task each; a probe tests whether the store is up
 	repairs                  queue[*repairJob]
 	lateWrites               queue[*lateWrite]
 
@@ -269,6 +269,7 @@ func (m *Manager) runPass() {
 			continue
 		}
 		tiered = true
+		// Local retention has segments to delete, once their objects have been verified.
 		if _, ok := p.SegmentToVerify(now); ok {
 			m.verifications.schedule(p, atOnce)
 		}
@@ -293,6 +294,8 @@ func (m *Manager) runPass() {
 			continue
 		}
 		isTimeConfirmed := m.Env.ClusterClock().Confirms(now) // by the clock of another node
+		// mayExpire holds retention back until the manifests show that no other cluster has taken
+		// over.
 		if start := log.RetentionStart(now, isTimeConfirmed); start > log.Start && m.mayExpire(l) {
 			expired = append(expired, l.change(start))
 		}

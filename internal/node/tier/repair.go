@@ -94,6 +94,7 @@ func (m *Manager) rebuildObject(
 		return err
 	}
 	defer batches.Release()
+	// The leader epoch and the nonce of the first upload give the object the same key.
 	object, err := remote.Build(remote.Source{
 		Base:      s.Base,
 		End:       s.End,
@@ -255,7 +256,7 @@ func (m *Manager) repairForOwner(p *partition.Partition, offset moldau.Offset) e
 	if log == nil || log.EpochAt(last) != listedEpochAt(manifest, last) {
 		return errNoRecords
 	}
-	return m.rebuildObject(m.guard.Store, p, listed[i], damage)
+	return m.rebuildObject(m.guard.Store, p, listed[i], damage) // the store without the ownership check
 }
 
 func listedEpochAt(manifest *remote.Manifest, offset moldau.Offset) ident.LeaderEpoch {

@@ -166,6 +166,7 @@ func (m *Manager) Warnings() []string {
 		problems = append(problems[:listedProblemsMax], fmt.Sprintf("and %d more tasks are failing", more))
 	}
 	im := m.image.Load()
+	// In a grace period no objects are deleted, in case another cluster needs them.
 	if warning := m.graceWarning(im); warning != "" {
 		problems = slices.Insert(problems, 0, warning)
 	}
@@ -234,6 +235,7 @@ func (m *Manager) Status() Status {
 		}
 	}
 	for _, l := range m.leaderships() {
+		// foreign means that the store has a manifest that this cluster cannot have written.
 		if l.ownership() == foreign || m.isReadOnly(l.keys.Topic) {
 			s.ForeignPartitions++
 		}

@@ -71,6 +71,8 @@ func (w *MarkerWriter) abortUnknown(
 		for _, o := range list(p) {
 			participants = append(participants, txn.Participant{Producer: o.ID, Partition: p.Name})
 			open = append(open, o)
+			// IdleSince and LeaderEpoch make the partition reject the marker if the producer has
+			// been active or the leader has changed.
 			markers = append(markers, coordinator.Marker{
 				Producer:         rsm.Producer{ID: o.ID, Epoch: o.Epoch},
 				CoordinatorEpoch: max(o.CoordinatorEpoch, 0), // -1 if the producer has no marker yet

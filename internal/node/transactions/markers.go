@@ -22,8 +22,8 @@ import (
 // MarkerWriter writes commit and abort markers. It is safe for concurrent use.
 type MarkerWriter struct {
 	opt            MarkerOptions
-	barrier        *markerBarrier
-	hangingAborted atomic.Int64 // transactions aborted because no coordinator knew them
+	barrier        *markerBarrier // lets a backup wait until no markers are in flight
+	hangingAborted atomic.Int64   // transactions aborted because no coordinator knew them
 }
 
 // MarkerOptions holds the dependencies of a MarkerWriter.
@@ -63,7 +63,8 @@ func (w *MarkerWriter) writeMarkers(index int32, epoch ident.LeaderEpoch, m *txn
 		Producer:         m.Producer,
 		Commit:           m.Commit,
 		CoordinatorEpoch: int32(epoch),
-		EpochBumped:      m.Version >= V2,
+		// From transaction version 2 on, each commit or abort bumps the producer epoch (KIP-890).
+		EpochBumped: m.Version >= V2,
 	}
 	// routes groups the partitions by leader. The deleted ones need no marker, and count as written.
 	routes, deleted := m.Route(w.opt.Image(), index, epoch)
@@ -132,7 +133,7 @@ const markerReportBackoff = time.Second
 // has been reloaded in the meantime requests the markers again.
 func (w *MarkerWriter) reportMarkersWritten(index int32, m *txn.Markers, written []moldau.TopicPartition) {
 	w.opt.Coordinator.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{
-		Internal: true,
+		Internal: true, // exempt from the limits that reject the commands of clients
 		Execute: func(ts *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 			return ts.OnMarkersWritten(now, ticket, m, written)
 		},
@@ -216,7 +217,7 @@ func (w *MarkerWriter) appendMarker(
 	if err != nil && code != errcode.KafkaStorageError && m.IdleSince.IsZero() {
 		w.opt.Logger.Warn("transaction marker rejected", "partition", p.Name.String(), "error", err)
 	}
-	if code == errcode.None && !appended.Pending {
+	if code == errcode.None && !appended.Pending { // committed already, so p will not call write
 		write.Committed(i, errcode.None)
 	}
 	return code

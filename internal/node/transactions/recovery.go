@@ -53,8 +53,10 @@ type suspectBatch struct {
 
 // pendingReport is a report that some coordinators have not acknowledged.
 type pendingReport struct {
+	// lossReport has the data partitions that may have lost records in Partitions, and those of
+	// __transaction_state in States.
 	lossReport
-	coordinators []int32 // guarded by CrashRecovery.mu; only Run modifies it
+	coordinators []int32 // by partition of __transaction_state; guarded by CrashRecovery.mu; only Run modifies it
 }
 
 // RecoveryOptions holds the dependencies of a CrashRecovery.
@@ -201,7 +203,8 @@ func (r *CrashRecovery) assess(ctx context.Context, batch *suspectBatch) *pendin
 		switch {
 		case log.Intact && s.HadAllRecords: // nothing is lost
 		case p.Name.Topic == ident.TransactionTopic:
-			// Output.Sync syncs only the leader's disk, so it does not help after an election.
+			// The coordinator syncs some of its records, but only to the leader's disk, so that
+			// does not help after an election.
 			report.States[s.Partition] = log.Restored || s.Elected // whether even synced records may be missing
 		case !log.Readable:
 			report.Partitions = append(report.Partitions, lostPartition{Name: p.Name})
@@ -209,6 +212,8 @@ func (r *CrashRecovery) assess(ctx context.Context, batch *suspectBatch) *pendin
 			report.Partitions = append(report.Partitions, lostPartition{p.Name, producerStates(p)})
 		}
 	}
+	// A loss in the log of a coordinator concerns only that one. Any of them may have a transaction
+	// in a data partition.
 	report.coordinators = slices.Sorted(maps.Keys(report.States))
 	if len(report.Partitions) > 0 {
 		report.coordinators = coordinatorPartitions(batch.image)
@@ -259,8 +264,8 @@ func (r *CrashRecovery) Prepare(
 	p *partition.Partition, canceled <-chan struct{},
 ) func(*txn.Transactions, time.Time) txn.Output {
 	if len(p.Leadership().Replicas) == 1 {
-		// A killed process may have left records unsynced that were written with Output.Sync. If
-		// this fails, the partition goes offline or its flusher retries.
+		// A killed process may have left records unsynced that the coordinator had asked to sync.
+		// If this fails, the partition goes offline or its flusher retries.
 		_ = p.FlushIfDirty()
 	}
 	r.mu.Lock()
@@ -279,7 +284,7 @@ func (r *CrashRecovery) Prepare(
 	}
 	command := report.command()
 	return func(m *txn.Transactions, now time.Time) txn.Output {
-		return command(p.Name.Partition, m, now, rsm.NoTicket)
+		return command(p.Name.Partition, m, now, rsm.NoTicket) // nobody waits for a reply
 	}
 }
 

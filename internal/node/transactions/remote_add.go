@@ -55,6 +55,8 @@ func (c *Cluster) AddPartitions(
 		}
 		select {
 		case codes := <-entry.codes:
+			// CONCURRENT_TRANSACTIONS means that the previous transaction's markers are still being
+			// written.
 			if codes[0] != errcode.ConcurrentTransactions || add.VerifyOnly || !clock.Now().Before(deadline) {
 				return codes
 			}
