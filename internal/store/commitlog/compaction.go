@@ -211,7 +211,7 @@ func (l *Log) BeginCompaction(o CompactionOptions) (*Compaction, error) {
 			c.segs = append(c.segs, s)
 		}
 	}
-	c.stage = c.beginKeys
+	c.stage = c.beginKeys // allocates the offset map, and starts step 1
 	c.stats.From = cleanable.From
 	return c, nil
 }
@@ -222,7 +222,8 @@ func (c *Compaction) Stats() CompactionStats { return c.stats }
 // End returns the offset at which the pass ends, as far as that is known.
 func (c *Compaction) End() moldau.Offset { return c.end }
 
-// KeepDeletions makes the rest of the pass keep expired tombstones and markers.
+// KeepDeletions makes the rest of the pass keep expired tombstones and markers, for a follower that
+// is still copying the range and may have the records that they delete.
 func (c *Compaction) KeepDeletions() { c.keepTombstones, c.keepMarkers = true, true }
 
 // RemovedDeletionsEnd returns the offset after the last expired tombstone or marker that the next
@@ -384,6 +385,7 @@ func (l *Log) renameObsolete() error {
 		return err
 	}
 	if err := l.renameObsoleteLocked(); err != nil {
+		// Unless disk space or file descriptors ran out, the log now rejects all changes.
 		return l.poisonUnlessTransient(err)
 	}
 	return nil

@@ -8,6 +8,10 @@ import (
 // This file has the second phase of a Compaction. It divides the segments into groups that fit into
 // one segment, and copies the retained records of each group. errDropped means that retention has
 // deleted a segment during the pass.
+//
+// The pass runs in steps of about stepBytes of I/O, so that its caller can throttle it. c.stage is
+// the function for the next step. A step returns Working, or ReadyToCommit once a new segment can
+// replace its group.
 
 // beginCopy starts the second phase, which copies segments from the start of the log.
 func (c *Compaction) beginCopy() error {
@@ -119,6 +123,8 @@ func (c *Compaction) copyBatches() (Stage, error) {
 			return Working, wrapSegmentError(s, c.scanner.pos, err)
 		}
 		c.yieldIfLarge(kept)
+		// A failed write makes the log reject all further changes, unless it only lacked disk space
+		// or file descriptors.
 		if err := c.out.add(kept, b); err != nil {
 			return Working, c.log.poisonUnlessTransient(WrapTransient(err))
 		}
@@ -141,7 +147,8 @@ func (c *Compaction) skipGroup() error {
 
 func (c *Compaction) recordSkippedGroup() {
 	c.stats.SegmentsSkipped += len(c.group)
-	c.skippedDirty, c.keepTombstones = true, true
+	c.skippedDirty = true
+	c.keepTombstones = true // a later tombstone may be all that deletes a record of the group
 }
 
 // endGroup syncs the new segment, or discards it if it is identical to the old one.

@@ -35,7 +35,7 @@ func (c *Compaction) filterBatch(b record.Batch) (record.Batch, error) {
 		var err error
 		filtered, err = c.filter(b, emptyTxnMarker)
 		if errors.Is(err, record.ErrUnreadable) {
-			c.keepTombstones = true
+			c.keepTombstones = true // a later tombstone may be all that deletes one of its records
 			if c.stats.Unreadable == nil {
 				c.stats.Unreadable = &UnreadableBatch{b.BaseOffset(), b.LastOffset(), err}
 			}
@@ -56,6 +56,7 @@ func (c *Compaction) filterBatch(b record.Batch) (record.Batch, error) {
 // horizon or a weaker compressor, and positions in a segment have 32 bits. If it does not fit, the
 // horizon is left out; if it still does not fit, the pass fails instead of keeping the records.
 func (c *Compaction) filter(b record.Batch, emptyTxnMarker bool) (record.FilterResult, error) {
+	// The output segment must keep room for the batches after b, which may all be retained.
 	unread := c.unread - int64(len(b))
 	o := record.FilterOptions{
 		Horizon:  c.deleteHorizon(),
@@ -63,7 +64,7 @@ func (c *Compaction) filter(b record.Batch, emptyTxnMarker bool) (record.FilterR
 		MaxBytes: int(math.MaxInt32 - c.out.size - unread),
 	}
 	keep := func(rec record.KeyInfo) bool {
-		c.countRecord()
+		c.countRecord() // yields the CPU now and then
 		return b.IsControl() || c.shouldRetainRecord(b, rec)
 	}
 	filtered, err := c.recordFilter.Filter(b, o, keep)
@@ -85,10 +86,13 @@ func (c *Compaction) classifyBatch(b record.Batch) (discard, emptyTxnMarker bool
 	if !noDataLeft {
 		return false, false
 	}
+	// An expired marker is dropped only from the part that was clean when the pass began, because
+	// recovery assumes that the transactions in that part have ended. keepMarkers is set for a
+	// follower that is still copying the range.
 	isExpired := b.HasDeleteHorizon() && c.horizonPassed(b)
 	discard = isExpired && b.LastOffset() < c.prevFirstDirty && !c.keepMarkers
 	if discard {
-		c.removedDeletionsEnd = b.LastOffset() + 1
+		c.removedDeletionsEnd = b.LastOffset() + 1 // a follower below this offset has missed a deletion
 	}
 	return discard, !discard
 }
@@ -134,6 +138,8 @@ func (c *Compaction) mustRetainBatch(b record.Batch) bool {
 	if endsPass || endsGroup {
 		return true
 	}
+	// last.data is the last offset of the producer's last data batch. If it has sent none in its
+	// current epoch, the markers of that epoch preserve its state.
 	last, live := c.lastBatches[b.ProducerID()]
 	switch {
 	case !live || !b.HasProducer():

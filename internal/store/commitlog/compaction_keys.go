@@ -8,7 +8,9 @@ import (
 )
 
 // This file has the first phase of a Compaction. It reads the dirty range, which no pass has cleaned
-// yet, and records the latest offset of each key in the offset map.
+// yet, and records the latest offset of each key in the offset map. Each step does about
+// stepBytes of I/O and returns Working, so that the caller can throttle the pass. c.stage is the
+// function for the next step.
 
 // beginKeys allocates the offset map and starts the first phase.
 func (c *Compaction) beginKeys() (Stage, error) {
@@ -82,7 +84,7 @@ func (c *Compaction) addKeys(b record.Batch) (full bool, err error) {
 	}
 	err = c.recordFilter.Each(b, func(rec record.KeyInfo) bool {
 		c.stats.KeysRead++
-		c.countRecord()
+		c.countRecord() // yields the CPU now and then
 		if rec.Key == nil || rec.Offset < c.cleanable.From {
 			return true
 		}

@@ -99,6 +99,7 @@ func (r *recoverer) isTorn(s *segment, at int64, following followingBatches) (bo
 	if r.shutdownKind != ShutdownKilled {
 		return true, nil
 	}
+	// The validator accepts a header that continues the segment: one from the offset next on.
 	return isBatchPrefixOrZeros(&r.scanner, s.file, at, s.size, batchValidator{base: s.base, next: s.next})
 }
 

@@ -41,8 +41,8 @@ func sequenceBefore(a, b ident.Sequence) bool {
 //
 // Like Read, it takes no lock. The result is void if the log was truncated during the call.
 func (l *Log) FindDuplicate(b record.Batch, below moldau.Offset) (dup *AppendInfo, err error) {
-	reached := false // the producer's batches from here on are older than b
-	for budget := duplicateSearchBudget; !reached && budget > 0 && below > l.Start(); budget-- {
+	passedOriginal := false // the producer's batches from here on are older than b
+	for budget := duplicateSearchBudget; !passedOriginal && budget > 0 && below > l.Start(); budget-- {
 		from := max(below-duplicateSearchStep, l.Start())
 		err := l.readHeaders(from, below, func(h record.Batch) {
 			budget--
@@ -53,7 +53,7 @@ func (l *Log) FindDuplicate(b record.Batch, below moldau.Offset) (dup *AppendInf
 			if sameEpoch && h.BaseSequence() == b.BaseSequence() && h.LastSequence() == b.LastSequence() {
 				dup = &AppendInfo{Base: h.BaseOffset(), Last: h.LastOffset(), Timestamp: h.MaxTimestamp()}
 			}
-			reached = reached || !sameEpoch || !sequenceBefore(b.BaseSequence(), h.BaseSequence())
+			passedOriginal = passedOriginal || !sameEpoch || !sequenceBefore(b.BaseSequence(), h.BaseSequence())
 		})
 		switch {
 		case errors.Is(err, ErrOutOfRange): // retention overtook the search

@@ -84,7 +84,7 @@ func (l *Log) exportSegment(v *view, i int, from moldau.Offset) (*Export, error)
 		return nil, err
 	}
 	e.Region = Region{seg: s, sealed: true, Pos: first.pos, Len: int(s.size - first.pos), Next: e.End}
-	e.Retain()
+	e.Retain() // the reference that the caller releases
 	return e, nil
 }
 
@@ -97,7 +97,7 @@ func (l *Log) producersAt(v *view, at moldau.Offset) (t producerTable, err error
 		if t, err = l.readSnapshot(v.segs[i].base); err == nil {
 			break
 		}
-		if !isSnapshotLost(err) {
+		if !isSnapshotLost(err) { // a missing or torn file is skipped
 			return t, err
 		}
 		if i == 0 {

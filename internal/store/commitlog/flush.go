@@ -127,6 +127,7 @@ func (l *Log) flushLocked() (err error) {
 		hasUnsyncedRecords := f.view.bounds(i).next > durable
 		if hasUnsyncedRecords || (sealed && !s.indexesSynced()) {
 			if sealed {
+				// The producer snapshot at the segment's end lets recovery skip the segment.
 				if err := l.syncSnapshotFile(f.view.segs[i+1].base); err != nil {
 					return wrapNoFiles(err)
 				}
@@ -289,6 +290,7 @@ func (l *Log) Close() error {
 			err = l.saveForClose()
 		}
 		if err == nil {
+			// Finish the renames of deleted and compacted segments that are still queued.
 			err = l.renameObsoleteLocked()
 		}
 		if err != nil {
@@ -338,6 +340,7 @@ func (l *Log) saveForClose() error {
 	if err := v.active().syncAborted(); err != nil {
 		return err
 	}
+	// The saved sizes let the next Open notice a transaction index that was lost or truncated.
 	if err := l.saveTxnIndexSizes(v, len(v.segs)); err != nil {
 		return err
 	}

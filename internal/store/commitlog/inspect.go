@@ -161,6 +161,8 @@ func (in *Inspector) IsTornWrite(f env.File, s SegmentFile, r CorruptRange, c Ra
 		return false, nil
 	}
 	if c.DurableAt != nil && hasLaterBatches {
+		// Data that was synced cannot be torn. A later segment counts as proof of a sync, and so
+		// does a later batch that says so.
 		durable := !c.LastSegment
 		err := forEachBatchAfter(&in.scanner, f, r.From, s.Size, validator, func(b record.Batch) bool {
 			durable = durable || c.DurableAt(b) > r.Offset

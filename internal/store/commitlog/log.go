@@ -175,7 +175,7 @@ func (l *Log) appendRun(batches []byte, end boundary) (n int, rolled bool, err e
 	rolled = l.shouldRoll(v, end, b, now)
 	if rolled {
 		base := end.next
-		if b.LastOffset()-base > MaxRelativeOffset {
+		if b.LastOffset()-base > MaxRelativeOffset { // compaction on the leader has left a huge gap
 			base = b.BaseOffset()
 		}
 		if err := l.roll(base, now); err != nil {
@@ -250,7 +250,9 @@ func (l *Log) publishBatch(b record.Batch, pos int64, now time.Time) {
 		l.producers.apply(b, now)
 	}
 	if b.IsTransactional() && !b.IsControl() {
-		l.publishFirstOpenTxn() // before readers can see the batch
+		// A concurrent flush or compaction must never miss an open transaction. So firstOpenTxn
+		// includes it before its first batch is visible, and until its marker is.
+		l.publishFirstOpenTxn()
 	}
 	next := b.LastOffset() + 1
 	l.producers.end = next
@@ -388,7 +390,7 @@ func (l *Log) roll(base moldau.Offset, now time.Time) error {
 	})
 	l.txnSizesStale.Store(true)
 	if !hasBatches {
-		l.deletionQueue().markObsolete(obsoleteSegment{seg: old})
+		l.deletionQueue().markObsolete(obsoleteSegment{seg: old}) // its files are deleted later
 	}
 	return nil
 }

@@ -126,6 +126,7 @@ func (r *recoverer) openSegments(f dirListing) error {
 		if err != nil {
 			return err
 		}
+		// Without a transaction index file, the list of aborted transactions is known to be empty.
 		if !f.names[filePrefix(base)+txnExt] {
 			s.aborted.Store(&noAborted)
 		}
@@ -149,6 +150,8 @@ func (r *recoverer) run() error {
 	if err := r.checkBounds(); err != nil {
 		return err
 	}
+	// The marker is obsolete if the corruption is gone, for example because the files were
+	// restored.
 	if err := r.maybeClearCorruptionMarker(); err != nil {
 		return err
 	}
@@ -341,6 +344,7 @@ func (r *recoverer) loadResumePoints() error {
 	} else if !errors.Is(err, errResumePoint) {
 		r.addNote("ignored unreadable resume points, which only slows down recovery: %v", err)
 	}
+	// A clean log needs no scan, and a corrupt one needs a full scan.
 	if below == nil || r.clean || r.markedCorrupt {
 		return nil
 	}
@@ -450,7 +454,7 @@ func (r *recoverer) saveRebuiltIndexes() error {
 		if !slices.Contains(r.segs, s) {
 			continue // deleted by resetTo
 		}
-		s.maybeAddTimeEntry()
+		s.maybeAddTimeEntry() // the last entry of a sealed time index has the maximum timestamp
 		if err := errors.Join(s.offsets.replace(s.fsys), s.times.replace(s.fsys)); err != nil {
 			return fmt.Errorf("write the indexes of segment %d: %w", s.base, err)
 		}

@@ -43,6 +43,7 @@ func (r *recoverer) recoverEpochs(start, end moldau.Offset) error {
 	}
 	t = t.truncateTo(end).advanceTo(start)
 	l.epochs.Store(&t)
+	// If the file has other content, epochsSaved stays nil, so that a flush writes it again.
 	if slices.Equal(t, saved) {
 		l.epochsSaved = &t
 	}

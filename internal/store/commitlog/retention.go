@@ -193,6 +193,7 @@ func (l *Log) deleteOldSegments(now time.Time, limit moldau.Offset, r Retention)
 func (l *Log) syncBeforeDelete(n int) error {
 	v := l.view.Load()
 	segs := v.segs
+	// A flush syncs the indexes of a sealed segment after its records and the snapshot at its end.
 	if n == 0 || segs[n-1].indexesSynced() {
 		return nil
 	}

@@ -132,7 +132,7 @@ func openSegment(fsys *filecache.FS, dir string, base moldau.Offset) (*segment, 
 func (s *segment) clearIndexes() {
 	s.offsets.mem.Store(new(entryList[offsetEntry]))
 	s.times.mem.Store(new(entryList[timeEntry]))
-	s.aborted.Store(&noAborted)
+	s.aborted.Store(&noAborted) // the shared empty list
 	s.maxTimestamp.Store(int64(moldau.NoTimestamp))
 	s.firstTimestamp = moldau.NoTimestamp
 	s.maxTimestampRel, s.bytesSinceIndex = 0, 0

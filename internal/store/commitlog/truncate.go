@@ -165,7 +165,7 @@ func (l *Log) resetTo(producers producerTable) error {
 	l.view.Store(&view{start: at, segs: []*segment{s}, tail: newTail(tailLen, boundary{next: at, pos: 0})})
 	l.producers = producers
 	l.snapshotAt = at
-	l.linked = nil
+	l.linked = nil // no segment with a second hard link remains
 	l.epochs.Store(&noEpochs)
 	l.noteTruncation(noOffset) // tells a move to another log directory that the log was emptied
 	return l.syncTruncation(at)
@@ -221,7 +221,7 @@ func (l *Log) truncate(v *view, to moldau.Offset, inPlace bool) error {
 		})
 	}
 	publish(s)
-	l.noteTruncation(s.next)
+	l.noteTruncation(s.next) // for a move to another log directory
 	for _, later := range slices.Backward(deleted) {
 		if err := l.renameForDeletion(later); err != nil {
 			return err

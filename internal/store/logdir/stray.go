@@ -191,7 +191,7 @@ func (s Stray) SharedSegments(fsys env.FS, dir string) (bases []moldau.Offset, e
 		case errors.Is(err, fs.ErrNotExist):
 		case err != nil:
 			return nil, err
-		case info.Size() == f.Info.Size():
+		case info.Size() == f.Info.Size(): // hard links to one file have the same size
 			bases = append(bases, f.Base)
 		}
 	}
@@ -204,6 +204,7 @@ func HasRecords(fsys env.FS, dir string) bool {
 	if err != nil {
 		return !errors.Is(err, fs.ErrNotExist)
 	}
+	// An interrupted compaction may have left the only copy of the records in a .swap file.
 	if swapping, err := commitlog.HasSwapFile(fsys, dir); swapping || err != nil {
 		return true
 	}
