@@ -65,6 +65,7 @@ func parseClientSelectors(value string) ([]ClientSelector, error) {
 		if err != nil {
 			return nil, fmt.Errorf("the expression for %s: %w", property, err)
 		}
+		// With the longest match, Matches can tell whether the whole value matches.
 		pattern.Longest()
 		selectors = append(selectors, ClientSelector{Property: property, Pattern: pattern})
 	}

@@ -12,7 +12,7 @@ import (
 type DelegationTokens struct {
 	Key           TokenKey      // empty if tokens are disabled
 	RenewPeriod   time.Duration // delegation.token.expiry.time.ms
-	LifetimeMax   time.Duration
+	LifetimeMax   time.Duration // delegation.token.max.lifetime.ms
 	CheckInterval time.Duration // between removals of expired tokens
 }
 

@@ -107,7 +107,7 @@ func parseVoters(value string) ([]Voter, error) {
 	var all []Voter
 	for _, v := range splitList(value) {
 		id, address, ok := strings.Cut(v, "@")
-		n, err := strconv.ParseUint(id, 10, 31)
+		n, err := strconv.ParseUint(id, 10, 31) // a node ID is a non-negative int32
 		if !ok || err != nil {
 			return nil, fmt.Errorf("%q is not of the form id@host:port", abbreviate(v))
 		}

@@ -161,8 +161,8 @@ func (r *reader) mechanismsWithoutLine(b *Broker, listener string) []string {
 		// A node that is only a broker does not serve this listener, and only logs in to it.
 		mechanisms = []string{r.nodeMechanism(listener, controllerMechanismKey)}
 	}
-	// Unsupported mechanisms are dropped too. A Kafka line is a sasl.jaas.config with both
-	// prefixes.
+	// Unsupported mechanisms are dropped too. hasKafkaLine looks for a sasl.jaas.config with the
+	// prefix of both the listener and the mechanism.
 	return slices.DeleteFunc(mechanisms, func(mechanism string) bool {
 		return checkMechanism(mechanism) != nil || r.hasKafkaLine(listener, mechanism)
 	})
@@ -175,7 +175,7 @@ func jaasFilePath(location string) string {
 	if u, err := url.Parse(location); err == nil && u.Scheme == "file" {
 		return u.Opaque + u.Path
 	}
-	return redact.URL(location)
+	return redact.URL(location) // messages show the path, so a URL loses its credentials
 }
 
 func readJAASFile(files Files, path string, properties map[string]string) (map[string]JAASEntry, error) {

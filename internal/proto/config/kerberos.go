@@ -10,7 +10,8 @@ import (
 const (
 	// KerberosConfigKey names krb5.conf.
 	KerberosConfigKey = "moldau.sasl.kerberos.config"
-	// KerberosMutualKey makes a listener refuse the logins that only its replay cache protects.
+	// KerberosMutualKey makes a listener refuse logins without mutual authentication. Those can be
+	// replayed, and only a cache of recent logins protects against that.
 	KerberosMutualKey = "moldau.sasl.kerberos.require.mutual.authentication"
 
 	kerberosServiceKey = "sasl.kerberos.service.name"
@@ -67,8 +68,8 @@ func (l *SASLLogin) readKerberos(jaas JAAS, get func(key string) string) error {
 	return nil
 }
 
-// applyKerberosConfig sets KerberosConfigKey to the file that Java or MIT Kerberos would read, if the
-// node uses Kerberos.
+// applyKerberosConfig gives KerberosConfigKey a default: the file that Java or MIT Kerberos would
+// read. It does so only if a JAAS setting uses the Kerberos login module.
 func (l *loader) applyKerberosConfig(environ []string) {
 	variable, _ := lookupVariable(environ, "KRB5_CONFIG")
 	path := cmp.Or(l.systemProperties["java.security.krb5.conf"], variable)
@@ -77,7 +78,9 @@ func (l *loader) applyKerberosConfig(environ []string) {
 	}
 	for _, s := range l.All() {
 		if baseName(s.Key) == jaasKey && strings.Contains(s.Value, kerberosModule) {
-			s.Key = KerberosConfigKey // with the origin of the JAAS line
+			// Reuse the JAAS setting, so that the new one is reported as coming from the same
+			// place.
+			s.Key = KerberosConfigKey
 			s.Value = path
 			s.Template = ""
 			l.byKey[s.Key] = s

@@ -147,6 +147,7 @@ func (l Layers) contributions(k *Key) []Contribution {
 	}
 	all := append(set, defaults...)
 	switch {
+	// A group key that no broker key supplies lists only its own default.
 	case k.Scope == ScopeGroup && len(k.Synonyms) == 0:
 		return []Contribution{{Name: k.Name, Value: k.Default, Null: k.NoDefault, Source: SourceDefault}}
 	case k.Scope == ScopeBroker: // as in Kafka, the list starts at the key's own name

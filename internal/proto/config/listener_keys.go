@@ -51,6 +51,7 @@ func IsListenerLimit(name string) bool {
 func hasListenerEffect(name string) bool {
 	base := baseName(name)
 	isTLSKey := strings.HasPrefix(base, "ssl.")
+	// sasl.server.max.receive.size is read once for the whole broker.
 	isSASLKey := strings.HasPrefix(base, "sasl.") && base != "sasl.server.max.receive.size"
 	return isTLSKey || isSASLKey || IsListenerLimit(name) || base == "connections.max.reauth.ms"
 }

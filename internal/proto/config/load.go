@@ -28,16 +28,19 @@ type Sources struct {
 func Load(src Sources) (*Settings, error) {
 	l := newLoader(src)
 	all := slices.Concat(src.File, l.environmentSettings(src.Environ), l.flagSettings(src.Flags))
+	// From numbers the sources in ascending order of precedence, so the last setting wins.
 	slices.SortStableFunc(all, func(a, b Setting) int { return cmp.Compare(a.From, b.From) })
 	for _, s := range all {
 		previous, ok := l.byKey[s.Key]
 		conflictsInSource := ok && previous.From == s.From && previous.Value != s.Value
+		// The warning would quote a stray line, which may be part of a secret.
 		if conflictsInSource && !isStrayLine(s) {
 			l.warn("%s: %s was set before (%s); using this value", s.Where(), s.Key, previous.Where())
 		}
 		l.byKey[s.Key] = s
 	}
 	l.resolver.providers = l.extractProviders(src)
+	// Each setting is taken out, and add puts it back only if it is valid.
 	for _, s := range l.All() {
 		delete(l.byKey, s.Key)
 		l.add(s)
@@ -229,6 +232,7 @@ const unresolvedMessage = "%s has a ${...} placeholder that cannot be resolved; 
 // and SASL settings need not resolve, so that one file can serve secured and open environments.
 func (l *loader) checkUnusedSecurity() {
 	b, err := ResolveBroker(l.Static())
+	// If the config is invalid, both count as used, so that no false warning adds to the error.
 	usesTLS := err != nil || b.HTTPSecurity.UsesTLS()
 	usesSASL := err != nil
 	for _, s := range b.Security {

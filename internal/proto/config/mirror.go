@@ -6,10 +6,12 @@ import (
 	"strings"
 )
 
-// mirrorConfigKey stands in the table for the keys of all mirrors.
+// mirrorConfigKey is the entry in the table of known settings that stands for the keys of all
+// mirrors. A mirror copies topics from another cluster, its source.
 const mirrorConfigKey = "moldau.mirror.name.config"
 
-// mirrorName has no dots, underscores or capitals, so that an environment variable can name the key.
+// mirrorName matches a valid name. It has no dots, underscores or capitals, so that the mirror's
+// key can also be written as an environment variable.
 var mirrorName = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,62}$`)
 
 // CheckMirrorName returns an error unless a mirror may have the name.
@@ -40,7 +42,8 @@ func MirrorConfigFile(static map[string]string, mirror string) (string, error) {
 	return file, nil
 }
 
-// LoadClientProperties is the function of that name, with the files and the environment of the node.
+// LoadClientProperties returns the settings of a client properties file as a map. It resolves their
+// placeholders with the node's files and environment variables. r may be nil.
 func (r *Resolver) LoadClientProperties(file []Setting) (map[string]string, error) {
 	if r == nil {
 		r = &Resolver{}

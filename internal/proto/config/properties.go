@@ -60,6 +60,7 @@ func ParseProperties(name string, r io.Reader) ([]Setting, error) {
 		s.From = FromFile
 		s.File = name
 		s.Line = first
+		// This marks a line with multi-byte characters, which Kafka would read differently.
 		s.isUTF8 = isUTF8 && utf8.RuneCountInString(line) < len(line)
 		settings = append(settings, s)
 	}

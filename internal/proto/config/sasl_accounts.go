@@ -120,11 +120,11 @@ func (r *reader) checkPlugins(listener, mechanism string, jaas JAAS) error {
 		"remove the key"
 	handler := r.get(handlerKey)
 	module, isBuiltIn := builtInHandlers[handler]
-	isOwn := r.isSet(mechanismPrefix(listener, mechanism) + handlerKey)
+	mechanismHasHandler := r.isSet(mechanismPrefix(listener, mechanism) + handlerKey)
 	switch {
 	case handler != "" && !isBuiltIn:
 		return fmt.Errorf(consequence, handlerKey)
-	case handler != "" && isOwn && module != moduleOf(mechanism):
+	case handler != "" && mechanismHasHandler && module != moduleOf(mechanism):
 		return fmt.Errorf("%s names the handler of another mechanism; remove the key", handlerKey)
 	case mechanism != OAuthBearer:
 		return nil
@@ -132,7 +132,7 @@ func (r *reader) checkPlugins(listener, mechanism string, jaas JAAS) error {
 	if validator := r.get(validatorKey); validator != "" && !slices.Contains(builtInValidators, validator) {
 		return fmt.Errorf(consequence, validatorKey)
 	}
-	if !isOwn && optionsWithPrefix(jaas, "unsecuredValidator") != nil {
+	if !mechanismHasHandler && optionsWithPrefix(jaas, "unsecuredValidator") != nil {
 		return errors.New("the unsecuredValidator options would not be enforced, because unsigned tokens are not " +
 			"supported; remove them")
 	}
@@ -170,5 +170,6 @@ func (b *Broker) hasUnknownMechanism(name string) bool {
 			return false
 		}
 	}
+	// The HTTP listener also takes prefixed keys, although it is not in b.Security.
 	return prefix != prefixOf(httpListenerName)
 }

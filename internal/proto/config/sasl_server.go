@@ -258,6 +258,8 @@ func (r *reader) readNodeLogin(s *SASL, b *Broker, listener, mechanismKey string
 
 func (r *reader) nodeLogin(listener, mechanism string) (login SASLLogin, err error) {
 	r.forListener(listener, mechanism, func() {
+		// ReadSASLLogin reads a client's properties. Of those that are no broker keys, only
+		// sasl.mechanism has a value here.
 		login, err = ReadSASLLogin(func(key string) string {
 			if _, known := Lookup(ScopeBroker, key); known {
 				return r.get(key)

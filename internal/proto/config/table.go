@@ -12,7 +12,7 @@ type keyDef struct {
 	def    string // the default value, or the constant null
 	valid  validator
 	update Update
-	effect bool
+	effect bool // false if the key is accepted but ignored
 	doc    string
 }
 

@@ -1,4 +1,6 @@
-// Package mirrorctl defines the commands that an operator sends to the task of a mirror, and its replies.
+// Package mirrorctl defines the commands that an operator sends to a mirror, and its replies. A
+// mirror copies topics and group offsets from another cluster, the source. Its task runs on one
+// broker and carries out the commands.
 package mirrorctl
 
 import (
@@ -22,10 +24,10 @@ type Action string
 const (
 	Describe Action = "describe" // all mirrors, unless one is named
 	Create   Action = "create"
-	Promote  Action = "promote"
-	Failover Action = "failover"
-	Resume   Action = "resume"
-	Resync   Action = "resync"
+	Promote  Action = "promote"  // copy the last records, then make the topics writable
+	Failover Action = "failover" // make the topics writable without the source
+	Resume   Action = "resume"   // try to copy stopped partitions again
+	Resync   Action = "resync"   // delete topics and copy them from the start
 	Delete   Action = "delete"
 )
 
@@ -80,7 +82,8 @@ type Report struct {
 	Warnings []string `json:"warnings,omitempty"`
 }
 
-// SnapshotReport describes the state of the source to which a mirror can fail over consistently (ADR 0070).
+// SnapshotReport describes a mirror's snapshot: a set of offsets at which no transaction is copied
+// only in part. A consistent failover truncates the topics to it.
 type SnapshotReport struct {
 	TakenAt time.Time `json:"takenAt,omitzero"`  // zero if there is none
 	Problem string    `json:"problem,omitempty"` // why there is no newer one

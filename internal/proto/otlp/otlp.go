@@ -39,8 +39,8 @@ var ErrTooLarge = errors.New("the payload has too many messages for its size")
 // An empty message takes two bytes in the payload, and up to 200 in memory. Those of real clients
 // take 15 bytes or more on average.
 const (
-	messagesFree    = 4096
-	bytesPerMessage = 8
+	messagesFree    = 4096 // allowed in a payload of any size
+	bytesPerMessage = 8    // each such part of the payload allows one more
 	depthMax        = 16
 )
 

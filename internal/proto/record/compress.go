@@ -148,6 +148,7 @@ func (c *Codecs) zstdWriter(level int) (*zstd.Encoder, *sync.Pool, error) {
 	if w, ok := pool.Get().(*zstd.Encoder); ok {
 		return w, pool, nil
 	}
+	// The batch has a CRC of its own. WithZeroFrames makes even empty input yield a frame.
 	w, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(speed), zstd.WithEncoderConcurrency(1),
 		zstd.WithEncoderCRC(false), zstd.WithWindowSize(zstdEncodeWindowMax), zstd.WithLowerEncoderMem(true),
 		zstd.WithZeroFrames(true))

@@ -154,6 +154,8 @@ func (d *decompressor) beginGzipMember() error {
 	return err
 }
 
+// beginSnappy skips the header of the xerial framing, which is that of snappy-java: a magic, two
+// versions, and then blocks with their lengths. Without the magic, src is one raw block.
 func (d *decompressor) beginSnappy() error {
 	d.xerial = bytes.HasPrefix(d.src, xerialMagic)
 	if !d.xerial {

@@ -67,7 +67,7 @@ func (b Batch) writeExtracted(w *bufio.Writer, c *Codecs, e Extraction) error {
 	if restBytes > MaxDecompressedBytes-HeaderLen {
 		return ErrTooLarge
 	}
-	var head recordHead
+	var head recordHead // its deltas are 0, because it is the first record of the new batch
 	if err := head.write(w, restBytes); err != nil {
 		return err
 	}

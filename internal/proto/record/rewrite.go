@@ -59,6 +59,7 @@ func (b Batch) rewrite(
 
 // write encodes the length and the head of a record whose other fields take restBytes.
 func (h recordHead) write(w *bufio.Writer, restBytes int) error {
+	// The attributes take one byte.
 	length := int64(1+varintLen(h.timestampDelta)+varintLen(int64(h.offsetDelta))) + int64(restBytes)
 	if length > math.MaxInt32 {
 		return ErrTooLarge

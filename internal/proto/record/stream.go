@@ -19,7 +19,7 @@ var errRecordTooLarge = errors.New("it is larger than max.decompressed.message.b
 // that lies within a chunk is parsed in place by the scanner. Other records are parsed field by
 // field, so that memory use does not depend on the size of a record.
 type stream struct {
-	scanner // the current chunk
+	scanner // the current chunk in bytes, with the read position in at; next decodes one record
 
 	codecs *Codecs
 	source *decompressor // nil if the batch is not compressed
@@ -92,6 +92,7 @@ func (s *stream) end() error {
 // inChunk reports whether the next record lies within the chunk and has at most n bytes.
 func (s *stream) inChunk(n int32) bool {
 	length, at := varint(s.bytes, s.at)
+	// at follows the length, and is negative if the chunk has no valid one.
 	return at >= 0 && length <= n && int(length) <= len(s.bytes)-at
 }
 

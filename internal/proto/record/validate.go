@@ -368,6 +368,7 @@ func (v *recordValidator) checkAll(s *stream, count int32) error {
 
 // inspectNext reads the next record into raw, and returns why the inspector rejects it, or "".
 func (v *recordValidator) inspectNext(s *stream, raw *rawRecord) (problem string, err error) {
+	// One header more than the limit is collected, which shows that a record has too many.
 	limits := Limits{RecordBytes: s.recordBytesMax, Headers: inspectedHeadersMax + 1}
 	if s.source != nil { // the batch is compressed
 		limits.RecordBytes = min(limits.RecordBytes, inspectedBytesMax)

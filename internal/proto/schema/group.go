@@ -26,7 +26,7 @@ const (
 
 const (
 	groupValueVersion = 0
-	partitionsSizeMin = 18 // per topic: ID, array length and tag count
+	partitionsSizeMin = 16 + 1 + 1 // bytes per topic: ID, array length and tag count
 )
 
 // hasName reports whether keys of this kind contain a member ID or a regular expression after the

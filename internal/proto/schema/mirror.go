@@ -7,11 +7,13 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// Mirror creates, replaces or removes a mirror, which copies topics from another cluster (ADR 0069).
+// Mirror creates, replaces or removes a mirror, which copies topics from another cluster, the
+// source.
 type Mirror struct {
 	Name            string
 	SourceClusterID string
-	// ProducerMask is XORed with the producer ID of each copied batch. It is random and never changes.
+	// ProducerMask is XORed with the producer ID of each copied batch, so that copied IDs differ
+	// from local ones. It is random and never changes.
 	ProducerMask int64
 	// Topics and Groups are regular expressions for whole names in the source.
 	Topics, Groups []string
@@ -49,8 +51,8 @@ type MirrorTopic struct {
 	Mirror        string        // empty once the mirror is deleted
 	SourceTopicID ident.TopicID // zero if the source has no topic IDs
 	State         MirrorState
-	// Failover means that the promotion does not wait for the source. The leaders abort the open
-	// transactions, so the topic cannot return to Mirroring.
+	// Failover means that the topic becomes writable without waiting for the source. The leaders
+	// abort the open transactions, so the topic cannot return to Mirroring.
 	Failover  bool
 	ChangedMs int64  // when State was set, in Unix milliseconds
 	Stopped   string // why no partition is copied any more, or empty
@@ -76,11 +78,11 @@ type MirrorPartition struct {
 	Partition int32
 	Stopped   string        // why the partition is not copied any more, or empty
 	Skipped   []OffsetRange // the latest offsets that the source deleted before they were copied
-	// NextSourceEpoch is above the leader epoch that any copied record has in the source. It is 0 if it is
-	// unknown, which it stays unless the topic is compacted.
+	// NextSourceEpoch is 1 more than the highest leader epoch in which the source has served copied
+	// records. It is kept only for compacted topics, and is 0 if unknown.
 	NextSourceEpoch ident.LeaderEpoch
-	// CheckpointMs is a time at which a copy up to CheckpointEnd needed no tombstone from the source. It is 0
-	// if it is unknown, which it stays unless the topic is compacted.
+	// CheckpointMs is a time at which a copy that reaches CheckpointEnd lacked none of the source's
+	// tombstones. It is kept only for compacted topics, and is 0 if unknown.
 	CheckpointMs  int64
 	CheckpointEnd moldau.Offset
 }
@@ -105,6 +107,7 @@ func (p *MirrorPartition) fields(c *codec) {
 		int64Field(c, &r.End)
 	})
 	int32Field(c, &p.NextSourceEpoch)
+	// The checkpoint is tagged field 0, which is written only if it is set.
 	c.tags(tag{0, p.CheckpointMs != 0, func(c *codec) {
 		int64Field(c, &p.CheckpointMs)
 		int64Field(c, &p.CheckpointEnd)

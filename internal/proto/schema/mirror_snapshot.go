@@ -5,13 +5,16 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// MirrorSnapshot sets the state of its source to which a mirror can fail over consistently (ADR 0070).
-// The TopicSnapshot records of the same entry hold the offsets of the partitions.
+// MirrorSnapshot sets the snapshot of a mirror, which copies topics from another cluster. A
+// snapshot is a set of offsets at which no transaction is copied only in part, and a consistent
+// failover truncates the topics to it. The TopicSnapshot records in the same entry of the metadata
+// log hold the offsets of the partitions.
 type MirrorSnapshot struct {
 	Mirror  string `json:"mirror"`
 	TakenMs int64  `json:"takenMs"` // in Unix milliseconds
-	// Provisional means that no earlier snapshot has limited the compaction and the uploads of some
-	// topic. The snapshot then only sets those limits for the next one.
+	// Provisional means that no failover may use this snapshot. A snapshot holds back compaction
+	// and uploads to tiered storage, and some topic had no earlier snapshot to do so. This one only
+	// holds them back for the next.
 	Provisional bool             `json:"provisional,omitempty"`
 	Topics      []string         `json:"topics"`
 	Offsets     []SnapshotOffset `json:"offsets"`
@@ -63,7 +66,7 @@ type PartitionSnapshot struct {
 	Start  moldau.Offset     `json:"start"`
 	Stable moldau.Offset     `json:"stable"` // the last stable offset
 	End    moldau.Offset     `json:"end"`    // the high watermark
-	Epoch  ident.LeaderEpoch `json:"epoch"`  // the leader epoch in the cluster that the snapshot is from or in
+	Epoch  ident.LeaderEpoch `json:"epoch"`  // the source's leader epoch; the local one once it is committed
 	// FailoverEpoch is 0 until a failover to the snapshot, and then the first leader epoch after it.
 	// From then on, no record of an earlier epoch at or above End belongs to the partition.
 	FailoverEpoch ident.LeaderEpoch `json:"-"`

@@ -54,6 +54,9 @@ func (r *RemoteCommit) fields(c *codec) {
 	}})
 }
 
+// changesField reads or writes changes. minBytes, the smallest encoding of an element, bounds the
+// length that the input may claim. Reindex marks a change that only replaces the index of a
+// segment.
 func changesField(c *codec, v *[]RemoteLogChange) {
 	array(c, v, 35 /* minBytes */, func(r *RemoteLogChange) {
 		r.fields(c)

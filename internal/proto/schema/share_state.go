@@ -152,8 +152,8 @@ const (
 	handBacksTag   = 10002
 
 	// In a ShareState, or the message that contains it.
-	sequenceTag    = 10000
-	initializerTag = 10001
+	sequenceTag    = 10000 // FencingToken.Sequence
+	initializerTag = 10001 // the request that initialized the share partition
 	logEpochsTag   = 10010
 	redrivenTag    = 10011
 	arrivalsTag    = 10012

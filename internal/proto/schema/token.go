@@ -27,6 +27,7 @@ func (t *DelegationToken) fields(c *codec) {
 	int64Field(c, &t.MaxMs)
 	int64Field(c, &t.ExpiryMs)
 	c.string(&t.ID)
+	// Digest is a tagged field that Apache Kafka skips. It is written only if it is set.
 	c.tags(tag{moldauTag, len(t.Digest) > 0, func(c *codec) { c.bytes(&t.Digest) }})
 }
 

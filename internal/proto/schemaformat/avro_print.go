@@ -204,6 +204,7 @@ func (p *avroPrinter) printAliases(aliases []string) {
 	if len(aliases) == 0 || p.structureOnly {
 		return
 	}
+	// Aliases keep their order, unless the text is normalized or they have duplicates to drop.
 	sorted := slices.Compact(slices.Sorted(slices.Values(aliases)))
 	if p.normalize || len(sorted) < len(aliases) {
 		aliases = sorted

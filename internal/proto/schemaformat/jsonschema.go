@@ -188,6 +188,7 @@ func (b shapeBuilder) eachMember(keyword string, visit func(name string, v *json
 	}
 }
 
+// build returns the shape of the schema object: its only part, or the allOf of its parts.
 func (b shapeBuilder) build() shape {
 	if b.keywords.isFalse() {
 		return shape{kind: noShape}
@@ -211,6 +212,7 @@ func (b shapeBuilder) build() shape {
 	return result
 }
 
+// valueParts returns the shapes of enum and const. Draft 4 has no const.
 func (b shapeBuilder) valueParts() (parts []*shape) {
 	if values := b.keyword("enum", jsonArray, "an array"); values != nil {
 		parts = append(parts, newValueShape(enumShape, values.items...))
@@ -245,6 +247,7 @@ func plainNumber(text string) string {
 	return strconv.FormatFloat(f, 'g', -1, 64)
 }
 
+// logicParts returns the shapes of allOf, anyOf, oneOf, not and if.
 func (b shapeBuilder) logicParts() (parts []*shape) {
 	for _, kind := range []shapeKind{allOfShape, anyOfShape, oneOfShape} {
 		if branches := b.subschemas(string(kind)); len(branches) > 0 {
@@ -272,6 +275,7 @@ func (b shapeBuilder) hasAny(keywords ...string) bool {
 	return slices.ContainsFunc(keywords, func(keyword string) bool { return b.keywords.get(keyword) != nil })
 }
 
+// typeParts returns the shapes of the declared or implied types, each with its own keywords.
 func (b shapeBuilder) typeParts() (parts []*shape) {
 	declared := b.keywords.get("type")
 	if declared == nil {

@@ -35,9 +35,11 @@ func (c shapeChecker) compare(reader, writer *shape, at *path) []problem {
 	}
 	reader, writer = reader.target(), writer.target()
 	bothAreRefs := reader.kind == refShape && writer.kind == refShape
+	// What lies behind a $ref to a $ref is not compared; see shapeChecker.
 	if bothAreRefs || reader.kind == anyShape || writer.kind == noShape {
 		return nil
 	}
+	// compareOnce remembers each pair, which also ends the recursion of a recursive schema.
 	return c.compareOnce(typePair{reader, writer}, func() []problem { return c.compareKinds(reader, writer, at) })
 }
 

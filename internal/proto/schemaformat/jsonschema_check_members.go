@@ -36,8 +36,9 @@ func (c shapeChecker) compareObjects(reader, writer *shape, at *path) (problems 
 	return c.merge(problems, c.compareDependents(reader, writer, at))
 }
 
-// heeds reports whether the policy checks what an object allows for undeclared properties. Lenient
-// ignores whether an object is open or closed, but not a schema, such as that of a map's values.
+// isChecked reports whether the policy checks what an object allows for undeclared properties.
+// Lenient ignores whether an object is open or closed, but not a schema, such as that of a map's
+// values.
 func (c shapeChecker) isChecked(allowed *shape) bool {
 	if !c.isLenient {
 		return true
@@ -54,6 +55,8 @@ func (c shapeChecker) compareProperty(name string, reader, writer *shape, at *pa
 		problems = c.merge(problems, c.compare(property, written, at))
 	} else {
 		allowed := c.undeclared(writer, name)
+		// Both sides allow any value. As in other registries, the property may then even be
+		// required.
 		if allowed == nil && property.target().kind == anyShape {
 			return nil
 		}

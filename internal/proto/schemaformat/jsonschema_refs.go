@@ -48,6 +48,7 @@ func parseJSONSchema(documents []document, validate bool) (*jsonSchema, error) {
 		owners: make(map[*jsonValue]*resource),
 		shapes: make(map[*jsonValue]*shape),
 	}
+	// A schema in the registry has no URL, so this one stands in as the base of relative ones.
 	base := &url.URL{Scheme: "registry", Path: "/schema"}
 	for i, d := range documents {
 		r, err := l.addDocument(d, base)
@@ -261,6 +262,7 @@ func (r *resource) find(fragment string) *jsonValue {
 
 // hasRefCycle reports whether a chain of $refs has no end, which makes validators loop.
 func (l *shapeLoader) hasRefCycle() bool {
+	// reachedFrom has the start of the first chain that has visited each shape.
 	reachedFrom := make(map[*shape]*shape)
 	for _, start := range l.shapes {
 		for s := start; s.kind == refShape; s = s.children[0] {

@@ -158,6 +158,7 @@ func (s *protoSchema) linkedDescriptor() (*fileProto, error) {
 	if err != nil {
 		return nil, err
 	}
+	// Without linking, a field that names a type does not say whether that is a message or an enum.
 	walkDescriptor(file.ProtoReflect(), func(m protoreflect.Message) {
 		field, ok := m.Interface().(*fieldProto)
 		if !ok || field.Type != nil {
@@ -168,6 +169,7 @@ func (s *protoSchema) linkedDescriptor() (*fileProto, error) {
 			field.Type = descriptorpb.FieldDescriptorProto_TYPE_ENUM.Enum()
 		}
 	})
+	// The standard options can be interpreted without linking. The others are then removed.
 	if _, err := options.InterpretUnlinkedOptions(parser.ResultWithoutAST(file)); err != nil {
 		return nil, err
 	}

@@ -153,6 +153,7 @@ func (c protoChecker) compareField(reader, writer protoField, at *path) []proble
 	case readerType.isMessage && readerType.symbol.file != c.readerSchema.root:
 		// compareDeclared reaches the messages of the file itself.
 		return c.compareMessages(readerType.name, at)
+	// Messages, strings and bytes have the same encoding whether or not they are repeated.
 	case readerType.isMessage || readerType.encoding == bytesEncoding:
 		return nil
 	case reader.label != writer.label && reader.label != "" && writer.label != "":

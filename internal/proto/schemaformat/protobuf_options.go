@@ -58,6 +58,8 @@ func (p *protoPrinter) listOptions(options protoOptions, first ...protoOption) [
 	return ordered(p, list, func(o protoOption) string { return o.name })
 }
 
+// isKnown reports whether an option is defined: by an extension that was resolved, by a field of
+// its options message, or by the language, as default and json_name are.
 func (p *protoPrinter) isKnown(o *descriptorpb.UninterpretedOption, options protoreflect.MessageDescriptor) bool {
 	first := o.GetName()[0]
 	if first.GetIsExtension() {

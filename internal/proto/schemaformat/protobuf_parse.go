@@ -104,6 +104,7 @@ func prepareProtoText(text string) (string, error) {
 		if isElement {
 			elements++
 		}
+		// A name ends here. An option name such as a.(b).c goes on across a parenthesis.
 		if isElement && piece != "(" {
 			dots = 0
 		}

@@ -60,8 +60,9 @@ func New(settings config.TLS, stores Stores, now func() time.Time) (*Context, er
 		trusted:    trusted,
 		roots:      newRoots(trusted),
 		rules:      rules,
-		base:       &tls.Config{Time: now, DynamicRecordSizingDisabled: true},
-		warnings:   slices.Concat(keyWarnings, trustWarnings),
+		// Full-size TLS records from the start save work on large responses.
+		base:     &tls.Config{Time: now, DynamicRecordSizingDisabled: true},
+		warnings: slices.Concat(keyWarnings, trustWarnings),
 	}
 	if err := c.selectAlgorithms(); err != nil {
 		return nil, err

@@ -13,13 +13,13 @@ type KerberosRules []kerberosRule
 
 type kerberosRule struct {
 	isDefault   bool
-	components  int
+	components  int          // the rule applies to principals with this many components
 	format      string       // $0 is the realm, and $1 and $2 are the components
 	filter      *javaPattern // nil: all names
 	pattern     *javaPattern // nil: no substitution
 	replacement []replacementPart
 	replacesAll bool
-	toCase      string // "L", "U" or ""
+	toCase      string // "L" for lower case, "U" for upper case, or ""
 }
 
 var (
@@ -109,6 +109,8 @@ func (r *kerberosRule) apply(parameters []string, defaultRealm string) (user str
 		n, _ := strconv.Atoi(parameter[1:]) // checked by parseKerberosRule
 		return parameters[n]
 	})
+	// Reject a name with characters that Java's and Go's regular expressions might treat
+	// differently.
 	for _, p := range []*javaPattern{r.filter, r.pattern} {
 		if p != nil && p.ambiguous.MatchString(user) {
 			return "", false, fmt.Errorf("the name %.200q has a character that "+

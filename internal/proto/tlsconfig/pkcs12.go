@@ -69,7 +69,7 @@ type safeBag struct {
 	} `asn1:"set,optional"`
 }
 
-// A bag is a key or a certificate of a PKCS#12 file.
+// A bag is a key or a certificate of a PKCS#12 file. A shrouded key is an encrypted one.
 type bag struct {
 	kind    asn1.ObjectIdentifier
 	der     []byte
@@ -256,6 +256,7 @@ func readPart(part tagged, open secrets) ([]bag, error) {
 	}
 	bags, err := parseBags(plaintext)
 	if err != nil {
+		// A wrong password can decrypt without an error, and then yields garbage.
 		return nil, errStorePassword
 	}
 	return bags, nil

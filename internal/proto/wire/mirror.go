@@ -14,6 +14,10 @@ import (
 	records "github.com/moldau/moldau/internal/proto/schema"
 )
 
+// A mirror copies topics from another cluster, the source, until a promotion or a failover makes
+// them writable. Its snapshot is a set of offsets at which no transaction is copied only in part. A
+// consistent failover truncates the topics to that snapshot.
+
 const (
 	// MirrorChangeTag is the tagged field of UpdateFeatures that holds a MirrorChange, and in the
 	// response a MirrorResult, as JSON. That request reaches the active controller from any node, and
@@ -38,7 +42,7 @@ const (
 	RaiseTaskEpoch MirrorOp = "raise-task-epoch"
 	// AddMirrorTopic creates Topic with SourceTopicID, Partitions and Configs, or adds partitions to it.
 	AddMirrorTopic MirrorOp = "add-topic"
-	// SetMirrorState gives all Topics the State, with Failover, or changes none.
+	// SetMirrorState sets State and Failover for all Topics, atomically.
 	SetMirrorState MirrorOp = "set-state"
 	// StopMirrorTopic stops the topic with TopicID for a Reason.
 	StopMirrorTopic MirrorOp = "stop-topic"
@@ -46,15 +50,16 @@ const (
 	StopMirrorPartition MirrorOp = "stop-partition"
 	// SkipMirrorOffsets notes that Partition of the topic with TopicID lacks the offsets Skipped.
 	SkipMirrorOffsets MirrorOp = "skip"
-	// NoteSourceEpoch notes that Partition of the topic with TopicID gets records up to SourceEpoch.
+	// NoteSourceEpoch notes that Partition of the topic with TopicID gets records from the source's
+	// leader epochs up to SourceEpoch.
 	NoteSourceEpoch MirrorOp = "source-epoch"
 	// StoreMirrorCheckpoints stores those Checkpoints that are later than the ones of their partitions.
 	StoreMirrorCheckpoints MirrorOp = "checkpoints"
 	// ResumeMirrorTopics clears the stop reasons of Topics. A cause that persists stops them again.
 	ResumeMirrorTopics MirrorOp = "resume"
-	// CommitMirrorSnapshot replaces the snapshot from SnapshotMs, or none if that is 0, with Snapshot and
-	// TopicSnapshots. The source no longer has the originals of DeletedTopics. Unlike the other operations, it
-	// fails if it is repeated.
+	// CommitMirrorSnapshot stores Snapshot and TopicSnapshots. SnapshotMs identifies the snapshot
+	// that they replace, and is 0 if there is none. DeletedTopics are the copies whose originals
+	// the source has deleted. Unlike the other operations, it fails if it is repeated.
 	CommitMirrorSnapshot MirrorOp = "commit-snapshot"
 	// FailOverToSnapshot starts a consistent failover of all topics to the snapshot from SnapshotMs.
 	FailOverToSnapshot MirrorOp = "fail-over-to-snapshot"
@@ -166,8 +171,9 @@ type MirrorPartitionStatus struct {
 	LogEnd        moldau.Offset `json:"logEndOffset"`
 	// CopiedEnd is LogEnd without the abort markers of a consistent failover.
 	CopiedEnd moldau.Offset `json:"copiedEndOffset"`
-	// IntactEnd is the end of the records that the log has had ever since the mirror committed its snapshot.
-	// Later ones were copied in a later leader epoch. It is LogEnd if there is no snapshot.
+	// IntactEnd is the end of the records that were copied up to the leader epoch in which the
+	// snapshot was committed. If it is below the snapshot's end, the log has lost records since. It
+	// is LogEnd if there is no snapshot.
 	IntactEnd moldau.Offset `json:"intactEndOffset"`
 	// Settled reports that all records of the log are committed, and no transaction is open.
 	Settled bool `json:"settled"`

@@ -43,7 +43,7 @@ func (f *ReplicaFetch) AppendTo(dst []byte) []byte {
 	a.fetchTopics(f.Forgotten, false /* positions */)
 	a.string("") // rack
 	a.tagCount(1)
-	a.tag(1, 4+8+1) // ReplicaState: the ID, the epoch and no tags
+	a.tag(1, 4+8+1 /* bytes */) // ReplicaState: the ID, the epoch and no tags
 	a.int32(int32(f.Replica))
 	a.int64(int64(f.ReplicaEpoch))
 	a.tagCount(0)
@@ -88,7 +88,7 @@ func (a *appender) fetchPosition(p *FetchPartition) {
 	a.int64(int64(p.LogStart))
 	a.int32(p.MaxBytes)
 	a.tagCount(1)
-	a.tag(1, 8) // HighWatermark
+	a.tag(1, 8 /* bytes */) // HighWatermark
 	a.int64(int64(p.HighWatermark))
 }
 

@@ -68,7 +68,7 @@ func schemaOf(key Key) *schema {
 		request := kmsg.RequestForKey(int16(key))
 		t := reflect.TypeOf(request).Elem()
 		p := schemaParser{tokens: strings.Fields(padPunctuation(schemaText[key])), key: key}
-		s.root = p.parseStruct("", t)
+		s.root = p.parseStruct("" /* closing */, t)
 		s.size = int64(t.Size())
 		s.maxVersion = request.MaxVersion()
 	})
