@@ -1,9 +1,11 @@
 // Package postgres holds what the two PostgreSQL connectors share: connections, the handling of
-// errors, standby copies, status reports and metrics. The connectors are its subpackages.
+// errors, standby copies, status reports and metrics. The connectors are its subpackages: source
+// copies tables to topics, and sink copies topics to tables.
 //
-// A connector is an ordinary Kafka client without local state. A [Runner] chooses the active copy
-// through a group and restarts its work after errors. The group only avoids wasted work: each
-// connector fences its predecessors where it writes. See ADRs 0071 and 0072.
+// A connector is an ordinary Kafka client without local state. Several processes, its copies, may
+// run at once. A [Runner] chooses the active copy through a consumer group and restarts its work
+// after errors. The group only avoids wasted work. For correctness, each connector fences earlier
+// copies in the system to which it writes.
 package postgres
 
 import (
@@ -33,7 +35,7 @@ func sessionSettings() map[string]string {
 		"timezone":                    "UTC",
 		"datestyle":                   "ISO, YMD",
 		"intervalstyle":               "iso_8601",
-		"extra_float_digits":          "3",
+		"extra_float_digits":          "3", // print floats without loss
 		"bytea_output":                "hex",
 		"lc_monetary":                 "C",
 		"xmloption":                   "content",
@@ -51,8 +53,8 @@ func sessionSettings() map[string]string {
 	}
 }
 
-// Database opens connections with the DSN in a file. It reads the file for each connection, so a
-// password can change while a connector runs.
+// Database opens connections with the DSN (connection string) in a file. It reads the file for each
+// connection, so a password can change while a connector runs.
 type Database struct {
 	dsnFile string
 	address string

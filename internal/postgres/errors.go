@@ -20,8 +20,8 @@ func Stopf(hint, format string, args ...any) error {
 	return &admin.Error{Message: fmt.Sprintf(format, args...), Hint: hint, Err: errPermanent}
 }
 
-// IsPermanent reports whether a retry cannot help: err is from Stopf, or either side has denied a
-// login or a right.
+// IsPermanent reports whether a retry cannot help: err is from Stopf, or PostgreSQL or Kafka has
+// denied a login or a right.
 func IsPermanent(err error) bool {
 	switch SQLState(err) {
 	case "28000", "28P01", "3D000", "42501": // login, password, unknown database, missing right

@@ -9,9 +9,12 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// TakeLock takes the advisory lock with a name. It first ends the database session that holds it, because
-// that copy of the connector may be frozen. The lock lasts until ReleaseLock or the end of the connection.
+// TakeLock takes a PostgreSQL advisory lock, identified by a name. It first ends the database
+// session that holds the lock, because that belongs to an earlier process of the same connector,
+// which may be frozen. The lock lasts until ReleaseLock or the end of the connection.
 func TakeLock(ctx context.Context, conn *pgx.Conn, name string) error {
+	// pg_locks shows a 64-bit key as its high half in classid and its low half in objid, with
+	// objsubid 1.
 	const terminate = `SELECT pg_terminate_backend(pid) FROM pg_locks
 		WHERE locktype = 'advisory' AND classid = $1 AND objid = $2 AND objsubid = 1
 		AND database = (SELECT oid FROM pg_database WHERE datname = current_database())`

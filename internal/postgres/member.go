@@ -17,16 +17,18 @@ import (
 )
 
 const (
-	// sessionTimeout is how long a standby waits for a dead copy. Brokers allow no less by default.
+	// sessionTimeout is how long a standby waits before it replaces a dead process. It is the least
+	// that brokers allow by default.
 	sessionTimeout    = 6 * time.Second
 	heartbeatInterval = 500 * time.Millisecond
 )
 
 var errDeposed = errors.New("the group has withdrawn the assignment")
 
-// member is one copy in the group of a connector. All copies subscribe to the status topic without
-// reading it, and the one that is assigned its partition 0 is active. The assignor is sticky and
-// cooperative, so a standby that comes or goes does not interrupt it.
+// member is one process (a copy) of a connector in the connector's consumer group. All copies
+// subscribe to the status topic without reading it, and the one that is assigned its partition 0 is
+// active. A term is one period of being active. The assignor is sticky and cooperative, so a
+// standby that comes or goes does not interrupt a term.
 type member struct {
 	client  *kgo.Client
 	changed chan struct{}
@@ -78,7 +80,7 @@ func (r *Runner) createStatusTopic(ctx context.Context) error {
 	if err == nil && topics.Has(admin.ConnectorStatusTopic) {
 		return nil // the connector needs no right to create it
 	}
-	configs := map[string]*string{"cleanup.policy": new("compact"), "segment.ms": new("3600000")}
+	configs := map[string]*string{"cleanup.policy": new("compact"), "segment.ms": new("3600000")} // 1 hour
 	_, err = requests.CreateTopic(ctx, 1 /* partitions */, -1 /* replicas */, configs, admin.ConnectorStatusTopic)
 	if err != nil && !errors.Is(err, kerr.TopicAlreadyExists) {
 		return fmt.Errorf("create the topic %s: %w", admin.ConnectorStatusTopic, err)
@@ -102,6 +104,7 @@ func (m *member) onChange(isAssigned bool) func(context.Context, *kgo.Client, ma
 }
 
 // OnGroupManageError implements kgo.HookGroupManageError.
+// It records the errors that no retry can fix, so that awaitTerm fails.
 func (m *member) OnGroupManageError(err error) {
 	if !IsPermanent(err) && !errors.Is(err, kerr.InvalidSessionTimeout) {
 		return

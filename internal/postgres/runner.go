@@ -18,7 +18,8 @@ import (
 
 const backoffMin, backoffMax = 100 * time.Millisecond, 5 * time.Second
 
-// Runner runs one copy of a connector. Set the exported fields before calling a method.
+// Runner runs one copy (process) of a connector. A consumer group makes one copy the active one for
+// a period, its term, while the others stand by. Set the exported fields before calling a method.
 type Runner struct {
 	Kind     admin.ConnectorKind
 	Name     string

@@ -19,8 +19,9 @@ import (
 // stateCheckInterval is how soon a change of the state is published.
 const stateCheckInterval = 200 * time.Millisecond
 
-// Report changes the connector's status, which is published in the background. update runs under a
-// lock. The work sets the state to running or copying once it has started.
+// Report changes the connector's status, which is published to the status topic in the background.
+// update runs under a lock. The connector sets the state to running or copying once it has started,
+// which clears the last error.
 func (r *Runner) Report(update func(*admin.ConnectorStatus)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -12,6 +12,10 @@ import (
 	"github.com/moldau/moldau/internal/postgres"
 )
 
+// A feed is one topic with the table to which the sink writes it. Its positions are the next
+// offsets to apply, by partition, and are stored in the table moldau_offsets. A finding is a failed
+// precondition. In its Remedy, "That" refers to the finding's SQL.
+
 // Check tests the preconditions without changing anything.
 func (s *Sink) Check(ctx context.Context) (postgres.Findings, error) {
 	opened, err := s.open(ctx)
@@ -28,7 +32,8 @@ func (s *session) check(ctx context.Context) (postgres.Findings, error) {
 		return nil, err
 	}
 	canReadPositions := len(findings) == 0
-	// The positions are read before the logs' ends, which another copy's positions could otherwise pass.
+	// Read the positions before the logs' ends. Otherwise another running process of this sink
+	// could advance a position beyond the end that was read, which would look like a truncated log.
 	for _, f := range s.feeds {
 		if !canReadPositions {
 			break
@@ -70,6 +75,7 @@ func (s *session) check(ctx context.Context) (postgres.Findings, error) {
 	return findings, nil
 }
 
+// ownTable is a table that the sink creates for itself, with its CREATE TABLE statement.
 type ownTable struct{ name, definition string }
 
 func (s *session) ownTables() []ownTable {
@@ -83,7 +89,8 @@ func (s *session) ownTables() []ownTable {
 	return tables
 }
 
-// ownTableProblems takes a table, its schema and its definition, and returns problems and their SQL.
+// ownTableProblems is a query that returns each problem of one of the sink's own tables, with the
+// SQL that fixes it. $1 is the table, $2 its schema and $3 its CREATE TABLE statement.
 const ownTableProblems = `
 WITH own AS (
   SELECT to_regclass($1::text) AS oid, format('GRANT SELECT, INSERT, UPDATE ON %s TO %I;', $1, current_user) AS grants)
@@ -129,8 +136,13 @@ func (s *session) queryProblems(ctx context.Context, query string, args ...any) 
 	return findings, nil
 }
 
-// tableProblems takes a table, all tables of the sink, and the number of the topic's partitions. It
-// returns whatever could make the table differ from the records, with the SQL that fixes it.
+// tableProblems is a query that returns whatever could make a table differ from the records, with
+// the SQL that fixes it. $1 is the table, $2 all tables of the sink, and $3 the number of the
+// topic's partitions.
+//
+// The catalog's codes: contype p, u and x are primary key, unique and exclusion constraints.
+// relpersistence p is a logged table. confdeltype a and r are NO ACTION and RESTRICT. attidentity a
+// is GENERATED ALWAYS.
 const tableProblems = `
 WITH t AS (
   SELECT $1::text::regclass AS oid, $1 AS name,
@@ -193,7 +205,8 @@ func (s *session) checkTable(ctx context.Context, f *feed) (postgres.Findings, e
 	return append(findings, f.checkKey()...), err
 }
 
-// checkKey finds key columns that let the records of one row go to several partitions, which have no order.
+// checkKey finds key columns whose equal values can have different texts, such as 1.0 and 1.00. The
+// records of one row could then be in several partitions, and be applied in any order.
 func (f *feed) checkKey() (findings postgres.Findings) {
 	for _, c := range f.table.columns {
 		if len(f.topic.partitions) > 1 && c.isKey() && c.hasAmbiguousText() {
@@ -210,6 +223,8 @@ func (f *feed) checkKey() (findings postgres.Findings) {
 // checkPositions compares the loaded positions with the log and the table.
 func (s *session) checkPositions(ctx context.Context, f *feed) (postgres.Findings, error) {
 	if len(f.positions) > 0 {
+		// The witness is a stored reference to one row, which reveals that the table was emptied or
+		// replaced.
 		_, findings, err := s.checkWitness(ctx, f)
 		return append(findings, s.checkLog(f)...), err
 	}
@@ -295,6 +310,8 @@ func (s *session) expiredTombstones(f *feed, p position) postgres.Finding {
 	}
 }
 
+// refill returns the SQL that empties the table and makes the sink apply the topic from its start.
+// Like the functions below, it only builds the text.
 func (s *session) refill(f *feed) string {
 	return fmt.Sprintf("TRUNCATE %s; %s", f.table.name, s.deletePositions(f))
 }

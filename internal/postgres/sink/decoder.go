@@ -25,7 +25,8 @@ type change struct {
 	record     *kgo.Record
 	isDeletion bool
 	texts      [][]byte // by column, in PostgreSQL's input syntax; nil is NULL
-	// defaulted has a byte for each column, which is 1 if it has a default and no field.
+	// defaulted has a byte for each column. It is 1 if the record has no field for the column and
+	// the column has a default value.
 	defaulted string
 }
 
@@ -37,7 +38,8 @@ type decoder struct {
 	json    jsontext.Decoder
 }
 
-// decode returns a *badRecord error if the record does not fit the table.
+// decode returns a *badRecord error if the record does not fit the table. badf creates one from a
+// remedy and a problem.
 func (d *decoder) decode(ctx context.Context, r *kgo.Record) (change, error) {
 	c := change{record: r, texts: make([][]byte, len(d.table.columns))}
 	row, err := d.toJSON(ctx, r, false /* isKey */)
@@ -55,7 +57,8 @@ func (d *decoder) decode(ctx context.Context, r *kgo.Record) (change, error) {
 			"it is a deletion, but the table has no primary key")
 	}
 	isSet := make([]bool, len(d.table.columns))
-	// The key of a deletion is more complete than the old row of a change event.
+	// For a deletion, prefer the record's key to the old row in a Debezium event, which may be
+	// incomplete.
 	if !c.isDeletion || (r.Key == nil && row != nil) {
 		if err := d.setFields(&c, isSet, row, c.isDeletion /* onlyKey */); err != nil {
 			return c, err
@@ -159,8 +162,8 @@ func (d *decoder) eachField(object []byte, visit func(name string, value jsontex
 	return nil
 }
 
-// completeKey takes the columns of the primary key that the value lacks from the record's key. That is
-// an object, or the text of the only column.
+// completeKey takes the columns of the primary key that the value lacks from the record's key. The
+// key is a JSON object or, if the primary key has one column, may be just its value.
 func (d *decoder) completeKey(ctx context.Context, c *change, isSet []bool) error {
 	isMissing := func(i int) bool { return !isSet[i] }
 	if slices.ContainsFunc(d.table.key, isMissing) && c.record.Key != nil {
@@ -253,7 +256,7 @@ func (d *decoder) scalarKey(key []byte) ([]byte, error) {
 	return text, nil
 }
 
-// openEnvelope returns the new row of a change event, or the old row of a deletion.
+// openEnvelope returns the new row of a Debezium change event, or the old row of a deletion.
 func openEnvelope(value []byte) (row []byte, isDeletion bool, err error) {
 	var event struct {
 		Op            string
@@ -263,7 +266,7 @@ func openEnvelope(value []byte) (row []byte, isDeletion bool, err error) {
 		return nil, false, badf("", "it is not a change event: %v", err)
 	}
 	switch event.Op {
-	case "r", "c", "u":
+	case "r", "c", "u": // read by a snapshot, created, updated
 		return event.After, false, nil
 	case "d":
 		return event.Before, true, nil

@@ -8,13 +8,15 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// A field is a place for a value: a column, or a part of another field's type.
+// A field describes the PostgreSQL type of a column, or of a part of another field: a member of a
+// composite type, a bound of a range or an element of an array.
 type field struct {
 	Name    string // empty unless it is a column, or a field of a composite type
-	Number  int16
+	Number  int16  // its position in the table or the type (pg_attribute.attnum)
 	IsArray bool
 
-	// These describe the base type of a domain, and the elements of an array.
+	// These describe the underlying type: for a domain its base type, and for an array its element
+	// type.
 	Base          string // the name of a built-in type, such as int4, or empty
 	BaseOID       uint32
 	BaseKind      string // one of the kinds below, or another pg_type.typtype
@@ -28,7 +30,7 @@ type field struct {
 	parts []field
 }
 
-// The kinds of types that have parts.
+// The kinds of types that have parts. The comments name those parts.
 const (
 	kindComposite  = "c" // its fields
 	kindRange      = "r" // its two bounds
@@ -38,6 +40,8 @@ const (
 
 // fieldValues and fieldJoins read a field from a row of pg_attribute.
 const (
+	// fieldValues selects the exported members of field, in order. fieldJoins supplies base and b
+	// for it, by following domains (typtype d) and one level of array down to the underlying type.
 	fieldValues = `attname::text, attnum, base.is_array,
   CASE WHEN b.typnamespace = 'pg_catalog'::regnamespace THEN b.typname::text ELSE '' END,
   base.oid, CASE WHEN b.typinput = 'array_in'::regproc THEN 'a' ELSE b.typtype::text END,

@@ -17,6 +17,11 @@ import (
 	"github.com/moldau/moldau/internal/postgres"
 )
 
+// The sink stores its positions in PostgreSQL, in the same transaction as the rows. A feed is one
+// topic with its table. A copy is one process of the sink, of which only one should be active. The
+// witness is a reference to one row of the table, which reveals that the table was emptied or
+// replaced.
+
 const (
 	offsetsTable = "moldau_offsets"
 	// offsetsColumns have defaults, so that an operator can insert a row.
@@ -34,7 +39,8 @@ type position struct {
 	next        int64
 	leaderEpoch int32  // of the record before next, or -1
 	topicID     string // empty in a row that an operator has inserted
-	// caughtUp is a time by which all committed records have been applied, or else that of the first start.
+	// caughtUp is a time such that all records committed before it have been applied. Initially it
+	// is the time of the sink's first start.
 	caughtUp time.Time
 }
 
@@ -68,7 +74,8 @@ func (s *session) queryBool(ctx context.Context, sql string, args ...any) (resul
 	return result, err
 }
 
-// loadPositions also loads the witness. It leaves both empty if their table does not exist.
+// loadPositions reads the feed's positions and its witness. It leaves both empty if moldau_offsets
+// does not exist.
 func (s *session) loadPositions(ctx context.Context, f *feed) error {
 	f.positions = map[int32]position{}
 	f.witness = witness{}
@@ -81,12 +88,13 @@ func (s *session) loadPositions(ctx context.Context, f *feed) error {
 	targets := []any{&partition, &p.next, &p.leaderEpoch, &p.topicID, &p.caughtUp, &encodedWitness, &s.offsetsOID}
 	_, err := pgx.ForEachRow(rows, targets, func() error {
 		f.positions[partition] = p
-		if partition != witnessPartition {
+		if partition != witnessPartition { // only the row of partition 0 holds the witness
 			return nil
 		}
 		return json.Unmarshal(encodedWitness, &f.witness)
 	})
-	if err != nil && postgres.SQLState(err) != "42P01" {
+	const undefinedTable = "42P01"
+	if err != nil && postgres.SQLState(err) != undefinedTable {
 		return fmt.Errorf("read the offsets: %w", err)
 	}
 	return nil
@@ -117,8 +125,9 @@ func (s *session) insertPositions(f *feed) string {
 
 func quote(text string) string { return "'" + strings.ReplaceAll(text, "'", "''") + "'" }
 
-// advancePositions stores the offsets that follow the records, if nobody else has changed them. The
-// session ends if the transaction fails, so f can change before the commit.
+// advancePositions stores the offsets that follow the records, if nobody else has changed them. It
+// updates f before the transaction commits. That is safe, because f is discarded if the transaction
+// fails.
 func (s *session) advancePositions(ctx context.Context, f *feed, records []*kgo.Record) error {
 	stored := f.positions
 	if err := s.loadPositions(ctx, f); err != nil {
@@ -130,7 +139,8 @@ func (s *session) advancePositions(ctx context.Context, f *feed, records []*kgo.
 	stored = maps.Clone(f.positions)
 	for _, r := range records {
 		p := f.positions[r.Partition]
-		if r.Offset > p.next && f.mayMissTombstones(p) {
+		hasGap := r.Offset > p.next // compaction has removed records
+		if hasGap && f.mayMissTombstones(p) {
 			return postgres.Findings{s.expiredTombstones(f, p)}.Err()
 		}
 		p.next, p.leaderEpoch = r.Offset+1, r.LeaderEpoch
@@ -159,10 +169,14 @@ func expectOneRow(tag pgconn.CommandTag) error {
 	return nil
 }
 
-// noteProgress brings the other fields of the positions up to date.
+// noteProgress updates topicID and caughtUp in the positions. f.horizon holds last stable offsets
+// that were listed earlier. Once all positions have reached them, the sink is caught up as of that
+// listing, and the latest listing becomes the next horizon.
 func (f *feed) noteProgress() {
 	precision := caughtUpPrecision
 	if f.topic.tombstoneLifetime > 0 {
+		// caughtUp must stay well within delete.retention.ms, or mayMissTombstones would stop an
+		// idle sink.
 		precision = min(precision, f.topic.tombstoneLifetime/10)
 	}
 	isCaughtUp := true
@@ -184,6 +198,6 @@ func (f *feed) noteProgress() {
 // mayMissTombstones reports whether compaction may have removed a tombstone that the sink has not
 // applied. Such a tombstone was written after the sink last caught up.
 func (f *feed) mayMissTombstones(p position) bool {
-	lifetime := f.topic.tombstoneLifetime
+	lifetime := f.topic.tombstoneLifetime // delete.retention.ms, or 0 without compaction
 	return f.table.hasKey() && lifetime > 0 && time.Since(p.caughtUp) > lifetime
 }

@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// In the SQL of this file, @ stands for the text of a value.
+// PostgreSQL silently rounds or cuts some values to fit a column. This file builds SQL conditions
+// that detect that. In them, @ is a placeholder for the text of a value.
 
 // A composite value or a range is a list in brackets, such as (1,"a ""b""",) or [1,5). These regular
 // expressions match what hides a comma or a bracket in it.
@@ -31,8 +32,10 @@ const (
 	splitArray = `@::text[]`
 )
 
-// changedByType returns an SQL condition that holds if the field would store another value than the
-// text says without raising an error, or "" if it never does.
+// changedByType returns an SQL condition that holds if PostgreSQL would silently store another
+// value than the given one, or "" if the type never does that. f is the type of a column or of a
+// part of one, and text is an SQL expression for the value's text. allowRounding accepts the
+// rounding of numbers and times, but not the cutting of text.
 func (f *field) changedByType(text string, allowRounding bool) string {
 	var condition string
 	switch f.BaseKind {
@@ -51,7 +54,8 @@ func (f *field) changedByType(text string, allowRounding bool) string {
 	return strings.ReplaceAll(condition, "@", text)
 }
 
-// anyElement returns the condition that another one holds for an element of a text[].
+// anyElement returns an SQL condition that holds if condition does for any element of array, a
+// text[].
 func anyElement(array, condition string) string {
 	if condition == "" {
 		return ""
@@ -60,6 +64,7 @@ func anyElement(array, condition string) string {
 		array, strings.ReplaceAll(condition, "@", "element"))
 }
 
+// itemChanged is changedByType for the members of a composite value or the bounds of a range.
 func (f *field) itemChanged(allowRounding bool) string {
 	var conditions []string
 	for i, part := range f.parts {
@@ -75,25 +80,27 @@ func (f *field) itemChanged(allowRounding bool) string {
 		splitList, strings.Join(conditions, " OR "))
 }
 
+// scalarChanged is changedByType for a type without parts. f.Base is the name of a built-in type,
+// and is empty for any other.
 func (f *field) scalarChanged(allowRounding bool) string {
 	var conditions []string
 	isText := slices.Contains([]string{"varchar", "bpchar", "bit", "varbit", "name", "char"}, f.Base)
 	if f.Base == "" || (allowRounding && !isText) {
 		return ""
 	}
-	if f.Modifier != -1 {
+	if f.Modifier != -1 { // the type has a length or a precision, which only BoundedType includes
 		conditions = append(conditions, fmt.Sprintf("@::%s <> @::%s", f.BaseType, f.BoundedType))
 	}
 	const belowMicroseconds = `@ ~ '\.\d{6}0*[1-9]'`
 	switch f.Base {
-	case "name", "char":
+	case "name", "char": // these cut a long text without an error
 		conditions = append(conditions, "@::"+f.BaseType+"::text <> @")
 	case "float4": // the text may be the shortest for its value as a real or as a double
 		conditions = append(conditions, "@::real::text::numeric <> @::numeric AND @::real <> @::float8")
 	case "float8": // some programs always print 17 digits
 		conditions = append(conditions, `@::float8::text::numeric <> @::numeric
 			AND (@ !~ '[.eE]' OR length(btrim(regexp_replace(@, '[eE].*|\D', '', 'g'), '0')) > 17)`)
-	case "money":
+	case "money": // rounds to cents
 		conditions = append(conditions, `@ ~ '\.\d\d0*[1-9]'`)
 	case "date": // drops a time
 		conditions = append(conditions, "CASE WHEN @ ~ ':' THEN @::timestamp <> @::date END")

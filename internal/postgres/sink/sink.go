@@ -1,12 +1,12 @@
 // Package sink writes the committed records of topics to PostgreSQL tables, exactly once.
 //
-// One database transaction writes a batch of rows and the offsets that follow them, so a table always
-// reflects exactly the records below its stored offsets. The transaction updates an offset only if it
-// still has the value that this copy has read. That fences other copies. After any error, the sink
-// starts again from the stored offsets, which also settles a commit whose outcome was unknown.
+// One database transaction writes a batch of rows and the offsets that follow them, so a table
+// always reflects exactly the records below its stored offsets. Several processes (copies) of a
+// sink may run. The transaction updates an offset only if it still has the value that this copy has
+// read, which fences the other copies. After any error, the sink starts again from the stored
+// offsets, which also settles a commit whose outcome was unknown.
 //
 // Each transaction locks its tables and reads their definitions again, so no check is ever stale.
-// See ADR 0072.
 package sink
 
 import (
@@ -89,7 +89,8 @@ type session struct {
 	kafka   *kgo.Client
 	schemas recordjson.Schemas
 	feeds   []*feed // by route
-	// offsetsOID is that of the table from which positions were last loaded.
+	// offsetsOID is PostgreSQL's object ID of the moldau_offsets table from which positions were
+	// last loaded. A witness counts only if it was stored with the same ID.
 	offsetsOID uint32
 }
 
@@ -99,8 +100,10 @@ type feed struct {
 	index     int
 	topic     topic
 	table     *table
-	positions map[int32]position // as stored in the database, by partition
-	witness   witness            // as stored in the database
+	positions map[int32]position // the next offsets, as stored in the database, by partition
+	// witness refers to one row of the table. It is stored with the offsets, and reveals that the
+	// table was emptied or replaced.
+	witness witness
 	// horizon holds end offsets that the sink has not reached yet, and the time when they were listed.
 	horizon topic
 }
@@ -155,6 +158,7 @@ func (s *Sink) work(ctx context.Context) error {
 
 // start checks the preconditions, takes over from the previous copy and begins to fetch.
 func (s *session) start(ctx context.Context) error {
+	// A finding is a problem with its remedy. Err is nil if all of them are only warnings.
 	findings, err := s.check(ctx)
 	if err != nil {
 		return err
@@ -228,7 +232,7 @@ func (s *session) sortByFeed(fetches kgo.Fetches) (batch, error) {
 		for _, fetched := range fetch.Topics {
 			f := s.feedOf(fetched.Topic)
 			if fetched.TopicID != [16]byte{} && fetched.TopicID != f.topic.id {
-				return nil, fmt.Errorf("the ID of the topic %s has changed", f.Topic) // the next start stops
+				return nil, fmt.Errorf("the ID of the topic %s has changed", f.Topic) // the restart will fail too
 			}
 			for _, partition := range fetched.Partitions {
 				if len(partition.Records) > 0 {
@@ -255,8 +259,8 @@ func (s *session) explainFetchError(failed kgo.FetchError) error {
 	return fmt.Errorf("fetch %s-%d: %w", failed.Topic, failed.Partition, failed.Err)
 }
 
-// commit writes a batch and its offsets in one transaction. It also checks the tables of the batch, so
-// a feed without records is useful.
+// commit writes a batch and its offsets in one transaction. It also checks the table of each feed
+// in the batch, even if the feed has no records.
 func (s *session) commit(ctx context.Context, b batch) error {
 	// A deferred constraint would fail at the commit, where no record can be blamed.
 	if _, err := s.conn.Exec(ctx, "BEGIN READ WRITE; SET CONSTRAINTS ALL IMMEDIATE"); err != nil {
@@ -289,7 +293,9 @@ func (s *session) applyRecords(ctx context.Context, f *feed, records []*kgo.Reco
 	if err := s.advancePositions(ctx, f, records); err != nil {
 		return outcome{}, err
 	}
-	next, findings, err := s.checkWitness(ctx, f)
+	// This fails if the table was emptied or replaced, because the offsets then no longer describe
+	// it.
+	nextWitness, findings, err := s.checkWitness(ctx, f)
 	if err := cmp.Or(err, findings.Err()); err != nil {
 		return outcome{}, err
 	}
@@ -297,8 +303,8 @@ func (s *session) applyRecords(ctx context.Context, f *feed, records []*kgo.Reco
 	if err != nil {
 		return outcome{}, fmt.Errorf("write to %s: %w", f.table.name, err)
 	}
-	next.Row = cmp.Or(written.lastRow, next.Row)
-	return written, s.storeWitness(ctx, f, next)
+	nextWitness.Row = cmp.Or(written.lastRow, nextWitness.Row)
+	return written, s.storeWitness(ctx, f, nextWitness)
 }
 
 // lockTable keeps the table's definition from changing until the transaction ends, and checks it.
@@ -318,7 +324,7 @@ func (s *session) report(outcomes map[*feed]outcome) {
 	for f, o := range outcomes {
 		t := &s.mu.tables[f.index]
 		t.Table = f.table.name
-		t.State = f.table.mode()
+		t.State = f.table.mode() // "upsert" with a primary key, and otherwise "append"
 		t.Rows += o.rows
 		t.DeadLetters += o.deadLetters
 		t.Lag = new(f.lag())

@@ -18,7 +18,7 @@ type table struct {
 
 // column is a row of columnsQuery.
 type column struct {
-	field
+	field // the name and the underlying type
 	// Type is the SQL type to which the text of a value is cast. It has no length or precision, because
 	// an explicit cast would cut the value.
 	Type      string
@@ -31,11 +31,16 @@ type column struct {
 	KeyEquals   string // the equality operator of the primary key's index, or empty for other columns
 }
 
+// tableQuery returns the OID and the quoted name of $1, if it is an ordinary (r) or partitioned (p)
+// table.
 const tableQuery = `
 SELECT c.oid, format('%I.%I', nspname, relname)
 FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
 WHERE c.oid = to_regclass($1) AND relkind IN ('r', 'p')`
 
+// columnsQuery returns the members of column, in order, for each column of the table with the OID
+// $1. A modifier is a length or a precision, and is -1 if there is none. attidentity a is GENERATED
+// ALWAYS, and strategy 3 of a B-tree index is equality.
 const columnsQuery = `
 SELECT ` + fieldValues + `,
   CASE WHEN base.modifier = -1 THEN format_type(atttypid, -1)
@@ -95,7 +100,8 @@ func (t *table) mode() string {
 	return "append"
 }
 
-// columnNumbers returns the numbers of the columns that records can fill, and of their fields, by name.
+// columnNumbers returns PostgreSQL's numbers (attnum) of the columns that records can fill, and of
+// the members of their composite types, by name.
 func (t *table) columnNumbers() map[string]int16 {
 	numbers := map[string]int16{}
 	for _, c := range t.columns {
@@ -110,6 +116,8 @@ func (c *column) isKey() bool { return c.KeyEquals != "" }
 
 // keyValue returns the SQL expression for a text as the primary key compares it.
 func (c *column) keyValue(text string) string {
+	// The stored key has been rounded to the precision of the column, which only BoundedType
+	// includes.
 	if c.Modifier == -1 || c.IsArray {
 		return fmt.Sprintf("(%s::%s%s)", text, c.Type, c.Collation)
 	}

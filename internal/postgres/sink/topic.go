@@ -28,7 +28,8 @@ type topic struct {
 // bounds are the log start offset, the last stable offset and the high watermark of a partition.
 type bounds struct{ start, stable, end int64 }
 
-// describeTopics updates the topic of each feed.
+// describeTopics updates what is known about the topic of each feed, which is one topic with its
+// table.
 func (s *session) describeTopics(ctx context.Context) error {
 	requests := kadm.NewClient(s.kafka)
 	listed := time.Now()
@@ -118,18 +119,19 @@ func (s *session) inspect(ctx context.Context) error {
 		if !f.topic.exists {
 			return fmt.Errorf("the topic %s does not exist", f.Topic)
 		}
-		if len(s.checkLog(f)) > 0 { // the next start confirms this with fresh metadata, and stops
+		if len(s.checkLog(f)) > 0 { // the sink restarts, checks again with fresh metadata, and stops
 			return fmt.Errorf("the topic %s no longer matches the stored offsets", f.Topic)
 		}
 		all[f] = nil
 	}
-	if err := s.commit(ctx, all); err != nil {
+	if err := s.commit(ctx, all); err != nil { // without records, this only checks the tables
 		return err
 	}
 	return s.commitToGroup(ctx)
 }
 
-// commitToGroup copies the offsets to a group without members, only for tools that show lag.
+// commitToGroup copies the offsets from the database to a consumer group without members. The sink
+// never reads them there. They are only for tools that show lag.
 func (s *session) commitToGroup(ctx context.Context) error {
 	var offsets kadm.Offsets
 	for _, f := range s.feeds {

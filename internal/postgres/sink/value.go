@@ -19,8 +19,9 @@ import (
 // arrayDimensionsMax is PostgreSQL's limit.
 const arrayDimensionsMax = 6
 
-// inputText converts a valid JSON value to the input syntax of the column's type. It returns nil for
-// NULL. A string is that syntax already, and PostgreSQL decides whether it fits.
+// inputText converts a valid JSON value to the input syntax of the column's type. It returns nil
+// for NULL. A string is taken to be in that syntax already, and PostgreSQL decides whether it fits.
+// The Kind of a JSON value is 'n' for null, '0' for a number, and otherwise its first character.
 func (c *column) inputText(value jsontext.Value, isDebezium bool) ([]byte, error) {
 	if !c.IsArray || value.Kind() == 'n' {
 		return c.scalarText(value, isDebezium)
@@ -135,8 +136,8 @@ func withoutSignedYear(text []byte) []byte {
 	return bytes.TrimPrefix(text, []byte("+"))
 }
 
-// debeziumTime reads days or microseconds. Like Debezium, it uses milliseconds for a timestamp with at
-// most three fractional digits.
+// debeziumTime converts a number from Debezium: days for a date, and otherwise microseconds. Like
+// Debezium, it uses milliseconds for a timestamp with at most three fractional digits.
 func (c *column) debeziumTime(value jsontext.Value) ([]byte, error) {
 	n, err := strconv.ParseInt(string(value), 10, 64)
 	if err != nil {
@@ -146,7 +147,8 @@ func (c *column) debeziumTime(value jsontext.Value) ([]byte, error) {
 	case c.Base == "interval":
 		return fmt.Appendf(nil, "%d microseconds", n), nil
 	case c.Base == "time":
-		return fmt.Appendf(nil, "%02d:%02d:%02d.%06d", n/3600e6, n/60e6%60, n/1e6%60, n%1e6), nil
+		const second, minute, hour = 1e6, 60e6, 3600e6 // in microseconds
+		return fmt.Appendf(nil, "%02d:%02d:%02d.%06d", n/hour, n/minute%60, n/second%60, n%second), nil
 	case c.Base == "date" && n == postgres.DebeziumInfiniteDate:
 		return []byte("infinity"), nil
 	case c.Base == "date" && n == postgres.DebeziumMinusInfiniteDate:
@@ -161,9 +163,11 @@ func (c *column) debeziumTime(value jsontext.Value) ([]byte, error) {
 		return []byte("-infinity"), nil
 	}
 	t := time.UnixMicro(n)
-	// Milliseconds since 1973 would become a time in early 1970, and microseconds one after the year 9999.
+	// Detect a number in the wrong unit. The milliseconds of the years 1973 to 2286, 1e11 to 1e13,
+	// would be read as microseconds in early 1970. Microseconds would be read as milliseconds after
+	// the year 9999.
 	hasOtherUnit := n >= 1e11 && n < 1e13 && t.Nanosecond() != 0
-	if c.Modifier >= 0 && c.Modifier <= 3 {
+	if c.Modifier >= 0 && c.Modifier <= 3 { // the column's number of fractional digits
 		t = time.UnixMilli(n)
 		hasOtherUnit = t.UTC().Year() > 9999
 	}

@@ -15,27 +15,33 @@ import (
 // witnessPartition is the partition whose row in moldau_offsets holds the witness of a topic's table.
 const witnessPartition = 0
 
-// A witness is stored with the offsets. It reveals that the table has lost rows or columns which the
-// records below the offsets have filled. It is zero while the sink knows of no row.
+// A witness is evidence that a table still has what the sink has written. It is stored with the
+// sink's offsets, in the table moldau_offsets. It reveals that the table has lost rows or columns
+// which the records below the offsets have filled. It is zero while the sink knows of no row.
 type witness struct {
-	// OffsetsOID is the OID of moldau_offsets. Restoring a dump changes it, and all other fields too.
+	// OffsetsOID is the object ID of moldau_offsets. Restoring a dump changes it, and then the
+	// other fields cannot be compared either.
 	OffsetsOID uint32 `json:"offsetsOid"`
 	// Row is a row that the sink has written last, or else any row.
 	Row rowVersion `json:"row"`
-	// Columns has the number of each column and each field of a composite type, also of dropped ones.
-	// PostgreSQL does not use a number twice.
+	// Columns has the number (attnum) of each column and each field of a composite type, also of
+	// dropped ones. PostgreSQL does not use a number twice, so another number means that the column
+	// was replaced.
 	Columns map[string]int16 `json:"columns"`
 }
 
-// A rowVersion says where a row is and who has written it. TRUNCATE replaces the file, and no later row
-// can have the same transaction. VACUUM FULL and CLUSTER also replace the file, but keep the transaction.
+// A rowVersion names the data file that holds a row, and the transaction that wrote it. After
+// TRUNCATE, the table has a new file and no row of that transaction. After VACUUM FULL or CLUSTER,
+// it has a new file, but the row keeps its transaction.
 type rowVersion struct {
 	Table       uint32 `json:"table"`       // the OID of the table, or of its partition
 	File        uint32 `json:"file"`        // 0 for a foreign partition
 	Transaction uint32 `json:"transaction"` // the row's xmin
 }
 
-// checkWitness compares the loaded witness with the table, and returns the one that describes it now.
+// checkWitness compares the loaded witness with the table, and returns the one that describes it
+// now. f is one topic with its table. The findings are problems that stop the sink, each with its
+// remedy.
 func (s *session) checkWitness(ctx context.Context, f *feed) (next witness, _ postgres.Findings, err error) {
 	stored := f.witness
 	hadRows := stored.Row != rowVersion{}
@@ -65,8 +71,8 @@ func (s *session) checkWitness(ctx context.Context, f *feed) (next witness, _ po
 	return next, nil, nil
 }
 
-// findAgain returns row if its file is still in use, and otherwise a row of the same transaction, or zero.
-// So a row that was deleted with DELETE is missed only when its file is replaced.
+// findAgain returns row if its file is still in use, and otherwise a row of the same transaction,
+// or zero. A DELETE of the row therefore goes unnoticed until the file is replaced.
 func (s *session) findAgain(ctx context.Context, t *table, row rowVersion) (rowVersion, error) {
 	const query = `SELECT coalesce(pg_relation_filenode($2::oid), 0) = $3
 		AND $1::text::regclass IN (SELECT $2::oid UNION ALL SELECT pg_partition_ancestors($2::oid))`
@@ -90,6 +96,8 @@ func (s *session) findRow(ctx context.Context, t *table, condition string) (row 
 	return row, nil
 }
 
+// lostRows returns the finding for a table whose witnessed row is gone. In the remedies here,
+// "That" refers to the finding's SQL, which is printed first.
 func (s *session) lostRows(ctx context.Context, f *feed) (postgres.Finding, error) {
 	hasRows, err := s.hasRows(ctx, f.table)
 	if err != nil {

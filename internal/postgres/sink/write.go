@@ -23,7 +23,7 @@ const (
   record_offset bigint NOT NULL, key bytea, value bytea, headers json, error text NOT NULL,
   failed_at timestamptz NOT NULL DEFAULT now()`
 
-	// deletionShape stands for a deletion in the staging table.
+	// deletionShape is the shape of a deletion. Any other shape is an index into writer.shapes.
 	deletionShape = -1
 	// excerptLength limits how much of a key a message quotes.
 	excerptLength = 200
@@ -57,9 +57,10 @@ func asBadRecord(err error) *badRecord {
 	return nil
 }
 
+// outcome is what a batch has done to one table.
 type outcome struct {
 	rows, deadLetters int64
-	lastRow           rowVersion // zero if no row was inserted or updated
+	lastRow           rowVersion // the file and transaction of a written row, or zero if there is none
 }
 
 // A writer applies the records of one batch to one table. It copies their fields as text into a
@@ -67,9 +68,10 @@ type outcome struct {
 type writer struct {
 	*session
 	table   *table
-	staging string // the temporary table, with the columns seq, shape, and c0, c1...
+	staging string // the temporary table: seq (the index in changes), shape, and c0, c1...
 	changes []change
-	// shapes are the distinct values of change.defaulted. Each needs its own INSERT.
+	// A shape says which columns of a row get their default value, with a byte of 1 for each.
+	// shapes has the distinct ones in changes. Each needs its own INSERT.
 	shapes []string
 	outcome
 }
@@ -181,6 +183,7 @@ func (w *writer) apply(ctx context.Context, start, end int) error {
 		return err
 	}
 	if w.table.hasKey() {
+		// Keep only the last change of each key.
 		var keys []string
 		for _, i := range w.table.key {
 			keys = append(keys, w.table.columns[i].keyValue(stagedColumn(i)))
@@ -211,6 +214,7 @@ func (w *writer) queryOnce(ctx context.Context, sql string, results ...any) erro
 	return w.conn.QueryRow(ctx, sql, pgx.QueryExecModeExec).Scan(results...)
 }
 
+// checkValuesFit returns a *badRecord error if a column would silently round or cut a staged value.
 func (w *writer) checkValuesFit(ctx context.Context, staged string) error {
 	var cases []string
 	for i := range w.table.columns {
@@ -276,14 +280,17 @@ func (w *writer) insertRows(ctx context.Context, staged string, shape int) error
 		insert += " (" + strings.Join(names, ", ") + ") OVERRIDING SYSTEM VALUE"
 	}
 	insert += " SELECT " + strings.Join(values, ", ") + " FROM incoming ORDER BY seq"
+	// With nothing to update, an existing row is skipped, so the count of written rows proves
+	// nothing.
 	isCounted := !w.table.hasKey() || len(assignments) > 0
 	if !isCounted {
 		insert += " ON CONFLICT (" + strings.Join(keys, ", ") + ") DO NOTHING"
 	} else if w.table.hasKey() {
 		insert += " ON CONFLICT (" + strings.Join(keys, ", ") + ") DO UPDATE SET " + strings.Join(assignments, ", ")
 	}
-	// A partitioned table cannot return the xmin of its rows, but a row of the staging table gets the same.
-	// That marker has no seq, so it is never applied.
+	// The query also returns the transaction ID (xmin) of the written rows. A partitioned table
+	// cannot return it, so it is read from a marker row in the staging table, which gets the same.
+	// The marker has no seq, so it is never applied.
 	query := fmt.Sprintf(`WITH incoming AS (SELECT * FROM %s staged WHERE shape = %d),
 			written AS (%s RETURNING tableoid AS part),
 			marker AS (INSERT INTO pg_temp.%s DEFAULT VALUES RETURNING xmin AS transaction)

@@ -78,9 +78,12 @@ func (s *Source) register(ctx context.Context, r avroRecord) (id int32, err erro
 	return version.ID, nil
 }
 
+// appender returns a function that encodes a row, given as the text of each column with nil for
+// NULL.
 func (r avroRecord) appender(schemaID int32) func([]byte, row) []byte {
-	const nullBranch, valueBranch = 0, 2 // 0 and 1 in zigzag encoding
-	header := binary.BigEndian.AppendUint32([]byte{0}, uint32(schemaID))
+	// These are the indexes 0 and 1 of a union, in zigzag encoding.
+	const nullBranch, valueBranch = 0, 2
+	header := binary.BigEndian.AppendUint32([]byte{0}, uint32(schemaID)) // the registry's framing: 0, then the ID
 	appenders := make([]appender, len(r.indexes))
 	for i, index := range r.indexes {
 		_, appenders[i] = avroType(r.columns[index])
@@ -101,8 +104,8 @@ func (r avroRecord) appender(schemaID int32) func([]byte, row) []byte {
 	}
 }
 
-// avroType returns a column's Avro type. Avro's logical types cannot hold every numeric or time, such
-// as NaN and infinity, so these are strings.
+// avroType returns a column's Avro type, and the function that encodes its text. Numerics and times
+// are strings, because Avro's logical types cannot hold values such as NaN and infinity.
 func avroType(c column) (name string, _ appender) {
 	if c.IsArray {
 		return "string", appendAvroString
@@ -159,7 +162,7 @@ func appendAvroDouble(dst, text []byte) []byte {
 }
 
 func appendAvroBytes(dst, text []byte) []byte {
-	dst = binary.AppendVarint(dst, int64(len(text)/2-1))
+	dst = binary.AppendVarint(dst, int64(len(text)/2-1)) // two hex digits per byte, after \x
 	return appendBytea(dst, text)
 }
 

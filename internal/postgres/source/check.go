@@ -12,10 +12,15 @@ import (
 	"github.com/moldau/moldau/internal/postgres"
 )
 
+// The source copies each table to a topic, and then streams its changes from a replication slot. A
+// table's phase is copying, streaming or stopped. The source's state is in its position topic: the
+// position in the WAL, the tables' states, and the operator's requests to resync (copy again).
+
 // Versions as in server_version_num.
 const postgres14, postgres17, postgres18 = 14_0000, 17_0000, 18_0000
 
-// An inspection is what a session finds when it starts. Making one changes nothing.
+// An inspection is what the source finds in the database and in Kafka when it starts or restarts.
+// Making one changes nothing.
 type inspection struct {
 	*Source
 	db    *pgx.Conn
@@ -66,8 +71,9 @@ func (s *Source) Check(ctx context.Context) (postgres.Findings, error) {
 	return in.findings, nil
 }
 
-// rejectOtherDatabase keeps a copy with the wrong DSN from standing by, where nobody would notice it
-// until it is needed. It ignores all other errors, because each session checks again.
+// rejectOtherDatabase fails if the connection string leads to another database than the stored
+// state. A standby process would otherwise show that only when it takes over. All other errors are
+// ignored, because the checks are repeated before any work.
 func (s *Source) rejectOtherDatabase(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -109,7 +115,8 @@ func (in *inspection) addFixable(sql, format string, args ...any) {
 }
 
 func (in *inspection) inspect(ctx context.Context) error {
-	// The slot is read before the position, because a working copy advances them in the opposite order.
+	// Read the slot before the position. A running source advances the position first, so in the
+	// other order the slot could seem to be ahead of it.
 	slot, err := in.readSlot(ctx)
 	if err != nil {
 		return err
@@ -135,6 +142,8 @@ func (in *inspection) inspect(ctx context.Context) error {
 	return in.checkTopics(ctx)
 }
 
+// isStartingOver reports whether the operator has requested a resync of everything, with a new
+// slot.
 func (in *inspection) isStartingOver() bool { return in.stored.resyncs[""] }
 
 // needsSlot reports whether the session creates a slot. No table is streaming then.
@@ -193,7 +202,7 @@ func (in *inspection) checkServer(ctx context.Context, slot *slotInfo) error {
 			Remedy:  restart,
 		})
 	}
-	needed := min(len(in.tablesIn(phaseCopying)), 1)
+	needed := min(len(in.tablesIn(phaseCopying)), 1) // one temporary slot for copying tables
 	if slot == nil {
 		needed++
 	}
@@ -204,17 +213,19 @@ func (in *inspection) checkServer(ctx context.Context, slot *slotInfo) error {
 		})
 	}
 	// Earlier releases can miss the changes of a table that is published while a transaction is open.
-	if fixed := map[int]int{14: 18, 15: 13, 16: 9, 17: 5}[s.version/10000]; s.version%10000 < fixed {
+	major, minor := s.version/10000, s.version%10000
+	firstFixedMinor := map[int]int{14: 18, 15: 13, 16: 9, 17: 5}[major]
+	if minor < firstFixedMinor {
 		in.findings = append(in.findings, postgres.Finding{
 			Problem:   "this release of PostgreSQL can omit changes of a table that is added under load",
-			Remedy:    fmt.Sprintf("update to %d.%d or later", s.version/10000, fixed),
+			Remedy:    fmt.Sprintf("update to %d.%d or later", major, firstFixedMinor),
 			IsWarning: true,
 		})
 	}
 	return nil
 }
 
-// checkTablesToCopy also reads their definitions.
+// checkTablesToCopy reads and checks the definitions of the tables that are to be copied.
 func (in *inspection) checkTablesToCopy(ctx context.Context) error {
 	tables := in.tablesIn(phaseCopying)
 	if len(tables) == 0 {
@@ -252,7 +263,7 @@ func (in *inspection) checkTable(name TableName, d *definition) {
 	case d.Key.IsDeferrable:
 		in.addProblem("drop the primary key and add it again without DEFERRABLE",
 			"the primary key of %s is deferrable, so two rows can have the same key within a transaction", name)
-	case slices.Contains(d.keyIndexes(), -1):
+	case slices.Contains(d.keyIndexes(), -1): // -1 stands for a generated column
 		in.addProblem("choose another primary key", "the primary key of %s has a generated column", name)
 	}
 	for _, p := range d.Parts {
@@ -269,6 +280,7 @@ func (in *inspection) checkTable(name TableName, d *definition) {
 	}
 }
 
+// checkPart checks the table d itself or one of its partitions.
 func (in *inspection) checkPart(p part, d *definition) {
 	switch {
 	case p.Kind != kindTable && p.Kind != kindPartitioned:
@@ -283,7 +295,7 @@ func (in *inspection) checkPart(p part, d *definition) {
 	switch {
 	case p.Identity == identityFull:
 		for name, kind := range d.Generated {
-			if kind == "v" && p.OID == d.OID {
+			if kind == "v" && p.OID == d.OID { // a virtual column, reported once for the whole table
 				in.addProblem("make the column STORED", "with the virtual column %s, "+
 					"PostgreSQL would reject updates of %s once it is published", name, p.Name)
 			}
@@ -308,7 +320,7 @@ func (in *inspection) checkTopics(ctx context.Context) error {
 		if topic == nil || t.Phase == phaseStopped {
 			continue
 		}
-		isOwn := topic.id == t.TopicID
+		isOwn := topic.id == t.TopicID // the source has written to this topic before
 		if t.Phase == phaseStreaming && !isOwn {
 			continue // the session stops the table
 		}

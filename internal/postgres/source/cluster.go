@@ -23,8 +23,9 @@ import (
 // requestTimeout limits each step that should be short, so that a silent peer ends the session.
 const requestTimeout = 30 * time.Second
 
-// requiredConfigs are those of all topics of a source. Retention would delete live rows. A change that
-// the slot has confirmed cannot be read again, so its record must be on disk.
+// requiredConfigs returns the configs that all topics of a source must have. They are compacted,
+// because retention would delete live rows. They flush every record, because PostgreSQL cannot send
+// a change again once the source has confirmed it.
 func requiredConfigs() map[string]*string {
 	return map[string]*string{"cleanup.policy": new("compact"), "flush.messages": new("1")}
 }
@@ -49,7 +50,7 @@ func newCluster(client *kgo.Client) *cluster {
 type topicInfo struct {
 	name         string
 	id           string
-	starts, ends []int64 // by partition
+	starts, ends []int64 // the log start offsets and high watermarks, by partition
 	configs      map[string]string
 }
 
@@ -118,7 +119,8 @@ func (c *cluster) describe(ctx context.Context, names ...string) (map[string]*to
 	return topics, nil
 }
 
-// lookUp bypasses the client's cache of metadata.
+// lookUp returns the IDs and partition counts of the topics that exist, bypassing the client's
+// metadata cache.
 func (c *cluster) lookUp(ctx context.Context, names []string) (map[string]*topicInfo, error) {
 	request := kmsg.NewPtrMetadataRequest()
 	for _, name := range names {
@@ -133,6 +135,7 @@ func (c *cluster) lookUp(ctx context.Context, names []string) (map[string]*topic
 		switch err := kerr.ErrorForCode(t.ErrorCode); {
 		case errors.Is(err, kerr.UnknownTopicOrPartition):
 		case errors.Is(err, kerr.InvalidTopicException):
+			// Stopf ends the source instead of retrying. Its first argument is the remedy.
 			return nil, postgres.Stopf("use a shorter name", "%s is no valid name for a topic", *t.Topic)
 		case err != nil:
 			return nil, fmt.Errorf("look up the topic %s: %w", *t.Topic, err)
@@ -149,9 +152,10 @@ func (c *cluster) lookUp(ctx context.Context, names []string) (map[string]*topic
 	return topics, nil
 }
 
+// ensurePositionTopic creates or describes the topic in which the source stores its state.
 func (c *cluster) ensurePositionTopic(ctx context.Context, source string) (*topicInfo, error) {
 	configs := requiredConfigs()
-	configs["segment.ms"] = new("600000") // each start reads what has not been compacted
+	configs["segment.ms"] = new("600000") // 10 minutes; early compaction keeps the read at startup short
 	return c.ensure(ctx, positionTopic(source), 1 /* partitions */, configs)
 }
 

@@ -17,12 +17,12 @@ const (
 	// copyCommitInterval is also how often the progress of a copy is updated.
 	copyCommitInterval = time.Second
 	copyLogInterval    = 5 * time.Second
-	// liveKeyBytesMax limits the memory for emptying a topic.
+	// liveKeyBytesMax limits the memory for the keys that emptyTopic collects at a time.
 	liveKeyBytesMax = 16 << 20
 )
 
-// copyTables copies the tables that need it from one snapshot. The permanent slot is older than the
-// snapshot, so it has all later changes.
+// copyTables writes the rows of all new or resynced tables to their topics, from one snapshot. The
+// source's permanent replication slot is older than the snapshot, so it has all later changes.
 func (s *session) copyTables(ctx context.Context) error {
 	tables := s.tablesIn(phaseCopying)
 	if len(tables) == 0 {
@@ -56,7 +56,8 @@ func (s *session) copyTables(ctx context.Context) error {
 	return err
 }
 
-// beginSnapshot begins a transaction that sees exactly the transactions that commit before an LSN.
+// beginSnapshot begins a transaction on s.db, and returns a position in the WAL (an LSN). The
+// transaction sees exactly the transactions that commit before that position.
 func (s *session) beginSnapshot(ctx context.Context) (pglogrepl.LSN, error) {
 	conn, err := s.Runner.Database.ConnectReplication(ctx)
 	if err != nil {
@@ -90,7 +91,7 @@ func (d *definition) from(name TableName) string {
 
 func (s *session) copyTable(ctx context.Context, t *table, snapshot pglogrepl.LSN) error {
 	d := t.Definition
-	if d.Membership.Version == "" {
+	if d.Membership.Version == "" { // it has no entry in the publication
 		return fmt.Errorf("the table has left the publication %s", s.slot())
 	}
 	e, err := s.newEncoder(ctx, t, s.server.database.Name, len(d.Columns))
@@ -103,7 +104,8 @@ func (s *session) copyTable(ctx context.Context, t *table, snapshot pglogrepl.LS
 	for _, c := range d.Columns {
 		names = append(names, pgx.Identifier{c.Name}.Sanitize())
 	}
-	s.reportedRows -= t.rows // the progress does not count tombstones
+	// Restart the table's count, so that its progress omits the tombstones of emptyTopic.
+	s.reportedRows -= t.rows
 	t.rows = 0
 	log := s.Runner.Log.With("table", t.Name.String(), "rows_estimate", d.estimateRows())
 	log.Info("copying the table")
@@ -118,7 +120,8 @@ func (s *session) copyTable(ctx context.Context, t *table, snapshot pglogrepl.LS
 		if err := s.writer.writeChange(ctx, t, e, &c, c.after, false /* isTombstone */); err != nil {
 			return err
 		}
-		isDue := t.rows%256 == 0 && s.writer.isOlderThan(copyCommitInterval)
+		const rowsPerClockReading = 256
+		isDue := t.rows%rowsPerClockReading == 0 && s.writer.isOlderThan(copyCommitInterval)
 		if !isDue && !s.writer.isFull() {
 			continue
 		}
@@ -148,8 +151,9 @@ func (s *session) copyTable(ctx context.Context, t *table, snapshot pglogrepl.LS
 	return nil
 }
 
-// checkNotRewritten returns an error if a table got a new file between the snapshot and its copy, which
-// then saw none of the rewritten rows. The next session copies it again.
+// checkNotRewritten returns an error if the table or one of its partitions got a new data file
+// after the snapshot, as with TRUNCATE or ALTER TABLE. The snapshot sees no rows in that file. The
+// source then restarts and copies the table again.
 func (s *session) checkNotRewritten(ctx context.Context, d *definition) error {
 	for _, p := range d.Parts {
 		if p.Kind != kindTable {
@@ -181,7 +185,8 @@ func (s *session) emptyTopic(ctx context.Context, t *table, from origin, commit 
 		return fmt.Errorf("the topic %s has changed", t.topic)
 	}
 	for p := range topic.ends {
-		// A part of a partition may have keys that a later part deletes. A second tombstone does no harm.
+		// A large partition is read in pieces. A key that is live in one piece may be deleted in a
+		// later one, but a second tombstone does no harm.
 		for rest := topic.offsets(p); rest.Start < rest.End; {
 			var keys map[string]struct{}
 			if keys, rest.Start, err = s.readLiveKeys(ctx, t.topic, int32(p), rest); err != nil {
@@ -203,12 +208,13 @@ func (s *session) emptyTopic(ctx context.Context, t *table, from origin, commit 
 	return nil
 }
 
-// readLiveKeys reads a range until its end, the memory limit or a time that an open transaction
-// survives, and returns where it has stopped.
+// readLiveKeys returns the keys whose last record in a range is not a tombstone, and the offset at
+// which to continue. It stops early at the memory limit, or before the open Kafka transaction could
+// time out.
 func (s *session) readLiveKeys(
 	ctx context.Context, topic string, partition int32, offsets admin.OffsetRange,
 ) (keys map[string]struct{}, next int64, err error) {
-	const entryBytes = 64
+	const entryBytes = 64 // roughly what the map needs for a key, besides its bytes
 	keys, next = map[string]struct{}{}, offsets.End
 	bytes := 0
 	err = s.kafka.admin.ReadCommittedRecords(ctx, topic, partition, offsets, func(r admin.Record) bool {

@@ -14,7 +14,8 @@ import (
 )
 
 // debeziumEnvelope returns a function that writes a change as Debezium's JsonConverter does with
-// schemas.enable=false.
+// schemas.enable=false. The op of a change is Debezium's letter for it, and opRead marks a row that
+// was read while the table was copied.
 func debeziumEnvelope(
 	name, database string, table TableName, appendRow func([]byte, row) []byte,
 ) func([]byte, *change) []byte {
@@ -35,15 +36,15 @@ func debeziumEnvelope(
 	}
 }
 
-// debeziumAppender returns how Debezium writes a column with decimal.handling.mode=string and
-// interval.handling.mode=string.
+// debeziumAppender returns the function that converts a column's PostgreSQL text to JSON, as
+// Debezium does with decimal.handling.mode=string and interval.handling.mode=string.
 func debeziumAppender(c column) appender {
 	unit := time.Microsecond
-	if c.HasMilliseconds {
+	if c.HasMilliseconds { // a time or timestamp of precision 3 or less
 		unit = time.Millisecond
 	}
 	var element appender
-	switch c.Base {
+	switch c.Base { // the type without domains; for an array, that of its elements
 	case pgtype.NumericOID:
 		element = appendDebeziumDecimal
 	case pgtype.Float4OID, pgtype.Float8OID:
@@ -130,7 +131,7 @@ func appendDebeziumTimestamp(dst, text []byte, unit time.Duration) []byte {
 		return strconv.AppendInt(dst, parseTimestamp(text).UnixMilli(), 10)
 	}
 	t := parseTimestamp(text)
-	if !time.UnixMicro(t.UnixMicro()).Equal(t) { // PostgreSQL's last 30 years overflow
+	if !time.UnixMicro(t.UnixMicro()).Equal(t) { // PostgreSQL's range ends 30 years after that of int64
 		return appendString(dst, text)
 	}
 	return strconv.AppendInt(dst, t.UnixMicro(), 10)
@@ -142,7 +143,7 @@ func appendDebeziumZonedTimestamp(dst, text []byte) []byte {
 	}
 	t := parseTimestamp(text)
 	dst = append(dst, '"')
-	if t.Year() > 9999 {
+	if t.Year() > 9999 { // ISO 8601 gives such a year a sign
 		dst = append(dst, '+')
 	}
 	return t.AppendFormat(dst, `2006-01-02T15:04:05.000000Z"`)
@@ -191,7 +192,7 @@ func parseTimestamp(text []byte) time.Time {
 	day, text := cutNumber(text, "-")
 	clock, _ := cutClock(bytes.TrimPrefix(text, []byte(" ")))
 	if isBC {
-		year = 1 - year
+		year = 1 - year // Go counts 1 BC as the year 0
 	}
 	return time.Date(year, time.Month(month), day, 0, 0, 0, 0, time.UTC).Add(clock)
 }
@@ -202,6 +203,7 @@ func cutClock(text []byte) (clock time.Duration, rest []byte) {
 	minutes, text := cutNumber(text, ":")
 	seconds, text := cutNumber(text, ":")
 	nanoseconds, rest := cutNumber(text, ".")
+	// Scale the fraction to nine digits. The 1 accounts for the decimal point.
 	for digits := len(text) - len(rest) - 1; digits < 9; digits++ {
 		nanoseconds *= 10
 	}

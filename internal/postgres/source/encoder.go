@@ -25,7 +25,7 @@ const (
 type operation byte
 
 const (
-	opRead     operation = 'r' // a row of a copy
+	opRead     operation = 'r' // an existing row, read while the table is copied
 	opCreate   operation = 'c'
 	opUpdate   operation = 'u'
 	opDelete   operation = 'd'
@@ -41,9 +41,9 @@ type change struct {
 
 // An origin says where a change comes from: a transaction, or the snapshot of a copy.
 type origin struct {
-	lsn   pglogrepl.LSN // of the commit or the snapshot
+	lsn   pglogrepl.LSN // the WAL position of the commit or the snapshot
 	index int64         // counts the changes of the transaction from 1; 0 in a copy
-	xid   uint32
+	xid   uint32        // PostgreSQL's transaction ID
 	time  time.Time
 }
 
@@ -86,7 +86,7 @@ func (s *Source) newEncoder(ctx context.Context, t *table, database string, n in
 			return nil, err
 		}
 		e.appendKey = key.appender(e.keySchemaID)
-		appendRow = value.appender(valueSchemaID)
+		appendRow = value.appender(valueSchemaID) // e.appendValue calls this variable
 	}
 	return e, nil
 }

@@ -6,10 +6,12 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 )
 
-// An appender appends the encoding of a value that is not NULL, given its text form.
+// An appender appends the encoding of a value that is not NULL, given the text that PostgreSQL
+// prints for it.
 type appender func(dst, text []byte) []byte
 
-// jsonAppender returns how a column is written as JSON. The sink can restore every value from it.
+// jsonAppender returns the appender that writes a column as JSON. It loses nothing, so the sink
+// connector can restore every value.
 func jsonAppender(c column) appender {
 	element := appendString
 	switch c.Base {
@@ -45,6 +47,7 @@ func appendNumber(dst, text []byte) []byte {
 	return appendString(dst, text)
 }
 
+// isFinite reports whether a text ends in a digit, unlike NaN, Infinity and a date BC.
 func isFinite(number []byte) bool { return len(number) > 0 && isDigit(number[len(number)-1]) }
 
 func isDigit(b byte) bool { return '0' <= b && b <= '9' }

@@ -8,10 +8,13 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// verifyPartitions looks for rows that came with a new partition, or went with the file of an old one.
+// verifyPartitions compares the partitions of a PostgreSQL table in its stored definition and in
+// the current one, next. It returns a problem if rows may have appeared or vanished without being
+// replicated: with an attached partition, or because a partition got a new data file.
 //
-// TRUNCATE of a partition is not sent, but that of the whole table is. So a partition with a new file
-// keeps its old one in next, until the stream has either explained the change or passed it.
+// Replication sends a TRUNCATE of the whole table, but not that of a partition. Both create new
+// files. So next keeps the old file of each partition, and t.rewrittenAt notes the end of the WAL.
+// It is a problem only if the stream reaches that point without a TRUNCATE of the whole table.
 func (s *session) verifyPartitions(ctx context.Context, t *table, next *definition) (problem string, err error) {
 	for i := range next.Parts {
 		p := &next.Parts[i]
@@ -97,7 +100,8 @@ func (s *session) mayHaveBroughtRows(ctx context.Context, t *table, p *part) (ha
 	return hasRows, nil
 }
 
-// adoptTruncation accepts the new files that a transaction has given to all partitions of a table.
+// adoptTruncation records the new data files that the transaction xid, a replicated TRUNCATE of the
+// whole table, has given to the partitions.
 func (s *session) adoptTruncation(ctx context.Context, t *table, xid uint32) error {
 	now, err := readDefinition(ctx, s.db, t.Name, s.slot())
 	if err != nil || now == nil {

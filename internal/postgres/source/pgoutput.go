@@ -9,8 +9,9 @@ import (
 	"github.com/jackc/pglogrepl"
 )
 
-// The messages of pgoutput are parsed in place here, because pglogrepl allocates for each value. See
-// "Logical Replication Message Formats" in PostgreSQL's manual.
+// pgoutput is PostgreSQL's format for logical replication. Its messages are parsed in place here,
+// because the library pglogrepl allocates for each value. See "Logical Replication Message Formats"
+// in PostgreSQL's manual.
 
 var (
 	errMalformed = errors.New("PostgreSQL has sent a malformed replication message")
@@ -69,7 +70,7 @@ func (c *cursor) err() error {
 // A relation is a Relation message: the columns of the changes that follow it.
 type relation struct {
 	oid      uint32
-	identity byte // as pg_class.relreplident
+	identity byte // the replica identity, which says what is sent of an old row (pg_class.relreplident)
 	columns  []relationColumn
 }
 
@@ -100,11 +101,12 @@ func (c *cursor) tuple(into row, isKept []bool, old row) (row, error) {
 	for _, keep := range isKept {
 		var value []byte
 		switch c.byte() {
-		case 'n':
-		case 't':
+		case 'n': // NULL
+		case 't': // text
 			value = c.take(int(c.uint32()))
-		case 'u':
-			// A large value is not NULL, so a NULL in old is a column outside the replica identity.
+		case 'u': // an unchanged large value, which is not sent
+			// The value cannot be NULL, so a nil in old means that the old row lacks this column
+			// too.
 			if keep && (old == nil || old[len(into)] == nil) {
 				return nil, errValueOmitted
 			}

@@ -9,19 +9,22 @@ import (
 // errDiverged means that the database sends other transactions than it has sent before.
 var errDiverged = errors.New("the database was restored or has failed over, and has lost changes that the topics have")
 
-// progress advances a position, and decides which changes are new.
+// progress advances the source's position in PostgreSQL's WAL, and decides which changes are new.
+// The topics have all transactions that commit before position.LSN, and the first position.Changes
+// changes of the one that commits there. position.Last is the last transaction that had changes.
 //
-// A stream starts at the slot's confirmed LSN, so it first repeats what the position already covers.
-// That must agree with the position's last transaction. A database that was restored together with its
-// slot, and has then written past the position, differs in nothing else.
+// A stream starts at the replication slot's confirmed LSN, so it first repeats transactions that
+// the position covers. If it starts before position.Last, it must repeat exactly that transaction.
+// This is the only way to detect a database that was restored together with its slot and has then
+// written past the position.
 type progress struct {
 	position *position
 	// received is the LSN before which all transactions have arrived and agree with the position.
 	received pglogrepl.LSN
 
 	isInTransaction bool
-	current         commit
-	changes         int64 // of the current transaction, for all tables
+	current         commit // the commit LSN and time of the transaction that is arriving
+	changes         int64  // of the current transaction, for all tables
 }
 
 // expectsLast reports whether the position's last transaction has yet to be repeated.
@@ -40,9 +43,10 @@ func (p *progress) next() (isNew bool, err error) {
 	p.changes++
 	last := p.position.Last
 	switch {
-	case p.current.LSN == last.LSN && p.current != last:
+	case p.current.LSN == last.LSN && p.current != last: // the same LSN with another commit time
 		return false, errDiverged
 	case p.current.LSN > last.LSN && (p.expectsLast() || p.current.LSN < p.position.LSN):
+		// The stream has skipped the last transaction, or has a change where there was none before.
 		return false, errDiverged
 	case p.current.LSN == p.position.LSN:
 		return p.changes > p.position.Changes, nil

@@ -8,11 +8,13 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
+// publication describes the source's PostgreSQL publication, the set of tables whose changes are
+// replicated. It has the same name as the replication slot, in.slot().
 type publication struct {
 	exists     bool
-	isOwned    bool
+	isOwned    bool // the source's role may alter it
 	isComplete bool // it has the options of publicationOptions
-	isForAll   bool
+	isForAll   bool // FOR ALL TABLES
 }
 
 func (in *inspection) publicationOptions() string {
@@ -33,6 +35,8 @@ func (in *inspection) addTableSQL(name TableName) string {
 }
 
 func (in *inspection) readPublication(ctx context.Context) (p publication, err error) {
+	// Only PostgreSQL 18 and later have the column pubgencols, so it is read through JSON. Its
+	// value s means stored.
 	const query = `SELECT true, pg_has_role(pubowner, 'USAGE'), puballtables,
 			pubinsert AND pubupdate AND pubdelete AND pubtruncate AND pubviaroot
 				AND coalesce(to_jsonb(p) ->> 'pubgencols', 's') = 's'
@@ -45,12 +49,13 @@ func (in *inspection) readPublication(ctx context.Context) (p publication, err e
 }
 
 // checkPublication returns the publication. If the session will create it, isOwned is set.
+// addFixable records a problem together with the SQL that fixes it.
 func (in *inspection) checkPublication(ctx context.Context) (publication, error) {
 	p, err := in.readPublication(ctx)
 	switch {
 	case err != nil:
 		return p, err
-	case !p.exists && in.server.canPublish:
+	case !p.exists && in.server.canPublish: // the role has the right CREATE on the database
 		p.isOwned = true
 	case !p.exists:
 		in.addFixable(in.createPublicationSQL(),
@@ -64,12 +69,14 @@ func (in *inspection) checkPublication(ctx context.Context) (publication, error)
 	return p, nil
 }
 
+// checkMembership checks that a table is in the publication, or that the source can add it.
+// d.Membership is its entry there, whose Version is empty if it has none.
 func (in *inspection) checkMembership(name TableName, d *definition, p publication) {
 	switch {
 	case d.Membership.IsFiltered:
 		drop := fmt.Sprintf("ALTER PUBLICATION %s DROP TABLE ONLY %s; ", in.slot(), name.quoted())
 		in.addFixable(drop+in.addTableSQL(name), "the publication %s leaves out rows or columns of %s", in.slot(), name)
-	case d.Membership.Version != "", p.isOwned && d.IsOwned:
+	case d.Membership.Version != "", p.isOwned && d.IsOwned: // it is a member, or the role may add it
 	case p.isOwned && !p.exists:
 		const create = "DO $$ BEGIN %s EXCEPTION WHEN duplicate_object THEN END $$; " // for each such table
 		in.addFixable(fmt.Sprintf(create, in.createPublicationSQL())+in.addTableSQL(name),
@@ -79,8 +86,8 @@ func (in *inspection) checkMembership(name TableName, d *definition, p publicati
 	}
 }
 
-// publish adds tables that have passed their checks. PostgreSQL would reject the application's updates
-// of a published table without a replica identity.
+// publish adds tables to the publication. They must have passed their checks, because PostgreSQL
+// rejects the application's updates of a published table that has no replica identity.
 func (in *inspection) publish(ctx context.Context, tables []*table) error {
 	p, err := in.readPublication(ctx)
 	if err != nil {

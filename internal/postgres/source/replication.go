@@ -25,12 +25,13 @@ const (
 	readBufferBytes   = 256 << 10
 )
 
-// replication is a connection that streams a slot. A goroutine of its own sends the confirmations, so
-// that the server keeps the connection while the session waits for Kafka.
+// replication is a connection that streams the changes of a replication slot. A goroutine of its
+// own sends the confirmations, so that the server keeps the connection while the source waits for
+// Kafka.
 type replication struct {
 	conn      *pgconn.PgConn
 	messages  *pgproto3.Frontend
-	confirmed atomic.Uint64
+	confirmed atomic.Uint64 // the WAL position (LSN) to report to the server
 	wake      chan struct{}
 	stop      context.CancelFunc
 	sender    sync.WaitGroup
@@ -40,6 +41,7 @@ type replication struct {
 func (s *session) startReplication(ctx context.Context) (*replication, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+	// An earlier process of this source may still hold the slot. This ends its connection.
 	if err := s.releaseSlot(ctx); err != nil {
 		return nil, err
 	}
@@ -148,13 +150,18 @@ type pacedReader struct {
 }
 
 func (p *pacedReader) Read(buffer []byte) (int, error) {
-	const pause, blocking = 2 * time.Millisecond, 20 * time.Microsecond
+	const (
+		pause          = 2 * time.Millisecond
+		blocking       = 20 * time.Microsecond // a read that takes longer has waited for data
+		shortReadBytes = 16 << 10
+	)
 	if p.wasEmpty {
 		time.Sleep(pause)
 	}
 	start := time.Now()
 	n, err := p.from.Read(buffer)
-	// With TLS, a short read is one record, and says nothing about the socket.
-	p.wasEmpty = n < 16<<10 && (!p.isEncrypted || time.Since(start) > blocking)
+	// A short read means an empty socket. With TLS, however, a read returns only one TLS record, so
+	// it must also have waited.
+	p.wasEmpty = n < shortReadBytes && (!p.isEncrypted || time.Since(start) > blocking)
 	return n, err
 }

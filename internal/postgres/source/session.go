@@ -13,16 +13,18 @@ import (
 	"github.com/moldau/moldau/internal/postgres"
 )
 
-// errStateChanged ends a session whose position topic somebody else has changed, as resync does.
+// errStateChanged ends a session because somebody else has written to the position topic, as
+// `moldau pg resync` does to request that tables be copied again.
 var errStateChanged = errors.New("the position topic has changed")
 
-// A session is one attempt to work. One goroutine uses it.
+// A session is one attempt to work, which ends at the first error. One goroutine uses it. It stores
+// its position in PostgreSQL's WAL, and the state of each table, in the source's position topic.
 type session struct {
-	*inspection
-	writer      *writer
-	stateOutput *output
+	*inspection          // the connections, and what was found at the start
+	writer      *writer  // the transactional producer
+	stateOutput *output  // the position topic
 	position    position // of what has been given to the writer
-	committed   position
+	committed   position // as of the last Kafka commit
 	// reportedRows is the sum of the tables' rows at the last commit.
 	reportedRows int64
 	// nextTransaction is the 64-bit ID that the database had reached at the last verification.
@@ -49,8 +51,9 @@ func (s *Source) trySession(ctx context.Context) error {
 		return err
 	}
 	defer w.close()
-	// Kafka cannot fence what a session does to the slot and the publication. With this lock, a copy that
-	// froze after reading the state has lost its connection before a successor reads it.
+	// Kafka's fencing does not cover changes to the replication slot and the publication. Taking
+	// this lock closes the connection of an earlier process that holds it, so that process cannot
+	// act on stale state.
 	if err := postgres.TakeLock(ctx, in.db, s.slot()); err != nil {
 		return err
 	}
@@ -76,8 +79,9 @@ func (s *Source) trySession(ctx context.Context) error {
 	return se.follow(ctx)
 }
 
-// prepare creates the topics, the publication and the slot. It commits before it creates the slot, so
-// a slot without a position is never this source's own.
+// prepare creates the topics, the publication and the replication slot. It commits a position
+// before it creates the slot, so a slot that exists without a stored position was not created by
+// this source.
 func (s *session) prepare(ctx context.Context) error {
 	if err := s.openTopics(ctx); err != nil {
 		return err
@@ -111,7 +115,8 @@ func (s *session) prepare(ctx context.Context) error {
 	if err := s.commit(ctx); err != nil {
 		return err
 	}
-	// A slot fails on changes that are older than its publication.
+	// The publication comes first, because a slot fails on changes that are older than its
+	// publication.
 	err := s.publish(ctx, s.tablesIn(phaseCopying))
 	if err != nil || !s.needsSlot() {
 		return err
@@ -150,7 +155,7 @@ func (s *session) openTopics(ctx context.Context) (err error) {
 		} else if problem := t.topicProblem(topic); problem != "" {
 			s.stop(t, problem)
 		} else {
-			copy(t.output.ends, t.Verified) // so that what follows is verified
+			copy(t.output.ends, t.Verified) // later records are checked for other producers
 		}
 	}
 	return nil

@@ -13,6 +13,9 @@ import (
 	"github.com/moldau/moldau/internal/postgres"
 )
 
+// slotInfo describes the source's replication slot, which makes PostgreSQL keep its WAL from a
+// position (an LSN) on. The source stores its own position in Kafka, and confirms it to the slot
+// afterwards.
 type slotInfo struct {
 	isInThisDatabase bool
 	isLost           bool // PostgreSQL has removed WAL that it needs
@@ -79,6 +82,8 @@ func (in *inspection) checkContinuity(ctx context.Context, slot *slotInfo) error
 	}
 	in.server.database.SystemID, in.server.timeline = system.SystemID, system.Timeline
 
+	// A timeline is a branch of the WAL's history. A failover or a point-in-time recovery starts a
+	// new one.
 	stored := in.stored.position
 	switch {
 	case in.isOtherDatabase():
@@ -86,17 +91,17 @@ func (in *inspection) checkContinuity(ctx context.Context, slot *slotInfo) error
 			"the source %s belongs to the database %s, not to %s", in.Runner.Name, stored.Database, in.server.database)
 	case slot != nil && !slot.isInThisDatabase:
 		in.addProblem("give the source another name", "the replication slot %s belongs to another database", in.slot())
-	case in.isStartingOver():
+	case in.isStartingOver(): // the operator has asked to copy everything again
 	case stored == nil && (slot != nil || len(in.stored.tables) > 0):
 		in.addProblem("unless a source of this name writes to another cluster, "+in.resyncHint(),
 			"the source has run before, but the topic %s has no position", positionTopic(in.Runner.Name))
-	case in.needsSlot():
+	case in.needsSlot(): // there is no position to continue from
 	case slot.gap(stored.LSN) != "":
 		in.addProblem(in.resyncHint(), "the replication slot %s %s", in.slot(), slot.gap(stored.LSN))
 	case system.Timeline == stored.Timeline:
 		in.checkSharedWAL(system.XLogPos)
 	case system.Timeline < stored.Timeline:
-		in.checkSharedWAL(0)
+		in.checkSharedWAL(0) // the server has nothing of the stored timeline
 	default:
 		history, err := pglogrepl.TimelineHistory(ctx, conn, system.Timeline)
 		if err != nil {
@@ -107,8 +112,8 @@ func (in *inspection) checkContinuity(ctx context.Context, slot *slotInfo) error
 	return nil
 }
 
-// checkSharedWAL checks that the topics have nothing after end, up to which the server has the WAL of
-// the stored timeline.
+// checkSharedWAL reports a problem if the topics have changes beyond end. end is the LSN up to
+// which the server has the WAL of the stored timeline.
 func (in *inspection) checkSharedWAL(end pglogrepl.LSN) {
 	newest := in.stored.position.LSN
 	for _, t := range in.tablesIn(phaseStreaming) {
@@ -133,12 +138,14 @@ func endOfTimeline(history string, timeline int32) pglogrepl.LSN {
 	return 0
 }
 
-// releaseSlot ends the connection of a fenced predecessor, which may be frozen or cut off.
+// releaseSlot ends the connection with which an earlier process of this source still holds the
+// slot. That process may be frozen or cut off. It waits for up to 5,000 ms.
 func (in *inspection) releaseSlot(ctx context.Context) error {
 	const terminate = `SELECT pg_terminate_backend(active_pid, 5000) FROM pg_replication_slots WHERE slot_name = $1`
 	_, err := in.db.Exec(ctx, terminate, in.slot())
 	// The connection of another role ends with wal_sender_timeout, and the session is retried until then.
-	if err != nil && postgres.SQLState(err) != "42501" {
+	const insufficientPrivilege = "42501"
+	if err != nil && postgres.SQLState(err) != insufficientPrivilege {
 		return fmt.Errorf("release the replication slot %s: %w", in.slot(), err)
 	}
 	return nil

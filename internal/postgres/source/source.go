@@ -1,13 +1,14 @@
 // Package source copies PostgreSQL tables to compacted topics: first their rows, then every change,
-// exactly once for consumers with read_committed. See ADR 0071.
+// exactly once for consumers with read_committed.
 //
-// A session is one attempt of the active copy. It fences its predecessor, reads the stored state,
-// checks that the database and the topics still fit that state, copies the tables that need it, and
-// then follows the replication slot. Every error ends the session, so there is one path of recovery.
+// Several processes of a source may run, of which one is active. A session is one attempt of that
+// process to work. It fences its predecessor, reads the stored state, checks that the database and
+// the topics still fit that state, copies the tables that need it, and then follows the replication
+// slot. Every error ends the session, so there is one path of recovery.
 //
 // Three invariants hold:
 //
-//  1. The position and the tables' states are written in the same Kafka transaction as the records.
+//  1. The WAL position and the tables' states are in the same Kafka transaction as the records.
 //  2. The slot is confirmed only up to a committed position.
 //  3. A table whose topic may no longer match it is stopped until `moldau pg resync`.
 package source
@@ -27,7 +28,7 @@ import (
 	"github.com/moldau/moldau/internal/postgres"
 )
 
-// Source is one copy of a source connector. Set the exported fields before calling a method.
+// Source is one process of a source connector. Set the exported fields before calling a method.
 type Source struct {
 	Runner     *postgres.Runner
 	Tables     []TableName
@@ -39,12 +40,13 @@ type Source struct {
 	Registry func(context.Context) (*schemas.Client, error)
 
 	records           atomic.Int64 // committed
-	splitTransactions atomic.Int64
-	delay             atomic.Int64 // a time.Duration
+	splitTransactions atomic.Int64 // database transactions that took several Kafka transactions
+	delay             atomic.Int64 // a time.Duration, from the database's last commit to Kafka's
 }
 
 // Run works until ctx ends, or returns an error that needs an operator.
 func (s *Source) Run(ctx context.Context) error {
+	// A standby would otherwise notice a wrong connection string only when it takes over.
 	if err := s.rejectOtherDatabase(ctx); err != nil {
 		return err
 	}
@@ -68,7 +70,8 @@ func (s *Source) resyncHint(table ...TableName) string {
 	return fmt.Sprintf("to copy the table again, run: moldau pg resync %s --tables %s", s.Runner.Name, table[0])
 }
 
-// reportRetainedWAL is independent of the sessions, because the WAL grows most while they fail.
+// reportRetainedWAL keeps reporting how much WAL PostgreSQL retains for the slot. It runs outside
+// the sessions, because the WAL grows most while they fail.
 func (s *Source) reportRetainedWAL(ctx context.Context) {
 	var db *pgx.Conn
 	for ctx.Err() == nil {

@@ -15,6 +15,8 @@ import (
 
 // The keys in partition 0 of the position topic. The values are JSON.
 const (
+	// The source stores its state in partition 0 of its position topic, under these keys. The
+	// values are JSON.
 	positionKey    = "position"
 	tableKeyPrefix = "table/" // followed by schema.table
 	// resyncKeyPrefix, alone or followed by schema.table, is a request of `moldau pg resync`.
@@ -27,19 +29,21 @@ func positionTopic(name string) string {
 	return admin.ConnectorID(admin.ConnectorSource, name) + ".position"
 }
 
-// A position says what the topics have: all transactions that commit before LSN, and the first Changes
-// changes of the one that commits at LSN. The LSN of a change is neither unique nor ascending.
+// A position says what the topics have: all transactions that commit before LSN (a position in
+// PostgreSQL's WAL), and the first Changes changes of the one that commits at LSN. Changes are
+// counted because their own LSNs are neither unique nor ascending.
 type position struct {
 	Version  int           `json:"version"`
 	Database identity      `json:"database"`
-	Timeline int32         `json:"timeline"`
-	LSN      pglogrepl.LSN `json:"lsn"` // 0 until the slot exists
+	Timeline int32         `json:"timeline"` // PostgreSQL starts a new one at a failover
+	LSN      pglogrepl.LSN `json:"lsn"`      // 0 until the slot exists
 	Changes  int64         `json:"changes"`
 	// Last is the last transaction that had changes. A database that sends another history after a
 	// restart has been restored from a backup.
 	Last commit `json:"last"`
 }
 
+// identity identifies a database: the ID of its PostgreSQL cluster, and its object ID there.
 type identity struct {
 	SystemID string `json:"systemId"`
 	OID      uint32 `json:"oid"`
@@ -87,9 +91,10 @@ type table struct {
 
 	topic   string
 	output  *output
-	isDirty bool // the stored fields have changed since the last commit
-	rows    int64
-	// rewrittenAt is the end of the WAL when a partition was first seen with a new file, or 0.
+	isDirty bool  // the stored fields have changed since the last commit
+	rows    int64 // records written in this session
+	// rewrittenAt is the end of the WAL when a partition of the table was first seen with a new
+	// data file, or 0. A TRUNCATE of the table before that point explains the file.
 	rewrittenAt pglogrepl.LSN
 }
 
@@ -101,7 +106,7 @@ type state struct {
 	topic    *topicInfo        // nil if the position topic does not exist
 }
 
-// readState waits for an open transaction in the position topic to end.
+// readState reads the position topic. If that has an open transaction, it waits for its end.
 func (s *Source) readState(ctx context.Context, kafka *cluster) (*state, error) {
 	name := positionTopic(s.Runner.Name)
 	topics, err := kafka.describe(ctx, name)

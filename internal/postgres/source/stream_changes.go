@@ -7,19 +7,26 @@ import (
 	"fmt"
 )
 
+// This file handles the messages of PostgreSQL's logical replication. Their kind is 'I' (insert),
+// 'U' (update), 'D' (delete) or 'T' (truncate). A Relation message describes the columns of the
+// changes that follow it. A partition here is one of a PostgreSQL table. A table's copy is the
+// initial export of its rows, which includes all changes before table.Snapshot.
+
 // A tableRelation is the last Relation message of a listed table.
 type tableRelation struct {
 	relation
 	table *table
 
-	// These are nil until a change needs them. Earlier messages may be older than the table's copy.
+	// These are set only when a change needs them, because a Relation message from before the
+	// table's copy may not match its definition.
 	encoder *encoder
 	isKept  []bool // false for a generated column
 	types   typeChecker
 }
 
-// handleRelation takes a description, which precedes a table's first change, and the first after any
-// change of its catalog entries. That of a partitioned table is followed by that of the partition.
+// handleRelation handles a Relation message. The server sends one before a table's first change,
+// and again after its catalog entries have changed. For a partitioned table, a second one follows
+// for the partition.
 func (s *stream) handleRelation(m *cursor) error {
 	r, err := m.relation()
 	if err != nil {
@@ -37,6 +44,7 @@ func (s *stream) handleRelation(m *cursor) error {
 // handleChange writes a change that the topics lack.
 func (s *stream) handleChange(ctx context.Context, kind byte, m *cursor) (err error) {
 	if s.writer.isFull() {
+		// Commit the Kafka transaction in the middle of the database transaction.
 		if err := s.split(ctx); err != nil {
 			return err
 		}
@@ -152,7 +160,7 @@ func (s *stream) changeRow(ctx context.Context, kind byte, m *cursor) error {
 		return s.writeRow(ctx, r, opCreate, nil, c.after)
 	case kind == 'D':
 		return s.writeDeletion(ctx, r, c.before)
-	case c.before != nil && !r.encoder.hasSameKey(c.before, c.after):
+	case c.before != nil && !r.encoder.hasSameKey(c.before, c.after): // an update of the key
 		after := c.after
 		if err := s.writeDeletion(ctx, r, c.before); err != nil {
 			return err
@@ -192,6 +200,8 @@ func (s *stream) verifyTypes(ctx context.Context, r *tableRelation) error {
 func (s *stream) readRows(kind byte, m *cursor, r *tableRelation) (isOldComplete bool, err error) {
 	c := &s.change
 	c.before, c.after = nil, nil
+	// A marker precedes each row: 'K' for the old key, 'O' for the whole old row, 'N' for the new
+	// row.
 	if marker := m.byte(); marker != 'N' {
 		isOldComplete = marker == 'O'
 		if s.old, err = m.tuple(s.old[:0], r.isKept, nil); err != nil {

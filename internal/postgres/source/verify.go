@@ -13,8 +13,9 @@ import (
 	"github.com/moldau/moldau/internal/admin"
 )
 
-// verify stops the tables whose definition or topic has changed in a way that the stream does not show.
-// No Kafka transaction may be open.
+// verify looks for changes of the tables' definitions and topics that replication does not show. It
+// stops each table whose topic may no longer match it: its changes are skipped until an operator
+// has it copied again. No Kafka transaction may be open.
 func (s *session) verify(ctx context.Context) error {
 	for _, t := range s.tablesIn(phaseStreaming) {
 		if err := s.verifyDefinition(ctx, t); err != nil {
@@ -36,6 +37,7 @@ func (s *session) verify(ctx context.Context) error {
 			return fmt.Errorf("the topic %s does not exist", name)
 		}
 	}
+	// The source's state topic must have only what this session has written.
 	state := topics[s.stateOutput.topic]
 	if state.id != s.stateOutput.id || state.ends[0] > s.stateOutput.ends[0] {
 		return errStateChanged
@@ -63,7 +65,8 @@ func (s *session) verify(ctx context.Context) error {
 func (s *session) awaitMarkers(ctx context.Context, topics []string) (isStable bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	for range 50 {
+	const attemptsMax = 50
+	for range attemptsMax {
 		stable, err := s.kafka.kadm.ListCommittedOffsets(ctx, topics...)
 		ends, endsErr := s.kafka.kadm.ListEndOffsets(ctx, topics...)
 		if err := cmp.Or(err, endsErr, stable.Error(), ends.Error()); err != nil {
@@ -80,7 +83,9 @@ func (s *session) awaitMarkers(ctx context.Context, topics []string) (isStable b
 	return isStable, nil
 }
 
-// topicProblem says why a topic may lack records that were written to it, or returns "".
+// topicProblem says why a topic may lack records that were written to it, or returns "". t.Starts
+// has the log start offsets from when the table was copied, and t.Verified the end offsets at the
+// last check.
 func (t *table) topicProblem(topic *topicInfo) string {
 	if topic.id != t.TopicID {
 		return fmt.Sprintf("its topic %s was deleted, or is a mirror's copy that may lack changes", t.topic)
@@ -96,8 +101,8 @@ func (t *table) topicProblem(topic *topicInfo) string {
 	return ""
 }
 
-// verifyRecords looks for records of other producers. It reads only a partition that is longer than the
-// session's own records and markers explain.
+// verifyRecords looks for records of other producers, which lack the source's header. It reads a
+// partition only if it is longer than the session's own records and markers explain.
 func (s *session) verifyRecords(ctx context.Context, t *table, topic *topicInfo) (problem string, err error) {
 	isOwn := func(h moldau.Header) bool { return string(h.Key) == positionHeader }
 	for p, end := range topic.ends {
@@ -154,8 +159,8 @@ func (s *session) verifyDefinition(ctx context.Context, t *table) error {
 	return nil
 }
 
-// awaitVisible waits until queries see a transaction that the stream has sent. Its commit is in the WAL
-// earlier, and much earlier while it waits for a synchronous standby.
+// awaitVisible waits until queries see a transaction that replication has already sent. A commit
+// reaches the WAL before it becomes visible, and long before if it waits for a synchronous standby.
 func (s *session) awaitVisible(ctx context.Context, xid uint32) error {
 	const query = `SELECT EXISTS (SELECT FROM pg_locks
 		WHERE transactionid = $1::text::xid AND mode = 'ExclusiveLock' AND granted)`

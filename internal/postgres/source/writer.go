@@ -33,8 +33,8 @@ const (
 
 // The headers of each record in a table's topic.
 const (
-	opHeader       = "pg.op"
-	positionHeader = "pg.position"
+	opHeader       = "pg.op"       // one letter for the operation
+	positionHeader = "pg.position" // the WAL position (LSN) of the commit, ":", and the change's number
 )
 
 // An output is a topic to which a writer writes.
@@ -44,23 +44,24 @@ type output struct {
 	batchBytesMax int32
 	// ends has the end offset that each partition reaches if nobody else writes to it.
 	ends            []int64
-	isInTransaction []bool
+	isInTransaction []bool // by partition; the commit marker takes an offset there
 }
 
 // A writer is the transactional producer of a session. It is unusable after any error.
 type writer struct {
 	client      *kgo.Client
 	partitioner kgo.TopicPartitioner
-	outputs     sync.Map // topic to *output; the client's goroutines read it
-	pool        sync.Pool
-	onDone      func(*kgo.Record, error)
-	failure     atomic.Pointer[error]
+	outputs     sync.Map                 // topic to *output; the client's goroutines read it
+	pool        sync.Pool                // of *kgo.Record
+	onDone      func(*kgo.Record, error) // the method finish, bound once to save an allocation per record
+	failure     atomic.Pointer[error]    // the first error of a record
 
 	began            time.Time // zero outside a transaction
 	transactionBytes int
-	bufferBytes      int
-	lsn              pglogrepl.LSN
-	lsnText          string
+	bufferBytes      int // the memory of the records since the last flush
+	// lsnText caches the start of positionHeader for lsn.
+	lsn     pglogrepl.LSN
+	lsnText string
 }
 
 // newWriter fences all earlier writers of the source, and aborts their open transaction.
@@ -74,7 +75,7 @@ func newWriter(ctx context.Context, runner *postgres.Runner) (*writer, error) {
 		kgo.TransactionTimeout(transactionTimeout),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), // added partitions must not move a key
 		kgo.ProducerLinger(commitInterval),
-		kgo.MaxBufferedRecords(bufferBytesMax), // never reached
+		kgo.MaxBufferedRecords(bufferBytesMax), // never reached, because write flushes first
 		kgo.ProducerBatchMaxBytesFn(w.batchBytesMax),
 	)
 	if err != nil {
@@ -130,10 +131,11 @@ func (w *writer) writeChange(ctx context.Context, t *table, e *encoder, c *chang
 		buffer = e.appendValue(buffer, c)
 		record.Value = buffer[keyLength:]
 	}
-	record.Key = buffer[:keyLength] // its capacity keeps the whole buffer for the next record
+	record.Key = buffer[:keyLength] // its capacity keeps the whole buffer for reuse
 	if size := len(buffer) + batchOverheadBytes; size > int(t.output.batchBytesMax) {
 		hint := fmt.Sprintf("nothing is lost; raise the limit with: moldau topic alter %s -c max.message.bytes=%d",
 			t.topic, size+size/2)
+		// Stopf ends the source instead of retrying.
 		return postgres.Stopf(hint, "the row %s of %s needs %d bytes, and its topic accepts only %d",
 			e.describeKey(nil, r), t.Name, size, t.output.batchBytesMax)
 	}
@@ -141,7 +143,8 @@ func (w *writer) writeChange(ctx context.Context, t *table, e *encoder, c *chang
 	return w.writeWithHeaders(ctx, t, record, c.op, c.origin)
 }
 
-// writeTombstone deletes a key that was read from a partition.
+// writeTombstone deletes a key that was read from a partition, after a TRUNCATE or before a table
+// is copied again. from is the WAL position and the time of that event.
 func (w *writer) writeTombstone(ctx context.Context, t *table, partition int32, key string, from origin) error {
 	record := w.pool.Get().(*kgo.Record)
 	record.Key = append(record.Key[:0], key...)
@@ -188,6 +191,7 @@ func (w *writer) finish(record *kgo.Record, err error) {
 		w.failure.CompareAndSwap(nil, new(fmt.Errorf("write to the topic %s: %w", record.Topic, err)))
 		return
 	}
+	// Records from the pool have the two headers.
 	isPooled := len(record.Headers) > 0 && cap(record.Key) <= pooledBytesMax
 	if isPooled {
 		*record = kgo.Record{Key: record.Key, Headers: record.Headers}
