@@ -220,6 +220,7 @@ func explain(a access.Action, d access.Decision) Explanation {
 		Rule:         d.Rule(),
 		Notes:        []string{},
 	}
+	// The decision has an ACL only if one has matched the action.
 	if d.ACL != nil {
 		decisive := DescribeACL(*d.ACL)
 		e.ACL = &decisive

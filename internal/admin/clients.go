@@ -107,6 +107,7 @@ func newestInstances(reports map[int32]Traffic) []wire.ClientInstance {
 		return cmp.Or(
 			cmp.Compare(a.InstanceID, b.InstanceID),
 			cmp.Compare(a.Principal, b.Principal),
+			// The newest comes first, which is the one that CompactFunc keeps.
 			b.PushedAt.Compare(a.PushedAt),
 		)
 	})
@@ -115,7 +116,8 @@ func newestInstances(reports map[int32]Traffic) []wire.ClientInstance {
 	})
 }
 
-// readAllTraffic asks every live broker. It fails only if none responds, and warns about the others.
+// readAllTraffic asks every live broker for its Traffic, a report on its requests and clients, and
+// returns the reports by broker ID. It fails only if none responds, and warns about the others.
 func (cl *Client) readAllTraffic(
 	ctx context.Context, req wire.TrafficRequest,
 ) (reports map[int32]Traffic, warnings []string, err error) {

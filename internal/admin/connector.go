@@ -62,6 +62,8 @@ func (c Connector) Dial(ctx context.Context, network, address string) (net.Conn,
 		target = c.Redirect(address)
 	}
 	conn, err := Dial(ctx, network, target)
+	// The error is worded differently for an address that the cluster, and not the user, has
+	// supplied.
 	if failed, ok := errors.AsType[*dialError](err); ok {
 		failed.isAdvertised = len(c.Seeds) > 0 && !slices.Contains(c.Seeds, target)
 	}

@@ -52,6 +52,8 @@ func (cl *Client) FindDeadLetters(ctx context.Context, q Queue) (DeadLetterRange
 	if err != nil {
 		return d, err
 	}
+	// bounds has the log start and end offsets. A range begins at the position, if the log still
+	// has it.
 	for partition, end := range bounds.End[name] {
 		r := OffsetRange{Start: bounds.Start[name][partition], End: end}
 		// A position beyond the end belongs to a log that was lost. To repeat is safer than to skip.
@@ -207,6 +209,8 @@ func (s *letterScan) add(r Record) {
 
 // DeadLetterOrigin reports whether r is a dead letter of a queue, and where it came from.
 func DeadLetterOrigin(r Record, queue string) (dlq.Origin, bool) {
+	// The broker describes the original in headers. Any producer can forge them, so the topic name
+	// is checked.
 	origin, _, err := dlq.Parse(r.Headers)
 	return origin, err == nil && origin.Group == queue && ident.CheckTopicName(origin.Topic) == nil
 }

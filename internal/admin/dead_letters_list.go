@@ -72,6 +72,8 @@ func (cl *Client) visitScanned(
 		span := OffsetRange{Start: found[0], End: found[len(found)-1] + 1}
 		err := cl.readRange(ctx, scan.Topic.Topic, partition, &span, wholeRecords, func(r Record) bool {
 			_, isFound := slices.BinarySearch(found, int64(r.Offset))
+			// The span also has duplicates, and the dead letters of other queues that share the
+			// topic.
 			if origin, isOwn := DeadLetterOrigin(r, scan.Queue); isFound && isOwn {
 				wantsMore = visit(r, NewLetterOrigin(origin))
 			}

@@ -105,6 +105,7 @@ func (cl *Client) brokerAddresses(ctx context.Context) map[int32]string {
 	defer cancel()
 	req := kmsg.NewPtrDescribeClusterRequest()
 	req.IncludeFencedBrokers = true
+	// Only the first bootstrap broker is asked, because the client might choose one that hangs.
 	resp, err := req.RequestWith(ctx, cl.seed())
 	if err != nil {
 		return nil

@@ -294,6 +294,6 @@ func (cl *Client) runElections(ctx context.Context, kind kadm.ElectLeadersHow, e
 			elections[i].Error = TranslateError(r.Err, "" /* topic */, r.ErrMessage).Error()
 		}
 	}
-	cl.AwaitPropagation(ctx)
+	cl.AwaitPropagation(ctx) // until every live broker knows the new leaders
 	return nil
 }

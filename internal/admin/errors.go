@@ -86,6 +86,7 @@ func TranslateError(err error, topic, message string) error {
 		text = topicPrefix(topic) + strings.TrimSuffix(kafkaErr.Description, ".")
 	}
 	message = strings.TrimSuffix(message, ".")
+	// A broker often sends only the standard description of the code, which adds nothing.
 	if message != "" && message != strings.TrimSuffix(kafkaErr.Description, ".") {
 		text += ": " + message
 	}

@@ -51,6 +51,7 @@ func (cl *Client) UpdateFeature(ctx context.Context, u FeatureUpdate) error {
 			Err:     cause,
 		}
 	}
+	// Wait until every live broker has applied the change, because the next request may go to any.
 	cl.AwaitPropagation(ctx)
 	return nil
 }

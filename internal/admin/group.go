@@ -236,6 +236,7 @@ func (cl *Client) measureLag(ctx context.Context, g *GroupDescription, assigned 
 	}
 	g.Partitions = []GroupPartition{}
 	for _, topic := range slices.Sorted(maps.Keys(partitions)) {
+		// With the metadata, lagSeconds need not look up the leader of each partition.
 		metadata, _ := cl.TopicDetails(ctx, topic) // after an error, LagSeconds may stay unknown
 		for _, p := range partitions[topic] {
 			progress := GroupPartition{

@@ -66,7 +66,8 @@ func (cl *Client) Health(ctx context.Context) (Health, error) {
 	return s.health(ctx, s.readReplicas(ctx))
 }
 
-// health judges the survey. In it, s.down says for each broker that is down what is wrong with it.
+// health turns the survey (the metadata, the quorum and a probe of each broker) and the details of
+// the replicas into a Health.
 func (s *survey) health(ctx context.Context, replicas replicaDetails) (Health, error) {
 	h := Health{Nodes: []string{}, Partitions: []PartitionProblem{}}
 	if errors.Is(s.quorumErr, kerr.ClusterAuthorizationFailed) {
@@ -78,8 +79,9 @@ func (s *survey) health(ctx context.Context, replicas replicaDetails) (Health, e
 	} else {
 		h.Nodes = append(h.Nodes, quorumProblems(s.quorum)...)
 	}
-	// A suspect is a broker that the active controller regards as unhealthy, or whose disk hangs.
-	// disabled has the brokers that are down and the suspects that cannot serve their replicas.
+	// suspected has a sentence for each running broker that the active controller regards as
+	// unhealthy, or whose disk hangs. disabled says for each broker that is down or cannot serve
+	// its replicas what is wrong with it.
 	suspected, disabled := s.suspectProblems(ctx)
 	h.Nodes = append(h.Nodes, suspected...)
 	h.Nodes = append(h.Nodes, replicas.storageProblems...)
@@ -95,12 +97,14 @@ func (s *survey) health(ctx context.Context, replicas replicaDetails) (Health, e
 	// are still listed above, only without advice.
 	pending, _ := s.client.pendingElections(ctx, s.meta, replicas.faults)
 	h.Nodes = append(h.Nodes, electionAdvice(pending)...)
-	// Records that a broker has set aside, instead of discarding them, wait for an operator's
-	// decision.
+	// A broker "sets aside" records that it removes from a partition although they may have been
+	// acknowledged: it keeps them on disk until an operator decides about them.
 	h.Nodes = append(h.Nodes, s.client.setAsideProblems(ctx, s.responding())...)
 	h.Warnings = s.client.brokerWarnings(ctx, s.responding())
 	h.Warnings = append(h.Warnings, replicas.spaceWarnings...)
-	h.Warnings = append(h.Warnings, s.buildWarnings()...) // builds that lack the cluster's moldau.version
+	// Warn about nodes whose build does not support the cluster's level of the feature
+	// moldau.version.
+	h.Warnings = append(h.Warnings, s.buildWarnings()...)
 	h.Healthy = len(h.Nodes) == 0 && len(h.Partitions) == 0
 	return h, ctx.Err()
 }
@@ -145,10 +149,13 @@ type replicaDetails struct {
 func (s *survey) readReplicas(ctx context.Context) (r replicaDetails) {
 	r.faults = s.client.faultsOn(ctx, s.responding())
 	r.storageProblems, r.spaceWarnings = s.client.storageProblems(ctx, s.responding())
+	// s.down says for each broker that is down what is wrong with it. To save requests, the further
+	// details are read only for the partitions with a problem.
 	degradedPartitions := degraded(s.meta.Topics, s.down, r.faults)
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
 	r.minISR, _ = s.client.minISRs(ctx, degradedPartitions.Topics())
+	// Only an active controller can list the reassignments.
 	if s.quorumErr == nil {
 		r.adding = s.client.addingReplicas(ctx, degradedPartitions)
 	}
@@ -185,6 +192,7 @@ func (cl *Client) addingReplicas(ctx context.Context, partitions kadm.TopicsSet)
 	}
 	req := kmsg.NewPtrListPartitionReassignmentsRequest()
 	req.TimeoutMillis = int32(probeTimeout.Milliseconds())
+	// The first bootstrap broker is known to respond. The client might choose one that hangs.
 	resp, err := req.RequestWith(ctx, cl.seed())
 	if err != nil {
 		return nil
@@ -220,7 +228,8 @@ type ProblemCounts struct {
 // add counts the problems that diagnose finds in a topic.
 func (c *ProblemCounts) add(t kadm.TopicDetail, down map[int32]string, faults Faults, adding map[int32][]int32) {
 	for _, p := range t.Partitions {
-		switch problem, ok := diagnose(p, down, faults, adding[p.Partition], 0 /* minISR */); {
+		problem, ok := diagnose(p, down, faults, adding[p.Partition], 0 /* minISR */)
+		switch {
 		case problem.Condition == Offline:
 			c.Offline++
 		case problem.Condition == Corrupt:
@@ -241,7 +250,8 @@ func diagnose(
 	var causes []string
 	inSync := 0
 	for _, id := range slices.Sorted(slices.Values(p.Replicas)) {
-		switch fault, isFaulty := faults.of(p, id); {
+		fault, isFaulty := faults.of(p, id) // as the replica's own broker reports it
+		switch {
 		case down[id] != "":
 			causes = append(causes, fmt.Sprintf("broker %d %s", id, down[id]))
 		case isFaulty && fault.Offline:
@@ -261,6 +271,8 @@ func diagnose(
 			causes = append(causes, fmt.Sprintf("broker %d is behind the leader", id))
 		}
 	}
+	// A reassignment's new replicas do not raise the number that must be in sync.
+	neededInSync := min(minISR, len(p.Replicas)-len(adding))
 	leaderFault, leaderIsFaulty := faults.of(p, p.Leader)
 	problem := PartitionProblem{
 		Topic:       p.Topic,
@@ -281,7 +293,7 @@ func diagnose(
 		problem.Condition = Corrupt
 	case len(causes) == 0:
 		return PartitionProblem{}, false
-	case inSync < min(minISR, len(p.Replicas)-len(adding)):
+	case inSync < neededInSync:
 		problem.Condition = UnderMinISR
 	}
 	return problem, true
@@ -292,10 +304,12 @@ func diagnose(
 func (cl *Client) ExplainStalledWrites(ctx context.Context, topic string) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	details, _ := cl.TopicDetails(ctx, topic) // what cannot be read gives no reason
+	// Errors are ignored: without the details or the config, no reason is found.
+	details, _ := cl.TopicDetails(ctx, topic)
 	minISR, _ := cl.minISRs(ctx, []string{topic})
 	for _, p := range details[topic].Partitions.Sorted() {
-		switch needed := min(minISR[topic], len(p.Replicas)); {
+		needed := min(minISR[topic], len(p.Replicas))
+		switch {
 		case p.Leader < 0:
 			return fmt.Errorf("partition %d has no leader", p.Partition)
 		case len(p.ISR) < needed:

@@ -17,11 +17,16 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
+// A mirror copies topics and group offsets from another cluster, the source. One broker runs the
+// mirror's task, which carries out the commands. A promotion ends the copying and makes the topics
+// writable.
+
 // mirrorResponseTimeout exceeds the time for which the brokers work on a command.
 const mirrorResponseTimeout = mirrorctl.CommandTimeout + 15*time.Second
 
-// Mirror sends a command to the task of a mirror, and returns the mirrors that it concerns. It repeats the
-// command for the request timeout while the task is moving between brokers.
+// Mirror sends a command to the task of a mirror, and returns reports on the mirrors that it
+// concerns. After a retriable error, such as while the task moves to another broker, it repeats the
+// command until the client's request timeout has passed.
 func (cl *Client) Mirror(ctx context.Context, command mirrorctl.Command) ([]mirrorctl.Report, error) {
 	patience := time.Duration(cl.timeoutMillis) * time.Millisecond
 	return cl.runMirrorCommand(ctx, command, patience, func([]string) {})
@@ -36,6 +41,8 @@ func (cl *Client) PromoteMirror(
 	return cl.runMirrorCommand(ctx, command, wait, onRefusal)
 }
 
+// runMirrorCommand repeats a refused promotion until wait has passed. It repeats a command with a
+// retriable error until both wait and the request timeout have passed.
 func (cl *Client) runMirrorCommand(
 	ctx context.Context, command mirrorctl.Command, wait time.Duration, onRefusal func([]string),
 ) ([]mirrorctl.Report, error) {
@@ -46,7 +53,7 @@ func (cl *Client) runMirrorCommand(
 		return nil, err
 	}
 	defer kafka.Close()
-	defer context.AfterFunc(ctx, kafka.Close)()
+	defer context.AfterFunc(ctx, kafka.Close)() // ctx alone does not interrupt the setup of a connection
 	patience := max(wait, time.Duration(cl.timeoutMillis)*time.Millisecond)
 	for start := time.Now(); ; {
 		reply, err := sendMirrorCommand(ctx, kafka, command)
@@ -63,8 +70,9 @@ func (cl *Client) runMirrorCommand(
 			onRefusal(reply.Obstacles)
 		case reply.Error == "":
 			if command.Action != mirrorctl.Describe {
-				cl.AwaitPropagation(ctx)
+				cl.AwaitPropagation(ctx) // until the live brokers have the changed metadata
 			}
+			// The result is never nil, so that it is [] in JSON.
 			return append([]mirrorctl.Report{}, reply.Mirrors...), nil
 		case !reply.Retriable || time.Since(start) >= patience:
 			return nil, &Error{Message: reply.Error}
@@ -77,6 +85,8 @@ func (cl *Client) runMirrorCommand(
 	}
 }
 
+// sendMirrorCommand makes one attempt. The command and the reply travel as JSON in a private tagged
+// field of DescribeCluster.
 func sendMirrorCommand(ctx context.Context, kafka *kgo.Client, command mirrorctl.Command) (mirrorctl.Reply, error) {
 	var reply mirrorctl.Reply
 	field, err := json.Marshal(command)
@@ -108,7 +118,8 @@ func sendMirrorCommand(ctx context.Context, kafka *kgo.Client, command mirrorctl
 type AccessCopy struct {
 	ACLs   []ACL    `json:"acls"`
 	Quotas []Quotas `json:"quotas"`
-	// MissingUsers have SCRAM credentials only in the source. No cluster reveals those.
+	// MissingUsers have SCRAM credentials only in the source. Credentials cannot be read, and so
+	// cannot be copied.
 	MissingUsers []string `json:"missingUsers"`
 	Warnings     []string `json:"warnings,omitempty"`
 }

@@ -13,11 +13,13 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// CheckPermissions asks the seed broker which of the permissions this client has. At most
-// wire.AnyNamePermissionsMax different ones may be for any name. Apache Kafka does not support it.
+// CheckPermissions asks the first bootstrap broker which of the permissions this client has. A
+// permission can ask about any resource of a type instead of a named one, but at most
+// wire.AnyNamePermissionsMax different ones may do so. Apache Kafka does not support the request.
 func (cl *Client) CheckPermissions(
 	ctx context.Context, permissions []wire.Permission,
 ) (map[wire.Permission]bool, error) {
+	// The keys of granted also serve to find the duplicates.
 	granted := map[wire.Permission]bool{}
 	var distinct []wire.Permission
 	for _, p := range permissions {

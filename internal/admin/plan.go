@@ -283,6 +283,7 @@ func explainPlacementError(err error) error {
 	return err
 }
 
+// electNone is the argument of plan with which only the partitions that move get an election.
 func electNone(placement.Partition) bool { return false }
 
 // plan turns the result of package placement into a Plan. The partitions that elects selects return to
@@ -293,6 +294,8 @@ func (a *assignment) plan(targets [][]int32, elects func(placement.Partition) bo
 	for i, p := range a.partitions {
 		m := Move{Topic: p.Topic, Partition: p.Index, From: p.Replicas, To: targets[i]}
 		if r, ok := a.running[m.topicPartition()]; ok {
+			// The move starts from the replicas that the partition had before the running
+			// reassignment.
 			m.From = without(r.Replicas, r.Adding)
 			m.Running = slices.Equal(p.Replicas, m.To)
 		}
@@ -311,6 +314,7 @@ func (a *assignment) plan(targets [][]int32, elects func(placement.Partition) bo
 			plan.Bytes += m.Bytes
 			leader = m.To[0]
 			plan.elect.Add(p.Topic, p.Index)
+		// The partition does not move, but its preferred leader is in sync and does not lead.
 		case elects(p) && leader != m.To[0] && !slices.Contains(p.Lagging, m.To[0]):
 			plan.Elections++
 			leader = m.To[0]

@@ -184,6 +184,7 @@ func (a *applier) step(ctx context.Context) error {
 		return nil
 	}
 	next := a.nextMoves()
+	// The throttle must list the replicas of the next moves before they begin to copy.
 	if err := a.throttle(ctx, next); err != nil {
 		return err
 	}
@@ -217,6 +218,7 @@ func (a *applier) observe(ctx context.Context) (settled bool, err error) {
 		// After this delay, the metadata must show how the move has ended.
 		isCurrent := !m.unlistedSince.IsZero() && time.Since(m.unlistedSince) >= metadataDelayMax
 		switch {
+		// The move is still running. without(a, b) is the elements of a that b lacks.
 		case isListed && slices.Equal(without(r.Replicas, r.Removing), m.To):
 			m.Bytes, m.copied = sizes.progress(tp, without(m.To, m.From))
 			m.unlistedSince = time.Time{}
@@ -276,6 +278,7 @@ func (a *applier) nextMoves() (next []Move) {
 // start submits moves. A move that keeps the replication factor says so (KIP-860), which makes the
 // controller reject it if the plan was based on outdated metadata.
 func (a *applier) start(ctx context.Context, moves []Move) error {
+	// The flag applies to a whole request, so each kind of move gets its own.
 	for _, changesFactor := range []bool{false, true} {
 		req := kmsg.NewPtrAlterPartitionAssignmentsRequest()
 		req.AllowReplicationFactorChange = changesFactor

@@ -58,6 +58,7 @@ func (cl *Client) PlanMove(ctx context.Context, r MoveRequest) (*Plan, error) {
 			return nil, err
 		}
 	}
+	// The selected partitions elect their preferred leader even if their replicas stay as they are.
 	return a.plan(targets, isSelected)
 }
 
@@ -234,6 +235,7 @@ func (m DirMove) progress(dirs []LogDir) (p Progress, isCopying bool) {
 	p.Moves = len(m.Partitions)
 	for _, dir := range dirs {
 		for _, r := range dir.Replicas {
+			// A future replica is the copy that is being made in the new directory.
 			isArrived := dir.Path == m.Dir && !r.IsFuture
 			isCopying = isCopying || (dir.Path == m.Dir && r.IsFuture)
 			if isArrived {

@@ -93,7 +93,8 @@ func sortedSet(a, b []string) []string {
 
 func (q Queue) declaredTopics() []string { return configList(q.Configs, topicsKey) }
 
-// mayConsume reports whether a topic is declared, or in use by a queue that declares none.
+// mayConsume reports whether the group's config declares a topic as the queue's. For a queue that
+// declares none, any topic in use counts.
 func (q Queue) mayConsume(topic string) bool {
 	if declared := q.declaredTopics(); len(declared) > 0 {
 		return slices.Contains(declared, topic)
@@ -122,6 +123,8 @@ func (cl *Client) findShareGroup(ctx context.Context, name string) (kadm.Describ
 			Err:     err,
 		}
 	}
+	// An older broker does not know the request at all, which lacksRequest finds out with
+	// ApiVersions.
 	isUnsupported := errors.Is(err, kerr.UnsupportedVersion) ||
 		(err != nil && cl.lacksRequest(ctx, kmsg.ShareGroupDescribe))
 	if isUnsupported {

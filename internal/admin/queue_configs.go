@@ -48,6 +48,8 @@ func ParseQueueConfigs(group string, own map[string]string) QueueConfigs {
 	// These are the configs that CreateQueue would set for the spec's fields, and those that it
 	// would add.
 	given, defaults := q.Spec.givenConfigs(), q.Spec.defaultConfigs()
+	// CreateQueue itself writes the two keys, which list the topics and the IDs of those that it
+	// has created.
 	maps.DeleteFunc(q.Other, func(key, value string) bool {
 		return key == topicsKey || key == createdTopicsKey || value == given[key] || value == defaults[key]
 	})

@@ -59,6 +59,8 @@ func (cl *Client) CreateQueue(ctx context.Context, spec QueueSpec) (CreatedQueue
 	created.HasEarlierRecords = plan.earlier.unread() > 0
 	if len(plan.configs) > 0 {
 		if err := cl.alterGroupConfigs(ctx, spec.Name, plan.configs); err != nil {
+			// If the brokers reject a value as out of range, the error names the flag and the
+			// range.
 			return created, cl.explainRange(ctx, spec, err)
 		}
 	}
@@ -198,6 +200,7 @@ func (p *queuePlan) declareTopic(spec QueueSpec, declared, started []string) err
 		consumed = started
 	}
 	isAddition := len(consumed) > 0 && !slices.Contains(consumed, spec.Topic)
+	// The topic defaults to the name of the queue, so only another name shows an explicit choice.
 	isOnPurpose := spec.UseExisting && spec.Topic != spec.Name
 	if isAddition && !isOnPurpose {
 		return &Error{

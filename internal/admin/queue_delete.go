@@ -40,6 +40,7 @@ type DeletedQueue struct {
 // call completes an interrupted one.
 func (cl *Client) DeleteQueue(ctx context.Context, name string, o DeleteQueueOptions) (DeletedQueue, error) {
 	deleted := DeletedQueue{Name: name, DeletedTopics: []string{}, KeptTopics: []string{}}
+	// The dead letters are counted only briefly, because what matters is whether there are any.
 	d, err := cl.DescribeQueue(ctx, name, time.Now(), time.Second /* countBudget */)
 	if errors.Is(err, kerr.GroupIDNotFound) && !o.ValidateOnly {
 		return deleted, cl.deleteLeftovers(ctx, name, err)
@@ -186,6 +187,8 @@ func (cl *Client) topicsOfGroup(ctx context.Context, g GroupSummary) ([]string, 
 // group. It returns notFound if there is nothing.
 func (cl *Client) deleteLeftovers(ctx context.Context, name string, notFound error) error {
 	configs, err := cl.groupConfigs(ctx, name)
+	// CreateQueue writes this config before it creates the topics and the group, and DeleteQueue
+	// deletes it last.
 	if err != nil || configValue(configs, deadLetterTopicKey) == "" {
 		return cmp.Or(err, notFound)
 	}
@@ -211,6 +214,7 @@ func (cl *Client) retirePosition(ctx context.Context, q Queue) error {
 	if err != nil {
 		return err
 	}
+	// This commits the ends of the ranges, so that their dead letters count as redriven.
 	return cl.passDeadLetters(ctx, ranges)
 }
 

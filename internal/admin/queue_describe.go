@@ -155,6 +155,7 @@ func (cl *Client) describeOnLeader(
 		req.Partitions = append(req.Partitions, requested)
 	}
 	var states []wire.QueuePartitionState
+	// Kafka has no request for these counts, so they travel in a private tagged field.
 	if err := cl.askLeader(ctx, partitions[0].Leader, wire.DescribeQueueTag, req, &states); err != nil {
 		return err
 	}
@@ -196,6 +197,7 @@ func (cl *Client) describeUnstarted(ctx context.Context, q Queue, p *QueuePartit
 	p.QueueBacklog = &QueueBacklog{}
 	if q.startsAtEarliest() && *p.End > start {
 		p.Ready = *p.End - start
+		// lagSeconds fetches the record at start, and returns its age.
 		at := GroupPartition{Topic: p.Topic, Partition: p.Partition, Lag: &p.Ready}
 		p.OldestSeconds = cl.lagSeconds(ctx, nil /* metadata */, at, start, now)
 	}

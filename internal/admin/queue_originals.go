@@ -79,7 +79,7 @@ func (r *redrive) markGone(ctx context.Context, letters []deadLetter) (int, erro
 func (r *redrive) checkSource(ctx context.Context, from source) (string, error) {
 	if !slices.Contains(r.queue.Topics, from.topic) {
 		// The queue's topics lack those that the user may not describe. Their originals are not gone.
-		_, err := r.client.findTopic(ctx, from.topic)
+		_, err := r.client.findTopic(ctx, from.topic) // fails for such a topic, which stops the redrive
 		return isNotConsumed, err
 	}
 	topic, err := r.client.findTopic(ctx, from.topic)
@@ -110,6 +110,8 @@ func (r *redrive) findOriginals(ctx context.Context, letters []deadLetter, log O
 		}
 	}
 	from := letters[0].source
+	// boundedRecords yields only the offset and the timestamp of a very large record, which is all
+	// that is compared.
 	return r.client.readRange(ctx, from.topic, from.sourcePartition, &span, boundedRecords, func(found Record) bool {
 		for i := range letters {
 			if letters[i].sourceOffset == found.Offset {
@@ -120,6 +122,8 @@ func (r *redrive) findOriginals(ctx context.Context, letters []deadLetter, log O
 	})
 }
 
+// compareWith decides whether found, the record at the original's offset, is the original. Only a
+// dead letter that is a copy has the timestamp to tell.
 func (l *deadLetter) compareWith(found Record) {
 	l.gone = ""
 	if l.isCopy && l.timestamp != found.Timestamp {

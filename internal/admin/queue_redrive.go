@@ -226,6 +226,8 @@ func (r *redrive) awaitRate(ctx context.Context, records int) error {
 	return sleep(ctx, r.limiter.ReserveN(time.Now(), records).Delay())
 }
 
+// awaitConsumers pauses before the next attempt at a partition that takes no more redriven records.
+// It fails once there has been no progress for Patience.
 func (r *redrive) awaitConsumers(ctx context.Context, next deadLetter, since time.Time) error {
 	if time.Since(since) < r.Patience {
 		return sleep(ctx, retryBackoff)
@@ -270,6 +272,8 @@ func (r *redrive) step(parent context.Context, batch []deadLetter) (n int, err e
 	}
 	r.result.Remaining -= int64(n)
 	last := batch[n-1]
+	// The leader epoch is committed too, so that a truncation of the dead-letter topic can be
+	// noticed.
 	return n, r.advance(ctx, last.partition, redrivePosition{offset: last.offset + 1, epoch: last.epoch})
 }
 

@@ -132,6 +132,7 @@ func (s QueueSpec) missingConfigs(effective []ConfigEntry) (map[string]*string, 
 	given := s.givenConfigs()
 	for _, key := range slices.Sorted(maps.Keys(given)) {
 		value := configValue(current, key)
+		// An existing queue also matches if it only inherits the given value.
 		isInEffect := isQueue && configValue(effective, key) == given[key]
 		switch {
 		case value == given[key], isInEffect:
@@ -175,6 +176,8 @@ func (cl *Client) explainRange(ctx context.Context, spec QueueSpec, err error) e
 	default:
 		return err
 	}
+	// For example, group.share.min.delivery.count.limit is the lower limit of
+	// share.delivery.count.limit.
 	minKey := strings.Replace(key, "share.", "group.share.min.", 1)
 	maxKey := strings.Replace(key, "share.", "group.share.max.", 1)
 	explained := &Error{

@@ -61,7 +61,7 @@ func (q Queue) SelectTopics(requested []string) ([]string, error) {
 		return sortedSet(requested, nil), nil
 	case len(declared) > 0:
 		return declared, nil
-	case slices.Equal(q.Topics, []string{q.Name}):
+	case slices.Equal(q.Topics, []string{q.Name}): // q.Topics are the topics in use
 		return q.Topics, nil
 	}
 	return nil, &Error{

@@ -110,6 +110,7 @@ func describeQuorum(ctx context.Context, broker *kgo.Broker, timeout time.Durati
 		err = kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
 	}
 	isUnanswered := err != nil && (limited.Err() != nil || kerr.IsRetriable(err))
+	// Unless the caller has given up, a timeout or a retriable error means that there is no leader.
 	if isUnanswered && ctx.Err() == nil {
 		return Quorum{}, &Error{
 			Message: "partition leaders and topics cannot change: " + reason,
@@ -243,6 +244,8 @@ func (cl *Client) UnregisterBroker(ctx context.Context, broker int32, force bool
 		}
 	}
 	if !force {
+		// The metadata omits the topics that the user may not describe, and their replicas with
+		// them.
 		if err := cmp.Or(checkUnused(broker, meta.Topics, q), cl.CheckAllTopicsVisible(ctx)); err != nil {
 			return err
 		}

@@ -153,6 +153,7 @@ func (cl *Client) replicaSizes(ctx context.Context, partitions kadm.TopicsSet) (
 }
 
 func (s logSizeSet) add(broker int32, dirs []kmsg.DescribeLogDirsResponseDir) {
+	// A broker counts as cordoned if each of its directories is cordoned or has failed.
 	s.cordoned[broker] = len(dirs) > 0
 	for _, dir := range dirs {
 		s.cordoned[broker] = s.cordoned[broker] && (dir.IsCordoned || dir.ErrorCode != 0)
@@ -162,7 +163,7 @@ func (s logSizeSet) add(broker int32, dirs []kmsg.DescribeLogDirsResponseDir) {
 				if s.bytes[tp] == nil {
 					s.bytes[tp] = map[int32]int64{}
 				}
-				if !p.IsFuture {
+				if !p.IsFuture { // not a copy on its way to another directory
 					s.bytes[tp][broker] = p.Size
 				}
 			}

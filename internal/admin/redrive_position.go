@@ -159,7 +159,8 @@ func (cl *Client) passDeadLetters(ctx context.Context, d DeadLetterRanges) error
 			continue
 		}
 		end := redrivePosition{offset: r.End, epoch: ident.NoEpoch}
-		// The last record is read for its leader epoch.
+		// The last record is read for its leader epoch. The decoder lastHeaders skips its key and
+		// value, so it can have any size.
 		last := OffsetRange{Start: r.End - 1, End: r.End}
 		err := cl.readRange(ctx, d.Topic.Topic, partition, &last, lastHeaders, func(found Record) bool {
 			end = positionAfter(found)

@@ -117,6 +117,7 @@ func (l *RemoteLogInfo) extend(d schema.RemoteLogDescription) bool {
 		return false
 	}
 	l.Segments = append(l.Segments, d.Page.Append...)
+	// Two consecutive pages can name the same epoch.
 	l.Epochs = slices.Compact(append(l.Epochs, d.Page.Epochs...))
 	return true
 }
@@ -125,7 +126,9 @@ func (cl *Client) describeRemoteLogs(
 	ctx context.Context, describe *schema.RemoteDescribe,
 ) (page schema.RemoteDescribeResponse, err error) {
 	req := kmsg.NewPtrDescribeTopicPartitionsRequest()
-	req.ResponsePartitionLimit = 1 // for a broker that does not know the tag
+	// A broker that does not know the tag answers the ordinary request, which is therefore kept
+	// small.
+	req.ResponsePartitionLimit = 1
 	req.UnknownTags.Set(schema.RemoteTag, schema.EncodeMessage(describe))
 	resp, err := req.RequestWith(ctx, cl.kafka)
 	if err != nil {
@@ -214,6 +217,7 @@ func (a AttachRequest) steps() []*schema.RemoteAttach {
 	var partitions []schema.RemoteAttachPartition
 	for i, p := range a.Partitions {
 		end := p.Start
+		// A partition without segments still gets one page, which carries its start offset.
 		for rest, first := p.Segments, true; first || len(rest) > 0; first = false {
 			if room == 0 {
 				step = &schema.RemoteAttach{TopicID: a.TopicID, Replace: a.Replace}
@@ -263,7 +267,8 @@ func (cl *Client) sendAttach(ctx context.Context, a AttachRequest, step *schema.
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.Topics = append(req.Topics, topic)
 	req.TimeoutMillis = int32(attachTimeout.Milliseconds())
-	req.ValidateOnly = true // for a broker that does not know the tag
+	// A broker that does not know the tag would otherwise create an empty topic.
+	req.ValidateOnly = true
 	req.UnknownTags.Set(schema.RemoteTag, schema.EncodeMessage(step))
 	resp, err := req.RequestWith(ctx, cl.kafka)
 	if err != nil {

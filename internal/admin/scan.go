@@ -164,6 +164,7 @@ func (p *partitionScan[T]) run(ctx context.Context) {
 			before := p.scanned
 			p.err = p.readWindow(ctx, window)
 			wasEmpty := p.scanned == before // as in a range that compaction has emptied
+			// An empty window costs little, so the next one may exceed the limit.
 			if window < windowMax || wasEmpty {
 				window *= 2
 			}

@@ -156,6 +156,7 @@ func (cl *Client) measureShareLag(ctx context.Context, g *GroupDescription, now 
 		p.Lag = lag
 		// These are the records between the group's start offset and the log start offset.
 		_, p.DeletedUnread = splitLag(*p.Offset, logStarts.Lookup(p.Topic, p.Partition), *p.End)
+		// This is the age of the first record at or after the start offset that the log still has.
 		p.LagSeconds = cl.lagSeconds(ctx, metadata, *p, *p.Offset+p.DeletedUnread, now)
 		g.LagRecords += *lag
 		g.DeletedUnread += p.DeletedUnread

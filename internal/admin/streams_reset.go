@@ -127,6 +127,7 @@ func (cl *Client) removeMembers(ctx context.Context, g GroupDescription) error {
 		}
 	}
 	for begun := time.Now(); time.Since(begun) < rejoinWait; {
+		// Only the members of this description are needed.
 		current, err := cl.describeConsumed(ctx, g.Name, begun)
 		if err != nil && !errors.Is(err, kerr.GroupIDNotFound) { // an empty group without offsets may be deleted
 			return err

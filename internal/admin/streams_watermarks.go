@@ -38,6 +38,7 @@ const (
 // cannot be read.
 func (cl *Client) describeWatermarks(ctx context.Context, a *Application) []OperatorWatermark {
 	offsets, _ := cl.kadm.FetchOffsets(ctx, a.Group.Name)
+	// An entry names a topic only by its CRC-32.
 	topics := make(map[uint32]string)
 	for _, p := range a.Group.Partitions {
 		topics[crc32.ChecksumIEEE([]byte(p.Topic))] = p.Topic

@@ -70,6 +70,7 @@ func (cl *Client) survey(ctx context.Context) (*survey, error) {
 	if !errors.Is(s.quorumErr, ErrNoQuorum) {
 		return s, nil
 	}
+	// The seed knows no active controller, but another broker may have reached one.
 	connected := slices.IndexFunc(s.brokers, func(b surveyedBroker) bool { return b.quorum != nil })
 	if connected < 0 {
 		return s, nil

@@ -68,7 +68,7 @@ func (cl *Client) CreateToken(ctx context.Context, spec TokenSpec) (Token, error
 		ExpiresAt:  time.UnixMilli(resp.ExpiryTimestamp).UTC(),
 		RenewUntil: time.UnixMilli(resp.MaxTimestamp).UTC(),
 	}
-	cl.AwaitPropagation(ctx)
+	cl.AwaitPropagation(ctx) // until the live brokers have the token in their metadata
 	if err := cl.checkSecretKeys(ctx, t); err != nil {
 		return Token{}, errors.Join(err, cl.RevokeToken(ctx, t))
 	}
@@ -78,6 +78,7 @@ func (cl *Client) CreateToken(ctx context.Context, spec TokenSpec) (Token, error
 // checkSecretKeys returns an error if a broker reports that it cannot verify t. It ignores those that
 // do not respond.
 func (cl *Client) checkSecretKeys(ctx context.Context, t Token) error {
+	// Each broker computes the HMAC with its own secret key, so another HMAC reveals another key.
 	ctx, cancel := context.WithTimeout(ctx, PropagationTimeout)
 	defer cancel()
 	brokers, _ := cl.kadm.ListBrokers(ctx) // the token exists even if this fails
@@ -181,10 +182,12 @@ func (cl *Client) RevokeToken(ctx context.Context, t Token) error {
 	if err != nil {
 		return err
 	}
-	if len(mac) == 0 { // the secret key has changed, and Moldau accepts the ID instead
+	// The HMAC is unknown if the secret key has changed. Moldau accepts the token's ID in its
+	// place.
+	if len(mac) == 0 {
 		mac = []byte(t.ID)
 	}
-	req := &kmsg.ExpireDelegationTokenRequest{HMAC: mac, ExpiryPeriodMillis: -1}
+	req := &kmsg.ExpireDelegationTokenRequest{HMAC: mac, ExpiryPeriodMillis: -1} // a negative period deletes
 	resp, err := req.RequestWith(ctx, cl.kafka)
 	if err != nil {
 		return Translate(err)

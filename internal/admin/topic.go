@@ -232,7 +232,8 @@ func (cl *Client) CheckAllTopicsVisible(ctx context.Context) error {
 		for _, name := range chunk {
 			req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
 		}
-		// The client would cache these names, and then list them among the topics that exist.
+		// The request goes to one broker directly, because the client would cache these names, and
+		// then list them among the topics that exist.
 		resp, err := req.RequestWith(ctx, retryingBroker{cl.seed()})
 		if err != nil {
 			return Translate(err)
@@ -298,6 +299,8 @@ func SummarizeTopic(d kadm.TopicDetail, replicas ReplicaHealth) TopicSummary {
 		Replication: replicationOf(d),
 		Internal:    d.IsInternal,
 	}
+	// This fills in the ProblemCounts. Without adding, a replica that a reassignment is still
+	// copying counts as behind.
 	t.add(d, replicas.down, replicas.faults, nil /* adding */)
 	return t
 }

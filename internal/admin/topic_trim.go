@@ -55,6 +55,7 @@ func (cl *Client) PlanTrim(
 			NewStart:  starts[topic][p],
 		})
 	}
+	// CheckInRange fails for an offset outside its log, with the text as the hint.
 	return plan, b.CheckInRange(starts, "select partitions with --partition, or use --before end")
 }
 

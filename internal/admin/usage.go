@@ -122,6 +122,7 @@ type DirReplica struct {
 // partitions, or all if that is nil. With an error, it returns the responses of the other brokers.
 func (cl *Client) LogDirs(ctx context.Context, brokers []int32, partitions kadm.TopicsSet) ([]LogDir, error) {
 	dirs, err := cl.describeLogDirs(ctx, brokers, partitions)
+	// Only a broker knows how much space it reserves, so Full and LowOnSpace take another request.
 	cl.addSpaceConditions(context.WithoutCancel(ctx), dirs) // a silent broker may have used up the time
 	return dirs, err
 }
@@ -169,7 +170,8 @@ func newLogDir(d kadm.DescribedLogDir) LogDir {
 	return dir
 }
 
-// readSizes sets the Bytes of the brokers that have responded. It leaves them nil after an error.
+// readSizes sets the Bytes of the brokers that have responded. It leaves them nil after an error. A
+// survey is one round of probes of all brokers.
 func (s *survey) readSizes(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()

@@ -189,6 +189,7 @@ func (f *aclFlags) combinations() ([]access.ACL, error) {
 // actions returns the actions for `acl explain`.
 func (f *aclFlags) actions() (actions []access.Action, err error) {
 	s, err := f.parse()
+	// An action has one operation, so "all" becomes every operation that each resource has.
 	if slices.Contains(s.operations, access.All) {
 		s.operations = nil
 	}

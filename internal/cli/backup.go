@@ -30,6 +30,7 @@ func newBackup(c *cli) *cobra.Command {
   moldau backup verify /mnt/backups
   moldau backup restore /mnt/backups --to /var/lib/moldau
   moldau backup create s3://my-bucket/backups`,
+		// withoutClientFlags marks the commands that connect to no broker.
 		newBackupCreate(c), withoutClientFlags(newBackupList(c)), withoutClientFlags(newBackupVerify(c)),
 		withoutClientFlags(newBackupRestore(c)))
 }
@@ -241,6 +242,8 @@ func missingPartitionsError(manifest *backup.Manifest) error {
 	var list []string
 	caveat := "the other partitions in this backup are intact"
 	for _, m := range missing {
+		// Without its coordinator's log, a commit that has reached only some partitions cannot be
+		// completed.
 		if m.Topic == ident.TransactionTopic {
 			caveat = "the most recent transactions in this backup may be only partially committed"
 		}
@@ -507,6 +510,7 @@ func restoreCommand(cmd *cobra.Command, o backup.RestoreOptions, id string, plan
 func (c *cli) restoreBackup(
 	cmd *cobra.Command, m *backup.Manifest, o backup.RestoreOptions, plan backup.Plan, dryRun bool,
 ) error {
+	// The restore describes each transaction that was open when the backup was made.
 	open := []string{}
 	o.OnOpenTransaction = func(line string) { open = append(open, line) }
 	// Check validates the options. nodePart is the part of the backup that this node gets.

@@ -86,6 +86,7 @@ func (o *benchOptions) addLimitFlags(cmd *cobra.Command, unit string) {
 
 // validate checks the flag values and their combination.
 func (o *benchOptions) validate() error {
+	// The interval between two records is then between a nanosecond and 1000 seconds.
 	isRateOutOfRange := o.rate > 1e9 || (o.rate != 0 && o.rate < 0.001)
 	switch {
 	case o.clients < 1:
@@ -174,6 +175,7 @@ func (c *cli) runBench(ctx context.Context, o *benchOptions, measure workload) (
 	if err != nil {
 		return err
 	}
+	// The benchmark fills only a topic that it has created, and never adds records to the user's.
 	if b.missing > 0 && o.existed {
 		return &admin.Error{
 			Message: fmt.Sprintf("topic %s has only %s", topic, humanize.Plural(o.records-b.missing, "record")),

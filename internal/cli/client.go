@@ -62,6 +62,7 @@ func (c *cli) target() (t target, err error) {
 		return t, err
 	}
 	t.addresses = []string{defaultAddress}
+	// The last list that is not empty wins.
 	for _, list := range [][]string{splitList(properties["bootstrap.servers"]), chosen.Bootstrap, c.bootstrap} {
 		if len(list) > 0 {
 			t.addresses = list

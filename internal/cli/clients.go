@@ -71,6 +71,7 @@ func writeClients(w io.Writer, list admin.ConnectedClients) {
 			series += instance.SeriesCount
 		}
 		rows = append(rows, []string{
+			// printable quotes control characters, with which a client could forge a row.
 			orDash(printable(connected.ID)),
 			printable(connected.Principal),
 			connected.Host,

@@ -80,6 +80,7 @@ func newConfig(c *cli) *cobra.Command {
   moldau config set topic orders retention.ms=3600000
   moldau config check --config server.properties
   moldau config docs retention.ms`,
+		// withoutClientFlags marks the commands that connect to no broker.
 		newConfigDescribe(c), newConfigSet(c), withoutClientFlags(newConfigCheck(c)),
 		withoutClientFlags(newConfigDocs(c)))
 }
@@ -264,6 +265,7 @@ func (cl *client) validateDeletedKeys(
 	if kind != resourceTopic || deleted == nil {
 		return nil
 	}
+	// DescribeConfigs fails if the topic lacks one of the requested keys.
 	_, err := cl.admin.DescribeConfigs(ctx, kind, name, deleted, true /* all */)
 	return err
 }

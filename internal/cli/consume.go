@@ -250,6 +250,7 @@ func (co *directConsumer) start(ctx context.Context, from admin.Position, until 
 		if co.until, err = co.client.admin.ResolvePosition(ctx, *until, partitions, bounds); err != nil {
 			return err
 		}
+		// A stop offset that the user has given as a number needs no check at the end of run.
 		if until.Kind != admin.PositionOffset {
 			co.toEnd = bounds.PartitionsAtEnd(co.until)
 		}

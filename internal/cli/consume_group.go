@@ -63,6 +63,8 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions) error {
 	}
 	if until != nil {
 		member.drain = &drain{group: o.group, isolation: level, timeout: c.timeout, reset: reset}
+		// A relative --from such as -10 is resolved before joining. Resolved later, it could be
+		// past the stop offset.
 		opts = append(opts, kgo.AdjustFetchOffsetsFn(member.drain.pinStartOffsets))
 	}
 	if o.topics.isRegex && until == nil {
@@ -145,6 +147,8 @@ func (c *groupConsumer) run(ctx context.Context) error {
 			err = errors.Join(c.commit(ctx, records), fetchErr)
 		}
 		c.client.AllowRebalance()
+		// No record reveals that a partition is finished if it is empty, or ends with markers or a
+		// gap.
 		if err == nil && c.drain != nil && len(records) == 0 {
 			err = c.drain.checkProgress(ctx, c.client)
 		}
@@ -174,6 +178,7 @@ func (c *groupConsumer) poll(ctx context.Context) ([]*kgo.Record, error) {
 	if errors.Is(fetches.Err0(), context.DeadlineExceeded) && fetches.NumRecords() == 0 {
 		return nil, nil
 	}
+	// The records at or after the stop offsets are dropped, and so are not committed.
 	return c.drain.filterRecords(c.client, fetches), c.firstFetchError(fetches)
 }
 

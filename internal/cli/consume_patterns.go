@@ -52,6 +52,7 @@ func (co *directConsumer) followPatterns(ctx context.Context) error {
 		}
 	}
 	co.topics = topics
+	// A topic that was deleted since the listing is no error: a later call forgets it.
 	if err := co.addNewPartitions(ctx); !isDeletedTopic(err) {
 		return err
 	}

@@ -108,6 +108,7 @@ func (cs credentials) absolute() (_ credentials, err error) {
 
 // readProperties returns the content of the client properties file, which is empty without one.
 func (cs credentials) readProperties(env environ) (map[string]string, error) {
+	// This reads the file in the same way as a broker's --config.
 	sources, err := (&configFlags{file: cs.CommandConfig}).sources(env)
 	if err != nil {
 		return nil, fmt.Errorf("--command-config: %w", err)
@@ -169,6 +170,8 @@ func (cs credentials) tlsContext(props map[string]string, env environ) (*tlsconf
 	if cs.Cert != "" {
 		cert, key = cs.Cert, cs.Key
 	}
+	// With a separate key, both files are read here. A certificate file alone must also hold the
+	// key, and serves as the key store.
 	switch {
 	case cert == "" && key != "":
 		return nil, errors.New("a private key needs its certificate; add --tls-cert")

@@ -92,6 +92,7 @@ func (c *cli) httpSource(text string) (admin.HTTPSource, error) {
 		return admin.HTTPSource{}, usagef("invalid URL %q; expected one like http://host:9644", redact.URL(text))
 	}
 	source := t.httpSourceWithoutLogin(text)
+	// Credentials that are meant for TLS connections must not travel in plain text.
 	isDowngrade := t.connector.TLS != nil && u.Scheme == "http"
 	if !isDowngrade {
 		source.Authorize = t.authorizeHTTP
@@ -182,6 +183,7 @@ Profiles hold the names of functions and counts, and no records, secrets or othe
 				return usagef("unknown kind %q; must be one of %s", args[0], strings.Join(profileKinds, ", "))
 			}
 			d := wire.Diagnostic(args[0])
+			// A limit of 0 means that the profile is a snapshot, and not a recording.
 			switch limit := d.DurationMax(); {
 			case limit == 0 && cmd.Flags().Changed("duration"):
 				return usagef("--duration does not apply to %s, which is a snapshot", d)

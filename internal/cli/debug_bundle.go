@@ -82,6 +82,8 @@ func (c *cli) runDebugBundle(ctx context.Context, o bundleOptions) error {
 	if err != nil {
 		return err
 	}
+	// The scrubber removes these values from the bundle: those of the environment variables that
+	// look like secrets, and the credentials of this command.
 	secrets := append(redact.SecretVariables(c.env), t.login.Password, t.login.Token)
 	contents := bundle.Options{
 		Recording: o.duration,

@@ -14,10 +14,13 @@ import (
 	"github.com/moldau/moldau/internal/proto/mirrorctl"
 )
 
-// devMirror is the name of the mirror that `moldau dev --mirror` creates.
+// devMirror is the name of the mirror that `moldau dev --mirror` creates. A mirror copies topics
+// and group offsets from another cluster.
 const devMirror = "source"
 
-// devMirrorSetting returns the broker setting for --mirror. For addresses, it writes a file to o.dir.
+// devMirrorSetting returns the broker setting that names the client properties file for the other
+// cluster. The value of --mirror is either such a file or a list of addresses. For addresses, it
+// writes the file to o.dir.
 func devMirrorSetting(o devOptions) (string, error) {
 	file := o.mirror
 	if info, err := os.Stat(file); err != nil || info.IsDir() {

@@ -131,6 +131,8 @@ func lagHeader(deletedUnread int64) []string {
 	return header
 }
 
+// lagCells returns the cells of one partition. deletedUnread is the sum over all rows, so that
+// either all of them have the last column or none.
 func lagCells(p admin.GroupPartition, deletedUnread int64) []string {
 	cells := []string{formatOptional(p.Offset), formatOptional(p.End), formatOptional(p.Lag), formatLagTime(p)}
 	if deletedUnread > 0 {

@@ -106,6 +106,7 @@ func (cl *client) fetchGroupJournal(ctx context.Context, group, address string) 
 	if err != nil {
 		return nil, admin.Translate(err)
 	}
+	// A loopback address from the broker's config may lead to another cluster on this machine.
 	if json.Unmarshal(raw, &journal) != nil || journal.Cluster != meta.Cluster {
 		return nil, unreachable(errors.New("the server at this address does not belong to this cluster"))
 	}

@@ -98,12 +98,12 @@ func (c *cli) seek(ctx context.Context, group string, o seekOptions) error {
 func (c *cli) readOffsets(name string) (admin.Offsets, error) {
 	in := c.stdin
 	if name != "-" {
-		fields, err := os.Open(name)
+		file, err := os.Open(name)
 		if err != nil {
 			return nil, err
 		}
-		defer fields.Close()
-		in = fields
+		defer file.Close()
+		in = file
 	}
 	found := make(admin.Offsets)
 	lines := bufio.NewScanner(in)

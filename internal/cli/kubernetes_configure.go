@@ -18,6 +18,7 @@ import (
 const kubernetesRetryInterval = 2 * time.Second
 
 func newKubernetes(c *cli) *cobra.Command {
+	// withoutClientFlags rejects the connection flags, because configure talks to no broker.
 	return newParentCommand("kubernetes", "Run the init container and the upgrade check of the Helm chart",
 		"  moldau kubernetes check-scale 3",
 		withoutClientFlags(newKubernetesConfigure(c)), newKubernetesCheckScale(c))

@@ -39,8 +39,11 @@ objects for its contents.`,
   moldau log dump moldau-data/moldau-metadata -o json`,
 		Args: argsBetween(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			// openLogPath locks the directory, which fails while a broker runs on it. The dump then
+			// goes on without the lock.
 			target, err := openLogPath(env.ReadOnlyOS{}, args[0])
-			// on Windows, an open file would block the broker's renames
+			// Windows is the exception, because an open file would block the broker's renames
+			// there.
 			if errors.Is(err, env.ErrLocked) && runtime.GOOS != "windows" {
 				fmt.Fprintf(c.stderr, "moldau: %s is in use: files that change during the dump may appear corrupt, "+
 					"and indexes may be out of date\n", args[0])

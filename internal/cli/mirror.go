@@ -17,6 +17,10 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
+// A mirror copies topics and group offsets from another cluster, the source. Its topics are
+// read-only until a promotion (which loses nothing) or a failover (which does without the source).
+// A snapshot is a set of offsets at which no transaction is copied only in part.
+
 func newMirror(c *cli) *cobra.Command {
 	const examples = `  moldau mirror create prod
   moldau mirror status prod
@@ -36,7 +40,8 @@ func (c *cli) sendToMirror(ctx context.Context, command mirrorctl.Command) ([]mi
 	return cl.admin.Mirror(ctx, command)
 }
 
-// printMirror sends a command for one mirror, and prints the mirror's report with text.
+// printMirror sends a command for one mirror, and prints the mirror's report. The function text
+// writes the report unless the user has asked for JSON.
 func (c *cli) printMirror(
 	ctx context.Context, command mirrorctl.Command, text func(io.Writer, mirrorctl.Report),
 ) error {
@@ -53,7 +58,8 @@ func (c *cli) printMirror(
 	return c.printWithAdvice(reports[0], func(w io.Writer) { text(w, reports[0]) })
 }
 
-// withExclusions returns the patterns as a mirror stores them. An empty pattern selects nothing.
+// withExclusions returns the patterns as a mirror stores them: in one list, with "!" before each
+// excluded one. It drops an empty included pattern, which selects nothing.
 func withExclusions(included, excluded []string) (patterns []string) {
 	for _, pattern := range included {
 		if pattern != "" {
@@ -235,7 +241,7 @@ func (c *cli) writeFailover(w io.Writer, r mirrorctl.Report) {
 	writePromoted(w, r)
 	if s := r.Snapshot; s.FailedOver {
 		fmt.Fprintf(w, "The topics and groups are as the source was at %s.\n", s.TakenAt.Format(time.RFC3339))
-		if s.Damage == "" {
+		if s.Damage == "" { // Damage says why the snapshot could not be restored exactly
 			fmt.Fprintln(w, "Each transaction is complete or invisible.")
 			return
 		}

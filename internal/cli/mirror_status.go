@@ -17,7 +17,11 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
+// A mirror copies topics and group offsets from another cluster, the source. A promoted topic is no
+// longer copied, and is writable.
+
 func newMirrorList(c *cli) *cobra.Command {
+	// watchable adds --watch and --interval, which repeat a command.
 	return c.watchable(&cobra.Command{
 		Use:     "list",
 		Short:   "List mirrors with their lag",
@@ -81,15 +85,16 @@ func (c *cli) writeMirrorStatus(w io.Writer, r mirrorctl.Report, showsAll bool) 
 	var all []wire.MirrorPartitionStatus
 	for _, topic := range r.Topics {
 		all = append(all, topic.Partitions...)
-		row := []string{topic.Name, string(topic.State), "-", "-"}
+		state := string(topic.State)
+		lag, behind := "-", "-"
 		if topic.State != schema.Promoted {
-			row[2] = humanize.Count(topic.LagRecords)
-			row[3] = formatMirrorLag(topic.LagSeconds)
+			lag = humanize.Count(topic.LagRecords)
+			behind = formatMirrorLag(topic.LagSeconds)
 		}
 		if slices.ContainsFunc(topic.Partitions, func(p wire.MirrorPartitionStatus) bool { return p.Stopped != "" }) {
-			row[1] = "stopped"
+			state = "stopped"
 		}
-		rows = append(rows, row)
+		rows = append(rows, []string{topic.Name, state, lag, behind})
 	}
 	fmt.Fprintln(w)
 	writeTable(w, []string{"TOPIC", "STATE", "LAG", "BEHIND"}, rows)
@@ -103,6 +108,8 @@ func (c *cli) writeMirrorStatus(w io.Writer, r mirrorctl.Report, showsAll bool) 
 	writeMirrorFindings(w, r)
 }
 
+// formatSnapshot describes the mirror's snapshot: the offsets to which a failover returns so that
+// no transaction is copied only in part.
 func formatSnapshot(s mirrorctl.SnapshotReport) string {
 	text := "none, so a failover may split transactions"
 	if !s.TakenAt.IsZero() {
@@ -130,6 +137,7 @@ func writeMirrorPartitions(w io.Writer, partitions []wire.MirrorPartitionStatus)
 	var rows [][]string
 	for _, p := range partitions {
 		sourceEnd, lag := "unknown", "unknown"
+		// The end offset in the source is negative until it is known.
 		if p.SourceEnd >= 0 {
 			sourceEnd = fmt.Sprint(p.SourceEnd)
 			lag = humanize.Count(p.LagRecords)
@@ -171,6 +179,8 @@ func troubledPartitions(r mirrorctl.Report) (troubled []wire.MirrorPartitionStat
 	return troubled
 }
 
+// writeMirrorFindings writes the problems (what cannot be copied) and the warnings (what clients
+// have done in the source since a promotion).
 func writeMirrorFindings(w io.Writer, r mirrorctl.Report) {
 	for _, problem := range r.Problems {
 		fmt.Fprintln(w, "problem:", printable(problem))

@@ -54,6 +54,7 @@ func (c *cli) newRunner(kind admin.ConnectorKind, name string, flags connectorFl
 	if flags.dsnFile == "" {
 		return nil, usagef("--dsn-file is required")
 	}
+	// target resolves the addresses and credentials of the brokers, and fails if they are invalid.
 	if _, err := c.target(); err != nil {
 		return nil, err
 	}

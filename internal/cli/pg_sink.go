@@ -75,6 +75,7 @@ func parseRoutes(topics []string) ([]sink.Route, error) {
 	var routes []sink.Route
 	for _, text := range topics {
 		topic, table, hasTable := strings.Cut(text, "=")
+		// Three parts are SOURCE.SCHEMA.TABLE. The quotes make PostgreSQL take each name literally.
 		if parts := strings.Split(topic, "."); !hasTable && len(parts) == 3 {
 			table = `"` + parts[1] + `"."` + parts[2] + `"`
 		} else if !hasTable {

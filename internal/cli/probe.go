@@ -58,6 +58,7 @@ func probe(ctx context.Context, connector admin.Connector, address string, timeo
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return ctx.Err()
 	}
+	// The connection could not be opened. The cases after this one explain a failed exchange.
 	if conn == nil {
 		return admin.Translate(err)
 	}
@@ -177,6 +178,7 @@ func sendProbe(ctx context.Context, conn net.Conn) ([]byte, error) {
 	}
 	size := int(binary.BigEndian.Uint32(response))
 	answersProbe := binary.BigEndian.Uint32(response[4:]) == probeCorrelationID
+	// The size includes the four bytes of the correlation ID, which have been read.
 	if !answersProbe || size < 4 || size > maxProbeResponseBytes {
 		return response, nil
 	}

@@ -242,6 +242,7 @@ func recordSize(r *kgo.Record) int {
 
 // onDelivery records the outcome of one record. The client calls it exactly once per record.
 func (p *lineProducer) onDelivery(ctx context.Context, l line, r *kgo.Record, err error) {
+	// The cause says why monitor has cancelled the record.
 	if errors.Is(err, context.Canceled) {
 		err = context.Cause(ctx)
 	}

@@ -19,6 +19,7 @@ func newQueue(c *cli) *cobra.Command {
   moldau queue work emails -- ./send-email
   moldau queue describe emails
   moldau queue redrive emails --rate 50`,
+		// watchable adds --watch and --interval, which repeat a command.
 		newQueueCreate(c), c.watchable(newQueueList(c)), c.watchable(newQueueDescribe(c)), newQueueWork(c),
 		newQueueDeadLetters(c), newQueueRedrive(c), newQueueDelete(c))
 }
@@ -50,6 +51,7 @@ uses existing topics or groups only with --use-existing.`,
 			if err != nil {
 				return err
 			}
+			// A flag that is not given stays nil, and so matches whatever an existing queue has.
 			spec.Attempts = ifGiven(cmd, "attempts", attempts)
 			spec.Backoff = ifGiven(cmd, "backoff", backoff)
 			spec.BackoffMax = ifGiven(cmd, "backoff-max", backoffMax)

@@ -105,6 +105,7 @@ func (c *cli) work(ctx context.Context, options worker.Options) (err error) {
 		options.Stdout = c.stderr // standard output has only the result
 	}
 	options.Connect = func(ctx context.Context, warnings io.Writer, opts ...kgo.Opt) (*kgo.Client, error) {
+		// The hook reports unreachable brokers on the writer that the worker has chosen.
 		cl, err := c.connectQuietly(ctx, append(opts, kgo.WithHooks(&connectWarner{w: warnings}))...)
 		if err != nil {
 			return nil, err

@@ -78,6 +78,7 @@ For an IP address:
   moldau quota set --default-ip connection_creation_rate=100`,
 		Args: argsBetween(1, unlimitedArgs),
 	}, func(ctx context.Context, entity admin.QuotaEntity, args []string) error {
+		// A quota names the bare user. One for "User:alice" would be accepted, but apply to nobody.
 		if user := entity["user"]; user != nil {
 			if err := checkUserName(*user); err != nil {
 				return err

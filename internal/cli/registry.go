@@ -27,6 +27,7 @@ const registryHint = "name the registry with --registry URL or MOLDAU_REGISTRY"
 // only for a broker's host, and only with TLS if the brokers have it.
 func (c *cli) registryConfig(ctx context.Context) (registry.Config, error) {
 	config := registry.Config{Timeout: c.timeout}
+	// t has the brokers' addresses and the settings for TLS and SASL.
 	t, err := c.target()
 	if err != nil {
 		return config, err
@@ -149,6 +150,7 @@ func (l lazySchemas) ToJSON(ctx context.Context, c serde.Context, b []byte) (reg
 	case errors.Is(err, recordjson.ErrNoRegistry):
 		return registry.Transcoded{}, fmt.Errorf("the data seems to have a schema, but %w", err)
 	}
+	// ErrTemporary tells the caller that the fault is not in the data.
 	return registry.Transcoded{}, fmt.Errorf("%w: %w", serde.ErrTemporary, err)
 }
 

@@ -31,6 +31,8 @@ func newSchema(c *cli) *cobra.Command {
 // schemaRunner is the body of a command that needs the registry.
 type schemaRunner func(ctx context.Context, cl *schemas.Client, args []string) error
 
+// withSchemaClient returns a RunE that connects to the registry and calls run. It rejects empty
+// arguments, because an empty subject can stand for the whole registry.
 func (c *cli) withSchemaClient(run schemaRunner) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		for _, arg := range args {
@@ -38,6 +40,7 @@ func (c *cli) withSchemaClient(run schemaRunner) func(*cobra.Command, []string) 
 				return usagef("an argument is empty")
 			}
 		}
+		// The registry is at the URLs that the user has named, or else on the cluster's brokers.
 		config, err := c.registryConfig(cmd.Context())
 		if err != nil {
 			return err
@@ -198,7 +201,7 @@ func formatSchemaReference(r schemaformat.Reference) string {
 
 func newSchemaDelete(c *cli) *cobra.Command {
 	var permanent bool
-	var yes confirmation
+	var yes confirmation // the flag --yes, which skips the question
 	cmd := &cobra.Command{
 		Use:   "delete SUBJECT [VERSION]",
 		Short: "Delete a subject or one of its versions",

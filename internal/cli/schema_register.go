@@ -249,6 +249,8 @@ func (c *cli) diffSchemaFile(ctx context.Context, cl *schemas.Client, args []str
 // comparableSchemaText removes differences in layout, as far as the text can be parsed on its own.
 func comparableSchemaText(language schemaformat.Type, text string) string {
 	source := schemaformat.Source{Type: language, Text: text}
+	// ParseStored tolerates the mistakes that registries have accepted. Without a resolver, a
+	// schema that needs its references fails to parse, and is only indented.
 	if parsed, err := schemaformat.ParseStored(source, nil /* resolve */); err == nil {
 		text = parsed.Text()
 	}

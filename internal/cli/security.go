@@ -189,7 +189,7 @@ func (a *authority) issueOrRenew(name string, hosts []string, env environ) (issu
 	if isNode := len(hosts) > 0; isNode {
 		return issued, nil
 	}
-	if _, err := os.Stat(issued.Config); err == nil {
+	if _, err := os.Stat(issued.Config); err == nil { // a renewal keeps the client's properties
 		return issued, nil
 	}
 	// The new client gets the broker addresses from the administrator's client.properties.

@@ -44,6 +44,7 @@ func (n securedNode) address(portOffset int) string {
 
 // bindAddress is every interface unless the node is for this machine only.
 func (n securedNode) bindAddress(portOffset int) string {
+	// An empty host binds every interface.
 	if n.host != "localhost" && !net.ParseIP(n.host).IsLoopback() {
 		n.host = ""
 	}
@@ -211,6 +212,7 @@ func addressesOf(nodes []securedNode, portOffset int) string {
 
 // serverProperties returns the configuration of node n. The first three nodes are controllers.
 func (a *authority) serverProperties(n securedNode, nodes []securedNode) []byte {
+	// This is both the number of controllers and the default replication factor.
 	replicas := min(len(nodes), 3)
 	roles := "broker,controller"
 	if n.id > replicas {
@@ -238,6 +240,7 @@ func (a *authority) serverProperties(n securedNode, nodes []securedNode) []byte 
 		"moldau.http.listener=" + n.bindAddress(httpPort), "moldau.http.security.protocol=SSL",
 		"", "# The node reloads these files when they change.",
 	}, a.storeProperties(n.name()), []string{
+		// The rule turns the certificate CN=node-1 into the principal User:node-1.
 		"ssl.principal.mapping.rules=RULE:^CN=([^,]+)$/$1/,DEFAULT",
 		"", "authorizer.class.name=" + config.StandardAuthorizer, "super.users=" + strings.Join(superUsers, ";"),
 	})...)

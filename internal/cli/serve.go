@@ -56,6 +56,7 @@ all nodes the same controller.quorum.voters and start them in any order.`,
 					return usagef("--join %s: expected host:port, such as node1:9092", address)
 				}
 			}
+			// --join and --apply are short forms of two settings.
 			if len(join) > 0 {
 				flags.set = append(flags.set, config.JoinKey+"="+strings.Join(join, ","))
 			}
@@ -98,6 +99,7 @@ func (c *cli) serve(ctx context.Context, settings *config.Settings, ready func(*
 		logger.Warn(w)
 	}
 	c.warnAboutContainer(logger, resolved)
+	// Unless GOGC is set, this keeps adapting the frequency of garbage collection to the heap.
 	c.tuneGC(ctx)
 	// runWithStartupFile runs the broker, applies the file of --apply if there is one, and calls
 	// ready.
@@ -164,6 +166,7 @@ func (c *cli) printReady(info broker.Info) {
 		}
 		fmt.Fprintf(c.stdout, "metrics and health at %s://%s/metrics /healthz /readyz\n", scheme, info.HTTP)
 	}
+	// The suggested command has no credentials.
 	if info.Protocol == config.PLAINTEXT {
 		fmt.Fprintln(c.stdout, "try:", quickStartCommand(c.program, info.Bootstrap))
 	}

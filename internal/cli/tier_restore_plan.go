@@ -59,6 +59,7 @@ func (r *tierRestorer) plan(ctx context.Context, inventory []*tiertool.Topic, na
 			return err
 		}
 	}
+	// This sets t.local for the topics whose local logs the command would discard.
 	if err := r.describeLocalLogs(ctx); err != nil {
 		return err
 	}
@@ -135,6 +136,8 @@ func (r *tierRestorer) selectTopics(
 // planTopic summarizes the topic, and checks its objects if it is to change.
 func (r *tierRestorer) planTopic(t *restoredTopic) {
 	name := t.Name
+	// Even after an error, the plan describes what is readable. The error matters only if the
+	// command needs the manifests.
 	plan, err := t.stored.PlanRestore(r.configs, r.c.now())
 	t.RestorePlan = plan
 	t.Name = name
@@ -145,6 +148,8 @@ func (r *tierRestorer) planTopic(t *restoredTopic) {
 	switch {
 	case !t.changes:
 	case r.keepLocal: // --keep-local uses the cluster's remote logs, so it needs no manifest
+		// conflictingRecords counts the offsets that follow the cluster's remote logs, on the
+		// brokers and in the bucket. Only one of the two continuations can stay.
 		_, t.DiscardedRemote = t.conflictingRecords()
 		t.Uncommitted = 0 // the objects that no manifest lists may be the cluster's own
 	case err != nil && t.Existed:
@@ -214,9 +219,13 @@ func (t *restoredTopic) attachRequest(keepLocal bool) admin.AttachRequest {
 			Epochs:      m.Epochs,
 		}
 		if keepLocal {
+			// The segments come from the cluster, below. The new epoch and version must still
+			// exceed the manifest's.
 			req.Partitions[i] = admin.AttachPartition{LeaderEpoch: m.LeaderEpoch, Version: m.Version}
 		}
 		if !t.Existed { // the local logs of an existing topic may continue after a missing object
+			// The log ends at the last object that is present, because new replicas start from the
+			// producer snapshot in it.
 			req.Partitions[i].Segments = t.stored.SegmentsToRestore(i)
 		}
 	}

@@ -101,6 +101,7 @@ func (r *tierRestorer) planTakeovers(ctx context.Context, logs []admin.RemoteLog
 			claimant.Original = t.current[0].Original
 		}
 		t.changes = true
+		// --force accepts an owner that has written no heartbeats, and so cannot be watched.
 		t.takeover = t.stored.PlanTakeover(owners, claimant, r.force)
 		switch {
 		case t.lacksAllObjects() && !r.allowMissing:
@@ -119,6 +120,8 @@ func (r *tierRestorer) planTakeovers(ctx context.Context, logs []admin.RemoteLog
 	return nil
 }
 
+// lacksAllObjects reports whether the cluster lists remote segments of the topic although the store
+// has nothing of it, which suggests the wrong store.
 func (t *restoredTopic) lacksAllObjects() bool {
 	hasSegments := slices.ContainsFunc(t.current, func(l admin.RemoteLogInfo) bool { return l.SegmentCount > 0 })
 	return hasSegments && len(t.stored.Partitions) == 0
@@ -184,6 +187,8 @@ func (r *tierRestorer) awaitClaims(ctx context.Context) error {
 		return nil
 	}
 	deadline := time.Now().Add(r.wait)
+	// Two checks in a row must find the takeovers settled, so that a rival claim has time to
+	// appear.
 	for wasSettled := false; ; {
 		isSettled, err := r.checkClaims(ctx)
 		if err != nil {

@@ -110,8 +110,9 @@ func newTokenList(c *cli) *cobra.Command {
 	}
 }
 
-// withToken completes a command whose argument is a token's ID. The HMAC, which the requests need, is
-// looked up with find, so that it never appears on a command line.
+// withToken sets up cmd, whose argument is a token's ID, to look the token up with find and pass it
+// to run. The requests need the token's HMAC, which is a password and so must not appear on a
+// command line.
 func withToken(
 	c *cli, cmd *cobra.Command,
 	find func(*admin.Client, context.Context, string) (admin.Token, error),
@@ -166,6 +167,8 @@ func newTokenRenew(c *cli) *cobra.Command {
 	return cmd
 }
 
+// newTokenRevoke uses FindToken, which unlike DescribeToken also returns a token without its HMAC.
+// A token that was signed with another secret key can thus be revoked.
 func newTokenRevoke(c *cli) *cobra.Command {
 	return withToken(c, &cobra.Command{
 		Use:     "revoke ID",

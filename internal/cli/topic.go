@@ -139,6 +139,8 @@ func (c *cli) createTopics(ctx context.Context, names []string, o topicCreateOpt
 			Replication: r.ReplicationFactor,
 			Existed:     existed,
 		}
+		// A dry run creates nothing to wait for. For an existing topic, the metadata has the real
+		// counts.
 		if o.dryRun && !existed {
 			created = append(created, t)
 			continue

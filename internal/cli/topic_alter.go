@@ -121,6 +121,7 @@ func (c *cli) changeReplicationFactor(ctx context.Context, o topicAlterOptions) 
 	if o.factor < 1 {
 		return usagef("--replication-factor must be at least 1")
 	}
+	// moveReplicas connects, gets the plan from the function, prints it and applies it.
 	return c.moveReplicas(ctx, o.moves, func(cl *client) (*admin.Plan, error) {
 		names, err := c.topicsToAlter(ctx, cl, o)
 		if err != nil {
@@ -135,6 +136,7 @@ func (cl *client) setPartitions(ctx context.Context, n int, topics []string) err
 	if err != nil {
 		return admin.TranslateFor(err, topics[0])
 	}
+	// Wait until every live broker knows the partitions, because the next command may ask any.
 	cl.admin.AwaitPropagation(ctx)
 	var errs []error
 	for _, r := range responses.Sorted() {

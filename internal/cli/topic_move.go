@@ -58,6 +58,7 @@ replica's current directory.`,
 			case len(slices.Compact(slices.Sorted(slices.Values(o.replicas)))) < len(o.replicas):
 				return usagef("--replicas names a broker twice")
 			}
+			// moveReplicas connects, gets the plan from the function, prints it and applies it.
 			return c.moveReplicas(cmd.Context(), o.moves, func(cl *client) (*admin.Plan, error) {
 				return cl.admin.PlanMove(cmd.Context(), admin.MoveRequest{
 					Topic:      args[0],

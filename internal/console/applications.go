@@ -23,6 +23,7 @@ func listApplications(s *session, r *http.Request) (any, error) {
 	}
 	rows := make([]row, len(apps))
 	for i, a := range apps {
+		// An application's name is also that of its group.
 		rows[i] = row{a, newGroupRow(admin.GroupSummary{Name: a.Name}, latest.Activity).Lag}
 	}
 	return rows, err

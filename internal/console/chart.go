@@ -65,6 +65,7 @@ func drawChart(s *session, r *http.Request) (any, error) {
 		return nil, invalidf("unknown kind of chart")
 	}
 	name := r.FormValue("name")
+	// An empty name selects the total over the cluster, which the metrics of brokers lack.
 	if name == "" && kind.metrics[0].isByBroker() {
 		return nil, invalidf("this kind of chart needs a broker")
 	}
@@ -188,6 +189,7 @@ func timeTicks(from, to time.Time, width int, zone *time.Location) []chartdraw.T
 	step, layout := 15*time.Second, time.TimeOnly
 	for _, minutes := range []float64{0.5, 1, 2, 5, 10, 15, 30, 60, 120, 360} {
 		if int(to.Sub(from)/step) > width/110 { // a label needs about 110 pixels
+			// The labels are still too dense, so the next larger step is tried.
 			step = time.Duration(minutes * float64(time.Minute))
 		}
 	}
@@ -206,6 +208,7 @@ func timeTicks(from, to time.Time, width int, zone *time.Location) []chartdraw.T
 // ticks returns round ticks from zero to at least highest, all in the same unit.
 func (s scale) ticks(highest float64) (ticks []chartdraw.Tick) {
 	const intervals = 4
+	// Even a chart of zeros gets an axis, with steps of 1.
 	highest = max(highest, intervals)
 	exponent := min(int(math.Log(highest)/math.Log(s.base)), len(s.units)-1)
 	unit := math.Pow(s.base, float64(exponent))

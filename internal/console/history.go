@@ -89,7 +89,8 @@ func (h *history) sample(ctx context.Context, cl *admin.Client) time.Duration {
 	if h.mu.attempts == 1 {
 		close(h.ready)
 	}
-	if h.mu.attempts < 4 {
+	const quickSamples = 4
+	if h.mu.attempts < quickSamples {
 		return time.Second
 	}
 	// The same loop rechecks the user's credentials, which is due every recheckInterval.
@@ -105,6 +106,7 @@ func (h *history) recordLocked(at time.Time, a admin.Activity, traffic map[int32
 	maps.Copy(values, measureTraffic(h.mu.traffic, traffic))
 	h.mu.traffic = traffic
 	for key := range values {
+		// A value without a series gets one, if there is room.
 		if _, ok := h.mu.series[key]; !ok && len(h.mu.series) < seriesMax {
 			h.mu.series[key] = h.backfillLocked(key.metric)
 		} else if !ok {
@@ -130,6 +132,8 @@ func (h *history) backfillLocked(m metric) []float32 {
 	series := make([]float32, len(h.mu.times))
 	totals := h.mu.series[totalOf(m)]
 	for i := range series {
+		// The past is unknown for a broker, after any series was left out, and where the total is
+		// unknown.
 		if m.isByBroker() || h.mu.overflowed || math.IsNaN(float64(totals[i])) {
 			series[i] = float32(math.NaN())
 		}
@@ -231,6 +235,7 @@ func (h *history) view(name string, metrics []metric) (times []time.Time, series
 		var oldest seriesKey
 		for key := range h.mu.series {
 			isOldestSoFar := oldest.name == "" || h.mu.viewedAt[key].Before(h.mu.viewedAt[oldest])
+			// The totals, whose name is empty, are never evicted.
 			if key.name != "" && isOldestSoFar {
 				oldest = key
 			}

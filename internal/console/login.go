@@ -45,7 +45,7 @@ type login struct {
 	expiry          *time.Timer
 	checkedAt       time.Time
 	passwordVersion string   // of the stored password, read before the last successful check
-	session         *session // nil until a request needs it
+	session         *session // the Kafka client with these credentials; nil until a request needs it
 }
 
 var errLoginRequired = statusError{http.StatusUnauthorized, errors.New("log in to continue")}
@@ -95,6 +95,7 @@ func (c *Console) useLogin(token string) (*login, error) {
 	switch {
 	case l != nil:
 		l.expiry.Reset(min(loginIdleMax, time.Until(l.endsAt)))
+		// The list has the least recently used login first.
 		c.mu.byUser[l.user] = append(c.otherLoginsLocked(l), l)
 		return l, nil
 	case c.requiresLogin():
@@ -189,6 +190,7 @@ func (c *Console) logIn(w http.ResponseWriter, r *http.Request) (any, error) {
 	if err := c.checkAvailable(); err != nil {
 		return nil, err
 	}
+	// The version is read before the check, so that a change during the check is noticed later.
 	l.passwordVersion = c.opt.PasswordVersion(l.credentials.Username)
 	l.user, err = c.opt.CheckLogin(r.Context(), l.host, l.credentials)
 	if err != nil {

@@ -16,6 +16,8 @@ const (
 	describeCountBudget = time.Second
 )
 
+// listQueues, like the other handlers here, reads records. It therefore first acquires a turn of
+// c.scans, which limits such reads and shares them fairly between users.
 func (c *Console) listQueues(s *session, r *http.Request) (any, error) {
 	release, err := acquire(r.Context(), c.scans, s.user)
 	if err != nil {
@@ -65,8 +67,8 @@ type redriveQuery struct {
 	Name      string
 	Max       int64   // 0: all
 	Rate      float64 // 0: no limit
-	Republish bool    // produce copies instead of delivering the original records again
-	SkipGone  bool    // pass over dead letters whose records cannot be delivered any more
+	Republish bool    // produce the copy of a record whose original is no longer in the log
+	SkipGone  bool    // pass over such a record, unless it is republished
 	DryRun    bool
 }
 

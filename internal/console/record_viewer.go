@@ -130,6 +130,8 @@ func (v *recordViewer) applyExpressions(ctx context.Context, r recordjson.Record
 		return true, nil
 	}
 	size := len(r.Key.JSON) + len(r.Value.JSON)
+	// The record is too large to evaluate, or the limits have left it undecoded. It may match, so
+	// it is shown, and marked as unchecked.
 	if size > fullBytes || r.ExceedsLimits() {
 		out.Unchecked = !v.filter.IsEmpty()
 		return true, nil
@@ -153,6 +155,7 @@ func (v *recordViewer) applyExpressions(ctx context.Context, r recordjson.Record
 
 // show adds the content of r to out, without retaining it.
 func (v *recordViewer) show(r recordjson.Record, out *record) error {
+	// A list shows a preview of each record. With Full, the page shows one record and more of it.
 	limit := previewBytes
 	headerLimit := previewBytes / 16
 	headersMax := previewHeaders
@@ -171,6 +174,7 @@ func (v *recordViewer) show(r recordjson.Record, out *record) error {
 	out.Key = show(r.Key, limit)
 	out.Value = show(r.Value, limit)
 	for _, h := range headers[:min(len(headers), headersMax)] {
+		// Detect guesses whether the bytes are JSON, text or an integer.
 		key := show(recordjson.Detect([]byte(h.Key)), headerLimit)
 		out.Headers = append(out.Headers, header{key.Text, show(recordjson.Detect(h.Value), headerLimit)})
 	}
@@ -197,6 +201,7 @@ func newField(decoded recordjson.Field, limit int) *field {
 		f.Note = validPrefix([]byte(decoded.Err.Error()), previewBytes)
 	}
 	data := decoded.Readable()
+	// Base64 is the decoder's format for binary data, which the page shows in hex.
 	if decoded.Format == recordjson.Base64 {
 		f.Format = string(recordjson.Hex)
 		limit /= 2 // a byte takes two hex digits

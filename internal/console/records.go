@@ -113,6 +113,7 @@ func (c *Console) readRecords(ctx context.Context, s *session, q recordQuery) (a
 		scan.Limit = 1
 	}
 	page := recordPage{Warnings: []string{}, Ends: map[int32]int64{}}
+	// A partition without a leader keeps its previous end, so that a live tail continues there.
 	maps.Copy(page.Ends, q.After)
 	if scan.Ranges, err = selectRanges(ctx, s.admin, q, from, scan.Backward, scan.Isolation, &page); err != nil {
 		return nil, err
@@ -184,6 +185,7 @@ func selectRanges(
 		if q.Remaining != nil {
 			r = q.Remaining[p]
 		}
+		// The browser has supplied Remaining and After, and the log may have changed since.
 		ranges[p] = admin.OffsetRange{Start: max(r.Start, bounds.Start[q.Name][p]), End: min(r.End, end)}
 		page.Ends[p] = end
 	}

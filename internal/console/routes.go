@@ -19,6 +19,7 @@ import (
 // ".." or "a/b".
 func (c *Console) routes() http.Handler {
 	mux := http.NewServeMux()
+	// Every page is index.html, whose script shows what the path names. {$} is the root.
 	for _, page := range strings.Fields("{$} brokers broker topics topic groups group queues queue transactions " +
 		"clients client applications application connectors schemas schema users acls quotas mirrors") {
 		mux.HandleFunc("GET /"+page, func(w http.ResponseWriter, r *http.Request) { serveAsset(w, r, "index.html") })

@@ -51,6 +51,7 @@ func (c *Console) connectRegistry(s *session, l *login) (err error) {
 			return err
 		}
 	}
+	// Decoding takes the broker's memory, so the users take turns at large records.
 	s.schemas = recordjson.LimitSchemas(access.schemas, c.largeDecodes, s.user)
 	// Another registry sees the console's credentials, so nothing would limit what a user browses.
 	if c.external == nil || !c.requiresLogin() {
@@ -62,7 +63,8 @@ func (c *Console) connectRegistry(s *session, l *login) (err error) {
 var errNoSubjects = statusError{http.StatusNotFound,
 	errors.New("this broker serves no schema registry; enable it with moldau.schema.registry.listener")}
 
-// registryError gives an error of the registry its status, except for one that would end the login.
+// registryError passes the HTTP status of a registry's error on to the browser. The exception is
+// 401, which the browser would take for the end of its own login.
 func registryError(err error) error {
 	response, ok := errors.AsType[*sr.ResponseError](err)
 	if !ok || response.StatusCode == http.StatusUnauthorized {
@@ -86,6 +88,7 @@ func (c *Console) listSubjects(s *session, r *http.Request) (any, error) {
 	if s.subjects == nil {
 		return nil, errNoSubjects
 	}
+	// Fetching all schemas is costly, so it counts against the limit of concurrent scans.
 	release, err := acquire(r.Context(), c.scans, s.user)
 	if err != nil {
 		return nil, err

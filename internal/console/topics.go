@@ -51,6 +51,7 @@ func listTopics(s *session, r *http.Request) (any, error) {
 		if n, tiered := remoteBytes[d.Topic]; tiered {
 			row.RemoteBytes = &n
 		}
+		// The console does not sample the rates of internal topics.
 		if !d.IsInternal {
 			row.Rate = latest.value(produced, d.Topic)
 		}
@@ -70,6 +71,7 @@ func describeTopic(s *session, r *http.Request) (any, error) {
 	topic, err := s.admin.DescribeTopic(r.Context(), details[name], usage, true /* allConfigs */)
 	// A part carries its own error, so that the rest of the page still works.
 	configs := partOf(documentConfigs(config.ScopeTopic, topic.Configs), err)
+	// The configs are sent in their own part, with their documentation.
 	topic.Configs = nil
 	tiers, _ := s.admin.TierStatuses(r.Context(), name) // the page is useful without them
 	summary := admin.SummarizeTopic(details[name], s.admin.ReadReplicaHealth(r.Context(), details))
@@ -105,7 +107,8 @@ func createTopic(ctx context.Context, s *session, req newTopic) (any, error) {
 	}
 	// The browser opens the topic next, and may ask a broker that does not know it yet.
 	s.admin.AwaitPropagation(ctx) // until every live broker has applied the change
-	for range 20 {                // the client may have cached that the topic does not exist
+	// The client may have cached that the topic does not exist. Retry for up to two seconds.
+	for range 20 {
 		_, err := s.admin.FetchOffsetBounds(ctx, map[string][]int32{req.Name: {0}}, admin.ReadUncommitted)
 		if statusOf(err) != http.StatusNotFound {
 			break

@@ -85,7 +85,7 @@ func sampleTraffic(ctx context.Context, cl *admin.Client, a admin.Activity) map[
 }
 
 // measureTraffic returns the values of each broker's charts between two readings, with times in
-// milliseconds.
+// milliseconds. A seriesKey is the metric of a chart and the ID of the broker.
 func measureTraffic(before, after map[int32]admin.Traffic) map[seriesKey]float64 {
 	values := map[seriesKey]float64{}
 	for id, current := range after {

@@ -210,6 +210,8 @@ func (c Cluster) readGroupConfigs(ctx context.Context) (map[string]map[string]st
 	return configs, nil
 }
 
+// canListGroupConfigs reports whether ListConfigResources has version 1. Version 0 lists only the
+// subscriptions to client metrics.
 func (c Cluster) canListGroupConfigs(ctx context.Context) (bool, error) {
 	resp, err := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, c.Kafka)
 	if err != nil {
@@ -220,7 +222,8 @@ func (c Cluster) canListGroupConfigs(ctx context.Context) (bool, error) {
 	}), nil
 }
 
-// permits reports whether a field of authorized operations (KIP-430) has op, or is unknown.
+// permits reports whether a bit field of authorized operations (KIP-430) has op. A negative field
+// means that the broker has not reported them, and permits everything.
 func permits(authorizedOperations int32, op access.Operation) bool {
 	return authorizedOperations < 0 || authorizedOperations&(1<<op) != 0
 }

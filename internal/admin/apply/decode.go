@@ -24,6 +24,7 @@ func (d *decoder) decodeDocument(root *yaml.Node) {
 	o := d.object(field{at: d.at(root), name: "the file", value: root}, append(Sections(), "clusterId")...)
 	m := d.manifest
 	for _, section := range o.fields {
+		// A kind of resource may be pruned only if some file has its section.
 		m.sections[section.name] = true
 	}
 	if id := d.text(o.get("clusterId")); id != "" {
@@ -115,9 +116,11 @@ func (d *decoder) decodeQueue(item field) queue {
 		OrderByKey:      parseField(d, o.get("orderByKey"), parseBool),
 	}
 	q.topic.name = cmp.Or(q.spec.Topic, q.spec.Name)
+	// Declaring the topic makes any other declaration of it a mistake.
 	if q.topic.hasProperties() { // otherwise several queues may share the topic
 		d.declareTopic(q.topic)
 	}
+	// The section "groups" must not set the same configs again.
 	for _, s := range q.settings() {
 		d.declare(q.at, describeGroupConfig(q.spec.Name, s.key))
 	}

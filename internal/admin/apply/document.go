@@ -75,13 +75,14 @@ func toNode(value any) *yaml.Node {
 		}
 	case plainScalar:
 		n.Value = string(value)
+		// Only a number or a boolean is written as it is. Other text may need quotes.
 		_, err := strconv.ParseFloat(n.Value, 64)
 		if err != nil && n.Value != "true" && n.Value != "false" {
 			return toNode(n.Value)
 		}
 	case string:
 		n.SetString(value)
-		if isOldBoolean(value) {
+		if isYAML11Boolean(value) {
 			n.Style = yaml.DoubleQuotedStyle
 		}
 	default:
@@ -90,8 +91,8 @@ func toNode(value any) *yaml.Node {
 	return n
 }
 
-// isOldBoolean reports whether readers of YAML 1.1, such as Helm, take a word for a boolean.
-func isOldBoolean(word string) bool {
+// isYAML11Boolean reports whether readers of YAML 1.1, such as Helm, take a word for a boolean.
+func isYAML11Boolean(word string) bool {
 	switch strings.ToLower(word) {
 	case "y", "yes", "on", "n", "no", "off":
 		return true

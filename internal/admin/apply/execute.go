@@ -78,6 +78,8 @@ func (p *Plan) Apply(ctx context.Context, progress func(done int)) error {
 		if err := current.runSteps(ctx, round == roundsMax, progress); err != nil {
 			return err
 		}
+		// The next plan, or the caller, may read from a broker that has not applied the changes
+		// yet.
 		p.cluster.admin().AwaitPropagation(ctx)
 		if !slices.ContainsFunc(current.Changes, func(c *Change) bool { return c.Status == Overtaken }) {
 			return nil

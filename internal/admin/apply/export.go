@@ -62,6 +62,8 @@ func Export(ctx context.Context, cluster Cluster, sections []string, scope Patte
 	return e.Document, nil
 }
 
+// exporter is the state of one call of Export. It builds each entry as a mapping, an ordered list
+// of keys and values, whose method add omits an empty value.
 type exporter struct {
 	*Document
 	cluster Cluster
@@ -82,6 +84,8 @@ func (e *exporter) exportConfigs(scope config.Scope, own map[string]string) (con
 		if _, err := findKey(scope, key); err != nil {
 			e.Notes = append(e.Notes, fmt.Sprintf("a config is omitted: %v", err))
 		} else if !admin.IsThrottleConfig(key) {
+			// withUnit writes a duration or a size in its largest unit, such as 7d. A plainScalar
+			// is written without quotes.
 			configs = append(configs, pair{key, plainScalar(withUnit(key, own[key]))})
 		}
 	}
@@ -217,6 +221,7 @@ func (e *exporter) exportUsers(ctx context.Context) (all []mapping, err error) {
 			continue
 		}
 		m := mapping{{"name", u.Name}}
+		// A file that lists no mechanisms means both SCRAM mechanisms.
 		if mechanisms := mechanismsOf(u); !slices.Equal(mechanisms, scramMechanisms) {
 			m.add("mechanisms", mechanisms)
 		}
@@ -240,6 +245,7 @@ func (e *exporter) exportACLs(ctx context.Context) (all []mapping, err error) {
 		if !e.scope.match(strings.TrimPrefix(acl.Principal, "User:")) {
 			continue
 		}
+		// Kafka also stores ACLs that match nothing, and ACLs for resource types that a file lacks.
 		if !canDeclare(acl) {
 			e.noteUndeclarable("the ACL " + acl.String())
 			continue
@@ -283,6 +289,7 @@ func (e *exporter) exportQuotas(ctx context.Context) (all []mapping, err error) 
 			continue
 		}
 		var m, limits mapping
+		// The reverse order puts "user" before "clientId".
 		for _, field := range slices.Backward(sortedKeys(quotaEntityTypes)) {
 			if name, hasType := q.Entity[quotaEntityTypes[field]]; hasType {
 				m.add(field, *cmp.Or(name, new(defaultEntity)))
@@ -297,6 +304,8 @@ func (e *exporter) exportQuotas(ctx context.Context) (all []mapping, err error) 
 	return all, err
 }
 
+// canDeclareQuota reports whether a file can name the entity. There, an empty name, "*" and a name
+// that starts with "User:" are mistakes, and defaultEntity stands for the default.
 func canDeclareQuota(entity admin.QuotaEntity) bool {
 	for _, name := range entity {
 		if name != nil && slices.Contains([]string{"", "*", defaultEntity}, *name) {

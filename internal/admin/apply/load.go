@@ -211,6 +211,7 @@ func (d *decoder) readRelative(path string) (string, error) {
 	}
 	content, err := os.ReadFile(path)
 	d.addToDigest(string(content))
+	// Some editors start a file with this byte order mark.
 	return strings.TrimPrefix(string(content), "\uFEFF"), err
 }
 

@@ -229,6 +229,7 @@ func (p *planner) notef(at position, format string, args ...any) {
 
 // accept adds a risk to a change. It returns false if the part of the change that has it must be skipped.
 func (p *planner) accept(c *Change, risk Risk) bool {
+	// A node that is starting has nobody to confirm the risk.
 	if p.options.isStartup {
 		p.notef(c.at, "%s %s: skipped, because %s; run 'moldau apply' to confirm it", c.Kind, c.Name, risk.Text)
 		return false
@@ -276,6 +277,8 @@ func (p *planner) readEndOffsets(ctx context.Context) admin.Offsets {
 			}
 		}
 	}
+	// The error can be ignored, because hasRecords assumes that a partition without an end offset
+	// has records.
 	ends, _ := p.cluster.admin().ListOffsets(ctx, withLeader, admin.TimestampLatest, admin.ReadUncommitted)
 	return ends
 }

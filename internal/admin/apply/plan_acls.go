@@ -82,6 +82,7 @@ func (c Cluster) checkMayAlter(ctx context.Context) error {
 
 func (a *accessPlanner) planACLCreations() {
 	isPresent := map[access.ACL]bool{}
+	// before has the existing ACLs of the cluster resource, which decide who may change ACLs.
 	var before access.Index
 	for _, acl := range a.acls {
 		isPresent[acl] = true
@@ -174,6 +175,8 @@ func canDeclare(acl access.ACL) bool {
 func (a *accessPlanner) addACLStep(
 	changes []*Change, acls []access.ACL, send func(context.Context, []access.ACL) error,
 ) {
+	// A step is first called with validateOnly, while planning. It returns an error or nil for each
+	// change.
 	a.addStep(changes, func(ctx context.Context, validateOnly bool) []error {
 		if !validateOnly {
 			return slices.Repeat([]error{send(ctx, acls)}, len(changes))

@@ -63,6 +63,7 @@ func (p *planner) compareConfigs(
 	}
 	for _, key := range sortedKeys(current.own) {
 		isDeclared := slices.ContainsFunc(declared, func(s setting) bool { return s.key == key })
+		// A throttle belongs to a running reassignment, which sets and removes it.
 		if isDeclared || admin.IsThrottleConfig(key) {
 			continue
 		}
@@ -137,6 +138,7 @@ func (p *planner) planClusterConfigs(ctx context.Context) error {
 		p.mistakes.add(c.at, current.err)
 		return nil
 	}
+	// A cluster config, such as the default retention, is a risk to the topics that inherit it.
 	findRisk := func(key string, value *string) *Risk { return p.findInheritedRisk(ctx, key, value) }
 	update := p.compareConfigs(c, clusterResource, p.manifest.clusterConfigs, current, findRisk)
 	p.addConfigUpdates([]configUpdate{update})
@@ -185,6 +187,7 @@ func (c Cluster) updateConfigs(ctx context.Context, updates []configUpdate, vali
 		result := admin.TranslateConfigError(r.ErrorCode, r.ErrorMessage, r.ResourceType, r.ResourceName)
 		results[resource{r.ResourceType, r.ResourceName}] = result
 	}
+	// Each resource gets its own result, or err if the whole request has failed.
 	all := outcomes(resources, results, err)
 	for i, u := range updates {
 		all[i] = locateInvalidConfigs(all[i], admin.ConfigScopes[u.resource.kind], u.set)

@@ -72,6 +72,8 @@ func (p *planner) planQueue(ctx context.Context, q queue, current describedConfi
 	}
 	c := &Change{Action: Update, Kind: "queue", Name: spec.Name, at: q.at}
 	update := p.compareConfigs(c, groupResource(spec.Name), q.settings(), current.onlyKeysOf(q.settings()), noRisk)
+	// A complete queue needs at most other configs. The rest of this function creates its missing
+	// parts.
 	if isComplete {
 		p.addConfigUpdates([]configUpdate{update})
 		return nil
@@ -178,7 +180,8 @@ func retryQueueOperation(ctx context.Context, operation func() error) error {
 	}
 }
 
-// only returns the configs as if none were set but those with the keys of settings.
+// onlyKeysOf returns the configs as if none were set but those with the keys of settings. A
+// comparison then neither reports nor prunes the others.
 func (d describedConfigs) onlyKeysOf(settings []setting) describedConfigs {
 	own := map[string]string{}
 	for _, s := range settings {

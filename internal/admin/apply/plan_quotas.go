@@ -83,6 +83,7 @@ func (p *planner) planQuota(q quota, current map[string]float64) {
 	case len(q.limits) == 0:
 		c.Action = Delete
 	}
+	// The function is called with validateOnly while planning, and without it to apply the plan.
 	p.addChange(c, func(ctx context.Context, validateOnly bool) error {
 		if validateOnly {
 			return p.cluster.admin().CheckQuotas(ctx, q.entity, set, removed)

@@ -166,6 +166,8 @@ func (sp *subjectPlanner) planSubject(ctx context.Context, s subject) error {
 		switch {
 		case validateOnly && isRegistered:
 			return nil
+		// The registry would judge by its current level, and cannot resolve a reference to a schema
+		// that it lacks.
 		case validateOnly && (changesLevel || hasPendingReference(schema)):
 			return sp.checkLocally(ctx, s.name, schema, settings, numbers)
 		case validateOnly:

@@ -130,6 +130,7 @@ func (c Cluster) createTopics(ctx context.Context, topics []topic, validateOnly 
 		// If the topic exists by now, another client was first, and the rest is planned again.
 		results[r.Topic] = concurrentIf(topicError(r.Topic, r.ErrorCode, r.ErrorMessage), kerr.TopicAlreadyExists)
 	}
+	// Each topic gets its own result, or err if the whole request has failed.
 	all := outcomes(names, results, err)
 	// A rejection of configs is attributed to their lines in the files.
 	for i, t := range topics {
@@ -170,6 +171,8 @@ func (p *planner) planPartitions(ctx context.Context, t topic) {
 			return admin.TranslateFor(err, t.name)
 		}
 		for _, r := range resp.Topics {
+			// The response has one topic. INVALID_PARTITIONS suggests that another client has added
+			// partitions first, so the rest is planned again.
 			return concurrentIf(topicError(r.Topic, r.ErrorCode, r.ErrorMessage), kerr.InvalidPartitions)
 		}
 		return errNoResult

@@ -182,12 +182,14 @@ func (a *accessPlanner) addUserChange(c *Change, current admin.User, declared us
 	for _, mechanism := range moveToEnd(declared.mechanisms, isCallers) {
 		credential := admin.Credential{Mechanism: mechanism, Iterations: defaultIterations}
 		for _, old := range current.Credentials {
+			// A new password must not be hashed more weakly than the old one.
 			credential.Iterations = max(credential.Iterations, old.Iterations)
 		}
 		credentials = append(credentials, credential)
 	}
 	a.addChange(c, func(ctx context.Context, validateOnly bool) error {
 		if validateOnly {
+			// The request has no mode that only validates, so only the permission is checked.
 			return a.checkMayAlter()
 		}
 		err := a.cluster.admin().ReplaceCredentials(ctx, current, credentials, declared.password)

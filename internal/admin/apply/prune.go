@@ -155,12 +155,14 @@ func (p *planner) planTopicDeletion(ctx context.Context, name string) {
 		if validateOnly {
 			return p.cluster.checkMayDeleteTopic(ctx, name)
 		}
-		// Time has passed since the plan, perhaps at a prompt.
+		// Time has passed since the plan, perhaps at a prompt. Nobody has agreed to lose the
+		// records that may have arrived meanwhile.
 		if isUnused && !p.options.AllowDataLoss.match(name) {
 			if err := p.cluster.checkStillUnused(ctx, t); err != nil {
 				return concurrentIf(err, kerr.UnknownTopicOrPartition)
 			}
 		}
+		// If the topic is gone, another client was first, and the rest is planned again.
 		return concurrentIf(p.cluster.deleteTopic(ctx, t), kerr.UnknownTopicOrPartition)
 	})
 }

@@ -204,6 +204,7 @@ func isTemporary(err error) bool {
 	// The mistakes are the errors of single declarations or changes that err joins.
 	for _, m := range mistakesIn(err) {
 		code, isFromBroker := errors.AsType[*kerr.Error](m)
+		// A replication factor is invalid as long as too few brokers have joined.
 		isRetriable := isFromBroker && (code.Retriable || code == kerr.InvalidReplicationFactor)
 		_, isFromNetwork := errors.AsType[net.Error](m) // also an expired context
 		isDisconnect := errors.Is(m, io.EOF) || kgo.IsRetryableBrokerErr(m)

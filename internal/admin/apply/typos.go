@@ -33,6 +33,7 @@ func (p *planner) noteTypos() {
 		case "topic":
 			p.noteTypo(c.at, "topic", c.Name, undeclared)
 		case "subject":
+			// A subject of the schema registry is named after its topic.
 			p.noteTypo(c.at, "topic", strings.TrimSuffix(strings.TrimSuffix(c.Name, "-value"), "-key"), topics)
 		case "acl":
 			p.noteTyposInACL(c, topics)
@@ -52,8 +53,9 @@ func (p *planner) noteMissingUnits() {
 	}
 	for _, s := range settings {
 		ms, err := strconv.ParseInt(s.value, 10, 64)
-		isOddAndShort := err == nil && ms > 0 && ms < time.Hour.Milliseconds() && ms%time.Second.Milliseconds() != 0
-		if isOddAndShort && (s.key == "retention.ms" || s.key == "log.retention.ms") {
+		isUnderAnHour := err == nil && ms > 0 && ms < time.Hour.Milliseconds()
+		isWholeSeconds := ms%time.Second.Milliseconds() == 0 // such as 60000, which is meant as written
+		if isUnderAnHour && !isWholeSeconds && (s.key == "retention.ms" || s.key == "log.retention.ms") {
 			p.notef(s.at, "%s keeps records for only %v; is a unit missing, as in 7d?",
 				s, time.Duration(ms)*time.Millisecond)
 		}

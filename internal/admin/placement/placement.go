@@ -64,6 +64,7 @@ func Repair(brokers []Broker, partitions []Partition) ([][]int32, error) {
 	if err := c.repair(changed); err != nil {
 		return nil, err
 	}
+	// Only these partitions may get another preferred leader.
 	c.balanceLeaders(changed)
 	return c.assignments(), nil
 }

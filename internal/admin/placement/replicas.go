@@ -66,12 +66,15 @@ func (c *cluster) balanceReplicas() {
 	efficient := func(p *partition, from, to *broker) bool {
 		size := float64(p.Bytes)
 		copiesNothingMore := p.Bytes == 0 || p.copies(to) <= p.copies(from)
+		// A broker gets no further from the mean if its distance is at least half the size of the
+		// replica.
 		sourceNearsMean := float64(from.bytes)-size/2 >= c.bytes.mean
 		targetNearsMean := float64(to.bytes)+size/2 <= c.bytes.mean
 		return copiesNothingMore || (sourceNearsMean && targetNearsMean)
 	}
 	// Partitions of one topic usually have similar traffic, so spreading each topic evens that out.
 	spreadsTopic := func(p *partition, from, to *broker) bool {
+		// With a difference of 1, a move would only swap the two counts.
 		return p.topic.replicas[from.index]-p.topic.replicas[to.index] >= 2 && efficient(p, from, to)
 	}
 	smallestFirst := slices.Clone(c.bySize)
@@ -174,6 +177,8 @@ func (c *cluster) swap(full, empty *broker, large, small []*partition) bool {
 				continue
 			}
 			gain := c.gain(full, empty, difference, 0 /* replicas */)
+			// A swap that copies little or nothing is charged its difference, so the divisor is
+			// positive.
 			if gain > gainMin && gain/float64(max(copied, difference)) > best {
 				bestLarge = l
 				bestSmall = s

@@ -200,6 +200,7 @@ func (c *Client) Check(ctx context.Context, subject string, s Schema, normalize 
 	case settings.Level == "NONE":
 		v.NotCompared = "the compatibility level is NONE"
 	}
+	// Only IMPORT, READONLY and READONLY_OVERRIDE reject a new version.
 	if settings.Mode != importMode && !strings.HasPrefix(settings.Mode, readOnlyMode) {
 		return v, nil
 	}

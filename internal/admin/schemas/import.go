@@ -92,12 +92,15 @@ func (c *Client) readTombstones(ctx context.Context) (map[contextID]string, erro
 		ID      int32  `json:"id"`
 		GUID    string `json:"guid"`
 	}
+	// The path ends in "?" because getAll appends its paging parameters with "&".
 	tombstones, err := getAll(ctx, c, "/schemas/tombstones?", itself[tombstone])
 	if err != nil {
 		return nil, err
 	}
 	guids := make(map[contextID]string)
 	for _, t := range tombstones {
+		// contextOf turns a context such as ".staging" into the prefix ":.staging:" of its
+		// subjects, and the default one into "".
 		guids[contextID{contextOf(":" + t.Context + ":"), t.ID}] = t.GUID
 	}
 	return guids, nil
@@ -152,6 +155,8 @@ func checkConflicts(source, target *Snapshot, deletedGUIDs map[contextID]string)
 	}
 }
 
+// isSameSchema reports whether a in source and b in target differ at most in their layout.
+// References are compared by the versions that they resolve to.
 func isSameSchema(source *Snapshot, a Version, target *Snapshot, b Version) bool {
 	isSameReference := func(x, y schemaformat.Reference) bool {
 		return x.Name == y.Name && targetOf(a.Subject, x) == targetOf(b.Subject, y)
@@ -318,6 +323,7 @@ func (im *importer) copySettings(ctx context.Context) error {
 		}
 	}
 	for _, scope := range slices.Sorted(maps.Keys(im.source.modes)) {
+		// A scope is a subject, or only the prefix of a context, or "" for the registry.
 		isSubject := scope != contextOf(scope)
 		if !isSubject || im.source.modes[scope] != readOnlyMode || im.target.modes[scope] != "" {
 			continue

@@ -21,17 +21,19 @@ type Settings struct {
 func (c *Client) Settings(ctx context.Context, scope string) (Settings, error) {
 	var found struct {
 		Settings
+		// The REST API reports the level under another name than it accepts in a change.
 		ReportedLevel string `json:"compatibilityLevel"`
 	}
 	path := pathSegment(scope) + "?defaultToGlobal=true"
 	if err := c.get(ctx, "/config"+path, &found); err != nil {
 		return Settings{}, err
 	}
+	// isAbsent accepts a registry that has no mode for the scope, or no such endpoint.
 	if err := c.get(ctx, "/mode"+path, &found); err != nil && !isAbsent(err) {
 		return Settings{}, err
 	}
 	found.Level = found.ReportedLevel
-	found.Policy = cmp.Or(found.Policy, "STRICT")
+	found.Policy = cmp.Or(found.Policy, "STRICT") // the default
 	return found.Settings, nil
 }
 

@@ -124,6 +124,7 @@ func (s *Snapshot) parse(v Version) (*schemaformat.Schema, error) {
 // The error reports that it already uses contexts.
 func (s *Snapshot) InContext(name string) (*Snapshot, error) {
 	prefix := ":." + strings.TrimPrefix(name, ".") + ":"
+	// This rejects an empty name, and one with a colon.
 	if contextOf(prefix) != prefix {
 		return nil, fmt.Errorf("%q is not the name of a context", name)
 	}

@@ -81,7 +81,7 @@ func (w *worker) stopWhenIdle(client *admin.Client) {
 		case emptySince.IsZero():
 			emptySince = time.Now()
 		case time.Since(emptySince) >= w.Idle:
-			w.stopIfInactiveFor(w.Idle)
+			w.stopIfInactiveFor(w.Idle) // a command may have run between two checks
 		}
 	}
 }

@@ -29,7 +29,7 @@ const (
 // records then costs one round trip.
 func (r *runner) poll() (*delivery, error) {
 	for asked := 0; r.polling.Err() == nil; asked++ {
-		if time.Now().After(r.refreshAt) {
+		if time.Now().After(r.refreshAt) { // the leaders are due to be looked up again
 			if err := r.retryUnlessFatal(r.findLeaders()); err != nil {
 				return nil, err
 			}
@@ -118,6 +118,7 @@ func (r *runner) findLeaders() error {
 	}
 	var sessions []*session
 	for _, broker := range slices.Sorted(maps.Keys(led)) {
+		// known also keeps the sessions of former leaders.
 		s := r.known[broker]
 		if s == nil {
 			s = newSession(r.client, broker, r.Queue)

@@ -34,7 +34,8 @@ type runner struct {
 
 // runCommands runs one command after the other until the worker stops.
 func (w *worker) runCommands() error {
-	// A broker answers the requests of a connection in order, so each runner has its own.
+	// A broker answers the requests of a connection in order, so each runner has its own client.
+	// w.polling is the context that ends when the worker takes no more records.
 	client, err := w.Connect(w.polling, w.Stderr)
 	if err != nil {
 		return err
@@ -50,9 +51,11 @@ func (w *worker) runCommands() error {
 		if !w.begin() { // the worker has stopped; closing the session returns the record
 			return nil
 		}
-		// d is a delivery: a locked record and its delivery count.
+		// d is a delivery: a locked record and its delivery count. It is settled even after an
+		// error, so that its lock is released.
 		status, err := r.process(d)
 		status = r.settle(d, status)
+		// A record is exhausted if it has failed on its last attempt.
 		isExhausted := r.reportFailure(d, status)
 		w.end(status, isExhausted)
 		if err != nil {
@@ -89,6 +92,7 @@ var (
 func (r *runner) process(d *delivery) (kgo.AckStatus, error) {
 	ctx, stop := context.WithCancelCause(context.Background())
 	var watchers sync.WaitGroup
+	// Either watcher stops the command, with its reason as the cause.
 	watchers.Go(func() { stop(d.holdLock(ctx)) })
 	watchers.Go(func() { stop(r.awaitLimit(ctx)) })
 	exit, err := r.runCommand(ctx, d)
@@ -170,6 +174,7 @@ func (d *delivery) holdLock(ctx context.Context) error {
 		err := d.session.acknowledge(d.from, d.Offset, kgo.AckRenew, d.lockExpiry.Sub(sent))
 		switch {
 		case err == nil:
+			// The broker renewed the lock after this time, so the estimate errs on the early side.
 			d.lockExpiry = sent.Add(d.session.lockDuration)
 		case !d.session.isOpen() || isLockGone(err):
 			return fmt.Errorf("%w: %w", errLockLost, admin.TranslateFor(err, d.Topic))

@@ -82,7 +82,7 @@ func (s *session) fetch(wait time.Duration) (*delivery, error) {
 	req.MaxRecords = 1
 	req.BatchSize = 1
 	req.ShareAcquireMode = recordLimitMode
-	if !s.isOpen() {
+	if !s.isOpen() { // the broker remembers the partitions of an open session
 		for _, p := range s.partitions {
 			addPartition(req, p)
 		}
@@ -92,6 +92,7 @@ func (s *session) fetch(wait time.Duration) (*delivery, error) {
 	nextTimeout := min(max(2*time.Since(sent), fetchTimeout), fetchTimeoutMax)
 	s.timeout = max(s.timeout, nextTimeout) // a slow fetch raises it
 	if err != nil {
+		// The broker may or may not have advanced the epoch, so the next fetch opens a new session.
 		s.epoch = 0
 		return nil, err
 	}
@@ -133,6 +134,8 @@ func (s *session) decode(p partition, result *kmsg.ShareFetchResponseTopicPartit
 	if len(fetched.Records) > 0 && fetched.Records[0].Offset == acquired.FirstOffset {
 		return &delivery{Record: fetched.Records[0], attempt: acquired.DeliveryCount, from: p, session: s}, nil
 	}
+	// An offset without a record is a gap. A record that cannot be decoded is released for another
+	// attempt.
 	status := ackGap
 	if fetched.Err != nil {
 		status = kgo.AckRelease

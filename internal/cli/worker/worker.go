@@ -77,6 +77,8 @@ func Run(ctx context.Context, o Options) (Result, error) {
 	defer w.stop()
 	w.joining, w.stopJoining = context.WithCancel(w.polling)
 
+	// The member fetches nothing. It makes the coordinator create the state of new partitions, and
+	// refuse to reset or delete the group.
 	member, err := w.join()
 	if err != nil {
 		return Result{}, firstError([]error{err})
