@@ -22,7 +22,8 @@ import (
 	"github.com/moldau/moldau/internal/store/objectstore/memstore"
 )
 
-// broker is the broker role of a node.
+// broker is the broker role of a simulated node. It runs the production code of partitions and
+// coordinators, driven by events instead of goroutines.
 type broker struct {
 	*node
 	id        ident.BrokerID
@@ -38,8 +39,8 @@ type broker struct {
 	groups        *coordinator.Coordinator[*group.Groups, group.Record]
 	transactions  *coordinator.Coordinator[*txn.Transactions, txn.Record]
 	shareStates   *coordinator.Coordinator[*sharestate.States, schema.ShareRecord]
-	shareSequence int64 // of its latest request to the share coordinator
-	markers       markerPause
+	shareSequence int64       // of its latest request to the share coordinator
+	markers       markerPause // holds back transaction markers while a mirror's snapshot is taken
 
 	directory *partition.Directory
 	flusher   *partition.Flusher // never run: each replica schedules its own syncs as events
@@ -145,7 +146,7 @@ func (b *broker) pollLifecycle() {
 	b.askController(request, func(response kmsg.Response) {
 		receive(response)
 		b.lifecycle.HandleResponse(b.Now(), response)
-		b.handleVerdict(response)
+		b.handleVerdict(response) // the controller's view of which brokers are unhealthy
 		if epoch := b.lifecycle.Epoch(); epoch >= 0 {
 			b.machine.disk.intactEpoch = epoch // the next process registers with it as PreviousEpoch
 		}
@@ -172,6 +173,7 @@ const shutdownTimeout = 2 * time.Second
 // shutDown performs a controlled shutdown and then calls stopped.
 func (b *broker) shutDown(stopped func()) {
 	b.onStopped = stopped
+	// after schedules an event of this process, in virtual time.
 	b.after(0, b.lifecycle.BeginShutdown)
 	b.after(shutdownTimeout, b.stop)
 }
@@ -234,15 +236,15 @@ func (b *broker) proposeISRChanges() {
 	for _, r := range b.replicas {
 		if proposal, ok := r.ProposeISR(b.image); ok {
 			b.tracef("proposes for %v: %+v", r.Name, proposal)
-			// The checker later compares the committed ISR changes with the proposals in the
-			// ledger.
+			// The ledger is the invariant checker's record of the partition. The checker later
+			// compares the committed ISR changes with these proposals.
 			r.ledger.proposedIn[proposal.PartitionEpoch] = true
 			for _, m := range proposal.InSync {
 				r.ledger.caughtUp[m] = true
 			}
 			changes = append(changes, replicas.ISRChange{Partition: r.Partition, Proposal: proposal})
-			newest := proposal.InSync[len(proposal.InSync)-1] // a new member comes last
-			b.sim.maybeTriggerFault(b.sim.machines[newest.ID])
+			newest := proposal.InSync[len(proposal.InSync)-1]  // a new member comes last
+			b.sim.maybeTriggerFault(b.sim.machines[newest.ID]) // a good moment for it to fail
 		}
 	}
 	finish := func() {
@@ -258,7 +260,8 @@ func (b *broker) proposeISRChanges() {
 	b.askController(replicas.AlterPartitionRequest(b.id, b.lifecycle.Epoch(), changes), func(raw kmsg.Response) {
 		response, _ := raw.(*kmsg.AlterPartitionResponse)
 		for i, code := range replicas.AnswerISRChanges(changes, response) {
-			if code != errcode.None && code != errcode.RequestTimedOut && code != errcode.NewLeaderElected {
+			isAccepted := code == errcode.None || code == errcode.NewLeaderElected
+			if !isAccepted && code != errcode.RequestTimedOut {
 				b.tracef("proposal for %v rejected: %v", changes[i].Partition.Name, code)
 				b.sim.count(isrRejections)
 			}

@@ -63,7 +63,8 @@ func (c *client) sleep(d time.Duration) {
 	c.wait()
 }
 
-// send starts a request to a broker. done gets REQUEST_TIMED_OUT if there is no response.
+// send starts a request to a broker. In place of an encoded request, the function serve runs on
+// that broker. done gets its result, or REQUEST_TIMED_OUT if there is no response.
 func send[T any](
 	sim *simulation,
 	from *process,
@@ -102,8 +103,8 @@ func send[T any](
 func ask[T any](
 	c *client, to ident.BrokerID, serve func(b *broker, respond func(T, errcode.Code)),
 ) (value T, code errcode.Code) {
-	send(c.sim, c.process, to, serve, func(v T, k errcode.Code) {
-		value, code = v, k
+	send(c.sim, c.process, to, serve, func(gotValue T, gotCode errcode.Code) {
+		value, code = gotValue, gotCode
 		c.wake()
 	})
 	c.wait()

@@ -6,14 +6,15 @@ import "time"
 // IDs, so that whatever trusts a wrong clock deletes records.
 const wrongClockError = 8 * 24 * time.Hour
 
-// breakClock makes the clock of a process jump forward, as after a suspended virtual machine.
+// breakClock makes the clock of a process jump forward, as after a suspended virtual machine. It
+// reports whether the fault was injected.
 //
-// In a cluster, the first machine that it hits jumps by days, and its next process starts with a
-// clock that is days ahead, days behind or right. The clocks of the others jump by minutes at most,
-// and are set right by a restart.
+// With several brokers, the first machine that this fault hits becomes sim.wrongClock. Its clock
+// jumps by days or its process is killed, and its next process starts with a clock that is days
+// ahead, days behind or right. The clocks of other machines jump by minutes at most, and a restart
+// sets them right.
 func (sim *simulation) breakClock(m *machine) bool {
-	// wrongClock is that first machine. skew is the error of the running process's clock, and
-	// clockError that of the next process.
+	// skew is the error of the running process's clock, and clockError that of the next process.
 	if sim.wrongClock == nil && sim.committed.BrokerCount() > 1 {
 		sim.wrongClock = m
 	}

@@ -28,14 +28,15 @@ func runConsumer(c *client, partitions []moldau.TopicPartition) {
 		if code != errcode.None {
 			// Retention deletes records only in trimmedTopic, so the consumer skips ahead there.
 			if code == errcode.OffsetOutOfRange && tp.Topic == trimmedTopic {
-				positions[i] = min(offset+5, c.sim.ledgers[tp].end)
+				const skippedOffsets = 5
+				positions[i] = min(offset+skippedOffsets, c.sim.ledgers[tp].end)
 			}
 			c.refreshMetadata()
 			continue
 		}
 		positions[i] = c.checkConsumed(tp, offset, result, readCommitted)
 		if l := c.sim.ledgers[tp]; c.scheduler.chance(0.1) && len(l.batches) > 0 {
-			// read old records again, perhaps from a rebuilt replica
+			// Read old records again, perhaps from a rebuilt replica.
 			positions[i] = pick(c.scheduler, l.batches...).base
 		}
 		c.sleep(thinkTime)
@@ -54,7 +55,7 @@ type consumed struct {
 func (c *client) checkConsumed(
 	tp moldau.TopicPartition, offset moldau.Offset, result consumed, readCommitted bool,
 ) moldau.Offset {
-	var aborting []ident.ProducerID
+	var aborting []ident.ProducerID // the producers whose current transaction is listed as aborted
 	for b := range batches(result.records) {
 		if c.sim.mayHaveGaps(tp) { // records may have been deleted before they were uploaded
 			offset = max(offset, b.BaseOffset())
@@ -78,9 +79,10 @@ func (c *client) checkConsumed(
 			aborting = slices.DeleteFunc(aborting, func(id ident.ProducerID) bool { return id == b.ProducerID() })
 			continue
 		}
-		// The marker need not be committed yet: as in Kafka, a restarted replica counts every
-		// transaction as stable whose marker it has. The coordinator's decision is final by then.
-		// decide fails the run if another source has reported the opposite outcome.
+		// Record the transaction's outcome as this consumer sees it. decide fails the run if a
+		// marker or a producer has seen the opposite. The marker may not be committed yet, because
+		// a restarted replica treats a transaction as ended once it has the marker, as in Kafka.
+		// The coordinator's decision is already final then.
 		c.sim.decide(known.transaction, !slices.Contains(aborting, b.ProducerID()), "a read_committed consumer")
 	}
 	return offset
@@ -105,7 +107,7 @@ func batches(data []byte) func(func(record.Batch) bool) {
 func runOffsetCommitter(c *client) {
 	tp := coordinatorPartition(ident.OffsetsTopic)
 	acknowledged := moldau.Offset(-1)
-	unknown := []moldau.Offset(nil)
+	var unknown []moldau.Offset // commits that failed, but may have taken effect
 	for next, last := moldau.Offset(1), false; !last; next++ {
 		last = c.sim.finishing
 		commit := offsetCommit{group: c.name, next: next}

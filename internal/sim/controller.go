@@ -36,11 +36,12 @@ func (n *node) maybeStartTicking() {
 	}
 }
 
+// tickController runs a tick and schedules the next one, for as long as the controller is active.
 func (n *node) tickController() {
 	n.ticking = n.metadata.IsActive()
 	if n.ticking {
 		n.controller.Tick(func(next time.Time) { n.after(next.Sub(n.Now()), n.tickController) })
-		n.wakeQuorum()
+		n.wakeQuorum() // so that the quorum replicates the tick's proposals
 	}
 }
 

@@ -79,7 +79,9 @@ func (sim *simulation) compareReplicas(r, leader *localReplica) {
 	for b := range batches(r.readLog(r.log.Start(), end)) {
 		values.apply(b)
 	}
-	if r.RemoteLog() != nil { // an object may have a value whose tombstone a later leader had already removed
+	// Ignore keys that should be deleted. Remote storage may still have a value whose tombstone a
+	// later leader compacted away before it was uploaded.
+	if r.RemoteLog() != nil {
 		maps.DeleteFunc(values, func(key, _ string) bool { return r.ledger.values[key] == "" })
 	}
 	if !maps.Equal(values, r.ledger.values) {

@@ -19,7 +19,8 @@ import (
 // transactionVersion is the transaction protocol of the clients (KIP-890).
 const transactionVersion = 2
 
-// coordinatorPartition returns the partition of an internal topic that holds all keys.
+// coordinatorPartition returns partition 0 of an internal topic, which is its only one in the
+// simulator.
 func coordinatorPartition(topic string) moldau.TopicPartition {
 	return moldau.TopicPartition{Topic: topic}
 }
@@ -54,6 +55,8 @@ func (b *broker) startCoordinators() {
 			})
 		},
 		Effect: func(index int32, epoch ident.LeaderEpoch, effect any) {
+			// enter delays the markers while they are paused, and counts them in inFlight until
+			// they are reported.
 			b.markers.enter(func() { b.sendMarkers(index, epoch, effect.(*txn.Markers)) })
 		},
 	}, options)
@@ -149,6 +152,8 @@ func (b *broker) addToTransaction(id string, producer rsm.Producer, tp moldau.To
 		Version:    transactionVersion,
 	}
 	leader := b.leaderOf(coordinatorPartition(ident.TransactionTopic))
+	// send runs the first function on that broker, and passes its response to the second. The
+	// simulated network may delay or lose either message.
 	send(b.sim, b.process, leader, func(to *broker, respond func([]errcode.Code, errcode.Code)) {
 		runTxnCommand(to, func(ts *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 			return ts.AddPartitions(now, ticket, request)
@@ -208,7 +213,7 @@ func (b *broker) reportMarkers(index int32, m *txn.Markers, written []moldau.Top
 				b.after(retryBackoff, func() { b.reportMarkers(index, m, written) })
 				return
 			}
-			b.markers.inFlight--
+			b.markers.inFlight-- // a paused snapshot waits for this to reach 0
 		},
 	})
 }
@@ -222,9 +227,10 @@ func (b *broker) writeMarker(
 	case tp.Topic == ident.OffsetsTopic:
 		b.groups.WriteMarker(tp.Partition, m, func(err error) { respond(-1, errorCode(err)) })
 	default:
-		r.append(m.AppendOptions(),
-			record.BuildMarker(0, moldau.Timestamp(b.clock.Now().UnixMilli()), m.Producer.ID, m.Producer.Epoch,
-				record.Marker{Commit: m.Commit, CoordinatorEpoch: m.CoordinatorEpoch}), respond)
+		now := moldau.Timestamp(b.clock.Now().UnixMilli())
+		marker := record.Marker{Commit: m.Commit, CoordinatorEpoch: m.CoordinatorEpoch}
+		batch := record.BuildMarker(0 /* offset */, now, m.Producer.ID, m.Producer.Epoch, marker)
+		r.append(m.AppendOptions(), batch, respond)
 	}
 }
 
@@ -294,7 +300,12 @@ func (b *broker) fetchOffset(id string, respond func(fetchedOffset, errcode.Code
 		return
 	}
 	epoch := r.Epoch()
-	request := &group.Fetch{Group: id, Stable: true, Partitions: []moldau.TopicPartition{{Topic: dataTopic}}, Epoch: -1}
+	request := &group.Fetch{
+		Group:      id,
+		Stable:     true,
+		Partitions: []moldau.TopicPartition{{Topic: dataTopic}},
+		Epoch:      -1, // the client is not a group member
+	}
 	b.groups.Do(r.Name.Partition, coordinator.Command[*group.Groups, group.Record]{
 		Access: coordinator.MostlyReads, // it usually writes no records
 		Execute: func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {

@@ -67,7 +67,8 @@ func WriteCosts(w io.Writer, sizes ...int) error {
 			if column == 0 {
 				rows = append(rows, "| "+c.name+" |")
 			}
-			rows[i+2] += " " + c.value + " |"
+			const headerRows = 2
+			rows[headerRows+i] += " " + c.value + " |"
 		}
 	}
 	_, err := fmt.Fprintln(w, strings.Join(rows, "\n"))
@@ -111,7 +112,7 @@ func (sim *simulation) measureCosts() []cost {
 	return append(costs, sim.measure("Creating a topic during `kill -9` of the active controller", func() {
 		n := sim.activeController()
 		n.exit()
-		n.announceExit()
+		n.announceExit() // resets its connections
 		sim.await(func() bool { return sim.activeController() != nil })
 		sim.createOneTopic()
 	}))

@@ -17,14 +17,14 @@ const (
 	transactionsAborted
 	controllerElections
 	leaderElections
-	elrElections
-	recoveryElections
+	elrElections      // from the eligible leader replicas (KIP-966)
+	recoveryElections // of the replica with the most complete log, when no safe candidate is left
 	isrShrinks
 	isrExpansions
 	isrRejections
 	suspectsRemoved // ISR members that the controller removed as unhealthy
 	truncations
-	logRestarts
+	logRestarts // followers that discarded their log and started it at another offset
 	replicasReplaced
 	compactions
 	tornWrites
@@ -62,7 +62,7 @@ const (
 
 	segmentsUploaded // the first counter of tiered storage
 	uploadsFailed
-	commitsFenced
+	commitsFenced // changes of a remote log that the controller rejected for their leader epoch
 	localDeletions
 	remoteStartsRaised
 	objectsDeleted
@@ -82,12 +82,12 @@ const (
 
 	recordsAccepted // the first counter of the share group
 	deadLettersCommitted
-	deadLettersResumed
+	deadLettersResumed // loads of a share state that still had dead letters to write
 	staleAcknowledgements
 	shareStatesLoaded
 	shareWritesFailed
 	shareWritesFenced
-	deposedAcquisitions
+	deposedAcquisitions // on a leader that has been replaced and does not know it
 	leaderIsolationFault
 
 	numCounters

@@ -31,7 +31,9 @@ func (sim *simulation) toleratesBadDisk(m *machine) bool {
 	return m.isBroker && sim.plan.minISR >= 2 && !sim.plan.lossy && !otherIsDegraded
 }
 
-// rollBackDisk puts an older copy of the logs back on the disk of m. It takes that copy first.
+// rollBackDisk puts an older copy of the logs back on the disk of m. If there is no copy of this
+// disk yet, it only takes one, for a later call. Like all faults, it reports whether it was
+// injected.
 func (sim *simulation) rollBackDisk(m *machine) bool {
 	if m.copy == nil || m.copy.id != m.disk.id {
 		m.copy = m.disk.clone()
@@ -157,6 +159,7 @@ func (m *machine) removeRandomFile() {
 // for replicas that cannot read their logs.
 func (sim *simulation) electWithoutUnreadableReplicas() {
 	const patience = 10 * time.Second // for all brokers to start and report their logs
+	// finishing is the last phase of a run, after all faults were repaired.
 	if !sim.finishing || sim.now < sim.finishingSince+patience {
 		return
 	}

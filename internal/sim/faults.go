@@ -92,8 +92,12 @@ func (sim *simulation) outage() time.Duration {
 
 func (sim *simulation) restartLater(m *machine) { sim.operator.after(sim.outage(), m.start) }
 
+// kill ends the process like kill -9: the page cache survives, and the peers see their connections
+// reset.
 func (sim *simulation) kill(m *machine) bool {
 	n := m.node
+	// crash ends the process, at once or during one of its next disk writes, and then calls the
+	// function.
 	m.crash(func() {
 		if sim.chance(0.5) { // the platform has no boot ID, so the broker cannot rule out a power loss
 			m.disk.intactEpoch = -1 // no broker epoch is known to have kept all its writes
@@ -121,6 +125,7 @@ func (sim *simulation) toleratesLoss(m *machine) bool {
 	return sim.plan.lossy || degraded < sim.plan.minISR
 }
 
+// cutPower ends the process and discards unsynced writes, if the plan tolerates that loss.
 func (sim *simulation) cutPower(m *machine) bool {
 	// In a synced plan, every topic has flush.messages=1.
 	losesRecords := m.isBroker && !sim.plan.synced
@@ -144,7 +149,7 @@ func (sim *simulation) crashAll(*machine) bool {
 		switch m := sim.machines[i]; {
 		case m.node == nil && sim.plan.synced:
 			m.losePower()
-		case m.node != nil && m.node.onCrash == nil && !sim.cutPower(m):
+		case m.node != nil && m.node.onCrash == nil && !sim.cutPower(m): // no crash is pending yet
 			sim.kill(m)
 		}
 	}
@@ -217,7 +222,8 @@ func (sim *simulation) pause(m *machine) bool {
 // partitionNetwork separates m, and perhaps a second machine, from the others. Clients reach both
 // sides, so that deposed leaders keep getting requests.
 func (sim *simulation) partitionNetwork(m *machine) bool {
-	side := slices.Compact([]*machine{m, pick(sim.scheduler, m, pick(sim.scheduler, sim.machines...))})
+	second := pick(sim.scheduler, m, pick(sim.scheduler, sim.machines...))
+	side := slices.Compact([]*machine{m, second})
 	outage := sim.outage()
 	sim.operator.tracef("separates nodes %d and %d from the others for %v", m.id, side[len(side)-1].id, outage)
 	for _, other := range sim.machines {
@@ -234,7 +240,7 @@ func (sim *simulation) partitionNetwork(m *machine) bool {
 // cutOneWay drops the messages in one direction between m and some of the other machines.
 func (sim *simulation) cutOneWay(m *machine) bool {
 	outbound := sim.chance(0.5)
-	share := pick(sim.scheduler, 0.4, 1)
+	share := pick(sim.scheduler, 0.4, 1) // the probability that a link is cut
 	outage := sim.outage()
 	for _, other := range sim.machines {
 		from, to := other, m
@@ -249,6 +255,8 @@ func (sim *simulation) cutOneWay(m *machine) bool {
 	return len(sim.machines) > 1
 }
 
+// cutLink blocks the messages in one direction for the time d. net.cut returns the function that
+// restores the link.
 func (sim *simulation) cutLink(from, to *machine, d time.Duration) {
 	sim.operator.after(d, sim.net.cut(int(from.id), int(to.id)))
 }
@@ -320,13 +328,16 @@ func (sim *simulation) submitReassignment(tp moldau.TopicPartition, replicas []i
 	return sim.submit(request)
 }
 
+// electPreferred requests the election of the preferred leaders of all partitions.
 func (sim *simulation) electPreferred(*machine) bool {
 	return sim.submit(&kmsg.ElectLeadersRequest{Version: 2})
 }
 
 func (sim *simulation) changeMinISR(*machine) bool {
 	tp, p := sim.randomPartition()
-	value := strconv.Itoa(sim.plan.minISR + sim.rand.IntN(sim.plan.replicationFactor-sim.plan.minISR+2))
+	// The new value is between the plan's minISR and the replication factor plus 1.
+	choices := sim.plan.replicationFactor - sim.plan.minISR + 2
+	value := strconv.Itoa(sim.plan.minISR + sim.rand.IntN(choices))
 	return p != nil && sim.setConfigs(tp.Topic, minISRKey, value)
 }
 

@@ -14,8 +14,9 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// Each follower fetches on its own. A real broker combines the partitions of one leader into a
-// fetch session, which allows only some of the interleavings that occur here.
+// In the simulator, each follower replica sends its own fetches. A real broker combines the
+// partitions of one leader in a fetch session, so the simulator covers more interleavings than can
+// really occur.
 
 // fetchBackoffMax is replica.fetch.backoff.ms.
 const fetchBackoffMax = 300 * time.Millisecond
@@ -83,6 +84,7 @@ func (r *localReplica) fetch(leader *machine, epoch ident.LeaderEpoch, failures 
 		// The health monitor reports a leader whose response is overdue. 0 means that none is due.
 		r.responseDue = b.scheduler.now + b.sim.plan.timeouts.fetchWait
 	}
+	// call sends a request over the simulated network. serve runs on the leader, and done here.
 	call(b.process, leader, rpc[replica.FetchResponse]{
 		interBroker: true,
 		timeout:     b.sim.plan.timeouts.fetchWait + b.sim.plan.timeouts.request,
@@ -99,7 +101,7 @@ func (r *localReplica) fetch(leader *machine, epoch ident.LeaderEpoch, failures 
 				apply(response)
 				return
 			}
-			b.onDisk(func() { apply(response) })
+			b.onDisk(func() { apply(response) }) // a slow or hung disk delays the append
 		},
 	})
 }
@@ -135,6 +137,8 @@ func (b *broker) serveFetch(f *waitingFetch, respond func(replica.FetchResponse)
 		respond(replica.FetchResponse{Code: errcode.NotLeaderOrFollower})
 		return
 	}
+	// The health monitor notes which followers still fetch. If one stops, this leader may be
+	// deposed.
 	b.monitor.Fetched(f.read.Replica.ID, b.Now().Add(b.sim.plan.timeouts.fetchWait))
 	f.respond = respond
 	if r.tryRespond(f, false /* expired */) {
@@ -152,7 +156,7 @@ func (r *localReplica) serveWaitingFetches() {
 		if f := r.waiting[i]; f.readAt != r.state() && r.tryRespond(f, false /* expired */) {
 			f.timeout.cancel()
 			r.waiting = slices.Delete(r.waiting, i, i+1)
-			i = -1 // the read may have advanced the high watermark
+			i = -1 // start over, because the read may have advanced the high watermark
 		}
 	}
 }
@@ -226,7 +230,7 @@ func (b *broker) consume(tp moldau.TopicPartition, offset moldau.Offset, readCom
 	switch {
 	case err != nil:
 		return consumed{}, errcode.KafkaStorageError
-	case !found:
+	case !found: // remote storage has no later batch, so continue with the local log
 		return b.consume(tp, result.Remote.LocalStart, readCommitted)
 	}
 	b.sim.count(remoteReads)

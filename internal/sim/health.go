@@ -20,7 +20,8 @@ type sickness struct {
 	diskLatency                  time.Duration // of each operation while the disk is slow
 	portBlockedUntil             time.Duration // the inter-broker port drops packets
 	proxyDownUntil               time.Duration // other nodes' connections to it are refused
-	// proxied is set once a proxy stands in front of the node. It then also hides the exit of the process.
+	// proxied is set once a TCP proxy stands in front of the node. A refused connection then no
+	// longer proves that the process has exited.
 	proxied bool
 }
 
@@ -94,6 +95,7 @@ func (n *node) announceRefusal(r health.Refusal) {
 	for _, m := range n.sim.machines {
 		if peer := m.node; peer != nil && peer != n {
 			notify := func() { peer.onPeerExited(n) }
+			// The kernel is a process that never dies, so it can send after the node has exited.
 			n.sim.net.send(n.machine.kernel, peer.process, "" /* kind */, nil /* size */, notify)
 		}
 	}
@@ -104,6 +106,8 @@ func (m *machine) isBehindStoppedProxy(from *process) bool {
 	return m.sim.now < m.proxyDownUntil && m.isOtherNode(from)
 }
 
+// isOtherNode reports whether p runs on another machine of the cluster. The address of a node is
+// its ID, those of clients are higher, and that of the operator is negative.
 func (m *machine) isOtherNode(p *process) bool {
 	return p.address != int(m.id) && p.address >= 0 && p.address < len(m.sim.machines)
 }
@@ -200,15 +204,19 @@ func (b *broker) abandons(tp moldau.TopicPartition) bool {
 	return p != nil && status.Abandons(b.id, p)
 }
 
-// checkSuspicion checks a change of a partition that has no cause other than suspicion (INV-H1): no
-// broker, replica or config has changed, and the leader has proposed nothing. It must leave a leader
-// from the ISR and at least the min ISR.
+// checkSuspicion checks an ISR shrink that the controller has made only because it suspects a
+// broker of being unhealthy (INV-H1). That is the case if no broker or replica has changed and the
+// leader has proposed nothing. The shrink must leave a leader from the old ISR, and at least
+// min.insync.replicas members.
 func (sim *simulation) checkSuspicion(old, im *metadata.Image, tp moldau.TopicPartition) {
 	before, p := old.Partition(tp), im.Partition(tp)
+	// Only a single metadata record can be attributed. The ledger notes the leaders' proposals.
 	if before == nil || im.Offset() != old.Offset()+1 || sim.ledgers[tp].proposedIn[before.PartitionEpoch] {
 		return
 	}
 	sameReplicas := slices.Equal(before.Replicas, p.Replicas) && slices.Equal(before.Directories, p.Directories)
+	// A broker that has changed, is not active or has the replica offline explains the shrink by
+	// itself.
 	isTroubled := func(id ident.BrokerID) bool {
 		return old.Broker(id) != im.Broker(id) || !im.Broker(id).Active() || !im.ReplicaOnline(p, id)
 	}

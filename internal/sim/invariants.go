@@ -10,6 +10,10 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
+// The checks in this file fail the run when an invariant is violated. Each message starts with the
+// invariant's ID from docs/internals/verification.md. A ledger is the checker's record of all
+// batches that were ever committed in a partition.
+
 // checkImage checks a committed image of node n against those of the other nodes.
 func (sim *simulation) checkImage(n *node, im *metadata.Image) {
 	// n.checked is the node's previous image, and sim.committed the newest one of any node.
@@ -152,6 +156,7 @@ func (sim *simulation) checkPartition(tp moldau.TopicPartition, before, p *metad
 	}
 	for _, id := range p.ISR {
 		joinedAsFollower := id != p.Leader && !slices.Contains(before.ISR, id)
+		// caughtUp has the broker epochs with which a leader has proposed each follower.
 		if joinedAsFollower &&
 			!sim.ledgers[tp].caughtUp[replica.Member{ID: id, Epoch: sim.committed.Broker(id).Epoch}] {
 			sim.failf("INV-R12: broker %d joined the ISR of %v, but only an earlier process of it has caught up",
@@ -166,7 +171,7 @@ func (sim *simulation) countTransition(before, p *metadata.Partition) {
 	extra := p.ReassignmentAndELR()
 	if p.Leader != before.Leader && p.Leader != ident.NoBroker {
 		sim.count(leaderElections)
-		sim.maybeTriggerFault(sim.machines[p.Leader])
+		sim.maybeTriggerFault(sim.machines[p.Leader]) // a good moment for the new leader to fail
 		if slices.Contains(previous.ELR, p.Leader) {
 			sim.count(elrElections)
 		} else if p.Recovering && !before.Recovering {
@@ -280,6 +285,8 @@ func (sim *simulation) checkCandidates(l *ledger) {
 	for _, ids := range [][]ident.BrokerID{p.ISR, p.ReassignmentAndELR().ELR} {
 		for _, id := range ids {
 			m := sim.machines[id]
+			// A fault may have destroyed records that the controller cannot know about: the broker
+			// has not registered since, or it has not noticed the loss itself.
 			mayLackRecords := m.lossUnreported || (m.badDisk && !slices.Contains(p.ISR, id))
 			if m.node == nil || m.node.dead || mayLackRecords {
 				continue

@@ -36,7 +36,7 @@ type committedBatch struct {
 	crc         uint32
 	size        int
 	isMarker    bool
-	id          batchID      // zero for markers, without a producer ID and in internal topics
+	id          batchID      // its client and serial number; set only for idempotent clients' batches
 	transaction *transaction // nil for markers and outside transactions
 }
 
@@ -90,6 +90,7 @@ func (l *ledger) at(offset moldau.Offset) *committedBatch {
 // or adds it to the ledger.
 func (sim *simulation) recordCommitted(l *ledger, broker ident.BrokerID, b record.Batch) {
 	if known := l.at(b.BaseOffset()); known != nil {
+		// Compaction rewrites batches, so there only the epoch must agree.
 		mayBeCompacted := l.name.Topic == compactedTopic && known.epoch == b.LeaderEpoch()
 		if !known.matches(b) && !mayBeCompacted {
 			sim.failf("INV-R1: broker %d has committed %v in %v, but offsets %d to %d were committed in epoch %d",
@@ -132,7 +133,7 @@ func (sim *simulation) recordCommitted(l *ledger, broker ident.BrokerID, b recor
 type keyValues map[string]string
 
 func (kv keyValues) apply(b record.Batch) {
-	for r, err := range b.Records(nil) {
+	for r, err := range b.Records(nil /* codecs */) {
 		must.NoError(err, "read a committed batch")
 		if r.Value == nil {
 			delete(kv, string(r.Key))
@@ -144,12 +145,13 @@ func (kv keyValues) apply(b record.Batch) {
 
 // recordProduced checks that a client's batches are committed once and in order (INV-R4, INV-R5).
 func (sim *simulation) recordProduced(l *ledger, c *committedBatch, b record.Batch) {
-	for r, err := range b.Records(nil) {
+	for r, err := range b.Records(nil /* codecs */) {
 		must.NoError(err, "read a committed batch")
 		c.id = decodeBatchID(r.Key)
 		break
 	}
-	// A replica that was rebuilt after retention has deleted a batch cannot recognize its retry.
+	// trimmedTopic, whose retention deletes records, may have duplicates: a replica that was
+	// rebuilt after the deletion of a batch cannot recognize its retry.
 	if last := l.serials[c.id.client]; c.id.serial <= last && l.name.Topic != trimmedTopic {
 		sim.failf("INV-R4, INV-R5: %v has batch %d of %s at offset %d, after its batch %d",
 			l.name, c.id.serial, sim.clients[c.id.client].name, c.base, last)

@@ -103,12 +103,14 @@ func (m *machine) start() {
 		if m.proxied && m.previous != nil {
 			m.previous.announceRefusal(health.Refusal{}) // another process answers at its address
 		}
-		m.powered, m.node = true, newNode(m)
+		m.node = newNode(m)
+		m.powered = true
 	}
 }
 
-// crash ends the process and then calls after. In half of the cases the crash comes between two
-// disk writes of one of the next events. The process cannot write or send anything after that point.
+// crash ends the process and then calls after. In half of the cases, the process runs on for up to
+// 100 ms and dies at one of its next six disk writes. It cannot write or send anything after that
+// point.
 func (m *machine) crash(after func()) {
 	n, s := m.node, m.sim.scheduler
 	n.onCrash = after
@@ -163,6 +165,8 @@ func (n *node) announceExit() {
 		}
 	}
 	n.connections = nil
+	// The peers find their new connections refused. That proves the exit unless a proxy is in
+	// between.
 	n.announceRefusal(health.Refusal{Proxied: n.machine.proxied})
 }
 

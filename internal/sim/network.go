@@ -26,8 +26,8 @@ type network struct {
 
 // link is one direction between two machines.
 type link struct {
-	cuts        int // number of network partitions that include the link
-	held        []*event
+	cuts        int      // number of network partitions that include the link
+	held        []*event // messages that arrive when the link is restored
 	lastArrival time.Duration
 }
 
@@ -173,6 +173,7 @@ func call[T any](from *process, to *machine, r rpc[T]) {
 
 // accept records a connection, so that it is reset if the process dies.
 func (n *node) accept(c *connection) {
+	// Drop the answered calls only when the slice is full, which keeps the cost per call constant.
 	if len(n.connections) == cap(n.connections) {
 		n.connections = slices.DeleteFunc(n.connections, func(c *connection) bool { return c.reset == nil })
 		n.connections = slices.Grow(n.connections, len(n.connections))

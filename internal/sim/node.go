@@ -69,6 +69,7 @@ func newNode(m *machine) *node {
 	if m.isBroker {
 		n.broker = newBroker(n)
 	}
+	// Until this process stops cleanly, the next one must assume that it was killed.
 	m.disk.clean = false
 	m.disk.lastShutdown = commitlog.ShutdownKilled
 	n.afterEvent = n.runPendingWork
@@ -119,7 +120,7 @@ func (l countingLog) Reset(to moldau.Offset) error {
 }
 
 // spawn implements env.Env.Go, with which production code starts a goroutine. fn runs as one event
-// after a short delay.
+// after a short delay. The goroutine's name tells which component it belongs to.
 func (n *node) spawn(name string, fn func()) {
 	delay := n.scheduler.between(0, n.sim.plan.syncTimeMax)
 	if strings.HasPrefix(name, "metadata") {
@@ -151,7 +152,8 @@ func (n *node) wakeQuorum() {
 }
 
 func (n *node) scheduleStep(d time.Duration) {
-	if e := n.nextStep; e != nil && e.run != nil && e.at <= n.scheduler.now+d {
+	isPending := n.nextStep != nil && n.nextStep.run != nil // run is nil once it has run or was canceled
+	if isPending && n.nextStep.at <= n.scheduler.now+d {
 		return
 	}
 	n.nextStep.cancel()
@@ -206,6 +208,7 @@ func (t transport) Send(to quorum.Voter, message []byte) {
 func (t transport) Call(to quorum.Voter, request []byte, done func([]byte, error)) (cancel func()) {
 	canceled := false
 	call(t.n.process, t.machine(to), rpc[[]byte]{
+		// The kind and the sizes serve only to measure the traffic.
 		kind:         observerTraffic,
 		timeout:      time.Minute,
 		requestSize:  func() int { return len(request) },

@@ -24,6 +24,8 @@ func (sim *simulation) administer() {
 	if sim.plan.tiering.enabled && len(sim.clients) > 0 {
 		sim.administerTiering()
 	}
+	// A partition that waits only for replicas with unreadable logs needs an operator to elect a
+	// leader.
 	sim.electWithoutUnreadableReplicas()
 	switch {
 	case sim.committed.Topic(dataTopic) == nil:
@@ -57,6 +59,7 @@ func (sim *simulation) submit(request kmsg.Request) bool {
 		return false
 	}
 	c.after(0, func() {
+		// Change appends the records that the function derives from head, the newest metadata.
 		c.metadata.Change(func(head *metadata.Image) (recs []schema.Record) {
 			switch request := request.(type) {
 			case *kmsg.CreateTopicsRequest:
@@ -173,10 +176,11 @@ func (sim *simulation) replaceVoter() {
 	})
 }
 
-// promote takes one step for a controller that is not a voter. The steps are to reserve its seat,
-// to remove the voter with its old disk, and to add it. A different leader may take each one. A
-// reserved seat is a note in the metadata that the node becomes a voter again with whichever disk
-// it has.
+// promote takes the next step to make v, a controller with a new disk, a voter again. n is the
+// active controller, and a different one may take each step:
+//
+// First, reserve its seat, which notes in the metadata that the node is to be a voter with
+// whichever disk it has. Second, remove the voter with the old disk. Third, add v.
 func (n *node) promote(v quorum.Voter) {
 	membership := n.metadata.Membership()
 	// The voter with the old disk has been silent for long enough to count as down.

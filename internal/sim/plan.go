@@ -103,6 +103,7 @@ func drawPlan(s *scheduler) plan {
 	p.minISR = min(p.replicationFactor, pick(s, 1, 2, 2, 2, 2, 3))
 	p.coordinators = !p.lossy && s.chance(0.5)
 	p.compaction = !p.lossy && s.chance(0.2)
+	// Include each fault with the probability share, and repeat if none was chosen.
 	for share := pick(s, 0.15, 0.4); len(p.faults) == 0; {
 		for _, f := range allFaults() {
 			if s.chance(share) {
@@ -114,6 +115,7 @@ func drawPlan(s *scheduler) plan {
 }
 
 // seeds returns the number of nodes that are or may become voters. They have the lowest IDs.
+// Every node gets their addresses, to ask them for the leader of the quorum.
 func (p *plan) seeds() int {
 	if p.has(voterChangeFault) {
 		return p.voters + p.brokers

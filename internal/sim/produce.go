@@ -65,6 +65,7 @@ func (b *broker) produceWithoutAck(tp moldau.TopicPartition, batch record.Batch)
 func (r *localReplica) append(
 	options partition.AppendOptions, batch record.Batch, respond func(moldau.Offset, errcode.Code),
 ) {
+	// onDisk delays the function while the simulated disk is slow or hung.
 	r.broker.onDisk(func() {
 		w := &appendWaiter{respond: respond}
 		// The error is dropped, because code describes it.

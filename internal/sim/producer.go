@@ -43,6 +43,8 @@ const thinkTime = 250 * time.Millisecond
 func runIdempotentProducer(c *client, partitions []moldau.TopicPartition) {
 	p := &producer{client: c}
 	for !c.sim.finishing {
+		// ask calls the method on that broker over the simulated network, and waits for the
+		// response.
 		id, code := ask(c, c.randomBroker(), (*broker).allocateProducerID)
 		if code != errcode.None {
 			c.sleep(retryBackoff)
@@ -65,7 +67,8 @@ func runIdempotentProducer(c *client, partitions []moldau.TopicPartition) {
 // leaders diverge, also while the ISR is too small for acks=all.
 func runPlainProducer(c *client, partitions []moldau.TopicPartition) {
 	for n := 0; !c.sim.finishing; n++ {
-		// The keys drift, so that a later value does not hide a lost tombstone.
+		// The key is one of four, in a range that keeps moving up. A later value thus does not hide
+		// a lost tombstone.
 		r := record.Record{
 			Timestamp: moldau.Timestamp(c.Now().UnixMilli()),
 			Key:       []byte{byte(n/4 + c.scheduler.rand.IntN(4))},
@@ -73,7 +76,7 @@ func runPlainProducer(c *client, partitions []moldau.TopicPartition) {
 		if c.scheduler.chance(0.6) {
 			r.Value = binary.BigEndian.AppendUint64(nil, c.scheduler.rand.Uint64())
 		}
-		b := record.NewBuilder(0)
+		b := record.NewBuilder(0 /* base offset */)
 		b.Add(r)
 		batch := mustBuild(b)
 		tp := pick(c.scheduler, partitions...)
@@ -88,7 +91,7 @@ func runPlainProducer(c *client, partitions []moldau.TopicPartition) {
 }
 
 func mustBuild(b *record.Builder) record.Batch {
-	batch, err := b.Build(nil)
+	batch, err := b.Build(nil /* codecs */)
 	must.True(err == nil, "build a batch: %v", err)
 	return batch
 }
@@ -117,6 +120,8 @@ func (p *producer) produce(tp moldau.TopicPartition) errcode.Code {
 	}
 	p.sendWindow(tp, window)
 	for i := range window {
+		// Any error is retried once, because it may only follow from the failure of an earlier
+		// batch.
 		for retried := false; window[i].code != errcode.None; retried = true {
 			code := window[i].code
 			// A deposed leader may lack the preceding batch.
@@ -132,9 +137,9 @@ func (p *producer) produce(tp moldau.TopicPartition) errcode.Code {
 	return errcode.None
 }
 
-// keepsSequence reports whether the leader of tp must be able to continue the producer's sequence.
-// It need not if it may have lost the batches (a lossy plan), if retention may have deleted them
-// before it copied them (trimmedTopic), or if a transaction may have timed out.
+// keepsSequence reports whether the leader of tp must know the producer's last sequence number. It
+// may not if the run's faults can lose committed records (a lossy plan), if retention can delete
+// batches before the leader has copied them (trimmedTopic), or if a transaction can time out.
 func (p *producer) keepsSequence(tp moldau.TopicPartition) bool {
 	return !p.sim.plan.lossy && tp.Topic != trimmedTopic && p.transactionalID == ""
 }
@@ -160,13 +165,13 @@ func (p *producer) sendWindow(tp moldau.TopicPartition, window []outgoingBatch) 
 				}
 			})
 	}
-	p.wait()
+	p.wait() // until the last response calls wake
 }
 
 func (p *producer) nextBatch(tp moldau.TopicPartition) outgoingBatch {
 	p.serial++
 	id := batchID{uint32(p.id), p.serial}
-	b := record.NewBuilder(0)
+	b := record.NewBuilder(0 /* base offset */)
 	b.ProducerID = p.identity.ID
 	b.ProducerEpoch = p.identity.Epoch
 	b.BaseSequence = p.sequences[tp]
@@ -190,7 +195,7 @@ const transactionTimeout = 3 * time.Second
 func runTransactionalProducer(c *client, partitions []moldau.TopicPartition) {
 	p := &producer{client: c, transactionalID: c.name}
 	var history []*transaction
-	for healthy := false; ; {
+	for healthy := false; ; { // healthy means that the producer needs no new initialization
 		if !healthy {
 			p.initTransactions()
 			p.checkTransactionalOffset(history)

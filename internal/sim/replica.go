@@ -17,8 +17,8 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// localReplica is a partition on a broker. Its methods do the work of the log manager and the
-// flusher.
+// localReplica is a partition on a simulated broker. Its methods do the work of a real broker's log
+// manager and of its flusher, which syncs the logs in the background.
 type localReplica struct {
 	*partition.Partition
 	broker             *broker
@@ -39,8 +39,8 @@ type localReplica struct {
 	synced               moldau.Offset // the highest recovery point that the checker has seen
 
 	tasks        tierTasks         // the tiered storage work in progress
-	checkedStart moldau.Offset     // the local log start offset at the last check of the tiers
-	continuedIn  ident.LeaderEpoch // the last epoch in which that check has seen it lead
+	checkedStart moldau.Offset     // the local log start offset at the checker's last look
+	continuedIn  ident.LeaderEpoch // the last epoch in which it was compared with the remote log
 }
 
 // storedLog is the location of a log and its checkpointed offsets.
@@ -95,8 +95,8 @@ func (b *broker) settings(topic string) *partition.Settings {
 	if t := b.image.Topic(topic); t != nil {
 		s.Mirror = t.Mirror
 	}
-	// the controller validates it
-	s.MinInSync, _ = strconv.Atoi(b.image.Config(metadata.Resource{Type: schema.TopicResource, Name: topic})[minISRKey])
+	configs := b.image.Config(metadata.Resource{Type: schema.TopicResource, Name: topic})
+	s.MinInSync, _ = strconv.Atoi(configs[minISRKey]) // the controller has validated it
 	s.Log.SegmentBytes = int64(p.segmentBytes)
 	s.Log.FileDeleteDelayMs = 0
 	if p.tiering.enabled {
@@ -104,6 +104,7 @@ func (b *broker) settings(topic string) *partition.Settings {
 	}
 	switch topic {
 	case trimmedTopic:
+		// Tiny segments give retention and compaction work to do in a short run.
 		s.Log.SegmentBytes = 512
 		s.Log.RetentionBytes = p.trimmedRetentionBytes()
 	case compactedTopic:
@@ -147,7 +148,7 @@ func (r *localReplica) open() {
 		err = log.Corruption()
 	}
 	isDamaged := errors.Is(err, commitlog.ErrIncomplete) || errors.Is(err, commitlog.ErrCorrupt)
-	if isDamaged && stored.lostFile {
+	if isDamaged && stored.lostFile { // damage without such a fault is a violation
 		b.tracef("cannot open %v: %v", r.Name, err)
 		stored.closed = clean
 		r.Fail(err)
@@ -212,7 +213,8 @@ func (r *localReplica) delete() {
 // runPendingWork does the work that the last event has made possible.
 func (r *localReplica) runPendingWork() {
 	r.serveWaitingFetches()
-	// The transaction and share coordinators sync some of their records in every topic configuration.
+	// In a synced plan, all topics have flush.messages=1. The transaction and share coordinators
+	// sync some of their records in any case.
 	mustSync := r.broker.sim.plan.synced || r.Name.Topic == ident.TransactionTopic || r.Name.Topic == ident.ShareTopic
 	hasUnsynced := r.log != nil && r.log.RecoveryPoint() < r.log.End()
 	if r.syncing || !mustSync || !hasUnsynced {
@@ -274,7 +276,7 @@ func (r *localReplica) compact() {
 		MapBytes:    1 << 20,
 		MapLoad:     0.9,
 		BufferBytes: 16 << 10,
-	}, func(int64) error { return nil })
+	}, func(int64) error { return nil } /* throttle */)
 	if !r.failOn(err, "compact") && stats.RecordsDropped > 0 {
 		r.broker.tracef("compacts %v below offset %d", r.Name, stats.End)
 		r.broker.sim.count(compactions)
@@ -314,7 +316,7 @@ func (r *localReplica) checkpoint() {
 func (r *localReplica) scheduleTruncation() {
 	r.afterDiskWrite(func() {
 		if r.CheckpointRequest().Restarts {
-			r.verified = 0 // the follower may discard committed records to copy them again
+			r.verified = 0 // the log starts anew, so the checker must compare it again
 		}
 		r.failOn(r.SetAside(r.setAside), "set aside records of")
 		r.checkpoint()

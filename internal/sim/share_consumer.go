@@ -21,8 +21,8 @@ const (
 	isolationTime = 4 * time.Second
 )
 
-// Of each thousand seeds, those from firstShareSeed to the tiered ones have a share group, as have
-// those from firstTieredShareSeed on.
+// The last three digits of a seed decide whether the run has a share group. Runs without tiered
+// storage have one from firstShareSeed on, and runs with it from firstTieredShareSeed on.
 const (
 	firstShareSeed       = 500
 	firstTieredShareSeed = 950
@@ -34,7 +34,7 @@ func hasShareGroup(seed uint64) bool {
 
 // addShareGroup adds share consumers to a plan that keeps all committed records.
 func (p *plan) addShareGroup(s *scheduler) {
-	if p.lossy {
+	if p.lossy { // the run's faults may lose committed records
 		return
 	}
 	if s.chance(0.7) { // a cluster that can replace any leader
@@ -58,7 +58,7 @@ func (p *plan) addShareGroup(s *scheduler) {
 		KeyOrder:           s.chance(0.3),
 	}
 	p.sharePauseMax = pick(s, thinkTime, 2*time.Second)
-	if s.chance(0.3) { // other faults usually stop the isolated leader, or its replacement
+	if s.chance(0.3) { // isolation alone, because other faults usually disturb that scenario
 		p.faults = nil
 	}
 	p.faults = append(p.faults, fault{leaderIsolationFault, (*simulation).isolateLeader})
@@ -119,6 +119,7 @@ func (sim *simulation) startShareConsumers(partitions []moldau.TopicPartition) {
 func (c *shareConsumer) initializeState(partitions []moldau.TopicPartition) {
 	topic := c.sim.committed.Topic(dataTopic).ID
 	for _, tp := range partitions {
+		// NoStartOffset leaves the choice of the start offset to the leader.
 		request := schema.ShareRequest{
 			Op:    schema.InitializeShare,
 			Key:   schema.ShareKey{Group: shareGroup, Topic: topic, Partition: tp.Partition},
@@ -137,7 +138,8 @@ func (c *shareConsumer) initializeState(partitions []moldau.TopicPartition) {
 // While faults are injected, the consumer may misbehave or stop early.
 func (c *shareConsumer) poll(tp moldau.TopicPartition) {
 	to := c.leader(tp)
-	if c.sim.isolated != nil && c.misbehaves(0.9) { // it waits for the successor
+	// While a fault has cut a leader off, the consumer usually waits for that leader's successor.
+	if c.sim.isolated != nil && c.misbehaves(0.9) {
 		to = c.sim.committed.Partition(tp).Leader
 		if to == c.sim.isolated.id {
 			c.sleep(thinkTime)
@@ -148,7 +150,7 @@ func (c *shareConsumer) poll(tp moldau.TopicPartition) {
 	for isLast := false; ; {
 		request.mode = pick(c.scheduler, share.BatchOptimized, share.RecordLimit)
 		request.maxRecords = pick[int32](c.scheduler, 1, 3, 20)
-		if isLast { // it leaves a backlog
+		if isLast { // only acknowledge, and leave the other records for later
 			request.maxRecords = 0
 		}
 		ranges, ok := c.send(to, request)
@@ -161,7 +163,8 @@ func (c *shareConsumer) poll(tp moldau.TopicPartition) {
 			return
 		}
 		if former := c.sim.isolated; former != nil && former.id != to && c.misbehaves(0.5) {
-			// Another member, which has old metadata, asks for the same records.
+			// Another member, with the inverted ID and stale metadata, asks the old leader for the
+			// same records.
 			c.send(former.id, shareRequest{partition: tp, member: ^c.member, maxRecords: 20})
 		}
 		c.sleep(thinkTime / 10)
@@ -174,6 +177,7 @@ func (c *shareConsumer) poll(tp moldau.TopicPartition) {
 	}
 }
 
+// misbehaves returns true with probability p while faults are injected, and false afterwards.
 func (c *shareConsumer) misbehaves(p float64) bool { return c.sim.injecting && c.scheduler.chance(p) }
 
 // work returns an acknowledgement for each record.
@@ -224,7 +228,7 @@ func (c *shareConsumer) send(to ident.BrokerID, request shareRequest) ([]share.R
 	if code != errcode.None {
 		return nil, false
 	}
-	q := c.sim.queues[request.partition.Partition]
+	q := c.sim.queues[request.partition.Partition] // the checker's record of the partition
 	if response.ackCode == errcode.None {
 		q.confirmed(request.acks)
 	} else {

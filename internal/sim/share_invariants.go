@@ -48,9 +48,10 @@ func (q *queue) record(offset moldau.Offset) *queuedRecord {
 // copy of the committed log.
 func (q *queue) hasBacklog() bool { return q.start < q.sim.ledgers[q.name].end }
 
-// acquired checks that records were neither locked (INV-Q2) nor accepted (INV-Q3). A deposed leader
-// cannot know that, so a violation counts only once the records are sent. The returned function
-// reports it.
+// acquired checks that the records that the leader sp has acquired for a member were neither locked
+// (INV-Q2) nor accepted (INV-Q3) before. A deposed leader may acquire such records, as long as it
+// never sends them. So the returned function, which is called when they are sent, reports the
+// violation.
 func (q *queue) acquired(sp *sharePartition, member share.Member, ranges []share.Range) (onSend func()) {
 	onSend = func() {}
 	now := sp.broker.Now()
@@ -128,7 +129,8 @@ func (q *queue) received(ranges []share.Range) {
 }
 
 // stored checks that the start offset passes only records that were accepted, have a committed dead
-// letter, or cannot be read by the group (INV-Q1).
+// letter, or cannot be read by the group (INV-Q1). sim.decide records the outcome that this implies
+// for a transaction, and fails if it contradicts an earlier one.
 func (q *queue) stored(state schema.ShareState) {
 	if q.start < 0 {
 		q.start = state.Start

@@ -20,16 +20,17 @@ type sharePartition struct {
 	*share.Partition // nil until the state has been read
 	replica          *localReplica
 	broker           *broker
-	queue            *queue
+	queue            *queue // the invariant checker's record of the deliveries
 	leaderEpoch      ident.LeaderEpoch
 	stateEpoch       int32
 
-	isWriting, isProducing bool
+	isWriting, isProducing bool // a write of the state, or a batch of dead letters, is in flight
 	replies                []shareReply
-	timer                  *event
+	timer                  *event // for the next end of a lock, a backoff or a delay
 }
 
-// shareReply is a response that waits for a write.
+// shareReply is a response that waits until the share coordinator has stored a version of the
+// delivery state.
 type shareReply struct {
 	version share.Version
 	send    func(errcode.Code)
@@ -101,6 +102,7 @@ func (b *broker) serveShare(request shareRequest, respond func(shareResponse, er
 	r.share.proceed()
 }
 
+// isCurrent reports whether the replica still leads in the epoch for which sp was created.
 func (sp *sharePartition) isCurrent() bool {
 	r := sp.replica
 	return r.share == sp && r.IsLeader() && r.Online() && r.Epoch() == sp.leaderEpoch
@@ -123,6 +125,7 @@ func (sp *sharePartition) askCoordinator(
 		to.executeShareState(request, respond)
 	}
 	to := b.leaderOf(coordinatorPartition(ident.ShareTopic))
+	// send runs serve on that broker, over the simulated network.
 	send(b.sim, b.process, to, serve, func(result schema.ShareResult, code errcode.Code) {
 		if sp.isCurrent() {
 			done(result, code)
@@ -177,9 +180,10 @@ func (sp *sharePartition) serve(request shareRequest, respond func(shareResponse
 	case request.maxRecords > 0:
 		a := sp.acquire(request)
 		version = max(version, a.Version) // the response waits until both changes are stored
+		// A deposed leader may acquire any record, so the checker objects only once they are sent.
 		checkDelivery := sp.queue.acquired(sp, request.member, a.Ranges)
 		deliver = func() {
-			if !sp.Send(sp.broker.Now(), a) {
+			if !sp.Send(sp.broker.Now(), a) { // the acquisition is no longer valid
 				sp.Cancel(sp.broker.Now(), a)
 				return
 			}

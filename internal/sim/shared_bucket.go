@@ -21,10 +21,11 @@ import (
 	"github.com/moldau/moldau/internal/store/remote"
 )
 
-// This file simulates several clusters on one bucket (ADR 0050): an original, clones of its disks and
-// restores of its backups. All of them try to change the objects of one topic all the time, and
-// operators try to take it over. A cluster is reduced to its committed metadata and to brokers that
-// follow it with a delay, because the rest of a run covers what happens inside a cluster.
+// This file simulates several clusters on one tiered storage bucket: an original, clones of its
+// disks and restores of its backups. All of them try to change the objects of one topic all the
+// time, and operators try to take it over. A cluster is reduced to its committed metadata and to
+// brokers that follow it with a delay, because the rest of a run covers what happens inside a
+// cluster.
 
 // The owner of a topic is the one cluster that may change its objects. It writes marker objects to
 // the bucket: a claim, which one of a higher generation overrides, and periodic heartbeats. After a
@@ -63,7 +64,7 @@ type tenant struct {
 	s       *sharedBucket
 	name    string
 	history []*metadata.Image // as committed
-	// gapAt is the time of the start of all brokers or of the takeover, whichever was last.
+	// gapAt is when the grace period last began: at the start of all brokers, or at a takeover.
 	gapAt time.Duration
 	// inherits is set if the cluster got objects at that time, which another cluster may need.
 	inherits bool
@@ -97,6 +98,7 @@ func runSharedBucket(seed uint64, trace io.Writer, coverage *Coverage) error {
 	})
 	s.startCluster(im)
 	s.runFor(2 * time.Second)
+	// With a segment, the topic has objects that the clusters can contend for.
 	s.clusters[0].commit(&schema.RemoteLog{
 		RemoteLogChange: metadata.RemoteLogChange{Topic: s.topic, Append: []metadata.RemoteSegment{{End: 1}}},
 		Version:         1,
@@ -112,6 +114,9 @@ func runSharedBucket(seed uint64, trace io.Writer, coverage *Coverage) error {
 	return s.failure
 }
 
+// disturb does one random thing. Out of eight times, it starts a copy of a cluster twice and
+// takeovers three times. Unless the run is calm, it restarts a cluster once and pauses brokers
+// twice.
 func (s *sharedBucket) disturb() {
 	c := pick(s.scheduler, s.clusters...)
 	choice := s.rand.IntN(8)
@@ -204,6 +209,7 @@ func (s *sharedBucket) permit(b *tenantBroker, listedAt time.Duration) {
 		s.failf("INV-S7: %s may change the objects of an original that is running", b.name)
 	}
 	for j, other := range s.tenures {
+		// A successor has a higher generation, or the same one and a later start.
 		isSuccessor := cmp.Or(cmp.Compare(other.claim.Generation, claim.Generation), cmp.Compare(j, i)) > 0
 		if isSuccessor && other.cluster != b.cluster && other.start < listedAt {
 			s.failf("INV-S6: %s may change the objects, although %s did so before its listing",
@@ -329,6 +335,7 @@ func (b *tenantBroker) changeOwner(change *schema.OwnerChange, next func()) {
 	})
 }
 
+// tryToDelete asks the keeper for permission, as a deletion would, and checks the answer.
 func (b *tenantBroker) tryToDelete() {
 	s := b.cluster.s
 	if !b.image().Owns(s.topic) {
@@ -346,8 +353,9 @@ func (b *tenantBroker) tryToDelete() {
 	})
 }
 
-// checkDeletion checks that the grace period has passed. It may count two intervals that began before
-// a takeover. A broker that has not seen the takeover yet acts under the earlier claim.
+// checkDeletion checks that the grace period has passed. The keeper measures it in heartbeat
+// intervals, two of which may have begun before a takeover. A broker that has not seen the takeover
+// yet is not checked, because it acts under the earlier claim.
 func (b *tenantBroker) checkDeletion() {
 	c := b.cluster
 	s := c.s
@@ -391,6 +399,8 @@ func (b *tenantBroker) keepOwnership() {
 	})
 }
 
+// advance proposes the next heartbeat. If that proposal is committed, it writes the heartbeat to
+// the bucket and deletes the obsolete ones.
 func (b *tenantBroker) advance(owners *schema.Owners) {
 	s := b.cluster.s
 	change := b.keeper.Next(b.image(), owners, ident.NewUUID(s.fill), 0 /* writeTime */, sharedGrace.Milliseconds())

@@ -1,5 +1,5 @@
 // Package sim is a deterministic simulator of a Moldau cluster. docs/internals/simulator.md
-// describes what it checks and what it leaves out, and ADR 0029 explains the design.
+// describes what it checks and what it leaves out.
 //
 // A run executes the production code of the metadata quorum, the controller, the partitions, the
 // coordinators and the commit log on one thread, with a virtual clock, an in-memory file system and
@@ -84,12 +84,12 @@ type simulation struct {
 	// replacingVoter is set from the loss of a voter's disk until the new disk is a voter.
 	replacingVoter bool
 
-	// The checker's knowledge.
-	committed    *metadata.Image // the newest image that any node has applied
-	images       map[moldau.Offset]*metadata.Image
-	ledgers      map[moldau.TopicPartition]*ledger
+	// What the checker of the invariants has seen so far.
+	committed    *metadata.Image                   // the newest image that any node has applied
+	images       map[moldau.Offset]*metadata.Image // the first one seen at each offset
+	ledgers      map[moldau.TopicPartition]*ledger // every batch that was ever committed
 	transactions map[rsm.Producer]*transaction
-	controllers  map[ident.LeaderEpoch]*node
+	controllers  map[ident.LeaderEpoch]*node // the active one of each epoch
 	producerIDs  map[ident.ProducerID]bool
 	queues       []*queue // what the share group has done with each partition of dataTopic, or nil
 }
@@ -131,7 +131,7 @@ func newSimulation(s *scheduler, p plan) *simulation {
 	sim.config = controller.Env{ClusterID: clusterID, Config: &static, NewTopicID: sim.newUUID, Seed: s.rand.Uint64()}
 
 	firstBroker := 0
-	if p.dedicated {
+	if p.dedicated { // the voters are not brokers
 		firstBroker = p.voters
 	}
 	for id := range firstBroker + p.brokers {

@@ -38,6 +38,7 @@ type tierTasks struct{ uploading, sweeping, downloading bool }
 func (b *broker) startTiering() {
 	sim := b.sim
 	b.store = sim.bucket.Client()
+	// The hook fails requests. With ErrLostResponse, the request still takes effect.
 	b.store.SetHook(func(memstore.Op) error {
 		switch {
 		case b.dead || b.scheduler.now < b.machine.storeDownUntil:
@@ -71,7 +72,7 @@ func (b *broker) startTiering() {
 func (b *broker) afterStoreRequest(fn func(context.Context)) {
 	latency := b.sim.plan.tiering.latencyMax
 	if b.sim.injecting && b.scheduler.chance(0.05) {
-		latency = delayMax
+		latency = delayMax // exceeds every timeout
 	}
 	b.after(b.scheduler.between(0, latency), func() { fn(context.Background()) })
 }
@@ -234,7 +235,8 @@ func (r *localReplica) applyLocalRetention() {
 	})
 }
 
-// sweep lists the partition's objects and deletes the garbage. Its image is old by then.
+// sweep lists the partition's objects and deletes the garbage. It decides with the metadata from
+// before the listing, which may be stale by then.
 func (r *localReplica) sweep() {
 	b := r.broker
 	log, epoch := r.RemoteLog(), r.Epoch()
@@ -321,6 +323,8 @@ func (r *localReplica) readRemote(
 			continue
 		}
 		c.aborted = index.AppendAborted(c.aborted, request.Offset, next)
+		// A transaction that is open at the end of s may be aborted in a later segment or in the
+		// local log, so read_committed goes on until none that overlaps the records is open.
 		if !request.Committed || s.FirstOpen >= next {
 			return c, true, nil
 		}

@@ -19,12 +19,12 @@ type tieringPlan struct {
 	enabled                               bool
 	late                                  bool // dataTopic already has records when it becomes tiered
 	localRetentionBytes, localRetentionMs int
-	copyLagBytes                          int           // 0 or -1, so it also serves as remote.copy.lag.ms
+	copyLagBytes                          int           // 0 or -1; used for remote.copy.lag.bytes and .ms
 	latencyMax                            time.Duration // of a request to the store
 	errorRate                             float64       // probability that a request fails
 }
 
-// firstTieredSeed divides each thousand seeds into those without and with tiered storage.
+// A run has tiered storage if the last three digits of its seed are at least firstTieredSeed.
 const firstTieredSeed = 700
 
 func isTiered(seed uint64) bool { return seed%1000 >= firstTieredSeed }
@@ -149,7 +149,8 @@ func (sim *simulation) toggleTiering(*machine) bool {
 			strconv.FormatBool(!sim.committed.Tiered(trimmedTopic)))
 }
 
-// pauseCopying sets remote.log.copy.disable until administerTiering resets it.
+// pauseCopying sets remote.log.copy.disable until administerTiering resets it. The local retention
+// must then equal the total retention, which -2 selects.
 func (sim *simulation) pauseCopying(*machine) bool {
 	return sim.setConfigs(pick(sim.scheduler, dataTopic, trimmedTopic), copyDisableKey, "true",
 		localRetentionBytesKey, "-2", localRetentionMsKey, "-2")

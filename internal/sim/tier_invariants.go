@@ -22,7 +22,8 @@ import (
 type archive struct {
 	batches   []record.Batch                     // of dataTopic, from offset 0
 	producers map[ident.ProducerID]moldau.Offset // of dataTopic: the first offset of each
-	// start is the highest committed log start offset that a leader has reported, in startEpoch.
+	// start is the highest committed log start offset that a leader has reported. From the leader
+	// epoch startEpoch on, no leader may report a lower one.
 	start      moldau.Offset
 	startEpoch ident.LeaderEpoch
 }
@@ -129,8 +130,9 @@ func (sim *simulation) checkStoreError(tp moldau.TopicPartition, s metadata.Remo
 	}
 }
 
-// checkExpiry checks that retention keeps retention.bytes of records from start on (KAFKA-17062).
-// The ledger may lack the leader's last records, and a segment may begin before the log start.
+// checkExpiry checks that at least retention.bytes of records remain if the log start offset moves
+// to start (KAFKA-17062). It adds the local log to the older batches in the ledger, the checker's
+// record of committed batches, because the ledger may lack the leader's last records.
 func (sim *simulation) checkExpiry(r *localReplica, start moldau.Offset) {
 	if r.Name.Topic != trimmedTopic { // the only topic with retention
 		sim.failf("INV-S4: broker %d expires the records of %v below offset %d", r.broker.id, r.Name, start)
@@ -182,7 +184,7 @@ func (sim *simulation) checkTiers(r *localReplica) {
 		sim.failf("INV-S2: the local log of %v starts at offset %d on broker %d, but the remote log ends at %d",
 			r.Name, r.checkedStart, id, end)
 	}
-	want := 0
+	want := 0 // the producers that have written below the local log start offset
 	for _, first := range a.producers {
 		if first < r.checkedStart {
 			want++

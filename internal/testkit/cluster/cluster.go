@@ -110,7 +110,7 @@ func (c *Cluster) Close() {
 	}
 	for _, n := range c.nodes {
 		n.Wait()
-		n.client.release()
+		n.client.release() // the ports stay reserved across restarts, until now
 		n.controller.release()
 	}
 }

@@ -67,7 +67,7 @@ func createTopic(admin *kadm.Client, topic Topic) error {
 }
 
 // Leader waits until all running brokers agree on a running leader of the partition, and returns
-// its ID.
+// its ID. Broker IDs start at 1.
 func (c *Cluster) Leader(topic string, partition int) (int, error) {
 	var leader int
 	err := c.awaitMetadata(fmt.Sprintf("%s-%d has a leader", topic, partition), func(m *kmsg.MetadataResponse) bool {

@@ -101,7 +101,7 @@ func (m *member) run(ctx context.Context, opts []kgo.Opt) error {
 	defer client.Close()
 	for sleep(ctx, time.Duration(m.random.Int64N(int64(200*time.Millisecond)))) {
 		records := client.PollFetches(ctx).Records()
-		switch m.random.IntN(80) {
+		switch m.random.IntN(80) { // each fault follows one poll in 80
 		case 0:
 			crash()
 			return nil
@@ -165,6 +165,7 @@ func (m *member) onAcknowledged(_ *kgo.Client, results kgo.ShareAckResults) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, r := range results {
+		// A failure stays recorded. The map is nil until the member has acknowledged anything.
 		if ok, isKnown := m.confirmed[r.Partition]; m.confirmed != nil && (ok || !isKnown) {
 			m.confirmed[r.Partition] = r.Err == nil
 		}

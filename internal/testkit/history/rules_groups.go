@@ -7,7 +7,8 @@ import (
 
 // groupRules are the rules for consumer groups. The request of an event began at the time From and
 // ended at To. A Position event is an offset fetch. The commit point of a commit is the commit
-// itself, or the end of its transaction, and is nil if that transaction was not committed.
+// itself, or the end of its transaction, and is nil if that transaction was not committed. A commit
+// took effect if both it and its commit point were acknowledged.
 var groupRules = []Rule{
 	{
 		Name:        LatestCommittedOffset,

@@ -7,7 +7,9 @@ import (
 
 // recordRules are the rules for producing and consuming. The request of an event began at the time
 // From and ended at To. Log events are the records that the final read of the log has found. A
-// Bounds event has the last stable offset in Offset, and the high watermark in Until.
+// Bounds event has the last stable offset in Offset, and the high watermark in Until. The index has
+// the Log events by value in log and by location in logAt, and the Send events by value in sent. A
+// send took effect if it was acknowledged, and so was the commit of its transaction, if any.
 var recordRules = []Rule{
 	{
 		Name:        ConsistentReads,

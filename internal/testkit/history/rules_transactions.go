@@ -75,6 +75,8 @@ func checkNoUncommittedReads(ix *index, report reportFunc) {
 	}
 }
 
+// checkProducerFencing looks for a visible record that a client sent after another client had taken
+// over its transactional ID (a Begin event), and before it took the ID back.
 func checkProducerFencing(ix *index, report reportFunc) {
 	for _, e := range ix.byKind[Send] {
 		if e.Txn == 0 || ix.log[e.Value] == nil {
@@ -97,6 +99,9 @@ func checkProducerFencing(ix *index, report reportFunc) {
 	}
 }
 
+// checkExactlyOnceCopy checks a workload that copies records to another topic. The Source of a copy
+// is the value of its original, and a Position event has the committed offset of a source
+// partition.
 func checkExactlyOnceCopy(ix *index, report reportFunc) {
 	copies, sources := map[string]*Event{}, map[string]bool{}
 	last := map[[2]Location]*Event{} // by source and destination partition
