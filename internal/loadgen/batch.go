@@ -45,8 +45,8 @@ var Codecs = map[string]kgo.CompressionCodec{
 
 // NewBatch builds a batch of records without keys. The values are consecutive valueLen-byte slices
 // of fill, which repeats as needed. If records is 0, the batch holds as many records as fit in
-// plainMax uncompressed bytes.
-func NewBatch(records, valueLen, plainMax int, codec string, fill []byte) (Batch, error) {
+// uncompressedBytesMax uncompressed bytes.
+func NewBatch(records, valueLen, uncompressedBytesMax int, codec string, fill []byte) (Batch, error) {
 	comp, ok := Codecs[codec]
 	if !ok {
 		return Batch{}, fmt.Errorf("unknown compression %q: use none, gzip, snappy, lz4 or zstd", codec)
@@ -65,7 +65,7 @@ func NewBatch(records, valueLen, plainMax int, codec string, fill []byte) (Batch
 		}
 		longer := appendRecord(body, int64(n), 0 /* timestampDelta */, nil /* key */, value)
 		hasEnoughRecords := records > 0 && n == records
-		isFull := records == 0 && n > 0 && headerLen+len(longer) > plainMax
+		isFull := records == 0 && n > 0 && headerLen+len(longer) > uncompressedBytesMax
 		if hasEnoughRecords || isFull {
 			break
 		}

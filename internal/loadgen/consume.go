@@ -53,6 +53,7 @@ func (c Cluster) Consume(ctx context.Context, s ConsumeSpec) (*Report, error) {
 	// spreadClients distributes the clients over the leaders, each with all partitions of its
 	// leader.
 	all := assignPartitions(spreadClients(s.Clients, leaders))
+	// run connects the clients, calls the function for each concurrently and merges the reports.
 	r, err := c.run(ctx, all, func(_ context.Context, i int, conn *Conn) (*Report, error) {
 		report := &Report{}
 		start := time.Now()
@@ -62,7 +63,7 @@ func (c Cluster) Consume(ctx context.Context, s ConsumeSpec) (*Report, error) {
 			return timeIsUp || hasEnoughRecords
 		}
 		for pass := 0; (s.Passes == 0 || pass < s.Passes) && !expired(); pass++ {
-			if err := consumeOnce(conn, s, all[i].partitions, report, expired); err != nil {
+			if err := consumePass(conn, s, all[i].partitions, report, expired); err != nil {
 				return report, err
 			}
 		}
@@ -98,7 +99,7 @@ func assignPartitions(all []client) []client {
 	return assigned
 }
 
-func consumeOnce(conn *Conn, s ConsumeSpec, partitions []int32, report *Report, expired func() bool) error {
+func consumePass(conn *Conn, s ConsumeSpec, partitions []int32, report *Report, expired func() bool) error {
 	from, err := conn.listOffsets(s.Topic, partitions, earliest)
 	if err != nil {
 		return err
@@ -111,7 +112,8 @@ func consumeOnce(conn *Conn, s ConsumeSpec, partitions []int32, report *Report, 
 		s.PartitionBytes = 1 << 20
 	}
 	f := newFetcher(conn, s.Topic, from, end, s.PartitionBytes)
-	start, earlier := time.Now(), report.Bytes
+	start := time.Now()
+	bytesBeforePass := report.Bytes
 	for len(f.at) > 0 && !expired() {
 		fetchStart := time.Now()
 		records, size := 0, 0
@@ -129,7 +131,7 @@ func consumeOnce(conn *Conn, s ConsumeSpec, partitions []int32, report *Report, 
 		report.Bytes += int64(size)
 		s.Meter.add(records, size)
 		if s.Rate > 0 {
-			secondsAtRate := float64(report.Bytes-earlier) / s.Rate
+			secondsAtRate := float64(report.Bytes-bytesBeforePass) / s.Rate
 			time.Sleep(time.Until(start.Add(time.Duration(secondsAtRate * float64(time.Second)))))
 		}
 	}
@@ -204,6 +206,7 @@ func (f *fetcher) fetch(each func(batch []byte) error) error {
 					t.Topic, p.Partition, f.at[p.Partition], err)
 			}
 			var batchErr error
+			// eachBatch returns the offset after the last complete batch.
 			f.at[p.Partition] = eachBatch(p.RecordBatches, f.at[p.Partition], func(batch []byte) {
 				if batchErr == nil {
 					batchErr = each(batch)

@@ -58,6 +58,7 @@ func (c Cluster) EndToEnd(ctx context.Context, s EndToEndSpec) (*Report, error) 
 	if s.Tick == 0 {
 		s.Tick = time.Millisecond
 	}
+	// A batch has a whole number of records, so the tick is adjusted to keep the rate.
 	recordsPerBatch := max(int(s.Rate*s.Tick.Seconds()+0.5), 1)
 	s.Tick = time.Duration(float64(recordsPerBatch) / s.Rate * float64(time.Second))
 	s.ValueLen = max(cmp.Or(s.ValueLen, 100), MinValueLen)
@@ -127,10 +128,10 @@ func (e *endToEnd) send(ctx context.Context, conn *Conn) error {
 // sendRequests sends each batch at its scheduled time, until all are sent, the run is stopped or
 // ctx is done.
 func (e *endToEnd) sendRequests(ctx context.Context, conn *Conn, version int16, window chan<- struct{}) error {
-	due := pacer{start: e.start, interval: e.spec.Tick}
+	schedule := pacer{start: e.start, interval: e.spec.Tick}
 	var out []byte
 	for n := range e.batches.Load() {
-		due.wait(ctx)
+		schedule.wait(ctx) // until the next batch is due
 		if e.stopped() {
 			e.batches.Store(n)
 			return nil
@@ -207,7 +208,7 @@ func (e *endToEnd) request(version int16, n int64) *kmsg.ProduceRequest {
 // consume reads until it has received every record. sent delivers the sender's result.
 func (e *endToEnd) consume(f *fetcher, sent <-chan error) (*Report, error) {
 	report := &Report{}
-	var next uint64
+	var next uint64 // the sequence number of the record that must come next
 	for {
 		batches := e.batches.Load()
 		total := uint64(batches) * uint64(e.recordsPerBatch)

@@ -54,6 +54,7 @@ func (c Cluster) Produce(ctx context.Context, s ProduceSpec) (*Report, error) {
 	// Each client connects to one leader and gets all partitions of that leader.
 	all := spreadClients(s.Clients, leaders)
 	var started atomic.Int64
+	// run connects the clients, calls the function for each concurrently and merges the reports.
 	r, err := c.run(ctx, all, func(ctx context.Context, i int, conn *Conn) (*Report, error) {
 		p, err := newProducer(conn, s, all[i].partitions, i)
 		if err != nil {
@@ -90,15 +91,15 @@ type frame struct {
 type producer struct {
 	conn       *Conn
 	spec       ProduceSpec
-	perRequest int
+	perRequest int     // batches in a request
 	frames     []frame // sent round-robin
 	nextFrame  int
 	resp       kmsg.ProduceResponse
-	id         int64
+	id         int64 // the producer ID
 	epoch      int16
-	sequences  map[int32]int32
-	pacer      pacer
-	started    *atomic.Int64 // requests started by all clients
+	sequences  map[int32]int32 // the next sequence number, by partition
+	pacer      pacer           // yields the scheduled send times; without an interval it never waits
+	started    *atomic.Int64   // requests started by all clients
 	report     Report
 }
 
@@ -159,6 +160,8 @@ func (p *producer) encode(version int16, partitions []int32) frame {
 	r.Topics = append(r.Topics, t)
 	// send fills in the correlation ID.
 	f := frame{bytes: p.conn.format.AppendRequest(nil, r, 0), partitions: partitions}
+	// All batches have the same bytes, so a search finds their positions. send writes the sequence
+	// numbers there.
 	at := 0
 	for range partitions {
 		at += bytes.Index(f.bytes[at:], p.spec.Batch.Bytes)
@@ -247,7 +250,7 @@ func (p *producer) runPipelined(ctx context.Context) error {
 	defer cancel()
 	window := make(chan struct{}, p.spec.InFlight)
 	due := make(chan time.Time, p.spec.InFlight)
-	first := p.conn.correlationID + 1
+	responseID := p.conn.correlationID + 1 // of the next response
 	failed := make(chan error, 1)
 	go func() { // the loop below waits for this goroutine to close due
 		defer close(due)
@@ -259,6 +262,7 @@ func (p *producer) runPipelined(ctx context.Context) error {
 				return
 			}
 			if p.spec.Rate == 0 {
+				// Without a schedule, the latency counts from the send.
 				at = time.Now()
 			}
 			due <- at
@@ -271,11 +275,11 @@ func (p *producer) runPipelined(ctx context.Context) error {
 	var err error
 	for at := range due {
 		if err == nil {
-			if err = p.readAck(first, at); err != nil {
+			if err = p.readAck(responseID, at); err != nil {
 				cancel()
 				_ = p.conn.SetDeadline(time.Unix(1, 0)) // the sender may be blocked in a write
 			}
-			first++
+			responseID++
 		}
 		<-window
 	}

@@ -25,7 +25,7 @@ type Decoder struct {
 	// look as if each record had another schema ID. 0 means no limit.
 	FailedLookupsMax int
 
-	lookups lookups
+	lookups lookups // remembers the failed ones, so that they are not repeated for each record
 }
 
 // Decode decodes the key and the value of r. Data that does not fit its format is left as Base64,
@@ -35,6 +35,8 @@ func (d *Decoder) Decode(ctx context.Context, r *kgo.Record) Record {
 	for i, h := range r.Headers {
 		headers[i] = moldau.Header{Key: []byte(h.Key), Value: h.Value}
 	}
+	// The records of the coordinators' topics have their own decoding, unless the user has chosen a
+	// format.
 	out, isInternal := decodeInternal(r)
 	if !isInternal || !d.Key.isAuto() {
 		out.Key = d.decode(ctx, serde.Context{Topic: r.Topic, Key: true, Headers: &headers}, d.Key, r.Key)
@@ -74,7 +76,7 @@ func (d *Decoder) decode(ctx context.Context, c serde.Context, format Format, b 
 	if b == nil {
 		return Field{}
 	}
-	if layout, inner, ok := format.cutWindow(); ok {
+	if layout, inner, ok := format.cutWindow(); ok { // a windowed key of Kafka Streams
 		return d.decodeWindowed(ctx, c, layout, inner, b)
 	}
 	switch {
@@ -156,6 +158,8 @@ func IsText(b []byte) bool {
 
 func undecoded(b []byte, err error) Field { return Field{Bytes: b, Format: Base64, Err: err} }
 
+// decodeWithSchema decodes b with the schema whose ID it carries. a is the limit against which a
+// failed lookup of that schema counts.
 func (d *Decoder) decodeWithSchema(ctx context.Context, c serde.Context, b []byte, a allowance) Field {
 	id, ok := registry.SchemaIDOf(c, b)
 	if !ok {

@@ -181,9 +181,12 @@ func (e *Encoder) encodeJSON(
 func (e *Encoder) encodeText(
 	ctx context.Context, r *kgo.Record, name string, encoding Encoding, text []byte,
 ) ([]byte, error) {
+	// Internal, the format of a coordinator's records, passes so that encodePlain can say why it
+	// cannot be encoded.
 	if _, err := ParseFormat(string(encoding.Format)); err != nil && encoding.Format != Internal {
 		return nil, err
 	}
+	// A windowed key of Kafka Streams is an inner key with the times of its window as a suffix.
 	if layout, format, ok := encoding.Format.cutWindow(); ok {
 		inner, suffix, err := layout.parse(text)
 		if err != nil {
@@ -210,6 +213,8 @@ func (e *Encoder) writer(ctx context.Context, name string, s registry.Selector) 
 	if e.Schemas == nil {
 		return nil, ErrNoRegistry
 	}
+	// Readers look up the schema ID under this subject, so Writer checks that they find the same
+	// schema.
 	s.ReaderSubject = e.Topic + "-" + name
 	s.Subject = cmp.Or(s.Subject, s.ReaderSubject)
 	if w, ok := e.writers[s]; ok {

@@ -82,6 +82,7 @@ func checkRoot(q *gojq.Query) error {
 		return nil
 	}
 	if q.Term == nil {
+		// The right side of a pipe applies to the output of the left, and not to the record.
 		if err := checkRoot(q.Left); err != nil || q.Op == gojq.OpPipe {
 			return err
 		}
@@ -132,7 +133,10 @@ func tolerateErrors(q *gojq.Query) {
 	}
 }
 
+// restrictOperator routes comparisons through compare, and the operands of arithmetic through
+// operand.
 func restrictOperator(q *gojq.Query) error {
+	// A constant that fromdate cannot read would silently be null for every record.
 	if err := checkConstantDate(q); err != nil {
 		return err
 	}
@@ -159,6 +163,8 @@ func call(name string, args ...*gojq.Query) *gojq.Query {
 	return &gojq.Query{Term: &gojq.Term{Type: gojq.TermTypeFunc, Func: &gojq.Func{Name: name, Args: args}}}
 }
 
+// restrictTerm rejects the terms that could build large values, such as objects and interpolated
+// strings.
 func restrictTerm(t *gojq.Term) error {
 	for _, suffix := range t.SuffixList {
 		if !isConstantIndex(suffix.Index) {
@@ -196,7 +202,7 @@ func restrictTerm(t *gojq.Term) error {
 
 func restrictCall(f *gojq.Func) error {
 	if f.Name == "fromdate" && len(f.Args) == 0 {
-		f.Name = "_fromdate"
+		f.Name = "_fromdate" // jq's own rejects the times of Avro and Protobuf
 		return nil
 	}
 	if slices.Contains(strings.Fields(functions), f.Name) {

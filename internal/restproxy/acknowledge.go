@@ -113,6 +113,7 @@ func (rq *request) acknowledge() error {
 	if err != nil {
 		return err
 	}
+	// This sets rq.client, a Kafka client with the login of the user. No quota applies.
 	if err := rq.borrowClient(unmetered); err != nil {
 		return err
 	}
@@ -127,6 +128,7 @@ func (rq *request) acknowledge() error {
 			failures = append(failures, a.failure)
 		}
 	}
+	// Any failure decides the status, so that a partial one is not taken for a success.
 	resp.Failure = summarize(failures, len(resp.Results), "acknowledgements")
 	rq.respondToFailure(resp.Failure, resp)
 	return nil
@@ -268,7 +270,7 @@ func newAcknowledgeRequest(queue string, group []*acknowledgement) *kmsg.ShareAc
 	req := kmsg.NewPtrShareAcknowledgeRequest()
 	req.GroupID = &queue
 	req.MemberID = first.member.id()
-	req.ShareSessionEpoch = wire.NoShareSession
+	req.ShareSessionEpoch = wire.NoShareSession // a Moldau extension: the locks belong to the member ID
 	p := kmsg.ShareAcknowledgeRequestTopicPartition{Partition: first.partition}
 	for _, a := range group {
 		req.IsRenewAck = req.IsRenewAck || a.kind == ackRenew

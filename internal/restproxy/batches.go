@@ -263,6 +263,7 @@ func (q *batchQueue) noteResult(topic string, result *kmsg.ProduceResponseTopicP
 		q.abandon(explained)
 		return
 	}
+	// The leader has named the invalid records (KIP-467). They get their own reasons.
 	code := toAPIError(explained).Code
 	q.abandon(errorf(code, "another record for partition %d was rejected, and this one with it: %s",
 		q.partition, textOf(result.ErrorRecords[0].ErrorMessage)))
@@ -275,6 +276,7 @@ func (q *batchQueue) noteResult(topic string, result *kmsg.ProduceResponseTopicP
 
 // noteFailure handles a request for the first batch that has no response.
 func (q *batchQueue) noteFailure(err error) {
+	// codeUnavailable marks the failures that a retry may overcome.
 	if toAPIError(err).Code == codeUnavailable {
 		q.retryCause = err
 	} else {

@@ -37,7 +37,7 @@ type client struct {
 	// OnBrokerThrottle reads it on the Kafka client's goroutines.
 	direction atomic.Int32
 
-	producer *producerEpoch // of the last produce request, or nil
+	producer *producerEpoch // the idempotent producer of the last produce request, or nil
 	queue    knownQueue     // caches the last queue that was looked up
 }
 
@@ -46,7 +46,7 @@ func (c *client) connect() error {
 	options := []kgo.Opt{
 		kgo.SeedBrokers(c.opt.Advertised),
 		kgo.Dialer(c.dial),
-		kgo.AlwaysRetryEOF(),
+		kgo.AlwaysRetryEOF(), // a broker may stop before its first response on a connection
 		kgo.ClientID(clientID),
 		kgo.DisableClientMetrics(),
 		kgo.WithHooks(c),

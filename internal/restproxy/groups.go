@@ -84,6 +84,7 @@ func (rq *request) listOffsets() error {
 	if err := rq.authorize(access.Describe, access.Group, group); err != nil {
 		return err
 	}
+	// This sets rq.client, a Kafka client with the login of the user. No quota applies.
 	if err := rq.borrowClient(unmetered); err != nil {
 		return err
 	}
@@ -119,6 +120,8 @@ func (rq *request) readCommitRequest() (req commitRequest, err error) {
 	if err != nil {
 		return req, err
 	}
+	// compute waits for one of the CPUs that the proxy may use, so that parsing large bodies cannot
+	// starve the broker.
 	err = rq.compute(rq.ctx, func() error {
 		start, end := findRecords(body)
 		kept := len(body) - (end - start)
@@ -129,6 +132,7 @@ func (rq *request) readCommitRequest() (req commitRequest, err error) {
 		if start < end {
 			body = slices.Concat(body[:start], []byte("0"), body[end:])
 		}
+		// The request reserves memory for the text and for the copies that decoding makes.
 		return cmp.Or(rq.reserve(bodyCopies*kept), unmarshal(body, &req))
 	})
 	return req, err
@@ -137,7 +141,7 @@ func (rq *request) readCommitRequest() (req commitRequest, err error) {
 // findRecords locates the value of the member "records", or returns an empty range. Producers have chosen
 // that JSON, so it can have repeated names and lone surrogates.
 func findRecords(body []byte) (start, end int) {
-	d := newSplitter(bytes.NewBuffer(body))
+	d := newSplitter(bytes.NewBuffer(body)) // a decoder that tolerates both
 	if token, err := d.ReadToken(); err != nil || token.Kind() != '{' {
 		return 0, 0
 	}

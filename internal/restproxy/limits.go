@@ -24,7 +24,7 @@ const (
 type direction int32
 
 const (
-	unmetered direction = iota
+	unmetered direction = iota // no quota applies
 	producing
 	consuming
 )

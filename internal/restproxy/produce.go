@@ -143,9 +143,12 @@ type producer struct {
 	turn    turn                        // measures how long the request has had the CPU
 }
 
-// beginProduce checks the permission, and reads the parameters.
+// beginProduce checks the permission, and reads the parameters. q.finish rejects those that were
+// not read.
 func (rq *request) beginProduce() error {
 	q := rq.query()
+	// Avro data is in the JSON encoding of Avro's specification, or in the readable form that a
+	// read returns.
 	rq.isAvroReadable = q.choice("avro_form", "standard", "readable") == "readable"
 	q.text("async", "") // clients of Strimzi's bridge send it, and get the outcome all the same
 	return cmp.Or(rq.authorizeWrite(), q.finish())
@@ -158,7 +161,7 @@ func (rq *request) authorizeWrite() error {
 // newProducer borrows a client, and creates the topic if the brokers and the ACLs allow that.
 func (rq *request) newProducer(ctx context.Context) (*producer, error) {
 	name := rq.r.PathValue("topic")
-	if err := rq.borrowClient(producing); err != nil {
+	if err := rq.borrowClient(producing); err != nil { // first waits for the user's produce quota
 		return nil, err
 	}
 	mayCreate := rq.may(access.Create, access.Topic, name) || rq.may(access.Create, access.Cluster, access.ClusterName)

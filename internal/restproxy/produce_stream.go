@@ -95,9 +95,12 @@ func (rq *request) produceArrived(s *recordStream, isFirst bool) (lines []byte, 
 			return nil, nil, err
 		}
 	}
+	// A stream can outlast the credentials and the ACLs with which it began.
 	if err := cmp.Or(rq.checkLogin(), rq.authorizeWrite()); err != nil {
 		return nil, nil, err
 	}
+	// reserve sets the request's share of the proxy's memory: here the text, its values and their
+	// batches.
 	if err := rq.reserve(bodyCopies * size); err != nil {
 		return nil, nil, err
 	}

@@ -57,6 +57,8 @@ func (rq *request) readV2Request() (body *v2Request, err error) {
 	if body.text, err = rq.readBody(); err != nil {
 		return nil, err
 	}
+	// compute waits for one of the CPUs that the proxy may use, so that parsing large bodies cannot
+	// starve the broker.
 	err = rq.compute(rq.ctx, func() error {
 		// Each record begins with a brace.
 		estimate := min(bytes.Count(body.text, []byte("{")), recordsMax)
@@ -110,6 +112,7 @@ func (rq *request) produceV2() error {
 	if err != nil {
 		return err
 	}
+	// resolve may wait for the schema registry, so it runs outside compute.
 	keys, err := p.resolve(ctx, newV2Choice(format, "key", body.KeySchema, body.KeySchemaID))
 	if err != nil {
 		return err

@@ -77,6 +77,8 @@ func (rq *request) produceV3() error {
 		return err
 	}
 	var entries []v3Entry
+	// compute waits for one of the CPUs that the proxy may use, so that parsing large bodies cannot
+	// starve the broker.
 	err = rq.compute(rq.ctx, func() error {
 		entries, err = splitEntries(body)
 		return err
@@ -98,7 +100,7 @@ func (rq *request) produceV3() error {
 func (rq *request) produceEntries(entries []v3Entry) (lines []byte, failure *apiError, err error) {
 	ctx, cancel := context.WithTimeout(rq.ctx, operationTimeout)
 	defer cancel()
-	defer rq.returnClient()
+	defer rq.returnClient() // newProducer borrows a Kafka client, which an idle stream must not keep
 	p, err := rq.newProducer(ctx)
 	if err != nil {
 		return nil, nil, err
@@ -118,6 +120,7 @@ func (rq *request) produceEntries(entries []v3Entry) (lines []byte, failure *api
 	for i := range entries {
 		e := &entries[i]
 		if e.failure == nil {
+			// records has the outcomes of the valid entries, in their order.
 			e.record = records[0]
 			e.failure = e.record.failure
 			records = records[1:]

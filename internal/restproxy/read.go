@@ -69,9 +69,11 @@ func (rq *request) read() error {
 	}
 	isStream := rq.accepts(mediaEvents)
 	if isStream || r.wait > 0 {
+		// Beyond a limit on waiting requests, this ends the oldest one of the user who has the
+		// most.
 		rq.proxy.limits.addWaiting(rq)
 	}
-	if err := rq.borrowClient(consuming); err != nil {
+	if err := rq.borrowClient(consuming); err != nil { // first waits for the user's consume quota
 		return err
 	}
 	if isStream {
@@ -93,7 +95,7 @@ func (rq *request) newReader() (r *reader, err error) {
 		group:      q.text("group", ""),
 		from:       admin.TimestampEarliest,
 		isolation:  admin.ReadCommitted,
-		recordsMax: int(q.integer("max_records", readRecordsDefault, 1, recordsMax)),
+		recordsMax: int(q.integer("max_records", readRecordsDefault, 1 /* lowest */, recordsMax)),
 		wait:       q.wait(),
 		decoder:    rq.decoder(q),
 		position:   position{},
@@ -148,6 +150,8 @@ func (r *reader) next(wait time.Duration) ([]byte, error) {
 	defer cancel()
 	r.decoder.Schemas = r.rq.schemasForDecoding()
 	r.page = page{text: []byte(`{"records":[`)}
+	// pollLeaders calls r.sources and r.fetch, one leader at a time, until there are records or
+	// wait has passed.
 	if err := pollLeaders(ctx, r, wait); err != nil {
 		return nil, err
 	}
@@ -213,6 +217,7 @@ func (r *reader) sources(ctx context.Context) (sources []topicPartition, err err
 		}
 		sources = append(sources, topicPartition{&t, partition})
 	}
+	// A partition without a position starts at the offset of the group, or else at r.from.
 	if err := r.locate(ctx, t, partitions); err != nil {
 		return nil, err
 	}
@@ -284,6 +289,8 @@ func (r *reader) collect(ctx context.Context, s topicPartition, p *kmsg.FetchRes
 	}
 	for {
 		isPaused := false
+		// compute waits for one of the CPUs that the proxy may use. Other requests get it between
+		// turns.
 		err := r.rq.compute(ctx, func() (err error) {
 			isPaused, err = r.fill(ctx, p)
 			return err

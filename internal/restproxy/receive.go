@@ -35,7 +35,8 @@ type member [16]byte
 
 func (m member) id() *string { return new(base64.RawURLEncoding.EncodeToString(m[:])) }
 
-// receiver locks records of a queue. It is no member of the share group, and uses no share session.
+// receiver locks records of a queue, which is a share group. It is no member of that group, and
+// uses no share session.
 type receiver struct {
 	rq         *request
 	queue      string
@@ -80,12 +81,14 @@ func (rq *request) receive() error {
 		return err
 	}
 	rq.proxy.limits.addWaiting(rq)
-	if err := rq.borrowClient(consuming); err != nil {
+	if err := rq.borrowClient(consuming); err != nil { // first waits for the user's consume quota
 		return err
 	}
 	_, _ = rand.Read(r.member[:]) // it never fails
 	ctx, cancel := context.WithTimeout(rq.ctx, wait+operationTimeout)
 	defer cancel()
+	// pollLeaders calls r.sources and r.fetch, one leader at a time, until records are locked or
+	// wait has passed.
 	if err := pollLeaders(ctx, r, wait); err != nil {
 		return err
 	}
@@ -233,8 +236,11 @@ func (r *receiver) deliver(ctx context.Context) error {
 	p := page{text: []byte(`{"records":[`)}
 	hasBegun := false
 	for {
+		// compute waits for one of the CPUs that the proxy may use. Other requests get it between
+		// parts.
 		err := r.rq.compute(ctx, func() error { return r.fill(ctx, &p) })
 		if err == nil {
+			// The records are locked already, so they may exceed the usual limit on memory.
 			err = r.rq.proxy.limits.reserve(r.rq, len(p.text), memoryMax+deliveryMemory)
 		}
 		if err != nil && !hasBegun {

@@ -53,14 +53,15 @@ type request struct {
 
 func (p *Proxy) serve(h handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		p.serving.RLock()
+		p.serving.RLock() // Close takes the write lock to wait for the requests
 		defer p.serving.RUnlock()
 		rq := &request{proxy: p, w: w, r: r, login: p.loginOf(r)}
 		rq.ctx, rq.cancel = context.WithCancelCause(r.Context())
 		defer rq.cancel(nil)
+		// p.running ends when the proxy is closed.
 		stopWatching := context.AfterFunc(p.running, func() { rq.cancel(context.Cause(p.running)) })
 		defer stopWatching()
-		defer p.limits.remove(rq)
+		defer p.limits.remove(rq) // frees the memory that it has reserved
 		defer rq.returnClient()
 		err := context.Cause(p.running)
 		if err == nil {
@@ -94,7 +95,8 @@ func (rq *request) explain(err error) *apiError {
 	return toAPIError(err)
 }
 
-// borrowClient sets rq.client, once the user is within the quota for the direction.
+// borrowClient sets rq.client to a pooled Kafka client with the user's login, once the user is
+// within the quota for the direction: producing, consuming, or unmetered for none.
 func (rq *request) borrowClient(d direction) (err error) {
 	if d != unmetered {
 		if err := rq.proxy.limits.awaitQuota(rq.ctx, quotaKey{rq.user, d}, throttleWaitMax); err != nil {
@@ -116,7 +118,8 @@ func (rq *request) returnClient() {
 }
 
 // compute runs work that needs the CPU for a time in proportion to its input. It first waits for
-// one of the CPUs that the proxy may use.
+// one of the CPUs that the proxy may use, so that the proxy cannot starve the broker in its
+// process.
 func (rq *request) compute(ctx context.Context, work func() error) error {
 	if err := rq.proxy.cpu.Acquire(ctx, rq.user); err != nil {
 		return errorf(codeUnavailable, "this node's REST proxy is too busy; try again")
@@ -260,7 +263,7 @@ func nextCapacity(length, final int) int {
 // writeHeader begins the response.
 func (rq *request) writeHeader(status int, media string) {
 	if rq.r.Context().Err() == nil { // a client that gives up a long poll is no failure
-		rq.proxy.responses[status/100].Add(1)
+		rq.proxy.responses[status/100].Add(1) // by the first digit
 	}
 	rq.w.Header().Set("Content-Type", media)
 	rq.extendWriteDeadline()

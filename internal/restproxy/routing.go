@@ -94,6 +94,7 @@ func (c *client) findCoordinator(ctx context.Context, group string) (int32, erro
 func retryRouted(ctx context.Context, try func() error) error {
 	for start := time.Now(); ; {
 		err := try()
+		// An apiError has no Kafka error code, so only its own code says whether a retry can help.
 		_, isFromProxy := errors.AsType[*apiError](err)
 		isTransient := isFromProxy || kerr.IsRetriable(err)
 		if !isTransient || toAPIError(err).Code != codeUnavailable {

@@ -68,6 +68,7 @@ func (rq *request) schemas() recordjson.Schemas {
 	}
 	config := registry.Config{URLs: []string{registryURL}, Transport: transport}
 	schemas, _ := recordjson.NewSchemas(config) // it rejects only a bad URL
+	// Decoding a large record takes much memory, so those take turns.
 	schemas = recordjson.LimitSchemas(schemas, rq.proxy.largeRecords, rq.user)
 	c.mu.byUser[key] = schemaCache{schemas, time.Now()}
 	return schemas
@@ -192,6 +193,8 @@ func (p *producer) resolveSchema(ctx context.Context, c formatChoice) (f resolve
 		return f, errorf(codeUnknownSchema, "this node has no schema registry; "+
 			"choose a format without a schema, or set moldau.schema.registry.listener")
 	}
+	// Readers look up the schema ID under ReaderSubject. AvroJSON selects the JSON encoding of
+	// Avro's specification.
 	selector := registry.Selector{
 		Version:       c.version,
 		ReaderSubject: p.topic.name + "-" + c.part,

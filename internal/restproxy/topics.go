@@ -96,6 +96,9 @@ func (rq *request) pathPartition() (*int32, error) {
 	return new(int32(n)), nil
 }
 
+// listTopics responds with the names of the topics that the user may describe. borrowClient sets
+// rq.client to a pooled Kafka client with the login of the request; unmetered means that no quota
+// applies.
 func (rq *request) listTopics() error {
 	if err := rq.borrowClient(unmetered); err != nil {
 		return err

@@ -13,8 +13,9 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// lossesPerKey is 2 because the client repeats a request on a new connection. The second loss thus
-// precedes the first response on that connection, which clients treat specially.
+// lossesPerKey is how many responses are lost for each API key. After the first loss, the client
+// repeats the request on a new connection. The second loss closes that connection before it has
+// delivered any response, a case that clients treat specially.
 const lossesPerKey = 2
 
 // Dialer opens plaintext connections that lose the responses to the first two requests of each API
@@ -59,7 +60,7 @@ func (d *Dialer) maybeLose(key int16) bool {
 type conn struct {
 	net.Conn
 	dialer *Dialer
-	lost   atomic.Bool
+	lost   atomic.Bool // a response is to be lost, so every read now ends with io.EOF
 }
 
 func (c *conn) Write(request []byte) (int, error) {

@@ -7,8 +7,8 @@ import "time"
 // use Env.Clock.
 type ClusterClock interface {
 	Clock
-	// Confirms reports whether t is known to have passed. Data may be deleted for its age at t only
-	// if it has.
+	// Confirms reports whether the time t is known to have passed. Data that expires at t may be
+	// deleted only then, so that a clock that runs ahead deletes nothing.
 	Confirms(t time.Time) bool
 	// ConfirmedAt returns when another node first confirmed this clock, or the zero time. Earlier
 	// readings of it may have been wrong, and so may the times of files.
@@ -23,7 +23,8 @@ func (e *Env) ClusterClock() ClusterClock {
 	return soleClock{e}
 }
 
-// soleClock holds only a pointer, so that storing it in an interface does not allocate.
+// soleClock is the ClusterClock of a process without a cluster: it trusts the local clock. It holds
+// only a pointer, so that storing it in an interface does not allocate.
 type soleClock struct{ env *Env }
 
 func (c soleClock) Now() time.Time                            { return c.env.Clock.Now() }

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// A healthy disk needs time for the data that a sync must write, and for deleting large files. That
-// allowance does not count as latency.
+// Even a healthy disk needs time to sync much data or to delete a large file. An operation
+// therefore has an allowance: an expected duration, which is subtracted from its measured latency.
 const (
 	syncTimePerByte = 50 * time.Nanosecond // 20 MB/s
 	allowanceMax    = 30 * time.Second
@@ -32,25 +32,26 @@ type DiskTimer struct {
 	mu struct {
 		sync.Mutex
 		syncs    int                      // in progress
-		syncsDue time.Duration            // when the allowance of the last of them ends
+		syncsDue time.Duration            // when the allowances of all those syncs have ended
 		spaceAt  map[string]time.Duration // the start of the running call of Space, by directory
 	}
 }
 
 // timerShard holds some of the operations in progress.
 type timerShard struct {
-	written atomic.Int64 // bytes, ever
+	written atomic.Int64 // the total bytes written to the shard's files
 	mu      struct {
 		sync.Mutex
 		running []timedOp
-		slowest string // of the operations that have ended since the last call of Slowest
+		// The file name and the latency of the slowest operation since the last call of Slowest.
+		slowest string
 		latency time.Duration
 	}
 }
 
 type timedOp struct {
-	name string
-	from time.Duration // its start plus its allowance
+	name string        // of the file or directory
+	from time.Duration // its start plus its allowance; latency counts from here
 }
 
 // NewDiskTimer returns a DiskTimer for fsys.
@@ -91,7 +92,7 @@ func (t *DiskTimer) pickShard() *timerShard {
 	return &t.shards[t.nextShard.Add(1)%uint32(len(t.shards))]
 }
 
-// runningOp is an operation whose end must be called.
+// runningOp is an operation in progress. The caller of begin must call its method end.
 type runningOp struct {
 	timedOp
 	timer *DiskTimer

@@ -81,8 +81,9 @@ func Sleep(ctx context.Context, clock Clock, d time.Duration) error {
 	}
 }
 
-// UntilTick returns the time until the next multiple of interval that is not imminent. Periodic tasks
-// that wait for it run together, so that an idle process wakes up only once for all of them.
+// UntilTick returns the time until the clock shows the next multiple of interval. It skips a
+// multiple that is less than a tenth of the interval away. Periodic tasks that wait this long run
+// together, so that an idle process wakes up only once for all of them.
 func UntilTick(clock Clock, interval time.Duration) time.Duration {
 	now := clock.Now()
 	imminent := interval / 10
@@ -123,7 +124,7 @@ type Net interface {
 type realNet struct{}
 
 func (realNet) Listen(ctx context.Context, address string) (net.Listener, error) {
-	// Keepalive stops load balancers from silently dropping idle connections.
+	// Keepalive stops load balancers from silently dropping idle connections.
 	lc := net.ListenConfig{KeepAlive: 30 * time.Second}
 	return lc.Listen(ctx, "tcp", address)
 }

@@ -85,7 +85,8 @@ func ReadFile(fsys FS, name string, limit int64) ([]byte, error) {
 	}
 	b := make([]byte, size)
 	n, err := f.ReadAt(b, 0)
-	if err != nil && !(errors.Is(err, io.EOF) && n == len(b)) {
+	endsAtEOF := errors.Is(err, io.EOF) && n == len(b) // ReadAt may return io.EOF with the last byte
+	if err != nil && !endsAtEOF {
 		return nil, err
 	}
 	return b, nil

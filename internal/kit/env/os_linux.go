@@ -70,14 +70,15 @@ func syncfsReportsErrors() bool {
 	if unix.Uname(&u) != nil {
 		return false
 	}
-	major, rest, _ := strings.Cut(unix.ByteSliceToString(u.Release[:]), ".")
-	minor := strings.FieldsFunc(rest, func(r rune) bool { return r < '0' || r > '9' })
-	m, err := strconv.Atoi(major)
-	if err != nil || len(minor) == 0 {
+	// A release looks like "5.15.0-91-generic".
+	majorText, rest, _ := strings.Cut(unix.ByteSliceToString(u.Release[:]), ".")
+	numbers := strings.FieldsFunc(rest, func(r rune) bool { return r < '0' || r > '9' })
+	major, err := strconv.Atoi(majorText)
+	if err != nil || len(numbers) == 0 {
 		return false
 	}
-	n, err := strconv.Atoi(minor[0])
-	return err == nil && (m > 5 || (m == 5 && n >= 8))
+	minor, err := strconv.Atoi(numbers[0])
+	return err == nil && (major > 5 || (major == 5 && minor >= 8))
 }
 
 // WriteBack starts asynchronous writeback of f, so that many files are written in parallel before a

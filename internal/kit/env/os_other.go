@@ -4,5 +4,5 @@ package env
 
 import "golang.org/x/sys/unix"
 
-// setLock takes a per-process fcntl lock.
+// setLock is the fcntl command that locks a file without waiting. The lock belongs to the process.
 const setLock = unix.F_SETLK

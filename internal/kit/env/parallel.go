@@ -7,7 +7,8 @@ import "sync"
 // profiles.
 func (e Env) Parallel(name string, n, workers int, fn func(i int) error) error {
 	var mu sync.Mutex
-	next, firstErr := 0, error(nil)
+	var next int       // the next index to hand out; guarded by mu
+	var firstErr error // guarded by mu
 	nextIndex := func() (i int, ok bool) {
 		mu.Lock()
 		defer mu.Unlock()

@@ -5,13 +5,14 @@ import (
 	"time"
 )
 
-// ReadTracker distinguishes the leading reader of a file from readers that follow soon after. The
-// leading reader will not reread its data, whereas a second reader shows that caching is
-// worthwhile. The zero value is ready to use and safe for concurrent use.
+// ReadTracker tells the leading reader of a file, which is the furthest ahead, from readers that
+// follow soon after. Caching the data does not help the leading reader, which will not read it
+// again, but it helps a reader that follows. The zero value is ready to use and safe for concurrent
+// use.
 type ReadTracker struct {
 	mu   sync.Mutex
-	upTo int64 // end of the leading reader's last read
-	at   time.Time
+	upTo int64     // end of the leading reader's last read
+	at   time.Time // when that read happened
 }
 
 // readTrackerTTL is how long a read is remembered.

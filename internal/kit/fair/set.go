@@ -28,7 +28,7 @@ type member[T comparable] struct {
 	item  T
 	share *share
 	size  int
-	order uint64
+	order uint64 // the value of Set.added when the item was added; lower is older
 }
 
 // Add makes item the newest of owner. If the set has the item already, it is moved.
@@ -82,8 +82,9 @@ func (s *Set[T]) SizeOf(owner string) int {
 // Owners returns the number of owners that have an item.
 func (s *Set[T]) Owners() int { return len(s.shares) }
 
-// Shrink removes items until Size is at most limit, and returns them. Each is the oldest item of the
-// owners that hold the most at that point.
+// Shrink removes items until Size is at most limit, and returns them. It always takes the oldest
+// item of the owner that holds the most. If owners hold equally much, the oldest of their items
+// goes first.
 func (s *Set[T]) Shrink(limit int) (removed []T) {
 	for s.total > max(limit, 0) {
 		var victim member[T]
@@ -102,7 +103,7 @@ func (s *Set[T]) Shrink(limit int) (removed []T) {
 	return removed
 }
 
-// All yields each item with the sum of the sizes of it and its owner's newer items. The items of one
+// All yields each item with a size: its own plus those of its owner's newer items. The items of one
 // owner follow each other, oldest first. The set must not change meanwhile.
 func (s *Set[T]) All() iter.Seq2[T, int] {
 	return func(yield func(T, int) bool) {

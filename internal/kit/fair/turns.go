@@ -12,7 +12,7 @@ import (
 type Turns struct {
 	mu struct {
 		sync.Mutex
-		free     int
+		free     int               // turns that nobody holds; 0 while anyone waits
 		queues   map[string]*queue // by owner; none is empty
 		rotation list.List         // of *queue; the first is served next
 	}

@@ -53,12 +53,13 @@ func Read(t *testing.T, docs fs.FS, page string) map[string]*Diagram {
 		case current != nil && fieldLine.MatchString(line):
 			m := fieldLine.FindStringSubmatch(line)
 			at, _ := strconv.Atoi(m[1])
-			n, _ := strconv.Atoi(m[2])
+			length, _ := strconv.Atoi(m[2])
+			name := m[3]
 			if at != current.end {
-				t.Errorf("%s: %q begins at byte %d, but the previous field ends at %d", page, m[3], at, current.end)
+				t.Errorf("%s: %q begins at byte %d, but the previous field ends at %d", page, name, at, current.end)
 			}
-			current.Fields = append(current.Fields, Field{m[3], at, n})
-			current.end = at + n
+			current.Fields = append(current.Fields, Field{Name: name, At: at, Len: length})
+			current.end = at + length
 		case titleLine.MatchString(line):
 			current = &Diagram{}
 			all[titleLine.FindStringSubmatch(line)[1]] = current
@@ -84,7 +85,9 @@ func (d *Diagram) decode(b []byte, unsigned ...string) map[string]any {
 		for _, c := range b[f.At : f.At+f.Len] {
 			n = n<<8 | int64(c)
 		}
-		if shift := 64 - 8*f.Len; shift > 0 && !strings.Contains(strings.Join(unsigned, "|"), f.Name) {
+		isSigned := !strings.Contains(strings.Join(unsigned, "|"), f.Name)
+		shift := 64 - 8*f.Len // the bits of n that the field does not fill
+		if isSigned && shift > 0 {
 			n = n << shift >> shift // extend the sign
 		}
 		values[f.Name] = n
@@ -128,7 +131,8 @@ func (d *Diagram) ExpectText(t *testing.T, fsys env.FS, path string, trailingNew
 	if trailingNewline {
 		want += "\n"
 	}
-	got, err := env.ReadFile(fsys, path, 1<<16)
+	const fileBytesMax = 64 << 10
+	got, err := env.ReadFile(fsys, path, fileBytesMax)
 	if err != nil || string(got) != want {
 		t.Errorf("%s is documented as\n%s\nthe code writes\n%s%v", path, want, got, err)
 	}

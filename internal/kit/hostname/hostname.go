@@ -1,5 +1,6 @@
-// Package hostname checks the Host header of HTTP requests, which protects a port without logins against
-// web pages that rebind their own name to its address.
+// Package hostname checks the Host header of HTTP requests. This protects a port that requires no
+// login against DNS rebinding, in which a hostile web page points its own DNS name at the port's
+// address so that the browser lets it send requests there.
 package hostname
 
 import (

@@ -28,7 +28,8 @@ import (
 )
 
 const (
-	// clockSkewMax is the usual tolerance of Kerberos.
+	// clockSkewMax is how far the clocks of a client and the server may differ. It is Kerberos's
+	// usual value.
 	clockSkewMax = 5 * time.Minute
 	// keytabMaxAge is how long the keys are used before the keytab is read again.
 	keytabMaxAge = time.Second
@@ -49,8 +50,10 @@ type AcceptorOptions struct {
 	Admit          AdmitFunc
 }
 
-// An AdmitFunc returns an error if a login without mutual authentication may have been used before, as
-// ReplayCache.Admit does. serviceHost is the last component of the name of the ticket's service.
+// An AdmitFunc rejects replays of logins without mutual authentication: it returns an error if it
+// may have seen the authenticator before. An authenticator is the timestamped message with which a
+// client proves that it has the ticket's key. serviceHost is the last component of the service's
+// name in the ticket, such as "host" in "kafka/host".
 type AdmitFunc func(ctx context.Context, a Authenticator, serviceHost string) error
 
 // An Acceptor checks tickets against a keytab, which it reads again when it changes. It does not
@@ -147,14 +150,17 @@ type Principal struct {
 
 func (p Principal) String() string { return strings.Join(p.Components, "/") + "@" + p.Realm }
 
-// An Exchange is the server's side of one login.
+// An Exchange is the server's side of one login. The client sends its ticket and an authenticator.
+// If it has asked for mutual authentication, the server proves its own identity in a reply. Then
+// the server offers SASL security layers (signing or encryption of later traffic), and the client
+// chooses one. This server offers only "none".
 type Exchange struct {
 	// Client is set once its ticket has been decrypted. It is proved only when Step reports done.
 	Client Principal
 
 	a          *Acceptor
-	signer     *signer // nil before the first step
-	hasOffered bool
+	signer     *signer // signs the offer and verifies the choice; nil before the first step
+	hasOffered bool    // the offer of security layers has been sent
 }
 
 // Begin starts a login.
@@ -163,7 +169,7 @@ func (a *Acceptor) Begin() *Exchange { return &Exchange{a: a} }
 // Step processes a token of the client and returns the answer. An error ends the exchange. It contains
 // no secret, and wraps ErrUncertain if the client should try again.
 func (e *Exchange) Step(ctx context.Context, token []byte) (challenge []byte, done bool, err error) {
-	defer recoverAs(&err, errMalformed)
+	defer recoverAs(&err, errMalformed) // the Kerberos library panics on some malformed input
 	switch {
 	case len(token) > tokenBytesMax:
 		return nil, false, errors.New("malformed message: too long")
@@ -178,6 +184,8 @@ func (e *Exchange) Step(ctx context.Context, token []byte) (challenge []byte, do
 	return challenge, done, err
 }
 
+// accept checks the client's first token, a Kerberos AP-REQ message with the ticket and the
+// authenticator. It returns the reply for mutual authentication, or else the offer.
 func (e *Exchange) accept(ctx context.Context, token []byte) ([]byte, error) {
 	message, err := unframe(requestPrefix, token)
 	var req messages.APReq
@@ -203,13 +211,17 @@ func (e *Exchange) accept(ctx context.Context, token []byte) ([]byte, error) {
 	}
 	// Both sides start with the client's sequence number.
 	e.signer = &signer{key: key, flags: sentByAcceptor, sequence: uint64(uint32(auth.SeqNumber))}
-	// The request's options say this too, but an attacker can change those.
-	if isMutual := auth.Cksum.Checksum[checksumFlagsOffset]&gssapi.ContextFlagMutual != 0; isMutual {
+	// Read the flag from the encrypted authenticator. The request's options have it too, but they
+	// are not encrypted, so an attacker can change them.
+	isMutual := auth.Cksum.Checksum[checksumFlagsOffset]&gssapi.ContextFlagMutual != 0
+	if isMutual {
 		return e.reply(auth, ticket.Key)
 	}
 	if e.a.opt.RequiresMutual {
 		return nil, ErrMutualRequired
 	}
+	// Without mutual authentication the key is not replaced, so a recorded login could be replayed.
+	// Admit recognizes a replay by its time and hash.
 	hash := sha256.Sum256(req.EncryptedAuthenticator.Cipher)
 	stamp := Stamp{Micros: timeOf(auth).UnixMicro(), Hash: [16]byte(hash[:])}
 	service := req.Ticket.SName.NameString
@@ -291,11 +303,14 @@ func (e *Exchange) reply(auth *types.Authenticator, sessionKey types.EncryptionK
 	return frame(replyPrefix, message)
 }
 
+// offer returns the signed offer of no security layer. The three zeros are the layer's buffer size.
 func (e *Exchange) offer() ([]byte, error) {
 	e.hasOffered = true
 	return e.signer.sign([]byte{noSecurityLayer, 0, 0, 0})
 }
 
+// checkChoice verifies the client's last token, which has the chosen security layer and optionally
+// an authorization ID: the user as whom the client wants to act.
 func (e *Exchange) checkChoice(token []byte) error {
 	choice, err := e.signer.verify(token)
 	if err != nil {
@@ -306,7 +321,8 @@ func (e *Exchange) checkChoice(token []byte) error {
 	}
 	// Java sends its own principal as the authorization ID. Some clients end it with a zero byte.
 	id := strings.TrimSuffix(string(choice[layerBytes:]), "\x00")
-	if id != "" && id != e.Client.String() && id+"@"+e.Client.Realm != e.Client.String() {
+	namesClient := id == e.Client.String() || id+"@"+e.Client.Realm == e.Client.String()
+	if id != "" && !namesClient {
 		return errors.New("the authorization ID differs from the authenticated principal")
 	}
 	return nil

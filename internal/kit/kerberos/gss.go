@@ -12,7 +12,8 @@
 //
 // With step 2, a recorded exchange is useless, because the last token must be signed with the new key.
 // Without it, nothing in the client's tokens depends on the server, so a [ReplayCache] must reject them.
-// Only the client can ask for step 2, and Java's copies no part of the offer into its choice.
+// The server cannot avoid the cache: only the client can ask for step 2, and a random value in the
+// offer would not help, because the Java client does not repeat it in its choice.
 package kerberos
 
 import (
@@ -90,8 +91,8 @@ func unframe(prefix string, token []byte) ([]byte, error) {
 // signer creates and verifies the tokens of steps 3 and 4.
 type signer struct {
 	key      types.EncryptionKey
-	flags    byte   // of its own tokens
-	sequence uint64 // of its own token
+	flags    byte   // the flags of the token that this side signs
+	sequence uint64 // the sequence number of that token
 }
 
 func keyUsageOf(flags byte) uint32 {
@@ -106,7 +107,7 @@ func (s *signer) sign(payload []byte) ([]byte, error) {
 	if err := token.SetCheckSum(s.key, keyUsageOf(s.flags)); err != nil {
 		return nil, err
 	}
-	token.EC = uint16(len(token.CheckSum))
+	token.EC = uint16(len(token.CheckSum)) // the "extra count" field holds the checksum's length
 	return token.Marshal()
 }
 
@@ -119,7 +120,7 @@ func (s *signer) verify(encoded []byte) ([]byte, error) {
 	}
 	// Windows and Heimdal rotate the bytes after the header to the right (RFC 4121, section 4.2.5).
 	if body := encoded[gssapi.HdrLen:]; len(body) > 0 {
-		by := int(token.RRC) % len(body)
+		by := int(token.RRC) % len(body) // RRC is the "right rotation count"; undo the rotation
 		body = slices.Concat(body[by:], body[:by])
 		token.Payload, token.CheckSum = body[:len(token.Payload)], body[len(token.Payload):]
 	}
@@ -133,7 +134,8 @@ func (s *signer) verify(encoded []byte) ([]byte, error) {
 	return token.Payload, nil
 }
 
-// checkKey rejects a session key whose type is deprecated (RFC 8429) and has other tokens.
+// checkKey accepts only AES session keys. Older types such as RC4 and triple DES are deprecated
+// (RFC 8429), and their signed tokens have another format.
 func checkKey(key types.EncryptionKey) error {
 	switch key.KeyType {
 	case etypeID.AES128_CTS_HMAC_SHA1_96, etypeID.AES256_CTS_HMAC_SHA1_96,

@@ -118,10 +118,13 @@ func (i *Initiator) newClient() (*client.Client, error) {
 		return nil, err
 	}
 	settings, err := config.NewFromReader(bytes.NewReader(content))
-	if _, isHarmless := errors.AsType[config.UnsupportedDirective](err); err != nil && !isHarmless {
+	_, isHarmless := errors.AsType[config.UnsupportedDirective](err)
+	if err != nil && !isHarmless {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	withoutFAST := client.DisablePAFXFAST(true) // Active Directory fails the negotiation
+	// FAST (RFC 6113) protects the exchange with the KDC, but its negotiation fails with Active
+	// Directory.
+	withoutFAST := client.DisablePAFXFAST(true)
 	name, realm, _ := strings.Cut(i.Principal, "@")
 	realm = cmp.Or(realm, settings.LibDefaults.DefaultRealm)
 	if i.Keytab != "" {
@@ -159,10 +162,11 @@ func readTicketCache(name string) (*credentials.CCache, error) {
 	return cache, nil
 }
 
-// request returns the first token of a login.
+// request returns the first token of a login: a Kerberos AP-REQ message with the ticket and the
+// authenticator, whose checksum field carries the GSS-API flags (RFC 4121, section 4.1.1).
 func (t *serviceTicket) request(auth types.Authenticator, contextFlags byte) ([]byte, error) {
 	checksum := make([]byte, checksumBytes)
-	checksum[0] = 16 // the length of the channel bindings, which are zero
+	checksum[0] = 16 // the length of the next field, the unused channel bindings
 	checksum[checksumFlagsOffset] = contextFlags
 	auth.Cksum = types.Checksum{CksumType: chksumtype.GSSAPI, Checksum: checksum}
 	req, err := messages.NewAPReq(t.ticket, t.key, auth)
@@ -185,7 +189,9 @@ type initiatorSession struct {
 	signer *signer // nil until the server has proved itself
 }
 
-// Challenge processes a token of the server. The last response must be sent although done is set.
+// Challenge processes a token of the server. The first is the server's proof of its identity. The
+// second offers SASL security layers, and the response chooses none. That response must be sent
+// although done is set.
 func (s *initiatorSession) Challenge(token []byte) (done bool, response []byte, err error) {
 	defer recoverAs(&err, errMalformed)
 	if s.signer == nil {
@@ -198,10 +204,12 @@ func (s *initiatorSession) Challenge(token []byte) (done bool, response []byte, 
 	if offer[0]&noSecurityLayer == 0 {
 		return false, nil, errors.New("the server requires a SASL security layer")
 	}
-	response, err = s.signer.sign([]byte{noSecurityLayer, 0, 0, 0})
+	response, err = s.signer.sign([]byte{noSecurityLayer, 0, 0, 0}) // the zeros are the layer's buffer size
 	return true, response, err
 }
 
+// checkReply verifies the server's AP-REP message. It must repeat the time of the authenticator,
+// which only a server with the key of the service can have decrypted.
 func (s *initiatorSession) checkReply(token []byte) error {
 	message, err := unframe(replyPrefix, token)
 	var reply messages.APRep

@@ -12,8 +12,9 @@ import (
 )
 
 const (
-	// A client may fill replaysPerClientMax entries. Once the cache has replaysMax, it may fill only
-	// replaysPerClientMin. Only the KDC can create clients.
+	// A client may fill replaysPerClientMax entries. Once the cache has replaysMax, it may fill
+	// only replaysPerClientMin. An attacker cannot evade this with many names, because each needs a
+	// ticket from the KDC.
 	replaysPerClientMin = 32
 	replaysPerClientMax = 10_000
 	replaysMax          = 250_000 // of 24 bytes each
@@ -36,13 +37,14 @@ type Authenticator struct {
 
 // A Stamp tells the logins of a client apart.
 type Stamp struct {
-	Micros int64 `json:"micros"` // the client's time
+	Micros int64 `json:"micros"` // the client's time in Unix microseconds
 	// Hash covers the ciphertext, because concurrent logins can have the same time.
 	Hash [16]byte `json:"hash"`
 }
 
-// A ReplayCache admits each authenticator once, also across restarts. Whenever it forgets one, it rejects
-// all of that client that are not newer. A flood of logins therefore allows no replay, and affects no
+// A ReplayCache admits each authenticator once, also across restarts. When it evicts one, it raises
+// the client's floor to that authenticator's time, and from then on rejects the client's
+// authenticators up to the floor. A flood of logins therefore allows no replay, and affects no
 // other client. It is safe for concurrent use.
 type ReplayCache struct {
 	env env.Env
@@ -54,9 +56,9 @@ type ReplayCache struct {
 	mu struct {
 		sync.Mutex
 		clients  map[string]*clientHistory // by principal
-		entries  int
-		admitted int64 // counts all admissions
-		floor    int64 // as in clientHistory, for all clients
+		entries  int                       // the total length of all Seen lists
+		admitted int64                     // counts all admissions
+		floor    int64                     // in Unix microseconds; no client is admitted with a time up to this
 		sweptAt  time.Time
 	}
 }
@@ -79,6 +81,8 @@ func (c *ReplayCache) Admit(ctx context.Context, a Authenticator) error {
 	if err := c.insert(a.Client, a.Stamp, c.env.Clock.Now()); err != nil {
 		return err
 	}
+	// A new process rejects times before its start. So wait until the authenticator's time has
+	// passed, or else save it to the file.
 	if err := c.outlastRestart(ctx, a); err != nil {
 		return fmt.Errorf("%w after a restart: %w", ErrUncertain, err)
 	}

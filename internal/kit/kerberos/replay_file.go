@@ -14,8 +14,9 @@ import (
 )
 
 const (
-	// replayFileName holds the authenticators whose time was in the future, as a JSON object with a
-	// clientHistory for each principal.
+	// replayFileName holds the admitted authenticators (the timestamped proofs of logins) whose
+	// time was still in the future. It is a JSON object that maps each principal to its
+	// clientHistory.
 	replayFileName     = "moldau.replays"
 	replayFileBytesMax = 256 << 20
 
@@ -28,7 +29,7 @@ const (
 func OpenReplayCache(e env.Env, dir string) (*ReplayCache, error) {
 	c := &ReplayCache{env: e, dir: dir, saving: make(chan struct{}, 1)}
 	c.mu.clients = map[string]*clientHistory{}
-	c.mu.floor = e.Clock.Now().UnixMicro() - 1
+	c.mu.floor = e.Clock.Now().UnixMicro() - 1 // times up to the floor are rejected
 	path := filepath.Join(dir, replayFileName)
 	content, err := env.ReadFile(e.FS, path, replayFileBytesMax)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -49,8 +50,9 @@ func OpenReplayCache(e env.Env, dir string) (*ReplayCache, error) {
 	return c, nil
 }
 
-// outlastRestart returns once the next process will reject an authenticator that is in the cache:
-// because its time has passed, or because it is in the file.
+// outlastRestart makes sure that a is still rejected as a replay after a restart. A new process
+// rejects all times before its start, so it is enough to wait until the time of a has passed. If
+// that would take too long, outlastRestart saves the cache's future entries to the file.
 func (c *ReplayCache) outlastRestart(ctx context.Context, a Authenticator) error {
 	lead := time.UnixMicro(a.Micros).Sub(c.env.Clock.Now())
 	switch {
@@ -60,10 +62,10 @@ func (c *ReplayCache) outlastRestart(ctx context.Context, a Authenticator) error
 		return env.Sleep(ctx, c.env.Clock, lead+time.Microsecond)
 	}
 	c.mu.Lock()
-	needed := c.mu.admitted
+	needed := c.mu.admitted // the file must cover this many admissions to include a
 	c.mu.Unlock()
 	select {
-	case c.saving <- struct{}{}:
+	case c.saving <- struct{}{}: // locks the file
 		defer func() { <-c.saving }()
 	case <-ctx.Done():
 		return context.Cause(ctx)

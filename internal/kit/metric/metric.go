@@ -35,8 +35,10 @@ func bucketOf(us uint64) int {
 	if us < 1<<subBits {
 		return int(us)
 	}
-	exp := bits.Len64(us) - 1 - subBits
-	return min((exp+1)<<subBits|int(us>>exp)&(1<<subBits-1), bucketCount-1)
+	// The highest set bit selects a group of 8 buckets, and the next subBits bits one of those.
+	exp := bits.Len64(us) - 1 - subBits // the buckets of the group are 2^exp wide
+	inGroup := int(us>>exp) & (1<<subBits - 1)
+	return min((exp+1)<<subBits|inGroup, bucketCount-1)
 }
 
 // upperBound returns the largest value in bucket i, in microseconds.
@@ -45,7 +47,9 @@ func upperBound(i int) uint64 {
 		return uint64(i)
 	}
 	exp := i>>subBits - 1
-	return (uint64(1<<subBits|i&(1<<subBits-1))+1)<<exp - 1
+	inGroup := i & (1<<subBits - 1)
+	leadingBits := uint64(1<<subBits | inGroup) // shared by all values in the bucket
+	return (leadingBits+1)<<exp - 1
 }
 
 // Observe counts one duration.
@@ -53,7 +57,7 @@ func (h *Histogram) Observe(d time.Duration) {
 	d = max(d, 0)
 	h.count.Add(1)
 	h.sum.Add(int64(d))
-	// round up, so that Quantile is an upper bound
+	// Round up to microseconds, so that Quantile is an upper bound.
 	h.buckets[bucketOf(uint64((d+time.Microsecond-1)/time.Microsecond))].Add(1)
 }
 
@@ -156,6 +160,7 @@ func (w *Writer) Histogram(name, help string, h *Histogram, labels ...string) {
 	const firstExp, lastExp = 6, 26
 	var count uint64
 	next := 0
+	// bucket writes the cumulative count of h.buckets[:end], with the upper bound le.
 	bucket := func(end int, le string) {
 		for ; next < end; next++ {
 			count += h.buckets[next].Load()

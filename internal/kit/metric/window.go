@@ -11,11 +11,11 @@ const windowStep = time.Minute
 // snapshot holds the counts of a Histogram.
 type snapshot struct {
 	buckets [bucketCount]uint64
-	zeros   int64 // durations of 0 that the histogram was not told about
+	zeros   int64 // the number of zero durations for which the caller skipped Observe
 }
 
-// window holds two earlier states of a Histogram, so that a scrape can subtract the older one. Observe
-// thus needs no clock. It is immutable.
+// window holds two earlier snapshots of a Histogram. A scrape subtracts the older one from the
+// current counts to get the recent ones, so Observe needs no clock. A window is immutable.
 type window struct {
 	older, newer *snapshot
 	newerAt      time.Time // when newer was taken
@@ -31,9 +31,12 @@ func (h *Histogram) snapshot(count int64) *snapshot {
 	return s
 }
 
-// recent returns the counts since the start of the window, which it advances to now.
+// recent returns the counts since the window's older snapshot. If the newer snapshot is at least
+// windowStep old, it first becomes the older one. count is as in the method snapshot.
 func (h *Histogram) recent(count int64, now time.Time) *snapshot {
-	w := h.window.Load() // before the snapshot, which must not be older than a concurrent scrape's window
+	// Load the window first. Otherwise a concurrent scrape could store snapshots that are newer
+	// than current, and the subtraction below would underflow.
+	w := h.window.Load()
 	current := h.snapshot(count)
 	switch {
 	case w == nil:

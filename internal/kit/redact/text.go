@@ -104,7 +104,7 @@ func SecretVariables(environ []string) (secrets []string) {
 
 // A secretForm is one way in which a secret appears in a line.
 type secretForm struct {
-	words []string // a line that has none of these in lower case is not searched, which is much faster
+	words []string // in lower case; for speed, hide is called only for a line that contains one
 	hide  func(line string) string
 }
 

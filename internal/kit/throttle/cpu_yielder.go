@@ -10,14 +10,14 @@ import (
 const (
 	// minSleep is the shortest sleep. The runtime's timers are not more precise.
 	minSleep = time.Millisecond
-	// maxDebt limits CPUYielder.debt, and therefore the length of a sleep. A task that has yielded
-	// for maxDebt longer than it has worked stops yielding.
+	// maxDebt limits the debt, which is the time that a task has worked minus the time that it has
+	// yielded. It is thus the longest sleep. A task whose debt is below -maxDebt stops yielding.
 	maxDebt = 10 * time.Millisecond
 )
 
 // CPUYielder makes a background task yield the CPU to request handling, which keeps tail latency
 // low. The task yields for about as long as it works and no longer, so it makes progress even on a
-// saturated machine (ADR 0013). A CPUYielder is not safe for concurrent use.
+// saturated machine. A CPUYielder is not safe for concurrent use.
 type CPUYielder struct {
 	clock          env.Clock
 	yieldProcessor func()

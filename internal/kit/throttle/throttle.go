@@ -9,10 +9,11 @@ import (
 )
 
 const (
-	// creditMax is the longest idle time for which a limiter grants credit.
+	// creditMax limits bursts: an idle limiter saves up at most this much time's worth of bytes.
 	creditMax = time.Second
-	// debtMax is the delay beyond which further bytes are not counted. Traffic that is recorded but
-	// never delayed would otherwise block the other traffic long after it has ended.
+	// debtMax is the delay beyond which Record ignores further bytes. Some traffic is counted but
+	// never waits. Without this limit, it would block the traffic that does wait long after it has
+	// ended.
 	debtMax = 10 * time.Second
 )
 

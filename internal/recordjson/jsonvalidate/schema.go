@@ -41,6 +41,8 @@ func New(s registry.Schema) (func(document []byte) error, error) {
 		if err != nil {
 			return fmt.Errorf("the data is not valid JSON: %w", err)
 		}
+		// The budget of a validation grows with the document. A step is a small, fixed amount of
+		// work.
 		const stepsMin, stepsPerByte = 200_000, 100
 		v := validation{set: set, budget: stepsMin + stepsPerByte*len(document)}
 		_, broken := v.check(root, value)
@@ -233,7 +235,7 @@ func (s *schemaSet) resolve(r *resource, reference string) *node {
 func (s *schemaSet) findResource(base *resource, location string) *resource {
 	if absolute, err := base.url.Parse(location); err == nil {
 		if r := s.resources[absolute.String()]; r != nil {
-			return r.root.resource
+			return r.root.resource // differs from r if the root of the document has an $id
 		}
 	}
 	if n := s.named[strings.TrimLeft(location, "./")]; n != nil {

@@ -58,18 +58,20 @@ func (v *validation) spend(steps int) bool {
 	return v.err == nil
 }
 
+// check validates value against the schema n. It returns the members that n has evaluated, which
+// unevaluatedProperties and unevaluatedItems need. After an abort, the violation is an empty one.
 func (v *validation) check(n *node, value any) (evaluated, *violation) {
 	if len(v.scope) > depthMax || !v.spend(1+len(n.keys)) {
 		v.abort(errTooComplex)
 		return nil, &violation{}
 	}
-	if n.value == false {
+	if n.value == false { // the schema false allows nothing
 		return nil, violated("is not allowed")
 	}
 	v.scope = append(v.scope, n.resource)
 	defer func() { v.scope = v.scope[:len(v.scope)-1] }()
 	seen := evaluated{}
-	if n.resource.isLegacy && n.get("$ref").text() != "" {
+	if n.resource.isLegacy && n.get("$ref").text() != "" { // up to draft 7, a $ref hides the other keywords
 		return seen, v.checkReference(n, "$ref", value, seen)
 	}
 	for _, keyword := range n.keys {
@@ -200,6 +202,7 @@ func (v *validation) checkDependencies(dependencies *node, value any, seen evalu
 			continue
 		}
 		dependency := dependencies.members[name]
+		// A dependency is a list of required names or a schema. Each check ignores the other form.
 		if broken := cmp.Or(v.checkRequired(dependency, object), v.apply(dependency, value, seen)); broken != nil {
 			return broken
 		}

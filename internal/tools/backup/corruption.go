@@ -49,7 +49,8 @@ func (l *logCopy) copyVerbatim(ctx context.Context) error {
 	return nil
 }
 
-// copyBytes copies a segment without parsing it.
+// copyBytes copies a segment without parsing it. wrapRepoError makes a failed write to the
+// repository end the backup.
 func (l *logCopy) copyBytes(ctx context.Context, f backupsession.File, w *segmentWriter) error {
 	in := l.open(ctx, f.Name)
 	buf := make([]byte, min(f.Bytes, readBuffer))

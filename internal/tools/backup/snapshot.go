@@ -24,9 +24,9 @@ const (
 // openRunning takes a snapshot of a running cluster. It tries again for o.Wait while brokers fail or
 // leaders change. After that, a partition without a working leader has an Error in the snapshot.
 //
-// reached reports that the cluster has responded before. Until it has, a failed request is not
+// hasResponded reports that the cluster has responded before. Until it has, a failed request is not
 // repeated, because the address or the credentials are probably wrong.
-func openRunning(ctx context.Context, o Options, reached bool) (*runningCluster, error) {
+func openRunning(ctx context.Context, o Options, hasResponded bool) (*runningCluster, error) {
 	deadline := o.Env.Clock.Now().Add(o.Wait)
 	for backoff := snapshotBackoffMin; ; backoff = min(2*backoff, snapshotBackoffMax) {
 		c := &runningCluster{env: o.Env, transport: o.Transport}
@@ -38,10 +38,10 @@ func openRunning(ctx context.Context, o Options, reached bool) (*runningCluster,
 			return c, nil
 		}
 		c.close()
-		reached = reached || c.responded
+		hasResponded = hasResponded || c.responded
 		switch {
 		// An interruption is a failure after which a new snapshot may succeed.
-		case err != nil && (!reached || !isInterrupted(err)):
+		case err != nil && (!hasResponded || !isInterrupted(err)):
 			return nil, err
 		case late:
 			return nil, fmt.Errorf("cannot get consistent end offsets from the cluster: %w; "+
@@ -110,12 +110,14 @@ func (r reports) of(topic string, id replicaID) (backupsession.Log, bool) {
 // readStages collects the brokers' end offsets in step 3 of takeSnapshot. A stage is a group of
 // logs: those of the transaction coordinators, those of the group and share coordinators, and all
 // other topics. metadataEnd is the highest metadata end offset that a broker has reported.
+//
+// A record refers only to records of later stages, so this order includes all that it refers to.
 func (c *runningCluster) readStages(ctx context.Context) (reported reports, metadataEnd moldau.Offset, err error) {
 	reported = make(reports)
 	for _, stage := range []backupsession.Stage{
 		backupsession.StageTransactions,
-		backupsession.StageOffsets,
-		backupsession.StageOffsets,
+		backupsession.StageOffsets, // counts for the groups
+		backupsession.StageOffsets, // counts for the share state
 		backupsession.StageTopics,
 	} {
 		responses, err := c.callAll(ctx, backupsession.Request{Op: backupsession.OpOffsets, Stage: stage})

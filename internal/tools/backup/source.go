@@ -58,7 +58,8 @@ func isInterrupted(err error) bool {
 // sourceFile is an io.ReaderAt for one file of a source. It keeps the piece that it has read last.
 type sourceFile struct {
 	read func(position int64) ([]byte, error)
-	// zeroFill makes the bytes after the end of the file read as zeros.
+	// zeroFill makes the bytes after the end of the file read as zeros. It is for a reader that
+	// reads ahead of the bytes that it needs, where the log may have been truncated.
 	zeroFill bool
 	piece    []byte
 	position int64 // of piece

@@ -151,6 +151,7 @@ func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset)
 		return nil
 	}, func(damage commitlog.CorruptRange) error {
 		damaged = append(damaged, damage)
+		// The damage may hide transactions and markers, so forget the open ones.
 		v.aborted.reset()
 		return nil
 	})
@@ -215,6 +216,8 @@ func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset)
 		})
 	}
 	// Recovery rebuilds the indexes of the segments that it scans, so those may be incomplete.
+	// After an unclean shutdown it scans the last segment, and any that does not end below the
+	// recovery point.
 	keepsIndexes := v.isTrusted(min(next, end+1)) && (!isLast || v.opt.Clean)
 	if len(damaged) == 0 && keepsIndexes {
 		v.verifyIndexes(s, check)

@@ -53,6 +53,8 @@ func (t *Topic) PlanTakeover(owners *schema.Owners, c Claimant, force bool) *Tak
 	switch holder, isClaimed := tier.Holder(owners, t.ID); {
 	case !isClaimed: // the original may tier the topic later, or an earlier release has written it
 		ownership.Former = tier.Former(owners, c.Original)
+		// Objects without a claim may be anyone's, so the original's heartbeats count only if there
+		// are no objects.
 		isObservable = ownership.Former.Sequence > 0 && len(t.Partitions) == 0
 	case holder.Owner == c.Owner && !c.ReadOnly:
 		isObservable = false // another cluster may have written manifests without a claim

@@ -124,8 +124,8 @@ func (c *crash) keptNames(n int) func(i int) bool {
 // biasedCoin returns a coin with a random bias, so that some files and directories lose most
 // changes and others lose few.
 func (c *crash) biasedCoin() func() bool {
-	odds := []int{1, 4, 7}[c.rand.IntN(3)]
-	return func() bool { return c.rand.IntN(8) < odds }
+	eighths := []int{1, 4, 7}[c.rand.IntN(3)] // the probability of true
+	return func() bool { return c.rand.IntN(8) < eighths }
 }
 
 func (c *crash) survivingContent(n *node) []byte {
@@ -140,6 +140,7 @@ func (c *crash) survivingContent(n *node) []byte {
 	case Torn:
 		return c.contentAfter(n, max(writes-1, 0))
 	case Zeros:
+		// The synced content gets the visible length.
 		return write{off: int64(len(n.data))}.apply(slices.Clone(n.synced))
 	case Noise:
 		data := write{off: int64(len(n.data))}.apply(slices.Clone(n.synced))
@@ -174,8 +175,9 @@ func (c *crash) randomBlocks(n *node) []byte {
 	data, out := slices.Clone(n.synced), slices.Clone(n.synced)
 	// Reservoir sampling: the nth version of the length, or of a block, replaces the choice so far
 	// with probability 1/n.
-	size, sizes := len(data), 1
-	versions := map[int]int{}
+	size := len(data)         // the chosen length
+	sizes := 1                // how many lengths the file has had
+	versions := map[int]int{} // how often each block was written, by its offset
 	for _, w := range n.writes {
 		oldLen := len(data)
 		data = w.apply(data)
@@ -197,6 +199,7 @@ func (c *crash) randomBlocks(n *node) []byte {
 			}
 		}
 	}
+	// Also give some blocks, and perhaps the length, their final version.
 	for _, at := range slices.Sorted(maps.Keys(versions)) {
 		if flip() {
 			out = keepBlock(out, data, at)
@@ -208,7 +211,7 @@ func (c *crash) randomBlocks(n *node) []byte {
 	return write{off: int64(size)}.apply(out)
 }
 
-// keepBlock copies the block at offset at from data to out.
+// keepBlock copies the block that starts at byte at from data to out, and returns the new out.
 func keepBlock(out, data []byte, at int) []byte {
 	var b [block]byte
 	if at < len(data) {

@@ -27,8 +27,8 @@ type Op struct {
 	Kind string // create, open, link, rename, remove, mkdir, syncdir, syncvolume, write, truncate, sync, read
 	Name string
 	To   string // of a link or a rename
-	Off  int64  // of a read or write
-	Len  int
+	Off  int64  // of a read or write; for a truncate, the new size
+	Len  int    // of a read or write
 }
 
 func (o Op) String() string {
@@ -67,9 +67,9 @@ type FS struct {
 	hook atomic.Pointer[func(Op) error] // nil without one
 
 	mu     sync.Mutex
-	root   *node
-	locked map[string]bool
-	opened int
+	root   *node           // a node is a file or a directory
+	locked map[string]bool // the paths that Lock holds
+	opened int             // the number of open files and volumes
 }
 
 var _ env.FS = (*FS)(nil)
@@ -393,10 +393,12 @@ func (f *FS) Space(string) (total, free int64, err error) {
 	return f.Capacity, f.Capacity - f.root.size(), nil
 }
 
-// size returns the total size of the files in n's subtree. Hard links take no space.
+// size returns the total size of the files in n's subtree. A file with several hard links counts
+// once.
 func (n *node) size() int64 { return n.uncountedSize(make(map[*node]bool)) }
 
-// uncountedSize is size without the linked files in counted, to which it adds those that it meets.
+// uncountedSize returns the size of n's subtree without the hard-linked files that are already in
+// counted. It adds the other hard-linked files to counted.
 func (n *node) uncountedSize(counted map[*node]bool) int64 {
 	if n.linked {
 		if counted[n] {

@@ -12,10 +12,10 @@ type node struct {
 	dir        bool
 	children   map[string]*node // visible entries
 	durable    map[string]*node // synced entries
-	dirChanges []dirChange      // from durable to children
-	data       []byte
-	synced     []byte
-	writes     []write // from synced to data
+	dirChanges []dirChange      // the unsynced changes, which turn durable into children
+	data       []byte           // visible content
+	synced     []byte           // durable content
+	writes     []write          // the unsynced writes, which turn synced into data
 	modified   time.Time
 	linked     bool // the file may have several names
 }

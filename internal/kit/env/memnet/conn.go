@@ -54,7 +54,7 @@ func (p *pipe) waitLocked(until ...time.Time) {
 	p.changed.Wait()
 }
 
-// conn is one end of a connection.
+// conn is one end of a connection. The mutex of the Network, owner.net.mu, guards it and its pipes.
 type conn struct {
 	owner                       *Process
 	local, remote               netip.AddrPort
@@ -83,7 +83,7 @@ func (c *conn) Read(b []byte) (int, error) {
 			if p.writerClosed {
 				return 0, io.EOF
 			}
-		case expired(p.segments[0].arrival):
+		case expired(p.segments[0].arrival): // the first segment has arrived
 			return p.takeLocked(b), nil
 		default:
 			arrival = p.segments[0].arrival

@@ -30,7 +30,7 @@ type Network struct {
 	conns     map[*conn]struct{}
 	blocked   map[link]bool
 	delays    map[link]time.Duration
-	lastPort  uint16
+	lastPort  uint16 // the port that was last assigned automatically
 }
 
 // link is one direction between two hosts.
@@ -143,9 +143,10 @@ func (p *Process) resolve(address string) (netip.AddrPort, error) {
 	return netip.AddrPortFrom(ip, uint16(port)), nil
 }
 
+// ephemeralLocked returns host with the next automatic port on which nothing listens.
 func (n *Network) ephemeralLocked(host netip.Addr) netip.AddrPort {
 	for {
-		n.lastPort = max(n.lastPort+1, firstEphemeralPort)
+		n.lastPort = max(n.lastPort+1, firstEphemeralPort) // starts over when the uint16 wraps
 		if addr := netip.AddrPortFrom(host, n.lastPort); n.listeners[addr] == nil {
 			return addr
 		}

@@ -55,7 +55,8 @@ func Parse(t testing.TB, text string) map[string]string {
 		name := m[1]
 		labels := m[2]
 		value := m[3]
-		if name != family && name != family+"_sum" && name != family+"_count" && name != family+"_bucket" {
+		isInFamily := name == family || name == family+"_sum" || name == family+"_count" || name == family+"_bucket"
+		if !isInFamily {
 			t.Errorf("%s follows the TYPE line of %s", name, family)
 		}
 		if _, ok := series[name+labels]; ok {
