@@ -78,10 +78,12 @@ func Run(ctx context.Context, o Options) (*Broker, error) {
 		return nil, err
 	}
 	if _, err := os.Stat(filepath.Join(b.DataDir, "meta.properties")); errors.Is(err, os.ErrNotExist) {
-		format, err := toolCommand(ctx, "kafka.tools.StorageTool", "format", "-t", clusterID, "-c", config)
+		flags, err := toolFlags()
 		if err != nil {
 			return nil, err
 		}
+		args := append(flags, "kafka.tools.StorageTool", "format", "-t", clusterID, "-c", config)
+		format := JavaCommand(ctx, args...)
 		if out, err := format.CombinedOutput(); err != nil {
 			return nil, fmt.Errorf("format %s: %w\n%s", b.DataDir, err, out)
 		}

@@ -38,9 +38,9 @@ func CompileJava(classPath, dir string, sources ...string) error {
 	return nil
 }
 
-// toolCommand returns a command that runs a class or a source file with Kafka's jars, and logs
-// warnings to standard error.
-func toolCommand(ctx context.Context, args ...string) (*exec.Cmd, error) {
+// toolFlags returns the flags of a JVM that runs with Kafka's jars and logs warnings to standard
+// error. The first call on a machine downloads the jars.
+func toolFlags() ([]string, error) {
 	classPath, err := ClassPath()
 	if err != nil {
 		return nil, err
@@ -56,7 +56,7 @@ func toolCommand(ctx context.Context, args ...string) (*exec.Cmd, error) {
 		"-Dpeer.log.target=SYSTEM_ERR",
 		"-cp", classPath,
 	}
-	return JavaCommand(ctx, append(flags, args...)...), nil
+	return flags, nil
 }
 
 // classArchive returns the path of a class data sharing archive (JEP 350) with the classes that each

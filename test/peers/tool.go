@@ -60,12 +60,13 @@ func Tool(ctx context.Context, in io.Reader, name string, args ...string) (out, 
 // Java runs a class or a single source file with the Kafka jars on the class path. Log output goes
 // to standard error.
 func Java(ctx context.Context, in io.Reader, args ...string) (out, errs string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, toolTimeout)
-	defer cancel()
-	c, err := toolCommand(ctx, args...)
+	flags, err := toolFlags()
 	if err != nil {
 		return "", "", err
 	}
+	ctx, cancel := context.WithTimeout(ctx, toolTimeout)
+	defer cancel()
+	c := JavaCommand(ctx, append(flags, args...)...)
 	var stdout, stderr bytes.Buffer
 	c.Stdin = in
 	c.Stdout = &stdout

@@ -346,6 +346,9 @@ func (w *workload) alter(k *config.Key, value string) error {
 		names = []string{"consumers"}
 	default:
 		names = []string{strconv.Itoa(int(w.b.config.NodeID))}
+		if k.Name == "min.insync.replicas" {
+			names = []string{""} // it can be set only as the default of all brokers
+		}
 	}
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	for _, name := range names {
