@@ -96,6 +96,7 @@ func addMarkerConsumer(
 	returned.addChild(consumer, func(task *taskrunner.Task) func(*Record[[]byte, []byte]) {
 		pending := openPendingUpdates(task, spec, reader)
 		return failOnError(task, consumer, func(marker *Record[[]byte, []byte]) error {
+			*pending.markerTime = max(*pending.markerTime, marker.Timestamp)
 			_, err := pending.advance(marker.Key, marker.Timestamp)
 			return err
 		})
@@ -112,6 +113,32 @@ func routeToOwnPartition(t *taskrunner.Task) router[[]byte, []byte] {
 // openLookup returns a lookup that uses current for the keys that have no pending updates. If v is
 // nil, it returns current.
 func (v *delayedView[K, V]) openLookup(task *taskrunner.Task, current rowLookup[K, V]) rowLookup[K, V] {
+	if v == nil {
+		return current
+	}
+	view := v.open(task)
+	late := taskLateReads(task)
+	deletions := taskRowDeletions(task, v.table.store.timeToLive)
+	return func(key K, ts moldau.Timestamp) (Opt[V], error) {
+		outer := late.viewTime
+		defer func() { late.viewTime = outer }()
+		late.viewTime = Some(*view.pending.markerTime)
+		row, hasPending, err := view.replacedRow(key, ts)
+		if err != nil {
+			return row, err
+		}
+		if !hasPending {
+			return current(key, ts)
+		}
+		if !row.ok { // the row may have been deleted before the pending update
+			deletions.countIfLate(ts)
+		}
+		return row, nil
+	}
+}
+
+// openUpdateLookup is like openLookup for a table's update, which is never late because the join converges.
+func (v *delayedView[K, V]) openUpdateLookup(task *taskrunner.Task, current rowLookup[K, V]) rowLookup[K, V] {
 	if v == nil {
 		return current
 	}

@@ -510,7 +510,7 @@ func (j *foreignKeyJoin[K, L, F, R, O]) openResolver(
 	}
 	s := &responseResolver[K, L, F, R, O]{
 		foreignKeyCodec: j.openCodec(t),
-		leftRow:         j.leftView.openLookup(t, emittedRow),
+		leftRow:         j.leftView.openUpdateLookup(t, emittedRow),
 		rightTimes:      j.openRightTimes(t, result.out.node),
 		leftValues:      transient(*j.left.values),
 		rightValues:     j.responseValues(t),

@@ -284,7 +284,12 @@ func (r suppressedReader[K, V]) get(key K, emitted bool) (value Opt[V], at molda
 		value, err = r.buffer.decode(row.value.prior)
 		return value, row.value.time, err
 	}
-	return r.parent.get(key, true /* emitted */)
+	value, at, err = r.parent.get(key, true /* emitted */)
+	lookupMissesWindow := r.windowed && !emitted && !value.ok
+	if err == nil && lookupMissesWindow {
+		_, _, err = r.parent.get(key, false /* emitted */) // counts the lookup as late if the window is deleted
+	}
+	return value, at, err
 }
 
 func (r suppressedReader[K, V]) all(yield func(KeyValue[K, V], error) bool) {

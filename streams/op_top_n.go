@@ -93,9 +93,23 @@ func (t *topN[G, K, V]) hideExpiredWindows() {
 		open: func(task *taskrunner.Task) tableReader[G, []KeyValue[K, V]] {
 			readTime := taskReadTime(task)
 			hasExpired := func(window G) bool { return windowStart(window)+t.retention <= *readTime }
-			return newRetentionReader(t.result.openCache(task), hasExpired)
+			deletions := taskRowDeletions(task, t.windowLifetime())
+			reader := newRetentionReader(t.result.openCache(task), hasExpired)
+			reader.countLateGet = func(window G) {
+				lastAlive := windowStart(window) + t.retention - 1
+				if !hasExpired(window) && deletions.mayAffect(lastAlive) {
+					deletions.countIfLate(*readTime)
+				}
+			}
+			reader.countLateScan = func(_, _ moldau.Timestamp) { deletions.countIfLate(*readTime) }
+			return reader
 		},
 	}
+}
+
+// windowLifetime returns the time to live of the rows of a TopNWindows.
+func (t *topN[G, K, V]) windowLifetime() timeToLive {
+	return timeToLive{length: t.retention, store: t.result.store}
 }
 
 // topN is a TopN or TopNWindows operator. G is the key type of its result.
@@ -240,7 +254,7 @@ func (t *topN[G, K, V]) open(task *taskrunner.Task, o *options) *ranker[G, K, V]
 		dropped:  task.DropCounters(n.name),
 	}
 	if t.retention > 0 {
-		ttl := timeToLive{length: t.retention}
+		ttl := t.windowLifetime()
 		r.clock = task.Clock(n.name, t.result.store.name, 0 /* lag */)
 		r.topExpiry = openRowExpiry(task, n, r.top.cache, ttl, r.clock, r.top.cache.remove)
 		r.allExpiry = openRowExpiry(task, n, r.all, ttl, r.clock, r.all.remove)

@@ -73,7 +73,8 @@ func (c *entryCache[K, V]) scan(keys rawRange, yield func(KeyValue[K, V], error)
 		slices.Reverse(changed)
 	}
 	readTime := c.currentReadTime() // entries that have expired by this time are skipped
-	more := true                    // false once yield has stopped the iteration
+	c.deletions.countIfLate(readTime)
+	more := true // false once yield has stopped the iteration
 	yieldSlot := func(slot int32) {
 		entry := &c.slots[slot]
 		entry.referenced = true // recently used, for eviction

@@ -177,7 +177,11 @@ func (c *entryCache[K, V]) get(key K, emitted bool) (value Opt[V], ts moldau.Tim
 	if emitted {
 		return c.emittedValue(entry), entry.time, nil
 	}
-	if c.timeToLive.hasExpired(entry.time, c.currentReadTime()) {
+	readTime := c.currentReadTime()
+	if entry.mayHaveReplacedRow(readTime) {
+		c.deletions.countIfLate(readTime)
+	}
+	if c.timeToLive.hasExpired(entry.time, readTime) {
 		return None[V](), entry.time, nil
 	}
 	return Opt[V]{entry.value, entry.present}, entry.time, nil

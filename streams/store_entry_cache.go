@@ -26,6 +26,7 @@ type entryCache[K, V any] struct {
 
 	timeToLive timeToLive
 	readTime   *moldau.Timestamp // reads skip what has expired by this time; nil without a time to live
+	deletions  *rowDeletions     // nil without a time to live
 
 	keySuffix []byte // appended to each store key if the cache belongs to a window
 	complete  bool   // the store has no entries besides the cached ones
@@ -77,6 +78,7 @@ func openEntryCache[K, V any](
 			cache.timeToLive = s.timeToLive
 			// All caches of the task share this time. Each lookup sets it to its own timestamp.
 			cache.readTime = taskReadTime(task)
+			cache.deletions = taskRowDeletions(task, s.timeToLive)
 		}
 		var err error
 		if cache.complete, err = cache.store.Empty(); err != nil {

@@ -118,6 +118,9 @@ func (h *KeyValueHandle[K, V]) set(key K, value V, present bool) error {
 	expires := h.expiry != nil && present
 	if expires {
 		ts = h.context.eventTime()
+		if entry.present && h.expiry.ttl.hasExpired(entry.time, ts) { // the write deletes the expired value
+			h.expiry.deletions.record(h.expiry.ttl.expiryOf(entry.time))
+		}
 		if entry.present {
 			ts = max(ts, entry.time)
 		}

@@ -26,6 +26,8 @@ type pendingUpdates struct {
 	cache *entryCache[string, string]
 	tag   []byte
 	key   []byte // scratch
+
+	markerTime *moldau.Timestamp // the highest timestamp of a marker since the task was opened
 }
 
 // updateRange has the numbers of the pending updates of a key.
@@ -40,8 +42,12 @@ const (
 
 func openPendingUpdates(t *taskrunner.Task, spec *storeSpec, reader *node) *pendingUpdates {
 	cache := openEntryCache(t, spec, serde.String, serde.String, reader.index)
-	return &pendingUpdates{cache: cache, tag: tagOfView(spec)}
+	markerTime := taskrunner.Once(t, markerTimeKey{spec}, func() *moldau.Timestamp { return new(moldau.Timestamp) })
+	return &pendingUpdates{cache: cache, tag: tagOfView(spec), markerTime: markerTime}
 }
+
+// markerTimeKey is the key under which a task holds the markerTime of a view's store.
+type markerTimeKey struct{ *storeSpec }
 
 // tagOfView returns a hash of the name of the store whose updates spec holds.
 func tagOfView(spec *storeSpec) []byte {

@@ -19,15 +19,16 @@ const maxRemovalsPerCommit = 20_000
 // a row younger therefore costs nothing: the row is scheduled again when its old key comes up. An
 // index key is the encoded time (expiryPrefix), followed by the row's serialized key.
 type rowExpiry[K, V any] struct {
-	task     *taskrunner.Task
-	cache    *entryCache[K, V]
-	index    expiryIndex
-	ttl      timeToLive
-	clock    *taskrunner.Clock
-	remove   func(*cacheEntry[K, V])
-	nextDue  moldau.Timestamp  // no row expires earlier
-	removals int               // attempted since the last commit
-	resume   *taskrunner.Alarm // a wall-clock timer that continues postponed removals
+	task      *taskrunner.Task
+	cache     *entryCache[K, V]
+	index     expiryIndex
+	ttl       timeToLive
+	clock     *taskrunner.Clock
+	remove    func(*cacheEntry[K, V])
+	deletions *rowDeletions
+	nextDue   moldau.Timestamp  // no row expires earlier
+	removals  int               // attempted since the last commit
+	resume    *taskrunner.Alarm // a wall-clock timer that continues postponed removals
 }
 
 // openRowExpiry returns the rowExpiry of a cache that belongs to node n. The caller must call
@@ -41,13 +42,17 @@ func openRowExpiry[K, V any](
 	remove func(*cacheEntry[K, V]),
 ) *rowExpiry[K, V] {
 	e := &rowExpiry[K, V]{
-		task:   task,
-		cache:  cache,
-		index:  openExpiryIndex(cache.store, "" /* from */),
-		ttl:    ttl,
-		clock:  clock,
-		remove: remove,
+		task:      task,
+		cache:     cache,
+		index:     openExpiryIndex(cache.store, "" /* from */),
+		ttl:       ttl,
+		clock:     clock,
+		remove:    remove,
+		deletions: taskRowDeletions(task, ttl),
 	}
+	e.deletions.operator = n.name
+	e.deletions.clock = clock
+	e.deletions.record(min(clock.Retained(), task.Present())) // by earlier runs, but not for a future time
 	e.resume = task.NewAlarm(n.name, true /* wallClock */, func(moldau.Timestamp) error { return e.removeDue() })
 	task.RegisterCache(n.index, cache.store, e)
 	if err := e.findNextDue(); err != nil {
@@ -140,6 +145,7 @@ func (e *rowExpiry[K, V]) removeOrPostpone(key string, now moldau.Timestamp) err
 	case entry.time > expiryTime(key): // it was updated since it was scheduled
 		e.schedule(entry.rawKey, entry.time)
 	default:
+		e.deletions.record(e.ttl.expiryOf(entry.time))
 		e.remove(entry)
 	}
 	return err

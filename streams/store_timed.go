@@ -14,7 +14,9 @@ import (
 // cache holds each entry as a span: its bounds with its value.
 type timedStore[K, V any] struct {
 	spanCache[K, V]
-	copyKey func(K) K
+	copyKey  func(K) K
+	late     *lateReads
+	operator string // that late reads are counted for
 }
 
 // openTimedStore returns the task's instance of store s, which all its processors share. It returns
@@ -34,7 +36,9 @@ func openTimedStore[K, V any](
 	return taskrunner.Once(t, s, func() *timedStore[K, V] {
 		rows := t.Store(s.name)
 		store := &timedStore[K, V]{
-			copyKey: copier[K](),
+			copyKey:  copier[K](),
+			late:     taskLateReads(t),
+			operator: n.name,
 			spanCache: spanCache[K, V]{
 				copyValue: copier[V](),
 				task:      t,
@@ -56,9 +60,30 @@ func (s *timedStore[K, V]) lookup(w Windowed[K], now moldau.Timestamp) (value V,
 	if !s.retains(w, now) {
 		return value, false, nil
 	}
+	if s.hasDeleted(w, now) {
+		s.late.count(s.operator, now)
+	}
 	w.Key = s.copyKey(w.Key)
 	found, _, err := s.get(w, false /* emitted */)
 	return s.copyValue(found.value), found.ok, err
+}
+
+// fetchAt yields the entries of key in [from, to] that have not expired by now.
+func (s *timedStore[K, V]) fetchAt(
+	key K, from, to, now moldau.Timestamp, yield func(KeyValue[Windowed[K], V], error) bool,
+) {
+	if s.hasDeletedIn(from, to, now) {
+		s.late.count(s.operator, now)
+	}
+	s.fetch(Windowed[K]{Key: s.copyKey(key)}, from, to, s.withoutExpired(now, yield))
+}
+
+// allAt yields all entries that have not expired by now.
+func (s *timedStore[K, V]) allAt(now moldau.Timestamp, yield func(KeyValue[Windowed[K], V], error) bool) {
+	if s.hasDeletedIn(0, latestEnd, now) {
+		s.late.count(s.operator, now)
+	}
+	s.all(s.withoutExpired(now, yield))
 }
 
 // withoutExpired wraps yield to skip the entries that have expired by now.

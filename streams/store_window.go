@@ -111,8 +111,7 @@ func (h *WindowHandle[K, V]) Fetch(
 ) iter.Seq2[KeyValue[Windowed[K], V], error] {
 	// The caller receives copies, in reverse if opts has Reverse.
 	rows := isolateRows(func(yield func(KeyValue[Windowed[K], V], error) bool) {
-		yield = h.store.withoutExpired(h.context.eventTime(), h.withWindowEnd(yield))
-		h.store.fetch(Windowed[K]{Key: h.store.copyKey(key)}, timestamp(from), timestamp(to), yield)
+		h.store.fetchAt(key, timestamp(from), timestamp(to), h.context.eventTime(), h.withWindowEnd(yield))
 	})
 	return inScanOrder(rows, opts)
 }
@@ -122,7 +121,7 @@ func (h *WindowHandle[K, V]) Fetch(
 // its value at that point; one that is added may be missed. Iteration stops after the first error.
 func (h *WindowHandle[K, V]) All() iter.Seq2[KeyValue[Windowed[K], V], error] {
 	return isolateRows(func(yield func(KeyValue[Windowed[K], V], error) bool) {
-		h.store.all(h.store.withoutExpired(h.context.eventTime(), h.withWindowEnd(yield)))
+		h.store.allAt(h.context.eventTime(), h.withWindowEnd(yield))
 	})
 }
 
@@ -197,8 +196,7 @@ func (s *SessionHandle[K, V]) Fetch(
 	key K, from, to time.Time, opts ...ScanOption,
 ) iter.Seq2[KeyValue[Windowed[K], V], error] {
 	rows := isolateRows(func(yield func(KeyValue[Windowed[K], V], error) bool) {
-		yield = s.store.withoutExpired(s.context.eventTime(), yield)
-		s.store.fetch(Windowed[K]{Key: s.store.copyKey(key)}, timestamp(from), timestamp(to), yield)
+		s.store.fetchAt(key, timestamp(from), timestamp(to), s.context.eventTime(), yield)
 	})
 	return inScanOrder(rows, opts)
 }
@@ -208,6 +206,6 @@ func (s *SessionHandle[K, V]) Fetch(
 // missed. Iteration stops after the first error.
 func (s *SessionHandle[K, V]) All() iter.Seq2[KeyValue[Windowed[K], V], error] {
 	return isolateRows(func(yield func(KeyValue[Windowed[K], V], error) bool) {
-		s.store.all(s.store.withoutExpired(s.context.eventTime(), yield))
+		s.store.allAt(s.context.eventTime(), yield)
 	})
 }

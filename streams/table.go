@@ -229,12 +229,11 @@ func (t Table[K, V]) ToStream(opts ...Option) Stream[K, V] {
 // tableWriter applies an operator's updates to a table in one task. Updates are emitted either at
 // commit or immediately.
 type tableWriter[K, V any] struct {
-	task         *taskrunner.Task
-	node         *node
-	cache        *entryCache[K, V]
-	emit         func(*cacheEntry[K, V]) // nil if updates are emitted at commit
-	expiry       *rowExpiry[K, V]        // nil without a time to live
-	expiredUntil moldau.Timestamp        // no row with a later expiry has been deleted
+	task   *taskrunner.Task
+	node   *node
+	cache  *entryCache[K, V]
+	emit   func(*cacheEntry[K, V]) // nil if updates are emitted at commit
+	expiry *rowExpiry[K, V]        // nil without a time to live
 }
 
 // openWriter opens the table's cache and its downstream operators in task.

@@ -21,9 +21,10 @@ import (
 //
 // The row is deleted from the store and its changelog when the watermark, the event time that all
 // input has reached, passes the expiry by the Grace period in opts. A record that is further out of
-// order may find it deleted too early, and an aggregation then counts the record as late. A table
-// emits the deletion as a tombstone with the time of the expiry. Table joins and aggregations of
-// the table apply that tombstone, and interactive queries see the row until then.
+// order may find it deleted too early, and is then counted as late, except by a lookup behind
+// GroupTable, TopN or a foreign-key join. A table emits the deletion as a tombstone with the time of
+// the expiry. Table joins and aggregations of the table apply that tombstone, and interactive
+// queries see the row until then.
 //
 // Wrong timestamps can move the watermark into the future, so a deletion also waits until the wall
 // clock is within a minute of the time at which it is due. A row whose own timestamp is more than a
@@ -49,6 +50,7 @@ func TimeToLive(d time.Duration, opts ...WindowOption) interface {
 type timeToLive struct {
 	length moldau.Timestamp
 	grace  moldau.Timestamp // from the expiry until the deletion
+	store  *storeSpec       // that has the option; derived tables have a copy of its timeToLive
 	err    string
 }
 
@@ -67,6 +69,7 @@ func (t timeToLive) hasExpired(rowTime, now moldau.Timestamp) bool {
 func (s *storeSpec) applyTimeToLive(o *options) {
 	if ttl, ok := o.timeToLive.Get(); ok {
 		s.timeToLive = ttl
+		s.timeToLive.store = s
 		s.timestamped = true
 		s.indexesTimestamps = true
 		s.declErr = ttl.err // Build reports it
@@ -92,7 +95,6 @@ func (w *tableWriter[K, V]) openExpiry(spec *storeSpec) {
 	ttl := spec.timeToLive
 	clock := w.task.Clock(w.node.name, spec.name, ttl.grace) // the watermark minus the grace period
 	w.expiry = openRowExpiry(w.task, w.node, w.cache, ttl, clock, w.expire)
-	w.expiredUntil = min(clock.Now(), w.task.Present()) // no row is deleted for a future time
 	clock.OnAdvance(w.expiry.removeDue)
 }
 
@@ -104,7 +106,7 @@ func (w *tableWriter[K, V]) expire(entry *cacheEntry[K, V]) { w.expireBy(entry, 
 func (w *tableWriter[K, V]) expireBy(entry *cacheEntry[K, V], nextUpdate moldau.Timestamp) {
 	w.cache.store.NameRow(entry.rawKey) // so that a downstream failure can name the key
 	expiry := w.expiry.ttl.expiryOf(entry.time)
-	w.expiredUntil = max(w.expiredUntil, expiry)
+	w.expiry.deletions.record(expiry)
 	// While the tombstone is emitted, this tells downstream operators from when lookups may see it.
 	deletion := taskDeletionTime(w.task)
 	outer := *deletion // a tombstone can make a downstream table expire a row
@@ -118,10 +120,7 @@ func (w *tableWriter[K, V]) expireBy(entry *cacheEntry[K, V], nextUpdate moldau.
 // may have been deleted already. The key's entry is then absent, or holds a new row that is younger
 // than the record.
 func (w *tableWriter[K, V]) mayHaveMissedRow(entry *cacheEntry[K, V], ts moldau.Timestamp) bool {
-	if w.expiry == nil || ts >= min(w.expiredUntil, w.expiry.clock.Now()) {
-		return false
-	}
-	return !entry.present || entry.time > ts
+	return w.expiry != nil && w.expiry.deletions.mayAffect(ts) && entry.mayHaveReplacedRow(ts)
 }
 
 // beginUpdateAt is like beginUpdate for a record with timestamp ts. If the row has expired by then,

@@ -1,6 +1,8 @@
 package streams
 
 import (
+	"math"
+
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
@@ -113,6 +115,8 @@ type retainedWindows[K, V any] interface {
 	// retains reports whether a window is still kept when the windows that end before closeTime
 	// have closed.
 	retains(key Windowed[K], closeTime moldau.Timestamp) bool
+	hasDeleted(key Windowed[K], closeTime moldau.Timestamp) bool
+	hasDeletedIn(from, to, closeTime moldau.Timestamp) bool
 	clock() *taskrunner.Clock
 }
 
@@ -124,10 +128,15 @@ func hideExpiredWindows[K, V any](
 	readTime := taskReadTime(task)
 	hasExpired := func(key Windowed[K]) bool { return !windows.retains(key, *readTime-lag) }
 	reader := newRetentionReader(windows, hasExpired)
-	reader.countIfLate = func(key Windowed[K]) {
-		clock := windows.clock()
-		if !hasExpired(key) && !windows.retains(key, clock.Retained()) {
-			task.DropCounters(clock.Node()).PartlyLate()
+	late := taskLateReads(task)
+	reader.countLateGet = func(key Windowed[K]) {
+		if windows.hasDeleted(key, *readTime-lag) {
+			late.count(windows.clock().Node(), *readTime)
+		}
+	}
+	reader.countLateScan = func(from, to moldau.Timestamp) {
+		if windows.hasDeletedIn(from, to, *readTime-lag) {
+			late.count(windows.clock().Node(), *readTime)
 		}
 	}
 	return expiringReader[Windowed[K], V]{tableReader: reader, stored: windows}
@@ -137,8 +146,10 @@ func hideExpiredWindows[K, V any](
 type retentionReader[K, V any] struct {
 	mappedReader[K, V, V]
 	hasExpired func(K) bool
-	// countIfLate counts a lookup that is too far behind the watermark to find its window. It may be nil.
-	countIfLate func(K)
+	// These count a read if it may have missed a deleted window: one that has not found its key, and one
+	// of the windows in [from, to].
+	countLateGet  func(K)
+	countLateScan func(from, to moldau.Timestamp)
 }
 
 func newRetentionReader[K, V any](windows tableReader[K, V], hasExpired func(K) bool) retentionReader[K, V] {
@@ -152,10 +163,26 @@ func newRetentionReader[K, V any](windows tableReader[K, V], hasExpired func(K) 
 }
 
 func (r retentionReader[K, V]) get(key K, emitted bool) (Opt[V], moldau.Timestamp, error) {
-	if r.countIfLate != nil {
-		r.countIfLate(key)
+	row, ts, err := r.mappedReader.get(key, emitted)
+	if err == nil && !row.ok {
+		r.countLateGet(key)
 	}
-	return r.mappedReader.get(key, emitted)
+	return row, ts, err
+}
+
+func (r retentionReader[K, V]) fetch(key K, from, to moldau.Timestamp, yield func(KeyValue[K, V], error) bool) {
+	r.countLateScan(from, to)
+	r.mappedReader.fetch(key, from, to, yield)
+}
+
+func (r retentionReader[K, V]) all(yield func(KeyValue[K, V], error) bool) {
+	r.countLateScan(0, math.MaxInt64)
+	r.mappedReader.all(yield)
+}
+
+func (r retentionReader[K, V]) scanRange(keys keyRange[K], yield func(KeyValue[K, V], error) bool) {
+	r.countLateScan(0, math.MaxInt64)
+	r.mappedReader.scanRange(keys, yield)
 }
 
 // isPastRetention reports whether reader, a tableReader, reads a table that no longer retains the

@@ -99,6 +99,7 @@ func TestLookupsBehindExpiry(t *testing.T) {
 				if err := r.compare(true, r.read); err != nil {
 					t.Error(err)
 				}
+				r.expectLate(0)
 				r.expireAllRows()
 				r.expectEmptyStores("-expiry")
 			})

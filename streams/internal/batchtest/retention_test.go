@@ -298,6 +298,7 @@ func TestStoresWaitForTheirReaders(t *testing.T) {
 					if err := r.compare(true, r.read); err != nil {
 						t.Error(err)
 					}
+					r.expectLate(0)
 				})
 			}
 		}

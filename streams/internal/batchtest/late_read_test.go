@@ -1,0 +1,186 @@
+package batchtest
+
+import (
+	"iter"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+func (r *generatedRun) expectLate(want int) {
+	r.t.Helper()
+	if got := r.metricTotal("late_records_total"); got != want {
+		r.t.Errorf("%d records are late, want %d", got, want)
+	}
+}
+
+// storeAccess is a processor that calls itself for each record.
+type storeAccess func(c *numberContext, r numberRecord) error
+
+func (storeAccess) Init(*numberContext) error                        { return nil }
+func (f storeAccess) Process(c *numberContext, r numberRecord) error { return f(c, r) }
+
+func access(s *generatedStream, store streams.ProcessOption, f storeAccess) *generatedStream {
+	supplier := func() streams.Processor[string, int64, string, int64] { return f }
+	return &generatedStream{Stream: streams.ProcessValues(s.Stream, supplier, store)}
+}
+
+func firstError[T any](rows iter.Seq2[T, error]) error {
+	for _, err := range rows {
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// storeReader returns a topology in which the records of in1 read what those of in0 have written.
+type storeReader = func(in loopInput) *generatedStream
+
+const readLife = 100 * time.Millisecond
+
+func readersOfExpiringRows() map[string]storeReader {
+	ttl := streams.TimeToLive(readLife)
+	return map[string]storeReader{
+		"table": func(in loopInput) *generatedStream {
+			t := in.table(0, ttl)
+			return lookUp(in.stream(), t)
+		},
+		"stored filter": func(in loopInput) *generatedStream {
+			t := in.table(0, ttl)
+			t.Table = t.Filter(func(string, int64) bool { return true }, streams.Materialized("filtered"))
+			return lookUp(in.stream(), t)
+		},
+		"table, twice for one record": func(in loopInput) *generatedStream {
+			t := in.table(0, ttl)
+			return lookUp(in.stream(), generatedTable{Table: streams.JoinTables(t.Table, t.Table, pair)})
+		},
+		"scan of a table": func(in loopInput) *generatedStream {
+			t := in.table(0, ttl)
+			return access(in.stream(), streams.WithStores(t.Table), func(c *numberContext, _ numberRecord) error {
+				return firstError(t.Open(c).All())
+			})
+		},
+		"key-value store": func(in loopInput) *generatedStream {
+			store := streams.NewKeyValueStore("seen", serde.String, serde.Int64, ttl)
+			return access(in.bothStreams(), streams.WithStores(store), func(c *numberContext, r numberRecord) error {
+				if _, _, err := store.Open(c).Get(r.Key); err != nil {
+					return err
+				}
+				return store.Open(c).Put(r.Key, r.Value)
+			})
+		},
+	}
+}
+
+func (in loopInput) bothStreams() *generatedStream {
+	return &generatedStream{Stream: in.stream().Merge(in.stream().Stream)}
+}
+
+func readersOfExpiringWindows() map[string]storeReader {
+	written := time.UnixMilli(1000)
+	session := streams.Windowed[string]{Key: "a", Start: written, End: written}
+	fetchFrom := func(in loopInput, t windowedTable) *generatedStream {
+		return access(in.stream(), streams.WithStores(t), func(c *numberContext, r numberRecord) error {
+			return firstError(streams.FetchWindows(t.Open(c), r.Key, written, r.Time()))
+		})
+	}
+	windowStore := func(read func(*streams.WindowHandle[string, int64]) error) storeReader {
+		return func(in loopInput) *generatedStream {
+			store := streams.NewWindowStore("seen", serde.String, serde.Int64, 0, readLife)
+			return access(in.bothStreams(), streams.WithStores(store), func(c *numberContext, r numberRecord) error {
+				if err := store.Open(c).Put(r.Key, r.Time(), r.Value); err != nil {
+					return err
+				}
+				return read(store.Open(c))
+			})
+		}
+	}
+	sessionStore := func(read func(*streams.SessionHandle[string, int64]) error) storeReader {
+		return func(in loopInput) *generatedStream {
+			store := streams.NewSessionStore("seen", serde.String, serde.Int64, readLife)
+			return access(in.bothStreams(), streams.WithStores(store), func(c *numberContext, r numberRecord) error {
+				own := streams.Windowed[string]{Key: r.Key, Start: r.Time(), End: r.Time()}
+				if err := store.Open(c).Put(own, r.Value); err != nil {
+					return err
+				}
+				return read(store.Open(c))
+			})
+		}
+	}
+	return map[string]storeReader{
+		"top rows": func(in loopInput) *generatedStream {
+			t, rowOf := windowSums(in.stream())
+			rank := func(key string, v int64) (string, int64) { return key, v }
+			top := streams.TopNWindows(t, 1, rank).WithValueSerde(serde.JSON[[]streams.KeyValue[string, int64]]())
+			best := streams.MapTable(top, func(rows []streams.KeyValue[string, int64]) int64 { return rows[0].Value })
+			return lookUpPrevious(in.stream(), best, rowOf)
+		},
+		"suppressed window": func(in loopInput) *generatedStream {
+			t, rowOf := windowSums(in.stream())
+			return lookUpPrevious(in.stream(), streams.SuppressUntilWindowCloses(t), rowOf)
+		},
+		"range of windows": func(in loopInput) *generatedStream {
+			t, _ := windowSums(in.stream())
+			return fetchFrom(in, t)
+		},
+		"range of sessions": func(in loopInput) *generatedStream {
+			return fetchFrom(in, streams.ReduceSessions(in.stream().GroupByKey(), streams.Session(readLife), sum))
+		},
+		"entry of a window store": windowStore(func(h *streams.WindowHandle[string, int64]) error {
+			_, _, err := h.Get("a", written)
+			return err
+		}),
+		"range of a window store": windowStore(func(h *streams.WindowHandle[string, int64]) error {
+			return firstError(h.Fetch("a", written, written))
+		}),
+		"entry of a session store": sessionStore(func(h *streams.SessionHandle[string, int64]) error {
+			_, _, err := h.Get(session)
+			return err
+		}),
+		"scan of a session store": sessionStore(func(h *streams.SessionHandle[string, int64]) error {
+			return firstError(h.All())
+		}),
+	}
+}
+
+// What is written at 1000 is alive at 1071, and is deleted by 1500. A straggler at 1071 misses it.
+func TestReadsOfDeletedStateAreCounted(t *testing.T) {
+	t.Parallel()
+	for _, readers := range []map[string]storeReader{readersOfExpiringRows(), readersOfExpiringWindows()} {
+		for name, reader := range readers {
+			t.Run(name, func(t *testing.T) {
+				t.Parallel()
+				in := newLoopInput(1, 0)
+				r, _ := in.start(t, reader(in))
+				r.sendAt("in0", "a", 1000, 1500, 1600)
+				r.sendAt("in1", "a", 1050, 1500, 1600)
+				r.settle()
+				r.expectLate(0)
+				r.sendAt("in1", "a", 1071)
+				r.settle()
+				r.expectLate(1)
+				r.sendAt("in1", "a", 1601)
+				r.settle()
+				r.expectLate(1)
+			})
+		}
+	}
+}
+
+// A table runs ahead of the lookups that derive from it, and deletes rows that their view still has.
+func TestLookupsThroughAViewAreNotLate(t *testing.T) {
+	t.Parallel()
+	in := newLoopInput(1, 390)
+	r, _ := in.start(t, in.lookUpTwice(in.table(0, streams.TimeToLive(millis(shortLife)))))
+	r.sendAll(false)
+	r.settle()
+	r.expectLate(0)
+	r.sendAt("in1", "a", 1001)
+	r.settle()
+	if r.metricTotal("late_records_total") == 0 {
+		t.Error("the straggler is not counted")
+	}
+}

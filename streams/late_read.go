@@ -1,0 +1,123 @@
+package streams
+
+import (
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saturate"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+)
+
+// A read decides by its own timestamp what has expired, whereas a store deletes by the watermark. A read
+// that is behind the watermark may therefore miss what was alive at its timestamp. The store no longer
+// knows which keys it had, so every read that may have missed something counts as late.
+
+// lateReads counts those reads for one task.
+type lateReads struct {
+	task *taskrunner.Task
+	last lateRead // several reads for one record count once
+	// viewTime is set during a lookup through a delayedView, to the time of the view's latest marker.
+	// The table runs ahead of such a lookup, and the view hides the later deletions.
+	viewTime Opt[moldau.Timestamp]
+}
+
+// lateRead identifies the record for which a store was read.
+type lateRead struct {
+	input    *taskrunner.Input
+	offset   moldau.Offset
+	readTime moldau.Timestamp
+}
+
+// lateReadsKey is the key under which a task holds its lateReads.
+type lateReadsKey struct{}
+
+func taskLateReads(task *taskrunner.Task) *lateReads {
+	return taskrunner.Once(task, lateReadsKey{}, func() *lateReads { return &lateReads{task: task} })
+}
+
+// count counts a read at readTime that may have missed state of the given operator.
+func (l *lateReads) count(operator string, readTime moldau.Timestamp) {
+	in := l.task.In
+	isTimer := in == nil && !l.task.EmittingBuffered()
+	isExpiryTombstone := taskDeletionTime(l.task).ok
+	if isTimer || isExpiryTombstone { // both trail the watermark without any late record
+		return
+	}
+	if in != nil {
+		read := lateRead{input: in, offset: in.Offset, readTime: readTime}
+		if read == l.last {
+			return
+		}
+		l.last = read
+	}
+	l.task.DropCounters(operator).PartlyLate()
+}
+
+// rowDeletions tells how far a task has deleted the expired rows of a store. The tables that Filter and
+// MapTable derive from that store share it.
+type rowDeletions struct {
+	late     *lateReads
+	grace    moldau.Timestamp
+	operator string
+	clock    *taskrunner.Clock // nil if the rows expire in another task
+	until    moldau.Timestamp  // no deleted row has a later expiry
+}
+
+// rowDeletionsKey is the key under which a task holds the rowDeletions of a store.
+type rowDeletionsKey struct{ *storeSpec }
+
+func taskRowDeletions(task *taskrunner.Task, ttl timeToLive) *rowDeletions {
+	return taskrunner.Once(task, rowDeletionsKey{ttl.store}, func() *rowDeletions {
+		return &rowDeletions{late: taskLateReads(task), grace: ttl.grace}
+	})
+}
+
+// record notes the deletion of a row with the given expiry.
+func (d *rowDeletions) record(expiry moldau.Timestamp) { d.until = max(d.until, expiry) }
+
+// mayAffect reports whether ts is behind the watermark by more than the grace period, and a row that was
+// alive at ts may have been deleted. d is nil for a store without a time to live.
+func (d *rowDeletions) mayAffect(ts moldau.Timestamp) bool {
+	if d == nil || d.clock == nil || ts == moldau.NoTimestamp {
+		return false
+	}
+	if viewTime, ok := d.late.viewTime.Get(); ok && ts >= viewTime-d.grace {
+		return false
+	}
+	return ts < min(d.until, d.clock.Retained())
+}
+
+// countIfLate counts a read at readTime if the deletions may affect it.
+func (d *rowDeletions) countIfLate(readTime moldau.Timestamp) {
+	if d.mayAffect(readTime) {
+		d.late.count(d.operator, readTime)
+	}
+}
+
+// mayHaveReplacedRow reports whether the key may have had another row at ts than it has now.
+func (e *cacheEntry[K, V]) mayHaveReplacedRow(ts moldau.Timestamp) bool {
+	return !e.present || e.time > ts
+}
+
+// hasDeleted reports whether the window key is deleted, although it is retained at closeTime.
+func (c *windowCache[K, V]) hasDeleted(key Windowed[K], closeTime moldau.Timestamp) bool {
+	return c.retains(key, closeTime) && key.start() < c.visibleFrom()
+}
+
+func (s *spanCache[K, V]) hasDeleted(key Windowed[K], closeTime moldau.Timestamp) bool {
+	return s.retains(key, closeTime) && s.endOfKey(key) < s.visibleFrom()
+}
+
+// hasDeletedIn is like hasDeleted for any window that a fetch of [from, to] selects.
+func (c *windowCache[K, V]) hasDeletedIn(from, to, closeTime moldau.Timestamp) bool {
+	first := max(from, c.firstStartContaining(closeTime-c.retention))
+	last := min(to, c.visibleFrom()-1)
+	return first <= last && c.firstStartFrom(first) <= last
+}
+
+func (s *spanCache[K, V]) hasDeletedIn(from, to, closeTime moldau.Timestamp) bool {
+	lastEnd := s.visibleFrom() - 1
+	if s.layout.timestamped { // time windows are selected by their start
+		from = saturate.Add(from, s.layout.endOffset)
+		lastEnd = min(lastEnd, saturate.Add(to, s.layout.endOffset))
+	}
+	return max(from, closeTime-s.retention, 0) <= lastEnd
+}
