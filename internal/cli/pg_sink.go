@@ -62,6 +62,8 @@ copies with the same NAME stand by.`,
 		"put bad records into the table moldau_dead_letters instead of stopping")
 	flags.BoolVar(&options.AllowRounding, "allow-rounding", false, "let columns round numbers and times")
 	flags.StringSliceVar(&options.IgnoreFields, "ignore-fields", nil, "fields that are not written")
+	flags.StringSliceVar(&options.IgnoreKeyFields, "ignore-key-fields", nil,
+		"fields of the records' keys that the primary key may lack, because it is unique without them")
 	flags.BoolVar(&options.IgnoreDeletions, "ignore-deletions", false,
 		"skip tombstones for tables without a primary key")
 	flags.StringVar(&options.Schema, "offsets-schema", "public", "schema of moldau_offsets and moldau_dead_letters")

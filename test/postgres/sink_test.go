@@ -564,6 +564,15 @@ func TestSinkRejectsANarrowerKey(t *testing.T) {
 	r.await("SELECT * FROM t ORDER BY tenant", "5|1\n5|2")
 }
 
+// The primary key of a partitioned table must include the partition key, although id alone is unique.
+func TestSinkIgnoresKeyFields(t *testing.T) {
+	r := newSinkRig(t, "CREATE TABLE t (id int PRIMARY KEY, day int)")
+	r.produce(`{"id":1,"day":7}=>{"id":1,"day":7}`, `{"id":2,"day":8}=>{"id":2,"day":8}`, `{"id":1,"day":7}=>`)
+	r.startSink().awaitStop("--ignore-key-fields day")
+	r.startSink("--ignore-key-fields", "day")
+	r.await("SELECT * FROM t", "2|8")
+}
+
 // A deadlock is no fault of the record. The sequence makes only the first attempt fail.
 func TestSinkRetriesAfterADeadlock(t *testing.T) {
 	r := newSinkRig(t, appendTable+`; CREATE SEQUENCE attempts; CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS

@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -9,6 +10,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sr"
+
+	"github.com/moldau/moldau/test/peers"
+	"github.com/moldau/moldau/test/subject"
 )
 
 // An alteration is applied to its own table, for which @ stands. The statements run one by one. If cause
@@ -27,12 +32,13 @@ const (
 	// nestedY uses the label y in a column of the table nested.
 	nestedY = "UPDATE @ SET v = ARRAY[NULL, ROW(ROW(1, @_range('x', 'y')))::@_row::@_d]"
 	// The table has no column of its composite type yet.
-	composite = ordinary + "ALTER TABLE @ REPLICA IDENTITY FULL; CREATE TYPE @_c AS (a int, b int);"
-	addY      = "ALTER TYPE @_e ADD VALUE 'y'; "
-	renameY   = "ALTER TYPE @_e RENAME VALUE 'y' TO 'z'"
-	like      = "CREATE TABLE @_2 (LIKE @);"
-	attach    = "ALTER TABLE @ ATTACH PARTITION @_2 FOR VALUES FROM (10) TO (20)"
-	create    = "CREATE TABLE @_2 PARTITION OF @ FOR VALUES FROM (10) TO (20)"
+	composite    = ordinary + "ALTER TABLE @ REPLICA IDENTITY FULL; CREATE TYPE @_c AS (a int, b int);"
+	newComposite = "CREATE TYPE @_n AS (a int, b int);ALTER TABLE @ ADD v @_n;UPDATE @ SET v = (1, 2);"
+	addY         = "ALTER TYPE @_e ADD VALUE 'y'; "
+	renameY      = "ALTER TYPE @_e RENAME VALUE 'y' TO 'z'"
+	like         = "CREATE TABLE @_2 (LIKE @);"
+	attach       = "ALTER TABLE @ ATTACH PARTITION @_2 FOR VALUES FROM (10) TO (20)"
+	create       = "CREATE TABLE @_2 PARTITION OF @ FOR VALUES FROM (10) TO (20)"
 )
 
 var alterations = []alteration{
@@ -80,26 +86,34 @@ var alterations = []alteration{
 		cause:      "value x of the column e was renamed",
 	},
 	// These alter something that the source has not seen before, or undo what they have altered.
-	{enum, addY + "UPDATE @ SET e = 'y'; " + renameY, "was renamed"},
-	{enum, addY + "UPDATE @ SET e = 'y'; " + renameY + ";ALTER TYPE @_e ADD VALUE 'y'", "was renamed"},
+	{enum, addY + "UPDATE @ SET e = 'y'; " + renameY, "renamed"},
+	{enum, addY + "UPDATE @ SET e = 'y'; " + renameY + ";ALTER TYPE @_e ADD VALUE 'y'", "renamed"},
 	{
 		setup: enum,
 		statements: addY + "ALTER TYPE @_e ADD VALUE 'w'; UPDATE @ SET e = 'y'; " + renameY +
 			";ALTER TYPE @_e RENAME VALUE 'w' TO 'y';ALTER TYPE @_e RENAME VALUE 'z' TO 'w'",
-		cause: "was renamed",
+		cause: "renamed",
 	},
 	{nested, addY + nestedY, ""},
-	{nested, addY + nestedY + "; " + renameY, "was renamed"},
+	{nested, addY + nestedY + "; " + renameY, "renamed"},
 	{
 		setup:      ordinary,
 		statements: "SAVEPOINT s;CREATE TYPE @_e AS ENUM ('y');RELEASE s;ALTER TABLE @ ADD e @_e;UPDATE @ SET e = 'y'",
 	},
-	{ordinary, "CREATE TYPE @_e AS ENUM ('y');ALTER TABLE @ ADD e @_e;UPDATE @ SET e = 'y';" + renameY, "was renamed"},
+	{ordinary, "CREATE TYPE @_e AS ENUM ('y');ALTER TABLE @ ADD e @_e;UPDATE @ SET e = 'y';" + renameY, "renamed"},
 	{
 		setup:      composite,
 		statements: "ALTER TABLE @ ADD v @_c;UPDATE @ SET v = (1, 2);ALTER TYPE @_c DROP ATTRIBUTE b, ADD ATTRIBUTE b int",
 		cause:      "composite type in the column v",
 	},
+	{
+		setup: ordinary,
+		statements: "CREATE TYPE @_e AS ENUM ('y', 'w');ALTER TABLE @ ADD e @_e;UPDATE @ SET e = 'y';" + renameY +
+			";ALTER TYPE @_e RENAME VALUE 'w' TO 'y'",
+		cause: "may have been renamed",
+	},
+	{composite, newComposite + "UPDATE @ SET v = NULL WHERE v = (1, 2)::@_n", ""},
+	{composite, newComposite + "ALTER TYPE @_n DROP ATTRIBUTE b, ADD ATTRIBUTE b int", "composite type in the column v"},
 	{ordinary, "ALTER TABLE @ ADD x int;UPDATE @ SET x = 1;ALTER TABLE @ DROP x", "column x was dropped"},
 	{ordinary, "ALTER TABLE @ ADD x int;UPDATE @ SET x = 1;ALTER TABLE @ DROP x, ADD x int", "added and dropped"},
 	{ordinary, "ALTER TABLE @ ADD x int;UPDATE @ SET x = 1;ALTER TABLE @ RENAME x TO y;ALTER TABLE @ ADD x int", "column x"},
@@ -155,6 +169,12 @@ var alterations = []alteration{
 	},
 	{partitioned, "TRUNCATE @_1", "truncated or rewritten"},
 	{partitioned, create + "; INSERT INTO @ VALUES (11, 1); TRUNCATE @_2", "truncated or rewritten"},
+	{partitioned, create + ";INSERT INTO @ VALUES (11, 1);TRUNCATE @_2", "may have been truncated"},
+	{
+		setup:      partitioned,
+		statements: create + ";INSERT INTO @ VALUES (11, 1);TRUNCATE @_2;INSERT INTO @ VALUES (12, 1)",
+		cause:      "may have been truncated",
+	},
 	{partitioned, "ALTER TABLE @_1 SET UNLOGGED", "unlogged"},
 	{partitioned, "ALTER TABLE @_1 SET UNLOGGED;UPDATE @ SET n = 2;ALTER TABLE @_1 SET LOGGED", "rewritten"},
 }
@@ -208,6 +228,50 @@ func TestSourceFollowsOrStopsAlteredTables(t *testing.T) {
 	}
 }
 
+// The catalog cannot tell these statements from harmless ones, so the source warns and continues.
+func TestSourceReportsDoubts(t *testing.T) {
+	t.Parallel()
+	setups := map[string]string{
+		"swapped":  enum,
+		"altered":  composite,
+		"refilled": partitioned,
+		"harmless": enum,
+		"named":    "CREATE TABLE @ (id int PRIMARY KEY, n int, c regclass);",
+	}
+	r := withSource(newRig(t), "")
+	on := func(table, sql string) string { return strings.ReplaceAll(sql, "@", table) }
+	for table, setup := range setups {
+		r.exec(on(table, setup+"INSERT INTO @ VALUES (1, 1)"))
+	}
+	tables := strings.Join(slices.Sorted(maps.Keys(setups)), ",")
+	const objectNames = "the column c of public.named shows the names of database objects"
+	if script, isPassed := r.check(tables); !isPassed || !strings.Contains(script, objectNames) {
+		t.Errorf("want only a warning:\n%s", script)
+	}
+	r.stream(tables).stop()
+
+	r.exec("ALTER TYPE swapped_e ADD VALUE 'y'; ALTER TYPE swapped_e ADD VALUE 'w'")
+	older := r.connect()
+	older("BEGIN; SELECT pg_current_xact_id()")
+	r.exec("UPDATE swapped SET e = 'y'")
+	r.exec("ALTER TABLE altered ADD v altered_c; UPDATE altered SET v = (1, 2)")
+	older(on("swapped", renameY+"; ALTER TYPE @_e RENAME VALUE 'w' TO 'y'"))
+	older("ALTER TYPE altered_c DROP ATTRIBUTE b, ADD ATTRIBUTE b int; COMMIT")
+	r.exec(on("refilled", create+";INSERT INTO @ VALUES (11, 1), (12, 1);TRUNCATE @_2;INSERT INTO @ VALUES (11, 1)"))
+	r.exec(on("harmless", addY))
+	r.exec("UPDATE harmless SET e = 'y'")
+
+	source := r.stream(tables)
+	r.awaitEqual("harmless")
+	source.awaitOutput(objectNames)
+	source.awaitOutput(`table=public.swapped doubt="an enum value in the column e`)
+	source.awaitOutput(`table=public.altered doubt="a composite type in the column v`)
+	source.awaitOutput(`table=public.refilled doubt="the transaction that created the partition`)
+	if output := source.output.String(); strings.Contains(output, "table=public.harmless doubt=") {
+		t.Error("one new enum value is no cause for doubt")
+	}
+}
+
 func hasKey(key string) func([]sourceRecord) error {
 	return func(records []sourceRecord) error {
 		if !slices.ContainsFunc(records, func(r sourceRecord) bool { return r.key == key }) {
@@ -231,6 +295,45 @@ func TestSourceKeepsKeysInTheirPartitions(t *testing.T) {
 	r.moldau("topic", "delete", r.topic("a"), "--yes")
 	r.stream("a", "--partitions", "2")
 	r.awaitEqual("a")
+}
+
+// The scale is changed after the first check, while the snapshot waits for the transaction.
+func TestSourceChecksKeysAfterTheSnapshot(t *testing.T) {
+	t.Parallel()
+	server := peers.StartPostgres(t, "fsync=off") // the open transaction would delay the snapshots of other tests
+	r := withSource(newRigOn(t, subject.Address(t), server), `CREATE TABLE a (id numeric(10, 0) PRIMARY KEY);
+		ALTER TABLE a REPLICA IDENTITY FULL; INSERT INTO a VALUES (1)`)
+	r.stream("a", "--partitions", "2").stop()
+	open := r.connect()
+	open("BEGIN; SELECT pg_current_xact_id()")
+	r.resync("--tables", "a")
+	source := r.launch("a")
+	source.awaitOutput("taking a snapshot")
+	open("ALTER TABLE a ALTER id TYPE numeric(10, 2); COMMIT")
+	source.awaitStop("from json (id numeric with scale 0) to json (id numeric with scale 2)", "delete the topic")
+}
+
+func TestSourceRejectsAnotherKeySchemaID(t *testing.T) {
+	subject.SkipIfExternal(t)
+	t.Parallel()
+	broker, registry, _ := subject.StartWithHTTPAPIs(t, quickBroker()...)
+	r := withSource(newRigOn(t, broker.Address, sharedServer(t)), plainTable)
+	flags := []string{"--format", "avro", "--registry", registry, "--partitions", "2"}
+	r.stream("a", flags...).stop()
+	r.resync()
+	r.stream("a", flags...).stop()
+
+	client, err := sr.NewClient(sr.URLs(registry))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, how := range []sr.DeleteHow{sr.SoftDelete, sr.HardDelete} {
+		if _, err := client.DeleteSubject(t.Context(), r.topic("a")+"-key", how); err != nil {
+			t.Fatal(err)
+		}
+	}
+	r.resync()
+	r.launch("a", flags...).awaitStop("another schema ID", "delete the topic")
 }
 
 func TestSourceKeepsATableStoppedUntilResync(t *testing.T) {

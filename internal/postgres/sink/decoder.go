@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/go-json-experiment/json/jsontext"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -205,7 +206,9 @@ func (d *decoder) checkKeyFields(ctx context.Context, records []*kgo.Record) err
 		if len(extra) == 0 {
 			return nil
 		}
-		return postgres.Stopf("Add those columns to the primary key.",
+		remedy := "Add those columns to the primary key. If no two keys ever differ only in those fields, " +
+			"not even after an update or a deletion, use --ignore-key-fields " + strings.Join(extra, ",") + "."
+		return postgres.Stopf(remedy,
 			"the keys of %s also have the fields %q, which the primary key of %s lacks, "+
 				"so different keys would share a row", r.Topic, extra, d.table.name)
 	}
@@ -228,9 +231,10 @@ func (d *decoder) fieldsBeyondKey(ctx context.Context, r *kgo.Record) (extra []s
 	keyColumns := 0
 	err = d.eachField(key, func(name string, _ jsontext.Value) error {
 		i, isColumn := d.table.byName[name]
+		isIgnored := slices.Contains(d.options.IgnoreFields, name) || slices.Contains(d.options.IgnoreKeyFields, name)
 		if isColumn && d.table.columns[i].isKey() {
 			keyColumns++
-		} else if !slices.Contains(d.options.IgnoreFields, name) {
+		} else if !isIgnored {
 			extra = append(extra, name)
 		}
 		return nil

@@ -57,6 +57,7 @@ type Options struct {
 	AllowRounding   bool     // a column may round a number or a time
 	IgnoreDeletions bool     // skip deletions for tables without a primary key
 	IgnoreFields    []string // fields that are not written
+	IgnoreKeyFields []string // fields of the records' keys that the primary key may lack
 }
 
 // Sink is one copy of a sink connector.

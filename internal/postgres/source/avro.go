@@ -78,12 +78,17 @@ func (s *Source) register(ctx context.Context, r avroRecord) (id int32, err erro
 	return version.ID, nil
 }
 
+// avroHeader returns the registry's framing: 0, then the ID.
+func avroHeader(schemaID int32) []byte {
+	return binary.BigEndian.AppendUint32([]byte{0}, uint32(schemaID))
+}
+
 // appender returns a function that encodes a row, given as the text of each column with nil for
 // NULL.
 func (r avroRecord) appender(schemaID int32) func([]byte, row) []byte {
 	// These are the indexes 0 and 1 of a union, in zigzag encoding.
 	const nullBranch, valueBranch = 0, 2
-	header := binary.BigEndian.AppendUint32([]byte{0}, uint32(schemaID)) // the registry's framing: 0, then the ID
+	header := avroHeader(schemaID)
 	appenders := make([]appender, len(r.indexes))
 	for i, index := range r.indexes {
 		_, appenders[i] = avroType(r.columns[index])

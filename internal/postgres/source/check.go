@@ -63,6 +63,9 @@ func (s *Source) Check(ctx context.Context) (postgres.Findings, error) {
 				return nil, err
 			}
 			t.Problem = t.Definition.incompatibility(now)
+			if t.Problem == "" {
+				in.findings = append(in.findings, now.objectNameWarnings(t.Name, t.Definition)...)
+			}
 		}
 		if t.Problem != "" {
 			in.addProblem(s.resyncHint(t.Name), "the table %s is stopped: %s", t.Name, t.Problem)
@@ -133,6 +136,11 @@ func (in *inspection) inspect(ctx context.Context) error {
 	}
 	if err := in.checkTablesToCopy(ctx); err != nil {
 		return err
+	}
+	for _, t := range in.tables {
+		if t.Definition != nil {
+			in.findings = append(in.findings, t.Definition.objectNameWarnings(t.Name, &definition{})...)
+		}
 	}
 	if in.Encoding == Avro {
 		if _, err := in.Registry(ctx); err != nil {
@@ -329,13 +337,10 @@ func (in *inspection) checkTopics(ctx context.Context) error {
 		switch {
 		case t.Phase == phaseStreaming:
 		case isOwn && len(topic.ends) != len(t.Starts):
-			in.addProblem("delete the topic, and let its consumers start over",
+			in.addProblem(deleteTopicHint,
 				"the topic %s has more partitions than before, so a key's records would have no order", t.topic)
-		case len(topic.ends) > 1 && !topic.isEmpty() && t.changesKeyForm(in.Encoding):
-			in.addProblem("delete the topic, and let its consumers start over",
-				"the keys of the topic %s would change from %s to %s, so a row and the tombstone of its old key "+
-					"could be in different partitions, which have no order",
-				t.topic, t.KeyForm, t.Definition.keyForm(in.Encoding))
+		case t.keyFormProblem(topic, in.Encoding) != "":
+			in.addProblem(deleteTopicHint, "%s", t.keyFormProblem(topic, in.Encoding))
 		case !mayBeEmptied && !topic.isEmpty():
 			in.addProblem("delete the topic, or, "+in.resyncHint(t.Name),
 				"the topic %s has records of which the source knows nothing", t.topic)

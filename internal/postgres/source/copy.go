@@ -29,6 +29,15 @@ func (s *session) copyTables(ctx context.Context) error {
 		return nil
 	}
 	for _, t := range tables {
+		if err := s.checkKeys(ctx, t); err != nil {
+			return err
+		}
+	}
+	earlier := map[*table]*definition{}
+	for _, t := range tables {
+		// The snapshot waits for the open transactions, so all later changes are newer than this definition.
+		t.Definition.forgetAges()
+		earlier[t] = t.Definition
 		if err := s.emptyTopic(ctx, t, origin{lsn: s.position.LSN, time: time.Now()}, s.commit); err != nil {
 			return err
 		}
@@ -48,6 +57,7 @@ func (s *session) copyTables(ctx context.Context) error {
 		return err
 	}
 	for _, t := range tables {
+		t.Definition.inheritAges(earlier[t])
 		if err := s.copyTable(ctx, t, snapshot); err != nil {
 			return fmt.Errorf("copy %s: %w", t.Name, err)
 		}
@@ -96,6 +106,10 @@ func (s *session) copyTable(ctx context.Context, t *table, snapshot pglogrepl.LS
 	}
 	e, err := s.newEncoder(ctx, t, s.server.database.Name, len(d.Columns))
 	if err != nil {
+		return err
+	}
+	// The table or the registry may have changed while the snapshot or other tables were awaited.
+	if err := s.checkKeys(ctx, t); err != nil {
 		return err
 	}
 	t.KeyForm = d.keyForm(s.Encoding)
@@ -176,13 +190,9 @@ func (s *session) checkNotRewritten(ctx context.Context, d *definition) error {
 // leave the rows in the consumers. All earlier records must be committed. If it is interrupted, it can
 // be repeated. It calls commit when the Kafka transaction is large or old.
 func (s *session) emptyTopic(ctx context.Context, t *table, from origin, commit func(context.Context) error) error {
-	topics, err := s.kafka.describe(ctx, t.topic)
+	topic, err := s.describeOwnTopic(ctx, t)
 	if err != nil {
 		return err
-	}
-	topic := topics[t.topic]
-	if topic == nil || topic.id != t.TopicID || len(topic.ends) != len(t.Starts) {
-		return fmt.Errorf("the topic %s has changed", t.topic)
 	}
 	for p := range topic.ends {
 		// A large partition is read in pieces. A key that is live in one piece may be deleted in a
@@ -206,6 +216,19 @@ func (s *session) emptyTopic(ctx context.Context, t *table, from origin, commit 
 		}
 	}
 	return nil
+}
+
+// describeOwnTopic fails if the table's topic was replaced or has got more partitions.
+func (s *session) describeOwnTopic(ctx context.Context, t *table) (*topicInfo, error) {
+	topics, err := s.kafka.describe(ctx, t.topic)
+	if err != nil {
+		return nil, err
+	}
+	topic := topics[t.topic]
+	if topic == nil || topic.id != t.TopicID || len(topic.ends) != len(t.Starts) {
+		return nil, fmt.Errorf("the topic %s has changed", t.topic)
+	}
+	return topic, nil
 }
 
 // readLiveKeys returns the keys whose last record in a range is not a tombstone, and the offset at

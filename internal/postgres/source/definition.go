@@ -1,8 +1,10 @@
 package source
 
 import (
+	"bytes"
 	"context"
 	_ "embed"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,6 +12,8 @@ import (
 
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
+
+	"github.com/moldau/moldau/internal/postgres"
 )
 
 //go:embed definition.sql
@@ -51,7 +55,7 @@ type definition struct {
 	Parts       []part            `json:"parts"`
 	Membership  membership        `json:"membership"`
 
-	// NextTransaction is a 64-bit transaction ID that is above those of all completed transactions.
+	// NextTransaction is a 64-bit transaction ID that is above those of all that have begun to write.
 	NextTransaction int64 `json:"nextTransaction"`
 
 	IsReadable     bool `json:"isReadable"`
@@ -65,6 +69,8 @@ type column struct {
 	Type            uint32 `json:"type"`
 	Base            uint32 `json:"base"` // Type without domains; of the elements if IsArray
 	IsArray         bool   `json:"isArray,omitempty"`
+	Modifier        *int32 `json:"modifier,omitempty"`        // the length or precision of Base, as in atttypmod
+	HasObjectNames  bool   `json:"hasObjectNames,omitempty"`  // it contains a type such as regclass
 	HasMilliseconds bool   `json:"hasMilliseconds,omitempty"` // a time of precision 3 or less
 	Version         string `json:"version"`                   // the transaction that last altered it
 	HasInitialValue bool   `json:"hasInitialValue,omitempty"` // it was added with a default
@@ -72,9 +78,9 @@ type column struct {
 	// These describe the types within Type, at any depth. Altering one changes the text of stored values.
 	EnumValues map[string]enumValue `json:"enumValues,omitempty"` // by OID
 	Fields     string               `json:"fields,omitempty"`     // of composite types, also the dropped ones
-	// FieldsSince is the 64-bit ID of the last transaction that had altered those fields when the source
-	// first saw the column, or 0 if they are as they were created.
+	// FieldsSince and FieldsSeen are as Since and Seen of an enumValue, for the field that was altered last.
 	FieldsSince int64 `json:"fieldsSince,omitempty"`
+	FieldsSeen  int64 `json:"fieldsSeen,omitempty"`
 	// Types has by OID the types that are enums or consist of other types.
 	Types map[uint32]containedType `json:"types,omitempty"`
 }
@@ -83,8 +89,11 @@ type enumValue struct {
 	Type    uint32 `json:"type"`
 	Label   string `json:"label"`
 	Version string `json:"version"` // the transaction that added or last renamed it
-	// Since is Version as a 64-bit ID, or 0 if that transaction has created the enum.
+	// Since is Version as a 64-bit ID. It is 0 if the value is as CREATE TYPE has written it, or older
+	// than the table's copy.
 	Since int64 `json:"since,omitempty"`
+	// Seen is the last transaction that had begun when the source first saw the value, or 0 if Since is 0.
+	Seen int64 `json:"seen,omitempty"`
 }
 
 type primaryKey struct {
@@ -109,6 +118,8 @@ type part struct {
 	Parent uint32 `json:"parent,omitempty"` // the OID of the part of which it is a partition
 	// EmptyAt is the end of the WAL when the source found this newly attached partition empty, or 0.
 	EmptyAt pglogrepl.LSN `json:"emptyAt,omitempty"`
+	// Since is Attached as a 64-bit ID, or 0 if the partition is older than the table's copy.
+	Since int64 `json:"since,omitempty"`
 }
 
 // membership is a table's entry in the publication. It is zero if there is none.
@@ -222,8 +233,12 @@ func (d *definition) columnIncompatibility(next *definition) string {
 			return fmt.Sprintf("a composite type in the column %s has gained or lost a field", c.Name)
 		}
 		for oid, value := range c.EnumValues {
-			if now.EnumValues[oid].Version != value.Version {
+			switch current := now.EnumValues[oid]; {
+			case current.Label != value.Label:
 				return fmt.Sprintf("the value %s of the column %s was renamed", value.Label, c.Name)
+			case current.Version != value.Version:
+				return fmt.Sprintf("the value %s of the column %s was renamed and renamed back, "+
+					"or ADD VALUE has renumbered its enum", value.Label, c.Name)
 			}
 		}
 	}
@@ -261,11 +276,50 @@ func (d *definition) rewrittenPart(next *definition) *part {
 	return nil
 }
 
-// hasSameVersions reports whether next, which is compatible with d, need not be stored in its place.
-func (d *definition) hasSameVersions(next *definition) bool {
-	isSameColumn := func(a, b column) bool { return a.Version == b.Version && len(a.EnumValues) == len(b.EnumValues) }
-	isSamePart := func(a, b part) bool { return a.File == b.File }
-	return d.Attributes == next.Attributes &&
-		slices.EqualFunc(d.Columns, next.Columns, isSameColumn) &&
-		slices.EqualFunc(d.Parts, next.Parts, isSamePart)
+// column returns the column with a number, or a zero one if there is none.
+func (d *definition) column(number int) column {
+	i := slices.IndexFunc(d.Columns, func(c column) bool { return c.Number == number })
+	if i < 0 {
+		return column{}
+	}
+	return d.Columns[i]
 }
+
+// isSame reports whether next need not be stored in the place of d. It compares the stored forms, so
+// it also notices a field that an earlier build has not stored.
+func (d *definition) isSame(next *definition) bool {
+	return bytes.Equal(d.encodeWithoutCounters(), next.encodeWithoutCounters())
+}
+
+// encodeWithoutCounters leaves out the fields that change although the table is not altered.
+func (d *definition) encodeWithoutCounters() []byte {
+	stable := *d
+	stable.NextTransaction = 0
+	stable.Parts = slices.Clone(d.Parts)
+	for i := range stable.Parts {
+		stable.Parts[i].Rows = 0
+	}
+	encoded, _ := json.Marshal(stable) // it has no type that can fail
+	return encoded
+}
+
+// objectNameWarnings has a warning for each column with a type such as regclass, unless known has it too.
+// Such a column stores an OID and shows the object's current name.
+func (d *definition) objectNameWarnings(name TableName, known *definition) (warnings postgres.Findings) {
+	for _, c := range d.Columns {
+		if !c.HasObjectNames || known.column(c.Number).HasObjectNames {
+			continue
+		}
+		warnings = append(warnings, postgres.Finding{
+			Problem: fmt.Sprintf("the column %s of %s shows the names of database objects, "+
+				"and its topic keeps the old name of one that is renamed or dropped", c.Name, name),
+			Remedy:    "give the column the type text or oid, or resync the table after each such statement",
+			IsWarning: true,
+		})
+	}
+	return warnings
+}
+
+// widenTransaction returns the 64-bit ID of a transaction, given that of another one that is less than
+// 2^31 away.
+func widenTransaction(xid uint32, near int64) int64 { return near + int64(int32(xid-uint32(near))) }

@@ -32,17 +32,20 @@ WITH RECURSIVE root AS (
         UNION ALL SELECT rngsubtype FROM pg_range WHERE t.oid IN (rngtypid, rngmultitypid)) contained (oid)
     WHERE contained.oid <> 0
 ), next_transaction (id) AS (
-    SELECT pg_snapshot_xmax(pg_current_snapshot())::text::int8
-), members (attnum, type, enum_value, label, version) AS (
+    -- A running transaction can be above the snapshot's xmax. age counts up to the next unused ID.
+    SELECT id::text::int8 + age(id::xid) FROM pg_snapshot_xmax(pg_current_snapshot()) id
+), members (attnum, type, enum_value, label, version, command, locker) AS (
     -- The values of the enums and the fields of the composite types, also the dropped fields.
-    SELECT attnum, enumtypid, e.oid, enumlabel, e.xmin FROM nested JOIN pg_enum e ON e.enumtypid = nested.oid
+    SELECT attnum, enumtypid, e.oid, enumlabel, e.xmin, e.cmin, e.xmax
+    FROM nested JOIN pg_enum e ON e.enumtypid = nested.oid
     UNION ALL
-    SELECT nested.attnum, t.oid, NULL, NULL, a.xmin
+    SELECT nested.attnum, t.oid, NULL, NULL, a.xmin, a.cmin, a.xmax
     FROM nested JOIN pg_type t USING (oid) JOIN pg_attribute a ON a.attrelid = t.typrelid AND a.attnum > 0
 ), dated_members AS (
-    -- since is version as a 64-bit ID, or 0 if that transaction has created the type. The dependency of
-    -- a type's array on it is written when the type is created, and never again.
-    SELECT members.*, CASE WHEN version = created.xmin THEN 0
+    -- since is version as a 64-bit ID, or 0 if the member is as CREATE TYPE has written it. The dependency
+    -- of a type's array on it is written by that command, and never again. Setting xmax overwrites cmin.
+    SELECT members.*, CASE
+        WHEN version = created.xmin AND command = created.cmin AND locker = 0 AND created.xmax = 0 THEN 0
         ELSE next.id - (next.id - version::text::int8) % 4294967296 END AS since
     FROM next_transaction next, members
     LEFT JOIN pg_depend created ON created.refclassid = 'pg_type'::regclass AND created.refobjid = members.type
@@ -64,6 +67,11 @@ SELECT json_build_object(
             'type', atttypid::int8,
             'base', bases.oid::int8,
             'isArray', is_array,
+            'modifier', nullif(modifier, -1),
+            'hasObjectNames', EXISTS (
+                SELECT FROM nested JOIN pg_type t USING (oid)
+                WHERE nested.attnum = columns.attnum AND t.typnamespace = 'pg_catalog'::regnamespace
+                    AND (t.typname LIKE 'reg%' OR t.typname = 'aclitem')),
             'hasMilliseconds', bases.oid IN ('time'::regtype, 'timestamp'::regtype) AND modifier BETWEEN 0 AND 3,
             'enumValues', (
                 SELECT json_object_agg(enum_value, json_build_object(

@@ -2,13 +2,9 @@ package source
 
 import (
 	"context"
-	"fmt"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/jackc/pglogrepl"
-	"github.com/jackc/pgx/v5/pgtype"
 )
 
 // An Encoding is the form of keys and values.
@@ -54,7 +50,8 @@ type encoder struct {
 	// describeKey writes a key as JSON, for messages.
 	describeKey func([]byte, row) []byte
 	keyIndexes  []int
-	keySchemaID int32 // 0 without Avro
+	keySchemaID int32  // 0 without Avro
+	keyPrefix   []byte // with which all keys start
 }
 
 // newEncoder returns an encoder for rows with the first n columns of a table.
@@ -68,6 +65,7 @@ func (s *Source) newEncoder(ctx context.Context, t *table, database string, n in
 	e.describeKey = jsonObject(columns, e.keyIndexes, jsonAppender)
 	appendRow := jsonObject(columns, all, jsonAppender)
 	e.appendKey = e.describeKey
+	e.keyPrefix = appendString([]byte("{"), []byte(columns[e.keyIndexes[0]].Name))
 	e.appendValue = func(dst []byte, c *change) []byte { return appendRow(dst, c.after) }
 
 	switch s.Encoding {
@@ -86,36 +84,10 @@ func (s *Source) newEncoder(ctx context.Context, t *table, database string, n in
 			return nil, err
 		}
 		e.appendKey = key.appender(e.keySchemaID)
+		e.keyPrefix = avroHeader(e.keySchemaID)
 		appendRow = value.appender(valueSchemaID) // e.appendValue calls this variable
 	}
 	return e, nil
-}
-
-// keyForm describes what decides the bytes of a key besides its value, and with them its partition.
-// The table must have a primary key without generated columns.
-func (d *definition) keyForm(encoding Encoding) string {
-	var columns []string
-	for _, i := range d.keyIndexes() {
-		c := d.Columns[i]
-		form := fmt.Sprint("type ", c.Base)
-		switch c.Base {
-		case pgtype.TextOID, pgtype.VarcharOID:
-			form = "text"
-		case pgtype.Int2OID, pgtype.Int4OID, pgtype.Int8OID:
-			if encoding != Avro { // there, int and long are different schemas
-				form = "integer"
-			}
-		}
-		columns = append(columns, c.Name+" "+form)
-	}
-	return fmt.Sprintf("%s (%s)", encoding, strings.Join(columns, ", "))
-}
-
-// changesKeyForm reports whether a new copy of the table would write its keys in another way than the last.
-func (t *table) changesKeyForm(encoding Encoding) bool {
-	d := t.Definition
-	hasValidKey := d != nil && d.Key != nil && !slices.Contains(d.keyIndexes(), -1)
-	return hasValidKey && t.KeyForm != "" && t.KeyForm != d.keyForm(encoding)
 }
 
 func (e *encoder) hasSameKey(a, b row) bool {

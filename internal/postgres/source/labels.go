@@ -3,6 +3,8 @@ package source
 import (
 	"bytes"
 	"fmt"
+	"maps"
+	"slices"
 )
 
 // Comparing definitions misses an enum value or a column that is added, used and altered between two
@@ -64,12 +66,89 @@ func (t typeChecker) problem(r row, transaction int64) string {
 		switch {
 		case text == nil:
 		case transaction <= c.fieldsSince:
-			return fmt.Sprintf("a composite type in the column %s was altered after a change had used it", c.name)
+			return fmt.Sprintf("a composite type in the column %s may have been altered after a change had used it",
+				c.name)
 		case c.checkLabels != nil && !c.checkLabels(text, transaction):
-			return fmt.Sprintf("an enum value in the column %s was renamed after a change had used it", c.name)
+			return fmt.Sprintf("an enum value in the column %s may have been renamed after a change had used it", c.name)
 		}
 	}
 	return ""
+}
+
+// forgetAges declares the enum values and composite types older than all changes that will be checked.
+func (d *definition) forgetAges() {
+	for i := range d.Columns {
+		c := &d.Columns[i]
+		c.FieldsSince = 0
+		for oid, value := range c.EnumValues {
+			value.Since = 0
+			c.EnumValues[oid] = value
+		}
+	}
+}
+
+// inheritAges keeps the ages of the enum values and composite types that an earlier definition has, and
+// notes when the others were first seen. An age must not be read twice: the catalog has only 32 bits of
+// a transaction ID, so an old entry looks new again after each wraparound.
+func (d *definition) inheritAges(earlier *definition) {
+	lastTransaction := d.NextTransaction - 1
+	for i := range d.Columns {
+		c := &d.Columns[i]
+		known := earlier.column(c.Number)
+		switch {
+		case known.Fields == c.Fields: // a field can only have been renamed
+			c.FieldsSince = known.FieldsSince
+			c.FieldsSeen = known.FieldsSeen
+		case c.FieldsSince != 0:
+			c.FieldsSeen = lastTransaction
+		}
+		for oid, value := range c.EnumValues {
+			switch knownValue := known.EnumValues[oid]; {
+			case knownValue.Version == value.Version:
+				value.Since = knownValue.Since
+				value.Seen = knownValue.Seen
+			case value.Since != 0:
+				value.Seen = lastTransaction
+			}
+			c.EnumValues[oid] = value
+		}
+	}
+}
+
+// newDoubtChecker returns a checker that assumes the worst order of commits. A transaction can begin
+// before a change and alter a type after it, so only a change that began after the source had seen the
+// type is beyond doubt. The checker passes all transactions above last.
+func newDoubtChecker(columns []column) (_ typeChecker, last int64) {
+	columns = slices.Clone(columns)
+	for i := range columns {
+		c := &columns[i]
+		c.FieldsSince = c.FieldsSeen
+		last = max(last, c.FieldsSince)
+		values := maps.Clone(c.EnumValues)
+		for oid, value := range values {
+			value.Since = c.lastDoubtfulUse(oid)
+			values[oid] = value
+			last = max(last, value.Since)
+		}
+		c.EnumValues = values
+	}
+	return newTypeChecker(columns), last
+}
+
+// lastDoubtfulUse returns the last transaction in which the label of an enum value may have named another
+// value, or 0. That other value was renamed before the source first saw it, and before it saw this one.
+func (c *column) lastDoubtfulUse(oid string) (last int64) {
+	value := c.EnumValues[oid]
+	if value.Seen == 0 {
+		return 0
+	}
+	for otherOID, other := range c.EnumValues {
+		isSibling := otherOID != oid && other.Type == value.Type
+		if isSibling && other.Seen <= value.Seen {
+			last = max(last, other.Seen)
+		}
+	}
+	return last
 }
 
 // newLabelCheck returns the check for one of the column's types, or nil if that contains no enum.

@@ -3,8 +3,10 @@ package source
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 
+	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
 )
 
@@ -20,8 +22,11 @@ func (s *session) verifyPartitions(ctx context.Context, t *table, next *definiti
 		p := &next.Parts[i]
 		if known := t.Definition.part(p.OID); known != nil {
 			p.EmptyAt = known.EmptyAt
+			p.Since = known.Since
 			continue
 		}
+		attached, _ := strconv.ParseUint(p.Attached, 10, 32) // PostgreSQL has printed it
+		p.Since = widenTransaction(uint32(attached), next.NextTransaction)
 		if p.Kind == kindTable && p.File != p.OID { // the first file of a table has its OID
 			return fmt.Sprintf("the new partition %s was truncated or rewritten", p.Name), nil
 		}
@@ -35,8 +40,8 @@ func (s *session) verifyPartitions(ctx context.Context, t *table, next *definiti
 	case rewritten == nil:
 		t.rewrittenAt = 0
 	case t.rewrittenAt == 0:
-		if err := s.db.QueryRow(ctx, "SELECT pg_current_wal_insert_lsn()::text").Scan(&t.rewrittenAt); err != nil {
-			return "", fmt.Errorf("read the end of the WAL: %w", err)
+		if t.rewrittenAt, err = s.readWALEnd(ctx); err != nil {
+			return "", err
 		}
 	case s.position.LSN >= t.rewrittenAt:
 		return fmt.Sprintf("the partition %s was truncated or rewritten", rewritten.Name), nil
@@ -91,13 +96,74 @@ func (s *session) mayHaveBroughtRows(ctx context.Context, t *table, p *part) (ha
 	if a.IsNewTable { // only that transaction could see the table, and only between the two commands
 		query += fmt.Sprintf(" AND (xmin = '%s' OR xmax <> 0 OR cmin::text::int8 BETWEEN %d AND %d)",
 			p.Attached, a.CreateCommand+1, a.AttachCommand-1)
-	} else if err := s.db.QueryRow(ctx, "SELECT pg_current_wal_insert_lsn()::text").Scan(&p.EmptyAt); err != nil {
-		return false, fmt.Errorf("read the end of the WAL: %w", err)
+	} else {
+		p.EmptyAt, err = s.readWALEnd(ctx)
+		if err != nil {
+			return false, err
+		}
 	}
 	if err := s.db.QueryRow(ctx, "SELECT EXISTS ("+query+")").Scan(&hasRows); err != nil {
 		return false, fmt.Errorf("look for rows in the new partition %s: %w", p.Name, err)
 	}
 	return hasRows, nil
+}
+
+func (s *session) readWALEnd(ctx context.Context) (end pglogrepl.LSN, err error) {
+	if err := s.db.QueryRow(ctx, "SELECT pg_current_wal_insert_lsn()::text").Scan(&end); err != nil {
+		return 0, fmt.Errorf("read the end of the WAL: %w", err)
+	}
+	return end, nil
+}
+
+// verifyNewPartition looks for a TRUNCATE of a partition by the transaction that has created it. That
+// keeps the partition's file, and is not sent. It does remove the first row that the transaction has
+// inserted, and it makes the server describe the partition again before any further change.
+//
+// The current change must be an insert that follows the Relation message of a partition.
+func (s *stream) verifyNewPartition(ctx context.Context, r *tableRelation) error {
+	t := r.table
+	p := t.Definition.part(s.described.oid)
+	if p == nil || s.transaction() > p.Since { // a savepoint has a higher ID than its transaction
+		return nil
+	}
+	writer, err := s.readRowVersion(ctx, t, p, s.change.after)
+	if err != nil {
+		return fmt.Errorf("look for a row in the new partition %s: %w", p.Name, err)
+	}
+	isOriginal := writer == p.Attached || writer == strconv.FormatUint(uint64(s.change.xid), 10)
+	isDescribedAgain := slices.Contains(s.newPartitions, p.OID)
+	s.newPartitions = append(s.newPartitions, p.OID)
+	switch {
+	case writer == "":
+		s.stop(t, fmt.Sprintf("the new partition %s lacks its first row, so it may have been truncated", p.Name))
+	case !isOriginal || isDescribedAgain:
+		s.logDoubt(t, fmt.Sprintf("the transaction that created the partition %s may have truncated it", p.Name))
+	}
+	return nil
+}
+
+// readRowVersion returns the transaction that has last written the row of a partition with the key
+// of r, or "" if there is no such row.
+func (s *session) readRowVersion(ctx context.Context, t *table, p *part, r row) (xid string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	var condition string
+	const boundsQuery = "SELECT coalesce(pg_get_partition_constraintdef($1), 'true')"
+	if err := s.db.QueryRow(ctx, boundsQuery, p.OID).Scan(&condition); err != nil {
+		return "", err
+	}
+	// Texts are compared, because the empty search path hides the operators of extensions. The first row
+	// is at the start of the partition, so it needs no index.
+	var key []any
+	for _, i := range t.Definition.keyIndexes() {
+		key = append(key, string(r[i]))
+		name := pgx.Identifier{t.Definition.Columns[i].Name}.Sanitize()
+		condition += fmt.Sprintf(" AND format('%%s', %s) = $%d", name, len(key))
+	}
+	query := fmt.Sprintf("SELECT coalesce((SELECT xmin::text %s WHERE %s LIMIT 1), '')",
+		t.Definition.from(t.Name), condition)
+	err = s.db.QueryRow(ctx, query, key...).Scan(&xid)
+	return xid, err
 }
 
 // adoptTruncation records the new data files that the transaction xid, a replicated TRUNCATE of the

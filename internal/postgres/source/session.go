@@ -63,9 +63,7 @@ func (s *Source) trySession(ctx context.Context) error {
 	if err := in.findings.Err(); err != nil {
 		return err
 	}
-	for _, warning := range in.findings {
-		s.Runner.Log.Warn(warning.Problem, "remedy", warning.Remedy)
-	}
+	s.logWarnings(in.findings)
 	se := &session{inspection: in, writer: w}
 	if err := se.prepare(ctx); err != nil {
 		return err
@@ -166,6 +164,18 @@ func (s *session) stop(t *table, problem string) {
 	t.Phase, t.Problem = phaseStopped, problem
 	t.isDirty = true
 	s.logStopped(t)
+}
+
+// logDoubt reports that a topic may no longer match its table, for a cause that is usually harmless.
+func (s *session) logDoubt(t *table, doubt string) {
+	s.Runner.Log.Warn("the topic may differ from the table", "table", t.Name.String(), "doubt", doubt,
+		"remedy", "if that has happened, "+s.resyncHint(t.Name))
+}
+
+func (s *Source) logWarnings(warnings postgres.Findings) {
+	for _, warning := range warnings {
+		s.Runner.Log.Warn(warning.Problem, "remedy", warning.Remedy)
+	}
 }
 
 func (s *session) logStopped(t *table) {

@@ -81,8 +81,8 @@ type table struct {
 	Snapshot    pglogrepl.LSN `json:"snapshot"`
 	Definition  *definition   `json:"definition"`
 	KeySchemaID int32         `json:"keySchemaId,omitempty"`
-	// KeyForm describes how the keys in the topic are written. It is empty before the first copy.
-	KeyForm string `json:"keyForm,omitempty"`
+	// KeyForm describes the types of the keys in the topic. It is empty before the first copy.
+	KeyForm string `json:"keyTypes,omitempty"`
 
 	TopicID string  `json:"topicId"`
 	Starts  []int64 `json:"starts"` // the log start offsets at the time of the copy
@@ -152,6 +152,9 @@ func (st *state) decode(key string, value []byte) error {
 		}
 		if t.Phase == phaseStreaming && (t.Definition == nil || t.Definition.Key == nil) {
 			return fmt.Errorf("the table %s has no definition", name)
+		}
+		if t.KeyForm == "" && t.Encoding != "" { // an earlier build has copied the table
+			t.KeyForm = t.Definition.keyForm(t.Encoding)
 		}
 		return nil
 	}

@@ -27,6 +27,8 @@ type stream struct {
 	// described is the last Relation message since the previous change, or nil. If the next change
 	// belongs to a partitioned table, it is that of the partition.
 	described *relation
+	// newPartitions has the OIDs of the partitions that the current transaction has created and filled.
+	newPartitions []uint32
 
 	change   change // with the origin of the current transaction
 	old, new row    // buffers
@@ -206,6 +208,7 @@ func (s *stream) handleBegin(m *cursor) error {
 	s.change.origin = origin{lsn: m.lsn(), time: m.time(), xid: m.uint32()}
 	s.progress.begin(commit{LSN: s.change.lsn, Micros: s.change.time.UnixMicro()})
 	s.isSplit = false
+	s.newPartitions = nil
 	if now := time.Now(); s.change.time.After(now) {
 		s.change.time = now // brokers reject timestamps that are far ahead
 	}

@@ -22,6 +22,16 @@ type tableRelation struct {
 	encoder *encoder
 	isKept  []bool // false for a generated column
 	types   typeChecker
+	// doubts finds what types can miss in the transactions up to lastDoubtful.
+	doubts       typeChecker
+	lastDoubtful int64
+}
+
+// setCheckers prepares the checks for rows with the first n columns of the table.
+func (r *tableRelation) setCheckers(n int) {
+	columns := r.table.Definition.Columns[:n]
+	r.types = newTypeChecker(columns)
+	r.doubts, r.lastDoubtful = newDoubtChecker(columns)
 }
 
 // handleRelation handles a Relation message. The server sends one before a table's first change,
@@ -72,15 +82,18 @@ func (s *stream) relationOf(ctx context.Context, oid uint32) (*tableRelation, er
 	if err := s.awaitVisible(ctx, s.change.xid); err != nil {
 		return nil, err
 	}
-	if err := s.verifyDefinition(ctx, t); err != nil || t.Phase != phaseStreaming {
+	if err := s.verifyDefinition(ctx, t); err != nil {
 		return nil, err
+	}
+	if t.Phase != phaseStreaming {
+		return nil, nil
 	}
 	n, problem := r.match(t.Definition)
 	if t.Definition.Kind == kindPartitioned && s.described != nil {
 		problem = cmp.Or(problem, s.partitionProblem(t.Definition, s.described))
 	}
 	if problem == "" {
-		r.types = newTypeChecker(t.Definition.Columns[:n])
+		r.setCheckers(n)
 		var err error
 		if r.encoder, err = s.newEncoder(ctx, t, s.server.database.Name, n); err != nil {
 			return nil, err
@@ -151,8 +164,11 @@ func (s *stream) changeRow(ctx context.Context, kind byte, m *cursor) error {
 	if err != nil {
 		return err
 	}
-	if err := s.verifyTypes(ctx, r); err != nil || r.table.Phase != phaseStreaming {
+	if err := s.verifyRow(ctx, kind, r); err != nil {
 		return err
+	}
+	if r.table.Phase != phaseStreaming {
+		return nil
 	}
 	c := &s.change
 	switch {
@@ -172,12 +188,32 @@ func (s *stream) changeRow(ctx context.Context, kind byte, m *cursor) error {
 	return s.writeRow(ctx, r, opUpdate, nil, c.after)
 }
 
-// verifyTypes stops the table if an enum or a composite type in the new row was altered after the change.
+// transaction returns the 64-bit ID of the current transaction, of which the stream has the low 32 bits.
+func (s *stream) transaction() int64 { return widenTransaction(s.change.xid, s.nextTransaction) }
+
+// verifyRow stops the table if the new row may have been altered or removed without a change.
+func (s *stream) verifyRow(ctx context.Context, kind byte, r *tableRelation) error {
+	if s.change.after == nil {
+		return nil
+	}
+	if err := s.verifyTypes(ctx, r); err != nil {
+		return err
+	}
+	if r.table.Phase != phaseStreaming {
+		return nil
+	}
+	s.reportTypeDoubt(r)
+	if kind != 'I' || s.described == nil {
+		return nil
+	}
+	return s.verifyNewPartition(ctx, r)
+}
+
+// verifyTypes stops the table if an enum or a composite type in the new row may have been altered after
+// the change.
 func (s *stream) verifyTypes(ctx context.Context, r *tableRelation) error {
 	newRow := s.change.after
-	// The stream has only the low 32 bits of the ID. No transaction in it is 2^31 away from a recent one.
-	transaction := s.nextTransaction + int64(int32(s.change.xid-uint32(s.nextTransaction)))
-	if newRow == nil || r.types.problem(newRow, transaction) == "" {
+	if r.types.problem(newRow, s.transaction()) == "" {
 		return nil
 	}
 	// An enum may just have a new value, for which PostgreSQL sends no Relation message.
@@ -185,14 +221,29 @@ func (s *stream) verifyTypes(ctx context.Context, r *tableRelation) error {
 	if err := s.awaitVisible(ctx, s.change.xid); err != nil {
 		return err
 	}
-	if err := s.verifyDefinition(ctx, t); err != nil || t.Phase != phaseStreaming {
+	if err := s.verifyDefinition(ctx, t); err != nil {
 		return err
 	}
-	r.types = newTypeChecker(t.Definition.Columns[:len(newRow)])
-	if problem := r.types.problem(newRow, transaction); problem != "" {
+	if t.Phase != phaseStreaming {
+		return nil
+	}
+	r.setCheckers(len(newRow))
+	if problem := r.types.problem(newRow, s.transaction()); problem != "" {
 		s.stop(t, problem)
 	}
 	return nil
+}
+
+// reportTypeDoubt warns if only the order of commits, which the catalog lacks, could clear the new row.
+// Stopping the table would also hit a migration that adds two enum values and uses one.
+func (s *stream) reportTypeDoubt(r *tableRelation) {
+	if s.transaction() > r.lastDoubtful {
+		return
+	}
+	if doubt := r.doubts.problem(s.change.after, s.transaction()); doubt != "" {
+		s.logDoubt(r.table, doubt)
+		r.lastDoubtful = 0 // one warning is enough
+	}
 }
 
 // readRows sets the rows of s.change. Without REPLICA IDENTITY FULL, the old row has only the key, and

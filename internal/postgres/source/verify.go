@@ -146,16 +146,18 @@ func (s *session) verifyDefinition(ctx context.Context, t *table) error {
 			return err
 		}
 	}
-	switch {
-	case problem != "":
+	if problem != "" {
 		s.stop(t, problem)
-	case !t.Definition.hasSameVersions(next):
-		for i, c := range t.Definition.Columns {
-			next.Columns[i].FieldsSince = c.FieldsSince // since then, a field can only have been renamed
-		}
-		t.Definition = next
-		t.isDirty = true
+		return nil
 	}
+	next.inheritAges(t.Definition)
+	if t.Definition.isSame(next) {
+		return nil
+	}
+	s.logWarnings(next.objectNameWarnings(t.Name, t.Definition))
+	t.Definition = next
+	t.KeyForm = next.keyForm(t.Encoding) // a modifier can change without changing the existing keys
+	t.isDirty = true
 	return nil
 }
 
