@@ -317,26 +317,7 @@ func (g *flowGraph) describeTime(sub *taskrunner.Subtopology, nodes []*node) {
 	// A task takes turns if it waits for records that result from its own earlier ones.
 	sub.TakesTurns = slices.ContainsFunc(nodes, g.takesTurns)
 	sub.WatermarkSinks = g.sinksFedBy(nodes)
-	if custom := filterNodes(nodes, func(n *node) bool { return n.custom }); len(custom) > 0 {
-		sub.Operators[taskrunner.StreamTimeOperator] = g.processorTime(nodes, custom)
-	}
-}
-
-// processorTime describes the one clock that the user's processors among the nodes of a task share.
-func (g *flowGraph) processorTime(nodes, processors []*node) *taskrunner.OperatorTime {
-	op := g.operatorTime(filterNodes(nodes, func(n *node) bool {
-		return n.kind == sourceNode && g.flows[n].Ordered
-	}))
-	op.Index = processors[0].index
-	// An operator behind a processor may be waiting for its timers. The clock then cannot wait for the
-	// records that this operator holds, and only the processors' stores do.
-	holders := filterNodes(taskAncestors(processors...), (*node).holdsRecords)
-	awaited := filterNodes(holders, func(n *node) bool { return len(g.processorsUpstreamOf(g.limitingNodes(n))) == 0 })
-	op.Watermark = g.watermarkInputs(slices.Concat(taskSources(processors...), awaited))
-	if len(awaited) < len(holders) {
-		op.Readers = g.watermarkInputs(slices.Concat(taskSources(processors...), holders))
-	}
-	return op
+	g.describeProcessorClocks(sub, nodes)
 }
 
 // closeAfter returns how far the clock of an operator that holds records must move for it to emit

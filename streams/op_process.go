@@ -31,6 +31,7 @@ type Processor[K, V, L, W any] interface {
 type ProcessorContext[K, V any] struct {
 	task       *taskrunner.Task
 	node       *node
+	clock      *taskrunner.ProcessorClock
 	next       func(*Record[K, V])
 	out        Record[K, V]
 	copyRecord func(*Record[K, V]) Record[K, V]
@@ -50,7 +51,8 @@ type AnyContext interface {
 	taskAndNode() (*taskrunner.Task, *node)
 	setTimestamp(moldau.Timestamp)
 	addTimers(handle any)
-	eventTime() moldau.Timestamp // the time by which the processor's reads decide what has expired
+	readTime() moldau.Timestamp  // the time by which the processor's reads decide what has expired
+	writeTime() moldau.Timestamp // the time from which the rows that it writes live
 }
 
 func (c *ProcessorContext[K, V]) taskAndNode() (*taskrunner.Task, *node) { return c.task, c.node }
@@ -109,10 +111,10 @@ func (c *ProcessorContext[K, V]) StreamTime() time.Time {
 }
 
 // Watermark returns the event time that all input of the task's processors has reached, or the zero
-// Time while that is unknown. It drives the stream-time timers and punctuations, and the expiry of
-// window and session stores.
+// Time while that is unknown. It also waits for the records that an operator before this processor
+// holds, such as a final window. It drives the processor's stream-time timers and punctuations.
 func (c *ProcessorContext[K, V]) Watermark() time.Time {
-	at := c.task.ProcessorClock().Now()
+	at := c.clock.Now()
 	if at == moldau.NoTimestamp {
 		return time.Time{}
 	}
@@ -131,7 +133,7 @@ func (p *Punctuation) Cancel() { p.timer.Stop() }
 // ScheduleStreamTime calls f whenever the Watermark passes a multiple of d. If it jumps over
 // several multiples, f is called once (ST-84).
 func (c *ProcessorContext[K, V]) ScheduleStreamTime(d time.Duration, f func(at time.Time) error) *Punctuation {
-	return &Punctuation{c.task.ScheduleStreamTime(c.node.name, d, c.callback(f))}
+	return &Punctuation{c.task.ScheduleStreamTime(c.node.name, c.clock, d, c.callback(f))}
 }
 
 // ScheduleWallClock calls f every d of wall-clock time, between records. Missed calls are skipped
@@ -219,6 +221,7 @@ func (s Stream[K, V]) addProcessorNode(prefix string, opts []ProcessOption) (_ *
 // initProcessor creates a processor and calls its Init method, if any. If that succeeds, it
 // arranges for Close to be called when the task closes.
 func initProcessor[P, K, V any](c *ProcessorContext[K, V], supplier func() P) (p P) {
+	c.clock = c.task.ProcessorClock(c.node.name)
 	c.retiming = c.task.Retiming(c.node.name)
 	// Guard fails the task on an error or a panic. The onOpen hooks start the expiry of stores with
 	// a time to live.

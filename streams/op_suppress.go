@@ -45,7 +45,9 @@ func SuppressUntilWindowCloses[K, V any](t Table[Windowed[K], V], opts ...Suppre
 		if interval < time.Millisecond {
 			t.b.addError("early results every %v: the interval must be at least 1ms", interval)
 		}
-		t.enableEmitEach() // an early result must not depend on the commits
+		// t normally caches its updates and emits only the latest at each commit. That one may include
+		// records from after an early result was due, so t must emit each update at once.
+		t.enableEmitEach()
 	}
 	return suppress(t, grace, open, Windowed[K].end, o)
 }
@@ -146,7 +148,8 @@ func suppress[K, V any](
 	})
 	to.supplier = suppressedSupplier(t, to, spec)
 	t.enableOldValues(true /* force */)
-	// The result always has old values, and does not emit sooner because an operator reads it.
+	// A downstream operator can ask a table to add old values to its changes, or to emit each update
+	// at once instead of caching it. A suppression always does the first, and never the second.
 	to.enableParentOldValues = func(bool) bool { return true }
 	to.enableParentEmitEach = func() {}
 	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
@@ -194,12 +197,14 @@ func suppress[K, V any](
 // emitted. That is correct only if each change of t is buffered before a reader can see it in t.
 // Otherwise to gets a store of its own, with the rows that it has emitted.
 func suppressedSupplier[K, V any](t, to Table[K, V], buffer *storeSpec) *readerSupplier[K, V] {
-	// If parent has readsAhead or emitFinal, a reader can see an update of t before t has emitted
-	// it.
 	parent := t.supplierForChild()
 	buffer.onConnectReader = func(readerNode *node) {
-		mayReadUnbuffered := parent.readsAhead || parent.emitFinal ||
-			shareUpstreamTable(readerNode, t.out.node, to.out.node) // an update reaches it by another path
+		// A reader can see an update of t before t has emitted it if t stores windows until they are
+		// final, or if t is a join whose sides change before the update reaches it (readsAhead). The
+		// latter happens if both sides derive from one table.
+		showsUnemitted := parent.emitFinal || parent.readsAhead
+		receivesByOtherPath := shareUpstreamTable(readerNode, t.out.node, to.out.node)
+		mayReadUnbuffered := showsUnemitted || receivesByOtherPath
 		switch {
 		case !mayReadUnbuffered:
 		case parent.windowed: // windows would never expire from a key-value store
@@ -266,17 +271,22 @@ type suppressedReader[K, V any] struct {
 	windowed bool // the parent's rows are not in serialized key order
 }
 
-// get returns the row of key as the suppression has emitted it. emitted is set by table joins,
-// which also need the windows that have expired for other readers.
-func (r suppressedReader[K, V]) get(key K, emitted bool) (value Opt[V], at moldau.Timestamp, err error) {
-	if !emitted && r.isPastRetention(key) { // the parent hides the expired window
+// get returns the row of key as the suppression has emitted it.
+//
+// A lookup has a timestamp, which decides whether a window is due or has expired. A join of tables has
+// none. It must see exactly the rows that it has received as changes, or its results would disagree with
+// each other. That includes expired windows, because the expiry of a window emits no change. The
+// tableReader interface calls this view "emitted".
+func (r suppressedReader[K, V]) get(key K, forTableJoin bool) (value Opt[V], at moldau.Timestamp, err error) {
+	isLookup := !forTableJoin
+	if isLookup && r.isPastRetention(key) { // the parent hides the expired window
 		return r.parent.get(key, false /* emitted */)
 	}
 	row, err := r.buffer.cache.find(key)
 	if err != nil {
 		return value, 0, err
 	}
-	if row.present && !emitted && r.buffer.isDueForReader(row.value) {
+	if row.present && isLookup && r.buffer.isDueForReader(row.value) {
 		value, err = r.buffer.decode(row.value.new)
 		return value, row.value.time, err
 	}
@@ -284,8 +294,9 @@ func (r suppressedReader[K, V]) get(key K, emitted bool) (value Opt[V], at molda
 		value, err = r.buffer.decode(row.value.prior)
 		return value, row.value.time, err
 	}
+	// Nothing is buffered, so the suppression has passed on the value that the parent emitted last.
 	value, at, err = r.parent.get(key, true /* emitted */)
-	lookupMissesWindow := r.windowed && !emitted && !value.ok
+	lookupMissesWindow := r.windowed && isLookup && !value.ok
 	if err == nil && lookupMissesWindow {
 		_, _, err = r.parent.get(key, false /* emitted */) // counts the lookup as late if the window is deleted
 	}
@@ -341,7 +352,7 @@ func (r suppressedReader[K, V]) asEmitted(yield func(KeyValue[K, V], error) bool
 	return func(row KeyValue[K, V], err error) bool {
 		var value Opt[V]
 		if err == nil {
-			value, _, err = r.get(row.Key, false /* emitted */)
+			value, _, err = r.get(row.Key, false /* forTableJoin */)
 		}
 		if err == nil && !value.ok {
 			return true // the row is absent downstream
@@ -410,8 +421,9 @@ func (s *suppressBuffer[K, V]) process(r *Record[K, Change[V]]) error {
 	if err := checkEventTime(r.Timestamp); err != nil {
 		return err
 	}
-	// Stream time advances only up to this timestamp, because upstream caches may still hold
-	// updates of later windows.
+	// A record normally advances stream time to the highest timestamp so far, within the watermark.
+	// An update advances it only to its own timestamp. Upstream caches may still hold updates of the
+	// windows in between, which would otherwise close before their last update.
 	s.streamTime.ObserveUpdate(r.Timestamp)
 	old, err := s.encode(r.Value.Old)
 	if err != nil {

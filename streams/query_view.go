@@ -39,7 +39,7 @@ func (t Table[K, V]) Open(c AnyContext) *TableView[K, V] {
 	readTime := taskReadTime(task) // the task's readers skip the rows that have expired by this time
 	v := &TableView[K, V]{
 		reader:    t.openReader(task),
-		refresh:   func() { *readTime = c.eventTime() },
+		refresh:   func() { *readTime = c.readTime() },
 		copyKey:   copier[K](),
 		copyValue: copier[V](),
 	}

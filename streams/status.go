@@ -32,8 +32,10 @@ type Status struct {
 
 // Watermark is the event time that an operator has reached in one task.
 type Watermark struct {
-	Task     string
-	Operator string    // its name in Topology.Describe, or "processors" for all processors of the task
+	Task string
+	// Operator is a name in Topology.Describe, or "processors" for the processors of the task. Those
+	// that also wait for the records that an operator holds are "processors-after-" and its name.
+	Operator string
 	Time     time.Time // zero while it is unknown
 	// HeldBy is the partition that the watermark waits for, such as "orders-3". It is empty if all
 	// partitions are idle.

@@ -77,10 +77,10 @@ type KeyValueHandle[K, V any] struct {
 	expiry  *rowExpiry[K, V] // nil without a time to live
 }
 
-// setReadTime makes the next read skip the entries that have expired by the processor's event time.
+// setReadTime makes the next read skip the entries that have expired by the processor's read time.
 func (h *KeyValueHandle[K, V]) setReadTime() {
 	if h.expiry != nil {
-		*h.cache.readTime = h.context.eventTime()
+		*h.cache.readTime = h.context.readTime()
 	}
 }
 
@@ -117,7 +117,7 @@ func (h *KeyValueHandle[K, V]) set(key K, value V, present bool) error {
 	ts := changelogTimestamp(h.task)
 	expires := h.expiry != nil && present
 	if expires {
-		ts = h.context.eventTime()
+		ts = h.context.writeTime()
 		if entry.present && h.expiry.ttl.hasExpired(entry.time, ts) { // the write deletes the expired value
 			h.expiry.deletions.record(h.expiry.ttl.expiryOf(entry.time))
 		}
@@ -134,7 +134,7 @@ func (h *KeyValueHandle[K, V]) set(key K, value V, present bool) error {
 		return nil
 	}
 	// The write advances the store's event time, which may make other entries due for removal.
-	h.expiry.clock.Observe(h.context.eventTime())
+	h.expiry.clock.Observe(h.context.writeTime())
 	return h.expiry.removeDue()
 }
 

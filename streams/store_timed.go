@@ -46,7 +46,7 @@ func openTimedStore[K, V any](
 				keys:      storeKeys(rows, keys),
 				values:    storeValues(rows, values),
 				layout:    layout,
-				closeTime: t.ProcessorClock(), // the event time of the task's processors
+				closeTime: t.StoreClock(s.name).Clock, // the watermark of the processors that use the store
 				retention: retention,
 			},
 		}
@@ -98,7 +98,9 @@ func (s *timedStore[K, V]) withoutExpired(
 	}
 }
 
-func (s *timedStore[K, V]) put(key K, start, end moldau.Timestamp, value V) error {
+// put sets the value of an entry, unless that is deleted or has expired by now. In the second case the
+// processor could not read the entry, and would overwrite what an earlier record may still read.
+func (s *timedStore[K, V]) put(key K, start, end moldau.Timestamp, value V, now moldau.Timestamp) error {
 	if start < 0 || end < start {
 		return fmt.Errorf("invalid window from %d to %d: the start must not be before 1970 or after the end",
 			start, end)
@@ -108,8 +110,8 @@ func (s *timedStore[K, V]) put(key K, start, end moldau.Timestamp, value V) erro
 	if err != nil {
 		return err
 	}
-	if end < s.visibleFrom() {
-		return nil // the window has expired
+	if end < max(s.visibleFrom(), now-s.retention) {
+		return nil
 	}
 	if !found {
 		s.insert(ks, &span[K, V]{start: start, end: end})

@@ -147,7 +147,6 @@ type versionCache[K, V any] struct {
 	// due is the highest timestamp minus the retention. The history's clock follows it, but only
 	// after beforeExpiry has run. The history then also waits for its readers.
 	due          *taskrunner.Clock
-	retention    moldau.Timestamp
 	beforeExpiry []func(until moldau.Timestamp) error
 }
 
@@ -176,8 +175,7 @@ func openVersionCache[K, V any](
 	return taskrunner.Once(t, s.history, func() *versionCache[K, V] {
 		store := t.Store(s.history.name)
 		c := &versionCache[K, V]{
-			latest:    openEntryCache(t, s.latest, keys, values, n.index),
-			retention: s.retention,
+			latest: openEntryCache(t, s.latest, keys, values, n.index),
 			// A local clock advances only with the store's own writes, not with the watermark.
 			due: t.LocalClock(n.name, s.latest.name, s.retention),
 			history: &spanCache[string, Opt[any]]{
@@ -186,9 +184,11 @@ func openVersionCache[K, V any](
 				keys:      serde.String,
 				values:    optSerde{boxSerde(storeValues(store, values))},
 				layout:    sessionLayout,
-				closeTime: t.LocalClock(n.name, s.history.name, s.retention),
+				closeTime: t.LocalClock(n.name, s.history.name, 0 /* lag */),
 			},
 		}
+		// The history's clock is given times from which the retention has been subtracted already.
+		c.history.closeTime.SetReaderLag(s.retention)
 		c.history.register(t, n)
 		return c
 	})
@@ -214,8 +214,7 @@ func (c *versionCache[K, V]) admit(ts moldau.Timestamp) (bool, error) {
 			return false, err
 		}
 	}
-	c.history.closeTime.Observe(until + c.retention)
-	return ts >= until, nil
+	return ts >= c.history.closeTime.Observe(until), nil
 }
 
 // spansAround returns the spans of an encoded key and the index of the first one that ends after ts.

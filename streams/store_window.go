@@ -90,13 +90,14 @@ type WindowHandle[K, V any] struct {
 
 // Get returns the value of key in the window that begins at start.
 func (h *WindowHandle[K, V]) Get(key K, start time.Time) (value V, ok bool, err error) {
-	return h.store.lookup(Windowed[K]{Key: key, Start: start}, h.context.eventTime())
+	return h.store.lookup(Windowed[K]{Key: key, Start: start}, h.context.readTime())
 }
 
 // Put sets the value of key in the window that begins at start. It does nothing if that window has
-// expired.
+// expired, by the watermark or for the current record.
 func (h *WindowHandle[K, V]) Put(key K, start time.Time, value V) error {
-	return h.store.put(key, timestamp(start), timestamp(start), value) // the end is not stored
+	at := timestamp(start)
+	return h.store.put(key, at, at, value, h.context.readTime()) // the end is not stored
 }
 
 // Delete removes key from the window that begins at start.
@@ -111,7 +112,7 @@ func (h *WindowHandle[K, V]) Fetch(
 ) iter.Seq2[KeyValue[Windowed[K], V], error] {
 	// The caller receives copies, in reverse if opts has Reverse.
 	rows := isolateRows(func(yield func(KeyValue[Windowed[K], V], error) bool) {
-		h.store.fetchAt(key, timestamp(from), timestamp(to), h.context.eventTime(), h.withWindowEnd(yield))
+		h.store.fetchAt(key, timestamp(from), timestamp(to), h.context.readTime(), h.withWindowEnd(yield))
 	})
 	return inScanOrder(rows, opts)
 }
@@ -121,7 +122,7 @@ func (h *WindowHandle[K, V]) Fetch(
 // its value at that point; one that is added may be missed. Iteration stops after the first error.
 func (h *WindowHandle[K, V]) All() iter.Seq2[KeyValue[Windowed[K], V], error] {
 	return isolateRows(func(yield func(KeyValue[Windowed[K], V], error) bool) {
-		h.store.allAt(h.context.eventTime(), h.withWindowEnd(yield))
+		h.store.allAt(h.context.readTime(), h.withWindowEnd(yield))
 	})
 }
 
@@ -176,13 +177,14 @@ type SessionHandle[K, V any] struct {
 
 // Get returns the value of a session.
 func (s *SessionHandle[K, V]) Get(w Windowed[K]) (value V, ok bool, err error) {
-	return s.store.lookup(w, s.context.eventTime())
+	return s.store.lookup(w, s.context.readTime())
 }
 
-// Put sets the value of a session. It does nothing if the session has expired. Sessions with
-// different bounds are distinct, so to extend one, Delete the old session.
+// Put sets the value of a session. It does nothing if the session has expired, by the watermark or
+// for the current record. Sessions with different bounds are distinct, so to extend one, Delete the
+// old session.
 func (s *SessionHandle[K, V]) Put(w Windowed[K], value V) error {
-	return s.store.put(w.Key, w.start(), w.end(), value)
+	return s.store.put(w.Key, w.start(), w.end(), value, s.context.readTime())
 }
 
 // Delete removes a session.
@@ -196,7 +198,7 @@ func (s *SessionHandle[K, V]) Fetch(
 	key K, from, to time.Time, opts ...ScanOption,
 ) iter.Seq2[KeyValue[Windowed[K], V], error] {
 	rows := isolateRows(func(yield func(KeyValue[Windowed[K], V], error) bool) {
-		s.store.fetchAt(key, timestamp(from), timestamp(to), s.context.eventTime(), yield)
+		s.store.fetchAt(key, timestamp(from), timestamp(to), s.context.readTime(), yield)
 	})
 	return inScanOrder(rows, opts)
 }
@@ -206,6 +208,6 @@ func (s *SessionHandle[K, V]) Fetch(
 // missed. Iteration stops after the first error.
 func (s *SessionHandle[K, V]) All() iter.Seq2[KeyValue[Windowed[K], V], error] {
 	return isolateRows(func(yield func(KeyValue[Windowed[K], V], error) bool) {
-		s.store.allAt(s.context.eventTime(), yield)
+		s.store.allAt(s.context.readTime(), yield)
 	})
 }

@@ -145,10 +145,23 @@ func (w *tableWriter[K, V]) removeDueRows() {
 	}
 }
 
-// eventTime returns the time at which the processor reads and writes rows that expire. That is the
-// timestamp of the current record or timer, but at most stream time, because the time of a
-// wall-clock timer may be far ahead of the input.
-func (c *ProcessorContext[K, V]) eventTime() moldau.Timestamp {
+// readTime returns the time by which the processor decides what has expired. Init and wall-clock
+// timers have no event time of their own. They use the watermark, because a single outlier can put
+// stream time so far ahead that everything would seem expired.
+func (c *ProcessorContext[K, V]) readTime() moldau.Timestamp {
+	switch {
+	case c.task.InWallClockTimer():
+		return min(c.timestamp, c.clock.Now())
+	case c.task.In == nil && c.timestamp == 0: // as in Init
+		return c.clock.Now()
+	}
+	return c.writeTime()
+}
+
+// writeTime returns the time at which the processor writes rows that expire. That is the timestamp of
+// the current record or timer, but at most stream time, because the time of a wall-clock timer may be
+// far ahead of the input.
+func (c *ProcessorContext[K, V]) writeTime() moldau.Timestamp {
 	if c.task.In != nil {
 		return min(c.timestamp, c.task.StreamTime)
 	}
@@ -163,13 +176,13 @@ func (c *ProcessorContext[K, V]) eventTime() moldau.Timestamp {
 type storeExpiryKey struct{ *storeSpec }
 
 // openStoreExpiry returns the rowExpiry of a KeyValueStore, or nil if it has no time to live. Its
-// clock has the watermark of all processors of the task.
+// clock has the watermark of the processors that use the store.
 func openStoreExpiry[K, V any](t *taskrunner.Task, n *node, spec *storeSpec, cache *entryCache[K, V]) *rowExpiry[K, V] {
 	if !spec.indexesTimestamps {
 		return nil
 	}
 	return taskrunner.Once(t, storeExpiryKey{spec}, func() *rowExpiry[K, V] {
-		clock := t.Clock(taskrunner.StreamTimeOperator, spec.name, spec.timeToLive.grace)
+		clock := t.Clock(t.StoreClock(spec.name).Node(), spec.name, spec.timeToLive.grace)
 		expiry := openRowExpiry(t, n, cache, spec.timeToLive, clock, cache.remove)
 		clock.OnAdvance(expiry.removeDue)
 		return expiry

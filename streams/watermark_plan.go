@@ -33,7 +33,9 @@ func (g *flowGraph) watermarkInputs(nodes []*node) taskrunner.WatermarkInputs {
 		if n.maxDelay > 0 {
 			inputs.Operators = append(inputs.Operators, n.name)
 		}
-		inputs.Timers = inputs.Timers || hasTimers(n)
+		if hasTimers(n) {
+			inputs.Timers = append(inputs.Timers, n.name)
+		}
 	}
 	return inputs
 }
@@ -142,10 +144,14 @@ func (g *flowGraph) describeSinks() {
 	byID := make(map[string]*taskrunner.Sink)
 	share := func(sink *taskrunner.Sink) *taskrunner.Sink { // returns the first sink that equals sink
 		sink.ID = sinkID(sink)
-		if byID[sink.ID] == nil {
+		first := byID[sink.ID]
+		if first == nil {
 			byID[sink.ID] = sink
+			return sink
 		}
-		return byID[sink.ID]
+		// The ID does not say whose timers a sink waits for, so a shared one waits for all of them.
+		first.Watermark.Timers = append(first.Watermark.Timers, sink.Watermark.Timers...)
+		return first
 	}
 	for _, n := range filterNodes(g.nodes, func(n *node) bool { return n.kind == sinkNode }) {
 		writers := g.sinksOfSameTopic(n)
@@ -172,13 +178,15 @@ func (g *flowGraph) describeSinks() {
 	}
 }
 
-// sinkID returns a hash of everything that determines the watermark of s.
+// sinkID returns a hash of what determines the watermark of s. It is committed, so it must be the same
+// in all versions of the library.
 func sinkID(s *taskrunner.Sink) string {
 	var topics []string
 	for _, f := range s.Watermark.Sources {
 		topics = append(topics, f.Topic)
 	}
-	text := fmt.Appendf(nil, "%q %q %t %t", topics, s.Watermark.Operators, s.Watermark.Timers, s.Retimed)
+	waitsForTimers := len(s.Watermark.Timers) > 0
+	text := fmt.Appendf(nil, "%q %q %t %t", topics, s.Watermark.Operators, waitsForTimers, s.Retimed)
 	return fmt.Sprintf("%08x", crc32.ChecksumIEEE(text))
 }
 
@@ -211,9 +219,9 @@ func (g *flowGraph) groupSources() {
 		for _, reader := range g.otherEnd(n, sourceNode) {
 			g.mergeGroups([]*node{reader})
 		}
-		if n.custom { // the processors of a task share a clock
-			sharesClock := func(other *node) bool { return other.custom && g.subOf[other] == g.subOf[n] }
-			g.mergeGroups(filterNodes(g.nodes, sharesClock))
+		if n.custom { // the clock of a processor waits for the sources of all processors of its task
+			isInTask := func(other *node) bool { return other.custom && g.subOf[other] == g.subOf[n] }
+			g.mergeGroups(filterNodes(g.nodes, isInTask))
 		}
 		if len(n.parents) > 1 || n.grace != nil || n.maxDelay > 0 {
 			g.mergeGroups(slices.Concat(g.limitingNodes(n), g.inputsOfRemoteLookups(n), g.inputsOfWindowReaders(n)))

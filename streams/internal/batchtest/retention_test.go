@@ -1,7 +1,11 @@
 package batchtest
 
 import (
+	"bytes"
+	"encoding/base64"
+	"encoding/binary"
 	"fmt"
+	"hash/crc32"
 	"slices"
 	"strings"
 	"testing"
@@ -180,6 +184,17 @@ func readersOfOtherStores() map[string]func(loopInput) *generatedStream {
 		},
 		"window store":                func(in loopInput) *generatedStream { return in.remember(in.stream(2, 5, 8), false) },
 		"window store behind a delay": func(in loopInput) *generatedStream { return in.remember(in.stream(2, 5, 8), true) },
+		"window store that an undelayed processor shares": func(in loopInput) *generatedStream {
+			s := in.stream(2, 5, 8)
+			store := streams.NewWindowStore("seen", serde.String, serde.Int64, 0, millis(shortLife))
+			access(s, streams.WithStores(store), func(c *numberContext, r numberRecord) error {
+				_, _, err := store.Open(c).Get(r.Key, r.Time())
+				return err
+			})
+			supplier := func() streams.Processor[string, int64, string, int64] { return &lastWindow{store: store} }
+			out := streams.ProcessValues(in.delay(s).Stream, supplier, streams.WithStores(store))
+			return derive(out, withPrevious(s.want, shortLife), "lastWindow")
+		},
 		"expiring store behind a delay": func(in loopInput) *generatedStream {
 			updates, s := in.stream(0), in.stream(2, 5, 8)
 			store := streams.NewKeyValueStore("seen", serde.String, serde.Int64, streams.TimeToLive(millis(shortLife)))
@@ -328,6 +343,39 @@ func TestHistoryWaitsForALaggingStream(t *testing.T) {
 	if got, want := r.matchTimes(), []int64{1050, 1290}; !slices.Equal(got, want) {
 		t.Errorf("the lookups at %v found a version, want those at %v", got, want)
 	}
+}
+
+// Earlier versions delete the history up to the highest timestamp that its clock has committed. That
+// must be the start of the history retention, or a rollback would lose versions.
+func TestHistoryCommitsTheStartOfItsRetention(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder()
+	versioned := streams.Versioned(10 * time.Minute)
+	table := streams.TableSource(b, "in", serde.String, serde.String, versioned, streams.Materialized("rows"))
+	streams.JoinTable(textSource(b, "other"), table, func(_, row string) string { return row }).To("out")
+	r := newTextRun(t, 1)
+	r.start(1, build(t, b).Plan(), textConfig())
+	r.putMinutes(30, 30)
+	r.advance(idleTimeout)
+	r.putMinutes(30)
+	highEntry := fmt.Sprintf("^%08x", crc32.ChecksumIEEE([]byte("rows-history")))
+	if got := r.committedTime(highEntry); !got.Equal(minute(20)) {
+		t.Errorf("the history has committed %v, want %v", got, minute(20))
+	}
+}
+
+// committedTime returns an entry of the offset metadata, or the zero Time.
+func (r textRun) committedTime(entry string) time.Time {
+	offsets, err := r.instances[0].AllOffsets(r.t.Context(), application)
+	r.must(err)
+	for _, o := range offsets {
+		metadata, err := base64.StdEncoding.DecodeString(o.Metadata)
+		r.must(err)
+		if _, value, ok := bytes.Cut(metadata, []byte(entry)); ok {
+			return time.UnixMilli(int64(binary.BigEndian.Uint64(value)))
+		}
+	}
+	return time.Time{}
 }
 
 // Windows are not kept forever for a delayed stream that has no records.

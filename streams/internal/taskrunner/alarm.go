@@ -2,13 +2,12 @@ package taskrunner
 
 import "github.com/moldau/moldau"
 
-// Alarm is a one-shot timer that can be set repeatedly. An alarm on stream time fires when the
-// event time that the task's processors share reaches that time, before the record that advanced
-// the clock is processed.
+// Alarm is a one-shot timer that can be set repeatedly. An alarm on stream time fires when its
+// processor's clock reaches that time, before the record that advanced the clock is processed.
 type Alarm struct {
-	task      *Task
-	node      string
-	wallClock bool // false for stream time
+	task  *Task
+	node  string
+	clock *ProcessorClock // nil for the wall clock
 	// at is maxTimestamp while the alarm is not set.
 	at moldau.Timestamp
 	f  func(now moldau.Timestamp) error
@@ -19,9 +18,13 @@ type Alarm struct {
 	flushedRun int64 // the last bounded run that has done so; successive runs are numbered
 }
 
-// NewAlarm returns an unset alarm that calls f on behalf of the named operator.
+// NewAlarm returns an unset alarm that calls f on behalf of the named operator. Only a processor can
+// have one on stream time.
 func (t *Task) NewAlarm(node string, wallClock bool, f func(now moldau.Timestamp) error) *Alarm {
-	a := &Alarm{task: t, node: node, wallClock: wallClock, at: maxTimestamp, f: f}
+	a := &Alarm{task: t, node: node, at: maxTimestamp, f: f}
+	if !wallClock {
+		a.clock = t.ProcessorClock(node)
+	}
 	t.alarms = append(t.alarms, a)
 	return a
 }
@@ -43,25 +46,28 @@ func (a *Alarm) RunEarly(f func() error) bool {
 	return t.fatal == nil
 }
 
-// scheduleAlarms recomputes the earliest deadline of the stream-time alarms.
+// scheduleAlarms recomputes the earliest deadline of the alarms of each ProcessorClock.
 func (t *Task) scheduleAlarms() {
-	t.nextAlarm = maxTimestamp
+	for _, c := range t.processorClocks {
+		c.nextAlarm = maxTimestamp
+	}
 	for _, a := range t.alarms {
-		if !a.wallClock {
-			t.nextAlarm = min(t.nextAlarm, a.at)
+		if c := a.clock; c != nil {
+			c.nextAlarm = min(c.nextAlarm, a.at)
 		}
 	}
 }
 
-// fireAlarms fires the due wall-clock alarms, or the due stream-time alarms.
-func (t *Task) fireAlarms(wallClock bool, now moldau.Timestamp) error {
+// fireAlarms fires the due alarms of a clock, which is nil for the wall clock.
+func (t *Task) fireAlarms(clock *ProcessorClock, now moldau.Timestamp) error {
+	wallClock := clock == nil
 	// Records that asynchronous operators still hold precede the alarm, so they are completed
 	// first.
 	if !wallClock && t.Drain() != nil {
 		return t.fatal
 	}
 	for _, a := range t.alarms {
-		for a.wallClock == wallClock && a.at <= now { // the callback may set the alarm to a time that is already due
+		for a.clock == clock && a.at <= now { // the callback may set the alarm to a time that is already due
 			a.at = maxTimestamp
 			t.uncommitted.wallClockFired = t.uncommitted.wallClockFired || wallClock
 			if err := t.runCallback(a.node, a.f, now); err != nil {

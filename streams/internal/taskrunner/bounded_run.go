@@ -239,7 +239,8 @@ func (t *Task) nextFlush(run int64, undrained []*Flow) (flush func() error) {
 	}
 	for _, a := range t.alarms {
 		op := t.sub.Operators[a.node]
-		needsFlush := !a.wallClock && a.Last != nil && a.flushedRun != run
+		onStreamTime := a.clock != nil
+		needsFlush := onStreamTime && a.Last != nil && a.flushedRun != run
 		if needsFlush && isNext(op) {
 			first = op.Index
 			flush = func() error { return t.flushAlarm(a, run) }

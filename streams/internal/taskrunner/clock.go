@@ -31,7 +31,8 @@ type Clock struct {
 	retimed   bool         // an upstream processor may set timestamps far behind the watermark
 }
 
-// Clock creates the clock of the operator node, which is committed under name.
+// Clock creates the clock of the operator node, which is committed under name. Other versions of the
+// library read those entries with their own lag, so the lag of a clock must not change between versions.
 func (t *Task) Clock(node, name string, lag moldau.Timestamp) *Clock {
 	c := &Clock{
 		OperatorTime: t.sub.Operators[node],
@@ -71,24 +72,6 @@ const highEntryPrefix = "^"
 // legacyWatermarkEntry is a limit for all clocks of a task, which earlier versions committed.
 const legacyWatermarkEntry = "/watermark"
 
-// ProcessorClock returns the clock that drives the timers and stores of the task's processors.
-func (t *Task) ProcessorClock() *Clock { return t.processorClock }
-
-// openProcessorClock must run before the operators are built.
-func (t *Task) openProcessorClock() {
-	if t.sub.Operators[StreamTimeOperator] == nil {
-		return
-	}
-	t.processorClock = t.Clock(StreamTimeOperator, StreamTimeOperator, 0 /* lag */)
-	t.processorClock.OnAdvance(func() error {
-		t.StreamTime = max(t.StreamTime, t.processorClock.Now())
-		if t.fatal == nil {
-			t.fatal = t.fireStreamTime()
-		}
-		return nil
-	})
-}
-
 // shortEntry returns prefix and a hash of name, as the name of a metadata entry. Brokers limit the
 // size of offset metadata, so the full name would be too long.
 func shortEntry(prefix, name string) string {
@@ -118,8 +101,8 @@ func (c *Clock) Observe(at moldau.Timestamp) moldau.Timestamp {
 	return *c.now
 }
 
-// ObserveUpdate is like Observe for a table's update. The clock does not pass at, because upstream
-// caches may still have updates of the following windows.
+// ObserveUpdate is like Observe for a table's update, but moves the clock only up to at, and not up to
+// the highest timestamp so far. Upstream caches may still have updates of the windows between the two.
 func (c *Clock) ObserveUpdate(at moldau.Timestamp) {
 	*c.high = max(*c.high, at)
 	c.moveTo(min(at, c.watermark.time) - c.lag)
@@ -198,7 +181,7 @@ func (t *Task) advanceClock(c *Clock, now moldau.Timestamp) error {
 		return nil
 	}
 	// What an operator emits now was buffered earlier. That is not so for the timers of processors.
-	t.emittingBuffered = c.node != StreamTimeOperator
+	t.emittingBuffered = !isProcessorClock(c.node)
 	defer func() { t.emittingBuffered = false }()
 	if err := t.runCallback(c.node, func(moldau.Timestamp) error { return c.onAdvance() }, now); err != nil {
 		return err

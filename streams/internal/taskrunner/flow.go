@@ -63,7 +63,7 @@ type Flow struct {
 type WatermarkInputs struct {
 	Sources   []*Flow
 	Operators []string // the names of upstream operators that hold records back
-	Timers    bool     // stream-time timers may emit records
+	Timers    []string // the names of upstream processors whose stream-time timers may emit records
 }
 
 // Sink describes the watermark of the records that are written to a topic. Sink nodes whose
@@ -76,6 +76,7 @@ type Sink struct {
 
 // OperatorTime describes how the clock of an operator advances.
 type OperatorTime struct {
+	Label     string  // stands for a ProcessorClock in the status and the metrics
 	Index     int     // topological position
 	Sources   []*Flow // those of the task that a bounded run must drain before it flushes the operator
 	Watermark WatermarkInputs
@@ -97,10 +98,6 @@ type OperatorTime struct {
 	// change the timestamps of records.
 	Processors []string
 }
-
-// StreamTimeOperator is the key in Subtopology.Operators for the clock that the processors of a task
-// share. It is not a valid operator name.
-const StreamTimeOperator = "/time"
 
 // waitsFor reports whether the records of f wait for older ones of other.
 func (f *Flow) waitsFor(other *Flow) bool {

@@ -60,12 +60,12 @@ func (w *Worker) idleWait() time.Duration {
 func (t *Task) nextWallClockDeadline() moldau.Timestamp {
 	next := maxTimestamp
 	for _, timer := range t.timers {
-		if timer.wallClock {
+		if timer.clock == nil { // the wall clock
 			next = min(next, timer.next)
 		}
 	}
 	for _, a := range t.alarms {
-		if a.wallClock {
+		if a.clock == nil {
 			next = min(next, a.at)
 		}
 	}

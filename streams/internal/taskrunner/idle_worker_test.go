@@ -15,7 +15,7 @@ func TestIdleWaitEndsAtWallClockDeadline(t *testing.T) {
 			t.Errorf("the worker waits for %v, want %v", got, want)
 		}
 	}
-	task.ScheduleStreamTime("stream time", time.Millisecond, nil)
+	task.ScheduleStreamTime("stream time", new(ProcessorClock), time.Millisecond, nil)
 	alarm := task.NewAlarm("alarm", true, nil)
 	expect(maxIdleWait)
 	task.ScheduleWallClock("timer", 300*time.Millisecond, nil)

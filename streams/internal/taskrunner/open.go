@@ -30,8 +30,8 @@ func (w *Worker) openTask(t *Task) error {
 			t.Fail("store "+s.Spec().Name, err)
 		}
 	}
-	t.openSinks()          // creates the watermarks of the outputs
-	t.openProcessorClock() // creates the event time that the user's processors share
+	t.openSinks()           // creates the watermarks of the outputs
+	t.openProcessorClocks() // creates the event times of the user's processors
 	newHandlers := t.sub.Open(t)
 	w.activity.enter(nil)
 	if err := cmp.Or(t.fatal, t.lifecycleError()); err != nil {

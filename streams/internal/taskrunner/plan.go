@@ -68,9 +68,13 @@ type Subtopology struct {
 	Sinks            []string // external output topics
 	HasDynamicSink   bool     // some output topics are chosen per record
 	Names            []Name   // generated names of its stores and repartition sources
-	// Operators says, by node name, how the event time of each operator advances. The user's
-	// processors share one more entry, under the key StreamTimeOperator.
+	// Operators says, by node name, how the event time of each operator advances. It also has an
+	// entry for each ProcessorClock.
 	Operators map[string]*OperatorTime
+	// ProcessorClocks has the name of the clock of each of the user's processors, and StoreClocks that
+	// of each of their stores whose entries expire.
+	ProcessorClocks map[string]string
+	StoreClocks     map[string]string
 	// AuxiliaryInputs has, by the name of each auxiliary store, the sources whose records update
 	// it. An auxiliary store is one that is valid when empty, so it is emptied if it has missed
 	// updates.

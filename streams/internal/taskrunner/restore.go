@@ -202,8 +202,6 @@ func (w *Worker) restoreTask(
 		StreamTime: moldau.NoTimestamp,
 		singletons: make(map[any]any),
 		metadata:   make(map[string]*moldau.Timestamp),
-		nextTimer:  maxTimestamp,
-		nextAlarm:  maxTimestamp,
 	}
 	for _, p := range w.instance.inputs([]TaskID{id}) {
 		if o, ok := prior.offsets[p]; ok {

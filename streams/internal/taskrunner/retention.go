@@ -11,12 +11,16 @@ import (
 // operator.
 type readerTime struct {
 	watermark watermark
+	lag       moldau.Timestamp  // by which the deletions trail the watermark
 	retained  *moldau.Timestamp // see Clock.Retained; it is committed, so that it never decreases
 }
 
+// retainedEntry returns the name under which Retained is committed for the clock with the given name.
+func retainedEntry(clock string) string { return shortEntry("&", clock) }
+
 // openReaderTime gives c, which is committed under name, a readerTime if its operator has readers.
 func (t *Task) openReaderTime(c *Clock, name string) {
-	entry := shortEntry("&", name)
+	entry := retainedEntry(name)
 	if len(c.Readers.Sources) == 0 && len(c.ActiveReaders) == 0 {
 		delete(t.metadata, entry)
 		return
@@ -24,7 +28,15 @@ func (t *Task) openReaderTime(c *Clock, name string) {
 	if t.metadata[entry] == nil { // the store has not waited so far
 		*t.metadataEntry(entry) = *c.now
 	}
-	c.readers = &readerTime{watermark: watermark{time: moldau.NoTimestamp}, retained: t.metadata[entry]}
+	c.readers = &readerTime{watermark: watermark{time: moldau.NoTimestamp}, lag: c.lag, retained: t.metadata[entry]}
+}
+
+// SetReaderLag sets how far before their own timestamps the readers of the operator's store may read.
+// The default is the lag of the clock.
+func (c *Clock) SetReaderLag(lag moldau.Timestamp) {
+	if c.readers != nil {
+		c.readers.lag = lag
+	}
 }
 
 // connectReaders must run after the operators and the inputs have been opened.
@@ -39,7 +51,7 @@ func (t *Task) connectReaders(c *Clock) {
 }
 
 // Retained returns the time by which the operator's store deletes what has expired. It is Now, or the
-// watermark of the store's readers minus the lag if that is earlier.
+// watermark of the store's readers minus their lag if that is earlier.
 func (c *Clock) Retained() moldau.Timestamp {
 	if c.readers == nil {
 		return *c.now
@@ -50,7 +62,7 @@ func (c *Clock) Retained() moldau.Timestamp {
 // advanceRetained must be called when the clock or the watermark of its readers has changed.
 func (c *Clock) advanceRetained() {
 	if r := c.readers; r != nil {
-		*r.retained = max(*r.retained, min(*c.now, r.watermark.time-c.lag))
+		*r.retained = max(*r.retained, min(*c.now, r.watermark.time-r.lag))
 	}
 }
 

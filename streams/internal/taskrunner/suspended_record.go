@@ -17,6 +17,7 @@ type SuspendedRecord struct {
 	update           bufferedUpdate   // set if a cache was emitting an update instead of a record
 	streamTime       moldau.Timestamp // the task's stream time at the suspension
 	emittingBuffered bool             // the task was emitting the updates that its operators had buffered
+	inWallClockTimer bool             // a wall-clock timer has forwarded the record
 }
 
 // blamed returns the input record that is at fault for a failure, or nil. A cache's update combines
@@ -29,7 +30,7 @@ func (s SuspendedRecord) blamed() *Input {
 }
 
 func (t *Task) recordContext() SuspendedRecord {
-	return SuspendedRecord{t.In, t.update, t.StreamTime, t.emittingBuffered}
+	return SuspendedRecord{t.In, t.update, t.StreamTime, t.emittingBuffered, t.inWallClockTimer}
 }
 
 func (t *Task) setRecordContext(s SuspendedRecord) {
@@ -37,6 +38,7 @@ func (t *Task) setRecordContext(s SuspendedRecord) {
 	t.update = s.update
 	t.StreamTime = s.streamTime
 	t.emittingBuffered = s.emittingBuffered
+	t.inWallClockTimer = s.inWallClockTimer
 	t.worker.activity.enter(t) // tells the watchdog whose user code runs next
 	if s.in != nil {
 		t.worker.activity.at(s.in)

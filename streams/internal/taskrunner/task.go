@@ -49,17 +49,12 @@ type Task struct {
 
 	// StreamTime is the highest timestamp processed so far (ST-4). While a suspended record is
 	// resumed, it has the value that it had for that record.
-	StreamTime     moldau.Timestamp
-	clocks         []*Clock // the event times of the operators, in topological order
-	processorClock *Clock   // shared by the user's processors; nil if there are none
+	StreamTime      moldau.Timestamp
+	clocks          []*Clock          // the event times of the operators, in topological order
+	processorClocks []*ProcessorClock // those of the clocks that drive the user's processors
 
-	// nextTimer and nextAlarm are the earliest stream-time deadlines in timers (periodic) and
-	// alarms (one-shot), or maxTimestamp. They spare each record a scan, and are recomputed
-	// whenever a deadline changes.
-	timers    []*Timer
-	alarms    []*Alarm
-	nextTimer moldau.Timestamp
-	nextAlarm moldau.Timestamp
+	timers []*Timer // periodic
+	alarms []*Alarm // one-shot
 
 	// In is the input of the current record. It is nil outside record processing, for example
 	// during a commit.
@@ -69,6 +64,7 @@ type Task struct {
 	// of a record, and put back the fields that they replace.
 	update           bufferedUpdate
 	emittingBuffered bool // the update was buffered until a commit or until a clock advanced
+	inWallClockTimer bool // the work was started by a wall-clock timer or alarm
 	failure          operatorFailure
 
 	// The work since the last commit. A commit includes the task's offsets only if commitNeeded is
@@ -251,10 +247,8 @@ func (t *Task) process(limit int, startsRound bool) (failed *Input, n int, err e
 			return nil, n, t.fatal
 		}
 		in.advance()
-		if c := t.processorClock; c != nil && c.Now() >= min(t.nextAlarm, t.nextTimer) {
-			if err := t.fireStreamTime(); err != nil {
-				return nil, n + 1, err
-			}
+		if err := t.fireAfterRecord(); err != nil {
+			return nil, n + 1, err
 		}
 	}
 	return nil, n, nil
@@ -272,8 +266,13 @@ func (t *Task) advanceToRecord(in *Input) error {
 	if !t.mayHaveSuspendedRecords() {
 		t.updateWatermarks()
 	}
-	if c := t.processorClock; c != nil && c.Observe(in.Time) >= t.nextAlarm {
-		return t.fireAlarms(false /* wallClock */, c.Now())
+	for _, c := range t.processorClocks {
+		if c.Observe(in.Time) < c.nextAlarm {
+			continue
+		}
+		if err := t.fireAlarms(c, c.Now()); err != nil {
+			return err
+		}
 	}
 	return nil
 }
@@ -282,7 +281,7 @@ func (t *Task) advanceToRecord(in *Input) error {
 // the processor's own, because how far they have got depends on timing.
 func (t *Task) StreamTimeOf(node string) moldau.Timestamp {
 	own := t.sub.Operators[node].Sources
-	highest := t.processorClock.Now()
+	highest := t.findProcessorClock(StreamTimeOperator).Now()
 	isTrailing := false
 	for _, p := range t.inputs {
 		trails := func(f *Flow) bool { return slices.Contains(p.source.Flow.RunsAheadOf, f) }
@@ -301,13 +300,9 @@ func (t *Task) StreamTimeOf(node string) moldau.Timestamp {
 	return highest
 }
 
-// fireStreamTime fires the alarms and timers that the processors' clock has reached.
-func (t *Task) fireStreamTime() error {
-	if err := t.fireAlarms(false /* wallClock */, t.processorClock.Now()); err != nil {
-		return err
-	}
-	return t.fireTimers(false /* wallClock */, t.processorClock.Now())
-}
+// InWallClockTimer reports whether the task is running a wall-clock timer, or processing a record that
+// such a timer has forwarded.
+func (t *Task) InWallClockTimer() bool { return t.inWallClockTimer }
 
 // EmittingBuffered reports whether the task is emitting updates that were buffered until a commit
 // or until a clock advanced without a record. Such updates can date from any time since the last

@@ -10,33 +10,34 @@ import (
 
 // Timer calls a function periodically until it is stopped.
 type Timer struct {
-	task      *Task
-	node      string // the operator to which failures are attributed
-	interval  moldau.Timestamp
-	next      moldau.Timestamp
-	wallClock bool // false for stream time
-	f         func(at moldau.Timestamp) error
+	task     *Task
+	node     string // the operator to which failures are attributed
+	interval moldau.Timestamp
+	next     moldau.Timestamp
+	clock    *ProcessorClock // nil for the wall clock
+	f        func(at moldau.Timestamp) error
 }
 
 // maxTimestamp is later than all other timestamps. It stands for "no deadline" and "no limit".
 const maxTimestamp = moldau.Timestamp(math.MaxInt64)
 
-// ScheduleStreamTime calls f as soon as stream time is known, and then whenever it passes a
+// ScheduleStreamTime calls f as soon as the time of clock is known, and then whenever it passes a
 // multiple of d. A jump over several multiples causes one call (ST-84).
-func (t *Task) ScheduleStreamTime(node string, d time.Duration, f func(at moldau.Timestamp) error) *Timer {
-	return t.addTimer(&Timer{task: t, node: node, interval: moldau.Timestamp(d.Milliseconds()), f: f})
+func (t *Task) ScheduleStreamTime(
+	node string, clock *ProcessorClock, d time.Duration, f func(at moldau.Timestamp) error,
+) *Timer {
+	return t.addTimer(&Timer{task: t, node: node, interval: moldau.Timestamp(d.Milliseconds()), clock: clock, f: f})
 }
 
 // ScheduleWallClock calls f every d of wall-clock time (ST-85).
 func (t *Task) ScheduleWallClock(node string, d time.Duration, f func(at moldau.Timestamp) error) *Timer {
 	interval := moldau.Timestamp(d.Milliseconds())
 	return t.addTimer(&Timer{
-		task:      t,
-		node:      node,
-		interval:  interval,
-		next:      t.worker.now + interval,
-		wallClock: true,
-		f:         f,
+		task:     t,
+		node:     node,
+		interval: interval,
+		next:     t.worker.now + interval,
+		f:        f,
 	})
 }
 
@@ -53,18 +54,21 @@ func (tm *Timer) Stop() {
 	tm.task.scheduleTimers()
 }
 
-// scheduleTimers recomputes the earliest deadline of the stream-time timers.
+// scheduleTimers recomputes the earliest deadline of the timers of each ProcessorClock.
 func (t *Task) scheduleTimers() {
-	t.nextTimer = maxTimestamp
+	for _, c := range t.processorClocks {
+		c.nextTimer = maxTimestamp
+	}
 	for _, timer := range t.timers {
-		if !timer.wallClock {
-			t.nextTimer = min(t.nextTimer, timer.next)
+		if c := timer.clock; c != nil {
+			c.nextTimer = min(c.nextTimer, timer.next)
 		}
 	}
 }
 
-// fireTimers fires the due wall-clock timers, or the due stream-time timers.
-func (t *Task) fireTimers(wallClock bool, now moldau.Timestamp) error {
+// fireTimers fires the due timers of a clock, which is nil for the wall clock.
+func (t *Task) fireTimers(clock *ProcessorClock, now moldau.Timestamp) error {
+	wallClock := clock == nil
 	// Records that asynchronous operators still hold precede the timer, so they are completed
 	// first.
 	if !wallClock && t.Drain() != nil {
@@ -72,7 +76,7 @@ func (t *Task) fireTimers(wallClock bool, now moldau.Timestamp) error {
 	}
 	for i := 0; i < len(t.timers); i++ { // a callback may add timers
 		timer := t.timers[i]
-		if timer.wallClock != wallClock || timer.next > now || timer.next == maxTimestamp {
+		if timer.clock != clock || timer.next > now || timer.next == maxTimestamp {
 			continue
 		}
 		t.uncommitted.wallClockFired = t.uncommitted.wallClockFired || wallClock
@@ -99,10 +103,12 @@ func (t *Task) fireWallClock() error {
 	if t.isTimeSuspended() {
 		return nil
 	}
-	if err := t.fireTimers(true /* wallClock */, t.worker.now); err != nil {
+	t.inWallClockTimer = true
+	defer func() { t.inWallClockTimer = false }()
+	if err := t.fireTimers(nil /* clock */, t.worker.now); err != nil {
 		return err
 	}
-	return t.fireAlarms(true /* wallClock */, t.worker.now)
+	return t.fireAlarms(nil /* clock */, t.worker.now)
 }
 
 // isTimeSuspended reports whether timers and clocks must stand still. That is so while the task

@@ -12,12 +12,13 @@ import (
 func TestTimerAtLatestTimestamp(t *testing.T) {
 	t.Parallel()
 	task, calls := &Task{worker: new(Worker)}, 0
-	task.ScheduleStreamTime("node", time.Hour, func(moldau.Timestamp) error {
+	clock := new(ProcessorClock)
+	task.ScheduleStreamTime("node", clock, time.Hour, func(moldau.Timestamp) error {
 		calls++
 		return nil
 	})
 	for _, now := range []moldau.Timestamp{math.MaxInt64 - 1, math.MaxInt64 - 1, math.MaxInt64} {
-		if err := task.fireTimers(false, now); err != nil {
+		if err := task.fireTimers(clock, now); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -18,14 +18,14 @@ import (
 type watermark struct {
 	time      moldau.Timestamp
 	inputs    []*inputPartition
-	operators []*Clock         // of the upstream operators that hold records back
-	timers    bool             // stream-time timers may emit records too
-	limit     moldau.Timestamp // maxTimestamp unless waitsForRemoteLookups is true
+	operators []*Clock          // of the upstream operators that hold records back
+	timers    []*ProcessorClock // of the upstream processors whose alarms may emit records too
+	limit     moldau.Timestamp  // maxTimestamp unless waitsForRemoteLookups is true
 }
 
 // newWatermark finds the given inputs in the task.
 func (t *Task) newWatermark(of WatermarkInputs) watermark {
-	w := watermark{time: moldau.NoTimestamp, timers: of.Timers, limit: maxTimestamp}
+	w := watermark{time: moldau.NoTimestamp, limit: maxTimestamp}
 	for _, p := range t.inputs {
 		if slices.Contains(of.Sources, p.source.Flow) {
 			w.inputs = append(w.inputs, p)
@@ -36,15 +36,19 @@ func (t *Task) newWatermark(of WatermarkInputs) watermark {
 			w.operators = append(w.operators, c)
 		}
 	}
+	for _, node := range of.Timers {
+		if _, isInTask := t.sub.ProcessorClocks[node]; isInTask {
+			w.timers = append(w.timers, t.ProcessorClock(node))
+		}
+	}
 	return w
 }
 
-// update recomputes w.time. nextAlarm is the earliest deadline of the task's one-shot stream-time
-// timers.
-func (w *watermark) update(nextAlarm moldau.Timestamp) {
+// update recomputes w.time.
+func (w *watermark) update() {
 	lowest := w.limit
-	if w.timers {
-		lowest = min(lowest, nextAlarm)
+	for _, c := range w.timers {
+		lowest = min(lowest, c.nextAlarm)
 	}
 	for _, p := range w.inputs {
 		lowest = min(lowest, p.currentWatermark())
@@ -107,8 +111,8 @@ func (t *Task) connectWatermarks() {
 	for _, s := range t.sinks {
 		s.input = t.newWatermark(s.sink.Watermark)
 	}
-	if t.processorClock != nil {
-		t.StreamTime = max(t.StreamTime, t.processorClock.Now())
+	for _, c := range t.processorClocks {
+		t.StreamTime = max(t.StreamTime, c.Now())
 	}
 }
 
@@ -123,14 +127,14 @@ func (t *Task) waitsForRemoteLookups(c *Clock) bool {
 // asynchronous operator holds a record.
 func (t *Task) updateWatermarks() {
 	for _, c := range t.clocks {
-		c.watermark.update(t.nextAlarm)
+		c.watermark.update()
 		if c.readers != nil {
-			c.readers.watermark.update(t.nextAlarm)
+			c.readers.watermark.update()
 			c.advanceRetained()
 		}
 	}
 	for _, s := range t.sinks {
-		s.input.update(t.nextAlarm)
+		s.input.update()
 		if s.input.time > *s.entry || *s.entry == maxTimestamp { // a sink without inputs may get some
 			*s.entry = s.input.time
 		}

@@ -15,14 +15,11 @@ import (
 // has reached.
 type OperatorWatermark struct {
 	Task     TaskID
-	Operator string           // a node's name, or ProcessorsLabel
+	Operator string           // a node's name, or the Label of a ProcessorClock
 	Time     moldau.Timestamp // NoTimestamp while it is unknown
 	// HeldBy is the partition that holds the watermark back. It is zero if all input is idle.
 	HeldBy moldau.TopicPartition
 }
-
-// ProcessorsLabel stands for all processors of a task, which have one watermark.
-const ProcessorsLabel = "processors"
 
 // watermarkBoard has the watermarks of an instance's open tasks, for other goroutines.
 type watermarkBoard struct {
@@ -63,11 +60,9 @@ func (i *Instance) Watermarks() []OperatorWatermark {
 func (t *Task) reportWatermarks(s *progressSnapshot) {
 	var all []OperatorWatermark
 	for _, c := range t.clocks {
-		name := c.node
-		if name == StreamTimeOperator { // the clock that the user's processors share
-			name = ProcessorsLabel
-		}
-		if len(all) == 0 || all[len(all)-1].Operator != name { // an operator may have several clocks
+		name := cmp.Or(c.Label, c.node)
+		isReported := slices.ContainsFunc(all, func(w OperatorWatermark) bool { return w.Operator == name })
+		if !isReported { // an operator may have several clocks
 			all = append(all, OperatorWatermark{
 				Task:     t.ID,
 				Operator: name,

@@ -1,0 +1,103 @@
+package streams
+
+import (
+	"fmt"
+	"hash/crc32"
+	"slices"
+
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+)
+
+// The timers of a user's processor must wait for the records that its task still holds before it, for
+// example in a left join or a final window. The expiry of a store must wait for those of all processors
+// that use it. This file gives each of them a clock that waits for those holders and no others. Equal
+// sets of holders share a clock, because each clock takes room in the offset metadata.
+//
+// A node is custom if it runs a user's Processor. taskSources and taskAncestors follow the graph
+// without crossing a topic.
+
+// describeProcessorClocks adds the clocks of the processors among the nodes to sub.
+func (g *flowGraph) describeProcessorClocks(sub *taskrunner.Subtopology, nodes []*node) {
+	processors := filterNodes(nodes, func(n *node) bool { return n.custom })
+	if len(processors) == 0 {
+		return
+	}
+	// Earlier versions have only this clock, so it is kept up to date even if no processor uses it.
+	sub.Operators[taskrunner.StreamTimeOperator] = g.processorTime(nodes, processors[0], nil /* holders */)
+	clockFor := func(users ...*node) (name string) {
+		holders := holdersBefore(users, nodes)
+		name = processorClockName(holders)
+		if sub.Operators[name] == nil {
+			sub.Operators[name] = g.processorTime(nodes, users[0], holders)
+		}
+		return name
+	}
+	sub.ProcessorClocks = make(map[string]string)
+	sub.StoreClocks = make(map[string]string)
+	for _, n := range processors {
+		sub.ProcessorClocks[n.name] = clockFor(n)
+	}
+	for _, n := range processors {
+		for _, s := range n.stores {
+			hasWindows := s.segmentInterval > 0
+			hasTimeToLive := s.indexesTimestamps
+			if hasWindows || hasTimeToLive {
+				sub.StoreClocks[s.name] = clockFor(usersOf(s, processors)...)
+			}
+		}
+	}
+}
+
+func usersOf(s *storeSpec, nodes []*node) []*node {
+	return filterNodes(nodes, func(n *node) bool { return slices.Contains(n.stores, s) })
+}
+
+// holdersBefore returns those of a task's nodes that hold records on their way to the processors.
+// Any processor that has opened a Timers can fire its timers, so all of them wait for the same holders.
+func holdersBefore(processors, nodes []*node) []*node {
+	inputsOf := func(n *node) []*node {
+		inputs := slices.Clone(n.parents)
+		for _, s := range n.stores {
+			if s.timers {
+				inputs = append(inputs, usersOf(s, nodes)...)
+			}
+		}
+		return inputs
+	}
+	upstream := reachable(inputsOf, processors...)
+	return filterNodes(nodes, func(n *node) bool { return n.holdsRecords() && slices.Contains(upstream, n) })
+}
+
+// processorClockName returns the name under which the clock that waits for holders is committed.
+func processorClockName(holders []*node) string {
+	if len(holders) == 0 {
+		return taskrunner.StreamTimeOperator
+	}
+	var names []string
+	for _, n := range holders {
+		names = append(names, n.name)
+	}
+	return fmt.Sprintf("%s%08x", taskrunner.StreamTimeOperator, crc32.ChecksumIEEE(fmt.Appendf(nil, "%q", names)))
+}
+
+// processorTime describes a clock that waits for holders, and for the sources of all processors among
+// the nodes of a task. first is the first processor that uses it.
+func (g *flowGraph) processorTime(nodes []*node, first *node, holders []*node) *taskrunner.OperatorTime {
+	op := g.operatorTime(filterNodes(nodes, func(n *node) bool {
+		return n.kind == sourceNode && g.flows[n].Ordered
+	}))
+	op.Index = first.index
+	op.Label = "processors"
+	if len(holders) > 0 {
+		op.Label += "-after-" + holders[len(holders)-1].name
+	}
+	sources := taskSources(filterNodes(nodes, func(n *node) bool { return n.custom })...)
+	// An operator behind a processor may be waiting for its timers. The clock then cannot wait for the
+	// records that this operator holds, and only the processors' stores do.
+	awaited := filterNodes(holders, func(n *node) bool { return len(g.processorsUpstreamOf(g.limitingNodes(n))) == 0 })
+	op.Watermark = g.watermarkInputs(slices.Concat(sources, awaited))
+	if len(awaited) < len(holders) {
+		op.Readers = g.watermarkInputs(slices.Concat(sources, holders))
+	}
+	return op
+}
