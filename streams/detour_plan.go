@@ -15,7 +15,7 @@ func (b *Builder) addDetours() {
 	}
 	g, undo := b.previewDetours(needed)
 	objections := filterNodes(g.sources, func(source *node) bool {
-		return g.takesTurns(source) || g.mergesWithOwnOrigin(source)
+		return g.takesTurns(source) || g.mergesWithOwnOrigin(source) || g.copiesCanOvertake(source)
 	})
 	needed = slices.DeleteFunc(needed, func(d *detour) bool {
 		return slices.ContainsFunc(objections, func(source *node) bool { return g.subOf[source] == g.subOf[d.to] })
@@ -37,7 +37,9 @@ func (b *Builder) findUsefulDetours() []*detour {
 			useful = append(useful, n.offeredDetours...)
 		}
 	}
-	useful = slices.DeleteFunc(useful, g.separatesUpdatesFromLookup)
+	useful = slices.DeleteFunc(useful, func(d *detour) bool {
+		return g.separatesUpdatesFromLookup(d) || !d.keepsRecords()
+	})
 	for hasOmitted := len(useful) > 0; hasOmitted; {
 		hasOmitted = false
 		fewest := b.countSourcesTakingTurns(useful)
@@ -100,4 +102,45 @@ func (g *flowGraph) mergesWithOwnOrigin(source *node) bool {
 	}
 	// g.meets has the sources of the task with which a source must stay in order.
 	return sharesNode(reachable(beforeDetour, source), reachable(beforeDetour, g.meets[source]...))
+}
+
+// copiesCanOvertake reports whether source is a detour whose records the task could not keep ahead of
+// their repartitioned copies. The task relies on a record having the timestamp of the input record that
+// it results from, and on its copies having no lower one.
+func (g *flowGraph) copiesCanOvertake(source *node) bool {
+	if source.detourFrom == nil {
+		return false
+	}
+	mayChangeTimestamps := func(n *node) bool {
+		usesState := n.table || (len(n.stores) > 0 && !g.isTableJoin(n))
+		return n.custom || n.maxDelay > 0 || usesState
+	}
+	// A windowed aggregation can emit for an earlier window, as when it replaces a session.
+	mayLowerTimestamps := func(n *node) bool { return n.custom || n.grace != nil }
+	pathsOfCopies := reachable(g.predecessors, g.copySources(source)...)
+	// A task drains one detour at a time, so none may wait for another one behind it.
+	feedsDetourOfTask := func(n *node) bool {
+		return slices.ContainsFunc(g.sources, func(other *node) bool {
+			return other.detourFrom != nil && g.subOf[other] == g.subOf[source] && slices.Contains(g.feeders(other), n)
+		})
+	}
+	return slices.ContainsFunc(taskAncestors(source.detourFrom), mayChangeTimestamps) ||
+		sharesNode(filterNodes(g.resultsOfFeeders(source), mayLowerTimestamps), pathsOfCopies) ||
+		slices.ContainsFunc(g.resultsOfFeeders(source), feedsDetourOfTask)
+}
+
+// resultsOfFeeders returns the nodes that the records of the sources before a detour reach, on any path.
+func (g *flowGraph) resultsOfFeeders(detour *node) []*node {
+	var children []*node
+	for _, feeder := range g.feeders(detour) {
+		children = append(children, feeder.children...)
+	}
+	return reachable(g.successors, children...)
+}
+
+// copySources returns the sources that deliver results of the records before a detour, and that must
+// stay in order with that detour.
+func (g *flowGraph) copySources(detour *node) []*node {
+	results := g.resultsOfFeeders(detour)
+	return filterNodes(g.meets[detour], func(source *node) bool { return slices.Contains(results, source) })
 }

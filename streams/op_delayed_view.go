@@ -173,6 +173,8 @@ type taskView[K, V any] struct {
 	keys     serde.Serde[K]
 	values   serde.Serde[V]
 	sessions bool // the table has session windows
+	// keepsHeaders is set if a marker causes output, which must have the headers of the update.
+	keepsHeaders bool
 	// effectiveTime returns a change's timestamp or, for the tombstone of an expired row, the time
 	// at which the row is deleted.
 	effectiveTime func(*Record[K, Change[V]]) moldau.Timestamp
@@ -189,6 +191,7 @@ func (v *delayedView[K, V]) open(task *taskrunner.Task) *taskView[K, V] {
 		values:  storeValues(store, *v.table.values),
 		// Session keys are not enough: only a table with a supplier reads a session store.
 		sessions:      isSessionSerde(v.table.keys).value && v.table.supplier != nil,
+		keepsHeaders:  v.reader.emitsForMarkers,
 		effectiveTime: v.table.openEffectiveTime(task),
 		dueTime:       taskDueTime(task),
 	}
@@ -209,6 +212,9 @@ func (v *taskView[K, V]) recordTo(send func(*Record[[]byte, []byte])) func(*Reco
 			return err
 		}
 		*marker = Record[[]byte, []byte]{Key: v.key, NullValue: true, Timestamp: at}
+		if v.keepsHeaders {
+			marker.Headers = r.Headers
+		}
 		send(marker)
 		return nil
 	}

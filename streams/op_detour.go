@@ -6,6 +6,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/serde"
 )
 
 // A detour sends the input of an operator through an internal topic, back to the same task.
@@ -18,6 +19,8 @@ import (
 type detour struct {
 	name     string // starts the names of its nodes and its topic
 	from, to *node  // the edge of the graph that it replaces
+	// keepsRecords reports whether the serdes can carry the records unchanged. It may call them.
+	keepsRecords func() bool
 	// route makes the records of the edge pass sink and source. The edge must have been cut.
 	route func(sink, source *node)
 }
@@ -32,29 +35,48 @@ func (s Stream[K, V]) addOrderedChild(n *node, name string, open func(*taskrunne
 // detourOfLastChild returns a detour for the handler that was last added to s. It returns nil if the
 // records of s cannot be written to a topic.
 func (s Stream[K, V]) detourOfLastChild() *detour {
-	b, out := s.b, s.out
+	b := s.b
+	out := s.out
 	keys := serdeOrDefault(b, s.keys)
 	values := serdeOrDefault(b, s.values)
 	if keys == nil || values == nil {
 		return nil
 	}
-	if checkSerdeType(keys, true /* key */) != nil || checkSerdeType(values, false /* key */) != nil {
-		return nil // a serde would lose data
-	}
 	child := len(out.children) - 1
 	d := &detour{from: out.node}
+	hasKeySerde := s.keys != nil
+	hasValueSerde := s.values != nil
+	d.keepsRecords = func() bool { return keepsValues(keys, hasKeySerde) && keepsValues(values, hasValueSerde) }
 	d.route = func(sink, source *node) {
-		topic := d.name + taskrunner.DetourTopicSuffix
-		returned := newSourceOutput(b, source, topic, keys, values, &options{})
-		returned.children = append(returned.children, out.children[child])
-		out.children[child] = func(*taskrunner.Task) func(*Record[K, V]) { return func(*Record[K, V]) {} }
-		sink.openRouter = func(t *taskrunner.Task) router[K, V] {
-			w := t.NewDetourWriter()
-			return func(_ *Record[K, V], to *taskrunner.Topic, raw *record.Record) error { return w.Send(to, raw) }
+		sink.topic = d.name + taskrunner.DetourTopicSuffix
+		connect(out.node, sink)
+		openOperator := oncePerTask(source, out.children[child])
+		returned := newSourceOutput(b, source, sink.topic, keys, values, &options{})
+		returned.children = append(returned.children, openOperator)
+		out.children[child] = func(t *taskrunner.Task) func(*Record[K, V]) {
+			return openDetourSink(t, sink, keys, values, openOperator(t))
 		}
-		addSink(b, out, sink, topic, keys, values)
 	}
 	return d
+}
+
+// openDetourSink returns a handler that writes records to the detour of sink. It passes them to operator
+// instead if the task bypasses the detour, which it does with ArrivalOrder.
+func openDetourSink[K, V any](
+	t *taskrunner.Task, sink *node, keys serde.Serde[K], values serde.Serde[V], operator func(*Record[K, V]),
+) func(*Record[K, V]) {
+	detour := t.NewDetourWriter(sink.topic)
+	w := newSinkWriter(t, sink.topic, true /* internal */, keys, values)
+	w.keys = verifyingSerde[K]{w.keys, t.NewDetourSampler(sink.topic)}
+	w.values = verifyingSerde[V]{w.values, t.NewDetourSampler(sink.topic)}
+	w.route = func(_ *Record[K, V], to *taskrunner.Topic, raw *record.Record) error { return detour.Send(to, raw) }
+	return func(r *Record[K, V]) {
+		if detour.IsBypassed() {
+			operator(r)
+		} else {
+			w.writeOrFail(t, sink, r)
+		}
+	}
 }
 
 // offer lets Build put d before the node to. It does nothing if d is nil or name is too long.

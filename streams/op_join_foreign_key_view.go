@@ -47,6 +47,11 @@ func (res *responder[F, R]) notifyOfMarker(marker *Record[[]byte, []byte]) error
 	if err != nil {
 		return err
 	}
-	change := Record[F, Change[R]]{Key: key, Value: Change[R]{New: row}, Timestamp: marker.Timestamp}
+	change := Record[F, Change[R]]{
+		Key:       key,
+		Value:     Change[R]{New: row},
+		Timestamp: marker.Timestamp,
+		Headers:   marker.Headers,
+	}
 	return res.notifySubscribers(&change)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -29,6 +30,7 @@ type instance struct {
 	now    func() time.Time
 
 	cutOff     atomic.Bool // requests for the offsets fail
+	slowDetour atomic.Bool // fetches return nothing for detours
 	generation int32
 	runner     *taskrunner.Instance
 	runners    []*taskrunner.Instance // including earlier ones
@@ -64,6 +66,13 @@ func (i *instance) AllOffsets(ctx context.Context, group string) ([]cluster.Offs
 		return nil, cluster.ErrorFor(errcode.CoordinatorNotAvailable, "fetch offsets")
 	}
 	return i.Cluster.AllOffsets(ctx, group)
+}
+
+func (i *instance) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
+	fetched, err := i.Cluster.Fetch(ctx, from, wait)
+	return slices.DeleteFunc(fetched, func(f cluster.Fetched) bool {
+		return i.slowDetour.Load() && strings.HasSuffix(f.Topic, taskrunner.DetourTopicSuffix)
+	}), err
 }
 
 // fixedTime is the time on all clocks unless a test advances them, so that no result depends on a

@@ -82,6 +82,7 @@ func TestImperfectInput(t *testing.T) {
 		"months":           {days: true},
 		"arrival order":    {arrivalOrder: true, lagging: true},
 		"loops":            {loops: true, lagging: true, outliers: 1},
+		"unordered loops":  {loops: true, arrivalOrder: true, lagging: true},
 		"one late":         {late: oneLate, partitions: 1},
 		"late and lagging": {late: someLate, lagging: true, outages: true},
 		"late outliers":    {late: someLate, outliers: 3, partitions: 1},

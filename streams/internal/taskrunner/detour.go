@@ -11,6 +11,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/internal/store"
 )
 
 // A detour is an internal topic through which a task sends the input of an operator to itself. The
@@ -28,13 +29,21 @@ const originHeaderKey = "moldau.origin"
 // DetourWriter sends the records of a task through a detour.
 type DetourWriter struct {
 	task    *Task
+	detour  *detour
 	headers headerBuffer
 }
 
-// NewDetourWriter returns a writer for one detour of t.
-func (t *Task) NewDetourWriter() *DetourWriter {
-	return &DetourWriter{task: t, headers: headerBuffer{key: []byte(originHeaderKey)}}
+// NewDetourWriter returns a writer for the detour of t that has the given topic.
+func (t *Task) NewDetourWriter(topic string) *DetourWriter {
+	return &DetourWriter{
+		task:    t,
+		detour:  t.detourOf(t.sub.RepartitionSinks[topic]),
+		headers: headerBuffer{key: []byte(originHeaderKey)},
+	}
 }
+
+// IsBypassed reports whether records must go straight to the operator behind the detour.
+func (w *DetourWriter) IsBypassed() bool { return w.detour.isBypassed }
 
 // Send copies r to the task's own partition of the detour's topic.
 func (w *DetourWriter) Send(to *Topic, r *record.Record) error {
@@ -52,6 +61,40 @@ func (w *DetourWriter) Send(to *Topic, r *record.Record) error {
 	// A sub-topology without stores gets more tasks when its input grows, but the detour keeps its
 	// partitions. Any task can continue their records. For the others, see checkDetourPartitions.
 	return to.SendTo(int(w.task.ID.Partition)%to.Partitions(), &tagged)
+}
+
+// DetourSampler chooses which keys or values of a detour are decoded and compared, as a store does.
+type DetourSampler struct {
+	instance  *Instance
+	topic     string
+	writes    int
+	hasLogged bool
+}
+
+// NewDetourSampler returns a sampler for one serde of the detour that has the given topic.
+func (t *Task) NewDetourSampler(topic string) *DetourSampler {
+	return &DetourSampler{instance: t.worker.instance, topic: t.TopicName(topic, true /* internal */)}
+}
+
+// SampleWrite reports whether the value that is being written should be decoded and compared.
+func (s *DetourSampler) SampleWrite() bool {
+	s.writes++
+	return s.instance.config.VerifySerdes || store.IsSampled(s.writes)
+}
+
+// ReportLoss handles a value that did not survive a round trip. With Config.VerifySerdes it returns an
+// error. Otherwise it logs a warning once, because the comparison cannot know whether the data matters.
+func (s *DetourSampler) ReportLoss(cause error) error {
+	msg := fmt.Sprintf("a serde of the internal topic %s loses data, so the operator behind it sees changed records",
+		s.topic)
+	if s.instance.config.VerifySerdes {
+		return fmt.Errorf("%s: %w", msg, cause)
+	}
+	if !s.hasLogged {
+		s.hasLogged = true
+		s.instance.log(msg, cause)
+	}
+	return nil
 }
 
 // stripOriginHeader moves the origin header of the current record, if it has one, to in.origin.

@@ -56,6 +56,9 @@ type Flow struct {
 	ExtractsTimestamps bool
 	// IsDetour is set if each task sends the input of an operator through this topic to itself.
 	IsDetour bool
+	// Copies is set for a detour. It has the sources of the same task that deliver results of the
+	// Feeders' records, and that must stay in order with the detour.
+	Copies []*Flow
 }
 
 // WatermarkInputs lists what may still deliver old records to a node of a task. The node's watermark

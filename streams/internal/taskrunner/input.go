@@ -37,6 +37,9 @@ type inputPartition struct {
 	lanes []*Input
 	split *splitter // nil unless the partition is split into lanes
 	grant grant     // caches which records need not wait for other inputs
+
+	fedDetours  []*detour    // through which the task sends the records of this partition
+	detourWaits []detourWait // for the detours whose records this partition has copies of
 }
 
 // Input is a sequence of records in one partition, positioned at its next record. It is either the
@@ -54,6 +57,7 @@ type Input struct {
 	cursor    record.Cursor
 	raw       record.Record
 	origin    []byte        // in a detour, the value of the origin header of raw
+	key       mergeKey      // of the next record; later than Time while it waits for a detour
 	ready     bool          // the next record is decoded
 	next      moldau.Offset // earlier records are processed, and are skipped if they are read again
 	suspended bool          // this is a copy that an asynchronous operator holds
@@ -97,6 +101,7 @@ func (t *Task) loadNext(in *Input) error {
 			}
 			// Timers may fire before the record is processed.
 			in.ready = true
+			in.key = mergeKey{in.Time, in.order}
 			t.In = nil
 			return nil
 		}
@@ -233,7 +238,7 @@ func (p *inputPartition) progress() inputProgress {
 	for _, in := range p.lanes {
 		switch {
 		case in.ready:
-			progress.head = min(progress.head, in.Time)
+			progress.head = min(progress.head, in.key.time)
 		case p.split == nil:
 			progress.scanned = p.position
 		case !in.isEmpty():

@@ -36,8 +36,6 @@ func (k mergeKey) less(other mergeKey) bool {
 	return k.time < other.time || (k.time == other.time && k.order < other.order)
 }
 
-func (in *Input) key() mergeKey { return mergeKey{in.Time, in.order} }
-
 // grant caches which records of a partition need not wait for other inputs: those below both
 // limits. It is reset when another lane runs empty or is parked.
 type grant struct {
@@ -52,7 +50,7 @@ func unlimitedGrant() grant {
 	return grant{offset: maxOffset, key: mergeKey{time: maxTimestamp, order: 1}}
 }
 
-func (in *Input) isGranted() bool { return in.Offset < in.grant.offset && in.key().less(in.grant.key) }
+func (in *Input) isGranted() bool { return in.Offset < in.grant.offset && in.key.less(in.grant.key) }
 
 // maxFillSteps limits the batches that one call of nextInput searches, so that other tasks get
 // their turn.
@@ -75,7 +73,7 @@ func (t *Task) nextInput() (*Input, error) {
 			}
 			m.siftDown()
 		}
-		if len(m.heads) > 0 && m.heads[0].isGranted() {
+		if len(m.heads) > 0 && m.heads[0].isGranted() && m.heads[0].blockingDetour() == nil {
 			return m.heads[0], nil
 		}
 	}
@@ -96,7 +94,10 @@ func (t *Task) searchNextInput() (*Input, error) {
 			m.awaited = nil
 		}
 		if len(m.heads) > 0 {
-			awaited := t.renewGrant(m.heads[0])
+			awaited := t.holdFeeders()
+			if awaited == nil {
+				awaited = t.renewGrant(m.heads[0])
+			}
 			if awaited == nil {
 				return m.heads[0], nil
 			}
@@ -216,7 +217,7 @@ func (m *merge) removeRoot() {
 
 func (m *merge) push(in *Input) {
 	m.heads = append(m.heads, in)
-	for i := len(m.heads) - 1; i > 0 && in.key().less(m.heads[(i-1)/2].key()); i = (i - 1) / 2 {
+	for i := len(m.heads) - 1; i > 0 && in.key.less(m.heads[(i-1)/2].key); i = (i - 1) / 2 {
 		m.heads[i], m.heads[(i-1)/2] = m.heads[(i-1)/2], in
 	}
 }
@@ -225,10 +226,10 @@ func (m *merge) push(in *Input) {
 func (m *merge) siftDown() {
 	h := m.heads
 	for i, child := 0, 1; child < len(h); i, child = child, 2*child+1 {
-		if child+1 < len(h) && h[child+1].key().less(h[child].key()) {
+		if child+1 < len(h) && h[child+1].key.less(h[child].key) {
 			child++
 		}
-		if !h[child].key().less(h[i].key()) {
+		if !h[child].key.less(h[i].key) {
 			return
 		}
 		h[i], h[child] = h[child], h[i]
@@ -239,11 +240,12 @@ func (m *merge) siftDown() {
 // is furthest behind, or nil if the grant covers head.
 func (t *Task) renewGrant(head *Input) (awaited *Input) {
 	g := unlimitedGrant() // each input that head must wait for lowers the limits
-	if t.worker.instance.config.ArrivalOrder {
-		head.grant = g
-		return nil
-	}
 	latest := t.worker.instance.poller.latest.Load()
+	g.offset, awaited = head.awaitDetours(latest)
+	if awaited != nil || t.worker.instance.config.ArrivalOrder {
+		head.grant = g
+		return awaited
+	}
 	containsHead := func(c *cut) bool { return head.Offset < c.offsets[head.queue.TopicPartition] }
 	for _, in := range t.merge.empty {
 		if !head.source.Flow.waitsFor(in.source.Flow) {
@@ -259,8 +261,8 @@ func (t *Task) renewGrant(head *Input) (awaited *Input) {
 		}
 	}
 	for _, in := range t.merge.parked {
-		if head.source.Flow.waitsFor(in.source.Flow) && in.key().less(g.key) {
-			g.key = in.key()
+		if head.source.Flow.waitsFor(in.source.Flow) && in.key.less(g.key) {
+			g.key = in.key
 			awaited = in
 		}
 	}

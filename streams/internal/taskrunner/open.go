@@ -50,6 +50,7 @@ func (w *Worker) openTask(t *Task) error {
 			t.seek(in, t.bounds[p])
 		}
 	}
+	t.connectDetours()
 	t.connectWatermarks() // tells each clock and sink which inputs determine its watermark
 	t.recordNames()       // lets the next deployment check that generated names have not shifted
 	// The checkpoint is the part of the offset metadata that ties the state to the offsets.

@@ -259,6 +259,7 @@ func (t *Task) process(limit int, startsRound bool) (failed *Input, n int, err e
 func (t *Task) advanceToRecord(in *Input) error {
 	t.StreamTime = max(t.StreamTime, in.Time)
 	in.observe(in.Time)
+	in.feedDetours()
 	// Watermarks start at the input topics, so only their records move a source's time.
 	if !in.source.Internal {
 		t.advanceSource(in)
@@ -292,7 +293,7 @@ func (t *Task) StreamTimeOf(node string) moldau.Timestamp {
 		}
 	}
 	switch {
-	case !isTrailing:
+	case !isTrailing || t.worker.instance.config.ArrivalOrder: // which bypasses the detours
 		return t.StreamTime
 	case t.In != nil && t.In.suspended: // the partitions have moved on since this record
 		return t.In.Time

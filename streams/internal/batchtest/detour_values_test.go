@@ -1,0 +1,122 @@
+package batchtest
+
+import (
+	"bytes"
+	"errors"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// lookUpAs looks s up in a table that it feeds, as values of type V. values may be nil.
+func lookUpAs[V any](s valueStream, convert func(int64) V, values serde.Serde[V]) *generatedStream {
+	table := s.Repartition().GroupByKey().Reduce(sum)
+	converted := streams.MapValues(s, convert)
+	if values != nil {
+		converted = converted.WithValueSerde(values)
+	}
+	return &generatedStream{Stream: streams.JoinTable(converted, table, func(_ V, row int64) int64 { return row })}
+}
+
+func hasDetourFor[V any](t *testing.T, values serde.Serde[V]) bool {
+	in := newLoopInput(1, 0)
+	in.b.UseJSON()
+	lookUpAs(in.stream().Stream, func(int64) (v V) { return v }, values).To("out")
+	return countDetours(build(t, in.b).Plan()) > 0
+}
+
+func TestNoDetourThatChangesValues(t *testing.T) {
+	t.Parallel()
+	type plain struct {
+		Name  string
+		Parts []*plain
+	}
+	type omitted struct {
+		Name   string
+		Secret string `json:"-"`
+	}
+	type unexported struct {
+		Name  string
+		count int
+	}
+	type dynamic struct{ Fields map[string]any }
+	type zoned struct{ At time.Time }
+	type shadowed struct {
+		plain
+		Name string
+	}
+	_ = unexported{}.count
+	refuse := func([]byte, int64) ([]byte, error) { return nil, errors.New("only decodes") }
+	for name, hasDetour := range map[string]bool{
+		"a field tagged -":        hasDetourFor[omitted](t, nil),
+		"an unexported field":     hasDetourFor(t, serde.JSON[unexported]()),
+		"an interface":            hasDetourFor[dynamic](t, nil),
+		"a time zone":             hasDetourFor[zoned](t, nil),
+		"a shadowed field":        hasDetourFor[shadowed](t, nil),
+		"an encoder that fails":   hasDetourFor(t, serde.Of(refuse, serde.Int64.Decode)),
+		"a serde with no encoder": hasDetourFor(t, serde.Of(nil, serde.Int64.Decode)),
+	} {
+		if hasDetour {
+			t.Errorf("a value with %s gets a detour", name)
+		}
+	}
+	if !hasDetourFor[plain](t, nil) || !hasDetourFor(t, serde.JSON[zoned]()) {
+		t.Error("a plain struct, or a time with a declared serde, gets no detour")
+	}
+}
+
+func TestDetourReportsLossySerde(t *testing.T) {
+	t.Parallel()
+	in := newLoopInput(1, 50)
+	truncate := func(dst []byte, v int64) ([]byte, error) { return serde.Int64.Append(dst, int64(int16(v))) }
+	lossy := serde.Of(truncate, serde.Int64.Decode)
+	r, _ := in.start(t, lookUpAs(in.stream(1).Stream, func(v int64) int64 { return v }, lossy))
+	var log bytes.Buffer
+	for _, i := range r.instances {
+		i.config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	}
+	r.restartWithArrivalOrder(false)
+	r.expectFewCommits(30)
+	if !strings.Contains(log.String(), taskrunner.DetourTopicSuffix+" loses data") {
+		t.Errorf("the log does not report the serde:\n%s", &log)
+	}
+}
+
+// The results that an update of the right table causes have its headers, also if that table has a view.
+func TestForeignKeyViewKeepsHeaders(t *testing.T) {
+	t.Parallel()
+	in := newLoopInput(1, 0)
+	// Unlike a table that stores a topic, a mapped one emits its updates with their headers.
+	table := streams.MapTable(in.table(0).Table, func(v int64) int64 { return v }, streams.Materialized("staff"))
+	bossOf := func(key string, _ int64) (string, bool) { return "boss", key != "boss" }
+	joined := streams.JoinForeignKey(table, table, bossOf, pair)
+	ordered := processWith(joined.ToStream(), func(c *valueContext, r valueRecord) error {
+		c.Forward(r)
+		return nil
+	})
+	r, plan := in.start(t, &generatedStream{Stream: ordered})
+	hasMarkers := func(s taskrunner.Source) bool { return strings.HasSuffix(s.Topic, taskrunner.DetourTopicSuffix) }
+	if !slices.ContainsFunc(plan.Subs[0].Sources, hasMarkers) {
+		t.Fatal("the right table has no view")
+	}
+	r.send(inputEvent{topic: "in0", event: event{"worker", newValue(1000, 1)}})
+	r.settle()
+	update := event{"boss", newValue(2000, 2)}.record()
+	update.Headers = []moldau.Header{{Key: []byte("trace"), Value: []byte("7")}}
+	r.sendTo("in0", taskrunner.PartitionOf(update.Key, generatedPartitions), update)
+	r.settle()
+	isTraced := func(row record.Record) bool {
+		return string(row.Key) == "worker" && len(row.Headers) > 0 && string(row.Headers[0].Key) == "trace"
+	}
+	if rows := r.read("out"); !slices.ContainsFunc(rows, isTraced) {
+		t.Errorf("no result has the header of the update: %v", rows)
+	}
+}

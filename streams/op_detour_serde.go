@@ -1,0 +1,107 @@
+package streams
+
+import (
+	"cmp"
+	"encoding"
+	"encoding/json"
+	"reflect"
+	"strings"
+
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// The user has not asked for a detour, and expects an operator to get the very values that its parent
+// emits. A serde that is good enough for a source or a store may therefore not be enough for a detour.
+
+// keepsValues reports whether values can be expected to survive a round trip through s. isDeclared is
+// set if the user has chosen s for the stream, and not just JSON as the default.
+func keepsValues[T any](s serde.Serde[T], isDeclared bool) bool {
+	if _, isJSON := s.(typeChecker); isJSON {
+		check := jsonRoundTrip{trustsMarshalers: isDeclared, seen: make(map[reflect.Type]bool)}
+		return check.keeps(reflect.TypeFor[T]())
+	}
+	if isBinder(s) { // it may need a schema registry, and the topology must not depend on reaching that
+		return true
+	}
+	// The serde of a source may only be able to decode.
+	return taskrunner.Try(func() error {
+		encoded, err := s.Append(nil, emptyValue[T]())
+		if err == nil {
+			_, err = s.Decode(notNull(encoded))
+		}
+		return err
+	}) == nil
+}
+
+// emptyValue returns the zero value of T or, if T is a pointer, a pointer to a zero value.
+func emptyValue[T any]() (v T) {
+	if t := reflect.TypeFor[T](); t.Kind() == reflect.Pointer {
+		reflect.ValueOf(&v).Elem().Set(reflect.New(t.Elem()))
+	}
+	return v
+}
+
+// jsonRoundTrip finds out whether encoding/json restores all the data of a type.
+type jsonRoundTrip struct {
+	// trustsMarshalers accepts the types that encode and decode themselves. They may lose data, as
+	// time.Time does with its location.
+	trustsMarshalers bool
+	seen             map[reflect.Type]bool // ends the recursion of a recursive type
+}
+
+func (c jsonRoundTrip) keeps(t reflect.Type) bool {
+	if c.seen[t] {
+		return true
+	}
+	c.seen[t] = true
+	encodesItself := implements[json.Marshaler](t) || implements[encoding.TextMarshaler](t)
+	decodesItself := implements[json.Unmarshaler](t) || implements[encoding.TextUnmarshaler](t)
+	if encodesItself || decodesItself {
+		return c.trustsMarshalers && encodesItself && decodesItself
+	}
+	switch t.Kind() {
+	case reflect.Pointer, reflect.Slice, reflect.Array:
+		return c.keeps(t.Elem())
+	case reflect.Map:
+		return c.keeps(t.Key()) && c.keeps(t.Elem())
+	case reflect.Struct:
+		return c.keepsFields(t, make(map[string]bool))
+	case reflect.Interface, reflect.Func, reflect.Chan, reflect.Complex64, reflect.Complex128, reflect.UnsafePointer:
+		return false
+	}
+	return true
+}
+
+// keepsFields checks the fields of a struct. names has those of the JSON object so far, because
+// encoding/json omits fields whose names collide.
+func (c jsonRoundTrip) keepsFields(t reflect.Type, names map[string]bool) bool {
+	for f := range t.Fields() {
+		tag := f.Tag.Get("json")
+		name, _, _ := strings.Cut(tag, ",")
+		isInlined := f.Anonymous && name == ""
+		switch {
+		case f.Name == "_" || f.Type.Size() == 0: // it has no data
+		case tag == "-":
+			return false
+		case isInlined && f.Type.Kind() == reflect.Struct:
+			if !c.keepsFields(f.Type, names) {
+				return false
+			}
+		case isInlined && f.Type.Kind() == reflect.Pointer: // its fields are not checked for collisions
+			return false
+		default:
+			name = cmp.Or(name, f.Name)
+			if !f.IsExported() || names[name] || !c.keeps(f.Type) {
+				return false
+			}
+			names[name] = true
+		}
+	}
+	return true
+}
+
+// implements reports whether t or a pointer to it has the methods of the interface I.
+func implements[I any](t reflect.Type) bool {
+	return reflect.PointerTo(t).Implements(reflect.TypeFor[I]())
+}
