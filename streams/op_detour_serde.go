@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding"
 	"encoding/json"
+	"errors"
 	"reflect"
 	"strings"
 
@@ -25,13 +26,14 @@ func keepsValues[T any](s serde.Serde[T], isDeclared bool) bool {
 		return true
 	}
 	// The serde of a source may only be able to decode.
-	return taskrunner.Try(func() error {
+	err := taskrunner.Try(func() error {
 		encoded, err := s.Append(nil, emptyValue[T]())
 		if err == nil {
 			_, err = s.Decode(notNull(encoded))
 		}
 		return err
-	}) == nil
+	})
+	return err == nil || errors.Is(err, serde.ErrTemporary) // an outage must not change the topology
 }
 
 // emptyValue returns the zero value of T or, if T is a pointer, a pointer to a zero value.

@@ -2,6 +2,7 @@ package batchtest
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"testing"
 
@@ -117,6 +118,33 @@ func TestRecordPrecedesItsCopies(t *testing.T) {
 				r.expectNothingLeft()
 			})
 		}
+	}
+}
+
+// A held record is ordered behind the highest timestamp in its detour, which must leave room for that.
+func TestDetourPassesExtremeTimestamps(t *testing.T) {
+	t.Parallel()
+	for _, outlier := range []moldau.Timestamp{1 << 50, math.MaxInt64 - 1, math.MaxInt64} {
+		in := newLoopInput(1, 0)
+		r, _ := in.start(t, in.lookUpOwnCopies(in.stream(), false /* viaOtherTask */))
+		for position := range uint32(24) {
+			value := newValue(1000+int64(position), 1+position)
+			e := event{keyOfPosition("", value), value}
+			written := e.record()
+			if position%8 == 3 {
+				written.Timestamp = outlier
+			}
+			r.sendTo("in0", taskrunner.PartitionOf(written.Key, generatedPartitions), written)
+			if position == 15 {
+				r.settle()
+				r.restartWithArrivalOrder(false)
+			}
+		}
+		r.settle()
+		if got := r.read("out"); len(got) > 0 {
+			t.Errorf("with the timestamp %d, %d records find their copies", outlier, len(got))
+		}
+		r.expectNothingLeft()
 	}
 }
 

@@ -28,15 +28,20 @@ import (
 // detourEntry names the number of processed records of all feeders in the offset metadata.
 const detourEntry = "/detour"
 
+// detourHighPrefix and the topic of a detour name the entry for detour.high.
+const detourHighPrefix = "/detour/"
+
 // detour is the state of one detour in a task.
 type detour struct {
 	lane *Input // has the records that this task has written; nil if another task reads them
-	// high is the highest timestamp that the unprocessed records can have, or NoTimestamp if the detour
-	// was drained after the last record of its feeders.
-	high       moldau.Timestamp
+	// high is the highest merge time that the unprocessed records can have, or NoTimestamp if the detour
+	// was drained after the last record of its feeders. It is committed with the offsets of all inputs,
+	// so it also survives a reset of the feeders' offsets.
+	high       *moldau.Timestamp
 	fed        *moldau.Timestamp // the task's detourEntry
 	lastFed    moldau.Timestamp  // the value of fed after the last record of this detour's feeders
-	isBypassed bool
+	isClosing  bool              // with ArrivalOrder, the feeders are held until it is drained
+	isBypassed bool              // it has been closed
 }
 
 // detourWait is what the copies in one partition need from one detour.
@@ -51,7 +56,7 @@ type detourWait struct {
 // detourOf returns the state of the detour with the given flow.
 func (t *Task) detourOf(f *Flow) *detour {
 	type key struct{ flow *Flow }
-	return Once(t, key{f}, func() *detour { return &detour{high: moldau.NoTimestamp} })
+	return Once(t, key{f}, func() *detour { return &detour{} })
 }
 
 // connectDetours tells the inputs of an opening task which detours they feed and which they follow.
@@ -67,13 +72,11 @@ func (t *Task) connectDetours() {
 		d.lane = returned.lanes[ownLane]
 		d.fed = t.metadataEntry(detourEntry)
 		d.lastFed = *d.fed
-		if t.worker.instance.config.ArrivalOrder {
-			d.high = maxTimestamp // holds the feeders
-		}
+		d.high = t.metadataEntry(detourHighPrefix + returned.source.Topic)
+		d.isClosing = t.worker.instance.config.ArrivalOrder
 		for _, p := range t.inputs {
 			if slices.Contains(flow.Feeders, p.source.Flow) {
 				p.fedDetours = append(p.fedDetours, d)
-				d.high = max(d.high, p.time)
 			}
 			if slices.Contains(flow.Copies, p.source.Flow) {
 				p.detourWaits = append(p.detourWaits, detourWait{detour: d, fedBefore: *d.fed})
@@ -88,7 +91,7 @@ func (in *Input) feedDetours() {
 		if !d.isBypassed {
 			*d.fed++
 			d.lastFed = *d.fed
-			d.high = max(d.high, in.Time)
+			*d.high = max(*d.high, in.ownKey().time)
 		}
 	}
 }
@@ -107,7 +110,7 @@ func (d *detour) hasReturned(fed moldau.Timestamp, latest *progressSnapshot) boo
 // blockingDetour returns a detour that must be drained before the record of in is processed, or nil.
 func (in *Input) blockingDetour() *detour {
 	for _, d := range in.fedDetours {
-		if in.Time < d.high || (d.high == maxTimestamp && !d.isBypassed) {
+		if d.isClosing || in.ownKey().time < *d.high {
 			return d
 		}
 	}
@@ -127,16 +130,13 @@ func (t *Task) holdFeeders() (awaited *Input) {
 		if d == nil {
 			return nil
 		}
-		if d.hasReturned(d.lastFed, t.worker.instance.poller.latest.Load()) {
-			d.high = moldau.NoTimestamp
-			d.isBypassed = t.worker.instance.config.ArrivalOrder
-			t.releaseHeldRecords()
+		if t.releaseIfDrained(d) {
 			continue
 		}
 		if d.lane.ready { // without transactions, a crash can have left records above high
-			d.high = max(d.high, d.lane.Time)
+			*d.high = max(*d.high, d.lane.key.time)
 		}
-		behindDetour := mergeKey{time: min(d.high, maxTimestamp-1) + 1, order: math.MaxInt}
+		behindDetour := mergeKey{time: *d.high + 1, order: math.MaxInt}
 		if !root.key.less(behindDetour) {
 			return d.lane
 		}
@@ -145,16 +145,39 @@ func (t *Task) holdFeeders() (awaited *Input) {
 	}
 }
 
-// releaseHeldRecords puts all records back in the order of their own timestamps.
-func (t *Task) releaseHeldRecords() {
+// releaseFeeders releases the held records whose detours are drained. A held record is far from the
+// root of the heap, so holdFeeders would not get to it while another input has a backlog.
+func (t *Task) releaseFeeders() {
+	for _, p := range t.inputs {
+		if len(p.fedDetours) == 0 {
+			continue
+		}
+		for _, in := range p.lanes {
+			if d := in.blockingDetour(); in.ready && d != nil {
+				t.releaseIfDrained(d)
+			}
+		}
+	}
+}
+
+// releaseIfDrained reports whether d is drained. If so, it puts all records back in the order of their
+// own timestamps.
+func (t *Task) releaseIfDrained(d *detour) bool {
+	if !d.hasReturned(d.lastFed, t.worker.instance.poller.latest.Load()) {
+		return false
+	}
+	*d.high = moldau.NoTimestamp
+	d.isBypassed = d.isBypassed || d.isClosing
+	d.isClosing = false
 	m := &t.merge
 	m.parked = append(m.parked, m.heads...)
 	m.heads = m.heads[:0]
 	for _, in := range m.parked {
-		in.key = mergeKey{in.Time, in.order}
+		in.key = in.ownKey()
 	}
 	m.unpark() // rebuilds the heap
 	t.voidGrants()
+	return true
 }
 
 // awaitDetours applies rule 2 to the record of in. It returns the offset below which the records of

@@ -101,7 +101,7 @@ func (t *Task) loadNext(in *Input) error {
 			}
 			// Timers may fire before the record is processed.
 			in.ready = true
-			in.key = mergeKey{in.Time, in.order}
+			in.key = in.ownKey()
 			t.In = nil
 			return nil
 		}

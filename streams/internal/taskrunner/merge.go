@@ -36,6 +36,13 @@ func (k mergeKey) less(other mergeKey) bool {
 	return k.time < other.time || (k.time == other.time && k.order < other.order)
 }
 
+// maxMergeTime is the highest time in the key of a record. A record that is held for a detour gets the
+// time after that of another, and maxTimestamp means that an input has no record.
+const maxMergeTime = maxTimestamp - 2
+
+// ownKey returns the key of the input's record, unless that is held for a detour.
+func (in *Input) ownKey() mergeKey { return mergeKey{min(in.Time, maxMergeTime), in.order} }
+
 // grant caches which records of a partition need not wait for other inputs: those below both
 // limits. It is reset when another lane runs empty or is parked.
 type grant struct {
@@ -43,11 +50,9 @@ type grant struct {
 	key    mergeKey
 }
 
-// unlimitedGrant returns the grant of a partition that waits for nothing. The order in its key
-// matters only for a record at maxTimestamp. If that falls outside the grant, it merely takes the
-// slower way through searchNextInput.
+// unlimitedGrant returns the grant of a partition that waits for nothing.
 func unlimitedGrant() grant {
-	return grant{offset: maxOffset, key: mergeKey{time: maxTimestamp, order: 1}}
+	return grant{offset: maxOffset, key: mergeKey{time: maxTimestamp}}
 }
 
 func (in *Input) isGranted() bool { return in.Offset < in.grant.offset && in.key.less(in.grant.key) }
@@ -141,6 +146,7 @@ func (t *Task) startRound() error {
 		}
 	}
 	t.merge.unpark()
+	t.releaseFeeders()
 	arrivalOrder := t.worker.instance.config.ArrivalOrder
 	// A source is not Ordered if no result depends on the order of its records.
 	mayHaveNoWaiter := func(f *Flow) bool { return f.Lagging || !f.Ordered || arrivalOrder }
