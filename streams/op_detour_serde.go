@@ -52,23 +52,23 @@ type jsonRoundTrip struct {
 	seen             map[reflect.Type]bool // ends the recursion of a recursive type
 }
 
-func (c jsonRoundTrip) keeps(t reflect.Type) bool {
-	if c.seen[t] {
+func (j jsonRoundTrip) keeps(t reflect.Type) bool {
+	if j.seen[t] {
 		return true
 	}
-	c.seen[t] = true
+	j.seen[t] = true
 	encodesItself := implements[json.Marshaler](t) || implements[encoding.TextMarshaler](t)
 	decodesItself := implements[json.Unmarshaler](t) || implements[encoding.TextUnmarshaler](t)
 	if encodesItself || decodesItself {
-		return c.trustsMarshalers && encodesItself && decodesItself
+		return j.trustsMarshalers && encodesItself && decodesItself
 	}
 	switch t.Kind() {
 	case reflect.Pointer, reflect.Slice, reflect.Array:
-		return c.keeps(t.Elem())
+		return j.keeps(t.Elem())
 	case reflect.Map:
-		return c.keeps(t.Key()) && c.keeps(t.Elem())
+		return j.keeps(t.Key()) && j.keeps(t.Elem())
 	case reflect.Struct:
-		return c.keepsFields(t, make(map[string]bool))
+		return j.keepsFields(t, make(map[string]bool))
 	case reflect.Interface, reflect.Func, reflect.Chan, reflect.Complex64, reflect.Complex128, reflect.UnsafePointer:
 		return false
 	}
@@ -77,7 +77,7 @@ func (c jsonRoundTrip) keeps(t reflect.Type) bool {
 
 // keepsFields checks the fields of a struct. names has those of the JSON object so far, because
 // encoding/json omits fields whose names collide.
-func (c jsonRoundTrip) keepsFields(t reflect.Type, names map[string]bool) bool {
+func (j jsonRoundTrip) keepsFields(t reflect.Type, names map[string]bool) bool {
 	for f := range t.Fields() {
 		tag := f.Tag.Get("json")
 		name, _, _ := strings.Cut(tag, ",")
@@ -87,14 +87,14 @@ func (c jsonRoundTrip) keepsFields(t reflect.Type, names map[string]bool) bool {
 		case tag == "-":
 			return false
 		case isInlined && f.Type.Kind() == reflect.Struct:
-			if !c.keepsFields(f.Type, names) {
+			if !j.keepsFields(f.Type, names) {
 				return false
 			}
 		case isInlined && f.Type.Kind() == reflect.Pointer: // its fields are not checked for collisions
 			return false
 		default:
 			name = cmp.Or(name, f.Name)
-			if !f.IsExported() || names[name] || !c.keeps(f.Type) {
+			if !f.IsExported() || names[name] || !j.keeps(f.Type) {
 				return false
 			}
 			names[name] = true
