@@ -67,8 +67,6 @@ var intended = []difference{
 		"both reject this request for a logger, but Moldau checks the permission first"},
 	{kmsg.IncrementalAlterConfigs, `dynamic keys: (listeners|listener\.security\.protocol\.map)`, `.*\.ErrorCode`,
 		unset, "42", "ports are bound at startup"},
-	{kmsg.IncrementalAlterConfigs, `dynamic keys: min\.insync\.replicas`, `.*\.Error(Code|Message)`, "40|<text>", unset,
-		"Kafka rejects a value for a single broker, and Moldau accepts it"},
 	// Other requests.
 	{kmsg.FindCoordinator,
 		"coordinators: coordinator (of type (group|transaction)|without a type|of an empty group|of a bad share key)",
