@@ -69,7 +69,8 @@ func (t typeChecker) problem(r row, transaction int64) string {
 			return fmt.Sprintf("a composite type in the column %s may have been altered after a change had used it",
 				c.name)
 		case c.checkLabels != nil && !c.checkLabels(text, transaction):
-			return fmt.Sprintf("an enum value in the column %s may have been renamed after a change had used it", c.name)
+			return fmt.Sprintf("an enum value in the column %s may have been renamed after a change had used it",
+				c.name)
 		}
 	}
 	return ""
