@@ -46,7 +46,7 @@ MAIN_TEST  = GOFLAGS='$(TEST_GOFLAGS)' $(RARE_GC) $(TEST)
 PACKAGES := ./streams ./internal/node/broker ./...
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo lint check test test-interop test-registry test-rest test-s3 test-flights test-keycloak test-deploy test-failover test-mirror test-integrations test-postgres test-postgres-newest test-debezium test-streams-groups test-console release race bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
+.PHONY: help build demo lint check test test-interop test-registry test-rest test-s3 test-flights test-keycloak test-deploy test-failover test-mirror test-integrations test-postgres test-postgres-newest test-debezium test-streams-groups test-console release race race-compile bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -151,6 +151,10 @@ RACEFLAGS ?= -short
 race: export RAPID_SEED ?= 1
 race: ## run the short tests with the race detector, or all with RACEFLAGS= (needs a C compiler)
 	@CGO_ENABLED=1 $(RARE_GC) $(TEST) -race -cpu 1 $(UNOPTIMIZED) $(RACEFLAGS) -timeout 30m $(CONCURRENT)
+
+# This fills the build cache for `make race`. CI runs it beside the other tests.
+race-compile:
+	@CGO_ENABLED=1 $(RARE_GC) $(GO) list -race $(UNOPTIMIZED) -export -test -deps $(CONCURRENT) >/dev/null
 
 bench: ## benchmark Moldau against Apache Kafka and the hardware limit
 	$(GO) run ./bench start $(filter -quick,$(BENCHFLAGS))
