@@ -43,7 +43,8 @@ RARE_GC   := GOGC=400 GOMEMLIMIT=3GiB
 MAIN_TEST  = GOFLAGS='$(TEST_GOFLAGS)' $(RARE_GC) $(TEST)
 
 # The packages that take longest come first, so that no core is idle at the end.
-PACKAGES := ./streams ./internal/node/broker ./...
+SLOWEST  := ./streams ./internal/node/broker
+PACKAGES := $(SLOWEST) ./...
 
 .DEFAULT_GOAL := help
 .PHONY: help build demo lint check test test-interop test-registry test-rest test-s3 test-flights test-keycloak test-deploy test-failover test-mirror test-integrations test-postgres test-postgres-newest test-debezium test-streams-groups test-console release race race-compile bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
@@ -150,7 +151,7 @@ RACEFLAGS ?= -short
 # (golang.org/issue/78156). It compares happens-before relations, so it also finds races on one.
 race: export RAPID_SEED ?= 1
 race: ## run the short tests with the race detector, or all with RACEFLAGS= (needs a C compiler)
-	@CGO_ENABLED=1 $(RARE_GC) $(TEST) -race -cpu 1 $(UNOPTIMIZED) $(RACEFLAGS) -timeout 30m $(CONCURRENT)
+	@CGO_ENABLED=1 $(RARE_GC) $(TEST) -race -cpu 1 $(UNOPTIMIZED) $(RACEFLAGS) -timeout 30m $(SLOWEST) $(CONCURRENT)
 
 # This fills the build cache for `make race`. CI runs it beside the other tests.
 race-compile:
