@@ -310,6 +310,7 @@ func (g *flowGraph) describeTime(sub *taskrunner.Subtopology, nodes []*node) {
 		if n.hasTimeToLive() {
 			// The expiry waits for the lookups in other tasks that need these rows.
 			op.RemoteLookups = g.sinks[n]
+			op.HasDelayedLookups = slices.ContainsFunc(g.inputsOfRemoteLookups(n), g.isDelayed)
 		}
 		if n.maxDelay > 0 {
 			op.CloseAfter = n.closeAfter

@@ -14,8 +14,8 @@ import (
 type lateReads struct {
 	task *taskrunner.Task
 	last lateRead // several reads for one record count once
-	// viewTime is set during a lookup through a delayedView, to the time of the view's latest marker.
-	// The table runs ahead of such a lookup, and the view hides the later deletions.
+	// viewTime is set during a lookup through a delayedView, to the time of the latest update that the
+	// view shows. The table runs ahead of such a lookup, and the view hides the later deletions.
 	viewTime Opt[moldau.Timestamp]
 }
 
@@ -73,6 +73,12 @@ func taskRowDeletions(task *taskrunner.Task, ttl timeToLive) *rowDeletions {
 // record notes the deletion of a row with the given expiry.
 func (d *rowDeletions) record(expiry moldau.Timestamp) { d.until = max(d.until, expiry) }
 
+// isDue reports whether the watermark has passed an expiry by the grace period. An update of a row
+// can delete it before that.
+func (d *rowDeletions) isDue(expiry moldau.Timestamp) bool {
+	return d.clock != nil && expiry <= d.clock.Retained()
+}
+
 // mayAffect reports whether ts is behind the watermark by more than the grace period, and a row that was
 // alive at ts may have been deleted. d is nil for a store without a time to live.
 func (d *rowDeletions) mayAffect(ts moldau.Timestamp) bool {
@@ -89,6 +95,68 @@ func (d *rowDeletions) mayAffect(ts moldau.Timestamp) bool {
 func (d *rowDeletions) countIfLate(readTime moldau.Timestamp) {
 	if d.mayAffect(readTime) {
 		d.late.count(d.operator, readTime)
+	}
+}
+
+// A GroupTable, TopN or foreign-key join receives its rows through a repartition topic, so its task
+// does not know how far they have been deleted. If it is looked up, the tombstone of each row that the
+// watermark has deleted therefore has an expiryHeader, whose value is the time of the expiry.
+var expiryHeader = []byte("__exp")
+
+// receivedExpiry returns the highest expiry among the rows whose deletion the task has applied to the
+// table with the given store.
+func receivedExpiry(task *taskrunner.Task, store *storeSpec) *moldau.Timestamp {
+	return task.CommittedTime(store.name)
+}
+
+// receiveExpiryHeader removes the expiryHeader, if there is one, from the headers of a change, and
+// records it for the table with the given store.
+func receiveExpiryHeader(task *taskrunner.Task, store *storeSpec, headers []Header) (rest []Header) {
+	rest, expiry := cutTimeHeader(headers, expiryHeader)
+	if expiry.ok {
+		highest := receivedExpiry(task, store)
+		*highest = max(*highest, expiry.value)
+	}
+	return rest
+}
+
+// lateCountingReader reads such a table, and counts each read that precedes its receivedExpiry.
+type lateCountingReader[K, V any] struct {
+	mappedReader[K, V, V]
+	late           *lateReads
+	operator       string
+	readTime       *moldau.Timestamp
+	receivedExpiry *moldau.Timestamp
+}
+
+func (r lateCountingReader[K, V]) countIfLate() {
+	if *r.readTime != moldau.NoTimestamp && *r.readTime < *r.receivedExpiry {
+		r.late.count(r.operator, *r.readTime)
+	}
+}
+
+func (r lateCountingReader[K, V]) get(key K, emitted bool) (Opt[V], moldau.Timestamp, error) {
+	r.countIfLate()
+	return r.mappedReader.get(key, emitted)
+}
+
+func (r lateCountingReader[K, V]) all(yield func(KeyValue[K, V], error) bool) {
+	r.countIfLate()
+	r.mappedReader.all(yield)
+}
+
+func (r lateCountingReader[K, V]) scanRange(keys keyRange[K], yield func(KeyValue[K, V], error) bool) {
+	r.countIfLate()
+	r.mappedReader.scanRange(keys, yield)
+}
+
+// countExpiredVersion counts a processor's read of a version that the history no longer has, unless the
+// time at is also beyond the retention for the processor's own record.
+func countExpiredVersion(c AnyContext, at, retention moldau.Timestamp) {
+	readTime := c.readTime()
+	if at >= readTime-retention {
+		task, n := c.taskAndNode()
+		taskLateReads(task).count(n.name, readTime)
 	}
 }
 

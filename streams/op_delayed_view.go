@@ -96,7 +96,6 @@ func addMarkerConsumer(
 	returned.addChild(consumer, func(task *taskrunner.Task) func(*Record[[]byte, []byte]) {
 		pending := openPendingUpdates(task, spec, reader)
 		return failOnError(task, consumer, func(marker *Record[[]byte, []byte]) error {
-			*pending.markerTime = max(*pending.markerTime, marker.Timestamp)
 			_, err := pending.advance(marker.Key, marker.Timestamp)
 			return err
 		})
@@ -122,7 +121,7 @@ func (v *delayedView[K, V]) openLookup(task *taskrunner.Task, current rowLookup[
 	return func(key K, ts moldau.Timestamp) (Opt[V], error) {
 		outer := late.viewTime
 		defer func() { late.viewTime = outer }()
-		late.viewTime = Some(*view.pending.markerTime)
+		late.viewTime = Some(*view.pending.visibleTime)
 		row, hasPending, err := view.replacedRow(key, ts)
 		if err != nil {
 			return row, err

@@ -177,6 +177,8 @@ func aggregateTable[K, V, A any](
 		writer := t.openWriter(task, o)
 		members := openMembers(task)
 		return func(r *Record[K, Change[V]]) {
+			headers, rowKey := cutLastHeader(r.Headers, rowKeyHeader)
+			receiveExpiryHeader(task, t.store, headers)
 			row := writer.beginUpdate(r.Key)
 			if row == nil { // the task has failed
 				return
@@ -192,8 +194,9 @@ func aggregateTable[K, V, A any](
 			if updated := r.Value.New; updated.ok {
 				agg = add(r.Key, updated.value, agg)
 			}
-			if members != nil {
-				if err := members.apply(r); err != nil {
+			// A change that was sent before the topology had a lookup has no row key.
+			if members != nil && rowKey.ok {
+				if err := members.apply(string(rowKey.value), r); err != nil {
 					task.Fail(t.out.node.name, err)
 					return
 				}

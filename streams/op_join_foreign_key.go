@@ -455,7 +455,7 @@ func (res *responder[F, R]) notifySubscribers(r *Record[F, Change[R]]) (err erro
 func (res *responder[F, R]) prepareResponse(row Opt[R], rowTime moldau.Timestamp, headers []Header) (err error) {
 	res.out.Headers = append(res.out.Headers[:0], headers...)
 	if res.sendsRowTimes && row.ok {
-		res.out.Headers = appendRowTimeHeader(res.out.Headers, rowTime)
+		res.out.Headers = appendTimeHeader(res.out.Headers, rowTimeHeader, rowTime)
 	}
 	res.out.Headers = append(res.out.Headers, Header{Key: foreignKeyHeader, Value: res.prefix})
 	res.value = res.value[:0]
@@ -489,7 +489,9 @@ func routeResponse(r *Record[[]byte, subscriptionResponse], to *taskrunner.Topic
 // responseResolver joins the responses with the left rows, in one task.
 type responseResolver[K, L, F, R, O any] struct {
 	foreignKeyCodec[K, L, F]
+	task        *taskrunner.Task
 	leftRow     rowLookup[K, L]
+	resultStore *storeSpec
 	results     *entryCache[K, O]    // nil if the result is not materialized
 	rightTimes  *entryCache[K, bool] // nil unless lookups need to know when the right rows expire
 	leftValues  serde.Serde[L]
@@ -510,7 +512,9 @@ func (j *foreignKeyJoin[K, L, F, R, O]) openResolver(
 	}
 	s := &responseResolver[K, L, F, R, O]{
 		foreignKeyCodec: j.openCodec(t),
+		task:            t,
 		leftRow:         j.leftView.openUpdateLookup(t, emittedRow),
+		resultStore:     result.store,
 		rightTimes:      j.openRightTimes(t, result.out.node),
 		leftValues:      transient(*j.left.values),
 		rightValues:     j.responseValues(t),
@@ -539,6 +543,8 @@ func (rr *responseResolver[K, L, F, R, O]) resolve(r *Record[[]byte, subscriptio
 		return err
 	}
 	headers, prefix, hasValue := splitResponseHeaders(r)
+	headers, rightTime := cutTimeHeader(headers, rowTimeHeader)
+	headers = receiveExpiryHeader(rr.task, rr.resultStore, headers)
 	current, err := rr.isCurrent(key, left, prefix, r.Value.hash)
 	if err != nil {
 		return err
@@ -556,7 +562,6 @@ func (rr *responseResolver[K, L, F, R, O]) resolve(r *Record[[]byte, subscriptio
 		}
 		result = rr.join(left.value, right)
 	}
-	headers, rightTime := cutRowTimeHeader(headers)
 	// Only the timestamp of this entry matters. It tells lookups when the right row expires.
 	if rr.rightTimes != nil {
 		entry := Opt[bool]{ok: result.ok && rightTime.ok}

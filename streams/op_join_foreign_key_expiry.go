@@ -1,9 +1,6 @@
 package streams
 
 import (
-	"bytes"
-	"encoding/binary"
-
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
@@ -70,17 +67,4 @@ func (j *foreignKeyJoin[K, L, F, R, O]) openRightTimes(t *taskrunner.Task, n *no
 	}
 	// At a commit, the caches of a task emit in the order of their nodes, n.index.
 	return openEntryCache(t, j.rightTimes, j.left.keys, serde.Bool, n.index)
-}
-
-func appendRowTimeHeader(headers []Header, rowTime moldau.Timestamp) []Header {
-	return append(headers, Header{Key: rowTimeHeader, Value: binary.BigEndian.AppendUint64(nil, uint64(rowTime))})
-}
-
-// cutRowTimeHeader removes the rowTimeHeader from the end of headers, if it is there.
-func cutRowTimeHeader(headers []Header) (rest []Header, rowTime Opt[moldau.Timestamp]) {
-	last := len(headers) - 1
-	if last < 0 || !bytes.Equal(headers[last].Key, rowTimeHeader) || len(headers[last].Value) != timestampBytes {
-		return headers, rowTime
-	}
-	return headers[:last], Some(moldau.Timestamp(binary.BigEndian.Uint64(headers[last].Value)))
 }

@@ -153,6 +153,9 @@ func (v *TableView[K, V]) GetAsOf(key K, at time.Time) (_ Version[V], ok bool, e
 		return Version[V]{}, false, errors.New("the table has no history: create it with the option Versioned")
 	}
 	found, err := v.versions.getAsOf(v.copyKey(key), timestamp(at))
+	if found.expired {
+		v.countExpired(timestamp(at))
+	}
 	return found.export(v.copyValue), found.value.ok, err
 }
 

@@ -271,6 +271,7 @@ func (r *ranker[G, K, V]) removeExpired() error {
 }
 
 func (r *ranker[G, K, V]) process(in *Record[G, Change[KeyValue[K, V]]]) error {
+	receiveExpiryHeader(r.top.task, r.result.store, in.Headers)
 	if r.retention > 0 {
 		now := r.clock.Observe(in.Timestamp)
 		if err := r.removeExpired(); err != nil {

@@ -3,6 +3,8 @@ package streams
 import (
 	"iter"
 	"time"
+
+	"github.com/moldau/moldau"
 )
 
 // TableView gives a processor read-only access to a Table or a GlobalTable. Connect the table with
@@ -20,6 +22,8 @@ import (
 type TableView[K, V any] struct {
 	reader   tableReader[K, V]
 	versions versionReader[K, V] // nil unless the table is versioned
+	// countExpired is called if the history no longer has the version at a time.
+	countExpired func(at moldau.Timestamp)
 	// refresh runs before each read. For a Table, it sets the time by which rows count as expired.
 	// For a GlobalTable, it evicts the cached rows that have changed.
 	refresh   func()
@@ -45,6 +49,7 @@ func (t Table[K, V]) Open(c AnyContext) *TableView[K, V] {
 	}
 	if t.versions != nil {
 		v.versions = t.versions.open(task)
+		v.countExpired = func(at moldau.Timestamp) { countExpiredVersion(c, at, t.versions.retention) }
 	}
 	return v
 }

@@ -1,7 +1,6 @@
 package streams
 
 import (
-	"bytes"
 	"encoding/binary"
 
 	"github.com/moldau/moldau"
@@ -51,14 +50,8 @@ func (m *groupMembers[K, V]) prefixes(group K) (rowKeys, timestamps string, err 
 	return string(byRowKey) + withLength, string(byTimestamp) + withLength, err
 }
 
-// apply adds, replaces or removes the row of a change. It ignores a change that was sent before the
-// topology had a lookup, and so has no rowKeyHeader.
-func (m *groupMembers[K, V]) apply(r *Record[K, Change[V]]) error {
-	last := len(r.Headers) - 1
-	if last < 0 || !bytes.Equal(r.Headers[last].Key, rowKeyHeader) {
-		return nil
-	}
-	rowKey := string(r.Headers[last].Value)
+// apply adds, replaces or removes the row of a change. rowKey is the value of its rowKeyHeader.
+func (m *groupMembers[K, V]) apply(rowKey string, r *Record[K, Change[V]]) error {
 	rowKeys, timestamps, err := m.prefixes(r.Key)
 	if err != nil {
 		return err

@@ -27,7 +27,7 @@ type pendingUpdates struct {
 	tag   []byte
 	key   []byte // scratch
 
-	markerTime *moldau.Timestamp // the highest timestamp of a marker since the task was opened
+	visibleTime *moldau.Timestamp // the highest timestamp of an update that is no longer pending
 }
 
 // updateRange has the numbers of the pending updates of a key.
@@ -42,12 +42,8 @@ const (
 
 func openPendingUpdates(t *taskrunner.Task, spec *storeSpec, reader *node) *pendingUpdates {
 	cache := openEntryCache(t, spec, serde.String, serde.String, reader.index)
-	markerTime := taskrunner.Once(t, markerTimeKey{spec}, func() *moldau.Timestamp { return new(moldau.Timestamp) })
-	return &pendingUpdates{cache: cache, tag: tagOfView(spec), markerTime: markerTime}
+	return &pendingUpdates{cache: cache, tag: tagOfView(spec), visibleTime: t.CommittedTime(spec.name)}
 }
-
-// markerTimeKey is the key under which a task holds the markerTime of a view's store.
-type markerTimeKey struct{ *storeSpec }
 
 // tagOfView returns a hash of the name of the store whose updates spec holds.
 func tagOfView(spec *storeSpec) []byte {
@@ -118,6 +114,9 @@ func (p *pendingUpdates) advance(key []byte, to moldau.Timestamp) (replaced stri
 		if row.present && row.time > to {
 			replaced = row.value
 			break
+		}
+		if row.present {
+			*p.visibleTime = max(*p.visibleTime, row.time)
 		}
 		p.set(row, "", to)
 	}

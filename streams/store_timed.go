@@ -110,7 +110,11 @@ func (s *timedStore[K, V]) put(key K, start, end moldau.Timestamp, value V, now 
 	if err != nil {
 		return err
 	}
-	if end < max(s.visibleFrom(), now-s.retention) {
+	if end < now-s.retention {
+		return nil
+	}
+	if end < s.visibleFrom() {
+		s.late.count(s.operator, now)
 		return nil
 	}
 	if !found {

@@ -33,6 +33,8 @@ func NewVersionedStore[K, V any](
 func (s VersionedStore[K, V]) connectTo(b *Builder, n *node) {
 	b.addStore(n, s.spec.latest)
 	b.addStore(n, s.spec.history)
+	// A clock gets its watermark only if it exists when the task opens, also if Open is called later.
+	n.onOpen = append(n.onOpen, func(t *taskrunner.Task) { openVersionCache(t, n, s.spec, s.keys, s.values) })
 }
 
 // Open returns the store's handle for the processor's task. If the store was not connected with
@@ -42,7 +44,15 @@ func (s VersionedStore[K, V]) Open(c AnyContext) *VersionedHandle[K, V] {
 	if !ok {
 		return nil
 	}
-	return &VersionedHandle[K, V]{t, n, openVersionCache(t, n, s.spec, s.keys, s.values), copier[K](), copier[V]()}
+	return &VersionedHandle[K, V]{
+		task:      t,
+		node:      n,
+		context:   c,
+		retention: s.spec.retention,
+		cache:     openVersionCache(t, n, s.spec, s.keys, s.values),
+		copyKey:   copier[K](),
+		copyValue: copier[V](),
+	}
 }
 
 // Version is a value of a key in a VersionedStore or a Versioned table.
@@ -57,6 +67,8 @@ type Version[V any] struct {
 type VersionedHandle[K, V any] struct {
 	task      *taskrunner.Task
 	node      *node
+	context   AnyContext
+	retention moldau.Timestamp
 	cache     *versionCache[K, V]
 	copyKey   func(K) K
 	copyValue func(V) V
@@ -71,6 +83,9 @@ func (h *VersionedHandle[K, V]) Get(key K) (v Version[V], ok bool, err error) {
 // than the history retention, it finds only the latest version.
 func (h *VersionedHandle[K, V]) GetAsOf(key K, at time.Time) (v Version[V], ok bool, err error) {
 	found, err := h.cache.getAsOf(h.copyKey(key), timestamp(at))
+	if found.expired {
+		countExpiredVersion(h.context, timestamp(at), h.retention)
+	}
 	return found.export(h.copyValue), found.value.ok, err
 }
 

@@ -21,10 +21,9 @@ import (
 //
 // The row is deleted from the store and its changelog when the watermark, the event time that all
 // input has reached, passes the expiry by the Grace period in opts. A record that is further out of
-// order may find it deleted too early, and is then counted as late, except by a lookup behind
-// GroupTable, TopN or a foreign-key join. A table emits the deletion as a tombstone with the time of
-// the expiry. Table joins and aggregations of the table apply that tombstone, and interactive
-// queries see the row until then.
+// order may find it deleted too early, and is then counted as late. A table emits the deletion as a
+// tombstone with the time of the expiry. Table joins and aggregations of the table apply that
+// tombstone, and interactive queries see the row until then.
 //
 // Wrong timestamps can move the watermark into the future, so a deletion also waits until the wall
 // clock is within a minute of the time at which it is due. A row whose own timestamp is more than a

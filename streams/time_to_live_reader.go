@@ -2,6 +2,7 @@ package streams
 
 import (
 	"math"
+	"slices"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -45,15 +46,22 @@ func (t Table[K, V]) openEffectiveTime(task *taskrunner.Task) func(*Record[K, Ch
 }
 
 // atEffectiveTime returns a handler that passes each change of t to next with its effective time as the
-// timestamp. Behind a repartition topic, the timestamp decides the order of changes and lookups.
+// timestamp. Behind a repartition topic, the timestamp decides the order of changes and lookups. The
+// handler also adds the expiryHeader.
 func (t Table[K, V]) atEffectiveTime(
 	task *taskrunner.Task, next func(*Record[K, Change[V]]),
 ) func(*Record[K, Change[V]]) {
 	effectiveTime := t.openEffectiveTime(task)
+	deletionTime := taskDeletionTime(task)
+	deletions := taskRowDeletions(task, t.store.timeToLive)
 	out := new(Record[K, Change[V]])
 	return func(r *Record[K, Change[V]]) {
 		*out = *r
 		out.Timestamp = effectiveTime(r)
+		isExpiryTombstone := deletionTime.ok && !r.Value.New.ok // its timestamp is the expiry
+		if isExpiryTombstone && deletions.isDue(r.Timestamp) {
+			out.Headers = appendTimeHeader(slices.Clip(r.Headers), expiryHeader, r.Timestamp)
+		}
 		next(out)
 	}
 }
@@ -95,7 +103,7 @@ func (t Table[K, V]) withoutExpired(open func(*taskrunner.Task) rowWithoutExpire
 			remainder := open(task)
 			readTime := taskReadTime(task)
 			// A mappedReader passes each row of another reader through a function.
-			return mappedReader[K, V, V]{t.openCache(task), func(key K, stored Opt[V]) Opt[V] {
+			rows := mappedReader[K, V, V]{t.openCache(task), func(key K, stored Opt[V]) Opt[V] {
 				if !stored.ok {
 					return stored
 				}
@@ -105,6 +113,13 @@ func (t Table[K, V]) withoutExpired(open func(*taskrunner.Task) rowWithoutExpire
 				}
 				return row
 			}}
+			return lateCountingReader[K, V]{
+				mappedReader:   rows,
+				late:           taskLateReads(task),
+				operator:       t.out.node.name,
+				readTime:       readTime,
+				receivedExpiry: receivedExpiry(task, t.store),
+			}
 		},
 	}
 }

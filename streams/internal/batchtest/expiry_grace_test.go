@@ -56,12 +56,14 @@ func countByKey(t plainTable) plainTable {
 	return counts.Filter(func(_ string, n int64) bool { return n != 0 })
 }
 
+type expiringLookup = func(in loopInput, s *generatedStream, expiring plainTable) *generatedStream
+
 // lookupsOfExpiringRows has topologies that find a record's key if expiring has it. The topic in2 has a
 // table that does not expire.
-func lookupsOfExpiringRows() map[string]func(in loopInput, s *generatedStream, expiring plainTable) *generatedStream {
+func lookupsOfExpiringRows() map[string]expiringLookup {
 	sameKey := func(key string, _ int64) (string, bool) { return key, true }
 	lookUpIn := func(s *generatedStream, t plainTable) *generatedStream { return lookUp(s, generatedTable{Table: t}) }
-	return map[string]func(loopInput, *generatedStream, plainTable) *generatedStream{
+	return map[string]expiringLookup{
 		"groups": func(_ loopInput, s *generatedStream, t plainTable) *generatedStream {
 			return lookUpIn(s, countByKey(t))
 		},
@@ -90,12 +92,7 @@ func TestGraceProtectsLookups(t *testing.T) {
 		t.Skip("takes a second")
 	}
 	lookups := func(r *generatedRun) { r.sendAt("in1", "a", 1105, 1095) }
-	advanceTables := func(r *generatedRun) {
-		r.sendToAllPartitions("in0", 2000)
-		if slices.Contains(r.topics, "in2") {
-			r.sendToAllPartitions("in2", 2000)
-		}
-	}
+	advanceTables := (*generatedRun).advanceTables
 	update := func(r *generatedRun) { r.sendAt("in0", "a", 1900) }
 	settle := (*generatedRun).settle
 	for order, steps := range map[string][]func(*generatedRun){
@@ -107,15 +104,7 @@ func TestGraceProtectsLookups(t *testing.T) {
 		for name, topology := range lookupsOfExpiringRows() {
 			t.Run(name+"/"+order, func(t *testing.T) {
 				t.Parallel()
-				in := newLoopInput(1, 0)
-				expiring := in.table(0, streams.TimeToLive(100*time.Millisecond, streams.Grace(60*time.Millisecond)))
-				r, _ := in.start(t, topology(in, in.stream(), expiring.Table))
-				r.neverIdle()
-				r.sendToAllPartitions("in1", 1000)
-				r.sendAt("in0", "a", 1000)
-				if slices.Contains(r.topics, "in2") {
-					r.sendAt("in2", "a", 1000)
-				}
+				r := startExpiringLookup(t, topology)
 				for _, step := range steps {
 					step(r)
 				}
@@ -124,6 +113,7 @@ func TestGraceProtectsLookups(t *testing.T) {
 				if got := r.matchTimes(); !slices.Equal(got, []int64{1095}) {
 					t.Errorf("the lookups at %v found the row, want only that at 1095", got)
 				}
+				r.expectLate(0)
 			})
 		}
 	}

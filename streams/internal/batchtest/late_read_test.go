@@ -1,7 +1,9 @@
 package batchtest
 
 import (
+	"errors"
 	"iter"
+	"slices"
 	"testing"
 	"time"
 
@@ -61,6 +63,26 @@ func readersOfExpiringRows() map[string]storeReader {
 			t := in.table(0, ttl)
 			return access(in.stream(), streams.WithStores(t.Table), func(c *numberContext, _ numberRecord) error {
 				return firstError(t.Open(c).All())
+			})
+		},
+		"version of a table": func(in loopInput) *generatedStream {
+			t := in.table(0, streams.Versioned(readLife))
+			return access(in.stream(), streams.WithStores(t.Table), func(c *numberContext, r numberRecord) error {
+				_, _, err := t.Open(c).GetAsOf(r.Key, r.Time())
+				return err
+			})
+		},
+		"versioned store": func(in loopInput) *generatedStream {
+			store := streams.NewVersionedStore("seen", serde.String, serde.Int64, readLife)
+			return access(in.bothStreams(), streams.WithStores(store), func(c *numberContext, r numberRecord) error {
+				versions := store.Open(c)
+				_, _, err1 := versions.GetAsOf(r.Key, r.Time())
+				_, _, err2 := versions.GetAsOf(r.Key, r.Time().Add(-2*readLife)) // no record finds this version
+				var err3 error
+				if topic, _, _, _ := c.RecordMetadata(); topic == "in0" {
+					_, err3 = versions.Put(r.Key, r.Time(), r.Value)
+				}
+				return errors.Join(err1, err2, err3)
 			})
 		},
 		"key-value store": func(in loopInput) *generatedStream {
@@ -129,6 +151,7 @@ func readersOfExpiringWindows() map[string]storeReader {
 		"range of sessions": func(in loopInput) *generatedStream {
 			return fetchFrom(in, streams.ReduceSessions(in.stream().GroupByKey(), streams.Session(readLife), sum))
 		},
+		"write to a window store": windowStore(func(*streams.WindowHandle[string, int64]) error { return nil }),
 		"entry of a window store": windowStore(func(h *streams.WindowHandle[string, int64]) error {
 			_, _, err := h.Get("a", written)
 			return err
@@ -158,6 +181,8 @@ func TestReadsOfDeletedStateAreCounted(t *testing.T) {
 				r.sendAt("in0", "a", 1000, 1500, 1600)
 				r.sendAt("in1", "a", 1050, 1500, 1600)
 				r.settle()
+				r.sendAt("in0", "a", 1600) // only a write deletes versions
+				r.settle()
 				r.expectLate(0)
 				r.sendAt("in1", "a", 1071)
 				r.settle()
@@ -183,4 +208,120 @@ func TestLookupsThroughAViewAreNotLate(t *testing.T) {
 	if r.metricTotal("late_records_total") == 0 {
 		t.Error("the straggler is not counted")
 	}
+}
+
+// startExpiringLookup starts a topology of lookupsOfExpiringRows. The row of "a" expires at 1100, and
+// the grace period ends at 1160.
+func startExpiringLookup(t *testing.T, topology expiringLookup) *generatedRun {
+	in := newLoopInput(1, 0)
+	expiring := in.table(0, streams.TimeToLive(100*time.Millisecond, streams.Grace(60*time.Millisecond)))
+	r, _ := in.start(t, topology(in, in.stream(), expiring.Table))
+	r.neverIdle()
+	r.sendToAllPartitions("in1", 1000)
+	r.sendAt("in0", "a", 1000)
+	if slices.Contains(r.topics, "in2") {
+		r.sendAt("in2", "a", 1000)
+	}
+	return r
+}
+
+// advanceTables moves the watermarks of the tables of startExpiringLookup to 2000.
+func (r *generatedRun) advanceTables() {
+	for range 2 { // the second record of a partition confirms the first
+		r.sendToAllPartitions("in0", 2000)
+		if slices.Contains(r.topics, "in2") {
+			r.sendToAllPartitions("in2", 2000)
+		}
+	}
+}
+
+func TestLookupsOfDeletedRowsInDerivedTablesAreCounted(t *testing.T) {
+	t.Parallel()
+	topologies := lookupsOfExpiringRows()
+	topologies["scan of groups"] = func(_ loopInput, s *generatedStream, t plainTable) *generatedStream {
+		counts := countByKey(t)
+		return access(s, streams.WithStores(counts), func(c *numberContext, _ numberRecord) error {
+			return firstError(counts.Open(c).Prefix("a"))
+		})
+	}
+	for name, topology := range topologies {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			lookups := 1 // for each record
+			if name == "view" {
+				lookups = 2
+			}
+			r := startExpiringLookup(t, topology)
+			r.settle()
+			r.advanceTables()
+			r.sendToAllPartitions("in1", 2000)
+			r.settle()
+			r.sendAt("in1", "a", 1941)
+			r.settle()
+			r.expectLate(0)
+			r.sendAt("in1", "a", 1095)
+			r.settle()
+			r.expectLate(lookups)
+			for _, i := range r.instances {
+				i.restart()
+			}
+			r.sendAt("in1", "a", 1096)
+			r.settle()
+			r.expectLate(2 * lookups)
+		})
+	}
+}
+
+// An update deletes the expired row of its key, however far the watermark is behind.
+func TestLaggingLookupIsNotLateAfterAnUpdate(t *testing.T) {
+	t.Parallel()
+	for name, topology := range lookupsOfExpiringRows() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := startExpiringLookup(t, topology)
+			r.sendAt("in0", "a", 1900)
+			r.advanceTables()
+			r.settle()
+			r.sendAt("in1", "a", 1095)
+			r.settle()
+			r.expectLate(0)
+		})
+	}
+}
+
+// The lookups are in order and not idle. Their producer only lags when the first run ends.
+func TestCatchUpKeepsRowsForLaggingLookups(t *testing.T) {
+	t.Parallel()
+	for name, topology := range lookupsOfExpiringRows() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := startExpiringLookup(t, topology)
+			r.advanceTables()
+			textRun{r}.runBounded(true /* keepOpen */)
+			r.sendAt("in1", "a", 1095)
+			textRun{r}.runBounded(true /* keepOpen */)
+			if got := r.matchTimes(); !slices.Equal(got, []int64{1095}) {
+				t.Errorf("the lookups at %v found the row, want that at 1095", got)
+			}
+			r.expectLate(0)
+		})
+	}
+}
+
+// When the input ends, the grace period of the row has passed, and the left join still holds the lookup.
+func TestBoundedRunKeepsRowsForHeldLookups(t *testing.T) {
+	t.Parallel()
+	r := startExpiringLookup(t, func(in loopInput, s *generatedStream, rows plainTable) *generatedStream {
+		held := streams.LeftJoin(s.Stream, in.stream().Stream, streams.Within(millis(90)), pairWithOptional)
+		return lookUp(&generatedStream{Stream: held}, generatedTable{Table: countByKey(rows)})
+	})
+	r.sendAt("in1", "a", 1095)
+	for _, topic := range []string{"in0", "in1", "in2"} {
+		r.sendToAllPartitions(topic, 1170)
+	}
+	textRun{r}.runBounded(false /* keepOpen */)
+	if got := r.matchTimes(); !slices.Equal(got, []int64{1095}) {
+		t.Errorf("the lookups at %v found the row, want that at 1095", got)
+	}
+	r.expectLate(0)
 }

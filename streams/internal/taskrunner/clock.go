@@ -88,6 +88,12 @@ func (t *Task) metadataEntry(name string) *moldau.Timestamp {
 	return t.metadata[name]
 }
 
+// CommittedTime returns a time that an operator keeps for the named store. It is committed with the
+// task's offsets, and is NoTimestamp at first.
+func (t *Task) CommittedTime(store string) *moldau.Timestamp {
+	return t.metadataEntry(shortEntry("*", store))
+}
+
 // Node returns the name of the operator.
 func (c *Clock) Node() string { return c.node }
 
@@ -133,8 +139,8 @@ func (t *Task) advanceClocks(s *progressSnapshot) error {
 	for _, c := range t.clocks {
 		c.retimed = slices.ContainsFunc(c.Processors, func(node string) bool { return !t.keepsTimestamps(node, s) })
 		// Rows must not expire before the joins in other tasks have looked them up.
-		if t.waitsForRemoteLookups(c) {
-			c.watermark.limit = s.sinks[c.RemoteLookups].lowest
+		if c.RemoteLookups != nil {
+			c.watermark.limit = s.watermarkOfLookups(c.OperatorTime)
 		}
 		t.followActiveReaders(c, s)
 		t.updateWatermarks()

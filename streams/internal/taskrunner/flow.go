@@ -91,6 +91,8 @@ type OperatorTime struct {
 	// RemoteLookups has the watermark of the lookups in other tasks that need the operator's expiring
 	// rows. The clock waits for it. It is nil if there are none.
 	RemoteLookups *Sink
+	// HasDelayedLookups is set if an operator holds records back on their way to those lookups.
+	HasDelayedLookups bool
 	// MaxDelay is the time by which the operator's output may trail its input.
 	MaxDelay moldau.Timestamp
 	// CloseAfter returns how much further the clock must move for the operator to emit all that it

@@ -20,7 +20,7 @@ type watermark struct {
 	inputs    []*inputPartition
 	operators []*Clock          // of the upstream operators that hold records back
 	timers    []*ProcessorClock // of the upstream processors whose alarms may emit records too
-	limit     moldau.Timestamp  // maxTimestamp unless waitsForRemoteLookups is true
+	limit     moldau.Timestamp  // maxTimestamp unless it waits for the readers of a store
 }
 
 // newWatermark finds the given inputs in the task.
@@ -103,7 +103,7 @@ func (t *Task) connectWatermarks() {
 	slices.SortStableFunc(t.clocks, func(a, b *Clock) int { return a.Index - b.Index })
 	for _, c := range t.clocks {
 		c.watermark = t.newWatermark(c.Watermark)
-		if t.waitsForRemoteLookups(c) {
+		if c.RemoteLookups != nil {
 			c.watermark.limit = moldau.NoTimestamp
 		}
 		t.connectReaders(c)
@@ -116,11 +116,20 @@ func (t *Task) connectWatermarks() {
 	}
 }
 
-// waitsForRemoteLookups reports whether c expires rows that joins in other tasks look up, and must
-// not pass the watermark of those lookups. A run to the end of the existing input (Config.Bounded)
-// need not wait, because those tasks then merge the lookups and the tombstones by timestamp.
-func (t *Task) waitsForRemoteLookups(c *Clock) bool {
-	return c.RemoteLookups != nil && !t.worker.instance.config.Bounded
+// watermarkOfLookups returns the time that the lookups of op's rows have reached in other tasks.
+//
+// A run to the end of the existing input may finish before op sees their last committed watermark, so it
+// takes that of the input topics. The tasks merge the lookups in transit with the tombstones by timestamp.
+// That does not cover lookups that an operator holds back.
+func (s *progressSnapshot) watermarkOfLookups(op *OperatorTime) moldau.Timestamp {
+	if s.run == 0 || op.HasDelayedLookups {
+		return s.sinks[op.RemoteLookups].lowest
+	}
+	lowest := maxTimestamp
+	for _, source := range op.RemoteLookups.Watermark.Sources {
+		lowest = min(lowest, s.origins[source].watermark)
+	}
+	return lowest
 }
 
 // updateWatermarks must run between records, when the operators have emitted all that is due and no
