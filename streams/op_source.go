@@ -37,8 +37,9 @@ func Source[K, V any](
 }
 
 // SourcePattern reads all topics whose entire name matches the regular expression pattern. At least
-// one must exist at startup; topics created later are discovered within 30 seconds. Topics that
-// other sources read by name, and topics that the topology writes, are excluded (ST-20).
+// one must exist at startup; topics created later are discovered within 30 seconds, and the watermark
+// waits for them. Topics that other sources read by name, and topics that the topology writes, are
+// excluded (ST-20).
 func SourcePattern[K, V any](
 	b *Builder, pattern string, keys serde.Serde[K], values serde.Serde[V], opts ...SourceOption,
 ) Stream[K, V] {

@@ -29,8 +29,9 @@ type instance struct {
 	config taskrunner.Config
 	now    func() time.Time
 
-	cutOff     atomic.Bool // requests for the offsets fail
-	slowDetour atomic.Bool // fetches return nothing for detours
+	cutOff     atomic.Bool  // requests for the offsets fail
+	slowDetour atomic.Bool  // fetches return nothing for detours
+	topicLists atomic.Int32 // requests for all topics
 	generation int32
 	runner     *taskrunner.Instance
 	runners    []*taskrunner.Instance // including earlier ones
@@ -66,6 +67,11 @@ func (i *instance) AllOffsets(ctx context.Context, group string) ([]cluster.Offs
 		return nil, cluster.ErrorFor(errcode.CoordinatorNotAvailable, "fetch offsets")
 	}
 	return i.Cluster.AllOffsets(ctx, group)
+}
+
+func (i *instance) Topics(ctx context.Context) ([]string, error) {
+	i.topicLists.Add(1)
+	return i.Cluster.Topics(ctx)
 }
 
 func (i *instance) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {

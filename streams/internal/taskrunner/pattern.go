@@ -99,6 +99,14 @@ func (i *Instance) setPattern(topic string, p *regexp.Regexp) {
 	i.mu.matched[topic] = p
 }
 
+// ignoresMatchingTopic reports whether a topic is not read although it matches a pattern.
+func (i *Instance) ignoresMatchingTopic(topic string) bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	p, isKnown := i.mu.matched[topic]
+	return isKnown && p == nil
+}
+
 // topicsOf returns the sorted names of the topics that a source reads.
 func (i *Instance) topicsOf(s Source) (topics []string) {
 	if s.Pattern == nil {

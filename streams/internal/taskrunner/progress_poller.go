@@ -48,6 +48,7 @@ type progressPoller struct {
 	counts      map[string]int32 // by input topic, with the partitions that are not yet assigned
 	countedAt   time.Time        // when counts was last requested
 	logStartsAt time.Time        // when the log start offsets were last fetched
+	discovery   patternDiscovery
 	// A cut is the input that existed at one moment. Its records do not wait for those that were
 	// appended later. The poller keeps cuts of several ages: each level keeps its cut four times as
 	// long as the level below.
@@ -180,6 +181,7 @@ func (pp *progressPoller) poll(ctx context.Context, now func() time.Time) error 
 	snapshot.observedSince = pp.observedSince(previous, snapshot, now())
 	snapshot.markIdlePartitions(previous, config)
 	snapshot.deriveWatermarks(config)
+	pp.holdForNewTopics(ctx, previous, snapshot)
 	snapshot.collectSinkWatermarks(pp.instance.plan)
 	pp.latest.Store(snapshot)
 	return nil

@@ -41,6 +41,8 @@ type sourceClock struct {
 	current   *producerTime // of the current batch; nil until it is known
 	alone     bool          // the partition is the only one in its group
 	backlog   bool          // at least minBacklog offsets are unread
+	// mayLackTopics is set while a new topic may match a pattern of the partition's group.
+	mayLackTopics bool
 	// activeAt is the wall-clock time of the last bounded run that found new records.
 	activeAt moldau.Timestamp
 }
@@ -134,6 +136,9 @@ func (t *Task) advanceSource(in *Input) {
 	if p := in.clock.current; p.name == ordinaryProducers && in.Time <= maxWatermark {
 		p.advance(in.Time, in.watermark, t.worker.now)
 	}
+	if in.clock.mayLackTopics { // only the watermark of the source can wait for such a topic
+		return
+	}
 	if in.clock.alone && config.IdleTimeout == 0 { // the input is idle after each record
 		times := in.times()
 		in.watermark = max(in.watermark, plausibleTime(times.confirmed, times.latest, config.present(t.worker.now)))
@@ -149,7 +154,9 @@ func (t *Task) followSource(p *inputPartition, s *progressSnapshot) {
 		return
 	}
 	// The group may have changed since the task was opened, for example by a new partition.
-	p.clock.alone = s.groups[p.source.Flow.Group].partitions == 1
+	group := s.groups[p.source.Flow.Group]
+	p.clock.alone = group.partitions == 1
+	p.clock.mayLackTopics = group.mayLackTopics
 	p.watermark = max(p.watermark, s.origins[p.source.Flow].watermark)
 	if p.position >= progress.LastStable {
 		t.forgetQuietProducers(p, s)
@@ -284,6 +291,7 @@ type groupProgress struct {
 	// wallClockAdvance is the part of the watermark that results from Config.AdvanceWhenIdle.
 	wallClockAdvance moldau.Timestamp
 	partitions       int
+	mayLackTopics    bool // a new topic may match one of its patterns
 	atRunEnd         bool // all partitions have reached the end of the bounded run
 }
 
