@@ -29,14 +29,15 @@ type Processor[K, V, L, W any] interface {
 // ProcessorContext connects a Processor to its task. K and V are the types of the records that the
 // processor forwards.
 type ProcessorContext[K, V any] struct {
-	task       *taskrunner.Task
-	node       *node
-	clock      *taskrunner.ProcessorClock
-	next       func(*Record[K, V])
-	out        Record[K, V]
-	copyRecord func(*Record[K, V]) Record[K, V]
-	timestamp  moldau.Timestamp // of the current record or timer; 0 before the first
-	keyTimers  []any            // the *TimersHandle of each stream-time Timers that the processor has opened
+	task        *taskrunner.Task
+	node        *node
+	clock       *taskrunner.ProcessorClock
+	next        func(*Record[K, V])
+	out         Record[K, V]
+	copyRecord  func(*Record[K, V]) Record[K, V]
+	timestamp   moldau.Timestamp // of the current record or timer; 0 before the first
+	keyTimers   []any            // the *TimersHandle of each stream-time Timers that the processor has opened
+	initialized bool             // Init has returned
 	// retiming notes whether the processor forwards earlier timestamps than it receives. The
 	// watermark says nothing about such records, so downstream clocks must not pass them.
 	retiming  taskrunner.Retiming
@@ -51,6 +52,7 @@ type AnyContext interface {
 	taskAndNode() (*taskrunner.Task, *node)
 	setTimestamp(moldau.Timestamp)
 	addTimers(handle any)
+	isInitialized() bool
 	readTime() moldau.Timestamp  // the time by which the processor's reads decide what has expired
 	writeTime() moldau.Timestamp // the time from which the rows that it writes live
 }
@@ -60,6 +62,8 @@ func (c *ProcessorContext[K, V]) taskAndNode() (*taskrunner.Task, *node) { retur
 func (c *ProcessorContext[K, V]) setTimestamp(at moldau.Timestamp) { c.timestamp = at }
 
 func (c *ProcessorContext[K, V]) addTimers(handle any) { c.keyTimers = append(c.keyTimers, handle) }
+
+func (c *ProcessorContext[K, V]) isInitialized() bool { return c.initialized }
 
 // callback adapts the function of a punctuation.
 func (c *ProcessorContext[K, V]) callback(f func(at time.Time) error) func(moldau.Timestamp) error {
@@ -243,6 +247,7 @@ func initProcessor[P, K, V any](c *ProcessorContext[K, V], supplier func() P) (p
 		}
 		return nil
 	})
+	c.initialized = true
 	return p
 }
 

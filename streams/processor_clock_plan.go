@@ -53,18 +53,8 @@ func usersOf(s *storeSpec, nodes []*node) []*node {
 }
 
 // holdersBefore returns those of a task's nodes that hold records on their way to the processors.
-// Any processor that has opened a Timers can fire its timers, so all of them wait for the same holders.
 func holdersBefore(processors, nodes []*node) []*node {
-	inputsOf := func(n *node) []*node {
-		inputs := slices.Clone(n.parents)
-		for _, s := range n.stores {
-			if s.timers {
-				inputs = append(inputs, usersOf(s, nodes)...)
-			}
-		}
-		return inputs
-	}
-	upstream := reachable(inputsOf, processors...)
+	upstream := taskAncestors(processors...)
 	return filterNodes(nodes, func(n *node) bool { return n.holdsRecords() && slices.Contains(upstream, n) })
 }
 

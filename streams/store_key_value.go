@@ -2,6 +2,7 @@ package streams
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -61,7 +62,7 @@ func (s KeyValueStore[K, V]) open(t *taskrunner.Task, n *node) *KeyValueHandle[K
 // the task has no such store.
 func (s *storeSpec) resolve(c AnyContext) (t *taskrunner.Task, n *node, ok bool) {
 	t, n = c.taskAndNode()
-	ok = t.Store(s.name) != nil
+	ok = slices.Contains(n.stores, s) // Build must know each user of a store, so that its expiry waits for them
 	if !ok {
 		t.Fail(n.name, fmt.Errorf("state store %s is not connected to this processor: pass it to WithStores", s.name))
 	}

@@ -1,6 +1,8 @@
 package streams
 
 import (
+	"fmt"
+	"slices"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -10,7 +12,7 @@ import (
 
 // Timers declares per-key timers for processors. Each key has at most one timer. Timers are kept in
 // a state store, so they survive restarts and move with their task. Declare them once, connect them
-// with WithStores, and call Open in the processor's Init:
+// to one processor with WithStores, and call Open in its Init:
 //
 //	var unanswered = streams.NewTimers("unanswered", serde.String)
 //
@@ -36,16 +38,34 @@ func (t Timers[K]) WallClock() Timers[K] {
 	return t
 }
 
-func (t Timers[K]) connectTo(b *Builder, n *node) { b.addStore(n, t.store) }
+// connectTo rejects a second processor, because a stored timer does not say whose function it calls.
+func (t Timers[K]) connectTo(b *Builder, n *node) {
+	isOtherUser := func(other *node) bool { return other != n && slices.Contains(other.stores, t.store) }
+	if at := slices.IndexFunc(b.nodes, isOtherUser); at >= 0 {
+		b.addError("%s and %s share the timers %s, so it would depend on timing in which of them a timer fires: "+
+			"merge their streams into one processor, or declare timers for each",
+			b.nodes[at].name, n.name, t.store.name)
+	}
+	b.addStore(n, t.store)
+}
 
 // Open returns the handle for the processor's task. f is called with the key and the time of each
-// timer that fires. The timer has been removed by then, and f may set it again. If the timers were
-// not connected with WithStores, Open fails the task and returns nil.
+// timer that fires. The timer has been removed by then, and f may set it again.
+//
+// Call Open once, in Init. Otherwise, or if the timers were not connected with WithStores, it fails the
+// task and returns nil.
 func (t Timers[K]) Open(c AnyContext, f func(key K, at time.Time) error) *TimersHandle[K] {
 	task, n, ok := t.store.resolve(c)
 	if !ok {
 		return nil
 	}
+	isOpen := taskrunner.Once(task, timersOpenKey{t.store}, func() *bool { return new(bool) })
+	if *isOpen || c.isInitialized() {
+		task.Fail(n.name, fmt.Errorf("timers %s must be opened once, in the processor's Init, so that they "+
+			"fire without a record and have one function", t.store.name))
+		return nil
+	}
+	*isOpen = true
 	handle := &TimersHandle[K]{
 		deadlines: KeyValueHandle[K, int64]{
 			task:  task,
@@ -57,12 +77,8 @@ func (t Timers[K]) Open(c AnyContext, f func(key K, at time.Time) error) *Timers
 		c.setTimestamp(timestamp(at))
 		return f(key, at)
 	}
-	// Once creates one index per task, which all processors that open these timers share.
-	handle.expiry = taskrunner.Once(task, timerIndexKey{t.store}, func() *expiryIndex {
-		index := openExpiryIndex(handle.deadlines.cache.store, "" /* from */)
-		task.RegisterCache(n.index, index.store, timerIndexCommitter{&index})
-		return &index
-	})
+	handle.expiry = openExpiryIndex(handle.deadlines.cache.store, "" /* from */)
+	task.RegisterCache(n.index, handle.expiry.store, timerIndexCommitter{&handle.expiry})
 	handle.alarm = task.NewAlarm(n.name, t.wallClock, handle.fireExpired)
 	handle.alarm.Last = handle.lastDeadline // App.RunToEnd fires the alarm up to that time
 	if !t.wallClock {
@@ -74,13 +90,13 @@ func (t Timers[K]) Open(c AnyContext, f func(key K, at time.Time) error) *Timers
 	return handle
 }
 
-// timerIndexKey is the key under which a task holds the expiry index of a timer store.
-type timerIndexKey struct{ *storeSpec }
+// timersOpenKey is the key under which a task notes that a timer store has been opened.
+type timersOpenKey struct{ *storeSpec }
 
 // TimersHandle sets and cancels the timers of one task.
 type TimersHandle[K any] struct {
 	deadlines KeyValueHandle[K, int64] // by key, in Unix milliseconds
-	expiry    *expiryIndex             // the same timers, ordered by deadline
+	expiry    expiryIndex              // the same timers, ordered by deadline
 	alarm     *taskrunner.Alarm        // the task's one-shot timer, set to the earliest deadline
 	f         func(K, time.Time) error
 }

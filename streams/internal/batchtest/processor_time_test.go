@@ -164,3 +164,60 @@ func TestOutlierHidesNothingFromWallClockTimers(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func TestSharedTimersAreRejected(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder()
+	timers := streams.NewTimers("reminders", serde.String)
+	supplier := func() streams.Processor[string, string, string, string] { return &reminder{timers: timers} }
+	streams.Process(textSource(b, "in"), supplier, streams.WithStores(timers))
+	streams.Process(dailyKeys(textSource(b, "other")), supplier, streams.WithStores(timers))
+	if _, err := b.Build(); err == nil || !strings.Contains(err.Error(), "share the timers reminders") {
+		t.Errorf("Build returned %v", err)
+	}
+}
+
+func TestTimersHaveOneFunctionFromTheStart(t *testing.T) {
+	t.Parallel()
+	timers := streams.NewTimers("reminders", serde.String)
+	open := func(c *textContext) error {
+		timers.Open(c, func(string, time.Time) error { return nil })
+		return nil
+	}
+	ignore := func(*textContext, textRecord) error { return nil }
+	for name, c := range map[string]struct {
+		connected, other textProcessor
+		want             string
+	}{
+		"twice": {
+			connected: textProcessor{
+				init:    func(c *textContext) error { return errors.Join(open(c), open(c)) },
+				process: ignore,
+			},
+			other: textProcessor{process: ignore},
+			want:  "must be opened once",
+		},
+		"for a record": {
+			connected: textProcessor{process: func(c *textContext, _ textRecord) error { return open(c) }},
+			other:     textProcessor{process: ignore},
+			want:      "must be opened once",
+		},
+		"in another processor": {
+			connected: textProcessor{process: ignore},
+			other:     textProcessor{init: open, process: ignore},
+			want:      "is not connected",
+		},
+	} {
+		b := streams.NewBuilder()
+		in := textSource(b, "in")
+		c.connected.addTo(in, streams.WithStores(timers))
+		c.other.addTo(in)
+		r := newTextRun(t, 1)
+		r.start(1, build(t, b).Plan(), textConfig())
+		r.put("in", 0, minute(0), "a")
+		i := r.instances[0]
+		if err := i.runner.RunUntilIdle(i.now()); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("opening timers %s: got %v, want %q", name, err, c.want)
+		}
+	}
+}
