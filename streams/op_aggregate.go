@@ -113,7 +113,7 @@ func aggregate[K, V, A any](
 			if row.present {
 				ts = max(ts, row.time)
 			}
-			writer.set(row, f(r.Key, r.Value, Opt[A]{row.value, row.present}), ts)
+			writer.set(row, f(r.Key, r.Value, Opt[A]{row.value, row.present}), ts, r.Headers)
 		}
 	})
 	return t

@@ -178,7 +178,7 @@ func aggregateTable[K, V, A any](
 		members := openMembers(task)
 		return func(r *Record[K, Change[V]]) {
 			headers, rowKey := cutLastHeader(r.Headers, rowKeyHeader)
-			receiveExpiryHeader(task, t.store, headers)
+			headers = receiveExpiryHeader(task, t.store, headers)
 			row := writer.beginUpdate(r.Key)
 			if row == nil { // the task has failed
 				return
@@ -201,7 +201,7 @@ func aggregateTable[K, V, A any](
 					return
 				}
 			}
-			writer.set(row, agg, ts)
+			writer.set(row, agg, ts, headers)
 		}
 	})
 	return t

@@ -449,7 +449,8 @@ func (s *suppressBuffer[K, V]) process(r *Record[K, Change[V]]) error {
 	deletesUnbuffered := !row.present && updated == nil && (old != nil || !s.exactOldValues)
 	hasClosed := func() bool { return s.windowEnd(r.Key) <= s.streamTime.Now()-s.wait }
 	if s.mayReorder && !emitsEarly && deletesUnbuffered && hasClosed() {
-		s.emitChange(r.Key, suppressedRecord{prior: old, time: r.Timestamp}) // deletes a row that was already emitted
+		// This deletes a row that was already emitted.
+		s.emitChange(r.Key, suppressedRecord{prior: old, time: r.Timestamp, headers: r.Headers})
 		return s.emitExpired()
 	}
 	buffered := &row.value
@@ -468,6 +469,7 @@ func (s *suppressBuffer[K, V]) process(r *Record[K, Change[V]]) error {
 	buffered.new = updated
 	buffered.old = old
 	buffered.time = r.Timestamp
+	buffered.headers = copyHeaders(r.Headers)
 	row.time = r.Timestamp
 	if in := s.task.In; in != nil {
 		buffered.topic = in.Topic
@@ -545,7 +547,8 @@ func (s *suppressBuffer[K, V]) emitChange(key K, buffered suppressedRecord) {
 			s.task.Fail(s.node, err)
 			return
 		}
-		s.out = Record[K, Change[V]]{Key: key, Value: Change[V]{New: updated, Old: prior}, Timestamp: buffered.time}
+		s.out = Record[K, Change[V]]{Key: key, Timestamp: buffered.time, Headers: buffered.headers}
+		s.out.Value = Change[V]{New: updated, Old: prior}
 		s.next(&s.out)
 	})
 }

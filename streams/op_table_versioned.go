@@ -98,9 +98,10 @@ func versionedTableFromStream[K, V any](s Stream[K, V], n *node, latest *storeSp
 			// updateHistory records an older version, or moves the current row to the history.
 			isLatest, err := versions.updateHistory(row, value, r.Timestamp)
 			if isLatest {
-				writer.set(row, value, r.Timestamp)
+				writer.set(row, value, r.Timestamp, r.Headers)
 			} else if err == nil {
-				*out = Record[K, Change[V]]{Key: r.Key, Value: Change[V]{New: value}, Timestamp: r.Timestamp}
+				*out = Record[K, Change[V]]{Key: r.Key, Timestamp: r.Timestamp, Headers: r.Headers}
+				out.Value.New = value
 				outOfOrder(out)
 			}
 			return err
@@ -129,6 +130,7 @@ func mappedVersions[K, V, W any](parent *tableVersions[K, V], n *node, f func(K,
 				Key:       r.Key,
 				Value:     Change[W]{New: f(r.Key, r.Value.New)},
 				Timestamp: r.Timestamp,
+				Headers:   r.Headers,
 			}
 			next(out)
 		}

@@ -271,7 +271,7 @@ func (r *ranker[G, K, V]) removeExpired() error {
 }
 
 func (r *ranker[G, K, V]) process(in *Record[G, Change[KeyValue[K, V]]]) error {
-	receiveExpiryHeader(r.top.task, r.result.store, in.Headers)
+	headers := receiveExpiryHeader(r.top.task, r.result.store, in.Headers)
 	if r.retention > 0 {
 		now := r.clock.Observe(in.Timestamp)
 		if err := r.removeExpired(); err != nil {
@@ -300,7 +300,7 @@ func (r *ranker[G, K, V]) process(in *Record[G, Change[KeyValue[K, V]]]) error {
 	if err := r.write(newKey, in.Value.New, in.Timestamp); err != nil {
 		return err
 	}
-	return r.updateTop(in, prefix, oldKey, newKey)
+	return r.updateTop(in, headers, prefix, oldKey, newKey)
 }
 
 // rankKey returns the key of a row in the ranking, or "" for None.
@@ -331,7 +331,9 @@ func (r *ranker[G, K, V]) write(rankKey string, row Opt[KeyValue[K, V]], ts mold
 }
 
 // updateTop reads the top of a group again, unless both rank keys of the change are below it.
-func (r *ranker[G, K, V]) updateTop(in *Record[G, Change[KeyValue[K, V]]], prefix []byte, oldKey, newKey string) error {
+func (r *ranker[G, K, V]) updateTop(
+	in *Record[G, Change[KeyValue[K, V]]], headers []Header, prefix []byte, oldKey, newKey string,
+) error {
 	entry := r.top.beginUpdate(in.Key)
 	if entry == nil { // the task has failed
 		return nil
@@ -362,6 +364,6 @@ func (r *ranker[G, K, V]) updateTop(in *Record[G, Change[KeyValue[K, V]]], prefi
 	if r.topExpiry != nil && len(top) > 0 {
 		r.topExpiry.beforeWrite(entry, ts)
 	}
-	r.top.set(entry, Opt[[]KeyValue[K, V]]{top, len(top) > 0}, ts)
+	r.top.set(entry, Opt[[]KeyValue[K, V]]{top, len(top) > 0}, ts, headers)
 	return nil
 }

@@ -217,15 +217,17 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 	for _, sp := range overlapping {
 		a.trackResize(sp, start, end) // joins find it by its old bounds until the commit
 		a.markDirty(sp)
+		a.setHeaders(sp, r.Headers)
 		// Retract the old session. As in Kafka Streams, that is skipped if the result is a single
 		// instant.
 		if a.emitEach && start != end {
-			a.emitTombstone(sp, sp.start, sp.end)
+			a.emitTombstone(sp, sp.start, sp.end, r.Headers)
 		}
 	}
 	if len(overlapping) == 0 {
 		a.insert(sessions, &span[K, A]{start: start, end: end})
 		a.markDirty(sessions.list[i])
+		a.setHeaders(sessions.list[i], r.Headers)
 	} else {
 		for _, sp := range overlapping[1:] {
 			sp.removed = true
@@ -244,7 +246,7 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 		a.scheduleFinalEmit(merged) // only with EmitFinal
 	}
 	if a.emitEach {
-		a.emitSpan(merged)
+		a.emitSpan(merged, r.Headers)
 	}
 	return nil
 }

@@ -135,7 +135,7 @@ func (a *slidingAggregator[K, V, A]) process(r *Record[K, V]) error {
 		if value, ok := rightSeed.value.Get(); ok && !windows.hasStart(ts+1) {
 			right := a.newWindow(windows, ts+1)
 			a.announceUpdate(right, r)
-			a.set(right, value, rightSeed.time)
+			a.set(right, value, rightSeed.time, r.Headers)
 		}
 	}
 	// The order of the updates is that of Kafka Streams.
@@ -197,7 +197,7 @@ func (a *slidingAggregator[K, V, A]) add(sp *span[K, A], agg Opt[A], r *Record[K
 	}
 	a.announceUpdate(sp, r)
 	a.saveOldValue(sp)
-	a.set(sp, a.f(r.Key, r.Value, agg).value, ts)
+	a.set(sp, a.f(r.Key, r.Value, agg).value, ts, r.Headers)
 }
 
 // announceUpdate must be called before r changes or creates the window sp.
@@ -208,16 +208,17 @@ func (a *slidingAggregator[K, V, A]) announceUpdate(sp *span[K, A], r *Record[K,
 	}
 }
 
-func (a *slidingAggregator[K, V, A]) set(sp *span[K, A], value A, ts moldau.Timestamp) {
+func (a *slidingAggregator[K, V, A]) set(sp *span[K, A], value A, ts moldau.Timestamp, headers []Header) {
 	if !sp.owner.hasStart(sp.start) {
 		a.insert(sp.owner, sp)
 		a.scheduleFinalEmit(sp) // only with EmitFinal
 	}
 	a.markDirty(sp)
+	a.setHeaders(sp, headers)
 	sp.value = value
 	sp.time = ts
 	if a.emitEach {
-		a.emitSpan(sp)
+		a.emitSpan(sp, headers)
 	}
 }
 

@@ -136,7 +136,7 @@ type windowAggregator[K, V, A any] struct {
 	Windows
 	cache               *windowCache[K, A]
 	f                   func(K, V, Opt[A]) Opt[A]
-	emit                func(*window[K, A], *cacheEntry[K, A])
+	emit                func(*window[K, A], *cacheEntry[K, A], []Header)
 	announce            announceFunc[K, A] // nil unless a view needs the updates that EmitFinal withholds
 	late                func(*Record[K, V])
 	emitEach, emitFinal bool
@@ -179,10 +179,12 @@ func openWindowAggregator[K, V, A any](
 	// record. RunIsolated keeps its failure from failing that record.
 	if !a.emitEach || o.emitFinal {
 		direct := a.emit
-		a.emit = func(w *window[K, A], r *cacheEntry[K, A]) { task.RunIsolated(n.name, func() { direct(w, r) }) }
+		a.emit = func(w *window[K, A], row *cacheEntry[K, A], headers []Header) {
+			task.RunIsolated(n.name, func() { direct(w, row, headers) })
+		}
 	}
 	if !a.emitEach && !o.emitFinal {
-		a.cache.emit = a.emit
+		a.cache.emit = func(w *window[K, A], row *cacheEntry[K, A]) { a.emit(w, row, w.headers.get(row.slot)) }
 	}
 	task.RegisterCache(n.index, a.cache.store, a.cache)
 	if err := a.cache.loadOpenWindows(); err != nil {
@@ -230,8 +232,12 @@ func (a *windowAggregator[K, V, A]) process(r *Record[K, V]) (err error) {
 		row.value = agg.value
 		row.present = agg.ok
 		row.time = max(row.time, r.Timestamp)
-		if a.emitEach && !a.emitFinal {
-			a.emit(win, row)
+		switch {
+		case a.emitFinal: // the store has no headers, so a final result has none
+		case a.emitEach:
+			a.emit(win, row, r.Headers)
+		default:
+			win.setHeaders(row, r.Headers)
 		}
 	}
 	if late {
@@ -246,7 +252,7 @@ func (a *windowAggregator[K, V, A]) emitWindow(w *window[K, A]) error {
 	return w.forEachEntry(func(entry *cacheEntry[K, A]) bool {
 		if entry.present {
 			w.store.NameRow(entry.rawKey) // so that a downstream failure can name the key
-			a.emit(w, entry)
+			a.emit(w, entry, nil /* headers */)
 		}
 		return true
 	})
@@ -256,11 +262,12 @@ func (a *windowAggregator[K, V, A]) emitWindow(w *window[K, A]) error {
 // of a window.
 func openWindowEmitter[K, V any](
 	t Table[Windowed[K], V], task *taskrunner.Task,
-) func(*window[K, V], *cacheEntry[K, V]) {
+) func(*window[K, V], *cacheEntry[K, V], []Header) {
 	next := t.out.open(task)
 	out := new(Record[Windowed[K], Change[V]])
-	return func(w *window[K, V], entry *cacheEntry[K, V]) {
-		*out = Record[Windowed[K], Change[V]]{Key: newWindowed(entry.key, w.start, w.end), Timestamp: entry.time}
+	return func(w *window[K, V], entry *cacheEntry[K, V], headers []Header) {
+		key := newWindowed(entry.key, w.start, w.end)
+		*out = Record[Windowed[K], Change[V]]{Key: key, Timestamp: entry.time, Headers: headers}
 		out.Value = Change[V]{New: Opt[V]{entry.value, entry.present}, Old: w.popOldValue(entry)}
 		next(out)
 	}

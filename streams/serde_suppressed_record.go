@@ -20,6 +20,7 @@ type suppressedRecord struct {
 	topic     string // position of the input record that caused the latest change
 	partition int32
 	offset    moldau.Offset
+	headers   []Header // of the latest change
 }
 
 // suppressFormatVersion is the version of Kafka Streams' suppress changelog format: the record
@@ -57,7 +58,11 @@ func (r *suppressedRecord) append(b []byte) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(r.offset))
 	b = append(binary.BigEndian.AppendUint32(b, uint32(len(r.topic))), r.topic...)
 	b = binary.BigEndian.AppendUint32(b, uint32(r.partition))
-	b = binary.BigEndian.AppendUint32(b, 0) // header count
+	b = binary.BigEndian.AppendUint32(b, uint32(len(r.headers)))
+	for _, h := range r.headers {
+		b = appendValue(b, notNull(h.Key))
+		b = appendValue(b, h.Value)
+	}
 	b = appendValue(b, r.prior)
 	if r.prior != nil && r.old != nil && bytes.Equal(r.prior, r.old) {
 		same := int32(sameAsPriorLength)
@@ -84,8 +89,9 @@ func (r *suppressedRecord) parse(b []byte) error {
 	r.topic = string(in.readBytes(int(in.readInt32())))
 	r.partition = in.readInt32()
 	for n := in.readInt32(); n > 0 && !in.truncated; n-- {
-		in.readValue() // skips a header's key, and then its value
-		in.readValue()
+		key, _ := in.readValue()
+		value, _ := in.readValue()
+		r.headers = append(r.headers, Header{Key: key, Value: value})
 	}
 	r.prior, _ = in.readValue()
 	same := false

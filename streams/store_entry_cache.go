@@ -31,7 +31,8 @@ type entryCache[K, V any] struct {
 	keySuffix []byte // appended to each store key if the cache belongs to a window
 	complete  bool   // the store has no entries besides the cached ones
 
-	oldValues map[int32]Opt[V] // last emitted value by slot; nil if old values are not needed
+	oldValues map[int32]Opt[V]     // last emitted value by slot; nil if old values are not needed
+	headers   updateHeaders[int32] // by slot
 
 	index map[string]int32 // slot by serialized key
 	slots []cacheEntry[K, V]
@@ -348,6 +349,17 @@ func (c *entryCache[K, V]) saveOldValue(entry *cacheEntry[K, V]) {
 	}
 }
 
+// setHeaders sets the headers of the update that the commit emits for entry, which must be dirty.
+func (c *entryCache[K, V]) setHeaders(entry *cacheEntry[K, V], headers []Header) {
+	if c.headers.isUnaffectedBy(headers) {
+		return
+	}
+	c.size += c.headers.set(entry.slot, headers)
+	if c.size > overshootFactor*c.maxSize {
+		c.store.RequestCommit()
+	}
+}
+
 // emittedValue returns the value of entry that downstream operators last received. Tables emit one
 // after another during a commit, so a join must use the other side's emitted value. Otherwise it
 // would report an old result that it never emitted (KAFKA-4609).
@@ -427,4 +439,5 @@ func (c *entryCache[K, V]) markClean() {
 		}
 	}
 	c.dirty, c.sorted = c.dirty[:0], c.sorted[:0]
+	c.size -= c.headers.reset()
 }

@@ -33,7 +33,8 @@ type spanCache[K, V any] struct {
 	lastExpired     string            // last key popped from expiry, to skip duplicates
 
 	// What is sent downstream.
-	forward       func(Windowed[K], Change[V], moldau.Timestamp)
+	forward       func(Windowed[K], Change[V], moldau.Timestamp, []Header)
+	headers       updateHeaders[*span[K, V]]
 	emitOnCommit  bool // each commit emits the spans that have changed
 	emitFinal     bool // each span is emitted once, when it closes
 	sendOldValues bool // a downstream operator needs old values
@@ -136,8 +137,8 @@ func openSpanCache[K, V any](
 		emitFinal:       o.emitFinal,
 		sendOldValues:   t.store.sendOldValues && !o.emitFinal,
 		dropped:         task.DropCounters(t.out.node.name),
-		forward: func(k Windowed[K], c Change[V], ts moldau.Timestamp) {
-			*out = Record[Windowed[K], Change[V]]{Key: k, Value: c, Timestamp: ts}
+		forward: func(k Windowed[K], c Change[V], ts moldau.Timestamp, headers []Header) {
+			*out = Record[Windowed[K], Change[V]]{Key: k, Value: c, Timestamp: ts, Headers: headers}
 			next(out)
 		},
 	}
@@ -308,6 +309,17 @@ func (s *spanCache[K, V]) markDirty(sp *span[K, V]) {
 	}
 }
 
+// setHeaders sets the headers of the updates that the commit emits for sp, if it emits any.
+func (s *spanCache[K, V]) setHeaders(sp *span[K, V], headers []Header) {
+	if !s.emitOnCommit || s.headers.isUnaffectedBy(headers) {
+		return
+	}
+	s.memBytes += s.headers.set(sp, headers)
+	if s.memBytes > overshootFactor*s.store.CacheBytes() {
+		s.store.RequestCommit()
+	}
+}
+
 // trackResize must be called before sp gets the bounds start and end, or is merged into a span with
 // those bounds. It lets joins find sp by its old bounds until the commit.
 func (s *spanCache[K, V]) trackResize(sp *span[K, V], start, end moldau.Timestamp) {
@@ -327,7 +339,7 @@ func (s *spanCache[K, V]) scheduleFinalEmit(sp *span[K, V]) {
 }
 
 // emitSpan emits the current value of sp.
-func (s *spanCache[K, V]) emitSpan(sp *span[K, V]) {
+func (s *spanCache[K, V]) emitSpan(sp *span[K, V], headers []Header) {
 	ts := sp.end
 	if s.layout.timestamped {
 		ts = sp.time
@@ -339,15 +351,15 @@ func (s *spanCache[K, V]) emitSpan(sp *span[K, V]) {
 	if s.emitOnCommit || s.emitFinal {
 		s.store.NameRow(sp.owner.rawKey) // so that a downstream failure can name the key
 	}
-	s.forward(newWindowed(sp.owner.key, sp.start, sp.end), change, ts)
+	s.forward(newWindowed(sp.owner.key, sp.start, sp.end), change, ts, headers)
 }
 
 // emitTombstone retracts the window of sp that had the bounds start and end.
-func (s *spanCache[K, V]) emitTombstone(sp *span[K, V], start, end moldau.Timestamp) {
+func (s *spanCache[K, V]) emitTombstone(sp *span[K, V], start, end moldau.Timestamp, headers []Header) {
 	change := Change[V]{Old: sp.old}
 	sp.emitted = false
 	sp.old = None[V]()
-	s.forward(newWindowed(sp.owner.key, start, end), change, end)
+	s.forward(newWindowed(sp.owner.key, start, end), change, end, headers)
 }
 
 // emitClosed emits the spans that have closed, ordered by end and key, if EmitFinal is set. It must
@@ -380,7 +392,7 @@ func (s *spanCache[K, V]) emitClosed() error {
 			return err
 		}
 		if i := ks.search(start); i < len(ks.list) && ks.list[i].start == start && ks.list[i].end == end {
-			s.emitSpan(ks.list[i])
+			s.emitSpan(ks.list[i], nil /* headers */)
 		}
 		if ks.ringIndex < 0 {
 			for _, sp := range ks.list {
@@ -403,12 +415,13 @@ func (s *spanCache[K, V]) Emit() {
 		return
 	}
 	for _, sp := range s.dirty {
+		headers := s.headers.get(sp)
 		if sp.emitted && sp.isSuperseded() {
 			sp.owner.resized = slices.DeleteFunc(sp.owner.resized, func(other *span[K, V]) bool { return other == sp })
-			s.emitTombstone(sp, sp.stored.start, sp.stored.end)
+			s.emitTombstone(sp, sp.stored.start, sp.stored.end, headers)
 		}
 		if !sp.removed {
-			s.emitSpan(sp)
+			s.emitSpan(sp, headers)
 		}
 	}
 }
@@ -459,6 +472,7 @@ func (s *spanCache[K, V]) Committed() {
 		sp.stored.exists = true
 		sp.dirty = false
 	}
+	s.memBytes -= s.headers.reset()
 	// Sweep three keys per modified span. Evicting a key takes up to two steps, and a third goes to
 	// the key that is moved into its place in the ring. With fewer steps, keys could be added as
 	// fast as they are evicted, and the cache would never shrink.

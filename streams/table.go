@@ -229,11 +229,12 @@ func (t Table[K, V]) ToStream(opts ...Option) Stream[K, V] {
 // tableWriter applies an operator's updates to a table in one task. Updates are emitted either at
 // commit or immediately.
 type tableWriter[K, V any] struct {
-	task   *taskrunner.Task
-	node   *node
-	cache  *entryCache[K, V]
-	emit   func(*cacheEntry[K, V]) // nil if updates are emitted at commit
-	expiry *rowExpiry[K, V]        // nil without a time to live
+	task        *taskrunner.Task
+	node        *node
+	cache       *entryCache[K, V]
+	emit        func(*cacheEntry[K, V], []Header) // nil if updates are emitted at commit
+	expiry      *rowExpiry[K, V]                  // nil without a time to live
+	hasChildren bool                              // an operator receives the updates
 }
 
 // openWriter opens the table's cache and its downstream operators in task.
@@ -241,9 +242,9 @@ func (t Table[K, V]) openWriter(task *taskrunner.Task, o *options) *tableWriter[
 	cache := t.openCache(task)
 	next := t.out.open(task)
 	out := new(Record[K, Change[V]])
-	w := &tableWriter[K, V]{task: task, node: t.out.node, cache: cache}
-	emit := func(entry *cacheEntry[K, V]) {
-		*out = Record[K, Change[V]]{Key: entry.key, Timestamp: entry.time}
+	w := &tableWriter[K, V]{task: task, node: t.out.node, cache: cache, hasChildren: len(t.out.children) > 0}
+	emit := func(entry *cacheEntry[K, V], headers []Header) {
+		*out = Record[K, Change[V]]{Key: entry.key, Timestamp: entry.time, Headers: headers}
 		out.Value = Change[V]{New: Opt[V]{entry.value, entry.present}, Old: cache.popOldValue(entry)}
 		next(out)
 	}
@@ -251,7 +252,9 @@ func (t Table[K, V]) openWriter(task *taskrunner.Task, o *options) *tableWriter[
 		w.emit = emit
 	} else {
 		// At a commit there is no current record, so RunIsolated handles each failure on its own.
-		cache.emit = func(entry *cacheEntry[K, V]) { task.RunIsolated(w.node.name, func() { emit(entry) }) }
+		cache.emit = func(entry *cacheEntry[K, V]) {
+			task.RunIsolated(w.node.name, func() { emit(entry, cache.headers.get(entry.slot)) })
+		}
 	}
 	if o.timeToLive.ok {
 		w.openExpiry(t.store)
@@ -271,8 +274,8 @@ func (w *tableWriter[K, V]) beginUpdate(key K) *cacheEntry[K, V] {
 	return entry
 }
 
-// set stores the new value of entry and, with EmitEach, emits it.
-func (w *tableWriter[K, V]) set(entry *cacheEntry[K, V], value Opt[V], ts moldau.Timestamp) {
+// set stores the new value of entry and, with EmitEach, emits it. The update gets the given headers.
+func (w *tableWriter[K, V]) set(entry *cacheEntry[K, V], value Opt[V], ts moldau.Timestamp, headers []Header) {
 	expires := w.expiry != nil && value.ok
 	if expires {
 		w.expiry.beforeWrite(entry, ts) // schedules the row's removal
@@ -282,7 +285,9 @@ func (w *tableWriter[K, V]) set(entry *cacheEntry[K, V], value Opt[V], ts moldau
 	entry.present = value.ok
 	entry.time = ts
 	if w.emit != nil {
-		w.emit(entry)
+		w.emit(entry, headers)
+	} else if w.hasChildren {
+		w.cache.setHeaders(entry, headers)
 	}
 	if expires { // an old update may have expired already
 		w.removeDueRows()

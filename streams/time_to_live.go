@@ -112,7 +112,7 @@ func (w *tableWriter[K, V]) expireBy(entry *cacheEntry[K, V], nextUpdate moldau.
 	defer func() { *deletion = outer }()
 	*deletion = Some(min(saturate.Add(expiry, w.expiry.ttl.grace), nextUpdate))
 	// A failure here must not fail the current record, which only advanced the clock.
-	w.task.RunIsolated(w.node.name, func() { w.set(entry, None[V](), expiry) })
+	w.task.RunIsolated(w.node.name, func() { w.set(entry, None[V](), expiry, nil /* headers */) })
 }
 
 // mayHaveMissedRow reports whether a record with timestamp ts is so late that the row it belongs to
