@@ -318,7 +318,9 @@ func TestBoundedRunKeepsRowsForHeldLookups(t *testing.T) {
 	r.sendAt("in1", "a", 1095)
 	for _, topic := range []string{"in0", "in1", "in2"} {
 		r.sendToAllPartitions(topic, 1170)
+		r.sendToAllPartitions(topic, 1170)
 	}
+	textRun{r}.runBounded(true /* keepOpen */)
 	textRun{r}.runBounded(false /* keepOpen */)
 	if got := r.matchTimes(); !slices.Equal(got, []int64{1095}) {
 		t.Errorf("the lookups at %v found the row, want that at 1095", got)
