@@ -15,7 +15,7 @@ func (b *Builder) addDetours() {
 	}
 	g, undo := b.previewDetours(needed)
 	objections := filterNodes(g.sources, func(source *node) bool {
-		return g.takesTurns(source) || g.mergesWithOwnOrigin(source) || g.copiesCanOvertake(source)
+		return g.takesTurns(source) || g.mergesWithOwnOrigin(source) || g.cannotKeepOrder(source)
 	})
 	needed = slices.DeleteFunc(needed, func(d *detour) bool {
 		return slices.ContainsFunc(objections, func(source *node) bool { return g.subOf[source] == g.subOf[d.to] })
@@ -104,29 +104,54 @@ func (g *flowGraph) mergesWithOwnOrigin(source *node) bool {
 	return sharesNode(reachable(beforeDetour, source), reachable(beforeDetour, g.meets[source]...))
 }
 
-// copiesCanOvertake reports whether source is a detour whose records the task could not keep ahead of
-// their repartitioned copies. The task relies on a record having the timestamp of the input record that
-// it results from, and on its copies having no lower one.
-func (g *flowGraph) copiesCanOvertake(source *node) bool {
+// cannotKeepOrder reports whether source is a detour that would change when records are processed.
+func (g *flowGraph) cannotKeepOrder(source *node) bool {
 	if source.detourFrom == nil {
 		return false
 	}
-	mayChangeTimestamps := func(n *node) bool {
-		usesState := n.table || (len(n.stores) > 0 && !g.isTableJoin(n))
-		return n.custom || n.maxDelay > 0 || usesState
+	// A record that a timer or a clock emits is read and counted differently from an input record.
+	emitsByClock := func(n *node) bool { return n.custom || n.maxDelay > 0 || n.expiresRows }
+	// The processors of a task share a clock, which does not run ahead with the detour's feeders.
+	isProcessor := func(n *node) bool { return n.custom }
+	return slices.ContainsFunc(taskAncestors(source.detourFrom), emitsByClock) ||
+		slices.ContainsFunc(g.pathsOfCopies(source), isProcessor) ||
+		g.storesCopiesOnTheirWay(source)
+}
+
+// storesCopiesOnTheirWay reports whether the copies of a detour's records pass state between two
+// repartition topics. A header tells from which record a copy results, and state does not keep that.
+func (g *flowGraph) storesCopiesOnTheirWay(detour *node) bool {
+	results := g.resultsOfFeeders(detour)
+	paths := g.pathsOfCopies(detour)
+	return slices.ContainsFunc(paths, func(n *node) bool {
+		isBehindTopic := sharesNode(taskSources(n), paths)
+		if g.isTableJoin(n) && n.maxDelay == 0 { // it stores nothing, but may read copies
+			return isBehindTopic && sharesNode(n.joinedWith, results)
+		}
+		return isBehindTopic && (n.table || len(n.stores) > 0)
+	})
+}
+
+// describeCopies tells the runtime which topics have the copies of each detour's records.
+func (g *flowGraph) describeCopies() {
+	for _, detour := range filterNodes(g.sources, func(n *node) bool { return n.detourFrom != nil }) {
+		flow := g.flows[detour]
+		for _, source := range g.copySources(detour) {
+			flow.Copies = append(flow.Copies, g.flows[source])
+		}
+		for _, n := range g.pathsOfCopies(detour) {
+			if n.kind == sourceNode {
+				g.flows[n].CopyOf = append(g.flows[n].CopyOf, flow)
+			}
+		}
 	}
-	// A windowed aggregation can emit for an earlier window, as when it replaces a session.
-	mayLowerTimestamps := func(n *node) bool { return n.custom || n.grace != nil }
-	pathsOfCopies := reachable(g.predecessors, g.copySources(source)...)
-	// A task drains one detour at a time, so none may wait for another one behind it.
-	feedsDetourOfTask := func(n *node) bool {
-		return slices.ContainsFunc(g.sources, func(other *node) bool {
-			return other.detourFrom != nil && g.subOf[other] == g.subOf[source] && slices.Contains(g.feeders(other), n)
-		})
-	}
-	return slices.ContainsFunc(taskAncestors(source.detourFrom), mayChangeTimestamps) ||
-		sharesNode(filterNodes(g.resultsOfFeeders(source), mayLowerTimestamps), pathsOfCopies) ||
-		slices.ContainsFunc(g.resultsOfFeeders(source), feedsDetourOfTask)
+}
+
+// pathsOfCopies returns the nodes through which the records before a detour reach its copySources,
+// including those.
+func (g *flowGraph) pathsOfCopies(detour *node) []*node {
+	upstream := reachable(g.predecessors, g.copySources(detour)...)
+	return filterNodes(g.resultsOfFeeders(detour), func(n *node) bool { return slices.Contains(upstream, n) })
 }
 
 // resultsOfFeeders returns the nodes that the records of the sources before a detour reach, on any path.

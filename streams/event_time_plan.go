@@ -37,11 +37,7 @@ func newFlowGraph(subs [][]*node) *flowGraph {
 	// so that an idle one can follow the watermark of its group.
 	g.describeSinks()
 	g.groupSources()
-	for _, detour := range filterNodes(g.sources, func(n *node) bool { return n.detourFrom != nil }) {
-		for _, source := range g.copySources(detour) {
-			g.flows[detour].Copies = append(g.flows[detour].Copies, g.flows[source])
-		}
-	}
+	g.describeCopies()
 	g.forceEmitEach()
 	return g
 }

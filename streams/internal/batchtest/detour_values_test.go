@@ -71,6 +71,10 @@ func TestNoDetourThatChangesValues(t *testing.T) {
 	if !hasDetourFor[plain](t, nil) || !hasDetourFor(t, serde.JSON[zoned]()) {
 		t.Error("a plain struct, or a time with a declared serde, gets no detour")
 	}
+	unreachable := func([]byte, int64) ([]byte, error) { return nil, serde.ErrTemporary }
+	if !hasDetourFor(t, serde.Of(unreachable, serde.Int64.Decode)) {
+		t.Error("an outage of a serde's service changes the topology")
+	}
 }
 
 func TestDetourReportsLossySerde(t *testing.T) {

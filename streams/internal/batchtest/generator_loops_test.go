@@ -24,8 +24,10 @@ func TestGeneratedLoops(t *testing.T) {
 	for seed := range *loopSeeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			if err := runGenerated(t, seed, scenario{loops: true}, func(*taskrunner.Plan) {}); err != nil {
-				t.Error(err)
+			for _, s := range []scenario{{loops: true}, {loops: true, jitter: true}} {
+				if err := runGenerated(t, seed, s, func(*taskrunner.Plan) {}); err != nil {
+					t.Error(err)
+				}
 			}
 		})
 	}
@@ -39,6 +41,9 @@ func (g *generator) loop(depth int) *generatedStream {
 		s = derive(s.Repartition(), s.want, "repartition", s)
 	}
 	kind := g.IntN(8)
+	if g.jitter && s.unique && kind < 6 {
+		return g.markRepetitions(s, kind%3)
+	}
 	if !g.isOrdered() || (kind < 3 && !s.unique) {
 		return g.passThroughProcessor(s)
 	}
@@ -71,6 +76,23 @@ func (g *generator) loop(depth int) *generatedStream {
 	to.text = fmt.Sprintf("%s{%s}(%s)", name, s.text, readers.text)
 	to.origins |= s.origins
 	return to
+}
+
+// markRepetitions changes the records of s that have been seen before. All are unique, so a record can only
+// find its own copy, which passes the given number of other tasks.
+func (g *generator) markRepetitions(s *generatedStream, otherTasks int) *generatedStream {
+	idOf := func(_ string, v int64) string { return fmt.Sprint(v) }
+	byID := derive(streams.SelectKey(s.Stream, idOf), s.want, "byID", s)
+	byID = derive(byID.Repartition(streams.Partitions(generatedPartitions)), s.want, "repartition", byID)
+	copies := byID
+	for range otherTasks {
+		copies = g.repartitionByNewKey(copies)
+	}
+	seen := streams.SelectKey(copies.Stream, idOf).WithKeySerde(serde.String).GroupByKey().Reduce(sum)
+	marked := streams.LeftJoinTable(byID.Stream, seen, func(v int64, row streams.Opt[int64]) int64 {
+		return v + int64(uint16(orZero(row)))
+	})
+	return g.repartitionByNewKey(derive(marked, s.want, fmt.Sprint("markRepetitions", otherTasks), s))
 }
 
 func withParity(s *generatedStream, parity int64) *generatedStream {

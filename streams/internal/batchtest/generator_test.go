@@ -70,7 +70,7 @@ type generator struct {
 func generate(seed uint64, s scenario) *generator {
 	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0)), scenario: s, b: streams.NewBuilder()}
 	g.keys = 2 + g.IntN(7)
-	if g.IntN(4) == 0 || g.skewed {
+	if g.IntN(4) == 0 || g.skewed || g.jitter {
 		g.disorder = 1 + g.Int64N(20)
 	}
 	if g.late == someLate {

@@ -29,13 +29,14 @@ type instance struct {
 	config taskrunner.Config
 	now    func() time.Time
 
-	cutOff     atomic.Bool  // requests for the offsets fail
-	slowDetour atomic.Bool  // fetches return nothing for detours
-	topicLists atomic.Int32 // requests for all topics
-	generation int32
-	runner     *taskrunner.Instance
-	runners    []*taskrunner.Instance // including earlier ones
-	kill       context.CancelFunc     // stops the runner without a commit
+	cutOff       atomic.Bool  // requests for the offsets fail
+	slowDetour   atomic.Bool  // fetches return nothing for detours
+	losesCommits atomic.Bool  // offset commits have no effect, as if the instance crashed before each
+	topicLists   atomic.Int32 // requests for all topics
+	generation   int32
+	runner       *taskrunner.Instance
+	runners      []*taskrunner.Instance // including earlier ones
+	kill         context.CancelFunc     // stops the runner without a commit
 }
 
 func (i *instance) Join(_ context.Context, r cluster.JoinRequest) (cluster.Joined, error) {
@@ -59,6 +60,9 @@ func (i *instance) Heartbeat(context.Context, cluster.Member) error { return nil
 func (i *instance) CommitOffsets(
 	ctx context.Context, t cluster.Transaction, _ cluster.Member, offsets []cluster.Offset,
 ) error {
+	if i.losesCommits.Load() {
+		return nil
+	}
 	return i.Cluster.CommitOffsets(ctx, t, i.member, offsets)
 }
 

@@ -34,6 +34,7 @@ type scenario struct {
 	days         bool  // timestamps count days, and time windows are calendar months
 	arrivalOrder bool
 	loops        bool // many operators have a repartition topic that leads back to their task
+	jitter       bool // the records are out of order within the grace period
 	late         lateness
 }
 
@@ -83,6 +84,7 @@ func TestImperfectInput(t *testing.T) {
 		"arrival order":    {arrivalOrder: true, lagging: true},
 		"loops":            {loops: true, lagging: true, outliers: 1},
 		"unordered loops":  {loops: true, arrivalOrder: true, lagging: true},
+		"jittered loops":   {loops: true, jitter: true, lagging: true, outliers: 1},
 		"one late":         {late: oneLate, partitions: 1},
 		"late and lagging": {late: someLate, lagging: true, outages: true},
 		"late outliers":    {late: someLate, outliers: 3, partitions: 1},

@@ -82,6 +82,7 @@ func (w *Worker) commit() error {
 		if !t.commitNeeded {
 			continue
 		}
+		t.startStep() // the committed number then covers all that the task has written to its detours
 		// The checkpoint is the part of the offset metadata that says where the changelogs end.
 		if err := t.updateCheckpoint(); err != nil {
 			return err

@@ -2,14 +2,12 @@ package taskrunner
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/store"
 )
@@ -20,48 +18,6 @@ import (
 // DetourTopicSuffix ends the name of a topic that Build adds although the user has not asked for it,
 // and whose records must not be lost.
 const DetourTopicSuffix = "-detour-repartition"
-
-// originHeaderKey names the header that tells from which input record a record in a detour results.
-// The value is the partition and the offset as unsigned varints, followed by the topic. It is empty
-// for the output of a timer or a commit.
-const originHeaderKey = "moldau.origin"
-
-// DetourWriter sends the records of a task through a detour.
-type DetourWriter struct {
-	task    *Task
-	detour  *detour
-	headers headerBuffer
-}
-
-// NewDetourWriter returns a writer for the detour of t that has the given topic.
-func (t *Task) NewDetourWriter(topic string) *DetourWriter {
-	return &DetourWriter{
-		task:    t,
-		detour:  t.detourOf(t.sub.RepartitionSinks[topic]),
-		headers: headerBuffer{key: []byte(originHeaderKey)},
-	}
-}
-
-// IsBypassed reports whether records must go straight to the operator behind the detour.
-func (w *DetourWriter) IsBypassed() bool { return w.detour.isBypassed }
-
-// Send copies r to the task's own partition of the detour's topic.
-func (w *DetourWriter) Send(to *Topic, r *record.Record) error {
-	h := &w.headers
-	h.value = h.value[:0]
-	if topic, partition, offset, ok := w.task.RecordOrigin(); ok {
-		h.value = binary.AppendUvarint(h.value, uint64(partition))
-		h.value = binary.AppendUvarint(h.value, uint64(offset))
-		h.value = append(h.value, topic...)
-	}
-	h.all = append(h.all[:0], r.Headers...)
-	h.all = append(h.all, moldau.Header{Key: h.key, Value: h.value})
-	tagged := *r
-	tagged.Headers = h.all
-	// A sub-topology without stores gets more tasks when its input grows, but the detour keeps its
-	// partitions. Any task can continue their records. For the others, see checkDetourPartitions.
-	return to.SendTo(int(w.task.ID.Partition)%to.Partitions(), &tagged)
-}
 
 // DetourSampler chooses which keys or values of a detour are decoded and compared, as a store does.
 type DetourSampler struct {
@@ -95,37 +51,6 @@ func (s *DetourSampler) ReportLoss(cause error) error {
 		s.instance.log(msg, cause)
 	}
 	return nil
-}
-
-// stripOriginHeader moves the origin header of the current record, if it has one, to in.origin.
-func (in *Input) stripOriginHeader() {
-	origin, ok := lastHeader(in.raw.Headers, originHeaderKey)
-	in.origin = origin
-	if ok {
-		in.raw.Headers = in.raw.Headers[:len(in.raw.Headers)-1]
-	}
-}
-
-// RecordOrigin returns the position of the current input record. Behind a detour, it returns that of the
-// record which the task was processing when it wrote to the detour. ok is false if there is none.
-func (t *Task) RecordOrigin() (topic string, partition int32, offset moldau.Offset, ok bool) {
-	in := t.In
-	if in == nil {
-		return "", 0, 0, false
-	}
-	if !in.source.Flow.IsDetour {
-		return in.Topic, in.Partition, in.Offset, true
-	}
-	number, numberBytes := binary.Uvarint(in.origin)
-	if numberBytes <= 0 {
-		return "", 0, 0, false
-	}
-	rest := in.origin[numberBytes:]
-	position, positionBytes := binary.Uvarint(rest)
-	if positionBytes <= 0 {
-		return "", 0, 0, false
-	}
-	return string(rest[positionBytes:]), int32(number), moldau.Offset(position), true
 }
 
 // checkDetourPartitions verifies that each task with stores has its own partition in the detours that

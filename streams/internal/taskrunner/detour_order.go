@@ -1,7 +1,7 @@
 package taskrunner
 
 import (
-	"math"
+	"hash/crc32"
 	"slices"
 
 	"github.com/moldau/moldau"
@@ -10,194 +10,167 @@ import (
 // A task sends each record of a source (the feeder) through a detour, and may receive copies of that
 // record through repartition topics. The record must leave the detour before the task processes a copy
 // of it, or of a later record of the feeder. Otherwise a stream could find its own update in a table.
+// Timestamps do not ensure that, because they may decrease.
 //
-// Build ensures that a record keeps its timestamp on the way to the detour, that no copy has a lower
-// one, and that the detour goes first if they are equal. The merge by timestamp then gives the right
-// order, because of two rules:
-//  1. The unprocessed records of a detour are in timestamp order. A record of the feeder that is older
-//     than its predecessors is held until the detour is drained.
-//  2. A copy does not pass an empty detour whose records may still be on their way.
+// The task therefore numbers its steps: each record that it processes, and each commit. A record in a
+// detour and its copies carry the number of the step that wrote them (detour_headers.go). A copy is held
+// while the detour has a record of that step or an earlier one. The merge continues without the copy's
+// lane meanwhile, as if the copy were not written yet. The feeder waits for nothing.
 //
 // With ArrivalOrder, the task holds the feeder until it has drained what an earlier run has left in the
 // detour, and then bypasses the detour.
-//
-// Neither rule counts the records that return, because some may have been skipped or deleted. The task
-// commits the number of the feeders' records that it has processed. A poll of the group's offsets (a
-// snapshot) that shows this number also has an end offset of the detour that covers those records.
 
-// detourEntry names the number of processed records of all feeders in the offset metadata.
-const detourEntry = "/detour"
+// detourStepEntry names the entry of the offset metadata below which all steps are committed.
+const detourStepEntry = "/detour"
 
-// detourHighPrefix and the topic of a detour name the entry for detour.high.
-const detourHighPrefix = "/detour/"
+// step is the number of a step. Like all values in the offset metadata, it has the type of a timestamp.
+type step = moldau.Timestamp
+
+// maxStepsPerMillisecond is far more than a task can take.
+const maxStepsPerMillisecond = 1 << 16
 
 // detour is the state of one detour in a task.
 type detour struct {
+	flow *Flow
+	id   uint32 // identifies the detour in the headers of copies
 	lane *Input // has the records that this task has written; nil if another task reads them
-	// high is the highest merge time that the unprocessed records can have, or NoTimestamp if the detour
-	// was drained after the last record of its feeders. It is committed with the offsets of all inputs,
-	// so it also survives a reset of the feeders' offsets.
-	high       *moldau.Timestamp
-	fed        *moldau.Timestamp // the task's detourEntry
-	lastFed    moldau.Timestamp  // the value of fed after the last record of this detour's feeders
-	isClosing  bool              // with ArrivalOrder, the feeders are held until it is drained
-	isBypassed bool              // it has been closed
+	// feederTime is the timestamp of the feeders' last record.
+	feederTime moldau.Timestamp
+	lastStep   step // no later step has written to the detour
+	isBypassed bool
 }
 
-// detourWait is what the copies in one partition need from one detour.
-type detourWait struct {
-	*detour
-	// The copies below end result from the records that the feeders had delivered when the task's
-	// detourEntry had the value fedBefore.
-	end       moldau.Offset
-	fedBefore moldau.Timestamp
-}
-
-// detourOf returns the state of the detour with the given flow.
-func (t *Task) detourOf(f *Flow) *detour {
-	type key struct{ flow *Flow }
-	return Once(t, key{f}, func() *detour { return &detour{} })
+// openDetours must run before the operators are built.
+func (t *Task) openDetours() {
+	for _, source := range t.sub.Sources {
+		if !source.Flow.IsDetour {
+			continue
+		}
+		t.lastStep = t.metadataEntry(detourStepEntry)
+		t.detours = append(t.detours, &detour{
+			flow:       source.Flow,
+			id:         crc32.ChecksumIEEE([]byte(source.Topic)),
+			feederTime: moldau.NoTimestamp,
+			lastStep:   *t.lastStep - 1,
+		})
+		delete(t.metadata, detourStepEntry+"/"+source.Topic) // only earlier versions use it
+	}
+	if len(t.detours) > 0 {
+		// Without transactions, a crash leaves the records of uncommitted steps behind. The wall
+		// clock keeps the task from using their numbers again.
+		t.skipStepsUntil(t.worker.now * maxStepsPerMillisecond)
+		t.startStep()
+	}
 }
 
 // connectDetours tells the inputs of an opening task which detours they feed and which they follow.
 func (t *Task) connectDetours() {
-	for _, returned := range t.inputs {
-		flow := returned.source.Flow
-		if !flow.IsDetour || returned.split == nil { // it is split into lanes if its order matters
+	for _, d := range t.detours {
+		at := slices.IndexFunc(t.inputs, func(p *inputPartition) bool { return p.source.Flow == d.flow })
+		if at < 0 || t.inputs[at].split == nil { // it is split into lanes if its order matters
 			continue
 		}
-		d := t.detourOf(flow)
 		ownLane := 1 + int(t.ID.Partition)
-		t.addLanes(returned, ownLane+1)
-		d.lane = returned.lanes[ownLane]
-		d.fed = t.metadataEntry(detourEntry)
-		d.lastFed = *d.fed
-		d.high = t.metadataEntry(detourHighPrefix + returned.source.Topic)
-		d.isClosing = t.worker.instance.config.ArrivalOrder
+		t.addLanes(t.inputs[at], ownLane+1)
+		d.lane = t.inputs[at].lanes[ownLane]
 		for _, p := range t.inputs {
-			if slices.Contains(flow.Feeders, p.source.Flow) {
+			if slices.Contains(d.flow.Feeders, p.source.Flow) {
 				p.fedDetours = append(p.fedDetours, d)
 			}
-			if slices.Contains(flow.Copies, p.source.Flow) {
-				p.detourWaits = append(p.detourWaits, detourWait{detour: d, fedBefore: *d.fed})
+			if slices.Contains(d.flow.Copies, p.source.Flow) {
+				p.copiedDetours = append(p.copiedDetours, d)
 			}
 		}
 	}
 }
 
-// feedDetours notes that the record of in is about to be processed.
-func (in *Input) feedDetours() {
-	for _, d := range in.fedDetours {
-		if !d.isBypassed {
-			*d.fed++
-			d.lastFed = *d.fed
-			*d.high = max(*d.high, in.ownKey().time)
-		}
+// startStep is called before each record, and when a commit has flushed the output.
+func (t *Task) startStep() {
+	if t.lastStep != nil {
+		*t.lastStep++
+		t.step = *t.lastStep
 	}
 }
 
-// hasReturned reports whether the task has processed all that it had written to d when its detourEntry
-// had the value fed.
-func (d *detour) hasReturned(fed moldau.Timestamp, latest *progressSnapshot) bool {
+// skipStepsUntil makes the next commit cover all steps up to last.
+func (t *Task) skipStepsUntil(last step) {
+	*t.lastStep = max(*t.lastStep, last)
+	t.commitNeeded = true
+}
+
+// blockingDetour returns a detour that must deliver more records before that of in is processed, or nil.
+func (t *Task) blockingDetour(in *Input) *detour {
+	if t.worker.instance.config.ArrivalOrder {
+		for _, d := range in.fedDetours {
+			d.isBypassed = d.isBypassed || t.hasReadBack(d, d.lastStep)
+			if !d.isBypassed {
+				return d
+			}
+		}
+	}
+	for _, d := range in.copiedDetours {
+		cause, isCopy := findCause(in.causes, d.id, t.ID.Partition)
+		if !isCopy || t.hasPassed(d, cause) {
+			continue
+		}
+		if cause >= *t.lastStep { // a crashed owner with a faster wall clock has written the copy
+			t.skipStepsUntil(cause)
+		}
+		return d
+	}
+	return nil
+}
+
+// hasPassed reports whether the task has processed all that the steps up to last have written to d.
+func (t *Task) hasPassed(d *detour, last step) bool {
+	if d.lane.ready {
+		return d.lane.detourStep > last
+	}
+	return t.hasReadBack(d, last)
+}
+
+// hasReadBack is hasPassed for an empty detour. It does not count the records that have returned, because
+// some may have been skipped or deleted. A poll of the group's offsets (a snapshot) that shows a step as
+// committed also has an end offset of the detour that covers the records of that step.
+func (t *Task) hasReadBack(d *detour, last step) bool {
+	latest := t.worker.instance.poller.latest.Load()
 	if latest == nil || !d.lane.isEmpty() {
 		return false
 	}
 	d.lane.refresh(latest) // sets known to the newest snapshot that the lane has caught up with
 	known := d.lane.known
-	return known != nil && known.partitions[d.lane.queue.TopicPartition].entries.get(detourEntry) >= fed
+	return known != nil && known.partitions[d.lane.queue.TopicPartition].entries.get(detourStepEntry) > last
 }
 
-// blockingDetour returns a detour that must be drained before the record of in is processed, or nil.
-func (in *Input) blockingDetour() *detour {
-	for _, d := range in.fedDetours {
-		if d.isClosing || in.ownKey().time < *d.high {
-			return d
+// holdBlockedInputs removes the root of the merge's heap while a decoded record of a detour must precede
+// it. It returns the lane of an empty detour for which the remaining root has to wait, or nil.
+func (t *Task) holdBlockedInputs() (awaited *Input) {
+	m := &t.merge
+	for len(m.heads) > 0 {
+		d := t.blockingDetour(m.heads[0])
+		if d == nil {
+			return nil
 		}
+		if !d.lane.ready {
+			return d.lane
+		}
+		m.held = append(m.held, m.heads[0])
+		m.removeRoot()
+		m.siftDown()
 	}
 	return nil
 }
 
-// holdFeeders applies rule 1 to the root of the merge's heap, which must not be empty. It moves a held
-// record behind the records of its detour, and returns the detour's lane if the root is still held.
-//
-// The task publishes the later time of a held record as its progress. The records in the detour would
-// otherwise wait for the copies of the held one, which would be a deadlock.
-func (t *Task) holdFeeders() (awaited *Input) {
+// releaseHeldInputs must be called when a detour has advanced. It returns the inputs to the heap that no
+// decoded record of a detour must precede any longer.
+func (t *Task) releaseHeldInputs() {
 	m := &t.merge
-	for {
-		root := m.heads[0]
-		d := root.blockingDetour()
-		if d == nil {
-			return nil
+	m.held = slices.DeleteFunc(m.held, func(in *Input) bool {
+		d := t.blockingDetour(in)
+		isReleased := d == nil || !d.lane.ready
+		if isReleased {
+			m.push(in)
 		}
-		if t.releaseIfDrained(d) {
-			continue
-		}
-		if d.lane.ready { // without transactions, a crash can have left records above high
-			*d.high = max(*d.high, d.lane.key.time)
-		}
-		behindDetour := mergeKey{time: *d.high + 1, order: math.MaxInt}
-		if !root.key.less(behindDetour) {
-			return d.lane
-		}
-		root.key = behindDetour
-		m.siftDown()
-	}
-}
-
-// releaseFeeders releases the held records whose detours are drained. A held record is far from the
-// root of the heap, so holdFeeders would not get to it while another input has a backlog.
-func (t *Task) releaseFeeders() {
-	for _, p := range t.inputs {
-		if len(p.fedDetours) == 0 {
-			continue
-		}
-		for _, in := range p.lanes {
-			if d := in.blockingDetour(); in.ready && d != nil {
-				t.releaseIfDrained(d)
-			}
-		}
-	}
-}
-
-// releaseIfDrained reports whether d is drained. If so, it puts all records back in the order of their
-// own timestamps.
-func (t *Task) releaseIfDrained(d *detour) bool {
-	if !d.hasReturned(d.lastFed, t.worker.instance.poller.latest.Load()) {
-		return false
-	}
-	*d.high = moldau.NoTimestamp
-	d.isBypassed = d.isBypassed || d.isClosing
-	d.isClosing = false
-	m := &t.merge
-	m.parked = append(m.parked, m.heads...)
-	m.heads = m.heads[:0]
-	for _, in := range m.parked {
-		in.key = in.ownKey()
-	}
-	m.unpark() // rebuilds the heap
-	t.voidGrants()
-	return true
-}
-
-// awaitDetours applies rule 2 to the record of in. It returns the offset below which the records of
-// its partition may be processed, and the lane of a detour if the record has to wait for that.
-func (in *Input) awaitDetours(latest *progressSnapshot) (end moldau.Offset, awaited *Input) {
-	end = maxOffset
-	for n := range in.detourWaits {
-		w := &in.detourWaits[n]
-		if w.isBypassed || w.lane.ready { // the merge orders a record that has arrived
-			continue
-		}
-		// A wait is renewed only once it is over. With a busy feeder, it might otherwise never end.
-		if in.Offset >= w.end && w.hasReturned(w.fedBefore, latest) {
-			w.end = max(in.Offset+1, in.queue.lastStableOffset())
-			w.fedBefore = *w.fed
-		}
-		if !w.hasReturned(w.fedBefore, latest) {
-			return 0, w.lane
-		}
-		end = min(end, w.end)
-	}
-	return end, nil
+		return isReleased
+	})
 }

@@ -59,6 +59,8 @@ type Flow struct {
 	// Copies is set for a detour. It has the sources of the same task that deliver results of the
 	// Feeders' records, and that must stay in order with the detour.
 	Copies []*Flow
+	// CopyOf has the detours for which this repartition topic is one of the Copies, or leads to one.
+	CopyOf []*Flow
 }
 
 // WatermarkInputs lists what may still deliver old records to a node of a task. The node's watermark

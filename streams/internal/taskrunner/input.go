@@ -38,8 +38,8 @@ type inputPartition struct {
 	split *splitter // nil unless the partition is split into lanes
 	grant grant     // caches which records need not wait for other inputs
 
-	fedDetours  []*detour    // through which the task sends the records of this partition
-	detourWaits []detourWait // for the detours whose records this partition has copies of
+	fedDetours    []*detour // through which the task sends the records of this partition
+	copiedDetours []*detour // whose records this partition has copies of
 }
 
 // Input is a sequence of records in one partition, positioned at its next record. It is either the
@@ -53,11 +53,11 @@ type Input struct {
 
 	*inputPartition
 	lane
+	detourHeaders
 	handler   SourceHandler
 	cursor    record.Cursor
 	raw       record.Record
-	origin    []byte        // in a detour, the value of the origin header of raw
-	key       mergeKey      // of the next record; later than Time while it waits for a detour
+	key       mergeKey      // of the next record
 	ready     bool          // the next record is decoded
 	next      moldau.Offset // earlier records are processed, and are skipped if they are read again
 	suspended bool          // this is a copy that an asynchronous operator holds
@@ -82,8 +82,8 @@ func (t *Task) loadNext(in *Input) error {
 		default:
 			t.stripWatermarkHeader(in)
 		}
-		if in.source.Flow.IsDetour {
-			in.stripOriginHeader()
+		if in.source.Internal {
+			in.stripDetourHeaders()
 		}
 		if in.raw.Offset < in.next {
 			continue
@@ -101,7 +101,7 @@ func (t *Task) loadNext(in *Input) error {
 			}
 			// Timers may fire before the record is processed.
 			in.ready = true
-			in.key = in.ownKey()
+			in.key = mergeKey{min(in.Time, maxMergeTime), in.order}
 			t.In = nil
 			return nil
 		}
@@ -121,6 +121,7 @@ func (t *Task) decode(in *Input) error {
 	t.worker.activity.at(in)
 	call := func() (err error) {
 		in.Time, err = in.handler.Decode(&in.raw)
+		in.Time += in.timeShift // a record in a detour takes the place of its input record
 		return err
 	}
 	if err := call(); err != nil {

@@ -22,7 +22,9 @@ type merge struct {
 	// which therefore does not wait for it. parked has the lagging inputs whose next record must
 	// wait. They stay out of the heap until the task's next round of records, so that they do not
 	// block the other sources.
-	parked  []*Input
+	parked []*Input
+	// held has the inputs whose next record must follow that of a detour; see detour_order.go.
+	held    []*Input
 	awaited *Input // the empty input for which the oldest record waits, or nil
 }
 
@@ -36,12 +38,8 @@ func (k mergeKey) less(other mergeKey) bool {
 	return k.time < other.time || (k.time == other.time && k.order < other.order)
 }
 
-// maxMergeTime is the highest time in the key of a record. A record that is held for a detour gets the
-// time after that of another, and maxTimestamp means that an input has no record.
-const maxMergeTime = maxTimestamp - 2
-
-// ownKey returns the key of the input's record, unless that is held for a detour.
-func (in *Input) ownKey() mergeKey { return mergeKey{min(in.Time, maxMergeTime), in.order} }
+// maxMergeTime is the highest time in the key of a record. maxTimestamp means that an input has no record.
+const maxMergeTime = maxTimestamp - 1
 
 // grant caches which records of a partition need not wait for other inputs: those below both
 // limits. It is reset when another lane runs empty or is parked.
@@ -77,8 +75,11 @@ func (t *Task) nextInput() (*Input, error) {
 				m.addEmpty(t, in)
 			}
 			m.siftDown()
+			if in.source.Flow.IsDetour {
+				t.releaseHeldInputs()
+			}
 		}
-		if len(m.heads) > 0 && m.heads[0].isGranted() && m.heads[0].blockingDetour() == nil {
+		if len(m.heads) > 0 && m.heads[0].isGranted() && t.blockingDetour(m.heads[0]) == nil {
 			return m.heads[0], nil
 		}
 	}
@@ -98,8 +99,8 @@ func (t *Task) searchNextInput() (*Input, error) {
 		if len(m.parked) == 0 {
 			m.awaited = nil
 		}
+		awaited := t.holdBlockedInputs()
 		if len(m.heads) > 0 {
-			awaited := t.holdFeeders()
 			if awaited == nil {
 				awaited = t.renewGrant(m.heads[0])
 			}
@@ -146,7 +147,6 @@ func (t *Task) startRound() error {
 		}
 	}
 	t.merge.unpark()
-	t.releaseFeeders()
 	arrivalOrder := t.worker.instance.config.ArrivalOrder
 	// A source is not Ordered if no result depends on the order of its records.
 	mayHaveNoWaiter := func(f *Flow) bool { return f.Lagging || !f.Ordered || arrivalOrder }
@@ -246,12 +246,11 @@ func (m *merge) siftDown() {
 // is furthest behind, or nil if the grant covers head.
 func (t *Task) renewGrant(head *Input) (awaited *Input) {
 	g := unlimitedGrant() // each input that head must wait for lowers the limits
-	latest := t.worker.instance.poller.latest.Load()
-	g.offset, awaited = head.awaitDetours(latest)
-	if awaited != nil || t.worker.instance.config.ArrivalOrder {
+	if t.worker.instance.config.ArrivalOrder {
 		head.grant = g
-		return awaited
+		return nil
 	}
+	latest := t.worker.instance.poller.latest.Load()
 	containsHead := func(c *cut) bool { return head.Offset < c.offsets[head.queue.TopicPartition] }
 	for _, in := range t.merge.empty {
 		if !head.source.Flow.waitsFor(in.source.Flow) {

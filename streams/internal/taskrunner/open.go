@@ -32,6 +32,7 @@ func (w *Worker) openTask(t *Task) error {
 	}
 	t.openSinks()           // creates the watermarks of the outputs
 	t.openProcessorClocks() // creates the event times of the user's processors
+	t.openDetours()
 	newHandlers := t.sub.Open(t)
 	w.activity.enter(nil)
 	if err := cmp.Or(t.fatal, t.lifecycleError()); err != nil {

@@ -14,6 +14,7 @@ import (
 // SuspendedRecord is the context in which the rest of a record is processed.
 type SuspendedRecord struct {
 	in               *Input           // nil if there was no current record
+	step             step             // orders the record among those in the task's detours
 	update           bufferedUpdate   // set if a cache was emitting an update instead of a record
 	streamTime       moldau.Timestamp // the task's stream time at the suspension
 	emittingBuffered bool             // the task was emitting the updates that its operators had buffered
@@ -30,11 +31,19 @@ func (s SuspendedRecord) blamed() *Input {
 }
 
 func (t *Task) recordContext() SuspendedRecord {
-	return SuspendedRecord{t.In, t.update, t.StreamTime, t.emittingBuffered, t.inWallClockTimer}
+	return SuspendedRecord{
+		in:               t.In,
+		step:             t.step,
+		update:           t.update,
+		streamTime:       t.StreamTime,
+		emittingBuffered: t.emittingBuffered,
+		inWallClockTimer: t.inWallClockTimer,
+	}
 }
 
 func (t *Task) setRecordContext(s SuspendedRecord) {
 	t.In = s.in
+	t.step = s.step
 	t.update = s.update
 	t.StreamTime = s.streamTime
 	t.emittingBuffered = s.emittingBuffered
@@ -56,7 +65,7 @@ func (t *Task) Suspend() SuspendedRecord {
 			Time:           in.Time,
 			inputPartition: in.inputPartition,
 			raw:            in.raw.Clone(),
-			origin:         slices.Clone(in.origin),
+			detourHeaders:  detourHeaders{origin: slices.Clone(in.origin), causes: slices.Clone(in.causes)},
 			suspended:      true,
 		}
 		s.in.Headers = s.in.raw.Headers

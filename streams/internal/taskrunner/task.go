@@ -41,6 +41,11 @@ type Task struct {
 	wait   inputWait        // how long the task has waited for an empty input
 	sinks  []*sinkWatermark // the watermarks of the outputs
 
+	// A detour is a topic through which the task sends records to itself. A task that has any numbers
+	// its steps, to keep those records ahead of their copies; see detour_order.go.
+	detours  []*detour
+	lastStep *step // the latest step that has begun; it points into metadata, and is nil without detours
+
 	// The state. A commit makes the stores, the metadata and the input positions durable together.
 	stores     []*Store
 	caches     []registeredCache            // at most one per store; sorted upstream first when the task opens
@@ -62,6 +67,7 @@ type Task struct {
 
 	// More context of the current record. Resume and RunIsolated process other work in the middle
 	// of a record, and put back the fields that they replace.
+	step             step
 	update           bufferedUpdate
 	emittingBuffered bool // the update was buffered until a commit or until a clock advanced
 	inWallClockTimer bool // the work was started by a wall-clock timer or alarm
@@ -259,7 +265,10 @@ func (t *Task) process(limit int, startsRound bool) (failed *Input, n int, err e
 func (t *Task) advanceToRecord(in *Input) error {
 	t.StreamTime = max(t.StreamTime, in.Time)
 	in.observe(in.Time)
-	in.feedDetours()
+	t.startStep()
+	for _, d := range in.fedDetours {
+		d.feederTime = in.Time
+	}
 	// Watermarks start at the input topics, so only their records move a source's time.
 	if !in.source.Internal {
 		t.advanceSource(in)

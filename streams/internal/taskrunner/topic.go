@@ -41,6 +41,9 @@ func (t *Task) Topic(name string, internal bool) *Topic {
 		writer := Once(t, f, func() *repartitionWriter {
 			return &repartitionWriter{partition: t.ID.Partition, watermark: t.sinkWatermark(f.Sink).entry}
 		})
+		if len(f.CopyOf) > 0 { // the reader keeps these records behind those in a detour
+			return &Topic{topicBuffers: topic.topicBuffers, writer: t.newCopyWriter(f, writer)}
+		}
 		return &Topic{topicBuffers: topic.topicBuffers, writer: writer}
 	}
 	return topic

@@ -51,16 +51,23 @@ func (w *repartitionWriter) addTo(buffer *producer.Buffer, r *record.Record) {
 type headerBuffer struct {
 	key, value []byte
 	all        []moldau.Header
+	tagged     record.Record
+}
+
+// tag returns r with a last header that has the given key and b.value. The result is valid until the
+// next call.
+func (b *headerBuffer) tag(r *record.Record, key string) *record.Record {
+	b.key = append(b.key[:0], key...)
+	b.all = append(b.all[:0], r.Headers...)
+	b.all = append(b.all, moldau.Header{Key: b.key, Value: b.value})
+	b.tagged = *r
+	b.tagged.Headers = b.all
+	return &b.tagged
 }
 
 // startRun adds r to a buffer, with a last header that has the given key and b.value.
 func (b *headerBuffer) startRun(buffer *producer.Buffer, writer any, r *record.Record, key string) {
-	b.key = append(b.key[:0], key...)
-	b.all = append(b.all[:0], r.Headers...)
-	b.all = append(b.all, moldau.Header{Key: b.key, Value: b.value})
-	tagged := *r
-	tagged.Headers = b.all
-	buffer.StartRun(writer, &tagged)
+	buffer.StartRun(writer, b.tag(r, key))
 }
 
 // lastHeader returns the value of the last header, if that has the given key.

@@ -1,0 +1,189 @@
+package taskrunner
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/streams/internal/producer"
+)
+
+// These headers follow those of the user, in this order. A step is a task's work on one input record, and
+// a copy is a record that results from such a step through repartition topics; see detour_order.go.
+const (
+	// originHeaderKey tells from which input record a record in a detour results. The value is the
+	// partition and the offset as unsigned varints, followed by the topic. It is empty for the output
+	// of a timer or a commit.
+	originHeaderKey = "moldau.origin"
+	// stepHeaderKey tells when a record was written to a detour. The value is two signed varints: the
+	// number of the step, and by how much the timestamp of its input record exceeds that of this record.
+	stepHeaderKey = "moldau.step"
+	// causesHeaderKey tells from which steps a copy results. The value has causeBytes for each: the ID
+	// of a detour, the partition number of the task, and the number of the step.
+	causesHeaderKey = "moldau.causes"
+)
+
+const causeBytes = 4 + 4 + 8
+
+// DetourWriter sends the records of a task through a detour.
+type DetourWriter struct {
+	task   *Task
+	detour *detour
+	origin headerBuffer
+	step   headerBuffer
+}
+
+// NewDetourWriter returns a writer for the detour of t that has the given topic.
+func (t *Task) NewDetourWriter(topic string) *DetourWriter {
+	at := slices.IndexFunc(t.detours, func(d *detour) bool { return d.flow.Topic == topic })
+	return &DetourWriter{task: t, detour: t.detours[at]}
+}
+
+// IsBypassed reports whether records must go straight to the operator behind the detour.
+func (w *DetourWriter) IsBypassed() bool { return w.detour.isBypassed }
+
+// Send copies r to the task's own partition of the detour's topic.
+func (w *DetourWriter) Send(to *Topic, r *record.Record) error {
+	t := w.task
+	w.origin.value = w.origin.value[:0]
+	if topic, partition, offset, ok := t.RecordOrigin(); ok {
+		w.origin.value = binary.AppendUvarint(w.origin.value, uint64(partition))
+		w.origin.value = binary.AppendUvarint(w.origin.value, uint64(offset))
+		w.origin.value = append(w.origin.value, topic...)
+	}
+	w.step.value = binary.AppendVarint(w.step.value[:0], int64(t.step))
+	w.step.value = binary.AppendVarint(w.step.value, int64(w.inputTime(r)-r.Timestamp))
+	w.detour.lastStep = t.step
+	tagged := w.step.tag(w.origin.tag(r, originHeaderKey), stepHeaderKey)
+	// A sub-topology without stores gets more tasks when its input grows, but the detour keeps its
+	// partitions. Any task can continue their records. For the others, see checkDetourPartitions.
+	return to.SendTo(int(t.ID.Partition)%to.Partitions(), tagged)
+}
+
+// inputTime returns the time at which the task would process r without the detour. It can differ from
+// the timestamp of r, because an aggregate keeps the highest timestamp of its records.
+func (w *DetourWriter) inputTime(r *record.Record) moldau.Timestamp {
+	if in := w.task.inputAmong(w.detour.flow.Feeders); in != nil {
+		return in.Time
+	}
+	if w.detour.feederTime == moldau.NoTimestamp {
+		return r.Timestamp
+	}
+	return w.detour.feederTime // a cache emits r
+}
+
+// inputAmong returns the input of the current record if it belongs to one of the sources, or else nil.
+func (t *Task) inputAmong(sources []*Flow) *Input {
+	if t.In == nil || !slices.Contains(sources, t.In.source.Flow) {
+		return nil
+	}
+	return t.In
+}
+
+// copyWriter is a task's output to a repartition topic that has copies. It adds their causes.
+type copyWriter struct {
+	task    *Task
+	flow    *Flow     // of the topic
+	detours []*detour // those of the task whose feeders write to the topic too
+	headers headerBuffer
+	next    runWriter
+}
+
+func (t *Task) newCopyWriter(f *Flow, next runWriter) *copyWriter {
+	w := &copyWriter{task: t, flow: f, next: next}
+	writesTopic := func(feeder *Flow) bool { return slices.Contains(f.Feeders, feeder) }
+	for _, d := range t.detours {
+		if slices.Contains(f.CopyOf, d.flow) && slices.ContainsFunc(d.flow.Feeders, writesTopic) {
+			w.detours = append(w.detours, d)
+		}
+	}
+	return w
+}
+
+func (w *copyWriter) addTo(buffer *producer.Buffer, r *record.Record) {
+	causes := w.headers.value[:0]
+	if in := w.task.inputAmong(w.flow.Feeders); in != nil {
+		causes = append(causes, in.causes...)
+	}
+	for _, d := range w.detours {
+		if !d.isBypassed {
+			causes = binary.BigEndian.AppendUint32(causes, d.id)
+			causes = binary.BigEndian.AppendUint32(causes, uint32(w.task.ID.Partition))
+			causes = binary.BigEndian.AppendUint64(causes, uint64(w.task.step))
+		}
+	}
+	w.headers.value = causes
+	if len(causes) > 0 {
+		r = w.headers.tag(r, causesHeaderKey)
+	}
+	w.next.addTo(buffer, r)
+}
+
+// findCause returns the latest step among causes that belongs to the given detour and task.
+func findCause(causes []byte, detourID uint32, partition int32) (latest step, found bool) {
+	for ; len(causes) >= causeBytes; causes = causes[causeBytes:] {
+		isOfDetour := binary.BigEndian.Uint32(causes) == detourID
+		isOfTask := int32(binary.BigEndian.Uint32(causes[4:])) == partition
+		if isOfDetour && isOfTask {
+			latest = max(latest, step(binary.BigEndian.Uint64(causes[8:])))
+			found = true
+		}
+	}
+	return latest, found
+}
+
+// detourHeaders has the content of the headers of an input's current record. It is zero for those that
+// are missing.
+type detourHeaders struct {
+	origin     []byte
+	detourStep step
+	timeShift  moldau.Timestamp // from the timestamp of a record in a detour to that of its input record
+	causes     []byte
+}
+
+// stripDetourHeaders moves the headers of the current record of a repartition topic to in.detourHeaders.
+func (in *Input) stripDetourHeaders() {
+	in.detourHeaders = detourHeaders{causes: in.stripLastHeader(causesHeaderKey)}
+	if !in.source.Flow.IsDetour {
+		return
+	}
+	value := in.stripLastHeader(stepHeaderKey)
+	if number, size := binary.Varint(value); size > 0 {
+		shift, _ := binary.Varint(value[size:])
+		in.detourStep = step(number)
+		in.timeShift = moldau.Timestamp(shift)
+	}
+	in.origin = in.stripLastHeader(originHeaderKey)
+}
+
+// stripLastHeader removes the last header of the current record and returns its value, if it has that key.
+func (in *Input) stripLastHeader(key string) []byte {
+	value, ok := lastHeader(in.raw.Headers, key)
+	if ok {
+		in.raw.Headers = in.raw.Headers[:len(in.raw.Headers)-1]
+	}
+	return value
+}
+
+// RecordOrigin returns the position of the current input record. Behind a detour, it returns that of the
+// record which the task was processing when it wrote to the detour. ok is false if there is none.
+func (t *Task) RecordOrigin() (topic string, partition int32, offset moldau.Offset, ok bool) {
+	in := t.In
+	if in == nil {
+		return "", 0, 0, false
+	}
+	if !in.source.Flow.IsDetour {
+		return in.Topic, in.Partition, in.Offset, true
+	}
+	number, numberBytes := binary.Uvarint(in.origin)
+	if numberBytes <= 0 {
+		return "", 0, 0, false
+	}
+	rest := in.origin[numberBytes:]
+	position, positionBytes := binary.Uvarint(rest)
+	if positionBytes <= 0 {
+		return "", 0, 0, false
+	}
+	return string(rest[positionBytes:]), int32(number), moldau.Offset(position), true
+}
