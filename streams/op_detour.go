@@ -67,8 +67,8 @@ func openDetourSink[K, V any](
 ) func(*Record[K, V]) {
 	detour := t.NewDetourWriter(sink.topic)
 	w := newSinkWriter(t, sink.topic, true /* internal */, keys, values)
-	w.keys = verifyingSerde[K]{w.keys, t.NewDetourSampler(sink.topic)}
-	w.values = verifyingSerde[V]{w.values, t.NewDetourSampler(sink.topic)}
+	w.keys = exactSerde[K]{w.keys, "key"}
+	w.values = exactSerde[V]{w.values, "value"}
 	w.route = func(_ *Record[K, V], to *taskrunner.Topic, raw *record.Record) error { return detour.Send(to, raw) }
 	return func(r *Record[K, V]) {
 		if detour.IsBypassed() {

@@ -5,15 +5,47 @@ import (
 	"encoding"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"reflect"
 	"strings"
 
+	"github.com/moldau/moldau/streams/internal/deepcopy"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
 // The user has not asked for a detour, and expects an operator to get the very values that its parent
 // emits. A serde that is good enough for a source or a store may therefore not be enough for a detour.
+
+// exactSerde is a serde of a detour. It verifies that each value survives a round trip, which Build can
+// only expect.
+type exactSerde[T any] struct {
+	serde.Serde[T]
+	part string // "key" or "value"
+}
+
+func (s exactSerde[T]) Append(dst []byte, v T) ([]byte, error) {
+	b, err := s.Serde.Append(dst, v)
+	if err != nil {
+		return b, err
+	}
+	var change string
+	decoded, err := s.Decode(notNull(b[len(dst):]))
+	switch {
+	case errors.Is(err, serde.ErrTemporary): // the write is retried
+		return b, err
+	case err != nil:
+		change = fmt.Sprintf("it cannot decode its own encoding (%v)", err)
+	default:
+		change = deepcopy.FindChange(v, decoded)
+	}
+	if change == "" {
+		return b, nil
+	}
+	return b, fmt.Errorf("%w: in the record's %s, %s; give the stream a serde that restores its records, or put "+
+		"Repartition before the operator to accept the change, or set Config.ArrivalOrder",
+		taskrunner.ErrChangedByDetour, s.part, change)
+}
 
 // keepsValues reports whether values can be expected to survive a round trip through s. isDeclared is
 // set if the user has chosen s for the stream, and not just JSON as the default.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/moldau/moldau/streams/internal/deepcopy"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
@@ -23,16 +24,10 @@ func checkSerdeType[T any](s serde.Serde[T], key bool) error {
 	return nil
 }
 
-// writeSampler chooses the writes that are verified, and handles a loss.
-type writeSampler interface {
-	SampleWrite() bool
-	ReportLoss(cause error) error
-}
-
-// verifyingSerde is a serde of a store or a detour. It checks that values survive a round trip.
+// verifyingSerde is the value serde of a store. It checks that values survive a round trip.
 type verifyingSerde[V any] struct {
 	serde.Serde[V]
-	sampler writeSampler
+	store *taskrunner.Store
 }
 
 func (s verifyingSerde[V]) Append(dst []byte, v V) ([]byte, error) {
@@ -40,7 +35,7 @@ func (s verifyingSerde[V]) Append(dst []byte, v V) ([]byte, error) {
 	if err != nil {
 		return b, err
 	}
-	if !s.sampler.SampleWrite() { // only some writes are checked
+	if !s.store.SampleWrite() { // only some writes are checked
 		return b, nil
 	}
 	// ReportLoss returns an error in the test driver, and otherwise only logs a warning. A
@@ -50,10 +45,10 @@ func (s verifyingSerde[V]) Append(dst []byte, v V) ([]byte, error) {
 	case errors.Is(err, serde.ErrTemporary):
 		return b, nil
 	case err != nil:
-		return b, s.sampler.ReportLoss(fmt.Errorf("it cannot decode its own encoding: %w", err))
+		return b, s.store.ReportLoss(fmt.Errorf("it cannot decode its own encoding: %w", err))
 	}
 	if loss := deepcopy.FindLoss(v, decoded); loss != "" {
-		return b, s.sampler.ReportLoss(fmt.Errorf("%s after encoding and decoding; fix the serde, or tag a field "+
+		return b, s.store.ReportLoss(fmt.Errorf("%s after encoding and decoding; fix the serde, or tag a field "+
 			"`json:\"-\"` if it need not be stored", loss))
 	}
 	return b, nil

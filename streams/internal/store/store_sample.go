@@ -11,11 +11,8 @@ const (
 // SampleWrite reports whether the value that is being written should be decoded and compared.
 func (s *Store) SampleWrite() bool {
 	s.writes++
-	return s.manager.config.VerifySerdes || IsSampled(s.writes)
+	return s.manager.config.VerifySerdes || s.writes <= initialSamples || s.writes%sampleInterval == 0
 }
-
-// IsSampled reports whether the write with the given number, counted from 1, is verified.
-func IsSampled(write int) bool { return write <= initialSamples || write%sampleInterval == 0 }
 
 // ReportLoss handles a value that did not survive a round trip through the store's serde. With
 // Config.VerifySerdes it returns an error. Otherwise it logs a warning, once per store: the

@@ -2,6 +2,7 @@ package taskrunner
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -9,7 +10,6 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/cluster"
-	"github.com/moldau/moldau/streams/internal/store"
 )
 
 // A detour is an internal topic through which a task sends the input of an operator to itself. The
@@ -19,39 +19,9 @@ import (
 // and whose records must not be lost.
 const DetourTopicSuffix = "-detour-repartition"
 
-// DetourSampler chooses which keys or values of a detour are decoded and compared, as a store does.
-type DetourSampler struct {
-	instance  *Instance
-	topic     string
-	writes    int
-	hasLogged bool
-}
-
-// NewDetourSampler returns a sampler for one serde of the detour that has the given topic.
-func (t *Task) NewDetourSampler(topic string) *DetourSampler {
-	return &DetourSampler{instance: t.worker.instance, topic: t.TopicName(topic, true /* internal */)}
-}
-
-// SampleWrite reports whether the value that is being written should be decoded and compared.
-func (s *DetourSampler) SampleWrite() bool {
-	s.writes++
-	return s.instance.config.VerifySerdes || store.IsSampled(s.writes)
-}
-
-// ReportLoss handles a value that did not survive a round trip. With Config.VerifySerdes it returns an
-// error. Otherwise it logs a warning once, because the comparison cannot know whether the data matters.
-func (s *DetourSampler) ReportLoss(cause error) error {
-	msg := fmt.Sprintf("a serde of the internal topic %s loses data, so the operator behind it sees changed records",
-		s.topic)
-	if s.instance.config.VerifySerdes {
-		return fmt.Errorf("%s: %w", msg, cause)
-	}
-	if !s.hasLogged {
-		s.hasLogged = true
-		s.instance.log(msg, cause)
-	}
-	return nil
-}
+// ErrChangedByDetour means that a serde does not restore a record that is to pass a detour. The record is
+// not at fault, so it is never skipped.
+var ErrChangedByDetour = errors.New("the serde would change a record in an internal topic")
 
 // checkDetourPartitions verifies that each task with stores has its own partition in the detours that
 // it writes. Otherwise its records would continue with the stores of another task.

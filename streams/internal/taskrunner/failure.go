@@ -33,8 +33,7 @@ type FailureAction struct {
 }
 
 // decide returns the action for f. A temporary failure of a serde, such as an unreachable schema
-// registry, is always retried. A stored value that cannot be decoded is not the fault of the
-// current record, so that record is never skipped.
+// registry, is always retried.
 func (i *Instance) decide(f Failure) FailureAction {
 	switch {
 	case isTemporary(f.Err):
@@ -45,16 +44,22 @@ func (i *Instance) decide(f Failure) FailureAction {
 		return FailureAction{}
 	}
 	action := i.config.OnFailure(f)
-	if errors.As(f.Err, new(*store.DecodeError)) {
+	if !maySkip(f) {
 		return FailureAction{Retry: action.Retry}
 	}
 	return action
 }
 
+// maySkip reports whether the current record can be at fault for f. It is not if a stored value cannot
+// be decoded, or if a topic that the user has not asked for would change it.
+func maySkip(f Failure) bool {
+	return !errors.As(f.Err, new(*store.DecodeError)) && !errors.Is(f.Err, ErrChangedByDetour)
+}
+
 // isSkipped reports whether the serde of an input has chosen to skip the record of f. The same
 // error from the serde of a store does not count, because it is not about that record.
 func isSkipped(f Failure) bool {
-	return f.In != nil && errors.Is(f.Err, serde.ErrSkip) && !errors.As(f.Err, new(*store.DecodeError))
+	return f.In != nil && errors.Is(f.Err, serde.ErrSkip) && maySkip(f)
 }
 
 // newFailure returns a Failure, without its error, for the record in, which may be nil.
@@ -81,7 +86,7 @@ func (f Failure) wrap() error {
 // withRemedy adds advice to err, which describes f and stops the application.
 func (i *Instance) withRemedy(err error, f Failure) error {
 	switch {
-	case i.config.OnFailure != nil || errors.As(f.Err, new(*store.DecodeError)):
+	case i.config.OnFailure != nil || !maySkip(f):
 		return err
 	case f.In == nil:
 		return fmt.Errorf("%w (set Config.OnFailure to continue after such a failure)", err)

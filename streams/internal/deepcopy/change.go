@@ -1,0 +1,199 @@
+package deepcopy
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"math/big"
+	"reflect"
+	"sync"
+	"time"
+)
+
+// FindChange describes a difference between a value and its decoded form, or returns "". It is stricter
+// than FindLoss, and fast enough for each record.
+//
+// It compares unexported fields too, except those of Protobuf messages. It accepts nil for an empty slice
+// or map, and another representation of the same time, number or raw JSON. Of a time zone, only the
+// offset counts.
+func FindChange[T any](original, decoded T) string {
+	values := [2]T{original, decoded}
+	var f changeFinder
+	if change := f.compare(reflect.ValueOf(&values[0]).Elem(), reflect.ValueOf(&values[1]).Elem()); change != "" {
+		return "value" + change
+	}
+	return ""
+}
+
+const changed = " changes"
+
+// changeFinder compares two values.
+type changeFinder struct {
+	depth int                // of nested pointers
+	seen  map[reference]bool // the pointers below maxUntrackedDepth, which may be part of a cycle
+}
+
+const maxUntrackedDepth = 16
+
+// compare returns the path to the first part of a that differs in b, and a description of the difference.
+// It returns "" if there is none.
+func (f *changeFinder) compare(a, b reflect.Value) string {
+	switch a.Kind() {
+	case reflect.Struct:
+		return f.compareStructs(addressable(a), addressable(b))
+	case reflect.Slice, reflect.Array, reflect.Map:
+		return f.compareCollections(a, b)
+	case reflect.Pointer, reflect.Interface:
+		return f.compareTargets(a, b)
+	case reflect.Func, reflect.Chan:
+		return changedUnless(a.IsNil() == b.IsNil())
+	}
+	return changedUnless(a.Equal(b) || (!a.Equal(a) && !b.Equal(b))) // NaN differs from itself
+}
+
+func changedUnless(isSame bool) string {
+	if isSame {
+		return ""
+	}
+	return changed
+}
+
+func addressable(v reflect.Value) reflect.Value {
+	if v.CanAddr() {
+		return v
+	}
+	copied := reflect.New(v.Type()).Elem()
+	copied.Set(v)
+	return copied
+}
+
+func (f *changeFinder) compareStructs(a, b reflect.Value) string {
+	y := b.Addr().Interface()
+	switch x := a.Addr().Interface().(type) {
+	case *time.Time:
+		other := y.(*time.Time)
+		_, offset := x.Zone()
+		_, otherOffset := other.Zone()
+		if !x.Equal(*other) || offset != otherOffset {
+			return fmt.Sprintf(" changes from %v to %v", x.Round(0), other)
+		}
+		return ""
+	case *big.Rat:
+		return changedUnless(x.Cmp(y.(*big.Rat)) == 0)
+	case *big.Float:
+		return changedUnless(x.Cmp(y.(*big.Float)) == 0)
+	}
+	rule := structRuleOf(a.Type())
+	if rule.equal.IsValid() {
+		return changedUnless(rule.equal.Call([]reflect.Value{a, b})[0].Bool())
+	}
+	for _, i := range rule.fields {
+		if change := f.compare(readableField(a, i), readableField(b, i)); change != "" {
+			return "." + a.Type().Field(i).Name + change
+		}
+	}
+	return ""
+}
+
+// readableField returns a field of an addressable struct, without the restrictions of an unexported one.
+func readableField(of reflect.Value, index int) reflect.Value {
+	field := of.Field(index)
+	if field.CanInterface() {
+		return field
+	}
+	return reflect.NewAt(field.Type(), field.Addr().UnsafePointer()).Elem()
+}
+
+// structRule says how the values of a struct type are compared.
+type structRule struct {
+	equal  reflect.Value // the Equal method of a type that hides its representation, such as a decimal
+	fields []int         // otherwise the indexes of the fields that have data
+}
+
+// structRules holds the structRule of each type, which is derived on first use.
+var structRules sync.Map
+
+func structRuleOf(t reflect.Type) *structRule {
+	if rule, ok := structRules.Load(t); ok {
+		return rule.(*structRule)
+	}
+	rule := new(structRule)
+	_, isProtobuf := reflect.PointerTo(t).MethodByName("ProtoReflect")
+	isOpaque := true
+	for i := range t.NumField() {
+		isExported := t.Field(i).IsExported()
+		isOpaque = isOpaque && !isExported
+		if !isShared(t) && (isExported || !isProtobuf) {
+			rule.fields = append(rule.fields, i)
+		}
+	}
+	signature := reflect.FuncOf([]reflect.Type{t, t}, []reflect.Type{reflect.TypeFor[bool]()}, false /* variadic */)
+	if method, ok := t.MethodByName("Equal"); ok && isOpaque && method.Type == signature {
+		rule.equal = method.Func
+	}
+	structRules.Store(t, rule)
+	return rule
+}
+
+func (f *changeFinder) compareTargets(a, b reflect.Value) string {
+	if a.IsNil() || b.IsNil() {
+		return changedUnless(a.IsNil() == b.IsNil())
+	}
+	if a.Elem().Type() != b.Elem().Type() {
+		return fmt.Sprintf(" changes from type %v to %v", a.Elem().Type(), b.Elem().Type())
+	}
+	if a.Kind() == reflect.Pointer && f.depth >= maxUntrackedDepth {
+		target := reference{a.Type(), a.UnsafePointer()}
+		if f.seen[target] {
+			return ""
+		}
+		if f.seen == nil {
+			f.seen = make(map[reference]bool)
+		}
+		f.seen[target] = true
+	}
+	f.depth++
+	defer func() { f.depth-- }()
+	return f.compare(a.Elem(), b.Elem())
+}
+
+func (f *changeFinder) compareCollections(a, b reflect.Value) string {
+	isBytes := a.Kind() == reflect.Slice && a.Type().Elem().Kind() == reflect.Uint8
+	switch {
+	case isBytes && bytes.Equal(a.Bytes(), b.Bytes()):
+		return ""
+	case a.Type() == reflect.TypeFor[json.RawMessage]():
+		return changedUnless(isSameJSON(a.Bytes(), b.Bytes()))
+	case a.Len() != b.Len():
+		return fmt.Sprintf(" has %d instead of %d elements", b.Len(), a.Len())
+	case a.Kind() == reflect.Map:
+		return f.compareEntries(a, b)
+	}
+	for i := range a.Len() {
+		if change := f.compare(a.Index(i), b.Index(i)); change != "" {
+			return fmt.Sprintf("[%d]%s", i, change)
+		}
+	}
+	return ""
+}
+
+func (f *changeFinder) compareEntries(a, b reflect.Value) string {
+	for key, value := range a.Seq2() {
+		other := b.MapIndex(key)
+		if !other.IsValid() {
+			return " loses a key"
+		}
+		if change := f.compare(value, other); change != "" {
+			return "[key]" + change
+		}
+	}
+	return ""
+}
+
+// isSameJSON ignores what encoding/json changes in a RawMessage: it removes spaces, escapes some characters,
+// and writes null for nil.
+func isSameJSON(original, decoded json.RawMessage) bool {
+	a, errA := json.Marshal(original)
+	b, errB := json.Marshal(decoded)
+	return errA == nil && errB == nil && bytes.Equal(a, b)
+}

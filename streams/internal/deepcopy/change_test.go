@@ -1,0 +1,96 @@
+package deepcopy
+
+import (
+	"encoding/json"
+	"math"
+	"math/big"
+	"strings"
+	"testing"
+	"time"
+)
+
+// decimal has several representations of each number.
+type decimal struct{ digits, scale int }
+
+func (d decimal) Equal(other decimal) bool { return d.digits*other.scale == other.digits*d.scale }
+
+type ring struct {
+	next, previous *ring
+	label          string
+}
+
+func newRing(label string) *ring {
+	first := new(ring)
+	second := &ring{next: first, previous: first, label: label}
+	first.next, first.previous = second, second
+	return first
+}
+
+func TestFindChange(t *testing.T) {
+	t.Parallel()
+	type tagged struct {
+		Secret string `json:"-"`
+	}
+	type hidden struct {
+		times map[string]struct{ at time.Time }
+	}
+	hide := func(at time.Time) hidden { return hidden{map[string]struct{ at time.Time }{"a": {at}}} }
+	now := time.Now()
+	precise := time.Unix(1, 1).UTC()
+	for name, c := range map[string]struct{ got, want string }{
+		"same":             {FindChange([]any{1, "a", math.NaN()}, []any{1, "a", math.NaN()}), ""},
+		"nil for empty":    {FindChange(map[int][]int{1: {}}, map[int][]int{1: nil}), ""},
+		"monotonic clock":  {FindChange(hide(now), hide(now.Round(0))), ""},
+		"Equal method":     {FindChange(decimal{15, 10}, decimal{150, 100}), ""},
+		"fraction":         {FindChange(new(big.Rat), big.NewRat(0, 1)), ""},
+		"spaces in JSON":   {FindChange(json.RawMessage(`{"a": 1}`), json.RawMessage(`{"a":1}`)), ""},
+		"cycle":            {FindChange(newRing("a"), newRing("a")), ""},
+		"in a cycle":       {FindChange(newRing("a"), newRing("b")), ".label changes"},
+		"other JSON":       {FindChange(json.RawMessage(`1`), json.RawMessage(`2`)), "value changes"},
+		"other decimal":    {FindChange(decimal{15, 10}, decimal{1, 1}), "value changes"},
+		"tagged field":     {FindChange(tagged{"a"}, tagged{}), "value.Secret changes"},
+		"default for zero": {FindChange(0, 1), "value changes"},
+		"pointer to zero":  {FindChange(new(int), nil), "value changes"},
+		"truncated time":   {FindChange(hide(precise), hide(precise.Truncate(time.Second))), ".times[key].at changes"},
+		"time zone":        {FindChange(precise.In(time.FixedZone("", 3600)), precise), "value changes from"},
+		"map key":          {FindChange(map[string]int{"a": 1}, map[string]int{"A": 1}), "loses a key"},
+		"dynamic type":     {FindChange[any](1, 1.0), "from type int to float64"},
+		"bytes":            {FindChange([]byte("ab"), []byte("ac")), "value[1] changes"},
+		"length":           {FindChange([]int{1}, []int{1, 2}), "2 instead of 1"},
+	} {
+		if !strings.Contains(c.got, c.want) || (c.want == "" && c.got != "") {
+			t.Errorf("%s: got %q, want %q", name, c.got, c.want)
+		}
+	}
+}
+
+// BenchmarkFindChange compares the cost of verifying a record with that of encoding and decoding it.
+func BenchmarkFindChange(b *testing.B) {
+	type payment struct {
+		ID, Payer, Payee string
+		Cents            int64
+		At               time.Time
+		Tags             []string
+	}
+	original := payment{"0123456789", "alice", "bob", 1234, time.Now(), []string{"card", "online"}}
+	var decoded payment
+	roundTrip := func() {
+		encoded, _ := json.Marshal(original)
+		if err := json.Unmarshal(encoded, &decoded); err != nil {
+			b.Fatal(err)
+		}
+	}
+	b.Run("JSON", func(b *testing.B) {
+		for b.Loop() {
+			roundTrip()
+		}
+	})
+	b.Run("comparison", func(b *testing.B) {
+		roundTrip()
+		for b.Loop() {
+			if change := FindChange(original, decoded); change != "" {
+				b.Fatal(change)
+			}
+		}
+	})
+}
