@@ -295,6 +295,7 @@ func (g *flowGraph) observesEachUpdate(n, table *node) bool {
 func (g *flowGraph) describeTime(sub *taskrunner.Subtopology, nodes []*node) {
 	nodes = filterNodes(nodes, func(n *node) bool { return !n.global })
 	sub.Operators = make(map[string]*taskrunner.OperatorTime)
+	sub.Clocks = make(map[string]bool)
 	for _, n := range nodes {
 		op := g.operatorTime(slices.Concat(n.parents, g.lookedUpBy(n))) // a delayed lookup also waits for its table
 		op.Sources = append(op.Sources, g.flushWaitsFor(n)...)
@@ -312,6 +313,7 @@ func (g *flowGraph) describeTime(sub *taskrunner.Subtopology, nodes []*node) {
 			op.CloseAfter = n.closeAfter
 		}
 		sub.Operators[n.name] = op
+		n.describeCommittedTimes(sub, op)
 		for _, reader := range g.otherEnd(n, sourceNode) {
 			sub.RepartitionSinks[n.topic] = g.flows[reader]
 		}
@@ -320,6 +322,36 @@ func (g *flowGraph) describeTime(sub *taskrunner.Subtopology, nodes []*node) {
 	sub.TakesTurns = slices.ContainsFunc(nodes, g.takesTurns)
 	sub.WatermarkSinks = g.sinksFedBy(nodes)
 	g.describeProcessorClocks(sub, nodes)
+}
+
+// describeCommittedTimes adds the times that n may commit with its offsets to sub, so that an instance can
+// check at its start that they have room. op describes n.
+func (n *node) describeCommittedTimes(sub *taskrunner.Subtopology, op *taskrunner.OperatorTime) {
+	hasReaders := n.custom || len(op.Readers.Sources) > 0 || len(op.ActiveReaders) > 0
+	for _, name := range n.clockNames() {
+		sub.Clocks[name] = sub.Clocks[name] || hasReaders
+	}
+	mayReceiveExpiries := n.trackExpiry != nil || n.waitsForTombstones
+	for _, s := range n.stores {
+		if s.viewOf != "" || mayReceiveExpiries {
+			sub.CommittedTimes = append(sub.CommittedTimes, s.name)
+		}
+	}
+}
+
+// clockNames returns the names under which n may commit a clock. A store that is organized by time has
+// one under its own name.
+func (n *node) clockNames() (names []string) {
+	if n.hasOwnClock {
+		names = append(names, n.name)
+	}
+	for _, s := range n.stores {
+		isByTime := s.keySuffixSize > 0 || s.appendExpiryKey != nil || s.indexesTimestamps || s.history != nil
+		if isByTime && !s.sharesClock && !s.timers {
+			names = append(names, s.name)
+		}
+	}
+	return names
 }
 
 // closeAfter returns how far the clock of an operator that holds records must move for it to emit

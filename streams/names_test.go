@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/state"
 )
@@ -128,7 +129,7 @@ func TestShiftedGeneratedNames(t *testing.T) {
 }
 
 // TestOffsetMetadataFitsLimit checks that offset metadata stays within the brokers' limit of 4096
-// characters. Stream times must be included, and store names use the remaining space.
+// characters. The time and the name of each store must be included.
 func TestOffsetMetadataFitsLimit(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -143,7 +144,9 @@ func TestOffsetMetadataFitsLimit(t *testing.T) {
 	if err != nil || len(offsets) != 1 {
 		t.Fatal(offsets, err)
 	}
-	if n := len(offsets[0].Metadata); n > 4096 || n < 3900 {
-		t.Errorf("offset metadata has %d characters", n)
+	metadata := offsets[0].Metadata
+	entries := strings.Count(string(offsetmeta.Decode(metadata)), "KSTREAM-AGGREGATE-STATE-STORE-")
+	if len(metadata) > 4096 || entries != 2*40 {
+		t.Errorf("offset metadata has %d characters, and %d entries with the name of a store", len(metadata), entries)
 	}
 }

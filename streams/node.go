@@ -53,6 +53,7 @@ type node struct {
 	zonedWindows    *Windows          // its windows, if their length depends on a time zone or the calendar
 	hasInclusiveEnd bool              // its windows include their end, as sessions do
 	awaitsWindows   bool              // it holds each row until the row's window closes
+	hasOwnClock     bool              // it commits a clock under its own name, and not that of a store
 	expiresRows     bool              // a table that deletes its rows by event time
 
 	// Its part in lookups of rows that have a time to live. A lookup must not find a row that has

@@ -259,6 +259,7 @@ func (p *joinPlan) addNodes(b *Builder, o *options, windows JoinWindows) {
 		b.addNamedNode(processorNode, nodeName(otherJoin, p.other.suffix)),
 	}
 	p.merge = b.addNamedNode(processorNode, nodeName(merge, "-merge"))
+	p.merge.hasOwnClock = o.emitUnmatchedEarly
 	p.merge.dropsTombstones = true // tells Build that tombstones of expired rows produce no output
 	for i, name := range []string{storeName(thisJoin, p.this.suffix), storeName(otherJoin, p.other.suffix)} {
 		// These are window stores: a timestamp follows each key, and entries expire in segments of
@@ -268,6 +269,7 @@ func (p *joinPlan) addNodes(b *Builder, o *options, windows JoinWindows) {
 			changelog:       !o.loggingDisabled,
 			keySuffixSize:   windowSuffixSize,
 			segmentInterval: max(windows.before+windows.after+windows.grace, 1),
+			sharesClock:     i > 0,
 		}
 		b.addStore(p.windowed[i], p.stores[i])
 		connect(p.joins[i], p.merge)
@@ -284,6 +286,7 @@ func (p *joinPlan) addNodes(b *Builder, o *options, windows JoinWindows) {
 			name:            name,
 			changelog:       !o.loggingDisabled,
 			appendExpiryKey: windows.spansBySide().appendExpiryKey,
+			sharesClock:     true,
 		}
 		b.addStore(p.joins[0], p.unmatched)
 		b.addStore(p.joins[1], p.unmatched)

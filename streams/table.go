@@ -40,6 +40,7 @@ type storeSpec struct {
 	viewOf            string                              // the store whose updates it hides from a join, or ""
 	auxiliaryOf       *node                               // its writer if it is auxiliary (see newAuxiliaryStore)
 	timers            bool                                // holds a processor's Timers
+	sharesClock       bool                                // it expires by the clock of another store
 	timeToLive        timeToLive                          // readers do not see rows that have expired
 	indexesTimestamps bool                                // an index has its rows by timestamp, for their expiry
 	segmentInterval   moldau.Timestamp                    // length of the time slices that expire together, or 0

@@ -3,7 +3,6 @@ package admin
 import (
 	"cmp"
 	"context"
-	"encoding/base64"
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
@@ -12,6 +11,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/moldau/moldau/internal/proto/offsetmeta"
 )
 
 // OperatorWatermark is the last committed watermark of an operator in one task of a Moldau streams
@@ -87,8 +88,8 @@ func parseOffsetEntries(metadata string) map[string]int64 {
 		nameLengthBytes    = 4
 		valueBytes         = 8
 	)
-	b, err := base64.StdEncoding.DecodeString(metadata)
-	if err != nil || len(b) < headerBytes || b[0] != versionWithEntries {
+	b := offsetmeta.Decode(metadata)
+	if len(b) < headerBytes || b[0] != versionWithEntries {
 		return nil
 	}
 	entries := make(map[string]int64)

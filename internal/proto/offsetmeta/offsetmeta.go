@@ -3,7 +3,8 @@
 //
 // The format is that of Kafka Streams: base64 of a version byte and the 8-byte partition time. In
 // version 2, a 4-byte count and that many entries follow, each with a 4-byte length, a name and an
-// 8-byte value. The streams library adds entries that are not counted, and then other data.
+// 8-byte value. The streams library adds entries that are not counted, and then other data. It
+// packs metadata that would be too large in this format.
 package offsetmeta
 
 import (
@@ -18,6 +19,9 @@ import (
 // them instead of committing them again with later offsets.
 const CheckpointPrefix = "="
 
+// OffsetEntry names the entry of a checkpoint that holds the offset itself, for tools that copy the metadata.
+const OffsetEntry = CheckpointPrefix + "o"
+
 // MarkerEntry names an entry which shows that the entries about the offset's own partition were
 // written for this offset. Kafka Streams and earlier versions of the library drop it because of its
 // prefix, while they merge the other entries of all inputs of a task. It is no part of a checkpoint.
@@ -30,8 +34,19 @@ const (
 	valueBytes      = 8
 )
 
-// decode returns nil if metadata has another format.
-func decode(metadata string) []byte {
+// MaxBytes is the size limit before base64 encoding. Brokers accept 4096 characters by default.
+const MaxBytes = 3072
+
+// Encode returns the metadata with the given bytes. It packs them if they exceed MaxBytes.
+func Encode(b []byte) string {
+	if len(b) > MaxBytes {
+		b = pack(b)
+	}
+	return base64.StdEncoding.EncodeToString(b)
+}
+
+// Decode reverses Encode. It returns nil if metadata has another format.
+func Decode(metadata string) []byte {
 	b, err := base64.StdEncoding.DecodeString(metadata)
 	if err != nil || len(b) < headerBytes {
 		return nil
@@ -39,7 +54,7 @@ func decode(metadata string) []byte {
 	if version := b[0]; version != 1 && version != 2 {
 		return nil
 	}
-	return b
+	return unpack(b)
 }
 
 // firstEntry returns the name and the size of the entry at the start of b, and false if none fits.
@@ -55,7 +70,7 @@ func firstEntry(b []byte) (name string, size int64, ok bool) {
 }
 
 // IsValid reports whether metadata has this format. Tools that set offsets leave it empty.
-func IsValid(metadata string) bool { return decode(metadata) != nil }
+func IsValid(metadata string) bool { return Decode(metadata) != nil }
 
 // acceptedPrefix replaces CheckpointPrefix in the entries of an accepted checkpoint.
 const acceptedPrefix = CheckpointPrefix + "!"
@@ -73,12 +88,12 @@ func BeforeAccept(name string) (original string, isAccepted bool) {
 // application takes whatever state it finds to be right for such an offset. It uses those entries
 // only to recognize local rows that a changelog has lost.
 func Accept(metadata string) string {
-	b := decode(metadata)
+	b := Decode(metadata)
 	if b == nil {
 		b = binary.BigEndian.AppendUint64([]byte{1}, math.MaxUint64) // version 1, with the time unknown
 	}
 	if len(b) < headerBytes+countBytes { // there are no entries
-		return base64.StdEncoding.EncodeToString(b)
+		return Encode(b)
 	}
 	kept := append([]byte(nil), b[:headerBytes+countBytes]...)
 	rest := b[len(kept):]
@@ -103,5 +118,5 @@ func Accept(metadata string) string {
 		rest = rest[size:]
 	}
 	binary.BigEndian.PutUint32(kept[headerBytes:], count)
-	return base64.StdEncoding.EncodeToString(append(kept, rest...))
+	return Encode(append(kept, rest...))
 }

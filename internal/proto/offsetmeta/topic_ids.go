@@ -1,7 +1,6 @@
 package offsetmeta
 
 import (
-	"encoding/base64"
 	"encoding/binary"
 	"hash/crc32"
 	"math"
@@ -54,7 +53,7 @@ func NewTranslation(copies map[ident.TopicID]ident.TopicID) Translation {
 // Apply returns metadata with the IDs of the copies. It leaves other IDs, so that an application still
 // notices a topic that was recreated before it was copied. Metadata of another format is unchanged.
 func (t Translation) Apply(metadata string) string {
-	b := decode(metadata)
+	b := Decode(metadata)
 	hasChanged := false
 	for rest := b[min(len(b), headerBytes+countBytes):]; ; {
 		name, size, ok := firstEntry(rest)
@@ -72,7 +71,7 @@ func (t Translation) Apply(metadata string) string {
 	if !hasChanged {
 		return metadata
 	}
-	return base64.StdEncoding.EncodeToString(b)
+	return Encode(b)
 }
 
 func (t Translation) translate(name string, value uint64) uint64 {

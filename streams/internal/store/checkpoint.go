@@ -74,8 +74,8 @@ func (c checkpoint) compare(other checkpoint) int {
 	)
 }
 
-func (s *Store) entryPrefixes() (ofEnd, ofStart, ofTopic string) {
-	name := fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(s.spec.Name)))
+func (s *Spec) entryPrefixes() (ofEnd, ofStart, ofTopic string) {
+	name := fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(s.Name)))
 	return EntryPrefix + name, EntryPrefix + "~" + name, offsetmeta.ChangelogTopicPrefix + name
 }
 
@@ -99,13 +99,21 @@ func (s *Store) Checkpoint() ([3]CommittedEntry, error) {
 	if s.manager.config.ExactlyOnce {
 		mode = "x"
 	}
-	ofEnd, ofStart, ofTopic := s.entryPrefixes()
+	names := s.spec.entryNames(s.last.hash, mode)
 	return [3]CommittedEntry{
-		{Name: ofEnd + s.spec.Format.hashes(), Value: int64(s.last.end)},
-		{Name: fmt.Sprintf("%s%08x%s", ofStart, s.last.hash, mode), Value: int64(s.start)},
-		{Name: ofTopic, Value: int64(s.generation)<<32 | int64(hashTopicID(s.changelogID))},
+		{Name: names[0], Value: int64(s.last.end)},
+		{Name: names[1], Value: int64(s.start)},
+		{Name: names[2], Value: int64(s.generation)<<32 | int64(hashTopicID(s.changelogID))},
 	}, nil
 }
+
+func (s *Spec) entryNames(lastHash uint32, mode string) []string {
+	ofEnd, ofStart, ofTopic := s.entryPrefixes()
+	return []string{ofEnd + s.Format.hashes(), fmt.Sprintf("%s%08x%s", ofStart, lastHash, mode), ofTopic}
+}
+
+// EntryNames returns names that take as much room in the metadata as those of any checkpoint of the store.
+func (s *Spec) EntryNames() []string { return s.entryNames(0 /* lastHash */, "-") }
 
 // NeedsCheckpoint reports whether the changelog was written since the last call of Checkpoint.
 func (s *Store) NeedsCheckpoint() bool { return s.recent.isSet }
@@ -116,7 +124,7 @@ const hashDigits = 8
 // findCheckpoint returns the store's checkpoint among the entries of a task's inputs. It takes the
 // newest, because an input that the topology did not read for a while has an older one.
 func (s *Store) findCheckpoint(byInput [][]CommittedEntry) (newest checkpoint) {
-	ofEnd, ofStart, ofTopic := s.entryPrefixes()
+	ofEnd, ofStart, ofTopic := s.spec.entryPrefixes()
 	for _, entries := range byInput {
 		var c checkpoint
 		for _, e := range entries {

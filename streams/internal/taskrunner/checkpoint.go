@@ -22,7 +22,7 @@ import (
 // This concerns each task that feeds state: it has a changelog, or writes to a repartition topic
 // whose reader feeds state.
 const (
-	offsetEntry  = store.EntryPrefix + "o"    // the offset itself, for tools that copy the metadata
+	offsetEntry  = offsetmeta.OffsetEntry     // the offset itself, for tools that copy the metadata
 	topicIDEntry = offsetmeta.InputTopicEntry // a hash of the ID of the offset's topic
 	// initialEndEntry has the partition's end offset at the time of its first checkpoint.
 	initialEndEntry = store.EntryPrefix + "i"
@@ -119,7 +119,7 @@ func committedEntries(offsets []cluster.Offset) (byInput [][]store.CommittedEntr
 	return byInput
 }
 
-// openCheckpoint reserves room for the task's checkpoint. It returns an error if an input topic is
+// openCheckpoint prepares the task's checkpoint. It returns an error if an input topic is
 // not the one that its offset was committed for.
 func (t *Task) openCheckpoint() error {
 	i := t.worker.instance
@@ -135,58 +135,36 @@ func (t *Task) openCheckpoint() error {
 	}
 	// A task commits its first checkpoint even if it has no input to process.
 	t.commitNeeded = t.commitNeeded || c.isFirst
-	t.metadataEntry(offsetEntry) // creates the entry, so that it counts against the size limit
-	t.metadataEntry(topicIDEntry)
-	t.metadataEntry(initialEndEntry)
-	if err := t.fitStoreEntries(); err != nil {
-		return err
-	}
 	if t.ID.Partition == 0 && t.sub.hasChangelog() {
 		c.uncommitted = i.topicsFeedingState()
 	}
 	return t.updateCheckpoint()
 }
 
-// fitStoreEntries decides how many entries of each store's checkpoint the task commits. Auxiliary
-// stores come first. They are the stores that are valid when empty, and the next owner would empty
-// one that has no checkpoint.
-func (t *Task) fitStoreEntries() error {
-	c := &t.checkpoint
-	c.fitting = make(map[*Store]int)
-	var auxiliary, others []*Store
+// fitStoreEntries makes room for the required entries of each store's checkpoint. It returns the stores for
+// which there is none.
+func (t *Task) fitStoreEntries() (omitted []string) {
+	t.checkpoint.fitting = make(map[*Store]int)
 	for _, s := range t.stores {
 		switch spec := s.Spec(); {
 		case !spec.Changelog:
-		case spec.Auxiliary:
-			auxiliary = append(auxiliary, s)
+		case t.budget.add(spec.EntryNames()[:store.RequiredEntries]...):
+			t.checkpoint.fitting[s] = store.RequiredEntries
 		default:
-			others = append(others, s)
+			omitted = append(omitted, "the changelog of "+spec.Name)
 		}
 	}
-	room := t.metadataRoom()
-	// The first pass fits the required entries of all stores. The second uses the remaining room
-	// for the one optional entry of each.
-	for _, count := range []int{store.RequiredEntries, store.RequiredEntries + 1} {
-		for _, s := range slices.Concat(auxiliary, others) {
-			all, err := s.Checkpoint()
-			if err != nil {
-				return err
-			}
-			for _, e := range all[c.fitting[s]:count] {
-				room -= entryBytes(e.Name)
-			}
-			if room >= 0 {
-				c.fitting[s] = count
-			}
+	return omitted
+}
+
+// fitStoreExtras uses the remaining room for the one optional entry of each checkpoint.
+func (t *Task) fitStoreExtras() {
+	for _, s := range t.stores {
+		spec := s.Spec()
+		if t.checkpoint.fitting[s] > 0 && t.budget.addExtra(spec.EntryNames()[store.RequiredEntries]) {
+			t.checkpoint.fitting[s]++
 		}
 	}
-	for _, s := range auxiliary {
-		if c.fitting[s] == 0 {
-			return fmt.Errorf("task %v has too many operators to commit the checkpoint of store %s with its "+
-				"offsets: give them shorter names, or split the sub-topology with Repartition", t.ID, s.Spec().Name)
-		}
-	}
-	return nil
 }
 
 // guardInput checks the topic ID of an input. It also keeps the fetcher from resetting the position
@@ -283,7 +261,7 @@ func (w *Worker) recordCommittedTopics() {
 				continue
 			}
 			delete(t.checkpoint.uncommitted, topic)
-			if name := topicEntry(topic); entryBytes(name) <= t.metadataRoom() {
+			if name := topicEntry(topic); t.budget.addExtra(name) {
 				*t.metadataEntry(name) = moldau.Timestamp(count)
 				t.commitNeeded = t.commitNeeded || !t.hadEntry(name, moldau.Timestamp(count))
 			}

@@ -81,6 +81,7 @@ func shortEntry(prefix, name string) string {
 // metadataEntry returns the value that is committed under name in the offset metadata, and creates
 // it if necessary.
 func (t *Task) metadataEntry(name string) *moldau.Timestamp {
+	delete(t.unusedEntries, name)
 	if t.metadata[name] == nil {
 		at := moldau.NoTimestamp
 		t.metadata[name] = &at
@@ -91,8 +92,10 @@ func (t *Task) metadataEntry(name string) *moldau.Timestamp {
 // CommittedTime returns a time that an operator keeps for the named store. It is committed with the
 // task's offsets, and is NoTimestamp at first.
 func (t *Task) CommittedTime(store string) *moldau.Timestamp {
-	return t.metadataEntry(shortEntry("*", store))
+	return t.metadataEntry(committedTimeEntry(store))
 }
+
+func committedTimeEntry(store string) string { return shortEntry("*", store) }
 
 // Node returns the name of the operator.
 func (c *Clock) Node() string { return c.node }

@@ -56,6 +56,9 @@ func (i *Instance) prepareTopics(ctx context.Context) error {
 	if err := i.checkDetourPartitions(); err != nil {
 		return err
 	}
+	if err := i.checkMetadataSizes(); err != nil {
+		return err
+	}
 	i.tasks = i.allTasks()
 	if err := i.createChangelogs(ctx); err != nil {
 		return err

@@ -45,30 +45,21 @@ func stripIndex(name string) string {
 const namePrefix = "#"
 
 // recordNames adds the generated names to the offset metadata of partition 0 of each sub-topology
-// and forces a commit, so that checkNames can compare the next deployment with this one. Names for
-// which the metadata has no room are omitted.
-func (t *Task) recordNames() {
+// and forces a commit, so that checkNames can compare the next deployment with this one. It returns
+// the names for which the metadata has no room.
+func (t *Task) recordNames() (omitted []string) {
 	if t.ID.Partition != 0 {
-		return
+		return nil
 	}
-	room := t.metadataRoom()
 	for _, n := range t.sub.Names {
-		room -= entryBytes(namePrefix + n.Name)
-		if room < 0 {
-			return
+		if !t.budget.add(namePrefix + n.Name) {
+			omitted = append(omitted, "the name of "+n.Name)
+			continue
 		}
 		*t.metadataEntry(namePrefix + n.Name) = moldau.Timestamp(n.From)<<32 | moldau.Timestamp(n.To)
 		t.commitNeeded = true
 	}
-}
-
-// metadataRoom returns how many bytes of entries can be added to the offset metadata.
-func (t *Task) metadataRoom() int {
-	reserved := 0
-	for _, p := range t.inputs {
-		reserved = max(reserved, p.maxPartitionBytes())
-	}
-	return maxMetadataBytes - metadataBytes(t.metadata) - reserved
+	return omitted
 }
 
 // restoreEntry raises a metadata entry of the task, such as the time of an operator, to its
@@ -83,6 +74,7 @@ func (t *Task) restoreEntry(name string, committed moldau.Timestamp) {
 	if !strings.HasPrefix(name, namePrefix) && !strings.HasPrefix(name, store.EntryPrefix) {
 		at := t.metadataEntry(name)
 		*at = max(*at, committed)
+		t.unusedEntries[name] = true
 	}
 }
 

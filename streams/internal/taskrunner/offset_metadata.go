@@ -2,7 +2,6 @@ package taskrunner
 
 import (
 	"bytes"
-	"encoding/base64"
 	"encoding/binary"
 	"iter"
 	"maps"
@@ -28,14 +27,10 @@ const (
 	valueBytes  = 8
 )
 
-// maxMetadataBytes is the size limit before base64 encoding. Brokers accept 4096 characters by
-// default.
-const maxMetadataBytes = 3072
-
-// metadataBytes returns the size of metadata with the given entries, before base64 encoding.
-func metadataBytes(all map[string]*moldau.Timestamp) int {
+// metadataBytes returns the size of unpacked metadata with the given entries, before base64 encoding.
+func metadataBytes(names []string) int {
 	n := mapOffset + lengthBytes
-	for name := range all {
+	for _, name := range names {
 		n += entryBytes(name)
 	}
 	return n
@@ -81,16 +76,17 @@ const progressMarker = "\xff\xff\xff\xff"
 // progressFields is the number of varints of an inputProgress that precede its lanes.
 const progressFields = 6
 
-// maxPartitionBytes returns the space to reserve for the inputProgress and the entries of p.
-func (p *inputPartition) maxPartitionBytes() int {
+// maxPartitionBytes returns the space to reserve for the inputProgress and the entries of a partition
+// of source that has the given number of lanes.
+func maxPartitionBytes(source Source, lanes int) int {
 	// Room is kept for five entries whose names are as short as that of confirmedTimeEntry. One is
 	// offsetmeta.MarkerEntry. The other four locate the read positions of a repartition partition,
 	// or hold the times of a partition of an input topic.
 	const smallEntries = 5
 	const laneBytes = 5 // a varint with the position in the records of one upstream task
 	n := len(progressMarker) + progressFields*binary.MaxVarintLen64 + smallEntries*entryBytes(confirmedTimeEntry)
-	if p.source.Internal {
-		return n + laneBytes*min(len(p.lanes), maxInlineLanes)
+	if source.Internal {
+		return n + laneBytes*min(lanes, maxInlineLanes)
 	}
 	// Upstream applications that write an input topic each advance in event time at their own pace,
 	// so the slowest few get an entry with their time. Its name is producerEntryPrefix and at most
@@ -231,23 +227,36 @@ func (p *inputPartition) publish(ofTask map[string]*moldau.Timestamp) string {
 // encodeMetadata returns the offset metadata.
 func encodeMetadata(partitionTime moldau.Timestamp, all entries, progress inputProgress) string {
 	b := binary.BigEndian.AppendUint64([]byte{metadataVersion}, uint64(partitionTime))
-	// The checkpoint consists of the entries that tie the state to this very offset. They come last
-	// and are left out of the count. Kafka Streams therefore does not read them, and does not
-	// commit them again with other offsets.
-	var counted, uncounted []string
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		if strings.HasPrefix(name, offsetmeta.CheckpointPrefix) {
-			uncounted = append(uncounted, name)
-		} else {
-			counted = append(counted, name)
-		}
+	names := sortEntryNames(slices.Collect(maps.Keys(all)))
+	counted := slices.IndexFunc(names, isCheckpointEntry)
+	if counted < 0 {
+		counted = len(names)
 	}
-	b = binary.BigEndian.AppendUint32(b, uint32(len(counted)))
-	for _, name := range append(counted, uncounted...) {
+	b = binary.BigEndian.AppendUint32(b, uint32(counted))
+	for _, name := range names {
 		b = append(binary.BigEndian.AppendUint32(b, uint32(len(name))), name...)
 		b = binary.BigEndian.AppendUint64(b, uint64(all[name]))
 	}
-	return base64.StdEncoding.EncodeToString(progress.append(b))
+	return offsetmeta.Encode(progress.append(b))
+}
+
+// isCheckpointEntry reports whether an entry ties the state to this very offset. Such entries come last
+// and are left out of the count. Kafka Streams therefore does not read them, and does not commit them
+// again with other offsets.
+func isCheckpointEntry(name string) bool { return strings.HasPrefix(name, offsetmeta.CheckpointPrefix) }
+
+// sortEntryNames puts names in the order of the metadata, and removes duplicates.
+func sortEntryNames(names []string) []string {
+	slices.SortFunc(names, func(a, b string) int {
+		switch {
+		case isCheckpointEntry(a) == isCheckpointEntry(b):
+			return strings.Compare(a, b)
+		case isCheckpointEntry(a):
+			return 1
+		}
+		return -1
+	})
+	return slices.Compact(names)
 }
 
 // decodeMetadata returns the partition time and calls entry for each map entry. It returns
@@ -259,11 +268,8 @@ func decodeMetadata(s string, entry func(name string, at moldau.Timestamp)) mold
 
 // parseMetadata is like decodeMetadata, and also returns the bytes that follow the map.
 func parseMetadata(s string, entry func(name string, at moldau.Timestamp)) (_ moldau.Timestamp, rest []byte) {
-	b, err := base64.StdEncoding.DecodeString(s)
-	if err != nil || len(b) < mapOffset {
-		return moldau.NoTimestamp, nil
-	}
-	if version := b[0]; version < 1 || version > metadataVersion {
+	b := offsetmeta.Decode(s)
+	if b == nil {
 		return moldau.NoTimestamp, nil
 	}
 	partitionTime := moldau.Timestamp(binary.BigEndian.Uint64(b[1:]))

@@ -53,7 +53,9 @@ func (w *Worker) openTask(t *Task) error {
 	}
 	t.connectDetours()
 	t.connectWatermarks() // tells each clock and sink which inputs determine its watermark
-	t.recordNames()       // lets the next deployment check that generated names have not shifted
+	if err := t.fitMetadata(); err != nil {
+		return err
+	}
 	// The checkpoint is the part of the offset metadata that ties the state to the offsets.
 	if err := t.openCheckpoint(); err != nil {
 		return err

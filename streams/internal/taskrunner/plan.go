@@ -71,6 +71,11 @@ type Subtopology struct {
 	// Operators says, by node name, how the event time of each operator advances. It also has an
 	// entry for each ProcessorClock.
 	Operators map[string]*OperatorTime
+	// Clocks has the names under which operators may commit a Clock, other than a ProcessorClock. The
+	// value is set if the clock may also wait for readers; see Clock.Retained.
+	Clocks map[string]bool
+	// CommittedTimes has the stores for which operators may call Task.CommittedTime.
+	CommittedTimes []string
 	// ProcessorClocks has the name of the clock of each of the user's processors, and StoreClocks that
 	// of each of their stores whose entries expire.
 	ProcessorClocks map[string]string

@@ -196,12 +196,13 @@ func (w *Worker) restoreTask(
 	ctx context.Context, id TaskID, prior committedState, now moldau.Timestamp,
 ) (*Task, error) {
 	t := &Task{
-		ID:         id,
-		worker:     w,
-		sub:        &w.instance.plan.Subs[id.Sub],
-		StreamTime: moldau.NoTimestamp,
-		singletons: make(map[any]any),
-		metadata:   make(map[string]*moldau.Timestamp),
+		ID:            id,
+		worker:        w,
+		sub:           &w.instance.plan.Subs[id.Sub],
+		StreamTime:    moldau.NoTimestamp,
+		singletons:    make(map[any]any),
+		metadata:      make(map[string]*moldau.Timestamp),
+		unusedEntries: make(map[string]bool),
 	}
 	for _, p := range w.instance.inputs([]TaskID{id}) {
 		if o, ok := prior.offsets[p]; ok {

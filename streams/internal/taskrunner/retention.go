@@ -28,7 +28,11 @@ func (t *Task) openReaderTime(c *Clock, name string) {
 	if t.metadata[entry] == nil { // the store has not waited so far
 		*t.metadataEntry(entry) = *c.now
 	}
-	c.readers = &readerTime{watermark: watermark{time: moldau.NoTimestamp}, lag: c.lag, retained: t.metadata[entry]}
+	c.readers = &readerTime{
+		watermark: watermark{time: moldau.NoTimestamp},
+		lag:       c.lag,
+		retained:  t.metadataEntry(entry),
+	}
 }
 
 // SetReaderLag sets how far before their own timestamps the readers of the operator's store may read.

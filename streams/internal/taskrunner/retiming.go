@@ -17,18 +17,14 @@ const (
 	loweredTimestamps
 )
 
-// retimingEntry returns the name of a processor's entry: "%" and a hash of the processor's name.
-func retimingEntry(node string) string { return shortEntry("%", node) }
+// retimingEntryPrefix starts the name of a processor's entry. A hash of the processor's name follows.
+const retimingEntryPrefix = "%"
 
-// Retiming returns the state of the processor node. It is not committed if more than a quarter of
-// the offset metadata's size limit is used, and the processor then counts as changing timestamps.
-func (t *Task) Retiming(node string) Retiming {
-	name := retimingEntry(node)
-	if t.metadata[name] == nil && metadataBytes(t.metadata) > maxMetadataBytes/4 {
-		return Retiming{new(moldau.Timestamp)}
-	}
-	return Retiming{t.metadataEntry(name)}
-}
+func retimingEntry(node string) string { return shortEntry(retimingEntryPrefix, node) }
+
+// Retiming returns the state of the processor node. If the offset metadata has no room for it, the
+// processor counts as changing timestamps.
+func (t *Task) Retiming(node string) Retiming { return Retiming{t.metadataEntry(retimingEntry(node))} }
 
 // Observe is called for each record that the processor forwards.
 func (r Retiming) Observe(input, output moldau.Timestamp) {

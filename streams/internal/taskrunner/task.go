@@ -51,6 +51,9 @@ type Task struct {
 	caches     []registeredCache            // at most one per store; sorted upstream first when the task opens
 	checkpoint taskCheckpoint               // records in the metadata which state belongs to the offsets
 	metadata   map[string]*moldau.Timestamp // committed with the offsets
+	budget     *metadataBudget              // which entries of metadata have room
+	// unusedEntries has the restored entries of metadata for which no operator has asked.
+	unusedEntries map[string]bool
 
 	// StreamTime is the highest timestamp processed so far (ST-4). While a suspended record is
 	// resumed, it has the value that it had for that record.

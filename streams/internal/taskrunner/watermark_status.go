@@ -93,7 +93,7 @@ const (
 func (t *Task) setWatermarkEntries(w OperatorWatermark) {
 	timeName := watermarkEntryPrefix + w.Operator
 	heldByName := shortEntry(heldByEntryPrefix, w.Operator)
-	if t.metadata[timeName] == nil && t.metadataRoom() < entryBytes(timeName)+entryBytes(heldByName) {
+	if !t.budget.addExtra(timeName, heldByName) {
 		return
 	}
 	*t.metadataEntry(timeName) = w.Time // the clock has requested a commit if this is new

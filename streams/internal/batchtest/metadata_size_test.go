@@ -1,0 +1,134 @@
+package batchtest
+
+import (
+	"encoding/base64"
+	"fmt"
+	"hash/crc32"
+	"log/slog"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau/internal/proto/offsetmeta"
+	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+)
+
+// addWindowedSums gives the sub-topology of s the given number of windowed aggregations.
+func addWindowedSums(s *generatedStream, count int) {
+	for range count {
+		streams.ReduceWindows(s.GroupByKey(), streams.Tumbling(time.Second), sum)
+	}
+}
+
+func (r *generatedRun) committedOffsets() []cluster.Offset {
+	offsets, err := r.cluster.AllOffsets(r.t.Context(), application)
+	if err != nil || len(offsets) == 0 {
+		r.t.Fatalf("the group has %d offsets, error %v", len(offsets), err)
+	}
+	for _, o := range offsets {
+		if len(o.Metadata) > base64.StdEncoding.EncodedLen(offsetmeta.MaxBytes) {
+			r.t.Errorf("the metadata of %v has %d characters, which brokers refuse", o.TopicPartition, len(o.Metadata))
+		}
+	}
+	return offsets
+}
+
+// The view of a table keeps its pending updates only if its checkpoint is committed.
+func TestLargeSubtopology(t *testing.T) {
+	t.Parallel()
+	for _, windows := range []int{18, 50} {
+		in := newLoopInput(1, 100)
+		table := in.table(0)
+		addWindowedSums(derive(table.ToStream(), nil, "updates"), windows)
+		r, _ := in.start(t, in.lookUpTwice(table))
+		var log strings.Builder
+		r.instances[0].config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		r.restartWithArrivalOrder(false)
+		r.sendWithFaults()
+		if err := r.compare(true, r.read); err != nil {
+			t.Errorf("%d windows: %v", windows, err)
+		}
+		r.committedOffsets()
+		if isLogged := strings.Contains(log.String(), "no room for all checks"); isLogged != (windows == 50) {
+			t.Errorf("%d windows: the log reports omitted checks: %v", windows, isLogged)
+		}
+	}
+}
+
+func TestTooLargeSubtopologyDoesNotStart(t *testing.T) {
+	t.Parallel()
+	in := newLoopInput(1, 0)
+	r, _ := in.start(t, in.stream())
+	large := newLoopInput(1, 0)
+	addWindowedSums(large.stream(), 100)
+	owner := r.instances[0]
+	err := taskrunner.New(owner, build(t, large.b).Plan(), owner.config).StartManual(t.Context())
+	if !strings.Contains(fmt.Sprint(err), "split it with Repartition") {
+		t.Errorf("the application starts with the error %v, want one about its size", err)
+	}
+}
+
+// The clocks of removed operators stay in the metadata, but must give way to those of new ones.
+func TestRemovedOperatorsLeaveRoom(t *testing.T) {
+	t.Parallel()
+	topology := func(version int) (loopInput, *generatedStream) {
+		in := newLoopInput(1, 30)
+		s := in.stream(0)
+		for n := range 40 {
+			name := streams.Materialized(fmt.Sprint("sums", version, "-", n))
+			streams.ReduceWindows(s.GroupByKey(), streams.Tumbling(time.Second), sum, name)
+		}
+		return in, s
+	}
+	in, s := topology(0)
+	r, _ := in.start(t, s)
+	for version := 1; version <= 3; version++ {
+		r.send(in.input[version-1])
+		r.settle()
+		r.committedOffsets()
+		changed, s := topology(version)
+		s.To("out")
+		r.deploy(changed.b)
+	}
+}
+
+// The check at the start trusts the plan to name all clocks.
+func TestPlanNamesAllClocks(t *testing.T) {
+	t.Parallel()
+	hashedEntry := regexp.MustCompile(`\x00\x09[*^]([0-9a-f]{8})`) // each clock and committed time has one
+	found := 0
+	for seed := range uint64(40) {
+		g := generate(seed, scenario{loops: seed%2 == 0})
+		r, plan := loopInput{generator: g}.start(t, g.source())
+		r.instances[0].runUntilIdle()
+		var planned []string
+		for _, sub := range plan.Subs {
+			names := slices.AppendSeq(slices.Clone(sub.CommittedTimes), maps.Keys(sub.Clocks))
+			for name := range sub.Operators {
+				if strings.HasPrefix(name, taskrunner.StreamTimeOperator) {
+					names = append(names, name)
+				}
+			}
+			for _, name := range names {
+				planned = append(planned, fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(name))))
+			}
+		}
+		offsets, _ := r.cluster.AllOffsets(t.Context(), application)
+		for _, o := range offsets {
+			for _, match := range hashedEntry.FindAllSubmatch(offsetmeta.Decode(o.Metadata), -1) {
+				found++
+				if !slices.Contains(planned, string(match[1])) {
+					t.Errorf("seed %d: the plan lacks a clock of %v", seed, g)
+				}
+			}
+		}
+	}
+	if found == 0 {
+		t.Error("no task has committed a clock")
+	}
+}
