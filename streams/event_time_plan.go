@@ -282,7 +282,10 @@ func (g *flowGraph) observesEachUpdate(n, table *node) bool {
 		// that order only for the fixed windows of a plain aggregation, on a direct path.
 		isCogroup := len(table.stores) == 0 // its inputs have the store
 		hasSessionsOrSlidingWindows := !isCogroup && table.stores[0].segmentInterval > 0
-		return n.parents[0].mayReorderWindows() || isCogroup || hasSessionsOrSlidingWindows
+		// One step of the watermark can also make an earlier operator of the task emit records, and then
+		// close their window in n. No commit lies between the two, so a cache would still have the update.
+		followsHeldRecords := slices.ContainsFunc(taskAncestors(table.parents...), (*node).emitsByClock)
+		return n.parents[0].mayReorderWindows() || isCogroup || hasSessionsOrSlidingWindows || followsHeldRecords
 	}
 	// A lookup in a table that is derived through a repartition topic would see the cached updates
 	// late.

@@ -113,9 +113,11 @@ func (g *flowGraph) inputsOfRemoteLookups(n *node) []*node {
 
 // isDelayed reports whether an operator upstream of n emits records after later ones.
 func (g *flowGraph) isDelayed(n *node) bool {
-	delays := func(a *node) bool { return a.maxDelay > 0 || hasTimers(a) }
-	return slices.ContainsFunc(reachable(g.predecessors, n), delays)
+	return slices.ContainsFunc(reachable(g.predecessors, n), (*node).emitsByClock)
 }
+
+// emitsByClock reports whether n emits records when its clock advances.
+func (n *node) emitsByClock() bool { return n.maxDelay > 0 || hasTimers(n) }
 
 // processorsUpstreamOf returns the names of the processors among the nodes and upstream of them.
 func (g *flowGraph) processorsUpstreamOf(nodes []*node) []string {

@@ -1,12 +1,14 @@
 package batchtest
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/serde"
 )
 
 // startMergedChain starts an application that copies the topic origin to the topic in, and one that
@@ -75,4 +77,24 @@ func TestLastRecordFromTheFutureLosesNothing(t *testing.T) {
 			r.expectCounted(3)
 		}
 	})
+}
+
+// One step of the watermark releases the last record from the left join, and closes its window.
+func TestSuppressedWindowIncludesReleasedRecords(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder()
+	left := func(v string, _ streams.Opt[string]) string { return v }
+	held := streams.LeftJoin(textSource(b, "in"), textSource(b, "other"), streams.Within(time.Minute), left)
+	counts := streams.CountWindows(byKey(held), streams.Tumbling(10*time.Minute))
+	final := streams.SuppressUntilWindowCloses(counts).ToStream()
+	format := func(w streams.Windowed[string], n int64) (string, string) { return w.Key, fmt.Sprint(n) }
+	streams.Map(final, format).WithKeySerde(serde.String).WithValueSerde(serde.String).To("out")
+	r := newTextRun(t, 1)
+	r.start(1, build(t, b).Plan(), textConfig())
+	r.put("in", 0, minute(0), "a")
+	r.put("in", 0, minute(5), "a")
+	r.advance(idleTimeout)
+	r.put("other", 0, minute(30), "b")
+	r.advance(idleTimeout)
+	r.expectValues("2")
 }
