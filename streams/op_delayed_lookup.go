@@ -17,7 +17,7 @@ type lookupOpener[K, V any] = func(*taskrunner.Task) rowLookup[K, V]
 
 // offerDelayedLookup returns the lookup of the join reader in t, and lets Build replace it with one
 // that allows t to run ahead.
-func (t Table[K, V]) offerDelayedLookup(reader *node) lookupOpener[K, V] {
+func offerDelayedLookup[K, V any](t Table[K, V], reader *node) lookupOpener[K, V] {
 	// Build calls reader.addView if the join needs its table to run ahead.
 	if t.versions != nil {
 		reader.addView = func() { reader.readsHistory = true }

@@ -26,8 +26,8 @@ type GroupedTable[K, V any] struct {
 
 // GroupTable groups the rows of t. f returns a row's group key and the value to aggregate.
 func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W), opts ...Option) GroupedTable[L, W] {
-	f = isolatePair(f)        // f receives and returns copies
-	t.requireExactOldValues() // the value that is subtracted must be the one that was added
+	f = isolatePair(f)       // f receives and returns copies
+	requireExactOldValues(t) // the value that is subtracted must be the one that was added
 	n := t.b.addNode(processorNode, "KTABLE-SELECT-", parseOptions(opts))
 	g := GroupedTable[L, W]{
 		b:            t.b,
@@ -72,7 +72,7 @@ func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W
 			// The tombstone of an expired row is stamped with the end of its grace period instead
 			// of its expiry. Lookups that are out of order by up to that period then still precede
 			// it.
-			regroup = t.atEffectiveTime(task, regroup)
+			regroup = atEffectiveTime(t, task, regroup)
 		}
 		return regroup
 	})
@@ -241,7 +241,7 @@ func offerExpiryTracking[K, V, A any](
 	}
 	copyAggregate := copier[A]()
 	// Lookups read t.computed instead of the stored aggregate.
-	t.computed = t.withoutExpired(func(task *taskrunner.Task) rowWithoutExpired[K, A] {
+	t.computed = withoutExpired(*t, func(task *taskrunner.Task) rowWithoutExpired[K, A] {
 		members := open(task)
 		return func(group K, stored A, now moldau.Timestamp) (Opt[A], error) {
 			expired, err := members.expiredBy(group, now)

@@ -101,7 +101,7 @@ func joinForeignKey[K, L, F, R, O any](
 	*left.values = requireSerde(b, *left.values, "values")
 	right.keys = requireSerde(b, right.keys, "keys")
 	*right.values = requireSerde(b, *right.values, "values")
-	left.requireExactOldValues() // the old value names the subscription to cancel
+	requireExactOldValues(left) // the old value names the subscription to cancel
 	right.enableOldValues(true /* force */)
 	j := &foreignKeyJoin[K, L, F, R, O]{
 		left:     left,
@@ -182,7 +182,7 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addSubscriber() *nodeOutput[F, subscript
 			// The tombstone of an expired row is stamped with the end of its grace period instead
 			// of its expiry. Lookups that are out of order by up to that period then still precede
 			// it.
-			return j.left.atEffectiveTime(t, subscribe)
+			return atEffectiveTime(j.left, t, subscribe)
 		}
 		return subscribe
 	})
@@ -248,7 +248,7 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addResponders(
 		}
 		notify := failOnError(t, fanOut, openFanOut(t).notifySubscribers)
 		if j.isLookedUp {
-			return j.right.atEffectiveTime(t, notify)
+			return atEffectiveTime(j.right, t, notify)
 		}
 		return notify
 	})

@@ -37,7 +37,7 @@ func (j *foreignKeyJoin[K, L, F, R, O]) offerExpiryTracking(result *Table[K, O])
 		j.left.b.addStore(n, j.rightTimes)
 	}
 	// Lookups read result.computed instead of the stored row.
-	result.computed = result.withoutExpired(func(t *taskrunner.Task) rowWithoutExpired[K, O] {
+	result.computed = withoutExpired(*result, func(t *taskrunner.Task) rowWithoutExpired[K, O] {
 		// The view, if the join has one, hides the left table's updates that are later than the
 		// lookup.
 		leftRow := j.leftView.openLookup(t, j.left.openRowLookup(t))

@@ -29,7 +29,7 @@ func joinTable[K, V, T, R any](
 	f = isolate2(f) // f receives and returns copies
 	b := s.b
 	o := parseOptions(opts)
-	s = s.repartitionForJoin(o.name, left /* keepNullKeys */)
+	s = repartitionForJoin(s, o.name, left /* keepNullKeys */)
 	prefix := "KSTREAM-JOIN-"
 	if left {
 		prefix = "KSTREAM-LEFTJOIN-"
@@ -38,7 +38,7 @@ func joinTable[K, V, T, R any](
 	to := newStream[K, R](b, n, s.keys, nil /* values */, s.repartitionRequired)
 	// If the stream derives from the table, Build may switch this lookup to a view that hides the
 	// table's later updates. The table then need not wait for the stream.
-	openLookup := t.offerDelayedLookup(n)
+	openLookup := offerDelayedLookup(t, n)
 	open := func(task *taskrunner.Task) func(*Record[K, V]) {
 		lookup := openLookup(task)
 		next, out := to.out.open(task), new(Record[K, R])
@@ -84,7 +84,7 @@ func joinTable[K, V, T, R any](
 // repartitionForJoin returns the stream partitioned by key, as a join requires. name names the
 // repartition topic; an unnamed join reuses the stream's most recent one. If keepNullKeys is set,
 // records with a null key are forwarded too (ST-9).
-func (s Stream[K, V]) repartitionForJoin(name string, keepNullKeys bool) Stream[K, V] {
+func repartitionForJoin[K, V any](s Stream[K, V], name string, keepNullKeys bool) Stream[K, V] {
 	if !s.repartitionRequired {
 		return s
 	}

@@ -116,8 +116,8 @@ func joinStreams[K, L, R, O any](
 		leftName, rightName = o.name+"-left", o.name+"-right"
 	}
 	leftInput, rightInput := left.out, right.out
-	left = left.repartitionForJoin(leftName, leftOnly != nil /* keepNullKeys */)
-	right = right.repartitionForJoin(rightName, rightOnly != nil /* keepNullKeys */)
+	left = repartitionForJoin(left, leftName, leftOnly != nil /* keepNullKeys */)
+	right = repartitionForJoin(right, rightName, rightOnly != nil /* keepNullKeys */)
 	p.addNodes(b, o, windows)
 	keys := requireSerde(b, left.keys, "keys")
 	leftValues := requireSerde(b, left.values, "values")

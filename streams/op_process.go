@@ -151,7 +151,7 @@ func (c *ProcessorContext[K, V]) ScheduleWallClock(d time.Duration, f func(at ti
 func Process[K, V, L, W any](
 	s Stream[K, V], supplier func() Processor[K, V, L, W], opts ...ProcessOption,
 ) Stream[L, W] {
-	n, connectStores := s.addProcessorNode("KSTREAM-PROCESSOR-", opts)
+	n, connectStores := addProcessorNode(s, "KSTREAM-PROCESSOR-", opts)
 	to := newStream[L, W](s.b, n, nil /* keys */, nil /* values */, true /* repartitionRequired */)
 	s.addOrderedChild(n, n.name, func(t *taskrunner.Task) func(*Record[K, V]) {
 		c := &ProcessorContext[L, W]{task: t, node: n, next: to.out.open(t), copyRecord: recordCopier[L, W]()}
@@ -178,7 +178,7 @@ func Process[K, V, L, W any](
 func ProcessValues[K, V, W any](
 	s Stream[K, V], supplier func() Processor[K, V, K, W], opts ...ProcessOption,
 ) Stream[K, W] {
-	n, connectStores := s.addProcessorNode("KSTREAM-PROCESSVALUES-", opts)
+	n, connectStores := addProcessorNode(s, "KSTREAM-PROCESSVALUES-", opts)
 	to := newStream[K, W](s.b, n, s.keys, nil /* values */, s.repartitionRequired)
 	s.addOrderedChild(n, n.name, func(t *taskrunner.Task) func(*Record[K, V]) {
 		c := &ProcessorContext[K, W]{
@@ -211,7 +211,7 @@ func ProcessValues[K, V, W any](
 
 // addProcessorNode adds a processor node. The caller must call connectStores after linking the node
 // to its parent, because a table inspects the ancestors of the nodes that read it.
-func (s Stream[K, V]) addProcessorNode(prefix string, opts []ProcessOption) (_ *node, connectStores func()) {
+func addProcessorNode[K, V any](s Stream[K, V], prefix string, opts []ProcessOption) (_ *node, connectStores func()) {
 	o := parseOptions(opts)
 	n := s.b.addNode(processorNode, prefix, o)
 	n.custom = true // it runs a user's Processor

@@ -225,7 +225,7 @@ func suppressedSupplier[K, V any](t, to Table[K, V], buffer *storeSpec) *readerS
 			if to.isMaterialized() {
 				return to.openCache(task)
 			}
-			return suppressedReader[K, V]{taskSuppressBuffer[K, V](task, buffer), parent.open(task), parent.windowed}
+			return &suppressedReader[K, V]{taskSuppressBuffer[K, V](task, buffer), parent.open(task), parent.windowed}
 		},
 	}
 }
@@ -277,7 +277,7 @@ type suppressedReader[K, V any] struct {
 // none. It must see exactly the rows that it has received as changes, or its results would disagree with
 // each other. That includes expired windows, because the expiry of a window emits no change. The
 // tableReader interface calls this view "emitted".
-func (r suppressedReader[K, V]) get(key K, forTableJoin bool) (value Opt[V], at moldau.Timestamp, err error) {
+func (r *suppressedReader[K, V]) get(key K, forTableJoin bool) (value Opt[V], at moldau.Timestamp, err error) {
 	isLookup := !forTableJoin
 	if isLookup && r.isPastRetention(key) { // the parent hides the expired window
 		return r.parent.get(key, false /* emitted */)
@@ -303,11 +303,11 @@ func (r suppressedReader[K, V]) get(key K, forTableJoin bool) (value Opt[V], at 
 	return value, at, err
 }
 
-func (r suppressedReader[K, V]) all(yield func(KeyValue[K, V], error) bool) {
+func (r *suppressedReader[K, V]) all(yield func(KeyValue[K, V], error) bool) {
 	r.union(r.parent.all, r.buffer.cache.all, false /* reverse */, r.asEmitted(yield))
 }
 
-func (r suppressedReader[K, V]) fetch(key K, from, to moldau.Timestamp, yield func(KeyValue[K, V], error) bool) {
+func (r *suppressedReader[K, V]) fetch(key K, from, to moldau.Timestamp, yield func(KeyValue[K, V], error) bool) {
 	yieldSortedByStart(func(yield func(KeyValue[K, V], error) bool) {
 		r.union(func(yield func(KeyValue[K, V], error) bool) { fetchFromReader(r.parent, key, from, to, yield) },
 			func(yield func(KeyValue[K, suppressedRecord], error) bool) { r.buffer.fetch(key, from, to, yield) },
@@ -315,7 +315,7 @@ func (r suppressedReader[K, V]) fetch(key K, from, to moldau.Timestamp, yield fu
 	}, r.asEmitted(yield))
 }
 
-func (r suppressedReader[K, V]) scanRange(keys keyRange[K], yield func(KeyValue[K, V], error) bool) {
+func (r *suppressedReader[K, V]) scanRange(keys keyRange[K], yield func(KeyValue[K, V], error) bool) {
 	if r.windowed {
 		scanReaderRange(r.parent, keys, yield) // yields the error for windowed tables
 		return
@@ -328,7 +328,7 @@ func (r suppressedReader[K, V]) scanRange(keys keyRange[K], yield func(KeyValue[
 
 // union yields each key of rows and buffered once. A row that was deleted from the parent stays
 // visible while its deletion is buffered.
-func (r suppressedReader[K, V]) union(
+func (r *suppressedReader[K, V]) union(
 	rows iter.Seq2[KeyValue[K, V], error],
 	buffered iter.Seq2[KeyValue[K, suppressedRecord], error],
 	reverse bool,
@@ -344,11 +344,12 @@ func (r suppressedReader[K, V]) union(
 		both.join(rows, buffered, yield)
 		return
 	}
-	mergeJoinReader[K, V, suppressedRecord, V]{both, r.buffer.cache.keys}.merge(rows, buffered, reverse, yield)
+	sorted := mergeJoinReader[K, V, suppressedRecord, V]{both, r.buffer.cache.keys}
+	sorted.merge(rows, buffered, reverse, yield)
 }
 
 // asEmitted wraps yield so that it receives each row's last emitted value.
-func (r suppressedReader[K, V]) asEmitted(yield func(KeyValue[K, V], error) bool) func(KeyValue[K, V], error) bool {
+func (r *suppressedReader[K, V]) asEmitted(yield func(KeyValue[K, V], error) bool) func(KeyValue[K, V], error) bool {
 	return func(row KeyValue[K, V], err error) bool {
 		var value Opt[V]
 		if err == nil {

@@ -169,7 +169,7 @@ func (t *topN[G, K, V]) hideExpiredRows(ranked GroupedTable[G, KeyValue[K, V]]) 
 	// are out of order still precede them. The ranking has all else that lookups need.
 	n.trackExpiry = func() { *ranked.isLookedUp = true }
 	t.ranking.timeToLive = ranked.ttl
-	t.result.computed = t.result.withoutExpired(func(task *taskrunner.Task) rowWithoutExpired[G, []KeyValue[K, V]] {
+	t.result.computed = withoutExpired(t.result, func(task *taskrunner.Task) rowWithoutExpired[G, []KeyValue[K, V]] {
 		ranking := t.openRanking(task)
 		groups := transient(t.result.keys)
 		return func(group G, _ []KeyValue[K, V], _ moldau.Timestamp) (Opt[[]KeyValue[K, V]], error) {

@@ -267,9 +267,9 @@ func joinedSupplier[K, L, R, O any](
 		open: func(task *taskrunner.Task) tableReader[K, O] {
 			r := joinedReader[K, L, R, O]{left.open(task), right.open(task), f}
 			if windowed {
-				return r
+				return &r
 			}
-			return mergeJoinReader[K, L, R, O]{r, serde.Bind(keys, serde.Context{Key: true, Usage: serde.Transient})}
+			return &mergeJoinReader[K, L, R, O]{r, serde.Bind(keys, serde.Context{Key: true, Usage: serde.Transient})}
 		}}
 }
 
@@ -286,17 +286,17 @@ type mergeJoinReader[K, L, R, O any] struct {
 	keys serde.Serde[K]
 }
 
-func (j mergeJoinReader[K, L, R, O]) all(yield func(KeyValue[K, O], error) bool) {
+func (j *mergeJoinReader[K, L, R, O]) all(yield func(KeyValue[K, O], error) bool) {
 	j.merge(j.left.all, j.right.all, false /* reverse */, yield)
 }
 
-func (j mergeJoinReader[K, L, R, O]) scanRange(keys keyRange[K], yield func(KeyValue[K, O], error) bool) {
+func (j *mergeJoinReader[K, L, R, O]) scanRange(keys keyRange[K], yield func(KeyValue[K, O], error) bool) {
 	j.merge(func(yield func(KeyValue[K, L], error) bool) { scanReaderRange(j.left, keys, yield) },
 		func(yield func(KeyValue[K, R], error) bool) { scanReaderRange(j.right, keys, yield) }, keys.reverse, yield)
 }
 
 // merge performs a merge join of two sorted sequences.
-func (j mergeJoinReader[K, L, R, O]) merge(
+func (j *mergeJoinReader[K, L, R, O]) merge(
 	lefts iter.Seq2[KeyValue[K, L], error],
 	rights iter.Seq2[KeyValue[K, R], error],
 	reverse bool,
@@ -341,7 +341,7 @@ func (j mergeJoinReader[K, L, R, O]) merge(
 	}
 }
 
-func (j joinedReader[K, L, R, O]) get(key K, emitted bool) (Opt[O], moldau.Timestamp, error) {
+func (j *joinedReader[K, L, R, O]) get(key K, emitted bool) (Opt[O], moldau.Timestamp, error) {
 	l, ts, err1 := j.left.get(key, emitted)
 	r, rightTime, err2 := j.right.get(key, emitted)
 	if !l.ok || (r.ok && rightTime > ts) {
@@ -353,11 +353,11 @@ func (j joinedReader[K, L, R, O]) get(key K, emitted bool) (Opt[O], moldau.Times
 	return j.f(l, r), ts, nil
 }
 
-func (j joinedReader[K, L, R, O]) all(yield func(KeyValue[K, O], error) bool) {
+func (j *joinedReader[K, L, R, O]) all(yield func(KeyValue[K, O], error) bool) {
 	j.join(j.left.all, j.right.all, yield)
 }
 
-func (j joinedReader[K, L, R, O]) fetch(key K, from, to moldau.Timestamp, yield func(KeyValue[K, O], error) bool) {
+func (j *joinedReader[K, L, R, O]) fetch(key K, from, to moldau.Timestamp, yield func(KeyValue[K, O], error) bool) {
 	yieldSortedByStart(func(yield func(KeyValue[K, O], error) bool) {
 		j.join(func(yield func(KeyValue[K, L], error) bool) { fetchFromReader(j.left, key, from, to, yield) },
 			func(yield func(KeyValue[K, R], error) bool) { fetchFromReader(j.right, key, from, to, yield) }, yield)
@@ -386,7 +386,7 @@ func yieldSortedByStart[K, V any](windows iter.Seq2[KeyValue[K, V], error], yiel
 
 // join yields the join result for each row of lefts, and then for each row of rights whose key is
 // absent from the left table.
-func (j joinedReader[K, L, R, O]) join(
+func (j *joinedReader[K, L, R, O]) join(
 	lefts iter.Seq2[KeyValue[K, L], error],
 	rights iter.Seq2[KeyValue[K, R], error],
 	yield func(KeyValue[K, O], error) bool,
@@ -411,7 +411,7 @@ func (j joinedReader[K, L, R, O]) join(
 	}
 }
 
-func (j joinedReader[K, L, R, O]) joinRow(
+func (j *joinedReader[K, L, R, O]) joinRow(
 	key K, l Opt[L], r Opt[R], err error, yield func(KeyValue[K, O], error) bool,
 ) (more bool) {
 	if err != nil {

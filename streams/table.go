@@ -115,7 +115,7 @@ func (t Table[K, V]) materializeOwnStore() {
 // so in a self-join, which receives each update on both sides, and sees it in the other side's
 // store before it arrives from there. Such a table needs a store of its own to know what it has
 // emitted.
-func (t Table[K, V]) requireExactOldValues() {
+func requireExactOldValues[K, V any](t Table[K, V]) {
 	t.enableOldValues(true /* force */)
 	switch {
 	case t.hasExactOldValues():

@@ -48,8 +48,8 @@ func (t Table[K, V]) openEffectiveTime(task *taskrunner.Task) func(*Record[K, Ch
 // atEffectiveTime returns a handler that passes each change of t to next with its effective time as the
 // timestamp. Behind a repartition topic, the timestamp decides the order of changes and lookups. The
 // handler also adds the expiryHeader.
-func (t Table[K, V]) atEffectiveTime(
-	task *taskrunner.Task, next func(*Record[K, Change[V]]),
+func atEffectiveTime[K, V any](
+	t Table[K, V], task *taskrunner.Task, next func(*Record[K, Change[V]]),
 ) func(*Record[K, Change[V]]) {
 	effectiveTime := t.openEffectiveTime(task)
 	deletionTime := taskDeletionTime(task)
@@ -96,7 +96,9 @@ type rowWithoutExpired[K, V any] = func(key K, stored V, now moldau.Timestamp) (
 
 // withoutExpired returns the readerSupplier through which lookups read t, whose rows derive from
 // expiring ones in other tasks. It passes each stored row through the function that open returns.
-func (t Table[K, V]) withoutExpired(open func(*taskrunner.Task) rowWithoutExpired[K, V]) *readerSupplier[K, V] {
+func withoutExpired[K, V any](
+	t Table[K, V], open func(*taskrunner.Task) rowWithoutExpired[K, V],
+) *readerSupplier[K, V] {
 	return &readerSupplier[K, V]{
 		prepare: func(bool) {},
 		open: func(task *taskrunner.Task) tableReader[K, V] {
@@ -207,12 +209,12 @@ func isPastRetention[K any](reader any, key K) bool {
 	return ok && windows.isPastRetention(key)
 }
 
-func (r retentionReader[K, V]) isPastRetention(key K) bool  { return r.hasExpired(key) }
-func (r expiringReader[K, V]) isPastRetention(key K) bool   { return isPastRetention(r.tableReader, key) }
-func (m mappedReader[K, V, W]) isPastRetention(key K) bool  { return isPastRetention(m.parent, key) }
-func (r suppressedReader[K, V]) isPastRetention(key K) bool { return isPastRetention(r.parent, key) }
+func (r retentionReader[K, V]) isPastRetention(key K) bool   { return r.hasExpired(key) }
+func (r expiringReader[K, V]) isPastRetention(key K) bool    { return isPastRetention(r.tableReader, key) }
+func (m mappedReader[K, V, W]) isPastRetention(key K) bool   { return isPastRetention(m.parent, key) }
+func (r *suppressedReader[K, V]) isPastRetention(key K) bool { return isPastRetention(r.parent, key) }
 
-func (j joinedReader[K, L, R, O]) isPastRetention(key K) bool {
+func (j *joinedReader[K, L, R, O]) isPastRetention(key K) bool {
 	return isPastRetention(j.left, key) || isPastRetention(j.right, key)
 }
 
