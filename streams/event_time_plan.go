@@ -79,6 +79,7 @@ func newWaitGraph(subs [][]*node) *flowGraph {
 	}
 	for _, n := range g.sources {
 		g.flows[n].FlushedAfter = g.flushWaitsFor(g.otherEnd(n, sinkNode)...)
+		g.flows[n].DependsOnExpiry = g.dependsOnExpiry(n)
 	}
 	g.rankSources()
 	// Decide which sources of a task wait for each other, and which may run ahead of another.
@@ -304,6 +305,7 @@ func (g *flowGraph) describeTime(sub *taskrunner.Subtopology, nodes []*node) {
 		op.Sources = append(op.Sources, g.flushWaitsFor(n)...)
 		op.Index = n.index
 		op.MaxDelay = n.maxDelay
+		op.DependsOnExpiry = g.dependsOnExpiry(n)
 		// The limiting nodes are those whose watermarks the clock of n must not pass.
 		op.Watermark = g.watermarkInputs(g.limitingNodes(n))
 		g.describeReaders(op, n)
@@ -311,6 +313,7 @@ func (g *flowGraph) describeTime(sub *taskrunner.Subtopology, nodes []*node) {
 			// The expiry waits for the lookups in other tasks that need these rows.
 			op.RemoteLookups = g.sinks[n]
 			op.HasDelayedLookups = slices.ContainsFunc(g.inputsOfRemoteLookups(n), g.isDelayed)
+			sub.HeldLookups = append(sub.HeldLookups, g.sourcesOfHeldLookups(n)...)
 		}
 		if n.maxDelay > 0 {
 			op.CloseAfter = n.closeAfter
@@ -336,7 +339,7 @@ func (n *node) describeCommittedTimes(sub *taskrunner.Subtopology, op *taskrunne
 	}
 	mayReceiveExpiries := n.trackExpiry != nil || n.waitsForTombstones
 	for _, s := range n.stores {
-		if s.viewOf != "" || mayReceiveExpiries {
+		if s.viewOf != "" || s.timers || mayReceiveExpiries {
 			sub.CommittedTimes = append(sub.CommittedTimes, s.name)
 		}
 	}

@@ -36,7 +36,7 @@ type ProcessorContext[K, V any] struct {
 	out         Record[K, V]
 	copyRecord  func(*Record[K, V]) Record[K, V]
 	timestamp   moldau.Timestamp // of the current record or timer; 0 before the first
-	keyTimers   []any            // the *TimersHandle of each stream-time Timers that the processor has opened
+	keyTimers   []streamTimers   // the *TimersHandle of each stream-time Timers that the processor has opened
 	initialized bool             // Init has returned
 	// retiming notes whether the processor forwards earlier timestamps than it receives. The
 	// watermark says nothing about such records, so downstream clocks must not pass them.
@@ -51,7 +51,7 @@ type ProcessorContext[K, V any] struct {
 type AnyContext interface {
 	taskAndNode() (*taskrunner.Task, *node)
 	setTimestamp(moldau.Timestamp)
-	addTimers(handle any)
+	addTimers(handle streamTimers)
 	isInitialized() bool
 	readTime() moldau.Timestamp  // the time by which the processor's reads decide what has expired
 	writeTime() moldau.Timestamp // the time from which the rows that it writes live
@@ -61,7 +61,9 @@ func (c *ProcessorContext[K, V]) taskAndNode() (*taskrunner.Task, *node) { retur
 
 func (c *ProcessorContext[K, V]) setTimestamp(at moldau.Timestamp) { c.timestamp = at }
 
-func (c *ProcessorContext[K, V]) addTimers(handle any) { c.keyTimers = append(c.keyTimers, handle) }
+func (c *ProcessorContext[K, V]) addTimers(handle streamTimers) {
+	c.keyTimers = append(c.keyTimers, handle)
+}
 
 func (c *ProcessorContext[K, V]) isInitialized() bool { return c.initialized }
 
@@ -159,7 +161,7 @@ func Process[K, V, L, W any](
 		copyRecord := recordCopier[K, V]()
 		return func(r *Record[K, V]) {
 			// A timer of the record's key fires first if the record has reached its time.
-			if err := fireTimersOfKey(c.keyTimers, r); err != nil {
+			if err := prepareTimers(c.keyTimers, r); err != nil {
 				t.Fail(n.name, err)
 				return
 			}
@@ -191,7 +193,7 @@ func ProcessValues[K, V, W any](
 		p := initProcessor(c, supplier)
 		copyRecord := recordCopier[K, V]()
 		return func(r *Record[K, V]) {
-			if err := fireTimersOfKey(c.keyTimers, r); err != nil {
+			if err := prepareTimers(c.keyTimers, r); err != nil {
 				t.Fail(n.name, err)
 				return
 			}

@@ -94,6 +94,16 @@ func (g *flowGraph) flushWaitsFor(nodes ...*node) []*taskrunner.Flow {
 	return g.watermarkInputs(slices.DeleteFunc(sources, g.isDelayed)).Sources
 }
 
+// sourcesOfHeldLookups returns the sources that a bounded run must flush before the expiring table n,
+// because an operator holds their records back on the way to a lookup. It omits those that depend on an
+// expiry, which may be waiting for n.
+func (g *flowGraph) sourcesOfHeldLookups(n *node) []*taskrunner.Flow {
+	inputs := taskAncestors(slices.Concat(g.localLookups(n), g.remoteLookups(n))...)
+	inputs = slices.DeleteFunc(inputs, g.dependsOnExpiry)
+	held := filterNodes(inputs, g.isDelayed)
+	return slices.Concat(g.watermarkInputs(taskSources(held...)).Sources, g.flushWaitsFor(held...))
+}
+
 // checkLookups records a build error for each lookup whose table cannot wait for its records.
 func (b *Builder) checkLookups() {
 	tables := filterNodes(b.nodes, func(n *node) bool {

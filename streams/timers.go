@@ -19,7 +19,8 @@ import (
 // By default a timer fires when the watermark (the event time that all input has reached) reaches
 // its time, so it does not fire while the input is idle, unless Config.AdvanceWhenIdle is set. It
 // fires earlier if the processor is about to receive a record with the timer's key and a timestamp
-// at or after its time. See also Timers.WallClock.
+// at or after its time. A record that is older than a timer that the watermark has fired might have
+// cancelled that timer, so it is counted as late, and still processed. See also Timers.WallClock.
 type Timers[K any] struct {
 	store     *storeSpec
 	keys      serde.Serde[K]
@@ -82,7 +83,10 @@ func (t Timers[K]) Open(c AnyContext, f func(key K, at time.Time) error) *Timers
 	handle.alarm = task.NewAlarm(n.name, t.wallClock, handle.fireExpired)
 	handle.alarm.Last = handle.lastDeadline // App.RunToEnd fires the alarm up to that time
 	if !t.wallClock {
-		c.addTimers(handle) // for fireTimersOfKey
+		handle.firedUntil = task.CommittedTime(t.store.name)
+		handle.late = taskLateReads(task)
+		handle.operator = n.name
+		c.addTimers(handle) // for prepareTimers
 	}
 	if err := handle.resetAlarm(); err != nil {
 		task.Fail(n.name, err)
@@ -99,6 +103,22 @@ type TimersHandle[K any] struct {
 	expiry    expiryIndex              // the same timers, ordered by deadline
 	alarm     *taskrunner.Alarm        // the task's one-shot timer, set to the earliest deadline
 	f         func(K, time.Time) error
+
+	// These are set only for timers on stream time.
+	firedUntil *moldau.Timestamp // the latest deadline that the watermark has fired; it is committed
+	late       *lateReads
+	operator   string
+}
+
+// streamTimers is a TimersHandle on stream time, with any type of key.
+type streamTimers interface {
+	countIfLate(recordTime moldau.Timestamp)
+}
+
+func (t *TimersHandle[K]) countIfLate(recordTime moldau.Timestamp) {
+	if recordTime < *t.firedUntil {
+		t.late.count(t.operator, recordTime)
+	}
 }
 
 // appendTimerExpiryKey appends the expiry key of a timer: its deadline, then its key.
@@ -168,7 +188,11 @@ func (t *TimersHandle[K]) fireExpired(now moldau.Timestamp) (err error) {
 		if !row.present || isRescheduled {
 			continue
 		}
-		key, at := t.deadlines.cache.copyKey(row.key), row.value
+		key := t.deadlines.cache.copyKey(row.key)
+		at := row.value
+		if t.firedUntil != nil {
+			*t.firedUntil = max(*t.firedUntil, moldau.Timestamp(at))
+		}
 		if err := t.Cancel(key); err != nil {
 			return err
 		}
@@ -178,10 +202,12 @@ func (t *TimersHandle[K]) fireExpired(now moldau.Timestamp) (err error) {
 	}
 }
 
-// fireTimersOfKey fires the timers of r's key whose time r has reached, although the watermark has
-// not. Otherwise the order of a key's records and timers would depend on the other partitions.
-func fireTimersOfKey[K, V any](handles []any, r *Record[K, V]) error {
+// prepareTimers must be called before a processor receives r. It counts r if it is late for a timer. It
+// also fires the timers of r's key whose time r has reached, although the watermark has not. Otherwise
+// the order of a key's records and timers would depend on the other partitions.
+func prepareTimers[K, V any](handles []streamTimers, r *Record[K, V]) error {
 	for _, handle := range handles {
+		handle.countIfLate(r.Timestamp)
 		timers, ok := handle.(*TimersHandle[K])
 		if !ok || r.NullKey {
 			continue

@@ -76,39 +76,58 @@ func (g *flowGraph) inputsOfReaders(n *node) []*node {
 	return all
 }
 
-// inputsOfLookups returns the nodes that deliver records to the lookups for which n must keep its
-// expired rows. It omits tables whose rows expire, which would otherwise wait for each other.
-func (g *flowGraph) inputsOfLookups(n *node) []*node {
-	readers := filterNodes(g.nodes, func(reader *node) bool {
+// localLookups returns the nodes of its own task for which n must keep its expired rows.
+func (g *flowGraph) localLookups(n *node) []*node {
+	return filterNodes(g.nodes, func(reader *node) bool {
 		// holdsExpiry marks the node of a foreign-key join that reads the right table.
 		needsRows := n.expiresRows && (reader.holdsExpiry || len(g.lookedUpBy(reader)) > 0)
 		return needsRows && slices.Contains(taskAncestors(reader.joinedWith...), n)
 	})
-	return filterNodes(taskAncestors(readers...), func(a *node) bool { return !a.expiresRows })
 }
 
-// inputsOfRemoteLookups is like inputsOfLookups for the lookups in a GroupTable, TopN or foreign-key join
-// that receives the expiring rows of n through a repartition topic. It omits the nodes whose watermarks
-// may wait for an expiry themselves. Their records are still merged with the tombstones by timestamp.
-func (g *flowGraph) inputsOfRemoteLookups(n *node) []*node {
+// remoteLookups returns the lookups in a GroupTable, TopN or foreign-key join that receives the expiring
+// rows of n through a repartition topic.
+func (g *flowGraph) remoteLookups(n *node) []*node {
 	if !n.hasTimeToLive() {
 		return nil
 	}
 	// derivedFrom has the tables whose rows such an operator receives.
 	receivesRows := func(table *node) bool { return slices.Contains(taskAncestors(table.derivedFrom...), n) }
-	readers := filterNodes(g.nodes, func(reader *node) bool {
+	return filterNodes(g.nodes, func(reader *node) bool {
 		return slices.ContainsFunc(taskAncestors(g.lookedUpBy(reader)...), receivesRows)
 	})
+}
+
+// inputsOfLookups returns the nodes that deliver records to the localLookups of n. It omits tables whose
+// rows expire, which would otherwise wait for each other.
+func (g *flowGraph) inputsOfLookups(n *node) []*node {
+	return filterNodes(taskAncestors(g.localLookups(n)...), func(a *node) bool { return !a.expiresRows })
+}
+
+// inputsOfRemoteLookups returns the nodes that deliver records to the remoteLookups of n. It omits those
+// whose watermarks may wait for an expiry themselves. Their records are still merged with the tombstones
+// by timestamp.
+func (g *flowGraph) inputsOfRemoteLookups(n *node) []*node {
+	return filterNodes(taskAncestors(g.remoteLookups(n)...), func(a *node) bool {
+		return !g.dependsOnExpiry(a) && !slices.ContainsFunc(g.awaitedBy(a), hasTimers)
+	})
+}
+
+// awaitedBy returns n and the nodes, in any task, on whose progress the output of n depends.
+func (g *flowGraph) awaitedBy(n *node) []*node {
 	awaited := func(a *node) []*node {
 		if a.maxDelay > 0 {
 			return slices.Concat(g.predecessors(a), g.limitingNodes(a))
 		}
 		return g.predecessors(a)
 	}
-	mayWaitForExpiry := func(a *node) bool { return a.expiresRows || hasTimers(a) }
-	return filterNodes(taskAncestors(readers...), func(a *node) bool {
-		return !slices.ContainsFunc(reachable(awaited, a), mayWaitForExpiry)
-	})
+	return reachable(awaited, n)
+}
+
+// dependsOnExpiry reports whether n deletes expired rows, or waits for a node that does.
+func (g *flowGraph) dependsOnExpiry(n *node) bool {
+	expiresRows := func(a *node) bool { return a.expiresRows }
+	return slices.ContainsFunc(g.nodes, expiresRows) && slices.ContainsFunc(g.awaitedBy(n), expiresRows)
 }
 
 // isDelayed reports whether an operator upstream of n emits records after later ones.

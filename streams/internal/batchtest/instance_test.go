@@ -33,7 +33,11 @@ type instance struct {
 	slowDetour   atomic.Bool  // fetches return nothing for detours
 	losesCommits atomic.Bool  // offset commits have no effect, as if the instance crashed before each
 	topicLists   atomic.Int32 // requests for all topics
+	// listDuration is how long a list of all topics would take. A request with less time fails at once.
+	listDuration time.Duration
+	hiddenTopic  string // its partition count cannot be fetched
 	generation   int32
+	assigned     []moldau.TopicPartition // to all instances
 	runner       *taskrunner.Instance
 	runners      []*taskrunner.Instance // including earlier ones
 	kill         context.CancelFunc     // stops the runner without a commit
@@ -48,11 +52,16 @@ func (i *instance) Join(_ context.Context, r cluster.JoinRequest) (cluster.Joine
 func (i *instance) Sync(
 	_ context.Context, by cluster.Member, assignments map[string]cluster.Assignment,
 ) (cluster.Assignment, error) {
+	i.assigned = slices.Clone(assignments[by.ID].Partitions)
 	return cluster.Assignment{
 		Partitions: slices.DeleteFunc(assignments[by.ID].Partitions, func(p moldau.TopicPartition) bool {
 			return !i.owns(p.Partition)
 		}),
 	}, nil
+}
+
+func (i *instance) Members(context.Context, string) ([]cluster.MemberDescription, error) {
+	return []cluster.MemberDescription{{Assignment: cluster.Assignment{Partitions: i.assigned}}}, nil
 }
 
 func (i *instance) Heartbeat(context.Context, cluster.Member) error { return nil }
@@ -75,7 +84,18 @@ func (i *instance) AllOffsets(ctx context.Context, group string) ([]cluster.Offs
 
 func (i *instance) Topics(ctx context.Context) ([]string, error) {
 	i.topicLists.Add(1)
+	deadline, hasDeadline := ctx.Deadline()
+	if hasDeadline && time.Until(deadline) < i.listDuration {
+		return nil, context.DeadlineExceeded
+	}
 	return i.Cluster.Topics(ctx)
+}
+
+func (i *instance) Partitions(ctx context.Context, topics []string) (map[string]int32, error) {
+	if i.hiddenTopic != "" && slices.Contains(topics, i.hiddenTopic) {
+		return nil, context.DeadlineExceeded
+	}
+	return i.Cluster.Partitions(ctx, topics)
 }
 
 func (i *instance) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/serde"
 )
@@ -308,22 +309,82 @@ func TestCatchUpKeepsRowsForLaggingLookups(t *testing.T) {
 	}
 }
 
-// When the input ends, the grace period of the row has passed, and the left join still holds the lookup.
-func TestBoundedRunKeepsRowsForHeldLookups(t *testing.T) {
-	t.Parallel()
-	r := startExpiringLookup(t, func(in loopInput, s *generatedStream, rows plainTable) *generatedStream {
-		held := streams.LeftJoin(s.Stream, in.stream().Stream, streams.Within(millis(90)), pairWithOptional)
-		return lookUp(&generatedStream{Stream: held}, generatedTable{Table: countByKey(rows)})
-	})
-	r.sendAt("in1", "a", 1095)
-	for _, topic := range []string{"in0", "in1", "in2"} {
+// holdersOfLookups has functions that return the records of s, and hold each back for at least 90 ms.
+func holdersOfLookups() map[string]func(in loopInput, s valueStream) valueStream {
+	leftJoin := func(in loopInput, s valueStream) valueStream {
+		return streams.LeftJoin(s, in.stream().Stream, streams.Within(millis(90)), pairWithOptional)
+	}
+	return map[string]func(loopInput, valueStream) valueStream{
+		"same task":      leftJoin,
+		"earlier task":   func(in loopInput, s valueStream) valueStream { return leftJoin(in, s).Repartition() },
+		"repartitioned":  func(in loopInput, s valueStream) valueStream { return leftJoin(in, s.Repartition()) },
+		"several stages": func(in loopInput, s valueStream) valueStream { return leftJoin(in, leftJoin(in, s).Repartition()) },
+	}
+}
+
+// endInput moves all inputs to 1170, and runs to their end. The row of "a" is then due for deletion.
+func (r *generatedRun) endInput() {
+	for _, topic := range slices.DeleteFunc(slices.Clone(r.topics), func(name string) bool { return name == "out" }) {
 		r.sendToAllPartitions(topic, 1170)
 		r.sendToAllPartitions(topic, 1170)
 	}
 	textRun{r}.runBounded(true /* keepOpen */)
 	textRun{r}.runBounded(false /* keepOpen */)
-	if got := r.matchTimes(); !slices.Equal(got, []int64{1095}) {
-		t.Errorf("the lookups at %v found the row, want that at 1095", got)
+}
+
+// When the input ends, the grace period of the row has passed, and a left join still holds the lookup.
+func TestBoundedRunKeepsRowsForHeldLookups(t *testing.T) {
+	t.Parallel()
+	for tableName, table := range map[string]func(plainTable) plainTable{
+		"table":  func(rows plainTable) plainTable { return rows },
+		"groups": countByKey,
+	} {
+		for holderName, hold := range holdersOfLookups() {
+			t.Run(tableName+"/"+holderName, func(t *testing.T) {
+				t.Parallel()
+				r := startExpiringLookup(t, func(in loopInput, s *generatedStream, rows plainTable) *generatedStream {
+					held := &generatedStream{Stream: hold(in, s.Stream)}
+					return lookUp(held, generatedTable{Table: table(rows)})
+				})
+				r.sendAt("in1", "a", 1095)
+				r.endInput()
+				if got := r.matchTimes(); !slices.Equal(got, []int64{1095}) {
+					t.Errorf("the lookups at %v found the row, want that at 1095", got)
+				}
+				r.expectLate(0)
+			})
+		}
 	}
-	r.expectLate(0)
+}
+
+// The table waits for lookups that wait for the table's own input. The row must still expire in the end.
+func TestBoundedRunKeepsRowsForHeldLookupsFromTheSameInput(t *testing.T) {
+	t.Parallel()
+	for name, hold := range holdersOfLookups() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			in := newLoopInput(1, 0)
+			s := in.stream().Stream
+			updates := s.Filter(func(_ string, v int64) bool { return v != newValue(1095, 1) })
+			ttl := streams.TimeToLive(100*time.Millisecond, streams.Grace(60*time.Millisecond))
+			counts := countByKey(updates.GroupByKey().Reduce(sum, ttl))
+			counts.ToStream().To("other")
+			lookups := &generatedStream{Stream: hold(in, s.Repartition())}
+			in.topics = append(in.topics, "other")
+			r, _ := in.start(t, lookUp(lookups, generatedTable{Table: counts}))
+			r.topics = slices.DeleteFunc(r.topics, func(name string) bool { return name == "other" })
+			r.neverIdle()
+			r.sendAt("in0", "a", 1000, 1095)
+			r.endInput()
+			if got := r.matchTimes(); !slices.Contains(got, 1095) {
+				t.Errorf("the lookups at %v found the row, want also that at 1095", got)
+			}
+			r.expectLate(0)
+			isOtherKey := func(one record.Record) bool { return string(one.Key) != "a" }
+			changes := slices.DeleteFunc(r.read("other"), isOtherKey)
+			if last := changes[len(changes)-1]; last.Value != nil {
+				t.Errorf("the row has not expired: %v", last)
+			}
+		})
+	}
 }

@@ -2,11 +2,13 @@ package batchtest
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/internal/logtest"
 	"github.com/moldau/moldau/streams/serde"
 )
 
@@ -51,6 +53,76 @@ func TestNewTopicHoldsTheWatermark(t *testing.T) {
 			r.expectLate(0)
 		}
 	}
+}
+
+// sendMinutes writes ten minutes of records to each of the topics, over ten seconds.
+func (r textRun) sendMinutes(topics ...string) {
+	for m := range 10 {
+		for _, topic := range topics {
+			r.put(topic, 0, minute(m), topic)
+		}
+		r.advance(time.Second)
+	}
+	r.advance(10 * time.Second)
+}
+
+func TestNewTopicIsReadIfListingIsSlow(t *testing.T) {
+	t.Parallel()
+	for _, duration := range []time.Duration{1500 * time.Millisecond, 10 * time.Second} {
+		r := startPatternRun(t, byKey, 0)
+		r.instances[0].listDuration = duration
+		r.createTopic("in-new", 1)
+		r.advance(time.Second)
+		r.sendMinutes("in", "in-new")
+		r.expectCounted(2 * 9)
+		r.expectLate(0)
+	}
+}
+
+// The instance learns the partition count of the new topic by writing to it, before it has listed it.
+func TestNewTopicIsReadAfterASinkHasChosenIt(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder()
+	other := streams.Source(b, "other", serde.String, serde.String)
+	other.ToFunc(func(*streams.Record[string, string]) string { return "in-new" })
+	writeFinalCounts(byKey(streams.SourcePattern(b, "in.*", serde.String, serde.String)))
+	r := newTextRun(t, 1)
+	r.start(1, build(t, b).Plan(), textConfig())
+	r.settle()
+	r.createTopic("in-new", 1)
+	r.put("other", 0, minute(0), "first")
+	r.advance(time.Second)
+	r.sendMinutes("in", "other")
+	r.advance(idleTimeout) // the new topic gets its last watermark only when its writer's input is idle
+	r.expectCounted(1 + 2*9)
+	r.expectLate(0)
+}
+
+func TestTopicThatHoldsTheWatermarkIsLogged(t *testing.T) {
+	t.Parallel()
+	r := startPatternRun(t, byKey, 0)
+	warnings := 0
+	i := r.instances[0]
+	i.config.Logger = logtest.To(func(msg string, _ error) {
+		if strings.Contains(msg, "waits for new topics topics=[in-new]") {
+			warnings++
+		}
+	})
+	i.restart()
+	r.createTopic("in-new", 1)
+	i.hiddenTopic = "in-new"
+	r.sendMinutes("in", "in-new")
+	r.advance(time.Minute)
+	r.advance(time.Minute)
+	if warnings != 1 {
+		t.Errorf("got %d warnings, want 1", warnings)
+	}
+	i.hiddenTopic = ""
+	for range 3 {
+		r.advance(idleTimeout)
+	}
+	r.expectCounted(2 * 9)
+	r.expectLate(0)
 }
 
 func TestIgnoredTopicDoesNotHoldTheWatermark(t *testing.T) {

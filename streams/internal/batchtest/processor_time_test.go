@@ -70,6 +70,32 @@ func TestProcessorDoesNotWaitForTheRecordsOfAnother(t *testing.T) {
 	r.expectCounted(24) // the hourly reminders from 70 to 1390, and the one at 1460
 }
 
+// A replay would not fire the timer at minute 70, because the straggler at minute 69 moves it.
+func TestRecordsBeforeAFiredTimerAreLate(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder()
+	remind(textSource(b, "in"), "reminders").To("out")
+	r := newTextRun(t, 1)
+	r.start(1, build(t, b).Plan(), textConfig())
+	for _, step := range []struct{ minute, late int }{
+		{minute: 10, late: 0},
+		{minute: 60, late: 0},
+		{minute: 50, late: 0}, // behind the watermark, but no timer has fired
+		{minute: 80, late: 0},
+		{minute: 70, late: 0},
+		{minute: 69, late: 1},
+	} {
+		key := "b"
+		if step.minute == 10 || step.minute == 69 {
+			key = "a"
+		}
+		r.put("in", 0, minute(step.minute), key)
+		r.advance(idleTimeout)
+		r.expectLate(step.late)
+		r.instances[0].restart()
+	}
+}
+
 // A processor that gets a clock of its own continues from the time that it had.
 func TestProcessorKeepsItsTimeOnAnotherClock(t *testing.T) {
 	t.Parallel()

@@ -20,14 +20,30 @@ import (
 //     emit everything, unless Config.KeepOpen is set. The drained partitions are then committed as
 //     finished.
 //  5. The run is complete when all partitions have finished.
+//
+// Step 4 has two parts in a task with an expiring table whose lookups may be held back by an operator.
+// The task first flushes the operators that depend on no expiry, and commits its partitions as
+// awaitingLookups. It flushes the others when the sources of the lookups have got that far too. The
+// first part never waits for the second, so the lookups may derive from the table's own input.
 
 // runState is the state of one input partition in a bounded run. A progressSnapshot has it for all
 // partitions, from one poll of the group's committed offsets.
 type runState struct {
-	number   int64         // 0 outside a bounded run
-	end      moldau.Offset // where the run ends; maxOffset for a repartition topic
-	finished bool
+	number int64         // 0 outside a bounded run
+	end    moldau.Offset // where the run ends; maxOffset for a repartition topic
+	stage  runStage
 }
+
+// runStage says how far a partition is in a bounded run. The values are committed.
+type runStage int64
+
+const (
+	reading         runStage = 0
+	finished        runStage = 1 // the operators that its records reach have emitted everything
+	awaitingLookups runStage = 2 // as finished, except for the operators that depend on an expiry
+)
+
+func (s runStage) hasReached(goal runStage) bool { return s == goal || s == finished }
 
 // chooseRun sets the number of the run. An instance that finds a newer run than its own joins it.
 func (s *progressSnapshot) chooseRun(previous *progressSnapshot, offsets []committedOffset) {
@@ -48,7 +64,7 @@ func newestRun(offsets []committedOffset) (number int64, unfinished bool) {
 			number = run.number
 			unfinished = false
 		}
-		if run.number == number && number > 0 && !run.finished {
+		if run.number == number && number > 0 && run.stage != finished {
 			unfinished = true
 		}
 	}
@@ -60,9 +76,19 @@ func (s *progressSnapshot) isAtRunEnd(p partitionProgress) bool {
 	return s.run != 0 && p.run.number == s.run && p.offset >= min(p.run.end, p.HighWatermark)
 }
 
-func (s *progressSnapshot) hasFinished(p moldau.TopicPartition) bool {
+func (s *progressSnapshot) hasReached(p moldau.TopicPartition, stage runStage) bool {
 	run := s.partitions[p].run
-	return run.number == s.run && run.finished
+	return run.number == s.run && run.stage.hasReached(stage)
+}
+
+// haveAllReached reports whether all partitions of the sources have reached a stage.
+func (s *progressSnapshot) haveAllReached(sources []*Flow, stage runStage) bool {
+	for p := range s.partitionsOf(sources) {
+		if !s.hasReached(p, stage) {
+			return false
+		}
+	}
+	return true
 }
 
 // remainingRecords returns the number of offsets that the run has yet to process, in input and
@@ -87,7 +113,7 @@ func (s *progressSnapshot) isComplete() bool {
 
 func (s *progressSnapshot) finishedPartitions() (n int) {
 	for p := range s.partitions {
-		if s.hasFinished(p) {
+		if s.hasReached(p, finished) {
 			n++
 		}
 	}
@@ -166,30 +192,38 @@ func (p *inputPartition) isDrained(s *progressSnapshot) bool {
 	}
 	// Input topics whose records meet form a group with a common watermark. It is final only when
 	// all of them have reached the end.
-	if !p.source.Internal && !s.groups[p.source.Flow.Group].atRunEnd {
+	flow := p.source.Flow
+	if !p.source.Internal && !s.groups[flow.Group].atRunEnd {
 		return false
 	}
-	for feeder := range s.partitionsOf(slices.Concat(p.source.Flow.Feeders, p.source.Flow.FlushedAfter)) {
-		if !s.hasFinished(feeder) {
-			return false
-		}
+	feederStage := awaitingLookups
+	if flow.DependsOnExpiry {
+		feederStage = finished
 	}
-	return p.run.finished || p.position >= min(p.run.end, bounds.HighWatermark)
+	if !s.haveAllReached(slices.Concat(flow.Feeders, flow.FlushedAfter), feederStage) {
+		return false
+	}
+	return p.run.stage != reading || p.position >= min(p.run.end, bounds.HighWatermark)
 }
 
 // finishRun takes the next step at the end of a bounded run: it flushes the first operator whose
-// sources are drained, or else marks the drained partitions as finished. A commit separates the
-// steps, so that one operator's output passes the downstream caches before the next is flushed.
+// sources are drained, or else moves the drained partitions to their next stage. A commit separates
+// the steps, so that one operator's output passes the downstream caches before the next is flushed.
 func (t *Task) finishRun(s *progressSnapshot) error {
 	if s.run == 0 {
 		return nil
+	}
+	keepOpen := t.worker.instance.config.KeepOpen
+	goal := finished
+	if !keepOpen && !s.haveAllReached(t.sub.HeldLookups, awaitingLookups) {
+		goal = awaitingLookups
 	}
 	var undrained []*Flow
 	var finishing []*inputPartition
 	for _, p := range t.inputs {
 		if !p.isDrained(s) {
 			undrained = append(undrained, p.source.Flow)
-		} else if !p.run.finished {
+		} else if !p.run.stage.hasReached(goal) {
 			finishing = append(finishing, p)
 		}
 	}
@@ -203,27 +237,25 @@ func (t *Task) finishRun(s *progressSnapshot) error {
 	if !wasClean { // a clock has just advanced, which must be committed before the next step
 		return nil
 	}
-	if flush := t.nextFlush(s.run, undrained); flush != nil {
+	mayFlush := func(op *OperatorTime) bool {
+		awaitsInput := slices.ContainsFunc(op.Sources, func(f *Flow) bool { return slices.Contains(undrained, f) })
+		awaitsLookups := op.DependsOnExpiry && goal == awaitingLookups
+		return !keepOpen && !awaitsInput && !awaitsLookups
+	}
+	if flush := t.nextFlush(s.run, mayFlush); flush != nil {
 		return flush()
 	}
 	for _, p := range finishing {
-		p.run.finished = true
+		p.run.stage = goal
 	}
 	return nil
 }
 
-// nextFlush returns a function that makes the first operator with drained sources emit what it
+// nextFlush returns a function that makes the first operator that may be flushed emit what it
 // holds, or nil if none holds anything.
-func (t *Task) nextFlush(run int64, undrained []*Flow) (flush func() error) {
-	if t.worker.instance.config.KeepOpen {
-		return nil
-	}
+func (t *Task) nextFlush(run int64, mayFlush func(*OperatorTime) bool) (flush func() error) {
 	first := math.MaxInt // the topological position of the best operator so far
-	isNext := func(op *OperatorTime) bool {
-		return op.Index < first && !slices.ContainsFunc(op.Sources, func(f *Flow) bool {
-			return slices.Contains(undrained, f)
-		})
-	}
+	isNext := func(op *OperatorTime) bool { return op.Index < first && mayFlush(op) }
 	for _, c := range t.clocks {
 		// Skip an operator that holds no records back or has seen none. c.high is its highest
 		// timestamp.
@@ -232,7 +264,8 @@ func (t *Task) nextFlush(run int64, undrained []*Flow) (flush func() error) {
 		}
 		// end is the time at which the operator has emitted all that it holds. Its clock, c.now,
 		// runs behind the timestamps by c.lag.
-		if end := *c.high - c.lag + c.CloseAfter(*c.high); *c.now < end && isNext(c.OperatorTime) {
+		end := *c.high - c.lag + c.CloseAfter(*c.high)
+		if *c.now < end && isNext(c.OperatorTime) {
 			first = c.Index
 			flush = func() error { return t.advanceClock(c, end) }
 		}

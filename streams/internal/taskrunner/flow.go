@@ -39,6 +39,8 @@ type Flow struct {
 	// FlushedAfter are other sources of the feeders' task. At the end of a bounded run, an operator
 	// that writes this topic emits what it holds only when they are drained too.
 	FlushedAfter []*Flow
+	// DependsOnExpiry is set if the deletion of expired rows may result in records for this source.
+	DependsOnExpiry bool
 	// FeedsOrdered is set if the source is a feeder of an ordered one.
 	FeedsOrdered bool
 	// RunsAheadOf lists sources of the same task for which this one does not wait. Their records
@@ -95,6 +97,8 @@ type OperatorTime struct {
 	RemoteLookups *Sink
 	// HasDelayedLookups is set if an operator holds records back on their way to those lookups.
 	HasDelayedLookups bool
+	// DependsOnExpiry is set if the operator deletes expired rows, or if its output depends on one that does.
+	DependsOnExpiry bool
 	// MaxDelay is the time by which the operator's output may trail its input.
 	MaxDelay moldau.Timestamp
 	// CloseAfter returns how much further the clock must move for the operator to emit all that it

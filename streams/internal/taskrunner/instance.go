@@ -139,6 +139,7 @@ type Instance struct {
 		sync.Mutex
 		counts   map[string]int32          // partition counts by topic
 		matched  map[string]*regexp.Regexp // the source pattern that reads each topic
+		listed   []string                  // the topics that matched a pattern in the poller's last list
 		added    map[string]int32          // by topic, the first partition added since startup
 		draining bool                      // the shutdown has begun
 		joined   bool                      // an assignment has been received

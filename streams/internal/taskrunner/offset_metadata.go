@@ -52,7 +52,7 @@ type inputProgress struct {
 	// not known. If it has reached the end of the partition, floor is not needed.
 	scanned moldau.Offset
 	// run is set while the application processes only the input that existed at its start
-	// (App.RunToEnd). It has the number of that run, its end offset, and whether it has finished.
+	// (App.RunToEnd). It has the number of that run, its end offset, and the partition's stage.
 	run runState
 	// lanes says how far the reader is ahead of the committed offset in the records of each
 	// upstream task.
@@ -97,12 +97,8 @@ func maxPartitionBytes(source Source, lanes int) int {
 
 func (p inputProgress) append(b []byte) []byte {
 	b = append(b, progressMarker...)
-	finished := int64(0)
-	if p.run.finished {
-		finished = 1
-	}
 	for _, n := range []int64{
-		int64(p.head), int64(p.floor), int64(p.scanned), p.run.number, int64(p.run.end), finished,
+		int64(p.head), int64(p.floor), int64(p.scanned), p.run.number, int64(p.run.end), int64(p.run.stage),
 	} {
 		b = binary.AppendVarint(b, n)
 	}
@@ -137,7 +133,7 @@ func parseProgress(b []byte) (inputProgress, bool) {
 		head:    moldau.Timestamp(numbers[0]),
 		floor:   moldau.Timestamp(numbers[1]),
 		scanned: numbers[2],
-		run:     runState{number: int64(numbers[3]), end: numbers[4], finished: numbers[5] == 1},
+		run:     runState{number: int64(numbers[3]), end: numbers[4], stage: runStage(numbers[5])},
 		lanes:   numbers[progressFields:],
 	}, true
 }

@@ -27,17 +27,10 @@ const (
 // partitions has changed.
 func (i *Instance) refreshMetadata(ctx context.Context) bool {
 	i.mu.Lock()
-	names := slices.Collect(maps.Keys(i.mu.counts))
+	names := slices.AppendSeq(slices.Clone(i.mu.listed), maps.Keys(i.mu.counts))
 	i.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, metadataRefreshTimeout)
 	defer cancel()
-	if i.hasPatterns() {
-		topics, err := i.cluster.Topics(ctx)
-		if err != nil {
-			return false
-		}
-		names = slices.AppendSeq(names, maps.Keys(i.matchPatterns(topics)))
-	}
 	slices.Sort(names)
 	names = slices.Compact(names)
 	counts, err := i.cluster.Partitions(ctx, names)
@@ -73,15 +66,12 @@ func (i *Instance) logOncePerCount(topic string, n int32, msg string, cause erro
 func (i *Instance) adoptPartitions(counts map[string]int32) (changed bool) {
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
 		n := counts[name]
+		if n > 0 && i.adoptTopic(name, n) {
+			changed = true
+			continue
+		}
 		known, ok := i.cachedPartitionCount(name)
-		if n <= known {
-			continue
-		}
-		if !ok {
-			changed = i.adoptTopic(name, n) || changed
-			continue
-		}
-		if i.isInternal(name) {
+		if !ok || n <= known || i.isInternal(name) {
 			continue
 		}
 		if !i.isExternalInput(name) {
@@ -106,24 +96,34 @@ func (i *Instance) adoptPartitions(counts map[string]int32) (changed bool) {
 	return changed
 }
 
-// adoptTopic starts reading a new topic if it matches a pattern, and reports whether it did.
+// adoptAssigned is like adoptPartitions for the counts that an assignment implies. They are too low if
+// other members got the last partitions.
+func (i *Instance) adoptAssigned(counts map[string]int32) {
+	for name, n := range counts {
+		if p := i.patternOfUnreadTopic(name); p != nil { // the leader has checked the topic's real count
+			counts[name] = max(n, i.requiredPartitions(p))
+		}
+	}
+	i.adoptPartitions(counts)
+}
+
+// adoptTopic starts reading a topic with n partitions if it is new to a pattern, and reports whether it
+// did. The instance may know the topic already, because a sink that chooses topics has written to it.
 func (i *Instance) adoptTopic(name string, n int32) bool {
-	p := i.matchPatterns([]string{name})[name]
+	p := i.patternOfUnreadTopic(name)
 	if p == nil {
 		return false
 	}
-	i.setPattern(name, p)
-	for _, sub := range i.plan.Subs {
-		want := i.taskCount(&sub, true /* ignoreUnknown */)
-		if len(sub.Stores) > 0 && i.reads(&sub, name) && n != want {
-			i.setPattern(name, nil) // no pattern reads it
-			i.logOncePerCount(name, n, "ignoring a topic that matches a pattern",
-				errors.New("the topic is not co-partitioned with the state stores"), "partitions", n, "expected", want)
-			return false
-		}
+	want := i.requiredPartitions(p)
+	if want != 0 && n != want {
+		i.setPattern(name, nil) // no pattern reads it
+		i.logOncePerCount(name, n, "ignoring a topic that matches a pattern",
+			errors.New("the topic is not co-partitioned with the state stores"), "partitions", n, "expected", want)
+		return false
 	}
 	i.log("reading a new topic that matches a pattern", nil, "topic", name)
 	i.recordExpansion(name, 0 /* known */, n)
+	i.setPattern(name, p)
 	return true
 }
 
@@ -133,7 +133,7 @@ func (i *Instance) recordExpansion(topic string, known, n int32) {
 	defer i.mu.Unlock()
 	i.mu.counts[topic] = n
 	i.outputGrowths.Add(1) // tells the workers, which may also write to the topic
-	if _, ok := i.mu.added[topic]; !ok {
+	if first, ok := i.mu.added[topic]; !ok || known < first {
 		i.mu.added[topic] = known
 	}
 }

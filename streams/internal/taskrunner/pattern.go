@@ -36,6 +36,30 @@ func (i *Instance) matchPatterns(topics []string) map[string]*regexp.Regexp {
 	return matched
 }
 
+// patternOfUnreadTopic returns the pattern that matches a topic, or nil if there is none or if it
+// already reads the topic.
+func (i *Instance) patternOfUnreadTopic(topic string) *regexp.Regexp {
+	i.mu.Lock()
+	isRead := i.mu.matched[topic] != nil
+	i.mu.Unlock()
+	if isRead || !i.hasPatterns() {
+		return nil
+	}
+	return i.matchPatterns([]string{topic})[topic]
+}
+
+// requiredPartitions returns the partition count that the stores behind a pattern demand of its topics,
+// or 0 if any count will do.
+func (i *Instance) requiredPartitions(p *regexp.Regexp) int32 {
+	for _, sub := range i.plan.Subs {
+		hasPattern := slices.ContainsFunc(sub.Sources, func(s Source) bool { return s.Pattern == p })
+		if hasPattern && len(sub.Stores) > 0 {
+			return i.taskCount(&sub, true /* ignoreUnknown */)
+		}
+	}
+	return 0
+}
+
 // resolvePatterns assigns the existing topics to pattern sources. Every pattern must match at least
 // one.
 func (i *Instance) resolvePatterns(ctx context.Context) error {

@@ -86,6 +86,9 @@ type Subtopology struct {
 	AuxiliaryInputs map[string][]*Flow
 	// WatermarkSinks are the sinks, internal or not, to which the sub-topology writes.
 	WatermarkSinks []*Sink
+	// HeldLookups are the sources, in any sub-topology, of the lookups in this one's expiring tables
+	// whose records an operator holds back. A bounded run flushes them before it flushes the tables.
+	HeldLookups []*Flow
 	// TakesTurns is set if a task waits for records that result from its own earlier ones, through
 	// a repartition topic. It then advances only after a commit and a poll of the group's offsets.
 	TakesTurns bool
