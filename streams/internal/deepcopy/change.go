@@ -18,8 +18,10 @@ import (
 // offset counts.
 func FindChange[T any](original, decoded T) string {
 	values := [2]T{original, decoded}
+	a := reflect.ValueOf(&values[0]).Elem()
+	b := reflect.ValueOf(&values[1]).Elem()
 	var f changeFinder
-	if change := f.compare(reflect.ValueOf(&values[0]).Elem(), reflect.ValueOf(&values[1]).Elem()); change != "" {
+	if change := f.compare(a, b); change != "" {
 		return "value" + change
 	}
 	return ""
@@ -48,7 +50,8 @@ func (f *changeFinder) compare(a, b reflect.Value) string {
 	case reflect.Func, reflect.Chan:
 		return changedUnless(a.IsNil() == b.IsNil())
 	}
-	return changedUnless(a.Equal(b) || (!a.Equal(a) && !b.Equal(b))) // NaN differs from itself
+	areNaN := !a.Equal(a) && !b.Equal(b) // only NaN differs from itself
+	return changedUnless(areNaN || a.Equal(b))
 }
 
 func changedUnless(isSame bool) string {
@@ -128,7 +131,9 @@ func structRuleOf(t reflect.Type) *structRule {
 		}
 	}
 	signature := reflect.FuncOf([]reflect.Type{t, t}, []reflect.Type{reflect.TypeFor[bool]()}, false /* variadic */)
-	if method, ok := t.MethodByName("Equal"); ok && isOpaque && method.Type == signature {
+	method, ok := t.MethodByName("Equal")
+	hasEqual := ok && method.Type == signature
+	if isOpaque && hasEqual {
 		rule.equal = method.Func
 	}
 	structRules.Store(t, rule)
@@ -172,19 +177,6 @@ func (f *changeFinder) compareCollections(a, b reflect.Value) string {
 	for i := range a.Len() {
 		if change := f.compare(a.Index(i), b.Index(i)); change != "" {
 			return fmt.Sprintf("[%d]%s", i, change)
-		}
-	}
-	return ""
-}
-
-func (f *changeFinder) compareEntries(a, b reflect.Value) string {
-	for key, value := range a.Seq2() {
-		other := b.MapIndex(key)
-		if !other.IsValid() {
-			return " loses a key"
-		}
-		if change := f.compare(value, other); change != "" {
-			return "[key]" + change
 		}
 	}
 	return ""

@@ -64,6 +64,40 @@ func TestFindChange(t *testing.T) {
 	}
 }
 
+// A key that decodes to the same value need not be equal to the original for a map.
+func TestFindChangeInKeys(t *testing.T) {
+	t.Parallel()
+	type stamped struct {
+		name string
+		at   time.Time
+	}
+	type times = map[time.Time]int
+	now := time.Now()
+	same := now.Round(0)
+	later := now.Add(time.Second)
+	nan := math.NaN()
+	cycle := func(label string) map[*ring]int { return map[*ring]int{newRing(label): 1, newRing("z"): 1} }
+	for name, c := range map[string]struct{ got, want string }{
+		"time":         {FindChange(times{now: 1, later: 2}, times{same: 1, later: 2}), ""},
+		"struct":       {FindChange(map[stamped]int{{"a", now}: 1}, map[stamped]int{{"a", same}: 1}), ""},
+		"array":        {FindChange(map[[1]time.Time]int{{now}: 1}, map[[1]time.Time]int{{same}: 1}), ""},
+		"interface":    {FindChange(map[any]int{now: 1, nil: 2}, map[any]int{same: 1, nil: 2}), ""},
+		"NaN":          {FindChange(map[float64]int{nan: 1, -nan: 2}, map[float64]int{nan: 2, -nan: 1}), ""},
+		"pointer":      {FindChange(map[*int]int{new(1): 1, new(1): 2}, map[*int]int{new(1): 2, new(1): 1}), ""},
+		"Equal method": {FindChange(map[decimal]int{{15, 10}: 1}, map[decimal]int{{150, 100}: 1}), ""},
+		"cycle":        {FindChange(cycle("a"), cycle("a")), ""},
+		"in a cycle":   {FindChange(cycle("a"), cycle("b")), "value loses a key"},
+		"other time":   {FindChange(times{now: 1}, times{later: 1}), "value loses a key"},
+		"other value":  {FindChange(times{now: 1}, times{same: 2}), "value[key] changes"},
+		"other target": {FindChange(map[*int]int{new(1): 1}, map[*int]int{new(2): 1}), "value loses a key"},
+		"used twice":   {FindChange(times{now: 1, same: 1}, times{same: 1, later: 1}), "value loses a key"},
+	} {
+		if c.got != c.want {
+			t.Errorf("%s: got %q, want %q", name, c.got, c.want)
+		}
+	}
+}
+
 // BenchmarkFindChange compares the cost of verifying a record with that of encoding and decoding it.
 func BenchmarkFindChange(b *testing.B) {
 	type payment struct {
