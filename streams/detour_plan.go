@@ -115,7 +115,20 @@ func (g *flowGraph) cannotKeepOrder(source *node) bool {
 	isProcessor := func(n *node) bool { return n.custom }
 	return slices.ContainsFunc(taskAncestors(source.detourFrom), emitsByClock) ||
 		slices.ContainsFunc(g.pathsOfCopies(source), isProcessor) ||
+		g.delaysTimers(source) ||
 		g.storesCopiesOnTheirWay(source)
+}
+
+// delaysTimers reports whether the input of one processor runs ahead of that of another, which is a detour
+// or has its copies. The clock that they share waits for both, so the first one's timers would fire late.
+func (g *flowGraph) delaysTimers(detour *node) bool {
+	processors := filterNodes(g.nodes, func(n *node) bool { return n.custom && g.subOf[n] == g.subOf[detour] })
+	sources := taskSources(processors...)
+	results := g.resultsOfFeeders(detour)
+	return slices.ContainsFunc(sources, func(source *node) bool {
+		runsAhead := func(other *node) bool { return slices.Contains(g.flows[other].RunsAheadOf, g.flows[source]) }
+		return slices.Contains(results, source) && slices.ContainsFunc(sources, runsAhead)
+	})
 }
 
 // storesCopiesOnTheirWay reports whether the copies of a detour's records pass state between two

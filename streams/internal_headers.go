@@ -3,20 +3,101 @@ package streams
 import (
 	"bytes"
 	"encoding/binary"
+	"slices"
 
 	"github.com/moldau/moldau"
 )
 
-// Some operators append headers to the records that they send through a repartition topic. The
-// receiving operator removes them in reverse order, so that the application does not see them.
+// GroupTable, TopN and foreign-key joins append headers to the records that they send through a
+// repartition topic. The receiving operator removes them, so that the application does not see them. It
+// finds them by key, because a serde may add further headers. If a header of the application has such a
+// key, the sender escapes it with a suffix, and the receiver restores it.
+const headerEscape = "'"
 
-// cutLastHeader removes the last header if it has the given key, and returns its value.
-func cutLastHeader(headers []Header, key []byte) (rest []Header, value Opt[[]byte]) {
-	last := len(headers) - 1
-	if last < 0 || !bytes.Equal(headers[last].Key, key) {
-		return headers, value
+// internalHeaders has the values of those headers.
+type internalHeaders struct {
+	rowKey     Opt[[]byte]           // of rowKeyHeader
+	expiry     Opt[moldau.Timestamp] // of expiryHeader
+	rowTime    Opt[moldau.Timestamp] // of rowTimeHeader
+	foreignKey Opt[[]byte]           // of foreignKeyHeader or foreignKeyHeaderEmptyValue
+	isEmptyRow bool                  // it is the latter
+}
+
+// take reports whether h is an internal header, and then keeps its value.
+func (i *internalHeaders) take(h Header) bool {
+	switch string(h.Key) {
+	case string(rowKeyHeader):
+		i.rowKey = Some(h.Value)
+	case string(expiryHeader):
+		i.expiry = decodeTimeHeader(h.Value)
+	case string(rowTimeHeader):
+		i.rowTime = decodeTimeHeader(h.Value)
+	case string(foreignKeyHeader), string(foreignKeyHeaderEmptyValue):
+		i.foreignKey = Some(h.Value)
+		i.isEmptyRow = bytes.Equal(h.Key, foreignKeyHeaderEmptyValue)
+	default:
+		return false
 	}
-	return headers[:last], Some(headers[last].Value)
+	return true
+}
+
+// hasReservedKey reports whether h has the key of an internal header, followed by any number of escapes.
+func hasReservedKey(h Header) bool {
+	var ignored internalHeaders
+	return ignored.take(Header{Key: bytes.TrimRight(h.Key, headerEscape)})
+}
+
+// cutInternalHeaders separates the headers of a received record. It does not modify them.
+func cutInternalHeaders(headers []Header) (user []Header, internal internalHeaders) {
+	first := slices.IndexFunc(headers, hasReservedKey)
+	if first < 0 {
+		return headers, internal
+	}
+	user = slices.Clip(headers[:first]) // an append copies it
+	for _, h := range headers[first:] {
+		if internal.take(h) {
+			continue
+		}
+		if hasReservedKey(h) {
+			h.Key = bytes.TrimSuffix(h.Key, []byte(headerEscape))
+		}
+		user = append(user, h)
+	}
+	return user, internal
+}
+
+// userHeaders returns the headers that the application has given a received record.
+func userHeaders(headers []Header) []Header {
+	user, _ := cutInternalHeaders(headers)
+	return user
+}
+
+// escapeHeaders prepares the application's headers for the addition of internal ones. It does not modify them.
+func escapeHeaders(headers []Header) []Header {
+	if !slices.ContainsFunc(headers, hasReservedKey) {
+		return headers
+	}
+	escaped := slices.Clone(headers)
+	for n, h := range escaped {
+		if hasReservedKey(h) {
+			escaped[n].Key = append(slices.Clip(h.Key), headerEscape...)
+		}
+	}
+	return escaped
+}
+
+// withEscapedHeaders returns a handler that passes each record to next after escapeHeaders.
+func withEscapedHeaders[K, V any](next func(*Record[K, V])) func(*Record[K, V]) {
+	out := new(Record[K, V])
+	return func(r *Record[K, V]) {
+		if len(r.Headers) == 0 {
+			next(r)
+			return
+		}
+		*out = *r
+		out.Headers = escapeHeaders(r.Headers)
+		next(out)
+	}
 }
 
 // appendTimeHeader appends a header whose value is a time, in eight bytes.
@@ -24,11 +105,9 @@ func appendTimeHeader(headers []Header, key []byte, at moldau.Timestamp) []Heade
 	return append(headers, Header{Key: key, Value: binary.BigEndian.AppendUint64(nil, uint64(at))})
 }
 
-// cutTimeHeader is like cutLastHeader for a header that appendTimeHeader has added.
-func cutTimeHeader(headers []Header, key []byte) (rest []Header, at Opt[moldau.Timestamp]) {
-	rest, encoded := cutLastHeader(headers, key)
-	if len(encoded.value) != timestampBytes {
-		return headers, at
+func decodeTimeHeader(value []byte) Opt[moldau.Timestamp] {
+	if len(value) != timestampBytes {
+		return None[moldau.Timestamp]()
 	}
-	return rest, Some(moldau.Timestamp(binary.BigEndian.Uint64(encoded.value)))
+	return Some(moldau.Timestamp(binary.BigEndian.Uint64(value)))
 }

@@ -109,15 +109,12 @@ func receivedExpiry(task *taskrunner.Task, store *storeSpec) *moldau.Timestamp {
 	return task.CommittedTime(store.name)
 }
 
-// receiveExpiryHeader removes the expiryHeader, if there is one, from the headers of a change, and
-// records it for the table with the given store.
-func receiveExpiryHeader(task *taskrunner.Task, store *storeSpec, headers []Header) (rest []Header) {
-	rest, expiry := cutTimeHeader(headers, expiryHeader)
+// receiveExpiry records the value of a change's expiryHeader, if it has one, for the table with the given store.
+func receiveExpiry(task *taskrunner.Task, store *storeSpec, expiry Opt[moldau.Timestamp]) {
 	if expiry.ok {
 		highest := receivedExpiry(task, store)
 		*highest = max(*highest, expiry.value)
 	}
-	return rest
 }
 
 // lateCountingReader reads such a table, and counts each read that precedes its receivedExpiry.

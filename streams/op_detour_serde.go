@@ -24,27 +24,33 @@ type exactSerde[T any] struct {
 	part string // "key" or "value"
 }
 
-func (s exactSerde[T]) Append(dst []byte, v T) ([]byte, error) {
+// Append fails in a way that Config.OnFailure cannot skip, because the operator would have got the record.
+func (s exactSerde[T]) Append(dst []byte, v T) (b []byte, err error) {
+	err = taskrunner.Try(func() (err error) {
+		b, err = s.appendVerified(dst, v)
+		return err
+	})
+	if err == nil || errors.Is(err, serde.ErrTemporary) { // the write is then retried
+		return b, err
+	}
+	return b, fmt.Errorf("%w: the serde of its %s fails: %w; give the stream a serde that restores its records, "+
+		"or put Repartition before the operator to accept changed or skipped ones, or set Config.ArrivalOrder",
+		taskrunner.ErrChangedByDetour, s.part, err)
+}
+
+func (s exactSerde[T]) appendVerified(dst []byte, v T) ([]byte, error) {
 	b, err := s.Serde.Append(dst, v)
 	if err != nil {
-		return b, err
+		return b, fmt.Errorf("encode: %w", err)
 	}
-	var change string
 	decoded, err := s.Decode(notNull(b[len(dst):]))
-	switch {
-	case errors.Is(err, serde.ErrTemporary): // the write is retried
-		return b, err
-	case err != nil:
-		change = fmt.Sprintf("it cannot decode its own encoding (%v)", err)
-	default:
-		change = deepcopy.FindChange(v, decoded)
+	if err != nil {
+		return b, fmt.Errorf("decode its own encoding: %w", err)
 	}
-	if change == "" {
-		return b, nil
+	if change := deepcopy.FindChange(v, decoded); change != "" {
+		return b, fmt.Errorf("in a round trip, %s", change)
 	}
-	return b, fmt.Errorf("%w: in the record's %s, %s; give the stream a serde that restores its records, or put "+
-		"Repartition before the operator to accept the change, or set Config.ArrivalOrder",
-		taskrunner.ErrChangedByDetour, s.part, change)
+	return b, nil
 }
 
 // keepsValues reports whether values can be expected to survive a round trip through s. isDeclared is

@@ -74,7 +74,7 @@ func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W
 			// it.
 			regroup = atEffectiveTime(t, task, regroup)
 		}
-		return regroup
+		return withEscapedHeaders(regroup)
 	})
 	return g
 }
@@ -177,8 +177,8 @@ func aggregateTable[K, V, A any](
 		writer := t.openWriter(task, o)
 		members := openMembers(task)
 		return func(r *Record[K, Change[V]]) {
-			headers, rowKey := cutLastHeader(r.Headers, rowKeyHeader)
-			headers = receiveExpiryHeader(task, t.store, headers)
+			headers, internal := cutInternalHeaders(r.Headers)
+			receiveExpiry(task, t.store, internal.expiry)
 			row := writer.beginUpdate(r.Key)
 			if row == nil { // the task has failed
 				return
@@ -195,8 +195,8 @@ func aggregateTable[K, V, A any](
 				agg = add(r.Key, updated.value, agg)
 			}
 			// A change that was sent before the topology had a lookup has no row key.
-			if members != nil && rowKey.ok {
-				if err := members.apply(string(rowKey.value), r); err != nil {
+			if members != nil && internal.rowKey.ok {
+				if err := members.apply(string(internal.rowKey.value), r); err != nil {
 					task.Fail(t.out.node.name, err)
 					return
 				}
@@ -272,5 +272,7 @@ func (g GroupedTable[K, V]) repartition(name string) (*nodeOutput[K, Change[V]],
 	addSink(b, g.changes, sink, topic, keys, changes)
 	source := b.addNamedNode(sourceNode, b.generateName("KSTREAM-SOURCE-"))
 	source.internal = true
-	return newSourceOutput(b, source, topic, keys, changes, &options{}), keys
+	received := newSourceOutput(b, source, topic, keys, changes, &options{})
+	source.source.userHeaders = userHeaders
+	return received, keys
 }

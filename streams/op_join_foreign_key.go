@@ -114,7 +114,10 @@ func joinForeignKey[K, L, F, R, O any](
 			return Opt[F]{key, ok}
 		}),
 	}
-	responses := j.addResponders(j.addSubscriber())
+	subscriptions := j.addSubscriber()
+	subscriptions.node.source.userHeaders = userHeaders
+	responses := j.addResponders(subscriptions)
+	responses.node.source.userHeaders = userHeaders
 	resolver := j.addNode(processorNode, "SUBSCRIPTION-RESPONSE-RESOLVER-PROCESSOR-", "-subscription-response-resolver")
 	// Build calls this if the left table should not wait for the responses. The view then hides the
 	// table's later updates from each response.
@@ -182,9 +185,9 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addSubscriber() *nodeOutput[F, subscript
 			// The tombstone of an expired row is stamped with the end of its grace period instead
 			// of its expiry. Lookups that are out of order by up to that period then still precede
 			// it.
-			return atEffectiveTime(j.left, t, subscribe)
+			subscribe = atEffectiveTime(j.left, t, subscribe)
 		}
-		return subscribe
+		return withEscapedHeaders(subscribe)
 	})
 	addSink(b, sent, j.addNode(sinkNode, "KTABLE-SINK-", "-subscription-registration-sink"), topic,
 		j.right.keys, subscriptionSerde{})
@@ -248,9 +251,9 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addResponders(
 		}
 		notify := failOnError(t, fanOut, openFanOut(t).notifySubscribers)
 		if j.isLookedUp {
-			return atEffectiveTime(j.right, t, notify)
+			notify = atEffectiveTime(j.right, t, notify)
 		}
-		return notify
+		return withEscapedHeaders(notify)
 	})
 	j.offerRightView(fanOut, openFanOut)
 	source := j.addNode(sourceNode, "KTABLE-SOURCE-", "-subscription-response-source")
@@ -542,10 +545,9 @@ func (rr *responseResolver[K, L, F, R, O]) resolve(r *Record[[]byte, subscriptio
 	if err != nil {
 		return err
 	}
-	headers, prefix, hasValue := splitResponseHeaders(r)
-	headers, rightTime := cutTimeHeader(headers, rowTimeHeader)
-	headers = receiveExpiryHeader(rr.task, rr.resultStore, headers)
-	current, err := rr.isCurrent(key, left, prefix, r.Value.hash)
+	headers, internal := cutInternalHeaders(r.Headers)
+	receiveExpiry(rr.task, rr.resultStore, internal.expiry)
+	current, err := rr.isCurrent(key, left, internal.foreignKey, r.Value.hash)
 	if err != nil {
 		return err
 	}
@@ -554,8 +556,8 @@ func (rr *responseResolver[K, L, F, R, O]) resolve(r *Record[[]byte, subscriptio
 	}
 	var result Opt[O]
 	if left.ok {
-		right := Opt[R]{ok: hasValue}
-		if hasValue {
+		right := Opt[R]{ok: len(r.Value.value) > 0 || internal.isEmptyRow}
+		if right.ok {
 			if right.value, err = rr.rightValues.Decode(r.Value.value); err != nil {
 				return err
 			}
@@ -564,8 +566,8 @@ func (rr *responseResolver[K, L, F, R, O]) resolve(r *Record[[]byte, subscriptio
 	}
 	// Only the timestamp of this entry matters. It tells lookups when the right row expires.
 	if rr.rightTimes != nil {
-		entry := Opt[bool]{ok: result.ok && rightTime.ok}
-		if _, err := rr.rightTimes.replace(key, entry, rightTime.value); err != nil {
+		entry := Opt[bool]{ok: result.ok && internal.rowTime.ok}
+		if _, err := rr.rightTimes.replace(key, entry, internal.rowTime.value); err != nil {
 			return err
 		}
 	}

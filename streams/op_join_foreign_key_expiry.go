@@ -12,8 +12,7 @@ import (
 // response therefore has the row's timestamp in a header, and the store j.rightTimes keeps that by
 // the key of the result.
 
-// rowTimeHeader precedes the last header of such a response, which has the foreign key. Its value
-// is the right row's timestamp, in eight bytes.
+// rowTimeHeader is a header of such a response. Its value is the right row's timestamp, in eight bytes.
 var rowTimeHeader = []byte("__fkt")
 
 // offerExpiryTracking lets Build prepare the result for lookups, if either table has a time to live.

@@ -51,7 +51,7 @@ func (res *responder[F, R]) notifyOfMarker(marker *Record[[]byte, []byte]) error
 		Key:       key,
 		Value:     Change[R]{New: row},
 		Timestamp: marker.Timestamp,
-		Headers:   marker.Headers,
+		Headers:   escapeHeaders(marker.Headers),
 	}
 	return res.notifySubscribers(&change)
 }

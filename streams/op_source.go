@@ -20,6 +20,8 @@ type source struct {
 	extractTime  any          // a timestampExtractor, or nil
 	// drainFirst keeps its records from overtaking those that AsyncMapValues still works on.
 	drainFirst bool
+	// userHeaders is set if the topic has internalHeaders, and removes them for Config.OnFailure.
+	userHeaders func([]Header) []Header
 	// pattern is nil if the node reads a single topic.
 	pattern *regexp.Regexp
 	// open opens the downstream handlers in a task. Its result creates one decoder per topic.

@@ -271,7 +271,8 @@ func (r *ranker[G, K, V]) removeExpired() error {
 }
 
 func (r *ranker[G, K, V]) process(in *Record[G, Change[KeyValue[K, V]]]) error {
-	headers := receiveExpiryHeader(r.top.task, r.result.store, in.Headers)
+	headers, internal := cutInternalHeaders(in.Headers)
+	receiveExpiry(r.top.task, r.result.store, internal.expiry)
 	if r.retention > 0 {
 		now := r.clock.Observe(in.Timestamp)
 		if err := r.removeExpired(); err != nil {

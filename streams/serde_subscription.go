@@ -1,7 +1,6 @@
 package streams
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 
@@ -45,26 +44,11 @@ type subscriptionResponse struct {
 	partition int32          // from the subscription; not serialized
 }
 
-// The last header of a response has one of these keys. Its value is the foreign key as
+// One header of a response has one of these keys. Its value is the foreign key as
 // appendSubscriptionPrefix encodes it, or empty if the left row has no foreign key. The second key
 // means that the right row exists although its serialized value is empty, which the format cannot
 // express.
 var foreignKeyHeader, foreignKeyHeaderEmptyValue = []byte("__fk"), []byte("__fk0")
-
-// splitResponseHeaders returns the application's headers of a response, the subscription prefix,
-// and whether the right row exists.
-func splitResponseHeaders(
-	r *Record[[]byte, subscriptionResponse],
-) (headers []Header, prefix Opt[[]byte], hasValue bool) {
-	if last := len(r.Headers) - 1; last >= 0 {
-		h := r.Headers[last]
-		if bytes.Equal(h.Key, foreignKeyHeader) || bytes.Equal(h.Key, foreignKeyHeaderEmptyValue) {
-			hasValue = len(r.Value.value) > 0 || bytes.Equal(h.Key, foreignKeyHeaderEmptyValue)
-			return r.Headers[:last], Some(h.Value), hasValue
-		}
-	}
-	return r.Headers, prefix, len(r.Value.value) > 0
-}
 
 // The first byte of a message is its version, with a flag that says that no hash follows.
 const (

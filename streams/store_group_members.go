@@ -8,7 +8,7 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// rowKeyHeader is the last header of the changes of a GroupedTable that has a groupMembers store. Its
+// rowKeyHeader is a header of the changes of a GroupedTable that has a groupMembers store. Its
 // value is the serialized key of the row that has changed.
 var rowKeyHeader = []byte("__row")
 

@@ -103,6 +103,7 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 					Partitions:  n.partitions,
 					Latest:      n.source.latest,
 					Flow:        graph.flows[n],
+					UserHeaders: n.source.userHeaders,
 					PartitionOf: n.declaredPartition,
 				})
 				sources = append(sources, n.source)

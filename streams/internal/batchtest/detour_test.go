@@ -206,3 +206,42 @@ func TestSecondLookupInSuppressedTable(t *testing.T) {
 		}
 	}
 }
+
+// The processors of a task share a clock, which waits for a detour. A processor whose source ran ahead of
+// that detour would get its records long before the timers that precede them.
+func TestDetourDoesNotDelayTimers(t *testing.T) {
+	t.Parallel()
+	ticks := func(keys serde.Serde[string]) (calls []string) {
+		b := streams.NewBuilder()
+		in := textSource(b, "in")
+		var latest time.Time
+		textProcessor{
+			init: func(c *textContext) error {
+				c.ScheduleStreamTime(time.Minute, func(at time.Time) error {
+					calls = append(calls, fmt.Sprint(at.Sub(minute(0)), " after ", latest.Sub(minute(0))))
+					return nil
+				})
+				return nil
+			},
+			process: func(_ *textContext, r textRecord) error {
+				latest = r.Time()
+				return nil
+			},
+		}.addTo(in)
+		ignore := func(*textContext, textRecord) error { return nil }
+		textProcessor{process: ignore}.addTo(in.WithKeySerde(keys).Merge(in.Repartition().WithKeySerde(keys)))
+		r := newTextRun(t, 1)
+		r.start(1, build(t, b).Plan(), textConfig())
+		for n := range 30 {
+			r.put("in", 0, minute(n), "a")
+		}
+		r.settle()
+		return calls
+	}
+	onlyDecodes := serde.Of(nil, serde.String.Decode) // which rules out a detour
+	got := ticks(serde.String)
+	want := ticks(onlyDecodes)
+	if len(want) == 0 || !slices.Equal(got, want) {
+		t.Errorf("the timers fire at %q, and without a detour at %q", got, want)
+	}
+}

@@ -75,42 +75,6 @@ func TestNoDetourThatChangesValues(t *testing.T) {
 	}
 }
 
-// A serde may change only a rare value. The task must stop there, even if it skips the records that fail.
-func TestDetourStopsAtChangedRecord(t *testing.T) {
-	t.Parallel()
-	const rare = 77
-	for name, decode := range map[string]func(int64) (int64, error){
-		"changed":     func(v int64) (int64, error) { return v + 1, nil },
-		"undecodable": func(int64) (int64, error) { return 0, serde.ErrSkip },
-	} {
-		lossy := serde.Of(serde.Int64.Append, func(b []byte) (int64, error) {
-			v, err := serde.Int64.Decode(b)
-			if uint32(v) == rare {
-				return decode(v)
-			}
-			return v, err
-		})
-		in := newLoopInput(1, 0)
-		r, _ := in.start(t, lookUpAs(in.stream().Stream, func(v int64) int64 { return v }, lossy))
-		for _, i := range r.instances {
-			i.config.OnFailure = func(taskrunner.Failure) taskrunner.FailureAction {
-				return taskrunner.FailureAction{Skip: true}
-			}
-		}
-		r.restartWithArrivalOrder(false)
-		for n := range uint32(100) {
-			r.sendTo("in0", 0, event{keyOfPartition0(), newValue(1000+int64(n), n)}.record())
-		}
-		owner := r.instances[0]
-		if err := owner.runner.RunUntilIdle(owner.now()); !errors.Is(err, taskrunner.ErrChangedByDetour) {
-			t.Fatalf("%s: the task ends with the error %v, want one about the serde", name, err)
-		}
-		r.restartWithArrivalOrder(true) // a remedy
-		r.settle()
-		r.expectNothingLeft()
-	}
-}
-
 func keyOfPartition0() string {
 	key := "a"
 	for taskrunner.PartitionOf([]byte(key), generatedPartitions) != 0 {

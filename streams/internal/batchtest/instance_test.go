@@ -28,6 +28,8 @@ type instance struct {
 	plan   *taskrunner.Plan
 	config taskrunner.Config
 	now    func() time.Time
+	// rejects, if set, selects the topics for which all records are too large.
+	rejects func(topic string) bool
 
 	cutOff       atomic.Bool  // requests for the offsets fail
 	slowDetour   atomic.Bool  // fetches return nothing for detours

@@ -2,6 +2,7 @@ package batchtest
 
 import (
 	"encoding/base64"
+	"encoding/binary"
 	"fmt"
 	"hash/crc32"
 	"log/slog"
@@ -94,6 +95,107 @@ func TestRemovedOperatorsLeaveRoom(t *testing.T) {
 		changed, s := topology(version)
 		s.To("out")
 		r.deploy(changed.b)
+	}
+}
+
+// entrySizes returns the bytes that the unpacked entries of an offset take, by the first of the prefixes
+// that their names have.
+func entrySizes(o cluster.Offset, prefixes ...string) map[string]int {
+	const headerBytes, lengthBytes, valueBytes = 13, 4, 8
+	sizes := make(map[string]int)
+	for b := offsetmeta.Decode(o.Metadata)[headerBytes:]; b[0] == 0; { // the progress starts with 0xff
+		size := lengthBytes + int(binary.BigEndian.Uint32(b)) + valueBytes
+		isPrefix := func(prefix string) bool { return strings.HasPrefix(string(b[lengthBytes:]), prefix) }
+		if at := slices.IndexFunc(prefixes, isPrefix); at >= 0 {
+			sizes[prefixes[at]] += size
+		}
+		b = b[size:]
+	}
+	return sizes
+}
+
+// The prefixes of the names of some entries.
+const (
+	retimingPrefix   = "%"
+	inputTopicPrefix = offsetmeta.CheckpointPrefix + ">"
+	watermarkPrefix  = "!"
+	heldByPrefix     = "?"
+)
+
+// If only the first task omitted that a processor lowers timestamps, the others would rely on the opposite.
+func TestAllTasksCommitRetiming(t *testing.T) {
+	t.Parallel()
+	in := newLoopInput(1, 0)
+	s := in.stream()
+	addWindowedSums(s, 30)
+	for range 5 {
+		processWith(s.Stream, func(*valueContext, valueRecord) error { return nil })
+	}
+	r, _ := in.start(t, s)
+	r.settle()
+	var sizes []int
+	for _, o := range r.committedOffsets() {
+		sizes = append(sizes, entrySizes(o, retimingPrefix)[retimingPrefix])
+	}
+	if slices.Min(sizes) == 0 || slices.Min(sizes) != slices.Max(sizes) {
+		t.Errorf("the tasks commit %v bytes about their processors", sizes)
+	}
+}
+
+func TestRemovedOperatorsLeaveRoomForExtras(t *testing.T) {
+	t.Parallel()
+	topology := func(windows int) (loopInput, *generatedStream) {
+		in := newLoopInput(1, 0)
+		s := in.stream()
+		for n := range windows {
+			name := fmt.Sprint("sums-of-a-version-with-", windows, "-windows-", n)
+			seconds := streams.Tumbling(time.Second)
+			streams.ReduceWindows(s.GroupByKey(), seconds, sum, streams.Named(name), streams.Materialized(name))
+		}
+		return in, s
+	}
+	in, s := topology(60)
+	r, _ := in.start(t, s)
+	extras := func() map[string]int {
+		changed, s := topology(2)
+		s.To("out")
+		r.deploy(changed.b)
+		r.sendAt("in0", keyOfPartition0(), 1000, 2000)
+		r.settle()
+		offsets := r.committedOffsets()
+		first := offsets[slices.IndexFunc(offsets, func(o cluster.Offset) bool { return o.Partition == 0 })]
+		return entrySizes(first, inputTopicPrefix, watermarkPrefix, heldByPrefix)
+	}
+	r.settle()
+	got := extras()
+	in, s = topology(2)
+	r, _ = in.start(t, s)
+	if want := extras(); len(want) != 3 || !maps.Equal(got, want) {
+		t.Errorf("the extras take %v bytes, and %v without the removed operators", got, want)
+	}
+}
+
+// Earlier versions cannot read packed metadata, so it rules out a rolling upgrade.
+func TestExtrasDoNotCausePacking(t *testing.T) {
+	t.Parallel()
+	for windows := 10; windows <= 20; windows += 2 {
+		in := newLoopInput(1, 0)
+		s := in.stream()
+		addWindowedSums(s, windows)
+		r, _ := in.start(t, s)
+		r.sendToAllPartitions("in0", 1000)
+		r.settle()
+		for _, o := range r.committedOffsets() {
+			size := len(offsetmeta.Decode(o.Metadata))
+			isPacked := size > offsetmeta.MaxBytes
+			extras := entrySizes(o, inputTopicPrefix, watermarkPrefix, heldByPrefix, offsetmeta.ChangelogTopicPrefix)
+			for _, bytes := range extras {
+				size -= bytes
+			}
+			if isPacked && size <= offsetmeta.MaxBytes {
+				t.Errorf("%d windows: %v is packed, but takes %d bytes without extras", windows, o.TopicPartition, size)
+			}
+		}
 	}
 }
 

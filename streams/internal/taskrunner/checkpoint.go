@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"hash/crc32"
+	"maps"
 	"slices"
 	"strings"
 
@@ -135,9 +136,6 @@ func (t *Task) openCheckpoint() error {
 	}
 	// A task commits its first checkpoint even if it has no input to process.
 	t.commitNeeded = t.commitNeeded || c.isFirst
-	if t.ID.Partition == 0 && t.sub.hasChangelog() {
-		c.uncommitted = i.topicsFeedingState()
-	}
 	return t.updateCheckpoint()
 }
 
@@ -146,11 +144,14 @@ func (t *Task) openCheckpoint() error {
 func (t *Task) fitStoreEntries() (omitted []string) {
 	t.checkpoint.fitting = make(map[*Store]int)
 	for _, s := range t.stores {
-		switch spec := s.Spec(); {
-		case !spec.Changelog:
-		case t.budget.add(spec.EntryNames()[:store.RequiredEntries]...):
+		spec := s.Spec()
+		if !spec.Changelog {
+			continue
+		}
+		required := spec.EntryNames()[:store.RequiredEntries]
+		if t.budget.add(required...) {
 			t.checkpoint.fitting[s] = store.RequiredEntries
-		default:
+		} else {
 			omitted = append(omitted, "the changelog of "+spec.Name)
 		}
 	}
@@ -160,11 +161,29 @@ func (t *Task) fitStoreEntries() (omitted []string) {
 // fitStoreExtras uses the remaining room for the one optional entry of each checkpoint.
 func (t *Task) fitStoreExtras() {
 	for _, s := range t.stores {
+		if t.checkpoint.fitting[s] == 0 {
+			continue
+		}
 		spec := s.Spec()
-		if t.checkpoint.fitting[s] > 0 && t.budget.addExtra(spec.EntryNames()[store.RequiredEntries]) {
+		optional := spec.EntryNames()[store.RequiredEntries]
+		if t.budget.addExtra(optional) {
 			t.checkpoint.fitting[s]++
 		}
 	}
+}
+
+// fitTopicEntries chooses the topics whose entries recordCommittedTopics adds later.
+func (t *Task) fitTopicEntries() {
+	if t.ID.Partition != 0 || !t.sub.hasChangelog() {
+		return
+	}
+	counts := t.worker.instance.topicsFeedingState()
+	for _, topic := range slices.Sorted(maps.Keys(counts)) {
+		if !t.budget.addExtra(topicEntry(topic)) {
+			delete(counts, topic)
+		}
+	}
+	t.checkpoint.uncommitted = counts
 }
 
 // guardInput checks the topic ID of an input. It also keeps the fetcher from resetting the position
@@ -261,10 +280,9 @@ func (w *Worker) recordCommittedTopics() {
 				continue
 			}
 			delete(t.checkpoint.uncommitted, topic)
-			if name := topicEntry(topic); t.budget.addExtra(name) {
-				*t.metadataEntry(name) = moldau.Timestamp(count)
-				t.commitNeeded = t.commitNeeded || !t.hadEntry(name, moldau.Timestamp(count))
-			}
+			name := topicEntry(topic)
+			*t.metadataEntry(name) = moldau.Timestamp(count)
+			t.commitNeeded = t.commitNeeded || !t.hadEntry(name, moldau.Timestamp(count))
 		}
 	}
 }

@@ -93,7 +93,7 @@ func (w *Worker) commit() error {
 			t.checkpointInput(in) // sets the entries of t.metadata that differ for each input
 			at := cluster.Position{TopicPartition: in.queue.TopicPartition, Offset: in.position, Epoch: in.epoch}
 			// publish encodes t.metadata with the input's event time, which other tasks read.
-			offsets = append(offsets, cluster.Offset{Position: at, Metadata: in.publish(t.metadata)})
+			offsets = append(offsets, cluster.Offset{Position: at, Metadata: in.publish(t.metadata, t.budget.extras)})
 		}
 	}
 	if err := w.producer.Commit(w.committingMember, offsets); err != nil {

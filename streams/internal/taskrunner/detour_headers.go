@@ -142,28 +142,22 @@ type detourHeaders struct {
 	causes     []byte
 }
 
-// stripDetourHeaders moves the headers of the current record of a repartition topic to in.detourHeaders.
-func (in *Input) stripDetourHeaders() {
-	in.detourHeaders = detourHeaders{causes: in.stripLastHeader(causesHeaderKey)}
-	if !in.source.Flow.IsDetour {
-		return
+// cutDetourHeaders removes the runtime's headers from those of a record in the repartition topic f. The
+// writer header must have been removed.
+func cutDetourHeaders(headers []moldau.Header, f *Flow) (rest []moldau.Header, found detourHeaders) {
+	rest, found.causes = cutLastHeader(headers, causesHeaderKey)
+	if !f.IsDetour {
+		rest, _ = cutLastHeader(rest, endHeaderKey)
+		return rest, found
 	}
-	value := in.stripLastHeader(stepHeaderKey)
+	rest, value := cutLastHeader(rest, stepHeaderKey)
 	if number, size := binary.Varint(value); size > 0 {
 		shift, _ := binary.Varint(value[size:])
-		in.detourStep = step(number)
-		in.timeShift = moldau.Timestamp(shift)
+		found.detourStep = step(number)
+		found.timeShift = moldau.Timestamp(shift)
 	}
-	in.origin = in.stripLastHeader(originHeaderKey)
-}
-
-// stripLastHeader removes the last header of the current record and returns its value, if it has that key.
-func (in *Input) stripLastHeader(key string) []byte {
-	value, ok := lastHeader(in.raw.Headers, key)
-	if ok {
-		in.raw.Headers = in.raw.Headers[:len(in.raw.Headers)-1]
-	}
-	return value
+	rest, found.origin = cutLastHeader(rest, originHeaderKey)
+	return rest, found
 }
 
 // RecordOrigin returns the position of the current input record. Behind a detour, it returns that of the

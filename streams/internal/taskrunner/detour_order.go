@@ -102,10 +102,13 @@ func (t *Task) skipStepsUntil(last step) {
 func (t *Task) blockingDetour(in *Input) *detour {
 	if t.worker.instance.config.ArrivalOrder {
 		for _, d := range in.fedDetours {
-			d.isBypassed = d.isBypassed || t.hasReadBack(d, d.lastStep)
-			if !d.isBypassed {
+			if d.isBypassed {
+				continue
+			}
+			if !t.hasReadBack(d, d.lastStep) {
 				return d
 			}
+			d.isBypassed = true
 		}
 	}
 	for _, d := range in.copiedDetours {

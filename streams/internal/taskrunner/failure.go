@@ -51,7 +51,7 @@ func (i *Instance) decide(f Failure) FailureAction {
 }
 
 // maySkip reports whether the current record can be at fault for f. It is not if a stored value cannot
-// be decoded, or if a topic that the user has not asked for would change it.
+// be decoded, or if a topic that the user has not asked for would change or lose it.
 func maySkip(f Failure) bool {
 	return !errors.As(f.Err, new(*store.DecodeError)) && !errors.Is(f.Err, ErrChangedByDetour)
 }
@@ -66,9 +66,19 @@ func isSkipped(f Failure) bool {
 func (t *Task) newFailure(node string, in *Input) Failure {
 	f := Failure{Task: t.ID, Node: node, In: in, Row: t.update.row, Attempt: t.attempt(in)}
 	if in != nil {
-		f.Raw = &in.raw
+		f.Raw = in.source.withUserHeaders(&in.raw)
 	}
 	return f
+}
+
+// withUserHeaders returns a record of s without the headers that operators have added to it.
+func (s *Source) withUserHeaders(r *record.Record) *record.Record {
+	if s.UserHeaders == nil {
+		return r
+	}
+	stripped := *r
+	stripped.Headers = s.UserHeaders(r.Headers)
+	return &stripped
 }
 
 // wrap returns f.Err with the task, the operator and the record's position.

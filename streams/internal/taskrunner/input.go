@@ -83,7 +83,7 @@ func (t *Task) loadNext(in *Input) error {
 			t.stripWatermarkHeader(in)
 		}
 		if in.source.Internal {
-			in.stripDetourHeaders()
+			in.raw.Headers, in.detourHeaders = cutDetourHeaders(in.raw.Headers, in.source.Flow)
 		}
 		if in.raw.Offset < in.next {
 			continue
@@ -123,6 +123,10 @@ func (t *Task) decode(in *Input) error {
 		in.Time, err = in.handler.Decode(&in.raw)
 		in.Time += in.timeShift // a record in a detour takes the place of its input record
 		return err
+	}
+	if in.source.Flow.IsDetour {
+		decode := call
+		call = func() error { return decodeFromDetour(decode) }
 	}
 	if err := call(); err != nil {
 		return t.Retrier("the source", 0 /* retries */).Retry(err, call)

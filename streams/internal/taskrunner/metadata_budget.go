@@ -21,10 +21,14 @@ import (
 
 // metadataBudget keeps track of the entries for which the offset metadata of a task has room.
 type metadataBudget struct {
-	limit  int             // of the bytes that are not reserved for the data of a partition
-	names  []string        // of the entries that have room
-	extras map[string]bool // whether each extra has got room
+	limit   int             // of the bytes that are not reserved for the data of a partition
+	names   []string        // of the entries that have room
+	extras  []extra         // those that have room, from the most important one
+	hasRoom map[string]bool // for the first name of each extra that was offered
 }
+
+// extra has the names of entries that are omitted together.
+type extra []string
 
 // newMetadataBudget returns a budget with the entries that the plan requires of a sub-topology.
 func (i *Instance) newMetadataBudget(n int) (*metadataBudget, error) {
@@ -37,7 +41,7 @@ func (i *Instance) newMetadataBudget(n int) (*metadataBudget, error) {
 		}
 		reserved = max(reserved, maxPartitionBytes(source, lanes))
 	}
-	b := &metadataBudget{limit: offsetmeta.MaxBytes - reserved, extras: make(map[string]bool)}
+	b := &metadataBudget{limit: offsetmeta.MaxBytes - reserved, hasRoom: make(map[string]bool)}
 	if !b.add(requiredEntries(sub)...) {
 		return nil, tooManyOperatorsError(n)
 	}
@@ -101,17 +105,41 @@ func (b *metadataBudget) add(names ...string) bool {
 	return true
 }
 
-// addExtra is like add, but does not cause the metadata to be packed. It remembers its result under the
-// first name.
+// addExtra is like add for entries that avoidPacking may omit. It remembers its result.
 func (b *metadataBudget) addExtra(names ...string) bool {
-	hasRoom, isDecided := b.extras[names[0]]
-	if !isDecided {
-		isPacked := metadataBytes(b.names) > b.limit
-		fitsUnpacked := metadataBytes(sortEntryNames(slices.Concat(b.names, names))) <= b.limit
-		hasRoom = (isPacked || fitsUnpacked) && b.add(names...)
-		b.extras[names[0]] = hasRoom
+	if hasRoom, isDecided := b.hasRoom[names[0]]; isDecided {
+		return hasRoom
+	}
+	hasRoom := b.add(names...)
+	b.hasRoom[names[0]] = hasRoom
+	if hasRoom {
+		b.extras = append(b.extras, slices.Clone(names))
 	}
 	return hasRoom
+}
+
+// avoidPacking removes the least important extras from e, if the metadata then need not be packed. A budget
+// cannot decide that, because it reserves room for entries that most commits do not have.
+func (e entries) avoidPacking(extras []extra, progress inputProgress) {
+	excess := metadataBytes(slices.Collect(maps.Keys(e))) + len(progress.append(nil)) - offsetmeta.MaxBytes
+	var omitted []string
+	for _, names := range slices.Backward(extras) {
+		if excess <= 0 {
+			break
+		}
+		for _, name := range names {
+			if _, isSet := e[name]; isSet {
+				excess -= entryBytes(name)
+				omitted = append(omitted, name)
+			}
+		}
+	}
+	if excess > 0 {
+		return
+	}
+	for _, name := range omitted {
+		delete(e, name)
+	}
 }
 
 // fitMetadata decides which entries the task commits. Its operators and inputs must be open.
@@ -124,6 +152,7 @@ func (t *Task) fitMetadata() (err error) {
 	var required, retimings, unused []string
 	for _, name := range slices.Sorted(maps.Keys(t.metadata)) {
 		switch {
+		case slices.Contains(t.budget.names, name): // its operator may ask for it only later
 		case t.unusedEntries[name]:
 			unused = append(unused, name)
 		case strings.HasPrefix(name, retimingEntryPrefix):
@@ -135,15 +164,19 @@ func (t *Task) fitMetadata() (err error) {
 	if !t.budget.add(required...) { // the plan has missed some
 		return tooManyOperatorsError(int(t.ID.Sub))
 	}
-	omitted := t.recordNames() // lets the next deployment check that generated names have not shifted
-	omitted = append(omitted, t.fitStoreEntries()...)
+	// These come before the entries that only some tasks have, so that all tasks or none commit each.
+	var omitted []string
 	for _, name := range retimings {
 		if !t.budget.add(name) {
 			delete(t.metadata, name)
 			omitted = append(omitted, "the timestamps of a processor")
 		}
 	}
+	omitted = append(omitted, t.recordNames()...) // lets the next deployment check that they have not shifted
+	omitted = append(omitted, t.fitStoreEntries()...)
 	t.fitStoreExtras()
+	t.fitTopicEntries()
+	t.fitWatermarkEntries()
 	for _, name := range unused {
 		if !t.budget.addExtra(name) {
 			delete(t.metadata, name)

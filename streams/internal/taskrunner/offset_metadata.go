@@ -206,8 +206,8 @@ func decodeOffsets(offsets []cluster.Offset) []committedOffset {
 }
 
 // publish returns the metadata to commit with the partition's position. ofTask has the entries that
-// describe the task.
-func (p *inputPartition) publish(ofTask map[string]*moldau.Timestamp) string {
+// describe the task, including the extras.
+func (p *inputPartition) publish(ofTask map[string]*moldau.Timestamp, extras []extra) string {
 	all := make(entries, len(ofTask)+3) // with room for a few entries of the partition
 	all[offsetmeta.MarkerEntry] = 0     // only its presence counts
 	for name, at := range ofTask {
@@ -221,6 +221,7 @@ func (p *inputPartition) publish(ofTask map[string]*moldau.Timestamp) string {
 		p.addClockEntries(all)
 	}
 	p.published = p.progress() // kept to tell whether there is anything new to commit
+	all.avoidPacking(extras, p.published)
 	return encodeMetadata(p.time, all, p.published)
 }
 

@@ -30,10 +30,8 @@ const watermarkHeaderKey = "moldau.watermark"
 
 // WithoutWatermarkHeader returns the headers that the operators gave a record of an output topic.
 func WithoutWatermarkHeader(headers []moldau.Header) []moldau.Header {
-	if _, ok := lastHeader(headers, watermarkHeaderKey); ok {
-		return headers[:len(headers)-1]
-	}
-	return headers
+	rest, _ := cutLastHeader(headers, watermarkHeaderKey)
+	return rest
 }
 
 // upstreamSink says where to find the watermark of an output in the offset metadata of the

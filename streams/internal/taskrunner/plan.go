@@ -112,6 +112,9 @@ type Source struct {
 	Internal   bool
 	Partitions int32
 	Flow       *Flow // how the source's records are ordered with those of other sources
+	// UserHeaders is set if operators add headers of their own to a repartition topic. It returns those
+	// that the application has given a record, and does not modify its argument.
+	UserHeaders func([]moldau.Header) []moldau.Header
 	// PartitionOf returns the partition that the declared partitioner chooses for a serialized key of
 	// the given topic. It is for package streamtest.
 	PartitionOf func(topic string, key []byte, partitions int32) (int32, error)

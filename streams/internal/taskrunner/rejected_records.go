@@ -3,6 +3,7 @@ package taskrunner
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/producer"
@@ -66,6 +67,18 @@ func (i *Instance) isChangelog(topic string) bool {
 	return false
 }
 
+// repartitionSource returns the source that reads topic, or nil if that is not a repartition topic.
+func (i *Instance) repartitionSource(topic string) *Source {
+	for n := range i.plan.Subs {
+		for _, source := range i.plan.Subs[n].Sources {
+			if source.Internal && i.topicName(source.Topic, true /* internal */) == topic {
+				return &source
+			}
+		}
+	}
+	return nil
+}
+
 // handleRejected applies the failure handler to a rejected record. A rejected dead letter is
 // retried once without its value.
 func (w *Worker) handleRejected(r *producer.Rejected) error {
@@ -79,7 +92,17 @@ func (w *Worker) handleRejected(r *producer.Rejected) error {
 		return w.sendDeadLetter(r.To.Topic, &r.Record)
 	}
 	f := Failure{Node: "topic " + r.To.Topic, Err: err, To: r.To, Raw: &r.Record, Attempt: 1}
+	if source := w.instance.repartitionSource(r.To.Topic); source != nil {
+		r.Record.Headers, _ = cutDetourHeaders(r.Record.Headers, source.Flow) // the producer has cut the writer's
+		f.Raw = source.withUserHeaders(&r.Record)
+		if strings.HasSuffix(source.Topic, DetourTopicSuffix) {
+			f.Err = rejectedByDetourError(err, source)
+		}
+	}
 	action := w.instance.decide(f) // asks Config.OnFailure, if it is set
+	if !maySkip(f) {
+		return f.Err
+	}
 	if !action.Skip {
 		if r.IsTooLarge() {
 			err = fmt.Errorf("%w: the record exceeds the topic's max.message.bytes", err)

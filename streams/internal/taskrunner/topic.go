@@ -15,6 +15,8 @@ type Topic struct {
 	*topicBuffers
 	keyless int       // number of records sent with a null key
 	writer  runWriter // adds the headers that carry the watermark; nil if there are none
+	// end adds the endHeaderKey in a repartition topic. It is nil for other topics.
+	end *headerBuffer
 }
 
 // topicBuffers has a worker's buffer for each partition of a topic. It grows with the topic.
@@ -36,21 +38,24 @@ func (t *Task) Topic(name string, internal bool) *Topic {
 			writer:       t.newOutputWriter(name, cmp.Or(outputs[name], outputs[dynamicTopics])),
 		}
 	}
+	repartition := &Topic{topicBuffers: topic.topicBuffers, end: new(headerBuffer)}
 	// A reader that merges by timestamp must know which task wrote each record, and its watermark.
 	if f := t.sub.RepartitionSinks[name]; f != nil && f.Ordered {
-		writer := Once(t, f, func() *repartitionWriter {
+		repartition.writer = Once(t, f, func() *repartitionWriter {
 			return &repartitionWriter{partition: t.ID.Partition, watermark: t.sinkWatermark(f.Sink).entry}
 		})
 		if len(f.CopyOf) > 0 { // the reader keeps these records behind those in a detour
-			return &Topic{topicBuffers: topic.topicBuffers, writer: t.newCopyWriter(f, writer)}
+			repartition.writer = t.newCopyWriter(f, repartition.writer)
 		}
-		return &Topic{topicBuffers: topic.topicBuffers, writer: writer}
 	}
-	return topic
+	return repartition
 }
 
 // add copies r to a partition.
 func (t *Topic) add(partition int, r *record.Record) {
+	if t.end != nil && needsEndHeader(r.Headers) {
+		r = t.end.tag(r, endHeaderKey)
+	}
 	if t.writer != nil {
 		t.writer.addTo(t.buffers[partition], r)
 		return

@@ -60,7 +60,7 @@ func (i *Instance) Watermarks() []OperatorWatermark {
 func (t *Task) reportWatermarks(s *progressSnapshot) {
 	var all []OperatorWatermark
 	for _, c := range t.clocks {
-		name := cmp.Or(c.Label, c.node)
+		name := c.reportedName()
 		isReported := slices.ContainsFunc(all, func(w OperatorWatermark) bool { return w.Operator == name })
 		if !isReported { // an operator may have several clocks
 			all = append(all, OperatorWatermark{
@@ -90,9 +90,19 @@ const (
 	heldByEntryPrefix    = "?"
 )
 
+func watermarkEntries(operator string) (timeName, heldByName string) {
+	return watermarkEntryPrefix + operator, shortEntry(heldByEntryPrefix, operator)
+}
+
+// fitWatermarkEntries makes room for the entries that setWatermarkEntries adds later.
+func (t *Task) fitWatermarkEntries() {
+	for _, c := range t.clocks {
+		t.budget.addExtra(watermarkEntries(c.reportedName()))
+	}
+}
+
 func (t *Task) setWatermarkEntries(w OperatorWatermark) {
-	timeName := watermarkEntryPrefix + w.Operator
-	heldByName := shortEntry(heldByEntryPrefix, w.Operator)
+	timeName, heldByName := watermarkEntries(w.Operator)
 	if !t.budget.addExtra(timeName, heldByName) {
 		return
 	}
@@ -103,6 +113,8 @@ func (t *Task) setWatermarkEntries(w OperatorWatermark) {
 		t.commitNeeded = t.commitNeeded || t.StreamTime != moldau.NoTimestamp
 	}
 }
+
+func (c *Clock) reportedName() string { return cmp.Or(c.Label, c.node) }
 
 // reportedWatermark returns the watermark that the clock has reached.
 func (c *Clock) reportedWatermark() moldau.Timestamp {

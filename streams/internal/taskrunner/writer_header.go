@@ -78,6 +78,31 @@ func lastHeader(headers []moldau.Header, key string) ([]byte, bool) {
 	return headers[len(headers)-1].Value, true
 }
 
+// cutLastHeader removes the last header and returns its value, if it has the given key.
+func cutLastHeader(headers []moldau.Header, key string) (rest []moldau.Header, value []byte) {
+	value, ok := lastHeader(headers, key)
+	if !ok {
+		return headers, nil
+	}
+	return headers[:len(headers)-1], value
+}
+
+// endHeaderKey names an empty header that ends the user's headers in a repartition topic. The runtime adds
+// its own after those of the serdes, and so finds them at the end. Not every record has them, so a record
+// gets this header if its last one could be mistaken for one of them.
+const endHeaderKey = "moldau.end"
+
+func needsEndHeader(headers []moldau.Header) bool {
+	if len(headers) == 0 {
+		return false
+	}
+	switch string(headers[len(headers)-1].Key) {
+	case writerHeaderKey, watermarkHeaderKey, causesHeaderKey, lanePositionsHeaderKey, endHeaderKey:
+		return true
+	}
+	return false
+}
+
 // parseWriterHeader returns the writer header among headers, if there is one.
 func parseWriterHeader(headers []moldau.Header) (writerTag, bool) {
 	value, _ := lastHeader(headers, writerHeaderKey)

@@ -1,0 +1,200 @@
+package batchtest
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// internalHeaderKeys has the keys of the headers that the library adds in internal topics, and their
+// escaped forms.
+func internalHeaderKeys() []string {
+	return []string{
+		"__exp", "__exp'", "__row", "__fk", "__fk0", "__fkt",
+		"moldau.writer", "moldau.causes", "moldau.step", "moldau.origin", "moldau.lanes", "moldau.end",
+	}
+}
+
+func headerKeys(headers []moldau.Header) (keys []string) {
+	for _, h := range headers {
+		keys = append(keys, string(h.Key))
+	}
+	return keys
+}
+
+// taggingKeys is a serde that adds a header, as one does that puts a schema ID there.
+func taggingKeys() serde.Serde[string] {
+	encode := func(c serde.Context, dst []byte, key string) ([]byte, error) {
+		if c.Headers != nil {
+			c.Headers.Set("schema", []byte("1"))
+		}
+		return append(dst, key...), nil
+	}
+	return serde.OfContext(encode, func(_ serde.Context, b []byte) (string, error) { return string(b), nil })
+}
+
+// tablesBehindTopics has the operators that add headers to a repartition topic. keys is the serde for
+// the keys of that topic.
+func tablesBehindTopics(keys serde.Serde[string]) map[string]func(loopInput, plainTable) plainTable {
+	same := func(key string, v int64) (string, int64) { return key, v }
+	sameKey := func(key string, _ int64) (string, bool) { return key, true }
+	lasting := func(in loopInput) plainTable {
+		topic, _ := in.addTopic()
+		return streams.TableSource(in.b, topic, keys, serde.Int64)
+	}
+	return map[string]func(loopInput, plainTable) plainTable{
+		"groups": func(_ loopInput, t plainTable) plainTable {
+			return streams.GroupTable(t, same).WithKeySerde(keys).Count()
+		},
+		"top rows": func(_ loopInput, t plainTable) plainTable {
+			top := streams.TopN(t, 1, same).WithValueSerde(serde.JSON[[]streams.KeyValue[string, int64]]())
+			return streams.MapTable(top, hashOfTop)
+		},
+		"left of a foreign key": func(in loopInput, t plainTable) plainTable {
+			return streams.JoinForeignKey(t, lasting(in), sameKey, pair)
+		},
+		"right of a foreign key": func(in loopInput, t plainTable) plainTable {
+			return streams.JoinForeignKey(lasting(in), t, sameKey, pair)
+		},
+	}
+}
+
+// observeHeaders calls f with the headers of each record of s.
+func observeHeaders(s valueStream, f func([]moldau.Header)) valueStream {
+	return processWith(s, func(c *valueContext, r valueRecord) error {
+		f(r.Headers)
+		c.Forward(r)
+		return nil
+	})
+}
+
+func TestSerdeAddsHeaderAfterInternalOnes(t *testing.T) {
+	t.Parallel()
+	for name, derive := range tablesBehindTopics(taggingKeys()) {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := startExpiringLookup(t, func(in loopInput, s *generatedStream, rows plainTable) *generatedStream {
+				derived := derive(in, rows)
+				observeHeaders(derived.ToStream(), func(headers []moldau.Header) {
+					if keys := headerKeys(headers); len(keys) > 0 && !slices.Equal(keys, []string{"schema"}) {
+						t.Errorf("an update has the headers %v", keys)
+					}
+				})
+				return lookUp(s, generatedTable{Table: derived})
+			})
+			r.settle()
+			r.advanceTables()
+			r.sendToAllPartitions("in1", 2000)
+			r.settle()
+			r.sendAt("in1", "a", 1095)
+			r.settle()
+			r.expectLate(1)
+		})
+	}
+}
+
+// sendWithHeader sends one batch. Its records have a header whose value is valid for most internal ones.
+func (r *generatedRun) sendWithHeader(topic, headerKey string, at int64) {
+	one := event{"a", newValue(at, 1)}.record()
+	one.Headers = []moldau.Header{{Key: []byte(headerKey), Value: []byte("\x01\x01345678")}}
+	r.sendTo(topic, taskrunner.PartitionOf(one.Key, generatedPartitions), one, one, one)
+}
+
+func TestUserHeadersMayHaveInternalKeys(t *testing.T) {
+	t.Parallel()
+	topologies := map[string]func(loopInput) valueStream{
+		"repartition": func(in loopInput) valueStream { return in.stream().Repartition() },
+		"detour": func(in loopInput) valueStream {
+			s := in.stream().Stream
+			return s.Merge(s.Repartition())
+		},
+	}
+	for name, derive := range tablesBehindTopics(serde.String) {
+		topologies[name] = func(in loopInput) valueStream {
+			// Unlike a table that stores a topic, this one emits its updates with their headers.
+			return derive(in, in.stream().ToTable(streams.Materialized("rows"))).ToStream()
+		}
+	}
+	for name, topology := range topologies {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var got []string
+			in := newLoopInput(1, 0)
+			observed := observeHeaders(topology(in), func(headers []moldau.Header) {
+				got = append(got, strings.Join(headerKeys(headers), " "))
+			})
+			r, _ := in.start(t, &generatedStream{Stream: observed})
+			if slices.Contains(r.topics, "in1") {
+				r.sendAt("in1", "a", 1000)
+				r.settle()
+			}
+			for n, key := range internalHeaderKeys() {
+				got = nil
+				r.sendWithHeader("in0", key, 2000+int64(n))
+				r.settle()
+				got = slices.Compact(got)
+				if !slices.Equal(got, []string{key}) {
+					t.Errorf("records with the header %s arrive with %q", key, got)
+				}
+			}
+		})
+	}
+}
+
+// A dead letter has the headers of the Failure.
+func TestFailuresHaveNoInternalHeaders(t *testing.T) {
+	t.Parallel()
+	lookUpGroups := func(in loopInput, add func(sum, v int64) int64) *generatedStream {
+		rows := in.stream().ToTable(streams.TimeToLive(readLife), streams.Materialized("rows"))
+		groups := streams.GroupTable(rows, func(key string, v int64) (string, int64) { return key, v })
+		return lookUp(in.stream(), generatedTable{Table: groups.Reduce(add, add)})
+	}
+	for name, c := range map[string]struct {
+		topology func(loopInput) *generatedStream
+		rejects  bool // the records of repartition topics other than detours
+	}{
+		"rejected copy": {rejects: true, topology: func(in loopInput) *generatedStream {
+			return lookUpAs(in.stream().Stream, func(v int64) int64 { return v }, serde.Int64)
+		}},
+		"rejected change": {rejects: true, topology: func(in loopInput) *generatedStream {
+			return lookUpGroups(in, sum)
+		}},
+		"consumed change": {topology: func(in loopInput) *generatedStream {
+			return lookUpGroups(in, func(_, _ int64) int64 { panic(errors.ErrUnsupported) })
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			in := newLoopInput(1, 0)
+			r, _ := in.start(t, c.topology(in))
+			for _, i := range r.instances {
+				i.rejects = func(topic string) bool {
+					return c.rejects && strings.HasSuffix(topic, "-repartition") && !isDetourTopic(topic)
+				}
+			}
+			var got []string
+			r.handleFailures(func(f taskrunner.Failure) taskrunner.FailureAction {
+				got = append(got, fmt.Sprint(headerKeys(f.Raw.Headers)))
+				return taskrunner.FailureAction{Skip: true}
+			})
+			r.sendAt("in0", "a", 2000) // Reduce calls no function for the first row
+			r.settle()
+			for n, key := range internalHeaderKeys() {
+				got = nil
+				r.sendWithHeader("in0", key, 2000+int64(n))
+				r.settle()
+				got = slices.Compact(got)
+				if !slices.Equal(got, []string{"[" + key + "]"}) {
+					t.Errorf("records with the header %s fail with %v", key, got)
+				}
+			}
+		})
+	}
+}
