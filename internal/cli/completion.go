@@ -1,9 +1,11 @@
 package cli
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/proto/config"
@@ -12,23 +14,24 @@ import (
 // completionFunc returns the shell completion candidates for word.
 type completionFunc = func(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective)
 
-// enumFlagNames lists the flags whose value is an enumFlag, which accepts only a fixed set of
-// words.
-var enumFlagNames = [...]string{"output", "acks", "compression", "payload", "isolation"}
+// isCompletionRequest reports whether args come from a shell's completion script.
+func isCompletionRequest(args []string) bool {
+	return slices.Contains(args, cobra.ShellCompRequestCmd) || slices.Contains(args, cobra.ShellCompNoDescRequestCmd)
+}
 
-// registerFlagCompletions sets up shell completion for flags with a known set of values.
+// registerFlagCompletions sets up shell completion for flags with a known set of values. It takes longer
+// than building the command tree, and cobra never releases the functions, so other commands omit it.
 func (c *cli) registerFlagCompletions(root *cobra.Command) {
 	register := func(cmd *cobra.Command, flag string, values completionFunc) {
 		_ = cmd.RegisterFlagCompletionFunc(flag, values) // fails if the flag does not exist
 	}
 	var visit func(*cobra.Command)
 	visit = func(cmd *cobra.Command) {
-		for _, name := range enumFlagNames {
-			if f := cmd.LocalFlags().Lookup(name); f != nil {
-				register(cmd, name,
-					cobra.FixedCompletions(f.Value.(*enumFlag).allowed, cobra.ShellCompDirectiveNoFileComp))
+		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+			if enum, ok := f.Value.(*enumFlag); ok {
+				register(cmd, f.Name, cobra.FixedCompletions(enum.allowed, cobra.ShellCompDirectiveNoFileComp))
 			}
-		}
+		})
 		for _, sub := range cmd.Commands() {
 			visit(sub)
 		}

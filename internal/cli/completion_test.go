@@ -22,6 +22,7 @@ func TestShellCompletion(t *testing.T) {
 		"config describe topic t --key ": "retention.ms",
 		"serve --set ":                   "log.dirs=",
 		"bench produce --payload ":       "zero",
+		"schema register s --type ":      "protobuf",
 		"consume t --isolation ":         "read_committed",
 		"config describe group g --key ": "consumer.session.timeout.ms",
 	} {

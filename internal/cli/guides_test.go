@@ -77,9 +77,8 @@ func TestCheckDocumentedCommands(t *testing.T) {
 }
 
 func newCommandTree() *cobra.Command {
-	c := &cli{}
-	root := newRoot(c)
-	c.initHelpAndCompletion(root)
+	root := newRoot(&cli{})
+	initHelpAndCompletion(root)
 	root.InitDefaultHelpCmd()
 	root.InitDefaultVersionFlag()
 	return root

@@ -86,7 +86,10 @@ func Run(ctx context.Context, version string, args, env []string, stdin io.Reade
 	root.SetIn(stdin)
 	root.SetOut(stdout)
 	root.SetErr(stderr)
-	c.initHelpAndCompletion(root) // after SetOut: cobra's completion command captures the writer
+	initHelpAndCompletion(root) // after SetOut: cobra's completion command captures the writer
+	if isCompletionRequest(args) {
+		c.registerFlagCompletions(root)
+	}
 	started := trackRunStart(root)
 	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil {
@@ -258,11 +261,10 @@ func invocationName(executable, typed string) string {
 	return typed
 }
 
-// initHelpAndCompletion registers shell completion and adds the help and completion commands. It
-// overrides cobra's defaults, which print help for an unknown argument instead of failing.
-func (c *cli) initHelpAndCompletion(root *cobra.Command) {
+// initHelpAndCompletion adds the help and completion commands. It overrides cobra's defaults, which
+// print help for an unknown argument instead of failing.
+func initHelpAndCompletion(root *cobra.Command) {
 	root.InitDefaultCompletionCmd()
-	c.registerFlagCompletions(root)
 	if completion, _, err := root.Find([]string{"completion"}); err == nil && completion != root {
 		group := newParentCommand("", "", "") // only its RunE is used
 		completion.Args = nil
