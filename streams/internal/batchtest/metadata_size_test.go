@@ -127,7 +127,7 @@ func TestAllTasksCommitRetiming(t *testing.T) {
 	t.Parallel()
 	in := newLoopInput(1, 0)
 	s := in.stream()
-	addWindowedSums(s, 30)
+	addWindowedSums(s, 50)
 	for range 5 {
 		processWith(s.Stream, func(*valueContext, valueRecord) error { return nil })
 	}
