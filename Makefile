@@ -39,12 +39,17 @@ TEST_GOFLAGS := $(GOFLAGS) -tags=synctests \
 
 # Rarer garbage collections save a fifth of the time of the compiler and the linters. The limit is for
 # the linters and the tests of streams.
-RARE_GC   := GOGC=400 GOMEMLIMIT=3GiB
-MAIN_TEST  = GOFLAGS='$(TEST_GOFLAGS)' $(RARE_GC) $(TEST)
+RARE_GC := GOGC=400 GOMEMLIMIT=3GiB
 
-# The packages that take longest come first, so that no core is idle at the end.
-SLOWEST  := ./streams ./internal/node/broker
-PACKAGES := $(SLOWEST) ./...
+# Many tests wait for timeouts, so one more package runs than there are cores.
+JOBS      ?= $(shell expr $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)
+MAIN_TEST  = GOFLAGS='$(TEST_GOFLAGS)' $(RARE_GC) $(TEST) -p $(JOBS)
+
+# The packages that take longest come first, so that no core is idle at the end. Packages without
+# tests are left out, because `go test` would compile them; `make lint` checks them.
+SLOWEST  := ./streams ./internal/node/broker ./internal/cli
+TESTED    = $(shell $(GO) list -e -tags synctests -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...)
+PACKAGES  = $(SLOWEST) $(or $(TESTED),./...)
 
 .DEFAULT_GOAL := help
 .PHONY: help build demo lint check test test-interop test-registry test-rest test-s3 test-flights test-keycloak test-deploy test-failover test-mirror test-integrations test-postgres test-postgres-newest test-debezium test-streams-groups test-console release race race-compile bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
