@@ -6,6 +6,15 @@ import "slices"
 // takes a commit. A detour can end this. It sends the input of an operator through a topic to the same
 // task, so that the source of that input no longer waits for the operator. This file chooses the detours
 // among those that the operators have offered.
+//
+// In the graph, a detour is represented by the source of its topic, which has detourFrom set. The
+// feeders of a source are the sources whose records are written to its topic. The copies of a
+// detour's records are the results of the same input that reach the task through other topics.
+// g.meets has the sources of the task with which a source must stay in order.
+//
+// A node is custom if it runs a user's Processor, and has a maxDelay if its output may lag behind
+// its input. joinedWith has the tables that it reads. taskSources, taskAncestors and
+// taskDescendants follow the graph without crossing a topic.
 
 // addDetours adds detours to each sub-topology that then no longer takes turns.
 func (b *Builder) addDetours() {
@@ -14,11 +23,12 @@ func (b *Builder) addDetours() {
 		return
 	}
 	g, undo := b.previewDetours(needed)
-	objections := filterNodes(g.sources, func(source *node) bool {
+	// A sub-topology gets none of its detours if any of its sources is unsuitable.
+	unsuitable := filterNodes(g.sources, func(source *node) bool {
 		return g.takesTurns(source) || g.mergesWithOwnOrigin(source) || g.cannotKeepOrder(source)
 	})
 	needed = slices.DeleteFunc(needed, func(d *detour) bool {
-		return slices.ContainsFunc(objections, func(source *node) bool { return g.subOf[source] == g.subOf[d.to] })
+		return slices.ContainsFunc(unsuitable, func(source *node) bool { return g.subOf[source] == g.subOf[d.to] })
 	})
 	undo()
 	for _, d := range needed {
@@ -100,7 +110,6 @@ func (g *flowGraph) mergesWithOwnOrigin(source *node) bool {
 		}
 		return g.feeders(n)
 	}
-	// g.meets has the sources of the task with which a source must stay in order.
 	return sharesNode(reachable(beforeDetour, source), reachable(beforeDetour, g.meets[source]...))
 }
 
@@ -110,17 +119,18 @@ func (g *flowGraph) cannotKeepOrder(source *node) bool {
 		return false
 	}
 	// A record that a timer or a clock emits is read and counted differently from an input record.
-	emitsByClock := func(n *node) bool { return n.custom || n.maxDelay > 0 || n.expiresRows }
+	mayEmitByClock := func(n *node) bool { return n.custom || n.maxDelay > 0 || n.expiresRows }
 	// The processors of a task share a clock, which does not run ahead with the detour's feeders.
 	isProcessor := func(n *node) bool { return n.custom }
-	return slices.ContainsFunc(taskAncestors(source.detourFrom), emitsByClock) ||
+	return slices.ContainsFunc(taskAncestors(source.detourFrom), mayEmitByClock) ||
 		slices.ContainsFunc(g.pathsOfCopies(source), isProcessor) ||
 		g.delaysTimers(source) ||
 		g.storesCopiesOnTheirWay(source)
 }
 
-// delaysTimers reports whether the input of one processor runs ahead of that of another, which is a detour
-// or has its copies. The clock that they share waits for both, so the first one's timers would fire late.
+// delaysTimers reports whether a source of one processor runs ahead of a source of another, and the
+// second source is the detour or has its copies. The clock that the processors share waits for both
+// sources, so the first processor's timers would fire late.
 func (g *flowGraph) delaysTimers(detour *node) bool {
 	processors := filterNodes(g.nodes, func(n *node) bool { return n.custom && g.subOf[n] == g.subOf[detour] })
 	sources := taskSources(processors...)

@@ -35,10 +35,10 @@ func taskLateReads(task *taskrunner.Task) *lateReads {
 
 // count counts a read at readTime that may have missed state of the given operator.
 func (l *lateReads) count(operator string, readTime moldau.Timestamp) {
-	in := l.task.In
+	in := l.task.In // nil unless the task is processing an input record
 	isTimer := in == nil && !l.task.EmittingBuffered()
-	isExpiryTombstone := taskDeletionTime(l.task).ok
-	if isTimer || isExpiryTombstone { // both trail the watermark without any late record
+	isExpiryTombstone := taskDeletionTime(l.task).ok // a table is emitting the deletion of an expired row
+	if isTimer || isExpiryTombstone {                // both trail the watermark without any late record
 		return
 	}
 	if in != nil {
@@ -74,7 +74,7 @@ func taskRowDeletions(task *taskrunner.Task, ttl timeToLive) *rowDeletions {
 func (d *rowDeletions) record(expiry moldau.Timestamp) { d.until = max(d.until, expiry) }
 
 // isDue reports whether the watermark has passed an expiry by the grace period. An update of a row
-// can delete it before that.
+// can delete it before that. Clock.Retained is the time up to which the store deletes.
 func (d *rowDeletions) isDue(expiry moldau.Timestamp) bool {
 	return d.clock != nil && expiry <= d.clock.Retained()
 }
@@ -163,6 +163,8 @@ func (e *cacheEntry[K, V]) mayHaveReplacedRow(ts moldau.Timestamp) bool {
 }
 
 // hasDeleted reports whether the window key is deleted, although it is retained at closeTime.
+// visibleFrom is the earliest window start that readers can still see. For a spanCache, which holds
+// windows as intervals, it is the earliest end.
 func (c *windowCache[K, V]) hasDeleted(key Windowed[K], closeTime moldau.Timestamp) bool {
 	return c.retains(key, closeTime) && key.start() < c.visibleFrom()
 }
@@ -181,7 +183,7 @@ func (c *windowCache[K, V]) hasDeletedIn(from, to, closeTime moldau.Timestamp) b
 func (s *spanCache[K, V]) hasDeletedIn(from, to, closeTime moldau.Timestamp) bool {
 	lastEnd := s.visibleFrom() - 1
 	if s.layout.timestamped { // time windows are selected by their start
-		from = saturate.Add(from, s.layout.endOffset)
+		from = saturate.Add(from, s.layout.endOffset) // endOffset leads from a start to its end
 		lastEnd = min(lastEnd, saturate.Add(to, s.layout.endOffset))
 	}
 	return max(from, closeTime-s.retention, 0) <= lastEnd

@@ -50,6 +50,8 @@ func (s Stream[K, V]) detourOfLastChild() *detour {
 	d.route = func(sink, source *node) {
 		sink.topic = d.name + taskrunner.DetourTopicSuffix
 		connect(out.node, sink)
+		// The operator becomes a child of source. In its old place, a handler writes to the topic.
+		// Both share one instance of the operator per task.
 		openOperator := oncePerTask(source, out.children[child])
 		returned := newSourceOutput(b, source, sink.topic, keys, values, &options{})
 		returned.children = append(returned.children, openOperator)
@@ -60,8 +62,8 @@ func (s Stream[K, V]) detourOfLastChild() *detour {
 	return d
 }
 
-// openDetourSink returns a handler that writes records to the detour of sink. It passes them to operator
-// instead if the task bypasses the detour, which it does with ArrivalOrder.
+// openDetourSink returns a handler that writes records to the detour of sink. It passes them to
+// operator instead if the task bypasses the detour, which it does with Config.ArrivalOrder.
 func openDetourSink[K, V any](
 	t *taskrunner.Task, sink *node, keys serde.Serde[K], values serde.Serde[V], operator func(*Record[K, V]),
 ) func(*Record[K, V]) {

@@ -17,8 +17,8 @@ import (
 // The user has not asked for a detour, and expects an operator to get the very values that its parent
 // emits. A serde that is good enough for a source or a store may therefore not be enough for a detour.
 
-// exactSerde is a serde of a detour. It verifies that each value survives a round trip, which Build can
-// only expect.
+// exactSerde is a serde of a detour. It verifies that each value survives a round trip, because
+// Build can only predict that, with keepsValues.
 type exactSerde[T any] struct {
 	serde.Serde[T]
 	part string // "key" or "value"
@@ -26,7 +26,7 @@ type exactSerde[T any] struct {
 
 // Append fails in a way that Config.OnFailure cannot skip, because the operator would have got the record.
 func (s exactSerde[T]) Append(dst []byte, v T) (b []byte, err error) {
-	err = taskrunner.Try(func() (err error) {
+	err = taskrunner.Try(func() (err error) { // turns a panic of the serde into an error
 		b, err = s.appendVerified(dst, v)
 		return err
 	})
@@ -56,11 +56,13 @@ func (s exactSerde[T]) appendVerified(dst []byte, v T) ([]byte, error) {
 // keepsValues reports whether values can be expected to survive a round trip through s. isDeclared is
 // set if the user has chosen s for the stream, and not just JSON as the default.
 func keepsValues[T any](s serde.Serde[T], isDeclared bool) bool {
-	if _, isJSON := s.(typeChecker); isJSON {
+	if _, isJSON := s.(typeChecker); isJSON { // serde.JSON implements that interface
 		check := jsonRoundTrip{trustsMarshalers: isDeclared, seen: make(map[reflect.Type]bool)}
 		return check.keeps(reflect.TypeFor[T]())
 	}
-	if isBinder(s) { // it may need a schema registry, and the topology must not depend on reaching that
+	// A serde whose encoding depends on its topic may need a schema registry, and the topology must
+	// not depend on reaching that.
+	if isBinder(s) {
 		return true
 	}
 	// The serde of a source may only be able to decode.

@@ -14,7 +14,7 @@ import (
 // sets of holders share a clock, because each clock takes room in the offset metadata.
 //
 // A node is custom if it runs a user's Processor. taskSources and taskAncestors follow the graph
-// without crossing a topic.
+// without crossing a topic. limitingNodes returns the nodes for which a node's clock waits.
 
 // describeProcessorClocks adds the clocks of the processors among the nodes to sub.
 func (g *flowGraph) describeProcessorClocks(sub *taskrunner.Subtopology, nodes []*node) {
@@ -22,7 +22,8 @@ func (g *flowGraph) describeProcessorClocks(sub *taskrunner.Subtopology, nodes [
 	if len(processors) == 0 {
 		return
 	}
-	// Earlier versions have only this clock, so it is kept up to date even if no processor uses it.
+	// This clock waits for no holders. Earlier versions of the library have no other, so it is kept
+	// up to date even if no processor uses it.
 	sub.Operators[taskrunner.StreamTimeOperator] = g.processorTime(nodes, processors[0], nil /* holders */)
 	clockFor := func(users ...*node) (name string) {
 		holders := holdersBefore(users, nodes)
@@ -77,7 +78,7 @@ func (g *flowGraph) processorTime(nodes []*node, first *node, holders []*node) *
 		return n.kind == sourceNode && g.flows[n].Ordered
 	}))
 	op.Index = first.index
-	op.Label = "processors"
+	op.Label = "processors" // for the status and the metrics
 	if len(holders) > 0 {
 		op.Label += "-after-" + holders[len(holders)-1].name
 	}
@@ -87,6 +88,7 @@ func (g *flowGraph) processorTime(nodes []*node, first *node, holders []*node) *
 	awaited := filterNodes(holders, func(n *node) bool { return len(g.processorsUpstreamOf(g.limitingNodes(n))) == 0 })
 	op.Watermark = g.watermarkInputs(slices.Concat(sources, awaited))
 	if len(awaited) < len(holders) {
+		// The stores delete nothing that these inputs may still need.
 		op.Readers = g.watermarkInputs(slices.Concat(sources, holders))
 	}
 	return op

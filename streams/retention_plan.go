@@ -12,9 +12,11 @@ import (
 // So only the deletion waits, which emits nothing. This file finds those readers, and rejects the
 // lookups for which waiting does not help. See docs/adr/0075.
 //
-// A node has a grace if it aggregates windows, a maxDelay if its output may lag behind its input, and
-// custom if it runs a user's Processor. joinedWith has the tables that it reads. taskSources and
-// taskAncestors follow the graph without crossing a topic.
+// A node has a grace if it aggregates windows, a maxDelay if its output may lag behind its input,
+// and custom if it runs a user's Processor. joinedWith has the tables that it reads. taskSources
+// and taskAncestors follow the graph without crossing a topic. A node is delayed if an operator
+// upstream emits records after later ones, and receivesChanges if its input is a table. A bounded
+// run ends by draining its sources and flushing what the operators hold.
 
 // describeReaders records in op for which readers n keeps its windows or its history.
 func (g *flowGraph) describeReaders(op *taskrunner.OperatorTime, n *node) {
@@ -36,6 +38,7 @@ func (g *flowGraph) describeReaders(op *taskrunner.OperatorTime, n *node) {
 			inOrder = append(inOrder, reader)
 		}
 	}
+	// The store always waits for Readers, and for ActiveReaders unless they are idle.
 	op.Readers = g.watermarkInputs(taskAncestors(trailing...))
 	op.ActiveReaders = g.watermarkInputs(taskSources(inOrder...)).Sources
 }
@@ -121,7 +124,8 @@ func (b *Builder) checkLookups() {
 					"SuppressUntilWindowCloses, which has the same rows for closed windows", reader.name, table.name)
 			}
 			receivesUpdates := sharesNode(taskSources(reader), g.downstream(table))
-			if table.expiresRows && receivesUpdates && len(reader.viewStores) == 0 {
+			hasView := len(reader.viewStores) > 0 // it reads the table as it was before the latest updates
+			if table.expiresRows && receivesUpdates && !hasView {
 				b.addError("%s would give other results in a live run than in a replay, because it receives the "+
 					"updates of %s through a repartition topic, and the TimeToLive of that table may delete rows "+
 					"that those records need: derive them from the stream that the table is built from, instead "+

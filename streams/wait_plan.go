@@ -13,10 +13,15 @@ import (
 // get a detour so that their stream need not. A view lets a join read its table as it was before the
 // latest updates. A detour is a topic that returns an operator's input to the same task.
 //
-// The feeders of a source are the sources whose records are written to its repartition topic. A source
-// is ordered if a downstream result depends on the order of its records. taskSources, taskAncestors and
-// taskDescendants follow the graph without crossing a topic. joinedWith has the tables that a join
-// reads, maxDelay is how far a node's output may lag, and grace is set if it aggregates windows.
+// The feeders of a source are the sources whose records are written to its repartition topic. A
+// source is ordered if a downstream result depends on the order of its records. taskSources,
+// taskAncestors and taskDescendants follow the graph without crossing a topic. joinedWith has the
+// tables that a join reads, maxDelay is how far a node's output may lag, and grace is set if it
+// aggregates windows. lookedUpBy returns the tables in which a node looks up a stream's records,
+// and receivesChanges reports whether its input is a table.
+//
+// Each update of a table with a view sends a marker through a topic, and becomes visible to the
+// join when that marker returns. The node that applies the markers has advancesView set.
 
 // addDelayedViews gives a view to each join that needs one.
 func (b *Builder) addDelayedViews() {
@@ -29,7 +34,7 @@ func (b *Builder) addDelayedViews() {
 // needsView reports whether n waits for a repartition topic whose writers wait for the table of n.
 // That topic has the records that n joins, or another part of the table.
 func (g *flowGraph) needsView(n *node) bool {
-	if n.addView == nil || n.letsTableRunAhead() {
+	if n.addView == nil || n.letsTableRunAhead() { // addView is nil if n cannot have a view
 		return false
 	}
 	if ident.CheckTopicName(n.name+taskrunner.DetourTopicSuffix) != nil { // the name would be part of topic names
@@ -44,6 +49,7 @@ func (g *flowGraph) needsView(n *node) bool {
 	if !slices.ContainsFunc(tables, mustMeet) {
 		return false
 	}
+	// tableSources returns the sources of the tables in which a source's records are looked up.
 	otherTables := func(source *node) []*node {
 		return filterNodes(g.tableSources(source), func(table *node) bool { return !slices.Contains(tables, table) })
 	}

@@ -14,7 +14,7 @@ import (
 // A node has a grace if it aggregates windows, a maxDelay if its output may lag behind its input,
 // expiresRows if it deletes rows by event time, and custom if it runs a user's Processor.
 // joinedWith has the tables that it reads, and lookedUpBy returns those in which it looks up a
-// stream's records.
+// stream's records. It receivesChanges if its input is a table.
 //
 // taskSources and taskAncestors follow the graph without crossing a topic. g.flows has the
 // runtime's description of each source, and a taskrunner.Sink says what the watermark of a topic
@@ -191,7 +191,8 @@ func (g *flowGraph) describeSinks() {
 		}
 	}
 	for _, n := range g.nodes {
-		// Tasks commit the watermark of their lookups as they do that of a sink.
+		// If other tasks look up the expiring rows of n, they commit the watermark of those lookups
+		// as they do that of a sink.
 		lookups := &taskrunner.Sink{Watermark: g.watermarkInputs(g.inputsOfRemoteLookups(n))}
 		if len(lookups.Watermark.Sources) > 0 {
 			g.sinks[n] = share(lookups)
@@ -237,7 +238,7 @@ func (g *flowGraph) groupSources() {
 		if n.kind == sinkNode {
 			g.mergeGroups(g.sinksOfSameTopic(n))
 		}
-		for _, reader := range g.otherEnd(n, sourceNode) {
+		for _, reader := range g.otherEnd(n, sourceNode) { // if n writes a repartition topic
 			g.mergeGroups([]*node{reader})
 		}
 		if n.custom { // the clock of a processor waits for the sources of all processors of its task
