@@ -13,9 +13,9 @@ import (
 // most within earlier or later (KIP-655). A dropped record does not extend that interval. Records
 // with a null key or value are forwarded.
 //
-// A forwarded record is remembered until stream time is within, plus the Grace period, past its
-// timestamp. A record that is older than that on arrival may have lost its original. It is
-// forwarded, unless Stream.Late asks for such records.
+// A forwarded record is remembered until stream time has passed its timestamp + within + the Grace
+// period. A record that is older than that on arrival may duplicate one that has been forgotten. It
+// is forwarded, unless Stream.Late asks for such records.
 func (s Stream[K, V]) DeduplicateByKey(within time.Duration, opts ...DeduplicateByKeyOption) Stream[K, V] {
 	o := parseOptions(opts)
 	name, generated := s.b.deduplicateName(o)
@@ -24,8 +24,9 @@ func (s Stream[K, V]) DeduplicateByKey(within time.Duration, opts ...Deduplicate
 		s = s.repartition(name, generated, 0 /* partitions */)
 		s.out.node.keepNullKeys = true
 	}
-	return deduplicate(input, s, name, requireSerde(s.b, s.keys, "keys"),
-		func(r *Record[K, V]) Opt[K] { return Opt[K]{r.Key, !r.NullKey && !r.NullValue} }, within, o)
+	keys := requireSerde(s.b, s.keys, "keys")
+	keyOf := func(r *Record[K, V]) Opt[K] { return Opt[K]{value: r.Key, ok: !r.NullKey && !r.NullValue} }
+	return deduplicate(input, s, name, keys, keyOf, within, o)
 }
 
 // Deduplicate is like DeduplicateByKey for the ID that id returns, whatever the keys are. The ID's
@@ -56,7 +57,8 @@ func Deduplicate[K, V, I any](
 				to.Send(raw)
 				return nil
 			}
-			if buf, err = ids.Append(buf[:0], id(r.Key, r.Value)); err != nil {
+			buf, err = ids.Append(buf[:0], id(r.Key, r.Value))
+			if err != nil {
 				return err
 			}
 			to.SendBy(partitioning.Murmur2, buf, raw)
@@ -114,10 +116,12 @@ func deduplicate[K, V, I any](
 		keySuffixSize:   windowSuffixSize,
 		segmentInterval: max(within+grace, 1),
 	}
+	// The store's format names its layout and serdes. Only the keys matter: every value is true.
 	b.addStore(n, setStoreFormat(spec, idsLayoutName, ids, serde.Bool))
 	to := newStream(b, n, s.keys, s.values, s.repartitionRequired)
-	// Stream.Late can ask for the late records, which sets lateOutput.late.
-	lateOutput := offerLateOutput(n, n, input, s)
+	// Stream.Late can ask for the late records, which sets lateOutput.late. n both emits the result
+	// and finds the records late.
+	lateOutput := offerLateOutput(n /* result */, n /* from */, input, s)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		// closeTime is the operator's event time: the time that all its input has reached, minus
 		// the grace period. Observe advances it for a record and returns it.
@@ -125,14 +129,15 @@ func deduplicate[K, V, I any](
 		// seen has an entry for each forwarded record, by ID and timestamp. It is a cache of spans
 		// (time intervals), which here all have zero length.
 		seen := openJoinBuffer(t, spec, serde.String, serde.Bool, within, closeTime)
-		ids := storeKeys(seen.store, ids)
+		ids := storeKeys(seen.store, ids) // binds the serde to the store's changelog topic
 		encoded := []byte(nil)
 		seen.register(t, n) // includes it in the task's commits
 		next := to.out.open(t)
 		late := lateOutput.open(t)
 		dropped := t.DropCounters(n.name)
 		return failOnError(t, n, func(r *Record[K, V]) (err error) {
-			id, ts := idOf(r), r.Timestamp
+			id := idOf(r)
+			ts := r.Timestamp
 			if !id.ok {
 				next(r)
 				return nil
@@ -140,7 +145,8 @@ func deduplicate[K, V, I any](
 			if err := checkEventTime(ts); err != nil {
 				return err
 			}
-			if encoded, err = ids.Append(encoded[:0], id.value); err != nil {
+			encoded, err = ids.Append(encoded[:0], id.value)
+			if err != nil {
 				return err
 			}
 			oldest := closeTime.Observe(ts) - within // entries before this time have expired

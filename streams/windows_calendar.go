@@ -70,7 +70,8 @@ func (w Windows) calendarNumber(ts moldau.Timestamp) int {
 	return number
 }
 
-// maxShortfall returns by how much a window may be shorter than its size, if it has calendar months.
+// maxShortfall returns by how much a window may be shorter than its size, if it has calendar
+// months.
 func (w Windows) maxShortfall() moldau.Timestamp {
 	if w.months == 0 {
 		return 0

@@ -50,7 +50,8 @@ type Config struct {
 	Logger   *slog.Logger
 
 	// IsCommitted reports whether the local rows of s are the state that belongs to the current
-	// offsets of its task. It passes their metadata to s.MatchesCheckpoint.
+	// offsets of its task. It fetches the committed offsets, whose metadata describes the state
+	// that was committed with them, and lets s.MatchesCheckpoint compare the rows with that.
 	IsCommitted func(ctx context.Context, s *Store) (bool, error)
 
 	Application    string // for the remedies in errors
@@ -72,7 +73,7 @@ type Manager struct {
 
 	mu struct {
 		sync.Mutex
-		described map[string]cluster.Description
+		described map[string]cluster.Description  // caches Cluster.Describe, by topic
 		remaining map[moldau.TopicPartition]int64 // offsets that each running restore has yet to read
 	}
 }
@@ -130,7 +131,9 @@ type Pending struct {
 	batch           state.Batch
 	writeOnceBytes  int // of the entries that will never be updated, such as buffered join records
 	commitRequested bool
-	rowName         string // the serialized key of the update that is emitted next, for errors
+	// rowName is the serialized key of the buffered table update that is emitted next. If that
+	// update fails downstream, the error names this row.
+	rowName string
 }
 
 // Reset discards the writes.
@@ -171,12 +174,12 @@ const diskFullRetryDelay = time.Second
 // applyBatch applies b to the engine and resets b. If the disk is full, it retries until there is
 // space or ctx is done.
 func (m *Manager) applyBatch(ctx context.Context, b *state.Batch) error {
-	for full := false; ; full = true {
+	for wasFull := false; ; wasFull = true {
 		err := m.config.Engine.Apply(b)
 		switch {
-		case err == nil && full:
+		case err == nil && wasFull:
 			m.config.Logger.Info("state directory has free space again; processing resumed")
-		case errors.Is(err, state.ErrNoSpace) && !full:
+		case errors.Is(err, state.ErrNoSpace) && !wasFull:
 			m.config.Logger.Warn("state directory is full; processing paused", "err", err)
 		}
 		if err == nil {

@@ -125,16 +125,16 @@ func (ft *Fetcher) collect(all *metrics) {
 	for _, q := range queues {
 		tasks[q.task] = true
 		q.mu.Lock()
-		end := q.mu.end
+		lastStable := q.mu.end
 		q.mu.Unlock()
-		lag := max(0, int64(end)-q.committed.Load())
+		lag := max(0, int64(lastStable)-q.committed.Load())
 		all.gauge("lag_records", "Input records not yet processed and committed.", float64(lag), q.labels()...)
 	}
 	for _, q := range queues {
-		if at := q.time.Load(); at >= 0 {
+		if millis := q.time.Load(); millis >= 0 {
 			all.gauge("partition_time_seconds",
 				"Highest committed record timestamp of an input partition, in Unix seconds.",
-				float64(at)/1000, q.labels()...)
+				float64(millis)/1000, q.labels()...)
 		}
 	}
 	for _, q := range queues {
@@ -144,10 +144,13 @@ func (ft *Fetcher) collect(all *metrics) {
 	}
 	for _, q := range queues {
 		q.mu.Lock()
-		fetched := q.mu.bytes
+		queuedBytes := int64(q.mu.bytes)
 		q.mu.Unlock()
+		// A task takes records out of the queue early to sort them by the upstream task that wrote
+		// them.
+		takenBytes := q.laneBytes.Load()
 		all.gauge("buffered_bytes", "Memory of the input records that are fetched but not yet processed.",
-			float64(int64(fetched)+q.laneBytes.Load()), q.labels()...)
+			float64(queuedBytes+takenBytes), q.labels()...)
 	}
 	all.gauge("tasks", "Number of tasks running on this instance.", float64(len(tasks)))
 }

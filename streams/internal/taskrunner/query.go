@@ -108,11 +108,13 @@ func (i *Instance) forgetUnassignedStores(a membership.Assignment) {
 // table. The store must exist.
 func (p *Plan) findStore(name string) (spec StoreSpec, sub int) {
 	for n := range p.Subs {
-		if at := slices.IndexFunc(p.Subs[n].Stores, func(s StoreSpec) bool { return s.Name == name }); at >= 0 {
+		at := slices.IndexFunc(p.Subs[n].Stores, func(s StoreSpec) bool { return s.Name == name })
+		if at >= 0 {
 			return p.Subs[n].Stores[at], n
 		}
 	}
-	return p.Globals[slices.IndexFunc(p.Globals, func(g Global) bool { return g.Store.Name == name })].Store, -1
+	at := slices.IndexFunc(p.Globals, func(g Global) bool { return g.Store.Name == name })
+	return p.Globals[at].Store, -1
 }
 
 func (p *Plan) storeSpec(name string) StoreSpec {
@@ -188,8 +190,10 @@ func (i *Instance) PartitionCount(store, topic string) (int32, error) {
 	if n, ok := i.cachedPartitionCount(topic); ok {
 		return n, nil
 	}
-	if n := i.taskCount(&i.plan.Subs[sub], false /* ignoreUnknown */); n > 0 && i.hasStarted.Load() {
-		return n, nil
+	// A store has one partition per task. The count is 0 while that of an input is unknown.
+	tasks := i.taskCount(&i.plan.Subs[sub], false /* ignoreUnknown */)
+	if tasks > 0 && i.hasStarted.Load() {
+		return tasks, nil
 	}
 	return 0, fmt.Errorf("query store %s: %w: the instance is starting", store, ErrStoreUnavailable)
 }
@@ -207,7 +211,7 @@ type locationCache struct {
 	mu struct {
 		sync.Mutex
 		byTask    map[TaskID]Location
-		fetchedAt time.Time
+		fetchedAt time.Time // of the last attempt, even if it failed
 	}
 }
 
@@ -247,7 +251,7 @@ func (i *Instance) refreshLocations(ctx context.Context, maxAge time.Duration) e
 		return errors.New("the instance is starting or has stopped")
 	}
 	defer i.queries.inProgress.Done()
-	ctx, cancel := context.WithTimeout(ctx, advisoryTimeout)
+	ctx, cancel := context.WithTimeout(ctx, advisoryTimeout) // short, because a broker may be hung
 	defer cancel()
 	select {
 	case c.refreshing <- struct{}{}:

@@ -24,8 +24,8 @@ type Format[T any] interface {
 	// Encoder returns a function that appends the payload of a value in schema s. external says
 	// that other applications will read it.
 	Encoder(s Schema, external bool) (func(dst []byte, v T) ([]byte, error), error)
-	// Decoder returns a function that decodes a payload that was written with schema s. external says
-	// that another application may have written it.
+	// Decoder returns a function that decodes a payload that was written with schema s. external
+	// says that another application may have written it.
 	Decoder(s Schema, external bool) (func(payload []byte) (T, error), error)
 	// CheckKey returns an error if equal values can have different encodings.
 	CheckKey() error
@@ -43,8 +43,8 @@ type RecordType interface {
 	Namer(s Schema) (func(payload []byte) (string, error), error)
 }
 
-// NewSerde returns a serde that writes values with schema s. newFormat receives s with the references
-// from opts. Applications call the Serde function of a subpackage instead.
+// NewSerde returns a serde that writes values with schema s. newFormat receives s with the
+// references from opts. Applications call the Serde function of a subpackage instead.
 func NewSerde[T any](
 	c *Client, s Schema, newFormat func(Schema) (Format[T], error), opts ...Option,
 ) (serde.Serde[T], error) {
@@ -57,9 +57,10 @@ func NewSerde[T any](
 	if c == nil {
 		return nil, errors.New("the schema registry client is nil: create one with registry.NewClient")
 	}
-	u.schema = Schema{s.Text, u.references}
+	u.schema = Schema{Text: s.Text, References: u.references}
 	var err error
-	if u.format, err = newFormat(u.schema); err != nil {
+	u.format, err = newFormat(u.schema)
+	if err != nil {
 		return nil, err
 	}
 	if err := u.kind.UnmarshalText([]byte(u.format.Type())); err != nil {
@@ -78,6 +79,8 @@ type config struct {
 	schema Schema
 }
 
+// settings lets a Union, the serde for a topic with several record types, read the config of its
+// members without knowing their Go types.
 func (c *config) settings() *config { return c }
 
 // unboundSerde holds what all topics of a serde share. It cannot encode or decode until Bind has
@@ -145,7 +148,7 @@ func (u *unboundSerde[T]) newWriter(key writerKey) (*writer[T], error) {
 	if c.Key && u.keyErr != nil {
 		return nil, u.keyErr
 	}
-	subject := u.subject(c, u.RecordName())
+	subject := u.subject(c, u.RecordName()) // applies the SubjectStrategy
 	if subject == "" {
 		return nil, errors.New("the subject is empty: the subject strategy needs a schema with a name or title")
 	}
@@ -265,7 +268,8 @@ func (s *boundSerde[T]) Append(dst []byte, v T) (_ []byte, err error) {
 		}
 		s.writer.Store(w)
 	}
-	// A header that came with the input record would take precedence over the prefix.
+	// The schema ID is written as a prefix of the payload. Readers prefer an ID in a record header,
+	// so one that came with the input record must be removed.
 	s.context.Headers.Delete(idHeader(s.context))
 	return w.encode(appendPrefix(dst, w.id), v)
 }
