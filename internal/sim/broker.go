@@ -51,7 +51,8 @@ type broker struct {
 }
 
 func newBroker(n *node) *broker {
-	d, t := n.machine.disk, n.sim.plan.timeouts
+	disk := n.machine.disk
+	timeouts := n.sim.plan.timeouts
 	b := &broker{
 		node:      n,
 		id:        n.machine.id,
@@ -67,16 +68,16 @@ func newBroker(n *node) *broker {
 		ClusterID:     clusterID,
 		Broker:        b.id,
 		Incarnation:   n.incarnation,
-		PreviousEpoch: d.intactEpoch,
-		LogDirs:       []ident.DirectoryID{d.id},
+		PreviousEpoch: disk.intactEpoch,
+		LogDirs:       []ident.DirectoryID{disk.id},
 		Endpoints:     []schema.Endpoint{{Name: "PLAINTEXT", Host: n.name, Port: 9092}},
 		Static:        static,
-	}, t.heartbeat)
+	}, timeouts.heartbeat)
 	// A partition calls this when it needs the checkpoint files written, as before a truncation.
 	b.directory.Checkpoint = func(p *partition.Partition) { b.replica(p.Name).scheduleTruncation() }
 	b.startCoordinators()
 	b.startMonitor()
-	n.every(t.lag/2, b.scheduleISRCheck)
+	n.every(timeouts.lag/2, b.scheduleISRCheck)
 	n.every(time.Second, b.maintainLogs)
 	return b
 }

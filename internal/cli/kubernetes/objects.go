@@ -58,7 +58,8 @@ func (c *Client) ExternalAddress(ctx context.Context, serviceName, nodeName, hos
 		port = s.Spec.Ports[0].NodePort
 	}
 	var err error
-	switch ingress := s.Status.LoadBalancer.Ingress; {
+	ingress := s.Status.LoadBalancer.Ingress
+	switch {
 	case host != "":
 	case isNodePort:
 		host, err = c.nodeAddress(ctx, nodeName)

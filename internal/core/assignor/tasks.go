@@ -61,8 +61,8 @@ type Workload struct {
 // Sticky assigns the tasks of a streams group, and returns each thread's copies (G-85). Every task
 // is active on one thread, and a process has at most one copy of a task.
 //
-// It first chooses a balanced owner for each task, and moves as few tasks as possible. The counts of
-// stateful tasks differ by at most one between threads, and between processes with equally many
+// It first chooses a balanced owner for each task, and moves as few tasks as possible. The counts
+// of stateful tasks differ by at most one between threads, and between processes with equally many
 // threads. A stateful task whose owner lacks the state stays active where the state is, and the
 // owner gets a warm-up copy. The caller runs Sticky again when a warm-up is ready. Each such run
 // completes a move, so the assignment converges.

@@ -27,7 +27,8 @@ type Sessions struct {
 	lastCall time.Time // when clock was last advanced
 	brokers  map[ident.BrokerID]session
 	local    ident.UUID // the incarnation of the process in which the controller runs
-	// maintained is the offset of the last Image in which Maintain found nothing to do.
+	// maintained is the offset of the last Image in which Maintain found nothing to do, or -1.
+	// Maintain is the periodic search for metadata changes that no request triggers.
 	maintained moldau.Offset
 	holdUntil  time.Duration // on clock; until then a new controller may wait before it fences
 
@@ -46,7 +47,8 @@ type session struct {
 	exited         bool          // the process with exitedID is known to have ended
 	exitedID       ident.UUID    // an incarnation
 	metadataOffset moldau.Offset // from the last heartbeat
-	// shutdownOffset is the offset at which the broker's controlled shutdown last moved leaders, or 0.
+	// shutdownOffset is the offset at which the broker's controlled shutdown last moved leaders, or
+	// 0.
 	shutdownOffset moldau.Offset
 	logReports     map[partitionKey]partitionReport // its logs of leaderless partitions, from the last heartbeat
 	contact        health.Contact                   // its traffic in the metadata quorum, at the last ReviewHealth
@@ -91,21 +93,21 @@ func (s *Sessions) isHolding(im *metadata.Image) bool {
 	return false
 }
 
-// defersRegistration reports whether a new process must wait before it replaces the registration
-// before, which may be nil, until FenceExpired has fenced it together with other dead brokers.
-func (s *Sessions) defersRegistration(im *metadata.Image, before *metadata.Broker) bool {
-	if before == nil || before.Fenced || s.holdUntil == 0 { // 0: AwaitBrokers was not called
+// defersRegistration reports whether a broker's new process must wait until FenceExpired has fenced
+// its previous registration together with other dead brokers. previous is nil if there is none.
+func (s *Sessions) defersRegistration(im *metadata.Image, previous *metadata.Broker) bool {
+	if previous == nil || previous.Fenced || s.holdUntil == 0 { // 0: AwaitBrokers was not called
 		return false
 	}
 	// A new process of the broker suggests that the registered one has ended.
-	s.ProcessExited(before.ID, before.Incarnation)
+	s.ProcessExited(previous.ID, previous.Incarnation)
 	deferred := s.isHolding(im)
 	for b := range im.Brokers() {
-		if b.ID != before.ID && !b.Fenced && s.remaining(b) <= 0 {
+		if b.ID != previous.ID && !b.Fenced && s.remaining(b) <= 0 {
 			deferred = true
 		}
 	}
-	s.reviewDue = s.reviewDue || deferred
+	s.reviewDue = s.reviewDue || deferred // the new process should not wait for the Deadline
 	return deferred
 }
 
@@ -119,8 +121,8 @@ func (s *Sessions) advance(now time.Time) {
 }
 
 // ProcessExited records that a broker process is known to have ended, so that FenceExpired need not
-// wait for its session to expire. It has no effect on another incarnation of the broker, and a later
-// heartbeat overrides it.
+// wait for its session to expire. It has no effect on another incarnation of the broker, and a
+// later heartbeat overrides it.
 func (s *Sessions) ProcessExited(id ident.BrokerID, incarnation ident.UUID) {
 	session := s.brokers[id]
 	session.exited = true
@@ -159,8 +161,8 @@ func (s *Sessions) isConnected(b *metadata.Broker) bool {
 // isAlive reports whether the broker is expected to send a heartbeat.
 func (s *Sessions) isAlive(b *metadata.Broker) bool { return !b.Fenced || s.isConnected(b) }
 
-// Deadline returns the time at which ReviewHealth and FenceExpired must be called next. If the calls
-// come much later, the delay counts as a pause of the controller and not against the brokers.
+// Deadline returns the time at which ReviewHealth and FenceExpired must be called next. If the
+// calls come much later, the delay counts as a pause of the controller and not against the brokers.
 func (s *Sessions) Deadline(im *metadata.Image) time.Time {
 	wait := s.checkInterval()
 	if s.reviewAt > 0 {

@@ -96,7 +96,8 @@ func (f *File) rotateLocked() error {
 		if i > 1 {
 			newer = fmt.Sprintf("%s.%d", f.path, i-1)
 		}
-		if err := f.fsys.Rename(newer, fmt.Sprintf("%s.%d", f.path, i)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		err := f.fsys.Rename(newer, fmt.Sprintf("%s.%d", f.path, i))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}

@@ -18,7 +18,8 @@ type loader[M rsm.Machine[R], R rsm.Record] struct {
 	partition *partition.Partition
 	canceled  <-chan struct{}
 	codecs    record.Codecs
-	// firstCommand is the command that Kind.Prepare returned. It runs before any other.
+	// firstCommand is the command that Kind.Prepare returned after the log was read, if any. The
+	// machine runs it before any other.
 	firstCommand func(M, time.Time) rsm.Output[R]
 	// unreadable counts the records and batches that could not be decoded. causes holds the first
 	// causesMax errors.
@@ -39,7 +40,9 @@ func (ld *loader[M, R]) load(slots chan struct{}) (m M, end moldau.Offset, err e
 		return m, 0, ErrNotCoordinator
 	}
 	select {
-	case <-ld.partition.Writable(): // wait here so that the loop never blocks on an append
+	// A partition's files are created lazily. Waiting for them here keeps the coordinator's event
+	// loop from blocking on its first append.
+	case <-ld.partition.Writable():
 	case <-ld.canceled:
 		return m, 0, ErrNotCoordinator
 	}
@@ -74,6 +77,7 @@ func (ld *loader[M, R]) read(log *commitlog.Log) (m M, end moldau.Offset, err er
 			return m, 0, ErrNotCoordinator
 		default:
 		}
+		// With minOne, the region has the first batch even if that exceeds loadChunkBytes.
 		region, err := log.Read(offset, loadChunkBytes, end, true /* minOne */)
 		if err != nil {
 			return m, 0, err
@@ -130,7 +134,9 @@ func (ld *loader[M, R]) replay(m M, batches []byte) error {
 		}
 		producer := rsm.Producer{ID: b.ProducerID(), Epoch: b.ProducerEpoch()}
 		if b.IsControl() {
-			if marker, err := b.Marker(); err == nil && ld.kind.Marker != nil { // ignore other control records
+			marker, err := b.Marker() // fails for other control records, which are ignored
+			// Marker and InTransaction are nil for a kind of machine without transactional records.
+			if err == nil && ld.kind.Marker != nil {
 				m.Replay(b.LastOffset(), ld.kind.Marker(producer, marker.Commit))
 			}
 			continue
@@ -140,8 +146,8 @@ func (ld *loader[M, R]) replay(m M, batches []byte) error {
 				ld.recordUnreadable(fmt.Errorf("batch at offset %d: %w", b.BaseOffset(), err))
 				break
 			}
-			// known is false for a record that cannot be replayed. Decode may return a substitute for
-			// a damaged record, and then both known and err are set.
+			// known is false for a record that cannot be replayed. Decode may return a substitute
+			// for a damaged record, and then both known and err are set.
 			rec, known, err := ld.kind.Decode(r.Key, r.Value)
 			if err != nil {
 				ld.recordUnreadable(fmt.Errorf("record at offset %d: %w", r.Offset, err))

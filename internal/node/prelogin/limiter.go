@@ -1,13 +1,13 @@
 // Package prelogin limits what clients can cost a node before they have logged in. One [Limiter]
 // serves all ports: the Kafka listeners, the controller listeners and the HTTP listener.
 //
-// Until its login ends, a client with credentials looks like one without, and both may have the same
-// address. The limits therefore never refuse a new connection or lock out a name (ADR 0049):
+// Until its login ends, a client with credentials looks like one without, and both may have the
+// same address. The limits therefore never refuse a new connection or lock out a name (ADR 0049):
 //
 //   - A full pool closes the oldest connection of the origin that has the most.
 //   - TLS handshakes and key derivations use a part of the CPUs, and the origins take turns.
-//   - While failures are frequent, each is reported late. That slows down the clients that retry, and
-//     costs a client with the right credentials nothing.
+//   - While failures are frequent, each is reported late. That slows down the clients that retry,
+//     and costs a client with the right credentials nothing.
 package prelogin
 
 import (
@@ -31,8 +31,8 @@ import (
 const (
 	// Timeout is the time that a new connection has for the TLS handshake and the login.
 	Timeout = 10 * time.Second
-	// ConnectionsMax limits the connections, and thereby their memory, however many files the process
-	// may open.
+	// ConnectionsMax limits the connections, and thereby their memory, however many files the
+	// process may open.
 	ConnectionsMax = 10_000
 	// A connection gets up to extraTimePerConn for each other connection, and at most extraTimeMax,
 	// beyond Timeout, so that connections which arrived together are not closed together.
@@ -58,8 +58,8 @@ type Origin struct {
 	Host     string // IP address without port
 }
 
-// Owner returns the name under which the origin gets its share. One machine can use all addresses of
-// an IPv6 subnet, so they count as one.
+// Owner returns the name under which the origin gets its share. One machine can use all addresses
+// of an IPv6 subnet, so they count as one.
 func (o Origin) Owner() string {
 	if address, err := netip.ParseAddr(o.Host); err == nil && address.Unmap().Is6() {
 		return o.Listener + " " + netip.PrefixFrom(address, 64).Masked().String()
@@ -74,8 +74,8 @@ type Limits struct {
 	Of    func(Origin) int // likewise; it must not block
 }
 
-// Limiter holds the connections that have not logged in. It is safe for concurrent use. A nil Limiter
-// limits nothing.
+// Limiter holds the connections that have not logged in. It is safe for concurrent use. A nil
+// Limiter limits nothing.
 type Limiter struct {
 	env  env.Env
 	room func() int
@@ -83,9 +83,11 @@ type Limiter struct {
 	// These semaphores limit the concurrent TLS handshakes and key derivations. They serve the
 	// waiting owners (see Origin.Owner) in rotation.
 	handshakes, derivations *fair.Turns
-	knownDerivations        *fair.Turns     // for the secrets in accepted
-	failures                *rate.Limiter   // failed logins beyond its rate are reported late
-	accepted                acceptedSecrets // hashes of the passwords that were right the last time
+	// knownDerivations replaces derivations for the passwords in accepted, so that guesses cannot
+	// delay them. It rotates among the users.
+	knownDerivations *fair.Turns
+	accepted         acceptedSecrets // hashes of the passwords that were right the last time
+	failures         *rate.Limiter   // failed logins beyond its rate are reported late
 
 	evicted, delayed atomic.Int64
 
@@ -96,8 +98,8 @@ type Limiter struct {
 	}
 }
 
-// New returns a Limiter. room returns the number of file descriptors that its connections may use at
-// present. The caller must call Run.
+// New returns a Limiter. room returns the number of file descriptors that its connections may use
+// at present. The caller must call Run.
 func New(e env.Env, room func() int) *Limiter {
 	turns := (runtime.GOMAXPROCS(0) + 1) / 2 // half of the CPUs, rounded up
 	l := &Limiter{
@@ -135,8 +137,11 @@ type Conn struct {
 
 	// Guarded by limiter.mu.
 	deadline time.Time // zero for none
-	user     string    // whom an HTTP request has proved to come from, or ""
 	isActive bool      // the client has sent a whole message
+	// user is set once an HTTP request on the connection has been authenticated. The connection
+	// stays in the Limiter, but its owner is then that user, and the configured Limits do not
+	// apply.
+	user string
 }
 
 // Add registers a new connection, and closes others if there is no room for it. close closes the
@@ -157,8 +162,8 @@ func (l *Limiter) Add(origin Origin, close func(cause error)) *Conn {
 	return c
 }
 
-// MarkActive records that the client has sent a whole message. Such connections have a share of their
-// own, so that a flood of idle ones from the same address cannot evict a login in progress.
+// MarkActive records that the client has sent a whole message. Such connections have a share of
+// their own, so that a flood of idle ones from the same address cannot evict a login in progress.
 func (c *Conn) MarkActive() {
 	if c == nil {
 		return
@@ -178,14 +183,14 @@ func (c *Conn) setActiveLocked(isActive bool) {
 	if isActive {
 		owner += " active"
 	}
-	conns.Add(c, owner, 1 /* size */)
+	conns.Add(c, owner, 1 /* size */) // moves c from its previous owner
 }
 
 // deadlineLocked returns the time at which a connection that begins to wait now is closed.
 //
-// Clients reconnect at once. If thousands that arrived together were closed together, they would fill
-// the listen backlog, and every new client would wait behind them. So the deadlines are spread over
-// seconds, and Run spreads the closing within each second.
+// Clients reconnect at once. If thousands that arrived together were closed together, they would
+// fill the listen backlog, and every new client would wait behind them. So the deadlines are spread
+// over seconds, and Run spreads the closing within each second.
 func (l *Limiter) deadlineLocked(now time.Time) time.Time {
 	spread := min(time.Duration(l.mu.conns.Size())*extraTimePerConn, extraTimeMax)
 	return now.Add(Timeout + l.randomDuration(spread))

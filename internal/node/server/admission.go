@@ -11,8 +11,8 @@ import (
 	"github.com/moldau/moldau/internal/node/prelogin"
 )
 
-// admit starts serving a connection, or closes it if a limit is reached (W-10). A connection that must
-// log in takes the place of no client until it has done so.
+// admit starts serving a connection, or closes it if a limit is reached (W-10). A connection that
+// must log in takes the place of no client until it has done so.
 func (s *Server) admit(nc net.Conn, l Listener) {
 	c := newConn(s, nc, l, hostOf(nc.RemoteAddr()))
 	if err := s.register(c); err != nil {
@@ -42,7 +42,8 @@ func (s *Server) startServing(c *conn) {
 
 // register adds c to the connections that Close closes and waits for, or says why c is refused.
 func (s *Server) register(c *conn) error {
-	if s.opt.AdmitConnection != nil && c.listener.Kind == ForBrokers {
+	isBrokerListener := c.listener.Kind == ForBrokers // it serves clients and brokers, not the quorum
+	if s.opt.AdmitConnection != nil && isBrokerListener {
 		// The address's connection rate quota delays only this connection, and not the accept loop.
 		delay, ok := s.opt.AdmitConnection(c.ip)
 		if !ok {
@@ -93,9 +94,9 @@ func (s *Server) reportRefusal(c *conn, cause error) {
 	}
 }
 
-// addClient counts c against the limits for clients. It closes c if others have taken the last places
-// of its address or listener during its login. At the limit of the node, it evicts other clients, so
-// that they cannot keep out other nodes.
+// addClient counts c against the limits for clients. It closes c if others have taken the last
+// places of its address or listener during its login. At the limit of the node, it evicts other
+// clients, so that they cannot keep out other nodes.
 func (s *Server) addClient(c *conn) {
 	limit, setting := s.clientLimit()
 	s.mu.Lock()
@@ -123,7 +124,8 @@ func (s *Server) addClient(c *conn) {
 	}
 }
 
-// clientLimit returns the number of clients that the node can have, at least 1, and what determines it.
+// clientLimit returns the number of clients that the node can have, at least 1, and what determines
+// it.
 func (s *Server) clientLimit() (limit int, setting string) {
 	limit = cmp.Or(s.limits.Load().Connections, math.MaxInt)
 	if s.opt.ClientsMax != nil {
@@ -135,9 +137,9 @@ func (s *Server) clientLimit() (limit int, setting string) {
 }
 
 // evictionVictimLocked returns the least recently used connection of the principal and address that
-// have the most. If more than a quarter of theirs have never sent a request, it chooses among those.
-// Somebody who only opens connections therefore cannot disconnect every client at the same address,
-// and ordinary clients that connect at the same time do not evict each other.
+// have the most. If more than a quarter of theirs have never sent a request, it chooses among
+// those. Somebody who only opens connections therefore cannot disconnect every client at the same
+// address, and ordinary clients that connect at the same time do not evict each other.
 func (s *Server) evictionVictimLocked() *conn {
 	candidates := s.mu.clients.Largest()
 	silent := slices.DeleteFunc(slices.Clone(candidates), func(c *conn) bool { return c.receivedData.Load() })
@@ -167,7 +169,7 @@ func (s *Server) removeConn(c *conn) {
 // markInternal exempts c, a connection from another node, from the limits for clients. It must be
 // called by the goroutine that reads c's requests.
 func (s *Server) markInternal(c *conn) {
-	c.budget = s.internalBudget
+	c.budget = s.internalBudget // other nodes have their own memory for requests
 	s.metrics.addBudget(internalBudgetName, s.internalBudget)
 	c.internal.Store(true)
 	s.mu.Lock()
@@ -189,7 +191,7 @@ func (s *Server) removeClientLocked(c *conn) {
 	if s.mu.perIP[c.ip] == 0 {
 		delete(s.mu.perIP, c.ip)
 	}
-	s.slotFreed.Broadcast()
+	s.slotFreed.Broadcast() // wakes the listeners that have stopped accepting at their limit
 }
 
 // beforeLogin returns the limits as they apply to connections that have not logged in.

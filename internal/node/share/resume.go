@@ -21,9 +21,11 @@ const ResumeInterval = 10 * time.Second
 const resumeKeysMax = 256
 
 // Resume makes the leaders load and keep those share partitions that this broker coordinates and
-// that have work without a member: dead letters to write, stuck records to report, or arrival times
-// to note for a delay. A new leader does not know which groups consume its partitions, so they
-// would otherwise wait for the next fetch. Failures are left to the next call.
+// that have work even if no member fetches. Their leader writes dead letters, reports records that
+// consumers keep handing back, or notes when records arrive if the group has a delivery delay.
+//
+// A new leader does not know which groups consume its partitions, so that work would otherwise wait
+// for the next fetch. Failures are left to the next call.
 func (m *Manager) Resume(ctx context.Context) {
 	im := m.opt.Reads.Image()
 	if im.Topic(ident.ShareTopic) == nil {
@@ -105,8 +107,10 @@ func (m *Manager) ServeLoad(body []byte) error {
 func (m *Manager) load(keys []schema.ShareKey) {
 	im := m.opt.Reads.Image()
 	for _, key := range keys {
-		if replica, code := m.leaderReplica(im.TopicByID(key.Topic), key.Partition); code == errcode.None {
-			// Inspecting chooses no start offset. After a failure, the next Resume asks again.
+		replica, code := m.leaderReplica(im.TopicByID(key.Topic), key.Partition)
+		if code == errcode.None {
+			// Unlike a member's fetch, inspecting does not choose a start offset for a group that
+			// has none. After a failure, the next Resume asks again.
 			_, _ = m.open(key.Group, replica, inspecting)
 		}
 	}

@@ -28,8 +28,8 @@ type snapshot struct {
 	coordinator                        rsm.Stats
 }
 
-// WriteBlockingMetrics waits for the coordinator's event loops and takes partition locks, so it waits
-// while a disk hangs.
+// WriteBlockingMetrics waits for the coordinator's event loops and takes partition locks, so it
+// waits while a disk hangs.
 func (m Metrics) WriteBlockingMetrics(w *metric.Writer) { m.collect().write(w) }
 
 func (m Metrics) collect() snapshot {

@@ -66,13 +66,13 @@ func describe(err error) string {
 		switch e.Reason {
 		case x509.Expired:
 			return fmt.Sprintf("the certificate of %s has expired or is not valid yet: %s",
-				subjectOf(e.Cert), validityOf(e.Cert))
+				quotedSubject(e.Cert), validityOf(e.Cert))
 		case x509.IncompatibleUsage:
 			return fmt.Sprintf("the extended key usage of the certificate of %s, or of one of its issuers, "+
 				"does not allow this use: a listener needs serverAuth, a client needs clientAuth, "+
-				"and nodes with mutual TLS need both", subjectOf(e.Cert))
+				"and nodes with mutual TLS need both", quotedSubject(e.Cert))
 		}
-		return fmt.Sprintf("the certificate of %s is invalid: %v", subjectOf(e.Cert), e)
+		return fmt.Sprintf("the certificate of %s is invalid: %v", quotedSubject(e.Cert), e)
 	}
 	if e, ok := errors.AsType[x509.UnknownAuthorityError](err); ok && e.Cert != nil {
 		// crypto/x509 tells only in its text why it rejected an issuer of the right name. If the
@@ -80,17 +80,17 @@ func describe(err error) string {
 		_, hint, hasHint := strings.Cut(e.Error(), "(possibly because of ")
 		if hasHint && !strings.Contains(hint, " verification ") {
 			return fmt.Sprintf("the certificate of %s names a known issuer, but the check failed with %.400s",
-				subjectOf(e.Cert), strings.TrimSuffix(hint, ")"))
+				quotedSubject(e.Cert), strings.TrimSuffix(hint, ")"))
 		}
 		return fmt.Sprintf("the certificate of %s is signed by an unknown certificate authority, %.200q; "+
 			"add that to the trust store",
-			subjectOf(e.Cert), distinguishedName(e.Cert.RawIssuer))
+			quotedSubject(e.Cert), distinguishedName(e.Cert.RawIssuer))
 	}
 	if e, ok := errors.AsType[x509.HostnameError](err); ok {
 		return fmt.Sprintf("the certificate of %s is not valid for the host name %s, only for %.300q; "+
 			"connect by one of these names, "+
 			"or add the name to the certificate",
-			subjectOf(e.Certificate), e.Host, strings.Join(AlternativeNames(e.Certificate), ", "))
+			quotedSubject(e.Certificate), e.Host, strings.Join(AlternativeNames(e.Certificate), ", "))
 	}
 	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		return "cannot verify the certificate: " + e.Err.Error()
@@ -114,7 +114,7 @@ func describeChain(chain []*x509.Certificate, err error) string {
 			isRoot := cert != chain[0] && bytes.Equal(cert.RawSubject, cert.RawIssuer)
 			if !isRoot && slices.Contains(weakSignatures, cert.SignatureAlgorithm) {
 				return fmt.Sprintf("the certificate of %s is signed with %v, which is insecure; "+
-					"have it signed with SHA-256", subjectOf(cert), cert.SignatureAlgorithm)
+					"have it signed with SHA-256", quotedSubject(cert), cert.SignatureAlgorithm)
 			}
 		}
 	}
@@ -127,11 +127,11 @@ func describeChain(chain []*x509.Certificate, err error) string {
 		}
 		if id := cert.UnhandledCriticalExtensions[0]; !id.Equal(oidNameConstraints) {
 			return fmt.Sprintf("the certificate of %s has the critical extension %.100s, which is not supported",
-				subjectOf(cert), id)
+				quotedSubject(cert), id)
 		}
 		return fmt.Sprintf("the intermediate authority %s has critical name constraints of a type, such as directory "+
 			"names, that is supported only in the trust store; add its certificate there: "+
-			"keytool -importcert -alias issuer -file ISSUER -keystore TRUSTSTORE", subjectOf(cert))
+			"keytool -importcert -alias issuer -file ISSUER -keystore TRUSTSTORE", quotedSubject(cert))
 	}
 	return ""
 }
@@ -166,8 +166,8 @@ func AlternativeNames(cert *x509.Certificate) []string {
 // Subject returns the distinguished name of cert as Kafka writes it, such as "CN=alice,O=example".
 func Subject(cert *x509.Certificate) string { return distinguishedName(cert.RawSubject) }
 
-// subjectOf returns the subject for a message. It is chosen by the other side, so it is quoted.
-func subjectOf(cert *x509.Certificate) string { return fmt.Sprintf("%.200q", Subject(cert)) }
+// quotedSubject returns the subject for a message. The other side chooses it, so it is quoted.
+func quotedSubject(cert *x509.Certificate) string { return fmt.Sprintf("%.200q", Subject(cert)) }
 
 func validityOf(cert *x509.Certificate) string {
 	return fmt.Sprintf("it is valid from %s until %s",
@@ -177,9 +177,9 @@ func validityOf(cert *x509.Certificate) string {
 func checkValidity(cert *x509.Certificate, now time.Time) error {
 	switch {
 	case now.After(cert.NotAfter):
-		return fmt.Errorf("the certificate of %s has expired: %s", subjectOf(cert), validityOf(cert))
+		return fmt.Errorf("the certificate of %s has expired: %s", quotedSubject(cert), validityOf(cert))
 	case now.Before(cert.NotBefore):
-		return fmt.Errorf("the certificate of %s is not valid yet: %s", subjectOf(cert), validityOf(cert))
+		return fmt.Errorf("the certificate of %s is not valid yet: %s", quotedSubject(cert), validityOf(cert))
 	}
 	return nil
 }

@@ -25,14 +25,15 @@ func certificateName(cert *x509.Certificate, source string) (string, error) {
 		}
 		if len(cert.URIs) > 1 {
 			return "", fmt.Errorf("the certificate of %s has a SPIFFE ID and other URIs, so its name is ambiguous",
-				subjectOf(cert))
+				quotedSubject(cert))
 		}
 		return uri.String(), nil
 	}
 	return Subject(cert), nil
 }
 
-// principalRules is a parsed ssl.principal.mapping.rules (KIP-371). The first matching rule applies.
+// principalRules is a parsed ssl.principal.mapping.rules (KIP-371). The first matching rule
+// applies.
 type principalRules []principalRule
 
 type principalRule struct {
@@ -79,8 +80,9 @@ func parsePrincipalRules(text string) (principalRules, error) {
 
 var groupReference = regexp.MustCompile(`\$[1-9]`)
 
-// escapeMissingGroups turns a reference to a group that the pattern lacks into text. Kafka does that
-// only if the pattern has groups, and it does not advance its positions as it inserts backslashes.
+// escapeMissingGroups turns a reference to a group that the pattern lacks into text. It copies two
+// quirks of Kafka. Nothing is escaped if the pattern has no groups. And each backslash is inserted
+// at the reference's position in the original text, although earlier insertions have shifted it.
 func escapeMissingGroups(replacement string, groups int) string {
 	if groups == 0 {
 		return replacement
@@ -125,7 +127,7 @@ func changeCase(user, toCase string) string {
 	return user
 }
 
-// toLower and toUpper use Unicode's full case mappings, like Java. strings.ToLower would give "ADMİN"
-// the principal of "admin".
+// toLower and toUpper use Unicode's full case mappings, like Java. strings.ToLower would give
+// "ADMİN" the principal of "admin".
 func toLower(s string) string { return cases.Lower(language.Und).String(s) }
 func toUpper(s string) string { return cases.Upper(language.Und).String(s) }

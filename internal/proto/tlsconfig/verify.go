@@ -83,7 +83,7 @@ func checkChains(chains [][]*x509.Certificate, usage x509.ExtKeyUsage) error {
 func checkChain(chain []*x509.Certificate, usage x509.ExtKeyUsage) error {
 	for i, cert := range chain {
 		if err := checkCertificate(cert, i, len(chain), usage); err != nil {
-			return fmt.Errorf("the certificate of %s %w", subjectOf(cert), err)
+			return fmt.Errorf("the certificate of %s %w", quotedSubject(cert), err)
 		}
 	}
 	for i := 1; i < len(chain); i++ {
@@ -99,7 +99,7 @@ func checkChain(chain []*x509.Certificate, usage x509.ExtKeyUsage) error {
 			}
 			if err := checkNameConstraints(cert, constraints.Value, isAnchor); err != nil {
 				return fmt.Errorf("the certificate of %s violates the name constraints of %s: %w",
-					subjectOf(cert), subjectOf(chain[i]), err)
+					quotedSubject(cert), quotedSubject(chain[i]), err)
 			}
 		}
 	}
