@@ -143,14 +143,16 @@ func TestDetourRetriesTemporaryFailures(t *testing.T) {
 	}
 }
 
-// Produce answers that the batches for the topics that the instance rejects are too large.
+// Produce answers that the batches that the instance rejects or splits are too large.
 func (i *instance) Produce(ctx context.Context, id string, batches []cluster.Batch) ([]cluster.Appended, error) {
-	if i.rejects == nil {
+	if i.rejects == nil && !i.splitsBatches {
 		return i.Cluster.Produce(ctx, id, batches)
 	}
 	var responses []cluster.Appended
 	for _, b := range batches {
-		if i.rejects(b.Topic) {
+		isRejected := i.rejects != nil && i.rejects(b.Topic)
+		isSplit := i.splitsBatches && b.Records.Count() > 1
+		if isRejected || isSplit {
 			responses = append(responses, cluster.Appended{Code: errcode.MessageTooLarge})
 			continue
 		}

@@ -30,6 +30,8 @@ type instance struct {
 	now    func() time.Time
 	// rejects, if set, selects the topics for which all records are too large.
 	rejects func(topic string) bool
+	// splitsBatches makes all batches with several records too large.
+	splitsBatches bool
 
 	cutOff       atomic.Bool  // requests for the offsets fail
 	slowDetour   atomic.Bool  // fetches return nothing for detours

@@ -148,6 +148,38 @@ func TestUserHeadersMayHaveInternalKeys(t *testing.T) {
 	}
 }
 
+// A batch that is split gives each record the writer's header. It must not take a user's header for that.
+func TestSplitBatchesKeepUserHeaders(t *testing.T) {
+	t.Parallel()
+	for _, key := range []string{"moldau.writer", "moldau.watermark"} {
+		t.Run(key, func(t *testing.T) {
+			t.Parallel()
+			in := newLoopInput(1, 0)
+			tagged := processWith(in.stream().Stream, func(c *valueContext, r valueRecord) error {
+				if r.Timestamp == 1001 {
+					r.Headers = []moldau.Header{{Key: []byte(key), Value: []byte{1, 1}}}
+				}
+				c.Forward(r)
+				return nil
+			})
+			r, _ := in.start(t, &generatedStream{Stream: tagged.Repartition()})
+			for _, i := range r.instances {
+				i.splitsBatches = true
+			}
+			r.sendAt("in0", "a", 1000, 1001, 1002, 1003)
+			r.settle()
+			var got []string
+			for _, result := range r.read("out") {
+				got = append(got, strings.Join(headerKeys(result.Headers), " "))
+			}
+			const own = "moldau.watermark"
+			if want := []string{own, key + " " + own, own, own}; !slices.Equal(got, want) {
+				t.Errorf("the results have the headers %q, want %q", got, want)
+			}
+		})
+	}
+}
+
 // A dead letter has the headers of the Failure.
 func TestFailuresHaveNoInternalHeaders(t *testing.T) {
 	t.Parallel()

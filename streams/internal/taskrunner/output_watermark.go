@@ -101,10 +101,11 @@ func (i *Instance) countCommittingPartitions(sink *Sink) int {
 
 func topicHash(topic string) string { return shortEntry("" /* prefix */, topic) }
 
-// addTo copies r to a buffer, with a watermark header if r starts a batch.
+// addTo copies r to a buffer, with a watermark header if r starts a batch. It also adds one if the last
+// header of r could be mistaken for it, by a reader or when the batch is split.
 func (w *outputWriter) addTo(buffer *producer.Buffer, r *record.Record) {
-	if buffer.ExtendRun(w.sink, r) { // r follows a record of this sink in the same batch
-		return
+	if !endsWithReservedKey(r.Headers) && buffer.ExtendRun(w.sink, r) {
+		return // r follows a record of this sink in the same batch
 	}
 	watermark := moldau.NoTimestamp
 	if s := w.latest.Load(); s != nil && s.sinks[w.sink].lowest != maxTimestamp {

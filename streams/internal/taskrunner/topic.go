@@ -53,7 +53,7 @@ func (t *Task) Topic(name string, internal bool) *Topic {
 
 // add copies r to a partition.
 func (t *Topic) add(partition int, r *record.Record) {
-	if t.end != nil && needsEndHeader(r.Headers) {
+	if t.end != nil && endsWithReservedKey(r.Headers) {
 		r = t.end.tag(r, endHeaderKey)
 	}
 	if t.writer != nil {

@@ -92,7 +92,8 @@ func cutLastHeader(headers []moldau.Header, key string) (rest []moldau.Header, v
 // gets this header if its last one could be mistaken for one of them.
 const endHeaderKey = "moldau.end"
 
-func needsEndHeader(headers []moldau.Header) bool {
+// endsWithReservedKey reports whether the last of a user's headers has a key that the runtime looks for there.
+func endsWithReservedKey(headers []moldau.Header) bool {
 	if len(headers) == 0 {
 		return false
 	}
