@@ -19,7 +19,7 @@ import (
 // By default a timer fires when the watermark (the event time that all input has reached) reaches
 // its time, so it does not fire while the input is idle, unless Config.AdvanceWhenIdle is set. It
 // fires earlier if the processor is about to receive a record with the timer's key and a timestamp
-// at or after its time. A record that is older than a timer that the watermark has fired might have
+// at or after its time. A record that is older than a deadline that the watermark has passed might have
 // cancelled that timer, so it is counted as late, and still processed. See also Timers.WallClock.
 type Timers[K any] struct {
 	store     *storeSpec
@@ -83,7 +83,7 @@ func (t Timers[K]) Open(c AnyContext, f func(key K, at time.Time) error) *Timers
 	handle.alarm = task.NewAlarm(n.name, t.wallClock, handle.fireExpired)
 	handle.alarm.Last = handle.lastDeadline // App.RunToEnd fires the alarm up to that time
 	if !t.wallClock {
-		handle.firedUntil = task.CommittedTime(t.store.name)
+		handle.passedDeadline = task.CommittedTime(t.store.name)
 		handle.late = taskLateReads(task)
 		handle.operator = n.name
 		c.addTimers(handle) // for prepareTimers
@@ -105,9 +105,9 @@ type TimersHandle[K any] struct {
 	f         func(K, time.Time) error
 
 	// These are set only for timers on stream time.
-	firedUntil *moldau.Timestamp // the latest deadline that the watermark has fired; it is committed
-	late       *lateReads
-	operator   string
+	passedDeadline *moldau.Timestamp // the latest deadline that the watermark has passed; it is committed
+	late           *lateReads
+	operator       string
 }
 
 // streamTimers is a TimersHandle on stream time, with any type of key.
@@ -116,7 +116,7 @@ type streamTimers interface {
 }
 
 func (t *TimersHandle[K]) countIfLate(recordTime moldau.Timestamp) {
-	if recordTime < *t.firedUntil {
+	if recordTime < *t.passedDeadline {
 		t.late.count(t.operator, recordTime)
 	}
 }
@@ -180,6 +180,10 @@ func (t *TimersHandle[K]) fireExpired(now moldau.Timestamp) (err error) {
 		if !ok {
 			return nil
 		}
+		// This includes outdated deadlines, because a record of their key may have fired them.
+		if t.passedDeadline != nil {
+			*t.passedDeadline = max(*t.passedDeadline, expiryTime(expiryKey))
+		}
 		row, err := t.deadlines.cache.lookupBytes([]byte(expiryKey[expiryTimeBytes:]))
 		if err != nil {
 			return err
@@ -190,9 +194,6 @@ func (t *TimersHandle[K]) fireExpired(now moldau.Timestamp) (err error) {
 		}
 		key := t.deadlines.cache.copyKey(row.key)
 		at := row.value
-		if t.firedUntil != nil {
-			*t.firedUntil = max(*t.firedUntil, moldau.Timestamp(at))
-		}
 		if err := t.Cancel(key); err != nil {
 			return err
 		}

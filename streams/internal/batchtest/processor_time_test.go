@@ -96,6 +96,23 @@ func TestRecordsBeforeAFiredTimerAreLate(t *testing.T) {
 	}
 }
 
+// The record at minute 80 fires the timer of its key before the watermark does.
+func TestRecordsBeforeATimerThatTheirKeyHasFiredAreLate(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder()
+	remind(textSource(b, "in"), "reminders").To("out")
+	r := newTextRun(t, 1)
+	r.start(1, build(t, b).Plan(), textConfig())
+	r.put("in", 0, minute(10), "a")
+	r.put("in", 0, minute(80), "a")
+	r.put("in", 0, minute(90), "a")
+	r.advance(idleTimeout)
+	r.expectLate(0)
+	r.put("in", 0, minute(69), "a")
+	r.advance(idleTimeout)
+	r.expectLate(1)
+}
+
 // A processor that gets a clock of its own continues from the time that it had.
 func TestProcessorKeepsItsTimeOnAnotherClock(t *testing.T) {
 	t.Parallel()
