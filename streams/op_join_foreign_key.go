@@ -228,6 +228,7 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addResponders(
 				values:        j.responseValues(t),
 				next:          sent.open(t),
 				sendsRowTimes: j.rightTimes != nil,
+				deletions:     j.openRightDeletions(t),
 			}
 		}
 	}
@@ -385,7 +386,8 @@ type responder[F, R any] struct {
 	view          *taskView[F, R] // hides the latest updates of rows; may be nil
 	keys          serde.Serde[F]
 	values        serde.Serde[R]
-	sendsRowTimes bool // a header has the right row's timestamp, from which the row expires
+	sendsRowTimes bool          // a header has the right row's timestamp, from which the row expires
+	deletions     *rowDeletions // nil unless the rows expire and the result is looked up
 	next          func(*Record[[]byte, subscriptionResponse])
 	out           Record[[]byte, subscriptionResponse]
 	prefix, value []byte // scratch
@@ -411,6 +413,7 @@ func (res *responder[F, R]) subscribe(r *Record[F, subscription]) (err error) {
 		if row, rowTime, err = res.rowAt(r.Key, ts); err != nil {
 			return err
 		}
+		res.countIfLate(r, row, rowTime)
 		if row.ok {
 			ts = max(ts, rowTime)
 		} else if r.Value.instruction == subscribeIfPresent {

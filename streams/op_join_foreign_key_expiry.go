@@ -67,3 +67,22 @@ func (j *foreignKeyJoin[K, L, F, R, O]) openRightTimes(t *taskrunner.Task, n *no
 	// At a commit, the caches of a task emit in the order of their nodes, n.index.
 	return openEntryCache(t, j.rightTimes, j.left.keys, serde.Bool, n.index)
 }
+
+// openRightDeletions returns how far a task has deleted the right rows, or nil if no lookup depends on that.
+func (j *foreignKeyJoin[K, L, F, R, O]) openRightDeletions(t *taskrunner.Task) *rowDeletions {
+	if j.rightTimes == nil {
+		return nil
+	}
+	return taskRowDeletions(t, j.right.store.timeToLive)
+}
+
+// countIfLate counts a subscription if the right row at its timestamp may have been deleted. row is what it
+// has found instead. The lookups that then miss the result cannot tell, because a tombstone and its
+// expiryHeader reach only the subscribers that the row had.
+func (res *responder[F, R]) countIfLate(r *Record[F, subscription], row Opt[R], rowTime moldau.Timestamp) {
+	needsRow := r.Value.instruction != unsubscribeAndRespond
+	hasFoundRow := row.ok && rowTime <= r.Timestamp
+	if needsRow && !hasFoundRow {
+		res.deletions.countIfLate(r.Timestamp)
+	}
+}

@@ -273,6 +273,35 @@ func TestLookupsOfDeletedRowsInDerivedTablesAreCounted(t *testing.T) {
 	}
 }
 
+// The right row has no subscriber when it expires, so the task of the lookup gets no tombstone.
+func TestSubscriptionsToDeletedRowsAreCounted(t *testing.T) {
+	t.Parallel()
+	for name, laterUpdates := range map[string][]int64{"deleted": nil, "replaced": {1990}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			in := newLoopInput(1, 0)
+			right := in.table(0, streams.TimeToLive(readLife))
+			r, _ := in.start(t, lookupsOfExpiringRows()["right of a foreign key"](in, in.stream(), right.Table))
+			r.neverIdle()
+			r.sendAt("in0", "a", 1000)
+			r.sendAt("in0", "a", laterUpdates...)
+			r.advanceTables()
+			r.sendToAllPartitions("in1", 2000)
+			r.settle()
+			r.sendAt("in2", "no match", 2000)
+			r.settle()
+			r.expectLate(0)
+			r.sendAt("in2", "a", 1050)
+			r.settle()
+			r.sendAt("in1", "a", 1095)
+			r.settle()
+			if r.metricTotal("late_records_total") == 0 {
+				t.Error("the lookup has missed the row, and nothing is counted")
+			}
+		})
+	}
+}
+
 // An update deletes the expired row of its key, however far the watermark is behind.
 func TestLaggingLookupIsNotLateAfterAnUpdate(t *testing.T) {
 	t.Parallel()
