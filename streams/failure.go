@@ -46,6 +46,9 @@ func (f Failure) String() string {
 // FailureAction tells the application how to handle a Failure. If the record is skipped, the
 // effects of operators upstream of the failing one are kept. The exception is a value that a state
 // store cannot write: the commit detects that, and all effects of the record are discarded.
+//
+// An internal record, such as a change of a GroupedTable or a message of a foreign-key join, cannot be
+// skipped if a broker rejects it or a serde cannot decode it. Continue and DeadLetter then act like Fail.
 type FailureAction struct{ action taskrunner.FailureAction }
 
 // Fail stops the application, and Run returns the error. It is the default if Config.OnFailure is

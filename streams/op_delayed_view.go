@@ -88,6 +88,7 @@ func addMarkerConsumer(
 	source := b.addNamedNode(sourceNode, spec.name+"-source")
 	source.internal = true
 	returned := newSourceOutput[[]byte, []byte](b, source, topic, borrowedBytes{}, borrowedBytes{}, &options{})
+	source.source.lossless = true
 
 	consumer := b.addNamedNode(processorNode, spec.name+"-consumer")
 	consumer.advancesView = true

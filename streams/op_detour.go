@@ -52,6 +52,7 @@ func (s Stream[K, V]) detourOfLastChild() *detour {
 		connect(out.node, sink)
 		openOperator := oncePerTask(source, out.children[child])
 		returned := newSourceOutput(b, source, sink.topic, keys, values, &options{})
+		source.source.lossless = true
 		returned.children = append(returned.children, openOperator)
 		out.children[child] = func(t *taskrunner.Task) func(*Record[K, V]) {
 			return openDetourSink(t, sink, keys, values, openOperator(t))

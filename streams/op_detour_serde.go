@@ -35,7 +35,7 @@ func (s exactSerde[T]) Append(dst []byte, v T) (b []byte, err error) {
 	}
 	return b, fmt.Errorf("%w: the serde of its %s fails: %w; give the stream a serde that restores its records, "+
 		"or put Repartition before the operator to accept changed or skipped ones, or set Config.ArrivalOrder",
-		taskrunner.ErrChangedByDetour, s.part, err)
+		taskrunner.ErrInternalLoss, s.part, err)
 }
 
 func (s exactSerde[T]) appendVerified(dst []byte, v T) ([]byte, error) {

@@ -272,7 +272,5 @@ func (g GroupedTable[K, V]) repartition(name string) (*nodeOutput[K, Change[V]],
 	addSink(b, g.changes, sink, topic, keys, changes)
 	source := b.addNamedNode(sourceNode, b.generateName("KSTREAM-SOURCE-"))
 	source.internal = true
-	received := newSourceOutput(b, source, topic, keys, changes, &options{})
-	source.source.userHeaders = userHeaders
-	return received, keys
+	return newMessageSource(b, source, topic, keys, changes), keys
 }

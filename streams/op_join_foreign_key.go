@@ -114,10 +114,7 @@ func joinForeignKey[K, L, F, R, O any](
 			return Opt[F]{key, ok}
 		}),
 	}
-	subscriptions := j.addSubscriber()
-	subscriptions.node.source.userHeaders = userHeaders
-	responses := j.addResponders(subscriptions)
-	responses.node.source.userHeaders = userHeaders
+	responses := j.addResponders(j.addSubscriber())
 	resolver := j.addNode(processorNode, "SUBSCRIPTION-RESPONSE-RESOLVER-PROCESSOR-", "-subscription-response-resolver")
 	// Build calls this if the left table should not wait for the responses. The view then hides the
 	// table's later updates from each response.
@@ -191,8 +188,8 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addSubscriber() *nodeOutput[F, subscript
 	})
 	addSink(b, sent, j.addNode(sinkNode, "KTABLE-SINK-", "-subscription-registration-sink"), topic,
 		j.right.keys, subscriptionSerde{})
-	return newSourceOutput(b, j.addNode(sourceNode, "KTABLE-SOURCE-", "-subscription-registration-source"),
-		topic, j.right.keys, subscriptionSerde{}, &options{})
+	source := j.addNode(sourceNode, "KTABLE-SOURCE-", "-subscription-registration-source")
+	return newMessageSource(b, source, topic, j.right.keys, subscriptionSerde{})
 }
 
 // addResponders adds the nodes that respond to subscriptions and to changes of the right table, and
@@ -258,8 +255,7 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addResponders(
 	})
 	j.offerRightView(fanOut, openFanOut)
 	source := j.addNode(sourceNode, "KTABLE-SOURCE-", "-subscription-response-source")
-	return newSourceOutput[[]byte, subscriptionResponse](b, source, j.responseTopic, borrowedBytes{},
-		responseSerde{}, &options{})
+	return newMessageSource[[]byte, subscriptionResponse](b, source, j.responseTopic, borrowedBytes{}, responseSerde{})
 }
 
 // failOnError returns a record handler that passes the errors of process to the task.
@@ -540,7 +536,7 @@ func (j *foreignKeyJoin[K, L, F, R, O]) openResolver(
 }
 
 func (rr *responseResolver[K, L, F, R, O]) resolve(r *Record[[]byte, subscriptionResponse]) error {
-	key, err := rr.primaryKeys.Decode(r.Key)
+	key, err := decodeLossless(rr.primaryKeys, r.Key)
 	if err != nil {
 		return err
 	}
@@ -561,7 +557,7 @@ func (rr *responseResolver[K, L, F, R, O]) resolve(r *Record[[]byte, subscriptio
 	if left.ok {
 		right := Opt[R]{ok: len(r.Value.value) > 0 || internal.isEmptyRow}
 		if right.ok {
-			if right.value, err = rr.rightValues.Decode(r.Value.value); err != nil {
+			if right.value, err = decodeLossless(rr.rightValues, r.Value.value); err != nil {
 				return err
 			}
 		}
@@ -592,6 +588,15 @@ func (rr *responseResolver[K, L, F, R, O]) resolve(r *Record[[]byte, subscriptio
 	}
 	rr.next(&rr.out)
 	return nil
+}
+
+// decodeLossless decodes a part of a response. Config.OnFailure cannot skip the response if that fails.
+func decodeLossless[T any](s serde.Serde[T], b []byte) (v T, err error) {
+	err = taskrunner.DecodeLossless(func() (err error) {
+		v, err = s.Decode(b)
+		return err
+	})
+	return v, err
 }
 
 // isCurrent reports whether a response is for the current foreign key of the left row. prefix is

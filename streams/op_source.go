@@ -20,6 +20,8 @@ type source struct {
 	extractTime  any          // a timestampExtractor, or nil
 	// drainFirst keeps its records from overtaking those that AsyncMapValues still works on.
 	drainFirst bool
+	// lossless is set for an internal topic that has anything but the records of a repartitioned stream.
+	lossless bool
 	// userHeaders is set if the topic has internalHeaders, and removes them for Config.OnFailure.
 	userHeaders func([]Header) []Header
 	// pattern is nil if the node reads a single topic.
@@ -71,6 +73,17 @@ func newSourceOutput[K, V any](
 ) *nodeOutput[K, V] {
 	b.registerSource(n, topic)
 	return initSource(b, n, keys, values, o)
+}
+
+// newMessageSource is like newSourceOutput for an internal topic with the messages from one operator to
+// another. Those may have internalHeaders, and must not be skipped.
+func newMessageSource[K, V any](
+	b *Builder, n *node, topic string, keys serde.Serde[K], values serde.Serde[V],
+) *nodeOutput[K, V] {
+	out := newSourceOutput(b, n, topic, keys, values, &options{})
+	n.source.lossless = true
+	n.source.userHeaders = userHeaders
+	return out
 }
 
 // initSource configures n as a source and returns its output.

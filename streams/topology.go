@@ -103,6 +103,7 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 					Partitions:  n.partitions,
 					Latest:      n.source.latest,
 					Flow:        graph.flows[n],
+					Lossless:    n.source.lossless,
 					UserHeaders: n.source.userHeaders,
 					PartitionOf: n.declaredPartition,
 				})

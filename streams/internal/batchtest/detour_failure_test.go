@@ -21,7 +21,7 @@ const rare = 77
 func startSkipping(t *testing.T, values serde.Serde[int64]) *generatedRun {
 	in := newLoopInput(1, 0)
 	r, _ := in.start(t, lookUpAs(in.stream().Stream, func(v int64) int64 { return v }, values))
-	r.handleFailures(func(taskrunner.Failure) taskrunner.FailureAction { return taskrunner.FailureAction{Skip: true} })
+	r.handleFailures(skipAll)
 	return r
 }
 
@@ -39,8 +39,8 @@ func (r *generatedRun) sendCounting() {
 	}
 }
 
-// expectStopByDetour runs the first instance until it fails with an error that names a remedy.
-func (r *generatedRun) expectStopByDetour(remedy string) {
+// expectInternalLoss runs the first instance until it fails with an error that names a remedy.
+func (r *generatedRun) expectInternalLoss(remedy string) {
 	r.t.Helper()
 	var err error
 	for round := 0; round < 5 && err == nil; round++ {
@@ -50,8 +50,8 @@ func (r *generatedRun) expectStopByDetour(remedy string) {
 		owner := r.instances[0]
 		err = owner.runner.RunUntilIdle(owner.now())
 	}
-	if !errors.Is(err, taskrunner.ErrChangedByDetour) || !strings.Contains(err.Error(), remedy) {
-		r.t.Fatalf("the task ends with the error %v, want one about the detour and %q", err, remedy)
+	if !errors.Is(err, taskrunner.ErrInternalLoss) || !strings.Contains(err.Error(), remedy) {
+		r.t.Fatalf("the task ends with the error %v, want one about an internal topic and %q", err, remedy)
 	}
 }
 
@@ -94,7 +94,7 @@ func TestDetourStopsAtChangedRecord(t *testing.T) {
 				t.Parallel()
 				r := startSkipping(t, lossy)
 				r.sendCounting()
-				r.expectStopByDetour("ArrivalOrder")
+				r.expectInternalLoss("ArrivalOrder")
 				r.restartWithArrivalOrder(true)
 				r.settle()
 				r.expectNothingLeft()
@@ -115,7 +115,7 @@ func TestDetourStopsAtUndecodableRecord(t *testing.T) {
 		return v, nil
 	}))
 	r.sendCounting()
-	r.expectStopByDetour("previous")
+	r.expectInternalLoss("previous")
 }
 
 func TestDetourRetriesTemporaryFailures(t *testing.T) {
@@ -172,7 +172,7 @@ func TestDetourStopsAtRejectedRecord(t *testing.T) {
 	r := startSkipping(t, serde.Int64)
 	r.instances[0].rejects = isDetourTopic
 	r.sendAt("in0", keyOfPartition0(), 1000)
-	r.expectStopByDetour("max.message.bytes")
+	r.expectInternalLoss("max.message.bytes")
 	r.instances[0].rejects = nil
 	r.restartWithArrivalOrder(false)
 	r.settle()

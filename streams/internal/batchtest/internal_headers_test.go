@@ -195,9 +195,6 @@ func TestFailuresHaveNoInternalHeaders(t *testing.T) {
 		"rejected copy": {rejects: true, topology: func(in loopInput) *generatedStream {
 			return lookUpAs(in.stream().Stream, func(v int64) int64 { return v }, serde.Int64)
 		}},
-		"rejected change": {rejects: true, topology: func(in loopInput) *generatedStream {
-			return lookUpGroups(in, sum)
-		}},
 		"consumed change": {topology: func(in loopInput) *generatedStream {
 			return lookUpGroups(in, func(_, _ int64) int64 { panic(errors.ErrUnsupported) })
 		}},

@@ -2,7 +2,6 @@ package taskrunner
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -18,31 +17,6 @@ import (
 // DetourTopicSuffix ends the name of a topic that Build adds although the user has not asked for it,
 // and whose records must not be lost.
 const DetourTopicSuffix = "-detour-repartition"
-
-// ErrChangedByDetour means that a record cannot pass a detour unchanged, because of its serde or because a
-// broker rejects it. The operator would have got the record without the detour, so it is never skipped.
-var ErrChangedByDetour = errors.New("an internal topic would change or lose a record")
-
-// decodeFromDetour calls decode for a record of a detour. The writer has decoded it before, so a failure
-// means that the serde has changed.
-func decodeFromDetour(decode func() error) error {
-	err := Try(decode)
-	if err == nil || isTemporary(err) {
-		return err
-	}
-	return fmt.Errorf("%w: %w; use a serde that decodes what the previous version has written, or pause the "+
-		"producers and let that version process all input", ErrChangedByDetour, err)
-}
-
-// rejectedByDetourError wraps err, which says why a broker has rejected a record for the topic of source.
-// The name of that topic ends in DetourTopicSuffix.
-func rejectedByDetourError(err error, source *Source) error {
-	remedy := "raise max.message.bytes, or the limit that the record exceeds, with Config.TopicConfigs"
-	if source.Flow.IsDetour { // otherwise the topic has the markers of a view, and cannot be avoided
-		remedy += ", or put Repartition before the operator to skip such records, or set Config.ArrivalOrder"
-	}
-	return fmt.Errorf("%w: %w; %s", ErrChangedByDetour, err, remedy)
-}
 
 // checkDetourPartitions verifies that each task with stores has its own partition in the detours that
 // it writes. Otherwise its records would continue with the stores of another task.

@@ -51,9 +51,9 @@ func (i *Instance) decide(f Failure) FailureAction {
 }
 
 // maySkip reports whether the current record can be at fault for f. It is not if a stored value cannot
-// be decoded, or if a topic that the user has not asked for would change or lose it.
+// be decoded, or if a lossless topic would change or lose it.
 func maySkip(f Failure) bool {
-	return !errors.As(f.Err, new(*store.DecodeError)) && !errors.Is(f.Err, ErrChangedByDetour)
+	return !errors.As(f.Err, new(*store.DecodeError)) && !errors.Is(f.Err, ErrInternalLoss)
 }
 
 // isSkipped reports whether the serde of an input has chosen to skip the record of f. The same

@@ -124,9 +124,9 @@ func (t *Task) decode(in *Input) error {
 		in.Time += in.timeShift // a record in a detour takes the place of its input record
 		return err
 	}
-	if in.source.Flow.IsDetour {
+	if in.source.Lossless {
 		decode := call
-		call = func() error { return decodeFromDetour(decode) }
+		call = func() error { return DecodeLossless(decode) }
 	}
 	if err := call(); err != nil {
 		return t.Retrier("the source", 0 /* retries */).Retry(err, call)

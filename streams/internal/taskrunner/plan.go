@@ -115,6 +115,8 @@ type Source struct {
 	Internal   bool
 	Partitions int32
 	Flow       *Flow // how the source's records are ordered with those of other sources
+	// Lossless marks a repartition topic whose records are not skipped if they are rejected or cannot be decoded.
+	Lossless bool
 	// UserHeaders is set if operators add headers of their own to a repartition topic. It returns those
 	// that the application has given a record, and does not modify its argument.
 	UserHeaders func([]moldau.Header) []moldau.Header

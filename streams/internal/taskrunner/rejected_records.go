@@ -3,7 +3,6 @@ package taskrunner
 import (
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/producer"
@@ -95,8 +94,8 @@ func (w *Worker) handleRejected(r *producer.Rejected) error {
 	if source := w.instance.repartitionSource(r.To.Topic); source != nil {
 		r.Record.Headers, _ = cutDetourHeaders(r.Record.Headers, source.Flow) // the producer has cut the writer's
 		f.Raw = source.withUserHeaders(&r.Record)
-		if strings.HasSuffix(source.Topic, DetourTopicSuffix) {
-			f.Err = rejectedByDetourError(err, source)
+		if source.Lossless {
+			f.Err = losslessRejectionError(err, source)
 		}
 	}
 	action := w.instance.decide(f) // asks Config.OnFailure, if it is set
