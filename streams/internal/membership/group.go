@@ -50,7 +50,7 @@ type Topology interface {
 	// Refresh fetches the partition counts, and reports whether the inputs have changed.
 	Refresh(ctx context.Context) bool
 	// Adopt accepts partition counts, by topic, that the group's leader has seen.
-	Adopt(counts map[string]int32)
+	Adopt(ctx context.Context, counts map[string]int32)
 }
 
 // Runner runs the tasks that are assigned to the member.
@@ -313,7 +313,7 @@ func (g *Group) sync(ctx context.Context, joined cluster.Joined) (Assignment, er
 	for _, p := range own.Partitions {
 		counts[p.Topic] = max(counts[p.Topic], p.Partition+1)
 	}
-	c.Topology.Adopt(counts)
+	c.Topology.Adopt(ctx, counts)
 	return g.decode(own), nil
 }
 

@@ -19,11 +19,11 @@ import (
 // twoTasks is a topology that reads the two partitions of one topic.
 type twoTasks struct{}
 
-func (twoTasks) Tasks() []TaskID              { return []TaskID{{0, 0}, {0, 1}} }
-func (twoTasks) HasChangelog(TaskID) bool     { return false }
-func (twoTasks) Summary() Summary             { return Summary{} }
-func (twoTasks) Refresh(context.Context) bool { return false }
-func (twoTasks) Adopt(map[string]int32)       {}
+func (twoTasks) Tasks() []TaskID                         { return []TaskID{{0, 0}, {0, 1}} }
+func (twoTasks) HasChangelog(TaskID) bool                { return false }
+func (twoTasks) Summary() Summary                        { return Summary{} }
+func (twoTasks) Refresh(context.Context) bool            { return false }
+func (twoTasks) Adopt(context.Context, map[string]int32) {}
 
 func (twoTasks) Inputs(tasks []TaskID) (all []moldau.TopicPartition) {
 	for _, id := range tasks {

@@ -42,7 +42,7 @@ func (m member) TasksOf(partitions []moldau.TopicPartition) []TaskID { return m.
 func (m member) HasChangelog(id TaskID) bool                         { return len(m.loggedStores(id)) > 0 }
 func (m member) Summary() membership.Summary                         { return m.summarizeTopology() }
 func (m member) Refresh(ctx context.Context) bool                    { return m.refreshMetadata(ctx) }
-func (m member) Adopt(counts map[string]int32)                       { m.adoptAssigned(counts) }
+func (m member) Adopt(ctx context.Context, counts map[string]int32)  { m.adoptAssigned(ctx, counts) }
 func (m member) IsApplied() bool                                     { return m.assignmentApplied() }
 
 // Assign hands an assignment to the workers and the standbys. A store has one writer at a time: the

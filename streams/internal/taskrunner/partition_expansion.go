@@ -97,12 +97,22 @@ func (i *Instance) adoptPartitions(counts map[string]int32) (changed bool) {
 }
 
 // adoptAssigned is like adoptPartitions for the counts that an assignment implies. They are too low if
-// other members got the last partitions.
-func (i *Instance) adoptAssigned(counts map[string]int32) {
+// other members got the last partitions. A sink that writes to a new topic needs its real count.
+func (i *Instance) adoptAssigned(ctx context.Context, counts map[string]int32) {
+	ctx, cancel := context.WithTimeout(ctx, metadataRefreshTimeout) // for all requests together
+	defer cancel()
 	for name, n := range counts {
-		if p := i.patternOfUnreadTopic(name); p != nil { // the leader has checked the topic's real count
-			counts[name] = max(n, i.requiredPartitions(p))
+		p := i.patternOfUnreadTopic(name)
+		if p == nil {
+			continue
 		}
+		if required := i.requiredPartitions(p); required != 0 { // the leader has checked the real count
+			counts[name] = max(n, required)
+			continue
+		}
+		known, _ := i.cachedPartitionCount(name)
+		fetched, _ := i.cluster.Partitions(ctx, []string{name}) // after an error, the next refresh corrects the count
+		counts[name] = max(n, known, fetched[name])
 	}
 	i.adoptPartitions(counts)
 }
