@@ -155,3 +155,17 @@ func TestTopicsAreListedSparingly(t *testing.T) {
 		t.Errorf("the topics were listed %d times in ten seconds, want 2", n)
 	}
 }
+
+// The changelog keeps the partition count of the stores when the pattern has no topic left.
+func TestOnlyCopartitionedTopicReplacesTheLastOne(t *testing.T) {
+	t.Parallel()
+	r := startPatternRun(t, byKey, 0)
+	r.cluster.DeleteTopic("in")
+	r.advance(time.Minute)
+	r.createTopic("in-wide", 2)
+	r.advance(time.Minute)
+	r.createTopic("in-new", 1)
+	r.advance(time.Minute)
+	r.sendMinutes("in-new")
+	r.expectCounted(8)
+}

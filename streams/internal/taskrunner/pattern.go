@@ -1,6 +1,7 @@
 package taskrunner
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"regexp"
@@ -54,7 +55,19 @@ func (i *Instance) requiredPartitions(p *regexp.Regexp) int32 {
 	for _, sub := range i.plan.Subs {
 		hasPattern := slices.ContainsFunc(sub.Sources, func(s Source) bool { return s.Pattern == p })
 		if hasPattern && len(sub.Stores) > 0 {
-			return i.taskCount(&sub, true /* ignoreUnknown */)
+			return cmp.Or(i.taskCount(&sub, true /* ignoreUnknown */), i.changelogPartitions(&sub))
+		}
+	}
+	return 0
+}
+
+// changelogPartitions returns the partition count of the changelogs of sub, or 0 if it has none. It remains
+// known after all input topics have been deleted.
+func (i *Instance) changelogPartitions(sub *Subtopology) int32 {
+	for _, spec := range sub.Stores {
+		if spec.Changelog {
+			n, _ := i.cachedPartitionCount(i.changelog(spec.Name))
+			return n
 		}
 	}
 	return 0
