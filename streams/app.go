@@ -101,7 +101,8 @@ type Config struct {
 	// the watermark, the event time that all input has reached. If it later receives records for
 	// windows that have closed meanwhile, they are late. Time with a backlog, or in which brokers
 	// are unreachable, does not count, and neither does time in which an upstream application has
-	// more to write. The default is 10 s.
+	// more to write. Records that are skipped because they cannot be read do not end the idle time.
+	// The default is 10 s.
 	IdleTimeout time.Duration
 	// AdvanceWhenIdle lets the watermark advance with the wall clock while all partitions are idle, so
 	// that windows close and timers fire without further input.
@@ -241,7 +242,7 @@ func (a *App) RunToEnd(ctx context.Context) error { return a.run(ctx, runToEnd) 
 
 // CatchUp is like RunToEnd for an input that continues, as in a job that runs every few minutes. It
 // emits only what the watermarks have closed, and leaves the other windows open for the next run. A
-// partition is idle if no run has found a record in it for Config.IdleTimeout.
+// partition is idle once consecutive runs that span Config.IdleTimeout have found no record in it.
 func (a *App) CatchUp(ctx context.Context) error { return a.run(ctx, runToCatchUp) }
 
 type runMode int

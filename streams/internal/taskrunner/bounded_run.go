@@ -166,7 +166,7 @@ func (t *Task) syncRun() {
 		p.run = runState{number: s.run, end: maxOffset}
 		if !p.source.Internal {
 			p.run.end = bounds.LastStable
-			// The idle timeout counts from the last run that found new records.
+			p.clock.markEmpty(t.worker.now) // until a record is processed
 			if p.position < p.run.end || p.clock.activeAt == moldau.NoTimestamp {
 				p.clock.activeAt = t.worker.now
 			}

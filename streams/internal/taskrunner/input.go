@@ -24,6 +24,7 @@ type inputPartition struct {
 	time         moldau.Timestamp    // partition time: the highest timestamp processed (ST-4)
 	recent       [2]moldau.Timestamp // the timestamps of the last two records
 	published    inputProgress       // what the last commit told other tasks
+	deployment   deployment          // that commits the position
 	run          runState            // where a run to the end of the input stops
 	watermark    moldau.Timestamp    // the lowest timestamp that is still expected
 	lanesChanged bool                // watermark must be derived again from those of the lanes
@@ -84,6 +85,8 @@ func (t *Task) loadNext(in *Input) error {
 		}
 		if in.source.Internal {
 			in.raw.Headers, in.detourHeaders = cutDetourHeaders(in.raw.Headers, in.source.Flow)
+		} else if in.raw.Offset == in.clock.batchStart {
+			in.clock.hasBatchStart = true
 		}
 		if in.raw.Offset < in.next {
 			continue
@@ -108,7 +111,8 @@ func (t *Task) loadNext(in *Input) error {
 		if err := t.handleFailure(in); err != nil {
 			return err
 		}
-		in.advance()                     // skip the failed record
+		in.advance() // skip the failed record
+		in.clock.markEmpty(t.worker.now)
 		if t.uncommitted.poisonHandled { // such a skip must be committed before the next record
 			return nil
 		}
@@ -159,6 +163,8 @@ func (in *Input) readRecord() (bool, error) {
 		}
 		in.next, in.epoch = from.Offset, from.Epoch
 		in.clock.current = nil // the producer of the new batch is not known yet
+		in.clock.batchStart = b.BaseOffset()
+		in.clock.hasBatchStart = false
 		in.clock.backlog = in.queue.lastStableOffset()-from.Offset >= minBacklog
 		if err := in.openBatch(&in.cursor, b); err != nil {
 			return false, err

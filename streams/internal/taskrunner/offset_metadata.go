@@ -79,10 +79,11 @@ const progressFields = 6
 // maxPartitionBytes returns the space to reserve for the inputProgress and the entries of a partition
 // of source that has the given number of lanes.
 func maxPartitionBytes(source Source, lanes int) int {
-	// Room is kept for five entries whose names are as short as that of confirmedTimeEntry. One is
-	// offsetmeta.MarkerEntry. The other four locate the read positions of a repartition partition,
-	// or hold the times of a partition of an input topic.
-	const smallEntries = 5
+	// Room is kept for entries whose names are as short as that of confirmedTimeEntry. Two are
+	// offsetmeta.MarkerEntry and deploymentEntry. Four locate the read positions of a repartition
+	// partition, or hold the times of a partition of an input topic, which has two more for idleness.
+	const smallEntries = 6
+	const idlenessEntries = 2
 	const laneBytes = 5 // a varint with the position in the records of one upstream task
 	n := len(progressMarker) + progressFields*binary.MaxVarintLen64 + smallEntries*entryBytes(confirmedTimeEntry)
 	if source.Internal {
@@ -92,6 +93,7 @@ func maxPartitionBytes(source Source, lanes int) int {
 	// so the slowest few get an entry with their time. Its name is producerEntryPrefix and at most
 	// maxUpstreamSinkBytes that identify the writer. Without such writers, two more short entries
 	// may use this room.
+	n += idlenessEntries * entryBytes(emptySinceEntry)
 	return n + maxCommittedProducers*(entryBytes(producerEntryPrefix)+maxUpstreamSinkBytes)
 }
 
@@ -155,6 +157,13 @@ func (e entries) get(name string) moldau.Timestamp {
 	return moldau.NoTimestamp
 }
 
+// setIfKnown adds an entry unless at is NoTimestamp.
+func (e entries) setIfKnown(name string, at moldau.Timestamp) {
+	if at != moldau.NoTimestamp {
+		e[name] = at
+	}
+}
+
 // withPrefix yields the entries whose names have a prefix, without that prefix.
 func (e entries) withPrefix(prefix string) iter.Seq2[string, moldau.Timestamp] {
 	return func(yield func(string, moldau.Timestamp) bool) {
@@ -206,6 +215,7 @@ func decodeOffsets(offsets []cluster.Offset) []committedOffset {
 func (p *inputPartition) publish(ofTask map[string]*moldau.Timestamp, extras []extra) string {
 	all := make(entries, len(ofTask)+3) // with room for a few entries of the partition
 	all[offsetmeta.MarkerEntry] = 0     // only its presence counts
+	all[deploymentEntry] = p.deployment.encode()
 	for name, at := range ofTask {
 		all[name] = *at
 	}

@@ -121,6 +121,7 @@ func (t *Task) seek(p *inputPartition, bounds cluster.Bounds) {
 			lacksOffset = false
 		}
 	}
+	p.deployment = deploymentOf(committed)
 	// Commit a "latest" start position at once, because the task's next owner would see a different
 	// log end.
 	t.commitNeeded = t.commitNeeded || (lacksOffset && p.source.Latest)

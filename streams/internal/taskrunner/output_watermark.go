@@ -2,7 +2,6 @@ package taskrunner
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -39,31 +38,24 @@ func WithoutWatermarkHeader(headers []moldau.Header) []moldau.Header {
 type upstreamSink struct {
 	application string
 	id          string // Sink.ID
-	partitions  int    // the number of offsets that have the watermark
 	retimed     bool   // an upstream processor may have changed the timestamps
 }
 
-// String returns the fields separated by slashes, with "t" or "f" for retimed.
+// String returns the fields separated by slashes, with "t" or "f" for retimed. Only earlier versions
+// use the second field.
 func (s upstreamSink) String() string {
-	return fmt.Sprintf("%s/%d/%.1s/%s", s.id, s.partitions, strconv.FormatBool(s.retimed), s.application)
+	return s.id + "/0/" + strconv.FormatBool(s.retimed)[:1] + "/" + s.application
 }
 
 // maxUpstreamSinkBytes limits the text of an upstreamSink, which is committed in offset metadata.
-const maxUpstreamSinkBytes = 300
+const maxUpstreamSinkBytes = 280
 
 func parseUpstreamSink(text string) (upstreamSink, bool) {
 	parts := strings.SplitN(text, "/", 4)
 	if len(parts) != 4 || len(text) > maxUpstreamSinkBytes {
 		return upstreamSink{}, false
 	}
-	partitions, err := strconv.Atoi(parts[1])
-	sink := upstreamSink{
-		application: parts[3],
-		id:          parts[0],
-		partitions:  partitions,
-		retimed:     parts[2] != "f",
-	}
-	return sink, err == nil
+	return upstreamSink{application: parts[3], id: parts[0], retimed: parts[2] != "f"}, true
 }
 
 // outputWriter is a task's output to an output topic.
@@ -76,27 +68,8 @@ type outputWriter struct {
 
 func (t *Task) newOutputWriter(topic string, sink *Sink) *outputWriter {
 	i := t.worker.instance
-	name := upstreamSink{
-		application: i.config.Application,
-		id:          sink.ID,
-		partitions:  i.countCommittingPartitions(sink),
-		retimed:     sink.Retimed,
-	}
+	name := upstreamSink{application: i.config.Application, id: sink.ID, retimed: sink.Retimed}
 	return &outputWriter{sink: sink, latest: &i.poller.latest, suffix: " " + topicHash(topic) + " " + name.String()}
-}
-
-// countCommittingPartitions returns the number of offsets with which the watermark of a sink is
-// committed. A task commits it with all its inputs.
-func (i *Instance) countCommittingPartitions(sink *Sink) int {
-	var flows []*Flow // each identifies one source of the plan
-	for _, sub := range i.plan.Subs {
-		if slices.Contains(sub.WatermarkSinks, sink) {
-			for _, source := range sub.Sources {
-				flows = append(flows, source.Flow)
-			}
-		}
-	}
-	return i.countPartitionsOf(func(f *Flow) bool { return slices.Contains(flows, f) })
 }
 
 func topicHash(topic string) string { return shortEntry("" /* prefix */, topic) }
@@ -138,9 +111,12 @@ func (t *Task) stripWatermarkHeader(in *Input) {
 		return // the watermark would wait for itself
 	}
 	// The partition keeps a separate event time for each upstream sink that writes it.
-	upstream := in.producer(parts[2], t.worker.now)
+	upstream := in.upstreamProducer(sink, t.worker.now)
 	upstream.confirmed = max(upstream.confirmed, moldau.Timestamp(watermark)) // the time that this producer has reached
 	in.clock.current = upstream
+	if upstream.isRetimed {
+		in.clock.current = in.producer(ordinaryProducers, t.worker.now)
+	}
 }
 
 // feedsItself reports whether the records of a source may return to it through output topics.

@@ -37,9 +37,9 @@ type producerTime struct {
 	last      moldau.Timestamp // of the last processed record
 	expected  moldau.Timestamp // the expected time of that record; NoTimestamp for the first
 	run       jumpRun
-	// capped is set if either application has changed the timestamps. The upstream watermark may
-	// then be ahead of the records, so it counts only up to their timestamps.
-	capped bool
+	// isRetimed is set if either application has changed the timestamps. The upstream watermark may
+	// then be ahead of the records, so they also count as those of the ordinary producers.
+	isRetimed bool
 
 	// Wall-clock times:
 	confirmedAt moldau.Timestamp // when the producer was last seen at the confirmed time

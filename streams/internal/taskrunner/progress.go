@@ -34,7 +34,8 @@ type progressSnapshot struct {
 	// laneFloors has, for each lane of a repartition topic, the lowest timestamp that its writer
 	// may still send.
 	laneFloors map[*Flow][]moldau.Timestamp
-	run        int64 // the number of the bounded run, or 0
+	run        int64      // the number of the bounded run, or 0
+	deployment deployment // of this instance
 }
 
 // trackedSource is a source with its partitions.
@@ -55,9 +56,10 @@ type partitionProgress struct {
 	predatesLanes bool    // it was committed by an older version or by Kafka Streams
 
 	// For a partition of an input topic:
-	quietSince time.Time     // since when it has been seen unchanged
-	quiet      time.Duration // how long it has had no records, including before a bounded run
-	idle       bool          // it has ended or timed out, and does not hold back the watermark
+	quietSince time.Time        // since when it has been seen unchanged
+	advancedTo moldau.Timestamp // the watermark that Config.AdvanceWhenIdle had reached by then
+	quiet      time.Duration    // how long it has had no records, including before a bounded run
+	idle       bool             // it has ended or timed out, and does not hold back the watermark
 }
 
 // hasEnd reports whether the partition's leader has responded to the poll. If it has not, the

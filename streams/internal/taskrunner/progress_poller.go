@@ -208,7 +208,13 @@ func (pp *progressPoller) fetchSnapshot(ctx context.Context, now time.Time) (*pr
 	i := pp.instance
 	pp.countInputPartitions(ctx, now)
 	sources, partitions := i.trackedSources(pp.counts)
-	offsets, err := pp.fetchOffsets(ctx, partitions)
+	all, err := i.cluster.AllOffsets(ctx, i.config.Application)
+	if err != nil {
+		return nil, err
+	}
+	offsets := decodeOffsets(all)
+	deployed := i.plan.deploymentAfter(offsets, len(partitions))
+	offsets, err = pp.selectOffsets(ctx, offsets, partitions)
 	if err != nil {
 		return nil, err
 	}
@@ -229,26 +235,25 @@ func (pp *progressPoller) fetchSnapshot(ctx context.Context, now time.Time) (*pr
 	snapshot := newProgressSnapshot(now, sources, offsets, bounds)
 	snapshot.present = present
 	snapshot.upstream = upstream
+	snapshot.deployment = deployed
 	if i.config.Bounded {
 		snapshot.chooseRun(pp.latest.Load(), offsets) // resumes an unfinished run, or starts the next
 	}
 	return snapshot, nil
 }
 
-// fetchOffsets returns the committed offsets of the partitions. It ignores pending transactions, except
-// before it starts a bounded run: the last commit of an interrupted run may not be visible yet.
-func (pp *progressPoller) fetchOffsets(ctx context.Context, partitions []moldau.TopicPartition) (
-	[]committedOffset, error) {
+// selectOffsets returns the offsets of the partitions among all those of the group, which lack pending
+// transactions. Before it starts a bounded run, it fetches stable offsets instead: the last commit of an
+// interrupted run may not be visible yet.
+func (pp *progressPoller) selectOffsets(
+	ctx context.Context, all []committedOffset, partitions []moldau.TopicPartition,
+) ([]committedOffset, error) {
 	i := pp.instance
-	all, err := i.cluster.AllOffsets(ctx, i.config.Application)
-	if err != nil {
-		return nil, err
-	}
 	isInput := make(map[moldau.TopicPartition]bool, len(partitions))
 	for _, p := range partitions {
 		isInput[p] = true
 	}
-	offsets := decodeOffsets(slices.DeleteFunc(all, func(o cluster.Offset) bool { return !isInput[o.TopicPartition] }))
+	offsets := slices.DeleteFunc(all, func(o committedOffset) bool { return !isInput[o.TopicPartition] })
 	// Only the first poll of a bounded instance that finds no run to resume starts a new run.
 	if _, unfinished := newestRun(offsets); !i.config.Bounded || pp.latest.Load() != nil || unfinished {
 		return offsets, nil

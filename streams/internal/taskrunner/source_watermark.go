@@ -38,13 +38,32 @@ const maxWatermark = moldau.Timestamp(1 << 62)
 type sourceClock struct {
 	config    *Config
 	producers []*producerTime
-	current   *producerTime // of the current batch; nil until it is known
-	alone     bool          // the partition is the only one in its group
-	backlog   bool          // at least minBacklog offsets are unread
+	current   *producerTime // that the records of the current batch advance; nil until it is known
+	// batchStart is the base offset of the current batch. hasBatchStart is set once the record with
+	// that offset has been read. Compaction may have removed it.
+	batchStart    moldau.Offset
+	hasBatchStart bool
+
+	alone   bool // the partition is the only one in its group
+	backlog bool // at least minBacklog offsets are unread
 	// mayLackTopics is set while a new topic may match a pattern of the partition's group.
 	mayLackTopics bool
 	// activeAt is the wall-clock time of the last bounded run that found new records.
 	activeAt moldau.Timestamp
+
+	// The next two are NoTimestamp again when a record is processed.
+
+	// emptySince is the wall-clock time at which the task first skipped a record or began a bounded run.
+	emptySince moldau.Timestamp
+	// advancedTo is the watermark that Config.AdvanceWhenIdle has reached.
+	advancedTo moldau.Timestamp
+}
+
+// markEmpty notes that the partition has had no record to process at the wall-clock time now.
+func (c *sourceClock) markEmpty(now moldau.Timestamp) {
+	if c.emptySince == moldau.NoTimestamp {
+		c.emptySince = now
+	}
 }
 
 // A partition's time is tracked for each of its producers. An upstream application that uses this
@@ -57,23 +76,41 @@ func (p *inputPartition) producer(name string, now moldau.Timestamp) *producerTi
 	at := slices.IndexFunc(p.clock.producers, func(t *producerTime) bool { return t.name == name })
 	if at < 0 {
 		at = len(p.clock.producers)
-		added := &producerTime{
+		p.clock.producers = append(p.clock.producers, &producerTime{
 			name:        name,
 			confirmed:   moldau.NoTimestamp,
 			last:        moldau.NoTimestamp,
 			expected:    moldau.NoTimestamp,
 			confirmedAt: now,
 			lastAt:      now,
-		}
-		if sink, ok := parseUpstreamSink(name); ok {
-			// If either side has changed the timestamps, the upstream watermark may be ahead of
-			// them.
-			added.capped = sink.retimed || p.source.Flow.ExtractsTimestamps
-		}
-		p.clock.producers = append(p.clock.producers, added)
+		})
 	}
 	p.clock.producers[at].heardAt = now
 	return p.clock.producers[at]
+}
+
+// upstreamProducer is like producer for the output of another application.
+func (p *inputPartition) upstreamProducer(sink upstreamSink, now moldau.Timestamp) *producerTime {
+	upstream := p.producer(sink.String(), now)
+	if sink.retimed || p.source.Flow.ExtractsTimestamps {
+		upstream.isRetimed = true
+		p.producer(ordinaryProducers, now)
+	}
+	return upstream
+}
+
+// headerlessProducer returns the producer of a batch without a watermark header, or nil if that is
+// unknown. If compaction has removed the first record, and with it any header, the batch counts as
+// ordinary only in a partition whose other batches all were.
+func (p *inputPartition) headerlessProducer(now moldau.Timestamp) *producerTime {
+	if p.clock.hasBatchStart || p.clock.hasOnlyOrdinaryProducers() {
+		return p.producer(ordinaryProducers, now)
+	}
+	return nil
+}
+
+func (c *sourceClock) hasOnlyOrdinaryProducers() bool {
+	return len(c.producers) == 1 && c.producers[0].name == ordinaryProducers
 }
 
 // partitionTimes are the times of a partition of an input topic, in ascending order.
@@ -91,12 +128,9 @@ func (p *inputPartition) times() partitionTimes {
 	}
 	lowest := partitionTimes{confirmed: limit, latest: limit, jump: limit}
 	for _, t := range p.clock.producers {
-		if t.capped { // its watermark may be ahead of its records
-			limit = min(limit, p.time)
-		}
-		lowest.confirmed = min(lowest.confirmed, limit, t.confirmed)
-		lowest.latest = min(lowest.latest, limit, t.latest(p.clock.config))
-		lowest.jump = min(lowest.jump, limit, max(t.confirmed, t.last))
+		lowest.confirmed = min(lowest.confirmed, t.confirmed)
+		lowest.latest = min(lowest.latest, t.latest(p.clock.config))
+		lowest.jump = min(lowest.jump, max(t.confirmed, t.last))
 	}
 	return lowest
 }
@@ -122,19 +156,26 @@ func (t *Task) checkTimestamp(in *Input) error {
 // timestamp may confirm that of the previous record.
 func (t *Task) confirmTime(in *Input) {
 	if in.clock.current == nil {
-		in.clock.current = in.producer(ordinaryProducers, t.worker.now)
+		in.clock.current = in.headerlessProducer(t.worker.now)
 	}
-	// The time of an upstream application comes from its watermarks, and not from its records.
-	if p := in.clock.current; p.name == ordinaryProducers && in.Time <= maxWatermark {
-		p.confirm(in.Time, in.clock.config.maxLead())
+	if in.movesTime() {
+		in.clock.current.confirm(in.Time, in.clock.config.maxLead())
 	}
+}
+
+// movesTime reports whether the timestamp of the decoded record counts. The time of an upstream
+// application comes from its watermarks, and not from its records.
+func (in *Input) movesTime() bool {
+	return in.clock.current != nil && in.clock.current.name == ordinaryProducers && in.Time <= maxWatermark
 }
 
 // advanceSource is called when a record of an input topic is about to be processed.
 func (t *Task) advanceSource(in *Input) {
 	config := &t.worker.instance.config
-	if p := in.clock.current; p.name == ordinaryProducers && in.Time <= maxWatermark {
-		p.advance(in.Time, in.watermark, t.worker.now)
+	in.clock.emptySince = moldau.NoTimestamp
+	in.clock.advancedTo = moldau.NoTimestamp
+	if in.movesTime() {
+		in.clock.current.advance(in.Time, in.watermark, t.worker.now)
 	}
 	if in.clock.mayLackTopics { // only the watermark of the source can wait for such a topic
 		return
@@ -158,6 +199,9 @@ func (t *Task) followSource(p *inputPartition, s *progressSnapshot) {
 	p.clock.alone = group.partitions == 1
 	p.clock.mayLackTopics = group.mayLackTopics
 	p.watermark = max(p.watermark, s.origins[p.source.Flow].watermark)
+	if group.wallClockAdvance > 0 && p.position == progress.offset {
+		p.clock.advancedTo = s.origins[p.source.Flow].watermark
+	}
 	if p.position >= progress.LastStable {
 		t.forgetQuietProducers(p, s)
 	}
@@ -177,10 +221,13 @@ func (t *Task) forgetQuietProducers(p *inputPartition, s *progressSnapshot) {
 		newest = max(newest, producer.heardAt)
 	}
 	observedSince := moldau.Timestamp(s.observedSince.UnixMilli())
+	isRetimed := func(producer *producerTime) bool { return producer.isRetimed }
+	hasRetimed := slices.ContainsFunc(p.clock.producers, isRetimed)
 	p.clock.producers = slices.DeleteFunc(p.clock.producers, func(producer *producerTime) bool {
 		quiet := saturate.Millis(newest - max(producer.heardAt, observedSince))
 		isActive := producer == p.clock.current || s.upstream[producer.name].pending
-		if isActive || quiet <= t.worker.instance.config.IdleTimeout {
+		limitsRetimed := hasRetimed && producer.name == ordinaryProducers
+		if isActive || limitsRetimed || quiet <= t.worker.instance.config.IdleTimeout {
 			return false
 		}
 		t.commitNeeded = true
@@ -197,6 +244,8 @@ const (
 	jumpStartEntry      = partitionEntryPrefix + "js" // the lowest timestamp in a series of unconfirmed jumps
 	jumpRecordsEntry    = partitionEntryPrefix + "jn" // the length of that series
 	activeAtEntry       = partitionEntryPrefix + "a"
+	emptySinceEntry     = partitionEntryPrefix + "q"
+	advancedToEntry     = partitionEntryPrefix + "w"
 	producerEntryPrefix = partitionEntryPrefix + "@" // followed by the producer's name
 )
 
@@ -209,7 +258,9 @@ func (p *inputPartition) addClockEntries(to entries) {
 	if p.run.number != 0 {
 		to[activeAtEntry] = p.clock.activeAt
 	}
-	if len(p.clock.producers) == 0 {
+	to.setIfKnown(emptySinceEntry, p.clock.emptySince)
+	to.setIfKnown(advancedToEntry, p.clock.advancedTo)
+	if len(p.clock.producers) == 0 && p.time == moldau.NoTimestamp {
 		return
 	}
 	times := p.times()
@@ -220,10 +271,10 @@ func (p *inputPartition) addClockEntries(to entries) {
 	}
 	// With only ordinary producers, the times above are theirs. Just their series of unconfirmed
 	// jumps (run) remains to be saved.
-	if only := p.clock.producers[0]; len(p.clock.producers) == 1 && only.name == ordinaryProducers {
-		if only.run.records > 0 {
-			to[jumpStartEntry] = only.run.start
-			to[jumpRecordsEntry] = moldau.Timestamp(only.run.records)
+	if p.clock.hasOnlyOrdinaryProducers() {
+		if run := p.clock.producers[0].run; run.records > 0 {
+			to[jumpStartEntry] = run.start
+			to[jumpRecordsEntry] = moldau.Timestamp(run.records)
 		}
 		return
 	}
@@ -238,19 +289,25 @@ func (t *Task) restoreClock(p *inputPartition, from entries) {
 	now := t.worker.now
 	p.clock.config = &t.worker.instance.config
 	p.clock.activeAt = from.get(activeAtEntry)
+	p.clock.emptySince = from.get(emptySinceEntry)
+	p.clock.advancedTo = from.get(advancedToEntry)
 	// Only a repartition topic has a Sink.
 	isInputOfGroup := func(f *Flow) bool { return f.Sink == nil && f.Group == p.source.Flow.Group }
 	p.clock.alone = t.worker.instance.countPartitionsOf(isInputOfGroup) == 1
 	for name, at := range from.withPrefix(producerEntryPrefix) {
-		p.producer(name, now).confirmed = at
+		if sink, ok := parseUpstreamSink(name); ok {
+			p.upstreamProducer(sink, now).confirmed = at
+		} else {
+			p.producer(ordinaryProducers, now).confirmed = at
+		}
 	}
-	if len(p.clock.producers) == 0 && p.time != moldau.NoTimestamp {
+	times := committedTimes(from, p.time)
+	if len(p.clock.producers) == 0 && times.jump != moldau.NoTimestamp {
 		seenAt := now
 		// The time between bounded runs counts as time in which the producer was silent.
 		if p.clock.config.Bounded && p.clock.activeAt != moldau.NoTimestamp {
 			seenAt = p.clock.activeAt
 		}
-		times := committedTimes(from, p.time)
 		ordinary := p.producer(ordinaryProducers, now)
 		ordinary.confirmed = times.confirmed
 		ordinary.last = times.jump
@@ -305,52 +362,6 @@ func (p partitionProgress) eventTime(now moldau.Timestamp) (at, jump moldau.Time
 	// plausibleTime falls back to the confirmed time if the other one is in the future.
 	at = plausibleTime(times.confirmed, times.latest, now)
 	return at, max(at, plausibleTime(times.confirmed, times.jump, now))
-}
-
-// markIdlePartitions finds the partitions of input topics that have had nothing to process for the
-// idle timeout. Only time in which this instance could see all partitions counts, so the timeout
-// starts again after an outage or a restart. A backlog, an open transaction, a task that is not
-// running, or an upstream application with pending output keeps a partition active. previous may be nil.
-func (s *progressSnapshot) markIdlePartitions(previous *progressSnapshot, config *Config) {
-	for _, source := range s.sources {
-		if source.Internal {
-			continue
-		}
-		for _, id := range source.partitions {
-			p := s.partitions[id]
-			p.quietSince = s.at
-			if previous != nil && p.isUnchangedSince(previous.partitions[id], s.present) {
-				p.quietSince = laterOf(previous.partitions[id].quietSince, s.observedSince)
-			}
-			quietSince := p.quietSince
-			// A bounded run is usually shorter than the timeout. If nothing follows its end, the
-			// quiet time therefore counts from the last run that found records.
-			activeAt, hasActiveAt := p.entries[activeAtEntry]
-			if hasActiveAt && s.isAtRunEnd(p) && p.run.end >= p.HighWatermark {
-				quietSince = time.UnixMilli(int64(activeAt))
-			}
-			p.quiet = s.at.Sub(quietSince)
-			timedOut := p.offset >= p.HighWatermark && p.quiet >= config.IdleTimeout
-			hasEnded := s.isAtRunEnd(p) && !config.KeepOpen
-			p.idle = hasEnded || (timedOut && !s.awaitsUpstream(p))
-			s.partitions[id] = p
-		}
-	}
-}
-
-func (p partitionProgress) isUnchangedSince(before partitionProgress, now moldau.Timestamp) bool {
-	sameLog := p.HighWatermark == before.HighWatermark && p.LeaderEpoch == before.LeaderEpoch
-	at, _ := p.eventTime(now)
-	earlier, _ := before.eventTime(now)
-	sameTime := p.offset == before.offset && at == earlier
-	return sameLog && sameTime && !before.quietSince.IsZero()
-}
-
-func laterOf(a, b time.Time) time.Time {
-	if a.After(b) {
-		return a
-	}
-	return b
 }
 
 // deriveWatermarks sets s.groups and s.origins.
@@ -469,15 +480,13 @@ func (s *progressSnapshot) groupProgressOf(partitions []moldau.TopicPartition, c
 	if g.isIdle() {
 		g.watermark = s.idleJump(partitions, g.watermark, config)
 	}
-	var quietSince time.Time
 	for _, id := range partitions {
-		quietSince = laterOf(quietSince, s.partitions[id].quietSince)
 		g.atRunEnd = g.atRunEnd && s.isAtRunEnd(s.partitions[id])
 	}
 	if config.advancesWhenIdle() && g.isIdle() && g.watermark != moldau.NoTimestamp {
-		quiet := s.at.Sub(quietSince).Truncate(time.Second) // whole seconds, because each step costs a commit
-		g.wallClockAdvance = moldau.Timestamp(quiet.Milliseconds())
-		g.watermark += g.wallClockAdvance
+		advanced := s.advanceWithWallClock(partitions, g.watermark)
+		g.wallClockAdvance = advanced - g.watermark
+		g.watermark = advanced
 	}
 	return g
 }

@@ -26,51 +26,99 @@ type upstreamProgress struct {
 // upstreamTimeout limits each request about another application.
 const upstreamTimeout = time.Second
 
+// upstreamPoll follows the applications upstream of this one during one poll.
+type upstreamPoll struct {
+	*progressPoller
+	now     moldau.Timestamp            // the latest timestamp that is not in the future
+	sinks   map[string]upstreamProgress // by the text of the upstreamSink
+	offsets map[string]upstreamOffsets  // by application
+}
+
+// upstreamOffsets is the result of currentOffsets for an application, or the error of the request.
+type upstreamOffsets struct {
+	current    []committedOffset
+	isComplete bool
+	err        error
+}
+
 // fetchUpstreamProgress returns the progress of the upstream sinks that the given offsets name.
 func (pp *progressPoller) fetchUpstreamProgress(ctx context.Context, own []committedOffset,
 	now moldau.Timestamp) map[string]upstreamProgress {
-	type response struct {
-		offsets []committedOffset
-		ok      bool
+	poll := upstreamPoll{
+		progressPoller: pp,
+		now:            now,
+		sinks:          make(map[string]upstreamProgress),
+		offsets:        make(map[string]upstreamOffsets),
 	}
-	all := make(map[string]upstreamProgress)
-	byApplication := make(map[string]response)
-	for _, o := range own {
+	poll.followWriters(ctx, own, true /* isDirect */)
+	return poll.sinks
+}
+
+// followWriters adds the sinks that write the partitions of the given offsets to u.sinks. isDirect is
+// set if this application reads those partitions itself.
+func (u *upstreamPoll) followWriters(ctx context.Context, offsets []committedOffset, isDirect bool) {
+	for _, o := range offsets {
 		// Each such entry names a sink that writes the partition, and has the watermark that the
 		// reader has reached for it.
 		for name, reached := range o.entries.withPrefix(producerEntryPrefix) {
-			sink, ok := parseUpstreamSink(name)
-			if _, seen := all[name]; !ok || seen {
+			sink, isSink := parseUpstreamSink(name)
+			_, isKnown := u.sinks[name]
+			closesLoop := !isDirect && sink.application == u.instance.config.Application
+			if !isSink || isKnown || closesLoop {
 				continue
 			}
-			r, fetched := byApplication[sink.application]
-			if !fetched {
-				r.offsets, r.ok = pp.fetchUpstreamOffsets(ctx, sink.application)
-				byApplication[sink.application] = r
+			// An application need not be allowed to see those that only write to it through others.
+			if !isDirect && isPermanentError(ctx, u.offsetsOf(ctx, sink.application).err) {
+				continue
 			}
-			progress := upstreamProgress{watermark: sink.watermarkIn(r.offsets), pending: true}
-			// A watermark that the reader has yet to reach keeps the partition from being idle
-			// anyway.
-			if r.ok && progress.watermark <= reached {
-				progress.pending = pp.hasPendingOutput(ctx, sink.inputsIn(r.offsets), progress.watermark, now)
-			}
-			all[name] = progress
+			u.sinks[name] = upstreamProgress{watermark: moldau.NoTimestamp} // ends a loop of applications
+			u.sinks[name] = u.progressOf(ctx, sink, reached, isDirect)
 		}
 	}
-	return all
 }
 
-// fetchUpstreamOffsets returns false after an error.
-func (pp *progressPoller) fetchUpstreamOffsets(ctx context.Context, application string) ([]committedOffset, bool) {
+// progressOf returns the progress of a sink whose reader has reached the given watermark.
+func (u *upstreamPoll) progressOf(
+	ctx context.Context, sink upstreamSink, reached moldau.Timestamp, isDirect bool,
+) upstreamProgress {
+	offsets := u.offsetsOf(ctx, sink.application)
+	if !offsets.isComplete {
+		return upstreamProgress{watermark: moldau.NoTimestamp, pending: true}
+	}
+	watermark := sink.watermarkIn(offsets.current)
+	inputs := sink.inputsIn(offsets.current)
+	if watermark > reached || u.holdsRecordsBack(inputs, watermark) {
+		return upstreamProgress{watermark: watermark, pending: true}
+	}
+	hasBacklog, err := u.hasBacklog(ctx, inputs)
+	isUnknown := err != nil && (isDirect || !isPermanentError(ctx, err))
+	if hasBacklog || isUnknown {
+		return upstreamProgress{watermark: watermark, pending: true}
+	}
+	// The application has nothing to do, but it may be waiting for another one that is down.
+	u.followWriters(ctx, inputs, false /* isDirect */)
+	waits := slices.ContainsFunc(inputs, func(o committedOffset) bool { return awaitsUpstream(o.entries, u.sinks) })
+	return upstreamProgress{watermark: watermark, pending: waits}
+}
+
+// offsetsOf fetches the offsets of an application, once per poll.
+func (u *upstreamPoll) offsetsOf(ctx context.Context, application string) upstreamOffsets {
+	if offsets, ok := u.offsets[application]; ok {
+		return offsets
+	}
 	limited, cancel := context.WithTimeout(ctx, upstreamTimeout)
 	defer cancel()
-	offsets, err := pp.instance.cluster.AllOffsets(limited, application)
-	if isPermanentError(ctx, err) && !pp.loggedUpstream {
-		pp.loggedUpstream = true
-		pp.instance.log("cannot read the offsets of an upstream application, so its watermark advances only with "+
-			"its records; allow this application to describe that group", err, "upstream", application)
+	all, err := u.instance.cluster.AllOffsets(limited, application)
+	offsets := upstreamOffsets{err: err}
+	if err == nil {
+		offsets.current, offsets.isComplete = currentOffsets(decodeOffsets(all))
+	} else if isPermanentError(ctx, err) && !u.loggedUpstream {
+		u.loggedUpstream = true
+		u.instance.log("cannot read the offsets of an upstream application, so its outages cannot be told from idle "+
+			"input; allow this application to describe that group", err, "upstream", application)
 	}
-	return decodeOffsets(offsets), err == nil
+	u.offsets[application] = offsets
+	return offsets
 }
 
 // isPermanentError reports whether a request has failed for another reason than a transient one or
@@ -79,36 +127,36 @@ func isPermanentError(ctx context.Context, err error) bool {
 	return err != nil && !cluster.IsRetriable(err) && ctx.Err() == nil
 }
 
-// hasPendingOutput reports whether an upstream sink with the given inputs and watermark may still
-// write results of the records that exist. A sink without inputs has been removed or reset.
-func (pp *progressPoller) hasPendingOutput(ctx context.Context, inputs []committedOffset,
-	watermark moldau.Timestamp, now moldau.Timestamp) bool {
+// holdsRecordsBack reports whether the watermark of a sink is behind the event time of one of its
+// inputs. An operator or a slower input then may hold records back.
+func (u *upstreamPoll) holdsRecordsBack(inputs []committedOffset, watermark moldau.Timestamp) bool {
+	return slices.ContainsFunc(inputs, func(o committedOffset) bool {
+		return watermark < plausibleTime(o.entries.get(confirmedTimeEntry), o.entries.get(latestTimeEntry), u.now)
+	})
+}
+
+// hasBacklog reports whether any of the offsets is before the end of its partition. A sink without
+// inputs has been removed or reset.
+func (u *upstreamPoll) hasBacklog(ctx context.Context, inputs []committedOffset) (bool, error) {
 	if len(inputs) == 0 {
-		return false
+		return false, nil
 	}
 	committed := make(map[moldau.TopicPartition]moldau.Offset, len(inputs))
 	var partitions []moldau.TopicPartition
 	for _, o := range inputs {
-		// These two entries give the event time that the application has reached in this input.
-		confirmed := o.entries.get(confirmedTimeEntry)
-		latest := o.entries.get(latestTimeEntry)
-		if watermark < plausibleTime(confirmed, latest, now) {
-			return true // an operator or a slower input may hold records back
-		}
 		committed[o.TopicPartition] = o.Offset
 		partitions = append(partitions, o.TopicPartition)
 	}
 	limited, cancel := context.WithTimeout(ctx, upstreamTimeout)
 	defer cancel()
-	bounds, err := pp.instance.cluster.Bounds(limited, partitions)
-	if isPermanentError(ctx, err) && !pp.loggedUpstream {
-		pp.loggedUpstream = true
-		pp.instance.log("cannot read the end offsets of an upstream application's input, so its output never counts "+
-			"as idle; allow this application to describe those topics", err)
+	bounds, err := u.instance.cluster.Bounds(limited, partitions)
+	if isPermanentError(ctx, err) && !u.loggedUpstream {
+		u.loggedUpstream = true
+		u.instance.log("cannot read the end offsets of an upstream application's input, so its outages cannot be "+
+			"told from idle input; allow this application to describe those topics", err)
 	}
-	return err != nil || slices.ContainsFunc(bounds, func(b cluster.Bounds) bool {
-		return max(committed[b.TopicPartition], b.LogStart) < b.HighWatermark
-	})
+	isBehind := func(b cluster.Bounds) bool { return max(committed[b.TopicPartition], b.LogStart) < b.HighWatermark }
+	return slices.ContainsFunc(bounds, isBehind), err
 }
 
 // inputsIn returns the offsets of the partitions on which s may depend, among those of its
@@ -129,29 +177,26 @@ func (s upstreamSink) inputsIn(offsets []committedOffset) []committedOffset {
 	return inputs
 }
 
-// watermarkIn returns the watermark of s in the offsets of its application, or NoTimestamp unless all
-// tasks have one.
+// watermarkIn returns the watermark of s in the offsets of its application, or NoTimestamp if it has none.
 func (s upstreamSink) watermarkIn(offsets []committedOffset) moldau.Timestamp {
 	name := sinkEntry(s.id)
 	lowest := maxTimestamp
-	found := 0
 	for _, o := range offsets {
 		if at, ok := o.entries[name]; ok {
 			lowest = min(lowest, at)
-			found++
 		}
 	}
-	if found < s.partitions || lowest == maxTimestamp {
+	if lowest == maxTimestamp {
 		return moldau.NoTimestamp
 	}
 	return lowest
 }
 
-// awaitsUpstream reports whether an application that writes p has more records or a later watermark
-// for it.
-func (s *progressSnapshot) awaitsUpstream(p partitionProgress) bool {
-	for name, reached := range p.entries.withPrefix(producerEntryPrefix) {
-		if upstream, ok := s.upstream[name]; ok && (upstream.pending || upstream.watermark > reached) {
+// awaitsUpstream reports whether an application that writes a partition has more records or a later
+// watermark for it. committed has the entries of the partition's reader.
+func awaitsUpstream(committed entries, sinks map[string]upstreamProgress) bool {
+	for name, reached := range committed.withPrefix(producerEntryPrefix) {
+		if upstream, ok := sinks[name]; ok && (upstream.pending || upstream.watermark > reached) {
 			return true
 		}
 	}

@@ -207,6 +207,10 @@ func (t *Task) advanceTime() error {
 		return nil
 	}
 	for _, p := range t.inputs {
+		if p.deployment != latest.deployment {
+			p.deployment = latest.deployment
+			t.commitNeeded = true
+		}
 		if p.source.Internal {
 			t.followWriters(p, latest)
 		} else {

@@ -2,7 +2,7 @@ package memory
 
 import (
 	"cmp"
-	"maps"
+	"math"
 	"slices"
 
 	"github.com/moldau/moldau"
@@ -151,47 +151,39 @@ func (p *partition) isAborted(b record.Batch) bool {
 	})
 }
 
-// compact rewrites the last record of each key into its own batch and drops tombstones. The final
-// batch is left unchanged, as a broker never compacts the end of its log.
+// compact keeps the last record of each key, unless it is a tombstone. The final batch is left
+// unchanged, as a broker never compacts the end of its log.
 func (p *partition) compact() error {
 	if len(p.batches) == 0 {
 		return nil
 	}
 	tail := p.batches[len(p.batches)-1]
-	var cursor record.Cursor
-	var codecs record.Codecs
-	last := make(map[string]record.Batch)
-	for _, b := range p.batches[:len(p.batches)-1] {
-		if b.IsControl() || p.isAborted(b) {
-			continue
-		}
-		if err := cursor.Open(&codecs, b); err != nil {
+	committed := slices.DeleteFunc(slices.Clone(p.batches[:len(p.batches)-1]), func(b record.Batch) bool {
+		return b.IsControl() || p.isAborted(b)
+	})
+	filter := record.NewRecordFilter(new(record.Codecs))
+	last := make(map[string]moldau.Offset)
+	for _, b := range committed {
+		err := filter.Each(b, func(r record.KeyInfo) bool {
+			last[string(r.Key)] = r.Offset
+			return true
+		})
+		if err != nil {
 			return err
 		}
-		for {
-			var r record.Record
-			more, err := cursor.Next(&r)
-			if err != nil {
-				return err
-			}
-			if !more {
-				break
-			}
-			delete(last, string(r.Key))
-			if r.Value == nil {
-				continue
-			}
-			builder := record.NewBuilder(r.Offset)
-			builder.Add(r)
-			kept, err := builder.Build(nil /* codecs */)
-			if err != nil {
-				return err
-			}
-			last[string(r.Key)] = kept
+	}
+	options := record.FilterOptions{Horizon: moldau.NoTimestamp, MaxBytes: math.MaxInt32}
+	keep := func(r record.KeyInfo) bool { return r.Offset == last[string(r.Key)] && !r.Tombstone }
+	var kept []record.Batch
+	for _, b := range committed {
+		result, err := filter.Filter(b, options, keep)
+		if err != nil {
+			return err
+		}
+		if result.Kept > 0 {
+			kept = append(kept, slices.Clone(result.Batch))
 		}
 	}
-	p.batches = append(slices.SortedFunc(maps.Values(last), func(a, b record.Batch) int {
-		return cmp.Compare(a.BaseOffset(), b.BaseOffset())
-	}), tail)
+	p.batches = append(kept, tail)
 	return nil
 }

@@ -1,0 +1,169 @@
+package batchtest
+
+import (
+	"fmt"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+)
+
+// startApplication starts another application on the cluster of r.
+func (r textRun) startApplication(name string, instances int, plan *taskrunner.Plan) textRun {
+	config := textConfig()
+	config.Application = name
+	started := r.another()
+	started.start(instances, plan, config)
+	return started
+}
+
+func copyPlan(t *testing.T, from, to string) *taskrunner.Plan {
+	b := streams.NewBuilder()
+	textSource(b, from).To(to)
+	return build(t, b).Plan()
+}
+
+// The group of the upstream application keeps the offsets of the topics that it no longer reads.
+func TestRedeployedUpstreamApplicationReleasesTheWatermark(t *testing.T) {
+	t.Parallel()
+	earlier := map[string]func(*streams.Builder){
+		"another input": func(b *streams.Builder) { textSource(b, "old").To("in") },
+		"a second input": func(b *streams.Builder) {
+			textSource(b, "old").Merge(textSource(b, "origin")).To("in")
+		},
+		"a repartition topic": func(b *streams.Builder) { textSource(b, "origin").Repartition().To("in") },
+	}
+	for name, describe := range earlier {
+		t.Run(name, func(t *testing.T) {
+			r := newTextRun(t, 1)
+			r.createTopic("old", 1)
+			r.createTopic("origin", 1)
+			b := streams.NewBuilder()
+			describe(b)
+			first := r.startApplication("first", 1, build(t, b).Plan())
+			second := r.startApplication(application, 1, finalCounts(t, byKey).Plan())
+			r.put("old", 0, minute(0), "a")
+			r.put("origin", 0, minute(0), "a")
+			first.advance(idleTimeout)
+			second.settle()
+
+			first.instances[0].plan = copyPlan(t, "origin", "in")
+			first.instances[0].restart()
+			r.put("old", 0, minute(1), "a")
+			for m := 1; m <= 10; m++ {
+				r.put("origin", 0, minute(m), "b")
+				first.settle()
+				second.advance(idleTimeout)
+			}
+			if closed := len(second.read("out")); closed < 8 {
+				t.Errorf("%d windows have closed, want at least 8", closed)
+			}
+			second.runBounded(false)
+			if late := second.instances[0].metricSum("late_records_total"); late != 0 {
+				t.Errorf("%v records are late", late)
+			}
+		})
+	}
+}
+
+// Until all tasks of an upstream application have committed, its watermark is unknown.
+func TestUpstreamTaskWithoutOffsetsHoldsTheWatermark(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 2)
+	config := textConfig()
+	config.Application = "first"
+	config.ArrivalOrder = true // a task does not wait for the watermark of its source
+	first := r.another()
+	first.start(2, copyPlan(t, "other", "in"), config)
+	second := r.startApplication(application, 1, finalCounts(t, byKey).Plan())
+	for m := range 20 {
+		r.put("other", m%2, minute(m), "a")
+	}
+	for range 3 {
+		first.instances[0].runUntilIdle()
+		second.advance(idleTimeout)
+	}
+	first.settle()
+	second.runBounded(false)
+	second.expectCounted(20)
+}
+
+func TestOutageTwoApplicationsUpstreamIsNotIdleTime(t *testing.T) {
+	t.Parallel()
+	for _, isDown := range []bool{true, false} {
+		r := newTextRun(t, 1)
+		r.createTopic("origin", 1)
+		r.createTopic("middle", 1)
+		first := r.startApplication("first", 1, copyPlan(t, "origin", "middle"))
+		second := r.startApplication("second", 1, copyPlan(t, "middle", "in"))
+		b := streams.NewBuilder()
+		writeFinalCounts(byValue(textSource(b, "in").Merge(textSource(b, "other"))))
+		third := r.startApplication(application, 1, build(t, b).Plan())
+		r.put("origin", 0, minute(0), "a")
+		first.advance(idleTimeout)
+		for m := 1; m <= 10; m++ {
+			if isDown {
+				r.put("origin", 0, minute(m), "a")
+			}
+			r.put("other", 0, minute(m), "b")
+			second.advance(idleTimeout - time.Second)
+			third.advance(idleTimeout - time.Second)
+		}
+		if !isDown {
+			third.expectCounted(10)
+			continue
+		}
+		third.expectCounted(0)
+		first.settle()
+		second.settle()
+		third.runBounded(false)
+		third.expectCounted(21)
+	}
+}
+
+// Compaction removes the first record of each batch, and with it the watermark header.
+func TestCompactedTopicBetweenApplications(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	r.createTopic("origin", 2)
+	first := r.startApplication("first", 2, copyPlan(t, "origin", "in"))
+	for p := range 2 {
+		r.put("origin", p, minute(0), "replaced")
+		for m := range 10 {
+			r.put("origin", p, minute(m), fmt.Sprint("key", p, m))
+		}
+	}
+	first.settle()
+	r.put("origin", 0, minute(10), "replaced")
+	first.settle()
+	if err := r.cluster.Compact("in"); err != nil {
+		t.Fatal(err)
+	}
+	second := r.startApplication(application, 1, finalCounts(t, byKey).Plan())
+	second.runBounded(false)
+	second.expectCounted(21)
+}
+
+// The upstream watermark is that of other timestamps, and is far ahead of those that the reader extracts.
+func TestOutlierAmongExtractedTimestampsOfAnUpstreamApplication(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	first := r.startApplication("first", 1, copyPlan(t, "other", "in"))
+	b := streams.NewBuilder()
+	writeFinalCounts(byKey(textSource(b, "in").WithTimestampExtractor(func(_, v string) time.Time {
+		m, _ := strconv.Atoi(v)
+		return minute(m)
+	})))
+	second := r.startApplication(application, 1, build(t, b).Plan())
+	minutes := []int{0, 1, 2, 37, 3, 4, 5, 6}
+	for n, m := range minutes {
+		r.put("other", 0, minute(1000+n), fmt.Sprint(m))
+		first.settle()
+		second.settle()
+	}
+	second.expectCounted(5)
+	second.runBounded(false)
+	second.expectCounted(len(minutes))
+}

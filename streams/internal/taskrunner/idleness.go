@@ -1,0 +1,96 @@
+package taskrunner
+
+import (
+	"time"
+
+	"github.com/moldau/moldau"
+)
+
+// A partition of an input topic is idle if it has had nothing to process for Config.IdleTimeout. It
+// then no longer holds back the watermark. Each instance decides that from its own polls of the
+// committed offsets and end offsets (snapshots). Only time in which it could see all partitions
+// counts, so the timeout starts again after an outage or a restart.
+
+// markIdlePartitions finds the idle partitions. A backlog, an open transaction, a task that is not
+// running, or an upstream application with pending output keeps a partition active. previous may be nil.
+func (s *progressSnapshot) markIdlePartitions(previous *progressSnapshot, config *Config) {
+	for _, source := range s.sources {
+		if source.Internal {
+			continue
+		}
+		for _, id := range source.partitions {
+			var before partitionProgress
+			if previous != nil {
+				before = previous.partitions[id]
+			}
+			p := s.partitions[id]
+			s.measureQuietTime(&p, before)
+			timedOut := p.hasCaughtUp(before) && p.quiet >= config.IdleTimeout
+			hasEnded := s.isAtRunEnd(p) && !config.KeepOpen
+			p.idle = hasEnded || (timedOut && !awaitsUpstream(p.entries, s.upstream))
+			s.partitions[id] = p
+		}
+	}
+}
+
+// measureQuietTime sets p.quietSince, p.advancedTo and p.quiet. before is the partition in the
+// previous snapshot, or zero.
+func (s *progressSnapshot) measureQuietTime(p *partitionProgress, before partitionProgress) {
+	isUnchanged := p.isUnchangedSince(before, s.present)
+	p.quietSince = s.at
+	p.advancedTo = p.entries.get(advancedToEntry)
+	switch {
+	case isUnchanged && before.quietSince.Before(s.observedSince):
+		p.quietSince = s.observedSince
+	case isUnchanged:
+		p.quietSince = before.quietSince
+		p.advancedTo = before.advancedTo
+	}
+	p.quiet = s.at.Sub(p.quietSince)
+
+	// A bounded run is usually shorter than the timeout. If nothing follows its end, the quiet time
+	// therefore counts from the first run that found no records. It does not count from the run before
+	// that one, because the brokers may have been down in between.
+	emptySince, isEmpty := p.entries[emptySinceEntry]
+	if isEmpty && s.isAtRunEnd(*p) && p.run.end >= p.HighWatermark {
+		p.quiet = s.at.Sub(time.UnixMilli(int64(emptySince)))
+	}
+}
+
+// isUnchangedSince reports whether the partition has had no record to process since the previous poll.
+func (p partitionProgress) isUnchangedSince(before partitionProgress, now moldau.Timestamp) bool {
+	at, _ := p.eventTime(now)
+	earlier, _ := before.eventTime(now)
+	wasObserved := !before.quietSince.IsZero() && p.LeaderEpoch == before.LeaderEpoch
+	sameOffsets := p.HighWatermark == before.HighWatermark && p.offset == before.offset
+	return wasObserved && at == earlier && (sameOffsets || p.hasOnlySkippedSince(before))
+}
+
+// hasOnlySkippedSince reports whether the task has skipped all records that it has read since the
+// previous poll, if any. Such records have no timestamp that could move the watermark.
+func (p partitionProgress) hasOnlySkippedSince(before partitionProgress) bool {
+	emptySince, isEmpty := p.entries[emptySinceEntry]
+	return isEmpty && emptySince == before.entries.get(emptySinceEntry)
+}
+
+// hasCaughtUp reports whether the task is at the end of the partition. A task that keeps skipping new
+// records may never be seen there, so it only has to pass the end of the previous poll.
+func (p partitionProgress) hasCaughtUp(before partitionProgress) bool {
+	keepsPace := p.offset > before.offset && p.offset >= before.HighWatermark
+	return p.offset >= p.HighWatermark || (keepsPace && p.hasOnlySkippedSince(before))
+}
+
+// advanceWithWallClock returns the watermark of idle partitions for Config.AdvanceWhenIdle: their
+// highest time, plus the shortest quiet time. If the observation of a partition was interrupted, its
+// quiet time is added to the watermark that had been reached by then.
+func (s *progressSnapshot) advanceWithWallClock(
+	partitions []moldau.TopicPartition, highest moldau.Timestamp,
+) moldau.Timestamp {
+	lowest := maxTimestamp
+	for _, id := range partitions {
+		p := s.partitions[id]
+		quiet := p.quiet.Truncate(time.Second) // whole seconds, because each step costs a commit
+		lowest = min(lowest, max(highest, p.advancedTo)+moldau.Timestamp(quiet.Milliseconds()))
+	}
+	return lowest
+}
