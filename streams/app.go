@@ -235,13 +235,17 @@ func (a *App) Run(ctx context.Context) error { return a.run(ctx, runUntilCancele
 //
 // Any number of instances can call RunToEnd. They share the work, and each returns when all of it
 // is done. If ctx ends first, RunToEnd commits and returns the context's error; the next call
-// resumes that run, with the same end. After a complete run, Run or RunToEnd continue with the
-// newer records. Those that belong to a window that was emitted are late; see CatchUp.
+// resumes that run, with the same end, and logs a warning if there are newer records. After a complete
+// run, Run or RunToEnd continue with the newer records. Those that belong to a window that was emitted
+// are late; see CatchUp.
 func (a *App) RunToEnd(ctx context.Context) error { return a.run(ctx, runToEnd) }
 
 // CatchUp is like RunToEnd for an input that continues, as in a job that runs every few minutes. It
 // emits only what the watermarks have closed, and leaves the other windows open for the next run. A
 // partition is idle if no run has found a record in it for Config.IdleTimeout.
+//
+// RunToEnd and CatchUp do not resume each other's runs, but start a new one. An instance that is
+// still in the replaced run returns an error.
 func (a *App) CatchUp(ctx context.Context) error { return a.run(ctx, runToCatchUp) }
 
 type runMode int

@@ -38,6 +38,7 @@ type instance struct {
 	// listDuration is how long a list of all topics would take. A request with less time fails at once.
 	listDuration time.Duration
 	hiddenTopic  string // its partition count cannot be fetched
+	stalledTopic string // fetches return nothing for it
 	generation   int32
 	assigned     []moldau.TopicPartition // to all instances
 	runner       *taskrunner.Instance
@@ -103,7 +104,8 @@ func (i *instance) Partitions(ctx context.Context, topics []string) (map[string]
 func (i *instance) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
 	fetched, err := i.Cluster.Fetch(ctx, from, wait)
 	return slices.DeleteFunc(fetched, func(f cluster.Fetched) bool {
-		return i.slowDetour.Load() && strings.HasSuffix(f.Topic, taskrunner.DetourTopicSuffix)
+		isSlowDetour := i.slowDetour.Load() && strings.HasSuffix(f.Topic, taskrunner.DetourTopicSuffix)
+		return isSlowDetour || f.Topic == i.stalledTopic
 	}), err
 }
 

@@ -68,9 +68,7 @@ func (r textRun) advance(d time.Duration) {
 func (r textRun) runBounded(keepOpen bool) {
 	r.t.Helper()
 	for _, i := range r.instances {
-		i.config.Bounded = true
-		i.config.KeepOpen = keepOpen
-		i.restart()
+		i.restartBounded(keepOpen)
 	}
 	r.settle()
 	if !r.instances[0].runner.HasReachedEnd() {

@@ -2,6 +2,7 @@ package taskrunner
 
 import (
 	"cmp"
+	"errors"
 	"math"
 	"slices"
 	"time"
@@ -11,8 +12,8 @@ import (
 
 // A bounded run processes the input that exists when it starts. Its state is in the offset
 // metadata, so any number of instances can share it, and an interrupted run can be resumed:
-//  1. Runs are numbered. An instance joins the newest run if that is unfinished, and otherwise
-//     starts the next one.
+//  1. Runs are numbered. An instance joins the newest run if that is unfinished and of its own
+//     kind (Config.KeepOpen), and otherwise starts the next one.
 //  2. A task records the end offset of each partition of an input topic, and stops there.
 //  3. A partition is drained when it has been read to the end. For a repartition partition, the
 //     upstream partitions whose records it receives (its feeders) must have finished too.
@@ -45,15 +46,50 @@ const (
 
 func (s runStage) hasReached(goal runStage) bool { return s == goal || s == finished }
 
+// isOwnKind reports whether a run treats open windows as this instance does. The runs that keep them
+// open have even numbers, so instances of different kinds never share a number.
+func (c *Config) isOwnKind(run int64) bool { return c.KeepOpen == (run%2 == 0) }
+
+// replacedRunError stops an instance whose run has been replaced by one of the other kind.
+type replacedRunError struct{}
+
+func (replacedRunError) Error() string {
+	return "another run has replaced this one, because RunToEnd and CatchUp were called at the same time; " +
+		"call the same method in all instances"
+}
+
+// Permanent tells cluster.IsRetriable that another attempt does not help.
+func (replacedRunError) Permanent() {}
+
 // chooseRun sets the number of the run. An instance that finds a newer run than its own joins it.
-func (s *progressSnapshot) chooseRun(previous *progressSnapshot, offsets []committedOffset) {
+func (s *progressSnapshot) chooseRun(previous *progressSnapshot, offsets []committedOffset, config *Config) error {
 	newest, unfinished := newestRun(offsets)
-	s.run = newest
 	if previous != nil {
-		s.run = max(s.run, previous.run)
-	} else if !unfinished {
+		s.run = max(newest, previous.run)
+		if !config.isOwnKind(s.run) {
+			return replacedRunError{}
+		}
+		return nil
+	}
+	s.run = newest
+	if !unfinished || s.hasLostFeeder() {
 		s.run++
 	}
+	if !config.isOwnKind(s.run) {
+		s.run++
+	}
+	return nil
+}
+
+// hasLostFeeder reports whether a repartition partition has been drained although one of its feeders
+// has not. The feeder has then left the run, because an unbounded instance or a tool has committed its
+// offset. It would join again with a new end, and its reader would not flush the additional records.
+func (s *progressSnapshot) hasLostFeeder() bool {
+	isDrained := func(p moldau.TopicPartition) bool { return s.hasReached(p, awaitingLookups) }
+	return slices.ContainsFunc(s.sources, func(source trackedSource) bool {
+		return slices.ContainsFunc(source.partitions, isDrained) &&
+			!s.haveAllReached(source.Flow.Feeders, awaitingLookups)
+	})
 }
 
 // newestRun returns the highest run number in the offsets, and whether that run is unfinished.
@@ -104,6 +140,21 @@ func (s *progressSnapshot) remainingRecords() (n int64) {
 		}
 	}
 	return n
+}
+
+// logNewerInput warns if the run that an instance joins ends before its input does.
+func (i *Instance) logNewerInput(s *progressSnapshot) {
+	var newer int64
+	for _, p := range s.partitions {
+		if s.run != 0 && p.run.number == s.run && p.hasEnd() {
+			newer += max(0, int64(p.LastStable-p.run.end))
+		}
+	}
+	if newer > 0 {
+		i.log("resuming an unfinished run, which leaves newer input unprocessed",
+			errors.New("its end was fixed when it started; run the application again after it has finished"),
+			"newer_records", newer)
+	}
 }
 
 // isComplete reports whether the snapshot shows the end of a bounded run. s may be nil.

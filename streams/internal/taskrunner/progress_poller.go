@@ -2,6 +2,7 @@ package taskrunner
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -72,6 +73,9 @@ func (pp *progressPoller) run(ctx context.Context) error {
 	for {
 		begun := pp.instance.now()
 		err := pp.poll(ctx, pp.instance.now)
+		if errors.Is(err, replacedRunError{}) {
+			return err
+		}
 		if err != nil && !cluster.IsRetriable(err) && ctx.Err() == nil && !logged {
 			logged = true
 			i.log("cannot determine the progress of other tasks; joins and windows wait until it is known", err)
@@ -160,6 +164,9 @@ func (pp *progressPoller) poll(ctx context.Context, now func() time.Time) error 
 		return err
 	}
 	previous := pp.latest.Load()
+	if previous == nil {
+		pp.instance.logNewerInput(snapshot)
+	}
 	if previous == nil || !snapshot.hasSameProgress(previous) {
 		pp.changedAt = snapshot.at
 	}
@@ -230,9 +237,9 @@ func (pp *progressPoller) fetchSnapshot(ctx context.Context, now time.Time) (*pr
 	snapshot.present = present
 	snapshot.upstream = upstream
 	if i.config.Bounded {
-		snapshot.chooseRun(pp.latest.Load(), offsets) // resumes an unfinished run, or starts the next
+		err = snapshot.chooseRun(pp.latest.Load(), offsets, &i.config)
 	}
-	return snapshot, nil
+	return snapshot, err
 }
 
 // fetchOffsets returns the committed offsets of the partitions. It ignores pending transactions, except
@@ -250,7 +257,9 @@ func (pp *progressPoller) fetchOffsets(ctx context.Context, partitions []moldau.
 	}
 	offsets := decodeOffsets(slices.DeleteFunc(all, func(o cluster.Offset) bool { return !isInput[o.TopicPartition] }))
 	// Only the first poll of a bounded instance that finds no run to resume starts a new run.
-	if _, unfinished := newestRun(offsets); !i.config.Bounded || pp.latest.Load() != nil || unfinished {
+	newest, unfinished := newestRun(offsets)
+	mayResume := unfinished && i.config.isOwnKind(newest)
+	if !i.config.Bounded || pp.latest.Load() != nil || mayResume {
 		return offsets, nil
 	}
 	stable, err := i.cluster.Offsets(ctx, i.config.Application, partitions)
