@@ -47,6 +47,7 @@ func addGraceBuffer[K, V, T any](s Stream[K, V], t Table[K, T], n *node, period 
 		}
 		g.records.emitBySide[leftSide] = g.release
 		task.RegisterCache(n.index, store, g.records)
+		task.RecoverClock(g.due, store, unmatchedEntryTime)
 		// Records are also released when g.due advances without a record, and before the table's
 		// history for their timestamps expires.
 		g.due.OnAdvance(g.releaseDue)

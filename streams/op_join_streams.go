@@ -180,6 +180,7 @@ func joinStreams[K, L, R, O any](
 					leftSide:  j.left.emitUnmatched,
 				}
 				t.RegisterCache(p.merge.index, m.unmatched.store, m.unmatched)
+				t.RecoverClock(closeTime, m.unmatched.store, unmatchedEntryTime)
 				closeTime.OnAdvance(func() error { return m.unmatched.emitExpired(closeTime.Now()) })
 			}
 			return j

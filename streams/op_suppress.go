@@ -179,6 +179,7 @@ func suppress[K, V any](
 		if err := s.preload(); err != nil {
 			task.Fail(n.name, err)
 		}
+		task.RecoverClock(s.streamTime, store, suppressedEntryTime)
 		// The clock can also advance without a record.
 		s.streamTime.OnAdvance(s.emitExpired)
 		return func(r *Record[K, Change[V]]) {

@@ -187,6 +187,7 @@ func openWindowAggregator[K, V, A any](
 		a.cache.emit = func(w *window[K, A], row *cacheEntry[K, A]) { a.emit(w, row, w.headers.get(row.slot)) }
 	}
 	task.RegisterCache(n.index, a.cache.store, a.cache)
+	task.RecoverClock(a.cache.closeTime, store, windowEntryTime)
 	if err := a.cache.loadOpenWindows(); err != nil {
 		task.Fail(n.name, err)
 	}

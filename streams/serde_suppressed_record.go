@@ -53,6 +53,14 @@ func appendSuppressExpiryKey(dst, key, value []byte) []byte {
 	return append(append(dst, value[len(value)-timestampBytes:]...), key...)
 }
 
+// suppressedEntryTime is the taskrunner.EntryTime of a suppress buffer. The time starts the value.
+func suppressedEntryTime(_, value []byte, _ moldau.Timestamp) moldau.Timestamp {
+	if len(value) < timestampBytes {
+		return moldau.NoTimestamp // malformed entry
+	}
+	return moldau.Timestamp(binary.BigEndian.Uint64(value))
+}
+
 func (r *suppressedRecord) append(b []byte) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(r.time))
 	b = binary.BigEndian.AppendUint64(b, uint64(r.offset))

@@ -100,6 +100,15 @@ func (l spanLayout) appendExpiryKey(dst, key, _ []byte) []byte {
 	return append(append(dst, key[inner:]...), key[:inner]...)
 }
 
+// entryTime is the taskrunner.EntryTime of a store with this layout.
+func (l spanLayout) entryTime(key, _ []byte, at moldau.Timestamp) moldau.Timestamp {
+	if l.timestamped {
+		return at
+	}
+	_, end, _ := l.parse(key[len(key)-l.size:])
+	return end
+}
+
 // openSpanCache initializes the span cache of table t in task and opens its downstream operators. A
 // span closes grace after its end.
 func openSpanCache[K, V any](
@@ -142,6 +151,7 @@ func openSpanCache[K, V any](
 			next(out)
 		},
 	}
+	task.RecoverClock(s.closeTime, store, layout.entryTime)
 	return s
 }
 

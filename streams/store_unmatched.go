@@ -49,6 +49,14 @@ func openUnmatchedStore(store *taskrunner.Store, lookAhead joinLookAhead) (*unma
 	return u, u.preload() // fills the cache, so that lookups can skip a store that fits in it
 }
 
+// unmatchedEntryTime is the taskrunner.EntryTime of an unmatchedStore.
+func unmatchedEntryTime(key, _ []byte, _ moldau.Timestamp) moldau.Timestamp {
+	if len(key) < unmatchedPrefixSize {
+		return moldau.NoTimestamp // malformed entry
+	}
+	return moldau.Timestamp(binary.BigEndian.Uint64(key))
+}
+
 func unmatchedKey(side byte, ts moldau.Timestamp, key string) string {
 	return string(append(append(binary.BigEndian.AppendUint64(nil, uint64(ts)), side), key...))
 }

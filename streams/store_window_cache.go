@@ -76,6 +76,9 @@ func (c *windowCache[K, V]) loadOpenWindows() error {
 	}
 }
 
+// windowEntryTime is the taskrunner.EntryTime of a store of fixed windows.
+func windowEntryTime(_, _ []byte, at moldau.Timestamp) moldau.Timestamp { return at }
+
 // windowAt returns the window that begins at start, creating it if necessary.
 func (c *windowCache[K, V]) windowAt(start moldau.Timestamp) *window[K, V] {
 	if n := len(c.open); n > 0 && c.open[n-1].start == start {

@@ -2,6 +2,7 @@ package taskrunner
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"slices"
@@ -29,6 +30,7 @@ type Clock struct {
 	onAdvance func() error // nil if the operator has no time-driven work
 	local     bool         // it advances only with the operator's own records
 	retimed   bool         // an upstream processor may set timestamps far behind the watermark
+	isNew     bool         // the offsets that the task started from had no entry for it
 }
 
 // Clock creates the clock of the operator node, which is committed under name. Other versions of the
@@ -45,6 +47,7 @@ func (t *Task) Clock(node, name string, lag moldau.Timestamp) *Clock {
 	c.retimed = len(c.Processors) > 0
 	_, hasHigh := t.metadata[c.highEntry]
 	c.high = t.metadataEntry(c.highEntry)
+	c.isNew = !hasHigh && *c.now == moldau.NoTimestamp
 	// An earlier version or Kafka Streams has committed only the time, so derive high from it.
 	if !hasHigh && *c.now != moldau.NoTimestamp {
 		*c.high = *c.now + lag
@@ -56,6 +59,36 @@ func (t *Task) Clock(node, name string, lag moldau.Timestamp) *Clock {
 	t.openReaderTime(c, name)
 	t.clocks = append(t.clocks, c)
 	return c
+}
+
+// EntryTime returns the event time of a store's entry. at is its timestamp if the store is timestamped.
+type EntryTime func(key, value []byte, at moldau.Timestamp) moldau.Timestamp
+
+// RecoverClock handles state that has outlived its clock, because the offsets have expired or a tool
+// has erased their metadata. It takes the operator's highest timestamp from the entries of s.
+//
+// The state does not show which windows were closed. The clock's time therefore stays unknown, so that
+// the operator repeats results instead of losing them.
+func (t *Task) RecoverClock(c *Clock, s *Store, timeOf EntryTime) {
+	if !c.isNew {
+		return
+	}
+	high := moldau.NoTimestamp
+	err := s.Each(nil /* low */, nil /* high */, func(key, value []byte, at moldau.Timestamp) (bool, error) {
+		high = max(high, timeOf(key, value, at))
+		return true, nil
+	})
+	if err != nil {
+		t.Fail(c.node, err)
+		return
+	}
+	if high == moldau.NoTimestamp {
+		return
+	}
+	*c.high = high
+	t.worker.instance.log("operator has state but no committed event time", errors.New("the offsets were set "+
+		"without their metadata, so windows that were closed may accept late records and be emitted again"),
+		"task", t.ID, "operator", c.node)
 }
 
 // LocalClock is like Clock for a time that advances only with the operator's own records. It suits
