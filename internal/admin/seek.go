@@ -9,6 +9,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/moldau/moldau/internal/proto/offsetmeta"
 )
 
 // SeekOptions selects the new offsets of a group: either To in Topics, or Offsets.
@@ -24,7 +26,8 @@ type SeekOptions struct {
 }
 
 // SeekGroup sets the committed offsets of a group that has no active members, or the start offsets
-// of a share group. It returns the changes, sorted by topic and partition.
+// of a share group. It returns the changes, sorted by topic and partition. It erases the metadata of
+// those offsets, except for what describes the state of a streams application.
 func (cl *Client) SeekGroup(ctx context.Context, group string, o SeekOptions) ([]OffsetChange, error) {
 	before, err := cl.FetchCommittedOffsets(ctx, group)
 	hasNoOffsets := errors.Is(err, errNoOffsets) || errors.Is(err, kerr.GroupIDNotFound)
@@ -50,7 +53,24 @@ func (cl *Client) SeekGroup(ctx context.Context, group string, o SeekOptions) ([
 	if o.DryRun {
 		return changes, cl.checkNoMembers(ctx, group)
 	}
-	return changes, cl.commitOffsets(ctx, group, after)
+	return changes, cl.moveOffsets(ctx, group, after)
+}
+
+// moveOffsets sets the offsets of a group that has no active members.
+func (cl *Client) moveOffsets(ctx context.Context, group string, to Offsets) error {
+	if cl.IsShareGroup(ctx, group) {
+		return cl.alterShareOffsets(ctx, group, to)
+	}
+	committed, err := cl.kadm.FetchOffsets(ctx, group)
+	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
+		return GroupError(group, err)
+	}
+	moved := to.toCommitOffsets()
+	for _, o := range moved.Sorted() {
+		o.Metadata = offsetmeta.Move(committed[o.Topic][o.Partition].Metadata)
+		moved[o.Topic][o.Partition] = o
+	}
+	return cl.commitOffsets(ctx, group, moved)
 }
 
 // checkNoMembers returns the error that commitOffsets would meet in a group with active members.
@@ -72,11 +92,8 @@ type OffsetChange struct {
 }
 
 // commitOffsets commits offsets for a group that has no active members.
-func (cl *Client) commitOffsets(ctx context.Context, group string, at Offsets) error {
-	if cl.IsShareGroup(ctx, group) {
-		return cl.alterShareOffsets(ctx, group, at)
-	}
-	responses, err := cl.kadm.CommitOffsets(ctx, group, at.toCommitOffsets())
+func (cl *Client) commitOffsets(ctx context.Context, group string, offsets kadm.Offsets) error {
+	responses, err := cl.kadm.CommitOffsets(ctx, group, offsets)
 	if err == nil {
 		err = responses.Error()
 	}

@@ -75,7 +75,8 @@ func (cl *Client) ResetApplication(ctx context.Context, a *Application, o ResetO
 				OffsetChange{at.Topic, at.Partition, before.Lookup(at.Topic, at.Partition), at.Offset})
 		}
 		if !o.DryRun {
-			if err := cl.commitOffsets(ctx, name, after); err != nil {
+			// The offsets get no metadata, because the state that it describes is deleted.
+			if err := cl.commitOffsets(ctx, name, after.toCommitOffsets()); err != nil {
 				return result, err
 			}
 		}

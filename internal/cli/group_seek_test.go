@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -9,10 +10,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/proto/offsetmeta"
 )
 
 // failingConn fails every request with the given key.
@@ -52,6 +55,48 @@ func TestSeekReportsOffsetFetchErrors(t *testing.T) {
 	for _, o := range []admin.SeekOptions{{Topics: []string{topic}}, {Offsets: admin.Offsets{topic: {0: 0}}}} {
 		if changes, err := cl.admin.SeekGroup(t.Context(), topic+"-a", o); err == nil {
 			t.Errorf("%+v: succeeded with %+v although OffsetFetch failed", o, changes)
+		}
+	}
+}
+
+// streamsMetadata returns offset metadata in the format of a streams application. All entries have the value 0.
+func streamsMetadata(entries ...string) string {
+	b := append([]byte{2}, make([]byte, 8+4)...) // the version, the partition time and the count
+	for _, name := range entries {
+		b = append(binary.BigEndian.AppendUint32(b, uint32(len(name))), name...)
+		b = binary.BigEndian.AppendUint64(b, 0)
+	}
+	return offsetmeta.Encode(b)
+}
+
+func TestSeekKeepsOnlyTheMetadataOfState(t *testing.T) {
+	s, topic := brokerShell(t)
+	s.mustRun("", "topic", "create", topic)
+	c := &cli{env: s.env, timeout: time.Minute, stderr: io.Discard}
+	cl, err := c.connect(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cl.Close()
+	for metadata, wantClock := range map[string]bool{
+		streamsMetadata("clock", offsetmeta.OffsetEntry): true,
+		streamsMetadata("clock"):                         false,
+		"clock":                                          false,
+	} {
+		var offsets kadm.Offsets
+		offsets.Add(kadm.Offset{Topic: topic, At: 1, LeaderEpoch: -1, Metadata: metadata})
+		if err := cl.kadm.CommitAllOffsets(t.Context(), topic, offsets); err != nil {
+			t.Fatal(err)
+		}
+		s.mustRun("", "group", "seek", topic, "--to", "start")
+		fetched, err := cl.kadm.FetchOffsets(t.Context(), topic)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := fetched[topic][0].Metadata
+		hasClock := bytes.Contains(offsetmeta.Decode(got), []byte("clock"))
+		if hasClock != wantClock || (!wantClock && got != "") {
+			t.Errorf("the seek has changed the metadata %q to %q", metadata, got)
 		}
 	}
 }

@@ -69,7 +69,7 @@ func firstEntry(b []byte) (name string, size int64, ok bool) {
 	return string(b[nameLengthBytes : size-valueBytes]), size, true
 }
 
-// IsValid reports whether metadata has this format. Tools that set offsets leave it empty.
+// IsValid reports whether metadata has this format. Most tools that set offsets leave it empty.
 func IsValid(metadata string) bool { return Decode(metadata) != nil }
 
 // acceptedPrefix replaces CheckpointPrefix in the entries of an accepted checkpoint.
@@ -119,4 +119,43 @@ func Accept(metadata string) string {
 	}
 	binary.BigEndian.PutUint32(kept[headerBytes:], count)
 	return Encode(append(kept, rest...))
+}
+
+// MovedOffset is the value of OffsetEntry after Move. It matches no offset.
+const MovedOffset = -1
+
+// Move returns the metadata to commit when a tool sets another offset. If metadata has no checkpoint,
+// the result is empty.
+//
+// The entries describe the application's state, which a seek does not change. They say for example which
+// windows are closed, so they are kept. What describes the old offset is dropped: the partition time,
+// MarkerEntry and the data after the entries. The application refuses to start until Accept is applied.
+func Move(metadata string) string {
+	b := Decode(metadata)
+	if len(b) < headerBytes+countBytes {
+		return ""
+	}
+	kept := binary.BigEndian.AppendUint64([]byte{b[0]}, math.MaxUint64) // the partition time is unknown
+	kept = append(kept, b[headerBytes:headerBytes+countBytes]...)       // no counted entry is dropped
+	rest := b[len(kept):]
+	hasCheckpoint := false
+	for {
+		name, size, ok := firstEntry(rest)
+		if !ok {
+			break
+		}
+		original, _ := BeforeAccept(name)
+		if original == OffsetEntry {
+			hasCheckpoint = true
+		} else if name != MarkerEntry {
+			kept = append(kept, rest[:size]...)
+		}
+		rest = rest[size:]
+	}
+	if !hasCheckpoint {
+		return ""
+	}
+	kept = binary.BigEndian.AppendUint32(kept, uint32(len(OffsetEntry)))
+	kept = append(kept, OffsetEntry...)
+	return Encode(binary.BigEndian.AppendUint64(kept, math.MaxUint64)) // MovedOffset
 }

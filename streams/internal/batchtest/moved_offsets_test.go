@@ -6,10 +6,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/logtest"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
 // TestRunToEndAfterClocksWereLost erases the metadata of all offsets, as kafka-consumer-groups does, while
@@ -62,4 +64,59 @@ func TestRunToEndAfterClocksWereLost(t *testing.T) {
 			}
 		})
 	}
+}
+
+// seek does what `moldau group seek` does.
+func (r textRun) seek(topic string, by moldau.Offset) {
+	r.cluster.EditOffsets(application, func(o *cluster.Offset) {
+		if o.Topic == topic {
+			o.Offset += by
+			o.Metadata = offsetmeta.Move(o.Metadata)
+		}
+	})
+}
+
+// accept does what `moldau streams accept` does.
+func (r textRun) accept() {
+	r.cluster.EditOffsets(application, func(o *cluster.Offset) { o.Metadata = offsetmeta.Accept(o.Metadata) })
+}
+
+func TestSeekKeepsWindowsClosed(t *testing.T) {
+	forEachGrouping(t, func(t *testing.T, plan *taskrunner.Plan) {
+		r := newTextRun(t, 1)
+		r.start(1, plan, textConfig())
+		for seconds := 0; seconds < 80; seconds += 10 {
+			r.put("in", 0, minute(0).Add(time.Duration(seconds)*time.Second), "a")
+		}
+		r.runBounded(true)
+		r.expectCounted(6)
+
+		r.put("in", 0, minute(1), "skipped")
+		r.seek("in", 1)
+		r.accept()
+		r.put("in", 0, minute(0), "a") // late
+		r.runBounded(false)
+		r.expectCounted(8)
+	})
+}
+
+// TestEachSeekMustBeAccepted also moves an offset back to where it was, which does not restore the
+// read positions in its metadata.
+func TestEachSeekMustBeAccepted(t *testing.T) {
+	forEachGrouping(t, func(t *testing.T, plan *taskrunner.Plan) {
+		r := newTextRun(t, 1)
+		r.start(1, plan, textConfig())
+		r.put("in", 0, minute(0), "a")
+		r.settle()
+		for _, by := range []moldau.Offset{-1, 1} {
+			r.seek("in", by)
+			i := r.instances[0]
+			i.restart()
+			err := i.runner.RunUntilIdle(i.now())
+			if !strings.Contains(fmt.Sprint(err), "a tool has set the offset of in-0") {
+				t.Errorf("after a seek by %d, the error is %v", by, err)
+			}
+			r.accept()
+		}
+	})
 }

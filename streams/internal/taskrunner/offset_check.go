@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/store"
 )
@@ -40,7 +41,11 @@ func (i *Instance) checkOffsets(ctx context.Context) error {
 			continue
 		}
 		found, isOwn := checkpointEntries(o)
-		if at, ok := found[offsetEntry]; ok && moldau.Offset(at) != o.Offset {
+		at, hasCheckpoint := found[offsetEntry]
+		if at == offsetmeta.MovedOffset {
+			return i.foreignOffsetError(o.TopicPartition, true /* exists */)
+		}
+		if hasCheckpoint && moldau.Offset(at) != o.Offset {
 			return store.Mismatch(i.config.Application, "the state does not match the input position: the offset "+
 				"of %v was moved from %d to %d", o.TopicPartition, at, o.Offset)
 		}
