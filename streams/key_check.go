@@ -85,15 +85,13 @@ func checkKey[K any](c *keyChecker, topic *checkedTopic, l *keyLocator[K], key K
 		c.task.Fail(c.node, encodeErr)
 		return
 	}
-	if c.needsExactPartition || len(c.queried) > 0 { // otherwise any partitioner will do
-		expected := l.partitioner.keyHash().Partition(encoded, topic.Partitions)
-		err := encodeErr
-		if l.partitioner.isFunction() {
-			expected, err = l.partitionOf(key, topic.Partitions)
-		}
-		if err != nil || expected != topic.Partition {
-			c.handleMisplaced(misplacedKey{topic, key, encoded, offset, expected, err})
-		}
+	expected := l.partitioner.keyHash().Partition(encoded, topic.Partitions)
+	err := encodeErr
+	if l.partitioner.isFunction() {
+		expected, err = l.partitionOf(key, topic.Partitions)
+	}
+	if err != nil || expected != topic.Partition {
+		c.handleMisplaced(misplacedKey{topic, key, encoded, offset, expected, err})
 	}
 	if !c.needsSamePartitioning {
 		return
@@ -123,7 +121,7 @@ type keyChecker struct {
 
 	topics   map[string]*checkedTopic   // by name; shared by the task's checkers of a group
 	sample   *partitioning.Sample       // shared by all tasks; nil unless needsSamePartitioning
-	reported map[*checkedTopic]struct{} // topics whose misplaced keys have made queries fail
+	reported map[*checkedTopic]struct{} // topics that have had a misplaced key
 }
 
 // checkedTopic is the task's partition of a topic.
@@ -260,6 +258,9 @@ type misplacedStore struct{ name string }
 // handleMisplaced handles a key that is not where the partitioner places it. If a join or another
 // instance depends on that, it stops the application. If only queries in this process do, it makes
 // those fail instead, because the application may never make one.
+//
+// Input topics that only meet each other may share an undeclared partitioner, and compare may never see
+// enough keys to tell. They therefore get a warning. If they differ in a key, one of them has misplaced it.
 func (c *keyChecker) handleMisplaced(key misplacedKey) {
 	// Other instances forward their queries of a table by the computed partition.
 	isRouted := c.ofTable && c.task.HasQueryEndpoint() && key.err == nil
@@ -267,10 +268,17 @@ func (c *keyChecker) handleMisplaced(key misplacedKey) {
 		c.task.Stop(key.explain(c.task))
 		return
 	}
-	if _, ok := c.reported[key.topic]; ok || len(c.queried) == 0 {
+	if _, ok := c.reported[key.topic]; ok {
 		return
 	}
 	c.reported[key.topic] = struct{}{}
+	if c.needsSamePartitioning {
+		const msg = "a key is not where the declared partitioner places it"
+		c.task.WarnOnce(msg, key.topic.Topic, func() error { return key.explainRisk(c.task) })
+	}
+	if len(c.queried) == 0 {
+		return
+	}
 	err := key.explain(c.task)
 	for _, store := range c.queried {
 		c.task.Shared().LoadOrStore(misplacedStore{store}, err)
@@ -289,13 +297,7 @@ func (c *keyChecker) compare(topic *checkedTopic, key []byte) {
 			}
 		}
 	}
-	other, found := c.sample.Add(key, topic.Place)
-	switch {
-	case !found:
-	case partitioning.IsExplainedByGrowth(key, topic.Place, other): // partitions were added to both topics
-		const msg = "a key is in different partitions of two topics, so its records do not meet"
-		c.task.WarnOnce(msg, topic.Topic, explainPlaces(key, topic.Place, other))
-	default:
+	if other, found := c.sample.Add(key, topic.Place); found {
 		c.task.Stop(explainPlaces(key, topic.Place, other))
 	}
 }

@@ -31,19 +31,34 @@ type misplacedKey struct {
 	err      error // why the partition cannot be computed; expected is then meaningless
 }
 
+// describe names the key and where it was found.
+func (k misplacedKey) describe() string {
+	if k.offset == storedKey {
+		return fmt.Sprintf("stored key %.100q from %s-%d", fmt.Sprint(k.key), k.topic.Topic, k.topic.Partition)
+	}
+	return fmt.Sprintf("key %.100q at offset %d of %s-%d",
+		fmt.Sprint(k.key), k.offset, k.topic.Topic, k.topic.Partition)
+}
+
 // explain returns an error with the cause and the remedy.
 func (k misplacedKey) explain(t *taskrunner.Task) error {
-	key := fmt.Sprintf("key %.100q at offset %d of %s-%d",
-		fmt.Sprint(k.key), k.offset, k.topic.Topic, k.topic.Partition)
-	if k.offset == storedKey {
-		key = fmt.Sprintf("stored key %.100q from %s-%d", fmt.Sprint(k.key), k.topic.Topic, k.topic.Partition)
-	}
+	key := k.describe()
 	if k.err != nil {
 		return fmt.Errorf("cannot compute the partition of %s: %w; correct its serde or partitioner, or %s",
 			key, k.err, repartitionRemedy)
 	}
 	return fmt.Errorf("topic %s is not partitioned as declared: joins and queries would look for %s in partition %d "+
 		"of %d: %s; %s", k.topic.Topic, key, k.expected, k.topic.Partitions, k.findCause(t), resetRemedy)
+}
+
+// explainRisk is like explain for a topic that needs only be partitioned like the topics that it meets.
+func (k misplacedKey) explainRisk(t *taskrunner.Task) error {
+	const risk = "results are wrong unless all joined or merged topics are partitioned alike"
+	if k.err != nil {
+		return fmt.Errorf("%s: %w", risk, k.explain(t))
+	}
+	return fmt.Errorf("%s: %s belongs in partition %d of %d: %s. If the topics differ, %s",
+		risk, k.describe(), k.expected, k.topic.Partitions, k.findCause(t), copartitionRemedy)
 }
 
 // findCause examines the bytes of this key and those that follow it.

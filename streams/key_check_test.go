@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sr/srfake"
 
 	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/streams/internal/logtest"
 	"github.com/moldau/moldau/streams/internal/partitioning"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
@@ -218,6 +219,40 @@ func TestMismatchInOnePartition(t *testing.T) {
 	s.restartQueried()
 	sendToOne("a", byMurmur2)
 	s.expectOutcome("the keys of b fit streams.HashPartitioner(streams.CRC32)")
+}
+
+// TestMismatchWithFewKeys is what an instance with a single task sees if the keys are too few to tell
+// whether both topics use one unknown partitioner.
+func TestMismatchWithFewKeys(t *testing.T) {
+	t.Parallel()
+	const warning = "a key is not where the declared partitioner places it"
+	for name, meet := range meetings {
+		for hash, wantWarnings := range map[partitioning.Hash]int{partitioning.Murmur2: 0, partitioning.CRC32: 1} {
+			t.Run(fmt.Sprint(name, "/", hash), func(t *testing.T) {
+				b := NewBuilder()
+				meet(stringSource(b, "a"), stringSource(b, "b"))
+				s := newKeyApp(t, b)
+				var log strings.Builder
+				s.config.Logger = logtest.To(func(msg string, err error) { fmt.Fprintln(&log, msg, err) })
+				s.restartQueried()
+				for n := range 20 {
+					r := record.Record{Key: plainName(n), Value: []byte("v"), Timestamp: 1}
+					if hash.Partition(r.Key, keyPartitions) == 1 {
+						s.send("a", 1, r)
+					}
+					if byMurmur2(r.Key, n) == 1 {
+						s.send("b", 1, r)
+					}
+				}
+				s.processAll()
+				warnings := strings.Count(log.String(), warning+" topic=a")
+				remedies := strings.Count(log.String(), "streams.HashPartitioner(streams.CRC32)")
+				if warnings != wantWarnings || remedies != wantWarnings {
+					t.Errorf("want %d warnings with the remedy in:\n%s", wantWarnings, &log)
+				}
+			})
+		}
+	}
 }
 
 // TestKeysThatDoNotMatter has misplaced keys on which no result depends.

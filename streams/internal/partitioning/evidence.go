@@ -96,32 +96,6 @@ func (s *Sample) Add(key []byte, at Place) (other Place, found bool) {
 	}
 }
 
-// IsExplainedByGrowth reports whether one hash can have chosen both places of a key, before and
-// after the same partitions were added to both topics.
-func IsExplainedByGrowth(key []byte, a, b Place) bool {
-	if a.Partitions != b.Partitions {
-		return false
-	}
-	for h := range AllHashes.All() {
-		sum := h.sum(key)
-		if everPlaced(sum, a) && everPlaced(sum, b) {
-			return true
-		}
-	}
-	return false
-}
-
-// everPlaced reports whether a key with this hash belongs in at.Partition with the current
-// partition count or a lower one.
-func everPlaced(sum uint32, at Place) bool {
-	for n := at.Partition + 1; n <= at.Partitions; n++ {
-		if int32(sum%uint32(n)) == at.Partition {
-			return true
-		}
-	}
-	return false
-}
-
 // maxCountFactor limits the partition counts that FindOtherCount tries, relative to the actual one.
 const maxCountFactor = 4
 

@@ -40,12 +40,13 @@ func (t *Task) Stop(err error) {
 	}
 }
 
-// WarnOnce logs a warning, unless the instance has already logged it for the topic.
-func (t *Task) WarnOnce(msg, topic string, cause error) {
+// WarnOnce logs a warning, unless the instance has already logged it for the topic. It calls cause only
+// if it logs.
+func (t *Task) WarnOnce(msg, topic string, cause func() error) {
 	type warning struct{ msg, topic string }
 	_, logged := t.Shared().LoadOrStore(warning{msg, topic}, true)
 	if !logged {
-		t.worker.instance.log(msg, cause, "topic", topic)
+		t.worker.instance.log(msg, cause(), "topic", topic)
 	}
 }
 
