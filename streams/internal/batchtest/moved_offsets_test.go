@@ -1,0 +1,122 @@
+package batchtest
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/offsetmeta"
+	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/internal/logtest"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+)
+
+// TestRunToEndAfterClocksWereLost erases the metadata of all offsets, as kafka-consumer-groups does, while
+// an operator holds a record. No further record arrives.
+func TestRunToEndAfterClocksWereLost(t *testing.T) {
+	t.Parallel()
+	writeCounts := func(counts streams.Table[streams.Windowed[string], int64]) {
+		format := func(w streams.Windowed[string], n int64) (string, string) { return w.Key, fmt.Sprint(":", n) }
+		streams.Map(counts.ToStream(), format).To("out")
+	}
+	countOne := func(string, streams.Opt[string]) string { return ":1" }
+	for name, hold := range map[string]func(in, other textStream){
+		"window":               func(in, _ textStream) { writeFinalCounts(byKey(in)) },
+		"repartitioned window": func(in, _ textStream) { writeFinalCounts(byValue(in)) },
+		"session": func(in, _ textStream) {
+			writeCounts(streams.CountSessions(byKey(in), streams.Session(time.Minute), streams.EmitFinal()))
+		},
+		"sliding window": func(in, _ textStream) {
+			writeCounts(streams.CountWindows(byKey(in), streams.Sliding(time.Minute), streams.EmitFinal()))
+		},
+		"suppression": func(in, _ textStream) {
+			counts := streams.CountWindows(byKey(in), streams.Tumbling(time.Minute))
+			writeCounts(streams.SuppressUntilWindowCloses(counts))
+		},
+		"left join": func(in, other textStream) {
+			streams.LeftJoin(in, other, streams.Within(time.Minute), countOne).To("out")
+		},
+		"join with grace": func(in, other textStream) {
+			table := other.ToTable(streams.Versioned(time.Hour))
+			streams.LeftJoinTable(in, table, countOne, streams.Grace(time.Minute)).To("out")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := streams.NewBuilder()
+			hold(textSource(b, "in"), textSource(b, "other"))
+			var log strings.Builder
+			config := textConfig()
+			config.Logger = logtest.To(func(msg string, _ error) { fmt.Fprintln(&log, msg) })
+			r := newTextRun(t, 1)
+			r.start(1, build(t, b).Plan(), config)
+			r.put("in", 0, minute(10), "a")
+			r.runBounded(true)
+			r.expectCounted(0)
+
+			r.cluster.EditOffsets(application, func(o *cluster.Offset) { o.Metadata = offsetmeta.Accept("") })
+			r.runBounded(false)
+			r.expectCounted(1)
+			if !strings.Contains(log.String(), "no committed event time") {
+				t.Errorf("the log does not mention the lost time:\n%s", &log)
+			}
+		})
+	}
+}
+
+// seek does what `moldau group seek` does.
+func (r textRun) seek(topic string, by moldau.Offset) {
+	r.cluster.EditOffsets(application, func(o *cluster.Offset) {
+		if o.Topic == topic {
+			o.Offset += by
+			o.Metadata = offsetmeta.Move(o.Metadata)
+		}
+	})
+}
+
+// accept does what `moldau streams accept` does.
+func (r textRun) accept() {
+	r.cluster.EditOffsets(application, func(o *cluster.Offset) { o.Metadata = offsetmeta.Accept(o.Metadata) })
+}
+
+func TestSeekKeepsWindowsClosed(t *testing.T) {
+	forEachGrouping(t, func(t *testing.T, plan *taskrunner.Plan) {
+		r := newTextRun(t, 1)
+		r.start(1, plan, textConfig())
+		for seconds := 0; seconds < 80; seconds += 10 {
+			r.put("in", 0, minute(0).Add(time.Duration(seconds)*time.Second), "a")
+		}
+		r.runBounded(true)
+		r.expectCounted(6)
+
+		r.put("in", 0, minute(1), "skipped")
+		r.seek("in", 1)
+		r.accept()
+		r.put("in", 0, minute(0), "a") // late
+		r.runBounded(false)
+		r.expectCounted(8)
+	})
+}
+
+// TestEachSeekMustBeAccepted also moves an offset back to where it was, which does not restore the
+// read positions in its metadata.
+func TestEachSeekMustBeAccepted(t *testing.T) {
+	forEachGrouping(t, func(t *testing.T, plan *taskrunner.Plan) {
+		r := newTextRun(t, 1)
+		r.start(1, plan, textConfig())
+		r.put("in", 0, minute(0), "a")
+		r.settle()
+		for _, by := range []moldau.Offset{-1, 1} {
+			r.seek("in", by)
+			i := r.instances[0]
+			i.restart()
+			err := i.runner.RunUntilIdle(i.now())
+			if !strings.Contains(fmt.Sprint(err), "a tool has set the offset of in-0") {
+				t.Errorf("after a seek by %d, the error is %v", by, err)
+			}
+			r.accept()
+		}
+	})
+}
