@@ -105,7 +105,7 @@ type Config struct {
 	// The default is 10 s.
 	IdleTimeout time.Duration
 	// AdvanceWhenIdle lets the watermark advance with the wall clock while all partitions are idle, so
-	// that windows close and timers fire without further input.
+	// that windows close and timers fire without further input. It applies only to Run.
 	AdvanceWhenIdle bool
 	// MaxTimestampLead limits the damage that a producer's wrong clock can do, in two ways:
 	//   - A record whose timestamp is ahead of this machine's clock by more than this fails with

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -115,7 +116,8 @@ func writeWatermarks(w io.Writer, watermarks []admin.OperatorWatermark) {
 		if mark.Time != nil {
 			at = mark.Time.Format(time.RFC3339)
 		}
-		rows = append(rows, []string{mark.Operator, strconv.Itoa(int(mark.Partition)), orDash(at), orDash(mark.HeldBy)})
+		heldBy := cmp.Or(mark.HeldBy, "all input is idle")
+		rows = append(rows, []string{mark.Operator, strconv.Itoa(int(mark.Partition)), orDash(at), heldBy})
 	}
 	writeTable(w, []string{"OPERATOR", "PARTITION", "WATERMARK", "HELD BY"}, rows)
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/serde"
 )
 
 // startApplication starts another application on the cluster of r.
@@ -166,4 +167,91 @@ func TestOutlierAmongExtractedTimestampsOfAnUpstreamApplication(t *testing.T) {
 	second.expectCounted(5)
 	second.runBounded(false)
 	second.expectCounted(len(minutes))
+}
+
+// An upstream application holds nothing back just because a table or another branch is ahead of its stream.
+func TestQuietUpstreamStreamIsIdleBesideNewerInputs(t *testing.T) {
+	t.Parallel()
+	for name, describe := range map[string]func(*streams.Builder){
+		"lookup": func(b *streams.Builder) {
+			table := streams.TableSource(b, "newer", serde.String, serde.String)
+			keep := func(v string, _ streams.Opt[string]) string { return v }
+			streams.LeftJoinTable(textSource(b, "origin"), table, keep).To("in")
+		},
+		"another branch": func(b *streams.Builder) {
+			textSource(b, "origin").Repartition().To("in")
+			textSource(b, "newer").Repartition()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newTextRun(t, 1)
+			r.createTopic("origin", 1)
+			r.createTopic("newer", 1)
+			b := streams.NewBuilder()
+			describe(b)
+			first := r.startApplication("first", 1, build(t, b).Plan())
+			b = streams.NewBuilder()
+			writeFinalCounts(byValue(textSource(b, "in").Merge(textSource(b, "other"))))
+			second := r.startApplication(application, 1, build(t, b).Plan())
+			r.put("origin", 0, minute(0), "a")
+			for m := 1; m <= 10; m++ {
+				r.put("newer", 0, minute(m), "row")
+				r.put("other", 0, minute(m), "b")
+				first.advance(idleTimeout - time.Second)
+				second.advance(idleTimeout - time.Second)
+			}
+			second.expectCounted(10)
+		})
+	}
+}
+
+// The upstream application writes only one partition, and always has more to write.
+func TestRetimedPartitionIsIdleOnlyWhileItsWriterAdvances(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 2)
+	b := streams.NewBuilder()
+	byWord := func(word string, _ int) int { return int(word[0] - 'a') }
+	textSource(b, "other").To("in").WithPartitioner(byWord)
+	first := r.startApplication("first", 1, build(t, b).Plan())
+	b = streams.NewBuilder()
+	same := func(r streams.Record[string, string], _ time.Time) time.Time {
+		return time.UnixMilli(int64(r.Timestamp))
+	}
+	writeFinalCounts(byValue(textSource(b, "in").WithRecordTimestampExtractor(same)))
+	second := r.startApplication(application, 1, build(t, b).Plan())
+	putBoth := func(m int, word string) {
+		r.put("other", 0, minute(m), word)
+		r.put("other", 1, minute(m), word)
+	}
+	putBoth(0, "b")
+	for m := 1; m <= 10; m++ {
+		first.settle()
+		putBoth(m, "a")
+		second.advance(idleTimeout / 2)
+	}
+	closed := len(second.read("out"))
+	if closed < 7 {
+		t.Errorf("%d windows have closed, want at least 7", closed)
+	}
+	second.advance(time.Hour)
+	if now := len(second.read("out")); now != closed {
+		t.Errorf("%d windows have closed during the outage of the writer", now-closed)
+	}
+}
+
+// The broker replaces the timestamps, which are far behind the upstream watermark.
+func TestAppendTimeBetweenApplications(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	first := r.startApplication("first", 1, copyPlan(t, "other", "in"))
+	second := r.startApplication(application, 1, finalCounts(t, byKey).Plan())
+	for m := range 10 {
+		first.instances[0].appendTime = minute(m)
+		r.put("other", 0, minute(100+m), "a")
+		first.settle()
+		second.settle()
+	}
+	second.expectCounted(8)
+	second.runBounded(false)
+	second.expectCounted(10)
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -145,6 +146,11 @@ func TestDetourRetriesTemporaryFailures(t *testing.T) {
 
 // Produce answers that the batches that the instance rejects or splits are too large.
 func (i *instance) Produce(ctx context.Context, id string, batches []cluster.Batch) ([]cluster.Appended, error) {
+	if !i.appendTime.IsZero() {
+		for _, b := range batches {
+			b.Records.SetLogAppendTime(moldau.Timestamp(i.appendTime.UnixMilli()))
+		}
+	}
 	if i.rejects == nil && !i.splitsBatches {
 		return i.Cluster.Produce(ctx, id, batches)
 	}

@@ -39,8 +39,9 @@ type instance struct {
 	topicLists   atomic.Int32 // requests for all topics
 	// listDuration is how long a list of all topics would take. A request with less time fails at once.
 	listDuration time.Duration
-	hiddenTopic  string // its partition count cannot be fetched
-	stalledTopic string // fetches return nothing for it
+	appendTime   time.Time // if set, the timestamp of all records that it writes, as with LogAppendTime
+	hiddenTopic  string    // its partition count cannot be fetched
+	stalledTopic string    // fetches return nothing for it
 	generation   int32
 	assigned     []moldau.TopicPartition // to all instances
 	runner       *taskrunner.Instance

@@ -182,9 +182,12 @@ type runReporter struct {
 
 // report logs the progress from time to time, and the end of the run.
 func (r *runReporter) report(s *progressSnapshot) {
-	if s.isComplete() {
+	switch {
+	case s.isComplete() && r.instance.config.KeepOpen:
+		r.instance.log("reached the end of the input; windows that the watermark has not passed stay open", nil)
+	case s.isComplete():
 		r.instance.log("reached the end of the input", nil)
-	} else if s.run != 0 && s.at.Sub(r.loggedAt) >= progressLogInterval {
+	case s.run != 0 && s.at.Sub(r.loggedAt) >= progressLogInterval:
 		r.loggedAt = s.at
 		r.instance.log("running to the end of the input", nil, "remaining_records", s.remainingRecords(),
 			"finished_partitions", s.finishedPartitions(), "partitions", len(s.partitions))

@@ -14,6 +14,9 @@ import (
 // markIdlePartitions finds the idle partitions. A backlog, an open transaction, a task that is not
 // running, or an upstream application with pending output keeps a partition active. previous may be nil.
 func (s *progressSnapshot) markIdlePartitions(previous *progressSnapshot, config *Config) {
+	if previous != nil {
+		s.trackUpstreamAdvances(previous)
+	}
 	for _, source := range s.sources {
 		if source.Internal {
 			continue
@@ -27,9 +30,43 @@ func (s *progressSnapshot) markIdlePartitions(previous *progressSnapshot, config
 			s.measureQuietTime(&p, before)
 			timedOut := p.hasCaughtUp(before) && p.quiet >= config.IdleTimeout
 			hasEnded := s.isAtRunEnd(p) && !config.KeepOpen
-			p.idle = hasEnded || (timedOut && !awaitsUpstream(p.entries, s.upstream))
+			p.idle = hasEnded || (timedOut && !s.awaitsUpstream(p, source.Flow))
 			s.partitions[id] = p
 		}
+	}
+}
+
+// awaitsUpstream reports whether p is quiet only because an application that writes it is behind or down.
+//
+// If either application changes the timestamps, the time of p cannot follow the upstream watermark. It is
+// then enough that this watermark keeps advancing.
+func (s *progressSnapshot) awaitsUpstream(p partitionProgress, source *Flow) bool {
+	for name, reached := range p.entries.withPrefix(producerEntryPrefix) {
+		sink, isSink := parseUpstreamSink(name)
+		upstream, isPolled := s.upstream[name]
+		if !isSink || !isPolled || !upstream.hasMoreThan(reached) {
+			continue
+		}
+		isAdvancing := s.at.Sub(upstream.advancedAt) < maxObservationGap
+		if !isAdvancing || !sink.isRetimedFor(source) {
+			return true
+		}
+	}
+	return false
+}
+
+// trackUpstreamAdvances sets the advancedAt of each upstream sink.
+func (s *progressSnapshot) trackUpstreamAdvances(previous *progressSnapshot) {
+	for name, before := range previous.upstream {
+		upstream, ok := s.upstream[name]
+		if !ok {
+			continue
+		}
+		upstream.advancedAt = before.advancedAt
+		if before.watermark != moldau.NoTimestamp && upstream.watermark > before.watermark {
+			upstream.advancedAt = s.at
+		}
+		s.upstream[name] = upstream
 	}
 }
 

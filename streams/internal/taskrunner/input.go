@@ -25,6 +25,7 @@ type inputPartition struct {
 	recent       [2]moldau.Timestamp // the timestamps of the last two records
 	published    inputProgress       // what the last commit told other tasks
 	deployment   deployment          // that commits the position
+	fedSinks     moldau.Timestamp    // the value of fedSinksEntry
 	run          runState            // where a run to the end of the input stops
 	watermark    moldau.Timestamp    // the lowest timestamp that is still expected
 	lanesChanged bool                // watermark must be derived again from those of the lanes
@@ -165,6 +166,7 @@ func (in *Input) readRecord() (bool, error) {
 		in.clock.current = nil // the producer of the new batch is not known yet
 		in.clock.batchStart = b.BaseOffset()
 		in.clock.hasBatchStart = false
+		in.clock.hasAppendTime = b.IsLogAppendTime()
 		in.clock.backlog = in.queue.lastStableOffset()-from.Offset >= minBacklog
 		if err := in.openBatch(&in.cursor, b); err != nil {
 			return false, err

@@ -79,10 +79,11 @@ const progressFields = 6
 // maxPartitionBytes returns the space to reserve for the inputProgress and the entries of a partition
 // of source that has the given number of lanes.
 func maxPartitionBytes(source Source, lanes int) int {
-	// Room is kept for entries whose names are as short as that of confirmedTimeEntry. Two are
-	// offsetmeta.MarkerEntry and deploymentEntry. Four locate the read positions of a repartition
-	// partition, or hold the times of a partition of an input topic, which has two more for idleness.
-	const smallEntries = 6
+	// Room is kept for entries whose names are as short as that of confirmedTimeEntry. Three are
+	// offsetmeta.MarkerEntry, deploymentEntry and fedSinksEntry. Four locate the read positions of a
+	// repartition partition, or hold the times of a partition of an input topic, which has two more
+	// for idleness.
+	const smallEntries = 7
 	const idlenessEntries = 2
 	const laneBytes = 5 // a varint with the position in the records of one upstream task
 	n := len(progressMarker) + progressFields*binary.MaxVarintLen64 + smallEntries*entryBytes(confirmedTimeEntry)
@@ -216,6 +217,7 @@ func (p *inputPartition) publish(ofTask map[string]*moldau.Timestamp, extras []e
 	all := make(entries, len(ofTask)+3) // with room for a few entries of the partition
 	all[offsetmeta.MarkerEntry] = 0     // only its presence counts
 	all[deploymentEntry] = p.deployment.encode()
+	all[fedSinksEntry] = p.fedSinks
 	for name, at := range ofTask {
 		all[name] = *at
 	}

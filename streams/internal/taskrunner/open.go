@@ -122,6 +122,7 @@ func (t *Task) seek(p *inputPartition, bounds cluster.Bounds) {
 		}
 	}
 	p.deployment = deploymentOf(committed)
+	p.fedSinks = i.plan.sinksFedBy(p.source.Flow)
 	// Commit a "latest" start position at once, because the task's next owner would see a different
 	// log end.
 	t.commitNeeded = t.commitNeeded || (lacksOffset && p.source.Latest)

@@ -41,6 +41,10 @@ type upstreamSink struct {
 	retimed     bool   // an upstream processor may have changed the timestamps
 }
 
+// isRetimedFor reports whether the timestamps that a source reads may differ from those that the
+// watermark of s describes.
+func (s upstreamSink) isRetimedFor(source *Flow) bool { return s.retimed || source.ExtractsTimestamps }
+
 // String returns the fields separated by slashes, with "t" or "f" for retimed. Only earlier versions
 // use the second field.
 func (s upstreamSink) String() string {
@@ -110,6 +114,9 @@ func (t *Task) stripWatermarkHeader(in *Input) {
 	if i := t.worker.instance; sink.application == i.config.Application && i.plan.feedsItself(in.source.Flow) {
 		return // the watermark would wait for itself
 	}
+	if in.clock.hasAppendTime && !in.source.Flow.ExtractsTimestamps {
+		return // the broker has replaced the timestamps, and its own are in order
+	}
 	// The partition keeps a separate event time for each upstream sink that writes it.
 	upstream := in.upstreamProducer(sink, t.worker.now)
 	upstream.confirmed = max(upstream.confirmed, moldau.Timestamp(watermark)) // the time that this producer has reached
@@ -129,14 +136,10 @@ func (p *Plan) feedsItself(source *Flow) bool {
 			continue
 		}
 		// These are the sources whose records reach the sink.
-		for _, f := range sink.Watermark.Sources {
-			if f == source {
-				return true
-			}
-			if !slices.Contains(upstream, f) {
-				upstream = append(upstream, f)
-			}
+		if slices.Contains(sink.Watermark.Sources, source) {
+			return true
 		}
+		upstream = appendMissing(upstream, sink.Watermark.Sources)
 	}
 	return false
 }

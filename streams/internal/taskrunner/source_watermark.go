@@ -43,6 +43,7 @@ type sourceClock struct {
 	// that offset has been read. Compaction may have removed it.
 	batchStart    moldau.Offset
 	hasBatchStart bool
+	hasAppendTime bool // the timestamps of the current batch are the broker's (LogAppendTime)
 
 	alone   bool // the partition is the only one in its group
 	backlog bool // at least minBacklog offsets are unread
@@ -92,7 +93,7 @@ func (p *inputPartition) producer(name string, now moldau.Timestamp) *producerTi
 // upstreamProducer is like producer for the output of another application.
 func (p *inputPartition) upstreamProducer(sink upstreamSink, now moldau.Timestamp) *producerTime {
 	upstream := p.producer(sink.String(), now)
-	if sink.retimed || p.source.Flow.ExtractsTimestamps {
+	if sink.isRetimedFor(p.source.Flow) {
 		upstream.isRetimed = true
 		p.producer(ordinaryProducers, now)
 	}

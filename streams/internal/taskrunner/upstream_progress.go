@@ -2,8 +2,8 @@ package taskrunner
 
 import (
 	"context"
+	"hash/crc32"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -21,6 +21,8 @@ type upstreamProgress struct {
 	// pending is set unless the application is known to have nothing left to write. Its silence then
 	// is no idle time, because it may be down, restoring, or holding records in open windows.
 	pending bool
+	// advancedAt is the time of the last poll that found a higher watermark than the one before it.
+	advancedAt time.Time
 }
 
 // upstreamTimeout limits each request about another application.
@@ -97,7 +99,7 @@ func (u *upstreamPoll) progressOf(
 	}
 	// The application has nothing to do, but it may be waiting for another one that is down.
 	u.followWriters(ctx, inputs, false /* isDirect */)
-	waits := slices.ContainsFunc(inputs, func(o committedOffset) bool { return awaitsUpstream(o.entries, u.sinks) })
+	waits := slices.ContainsFunc(inputs, u.awaitsWriter)
 	return upstreamProgress{watermark: watermark, pending: waits}
 }
 
@@ -159,20 +161,51 @@ func (u *upstreamPoll) hasBacklog(ctx context.Context, inputs []committedOffset)
 	return slices.ContainsFunc(bounds, isBehind), err
 }
 
-// inputsIn returns the offsets of the partitions on which s may depend, among those of its
-// application. If one is a repartition partition, it returns all, because the offsets do not show
-// what feeds that.
-func (s upstreamSink) inputsIn(offsets []committedOffset) []committedOffset {
-	name := sinkEntry(s.id)
-	var inputs []committedOffset
+// fedSinksEntry names the entry of the offset metadata that says which sinks have a watermark that
+// depends on the partition. That excludes a table that is only looked up. Each such sink sets its sinkBit.
+const fedSinksEntry = partitionEntryPrefix + "f"
+
+// sinkBit returns one of the 63 bits of a positive entry. If sinks share a bit, a reader waits for both.
+func sinkBit(sinkID string) moldau.Timestamp { return 1 << (crc32.ChecksumIEEE([]byte(sinkID)) % 63) }
+
+// sinksFedBy returns the value of fedSinksEntry for the partitions of a source.
+func (p *Plan) sinksFedBy(source *Flow) (bits moldau.Timestamp) {
+	for _, sink := range p.Outputs {
+		upstream := slices.Clone(sink.Watermark.Sources)
+		for n := 0; n < len(upstream); n++ {
+			if writer := upstream[n].Sink; writer != nil { // only a repartition topic has one
+				upstream = appendMissing(upstream, writer.Watermark.Sources)
+			}
+		}
+		if slices.Contains(upstream, source) {
+			bits |= sinkBit(sink.ID)
+		}
+	}
+	return bits
+}
+
+func appendMissing(to, flows []*Flow) []*Flow {
+	for _, f := range flows {
+		if !slices.Contains(to, f) {
+			to = append(to, f)
+		}
+	}
+	return to
+}
+
+// inputsIn returns the offsets of the partitions on which the watermark of s depends, among those of its
+// application. It returns none if the application no longer has that sink.
+func (s upstreamSink) inputsIn(offsets []committedOffset) (inputs []committedOffset) {
+	exists := false
 	for _, o := range offsets {
-		if _, ok := o.entries[name]; !ok {
-			continue
+		_, writesSink := o.entries[sinkEntry(s.id)]
+		exists = exists || writesSink
+		if o.entries[fedSinksEntry]&sinkBit(s.id) != 0 {
+			inputs = append(inputs, o)
 		}
-		if strings.HasPrefix(o.Topic, s.application+"-") && o.entries.get(latestTimeEntry) == moldau.NoTimestamp {
-			return offsets // internal topics have that prefix, and no time of their own
-		}
-		inputs = append(inputs, o)
+	}
+	if !exists {
+		return nil
 	}
 	return inputs
 }
@@ -192,13 +225,18 @@ func (s upstreamSink) watermarkIn(offsets []committedOffset) moldau.Timestamp {
 	return lowest
 }
 
-// awaitsUpstream reports whether an application that writes a partition has more records or a later
-// watermark for it. committed has the entries of the partition's reader.
-func awaitsUpstream(committed entries, sinks map[string]upstreamProgress) bool {
-	for name, reached := range committed.withPrefix(producerEntryPrefix) {
-		if upstream, ok := sinks[name]; ok && (upstream.pending || upstream.watermark > reached) {
+// awaitsWriter reports whether an upstream application waits for one that writes its input o.
+func (u *upstreamPoll) awaitsWriter(o committedOffset) bool {
+	for name, reached := range o.entries.withPrefix(producerEntryPrefix) {
+		if writer, ok := u.sinks[name]; ok && writer.hasMoreThan(reached) {
 			return true
 		}
 	}
 	return false
+}
+
+// hasMoreThan reports whether a sink has more records or a later watermark for a reader that has
+// reached the given one.
+func (p upstreamProgress) hasMoreThan(reached moldau.Timestamp) bool {
+	return p.pending || p.watermark > reached
 }

@@ -110,7 +110,7 @@ func (t *Task) setWatermarkEntries(w OperatorWatermark) {
 	heldBy := moldau.Timestamp(crc32.ChecksumIEEE([]byte(w.HeldBy.Topic)))<<32 | moldau.Timestamp(w.HeldBy.Partition)
 	if entry := t.metadataEntry(heldByName); *entry != heldBy {
 		*entry = heldBy
-		t.commitNeeded = t.commitNeeded || t.StreamTime != moldau.NoTimestamp
+		t.commitNeeded = true
 	}
 }
 
