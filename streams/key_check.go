@@ -85,13 +85,15 @@ func checkKey[K any](c *keyChecker, topic *checkedTopic, l *keyLocator[K], key K
 		c.task.Fail(c.node, encodeErr)
 		return
 	}
-	expected := l.partitioner.keyHash().Partition(encoded, topic.Partitions)
-	err := encodeErr
-	if l.partitioner.isFunction() {
-		expected, err = l.partitionOf(key, topic.Partitions)
-	}
-	if err != nil || expected != topic.Partition {
-		c.handleMisplaced(misplacedKey{topic, key, encoded, offset, expected, err})
+	if c.needsPlacementOf(topic) {
+		expected := l.partitioner.keyHash().Partition(encoded, topic.Partitions)
+		err := encodeErr
+		if l.partitioner.isFunction() {
+			expected, err = l.partitionOf(key, topic.Partitions)
+		}
+		if err != nil || expected != topic.Partition {
+			c.handleMisplaced(misplacedKey{topic, key, encoded, offset, expected, err})
+		}
 	}
 	if !c.needsSamePartitioning {
 		return
@@ -119,9 +121,9 @@ type keyChecker struct {
 	// whatever partitioner.
 	needsSamePartitioning bool
 
-	topics   map[string]*checkedTopic   // by name; shared by the task's checkers of a group
-	sample   *partitioning.Sample       // shared by all tasks; nil unless needsSamePartitioning
-	reported map[*checkedTopic]struct{} // topics that have had a misplaced key
+	topics   map[string]*checkedTopic // by name; shared by the task's checkers of a group
+	sample   *partitioning.Sample     // shared by all tasks; nil unless needsSamePartitioning
+	reported []*checkedTopic          // topics that have had a misplaced key
 }
 
 // checkedTopic is the task's partition of a topic.
@@ -159,7 +161,6 @@ func openKeyChecker(t *taskrunner.Task, n *node) *keyChecker {
 		needsExactPartition:   meetsOthers && g.isComputed,
 		needsSamePartitioning: meetsOthers && !g.isComputed,
 		topics:                taskrunner.Once(t, g, newTopics),
-		reported:              make(map[*checkedTopic]struct{}),
 	}
 	if c.needsSamePartitioning {
 		// The sample remembers the partitions of some keys, for all tasks of the instance.
@@ -255,6 +256,15 @@ func (c *keyChecker) checkStoredKeys() error {
 // misplacedStore is the key under which Instance.Shared holds the error for lookups in a store.
 type misplacedStore struct{ name string }
 
+// needsPlacementOf reports whether a further misplaced key of topic could have any effect.
+func (c *keyChecker) needsPlacementOf(topic *checkedTopic) bool {
+	mayStop := c.needsExactPartition || c.mayBeRouted()
+	return mayStop || !slices.Contains(c.reported, topic)
+}
+
+// mayBeRouted reports whether other instances forward their queries by the computed partition.
+func (c *keyChecker) mayBeRouted() bool { return c.ofTable && c.task.HasQueryEndpoint() }
+
 // handleMisplaced handles a key that is not where the partitioner places it. If a join or another
 // instance depends on that, it stops the application. If only queries in this process do, it makes
 // those fail instead, because the application may never make one.
@@ -262,16 +272,15 @@ type misplacedStore struct{ name string }
 // Input topics that only meet each other may share an undeclared partitioner, and compare may never see
 // enough keys to tell. They therefore get a warning. If they differ in a key, one of them has misplaced it.
 func (c *keyChecker) handleMisplaced(key misplacedKey) {
-	// Other instances forward their queries of a table by the computed partition.
-	isRouted := c.ofTable && c.task.HasQueryEndpoint() && key.err == nil
+	isRouted := c.mayBeRouted() && key.err == nil
 	if c.needsExactPartition || isRouted {
 		c.task.Stop(key.explain(c.task))
 		return
 	}
-	if _, ok := c.reported[key.topic]; ok {
+	if slices.Contains(c.reported, key.topic) {
 		return
 	}
-	c.reported[key.topic] = struct{}{}
+	c.reported = append(c.reported, key.topic)
 	if c.needsSamePartitioning {
 		const msg = "a key is not where the declared partitioner places it"
 		c.task.WarnOnce(msg, key.topic.Topic, func() error { return key.explainRisk(c.task) })
