@@ -83,13 +83,14 @@ $(GOLANGCI):
 	GOBIN="$(GOLANGCI_DIR)" $(RARE_GC) $(GO) install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_VERSION)
 
 check: lint ## run lint and the short tests; use this before each commit
-	$(MAIN_TEST) -short $(PACKAGES)
+	@$(MAIN_TEST) -short $(PACKAGES)
 
 # A fixed seed makes the property tests reproducible. `make soak` uses random seeds.
 test test-interop: export RAPID_SEED ?= 1
 
 test: ## run the unit and integration tests (needs only Go)
-	$(MAIN_TEST) -timeout 20m $(PACKAGES)
+	@echo "Compiling and running the tests. With an empty build cache, the first result takes a few minutes."
+	@$(MAIN_TEST) -timeout 20m $(PACKAGES)
 
 # The first command only compiles: the brokers of the tests must collect garbage as they do in production.
 test-interop: ## test against other clients, Apache Kafka and Flink, and run the long crash tests
@@ -190,7 +191,7 @@ fuzz: ## run each fuzz target for FUZZTIME (make fuzz FUZZTIME=30s)
 	done
 
 soak: ## run the randomized tests at full length, and each property test on SOAK_CHECKS new cases
-	MOLDAU_TEST_SOAK=1 $(MAIN_TEST) -count=1 -timeout 0 $(PACKAGES)
+	@MOLDAU_TEST_SOAK=1 $(MAIN_TEST) -count=1 -timeout 0 $(PACKAGES)
 	RAPID_CHECKS=$(SOAK_CHECKS) $(GO) test -count=1 -timeout 0 $$(grep -rl --include=*_test.go '"pgregory.net/rapid"' cmd internal streams | xargs -n 1 dirname | sort -u | sed 's|^|./|')
 
 TOPOLOGIES ?= 10000
