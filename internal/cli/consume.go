@@ -255,12 +255,12 @@ func (co *directConsumer) start(ctx context.Context, from admin.Position, until 
 			co.toEnd = bounds.PartitionsAtEnd(co.until)
 		}
 	}
-	co.client.AddConsumePartitions(co.next.ToConsumeOffsets())
 	for topic, partitions := range co.next {
 		for p, at := range partitions {
-			co.advance(topic, p, at)
+			co.advance(topic, p, at) // pauses the partitions that start at their stop offset
 		}
 	}
+	co.client.AddConsumePartitions(co.next.ToConsumeOffsets())
 	return nil
 }
 
@@ -425,7 +425,8 @@ func (co *directConsumer) advance(topic string, partition int32, offset int64) {
 	if len(co.until[topic]) == 0 {
 		delete(co.until, topic)
 	}
-	co.client.RemoveConsumePartitions(map[string][]int32{topic: {partition}})
+	// A pause does not interrupt the fetches of the other partitions.
+	co.client.PauseFetchPartitions(map[string][]int32{topic: {partition}})
 }
 
 // addNewPartitions starts consuming partitions that were added to the topics after the command
