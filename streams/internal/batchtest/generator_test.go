@@ -142,6 +142,9 @@ func (g *generator) addTopic() (string, []event) {
 	}
 	if g.outliers > 0 {
 		at := 1000 + g.Int64N(end-1000)
+		if g.boundedLead && len(events) > 1 { // a lead is measured from a confirmed time, which takes two records
+			at = max(at, timeOf(events[1].value)+g.disorder+1)
+		}
 		key := keyOf(g.Uint32(), g.keys)
 		lead := outlierLead + 2000*int64(len(g.topics)) // outliers at the same time would confirm each other
 		for n := range int64(g.outliers) {

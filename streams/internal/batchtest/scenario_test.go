@@ -291,6 +291,11 @@ func runScenario(t *testing.T, seed uint64, s scenario, timeout time.Duration) *
 		r.settle()
 		r.elapsed += timeout // some partitions may never have had a record
 	}
+	if s.outages {
+		// After long outages, a tick is no jump in some partitions. It then does not confirm those of the others.
+		r.settle()
+		r.elapsed += timeout
+	}
 	r.settle()
 	return r
 }
