@@ -73,9 +73,9 @@ func taskRowDeletions(task *taskrunner.Task, ttl timeToLive) *rowDeletions {
 // record notes the deletion of a row with the given expiry.
 func (d *rowDeletions) record(expiry moldau.Timestamp) { d.until = max(d.until, expiry) }
 
-// isDue reports whether the watermark has passed an expiry by the grace period. An update of a row
-// can delete it before that. Clock.Retained is the time up to which the store deletes.
-func (d *rowDeletions) isDue(expiry moldau.Timestamp) bool {
+// hasWatermarkPassed reports whether the watermark has passed an expiry by the grace period. An update
+// of a row can delete it before that. Clock.Retained is the time up to which the store deletes.
+func (d *rowDeletions) hasWatermarkPassed(expiry moldau.Timestamp) bool {
 	return d.clock != nil && expiry <= d.clock.Retained()
 }
 

@@ -117,6 +117,8 @@ func (v *delayedView[K, V]) openLookup(task *taskrunner.Task, current rowLookup[
 		return current
 	}
 	view := v.open(task)
+	// These count the late reads: those that may have missed a row that has expired since their
+	// timestamp. With viewTime, they disregard the deletions that the view still hides.
 	late := taskLateReads(task)
 	deletions := taskRowDeletions(task, v.table.store.timeToLive)
 	return func(key K, ts moldau.Timestamp) (Opt[V], error) {

@@ -93,6 +93,7 @@ func (t *topN[G, K, V]) hideExpiredWindows() {
 		open: func(task *taskrunner.Task) tableReader[G, []KeyValue[K, V]] {
 			readTime := taskReadTime(task)
 			hasExpired := func(window G) bool { return windowStart(window)+t.retention <= *readTime }
+			// A read is late if a window that was alive at its read time may be deleted already.
 			deletions := taskRowDeletions(task, t.windowLifetime())
 			reader := newRetentionReader(t.result.openCache(task), hasExpired)
 			reader.countLateGet = func(window G) {
@@ -171,7 +172,7 @@ func (t *topN[G, K, V]) hideExpiredRows(ranked GroupedTable[G, KeyValue[K, V]]) 
 	t.ranking.timeToLive = ranked.ttl
 	t.result.computed = withoutExpired(t.result, func(task *taskrunner.Task) rowWithoutExpired[G, []KeyValue[K, V]] {
 		ranking := t.openRanking(task)
-		groups := transient(t.result.keys)
+		groups := transient(t.result.keys) // a serde that is bound to no topic
 		return func(group G, _ []KeyValue[K, V], _ moldau.Timestamp) (Opt[[]KeyValue[K, V]], error) {
 			prefix, err := groupPrefix(groups, group)
 			if err != nil {
@@ -249,7 +250,7 @@ func (t *topN[G, K, V]) open(task *taskrunner.Task, o *options) *ranker[G, K, V]
 		top:      t.result.openWriter(task, o),
 		all:      t.openRanking(task),
 		readTime: taskReadTime(task),
-		groups:   transient(t.result.keys),
+		groups:   transient(t.result.keys), // a serde that is bound to no topic
 		keys:     transient(t.rows.keys),
 		dropped:  task.DropCounters(n.name),
 	}
@@ -272,6 +273,7 @@ func (r *ranker[G, K, V]) removeExpired() error {
 
 func (r *ranker[G, K, V]) process(in *Record[G, Change[KeyValue[K, V]]]) error {
 	headers, internal := cutInternalHeaders(in.Headers)
+	// The tombstone of an expired row may carry its expiry. Reads for earlier times then count as late.
 	receiveExpiry(r.top.task, r.result.store, internal.expiry)
 	if r.retention > 0 {
 		now := r.clock.Observe(in.Timestamp)

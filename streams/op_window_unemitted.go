@@ -6,8 +6,9 @@ import (
 )
 
 // A lookup in a table with EmitFinal finds the open windows too, although the table emits none of their
-// updates. A join that must not see the latest updates reads a delayedView, which keeps the values that
-// they replaced. The table reports those values through a second output.
+// updates. A join whose records return to their own task through a repartition topic lags behind the
+// table. It reads a delayedView, which hides the latest updates by keeping the values that they
+// replaced. The table reports those values through a second output, Table.unemitted.
 
 // announceFunc is called before a record with the timestamp at changes, creates or removes a window.
 // replaced is the window's value so far, and is not retained.

@@ -26,7 +26,7 @@ type entryCache[K, V any] struct {
 
 	timeToLive timeToLive
 	readTime   *moldau.Timestamp // reads skip what has expired by this time; nil without a time to live
-	deletions  *rowDeletions     // nil without a time to live
+	deletions  *rowDeletions     // how far expired rows are deleted; nil without a time to live
 
 	keySuffix []byte // appended to each store key if the cache belongs to a window
 	complete  bool   // the store has no entries besides the cached ones

@@ -25,7 +25,7 @@ type rowExpiry[K, V any] struct {
 	ttl       timeToLive
 	clock     *taskrunner.Clock
 	remove    func(*cacheEntry[K, V])
-	deletions *rowDeletions
+	deletions *rowDeletions     // tells readers how far rows are deleted, so that they can count late reads
 	nextDue   moldau.Timestamp  // no row expires earlier
 	removals  int               // attempted since the last commit
 	resume    *taskrunner.Alarm // a wall-clock timer that continues postponed removals

@@ -15,8 +15,8 @@ import (
 type timedStore[K, V any] struct {
 	spanCache[K, V]
 	copyKey  func(K) K
-	late     *lateReads
-	operator string // that late reads are counted for
+	late     *lateReads // counts the reads and writes that reach into what the watermark has deleted
+	operator string     // that late reads are counted for
 }
 
 // openTimedStore returns the task's instance of store s, which all its processors share. It returns

@@ -10,7 +10,8 @@ import (
 
 // Expired rows are deleted when the watermark, the event time that all input has reached, passes
 // them. When that happens depends on timing. A lookup or a processor therefore decides by its own
-// timestamp which rows have expired, whether or not they have been deleted yet.
+// timestamp which rows have expired, whether or not they have been deleted yet. A read behind the
+// watermark may miss a deleted row that was alive at its timestamp. It is counted as a late read.
 
 // readTimeKey is the key under which a task holds its read time.
 type readTimeKey struct{}
@@ -46,8 +47,9 @@ func (t Table[K, V]) openEffectiveTime(task *taskrunner.Task) func(*Record[K, Ch
 }
 
 // atEffectiveTime returns a handler that passes each change of t to next with its effective time as the
-// timestamp. Behind a repartition topic, the timestamp decides the order of changes and lookups. The
-// handler also adds the expiryHeader.
+// timestamp. Behind a repartition topic, the timestamp decides the order of changes and lookups. If the
+// watermark has deleted a row, its tombstone also gets a header with the expiry, by which the
+// receiving task recognizes late reads.
 func atEffectiveTime[K, V any](
 	t Table[K, V], task *taskrunner.Task, next func(*Record[K, Change[V]]),
 ) func(*Record[K, Change[V]]) {
@@ -59,7 +61,7 @@ func atEffectiveTime[K, V any](
 		*out = *r
 		out.Timestamp = effectiveTime(r)
 		isExpiryTombstone := deletionTime.ok && !r.Value.New.ok // its timestamp is the expiry
-		if isExpiryTombstone && deletions.isDue(r.Timestamp) {
+		if isExpiryTombstone && deletions.hasWatermarkPassed(r.Timestamp) {
 			out.Headers = appendTimeHeader(slices.Clip(r.Headers), expiryHeader, r.Timestamp)
 		}
 		next(out)
@@ -100,12 +102,11 @@ func withoutExpired[K, V any](
 	t Table[K, V], open func(*taskrunner.Task) rowWithoutExpired[K, V],
 ) *readerSupplier[K, V] {
 	return &readerSupplier[K, V]{
-		prepare: func(bool) {},
+		prepare: func(bool) {}, // a new reader needs nothing from Build
 		open: func(task *taskrunner.Task) tableReader[K, V] {
 			remainder := open(task)
 			readTime := taskReadTime(task)
-			// A mappedReader passes each row of another reader through a function.
-			rows := mappedReader[K, V, V]{t.openCache(task), func(key K, stored Opt[V]) Opt[V] {
+			withoutExpiredParts := func(key K, stored Opt[V]) Opt[V] {
 				if !stored.ok {
 					return stored
 				}
@@ -114,7 +115,10 @@ func withoutExpired[K, V any](
 					task.Fail(t.out.node.name, err)
 				}
 				return row
-			}}
+			}
+			// A mappedReader passes each row of another reader through a function.
+			rows := mappedReader[K, V, V]{t.openCache(task), withoutExpiredParts}
+			// A read is late if it precedes the highest expiry that a tombstone's header has brought.
 			return lateCountingReader[K, V]{
 				mappedReader:   rows,
 				late:           taskLateReads(task),
@@ -132,9 +136,11 @@ type retainedWindows[K, V any] interface {
 	// retains reports whether a window is still kept when the windows that end before closeTime
 	// have closed.
 	retains(key Windowed[K], closeTime moldau.Timestamp) bool
+	// hasDeleted reports whether a window is already deleted, although it is retained at closeTime.
+	// hasDeletedIn does so for any window that a fetch of [from, to] selects.
 	hasDeleted(key Windowed[K], closeTime moldau.Timestamp) bool
 	hasDeletedIn(from, to, closeTime moldau.Timestamp) bool
-	clock() *taskrunner.Clock
+	clock() *taskrunner.Clock // its Node is the operator for which late reads are counted
 }
 
 // hideExpiredWindows returns a reader that omits the windows that would have been deleted if the
@@ -170,12 +176,13 @@ type retentionReader[K, V any] struct {
 }
 
 func newRetentionReader[K, V any](windows tableReader[K, V], hasExpired func(K) bool) retentionReader[K, V] {
-	visible := mappedReader[K, V, V]{windows, func(key K, row Opt[V]) Opt[V] {
+	unlessExpired := func(key K, row Opt[V]) Opt[V] {
 		if row.ok && !hasExpired(key) {
 			return row
 		}
 		return None[V]()
-	}}
+	}
+	visible := mappedReader[K, V, V]{windows, unlessExpired}
 	return retentionReader[K, V]{mappedReader: visible, hasExpired: hasExpired}
 }
 

@@ -19,18 +19,18 @@ type inputPartition struct {
 	position   moldau.Offset // the offset to commit: all earlier records are processed
 	// epoch is committed with position. It is the leader epoch of the last processed record, or of a
 	// later record. A broker with a lower epoch is a deposed leader.
-	epoch        ident.LeaderEpoch
-	purged       moldau.Offset       // records below this offset have been deleted
-	time         moldau.Timestamp    // partition time: the highest timestamp processed (ST-4)
-	recent       [2]moldau.Timestamp // the timestamps of the last two records
-	published    inputProgress       // what the last commit told other tasks
-	deployment   deployment          // that commits the position
-	fedSinks     moldau.Timestamp    // the value of fedSinksEntry
-	run          runState            // where a run to the end of the input stops
-	watermark    moldau.Timestamp    // the lowest timestamp that is still expected
-	lanesChanged bool                // watermark must be derived again from those of the lanes
-	clock        sourceClock         // yields the watermark; only for an input topic
-	saved        savedLanes          // the lanes' positions, if they are too many for the offset metadata
+	epoch             ident.LeaderEpoch
+	purged            moldau.Offset       // records below this offset have been deleted
+	time              moldau.Timestamp    // partition time: the highest timestamp processed (ST-4)
+	recent            [2]moldau.Timestamp // the timestamps of the last two records
+	committedProgress inputProgress       // what the last commit told other tasks
+	deployment        deployment          // that commits the position
+	fedSinks          moldau.Timestamp    // the value of fedSinksEntry
+	run               runState            // where a run to the end of the input stops
+	watermark         moldau.Timestamp    // the lowest timestamp that is still expected
+	lanesChanged      bool                // watermark must be derived again from those of the lanes
+	clock             sourceClock         // yields the watermark; only for an input topic
+	saved             savedLanes          // the lanes' positions, if they are too many for the offset metadata
 
 	// A lane is the sequence of records that one upstream task (a writer) has put into a
 	// repartition partition. A header on the records names the writer. lanes[1+n] has the records

@@ -148,7 +148,7 @@ func (ft *Fetcher) collect(all *metrics) {
 		q.mu.Unlock()
 		// A task takes records out of the queue early to sort them by the upstream task that wrote
 		// them.
-		takenBytes := q.laneBytes.Load()
+		takenBytes := q.takenBytes.Load()
 		all.gauge("buffered_bytes", "Memory of the input records that are fetched but not yet processed.",
 			float64(queuedBytes+takenBytes), q.labels()...)
 	}

@@ -228,9 +228,9 @@ func (p *inputPartition) publish(ofTask map[string]*moldau.Timestamp, extras []e
 		// topic's watermark, the lowest timestamp that is still expected from it.
 		p.addClockEntries(all)
 	}
-	p.published = p.progress() // kept to tell whether there is anything new to commit
-	all.avoidPacking(extras, p.published)
-	return encodeMetadata(p.time, all, p.published)
+	p.committedProgress = p.progress() // kept to tell whether there is anything new to commit
+	all.avoidPacking(extras, p.committedProgress)
+	return encodeMetadata(p.time, all, p.committedProgress)
 }
 
 // encodeMetadata returns the offset metadata.

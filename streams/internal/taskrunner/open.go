@@ -107,7 +107,7 @@ func (t *Task) seek(p *inputPartition, bounds cluster.Bounds) {
 		from.Offset = bounds.LastStable
 	}
 	p.time = moldau.NoTimestamp
-	p.published = noProgress()
+	p.committedProgress = noProgress()
 	p.watermark = moldau.NoTimestamp
 	lacksOffset := true
 	var committed entries
@@ -116,7 +116,7 @@ func (t *Task) seek(p *inputPartition, bounds cluster.Bounds) {
 			decoded := decodeOffset(o)
 			from = decoded.Position
 			p.time = decoded.time
-			p.published = decoded.progress
+			p.committedProgress = decoded.progress
 			committed = decoded.entries
 			lacksOffset = false
 		}
@@ -130,14 +130,14 @@ func (t *Task) seek(p *inputPartition, bounds cluster.Bounds) {
 	p.epoch = from.Epoch
 	// recent normally has the timestamps of the last two records. They start at floor, the time
 	// from which the previous owner expected further records.
-	p.recent = [2]moldau.Timestamp{p.published.floor, p.published.floor}
+	p.recent = [2]moldau.Timestamp{p.committedProgress.floor, p.committedProgress.floor}
 	p.queue.mu.next = from
 	p.queue.committed.Store(int64(from.Offset))
 	p.queue.time.Store(int64(p.time))
 	t.StreamTime = max(t.StreamTime, p.time)
 	// A bounded run (App.RunToEnd) stops at the end of the existing input. p.run has that end
 	// offset and a number that tells successive runs apart, which is 0 outside of one.
-	p.run = p.published.run
+	p.run = p.committedProgress.run
 	switch {
 	case !i.config.Bounded:
 		p.run = noProgress().run // no end
@@ -155,7 +155,7 @@ func (t *Task) seek(p *inputPartition, bounds cluster.Bounds) {
 // per upstream task, after lane 0 for the records that name no writer. A partition that is no
 // longer ordered is still split if it was before, because its lanes may be at different offsets.
 func (t *Task) openLanes(p *inputPartition) {
-	positions := p.published.lanes
+	positions := p.committedProgress.lanes
 	if saved, ok := t.savedLanes[p.queue.TopicPartition]; ok {
 		positions = saved
 	}

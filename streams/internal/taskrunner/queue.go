@@ -26,7 +26,7 @@ type queue struct {
 	// The task's committed offset and partition time, for metrics.
 	committed, time atomic.Int64
 	waited          atomic.Int64 // nanoseconds for which the task has been waiting for this partition
-	laneBytes       atomic.Int64 // memory of the unprocessed records that the task has taken out
+	takenBytes      atomic.Int64 // memory of the unprocessed records that the task has taken out
 
 	drained      env.Signal        // wakes the fetcher when half of the queue is consumed
 	awaitedEpoch ident.LeaderEpoch // keeps the fetcher from logging a wait for the same leader twice

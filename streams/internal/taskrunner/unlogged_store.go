@@ -11,7 +11,7 @@ import (
 // inputOffsetSum returns the sum of the task's input positions.
 func (t *Task) inputOffsetSum() (sum moldau.Offset) {
 	for _, in := range t.inputs {
-		sum += offsetSum(in.position, in.published)
+		sum += offsetSum(in.position, in.committedProgress)
 	}
 	return sum
 }

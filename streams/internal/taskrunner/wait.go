@@ -47,8 +47,10 @@ func (t *Task) reportWait(processed int) {
 		} else {
 			p.queue.waited.Store(0)
 		}
-		if p.split != nil { // the task holds records of this partition, sorted by upstream task
-			p.queue.laneBytes.Store(int64(p.split.bytes))
+		// If the task splits the partition by upstream task, it takes records out of the queue before
+		// their turn. The metric of buffered bytes includes them.
+		if p.split != nil {
+			p.queue.takenBytes.Store(int64(p.split.bytes))
 		}
 	}
 	if awaited != nil && waited >= w.logAfter {

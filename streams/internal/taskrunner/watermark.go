@@ -241,10 +241,9 @@ func (t *Task) followWriters(p *inputPartition, s *progressSnapshot) {
 func (t *Task) updateProgress() {
 	for _, p := range t.inputs {
 		p.updatePosition() // to that of the slowest lane
-		// p.run is the state of a run to the end of the input, and p.published is what was last
-		// committed.
-		moved := moldau.Offset(p.queue.committed.Load()) != p.position || p.run != p.published.run
-		if moved || (p.source.publishesProgress() && !p.progress().equal(p.published)) {
+		// p.run is the state of a run to the end of the input.
+		moved := moldau.Offset(p.queue.committed.Load()) != p.position || p.run != p.committedProgress.run
+		if moved || (p.source.publishesProgress() && !p.progress().equal(p.committedProgress)) {
 			t.commitNeeded = true
 		}
 	}
