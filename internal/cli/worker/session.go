@@ -16,6 +16,9 @@ import (
 	"github.com/moldau/moldau/internal/admin"
 )
 
+// A queue is a share group. A worker has several runners. Each locks one record at a time, runs the
+// user's command for it, and acknowledges it according to the exit status.
+
 const (
 	// fetchTimeout is how long a broker that hangs can hold up a runner. It grows up to fetchTimeoutMax
 	// while fetches are slow, because a record whose download is cut short spends a delivery.
@@ -45,8 +48,8 @@ type delivery struct {
 	session    *session
 	lockExpiry time.Time // unless the session or the leadership ends first
 
-	failure      string // how its command has failed, if the record is at fault
-	attemptLimit int64  // of the queue; 0 if unknown
+	failure      string // the command's exit status or timeout, if that counts against the record
+	attemptLimit int64  // the queue's delivery count limit; 0 if unknown
 }
 
 // session is a share session with one broker (KIP-932). It is not safe for concurrent use.

@@ -37,8 +37,9 @@ var listenerKeys = []string{"listeners", "listener.security.protocol.map"}
 func (a *alteration) checkBrokerEntries() *apiError {
 	perBroker := a.res.Name != ""
 	for _, name := range slices.Sorted(slices.Values(a.set)) {
-		// The broker rejects a protection that it does not provide, a placeholder of a config
-		// provider that was not resolved, and a connection limit for a listener that it lacks.
+		// The broker rejects a restriction that it would not enforce, such as a topic policy class, a
+		// placeholder of a config provider that was not resolved, and a connection limit for a
+		// listener that it lacks.
 		unsupported := cmp.Or(
 			config.CheckProtection(name, a.after[name]),
 			config.CheckDynamicPlaceholder(name, a.after[name]),

@@ -91,7 +91,8 @@ func (e *QuotaEntity) Component(entityType string) *QuotaComponent {
 // Components is the inverse of NewQuotaEntity.
 func (e QuotaEntity) Components() (components []schema.QuotaEntity) {
 	for _, entityType := range [...]string{UserEntity, ClientIDEntity, IPEntity} {
-		switch c := *e.Component(entityType); {
+		c := *e.Component(entityType)
+		switch {
 		case c.Name != "":
 			components = append(components, schema.QuotaEntity{Type: entityType, Name: &c.Name})
 		case c.Present:

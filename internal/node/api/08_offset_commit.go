@@ -45,7 +45,7 @@ func offsetCommit(h *Handlers, c *server.Call, req *kmsg.OffsetCommitRequest) se
 	}
 	// startFanOut runs operations, here one, and responds once each has called done. Writes makes
 	// the coordinator reject the command while its log accepts no records.
-	return startFanOut(1, func(_ int, done func()) func() {
+	return startFanOut(1, func(_ int, done func()) (cancel func()) {
 		return submitGroupCommand(h, req.Group, coordinator.Writes, op.execute,
 			func(codes []errcode.Code, code errcode.Code) {
 				op.setResult(codes, code)

@@ -47,7 +47,7 @@ func offsetFetch(h *Handlers, c *server.Call, req *kmsg.OffsetFetchRequest) serv
 	results := make([]kmsg.OffsetFetchResponseGroup, len(req.Groups))
 	caller := *c // copied for authorization after the handler returns
 	// startFanOut starts one operation per group, and responds once each has called done.
-	return startFanOut(len(req.Groups), func(i int, done func()) func() {
+	return startFanOut(len(req.Groups), func(i int, done func()) (cancel func()) {
 		f := &offsetFetchOp{
 			handlers:      h,
 			call:          &caller,

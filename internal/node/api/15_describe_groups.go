@@ -32,7 +32,7 @@ func describeGroups(h *Handlers, c *server.Call, req *kmsg.DescribeGroupsRequest
 	// The journal is the history of a group's rebalances.
 	wantsJournal := wire.TaggedField(&req.UnknownTags, wire.JournalTag) != nil
 	// startFanOut starts one operation per group, and responds once each has called done.
-	return startFanOut(len(req.Groups), func(i int, done func()) func() {
+	return startFanOut(len(req.Groups), func(i int, done func()) (cancel func()) {
 		out := &resp.Groups[i]
 		reject := func(code errcode.Code) {
 			*out = kmsg.NewDescribeGroupsResponseGroup()

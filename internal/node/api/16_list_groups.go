@@ -31,7 +31,7 @@ func listGroups(h *Handlers, c *server.Call, req *kmsg.ListGroupsRequest) server
 	// startFanOut starts one operation per partition, and responds once each has called done.
 	// MostlyReads lets a command run even while the partition accepts no records. The ticket
 	// identifies the caller that awaits the reply.
-	return startFanOut(len(led), func(i int, done func()) func() {
+	return startFanOut(len(led), func(i int, done func()) (cancel func()) {
 		return h.submitToGroupPartition(led[i], coordinator.MostlyReads,
 			func(g *group.Groups, _ time.Time, ticket rsm.Ticket) group.Output {
 				return g.List(ticket, filter)

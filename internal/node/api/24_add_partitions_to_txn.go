@@ -54,9 +54,8 @@ func addPartitionsToTxn(h *Handlers, c *server.Call, req *kmsg.AddPartitionsToTx
 	}
 	im := h.Metadata.Image()
 	ops := make([]*addPartitionsOp, len(req.Transactions))
-	// startFanOut starts the operations that the response waits for. Each calls done when it ends,
-	// and returns a function that cancels it, or nil.
-	return startFanOut(len(ops), func(i int, done func()) func() {
+	// startFanOut starts the operations that the response waits for. Each calls done when it ends.
+	return startFanOut(len(ops), func(i int, done func()) (cancel func()) {
 		ops[i] = h.newAddPartitionsOp(c, im, &req.Transactions[i], txnVersion)
 		return ops[i].start(h, done)
 	}).respond(c, func() kmsg.Response {

@@ -43,8 +43,8 @@ func addOffsetsToTxn(h *Handlers, c *server.Call, req *kmsg.AddOffsetsToTxnReque
 			{Topic: ident.OffsetsTopic, Partition: coordinator.PartitionOf(req.Group, partitions)},
 		},
 	}
-	// The response waits for this one operation, which calls done and returns its cancel function.
-	return startFanOut(1, func(_ int, done func()) func() {
+	// The response waits for this one operation, which calls done when it ends.
+	return startFanOut(1, func(_ int, done func()) (cancel func()) {
 		// Writes marks a command that the coordinator rejects while it cannot append to its log.
 		// The ticket identifies this caller, to which the state machine may reply later.
 		return submitTxnCommand(h, add.ID, coordinator.Writes,

@@ -50,9 +50,8 @@ func writeTxnMarkers(h *Handlers, c *server.Call, req *kmsg.WriteTxnMarkersReque
 		h.awaitMarkerPartitions(c, req)
 	}
 	resp := kmsg.NewPtrWriteTxnMarkersResponse()
-	// startFanOut starts the operations that the response waits for. Each calls done when it ends,
-	// and returns a function that cancels it, or nil.
-	return startFanOut(len(req.Markers), func(i int, done func()) func() {
+	// startFanOut starts the operations that the response waits for. Each calls done when it ends.
+	return startFanOut(len(req.Markers), func(i int, done func()) (cancel func()) {
 		m := &req.Markers[i]
 		resp.Markers = append(resp.Markers, kmsg.WriteTxnMarkersResponseMarker{ProducerID: m.ProducerID})
 		rejectCode := errcode.None

@@ -23,9 +23,8 @@ import (
 func deleteGroups(h *Handlers, c *server.Call, req *kmsg.DeleteGroupsRequest) server.Pending {
 	resp := kmsg.NewPtrDeleteGroupsResponse()
 	resp.Groups = make([]kmsg.DeleteGroupsResponseGroup, len(req.Groups))
-	// startFanOut starts the operations that the response waits for. Each calls done when it ends,
-	// and returns a function that cancels it, or nil.
-	return startFanOut(len(req.Groups), func(i int, done func()) func() {
+	// startFanOut starts the operations that the response waits for. Each calls done when it ends.
+	return startFanOut(len(req.Groups), func(i int, done func()) (cancel func()) {
 		out := &resp.Groups[i]
 		out.Group = req.Groups[i]
 		if code := h.authorizeGroup(c, access.Delete, out.Group); code != errcode.None {

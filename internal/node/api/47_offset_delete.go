@@ -50,8 +50,8 @@ func offsetDelete(h *Handlers, c *server.Call, req *kmsg.OffsetDeleteRequest) se
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
-	// The response waits for this one operation, which calls done and returns its cancel function.
-	return startFanOut(1, func(_ int, done func()) func() {
+	// The response waits for this one operation, which calls done when it ends.
+	return startFanOut(1, func(_ int, done func()) (cancel func()) {
 		// Writes marks a command that the coordinator rejects while it cannot append to its log.
 		// The ticket identifies this caller, to which the state machine may reply later.
 		return submitGroupCommand(h, req.Group, coordinator.Writes,

@@ -26,9 +26,8 @@ func describeTransactions(h *Handlers, c *server.Call, req *kmsg.DescribeTransac
 	resp := kmsg.NewPtrDescribeTransactionsResponse()
 	resp.TransactionStates = make([]kmsg.DescribeTransactionsResponseTransactionState, len(req.TransactionalIDs))
 	caller := *c // copied for authorization after the handler returns
-	// startFanOut starts the operations that the response waits for. Each calls done when it ends,
-	// and returns a function that cancels it, or nil.
-	return startFanOut(len(req.TransactionalIDs), func(i int, done func()) func() {
+	// startFanOut starts the operations that the response waits for. Each calls done when it ends.
+	return startFanOut(len(req.TransactionalIDs), func(i int, done func()) (cancel func()) {
 		id := req.TransactionalIDs[i]
 		out := &resp.TransactionStates[i]
 		reject := func(code errcode.Code) {

@@ -25,9 +25,8 @@ func consumerGroupDescribe(h *Handlers, c *server.Call, req *kmsg.ConsumerGroupD
 	resp := kmsg.NewPtrConsumerGroupDescribeResponse()
 	resp.Groups = make([]kmsg.ConsumerGroupDescribeResponseGroup, len(req.Groups))
 	caller := *c // copied for authorization after the handler returns
-	// startFanOut starts the operations that the response waits for. Each calls done when it ends,
-	// and returns a function that cancels it, or nil.
-	return startFanOut(len(req.Groups), func(i int, done func()) func() {
+	// startFanOut starts the operations that the response waits for. Each calls done when it ends.
+	return startFanOut(len(req.Groups), func(i int, done func()) (cancel func()) {
 		out := &resp.Groups[i]
 		reject := func(code errcode.Code) {
 			*out = kmsg.NewConsumerGroupDescribeResponseGroup()

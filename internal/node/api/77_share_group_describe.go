@@ -24,9 +24,8 @@ func shareGroupDescribe(h *Handlers, c *server.Call, req *kmsg.ShareGroupDescrib
 	resp := kmsg.NewPtrShareGroupDescribeResponse()
 	resp.Groups = make([]kmsg.ShareGroupDescribeResponseGroup, len(ids))
 	caller := *c // copied for authorization after the handler returns
-	// Each group is described concurrently, and the response waits until all have called done. The
-	// function for a group returns a function that cancels its command, or nil.
-	return startFanOut(len(ids), func(i int, done func()) func() {
+	// Each group is described concurrently, and the response waits until all have called done.
+	return startFanOut(len(ids), func(i int, done func()) (cancel func()) {
 		// This checks that share groups are enabled, the permission, and the group ID.
 		if o := h.admitShareGroup(c, access.Describe, ids[i]); o.Code != errcode.None {
 			resp.Groups[i] = undescribedShareGroup(ids[i], o)

@@ -55,7 +55,7 @@ func streamsGroupHeartbeat(h *Handlers, c *server.Call, req *kmsg.StreamsGroupHe
 	var result group.StreamsResult
 	// The function runs on the group's coordinator, and pending completes with its reply.
 	// MostlyReads lets it run even while the coordinator's log accepts no records.
-	pending := startFanOut(1, func(_ int, done func()) func() {
+	pending := startFanOut(1, func(_ int, done func()) (cancel func()) {
 		return submitGroupCommand(h, req.Group, coordinator.MostlyReads,
 			func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 				return g.StreamsHeartbeat(now, ticket, hb)

@@ -27,9 +27,8 @@ func streamsGroupDescribe(h *Handlers, c *server.Call, req *kmsg.StreamsGroupDes
 	resp := kmsg.NewPtrStreamsGroupDescribeResponse()
 	resp.Groups = make([]kmsg.StreamsGroupDescribeResponseGroup, len(ids))
 	caller := *c // copied for authorization after the handler returns
-	// Each group is described concurrently, and the response waits until all have called done. The
-	// function for a group returns a function that cancels its command, or nil.
-	return startFanOut(len(ids), func(i int, done func()) func() {
+	// Each group is described concurrently, and the response waits until all have called done.
+	return startFanOut(len(ids), func(i int, done func()) (cancel func()) {
 		// This checks that streams groups are enabled, and the permission.
 		if o := h.admitStreamsGroup(c, access.Describe, ids[i]); o.Code != errcode.None {
 			resp.Groups[i] = undescribedStreamsGroup(ids[i], o)

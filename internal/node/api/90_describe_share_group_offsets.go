@@ -44,7 +44,7 @@ func describeShareGroupOffsets(h *Handlers, c *server.Call, req *kmsg.DescribeSh
 	resp.Groups = make([]shareOffsetsGroup, len(groups))
 	used := make([][]group.SharePartition, len(groups)) // the partitions of each group, from its coordinator
 	// startFanOut starts one operation per group. Each calls done when it ends.
-	pending := startFanOut(len(groups), func(i int, done func()) func() {
+	pending := startFanOut(len(groups), func(i int, done func()) (cancel func()) {
 		out := &resp.Groups[i]
 		out.GroupID = groups[i].GroupID
 		o := h.admitShareGroup(c, access.Describe, out.GroupID)

@@ -184,7 +184,7 @@ func startGroupCommand[T kmsg.Response](
 	command groupCommand,
 ) (q *fanOut, response func() kmsg.Response) {
 	var resp T
-	q = startFanOut(1, func(_ int, done func()) func() {
+	q = startFanOut(1, func(_ int, done func()) (cancel func()) {
 		return submitGroupCommand(h, id, mode, command, func(r T, code errcode.Code) {
 			resp = r
 			if code != errcode.None {

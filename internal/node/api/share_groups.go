@@ -48,7 +48,7 @@ func (h *Handlers) changeShareOffsets(
 	id string, command groupCommand,
 ) (pending *fanOut, result *group.ShareOffsetsResult) {
 	result = new(group.ShareOffsetsResult)
-	pending = startFanOut(1, func(_ int, done func()) func() {
+	pending = startFanOut(1, func(_ int, done func()) (cancel func()) {
 		return submitGroupCommand(h, id, coordinator.Writes, command,
 			func(r group.ShareOffsetsResult, code errcode.Code) {
 				*result = r

@@ -2,7 +2,8 @@
 //
 // Each event is one structured line in the node's log, or in a file of its own. Any client can
 // cause logins and denials, so their number is limited per client and in total, and a summary
-// counts the omitted ones. Changes of the metadata are never omitted.
+// counts the omitted ones. The limits apply per window of time, in which a client's (a source's)
+// repetitions of an event are omitted too. Changes of the metadata are never omitted.
 //
 // Callers must not pass secrets. The package truncates the strings that clients control, and the
 // log handlers escape them.
@@ -58,7 +59,7 @@ type Log struct {
 	omitted [eventEnd]atomic.Int64
 	mu      struct {
 		sync.Mutex
-		window *window // nil until an event starts the next one
+		window *window // the counts for the limits; nil until an event starts the next window
 	}
 }
 
@@ -68,7 +69,7 @@ func New(clock env.Clock, handler slog.Handler) *Log { return &Log{clock: clock,
 // Login records a successful authentication. mechanism is a SASL mechanism, or SSL for a client
 // certificate.
 func (l *Log) Login(c Client, mechanism string) {
-	if l.admit(source{Login, c.Principal, c.Host}, subject{c.Listener, mechanism}) {
+	if l.countAndAdmit(source{Login, c.Principal, c.Host}, dedupKey{c.Listener, mechanism}) {
 		l.write(Login, c, slog.String("mechanism", mechanism))
 	}
 }
@@ -79,7 +80,7 @@ func (l *Log) LoginFailed(c Client, mechanism string, cause error) {
 	// The client chooses the principal freely, so only its host identifies it.
 	c.Principal = truncate(c.Principal)
 	mechanism = truncate(mechanism)
-	if l.admit(source{event: LoginFailed, host: c.Host}, subject{c.Principal, mechanism}) {
+	if l.countAndAdmit(source{event: LoginFailed, host: c.Host}, dedupKey{c.Principal, mechanism}) {
 		l.write(LoginFailed, c, slog.String("mechanism", mechanism), slog.String("reason", truncate(cause.Error())))
 	}
 }
@@ -97,7 +98,7 @@ type Denial struct {
 // Denied records an action that was not authorized.
 func (l *Log) Denied(c Client, d Denial) {
 	resource := truncate(d.Resource)
-	if l.admit(source{Denied, c.Principal, c.Host}, subject{d.Operation, d.ResourceType, resource}) {
+	if l.countAndAdmit(source{Denied, c.Principal, c.Host}, dedupKey{d.Operation, d.ResourceType, resource}) {
 		l.write(Denied, c, slog.String("request", truncate(d.Request)), slog.String("operation", d.Operation),
 			slog.String("resource_type", d.ResourceType), slog.String("resource", resource),
 			slog.String("rule", truncate(d.Rule())))
@@ -133,7 +134,7 @@ func (l *Log) Changed(c Client, request string, outcome Outcome, ch Change) {
 	ch.Detail = truncate(ch.Detail)
 	if outcome != Requested {
 		l.total[Changed].Add(1)
-	} else if !l.admit(source{Changed, c.Principal, c.Host}, subject{request, ch.Resource, ch.Detail}) {
+	} else if !l.countAndAdmit(source{Changed, c.Principal, c.Host}, dedupKey{request, ch.Resource, ch.Detail}) {
 		return
 	}
 	l.write(Changed, c, slog.String("request", request), slog.String("resource_type", ch.ResourceType),
@@ -148,8 +149,11 @@ type Count struct {
 
 // Counts returns a Count for each type of event, or nothing for a nil Log.
 func (l *Log) Counts() (counts []Count) {
-	for e := Login; l != nil && e < eventEnd; e++ {
-		counts = append(counts, Count{e, l.total[e].Load(), l.omitted[e].Load()})
+	if l == nil {
+		return nil
+	}
+	for e := range eventEnd {
+		counts = append(counts, Count{Event: e, Total: l.total[e].Load(), Omitted: l.omitted[e].Load()})
 	}
 	return counts
 }
@@ -165,7 +169,7 @@ func (l *Log) write(e Event, c Client, attrs ...slog.Attr) {
 		r.AddAttrs(slog.String("listener", c.Listener))
 	}
 	r.AddAttrs(attrs...)
-	_ = l.handler.Handle(context.Background(), r) // File reports its own errors
+	_ = l.handler.Handle(context.Background(), r) // the audit file reports a failed write in the node's log
 }
 
 // fieldBytesMax limits each string of an event.

@@ -27,8 +27,8 @@ type source struct {
 	principal, host string
 }
 
-// subject holds the fields that distinguish the events of one source.
-type subject [3]string
+// dedupKey holds the fields that distinguish the events of one source.
+type dedupKey [3]string
 
 // window holds what has been written and omitted in one interval of windowLength.
 type window struct {
@@ -41,12 +41,12 @@ type window struct {
 // usage is what one source has caused in a window.
 type usage struct {
 	source
-	written []subject
+	written []dedupKey
 	omitted int64 // events that were only counted, not written
 }
 
-// admit counts an event and reports whether it should be written.
-func (l *Log) admit(from source, about subject) bool {
+// countAndAdmit counts an event and reports whether it should be written.
+func (l *Log) countAndAdmit(from source, key dedupKey) bool {
 	if l == nil {
 		return false
 	}
@@ -62,12 +62,12 @@ func (l *Log) admit(from source, about subject) bool {
 		limit = requestsPerSource
 	}
 	isShared := u.source != from // by the sources beyond sourcesMax
-	if isShared || len(u.written) == limit || slices.Contains(u.written, about) {
+	if isShared || len(u.written) == limit || slices.Contains(u.written, key) {
 		u.omitted++
 		l.omitted[from.event].Add(1)
 		return false
 	}
-	u.written = append(u.written, about)
+	u.written = append(u.written, key)
 	return true
 }
 

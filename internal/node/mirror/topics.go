@@ -18,12 +18,12 @@ import (
 )
 
 // A mirror copies topics from another cluster, the source, until a promotion or a failover makes
-// them writable here.
+// them writable here. A promotion first catches up with the source. A failover does without it, and
+// may truncate the topics to a snapshot: offsets at which no transaction is copied only in part.
 
 // copyTopics creates the topics and partitions that are new in the source, and updates the configs.
 func (t *task) copyTopics(ctx context.Context, source *sourceCluster) error {
-	// After a consistent failover, a new topic could hold parts of transactions that the others
-	// lack.
+	// A new topic could hold parts of transactions that the truncated topics lack.
 	if t.opt.Image().HasFailedOverToSnapshot(t.mirror.Name) {
 		return nil
 	}
@@ -136,7 +136,7 @@ func (t *task) deleteTopics(ctx context.Context, topics []*metadata.Topic) error
 	if len(topics) == 0 {
 		return nil
 	}
-	var tombstones []*kgo.Record // for the ends that an abandoned promotion has saved
+	var tombstones []*kgo.Record // for the end offsets that an abandoned promotion has saved
 	for _, topic := range topics {
 		tombstones = append(tombstones, t.endsRecord(topic.Name, nil /* ends */))
 	}

@@ -49,14 +49,14 @@ var errNoResponse = errors.New("no response")
 func (q *Quorum) runFetcher() {
 	f := &q.fetcher
 	if f.call != nil && q.now >= f.call.deadline {
-		q.failCall(fmt.Errorf("%s: %w", f.call.to, errNoResponse))
+		q.failFetcherCall(fmt.Errorf("%s: %w", f.call.to, errNoResponse))
 	}
 	switch {
 	case !q.needsFetch():
-		q.cancelCall()
+		q.cancelFetcherCall()
 	case f.call != nil || q.now < f.notBefore: // a request is in flight, or the backoff has not ended
 	case f.download != nil:
-		q.startCall(f.download.from, true /* toLeader */, &message{
+		q.startFetcherCall(f.download.from, true /* toLeader */, &message{
 			kind:       chunkRequest,
 			checkpoint: f.download.entryID,
 			position:   uint64(len(f.download.data)),
@@ -96,7 +96,7 @@ func (q *Quorum) sendFetch() {
 	m.contradicted = f.contradicted
 	if f.leader != nil && f.suspect == nil {
 		m.leader = f.leader
-		q.startCall(*f.leader, true /* toLeader */, m)
+		q.startFetcherCall(*f.leader, true /* toLeader */, m)
 		return
 	}
 	candidates := q.candidates()
@@ -109,7 +109,7 @@ func (q *Quorum) sendFetch() {
 	if f.suspect != nil && to.Address != f.suspect.Address {
 		m.leader = f.suspect // the response waits for another leader
 	}
-	q.startCall(to, false /* toLeader */, m)
+	q.startFetcherCall(to, false /* toLeader */, m)
 }
 
 // candidates returns the replicas that can be asked for the leader, each address once.
@@ -133,7 +133,7 @@ func (q *Quorum) candidates() []Voter {
 	return distinct
 }
 
-func (q *Quorum) startCall(to Voter, toLeader bool, request *message) {
+func (q *Quorum) startFetcherCall(to Voter, toLeader bool, request *message) {
 	// A request to a silent leader times out at about the time at which the voters replace it. The
 	// timeout then grows, so that a large response can pass a slow link.
 	timeout := q.opt.ElectionTimeout * 5 / 4
@@ -147,10 +147,10 @@ func (q *Quorum) startCall(to Voter, toLeader bool, request *message) {
 		case q.fetcher.call != c: // cancelled
 			return nil
 		case err != nil:
-			q.failCall(err)
+			q.failFetcherCall(err)
 			return nil
 		}
-		q.cancelCall()
+		q.cancelFetcherCall()
 		return q.handleResponse(c, m)
 	})
 }
@@ -170,18 +170,18 @@ func (q *Quorum) call(to Voter, request *message, done func(*message, error) err
 	})
 }
 
-func (q *Quorum) cancelCall() {
+func (q *Quorum) cancelFetcherCall() {
 	if c := q.fetcher.call; c != nil {
 		q.fetcher.call = nil
 		c.cancel()
 	}
 }
 
-// failCall handles a request that failed or timed out.
-func (q *Quorum) failCall(err error) {
+// failFetcherCall handles a request that failed or timed out.
+func (q *Quorum) failFetcherCall(err error) {
 	f := &q.fetcher
 	c := f.call
-	q.cancelCall()
+	q.cancelFetcherCall()
 	f.download = nil
 	f.lastError = err
 	timedOut := errors.Is(err, errNoResponse)
@@ -311,7 +311,7 @@ func (q *Quorum) startDownload(from Voter, m *pb.Message) {
 	meta := m.GetSnapshot().GetMetadata()
 	at := entryID{meta.GetIndex(), meta.GetTerm()}
 	if f.download == nil || f.download.entryID != at || f.download.from != from {
-		q.cancelCall()
+		q.cancelFetcherCall()
 		f.download = &download{entryID: at, from: from}
 	}
 	f.download.message = m

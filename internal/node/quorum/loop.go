@@ -68,7 +68,7 @@ func (q *Quorum) stop() {
 	for _, p := range q.inbox.close() {
 		p.finish(ErrStopped)
 	}
-	q.cancelCall()               // this replica's own fetch
+	q.cancelFetcherCall()        // this replica's own request to another one
 	for _, f := range q.parked { // the fetches that wait for news get an empty response
 		f.respond(q.encode(&message{kind: fetchResponse}))
 	}

@@ -36,7 +36,7 @@ func isNoSpace(err error) bool {
 // rejects commands and ignores Raft messages. A leader asks another voter to take over.
 func (q *Quorum) stall(rd raft.Ready, cause error) {
 	first := q.stalled == nil
-	q.stalled = &stalledReady{rd, q.now + noSpaceBackoff}
+	q.stalled = &stalledReady{ready: rd, retryAt: q.now + noSpaceBackoff}
 	if !first {
 		return
 	}
@@ -44,9 +44,9 @@ func (q *Quorum) stall(rd raft.Ready, cause error) {
 		"directory", q.opt.Dir, "error", cause)
 	// Entries already proposed may still be appended and committed, so their outcome is unknown.
 	q.failPending(fmt.Errorf("%w: %w: %w", ErrUnknownOutcome, ErrNoSpace, cause))
-	// A transfer of leadership and this replica's own fetch end too.
-	q.finishTransfer(ErrNoSpace)
-	q.cancelCall()
+	q.finishTransfer(ErrNoSpace) // of leadership, if one is in progress
+	// The fetcher pulls from other replicas for an observer, and for a voter that knows no leader.
+	q.cancelFetcherCall()
 	if q.isSoleVoter() {
 		return
 	}
@@ -56,7 +56,7 @@ func (q *Quorum) stall(rd raft.Ready, cause error) {
 		q.send([]*pb.Message{{Type: pb.MsgTimeoutNow.Enum(), From: &q.id, To: &successor, Term: new(q.saved.term)}})
 	}
 	q.stepDown()
-	q.keepalive.clear() // no heartbeats are repeated in the background either
+	q.keepalive.clear() // it would repeat the last heartbeat or response while the loop is blocked
 }
 
 // resume ends a stall.

@@ -17,6 +17,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
+// A mirror copies topics from another cluster, the source. Its snapshot is a set of offsets at which
+// no transaction is copied only in part. A failover can truncate the topics to it.
+
 const (
 	// interval is the time from one snapshot to the next, if the mirror keeps up.
 	interval = 10 * time.Second

@@ -84,7 +84,8 @@ func (b *markerBarrier) block() (drained <-chan struct{}) {
 func (b *markerBarrier) unblock() {
 	b.mu.Lock()
 	queued := b.mu.queued
-	b.mu.drained, b.mu.queued = nil, nil
+	b.mu.queued = nil
+	b.mu.drained = nil
 	b.mu.inFlight += len(queued)
 	b.mu.Unlock()
 	for _, write := range queued {

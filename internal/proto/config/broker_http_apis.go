@@ -22,8 +22,8 @@ type HTTPAPIs struct {
 	// Listener names the listener for clients whose logins the APIs accept. It is empty if they accept
 	// only client certificates.
 	Listener         string
-	RegistryBytesMax int64
-	RESTRequestsMax  int
+	RegistryBytesMax int64    // the total size beyond which the registry accepts no new schemas
+	RESTRequestsMax  int      // concurrent requests
 	AllowedHosts     []string // for the Host header, besides IP addresses, localhost and the node's own name
 }
 

@@ -47,7 +47,8 @@ func mayHaveIssued(issuer, cert *x509.Certificate) bool {
 func sortIdentities(identities []identity, now time.Time) {
 	// A lower rank is preferred.
 	rank := func(id identity) int {
-		switch leaf := id.chain[0]; {
+		leaf := id.chain[0]
+		switch {
 		case checkValidity(leaf, now) != nil:
 			return 3
 		case !allowsUsage(leaf, x509.ExtKeyUsageServerAuth):

@@ -68,11 +68,11 @@ func BeginFrame(dst []byte, h Header) []byte {
 	return AppendResponseHeader(append(dst, 0, 0, 0, 0), h.Key, h.Version, h.CorrelationID)
 }
 
-// EndFrame fills in the size prefix that BeginFrame reserved at the start of frame. omitted is the
-// number of bytes that belong to the frame but are sent from files (see FetchResponse).
-func EndFrame(frame []byte, omitted int) {
-	size := len(frame) - frameSizeLen + omitted
-	must.True(len(frame) >= frameSizeLen && omitted >= 0 && size <= math.MaxInt32,
-		"invalid frame size: %d bytes in memory and %d omitted", len(frame), omitted)
+// EndFrame fills in the size prefix that BeginFrame reserved at the start of frame. bytesFromFiles
+// is the number of bytes that belong to the frame but are sent from files (see FetchResponse).
+func EndFrame(frame []byte, bytesFromFiles int) {
+	size := len(frame) - frameSizeLen + bytesFromFiles
+	must.True(len(frame) >= frameSizeLen && bytesFromFiles >= 0 && size <= math.MaxInt32,
+		"invalid frame size: %d bytes in memory and %d omitted", len(frame), bytesFromFiles)
 	binary.BigEndian.PutUint32(frame, uint32(size))
 }

@@ -67,6 +67,6 @@ func AppendResponse(dst []byte, response kmsg.Response, correlation int32) []byt
 	at := len(dst)
 	dst = BeginFrame(dst, Header{Key: Key(response.Key()), Version: response.GetVersion(), CorrelationID: correlation})
 	dst = response.AppendTo(dst)
-	EndFrame(dst[at:], 0 /* omitted */)
+	EndFrame(dst[at:], 0 /* bytesFromFiles */)
 	return dst
 }

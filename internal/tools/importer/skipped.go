@@ -33,9 +33,13 @@ func (c *sourceCluster) unsupportedMetadata() []Skipped {
 		})
 	}
 	for name, level := range c.image.Features() {
-		if !slices.ContainsFunc(controller.SupportedFeatures(), func(f schema.Feature) bool { return f.Name == name }) {
-			list = append(list, Skipped{"feature", fmt.Sprintf("%s=%d", name, level),
-				"this version does not support the feature, and clients would rely on it"})
+		hasName := func(f schema.Feature) bool { return f.Name == name }
+		if !slices.ContainsFunc(controller.SupportedFeatures(), hasName) {
+			list = append(list, Skipped{
+				Kind:   "feature",
+				Name:   fmt.Sprintf("%s=%d", name, level),
+				Reason: "this version does not support the feature, and clients would rely on it",
+			})
 		}
 	}
 	slices.SortFunc(list, func(a, b Skipped) int { return strings.Compare(a.Kind+" "+a.Name, b.Kind+" "+b.Name) })
@@ -50,8 +54,11 @@ func (c *sourceCluster) splitConfigs(r metadata.Resource) (supported map[string]
 	for _, name := range slices.Sorted(maps.Keys(set)) {
 		if reason := configSkipReason(config.Scope(r.Type), name, set[name]); reason != "" {
 			shown := config.Redact(config.Scope(r.Type), name, set[name])
-			skipped = append(skipped,
-				Skipped{"config", strings.TrimPrefix(resourceName(r)+" "+name+"="+shown, " "), reason})
+			skipped = append(skipped, Skipped{
+				Kind:   "config",
+				Name:   resourceName(r) + " " + name + "=" + shown,
+				Reason: reason,
+			})
 			continue
 		}
 		supported[name] = set[name]
@@ -65,7 +72,8 @@ func configSkipReason(scope config.Scope, name, value string) string {
 		if config.IsSASLKey(name) {
 			return "a SASL setting must fit the node's static config; set it there, or with `moldau config set`"
 		}
-		// These reject a protection that Moldau does not provide, and an unresolved placeholder.
+		// These reject a restriction that Moldau would not enforce, such as a topic policy class, and
+		// a config provider's ${...} placeholder that was not resolved.
 		err := cmp.Or(
 			config.CheckProtection(name, value),
 			config.CheckDynamicPlaceholder(name, value),
@@ -101,12 +109,13 @@ func resourceName(r metadata.Resource) string {
 
 // strayReason explains why a partition directory does not match the metadata.
 func strayReason(found logdir.PartitionDir, t *metadata.Topic) string {
+	hasTopicID := found.TopicID != ident.TopicID{}
 	switch {
 	case found.Err != nil:
 		return found.Err.Error()
 	case t == nil:
 		return "the metadata has no such topic"
-	case found.TopicID != t.ID && found.TopicID != ident.TopicID{}:
+	case hasTopicID && found.TopicID != t.ID:
 		return fmt.Sprintf("the directory has topic id %v, but the topic of that name has id %v", found.TopicID, t.ID)
 	}
 	return "the topic has no such partition"
