@@ -113,12 +113,16 @@ func TestJoinWithHungBroker(t *testing.T) {
 			return v + row
 		}).To("out")
 		s := newTestApp(t, b, 3, "in", "rows", "out")
-		s.send("rows", 2, parseRecord("a=y@1"))
-		s.send("in", 2, parseRecord("a=x@2"))
+		key := "a"
+		for taskrunner.PartitionOf([]byte(key), 3) != 2 {
+			key += "a"
+		}
+		s.send("rows", 2, parseRecord(key+"=y@1"))
+		s.send("in", 2, parseRecord(key+"=x@2"))
 		runOnThreeBrokers(t, s, "ListOffsets")
 		<-time.After(10 * time.Second)
-		if got := s.outputs("out"); got != "a=xy@2" {
-			t.Errorf("got %q, want a=xy@2", got)
+		if got := s.outputs("out"); got != key+"=xy@2" {
+			t.Errorf("got %q, want %s=xy@2", got, key)
 		}
 	})
 }

@@ -6,24 +6,15 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/streams/internal/partitioning"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// Build gives a node a keyCheck if results depend on the partitions of the keys that it emits. A
-// keyCheck has these fields:
-//   - joined and merged say that the keys meet those of another topic, in a join or in a store.
-//   - queried names the stores in which interactive queries look the keys up. ofTable says that one
-//     of them is a table's.
-//   - store, if set, has keys that have passed the node earlier. They came from storeSources.
-//   - group has the source nodes whose records meet by key. Its isComputed is set if one of them
-//     reads a repartition topic, whose partitions the application computes.
-//
-// A keyLocator computes the partition of a key. The field source of a source node has its settings.
-
 // A join or a query that looks for a key in the wrong partition finds nothing, and nothing fails. So
-// a task checks the keys that such results depend on. See docs/adr/0054.
+// a task checks that the keys on which such results depend are where the declared partitioner places
+// them. Build gives a keyCheck to each node that emits such keys. See docs/adr/0054.
+//
+// The field source of a source node has its settings, such as its serdes.
 
 const (
 	// checkedStoredKeys is the number of a store's keys that a task checks when it opens. An earlier
@@ -77,33 +68,29 @@ func locatorOf[K any](t *taskrunner.Task, topic *checkedTopic) *keyLocator[K] {
 
 // checkKey checks a key that was read at offset, or from a store if offset is storedKey.
 func checkKey[K any](c *keyChecker, topic *checkedTopic, l *keyLocator[K], key K, offset moldau.Offset) {
-	encoded, encodeErr := l.encode(key)
-	if encodeErr == nil && len(encoded) == 0 {
+	encoded, err := l.encode(key)
+	if err == nil && len(encoded) == 0 {
 		return // librdkafka treats an empty key as null
 	}
-	if errors.Is(encodeErr, serde.ErrTemporary) {
-		c.task.Fail(c.node, encodeErr)
+	if errors.Is(err, serde.ErrTemporary) {
+		c.task.Fail(c.node, err)
 		return
 	}
-	if c.needsPlacementOf(topic) {
-		expected := l.partitioner.keyHash().Partition(encoded, topic.Partitions)
-		err := encodeErr
-		if l.partitioner.isFunction() {
-			expected, err = l.partitionOf(key, topic.Partitions)
-		}
-		if err != nil || expected != topic.Partition {
-			c.handleMisplaced(misplacedKey{topic, key, encoded, offset, expected, err})
-		}
+	expected := l.partitioner.keyHash().Partition(encoded, topic.Partitions)
+	if l.partitioner.isFunction() {
+		expected, err = l.partitionOf(key, topic.Partitions)
 	}
-	if !c.needsSamePartitioning {
+	if err == nil && expected == topic.Partition {
 		return
 	}
-	if encodeErr != nil { // the key can still be recognized in other partitions
-		encoded, encodeErr = l.encodeWith(unboxSerde[K](topic.transientKeys), key)
-	}
-	if encodeErr == nil {
-		c.compare(topic, encoded)
-	}
+	c.handleMisplaced(misplacedKey{
+		topic:    topic,
+		key:      key,
+		encoded:  encoded,
+		offset:   offset,
+		expected: expected,
+		err:      err,
+	})
 }
 
 // storedKey stands for the offset of a key that was found in a store.
@@ -114,26 +101,20 @@ type keyChecker struct {
 	*keyCheck
 	task *taskrunner.Task
 	node string
-	// needsExactPartition is set if results depend on each key being where the partitioner places
-	// it, because the application itself places the keys that it meets.
-	needsExactPartition bool
-	// needsSamePartitioning is set if results depend only on the topics being partitioned alike, by
-	// whatever partitioner.
-	needsSamePartitioning bool
-
-	topics   map[string]*checkedTopic // by name; shared by the task's checkers of a group
-	sample   *partitioning.Sample     // shared by all tasks; nil unless needsSamePartitioning
-	reported []*checkedTopic          // topics that have had a misplaced key
+	// meetsOtherTopics is set if the keys meet those of another topic, in a join or in a store.
+	// Otherwise only queries depend on them.
+	meetsOtherTopics bool
+	topics           map[string]*checkedTopic // by name; shared by the task's checkers of a group
+	reported         []*checkedTopic          // topics whose misplaced key has made the queries fail
 }
 
 // checkedTopic is the task's partition of a topic.
 type checkedTopic struct {
-	partitioning.Place
-	source        *node            // nil if the keys are not checked
-	locator       any              // a *keyLocator for the source's key type; nil until it is needed
-	transientKeys boxedSerde       // encodes keys only for comparisons in this process
-	fit           partitioning.Fit // which hashes explain the keys seen so far
-	checked       int              // counts the keys of a repartition topic
+	moldau.TopicPartition
+	Partitions int32 // the topic's partition count
+	source     *node // the source node that reads it; nil if the keys are not checked
+	locator    any   // a *keyLocator for the source's key type; nil until it is needed
+	checked    int   // counts the keys of a repartition topic
 }
 
 // shouldCheckNext reports whether the next key is to be checked, and counts it.
@@ -148,27 +129,18 @@ func (c *checkedTopic) shouldCheckNext() bool {
 // openKeyChecker returns the checker for the output of n, or nil if nothing depends on it.
 func openKeyChecker(t *taskrunner.Task, n *node) *keyChecker {
 	g := n.keyCheck.group
-	mayReadSeveralTopics := func() bool { return len(g.sources) > 1 || g.sources[0].source.pattern != nil }
-	meetsOthers := (n.keyCheck.joined || n.keyCheck.merged) && mayReadSeveralTopics()
-	if !meetsOthers && len(n.keyCheck.queried) == 0 {
+	mayReadSeveralTopics := len(g.sources) > 1 || g.sources[0].source.pattern != nil
+	meetsOtherTopics := n.keyCheck.joinedOrMerged && mayReadSeveralTopics
+	if !meetsOtherTopics && len(n.keyCheck.queried) == 0 {
 		return nil
 	}
 	newTopics := func() map[string]*checkedTopic { return make(map[string]*checkedTopic) }
 	c := &keyChecker{
-		keyCheck:              n.keyCheck,
-		task:                  t,
-		node:                  n.name,
-		needsExactPartition:   meetsOthers && g.isComputed,
-		needsSamePartitioning: meetsOthers && !g.isComputed,
-		topics:                taskrunner.Once(t, g, newTopics),
-	}
-	if c.needsSamePartitioning {
-		// The sample remembers the partitions of some keys, for all tasks of the instance.
-		sample, ok := t.Shared().Load(g)
-		if !ok {
-			sample, _ = t.Shared().LoadOrStore(g, partitioning.NewSample())
-		}
-		c.sample = sample.(*partitioning.Sample)
+		keyCheck:         n.keyCheck,
+		task:             t,
+		node:             n.name,
+		meetsOtherTopics: meetsOtherTopics,
+		topics:           taskrunner.Once(t, g, newTopics),
 	}
 	if c.store != nil {
 		t.Guard(c.node, c.checkStoredKeys) // an error or a panic fails the task
@@ -185,17 +157,14 @@ func (c *keyChecker) topic(name string) *checkedTopic {
 }
 
 func (c *keyChecker) addTopic(name string, source *node) *checkedTopic {
-	place := partitioning.Place{Topic: name, Partition: c.task.ID.Partition, Partitions: c.task.InputPartitions(name)}
-	topic := &checkedTopic{Place: place, fit: partitioning.NewFit(place.Partition, place.Partitions)}
+	topic := &checkedTopic{
+		TopicPartition: moldau.TopicPartition{Topic: name, Partition: c.task.ID.Partition},
+		Partitions:     c.task.InputPartitions(name),
+	}
 	c.topics[name] = topic
-	// A key cannot be misplaced in a topic with one partition. Its keys are still needed if they
-	// are compared with those of other input topics.
-	isCompared := !c.group.isComputed && len(c.group.sources) > 1
-	needsCheck := place.Partitions > 1 || (place.Partitions == 1 && isCompared)
-	if source != nil && needsCheck && !source.source.skipKeyCheck {
+	canBeMisplaced := topic.Partitions > 1
+	if source != nil && canBeMisplaced && !source.source.skipKeyCheck {
 		topic.source = source
-		// The model is the source whose serde defines the key bytes for the whole group.
-		topic.transientKeys = source.source.encoding.model.source.keys.bind(serde.Context{Usage: serde.Transient})
 	}
 	return topic
 }
@@ -256,24 +225,13 @@ func (c *keyChecker) checkStoredKeys() error {
 // misplacedStore is the key under which Instance.Shared holds the error for lookups in a store.
 type misplacedStore struct{ name string }
 
-// needsPlacementOf reports whether a further misplaced key of topic could have any effect.
-func (c *keyChecker) needsPlacementOf(topic *checkedTopic) bool {
-	mayStop := c.needsExactPartition || c.mayBeRouted()
-	return mayStop || !slices.Contains(c.reported, topic)
-}
-
-// mayBeRouted reports whether other instances forward their queries by the computed partition.
-func (c *keyChecker) mayBeRouted() bool { return c.ofTable && c.task.HasQueryEndpoint() }
-
 // handleMisplaced handles a key that is not where the partitioner places it. If a join or another
 // instance depends on that, it stops the application. If only queries in this process do, it makes
 // those fail instead, because the application may never make one.
-//
-// Input topics that only meet each other may share an undeclared partitioner, and compare may never see
-// enough keys to tell. They therefore get a warning. If they differ in a key, one of them has misplaced it.
 func (c *keyChecker) handleMisplaced(key misplacedKey) {
-	isRouted := c.mayBeRouted() && key.err == nil
-	if c.needsExactPartition || isRouted {
+	// Other instances forward their queries to the partition that they compute, if they can.
+	isRouted := c.ofTable && c.task.HasQueryEndpoint() && key.err == nil
+	if c.meetsOtherTopics || isRouted {
 		c.task.Stop(key.explain(c.task))
 		return
 	}
@@ -281,32 +239,8 @@ func (c *keyChecker) handleMisplaced(key misplacedKey) {
 		return
 	}
 	c.reported = append(c.reported, key.topic)
-	if c.needsSamePartitioning {
-		const msg = "a key is not where the declared partitioner places it"
-		c.task.WarnOnce(msg, key.topic.Topic, func() error { return key.explainRisk(c.task) })
-	}
-	if len(c.queried) == 0 {
-		return
-	}
 	err := key.explain(c.task)
 	for _, store := range c.queried {
 		c.task.Shared().LoadOrStore(misplacedStore{store}, err)
-	}
-}
-
-// compare looks for evidence that topic is not partitioned like the others of its group.
-func (c *keyChecker) compare(topic *checkedTopic, key []byte) {
-	// Merged topics may differ if they have no key in common, so only joins rely on the hashes. Two
-	// fits contradict each other if a known hash placed the keys of one but not those of the other.
-	if c.joined && topic.fit.Add(key) {
-		for _, other := range c.topics {
-			if topic.fit.Contradicts(&other.fit) || other.fit.Contradicts(&topic.fit) {
-				c.task.Stop(explainHashes(c.task, topic, other))
-				return
-			}
-		}
-	}
-	if other, found := c.sample.Add(key, topic.Place); found {
-		c.task.Stop(explainPlaces(key, topic.Place, other))
 	}
 }

@@ -11,14 +11,14 @@ import (
 )
 
 // These errors come from the check that keys are in the partitions where joins and queries look for
-// them. A checkedTopic is the task's partition of a topic, with the source node that reads it. Its
-// fit has the known hashes, such as murmur2 and CRC32, that agree with all keys seen so far.
+// them. A checkedTopic is the task's partition of a topic, with the source node that reads it.
 
 // Parts of the remedies.
 const (
 	repartitionRemedy = "call Repartition after Source, and then ToTable for a table"
-	resetRemedy       = "then reset the application, because its results so far may be wrong " +
-		"(the option SkipKeyCheck turns this check off)"
+	resetRemedy       = "then reset the application, because its results so far may be wrong"
+	skipRemedy        = "if the topics that meet are all input topics with the same partitioner and key bytes, " +
+		"nothing is wrong, and the option SkipKeyCheck of their sources turns this check off"
 )
 
 // misplacedKey is a key that is not in the partition that the application computes for it.
@@ -44,21 +44,12 @@ func (k misplacedKey) describe() string {
 func (k misplacedKey) explain(t *taskrunner.Task) error {
 	key := k.describe()
 	if k.err != nil {
-		return fmt.Errorf("cannot compute the partition of %s: %w; correct its serde or partitioner, or %s",
-			key, k.err, repartitionRemedy)
+		return fmt.Errorf("cannot compute the partition of %s: %w; correct its serde or partitioner, or %s (%s)",
+			key, k.err, repartitionRemedy, skipRemedy)
 	}
 	return fmt.Errorf("topic %s is not partitioned as declared: joins and queries would look for %s in partition %d "+
-		"of %d: %s; %s", k.topic.Topic, key, k.expected, k.topic.Partitions, k.findCause(t), resetRemedy)
-}
-
-// explainRisk is like explain for a topic that needs only be partitioned like the topics that it meets.
-func (k misplacedKey) explainRisk(t *taskrunner.Task) error {
-	const risk = "results are wrong unless all joined or merged topics are partitioned alike"
-	if k.err != nil {
-		return fmt.Errorf("%s: %w", risk, k.explain(t))
-	}
-	return fmt.Errorf("%s: %s belongs in partition %d of %d: %s. If the topics differ, %s",
-		risk, k.describe(), k.expected, k.topic.Partitions, k.findCause(t), copartitionRemedy)
+		"of %d: %s; %s (%s)",
+		k.topic.Topic, key, k.expected, k.topic.Partitions, k.findCause(t), resetRemedy, skipRemedy)
 }
 
 // findCause examines the bytes of this key and those that follow it.
@@ -84,8 +75,8 @@ func (k misplacedKey) findCause(t *taskrunner.Task) string {
 	case isAsDeclared:
 		return "its producer encoded it differently than the application does now; " + repartitionRemedy
 	case hashes != 0:
-		return fmt.Sprintf("the %d keys that were examined fit %v; give the source the option %s",
-			len(keys), hashes, optionFor(hashes))
+		return fmt.Sprintf("the keys that were examined (%d) fit %v; if that is the producers' hash, "+
+			"give the source the option %s", len(keys), hashes, optionFor(hashes))
 	case !declared.isFunction():
 		if n := declared.keyHash().FindOtherCount(keys, topic.Partition, topic.Partitions); n > 0 {
 			return fmt.Sprintf("the keys fit a topic of %d partitions, so partitions were added to it; %s",
@@ -123,28 +114,3 @@ func (c *checkedTopic) hashesOf(keys [][]byte) (hashes partitioning.Set) {
 func optionFor(hashes partitioning.Set) string {
 	return fmt.Sprintf("streams.HashPartitioner(streams.%v)", slices.Collect(hashes.All())[0])
 }
-
-// explainHashes returns the error for joined topics whose keys fit different hashes.
-func explainHashes(t *taskrunner.Task, a, b *checkedTopic) error {
-	describe := func(topic *checkedTopic) string {
-		hashes := topic.hashesOf(topic.fetchKeys(t, 0 /* from */))
-		switch {
-		case topic.fit.Hashes != 0:
-			return fmt.Sprintf("the keys of %s fit %s", topic.Topic, optionFor(topic.fit.Hashes))
-		case hashes != 0:
-			return fmt.Sprintf("some keys of %s are encoded or placed differently", topic.Topic)
-		}
-		return fmt.Sprintf("the keys of %s fit no known partitioner", topic.Topic)
-	}
-	return fmt.Errorf("joined topics %s and %s are not co-partitioned: %s, but %s; %s",
-		a.Topic, b.Topic, describe(a), describe(b), copartitionRemedy)
-}
-
-// explainPlaces returns the error for a key that two topics have in different partitions.
-func explainPlaces(key []byte, a, b partitioning.Place) error {
-	return fmt.Errorf("topics %s and %s are not co-partitioned: they have key %.100q in partition %d of %d and in "+
-		"partition %d of %d, because their producers use different partitioners or key encodings, or partitions were "+
-		"added; %s", a.Topic, b.Topic, key, a.Partition, a.Partitions, b.Partition, b.Partitions, copartitionRemedy)
-}
-
-const copartitionRemedy = "for both topics, " + repartitionRemedy + "; " + resetRemedy

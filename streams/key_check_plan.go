@@ -15,18 +15,15 @@ import (
 // keyGroup is a set of sources whose records meet by key, in joins or after a merge.
 type keyGroup struct {
 	sources []*node
-	// isComputed is set if one of them is a repartition topic. The application then computes the
-	// partitions of keys, and all topics must agree with it. Otherwise they need only agree with
-	// each other.
-	isComputed bool
 }
 
 // keyCheck describes the check of the keys that a node emits. That node is the last one before an
 // operator that keeps state by key, so records that a filter drops are not checked.
 type keyCheck struct {
-	group  *keyGroup
-	joined bool // the keys are looked up in another input, or the reverse
-	merged bool // they share a store with the keys of another topic
+	group *keyGroup
+	// joinedOrMerged is set if the keys are looked up in another input, or the reverse, or if they
+	// share a store with the keys of another topic.
+	joinedOrMerged bool
 	// queried has the named stores in which queries look these keys up. ofTable is set if one is a
 	// table's, whose keys certainly are those of its input.
 	queried []string
@@ -55,14 +52,15 @@ func (n *node) isPlacedByKey() bool {
 }
 
 // needsCopartitioning reports whether the sources of n must have the same partition count and
-// partitioner: n is a join, or keeps state for a merge with a repartitioned stream.
+// partitioner: n is a join, or keeps state for a merge. The exception is a merge of input topics with
+// SkipKeyCheck, which may have no key in common.
 func (n *node) needsCopartitioning() bool {
 	if len(n.joinedWith) > 0 {
 		return true
 	}
 	sources := filterNodes(reachable((*node).declaredParents, n), func(n *node) bool { return n.source != nil })
-	hasInternal := slices.ContainsFunc(sources, func(n *node) bool { return n.internal })
-	return n.isKeyed() && len(n.stores) > 0 && len(sources) > 1 && hasInternal
+	isChecked := slices.ContainsFunc(sources, func(n *node) bool { return n.internal || !n.source.skipKeyCheck })
+	return n.isKeyed() && len(n.stores) > 0 && len(sources) > 1 && isChecked
 }
 
 // upstream returns n and the nodes whose records it receives or looks up, without crossing a topic
@@ -95,7 +93,6 @@ func planKeyChecks(nodes []*node) {
 			groupOf[sources[at]] = g
 			if sources[at].isPlacedByKey() {
 				g.sources = append(g.sources, sources[at])
-				g.isComputed = g.isComputed || sources[at].internal
 			}
 		}
 		g.chooseEncodings()
@@ -182,8 +179,9 @@ func addKeyChecks(n *node, stores []*storeSpec, groupOf map[*node]*keyGroup) {
 			site.keyCheck = &keyCheck{group: groupOf[source]}
 		}
 		c := site.keyCheck
-		c.joined = c.joined || len(n.joinedWith) > 0
-		c.merged = c.merged || (n.isKeyed() && len(stores) > 0 && hasSeveralTopics)
+		isJoin := len(n.joinedWith) > 0
+		storesMerge := n.isKeyed() && len(stores) > 0 && hasSeveralTopics
+		c.joinedOrMerged = c.joinedOrMerged || isJoin || storesMerge
 		for _, s := range stores {
 			// The key serde is known for the buffer of a stream-stream join and for a queryable
 			// store.

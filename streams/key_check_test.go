@@ -11,12 +11,14 @@ import (
 	"github.com/twmb/franz-go/pkg/sr/srfake"
 
 	"github.com/moldau/moldau/internal/proto/record"
-	"github.com/moldau/moldau/streams/internal/logtest"
+	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/internal/cluster/memory"
 	"github.com/moldau/moldau/streams/internal/partitioning"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/streams/serde/registry"
 	"github.com/moldau/moldau/streams/serde/registry/avro"
+	"github.com/moldau/moldau/streams/state"
 )
 
 // In these tests, topics a and b have four partitions and one record for each of 100 keys.
@@ -172,25 +174,30 @@ func TestKeysThatMeetARepartitionedStream(t *testing.T) {
 	}
 }
 
-// TestKeysOfTwoInputTopics has no repartition topic, so any partitioner is right if both topics use it.
+// TestKeysOfTwoInputTopics has no repartition topic. No task can tell whether the topics share an
+// undeclared partitioner, so that is an error too.
 func TestKeysOfTwoInputTopics(t *testing.T) {
 	t.Parallel()
 	for name, meet := range meetings {
 		for _, c := range []struct {
-			name string
-			a, b placement
-			want string
+			name   string
+			a, b   placement
+			option SourceOption // of both sources
+			want   string
 		}{
-			{"both CRC32", byCRC32, byCRC32, ""},
-			{"both custom", byNumber, byNumber, ""},
-			{"both grown", byGrownTopic, byGrownTopic, ""},
-			{"two hashes", byCRC32, byMurmur2, "are not co-partitioned"},
-			{"hash and custom", byMurmur2, byNumber, "are not co-partitioned"},
-			{"two custom", byTens, byNumber, "are not co-partitioned"},
+			{"both CRC32", byCRC32, byCRC32, nil, "streams.HashPartitioner(streams.CRC32)"},
+			{"both declared CRC32", byCRC32, byCRC32, HashPartitioner(CRC32), ""},
+			{"both custom", byNumber, byNumber, nil, "SkipKeyCheck"},
+			{"both custom, unchecked", byNumber, byNumber, SkipKeyCheck(), ""},
+			{"two hashes", byCRC32, byMurmur2, nil, "topic a is not partitioned as declared"},
+			{"two hashes, one declared", byCRC32, byMurmur2, HashPartitioner(CRC32), "topic b is not partitioned"},
+			{"hash and custom", byMurmur2, byNumber, nil, "topic b is not partitioned as declared"},
 		} {
 			t.Run(name+"/"+c.name, func(t *testing.T) {
 				b := NewBuilder()
-				meet(stringSource(b, "a"), stringSource(b, "b"))
+				first := Source(b, "a", serde.String, serde.String, c.option)
+				second := Source(b, "b", serde.String, serde.String, c.option)
+				meet(first, second)
 				s := newKeyApp(t, b)
 				s.fill("a", plainName, c.a)
 				s.fill("b", plainName, c.b)
@@ -200,58 +207,50 @@ func TestKeysOfTwoInputTopics(t *testing.T) {
 	}
 }
 
-// TestMismatchInOnePartition is what an instance with a single task sees. The table was loaded by an
-// earlier run.
-func TestMismatchInOnePartition(t *testing.T) {
+// TestOneMisplacedKey is what an instance with a single task may see of topics that differ.
+func TestOneMisplacedKey(t *testing.T) {
 	t.Parallel()
-	b := NewBuilder()
-	meetings["stream-table"](stringSource(b, "a"), stringSource(b, "b"))
-	s := newKeyApp(t, b)
-	sendToOne := func(topic string, place placement) {
-		for n := range keyCount {
-			if place(plainName(n), n) == 1 {
-				s.send(topic, 1, record.Record{Key: plainName(n), Value: []byte("v"), Timestamp: 1})
-			}
-		}
-	}
-	sendToOne("b", byCRC32)
-	s.processAll()
-	s.restartQueried()
-	sendToOne("a", byMurmur2)
-	s.expectOutcome("the keys of b fit streams.HashPartitioner(streams.CRC32)")
-}
-
-// TestMismatchWithFewKeys is what an instance with a single task sees if the keys are too few to tell
-// whether both topics use one unknown partitioner.
-func TestMismatchWithFewKeys(t *testing.T) {
-	t.Parallel()
-	const warning = "a key is not where the declared partitioner places it"
+	key := plainName(7)
 	for name, meet := range meetings {
-		for hash, wantWarnings := range map[partitioning.Hash]int{partitioning.Murmur2: 0, partitioning.CRC32: 1} {
-			t.Run(fmt.Sprint(name, "/", hash), func(t *testing.T) {
+		for _, topic := range []string{"a", "b"} {
+			t.Run(name+"/"+topic, func(t *testing.T) {
 				b := NewBuilder()
 				meet(stringSource(b, "a"), stringSource(b, "b"))
 				s := newKeyApp(t, b)
-				var log strings.Builder
-				s.config.Logger = logtest.To(func(msg string, err error) { fmt.Fprintln(&log, msg, err) })
-				s.restartQueried()
-				for n := range 20 {
-					r := record.Record{Key: plainName(n), Value: []byte("v"), Timestamp: 1}
-					if hash.Partition(r.Key, keyPartitions) == 1 {
-						s.send("a", 1, r)
-					}
-					if byMurmur2(r.Key, n) == 1 {
-						s.send("b", 1, r)
-					}
-				}
-				s.processAll()
-				warnings := strings.Count(log.String(), warning+" topic=a")
-				remedies := strings.Count(log.String(), "streams.HashPartitioner(streams.CRC32)")
-				if warnings != wantWarnings || remedies != wantWarnings {
-					t.Errorf("want %d warnings with the remedy in:\n%s", wantWarnings, &log)
-				}
+				wrongPartition := (byMurmur2(key, 0) + 1) % keyPartitions
+				s.send(topic, wrongPartition, record.Record{Key: key, Value: []byte("v"), Timestamp: 1})
+				s.expectOutcome("topic " + topic + " is not partitioned as declared")
 			})
 		}
+	}
+}
+
+// TestMergeOfDifferentPartitionCounts has each key where its own topic's count places it.
+func TestMergeOfDifferentPartitionCounts(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		option      SourceOption
+		wantRefusal bool
+	}{
+		"checked":   {wantRefusal: true},
+		"unchecked": {option: SkipKeyCheck()},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := NewBuilder()
+			first := Source(b, "a", serde.String, serde.String, test.option)
+			second := Source(b, "b", serde.String, serde.String, test.option)
+			meetings["merge"](first, second)
+			c := memory.New()
+			topics := []cluster.Topic{{Name: "a", Partitions: 2}, {Name: "b", Partitions: 4}, {Name: "out", Partitions: 1}}
+			if err := c.CreateTopics(t.Context(), topics); err != nil {
+				t.Fatal(err)
+			}
+			config := taskrunner.Config{Application: application, InstanceID: "p", Engine: state.NewMemory()}
+			err := taskrunner.New(c, mustQuery(b.Build()).Plan(), config).StartManual(t.Context())
+			if strings.Contains(fmt.Sprint(err), "they have 2 and 4 partitions") != test.wantRefusal {
+				t.Errorf("the start returned %v", err)
+			}
+		})
 	}
 }
 
@@ -274,7 +273,8 @@ func TestKeysThatDoNotMatter(t *testing.T) {
 	})
 	t.Run("merged without common keys", func(t *testing.T) {
 		b := NewBuilder()
-		stringSource(b, "a").Merge(stringSource(b, "b")).GroupByKey().Count(Materialized("n"))
+		unchecked := Source(b, "b", serde.String, serde.String, SkipKeyCheck())
+		stringSource(b, "a").Merge(unchecked).GroupByKey().Count(Materialized("n"))
 		s := newKeyApp(t, b)
 		s.fill("a", plainName, byMurmur2)
 		s.fill("b", func(n int) []byte { return plainName(-n - 1) }, byCRC32)
@@ -465,21 +465,19 @@ func TestRegistryKeysOfOtherProducers(t *testing.T) {
 	}
 }
 
-// TestEncodingsOfTwoInputTopics joins topics whose producers both encode keys unlike the application.
+// TestEncodingsOfTwoInputTopics joins topics whose producers encode the same keys differently.
 func TestEncodingsOfTwoInputTopics(t *testing.T) {
 	t.Parallel()
 	formatted := func(format string) func(int) []byte {
 		return func(n int) []byte { return fmt.Appendf(nil, format, n) }
 	}
-	for format, want := range map[string]string{`{"ID": "k%d"}`: "", `{ "ID":"k%d" }`: "are not co-partitioned"} {
-		b := NewBuilder()
-		keys := serde.JSON[structKey]()
-		JoinTable(Source(b, "a", keys, serde.String), TableSource(b, "b", keys, serde.String), joinWithBar).To("out")
-		s := newKeyApp(t, b)
-		s.fill("a", formatted(format), byMurmur2)
-		s.fill("b", formatted(`{"ID": "k%d"}`), byMurmur2)
-		s.expectOutcome(want)
-	}
+	b := NewBuilder()
+	keys := serde.JSON[structKey]()
+	JoinTable(Source(b, "a", keys, serde.String), TableSource(b, "b", keys, serde.String), joinWithBar).To("out")
+	s := newKeyApp(t, b)
+	s.fill("a", formatted(`{ "ID":"k%d" }`), byMurmur2)
+	s.fill("b", formatted(`{"ID":"k%d","Kind":""}`), byMurmur2)
+	s.expectOutcome("the producer encodes it as")
 }
 
 // TestRepartitionedTableKeepsTheLatestRow has the versions of each row in different partitions, as

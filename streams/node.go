@@ -42,6 +42,10 @@ type node struct {
 	async       bool                     // it is AsyncMapValues
 	synchronous bool                     // its asynchronous calls must not overlap, because order matters downstream
 
+	// Its failures. Config.OnFailure cannot skip them if it needsEveryRecord.
+	needsEveryRecord bool // a table would stay wrong if it missed one
+	undoesOldValues  bool // it takes back the old value of each table change, so it must have seen that value
+
 	// Its keys.
 	rekeyed  bool      // the keys that it emits may not be those by which its input was partitioned
 	keyCheck *keyCheck // verifies the partitions of the keys that it emits; may be nil

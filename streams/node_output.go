@@ -14,7 +14,15 @@ type nodeOutput[K, V any] struct {
 // sibling nodes also receive.
 func (o *nodeOutput[K, V]) addChild(n *node, open func(*taskrunner.Task) func(*Record[K, V])) {
 	connect(o.node, n)
-	o.children = append(o.children, open)
+	o.children = append(o.children, func(t *taskrunner.Task) func(*Record[K, V]) {
+		handle := open(t)
+		if !o.node.separatesFailures() {
+			return handle
+		}
+		return func(r *Record[K, V]) {
+			t.CallOperator(n.name, n.needsEveryRecord, func() { handle(r) })
+		}
+	})
 }
 
 // open returns a handler that forwards a record to all children in task t, and traces it if tracing

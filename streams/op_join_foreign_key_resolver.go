@@ -56,7 +56,7 @@ func (j *foreignKeyJoin[K, L, F, R, O]) openResolver(
 }
 
 func (rr *responseResolver[K, L, F, R, O]) resolve(r *Record[[]byte, subscriptionResponse]) error {
-	key, err := decodeLossless(rr.primaryKeys, r.Key)
+	key, err := rr.primaryKeys.Decode(r.Key)
 	if err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func (rr *responseResolver[K, L, F, R, O]) resolve(r *Record[[]byte, subscriptio
 	if left.ok {
 		right := Opt[R]{ok: len(r.Value.value) > 0 || internal.isEmptyRow}
 		if right.ok {
-			if right.value, err = decodeLossless(rr.rightValues, r.Value.value); err != nil {
+			if right.value, err = rr.rightValues.Decode(r.Value.value); err != nil {
 				return err
 			}
 		}
@@ -108,15 +108,6 @@ func (rr *responseResolver[K, L, F, R, O]) resolve(r *Record[[]byte, subscriptio
 	}
 	rr.next(&rr.out)
 	return nil
-}
-
-// decodeLossless decodes a part of a response. Config.OnFailure cannot skip the response if that fails.
-func decodeLossless[T any](s serde.Serde[T], b []byte) (v T, err error) {
-	err = taskrunner.DecodeLossless(func() (err error) {
-		v, err = s.Decode(b)
-		return err
-	})
-	return v, err
 }
 
 // isCurrent reports whether a response is for the current foreign key of the left row. prefix is

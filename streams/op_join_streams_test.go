@@ -170,7 +170,7 @@ func TestCopartitioning(t *testing.T) {
 	}
 	if _, err := begin(false); err == nil ||
 		!strings.Contains(err.Error(),
-			"joined topics clicks and users are not co-partitioned: they have 2 and 3 partitions") {
+			"topics clicks and users are not co-partitioned: they have 2 and 3 partitions") {
 		t.Errorf("unexpected result: %v", err)
 	}
 }

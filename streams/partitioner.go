@@ -92,9 +92,10 @@ func HashPartitioner(h Hash) interface {
 }
 
 // SkipKeyCheck turns off the check that the keys of a source are in the partitions where joins and
-// queries look for them. By default a misplaced key stops the application, or logs a warning if the
-// joined topics may be partitioned alike. With this option, results that depend on such a key are
-// wrong without notice. docs/develop/streams/tables.md describes the check.
+// queries look for them. By default a misplaced key stops the application. With this option,
+// results that depend on such a key are wrong without notice. It suits joined input topics that share
+// a partitioner which cannot be declared, and merged topics that have no key in common. Those may then
+// also differ in their partition counts. docs/develop/streams/tables.md describes the check.
 func SkipKeyCheck() interface {
 	SourceOption
 	TableSourceOption

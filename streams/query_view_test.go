@@ -114,7 +114,7 @@ func TestViewErrors(t *testing.T) {
 		partitions int32 // of the table's topic; the stream's has 1
 	}{
 		"pass it to WithStores": {false, 1},
-		"joined topics local and in are not co-partitioned: they have 2 and 1": {true, 2},
+		"topics local and in are not co-partitioned: they have 2 and 1": {true, 2},
 	} {
 		topology, err := lookupTopology(c.connect).Build()
 		if err != nil {

@@ -75,6 +75,7 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 	// The graph derives how records are ordered by event time. It has a Flow for each source, which
 	// says for which other sources its records wait.
 	graph := newFlowGraph(t.subs)
+	graph.markUnskippableNodes()
 	plan := &taskrunner.Plan{AdaptFailureHandler: func(f any) func(taskrunner.Failure) taskrunner.FailureAction {
 		return adaptFailureHandler(f.(func(Failure) FailureAction))
 	}}

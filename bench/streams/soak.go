@@ -42,10 +42,12 @@ func (soak) measure(ctx context.Context, t *trial) (m measurement, err error) {
 	records := 0
 	words := zipf(100_000) // picks one of 100,000 words, with a Zipf distribution
 	from := started.Add(-soakSpeedup * length)
+	partitionOf := keyPartitioner(partitions)
 	// A generator makes record n of a topic and chooses its partition.
 	f := generator(func(r *rand.Rand, n int) (int, loadgen.Record) {
 		at := from.Add(time.Duration(n) * time.Second * soakSpeedup / soakRate)
-		return n % partitions, loadgen.Record{Key: numbered("key-", n), Value: numbered("word-", words(r, n)), Time: at}
+		key := numbered("key-", n)
+		return partitionOf(key), loadgen.Record{Key: key, Value: numbered("word-", words(r, n)), Time: at}
 	})
 	var peaks [4]int64 // of each quarter
 	tick := time.NewTicker(soakTick)

@@ -211,10 +211,11 @@ func lines(words keyChooser) generator {
 // keyed generates records that are partitioned by key. Their timestamps precede those that
 // withTimestamps assigns.
 func keyed(keys keyChooser, value string) generator {
+	partitionOf := keyPartitioner(partitions)
 	return func(r *rand.Rand, n int) (int, loadgen.Record) {
-		key := keys(r, n)
-		return key % partitions, loadgen.Record{
-			Key:   numbered("key-", key),
+		key := numbered("key-", keys(r, n))
+		return partitionOf(key), loadgen.Record{
+			Key:   key,
 			Value: []byte(value),
 			Time:  baseTime.Add(-time.Hour),
 		}

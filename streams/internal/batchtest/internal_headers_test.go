@@ -183,10 +183,11 @@ func TestSplitBatchesKeepUserHeaders(t *testing.T) {
 // A dead letter has the headers of the Failure.
 func TestFailuresHaveNoInternalHeaders(t *testing.T) {
 	t.Parallel()
-	lookUpGroups := func(in loopInput, add func(sum, v int64) int64) *generatedStream {
+	failBehindGroups := func(in loopInput) *generatedStream {
 		rows := in.stream().ToTable(streams.TimeToLive(readLife), streams.Materialized("rows"))
-		groups := streams.GroupTable(rows, func(key string, v int64) (string, int64) { return key, v })
-		return lookUp(in.stream(), generatedTable{Table: groups.Reduce(add, add)})
+		totals := sumOfRows(rows)
+		totals.ToStream().ForEach(func(string, int64) { panic(errors.ErrUnsupported) })
+		return lookUp(in.stream(), generatedTable{Table: totals})
 	}
 	for name, c := range map[string]struct {
 		topology func(loopInput) *generatedStream
@@ -195,9 +196,7 @@ func TestFailuresHaveNoInternalHeaders(t *testing.T) {
 		"rejected copy": {rejects: true, topology: func(in loopInput) *generatedStream {
 			return lookUpAs(in.stream().Stream, func(v int64) int64 { return v }, serde.Int64)
 		}},
-		"consumed change": {topology: func(in loopInput) *generatedStream {
-			return lookUpGroups(in, func(_, _ int64) int64 { panic(errors.ErrUnsupported) })
-		}},
+		"consumed change": {topology: failBehindGroups},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -213,8 +212,6 @@ func TestFailuresHaveNoInternalHeaders(t *testing.T) {
 				got = append(got, fmt.Sprint(headerKeys(f.Raw.Headers)))
 				return taskrunner.FailureAction{Skip: true}
 			})
-			r.sendAt("in0", "a", 2000) // Reduce calls no function for the first row
-			r.settle()
 			for n, key := range internalHeaderKeys() {
 				got = nil
 				r.sendWithHeader("in0", key, 2000+int64(n))

@@ -86,7 +86,7 @@ func TestUndecodableInternalRecordsStopTheTask(t *testing.T) {
 			for _, topic := range in.topics[:len(in.topics)-1] { // the last one is the output
 				r.sendAt(topic, keyOfPartition0(), 1000)
 			}
-			r.expectInternalLoss("previous")
+			r.expectInternalLoss("unknown format")
 		})
 	}
 }

@@ -20,7 +20,7 @@ func TestKeyInTwoPartitions(t *testing.T) {
 	r.put("in", 1, minute(1), "a")
 	i := r.instances[0]
 	err := i.runner.RunUntilIdle(i.now())
-	if !strings.Contains(fmt.Sprint(err), "are not co-partitioned") {
+	if !strings.Contains(fmt.Sprint(err), "topic in is not partitioned as declared") {
 		t.Errorf("got the error %v", err)
 	}
 }

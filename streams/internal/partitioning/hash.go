@@ -1,11 +1,12 @@
 // Package partitioning has the hashes by which Kafka's clients choose the partition of a key, and
-// gathers evidence of how the keys of a topic were placed.
+// finds out how the keys of a topic were placed.
 package partitioning
 
 import (
 	"encoding/binary"
 	"hash/crc32"
 	"iter"
+	"slices"
 	"strings"
 )
 
@@ -41,6 +42,24 @@ func (h Hash) sum(key []byte) uint32 {
 		return fnv1a(key) & 0x7fffffff
 	}
 	return murmur2(key) & 0x7fffffff
+}
+
+// maxCountFactor limits the partition counts that FindOtherCount tries, relative to the actual one.
+const maxCountFactor = 4
+
+// FindOtherCount looks for a partition count other than n that explains why keys are in partition.
+// With that count, h must place the first key there, and also each key that it does not place there
+// with n. The result is 0 if there is no such count.
+func (h Hash) FindOtherCount(keys [][]byte, partition, n int32) int32 {
+	for count := max(2, partition+1); count <= maxCountFactor*n; count++ {
+		isMisplaced := func(key []byte) bool {
+			return h.Partition(key, count) != partition && h.Partition(key, n) != partition
+		}
+		if count != n && h.Partition(keys[0], count) == partition && !slices.ContainsFunc(keys, isMisplaced) {
+			return count
+		}
+	}
+	return 0
 }
 
 // Set is a set of hashes.

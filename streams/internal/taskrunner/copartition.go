@@ -66,9 +66,8 @@ func (i *Instance) checkCopartitioning() error {
 				case one.Internal && one.Partitions == 0:
 					return i.partitionMismatchError(first, want, n)
 				default:
-					return fmt.Errorf("joined topics %s and %s are not co-partitioned: "+
-						"they have %d and %d partitions; send one "+
-						"of them through Repartition",
+					return fmt.Errorf("joined or merged topics %s and %s are not co-partitioned: "+
+						"they have %d and %d partitions; send one of them through Repartition",
 						first, name, want, n)
 				}
 			}

@@ -165,13 +165,17 @@ func (t *Task) handleFailure(in *Input) error {
 			action = t.worker.instance.decide(f)
 		}
 	}
+	if t.failure.isUnskippable && !action.Retry {
+		f.Err = skippedUpdateError(f.Err)
+		action = FailureAction{}
+	}
 	switch {
 	case action.Retry:
 		return &retryError{t, f} // makes the worker roll back and process the record again
 	case !action.Skip:
 		return t.worker.instance.withRemedy(f.wrap(), f)
 	}
-	t.failure.err = nil
+	t.failure = operatorFailure{}
 	t.commitNeeded = true // to commit the offset after the skipped record
 	t.worker.instance.countSkipped(f, t.worker.now)
 	if action.DeadLetter == "" || in == nil {

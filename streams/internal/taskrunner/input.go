@@ -131,7 +131,7 @@ func (t *Task) decode(in *Input) error {
 	}
 	if in.source.Lossless {
 		decode := call
-		call = func() error { return DecodeLossless(decode) }
+		call = func() error { return decodeLossless(decode) }
 	}
 	if err := call(); err != nil {
 		return t.Retrier("the source", 0 /* retries */).Retry(err, call)

@@ -40,16 +40,6 @@ func (t *Task) Stop(err error) {
 	}
 }
 
-// WarnOnce logs a warning, unless the instance has already logged it for the topic. It calls cause only
-// if it logs.
-func (t *Task) WarnOnce(msg, topic string, cause func() error) {
-	type warning struct{ msg, topic string }
-	_, logged := t.Shared().LoadOrStore(warning{msg, topic}, true)
-	if !logged {
-		t.worker.instance.log(msg, cause(), "topic", topic)
-	}
-}
-
 // maxFetchedKeys limits the result of FetchKeys.
 const maxFetchedKeys = 100
 

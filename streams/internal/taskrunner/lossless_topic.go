@@ -11,15 +11,16 @@ import (
 //   - A table or a view would stay wrong without a message between its operators: a change of a grouped
 //     table, a subscription or a response of a foreign-key join, or a marker.
 //
+// The operators that send and receive those messages must lose nothing either; see CallOperator.
 // For changelogs, see checkChangelogRejection, and for lane positions, saveLanePositions.
 
-// ErrInternalLoss means that a record cannot pass a lossless topic unchanged, because of its serde or because
-// a broker rejects it. Such a record is never skipped.
+// ErrInternalLoss means that a record cannot pass a lossless topic unchanged, because of its serde, because
+// a broker rejects it, or because an operator fails to send or apply it. Such a record is never skipped.
 var ErrInternalLoss = errors.New("an internal topic would change or lose a record")
 
-// DecodeLossless calls decode for a record of a lossless topic. A failure other than a temporary one is an
+// decodeLossless calls decode for a record of a lossless topic. A failure other than a temporary one is an
 // ErrInternalLoss.
-func DecodeLossless(decode func() error) error {
+func decodeLossless(decode func() error) error {
 	err := Try(decode)
 	if err == nil || isTemporary(err) {
 		return err
@@ -35,4 +36,37 @@ func losslessRejectionError(err error, source *Source) error {
 		remedy += ", or put Repartition before the operator to skip such records, or set Config.ArrivalOrder"
 	}
 	return fmt.Errorf("%w: %w; %s", ErrInternalLoss, err, remedy)
+}
+
+// CallOperator passes the current record to an operator, through call. needsEveryRecord says that
+// the operator would keep a wrong result without the record, so its failure cannot be skipped. A
+// panic ends only this call, so the operator's siblings still get the record.
+func (t *Task) CallOperator(node string, needsEveryRecord bool, call func()) {
+	earlier := t.failure // of a sibling, or of the caller
+	if needsEveryRecord {
+		t.failure = operatorFailure{} // only a record's first failure is kept, and it must not hide this one
+	}
+	defer func() {
+		if p := recover(); p != nil {
+			t.failWithPanic(node, p)
+		}
+		if t.Failed() && !t.failure.isClassified {
+			t.failure.isClassified = true
+			t.failure.isUnskippable = needsEveryRecord
+		}
+		overridesEarlier := t.failure.isUnskippable && !earlier.isUnskippable
+		if earlier.err != nil && !overridesEarlier {
+			t.failure = earlier
+		}
+	}()
+	call()
+}
+
+// skippedUpdateError wraps the failure of an operator that needs every record.
+func skippedUpdateError(err error) error {
+	if errors.Is(err, ErrInternalLoss) {
+		return err
+	}
+	return fmt.Errorf("%w: %w; a table would stay wrong if this update were skipped, so make the function or "+
+		"the serde accept the row, and restart the application", ErrInternalLoss, err)
 }

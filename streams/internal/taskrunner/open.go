@@ -86,7 +86,7 @@ func (t *Task) close() error {
 	t.cancel()
 	t.goroutines.Wait()
 	t.closed = true
-	t.failure.err = nil // an earlier error has already been reported
+	t.failure = operatorFailure{} // an earlier error has already been reported
 	for _, c := range t.closers {
 		t.Guard(c.node, func() error {
 			if err := c.f(); err != nil {

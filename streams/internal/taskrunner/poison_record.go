@@ -79,6 +79,8 @@ func (t *Task) markPoisonRecord(in *Input) bool {
 	t.uncommitted.poisonHandled = true
 	t.worker.commitAt = time.Time{} // commit at once
 	t.Fail("store "+t.search.cause.store, t.search.cause.err)
+	// A detour only delays a stream's record. The other lossless topics have the updates of a table.
+	t.failure.isUnskippable = in.source.Lossless && !in.source.Flow.IsDetour
 	return true
 }
 

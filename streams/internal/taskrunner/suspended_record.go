@@ -82,7 +82,7 @@ func (t *Task) Resume(s SuspendedRecord, node string, f func() error) {
 	current := t.recordContext()
 	currentFailure := t.failure
 	t.setRecordContext(s)
-	t.failure.err = nil
+	t.failure = operatorFailure{}
 	t.Guard(node, f)
 	fatal := t.handleFailure(s.blamed())
 	if t.fatal == nil {

@@ -111,6 +111,10 @@ type uncommittedWork struct {
 type operatorFailure struct {
 	err  error  // nil if nothing has failed
 	node string // the operator that failed; meaningless if err is nil
+	// isClassified says that CallOperator has set isUnskippable for the operator that failed. The
+	// operators upstream of it then leave it as it is.
+	isClassified  bool
+	isUnskippable bool
 }
 
 // Store returns the task's store with the given name, or nil.
@@ -358,7 +362,7 @@ func (t *Task) RunIsolated(node string, send func()) {
 	t.worker.pacer.emitted++ // the pacer sizes the next commit by this count
 	recordFailure := t.failure
 	outer := t.update
-	t.failure.err = nil
+	t.failure = operatorFailure{}
 	t.update = bufferedUpdate{active: true, row: t.worker.pending.TakeRowName()}
 	callback := func(moldau.Timestamp) error {
 		send()
