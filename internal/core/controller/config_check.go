@@ -73,7 +73,7 @@ func (a *alteration) checkBrokerEntries() *apiError {
 			return apiErrorf(errcode.InvalidRequest,
 				"%s can only be changed for one listener: write listener.name.LISTENER.%s", name, name)
 		}
-		if apiErr := a.checkThreads(k); apiErr != nil {
+		if apiErr := a.checkThreads(name, k); apiErr != nil {
 			return apiErr
 		}
 	}
@@ -93,18 +93,20 @@ func (a *alteration) checkBrokerEntries() *apiError {
 var threadKeys = []string{"background.threads", "log.cleaner.threads", "num.io.threads", "num.network.threads",
 	"num.recovery.threads.per.data.dir", "num.replica.fetchers"}
 
-func (a *alteration) checkThreads(k *config.Key) *apiError {
+// checkThreads checks the entry name, which is the name of k with or without a listener prefix.
+func (a *alteration) checkThreads(name string, k *config.Key) *apiError {
 	if !slices.Contains(threadKeys, k.Name) {
 		return nil
 	}
-	current, err := strconv.Atoi(a.layers(a.before).Effective(k).Value)
+	value := cmp.Or(a.before[name], a.layers(a.before).Effective(k).Value)
+	current, err := strconv.Atoi(strings.TrimSpace(value))
 	if err != nil {
 		return nil // the current value is invalid, so allow replacing it
 	}
-	next, err := strconv.Atoi(strings.TrimSpace(a.after[k.Name]))
+	next, err := strconv.Atoi(strings.TrimSpace(a.after[name]))
 	if err != nil || next < 1 || next > 2*current || next < current/2 {
 		return apiErrorf(errcode.InvalidRequest, "%s must be between half and double its current value %d, not %.20s",
-			k.Name, current, a.after[k.Name])
+			name, current, a.after[name])
 	}
 	return nil
 }
