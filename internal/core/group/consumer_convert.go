@@ -33,7 +33,7 @@ func (op *consumerOp) upgradeFromClassic() *rejection {
 			"cannot upgrade classic group %s: it has %d members and the limit for a consumer group is %d",
 			op.id, len(members), op.cfg.Consumers.MembersMax)
 	}
-	op.deleteClassicGroup()
+	op.writeClassicTombstone()
 	for _, m := range members {
 		info, assigned, err := m.toConsumerMember(before.protocol, op.cluster)
 		if err != nil {
@@ -92,9 +92,10 @@ func (op *consumerOp) awaitRevocation(m *consumer) {
 	}
 }
 
-// deleteClassicGroup writes the classic group's tombstone. Members that are blocked in JoinGroup or
-// SyncGroup are told to rejoin, and then find the consumer group.
-func (op *groupOp) deleteClassicGroup() {
+// dismissClassicRequests tells the members that are blocked in JoinGroup or SyncGroup to rejoin, so
+// that they find the group's new type. It also forgets the pending member IDs. This cannot be
+// undone, so the request that replaces the classic group must be past its last check.
+func (op *groupOp) dismissClassicRequests() {
 	classic := op.classicOp()
 	for _, m := range classic.members {
 		classic.respondToJoin(m, &kmsg.JoinGroupResponse{
@@ -105,7 +106,13 @@ func (op *groupOp) deleteClassicGroup() {
 		classic.failSync(m, errcode.RebalanceInProgress)
 	}
 	classic.pendingMembers = nil
-	if classic.exists() || classic.state == Preparing { // the initial delay can outlast the last member
+}
+
+// writeClassicTombstone deletes the classic group, unless it has nothing but pending member IDs.
+func (op *groupOp) writeClassicTombstone() {
+	classic := &op.classicGroup
+	isRebalancing := classic.state == Preparing // the initial delay can outlast the last member
+	if classic.persisted || len(classic.members) > 0 || isRebalancing {
 		op.appendRecord(&GroupMetadataRecord{ID: op.id})
 	}
 }

@@ -67,6 +67,9 @@ func (op *consumerOp) handleHeartbeat(hb *Heartbeat) (*kmsg.ConsumerGroupHeartbe
 	if rej != nil {
 		return nil, rej
 	}
+	if !op.hasConsumerRecords() { // this request replaces the classic group
+		op.dismissClassicRequests()
+	}
 	op.maybeBumpEpoch(changed || !op.working.persisted) // a new group needs its epoch record
 	op.maybeUpdateTarget()
 	before := op.working.members[id].assigned
@@ -92,7 +95,7 @@ func (op *consumerOp) ensureConsumerGroup(joins bool) *rejection {
 	case len(op.classicGroup.members) > 0:
 		return op.upgradeFromClassic()
 	}
-	op.deleteClassicGroup()
+	op.writeClassicTombstone()
 	return nil
 }
 

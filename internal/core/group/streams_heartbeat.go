@@ -181,7 +181,8 @@ func (op *streamsOp) handleHeartbeat(hb *StreamsHeartbeat, reported assignor.Tas
 // a new assignment.
 func (op *streamsOp) prepareJoin(hb *StreamsHeartbeat) (changed bool) {
 	if op.streamsGroup() == nil {
-		op.deleteClassicGroup()
+		op.writeClassicTombstone()
+		op.dismissClassicRequests()
 		op.writeTargetEpoch(0 /* computedAt */) // the first members wait in the initial epoch
 	}
 	if !op.working.isRunning() {
