@@ -97,8 +97,8 @@ var simulatedTierMutants = []mutant{
 	{
 		name:    "tier-clone-has-no-grace",
 		bug:     "the clone of a stopped cluster deletes objects at once",
-		oldText: "own == k.inherited && k.inheritsObjects,",
-		newText: "false,",
+		oldText: "isFirstSinceStart && k.inheritsObjects,",
+		newText: "isFirstSinceStart && false,",
 		tests:   simulatedTiering,
 	},
 	{

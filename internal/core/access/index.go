@@ -154,11 +154,16 @@ func (ix *Index) applicable(r Resource, name string) iter.Seq[[]*entry] {
 		if wildcard := n.find(Wildcard); wildcard != nil && !yield(wildcard.literal) {
 			return
 		}
-		for path := name; n != nil && yield(n.prefixed); n, path = n.child(path) {
-			if path == "" {
+		rest := name // the part of the name below n
+		for n != nil {
+			if !yield(n.prefixed) {
+				return
+			}
+			if rest == "" {
 				yield(n.literal)
 				return
 			}
+			n, rest = n.child(rest)
 		}
 	}
 }

@@ -54,7 +54,7 @@ func newAssignmentBuilder(members []Member, partitions map[ident.TopicID]int32) 
 			if _, ok := slices.BinarySearchFunc(members[m].Topics, t, CompareTopics); !ok {
 				continue
 			}
-			owners := ab.owners[topicIndex[t]]
+			owners := ab.owners[topicIndex[t]] // ab.topics has every subscribed topic, even without partitions
 			for _, p := range list {
 				if int(p) < len(owners) && owners[p] == noMember {
 					owners[p] = int32(m)

@@ -18,7 +18,7 @@ const changeBytesMax = 6 << 20
 // changeBatch collects the partition changes of one command. A partition may be changed only once.
 type changeBatch struct {
 	im       *metadata.Image
-	sessions *Sessions // may be nil
+	sessions *Sessions // nil means that no broker is suspected or has reported its logs
 	// brokers holds the registrations as they will be after the command. It is only used for lookups.
 	brokers map[ident.BrokerID]*metadata.Broker
 	// lostRecords reports whether a replica may have lost records in a restart. It is set only by a
@@ -97,7 +97,9 @@ func (b *changeBatch) reconcile() {
 
 // isSettled reports, without allocating, that reconcile certainly has nothing to change in p.
 func (b *changeBatch) isSettled(p *metadata.Partition) bool {
-	if len(p.Replicas) == 1 && p.Leader == p.Replicas[0] { // a sole replica always stays the leader
+	// Unlike in Kafka, a sole replica stays the leader in the metadata, so that a restart needs no
+	// record per partition. Clients see no leader while its broker is fenced (ADR 0024).
+	if len(p.Replicas) == 1 && p.Leader == p.Replicas[0] {
 		return true
 	}
 	extra := p.ReassignmentAndELR() // Original has the replicas from before a running reassignment

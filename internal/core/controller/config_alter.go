@@ -351,8 +351,9 @@ func checkTopic(im *metadata.Image, name string, emptyNameCode errcode.Code) *ap
 	return nil
 }
 
-// checkBroker rejects a broker resource that names another broker. An empty name is the
-// cluster-wide default.
+// checkBroker rejects a broker resource that names another broker than the one to which the client
+// sent the request. env.Config is the config of that broker, even if it has forwarded the request
+// to the controller. An empty name is the cluster-wide default.
 func checkBroker(env Env, name string) *apiError {
 	if name == "" {
 		return nil

@@ -72,8 +72,8 @@ func (c *partitionChange) assignDirectory(b *metadata.Broker, dir ident.Director
 	wasOnline := c.isOnline(b.ID)
 	online := b.DirectoryOnline(dir)
 	if !wasOnline {
-		// Remove the replica from the ISR and ELR, in case an earlier change was too large to do
-		// that.
+		// The replica may still be in the ISR or ELR: if the failure of its directory affected more
+		// partitions than fit into one entry of the metadata log, the rest are updated later.
 		c.settle()
 	}
 	if !wasOnline && online { // the replica starts empty

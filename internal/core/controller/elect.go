@@ -84,13 +84,16 @@ func electOne(batch *changeBatch, tp moldau.TopicPartition, kind int8) *apiError
 		return apiErrorf(errcode.ElectionNotNeeded, "preferred leader %d is already the leader", leader)
 	case kind == electPreferred && !c.isFitToLead(p.Replicas[0]): // the controller suspects its health
 		return apiErrorf(errcode.PreferredLeaderNotAvailable, "%v", batch.sessions.Verdict().Suspect(p.Replicas[0]))
-	case kind == electPreferred && !c.electPreferred():
+	case kind == electPreferred && !c.canElectPreferred():
 		return apiErrorf(errcode.PreferredLeaderNotAvailable,
 			"preferred leader %d is not in the ISR, is fenced or is shutting down", p.Replicas[0])
 	case kind == electUnclean && leader != ident.NoBroker:
 		return apiErrorf(errcode.ElectionNotNeeded, "broker %d leads the partition", leader)
 	case batch.full():
 		return tooLarge(len(batch.recs)+1, "elections")
+	}
+	if kind == electPreferred {
+		c.leader = p.Replicas[0]
 	}
 	c.forceUnclean = kind == electUnclean
 	c.settle() // elects a leader if there is none
@@ -105,13 +108,10 @@ func electOne(batch *changeBatch, tp moldau.TopicPartition, kind int8) *apiError
 	return nil
 }
 
-// electPreferred makes the first replica the leader, and reports whether that is possible.
-func (c *partitionChange) electPreferred() bool {
-	if c.firstAvailable(c.isr) != c.replicas[0] || !c.isFitToLead(c.replicas[0]) {
-		return false
-	}
-	c.leader = c.replicas[0]
-	return true
+// canElectPreferred reports whether the first replica is in the ISR, available and healthy.
+func (c *partitionChange) canElectPreferred() bool {
+	preferred := c.replicas[0]
+	return c.firstAvailable(c.isr) == preferred && c.isFitToLead(preferred)
 }
 
 // preferredElectionsMax limits the leaderships that ElectPreferred moves at once.
@@ -130,7 +130,8 @@ func ElectPreferred(im *metadata.Image, s *Sessions) []schema.Record {
 			continue
 		}
 		c := batch.change(t, n)
-		if c.electPreferred() {
+		if c.canElectPreferred() {
+			c.leader = c.replicas[0]
 			c.commit()
 		}
 		if len(batch.recs) == preferredElectionsMax {

@@ -89,7 +89,10 @@ const producerIDGapBlocks = 1 << 16
 // next ones and then lost that change. A log from that time would drop a new producer's batches as
 // duplicates. A single broker reports a LostHistory before it allocates any.
 func ProducerIDFloor(im *metadata.Image, random uint64) ident.ProducerID {
-	if im.BrokerCount() <= 1 || im.NextProducerID() == 0 {
+	// A new cluster starts at ID 0, as in Kafka. One that has lost its very first allocation looks
+	// the same, and relies on the LostHistory of the broker that has used those IDs.
+	isNewCluster := im.NextProducerID() == 0
+	if im.BrokerCount() <= 1 || isNewCluster {
 		return 0
 	}
 	return im.NextProducerID() + ident.ProducerID(random%producerIDGapBlocks)*producerIDBlockSize

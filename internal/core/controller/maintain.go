@@ -27,8 +27,10 @@ func Maintain(im *metadata.Image, s *Sessions, env Env) []schema.Record {
 	if recs := Upgrade(im, env.VoterVersions); len(recs) > 0 {
 		return recs
 	}
-	// A tiered topic that has become read-only needs a gap in its leader epochs.
-	if recs := skipRemainingEpochs(im); len(recs) > 0 {
+	// A topic whose remote objects another cluster has come to own skips many leader epochs, so
+	// that the two clusters do not write different records in one epoch. Topics that did not fit
+	// into the batch of that change were marked instead.
+	if recs := skipEpochsOfMarkedTopics(im); len(recs) > 0 {
 		return recs
 	}
 	batch := newChangeBatch(im, s)

@@ -25,6 +25,8 @@ import (
 // set of offsets at which no transaction is copied only in part.
 
 // skippedRangesMax limits the ranges of skipped offsets that the metadata keeps for a partition.
+// The mirror skips offsets that the source has deleted before they were copied. The ranges tell the
+// operator what is missing, and only the latest are kept.
 const skippedRangesMax = 8
 
 // ChangeMirror checks a change of a mirror or its topics, and returns the result and the metadata
@@ -46,7 +48,11 @@ func changeMirror(im *metadata.Image, c *wire.MirrorChange, env Env, now time.Ti
 	if im.Mirror(c.Mirror) == nil {
 		return nil, apiErrorf(errcode.ResourceNotFound, "there is no mirror %.100q", c.Mirror)
 	}
-	if c.TaskEpoch != 0 && im.IsMirrorTaskFenced(c.Mirror, c.TaskEpoch) {
+	// Each mirror has a task on one broker, which follows the source's topics and groups. Its epoch
+	// fences a task that has been replaced. The changes of operators and of partition leaders have
+	// no epoch.
+	isFromTask := c.TaskEpoch != 0
+	if isFromTask && im.IsMirrorTaskFenced(c.Mirror, c.TaskEpoch) {
 		return nil, apiErrorf(errcode.FencedLeaderEpoch, "epoch %d of the task of mirror %q has ended",
 			c.TaskEpoch, c.Mirror)
 	}
@@ -242,7 +248,7 @@ func setMirrorState(im *metadata.Image, c *wire.MirrorChange, env Env, now time.
 		next.ChangedMs = now.UnixMilli()
 		batch.recs = append(batch.recs, &next)
 		// A topic that becomes writable with all its records no longer needs its snapshot.
-		if leavesSnapshot(t.Mirror, &next) {
+		if isSnapshotObsolete(t.Mirror, &next) {
 			batch.recs = append(batch.recs, &schema.TopicSnapshot{TopicID: t.ID, Remove: true})
 		}
 		for index := range t.Partitions {
@@ -309,6 +315,8 @@ func changeMirrorPartition(im *metadata.Image, c *wire.MirrorChange) ([]schema.R
 	case wire.SkipMirrorOffsets:
 		p.Skipped = withRange(p.Skipped, c.Skipped)
 	case wire.NoteSourceEpoch:
+		// SourceEpoch is the source's leader epoch in which it has served copied records. It is
+		// stored plus 1, so that 0 means unknown.
 		p.NextSourceEpoch = max(p.NextSourceEpoch, c.SourceEpoch+1)
 	default:
 		p.Stopped = cmp.Or(p.Stopped, c.Reason) // the first reason stays
@@ -361,6 +369,7 @@ func resumeMirrorTopics(im *metadata.Image, c *wire.MirrorChange) ([]schema.Reco
 	if apiErr != nil {
 		return nil, apiErr
 	}
+	// The metadata log rejects the records as a whole if they exceed the size of an entry.
 	batch := newChangeBatch(im, nil /* sessions */)
 	for _, t := range topics {
 		if resumed := t.Mirror.MirrorTopic; resumed.Stopped != "" {

@@ -45,7 +45,7 @@ func commitMirrorSnapshot(im *metadata.Image, c *wire.MirrorChange) ([]schema.Re
 	for t := range im.MirrorTopics(c.Mirror) {
 		isDeleted := slices.Contains(c.DeletedTopics, t.ID) // in the source
 		switch {
-		case !t.Mirror.Copies():
+		case !t.Mirror.Copies(): // its promotion or failover has begun, so it gets no new snapshot
 		case isDeleted && t.Mirror.Snapshot != nil: // it keeps all its records in a failover
 			recs = append(recs, &schema.TopicSnapshot{TopicID: t.ID, Remove: true})
 		case !isDeleted && t.Mirror.Snapshot == nil && !c.Snapshot.Provisional:
@@ -91,7 +91,7 @@ func failOverToSnapshot(im *metadata.Image, c *wire.MirrorChange, env Env, now t
 	start := wire.MirrorChange{Mirror: c.Mirror, State: schema.Promoting, Failover: true}
 	var snapshots []schema.Record
 	for t := range im.MirrorTopics(c.Mirror) {
-		if !t.Mirror.ReadOnly() || t.Mirror.Failover { // it is writable, or already failing over
+		if !t.Mirror.ReadOnly() || t.Mirror.Failover { // clients can write to it, or it is failing over
 			continue
 		}
 		start.Topics = append(start.Topics, t.Name)
@@ -125,8 +125,10 @@ func reportSnapshotDamage(im *metadata.Image, c *wire.MirrorChange) []schema.Rec
 	return []schema.Record{&damaged}
 }
 
-// leavesSnapshot reports whether a topic that gets the state next keeps the records after its snapshot.
-func leavesSnapshot(m *metadata.TopicMirror, next *schema.MirrorTopic) bool {
+// isSnapshotObsolete reports whether a topic that gets the state next will never be truncated to
+// its snapshot. That is so after a promotion, and after a plain failover, which keeps all copied
+// records. A consistent failover sets Failover too, and then stores the snapshot again.
+func isSnapshotObsolete(m *metadata.TopicMirror, next *schema.MirrorTopic) bool {
 	isFinal := next.Failover || next.State == schema.Promoted
 	return isFinal && m.Snapshot != nil && !m.FailedOverToSnapshot()
 }

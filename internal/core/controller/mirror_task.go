@@ -7,8 +7,12 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// raiseTaskEpoch fences all earlier requests of a mirror's task (ADR 0081). Only the current leader of the
-// tasks' state topic may do that, so a task that has been replaced cannot fence its successor.
+// A mirror copies topics from another cluster. Its task follows the topics, configs and group
+// offsets there, and keeps its state in the topic __moldau_mirrors. It runs on the leader of that
+// topic's first partition, so that leader elections also choose the task's broker.
+
+// raiseTaskEpoch fences all earlier requests of a mirror's task (ADR 0081). Only the current leader
+// of the state topic may do that, so a task that has been replaced cannot fence its successor.
 func raiseTaskEpoch(im *metadata.Image, c *wire.MirrorChange) ([]schema.Record, *apiError) {
 	state := im.TopicByID(c.TopicID)
 	if state == nil || state.Partitions[0].LeaderEpoch != c.LeaderEpoch {

@@ -60,7 +60,10 @@ func nodeWithout(im *metadata.Image, voters VoterVersions, feature string, level
 // controller, because it would ignore the rules of the level. It can exist because it was down while
 // the level was raised.
 func SupportsLevel(im *metadata.Image, announced int16) bool {
-	supported := max(announced, moldauSecurityVersion) // builds below level 3 announce nothing
+	// Builds announce their level since level 3. One that announces none is taken to support the
+	// level before that.
+	const unannouncedLevel = moldauSecurityVersion // 2
+	supported := max(announced, unannouncedLevel)
 	return im.Feature(moldauVersionFeature) <= supported
 }
 

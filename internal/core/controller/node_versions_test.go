@@ -32,7 +32,7 @@ func TestOutdatedControllerHoldsBackTheOwnershipLevel(t *testing.T) {
 		c.apply(ChangeOwner(c.im, change, voters)...)
 		level := c.im.Feature(moldauVersionFeature)
 		epoch := c.im.Topic("t").Partitions[0].LeaderEpoch
-		if c.im.Owns(tieredID) || level != version || (epoch > restoredEpochGap) != isCurrent {
+		if c.im.Owns(tieredID) || level != version || (epoch > readOnlyEpochGap) != isCurrent {
 			t.Errorf("version %d: after a lost claim, the level is %d and the epoch %d", version, level, epoch)
 		}
 	}

@@ -75,8 +75,9 @@ func (c *partitionChange) settle() {
 	c.trimELR() // by the min ISR that applied so far, which completing a reassignment can raise
 	isCompleted := c.completeReassignment()
 	if isCompleted {
-		// No leader has seen the larger ISR that included the removed replicas, so the high watermark
-		// has not passed the replicas that were eligible before this change.
+		// The ISR may have reached the min ISR only within this change, between the joining of a
+		// new replica and the removal of the old ones. trimELR has then emptied the ELR. No leader
+		// has had that ISR, so the high watermark has not passed the former members of the ELR.
 		c.ELR = union(c.ELR, intersect(alreadyEligible, c.replicas))
 		c.elect()
 		c.trimELR()

@@ -105,8 +105,9 @@ func (e recoveryElection) awaitsReplica() bool {
 //
 // A replica that was not in sync may have records that were never committed in place of some that
 // were. It is therefore chosen only if its log extends the best one of those that were in sync.
-// Among equal logs those come first too, because only they can tell from their own disk that nothing
-// was lost. The transaction coordinators need to know that.
+// Among equal logs, one that was in sync wins too. It had every acknowledged record, so if its
+// broker finds the log intact, the transaction coordinators need not fence any producer for lost
+// writes.
 func (e recoveryElection) bestReplica() ident.BrokerID {
 	inSync, inSyncLog := e.bestOf(e.lastInSync)
 	others := without(e.change.replicas, e.lastInSync)

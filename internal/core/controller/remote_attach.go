@@ -17,9 +17,10 @@ import (
 // that its own commits never reach.
 const AttachVersionStep = 1 << 40
 
-// restoredEpochGap separates the leader epochs of a read-only topic from those that its owner uses
-// meanwhile. A replica could otherwise mistake its own records for those of a replaced remote log.
-const restoredEpochGap = 10_000
+// readOnlyEpochGap separates the leader epochs of a read-only topic from those that its owner uses
+// meanwhile. If a later restore replaces the topic's remote log with the owner's, a replica could
+// otherwise mistake its own records for the owner's.
+const readOnlyEpochGap = 10_000
 
 // AttachRemoteLogs performs one step of `moldau tier restore` (ADR 0040). It stages the pages in
 // attach: it stores their lists of segments in the metadata, where no topic uses them yet.
@@ -209,7 +210,7 @@ func (a *attacher) attach() *apiError {
 		if a.takesOver() {
 			attached.Version += AttachVersionStep
 		} else {
-			attached.MinLeaderEpoch += restoredEpochGap
+			attached.MinLeaderEpoch += readOnlyEpochGap
 		}
 		rec.Partitions = append(rec.Partitions, attached)
 	}
@@ -217,7 +218,10 @@ func (a *attacher) attach() *apiError {
 	ownership := schema.Ownership{ReadOnly: true, Former: a.im.Ownership(rec.TopicID).Former}
 	if a.takesOver() {
 		ownership = a.req.Takeover
-		// A copy of a cluster has made even its untiered topics read-only. A takeover frees them.
+		// A cluster that was started from a backup or from cloned disks has marked even its
+		// untiered topics as read-only, because the original may tier them under the same IDs. A
+		// takeover from the original shows that this cluster has replaced it, so those marks go
+		// too.
 		a.add(releaseUntieredTopics(a.im, ownership.Former)...)
 		a.add(RestartGrace(a.im)) // deletions wait, in case the former owner returns
 	}

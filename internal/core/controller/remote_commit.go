@@ -45,7 +45,9 @@ func CommitRemoteLogs(
 			recs = append(recs, forgetOwnership(im, id)...)
 		}
 	}
-	if commit.Owner != nil { // the broker's findings about which cluster owns the objects
+	// Owner has the broker's findings about which cluster owns the objects. Acting on them may
+	// raise moldau.version, which the releases of the quorum's voters must support.
+	if commit.Owner != nil {
 		recs = append(recs, ChangeOwner(im, commit.Owner, voters)...)
 	}
 	return results, recs

@@ -49,8 +49,9 @@ func DescribeRemoteLogs(
 			}
 			d := describeRemoteLog(im, t, at, n)
 			resp.Logs = append(resp.Logs, d)
-			segmentsLeft -= len(d.Page.Append)
-			at.Segment += int32(len(d.Page.Append))
+			segments := d.Page.Append // a page has the form of the change that would append its segments
+			segmentsLeft -= len(segments)
+			at.Segment += int32(len(segments))
 			if req.WithSegments && at.Segment < d.Segments {
 				resp.Next = at
 				return resp
@@ -87,6 +88,7 @@ func describeRemoteLog(
 	}
 	d.Owner = im.Heartbeat().Owner // the ID under which this cluster claims objects
 	if log.Len() > 0 {
+		// The metadata has only the highest timestamp of each segment.
 		d.FirstTimestamp = log.At(0).MaxTimestamp
 		d.LastTimestamp = log.At(log.Len() - 1).MaxTimestamp
 	}

@@ -64,7 +64,9 @@ func ChangeOwner(im *metadata.Image, c *schema.OwnerChange, voters VoterVersions
 	if keepsOwner && c.Next.Sequence == own.Sequence+1 {
 		recs = append(recs, metadata.SetHeartbeat(c.Next))
 		step := c.Grace
-		if im.Grace().Disputed { // one broker's setting must not decide a dispute
+		// No time elapses during a dispute. An operator ends it by setting the length of the period
+		// to at most the time that has elapsed. One broker's own setting must not have that effect.
+		if im.Grace().Disputed {
 			step.LengthMs = clusterWideGraceMs(im)
 		}
 		if grace := nextGrace(im.Grace(), step); grace != im.Grace() {
@@ -103,10 +105,11 @@ func removePendingDispute(im *metadata.Image, owner ident.UUID) []schema.Record 
 	return []schema.Record{metadata.SetPendingDisputes(slices.Delete(pending, i, i+1))}
 }
 
-// withSkippedEpochs returns recs, which make topics read-only, and records that raise the leader epochs
-// of those topics by restoredEpochGap. A cluster and its copy would otherwise write different records in
-// the same epochs, and a replica could not tell its own from those of a replaced remote log.
-// The topics that do not fit into one operation are marked for skipRemainingEpochs.
+// withSkippedEpochs returns recs, which make topics read-only, and records that raise the leader
+// epochs of those topics by readOnlyEpochGap. A cluster and its copy would otherwise write
+// different records in the same epochs, and once a restore or takeover has attached the other's
+// remote log, a replica could not tell its own records from those. The topics that do not fit into
+// one operation are marked for skipEpochsOfMarkedTopics.
 func withSkippedEpochs(im *metadata.Image, recs []schema.Record, voters VoterVersions) []schema.Record {
 	if len(recs) == 0 {
 		return nil
@@ -133,8 +136,9 @@ func withSkippedEpochs(im *metadata.Image, recs []schema.Record, voters VoterVer
 	return recs
 }
 
-// skipRemainingEpochs returns the next records for the topics that withSkippedEpochs has marked.
-func skipRemainingEpochs(im *metadata.Image) (recs []schema.Record) {
+// skipEpochsOfMarkedTopics returns the next records for the topics that withSkippedEpochs has
+// marked.
+func skipEpochsOfMarkedTopics(im *metadata.Image) (recs []schema.Record) {
 	for t := range im.ReadOnlyTopics() {
 		if len(recs) >= operationRecordsMax {
 			break
@@ -148,14 +152,14 @@ func skipRemainingEpochs(im *metadata.Image) (recs []schema.Record) {
 	return recs
 }
 
-// skipEpochs returns the records that raise all leader epochs of t by restoredEpochGap.
+// skipEpochs returns the records that raise all leader epochs of t by readOnlyEpochGap.
 func skipEpochs(t *metadata.Topic) (recs []schema.Record) {
 	for i, p := range t.Partitions {
 		skip := schema.NewPartitionChange()
 		skip.TopicID = t.ID
 		skip.Partition = int32(i)
 		skip.Leader = p.Leader
-		skip.SkippedEpochs = restoredEpochGap
+		skip.SkippedEpochs = readOnlyEpochGap
 		recs = append(recs, skip)
 	}
 	return recs
@@ -234,8 +238,9 @@ func markReadOnly(id ident.TopicID, original ident.UUID) schema.Record {
 // releaseUntieredTopics removes the marks that DisownAsCopy has given to topics without tiered storage,
 // after a takeover from former. Only a takeover from its original shows that the copy has replaced it.
 func releaseUntieredTopics(im *metadata.Image, former schema.Heartbeat) []schema.Record {
-	// The takeover has seen no heartbeat of the former owner.
-	if !former.Owner.IsZero() && former.Sequence == 0 { // the command may have watched another store
+	// Before a takeover, `moldau tier take-ownership` checks that the former owner's heartbeats
+	// have stopped. If it found none at all, it may have looked into the wrong bucket.
+	if !former.Owner.IsZero() && former.Sequence == 0 {
 		return nil
 	}
 	var recs []schema.Record
@@ -284,8 +289,10 @@ func forgetOwnership(im *metadata.Image, id ident.TopicID) []schema.Record {
 	return []schema.Record{metadata.SetOwnership(id, schema.Ownership{})}
 }
 
-// withOwnershipLevel returns recs, which change the ownership of topics. They are preceded by the level
-// that keeps earlier releases out, unless a node runs one already.
+// withOwnershipLevel returns recs, which change the ownership of topics. They are preceded by the
+// feature level that keeps out the releases which ignore ownership. The level cannot be raised
+// while a node runs such a release. recs are returned even then, because they still restrain the
+// other nodes.
 func withOwnershipLevel(im *metadata.Image, recs []schema.Record, voters VoterVersions) []schema.Record {
 	isNeeded := len(recs) > 0 && im.Feature(moldauVersionFeature) < moldauOwnershipVersion
 	if !isNeeded || nodeWithout(im, voters, moldauVersionFeature, moldauOwnershipVersion) != nil {

@@ -30,7 +30,7 @@ func TestDisplacedClusterSkipsTheEpochsOfAllPartitions(t *testing.T) {
 	}
 	for topic := range im.Topics() {
 		for n, p := range topic.Partitions {
-			if p.LeaderEpoch/restoredEpochGap != 1 {
+			if p.LeaderEpoch/readOnlyEpochGap != 1 {
 				t.Fatalf("%s-%d has the leader epoch %d", topic.Name, n, p.LeaderEpoch)
 			}
 		}

@@ -241,7 +241,7 @@ func TestAttachRemoteLogs(t *testing.T) {
 	c.attach("u", errcode.None, last)
 	c.expectLog(0, 20, 2)
 	epoch := c.im.Topic("u").Partitions[0].LeaderEpoch
-	if epoch != 9+restoredEpochGap || c.im.NextProducerID() < 5000 || c.im.HasStagedRemoteLogs(tieredID) {
+	if epoch != 9+readOnlyEpochGap || c.im.NextProducerID() < 5000 || c.im.HasStagedRemoteLogs(tieredID) {
 		t.Errorf("leader epoch %d, next producer ID %d, staged %v",
 			epoch, c.im.NextProducerID(), c.im.HasStagedRemoteLogs(tieredID))
 	}

@@ -139,9 +139,10 @@ func clearRemoteLogs(im *metadata.Image, recs []schema.Record) (changes []schema
 }
 
 // remoteTombstone returns the record that makes a broker remove the objects of the deleted topic t,
-// or nil if t has never used tiered storage or another cluster owns its objects. A tiered topic can
-// have objects before its first commit.
+// or nil if t has never used tiered storage or another cluster owns its objects.
 func remoteTombstone(im *metadata.Image, t *metadata.Topic) *schema.RemoteTombstone {
+	// Owns is false for a topic that is not tiered and has no remote log. It is true for a tiered
+	// one without a remote log, because a segment is uploaded before the metadata lists it.
 	if !im.Owns(t.ID) {
 		return nil
 	}

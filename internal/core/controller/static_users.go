@@ -75,8 +75,9 @@ func nodeSettings(im *metadata.Image, env Env) (all []nodeSetting) {
 	return all
 }
 
-// hasInitialUsers reports whether a node that is or may become the active controller would create the
-// initial users.
+// hasInitialUsers reports whether any node sets moldau.sasl.initial.users, the SCRAM users that the
+// active controller creates in a cluster without any. To be safe, it counts brokers that are not
+// voters too.
 func hasInitialUsers(im *metadata.Image, env Env) bool {
 	isInitialUsers := func(s nodeSetting) bool { return s.Name == config.InitialUsersKey }
 	return slices.ContainsFunc(nodeSettings(im, env), isInitialUsers)

@@ -123,7 +123,8 @@ func (c *partitionChange) mayJoin(id ident.BrokerID) bool {
 	return c.batch.sessions.Verdict().CanFollow(id, c.leader) || len(c.old.ISR) < c.leaderMinISR()
 }
 
-// leaderMinISR is the ISR size that the leader needs to accept writes. It is at least minISR.
+// leaderMinISR is the ISR size that the leader needs to accept writes. Brokers can differ in their
+// default for min.insync.replicas, so this takes the leader's, and not the lowest of all replicas.
 func (c *partitionChange) leaderMinISR() int {
 	configured := c.batch.configuredMinISR(c.topic, []ident.BrokerID{c.leader})
 	return min(configured, len(c.replicas))

@@ -167,6 +167,7 @@ func (c *topicCreator) checkName(name string, occurrences int) *apiError {
 	if !strings.ContainsAny(name, "._") {
 		return nil
 	}
+	// As in Kafka, a name collides only with existing topics, and not with others of the request.
 	if c.collisions == nil {
 		c.collisions = map[string]string{}
 		for t := range c.im.Topics() {

@@ -20,9 +20,10 @@ func DeleteTopics(
 		seen[v]++
 	}
 	var recs []schema.Record
-	// A tombstone makes a broker delete a topic's objects in remote storage. A topic without objects
-	// of its own only needs its ownership entry removed.
-	var tombstones []schema.Record
+	// remoteRecs has at most one record per deleted topic, so the limit on recs bounds it too. A
+	// tombstone makes a broker delete the topic's objects in remote storage. A topic without
+	// objects of its own only loses the metadata entry, if any, that says which cluster owns them.
+	var remoteRecs []schema.Record
 	for _, v := range targets {
 		occurrences := seen[v]
 		if occurrences == 0 {
@@ -46,9 +47,9 @@ func DeleteTopics(
 		if apiErr == nil {
 			recs = append(recs, &schema.RemoveTopic{TopicID: v.id})
 			if tombstone := remoteTombstone(im, im.TopicByID(v.id)); tombstone != nil {
-				tombstones = append(tombstones, tombstone)
+				remoteRecs = append(remoteRecs, tombstone)
 			} else {
-				tombstones = append(tombstones, forgetOwnership(im, v.id)...)
+				remoteRecs = append(remoteRecs, forgetOwnership(im, v.id)...)
 			}
 		}
 	}
@@ -58,7 +59,7 @@ func DeleteTopics(
 		}
 		return resp, nil
 	}
-	return resp, append(recs, tombstones...)
+	return resp, append(recs, remoteRecs...)
 }
 
 // deleteTarget is a topic referenced by a DeleteTopics request. Both name and id are set if the

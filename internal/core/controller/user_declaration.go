@@ -14,9 +14,10 @@ import (
 )
 
 // A UserDeclaration names the SASL users in the static config of a dedicated controller, which has
-// no registration. With it the controller refuses changes that would leave their passwords valid.
-// It is sent as a tagged field of an empty AlterUserScramCredentials request, which an earlier
-// release executes without effect.
+// no registration. With it the active controller can refuse to delete such a user or to change its
+// password, which would seem to succeed while the static password still works. It is sent as a
+// tagged field of an empty AlterUserScramCredentials request, which an earlier release executes
+// without effect.
 type UserDeclaration struct {
 	Node ident.BrokerID `json:"node"`
 	// Users is a JSON list of schema.Setting, as a broker would register it, or empty without

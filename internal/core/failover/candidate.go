@@ -52,7 +52,7 @@ func NewCandidate(
 	record := &schema.MirrorSnapshot{Mirror: mirror, TakenMs: takenAt.Add(-s.Age).UnixMilli()}
 	c.Change = wire.MirrorChange{Op: wire.CommitMirrorSnapshot, Mirror: mirror, Snapshot: record}
 	if last := im.MirrorSnapshot(mirror); last != nil {
-		c.Change.SnapshotMs = last.TakenMs
+		c.Change.SnapshotMs = last.TakenMs // the change fails unless this is still the snapshot to replace
 	}
 	included := map[string]schema.TopicSnapshot{}
 	for _, name := range slices.Sorted(maps.Keys(s.Topics)) {
@@ -79,7 +79,8 @@ func NewCandidate(
 			c.Change.DeletedTopics = append(c.Change.DeletedTopics, t.ID)
 		}
 	}
-	record.Offsets = normalize(localOffsets(im, mirror, s.Offsets), included)
+	groupOffsets := localOffsets(im, mirror, s.Offsets)
+	record.Offsets = clampToSnapshot(groupOffsets, included)
 	return c, nil
 }
 
@@ -117,13 +118,13 @@ func localTopic(t *metadata.Topic, source schema.TopicSnapshot, before Positions
 }
 
 // Reached returns nil if the partitions have committed all records of the snapshot, and still have them.
-func (c *Candidate) Reached(now Positions) error {
+func (c *Candidate) Reached(current Positions) error {
 	var behind error
 	for _, topic := range c.Change.TopicSnapshots {
 		t := c.image.TopicByID(topic.TopicID)
 		for i, s := range topic.Partitions {
 			name := partitionName(t, i)
-			p, err := now.of(t, i)
+			p, err := current.of(t, i)
 			// Without a new response, the log may hold records that the source has lost and replaced.
 			isCompared := p.LastContact.After(c.before[name].LastContact)
 			switch {

@@ -11,6 +11,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
+// A mirror copies topics from another cluster. Its snapshot is a set of offsets at which no
+// transaction is copied only in part. A consistent failover truncates the topics to these offsets.
+
 // StaleAfter is the age from which a snapshot causes a warning. A failover loses everything after it, and
 // the mirror neither compacts nor deletes those records.
 const StaleAfter = time.Minute
@@ -20,8 +23,9 @@ var ErrNoSnapshot = errors.New("the mirror has no snapshot yet")
 
 // Check returns nil if a failover of topics to the last snapshot of a mirror is consistent, and otherwise
 // the reason. It applies both before the failover and after the leaders have truncated their logs.
-func Check(im *metadata.Image, mirror string, topics []string, now Positions) error {
+func Check(im *metadata.Image, mirror string, topics []string, current Positions) error {
 	s := im.MirrorSnapshot(mirror)
+	// A provisional snapshot has a topic whose compaction no earlier snapshot has held back.
 	if s == nil || s.Provisional {
 		return ErrNoSnapshot
 	}
@@ -32,6 +36,9 @@ func Check(im *metadata.Image, mirror string, topics []string, now Positions) er
 	}
 	for _, name := range s.Topics {
 		t := im.Topic(name)
+		// A topic is ReadOnly until it is promoted. The mirror Copies it only until its promotion
+		// or failover begins. A topic that is deleted and copied again from the start has no
+		// Snapshot, nor has one whose failover keeps all records.
 		switch {
 		case t == nil || t.Mirror == nil || t.Mirror.Mirror != mirror:
 			return fmt.Errorf("the topic %q was deleted after the snapshot", name)
@@ -42,7 +49,7 @@ func Check(im *metadata.Image, mirror string, topics []string, now Positions) er
 		}
 		policy := im.Config(metadata.Resource{Type: schema.TopicResource, Name: name})["cleanup.policy"]
 		for i, p := range t.Mirror.Snapshot.Partitions {
-			if err := checkPartition(t, i, p, now, strings.Contains(policy, "compact")); err != nil {
+			if err := checkPartition(t, i, p, current, strings.Contains(policy, "compact")); err != nil {
 				return err
 			}
 		}
@@ -50,11 +57,15 @@ func Check(im *metadata.Image, mirror string, topics []string, now Positions) er
 	return nil
 }
 
-func checkPartition(t *metadata.Topic, index int, s schema.PartitionSnapshot, now Positions, isCompacted bool) error {
+func checkPartition(
+	t *metadata.Topic, index int, s schema.PartitionSnapshot, current Positions, isCompacted bool,
+) error {
 	name := partitionName(t, index)
-	p, err := now.of(t, index)
-	// Records that were lost and copied again may be fewer than before. The source may have deleted some since,
-	// or compacted them because of records that follow the snapshot.
+	p, err := current.of(t, index)
+	// IntactEnd counts only the records that were copied up to the snapshot's leader epoch, and
+	// CopiedEnd also those of later epochs. Records that were lost and copied again may be fewer
+	// than before. The source may have deleted some since, or compacted them because of records
+	// that follow the snapshot.
 	wasCopiedAgain := p.IntactEnd < s.End
 	hasSkipped := slices.ContainsFunc(p.Skipped, func(r schema.OffsetRange) bool {
 		return r.Start < s.End && r.End > s.Start

@@ -97,7 +97,7 @@ func Assemble(im *metadata.Image, selects func(string) bool, reports []Report, n
 			s.inheritOffsets(im, m)
 		}
 	}
-	s.Offsets = normalize(s.Offsets, s.Topics)
+	s.Offsets = clampToSnapshot(s.Offsets, s.Topics)
 	return s, nil
 }
 
@@ -163,9 +163,9 @@ func (s *Snapshot) inheritOffsets(im *metadata.Image, m *schema.Mirror) {
 	}
 }
 
-// normalize sorts offsets, and keeps the first for each group and partition of topics. It lowers those
-// that a client has committed beyond the end.
-func normalize(offsets []schema.SnapshotOffset, topics map[string]schema.TopicSnapshot) []schema.SnapshotOffset {
+// clampToSnapshot sorts offsets, and keeps the first for each group and partition of topics. It
+// lowers those that a client has committed beyond the end.
+func clampToSnapshot(offsets []schema.SnapshotOffset, topics map[string]schema.TopicSnapshot) []schema.SnapshotOffset {
 	var kept []schema.SnapshotOffset
 	for _, o := range offsets {
 		if partitions := topics[o.Topic].Partitions; o.Partition >= 0 && int(o.Partition) < len(partitions) {

@@ -102,8 +102,11 @@ func CheckGeneration(self wire.Identity, soleVoter bool, results []Result) (succ
 				successor = r.Report
 			}
 		case soleVoter && other.DiffersByRecovery(self) && other.Generation == self.Generation:
+			// Each description has the details that tell its cluster from the other.
+			ownDescription := self.Cluster(other)
+			otherDescription := other.Cluster(self)
 			err = fmt.Errorf("this node belongs to %s, but %s belongs to %s; %s",
-				self.Cluster(other), r.Seed, other.Cluster(self), ForeignRemedy(self, other, ""))
+				ownDescription, r.Seed, otherDescription, ForeignRemedy(self, other, ""))
 		}
 	}
 	if successor != nil {

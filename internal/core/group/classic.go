@@ -37,7 +37,8 @@ type classicGroup struct {
 	delayedUntil      time.Time // zero if no assignment is delayed
 
 	// handover holds back the SyncGroup responses of members without partitions while other members
-	// revoke theirs in a cooperative rebalance.
+	// revoke theirs in a cooperative rebalance. Such a member then learns of the second rebalance
+	// at once, instead of from a heartbeat seconds later.
 	handover handover
 
 	// unowned counts the partitions that the last rebalance has revoked without assigning them. The

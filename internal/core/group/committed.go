@@ -13,7 +13,8 @@ import (
 // follower. Replay saves what each record replaces until the record is committed. The phases of a
 // classic rebalance write no record, and are visible at once.
 
-// undoLogs holds the values that uncommitted records have replaced.
+// undoLogs holds the values that uncommitted records have replaced. They are inactive during a
+// load, because all loaded records are committed before the first read.
 type undoLogs struct {
 	groups  rsm.UndoLog[string, groupView]
 	offsets rsm.UndoLog[offsetKey, optionalOffset]

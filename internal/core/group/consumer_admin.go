@@ -52,7 +52,7 @@ func (c *consumerGroup) checkCommit(commit *Commit, o CommitOffset) errcode.Code
 	if owned && commit.isFromOwnerSince(assignedEpoch, m.epoch) {
 		return errcode.None
 	}
-	if !commit.acceptsGroupErrors() { // its version predates STALE_MEMBER_EPOCH
+	if !commit.supportsKIP848Errors() { // an old TxnOffsetCommit, or a classic member's old OffsetCommit
 		return errcode.IllegalGeneration
 	}
 	return m.staleEpochCode()

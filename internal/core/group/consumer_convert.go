@@ -18,32 +18,32 @@ import (
 // upgradeFromClassic converts a non-empty classic group into a consumer group, or rejects the
 // request if that is not possible.
 func (op *consumerOp) upgradeFromClassic() *rejection {
-	before := &op.classicGroup
-	members := before.members
+	classic := &op.classicGroup
+	members := classic.members
 	switch {
 	case !op.cfg.Consumers.Upgrade:
 		return rejectf(errcode.GroupIDNotFound,
 			"cannot upgrade classic group %s: it has members and group.consumer.migration.policy disables upgrades",
 			op.id)
-	case before.protocolType != consumerProtocolType:
+	case classic.protocolType != consumerProtocolType:
 		return rejectf(errcode.GroupIDNotFound,
-			"cannot upgrade classic group %s: its protocol type is %q, not consumer", op.id, before.protocolType)
+			"cannot upgrade classic group %s: its protocol type is %q, not consumer", op.id, classic.protocolType)
 	case len(members) > op.cfg.Consumers.MembersMax:
 		return rejectf(errcode.GroupIDNotFound,
 			"cannot upgrade classic group %s: it has %d members and the limit for a consumer group is %d",
 			op.id, len(members), op.cfg.Consumers.MembersMax)
 	}
-	op.writeClassicTombstone()
+	op.writeClassicTombstone() // classic stays unchanged until the records are replayed
 	for _, m := range members {
-		info, assigned, err := m.toConsumerMember(before.protocol, op.cluster)
+		info, assigned, err := m.toConsumerMember(classic.protocol, op.cluster)
 		if err != nil {
 			return rejectf(errcode.GroupIDNotFound, "cannot upgrade classic group %s: member %s: %v", op.id, m.id, err)
 		}
 		op.write(schema.ConsumerMemberKind, m.id, info)
 		op.write(schema.TargetAssignmentKind, m.id, targetRecordOf(assigned))
-		current := &schema.CurrentAssignment{Epoch: before.generation, Previous: before.generation}
+		current := &schema.CurrentAssignment{Epoch: classic.generation, Previous: classic.generation}
 		for _, t := range targetRecordOf(assigned).Topics {
-			since := slices.Repeat([]int32{before.generation}, len(t.Partitions))
+			since := slices.Repeat([]int32{classic.generation}, len(t.Partitions))
 			current.Assigned = append(current.Assigned, schema.OwnedPartitions{
 				Topic:            t.Topic,
 				Partitions:       t.Partitions,
@@ -59,8 +59,8 @@ func (op *consumerOp) upgradeFromClassic() *rejection {
 		op.awaitRevocation(op.working.members[m.id])
 	}
 	// These two records belong to the whole group, so they name no member.
-	op.write(schema.TargetEpochKind, "", &schema.TargetEpoch{Epoch: before.generation})
-	op.write(schema.ConsumerGroupKind, "", &schema.ConsumerGroup{Epoch: before.generation})
+	op.write(schema.TargetEpochKind, "", &schema.TargetEpoch{Epoch: classic.generation})
+	op.write(schema.ConsumerGroupKind, "", &schema.ConsumerGroup{Epoch: classic.generation})
 	return nil
 }
 

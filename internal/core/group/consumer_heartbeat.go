@@ -30,7 +30,8 @@ type Heartbeat struct {
 // *kmsg.ConsumerGroupHeartbeatResponse.
 func (gs *Groups) ConsumerHeartbeat(now time.Time, to rsm.Ticket, hb *Heartbeat) Output {
 	return gs.runOp(gs.getOrNew(hb.Request.Group), now, func(op *groupOp) {
-		op.out.After = op.lastMembershipRecord // the response waits for its commit, but not for offsets
+		// The response waits for the replication of membership changes, but not of offset commits.
+		op.out.After = op.lastMembershipRecord
 		consumers := op.consumerOp()
 		r, rej := consumers.handleHeartbeat(hb)
 		if rej != nil {

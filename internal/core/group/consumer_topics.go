@@ -27,7 +27,7 @@ func (c *consumerGroup) subscription(m *consumer) []string {
 
 // subscribedTopics returns the sorted topics of all members. all, which says that the list is
 // complete, is always true for a consumer group.
-func (c *consumerGroup) subscribedTopics() (topics []string, all bool) {
+func (c *consumerGroup) subscribedTopics() (topics []string, isComplete bool) {
 	var distinct [][]string       // most members have the same subscription
 	for _, m := range c.members { // order does not matter: the names are sorted below
 		names := c.subscription(m)

@@ -46,7 +46,7 @@ type group struct {
 	sharePartitions sharePartitions // the partitions for which the share coordinator has state
 	shareTasks      shareTasks      // the requests to the share coordinator that create or delete that state
 
-	streams streamsRuntime // what a streams group does not persist
+	streamsRuntime streamsRuntime // what a streams group does not persist
 
 	rebalance *activeRebalance // what operators are told about the rebalance in progress, or nil
 
@@ -57,8 +57,9 @@ func newGroup(id string) *group {
 	return &group{id: id, lastRecord: noOffset, topicsHashedAt: noOffset, classicGroup: classicGroup{state: Empty}}
 }
 
-// exists reports whether the group has any state, including the deadlines that a rejected request
-// has left, and the delivery state of a deleted share group.
+// exists reports whether the group has any state, even if clients cannot see it. That includes the
+// delivery state of a deleted share group, and member deadlines: a request sets them before its
+// records create the group, and they stay until they expire if it is rejected.
 func (g *group) exists() bool {
 	hasShareState := !g.sharePartitions.isEmpty() || g.shareTasks.isActive()
 	return g.isVisible() || !g.deadlines.isEmpty() || hasShareState

@@ -182,7 +182,8 @@ func (gs *Groups) runOp(g *group, now time.Time, fn func(*groupOp)) Output {
 		gs.timers.Schedule(g)
 	} else if len(op.out.Records) == 0 {
 		// The group has no state, and no record of this operation will give it any.
-		op.classicOp().finishJournalEntry((*member).currentAssignment)
+		// A group without records counts as classic, and may have been in its first rebalance.
+		op.classicOp().finishJournalEntryWithoutAssignment()
 		gs.removeGroup(g)
 	}
 	return op.out
@@ -190,13 +191,13 @@ func (gs *Groups) runOp(g *group, now time.Time, fn func(*groupOp)) Output {
 
 func (gs *Groups) newOp(g *group, now time.Time) *groupOp {
 	return &groupOp{
-		cfg:          &gs.cfg,
-		lookupConfig: gs.lookupConfig,
-		cluster:      gs.cluster,
-		group:        g,
-		now:          now,
-		confirms:     gs.Confirms,
-		out:          Output{After: g.lastRecord},
+		cfg:                &gs.cfg,
+		lookupConfig:       gs.lookupConfig,
+		cluster:            gs.cluster,
+		group:              g,
+		now:                now,
+		otherClocksConfirm: gs.Confirms,
+		out:                Output{After: g.lastRecord},
 	}
 }
 
@@ -222,12 +223,12 @@ func (gs *Groups) removeGroup(g *group) {
 // operation's output.
 type groupOp struct {
 	*group
-	cfg          *config.Groups
-	lookupConfig ConfigLookup
-	cluster      *metadata.Image
-	now          time.Time
-	confirms     func(time.Time) bool // Groups.Confirms
-	out          Output
+	cfg                *config.Groups
+	lookupConfig       ConfigLookup
+	cluster            *metadata.Image
+	now                time.Time
+	otherClocksConfirm func(time.Time) bool // Groups.Confirms
+	out                Output
 	// Input for the rebalance journal of a consumer group. updated is the group's state after this
 	// operation, or nil if it wrote no consumer group record. expired holds the members that timed
 	// out, by member ID.

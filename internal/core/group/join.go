@@ -51,7 +51,8 @@ func (gs *Groups) Join(now time.Time, to rsm.Ticket, c Client, req *kmsg.JoinGro
 		return reject(errcode.InvalidRequest)
 	}
 	return gs.runOp(gs.getOrNew(req.Group), now, func(op *groupOp) {
-		op.out.After = op.lastMembershipRecord // the response waits for its commit, but not for offsets
+		// The response waits for the replication of membership changes, but not of offset commits.
+		op.out.After = op.lastMembershipRecord
 		// A consumer group also accepts classic members, so the type of the group selects the
 		// handler.
 		op.classicProtocol().join(op, to, c, req, idSuffix)
@@ -107,6 +108,8 @@ func (j *joinOp) run(idSuffix string) errcode.Code {
 		}
 	} else if j.req.Version >= memberIDRequiredVersion {
 		id := prefix + "-" + idSuffix
+		// A live client rejoins at once, so unlike in Kafka a rebalance awaits it only briefly. The
+		// ID stays valid for the whole session timeout.
 		j.pendingMembers = append(j.pendingMembers, pendingMember{
 			id:           id,
 			awaitedUntil: j.now.Add(pendingMemberWait),
@@ -294,9 +297,12 @@ func (op classicOp) startOrAdvanceRebalance() {
 		m.needsSync = false
 	}
 	op.syncDeadline = time.Time{}
+	// Unlike Kafka, the coordinator holds back SyncGroup responses when it expects another
+	// rebalance: for a client that is about to join, or for the handover of revoked partitions.
+	// That rebalance has now come, and the held requests have failed above.
 	op.delayedAssignment = nil
 	op.delayedUntil = time.Time{}
-	op.handover = handover{} // no SyncGroup response is held back any longer
+	op.handover = handover{}
 	op.initialRebalance = op.state == Empty
 	op.state = Preparing
 	op.joinDeadline = op.now.Add(op.rebalanceTimeout())
@@ -356,7 +362,7 @@ func (op classicOp) completeJoin() {
 		op.protocol = ""
 		op.leader = ""
 		op.emptySince = op.now
-		op.finishJournalEntry((*member).currentAssignment)
+		op.finishJournalEntryWithoutAssignment()
 		op.persistGroup(nil /* assignments */)
 		return
 	}

@@ -179,7 +179,8 @@ func (r *activeRebalance) finish(now time.Time, after owners) Rebalance {
 	for _, paused := range r.paused {
 		s := Pause{paused.owner, paused.partitions, now.Sub(paused.since)}
 		e.Pauses = append(e.Pauses, s)
-		e.TotalPause = saturate.Add(e.TotalPause, saturate.Mul(int64(s.Duration), time.Duration(s.Partitions)))
+		nanoseconds := saturate.Mul(s.Duration.Nanoseconds(), int64(s.Partitions))
+		e.TotalPause = saturate.Add(e.TotalPause, time.Duration(nanoseconds))
 	}
 	slices.SortStableFunc(e.Pauses, func(a, b Pause) int { return cmp.Compare(b.Duration, a.Duration) })
 	e.Pauses = e.Pauses[:min(len(e.Pauses), pausesMax)]

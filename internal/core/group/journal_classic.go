@@ -46,6 +46,11 @@ func (op classicOp) recordDeparture(m *member, cause Cause, reason *string, sinc
 	op.rebalance.startPause(m.identity(), op.rebalance.partitionCounts[m.identity().name()], since)
 }
 
+// finishJournalEntryWithoutAssignment ends the entry of a rebalance that has assigned nothing new.
+func (op classicOp) finishJournalEntryWithoutAssignment() {
+	op.finishJournalEntry((*member).currentAssignment)
+}
+
 // finishJournalEntry completes and emits the journal entry. assignment returns each member's new
 // assignment.
 func (op classicOp) finishJournalEntry(assignment func(*member) []byte) {

@@ -32,9 +32,9 @@ type membership interface {
 	// snapshot returns a copy for reading, which later records and operations do not change.
 	snapshot() membership
 
-	// subscribedTopics returns the sorted topics that members subscribe to. all is false if the
-	// list may be incomplete because a subscription cannot be decoded.
-	subscribedTopics() (topics []string, all bool)
+	// subscribedTopics returns the sorted topics that members subscribe to. isComplete is false if
+	// the list may be incomplete because a subscription cannot be decoded.
+	subscribedTopics() (topics []string, isComplete bool)
 	// topicUsage returns a function that reports whether the group's offsets for a topic are
 	// unused, and since when (G-8). A zero time means that retention counts from the commit.
 	// emptied is when the last member left.
@@ -49,7 +49,8 @@ type membership interface {
 }
 
 // classicProtocol handles JoinGroup, SyncGroup, Heartbeat and LeaveGroup. Besides a classic group,
-// a consumer group implements it, for the members that have not migrated yet.
+// a consumer group implements it, for the members that have not migrated yet. So does a streams
+// group, which a JoinGroup turns into a classic group if it is empty.
 type classicProtocol interface {
 	// idSuffix makes the ID of a new member unique.
 	join(op *groupOp, to rsm.Ticket, c Client, req *kmsg.JoinGroupRequest, idSuffix string)

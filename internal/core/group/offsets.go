@@ -90,9 +90,9 @@ type Commit struct {
 	Offsets       []CommitOffset
 }
 
-// acceptsGroupErrors reports whether the client understands GROUP_ID_NOT_FOUND and
+// supportsKIP848Errors reports whether the client understands GROUP_ID_NOT_FOUND and
 // STALE_MEMBER_EPOCH. Older clients get ILLEGAL_GENERATION instead.
-func (c *Commit) acceptsGroupErrors() bool {
+func (c *Commit) supportsKIP848Errors() bool {
 	if c.Transactional {
 		return c.Version >= 6
 	}
@@ -187,7 +187,7 @@ func (op classicOp) checkCommit(c *Commit) errcode.Code {
 		switch {
 		case c.Generation < 0:
 			return errcode.None // creates a group that only stores offsets
-		case c.acceptsGroupErrors():
+		case c.supportsKIP848Errors():
 			return errcode.GroupIDNotFound
 		}
 		return errcode.IllegalGeneration
@@ -258,7 +258,7 @@ func (gs *Groups) FetchOffsets(_ time.Time, to rsm.Ticket, f *Fetch) Output {
 	if f.ProveLeadership {
 		proof := leadershipProof()
 		out.Records = []Record{&proof}
-		out.ProofOnly = true
+		out.ProofOnly = true // while the log accepts no records, the proof is dropped and the fetch fails
 	}
 	return out
 }
@@ -333,22 +333,22 @@ func (gs *Groups) DeleteOffsets(now time.Time, to rsm.Ticket, id string, partiti
 // protocol types is opaque to the coordinator.
 const consumerProtocolType = "consumer"
 
-// subscribedTopics returns the sorted topics of all members. all is false if a subscription cannot
-// be decoded, so that the list may be incomplete.
-func (c *classicGroup) subscribedTopics() (topics []string, all bool) {
-	all = c.protocolType == consumerProtocolType
+// subscribedTopics returns the sorted topics of all members. isComplete is false if a subscription
+// cannot be decoded, so that the list may be incomplete.
+func (c *classicGroup) subscribedTopics() (topics []string, isComplete bool) {
+	isComplete = c.protocolType == consumerProtocolType
 	for _, m := range c.members {
 		for _, p := range m.protocols {
 			var subscription kmsg.ConsumerMemberMetadata
-			if !all || subscription.ReadFrom(p.metadata) != nil {
-				all = false
+			if !isComplete || subscription.ReadFrom(p.metadata) != nil {
+				isComplete = false
 				continue
 			}
 			topics = append(topics, subscription.Topics...)
 		}
 	}
 	slices.Sort(topics)
-	return slices.Compact(topics), all
+	return slices.Compact(topics), isComplete
 }
 
 // topicUsage returns a function that reports whether the offsets of a topic are unused, and since
@@ -417,7 +417,9 @@ func (op *groupOp) deleteExpiredOffsets() {
 	expires := op.expiryFunc(op.cfg.OffsetRetention)
 	all := op.offsets.allPartitions()
 	remaining := len(all)
-	confirmed := op.confirms == nil || op.confirms(op.now) // a clock that is ahead must delete nothing
+	// A clock that is ahead must delete nothing, so other nodes must agree that now has passed.
+	// Without a function to ask them, this node's clock is trusted.
+	confirmed := op.otherClocksConfirm == nil || op.otherClocksConfirm(op.now)
 	for _, tp := range all {
 		e, canExpire := expires(tp, op.offsets.byPartition[tp])
 		expired := confirmed && canExpire && !op.now.Before(e)

@@ -57,7 +57,7 @@ func (s *shareGroup) memberProtocolType() string { return shareProtocolType }
 // expiresWhenUnused returns false: a queue keeps its position however long it has no consumer.
 func (s *shareGroup) expiresWhenUnused() bool { return false }
 
-func (s *shareGroup) subscribedTopics() (topics []string, all bool) {
+func (s *shareGroup) subscribedTopics() (topics []string, isComplete bool) {
 	names := map[string]bool{}
 	for _, m := range s.members { // order does not matter: the names are sorted below
 		for _, name := range m.Topics {

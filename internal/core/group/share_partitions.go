@@ -15,8 +15,9 @@ import (
 // of that state which the share coordinator has yet to confirm. It is stored in one record, which
 // outlives a deleted group until the state is deleted too. The zero value is empty.
 type sharePartitions struct {
-	// topics can include a deleted topic, until the group notices the deletion. A topic in the
-	// group's moldau.queue.topics stays until one of that name is created again.
+	// topics can include a deleted topic, until the group notices the deletion. If the group config
+	// moldau.queue.topics lists it, the entry stays until a topic of that name is created again, so
+	// that the group gets that topic's records from offset 0.
 	topics map[ident.TopicID]*sharedTopic
 	// deleting holds the names of the topics whose state is being deleted. Such a topic can be in
 	// topics again, and its partitions are then initialized after the deletion.
@@ -27,7 +28,8 @@ type sharePartitions struct {
 type sharedTopic struct {
 	name string
 	// originalPartitions is the number of partitions that the topic had when the group first used
-	// it.
+	// it. Later ones were added while the group existed, so they get state from offset 0 without
+	// waiting for a member's heartbeat.
 	originalPartitions int32
 	initializing       map[int32]schema.ShareStart // the start offsets to send to the share coordinator
 	initialized        map[int32]bool              // confirmed by it, and so ready to be assigned

@@ -17,8 +17,9 @@ import (
 // share group therefore follows the metadata also while it has no member.
 
 // CheckShareGroups installs an image, and schedules the work that it causes for share groups: new
-// partitions need delivery state, and existing state may have been lost. The requests of later tasks
-// must be routed by im or by a newer image. The reply is errcode.None.
+// partitions need delivery state, and existing state may have been lost. That work is done by
+// ShareTasks, effects with requests for the share coordinators. The caller must find those
+// coordinators in im or a newer image. The reply is errcode.None.
 func (gs *Groups) CheckShareGroups(now time.Time, to rsm.Ticket, im *metadata.Image) Output {
 	gs.OnMetadataUpdate(now, im)
 	leaders := stateLeadersOf(im)

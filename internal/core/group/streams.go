@@ -165,14 +165,14 @@ func (g *group) replayStreamsRecord(r *StreamsGroupRecord) {
 	}
 	if r.Kind == schema.StreamsMemberKind && r.Value == nil {
 		g.deadlines.remove(r.Member)
-		// g.streams is the state that is not persisted, such as the task offsets that members
+		// streamsRuntime is the state that is not persisted, such as the task offsets that members
 		// report.
-		delete(g.streams.reports, r.Member)
+		delete(g.streamsRuntime.reports, r.Member)
 	}
 	s.replay(r)
 	if !s.hasRecords() && s.topology == nil {
 		g.heartbeatGroup = nil
-		g.streams = streamsRuntime{}
+		g.streamsRuntime = streamsRuntime{}
 	}
 }
 

@@ -16,8 +16,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// subscribedTopics returns the topics that the topology reads, unless the group is empty.
-func (s *streamsGroup) subscribedTopics() (topics []string, all bool) {
+// subscribedTopics returns the topics that the topology reads, unless the group is empty. The list
+// is always complete, because no subscription has to be decoded.
+func (s *streamsGroup) subscribedTopics() (topics []string, isComplete bool) {
 	if s.topology == nil || len(s.members) == 0 {
 		return nil, true
 	}
@@ -58,7 +59,7 @@ func (s *streamsGroup) validateCommit(_ *groupOp, commit *Commit) errcode.Code {
 	switch {
 	case !isFenced:
 		return errcode.None
-	case !commit.acceptsGroupErrors():
+	case !commit.supportsKIP848Errors():
 		return errcode.IllegalGeneration
 	}
 	return errcode.StaleMemberEpoch
@@ -111,7 +112,7 @@ func (gs *Groups) DescribeStreamsGroup(to rsm.Ticket, id string, withDescription
 	r.Topology = describeTopology(s.topology.layoutOn(gs.cluster))
 	for _, m := range s.sortedMembers() {
 		// The reports of task offsets are not persisted, so they come from the live group.
-		r.Members = append(r.Members, m.describe(gs.getOrNew(id).streams.reports[m.id]))
+		r.Members = append(r.Members, m.describe(gs.getOrNew(id).streamsRuntime.reports[m.id]))
 	}
 	if withDescription {
 		r.TopologyDescription, r.TopologyDescriptionStatus = s.topology.decodeDescription()

@@ -35,7 +35,8 @@ type StreamsResult struct {
 // tasks and receives its assignment (G-80 to G-87). The reply is a [StreamsResult].
 func (gs *Groups) StreamsHeartbeat(now time.Time, to rsm.Ticket, hb *StreamsHeartbeat) Output {
 	return gs.runOp(gs.getOrNew(hb.Request.Group), now, func(op *groupOp) {
-		op.out.After = op.lastMembershipRecord // the response waits for its commit, but not for offsets
+		// The response waits for the replication of membership changes, but not of offset commits.
+		op.out.After = op.lastMembershipRecord
 		streams := op.streamsOp()
 		reported := reportedTasks(hb.Request)
 		rej := streams.validateHeartbeat(hb, reported)
@@ -156,16 +157,21 @@ func (t *streamsTopology) equals(other *schema.StreamsTopology) bool {
 	return bytes.Equal(schema.AppendGroupValue(nil, &undescribed), schema.AppendGroupValue(nil, other))
 }
 
+// handleHeartbeat writes the records for one heartbeat. Each takes effect at once in op.working, a
+// copy of the group. op.streamsGroup() changes only when the records are replayed.
 func (op *streamsOp) handleHeartbeat(hb *StreamsHeartbeat, reported assignor.Tasks) StreamsResult {
 	req := hb.Request
 	joins := req.MemberEpoch == JoinEpoch
-	changed := joins && op.prepareJoin(hb)
-	changed = op.updateMember(hb) || changed
+	joinChanged := false
+	if joins {
+		joinChanged = op.prepareJoin(hb)
+	}
+	memberChanged := op.updateMember(hb)
 	op.noteShutdown(req)
 	// The report has the member's task offsets. A warm-up that has caught up needs a new
 	// assignment, which makes the task active there.
 	op.recordReport(op.working.members[req.MemberID], req)
-	op.maybeBumpEpoch(changed || op.completesWarmup(op.working.members[req.MemberID]))
+	op.maybeBumpEpoch(joinChanged || memberChanged || op.completesWarmup(op.working.members[req.MemberID]))
 	op.maybeUpdateTarget()
 	before := op.working.members[req.MemberID].assigned
 	op.reconcile(op.working.members[req.MemberID], reported, joins)
@@ -194,8 +200,9 @@ func (op *streamsOp) prepareJoin(hb *StreamsHeartbeat) (changed bool) {
 		changed = true
 	}
 	if len(op.working.members) == 0 {
-		// The first assignment waits for the other members that may be starting.
-		op.streams.delayedUntil = op.now.Add(op.config.Tasks.InitialDelay)
+		// The first assignment waits for the other members that may be starting. No record stores
+		// that.
+		op.streamsRuntime.delayedUntil = op.now.Add(op.config.Tasks.InitialDelay)
 	}
 	id := hb.Request.MemberID
 	if instance := hb.Request.InstanceID; instance != nil {

@@ -81,11 +81,11 @@ func (op *streamsOp) write(kind schema.GroupKind, member string, v schema.GroupV
 
 // layout returns the layout of the group's topology on the current topics.
 func (op *streamsOp) layout() *streamsLayout {
-	l := op.streams.layout
+	l := op.streamsRuntime.layout
 	if l == nil || l.of != op.working.topology || l.at != op.cluster.Offset() {
-		op.streams.layout = op.working.topology.layoutOn(op.cluster)
+		op.streamsRuntime.layout = op.working.topology.layoutOn(op.cluster)
 	}
-	return op.streams.layout
+	return op.streamsRuntime.layout
 }
 
 // updateMetadata writes the record of the group epoch if change modifies it.
@@ -127,7 +127,7 @@ func (op *streamsOp) maybeBumpEpoch(changed bool) {
 
 // isInInitialDelay reports whether the group still waits for more members before its first
 // assignment (G-84).
-func (op *streamsOp) isInInitialDelay() bool { return op.now.Before(op.streams.delayedUntil) }
+func (op *streamsOp) isInInitialDelay() bool { return op.now.Before(op.streamsRuntime.delayedUntil) }
 
 // maybeUpdateTarget runs the assignor if the target assignment is older than the group epoch, at most
 // once per assignment interval. It writes the targets that changed, followed by the target epoch.

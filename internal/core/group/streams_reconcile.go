@@ -44,7 +44,9 @@ func (op *streamsOp) reconcile(m *streamsMember, reported assignor.Tasks, joins 
 		}
 		op.acquire(&next)
 	}
-	if m.assigned != nil && next.memberProgress == m.memberProgress && next.hasSameTasks(m) {
+	hasRecord := m.assigned != nil
+	sameEpochsAndState := next.memberProgress == m.memberProgress
+	if hasRecord && sameEpochsAndState && next.hasSameTasks(m) {
 		return
 	}
 	op.writeAssignment(m.id, &next)
@@ -113,7 +115,7 @@ func (op *streamsOp) acquire(next *streamsMember) {
 			next.state = schema.MemberAwaiting
 		case next.assigned[t] != role:
 			next.assigned[t] = role
-			next.activeSince[t] = next.epoch
+			next.activeSince[t] = next.epoch // the record keeps this only if the role is active
 		}
 	}
 }

@@ -116,11 +116,11 @@ func (op *streamsOp) statusesOf(m *streamsMember, version int16) []streamsStatus
 func (op *streamsOp) askForDescription(m *streamsMember, joins bool) bool {
 	isFirst := joins && op.working.countMembers(func(o *streamsMember) bool { return o.Process == m.Process }) == 1
 	isMissing := len(op.working.topology.Description) == 0
-	isOverdue := isMissing && op.now.Sub(op.streams.descriptionAskedAt) >= descriptionInterval
+	isOverdue := isMissing && op.now.Sub(op.streamsRuntime.descriptionAskedAt) >= descriptionInterval
 	if op.hasStaleTopology(m) || (!isFirst && !isOverdue) {
 		return false
 	}
-	op.streams.descriptionAskedAt = op.now
+	op.streamsRuntime.descriptionAskedAt = op.now
 	return true
 }
 

@@ -33,13 +33,13 @@ type warmupProgress struct {
 const unknownLag = math.MaxInt64
 
 func (op *streamsOp) reportOf(id string) *taskReport {
-	if op.streams.reports == nil {
-		op.streams.reports = map[string]*taskReport{}
+	if op.streamsRuntime.reports == nil {
+		op.streamsRuntime.reports = map[string]*taskReport{}
 	}
-	if op.streams.reports[id] == nil {
-		op.streams.reports[id] = &taskReport{warmups: map[assignor.Task]warmupProgress{}}
+	if op.streamsRuntime.reports[id] == nil {
+		op.streamsRuntime.reports[id] = &taskReport{warmups: map[assignor.Task]warmupProgress{}}
 	}
-	return op.streams.reports[id]
+	return op.streamsRuntime.reports[id]
 }
 
 // requireTaskOffsets makes a member with a warm-up repeat its offsets after a load. Otherwise:
@@ -72,7 +72,7 @@ func (m *streamsMember) hasWarmup() bool {
 // recordReport stores the offsets of a heartbeat, and notes the progress of the member's warm-ups.
 func (op *streamsOp) recordReport(m *streamsMember, req *kmsg.StreamsGroupHeartbeatRequest) {
 	if req.MemberEpoch == JoinEpoch {
-		delete(op.streams.reports, m.id)
+		delete(op.streamsRuntime.reports, m.id)
 	}
 	report := op.reportOf(m.id)
 	report.cannotReport = req.Version == 0

@@ -15,7 +15,8 @@ import (
 // later operation.
 func (gs *Groups) Sync(now time.Time, to rsm.Ticket, req *kmsg.SyncGroupRequest) Output {
 	return gs.runOp(gs.getOrNew(req.Group), now, func(op *groupOp) {
-		op.out.After = op.lastMembershipRecord // the response waits for its commit, but not for offsets
+		// The response waits for the replication of membership changes, but not of offset commits.
+		op.out.After = op.lastMembershipRecord
 		// The handler is the classic group below, or a consumer group that still has classic
 		// members.
 		op.classicProtocol().sync(op, to, req)

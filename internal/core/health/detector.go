@@ -11,9 +11,10 @@ import (
 const (
 	// slowerFactor is how many times slower than the other brokers' disks a suspected disk is.
 	slowerFactor = 4
-	// slowMemoryMax limits how long a disk that was slow excuses the others. Disks that are
-	// slow for a common reason recover one after the other.
-	slowMemoryMax = 30 * time.Second
+	// A disk that was slow excuses the others for slowMemoryFactor times its latency, and at most
+	// for slowMemoryMax. Disks that are slow for a common reason recover one after the other.
+	slowMemoryFactor = 4
+	slowMemoryMax    = 30 * time.Second
 	// reportDelayMax is how long a follower's report may outlast the problem that it describes.
 	reportDelayMax = 2 * time.Second
 	// reviewIntervalMin limits how often Review asks to be called.
@@ -94,7 +95,7 @@ func (d *Detector) Reported(id ident.BrokerID, epoch ident.BrokerEpoch, encoded 
 	if latency := report.Disk.Latency; latency > 0 {
 		r.slowest = max(r.slowest, latency)
 		// Until then, this disk does not count as a fast one with which others are compared.
-		r.slowUntil = now + min(slowerFactor*r.slowest, slowMemoryMax)
+		r.slowUntil = now + min(slowMemoryFactor*r.slowest, slowMemoryMax)
 	}
 	hasSymptom := report.Disk.For > 0 || len(report.Unreachable) > 0
 	// Even a healthy report can matter: it may bring the wanted probe, or clear a suspect.

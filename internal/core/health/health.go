@@ -51,8 +51,9 @@ type SlowDisk struct {
 	For     time.Duration `json:"for"`     // since the period began
 }
 
-// IsHung reports whether a single operation has been blocked for long enough to be suspected.
-func (d SlowDisk) IsHung() bool { return min(d.Latency, d.For) >= stuckAfter }
+// IsHung reports the severe case of IsStuck, in which a single operation has been blocked that
+// long.
+func (d SlowDisk) IsHung() bool { return d.IsStuck() && d.Latency >= stuckAfter }
 
 // IsStuck reports whether the disk has been slow for long enough to be suspected.
 func (d SlowDisk) IsStuck() bool { return d.For >= stuckAfter }

@@ -22,8 +22,10 @@ const (
 	probeLifetime = 2 * time.Second
 	// fetchGapMax is how long after the end of one fetch a follower counts as fetching.
 	fetchGapMax = 2 * time.Second
-	// fetchLateAfter is how long after the end of one fetch the next one is late. With the default
-	// wait of a fetch, a leader notices that before the controller can find it silent.
+	// fetchLateAfter is how long after the end of one fetch the next one is late. Together with a
+	// fetch's default wait of 500 ms, it is less than the 1.2 s of silence after which the
+	// controller moves a broker's leaderships. A leader that is cut off therefore misses its
+	// followers' fetches before it can be replaced.
 	fetchLateAfter = 400 * time.Millisecond
 )
 
@@ -107,12 +109,14 @@ func (m *Monitor) Observe(s Sample, now time.Time) {
 	m.status.Fetching = nil
 	// A broker whose metadata log hangs loses its leaderships long before its session ends. IsHung
 	// means that a single file operation has been blocked for stuckAfter.
-	stuck := report.Disk.IsHung() && !s.HasController
-	m.status.CutOff = stuck || now.Sub(m.answeredAt) > m.sessionTimeout
+	mayHaveHungMetadataLog := report.Disk.IsHung() && !s.HasController
+	m.status.CutOff = mayHaveHungMetadataLog || now.Sub(m.answeredAt) > m.sessionTimeout
 	if !m.status.CutOff {
 		return
 	}
-	if !stuck {
+	// The last verdict is outdated. With a hung disk it is kept, because no newer one may arrive,
+	// and Abandons needs to know that the controller has found this broker sick.
+	if !mayHaveHungMetadataLog {
 		m.status.Verdict = Verdict{}
 	}
 	for _, id := range slices.Sorted(maps.Keys(m.fetchEnds)) {

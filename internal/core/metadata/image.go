@@ -37,7 +37,7 @@ type Image struct {
 	registry    *Registry
 	mirrors     tree[string, *schema.Mirror]                 // by name; each copies topics from another cluster
 	remoteLogs  tree[partitionKey, *RemoteLog]               // the segments in remote storage
-	stagedLogs  tree[partitionKey, *RemoteLog]               // sent by a restore and not yet in effect
+	stagedLogs  tree[partitionKey, *RemoteLog]               // replace remoteLogs once `moldau tier restore` ends
 	tombstones  tree[ident.TopicID, *schema.RemoteTombstone] // deleted topics that may still have objects
 	partitions  int                                          // in all topics
 	leaderless  int                                          // partitions without a leader
@@ -143,6 +143,7 @@ func (p *Partition) Directory(broker ident.BrokerID) ident.DirectoryID {
 	return ident.DirectoryID{}
 }
 
+// equal need not compare Elections, which changes only together with LeaderEpoch.
 func (p *Partition) equal(o *Partition) bool {
 	if p == o {
 		return true

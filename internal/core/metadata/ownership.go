@@ -14,9 +14,11 @@ import (
 // name, the grace period to graceName, and the pending disputes to disputesName. The other resources are
 // named by topic ID, because they outlive a deleted topic.
 //
-// A cluster shows that it uses a bucket by writing numbered heartbeats to it. After a gap in them
-// or a takeover, it deletes no objects for a grace period. A dispute is a note in the bucket that
-// tells a cluster which has displaced another one to delete nothing.
+// A cluster shows that it uses a bucket by writing numbered heartbeats to it. Another cluster can
+// displace it as the owner of objects while it is silent: by a takeover, which an operator
+// requests, or by starting from a copy of its disks. After a takeover or a gap in the heartbeats, a
+// cluster therefore deletes no objects for a grace period. If the displaced cluster returns, it
+// writes a dispute to the bucket, which suspends those deletions until an operator decides.
 const (
 	ownerKey     = "state"
 	graceName    = "grace"

@@ -27,7 +27,9 @@ func comparePartitionKeys(a, b partitionKey) int {
 
 // RemoteLog returns the remote log of a partition, which lists its segments in remote storage. It
 // is nil, which is an empty log, until the first change. A remote log outlives the topic's use of
-// tiered storage, because it holds the log start offset and the version.
+// tiered storage, because it holds the log start offset and the version, and neither may go back.
+// The version rises with each change of the log, and tells which of its manifests in the bucket is
+// the newest.
 func (im *Image) RemoteLog(topic ident.TopicID, partition int32) *RemoteLog {
 	r, _ := im.remoteLogs.get(partitionKey{topic, partition})
 	return r

@@ -128,7 +128,8 @@ type Response struct {
 }
 
 // MayEndInGap reports whether r may lack records because compaction has removed the end of the source's log.
-// The caller must rule out the other causes before it sets EndsInGap.
+// Before it sets EndsInGap, the caller must rule out that other partitions have used up the size
+// limit of the fetch, and that the source is slow to read the records, as from tiered storage.
 func (c *Copier) MayEndInGap(log Log, r Response) bool {
 	isCompacted := c.DeleteRetention >= 0
 	return isCompacted && len(r.Records) == 0 && c.FetchOffset(log) < r.HighWatermark

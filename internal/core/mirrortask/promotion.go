@@ -45,6 +45,7 @@ func CopyObstacles(logEnds Ends, copies Copies) (obstacles []string) {
 
 func copyObstacle(end moldau.Offset, copies Copies, tp moldau.TopicPartition) string {
 	local, ok := copies[tp]
+	sourceHighWatermark := local.SourceEnd
 	switch {
 	case !ok:
 		return "has no leader here"
@@ -54,7 +55,7 @@ func copyObstacle(end moldau.Offset, copies Copies, tp moldau.TopicPartition) st
 		return fmt.Sprintf("ends at offset %d here, but at %d in the source, which has lost records", local.LogEnd, end)
 	case local.HighWatermark < end && local.Problem != "":
 		return "cannot be copied: " + local.Problem
-	case local.HighWatermark < end && local.HighWatermark == local.SourceEnd:
+	case local.HighWatermark < end && local.HighWatermark == sourceHighWatermark:
 		return fmt.Sprintf("has records up to offset %d that the source has not replicated yet", end-1)
 	case local.HighWatermark < end:
 		return fmt.Sprintf("is copied up to offset %d of %d", local.HighWatermark, end)

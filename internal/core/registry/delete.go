@@ -98,11 +98,11 @@ type referrerSearch struct {
 	isUnused    map[*schema.RegistrySchema]bool
 }
 
-func (d *decision) newReferrerSearch(withDeleted bool, ignored versionSet) *referrerSearch {
+func (d *decision) newReferrerSearch(withDeleted bool, ignoredVersions versionSet) *referrerSearch {
 	return &referrerSearch{
 		state:       d.state,
 		withDeleted: withDeleted,
-		ignored:     ignored,
+		ignored:     ignoredVersions,
 		isUnused:    make(map[*schema.RegistrySchema]bool),
 	}
 }

@@ -148,7 +148,7 @@ func (d *decision) nextVersion() (int32, *Error) {
 // keeps those that other schemas refer to, which could otherwise no longer be read.
 func (d *decision) removeReplacedVersions(id int32) {
 	// search.find returns a version that refers to the given one, or nil.
-	search := d.newReferrerSearch(true /* withDeleted */, nil /* ignored */)
+	search := d.newReferrerSearch(true /* withDeleted */, nil /* ignoredVersions */)
 	for v := range d.state.VersionsWithID(d.subject, id) {
 		if v.Deleted && search.find(v) == nil {
 			d.add(removalOf(v))

@@ -20,7 +20,8 @@ const (
 	// PossiblyCommitted means that the leader lacks records, and was elected when no replica was known
 	// to be complete. A replica learns of a commit late, and forgets the latest ones when it is killed.
 	PossiblyCommitted Cause = "possibly-committed"
-	// Unconfirmed means that the leader lacks records, and was elected on the logs of two replicas.
+	// Unconfirmed means that the leader lacks records, and was elected from outside the ISR after
+	// the controller had compared the logs of two replicas that were last in sync (ADR 0024).
 	// Unless both disks were bad, the records were never committed.
 	Unconfirmed Cause = "unconfirmed"
 	// LostHistory means that the records depend on metadata that the cluster has lost.
@@ -95,7 +96,7 @@ func JudgeTail(t Tail, l Local) Discard {
 		cause = Committed
 	case l.Elections.Recovery > writtenIn: // no replica was known to have all committed records
 		cause = PossiblyCommitted
-	case l.Elections.OutsideISR > writtenIn:
+	case l.Elections.OutsideISR > writtenIn: // the remaining kind, which has compared two logs
 		cause = Unconfirmed
 	default:
 		return Discard{}
@@ -106,9 +107,10 @@ func JudgeTail(t Tail, l Local) Discard {
 // JudgeRemoteRestart decides whether to set aside a log that restarts after a remote segment. The
 // remote log is committed, so it explains the loss of any record that the same history has replaced.
 //
-// Without an unclean election, it differs from committed records only if it was taken from another
-// cluster. The whole log is then kept, because two copies of a cluster share leader epochs until one
-// finds the other, so the epochs do not show where the histories part.
+// Without an unclean election, it differs from committed records only if an operator has attached
+// another cluster's remote log to the topic. The whole log is then kept, because the epochs may not
+// show where the histories part: a cluster that was started from a copy of another's disks uses the
+// same leader epochs, until it finds the other's heartbeats in the bucket.
 func JudgeRemoteRestart(log Log, l Local) Discard {
 	if l.Unverified { // the log was written under lost metadata
 		return JudgeTail(TailOf(log, 0 /* from */), l)

@@ -41,13 +41,13 @@ type Follower struct {
 	failures int // consecutive responses that could not be used
 
 	// restartedAt is the offset of the last Restart; a log that ends at 0 needs none. While the log
-	// is empty there, the follower fetches from restartedFor, which is higher if the leader's log
-	// start offset lies inside a batch.
-	restartedAt, restartedFor moldau.Offset
-	// copying is true if the whole log comes from this leader, and compaction there has removed no
-	// tombstone or marker meanwhile. removalCount is the leader's count of removals when the copy
-	// began.
-	copying      bool
+	// is empty there, the follower fetches from fetchAfterRestart, which is higher if the leader's
+	// log start offset lies inside a batch.
+	restartedAt, fetchAfterRestart moldau.Offset
+	// isCleanCopy is true if the whole log comes from this leader, and compaction there has removed
+	// no tombstone or marker meanwhile. removalCount is the leader's count of removals when the
+	// copy began.
+	isCleanCopy  bool
 	removalCount int64
 }
 
@@ -118,7 +118,7 @@ func (f *Follower) NextFetch(log Log, durable bool) (pos FetchPosition, ok bool)
 
 func (f *Follower) fetchOffset(log Log) moldau.Offset {
 	if f.isRestarted(log) {
-		return f.restartedFor
+		return f.fetchAfterRestart
 	}
 	if f.isVerifying(log) { // an unverified log fetches its own last batch, to compare it
 		return log.End() - 1
@@ -214,7 +214,7 @@ func (f *Follower) HandleResponse(log Log, fetchOffset moldau.Offset, r FetchRes
 		// leader's.
 		return f.verify(log, r)
 	case r.Code == errcode.OffsetOutOfRange && fetchOffset < r.LogStart:
-		return f.restart(r.LogStart, r.LogStart, errBehindLogStart)
+		return f.restart(r.LogStart, errBehindLogStart)
 	case r.Code == errcode.OffsetOutOfRange && r.HighWatermark >= 0 && log.EpochAt(fetchOffset-1) == ident.NoEpoch:
 		return f.truncate(log, r.HighWatermark, r) // beyond the leader's log, with no epoch to compare
 	case r.Code != errcode.None:
@@ -233,8 +233,10 @@ func (f *Follower) HandleResponse(log Log, fetchOffset moldau.Offset, r FetchRes
 // truncate returns the action for a log that diverges from the leader's at offset to. JudgeTail
 // decides whether the removed records may have been committed, and so must be saved.
 func (f *Follower) truncate(log Log, to moldau.Offset, r FetchResponse) Action {
+	// Two of the cases below restart the log at the leader's log start offset, so they need one.
+	isUsable := to >= 0 && to < log.End() && r.LogStart >= 0
 	switch {
-	case to < 0 || to >= log.End() || r.LogStart < 0:
+	case !isUsable:
 		return f.Fail(fmt.Errorf("the leader rejects the log end offset %d, but its own log diverges at offset %d",
 			log.End(), to))
 	case to < log.Start():
@@ -244,36 +246,47 @@ func (f *Follower) truncate(log Log, to moldau.Offset, r FetchResponse) Action {
 	case f.Compacted && to < f.Committed: // only after an unclean election
 		// The records to remove may have replaced older ones of their keys, which a truncation
 		// would not bring back.
-		a := f.restart(r.LogStart, r.LogStart, errSuperseded)
+		a := f.restart(r.LogStart, errSuperseded)
 		a.Discard = JudgeTail(TailOf(log, to), f.Local)
 		return a
 	}
 	return Action{Kind: Truncate, Offset: to, Discard: JudgeTail(TailOf(log, to), f.Local)}
 }
 
-// restart returns the action that discards the log and starts an empty one at offset at. The next
-// fetch asks for leaderStart.
-func (f *Follower) restart(at, leaderStart moldau.Offset, reason error) Action {
-	f.restartedAt = at
-	f.restartedFor = leaderStart
-	f.copying = false
+// restart returns the action that discards the log and starts an empty one at offset at.
+func (f *Follower) restart(at moldau.Offset, reason error) Action {
+	f.noteRestart(at)
 	return Action{Kind: Restart, Offset: at, Err: reason}
+}
+
+// restartAtBatch restarts the log at the base offset of the batch that holds the leader's log start
+// offset. The next fetch asks for leaderStart, because the leader rejects lower offsets.
+func (f *Follower) restartAtBatch(base, leaderStart moldau.Offset) Action {
+	a := f.restart(base, errBehindLogStart)
+	f.fetchAfterRestart = leaderStart
+	return a
+}
+
+func (f *Follower) noteRestart(at moldau.Offset) {
+	f.restartedAt = at
+	f.fetchAfterRestart = at
+	f.isCleanCopy = false // until the next response begins a new copy
 }
 
 func (f *Follower) append(log Log, r FetchResponse) Action {
 	end := log.End()
 	restarted := f.isRestarted(log)
 	if restarted {
-		f.copying = true
+		f.isCleanCopy = true
 		f.removalCount = r.CompactionRemovals.Count
 	}
-	f.copying = f.copying && f.removalCount == r.CompactionRemovals.Count
+	f.isCleanCopy = f.isCleanCopy && f.removalCount == r.CompactionRemovals.Count
 	// A complete replica is in the ISR or ELR and has all committed records. A member of the ELR
 	// that lacks some has a bad disk, and catches up like any other replica.
 	isComplete := f.Electable && end >= r.HighWatermark
 	// Compaction leaves gaps in the offsets. They are safe during a copy from the start, and beyond
 	// the last tombstone or marker that the leader has removed.
-	acceptsGaps := f.copying || (f.Compacted && !isComplete && end >= r.CompactionRemovals.End)
+	acceptsGaps := f.isCleanCopy || (f.Compacted && !isComplete && end >= r.CompactionRemovals.End)
 	run, err := CheckBatches(r.Records, log.EpochAt(end-1), f.epoch)
 	if err != nil {
 		return f.Fail(err)
@@ -287,7 +300,7 @@ func (f *Follower) append(log Log, r FetchResponse) Action {
 		switch {
 		case contiguous, acceptsGaps && run.Base >= end:
 		case restarted && run.Base < r.LogStart: // the leader's log start offset lies inside a batch
-			return f.restart(run.Base, r.LogStart, errBehindLogStart)
+			return f.restartAtBatch(run.Base, r.LogStart)
 		case acceptsGaps, isComplete:
 			// Compaction never passes the end of a complete replica. The CRC does not cover the
 			// base offset, so this is corruption, for which a good log must not be discarded.
@@ -305,8 +318,10 @@ func (f *Follower) append(log Log, r FetchResponse) Action {
 // restartAtGap discards the log because the leader's has a gap. Only compaction explains that. In any
 // other topic the leader's log may be damaged, so the local records are set aside.
 func (f *Follower) restartAtGap(log Log, leaderStart moldau.Offset) Action {
-	a := f.restart(leaderStart, leaderStart, errCompacted)
-	if !f.Compacted && f.Remote.Len() == 0 && log.Start() < f.Committed {
+	a := f.restart(leaderStart, errCompacted)
+	isOnlyLocal := f.Remote.Len() == 0 // otherwise the remote log keeps a committed prefix of the records
+	hasCommitted := log.Start() < f.Committed
+	if !f.Compacted && isOnlyLocal && hasCommitted {
 		a.Discard = Discard{Cause: Committed, From: log.Start()}
 	}
 	return a

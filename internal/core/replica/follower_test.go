@@ -231,17 +231,17 @@ func TestLeaderKeepsDeletionsForCopyingFollower(t *testing.T) {
 		InSync:    []ident.BrokerID{1},
 		MinInSync: 1,
 	}, 100, 100, 100, now)
-	if l.IsCopiedBelow(50, now) {
+	if l.HasFollowerCopyingBelow(50, now) {
 		t.Error("an absent follower holds up compaction")
 	}
 	fetch := Fetch{Replica: 2, BrokerEpoch: -1, Offset: 10}
 	l.Fetched(fetch, registrations{}, now)
-	if !l.IsCopiedBelow(50, now) || l.IsCopiedBelow(10, now) {
+	if !l.HasFollowerCopyingBelow(50, now) || l.HasFollowerCopyingBelow(10, now) {
 		t.Error("want a copy in progress below offset 50, but not below 10")
 	}
 	now = now.Add(copyStallMax)
 	l.Fetched(fetch, registrations{}, now)
-	if l.IsCopiedBelow(50, now) {
+	if l.HasFollowerCopyingBelow(50, now) {
 		t.Error("a stalled follower holds up compaction")
 	}
 }

@@ -153,8 +153,9 @@ func (l *Leader) minInSync() int { return min(l.cfg.MinInSync, len(l.cfg.Replica
 // Durable reports whether records are flushed before they are acknowledged.
 func (l *Leader) Durable() bool { return l.cfg.Durable }
 
-// RequireSync keeps the high watermark below end until the leader's log is synced that far. Call it
-// before Appended.
+// RequireSync keeps the high watermark below end until the leader's log is synced that far. It is
+// for the appends that must survive a power loss even without Durable, such as dead letters and
+// some records of coordinators. Call it before Appended.
 func (l *Leader) RequireSync(end moldau.Offset) { l.syncEnd = max(l.syncEnd, end) }
 
 // Appended records the leader's new log end offset.
@@ -233,10 +234,10 @@ func (l *Leader) Fetched(fetch Fetch, brokers Brokers, now time.Time) errcode.Co
 // leader's log.
 const copyStallMax = 10 * time.Minute
 
-// IsCopiedBelow reports whether a follower is working its way through the log below offset end.
-// Compaction then keeps tombstones and markers, so that the copy can finish. Safety does not depend
-// on this: a follower that may have missed one copies the log again.
-func (l *Leader) IsCopiedBelow(end moldau.Offset, now time.Time) bool {
+// HasFollowerCopyingBelow reports whether a follower is working its way through the log below
+// offset end. Compaction then keeps tombstones and markers, so that the copy can finish. Safety
+// does not depend on this: a follower that may have missed one copies the log again.
+func (l *Leader) HasFollowerCopyingBelow(end moldau.Offset, now time.Time) bool {
 	return slices.ContainsFunc(l.followers, func(f progress) bool {
 		return f.end >= 0 && f.end < end && now.Sub(f.movedAt) < copyStallMax
 	})

@@ -82,10 +82,6 @@ func (f *Follower) awaitSnapshot(leaderLocalStart moldau.Offset) Action {
 
 // RestartedFromRemote records that the caller has restarted the log at the end of a remote segment.
 func (f *Follower) RestartedFromRemote(at moldau.Offset) {
-	// restartedAt is where the empty log begins, and restartedFor the offset to fetch. They differ
-	// only for a restart inside a batch.
-	f.restartedAt = at
-	f.restartedFor = at
-	f.copying = false // the next response begins a new copy of the leader's log
+	f.noteRestart(at)
 	f.failures = 0
 }

@@ -34,6 +34,8 @@ func (f *Follower) verify(log Log, r FetchResponse) Action {
 	epoch := log.EpochAt(last)
 	switch {
 	case r.Code == errcode.OffsetOutOfRange && last >= r.LogStart: // the leader's log is shorter
+		// The response has no log end offset. The high watermark is the most that the leader is
+		// known to have.
 		return f.truncate(log, min(last, r.HighWatermark), r)
 	case r.Code == errcode.OffsetOutOfRange:
 		return f.discardAll(log, r.LogStart, errBehindLogStart)
@@ -60,9 +62,11 @@ func (f *Follower) verify(log Log, r FetchResponse) Action {
 }
 
 // discardAll restarts the log at the leader's log start offset. The leader may have none of its
-// records, so JudgeTail decides whether to save them for an operator.
+// records, so JudgeTail decides whether to save them for an operator, from the commits and
+// elections that this replica has seen (f.Local).
 func (f *Follower) discardAll(log Log, leaderStart moldau.Offset, reason error) Action {
-	a := f.restart(leaderStart, leaderStart, reason)
-	a.Discard = JudgeTail(TailOf(log, 0 /* from */), f.Local)
+	a := f.restart(leaderStart, reason)
+	wholeLog := TailOf(log, 0 /* from */)
+	a.Discard = JudgeTail(wholeLog, f.Local)
 	return a
 }

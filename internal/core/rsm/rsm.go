@@ -6,7 +6,8 @@
 // into the state machine immediately and appends them. It releases the replies and effects once the
 // records are committed.
 //
-// A command that only reads can avoid that wait: it undoes the uncommitted records with an UndoLog.
+// A command that only reads can avoid that wait: it looks up, in an UndoLog, the values that
+// uncommitted records have replaced. The state itself stays as it is.
 //
 // There is no rollback: if an append fails, the state machine is discarded and reloaded from the
 // log. Loading uses the same Replay method, so a reloaded state machine equals a running one.

@@ -30,8 +30,9 @@ type Acknowledgements struct {
 	// IsClosing is true for the last request of a session. Clients use it to release the records that
 	// they have not processed, so its releases have the effect of CloseMember.
 	IsClosing bool
-	// NeedsLocks makes a finished offset an error, like any other that the member does not hold. A worker
-	// without a session has no other way to learn that its lock has ended.
+	// NeedsLocks makes a finished offset an error, like any other that the member does not hold. It
+	// is for the clients that Moldau serves without a share session, such as those of the HTTP API.
+	// They have no other way to learn that a lock has ended.
 	NeedsLocks bool
 }
 
@@ -95,7 +96,7 @@ func (p *Partition) Acknowledge(now time.Time, member Member, a Acknowledgements
 		return 0, code
 	}
 	// The state is a list of spans, which are ranges of offsets with equal state. An edit splits
-	// them as needed, and settle merges them again.
+	// them as needed.
 	e := p.edit()
 	for _, b := range a.Batches {
 		for run := range b.runs {
@@ -109,7 +110,7 @@ func (p *Partition) Acknowledge(now time.Time, member Member, a Acknowledgements
 		}
 	}
 	p.commit(e)
-	p.settle()
+	p.updateDerivedState()
 	return p.version, errcode.None // also a repeated acknowledgement waits for the write of the first
 }
 
@@ -148,7 +149,7 @@ func (p *Partition) checkAcknowledgements(member Member, a Acknowledgements) err
 // acknowledge applies one acknowledgement to a locked span. giveUp makes the records dead letters,
 // or archives them if the group has no dead-letter topic.
 func (p *Partition) acknowledge(s *span, ackType int8, isClosing bool) {
-	p.version++ // the change must be stored
+	p.requireWrite()
 	p.stats.Acknowledged[ackType] += s.size()
 	switch {
 	case ackType == Accept:
@@ -157,7 +158,9 @@ func (p *Partition) acknowledge(s *span, ackType int8, isClosing bool) {
 		s.due = p.dueIn(p.config.LockDuration)
 	case ackType == Reject:
 		p.giveUp(s, Rejected)
-	case ackType == Gap: // only records are acquired, so this one must not vanish
+	case ackType == Gap:
+		// Only offsets with a record are acquired, so the client has overlooked one. Archiving it,
+		// as Kafka does, would lose it silently.
 		p.giveUp(s, ReportedAsGap)
 	case isClosing: // a Release of records that the member has not processed
 		p.handBack(s) // they can be delivered again even at the delivery limit
@@ -191,5 +194,5 @@ func (p *Partition) releaseAll(now time.Time, member Member, release func(*span)
 			release(s)
 		}
 	}
-	p.settle()
+	p.updateDerivedState()
 }

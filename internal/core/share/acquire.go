@@ -18,7 +18,8 @@ const (
 )
 
 // An Acquisition is the records that one call of Acquire has locked. They must not be sent before
-// Version is written. The caller must then call Send, or else Cancel.
+// the share coordinator has stored Version of the partition's state, which proves that this broker
+// still leads. The caller must then call Send, or else Cancel.
 type Acquisition struct {
 	Version Version
 	Ranges  []Range // ascending; empty if nothing was acquired
@@ -39,7 +40,7 @@ type Range struct {
 // another read or none.
 func (p *Partition) Acquire(now time.Time, member Member, mode Mode, sc *Scan) Acquisition {
 	p.Tick(now)
-	if sc.examination != examinationOf(p.config) { // the settings have changed since the read began
+	if sc.settings != scanSettingsOf(p.config) { // the settings have changed since the read began
 		return Acquisition{}
 	}
 	if p.config.ForcesRecordLimit {
@@ -50,22 +51,22 @@ func (p *Partition) Acquire(now time.Time, member Member, mode Mode, sc *Scan) A
 	if a.Records == 0 {
 		return a
 	}
-	p.version++
+	p.requireWrite()
 	a.Version = p.version
 	e := p.edit() // changes the spans, which are ranges of offsets with equal state, until commit
 	for _, r := range a.Ranges {
 		e.update(r.First, r.Last+1, func(s *span) {
-			if s.count == 0 {
-				s.batchSize = a.Records // the size of the first delivery, for suspectsMax
+			if s.deliveryCount == 0 {
+				s.firstDeliverySize = a.Records
 			}
-			s.count++
+			s.deliveryCount++
 			s.state = schema.Acquired
 			s.member = member
 			s.version = a.Version
 		})
 	}
 	p.commit(e)
-	p.settle() // merges the spans, and finds the next deadline
+	p.updateDerivedState()
 	p.stats.Acquired += int64(a.Records)
 	return a
 }
@@ -120,7 +121,7 @@ func (p *Partition) deliverable(sc *Scan) iter.Seq2[span, moldau.Offset] {
 
 func (a *Acquisition) add(s *span) {
 	a.Records += int32(s.size())
-	r := Range{First: s.first, Last: s.end - 1, DeliveryCount: s.count + 1}
+	r := Range{First: s.first, Last: s.end - 1, DeliveryCount: s.deliveryCount + 1}
 	if n := len(a.Ranges); n > 0 {
 		last := &a.Ranges[n-1]
 		if last.Last+1 == r.First && last.DeliveryCount == r.DeliveryCount {
@@ -141,11 +142,11 @@ func (p *Partition) isSuspect(failures int) bool { return failures >= p.suspectC
 // suspectsMax returns how many suspects are delivered together. It halves the size of their first
 // delivery with each further failure. In its last delivery, a record is alone.
 func (p *Partition) suspectsMax(s *span) int64 {
-	if s.count+1 >= p.config.DeliveryLimit {
+	if s.deliveryCount+1 >= p.config.DeliveryLimit {
 		return 1
 	}
 	halvings := s.failures() - p.suspectCount() + 1
-	return max(1, int64(s.batchSize)>>halvings)
+	return max(1, int64(s.firstDeliverySize)>>halvings)
 }
 
 // Send is the last step before the records of a written acquisition are sent. It returns false if
@@ -178,11 +179,11 @@ func (p *Partition) Cancel(now time.Time, a Acquisition) {
 			s.undoAcquisition()
 		}
 	}
-	p.settle()
+	p.updateDerivedState()
 }
 
 // undoAcquisition needs no write, because it restores the state in which a locked record is stored.
 func (s *status) undoAcquisition() {
 	s.unlock()
-	s.count--
+	s.deliveryCount--
 }

@@ -50,12 +50,13 @@ func (p *Partition) Counts(now time.Time, end, delayedFrom moldau.Offset) Counts
 		Start:    p.start,
 		Oldest:   -1,
 		Redriven: p.redriven(),
-		Expired:  p.expiredBefore + p.stats.Expired, // before and since Load
+		Expired:  p.expiredBeforeLoad + p.stats.Expired, // before and since Load
 	}
 	// Of the records that no fetch has read, those below readyEnd count as ready.
 	readyEnd := p.logEnd
 	if p.config.Delay > 0 {
-		readyEnd = p.correctDelayedFrom(delayedFrom)
+		// Producers set the timestamps, which can be far from when the records reached the log.
+		readyEnd = p.correctByArrivalTimes(delayedFrom)
 	}
 	if p.config.ReadCommitted {
 		readyEnd = min(readyEnd, end)
@@ -73,7 +74,9 @@ func (p *Partition) Counts(now time.Time, end, delayedFrom moldau.Offset) Counts
 			c.AwaitingDeadLetter += s.size()
 		case !s.isReady():
 			c.Delayed += s.size()
-		case !s.isExamined && s.count == 0: // not read yet, so only readyEnd tells which are delayed
+		case !s.isExamined && s.deliveryCount == 0:
+			// No fetch has read these, so only readyEnd tells which are delayed. Records that an
+			// earlier leader has delivered are not examined either, but their delay is over.
 			split := min(max(readyEnd, s.first), s.end)
 			c.Ready += int64(split - s.first)
 			c.Delayed += int64(s.end - split)

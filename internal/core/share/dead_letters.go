@@ -29,7 +29,7 @@ type DeadLetter struct {
 // giveUp ends the deliveries of records that were not accepted. If the group has a dead-letter
 // topic, they stay unfinished until their dead letters are written (INV-Q1).
 func (p *Partition) giveUp(s *span, cause Cause) {
-	p.version++ // a new version has the state stored
+	p.requireWrite()
 	if !p.config.HasDeadLetterTopic {
 		p.stats.Discarded += s.size()
 		s.finish(schema.Archived)
@@ -38,7 +38,7 @@ func (p *Partition) giveUp(s *span, cause Cause) {
 	s.unlock()
 	s.state = schema.Archiving
 	s.cause = cause
-	s.handBacks = 0
+	s.handBacks = 0 // the records no longer count as stuck with consumers that shut down
 	s.version = p.version
 }
 
@@ -56,7 +56,7 @@ func (p *Partition) DeadLetters() []DeadLetter {
 			letters = append(letters, DeadLetter{
 				First:         s.first,
 				Last:          s.end - 1,
-				DeliveryCount: s.count,
+				DeliveryCount: s.deliveryCount,
 				Cause:         s.cause,
 			})
 		}
@@ -82,12 +82,12 @@ func (p *Partition) DeadLettersWritten(now time.Time, letters []DeadLetter) {
 	for _, l := range letters {
 		e.update(l.First, l.Last+1, func(s *span) {
 			if s.awaitsDeadLetter() {
-				p.version++
+				p.requireWrite()
 				p.stats.DeadLettered += s.size()
 				s.finish(schema.Archived)
 			}
 		})
 	}
 	p.commit(e)
-	p.settle() // merges the spans, and advances the start offset
+	p.updateDerivedState()
 }

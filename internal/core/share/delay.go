@@ -32,7 +32,7 @@ func (p *Partition) remainingDelay(offset moldau.Offset, timestamp moldau.Timest
 	if p.config.Delay == 0 {
 		return 0
 	}
-	arrival := schema.Arrival{After: p.observedAt, Before: p.wall} // of an offset that is not yet listed
+	arrival := schema.Arrival{After: p.logObservedAt, Before: p.clusterTime} // of an offset that is not yet listed
 	if i := slices.IndexFunc(p.arrivals, func(a schema.Arrival) bool { return offset < a.End }); i >= 0 {
 		arrival = p.arrivals[i]
 	}
@@ -40,15 +40,15 @@ func (p *Partition) remainingDelay(offset moldau.Offset, timestamp moldau.Timest
 	if timestamp < earliest {
 		timestamp = arrival.Before
 	}
-	arrivedAt := min(max(timestamp, arrival.After), arrival.Before, p.wall) // Before can lie ahead
-	return p.config.Delay - saturate.Millis(p.wall-max(arrivedAt, 0))
+	arrivedAt := min(max(timestamp, arrival.After), arrival.Before, p.clusterTime) // Before can lie ahead
+	return p.config.Delay - saturate.Millis(p.clusterTime-max(arrivedAt, 0))
 }
 
-// correctDelayedFrom takes the first offset that is still delayed according to the timestamps,
+// correctByArrivalTimes takes the first offset that is still delayed according to the timestamps,
 // which may be wrong. It moves the offset past those that certainly arrived a whole delay ago, and
 // back to the first one that certainly did not.
-func (p *Partition) correctDelayedFrom(offset moldau.Offset) moldau.Offset {
-	cutoff := p.wall - moldau.Timestamp(p.config.Delay.Milliseconds())
+func (p *Partition) correctByArrivalTimes(offset moldau.Offset) moldau.Offset {
+	cutoff := p.clusterTime - moldau.Timestamp(p.config.Delay.Milliseconds())
 	var first moldau.Offset // of the arrival a
 	for _, a := range p.arrivals {
 		switch {
@@ -62,21 +62,19 @@ func (p *Partition) correctDelayedFrom(offset moldau.Offset) moldau.Offset {
 	return offset
 }
 
-// noteArrivals remembers that the offsets up to the log end exist by now. p.wall is the current
-// time, and p.observedAt the time at which the log end was last seen. Raising p.version has the
-// state stored.
+// noteArrivals remembers that the offsets up to the log end exist by now.
 func (p *Partition) noteArrivals() {
 	if p.config.Delay == 0 {
 		if len(p.arrivals) > 0 {
-			p.version++
+			p.requireWrite()
 		}
 		p.arrivals = nil
 		return
 	}
-	latest := p.wall + p.arrivalPrecision()
+	latest := p.clusterTime + p.arrivalPrecision()
 	for i := range p.arrivals { // the clock may have been set back, or the last leader's was ahead
 		a := &p.arrivals[i]
-		a.After = min(a.After, p.wall)
+		a.After = min(a.After, p.clusterTime)
 		a.Before = min(a.Before, latest)
 	}
 	next := schema.Arrival{End: p.logEnd, Before: latest}
@@ -87,14 +85,14 @@ func (p *Partition) noteArrivals() {
 		}
 		// The offsets of a backlog are older than the list, so newer ones must not join them.
 		isBacklog := last.After == 0
-		if p.wall <= last.Before && !isBacklog { // the period of the last arrival is not over
-			p.version++ // the next leader would otherwise start their delay again
+		if p.clusterTime <= last.Before && !isBacklog { // the period of the last arrival is not over
+			p.requireWrite() // the next leader would otherwise start their delay again
 			last.End = p.logEnd
 			return
 		}
-		next.After = p.observedAt
+		next.After = p.logObservedAt
 	}
-	p.version++
+	p.requireWrite()
 	p.arrivals = append(p.arrivals, next)
 	// The oldest of those that remain is a whole delay ago, and stands for all earlier ones.
 	excess := max(len(p.arrivals)-(arrivalsPerDelay+2), 0)

@@ -38,18 +38,18 @@ func Load(now time.Time, c config.ShareDelivery, stored schema.ShareState, log L
 	must.True(stored.Start >= 0, "a share partition is loaded with the start offset %d", stored.Start)
 	validEnd := max(log.commonEnd(stored.LogEpochs), log.Start)
 	p := &Partition{
-		config:        c,
-		start:         min(stored.Start, validEnd),
-		spans:         []span{{first: 0, end: endless}},
-		version:       1, // not yet written
-		origin:        now,
-		clockOffset:   log.ClockOffset,
-		logStart:      log.Start,
-		logEnd:        log.End,
-		logEpochs:     log.epochs(),
-		expiredBefore: stored.ExpiredCount,
+		config:            c,
+		start:             min(stored.Start, validEnd),
+		spans:             []span{{first: 0, end: endless}},
+		version:           1, // not yet written
+		loadedAt:          now,
+		clockOffset:       log.ClockOffset,
+		logStart:          log.Start,
+		logEnd:            log.End,
+		logEpochs:         log.epochs(),
+		expiredBeforeLoad: stored.ExpiredCount,
 	}
-	p.Tick(now)
+	p.Tick(now) // sets p.clusterTime
 	p.update(0, p.start, (*span).skip)
 	p.restore(stored.Redriven, 0, p.start) // archived records that an operator has put back
 	p.restore(stored.Batches, p.start, validEnd)
@@ -58,9 +58,9 @@ func Load(now time.Time, c config.ShareDelivery, stored schema.ShareState, log L
 	for i := range p.arrivals {
 		p.arrivals[i].End = min(p.arrivals[i].End, validEnd)
 	}
-	p.observedAt = p.wall
+	p.logObservedAt = p.clusterTime
 	p.noteArrivals()
-	p.settle()
+	p.updateDerivedState()
 	return p
 }
 
@@ -78,20 +78,21 @@ func (p *Partition) restore(batches []schema.StateBatch, first, end moldau.Offse
 
 func (p *Partition) restoredStatus(b schema.StateBatch) status {
 	s := status{
-		count: min(max(b.DeliveryCount, 0), math.MaxInt16-1), // the next delivery must not overflow it
-		// The size of the first delivery is not stored, so that of the state batch stands in for
-		// it.
-		batchSize: int32(min(b.Last-b.First, windowMax) + 1),
+		deliveryCount: min(max(b.DeliveryCount, 0), math.MaxInt16-1), // the next delivery must not overflow it
+		// Records that keep failing are delivered in ever smaller parts of their first delivery.
+		// Its size is not stored, so that of the state batch stands in for it, up to the most
+		// records that a partition tracks.
+		firstDeliverySize: int32(min(b.Last-b.First, windowMax) + 1),
 	}
 	switch b.State {
 	case schema.Acknowledged, schema.Archived:
-		s = status{state: b.State, count: min(s.count, 1)} // only whether they were delivered matters
+		s = status{state: b.State, deliveryCount: min(s.deliveryCount, 1)} // only whether they were delivered matters
 	case schema.Archiving:
 		s.state = schema.Archiving
 		s.cause = Cause(b.Cause)
 		if s.cause == 0 { // Apache Kafka stores no cause
 			s.cause = Rejected
-			if s.count >= p.config.DeliveryLimit {
+			if s.deliveryCount >= p.config.DeliveryLimit {
 				s.cause = LimitReached
 			}
 		}
@@ -100,8 +101,8 @@ func (p *Partition) restoredStatus(b schema.StateBatch) status {
 		s.handBacks = min(max(b.HandBacks, 0), handBacksMax)
 		// A backoff goes on, but no longer than a whole one: the last leader's clock may have been
 		// ahead.
-		if s.count > 0 && b.AvailableAt > p.wall {
-			s.due = p.dueIn(min(saturate.Millis(b.AvailableAt-p.wall), p.retryWait(&s)))
+		if s.deliveryCount > 0 && b.AvailableAt > p.clusterTime {
+			s.due = p.dueIn(min(saturate.Millis(b.AvailableAt-p.clusterTime), p.retryWait(&s)))
 		}
 	}
 	return s

@@ -15,29 +15,33 @@ import (
 type Partition struct {
 	config config.ShareDelivery
 
-	start moldau.Offset // all offsets below it are finished, unless an operator has put them back
-	spans []span        // ranges of offsets with equal state; ascending, and covering all offsets
-	spare []span        // memory for the next edit
+	// All offsets below start are finished, except for redriven records: archived ones that an
+	// operator has made deliverable again. A redrive does not move start back.
+	start moldau.Offset
+	spans []span // ranges of offsets with equal state; ascending, and covering all offsets
+	spare []span // memory for the next edit
 
 	version Version // of the latest change
 	written Version // of the latest change that the share coordinator has stored
 
-	clockOffset time.Duration    // how far the cluster's time is ahead of the caller's
-	origin      time.Time        // of Load
-	now         time.Duration    // since origin; never decreases
-	wall        moldau.Timestamp // now, for comparisons with record timestamps and stored times
+	clockOffset time.Duration // how far the cluster's time is ahead of the caller's
+	loadedAt    time.Time
+	now         time.Duration    // since loadedAt; never decreases
+	clusterTime moldau.Timestamp // now, for comparisons with record timestamps and stored times
 	deadline    time.Duration    // the earliest due time of a span, or 0
 
-	logStart   moldau.Offset
-	logEnd     moldau.Offset     // the log end at Load, or the highest high watermark since
-	logEpochs  []schema.LogEpoch // stored, so that the next leader can detect a truncated log
-	arrivals   []schema.Arrival  // when offsets reached the log; only for a group with a delay
-	observedAt moldau.Timestamp  // of the latest ObserveLog, or of Load
+	logStart      moldau.Offset
+	logEnd        moldau.Offset     // the log end at Load, or the highest high watermark since
+	logEpochs     []schema.LogEpoch // stored, so that the next leader can detect a truncated log
+	arrivals      []schema.Arrival  // when offsets reached the log; only for a group with a delay
+	logObservedAt moldau.Timestamp  // of the latest ObserveLog, or of Load
 
-	hasStuck      bool                // a record keeps coming back from consumers that shut down
-	busyKeys      map[uint64]struct{} // memory for blockKeys
-	expiredBefore int64               // Stats.Expired of all earlier loads
-	stats         Stats
+	// hasStuck means that consumers have repeatedly closed their sessions during the last allowed
+	// delivery of some record. That record is retried alone, and must not hold up the others.
+	hasStuck          bool
+	busyKeys          map[uint64]struct{} // memory for blockKeys
+	expiredBeforeLoad int64               // Stats.Expired of all earlier loads
+	stats             Stats
 }
 
 // Member identifies the holder of a lock. The caller chooses the values.
@@ -45,6 +49,9 @@ type Member uint64
 
 // Version numbers the changes of a Partition.
 type Version uint64
+
+// requireWrite gives the state a new version, which NextWrite returns until it is stored.
+func (p *Partition) requireWrite() { p.version++ }
 
 // Configure applies changed settings. Existing locks keep their deadlines. Records that await a
 // dead letter are archived if the group no longer has a dead-letter topic.
@@ -55,7 +62,7 @@ func (p *Partition) Configure(now time.Time, c config.ShareDelivery) {
 	}
 	// A read examines a record to find whether it is aborted, its key and its delay. The result
 	// depends on some of the settings.
-	mustExamine := examinationOf(c) != examinationOf(p.config)
+	mustExamine := scanSettingsOf(c) != scanSettingsOf(p.config)
 	p.config = c
 	for i := range p.spans {
 		s := &p.spans[i]
@@ -66,7 +73,7 @@ func (p *Partition) Configure(now time.Time, c config.ShareDelivery) {
 	}
 	// A delivery delay counts from when records reached the log, which this notes.
 	p.noteArrivals()
-	p.settle()
+	p.updateDerivedState()
 }
 
 // applyConfig corrects a span that got its state under other settings.
@@ -74,7 +81,7 @@ func (p *Partition) applyConfig(s *span) {
 	switch {
 	case s.state == schema.Archiving && !p.config.HasDeadLetterTopic:
 		p.giveUp(s, s.cause) // archives the records instead of awaiting their dead letters
-	case s.state == schema.Available && s.count > 0 && s.due != 0: // the backoff may be shorter now
+	case s.state == schema.Available && s.deliveryCount > 0 && s.due != 0: // the backoff may be shorter now
 		s.due = p.dueIn(min(s.due-p.now, p.retryWait(&s.status)))
 	}
 }
@@ -85,10 +92,10 @@ func (p *Partition) ObserveLog(now time.Time, start, highWatermark moldau.Offset
 	p.Tick(now)
 	p.logEnd = max(p.logEnd, highWatermark)
 	p.noteArrivals()
-	p.observedAt = p.wall
+	p.logObservedAt = p.clusterTime
 	if start > p.logStart {
 		p.logStart = start
-		p.settle()
+		p.updateDerivedState()
 	}
 }
 
@@ -99,13 +106,13 @@ func (p *Partition) SetClockOffset(offset time.Duration) { p.clockOffset = offse
 
 // Deadline returns the earliest time at which a lock, a backoff or a delay ends.
 func (p *Partition) Deadline() (time.Time, bool) {
-	return p.origin.Add(p.deadline), p.deadline != 0
+	return p.loadedAt.Add(p.deadline), p.deadline != 0
 }
 
 // Tick ends the locks, backoffs and delays that are due by now.
 func (p *Partition) Tick(now time.Time) {
-	p.now = max(p.now, now.Sub(p.origin))
-	p.wall = moldau.Timestamp(now.Add(p.clockOffset).UnixMilli())
+	p.now = max(p.now, now.Sub(p.loadedAt))
+	p.clusterTime = moldau.Timestamp(now.Add(p.clockOffset).UnixMilli())
 	if p.deadline == 0 || p.deadline > p.now {
 		return
 	}
@@ -122,7 +129,7 @@ func (p *Partition) Tick(now time.Time) {
 			s.due = 0
 		}
 	}
-	p.settle()
+	p.updateDerivedState()
 }
 
 // IsIdle reports whether the partition can be unloaded: it has no locks, no pending dead letters
@@ -142,14 +149,14 @@ func (p *Partition) dueIn(wait time.Duration) time.Duration {
 
 // fail ends a delivery that did not succeed (G-52).
 func (p *Partition) fail(s *span) {
-	if s.count >= p.config.DeliveryLimit {
+	if s.deliveryCount >= p.config.DeliveryLimit {
 		p.giveUp(s, LimitReached) // makes them dead letters, or archives them
 		return
 	}
-	p.version++
+	p.requireWrite()
 	s.unlock()
-	s.handBacks = 0 // restarts the count of consumers that shut down during the last delivery
-	s.due = p.dueIn(p.backoff(s.count))
+	s.handBacks = 0 // it counts only deliveries in a row that end with a closed session
+	s.due = p.dueIn(p.backoff(s.deliveryCount))
 }
 
 // backoff returns the wait after the given number of deliveries, which is at least 1.
@@ -161,8 +168,9 @@ func (p *Partition) backoff(count int16) time.Duration {
 	return time.Duration(min(wait, float64(p.config.BackoffMax)))
 }
 
-// settle derives everything that follows from a change of the spans.
-func (p *Partition) settle() {
+// updateDerivedState must follow every change of the spans. It merges them, advances the start
+// offset, and finds the blocked keys and the next deadline.
+func (p *Partition) updateDerivedState() {
 	p.dropDeleted()
 	p.merge() // joins adjacent spans with equal state
 	if p.config.KeyOrder {
@@ -192,7 +200,7 @@ func (p *Partition) dropDeleted() {
 		switch s.state {
 		case schema.Available:
 			p.stats.Expired += s.size()
-			p.version++
+			p.requireWrite()
 			s.skip()
 		case schema.Acquired, schema.Archiving:
 			s.isExamined = true // no read can find its key any more

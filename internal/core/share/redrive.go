@@ -26,7 +26,7 @@ const (
 // Redriven is the result of Redrive.
 type Redriven struct {
 	// Count is the number of offsets, from the first on, that were handled. The caller must not
-	// report it before Version is written.
+	// report it before the share coordinator has stored Version of the partition's state.
 	Count   int
 	Version Version
 	Stop    RedriveStop // applies to the next offset
@@ -48,8 +48,10 @@ func (p *Partition) Redrive(now time.Time, offsets []moldau.Offset) Redriven {
 		}
 		r.Count++
 	}
-	p.settle()
-	p.version++ // also if nothing has changed, because a deposed leader may lack the changes
+	p.updateDerivedState()
+	// Even if every offset was deliverable already, the reply waits for a write to the share
+	// coordinator. A deposed leader, whose state may be outdated, cannot complete one.
+	p.requireWrite()
 	r.Version = p.version
 	return r
 }
@@ -79,7 +81,7 @@ func (p *Partition) hasRoomToRedrive(offset moldau.Offset) bool {
 		return p.redriven() < RedrivenMax
 	}
 	tracked := p.spans[:len(p.spans)-1] // the last span is the unread rest of the log
-	return p.totalWeight(tracked) < windowMax
+	return p.totalWindowUsage(tracked) < windowMax
 }
 
 // redriven returns the number of unfinished records below the start offset.

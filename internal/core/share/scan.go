@@ -28,10 +28,10 @@ type Scan struct {
 	// caller sets it before Add.
 	Aborted []AbortedTxn
 
-	examination examination   // the group's settings at NextRead; Acquire ignores the scan if they change
-	wanted      int64         // the number of records to acquire
-	until       moldau.Offset // where they end, if every offset has a record
-	keysFrom    moldau.Offset // the keys of earlier records are known or not needed
+	settings scanSettings  // the group's at NextRead; Acquire ignores the scan if they change
+	wanted   int64         // the number of records to acquire
+	until    moldau.Offset // where they end, if every offset has a record
+	keysFrom moldau.Offset // the keys of earlier records are known or not needed
 
 	extents []extent
 	next    moldau.Offset // the end of the extents
@@ -112,7 +112,7 @@ func (sc *Scan) addRecords(b record.Batch, codecs *record.Codecs, whole extent) 
 		x := whole
 		x.first = r.Offset
 		x.end = r.Offset + 1
-		if sc.examination.keyOrder && r.Key != nil {
+		if sc.settings.keyOrder && r.Key != nil {
 			x.key = murmur3.Sum64(r.Key) | 1 // never 0; a collision only orders two keys together
 		}
 		sc.add(x)

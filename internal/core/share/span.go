@@ -30,16 +30,19 @@ type status struct {
 	version Version
 	member  Member // holds the lock
 	key     uint64 // hash of the record's key if the group orders deliveries by key; otherwise 0
-	// batchSize is the number of records of the first delivery. Records that keep failing are
-	// delivered in ever smaller parts of it (G-52).
-	batchSize  int32
-	count      int16 // deliveries, including the current one
-	state      schema.DeliveryState
-	cause      Cause // why the records become dead letters; only in the state Archiving
-	handBacks  int8  // how often a member has closed its session during the last delivery
-	isSent     bool  // the holder of the lock was told of it
-	isExamined bool  // a read of the log has found the records, with their keys and timestamps
-	isBlocked  bool  // waits for another record with its key
+	// firstDeliverySize is the number of records that were first delivered together. Records that
+	// keep failing are delivered in ever smaller parts of it (G-52).
+	firstDeliverySize int32
+	deliveryCount     int16 // including the current delivery
+	state             schema.DeliveryState
+	cause             Cause // why the records become dead letters; only in the state Archiving
+	// handBacks counts how often a member has closed its session during the last delivery that the
+	// limit allows. That delivery is granted again each time, and after a few times only after a
+	// growing wait.
+	handBacks  int8
+	isSent     bool // the holder of the lock was told of it
+	isExamined bool // a read of the log has found the records, with their keys and timestamps
+	isBlocked  bool // waits for another record with its key
 }
 
 func (s *span) size() int64 { return int64(s.end - s.first) }
@@ -50,7 +53,7 @@ func (s *status) isFinished() bool {
 
 // isSkipped reports whether the offsets were finished without a delivery. All finished offsets
 // below the start offset count as skipped.
-func (s *status) isSkipped() bool { return s.state == schema.Archived && s.count == 0 }
+func (s *status) isSkipped() bool { return s.state == schema.Archived && s.deliveryCount == 0 }
 
 // isReady reports whether nothing is known that prevents a delivery.
 func (s *status) isReady() bool { return s.state == schema.Available && s.due == 0 && !s.isBlocked }
@@ -62,7 +65,7 @@ func (s *status) skip() { *s = status{state: schema.Archived} }
 
 // finish forgets how often the records were delivered, so that finished spans merge. The count of 1
 // tells them from skipped offsets.
-func (s *status) finish(state schema.DeliveryState) { *s = status{state: state, count: 1} }
+func (s *status) finish(state schema.DeliveryState) { *s = status{state: state, deliveryCount: 1} }
 
 func (s *status) unlock() {
 	s.state = schema.Available
@@ -120,8 +123,7 @@ func (e *edit) passTo(end moldau.Offset) {
 	}
 }
 
-// commit replaces the spans with those of the edit. The caller must then call settle, which merges
-// them and recomputes the next deadline.
+// commit replaces the spans with those of the edit. The caller must then call updateDerivedState.
 func (p *Partition) commit(e edit) {
 	p.spare = p.spans
 	p.spans = append(e.done, e.rest...)

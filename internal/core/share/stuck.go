@@ -24,21 +24,21 @@ func (s *status) isStuck() bool { return s.handBacks >= stuckAfter }
 // whether to deliver them apart from others.
 func (s *status) failures() int {
 	if s.isStuck() {
-		return int(s.count) + int(s.handBacks)
+		return int(s.deliveryCount) + int(s.handBacks)
 	}
-	return int(s.count)
+	return int(s.deliveryCount)
 }
 
 // handBack ends a delivery whose member has closed its session. The delivery counts as in Kafka,
 // unless it was the last one that the limit allows. That one is granted again.
 func (p *Partition) handBack(s *span) {
-	p.version++ // a new version has the state stored
+	p.requireWrite()
 	p.stats.HandedBack += s.size()
 	s.unlock()
-	if s.count < p.config.DeliveryLimit {
+	if s.deliveryCount < p.config.DeliveryLimit {
 		return
 	}
-	s.count = p.config.DeliveryLimit - 1
+	s.deliveryCount = p.config.DeliveryLimit - 1
 	s.handBacks = min(s.handBacks+1, handBacksMax)
 	if s.isStuck() {
 		s.due = p.dueIn(p.retryWait(&s.status))
@@ -50,7 +50,7 @@ func (p *Partition) retryWait(s *status) time.Duration {
 	if s.isStuck() {
 		return min(stuckWaitMin<<(s.handBacks-stuckAfter), stuckWaitMax)
 	}
-	return p.backoff(s.count)
+	return p.backoff(s.deliveryCount)
 }
 
 // Stuck returns the number of stuck records, and the lowest offset among them if there are any.

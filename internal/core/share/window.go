@@ -12,18 +12,20 @@ import (
 // The window is the records from the start offset on whose delivery state the partition tracks.
 // They are kept as spans, which are ranges of offsets with equal state. A record enters the window
 // when it is examined: a read of the log shows that it exists, and finds its key and its timestamp.
+// Redriven records, which an operator has made deliverable again, can lie below the start offset.
+// They are tracked too, but outside the window.
 
 // windowMax is the hard limit of the window. The group's lock limit is soft, because a batch that
 // begins in the window is examined as a whole (G-51). Each record can be followed by a skipped span,
 // so a state has about twice as many spans at most, which the share coordinator accepts.
 const windowMax = 11_000
 
-// weight returns how much of the window a span takes up.
+// windowUsage returns how much of the window a span takes up.
 //
 // As in Kafka, finished records count until the start offset passes them. With a backoff, one
 // failing record would then stop the partition for its whole wait, so a finished span counts as one.
 // The same holds while a record is stuck, that is, keeps coming back from consumers that shut down.
-func (p *Partition) weight(s *span) int64 {
+func (p *Partition) windowUsage(s *span) int64 {
 	switch {
 	case s.first < p.start || s.isSkipped():
 		return 0
@@ -33,23 +35,23 @@ func (p *Partition) weight(s *span) int64 {
 	return min(s.size(), windowMax)
 }
 
-func (p *Partition) totalWeight(spans []span) int64 {
+func (p *Partition) totalWindowUsage(spans []span) int64 {
 	var sum int64
 	for i := range spans {
-		sum += p.weight(&spans[i])
+		sum += p.windowUsage(&spans[i])
 	}
 	return sum
 }
 
-// examination holds the settings on which the result of examining a record depends.
-type examination struct {
+// scanSettings holds the settings on which the result of examining a record depends.
+type scanSettings struct {
 	readCommitted bool
 	keyOrder      bool
 	delay         time.Duration
 }
 
-func examinationOf(c config.ShareDelivery) examination {
-	return examination{readCommitted: c.ReadCommitted, keyOrder: c.KeyOrder, delay: c.Delay}
+func scanSettingsOf(c config.ShareDelivery) scanSettings {
+	return scanSettings{readCommitted: c.ReadCommitted, keyOrder: c.KeyOrder, delay: c.Delay}
 }
 
 // forgetExamination also drops the wait for a first delivery, which follows from the timestamp.
@@ -57,7 +59,7 @@ func (s *status) forgetExamination() {
 	s.isExamined = false
 	s.isBlocked = false
 	s.key = 0
-	if s.state == schema.Available && s.count == 0 {
+	if s.state == schema.Available && s.deliveryCount == 0 {
 		s.due = 0
 	}
 }
@@ -70,7 +72,7 @@ func (p *Partition) NextRead(now time.Time, maxRecords int32, sc *Scan) bool {
 		SkipBelow:     sc.SkipBelow,
 		ReadCommitted: p.config.ReadCommitted,
 		Aborted:       sc.Aborted[:0],
-		examination:   examinationOf(p.config),
+		settings:      scanSettingsOf(p.config),
 		keysFrom:      endless,
 		extents:       sc.extents[:0],
 	}
@@ -79,7 +81,9 @@ func (p *Partition) NextRead(now time.Time, maxRecords int32, sc *Scan) bool {
 		s := &p.spans[i]
 		first := min(max(s.first, sc.SkipBelow), s.end) // the first offset of s that the caller can read
 		n := min(p.worthReading(s, room)-int64(first-s.first), int64(maxRecords)-sc.wanted)
-		room -= p.weight(s)
+		room -= p.windowUsage(s)
+		// With KeyOrder, a record is blocked while an earlier one with its key is unfinished. The
+		// read must therefore decode the keys from the first unexamined record on.
 		if !s.isFinished() && !s.isExamined && p.config.KeyOrder {
 			sc.keysFrom = min(sc.keysFrom, s.first)
 		}
@@ -112,28 +116,28 @@ func (p *Partition) worthReading(s *span, room int64) int64 {
 
 // examine applies what the scan has found to the spans, as far as the window reaches.
 func (p *Partition) examine(sc *Scan) {
-	var weight int64           // of the spans before the extent
-	var weighed int            // the number of spans in weight
+	var used int64             // the part of the window that the spans before the extent take up
+	var counted int            // the number of those spans
 	var batchEnd moldau.Offset // of the latest batch that began in the window
 	e := p.edit()
 	for _, x := range sc.extents { // ranges of offsets that all have a record to deliver, or have none
 		e.passTo(x.first)
-		weight += p.totalWeight(e.done[weighed:])
-		weighed = len(e.done)
-		if weight < int64(p.config.LocksMax) {
+		used += p.totalWindowUsage(e.done[counted:])
+		counted = len(e.done)
+		if used < int64(p.config.LocksMax) {
 			batchEnd = max(x.batchEnd, x.end)
 		}
-		isInWindow := x.first < batchEnd && weight < windowMax
+		isInWindow := x.first < batchEnd && used < windowMax
 		switch {
 		case !x.hasRecords:
 			e.update(x.first, x.end, func(s *span) { p.examineGap(s, isInWindow) })
 		case isInWindow && (x.isKeyRead || !p.config.KeyOrder):
-			n := min(x.end-x.first, moldau.Offset(windowMax-weight))
+			n := min(x.end-x.first, moldau.Offset(windowMax-used))
 			e.update(x.first, x.first+n, func(s *span) { p.examineRecords(s, x) })
 		}
 	}
 	p.commit(e)
-	p.settle()
+	p.updateDerivedState()
 }
 
 // examineGap handles offsets without a record to deliver. Compaction may have removed the records
@@ -142,7 +146,7 @@ func (p *Partition) examineGap(s *span, isInWindow bool) {
 	switch {
 	case s.isFinished(), !s.isExamined && !isInWindow:
 	case s.state == schema.Available:
-		p.version++
+		p.requireWrite() // the offsets become finished, which is stored, unlike isExamined
 		s.skip()
 	default:
 		s.isExamined = true
@@ -156,7 +160,7 @@ func (p *Partition) examineRecords(s *span, x extent) {
 	}
 	s.isExamined = true
 	s.key = x.key
-	if s.state == schema.Available && s.count == 0 {
+	if s.state == schema.Available && s.deliveryCount == 0 {
 		s.due = p.dueIn(p.remainingDelay(s.first, x.timestamp))
 	}
 }

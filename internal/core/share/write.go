@@ -27,18 +27,17 @@ func (p *Partition) NextWrite(now time.Time) (Write, bool) {
 	state := schema.ShareState{
 		Start:        p.start,
 		Batches:      make([]schema.StateBatch, 0, len(p.spans)-1),
-		LogEpochs:    slices.Clone(p.logEpochs),
-		Arrivals:     slices.Clone(p.arrivals),
-		ExpiredCount: p.expiredBefore + p.stats.Expired,
+		LogEpochs:    slices.Clone(p.logEpochs),             // let the next leader detect a truncated log
+		Arrivals:     slices.Clone(p.arrivals),              // when offsets reached the log, for a delivery delay
+		ExpiredCount: p.expiredBeforeLoad + p.stats.Expired, // offsets deleted from the log while unfinished
 	}
-	// Redriven holds the archived records below the start offset that an operator has put back.
 	var complete int64 // finished records from the start offset on
 	for i := range p.spans {
 		s := &p.spans[i]
 		b := p.storedForm(s)
 		isUndelivered := b.State == schema.Available && b.DeliveryCount == 0
 		switch {
-		case s.first < p.start && !s.isFinished():
+		case s.first < p.start && !s.isFinished(): // an operator has made them deliverable again
 			state.Redriven = appendBatch(state.Redriven, b)
 		case s.first < p.start, isUndelivered: // Load assumes these states, so no batch is needed
 		default:
@@ -58,16 +57,16 @@ func (p *Partition) storedForm(s *span) schema.StateBatch {
 		First:         s.first,
 		Last:          s.end - 1,
 		State:         s.state,
-		DeliveryCount: s.count,
-		Cause:         int8(s.cause),
-		HandBacks:     s.handBacks,
+		DeliveryCount: s.deliveryCount,
+		Cause:         int8(s.cause), // why the records become dead letters
+		HandBacks:     s.handBacks,   // how often a closed session has ended their last allowed delivery
 	}
 	switch {
 	case s.state == schema.Acquired:
 		b.State = schema.Available
 		b.DeliveryCount--
-	case s.due != 0 && s.count > 0: // a backoff, whose end is rounded up
-		b.AvailableAt = p.wall + moldau.Timestamp((s.due - p.now).Milliseconds()) + 1 // never early
+	case s.due != 0 && s.deliveryCount > 0: // a backoff, whose end is rounded up
+		b.AvailableAt = p.clusterTime + moldau.Timestamp((s.due - p.now).Milliseconds()) + 1 // never early
 	}
 	return b
 }
@@ -86,8 +85,9 @@ func appendBatch(batches []schema.StateBatch, b schema.StateBatch) []schema.Stat
 	return append(batches, b)
 }
 
-// Written reports that the write of a version is replicated. It starts the locks that the write has
-// confirmed, and releases its dead letters.
+// Written reports that the write of a version is replicated. Locks are not stored, but the records
+// of an acquisition are sent only after a write, which proves that this broker still leads. The
+// time of their locks therefore starts now. The dead letters of that version may be produced.
 func (p *Partition) Written(now time.Time, v Version) {
 	p.Tick(now)
 	p.written = max(p.written, v)
@@ -101,7 +101,7 @@ func (p *Partition) Written(now time.Time, v Version) {
 			s.due = p.dueIn(p.config.LockDuration)
 		}
 	}
-	p.settle()
+	p.updateDerivedState()
 }
 
 // IsWritten reports whether a response that depends on the version may be sent.

@@ -25,9 +25,10 @@ const noStateEpoch = -1
 // unknownCount is the number of finished offsets in a result that has no state.
 const unknownCount = -1
 
-// command is a request that is being executed. Its fencing token holds the sender's leader epoch.
-// The token is sequenced if it also has a request number, which Moldau's brokers send and callers
-// of Kafka's public API do not.
+// command is a request that is being executed. Its fencing token holds the sender's leader epoch: a
+// group coordinator's in __consumer_offsets, or that of the leader of the consumed partition. The
+// state keeps the latest token of each, in Initializer and Leader. The token is sequenced if it
+// also has a request number, which Moldau's brokers send and callers of Kafka's public API do not.
 type command struct {
 	*schema.ShareRequest
 	now   time.Time
@@ -212,8 +213,9 @@ func newGeneration(logEnd moldau.Offset, now time.Time) int32 {
 // that created it.
 //
 // The group epoch and start offset can also be those of an earlier group, whose state a restore has
-// left behind. Only a duplicate of the same request therefore keeps progress. Any other repetition
-// precedes the assignment of the partition.
+// left behind. Only a duplicate of the same request therefore keeps progress. The group coordinator
+// repeats an initialization with a new token only before it assigns the partition to members, so
+// any progress must then be the earlier group's.
 func (c command) keepsState() bool {
 	previous := c.state.Initializer
 	// State that Apache Kafka has written has the generation 0.

@@ -42,6 +42,7 @@ func estimateBytes(v *schema.ShareValue) int {
 	if v == nil {
 		return 0
 	}
+	// An arrival, which says when a range of offsets reached the log, is about as large as a batch.
 	return recordBytes + batchBytes*(countBatches(v.State)+len(v.State.Arrivals))
 }
 

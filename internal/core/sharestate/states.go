@@ -74,7 +74,9 @@ func (s *States) Replay(at moldau.Offset, r schema.ShareRecord) {
 	s.pruning.liveBytes += liveBytes(after) - liveBytes(before)
 }
 
-// exists reports whether v is a state that has not been deleted.
+// exists reports whether v is a state that has not been deleted. A deletion by the group
+// coordinator, the Initializer, leaves an empty value with its token, which fences delayed
+// requests. A pruning replaces that value with a tombstone later.
 func exists(v *schema.ShareValue) bool { return v != nil && !v.Initializer.Deleted }
 
 // apply returns the state that results from a record. A nil state does not exist.
@@ -175,7 +177,7 @@ func (s *States) Len() (n int) {
 // Find returns the share partitions whose state matches, in order. matches must not change it.
 func (s *States) Find(matches func(*schema.ShareState) bool) (keys []schema.ShareKey) {
 	for key, v := range s.byKey { // order does not matter: the result is sorted
-		if matches(&v.State) {
+		if exists(v) && matches(&v.State) {
 			keys = append(keys, key)
 		}
 	}

@@ -19,12 +19,13 @@ import (
 // period, and can take all its records back.
 
 // DefersDeletions reports whether the broker must keep all segment objects and deleted topics,
-// because another cluster may need them. The result is final only while Permits allows the broker
-// to change the topic's objects. graceMs is the configured length of the grace period, which does
-// not count during a dispute.
+// because another cluster may need them. False alone allows no deletion: the broker must also hold
+// the topic's claim, which Permits checks. graceMs is the configured length of the grace period,
+// which does not count during a dispute.
 //
-// A broker is confirmed once a listing has shown that it does not belong to a copy. Without that,
-// it only gets this far while its controller is of a release without heartbeats.
+// A broker is confirmed once a listing has shown that it does not belong to a copy. Permits
+// requires that too. But under a controller of a release without heartbeats no broker can be
+// confirmed, so brokers upload without asking Permits, and only this check keeps the objects.
 func (k *Keeper) DefersDeletions(im *metadata.Image, graceMs int64) bool {
 	if im.Grace().Disputed {
 		return true
@@ -59,8 +60,9 @@ func NeedsHeartbeats(im *metadata.Image) bool {
 	return false
 }
 
-// winningClaims returns the claims of other clusters that have prevailed over the lost ones. A takeover
-// that was only cancelled has none.
+// winningClaims returns the claims of other clusters that have prevailed over lost, the claims that
+// this cluster must give up. There may be none: a cluster also gives up a takeover if the former
+// owner has written another heartbeat in the meantime.
 func winningClaims(listing *schema.Owners, lost []schema.Claim) (winners []schema.Claim) {
 	for _, own := range lost {
 		// The holder is the claim with the highest generation, which each takeover raises. Its
@@ -76,7 +78,8 @@ func winningClaims(listing *schema.Owners, lost []schema.Claim) (winners []schem
 
 // HasObsoleteDispute reports whether the cluster can delete the dispute for its owner ID. Outside a
 // grace period, it comes from a copy that has found its original running. im must include a
-// heartbeat that was proposed after the listing.
+// heartbeat that was proposed after the listing, so that it has any grace period that had begun by
+// then.
 func HasObsoleteDispute(im *metadata.Image, listing *schema.Owners) bool {
 	return !im.Grace().Active && slices.Contains(listing.Disputes, im.Heartbeat().Owner)
 }

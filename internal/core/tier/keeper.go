@@ -139,8 +139,10 @@ func (k *Keeper) observeFirstListing(last schema.Heartbeat, now time.Time) {
 	}
 }
 
-// rival returns a heartbeat of the own owner ID that another cluster has written, or zero. appeared is
-// set for one that is behind own: this cluster has then got ahead by running with another bucket.
+// rival returns a heartbeat of the own owner ID that another cluster has written, or zero. A
+// heartbeat with a lower sequence than own is normally an old one of this cluster. appeared tells
+// the controller that this one is not: it has appeared since the first listing, or in a bucket that
+// lacks this cluster's latest ones. This cluster has then got ahead by running with another bucket.
 func (k *Keeper) rival(own schema.Heartbeat, listing *schema.Owners) (rival schema.Heartbeat, appeared bool) {
 	// The broker is in the wait of rule 3, and the bucket has the cluster's heartbeats but not its
 	// last.
@@ -181,8 +183,9 @@ func (k *Keeper) Next(
 	}
 	// The controller begins or advances the grace period from this. A dispute is a marker by which
 	// a cluster that has lost objects to this one stops the clock of that period.
+	isFirstSinceStart := own == k.inherited // no broker has continued the heartbeats, so they have a gap
 	grace := schema.GraceStep{
-		FollowsGap: own == k.inherited && k.inheritsObjects,
+		FollowsGap: isFirstSinceStart && k.inheritsObjects,
 		Disputed:   slices.Contains(listing.Disputes, next.Owner),
 		ElapsedMs:  k.interval.Milliseconds(),
 		LengthMs:   graceMs,

@@ -70,12 +70,15 @@ func Holder(listing *schema.Owners, topic ident.TopicID) (holder schema.Claim, o
 // may do so once IsDisturbed has stayed false for Silence(o.Former), where o.Former is the last
 // heartbeat of the present owner.
 //
-// isObservable is false if the topic's owner writes no heartbeats, so that its silence means nothing.
+// isObservable is false if an owner could be running unnoticed: it writes no heartbeats, or the
+// topic has no claim that would name it.
 func Takeover(listing *schema.Owners, topic ident.TopicID, self ident.UUID) (o schema.Ownership, isObservable bool) {
-	holder, ok := Holder(listing, topic)
+	holder, isClaimed := Holder(listing, topic)
 	o.Generation = holder.Generation + 1
 	if holder.Owner.IsZero() || holder.Owner == self {
-		return o, ok
+		// If the claim is this cluster's own, or is tied so that all give up, there is no other
+		// owner to watch.
+		return o, isClaimed
 	}
 	o.Former = Former(listing, holder.Owner)
 	return o, o.Former.Sequence > 0

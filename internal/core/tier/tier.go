@@ -72,8 +72,9 @@ func (c *Config) isCopyDue(ageMs, newerBytes int64) bool {
 // retention also works while the store is down.
 //
 // As in a local log, a segment with a timestamp in the future does not expire by time (L-51), and a
-// segment is deleted by size only if at least retention.bytes remain. Nothing expires by time unless
-// another clock has confirmed now.
+// segment is deleted by size only if at least retention.bytes remain. Nothing expires by time
+// unless confirmed is set. It means that other nodes' clocks agree that now has passed, so that one
+// clock that is ahead deletes nothing.
 func (l *Log) RetentionStart(now time.Time, confirmed bool) moldau.Offset {
 	start := l.Start
 	remaining := l.Remote.Bytes() + l.localBytes()

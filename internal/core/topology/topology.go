@@ -84,6 +84,8 @@ func checkSubtopology(s *schema.Subtopology) error {
 		}
 	}
 	for _, g := range s.CopartitionGroups {
+		// The lists of a group are indexes into those of s. Regular expressions are not supported
+		// as sources, so no index of one is valid.
 		isValid := areIndexes(g.Sources, len(s.Sources)) &&
 			areIndexes(g.RepartitionSources, len(s.RepartitionSources)) &&
 			len(g.SourceExpressions) == 0

@@ -22,7 +22,8 @@ func (ts *Transactions) saveState(at moldau.Offset, tx *txn) {
 	}
 }
 
-// findCommitted returns the committed state of a transactional ID, which must not be modified.
+// findCommitted returns the committed state of a transactional ID, which must not be modified. Its
+// field stored is false if no committed record has created the ID.
 func (ts *Transactions) findCommitted(id string) *txn {
 	replaced := ts.undo.Replaced(func(key string) bool { return key == id })
 	if before, ok := replaced[id]; ok {

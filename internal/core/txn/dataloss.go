@@ -75,14 +75,14 @@ func (ts *Transactions) Recover(now time.Time, ticket rsm.Ticket, loss *DataLoss
 			continue
 		}
 		after := *tx
-		// A record without a previous producer ID marks its producer as fenced. needsNewProducerID
-		// tests for that.
+		// Every ordinary record has a previous producer ID, even if it equals the current one. A
+		// record without one marks its producer as fenced, which needsNewProducerID tests.
 		after.previous = ident.NoProducer
 		switch {
 		case tx.state == Ongoing:
 			after.state = PrepareAbort
-			after.version = 0 // below transaction version 2, the markers keep the producer's epoch
-			after.next = ident.NoProducer
+			after.version = 0             // below transaction version 2, the markers keep the producer's epoch
+			after.next = ident.NoProducer // the producer does not move to a new ID after the markers
 		case commitLost:
 			after.started = time.Time{} // a repeated commit no longer succeeds
 			after.partitions = slices.DeleteFunc(slices.Clone(tx.partitions), func(tp moldau.TopicPartition) bool {

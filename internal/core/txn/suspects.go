@@ -18,10 +18,10 @@ type SuspectReplica struct {
 	Elected bool
 }
 
-// SuspectReplicas returns the replicas of broker self for which delta calls for
-// [Transactions.Recover], which fences the producers that may have lost writes, unless they turn
-// out to be complete. lostPower reports whether the broker's machine crashed before this start.
-// There are two kinds:
+// SuspectReplicas returns the replicas that broker self begins to lead in delta, and that may lack
+// acknowledged records. Unless such a replica turns out to be complete, [Transactions.Recover] must
+// fence the producers that have written to it. lostPower reports whether the broker's machine
+// crashed before this start. There are two kinds:
 //   - At startup after such a crash, the only replica of a partition. A tiered one is always a
 //     suspect, because it may continue from the remote log if its files are gone.
 //   - A replica that was elected without evidence that its log is complete (KIP-704).
@@ -44,9 +44,10 @@ func SuspectReplicas(delta *metadata.Delta, self ident.BrokerID, lostPower bool)
 		startsAsOnlyReplica := starting && len(s.Replicas) == 1
 		switch {
 		case after.Recovering && !wasRecoveringLeader:
+			elr := before.ReassignmentAndELR().ELR
+			lastKnownELR := before.ReassignmentAndELR().LastKnownELR
+			wasInSync := slices.Contains(elr, self) || slices.Contains(lastKnownELR, self)
 			// If an earlier recovery did not finish, its loss may not have been reported.
-			eligible := before.ReassignmentAndELR()
-			wasInSync := slices.Contains(eligible.ELR, self) || slices.Contains(eligible.LastKnownELR, self)
 			hadAll := wasInSync && !before.Recovering
 			suspects = append(suspects, SuspectReplica{
 				TopicID:       s.TopicID,

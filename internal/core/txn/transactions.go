@@ -38,8 +38,10 @@ type Transactions struct {
 	// lastRemoval is the offset of the latest tombstone. A reply that says that a transactional ID
 	// does not exist depends on it.
 	lastRemoval moldau.Offset
-	recovered   map[ident.UUID]bool      // the reports of lost writes that Recover has handled
-	undo        rsm.UndoLog[string, txn] // the states that uncommitted records have replaced, for reads
+	// After a crash or an unclean election, a broker reports which logs may have lost writes, and
+	// Recover fences the affected producers. recovered has the IDs of the handled reports.
+	recovered map[ident.UUID]bool
+	undo      rsm.UndoLog[string, txn] // the states that uncommitted records have replaced, for reads
 }
 
 var _ rsm.Machine[Record] = (*Transactions)(nil)
@@ -155,8 +157,9 @@ func (t *txnOp) reply(ticket rsm.Ticket, response any) {
 // The state itself changes only when the record is replayed.
 func (t *txnOp) emitRecord(change func(*txn)) {
 	after := *t.txn
-	// Recover marks a fenced producer by clearing previous. Keep that until a client gets a new
-	// producer ID.
+	// previous is the producer ID from before this record, even if the ID stays the same. Only
+	// Recover clears it, to mark a producer that may have lost writes. The mark stays until a
+	// client gets a new producer ID.
 	if !t.needsNewProducerID() {
 		after.previous = t.producer.ID
 	}

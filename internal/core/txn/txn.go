@@ -84,8 +84,13 @@ const (
 
 // txn is the state of one transactional ID.
 type txn struct {
-	loadedAt      time.Time // zero unless the transaction was loaded before the time at which it started
-	expiryRetryAt time.Time // when to try again to expire the ID, if no second clock confirmed the time
+	// loadedAt is set if the stored start time was in this node's future at the load, because some
+	// clock is wrong. The timeout then counts from the load, so that it is not postponed.
+	loadedAt time.Time
+	// expiryRetryAt is when to try again to expire the ID. An ID expires only once other nodes'
+	// clocks agree that its time has passed (Config.Confirms), so that one wrong clock removes
+	// none.
+	expiryRetryAt time.Time
 
 	id         string
 	lastOffset moldau.Offset // offset of its latest record

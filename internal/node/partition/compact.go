@@ -112,7 +112,7 @@ func (p *Partition) raiseRemovalsEndLocked(end moldau.Offset) {
 // range that it cleans. The follower would otherwise have to start its copy again, because it may
 // have the records that they delete.
 func (p *Partition) maybeKeepDeletionsLocked(c *commitlog.Compaction) {
-	if p.mu.leader != nil && p.mu.leader.IsCopiedBelow(c.End(), p.flusher.env.Clock.Now()) {
+	if p.mu.leader != nil && p.mu.leader.HasFollowerCopyingBelow(c.End(), p.flusher.env.Clock.Now()) {
 		c.KeepDeletions()
 	}
 }
