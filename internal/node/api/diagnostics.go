@@ -69,7 +69,12 @@ func (h *Handlers) forwardDiagnostic(ctx context.Context, req wire.DiagnosticsRe
 	if err != nil {
 		return diagnosticResponse(nil /* content */, err)
 	}
-	if wire.TaggedField(&resp.(*kmsg.DescribeClusterResponse).UnknownTags, wire.DiagnosticsTag) == nil {
+	described := resp.(*kmsg.DescribeClusterResponse)
+	if code := errcode.Code(described.ErrorCode); code != errcode.None {
+		err := fmt.Errorf("the node rejected the forwarded request with %s", code)
+		return diagnosticResponse(nil /* content */, err)
+	}
+	if wire.TaggedField(&described.UnknownTags, wire.DiagnosticsTag) == nil {
 		return diagnosticResponse(nil /* content */, errors.New("the node's build has no diagnostics"))
 	}
 	return resp
