@@ -11,13 +11,21 @@ import (
 // WriteMetrics writes one series for each client and quota that was used in the last hour (S-54).
 func (m *Manager) WriteMetrics(w *metric.Writer) {
 	all := m.Usage()
+	// Clients choose the names, but labels must be valid UTF-8. The names are repaired before the
+	// sort, so that those which become equal are adjacent.
+	for i := range all {
+		e := &all[i].Entity
+		e.User.Name = strings.ToValidUTF8(e.User.Name, "?")
+		e.ClientID.Name = strings.ToValidUTF8(e.ClientID.Name, "?")
+	}
 	slices.SortFunc(all, func(a, b Usage) int {
 		return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Entity.User.Name, b.Entity.User.Name),
 			cmp.Compare(a.Entity.ClientID.Name, b.Entity.ClientID.Name),
 			cmp.Compare(a.Entity.IP.Name, b.Entity.IP.Name))
 	})
-	// A bucket tracks one client's usage of one quota. Two can have equal labels, such as a user's
-	// before and after a quota for its empty client ID, but a series must appear only once.
+	// A bucket tracks one client's usage of one quota. A series must appear only once, but two
+	// buckets can have equal labels. For example, client_id is empty both under a quota for a whole
+	// user and for a client of that user whose client ID is empty.
 	all = slices.CompactFunc(all, func(a, b Usage) bool { return slices.Equal(quotaLabels(a), quotaLabels(b)) })
 	w.IntGauge("moldau_quota_buckets", "Pairs of a client and a quota whose usage is tracked", len(all))
 	const unit = "bytes, seconds of request time, partitions or connections"
@@ -34,10 +42,12 @@ func (m *Manager) WriteMetrics(w *metric.Writer) {
 	}
 }
 
-// quotaLabels returns the labels of a bucket. Clients choose the names, which must be valid UTF-8.
+// quotaLabels returns the labels of a bucket.
 func quotaLabels(u Usage) []string {
 	return []string{
-		"quota", u.Kind.Key(), "user", strings.ToValidUTF8(u.Entity.User.Name, "?"),
-		"client_id", strings.ToValidUTF8(u.Entity.ClientID.Name, "?"), "ip", u.Entity.IP.Name,
+		"quota", u.Kind.Key(),
+		"user", u.Entity.User.Name,
+		"client_id", u.Entity.ClientID.Name,
+		"ip", u.Entity.IP.Name,
 	}
 }
