@@ -458,7 +458,7 @@ func (p *produceOp) write(r *server.Reply) {
 	for _, t := range p.topics {
 		w.Topic(t.name, t.id, t.partitions)
 		for _, res := range results[:t.partitions] {
-			r.Outcome(res.Code) // counts the code in the metrics
+			r.CountErrorCode(res.Code)
 			w.Partition(res)
 		}
 		results = results[t.partitions:]

@@ -62,7 +62,7 @@ func invalidMetadataResponse(req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 		if name == nil {
 			name = kmsg.StringPtr("")
 		}
-		resp.Topics = append(resp.Topics, metadataError(name, t.TopicID, errcode.InvalidRequest))
+		resp.Topics = append(resp.Topics, newTopicEntry(name, t.TopicID, errcode.InvalidRequest))
 	}
 	return resp
 }
@@ -193,9 +193,9 @@ func (h *Handlers) metadataByID(
 	t := im.TopicByID(id)
 	switch {
 	case t == nil:
-		return metadataError(nil, id, errcode.UnknownTopicID)
+		return newTopicEntry(nil, id, errcode.UnknownTopicID)
 	case !h.authorizeTopic(c, access.Describe, t.Name):
-		return metadataError(nil, id, errcode.TopicAuthorizationFailed) // without the name (S-34)
+		return newTopicEntry(nil, id, errcode.TopicAuthorizationFailed) // without the name (S-34)
 	}
 	return h.metadataTopic(c, req, im, t)
 }
@@ -208,7 +208,7 @@ func (h *Handlers) metadataByName(
 	createErrors map[string]errcode.Code,
 ) kmsg.MetadataResponseTopic {
 	if !h.authorizeTopic(c, access.Describe, name) {
-		return metadataError(&name, ident.TopicID{}, errcode.TopicAuthorizationFailed)
+		return newTopicEntry(&name, ident.TopicID{}, errcode.TopicAuthorizationFailed)
 	}
 	if t := im.Topic(name); t != nil {
 		return h.metadataTopic(c, req, im, t)
@@ -219,14 +219,15 @@ func (h *Handlers) metadataByName(
 	} else if ident.CheckTopicName(name) != nil {
 		code = errcode.InvalidTopicException
 	}
-	out := metadataError(&name, ident.TopicID{}, code)
+	out := newTopicEntry(&name, ident.TopicID{}, code)
 	if req.IncludeTopicAuthorizedOperations && code != errcode.TopicAuthorizationFailed {
 		out.AuthorizedOperations = h.authorizedOperations(c, access.Topic, name)
 	}
 	return out
 }
 
-func metadataError(name *string, id ident.TopicID, code errcode.Code) kmsg.MetadataResponseTopic {
+// newTopicEntry returns the entry of a topic in the response, without partitions.
+func newTopicEntry(name *string, id ident.TopicID, code errcode.Code) kmsg.MetadataResponseTopic {
 	t := kmsg.NewMetadataResponseTopic()
 	t.Topic = name
 	t.TopicID = id
@@ -239,7 +240,7 @@ func metadataError(name *string, id ident.TopicID, code errcode.Code) kmsg.Metad
 func (h *Handlers) metadataTopic(
 	c *server.Call, req *kmsg.MetadataRequest, im *metadata.Image, t *metadata.Topic,
 ) kmsg.MetadataResponseTopic {
-	out := metadataError(kmsg.StringPtr(t.Name), t.ID, errcode.None)
+	out := newTopicEntry(kmsg.StringPtr(t.Name), t.ID, errcode.None)
 	if req.IncludeTopicAuthorizedOperations {
 		out.AuthorizedOperations = h.authorizedOperations(c, access.Topic, t.Name)
 	}

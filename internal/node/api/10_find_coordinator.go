@@ -193,7 +193,9 @@ func checkCoordinatorKey(kind int8, version int16, key string) error {
 // coordinatorEndpoint returns the leader of the internal topic partition that owns key, and its
 // endpoint on the caller's listener (W-8).
 func (h *Handlers) coordinatorEndpoint(c *server.Call, name, key string) (wire.CurrentLeader, wire.NodeEndpoint, bool) {
-	im := h.routingImage() // current even while a replica is blocked on its disk
+	// Metadata.Image advances only once the local replicas have applied a change, which a hung disk
+	// prevents. The routing image names the current leaders even then.
+	im := h.routingImage()
 	topic := im.Topic(name)
 	// abandonsPartition is true if the metadata names this broker as the leader, although another
 	// in-sync replica has probably taken over.

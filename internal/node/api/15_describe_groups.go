@@ -58,7 +58,7 @@ func describeGroups(h *Handlers, c *server.Call, req *kmsg.DescribeGroupsRequest
 				if code != errcode.None {
 					reject(code)
 				} else if wantsJournal { // also for a group of another type, which is reported as not found
-					out.UnknownTags.Set(wire.JournalTag, h.Journal(req.Groups[i]))
+					out.UnknownTags.Set(wire.JournalTag, h.RebalanceJournal(req.Groups[i]))
 				}
 				if out.ErrorCode == 0 {
 					out.AuthorizedOperations = operations

@@ -6,7 +6,8 @@ package api
 // returns UNSUPPORTED_SASL_MECHANISM with the enabled ones, and the connection is closed (W-21). It
 // returns ILLEGAL_SASL_STATE on a listener without SASL (W-24), and after a login that does not expire.
 // Version notes: After v0 the tokens follow without request headers, and after v1 in SaslAuthenticate
-// requests. Version 2 must never be advertised.
+// requests. A version 2 must never be added, because Kafka's clients up to 2.4 would negotiate it
+// wrongly.
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"

@@ -94,13 +94,14 @@ func (h *Handlers) newAddPartitionsOp(
 			Version:    txnVersion,
 		},
 	}
-	// An internal caller is another broker, which batches transactions. One that waits for the
+	// Any client with CLUSTER_ACTION may send the versions for brokers, but only the nodes of this
+	// cluster are internal. They batch the transactions of many producers. One that waits for the
 	// markers of the previous transaction must not hold up the others, so its wait is short.
 	if c.Internal() {
 		op.add.MaxMarkerWait = transactions.BatchedMarkerWait
 	}
-	fromBroker := c.Version >= addPartitionsBrokerVersion
-	if !fromBroker {
+	isBrokerVersion := c.Version >= addPartitionsBrokerVersion
+	if !isBrokerVersion {
 		op.code = h.checkTransactionalID(c, req.TransactionalID) // not empty, and with WRITE permission
 	} else if req.TransactionalID == "" {
 		op.code = errcode.InvalidRequest
@@ -110,9 +111,9 @@ func (h *Handlers) newAddPartitionsOp(
 	}
 	for _, t := range req.Topics {
 		topic := im.Topic(t.Topic)
-		authorized := fromBroker && t.Topic == ident.OffsetsTopic // no other internal topic accepts markers
+		authorized := isBrokerVersion && t.Topic == ident.OffsetsTopic // no other internal topic accepts markers
 		if !ident.IsInternalTopic(t.Topic) {
-			authorized = fromBroker || h.authorizeTopic(c, access.Write, t.Topic)
+			authorized = isBrokerVersion || h.authorizeTopic(c, access.Write, t.Topic)
 		}
 		for _, index := range t.Partitions {
 			tp := moldau.TopicPartition{Topic: t.Topic, Partition: index}

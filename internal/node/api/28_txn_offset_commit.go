@@ -124,8 +124,8 @@ func (op *txnOffsetCommitOp) addTopic(
 	op.resp.Topics = append(op.resp.Topics, out)
 }
 
-// implicitAddOffsetsVersion is the first TxnOffsetCommit version that adds the offsets partition to
-// the transaction itself. Older clients send AddOffsetsToTxn first (T-7).
+// implicitAddOffsetsVersion is the first TxnOffsetCommit version for which the broker adds the
+// offsets partition to the transaction. Older clients send AddOffsetsToTxn first (T-7).
 const implicitAddOffsetsVersion = 5
 
 // abortableOffsetsVersion is the first TxnOffsetCommit version that knows TRANSACTION_ABORTABLE.
@@ -152,9 +152,9 @@ func (op *txnOffsetCommitOp) run(closed <-chan struct{}) {
 	epoch := p.Epoch()
 	// The guard is a token for the verification of this transaction, which the append must present.
 	guard, needsVerification := p.StartCoordinatorVerification(op.producer.ID, op.producer.Epoch)
-	addsPartition := op.version >= implicitAddOffsetsVersion
-	// SkipTxnVerification turns off only the check of a client that adds the partition itself.
-	if needsVerification && (addsPartition || !p.Settings().SkipTxnVerification) {
+	// The config can turn off a mere verification, but not the addition of the partition.
+	addsImplicitly := op.version >= implicitAddOffsetsVersion
+	if needsVerification && (addsImplicitly || !p.Settings().SkipTxnVerification) {
 		code = op.addOrVerifyPartition(moldau.TopicPartition{Topic: ident.OffsetsTopic, Partition: index}, closed)
 	}
 	if code != errcode.None {
@@ -188,8 +188,9 @@ func (op *txnOffsetCommitOp) addOrVerifyPartition(tp moldau.TopicPartition, clos
 	case errcode.ProducerFenced:
 		return errcode.InvalidProducerEpoch
 	case errcode.InvalidProducerIDMapping:
-		// The coordinator knew the producer at AddOffsetsToTxn, so a power loss has occurred since.
-		// Clients treat this code as fatal, but recover from the codes below by aborting.
+		// Before v5, the coordinator has just accepted this producer in AddOffsetsToTxn. It has
+		// most likely lost unsynced records in a power loss since. Clients treat this code as
+		// fatal, but recover from the codes below by aborting.
 		switch {
 		case op.version < abortableOffsetsVersion:
 			return errcode.IllegalGeneration

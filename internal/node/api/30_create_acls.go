@@ -30,8 +30,8 @@ func createACLs(h *Handlers, c *server.Call, req *kmsg.CreateACLsRequest) server
 	// head is the active controller's latest metadata. The response waits until the records that
 	// the command returns are committed.
 	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.CreateACLsResponse, []schema.Record) {
-		// VoterVersions returns the highest level of the feature moldau.version that each voter of
-		// the metadata quorum supports.
+		// The controller rejects the request while a node runs a release that cannot read ACL
+		// records. VoterVersions tells it what the voters of the metadata quorum support.
 		return controller.CreateACLs(head, req, h.NewUUID, h.Metadata.VoterVersions())
 	})
 }

@@ -38,7 +38,7 @@ func describeConfigs(h *Handlers, c *server.Call, req *kmsg.DescribeConfigsReque
 		return true
 	})
 	// controllerEnv supplies this node's static config.
-	loggers := controller.Loggers(controller.LogLevel(h.Log.Level()))
+	loggers := controller.Loggers(controller.LogLevel(h.LogLevel.Level()))
 	resp := controller.DescribeConfigs(h.Metadata.Image(), req, h.controllerEnv(), loggers)
 	resp.Resources = append(resp.Resources, rejected...)
 	return resp

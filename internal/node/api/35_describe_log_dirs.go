@@ -16,8 +16,10 @@ package api
 // share group by state, which needs DESCRIBE on the group and the topics. Tagged field 10091 makes
 // finished records deliverable to it again, which needs READ on both. Tagged field 10120 reports the
 // broker's traffic and clients. Tagged field 10121 checks the caller's own permissions, and needs none.
-// Tagged field 10032 lists the broker's storage problems, such as a full log directory. Tagged field 10130
-// takes a snapshot for the mirror of another cluster (ADR 0070), which needs CLUSTER_ACTION on the cluster.
+// Tagged field 10032 lists the broker's storage problems, such as a full log directory. Tagged
+// field 10031 lists the brokers that are unfenced but unhealthy. Tagged field 10311 describes the
+// partitions of a mirror that the broker leads. Tagged field 10130 takes a snapshot for the mirror
+// of another cluster (ADR 0070), which needs CLUSTER_ACTION on the cluster.
 
 import (
 	"encoding/json"

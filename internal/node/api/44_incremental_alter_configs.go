@@ -6,8 +6,8 @@ package api
 // Each resource succeeds or fails independently. The node that receives a change of its broker logger
 // applies it until its next start, also without a quorum (C-39).
 // Differs from Apache: The name of a group's dead-letter topic must be a valid topic name with the
-// configured prefix. Setting it, or enabling copies, needs WRITE permission on that topic and READ
-// permission on the group. The only broker logger is root.
+// configured prefix. Setting it, or errors.deadletterqueue.copy.record.enable, needs WRITE
+// permission on that topic and READ permission on the group. The only broker logger is root.
 
 import (
 	"slices"

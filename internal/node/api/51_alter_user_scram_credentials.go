@@ -6,8 +6,9 @@ package api
 // applies to new logins and re-authentications; it closes no connection.
 // Differs from Apache: A user name and a salt have at most 1,024 bytes. If a node's static config
 // has a password for the user too, a change to any other password and a deletion fail with
-// POLICY_VIOLATION, because that password would stay valid. A node that the controller
-// does not know refuses the former password once it has the change.
+// POLICY_VIOLATION, because that password would stay valid. The controller knows the static users
+// only of registered brokers and of nodes in the quorum. Any other node refuses a static password
+// once its metadata shows that the stored user has lost it.
 
 import (
 	"maps"
@@ -40,8 +41,8 @@ func alterUserScramCredentials(h *Handlers, c *server.Call, req *kmsg.AlterUserS
 	env.QuorumReplicas = h.Metadata.Replicas() // the voters and observers of the metadata quorum
 	env.StaticUsers = h.Config.StaticUsers
 	// The node that forwarded the request has listed the users whose new password is the one in its
-	// static config.
-	env.ConfirmedUsers = c.ForwarderConfirmedUsers
+	// static config. The controller cannot compare the passwords itself.
+	env.ConfirmedUsers = c.ForwarderMatchingUsers
 	env.ConfirmedBy = c.ForwarderID
 	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.AlterUserSCRAMCredentialsResponse, []schema.Record) {
 		return controller.AlterUserScramCredentials(head, req, env)

@@ -27,6 +27,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
+// describeQuorum runs on the active controller. The node that receives the request forwards it, and
+// responds with the timeout if no controller answers.
 func describeQuorum(h *Handlers, c *server.Call, req *kmsg.DescribeQuorumRequest) kmsg.Response {
 	resp := kmsg.NewPtrDescribeQuorumResponse()
 	if !h.authorizeCluster(c, access.Describe) {

@@ -8,3 +8,5 @@ package api
 // since it caught up is not added (KIP-903).
 // Differs from Apache: With tagged field 10000, the request commits changes to remote logs
 // instead (ADR 0040).
+
+// The handler is brokerRequest, which all requests from brokers to the controller share.

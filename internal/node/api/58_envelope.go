@@ -62,10 +62,10 @@ type origin struct {
 	Config   map[string]string `json:"config,omitempty"` // the node's static config, for a config change
 	// Rejection is why the node cannot apply the requested change of its own config, or "".
 	Rejection string `json:"rejection,omitempty"`
-	// ConfirmedUsers are the users whose password the request sets to the one in the node's static
-	// config.
-	ConfirmedUsers []string `json:"confirmed_users,omitempty"`
-	// NodeID names the node that has confirmed them.
+	// MatchingUsers are the users whose password the request sets to the one in the node's static
+	// config. The controller rejects any other password for such a user, but knows only the names.
+	MatchingUsers []string `json:"confirmed_users,omitempty"`
+	// NodeID names the node that has compared the passwords. Another node's config may have others.
 	NodeID ident.BrokerID `json:"node_id,omitempty"`
 	// EnforcesACLs is set if the forwarding node has an authorizer. It relies on the controller's.
 	EnforcesACLs bool `json:"enforces_acls,omitempty"`
@@ -149,14 +149,14 @@ func (h *Handlers) openEnvelope(c *server.Call, req *kmsg.EnvelopeRequest) (*enc
 	}
 	// The principal stays SelfPrincipal, which needs no permissions, unless the Envelope names one.
 	client := &server.Peer{
-		Listener:                &server.Listener{Name: from.Listener, Kind: onBoth},
-		Remote:                  c.Remote,
-		Principal:               SelfPrincipal,
-		ForwarderConfig:         from.Config,
-		ForwarderRejection:      from.Rejection,
-		ForwarderConfirmedUsers: from.ConfirmedUsers,
-		ForwarderID:             from.NodeID,
-		ForwarderTime:           from.Time,
+		Listener:               &server.Listener{Name: from.Listener, Kind: onBoth},
+		Remote:                 c.Remote,
+		Principal:              SelfPrincipal,
+		ForwarderConfig:        from.Config,
+		ForwarderRejection:     from.Rejection,
+		ForwarderMatchingUsers: from.MatchingUsers,
+		ForwarderID:            from.NodeID,
+		ForwarderTime:          from.Time,
 	}
 	repeat := wire.TaggedField(&req.UnknownTags, repeatTag)
 	client.Repeated = repeat != nil
@@ -216,7 +216,7 @@ func (h *Handlers) newEnvelope(c *server.Call, req kmsg.Request) *kmsg.EnvelopeR
 		from.Rejection = h.checkOwnConfig(c, req)
 	}
 	if change, ok := req.(*kmsg.AlterUserSCRAMCredentialsRequest); ok {
-		from.ConfirmedUsers = h.confirmStaticPasswords(c, change)
+		from.MatchingUsers = h.confirmStaticPasswords(c, change)
 		from.NodeID = h.Config.Self
 	}
 	tag, _ := json.Marshal(from) // strings always encode

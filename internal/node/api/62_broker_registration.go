@@ -9,3 +9,5 @@ package api
 // which a broker that has lost no data remains an eligible leader replica (KIP-966).
 // Differs from Apache: A session ends as soon as its process is known to have exited, so a restarted
 // broker does not wait for broker.session.timeout.ms.
+
+// The handler is brokerRequest, which all requests from brokers to the controller share.

@@ -164,7 +164,7 @@ func (f *shareFetchOp) applyQuota(c *server.Call, request *share.Request) time.D
 func shareFetchError(code errcode.Code, message string) func(*server.Reply) {
 	return func(r *server.Reply) {
 		resp := wire.ShareFetchResponse{ThrottleMs: r.ThrottleMillis(), Code: code, Message: message}
-		r.Outcome(code) // counts the code in the metrics
+		r.CountErrorCode(code)
 		r.Buf, _ = resp.AppendTo(r.Buf)
 	}
 }
@@ -184,9 +184,9 @@ func (f *shareFetchOp) write(r *server.Reply) {
 		*out = shareFetchResultOf(result)
 		// If this broker is not the leader, the response names the current one.
 		out.Leader, resp.Endpoints = f.handlers.shareLeaderHint(f.client, result, resp.Endpoints)
-		r.Outcome(out.Code)
+		r.CountErrorCode(out.Code)
 		if out.AckCode != errcode.None {
-			r.Outcome(out.AckCode)
+			r.CountErrorCode(out.AckCode)
 		}
 		if out.RecordBytes > 0 {
 			result.Replica.Stats().BytesOut.Add(int64(out.RecordBytes))

@@ -203,6 +203,7 @@ func (h *Handlers) createStreamsTopics(ctx context.Context, c *server.Call, id s
 	if message := rejected[0].ErrorMessage; message != nil {
 		reason += ": " + *message
 	}
+	// The coordinator adds this status to every response for which topics are missing.
 	status := slices.IndexFunc(resp.Status, func(s kmsg.StreamsGroupHeartbeatResponseStatus) bool {
 		return s.StatusCode == int8(topology.MissingInternal)
 	})

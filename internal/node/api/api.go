@@ -132,14 +132,14 @@ type Options struct {
 	// ShareCoordinator is that of this broker, and ShareState reaches those of all brokers.
 	ShareCoordinator *sharestate.Coordinator
 	ShareState       *sharestate.Client
-	// Journal returns the recent rebalances of a group as JSON.
-	Journal func(group string) []byte
-	// Diagnostics provides the build, the recent log and the profiles of this node. RequestNode
+	// RebalanceJournal returns the recent rebalances of a group as JSON.
+	RebalanceJournal func(group string) []byte
+	// Diagnostics provides the build, the recent log and the profiles of this node. SendToNode
 	// sends a request to any other node, also without a quorum.
 	Diagnostics *diagnostics.Collector
-	RequestNode func(context.Context, ident.BrokerID, kmsg.Request) (kmsg.Response, error)
-	// Log has the level of Logger, which an operator can change.
-	Log *diagnostics.RecentLog
+	SendToNode  func(context.Context, ident.BrokerID, kmsg.Request) (kmsg.Response, error)
+	// LogLevel is used only to read and set the level of Logger, which an operator can change.
+	LogLevel *diagnostics.RecentLog
 	// KerberosReplays remembers the Kerberos logins of this node and, on a voter, of all nodes.
 	KerberosReplays *kerberos.ReplayCache
 	// MirrorCommand carries out a command for a mirror, which copies topics from another cluster,
@@ -186,13 +186,14 @@ type Handlers struct {
 	byKey        [keyEnd]*Route // by API key; nil if the key is not served
 	serverRoutes [keyEnd]server.Route
 	sessions     *fetchsession.Cache
-	reads        logreader.Broker // see Reads
+	reads        logreader.Broker // see LogReader
 	keyComparer  keyComparer      // throttles guesses of SCRAM passwords
 
 	// These keep a warning that each retry of a client would repeat from flooding the log.
 	internalTopicWarnings, shareTaskWarnings warningLimiter
 
-	// Shares serves share sessions. It needs Reads, so the caller of New sets it before the first request.
+	// Shares serves share sessions. It needs LogReader, so the caller of New sets it before the
+	// first request.
 	Shares *share.Manager
 	// Regexes resolves the regex subscriptions of consumer groups. The caller of New must stop it.
 	Regexes    *regex.Resolver
@@ -215,7 +216,7 @@ func New(opt Options) *Handlers {
 		Logger:     opt.Logger,
 		Lanes:      h.regexLanes,
 		Image:      h.image,
-		AwaitGroup: h.awaitGroup,
+		AwaitGroup: h.awaitRegexCommand,
 	})
 	h.sessions = fetchsession.NewCache(opt.Config.FetchSessions, opt.Env.Rand)
 	// The last two functions tell whether another replica has, or may have, taken over a partition
@@ -245,8 +246,8 @@ func (h *Handlers) FetchSessions() (count, partitions int, evictions int64) {
 	return h.sessions.Stats()
 }
 
-// Reads returns the dependencies with which a component reads partitions as the handlers do.
-func (h *Handlers) Reads() *logreader.Broker { return &h.reads }
+// LogReader returns the dependencies with which a component reads partitions as the handlers do.
+func (h *Handlers) LogReader() *logreader.Broker { return &h.reads }
 
 func (h *Handlers) image() *metadata.Image { return h.Metadata.Image() }
 
@@ -294,7 +295,7 @@ func encodeResponse(r *server.Reply, resp kmsg.Response) {
 		}
 	}
 	r.Buf = resp.AppendTo(r.Buf)
-	forEachErrorCode(resp, r.Outcome)
+	forEachErrorCode(resp, r.CountErrorCode)
 }
 
 // throttledResponse is a response with a throttle time.
@@ -311,12 +312,14 @@ func changeMetadata[R kmsg.Response](
 ) server.Pending {
 	return respondWhenDone(c, (*server.Reply).Fail, func(done func(kmsg.Response, error)) {
 		var resp R
-		var fenced error // the client is the task of a mirror, and has been replaced
+		// A mirror, which copies another cluster, changes configs as a client whose ID includes an
+		// epoch. fenced is set if that epoch has ended, and is nil for all other clients.
+		var fenced error
 		clientID := c.ClientID
 		change := &metadataChange{client: auditClient(c), request: c.Key.String()}
 		h.Metadata.Change(func(head *metadata.Image) []schema.Record {
 			change.before = head
-			fenced = checkTaskEpoch(head, clientID)
+			fenced = checkMirrorEpoch(head, clientID)
 			if fenced == nil {
 				resp, change.recs = command(head)
 			}

@@ -33,8 +33,9 @@ func (h *Handlers) createInternalTopic(ctx context.Context, name string) {
 }
 
 // createWithDefaults asks the controller to create topics on behalf of c, or of this node if c is
-// nil, and waits until they are usable here. It returns the topics that the controller rejected. A
-// topic can also remain missing for a transient reason, and the client then asks again.
+// nil, and waits until they are usable here. It returns the topics that the controller rejected,
+// each with an ErrorMessage. A topic can also remain missing for a transient reason, and the client
+// then asks again.
 func (h *Handlers) createWithDefaults(
 	ctx context.Context, c *server.Call, names []string,
 ) (rejected []kmsg.CreateTopicsResponseTopic) {

@@ -35,7 +35,7 @@ func alterLoggerAndForward(h *Handlers, c *server.Call, req *kmsg.IncrementalAlt
 func (h *Handlers) alterLogger(
 	c *server.Call, r kmsg.IncrementalAlterConfigsRequestResource, validateOnly bool,
 ) kmsg.IncrementalAlterConfigsResponseResource {
-	current := h.Log.Level()
+	current := h.LogLevel.Level()
 	altered, result := controller.AlterLogger(controller.LogLevel(current), r, h.controllerEnv())
 	next := slog.Level(altered)
 	switch {
@@ -44,9 +44,9 @@ func (h *Handlers) alterLogger(
 		result.ErrorMessage = messagef("ALTER_CONFIGS permission is required")
 	case next != current && !validateOnly:
 		// The level has changed, so AlterLogger has accepted exactly one config, with a value.
-		h.Log.SetLevel(min(current, next)) // the higher one could suppress the audit event
+		h.LogLevel.SetLevel(min(current, next)) // the higher one could suppress the audit event
 		h.auditRequest(c, "broker logger", r.ResourceName, "set root=%s", *r.Configs[0].Value)
-		h.Log.SetLevel(next)
+		h.LogLevel.SetLevel(next)
 	}
 	return result
 }

@@ -28,7 +28,7 @@ func writeDeadLetters(h *Handlers, c *server.Call) server.Pending {
 	return server.Poll(func(closed <-chan struct{}) {
 		resp = h.DeadLetters.Append(server.ContextUntil(closed), req)
 	}, func(r *server.Reply) {
-		r.Outcome(resp.Code)
+		r.CountErrorCode(resp.Code)
 		r.Buf = resp.AppendTo(r.Buf)
 	}, nil /* cancel */)
 }

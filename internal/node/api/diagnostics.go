@@ -65,7 +65,7 @@ func (h *Handlers) forwardDiagnostic(ctx context.Context, req wire.DiagnosticsRe
 	}
 	forwarded := kmsg.NewPtrDescribeClusterRequest()
 	forwarded.UnknownTags.Set(wire.DiagnosticsTag, field)
-	resp, err := h.RequestNode(ctx, node, forwarded)
+	resp, err := h.SendToNode(ctx, node, forwarded)
 	if err != nil {
 		return diagnosticResponse(nil /* content */, err)
 	}

@@ -19,7 +19,7 @@ func TestForwardedDiagnosticReportsWhyItIsMissing(t *testing.T) {
 		errcode.ClusterAuthorizationFailed: "CLUSTER_AUTHORIZATION_FAILED",
 	} {
 		var h Handlers
-		h.RequestNode = func(context.Context, ident.BrokerID, kmsg.Request) (kmsg.Response, error) {
+		h.SendToNode = func(context.Context, ident.BrokerID, kmsg.Request) (kmsg.Response, error) {
 			return &kmsg.DescribeClusterResponse{ErrorCode: int16(code)}, nil
 		}
 		req := wire.DiagnosticsRequest{Diagnostic: wire.NodeDiagnostic, Node: new(int32(2))}

@@ -24,7 +24,7 @@ func (f *fetchOp) write(r *server.Reply) {
 		}
 		w.Topic(first.RequestedName, first.RequestedID, n)
 		for i := range n {
-			r.Outcome(rest[i].Code)
+			r.CountErrorCode(rest[i].Code)
 			f.recordStats(&rest[i])
 			endpoints = f.writePartition(&w, &rest[i], endpoints)
 		}

@@ -164,7 +164,7 @@ func newHarness(t testing.TB) *harness {
 		LeaderThrottle:    new(throttle.Limiter),
 		Env:               e,
 		Logger:            logger,
-		Log:               diagnostics.NewRecentLog(),
+		LogLevel:          diagnostics.NewRecentLog(),
 		Metadata:          h,
 		Partitions:        table,
 		Groups:            groups,

@@ -76,7 +76,7 @@ func (h *Handlers) forwardMirrorCommand(ctx context.Context, id ident.BrokerID, 
 	})
 	req := kmsg.NewPtrDescribeClusterRequest()
 	req.UnknownTags.Set(mirrorctl.CommandTag, field)
-	resp, err := h.RequestNode(ctx, id, req)
+	resp, err := h.SendToNode(ctx, id, req)
 	if err != nil {
 		message := fmt.Sprintf("broker %d runs the mirror's task and has not responded: %v", id, err)
 		return mirrorResponse(mirrorctl.Reply{Error: message, Retriable: true})

@@ -9,13 +9,14 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// The task of a mirror copies group offsets and configs from another cluster, as a client of this one. Its
-// client ID has an epoch, and a write with an outdated one is not executed (ADR 0081). The task may have been
-// paused and replaced, or the request may have been delayed until after a promotion.
+// The task of a mirror copies group offsets and configs from another cluster, as a client of this
+// one. Its client ID has an epoch, and a write with an outdated one is not executed (ADR 0081). The
+// task may have been paused and replaced, or the request may have been delayed until the operator
+// has ended the mirroring and moved the clients to this cluster.
 
-// isUnforwardedTaskWrite reports whether a task writes with requests of this key that do not go to the
-// controller. changeMetadata checks those that do.
-func isUnforwardedTaskWrite(key wire.Key) bool {
+// isUnforwardedMirrorWrite reports whether the task writes with requests of this key that do not go
+// to the controller. changeMetadata checks those that do.
+func isUnforwardedMirrorWrite(key wire.Key) bool {
 	switch key {
 	case wire.Produce, wire.OffsetCommit, wire.OffsetDelete, wire.AlterShareGroupOffsets, wire.DeleteShareGroupOffsets:
 		return true
@@ -30,9 +31,11 @@ func fenceMirrorTasks(handle handler) handler {
 		if _, isTask := mirrorctl.ParseTaskID(c.ClientID); !isTask {
 			return handle(h, c)
 		}
+		// The client of the schema registry fetches all metadata that the controller has committed,
+		// not only the schemas.
 		im, err := h.Registry.Current(server.ContextUntil(c.PrepareToBlock()))
 		if err == nil {
-			err = checkTaskEpoch(im, c.ClientID)
+			err = checkMirrorEpoch(im, c.ClientID)
 		}
 		if err != nil {
 			return server.CloseConnection(fmt.Errorf("request %s is not executed: %w", c.Key, err))
@@ -41,8 +44,8 @@ func fenceMirrorTasks(handle handler) handler {
 	}
 }
 
-// checkTaskEpoch returns an error if the client is the task of a mirror, with an outdated epoch.
-func checkTaskEpoch(im *metadata.Image, clientID string) error {
+// checkMirrorEpoch returns an error if the client is the task of a mirror, with an outdated epoch.
+func checkMirrorEpoch(im *metadata.Image, clientID string) error {
 	task, isTask := mirrorctl.ParseTaskID(clientID)
 	if isTask && im.IsMirrorTaskFenced(task.Mirror, task.Epoch) {
 		return fmt.Errorf("epoch %d of the task of mirror %.100q has ended", task.Epoch, task.Mirror)

@@ -15,7 +15,9 @@ func quorumMessage(h *Handlers, c *server.Call) server.Pending {
 }
 
 // quorumRequest passes a request to this node's replica of the metadata log, which may hold it until
-// there is a new commit or leader. Before the replica is open, the response is empty.
+// there is a new commit or leader. Before the replica is open, the response is empty. So is the
+// response to an empty request, with which another replica checks that its connection is still
+// read.
 func quorumRequest(h *Handlers, c *server.Call) server.Pending {
 	q := h.Raft()
 	if q == nil || len(c.Body) == 0 {

@@ -31,7 +31,7 @@ func accessRegistry(h *Handlers, c *server.Call) server.Pending {
 	})
 	return server.Later(ready, func(r *server.Reply) {
 		encoded, _ := json.Marshal(resp) // strings and integers always encode
-		r.Outcome(resp.Code)
+		r.CountErrorCode(resp.Code)
 		r.Buf = append(r.Buf, encoded...)
 	}, nil /* cancel */)
 }
@@ -60,7 +60,8 @@ func (p *produceOp) validateBatch(
 	// The producer may have registered the schema a moment ago, through another node.
 	clock := p.handlers.Env.Clock
 	timeout := max(p.deadline.Add(schemaWaitMin).Sub(clock.Now()), 0)
-	ctx, cancel := env.WithTimeout(server.ContextUntil(p.call.PrepareToBlock()), clock, timeout)
+	connectionClosed := p.call.PrepareToBlock()
+	ctx, cancel := env.WithTimeout(server.ContextUntil(connectionClosed), clock, timeout)
 	defer cancel()
 	// Current waits until this node has all schemas that the controller has committed.
 	if _, err := p.handlers.Registry.Current(ctx); err != nil {

@@ -620,7 +620,9 @@ func (h *Handlers) bindRoutes(routes []Route) {
 			handle = asyncHandler(alterLoggerAndForward)
 		case r.Forwarded():
 			handle = asyncHandler(forward)
-		case isUnforwardedTaskWrite(r.Key):
+		case isUnforwardedMirrorWrite(r.Key):
+			// A mirror, which copies another cluster, writes with these requests as a client. The
+			// writes of an instance that has been replaced must not be executed.
 			handle = fenceMirrorTasks(handle)
 		}
 		h.serverRoutes[r.Key] = server.Route{

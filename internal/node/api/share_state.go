@@ -15,7 +15,7 @@ import (
 )
 
 // accessShareState serves the private request with which another broker reaches the share
-// coordinators of this one.
+// coordinators of this one. The router has checked CLUSTER_ACTION, as for every private request.
 func accessShareState(h *Handlers, c *server.Call) server.Pending {
 	var reqs schema.ShareRequests
 	if err := schema.DecodeMessage(c.Body, &reqs); err != nil {

@@ -78,7 +78,7 @@ func (b *Broker) createGuard(context.Context) error {
 	case c.Enabled || authenticates:
 		b.audit = audit.New(b.env.Clock, b.logger.Handler())
 	}
-	b.onStop(b.audit.Flush)
+	b.onStop(b.audit.Flush)                                            // a nil audit log discards all events
 	b.guard = api.Guard{Authorizer: access.AllowAll{}, Audit: b.audit} // authorizes requests and audits the denials
 	if !c.Enabled {
 		return nil
@@ -113,7 +113,7 @@ func (b *Broker) loadACLs(ctx context.Context) error {
 	for {
 		end, err := b.committedMetadataEnd(ctx)
 		if err == nil {
-			b.setWaiting(func() string { return "loading the ACLs from the active controller" })
+			b.setWaitReason(func() string { return "loading the ACLs from the active controller" })
 			// An image has the offset of its last entry, whereas end is exclusive.
 			if err := b.cluster.Await(ctx, func(im *metadata.Image) bool { return im.Offset() >= end-1 }); err != nil {
 				return err
@@ -121,7 +121,7 @@ func (b *Broker) loadACLs(ctx context.Context) error {
 			b.acls.loaded.Store(true)
 			return nil
 		}
-		b.setWaiting(func() string { return "waiting to load the ACLs: " + err.Error() })
+		b.setWaitReason(func() string { return "waiting to load the ACLs: " + err.Error() })
 		if err := env.Sleep(ctx, b.env.Clock, aclRetryInterval); err != nil {
 			return err
 		}
@@ -145,8 +145,12 @@ func (b *Broker) committedMetadataEnd(ctx context.Context) (moldau.Offset, error
 		return 0, fmt.Errorf("%s: %s", errcode.Code(resp.ErrorCode), *resp.ErrorMessage)
 	}
 	hasOnePartition := len(resp.Topics) == 1 && len(resp.Topics[0].Partitions) == 1
-	if !hasOnePartition || resp.Topics[0].Partitions[0].ErrorCode != 0 {
-		return 0, fmt.Errorf("the active controller has not described the quorum: %s", errcode.Code(resp.ErrorCode))
+	code := errcode.Code(resp.ErrorCode)
+	if hasOnePartition {
+		code = errcode.Code(resp.Topics[0].Partitions[0].ErrorCode)
+	}
+	if !hasOnePartition || code != errcode.None {
+		return 0, fmt.Errorf("the active controller has not described the quorum: %s", code)
 	}
 	return moldau.Offset(resp.Topics[0].Partitions[0].HighWatermark), nil
 }

@@ -82,8 +82,11 @@ type Options struct {
 	// broker does not close it.
 	ObjectStore objectstore.Store
 
-	lostRetention []retentionSetting     // set by Run if the cluster has lost metadata of the previous start
-	recentLog     *diagnostics.RecentLog // outlasts the restarts within Run
+	// If a voter's disk is rolled back, the cluster can go on without metadata changes that this
+	// node has applied. Run then starts the node again, without its metadata log. lostRetention
+	// holds the retention configs from that log, to warn about topics that may now keep less.
+	lostRetention []retentionSetting
+	recentLog     *diagnostics.RecentLog // the logger's newest lines, which outlast such a restart
 }
 
 // Broker is one running node.
@@ -99,7 +102,7 @@ type Broker struct {
 	logger        *slog.Logger
 	version       string
 	config        config.Broker      // two startup steps may change MetadataLogDir and NodeID
-	static        map[string]string  // the step form may replace it, to add the node ID
+	staticConfig  map[string]string  // the step form may replace it, to add the node ID
 	dynamic       cluster.Config     // resolves dynamic configs
 	resolver      *config.Resolver   // may be nil
 	startupTask   StartupTask        // may be nil
@@ -211,7 +214,7 @@ func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 	b := &Broker{
 		env:            opt.Env,
 		logger:         opt.Logger,
-		static:         opt.Static,
+		staticConfig:   opt.Static,
 		startedAt:      opt.Env.Clock.Now(),
 		cluster:        cluster.NewMetadata(),
 		partitions:     partition.NewTable(),
@@ -233,7 +236,7 @@ func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 	b.router = router{b: b, nodesOpen: make(chan struct{}), clientsOpen: make(chan struct{})}
 	b.router.quorumAuthenticates = b.config.ControllerSecurity().Authenticates()
 	b.quotas = quota.NewManager(b.env.Clock, b.cluster.Committed, b.config.QuotaWindows)
-	b.dynamic = cluster.Config{Static: &b.config, Properties: b.static, Logger: b.logger}
+	b.dynamic = cluster.Config{Static: &b.config, Properties: b.staticConfig, Logger: b.logger}
 	b.prelogin = prelogin.New(b.env, b.descriptorsForLogins)
 	b.diagnostics = b.newDiagnostics(opt)
 	if err := b.loadSecurity(); err != nil {
@@ -398,7 +401,7 @@ func (b *Broker) serve(context.Context) error {
 		b.logs.CheckpointLogStarts() // a failure is logged
 	})
 	tasks.Every("producer expiry", b.config.ProducerExpiryCheckInterval, b.logs.ExpireProducers)
-	tasks.Every("hanging transactions", b.hangingTxnMargin(), b.abortHanging)
+	tasks.Every("hanging transactions", b.hangingTxnCheckInterval(), b.abortHanging)
 	// This has the leaders load the share partitions that have work although no member fetches.
 	tasks.Every("resume share partitions", share.ResumeInterval, func() { b.shares.Resume(tasks.Context()) })
 	tasks.Go("check share groups", b.checkShareGroups)

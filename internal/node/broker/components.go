@@ -70,19 +70,19 @@ func (b *Broker) createComponents(context.Context) error {
 		Raft:             b.cluster.Raft,
 		Remote:           b.remoteReader,
 		Diagnostics:      b.diagnostics,
-		RequestNode:      b.requestNode,
-		Log:              b.recentLog,
+		SendToNode:       b.sendToNode,
+		LogLevel:         b.recentLog,
 		KerberosReplays:  b.sasl.replays,
 		Warnings:         b.warnings,
 		MirrorStatus:     b.mirrorFetchers.Status,
 		Snapshots:        b.snapshots,
 		Traffic:          b.server.Traffic,
 		Health:           b.health,
-		Resolver:         b.resolver,
+		Resolver:         b.resolver, // of config provider placeholders (KIP-297)
 		RemoveVoter:      b.cluster.RemoveVoter,
 		ServeRegistry:    b.cluster.ServeRegistry,
 		Registry:         b.registryClient,
-		Journal: func(group string) []byte {
+		RebalanceJournal: func(group string) []byte {
 			return status.EncodeJournal(statusSource{b}, b.startedAt, group)
 		},
 		Controllers:       func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },

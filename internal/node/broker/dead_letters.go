@@ -9,9 +9,9 @@ func (b *Broker) newDeadLetterWriter() *deadletter.Writer {
 		Env:         b.env,
 		Logger:      b.logger,
 		Config:      b.dynamic,
-		Committed:   b.cluster.Committed,
-		Reads:       b.api.Reads(),
-		Local:       b.api.DeadLetters,
+		Committed:   b.cluster.Committed, // the latest committed metadata
+		Reads:       b.api.LogReader(),
+		Local:       b.api.DeadLetters, // appends to the partitions that this broker leads
 		Brokers:     b.brokers,
 		CreateTopic: b.api.CreateDeadLetterTopic,
 	})

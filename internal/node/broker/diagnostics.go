@@ -107,8 +107,8 @@ func (b *Broker) reportConfig(opt Options) diagnostics.Config {
 	return c
 }
 
-// requestNode sends a request to a voter or a registered broker. It needs no active controller.
-func (b *Broker) requestNode(ctx context.Context, id ident.BrokerID, req kmsg.Request) (kmsg.Response, error) {
+// sendToNode sends a request to a voter or a registered broker. It needs no active controller.
+func (b *Broker) sendToNode(ctx context.Context, id ident.BrokerID, req kmsg.Request) (kmsg.Response, error) {
 	if b.cluster.Image().Broker(id) != nil {
 		return b.brokers.Request(ctx, id, req)
 	}
@@ -150,7 +150,9 @@ func (b *Broker) diagnosticsLogin() httpserver.Login {
 	usesSASL := func(l config.Listener) bool { return b.config.Security[l.Name].UsesSASL() }
 	isOpen := func(l config.Listener) bool { return !b.config.Security[l.Name].Authenticates() }
 	login := b.passwordLogin(b.config.PasswordListener())
-	// Without ACLs, a certificate for the metrics must not replace a password that Kafka clients need.
+	// The HTTP port may accept client certificates that are meant only for scraping metrics. ACLs
+	// can restrict such a client. Without them, it must not bypass the password that Kafka clients
+	// need.
 	login.Certificate = b.config.Authorization.Enabled || !slices.ContainsFunc(listeners, usesSASL)
 	login.Anonymous = slices.ContainsFunc(listeners, isOpen)
 	return login

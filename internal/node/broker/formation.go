@@ -31,6 +31,8 @@ func (b *Broker) locateMetadataLog(context.Context) error {
 	configured := b.config.MetadataLogDir
 	for _, dir := range slices.Concat([]string{configured}, b.config.LogDirs) {
 		found, err := quorum.HasState(b.env.FS, filepath.Join(dir, cluster.MetadataDir))
+		// Another directory that cannot be read is skipped, because a broker can start with a
+		// failed log directory.
 		if err != nil && dir == configured {
 			return err
 		}
@@ -39,7 +41,7 @@ func (b *Broker) locateMetadataLog(context.Context) error {
 			break
 		}
 	}
-	if b.config.MetadataLogDir != configured && b.static["metadata.log.dir"] != "" {
+	if b.config.MetadataLogDir != configured && b.staticConfig["metadata.log.dir"] != "" {
 		b.logger.Warn("metadata.log.dir has no metadata log, so the node uses the one in a log directory; "+
 			"to change that, stop the node and move the directory", "directory", b.metadataDir(), "move_to", configured)
 	}
@@ -64,7 +66,7 @@ func (b *Broker) form(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	b.setWaiting(b.formation.Waiting)
+	b.setWaitReason(b.formation.WaitReason)
 	b.server.Serve()
 	// b.place is the cluster ID, this node's IDs and the initial voters.
 	if b.place, err = b.formation.Resolve(ctx); err != nil {
@@ -73,10 +75,10 @@ func (b *Broker) form(ctx context.Context) (err error) {
 	// Without node.id in the config, the ID may come from the disk or from the cluster.
 	if id := b.place.Self.ID; id != b.config.NodeID {
 		b.config.NodeID = id
-		b.static = maps.Clone(b.static)
-		b.static["node.id"] = strconv.Itoa(int(id))
-		b.static["broker.id"] = strconv.Itoa(int(id))
-		b.dynamic.Properties = b.static
+		b.staticConfig = maps.Clone(b.staticConfig)
+		b.staticConfig["node.id"] = strconv.Itoa(int(id))
+		b.staticConfig["broker.id"] = strconv.Itoa(int(id))
+		b.dynamic.Properties = b.staticConfig
 	}
 	return b.logs.Load(logdir.Identity{
 		ClusterID:   b.place.ClusterID,
@@ -90,11 +92,11 @@ func (b *Broker) startQuorum(context.Context) error {
 	dir := b.metadataDir()
 	self := b.place.Self
 	voters := b.place.Voters
-	dirID, logEnv, shutdown := b.logs.MetadataLogDir()
+	dirID, logEnv, lastShutdown := b.logs.MetadataLogDir()
 	if self.Directory.IsZero() {
 		self.Directory = dirID
 	}
-	log, err := quorum.OpenLog(logEnv, dir, shutdown)
+	log, err := quorum.OpenLog(logEnv, dir, lastShutdown) // repairs a torn write if it was unclean
 	if err != nil {
 		return fmt.Errorf("metadata log %s: %w", dir, err)
 	}
@@ -165,7 +167,7 @@ func (b *Broker) leaveOnStop() {
 // awaitQuorum waits until the node knows the active controller. Meanwhile it checks that the
 // configured controllers are in this node's cluster.
 func (b *Broker) awaitQuorum(ctx context.Context) error {
-	b.setWaiting(func() string {
+	b.setWaitReason(func() string {
 		if err := b.cluster.Quorum().NoLeader; err != nil {
 			return "waiting for the active controller: " + err.Error()
 		}
@@ -191,11 +193,11 @@ func (b *Broker) awaitQuorum(ctx context.Context) error {
 	}
 }
 
-// setWaiting sets the function that says what the current step of the startup is waiting for.
-func (b *Broker) setWaiting(reason func() string) { b.waitingFor.Store(&reason) }
+// setWaitReason sets the function that says what the current step of the startup is waiting for.
+func (b *Broker) setWaitReason(reason func() string) { b.waitingFor.Store(&reason) }
 
-// waiting says what the starting node is waiting for, or returns "".
-func (b *Broker) waiting() string {
+// waitReason says what the starting node is waiting for, or returns "".
+func (b *Broker) waitReason() string {
 	if reason := b.waitingFor.Load(); reason != nil {
 		return (*reason)()
 	}
@@ -205,7 +207,7 @@ func (b *Broker) waiting() string {
 // logWaiting logs what the starting node is waiting for whenever that changes, until ctx ends.
 func (b *Broker) logWaiting(ctx context.Context) {
 	for logged := ""; env.Sleep(ctx, b.env.Clock, waitingInterval) == nil; {
-		if reason := b.waiting(); reason != logged && reason != "" {
+		if reason := b.waitReason(); reason != logged && reason != "" {
 			b.logger.Warn("the node is not ready yet", "reason", reason)
 			logged = reason
 		}

@@ -141,9 +141,17 @@ type rebalanceTotals struct {
 
 // rebalanceCauses lists every cause, so that each series is exported before its first rebalance.
 var rebalanceCauses = [...]group.Cause{
-	group.CauseJoin, group.CauseLeave, group.CauseRemoval, group.CauseSessionTimeout,
-	group.CauseRebalanceTimeout, group.CauseSubscription,
-	group.CauseAssignor, group.CauseRelease, group.CauseTopics, group.CauseProtocol, group.CauseRequest,
+	group.CauseJoin,
+	group.CauseLeave,
+	group.CauseRemoval,
+	group.CauseSessionTimeout,
+	group.CauseRebalanceTimeout,
+	group.CauseSubscription,
+	group.CauseAssignor,
+	group.CauseRelease, // a member has revoked partitions for other members
+	group.CauseTopics,
+	group.CauseProtocol,
+	group.CauseRequest, // a member has asked for the rebalance
 }
 
 func (r rebalanceTotals) write(w *metric.Writer) {

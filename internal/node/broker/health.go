@@ -21,19 +21,19 @@ const (
 // createHealth creates the monitor of this broker's disks and leaders. It is idle until the broker
 // has registered.
 func (b *Broker) createHealth() {
-	// Overdue lists the leaders that owe this broker a fetch response. ReleaseClients runs while a
-	// hung disk has cost the broker its leaderships.
+	// Overdue lists the leaders that owe this broker a fetch response. CloseBlockedClients runs
+	// while a hung disk has cost the broker its leaderships.
 	b.health = cluster.NewHealth(cluster.HealthOptions{
-		Env:            b.env,
-		Logger:         b.logger,
-		Config:         b.dynamic,
-		Metadata:       b.cluster,
-		SlowestFile:    b.diskTimer.Slowest,
-		Overdue:        func() []health.Outage { return b.fetchers.Overdue() },
-		ProbeDisks:     b.probeDisks,
-		Dial:           b.dialBroker,
-		ReleaseClients: func() { b.server.CloseBlockedClients(blockedClientsAfter) },
-		ReleaseWrites:  b.releaseWrites,
+		Env:                 b.env,
+		Logger:              b.logger,
+		Config:              b.dynamic,
+		Metadata:            b.cluster,
+		SlowestFile:         b.diskTimer.Slowest,
+		Overdue:             func() []health.Outage { return b.fetchers.Overdue() },
+		ProbeDisks:          b.probeDisks,
+		Dial:                b.dialBroker,
+		CloseBlockedClients: func() { b.server.CloseBlockedClients(blockedClientsAfter) },
+		ReleaseWrites:       b.releaseWrites,
 	})
 }
 

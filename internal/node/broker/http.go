@@ -22,7 +22,7 @@ const httpListenerKey = "moldau.http.listener"
 // bindHTTP binds the HTTP listener, if one is configured, and mounts the status pages. Until the
 // node's components have started, the pages only name the step that it is waiting for.
 func (b *Broker) bindHTTP() error {
-	starting := status.NewStarting(b.waiting)
+	starting := status.NewStarting(b.waitReason)
 	b.statusPages.Store(&starting)
 	if b.config.HTTPListener == "" {
 		return nil
@@ -68,7 +68,7 @@ func (b *Broker) httpTLS() func() httpserver.TLSContext {
 // example by another broker on this machine, it falls back to a free port.
 func (b *Broker) listenHTTP() (net.Listener, error) {
 	ln, err := b.env.Net.Listen(context.Background(), b.config.HTTPListener)
-	_, isExplicit := b.static[httpListenerKey]
+	_, isExplicit := b.staticConfig[httpListenerKey]
 	if isExplicit || !errors.Is(err, syscall.EADDRINUSE) {
 		return ln, err
 	}
@@ -85,7 +85,7 @@ func (b *Broker) listenHTTP() (net.Listener, error) {
 // listener and the schema registry are replaced with the bound ones, so that tools can find them.
 func (b *Broker) reportedStaticConfig() map[string]string {
 	reported := map[string]string{}
-	maps.Copy(reported, b.static)
+	maps.Copy(reported, b.staticConfig)
 	if address := withBoundPort(b.config.HTTPListener, b.httpAddress); address != b.config.HTTPListener {
 		reported[httpListenerKey] = address
 	}

@@ -109,7 +109,9 @@ func (b *Broker) serveBoundAPI(ln net.Listener, address string, route httpserver
 func (b *Broker) apiLogin() httpserver.Login {
 	listener := b.config.HTTPAPIs.Listener
 	login := b.passwordLogin(listener)
-	// Without ACLs, a certificate for the metrics must not replace the password that Kafka clients need.
+	// The HTTP port may accept client certificates that are meant only for scraping metrics. ACLs
+	// can restrict such a client. Without them, it must not bypass the password that Kafka clients
+	// need.
 	login.Certificate = listener == "" || b.config.Authorization.Enabled
 	login.Anonymous = listener != "" && !b.config.Security[listener].UsesSASL()
 	login.JSONErrors = true

@@ -20,7 +20,8 @@ func (b *Broker) newISRUpdater() *replicas.ISRUpdater {
 	})
 }
 
-// newFetchers returns the component that copies records to this broker's followers.
+// newFetchers returns the component that fetches records from the leaders for this broker's
+// follower replicas.
 func (b *Broker) newFetchers() *fetcher.Manager {
 	return fetcher.New(fetcher.Options{
 		Env:         b.env,

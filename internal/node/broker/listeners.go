@@ -92,6 +92,7 @@ func connectionLimits(c *config.Broker) server.ConnectionLimits {
 	if c.MaxConnectionsPerIP == 0 {
 		l.ConnectionsPerIP = -1 // allows none; to the server, 0 means no limit
 	}
+	// These two maps need no translation: a missing entry means no override, and 0 allows none.
 	for address, n := range c.MaxConnectionsPerIPOverrides {
 		l.ConnectionsOf[address] = int(n)
 	}

@@ -28,8 +28,9 @@ func retentionSettingsOf(im *metadata.Image) (settings []retentionSetting) {
 }
 
 // lostRetentionWarnings names the retention configs that the cluster has lost with a part of its
-// metadata. b.lostRetention holds those of the metadata log that this node gave up when the cluster
-// contradicted it. An older setting may delete records that the lost one would have kept.
+// metadata. That happens if a voter's disk is rolled back, and the quorum commits other changes in
+// place of committed ones. This node has then given up its own metadata log, and b.lostRetention
+// holds the configs from it. An older setting may delete records that the lost one would have kept.
 func (b *Broker) lostRetentionWarnings() (warnings []string) {
 	if len(b.lostRetention) == 0 || status.Stage(b.stage.Load()) != status.Serving {
 		return nil

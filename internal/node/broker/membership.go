@@ -54,7 +54,7 @@ func (b *Broker) createMembership() {
 // register adds this broker to the cluster, as fenced.
 func (b *Broker) register(ctx context.Context) error {
 	b.onStop(b.member.Close)
-	b.setWaiting(b.member.Waiting)
+	b.setWaitReason(b.member.WaitReason)
 	r := controller.Registration{
 		ClusterID:      b.logs.ClusterID(),
 		Broker:         b.config.NodeID,
@@ -62,7 +62,7 @@ func (b *Broker) register(ctx context.Context) error {
 		PreviousEpoch:  b.logs.PreviousEpoch(), // -1 if writes of the previous run may be lost
 		Rack:           b.config.Rack,
 		LogDirs:        b.logs.DirectoryIDs(),
-		Static:         b.static,
+		Static:         b.staticConfig,
 		SessionTimeout: b.config.Membership.SessionTimeout,
 		StaticUsers:    b.sasl.config.StaticUsers(),
 	}

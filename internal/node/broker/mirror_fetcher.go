@@ -31,7 +31,7 @@ func (b *Broker) newMirrorFetchers() *mirrorfetcher.Manager {
 // settings name belong to the operator, like the broker's own config file. They are therefore read
 // from the real file system, even if the logs are in memory.
 func (b *Broker) openMirrorSource(mirror string, opts ...kgo.Opt) (*kgo.Client, error) {
-	opener := mirrorsource.Opener{Env: b.env, Files: env.Real().FS, Static: b.static, Resolver: b.resolver}
+	opener := mirrorsource.Opener{Env: b.env, Files: env.Real().FS, Static: b.staticConfig, Resolver: b.resolver}
 	return opener.Open(mirror, opts...)
 }
 

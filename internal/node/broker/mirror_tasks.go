@@ -13,6 +13,8 @@ import (
 // newMirrorTasks creates the manager of the mirrors, which copy topics from other clusters. It is
 // idle until the broker serves clients.
 func (b *Broker) newMirrorTasks() *mirror.Manager {
+	// Image may lag behind the controller. CurrentImage first waits for all metadata that the
+	// controller has committed, for which it shares the schema registry's request.
 	return mirror.New(mirror.Options{
 		Env:          b.env,
 		Logger:       b.logger,

@@ -52,7 +52,7 @@ func openStopped(ctx context.Context, opt Options) (*stoppedNode, error) {
 	if err != nil {
 		return nil, err
 	}
-	n := &stoppedNode{Broker: &Broker{env: opt.Env, logger: opt.Logger, static: opt.Static, config: cfg}}
+	n := &stoppedNode{Broker: &Broker{env: opt.Env, logger: opt.Logger, staticConfig: opt.Static, config: cfg}}
 	if err := n.open(ctx); err != nil {
 		return nil, errors.Join(err, n.runStopFuncs())
 	}

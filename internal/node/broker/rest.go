@@ -15,7 +15,7 @@ import (
 )
 
 // The timeouts of a request to the REST proxy cover its longest wait for records. The proxy extends them
-// for streams.
+// for a request or a response that streams records.
 const (
 	restReadTimeout  = 30 * time.Second
 	restWriteTimeout = 2 * time.Minute

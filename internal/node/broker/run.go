@@ -15,6 +15,7 @@ import (
 // log. Or the node is superseded: an operator has recovered the quorum from another node after it
 // had lost its majority.
 func Run(ctx context.Context, opt Options, ready func(*Broker)) error {
+	// The logger's newest lines are kept for the diagnostics, also across these restarts.
 	return runWithRejoins(ctx, opt.withRecentLog(), func(b *Broker) {
 		if ready != nil {
 			ready(b)
@@ -36,7 +37,9 @@ func runWithRejoins(ctx context.Context, opt Options, ready func(*Broker)) error
 	if !errors.As(err, &rejoin) || !rejoin.isSetAside {
 		return err
 	}
-	opt.lostRetention = rejoin.retention                     // to warn about topics that may now delete records earlier
+	// These are the retention configs in the log that was moved away. The cluster may have older
+	// ones that delete records earlier, about which the next start warns.
+	opt.lostRetention = rejoin.retention
 	return runWithRejoins(ctx, rejoin.withPeers(opt), ready) // joins through the voters that it knew
 }
 

@@ -28,17 +28,19 @@ type nodeSASL struct {
 	tokens         config.DelegationTokens
 	updateProblem  atomic.Pointer[string] // why the dynamic settings are not in effect, or nil
 
-	replays              *kerberos.ReplayCache // also on a voter without SASL, which other nodes ask
-	voterRequests        *env.Tasks            // ask the replay caches of the voters
-	hasPlaintextListener bool                  // with SASL, so that a login can be recorded
+	replays       *kerberos.ReplayCache // also on a voter without SASL, which other nodes ask
+	voterRequests *env.Tasks            // ask the replay caches of the voters
+	// hasPlaintextListener is set if a SASL listener lacks TLS. An eavesdropper could then replay a
+	// Kerberos login on another node, so the voters must admit each one.
+	hasPlaintextListener bool
 }
 
 // loadSASL reads the SASL settings and prepares the logins to other nodes.
 func (b *Broker) loadSASL() (err error) {
-	if b.sasl.config, err = config.ResolveSASL(b.static, &b.config); err != nil {
+	if b.sasl.config, err = config.ResolveSASL(b.staticConfig, &b.config); err != nil {
 		return err
 	}
-	b.sasl.tokens = config.ResolveDelegationTokens(b.static)
+	b.sasl.tokens = config.ResolveDelegationTokens(b.staticConfig)
 	b.sasl.logins = make(map[string]saslclient.Mechanism)
 	for listener, login := range b.sasl.config.Logins {
 		b.sasl.logins[listener], err = saslclient.New(saslclient.Config(login), sasl.NewHTTPClient(b.env))

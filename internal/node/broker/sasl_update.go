@@ -68,7 +68,7 @@ func (b *Broker) followSASLUpdates() {
 
 // prepareSASL returns the mechanisms of each listener that result from this broker's dynamic configs.
 func (b *Broker) prepareSASL(ctx context.Context, dynamic map[string]string) (map[string]*sasl.Mechanisms, error) {
-	next, err := config.ResolveSASLLayers(config.Layers{Broker: dynamic, Static: b.static}, &b.config)
+	next, err := config.ResolveSASLLayers(config.Layers{Broker: dynamic, Static: b.staticConfig}, &b.config)
 	if err != nil {
 		return nil, err
 	}

@@ -8,9 +8,9 @@ func (b *Broker) newShareManager() *share.Manager {
 		Env:         b.env,
 		Logger:      b.logger,
 		Config:      b.dynamic,
-		Committed:   b.cluster.Committed,
+		Committed:   b.cluster.Committed, // the latest committed metadata
 		Partitions:  b.partitions,
-		Reads:       b.api.Reads(),
+		Reads:       b.api.LogReader(),
 		State:       b.shareState,
 		DeadLetters: b.deadLetters,
 		Brokers:     b.brokers,

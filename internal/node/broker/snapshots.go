@@ -15,6 +15,6 @@ func (b *Broker) newSnapshotServer() *snapshot.Server {
 		Markers:      b.markers,
 		Transactions: b.transactions,
 		Groups:       b.groups,
-		Request:      b.requestNode,
+		Request:      b.sendToNode,
 	})
 }

@@ -21,8 +21,9 @@ func (b *Broker) openStatus() {
 		Version:    b.version,
 		StartedAt:  b.startedAt,
 		Now:        b.env.Clock.Now,
-		Waiting:    b.waiting,
-		// A serving node is not ready until its startup task has run and its DNS name is current.
+		Waiting:    b.waitReason, // of a node that does not serve yet
+		// A serving node is not ready until its DNS name is current, and until its startup task,
+		// which administers the cluster as a client such as to create topics, has run.
 		AwaitingTask: func() string { return cmp.Or(b.startupTaskReason(), b.awaitingDNS()) },
 		Health:       b.health.Status,
 	})

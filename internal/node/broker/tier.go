@@ -77,15 +77,16 @@ func (b *Broker) checkObjectStore(ctx context.Context) error {
 	if b.tier == nil {
 		return nil
 	}
-	b.setWaiting(func() string { return "checking the access to the remote store" })
+	b.setWaitReason(func() string { return "checking the access to the remote store" })
 	if err := b.tier.CheckStore(ctx); err != nil {
 		return fmt.Errorf("cannot use the remote store of %s: %w", config.RemoteStorageURLKey, err)
 	}
 	return nil
 }
 
-// startTier starts the periodic tasks. It follows the broker's unfencing, so that they stop first,
-// and a shutdown does not look like a failure of the controller to them.
+// startTier starts the periodic tasks. The shutdown undoes the startup in reverse order, and this
+// step follows the broker's unfencing. The tasks therefore stop before the broker leaves the
+// cluster, which would look like a failure of the controller to them.
 func (b *Broker) startTier(context.Context) error {
 	if b.tier != nil {
 		b.tier.Start()
@@ -94,7 +95,8 @@ func (b *Broker) startTier(context.Context) error {
 	return nil
 }
 
-// stopTier may be called repeatedly.
+// stopTier may be called repeatedly. Several startup steps register it, because the startup may
+// fail after any of them.
 func (b *Broker) stopTier() {
 	if b.tier != nil {
 		b.tier.Stop()

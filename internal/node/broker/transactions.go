@@ -9,8 +9,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// lateTxnMargin is how long a transaction must outlive transaction.max.timeout.ms to count as
-// hanging (L-30).
+// lateTxnMargin is how long a transaction must outlive transaction.max.timeout.ms to count as late
+// in the metrics (L-30).
 const lateTxnMargin = 5 * time.Minute
 
 // newTxnCoordinator creates the transaction coordinator. It is idle until this broker leads a
@@ -46,10 +46,15 @@ func (b *Broker) newTxnCoordinator() *transactions.Coordinator {
 }
 
 // hangingTxnMargin returns how much longer than transaction.max.timeout.ms a producer must be idle
-// before its transaction may be aborted as hanging.
+// before its transaction may be aborted as hanging. If the maximum is configured below
+// lateTxnMargin, the margin shrinks with it, so that the transaction does not block consumers for
+// many times as long.
 func (b *Broker) hangingTxnMargin() time.Duration {
 	return min(lateTxnMargin, b.config.Transactions.TimeoutMax)
 }
+
+// hangingTxnCheckInterval returns the time between two calls of abortHanging.
+func (b *Broker) hangingTxnCheckInterval() time.Duration { return b.hangingTxnMargin() }
 
 // abortHanging aborts the transactions that have outlived the maximum timeout and that no
 // coordinator will end.

@@ -15,12 +15,13 @@ const declarationInterval = 5 * time.Second
 // controller has. A broker's are in its registration, so it only withdraws what it has declared in
 // an earlier role.
 func (b *Broker) declareUsers(ctx context.Context) error {
-	// The declaration starts without users. IsMissingFrom reports whether the metadata lists other
-	// users for this node than the declaration does.
-	declaration := controller.UserDeclaration{Node: b.config.NodeID}
+	declaration := controller.UserDeclaration{Node: b.config.NodeID} // without users
 	if !b.config.IsBroker() {
-		declaration = controller.NewUserDeclaration(b.config.NodeID, b.sasl.config.StaticUsers(), b.static)
-	} else if !declaration.IsMissingFrom(b.cluster.Committed()) {
+		// The declaration also says whether the config sets moldau.sasl.initial.users.
+		declaration = controller.NewUserDeclaration(b.config.NodeID, b.sasl.config.StaticUsers(), b.staticConfig)
+	}
+	listsOtherUsers := declaration.IsMissingFrom // for this node, in the given metadata
+	if b.config.IsBroker() && !listsOtherUsers(b.cluster.Committed()) {
 		return nil
 	}
 	send := func(ctx context.Context) {
@@ -31,7 +32,7 @@ func (b *Broker) declareUsers(ctx context.Context) error {
 		send(ctx)
 	}
 	b.runTask("static users", func(ctx context.Context) {
-		for b.cluster.Await(ctx, declaration.IsMissingFrom) == nil {
+		for b.cluster.Await(ctx, listsOtherUsers) == nil {
 			send(ctx)
 			if env.Sleep(ctx, b.env.Clock, declarationInterval) != nil {
 				return

@@ -133,6 +133,8 @@ func (m *Manager) load(l *listener, settings config.TLS, cfg *config.Broker) (er
 	// Join holds the addresses of --join.
 	inCluster := len(q.Join) > 0 || len(q.Voters)+len(q.BootstrapServers) > 1 || !cfg.IsController()
 	err = checkSelfTrust(l, ctx)
+	// Every broker connects to the inter-broker listeners of the others. A controller listener only
+	// gets a warning: it may be used by brokers alone, whose trust stores are not known here.
 	if inCluster && l.name == cfg.InterBrokerListener {
 		return err
 	}

@@ -36,10 +36,11 @@ func NewClock(own env.Clock, logger *slog.Logger, heartbeatInterval time.Duratio
 // Now returns the cluster's time.
 func (c *Clock) Now() time.Time { return c.estimate.Load().Now(c.Clock.Now()) }
 
-// Confirms implements env.ClusterClock.
+// Confirms reports whether t is known to have passed, so that data that expires at t may be
+// deleted.
 func (c *Clock) Confirms(t time.Time) bool { return c.estimate.Load().Confirms(t, c.Clock.Now()) }
 
-// ConfirmedAt implements env.ClusterClock.
+// ConfirmedAt returns when IsConfirmed first became true, or the zero time.
 func (c *Clock) ConfirmedAt() time.Time { return c.estimate.Load().ConfirmedAt() }
 
 // IsConfirmed reports whether a second clock has agreed on the time.

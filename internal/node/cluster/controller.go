@@ -133,7 +133,8 @@ func (c *Controller) maintain(head *metadata.Image, now time.Time) []schema.Reco
 		return recs
 	}
 	recs := controller.Maintain(head, c.sessions, commandEnv)
-	// A broker that has just arrived may be unreachable while DNS caches hold its old address.
+	// A broker that has just registered may be unreachable while DNS caches hold its old address.
+	// Preferred leader elections leave it out for that configured time.
 	c.sessions.NoteArrivals(head, c.opt.Config.Static.ReadyDNS.CacheTime)
 	elections := c.opt.Config.Static.Elections
 	if len(recs) > 0 || !elections.AutoRebalance || now.Before(c.rebalanceAt) {
@@ -337,8 +338,8 @@ func (c *Controller) Stats() ControllerStats {
 func (c *Controller) commandEnv() controller.Env {
 	return controller.Env{
 		ClusterID: c.opt.Identity().ClusterID,
-		Config:    c.opt.Config.Static,
-		Static:    c.opt.Config.Properties,
+		Config:    c.opt.Config.Static,     // the static config, parsed
+		Static:    c.opt.Config.Properties, // the same as text, only the keys that are set
 		Sessions:  c.sessions,
 	}
 }

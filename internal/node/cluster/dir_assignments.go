@@ -32,9 +32,9 @@ type replicaID struct {
 // controller. done is called once the assignment is committed, is rejected or the Member is closed.
 func (m *Member) AssignDirectory(topic ident.TopicID, partition int32, dir ident.DirectoryID, done func(error)) {
 	m.mu.Lock()
-	m.mu.assignments = append(m.mu.assignments, assignment{replicaID{topic, partition}, dir, done})
-	idle := !m.mu.assigning
-	m.mu.assigning = true
+	m.mu.dirAssignments = append(m.mu.dirAssignments, assignment{replicaID{topic, partition}, dir, done})
+	idle := !m.mu.isAssigningDirs
+	m.mu.isAssigningDirs = true
 	m.mu.Unlock()
 	if !idle {
 		return
@@ -54,17 +54,17 @@ func (m *Member) AssignDirectory(topic ident.TopicID, partition int32, dir ident
 func (m *Member) takeAssignments() []assignment {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	queue := m.mu.assignments
+	queue := m.mu.dirAssignments
 	n := 0
 	seen := make(map[replicaID]bool)
 	for n < min(len(queue), assignmentsPerRequest) && !seen[queue[n].replica] {
 		seen[queue[n].replica] = true
 		n++
 	}
-	m.mu.assignments = queue[n:]
-	m.mu.assigning = n > 0 // after an empty batch, the sending goroutine ends
+	m.mu.dirAssignments = queue[n:]
+	m.mu.isAssigningDirs = n > 0 // after an empty batch, the sending goroutine ends
 	if n == len(queue) {
-		m.mu.assignments = nil
+		m.mu.dirAssignments = nil
 	}
 	return queue[:n]
 }

@@ -42,11 +42,14 @@ type HealthOptions struct {
 	ProbeDisks func()
 	// Dial returns nil if a broker answers on a new connection to its inter-broker listener.
 	Dial func(context.Context, ident.BrokerID) error
-	// ReleaseClients is called after each sample while a hung disk has cost the broker its leaderships.
-	ReleaseClients func()
-	// ReleaseWrites is called after each sample while the broker is cut off from the active controller,
-	// for each partition that it still leads in its own metadata, but that another replica has probably
-	// taken over. It is not called for internal topics.
+	// CloseBlockedClients closes the connections of the clients that have long been waiting for a
+	// response. It is called after each sample while a hung disk has cost the broker its
+	// leaderships.
+	CloseBlockedClients func()
+	// ReleaseWrites fails the appends that wait for replication. It is called after each sample
+	// while the broker is cut off from the active controller, for each partition that it still
+	// leads in its own metadata, but that another replica has probably taken over. It is not called
+	// for internal topics.
 	ReleaseWrites func(topic ident.TopicID, index int32)
 }
 
@@ -144,7 +147,7 @@ func (h *Health) sample() {
 	h.update(func(m *health.Monitor, now time.Time) { m.Observe(s, now) })
 	status := h.Status()
 	if status.HasGivenUpDisk(h.opt.Config.Static.NodeID, s.Image) {
-		h.opt.ReleaseClients()
+		h.opt.CloseBlockedClients()
 	}
 	if status.CutOff {
 		h.releaseAbandonedWrites(status, s.Image)

@@ -34,9 +34,11 @@ func (m *Member) ReportLostHistory(ctx context.Context, h controller.LostHistory
 // deletionsMax limits the topic deletions that a node remembers for TakeDeletedTopics.
 const deletionsMax = 10_000
 
-// deletions holds the topics whose deletion the node has applied while it was starting. They tell
-// the log manager that a leftover log is that of a deleted topic, even if the metadata does not
-// record its own history yet, as during an upgrade.
+// deletions holds the topics whose deletion the node has applied while it was starting. The log
+// manager deletes a leftover log only if it knows that the cluster has not lost the topic by
+// accident. It usually checks that the metadata includes the last change under which the log was
+// used. Metadata of earlier releases does not record that, and these deletions are then the only
+// proof.
 type deletions struct {
 	mu struct {
 		sync.Mutex

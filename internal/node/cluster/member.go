@@ -35,8 +35,8 @@ type Member struct {
 		sync.Mutex
 		ready, stopping bool // Unfence or ShutDown has been called
 		offlineDirs     []ident.DirectoryID
-		assignments     []assignment // not yet sent
-		assigning       bool         // a goroutine is sending assignments
+		dirAssignments  []assignment // for AssignReplicasToDirs, not yet sent
+		isAssigningDirs bool         // a goroutine is sending them to the controller
 	}
 }
 
@@ -86,8 +86,8 @@ func NewMember(o MemberOptions) *Member {
 // Epoch returns the broker epoch of the registration, or -1 before it.
 func (m *Member) Epoch() ident.BrokerEpoch { return m.status.load().epoch }
 
-// Waiting says why Register or Unfence has not returned.
-func (m *Member) Waiting() string {
+// WaitReason says why Register or Unfence has not returned.
+func (m *Member) WaitReason() string {
 	s := m.status.load()
 	switch {
 	case s.err != nil:

@@ -34,7 +34,9 @@ type LocalCopy struct {
 	Unconfirmed int64
 	// ChangedAt is when the node wrote the last entry, by its own clock.
 	ChangedAt time.Time
-	// Voters is the last known voter set.
+	// Voters is the voter set that the node stored last: that of quorum-state, which it rewrites
+	// whenever it applies a change of the voters, or else that of the newest checkpoint. A change
+	// that is in the log but was not applied does not count.
 	Voters []formation.Replica
 }
 
@@ -164,7 +166,7 @@ func (r *logReader) add(b record.Batch) error {
 			return err
 		}
 	}
-	r.image, _ = r.image.Apply(r.end(), b.LeaderEpoch(), recs)
+	r.image, _ = r.image.Apply(r.end(), b.LeaderEpoch(), recs) // the delta is not needed
 	r.committed = max(r.committed, e.Committed)
 	r.changedAt = time.UnixMilli(int64(b.MaxTimestamp()))
 	return nil

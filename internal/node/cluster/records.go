@@ -32,8 +32,8 @@ func EncodeEach(recs iter.Seq[schema.Record]) iter.Seq[[]byte] {
 // batchBytes is the encoded size of the batches in which many records are applied or written.
 const batchBytes = 1 << 20
 
-// loadImage builds the image of a snapshot. It applies the records in batches, so that they are never
-// all in memory.
+// loadImage builds the image of a snapshot. It applies the records in batches, so that they are
+// never all in memory. It discards the delta that Apply returns for each.
 func loadImage(s quorum.Snapshot) (*metadata.Image, error) {
 	im, size := metadata.Empty(), 0
 	var batch []schema.Record

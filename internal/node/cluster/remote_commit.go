@@ -85,7 +85,7 @@ func (m *Member) ChangeOwner(ctx context.Context, change *schema.OwnerChange) er
 }
 
 // commitRemote sends commit, which travels in an AlterPartition request, and returns a result for
-// each of its changes. A top-level error with a known outcome becomes the result of each.
+// each of its changes.
 func (m *Member) commitRemote(ctx context.Context, commit *schema.RemoteCommit) ([]schema.RemoteCommitResult, error) {
 	req := controller.RemoteCommitRequest(m.opt.Config.Static.NodeID, m.Epoch(), commit)
 	r, err := m.opt.Controller.Request(ctx, req)
@@ -93,11 +93,13 @@ func (m *Member) commitRemote(ctx context.Context, commit *schema.RemoteCommit) 
 		return nil, err
 	}
 	resp := r.(*kmsg.AlterPartitionResponse)
-	results, ok := controller.RemoteCommitResults(resp, len(commit.Changes))
+	// This copies a top-level error into each result. After a timeout, the outcome is unknown.
+	results, isOutcomeKnown := controller.RemoteCommitResults(resp, len(commit.Changes))
+	resultsReportError := isOutcomeKnown && len(commit.Changes) > 0
 	switch {
-	case resp.ErrorCode != 0 && (!ok || len(commit.Changes) == 0):
+	case resp.ErrorCode != 0 && !resultsReportError:
 		return nil, rejection(resp.ErrorCode)
-	case !ok:
+	case !isOutcomeKnown:
 		return nil, fmt.Errorf("the response of the active controller has no valid results for %d remote log changes",
 			len(commit.Changes))
 	}

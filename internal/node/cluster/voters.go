@@ -15,8 +15,8 @@ import (
 // Self returns this node's replica of the metadata log. It is set by Open.
 func (md *Metadata) Self() quorum.Voter { return md.self }
 
-// Membership returns the voters and their seats as this node knows them. A seat records whether a
-// node ID is promoted to a voter while no voter has that ID.
+// Membership returns the voters and the seats as this node knows them. A seat records why a former
+// voter is missing: an operator has removed it, or it is to become a voter again.
 func (md *Metadata) Membership() formation.Quorum {
 	q := formation.Quorum{Seats: formation.Seats(md.Committed())}
 	for _, v := range md.Quorum().Voters {

@@ -160,7 +160,7 @@ func NewStepped[M rsm.Machine[R], R rsm.Record](kind Kind[M, R], opt Options) *C
 func (c *Coordinator[M, R]) Step() (ran bool) {
 	for _, l := range c.loops {
 		if l.inbox.queueLength() > 0 {
-			jobs, _ := l.inbox.drain(nil /* previous */)
+			jobs, _ := l.inbox.drain(nil /* reusable */) // only Stop closes the inbox
 			l.runRound(jobs)
 			ran = true
 		}

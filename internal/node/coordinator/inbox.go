@@ -52,9 +52,9 @@ func (in *inbox[M, R]) putInternal(job func(*loop[M, R])) bool {
 }
 
 // drain blocks until there are jobs or the inbox is closed, and returns all queued jobs.
-// previous is the slice from the last call, whose memory is reused.
-func (in *inbox[M, R]) drain(previous []func(*loop[M, R])) (jobs []func(*loop[M, R]), closed bool) {
-	clear(previous)
+// reusable is the slice from the last call, or nil.
+func (in *inbox[M, R]) drain(reusable []func(*loop[M, R])) (jobs []func(*loop[M, R]), closed bool) {
+	clear(reusable)
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for !in.hasWorkLocked() {
@@ -62,7 +62,7 @@ func (in *inbox[M, R]) drain(previous []func(*loop[M, R])) (jobs []func(*loop[M,
 		<-in.wake
 		in.mu.Lock()
 	}
-	jobs, in.mu.jobs = in.mu.jobs, previous[:0]
+	jobs, in.mu.jobs = in.mu.jobs, reusable[:0]
 	return jobs, in.mu.closed
 }
 

@@ -52,7 +52,7 @@ func (l *loop[M, R]) now() time.Time { return l.coordinator.opt.Env.ClusterClock
 
 // run executes rounds until the inbox is closed, and then fails all remaining commands.
 func (l *loop[M, R]) run() {
-	jobs, closed := l.inbox.drain(nil /* previous */)
+	jobs, closed := l.inbox.drain(nil /* reusable */)
 	for ; !closed; jobs, closed = l.inbox.drain(jobs) {
 		l.runRound(jobs)
 	}
@@ -110,6 +110,7 @@ func (l *loop[M, R]) execute(partition int32, w *waiter, cmd *Command[M, R]) {
 		return
 	}
 	l.appendTxnBatch(s, ticket, func() (txnBatch[R], error) {
+		// Guard proves that the transaction was verified for this partition (KIP-890).
 		return s.buildTxnBatch(*cmd.TxnProducer, cmd.Guard, out, l.now())
 	})
 }
@@ -125,9 +126,15 @@ func (l *loop[M, R]) readyShard(partition int32, access Access) (*shard[M, R], e
 		return nil, ErrNotLoaded
 	case !s.active:
 		return nil, ErrLoading
-	case l.checkAppendable(s): // it is ready; otherwise the call has stalled or discarded it
-	case l.shards[partition] != s:
-		return nil, ErrNotCoordinator // checkAppendable has resigned
+	}
+	// If the partition has stopped accepting records, this stalls the shard or resigns from it.
+	canAppend := l.checkAppendable(s)
+	hasResigned := l.shards[partition] != s
+	switch {
+	case canAppend:
+		return s, nil
+	case hasResigned:
+		return nil, ErrNotCoordinator
 	// The shard is stalled. Only a command that mostly reads may run, while the batch has room.
 	case access == Writes || !s.partition.Online() || s.batch.Size() >= batchFlushBytes:
 		// Reject the command before it modifies the machine, because its records could not be
@@ -199,8 +206,8 @@ func (l *loop[M, R]) applyOutput(s *shard[M, R], ticket rsm.Ticket, out rsm.Outp
 		l.applyOutput(s, ticket, rsm.Output[R]{
 			Records:   out.Records[:half],
 			NonAtomic: true,
-			Sync:      out.Sync,
-			After:     out.After,
+			Sync:      out.Sync,  // whether the records must be on disk before they commit
+			After:     out.After, // the offset of an earlier record on which the output depends
 		})
 		if s.active && !s.isStalled() { // otherwise the ticket has already failed
 			out.Records = out.Records[half:]

@@ -14,8 +14,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// batchFlushBytes is the size at which a batch is appended without waiting for the end of the
-// round.
+// batchFlushBytes is the size at which a batch is appended at once. A smaller one waits until the
+// event loop has run all queued commands.
 const batchFlushBytes = 256 << 10
 
 // uncommittedMax is the number of outputs per shard that may wait for a commit before client
@@ -73,8 +73,8 @@ func (s *shard[M, R]) newBuilder(base moldau.Offset) *record.Builder {
 	return b
 }
 
-// batchBytesMax returns the topic's max.message.bytes. The output of a Tick is not checked against
-// it.
+// batchBytesMax returns the topic's max.message.bytes. The records of the state machine's timers
+// may exceed it, because there is no client that could be told of a rejection.
 func (s *shard[M, R]) batchBytesMax() int { return s.partition.Settings().Checks.MessageBytesMax }
 
 func (s *shard[M, R]) isStalled() bool { return !s.retryAt.IsZero() }

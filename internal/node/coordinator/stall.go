@@ -13,8 +13,9 @@ import (
 // machine would lose its unpersisted state and produce the same records again.
 //
 // A stalled shard runs no Tick, so no group member expires and no transaction times out. It
-// executes only MostlyReads commands, whose records, if any, join the open batch. A record that
-// only proves the leadership is discarded instead, because it is useless once its reply has failed.
+// executes only commands that seldom write, such as heartbeats (MostlyReads). Their records, if
+// any, join the open batch. Some commands write a record only so that its commit shows that this
+// broker still leads. Such a command fails during a stall, and its record is discarded.
 
 // stallRetryBackoff is the delay between the attempts to end a stall.
 const stallRetryBackoff = time.Second

@@ -4,8 +4,9 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
-// Each calls visit for every active machine, one at a time on the machine's loop, and returns when
-// all have been visited. visit must not modify the machine.
+// Each calls visit with the state machine m of every loaded partition of the internal topic, one at
+// a time on the event loop that owns it. It returns when all have been visited. visit must not
+// modify m.
 func (c *Coordinator[M, R]) Each(visit func(partition int32, m M)) {
 	c.eachLoop(func(l *loop[M, R]) {
 		for _, s := range l.sortedShards() {
@@ -16,7 +17,7 @@ func (c *Coordinator[M, R]) Each(visit func(partition int32, m M)) {
 	})
 }
 
-// Stats returns a snapshot of the coordinator's metrics. It waits for one round of each loop.
+// Stats returns a snapshot of the coordinator's metrics. It waits for each event loop.
 func (c *Coordinator[M, R]) Stats() rsm.Stats {
 	loops := len(c.loops)
 	sum := rsm.Stats{
@@ -42,7 +43,7 @@ func (l *loop[M, R]) addTo(sum *rsm.Stats) {
 	sum.Reloads += l.reloads
 	sum.Rejected += l.rejectedAppends
 	sum.LoadTimeMax = max(sum.LoadTimeMax, l.loadTimeMax)
-	for _, s := range l.shards { // one for each partition that this loop leads
+	for _, s := range l.shards { // each is a partition with its state machine
 		switch {
 		case s.active:
 			sum.Active++

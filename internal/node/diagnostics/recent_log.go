@@ -91,7 +91,9 @@ type lineBuffer struct {
 
 func (b *lineBuffer) Write(p []byte) (int, error) {
 	line := string(p)
-	if len(p) > lineBytesMax { // it is cut between words, because half a secret would not be recognized
+	if len(p) > lineBytesMax {
+		// The line is cut between words. Collector redacts the known secrets from the log, and
+		// would miss half of one.
 		line = string(p[:bytes.LastIndexByte(p[:lineBytesMax], ' ')+1]) + "[truncated]\n"
 	}
 	b.mu.Lock()

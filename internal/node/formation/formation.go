@@ -62,10 +62,10 @@ type Manager struct {
 	brokers, controllers *peer.Dialer
 	// changing is held while this node, as the quorum's leader, promotes a candidate, which is a
 	// node that asks to become a voter.
-	changing   chan struct{}
-	candidates map[ident.DirectoryID]candidacy // guarded by changing
-	resolved   atomic.Bool                     // Resolve has succeeded
-	writing    sync.Mutex                      // held from reading the record to storing it, once Resolve has returned
+	changing        chan struct{}
+	candidates      map[ident.DirectoryID]candidacy // guarded by changing
+	isIdentityFinal atomic.Bool                     // Resolve has succeeded
+	writing         sync.Mutex                      // held from reading the record to storing it, after Resolve
 
 	mu struct {
 		sync.Mutex
@@ -181,8 +181,8 @@ func (m *Manager) Resolve(ctx context.Context) (Outcome, error) {
 	if err != nil {
 		return Outcome{}, err
 	}
-	m.resolved.Store(true)
-	r, _ := m.current()
+	m.isIdentityFinal.Store(true)
+	r := m.currentRecord()
 	out := Outcome{ClusterID: r.ClusterID, Self: quorum.Voter(m.self())}
 	// The founders are the initial voters.
 	if formation.HasDirectory(r.Founders, r.Directory) {
@@ -243,7 +243,7 @@ func (m *Manager) discover(ctx context.Context) error {
 // storeDirectoryID gives the node's replica its ID. A founder may name that ID as a voter as soon as
 // the node reports it, so it must survive a crash.
 func (m *Manager) storeDirectoryID() error {
-	r, _ := m.current()
+	r := m.currentRecord()
 	if !r.Directory.IsZero() {
 		return nil
 	}
@@ -259,7 +259,7 @@ func (m *Manager) storeDirectoryID() error {
 
 // found creates a new cluster with the given initial voters. This node is the first of voters.
 func (m *Manager) found(voters []formation.Replica) error {
-	r, _ := m.current()
+	r := m.currentRecord()
 	r.ClusterID = cmp.Or(r.ClusterID, ident.NewUUID(m.opt.Env.Rand).String())
 	r.Directory = voters[0].Directory
 	r.Founders = voters
@@ -273,10 +273,11 @@ func (m *Manager) found(voters []formation.Replica) error {
 	return nil
 }
 
-// checkNewSeeds verifies once that seeds which the node has not used before are in its cluster.
-// Without it, a node that is told to join another cluster would silently keep its own.
+// checkNewSeeds probes the seeds, without retries, and verifies that they are in the node's
+// cluster. It does so at every start at which they differ from those with which the node got its
+// cluster. Without it, a node that is told to join another cluster would silently keep its own.
 func (m *Manager) checkNewSeeds(ctx context.Context) error {
-	r, _ := m.current()
+	r := m.currentRecord()
 	if !m.hasOtherSeeds() || slices.Equal(r.Seeds, m.seedAddresses()) {
 		return nil
 	}
@@ -287,7 +288,7 @@ func (m *Manager) checkNewSeeds(ctx context.Context) error {
 // old address, its directories were copied, and the copy would vote and replicate in its name. The
 // copy of a single node is harmless, because it knows no other nodes.
 func (m *Manager) checkNewAddress(ctx context.Context) error {
-	r, _ := m.current()
+	r := m.currentRecord()
 	if r.Address == "" || r.Address == m.ownAddress() {
 		return nil
 	}
@@ -318,24 +319,30 @@ func (m *Manager) CheckControllers(ctx context.Context) error {
 	return formation.CheckCluster(m.Identity(), m.probeSeeds(ctx, false /* dialBack */))
 }
 
-// store writes the record of a member and then publishes it.
+// store writes the record of a member to formation.json, and then makes it current.
 func (m *Manager) store(r record) error {
 	r.Address = m.ownAddress()
 	if err := writeRecord(m.opt.Env.FS, m.opt.Dir, r); err != nil {
 		return err
 	}
-	m.publish(r)
+	m.setRecord(r)
 	return nil
 }
 
-// publish makes r the record of this node, which is a member from then on.
-func (m *Manager) publish(r record) {
+// setRecord makes r the record of this node, which is a member from then on.
+func (m *Manager) setRecord(r record) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.mu.record = r
 	m.mu.state = formation.Member
 	m.mu.controllers = nil
 	m.mu.waiting = ""
+}
+
+// currentRecord returns a copy of what the node keeps in formation.json.
+func (m *Manager) currentRecord() record {
+	r, _ := m.current()
+	return r
 }
 
 func (m *Manager) current() (record, formation.State) {
@@ -373,15 +380,15 @@ func (m *Manager) Identity() peer.Identity {
 	return report.Identity()
 }
 
-// Waiting says what Resolve is waiting for, or returns "".
-func (m *Manager) Waiting() string {
+// WaitReason says what Resolve is waiting for, or returns "".
+func (m *Manager) WaitReason() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.mu.waiting
 }
 
 func (m *Manager) self() formation.Replica {
-	r, _ := m.current()
+	r := m.currentRecord()
 	return formation.Replica{ID: r.NodeID, Directory: r.Directory, Address: m.quorumAddress()}
 }
 

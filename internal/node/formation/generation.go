@@ -121,7 +121,8 @@ var ErrSuperseded = errors.New("the metadata quorum was recovered without this n
 // error if that node supersedes this one, which must then stop. A node supersedes those of earlier
 // generations of its cluster.
 func (m *Manager) ObserveNode(other peer.Identity) error {
-	if !m.resolved.Load() || !other.Supersedes(m.Identity()) {
+	// A node that is still finding its cluster asks the others itself, in checkGeneration.
+	if !m.isIdentityFinal.Load() || !other.Supersedes(m.Identity()) {
 		return nil
 	}
 	if err := m.markSuperseded(other.Generation); err != nil {
@@ -135,7 +136,7 @@ func (m *Manager) ObserveNode(other peer.Identity) error {
 func (m *Manager) markSuperseded(generation int) error {
 	m.writing.Lock()
 	defer m.writing.Unlock()
-	r, _ := m.current()
+	r := m.currentRecord()
 	if r.SupersededBy >= generation {
 		return nil
 	}
@@ -149,7 +150,7 @@ func (m *Manager) markSuperseded(generation int) error {
 // AnnounceRecovery calls the voters from before a recovery while this node leads and they have not
 // rejoined. A superseded node stops when it gets the Hello. It returns when ctx ends.
 func (m *Manager) AnnounceRecovery(ctx context.Context) {
-	r, _ := m.current()
+	r := m.currentRecord()
 	if r.Recovery == nil {
 		return
 	}
@@ -171,7 +172,7 @@ func (m *Manager) AnnounceRecovery(ctx context.Context) {
 func (m *Manager) probeKnown(
 	ctx context.Context, timeout time.Duration, voters []formation.Replica, brokers []formation.Broker,
 ) []formation.Result {
-	r, _ := m.current()
+	r := m.currentRecord()
 	dialers := make(map[string]*peer.Dialer)
 	for _, b := range brokers {
 		if b.ID != r.NodeID {

@@ -178,7 +178,7 @@ func (n *node) result() error {
 	case <-n.done:
 		return n.err
 	case <-time.After(patience):
-		return fmt.Errorf("%w: %s", errWaiting, n.Waiting())
+		return fmt.Errorf("%w: %s", errWaiting, n.WaitReason())
 	}
 }
 

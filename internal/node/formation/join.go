@@ -23,7 +23,7 @@ import (
 func (m *Manager) adopt(
 	ctx context.Context, member *formation.Report, results []formation.Result,
 ) (wait string, err error) {
-	r, _ := m.current() // what the node stores about its cluster
+	r := m.currentRecord() // what the node stores about its cluster
 	r.ClusterID = member.ClusterID
 	r.Founders = member.Founders // the initial voters
 	r.Seeds = m.seedAddresses()
@@ -41,11 +41,15 @@ func (m *Manager) adopt(
 			}
 		}
 		joiner := m.joiner(r.NodeID) // what the configuration says about the node's role
+		// A node that is among its own seeds is meant to be a voter, unless the seeds come from
+		// --join, which names any members. A seed may lead to this node under another name.
 		if !joiner.UsesJoin && slices.ContainsFunc(results, m.isOwnResult) {
-			joiner.IsSeed = true // a seed may lead to this node under another name
+			joiner.IsSeed = true
 		}
 		r.Promotion = formation.ChoosePromotion(joiner, leader) // whether the node will ask to become a voter
-		r.Unlisted = !joiner.IsConfiguredVoter()                // lets it ask once the configuration names it
+		// If the configuration names the node as a voter later, it asks then, whatever r.Promotion
+		// is.
+		r.NeverConfiguredAsVoter = !joiner.IsConfiguredVoter()
 		for _, v := range leader.Voters {
 			r.Peers = append(r.Peers, v.Address)
 		}

@@ -63,7 +63,7 @@ func TestJoinWaitsForItsSeedAndRestartDoesNot(t *testing.T) {
 		n.expectWaiting("waiting for a member of the cluster")
 		seed := h.startMember(1, leaderReport())
 		joined := n.expectMember()
-		if reason := n.Waiting(); reason != "" {
+		if reason := n.WaitReason(); reason != "" {
 			t.Errorf("a member reports %q", reason)
 		}
 

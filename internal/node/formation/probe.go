@@ -180,7 +180,7 @@ func (m *Manager) report() formation.Report {
 	report.MetadataEnd = status.End
 	membership := metadata.Membership()
 	report.Voters = membership.Voters
-	report.Seats = membership.Seats // why former voters are missing
+	report.Seats = membership.Seats // for each former voter, whether it was removed or is to return
 	if status.Leader != nil {
 		leader := formation.Replica(*status.Leader)
 		report.Leader = &leader

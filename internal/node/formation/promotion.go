@@ -59,17 +59,20 @@ func (m *Manager) RunPromotion(ctx context.Context) {
 }
 
 // promoteIfNewlyListed makes a node a candidate if it joined as an observer, and its configuration
-// has since come to name it as a voter.
+// has since come to name it as a voter. The record, the content of formation.json, says how it
+// joined.
 func (m *Manager) promoteIfNewlyListed() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if r := &m.mu.record; r.Unlisted && m.joiner(r.NodeID).IsConfiguredVoter() {
-		r.Unlisted = false
+	if r := &m.mu.record; r.NeverConfiguredAsVoter && m.joiner(r.NodeID).IsConfiguredVoter() {
+		r.NeverConfiguredAsVoter = false
 		r.Promotion = formation.Always
 	}
 }
 
-// joiner describes the configuration of this node.
+// joiner describes the configuration of this node. The seeds are the configured controllers, so a
+// node that is one of them is meant to be a voter. With --join, they are the addresses of any
+// members instead.
 func (m *Manager) joiner(id ident.BrokerID) formation.Joiner {
 	cfg := &m.opt.Config
 	usesJoin := len(cfg.Quorum.Join) > 0
@@ -84,7 +87,7 @@ func (m *Manager) joiner(id ident.BrokerID) formation.Joiner {
 
 // isCandidate reports whether this node has a reason to ask for a promotion.
 func (m *Manager) isCandidate() bool {
-	r, _ := m.current()
+	r := m.currentRecord()
 	md := m.attached()
 	// The quorum expects a node if a voter has its node ID with another disk, or if its seat is
 	// reserved: the metadata records that this node ID is to become a voter again.
@@ -117,13 +120,14 @@ func (m *Manager) askLeader(ctx context.Context) (settled bool, err error) {
 	if leader == nil {
 		return false, nil
 	}
-	r, _ := m.current()
+	r := m.currentRecord()
 	req := promoteRequest{
 		Sender:    m.Identity(),
 		Candidate: formation.Replica(md.Self()),
 		Promotion: r.Promotion,
 	}
-	err = m.call(ctx, m.controllers, seedOf(formation.Replica(*leader)), wire.PromoteVoter, req, &settled)
+	to := formation.Seed{ID: leader.ID, Address: leader.Address}
+	err = m.call(ctx, m.controllers, to, wire.PromoteVoter, req, &settled)
 	return settled, err
 }
 
@@ -131,7 +135,7 @@ func (m *Manager) askLeader(ctx context.Context) (settled bool, err error) {
 func (m *Manager) recordSettled() {
 	m.writing.Lock()
 	defer m.writing.Unlock()
-	r, _ := m.current()
+	r := m.currentRecord()
 	if r.Promotion == formation.Never {
 		return
 	}
@@ -139,7 +143,7 @@ func (m *Manager) recordSettled() {
 		m.opt.Logger.Info("this node is now a voter of the metadata quorum")
 	}
 	r.Promotion = formation.Never
-	m.publish(r) // even if it cannot be stored
+	m.setRecord(r) // in memory, even if formation.json cannot be written
 	if err := m.store(r); err != nil {
 		m.opt.Logger.Error("cannot record the promotion; the node will ask to be a voter again at its next start",
 			"error", err)

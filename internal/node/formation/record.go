@@ -29,8 +29,8 @@ type record struct {
 	Seeds     []string            `json:"seeds,omitempty"`     // the configured addresses when it got its cluster
 	Peers     []string            `json:"peers,omitempty"`     // addresses of the voters that it then knew
 	Promotion formation.Promotion `json:"promotion,omitempty"` // whether it still asks to become a voter
-	// Unlisted is set while the configuration has never named the node as a voter.
-	Unlisted bool `json:"unlisted,omitempty"`
+	// NeverConfiguredAsVoter is set while the configuration has never named the node as a voter.
+	NeverConfiguredAsVoter bool `json:"unlisted,omitempty"`
 
 	// Recovery describes the latest time that an operator made one node the only voter, because the
 	// quorum had lost its majority. Each recovery begins a new generation of the cluster.

@@ -57,14 +57,14 @@ type Peer struct {
 // formatted log directories, which the caller has locked. With dryRun it changes nothing. It fails
 // with formation.ErrQuorumAlive if other nodes show that no recovery is needed.
 //
-// formation.json is written first and last. In between, the node refuses to start, and another call
-// finishes the same recovery.
+// The node's record, which it keeps in formation.json, is written first and last. In between, the
+// node refuses to start, and another call finishes the same recovery.
 func (m *Manager) Recover(ctx context.Context, dirs []*logdir.Directory, dryRun bool) (*Assessment, error) {
 	local, err := m.readLocalCopy()
 	if err != nil {
 		return nil, err
 	}
-	r, _ := m.current()
+	r := m.currentRecord()
 	survivor, err := cluster.ReadSurvivor(r.NodeID, local.Image, dirs) // lists the logs on the disks
 	if err != nil {
 		return nil, err
@@ -113,7 +113,7 @@ func (m *Manager) readLocalCopy() (*cluster.LocalCopy, error) {
 // beginGeneration returns the record of this node as the founder of the next generation. Its replica
 // gets a new directory ID, so the old voters cannot take it for the voter that they knew.
 func (m *Manager) beginGeneration(local *cluster.LocalCopy, results []formation.Result) record {
-	old, _ := m.current()
+	old := m.currentRecord()
 	newest := old.SupersededBy // a later generation that this node has met, or 0
 	for _, r := range results {
 		if r.Report != nil && r.Report.Identity().DiffersByRecovery(m.Identity()) {
@@ -128,7 +128,7 @@ func (m *Manager) beginGeneration(local *cluster.LocalCopy, results []formation.
 		ClusterID:  old.ClusterID,
 		NodeID:     old.NodeID,
 		Founders:   []formation.Replica{self},
-		Seeds:      m.seedAddresses(),
+		Seeds:      m.seedAddresses(), // the configured controllers, or the addresses of --join
 		Recovery:   &recovery,
 		Unfinished: true,
 	}
@@ -137,9 +137,10 @@ func (m *Manager) beginGeneration(local *cluster.LocalCopy, results []formation.
 // formerVoters returns the other nodes that were voters, including those that have not returned
 // after an earlier recovery.
 func (m *Manager) formerVoters(local *cluster.LocalCopy) []formation.Replica {
-	r, _ := m.current()
+	r := m.currentRecord()
 	voters := slices.Clone(local.Voters)
 	if r.Recovery != nil {
+		// The seats record which former voters were removed, and which are to return.
 		known := formation.Quorum{Voters: local.Voters, Seats: formation.Seats(local.Image)}
 		for _, v := range r.Recovery.FormerVoters {
 			if slices.Contains(known.Vacancies(), v.ID) { // it is to become a voter again, and has not yet
@@ -167,7 +168,7 @@ func (m *Manager) refound(r record, log quorum.Log, survivor *formation.Survivor
 }
 
 func (m *Manager) assess(local *cluster.LocalCopy, s *formation.Survivor, results []formation.Result) *Assessment {
-	r, _ := m.current()
+	r := m.currentRecord()
 	gaps := s.Gaps() // where its logs and its metadata differ
 	a := &Assessment{
 		ClusterID:     r.ClusterID,
@@ -206,7 +207,10 @@ func (m *Manager) describePeer(r formation.Result, ownEnd moldau.Offset) Peer {
 	case other.State != formation.Member:
 		p.State = fmt.Sprintf("node %d runs without metadata", other.Self.ID)
 	case !m.Identity().SameCluster(other.Identity()):
-		p.State = fmt.Sprintf("node %d runs in %s", other.Self.ID, other.Identity().Cluster(m.Identity()))
+		// The cluster IDs may be equal, so the description says how that cluster differs from this
+		// one.
+		description := other.Identity().Cluster(m.Identity())
+		p.State = fmt.Sprintf("node %d runs in %s", other.Self.ID, description)
 	default:
 		p.State = fmt.Sprintf("node %d runs with metadata up to offset %d", other.Self.ID, other.MetadataEnd)
 		p.Newer = other.MetadataEnd > ownEnd

@@ -76,8 +76,9 @@ func IsLoginValid(r *http.Request) (bool, error) {
 	return "User:"+user == c.principal, err
 }
 
-// authenticate returns the client of r. The connection of a known user then counts as that user's
-// in the pre-login limits.
+// authenticate returns the client of r. HTTP connections are limited like those that have not
+// logged in, by address. That of a known user then counts as the user's instead, so that other
+// clients at its address cannot evict it.
 func (s *Server) authenticate(r *http.Request, login Login) (client, error) {
 	principal := tlsconfig.Anonymous
 	credentials, hasCredentials := login.credentialsOf(r)

@@ -14,7 +14,8 @@ import (
 type Security struct {
 	// TLS returns the settings for the next handshake. It is nil for a listener without TLS.
 	TLS func() *tlsconfig.Context
-	// Login performs the SASL login, before Hello. It is nil for a listener without SASL.
+	// Login performs the SASL login, before the first request, in which the nodes identify
+	// themselves. It is nil for a listener without SASL.
 	Login func(context.Context, *Conn) error
 }
 

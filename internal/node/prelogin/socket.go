@@ -75,7 +75,8 @@ func (s *Socket) Handshake(ctx context.Context, c *Conn, run func() error) error
 	}
 	s.handshake = nil
 	h.endTurn()
-	// While failures are frequent, the client learns of its own late, which slows down its retries.
+	// While failures are frequent, a client is told of its failure only after a delay, which slows
+	// down its retries.
 	if err != nil && !h.broken && c != nil {
 		c.limiter.DelayFailure(ctx, c.limiter.env.Clock, 0 /* usual delay */)
 	}
@@ -136,7 +137,7 @@ func (h *handshake) receive(nc net.Conn, p []byte) (int, error) {
 	if len(h.unsent) > 0 {
 		// The client has sent a whole message, so idle connections from its address cannot evict
 		// it.
-		h.conn.MarkActive()
+		h.conn.MarkActive() // does nothing if h.conn is nil
 	}
 	if err := h.send(nc); err != nil {
 		return 0, err

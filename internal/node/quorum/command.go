@@ -194,13 +194,13 @@ func (q *Quorum) processProposals() {
 func (q *Quorum) proposeCommand(p proposal) {
 	data := p.Decide(entryOffset(q.nextIndex), ident.LeaderEpoch(q.epoch))
 	if len(data) == 0 {
-		// There is nothing to append, but the caller must wait for the last proposed entry. An
-		// entry's offset is its Raft index minus one.
-		if q.nextIndex-1 <= q.applied.index {
+		// There is nothing to append, but the caller must wait for the last proposed entry.
+		lastProposed := q.nextIndex - 1
+		if lastProposed <= q.applied.index {
 			p.done(entryOffset(q.applied.index), nil)
 			return
 		}
-		q.pending = append(q.pending, pendingProposal{proposal: p, index: q.nextIndex - 1})
+		q.pending = append(q.pending, pendingProposal{proposal: p, index: lastProposed})
 		return
 	}
 	if len(data) > EntryBytesMax {

@@ -15,8 +15,9 @@ import (
 //
 //  1. Every message states what its sender has applied. The replica that has applied more can tell
 //     whether that is a prefix of its own history.
-//  2. Raft gets no message from a replica of another history. That replica finds no leader, so it
-//     fetches, and says in the request if it has noticed the contradiction itself.
+//  2. Raft gets no message from a replica of another history. That replica finds no leader. Like
+//     any replica without one, it sends fetch requests, which are not part of Raft, to ask the
+//     others for the leader. It says in the request if it has noticed the contradiction itself.
 //  3. A leader that has a live majority answers with divergedResponse, and Run returns ErrDiverged.
 //     Without such a leader, no replica stops.
 

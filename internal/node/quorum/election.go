@@ -94,8 +94,10 @@ func (q *Quorum) observeRole() {
 	e.lead = status.Lead
 	e.term = status.GetTerm()
 	e.vote = status.GetVote()
+	// The fetcher sends requests outside of Raft: an observer pulls entries with them, and a voter
+	// without a leader asks the other replicas for one.
 	if e.lead == q.id || q.fetcher.term < e.term {
-		q.fetcher.leader = nil // the leader from which this replica has fetched is out of date
+		q.fetcher.leader = nil // it is out of date
 	}
 	q.updateKeepalive() // chooses the heartbeat or response that is repeated while the loop is blocked
 }

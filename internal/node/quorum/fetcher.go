@@ -107,7 +107,9 @@ func (q *Quorum) sendFetch() {
 	f.next++
 	to := candidates[f.next%len(candidates)]
 	if f.suspect != nil && to.Address != f.suspect.Address {
-		m.leader = f.suspect // the response waits for another leader
+		// A request names the leader that its sender already knows, and the recipient holds it
+		// until it knows another. The suspect itself should answer at once if it still leads.
+		m.leader = f.suspect
 	}
 	q.startFetcherCall(to, false /* toLeader */, m)
 }
@@ -258,15 +260,23 @@ func (q *Quorum) handleResponse(c *call, m *message) error {
 		q.adoptVoters(m.voters, m.votersIndex) // only if this replica knows no voters yet
 		m.raft.To = &q.id                      // the leader sends the same bytes to all observers
 		return q.stepMessage(m.from, m.raft)
-	case m.leader != nil && m.leader.Directory != m.from.Directory && q.learnLeader(*m.leader, m.term):
-		// The sender has named the leader, to which the next fetch goes.
 	default:
-		f.leader = nil
-		f.lastError = fmt.Errorf("%s knows no leader", m.from)
-		q.backOff()
-		return q.learnCommit(m)
+		return q.handleLeaderHint(m)
 	}
 	return nil
+}
+
+// handleLeaderHint handles a fetch response that does not come from the current leader.
+func (q *Quorum) handleLeaderHint(m *message) error {
+	// A sender that names itself leads in an outdated term, or it would have sent a Raft message.
+	namesOtherLeader := m.leader != nil && m.leader.Directory != m.from.Directory
+	if namesOtherLeader && q.learnLeader(*m.leader, m.term) {
+		return nil // the next fetch goes to that leader
+	}
+	q.fetcher.leader = nil
+	q.fetcher.lastError = fmt.Errorf("%s knows no leader", m.from)
+	q.backOff()
+	return q.learnCommit(m)
 }
 
 // learnCommit commits the entries that this replica has and that the sender of a fetch response has

@@ -158,7 +158,10 @@ func (q *Quorum) runPhases() (err error) {
 }
 
 func (q *Quorum) handleEvents() error {
-	if !q.replayed { // the first response must state what this replica has applied before
+	if !q.replayed {
+		// This applies the entries that were known to be committed at Open. It must precede the
+		// first response to another replica, which compares the last applied entry with its own
+		// history.
 		q.replayed = true
 		if err := q.processReady(); err != nil {
 			return err
@@ -265,10 +268,13 @@ func (q *Quorum) persist(rd *raft.Ready) error {
 			return err
 		}
 	}
+	// The entries that were found at Open may be only in the page cache, so a Ready without new
+	// entries must also flush before it sends or applies anything. Flushing a synced log is free.
 	hasWork := len(rd.Entries) > 0 || len(rd.Messages) > 0 || len(rd.CommittedEntries) > 0
 	isRetry := q.stalled != nil
 	mustFlush := hasWork || isRetry
 	var err error
+	// Each entry records the commit index, so that a restart knows what is committed.
 	rd.Entries, err = q.storage.append(rd.Entries, q.node.BasicStatus().GetCommit())
 	if err != nil {
 		return err

@@ -53,10 +53,12 @@ type message struct {
 	leader *Voter
 	// In a fetch request: the sender's last entry.
 	last entryID
-	// In all but chunk messages and the heartbeats that a blocked replica repeats: the sender's
-	// last applied entry, and a position that tells apart histories with the same indexes and
-	// terms. Those arise when a voter's disk is rolled back and the quorum commits other entries.
-	// The position's Span is a random ID of a run of changes by one active controller.
+	// In all but chunk messages and keepalives: the sender's last applied entry, and a position
+	// that tells apart histories with the same indexes and terms. Those arise when a voter's disk
+	// is rolled back and the quorum commits other entries. The position's Span is a random ID of a
+	// run of changes by one active controller. A keepalive is a heartbeat or its response that a
+	// timer repeats, to prevent an election, while the replica's loop is blocked on the disk. It
+	// lacks these fields because only the loop may read them.
 	applied entryID
 	history schema.Position
 	// In a fetch request: the Raft ID of a replica whose history contradicts the sender's.

@@ -125,8 +125,8 @@ func (n *network) runLink(l *link) {
 	n.mu.Unlock()
 	if err == nil && ctx.Err() == nil {
 		// The other side has closed the connection. A process that is dying or has restarted is
-		// detected at once; a live one is not waited for. The incarnation identifies the process
-		// that had accepted the connection.
+		// detected at once. If it is still alive, the timeout ends the wait. The incarnation
+		// identifies the process that had accepted the connection.
 		timeout.Reset(linkDialTimeout)
 		if n.dialer.AwaitExit(ctx, l.to.Address, l.to.ID, conn.Remote().Incarnation) == nil {
 			n.exited(l.to.ID)

@@ -3,9 +3,9 @@
 //
 // A single goroutine, Run, owns the Raft node and the log and makes all calls to the state machine.
 // Other goroutines reach it through a bounded inbox. Run is a loop around [Quorum.Step], which
-// makes every decision and never waits, so a simulator can drive many replicas from one thread. A
-// single-voter quorum uses the same code path as a larger one: it elects itself, appends, syncs and
-// commits.
+// makes every decision and waits for nothing but the disk, so a simulator can drive many replicas
+// from one thread. A single-voter quorum uses the same code path as a larger one: it elects itself,
+// appends, syncs and commits.
 //
 // The leader pushes entries to the voters. Every other replica is an observer: it finds the leader
 // through seed addresses and fetches committed entries with a long poll. An observer is a Raft
@@ -123,7 +123,9 @@ type Options struct {
 	SnapshotChunkBytes int           // controller.quorum.fetch.snapshot.max.bytes, 1 MiB
 
 	// IsDiskHung, if set, reports whether some file operation of the node has been blocked for
-	// seconds. A step that blocks too is then given up on sooner. It must be safe for concurrent use.
+	// seconds. While a Step is blocked on the disk, a timer repeats the replica's heartbeats for
+	// five election timeouts, or for only one if the disk is hung. It must be safe for concurrent
+	// use.
 	IsDiskHung func() bool
 
 	// MayLead, if set, reports whether another voter is fit to lead. One that is not gets no votes from

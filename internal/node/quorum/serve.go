@@ -67,7 +67,8 @@ func (q *Quorum) serveFetches() (err error) {
 	leads := leader != nil && leader.Directory == q.opt.Self.Directory
 	responses := make(map[[2]entryID][]byte) // most observers are at the same position
 	q.parked = slices.DeleteFunc(q.parked, func(f parkedFetch) bool {
-		// f.leader is the leader that the fetching replica knows, or has failed to reach.
+		// f.leader is the leader that the fetching replica knows, or has failed to reach. The
+		// leader need not compare it: a replica that has not heard from this leader is behind.
 		learnsLeader := leader != nil && (f.leader == nil || (*f.leader != *leader && !leads))
 		isBehind := leads && (f.term != term || f.applied.index < q.applied.index)
 		hasNews := learnsLeader || isBehind
@@ -114,7 +115,9 @@ func (q *Quorum) readForFetch(request *message, term uint64) ([]byte, error) {
 		m.Type = pb.MsgSnap.Enum()
 		m.Snapshot, err = q.storage.Snapshot()
 	default:
-		return q.encode(&message{kind: fetchResponse}), nil // it has another history, which its next fetch reveals
+		// The fetching replica has applied an entry that this log lacks. The empty response makes
+		// it fetch again, and the leader detects the divergence when that request arrives.
+		return q.encode(&message{kind: fetchResponse}), nil
 	}
 	if err != nil {
 		return nil, err

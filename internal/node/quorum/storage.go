@@ -34,10 +34,10 @@ type Log interface {
 }
 
 const (
-	tailBytesMax   = 1 << 20 // limit of the in-memory entry cache
-	readBytesMax   = 1 << 20 // limit of one log read
-	entryOverhead  = 24      // bytes accounted per entry in addition to its data
-	firstReadBytes = 512     // enough for the header of a batch
+	tailBytesMax         = 1 << 20 // limit of the in-memory entry cache
+	readBytesMax         = 1 << 20 // limit of one log read
+	entryOverhead        = 24      // bytes accounted per entry in addition to its data
+	singleEntryReadBytes = 512     // a read returns the first entry whole, even if it is larger
 )
 
 // storage implements raft.Storage with the newest snapshot and the log entries after it. It is
@@ -83,7 +83,7 @@ func openStorage(log Log, clock env.Clock, snap entryID) (*storage, error) {
 		return s, s.reset(snap)
 	}
 	if end > snap.end() {
-		b, err := log.Read(end-1, firstReadBytes)
+		b, err := log.Read(end-1, singleEntryReadBytes)
 		var e *pb.Entry
 		if err == nil {
 			e, err = decodeEntry(b, end-1)
@@ -168,7 +168,7 @@ func (s *storage) cached(index uint64) *pb.Entry {
 
 // read reads the entry at index from the log.
 func (s *storage) read(index uint64) (*pb.Entry, error) {
-	entries, err := s.readFrom(index, firstReadBytes)
+	entries, err := s.readFrom(index, singleEntryReadBytes)
 	if err != nil {
 		return nil, err
 	}

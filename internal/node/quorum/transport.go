@@ -159,7 +159,9 @@ func (q *Quorum) stepMessage(from Voter, m *pb.Message) error {
 	}
 	if fromLeader {
 		q.election.leaderHeardAt = q.now
-		q.listening.predecessor = from.Directory // its silence still counts if this replica takes over
+		// The controller detects failed nodes by their silence. If this replica takes over, the
+		// time for which this leader has already been silent counts too.
+		q.listening.predecessor = from.Directory
 		q.learnLeader(from, m.GetTerm())
 		q.observeRole() // restarts the election timers if the leader has changed
 	}
@@ -188,8 +190,11 @@ func (q *Quorum) send(messages []*pb.Message) {
 		if m.GetType() == pb.MsgHeartbeatResp && string(m.GetContext()) == localContext {
 			continue
 		}
-		if raft.IsResponseMsg(m.GetType()) && !q.isVoter() && !q.isTrackedBy(m.GetTo()) {
-			continue // the response to a fetched message
+		// An observer gets the leader's Raft messages inside fetch responses. The leader does not
+		// track its progress, and has no use for Raft's responses.
+		isFromObserver := raft.IsResponseMsg(m.GetType()) && !q.isVoter()
+		if isFromObserver && !q.isTrackedBy(m.GetTo()) {
+			continue
 		}
 		if c := q.contacts[m.GetTo()]; c != nil && c.diverged {
 			continue

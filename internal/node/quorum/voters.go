@@ -178,7 +178,8 @@ func (q *Quorum) proposeVoters(p proposal, changeType pb.ConfChangeType, v Voter
 		return
 	}
 	q.pendingConfIndex = q.nextIndex
-	q.addPending(p, voterLen) // a nominal size
+	// The size only counts towards the limit of uncommitted bytes, so that of one voter will do.
+	q.addPending(p, voterLen)
 }
 
 // applyConfChange applies a committed voter change; handleReady persists it. During log replay it
@@ -210,7 +211,10 @@ func (q *Quorum) applyConfChange(e *pb.Entry) error {
 func (q *Quorum) adoptVoters(voters []Voter, index uint64) {
 	isFirstSet := len(q.state.voters) == 0 && len(voters) > 0
 	isApplied := index <= q.applied.index
-	if isFirstSet && isApplied && q.stalled == nil { // stalled: the disk is full
+	// While the disk is full, Raft has an unfinished Ready and gets no input. A later fetch
+	// response has the set again.
+	isDiskFull := q.stalled != nil
+	if isFirstSet && isApplied && !isDiskFull {
 		q.setVoters(voters, index)
 	}
 }

@@ -82,8 +82,9 @@ type mechanism struct {
 // caller describes the client of an exchange.
 type caller struct {
 	origin prelogin.Origin
-	// claimsToBeNode is true if the client ID is that of a node. After a login that only nodes may
-	// use, the session accepts only the requests of a node.
+	// claimsToBeNode is true if the client ID is that of a node. PLAIN and SCRAM refuse the nodes'
+	// own static login to other clients. Anybody can state that ID, so after such a login the
+	// session accepts only the requests of a node.
 	claimsToBeNode bool
 }
 

@@ -32,7 +32,7 @@ type rememberedLogins struct {
 type rememberedLogin struct {
 	user    string
 	until   time.Time
-	enabled *Mechanisms // before the login
+	enabled *Mechanisms // before the login; a change of the SASL settings replaces the pointer
 	// stored identifies the user's stored credentials before the login, and offset the latest metadata in
 	// which they were the same.
 	stored [sha256.Size]byte
@@ -41,8 +41,9 @@ type rememberedLogin struct {
 
 // CheckRepeated logs in a client that sends its credentials with every request. It returns the user,
 // "" for wrong credentials, or an error if they cannot be checked now. It accepts them without a new
-// login for up to a minute, but not after a token has expired, and not once this node knows that the
-// user's password has changed. Wrong credentials are checked every time.
+// login for up to a minute, but not after a token has expired or the SASL settings have changed,
+// and not once this node knows that the user's password has changed. Wrong credentials are checked
+// every time.
 func (a *Authenticator) CheckRepeated(
 	ctx context.Context, origin prelogin.Origin, c saslclient.Config,
 ) (user string, err error) {

@@ -14,15 +14,17 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// plain implements PLAIN (RFC 4616). Its exchange has one step and no state. A user is either
-// static, with a password in the node's config, or stored, with a SCRAM credential in the cluster
-// metadata.
+// plain implements PLAIN (RFC 4616). Its exchange has one step and no state. A user is static, with
+// a password in the node's config, or stored, with a SCRAM credential in the cluster metadata. If
+// the mechanism admits stored users, one replaces a static user of the same name. The restrictions
+// on the static password then no longer apply.
 type plain struct {
 	opt    Options
 	config config.SASLMechanism
 	from   caller
 	// scramIDs are the mechanisms whose stored credentials count: those that the listener enables, or
-	// else both. A credential that no SCRAM client uses would be forgotten when the password is changed.
+	// else both. A password must match all of them, and an operator who changes it would overlook a
+	// credential that no SCRAM client uses.
 	scramIDs []int8
 }
 

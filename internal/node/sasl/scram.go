@@ -121,12 +121,13 @@ func (e *scramExchange) lookUp(ctx context.Context, user string) (scram.StoredCr
 	im := m.opt.CurrentImage() // nil while the node starts
 	static := m.static[user]
 	// The nodes must log in to each other before they have metadata, so static users do not wait
-	// for it.
-	mayUseStatic := static != nil && (user != m.nodeUser || e.from.claimsToBeNode) // by its client ID
-	if im == nil && !mayUseStatic {
+	// for it. A client without a node's client ID may log in as the nodes' user only with a stored
+	// credential, so it does wait.
+	needsMetadata := static == nil || (user == m.nodeUser && !e.from.claimsToBeNode)
+	if im == nil && needsMetadata {
 		im = m.opt.Image(ctx) // waits for the metadata, for a limited time
 	}
-	if im == nil && !mayUseStatic {
+	if im == nil && needsMetadata {
 		return scram.StoredCredentials{}, errNotReady
 	}
 	// derivedFactors computes a salt from the name and the cluster ID. A shape is an iteration

@@ -68,8 +68,9 @@ func (m *scramMechanism) decoyShape(im *metadata.Image, user string) credentialS
 }
 
 // derivedFactors returns the salt and iterations of a user that has no stored ones. Like those, they
-// are the same on every attempt and every broker, and a client that has not logged in cannot compute
-// them.
+// are the same on every attempt and every broker, and only a client that knows the cluster ID can
+// compute them. That ID is no secret, but a SASL listener reveals it only after a login. Whoever
+// knows it can tell which users are stored, as anybody can on Kafka.
 func (m *scramMechanism) derivedFactors(user string, shape credentialShape) scram.KeyFactors {
 	random := m.digest(user, "salt")
 	if shape.saltBytes == 0 {

@@ -301,6 +301,6 @@ func decode(c *server.Call) (kmsg.Request, error) {
 func respond(resp kmsg.Response, code errcode.Code) server.Pending {
 	return server.Now(func(r *server.Reply) {
 		r.Buf = resp.AppendTo(r.Buf)
-		r.Outcome(code)
+		r.CountErrorCode(code)
 	})
 }

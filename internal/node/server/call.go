@@ -44,12 +44,14 @@ type Peer struct {
 	ForwarderConfig map[string]string
 	// ForwarderRejection is why that broker cannot apply the requested change of its own config, or "".
 	ForwarderRejection string
-	// ForwarderConfirmedUsers are the users whose password the request sets to the one in that node's
-	// static config.
-	ForwarderConfirmedUsers []string
-	// ForwarderID is that node's ID. It is set only together with ForwarderConfirmedUsers.
+	// ForwarderMatchingUsers are the users whose password the request sets to the one in that
+	// node's static config. The controller rejects any other password for such a user, but knows
+	// only the names.
+	ForwarderMatchingUsers []string
+	// ForwarderID is that node's ID. It is set only together with ForwarderMatchingUsers.
 	ForwarderID ident.BrokerID
-	// ForwarderTime is the cluster's time on that broker, for a request about delegation tokens.
+	// ForwarderTime is the time on which the nodes' clocks agree, as that broker knows it. It is
+	// set for a request about delegation tokens.
 	ForwarderTime time.Time
 	// Repeated is set if that broker has sent the request before, with an unknown outcome. For
 	// DeleteTopics, OriginalTopics then holds the IDs that the names had at the first attempt.

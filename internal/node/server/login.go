@@ -63,7 +63,7 @@ func (p *Peer) Authenticated() bool { return !p.awaitsLogin }
 func (c *Call) SetPrincipal(principal string) {
 	first := c.awaitsLogin
 	c.Principal, c.awaitsLogin = principal, false
-	if first && c.conn != nil {
+	if first && c.conn != nil { // a call that is made within the process has no connection
 		c.conn.budget = c.Listener.Budget
 		c.conn.completeLogin()
 	}

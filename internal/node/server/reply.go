@@ -14,18 +14,21 @@ import (
 // Region is a byte range of a file, or of another source, that is sent verbatim. Release is called
 // once it has been sent or discarded.
 type Region struct {
-	File    env.File
-	Source  Source // replaces File and Pos if it is not nil
-	Pos     int64
-	Len     int
-	Reads   *env.ReadTracker // the file's recent cold reads; nil never bypasses the page cache
+	File   env.File
+	Source Source // replaces File and Pos if it is not nil
+	Pos    int64
+	Len    int
+	// Reads tracks the file's recent readers. Old data that only one consumer reads is sent without
+	// caching it, so that it evicts nothing from the page cache. If Reads is nil, the page cache is
+	// always used.
+	Reads   *env.ReadTracker
 	Release func()
 	// Owner, if not nil, is told when the bytes cannot be read. The response is already under way by
 	// then, so the client only sees its connection close.
 	Owner interface{ ReportCorruption(error) }
 }
 
-// Source supplies the bytes of a region that is not in a file.
+// Source supplies the bytes of a region that is not in a file, such as records from tiered storage.
 type Source interface {
 	// Send passes all bytes to write, which does not retain them. It may wait until ctx ends.
 	Send(ctx context.Context, write func([]byte) error) error
@@ -49,8 +52,8 @@ type Reply struct {
 // Fail abandons the response and closes the connection with the given cause.
 func (r *Reply) Fail(cause error) { r.failed = cause }
 
-// Outcome counts the error code returned for one topic, partition or other resource (O-22).
-func (r *Reply) Outcome(code errcode.Code) {
+// CountErrorCode adds the code of one topic, partition or other resource to the metrics (O-22).
+func (r *Reply) CountErrorCode(code errcode.Code) {
 	if r.counts != nil {
 		r.counts.codeCounter(code).Add(1)
 	}
@@ -168,7 +171,9 @@ var errReset = errors.New("the connection is reset")
 func ResetConnection() Pending { return Pending{closeErr: errReset} }
 
 // Await waits for the response and returns its body, including the contents of its regions, or nil
-// if there is no response. It lets tests and tools call handlers without a connection.
+// if there is no response. It lets the node itself and tests call handlers without a connection.
+// Unlike a connection, it encodes a response from Poll even if closed has ended the wait, because
+// the caller can still use the error in it.
 func (p Pending) Await(closed <-chan struct{}) ([]byte, error) {
 	if p.write == nil {
 		return nil, p.closeErr

@@ -90,7 +90,7 @@ func (c *conn) send(r *Reply) error {
 // sendRegion either flushes the batch and sends the region directly from its file or source, or
 // copies the region into the batch.
 func (c *conn) sendRegion(batch *writeBatch, region Region) error {
-	if region.Source != nil {
+	if region.Source != nil { // the bytes are not in a local file, but come from tiered storage
 		if err := c.writev(batch, true /* more */); err != nil {
 			return err
 		}

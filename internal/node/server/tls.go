@@ -105,7 +105,8 @@ func (c *conn) awaitClientClose() {
 }
 
 // sendEncrypted is send for a TLS connection, which cannot use sendfile. It copies the pieces of the
-// reply into one buffer, so that they fill whole records.
+// reply into one buffer, so that they fill whole records. The pieces are the encoded bytes in r.Buf
+// and the regions, byte ranges of logs, that r.splices inserts between them.
 func (c *conn) sendEncrypted(r *Reply) error {
 	if len(r.splices) == 0 && len(r.Buf) <= recordBytes {
 		return c.write(r.Buf)
@@ -155,7 +156,7 @@ func (e *encrypter) addBytes(b []byte) error {
 }
 
 func (e *encrypter) addRegion(region Region) (err error) {
-	if region.Source != nil {
+	if region.Source != nil { // the bytes are not in a local file, but come from tiered storage
 		return region.Source.Send(ContextUntil(e.c.closed), e.addBytes)
 	}
 	// A cold read is of old data, and bypasses the page cache. region is then what is left to send.

@@ -99,6 +99,8 @@ func (k *Keeper) Run(ctx context.Context) {
 			wait = refusedInterval
 		case err != nil:
 			k.opt.Logger.Debug("no snapshot of the mirror's source", "mirror", k.opt.Mirror, "error", err)
+		// A topic's first snapshot is provisional: it only holds back compaction for the next one,
+		// and no failover may use it. The next one therefore does not wait for the interval.
 		case last != nil && !last.Provisional:
 			wait = interval - clock.Now().Sub(began)
 			backoff = delayMin
@@ -164,13 +166,17 @@ func (k *Keeper) requestSnapshot(
 	if err != nil {
 		return nil, fmt.Errorf("read the queues of the source: %w", err)
 	}
+	// A later comparison with these shows whether each partition has fetched from the source since
+	// the snapshot, and whether it has met records that the source had compacted away.
 	before := k.opt.Positions(ctx)
 	takenAt := k.opt.Env.ClusterClock().Now()
 	resp, err := call(ctx, k.opt.Source, request{Op: opTake, Topics: m.Topics, Groups: m.Groups})
+	// An error that the source has put into resp also shows that it knows the request.
+	isKnownRequest := err == nil || resp.Error != "" || errors.Is(err, ErrNotAuthorized)
 	switch {
 	case errors.Is(err, ErrUnsupported):
 		k.isSupported.Store(false)
-	case err == nil, resp.Error != "", errors.Is(err, ErrNotAuthorized):
+	case isKnownRequest:
 		k.isSupported.Store(true)
 	}
 	if err != nil {

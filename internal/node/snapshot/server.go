@@ -103,7 +103,8 @@ func (s *Server) serve(ctx context.Context, req request) (resp response, err err
 	return resp, err
 }
 
-// take takes a snapshot of this cluster. The pause has no round trip to the cluster that asks for it.
+// take takes a snapshot of this cluster. This broker drives the steps instead of the mirror, so
+// that the markers are not paused for round trips between the clusters.
 func (s *Server) take(ctx context.Context, req request, selects func(string) bool) (*failover.Snapshot, error) {
 	brokers, err := leaders(s.opt.Image(), selects)
 	if err != nil {
@@ -156,7 +157,8 @@ func (s *Server) pauseAndRead(ctx context.Context, brokers []ident.BrokerID, req
 		{op: opReadGroups, brokers: brokers},
 		{op: opReadEnds, brokers: brokers},
 	}
-	// Each broker ends its pause by itself after pauseMax.
+	// Each broker ends its pause by itself after pauseMax. The others may begin theirs up to that
+	// long after the first.
 	ctx, cancel := env.WithTimeout(ctx, s.opt.Env.Clock, 2*pauseMax)
 	defer cancel()
 	for _, step := range steps {

@@ -91,7 +91,8 @@ func (s *scrape) writeLeaderOffsets() {
 }
 
 // writeOffline writes the partitions that have no working leader. The active controller counts those
-// that the metadata shows, and each broker the others that it leads, so that the sum is right.
+// that the metadata shows, and each broker the others, so that the sum is right. Those are the
+// partitions whose replica has failed on the broker that the metadata still names as the leader.
 // isController means that the node has the controller role, whether or not it is the active one.
 func (s *scrape) writeOffline(isController bool) {
 	var offline causeCounts
