@@ -12,7 +12,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"strings"
 	"time"
@@ -102,12 +101,7 @@ func (o Opener) readProperties(file string) (map[string]string, error) {
 }
 
 func (o Opener) readFile(path string) ([]byte, error) {
-	f, err := o.Files.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	content, err := io.ReadAll(io.NewSectionReader(f, 0, tlsconfig.StoreBytesMax))
-	return content, errors.Join(err, f.Close())
+	return env.ReadFile(o.Files, path, tlsconfig.StoreBytesMax)
 }
 
 func (o Opener) loadTLS(properties map[string]string) (*tlsconfig.Context, error) {
