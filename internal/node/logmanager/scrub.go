@@ -56,6 +56,9 @@ type scrubber struct {
 
 	pending  int64 // bytes read since the last sleep
 	lastSave time.Time
+	// findingsChanged makes the round save after its current segment. The recheck at startup does not
+	// save, which would drop the segments that it has not reached.
+	findingsChanged bool
 }
 
 // scrubFinding is corruption that the scrubber has found.
@@ -126,8 +129,10 @@ func (s *scrubber) runRound(ctx context.Context, from scrubPosition) {
 			}
 			base = next
 			s.pending += scrubSegmentCost
-			if now := s.lm.env.Clock.Now(); now.Sub(s.lastSave) >= scrubSaveInterval {
+			now := s.lm.env.Clock.Now()
+			if s.findingsChanged || now.Sub(s.lastSave) >= scrubSaveInterval {
 				s.lastSave = now
+				s.findingsChanged = false
 				s.save(scrubPosition{partition: p.Name, base: base})
 			}
 		}
@@ -218,7 +223,7 @@ func (s *scrubber) recordFindings(p *partition.Partition, res commitlog.ScrubRes
 		}
 	}
 	if len(before) != len(res.Corruptions) {
-		s.save(scrubPosition{partition: p.Name, base: res.Base + 1})
+		s.findingsChanged = true
 	}
 }
 

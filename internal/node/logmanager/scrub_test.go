@@ -1,6 +1,9 @@
 package logmanager
 
 import (
+	"context"
+	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -10,6 +13,8 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/node/partition"
 )
 
 // The scrubber keeps to its rate limit.
@@ -26,6 +31,41 @@ func TestScrubIsThrottled(t *testing.T) {
 	}
 	if took := time.Since(begun); took < 200*time.Millisecond {
 		t.Errorf("256 KiB took %v at 1 MiB a second", took)
+	}
+}
+
+// A restart during the recheck of the known corrupt segments loses neither the position of the round
+// nor the segments that are still to be rechecked.
+func TestScrubRecheckKeepsSavedState(t *testing.T) {
+	disk := memfs.New()
+	h := newHarness(t, disk, "/data")
+	p := h.addDirtyPartition("t", 12)
+	segments := p.Log().Segments()
+	position := scrubPosition{p.Name, segments[1].Base}
+	corrupt := []scrubPosition{{p.Name, segments[0].Base}, {p.Name, segments[2].Base}}
+	if err := env.WriteFile(disk, "/data", scrubFileName, []byte(encodeScrubFile(position, corrupt))); err != nil {
+		t.Fatal(err)
+	}
+	f, err := disk.Open(filepath.Join(p.Log().Dir(), fmt.Sprintf("%020d.log", segments[0].Base)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = f.WriteAt([]byte("corrupt"), 1000)
+	if err := errors.Join(err, f.Close()); err != nil {
+		t.Fatal(err)
+	}
+
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	defer stop()
+	p.LogDir().Faulted = func(*partition.Partition) { stop() } // the broker stops at the first finding
+	s := &scrubber{lm: h.Manager, dir: h.dirs[0], rate: 1}
+	s.run(ctx)
+
+	if len(s.currentFindings()) == 0 {
+		t.Fatal("the recheck has found nothing")
+	}
+	if gotPosition, gotCorrupt := s.load(); gotPosition != position || !slices.Equal(gotCorrupt, corrupt) {
+		t.Errorf("the file has %v and %v, want %v and %v", gotPosition, gotCorrupt, position, corrupt)
 	}
 }
 
