@@ -216,7 +216,7 @@ func (b *broker) consume(tp moldau.TopicPartition, offset moldau.Offset, readCom
 		MaxBytes:         2048,
 		MinOneBatch:      true,
 		Committed:        readCommitted,
-		FromFollower:     true,
+		AnyReplica:       true,
 	}
 	result := r.Read(request)
 	if result.Code == errcode.OffsetOutOfRange && offset >= r.LogStart() && offset <= r.HighWatermark() {

@@ -12,7 +12,7 @@ var mirrorMutants = []mutant{
 	{
 		name:    "mirror-forgets-source-epoch",
 		bug:     "a new leader continues after records that the source has replaced and compacted",
-		oldText: "if needsEpoch && recorded <= c.using.epoch {",
+		oldText: "if needsEpoch && recorded <= c.fetchRoute.epoch {",
 		newText: "if needsEpoch && recorded < 0 {",
 		tests:   []string{"TestReplacedAndCompactedRecordsStop"},
 	},

@@ -62,7 +62,7 @@ var simulatedTierMutants = []mutant{
 	{
 		name:    "tier-restart-drops-producers",
 		bug:     "a replica restarts from the remote log without the producer snapshot",
-		oldText: "snapshot = r.restart.snapshot",
+		oldText: "snapshot = r.logRestart.snapshot",
 		newText: "snapshot = nil",
 		tests:   simulatedTiering,
 	},

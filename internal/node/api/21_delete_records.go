@@ -167,7 +167,7 @@ func (h *Handlers) deletePartitionRecords(
 	if !h.awaitLoaded(c, p, deadline) {
 		return -1, nil, errcode.RequestTimedOut
 	}
-	if !p.Settings().DeleteAllowed { // cleanup.policy is only compact
+	if !p.Settings().AllowsDeleteRecords { // cleanup.policy is only compact
 		return -1, nil, errcode.PolicyViolation
 	}
 	low, err := p.DeleteRecords(moldau.Offset(req.Offset))
@@ -179,7 +179,7 @@ func (h *Handlers) deletePartitionRecords(
 		return int64(uncommitted.Change.Start), &uncommitted.Change, errcode.None
 	case errors.Is(err, partition.ErrMirrored): // a read-only copy of a topic in another cluster
 		return -1, nil, errcode.PolicyViolation
-	case errors.Is(err, partition.ErrAboveHighWatermark):
+	case errors.Is(err, partition.ErrOffsetOutOfRange):
 		return -1, nil, errcode.OffsetOutOfRange
 	// A partition is gone once it has been removed from this broker.
 	case errors.Is(err, partition.ErrNotLeader), errors.Is(err, partition.ErrOffline) && p.IsGone():

@@ -101,10 +101,10 @@ func newHarness(t testing.TB) *harness {
 	}
 	h.settings = func(string) *partition.Settings {
 		return &partition.Settings{
-			Log:           commitlog.DefaultConfig(),
-			MinInSync:     1,
-			FlushMessages: 1 << 60,
-			DeleteAllowed: true,
+			Log:                 commitlog.DefaultConfig(),
+			MinInSync:           1,
+			FlushMessages:       1 << 60,
+			AllowsDeleteRecords: true,
 			Checks: record.Policy{
 				MessageBytesMax:      1 << 20,
 				TimestampBeforeMaxMs: 1 << 62,

@@ -139,7 +139,7 @@ func readReplica(p *partition.Partition) ([]faultRecord, moldau.Offset, error) {
 			LastFetchedEpoch: ident.NoEpoch,
 			MaxBytes:         1 << 20,
 			Committed:        true,
-			FromFollower:     true,
+			AnyReplica:       true,
 		})
 		if res.Region.Len == 0 {
 			return nil, end, fmt.Errorf("offset %d is not readable: %+v", offset, res)

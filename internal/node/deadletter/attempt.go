@@ -45,9 +45,11 @@ type segmentError struct {
 // of the first ones are in a remote segment that cannot be read, it writes the dead letters of the
 // offsets after that segment, and then returns that error.
 func (q *Queue) attemptReadable(ctx context.Context, waiting []share.DeadLetter) error {
-	last := waiting[len(waiting)-1].Last // offsets that fail meanwhile must not postpone the report
-	var skipped error                    // of the latest segment that could not be read
-	var from moldau.Offset               // the end of that segment
+	// The loop ignores the dead letters that are added while it runs. It might otherwise never end
+	// and return the error.
+	last := waiting[len(waiting)-1].Last
+	var skipped error      // of the latest segment that could not be read
+	var from moldau.Offset // the end of that segment
 	for len(waiting) > 0 && waiting[0].First <= last {
 		err := q.attempt(ctx, waiting)
 		if unreadable, ok := errors.AsType[segmentError](err); ok {
@@ -98,7 +100,7 @@ func (q *Queue) attempt(ctx context.Context, waiting []share.DeadLetter) (err er
 	// A slot limits the attempts that hold records in memory. The download comes first, so that a
 	// slow object store delays no other queue.
 	if settings.Copy { // the dead letters contain the original records
-		if originals, err = q.locate(ctx, waiting[0].First); err != nil {
+		if originals, err = q.locateAndDownload(ctx, waiting[0].First); err != nil {
 			return err
 		}
 		defer originals.Release()

@@ -20,8 +20,8 @@ const (
 	downloadTimeout = 30 * time.Second
 )
 
-// read copies the batches that locate has found for offset. If there are none, the log has no records from
-// offset up to gapEnd, which is exclusive and above offset.
+// read copies the batches that locateAndDownload has found for offset. If there are none, the log
+// has no records from offset up to gapEnd, which is exclusive and above offset.
 func (q *Queue) read(
 	ctx context.Context, result *logreader.Result, offset moldau.Offset,
 ) (batches []byte, gapEnd moldau.Offset, err error) {
@@ -48,12 +48,12 @@ func (q *Queue) read(
 	return nil, 0, fmt.Errorf("the high watermark of the new leader has not reached offset %d", offset)
 }
 
-// locate finds the batches at offset, and waits for their download if they are in the remote log. The
-// caller must release the result.
-func (q *Queue) locate(ctx context.Context, offset moldau.Offset) (result logreader.Result, err error) {
+// locateAndDownload finds the batches at offset, and waits for their download if they are in the
+// remote log. The caller must release the result.
+func (q *Queue) locateAndDownload(ctx context.Context, offset moldau.Offset) (result logreader.Result, err error) {
 	now := q.writer.opt.Env.Clock.Now()
 	fetch := logreader.Fetch{
-		Broker:   q.writer.opt.Reads,
+		Broker:   q.writer.opt.Reads, // what all reads on this broker share
 		Ready:    new(partition.ReadyList),
 		MinBytes: 1,
 		MaxBytes: readBytesMax,
@@ -71,9 +71,12 @@ func (q *Queue) locate(ctx context.Context, offset moldau.Offset) (result logrea
 	fetch.Wait(ctx.Done(), func(expired bool) (complete bool, missingBytes int) {
 		fetch.Ready.Drain(nil /* into */) // resets the wakeup from the end of a download
 		fetch.BeginAttempt()
-		result, _ = fetch.Read(q.partition, at) // a log that is still loading fails the attempt
+		// A log that is still loading is not waited for. The result then has an error code, which
+		// read returns.
+		result, _ = fetch.Read(q.partition, at)
 		isDownloading := result.Remote != nil && result.Code == errcode.None && result.Batches == nil
 		isFinal = expired || !isDownloading
+		// missingBytes matters only if the result is not final, and 1 asks for the next wakeup.
 		return isFinal, 1 /* missingBytes */
 	})
 	if !isFinal {

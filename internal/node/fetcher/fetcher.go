@@ -173,7 +173,7 @@ func (f *fetcher) applyChange(c change, now time.Time) {
 		e.resume = func() { f.inbox.add(change{key: e.key}) }
 		f.session.entries[c.key] = e
 	}
-	if c.replace {
+	if c.setsPartition {
 		e.partition = c.partition
 		e.epoch = c.epoch
 		e.retryAt = time.Time{}

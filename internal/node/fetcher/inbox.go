@@ -14,11 +14,12 @@ import (
 // change asks a fetcher to look at a partition again.
 type change struct {
 	key key
-	// replace makes the fetcher take the partition and the leader epoch below. A nil partition
-	// removes the key from the fetcher.
-	replace   bool
-	partition *partition.Partition
-	epoch     ident.LeaderEpoch
+	// setsPartition makes the fetcher take the partition and the leader epoch below. A nil
+	// partition removes the key from the fetcher. Without it, the change only says that the
+	// partition can be fetched again.
+	setsPartition bool
+	partition     *partition.Partition
+	epoch         ident.LeaderEpoch
 }
 
 // inbox passes changes to a fetcher and interrupts whatever the fetcher is waiting for.
@@ -76,7 +77,9 @@ func (in *inbox) endPoll() (*peer.Conn, wire.WakeFetchRequest) {
 }
 
 // interruptPolls ends each long poll during which a change arrives, until ctx is done. It sends the
-// leader a private WakeFetch request, which names the session epoch and so may overtake its fetch.
+// leader a private WakeFetch request. Another goroutine writes the fetch, so the WakeFetch may be
+// sent first. It names the fetch by its session epoch, which the leader remembers until that fetch
+// arrives.
 func (in *inbox) interruptPolls(ctx context.Context) {
 	var body []byte
 	for {

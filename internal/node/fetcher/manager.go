@@ -6,7 +6,7 @@
 // changed. The package handles sessions, sockets and retries. What to fetch, and what to do with a
 // response, is decided by partition.Partition.
 //
-// A fetcher never waits for one partition. A partition that is loading, syncing, truncating,
+// A fetcher never waits for one partition. A partition that is loading, flushing, truncating,
 // throttled or backing off leaves the session and returns when it is ready. The fetcher then ends
 // its long poll with a private WakeFetch request (ADR 0027).
 package fetcher
@@ -104,7 +104,7 @@ func (m *Manager) followLocked(p *partition.Partition) {
 		return
 	}
 	m.mu.assigned[p] = assignment{a.fetcher, l.Epoch}
-	a.fetcher.inbox.add(change{key: keyOf(p), replace: true, partition: p, epoch: l.Epoch})
+	a.fetcher.inbox.add(change{key: keyOf(p), setsPartition: true, partition: p, epoch: l.Epoch})
 }
 
 // fetcherIndex spreads the partitions over the fetchers of one leader. Topic IDs are random, so
@@ -131,7 +131,7 @@ func (m *Manager) unfollowLocked(p *partition.Partition) {
 	delete(m.mu.assigned, p)
 	f.partitions--
 	if f.partitions > 0 {
-		f.inbox.add(change{key: keyOf(p), replace: true, partition: nil}) // nil removes it
+		f.inbox.add(change{key: keyOf(p), setsPartition: true, partition: nil}) // nil removes it
 		return
 	}
 	delete(m.mu.fetchers, f.id)

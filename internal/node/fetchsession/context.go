@@ -102,7 +102,8 @@ func (s *session) resume(req wire.FetchRequest, resolve func(*Partition)) Contex
 	if req.ForgottenCount > 0 {
 		set.forget(req)
 	}
-	// An empty session ends (W-44), but a follower leaves out partitions while it syncs them.
+	// An empty session ends (W-44), except a follower's. A follower removes a partition from its
+	// session while it flushes or truncates that log, and adds it again afterwards.
 	if len(set.order) == 0 && !s.owner.isFollower() {
 		s.cache.close(s.id)
 		return Context{partitions: set, isFull: true}

@@ -44,7 +44,8 @@ func normalizeEpochs(p wire.FetchPartition) wire.FetchPartition {
 // Replica returns the local replica to which the partition is bound, or nil.
 func (p *Partition) Replica() *partition.Partition { return p.replica }
 
-// Bind connects an unbound partition to its local replica, and watches that if the context does.
+// Bind connects an unbound partition to its local replica. It also watches the replica for changes
+// if the fetch has a session, or has none and is waiting for records.
 func (p *Partition) Bind(replica *partition.Partition) {
 	p.replica = replica
 	if p.set.watching {

@@ -93,11 +93,11 @@ func (lm *Manager) checkpoint(c checkpointKind) checkpointErrors {
 	failed := make(checkpointErrors)
 	var retried []error
 	for _, d := range lm.dirs {
-		if err := d.shared.Failure(); err != nil { // the directory is offline
-			failed[d.shared] = err
+		if err := d.handle.Failure(); err != nil { // the directory is offline
+			failed[d.handle] = err
 			continue
 		}
-		if !changed[d.shared] && !d.hasStaleEntriesLocked(c) {
+		if !changed[d.handle] && !d.hasStaleEntriesLocked(c) {
 			continue
 		}
 		if err := d.writeCheckpointLocked(c, all, checkpointKind.currentOffset); err != nil {
@@ -106,8 +106,8 @@ func (lm *Manager) checkpoint(c checkpointKind) checkpointErrors {
 					"directory", d.path, "checkpoint", string(checkpointFiles[c].file), "error", err)
 			}
 			d.checkpointFailed[c] = true
-			failed[d.shared] = fmt.Errorf("checkpoint %s of log directory %s: %w", checkpointFiles[c].file, d.path, err)
-			retried = append(retried, failed[d.shared])
+			failed[d.handle] = fmt.Errorf("checkpoint %s of log directory %s: %w", checkpointFiles[c].file, d.path, err)
+			retried = append(retried, failed[d.handle])
 			continue
 		}
 		if d.checkpointFailed[c] {
@@ -163,7 +163,7 @@ func (d *logDir) writeCheckpointLocked(
 	}
 	inDir := make([]*partition.Partition, 0, len(all))
 	for _, p := range all {
-		if p.LogDir() != d.shared {
+		if p.LogDir() != d.handle {
 			continue
 		}
 		inDir = append(inDir, p)

@@ -17,6 +17,9 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
+// noOffsetLimit asks for the whole cleanable range of a log.
+const noOffsetLimit = math.MaxInt64
+
 // cleaner is the log cleaner, which compacts the logs of compacted topics (L-60 to L-66). One
 // goroutine selects the dirtiest log and starts a compaction pass on it, as long as fewer than
 // log.cleaner.threads passes are active. If no log qualifies, it waits for log.cleaner.backoff.ms.
@@ -100,7 +103,7 @@ func (c *cleaner) selectDirtiestLog(cfg config.Cleaner) *partition.Partition {
 		}
 		// ok is false if the log cannot be compacted now. A partition is gone once it has been
 		// removed from this broker.
-		cleanable, ok, err := p.CleanableRange(now, math.MaxInt64)
+		cleanable, ok, err := p.CleanableRange(now, noOffsetLimit)
 		if err != nil && !p.IsGone() && !errors.Is(err, commitlog.ErrClosed) {
 			c.mu.unmeasurable[p] = err
 			if alreadyLogged[p] == nil {

@@ -11,9 +11,9 @@ import (
 type Integrity struct {
 	Readable bool // the log is online, not corrupt and not about to restart from the remote log
 	Intact   bool // the log is readable and has every acknowledged record
-	// Restored means that the log may lack even records that were synced, because it is unreadable
-	// or its directory was restored, imported or repaired.
-	Restored bool
+	// MayLackSynced means that the log may lack even records that were synced, because it is
+	// unreadable or its directory was restored, imported or repaired.
+	MayLackSynced bool
 }
 
 // Integrity assesses p's log, so that crash recovery knows which transactions may have lost records
@@ -24,7 +24,7 @@ func (lm *Manager) Integrity(p *partition.Partition) Integrity {
 	// epoch that the metadata has not reached.
 	isServed := d != nil && p.Online() && !p.Leadership().Restarting
 	if !isServed || p.Corruption() != nil {
-		return Integrity{Restored: true}
+		return Integrity{MayLackSynced: true}
 	}
 	// syncedTopics lists the topics that had flush.messages=1. It is nil if the file with that list
 	// is absent or malformed, as after a restore, an import or a repair.
@@ -33,7 +33,11 @@ func (lm *Manager) Integrity(p *partition.Partition) Integrity {
 	// A replica has discarded its tail if it became the leader with a log that did not continue the
 	// remote log. Any committed records after the remote log were lost then.
 	intact := !p.DiscardedTail() && !mayLackWrites
-	return Integrity{Readable: true, Intact: intact, Restored: !intact && d.previousRun.syncedTopics == nil}
+	return Integrity{
+		Readable:      true,
+		Intact:        intact,
+		MayLackSynced: !intact && d.previousRun.syncedTopics == nil,
+	}
 }
 
 // WaitLoaded waits until every log that existed at startup is open or has failed to open. It
@@ -61,7 +65,7 @@ func (lm *Manager) ForgetCrash() {
 	for _, d := range lm.dirs {
 		if err := d.ForgetEarlierBoots(lm.env.BootID()); err != nil {
 			lm.logger.Error("failed to record completion of crash recovery", "directory", d.path, "error", err)
-			isOffline := d.shared.Failure() != nil
+			isOffline := d.handle.Failure() != nil
 			cleared = cleared && isOffline // an offline directory does not count
 		}
 	}

@@ -21,7 +21,7 @@ func (lm *Manager) deleteLog(p *partition.Partition) {
 		return // the partition never had a directory
 	}
 	d.partitionCount--
-	if d.shared.Failure() != nil {
+	if d.handle.Failure() != nil {
 		return // leave a failed disk alone; the next startup reports the files as unknown
 	}
 	// The directory's workers run the jobs of one partition in order.
@@ -48,9 +48,9 @@ func (lm *Manager) setAsideUnverified(d *logDir, p *partition.Partition) bool {
 	}
 	err := lm.setAsideDir(d.fs, path, lm.noteFor(p.Name, p.ID, replica.Discard{Cause: replica.LostHistory}))
 	if err != nil {
-		// While this count is positive, the directory keeps its record of the metadata on which its
-		// logs depend. The next startup therefore detects the loss again.
-		d.history.unjudged.Add(1)
+		// The directory's mark names the newest metadata change on which its logs depend. Holding
+		// on to the old one makes the next startup detect the loss again, and retry.
+		d.history.oldMarkHolds.Add(1)
 		lm.logger.Error("failed to set aside a log; the next startup retries", "directory", path, "error", err)
 	}
 	return err == nil
@@ -68,7 +68,7 @@ func (lm *Manager) removeFiles(d *logDir, tp moldau.TopicPartition, delay time.D
 	renamed, err := d.DeletePartition(tp, ident.NewUUID(lm.env.Rand))
 	d.manifestMu.Unlock()
 	if renamed != "" {
-		if d.shared.Space().Level >= partition.SpaceThrottled { // nearly full, or full
+		if d.handle.Space().Level >= partition.SpaceThrottled { // nearly full, or full
 			delay = 0
 		}
 		lm.env.Clock.AfterFunc(delay, func() { // after a shutdown, the next startup removes it

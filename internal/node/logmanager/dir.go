@@ -21,7 +21,7 @@ type logDir struct {
 	*logdir.Directory
 	path    string
 	id      ident.DirectoryID
-	shared  *partition.Directory // the state shared with the directory's partitions
+	handle  *partition.Directory // what its partitions know of it; Partition.LogDir returns it
 	fs      env.FS               // used for all I/O; an I/O failure takes the directory offline
 	volume  env.Volume           // nil if the OS cannot sync a whole file system
 	flusher *partition.Flusher
@@ -68,15 +68,16 @@ type logDir struct {
 
 	// history tracks the directory's mark, which names the newest metadata change on which its logs
 	// depend. The mark reveals at startup whether the cluster has lost that change. The mark on
-	// disk does not advance while unjudged is above zero.
+	// disk does not advance while oldMarkHolds is above zero.
 	history struct {
-		atStart logdir.HistoryMark // the mark of the previous run
-		lost    bool               // the cluster lacks the metadata of atStart; set by Start
-		// unjudged counts the logs that the metadata does not assign to this broker, and whose fate
-		// must still be decided from atStart, plus one until the first Update has found them.
-		unjudged atomic.Int64
-		mu       sync.Mutex
-		saved    logdir.HistoryMark // the mark on disk; guarded by mu
+		markAtStart logdir.HistoryMark // the mark of the previous run
+		lost        bool               // the cluster lacks the metadata of markAtStart; set by Start
+		// oldMarkHolds counts the logs that the metadata does not assign to this broker, and whose
+		// fate must still be decided from markAtStart, plus one until the first Update has found
+		// them.
+		oldMarkHolds atomic.Int64
+		mu           sync.Mutex
+		saved        logdir.HistoryMark // the mark on disk; guarded by mu
 	}
 
 	// Only the directory monitor accesses these fields.
@@ -97,19 +98,20 @@ func (d *logDir) lostPower() bool {
 // marker has been removed, so that a crash during loading does not look like a clean shutdown
 // (KAFKA-10471).
 func (lm *Manager) openDir(path string) (*logDir, error) {
-	d := &logDir{path: path, shared: partition.NewDirectory(path), stale: make(map[moldau.TopicPartition]uint8)}
+	d := &logDir{path: path, handle: partition.NewDirectory(path), stale: make(map[moldau.TopicPartition]uint8)}
 	d.loading.done = make(chan struct{})
 	d.undecided = make(map[moldau.TopicPartition]logdir.Move)
 	// A partition calls Create for its first write, and Checkpoint when it needs the checkpoint
 	// files written before a truncation.
-	d.shared.Create = func(p *partition.Partition) { d.workerOf(p.Name).add(task{create: p}) }
-	d.shared.Checkpoint = lm.checkpointRequests.add
+	d.handle.Create = func(p *partition.Partition) { d.workerOf(p.Name).add(task{create: p}) }
+	d.handle.Checkpoint = lm.checkpointRequests.add
 	onFailure := func(err error) {
-		d.shared.Fail(err)
+		d.handle.Fail(err)
 		lm.wakeMonitor() // the monitor takes the partitions offline
 	}
 	onNoSpace := func(error) { lm.wakeMonitor() }
-	d.fs = lm.files.Wrap(env.Watch(lm.env.FS, onFailure, onNoSpace)) // shared by all logs in the directory
+	// lm.files limits the open files of all logs, by closing idle ones and reopening them on use.
+	d.fs = lm.files.Wrap(env.Watch(lm.env.FS, onFailure, onNoSpace))
 	var err error
 	if d.Directory, err = logdir.Open(d.fs, path); err != nil {
 		return nil, err
@@ -151,9 +153,9 @@ func (d *logDir) load() (err error) {
 	if d.previousRun.syncedTopics, err = d.ReadSyncedTopics(); err != nil {
 		return err
 	}
-	d.history.atStart = d.ReadHistoryMark()
-	d.history.saved = d.history.atStart
-	d.history.unjudged.Store(1) // released after the first Update
+	d.history.markAtStart = d.ReadHistoryMark()
+	d.history.saved = d.history.markAtStart
+	d.history.oldMarkHolds.Store(1) // released after the first Update
 	parts, err := d.Partitions()
 	if err != nil {
 		return err
@@ -167,9 +169,9 @@ func (d *logDir) load() (err error) {
 }
 
 // dirOf returns the logDir that owns the given partition.Directory, or nil if there is none.
-func (lm *Manager) dirOf(shared *partition.Directory) *logDir {
+func (lm *Manager) dirOf(handle *partition.Directory) *logDir {
 	for _, d := range lm.dirs {
-		if d.shared == shared {
+		if d.handle == handle {
 			return d
 		}
 	}
@@ -202,8 +204,8 @@ func (lm *Manager) DescribeDirs() []DirInfo {
 			Path:    d.path,
 			Total:   -1,
 			Free:    -1,
-			Failure: d.shared.Failure(),
-			Space:   d.shared.Space(),
+			Failure: d.handle.Failure(),
+			Space:   d.handle.Space(),
 			Flusher: d.flusher,
 			Futures: lm.moves.futureReplicas(d),
 		}

@@ -24,7 +24,7 @@ func (lm *Manager) monitorLogDirs(ctx context.Context) {
 	for ctx.Err() == nil {
 		worst := partition.SpaceOK
 		for _, d := range lm.dirs {
-			cause := d.shared.Failure()
+			cause := d.handle.Failure()
 			switch {
 			case cause == nil:
 				worst = max(worst, lm.checkDiskSpace(d))
@@ -62,7 +62,7 @@ const earlyRetentionInterval = 5 * time.Second
 func (lm *Manager) checkDiskSpace(d *logDir) partition.SpaceLevel {
 	total, free, err := d.fs.Space(d.path)
 	if err != nil {
-		return d.shared.Space().Level // keep the last known level
+		return d.handle.Space().Level // keep the last known level
 	}
 	// The reserve is the space that producers may not fill. It is for metadata, offsets and the
 	// like.
@@ -70,7 +70,7 @@ func (lm *Manager) checkDiskSpace(d *logDir) partition.SpaceLevel {
 	if reserve < 0 { // not configured
 		reserve = partition.DefaultReserve(total)
 	}
-	before, space := d.shared.UpdateSpace(total, free, reserve)
+	before, space := d.handle.UpdateSpace(total, free, reserve)
 	if space.Level != before.Level {
 		lm.logSpaceChange(d, before, space)
 	}
@@ -134,13 +134,13 @@ func (lm *Manager) handleLogDirFailure(d *logDir, cause error) {
 		"is restarted",
 		"directory", d.path, "error", cause)
 	for _, p := range lm.partitions.All() {
-		if p.LogDir() == d.shared {
+		if p.LogDir() == d.handle {
 			p.Fail(cause)
 		}
 	}
 	lm.recordEpoch(-1) // unsynced writes may be lost, so the next start must not claim this broker epoch
 	lm.broker.controller.ReportOfflineDir(d.id)
-	isOnline := func(other *logDir) bool { return other.shared.Failure() == nil }
+	isOnline := func(other *logDir) bool { return other.handle.Failure() == nil }
 	switch {
 	case d.path == lm.metadataLogDirPath():
 		lm.fail(fmt.Errorf("the log directory that holds the metadata log failed: %w", cause))

@@ -52,7 +52,7 @@ func (lm *Manager) saveMarks(ctx context.Context) {
 func (lm *Manager) saveAllMarks() bool {
 	current := true
 	for _, d := range lm.dirs {
-		if d.shared.Failure() == nil {
+		if d.handle.Failure() == nil {
 			saved, _ := lm.saveMark(d) // an I/O error takes the directory offline, and a full disk is reported
 			current = current && saved
 		}
@@ -70,10 +70,10 @@ func (lm *Manager) saveMark(d *logDir) (saved bool, err error) {
 	if mark == nil || *mark == d.history.saved {
 		return true, nil
 	}
-	isUnverified := func(p *partition.Partition) bool { return p.LogDir() == d.shared && p.Unverified() }
-	// unjudged counts the logs that the metadata does not assign to this broker, and that have been
-	// neither deleted nor kept for the operator yet.
-	if d.history.unjudged.Load() > 0 {
+	isUnverified := func(p *partition.Partition) bool { return p.LogDir() == d.handle && p.Unverified() }
+	// oldMarkHolds counts the logs that the metadata does not assign to this broker, and that have
+	// been neither deleted nor kept for the operator yet.
+	if d.history.oldMarkHolds.Load() > 0 {
 		return false, nil
 	}
 	// lost means that the cluster lacks the change that the old mark names. A log is then
@@ -92,7 +92,7 @@ func (lm *Manager) saveMark(d *logDir) (saved bool, err error) {
 // must follow Load.
 func (lm *Manager) HistoryMarks() (marks []schema.Position) {
 	for _, d := range lm.dirs {
-		marks = append(marks, d.history.atStart.Position)
+		marks = append(marks, d.history.markAtStart.Position)
 	}
 	return marks
 }
@@ -101,8 +101,8 @@ func (lm *Manager) HistoryMarks() (marks []schema.Position) {
 // changes had allocated the producer IDs below nextProducerID. It must follow Load.
 func (lm *Manager) LostHistory(im *metadata.Image) (nextProducerID ident.ProducerID, lost bool) {
 	for _, d := range lm.dirs {
-		if im.Lineage(d.history.atStart.Position) == metadata.Contradicts {
-			nextProducerID = max(nextProducerID, d.history.atStart.NextProducerID)
+		if im.Lineage(d.history.markAtStart.Position) == metadata.Contradicts {
+			nextProducerID = max(nextProducerID, d.history.markAtStart.NextProducerID)
 			lost = true
 		}
 	}

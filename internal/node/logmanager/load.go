@@ -72,7 +72,7 @@ func (lm *Manager) loadLog(d *logDir, batch *loadBatch, p *partition.Partition, 
 	if err == nil {
 		err = lm.openLog(d, p, clean)
 	}
-	if env.NoSpace(err) && d.shared.Failure() == nil {
+	if env.NoSpace(err) && d.handle.Failure() == nil {
 		lm.retryOnNoSpace(d, p.Name, err, func() { lm.loadLog(d, batch, p, false /* clean */) })
 		return
 	}

@@ -66,7 +66,7 @@ func (lm *Manager) locateAssigned(assigned ident.DirectoryID) (d *logDir, hasLog
 	for _, d := range lm.dirs {
 		if d.id == assigned {
 			d.partitionCount++
-			return d, false, d.shared.Failure()
+			return d, false, d.handle.Failure()
 		}
 	}
 	switch {
@@ -172,10 +172,11 @@ func (lm *Manager) removeLeftovers() {
 	}
 }
 
-// judgeLeftover decides whether to delete a log that the metadata does not assign to this broker. The
-// directory has a mark, which names the last metadata change on which its logs depend. It says nothing
-// about a log that the manifest does not list, which came from elsewhere. Only an Explained log, whose
-// topic was deleted or whose replica was moved, may be deleted. Any other is set aside for the operator.
+// judgeLeftover decides whether to delete a log that the metadata does not assign to this broker.
+// The directory has a mark, which names the last metadata change on which its logs depend. It says
+// nothing about a log that the manifest does not list, which came from elsewhere. Only an Explained
+// log, whose topic was deleted or whose replica was moved, or which has no records, may be deleted.
+// Any other is set aside for the operator.
 func (lm *Manager) judgeLeftover(d *logDir, found logdir.PartitionDir) replica.Cause {
 	id, listed := d.listed[found.Partition]
 	if !listed || (id != found.TopicID && !found.TopicID.IsZero()) {
@@ -183,9 +184,9 @@ func (lm *Manager) judgeLeftover(d *logDir, found logdir.PartitionDir) replica.C
 	}
 	// The log is explained if the metadata includes the marked change, because it then once had the
 	// assignment. If that is unknown, it is enough that this broker has seen the topic's deletion.
-	cause := replica.JudgeUnassigned(lm.atStart.image, d.history.atStart.Position, lm.atStart.deletedTopics[id])
+	cause := replica.JudgeUnassigned(lm.atStart.image, d.history.markAtStart.Position, lm.atStart.deletedTopics[id])
 	if cause != replica.Explained && !logdir.HasRecords(d.fs, found.Dir) {
-		return replica.Explained
+		return replica.Explained // there is nothing to keep
 	}
 	return cause
 }
@@ -203,7 +204,7 @@ func (lm *Manager) setAsideLeftover(d *logDir, found logdir.PartitionDir, cause 
 	tp := found.Partition
 	note := lm.noteFor(tp, found.TopicID, replica.Discard{Cause: cause})
 	if err := lm.setAsideDir(d.fs, found.Dir, note); err != nil {
-		d.history.unjudged.Add(1) // the mark does not advance while this count is positive
+		d.history.oldMarkHolds.Add(1)
 		return err
 	}
 	lm.removeLeftover(d, tp) // only the manifest entry is left

@@ -211,10 +211,10 @@ func (lm *Manager) Start(opt StartOptions) {
 	lm.broker.faulted = opt.Faulted
 	lm.atStart.deletedTopics = opt.DeletedTopics
 	for _, d := range lm.dirs {
-		d.shared.Faulted, d.shared.Tier = opt.Faulted, opt.Tier
+		d.handle.Faulted, d.handle.Tier = opt.Faulted, opt.Tier
 		// Each directory has a mark, which names the newest metadata change on which its logs
 		// depend. If the metadata contradicts it, the cluster has lost that change.
-		d.history.lost = opt.Image.Lineage(d.history.atStart.Position) == metadata.Contradicts
+		d.history.lost = opt.Image.Lineage(d.history.markAtStart.Position) == metadata.Contradicts
 	}
 	clear(lm.previousRun.takenMarkers)     // from now on, closeLogs writes the markers
 	lm.recordEpoch(opt.Controller.Epoch()) // the next start may claim it if this process is killed
@@ -243,12 +243,12 @@ func (lm *Manager) StartMaintenance() {
 // Stop ends the background tasks and closes the logs. epoch is stored in the clean shutdown
 // markers. It returns what has failed meanwhile; a directory that was offline before is no error.
 func (lm *Manager) Stop(epoch ident.BrokerEpoch) error {
-	online := slices.DeleteFunc(slices.Clone(lm.dirs), func(d *logDir) bool { return d.shared.Failure() != nil })
+	online := slices.DeleteFunc(slices.Clone(lm.dirs), func(d *logDir) bool { return d.handle.Failure() != nil })
 	lm.tasks.Stop()
 	failures := lm.closeLogs(epoch)
 	var errs []error
 	for _, d := range online {
-		if err := cmp.Or(d.shared.Failure(), failures[d.shared]); err != nil {
+		if err := cmp.Or(d.handle.Failure(), failures[d.handle]); err != nil {
 			errs = append(errs, fmt.Errorf("log directory %s was not closed cleanly: %w", d.path, err))
 		}
 	}
@@ -291,11 +291,11 @@ func (lm *Manager) closeLogs(epoch ident.BrokerEpoch) map[*partition.Directory]e
 		// A clean marker would hide a machine crash from the next start, although the transactional
 		// producers that may have lost records in it are not fenced yet.
 		isRecovering := d.lostPower() && !lm.CrashForgotten()
-		if dirty[d.shared] || d.shared.Failure() != nil || isRecovering {
+		if dirty[d.handle] || d.handle.Failure() != nil || isRecovering {
 			continue
 		}
 		if err := d.WriteCleanMarker(epoch); err != nil {
-			failures[d.shared] = fmt.Errorf("write the clean shutdown marker: %w", err)
+			failures[d.handle] = fmt.Errorf("write the clean shutdown marker: %w", err)
 		}
 	}
 	return failures

@@ -1,8 +1,6 @@
 package logmanager
 
 import (
-	"math"
-
 	"github.com/moldau/moldau/internal/kit/metric"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/store/filecache"
@@ -46,7 +44,7 @@ func (lm *Manager) WriteBlockingMetrics(w *metric.Writer) {
 			}
 		}
 		// The whole range counts, without an upper limit.
-		if cleanable, ok, err := p.CleanableRange(cleaner.Now, math.MaxInt64); ok && err == nil {
+		if cleanable, ok, err := p.CleanableRange(cleaner.Now, noOffsetLimit); ok && err == nil {
 			dirtyBytes += cleanable.DirtyBytes
 		}
 	}

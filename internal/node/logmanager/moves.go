@@ -59,7 +59,7 @@ func (lm *Manager) MoveReplica(p *partition.Partition, path string) errcode.Code
 		return errcode.UnknownTopicOrPartition
 	case p.Loading() || p.IsGone(): // gone: removed from this broker
 		return errcode.ReplicaNotAvailable
-	case !p.Online() || p.Corruption() != nil || lm.dirs[i].shared.Failure() != nil:
+	case !p.Online() || p.Corruption() != nil || lm.dirs[i].handle.Failure() != nil:
 		return errcode.KafkaStorageError
 	case len(logdir.FutureName(p.Name, ident.UUID{})) > logdir.FileNameMax:
 		return errcode.InvalidTopicException
@@ -79,7 +79,7 @@ func (m *moveQueue) enqueue(p *partition.Partition, to *logDir, now time.Time) {
 	defer m.mu.Unlock()
 	pending := m.mu.all[p]
 	switch {
-	case pending == nil && p.LogDir() == to.shared:
+	case pending == nil && p.LogDir() == to.handle:
 		return // it is there already
 	case pending != nil && pending.to == to:
 		return // it is on its way
@@ -117,7 +117,7 @@ func (m *moveQueue) futureReplicas(d *logDir) (list []FutureReplica) {
 	defer m.mu.Unlock()
 	for _, mv := range m.mu.all {
 		log := mv.partition.Log()
-		if mv.to != d || log == nil || mv.partition.LogDir() == d.shared {
+		if mv.to != d || log == nil || mv.partition.LogDir() == d.handle {
 			continue
 		}
 		f := FutureReplica{Partition: mv.partition.Name, Lag: int64(log.End() - log.Start())}
@@ -143,7 +143,7 @@ func (lm *Manager) runMoveLoop(ctx context.Context) {
 			}
 			continue
 		}
-		if m.partition.LogDir() == m.to.shared { // the move that this one replaced was cancelled in time
+		if m.partition.LogDir() == m.to.handle { // the move that this one replaced was cancelled in time
 			lm.moves.remove(m)
 			continue
 		}
@@ -291,7 +291,10 @@ func (lm *Manager) catchUpFutureLog(ctx context.Context, m *move, future *commit
 		}
 		pause := time.Second // wait for disk space
 		if err == nil {
-			if now := lm.env.Clock.Now(); now.Sub(rateReadAt) >= time.Second { // each read may log an invalid config
+			// liveConfig logs an error at each call while a dynamic config is invalid, so it is
+			// called only once a second.
+			now := lm.env.Clock.Now()
+			if now.Sub(rateReadAt) >= time.Second {
 				bytesPerSecond = max(lm.broker.liveConfig().MoveBytesPerSecond, 1)
 				rateReadAt = now
 			}
@@ -333,7 +336,7 @@ func (lm *Manager) promoteFutureLog(m *move, from *logDir, future *commitlog.Log
 			err = lm.prepareDestination(m.to, p, old)
 		}
 		if err == nil {
-			err = from.shared.Failure()
+			err = from.handle.Failure()
 		}
 		return err
 	}
@@ -355,7 +358,7 @@ func (lm *Manager) promoteFutureLog(m *move, from *logDir, future *commitlog.Log
 		return lm.openFutureLog(m.to, p, m.to.PartitionDir(p.Name), true /* clean */)
 	}
 	// Move calls prepare and then finish, with appends blocked.
-	err := p.Move(m.to.shared, prepare, finish)
+	err := p.Move(m.to.handle, prepare, finish)
 	close(replaced)
 	// p takes over the checkpoint entries in the destination, or they are obsolete after a failure.
 	lm.claimCheckpoints(m.to, p, err == nil /* hasLog */)
@@ -420,11 +423,15 @@ func (lm *Manager) prepareDestination(d *logDir, p *partition.Partition, log *co
 	offsets[logStarts] = log.Start()
 	offsets[highWatermarks] = p.HighWatermark()
 	offsets[recoveryPoints] = log.End()
-	d.unclaimed[p.Name] = offsets // so that concurrent checkpoint writes keep the entries
+	// p is not in d yet. Every write of d's checkpoints, also a concurrent one, includes the
+	// entries in unclaimed until a partition takes them over.
+	d.unclaimed[p.Name] = offsets
 	for c, o := range offsets {
 		if o < 0 {
 			continue
 		}
+		// This adds p's entry from unclaimed. The other partitions keep the offsets that the file
+		// has.
 		err := d.writeCheckpointLocked(checkpointKind(c), lm.partitions.All(), checkpointKind.savedOffsetLocked)
 		if err != nil {
 			return err

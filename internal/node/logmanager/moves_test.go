@@ -24,7 +24,7 @@ func TestCheckpointsFollowAMove(t *testing.T) {
 	if to == from {
 		to = h.dirs[1]
 	}
-	if err := h.executeMove(t.Context(), &move{partition: p, to: to}); err != nil || p.LogDir() != to.shared {
+	if err := h.executeMove(t.Context(), &move{partition: p, to: to}); err != nil || p.LogDir() != to.handle {
 		t.Fatalf("the partition is in %s after the move: %v", p.LogDir().Path, err)
 	}
 	for _, when := range []string{"at once", "after the next checkpoints"} {

@@ -29,7 +29,7 @@ func (u *Update) ReplacePartition(old *partition.Partition) *partition.Partition
 	lm := u.lm
 	from := lm.dirOf(old.LogDir())
 	to := from
-	if from == nil || from.shared.Failure() != nil {
+	if from == nil || from.handle.Failure() != nil {
 		to = lm.leastLoadedDir()
 		if to == nil {
 			return nil
@@ -37,7 +37,7 @@ func (u *Update) ReplacePartition(old *partition.Partition) *partition.Partition
 		to.partitionCount++
 	}
 	oldLog := old.MarkGone() // stops the partition for good; nil if its log is not open
-	p := partition.New(old.Name, old.ID, to.shared, to.flusher, old.Stats(), old.Settings())
+	p := partition.New(old.Name, old.ID, to.handle, to.flusher, old.Stats(), old.Settings())
 	lm.partitions.Remove(old.ID, old.Name.Partition)
 	lm.partitions.Add(p)
 	// The directory's workers run the jobs of one partition in order.
@@ -53,7 +53,7 @@ func (u *Update) ReplacePartition(old *partition.Partition) *partition.Partition
 // leastLoadedDir returns the online directory with the fewest partitions, or nil.
 func (lm *Manager) leastLoadedDir() (least *logDir) {
 	for _, d := range lm.dirs {
-		if d.shared.Failure() != nil {
+		if d.handle.Failure() != nil {
 			continue
 		}
 		if least == nil || d.partitionCount < least.partitionCount {
@@ -69,7 +69,7 @@ func (lm *Manager) startEmptyLog(d *logDir, p *partition.Partition) {
 		return // its deletion removes the files
 	}
 	if err := d.CheckPresent(); err != nil { // the volume may have been unmounted or emptied
-		d.shared.Fail(err) // the next repair uses another directory
+		d.handle.Fail(err) // the next repair uses another directory
 		lm.wakeMonitor()
 		return
 	}
@@ -123,7 +123,9 @@ func (lm *Manager) setAsideSuperseded(tp moldau.TopicPartition, id ident.TopicID
 					"partition", tp.String(), "directory", d.path, "error", err)
 			}
 			if p := lm.partitions.Get(id, tp.Partition); p != nil && lm.broker.faulted != nil {
-				lm.broker.faulted(p) // so that the copy is removed in time
+				// p itself may be healthy. The report makes the repair of replicas watch it, and
+				// call ReleaseDamagedCopies once it is in sync.
+				lm.broker.faulted(p)
 			}
 		})
 	}
@@ -196,8 +198,8 @@ func (lm *Manager) HasDamagedCopy(p *partition.Partition) bool {
 }
 
 // ReleaseDamagedCopies disposes of the logs that p has replaced, in the background. p must be in
-// sync. A log that has records which p lacks without an explanation becomes a stray directory,
-// which is kept for the operator.
+// sync. A log that has records which p lacks, and which may have been committed, becomes a stray
+// directory, which is kept for the operator.
 func (lm *Manager) ReleaseDamagedCopies(p *partition.Partition) {
 	log := p.Log()
 	if log == nil {
@@ -214,8 +216,10 @@ func (lm *Manager) ReleaseDamagedCopies(p *partition.Partition) {
 			if err != nil {
 				end = 0 // nothing can be read from it
 			}
-			local := p.Local(log)                 // the state of the replica that JudgeReplaced needs
-			local.Unverified = c.dir.history.lost // the copy is from metadata that the cluster has lost
+			local := p.Local(log)
+			// If the cluster has lost the metadata under which the directory's logs were written,
+			// the copy's leader epochs do not prove that its records were rightly removed.
+			local.Unverified = c.dir.history.lost
 			lm.disposeDamaged(c, lm.noteFor(p.Name, p.ID, replica.JudgeReplaced(log, epoch, end, local)))
 		})
 	}
@@ -240,15 +244,15 @@ func (lm *Manager) removeUnhostedDamagedCopies() {
 		}
 		for _, c := range lm.damaged.take(id) {
 			isDeleted := lm.atStart.deletedTopics[id.topic]
-			// The copy may be deleted if the metadata accounts for its removal. history.atStart is
-			// the newest metadata change on which the directory's logs depended at startup.
-			cause := replica.JudgeUnassigned(lm.atStart.image, c.dir.history.atStart.Position, isDeleted)
+			// The copy may be deleted if the metadata accounts for its removal. history.markAtStart
+			// is the newest metadata change on which the directory's logs depended at startup.
+			cause := replica.JudgeUnassigned(lm.atStart.image, c.dir.history.markAtStart.Position, isDeleted)
 			note := lm.noteFor(c.partition, id.topic, replica.Discard{Cause: cause})
 			// Until the copy is gone, the directory must remember on which metadata it depended.
-			c.dir.history.unjudged.Add(1)
+			c.dir.history.oldMarkHolds.Add(1)
 			c.dir.submit(c.partition, func() {
 				if lm.disposeDamaged(c, note) {
-					c.dir.history.unjudged.Add(-1)
+					c.dir.history.oldMarkHolds.Add(-1)
 				}
 			})
 		}
@@ -284,7 +288,7 @@ func (lm *Manager) disposeDamaged(c damagedCopy, note logdir.StrayNote) bool {
 	} else {
 		err = lm.setAsideDir(c.dir.fs, c.path, note)
 	}
-	if err != nil && c.dir.shared.Failure() == nil {
+	if err != nil && c.dir.handle.Failure() == nil {
 		lm.logger.Error("failed to remove damaged copy of a log; the next startup retries",
 			"directory", c.path, "error", err)
 	}

@@ -56,8 +56,8 @@ type scrubber struct {
 
 	pending  int64 // bytes read since the last sleep
 	lastSave time.Time
-	// findingsChanged makes the round save after its current segment. The recheck at startup does not
-	// save, which would drop the segments that it has not reached.
+	// findingsChanged makes the round save after its current segment. The recheck at startup does
+	// not save, which would drop the segments that it has not reached.
 	findingsChanged bool
 }
 
@@ -107,7 +107,7 @@ func (s *scrubber) run(ctx context.Context) {
 // partitionsFrom returns the directory's partitions at or after from, in order.
 func (s *scrubber) partitionsFrom(from scrubPosition) []*partition.Partition {
 	all := slices.DeleteFunc(s.lm.partitions.All(), func(p *partition.Partition) bool {
-		return p.LogDir() != s.dir.shared || scrubPosition{partition: p.Name, base: from.base}.compare(from) < 0
+		return p.LogDir() != s.dir.handle || scrubPosition{partition: p.Name, base: from.base}.compare(from) < 0
 	})
 	slices.SortFunc(all, func(a, b *partition.Partition) int {
 		return scrubPosition{partition: a.Name, base: 0}.compare(scrubPosition{partition: b.Name, base: 0})

@@ -34,8 +34,8 @@ func TestScrubIsThrottled(t *testing.T) {
 	}
 }
 
-// A restart during the recheck of the known corrupt segments loses neither the position of the round
-// nor the segments that are still to be rechecked.
+// A restart during the recheck of the known corrupt segments loses neither the position of the
+// round nor the segments that are still to be rechecked.
 func TestScrubRecheckKeepsSavedState(t *testing.T) {
 	disk := memfs.New()
 	h := newHarness(t, disk, "/data")

@@ -78,7 +78,7 @@ func (t *syncedTopics) forgetLocked(id ident.TopicID) {
 // isListedLocked reports whether any online directory lists the topic. Failed directories are
 // ignored, because their partitions acknowledge no more writes.
 func (t *syncedTopics) isListedLocked(id ident.TopicID) bool {
-	return slices.ContainsFunc(t.dirs, func(d *logDir) bool { return t.mu.listed[d][id] && d.shared.Failure() == nil })
+	return slices.ContainsFunc(t.dirs, func(d *logDir) bool { return t.mu.listed[d][id] && d.handle.Failure() == nil })
 }
 
 // finishRecovery allows the topics that existed at the start to be listed.
@@ -95,9 +95,10 @@ func (t *syncedTopics) saveLocked() {
 	for _, d := range t.dirs {
 		old := t.mu.listed[d]
 		// The absence of the file tells recovery that the directory was restored, imported or
-		// repaired.
+		// repaired. Recovery asks that after a possible power loss, and another crash would repeat
+		// it, so the file is not created until it has finished.
 		mustStayAbsent := old == nil && d.lostPower() && t.mu.recovering != nil
-		if d.shared.Failure() != nil || mustStayAbsent {
+		if d.handle.Failure() != nil || mustStayAbsent {
 			continue
 		}
 		next := t.flushUnlistedLocked(old)

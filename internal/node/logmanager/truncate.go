@@ -66,9 +66,9 @@ func (lm *Manager) checkpointAndTruncate(partitions []*partition.Partition) (ok 
 	ok = lm.setAsideTails(partitions)
 	for _, p := range partitions {
 		// Truncates means that the recovery point may be at most r.Floor, Committed that records
-		// below the high watermark are removed, and Restarts that the log start offset may move in
-		// either direction. A request without Truncates only asks for the log start offset to be
-		// saved.
+		// below the high watermark are removed, and Restarts that the log is replaced with an empty
+		// one, whose start offset may be lower or higher. A request without Truncates only asks for
+		// the log start offset to be saved.
 		r := p.CheckpointRequest()
 		restarts = restarts || r.Restarts
 		needed[recoveryPoints] = needed[recoveryPoints] || r.Truncates
@@ -94,7 +94,9 @@ func (lm *Manager) checkpointAndTruncate(partitions []*partition.Partition) (ok 
 		}
 	})
 	if restarts {
-		lm.checkpoint(logStarts) // so that recovery detects a missing first segment again
+		// The first write has left out the log start offsets of the logs that were replaced.
+		// Recovery needs them to detect a missing first segment.
+		lm.checkpoint(logStarts)
 	}
 	return ok
 }

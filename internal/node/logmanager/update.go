@@ -42,14 +42,13 @@ func (u *Update) AddPartition(tp moldau.TopicPartition, id ident.TopicID, assign
 ) *partition.Partition {
 	lm := u.lm
 	dir, hasLog, err := lm.locatePartition(tp, id, assigned)
-	// A partition without a directory gets placeholders. shared is the state of a log directory
-	// that its partitions share.
-	shared := partition.NewDirectory("")
+	// A partition without a directory gets placeholders.
+	handle := partition.NewDirectory("")
 	flusher := lm.dirs[0].flusher
 	if dir != nil {
-		shared, flusher = dir.shared, dir.flusher
+		handle, flusher = dir.handle, dir.flusher
 	}
-	p := partition.New(tp, id, shared, flusher, stats, settings)
+	p := partition.New(tp, id, handle, flusher, stats, settings)
 	if dir != nil {
 		lm.claimCheckpoints(dir, p, hasLog) // gives p its offsets from the checkpoint files
 	}
@@ -122,13 +121,16 @@ func (u *Update) Commit() {
 		lm.removeLeftovers() // the logs that the metadata does not assign to this broker
 		for _, d := range lm.dirs {
 			lm.dropUnclaimedCheckpoints(d)
-			lm.pruneManifest(d)        // drops the partitions that are neither in the metadata nor on disk
-			lm.shrinkStartupMaps(d)    // frees the lists of partitions that were read at startup
-			lm.finishLoad(d)           // d counts as loaded once the loads that were started above have ended
-			d.history.unjudged.Add(-1) // the cleanup above no longer needs the directory's old mark
+			lm.pruneManifest(d)     // drops the partitions that are neither in the metadata nor on disk
+			lm.shrinkStartupMaps(d) // frees the lists of partitions that were read at startup
+			lm.finishLoad(d)        // d counts as loaded once the loads that were started above have ended
+			// The directory's mark names the newest metadata change on which its logs depend. The
+			// cleanup above has used the previous run's mark to decide which logs may be deleted,
+			// so its hold on that mark ends.
+			d.history.oldMarkHolds.Add(-1)
 		}
 	})
-	// A directory's mark names the newest metadata change on which its logs depend, so that the
-	// next startup can tell whether the cluster has lost it. The marks are saved in the background.
+	// The new marks are saved in the background, so that the next startup can tell whether the
+	// cluster has lost this metadata change.
 	lm.scheduleMarks()
 }

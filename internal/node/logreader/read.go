@@ -80,7 +80,7 @@ func (f *Fetch) ReadRequest(at Position) partition.ReadRequest {
 		MaxBytes:         min(max(at.MaxBytes, 0), room),
 		MinOneBatch:      f.bytes == 0,
 		Committed:        f.ReadCommitted,
-		FromFollower:     f.AnyReplica,
+		AnyReplica:       f.AnyReplica,
 	}
 }
 

@@ -80,7 +80,9 @@ func (f *Fetch) readRemote(r *Result, p *partition.Partition, req partition.Read
 				"partition", p.Name.String(), "error", err)
 		}
 		*r = ErrorResult(errcode.KafkaStorageError)
-		r.Remote = &tiers // so that the error is not urgent
+		// With Remote set, this error does not complete the fetch at once, because the client would
+		// retry immediately. The fetch waits, but no longer than remote.fetch.max.wait.ms.
+		r.Remote = &tiers
 		if f.remote.deadline.Before(f.Deadline) {
 			f.Deadline = f.remote.deadline
 		}

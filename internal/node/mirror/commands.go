@@ -174,6 +174,8 @@ func (t *task) serveFailover(ctx context.Context, c mirrorctl.Command) mirrorctl
 	if err := t.operate(urgent, func(ctx context.Context) error { return t.failover(ctx, c) }); err != nil {
 		return failure(err)
 	}
+	// The snapshot is the set of offsets to which a consistent failover truncates the topics. Only
+	// now does its description say whether the failover has used it, and with success.
 	before.Snapshot = t.describeSnapshot()
 	im := t.opt.Image()
 	for i, described := range before.Topics {

@@ -74,6 +74,8 @@ func (t *task) raiseEpoch(ctx context.Context) (int64, error) {
 	}
 	// The metadata offset is also above the epochs of a deleted mirror that had the same name.
 	next := max(mirror.TaskEpoch+1, int64(im.Offset()))
+	// The tasks run on the leader of their state topic. That topic's ID and leader epoch let the
+	// controller reject a broker that no longer leads it.
 	err := t.opt.Change(ctx, &wire.MirrorChange{
 		Op:          wire.RaiseTaskEpoch,
 		Mirror:      t.mirror.Name,

@@ -44,6 +44,8 @@ func (t *task) failover(ctx context.Context, command mirrorctl.Command) error {
 	if err != nil {
 		return err
 	}
+	// A planned promotion, which first copies everything from the source, also passes through the
+	// state promoting. Its topics are left alone.
 	isOrdinaryPromotion := func(topic *metadata.Topic) bool { return !topic.Mirror.Failover }
 	return t.finishFailover(ctx, slices.DeleteFunc(finishing, isOrdinaryPromotion), command.Inconsistent)
 }

@@ -1,7 +1,8 @@
 // Package mirror runs one task for each mirror of the cluster. A mirror copies topics from another
 // cluster, the source. Its task creates the source's topics and partitions here, copies their
 // configs and the offsets of their groups, and carries out the commands of an operator. The
-// partitions' leaders copy the records, in package mirrorfetcher.
+// partitions' leaders copy the records, in package mirrorfetcher. The copied topics are read-only
+// until a promotion, or a failover if the source is lost, makes them writable.
 //
 // The leader of mirrortask.StateTopic runs all tasks. A task is a Kafka client of both clusters. It does one
 // thing at a time, and each step can be repeated, so that another broker can take over at any point.
@@ -90,7 +91,7 @@ type assignment struct {
 	stateTopic ident.TopicID
 	epoch      ident.LeaderEpoch // of the state topic; between epochs, another broker may have written it
 	mirror     string
-	mask       int64 // the mirror's random ProducerMask, which tells mirrors of one name apart
+	mask       int64 // a random number of the mirror, which tells mirrors of one name apart
 }
 
 func (m *Manager) assignments(im *metadata.Image) (assigned []assignment) {
@@ -159,7 +160,7 @@ func (m *Manager) start(ctx context.Context, a assignment, mirror *schema.Mirror
 	t, err := newTask(ctx, &m.opt, a, mirror)
 	if err != nil {
 		m.opt.Logger.Error("the task of a mirror cannot start", "mirror", mirror.Name, "error", err)
-		return func() {}
+		return func() {} // no retry: only an invalid pattern fails, and the patterns never change
 	}
 	m.mu.Lock()
 	m.mu.tasks[mirror.Name] = t
@@ -178,8 +179,9 @@ func (m *Manager) tasks() map[string]*task {
 	return maps.Clone(m.mu.tasks)
 }
 
-// Warnings describes what the tasks on this broker cannot copy, missing snapshots, and late activity in
-// their sources.
+// Warnings describes what the tasks on this broker cannot copy, and the clients that still use a
+// source after a promotion. A task's keeper adds a warning if it cannot get a snapshot, which is a
+// set of the source's offsets to which a failover can return consistently.
 func (m *Manager) Warnings() (warnings []string) {
 	tasks := m.tasks()
 	for _, name := range slices.Sorted(maps.Keys(tasks)) {

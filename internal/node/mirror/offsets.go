@@ -40,8 +40,9 @@ const (
 	exactCopy
 )
 
-// syncOffsets is the periodic copy of the offsets. It asks the controller for the metadata, because a broker
-// that is cut off from it may have missed a failover, and coordinators of earlier builds do not fence it.
+// syncOffsets is the periodic copy of the offsets. It asks the controller for the metadata, because
+// a broker that is cut off from it may have missed a failover. Current brokers reject the commits
+// of such an outdated task, but group coordinators of earlier builds accept them.
 func (t *task) syncOffsets(ctx context.Context, source *sourceCluster, groups map[string]mirrortask.Group) error {
 	copies := t.readCopies(ctx)
 	im, err := t.opt.CurrentImage(ctx)
@@ -77,7 +78,8 @@ func (t *task) copyOffsets(
 	}
 	names := slices.Sorted(maps.Keys(groups))
 	local := groupReader{client: t.local, cluster: "this cluster"}
-	local.list(ctx, func(name string) bool { return groups[name].Positions != nil }, names)
+	isCopied := func(name string) bool { return groups[name].Positions != nil }
+	local.list(ctx, isCopied, names /* expected */) // a group that does not exist here yet is listed as empty
 	local.readPositions(ctx, false /* requireStable */)
 	errs := make([]error, len(names))
 	records := make([][]*kgo.Record, len(names))
@@ -85,8 +87,8 @@ func (t *task) copyOffsets(
 	var writers sync.WaitGroup
 	slots := make(chan struct{}, concurrentGroups)
 	for i, name := range names {
-		current, ok := local.groups[name]
-		copied := t.state.copied[name] // a position is written only if the source's differs from these
+		current, isKnown := local.groups[name] // if not, local.errs says why
+		copied := t.state.copied[name]         // a position is written only if the source's differs from these
 		if kind == exactCopy {
 			copied = current.Positions
 		}
@@ -96,7 +98,7 @@ func (t *task) copyOffsets(
 		if isInUse && kind != periodicCopy {
 			errs[i] = fmt.Errorf("the group %q has members here, and other offsets in the source: stop them", name)
 		}
-		if !ok || isInUse {
+		if !isKnown || isInUse {
 			continue
 		}
 		slots <- struct{}{}

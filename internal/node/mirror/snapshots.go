@@ -122,7 +122,7 @@ func (t *task) describeSnapshot() (r mirrorctl.SnapshotReport) {
 	_, isInUse := failover.Age(im, t.mirror.Name, t.opt.Env.ClusterClock().Now())
 	if last := im.MirrorSnapshot(t.mirror.Name); (isInUse || r.FailedOver) && !last.Provisional {
 		r.TakenAt = time.UnixMilli(last.TakenMs).UTC()
-		r.Damage = last.Damage
+		r.Damage = last.Damage // why the failover to it was not consistent after all, or ""
 	}
 	if err := t.keeper.Problem(); err != nil && !r.FailedOver {
 		r.Problem = messages(err)[0]

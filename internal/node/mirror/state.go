@@ -20,14 +20,18 @@ import (
 // keeps in the compacted topic mirrortask.StateTopic.
 type state struct {
 	copied map[string]mirrortask.Positions // by group: the positions that were last copied
-	// finalEnds holds the local end offsets of topics at their latest attempt to become writable.
+	// finalEnds holds, by topic and partition, where the copied records ended when a promotion or a
+	// failover last tried to make the read-only copy writable. Records beyond that in the source
+	// show that a producer still writes there.
 	finalEnds map[string][]moldau.Offset
 }
 
 // stateKey is the JSON key of a record. With a group, the value is the group's copied positions in the
 // topic, by partition. Without, it is the topic's final end offsets.
 type stateKey struct {
-	Mirror int64   `json:"mirror"` // its random ProducerMask serves as an ID; a name can be reused
+	// Mirror is the random number with which the mirror masks the producer IDs that it copies. It
+	// serves as an ID, because a name can be reused.
+	Mirror int64   `json:"mirror"`
 	Topic  string  `json:"topic"`
 	Group  *string `json:"group,omitempty"`
 }

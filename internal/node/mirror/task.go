@@ -30,15 +30,17 @@ type task struct {
 	logger         *slog.Logger
 	mirror         *schema.Mirror
 	topics, groups mirrortask.Filter
-	assignment     assignment
+	assignment     assignment // the leadership of the state topic under which this broker runs the task
 	background     *env.Tasks
 	keeper         *snapshot.Keeper // commits the offsets to which a failover can return
 
 	// turn is a lock: it holds a value while an operation runs. Only that operation uses state.
 	turn  chan struct{}
-	state *state      // nil until it is loaded
-	epoch *taskEpoch  // nil until the first has begun
-	local *kgo.Client // the client of this cluster in that epoch
+	state *state // nil until it is loaded
+	// epoch fences the task's writes: the brokers reject those of an earlier one. It is nil until
+	// the first has begun.
+	epoch *taskEpoch
+	local *kgo.Client // the client of this cluster, whose client ID carries the epoch
 
 	mu struct {
 		sync.Mutex
@@ -266,7 +268,8 @@ func (t *task) sync(ctx context.Context) error {
 		source, err = t.connect(ctx)
 	}
 	if err != nil {
-		isDone := len(t.topicsIn(schema.Mirroring)) == 0 && len(t.state.finalEnds) > 0
+		hasPromoted := len(t.state.finalEnds) > 0 // saved for each topic that is made writable
+		isDone := hasPromoted && len(t.topicsIn(schema.Mirroring)) == 0
 		if isDone { // the source may have been shut down
 			return unfinished
 		}
@@ -293,6 +296,7 @@ func (t *task) finishInterrupted(ctx context.Context) error {
 		}
 	}
 	undoErr := t.setState(ctx, abandoned, schema.Mirroring)
+	// Only an operator may accept a failover whose groups cannot get consistent offsets.
 	return errors.Join(undoErr, t.finishFailover(ctx, failedOver, false /* acceptsDamage */))
 }
 

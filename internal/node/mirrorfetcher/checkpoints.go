@@ -19,9 +19,9 @@ const (
 )
 
 // storeCheckpoints keeps the checkpoints of compacted partitions in the metadata current, until ctx
-// is done. A checkpoint is a time at which the local copy lacked no tombstone of the source
-// cluster. From it, a new leader learns whether the source may have removed tombstones that were
-// never copied.
+// is done. A checkpoint is a time at which the local copy, up to the offset End, lacked no
+// tombstone of the source cluster. It holds only for a replica whose log reaches End. From it, a
+// new leader learns whether the source may have removed tombstones that were never copied.
 func (s *source) storeCheckpoints(ctx context.Context) {
 	for env.Sleep(ctx, s.Env.Clock, checkpointInterval) == nil {
 		due := s.dueCheckpoints()
@@ -55,6 +55,7 @@ func (s *source) dueCheckpoints() (due []wire.MirrorCheckpoint) {
 }
 
 // storedCheckpoint returns the checkpoint in the metadata, or else the time at which copying began.
+// End is then 0, which every log reaches.
 func storedCheckpoint(settings *partition.Settings, index int32) mirror.Checkpoint {
 	p := settings.Mirror.Partitions[index]
 	if p.CheckpointMs < settings.Mirror.ChangedMs {

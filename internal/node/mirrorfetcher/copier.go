@@ -24,15 +24,15 @@ var noRoute = route{leader: -1, epoch: ident.NoEpoch}
 
 // copier is the state of copying one partition in one local leader epoch.
 type copier struct {
-	part  *partition.Partition
-	epoch ident.LeaderEpoch
+	part       *partition.Partition
+	localEpoch ident.LeaderEpoch
 
 	// claim is held by the goroutine that fetches the partition, from the request until the append,
 	// and guards the fields up to mu. It is taken only with TryLock.
-	claim   sync.Mutex
-	decider *mirror.Copier // decides what to fetch and append; nil before the first fetch
-	log     localLog
-	using   route // of the current or last fetch
+	claim      sync.Mutex
+	decider    *mirror.Copier // decides what to fetch and append; nil before the first fetch
+	log        localLog
+	fetchRoute route // of the current or last fetch
 	// checkedEpoch is the source's last leader epoch in which it is known to have had the local
 	// records.
 	checkedEpoch ident.LeaderEpoch
@@ -61,7 +61,7 @@ type progress struct {
 
 // newCopier returns a copier that continues the progress of previous, which may be nil.
 func newCopier(p *partition.Partition, epoch ident.LeaderEpoch, previous *copier) *copier {
-	c := &copier{part: p, epoch: epoch, using: noRoute, checkedEpoch: ident.NoEpoch}
+	c := &copier{part: p, localEpoch: epoch, fetchRoute: noRoute, checkedEpoch: ident.NoEpoch}
 	c.mu.route = noRoute
 	c.mu.progress.sourceEnd = -1
 	if previous != nil {
@@ -74,7 +74,7 @@ func newCopier(p *partition.Partition, epoch ident.LeaderEpoch, previous *copier
 // isActive reports whether the metadata wants the partition copied.
 func (c *copier) isActive() bool {
 	state := c.part.Settings().Mirror
-	return state.Copies() && state.StopReason(c.part.Name.Partition) == "" && c.part.Epoch() == c.epoch
+	return state.Copies() && state.StopReason(c.part.Name.Partition) == "" && c.part.Epoch() == c.localEpoch
 }
 
 func (c *copier) progress() progress {
@@ -121,11 +121,12 @@ func (c *copier) stopError() *mirror.StopError {
 }
 
 // prepare gets the copier ready for a fetch from the leader in r. The caller holds c.claim.
-// producerMask is XORed with the copied producer IDs.
+// producerMask is the mirror's random number. It is XORed with the copied producer IDs, so that
+// they differ from those of local producers.
 func (c *copier) prepare(r route, producerMask int64, now time.Time) error {
 	// Fetch even with a full disk: the response has the source's log start offset, which may free
 	// space.
-	if err := c.part.CheckMirrorAppend(c.epoch); err != nil && !errors.Is(err, commitlog.ErrNoSpace) {
+	if err := c.part.CheckMirrorAppend(c.localEpoch); err != nil && !errors.Is(err, commitlog.ErrNoSpace) {
 		return err
 	}
 	c.log = localLog{Log: c.part.Log(), part: c.part}
@@ -142,7 +143,7 @@ func (c *copier) prepare(r route, producerMask int64, now time.Time) error {
 		// latest that is known: from the start of copying, the metadata or the previous copier.
 		checkpoint := mirror.LatestCheckpoint(c.log, mirror.Checkpoint{At: began}, stored, inherited.checkpoint)
 		c.decider = &mirror.Copier{
-			Epoch:        c.epoch,
+			Epoch:        c.localEpoch,
 			ProducerMask: producerMask,
 			Lag:          mirror.InitialLag(c.log, began, now),
 			Checkpoint:   checkpoint,
@@ -154,9 +155,9 @@ func (c *copier) prepare(r route, producerMask int64, now time.Time) error {
 		c.checkedEpoch = settings.Mirror.Partitions[c.part.Name.Partition].NextSourceEpoch - 1
 	}
 	c.decider.DeleteRetention = deleteRetention(settings)
-	if r != c.using {
+	if r != c.fetchRoute {
 		c.decider.Distrust() // the next fetch compares the last copied batch with the source's
-		c.using = r
+		c.fetchRoute = r
 	}
 	return nil
 }
@@ -164,7 +165,7 @@ func (c *copier) prepare(r route, producerMask int64, now time.Time) error {
 // followStart advances the log start offset towards that of the source. LimitMirroredStart holds it
 // back for records that groups may need after a failover.
 func (c *copier) followStart(source moldau.Offset) error {
-	return c.part.FollowSourceStart(c.epoch, c.part.LimitMirroredStart(source))
+	return c.part.FollowSourceStart(c.localEpoch, c.part.LimitMirroredStart(source))
 }
 
 // succeed notes that a claimed copier has handled a response.

@@ -42,8 +42,8 @@ var (
 
 // fetcher copies the partitions that one broker of the source cluster leads. Each partition has a
 // copier, which holds its state. A fetcher claims (locks) the copiers for one round. A copier's
-// route is the partition's topic ID, leader and leader epoch in the source, and its decider chooses
-// what to fetch and append.
+// route is the partition's topic ID, leader and leader epoch in the source, and its fetchRoute is
+// the one that the current round uses. Its decider chooses what to fetch and append.
 type fetcher struct {
 	*source
 	conn    *connection
@@ -51,7 +51,8 @@ type fetcher struct {
 	session session
 	wake    env.Signal // the routes have changed
 	current atomic.Pointer[round]
-	// nextGapCheck is when findFinalGaps may ask the source again.
+	// nextGapCheck is when the source may be asked again whether compaction has removed the last
+	// batches of its logs.
 	nextGapCheck time.Time
 }
 
@@ -93,7 +94,8 @@ func (f *fetcher) interruptIfStale() {
 // fills a response in the order of the request.
 func (f *fetcher) claim() (claimed []*copier, wait time.Duration) {
 	wait = backoffMax
-	now, clusterNow := f.Env.Clock.Now(), f.Env.ClusterClock().Now()
+	now := f.Env.Clock.Now()
+	clusterNow := f.Env.ClusterClock().Now() // the time on which the nodes agree
 	for _, c := range *f.copiers.Load() {
 		r := c.route()
 		if r.leader != f.broker || !c.isActive() {
@@ -104,6 +106,7 @@ func (f *fetcher) claim() (claimed []*copier, wait time.Duration) {
 			continue
 		}
 		if !now.Before(c.retryAt) {
+			// The mask is XORed with the copied producer IDs, to keep them apart from local ones.
 			err := c.prepare(r, f.mirror.ProducerMask, clusterNow)
 			if err == nil {
 				claimed = append(claimed, c)
@@ -209,7 +212,7 @@ func byTopic(copiers []*copier) (groups [][]*copier) {
 func (f *fetcher) checkEpochs(ctx context.Context, copiers []*copier) (checked []*copier) {
 	var unchecked []*copier
 	for _, c := range copiers {
-		if c.checkedEpoch == ident.NoEpoch || c.checkedEpoch >= c.using.epoch {
+		if c.checkedEpoch == ident.NoEpoch || c.checkedEpoch >= c.fetchRoute.epoch {
 			checked = append(checked, c)
 		} else {
 			unchecked = append(unchecked, c)
@@ -222,7 +225,7 @@ func (f *fetcher) checkEpochs(ctx context.Context, copiers []*copier) (checked [
 		for _, c := range group {
 			t.Partitions = append(t.Partitions, kmsg.OffsetForLeaderEpochRequestTopicPartition{
 				Partition:          c.part.Name.Partition,
-				CurrentLeaderEpoch: int32(c.using.epoch),
+				CurrentLeaderEpoch: int32(c.fetchRoute.epoch),
 				LeaderEpoch:        int32(c.checkedEpoch),
 			})
 		}
@@ -240,7 +243,7 @@ func (f *fetcher) checkEpochs(ctx context.Context, copiers []*copier) (checked [
 					f.fail(c, err)
 					continue
 				}
-				c.checkedEpoch = c.using.epoch
+				c.checkedEpoch = c.fetchRoute.epoch
 				checked = append(checked, c)
 			}
 		}
@@ -251,7 +254,7 @@ func (f *fetcher) checkEpochs(ctx context.Context, copiers []*copier) (checked [
 func positionsOf(copiers []*copier) []position {
 	positions := make([]position, len(copiers))
 	for i, c := range copiers {
-		positions[i] = position{name: c.part.Name, route: c.using, offset: c.decider.FetchOffset(c.log)}
+		positions[i] = position{name: c.part.Name, route: c.fetchRoute, offset: c.decider.FetchOffset(c.log)}
 	}
 	return positions
 }
@@ -301,7 +304,11 @@ func (f *fetcher) fetch(ctx context.Context, copiers []*copier) (outOfRange []*c
 			c.part.Writable() // starts to create its files, so that all partitions share the syncs
 		}
 	}
+	// A final gap means that compaction has removed the last batches of the source's log. The
+	// response is then empty, like a full or throttled one, so it takes more requests to tell.
 	finalGaps := f.findFinalGaps(ctx, copiers)
+	// The copies follow the source's log start offsets. That of a tiered topic is part of the
+	// metadata, so the partition returns it as an error, and all are committed together below.
 	var starts []metadata.RemoteLogChange
 	for _, c := range copiers {
 		p := f.session.result(c.part.Name)
@@ -352,12 +359,14 @@ func (f *fetcher) handleRecords(
 	if !c.decider.IsVerified() { // the response was full before it reached the batch to compare
 		return nil
 	}
-	c.checkedEpoch = c.using.epoch
-	if a.HasGap { // first, so that no status shows the records without the gap
+	c.checkedEpoch = c.fetchRoute.epoch
+	// The source has removed the records at some of these offsets. That is noted first, so that no
+	// status shows the records without the gap.
+	if a.HasGap {
 		c.noteGap(now)
 	}
 	if len(a.Runs) > 0 {
-		if err := c.part.CheckMirrorAppend(c.epoch); err != nil {
+		if err := c.part.CheckMirrorAppend(c.localEpoch); err != nil {
 			return cmp.Or(c.followStart(a.LogStart), err) // nothing else frees space on a full disk
 		}
 		if err := f.append(ctx, c, a); err != nil {
@@ -384,8 +393,8 @@ func (f *fetcher) append(ctx context.Context, c *copier, a mirror.Append) error 
 	settings := c.part.Settings()
 	recorded := settings.Mirror.Partitions[c.part.Name.Partition].NextSourceEpoch
 	needsEpoch := settings.Log.CompactEnabled || recorded > 0
-	if needsEpoch && recorded <= c.using.epoch {
-		change := &wire.MirrorChange{Op: wire.NoteSourceEpoch, SourceEpoch: c.using.epoch}
+	if needsEpoch && recorded <= c.fetchRoute.epoch {
+		change := &wire.MirrorChange{Op: wire.NoteSourceEpoch, SourceEpoch: c.fetchRoute.epoch}
 		if err := f.commit(ctx, c, change); err != nil {
 			return err
 		}
@@ -395,7 +404,7 @@ func (f *fetcher) append(ctx context.Context, c *copier, a mirror.Append) error 
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	if err := c.part.AppendMirrored(c.epoch, a.Runs); err != nil {
+	if err := c.part.AppendMirrored(c.localEpoch, a.Runs); err != nil {
 		return err
 	}
 	for _, run := range a.Runs {
@@ -415,7 +424,7 @@ func (f *fetcher) findLogStarts(ctx context.Context, copiers []*copier) {
 		for _, c := range group {
 			p := kmsg.NewListOffsetsRequestTopicPartition()
 			p.Partition = c.part.Name.Partition
-			p.CurrentLeaderEpoch = int32(c.using.epoch)
+			p.CurrentLeaderEpoch = int32(c.fetchRoute.epoch)
 			p.Timestamp = earliest
 			t.Partitions = append(t.Partitions, p)
 		}

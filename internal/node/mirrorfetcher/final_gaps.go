@@ -22,8 +22,8 @@ const (
 	gapFetchWait = time.Second
 )
 
-// findFinalGaps returns the copiers for which the source has no batch from the offset of the last fetch up
-// to the high watermark of its response.
+// findFinalGaps returns the copiers, each the state of one mirrored partition, for which the source
+// has no batch from the offset of the last fetch up to the high watermark of its response.
 func (f *fetcher) findFinalGaps(ctx context.Context, copiers []*copier) map[*copier]bool {
 	now := f.Env.Clock.Now()
 	if now.Before(f.nextGapCheck) {
@@ -60,8 +60,8 @@ func (f *fetcher) withoutLaterTimestamps(ctx context.Context, copiers []*copier)
 		for _, c := range group {
 			p := kmsg.NewListOffsetsRequestTopicPartition()
 			p.Partition = c.part.Name.Partition
-			p.CurrentLeaderEpoch = int32(c.using.epoch)
-			p.Timestamp = int64(mirror.NextTimestamp(c.log))
+			p.CurrentLeaderEpoch = int32(c.fetchRoute.epoch)
+			p.Timestamp = int64(mirror.NextTimestamp(c.log)) // just after the last copied batch
 			t.Partitions = append(t.Partitions, p)
 			waiting[c.part.Name] = c
 		}
@@ -91,7 +91,7 @@ func (f *fetcher) withoutRecords(ctx context.Context, copiers []*copier) (remain
 	}
 	var once session
 	req := once.request(positionsOf(copiers))
-	fetch := fetchOf(req)
+	fetch := fetchOf(req)   // points into req, which may be a wrapper for topics without IDs
 	fetch.SessionEpoch = -1 // the source creates no session
 	fetch.MaxWaitMillis = int32(gapFetchWait.Milliseconds())
 	response, err := f.send(ctx, req)

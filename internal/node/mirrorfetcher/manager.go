@@ -122,7 +122,7 @@ func (m *Manager) updateCopiers() (*metadata.Image, map[*partition.Partition]*co
 		if !state.ReadOnly() || !p.IsLeader() {
 			continue
 		}
-		if c := old[p]; c != nil && c.epoch == epoch {
+		if c := old[p]; c != nil && c.localEpoch == epoch {
 			copiers[p] = c
 		} else {
 			copiers[p] = newCopier(p, epoch, c)
@@ -156,7 +156,8 @@ func (m *Manager) updateSources(ctx context.Context, im *metadata.Image, copiers
 		}
 	}
 	for name, s := range m.sources {
-		// The mask distinguishes mirrors that have had the same name.
+		// Each mirror gets a random number at its creation, with which it masks the producer IDs
+		// that it copies. It also tells a recreated mirror from the old one of the same name.
 		current := im.Mirror(name)
 		if byMirror[current] == nil || current.ProducerMask != s.mirror.ProducerMask {
 			s.tasks.Stop()

@@ -62,8 +62,9 @@ func (m *Manager) startSource(ctx context.Context, mirror *schema.Mirror) *sourc
 	}
 	s.copiers.Store(new([]*copier))
 	s.tasks.Go("mirror source", s.run)
-	// This task stores when each copy last lacked none of the source's tombstones. A new leader
-	// learns from that whether the source may have removed some that were never copied.
+	// This task stores a time at which each copy had all of the source's tombstones. Once that is
+	// more than delete.retention.ms ago, a new leader knows that the source may have removed some
+	// that were never copied.
 	s.tasks.Go("mirror checkpoints", s.storeCheckpoints)
 	return s
 }
@@ -254,7 +255,7 @@ func (s *source) commitStops(ctx context.Context) {
 func (s *source) commit(ctx context.Context, c *copier, change *wire.MirrorChange) error {
 	change.TopicID = c.part.ID
 	change.Partition = c.part.Name.Partition
-	change.LeaderEpoch = c.epoch
+	change.LeaderEpoch = c.localEpoch
 	return s.change(ctx, change)
 }
 

@@ -54,6 +54,8 @@ func (m *Manager) describe(mirror string, isSettled func(*partition.Partition) b
 	for _, p := range m.Partitions.All() {
 		l := p.Leadership() // first, so that the rest is not from an earlier epoch
 		state, log := p.Settings().Mirror, p.Log()
+		// state is nil for an ordinary topic. A topic that was made writable keeps it, but without
+		// the name once its mirror is deleted.
 		isWanted := state != nil && state.Mirror != "" && (mirror == "" || mirror == state.Mirror)
 		if !isWanted || l.Leader != l.Self || log == nil {
 			continue
@@ -69,13 +71,13 @@ func (m *Manager) describe(mirror string, isSettled func(*partition.Partition) b
 			LogStart:      p.LogStart(),
 			HighWatermark: p.HighWatermark(),
 			LogEnd:        log.End(),
-			CopiedEnd:     p.CopiedEnd(),
-			IntactEnd:     p.IntactEnd(),
-			SourceEnd:     -1, // unknown
-			Skipped:       state.Partitions[p.Name.Partition].Skipped,
+			CopiedEnd:     p.CopiedEnd(),                              // LogEnd without the abort markers of a failover
+			IntactEnd:     p.IntactEnd(),                              // low if records were lost and copied again
+			SourceEnd:     -1,                                         // unknown
+			Skipped:       state.Partitions[p.Name.Partition].Skipped, // deleted before they were copied
 			Stopped:       state.StopReason(p.Name.Partition),
 		}
-		if c := copiers[p]; c != nil && state.ReadOnly() {
+		if c := copiers[p]; c != nil && state.ReadOnly() { // a writable topic is no longer copied
 			c.progress().describe(&s, time.UnixMilli(state.ChangedMs), now)
 		}
 		all = append(all, s)
@@ -90,7 +92,7 @@ func (m *Manager) describe(mirror string, isSettled func(*partition.Partition) b
 func (p progress) describe(s *wire.MirrorPartitionStatus, began, now time.Time) {
 	s.SourceEnd = p.sourceEnd
 	s.LastContact = p.lastContact
-	s.LastGap = p.lastGap
+	s.LastGap = p.lastGap // when it last passed offsets that the source had compacted or deleted
 	s.LagRecords = int64(max(p.sourceEnd-s.HighWatermark, 0))
 	if p.problem != nil && s.Stopped == "" {
 		s.Problem = p.problem.Error()

@@ -25,7 +25,8 @@ type AppendResult struct {
 
 // Waiter receives the outcome of a pending append: None once the high watermark has passed the
 // batch, or an error code if this leader cannot commit it, in which case it may or may not be
-// committed later. index is the value that the caller passed to Append.
+// committed later. index is the value that the caller passed to Append, so that one Waiter can tell
+// the appends of a request apart.
 //
 // Committed is called without any lock held and must not block.
 type Waiter interface {
@@ -260,7 +261,7 @@ func (p *Partition) finishFlush(log *commitlog.Log, err error) error {
 			toNotify = p.publishHighWatermarkLocked()
 		}
 		if err == nil {
-			p.resumeFetchesLocked()
+			p.resumeFetchesLocked() // with flush.messages=1, a follower fetches only after a sync
 		}
 		remaining := log.UnsyncedBytes()
 		// The flush has synced the difference. Concurrent appends can make that negative.
@@ -278,8 +279,9 @@ func (p *Partition) finishFlush(log *commitlog.Log, err error) error {
 			p.mu.unsynced.flushScheduled = false
 			p.flusher.unschedule(p)
 		}
-		// A restart from the remote log that could not create its files is retried by this timer.
-		toNotify.restart = p.mu.restart != nil
+		// The log may be waiting to be replaced with an empty one at the end of the remote log. If
+		// the files for that could not be created, this flush was scheduled to retry it.
+		toNotify.logRestart = p.mu.logRestart != nil
 	}
 	p.mu.Unlock()
 	p.notify(toNotify)

@@ -11,7 +11,7 @@ import (
 //
 // It returns NOT_LEADER_OR_FOLLOWER unless this replica is the leader in epoch. Otherwise, pending
 // is false if the high watermark has reached end. If pending is true, w later receives the outcome
-// with index 0, as for an append.
+// as for an append. The index, with which a Waiter tells several appends apart, is 0.
 func (p *Partition) AwaitCommit(
 	epoch ident.LeaderEpoch, end moldau.Offset, w Waiter,
 ) (pending bool, code errcode.Code) {

@@ -26,8 +26,8 @@ const defaultFlushInterval = 10 * time.Second
 const resumePointIntervalBytes = 1 << 20
 
 // SaveResumePoint saves the log's current state so that recovery after a process crash need not
-// reread the existing batches. It costs at most one write per MiB appended, and at most 2% of the
-// appended bytes. A failure to save loses no data.
+// reread the existing batches. It costs at most one write per MiB appended. A failure to save loses
+// no data.
 func (p *Partition) SaveResumePoint() error {
 	log := p.Log()
 	if log == nil || log.BytesSinceResumePoint() < resumePointIntervalBytes {
@@ -36,7 +36,7 @@ func (p *Partition) SaveResumePoint() error {
 	p.mu.Lock()
 	point := log.ResumePoint(resumePointIntervalBytes)
 	p.mu.Unlock()
-	if point == nil {
+	if point == nil { // each point holds all producer states, so many producers lengthen the interval
 		return nil
 	}
 	return log.SaveResumePoint(point)

@@ -38,10 +38,14 @@ func (p *Partition) FinishCreate(err error) {
 	switch {
 	case err != nil && !commitlog.IsTransient(err):
 		toNotify = p.failLocked(err)
-	case p.mu.restart == nil: // no restart of the log from the remote log waits for the files
+	// logRestart is a pending replacement of the log with an empty one at the end of the remote
+	// log. It needs the files too.
+	case p.mu.logRestart == nil:
 	case err == nil:
-		toNotify.restart = true // that restart can take its next step
-	default: // no append retries for a restarting leader, so the flusher's timer does
+		toNotify.logRestart = true // it can take its next step
+	default:
+		// A leader accepts no appends until then, so none would retry the creation. The end of a
+		// flush does.
 		p.scheduleFlushLocked(flushRetryInterval)
 	}
 	p.mu.Unlock()

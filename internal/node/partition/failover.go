@@ -18,6 +18,7 @@ func (p *Partition) snapshot() (schema.PartitionSnapshot, bool) {
 // limitStable returns the last stable offset of a log whose transactions below stable have ended.
 // It hides from read_committed consumers the records that a consistent failover could still remove.
 func (p *Partition) limitStable(stable moldau.Offset) moldau.Offset {
+	// The limit ends once a failover has happened and the log has been truncated for it.
 	if s, ok := p.snapshot(); ok && replica.LimitsStable(p.log.Load(), s) {
 		return min(stable, max(s.Stable, p.LogStart()))
 	}
@@ -43,7 +44,8 @@ func (p *Partition) suspendForFailoverLocked(l Leadership) (notifications, bool)
 	if !ok {
 		return notifications{}, false
 	}
-	// With keepsPrefix, the restart is a truncation that keeps the records below end.
+	// This reuses the steps that replace a log with an empty one at the end of the remote log in
+	// tiered storage. With keepsPrefix, they only truncate it to end.
 	return p.suspendLocked(l, remoteRestart{at: end, keepsPrefix: true}), true
 }
 
@@ -56,8 +58,10 @@ func (p *Partition) CopiedEnd() moldau.Offset {
 	return p.epochEnd(s.FailoverEpoch - 1)
 }
 
-// IntactEnd returns the end of the records that were copied up to the leader epoch in which the mirror has
-// committed its snapshot. It is below the snapshot's end if the log has lost records, even if it has them again.
+// IntactEnd returns the end offset of the leader epoch in which the mirror has committed its
+// snapshot. The log reached the snapshot's end in that epoch, so a lower result means that it has
+// lost records since. Those that a later leader has copied again do not count, because the source
+// may have deleted or compacted some of them meanwhile.
 func (p *Partition) IntactEnd() moldau.Offset {
 	s, ok := p.snapshot()
 	if !ok {

@@ -240,9 +240,12 @@ func (f *Flusher) syncRound(ps []*Partition) {
 	online := make([]*Partition, 0, len(ps))
 	logs := make([]*commitlog.Log, 0, len(ps))
 	for _, p := range ps {
-		switch log := p.Log(); {
+		// A move to another directory publishes the new directory before the new log. Reading them
+		// in the opposite order ensures that a log on another volume never joins this round.
+		log := p.Log()
+		switch {
 		case log == nil:
-		case p.LogDir() != p.flusherDir: // load the directory after the log: Move stores it first
+		case p.LogDir() != p.flusherDir: // it has moved
 			f.flush(p)
 		default:
 			online = append(online, p)

@@ -67,7 +67,9 @@ func (p *Partition) followerLocked(epoch ident.LeaderEpoch) (*replica.Follower, 
 	if p.mu.follower == nil || p.mu.follower.Epoch() != epoch {
 		p.mu.follower = replica.NewFollower(epoch)
 	}
-	p.mu.follower.Local = p.Local(log) // decides whether truncated records must be kept
+	// Unlike in Kafka, a truncation first copies records that may have been committed to a
+	// directory for the operator. The follower decides that from this state of the replica.
+	p.mu.follower.Local = p.Local(log)
 	return p.mu.follower, log, nil
 }
 
@@ -75,8 +77,9 @@ func (p *Partition) followerLocked(epoch ident.LeaderEpoch) (*replica.Follower, 
 // retain r.Records. The caller then waits for the action's delay and calls NextFetch.
 //
 // A response from an earlier leader epoch changes nothing (KAFKA-13207), and neither does one that
-// finds the disk full or the partition without files; the result is then a Retry. A Truncate or
-// Restart is only started: see CheckpointRequest. An I/O error takes the partition offline.
+// finds the disk full or the partition without files; the result is then a Retry. A Truncate, or a
+// Restart that replaces the log with an empty one at another offset, is only started: see
+// CheckpointRequest. An I/O error takes the partition offline.
 func (p *Partition) HandleFetch(pos replica.FetchPosition, r replica.FetchResponse) replica.Action {
 	p.mu.Lock()
 	before := p.checkpointRequest.Load()
@@ -117,7 +120,7 @@ func (p *Partition) handleFetchLocked(
 		p.beginRestartLocked(remoteRestart{at: action.Segment.End, segment: action.Segment})
 		return action, notifications{}
 	}
-	p.mu.restart = nil // the follower needs no restart from the remote log any more
+	p.mu.logRestart = nil // the follower needs no restart from the remote log any more
 	switch {
 	case log.NeedsCreate() && (action.Kind != replica.Append || len(action.Records) > 0):
 		return replica.Action{
@@ -132,7 +135,9 @@ func (p *Partition) handleFetchLocked(
 	if p.unverified.Load() { // only an empty log gets here without having been compared
 		p.unverified.Store(false)
 	}
-	// This log now also lacks the tombstones and markers that the leader's compaction has removed.
+	// This log now also lacks the tombstones and markers that the leader's compaction has removed,
+	// all of them below End. If this replica becomes the leader, it reports that offset to its own
+	// followers.
 	p.raiseRemovalsEndLocked(r.CompactionRemovals.End)
 	err = p.appendReplicatedLocked(log, action.Records)
 	hw := min(action.HighWatermark, log.End())
@@ -208,14 +213,15 @@ type CheckpointRequest struct {
 	// Committed means that records below the high watermark are removed. The high watermark may be
 	// at most Floor, and no record counts as compacted.
 	Committed bool
-	// Restarts means that the log start offset may move in either direction, so it has no entry.
+	// Restarts means that the log is replaced with an empty one. Its start offset may move in
+	// either direction, so the checkpoint of log start offsets must leave the partition out.
 	Restarts bool
 
-	log     *commitlog.Log
-	epoch   ident.LeaderEpoch
-	to      moldau.Offset   // the new log end offset
-	discard replica.Discard // the records to copy to a safe place first; zero once that is done
-	restart *remoteRestart  // nil unless the log restarts from the remote log
+	log        *commitlog.Log
+	epoch      ident.LeaderEpoch
+	to         moldau.Offset   // the new log end offset
+	discard    replica.Discard // the records to copy for the operator first; zero once that is done
+	logRestart *remoteRestart  // nil unless the log restarts from the remote log
 }
 
 // CheckpointRequest returns the unfinished request, or nil. It takes no lock.
@@ -248,13 +254,13 @@ func (p *Partition) FinishCheckpoint(written bool) (err error) {
 	switch {
 	case !written || r.AwaitsSetAside() || !p.isCurrentLocked(r):
 		// There is no truncation to do, or it is not safe yet: r.discard has not been copied.
-	case r.restart != nil:
+	case r.logRestart != nil:
 		toNotify, err = p.finishRestartLocked(r)
 	default:
 		toNotify, err = p.truncateLocked(r)
 	}
-	toNotify.restart = p.mu.restart != nil // a restart from the remote log may take its next step
-	if err == nil {                        // a failed truncation keeps limiting the checkpoints
+	toNotify.logRestart = p.mu.logRestart != nil // a restart from the remote log may take its next step
+	if err == nil {                              // a failed truncation keeps limiting the checkpoints
 		p.checkpointRequest.Store(nil)
 	}
 	p.resumeFetchesLocked()
@@ -273,8 +279,8 @@ func (p *Partition) truncateLocked(r *CheckpointRequest) (toNotify notifications
 	if r.Restarts {
 		p.offsets.highWatermark.Store(int64(min(log.Start(), r.to)))
 		var snapshot []byte
-		if r.restart != nil {
-			snapshot = r.restart.snapshot
+		if r.logRestart != nil {
+			snapshot = r.logRestart.snapshot
 		}
 		err = log.RestartAt(r.to, snapshot)
 		hw = r.to // it must not stay below the new log start offset (KAFKA-9491)

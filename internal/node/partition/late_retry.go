@@ -7,7 +7,8 @@ import (
 )
 
 // appendLateRetry decides on a batch that is out of sequence, by searching the log for its original
-// without holding the mutex (L-20).
+// without holding the mutex (L-20). If the append is pending, w later receives the outcome together
+// with index, by which the caller tells its appends apart.
 //
 // A producer whose requests to an isolated leader are still unanswered can have any number of later
 // batches acknowledged by the next leader. When it retries the earlier ones, the producer state has
@@ -18,14 +19,14 @@ func (p *Partition) appendLateRetry(
 	p.mu.Lock()
 	log := p.log.Load()
 	var windowStart moldau.Offset // of the oldest batch that the producer state remembers
-	late := p.Online() && p.leadsLocked(opts)
-	if late {
-		windowStart, late = log.PrecedesWindow(b) // older than the five batches that the producer state has
+	isLate := false
+	if p.Online() && p.leadsLocked(opts) {
+		windowStart, isLate = log.PrecedesWindow(b) // older than the five batches that the producer state has
 		epoch := p.mu.leader.Epoch()
 		opts.ExpectedEpoch = &epoch // the log is not truncated while this epoch lasts
 	}
 	p.mu.Unlock()
-	if late {
+	if isLate {
 		var err error
 		opts.original, err = log.FindDuplicate(b, windowStart)
 		if err != nil {

@@ -12,8 +12,8 @@ import (
 
 // Errors of DeleteRecords.
 var (
-	ErrAboveHighWatermark = errors.New("the offset is above the high watermark")
-	ErrNotLeader          = errors.New("this replica is not the leader")
+	ErrOffsetOutOfRange = errors.New("the offset is negative or above the high watermark")
+	ErrNotLeader        = errors.New("this replica is not the leader")
 )
 
 // UncommittedStartError is the result of DeleteRecords on a tiered topic, whose log start offset is
@@ -70,7 +70,7 @@ func (p *Partition) deleteLocked(before moldau.Offset) (moldau.Offset, error) {
 		before = hw
 	}
 	if before < 0 || before > hw {
-		return 0, ErrAboveHighWatermark
+		return 0, ErrOffsetOutOfRange
 	}
 	if start := p.LogStart(); before <= start {
 		return start, nil

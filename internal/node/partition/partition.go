@@ -71,7 +71,8 @@ var NotCheckpointed = CheckpointedOffsets{-1, -1, -1, -1}
 //   - An online partition has a log, and its high watermark lies between the start and the end of
 //     that log.
 //   - An online partition has mu.leader exactly if the leadership names this broker and is not
-//     Restarting. Both then have the same leader epoch.
+//     Restarting, which means that the leader must replace or truncate its log, or get a higher
+//     epoch, before it serves. Both then have the same leader epoch.
 //   - Only an online leader has waiters. The step that ends this role also removes them.
 //   - A follower gets no fetch position while a checkpointRequest or mu.creating is pending. The
 //     step that ends either one calls mu.deferredFetches.
@@ -82,13 +83,15 @@ type Partition struct {
 	Checkpointed CheckpointedOffsets
 
 	// These fields are stored with the mutex held and read without it.
-	state             atomic.Int32
-	logDir            atomic.Pointer[Directory]     // a move stores it before log
-	log               atomic.Pointer[commitlog.Log] // stored before the state becomes online
-	remote            atomic.Pointer[metadata.RemoteLog]
-	leadership        atomic.Pointer[Leadership]
-	settings          atomic.Pointer[Settings]
-	checkpointRequest atomic.Pointer[CheckpointRequest] // nil unless one is unfinished
+	state      atomic.Int32
+	logDir     atomic.Pointer[Directory]     // a move stores it before log
+	log        atomic.Pointer[commitlog.Log] // stored before the state becomes online
+	remote     atomic.Pointer[metadata.RemoteLog]
+	leadership atomic.Pointer[Leadership]
+	settings   atomic.Pointer[Settings]
+	// checkpointRequest is not nil while the replica waits for the log manager to write the
+	// checkpoint files, before a truncation or to make a new log start offset durable.
+	checkpointRequest atomic.Pointer[CheckpointRequest]
 	offsets           publishedOffsets
 	// removals tells followers about the tombstones and markers that compaction has removed. count
 	// changes with each removal, and none was removed at or above the offset end.
@@ -113,18 +116,20 @@ type Partition struct {
 		sync.Mutex
 
 		// These fields describe the log's files.
-		loaded   chan struct{}  // closed when loading ends; created by the first waiter
-		creating chan struct{}  // non-nil while the files are being created; closed when done
-		restart  *remoteRestart // a pending restart of the log at the end of the remote log, or nil
-		failure  error          // why the partition is offline
-		unsynced unsyncedWrites
+		loaded     chan struct{}  // closed when loading ends; created by the first waiter
+		creating   chan struct{}  // non-nil while the files are being created; closed when done
+		logRestart *remoteRestart // a pending restart of the log at the end of the remote log, or nil
+		failure    error          // why the partition is offline
+		unsynced   unsyncedWrites
 
 		// These fields belong to the role of leader.
 		leader        *replica.Leader
 		waiting       waitlist
 		verifications map[ident.ProducerID][]verification // transactions being verified (KIP-890)
 		lastGuard     VerificationGuard                   // most recently issued guard
-		discardedTail bool                                // it led with a log that did not continue the remote log
+		// discardedTail is set once it has become the leader with a local log that did not continue
+		// the remote log, and had to discard it. Committed records may have been lost then.
+		discardedTail bool
 
 		// These fields belong to the role of follower.
 		follower        *replica.Follower // of the epoch that was fetched last; nil before the first fetch
@@ -400,8 +405,8 @@ func (p *Partition) Watch(w *Watch) { p.watchers.add(w) }
 // Unwatch unregisters w. It does nothing if w is not registered.
 func (p *Partition) Unwatch(w *Watch) { p.watchers.remove(w) }
 
-// unavailableCode returns the error code for a partition that is not online or is a restarting
-// leader, or None.
+// unavailableCode returns the error code for a partition that is not online or is a leader that
+// cannot serve its log yet, or None.
 func (p *Partition) unavailableCode() errcode.Code {
 	switch state(p.state.Load()) {
 	case online:
@@ -428,7 +433,7 @@ type notifications struct {
 	// committed and appended are the bytes that became readable for consumers and for followers. A
 	// negative value wakes those fetches regardless of their minimum.
 	committed, appended int
-	restart             bool // a pending remoteRestart may be able to take its next step
+	logRestart          bool // a pending remoteRestart may be able to take its next step
 }
 
 // notify completes waiters and wakes fetches. The caller must not hold the mutex.
@@ -442,7 +447,7 @@ func (p *Partition) notify(toNotify notifications) {
 	case toNotify.committed != 0 || toNotify.appended != 0:
 		p.watchers.mark(toNotify.committed, toNotify.appended)
 	}
-	if toNotify.restart {
+	if toNotify.logRestart {
 		p.continueRestart()
 	}
 }

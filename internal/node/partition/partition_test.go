@@ -597,7 +597,7 @@ func TestDeleteRecords(t *testing.T) {
 		before, start moldau.Offset
 		err           error
 	}{
-		{4, 4, nil}, {2, 4, nil}, {11, 4, ErrAboveHighWatermark}, {-2, 4, ErrAboveHighWatermark},
+		{4, 4, nil}, {2, 4, nil}, {11, 4, ErrOffsetOutOfRange}, {-2, 4, ErrOffsetOutOfRange},
 		{-1, 10, nil}, {10, 10, nil},
 	} {
 		start, err := h.DeleteRecords(c.before)

@@ -20,8 +20,8 @@ type ReadRequest struct {
 	MinOneBatch bool
 	// Committed reads up to the last stable offset (read_committed).
 	Committed bool
-	// FromFollower lets a consumer read from this replica even if it is not the leader (KIP-392).
-	FromFollower bool
+	// AnyReplica lets a consumer read from this replica even if it is not the leader (KIP-392).
+	AnyReplica bool
 	// Replica is set for a follower's fetch, which reads up to the log end offset and reports the
 	// follower's progress.
 	Replica *ReplicaRead
@@ -122,7 +122,7 @@ func checkPosition(tiers Tiers, r ReadRequest) (res ReadResult) {
 }
 
 func (p *Partition) readFrom(log *commitlog.Log, l *Leadership, r ReadRequest) (ReadResult, error) {
-	leaderOnly := r.Replica != nil || !r.FromFollower
+	leaderOnly := r.Replica != nil || !r.AnyReplica
 	if code := l.Check(r.Epoch, leaderOnly); code != errcode.None {
 		return ErrorResult(code), nil
 	}

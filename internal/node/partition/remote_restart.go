@@ -16,7 +16,8 @@ import (
 //
 //  1. Directory.Tier is called, and the producer snapshot arrives through RestartFromRemote.
 //  2. The partition's files are created, if it has none.
-//  3. A CheckpointRequest makes the checkpoints valid for both the old and the new log.
+//  3. A CheckpointRequest lowers the offsets in the log directory's checkpoint files, so that they
+//     hold for both the old and the new log if the broker crashes.
 //  4. FinishCheckpoint replaces the log, and a leader begins to serve.
 //
 // The local log is unchanged until step 4, so a change of role can abandon the restart.
@@ -38,7 +39,7 @@ func (r *remoteRestart) needsSnapshot() bool {
 func (p *Partition) WantedSnapshot() (metadata.RemoteSegment, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if r := p.mu.restart; r.needsSnapshot() && p.Online() {
+	if r := p.mu.logRestart; r.needsSnapshot() && p.Online() {
 		return r.segment, true
 	}
 	return metadata.RemoteSegment{}, false
@@ -52,7 +53,7 @@ func (p *Partition) RestartFromRemote(s metadata.RemoteSegment, snapshot []byte)
 		return fmt.Errorf("restart %v at offset %d: %w", p.Name, s.End, err)
 	}
 	p.mu.Lock()
-	if r := p.mu.restart; r.needsSnapshot() && r.segment == s {
+	if r := p.mu.logRestart; r.needsSnapshot() && r.segment == s {
 		r.snapshot = snapshot
 	}
 	p.mu.Unlock()
@@ -70,11 +71,11 @@ func (p *Partition) DiscardedTail() bool {
 
 // beginRestartLocked makes r the pending restart, unless it is already.
 func (p *Partition) beginRestartLocked(r remoteRestart) {
-	old := p.mu.restart
+	old := p.mu.logRestart
 	if old != nil && old.at == r.at && old.segment == r.segment && old.keepsPrefix == r.keepsPrefix {
 		return
 	}
-	p.mu.restart = &r
+	p.mu.logRestart = &r
 	if r.needsSnapshot() {
 		p.notifyTier()
 	}
@@ -88,7 +89,7 @@ func (p *Partition) suspendLeaderLocked(l Leadership) notifications {
 	if n := remote.Len(); n > 0 {
 		r.segment = remote.At(n - 1)
 	}
-	if p.mu.restart == nil && !log.NeedsCreate() {
+	if p.mu.logRestart == nil && !log.NeedsCreate() {
 		p.flusher.logger.Warn("the leader's local log does not continue the log in tiered storage; discarding it",
 			"partition", p.Name.String(), "log_end", int64(log.End()), "remote_log_end", int64(r.at))
 	}
@@ -107,7 +108,7 @@ func (p *Partition) suspendLocked(l Leadership, r remoteRestart) notifications {
 		done:         p.mu.waiting.popAll(),
 		code:         errcode.NotLeaderOrFollower,
 		stateChanged: true,
-		restart:      true,
+		logRestart:   true,
 	}
 }
 
@@ -115,7 +116,7 @@ func (p *Partition) suspendLocked(l Leadership, r remoteRestart) notifications {
 // not hold the mutex.
 func (p *Partition) continueRestart() {
 	p.mu.Lock()
-	r, log := p.mu.restart, p.Log()
+	r, log := p.mu.logRestart, p.Log()
 	isDue := r != nil && !r.needsSnapshot()
 	isLogFree := log != nil && p.checkpointRequest.Load() == nil
 	if !isDue || !isLogFree {
@@ -136,19 +137,25 @@ func (p *Partition) continueRestart() {
 
 // restartRequest returns the request of step 3.
 func (p *Partition) restartRequest(r *remoteRestart, log *commitlog.Log) *CheckpointRequest {
-	request := &CheckpointRequest{Truncates: true, Committed: true, log: log, to: r.at, restart: r}
+	request := &CheckpointRequest{
+		Truncates:  true, // the checkpointed recovery point may be at most Floor, which is 0 by default
+		Committed:  true, // so may the high watermark, because committed records are removed
+		log:        log,
+		to:         r.at,
+		logRestart: r,
+	}
 	if r.keepsPrefix {
 		request.Floor = log.RecoveryPointBefore(r.at)
 		return request
 	}
 	request.Restarts = true
-	request.discard = replica.JudgeRemoteRestart(log, p.Local(log)) // the records to copy to a safe place first
+	request.discard = replica.JudgeRemoteRestart(log, p.Local(log)) // to copy for the operator first
 	return request
 }
 
 // finishRestartLocked is step 4.
 func (p *Partition) finishRestartLocked(request *CheckpointRequest) (notifications, error) {
-	r := request.restart
+	r := request.logRestart
 	toNotify, err := p.truncateLocked(request)
 	if err != nil {
 		return toNotify, err
@@ -158,7 +165,7 @@ func (p *Partition) finishRestartLocked(request *CheckpointRequest) (notificatio
 	if !isDone {                                           // the log is unchanged, and the restart stays pending
 		return toNotify, nil
 	}
-	p.mu.restart = nil
+	p.mu.logRestart = nil
 	l := p.Leadership()
 	switch {
 	case l.isLeader():

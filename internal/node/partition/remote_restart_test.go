@@ -166,7 +166,7 @@ func TestKAFKA15241LeaderRestartsUnlessItContinuesTheRemoteLog(t *testing.T) {
 			h.lead(2, 1)
 			_, code, _ := h.Append(h.batch(1, 10), false, nil, 0)
 			_, err := h.DeleteRecords(0)
-			read := h.Read(ReadRequest{Epoch: 2, FromFollower: true})
+			read := h.Read(ReadRequest{Epoch: 2, AnyReplica: true})
 			if h.Serving() || code != errcode.NotLeaderOrFollower || read.Code != code ||
 				!errors.Is(err, ErrNotLeader) {
 				t.Errorf("before the restart, an append got %v, a read %v and DeleteRecords %v", code, read.Code, err)

@@ -20,16 +20,16 @@ func (p *Partition) retentionLocked(now time.Time) commitlog.Retention {
 		return r
 	}
 	r := p.Settings().Log.Retention()
-	r.UndatedSince = p.undatedSince()
+	r.UndatedSince = p.clockTrustedSince()
 	if !p.clusterClock().Confirms(now) {
 		r.Ms = -1 // nothing expires by age until another node's clock agrees
 	}
 	return r
 }
 
-// undatedSince returns the earliest time from which records without a timestamp age. The times of
-// files come from the node's own clock, which may have been behind before the broker started.
-func (p *Partition) undatedSince() moldau.Timestamp {
+// clockTrustedSince returns the earliest time from which records without a timestamp age. The times
+// of files come from the node's own clock, which may have been behind before the broker started.
+func (p *Partition) clockTrustedSince() moldau.Timestamp {
 	return moldau.Timestamp(p.clusterClock().ConfirmedAt().UnixMilli())
 }
 

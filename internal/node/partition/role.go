@@ -80,9 +80,11 @@ func (p *Partition) BecomeLeader(l Leadership, s *Settings) error {
 // served in it. That costs no I/O. It returns the waiting requests to wake, which the caller
 // passes to notify once it has released the mutex.
 func (p *Partition) becomeLeaderLocked(l Leadership) (notifications, error) {
+	// A log is unverified if it was written under metadata that the cluster has lost, until it has
+	// led or has matched a leader's.
 	if p.Unverified() && replica.IsEpochUsed(l.Epoch, p.log.Load().LatestEpoch()) {
-		// Metadata that the cluster has lost gave out this epoch before. The replica does not serve
-		// until the broker has got a higher one from the controller.
+		// The lost metadata gave out this epoch before. The replica does not serve until the broker
+		// has got a higher one from the controller.
 		l.Restarting = true
 		p.leadership.Store(&l)
 		return notifications{}, nil
@@ -96,7 +98,7 @@ func (p *Partition) becomeLeaderLocked(l Leadership) (notifications, error) {
 		return toNotify, nil
 	}
 	l.Restarting = false
-	p.mu.restart = nil
+	p.mu.logRestart = nil
 	defer p.leadership.Store(&l)
 	newEpoch := p.mu.leader == nil || p.mu.leader.Epoch() != l.Epoch
 	if newEpoch {
@@ -105,7 +107,7 @@ func (p *Partition) becomeLeaderLocked(l Leadership) (notifications, error) {
 		}
 		p.unverified.Store(false) // the other replicas now follow this log
 		p.offsets.epochStart.Store(int64(p.log.Load().End()))
-		p.mu.verifications = nil // a new epoch invalidates all verification guards
+		p.mu.verifications = nil // a new epoch invalidates the guards of transactions (KIP-890)
 	}
 	toNotify := p.configureLeaderLocked(&l)
 	p.applyRemoteStartLocked() // takes over the log start offset of the remote log
@@ -169,7 +171,7 @@ func (p *Partition) BecomeFollower(l Leadership) {
 	old := p.leadership.Swap(&l)
 	if old.Epoch != l.Epoch || old.Leader != l.Leader {
 		toNotify.stateChanged = true
-		p.mu.restart = nil // abandons a restart of the log from the remote log
+		p.mu.logRestart = nil // abandons a restart of the log from the remote log
 	}
 	p.mu.leader, p.mu.verifications = nil, nil
 	p.mu.Unlock()

@@ -27,16 +27,19 @@ func (p *Partition) SetAside(keep func(*commitlog.Log, replica.Discard) error) e
 	return nil
 }
 
-// AwaitsSetAside reports whether the request still needs SetAside. Until then it does not limit the
-// checkpoints: after a crash, a lowered high watermark would no longer protect the records.
+// AwaitsSetAside reports whether the request still needs SetAside. Until then, the offsets in the
+// checkpoint files are not lowered for the truncation. Records are kept because they are below the
+// high watermark, so after a crash with a lowered one, the next truncation would not copy them.
 func (r *CheckpointRequest) AwaitsSetAside() bool {
-	return r.discard.Cause != replica.Explained // records whose removal is explained need no copy
+	// Explained means that the metadata or the leader shows that the removal is right, so that no
+	// copy is needed.
+	return r.discard.Cause != replica.Explained
 }
 
 // isCurrentLocked reports whether the truncation of r is still wanted.
 func (p *Partition) isCurrentLocked(r *CheckpointRequest) bool {
-	if r.restart != nil {
-		return r.restart == p.mu.restart && p.Log() == r.log
+	if r.logRestart != nil { // it replaces the whole log, or truncates it for a failover
+		return r.logRestart == p.mu.logRestart && p.Log() == r.log
 	}
 	_, log, err := p.followerLocked(r.epoch)
 	return r.Truncates && err == nil && log == r.log
@@ -55,7 +58,7 @@ func (p *Partition) Local(log *commitlog.Log) replica.Local {
 		Committed:  max(p.HighWatermark(), log.FirstDirty()),
 		DiskFull:   p.isDiskFull(),
 		Remote:     p.RemoteLog(),
-		Elections:  l.Elections,
+		Elections:  l.Elections, // the last ones of leaders from outside the ISR
 		Unverified: p.unverified.Load(),
 		Snapshot:   snapshot,
 	}

@@ -12,13 +12,13 @@ import (
 // Settings is the part of the topic config that a partition uses. It is immutable; Reconfigure
 // replaces the whole value.
 type Settings struct {
-	Log           commitlog.Config
-	DirtyRatioMin float64 // min.cleanable.dirty.ratio
-	MinInSync     int     // min.insync.replicas
-	LogAppendTime bool    // message.timestamp.type
-	FlushMessages int64   // flush.messages
-	FlushMs       int64   // flush.ms
-	DeleteAllowed bool    // DeleteRecords is allowed: cleanup.policy is not just compact
+	Log                 commitlog.Config
+	DirtyRatioMin       float64 // min.cleanable.dirty.ratio
+	MinInSync           int     // min.insync.replicas
+	LogAppendTime       bool    // message.timestamp.type
+	FlushMessages       int64   // flush.messages
+	FlushMs             int64   // flush.ms
+	AllowsDeleteRecords bool    // cleanup.policy is not just compact
 	// SkipTxnVerification lets a client that sends AddPartitionsToTxn itself start a transaction on
 	// this partition without verification by the coordinator.
 	SkipTxnVerification bool

@@ -57,9 +57,9 @@ func (t *Table) Remove(id ident.TopicID, partition int32) *Partition {
 	return p
 }
 
-// All returns a new slice of all partitions in unspecified order. In practice this is mostly
-// creation order: background tasks scan all partitions every few seconds, and map order is five
-// times slower because of its poor memory locality.
+// All returns a new slice of all partitions in unspecified order. It copies a cached list that
+// keeps the partitions of a topic mostly together: background tasks scan all partitions every few
+// seconds, and map order is five times slower because of its poor memory locality.
 func (t *Table) All() []*Partition {
 	t.mu.RLock()
 	all := slices.Clone(t.all)

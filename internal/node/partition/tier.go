@@ -31,7 +31,7 @@ func (p *Partition) SetRemoteLog(remote *metadata.RemoteLog) {
 	before := p.LogStart()
 	p.remote.Store(remote)
 	var toNotify notifications // the waiting requests to wake once the mutex is released
-	restart := p.mu.restart    // a pending restart of the local log at the end of a remote segment
+	restart := p.mu.logRestart // a pending restart of the local log at the end of a remote segment
 	switch {
 	case !p.Online():
 	case p.Leadership().Restarting: // the leader waits for a log that continues the remote log, which has changed
@@ -42,7 +42,7 @@ func (p *Partition) SetRemoteLog(remote *metadata.RemoteLog) {
 		fallthrough
 	default:
 		if restart != nil && !remote.Contains(restart.segment) {
-			p.mu.restart = nil // the follower's next fetch chooses another segment
+			p.mu.logRestart = nil // the follower's next fetch chooses another segment
 		}
 	}
 	p.mu.Unlock()

@@ -37,7 +37,7 @@ func (p *Partition) TierLog() (l tier.Log, epoch ident.LeaderEpoch, ok bool, err
 			l.RetentionMs = s.Log.RetentionMs
 			l.RetentionBytes = s.Log.RetentionBytes
 		}
-		err = describeLocalPart(&l, log, p.undatedSince())
+		err = describeLocalPart(&l, log, p.clockTrustedSince())
 		// A concurrent commit could have been followed by local deletions, which would look like a gap.
 		if p.RemoteLog() == l.Remote && p.InEpoch(leadership) {
 			return l, leadership.Epoch, err == nil, err
@@ -47,7 +47,7 @@ func (p *Partition) TierLog() (l tier.Log, epoch ident.LeaderEpoch, ok bool, err
 
 // describeLocalPart sets l.Sealed and l.ActiveBytes. The replicas roll at different offsets, so the
 // remote log may end inside a local segment, whose first part must not be counted twice.
-func describeLocalPart(l *tier.Log, log *commitlog.Log, undatedSince moldau.Timestamp) error {
+func describeLocalPart(l *tier.Log, log *commitlog.Log, clockTrustedSince moldau.Timestamp) error {
 	from := max(l.Remote.End(), l.Start, log.Start())
 	if from >= log.End() {
 		return nil
@@ -58,10 +58,11 @@ func describeLocalPart(l *tier.Log, log *commitlog.Log, undatedSince moldau.Time
 		return err
 	}
 	for _, s := range sealed {
-		// Records without timestamps age from their file's last change, but not from before
-		// undatedSince, when another node confirmed the clock.
+		// Records without timestamps age from their file's last change. That time is from this
+		// node's clock, which may have been far behind until another node's first agreed with it.
+		// They count as no older than that, so that they do not expire early.
 		if s.MaxTimestamp < 0 {
-			s.MaxTimestamp = max(s.Modified, undatedSince)
+			s.MaxTimestamp = max(s.Modified, clockTrustedSince)
 		}
 		l.Sealed = append(l.Sealed, tier.LocalSegment{
 			Base:  max(s.Base, from),

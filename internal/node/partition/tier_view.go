@@ -66,10 +66,12 @@ func (t Tiers) EpochEnd(requested ident.LeaderEpoch) (ident.LeaderEpoch, moldau.
 	}
 	// The requested epoch is at least the last remote one, which may continue in the local log.
 	last := remote[len(remote)-1].Epoch
+	// The latest local epoch is still open, and its end is merely the log end offset.
+	laterEpochBeginsAtEnd := end >= 0 && requested != t.Local.LatestEpoch()
 	switch {
 	case end < 0 && requested == last: // the local log has no epochs yet
 		return last, t.Remote.End()
-	case end >= 0 && end <= t.Remote.End() && requested != t.Local.LatestEpoch(): // the local log has only later epochs
+	case laterEpochBeginsAtEnd && end <= t.Remote.End(): // only later epochs follow the remote log
 		return last, t.Remote.End()
 	}
 	return epoch, end

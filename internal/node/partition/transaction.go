@@ -47,7 +47,9 @@ type AppendOptions struct {
 	// open in the marker's epoch and its producer has been idle since that time.
 	IdleSince time.Time
 
-	original *commitlog.AppendInfo // set if a search of the log has found that it holds the batch already
+	// original is set for a retry of a batch that is older than the five that the producer state
+	// remembers. Unlike Kafka, the leader then searches the log, and has found the batch here.
+	original *commitlog.AppendInfo
 }
 
 // verification is the state of a pending transaction verification for one producer epoch.
@@ -217,6 +219,8 @@ func (p *Partition) checkAppendLocked(opts AppendOptions, b record.Batch) (dup *
 	} else {
 		dup, err = log.CheckProducer(b)
 	}
+	// The batch is in the log, so it is a duplicate although its sequence looks out of order. A
+	// producer that was fenced meanwhile must still learn of that.
 	if opts.original != nil && !errors.Is(err, commitlog.ErrStaleProducerEpoch) {
 		return opts.original, nil
 	}

@@ -6,9 +6,9 @@ import (
 
 // waiter is a pending append, which completes when the high watermark passes it.
 type waiter struct {
-	end moldau.Offset // required high watermark
-	Waiter
-	index int // passed back to the Waiter
+	end    moldau.Offset // required high watermark
+	Waiter               // the caller's receiver of the outcome
+	index  int           // chosen by the caller to tell its appends apart, and passed back to the Waiter
 }
 
 // waitlist holds a partition's waiters in ascending order of end. Waiters arrive in this order,

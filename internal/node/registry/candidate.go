@@ -216,8 +216,9 @@ func (c *call) resolve(ref schemaformat.Reference) (schemaformat.Source, error) 
 	return sourceOf(v.Subject, &c.state.SchemaOf(v).SchemaContent), nil
 }
 
-// hiddenReference returns a subject that the client may not read and to which a schema refers, directly or
-// not, or "". The client can learn that name anyway. The schema must have been parsed in the same turn.
+// hiddenReference returns a subject that the client may not read and to which a schema refers,
+// directly or not, or "". An error may reveal that name, because it is among the references of this
+// schema or of one that the client may read. The schema must have been parsed in the same turn.
 func (c *call) hiddenReference(subject string, content *schema.SchemaContent) string {
 	isVisited := make(map[*schema.RegistryVersion]bool)
 	for queue := sourceOf(subject, content).References; len(queue) > 0; queue = queue[1:] {
@@ -257,11 +258,11 @@ func guidOf(content *schema.SchemaContent) ident.UUID {
 	for _, ref := range content.References {
 		references = append(references, schemaformat.Reference(ref))
 	}
-	var words []string
+	var metadataStrings []string // the keys and values, in the order in which they are hashed
 	if m := registry.DecodeMetadata(content.Metadata); m != nil {
-		words = schemaformat.MetadataWords(m.Tags, m.Properties, m.Sensitive)
+		metadataStrings = schemaformat.MetadataWords(m.Tags, m.Properties, m.Sensitive)
 	}
-	return schemaformat.GUID(content.Text, references, words...)
+	return schemaformat.GUID(content.Text, references, metadataStrings...)
 }
 
 // invalidSchema converts an error of schemaformat, which may be nil.

@@ -131,7 +131,9 @@ func (c *call) fingerprintOfVersion(v *schema.RegistryVersion) (fingerprint, err
 		return f, nil
 	}
 	err := c.inTurn(func() error {
-		// A schema that cannot be parsed or normalized matches no other in that form.
+		// A schema that cannot be parsed or normalized matches no candidate in that form. In the
+		// second case it gets the hash of "", and a candidate is compared in that form only if its
+		// own normalization has succeeded.
 		if parsed, err := c.parseVersion(v); err == nil {
 			normalized, _ := parsed.Normalized()
 			f = fingerprintOf(parsed.Text(), normalized)

@@ -26,8 +26,8 @@ func newRoutes() (routes []route) {
 	add("GET", "/schemas/guids/*", (*call).getSchemaByGUID)
 	add("GET", "/schemas/guids/*/ids", (*call).listIDsOfGUID)
 	add("GET", "/schemas/types", func(*call) (any, error) { return []string{"JSON", "PROTOBUF", "AVRO"}, nil })
-	add("GET", "/schemas/tombstones", (*call).listTombstones)
-	add("PUT", "/schemas/max-id", (*call).putMaxID)
+	add("GET", "/schemas/tombstones", (*call).listTombstones) // only in Moldau: the permanently deleted IDs
+	add("PUT", "/schemas/max-id", (*call).putMaxID)           // only in Moldau: makes new IDs start above a number
 	add("GET", "/schemas", (*call).listSchemas)
 	add("GET", "/contexts", (*call).listContexts)
 	add("GET", "/subjects", (*call).listSubjects)

@@ -77,7 +77,8 @@ func (c *call) describeInFormat(v *schema.RegistryVersion) (versionJSON, error) 
 	return out, err
 }
 
-// hintTimeout is how long a known ID waits for the controller if the parameter "subject" does not have it.
+// hintTimeout limits the wait for current metadata when this broker knows a schema ID, but not in
+// the subject that the request names. After it, the schema that the broker knows is returned.
 const hintTimeout = 2 * time.Second
 
 // findByID returns the schema that the path and the parameter "subject" name. Each context is a
@@ -100,9 +101,10 @@ func (c *call) findByID() (*schema.RegistrySchema, error) {
 	context, name := metadata.SplitSubject(hint)
 	searchesOthers := context == metadata.DefaultContext && name != ""
 	isAmbiguous := searchesOthers && len(c.state.Contexts()) > 1
-	if known := c.state.Schema(context, int32(id)); known != nil && !isAmbiguous {
-		if c.refreshWithin(hintTimeout) != nil {
-			return known, nil
+	known := c.state.Schema(context, int32(id))
+	if known != nil && !isAmbiguous {
+		if err := c.refreshWithin(hintTimeout); err != nil {
+			return known, nil // clients can still deserialize while the controller is unavailable
 		}
 	} else if err := c.refresh(); err != nil {
 		return nil, err

@@ -127,7 +127,7 @@ func (c *call) require(op access.Operation, subject string) error {
 
 // deny is like require for a subject that canSee has refused. It fails even if the ACLs have changed since.
 func (c *call) deny(op access.Operation, subject string) error {
-	c.opt.Require(c.action(op, access.Topic, topicOf(subject)), c.requestName())
+	c.opt.Require(c.action(op, access.Topic, topicOf(subject)), c.requestName()) // only for the audit log
 	return c.forbidden(op, subject)
 }
 

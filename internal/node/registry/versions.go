@@ -113,8 +113,8 @@ func (c *call) listReferrers() (any, error) {
 	}
 	var ids []int32
 	for s := range c.state.Referrers(v) {
-		for user := range c.state.Uses(s) { // the versions that have the referring schema
-			if !user.Deleted && c.canSee(user.Subject) {
+		for referrer := range c.state.Uses(s) { // the versions that have the referring schema
+			if !referrer.Deleted && c.canSee(referrer.Subject) {
 				ids = append(ids, s.ID)
 				break
 			}
@@ -146,9 +146,10 @@ func (c *call) deleteVersions(number int32) ([]int32, error) {
 	auditDetail := fmt.Sprintf("delete, permanent=%t", command.Permanent)
 	result, err := c.execute(&registry.Command{Subject: subject, Delete: command}, auditDetail)
 	// The error names the version that refers to the deleted one only if the client may read it.
-	if user := result.Referrer; user != nil && c.canSee(user.Subject) {
+	referrer := result.Referrer
+	if referrer != nil && c.canSee(referrer.Subject) {
 		return nil, registry.Errorf(registry.ReferenceExists, "%v: version %d of subject %q",
-			err, user.Version, user.Subject)
+			err, referrer.Version, referrer.Subject)
 	}
 	return result.Deleted, err
 }

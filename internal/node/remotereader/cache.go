@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// lease is how long a chunk is protected from eviction for a reader to fetch it, and how much
-	// longer while a response refers to it.
-	lease = time.Second
+	// leaseDuration is how long a chunk is protected from eviction for a reader to fetch it, and
+	// how much longer while a response refers to it.
+	leaseDuration = time.Second
 	// partialLease replaces the lease after a response that did not reach the end of the chunk.
 	partialLease = 100 * time.Millisecond
 	// indexLease is how long an index is protected after each use. A read can need several indexes
@@ -135,7 +135,7 @@ func (r *Reader) returnLocked(e *entry, leaseLeft time.Duration) {
 func (e *entry) isEvictable(now time.Time) bool {
 	end := e.leaseEnd
 	if e.responses > 0 {
-		end = end.Add(lease)
+		end = end.Add(leaseDuration)
 	}
 	return !now.Before(end)
 }
@@ -165,7 +165,7 @@ func (r *Reader) useLocked(e *entry, now time.Time) {
 		e.moveTo(&r.mu.indexes)
 	} else {
 		if !r.mu.needsMemory || !e.requested {
-			e.leaseEnd = now.Add(lease)
+			e.leaseEnd = now.Add(leaseDuration)
 		}
 		e.moveTo(&r.mu.chunks)
 	}

@@ -243,7 +243,7 @@ func (r *Reader) publishLocked(e *entry, downloadedBytes uint32) {
 	case e.isIndex():
 		r.useLocked(e, e.usedAt)
 	case e.requested:
-		e.leaseEnd = e.usedAt.Add(lease)
+		e.leaseEnd = e.usedAt.Add(leaseDuration)
 		e.moveTo(&r.mu.chunks)
 	default:
 		e.moveTo(&r.mu.readAhead)

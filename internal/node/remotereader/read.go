@@ -156,7 +156,8 @@ func (r *Reader) collectAbortedLocked(l *Log, req Request, res *Result, now time
 		if s.FirstOpen >= res.Next { // no transaction of the batches is open at the end of s
 			return nil
 		}
-		resume := l.End // the first offset after s that either tier has
+		// resume is the first offset after s that either tier has. l.End is the local log's start.
+		resume := l.End
 		if next, ok := l.segment(i + 1); ok {
 			resume = next.Base
 		}

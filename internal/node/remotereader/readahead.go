@@ -61,9 +61,9 @@ func (r *Reader) readAheadLocked(l *Log, req Request, res *Result, now time.Time
 	if s.window == 0 {
 		return
 	}
-	r.mu.windows++ // counts the streams that have a window
+	r.mu.readingAhead++
 	// All windows together get half of the cache.
-	window := min(s.window, r.mu.settings.CacheBytes/2/int64(r.mu.windows))
+	window := min(s.window, r.mu.settings.CacheBytes/2/int64(r.mu.readingAhead))
 	if window >= remote.ChunkBytes {
 		r.fillWindowLocked(l, key.offset, end, window, now)
 	}
@@ -74,7 +74,7 @@ func (r *Reader) takeStreamLocked(key streamKey) stream {
 	s := r.mu.streams[key]
 	delete(r.mu.streams, key)
 	if s.window > 0 {
-		r.mu.windows--
+		r.mu.readingAhead--
 	}
 	return s
 }

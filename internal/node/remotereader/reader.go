@@ -58,12 +58,12 @@ type Reader struct {
 		settings config.RemoteStorage
 		cache
 		scheduler
-		streams  map[streamKey]stream   // the readers, by the position at which they should continue
-		windows  int                    // streams that are being read ahead
-		failures map[failureKey]failure // recent ones, for /healthz
-		stats    Stats
-		topics   map[string]*TopicStats
-		sweep    env.Timer // nil while there is nothing to expire
+		streams      map[streamKey]stream   // the readers, by the position at which they should continue
+		readingAhead int                    // the number of streams with read-ahead
+		failures     map[failureKey]failure // recent ones, for /healthz
+		stats        Stats
+		topics       map[string]*TopicStats
+		sweep        env.Timer // nil while there is nothing to expire
 	}
 }
 
@@ -117,8 +117,8 @@ func (r *Reader) Settings() config.RemoteStorage {
 	return r.mu.settings
 }
 
-// Stop cancels the downloads and waits for them. Later reads of data that is not cached never
-// complete, or fail if they would wait.
+// Stop cancels the downloads and waits for them. Afterwards, a Read of data that is not cached
+// stays pending forever. The methods that block for a download, such as OffsetForTimestamp, fail.
 func (r *Reader) Stop() {
 	r.mu.Lock()
 	r.cancel()

@@ -275,7 +275,7 @@ func TestStalledClientDoesNotBlockOthers(t *testing.T) {
 		stalled.writeTime = time.Minute
 		var client sync.WaitGroup
 		client.Go(func() { f.send(stalled, 0, res) })
-		if took := elapsed(func() { f.consume(other, 0, other.End, mib, 0) }); took > 3*lease {
+		if took := elapsed(func() { f.consume(other, 0, other.End, mib, 0) }); took > 3*leaseDuration {
 			t.Errorf("the other reader took %v", took)
 		}
 		client.Wait()
@@ -292,7 +292,7 @@ func TestPopularChunkDoesNotBlockOthers(t *testing.T) {
 		var done atomic.Bool
 		go func() { f.consume(other, 0, other.End, mib, 0); done.Store(true) }()
 		for start := time.Now(); !done.Load(); time.Sleep(10 * time.Millisecond) {
-			if time.Since(start) > 5*lease {
+			if time.Since(start) > 5*leaseDuration {
 				t.Error("the other reader is starved")
 				break
 			}

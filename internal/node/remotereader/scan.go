@@ -30,9 +30,9 @@ func (b *Batches) scanPiece(ctx context.Context, p *piece, fn func(record.Batch)
 	defer func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		// This ends the loan from borrowPiece. The chunk keeps its protection from eviction, for
-		// Send.
-		r.returnLocked(p.entry, lease)
+		// This ends the loan from borrowPiece. The chunk keeps its lease, the time for which it
+		// cannot be evicted, because Send needs it next.
+		r.returnLocked(p.entry, leaseDuration)
 	}()
 	for rest := data[p.from:p.to]; len(rest) > 0; {
 		var batch record.Batch
@@ -80,6 +80,6 @@ func (r *Reader) ContinueAt(p remote.Partition, end, next moldau.Offset) {
 	s.window = max(s.window, r.takeStreamLocked(to).window)
 	r.mu.streams[to] = s
 	if s.window > 0 {
-		r.mu.windows++ // counts the streams that read ahead; takeStreamLocked has subtracted both
+		r.mu.readingAhead++ // takeStreamLocked has subtracted both
 	}
 }

@@ -60,11 +60,14 @@ func (r *Reader) recordFailure(it *item, err error) {
 	}
 }
 
-// clearFailuresLocked forgets the failures that the download of e disproves.
+// clearFailuresLocked forgets the failures that the download of e disproves. e is an item in the
+// cache: one chunk of a segment's object, or its index.
 func (r *Reader) clearFailuresLocked(e *entry) {
 	delete(r.mu.failures, failureKey{}) // the store works
-	if f, ok := r.mu.failures[e.object.key(0)]; ok && f.item.key() == e.key() {
-		delete(r.mu.failures, e.object.key(0))
+	objectKey := e.object.key(0 /* pos */)
+	f, ok := r.mu.failures[objectKey]
+	if ok && f.item.key() == e.key() { // another part of the object says nothing about the one that failed
+		delete(r.mu.failures, objectKey)
 	}
 }
 
@@ -128,7 +131,7 @@ func (r *Reader) Stats(exists func(topic string) bool) Stats {
 	s := r.mu.stats
 	s.CacheBytes = r.mu.chunkBytes
 	s.IndexCacheBytes = r.mu.indexBytes
-	s.Streams = r.mu.windows
+	s.Streams = r.mu.readingAhead
 	s.Running = r.mu.running
 	s.Queued = r.mu.indexQueue.Len() + r.mu.chunkQueue.Len()
 	r.expireFailuresLocked(r.now())

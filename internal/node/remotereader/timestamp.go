@@ -138,6 +138,8 @@ func (r *Reader) forEachBatch(ctx context.Context, chunk item, fn func(record.Ba
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		// A lookup in many partitions must not fill the cache with chunks that cannot be evicted.
+		// This therefore ends the chunk's lease, the time for which a new chunk is protected from
+		// eviction.
 		r.returnLocked(borrowed, 0 /* leaseLeft */)
 	}()
 	for len(rest) > 0 {

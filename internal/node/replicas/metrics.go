@@ -75,6 +75,8 @@ var topicCounters = []partition.TopicCounter{
 		Value: func(s *partition.TopicStats) int64 { return s.InvalidCRC.Load() },
 	},
 	{
+		// Kafka counts only wrong magic bytes under this name. Here it covers every validation
+		// failure that is not about the size or the checksum.
 		Name:  "invalidmagicnumberrecords",
 		Help:  "Batches rejected for invalid contents",
 		Value: func(s *partition.TopicStats) int64 { return s.InvalidRecord.Load() },

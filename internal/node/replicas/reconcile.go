@@ -13,7 +13,9 @@ import (
 // logs are opened and removed in the background. Only the leftover directory of a deleted topic
 // with the same name is renamed synchronously.
 func (m *Manager) Reconcile(delta *metadata.Delta) {
-	m.updating <- struct{}{} // a lock that excludes the repairs of faulty replicas
+	// This lock excludes the repairs, which replace a corrupt or offline log with a new copy from
+	// the leader.
+	m.updating <- struct{}{}
 	defer func() { <-m.updating }()
 	m.image = delta.New
 	rec := m.newReconciler(delta.New)
@@ -34,7 +36,8 @@ func (m *Manager) Reconcile(delta *metadata.Delta) {
 		case metadata.Delete:
 			m.listener.OnRemoved(s.Topic, s.Partition)
 			m.fetchers.Unfollow(m.partitions.Get(s.TopicID, s.Partition))
-			m.endCopy(m.partitions.Get(s.TopicID, s.Partition)) // it may have been under repair
+			// A repair may still be copying its log from the leader.
+			m.endCopy(m.partitions.Get(s.TopicID, s.Partition))
 			rec.logs.DeletePartition(s.TopicID, s.Partition)
 		case metadata.TopicDeleted:
 			m.stats.retire(s.Topic) // its counters remain only in the totals
@@ -100,8 +103,9 @@ func (rec *reconciler) lead(p *partition.Partition) {
 func (rec *reconciler) becomeFollower(s metadata.BecomeFollower) {
 	p := rec.replica(s.TopicID, s.Topic, s.Partition, s.Directory)
 	p.BecomeFollower(rec.leadership(p))
-	// If the topic is copied from another cluster, the first fetch must already know which records
-	// a failover has given up.
+	// If the topic is copied from another cluster, a failover may have truncated it on purpose. The
+	// settings carry the offset of that truncation, which the follower needs before its first fetch
+	// to tell those records from lost ones.
 	if rec.image.TopicByID(p.ID).Mirror != nil {
 		p.Reconfigure(rec.topicSettings(p.Name.Topic))
 	}

@@ -24,8 +24,9 @@ func (rec *reconciler) topicSettings(topic string) *partition.Settings {
 		s.FlushMessages = 1
 	}
 	if t := rec.image.Topic(topic); t != nil {
-		// The log manager may postpone the end of flush.messages=1, and then returns other
-		// settings.
+		// The log directories list the topics with flush.messages=1, whose logs are trusted after a
+		// crash. A topic that gives up that setting keeps it in the result, until the log manager
+		// has removed the topic from those lists.
 		s = rec.logs.ConfigureTopic(t.ID, s)
 	}
 	rec.settings[topic] = s
@@ -141,7 +142,7 @@ func (m *Manager) resolveSettings(im *metadata.Image, topic string, live *config
 		ReplicaLagMax:       live.Replication.LagTimeMax,
 		LeaderThrottled:     t.LeaderThrottled.On(m.self),
 		FollowerThrottled:   t.FollowerThrottled.On(m.self),
-		DeleteAllowed:       !t.CleanupPolicy.Has(config.CleanupCompact) || t.CleanupPolicy.Has(config.CleanupDelete),
+		AllowsDeleteRecords: !t.CleanupPolicy.Has(config.CleanupCompact) || t.CleanupPolicy.Has(config.CleanupDelete),
 		Checks: record.Policy{
 			MessageBytesMax:      max(int(t.MaxMessageBytes), 1), // a Policy reads 0 as no limit
 			SegmentBytesMax:      int(t.SegmentBytes),

@@ -80,7 +80,9 @@ func (f *fetch) acquireFrom(s *source, ignoresTurn bool) errcode.Code {
 // read locates the batches for a scan. The caller must release them.
 func (f *fetch) read(sp *sharePartition, scan *share.Scan) logreader.Result {
 	f.reader.ReadCommitted = scan.ReadCommitted
-	result, _ := f.reader.Read(sp.replica, sp.positionAt(scan.Offset, readBytesMax)) // the log is not loading
+	// The second result is false only while the log is loading, and a share partition is opened
+	// only on a loaded one.
+	result, _ := f.reader.Read(sp.replica, sp.positionAt(scan.Offset, readBytesMax))
 	return result
 }
 

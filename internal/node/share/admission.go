@@ -84,8 +84,8 @@ func (m *Manager) newSessionLocked(key sessionKey) *session {
 // sessions than the newcomer, so the two cannot keep evicting each other.
 func (m *Manager) chooseVictimLocked(newcomer string) (victim *session) {
 	most := m.mu.owned.SizeOf(newcomer) + 1
-	// All yields each owner's sessions oldest first, and the count with the oldest includes them
-	// all.
+	// count is the number of the owner's sessions from s to its newest. It is therefore highest,
+	// and the owner's total, for the oldest.
 	for s, count := range m.mu.owned.All() {
 		if count > most {
 			victim, most = s, count

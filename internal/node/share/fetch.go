@@ -144,7 +144,8 @@ func (f *fetch) source(i int) *source {
 	f.sources = append(f.sources, source{entry: f.entries[(f.first+i)%len(f.entries)]})
 	s := &f.sources[i]
 	// resolve authorizes the client, and finds the replica if this broker serves it. open starts to
-	// load the share partition if necessary.
+	// load the share partition if necessary. consuming lets it choose a start offset for a group
+	// that has none, which a mere inspection must not.
 	replica, code := f.op.resolve(s.entry.id)
 	if code == errcode.None {
 		s.partition, code = f.op.manager.open(f.op.request.Group, replica, consuming)

@@ -185,7 +185,8 @@ func headerOnly(record.Batch) bool { return false }
 func isSparse(header record.Batch) bool { return header.Count() <= header.LastOffsetDelta() }
 
 // withBatch calls use with the batch that has an offset, or with the next one. It does not if the
-// offset is outside the log. The batch may be only a header unless needsRecords accepts that.
+// offset is outside the log. If needsRecords returns false for its header, use may get only that
+// header.
 func (sp *sharePartition) withBatch(
 	ctx context.Context, offset moldau.Offset, needsRecords func(header record.Batch) bool, use func(record.Batch),
 ) error {
@@ -203,7 +204,8 @@ func (sp *sharePartition) withBatch(
 	reader.Wait(ctx.Done(), func(expired bool) (complete bool, missingBytes int) {
 		reader.Ready.Drain(nil /* into */) // resets the wakeup from the end of a download
 		reader.BeginAttempt()
-		// The first batch is returned whatever the limit. The log is not loading.
+		// The first batch is returned whatever the limit. The second result is false only while the
+		// log is loading, and a share partition is opened only on a loaded one.
 		read, _ = reader.Read(sp.replica, sp.positionAt(offset, 0 /* maxBytes */))
 		isDownloading = read.Remote != nil && read.Code == errcode.None && read.Bytes() == 0
 		return expired || !isDownloading, 1 /* missingBytes */

@@ -81,10 +81,12 @@ type Manager struct {
 	// The mutex may be held while that of a session or of a share partition is taken.
 	mu struct {
 		sync.Mutex
-		stopped    bool
-		sessions   map[sessionKey]*session
-		owned      fair.Set[*session] // the same sessions, by Request.Owner
-		lastMember share.Member       // the number that identifies the member of the newest session
+		stopped  bool
+		sessions map[sessionKey]*session
+		// owned has the same sessions by client principal and address. At the limit on sessions,
+		// the client with the most loses one.
+		owned      fair.Set[*session]
+		lastMember share.Member // the number that identifies the member of the newest session
 		partitions map[schema.ShareKey]*sharePartition
 		// running also has the closed share partitions whose goroutines have yet to return.
 		running  map[*sharePartition]struct{}

@@ -210,7 +210,10 @@ func (m *Manager) WriteBlockingMetrics(w *metric.Writer) {
 func (sp *sharePartition) counts() (counts share.Counts, ok bool) {
 	settings := sp.settings()
 	end := sp.readableEnd(settings.ReadCommitted)
+	// The records from this offset on are too young for the group's delivery delay.
 	delayedFrom := sp.delayedFrom(endedContext(), settings, end)
+	// The counts need the current log start offset and high watermark. Telling the state about them
+	// can finish deleted records, which is a change that must be stored.
 	ok = sp.updateAndStore(func(state *share.Partition, now time.Time) {
 		sp.observeLog(state, now)
 		counts = state.Counts(now, end, delayedFrom)

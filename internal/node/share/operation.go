@@ -25,7 +25,8 @@ type Request struct {
 	Epoch         int32 // of the session
 	// Connection identifies the client's connection for Manager.Disconnect. It must be comparable.
 	Connection any
-	// Owner identifies the client's principal and address, among which the sessions are shared.
+	// Owner identifies the client's principal and address. At group.share.max.share.sessions, the
+	// owner with the most sessions loses one to make room.
 	Owner string
 	// MayRead reports whether the client may read a topic. It is also called during Operation.Wait.
 	MayRead func(topic string) bool

@@ -19,7 +19,8 @@ const (
 	// upkeepInterval is how often a share partition looks for what no event announces: deleted
 	// records, a reset of the group's offsets, and the end of its use.
 	upkeepInterval = 10 * time.Second
-	// observeIntervalMin limits how often a share partition with a delay looks for new records.
+	// observeIntervalMin limits how often a share partition looks for new records if its group has
+	// a delay. That Moldau extension withholds each record for a fixed time after its arrival.
 	observeIntervalMin = 100 * time.Millisecond
 	// unloadAfter is how long an idle share partition stays in memory.
 	unloadAfter = time.Minute

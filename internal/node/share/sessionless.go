@@ -9,9 +9,10 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// sessionFor returns the session in which a request runs. A request without one gets a single-use session.
-// That of a fetch counts against the limits on sessions until the request ends, because it waits and holds
-// partitions like any other. An acknowledgement is always admitted, or else its locks would expire.
+// sessionFor returns the session in which a request runs. A request without one, a Moldau extension
+// that the HTTP proxy uses, gets a single-use session. That of a fetch counts against the limits on
+// sessions until the request ends, because it waits and holds partitions like any other. An
+// acknowledgement is always admitted, or else its locks would expire.
 func (m *Manager) sessionFor(req *Request) (*session, errcode.Code) {
 	if req.Epoch != wire.NoShareSession {
 		return m.findSession(req)
@@ -34,8 +35,8 @@ func newSingleUseSession(key sessionKey) *session {
 		key:    key,
 		member: share.Member(binary.BigEndian.Uint64(hash[:]) | hashedMembers),
 		// A fetch from a new partition normally asks the coordinator whether the group's offsets
-		// were reset. A client first fetches without waiting, which does that. An idle one then
-		// repeats short waits, which must be cheap.
+		// were reset. The HTTP proxy first fetches without waiting, which does that. If there are
+		// no records, it then repeats short waits, which must be cheap.
 		skipsResetCheck: req.Fetch != nil && req.Fetch.MaxWait > 0,
 	}
 	s.mu.nextEpoch = req.Epoch

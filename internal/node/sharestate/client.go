@@ -228,6 +228,8 @@ func (c *Client) send(to ident.BrokerID, calls []*call) {
 		for batches := 0; batches < requestBatchesMax && len(reqs) < len(calls); {
 			req := calls[len(reqs)].req
 			reqs = append(reqs, req)
+			// Redriven holds state batches too, of archived records that were made deliverable
+			// again.
 			batches += len(req.State.Batches) + len(req.State.Redriven)
 		}
 		results, err := c.roundTrip(to, reqs)

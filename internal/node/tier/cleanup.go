@@ -98,7 +98,9 @@ func (m *Manager) cleanUp(l *leadership) (again time.Duration, err error) {
 	isFirstRun := l.cleanup.described.partitions == 0 // a real description has at least one
 	cleaned := l.cleaned.Load()
 	// cleaned is the remote log as of the last deletions. If the log start has passed its end,
-	// segments may have come and gone in between, and only a sweep finds their objects.
+	// segments may have come and gone in between, and only a sweep finds their objects. While
+	// deletions are deferred, cleaned stands still and that would hold at every run, but a sweep
+	// follows the deferral anyway.
 	hasUnseenSegments := log.Start() > cleaned.End() && !l.hasDeferredDeletions.Load()
 	sweep := isFirstRun || l.isSweepDue(now) || hasUnseenSegments
 	switch {

@@ -2,6 +2,7 @@ package tier
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/moldau/moldau/internal/core/metadata"
@@ -69,7 +70,8 @@ func (m *Manager) deletes(im *metadata.Image, id ident.TopicID) bool {
 // deleteTopic deletes the objects of a deleted topic. A former leader may still be uploading, so
 // the tombstone is removed only when a later run finds no object. A leader that is cut off does not
 // learn of the deletion, and writes its missing manifest again, so the tombstone also stays until
-// the heartbeats have stopped such a leader. One of an earlier release ignores them, but is soon
+// the store has heartbeats from after the deletion. Such a leader then sees that its metadata is
+// outdated, and stops writing. A leader of an earlier release ignores heartbeats, but is soon
 // fenced. again is the delay until the next run, and m.interval the usual one between runs of a
 // task.
 func (m *Manager) deleteTopic(t *deletedTopic) (again time.Duration, err error) {
@@ -91,41 +93,51 @@ func (m *Manager) deleteTopic(t *deletedTopic) (again time.Duration, err error) 
 	}
 	isKnownToAll := !hasFencedBroker(im) && m.guard.hasFencedOthers(t.sequence) // no former leader still writes
 	prefix := remote.TopicPrefix(t.TopicID)
-	found := false
-	isForeign := false // another cluster has written a manifest
-	var manifests []string
-	for key, err := range m.listKeys(m.ctx, prefix, func(k remote.Key) bool {
-		found = true
-		isForeign = isForeign || (k.Manifest && t.predates(k))
-		return k.Manifest
-	}) {
-		if err != nil {
-			return notAgain, err
-		}
-		manifests = append(manifests, key)
+	manifests, hasObjects, err := m.listManifests(prefix)
+	if err != nil {
+		return notAgain, err
 	}
+	isForeign := slices.ContainsFunc(manifests, t.predates) // another cluster has written a manifest
 	if isForeign {
 		m.Logger.Warn("the objects of a deleted topic are kept: "+
 			"their manifests are newer than this cluster's metadata, "+
 			"so another cluster may use them", "topic", t.Name, "prefix", prefix)
 	}
-	if isForeign || (!found && t.emptied && isKnownToAll) {
+	if isForeign || (!hasObjects && t.emptied && isKnownToAll) {
 		return notAgain, m.Controller.RemoveRemoteTombstones(m.ctx, []ident.TopicID{t.TopicID})
 	}
 	// The manifests go first, so that no restore finds a topic that lacks some of its segments.
 	var stats partition.TopicStats // a deleted topic has no metrics
 	err = m.deleteObjects(m.ctx, &stats, func(yield func(string, error) bool) {
-		for _, key := range manifests {
-			if !yield(key, nil) {
+		for _, k := range manifests {
+			if !yield(k.String(), nil) {
 				return
 			}
 		}
 	})
-	if err == nil && found {
+	if err == nil && hasObjects {
 		err = m.deleteObjects(m.ctx, &stats, m.listKeys(m.ctx, prefix, func(k remote.Key) bool { return !k.Manifest }))
 	}
 	t.emptied = err == nil && isKnownToAll
 	return 2 * m.interval, err // the next run looks for objects that have arrived since
+}
+
+// listManifests returns the manifests below prefix, and whether Moldau has any object there.
+func (m *Manager) listManifests(prefix string) (manifests []remote.Key, hasObjects bool, err error) {
+	for o, err := range m.Store.List(m.ctx, prefix) {
+		if err != nil {
+			return nil, false, err
+		}
+		k, ok := remote.ParseKey(o.Key)
+		if !ok {
+			continue
+		}
+		hasObjects = true
+		if k.Manifest {
+			manifests = append(manifests, k)
+		}
+	}
+	return manifests, hasObjects, nil
 }
 
 func hasFencedBroker(im *metadata.Image) bool {

@@ -17,7 +17,8 @@ import (
 // original still needs the objects. Tasks avoid the error by calling defersDeletions first.
 var errDeferred = errors.New("deletions wait for the end of the grace period")
 
-// defersDeletions reports whether a deletion would now be refused, or wait for the first heartbeat.
+// defersDeletions reports whether the guard, through which all changes to the store pass, would now
+// refuse a deletion, or make it wait for the first heartbeat.
 func (g *guard) defersDeletions() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -33,7 +34,7 @@ const refusedDisputeIntervals = 6
 // objects to delete nothing. It reports whether the heartbeat task must run again for that. A
 // failure is not reported, because a cluster that only rehearses a restore may have read-only
 // credentials.
-func (g *guard) writeDispute() (isPending bool) {
+func (g *guard) writeDispute() (mustRunAgain bool) {
 	g.mu.Lock()
 	isStarted := g.mu.keeper != nil
 	g.mu.Unlock()
@@ -48,10 +49,10 @@ func (g *guard) writeDispute() (isPending bool) {
 	if now.Before(g.nextDisputeAt) {
 		return true
 	}
-	err := g.putOwner(remote.DisputeKey(pending[0]))
+	err := g.putMarker(remote.DisputeKey(pending[0]))
 	switch {
 	case err == nil:
-		_, _ = g.changeOwner(&schema.OwnerChange{DisputeWritten: pending[0]}) // a failure leaves it pending
+		_, _ = g.commitToMetadata(&schema.OwnerChange{DisputeWritten: pending[0]}) // a failure leaves it pending
 	case errors.Is(err, objectstore.ErrPermission):
 		g.nextDisputeAt = now.Add(refusedDisputeIntervals * g.interval)
 	}
@@ -78,7 +79,7 @@ func (m *Manager) graceWarning(im *metadata.Image) string {
 
 // hasPendingDeletions reports whether this broker knows of objects that it has yet to delete.
 func (m *Manager) hasPendingDeletions(im *metadata.Image) bool {
-	for range im.RemoteTombstones() {
+	for range im.RemoteTombstones() { // the deleted topics that may still have objects
 		return true
 	}
 	for _, l := range m.leaderships() {

@@ -24,9 +24,9 @@ var errReadOnly = errors.New("this cluster does not own the objects of the topic
 // heartbeats that show that it is running. A listing of them tells who owns a topic.
 //
 // The deletion of a segment waits for a listing that begins after the call, because the clock of a
-// suspended machine may stand still. The other changes destroy no records, and accept a listing
-// from the last heartbeat interval. No segment is deleted in the grace period after a gap in the
-// heartbeats.
+// suspended machine may stand still. Writes, and deletions of manifests (the lists of a partition's
+// segments), destroy no records. They accept a listing from the last heartbeat interval. No segment
+// is deleted in the grace period after a gap in the heartbeats.
 type guard struct {
 	objectstore.Store
 	m        *Manager
@@ -67,7 +67,7 @@ func newGuard(m *Manager, store objectstore.Store) *guard {
 
 // Put implements objectstore.Store.
 func (g *guard) Put(ctx context.Context, key string, r io.ReaderAt, size int64) error {
-	k, _ := remote.ParseKey(key)
+	k, _ := remote.ParseKey(key) // an invalid key yields the zero topic ID, which await rejects
 	if err := g.await(ctx, k.Partition.Topic, g.interval); err != nil {
 		return err
 	}
@@ -84,8 +84,8 @@ func (g *guard) Put(ctx context.Context, key string, r io.ReaderAt, size int64) 
 
 // Delete implements objectstore.Store.
 func (g *guard) Delete(ctx context.Context, key string) error {
-	k, _ := remote.ParseKey(key)
-	var maxAge time.Duration // 0 for a segment, which needs a new listing
+	k, _ := remote.ParseKey(key) // as in Put
+	var maxAge time.Duration     // 0 for a segment, which needs a new listing
 	if k.Manifest {
 		maxAge = g.interval
 	}
@@ -199,9 +199,9 @@ func (m *Manager) isReadOnly(topic ident.TopicID) bool {
 
 type replicaTask = func(*partition.Partition) (time.Duration, error)
 
-// unlessReadOnly returns a task that skips read-only topics. Their replicas keep the local segments,
+// onlyIfOwned returns a task that skips read-only topics. Their replicas keep the local segments,
 // because the owner may delete the objects at any time.
-func (m *Manager) unlessReadOnly(run replicaTask) replicaTask {
+func (m *Manager) onlyIfOwned(run replicaTask) replicaTask {
 	return func(p *partition.Partition) (again time.Duration, err error) {
 		if m.isReadOnly(p.ID) {
 			return notAgain, nil

@@ -51,7 +51,8 @@ func (g *guard) setImage(im *metadata.Image) {
 // and the controller accepts one heartbeat per interval.
 func (g *guard) keepOwnership(struct{}) (again time.Duration, err error) {
 	again, err = g.runPlan()
-	if isPending := g.writeDispute(); isPending && again == notAgain {
+	mayHaveUnwrittenDispute := g.writeDispute()
+	if mayHaveUnwrittenDispute && again == notAgain {
 		again = g.interval
 	}
 	g.mu.Lock()
@@ -88,7 +89,7 @@ func (g *guard) runPlan() (again time.Duration, err error) {
 	g.mu.Unlock()
 
 	if plan.Report != nil { // the listing shows another cluster
-		if isSupported, err := g.changeOwner(plan.Report); !isSupported {
+		if isSupported, err := g.commitToMetadata(plan.Report); !isSupported {
 			return g.interval, err
 		}
 		return reportPause, nil
@@ -100,7 +101,7 @@ func (g *guard) runPlan() (again time.Duration, err error) {
 	}
 	claims := plan.Claims[:min(len(plan.Claims), claimsPerRun)]
 	err = g.m.Env.Parallel("tier claim", len(claims), claimsPerRun, func(i int) error {
-		return g.putOwner(remote.ClaimKey(claims[i]))
+		return g.putMarker(remote.ClaimKey(claims[i]))
 	})
 	if err != nil {
 		return notAgain, err
@@ -129,7 +130,7 @@ func needsHeartbeats(im *metadata.Image) bool {
 
 // advance proposes a heartbeat. The broker whose proposal is committed writes it.
 func (g *guard) advance(change *schema.OwnerChange, owners listing) (isSupported bool, err error) {
-	isSupported, err = g.changeOwner(change)
+	isSupported, err = g.commitToMetadata(change)
 	im := g.m.image.Load()
 	if err != nil || im.Heartbeat() != change.Next {
 		return isSupported, err
@@ -159,9 +160,9 @@ func (g *guard) advance(change *schema.OwnerChange, owners listing) (isSupported
 	return true, nil
 }
 
-// changeOwner sends change to the controller. isSupported is false after an error, and if the
+// commitToMetadata sends change to the controller. isSupported is false after an error, and if the
 // controller is of a release without heartbeats.
-func (g *guard) changeOwner(change *schema.OwnerChange) (isSupported bool, err error) {
+func (g *guard) commitToMetadata(change *schema.OwnerChange) (isSupported bool, err error) {
 	err = g.m.Controller.ChangeOwner(g.m.ctx, change)
 	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
 		return false, fmt.Errorf("the controller has not confirmed a heartbeat for the remote store: %w", err)
@@ -174,14 +175,14 @@ func (g *guard) changeOwner(change *schema.OwnerChange) (isSupported bool, err e
 
 func (g *guard) putHeartbeat(h schema.Heartbeat) error {
 	begun := g.m.Env.Clock.Now()
-	err := g.putOwner(remote.HeartbeatKey(h))
+	err := g.putMarker(remote.HeartbeatKey(h))
 	g.writeTime = g.m.Env.Clock.Now().Sub(begun)
 	return err
 }
 
-// putOwner writes a heartbeat or a claim. Its content is for people, and some servers reject an empty
-// object.
-func (g *guard) putOwner(key string) error {
+// putMarker writes a heartbeat, a claim or a dispute. Its content is for people, and some servers
+// reject an empty object.
+func (g *guard) putMarker(key string) error {
 	return objectstore.PutBytes(g.m.ctx, g.Store, key, []byte("cluster "+g.m.ClusterID+"\n"))
 }
 
@@ -228,7 +229,9 @@ func (m *Manager) retryTasksOf(t *metadata.Topic) {
 	}
 }
 
-// observeHeartbeat runs the task at once on a broker whose other tasks are waiting for this heartbeat.
+// observeHeartbeat schedules the heartbeat task after a new heartbeat in the metadata. Until a
+// listing has confirmed that this cluster is no copy of another one, the other tasks cannot change
+// the store, so it runs almost at once. Afterwards, the usual interval is enough.
 func (g *guard) observeHeartbeat(im *metadata.Image) {
 	g.mu.Lock()
 	isConfirmed := g.mu.keeper != nil && g.mu.keeper.IsConfirmed(im)

@@ -12,8 +12,9 @@ const lateWritesMax = 4096
 
 // lateWrite is a write that may take effect after its request has ended. While the topic exists,
 // the leader's periodic listings find such an object. Once the metadata has forgotten a deleted
-// topic, only the writer knows where to look, and a manifest that stayed would offer the topic to a
-// restore.
+// topic, only the writer knows where to look, and the object would stay forever. If it is a
+// manifest, the list of a partition's segments, a restore from the store would even bring the topic
+// back.
 type lateWrite struct {
 	key   remote.Key
 	owner ident.UUID    // the ID under which the cluster claimed its objects at the time of the request
@@ -32,10 +33,13 @@ func (m *Manager) watchLateWrite(key remote.Key, owner ident.UUID) {
 // exceed the longest gap between a leader's listings, which is sweepGapMax task intervals.
 func (m *Manager) deleteLateWrite(w *lateWrite) (again time.Duration, err error) {
 	im, topic := m.image.Load(), w.key.Partition.Topic
+	// A deleted topic has a tombstone in the metadata until its objects have been removed. Only
+	// after that is it forgotten.
 	isGone := im.TopicByID(topic) == nil && im.RemoteTombstone(topic) == nil
 	if isGone && m.guard.isAbandoned(topic, w.owner) {
-		// This bypasses the guard's ownership check, which a forgotten topic cannot pass. After an
-		// error, the next run tries again.
+		// The guard wraps the store, and lets through only changes to topics that the cluster owns.
+		// A forgotten topic cannot pass it, so this uses the store directly. After an error, the
+		// next run tries again.
 		_ = m.guard.Store.Delete(m.ctx, w.key.String())
 	}
 	w.gap *= 2
@@ -56,5 +60,5 @@ func (g *guard) isAbandoned(topic ident.TopicID, owner ident.UUID) bool {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.mu.keeper.IsAbandoned(g.m.image.Load(), owners.Owners, topic, owner)
+	return g.mu.keeper.IsAbandoned(g.m.image.Load(), owners.Owners, topic, owner) // the keeper judges listings
 }

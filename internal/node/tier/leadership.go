@@ -105,11 +105,11 @@ func (m *Manager) updatePartition(im *metadata.Image, id ident.TopicID, index in
 		l.ctx, l.cancel = context.WithCancel(m.ctx)
 		l.cleaned.Store(log)
 		// The first cleanup follows that of the previous new leadership, if that is still ahead.
-		delay := max(m.mu.lastTakeover.Add(takeoverSpacing).Sub(now), 0)
+		delay := max(m.mu.lastFirstCleanup.Add(takeoverSpacing).Sub(now), 0)
 		l.mu.ownVersion = log.Version()
 		l.mu.nextSweep = now.Add(delay)
 		m.mu.leaderships[keys] = l
-		m.mu.lastTakeover = now.Add(delay)
+		m.mu.lastFirstCleanup = now.Add(delay)
 		m.cleanups.schedule(l, delay)
 	} else if l.ownership() != unchecked { // otherwise the first cleanup is scheduled already
 		m.cleanups.schedule(l, atOnce)

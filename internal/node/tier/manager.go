@@ -102,11 +102,11 @@ type Manager struct {
 	// mu is taken with a partition's mutex held; see Notify.
 	mu struct {
 		sync.Mutex
-		leaderships  map[remote.Partition]*leadership
-		deleted      map[ident.TopicID]*deletedTopic
-		lastTakeover time.Time  // when the first cleanup of the newest leadership is due
-		lastWarning  time.Time  // about a failed task, for the rate limit
-		lastRepair   *repairJob // that an operator has requested
+		leaderships      map[remote.Partition]*leadership
+		deleted          map[ident.TopicID]*deletedTopic
+		lastFirstCleanup time.Time  // its due time for the newest leadership; they are spaced out
+		lastWarning      time.Time  // about a failed task, for the rate limit
+		lastRepair       *repairJob // that an operator has requested
 	}
 }
 
@@ -130,7 +130,8 @@ func New(opt Options) *Manager {
 	m.mu.deleted = make(map[ident.TopicID]*deletedTopic)
 	initQueue(m, &m.copies, "copy", m.whileLeading(m.copySegments), uploadProblem)
 	initQueue(m, &m.cleanups, "cleanup", m.whileLeading(m.cleanUp), cleanupProblem)
-	initQueue(m, &m.verifications, "verify", m.unlessReadOnly(m.applyLocalRetention), verificationProblem)
+	// Another cluster that owns the objects of a topic may delete them, so the local segments stay.
+	initQueue(m, &m.verifications, "verify", m.onlyIfOwned(m.applyLocalRetention), verificationProblem)
 	initQueue(m, &m.snapshots, "snapshot", m.downloadSnapshot, snapshotProblem)
 	initQueue(m, &m.topicDeletions, "topic_deletion", m.deleteTopic, topicDeletionProblem)
 	initQueue(m, &m.probes, "probe", m.probeStore, nil /* describe */)

@@ -32,7 +32,8 @@ var (
 // only if the store proves to be the one that held the object: a copy in a store that other brokers
 // do not use would let this replica delete records that they cannot read.
 func (m *Manager) checkOrRepair(p *partition.Partition, s metadata.RemoteSegment) error {
-	// One replica downloads the records. The others may rely on it, because it has them too.
+	// Only the leader downloads the records, and a follower checks just the object's index. If they
+	// are corrupt, the leader notices that while it still has its own copy to upload.
 	check := remote.CheckIndex
 	if p.IsLeader() && m.verifyRecords.Load() {
 		check = remote.Verify
@@ -78,7 +79,9 @@ func (m *Manager) newestManifest(keys remote.Partition) (*remote.Manifest, error
 // manifests and backups stay valid. Every replica may do that, also at the same time, because each
 // uploads only the bytes that the metadata describes.
 func (m *Manager) uploadAgain(p *partition.Partition, s metadata.RemoteSegment, damage error) error {
-	// This cluster must own the objects. That is checked before a new index is committed.
+	// This waits until a listing of the store, at most one heartbeat interval old, shows that this
+	// cluster owns the topic's objects. The upload checks that too, but only after a new index may
+	// have been committed.
 	if err := m.guard.await(m.ctx, p.ID, m.guard.interval); err != nil {
 		return err
 	}
@@ -152,7 +155,7 @@ func exportCommitted(p *partition.Partition, s metadata.RemoteSegment) (*commitl
 // commitIndex makes the metadata describe the index that this replica has built for s. The producer
 // snapshots of two replicas differ if they have expired idle producers at different times.
 func (m *Manager) commitIndex(p *partition.Partition, s metadata.RemoteSegment) error {
-	if m.isReadOnly(p.ID) {
+	if m.isReadOnly(p.ID) { // another cluster owns the topic's objects
 		return errForeignIndex
 	}
 	l := m.leadershipOf(keysOf(p))
@@ -233,9 +236,10 @@ func (m *Manager) runRepair(job *repairJob) (again time.Duration, err error) {
 	return notAgain, nil
 }
 
-// repairForOwner repairs an object of a read-only topic, whose last copy may be in a restored
-// backup. It bypasses the ownership check, because it writes only the bytes that the owner's newest
-// manifest describes.
+// repairForOwner repairs an object of a read-only topic, which is one whose objects another cluster
+// owns, such as the original of a restored cluster. The last copy of the records may be here, from
+// the restored backup. It bypasses the ownership check, because it writes only the bytes that the
+// owner's newest manifest describes.
 func (m *Manager) repairForOwner(p *partition.Partition, offset moldau.Offset) error {
 	manifest, err := m.newestManifest(keysOf(p))
 	if err != nil {

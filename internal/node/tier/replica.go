@@ -22,7 +22,9 @@ func (m *Manager) applyLocalRetention(p *partition.Partition) (again time.Durati
 	for i := segments.Find(log.Start()); i < segments.Len() && segments.At(i).End <= last.End; i++ {
 		s := segments.At(i)
 		err := m.checkOrRepair(p, s)
-		if !p.RemoteLog().Contains(s) { // retention has dropped it meanwhile, or it has another index
+		// Retention may have dropped s meanwhile. Or a repair has uploaded it with a rebuilt offset
+		// index, which changes its entry in the metadata.
+		if !p.RemoteLog().Contains(s) {
 			return atOnce, nil
 		}
 		if err != nil {

@@ -28,7 +28,7 @@ func (m *Manager) CheckStore(ctx context.Context) error {
 	if objectstore.IsConfigError(err) || ctx.Err() != nil {
 		return err
 	}
-	m.setStoreFailure(err) // Start repeats the test
+	m.setStoreFailure(err) // Start schedules probeStore, which repeats the test
 	return nil
 }
 
@@ -44,18 +44,19 @@ func (m *Manager) checkListing(ctx context.Context) error {
 	return nil
 }
 
-// checkWriting tests that the store accepts an object. It uses a random name, because a copy of
-// this broker may run the same test. It sets no timeout: a write may be slow, and the store limits
-// its time.
+// checkWriting tests that the store accepts an object. It uses a random name, because a broker with
+// the same ID, in a cluster that was restored from this one, may run the same test. It sets no
+// timeout: a write may be slow, and the store limits its time.
 func (m *Manager) checkWriting(ctx context.Context) error {
 	name := fmt.Sprintf("%d-%016x", m.Config.Static.NodeID, randomUint64(m.Env))
-	return objectstore.Check(ctx, m.guard.Store, name) // without the ownership check: it belongs to no topic
+	return objectstore.Check(ctx, m.guard.Store, name) // the plain store: no topic owns this object
 }
 
 // probeStore tells an outage of the store from the failures of single tasks. It also tests writing
 // until that has succeeded once, unless the cluster has read-only topics, whose objects it does not
-// own. A failure of that test is only a warning, because the rehearsal of a restore may begin with
-// an empty cluster and read-only credentials.
+// own. A failure of that test is only a warning, because an operator who tries out a restore may
+// begin with an empty cluster and read-only credentials. Its queue has only one key, the empty
+// struct. The queue retries it after an error, and the periodic pass schedules it again.
 func (m *Manager) probeStore(struct{}) (again time.Duration, err error) {
 	err = m.checkListing(m.ctx)
 	if m.ctx.Err() != nil {

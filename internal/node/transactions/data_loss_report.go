@@ -17,8 +17,10 @@ type lossReport struct {
 	Partitions []lostPartition `json:"partitions"`
 	// States holds the affected partitions of __transaction_state. The value is true if even synced
 	// records may be missing, as after a restore.
-	States             map[int32]bool `json:"states"`
-	ProducerExpiration time.Duration  `json:"producer_expiration_ns"`
+	States map[int32]bool `json:"states"`
+	// ProducerExpiration is producer.id.expiration.ms. A producer that is missing from a log may
+	// have been lost with its records, unless it was idle for that long.
+	ProducerExpiration time.Duration `json:"producer_expiration_ns"`
 }
 
 // lostPartition is a partition that may have lost records, with the transactional producers that
@@ -46,6 +48,8 @@ func (r *lossReport) command() txnCommand {
 	}
 }
 
+// lossQuery defines ReportDataLoss as a query: a request that runs a command on several
+// coordinators, on any broker, and collects their replies. The command may change their state.
 func lossQuery() queryType[lossReport, errcode.Code] {
 	return queryType[lossReport, errcode.Code]{wire.ReportDataLoss, func(r lossReport) txnCommand {
 		return r.command()

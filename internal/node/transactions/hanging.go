@@ -48,8 +48,8 @@ func (w *MarkerWriter) AbortOrphanedTransactions() (found bool) {
 }
 
 // abortUnknown aborts each transaction returned by list that no coordinator knows, unless its
-// producer has been active since idleSince. It reports whether list returned any transaction, or may
-// do so once a leader has restarted from the remote log.
+// producer has been active since idleSince. It reports whether list returned any transaction, or
+// may do so once a leader that does not serve yet has its log.
 func (w *MarkerWriter) abortUnknown(
 	idleSince time.Time, list func(*partition.Partition) []commitlog.OpenTransaction,
 ) (found bool) {
@@ -58,9 +58,12 @@ func (w *MarkerWriter) abortUnknown(
 	var open []commitlog.OpenTransaction
 	for _, p := range w.opt.Partitions.All() {
 		role := p.Leadership()
-		// The only replica of a tiered partition may be offline until an operator gives up its files.
+		// If the only replica of a tiered partition has lost its files, an operator can let it
+		// continue from the remote log, whose producer state may have open transactions. That needs
+		// no election, which would start this search again, so it is waited for.
 		isOnlyTieredReplica := len(role.Replicas) == 1 && p.RemoteLog().Len() > 0
-		// A restarting leader does not serve yet. Its open transactions are not known until it does.
+		// A restarting leader must replace or truncate its log, or get a higher epoch, before it
+		// serves. Its open transactions are not known until it does.
 		if role.Restarting || (isOnlyTieredReplica && !p.Serving()) {
 			found = true
 			continue

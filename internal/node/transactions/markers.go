@@ -213,7 +213,8 @@ func (w *MarkerWriter) appendMarker(
 	batch := record.BuildMarker(0 /* base offset */, now, m.Producer.ID, m.Producer.Epoch,
 		record.Marker{Commit: m.Commit, CoordinatorEpoch: m.CoordinatorEpoch})
 	appended, code, err := p.AppendWith(m.AppendOptions(), batch, true /* acksAll */, write, i)
-	// A marker with IdleSince is expected to be rejected if its producer has become active again.
+	// Only the abort of a hanging transaction sets IdleSince. The partition rejects that marker if
+	// the producer has been active since, which is expected.
 	if err != nil && code != errcode.KafkaStorageError && m.IdleSince.IsZero() {
 		w.opt.Logger.Warn("transaction marker rejected", "partition", p.Name.String(), "error", err)
 	}

@@ -13,7 +13,9 @@ import (
 // Metrics reports on the transactions of one broker, as a coordinator and as a partition leader.
 type Metrics struct {
 	Markers *MarkerWriter
-	// LateAfter is how long a producer must be idle for its open transaction to count as late.
+	// LateAfter is how long a producer must be idle for its open transaction to count as late. The
+	// broker sets it above transaction.max.timeout.ms, so such a transaction has outlived any
+	// timeout.
 	LateAfter time.Duration
 }
 
@@ -21,7 +23,7 @@ type Metrics struct {
 type snapshot struct {
 	byState         map[txn.State]int
 	awaitingMarkers int // requests waiting for the previous transaction's markers
-	latePartitions  int // partitions with a transaction open beyond the maximum timeout
+	latePartitions  int // partitions with a late transaction
 	hangingAborted  int // hanging transactions that the broker aborted
 	// queuedVerifications and queuedMarkers wait to be sent to other brokers.
 	queuedVerifications, queuedMarkers int

@@ -126,7 +126,9 @@ func (r *CrashRecovery) Run(ctx context.Context, markers *MarkerWriter) {
 	backoff := minRecoveryBackoff
 	for ctx.Err() == nil {
 		// A replica that waits for an election may still become a suspect, also after a restart.
-		// This is checked first, because the election is observed before the replica has a leader.
+		// This must precede assessSuspects. Observe queues a suspect before it applies the
+		// election, so a replica that has a leader here is assessed below before the crash is
+		// forgotten.
 		awaitsElection := !isCrashForgotten && r.opt.Logs.LostPower() &&
 			slices.ContainsFunc(r.opt.Partitions.All(), isLeaderless)
 		if r.assessSuspects(ctx) {
@@ -141,8 +143,8 @@ func (r *CrashRecovery) Run(ctx context.Context, markers *MarkerWriter) {
 		var retry <-chan time.Time
 		if !delivered {
 			retry = r.opt.Env.Clock.NewTimer(min(backoff, maxReportBackoff)).C()
-		} else {
-			mayHaveOrphans = mayHaveOrphans && markers.AbortOrphanedTransactions()
+		} else if mayHaveOrphans {
+			mayHaveOrphans = markers.AbortOrphanedTransactions() // true if it has found any open
 			if mayHaveOrphans {
 				retry = r.opt.Env.Clock.NewTimer(backoff).C()
 			}
@@ -201,11 +203,11 @@ func (r *CrashRecovery) assess(ctx context.Context, batch *suspectBatch) *pendin
 		}
 		log := r.opt.Logs.Integrity(p)
 		switch {
-		case log.Intact && s.HadAllRecords: // nothing is lost
+		case log.Intact && s.HadAllRecords: // it was complete when the broker stopped, and has lost nothing since
 		case p.Name.Topic == ident.TransactionTopic:
 			// The coordinator syncs some of its records, but only to the leader's disk, so that
 			// does not help after an election.
-			report.States[s.Partition] = log.Restored || s.Elected // whether even synced records may be missing
+			report.States[s.Partition] = log.MayLackSynced || s.Elected
 		case !log.Readable:
 			report.Partitions = append(report.Partitions, lostPartition{Name: p.Name})
 		default:
