@@ -269,7 +269,7 @@ func (cl *Client) AuthorizerPolicy(ctx context.Context) (p access.Policy, err er
 	}
 	// The controller that Metadata names is always a live broker.
 	entries, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker,
-		strconv.Itoa(int(brokers.Controller)), nil /* keys */, false /* all */)
+		strconv.Itoa(int(brokers.Controller)), nil /* keys */, false /* withDefaults */)
 	if err != nil {
 		return p, err
 	}

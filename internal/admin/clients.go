@@ -176,7 +176,7 @@ func (cl *Client) ListMetricsSubscriptions(ctx context.Context) ([]MetricsSubscr
 	}
 	subscriptions := []MetricsSubscription{}
 	for _, resource := range resp.ConfigResources {
-		entries, err := cl.DescribeConfigs(ctx, kind, resource.Name, nil /* keys */, true /* all */)
+		entries, err := cl.DescribeConfigs(ctx, kind, resource.Name, nil /* keys */, true /* withDefaults */)
 		if err != nil {
 			return nil, err
 		}

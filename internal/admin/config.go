@@ -24,9 +24,10 @@ type ConfigEntry struct {
 }
 
 // DescribeConfigs returns the configs of one resource, sorted by key. A nil keys selects every key.
-// Configs that have their default value are omitted unless all is set.
+// Configs that have their default value are omitted unless withDefaults is set. A caller that names
+// keys must set it, because a named key that is not in the result is an error.
 func (cl *Client) DescribeConfigs(
-	ctx context.Context, kind kmsg.ConfigResourceType, name string, keys []string, all bool,
+	ctx context.Context, kind kmsg.ConfigResourceType, name string, keys []string, withDefaults bool,
 ) ([]ConfigEntry, error) {
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	resource := kmsg.NewDescribeConfigsRequestResource()
@@ -44,7 +45,7 @@ func (cl *Client) DescribeConfigs(
 			return nil, err
 		}
 		for _, entry := range r.Configs {
-			if entry.Source == kmsg.ConfigSourceDefaultConfig && !all {
+			if entry.Source == kmsg.ConfigSourceDefaultConfig && !withDefaults {
 				continue
 			}
 			source, ok := sourceNames[entry.Source]

@@ -13,8 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// ConnectorStatusTopic is the compacted topic with one partition to which the active copy of each
-// PostgreSQL connector writes its ConnectorStatus. Nothing but reports depends on its records.
+// ConnectorStatusTopic is the compacted topic with one partition to which the active process of
+// each PostgreSQL connector writes its ConnectorStatus. Nothing but reports depends on its records.
 const ConnectorStatusTopic = "_moldau_pg_status"
 
 // ConnectorReportInterval is the longest time between two reports of a connector.
@@ -38,7 +38,7 @@ type ConnectorState string
 // The states of a connector.
 const (
 	ConnectorStarting ConnectorState = "starting"
-	ConnectorCopying  ConnectorState = "copying" // a source makes the first copy of a table
+	ConnectorCopying  ConnectorState = "copying" // a source reads the existing rows of a table
 	ConnectorRunning  ConnectorState = "running"
 	ConnectorRetrying ConnectorState = "retrying" // after an error that may pass
 	ConnectorStopped  ConnectorState = "stopped"  // by an error that needs an operator
@@ -52,7 +52,7 @@ type ConnectorStatus struct {
 	State    ConnectorState `json:"state"`
 	Error    string         `json:"error,omitempty"`
 	Hint     string         `json:"hint,omitempty"`
-	Host     string         `json:"host"`     // of the active copy
+	Host     string         `json:"host"`     // of the active process
 	Database string         `json:"database"` // host:port/name
 	Time     time.Time      `json:"time"`     // of the report
 
@@ -60,7 +60,8 @@ type ConnectorStatus struct {
 	RetainedWALBytes *int64           `json:"retainedWalBytes,omitempty"` // by a source's slot
 	Tables           []ConnectorTable `json:"tables,omitempty"`
 
-	// Copies is the number of running copies, including the active one, or nil if it is unknown.
+	// Copies is the number of processes that run the connector, of which one is active, or nil if
+	// it is unknown.
 	Copies *int64 `json:"copies,omitempty"`
 }
 
@@ -70,7 +71,8 @@ type ConnectorTable struct {
 	Topic string `json:"topic"`
 	State string `json:"state"`
 	Error string `json:"error,omitempty"` // why this table is stopped
-	// Rows counts what this copy has written. During a first copy, it approaches RowsEstimate.
+	// Rows counts what the reporting process has written. While a source reads the existing rows of
+	// the table, it approaches RowsEstimate.
 	Rows         int64  `json:"rows"`
 	RowsEstimate int64  `json:"rowsEstimate,omitempty"`
 	Lag          *int64 `json:"lag,omitempty"` // the offsets that a sink has not applied yet
@@ -82,7 +84,8 @@ func ConnectorID(kind ConnectorKind, name string) string {
 	return "moldau-pg-" + string(kind) + "-" + name
 }
 
-// ConnectorCopiesGroup returns the group in which the copies of a connector choose the active one.
+// ConnectorCopiesGroup returns the group in which the processes of a connector choose the active
+// one.
 func ConnectorCopiesGroup(kind ConnectorKind, name string) string {
 	return ConnectorID(kind, name) + ".copies"
 }

@@ -110,7 +110,7 @@ type original struct {
 
 // source is the partition of an original.
 type source struct {
-	topic           string
+	sourceTopic     string
 	topicID         ident.TopicID
 	sourcePartition int32
 }
@@ -195,7 +195,11 @@ func (s *letterScan) add(r Record) {
 		offset:    int64(r.Offset),
 		epoch:     r.LeaderEpoch,
 		original: original{
-			source:       source{topic: origin.Topic, topicID: origin.TopicID, sourcePartition: origin.Partition},
+			source: source{
+				sourceTopic:     origin.Topic,
+				topicID:         origin.TopicID,
+				sourcePartition: origin.Partition,
+			},
 			sourceOffset: origin.Offset,
 			timestamp:    origin.Timestamp,
 			isCopy:       origin.IsCopy,

@@ -37,13 +37,13 @@ const (
 	visitScanRecordsMin = 1000
 )
 
-// VisitDeadLetters calls visit for the dead letters in the ranges that belong to their queue, by partition
-// and offset, until it returns false. It omits duplicates, except those that are far apart in a long topic.
-// It needs READ on the dead-letter topic.
+// VisitDeadLetters calls visit for the dead letters of the share group ranges.Queue that lie in the
+// ranges, by partition and offset, until it returns false. It omits duplicates, except those that
+// are far apart in a long topic. It needs READ on the dead-letter topic.
 func (cl *Client) VisitDeadLetters(
-	ctx context.Context, rest DeadLetterRanges, visit func(Record, *LetterOrigin) bool,
+	ctx context.Context, ranges DeadLetterRanges, visit func(Record, *LetterOrigin) bool,
 ) error {
-	// rest is the part of the dead-letter topic that has not been scanned yet.
+	rest := ranges // the part that has not been scanned yet
 	for rest.unread() > 0 {
 		scan := newLetterScan(rest, visitScanBudget, visitScanRecordsMin)
 		if err := scan.run(ctx, cl); err != nil {

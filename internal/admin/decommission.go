@@ -81,7 +81,7 @@ func (cl *Client) PlanDecommission(ctx context.Context, nodes []int32) (*Decommi
 // hasControllerRole reports whether the process.roles of a live broker allow it to become a voter.
 func (cl *Client) hasControllerRole(ctx context.Context, broker int32) (bool, error) {
 	entries, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(broker)),
-		[]string{"process.roles"}, true /* all */)
+		[]string{"process.roles"}, true /* withDefaults */)
 	return slices.ContainsFunc(entries, func(e ConfigEntry) bool {
 		return e.Value != nil && strings.Contains(*e.Value, "controller")
 	}), err
@@ -110,8 +110,8 @@ func replaceVoters(q Quorum, leaving, ineligible []int32) (add, remove []int32, 
 			if m.isLive() {
 				live++
 			}
-			// All voters have been counted by now, so before and after are complete.
 		case isCandidate && after+len(add) < wantedVoters(before):
+			// m is an observer, so all voters have been counted in before and after.
 			add = append(add, m.Node)
 		}
 	}

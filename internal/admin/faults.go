@@ -52,7 +52,7 @@ func (cl *Client) ReadReplicaHealth(ctx context.Context, topics kadm.TopicDetail
 	quorum, _ := describeQuorum(ctx, cl.seed(), probeTimeout)
 	for i, id := range brokers {
 		if errs[i] != nil && !quorum.hasRecentContact(id) {
-			h.down[id] = isUnanswered // "does not respond"
+			h.down[id] = reasonUnanswered
 		}
 	}
 	return h

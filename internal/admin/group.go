@@ -79,15 +79,16 @@ func splitLag(committed int64, start *int64, end int64) (waiting, deleted int64)
 // consumes. Record ages are relative to now. If the group does not exist, the error wraps
 // kerr.GroupIDNotFound.
 func (cl *Client) DescribeGroup(ctx context.Context, name string, now time.Time) (GroupDescription, error) {
-	g, err := cl.describeConsumed(ctx, name, now)
+	g, err := cl.describeGroupAndLag(ctx, name, now)
 	if err == nil {
 		err = cl.addUnconsumedPartitions(ctx, &g)
 	}
 	return g, err
 }
 
-// describeConsumed is like DescribeGroup but omits partitions without a member or committed offset.
-func (cl *Client) describeConsumed(ctx context.Context, name string, now time.Time) (GroupDescription, error) {
+// describeGroupAndLag is like DescribeGroup but omits partitions without a member or committed
+// offset.
+func (cl *Client) describeGroupAndLag(ctx context.Context, name string, now time.Time) (GroupDescription, error) {
 	g, assigned, err := cl.DescribeMembers(ctx, name)
 	switch {
 	case err != nil:

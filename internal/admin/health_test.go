@@ -135,10 +135,10 @@ func TestUnreachableIsNotDown(t *testing.T) {
 		{name: "the controller hears it", broker: unreachable, quorum: heard(400)},
 		{name: "the quorum may not be described", broker: unreachable, quorumErr: kerr.ClusterAuthorizationFailed},
 		{name: "it responds without a quorum", broker: BrokerInfo{ID: 3}, quorumErr: ErrNoQuorum},
-		{name: "nobody hears it", broker: unreachable, quorum: heard(1500), down: isDown},
-		{name: "a new controller has never heard it", broker: unreachable, down: isDown},
-		{name: "fenced", broker: BrokerInfo{ID: 3, Fenced: true}, quorum: heard(0), down: isDown},
-		{name: "no quorum", broker: unreachable, quorumErr: ErrNoQuorum, down: isUnanswered},
+		{name: "nobody hears it", broker: unreachable, quorum: heard(1500), down: reasonDown},
+		{name: "a new controller has never heard it", broker: unreachable, down: reasonDown},
+		{name: "fenced", broker: BrokerInfo{ID: 3, Fenced: true}, quorum: heard(0), down: reasonDown},
+		{name: "no quorum", broker: unreachable, quorumErr: ErrNoQuorum, down: reasonUnanswered},
 	} {
 		topics := kadm.TopicDetails{"t": {Partitions: kadm.PartitionDetails{0: {Leader: 3}}}}
 		s := survey{

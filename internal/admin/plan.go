@@ -107,8 +107,9 @@ func (cl *Client) PlanDrain(ctx context.Context, brokers []int32) (*Plan, error)
 }
 
 // PlanReplicationFactor plans moves that give every partition of the topics factor replicas. A
-// partition that changes gives up its replicas on fenced and cordoned brokers. It fails if factor is
-// less than a topic's min.insync.replicas or more than there are other brokers.
+// partition that changes gives up its replicas on fenced and cordoned brokers. It fails if it would
+// lower a partition's factor below the topic's min.insync.replicas, or if factor is more than there
+// are other brokers.
 func (cl *Client) PlanReplicationFactor(ctx context.Context, topics []string, factor int) (*Plan, error) {
 	if _, err := cl.TopicDetails(ctx, topics...); err != nil {
 		return nil, err

@@ -226,9 +226,9 @@ func (a *applier) observe(ctx context.Context) (settled bool, err error) {
 			a.finish(m.Move)
 		case errors.Is(topic.Err, kerr.UnknownTopicOrPartition): // the topic was deleted
 			a.finish(m.Move)
+		case m.unlistedSince.IsZero():
 			// The controller no longer lists the planned move, but the metadata may be behind. Wait
 			// for it.
-		case m.unlistedSince.IsZero():
 			m.unlistedSince = time.Now()
 			settled = false
 		case !isCurrent:
@@ -259,7 +259,10 @@ func (a *applier) nextMoves() (next []Move) {
 		}
 		return m.To[:1] // a move that copies nothing counts too, to limit the size of a request
 	}
-	add := func(m Move) { receiving.add(receivers(m), -1 /* leader */, m.Bytes/int64(len(receivers(m)))) }
+	add := func(m Move) {
+		const noLeader = -1 // loads can also count leaderships, which do not matter here
+		receiving.add(receivers(m), noLeader, m.Bytes/int64(len(receivers(m))))
+	}
 	isBusy := func(id int32) bool {
 		return receiving[id].Replicas >= movesPerBroker || receiving[id].Bytes >= bytesPerBroker
 	}

@@ -36,9 +36,10 @@ const (
 // Queue is a share group (KIP-932) with the topics that it consumes and its dead-letter topic
 // (KIP-1191). Every share group is one.
 //
-// A member can subscribe to any topic, and the group then keeps state in it. Topics therefore says what
-// to count, and never what belongs to the queue. CreateQueue writes that to two configs of the group:
-// the names of the topics to consume, and the IDs of the topics that it has created.
+// A member can subscribe to any topic, and the group then keeps state in it. So Topics says where
+// the group may have a backlog, and never which topics belong to the queue. CreateQueue writes that
+// to two configs of the group: the names of the topics to consume, and the IDs of the topics that
+// it has created.
 type Queue struct {
 	Name            string        `json:"name"` // of the group
 	State           string        `json:"state"`
@@ -85,8 +86,8 @@ func (cl *Client) findQueueWithoutConfigs(ctx context.Context, name string) (Que
 }
 
 // sortedSet returns the distinct elements of the lists. The result is not nil.
-func sortedSet(a, b []string) []string {
-	all := append(append([]string{}, a...), b...)
+func sortedSet(lists ...[]string) []string {
+	all := append([]string{}, slices.Concat(lists...)...)
 	slices.Sort(all)
 	return slices.Compact(all)
 }
@@ -156,7 +157,7 @@ func (cl *Client) groupConfigs(ctx context.Context, group string) ([]ConfigEntry
 
 // effectiveGroupConfigs returns all configs of a group, including the inherited ones.
 func (cl *Client) effectiveGroupConfigs(ctx context.Context, group string) ([]ConfigEntry, error) {
-	return cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeGroupConfig, group, nil /* keys */, true /* all */)
+	return cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeGroupConfig, group, nil /* keys */, true /* withDefaults */)
 }
 
 // ownConfigs returns those of a group's configs that are not inherited.

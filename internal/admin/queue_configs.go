@@ -13,8 +13,8 @@ import (
 type QueueConfigs struct {
 	// Topics are those that the group declares. Only a group from CreateQueue has any.
 	Topics []string
-	// Spec has the first of the topics, the dead-letter topic, and the attempts, durations and order that
-	// differ from those of a new queue.
+	// Spec has the first of the topics, the dead-letter topic, the attempts and the order if they
+	// are set, and the durations that differ from those of a new queue.
 	Spec QueueSpec
 	// Other holds the configs that CreateQueue would not set for Spec.
 	Other map[string]string

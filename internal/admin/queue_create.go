@@ -51,9 +51,9 @@ func (cl *Client) CreateQueue(ctx context.Context, spec QueueSpec) (CreatedQueue
 	}
 	spec = plan.spec
 	created := CreatedQueue{Name: spec.Name, Topic: spec.Topic, DeadLetterTopic: spec.DeadLetterTopic}
-	// What the dead-letter topic already holds is marked as redriven, which means offered to the
-	// queue again, so that the queue ignores it.
-	if err := cl.passDeadLetters(ctx, plan.earlier); err != nil {
+	// The dead-letter topic may hold the dead letters of a deleted queue of the same name, which
+	// must not count as those of the new one.
+	if err := cl.skipDeadLetters(ctx, plan.earlier); err != nil {
 		return created, err
 	}
 	created.HasEarlierRecords = plan.earlier.unread() > 0
@@ -209,6 +209,8 @@ func (p *queuePlan) declareTopic(spec QueueSpec, declared, started []string) err
 			Hint: "name its topic with --topic; with --use-existing, another topic is added to the queue",
 		}
 	}
+	// The started topics are not declared along with it. A member can subscribe to any topic, so a
+	// position does not show that the topic belongs to the queue.
 	p.configs[topicsKey] = new(strings.Join(append(declared, spec.Topic), ","))
 	return nil
 }
@@ -323,7 +325,7 @@ func (cl *Client) checkTopic(ctx context.Context, t topicSpec, mayExist bool) (*
 		return existing, nil
 	}
 	keys := slices.Sorted(maps.Keys(t.configs))
-	configs, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, t.name, keys, true /* all */)
+	configs, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, t.name, keys, true /* withDefaults */)
 	if err != nil {
 		return nil, err
 	}

@@ -41,7 +41,7 @@ type DeletedQueue struct {
 func (cl *Client) DeleteQueue(ctx context.Context, name string, o DeleteQueueOptions) (DeletedQueue, error) {
 	deleted := DeletedQueue{Name: name, DeletedTopics: []string{}, KeptTopics: []string{}}
 	// The dead letters are counted only briefly, because what matters is whether there are any.
-	d, err := cl.DescribeQueue(ctx, name, time.Now(), time.Second /* countBudget */)
+	d, err := cl.DescribeQueue(ctx, name, time.Now(), time.Second /* deadLetterBudget */)
 	if errors.Is(err, kerr.GroupIDNotFound) && !o.ValidateOnly {
 		return deleted, cl.deleteLeftovers(ctx, name, err)
 	}
@@ -215,7 +215,7 @@ func (cl *Client) retirePosition(ctx context.Context, q Queue) error {
 		return err
 	}
 	// This commits the ends of the ranges, so that their dead letters count as redriven.
-	return cl.passDeadLetters(ctx, ranges)
+	return cl.skipDeadLetters(ctx, ranges)
 }
 
 // deleteSettings retires the position, and deletes those configs that apply to share groups.

@@ -66,11 +66,11 @@ type QueuePartition struct {
 	Error         string `json:"error,omitempty"` // why the leader could not be asked
 }
 
-// DescribeQueue asks the leaders for the state of a queue, whether or not it has members. It reads the
-// dead-letter topic for about countBudget. It fails only if the group cannot be described, and reports
-// everything else in Problems.
+// DescribeQueue asks the leaders for the state of a queue, whether or not it has members. It reads
+// the dead-letter topic for about deadLetterBudget. It fails only if the group cannot be described,
+// and reports everything else in Problems.
 func (cl *Client) DescribeQueue(
-	ctx context.Context, name string, now time.Time, countBudget time.Duration,
+	ctx context.Context, name string, now time.Time, deadLetterBudget time.Duration,
 ) (QueueDescription, error) {
 	q, err := cl.FindQueue(ctx, name)
 	d := QueueDescription{Queue: q, Partitions: []QueuePartition{}, Problems: []string{}}
@@ -95,7 +95,7 @@ func (cl *Client) DescribeQueue(
 	}
 	d.IsPartial = len(d.Problems) > 0
 	if q.DeadLetterTopic != "" {
-		d.Dead, err = cl.countDeadLetters(ctx, q, countBudget)
+		d.Dead, err = cl.countDeadLetters(ctx, q, deadLetterBudget)
 	}
 	if err != nil {
 		d.Problems = append(d.Problems, fmt.Sprintf("the dead letters are not counted: %v", err))
@@ -209,7 +209,7 @@ const listConcurrency = 8
 
 // ListQueues describes all share groups, sorted by name, like DescribeQueue.
 func (cl *Client) ListQueues(
-	ctx context.Context, now time.Time, countBudget time.Duration,
+	ctx context.Context, now time.Time, deadLetterBudget time.Duration,
 ) ([]QueueDescription, error) {
 	groups, err := cl.ListGroups(ctx, nil /* states */, []string{ShareGroupType})
 	if err != nil {
@@ -222,7 +222,7 @@ func (cl *Client) ListQueues(
 		slots <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			d, err := cl.DescribeQueue(ctx, g.Name, now, countBudget)
+			d, err := cl.DescribeQueue(ctx, g.Name, now, deadLetterBudget)
 			if err != nil {
 				d.Name = g.Name
 				d.State = g.State

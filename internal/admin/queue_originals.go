@@ -22,11 +22,11 @@ import (
 // The reasons why an original, the record that a dead letter stands for, is gone. Each continues a
 // sentence about its offset.
 const (
-	wasDeleted     = "has been removed by retention, compaction or a deletion"
-	isOtherRecord  = "now holds another record"
-	isOtherTopic   = "belongs to a topic that was deleted and created again"
-	isUnidentified = "may hold another record, because the dead letter has no topic ID"
-	isNotConsumed  = "is in a topic that the queue does not consume"
+	reasonDeleted     = "has been removed by retention, compaction or a deletion"
+	reasonOtherRecord = "now holds another record"
+	reasonOtherTopic  = "belongs to a topic that was deleted and created again"
+	reasonNoTopicID   = "may hold another record, because the dead letter has no topic ID"
+	reasonNotConsumed = "is in a topic that the queue does not consume"
 )
 
 // A redrive offers the originals of dead letters to their queue again. This file finds out whether
@@ -43,19 +43,19 @@ func (r *redrive) markGone(ctx context.Context, letters []deadLetter) (int, erro
 		return 0, err
 	}
 	for i := range letters {
-		letters[i].gone = cmp.Or(reason, wasDeleted) // until findOriginals finds the record
+		letters[i].gone = cmp.Or(reason, reasonDeleted) // until findOriginals finds the record
 	}
 	if reason != "" {
 		return len(letters), nil
 	}
 	bounds, err := r.client.FetchOffsetBounds(ctx,
-		map[string][]int32{from.topic: {from.sourcePartition}}, ReadUncommitted)
+		map[string][]int32{from.sourceTopic: {from.sourcePartition}}, ReadUncommitted)
 	if err != nil {
 		return 0, err
 	}
 	log := OffsetRange{
-		Start: bounds.Start[from.topic][from.sourcePartition],
-		End:   bounds.End[from.topic][from.sourcePartition],
+		Start: bounds.Start[from.sourceTopic][from.sourcePartition],
+		End:   bounds.End[from.sourceTopic][from.sourcePartition],
 	}
 	examined := 0
 	for {
@@ -77,21 +77,21 @@ func (r *redrive) markGone(ctx context.Context, letters []deadLetter) (int, erro
 
 // checkSource returns the reason why all originals in a partition are gone, or "".
 func (r *redrive) checkSource(ctx context.Context, from source) (string, error) {
-	if !slices.Contains(r.queue.Topics, from.topic) {
+	if !slices.Contains(r.queue.Topics, from.sourceTopic) {
 		// The queue's topics lack those that the user may not describe. Their originals are not gone.
-		_, err := r.client.findTopic(ctx, from.topic) // fails for such a topic, which stops the redrive
-		return isNotConsumed, err
+		_, err := r.client.findTopic(ctx, from.sourceTopic) // fails for such a topic, which stops the redrive
+		return reasonNotConsumed, err
 	}
-	topic, err := r.client.findTopic(ctx, from.topic)
+	topic, err := r.client.findTopic(ctx, from.sourceTopic)
 	switch {
 	case topic == nil:
-		return wasDeleted, err
+		return reasonDeleted, err
 	case from.topicID.IsZero():
-		return isUnidentified, nil
+		return reasonNoTopicID, nil
 	case from.topicID != ident.TopicID(topic.ID):
-		return isOtherTopic, nil
+		return reasonOtherTopic, nil
 	case int(from.sourcePartition) >= len(topic.Partitions):
-		return wasDeleted, nil
+		return reasonDeleted, nil
 	}
 	return "", nil
 }
@@ -109,10 +109,10 @@ func (r *redrive) findOriginals(ctx context.Context, letters []deadLetter, log O
 			span.End = max(span.End, offset+1)
 		}
 	}
-	from := letters[0].source
+	topic, partition := letters[0].sourceTopic, letters[0].sourcePartition
 	// boundedRecords yields only the offset and the timestamp of a very large record, which is all
 	// that is compared.
-	return r.client.readRange(ctx, from.topic, from.sourcePartition, &span, boundedRecords, func(found Record) bool {
+	return r.client.readRange(ctx, topic, partition, &span, boundedRecords, func(found Record) bool {
 		for i := range letters {
 			if letters[i].sourceOffset == found.Offset {
 				letters[i].compareWith(found)
@@ -127,7 +127,7 @@ func (r *redrive) findOriginals(ctx context.Context, letters []deadLetter, log O
 func (l *deadLetter) compareWith(found Record) {
 	l.gone = ""
 	if l.isCopy && l.timestamp != found.Timestamp {
-		l.gone = isOtherRecord
+		l.gone = reasonOtherRecord
 	}
 }
 
@@ -141,19 +141,19 @@ func (r *redrive) republish(ctx context.Context, l deadLetter) error {
 	if err != nil {
 		return err
 	}
-	details, err := r.client.TopicDetails(ctx, l.topic)
+	details, err := r.client.TopicDetails(ctx, l.sourceTopic)
 	if err != nil {
 		return err
 	}
-	copied.Topic = l.topic
+	copied.Topic = l.sourceTopic
 	// A topic that was created again may have fewer partitions.
-	copied.Partition = l.sourcePartition % int32(len(details[l.topic].Partitions))
+	copied.Partition = l.sourcePartition % int32(len(details[l.sourceTopic].Partitions))
 	// The original may have fitted only because it was compressed.
 	err = r.produce(ctx, *copied, codec)
 	if errors.Is(err, kerr.MessageTooLarge) && codec != record.Zstd {
 		err = r.produce(ctx, *copied, record.Zstd) // the dead-letter topic may have changed the codec
 	}
-	return TranslateFor(err, l.topic)
+	return TranslateFor(err, l.sourceTopic)
 }
 
 func (r *redrive) produce(ctx context.Context, copied kgo.Record, codec record.Codec) error {

@@ -15,9 +15,10 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// A redrive makes the records that a queue has given up deliverable again. A letter is a record of
-// the dead-letter topic, and its original is the record that it stands for. The position is the
-// offset in a partition of the dead-letter topic below which all letters are redriven.
+// A redrive makes the records that a queue, which is a share group, has given up deliverable again.
+// A letter is a record of the dead-letter topic, and its original is the record that it stands for.
+// A letter may hold a copy of its original. The position is the offset in a partition of the
+// dead-letter topic below which all letters are redriven.
 
 // RedriveOptions controls Redrive.
 type RedriveOptions struct {
@@ -34,7 +35,8 @@ type RedriveOptions struct {
 	// ReadBudget is about the longest time for which the redrive reads before it acts and saves its
 	// position. It recognizes only the duplicates that it reads within that time.
 	ReadBudget time.Duration
-	// BoundedMemory stops at a copy that is too large for a Record, instead of republishing it.
+	// BoundedMemory stops at a copy that exceeds RecordBytesMax or reaches RecordHeadersMax,
+	// instead of reading all of it into memory to republish it.
 	BoundedMemory bool
 	Progress      func(RedriveResult) // called for each record read and after each step; may be nil
 }
@@ -63,9 +65,10 @@ var ErrOriginalGone = errors.New("the original record is gone")
 // Redrive makes the originals of a queue's dead letters deliverable again, to that queue alone. It
 // takes the dead letters that exist when it starts, so it ends even if the records fail again.
 //
-// After each batch it commits its position for the RedriveGroup, from which the next call continues. If
-// the process dies in between, that batch is redriven again, and those of its records that were accepted
-// meanwhile are delivered twice. The result is also valid with an error.
+// After each batch it commits its position as an offset of the RedriveGroup, a consumer group that
+// exists only for that, and the next call continues there. If the process dies in between, that
+// batch is redriven again, and those of its records that were accepted meanwhile are delivered
+// twice. The result is also valid with an error.
 //
 // It needs READ on the queue's group, the RedriveGroup and both topics, and WRITE on the topic to republish.
 func (cl *Client) Redrive(ctx context.Context, name string, o RedriveOptions) (RedriveResult, error) {
@@ -234,7 +237,7 @@ func (r *redrive) awaitConsumers(ctx context.Context, next deadLetter, since tim
 	}
 	return &Error{
 		Message: fmt.Sprintf("partition %d of %s takes no more redriven records until the queue has finished some",
-			next.sourcePartition, next.topic),
+			next.sourcePartition, next.sourceTopic),
 		Hint: "start the consumers and redrive again, which continues here",
 	}
 }
@@ -327,20 +330,20 @@ func (r *redrive) makeDeliverable(ctx context.Context, letters []deadLetter) (in
 	err := retryUnlessPermanent(ctx, func() error {
 		ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 		defer cancel()
-		details, err := r.client.TopicDetails(ctx, from.topic)
+		details, err := r.client.TopicDetails(ctx, from.sourceTopic)
 		if err != nil {
 			return err
 		}
-		leader := details[from.topic].Partitions[from.sourcePartition].Leader
+		leader := details[from.sourceTopic].Partitions[from.sourcePartition].Leader
 		return r.client.askLeader(ctx, leader, wire.RedriveTag, req, &resp)
 	})
 	if err != nil {
-		return 0, GroupError(r.queue.Name, fmt.Errorf("%s-%d: %w", from.topic, from.sourcePartition, err))
+		return 0, GroupError(r.queue.Name, fmt.Errorf("%s-%d: %w", from.sourceTopic, from.sourcePartition, err))
 	}
 	// Done counts the offsets that the broker has handled, and IsGone says why it stopped at the
 	// next one.
 	if resp.Done < len(letters) && resp.IsGone {
-		letters[resp.Done].gone = wasDeleted
+		letters[resp.Done].gone = reasonDeleted
 	}
 	return min(resp.Done, len(letters)), nil
 }
@@ -348,7 +351,7 @@ func (r *redrive) makeDeliverable(ctx context.Context, letters []deadLetter) (in
 // handleGone republishes, skips or refuses a letter whose original is gone.
 func (r *redrive) handleGone(ctx context.Context, l deadLetter) error {
 	// Anyone who may write to the dead-letter topic can name any topic in a header.
-	isOwnTopic := r.queue.mayConsume(l.topic)
+	isOwnTopic := r.queue.mayConsume(l.sourceTopic)
 	canRepublish := l.isCopy && isOwnTopic
 	switch {
 	case r.Republish && canRepublish:
@@ -374,7 +377,7 @@ func (r *redrive) refusal(l deadLetter, canRepublish bool) error {
 	}
 	return &Error{
 		Message: fmt.Sprintf("the dead letter at offset %d of %s-%d cannot be redriven: offset %d of %s-%d %s",
-			l.offset, r.queue.DeadLetterTopic, l.partition, l.sourceOffset, l.topic, l.sourcePartition, l.gone),
+			l.offset, r.queue.DeadLetterTopic, l.partition, l.sourceOffset, l.sourceTopic, l.sourcePartition, l.gone),
 		Hint: hint,
 		Err:  ErrOriginalGone,
 	}

@@ -202,5 +202,5 @@ func (cl *Client) anyBrokerConfigs(ctx context.Context, keys ...string) ([]Confi
 		return nil, kerr.BrokerNotAvailable
 	}
 	id := strconv.Itoa(int(metadata.Brokers[0].NodeID))
-	return cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker, id, keys, true /* all */)
+	return cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker, id, keys, true /* withDefaults */)
 }

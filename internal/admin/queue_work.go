@@ -13,9 +13,10 @@ import (
 )
 
 // TopicsToConsume returns the requested topics of a queue, or all that it declares in its config
-// moldau.queue.topics. It fails if the queue or a topic does not exist, or if the queue declares
-// other topics. Joining would create a group without dead letters, or make it consume someone
-// else's topic.
+// moldau.queue.topics. A queue is a share group whose configs name its topics and its dead-letter
+// topic. It fails if the queue or a topic does not exist, or if the queue declares other topics. A
+// consumer that joined anyway would create a share group without those configs, or make the queue
+// consume someone else's topic.
 //
 // Without DESCRIBE_CONFIGS on the group, the queue appears to declare none. The topics must then be
 // requested, unless the group uses only the topic of its own name.
@@ -58,7 +59,7 @@ func (q Queue) SelectTopics(requested []string) ([]string, error) {
 	}
 	switch {
 	case len(requested) > 0:
-		return sortedSet(requested, nil), nil
+		return sortedSet(requested), nil
 	case len(declared) > 0:
 		return declared, nil
 	case slices.Equal(q.Topics, []string{q.Name}): // q.Topics are the topics in use
@@ -93,7 +94,7 @@ func (cl *Client) HasReadyRecords(ctx context.Context, queue string, topics []st
 // AttemptLimit returns how often a queue delivers a record. It needs DESCRIBE_CONFIGS on the group.
 func (cl *Client) AttemptLimit(ctx context.Context, queue string) (int64, error) {
 	keys := []string{attemptsKey}
-	configs, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeGroupConfig, queue, keys, true /* all */)
+	configs, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeGroupConfig, queue, keys, true /* withDefaults */)
 	return configInt(configs, attemptsKey), err
 }
 

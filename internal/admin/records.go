@@ -36,7 +36,8 @@ type Record struct {
 	record.Excerpt
 }
 
-// IsComplete reports whether r is within RecordBytesMax and RecordHeadersMax.
+// IsComplete reports whether r is known to lack nothing. With exactly RecordHeadersMax headers,
+// further ones may have been omitted.
 func (r Record) IsComplete() bool { return !r.TooLarge && len(r.Headers) < RecordHeadersMax }
 
 // visitRecords sends one Fetch request, and calls visit for each record from q.offset on that is
@@ -150,14 +151,14 @@ func (cl *Client) ReadRecords(
 }
 
 // ReadCommittedRecords calls visit for each committed record of a partition in a range, until it
-// returns false. It waits for the transactions that are open in the range. Records of any size are
-// complete, so it is not for use inside a broker.
+// returns false. It waits for the transactions that are open in the range. RecordHeadersMax
+// applies, but RecordBytesMax does not, so it is not for use inside a broker.
 func (cl *Client) ReadCommittedRecords(
 	ctx context.Context, topic string, partition int32, r OffsetRange, visit func(Record) bool,
 ) error {
 	const pause = 10 * time.Millisecond // between fetches that return nothing
 	const stallMax = 2 * time.Minute    // without any progress
-	whole := func(b record.Batch, c *record.Codecs) iter.Seq2[record.Excerpt, error] {
+	anySize := func(b record.Batch, c *record.Codecs) iter.Seq2[record.Excerpt, error] {
 		return b.Excerpts(c, record.Limits{RecordBytes: math.MaxInt32, Headers: RecordHeadersMax})
 	}
 	q := fetchQuery{
@@ -169,7 +170,7 @@ func (cl *Client) ReadCommittedRecords(
 	}
 	wantsMore := true
 	for lastProgress := time.Now(); q.offset < r.End; {
-		next, err := cl.visitDecoded(ctx, q, whole, func(found Record) bool {
+		next, err := cl.visitDecoded(ctx, q, anySize, func(found Record) bool {
 			wantsMore = int64(found.Offset) < r.End && visit(found)
 			return wantsMore
 		})

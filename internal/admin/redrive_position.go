@@ -150,10 +150,10 @@ func (cl *Client) commitRedrivePosition(
 	return nil
 }
 
-// passDeadLetters moves the position to the end of the ranges, so that their dead letters count as
+// skipDeadLetters moves the position to the end of the ranges, so that their dead letters count as
 // redriven. A dead letter names only its group, so this is what keeps those of a deleted queue from
 // a later queue of the same name.
-func (cl *Client) passDeadLetters(ctx context.Context, d DeadLetterRanges) error {
+func (cl *Client) skipDeadLetters(ctx context.Context, d DeadLetterRanges) error {
 	for partition, r := range d.Offsets {
 		if r.Start >= r.End {
 			continue

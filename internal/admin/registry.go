@@ -45,7 +45,7 @@ func (cl *Client) brokerConfigsBriefly(ctx context.Context, broker int32) ([]Con
 	ctx, cancel := context.WithTimeout(ctx, probeTimeoutMax)
 	defer cancel()
 	id := strconv.Itoa(int(broker))
-	return cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker, id, nil /* keys */, false /* all */)
+	return cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker, id, nil /* keys */, false /* withDefaults */)
 }
 
 // registryURL returns the registry's URL on a broker with the given configs, or "" if it serves

@@ -35,8 +35,10 @@ type RemoteLogInfo struct {
 	ReadOnly                      bool // the cluster does not own the objects
 	// A cluster proves that it is running by writing heartbeat objects into the bucket, under its
 	// owner ID. A claim is an object by which it declares that it owns a topic.
-	Owner    ident.UUID // this cluster's owner ID; zero before its first heartbeat
-	Original ident.UUID // the owner ID to watch if a read-only topic has no claim
+	Owner ident.UUID // this cluster's owner ID; zero before its first heartbeat
+	// Original is the owner ID of the cluster of which this one is a copy, if that is known. Before
+	// a read-only topic without a claim is taken over, that cluster's heartbeats must have stopped.
+	Original ident.UUID
 
 	Segments []schema.RemoteSegment // only if requested
 	Epochs   []schema.EpochStart    // the leader epochs' start offsets; only with Segments

@@ -58,7 +58,7 @@ func (cl *Client) LoadApplication(ctx context.Context, name string, now time.Tim
 	a := &Application{topics: topics, tasks: make(map[string]int)}
 	// This describes the members, and the lag of the partitions with a member or a committed
 	// offset.
-	if a.Group, err = cl.describeConsumed(ctx, name, now); err != nil {
+	if a.Group, err = cl.describeGroupAndLag(ctx, name, now); err != nil {
 		if len(topics) == 0 || !errors.Is(err, kerr.GroupIDNotFound) {
 			return nil, err
 		}

@@ -128,8 +128,9 @@ func (cl *Client) removeMembers(ctx context.Context, g GroupDescription) error {
 		}
 	}
 	for begun := time.Now(); time.Since(begun) < rejoinWait; {
-		// Only the members of this description are needed.
-		current, err := cl.describeConsumed(ctx, g.Name, begun)
+		// Only the members are needed. The time is that against which the lag is measured, so any
+		// will do.
+		current, err := cl.describeGroupAndLag(ctx, g.Name, begun)
 		if err != nil && !errors.Is(err, kerr.GroupIDNotFound) { // an empty group without offsets may be deleted
 			return err
 		}

@@ -29,8 +29,8 @@ const (
 
 // The values of survey.down.
 const (
-	isDown       = "is down"          // the active controller has fenced it or does not hear from it
-	isUnanswered = "does not respond" // to this client, and there is no active controller to ask
+	reasonDown       = "is down"          // the active controller has fenced it or does not hear from it
+	reasonUnanswered = "does not respond" // to this client, and there is no active controller to ask
 )
 
 // survey is what one round of requests has found out about the nodes of a cluster. It separates the
@@ -47,7 +47,7 @@ type survey struct {
 	quorumErr error
 
 	// down holds the brokers whose replicas do not count as in sync, each with the words that
-	// describe it: isDown or isUnanswered.
+	// describe it: reasonDown or reasonUnanswered.
 	down map[int32]string
 }
 
@@ -169,12 +169,12 @@ func findDown(brokers []surveyedBroker, q Quorum, quorumErr error) map[int32]str
 	for _, b := range brokers {
 		switch {
 		case b.Fenced:
-			down[b.ID] = isDown
+			down[b.ID] = reasonDown
 		case !b.Unreachable:
 		case errors.Is(quorumErr, ErrNoQuorum):
-			down[b.ID] = isUnanswered
+			down[b.ID] = reasonUnanswered
 		case quorumErr == nil && !q.hasRecentContact(b.ID):
-			down[b.ID] = isDown
+			down[b.ID] = reasonDown
 		}
 	}
 	return down
@@ -190,7 +190,7 @@ func (s *survey) problem(b surveyedBroker) string {
 	}
 	text := fmt.Sprintf("is unreachable at its advertised address %s: %v", b.Address, Translate(b.err))
 	switch {
-	case s.down[b.ID] == isDown:
+	case s.down[b.ID] == reasonDown:
 		text += "; the active controller does not hear from it either"
 	case s.quorumErr == nil:
 		text += "; it is running, so check advertised.listeners and the network of this client"

@@ -21,7 +21,9 @@ func (s *survey) suspectProblems(ctx context.Context) (problems []string, disabl
 	for i, report := range collectReports[wire.Suspect](ctx, s.client, brokers, wire.SuspectsTag) {
 		for _, suspect := range report {
 			_, known := suspects[suspect.Broker]
-			isOwn := suspect.Broker == brokers[i] // a broker knows best why it is silent
+			// A broker's report about itself wins. It may know that its disk hangs, where the
+			// controller only knows that the broker does not respond to it.
+			isOwn := suspect.Broker == brokers[i]
 			if (isOwn || !known) && s.down[suspect.Broker] == "" {
 				suspects[suspect.Broker] = suspect
 			}

@@ -113,7 +113,7 @@ func (cl *Client) DescribeRemoteStorage(ctx context.Context) (RemoteStorage, err
 		return RemoteStorage{}, &Error{Message: "the cluster has no active broker", Hint: "moldau cluster health"}
 	}
 	entries, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker,
-		strconv.Itoa(int(brokers[0].NodeID)), nil /* keys */, false /* all */)
+		strconv.Itoa(int(brokers[0].NodeID)), nil /* keys */, false /* withDefaults */)
 	values := map[string]string{}
 	for _, e := range entries {
 		if e.Value != nil {

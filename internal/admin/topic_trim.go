@@ -63,7 +63,7 @@ func (cl *Client) PlanTrim(
 // It returns nil if the caller may not read that config.
 func (cl *Client) CheckTrimPolicy(ctx context.Context, topic string) error {
 	keys := []string{"cleanup.policy"}
-	entries, _ := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, topic, keys, true /* all */)
+	entries, _ := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, topic, keys, true /* withDefaults */)
 	for _, e := range entries {
 		if e.Value != nil && strings.Contains(*e.Value, "compact") && !strings.Contains(*e.Value, "delete") {
 			return compactedTopicError(topic)

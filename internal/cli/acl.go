@@ -182,7 +182,8 @@ and allow.everyone.if.no.acl.found into account.`,
 			if err != nil {
 				return err
 			}
-			return c.printWithAdvice(explanations, func(w io.Writer) {
+			// The text may suggest commands, which need flags such as --bootstrap-server too.
+			return c.printWithConnectionFlags(explanations, func(w io.Writer) {
 				for _, e := range explanations {
 					writeExplanation(w, e)
 				}

@@ -19,8 +19,9 @@ import (
 // offlineAnnotation marks a command that does not connect to a broker, and its subcommands.
 const offlineAnnotation = "offline"
 
-// advise adds the connection flags of this invocation to the commands that a message suggests.
-func (c *cli) advise(message string) string {
+// withConnectionFlags adds the connection flags of this invocation to the commands that a message
+// suggests.
+func (c *cli) withConnectionFlags(message string) string {
 	if c.root == nil { // no command line has been parsed
 		return message
 	}
@@ -39,12 +40,12 @@ func (c *cli) advise(message string) string {
 	})
 }
 
-// printWithAdvice is like print for a text that may suggest commands.
-func (c *cli) printWithAdvice(v any, text func(w io.Writer)) error {
+// printWithConnectionFlags is like print for a text that may suggest commands.
+func (c *cli) printWithConnectionFlags(v any, text func(w io.Writer)) error {
 	return c.print(v, func(w io.Writer) {
 		var message strings.Builder
 		text(&message)
-		_, _ = io.WriteString(w, c.advise(message.String())) // w is an in-memory buffer
+		_, _ = io.WriteString(w, c.withConnectionFlags(message.String())) // w is an in-memory buffer
 	})
 }
 
@@ -74,7 +75,7 @@ func connectionFlags(root *cobra.Command) string {
 		value := flag.Value.String()
 		list, isList := flag.Value.(pflag.SliceValue)
 		switch {
-		case isList:
+		case isList: // only --bootstrap-server, which is shortened to -b
 			words = append(words, "-"+flag.Shorthand, humanize.ShellWord(strings.Join(list.GetSlice(), ",")))
 		case value == "", value == flag.DefValue:
 		case flag.Value.Type() == "bool":

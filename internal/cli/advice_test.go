@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestAdvise(t *testing.T) {
+func TestWithConnectionFlags(t *testing.T) {
 	for _, c := range []struct{ flags, message, want string }{
 		{
 			message: "see: moldau cluster health",
@@ -27,11 +27,11 @@ func TestAdvise(t *testing.T) {
 			want:    "moldau dev, moldau config docs, moldau log verify, moldau context list, moldau is up",
 		},
 	} {
-		if got := withFlags(t, c.flags).advise(c.message); got != c.want {
+		if got := withFlags(t, c.flags).withConnectionFlags(c.message); got != c.want {
 			t.Errorf("with %q: got %q, want %q", c.flags, got, c.want)
 		}
 	}
-	got := withFlags(t, "--registry http://alice:secret@host").advise("moldau schema list")
+	got := withFlags(t, "--registry http://alice:secret@host").withConnectionFlags("moldau schema list")
 	if strings.Contains(got, "secret") || !strings.Contains(got, "@host") {
 		t.Errorf("with a password in the registry's URL: got %q", got)
 	}

@@ -233,7 +233,8 @@ func (c *cli) writeApplyPlan(w io.Writer, plan *apply.Plan, address string) {
 		}
 	}
 	for _, note := range plan.Notes {
-		fmt.Fprintln(w, "note:", c.advise(note))
+		// A note may suggest a command, which needs flags such as --bootstrap-server too.
+		fmt.Fprintln(w, "note:", c.withConnectionFlags(note))
 	}
 	summary := "no changes"
 	if len(plan.Changes) > 0 {

@@ -13,6 +13,8 @@ import (
 	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
+// A broker sets records aside, instead of discarding them, if they may have been acknowledged and
+// nothing explains their removal. They may be the last copy, so they count as a problem.
 func newClusterHealth(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "health",
@@ -46,7 +48,7 @@ Warnings, such as those about tiered storage or certificates, do not change the 
 			if err != nil {
 				return err
 			}
-			if err := c.printWithAdvice(h, func(w io.Writer) { writeHealth(w, h) }); err != nil {
+			if err := c.printWithConnectionFlags(h, func(w io.Writer) { writeHealth(w, h) }); err != nil {
 				return err
 			}
 			if h.Healthy {

@@ -266,7 +266,7 @@ func (cl *client) validateDeletedKeys(
 		return nil
 	}
 	// DescribeConfigs fails if the topic lacks one of the requested keys.
-	_, err := cl.admin.DescribeConfigs(ctx, kind, name, deleted, true /* all */)
+	_, err := cl.admin.DescribeConfigs(ctx, kind, name, deleted, true /* withDefaults */)
 	return err
 }
 

@@ -67,6 +67,8 @@ func checkConfig(flags *configFlags, env environ) configReport {
 	if err == nil {
 		err = broker.CheckConfig(settings)
 	} else { // a dropped setting could cause misleading follow-up errors
+		// Protections are settings that ask for a restriction, such as a policy class. The broker
+		// refuses to start with one that it would not enforce.
 		report.Warnings = append(report.Warnings,
 			"listeners, protections and combinations of settings were not checked; "+
 				"correct the errors and run the check again")

@@ -146,16 +146,16 @@ func parseUntil(s string, now time.Time) (until *admin.Position, err error) {
 
 // directConsumer is the state of `consume` without --group, which assigns partitions directly.
 type directConsumer struct {
-	client       *client
-	selection    selection
-	topics       []string // those that selection has matched last
-	selected     []int32  // from --partition; nil means all, including partitions added later
-	isolation    int8
-	max          int64              // 0 for no limit
-	next         admin.Offsets      // next offset to consume in each partition
-	until        admin.Offsets      // exclusive stop offset of each unfinished partition; nil without --until
-	toEnd        map[string][]int32 // partitions whose stop offset is the end offset reported by the broker
-	recordOutput                    // prints the records, and counts them in printed
+	client        *client
+	selection     selection
+	topics        []string // those that selection has matched last
+	selected      []int32  // from --partition; nil means all, including partitions added later
+	isolation     int8
+	max           int64              // 0 for no limit
+	next          admin.Offsets      // next offset to consume in each partition
+	until         admin.Offsets      // exclusive stop offset of each unfinished partition; nil without --until
+	stoppingAtEnd map[string][]int32 // partitions whose stop offset is the end offset reported by the broker
+	recordOutput                     // prints the records, and counts them in printed
 }
 
 func (c *cli) consume(ctx context.Context, o consumeOptions) error {
@@ -252,7 +252,7 @@ func (co *directConsumer) start(ctx context.Context, from admin.Position, until 
 		}
 		// A stop offset that the user has given as a number needs no check at the end of run.
 		if until.Kind != admin.PositionOffset {
-			co.toEnd = bounds.PartitionsAtEnd(co.until)
+			co.stoppingAtEnd = bounds.PartitionsAtEnd(co.until)
 		}
 	}
 	for topic, partitions := range co.next {
@@ -334,7 +334,7 @@ func (co *directConsumer) run(ctx context.Context) error {
 		return nil
 	}
 	// An end offset may really be the start of a corrupt range, which CheckEnds reports.
-	return co.client.admin.CheckEnds(ctx, co.toEnd)
+	return co.client.admin.CheckEnds(ctx, co.stoppingAtEnd)
 }
 
 // finished reports whether --max or every stop offset has been reached.

@@ -20,14 +20,14 @@ const drainPollTimeout = 200 * time.Millisecond
 // drain tracks the stop offsets that a group member with --until has yet to reach. The member exits
 // once it has drained its partitions up to those offsets.
 type drain struct {
-	group      string
-	isolation  int8
-	timeout    time.Duration // limits the initial wait for the coordinator
-	reset      kgo.Offset    // --from as the client's reset offset
-	partitions map[string][]int32
-	from       admin.Offsets      // start offsets for partitions without a commit; immutable after joining
-	until      admin.Offsets      // exclusive stop offsets that have not been reached
-	toEnd      map[string][]int32 // partitions whose stop offset is the end offset reported by the broker
+	group         string
+	isolation     int8
+	timeout       time.Duration // limits the initial wait for the coordinator
+	reset         kgo.Offset    // --from as the client's reset offset
+	partitions    map[string][]int32
+	from          admin.Offsets      // start offsets for partitions without a commit; immutable after joining
+	until         admin.Offsets      // exclusive stop offsets that have not been reached
+	stoppingAtEnd map[string][]int32 // partitions whose stop offset is the end offset reported by the broker
 }
 
 // start resolves the start and stop offsets of all partitions, since any of them may be assigned to
@@ -47,8 +47,10 @@ func (d *drain) start(ctx context.Context, cl *client, topics kadm.TopicDetails,
 	if d.until, err = cl.admin.ResolvePosition(ctx, until, d.partitions, bounds); err != nil {
 		return err
 	}
+	// A broker reports the start of corrupt data as the end offset, so the consumer checks these
+	// ends before it exits. An offset that the user has named does not depend on that report.
 	if until.Kind != admin.PositionOffset {
-		d.toEnd = bounds.PartitionsAtEnd(d.until)
+		d.stoppingAtEnd = bounds.PartitionsAtEnd(d.until)
 	}
 	// The first check is retried, because a new cluster must first create its group coordinator.
 	begun := time.Now()

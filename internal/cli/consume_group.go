@@ -131,8 +131,9 @@ type groupConsumer struct {
 func (c *groupConsumer) run(ctx context.Context) error {
 	for c.max == 0 || c.printed < c.max {
 		if c.drained() {
-			// An end offset may really be the start of a corrupt range, which CheckEnds reports.
-			return c.client.admin.CheckEnds(ctx, c.drain.toEnd)
+			// If a log is corrupt, its broker reports the start of the corruption as the end
+			// offset. CheckEnds then fails, so that the output does not pass for complete.
+			return c.client.admin.CheckEnds(ctx, c.drain.stoppingAtEnd)
 		}
 		records, fetchErr := c.poll(ctx)
 		if ctx.Err() != nil {

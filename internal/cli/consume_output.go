@@ -85,7 +85,7 @@ type recordPrinter struct {
 	// default form, which is decoded as far as possible.
 	isRequested, isImplied bool
 	warnings               io.Writer           // nil after the first warning
-	advise                 func(string) string // completes the commands that a warning suggests
+	withConnectionFlags    func(string) string // for the commands that a warning suggests
 }
 
 // recordWriter returns the function that appends a record to dst, as JSON or according to --format. It
@@ -94,11 +94,11 @@ func (c *cli) recordWriter(
 	ctx context.Context, o outputOptions,
 ) (func(dst []byte, r *kgo.Record) ([]byte, error), error) {
 	p := &recordPrinter{
-		isJSON:      c.output == "json",
-		isRequested: o.decode || o.keyFormat != "" || o.valueFormat != "",
-		isImplied:   c.output != "json" && !o.hasTemplate,
-		warnings:    c.stderr,
-		advise:      c.advise,
+		isJSON:              c.output == "json",
+		isRequested:         o.decode || o.keyFormat != "" || o.valueFormat != "",
+		isImplied:           c.output != "json" && !o.hasTemplate,
+		warnings:            c.stderr,
+		withConnectionFlags: c.withConnectionFlags,
 	}
 	var err error
 	if p.template, err = parseFormat(o.template); err != nil {
@@ -155,10 +155,11 @@ func (p *recordPrinter) decodeAndFilter(ctx context.Context, r *kgo.Record) (rec
 	record := p.decoder.Decode(ctx, r)
 	var err error
 	switch {
-	// A missing schema is fatal with a filter, or a group would commit a record that the filter has
-	// not been able to test.
+	// With a filter, any failure to decode data that has a schema ID is fatal, or a group would
+	// commit a record that the filter has not been able to test.
 	case !p.filter.IsEmpty():
 		err = record.SchemaError()
+	// Without one, only a registry that is unavailable or denies access is fatal.
 	case p.isRequested:
 		err = record.RegistryError()
 	}
@@ -185,7 +186,7 @@ func (p *recordPrinter) warn(r *kgo.Record, part string, err error) {
 	fmt.Fprintf(p.warnings, "moldau: the %s at offset %d of partition %d of %s is not decoded: %v "+
 		"(further ones are not reported)\n", part, r.Offset, r.Partition, r.Topic, err)
 	if hinted, ok := errors.AsType[*admin.Error](err); ok && hinted.Hint != "" {
-		fmt.Fprintf(p.warnings, "  hint: %s\n", p.advise(hinted.Hint))
+		fmt.Fprintf(p.warnings, "  hint: %s\n", p.withConnectionFlags(hinted.Hint))
 	}
 	p.warnings = nil
 }

@@ -46,7 +46,8 @@ func (co *directConsumer) followPatterns(ctx context.Context) error {
 		return nil //nolint:nilerr // the client keeps trying, and says so
 	}
 	for topic := range co.next { // the topics that are being consumed
-		// The broker that has listed the topics may not know a new one yet, and forgetting would repeat it.
+		// The broker that has listed the topics may not know a new one yet. If that topic were
+		// forgotten, its records would be printed a second time.
 		if !slices.Contains(topics, topic) && co.client.isDeleted(ctx, topic) {
 			co.forgetTopic(topic)
 		}
@@ -70,6 +71,6 @@ func (cl *client) isDeleted(ctx context.Context, topic string) bool {
 func (co *directConsumer) forgetTopic(topic string) {
 	co.client.PurgeTopicsFromClient(topic)
 	delete(co.next, topic)
-	delete(co.until, topic)
-	delete(co.toEnd, topic)
+	delete(co.until, topic)         // the stop offsets of --until
+	delete(co.stoppingAtEnd, topic) // the partitions whose stop offset is their end offset
 }

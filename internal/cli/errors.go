@@ -30,11 +30,12 @@ func withLocation(location string, err error) error {
 	return located
 }
 
-// reportError writes err to the standard error. The commands that it suggests reach the same cluster.
+// reportError writes err to the standard error. A command that it suggests gets the connection
+// flags of this invocation, such as --bootstrap-server.
 func (c *cli) reportError(err error) {
 	var message strings.Builder
 	printError(&message, err)
-	fmt.Fprint(c.stderr, c.advise(message.String()))
+	fmt.Fprint(c.stderr, c.withConnectionFlags(message.String()))
 }
 
 // printError writes err and its hint to w. Joined errors are printed one by one.

@@ -79,9 +79,10 @@ func writeGroupList(w io.Writer, groups []admin.MeasuredGroup) {
 	}
 	var rows [][]string
 	for _, g := range groups {
+		// Records that were deleted before the group read them are no lag, but are noted beside it.
+		lag := formatOptional(g.LagRecords) + formatDeletedUnread(g.DeletedUnread)
 		rows = append(rows, []string{
-			g.Name, g.State, orDash(g.Type), orDash(g.ProtocolType), strconv.Itoa(int(g.Coordinator)),
-			formatOptional(g.LagRecords) + formatDeletedUnread(g.DeletedUnread),
+			g.Name, g.State, orDash(g.Type), orDash(g.ProtocolType), strconv.Itoa(int(g.Coordinator)), lag,
 		})
 	}
 	writeTable(w, []string{"GROUP", "STATE", "TYPE", "PROTOCOL", "COORDINATOR", "LAG"}, rows)
@@ -177,7 +178,7 @@ func (c *cli) deletableGroups(ctx context.Context, cl *client, s *selection) ([]
 		case !s.matches(g.Name):
 		case s.isRegex && g.BelongsToQueue():
 			fmt.Fprintf(c.stderr, "left out %s, which belongs to a queue; see %s\n",
-				printable(g.Name), c.advise("moldau queue delete"))
+				printable(g.Name), c.withConnectionFlags("moldau queue delete"))
 		default:
 			names = append(names, g.Name)
 		}

@@ -118,7 +118,8 @@ func (cl *client) fetchGroupJournal(ctx context.Context, group, address string) 
 func (cl *client) httpListenerAddress(ctx context.Context, node int32, host string) (string, error) {
 	const key = "moldau.http.listener"
 	name := strconv.Itoa(int(node))
-	configs, err := cl.admin.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker, name, nil /* keys */, true /* all */)
+	configs, err := cl.admin.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker, name,
+		nil /* keys */, true /* withDefaults */)
 	if err != nil {
 		return "", err
 	}

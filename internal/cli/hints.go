@@ -10,7 +10,9 @@ import (
 
 // A hint translates a subcommand or flag of rpk, kcat or Kafka's scripts.
 type hint struct {
-	commands string // comma-separated paths without "moldau"; "" is the root, "*" is every command
+	// commands holds comma-separated paths without "moldau". "" is the root, and "*" is every
+	// command without subcommands.
+	commands string
 	words    string // space-separated subcommands and flags of the other tools
 	advice   string
 }
@@ -214,7 +216,8 @@ func hintFor(cmd *cobra.Command, word string) string {
 	return explainUnknownFlag(cmd, name)
 }
 
-// adviceFor prefers a hint for cmd to one for every command.
+// adviceFor prefers a hint for cmd to one for "*". The latter are about the flags of a complete
+// command, so they do not apply while a subcommand is still missing.
 func adviceFor(cmd *cobra.Command, word string) (advice string) {
 	path := strings.TrimSpace(strings.TrimPrefix(cmd.CommandPath(), cmd.Root().Name()))
 	for _, h := range hints {

@@ -18,6 +18,7 @@ import (
 // errProblemsFound makes a command exit with 1 after it has printed its findings.
 var errProblemsFound = errors.New("problems were found")
 
+// The manifest is the file moldau.manifest, in which a log directory lists its partitions.
 func newLogVerify(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "verify DIR",

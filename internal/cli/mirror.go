@@ -55,7 +55,7 @@ func (c *cli) printMirror(
 	if len(reports) == 0 {
 		return fmt.Errorf("the mirror %q has been deleted", command.Mirror)
 	}
-	return c.printWithAdvice(reports[0], func(w io.Writer) { text(w, reports[0]) })
+	return c.printWithConnectionFlags(reports[0], func(w io.Writer) { text(w, reports[0]) })
 }
 
 // withExclusions returns the patterns as a mirror stores them: in one list, with "!" before each
@@ -149,7 +149,7 @@ func (c *cli) promoteMirror(ctx context.Context, command mirrorctl.Command, wait
 	})
 	progress.clear()
 	if ctx.Err() != nil {
-		advice := c.advise("an attempt that has begun may still succeed; see: moldau mirror status")
+		advice := c.withConnectionFlags("an attempt that has begun may still succeed; see: moldau mirror status")
 		fmt.Fprintln(c.stderr, advice, command.Mirror)
 	}
 	if err != nil {
@@ -159,7 +159,7 @@ func (c *cli) promoteMirror(ctx context.Context, command mirrorctl.Command, wait
 		return fmt.Errorf("the mirror %q has been deleted", command.Mirror)
 	}
 	r := reports[0]
-	err = c.printWithAdvice(r, func(w io.Writer) {
+	err = c.printWithConnectionFlags(r, func(w io.Writer) {
 		writePromoted(w, r)
 		writeMirrorFindings(w, r)
 	})
@@ -203,6 +203,8 @@ transaction is complete or invisible. The copied records that follow the snapsho
 	}
 	f := cmd.Flags()
 	f.BoolVar(&command.Inconsistent, "inconsistent", false, "keep all copied records, which may split transactions")
+	// A snapshot is stale if the mirror may have copied for a long time since. Returning to it
+	// removes all those records, so the brokers refuse without this flag.
 	f.BoolVar(&command.AcceptStale, "accept-stale", false, "return to the snapshot even if it is stale")
 	cmd.MarkFlagsMutuallyExclusive("inconsistent", "accept-stale")
 	confirmed.addFlag(cmd)
@@ -365,7 +367,7 @@ their IDs, use 'moldau schema import'.`,
 			if err != nil {
 				return err
 			}
-			return c.printWithAdvice(result, func(w io.Writer) { writeAccessCopy(w, result, isDryRun) })
+			return c.printWithConnectionFlags(result, func(w io.Writer) { writeAccessCopy(w, result, isDryRun) })
 		},
 	}
 	f := cmd.Flags()

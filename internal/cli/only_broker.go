@@ -45,10 +45,14 @@ func (c *cli) redirectToOnlyBroker(ctx context.Context, t target) func(address s
 	default:
 		return nil
 	}
-	fmt.Fprintf(c.stderr, "moldau: broker %d is advertised as %s: %s; using %s instead, which other clients do not\n"+
-		"  hint: start it with advertised.listeners=LISTENER://%[4]s (the default LISTENER is PLAINTEXT), or run:\n"+
-		"  %[6]s broker %[1]d %[5]s=LISTENER://%[4]s\n",
-		only.NodeID, advertised, problem, seed, config.MappedListenersKey, c.advise("moldau config set"))
+	fmt.Fprintf(c.stderr, "moldau: broker %d is advertised as %s: %s; using %s instead, which other clients do not\n",
+		only.NodeID, advertised, problem, seed)
+	listener := "LISTENER://" + seed
+	fmt.Fprintf(c.stderr,
+		"  hint: start it with advertised.listeners=%s (the default LISTENER is PLAINTEXT), or run:\n", listener)
+	// This dynamic config tells a running broker the addresses at which its ports are exposed.
+	setting := config.MappedListenersKey + "=" + listener
+	fmt.Fprintf(c.stderr, "  %s broker %d %s\n", c.withConnectionFlags("moldau config set"), only.NodeID, setting)
 	return func(address string) string {
 		if address == advertised {
 			return seed

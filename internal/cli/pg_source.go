@@ -147,6 +147,8 @@ from whichever database its DSN names.`,
 			if err != nil {
 				return err
 			}
+			// The request consists of records in partition 0 of the topic that holds the source's
+			// position.
 			cl, err := c.connect(cmd.Context(), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 			if err != nil {
 				return err
@@ -164,7 +166,7 @@ from whichever database its DSN names.`,
 				return err
 			}
 			result := map[string]any{"source": name, "tables": append([]string{}, texts...)}
-			return c.printWithAdvice(result, func(w io.Writer) {
+			return c.printWithConnectionFlags(result, func(w io.Writer) {
 				fmt.Fprintf(w, "requested; start the source unless it runs, and watch: moldau pg status %s\n", name)
 			})
 		},

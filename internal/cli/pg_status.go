@@ -61,7 +61,7 @@ func unknownConnector(name string) error {
 }
 
 func (c *cli) printConnectors(connectors []admin.ConnectorStatus) error {
-	return c.printWithAdvice(connectors, func(w io.Writer) {
+	return c.printWithConnectionFlags(connectors, func(w io.Writer) {
 		if len(connectors) == 0 {
 			fmt.Fprintln(w, "no connectors")
 		}
@@ -80,7 +80,7 @@ func writeConnector(w io.Writer, s admin.ConnectorStatus, now time.Time) {
 		"Connector", fmt.Sprintf("%s (%s)", s.Name, s.Kind),
 		"State", fmt.Sprintf("%s, reported %v ago by %s", s.State, age, s.Host),
 		"Database", s.Database,
-		"Copies", formatOptional(s.Copies),
+		"Copies", formatOptional(s.Copies), // the processes that run the connector, of which one is active
 	}
 	if s.Kind == admin.ConnectorSource {
 		fields = append(fields, "Position", orDash(s.Position), "Retained WAL", formatOptionalBytes(s.RetainedWALBytes))
@@ -95,6 +95,7 @@ func writeConnector(w io.Writer, s admin.ConnectorStatus, now time.Time) {
 		if t.RowsEstimate > 0 {
 			count += " of about " + humanize.Count(t.RowsEstimate)
 		}
+		// Only the tables of a source have errors, and only those of a sink have dead letters.
 		note := t.Error
 		if t.DeadLetters > 0 {
 			note = humanize.Plural(t.DeadLetters, "dead letter")

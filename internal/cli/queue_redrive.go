@@ -13,7 +13,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// redriveReadBudget limits the reading that an interrupted redrive has to repeat.
+// redriveReadBudget is how long a redrive reads the dead-letter topic before it redrives what it
+// has found and saves its progress. After an interruption, the unsaved part is read again.
 const redriveReadBudget = 30 * time.Second
 
 func newQueueRedrive(c *cli) *cobra.Command {

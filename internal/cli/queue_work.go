@@ -152,7 +152,8 @@ func (c *cli) countDelayed(ctx context.Context, queue string) int64 {
 		return 0
 	}
 	defer cl.Close()
-	q, err := cl.admin.DescribeQueue(ctx, queue, c.now(), 0 /* countBudget */)
+	// The count of dead letters is not needed, so it gets as little time as possible.
+	q, err := cl.admin.DescribeQueue(ctx, queue, c.now(), 0 /* deadLetterBudget */)
 	if err != nil {
 		return 0
 	}

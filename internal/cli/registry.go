@@ -65,8 +65,9 @@ func (c *cli) registryConfig(ctx context.Context) (registry.Config, error) {
 	return config, nil
 }
 
-// namedRegistry returns the URLs from the first of these sources that has any: --registry, the context of
-// --context, MOLDAU_REGISTRY, any other context. A context is a saved set of connection settings.
+// namedRegistry returns the URLs from the first of these sources that has any: --registry, the
+// context of --context, MOLDAU_REGISTRY, the context that is in use without --context. A context is
+// a saved set of connection settings.
 func (c *cli) namedRegistry(t target) []string {
 	ofContext := strings.Join(t.registry, ",")
 	if c.context != "" {

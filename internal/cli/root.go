@@ -7,8 +7,8 @@
 // program's arguments or environment.
 //
 // A command prints its result as text or, with -o json, as JSON. Errors go to standard error, with
-// a hint where there is a known remedy. The exit code is 0 on success, 1 on failure and 2 for a
-// usage error.
+// a hint where there is a known remedy. The exit code is 0 on success, 1 on failure, 2 for a usage
+// error, and 3 if `apply --check` finds a difference.
 package cli
 
 import (

@@ -126,7 +126,8 @@ func (c *cli) readSchemaSource(ctx context.Context, args []string, o schemaImpor
 }
 
 // forSourceCluster returns the invocation that connects to the brokers that the flags name. Other
-// brokers get none of this cluster's credentials.
+// brokers get none of this cluster's credentials. With only --source-command-config, the brokers
+// are the bootstrap.servers of that file, or else the default local address.
 func (c *cli) forSourceCluster(o sourceFlags) *cli {
 	if len(o.bootstrap) == 0 && o.commandConfig == "" {
 		return c

@@ -10,5 +10,7 @@ func newStreams(c *cli) *cobra.Command {
   moldau streams reset wordcount --dry-run`,
 		// watchable adds --watch and --interval, which repeat a command.
 		c.watchable(newStreamsList(c)), c.watchable(newStreamsDescribe(c)), newStreamsTopology(c),
-		c.watchable(newStreamsLag(c)), newStreamsReset(c), newStreamsAccept(c))
+		c.watchable(newStreamsLag(c)), newStreamsReset(c),
+		// accept lets an application continue although its state is incomplete or its offsets moved.
+		newStreamsAccept(c))
 }

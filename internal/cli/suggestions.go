@@ -74,8 +74,9 @@ func similarNames(word string, candidates []string) []string {
 	return parent.SuggestionsFor(word)
 }
 
-// explainUnknownFlag returns a line about a long flag that cmd lacks: the flags that it may misspell, or
-// else the sibling commands that have it. It returns "" if there are neither.
+// explainUnknownFlag returns a line about a long flag that cmd lacks: the flags that it may
+// misspell, or else the sibling commands that have it. It returns "" if there are neither. cmd must
+// not be the root.
 func explainUnknownFlag(cmd *cobra.Command, name string) string {
 	var own []string
 	cmd.Flags().VisitAll(func(f *pflag.Flag) { own = append(own, f.Name) })

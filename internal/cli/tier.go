@@ -51,11 +51,11 @@ brokers. With -o json, the output always has one entry per partition.`,
 			case err != nil:
 				return err
 			case topic == "":
-				return c.printWithAdvice(statuses, func(w io.Writer) { writeTieredTopics(w, statuses) })
+				return c.printWithConnectionFlags(statuses, func(w io.Writer) { writeTieredTopics(w, statuses) })
 			case len(statuses) == 0:
 				return notTieredError(topic)
 			}
-			return c.printWithAdvice(statuses, func(w io.Writer) { writeTieredPartitions(w, statuses) })
+			return c.printWithConnectionFlags(statuses, func(w io.Writer) { writeTieredPartitions(w, statuses) })
 		},
 	}
 }

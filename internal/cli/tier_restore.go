@@ -42,6 +42,8 @@ func (o *tierRestoreOptions) register(cmd *cobra.Command) {
 			"first make sure that it has stopped")
 	f.BoolVar(&o.allowMissing, "allow-missing", false, "continue although some objects are missing; "+
 		"reading them fails, and each partition of a new topic ends with its last object that exists")
+	// --replace removes those records from the log. Where the bucket has others at their offsets,
+	// the brokers set them aside: they keep them on disk for an operator to export or delete.
 	f.BoolVar(&o.replace, "replace", false,
 		"update existing topics whose bucket is ahead, as after 'moldau backup restore'; "+
 			"this sets aside the records that were produced to them since the restore")
@@ -126,7 +128,7 @@ func (c *cli) restoreTier(ctx context.Context, o tierRestoreOptions, names []str
 	if err == nil && !o.dryRun {
 		err = r.attach(ctx)
 	}
-	return errors.Join(c.printWithAdvice(r.topics, r.write), err)
+	return errors.Join(c.printWithConnectionFlags(r.topics, r.write), err)
 }
 
 // attach creates or updates the topics from the bucket's records. It does so for all before it
@@ -136,7 +138,7 @@ func (r *tierRestorer) attach(ctx context.Context) error {
 	defer status.clear()
 	for i, t := range r.topics {
 		status.show(func() string { return fmt.Sprintf("attached %d of %d topics", i, len(r.topics)) })
-		if !t.changes { // the topic exists and needs no update
+		if !t.needsChange { // the topic exists and needs no update
 			continue
 		}
 		if err := r.cl.admin.AttachTopic(ctx, t.attachRequest(r.keepLocal)); err != nil {
@@ -212,7 +214,7 @@ func (t *restoredTopic) writer() string {
 
 func (t *restoredTopic) state(dryRun bool) string {
 	action := "restore"
-	if t.Existed {
+	if t.WasInCluster {
 		action = "update"
 	}
 	switch {
@@ -220,10 +222,10 @@ func (t *restoredTopic) state(dryRun bool) string {
 		return "refused"
 	case t.Restored:
 		return action + "d, " + formatAccess(t.ReadOnly)
-	case t.changes && dryRun:
+	case t.needsChange && dryRun:
 		// takeover is nil unless the command is to make this cluster the owner.
 		return "would " + action + ", " + formatAccess(t.takeover == nil)
-	case t.Existed:
+	case t.WasInCluster:
 		return "exists, " + formatAccess(t.ReadOnly)
 	}
 	return "not restored"

@@ -17,7 +17,7 @@ import (
 // partition.
 func (r *tierRestorer) describeLocalLogs(ctx context.Context) error {
 	for _, t := range r.topics {
-		if !t.Existed || !t.changes || !t.isBehind() {
+		if !t.WasInCluster || !t.needsChange || !t.isBehind() {
 			continue
 		}
 		statuses, err := r.cl.admin.TierStatuses(ctx, t.Name)

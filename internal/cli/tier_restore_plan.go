@@ -17,7 +17,7 @@ import (
 // topic's objects is their owner, and a takeover makes this cluster the owner.
 type restoredTopic struct {
 	tiertool.RestorePlan        // name, configs and counts according to the manifests
-	Existed              bool   `json:"existed"`
+	WasInCluster         bool   `json:"existed"`
 	Restored             bool   `json:"restored"` // the command has created or updated the topic
 	ReadOnly             bool   `json:"readOnly"`
 	AbortedTransactions  int    `json:"abortedTransactions"`
@@ -26,12 +26,12 @@ type restoredTopic struct {
 	DiscardedLocal  int64 `json:"discardedLocalRecords"`
 	DiscardedRemote int64 `json:"discardedRemoteRecords"`
 
-	stored   *tiertool.Topic       // the topic as the bucket has it
-	current  []admin.RemoteLogInfo // of an existing topic, by partition
-	local    []admin.TierStatus    // of an existing topic, by partition
-	changes  bool                  // the command is to create or update the topic
-	takeover *tiertool.Takeover    // nil unless the command is to take the topic over
-	problem  error
+	stored      *tiertool.Topic       // the topic as the bucket has it
+	current     []admin.RemoteLogInfo // of an existing topic, by partition
+	local       []admin.TierStatus    // of an existing topic, by partition
+	needsChange bool                  // the command is to create or update the topic
+	takeover    *tiertool.Takeover    // nil unless the command is to take the topic over
+	problem     error
 }
 
 // refuse records the topic's first problem.
@@ -65,7 +65,7 @@ func (r *tierRestorer) plan(ctx context.Context, inventory []*tiertool.Topic, na
 	}
 	for _, t := range r.topics {
 		r.planTopic(t)
-		if t.problem != nil || !t.changes {
+		if t.problem != nil || !t.needsChange {
 			continue
 		}
 		// The controller checks the request that would create or update the topic.
@@ -113,14 +113,16 @@ func (r *tierRestorer) selectTopics(
 	for _, stored := range selected {
 		t := &restoredTopic{stored: stored, current: current[stored.ID]}
 		t.Name = stored.Name()
-		t.Existed = len(t.current) > 0
-		t.changes = !t.Existed
+		t.WasInCluster = len(t.current) > 0
+		t.needsChange = !t.WasInCluster
 		other, isNameTaken := existing[t.Name]
 		switch {
-		case t.Existed:
+		case t.WasInCluster:
 			t.Name = t.current[0].Topic
 			t.ReadOnly = t.current[0].ReadOnly
-			t.changes = t.ReadOnly && r.replace
+			// Only a read-only topic follows what another cluster has uploaded. A takeover also
+			// changes a topic, so planTakeovers may still set this, with or without --replace.
+			t.needsChange = t.ReadOnly && r.replace
 		case isNameTaken && ident.TopicID(other.ID) != stored.ID:
 			t.refuse("the cluster already has a different topic named "+t.Name,
 				"delete it, or restore the other topics by name or ID")
@@ -146,13 +148,13 @@ func (r *tierRestorer) planTopic(t *restoredTopic) {
 		t.ReplicationFactor = int(r.replication)
 	}
 	switch {
-	case !t.changes:
+	case !t.needsChange:
 	case r.keepLocal: // --keep-local uses the cluster's remote logs, so it needs no manifest
 		// conflictingRecords counts the offsets that follow the cluster's remote logs, on the
 		// brokers and in the bucket. Only one of the two continuations can stay.
 		_, t.DiscardedRemote = t.conflictingRecords()
 		t.Uncommitted = 0 // the objects that no manifest lists may be the cluster's own
-	case err != nil && t.Existed:
+	case err != nil && t.WasInCluster:
 		t.refuse(err.Error(), "if this cluster is the original, run 'moldau tier take-ownership --keep-local'")
 	case err != nil:
 		t.refuse(err.Error(), "restore the other topics by name")
@@ -165,9 +167,9 @@ func (r *tierRestorer) planTopic(t *restoredTopic) {
 	case t.Missing > 0 && !r.allowMissing:
 		t.refuse(fmt.Sprintf("topic %s lacks the objects of %s", name, humanize.Plural(int64(t.Missing), "segment")),
 			"list them with 'moldau tier verify --offline --quick', or add --allow-missing")
-	case t.Existed && !r.replace && t.isBehind():
+	case t.WasInCluster && !r.replace && t.isBehind():
 		t.refuseConflict() // the operator must choose --replace or --keep-local
-	case t.Existed && !r.replace && t.isTrimmed():
+	case t.WasInCluster && !r.replace && t.isTrimmed():
 		t.refuse(fmt.Sprintf("another cluster has dropped records of topic %s that this cluster still has", name),
 			"to keep them, run 'moldau tier take-ownership --keep-local'; to drop them here too, add --replace")
 	case r.replace:
@@ -199,7 +201,7 @@ func (t *restoredTopic) attachRequest(keepLocal bool) admin.AttachRequest {
 		TopicID:           t.stored.ID,
 		ReplicationFactor: int16(t.ReplicationFactor),
 		Configs:           t.Configs,
-		Replace:           t.Existed,
+		Replace:           t.WasInCluster,
 		Partitions:        make([]admin.AttachPartition, t.Partitions),
 	}
 	if t.takeover != nil {
@@ -223,7 +225,7 @@ func (t *restoredTopic) attachRequest(keepLocal bool) admin.AttachRequest {
 			// exceed the manifest's.
 			req.Partitions[i] = admin.AttachPartition{LeaderEpoch: m.LeaderEpoch, Version: m.Version}
 		}
-		if !t.Existed { // the local logs of an existing topic may continue after a missing object
+		if !t.WasInCluster { // the local logs of an existing topic may continue after a missing object
 			// The log ends at the last object that is present, because new replicas start from the
 			// producer snapshot in it.
 			req.Partitions[i].Segments = t.stored.SegmentsToRestore(i)

@@ -90,17 +90,17 @@ func (r *tierRestorer) planTakeovers(ctx context.Context, logs []admin.RemoteLog
 	for _, t := range r.topics {
 		// IsHeld reports whether the bucket names this cluster as the topic's only owner.
 		isClaimedByOther := len(owners.Claims[t.stored.ID]) > 0 && !tiertool.IsHeld(owners, t.stored.ID, self)
-		isOwned := t.Existed && !t.ReadOnly && !isClaimedByOther && !t.hasForeignManifest()
+		isOwned := t.WasInCluster && !t.ReadOnly && !isClaimedByOther && !t.hasForeignManifest()
 		if t.problem != nil || isOwned {
 			continue
 		}
 		claimant := tiertool.Claimant{Owner: self, ReadOnly: t.ReadOnly}
-		if t.Existed {
+		if t.WasInCluster { // `tier restore --take-ownership` also selects topics that it creates
 			// If this cluster is a copy, Original is the owner ID of the cluster that it was copied
 			// from.
 			claimant.Original = t.current[0].Original
 		}
-		t.changes = true
+		t.needsChange = true // the takeover is a part of the request that creates or updates the topic
 		// --force accepts an owner that has written no heartbeats, and so cannot be watched.
 		t.takeover = t.stored.PlanTakeover(owners, claimant, r.force)
 		switch {
@@ -156,6 +156,7 @@ func (r *tierRestorer) watchOwners(ctx context.Context) error {
 	}
 	for _, t := range watched {
 		if t.takeover.Err != nil {
+			// A rehearsal is a trial restore while the original still runs. It only reads.
 			t.refuseTakeover(t.takeover.Err, "stop that cluster first; a rehearsal needs no ownership")
 		}
 	}

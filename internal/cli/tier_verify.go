@@ -120,7 +120,7 @@ func (c *cli) verifyTier(ctx context.Context, o tierVerifyOptions, topics []stri
 			out.UnknownTopics = append(out.UnknownTopics, t.Name())
 		}
 	}
-	if err := c.printWithAdvice(out, out.write); err != nil {
+	if err := c.printWithConnectionFlags(out, out.write); err != nil {
 		return err
 	}
 	if len(out.Problems) == 0 {

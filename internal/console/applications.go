@@ -37,7 +37,7 @@ func describeApplication(s *session, r *http.Request) (any, error) {
 	lag, _ := s.admin.StreamsLag(r.Context(), app) // only the changelogs can fail, which the page does not show
 	return map[string]any{
 		"application": s.admin.DescribeApplication(r.Context(), app), "lag": lag,
-		"graph": partOf(layOutTopology(app.Topology, lag)), // carries the error, so the rest of the page works
+		"graph": valueOrError(layOutTopology(app.Topology, lag)), // carries the error, so the rest of the page works
 	}, nil
 }
 

@@ -5,7 +5,8 @@ import "net/http"
 func listClients(s *session, r *http.Request) (any, error) { return s.admin.ListClients(r.Context()) }
 
 func listMetricsSubscriptions(s *session, r *http.Request) (any, error) {
-	return partOf(s.admin.ListMetricsSubscriptions(r.Context())), nil
+	// An error, such as a missing permission, is shown in this section, and does not fail the page.
+	return valueOrError(s.admin.ListMetricsSubscriptions(r.Context())), nil
 }
 
 func describeClient(s *session, r *http.Request) (any, error) {

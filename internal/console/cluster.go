@@ -48,9 +48,9 @@ func describeCluster(s *session, r *http.Request) (any, error) {
 	latest := s.history.latest(ctx)
 	wg.Wait()
 	page.Info = overview.Info
-	page.Health = partOf(overview.Health, overview.HealthErr)
-	page.Quorum = partOf(overview.Quorum, overview.QuorumErr)
-	page.Reassignments = partOf(overview.Reassignments, overview.ReassignmentsErr)
+	page.Health = valueOrError(overview.Health, overview.HealthErr)
+	page.Quorum = valueOrError(overview.Quorum, overview.QuorumErr)
+	page.Reassignments = valueOrError(overview.Reassignments, overview.ReassignmentsErr)
 	if latest.Committed != nil { // committed offsets by group; nil if the groups cannot be listed
 		page.Groups = new(len(latest.Committed))
 	}
@@ -119,11 +119,11 @@ func describeBroker(s *session, r *http.Request) (any, error) {
 		return page, nil
 	}
 	configs, err := s.admin.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker,
-		strconv.Itoa(int(id)), nil /* keys */, true /* all */)
-	page["configs"] = partOf(documentConfigs(config.ScopeBroker, configs), err)
+		strconv.Itoa(int(id)), nil /* keys */, true /* withDefaults */)
+	page["configs"] = valueOrError(documentConfigs(config.ScopeBroker, configs), err)
 	// CheckRestart says whether the quorum and every partition stay available without this broker.
-	page["restart"] = partOf(s.admin.CheckRestart(ctx, id))
-	page["logDirs"] = partOf(describeLogDirs(ctx, s, id))
+	page["restart"] = valueOrError(s.admin.CheckRestart(ctx, id))
+	page["logDirs"] = valueOrError(describeLogDirs(ctx, s, id))
 	return page, nil
 }
 

@@ -50,7 +50,9 @@ func restrictToDeadLetters(ctx context.Context, cl *admin.Client, queue string, 
 	match := scan.Match
 	scan.Match = func(r admin.Record) (record, bool) {
 		origin, isOwn := admin.DeadLetterOrigin(r, queue)
-		if !isOwn && r.IsComplete() { // an incomplete one may be a dead letter of the queue
+		// A very large record is read without some or all of its headers, so it may be a dead
+		// letter of the queue although the headers do not say so.
+		if !isOwn && r.IsComplete() {
 			return record{}, false
 		}
 		out, ok := match(r)

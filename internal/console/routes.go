@@ -225,7 +225,7 @@ type part[T any] struct {
 	Error *problem `json:"error,omitempty"`
 }
 
-func partOf[T any](value T, err error) part[T] { return part[T]{value, describeError(err)} }
+func valueOrError[T any](value T, err error) part[T] { return part[T]{value, describeError(err)} }
 
 // acquire waits for the turn of user, and returns the function that ends it.
 func acquire(ctx context.Context, turns *fair.Turns, user string) (release func(), err error) {

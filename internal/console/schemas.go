@@ -128,7 +128,8 @@ type schemaVersion struct {
 	References []sr.SchemaReference `json:"references"`
 }
 
-// withReferences returns the text below a line for each reference. Versions can differ only in those.
+// withReferences returns the text below a line for each reference, because two versions may differ
+// in nothing but their references.
 func (v *schemaVersion) withReferences() string {
 	var lines strings.Builder
 	for _, r := range v.References {
@@ -183,7 +184,8 @@ func findSchema(ctx context.Context, cl *sr.Client, id, preferred string) (sr.Su
 	if err != nil {
 		return sr.SubjectVersion{}, invalidf("invalid schema ID %.40q", id)
 	}
-	versions, err := cl.SchemaVersionsByID(sr.WithParams(ctx, sr.Subject(preferred)), number) // it selects the context
+	// The subject selects the registry's schema context, each of which has IDs of its own.
+	versions, err := cl.SchemaVersionsByID(sr.WithParams(ctx, sr.Subject(preferred)), number)
 	if err != nil {
 		return sr.SubjectVersion{}, registryError(err)
 	}

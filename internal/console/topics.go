@@ -70,7 +70,7 @@ func describeTopic(s *session, r *http.Request) (any, error) {
 	// Only the configs can fail.
 	topic, err := s.admin.DescribeTopic(r.Context(), details[name], usage, true /* allConfigs */)
 	// A part carries its own error, so that the rest of the page still works.
-	configs := partOf(documentConfigs(config.ScopeTopic, topic.Configs), err)
+	configs := valueOrError(documentConfigs(config.ScopeTopic, topic.Configs), err)
 	// The configs are sent in their own part, with their documentation.
 	topic.Configs = nil
 	tiers, _ := s.admin.TierStatuses(r.Context(), name) // the page is useful without them
@@ -196,7 +196,7 @@ func checkMinISR(ctx context.Context, s *session, req replicaChange) error {
 		return nil
 	}
 	keys := []string{"min.insync.replicas"}
-	configs, err := s.admin.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, req.Name, keys, true /* all */)
+	configs, err := s.admin.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, req.Name, keys, true /* withDefaults */)
 	if err != nil {
 		return err
 	}

@@ -63,8 +63,9 @@ func describeTraffic(s *session, r *http.Request) (any, error) {
 	return current.Since(s.traffic.advance(id, current)), nil
 }
 
-// sampleTraffic reads the counters of the brokers that have reported their sizes, which needs the same
-// permission. A broker that fails is left out.
+// sampleTraffic reads the counters of the brokers that have reported the sizes of their replicas in
+// a.Sizes. Both need DESCRIBE on the cluster, so this avoids requests that would be denied. A
+// broker that fails is left out.
 func sampleTraffic(ctx context.Context, cl *admin.Client, a admin.Activity) map[int32]admin.Traffic {
 	sampled := map[int32]admin.Traffic{}
 	var mu sync.Mutex

@@ -21,9 +21,13 @@ func (c *Console) listTransactions(s *session, r *http.Request) (any, error) {
 		return nil, err
 	}
 	described, err := s.admin.DescribeTxns(r.Context(), listed.TransactionalIDs())
+	if err != nil {
+		return nil, err
+	}
 	open := []transactionRow{}
-	// An action lists the permissions that a button needs, here Write on the transactional ID.
-	// decideActions asks the broker which of them the user has.
+	// An action lists the permissions that a button needs, here Write on the transactional ID. A
+	// read-only console offers no changing action. decideActions asks the broker which of the
+	// permissions the user has.
 	aborts := map[string]action{}
 	for _, t := range described {
 		if t.Started != nil { // it may have ended since it was listed
@@ -35,7 +39,7 @@ func (c *Console) listTransactions(s *session, r *http.Request) (any, error) {
 	for i := range open {
 		open[i].MayAbort = mayAbort[open[i].ID]
 	}
-	return open, err
+	return open, nil
 }
 
 func abortTransaction(ctx context.Context, s *session, req named) (any, error) {

@@ -24,7 +24,8 @@ func fromDate(v any, _ []any) any {
 	return errNotATime
 }
 
-// checkConstantDate rejects "yesterday" | fromdate, which would silently be null for every record.
+// checkConstantDate rejects "yesterday" | fromdate. The error of a call becomes null when an
+// expression runs, so this mistake would go unnoticed for every record.
 func checkConstantDate(q *gojq.Query) error {
 	if q.Op != gojq.OpPipe || q.Left.Term == nil || q.Right.Term == nil {
 		return nil

@@ -36,6 +36,7 @@ type producerEpoch struct {
 // and its sequences then start at 0 (KIP-360). So a request does not depend on the outcome of earlier ones.
 func (c *client) nextProducerEpoch(ctx context.Context) (producerEpoch, error) {
 	const epochMax = math.MaxInt16 - 1 // beyond it, the client gets a new producer ID
+	// A client serves one request at a time, so this needs no lock and fences no other request.
 	if c.producer != nil && c.producer.epoch < epochMax {
 		c.producer.epoch++
 		return *c.producer, nil

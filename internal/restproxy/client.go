@@ -22,7 +22,13 @@ const (
 
 // login identifies the requests that may use the same client. It includes the password or token, so
 // that a request never uses a connection that logged in with other credentials.
-type login struct{ user, host, mechanism, username, password, token string }
+type login struct {
+	user string // the principal, to which ACLs and quotas apply
+	host string // the IP address of the HTTP client
+
+	// The SASL credentials with which the client logs in to the brokers.
+	mechanism, username, password, token string
+}
 
 // client is a Kafka client of the pool. One request at a time uses it, which may ask several brokers at once.
 type client struct {
@@ -38,7 +44,7 @@ type client struct {
 	direction atomic.Int32
 
 	producer *producerEpoch // the idempotent producer of the last produce request, or nil
-	queue    knownQueue     // caches the last queue that was looked up
+	queue    knownQueue     // caches the last share group that was looked up, with its topics
 }
 
 // connect creates the Kafka client, which opens connections as it needs them.

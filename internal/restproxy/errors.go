@@ -24,7 +24,7 @@ const (
 	codeUnknownGroup     = 40404
 	codeGroupInUse       = 40901
 	codeOutOfRange       = 40902
-	codeLockEnded        = 40903
+	codeLockEnded        = 40903 // a share group's acquisition lock on the record to acknowledge
 	codeTooLarge         = 41301
 	codeNoKeySchema      = 42201
 	codeNoValueSchema    = 42202

@@ -46,8 +46,9 @@ type limits struct {
 	}
 }
 
-// newLimits keeps a quarter of the clients for requests that do not wait for records. Otherwise long polls
-// could block the produce requests and acknowledgements that they are waiting for.
+// newLimits keeps a quarter of requestsMax, the limit of concurrent requests, for those that do not
+// wait for records. Otherwise long polls could block the produce requests and acknowledgements that
+// they are waiting for.
 func newLimits(requestsMax int) *limits {
 	l := &limits{waitingMax: requestsMax * 3 / 4}
 	l.mu.throttledUntil = map[quotaKey]time.Time{}

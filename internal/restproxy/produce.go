@@ -149,7 +149,7 @@ func (rq *request) beginProduce() error {
 	q := rq.query()
 	// Avro data is in the JSON encoding of Avro's specification, or in the readable form that a
 	// read returns.
-	rq.isAvroReadable = q.choice("avro_form", "standard", "readable") == "readable"
+	rq.usesReadableAvroForm = q.choice("avro_form", "standard", "readable") == "readable"
 	q.text("async", "") // clients of Strimzi's bridge send it, and get the outcome all the same
 	return cmp.Or(rq.authorizeWrite(), q.finish())
 }

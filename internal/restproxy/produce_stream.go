@@ -106,7 +106,9 @@ func (rq *request) produceArrived(s *recordStream, isFirst bool) (lines []byte, 
 	}
 	lines, failure, err = rq.produceEntries(entries)
 	if err == nil {
-		_ = rq.reserve(len(lines)) // this frees memory, or else the reservation stays
+		// Only the response remains in memory, which is usually less. If it is more and that is
+		// refused, the old reservation stays, because the records are already written.
+		_ = rq.reserve(len(lines))
 	}
 	return lines, failure, err
 }

@@ -34,7 +34,8 @@ type Options struct {
 	Advertised, Local string
 	// TLS returns the current settings for that listener. It is nil if the listener has no TLS.
 	TLS func() *tlsconfig.Context
-	// RequestsMax limits the requests that have a Kafka client. It must be at least 2.
+	// RequestsMax limits the requests that have a Kafka client. It must be at least 2: one for a
+	// request that waits for records, and one that is kept for the others.
 	RequestsMax int
 	// Login returns the principal of a request, and the credentials that the HTTP server has verified.
 	// They have no mechanism if the client is anonymous.

@@ -21,8 +21,10 @@ type knownQueue struct {
 	foundAt time.Time
 }
 
-// queueTopics returns the topics to receive from, by the rules of `moldau queue work`. It uses the queue as
-// it was at most ageMax ago.
+// queueTopics returns the topics to receive from: the requested ones, or else those in the group
+// config moldau.queue.topics, or else the topic of the queue's name if that is the only one in use.
+// It fails if that leaves none, or if the config is set and lacks a requested topic. It uses the
+// queue as it was at most ageMax ago.
 func (c *client) queueTopics(
 	ctx context.Context, name string, requested []string, ageMax time.Duration,
 ) ([]string, error) {
@@ -40,7 +42,7 @@ func (c *client) queueTopics(
 	}
 	topics, err := c.queue.SelectTopics(requested)
 	if err != nil {
-		c.queue = knownQueue{} // the user may now change its config
+		c.queue = knownQueue{} // so that a retry sees a corrected group config at once
 		return nil, unprocessable("%v; name the queue's topics with the parameter topic", err)
 	}
 	return topics, nil

@@ -44,8 +44,9 @@ type request struct {
 	cancel context.CancelCauseFunc
 	login
 
-	// isAvroReadable means that Avro data to produce has the form that a read returns.
-	isAvroReadable bool
+	// usesReadableAvroForm is set by avro_form=readable. Avro data to produce then has the form
+	// that a read returns, instead of the JSON encoding of Avro's specification.
+	usesReadableAvroForm bool
 
 	client   *client // nil unless borrowed
 	reserved int     // bytes of memory

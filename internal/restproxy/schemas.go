@@ -198,7 +198,7 @@ func (p *producer) resolveSchema(ctx context.Context, c formatChoice) (f resolve
 	selector := registry.Selector{
 		Version:       c.version,
 		ReaderSubject: p.topic.name + "-" + c.part,
-		AvroJSON:      !p.rq.isAvroReadable,
+		AvroJSON:      !p.rq.usesReadableAvroForm,
 	}
 	if c.hasID {
 		selector.Subject = cmp.Or(c.subject, selector.ReaderSubject)

@@ -31,7 +31,8 @@ type pair struct {
 // plainScalar is the value of a config or a quota. In YAML, it needs no quotes to keep a number a string.
 type plainScalar string
 
-// add appends a pair unless its value is empty.
+// add appends a pair unless its value is an empty string, mapping or []mapping. An empty
+// plainScalar is kept, because a config can be set to "". So is an empty []string.
 func (m *mapping) add(key string, value any) {
 	isEmpty := false
 	switch value := value.(type) {

@@ -18,8 +18,8 @@ var errConcurrentChange = errors.New("another client is changing the same thing"
 const (
 	// roundsMax limits the plans of one Apply.
 	roundsMax = 5
-	// roundDelay lets the brokers learn of the other client's changes before the next plan.
-	roundDelay = 300 * time.Millisecond
+	// retryDelay lets the brokers learn of another client's changes before the next attempt.
+	retryDelay = 300 * time.Millisecond
 )
 
 // CheckAllowed returns an error if the plan loses data, or deletes more, than the options allow.
@@ -94,7 +94,7 @@ func (p *Plan) Apply(ctx context.Context, progress func(done int)) error {
 
 // planAgain returns what is left to do after a concurrent change.
 func (p *Plan) planAgain(ctx context.Context) (*Plan, error) {
-	if err := sleep(ctx, roundDelay); err != nil {
+	if err := sleep(ctx, retryDelay); err != nil {
 		return nil, err
 	}
 	rest, err := NewPlan(ctx, p.cluster, p.manifest, p.options)

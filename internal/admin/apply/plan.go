@@ -13,7 +13,7 @@ import (
 // Options says what a plan may contain. With the zero value, it deletes nothing and loses no data.
 type Options struct {
 	// Prune holds the kinds of things to delete if the manifest, which is the content of the files,
-	// does not declare them: topics, configs, queues, users, acls or quotas.
+	// does not declare them: topics, configs, queues (share groups), users, acls or quotas.
 	Prune []string
 	// Scope limits Prune to the names that match. The name of an ACL is that of its principal.
 	Scope Patterns
@@ -151,6 +151,7 @@ func NewPlan(ctx context.Context, cluster Cluster, manifest *Manifest, options O
 	// succeeded, and the caller's access changes last.
 	for _, planPart := range []func(context.Context) error{
 		p.planTopics,
+		// A queue is a share group (KIP-932) with its topic and its dead-letter topic.
 		p.planQueues,
 		p.planGroups,
 		p.planSubjects,
@@ -223,15 +224,19 @@ func (p *planner) addChange(c *Change, send func(ctx context.Context, validateOn
 	})
 }
 
-func (p *planner) notef(at position, format string, args ...any) {
+// notef adds a note about something that no file declares.
+func (p *planner) notef(format string, args ...any) { p.noteAtf(position{}, format, args...) }
+
+func (p *planner) noteAtf(at position, format string, args ...any) {
 	p.Notes = append(p.Notes, (&Mistake{at: at, Err: fmt.Errorf(format, args...)}).Error())
 }
 
-// accept adds a risk to a change. It returns false if the part of the change that has it must be skipped.
-func (p *planner) accept(c *Change, risk Risk) bool {
+// acceptRisk adds a risk to a change. It returns false if the part of the change that has it must
+// be skipped.
+func (p *planner) acceptRisk(c *Change, risk Risk) bool {
 	// A node that is starting has nobody to confirm the risk.
 	if p.options.isStartup {
-		p.notef(c.at, "%s %s: skipped, because %s; run 'moldau apply' to confirm it", c.Kind, c.Name, risk.Text)
+		p.noteAtf(c.at, "%s %s: skipped, because %s; run 'moldau apply' to confirm it", c.Kind, c.Name, risk.Text)
 		return false
 	}
 	c.Risks = append(c.Risks, risk)
@@ -247,9 +252,9 @@ func (p *planner) addImpossible(at position, err error) {
 	}
 	switch {
 	case p.options.isStartup:
-		p.notef(at, "skipped, because %s", text)
+		p.noteAtf(at, "skipped, because %s", text)
 	case p.options.CompareOnly:
-		p.notef(at, "%s", text)
+		p.noteAtf(at, "%s", text)
 		p.hasImpossible = true
 	default:
 		p.mistakes.add(at, err)

@@ -36,7 +36,7 @@ type configUpdate struct {
 // later change cannot undo. A nil value deletes the key.
 type riskFinder func(key string, value *string) *Risk
 
-func noRisk(string, *string) *Risk { return nil }
+func findNoRisk(string, *string) *Risk { return nil }
 
 // compareConfigs returns the update that gives a resource the declared configs. A declared config
 // is set even if it equals the inherited value, which may change. current.own has the configs that
@@ -46,11 +46,11 @@ func (p *planner) compareConfigs(
 	c *Change, r resource, declared []setting, current describedConfigs, findRisk riskFinder,
 ) configUpdate {
 	update := configUpdate{change: c, resource: r}
-	// accept records the risk in c. It returns false at a node's startup, where nobody can confirm
-	// it.
+	// A risk is shown for the user to confirm. A starting node that applies a file has nobody to
+	// ask, so it leaves a risky config unchanged, with a note.
 	isAccepted := func(key string, value *string) bool {
 		risk := findRisk(key, value)
-		return risk == nil || p.accept(c, *risk)
+		return risk == nil || p.acceptRisk(c, *risk)
 	}
 	for _, s := range declared {
 		if own, isSet := current.own[s.key]; isSet && isSameValue(r, s, own) {
@@ -69,7 +69,7 @@ func (p *planner) compareConfigs(
 		}
 		undeclared := setting{key: key, value: current.own[key]}
 		if !p.mayPrune(pruneConfigs, r.name) {
-			p.notef(c.at, "%s %s keeps %s, which is not declared", c.Kind, c.Name, undeclared)
+			p.noteAtf(c.at, "%s %s keeps %s, which is not declared", c.Kind, c.Name, undeclared)
 		} else if isAccepted(key, nil /* value */) {
 			update.deleted = append(update.deleted, key)
 			c.Details = append(c.Details, fmt.Sprintf("%s -> inherited", undeclared))
@@ -208,6 +208,7 @@ func locateInvalidConfigs(rejection error, scope config.Scope, settings []settin
 			found.add(s.at, key.Check(s.value))
 		case strings.Contains(rejection.Error(), s.key):
 			found.add(s.at, rejection)
+		// A broker key may have a listener prefix, with which Lookup does not find it.
 		case !isKnown && scope != config.ScopeBroker:
 			found.add(s.at, unknownKeyError(scope, s.key))
 		}

@@ -71,7 +71,9 @@ func (p *planner) planQueue(ctx context.Context, q queue, current describedConfi
 		return fmt.Errorf("it consumes the topic %s, not %s", strings.Join(consumed, ", "), q.topic.name)
 	}
 	c := &Change{Action: Update, Kind: "queue", Name: spec.Name, at: q.at}
-	update := p.compareConfigs(c, groupResource(spec.Name), q.settings(), current.onlyKeysOf(q.settings()), noRisk)
+	// Unlike a lower retention of a topic, no config of a group needs the user's confirmation.
+	settings := q.settings()
+	update := p.compareConfigs(c, groupResource(spec.Name), settings, current.onlyKeysOf(settings), findNoRisk)
 	// A complete queue needs at most other configs. The rest of this function creates its missing
 	// parts.
 	if isComplete {
@@ -174,7 +176,7 @@ func retryQueueOperation(ctx context.Context, operation func() error) error {
 		if !isTemporary || time.Since(start) > queueRetryTimeout {
 			return err
 		}
-		if err := sleep(ctx, roundDelay); err != nil {
+		if err := sleep(ctx, retryDelay); err != nil {
 			return err
 		}
 	}
@@ -213,7 +215,7 @@ func (p *planner) planGroups(ctx context.Context) error {
 			current = current.onlyKeysOf(g.configs) // the other configs make it a queue, and must not be deleted
 		}
 		c := &Change{Action: Update, Kind: "group", Name: g.name, at: g.at}
-		updates = append(updates, p.compareConfigs(c, groupResource(g.name), g.configs, current, noRisk))
+		updates = append(updates, p.compareConfigs(c, groupResource(g.name), g.configs, current, findNoRisk))
 	}
 	p.addConfigUpdates(updates)
 	return nil

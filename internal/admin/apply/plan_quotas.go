@@ -68,7 +68,7 @@ func (p *planner) planQuota(q quota, current map[string]float64) {
 		}
 		undeclared := key + ": " + formatQuota(key, current[key])
 		if !p.mayPrune(pruneQuotas, scopeName(q.entity)) {
-			p.notef(q.at, "the quota of %s keeps %s, which is not declared", q.entity, undeclared)
+			p.noteAtf(q.at, "the quota of %s keeps %s, which is not declared", q.entity, undeclared)
 			continue
 		}
 		removed = append(removed, key)

@@ -157,9 +157,8 @@ func (p *planner) planPartitions(ctx context.Context, t topic) {
 	detail := fmt.Sprintf("partitions: %d -> %d", current, t.partitions)
 	c := &Change{Action: Update, Kind: "topic", Name: t.name, Details: []string{detail}, at: t.at}
 	movesKeys := Risk{Text: "with more partitions, new records of a key can go to another partition than its old ones"}
-	// accept records the risk in c. It returns false at a node's startup, where nobody can confirm
-	// it.
-	if p.hasRecords(ctx, t.name) && !p.accept(c, movesKeys) {
+	// A starting node that applies a file has nobody to confirm the risk, so it skips the change.
+	if p.hasRecords(ctx, t.name) && !p.acceptRisk(c, movesKeys) {
 		return
 	}
 	p.addChange(c, func(ctx context.Context, validateOnly bool) error {

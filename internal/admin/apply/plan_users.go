@@ -69,14 +69,14 @@ func (a *accessPlanner) planUserDeletion(u admin.User) {
 	principal := "User:" + u.Name
 	// The protected principals are those that the ACLs suggest may be a node or the caller.
 	if slices.Contains(a.protectedPrincipals(), principal) || slices.Contains(a.policy.SuperUsers, principal) {
-		a.notef(position{}, "user %s is kept, because you or the nodes may depend on it; see: moldau user delete",
+		a.notef("user %s is kept, because you or the nodes may depend on it; see: moldau user delete",
 			u.Name)
 		return
 	}
 	// Without the policy, super.users is unknown. A scope that matches every user may then include
 	// a node's.
 	if !a.isPolicyKnown && a.options.Scope.match(unusualName) {
-		a.notef(position{}, "user %s is kept, because the cluster does not say whether the nodes log in with it; "+
+		a.notef("user %s is kept, because the cluster does not say whether the nodes log in with it; "+
 			"to delete it, use a scope other than *", u.Name)
 		return
 	}
@@ -138,9 +138,9 @@ func (a *accessPlanner) planUser(ctx context.Context, u user, current admin.User
 		risks = append(risks, Risk{Text: "clients that use the removed mechanism can no longer log in"})
 	}
 	for _, risk := range risks {
-		// accept records the risk in c. It returns false at a node's startup, where nobody can
-		// confirm it.
-		if !a.accept(c, risk) {
+		// A starting node that applies a file has nobody to confirm the risk, so it skips the
+		// change.
+		if !a.acceptRisk(c, risk) {
 			return nil
 		}
 	}

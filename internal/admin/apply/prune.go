@@ -85,9 +85,9 @@ func (p *planner) planTopicDeletions(ctx context.Context) error {
 		switch {
 		case !p.options.Scope.match(name), isInternalName(name):
 		case admin.IsStreamsTopic(name):
-			p.notef(position{}, "topic %s is kept, because it is named like one of a streams application", name)
+			p.notef("topic %s is kept, because it is named like one of a streams application", name)
 		case queueOf[name] != "":
-			p.notef(position{}, "topic %s is kept, because it belongs to queue %s", name, queueOf[name])
+			p.notef("topic %s is kept, because it belongs to queue %s", name, queueOf[name])
 		default:
 			p.planTopicDeletion(ctx, name)
 		}
@@ -110,7 +110,7 @@ func (p *planner) planQueueDeletions(ctx context.Context) error {
 		case !isQueue, !p.options.Scope.match(name):
 		case slices.ContainsFunc(p.manifest.queues, func(q queue) bool { return q.spec.Name == name }):
 		case slices.ContainsFunc(p.manifest.groups, func(g group) bool { return g.name == name }):
-			p.notef(position{}, "queue %s is kept, because its group is declared", name)
+			p.notef("queue %s is kept, because its group is declared", name)
 		default:
 			p.planQueueDeletion(name)
 		}

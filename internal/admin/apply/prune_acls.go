@@ -47,12 +47,12 @@ func (a *accessPlanner) findACLsToPrune() (allows, denials []access.ACL) {
 		limitsKeptAllow := protectsEveryone || (keepsAnAllow && acl.Principal == access.WildcardPrincipal)
 		switch {
 		case acl.Permission == access.Allow && isProtected(acl):
-			a.notef(position{}, "the ACL %s is kept, because you or the nodes may depend on it; "+
+			a.notef("the ACL %s is kept, because you or the nodes may depend on it; "+
 				"see: moldau acl delete", acl)
 		case acl.Permission == access.Allow:
 			allows = append(allows, acl)
 		case isProtected(acl), limitsKeptAllow:
-			a.notef(position{}, "the ACL %s is kept, because it may limit others that are; see: moldau acl delete", acl)
+			a.notef("the ACL %s is kept, because it may limit others that are; see: moldau acl delete", acl)
 		default:
 			denials = append(denials, acl)
 		}
@@ -81,7 +81,9 @@ func (a *accessPlanner) planACLDeletions(acls []access.ACL) {
 	a.addACLStep(changes, acls, a.cluster.admin().DeleteACLs)
 }
 
-// indexWithout returns the declared ACLs, and the existing ones other than the deleted.
+// indexWithout returns the declared ACLs, and the existing ones other than the deleted. It omits
+// those that a file cannot express, such as ACLs that match nothing. At worst, a harmless deletion
+// is then marked as a risk.
 func (a *accessPlanner) indexWithout(deleted []access.ACL) (index access.Index) {
 	for _, acl := range a.acls {
 		if canDeclare(acl) {

@@ -56,7 +56,7 @@ func (p *planner) noteMissingUnits() {
 		isUnderAnHour := err == nil && ms > 0 && ms < time.Hour.Milliseconds()
 		isWholeSeconds := ms%time.Second.Milliseconds() == 0 // such as 60000, which is meant as written
 		if isUnderAnHour && !isWholeSeconds && (s.key == "retention.ms" || s.key == "log.retention.ms") {
-			p.notef(s.at, "%s keeps records for only %v; is a unit missing, as in 7d?",
+			p.noteAtf(s.at, "%s keeps records for only %v; is a unit missing, as in 7d?",
 				s, time.Duration(ms)*time.Millisecond)
 		}
 	}
@@ -81,7 +81,7 @@ func (p *planner) noteTyposInACL(c *Change, topics []string) {
 func (p *planner) noteTypo(at position, kind, name string, known []string) {
 	i := slices.IndexFunc(known, func(other string) bool { return isTypo(name, other) })
 	if i >= 0 && name != access.Wildcard && !slices.Contains(known, name) {
-		p.notef(at, "there is no %s %s yet; did you mean %s?", kind, name, known[i])
+		p.noteAtf(at, "there is no %s %s yet; did you mean %s?", kind, name, known[i])
 	}
 }
 

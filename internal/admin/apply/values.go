@@ -128,8 +128,8 @@ func parseCount[T int | int16 | int32](text string) (T, error) {
 	return T(n), nil
 }
 
-// parseDuration parses a duration of a queue, such as backoff. The field's name does not give a
-// unit, so the value must.
+// parseDuration parses a duration in the declaration of a queue (a share group), such as backoff.
+// The field's name does not give a unit, so the value must.
 func parseDuration(text string) (time.Duration, error) {
 	if n, err := parseInteger(text, nil /* units */); err == nil && n != 0 {
 		return 0, fmt.Errorf("%s needs a unit, such as %[1]ss or %[1]sms", text)

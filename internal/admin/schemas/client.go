@@ -113,10 +113,12 @@ const (
 	codeNotPermitted       = 42205
 )
 
-// getAll reads a list page by page, because a registry may cut it off without saying so. It ends at
-// the first page without a new item, which also suits a registry that ignores the paging
+// getAllByKey reads a list page by page, because a registry may cut it off without saying so. It
+// ends at the first page without a new key, which also suits a registry that ignores the paging
 // parameters.
-func getAll[T any, K comparable](ctx context.Context, c *Client, pathAndQuery string, key func(T) K) ([]T, error) {
+func getAllByKey[T any, K comparable](
+	ctx context.Context, c *Client, pathAndQuery string, key func(T) K,
+) ([]T, error) {
 	all := []T{}
 	isKnown := make(map[K]bool)
 	for offset := 0; ; {
@@ -138,7 +140,10 @@ func getAll[T any, K comparable](ctx context.Context, c *Client, pathAndQuery st
 	}
 }
 
-func itself[T any](v T) T { return v }
+// getAll is getAllByKey for items that are their own keys.
+func getAll[T comparable](ctx context.Context, c *Client, pathAndQuery string) ([]T, error) {
+	return getAllByKey(ctx, c, pathAndQuery, func(item T) T { return item })
+}
 
 // List returns the versions of the subjects that start with prefix, in all contexts unless the prefix
 // names one.
@@ -148,12 +153,12 @@ func (c *Client) List(ctx context.Context, prefix string, latestOnly, withDelete
 	}
 	path := fmt.Sprintf("/schemas?subjectPrefix=%s&latestOnly=%t&deleted=%t",
 		url.QueryEscape(prefix), latestOnly, withDeleted)
-	return getAll(ctx, c, path, Version.key)
+	return getAllByKey(ctx, c, path, Version.key)
 }
 
 // VersionNumbers returns the numbers of a subject's versions in ascending order.
 func (c *Client) VersionNumbers(ctx context.Context, subject string, withDeleted bool) ([]int32, error) {
-	return getAll(ctx, c, fmt.Sprintf("%s?deleted=%t", versionsPath(subject), withDeleted), itself[int32])
+	return getAll[int32](ctx, c, fmt.Sprintf("%s?deleted=%t", versionsPath(subject), withDeleted))
 }
 
 // Version returns a version of a subject. One that is given by its number may be soft-deleted.

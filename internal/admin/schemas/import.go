@@ -93,7 +93,7 @@ func (c *Client) readTombstones(ctx context.Context) (map[contextID]string, erro
 		GUID    string `json:"guid"`
 	}
 	// The path ends in "?" because getAll appends its paging parameters with "&".
-	tombstones, err := getAll(ctx, c, "/schemas/tombstones?", itself[tombstone])
+	tombstones, err := getAll[tombstone](ctx, c, "/schemas/tombstones?")
 	if err != nil {
 		return nil, err
 	}
@@ -273,12 +273,7 @@ func (im *importer) copyVersion(ctx context.Context, v Version, item string) err
 
 // dropRules returns an error if a ruleSet has rules that may not be dropped.
 func (im *importer) dropRules(ruleSet json.RawMessage, item string) error {
-	var lists map[string][]json.RawMessage
-	isEmpty := len(ruleSet) == 0 || json.Unmarshal(ruleSet, &lists) == nil
-	for _, rules := range lists {
-		isEmpty = isEmpty && len(rules) == 0
-	}
-	if isEmpty {
+	if !hasRules(ruleSet) {
 		return nil
 	}
 	if !im.opt.DropRules {
@@ -286,6 +281,23 @@ func (im *importer) dropRules(ruleSet json.RawMessage, item string) error {
 	}
 	im.warnf("%s loses its ruleSet", item)
 	return nil
+}
+
+// hasRules reports whether a ruleSet has a rule. One that cannot be parsed may have any.
+func hasRules(ruleSet json.RawMessage) bool {
+	if len(ruleSet) == 0 {
+		return false
+	}
+	var lists map[string][]json.RawMessage
+	if err := json.Unmarshal(ruleSet, &lists); err != nil {
+		return true
+	}
+	for _, rules := range lists {
+		if len(rules) > 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // reserveIDs makes the registry continue above the highest ID that the source has used. Records may

@@ -158,7 +158,7 @@ func (s *Snapshot) InContext(name string) (*Snapshot, error) {
 // ReadSnapshot reads all that the registry shows to this client, including soft-deleted versions. It
 // cannot find the settings of a subject without versions. progress gets the count of subjects read.
 func (c *Client) ReadSnapshot(ctx context.Context, progress func(done, total int)) (*Snapshot, error) {
-	subjects, err := getAll(ctx, c, "/subjects?deleted=true", itself[string])
+	subjects, err := getAll[string](ctx, c, "/subjects?deleted=true")
 	if err != nil {
 		return nil, fmt.Errorf("list the subjects: %w", err)
 	}

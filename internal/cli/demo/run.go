@@ -61,16 +61,21 @@ func (d *demo) countLive(ctx context.Context) (map[string]int, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	producing.Go(func() { d.produceLog(ctx, client, stages) })
-	for next := stages; counts.total < d.total; board.show(counts, false /* last */) {
-		if len(next) > 0 && counts.total >= next[0].views {
-			if err := next[0].inject(); err != nil {
+	pending := stages
+	for counts.total < d.total {
+		isStageDue := len(pending) > 0 && counts.total >= pending[0].views
+		if isStageDue {
+			if err := pending[0].inject(); err != nil {
 				return nil, err
 			}
-			close(next[0].done)
-			next = next[1:]
-		} else if err := counts.poll(ctx); err != nil {
-			return nil, err
+			close(pending[0].done)
+			pending = pending[1:]
+		} else {
+			if err := counts.poll(ctx); err != nil {
+				return nil, err
+			}
 		}
+		board.show(counts, false /* last */)
 	}
 	if err := d.cluster.restart(ctx, killed); err != nil {
 		return nil, err

@@ -22,7 +22,8 @@ import (
 const killDelay = 3 * time.Second
 
 // runCommand runs the user's command for a delivered record, and stops it with its child processes
-// if ctx ends. An error means that it has not run.
+// if ctx ends. An error means that it could not be started. If ctx ends before the start, both
+// results are nil, so the caller must check ctx before it uses the state.
 func (w *worker) runCommand(ctx context.Context, d *delivery) (*os.ProcessState, error) {
 	// On Linux, the command is killed when the thread that started it ends, so this goroutine keeps
 	// its thread until the command has exited.

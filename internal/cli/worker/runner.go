@@ -155,7 +155,8 @@ const (
 	// renewalsPerLock leaves time to repeat a renewal that fails. The attempts get closer towards the expiry.
 	renewalsPerLock    = 4
 	renewalIntervalMin = 50 * time.Millisecond
-	// renewalIntervalMax limits how long a command runs on after its lock has ended with its leader.
+	// A lock is lost when the partition gets a new leader, which only the next renewal reveals.
+	// renewalIntervalMax limits how long the command runs on until then.
 	renewalIntervalMax = time.Second
 )
 
@@ -171,7 +172,7 @@ func (d *delivery) holdLock(ctx context.Context) error {
 		if !sent.Before(d.lockExpiry) {
 			return errLockLost
 		}
-		err := d.session.acknowledge(d.from, d.Offset, kgo.AckRenew, d.lockExpiry.Sub(sent))
+		err := d.session.acknowledge(d.topicPartition, d.Offset, kgo.AckRenew, d.lockExpiry.Sub(sent))
 		switch {
 		case err == nil:
 			// The broker renewed the lock after this time, so the estimate errs on the early side.
@@ -195,7 +196,7 @@ func (r *runner) settle(d *delivery, status kgo.AckStatus) kgo.AckStatus {
 		r.closeSession(d.session)
 		return noAck
 	}
-	if err := d.session.acknowledge(d.from, d.Offset, status, ackTimeout); err != nil {
+	if err := d.session.acknowledge(d.topicPartition, d.Offset, status, ackTimeout); err != nil {
 		r.warnf("%s: the %v is not confirmed, so the record may be delivered again: %v",
 			describe(d), status, admin.TranslateFor(err, d.Topic))
 		return noAck

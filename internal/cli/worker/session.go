@@ -43,10 +43,10 @@ type partition struct {
 // delivery is a record that a session has locked.
 type delivery struct {
 	*kgo.Record
-	attempt    int16 // the delivery count, including this delivery
-	from       partition
-	session    *session
-	lockExpiry time.Time // unless the session or the leadership ends first
+	attempt        int16 // the delivery count, including this delivery
+	topicPartition partition
+	session        *session
+	lockExpiry     time.Time // unless the session or the leadership ends first
 
 	failure      string // the command's exit status or timeout, if that counts against the record
 	attemptLimit int64  // the queue's delivery count limit; 0 if unknown
@@ -135,7 +135,12 @@ func (s *session) decode(p partition, result *kmsg.ShareFetchResponseTopicPartit
 		&kmsg.FetchResponseTopicPartition{Partition: p.index, RecordBatches: result.Records},
 		s.client.OptValue(kgo.WithDecompressor).(kgo.Decompressor), nil /* hooks */)
 	if len(fetched.Records) > 0 && fetched.Records[0].Offset == acquired.FirstOffset {
-		return &delivery{Record: fetched.Records[0], attempt: acquired.DeliveryCount, from: p, session: s}, nil
+		return &delivery{
+			Record:         fetched.Records[0],
+			attempt:        acquired.DeliveryCount,
+			topicPartition: p,
+			session:        s,
+		}, nil
 	}
 	// An offset without a record is a gap. A record that cannot be decoded is released for another
 	// attempt.

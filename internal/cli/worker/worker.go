@@ -7,8 +7,9 @@
 // member, and would be idle whenever the few partitions assigned to it are. A broker serves a fetch
 // whatever the assignment.
 //
-// A record that has not failed by its own fault is never acknowledged. The runner closes its session
-// instead, which returns the record and cannot make it a dead letter.
+// If a command cannot be started, or is stopped by a shutdown or the loss of the lock, its record
+// is not at fault and is not acknowledged. The runner closes its session instead, which returns the
+// record and cannot make it a dead letter.
 package worker
 
 import (

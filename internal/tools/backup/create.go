@@ -209,7 +209,7 @@ func (c *creator) beginDraft(ctx context.Context, ids []string) (err error) {
 		Partitions:  []Partition{},
 		Missing:     []Missing{},
 		ClusterID:   c.snapshot.clusterID,
-		NodeID:      c.snapshot.brokers[0],
+		NodeID:      c.snapshot.brokers[0], // from the format for single brokers; Brokers replaces it
 		Brokers:     c.snapshot.brokers,
 		MetadataEnd: c.snapshot.image.Offset() + 1,
 	}
@@ -293,7 +293,9 @@ func (c *creator) addPartition(ctx context.Context, l sourceLog) error {
 		return err
 	case isInterrupted(err):
 		// Losing the log is harmless if its topic has been deleted.
-		if c.dropDeletedTopics(ctx) != nil || c.snapshot.image.TopicByID(l.ID.Topic) != nil {
+		dropErr := c.dropDeletedTopics(ctx) // removes them from c.snapshot.image
+		isDeleted := dropErr == nil && c.snapshot.image.TopicByID(l.ID.Topic) == nil
+		if !isDeleted {
 			return fmt.Errorf("copy partition %v: %w", l.name, err)
 		}
 		return nil

@@ -89,6 +89,8 @@ func (d directory) checkLocation(logDirs []string) error {
 	return nil
 }
 
+// begin starts a draft and returns its ID. That is always the given one, because a directory has
+// one writer at a time.
 func (d directory) begin(_ context.Context, id string) (draft, string, error) {
 	entries, err := d.fsys.ReadDir(d.root)
 	for _, e := range entries {

@@ -151,14 +151,16 @@ func (p Plan) rewrite(recs []schema.Record, s skip) (kept []schema.Record, hoste
 }
 
 // listsThrottledReplicas reports whether c throttles the replicas of a reassignment. A restore ends
-// all reassignments, so the throttle would stay and slow down the recovery of these replicas.
+// all reassignments, so the throttle would stay and slow down the recovery of these replicas. A
+// reassignment lists its replicas, so "*" is the operator's own setting.
 func listsThrottledReplicas(c *schema.Config) bool {
 	return strings.HasSuffix(c.Name, ".replication.throttled.replicas") && c.Value != nil && *c.Value != "*"
 }
 
-// resetPartition gives r the state that it would have after all its replicas had lost power. Its
-// leader then reports a possible loss, so that the coordinators fence the producers that have
-// continued after the backup.
+// resetPartition gives r the state that it would have after all its replicas had lost power. A
+// broker that is elected from LastKnownELR, or that starts as the only replica, cannot assume that
+// its log is complete. It reports a possible loss to the transaction coordinators, which fence the
+// producers that have continued after the backup (ADR 0028).
 func resetPartition(r *schema.Partition, replicas []ident.BrokerID) {
 	*r = schema.Partition{
 		TopicID:        r.TopicID,

@@ -217,6 +217,8 @@ func (l *logCopy) copySealed(ctx context.Context, f backupsession.File, end mold
 			l.creator.copiedBefore += kept.Bytes
 		}
 		l.partition.Files = append(l.partition.Files, kept.File)
+		// l.next need not reach end here. The last segment is never sealed, and copying it first
+		// advances l.next to its base offset.
 		l.next = max(l.next, f.Base)
 		return nil
 	}

@@ -29,7 +29,7 @@ type Repository interface {
 	// The caller calls release when it has finished writing.
 	prepare(ctx context.Context, logDirs []string) (release func(), err error)
 	// begin deletes abandoned drafts. It then starts one with the given ID or, if another writer
-	// uses that, with a later one.
+	// uses that, with a later one. It returns the ID that it has used.
 	begin(ctx context.Context, id string) (draft, string, error)
 }
 

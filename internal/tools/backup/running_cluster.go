@@ -83,7 +83,8 @@ func (c *runningCluster) openSessions(ctx context.Context) error {
 	c.stopKeepAlive = tasks.Stop
 	tasks.Go("backup keep-alive", func(ctx context.Context) {
 		// Each broker has its own loop, so that a silent one does not cost the others their sessions.
-		_ = c.env.Parallel("backup keep-alive", len(c.brokers), len(c.brokers), func(i int) error {
+		workers := len(c.brokers)
+		_ = c.env.Parallel("backup keep-alive", len(c.brokers), workers, func(i int) error {
 			c.keepAlive(ctx, c.brokers[i])
 			return nil
 		})
@@ -149,7 +150,8 @@ func (c *runningCluster) call(
 func (c *runningCluster) callAll(ctx context.Context, req backupsession.Request) ([]backupsession.Response, error) {
 	responses := make([]backupsession.Response, len(c.brokers))
 	errs := make([]error, len(c.brokers))
-	_ = c.env.Parallel("backup request", len(c.brokers), len(c.brokers), func(i int) error { // errs has the errors
+	workers := len(c.brokers)
+	_ = c.env.Parallel("backup request", len(c.brokers), workers, func(i int) error { // errs has the errors
 		responses[i], errs[i] = c.call(ctx, c.brokers[i], req)
 		return nil
 	})
@@ -181,6 +183,8 @@ func (c *runningCluster) read(ctx context.Context, l sourceLog, name string, pos
 	return resp.Data, err
 }
 
+// release tells the broker that l will not be read again. corruption describes what the copy has
+// found corrupt, if anything. The broker then replaces the log with a copy of another replica.
 func (c *runningCluster) release(ctx context.Context, l sourceLog, corruption string) {
 	if l.broker != ident.NoBroker {
 		req := backupsession.Request{Op: backupsession.OpRelease, Log: l.ID, Corruption: corruption}

@@ -150,7 +150,7 @@ func (d *dumper) dumpDir(dir string) error {
 		switch _, isLog := partitionOf(path); {
 		case !e.IsDir():
 			err = d.dumpFile(path, false /* explicit */)
-		case dir == d.Root && (isLog || e.Name() == metadataDir): // Root is the log directory
+		case dir == d.LogDir && (isLog || e.Name() == metadataDir):
 			logs = append(logs, path)
 		}
 		if err != nil {

@@ -37,7 +37,8 @@ type LogRepair struct {
 // it plans only the steps that lose no records.
 func (t *Target) PlanRepair(report *Report, mode RepairMode) (*Repair, error) {
 	if report.Apache {
-		return nil, fmt.Errorf("log directory %s was formatted by Apache Kafka, and Moldau does not change it", t.Root)
+		return nil, fmt.Errorf("log directory %s was formatted by Apache Kafka, and Moldau does not change it",
+			t.LogDir)
 	}
 	r := &Repair{target: t}
 	for _, f := range report.Findings {
@@ -81,7 +82,7 @@ func (t *Target) PlanRepair(report *Report, mode RepairMode) (*Repair, error) {
 // the log directory's partitions with their topic IDs.
 func (t *Target) planTopicID(plan *RepairPlan, f Finding, r *Repair) {
 	tp, _ := partitionOf(filepath.Dir(f.File))
-	listed, _, err := logdir.ReadManifest(t.fsys, t.Root)
+	listed, _, err := logdir.ReadManifest(t.fsys, t.LogDir)
 	id, ok := listed[tp]
 	if err != nil || !ok {
 		r.Unrepairable = append(r.Unrepairable, f)
@@ -95,19 +96,19 @@ func (t *Target) planTopicID(plan *RepairPlan, f Finding, r *Repair) {
 // Apply repairs each log and updates its checkpoint entries. If it is interrupted, the directory
 // can be verified and repaired again.
 func (r *Repair) Apply() error {
-	// The next start must recover and validate the repaired logs. Root is the enclosing log
-	// directory, or empty for a lone partition directory.
-	if len(r.Logs) > 0 && r.target.Root != "" {
+	// The next start must recover and validate the repaired logs. LogDir is empty for a partition
+	// directory outside of any log directory.
+	if len(r.Logs) > 0 && r.target.LogDir != "" {
 		// Both the clean shutdown marker and the saved broker epoch would claim that no write was
 		// lost.
-		if err := errors.Join(r.removeFromRoot(cleanName), r.removeFromRoot(logdir.EpochName)); err != nil {
+		if err := errors.Join(r.removeFromLogDir(cleanName), r.removeFromLogDir(logdir.EpochName)); err != nil {
 			return err
 		}
 	}
 	// This file lists the topics that sync every write. The broker would assume that they have lost
 	// no acknowledged record.
-	if r.Lost > 0 && r.target.Root != "" {
-		if err := r.removeFromRoot(logdir.SyncedTopicsName); err != nil {
+	if r.Lost > 0 && r.target.LogDir != "" {
+		if err := r.removeFromLogDir(logdir.SyncedTopicsName); err != nil {
 			return err
 		}
 	}
@@ -116,7 +117,7 @@ func (r *Repair) Apply() error {
 			return fmt.Errorf("repair %s: %w", l.Dir, err)
 		}
 		tp, ok := partitionOf(l.Dir)
-		if !ok || r.target.Root == "" {
+		if !ok || r.target.LogDir == "" {
 			continue
 		}
 		for c, to := range map[logdir.Checkpoint]*moldau.Offset{
@@ -126,7 +127,7 @@ func (r *Repair) Apply() error {
 			if to == nil {
 				continue
 			}
-			if err := setOffset(r.target.fsys, r.target.Root, c, tp, *to); err != nil {
+			if err := setOffset(r.target.fsys, r.target.LogDir, c, tp, *to); err != nil {
 				return fmt.Errorf("repair %s: %w", l.Dir, err)
 			}
 		}
@@ -147,7 +148,7 @@ func (r *Repair) apply(l LogRepair) error {
 
 // setOffset updates one entry of a checkpoint file. A recovery point is only ever lowered.
 func setOffset(fsys env.FS, root string, c logdir.Checkpoint, tp moldau.TopicPartition, to moldau.Offset) error {
-	m, err := logdir.ReadOffsets(fsys, root, c)
+	m, err := logdir.ReadOffsets(fsys, root, c) // without the file, m is empty but not nil
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -160,14 +161,14 @@ func setOffset(fsys env.FS, root string, c logdir.Checkpoint, tp moldau.TopicPar
 	return logdir.WriteOffsets(fsys, root, c, m)
 }
 
-// removeFromRoot durably removes a file of the log directory, if it exists.
-func (r *Repair) removeFromRoot(name string) error {
-	err := r.target.fsys.Remove(filepath.Join(r.target.Root, name))
+// removeFromLogDir durably removes a file of the log directory, if it exists.
+func (r *Repair) removeFromLogDir(name string) error {
+	err := r.target.fsys.Remove(filepath.Join(r.target.LogDir, name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	return r.target.fsys.SyncDir(r.target.Root)
+	return r.target.fsys.SyncDir(r.target.LogDir)
 }

@@ -39,11 +39,11 @@ const (
 // Target is the file, partition directory or log directory that a command operates on.
 type Target struct {
 	Path string
-	// Root is the log directory that is or contains Path. It is empty if there is none, as for a
+	// LogDir is the log directory that is or contains Path. It is empty if there is none, as for a
 	// copy of a partition directory.
-	Root string
-	// File is true if Path is a file, and Partition if it is the directory of one log.
-	File, Partition bool
+	LogDir string
+	// File is true if Path is a file, and IsPartitionDir if it is the directory of one log.
+	File, IsPartitionDir bool
 
 	fsys   env.FS
 	bootID string
@@ -59,15 +59,15 @@ func Open(fsys env.FS, path, bootID string) (*Target, error) {
 		return nil, err
 	}
 	t.bootID = bootID
-	if t.Root == "" {
+	if t.LogDir == "" {
 		return t, nil
 	}
-	t.lock, err = fsys.Lock(filepath.Join(t.Root, lockName))
+	t.lock, err = fsys.Lock(filepath.Join(t.LogDir, lockName))
 	switch {
 	case errors.Is(err, env.ErrLocked):
-		return nil, fmt.Errorf("log directory %s is in use: %w", t.Root, err)
+		return nil, fmt.Errorf("log directory %s is in use: %w", t.LogDir, err)
 	case err != nil && !errors.Is(err, fs.ErrNotExist): // a directory that no broker has opened has no lock file
-		return nil, fmt.Errorf("lock log directory %s: %w", t.Root, err)
+		return nil, fmt.Errorf("lock log directory %s: %w", t.LogDir, err)
 	}
 	return t, nil
 }
@@ -86,15 +86,15 @@ func OpenUnlocked(fsys env.FS, path string) (*Target, error) {
 		dir = filepath.Dir(path)
 	}
 	for _, root := range []string{dir, filepath.Dir(dir)} {
-		if t.Root == "" && isRoot(fsys, root) {
-			t.Root = root
+		if t.LogDir == "" && isLogDir(fsys, root) {
+			t.LogDir = root
 		}
 	}
-	t.Partition = !t.File && t.Root != path
+	t.IsPartitionDir = !t.File && t.LogDir != path
 	// Inside a log directory, the name alone makes it a log, even if it has lost all its files.
 	_, hasPartitionName := partitionOf(path)
-	isLogByName := t.Root != "" && (hasPartitionName || filepath.Base(path) == metadataDir)
-	if t.Partition && !isLogByName && !isLog(fsys, path) {
+	isLogByName := t.LogDir != "" && (hasPartitionName || filepath.Base(path) == metadataDir)
+	if t.IsPartitionDir && !isLogByName && !isLog(fsys, path) {
 		return nil, fmt.Errorf("%s is neither a log directory (it has no %s) nor a partition directory (it has "+
 			"no segments)", path, metaName)
 	}
@@ -109,8 +109,8 @@ func (t *Target) Close() error {
 	return t.lock.Close()
 }
 
-// isRoot reports whether dir is a log directory.
-func isRoot(fsys env.FS, dir string) bool {
+// isLogDir reports whether dir is a log directory.
+func isLogDir(fsys env.FS, dir string) bool {
 	for _, name := range []string{metaName, manifestName, "recovery-point-offset-checkpoint"} {
 		if _, err := fsys.Stat(filepath.Join(dir, name)); err == nil {
 			return true

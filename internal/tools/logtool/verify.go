@@ -67,8 +67,8 @@ func (t *Target) Verify(progress Progress) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	if t.Root != "" {
-		v.checkRoot(dirs)
+	if t.LogDir != "" { // empty for a partition directory outside of any log directory
+		v.checkLogDir(dirs)
 	}
 	v.trackProgress(dirs, progress)
 	for _, dir := range dirs {
@@ -102,14 +102,14 @@ func (v *dirVerifier) addFinding(kind Kind, file, format string, args ...any) {
 
 // listLogs returns the directories of the logs to verify, starting with the metadata log.
 func (v *dirVerifier) listLogs() ([]string, error) {
-	if v.Partition {
+	if v.IsPartitionDir {
 		return []string{v.Path}, nil
 	}
 	var dirs []string
-	if _, err := v.fsys.Stat(filepath.Join(v.Root, metadataDir)); err == nil {
-		dirs = append(dirs, filepath.Join(v.Root, metadataDir))
+	if _, err := v.fsys.Stat(filepath.Join(v.LogDir, metadataDir)); err == nil {
+		dirs = append(dirs, filepath.Join(v.LogDir, metadataDir))
 	}
-	found, err := logdir.PartitionDirs(v.fsys, v.Root)
+	found, err := logdir.PartitionDirs(v.fsys, v.LogDir)
 	for _, f := range found {
 		dirs = append(dirs, f.Dir)
 	}
@@ -137,25 +137,25 @@ func (v *dirVerifier) trackProgress(dirs []string, progress Progress) {
 	}
 }
 
-// checkRoot verifies the top-level files of the log directory.
-func (v *dirVerifier) checkRoot(dirs []string) {
-	props, err := logdir.ReadProperties(v.fsys, v.Root)
+// checkLogDir verifies the top-level files of the log directory.
+func (v *dirVerifier) checkLogDir(dirs []string) {
+	props, err := logdir.ReadProperties(v.fsys, v.LogDir)
 	switch {
 	case err != nil:
-		v.addFinding(BadIdentity, filepath.Join(v.Root, metaName), "%v", err)
+		v.addFinding(BadIdentity, filepath.Join(v.LogDir, metaName), "%v", err)
 	case props["moldau.version"] == "": // only Moldau writes this key
 		v.report.Apache = true
 	case props["cluster.id"] == "" || props["node.id"] == "" || props["directory.id"] == "":
-		v.addFinding(BadIdentity, filepath.Join(v.Root, metaName), "cluster.id, node.id or directory.id is missing")
+		v.addFinding(BadIdentity, filepath.Join(v.LogDir, metaName), "cluster.id, node.id or directory.id is missing")
 	}
-	_, err = v.fsys.Stat(filepath.Join(v.Root, cleanName))
+	_, err = v.fsys.Stat(filepath.Join(v.LogDir, cleanName))
 	v.report.Clean = err == nil
 	for _, c := range []logdir.Checkpoint{
 		logdir.RecoveryPoints, logdir.HighWatermarks, logdir.LogStarts, logdir.FirstDirty,
 	} {
-		m, err := v.readOffsets(v.Root, c)
+		m, err := v.readOffsets(v.LogDir, c)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			v.addFinding(BadCheckpoint, filepath.Join(v.Root, string(c)), "%v", err)
+			v.addFinding(BadCheckpoint, filepath.Join(v.LogDir, string(c)), "%v", err)
 			m = nil
 		}
 		v.offsets[c] = m
@@ -163,21 +163,21 @@ func (v *dirVerifier) checkRoot(dirs []string) {
 	if v.report.Apache {
 		return
 	}
-	path := filepath.Join(v.Root, manifestName)
-	listed, _, err := logdir.ReadManifest(v.fsys, v.Root)
+	path := filepath.Join(v.LogDir, manifestName)
+	listed, _, err := logdir.ReadManifest(v.fsys, v.LogDir)
 	if err != nil {
 		v.addFinding(BadManifest, path, "%v", err)
 		return
 	}
 	v.listed = listed
-	if v.Partition {
+	if v.IsPartitionDir {
 		return
 	}
 	present := make(map[string]bool)
 	for _, dir := range dirs {
 		present[filepath.Base(dir)] = true
 	}
-	entries, err := v.fsys.ReadDir(v.Root)
+	entries, err := v.fsys.ReadDir(v.LogDir)
 	if err != nil {
 		return // listLogs has reported this error
 	}
@@ -186,11 +186,11 @@ func (v *dirVerifier) checkRoot(dirs []string) {
 			if !logdir.IsDeletedDirOf(e.Name(), tp) {
 				return false
 			}
-			found, err := commitlog.ReadTopicID(v.fsys, filepath.Join(v.Root, e.Name()))
+			found, err := commitlog.ReadTopicID(v.fsys, filepath.Join(v.LogDir, e.Name()))
 			return err == nil && found == id
 		}
 		if !present[tp.String()] && !slices.ContainsFunc(entries, deleted) {
-			v.addFinding(LostPartition, filepath.Join(v.Root, tp.String()),
+			v.addFinding(LostPartition, filepath.Join(v.LogDir, tp.String()),
 				"listed in the manifest (topic id %v), but its directory is missing", id)
 		}
 	}
@@ -210,14 +210,14 @@ func (t *Target) readOffsets(dir string, c logdir.Checkpoint) (map[moldau.TopicP
 // verifyLog verifies one log and adds it to the report.
 func (v *dirVerifier) verifyLog(dir string) error {
 	o := VerifyOptions{FS: v.fsys, Dir: dir, Clean: v.report.Clean, Records: true, Read: v.onRead}
-	if v.Root != "" {
-		o.ShutdownKind = logdir.LastShutdownKind(v.fsys, v.Root, v.bootID)
+	if v.LogDir != "" {
+		o.ShutdownKind = logdir.LastShutdownKind(v.fsys, v.LogDir, v.bootID)
 	}
 	if filepath.Base(dir) == metadataDir {
 		o.DurableAt = quorum.DurableAt // each entry says how far the log was synced when it was written
 	}
 	tp, ok := partitionOf(dir)
-	if ok && v.Root != "" {
+	if ok && v.LogDir != "" {
 		o.RecoveryPoint = v.offsets[logdir.RecoveryPoints][tp]
 		o.LogStart, o.LogStartKnown = v.offsets[logdir.LogStarts][tp]
 		// The cleaner's checkpoint has an entry for each log that it has compacted.

@@ -184,7 +184,7 @@ func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset)
 			Offset:      damage.Offset,
 			Next:        damage.Next,
 			Description: damage.Reason,
-			epoch:       damage.Epoch,
+			epoch:       damage.Epoch, // for the empty batches with which a repair fills the loss
 		})
 	}
 	endsInDamage := len(damaged) > 0 && damaged[len(damaged)-1].To >= s.Size
@@ -335,7 +335,6 @@ func (v *logVerifier) verifyBounds(segments []commitlog.SegmentFile) {
 				Next:   segments[0].Base,
 				Description: fmt.Sprintf("first segment begins at offset %d, above log start offset %d (%s)",
 					segments[0].Base, v.opt.LogStart, logdir.LogStarts),
-				epoch: v.epoch,
 			})
 		}
 	}

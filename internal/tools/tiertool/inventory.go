@@ -51,9 +51,12 @@ type Partition struct {
 	// it may lack segments.
 	Err error
 
-	newest  remote.Key           // of the manifests; zero if there are none
-	objects map[remote.Key]int64 // the sizes of the segment objects
+	manifestKey remote.Key           // of the newest manifest; zero if there is none
+	objects     map[remote.Key]int64 // the sizes of the segment objects
 }
+
+// hasManifest reports whether the listing has a manifest of the partition, readable or not.
+func (p *Partition) hasManifest() bool { return p.manifestKey.Manifest }
 
 // maxPartitions guards against a stray key with a huge partition number.
 const maxPartitions = 1 << 20
@@ -110,15 +113,16 @@ func (t *Topic) ensurePartitions(n int32) {
 // add records a listed object, which is a manifest or a segment.
 func (p *Partition) add(k remote.Key, size int64) {
 	// The nonce, a random part of each key, orders the manifests of one version.
-	isNewer := cmp.Or(cmp.Compare(k.Version, p.newest.Version), cmp.Compare(k.Nonce, p.newest.Nonce)) > 0
+	newest := p.manifestKey
+	isNewer := cmp.Or(cmp.Compare(k.Version, newest.Version), cmp.Compare(k.Nonce, newest.Nonce)) > 0
 	switch {
 	case !k.Manifest:
 		if p.objects == nil {
 			p.objects = map[remote.Key]int64{}
 		}
 		p.objects[k] = size
-	case !p.newest.Manifest, isNewer:
-		p.newest = k
+	case !p.hasManifest(), isNewer:
+		p.manifestKey = k
 	}
 }
 
@@ -127,7 +131,7 @@ func readManifests(ctx context.Context, store objectstore.Store, topics []*Topic
 	group.SetLimit(parallelRequests)
 	for _, t := range topics {
 		for i := range t.Partitions {
-			if p := &t.Partitions[i]; p.newest.Manifest {
+			if p := &t.Partitions[i]; p.hasManifest() {
 				group.Go(func() error { return p.readManifest(ctx, store) })
 			}
 		}
@@ -138,17 +142,17 @@ func readManifests(ctx context.Context, store objectstore.Store, topics []*Topic
 // readManifest reads the newest manifest. It returns only failures of the store.
 func (p *Partition) readManifest(ctx context.Context, store objectstore.Store) error {
 	for {
-		p.Manifest, p.Err = remote.ReadManifest(ctx, store, p.newest)
+		p.Manifest, p.Err = remote.ReadManifest(ctx, store, p.manifestKey)
 		if p.Err == nil {
 			return p.findNewObjects(ctx, store)
 		}
 		// A running cluster may have replaced the manifest since the listing.
-		keys, err := remote.ListManifests(ctx, store, p.newest.Partition)
+		keys, err := remote.ListManifests(ctx, store, p.manifestKey.Partition)
 		switch {
 		case err != nil:
 			return err
-		case len(keys) > 0 && keys[0] != p.newest: // keys[0] is the newest
-			p.newest = keys[0]
+		case len(keys) > 0 && keys[0] != p.manifestKey: // keys[0] is the newest
+			p.manifestKey = keys[0]
 		case isStoreFailure(p.Err): // as opposed to a missing or corrupt object
 			return p.Err
 		default:
@@ -161,7 +165,7 @@ func (p *Partition) readManifest(ctx context.Context, store objectstore.Store) e
 // cluster may have uploaded them since.
 func (p *Partition) findNewObjects(ctx context.Context, store objectstore.Store) error {
 	for _, s := range slices.Backward(p.Manifest.Segments) {
-		k := segmentKey(p.newest.Partition, s)
+		k := segmentKey(p.manifestKey.Partition, s)
 		if _, isListed := p.objects[k]; isListed {
 			return nil
 		}

@@ -57,7 +57,10 @@ func (t *Topic) PlanTakeover(owners *schema.Owners, c Claimant, force bool) *Tak
 		// are no objects.
 		isObservable = ownership.Former.Sequence > 0 && len(t.Partitions) == 0
 	case holder.Owner == c.Owner && !c.ReadOnly:
-		isObservable = false // another cluster may have written manifests without a claim
+		// The claimant holds the claim and writes to the topic, so the reason for a takeover is
+		// that another cluster has written manifests without a claim. That cluster's owner ID is
+		// unknown.
+		isObservable = false
 	}
 	takeover := &Takeover{Ownership: ownership, topic: t}
 	// Another cluster may be using the objects, and heartbeats cannot rule that out.
@@ -124,8 +127,8 @@ func checkManifests(ctx context.Context, store objectstore.Store, takeovers []*T
 func (t *Topic) manifestKeys() []remote.Key {
 	var keys []remote.Key
 	for _, p := range t.Partitions {
-		if p.newest.Manifest {
-			keys = append(keys, p.newest)
+		if p.hasManifest() {
+			keys = append(keys, p.manifestKey)
 		}
 	}
 	return keys

@@ -156,8 +156,9 @@ func (v Verifier) Verify(ctx context.Context, logs []Log) (Report, error) {
 	return r, ctx.Err()
 }
 
-// followOwners returns logs without the segments of read-only topics that their owners have deleted. For
-// a repair it adds those that they have uploaded since, because a backup may have their records.
+// followOwners returns logs without the segments of read-only topics that their owners have
+// deleted. For a repair it adds those that the owners have uploaded beyond the cluster's remote
+// logs. A cluster that was restored from a backup may have their records in its local logs.
 func (v Verifier) followOwners(logs []Log, stored map[remote.Partition]*Partition) []Log {
 	logs = slices.Clone(logs)
 	for i, l := range logs {
