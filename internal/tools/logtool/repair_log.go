@@ -122,6 +122,8 @@ type repairPlanner struct {
 	dir    string
 	plan   *RepairPlan
 	epochs []commitlog.Epoch // empty if the checkpoint cannot be trusted
+	// truncated holds the names of the segments and snapshots that a planned truncation sets aside.
+	truncated []string
 }
 
 func (p *repairPlanner) addStep(do func() error, format string, args ...any) {
@@ -157,12 +159,14 @@ func (p *repairPlanner) planTruncate(lost []Finding, report LogReport) {
 	}
 	for _, s := range slices.Backward(segments) {
 		if s.Path > first.File {
+			p.truncated = append(p.truncated, filepath.Base(s.Path))
 			p.addStep(func() error { return p.setAside(s.Base) }, "set aside segment %s, %d bytes",
 				filepath.Base(s.Path), s.Size)
 		}
 	}
 	for _, name := range others {
 		if at, ext, ok := commitlog.BaseOf(name); ok && ext == commitlog.SnapshotExt && at > first.Offset {
+			p.truncated = append(p.truncated, name)
 			p.addStep(func() error { return p.renameAside(name) },
 				"set aside %s, a producer snapshot after the truncation point", name)
 		}
@@ -330,7 +334,7 @@ func (p *repairPlanner) planRebuild(findings []Finding, intact bool) {
 		case BadIndex:
 			base, _, _ := commitlog.BaseOf(name)
 			file := filepath.Join(p.dir, commitlog.FileName(base, commitlog.SegmentExt))
-			if !slices.Contains(segments, file) {
+			if !slices.Contains(segments, file) && !slices.Contains(p.truncated, filepath.Base(file)) {
 				segments = append(segments, file)
 				p.addStep(func() error { return commitlog.RebuildIndexes(p.fsys, file) },
 					"rebuild the indexes of segment %s", filepath.Base(file))
@@ -347,8 +351,10 @@ func (p *repairPlanner) planRebuild(findings []Finding, intact bool) {
 					"rebuild the transaction indexes from the batches")
 			}
 		case BadSnapshot, BadEpochs:
-			p.addStep(func() error { return p.renameAside(name) },
-				"set aside %s; the broker rebuilds it from the batches at startup", name)
+			if !slices.Contains(p.truncated, name) {
+				p.addStep(func() error { return p.renameAside(name) },
+					"set aside %s; the broker rebuilds it from the batches at startup", name)
+			}
 		}
 	}
 }

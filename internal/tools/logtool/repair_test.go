@@ -189,3 +189,27 @@ func TestSetOffsetWithoutCheckpointFile(t *testing.T) {
 		t.Errorf("the checkpoint is %v, %v; want offset 7", got, err)
 	}
 }
+
+// A truncation sets the later segments and snapshots aside, so their findings need no step.
+func TestTruncationOmitsRepairsOfRemovedFiles(t *testing.T) {
+	for _, name := range []string{"00000000000000000020.index", "00000000000000000040.snapshot"} {
+		t.Run(name, func(t *testing.T) {
+			c := commitlog.DefaultConfig()
+			c.SegmentBytes = 1400
+			w := newClosedLog(t, c)
+			w.opt.RecoveryPoint = 40
+			w.editFile(t, firstLog, func(b []byte) []byte { b[w.sizeOf(1)+100] ^= 1; return b })
+			if err := env.WriteFile(w.fs, dir, name, []byte("corrupt")); err != nil {
+				t.Fatal(err)
+			}
+			report := w.verify(t, true /* clean */)
+			if !slices.ContainsFunc(report.Findings, func(f Finding) bool { return f.File == dir+name }) {
+				t.Fatalf("no finding for the file: %+v", report.Findings)
+			}
+			w.repair(t, report, RepairTruncate)
+			if after := w.verify(t, false /* clean */); len(after.Findings) > 0 || after.End != 10 {
+				t.Errorf("after the repair: %+v", after)
+			}
+		})
+	}
+}
