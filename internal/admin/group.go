@@ -170,6 +170,9 @@ func (cl *Client) describeConsumerProtocolGroup(
 ) (GroupDescription, Assignments, error) {
 	described, err := cl.kadm.DescribeConsumerGroups(ctx, name)
 	d, known := described[name]
+	if !known && err != nil && !cl.lacksRequest(ctx, kmsg.ConsumerGroupDescribe) {
+		return GroupDescription{}, nil, err
+	}
 	if !known || errors.Is(d.Err, kerr.GroupIDNotFound) || errors.Is(d.Err, kerr.UnsupportedVersion) {
 		return GroupDescription{}, nil, kerr.GroupIDNotFound
 	}
