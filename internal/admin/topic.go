@@ -261,15 +261,8 @@ func (cl *Client) SelectPartitions(ctx context.Context, topics []string, selecte
 	}
 	list := make(map[string][]int32)
 	for _, topic := range topics {
-		n := len(details[topic].Partitions)
-		for _, p := range selected {
-			if int(p) >= n {
-				return nil, &Error{
-					Message: fmt.Sprintf("partition %d does not exist: %s has %s",
-						p, topic, humanize.Plural(int64(n), "partition")),
-					Hint: "moldau topic describe " + topic,
-				}
-			}
+		if err := checkPartitionsExist(topic, len(details[topic].Partitions), selected); err != nil {
+			return nil, err
 		}
 		list[topic] = selected
 		if selected == nil {
@@ -277,6 +270,19 @@ func (cl *Client) SelectPartitions(ctx context.Context, topics []string, selecte
 		}
 	}
 	return list, nil
+}
+
+func checkPartitionsExist(topic string, count int, partitions []int32) error {
+	for _, p := range partitions {
+		if p < 0 || int(p) >= count {
+			return &Error{
+				Message: fmt.Sprintf("partition %d does not exist: %s has %s",
+					p, topic, humanize.Plural(int64(count), "partition")),
+				Hint: "moldau topic describe " + topic,
+			}
+		}
+	}
+	return nil
 }
 
 // TopicSummary holds the partition counts and health of a topic.
