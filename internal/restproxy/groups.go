@@ -133,7 +133,10 @@ func (rq *request) readCommitRequest() (req commitRequest, err error) {
 			body = slices.Concat(body[:start], []byte("0"), body[end:])
 		}
 		// The request reserves memory for the text and for the copies that decoding makes.
-		return cmp.Or(rq.reserve(bodyCopies*kept), unmarshal(body, &req))
+		if err := rq.reserve(bodyCopies * kept); err != nil {
+			return err
+		}
+		return unmarshal(body, &req)
 	})
 	return req, err
 }

@@ -3,6 +3,9 @@ package restproxy
 import (
 	"context"
 	"errors"
+	"net/http"
+	"net/http/httptest"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +15,7 @@ import (
 
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/kit/fair"
+	"github.com/moldau/moldau/internal/proto/tlsconfig"
 	"github.com/moldau/moldau/internal/recordjson"
 	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/streams/serde/registry"
@@ -70,4 +74,19 @@ func (c *testCluster) fetchFirstPartition() *kmsg.FetchResponseTopicPartition {
 	resp, err := req.RequestWith(c.t.Context(), c.kafka)
 	must(c.t, err)
 	return &resp.Topics[0].Partitions[0]
+}
+
+func TestCommitIsNotDecodedWithoutMemory(t *testing.T) {
+	const body = `{"offsets":[{"topic":"t","partition":0,"offset":1}]}`
+	p := &Proxy{limits: newLimits(2 /* requestsMax */), cpu: fair.NewTurns(1)}
+	other := &request{proxy: p, login: login{user: tlsconfig.Anonymous}}
+	must(t, other.reserve(memoryMax-2*len(body))) // leaves room for the body, but not for its copies
+	rq := &request{
+		proxy: p,
+		r:     httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/", strings.NewReader(body)),
+		ctx:   t.Context(),
+	}
+	if req, err := rq.readCommitRequest(); err == nil || len(req.Offsets) > 0 {
+		t.Errorf("got %+v, %v; want an error and no offsets", req, err)
+	}
 }
