@@ -31,6 +31,8 @@ func TestValidate(t *testing.T) {
 		{`{` + draft2020 + `,"$defs":{"a/b":{"properties":{"a":true}}},"$ref":"#/$defs/a~1b",` +
 			`"unevaluatedProperties":false}`, `{"a":1}`, `{"b":1}`, "/b is not allowed"},
 		{`true`, `1`, `1 2`, "not valid JSON"},
+		{`{"type":"array","items":{"$ref":"#"}}`, `[[]]`,
+			strings.Repeat("[", 21) + "1" + strings.Repeat("]", 21), "..." + strings.Repeat("/0", 20) + " has"},
 
 		// Where there is no answer, a negation must not turn that into a success.
 		{`{"items":{"not":{"$ref":"file:///etc/passwd"}}}`, `[]`, `[1]`, "no target"},

@@ -36,6 +36,9 @@ func violated(format string, args ...any) *violation {
 func (v *violation) Error() string {
 	const stepsShownMax = 20
 	var path strings.Builder
+	if len(v.reversedPath) > stepsShownMax {
+		path.WriteString("...") // for the outermost steps
+	}
 	for _, step := range slices.Backward(v.reversedPath[:min(len(v.reversedPath), stepsShownMax)]) {
 		fmt.Fprintf(&path, "/%.40s", step)
 	}
