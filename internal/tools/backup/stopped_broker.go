@@ -56,8 +56,12 @@ func inspectDirs(fsys env.FS, paths []string) (b brokerDirs, err error) {
 		}
 		b.dirs = append(b.dirs, d)
 	}
-	if b.metadataDir == "" || len(b.dirs) == 0 {
+	if b.metadataDir == "" {
 		return b, fmt.Errorf("none of %s contains the metadata log; also specify the metadata.log.dir directory",
+			strings.Join(paths, ", "))
+	}
+	if len(b.dirs) == 0 {
+		return b, fmt.Errorf("none of %s is a readable log directory; also specify the directories of log.dirs",
 			strings.Join(paths, ", "))
 	}
 	return b, nil
