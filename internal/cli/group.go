@@ -65,9 +65,9 @@ With --regex, each argument is a regular expression (RE2) that must match a whol
 	cmd.Flags().Var(newEnumListFlag(&states, "Empty", "Stable", "PreparingRebalance",
 		"CompletingRebalance", "Assigning", "Reconciling", "Dead"), "state",
 		"filter by state: Empty, Stable, PreparingRebalance, CompletingRebalance (classic groups), "+
-			"Assigning, Reconciling (consumer groups)")
+			"Assigning, Reconciling (consumer groups), Dead")
 	cmd.Flags().Var(newEnumListFlag(&types, "classic", "consumer", "share", "streams"), "type",
-		"filter by group type: classic, consumer, share")
+		"filter by group type: classic, consumer, share, streams")
 	selected.addFlag(cmd)
 	return cmd
 }

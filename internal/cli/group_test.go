@@ -314,3 +314,12 @@ func TestLagExcludesDeletedRecords(t *testing.T) {
 		t.Errorf("described:\n%s", got)
 	}
 }
+
+func TestGroupListHelpNamesAllFilterValues(t *testing.T) {
+	flags := newGroupList(new(cli)).Flags()
+	for name, value := range map[string]string{"type": "streams", "state": "Dead"} {
+		if usage := flags.Lookup(name).Usage; !strings.Contains(usage, value) {
+			t.Errorf("the help of --%s omits %s: %s", name, value, usage)
+		}
+	}
+}
