@@ -62,7 +62,7 @@ func openLogPath(fsys env.FS, path string) (*logtool.Target, error) {
 func resolveIntoLogDir(fsys env.FS, path string) string {
 	hasLogDir := func(path string) bool {
 		p, err := logtool.OpenUnlocked(fsys, path)
-		return err == nil && p.LogDir != "" // Root is the log directory that is or contains the path
+		return err == nil && p.LogDir != ""
 	}
 	if abs, err := filepath.Abs(path); err == nil && !hasLogDir(path) {
 		if target, err := filepath.EvalSymlinks(abs); err == nil && hasLogDir(target) {
