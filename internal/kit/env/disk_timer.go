@@ -31,9 +31,10 @@ type DiskTimer struct {
 
 	mu struct {
 		sync.Mutex
-		syncs    int                      // in progress
-		syncsDue time.Duration            // when the allowances of all those syncs have ended
-		spaceAt  map[string]time.Duration // the start of the running call of Space, by directory
+		syncs    int           // in progress
+		syncsDue time.Duration // when the allowances of all those syncs have ended
+		// spaceStarts has the start times of the running calls of Space, by directory.
+		spaceStarts map[string][]time.Duration
 	}
 }
 
@@ -57,7 +58,7 @@ type timedOp struct {
 // NewDiskTimer returns a DiskTimer for fsys.
 func NewDiskTimer(clock Clock, fsys FS) *DiskTimer {
 	t := &DiskTimer{FS: fsys, clock: clock, origin: clock.Now()}
-	t.mu.spaceAt = make(map[string]time.Duration)
+	t.mu.spaceStarts = make(map[string][]time.Duration)
 	return t
 }
 
@@ -218,23 +219,37 @@ func (t *DiskTimer) SyncDir(dir string) error {
 // Space implements FS. It fails at once if an earlier call for dir has been blocked for a second, so
 // that the status pages can still report a disk that hangs.
 func (t *DiskTimer) Space(dir string) (total, free int64, err error) {
-	now := t.now()
-	t.mu.Lock()
-	since, running := t.mu.spaceAt[dir]
-	if !running {
-		t.mu.spaceAt[dir] = now
-	}
-	t.mu.Unlock()
-	if running && now-since >= time.Second {
+	start := t.now()
+	if !t.beginSpace(dir, start) {
 		return 0, 0, &fs.PathError{Op: "statfs", Path: dir, Err: errSpaceBlocked}
 	}
-	defer func() {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		delete(t.mu.spaceAt, dir)
-	}()
+	defer t.endSpace(dir, start)
 	defer t.beginOnName(dir).end()
 	return t.FS.Space(dir)
+}
+
+// beginSpace records a call of Space, unless an earlier one is blocked.
+func (t *DiskTimer) beginSpace(dir string, start time.Duration) (ok bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	running := t.mu.spaceStarts[dir]
+	if len(running) > 0 && start-slices.Min(running) >= time.Second {
+		return false
+	}
+	t.mu.spaceStarts[dir] = append(running, start)
+	return true
+}
+
+func (t *DiskTimer) endSpace(dir string, start time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	running := t.mu.spaceStarts[dir]
+	if len(running) == 1 {
+		delete(t.mu.spaceStarts, dir)
+		return
+	}
+	i := slices.Index(running, start)
+	t.mu.spaceStarts[dir] = slices.Delete(running, i, i+1)
 }
 
 // OpenVolume implements FS.

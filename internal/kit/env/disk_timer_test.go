@@ -71,3 +71,38 @@ func TestDiskTimerDoesNotAllocate(t *testing.T) {
 		t.Errorf("a write allocates %v times", n)
 	}
 }
+
+// slowSpace is a file system on which each call of Space takes the next of some durations.
+type slowSpace struct {
+	env.FS
+	durations chan time.Duration
+}
+
+func (s slowSpace) Space(string) (total, free int64, err error) {
+	<-time.After(<-s.durations)
+	return 1, 1, nil
+}
+
+func TestSpaceFailsWhileEitherOfTwoCallsIsBlocked(t *testing.T) {
+	const short, blocked = 100 * time.Millisecond, time.Minute
+	for _, durations := range [][]time.Duration{{short, blocked}, {blocked, short}} {
+		synctest.Test(t, func(t *testing.T) {
+			disk := slowSpace{durations: make(chan time.Duration, 1)}
+			timer := env.NewDiskTimer(env.Real().Clock, disk)
+			for _, duration := range durations {
+				disk.durations <- duration
+				go func() { _, _, _ = timer.Space("/d") }()
+				synctest.Wait()
+			}
+			<-time.After(2 * time.Second)
+			close(disk.durations)
+			if _, _, err := timer.Space("/d"); err == nil {
+				t.Errorf("%v: the blocked call went unnoticed", durations)
+			}
+			<-time.After(blocked)
+			if _, _, err := timer.Space("/d"); err != nil {
+				t.Errorf("%v: after both calls have returned: %v", durations, err)
+			}
+		})
+	}
+}
