@@ -91,10 +91,16 @@ func (f *file) Truncate(size int64) error {
 	if f.closed {
 		return pathError("truncate", f.name, fs.ErrClosed)
 	}
+	if f.readOnly {
+		return pathError("truncate", f.name, fs.ErrPermission)
+	}
 	if size < 0 {
 		return pathError("truncate", f.name, fs.ErrInvalid)
 	}
-	f.node.write(write{off: size}) // a write without bytes sets the length
+	// A write without bytes sets the length. The capacity is not checked, because a real file
+	// system extends a file without allocating space.
+	f.node.write(write{off: size})
+	f.node.modified = f.fs.now()
 	return nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/moldau/moldau/internal/kit/env"
 )
@@ -196,5 +197,28 @@ func TestCrashAfterVolumeSync(t *testing.T) {
 	f.SetHook(func(Op) error { return errors.New("the disk has failed") })
 	if v.Sync() == nil {
 		t.Error("the hook was not called")
+	}
+}
+
+func TestTruncateIsAWrite(t *testing.T) {
+	f := New()
+	writable, err := f.Create("/x")
+	if err != nil {
+		t.Fatal(err)
+	}
+	readOnly, err := f.OpenRead("/x")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if readOnly.Truncate(1) == nil {
+		t.Error("a read-only file was truncated")
+	}
+	now := time.Unix(1, 0)
+	f.Now = func() time.Time { return now }
+	if err := writable.Truncate(2); err != nil {
+		t.Fatal(err)
+	}
+	if info, err := f.Stat("/x"); err != nil || !info.ModTime().Equal(now) {
+		t.Errorf("the modification time has not changed: %v", err)
 	}
 }
