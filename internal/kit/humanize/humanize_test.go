@@ -16,3 +16,15 @@ func TestPlural(t *testing.T) {
 		}
 	}
 }
+
+func TestShellWord(t *testing.T) {
+	for word, want := range map[string]string{
+		"User:alice": "User:alice",
+		"it's":       `'it'\''s'`,
+		"":           "''",
+	} {
+		if got := ShellWord(word); got != want {
+			t.Errorf("ShellWord(%q) = %s, want %s", word, got, want)
+		}
+	}
+}
