@@ -8,6 +8,7 @@ package formatdoc
 import (
 	"io/fs"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -85,7 +86,7 @@ func (d *Diagram) decode(b []byte, unsigned ...string) map[string]any {
 		for _, c := range b[f.At : f.At+f.Len] {
 			n = n<<8 | int64(c)
 		}
-		isSigned := !strings.Contains(strings.Join(unsigned, "|"), f.Name)
+		isSigned := !slices.Contains(unsigned, f.Name)
 		shift := 64 - 8*f.Len // the bits of n that the field does not fill
 		if isSigned && shift > 0 {
 			n = n << shift >> shift // extend the sign
