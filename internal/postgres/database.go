@@ -4,8 +4,9 @@
 //
 // A connector is an ordinary Kafka client without local state. Several processes, its copies, may
 // run at once. A [Runner] chooses the active copy through a consumer group and restarts its work
-// after errors. The group only avoids wasted work. For correctness, each connector fences earlier
-// copies in the system to which it writes.
+// after errors. Only a permanent error, such as one from [Stopf], ends the connector. The group
+// only avoids wasted work. For correctness, each connector fences earlier copies in the system to
+// which it writes.
 package postgres
 
 import (

@@ -21,7 +21,9 @@ func TakeLock(ctx context.Context, conn *pgx.Conn, name string) error {
 	const insufficientPrivilege = "42501"
 	key := lockKey(name)
 	_, err := conn.Exec(ctx, terminate, uint32(key>>32), uint32(key))
-	if SQLState(err) == insufficientPrivilege { // worth a retry, unlike other missing rights
+	if SQLState(err) == insufficientPrivilege {
+		// The cause is not wrapped, because a missing right would end the connector. A retry
+		// succeeds once the other session has ended.
 		return errors.New("the previous copy is still connected as another role, whose sessions this one cannot end")
 	}
 	if err != nil {

@@ -58,8 +58,10 @@ func (r *Runner) join(ctx context.Context) (*member, error) {
 		kgo.OnPartitionsRevoked(m.onChange(false /* isAssigned */)),
 		kgo.OnPartitionsLost(m.onChange(false /* isAssigned */)),
 		kgo.WithHooks(m),
+		// The client also produces the connector's status to partition 0 of the status topic.
+		// Without idempotence, it can abandon such a record at any time.
 		kgo.RecordPartitioner(kgo.ManualPartitioner()),
-		kgo.DisableIdempotentWrite(), // a report can be abandoned at any time
+		kgo.DisableIdempotentWrite(),
 	)
 	if err != nil {
 		return nil, err

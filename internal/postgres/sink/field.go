@@ -17,10 +17,10 @@ type field struct {
 
 	// These describe the underlying type: for a domain its base type, and for an array its element
 	// type.
-	Base          string // the name of a built-in type, such as int4, or empty
+	BuiltInName   string // such as int4; empty if the type is not built in
 	BaseOID       uint32
 	BaseKind      string // one of the kinds below, or another pg_type.typtype
-	BaseType      string // in SQL, without the modifier
+	UnboundedType string // in SQL, without the modifier
 	BoundedType   string // in SQL, with the modifier
 	Modifier      int32  // the length or the precision, or -1
 	BaseDelimiter string // between the elements of an array
@@ -32,10 +32,10 @@ type field struct {
 
 // The kinds of types that have parts. The comments name those parts.
 const (
-	kindComposite  = "c" // its fields
-	kindRange      = "r" // its two bounds
-	kindMultirange = "m" // one range, which stands for all
-	kindArray      = "a" // one element; this is an array within an array, by way of a domain
+	kindComposite   = "c" // its fields
+	kindRange       = "r" // its two bounds
+	kindMultirange  = "m" // one range, which stands for all
+	kindNestedArray = "a" // one element; it is the element of another array, by way of a domain
 )
 
 // fieldValues and fieldJoins read a field from a row of pg_attribute.
@@ -75,17 +75,17 @@ FROM (
 	fieldJoins + `
 ORDER BY attnum`
 
-// describeParts sets the parts, at any depth. No type can contain itself.
-func (f *field) describeParts(ctx context.Context, conn *pgx.Conn) (err error) {
-	if !slices.Contains([]string{kindComposite, kindRange, kindMultirange, kindArray}, f.BaseKind) {
+// describeNestedTypes sets f.parts, at any depth. No type can contain itself.
+func (f *field) describeNestedTypes(ctx context.Context, conn *pgx.Conn) (err error) {
+	if !slices.Contains([]string{kindComposite, kindRange, kindMultirange, kindNestedArray}, f.BaseKind) {
 		return nil
 	}
 	rows, _ := conn.Query(ctx, partsQuery, f.BaseOID, f.Modifier) // CollectRows returns the error
 	if f.parts, err = pgx.CollectRows(rows, pgx.RowToStructByPos[field]); err != nil {
-		return fmt.Errorf("describe the type %s: %w", f.BaseType, err)
+		return fmt.Errorf("describe the type %s: %w", f.UnboundedType, err)
 	}
 	for i := range f.parts {
-		if err := f.parts[i].describeParts(ctx, conn); err != nil {
+		if err := f.parts[i].describeNestedTypes(ctx, conn); err != nil {
 			return err
 		}
 	}

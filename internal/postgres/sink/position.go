@@ -75,7 +75,8 @@ func (s *session) queryBool(ctx context.Context, sql string, args ...any) (resul
 }
 
 // loadPositions reads the feed's positions and its witness. It leaves both empty if moldau_offsets
-// does not exist.
+// does not exist. It also notes the OID of moldau_offsets, which changes if the database is
+// restored from a dump. A witness from before that cannot be compared with the table.
 func (s *session) loadPositions(ctx context.Context, f *feed) error {
 	f.positions = map[int32]position{}
 	f.witness = witness{}
@@ -169,9 +170,9 @@ func expectOneRow(tag pgconn.CommandTag) error {
 	return nil
 }
 
-// noteProgress updates topicID and caughtUp in the positions. f.horizon holds last stable offsets
-// that were listed earlier. Once all positions have reached them, the sink is caught up as of that
-// listing, and the latest listing becomes the next horizon.
+// noteProgress updates topicID and caughtUp in the positions. f.catchUpTarget holds last stable
+// offsets that were listed earlier. Once all positions have reached them, the sink is caught up as
+// of that listing, and the latest listing becomes the next target.
 func (f *feed) noteProgress() {
 	precision := caughtUpPrecision
 	if f.topic.tombstoneLifetime > 0 {
@@ -181,17 +182,17 @@ func (f *feed) noteProgress() {
 	}
 	isCaughtUp := true
 	for partition, p := range f.positions {
-		isCaughtUp = isCaughtUp && p.next >= f.horizon.partitions[partition].stable
+		isCaughtUp = isCaughtUp && p.next >= f.catchUpTarget.partitions[partition].stable
 	}
 	for partition, p := range f.positions {
 		p.topicID = f.topic.id.String()
-		if isCaughtUp && f.horizon.listed.Sub(p.caughtUp) > precision {
-			p.caughtUp = f.horizon.listed
+		if isCaughtUp && f.catchUpTarget.listed.Sub(p.caughtUp) > precision {
+			p.caughtUp = f.catchUpTarget.listed
 		}
 		f.positions[partition] = p
 	}
 	if isCaughtUp {
-		f.horizon = f.topic
+		f.catchUpTarget = f.topic
 	}
 }
 

@@ -37,13 +37,14 @@ const (
 // part of one, and text is an SQL expression for the value's text. allowRounding accepts the
 // rounding of numbers and times, but not the cutting of text.
 func (f *field) changedByType(text string, allowRounding bool) string {
+	// If f is an array, BaseKind is that of its elements, so this condition is for one element.
 	var condition string
 	switch f.BaseKind {
 	case kindComposite, kindRange:
 		condition = f.itemChanged(allowRounding)
 	case kindMultirange:
 		condition = anyElement(splitMultirange, f.parts[0].changedByType("@", allowRounding))
-	case kindArray:
+	case kindNestedArray:
 		condition = anyElement(splitArray, f.parts[0].changedByType("@", allowRounding))
 	default:
 		condition = f.scalarChanged(allowRounding)
@@ -80,21 +81,20 @@ func (f *field) itemChanged(allowRounding bool) string {
 		splitList, strings.Join(conditions, " OR "))
 }
 
-// scalarChanged is changedByType for a type without parts. f.Base is the name of a built-in type,
-// and is empty for any other.
+// scalarChanged is changedByType for a type without parts.
 func (f *field) scalarChanged(allowRounding bool) string {
 	var conditions []string
-	isText := slices.Contains([]string{"varchar", "bpchar", "bit", "varbit", "name", "char"}, f.Base)
-	if f.Base == "" || (allowRounding && !isText) {
+	isText := slices.Contains([]string{"varchar", "bpchar", "bit", "varbit", "name", "char"}, f.BuiltInName)
+	if f.BuiltInName == "" || (allowRounding && !isText) {
 		return ""
 	}
 	if f.Modifier != -1 { // the type has a length or a precision, which only BoundedType includes
-		conditions = append(conditions, fmt.Sprintf("@::%s <> @::%s", f.BaseType, f.BoundedType))
+		conditions = append(conditions, fmt.Sprintf("@::%s <> @::%s", f.UnboundedType, f.BoundedType))
 	}
 	const belowMicroseconds = `@ ~ '\.\d{6}0*[1-9]'`
-	switch f.Base {
+	switch f.BuiltInName {
 	case "name", "char": // these cut a long text without an error
-		conditions = append(conditions, "@::"+f.BaseType+"::text <> @")
+		conditions = append(conditions, "@::"+f.UnboundedType+"::text <> @")
 	case "float4": // the text may be the shortest for its value as a real or as a double
 		conditions = append(conditions, "@::real::text::numeric <> @::numeric AND @::real <> @::float8")
 	case "float8": // some programs always print 17 digits

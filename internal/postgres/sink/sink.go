@@ -105,8 +105,9 @@ type feed struct {
 	// witness refers to one row of the table. It is stored with the offsets, and reveals that the
 	// table was emptied or replaced.
 	witness witness
-	// horizon holds end offsets that the sink has not reached yet, and the time when they were listed.
-	horizon topic
+	// catchUpTarget is an earlier value of topic. Once the positions reach its last stable offsets,
+	// the sink has applied all records that were committed when those were listed.
+	catchUpTarget topic
 }
 
 func (s *Sink) open(ctx context.Context) (*session, error) {

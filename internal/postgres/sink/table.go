@@ -80,7 +80,7 @@ func describeTable(ctx context.Context, conn *pgx.Conn, name string) (*table, er
 		return nil, err
 	}
 	for i, c := range t.columns {
-		if err := t.columns[i].describeParts(ctx, conn); err != nil {
+		if err := t.columns[i].describeNestedTypes(ctx, conn); err != nil {
 			return nil, err
 		}
 		t.byName[c.Name] = i
@@ -117,7 +117,8 @@ func (c *column) isKey() bool { return c.KeyEquals != "" }
 // keyValue returns the SQL expression for a text as the primary key compares it.
 func (c *column) keyValue(text string) string {
 	// The stored key has been rounded to the precision of the column, which only BoundedType
-	// includes.
+	// includes. For an array, BoundedType is the type of an element, so the text cannot be cast to
+	// it.
 	if c.Modifier == -1 || c.IsArray {
 		return fmt.Sprintf("(%s::%s%s)", text, c.Type, c.Collation)
 	}

@@ -89,7 +89,7 @@ func (c *column) scalarText(value jsontext.Value, isDebezium bool) ([]byte, erro
 		return nil, err
 	}
 	isHex := bytes.HasPrefix(text, []byte(`\x`))
-	if c.Base == "bytea" && !isHex {
+	if c.BuiltInName == "bytea" && !isHex {
 		if text, err = base64.StdEncoding.AppendDecode([]byte{}, text); err != nil {
 			return nil, errors.New(`bytes must be in base64, or in hex after \x`)
 		}
@@ -97,10 +97,10 @@ func (c *column) scalarText(value jsontext.Value, isDebezium bool) ([]byte, erro
 	if isDebezium && string(text) == "__debezium_unavailable_value" {
 		return nil, errors.New("it is Debezium's placeholder; give the source table REPLICA IDENTITY FULL")
 	}
-	if isDebezium && c.Base == "timestamptz" {
+	if isDebezium && c.BuiltInName == "timestamptz" {
 		return withoutSignedYear(text), nil
 	}
-	if c.Base == "bytea" && !isHex {
+	if c.BuiltInName == "bytea" && !isHex {
 		return hex.AppendEncode([]byte(`\x`), text), nil
 	}
 	return text, nil
@@ -115,7 +115,7 @@ func unquote(value jsontext.Value) ([]byte, error) {
 }
 
 func (c *column) isTemporal() bool {
-	switch c.Base {
+	switch c.BuiltInName {
 	case "date", "time", "timetz", "timestamp", "timestamptz", "interval":
 		return true
 	}
@@ -144,19 +144,19 @@ func (c *column) debeziumTime(value jsontext.Value) ([]byte, error) {
 		return nil, errors.New("a time must be an integer or a string")
 	}
 	switch {
-	case c.Base == "interval":
+	case c.BuiltInName == "interval":
 		return fmt.Appendf(nil, "%d microseconds", n), nil
-	case c.Base == "time":
+	case c.BuiltInName == "time":
 		const second, minute, hour = 1e6, 60e6, 3600e6 // in microseconds
 		return fmt.Appendf(nil, "%02d:%02d:%02d.%06d", n/hour, n/minute%60, n/second%60, n%second), nil
-	case c.Base == "date" && n == postgres.DebeziumInfiniteDate:
+	case c.BuiltInName == "date" && n == postgres.DebeziumInfiniteDate:
 		return []byte("infinity"), nil
-	case c.Base == "date" && n == postgres.DebeziumMinusInfiniteDate:
+	case c.BuiltInName == "date" && n == postgres.DebeziumMinusInfiniteDate:
 		return []byte("-infinity"), nil
-	case c.Base == "date" && n == int64(int32(n)):
+	case c.BuiltInName == "date" && n == int64(int32(n)):
 		return formatTime(time.Unix(n*24*60*60, 0), "-01-02"), nil
-	case c.Base != "timestamp":
-		return nil, errors.New("this number is not a value of type " + c.BaseType)
+	case c.BuiltInName != "timestamp":
+		return nil, errors.New("this number is not a value of type " + c.UnboundedType)
 	case n == postgres.DebeziumInfiniteMillis || n == math.MaxInt64:
 		return []byte("infinity"), nil
 	case n == postgres.DebeziumMinusInfiniteMillis || n == math.MinInt64:
@@ -164,8 +164,9 @@ func (c *column) debeziumTime(value jsontext.Value) ([]byte, error) {
 	}
 	t := time.UnixMicro(n)
 	// Detect a number in the wrong unit. The milliseconds of the years 1973 to 2286, 1e11 to 1e13,
-	// would be read as microseconds in early 1970. Microseconds would be read as milliseconds after
-	// the year 9999.
+	// would be read as microseconds in early 1970. A whole second there is accepted, because
+	// misread milliseconds rarely yield one. Microseconds would be read as milliseconds after the
+	// year 9999.
 	hasOtherUnit := n >= 1e11 && n < 1e13 && t.Nanosecond() != 0
 	if c.Modifier >= 0 && c.Modifier <= 3 { // the column's number of fractional digits
 		t = time.UnixMilli(n)

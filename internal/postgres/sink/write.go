@@ -60,7 +60,9 @@ func asBadRecord(err error) *badRecord {
 // outcome is what a batch has done to one table.
 type outcome struct {
 	rows, deadLetters int64
-	lastRow           rowVersion // the file and transaction of a written row, or zero if there is none
+	// lastRow is the file and the transaction of a written row, or zero if there is none. It is
+	// stored with the offsets, so that the sink notices if the table is emptied or replaced later.
+	lastRow rowVersion
 }
 
 // A writer applies the records of one batch to one table. It copies their fields as text into a
@@ -267,6 +269,9 @@ func (w *writer) insertRows(ctx context.Context, staged string, shape int) error
 			names = append(names, c.quotedName())
 			values = append(values, stagedColumn(i)+"::"+c.Type)
 		}
+		// A read-only column is GENERATED ALWAYS, so an update cannot set it. Another identity
+		// column keeps its value if it is in the key, where it is equal anyway, or if the record
+		// lacks it, because its default would be a new number each time.
 		keepsValue := c.IsReadOnly || (c.IsIdentity && (c.isKey() || !isWritten))
 		if !keepsValue {
 			assignments = append(assignments, fmt.Sprintf("%s = excluded.%[1]s", c.quotedName()))

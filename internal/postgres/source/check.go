@@ -58,13 +58,14 @@ func (s *Source) Check(ctx context.Context) (postgres.Findings, error) {
 			continue
 		}
 		if t.Phase == phaseStreaming {
-			now, err := readDefinition(ctx, in.db, t.Name, s.slot())
+			now, err := readDefinition(ctx, in.db, t.Name, s.publicationName())
 			if err != nil {
 				return nil, err
 			}
 			t.Problem = t.Definition.incompatibility(now)
 			if t.Problem == "" {
-				in.findings = append(in.findings, now.objectNameWarnings(t.Name, t.Definition)...)
+				// inspect has warned about the columns of the stored definition.
+				in.findings = append(in.findings, now.regTypeWarnings(t.Name, t.Definition)...)
 			}
 		}
 		if t.Problem != "" {
@@ -139,7 +140,9 @@ func (in *inspection) inspect(ctx context.Context) error {
 	}
 	for _, t := range in.tables {
 		if t.Definition != nil {
-			in.findings = append(in.findings, t.Definition.objectNameWarnings(t.Name, &definition{})...)
+			// A type such as regclass shows the name of an object, and a rename is not replicated.
+			nothingKnown := &definition{}
+			in.findings = append(in.findings, t.Definition.regTypeWarnings(t.Name, nothingKnown)...)
 		}
 	}
 	if in.Encoding == Avro {
@@ -244,7 +247,7 @@ func (in *inspection) checkTablesToCopy(ctx context.Context) error {
 		return err
 	}
 	for _, t := range tables {
-		if t.Definition, err = readDefinition(ctx, in.db, t.Name, in.slot()); err != nil {
+		if t.Definition, err = readDefinition(ctx, in.db, t.Name, in.publicationName()); err != nil {
 			return err
 		}
 		switch d := t.Definition; {
@@ -339,8 +342,8 @@ func (in *inspection) checkTopics(ctx context.Context) error {
 		case isOwn && len(topic.ends) != len(t.Starts):
 			in.addProblem(deleteTopicHint,
 				"the topic %s has more partitions than before, so a key's records would have no order", t.topic)
-		case t.keyFormProblem(topic, in.Encoding) != "":
-			in.addProblem(deleteTopicHint, "%s", t.keyFormProblem(topic, in.Encoding))
+		case t.changedKeyTypesProblem(topic, in.Encoding) != "":
+			in.addProblem(deleteTopicHint, "%s", t.changedKeyTypesProblem(topic, in.Encoding))
 		case !mayBeEmptied && !topic.isEmpty():
 			in.addProblem("delete the topic, or, "+in.resyncHint(t.Name),
 				"the topic %s has records of which the source knows nothing", t.topic)

@@ -35,8 +35,9 @@ func (s *session) copyTables(ctx context.Context) error {
 	}
 	earlier := map[*table]*definition{}
 	for _, t := range tables {
-		// The snapshot waits for the open transactions, so all later changes are newer than this definition.
-		t.Definition.forgetAges()
+		// The snapshot waits for the open transactions, so all later changes are newer than the
+		// enum values and composite types of this definition.
+		t.Definition.forgetTypeChanges()
 		earlier[t] = t.Definition
 		if err := s.emptyTopic(ctx, t, origin{lsn: s.position.LSN, time: time.Now()}, s.commit); err != nil {
 			return err
@@ -50,14 +51,15 @@ func (s *session) copyTables(ctx context.Context) error {
 		return err
 	}
 	// The definitions must be those of the snapshot, so that every later change of them is noticed.
-	if err := s.checkTablesToCopy(ctx); err != nil {
+	if err := s.checkTablesToCopy(ctx); err != nil { // it replaces each t.Definition
 		return err
 	}
 	if err := s.findings.Err(); err != nil {
 		return err
 	}
 	for _, t := range tables {
-		t.Definition.inheritAges(earlier[t])
+		// Only the types that were altered since the earlier definition still count as altered.
+		t.Definition.inheritTypeChanges(earlier[t])
 		if err := s.copyTable(ctx, t, snapshot); err != nil {
 			return fmt.Errorf("copy %s: %w", t.Name, err)
 		}
@@ -102,9 +104,9 @@ func (d *definition) from(name TableName) string {
 func (s *session) copyTable(ctx context.Context, t *table, snapshot pglogrepl.LSN) error {
 	d := t.Definition
 	if d.Membership.Version == "" { // it has no entry in the publication
-		return fmt.Errorf("the table has left the publication %s", s.slot())
+		return fmt.Errorf("the table has left the publication %s", s.publicationName())
 	}
-	e, err := s.newEncoder(ctx, t, s.server.database.Name, len(d.Columns))
+	e, err := s.newEncoder(ctx, t, s.server.database.Name, d.Columns)
 	if err != nil {
 		return err
 	}

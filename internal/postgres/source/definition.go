@@ -78,9 +78,10 @@ type column struct {
 	// These describe the types within Type, at any depth. Altering one changes the text of stored values.
 	EnumValues map[string]enumValue `json:"enumValues,omitempty"` // by OID
 	Fields     string               `json:"fields,omitempty"`     // of composite types, also the dropped ones
-	// FieldsSince and FieldsSeen are as Since and Seen of an enumValue, for the field that was altered last.
-	FieldsSince int64 `json:"fieldsSince,omitempty"`
-	FieldsSeen  int64 `json:"fieldsSeen,omitempty"`
+	// FieldsAlteredBy and FieldsSeenAt are as LabeledBy and SeenAt of an enumValue, for the field
+	// that was altered last.
+	FieldsAlteredBy int64 `json:"fieldsSince,omitempty"`
+	FieldsSeenAt    int64 `json:"fieldsSeen,omitempty"`
 	// Types has by OID the types that are enums or consist of other types.
 	Types map[uint32]containedType `json:"types,omitempty"`
 }
@@ -89,11 +90,15 @@ type enumValue struct {
 	Type    uint32 `json:"type"`
 	Label   string `json:"label"`
 	Version string `json:"version"` // the transaction that added or last renamed it
-	// Since is Version as a 64-bit ID. It is 0 if the value is as CREATE TYPE has written it, or older
-	// than the table's copy.
-	Since int64 `json:"since,omitempty"`
-	// Seen is the last transaction that had begun when the source first saw the value, or 0 if Since is 0.
-	Seen int64 `json:"seen,omitempty"`
+	// LabeledBy is Version as a 64-bit ID. A change with this label stops the table unless its
+	// transaction is higher, because the label may have named another value then. It is 0 if the
+	// value is as CREATE TYPE has written it, or older than the snapshot from which the table's
+	// rows were copied to the topic.
+	LabeledBy int64 `json:"since,omitempty"`
+	// SeenAt is the last transaction that had begun when the source first saw the value, or 0 if
+	// LabeledBy is 0. Transactions need not commit in the order of their IDs, so a change up to
+	// SeenAt may still have preceded the label. That can cause only a warning.
+	SeenAt int64 `json:"seen,omitempty"`
 }
 
 type primaryKey struct {
@@ -104,22 +109,26 @@ type primaryKey struct {
 
 // A part is the table itself or one of its partitions, at any level.
 type part struct {
-	OID            uint32 `json:"oid"`
-	Name           string `json:"name"` // quoted
-	Kind           string `json:"kind"`
-	File           uint32 `json:"file"`               // changes with TRUNCATE and with each rewrite
-	Version        string `json:"version"`            // the transaction that last altered it
-	Attached       string `json:"attached,omitempty"` // the transaction that made it a partition
-	IsLogged       bool   `json:"isLogged"`
-	Identity       string `json:"identity"` // pg_class.relreplident
-	HasLargeValues bool   `json:"hasLargeValues,omitempty"`
-	Rows           int64  `json:"rows,omitempty"` // an estimate
+	OID        uint32 `json:"oid"`
+	Name       string `json:"name"` // quoted
+	Kind       string `json:"kind"`
+	File       uint32 `json:"file"`               // changes with TRUNCATE and with each rewrite
+	Version    string `json:"version"`            // the transaction that last altered it
+	AttachedBy string `json:"attached,omitempty"` // the transaction that made it a partition
+	IsLogged   bool   `json:"isLogged"`
+	Identity   string `json:"identity"`       // pg_class.relreplident
+	Rows       int64  `json:"rows,omitempty"` // an estimate
+
+	// HasLargeValues says that it has a TOAST table. Replication omits a value in there from an
+	// update that does not change it, unless the replica identity is FULL.
+	HasLargeValues bool `json:"hasLargeValues,omitempty"`
 
 	Parent uint32 `json:"parent,omitempty"` // the OID of the part of which it is a partition
 	// EmptyAt is the end of the WAL when the source found this newly attached partition empty, or 0.
 	EmptyAt pglogrepl.LSN `json:"emptyAt,omitempty"`
-	// Since is Attached as a 64-bit ID, or 0 if the partition is older than the table's copy.
-	Since int64 `json:"since,omitempty"`
+	// AttachedBy64 is AttachedBy as a 64-bit ID, or 0 if the partition is older than the snapshot
+	// from which the table's rows were copied.
+	AttachedBy64 int64 `json:"since,omitempty"`
 }
 
 // membership is a table's entry in the publication. It is zero if there is none.
@@ -193,7 +202,7 @@ func (d *definition) incompatibility(next *definition) string {
 		return "its primary key was dropped or replaced"
 	}
 	for _, p := range d.Parts {
-		if now := next.part(p.OID); now == nil || now.Attached != p.Attached {
+		if now := next.part(p.OID); now == nil || now.AttachedBy != p.AttachedBy {
 			return fmt.Sprintf("the partition %s was detached or dropped", p.Name)
 		}
 	}
@@ -303,9 +312,9 @@ func (d *definition) encodeWithoutCounters() []byte {
 	return encoded
 }
 
-// objectNameWarnings has a warning for each column with a type such as regclass, unless known has it too.
-// Such a column stores an OID and shows the object's current name.
-func (d *definition) objectNameWarnings(name TableName, known *definition) (warnings postgres.Findings) {
+// regTypeWarnings has a warning for each column with a type such as regclass, unless known has it
+// too. Such a column stores an OID and shows the object's current name.
+func (d *definition) regTypeWarnings(name TableName, known *definition) (warnings postgres.Findings) {
 	for _, c := range d.Columns {
 		if !c.HasObjectNames || known.column(c.Number).HasObjectNames {
 			continue

@@ -84,16 +84,18 @@ func TestOnlyCountersAreNotStored(t *testing.T) {
 }
 
 // Transaction 100 has added an enum value and a field. After a wraparound, its 32 bits look recent.
-func TestAgesSurviveAWraparound(t *testing.T) {
+func TestTypeChangesSurviveAWraparound(t *testing.T) {
 	t.Parallel()
 	const wraparound = 1 << 32
 	readAt := func(epochStart int64) *definition {
 		d := tableWith(column{
-			Type:        1,
-			Types:       map[uint32]containedType{1: {Kind: kindEnum}},
-			EnumValues:  map[string]enumValue{"9": {Type: 1, Label: "x", Version: "100", Since: epochStart + 100}},
-			Fields:      "1/1/23",
-			FieldsSince: epochStart + 100,
+			Type:  1,
+			Types: map[uint32]containedType{1: {Kind: kindEnum}},
+			EnumValues: map[string]enumValue{
+				"9": {Type: 1, Label: "x", Version: "100", LabeledBy: epochStart + 100},
+			},
+			Fields:          "1/1/23",
+			FieldsAlteredBy: epochStart + 100,
 		})
 		d.NextTransaction = epochStart + 101
 		return d
@@ -103,9 +105,9 @@ func TestAgesSurviveAWraparound(t *testing.T) {
 		t.Error("the value must look newer than the change")
 	}
 	verified := readAt(wraparound)
-	verified.inheritAges(readAt(0))
+	verified.inheritTypeChanges(readAt(0))
 	copied := readAt(wraparound)
-	copied.forgetAges()
+	copied.forgetTypeChanges()
 	if problems := problem(verified) + problem(copied); problems != "" {
 		t.Error(problems)
 	}

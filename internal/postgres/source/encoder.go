@@ -54,10 +54,10 @@ type encoder struct {
 	keyPrefix   []byte // with which all keys start
 }
 
-// newEncoder returns an encoder for rows with the first n columns of a table.
-func (s *Source) newEncoder(ctx context.Context, t *table, database string, n int) (*encoder, error) {
-	columns := t.Definition.Columns[:n]
-	all := make([]int, n)
+// newEncoder returns an encoder for rows with the given columns. Those of an old change are only
+// the first ones of the table.
+func (s *Source) newEncoder(ctx context.Context, t *table, database string, columns []column) (*encoder, error) {
+	all := make([]int, len(columns))
 	for i := range all {
 		all[i] = i
 	}

@@ -69,7 +69,7 @@ func TestRowsDoNotAllocate(t *testing.T) {
 // enumInEverything has the enum 1 with the label x, which transaction 5 has added, and a type around it of each kind.
 func enumInEverything() *column {
 	return &column{
-		EnumValues: map[string]enumValue{"9": {Type: 1, Label: "x", Since: 5}},
+		EnumValues: map[string]enumValue{"9": {Type: 1, Label: "x", LabeledBy: 5}},
 		Types: map[uint32]containedType{
 			1: {Kind: kindEnum},
 			2: {Kind: kindArray, Parts: []uint32{1}},

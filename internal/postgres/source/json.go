@@ -149,7 +149,8 @@ func appendUnquoted(dst, text []byte) (_ []byte, length int) {
 	return dst, len(text)
 }
 
-// jsonObject returns a function that writes some columns of a row as an object.
+// jsonObject returns a function that writes some columns of a row as an object. indexes must not be
+// empty, which holds because every table has a primary key.
 func jsonObject(columns []column, indexes []int, appenderOf func(column) appender) func([]byte, row) []byte {
 	type field struct {
 		prefix []byte // such as ,"name":

@@ -14,10 +14,14 @@ import (
 	"github.com/moldau/moldau/internal/postgres"
 )
 
-// The bytes of a key choose its partition. If a new copy of a table gave a row other bytes, the row and
-// the tombstone of its old key could be in different partitions, and a consumer could apply the
-// tombstone last. The keys alone cannot show that, because 1 and 1.00 may also be a deleted row and a
-// new one. So the types are compared with those of the last copy, and the rest with the topic's keys.
+// A copy of a table writes a tombstone for each key in its topic, and then all its rows. The bytes
+// of a key choose its partition. If a new copy gave a row other bytes, the row and the tombstone of
+// its old key could be in different partitions, and a consumer could apply the tombstone last.
+//
+// Comparing keys cannot reveal that: if the topic has the key 1 and the table has 1.00, the type
+// may have changed, or one row may have replaced another. So the types of the key columns are
+// compared with those of the last copy. Only the start of a key, which has the schema ID or the
+// name of the first column, is compared with a key in the topic.
 
 const (
 	deleteTopicHint = "delete the topic, and let its consumers start over"
@@ -33,14 +37,14 @@ func (s *session) checkKeys(ctx context.Context, t *table) error {
 	if err != nil || !topic.canMoveKeys() {
 		return err
 	}
-	if problem := t.keyFormProblem(topic, s.Encoding); problem != "" {
+	if problem := t.changedKeyTypesProblem(topic, s.Encoding); problem != "" {
 		return postgres.Stopf(deleteTopicHint, "%s", problem)
 	}
 	key, err := s.readOwnKey(ctx, topic)
 	if err != nil || key == nil {
 		return err
 	}
-	e, err := s.newEncoder(ctx, t, s.server.database.Name, len(t.Definition.Columns))
+	e, err := s.newEncoder(ctx, t, s.server.database.Name, t.Definition.Columns)
 	if err != nil {
 		return err
 	}
@@ -78,8 +82,9 @@ func isOwnRow(r admin.Record) bool {
 
 func (t *topicInfo) canMoveKeys() bool { return len(t.ends) > 1 && !t.isEmpty() }
 
-// keyFormProblem says why the types of the table's keys forbid a new copy to its topic, or returns "".
-func (t *table) keyFormProblem(topic *topicInfo, encoding Encoding) string {
+// changedKeyTypesProblem says why the types of the table's keys forbid a new copy to its topic, or
+// returns "".
+func (t *table) changedKeyTypesProblem(topic *topicInfo, encoding Encoding) string {
 	form := t.Definition.keyForm(encoding)
 	areBothKnown := t.KeyForm != "" && form != ""
 	if !topic.canMoveKeys() || !areBothKnown || form == t.KeyForm {

@@ -7,9 +7,11 @@ import (
 	"slices"
 )
 
-// Comparing definitions misses an enum value or a column that is added, used and altered between two
-// comparisons, because the first one that sees it takes its final form for the only one. The changes
-// still have the earlier form, so a typeChecker compares each of them with the definition.
+// Replication does not send the alteration of a type. The source notices one by reading a table's
+// definition from the catalog periodically, and comparing it with the previous one. That misses an
+// enum value or a column that is added, used and altered between two readings, because the source
+// never sees its earlier form. The changes still have that form, so a typeChecker compares each of
+// them with the definition.
 
 // A containedType is the type of a column, or a type within it.
 type containedType struct {
@@ -37,23 +39,23 @@ type labelCheck func(text []byte, transaction int64) bool
 type typeChecker []columnChecker
 
 type columnChecker struct {
-	index       int
-	name        string
-	fieldsSince int64      // as in column
-	checkLabels labelCheck // nil if the column has no enum
+	index           int
+	name            string
+	fieldsAlteredBy int64      // the transaction that last altered a composite type in it, or 0
+	checkLabels     labelCheck // nil if the column has no enum
 }
 
 func newTypeChecker(columns []column) (checker typeChecker) {
 	for i, c := range columns {
 		checkLabels := c.newLabelCheck(c.Type)
-		if checkLabels == nil && c.FieldsSince == 0 {
+		if checkLabels == nil && c.FieldsAlteredBy == 0 {
 			continue
 		}
 		checker = append(checker, columnChecker{
-			index:       i,
-			name:        c.Name,
-			fieldsSince: c.FieldsSince,
-			checkLabels: checkLabels,
+			index:           i,
+			name:            c.Name,
+			fieldsAlteredBy: c.FieldsAlteredBy,
+			checkLabels:     checkLabels,
 		})
 	}
 	return checker
@@ -65,7 +67,7 @@ func (t typeChecker) problem(r row, transaction int64) string {
 		text := r[c.index]
 		switch {
 		case text == nil:
-		case transaction <= c.fieldsSince:
+		case transaction <= c.fieldsAlteredBy:
 			return fmt.Sprintf("a composite type in the column %s may have been altered after a change had used it",
 				c.name)
 		case c.checkLabels != nil && !c.checkLabels(text, transaction):
@@ -76,40 +78,42 @@ func (t typeChecker) problem(r row, transaction int64) string {
 	return ""
 }
 
-// forgetAges declares the enum values and composite types older than all changes that will be checked.
-func (d *definition) forgetAges() {
+// forgetTypeChanges declares the enum values and composite types older than all changes that will
+// be checked. The transaction ID 0 stands for that.
+func (d *definition) forgetTypeChanges() {
 	for i := range d.Columns {
 		c := &d.Columns[i]
-		c.FieldsSince = 0
+		c.FieldsAlteredBy = 0
 		for oid, value := range c.EnumValues {
-			value.Since = 0
+			value.LabeledBy = 0
 			c.EnumValues[oid] = value
 		}
 	}
 }
 
-// inheritAges keeps the ages of the enum values and composite types that an earlier definition has, and
-// notes when the others were first seen. An age must not be read twice: the catalog has only 32 bits of
-// a transaction ID, so an old entry looks new again after each wraparound.
-func (d *definition) inheritAges(earlier *definition) {
+// inheritTypeChanges keeps the IDs of the transactions that altered the enum values and composite
+// types which an earlier definition has. For the others, it sets SeenAt to the last transaction
+// that has begun by now. An ID must not be read twice: the catalog has only 32 bits of it, so an
+// old entry looks new again after each wraparound.
+func (d *definition) inheritTypeChanges(earlier *definition) {
 	lastTransaction := d.NextTransaction - 1
 	for i := range d.Columns {
 		c := &d.Columns[i]
 		known := earlier.column(c.Number)
 		switch {
 		case known.Fields == c.Fields: // a field can only have been renamed
-			c.FieldsSince = known.FieldsSince
-			c.FieldsSeen = known.FieldsSeen
-		case c.FieldsSince != 0:
-			c.FieldsSeen = lastTransaction
+			c.FieldsAlteredBy = known.FieldsAlteredBy
+			c.FieldsSeenAt = known.FieldsSeenAt
+		case c.FieldsAlteredBy != 0:
+			c.FieldsSeenAt = lastTransaction
 		}
 		for oid, value := range c.EnumValues {
 			switch knownValue := known.EnumValues[oid]; {
 			case knownValue.Version == value.Version:
-				value.Since = knownValue.Since
-				value.Seen = knownValue.Seen
-			case value.Since != 0:
-				value.Seen = lastTransaction
+				value.LabeledBy = knownValue.LabeledBy
+				value.SeenAt = knownValue.SeenAt
+			case value.LabeledBy != 0:
+				value.SeenAt = lastTransaction
 			}
 			c.EnumValues[oid] = value
 		}
@@ -123,30 +127,33 @@ func newDoubtChecker(columns []column) (_ typeChecker, last int64) {
 	columns = slices.Clone(columns)
 	for i := range columns {
 		c := &columns[i]
-		c.FieldsSince = c.FieldsSeen
-		last = max(last, c.FieldsSince)
+		c.FieldsAlteredBy = c.FieldsSeenAt
+		last = max(last, c.FieldsAlteredBy)
 		values := maps.Clone(c.EnumValues)
 		for oid, value := range values {
-			value.Since = c.lastDoubtfulUse(oid)
+			value.LabeledBy = c.lastDoubtfulUse(oid)
 			values[oid] = value
-			last = max(last, value.Since)
+			last = max(last, value.LabeledBy)
 		}
 		c.EnumValues = values
 	}
 	return newTypeChecker(columns), last
 }
 
-// lastDoubtfulUse returns the last transaction in which the label of an enum value may have named another
-// value, or 0. That other value was renamed before the source first saw it, and before it saw this one.
+// lastDoubtfulUse returns the last transaction in which the label of an enum value may have named
+// another value, or 0. The source notices the renaming of a value that it has seen, so the other
+// value must have lost the label before it was first seen. No transaction above its SeenAt can have
+// used it under that label. A value that was first seen later than this one is no candidate,
+// because this one had the label by then.
 func (c *column) lastDoubtfulUse(oid string) (last int64) {
 	value := c.EnumValues[oid]
-	if value.Seen == 0 {
+	if value.SeenAt == 0 {
 		return 0
 	}
 	for otherOID, other := range c.EnumValues {
 		isSibling := otherOID != oid && other.Type == value.Type
-		if isSibling && other.Seen <= value.Seen {
-			last = max(last, other.Seen)
+		if isSibling && other.SeenAt <= value.SeenAt {
+			last = max(last, other.SeenAt)
 		}
 	}
 	return last
@@ -176,15 +183,15 @@ func (c *column) newLabelCheck(oid uint32) labelCheck {
 }
 
 func (c *column) newEnumCheck(oid uint32) labelCheck {
-	sinceByLabel := map[string]int64{}
+	labeledBy := map[string]int64{}
 	for _, value := range c.EnumValues {
 		if value.Type == oid {
-			sinceByLabel[value.Label] = value.Since
+			labeledBy[value.Label] = value.LabeledBy
 		}
 	}
 	return func(label []byte, transaction int64) bool {
-		since, isKnown := sinceByLabel[string(label)]
-		return isKnown && since < transaction
+		labeling, isKnown := labeledBy[string(label)]
+		return isKnown && labeling < transaction
 	}
 }
 

@@ -22,11 +22,11 @@ func (s *session) verifyPartitions(ctx context.Context, t *table, next *definiti
 		p := &next.Parts[i]
 		if known := t.Definition.part(p.OID); known != nil {
 			p.EmptyAt = known.EmptyAt
-			p.Since = known.Since
+			p.AttachedBy64 = known.AttachedBy64
 			continue
 		}
-		attached, _ := strconv.ParseUint(p.Attached, 10, 32) // PostgreSQL has printed it
-		p.Since = widenTransaction(uint32(attached), next.NextTransaction)
+		attached, _ := strconv.ParseUint(p.AttachedBy, 10, 32) // PostgreSQL has printed it
+		p.AttachedBy64 = widenTransaction(uint32(attached), next.NextTransaction)
 		if p.Kind == kindTable && p.File != p.OID { // the first file of a table has its OID
 			return fmt.Sprintf("the new partition %s was truncated or rewritten", p.Name), nil
 		}
@@ -81,8 +81,8 @@ type attachment struct {
 	Bounds                       string // the SQL condition for its rows
 }
 
-// mayHaveBroughtRows reports whether a new partition has rows that may be older than its attachment.
-// The stream lacks those. If it looks for any row at all, it sets p.EmptyAt.
+// mayHaveBroughtRows reports whether a new partition has rows that may be older than its
+// attachment. The stream lacks those.
 func (s *session) mayHaveBroughtRows(ctx context.Context, t *table, p *part) (hasRows bool, err error) {
 	rows, _ := s.db.Query(ctx, attachmentQuery, p.OID) // CollectOneRow returns the error
 	a, err := pgx.CollectOneRow(rows, pgx.RowToStructByPos[attachment])
@@ -95,8 +95,11 @@ func (s *session) mayHaveBroughtRows(ctx context.Context, t *table, p *part) (ha
 	query := fmt.Sprintf("SELECT %s WHERE %s", t.Definition.from(t.Name), a.Bounds)
 	if a.IsNewTable { // only that transaction could see the table, and only between the two commands
 		query += fmt.Sprintf(" AND (xmin = '%s' OR xmax <> 0 OR cmin::text::int8 BETWEEN %d AND %d)",
-			p.Attached, a.CreateCommand+1, a.AttachCommand-1)
+			p.AttachedBy, a.CreateCommand+1, a.AttachCommand-1)
 	} else {
+		// Any row may be older, so the partition passes only if it is empty now. If the stream
+		// still has a change of it from before this point, the partition may have lost rows
+		// unnoticed.
 		p.EmptyAt, err = s.readWALEnd(ctx)
 		if err != nil {
 			return false, err
@@ -122,15 +125,17 @@ func (s *session) readWALEnd(ctx context.Context) (end pglogrepl.LSN, err error)
 // The current change must be an insert that follows the Relation message of a partition.
 func (s *stream) verifyNewPartition(ctx context.Context, r *tableRelation) error {
 	t := r.table
-	p := t.Definition.part(s.described.oid)
-	if p == nil || s.transaction() > p.Since { // a savepoint has a higher ID than its transaction
+	p := t.Definition.part(s.partitionRelation.oid)
+	// Only the transaction that has attached the partition matters. If it did so in a savepoint,
+	// AttachedBy64 is the ID of the savepoint, which is higher than that of the transaction.
+	if p == nil || s.transaction() > p.AttachedBy64 {
 		return nil
 	}
 	writer, err := s.readRowVersion(ctx, t, p, s.change.after)
 	if err != nil {
 		return fmt.Errorf("look for a row in the new partition %s: %w", p.Name, err)
 	}
-	isOriginal := writer == p.Attached || writer == strconv.FormatUint(uint64(s.change.xid), 10)
+	isOriginal := writer == p.AttachedBy || writer == strconv.FormatUint(uint64(s.change.xid), 10)
 	isDescribedAgain := slices.Contains(s.newPartitions, p.OID)
 	s.newPartitions = append(s.newPartitions, p.OID)
 	switch {
@@ -166,15 +171,16 @@ func (s *session) readRowVersion(ctx context.Context, t *table, p *part, r row) 
 	return xid, err
 }
 
-// adoptTruncation records the new data files that the transaction xid, a replicated TRUNCATE of the
+// recordNewDataFiles records the data files that the transaction xid, a replicated TRUNCATE of the
 // whole table, has given to the partitions.
-func (s *session) adoptTruncation(ctx context.Context, t *table, xid uint32) error {
-	now, err := readDefinition(ctx, s.db, t.Name, s.slot())
+func (s *session) recordNewDataFiles(ctx context.Context, t *table, xid uint32) error {
+	now, err := readDefinition(ctx, s.db, t.Name, s.publicationName())
 	if err != nil || now == nil {
 		return err
 	}
 	for _, p := range now.Parts {
-		if known := t.Definition.part(p.OID); known != nil && p.Version == strconv.FormatUint(uint64(xid), 10) {
+		wasLastAlteredByTruncate := p.Version == strconv.FormatUint(uint64(xid), 10)
+		if known := t.Definition.part(p.OID); known != nil && wasLastAlteredByTruncate {
 			known.File = p.File
 		}
 	}

@@ -6,8 +6,9 @@ import (
 	"github.com/jackc/pglogrepl"
 )
 
-// errDiverged means that the database sends other transactions than it has sent before.
-var errDiverged = errors.New("the database was restored or has failed over, and has lost changes that the topics have")
+// errDatabaseLostChanges means that the database sends other transactions than it has sent before.
+var errDatabaseLostChanges = errors.New(
+	"the database was restored or has failed over, and has lost changes that the topics have")
 
 // progress advances the source's position in PostgreSQL's WAL, and decides which changes are new.
 // The topics have all transactions that commit before position.LSN, and the first position.Changes
@@ -24,7 +25,7 @@ type progress struct {
 
 	isInTransaction bool
 	current         commit // the commit LSN and time of the transaction that is arriving
-	changes         int64  // of the current transaction, for all tables
+	changesReceived int64  // of the current transaction, for all tables
 }
 
 // expectsLast reports whether the position's last transaction has yet to be repeated.
@@ -35,21 +36,21 @@ func (p *progress) expectsLast() bool {
 func (p *progress) begin(c commit) {
 	p.isInTransaction = true
 	p.current = c
-	p.changes = 0
+	p.changesReceived = 0
 }
 
 // next counts a change, and reports whether the topics lack it. The caller then calls written.
 func (p *progress) next() (isNew bool, err error) {
-	p.changes++
+	p.changesReceived++
 	last := p.position.Last
 	switch {
 	case p.current.LSN == last.LSN && p.current != last: // the same LSN with another commit time
-		return false, errDiverged
+		return false, errDatabaseLostChanges
 	case p.current.LSN > last.LSN && (p.expectsLast() || p.current.LSN < p.position.LSN):
 		// The stream has skipped the last transaction, or has a change where there was none before.
-		return false, errDiverged
+		return false, errDatabaseLostChanges
 	case p.current.LSN == p.position.LSN:
-		return p.changes > p.position.Changes, nil
+		return p.changesReceived > p.position.Changes, nil
 	}
 	return p.current.LSN > p.position.LSN, nil
 }
@@ -77,7 +78,7 @@ func (p *progress) reach(lsn pglogrepl.LSN) error {
 		return nil
 	}
 	if p.expectsLast() && lsn > p.position.Last.LSN {
-		return errDiverged
+		return errDatabaseLostChanges
 	}
 	p.received = lsn
 	if lsn > p.position.LSN {

@@ -22,8 +22,8 @@ func replay(at position, confirmed pglogrepl.LSN, commits ...commit) (written []
 				return written, err
 			}
 			if isNew {
-				p.written(p.changes)
-				written = append(written, int(c.LSN)+int(p.changes))
+				p.written(p.changesReceived)
+				written = append(written, int(c.LSN)+int(p.changesReceived))
 			}
 		}
 		if err := p.end(c.LSN + 10); err != nil {
@@ -88,7 +88,7 @@ func TestProgress(t *testing.T) {
 		"one in the idle range":  {idle, 120, []commit{{130, 9}}, nil},
 	} {
 		got, err := replay(test.at, test.confirmed, test.commits...)
-		if !slices.Equal(got, test.want) || errors.Is(err, errDiverged) != (test.want == nil) {
+		if !slices.Equal(got, test.want) || errors.Is(err, errDatabaseLostChanges) != (test.want == nil) {
 			t.Errorf("%s: got %v, %v", name, got, err)
 		}
 	}

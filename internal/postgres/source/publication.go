@@ -9,7 +9,7 @@ import (
 )
 
 // publication describes the source's PostgreSQL publication, the set of tables whose changes are
-// replicated. It has the same name as the replication slot, in.slot().
+// replicated. It has the same name as the replication slot.
 type publication struct {
 	exists     bool
 	isOwned    bool // the source's role may alter it
@@ -27,11 +27,11 @@ func (in *inspection) publicationOptions() string {
 }
 
 func (in *inspection) createPublicationSQL() string {
-	return fmt.Sprintf("CREATE PUBLICATION %s WITH (%s);", in.slot(), in.publicationOptions())
+	return fmt.Sprintf("CREATE PUBLICATION %s WITH (%s);", in.publicationName(), in.publicationOptions())
 }
 
 func (in *inspection) addTableSQL(name TableName) string {
-	return fmt.Sprintf("ALTER PUBLICATION %s ADD TABLE ONLY %s;", in.slot(), name.quoted())
+	return fmt.Sprintf("ALTER PUBLICATION %s ADD TABLE ONLY %s;", in.publicationName(), name.quoted())
 }
 
 func (in *inspection) readPublication(ctx context.Context) (p publication, err error) {
@@ -41,9 +41,9 @@ func (in *inspection) readPublication(ctx context.Context) (p publication, err e
 			pubinsert AND pubupdate AND pubdelete AND pubtruncate AND pubviaroot
 				AND coalesce(to_jsonb(p) ->> 'pubgencols', 's') = 's'
 		FROM pg_publication p WHERE pubname = $1`
-	err = in.db.QueryRow(ctx, query, in.slot()).Scan(&p.exists, &p.isOwned, &p.isForAll, &p.isComplete)
+	err = in.db.QueryRow(ctx, query, in.publicationName()).Scan(&p.exists, &p.isOwned, &p.isForAll, &p.isComplete)
 	if err != nil && !errors.Is(err, pgx.ErrNoRows) {
-		return p, fmt.Errorf("read the publication %s: %w", in.slot(), err)
+		return p, fmt.Errorf("read the publication %s: %w", in.publicationName(), err)
 	}
 	return p, nil
 }
@@ -59,12 +59,13 @@ func (in *inspection) checkPublication(ctx context.Context) (publication, error)
 		p.isOwned = true
 	case !p.exists:
 		in.addFixable(in.createPublicationSQL(),
-			"the role %s may not create the publication %s", in.server.role, in.slot())
+			"the role %s may not create the publication %s", in.server.role, in.publicationName())
 	case p.isForAll:
-		in.addFixable(fmt.Sprintf("DROP PUBLICATION %s;", in.slot()), "the publication %s has all tables", in.slot())
+		in.addFixable(fmt.Sprintf("DROP PUBLICATION %s;", in.publicationName()),
+			"the publication %s has all tables", in.publicationName())
 	case !p.isComplete:
-		in.addFixable(fmt.Sprintf("ALTER PUBLICATION %s SET (%s);", in.slot(), in.publicationOptions()),
-			"the publication %s leaves out changes", in.slot())
+		in.addFixable(fmt.Sprintf("ALTER PUBLICATION %s SET (%s);", in.publicationName(), in.publicationOptions()),
+			"the publication %s leaves out changes", in.publicationName())
 	}
 	return p, nil
 }
@@ -74,8 +75,9 @@ func (in *inspection) checkPublication(ctx context.Context) (publication, error)
 func (in *inspection) checkMembership(name TableName, d *definition, p publication) {
 	switch {
 	case d.Membership.IsFiltered:
-		drop := fmt.Sprintf("ALTER PUBLICATION %s DROP TABLE ONLY %s; ", in.slot(), name.quoted())
-		in.addFixable(drop+in.addTableSQL(name), "the publication %s leaves out rows or columns of %s", in.slot(), name)
+		drop := fmt.Sprintf("ALTER PUBLICATION %s DROP TABLE ONLY %s; ", in.publicationName(), name.quoted())
+		in.addFixable(drop+in.addTableSQL(name),
+			"the publication %s leaves out rows or columns of %s", in.publicationName(), name)
 	case d.Membership.Version != "", p.isOwned && d.IsOwned: // it is a member, or the role may add it
 	case p.isOwned && !p.exists:
 		const create = "DO $$ BEGIN %s EXCEPTION WHEN duplicate_object THEN END $$; " // for each such table

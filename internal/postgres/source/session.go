@@ -27,7 +27,8 @@ type session struct {
 	committed   position // as of the last Kafka commit
 	// reportedRows is the sum of the tables' rows at the last commit.
 	reportedRows int64
-	// nextTransaction is the 64-bit ID that the database had reached at the last verification.
+	// nextTransaction is the 64-bit transaction ID that the database had reached when the
+	// definition of a table was last read. It supplies the upper half of the stream's 32-bit IDs.
 	nextTransaction int64
 }
 
@@ -102,7 +103,8 @@ func (s *session) prepare(ctx context.Context) error {
 	}
 	for name := range s.stored.resyncs {
 		isListed := slices.ContainsFunc(s.Tables, func(listed TableName) bool { return listed.String() == name })
-		if name != "" && !isListed {
+		isForAllTables := name == ""
+		if !isForAllTables && !isListed {
 			s.Runner.Log.Warn("ignoring the resync of a table that is not in --tables", "table", name)
 		}
 		tombstone := &kgo.Record{Key: []byte(resyncKeyPrefix + name)}
@@ -148,12 +150,15 @@ func (s *session) openTopics(ctx context.Context) (err error) {
 		if t.Phase == phaseCopying {
 			t.TopicID = topic.id
 			t.Starts = topic.starts
-			t.Verified = topic.ends
+			t.VerifiedEnds = topic.ends
 			t.isDirty = true
 		} else if problem := t.topicProblem(topic); problem != "" {
 			s.stop(t, problem)
 		} else {
-			copy(t.output.ends, t.Verified) // later records are checked for other producers
+			// The source knows only up to these offsets that no other producer has written. The
+			// next check of the topic reads the records above them, because it expects the topic to
+			// end here.
+			copy(t.output.ends, t.VerifiedEnds)
 		}
 	}
 	return nil

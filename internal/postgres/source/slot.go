@@ -38,9 +38,9 @@ func (in *inspection) readSlot(ctx context.Context) (*slotInfo, error) {
 	return &slot, nil
 }
 
-// gap says why the slot cannot send all changes after a position, or returns "". PostgreSQL itself
-// would skip ahead without an error.
-func (slot *slotInfo) gap(position pglogrepl.LSN) string {
+// gapProblem says why the slot cannot send all changes after a position, or returns "". PostgreSQL
+// itself would skip ahead without an error.
+func (slot *slotInfo) gapProblem(position pglogrepl.LSN) string {
 	switch {
 	case slot == nil:
 		return "does not exist; it was dropped, or the database has failed over or was restored"
@@ -70,7 +70,7 @@ func (in *inspection) checkContinuity(ctx context.Context, slot *slotInfo) error
 		return nil
 	}
 	if err != nil && in.server.walLevel != "logical" {
-		return nil // that finding is the cause
+		return nil // checkServer has reported the wrong wal_level, which is the likely cause
 	}
 	if err != nil {
 		return err
@@ -96,8 +96,8 @@ func (in *inspection) checkContinuity(ctx context.Context, slot *slotInfo) error
 		in.addProblem("unless a source of this name writes to another cluster, "+in.resyncHint(),
 			"the source has run before, but the topic %s has no position", positionTopic(in.Runner.Name))
 	case in.needsSlot(): // there is no position to continue from
-	case slot.gap(stored.LSN) != "":
-		in.addProblem(in.resyncHint(), "the replication slot %s %s", in.slot(), slot.gap(stored.LSN))
+	case slot.gapProblem(stored.LSN) != "":
+		in.addProblem(in.resyncHint(), "the replication slot %s %s", in.slot(), slot.gapProblem(stored.LSN))
 	case system.Timeline == stored.Timeline:
 		in.checkSharedWAL(system.XLogPos)
 	case system.Timeline < stored.Timeline:

@@ -59,8 +59,10 @@ func (s *Source) Run(ctx context.Context) error {
 	return s.Runner.Run(ctx, s.runSession)
 }
 
-// slot returns the name of both the replication slot and the publication. It needs no quotes.
+// slot returns the name of the replication slot. It needs no quotes.
 func (s *Source) slot() string { return "moldau_" + s.Runner.Name }
+
+func (s *Source) publicationName() string { return s.slot() }
 
 // resyncHint returns the remedy that copies some tables again, or all.
 func (s *Source) resyncHint(table ...TableName) string {

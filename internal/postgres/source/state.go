@@ -15,8 +15,6 @@ import (
 
 // The keys in partition 0 of the position topic. The values are JSON.
 const (
-	// The source stores its state in partition 0 of its position topic, under these keys. The
-	// values are JSON.
 	positionKey    = "position"
 	tableKeyPrefix = "table/" // followed by schema.table
 	// resyncKeyPrefix, alone or followed by schema.table, is a request of `moldau pg resync`.
@@ -86,15 +84,17 @@ type table struct {
 
 	TopicID string  `json:"topicId"`
 	Starts  []int64 `json:"starts"` // the log start offsets at the time of the copy
-	// Verified has for each partition the offset below which no other producer has written.
-	Verified []int64 `json:"verified"`
+	// VerifiedEnds has for each partition the offset below which no other producer has written.
+	VerifiedEnds []int64 `json:"verified"`
 
 	topic   string
 	output  *output
 	isDirty bool  // the stored fields have changed since the last commit
 	rows    int64 // records written in this session
-	// rewrittenAt is the end of the WAL when a partition of the table was first seen with a new
-	// data file, or 0. A TRUNCATE of the table before that point explains the file.
+	// rewrittenAt is the end of the WAL when a PostgreSQL partition of the table was first seen
+	// with a new data file, or 0. The cause may be a TRUNCATE of that partition alone, which is not
+	// replicated. So the table stops unless the stream has a TRUNCATE of the whole table before
+	// that point.
 	rewrittenAt pglogrepl.LSN
 }
 
@@ -154,7 +154,7 @@ func (st *state) decode(key string, value []byte) error {
 			return fmt.Errorf("the table %s has no definition", name)
 		}
 		if t.KeyForm == "" && t.Encoding != "" { // an earlier build has copied the table
-			t.KeyForm = t.Definition.keyForm(t.Encoding)
+			t.KeyForm = t.Definition.keyForm(t.Encoding) // empty if Definition is nil
 		}
 		return nil
 	}

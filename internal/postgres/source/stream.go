@@ -24,9 +24,9 @@ type stream struct {
 	progress    progress
 	replication *replication
 	relations   map[uint32]*tableRelation // by OID; only those of listed tables
-	// described is the last Relation message since the previous change, or nil. If the next change
-	// belongs to a partitioned table, it is that of the partition.
-	described *relation
+	// partitionRelation is the last Relation message since the previous change, or nil. If the next
+	// change belongs to a partitioned table, it is that of the partition.
+	partitionRelation *relation
 	// newPartitions has the OIDs of the partitions that the current transaction has created and filled.
 	newPartitions []uint32
 
@@ -41,7 +41,7 @@ type stream struct {
 
 // follow streams until an error.
 func (s *session) follow(ctx context.Context) error {
-	if err := s.verify(ctx); err != nil {
+	if err := s.verifyTablesAndTopics(ctx); err != nil {
 		return err
 	}
 	if err := s.commit(ctx); err != nil {
@@ -57,9 +57,11 @@ func (s *session) follow(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if gap := slot.gap(s.position.LSN); gap != "" {
-		// The next session stops, unless the cause is a successor that has fenced this one.
-		return fmt.Errorf("the replication slot %s %s", s.slot(), gap)
+	if problem := slot.gapProblem(s.position.LSN); problem != "" {
+		// This error is not permanent, because another process of the source may have taken over
+		// and advanced the slot. The restart reads the stored position again, and stops if the gap
+		// remains.
+		return fmt.Errorf("the replication slot %s %s", s.slot(), problem)
 	}
 	s.Runner.Log.Info("streaming changes", "position", s.position.LSN.String())
 	st := &stream{
@@ -73,10 +75,10 @@ func (s *session) follow(ctx context.Context) error {
 	err = st.run(ctx)
 	const undefinedObject = "42704"
 	switch {
-	case errors.Is(err, errDiverged):
+	case errors.Is(err, errDatabaseLostChanges):
 		return postgres.Stopf(s.resyncHint(), "%v", err)
 	case postgres.SQLState(err) == undefinedObject:
-		return postgres.Stopf(s.resyncHint(), "the publication %s was dropped: %v", s.slot(), err)
+		return postgres.Stopf(s.resyncHint(), "the publication %s was dropped: %v", s.publicationName(), err)
 	}
 	return err
 }
@@ -130,7 +132,7 @@ func (s *stream) settle(ctx context.Context) error {
 	if time.Since(s.lastVerified) < s.VerifyInterval {
 		return nil
 	}
-	err := s.verify(ctx)
+	err := s.verifyTablesAndTopics(ctx)
 	s.lastVerified = time.Now()
 	return err
 }
@@ -163,6 +165,9 @@ func (s *stream) commitAndConfirm(ctx context.Context) error {
 }
 
 func (s *stream) confirm() {
+	// After a restart, the slot first repeats transactions below the committed position. They are
+	// confirmed only once they have arrived, because they prove that the database still has the
+	// same history.
 	if lsn := min(s.committed.LSN, s.progress.received); uint64(lsn) > s.replication.confirmed.Load() {
 		s.replication.confirm(lsn)
 	}
@@ -185,7 +190,7 @@ func (s *stream) handle(ctx context.Context, m *cursor) error {
 		if err == nil && isNew {
 			err = s.handleChange(ctx, kind, m)
 		}
-		s.described = nil
+		s.partitionRelation = nil
 		return err
 	}
 	return m.err() // types and origins do not matter
@@ -195,7 +200,8 @@ func (s *stream) handleKeepalive(m *cursor) error {
 	sent := m.lsn()
 	m.time()
 	if wantsReply := m.byte() != 0; wantsReply {
-		// A server that shuts down waits until all that it has sent is confirmed.
+		// A server that shuts down waits until all that it has sent is confirmed, which needs a
+		// commit. The zero time makes that due without waiting for idleCommitInterval.
 		s.lastCommit = time.Time{}
 	}
 	if err := m.err(); err != nil {

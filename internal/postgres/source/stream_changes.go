@@ -21,17 +21,20 @@ type tableRelation struct {
 	// table's copy may not match its definition.
 	encoder *encoder
 	isKept  []bool // false for a generated column
-	types   typeChecker
-	// doubts finds what types can miss in the transactions up to lastDoubtful.
-	doubts       typeChecker
+	// stopChecker finds rows that used an enum or a composite type before it was altered. It
+	// assumes that transactions commit in the order of their IDs.
+	stopChecker typeChecker
+	// doubtChecker assumes the worst order of commits, and causes only a warning. It passes all
+	// transactions above lastDoubtful.
+	doubtChecker typeChecker
 	lastDoubtful int64
 }
 
 // setCheckers prepares the checks for rows with the first n columns of the table.
 func (r *tableRelation) setCheckers(n int) {
 	columns := r.table.Definition.Columns[:n]
-	r.types = newTypeChecker(columns)
-	r.doubts, r.lastDoubtful = newDoubtChecker(columns)
+	r.stopChecker = newTypeChecker(columns)
+	r.doubtChecker, r.lastDoubtful = newDoubtChecker(columns)
 }
 
 // handleRelation handles a Relation message. The server sends one before a table's first change,
@@ -47,7 +50,7 @@ func (s *stream) handleRelation(m *cursor) error {
 			s.relations[r.oid] = &tableRelation{relation: r, table: t}
 		}
 	}
-	s.described = &r
+	s.partitionRelation = &r // it is reset after the next change
 	return nil
 }
 
@@ -59,13 +62,13 @@ func (s *stream) handleChange(ctx context.Context, kind byte, m *cursor) (err er
 			return err
 		}
 	}
-	s.change.index = s.progress.changes
+	s.change.index = s.progress.changesReceived
 	if kind == 'T' {
 		err = s.truncate(ctx, m)
 	} else {
 		err = s.changeRow(ctx, kind, m)
 	}
-	s.progress.written(s.progress.changes)
+	s.progress.written(s.progress.changesReceived)
 	return err
 }
 
@@ -89,13 +92,13 @@ func (s *stream) relationOf(ctx context.Context, oid uint32) (*tableRelation, er
 		return nil, nil
 	}
 	n, problem := r.match(t.Definition)
-	if t.Definition.Kind == kindPartitioned && s.described != nil {
-		problem = cmp.Or(problem, s.partitionProblem(t.Definition, s.described))
+	if t.Definition.Kind == kindPartitioned && s.partitionRelation != nil {
+		problem = cmp.Or(problem, s.partitionProblem(t.Definition, s.partitionRelation))
 	}
 	if problem == "" {
 		r.setCheckers(n)
 		var err error
-		if r.encoder, err = s.newEncoder(ctx, t, s.server.database.Name, n); err != nil {
+		if r.encoder, err = s.newEncoder(ctx, t, s.server.database.Name, t.Definition.Columns[:n]); err != nil {
 			return nil, err
 		}
 		if r.encoder.keySchemaID != t.KeySchemaID {
@@ -203,7 +206,9 @@ func (s *stream) verifyRow(ctx context.Context, kind byte, r *tableRelation) err
 		return nil
 	}
 	s.reportTypeDoubt(r)
-	if kind != 'I' || s.described == nil {
+	// The first change of a new partition is an insert that follows the partition's Relation
+	// message.
+	if kind != 'I' || s.partitionRelation == nil {
 		return nil
 	}
 	return s.verifyNewPartition(ctx, r)
@@ -213,7 +218,7 @@ func (s *stream) verifyRow(ctx context.Context, kind byte, r *tableRelation) err
 // the change.
 func (s *stream) verifyTypes(ctx context.Context, r *tableRelation) error {
 	newRow := s.change.after
-	if r.types.problem(newRow, s.transaction()) == "" {
+	if r.stopChecker.problem(newRow, s.transaction()) == "" {
 		return nil
 	}
 	// An enum may just have a new value, for which PostgreSQL sends no Relation message.
@@ -228,19 +233,20 @@ func (s *stream) verifyTypes(ctx context.Context, r *tableRelation) error {
 		return nil
 	}
 	r.setCheckers(len(newRow))
-	if problem := r.types.problem(newRow, s.transaction()); problem != "" {
+	if problem := r.stopChecker.problem(newRow, s.transaction()); problem != "" {
 		s.stop(t, problem)
 	}
 	return nil
 }
 
-// reportTypeDoubt warns if only the order of commits, which the catalog lacks, could clear the new row.
-// Stopping the table would also hit a migration that adds two enum values and uses one.
+// reportTypeDoubt warns if a type in the new row may have been altered after the change. That
+// depends on the order of commits, which the catalog lacks. Stopping the table would also hit a
+// migration that adds two enum values and uses one.
 func (s *stream) reportTypeDoubt(r *tableRelation) {
 	if s.transaction() > r.lastDoubtful {
 		return
 	}
-	if doubt := r.doubts.problem(s.change.after, s.transaction()); doubt != "" {
+	if doubt := r.doubtChecker.problem(s.change.after, s.transaction()); doubt != "" {
 		s.logDoubt(r.table, doubt)
 		r.lastDoubtful = 0 // one warning is enough
 	}
@@ -291,7 +297,7 @@ func (s *stream) writeDeletion(ctx context.Context, r *tableRelation, before row
 // truncate empties the topics of some tables. The position stays before this change until that is done,
 // so a restart finishes it.
 func (s *stream) truncate(ctx context.Context, m *cursor) error {
-	s.described = nil // it is one of the statement's tables, and no partition
+	s.partitionRelation = nil // it is one of the statement's tables, and no partition
 	n := m.uint32()
 	m.byte() // the options
 	var tables []*table
@@ -308,8 +314,9 @@ func (s *stream) truncate(ctx context.Context, m *cursor) error {
 		return err
 	}
 	// The keys are read back from the topics, so they must be committed.
-	earlier := s.progress.changes - 1
+	earlier := s.progress.changesReceived - 1
 	s.progress.written(earlier)
+	// A commit splits the database transaction only if that has changes before this one.
 	commit := s.split
 	if earlier == 0 {
 		commit = s.commitAndConfirm
@@ -317,11 +324,13 @@ func (s *stream) truncate(ctx context.Context, m *cursor) error {
 	if err := commit(ctx); err != nil {
 		return err
 	}
+	from := s.change.origin // the LSN, the ID and the time of the transaction, for the tombstones
 	for _, t := range tables {
-		if err := s.emptyTopic(ctx, t, s.change.origin, s.split); err != nil {
+		if err := s.emptyTopic(ctx, t, from, s.split); err != nil {
 			return err
 		}
-		if err := s.adoptTruncation(ctx, t, s.change.xid); err != nil {
+		// TRUNCATE replaces the data files, which would otherwise look like an unreplicated change.
+		if err := s.recordNewDataFiles(ctx, t, s.change.xid); err != nil {
 			return err
 		}
 	}

@@ -13,10 +13,10 @@ import (
 	"github.com/moldau/moldau/internal/admin"
 )
 
-// verify looks for changes of the tables' definitions and topics that replication does not show. It
-// stops each table whose topic may no longer match it: its changes are skipped until an operator
-// has it copied again. No Kafka transaction may be open.
-func (s *session) verify(ctx context.Context) error {
+// verifyTablesAndTopics looks for changes of the tables' definitions and topics that replication
+// does not show. It stops each table whose topic may no longer match it: its changes are skipped
+// until an operator has it copied again. No Kafka transaction may be open.
+func (s *session) verifyTablesAndTopics(ctx context.Context) error {
 	for _, t := range s.tablesIn(phaseStreaming) {
 		if err := s.verifyDefinition(ctx, t); err != nil {
 			return err
@@ -84,17 +84,17 @@ func (s *session) awaitMarkers(ctx context.Context, topics []string) (isStable b
 }
 
 // topicProblem says why a topic may lack records that were written to it, or returns "". t.Starts
-// has the log start offsets from when the table was copied, and t.Verified the end offsets at the
-// last check.
+// has the log start offsets from when the table was copied, and t.VerifiedEnds the end offsets at
+// the last check.
 func (t *table) topicProblem(topic *topicInfo) string {
 	if topic.id != t.TopicID {
 		return fmt.Sprintf("its topic %s was deleted, or is a mirror's copy that may lack changes", t.topic)
 	}
-	if len(topic.ends) != len(t.Verified) {
+	if len(topic.ends) != len(t.VerifiedEnds) {
 		return fmt.Sprintf("partitions were added to its topic %s, which must be deleted", t.topic)
 	}
 	for p := range topic.ends {
-		if topic.starts[p] > t.Starts[p] || topic.ends[p] < t.Verified[p] {
+		if topic.starts[p] > t.Starts[p] || topic.ends[p] < t.VerifiedEnds[p] {
 			return fmt.Sprintf("records were deleted from partition %d of its topic %s", p, t.topic)
 		}
 	}
@@ -109,7 +109,7 @@ func (s *session) verifyRecords(ctx context.Context, t *table, topic *topicInfo)
 		if end <= t.output.ends[p] {
 			continue
 		}
-		unverified := admin.OffsetRange{Start: t.Verified[p], End: end}
+		unverified := admin.OffsetRange{Start: t.VerifiedEnds[p], End: end}
 		err := s.kafka.admin.ReadCommittedRecords(ctx, t.topic, int32(p), unverified, func(r admin.Record) bool {
 			if !slices.ContainsFunc(r.Headers, isOwn) {
 				problem = fmt.Sprintf("another producer has written offset %d of partition %d of its topic %s",
@@ -122,8 +122,8 @@ func (s *session) verifyRecords(ctx context.Context, t *table, topic *topicInfo)
 		}
 	}
 	copy(t.output.ends, topic.ends)
-	if !slices.Equal(t.Verified, topic.ends) {
-		t.Verified = topic.ends
+	if !slices.Equal(t.VerifiedEnds, topic.ends) {
+		t.VerifiedEnds = topic.ends
 		t.isDirty = true
 	}
 	return "", nil
@@ -133,11 +133,13 @@ func (s *session) verifyRecords(ctx context.Context, t *table, topic *topicInfo)
 func (s *session) verifyDefinition(ctx context.Context, t *table) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	next, err := readDefinition(ctx, s.db, t.Name, s.slot())
+	next, err := readDefinition(ctx, s.db, t.Name, s.publicationName())
 	if err != nil {
 		return err
 	}
 	if next != nil {
+		// The same query has read the database's 64-bit transaction counter, with which the stream
+		// widens its 32-bit IDs.
 		s.nextTransaction = next.NextTransaction
 	}
 	problem := t.Definition.incompatibility(next)
@@ -150,11 +152,13 @@ func (s *session) verifyDefinition(ctx context.Context, t *table) error {
 		s.stop(t, problem)
 		return nil
 	}
-	next.inheritAges(t.Definition)
+	// The transactions that altered known enum values and composite types are not taken from the
+	// catalog again, because its 32-bit IDs wrap around.
+	next.inheritTypeChanges(t.Definition)
 	if t.Definition.isSame(next) {
 		return nil
 	}
-	s.logWarnings(next.objectNameWarnings(t.Name, t.Definition))
+	s.logWarnings(next.regTypeWarnings(t.Name, t.Definition))
 	t.Definition = next
 	t.KeyForm = next.keyForm(t.Encoding) // a modifier can change without changing the existing keys
 	t.isDirty = true
