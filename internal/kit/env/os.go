@@ -67,6 +67,7 @@ func (OS) SyncDir(dir string) error { return syncDir(dir) }
 
 func (OS) Space(dir string) (total, free int64, err error) { return space(dir) }
 
+// OpenVolume opens the mounted file system that holds dir, so that one call can sync all its files.
 func (OS) OpenVolume(dir string) (Volume, error) { return openVolume(dir) }
 
 func (OS) Lock(name string) (io.Closer, error) {

@@ -83,6 +83,7 @@ func (w watchedFS) OpenVolume(dir string) (Volume, error) {
 	return watchedVolume{v, w.watcher}, nil
 }
 
+// watchedVolume is a mounted file system, whose Sync covers all its files.
 type watchedVolume struct {
 	Volume
 	watcher

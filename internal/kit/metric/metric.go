@@ -79,7 +79,7 @@ func (h *Histogram) Buckets() map[int64]int64 {
 }
 
 // Quantile returns an upper bound on the q-quantile (0 to 1), or 0 if h is empty.
-func (h *Histogram) Quantile(q float64) time.Duration { return h.snapshot(0 /* count */).quantile(q) }
+func (h *Histogram) Quantile(q float64) time.Duration { return h.snapshot().quantile(q) }
 
 // Writer writes metrics in the Prometheus text format. Samples with the same name must be written
 // consecutively.
@@ -168,6 +168,9 @@ func (w *Writer) Histogram(name, help string, h *Histogram, labels ...string) {
 		w.writeSample(name, "histogram", help, name+"_bucket", strconv.FormatUint(count, 10),
 			append(labels[:len(labels):len(labels)], "le", le))
 	}
+	// A power of two is the lowest value of its bucket in h. The last microsecond up to le
+	// therefore counts towards the next bound, which is a smaller error than including that whole
+	// bucket.
 	for exp := firstExp; exp <= lastExp; exp++ {
 		bucket(bucketOf(1<<exp), strconv.FormatFloat(float64(int(1)<<exp)/1e6, 'g', -1, 64))
 	}

@@ -21,10 +21,9 @@ type window struct {
 	newerAt      time.Time // when newer was taken
 }
 
-// snapshot returns the current counts. If count exceeds the number of observed durations, the
-// others are taken to be 0.
-func (h *Histogram) snapshot(count int64) *snapshot {
-	s := &snapshot{zeros: max(count-h.Count(), 0)}
+// snapshot returns the current counts.
+func (h *Histogram) snapshot() *snapshot {
+	s := new(snapshot)
 	for i := range h.buckets {
 		s.buckets[i] = h.buckets[i].Load()
 	}
@@ -32,12 +31,15 @@ func (h *Histogram) snapshot(count int64) *snapshot {
 }
 
 // recent returns the counts since the window's older snapshot. If the newer snapshot is at least
-// windowStep old, it first becomes the older one. count is as in the method snapshot.
+// windowStep old, it first becomes the older one. If count exceeds the number of observed
+// durations, the others are taken to be 0.
 func (h *Histogram) recent(count int64, now time.Time) *snapshot {
 	// Load the window first. Otherwise a concurrent scrape could store snapshots that are newer
 	// than current, and the subtraction below would underflow.
 	w := h.window.Load()
-	current := h.snapshot(count)
+	zeros := max(count-h.Count(), 0)
+	current := h.snapshot()
+	current.zeros = zeros
 	switch {
 	case w == nil:
 		w = &window{older: new(snapshot), newer: current, newerAt: now}

@@ -84,8 +84,9 @@ func (f *FS) Opened() int {
 	return f.opened
 }
 
-// SetHook makes hook run before each call, and nil removes it. If it returns an error, the call fails
-// with that error and has no effect, except as specified by ShortWrite. Calls may be in progress.
+// SetHook makes hook run before each call of a kind that Op lists, and nil removes it. If it
+// returns an error, the call fails with that error and has no effect, except as specified by
+// ShortWrite. Calls may be in progress.
 func (f *FS) SetHook(hook func(Op) error) {
 	if hook == nil {
 		f.hook.Store(nil)
