@@ -191,6 +191,7 @@ func ResolveBrokerLayers(l Layers) (Broker, error) {
 	r.readQuotaWindows(&b)
 	r.readClientMetricsLimits(&b)
 	r.readBackgroundTasks(&b)
+	r.readMonitoring(&b)
 	r.readCleaner(&b)
 	r.readRemoteStorage(&b)
 	r.readAuthorization(&b)
@@ -404,6 +405,9 @@ func (r *reader) readBackgroundTasks(b *Broker) {
 	b.HWCheckpointInterval = r.ms("replica.high.watermark.checkpoint.interval.ms")
 	b.RecoveryThreadsPerDir = r.threads("num.recovery.threads.per.data.dir")
 	b.ProducerIDExpiration = r.ms("producer.id.expiration.ms")
+}
+
+func (r *reader) readMonitoring(b *Broker) {
 	b.HTTPListener = r.get("moldau.http.listener")
 	b.ReadyDNS = r.readyDNS()
 	b.LogFormat = strings.ToLower(r.get("moldau.log.format"))

@@ -38,7 +38,7 @@ func (l *loader) applyImageSecrets(src Sources) {
 		}
 		s := Setting{Key: secret.key, From: FromKafkaEnvironment, Variable: secret.variable}
 		if reason := secret.whyIgnored(src.Environ); reason != "" {
-			l.report(s, false /* fatal */, "the variable has no effect, as in Kafka's image, because %s", reason)
+			l.warnAboutSetting(s, "the variable has no effect, as in Kafka's image, because %s", reason)
 			continue
 		}
 		path := filepath.Join(imageSecretsDir, name)
@@ -49,7 +49,7 @@ func (l *loader) applyImageSecrets(src Sources) {
 			read := func() (string, error) { return readPasswordFile(src.Files, path) }
 			password, err := read()
 			if err != nil {
-				l.report(s, true /* fatal */, "%w", err)
+				l.rejectSetting(s, "%w", err)
 				continue
 			}
 			s.Value = password

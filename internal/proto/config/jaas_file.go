@@ -141,7 +141,7 @@ func (l *loader) applyJAASFile(files Files) {
 			}
 			module, err := entry.moduleFor(mechanism)
 			if err != nil {
-				l.report(s, true /* fatal */, "%w", err)
+				l.rejectSetting(s, "%w", err)
 				break
 			}
 			s.Value = module.line()
@@ -161,10 +161,10 @@ func (r *reader) mechanismsWithoutLine(b *Broker, listener string) []string {
 		// A node that is only a broker does not serve this listener, and only logs in to it.
 		mechanisms = []string{r.nodeMechanism(listener, controllerMechanismKey)}
 	}
-	// Unsupported mechanisms are dropped too. hasKafkaLine looks for a sasl.jaas.config with the
-	// prefix of both the listener and the mechanism.
+	// Unsupported mechanisms are dropped too. hasKafkaStyleJAAS looks for a sasl.jaas.config with
+	// the prefix of both the listener and the mechanism.
 	return slices.DeleteFunc(mechanisms, func(mechanism string) bool {
-		return checkMechanism(mechanism) != nil || r.hasKafkaLine(listener, mechanism)
+		return checkMechanism(mechanism) != nil || r.hasKafkaStyleJAAS(listener, mechanism)
 	})
 }
 

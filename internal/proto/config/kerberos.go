@@ -82,7 +82,7 @@ func (l *loader) applyKerberosConfig(environ []string) {
 			// place.
 			s.Key = KerberosConfigKey
 			s.Value = path
-			s.Template = ""
+			s.Template = "" // the JAAS value before its placeholders were resolved
 			l.byKey[s.Key] = s
 			return
 		}

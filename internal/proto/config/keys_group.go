@@ -26,7 +26,7 @@ var groupKeys = []keyDef{
 		"Longest wait before this share group delivers a record again, in milliseconds; at least the first wait."},
 	{"moldau.share.backoff.ms", TypeInt, "0", atLeast(0), clusterWide, implemented,
 		"Wait after the first failed delivery of a record in this share group, in milliseconds; 0 disables backoff."},
-	{"moldau.share.backoff.multiplier", TypeDouble, "2.0", fraction(1, 100), clusterWide, implemented,
+	{"moldau.share.backoff.multiplier", TypeDouble, "2.0", floatBetween(1, 100), clusterWide, implemented,
 		"Factor by which each further failed delivery lengthens the backoff of this share group."},
 	{"moldau.share.delay.ms", TypeInt, "0", atLeast(0), clusterWide, implemented,
 		"Time from the arrival of a record until this share group first delivers it, in milliseconds."},

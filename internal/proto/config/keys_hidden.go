@@ -56,7 +56,7 @@ var hiddenKeys = []keyDef{
 		"Maximum retry backoff for a failed remote storage task, in milliseconds."},
 	{"remote.log.manager.task.retry.backoff.ms", TypeLong, "500", atLeast(1), static, implemented,
 		"Initial retry backoff for a failed remote storage task, in milliseconds."},
-	{"remote.log.manager.task.retry.jitter", TypeDouble, "0.2", fraction(0, 0.5), static, implemented,
+	{"remote.log.manager.task.retry.jitter", TypeDouble, "0.2", floatBetween(0, 0.5), static, implemented,
 		"Jitter applied to the retry backoff of remote storage tasks, as a fraction."},
 	{"replica.alter.log.dirs.io.max.bytes.per.second", TypeLong, "9223372036854775807", atLeast(0),
 		clusterWide, implemented,

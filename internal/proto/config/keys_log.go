@@ -40,7 +40,7 @@ var logKeys = []keyDef{
 			"negative value means no limit."},
 	{"log.cleaner.max.compaction.lag.ms", TypeLong, "9223372036854775807", atLeast(1), clusterWide, implemented,
 		"Maximum time that a record of a compacted topic may stay uncompacted, in milliseconds."},
-	{"log.cleaner.min.cleanable.ratio", TypeDouble, "0.5", fraction(0, 1), clusterWide, implemented,
+	{"log.cleaner.min.cleanable.ratio", TypeDouble, "0.5", floatBetween(0, 1), clusterWide, implemented,
 		"Minimum ratio of uncompacted bytes to total bytes before a log is compacted."},
 	{"log.cleaner.min.compaction.lag.ms", TypeLong, "0", atLeast(0), clusterWide, implemented,
 		"Minimum time that a record of a compacted topic stays uncompacted, in milliseconds."},

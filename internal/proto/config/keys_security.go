@@ -67,6 +67,7 @@ var securityKeys = []keyDef{
 		"Maximum backoff between login attempts with an external authentication provider, in milliseconds."},
 	{"sasl.login.retry.backoff.ms", TypeLong, "100", anyValue, static, noEffect,
 		"Initial backoff between login attempts with an external authentication provider, in milliseconds."},
+	// The next two keys report Kafka's default, but use it only if no mechanism is enabled.
 	{"sasl.mechanism.controller.protocol", TypeString, "GSSAPI", anyValue, static, implemented,
 		"SASL mechanism for connections to controllers; if it is not set, the first enabled one is used."},
 	{"sasl.mechanism.inter.broker.protocol", TypeString, "GSSAPI", anyValue, perBroker, implemented,

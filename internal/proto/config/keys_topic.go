@@ -1,6 +1,7 @@
 package config
 
-// topicKeys are the per-topic keys. An unset key takes the value of its broker synonym (C-32).
+// topicKeys are the per-topic keys. An unset key takes the value of its broker synonym (C-32). For
+// a topic's key, clusterWide means only that it can be changed without a restart.
 var topicKeys = []keyDef{
 	// Name, type, default, valid values, how it can be changed, whether it has an effect, and description.
 	{"cleanup.policy", TypeList, "delete", oneOf("compact", "delete"), clusterWide, implemented,
@@ -59,7 +60,7 @@ var topicKeys = []keyDef{
 		"Maximum time that a record's timestamp may be behind the broker's clock, in milliseconds."},
 	{"message.timestamp.type", TypeString, "CreateTime", oneOf("CreateTime", "LogAppendTime"), clusterWide, implemented,
 		"Whether records carry the producer's timestamp or the broker's append time."},
-	{"min.cleanable.dirty.ratio", TypeDouble, "0.5", fraction(0, 1), clusterWide, implemented,
+	{"min.cleanable.dirty.ratio", TypeDouble, "0.5", floatBetween(0, 1), clusterWide, implemented,
 		"Minimum ratio of uncompacted bytes to total bytes before a log is compacted."},
 	{"min.compaction.lag.ms", TypeLong, "0", atLeast(0), clusterWide, implemented,
 		"Minimum time that a record stays uncompacted, in milliseconds."},

@@ -17,8 +17,9 @@ const (
 	connectionRateKey = "max.connection.creation.rate"
 )
 
-// LookupBroker finds the broker key for a name that may have a listener prefix, or contain the name of
-// a mirror.
+// LookupBroker finds the broker key for a name that may have a listener prefix. Each mirror, which
+// copies topics from another cluster, has a key moldau.mirror.NAME.config. All those share one
+// entry in the table of keys.
 func LookupBroker(name string) (k *Key, prefixed, ok bool) {
 	if _, isMirrorKey := mirrorOfKey(name); isMirrorKey {
 		name = mirrorConfigKey

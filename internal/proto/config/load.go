@@ -49,7 +49,7 @@ func Load(src Sources) (*Settings, error) {
 	l.deriveListeners()      // from KAFKA_ADVERTISED_LISTENERS, if listeners is not set
 	l.applyJAASFile(src.Files)
 	l.applyKerberosConfig(src.Environ)
-	l.checkUnusedSecurity()
+	l.checkUnusedSettings()
 	l.warnAboutSASL()
 	l.warnAboutDefaultLogDir()
 	l.warnAboutReplicationFactors()
@@ -74,7 +74,7 @@ func LoadClientProperties(src Sources) (map[string]string, error) {
 	for _, s := range l.All() {
 		value, err := providers.resolve(s.Value)
 		if err != nil {
-			l.report(s, true /* fatal */, unresolvedMessage, s.Key)
+			l.rejectSetting(s, unresolvedMessage, s.Key)
 		}
 		properties[s.Key] = trim(value)
 	}
@@ -92,7 +92,7 @@ type loader struct {
 
 func newLoader(src Sources) *loader {
 	resolver := &Resolver{
-		public:  providers{},
+		public:  providers{}, // gets the config providers that are declared free of secrets
 		files:   src.Files,
 		environ: src.Environ,
 		static:  map[string]func() (string, error){},
@@ -109,12 +109,19 @@ func (l *loader) warn(format string, args ...any) {
 
 // report records a problem with s as an error if it is fatal, and as a warning otherwise.
 func (l *loader) report(s Setting, fatal bool, format string, args ...any) {
-	err := fmt.Errorf("%s: %w", s.Where(), fmt.Errorf(format, args...))
 	if fatal {
-		l.errs = append(l.errs, err)
+		l.rejectSetting(s, format, args...)
 	} else {
-		l.warn("%v", err)
+		l.warnAboutSetting(s, format, args...)
 	}
+}
+
+func (l *loader) rejectSetting(s Setting, format string, args ...any) {
+	l.errs = append(l.errs, fmt.Errorf("%s: %w", s.Where(), fmt.Errorf(format, args...)))
+}
+
+func (l *loader) warnAboutSetting(s Setting, format string, args ...any) {
+	l.warn("%s: %v", s.Where(), fmt.Errorf(format, args...))
 }
 
 func (l *loader) flagSettings(flags []string) []Setting {
@@ -123,7 +130,7 @@ func (l *loader) flagSettings(flags []string) []Setting {
 		key, value, ok := strings.Cut(flag, "=")
 		s := Setting{Key: strings.TrimSpace(key), Value: value, From: FromFlag}
 		if !ok || s.Key == "" {
-			l.report(s, true /* fatal */, "%q is not of the form key=value", abbreviate(redact.URL(flag)))
+			l.rejectSetting(s, "%q is not of the form key=value", abbreviate(redact.URL(flag)))
 			continue
 		}
 		settings = append(settings, s)
@@ -139,7 +146,7 @@ func (l *loader) add(s Setting) {
 		return
 	}
 	if prefixed && k.Name == authorizerKey && strings.TrimSpace(s.Value) == StandardAuthorizer {
-		l.report(s, true, /* fatal */
+		l.rejectSetting(s,
 			"%s would leave the node without ACLs, which cannot be limited to a listener; set %s",
 			s.Key, authorizerKey)
 		return
@@ -150,7 +157,7 @@ func (l *loader) add(s Setting) {
 	hasEffect := k.Effect && (!prefixed || hasListenerEffect(s.Key))
 	ignored := !isProtection && !hasEffect
 	if ignored {
-		l.report(s, false /* fatal */, "%s has no effect here", s.Key)
+		l.warnAboutSetting(s, "%s has no effect here", s.Key)
 	}
 	if !ignored {
 		l.reportLiteralText(s, k)
@@ -164,9 +171,9 @@ func (l *loader) add(s Setting) {
 			case strings.HasPrefix(k.Name, "ssl.") || strings.HasPrefix(k.Name, "sasl."):
 				l.unresolved = append(l.unresolved, s)
 			case k.Sensitive():
-				l.report(s, true /* fatal */, unresolvedMessage, s.Key)
+				l.rejectSetting(s, unresolvedMessage, s.Key)
 			default:
-				l.report(s, true /* fatal */, "%s: %w", s.Key, err)
+				l.rejectSetting(s, "%s: %w", s.Key, err)
 			}
 			return
 		}
@@ -184,10 +191,10 @@ func (l *loader) add(s Setting) {
 	case err == nil:
 		l.byKey[s.Key] = s
 	case s.Template != "": // err quotes the resolved value, which may be a secret
-		l.report(s, true, /* fatal */
+		l.rejectSetting(s,
 			"%s=%s resolves to an invalid value; see `moldau config docs %s`", s.Key, s.Shown(), k.Name)
 	default:
-		l.report(s, true /* fatal */, "%w", err)
+		l.rejectSetting(s, "%w", err)
 	}
 }
 
@@ -197,7 +204,7 @@ var directoryKeys = []string{"log.dirs", "log.dir", "metadata.log.dir"}
 // reportLiteralText warns about the parts of a value that may not mean what their author thinks.
 func (l *loader) reportLiteralText(s Setting, k *Key) {
 	if s.isUTF8 {
-		l.report(s, false, /* fatal */
+		l.warnAboutSetting(s,
 			`%s has characters outside ASCII, which are read as UTF-8 here and as ISO 8859-1 by Kafka; `+
 				`write them as \uXXXX`, s.Key)
 	}
@@ -228,9 +235,10 @@ var errUnresolved = errors.New("its placeholder no longer resolves; check the fi
 const unresolvedMessage = "%s has a ${...} placeholder that cannot be resolved; " +
 	"check config.providers and the file or variable that it names"
 
-// checkUnusedSecurity warns about security settings that nothing uses. The placeholders of unused TLS
-// and SASL settings need not resolve, so that one file can serve secured and open environments.
-func (l *loader) checkUnusedSecurity() {
+// checkUnusedSettings reports the settings that nothing would use, most of which are about
+// security. The placeholders of unused TLS and SASL settings need not resolve, so that one file can
+// serve secured and open environments.
+func (l *loader) checkUnusedSettings() {
 	b, err := ResolveBroker(l.Static())
 	// If the config is invalid, both count as used, so that no false warning adds to the error.
 	usesTLS := err != nil || b.HTTPSecurity.UsesTLS()
@@ -248,22 +256,22 @@ func (l *loader) checkUnusedSecurity() {
 		switch {
 		case !k.Effect: // add has warned
 		case s.Key == MappedListenersKey: // the addresses at which a port mapping exposes the listeners
-			l.report(s, true /* fatal */, "%s can be set only at run time; set advertised.listeners instead", s.Key)
+			l.rejectSetting(s, "%s can be set only at run time; set advertised.listeners instead", s.Key)
 		case s.Key == "super.users" && err == nil && !b.Authorization.Enabled:
-			l.report(s, false, /* fatal */
+			l.warnAboutSetting(s,
 				"super.users has no effect here, because %s is not set: every client may do everything",
 				authorizerKey)
 		case strings.HasPrefix(k.Name, "ssl.") && !usesTLS:
-			l.report(s, false /* fatal */, "%s has no effect here, because no listener uses TLS", s.Key)
+			l.warnAboutSetting(s, "%s has no effect here, because no listener uses TLS", s.Key)
 		case strings.HasPrefix(k.Name, "sasl.") && !usesSASL:
-			l.report(s, false /* fatal */, "%s has no effect here, because no listener uses SASL", s.Key)
+			l.warnAboutSetting(s, "%s has no effect here, because no listener uses SASL", s.Key)
 		case slices.Contains(l.unresolved, s):
-			l.report(s, true /* fatal */, unresolvedMessage, s.Key)
+			l.rejectSetting(s, unresolvedMessage, s.Key)
 		case checksPrefix && !b.hasListenerOfKey(s.Key):
-			l.report(s, false, /* fatal */
+			l.warnAboutSetting(s,
 				"%s has no effect here, because this node has no such listener; its name must be in lower case", s.Key)
 		case checksPrefix && b.hasUnknownMechanism(s.Key):
-			l.report(s, false, /* fatal */
+			l.warnAboutSetting(s,
 				"%s has no effect here, because its prefix names no SASL mechanism in lower case", s.Key)
 		}
 	}
@@ -295,15 +303,15 @@ func (l *loader) reportUnknown(s Setting) {
 	// CheckProtection fails for a key that asks for a restriction which would not be enforced.
 	switch err := CheckProtection(s.Key, s.Value); {
 	case err != nil:
-		l.report(s, true /* fatal */, "%w", err)
+		l.rejectSetting(s, "%w", err)
 	case isRemoved:
 		l.report(s, isFlag, "%s no longer exists in Kafka 4 and has no effect", s.Key)
 	case isPlugin && !isFlag:
-		l.report(s, false /* fatal */, "%s belongs to a Java plug-in and has no effect", s.Key)
+		l.warnAboutSetting(s, "%s belongs to a Java plug-in and has no effect", s.Key)
 	case isFlag:
-		l.report(s, true /* fatal */, "%s", describeUnknown(s.Key))
+		l.rejectSetting(s, "%s", describeUnknown(s.Key))
 	case isMisspelledProtection(s):
-		l.report(s, true /* fatal */, "ignoring this setting could leave the node open: %s", describeUnknown(s.Key))
+		l.rejectSetting(s, "ignoring this setting could leave the node open: %s", describeUnknown(s.Key))
 	case isStrayLine(s):
 		l.unknown = append(l.unknown, s.Where()+": "+strayLineMessage)
 	default:
@@ -376,7 +384,7 @@ func (l *loader) warnAboutReplicationFactors() {
 			"share groups do not work unless __share_group_state already exists"},
 	} {
 		if s, ok := l.byKey[f.key]; ok && strings.TrimSpace(s.Value) != "1" {
-			l.report(s, false, /* fatal */
+			l.warnAboutSetting(s,
 				"%s=%s needs as many brokers, and there is one: %s; set it to 1 or add brokers",
 				s.Key, s.Shown(), f.consequence)
 		}

@@ -10,8 +10,8 @@ import (
 
 // A protection is a restriction that Kafka enforces and this broker does not.
 type protection struct {
-	disabledValues []string // values, besides the empty one, that leave the protection off
-	consequence    string   // what would happen if the setting were ignored
+	supportedValues []string // values, besides the empty one, that ask for nothing that this broker lacks
+	consequence     string   // what would happen if the setting were ignored
 }
 
 // missingProtections are the keys that request a protection that this broker does not provide.
@@ -54,7 +54,7 @@ func CheckProtection(name, value string) error {
 			"set a positive limit or remove the key", name)
 	}
 	p, ok := missingProtections[base]
-	if !ok || value == "" || slices.Contains(p.disabledValues, value) {
+	if !ok || value == "" || slices.Contains(p.supportedValues, value) {
 		return nil
 	}
 	return fmt.Errorf("%s requests a protection that is not supported yet: %s; remove the key to run without it",

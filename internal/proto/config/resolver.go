@@ -115,6 +115,8 @@ func (r *Resolver) resolveDynamic(value string) (string, error) {
 		switch {
 		case declared && hasText:
 			return "", errors.New("a dynamic value cannot combine a placeholder with other text")
+		// As in Kafka, a ${...} that names no provider is literal text, as it may be within a
+		// password. If it is the whole value, it was almost certainly meant as a placeholder.
 		case !declared && !hasText:
 			return "", fmt.Errorf("config.providers in the broker's static config does not list %q",
 				abbreviate(reference[1]))

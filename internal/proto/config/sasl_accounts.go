@@ -35,10 +35,11 @@ func (s SASL) StaticUsers() []StaticUser {
 	return users
 }
 
-// hasKafkaLine reports whether sasl.jaas.config is set with the prefix of a listener and a mechanism,
-// or through a JAAS file. Kafka starts with nothing else, so such a line has exactly Kafka's meaning.
-// Moldau's own conveniences apply only without one (ADR 0048).
-func (r *reader) hasKafkaLine(listener, mechanism string) bool {
+// hasKafkaStyleJAAS reports whether sasl.jaas.config is set with the prefix of a listener and a
+// mechanism, or through a JAAS file. Kafka accepts a listener's JAAS line only in these ways, so
+// such a line admits exactly the users that it admits on Kafka. Any other line can admit more:
+// SCRAM accepts its user_NAME options, and PLAIN without any accepts the SCRAM users (ADR 0048).
+func (r *reader) hasKafkaStyleJAAS(listener, mechanism string) bool {
 	return r.isSet(mechanismPrefix(listener, mechanism) + jaasKey)
 }
 
@@ -47,22 +48,22 @@ var errAdmitsNobody = errors.New("nobody can log in")
 
 // readAccounts decides which users a mechanism admits, from the JAAS line that applies to it. It
 // fills s.Users with the static users, and sets s.StoredUsers if the stored ones may log in.
-// isKafkaLine is the result of hasKafkaLine.
-func (s *SASLMechanism) readAccounts(jaas JAAS, isKafkaLine bool) (warning string, err error) {
+// isKafkaStyle is the result of hasKafkaStyleJAAS.
+func (s *SASLMechanism) readAccounts(jaas JAAS, isKafkaStyle bool) (warning string, err error) {
 	var listed map[string]string
 	switch {
 	case jaas.Module == moduleOf(s.Name):
 		listed = optionsWithPrefix(jaas, "user_")
-	case isKafkaLine:
+	case isKafkaStyle:
 		return "", fmt.Errorf("%w, because its JAAS configuration lacks %s", errAdmitsNobody, moduleOf(s.Name))
 	}
 	switch {
 	case s.Name == OAuthBearer:
 		return "", nil
-	case s.Name != Plain && isKafkaLine && len(listed) > 0:
+	case s.Name != Plain && isKafkaStyle && len(listed) > 0:
 		s.StoredUsers = true
 		return "the user_NAME options are ignored, as in Kafka; create the users with `moldau user create`", nil
-	case s.Name == Plain && isKafkaLine && len(listed) == 0:
+	case s.Name == Plain && isKafkaStyle && len(listed) == 0:
 		return "", fmt.Errorf("%w, because its JAAS configuration has no user_NAME option; "+
 			"add one, or remove that configuration to admit the SCRAM users", errAdmitsNobody)
 	}
@@ -76,14 +77,15 @@ func (s *SASLMechanism) readAccounts(jaas JAAS, isKafkaLine bool) (warning strin
 	return "", nil
 }
 
-// admitNodeLogin makes a mechanism accept from other nodes the login that this node uses with it, so
-// that nodes with the same line reach each other before any metadata exists. For SCRAM that takes the
-// place of Kafka's format step. A PLAIN list can name the user, so Kafka's line is not extended.
-func (s *SASLMechanism) admitNodeLogin(login SASLLogin, isKafkaLine bool) error {
+// admitNodeLogin makes a mechanism accept from other nodes the login that this node uses with it,
+// so that nodes with the same line reach each other before any metadata exists. For SCRAM that
+// takes the place of Kafka's format step. A PLAIN list can name the user, so a Kafka-style line is
+// not extended.
+func (s *SASLMechanism) admitNodeLogin(login SASLLogin, isKafkaStyle bool) error {
 	_, isListed := s.Users[login.Username]
 	switch {
 	case login.Username == "" || isListed:
-	case s.Name == Plain && isKafkaLine:
+	case s.Name == Plain && isKafkaStyle:
 		return fmt.Errorf("the PLAIN users do not include the node's own; add the option user_%.100s", login.Username)
 	default:
 		s.Users[login.Username] = login.Password

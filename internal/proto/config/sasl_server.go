@@ -174,9 +174,10 @@ func (r *reader) saslMechanism(listener, name string) (m SASLMechanism, warning 
 		m.Kerberos, err = r.kerberos(jaas)
 		return m, "", err
 	}
-	// A Kafka line is a sasl.jaas.config with the prefix of both the listener and the mechanism. It
-	// admits exactly the users that it admits on Kafka.
-	warning, err = m.readAccounts(jaas, r.hasKafkaLine(listener, name))
+	// A sasl.jaas.config with the prefix of both the listener and the mechanism admits exactly the
+	// users that it admits on Kafka. With any other, SCRAM also admits the user_NAME options, and
+	// PLAIN admits the node's own login and, if it has no such option, the SCRAM users.
+	warning, err = m.readAccounts(jaas, r.hasKafkaStyleJAAS(listener, name))
 	if err == nil && name == OAuthBearer {
 		m.OAuth, err = r.oauth()
 	}
@@ -249,7 +250,7 @@ func (r *reader) readNodeLogin(s *SASL, b *Broker, listener, mechanismKey string
 	}
 	if err == nil && bound {
 		// The other nodes have the same login, so this node must accept it from them.
-		err = own[at].admitNodeLogin(login, r.hasKafkaLine(listener, mechanism))
+		err = own[at].admitNodeLogin(login, r.hasKafkaStyleJAAS(listener, mechanism))
 	}
 	if err != nil && !alone {
 		r.fail("listener %s: cannot log in to other nodes: %w", listener, err)

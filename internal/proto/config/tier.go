@@ -50,7 +50,7 @@ type RemoteStorage struct {
 func (s RemoteStorage) Enabled() bool { return s.URL != "" }
 
 // Tier holds a topic's settings for tiered storage. The values that refer to another key are
-// resolved, so a negative number always means that there is no limit.
+// resolved, so a negative number always means that the limit does not apply.
 type Tier struct {
 	Enabled         bool
 	CopyDisabled    bool // the remote log is read-only
@@ -58,8 +58,9 @@ type Tier struct {
 
 	LocalRetentionMs    int64
 	LocalRetentionBytes int64
-	// A sealed segment is uploaded once its newest record is CopyLagMs old, or CopyLagBytes of newer
-	// data follow it (KIP-1241). If both are negative, it is uploaded at once.
+	// A sealed segment is uploaded once its newest record is CopyLagMs old, or CopyLagBytes of
+	// newer data follow it (KIP-1241). If neither applies, there is nothing to wait for, and it is
+	// uploaded at once.
 	CopyLagMs    int64
 	CopyLagBytes int64
 }
@@ -136,7 +137,7 @@ func (l *loader) warnAboutRemoteStorage() {
 	s := l.byKey[systemEnableKey]
 	if strings.EqualFold(strings.TrimSpace(s.Value), "true") &&
 		strings.TrimSpace(l.byKey[RemoteStorageURLKey].Value) == "" {
-		l.report(s, false, /* fatal */
+		l.warnAboutSetting(s,
 			"%s has no effect without %s: tiered storage is built in and loads no Java plug-in",
 			s.Key, RemoteStorageURLKey)
 	}

@@ -141,7 +141,7 @@ func unlimitedOr(lo int64) validator {
 	}}
 }
 
-func fraction(lo, hi float64) validator {
+func floatBetween(lo, hi float64) validator {
 	text := fmt.Sprintf("%g to %g", lo, hi)
 	return validator{text, func(_ Type, value string) error {
 		if f, err := strconv.ParseFloat(value, 64); err != nil || f < lo || f > hi {

@@ -148,7 +148,8 @@ const (
 	ControllerIDNotRegistered              Code = 136
 )
 
-// codeNames holds the Kafka name of each code and whether it is retriable.
+// codeNames holds the Kafka name of each code and whether it is retriable. The latter follows
+// franz-go's package kerr, which differs from the Java client for a few codes.
 var codeNames = map[Code]struct {
 	name      string
 	retriable bool

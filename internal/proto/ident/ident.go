@@ -143,8 +143,10 @@ const (
 // MirrorStateTopic holds the state of the mirrors' tasks, which write it as clients of their own cluster.
 const MirrorStateTopic = "__moldau_mirrors"
 
-// MayUseDiskReserve reports whether a topic is still written when its disk is full. The failover of a mirror
-// needs its state topic, and is the only way to free the space of mirrored topics without their source.
+// MayUseDiskReserve reports whether a topic is still written when its disk is full. A mirror copies
+// topics from another cluster, and retention does not apply to them. If that cluster is gone, their
+// space can be freed only after a failover has made them ordinary topics, which needs
+// MirrorStateTopic.
 func MayUseDiskReserve(topic string) bool { return IsInternalTopic(topic) || topic == MirrorStateTopic }
 
 // IsInternalTopic reports whether name is one of the topics that only coordinators write.

@@ -14,17 +14,20 @@ import (
 	"strings"
 )
 
-// CheckpointPrefix starts the names of the entries that tie the offset to the application's state.
-// Together they are the checkpoint. They come last and are not counted, so that Kafka Streams drops
-// them instead of committing them again with later offsets.
+// CheckpointPrefix starts the names of the entries that tie the offset to the application's state,
+// for example with the end offsets of its changelogs. Together they are the checkpoint. They come
+// last and are not counted, so that Kafka Streams drops them instead of committing them again with
+// later offsets.
 const CheckpointPrefix = "="
 
 // OffsetEntry names the entry of a checkpoint that holds the offset itself, for tools that copy the metadata.
 const OffsetEntry = CheckpointPrefix + "o"
 
-// MarkerEntry names an entry which shows that the entries about the offset's own partition were
-// written for this offset. Kafka Streams and earlier versions of the library drop it because of its
-// prefix, while they merge the other entries of all inputs of a task. It is no part of a checkpoint.
+// MarkerEntry names an entry which shows that the other entries were written for this offset. Most
+// describe the whole task, but some only the offset's own partition. Kafka Streams and earlier
+// versions of the library copy the entries to all inputs of a task, where those would describe the
+// wrong partition. The marker is no part of a checkpoint. It has the prefix only so that they drop
+// it.
 const MarkerEntry = CheckpointPrefix + "p"
 
 const (
@@ -85,8 +88,9 @@ func BeforeAccept(name string) (original string, isAccepted bool) {
 
 // Accept returns valid metadata in which the entries of the checkpoint have other names. An
 // operator commits it to declare that a stopped application's state is right for its offsets. An
-// application takes whatever state it finds to be right for such an offset. It uses those entries
-// only to recognize local rows that a changelog has lost.
+// application takes whatever state it finds to be right for such an offset. The entries are kept
+// because they say how far each changelog reached, so that the application still recognizes local
+// rows that a changelog has lost.
 func Accept(metadata string) string {
 	b := Decode(metadata)
 	if b == nil {

@@ -11,10 +11,11 @@ import (
 // and names that differ only in their last digits. The packed form has:
 //  1. The version and the partition time, which Kafka Streams can still read.
 //  2. packedMarker.
-//  3. The number of counted entries and that of all entries, as unsigned varints.
+//  3. The count of the plain form, which covers only the entries that Kafka Streams is to read, and
+//     the number of all entries, as unsigned varints.
 //  4. For each entry, the length of the prefix that its name shares with the previous one as an unsigned
 //     varint, the rest of the name as tokens, and the 8-byte value.
-//  5. The other data.
+//  5. The data that follows the entries in the plain form, unchanged.
 //
 // The size does not depend on the values, so a task knows in advance whether its entries fit.
 
@@ -33,10 +34,12 @@ const (
 	maxHexBytes = 0x7f
 )
 
-// PackedBytes returns an upper bound for the size of packed metadata whose entries have the given names in
-// that order, without the other data. The bound also holds after Accept.
+// PackedBytes returns an upper bound for the size of packed metadata whose entries have the given
+// names in that order, without the data after them.
 func PackedBytes(names []string) int {
-	const acceptBytes = 8 // the names share what Accept adds to them
+	// Accept inserts one byte after the CheckpointPrefix of names. Those names are adjacent, so
+	// nearly all of them have that byte in the prefix that they share with the previous one.
+	const acceptBytes = 8
 	size := headerBytes + len(packedMarker) + 2*binary.MaxVarintLen16 + acceptBytes
 	var previous string
 	var packed []byte
@@ -48,7 +51,7 @@ func PackedBytes(names []string) int {
 	return size
 }
 
-// pack converts metadata of version 2 that has a count.
+// pack converts the plain form of version 2: the header, a count, the entries and any further data.
 func pack(plain []byte) []byte {
 	var entries []byte
 	var previous string

@@ -75,6 +75,8 @@ func (t Translation) Apply(metadata string) string {
 }
 
 func (t Translation) translate(name string, value uint64) uint64 {
+	// `moldau streams accept` renames the entries of a checkpoint. They are translated all the
+	// same.
 	name, _ = BeforeAccept(name)
 	if hash, ok := t.inputs[int64(value)]; ok && name == InputTopicEntry {
 		return uint64(hash)

@@ -155,7 +155,7 @@ func (c *Codecs) Decompress(dst []byte, codec Codec, src []byte, limit int64) ([
 	defer c.releaseDecompressor(d)
 	start := len(dst)
 	// Stored batches are read even if their frames are of a kind that some clients cannot decode.
-	err := d.reset(codec, src, false /* portableOnly */)
+	err := d.reset(codec, src, false /* checkClientSupport */)
 	for err == nil {
 		var chunk []byte
 		chunk, err = d.next()

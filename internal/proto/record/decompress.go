@@ -20,9 +20,9 @@ const chunkBytes = 64 << 10
 type decompressor struct {
 	codec Codec
 	src   []byte // the input that has not been consumed
-	// portableOnly rejects frames that can be decoded here but not by every mainstream
+	// checkClientSupport rejects frames that can be decoded here but not by every mainstream
 	// consumer. It is set for produced batches, and not for stored ones.
-	portableOnly bool
+	checkClientSupport bool
 	// reencode is set if the frame is valid, but a mainstream consumer would read only part of it.
 	// The broker then compresses a produced batch again.
 	reencode bool
@@ -67,10 +67,10 @@ func decompressionMemory(codec Codec, src []byte) int {
 }
 
 // reset starts to decompress src, which is borrowed until release.
-func (d *decompressor) reset(codec Codec, src []byte, portableOnly bool) (err error) {
+func (d *decompressor) reset(codec Codec, src []byte, checkClientSupport bool) (err error) {
 	d.codec = codec
 	d.src = src
-	d.portableOnly = portableOnly
+	d.checkClientSupport = checkClientSupport
 	d.reencode = false
 	switch codec {
 	case Gzip:
@@ -80,7 +80,7 @@ func (d *decompressor) reset(codec Codec, src []byte, portableOnly bool) (err er
 	case Snappy:
 		return d.beginSnappy()
 	case LZ4:
-		d.src, err = d.lz4.begin(src, portableOnly)
+		d.src, err = d.lz4.begin(src, checkClientSupport)
 		return err
 	case Zstd:
 		return d.beginZstd()
@@ -142,7 +142,7 @@ func (d *decompressor) readChunk() ([]byte, error) {
 func (d *decompressor) hasGzipMember() bool {
 	rest := d.src[len(d.src)-d.source.Len():]
 	gzipMagic := []byte{0x1f, 0x8b}
-	return (d.portableOnly && len(rest) > 0) || bytes.HasPrefix(rest, gzipMagic)
+	return (d.checkClientSupport && len(rest) > 0) || bytes.HasPrefix(rest, gzipMagic)
 }
 
 func (d *decompressor) beginGzipMember() error {
@@ -164,11 +164,11 @@ func (d *decompressor) beginSnappy() error {
 	if len(d.src) < xerialHeaderLen {
 		return io.ErrUnexpectedEOF
 	}
-	if version := int32(binary.BigEndian.Uint32(d.src[len(xerialMagic):])); d.portableOnly && version < 1 {
+	if version := int32(binary.BigEndian.Uint32(d.src[len(xerialMagic):])); d.checkClientSupport && version < 1 {
 		return fmt.Errorf("the Java client cannot read xerial framing of version %d", version)
 	}
 	d.src = d.src[xerialHeaderLen:]
-	if !d.portableOnly {
+	if !d.checkClientSupport {
 		d.src = skipXerialHeaders(d.src)
 	}
 	return nil
@@ -181,7 +181,7 @@ func (d *decompressor) nextSnappyBlock() (chunk []byte, err error) {
 		if block, d.src, err = splitXerialBlock(block); err != nil {
 			return nil, err
 		}
-		if !d.portableOnly {
+		if !d.checkClientSupport {
 			d.src = skipXerialHeaders(d.src)
 		}
 	}

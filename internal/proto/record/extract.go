@@ -72,7 +72,7 @@ func (b Batch) writeExtracted(w *bufio.Writer, c *Codecs, e Extraction) error {
 		return err
 	}
 	var s stream
-	s.open(c, b, false /* portableOnly */)
+	s.open(c, b, false /* checkClientSupport */)
 	defer s.close()
 	s.seek(b, e.Offset)
 	s.copyTo(w, layout.keyAndValueBytes)
@@ -97,13 +97,13 @@ type recordLayout struct {
 
 func (b Batch) measure(c *Codecs, offset moldau.Offset) (recordLayout, error) {
 	var s stream
-	s.open(c, b, false /* portableOnly */)
+	s.open(c, b, false /* checkClientSupport */)
 	defer s.close()
 	s.seek(b, offset)
 	var layout recordLayout
-	before := s.left                           // the unread bytes of the record
-	s.copyTo(io.Discard, s.fieldLen(errField)) // the key
-	s.copyTo(io.Discard, s.fieldLen(errField)) // the value
+	before := s.left                                  // the unread bytes of the record
+	s.copyTo(io.Discard, s.fieldLen(errFieldTooLong)) // the key
+	s.copyTo(io.Discard, s.fieldLen(errFieldTooLong)) // the value
 	layout.keyAndValueBytes = before - s.left
 	layout.headers = s.varint()
 	layout.headerBytes = s.left

@@ -22,8 +22,8 @@ func (s *stream) readLastHeaders(raw *rawRecord, n int32) error {
 	raw.timestampDelta = head.timestampDelta
 	raw.offsetDelta = head.offsetDelta
 	raw.headers = raw.headers[:0]
-	s.copyTo(io.Discard, s.fieldLen(errField)) // the key
-	s.copyTo(io.Discard, s.fieldLen(errField)) // the value
+	s.copyTo(io.Discard, s.fieldLen(errFieldTooLong)) // the key
+	s.copyTo(io.Discard, s.fieldLen(errFieldTooLong)) // the value
 	for left := s.varint(); left > 0 && s.err == nil; left-- {
 		if left > n {
 			s.copyTo(io.Discard, s.fieldLen(errHeader))

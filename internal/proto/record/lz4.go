@@ -49,9 +49,9 @@ type lz4Frame struct {
 	ended    bool
 }
 
-// begin parses the frame header and returns the bytes after it. portableOnly, which is set for
-// produced batches, rejects the frames that the Java client or librdkafka cannot read.
-func (f *lz4Frame) begin(src []byte, portableOnly bool) ([]byte, error) {
+// begin parses the frame header and returns the bytes after it. checkClientSupport, which is set
+// for produced batches, rejects the frames that the Java client or librdkafka cannot read.
+func (f *lz4Frame) begin(src []byte, checkClientSupport bool) ([]byte, error) {
 	// The header has four bytes of magic, the flags, the block descriptor, an optional content size
 	// of eight bytes, and one byte of checksum.
 	if len(src) < 7 || binary.LittleEndian.Uint32(src) != lz4Magic {
@@ -76,7 +76,7 @@ func (f *lz4Frame) begin(src []byte, portableOnly bool) ([]byte, error) {
 	switch {
 	case flags&lz4FixedFlags != lz4Version1, !isValidDescriptor, checksum != src[end]:
 		return nil, errLZ4Header
-	case portableOnly && flags&lz4Independent == 0:
+	case checkClientSupport && flags&lz4Independent == 0:
 		return nil, errLZ4Linked
 	}
 	return src[end+1:], nil
@@ -97,7 +97,7 @@ func (d *decompressor) nextLZ4Block() ([]byte, error) {
 	}
 	n := int(header &^ lz4Uncompressed)
 	switch {
-	case n > f.blockMax, n == 0 && d.portableOnly: // the Java client takes an empty block for the end
+	case n > f.blockMax, n == 0 && d.checkClientSupport: // the Java client takes an empty block for the end
 		return nil, errLZ4Block
 	case n > len(d.src):
 		return nil, io.ErrUnexpectedEOF
@@ -116,7 +116,7 @@ func (d *decompressor) nextLZ4Block() ([]byte, error) {
 		}
 		// liblz4 requires a block to end in five literals, and the Go decoder does not.
 		chunk = buf[:n]
-		if d.portableOnly && !bytes.HasSuffix(block, chunk[max(0, n-lz4LastLiterals):]) {
+		if d.checkClientSupport && !bytes.HasSuffix(block, chunk[max(0, n-lz4LastLiterals):]) {
 			return nil, errLZ4Block
 		}
 	}
@@ -138,9 +138,9 @@ func (d *decompressor) endLZ4Frame() error {
 	switch {
 	case f.flags&lz4ContentChecksum != 0 && !d.consumeChecksum(f.checksum.sum()):
 		return errLZ4Checksum
-	case d.portableOnly && f.declared != 0 && f.declared != f.decoded:
+	case d.checkClientSupport && f.declared != 0 && f.declared != f.decoded:
 		return errLZ4Checksum
-	case d.portableOnly && len(d.src) > 0: // the Java client ignores them, and librdkafka fails
+	case d.checkClientSupport && len(d.src) > 0: // the Java client ignores them, and librdkafka fails
 		return errLZ4Trailing
 	}
 	f.ended = true

@@ -74,7 +74,7 @@ func (b Batch) excerpts(c *Codecs, read excerptReader) iter.Seq2[Excerpt, error]
 	return func(yield func(Excerpt, error) bool) {
 		var s stream
 		// Stored batches are read even if some clients could not decompress them.
-		s.open(c, b, false /* portableOnly */)
+		s.open(c, b, false /* checkClientSupport */)
 		defer s.close()
 		var raw rawRecord
 		for i := range b.Count() {
@@ -146,7 +146,7 @@ func (b Batch) forEachOrdered(c *Codecs, fn func(Record)) error {
 // are only skimmed: values and headers may be left undecoded, and very long keys are shortened.
 func (b Batch) forEach(c *Codecs, whole bool, fn func(rawRecord) bool) error {
 	var s stream
-	s.open(c, b, false /* portableOnly */)
+	s.open(c, b, false /* checkClientSupport */)
 	defer s.close()
 	var raw rawRecord
 	for i := range b.Count() {

@@ -28,7 +28,7 @@ func (b Batch) rewrite(
 		var s stream
 		// The stream accepts frames that some clients cannot decode. After readHead, s.left is the
 		// size of the rest of the record: its key, value and headers.
-		s.open(c, b, false /* portableOnly */)
+		s.open(c, b, false /* checkClientSupport */)
 		defer s.close()
 		for i := int32(0); i < b.Count() && s.err == nil; i++ {
 			head := s.readHead()

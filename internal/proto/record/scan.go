@@ -11,7 +11,7 @@ import (
 var (
 	errVarint       = errors.New("varint is truncated or too long")
 	errRecordLength = errors.New("record length is invalid or extends past the end of the batch")
-	errField        = errors.New("key or value extends past the end of the record")
+	errFieldTooLong = errors.New("key or value extends past the end of the record")
 	errHeader       = errors.New("record headers are truncated, have a negative count or have a null key")
 	errLeftOver     = errors.New("record has extra bytes after its last field")
 	errTrailing     = errors.New("batch has extra bytes after its last record")
@@ -64,11 +64,11 @@ func (s *scanner) next(raw *rawRecord) error {
 	}
 	raw.key, at = nullable(body, at)
 	if at < 0 {
-		return errField
+		return errFieldTooLong
 	}
 	raw.value, at = nullable(body, at)
 	if at < 0 {
-		return errField
+		return errFieldTooLong
 	}
 	count, at := varint(body, at)
 	if at < 0 || count < 0 || int(count) > end-at {

@@ -32,15 +32,16 @@ type stream struct {
 }
 
 // open starts to read the records of b. The caller must call close. An error is reported by the
-// first read. portableOnly rejects compressed frames that some mainstream consumer could not read.
-func (s *stream) open(c *Codecs, b Batch, portableOnly bool) {
+// first read. checkClientSupport rejects compressed frames that some mainstream consumer could not
+// read.
+func (s *stream) open(c *Codecs, b Batch, checkClientSupport bool) {
 	*s = stream{codecs: c, recordBytesMax: math.MaxInt32, budget: math.MaxInt64}
 	if b.Codec() == Uncompressed {
 		s.bytes = b.payload()
 		return
 	}
 	s.source = c.decompressor(b.Codec(), b.payload())
-	if err := s.source.reset(b.Codec(), b.payload(), portableOnly); err != nil {
+	if err := s.source.reset(b.Codec(), b.payload(), checkClientSupport); err != nil {
 		s.fail(fmt.Errorf("decompress %v: %w", b.Codec(), err))
 	}
 }
@@ -139,10 +140,10 @@ func (s *stream) skim(raw *rawRecord) error {
 	raw.timestampDelta = head.timestampDelta
 	raw.offsetDelta = head.offsetDelta
 	raw.key, raw.value = nil, nil
-	if n := s.fieldLen(errField); n >= 0 {
+	if n := s.fieldLen(errFieldTooLong); n >= 0 {
 		raw.key = s.readKey(n)
 	}
-	if n := s.fieldLen(errField); n >= 0 {
+	if n := s.fieldLen(errFieldTooLong); n >= 0 {
 		raw.value = []byte{}
 		s.copyTo(io.Discard, n)
 	}

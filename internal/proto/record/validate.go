@@ -250,8 +250,9 @@ func (p *Policy) checkRecords(b Batch, now moldau.Timestamp) (Batch, *Rejection)
 // again so that every consumer can read it.
 func (p *Policy) validateRecords(b Batch, v *recordValidator) (reencode bool, err error) {
 	var s stream
-	// portableOnly rejects the compressed frames that some mainstream consumer could not read.
-	s.open(p.Codecs, b, true /* portableOnly */)
+	// checkClientSupport rejects the compressed frames that some mainstream consumer could not
+	// read.
+	s.open(p.Codecs, b, true /* checkClientSupport */)
 	defer s.close()
 	if b.Codec() == Uncompressed {
 		return false, v.checkAll(&s, b.Count())

@@ -1,9 +1,6 @@
 package schema
 
-import (
-	"errors"
-	"fmt"
-)
+import "errors"
 
 // The types of metadata records that only Apache Kafka's controllers write.
 const (
@@ -29,9 +26,8 @@ var apacheOnlyTypes = map[Type]func() Record{
 	unregisterControllerType: func() Record { return new(NoOp) }, // registrations of controllers are not imported
 }
 
-// DecodeApache is like Decode, but also accepts the record types that only Apache Kafka writes. For
-// those it decodes only the leading fields, as far as the struct needs them. It returns the same
-// errors as Decode.
+// DecodeApache is like Decode, but also accepts the record types that only Apache Kafka writes. It
+// ignores their fields. It returns the same errors as Decode.
 func DecodeApache(value []byte) (Record, error) {
 	r, err := Decode(value)
 	if !errors.Is(err, ErrVersion) { // ErrVersion: the type or the version is unknown
@@ -40,20 +36,12 @@ func DecodeApache(value []byte) (Record, error) {
 	c := codec{buf: value}
 	frame := c.uvarint()
 	typ := Type(c.uvarint())
-	c.uvarint() // skip the version; later versions only append fields
+	c.uvarint() // the version does not matter, because no field is read
 	newRecord, ok := apacheOnlyTypes[typ]
 	if c.failed || frame != frameVersion || !ok {
 		return nil, err
 	}
-	r = newRecord()
-	if _, ok := r.(*NoOp); !ok {
-		r.fields(&c)
-	}
-	if c.failed {
-		return nil, fmt.Errorf("%w: type %d (%d bytes) is truncated or has an invalid length",
-			ErrCorrupt, typ, len(value))
-	}
-	return r, nil
+	return newRecord(), nil
 }
 
 // Boundary begins, ends or aborts a metadata transaction, whose records apply atomically (KIP-868).

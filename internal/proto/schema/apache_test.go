@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// C-1: DecodeApache decodes the fields that an import reports from records that only Apache Kafka
-// writes, and Decode rejects those records. Those that Moldau writes too have the same encoding.
+// C-1: DecodeApache accepts the records that only Apache Kafka writes, and Decode rejects them.
+// Those that Moldau writes too have the same encoding.
 func TestApacheRecords(t *testing.T) {
 	want := map[string]Record{
 		"token":        &DelegationToken{"User:alice", "User:bob", []string{"User:eve", "User:kim"}, 1, 2, 3, "t-1", nil},

@@ -12,9 +12,10 @@ import (
 type MirrorSnapshot struct {
 	Mirror  string `json:"mirror"`
 	TakenMs int64  `json:"takenMs"` // in Unix milliseconds
-	// Provisional means that no failover may use this snapshot. A snapshot holds back compaction
-	// and uploads to tiered storage, and some topic had no earlier snapshot to do so. This one only
-	// holds them back for the next.
+	// Provisional means that no failover may use this snapshot. Some topic had no earlier snapshot,
+	// so nothing has kept compaction or uploads to tiered storage from passing its offsets, and it
+	// may be impossible to truncate to them. This snapshot only holds both back, so that the next
+	// snapshot is usable.
 	Provisional bool             `json:"provisional,omitempty"`
 	Topics      []string         `json:"topics"`
 	Offsets     []SnapshotOffset `json:"offsets"`
@@ -63,10 +64,12 @@ type TopicSnapshot struct {
 
 // PartitionSnapshot holds the offsets of a partition in a snapshot.
 type PartitionSnapshot struct {
-	Start  moldau.Offset     `json:"start"`
-	Stable moldau.Offset     `json:"stable"` // the last stable offset
-	End    moldau.Offset     `json:"end"`    // the high watermark
-	Epoch  ident.LeaderEpoch `json:"epoch"`  // the source's leader epoch; the local one once it is committed
+	Start  moldau.Offset `json:"start"`
+	Stable moldau.Offset `json:"stable"` // the last stable offset
+	End    moldau.Offset `json:"end"`    // the high watermark
+	// Epoch is the partition's leader epoch in the source cluster. In the metadata log, it is the
+	// leader epoch that the local partition had when the snapshot was committed.
+	Epoch ident.LeaderEpoch `json:"epoch"`
 	// FailoverEpoch is 0 until a failover to the snapshot, and then the first leader epoch after it.
 	// From then on, no record of an earlier epoch at or above End belongs to the partition.
 	FailoverEpoch ident.LeaderEpoch `json:"-"`

@@ -236,10 +236,9 @@ type PartitionChange struct {
 	Directories  []ident.DirectoryID // version 1
 	Original     []ident.BrokerID    // the replicas before a running reassignment; version 2, Moldau only
 	Unclean      bool                // an unclean election that an operator has allowed; version 2, Moldau only
-	// SkippedEpochs is added to the leader epoch, if Leader bumps it. It skips the epochs that lost
-	// metadata or a copy of the cluster may have used. Its tag is shared with the other fields
-	// about the ownership of remote objects. It needs version 2, and level 4 of the feature
-	// moldau.version.
+	// SkippedEpochs is added to the leader epoch, if Leader bumps it. Other records may have been
+	// written in those epochs: before metadata was lost, or by a cluster that runs on a backup or
+	// on cloned disks of this one. It needs version 2, and level 4 of the feature moldau.version.
 	SkippedEpochs ident.LeaderEpoch
 }
 
@@ -269,6 +268,7 @@ func (p *PartitionChange) fields(c *codec) {
 		tag{8, v1 && p.Directories != nil, func(c *codec) { c.nullableUUIDs(&p.Directories) }},
 		tag{moldauTag, v2 && p.Original != nil, func(c *codec) { c.nullableBrokers(&p.Original) }},
 		tag{uncleanTag, v2 && p.Unclean, func(c *codec) { c.bool(&p.Unclean) }},
+		// The number of this tag is shared with fields about tiered storage in other records.
 		tag{ownerTag, v2 && p.SkippedEpochs != 0, func(c *codec) { int32Field(c, &p.SkippedEpochs) }},
 	)
 }

@@ -95,8 +95,10 @@ func (s *RegistrySettings) fields(c *codec) {
 	c.tags()
 }
 
-// RegistryContext sets the counter of a context. Its next schema ID is Counter plus the number of IDs
-// that the cluster has skipped, so one change skips IDs in all contexts, even in unknown ones.
+// RegistryContext sets the counter of a context. Its next schema ID is Counter plus the number of
+// IDs that the cluster has skipped. A cluster skips IDs when it may have lost metadata, as after a
+// restore, so that it gives out no ID twice. That one number applies to all contexts, even to those
+// whose records were lost.
 type RegistryContext struct {
 	Context string
 	Counter int64

@@ -186,7 +186,10 @@ type RemoteLogDescription struct {
 	// owner ID. A claim is an object there that names the owner of a topic.
 	ReadOnly bool       // the cluster does not own the objects
 	Owner    ident.UUID // of the cluster's heartbeats; zero before the first
-	Original ident.UUID // owner ID of the cluster of which this is a copy; replaces a missing claim
+	// Original is the owner ID of the cluster from whose backup or cloned disks this one was
+	// started. That cluster is presumed to own a topic that has no claim. It is set only with
+	// ReadOnly.
+	Original ident.UUID
 }
 
 func (r *RemoteDescribeResponse) fields(c *codec) {

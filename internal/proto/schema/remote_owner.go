@@ -92,14 +92,18 @@ type OwnerChange struct {
 	// Rival is a heartbeat of Owner that the broker's metadata lacks, or zero. It suggests that
 	// another cluster has the same owner ID.
 	Rival Heartbeat
-	// RivalAppeared is set if Rival was written after the cluster had committed a later heartbeat.
+	// RivalAppeared is set if Rival appeared in the bucket after the cluster had committed a
+	// heartbeat with a higher sequence number. The controller then knows that it is not an old one
+	// of its own.
 	RivalAppeared bool
 	// Lost has the claims of this cluster that another cluster has overridden or contested.
 	Lost  []Claim
 	Grace GraceStep // applies together with Next
 	// LostTo has the claims of other clusters that have prevailed over those in Lost.
 	LostTo []Claim
-	// DisputeWritten is an owner ID for which the broker has written a pending dispute, or zero.
+	// DisputeWritten is the owner ID of a cluster to which this one has lost objects, or zero. The
+	// metadata lists the dispute with it as pending, until a broker reports here that it has
+	// written the dispute to the bucket.
 	DisputeWritten ident.UUID
 }
 

@@ -64,7 +64,8 @@ type StateBatch struct {
 	AvailableAt moldau.Timestamp
 	// Cause says why the records are archiving. core/share defines the values other than 0.
 	Cause int8
-	// HandBacks is how often a member has closed its session during the last delivery of the records.
+	// HandBacks is how often a member has closed its session during the final delivery that the
+	// limit allows. That delivery is granted again each time, and a high count delays it.
 	HandBacks int8
 }
 

@@ -36,11 +36,12 @@ type ShareRequest struct {
 	Key ShareKey
 	// Token orders the requests of successive senders. It has the sender's leader epoch: that of
 	// the group's partition of __consumer_offsets for the group coordinator, and that of the
-	// topic's partition for its leader.
+	// topic's partition for its leader. Its sequence number increases with each request in that
+	// epoch. The requests of Apache Kafka have none.
 	Token FencingToken
-	// StateEpoch is, for a write, the state epoch that was read. For InitializeShare it is the group
-	// epoch: a request with the group epoch and start offset of the previous one is a repetition,
-	// unless it is another request and the state has progressed.
+	// StateEpoch is, for a write, the state epoch that was read. For InitializeShare it is the
+	// group epoch. An initialization with the group epoch and start offset of the previous one
+	// keeps the state if it also has the same Token, or if the state has not progressed since.
 	StateEpoch int32
 	State      ShareState
 }

@@ -31,7 +31,8 @@ type ShareRecord struct {
 type ShareValue struct {
 	// SnapshotEpoch counts the snapshots of the share partition.
 	SnapshotEpoch int32
-	// Leader is the token of the latest read or write by a leader of the partition.
+	// Leader is the token of the latest read or write by a leader of the partition: its leader
+	// epoch, and a sequence number that orders the requests within that epoch.
 	Leader FencingToken
 	State  ShareState
 
@@ -50,7 +51,8 @@ type ShareInitializer struct {
 	// Generation differs for each initialization, even of a group that was deleted and created again.
 	Generation int32
 	Start      moldau.Offset
-	// Deleted means that the state does not exist. The record only holds the token for a while.
+	// Deleted means that the state does not exist. The record only holds Token for a while, so that
+	// a delayed initialization cannot bring the state back.
 	Deleted bool
 }
 

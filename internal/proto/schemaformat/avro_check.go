@@ -3,10 +3,10 @@ package schemaformat
 import "slices"
 
 // An avroChecker applies the section "Schema Resolution" of the Avro specification, and gives the
-// verdicts of Apache Avro's SchemaCompatibility. Like that, it ignores namespaces and logical types,
-// so a changed decimal scale or time unit passes.
+// verdicts of Apache Avro's SchemaCompatibility. Like that, it ignores namespaces, except in
+// aliases. It also ignores logical types, so a changed decimal scale or time unit passes.
 type avroChecker struct {
-	*checker // has the budget, and in reader and writer what messages call the two schemas
+	*checker // limits the work, and has the names of the two schemas for error texts
 }
 
 func (s *avroSchema) checkReads(writer model, c *checker) []problem {

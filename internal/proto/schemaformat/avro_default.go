@@ -46,7 +46,7 @@ func isAvroFloat(t *avroType) bool { return t.kind == "float" || t.kind == "doub
 
 func (c *defaultChecker) fits(v *jsonValue, t *avroType, depth int) bool {
 	c.stepsLeft--
-	if depth > maxPairDepth {
+	if depth > maxTypeDepth {
 		c.stepsLeft = -1 // too deep counts as too complex
 	}
 	if v == nil || c.stepsLeft < 0 {

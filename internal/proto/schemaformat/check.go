@@ -86,13 +86,13 @@ const (
 	// A remembered pair and a problem cost more, because they take memory.
 	stepsPerPair    = 32
 	stepsPerProblem = 16
-	// maxPairDepth limits the stack. Named types can nest deeper than their text does.
-	maxPairDepth = 2000
+	// maxTypeDepth limits the stack. Named types can nest deeper than their text does.
+	maxTypeDepth = 2000
 )
 
 // A checker has the state of one comparison that all three languages need.
 type checker struct {
-	reader, writer string // what messages call the two schemas
+	reader, writer string // the names of the two schemas in error texts
 	isLenient      bool
 	stepsLeft      int // negative once the budget is exceeded
 	depth          int
@@ -125,7 +125,7 @@ func (c *checker) compareOnce(pair typePair, compare func() []problem) []problem
 	if problems, ok := c.results[pair]; ok {
 		return problems
 	}
-	if c.depth == maxPairDepth {
+	if c.depth == maxTypeDepth {
 		c.stepsLeft = -1 // too deep counts as too complex
 	}
 	if !c.spend(stepsPerPair) {

@@ -9,7 +9,8 @@ import (
 	"strings"
 )
 
-// A jsonSchema is a JSON Schema document, and the constraints that are reachable from its root.
+// A jsonSchema is a JSON Schema document, and the constraints that are reachable from its root. The
+// compatibility check compares the constraints of two schemas.
 //
 // The validator that the serdes use is no help here. It compiles five metaschemas whenever a
 // program that links it starts, and it refuses patterns with look-ahead.
@@ -108,8 +109,8 @@ type number struct {
 	value *big.Rat
 }
 
-// steps returns what computing with n takes from the budget of a comparison: one step for each
-// byte. n may be nil.
+// steps returns what computing with n counts towards the limit on the work of a compatibility
+// check: one step for each byte. n may be nil.
 func (n *number) steps() int {
 	if n == nil {
 		return 0
@@ -264,7 +265,7 @@ func (b shapeBuilder) logicParts() (parts []*shape) {
 	return parts
 }
 
-// checkSubschemas finds the mistakes in keywords that the comparison ignores.
+// checkSubschemas finds the mistakes in keywords that the compatibility check ignores.
 func (b shapeBuilder) checkSubschemas(keywords ...string) {
 	for _, keyword := range keywords {
 		b.subschema(keyword, b.keywords.get(keyword))

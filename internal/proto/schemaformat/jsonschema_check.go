@@ -158,7 +158,9 @@ func (c shapeChecker) compareCombinations(reader, writer *shape, at *path) []pro
 	if !isWider || hasMoreConditions {
 		return c.mismatch(reader, writer, at)
 	}
-	// Every branch of an alternative needs a partner, but only the reader's conditions do.
+	// Branches are paired one to one, so that the reader's accepts the writer's. A document may
+	// match any branch of the writer's anyOf or oneOf, so each needs a partner. It matches all
+	// branches of an allOf, so there the writer may have more than the reader.
 	needed := len(writers)
 	if writer.kind == allOfShape {
 		needed = min(len(readers), len(writers))

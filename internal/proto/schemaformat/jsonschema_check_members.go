@@ -90,6 +90,7 @@ func (c shapeChecker) compareRemoved(allowed, member *shape, at *path) []problem
 	if allowed == nil {
 		return nil
 	}
+	// This only chooses a clearer message. For a $ref to false, compare finds the problem.
 	if allowed.kind == noShape && member.target().kind != noShape {
 		return c.problemf(at, "%s writes this, but %s is closed and does not declare it", c.writer, c.reader)
 	}
@@ -101,6 +102,8 @@ func (c shapeChecker) compareAdditional(members string, reader, writer *shape, a
 	if reader.additional == nil {
 		return nil
 	}
+	// Only a literal false counts as closed here. That errs on the safe side: it rejects a harmless
+	// change from a $ref to false, and compare follows any other $ref.
 	isClosed := reader.additional.kind == noShape
 	if writer.additional == nil || (isClosed && writer.additional.kind != noShape) {
 		return c.problemf(at, "%s restricts the additional %s that %s allows", c.reader, members, c.writer)

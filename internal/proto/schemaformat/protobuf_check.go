@@ -11,8 +11,11 @@ import (
 //
 // It accepts these changes although they can lose or misread values: renumbering a field, changing
 // its type while it moves into or out of a oneof, and making a field without a label repeated.
+//
+// Each call of spend takes steps from a budget. Once that is spent, the whole check fails as too
+// complex.
 type protoChecker struct {
-	*checker                   // has the budget, and in reader and writer what messages call the two schemas
+	*checker                   // limits the work, and has the names of the two schemas for error texts
 	readerSchema, writerSchema *protoSchema
 }
 

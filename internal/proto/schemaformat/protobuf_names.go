@@ -10,8 +10,9 @@ import (
 )
 
 const (
-	// maxImportPaths limits the ways in which one file sees other files. The compiler searches each
-	// of them for each name, and public imports can make their number exponential.
+	// maxImportPaths limits the ways in which one file sees other files. The compiler
+	// (protocompile), which validates a new schema, searches each of them for each name, and public
+	// imports can make their number exponential.
 	maxImportPaths = 2 * maxReferences
 	// maxNameSearches limits the searches of one file for one candidate name, in the whole schema.
 	maxNameSearches = 4 << 20
@@ -24,7 +25,7 @@ var errTooManyImports = errors.New("resolving the type names takes too long: use
 
 type protoFile struct {
 	descriptor *fileProto
-	isStandard bool // the compiler has it built in
+	isStandard bool // it is in google/protobuf, so the compiler needs no text for it
 	isLoading  bool
 	// visible has the file, its imports and their public imports, once for each way to reach them.
 	visible []*protoFile
@@ -46,7 +47,9 @@ type protoSymbol struct {
 	message *messageProto // nil for the other kinds
 }
 
-// A protoLoader parses the files that a schema imports, and resolves the names in them.
+// A protoLoader parses the files that a schema imports, and resolves the names in them. It does not
+// leave that to the compiler, so that a stored schema which the compiler refuses can still be
+// printed and compared.
 type protoLoader struct {
 	schema   *protoSchema
 	texts    map[string]string // of the references, by path
@@ -100,7 +103,7 @@ func (l *protoLoader) load(path string) (*protoFile, error) {
 func (l *protoLoader) parse(path string) (*protoFile, error) {
 	text, ok := l.texts[path]
 	if !ok {
-		text, ok = BuiltInProtoFile(path)
+		text, ok = BuiltInProtoFile(path) // Confluent's and google/type, which the compiler lacks
 	}
 	if ok {
 		descriptor, err := parseProtoFile(path, text)

@@ -144,7 +144,9 @@ func (p *protoPrinter) optionValue(field protoreflect.FieldDescriptor, v protore
 			return string(value.Name())
 		}
 	case protoreflect.MessageKind, protoreflect.GroupKind:
-		// Its whitespace varies, but only descriptors get here, and their text is parsed again.
+		// prototext varies its whitespace on purpose, but equal schemas must get equal texts. That
+		// is harmless here: only a schema that was sent as a descriptor has such a value, and the
+		// text printed for it is parsed again before it is used.
 		text, err := prototext.Marshal(v.Message().Interface())
 		if err != nil {
 			p.out.fail(fmt.Errorf("option %s: %w", field.FullName(), err))

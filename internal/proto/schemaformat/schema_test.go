@@ -194,7 +194,7 @@ func TestCheckComparesSharedTypesOnce(t *testing.T) {
 	if found, err := Check(chain(100, "integer"), chain(100, "string"), Backward, Strict); err != nil || len(found) != 1 {
 		t.Errorf("got %v, %v, want one reason", found, err)
 	}
-	deep := chain(maxPairDepth, "string")
+	deep := chain(maxTypeDepth, "string")
 	if _, err := Check(deep, deep, Backward, Strict); !errors.Is(err, ErrTooComplex) {
 		t.Errorf("got %v, want ErrTooComplex", err)
 	}

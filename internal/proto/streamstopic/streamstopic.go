@@ -9,7 +9,8 @@ import (
 
 // internalSuffix matches what follows the application ID in the name of a streams application's
 // internal topic. Besides changelogs and repartition topics, there are the subscription topics of
-// foreign-key joins, and the pending topics of joins that read a delayed view of a table.
+// foreign-key joins. Pending topics exist only in Moldau: a task sends itself a marker through one
+// for each update of a table, and a join sees the update once the marker has returned.
 var internalSuffix = regexp.MustCompile(`^-.+-(changelog|repartition|pending-topic|` +
 	`subscription-(registration|response)-topic|SUBSCRIPTION-(REGISTRATION|RESPONSE)-\d{10}-topic)$`)
 

@@ -20,7 +20,9 @@ var pemBoundary = regexp.MustCompile(`\s*(-----(?:BEGIN|END) [A-Z0-9 ]+-----)\s*
 // has the passwords of the store and of its keys, and its wantKey is set for a key store. Private
 // keys in a trust store are ignored.
 func decodePEM(text string, open secrets) (store contents, err error) {
-	rest := []byte(strings.ReplaceAll(pemBoundary.ReplaceAllString(text, "\n$1\n"), "-----\n\n", "-----\n"))
+	withLineBreaks := pemBoundary.ReplaceAllString(text, "\n$1\n")
+	// Two adjacent boundaries have each got a line break between them, and one is enough.
+	rest := []byte(strings.ReplaceAll(withLineBreaks, "-----\n\n", "-----\n"))
 	// pem.Decode skips a damaged block. A file that is half written must not yield half a trust store.
 	for range strings.Count(text, "-----BEGIN ") {
 		var block *pem.Block

@@ -178,14 +178,16 @@ func readBags(file []byte, open secrets) (all []bag, skipped []error, err error)
 	if err != nil {
 		return nil, nil, describeSyntaxError(err)
 	}
-	// Java checks the MAC only if the file has one and a password is set.
+	// Java checks the MAC only if the file has one and a password is set. Here, an empty password
+	// skips it too.
 	if len(outer.MAC.Digest.Value) > 0 && open.store != "" {
 		if err := checkMAC(outer, open.store); err != nil {
 			return nil, nil, err
 		}
 	}
 	for _, part := range parts {
-		if open.isUnset && part.Type.Equal(oidEncryptedData) {
+		// Java does not decrypt a part without a password, but it does with an empty one.
+		if open.lacksTrustStorePassword && part.Type.Equal(oidEncryptedData) {
 			skipped = append(skipped, errNoPassword)
 			continue
 		}

@@ -86,7 +86,10 @@ func readPackedPart(pack packer, part tagged, algorithm pkix.AlgorithmIdentifier
 		}
 		return bags, nil
 	}
-	if !strings.Contains(err.Error(), "unknown attribute") {
+	// ToPEM does not know the attribute that marks a certificate as trusted. That error shows that
+	// the part was decrypted. Any other is taken for the garbage that a wrong password yields.
+	areSomeMarked := strings.Contains(err.Error(), "unknown attribute")
+	if !areSomeMarked {
 		return nil, errStorePassword
 	}
 	if !open.wantKey {

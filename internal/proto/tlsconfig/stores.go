@@ -89,7 +89,9 @@ type secrets struct {
 	store   string // the password of the store
 	key     string // the password of its private keys; if it is empty, that of the store is used
 	wantKey bool   // the store is read as a key store, not as a trust store
-	isUnset bool   // ssl.truststore.password is not set, which differs from the empty password
+	// lacksTrustStorePassword says that ssl.truststore.password is not set, which differs from the
+	// empty password.
+	lacksTrustStorePassword bool
 }
 
 var (
@@ -158,7 +160,7 @@ func loadTrustStore(settings config.TLS, file string) (trusted []*x509.Certifica
 		return nil, nil, errors.New("ssl.truststore.location and ssl.truststore.certificates are both set; keep one")
 	}
 	open := secrets{store: settings.TrustStorePassword}
-	open.isUnset = open.store == "" && !settings.HasTrustStorePassword
+	open.lacksTrustStorePassword = open.store == "" && !settings.HasTrustStorePassword
 	store, err := decode(settings.TrustStoreType, file, open)
 	if err == nil && len(store.certs) == 0 {
 		err = store.firstSkippedOr(errors.New("there is no certificate in it"))

@@ -38,8 +38,8 @@ func newRoots(trusted []*x509.Certificate) *x509.CertPool {
 	return roots
 }
 
-// asAnchor returns cert without the extensions for which crypto/x509 would reject it. Java ignores
-// those of a trusted certificate. checkChain enforces the name constraints among them.
+// asAnchor returns cert without the critical extensions that crypto/x509 does not understand, for
+// which it would reject the certificate. Java ignores the extensions of a trusted certificate.
 func asAnchor(cert *x509.Certificate) *x509.Certificate {
 	anchor := *cert
 	anchor.UnhandledCriticalExtensions = nil
@@ -89,6 +89,9 @@ func checkChain(chain []*x509.Certificate, usage x509.ExtKeyUsage) error {
 	for i := 1; i < len(chain); i++ {
 		constraints := extensionOf(chain[i], oidNameConstraints)
 		isAnchor := i == len(chain)-1
+		// Java ignores the constraints of a trusted certificate. Critical ones are enforced
+		// nevertheless, because asAnchor has kept crypto/x509 from rejecting those that it does not
+		// understand.
 		if constraints == nil || (isAnchor && !constraints.Critical) {
 			continue
 		}

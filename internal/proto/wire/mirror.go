@@ -38,7 +38,10 @@ const (
 	CreateMirror MirrorOp = "create"
 	// DeleteMirror requires that all topics are promoted or deleted.
 	DeleteMirror MirrorOp = "delete"
-	// RaiseTaskEpoch sets TaskEpoch, if the tasks' state topic still has the TopicID and the LeaderEpoch.
+	// RaiseTaskEpoch sets TaskEpoch, which fences the earlier requests of the mirror's task. The
+	// task copies configs and groups' offsets, and runs on the leader of the topic
+	// __moldau_mirrors. That topic must still have the TopicID and the LeaderEpoch, so that a
+	// former leader cannot do this.
 	RaiseTaskEpoch MirrorOp = "raise-task-epoch"
 	// AddMirrorTopic creates Topic with SourceTopicID, Partitions and Configs, or adds partitions to it.
 	AddMirrorTopic MirrorOp = "add-topic"
@@ -107,7 +110,9 @@ type MirrorChange struct {
 	DeletedTopics  []ident.TopicID         `json:"deletedTopics,omitempty"`
 }
 
-// MirrorCheckpoint says that a copy of a partition up to End needed no tombstone from the source at AtMs.
+// MirrorCheckpoint says that at the time AtMs, a copy of a partition that reaches End lacked no
+// tombstone or transaction marker of the source. The source keeps later ones for
+// delete.retention.ms, so a copy that continues within that time misses none.
 type MirrorCheckpoint struct {
 	TopicID   ident.TopicID `json:"topicId"`
 	Partition int32         `json:"partition"`

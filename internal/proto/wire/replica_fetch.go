@@ -158,7 +158,10 @@ func readFetchedPartition(r *reader, topic ident.TopicID) FetchedPartition {
 			p.Diverging = EpochEndOffset{ident.LeaderEpoch(r.int32()), moldau.Offset(r.int64())}
 			r.skipTags()
 		case removalsTag:
-			p.CompactionRemovals = CompactionRemovals{r.int64(), moldau.Offset(r.int64())}
+			p.CompactionRemovals = CompactionRemovals{
+				Count: r.int64(),                // changes with every removal
+				End:   moldau.Offset(r.int64()), // none was removed at or above it
+			}
 		}
 		r.closeTag(outer, tag == divergingEpochTag || tag == removalsTag /* known */)
 	}

@@ -18,7 +18,7 @@ type SetAside struct {
 	Directory string    `json:"directory"`
 	Topic     string    `json:"topic"`
 	Partition int32     `json:"partition"`
-	From      int64     `json:"fromOffset"` // any earlier records in the files were not discarded
+	From      int64     `json:"fromOffset"` // the first offset set aside; the files may begin earlier
 	Bytes     int64     `json:"bytes"`
 	Time      time.Time `json:"time"`
 	Cause     string    `json:"cause"`  // a short name for why the records were set aside
