@@ -118,3 +118,16 @@ func TestFloorAlone(t *testing.T) {
 		}
 	}
 }
+
+func TestTLSLeavesOutTheBaselineServer(t *testing.T) {
+	for only, want := range map[string]string{
+		"moldau,kafka,floor": "moldau,kafka",
+		"moldau,floor,kafka": "moldau,kafka",
+		"floor,moldau":       "moldau",
+	} {
+		o, _ := parse([]string{"-tls", "-only", only}, os.Stdout, os.Stderr)
+		if o.Only != want {
+			t.Errorf("-tls -only %s measures %s, want %s", only, o.Only, want)
+		}
+	}
+}

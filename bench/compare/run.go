@@ -95,7 +95,8 @@ func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 		return nil, code
 	}
 	if o.tls {
-		o.Only = strings.TrimSuffix(o.Only, ",floor") // the baseline server has no TLS
+		lacksTLS := func(name string) bool { return name == "floor" }
+		o.Only = strings.Join(slices.DeleteFunc(strings.Split(o.Only, ","), lacksTLS), ",")
 	}
 	if o.Quick {
 		o.Reps = 1
