@@ -610,3 +610,21 @@ func TestTailReadWithoutIO(t *testing.T) {
 		r.Release()
 	}
 }
+
+func TestCleanOpenNamesAnOffsetThatIsTooHigh(t *testing.T) {
+	w := newHarness(DefaultConfig())
+	requireNoError(t, w.openLog(false))
+	w.mustAppend(t, producerBatch(t, 1, 0, 0, 1, false))
+	w.mustAppend(t, producerBatch(t, 1, 0, 1, 1, false))
+	requireNoError(t, w.log.Close())
+	editFile(t, w.fs, firstLog, func(b []byte) []byte {
+		second := record.Batch(b[record.Batch(b).Size():])
+		second.SetBaseOffset(MaxRelativeOffset + 1)
+		return b
+	})
+	requireNoError(t, w.openLog(true))
+	notes := strings.Join(w.log.Recovery().Notes, "\n")
+	if !strings.Contains(notes, "offset 2147483648 is too far from the segment's base offset") {
+		t.Errorf("the notes of the recovery are %q", notes)
+	}
+}

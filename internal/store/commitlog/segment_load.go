@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // checkIndexes does a cheap sanity check of a sealed segment's index files: they must exist,
@@ -91,9 +92,9 @@ func (s *segment) loadActive(sc *scanner) error {
 		if err != nil {
 			return fmt.Errorf("segment %d at byte %d: %w", s.base, sc.pos, err)
 		}
-		if h.BaseOffset() < s.next || !s.canHoldOffset(h.LastOffset()) {
-			return fmt.Errorf("segment %d at byte %d: offset %d is below the expected minimum %d",
-				s.base, sc.pos, h.BaseOffset(), s.next)
+		validator := batchValidator{base: s.base, next: s.next, epoch: ident.NoEpoch}
+		if err := validator.checkOrder(h); err != nil {
+			return fmt.Errorf("segment %d at byte %d: %w", s.base, sc.pos, err)
 		}
 		if n := offsets.len(); n > 0 && sc.pos == at && s.base+moldau.Offset(offsets.at(n-1).rel) < h.LastOffset() {
 			return fmt.Errorf("index %s does not match the batch at byte %d", s.offsets.name(), at)
