@@ -2,7 +2,11 @@ package main
 
 var simulatedFailovers = []string{"TestConsistentFailovers"}
 
-// failoverMutants break the consistent failover of a mirror.
+// failoverMutants break the consistent failover to a mirror, a standby cluster that copies topics
+// from a source cluster (ADR 0070). The source periodically takes a snapshot: end offsets and group
+// offsets that split no transaction. The mirror commits a snapshot to its metadata once it has
+// copied that far, and keeps read_committed consumers and compaction below it. A failover truncates
+// the copies to the committed snapshot.
 var failoverMutants = []mutant{
 	{
 		name:    "failover-keeps-tail",
@@ -62,14 +66,14 @@ var failoverMutants = []mutant{
 	},
 	{
 		name:    "snapshot-passes-on-newer-offsets",
-		bug:     "a chain of mirrors gets offsets that were committed after the snapshot",
+		bug:     "the mirror of a mirror gets group offsets that were committed after the snapshot",
 		oldText: "return isLimited(o) && groups.Matches(o.Group)",
 		newText: "return isLimited(o) && groups.Matches(o.Group) && o.Offset == 0",
 		tests:   []string{"TestMirrorPassesOnItsOwnSnapshot"},
 	},
 	{
 		name:    "failover-to-first-snapshot",
-		bug:     "a failover returns to a snapshot that has not limited compaction",
+		bug:     "a failover uses the first snapshot, which compaction may already have passed",
 		oldText: "if s == nil || s.Provisional {",
 		newText: "if s == nil {",
 		tests:   []string{"TestFirstSnapshotOnlySetsLimits"},

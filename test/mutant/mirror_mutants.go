@@ -1,6 +1,6 @@
 package main
 
-// mirrorMutants are bugs in the copying of mirrored partitions.
+// mirrorMutants are bugs in the copying of partitions from a source cluster to a mirror.
 var mirrorMutants = []mutant{
 	{
 		name:    "mirror-keeps-producer-ids",
@@ -18,7 +18,7 @@ var mirrorMutants = []mutant{
 	},
 	{
 		name:    "mirror-appends-after-promotion",
-		bug:     "a response that was in flight during a promotion is appended",
+		bug:     "a fetch response that was in flight while the copy became writable is appended",
 		oldText: "case !p.copiesLocked(epoch):",
 		newText: "case !p.Serving():",
 		tests:   []string{"TestFailoverOfAMirroredPartition"},
@@ -31,6 +31,8 @@ var mirrorMutants = []mutant{
 		tests:   []string{"TestHandleResponse"},
 	},
 	{
+		// A checkpoint is the last time at which the copy lacked no tombstone of the source. Gaps
+		// in the offsets are harmless for delete.retention.ms after it.
 		name:    "mirror-trusts-timestamps",
 		bug:     "a producer's clock hides that the source may have removed tombstones",
 		oldText: "age := now.Sub(c.Checkpoint.At)",
@@ -39,7 +41,7 @@ var mirrorMutants = []mutant{
 	},
 	{
 		name:    "mirror-ignores-checkpoint",
-		bug:     "a new leader of an idle compacted partition stops although nothing is missing",
+		bug:     "a new leader ignores the stored checkpoint, and stops copying although nothing is missing",
 		oldText: "mirror.Checkpoint{At: began}, stored, inherited.checkpoint)",
 		newText: "mirror.Checkpoint{At: began, End: stored.End}, inherited.checkpoint)",
 		tests:   []string{"TestGapAfterARestartNeedsACheckpoint"},
@@ -60,7 +62,7 @@ var mirrorMutants = []mutant{
 	},
 	{
 		name:    "mirror-task-is-not-fenced",
-		bug:     "a task that was paused overwrites offsets after its successor",
+		bug:     "a stalled broker that copied the group offsets overwrites those of its successor",
 		oldText: "if isTask && im.IsMirrorTaskFenced(task.Mirror, task.Epoch) {",
 		newText: "if isTask && im.IsMirrorTaskFenced(task.Mirror, 1<<62) {",
 		tests:   []string{"TestLateWritesOfATaskHaveNoEffect"},

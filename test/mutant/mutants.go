@@ -181,7 +181,7 @@ var brokerMutants = []mutant{
 	},
 	{
 		name:    "resume-points-kept",
-		bug:     "resume points survive a truncation",
+		bug:     "the saved byte positions to which recovery skips survive a truncation",
 		oldText: "func (l *Log) removeResumePoints() error {",
 		newText: "func (l *Log) removeResumePoints() error { return nil;",
 		tests:   []string{"TestResumePointAfterTruncation"},
@@ -218,7 +218,7 @@ var brokerMutants = []mutant{
 	{
 		name:    "swap-unsynced",
 		bug:     "the renames that swap in a compacted segment are not synced",
-		oldText: "return wrapNoFiles(c.log.fsys.SyncDir(c.log.dir))",
+		oldText: "return transientIfOutOfDescriptors(c.log.fsys.SyncDir(c.log.dir))",
 		newText: "return nil",
 		tests:   []string{"TestCrashInCompaction"},
 	},

@@ -21,7 +21,7 @@ var replicationMutants = []mutant{
 	},
 	{
 		name:    "hw-ignores-leader-sync",
-		bug:     "a synced topic commits records that the leader has not synced",
+		bug:     "a topic with flush.messages=1 commits records that the leader has not synced",
 		oldText: "l.cfg.Durable || l.durable < l.syncEnd",
 		newText: "l.durable < l.syncEnd",
 		tests:   simulated,
@@ -35,7 +35,7 @@ var replicationMutants = []mutant{
 	},
 	{
 		name:    "suspicion-ignores-min-isr",
-		bug:     "a suspected broker leaves an ISR that is at its minimum size",
+		bug:     "the controller removes a broker that seems unhealthy from an ISR of the minimum size",
 		oldText: "len(c.isr) > floor && ",
 		newText: "floor > 0 && ",
 		tests:   simulated,
@@ -77,7 +77,7 @@ var replicationMutants = []mutant{
 	},
 	{
 		name:    "follower-fetches-before-sync",
-		bug:     "a follower of a synced topic reports records that it has not synced",
+		bug:     "with flush.messages=1, a follower reports records that it has not synced",
 		oldText: "return pos, !durable || log.RecoveryPoint() >= end",
 		newText: "return pos, true",
 		tests:   simulated,
@@ -211,7 +211,7 @@ var replicationMutants = []mutant{
 	},
 	{
 		name:    "committed-tail-destroyed",
-		bug:     "a follower truncates committed records without a copy",
+		bug:     "a follower that must truncate committed records does not save them in another directory",
 		oldText: "case t.From < l.Committed:",
 		newText: "case false:",
 		tests:   []string{"TestRecordsThatTheLeaderLacksAreSetAside"},

@@ -1,6 +1,7 @@
 package main
 
-// tierMutants are bugs in the uploads and deletions of tiered storage.
+// tierMutants are bugs in the uploads and deletions of tiered storage. Only one cluster, the owner,
+// may change a topic's objects, until another one takes the topic over (ADR 0050).
 var tierMutants = []mutant{
 	{
 		name:    "tier-verifies-newest-object",
@@ -88,6 +89,9 @@ var simulatedTierMutants = []mutant{
 		tests:   simulatedTiering,
 	},
 	{
+		// A clone is a cluster that was started from copied disks. Heartbeats are objects with
+		// which the owner shows that it is running, and the first to write the next one stays the
+		// owner.
 		name:    "tier-clone-does-not-wait",
 		bug:     "a clone writes the next heartbeat before the running original does",
 		oldText: "k.trustedAt = now.Add(startDelay(k.inherited))",
@@ -96,7 +100,7 @@ var simulatedTierMutants = []mutant{
 	},
 	{
 		name:    "tier-clone-has-no-grace",
-		bug:     "the clone of a stopped cluster deletes objects at once",
+		bug:     "the clone of a stopped cluster at once deletes objects that the original may still need",
 		oldText: "isFirstSinceStart && k.inheritsObjects,",
 		newText: "isFirstSinceStart && false,",
 		tests:   simulatedTiering,

@@ -2,6 +2,7 @@ package commitlog
 
 import (
 	"fmt"
+	"math"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -35,6 +36,12 @@ func (v batchValidator) checkOrder(h record.Batch) error {
 func (v batchValidator) isImplausible(h record.Batch) bool {
 	return h.BaseOffset() < v.next || h.BaseOffset()-v.base > MaxRelativeOffset || h.Size() < record.HeaderLen
 }
+
+// Values of crcFrom, the offset from which CRCs are checked.
+const (
+	checkAllCRCs moldau.Offset = 0
+	checkNoCRCs  moldau.Offset = math.MaxInt64
+)
 
 // check validates and returns the batch at the scanner's position. If the batch reaches offset
 // crcFrom, check reads it completely and verifies its CRC; otherwise it returns only the header.

@@ -238,6 +238,8 @@ func (c *cleanedSegment) unpin() {
 	c.pinned = false
 	for _, f := range c.files() {
 		wasLastReference := f.Release()
+		// The log file's reference count stands for the whole segment. The last reference is
+		// released here if the log has dropped the segment before its files were renamed.
 		if wasLastReference && f == c.seg.file {
 			c.seg.closeIndexes()
 		}
@@ -280,8 +282,8 @@ func (l *Log) replaceSegments(c *cleanedSegment) bool {
 //  4. Rename .log.swap to .log.
 //
 // After a crash, recovery finds the old segments, the .log.swap file or the new segment. swapFiles
-// may be retried after an error. The caller must hold Log.flushMu. wrapNoFiles marks a lack of file
-// descriptors as an error that allows a retry, and WrapTransient also a full disk.
+// may be retried after a transient error: a lack of file descriptors, or of disk space for a
+// rename. The caller must hold Log.flushMu.
 func (c *cleanedSegment) swapFiles() error {
 	fsys, path := c.log.fsys, c.seg.path
 	if c.swapStep == 0 {
@@ -305,7 +307,7 @@ func (c *cleanedSegment) swapFiles() error {
 			}
 		}
 		if err := fsys.SyncDir(c.log.dir); err != nil {
-			return wrapNoFiles(err)
+			return transientIfOutOfDescriptors(err)
 		}
 		c.swapStep++
 	}
@@ -331,5 +333,5 @@ func (c *cleanedSegment) rename(from, to string) error {
 	if err := c.log.fsys.Rename(c.seg.path+from, c.seg.path+to); err != nil {
 		return WrapTransient(err)
 	}
-	return wrapNoFiles(c.log.fsys.SyncDir(c.log.dir))
+	return transientIfOutOfDescriptors(c.log.fsys.SyncDir(c.log.dir))
 }

@@ -17,7 +17,7 @@ type txnTracker struct {
 	aborted        map[ident.ProducerID]*ongoingAbortedTxn
 	committed      map[ident.ProducerID]struct{} // producers with unaborted data that awaits its marker
 	skippedBatches bool                          // the pass has left batches unread, so any transaction may have data
-	index          []AbortedTxn                  // transaction index of the segment being written
+	outputTxnIndex []AbortedTxn                  // the transaction index of the segment being written
 }
 
 // ongoingAbortedTxn is an aborted transaction whose marker has not been reached yet.
@@ -67,7 +67,8 @@ func (t *txnTracker) onDataBatch(b record.Batch) bool {
 }
 
 // onControlBatch tracks a control batch and reports whether its transaction has no data left, which
-// makes the marker removable. An aborted transaction that still has data is added to index.
+// makes the marker removable. An aborted transaction that still has data is added to
+// outputTxnIndex.
 func (t *txnTracker) onControlBatch(b record.Batch) (noDataLeft bool) {
 	t.advanceTo(b.LastOffset())
 	if b.Count() == 0 { // an earlier pass has removed the marker and kept the empty batch
@@ -89,7 +90,7 @@ func (t *txnTracker) onControlBatch(b record.Batch) (noDataLeft bool) {
 	}
 	delete(t.aborted, id)
 	if a.seen || t.skippedBatches {
-		t.index = append(t.index, a.AbortedTxn)
+		t.outputTxnIndex = append(t.outputTxnIndex, a.AbortedTxn)
 	}
 	return !a.seen && !t.skippedBatches
 }

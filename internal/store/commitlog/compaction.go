@@ -384,7 +384,7 @@ func (l *Log) renameObsolete() error {
 	if err := l.checkWritable(); err != nil {
 		return err
 	}
-	if err := l.renameObsoleteLocked(); err != nil {
+	if err := l.finishPendingRenamesLocked(); err != nil {
 		// Unless disk space or file descriptors ran out, the log now rejects all changes.
 		return l.poisonUnlessTransient(err)
 	}

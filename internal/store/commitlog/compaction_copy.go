@@ -45,11 +45,14 @@ func (c *Compaction) beginGroup() error {
 	c.remaining = c.remaining[n:]
 	c.at = 0
 	c.out = newCleanedSegment(c.log, c.group, c.opt.BufferBytes, c.opt.Yield)
-	c.unread, c.removedDeletionsEnd = 0, 0
+	// This is the offset after the last tombstone or marker that is removed from the group. A
+	// follower below it has missed a deletion.
+	c.removedDeletionsEnd = 0
+	c.unread = 0
 	for _, s := range c.group {
 		c.unread += s.size
 	}
-	c.txns.index = nil
+	c.txns.outputTxnIndex = nil
 	c.stage = c.copyBatches
 	return nil
 }
@@ -68,6 +71,7 @@ func (c *Compaction) groupLen() (int, error) {
 			return 0, wrapSegmentError(s, 0, err)
 		}
 		size += s.size
+		// The merged indexes may have a further entry where two segments meet.
 		offsetIndexBytes += offsetBytes + offsetEntryLen
 		timeIndexBytes += timeBytes + timeEntryLen
 		filesFit := size <= c.cfg.SegmentBytes && max(offsetIndexBytes, timeIndexBytes) <= c.cfg.IndexBytesMax
@@ -140,7 +144,7 @@ func (c *Compaction) copyBatches() (Stage, error) {
 func (c *Compaction) skipGroup() error {
 	c.out.discard()
 	c.out = nil
-	c.txns.skippedBatches = true
+	c.txns.skippedBatches = true // any transaction may have data in them, so later markers must stay
 	c.recordSkippedGroup()
 	return c.beginGroup()
 }
@@ -159,7 +163,7 @@ func (c *Compaction) endGroup() (Stage, error) {
 		c.out = nil
 		return Working, c.beginGroup()
 	}
-	c.out.aborted = c.txns.index
+	c.out.aborted = c.txns.outputTxnIndex
 	if err := c.out.finish(); err != nil {
 		return Working, c.log.poisonUnlessTransient(WrapTransient(err))
 	}

@@ -31,7 +31,7 @@ func (l *Log) CopyTail(from moldau.Offset, dir string) error {
 }
 
 func (l *Log) copyTailLocked(from moldau.Offset, dir string) error {
-	if err := l.renameObsoleteLocked(); err != nil { // gives compacted segments their final file names
+	if err := l.finishPendingRenamesLocked(); err != nil { // gives compacted segments their final file names
 		return err
 	}
 	v := l.view.Load() // an immutable list of the segments

@@ -160,7 +160,8 @@ func (r *recoverer) findFollowingBatches(i int, at int64) (following followingBa
 	visit := func(batch record.Batch) bool {
 		following.found = true
 		following.later = following.later || batch.BaseOffset() > lost
-		// durableAt tells how far the log had been synced when the batch was written.
+		// durableAt tells how far the log had been synced when the batch was written. That is at
+		// most the batch's base offset, so durable implies later and ends the search.
 		following.durable = r.durableAt != nil && r.durableAt(batch) > lost
 		// Go on while a further batch could change the result.
 		return !following.later || (r.durableAt != nil && !following.durable)

@@ -12,7 +12,8 @@ var ErrNotCreated = errors.New("the log has no files yet")
 
 // New returns an empty log that starts at offset 0 and has no files, so an unused partition costs
 // no disk I/O. It behaves like an empty log returned by Open, except that Create must be called
-// before the first append. New ignores the options that concern recovery, from o.Clean on.
+// before the first append. New ignores the topic ID, which Create takes, and the options that
+// concern recovery, such as checkpointed offsets and the kind of the last shutdown.
 func New(o Options) *Log {
 	l := newLog(o)
 	s := newSegment(l.fsys, l.dir, 0)

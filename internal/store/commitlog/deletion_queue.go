@@ -90,16 +90,16 @@ func (q *deletionQueue) noteObsoleteRenamed() {
 	}
 }
 
-// markObsolete queues o for the next renameObsoleteLocked.
+// markObsolete queues o for the next finishPendingRenamesLocked.
 func (q *deletionQueue) markObsolete(o obsoleteSegment) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.mu.obsolete = append(q.mu.obsolete, o)
 }
 
-// markRetiredObsolete marks the retired segments that end at or below start as obsolete, unless
-// they are pinned.
-func (q *deletionQueue) markRetiredObsolete(start moldau.Offset) {
+// allowDeletionBelow marks the retired segments that end at or below start as obsolete, unless they
+// are pinned.
+func (q *deletionQueue) allowDeletionBelow(start moldau.Offset) {
 	if q == nil {
 		return
 	}
@@ -156,8 +156,8 @@ func (l *Log) DeleteObsoleteFiles(now time.Time, start moldau.Offset) error {
 	if l.closed.Load() || q == nil {
 		return nil
 	}
-	q.markRetiredObsolete(start)
-	if err := l.renameObsoleteLocked(); err != nil {
+	q.allowDeletionBelow(start)
+	if err := l.finishPendingRenamesLocked(); err != nil {
 		// Unless disk space or file descriptors ran out (a transient error), the log now rejects
 		// all changes.
 		return l.poisonUnlessTransient(fmt.Errorf("log %v: %w", l.partition, err))
@@ -181,9 +181,9 @@ func (l *Log) DeleteObsoleteFiles(now time.Time, start moldau.Offset) error {
 	return errors.Join(errs...)
 }
 
-// renameObsoleteLocked renames the files of all obsolete segments in queue order. After a transient
-// error the remaining segments stay queued. The caller must hold flushMu.
-func (l *Log) renameObsoleteLocked() error {
+// finishPendingRenamesLocked renames the files of all obsolete segments in queue order. After a
+// transient error the remaining segments stay queued. The caller must hold flushMu.
+func (l *Log) finishPendingRenamesLocked() error {
 	segs := l.deletions.Load().takeObsolete()
 	for i, o := range segs {
 		rename := func() error { return l.renameForDeletion(o.seg) }
@@ -210,13 +210,13 @@ func (l *Log) renameObsoleteLocked() error {
 func (l *Log) renameForDeletion(s *segment) error {
 	var err error
 	if s.base == 0 { // first remove the file that promises recovery a segment at offset 0
-		err = wrapNoFiles(l.unmarkUntrimmed())
+		err = transientIfOutOfDescriptors(l.unmarkUntrimmed())
 	}
 	if err == nil {
 		err = l.renameFiles(s)
 	}
 	if err == nil {
-		err = wrapNoFiles(l.fsys.SyncDir(l.dir))
+		err = transientIfOutOfDescriptors(l.fsys.SyncDir(l.dir))
 	}
 	if err != nil {
 		err = fmt.Errorf("delete segment %d: %w", s.base, err)
@@ -230,7 +230,7 @@ func (l *Log) renameForDeletion(s *segment) error {
 // renameFiles renames the files of s to unique *.deleted names. The caller must sync the directory.
 func (l *Log) renameFiles(s *segment) error {
 	if err := s.keepOpen(); err != nil {
-		return wrapNoFiles(err)
+		return transientIfOutOfDescriptors(err)
 	}
 	q := l.deletionQueue()
 	due := l.now().Add(saturate.Millis(l.cfg.Load().FileDeleteDelayMs))
@@ -242,7 +242,7 @@ func (l *Log) renameFiles(s *segment) error {
 			continue
 		}
 		if err != nil {
-			return WrapTransient(err)
+			return WrapTransient(err) // unlike a sync, a rename may be retried on a full disk
 		}
 		q.files = append(q.files, obsoleteFile{to, due})
 	}

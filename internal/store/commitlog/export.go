@@ -49,7 +49,8 @@ func (l *Log) Export(from moldau.Offset) (*Export, error) {
 		case err == nil:
 			e.Release() // the log has changed between the two loads
 		case !errors.Is(err, errDropped): // errDropped: the segment has been deleted or replaced
-			return nil, fmt.Errorf("export log %v from offset %d: %w", l.partition, from, wrapNoFiles(err))
+			err = transientIfOutOfDescriptors(err)
+			return nil, fmt.Errorf("export log %v from offset %d: %w", l.partition, from, err)
 		case v == l.view.Load(): // only closing the log drops a segment without a new view
 			return nil, fmt.Errorf("export log %v: %w", l.partition, ErrClosed)
 		}
@@ -110,8 +111,10 @@ func (l *Log) producersAt(v *view, at moldau.Offset) (t producerTable, err error
 			return t, err
 		}
 	}
-	// A transaction that began in the compacted range has ended, even if compaction has removed its
-	// marker.
+	// If compaction has passed the offset, it may have removed the markers of the transactions that
+	// are open there, and a replica that continues there would wait for them forever. They have all
+	// ended, because compaction never passes an open transaction. Otherwise the markers after the
+	// offset are still in the log.
 	if dirty := l.FirstDirty(); at < dirty {
 		t.endTxnsBelow(dirty)
 	}
@@ -169,7 +172,8 @@ func (l *Log) SealedSegments(from moldau.Offset) (list []SealedSegment, err erro
 		s := v.segs[i]
 		ts, err := s.largestTimestamp()
 		if err != nil {
-			return nil, fmt.Errorf("list the segments of log %v: %w", l.partition, wrapNoFiles(err))
+			err = transientIfOutOfDescriptors(err)
+			return nil, fmt.Errorf("list the segments of log %v: %w", l.partition, err)
 		}
 		list = append(list, SealedSegment{
 			Base:         s.base,

@@ -37,7 +37,8 @@ func (l *Log) ExportRange(from, end moldau.Offset) (*Range, error) {
 		}
 		r.Release()
 		if !errors.Is(err, errDropped) {
-			return nil, fmt.Errorf("export offsets %d to %d of log %v: %w", from, end, l.partition, wrapNoFiles(err))
+			err = transientIfOutOfDescriptors(err)
+			return nil, fmt.Errorf("export offsets %d to %d of log %v: %w", from, end, l.partition, err)
 		}
 		// A segment of the list is gone. Try the newer list, which exists unless the log was closed.
 		if v == l.view.Load() {

@@ -129,7 +129,7 @@ func (l *Log) flushLocked() (err error) {
 			if sealed {
 				// The producer snapshot at the segment's end lets recovery skip the segment.
 				if err := l.syncSnapshotFile(f.view.segs[i+1].base); err != nil {
-					return wrapNoFiles(err)
+					return transientIfOutOfDescriptors(err)
 				}
 			}
 			if err := l.syncSegment(s, sealed); err != nil {
@@ -140,11 +140,11 @@ func (l *Log) flushLocked() (err error) {
 	// Recovery does not scan below the recovery point, so checkpoint the epochs before advancing
 	// it.
 	if err := l.saveEpochs(); err != nil {
-		return WrapTransient(err)
+		return WrapTransient(err) // only if disk space or descriptors ran out; a retry writes a new file
 	}
 	if f.dirDirty {
 		if err := l.fsys.SyncDir(l.dir); err != nil {
-			return wrapNoFiles(err)
+			return transientIfOutOfDescriptors(err)
 		}
 	}
 	l.endFlush(f)
@@ -209,7 +209,7 @@ func (l *Log) syncSegment(s *segment, sealed bool) error {
 	case err == errDropped: // the segment has been deleted or replaced
 		return nil
 	case err != nil:
-		return wrapNoFiles(err)
+		return transientIfOutOfDescriptors(err)
 	}
 	defer s.release()
 	err = s.file.Sync()
@@ -219,7 +219,7 @@ func (l *Log) syncSegment(s *segment, sealed bool) error {
 	if err == nil && sealed {
 		err = s.syncAborted()
 	}
-	return wrapNoFiles(err)
+	return transientIfOutOfDescriptors(err)
 }
 
 // writeBack starts asynchronous writeback of the segment's log file. If the file cannot be opened,
@@ -232,9 +232,10 @@ func (s *segment) writeBack() {
 	s.release()
 }
 
-// wrapNoFiles wraps err in ErrNoFiles if a file could not be opened for lack of descriptors. That
-// is transient, because no sync was attempted. A sync that fails for lack of space is not.
-func wrapNoFiles(err error) error {
+// transientIfOutOfDescriptors marks err as transient if a file could not be opened for lack of
+// descriptors, so that no sync was attempted. Unlike WrapTransient, it leaves a lack of disk space
+// unmarked, because a sync that has failed must not be retried.
+func transientIfOutOfDescriptors(err error) error {
 	if env.TooManyFiles(err) {
 		return WrapTransient(err)
 	}
@@ -290,8 +291,7 @@ func (l *Log) Close() error {
 			err = l.saveForClose()
 		}
 		if err == nil {
-			// Finish the renames of deleted and compacted segments that are still queued.
-			err = l.renameObsoleteLocked()
+			err = l.finishPendingRenamesLocked() // of compacted and deleted segments
 		}
 		if err != nil {
 			err = fmt.Errorf("close log %v: %w", l.partition, err)
@@ -315,7 +315,7 @@ func (l *Log) Discard() {
 func (l *Log) dropSegments() {
 	l.closed.Store(true)
 	// Include the deleted segments whose files still exist.
-	l.deletions.Load().markRetiredObsolete(math.MaxInt64)
+	l.deletions.Load().allowDeletionBelow(math.MaxInt64 /* offset */)
 	for _, d := range l.deletions.Load().takeObsolete() {
 		d.drop()
 	}

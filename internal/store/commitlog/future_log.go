@@ -105,7 +105,8 @@ func (l *Log) restartLike(old *Log, at moldau.Offset) error {
 		}
 		// Retry if a segment was deleted meanwhile and there is a newer view, or list of segments.
 		if !errors.Is(err, errDropped) || v == old.view.Load() {
-			return fmt.Errorf("read the producer state of log %v at offset %d: %w", old.partition, at, wrapNoFiles(err))
+			err = transientIfOutOfDescriptors(err)
+			return fmt.Errorf("read the producer state of log %v at offset %d: %w", old.partition, at, err)
 		}
 	}
 }

@@ -81,7 +81,7 @@ func (in *Inspector) Segment(
 func (in *Inspector) checkWithLookahead(validator batchValidator) (record.Batch, error) {
 	sc := &in.scanner
 	// The validator compares the batch with its predecessor, whose end offset is validator.next.
-	b, err := validator.check(sc, 0 /* crcFrom */)
+	b, err := validator.check(sc, checkAllCRCs)
 	if err != nil {
 		return b, err
 	}
@@ -105,7 +105,7 @@ func (in *Inspector) checkWithLookahead(validator batchValidator) (record.Batch,
 				epoch, nextHeader.LeaderEpoch())}
 		}
 	}
-	return validator.check(sc, 0 /* crcFrom */)
+	return validator.check(sc, checkAllCRCs) // reading the next header may have overwritten b
 }
 
 // skipCorruptRange finds the next valid batch, reports the bytes before it to onCorrupt and returns
@@ -297,7 +297,8 @@ func ReadProducers(fsys env.FS, path string) ([]Producer, error) {
 	if err != nil {
 		return nil, err
 	}
-	t, err := decodeSnapshot(b, at, time.Time{})
+	var lastActive time.Time // matters only for the expiry of producers
+	t, err := decodeSnapshot(b, at, lastActive)
 	if err != nil {
 		return nil, err
 	}

@@ -70,7 +70,9 @@ type Log struct {
 	bytesSynced   atomic.Int64                 // bytesAppended when the last completed flush began
 	resumeExtent  atomic.Pointer[resumeExtent] // how much of the active segment recovery may skip, or nil
 	dirDirty      atomic.Bool                  // the directory has unsynced entries
-	txnSizesStale atomic.Bool                  // the saved sizes of the transaction indexes are outdated
+	// The sizes of the transaction indexes are saved in a file, so that recovery notices a lost
+	// index. txnSizesStale is set while that file is outdated.
+	txnSizesStale atomic.Bool
 
 	// Compactions and copies, which run alongside appends, use these fields.
 	firstDirty   atomic.Int64 // first offset that has not been compacted
@@ -86,8 +88,9 @@ type Log struct {
 	flushMu     sync.Mutex
 	epochsSaved *epochTable // content of leader-epoch-checkpoint
 	hasTxnSizes bool        // the file with the sizes of the transaction indexes may exist
-	// linked has the base offsets of the segments whose files have a second hard link, which keeps
-	// truncated records. These files must not shrink in place.
+	// linked has the base offsets of the segments whose files CopyTail has hard-linked into another
+	// directory, because a truncation was about to remove what may be the last copy of committed
+	// records. These files must not shrink in place.
 	linked map[moldau.Offset]bool
 
 	// Only the serialized methods use these fields.
@@ -349,7 +352,7 @@ func (l *Log) roll(base moldau.Offset, now time.Time) error {
 		// No flush has synced the name of the first segment. If a power loss kept only the new one,
 		// recovery could not tell the missing records from deleted ones.
 		if err := l.fsys.SyncDir(l.dir); err != nil {
-			return wrapNoFiles(err)
+			return transientIfOutOfDescriptors(err) // not if the disk is full: a failed sync is never retried
 		}
 	}
 	if old.base == 0 && hasBatches { // a marker file lets recovery notice the loss of this first segment

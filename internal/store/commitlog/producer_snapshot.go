@@ -51,6 +51,7 @@ func (l *Log) writeSnapshot(at moldau.Offset) error {
 	if err := l.writeSnapshotFile(at); err != nil {
 		return err
 	}
+	// The log is writable and so not corrupt, which means that each removal shortens the list.
 	first := l.firstBaseOnDisk()
 	for len(l.snapshots) > 0 && l.snapshots[0] < first {
 		if err := l.removeSnapshot(l.snapshots[0]); err != nil {
@@ -84,7 +85,7 @@ func (l *Log) writeSnapshotFile(at moldau.Offset) error {
 }
 
 // removeSnapshot removes the snapshot for offset at, if it exists. It does nothing in a corrupt
-// log.
+// log, whose files stay as they are until it is repaired.
 func (l *Log) removeSnapshot(at moldau.Offset) error {
 	if l.corruption != nil {
 		return nil
@@ -97,7 +98,9 @@ func (l *Log) removeSnapshot(at moldau.Offset) error {
 	return nil
 }
 
-// syncSnapshot syncs the snapshot for offset at, unless it is missing or already durable.
+// syncSnapshot syncs the snapshot for offset at, unless it is missing or already durable. After an
+// error the caller must close the log or make it reject all changes, because a second call would
+// report success.
 func (l *Log) syncSnapshot(at moldau.Offset) error {
 	if l.snapshotDurable == at || !slices.Contains(l.snapshots, at) {
 		return nil

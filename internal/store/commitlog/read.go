@@ -118,7 +118,8 @@ func (l *Log) Read(at moldau.Offset, maxBytes int, upTo moldau.Offset, minOne bo
 			return r, nil
 		}
 		if !errors.Is(err, errDropped) {
-			return Region{}, fmt.Errorf("read log %v at offset %d: %w", l.partition, at, wrapNoFiles(err))
+			err = transientIfOutOfDescriptors(err)
+			return Region{}, fmt.Errorf("read log %v at offset %d: %w", l.partition, at, err)
 		}
 		if v == l.view.Load() {
 			return Region{}, fmt.Errorf("read log %v at offset %d: %w", l.partition, at, ErrClosed)

@@ -165,7 +165,7 @@ func (r *recoverer) run() error {
 	if err := r.recoverEpochs(start, end); err != nil {
 		return err
 	}
-	if err := r.recoverProducers(start, end); err != nil {
+	if err := r.recoverProducers(end); err != nil {
 		return err
 	}
 	if err := r.saveRebuiltIndexes(); err != nil {
@@ -297,6 +297,8 @@ func (r *recoverer) recoverSegments() error {
 			}
 			continue
 		case last && r.clean:
+			// Resume points, if there are any, list the aborted transactions of s, and so reveal a
+			// transaction index that has lost entries.
 			err := errors.Join(s.loadActive(&r.scanner), r.resumePoints.checkAborted(s))
 			if err == nil {
 				continue
@@ -317,8 +319,10 @@ func (r *recoverer) recoverSegments() error {
 		gap := next - s.next
 		lacksRecords := gap > 0 && gap <= MaxRelativeOffset && !r.compacted
 		if gap < 0 || lacksRecords {
-			// Adjacent segments have contiguous offsets here, because only synced data is
-			// compacted. A gap beyond the range of relative offsets forces a roll, and so is valid.
+			// The segment reaches the recovery point, and this package compacts only below that, so
+			// the next segment must follow without a gap. The exceptions are a log that Apache
+			// Kafka has compacted (r.compacted), and a gap beyond the range of relative offsets,
+			// which forces a roll.
 			r.setReason("", discontinuityReason(s, next))
 			return r.handleInvalidBatch(i)
 		}
@@ -364,12 +368,11 @@ func (r *recoverer) reconcileResumePoints() error {
 	if !r.hasResumeFile {
 		return nil
 	}
-	err := r.log.keepResumePointsIfValid(r.resumePoints, r.segs[len(r.segs)-1])
-	wereRemoved := r.log.resumeExtent.Load() == nil
-	mayHaveLostPower := !r.clean && r.shutdownKind != ShutdownKilled
-	if err != nil {
+	if err := r.log.keepResumePointsIfValid(r.resumePoints, r.segs[len(r.segs)-1]); err != nil {
 		return err
 	}
+	wereRemoved := r.log.resumeExtent.Load() == nil // the part of the segment that they cover
+	mayHaveLostPower := !r.clean && r.shutdownKind != ShutdownKilled
 	if !wereRemoved || !mayHaveLostPower {
 		return nil
 	}
@@ -379,7 +382,7 @@ func (r *recoverer) reconcileResumePoints() error {
 // crcFrom returns the offset from which a scan checks CRCs.
 func (r *recoverer) crcFrom() moldau.Offset {
 	if r.clean {
-		return 0 // a scan after a clean shutdown means that something is wrong
+		return checkAllCRCs // a scan after a clean shutdown means that something is wrong
 	}
 	return r.recoveryPoint
 }
@@ -411,7 +414,7 @@ func (r *recoverer) loadSealedSegment(i int, next moldau.Offset) (bool, error) {
 		return true, nil
 	}
 	known := len(r.epochs)
-	valid, scanErr := r.scanWithCRCFallback(s, math.MaxInt64 /* crcFrom */)
+	valid, scanErr := r.scanWithCRCFallback(s, checkNoCRCs)
 	r.epochs = r.epochs[:known] // the epoch checkpoint is as durable as the segment
 	if scanErr != nil {
 		return false, scanErr
@@ -482,7 +485,10 @@ func (r *recoverer) checkLastBatches(s *segment, e offsetEntry, next moldau.Offs
 		if err != nil {
 			return fmt.Errorf("byte %d: %w", sc.pos, err)
 		}
-		if e.pos > 0 && sc.pos == int64(e.pos) && h.LastOffset() > s.base+moldau.Offset(e.rel) {
+		isIndexedBatch := e.pos > 0 && sc.pos == int64(e.pos) // e is zero if the index is empty
+		indexedOffset := s.base + moldau.Offset(e.rel)
+		// An offset that is too low makes lookups skip batches. A higher one only slows them down.
+		if isIndexedBatch && indexedOffset < h.LastOffset() {
 			return fmt.Errorf("index %s does not match the batch at byte %d", s.offsets.name(), e.pos)
 		}
 		chain.next = h.LastOffset() + 1
@@ -503,7 +509,7 @@ func (r *recoverer) scanWithCRCFallback(s *segment, crcFrom moldau.Offset) (vali
 		return valid, err
 	}
 	r.epochs, r.epoch = r.epochs[:knownEpochs], epoch // forget what the first scan found
-	return r.scan(s, 0 /* crcFrom */)
+	return r.scan(s, checkAllCRCs)
 }
 
 // scan reads s, from its resume point if it has one, and rebuilds its indexes in memory. It checks

@@ -134,7 +134,7 @@ func (r *recoverer) forEachHeader(s *segment, pos int64, fn func(h record.Batch)
 
 // recoverProducers removes stale snapshots, loads the newest usable one and replays the batches
 // after it.
-func (r *recoverer) recoverProducers(start, end moldau.Offset) error {
+func (r *recoverer) recoverProducers(end moldau.Offset) error {
 	l := r.log
 	for _, at := range slices.Clone(l.snapshots) {
 		if l.corruption != nil {
@@ -253,7 +253,9 @@ func (l *Log) floorPosition(s *segment, at moldau.Offset) (int64, error) {
 	buf := l.pools.readBuffers.get()
 	defer l.pools.readBuffers.put(buf)
 	rel := int32(min(at-s.base, MaxRelativeOffset))
-	const guess = 1 // the entry is probably at the end of the index
+	// The search starts at this fraction of the index, which affects only its speed. Most lookups
+	// of a recovery are near the end.
+	const guess = 1.0
 	e, _, err := s.offsets.search(s.fsys, buf.index[:], guess, func(e offsetEntry) bool { return e.rel <= rel })
 	return int64(e.pos), err
 }

@@ -105,7 +105,7 @@ func (l *Log) RollIfDue(now time.Time, r Retention) (rolled bool, err error) {
 	s := v.active()
 	expired, err := r.isExpired(s, now)
 	if err != nil {
-		return false, l.poisonUnlessTransient(wrapNoFiles(err))
+		return false, l.poisonUnlessTransient(transientIfOutOfDescriptors(err))
 	}
 	// The first record timestamp estimates the first append, within the segment's lifetime.
 	firstAppendMs := max(s.createdMs, min(int64(s.firstTimestamp), s.modifiedMs))
@@ -140,7 +140,7 @@ func (l *Log) countDeletable(
 		expired, err := r.isExpired(v.segs[n], now)
 		switch {
 		case err != nil:
-			return 0, nil, wrapNoFiles(err)
+			return 0, nil, transientIfOutOfDescriptors(err)
 		case expired:
 			reason = &res.ByTime
 		case r.Bytes >= 0 && excess >= end.pos:
@@ -178,7 +178,7 @@ func (l *Log) deleteOldSegments(now time.Time, limit moldau.Offset, r Retention)
 		}
 	}
 	if err := l.syncBeforeDelete(n); err != nil {
-		return RetentionResult{Start: l.Start()}, wrapNoFiles(err)
+		return RetentionResult{Start: l.Start()}, transientIfOutOfDescriptors(err)
 	}
 	l.deleteOldest(n, &res)
 	return res, nil

@@ -69,8 +69,10 @@ func scrubFile(in *Inspector, f env.File, s *segment, size int64) (found []Corru
 		found = append(found, corrupt)
 		return nil
 	}
-	next, _, err := in.Segment(env.DirectReader(f), min(fileSize, size), s.base, ident.NoEpoch,
-		func(int64, record.Batch) error { return nil }, bad)
+	ignoreValid := func(int64, record.Batch) error { return nil }
+	// Segment validates every batch. Each segment is checked on its own, so no leader epoch is
+	// carried over from the previous one or to the next.
+	next, _, err := in.Segment(env.DirectReader(f), min(fileSize, size), s.base, ident.NoEpoch, ignoreValid, bad)
 	if err == nil && fileSize < size {
 		err = bad(CorruptRange{
 			From:   fileSize,

@@ -49,8 +49,10 @@ type segment struct {
 	times   index[timeEntry]
 	aborted atomic.Pointer[[]AbortedTxn] // nil until loaded
 
-	readTracker   atomic.Pointer[env.ReadTracker] // earlier reads once sealed; nil until first used
-	corruptRanges atomic.Pointer[[]CorruptRange]  // found by the last full check, ascending; or nil
+	// readTracker remembers how far the sealed segment has been read recently. Its data is worth
+	// keeping in the page cache only if a second reader follows. It is nil until first used.
+	readTracker   atomic.Pointer[env.ReadTracker]
+	corruptRanges atomic.Pointer[[]CorruptRange] // found by the last full check, ascending; or nil
 
 	maxTimestamp        atomic.Int64 // highest record timestamp, or timestampNotLoaded
 	firstBatchTimestamp atomic.Int64 // cached once sealed, or timestampNotLoaded

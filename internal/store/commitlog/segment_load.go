@@ -79,10 +79,11 @@ func (s *segment) loadActive(sc *scanner) error {
 		return err
 	}
 	s.setIndexes(offsets, times)
-	at := int64(0)
+	var lastIndexed offsetEntry
 	if n := offsets.len(); n > 0 {
-		at = int64(offsets.at(n - 1).pos)
+		lastIndexed = offsets.at(n - 1)
 	}
+	at := int64(lastIndexed.pos)
 	s.next = s.base
 	for sc.reset(s.file, at, s.size); ; {
 		h, err := sc.header()
@@ -96,7 +97,10 @@ func (s *segment) loadActive(sc *scanner) error {
 		if err := validator.checkOrder(h); err != nil {
 			return fmt.Errorf("segment %d at byte %d: %w", s.base, sc.pos, err)
 		}
-		if n := offsets.len(); n > 0 && sc.pos == at && s.base+moldau.Offset(offsets.at(n-1).rel) < h.LastOffset() {
+		isIndexedBatch := offsets.len() > 0 && sc.pos == at
+		indexedOffset := s.base + moldau.Offset(lastIndexed.rel)
+		// An offset that is too low makes lookups skip batches. A higher one only slows them down.
+		if isIndexedBatch && indexedOffset < h.LastOffset() {
 			return fmt.Errorf("index %s does not match the batch at byte %d", s.offsets.name(), at)
 		}
 		s.indexBatch(h, sc.pos, math.MaxInt64) // update the timestamps only; the entries exist

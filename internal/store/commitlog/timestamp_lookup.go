@@ -119,7 +119,8 @@ func (l *Log) lookupTimestamp(fn func(v *view) (TimestampAndOffset, bool, error)
 			return match, ok, nil
 		}
 		if !errors.Is(err, errDropped) {
-			return match, false, fmt.Errorf("look up a timestamp in log %v: %w", l.partition, wrapNoFiles(err))
+			err = transientIfOutOfDescriptors(err)
+			return match, false, fmt.Errorf("look up a timestamp in log %v: %w", l.partition, err)
 		}
 		if v == l.view.Load() { // only closing the log drops a segment without a new view
 			return match, false, fmt.Errorf("look up a timestamp in log %v: %w", l.partition, ErrClosed)

@@ -32,8 +32,8 @@ func (l *Log) TruncateTo(to moldau.Offset, checkpoint func() error) (moldau.Offs
 	if to >= l.End() {
 		return l.End(), nil
 	}
-	err := l.renameObsoleteLocked() // give compacted segments their final file names
-	v := l.view.Load()              // the readers' immutable list of the segments
+	err := l.finishPendingRenamesLocked() // of compacted and deleted segments
+	v := l.view.Load()                    // the readers' immutable list of the segments
 	if err != nil {
 		// A poisoned log rejects all changes. A lack of disk space or descriptors is transient.
 		return l.End(), l.poisonUnlessTransient(err)
@@ -136,8 +136,8 @@ func (l *Log) resetTo(producers producerTable) error {
 		defer s.release()
 	}
 	// First delete the files of the segments that retention has already removed.
-	l.deletions.Load().markRetiredObsolete(math.MaxInt64)
-	if err := l.renameObsoleteLocked(); err != nil {
+	l.deletions.Load().allowDeletionBelow(math.MaxInt64 /* offset */)
+	if err := l.finishPendingRenamesLocked(); err != nil {
 		return err
 	}
 	for _, s := range slices.Backward(old) {
@@ -162,10 +162,11 @@ func (l *Log) resetTo(producers producerTable) error {
 	if err != nil {
 		return err
 	}
+	// The view's tail holds the end offsets and byte positions of the latest batches.
 	l.view.Store(&view{start: at, segs: []*segment{s}, tail: newTail(tailLen, boundary{next: at, pos: 0})})
 	l.producers = producers
 	l.snapshotAt = at
-	l.linked = nil // no segment with a second hard link remains
+	l.linked = nil // no segment that CopyTail has hard-linked remains
 	l.epochs.Store(&noEpochs)
 	l.noteTruncation(noOffset) // tells a move to another log directory that the log was emptied
 	return l.syncTruncation(at)
@@ -227,7 +228,8 @@ func (l *Log) truncate(v *view, to moldau.Offset, inPlace bool) error {
 			return err
 		}
 	}
-	isLinked := l.linked[old.base] // a second hard link must keep the truncated records
+	// CopyTail may have hard-linked the file into another directory, to save the truncated records.
+	isLinked := l.linked[old.base]
 	for _, later := range v.segs[i:] {
 		delete(l.linked, later.base)
 	}

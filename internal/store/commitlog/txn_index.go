@@ -99,7 +99,8 @@ func (s *segment) rollBackAborted() error {
 	return errors.Join(f.Truncate(int64(len(list))*abortedEntryLen), f.Close())
 }
 
-// syncAborted makes the segment's transaction index durable.
+// syncAborted makes the segment's transaction index durable. It may be retried if the file could
+// not be opened. A failed sync is never retried: the caller must stop writing to the log.
 func (s *segment) syncAborted() error {
 	if !s.abortedDirty.Swap(false) {
 		return nil
@@ -161,7 +162,7 @@ func (s *segment) setAborted(list []AbortedTxn) error {
 // AbortedIn returns the aborted transactions that overlap the offset range [from, upTo), sorted by
 // first offset (L-29). The result is not nil, even if empty. It may be called from any goroutine.
 func (l *Log) AbortedIn(from, upTo moldau.Offset) ([]AbortedTxn, error) {
-	if l.NeedsCreate() {
+	if l.NeedsCreate() { // the log is empty and has no files yet
 		return []AbortedTxn{}, nil
 	}
 	for {
@@ -177,7 +178,8 @@ func (l *Log) AbortedIn(from, upTo moldau.Offset) ([]AbortedTxn, error) {
 			err = ErrClosed // otherwise a newer view replaces the dropped segment
 		}
 		if !errors.Is(err, errDropped) {
-			return nil, fmt.Errorf("list aborted transactions of log %v: %w", l.partition, wrapNoFiles(err))
+			err = transientIfOutOfDescriptors(err)
+			return nil, fmt.Errorf("list aborted transactions of log %v: %w", l.partition, err)
 		}
 	}
 }

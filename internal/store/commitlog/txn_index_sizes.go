@@ -83,7 +83,9 @@ func (s *segment) txnIndexBytes() (int64, error) {
 	}
 	info, err := s.fsys.Stat(s.path + txnExt)
 	if errors.Is(err, fs.ErrNotExist) {
-		return abortedEntryLen, nil // it existed at Open, so the next Open must rebuild it
+		// Open gives a segment without the file an empty list, so this one has lost it since. Any
+		// positive saved size makes the next Open rebuild it.
+		return abortedEntryLen, nil
 	}
 	if err != nil {
 		return 0, err

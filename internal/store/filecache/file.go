@@ -10,9 +10,9 @@ import (
 // File.refs holds two flags above a reference count. The owner, who got the File from FS.File,
 // holds one reference, and unsynced data holds another.
 const (
-	ownedFlag    = 1 << 40 // the owner still has its reference, so the file can be evicted
-	notOpenFlag  = 1 << 41 // the file has no open descriptor
-	refCountMask = ownedFlag - 1
+	evictableFlag = 1 << 40 // the descriptor may be closed and reopened; Pin and Drop clear it
+	notOpenFlag   = 1 << 41 // the file has no open descriptor
+	refCountMask  = evictableFlag - 1
 )
 
 // File is an env.File whose descriptor is opened on demand. Each method holds a reference for its
@@ -91,8 +91,8 @@ func (f *File) Drop() (last bool) {
 	for {
 		refs := f.refs.Load()
 		after := refs - 1
-		if refs&ownedFlag != 0 {
-			after = refs - ownedFlag - 1
+		if refs&evictableFlag != 0 {
+			after = refs - evictableFlag - 1
 		}
 		switch {
 		case !f.refs.CompareAndSwap(refs, after): // try again
@@ -111,13 +111,13 @@ func (f *File) Drop() (last bool) {
 // Pin opens the file and exempts it from eviction until the owner closes it. Call it before
 // renaming or removing the file, which makes reopening impossible.
 func (f *File) Pin() error {
-	if f.refs.Load()&ownedFlag == 0 {
+	if f.refs.Load()&evictableFlag == 0 {
 		return nil
 	}
 	if err := f.Acquire(); err != nil {
 		return err
 	}
-	f.refs.Add(-ownedFlag - 1) // the acquired reference replaces the owner's
+	f.refs.Add(-evictableFlag - 1) // clears the flag and releases the acquired reference
 	return nil
 }
 

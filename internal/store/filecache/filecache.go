@@ -70,7 +70,7 @@ func (c *Cache) Wrap(fsys env.FS) *FS {
 // File returns a lazily opened File. The caller owns it and must call Drop or Close.
 func (s *FS) File(name string) *File {
 	f := &File{fsys: s, name: name}
-	f.refs.Store(ownedFlag | notOpenFlag | 1) // two flags, and a count that starts with the owner's reference
+	f.refs.Store(evictableFlag | notOpenFlag | 1) // two flags, and a count that starts with the owner's reference
 	return f
 }
 
@@ -121,14 +121,14 @@ func (c *Cache) pickVictim() (victim env.File, dirty *File) {
 		f := c.mu.ring[c.mu.hand]
 		switch {
 		case f.used.Swap(false): // it gets a second chance
-		case f.refs.CompareAndSwap(ownedFlag|1, ownedFlag|notOpenFlag|1):
+		case f.refs.CompareAndSwap(evictableFlag|1, evictableFlag|notOpenFlag|1):
 			return c.removeLocked(f), nil // the hand stays: another file moves into this slot
-		case dirty == nil && f.unsynced.Load() && f.refs.Load() == ownedFlag|2: // only its data keeps it open
+		case dirty == nil && f.unsynced.Load() && f.refs.Load() == evictableFlag|2: // only its data keeps it open
 			dirty = f
 		}
 		c.mu.hand++
 	}
-	if dirty != nil && !dirty.refs.CompareAndSwap(ownedFlag|2, ownedFlag|3) {
+	if dirty != nil && !dirty.refs.CompareAndSwap(evictableFlag|2, evictableFlag|3) {
 		dirty = nil // acquired concurrently
 	}
 	return nil, dirty

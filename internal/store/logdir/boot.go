@@ -24,8 +24,9 @@ const (
 
 // BeginBoot records the current boot ID and returns the kind of the last shutdown. Call it before
 // writing to any log. trusted means that the directory has no unsynced data: it is new, or the last
-// shutdown was clean. Otherwise earlier boot IDs stay listed until ForgetEarlierBoots, so that they
-// survive a crash during recovery.
+// shutdown was clean. No write can have been lost then, so the kind is ShutdownKilled if the boot
+// ID is known. Unless trusted is set, earlier boot IDs stay listed until ForgetEarlierBoots, so
+// that they survive a crash during recovery.
 func (d *Directory) BeginBoot(boot string, trusted bool) (commitlog.ShutdownKind, error) {
 	if boot == "" {
 		boot = unknownBoot

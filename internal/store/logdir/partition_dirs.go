@@ -57,9 +57,11 @@ func (d *Directory) PartitionDir(tp moldau.TopicPartition) string {
 // removes tp from the manifest, the file that lists the directory's partitions (L-52). The log must be
 // closed.
 //
-// It returns the new path, or "" if there was no directory. The caller removes that path with
-// FS.RemoveAll after file.delete.delay.ms, even if an error is returned too. The call may be
-// retried after commitlog.ErrNoSpace.
+// It returns the new path once the rename is durable, even if an error is returned too. The caller
+// removes that path with FS.RemoveAll after file.delete.delay.ms. The path is "" if there was no
+// directory, or if the rename could not be synced. A power loss may then restore the old name, so
+// the files stay until PurgeDeleted at the next startup. The call may be retried after
+// commitlog.ErrNoSpace.
 func (d *Directory) DeletePartition(tp moldau.TopicPartition, unique ident.UUID) (string, error) {
 	to := filepath.Join(d.path, deletedName(tp, unique))
 	err := d.fsys.Rename(d.PartitionDir(tp), to)

@@ -56,6 +56,8 @@ func strayName(note StrayNote, unique ident.UUID) string {
 func RenameToStray(fsys env.FS, path string, note StrayNote, unique ident.UUID) (Stray, error) {
 	parent := filepath.Dir(path)
 	to := filepath.Join(parent, strayName(note, unique))
+	// A failed rename has changed nothing, so it may be retried if it lacked disk space, which
+	// WrapTransient marks. The later steps cannot be retried, because path is gone.
 	if err := fsys.Rename(path, to); err != nil {
 		return Stray{}, fmt.Errorf("set aside %s: %w", path, commitlog.WrapTransient(err))
 	}
@@ -81,7 +83,8 @@ func CopyToStray(fsys env.FS, parent string, log *commitlog.Log, note StrayNote)
 	// Until it is complete, the copy has the name of a deleted partition, which a startup removes.
 	draft := filepath.Join(parent, deletedName(moldau.TopicPartition{Topic: note.Topic, Partition: note.Partition}, id))
 	if err := writeStray(fsys, draft, to, log, note); err != nil {
-		return Stray{}, errors.Join(commitlog.WrapTransient(err), fsys.RemoveAll(draft))
+		err = commitlog.WrapTransient(err) // marks a lack of disk space or descriptors as retriable
+		return Stray{}, errors.Join(err, fsys.RemoveAll(draft))
 	}
 	return Stray{StrayNote: note, Dir: to, Bytes: segmentBytes(fsys, to)}, fsys.SyncDir(parent)
 }

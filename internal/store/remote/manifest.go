@@ -220,7 +220,8 @@ func (h *ManifestHeader) key(nonce uint64) Key {
 	return Key{Partition: Partition{h.TopicID, h.Partition}, Manifest: true, Version: h.Version, Nonce: nonce}
 }
 
-// WriteManifest stores a manifest with nonce, which orders the manifests of one version. It reads
+// WriteManifest stores a manifest. Unlike that of a segment, its nonce is not random: of two
+// manifests of one version, the caller gives the newer one the higher nonce. WriteManifest reads
 // the manifest back, because the caller is about to delete the previous one. Its memory does not
 // grow with the number of segments.
 func WriteManifest(

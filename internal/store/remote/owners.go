@@ -14,8 +14,9 @@ import (
 
 // OwnersPrefix is the prefix of the keys of heartbeats, claims and disputes. A claim names the
 // cluster that owns a topic's objects, and heartbeats show that it is running. Of two claims, the
-// one with the higher generation counts. A dispute says that another cluster has lost objects to an
-// owner. All their fields are in their keys, so one listing reads them all.
+// one with the higher generation counts. A cluster writes a dispute when it finds that another one
+// has taken over its topics. That keeps the new owner from deleting segments until an operator
+// decides. All their fields are in their keys, so one listing reads them all.
 const OwnersPrefix = "owners/"
 
 // HeartbeatKey returns the key of the object of h.
@@ -28,7 +29,7 @@ func ClaimKey(c schema.Claim) string {
 	return fmt.Sprintf("%sclaim-%x-%020d-%x", OwnersPrefix, c.Topic[:], c.Generation, c.Owner[:])
 }
 
-// DisputeKey returns the key of the object which says that another cluster has lost objects to owner.
+// DisputeKey returns the key of the object that disputes a takeover by owner.
 func DisputeKey(owner ident.UUID) string {
 	return fmt.Sprintf("%sdispute-%x", OwnersPrefix, owner[:])
 }

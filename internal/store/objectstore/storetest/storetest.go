@@ -222,7 +222,7 @@ func testCanceled(t *testing.T, s objectstore.Store) {
 // Writers are not disturbed by others that empty the same folder.
 func testConcurrent(t *testing.T, s objectstore.Store) {
 	const workers = 4
-	err := env.Real().Parallel("writer", workers, workers, func(worker int) error {
+	err := env.Real().Parallel("writer", workers /* calls */, workers /* at a time */, func(worker int) error {
 		for i := range 10 {
 			key := fmt.Sprintf("concurrent/folder/%d-%d", worker, i)
 			data := Data(1000 + worker)
