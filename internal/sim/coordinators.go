@@ -55,9 +55,9 @@ func (b *broker) startCoordinators() {
 			})
 		},
 		Effect: func(index int32, epoch ident.LeaderEpoch, effect any) {
-			// enter delays the markers while they are paused, and counts them in inFlight until
-			// they are reported.
-			b.markers.enter(func() { b.sendMarkers(index, epoch, effect.(*txn.Markers)) })
+			// A mirror pauses the markers while it reads the end offsets of all partitions, so that
+			// it sees each transaction with all of its markers or none.
+			b.markers.runWhenUnpaused(func() { b.sendMarkers(index, epoch, effect.(*txn.Markers)) })
 		},
 	}, options)
 	b.coordinators.Add(ident.TransactionTopic, b.transactions)
@@ -213,7 +213,7 @@ func (b *broker) reportMarkers(index int32, m *txn.Markers, written []moldau.Top
 				b.after(retryBackoff, func() { b.reportMarkers(index, m, written) })
 				return
 			}
-			b.markers.inFlight-- // a paused snapshot waits for this to reach 0
+			b.markers.inFlight-- // a pause of the markers is in effect once this is 0
 		},
 	})
 }

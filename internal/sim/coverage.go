@@ -46,9 +46,9 @@ const (
 	oneWayPartitionFault
 	falseSuspicionFault
 	slowMetadataFault
-	slowDiskFault
-	hungDiskFault
-	diskLatencyFault
+	stalledSyncFault // the syncs of partitions wait, but appends go on
+	hungDiskFault    // all disk operations of partitions wait
+	slowDiskFault    // each of them takes longer
 	allDisksSlowFault
 	blockedPortFault
 	proxyRestartFault
@@ -131,12 +131,12 @@ func (c counter) String() string {
 		oneWayPartitionFault:    "one-way partition",
 		falseSuspicionFault:     "false report of an exit",
 		slowMetadataFault:       "slow metadata",
-		slowDiskFault:           "stalled syncs",
+		stalledSyncFault:        "stalled syncs",
 		clockJumpFault:          "clock jump",
 		reassignFault:           "reassignment",
 		cancelReassignmentFault: "cancel reassignment",
 		hungDiskFault:           "hung disk",
-		diskLatencyFault:        "slow disk",
+		slowDiskFault:           "slow disk",
 		allDisksSlowFault:       "all disks slow",
 		blockedPortFault:        "unreachable inter-broker port",
 		proxyRestartFault:       "proxy restart",

@@ -90,7 +90,7 @@ func (sim *simulation) stopOtherBrokers(except *machine) {
 // clone returns a copy of the disk, as a snapshot of a running volume does.
 func (d *disk) clone() *disk {
 	clone := *d
-	clone.fs = d.fs.Crash(memfs.All, 0 /* seed */)
+	clone.fs = syncedCopy(d.fs)
 	clone.logs = make(map[moldau.TopicPartition]*storedLog, len(d.logs))
 	for tp, stored := range d.logs {
 		copied := *stored
@@ -99,6 +99,10 @@ func (d *disk) clone() *disk {
 	return &clone
 }
 
+// syncedCopy returns a copy of fsys in which all its changes are durable. That is what remains
+// after a simulated crash that keeps all unsynced data.
+func syncedCopy(fsys *memfs.FS) *memfs.FS { return fsys.Crash(memfs.All, 0 /* seed */) }
+
 // restoreCopy replaces the logs with those of m.copy. The metadata log is on another volume, and
 // stays. No process may be running.
 func (m *machine) restoreCopy() {
@@ -106,7 +110,7 @@ func (m *machine) restoreCopy() {
 	old := m.copy
 	must.True(old.fs.RemoveAll(metadataDir) == nil, "remove the old metadata log")
 	copyDir(m.disk.fs, old.fs, metadataDir)
-	old.fs = old.fs.Crash(memfs.All, 0 /* seed */)
+	old.fs = syncedCopy(old.fs) // so that no power loss undoes these changes
 	old.created = m.disk.created
 	old.lastShutdown = m.disk.lastShutdown
 	// intactEpoch is the last broker epoch whose writes the disk claims to have, or -1 for none.

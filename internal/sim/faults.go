@@ -17,7 +17,7 @@ import (
 type fault struct {
 	name counter // the coverage counter of the fault
 	// inject applies the fault to a machine whose node is running, and schedules its repair. It
-	// returns false if the fault is not possible now.
+	// returns false if the fault is not possible now or has no effect on that machine.
 	inject func(sim *simulation, m *machine) bool
 }
 
@@ -36,9 +36,9 @@ func allFaults() []fault {
 		{oneWayPartitionFault, (*simulation).cutOneWay},
 		{falseSuspicionFault, (*simulation).reportFalseExit},
 		{slowMetadataFault, (*simulation).stallMetadata},
-		{slowDiskFault, (*simulation).stallDisk},
+		{stalledSyncFault, (*simulation).stallSyncs},
 		{hungDiskFault, (*simulation).hangDisk},
-		{diskLatencyFault, (*simulation).slowDownDisk},
+		{slowDiskFault, (*simulation).slowDownDisk},
 		{allDisksSlowFault, (*simulation).slowDownAllDisks},
 		{blockedPortFault, (*simulation).blockPort},
 		{proxyRestartFault, (*simulation).restartProxy},
@@ -176,13 +176,13 @@ func (sim *simulation) damageReplica(m *machine) bool {
 // emptyDisk replaces the disk of m. A voter's disk is replaced only while the other voters keep a
 // majority. The simulated operator then makes the new disk a voter.
 func (sim *simulation) emptyDisk(m *machine) bool {
-	isSeed := int(m.id) < sim.plan.seeds() // it is or may become a voter
-	if !sim.toleratesLoss(m) || (isSeed && !sim.toleratesVoterLoss()) {
+	mayBeVoter := int(m.id) < sim.plan.voterIDEnd()
+	if !sim.toleratesLoss(m) || (mayBeVoter && !sim.toleratesVoterLoss()) {
 		return false
 	}
 	n := m.node
 	m.degraded = m.isBroker
-	sim.replacingVoter = sim.replacingVoter || isSeed
+	sim.replacingVoter = sim.replacingVoter || mayBeVoter
 	m.crash(func() {
 		m.lossUnreported = m.isBroker
 		m.installDisk()
@@ -274,12 +274,12 @@ func (sim *simulation) reportFalseExit(m *machine) bool {
 
 func (sim *simulation) stallMetadata(m *machine) bool {
 	m.node.metadataStalledUntil = sim.now + sim.outage()
-	return m.isBroker
+	return m.isBroker // it delays only the publishing of metadata to a broker
 }
 
-func (sim *simulation) stallDisk(m *machine) bool {
+func (sim *simulation) stallSyncs(m *machine) bool {
 	m.node.diskStalledUntil = sim.now + sim.outage()
-	return m.isBroker
+	return m.isBroker // it delays only the syncs of partitions
 }
 
 // randomPartition returns a partition of the newest metadata, or nil.

@@ -101,7 +101,7 @@ func (r *localReplica) fetch(leader *machine, epoch ident.LeaderEpoch, failures 
 				apply(response)
 				return
 			}
-			b.onDisk(func() { apply(response) }) // a slow or hung disk delays the append
+			b.afterSlowOrHungDisk(func() { apply(response) })
 		},
 	})
 }

@@ -31,7 +31,7 @@ func (sim *simulation) sicknessTime() time.Duration {
 	return pick(sim.scheduler, sim.outage(), sim.between(5*time.Second, 8*time.Second))
 }
 
-func (sim *simulation) hangDisk(m *machine) bool {
+func (sim *simulation) hangDisk(m *machine) (hasEffect bool) {
 	m.hangDisk(sim.sicknessTime())
 	return m.isBroker
 }
@@ -45,12 +45,12 @@ func (m *machine) hangDisk(d time.Duration) {
 	}
 }
 
-func (sim *simulation) slowDownDisk(m *machine) bool {
+func (sim *simulation) slowDownDisk(m *machine) (hasEffect bool) {
 	m.slowDownDisk(sim.between(0, 3*time.Second), sim.sicknessTime())
-	return m.isBroker
+	return m.isBroker // only the disk of the partitions is slow
 }
 
-func (sim *simulation) slowDownAllDisks(*machine) bool {
+func (sim *simulation) slowDownAllDisks(*machine) (hasEffect bool) {
 	latency := sim.between(0, 3*time.Second)
 	d := sim.sicknessTime()
 	for _, m := range sim.brokers {
@@ -64,12 +64,12 @@ func (m *machine) slowDownDisk(latency, d time.Duration) {
 	m.diskSlowUntil = m.sim.now + d
 }
 
-func (sim *simulation) blockPort(m *machine) bool {
+func (sim *simulation) blockPort(m *machine) (hasEffect bool) {
 	m.portBlockedUntil = sim.now + sim.sicknessTime()
-	return m.isBroker
+	return m.isBroker // a dedicated controller has no inter-broker port
 }
 
-func (sim *simulation) restartProxy(m *machine) bool {
+func (sim *simulation) restartProxy(m *machine) (hasEffect bool) {
 	m.stopProxy(sim.outage())
 	return true
 }
@@ -83,6 +83,8 @@ func (m *machine) stopProxy(d time.Duration) {
 			c.reset()
 		}
 	}
+	// The connections that m has opened do not pass its proxy and stay open. Nothing follows from
+	// this call unless ProvesExit, which is production code under test, is wrong.
 	m.node.announceRefusal(health.Refusal{Proxied: true, StillConnected: true})
 }
 
@@ -130,8 +132,9 @@ func (b *broker) startMonitor() {
 	b.after(health.SampleInterval, sample)
 }
 
-// onDisk runs fn once the disk has completed an operation, which a healthy one does at once.
-func (b *broker) onDisk(fn func()) {
+// afterSlowOrHungDisk runs fn once the disk has completed an operation, which a healthy one does at
+// once.
+func (b *broker) afterSlowOrHungDisk(fn func()) {
 	m, begun := b.machine, b.scheduler.now
 	delay := max(m.diskHungUntil-begun, 0)
 	if begun < m.diskSlowUntil {
@@ -193,7 +196,7 @@ func (b *broker) handleVerdict(response kmsg.Response) {
 		b.tracef("is suspected: %v", s)
 	}
 	if b.monitor.Answered(v, b.Now()) { // the monitor wants a test write to the disk
-		b.onDisk(func() { b.monitor.Probed(b.Now()) })
+		b.afterSlowOrHungDisk(func() { b.monitor.Probed(b.Now()) })
 	}
 }
 

@@ -138,6 +138,8 @@ func (sim *simulation) checkPartition(tp moldau.TopicPartition, before, p *metad
 	for _, id := range p.ISR {
 		b := sim.committed.Broker(id)
 		isUnfenced := b != nil && !b.Fenced
+		// No other replica could take over from a sole one, so it keeps its leadership and its
+		// place in the ISR while it is fenced (ADR 0024).
 		mayBeInSync := isUnfenced || len(p.Replicas) == 1
 		valid = valid && p.HasReplica(id) && mayBeInSync
 	}

@@ -9,8 +9,9 @@ type markerPause struct {
 	queued   []func() // writes that wait for the end of the pause
 }
 
-// enter calls write now, or when the pause ends. The write must decrement inFlight when it is complete.
-func (p *markerPause) enter(write func()) {
+// runWhenUnpaused calls write now, or when the pause ends. The write must decrement inFlight when
+// it is complete.
+func (p *markerPause) runWhenUnpaused(write func()) {
 	if p.paused {
 		p.queued = append(p.queued, write)
 		return

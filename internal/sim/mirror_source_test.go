@@ -198,7 +198,7 @@ func (s *snapshotPart) resume(b *broker, done func(bool)) {
 	b.markers.paused = false
 	b.markers.queued = nil
 	for _, write := range queued {
-		b.markers.enter(write)
+		b.markers.runWhenUnpaused(write)
 	}
 	done(true)
 }

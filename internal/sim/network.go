@@ -151,6 +151,8 @@ func call[T any](from *process, to *machine, r rpc[T]) {
 	net.send(from, to.kernel, r.kind, r.requestSize, func() {
 		switch {
 		case !to.powered, r.interBroker && to.sim.now < to.portBlockedUntil: // the call times out
+		// A fault may stop a TCP proxy through which the other nodes, but not the clients, reach
+		// the machine.
 		case n == nil, to.isBehindStoppedProxy(from):
 			finish(to.kernel, none, errRefused)
 		case n.dead:

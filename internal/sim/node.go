@@ -101,7 +101,7 @@ func (n *node) openQuorum() (err error) {
 		o.Voters = n.sim.founders
 	}
 	// The seeds are the nodes that are or may become voters. They are asked for the leader.
-	for _, m := range n.sim.machines[:min(len(n.sim.machines), p.seeds())] {
+	for _, m := range n.sim.machines[:min(len(n.sim.machines), p.voterIDEnd())] {
 		o.Seeds = append(o.Seeds, m.voter().Address)
 	}
 	n.quorum, err = n.metadata.Open(o)
@@ -192,11 +192,12 @@ func (t transport) machine(v quorum.Voter) *machine {
 
 func (t transport) Send(to quorum.Voter, message []byte) {
 	sim, m := t.n.sim, t.machine(to)
-	copies := 1 // the network sometimes duplicates a message
+	copies := 1 // the network duplicates a message as often as it delays one
 	if sim.chance(sim.net.delayRate) {
 		copies = 2
 	}
 	for range copies {
+		// A fault may stop the TCP proxy through which the other nodes reach m.
 		if peer := m.node; peer != nil && !m.isBehindStoppedProxy(t.n.process) {
 			sim.net.send(t.n.process, peer.process, raftTraffic, func() int { return len(message) }, func() {
 				peer.receive(message, nil /* respond */)

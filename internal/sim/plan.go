@@ -34,7 +34,7 @@ type plan struct {
 	segmentBytes, fetchBytes          int // segment.bytes, and the limit of a follower's fetch
 	snapshotBytes, snapshotChunkBytes int // metadata log between snapshots; size of one transfer
 	timeouts                          timeouts
-	latencyMin, latencyMax            time.Duration
+	latencyMin, latencyMax            time.Duration // of a message; random plans leave the minimum at 0
 	syncTimeMax                       time.Duration
 	lossRate, delayRate               float64 // probability per network message
 
@@ -60,8 +60,8 @@ type timeouts struct {
 	request        time.Duration // of any request, in addition to the time that it may wait
 }
 
-// drawPlan draws a random plan. pick chooses one of its arguments, so a repeated one is more
-// likely.
+// drawPlan draws a random plan, to which addTiering and addShareGroup may add their parts. pick
+// chooses one of its arguments, so a repeated one is more likely.
 func drawPlan(s *scheduler) plan {
 	p := plan{
 		voters:             pick(s, 1, 1, 3, 3, 3, 5),
@@ -114,16 +114,17 @@ func drawPlan(s *scheduler) plan {
 	return p
 }
 
-// seeds returns the number of nodes that are or may become voters. They have the lowest IDs.
-// Every node gets their addresses, to ask them for the leader of the quorum.
-func (p *plan) seeds() int {
+// voterIDEnd returns the node ID below which the nodes are or may become voters. If voters change,
+// that applies to all nodes, and the result may exceed their number.
+func (p *plan) voterIDEnd() int {
 	if p.has(voterChangeFault) {
 		return p.voters + p.brokers
 	}
 	return p.voters
 }
 
-// has reports whether the plan includes the fault with the given name.
+// has reports whether the plan includes a fault. A fault's name is the coverage counter of its
+// injections.
 func (p *plan) has(name counter) bool {
 	for _, f := range p.faults {
 		if f.name == name {

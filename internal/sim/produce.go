@@ -57,7 +57,7 @@ func (b *broker) leads(tp moldau.TopicPartition) bool {
 func (b *broker) produceWithoutAck(tp moldau.TopicPartition, batch record.Batch) {
 	if r := b.replica(tp); r != nil {
 		// The producer does not learn of errors.
-		_, _, _ = r.Append(slices.Clone(batch), false /* acksAll */, nil /* waiter */, 0 /* index */)
+		_, _, _ = r.Append(slices.Clone(batch), false /* acksAll */, nil /* waiter */, waiterIndex)
 	}
 }
 
@@ -65,17 +65,20 @@ func (b *broker) produceWithoutAck(tp moldau.TopicPartition, batch record.Batch)
 func (r *localReplica) append(
 	options partition.AppendOptions, batch record.Batch, respond func(moldau.Offset, errcode.Code),
 ) {
-	// onDisk delays the function while the simulated disk is slow or hung.
-	r.broker.onDisk(func() {
+	r.broker.afterSlowOrHungDisk(func() {
 		w := &appendWaiter{respond: respond}
 		// The error is dropped, because code describes it.
-		result, code, _ := r.AppendWith(options, batch, true /* acksAll */, w, 0 /* index */)
+		result, code, _ := r.AppendWith(options, batch, true /* acksAll */, w, waiterIndex)
 		w.base = result.Base
 		if !result.Pending {
 			respond(result.Base, code)
 		}
 	})
 }
+
+// waiterIndex is the number that an append passes back to its waiter, so that one waiter can serve
+// all batches of a request. Here each batch has its own.
+const waiterIndex = 0
 
 // appendWaiter implements partition.Waiter: it responds once a pending append is committed or has
 // failed.

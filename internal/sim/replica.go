@@ -38,9 +38,9 @@ type localReplica struct {
 	verified, checkedEnd moldau.Offset
 	synced               moldau.Offset // the highest recovery point that the checker has seen
 
-	tasks        tierTasks         // the tiered storage work in progress
-	checkedStart moldau.Offset     // the local log start offset at the checker's last look
-	continuedIn  ident.LeaderEpoch // the last epoch in which it was compared with the remote log
+	tasks         tierTasks         // the tiered storage work in progress
+	checkedStart  moldau.Offset     // the local log start offset at the checker's last look
+	comparedEpoch ident.LeaderEpoch // of the checker's last comparison with the remote log
 }
 
 // storedLog is the location of a log and its checkpointed offsets.
@@ -64,13 +64,13 @@ func (b *broker) ensureReplica(id ident.TopicID, tp moldau.TopicPartition) *loca
 		d.logs[tp] = &storedLog{dir: fmt.Sprintf("/%v.%d", tp, d.created), logStart: -1}
 	}
 	r := &localReplica{
-		Partition:   partition.New(tp, id, b.directory, b.flusher, &b.stats, b.settings(tp.Topic)),
-		broker:      b,
-		stored:      d.logs[tp],
-		fetchEpoch:  ident.NoEpoch,
-		ledger:      b.sim.ledgers[tp],
-		checkedEnd:  -1,
-		continuedIn: ident.NoEpoch,
+		Partition:     partition.New(tp, id, b.directory, b.flusher, &b.stats, b.settings(tp.Topic)),
+		broker:        b,
+		stored:        d.logs[tp],
+		fetchEpoch:    ident.NoEpoch,
+		ledger:        b.sim.ledgers[tp],
+		checkedEnd:    -1,
+		comparedEpoch: ident.NoEpoch,
 	}
 	r.SetRemoteLog(b.image.RemoteLog(id, tp.Partition))
 	b.replicas = append(b.replicas, r)
@@ -231,7 +231,7 @@ func (r *localReplica) runPendingWork() {
 func (r *localReplica) afterDiskWrite(fn func()) {
 	b := r.broker
 	b.after(max(b.diskStalledUntil-b.scheduler.now, 0)+b.scheduler.between(0, b.sim.plan.syncTimeMax), func() {
-		b.onDisk(func() {
+		b.afterSlowOrHungDisk(func() {
 			if !r.IsGone() {
 				fn()
 			}

@@ -295,11 +295,14 @@ func (sp *sharePartition) produceDeadLetters() {
 	}
 	b := sp.broker
 	letters := sp.DeadLetters()
+	// Retention goes by these timestamps, and a fault may have set the broker's clock wrong. The
+	// process that injects the faults, the operator, has the true time.
+	now := moldau.Timestamp(b.sim.operator.Now().UnixMilli())
 	builder := record.NewBuilder(0 /* base offset */)
 	for _, l := range letters {
 		for offset := l.First; offset <= l.Last; offset++ {
 			builder.Add(record.Record{
-				Timestamp: moldau.Timestamp(b.sim.operator.Now().UnixMilli()), // for retention
+				Timestamp: now,
 				Key:       []byte{byte(sp.replica.Name.Partition)},
 				Value:     binary.BigEndian.AppendUint64(nil, uint64(offset)),
 			})

@@ -173,7 +173,9 @@ func (s *sharedBucket) awaitSoleOwner() {
 	isOwner := func() bool {
 		return slices.ContainsFunc(s.tenures, func(t tenure) bool { return t.cluster == survivor && t.last > begun })
 	}
-	for range 2 { // the first attempt may only show that a clone has used the survivor's owner ID
+	// The first attempt does nothing if the survivor still takes itself for the owner. It may then
+	// find heartbeats that a clone has written under the same identity, and give the topic up.
+	for range 2 {
 		survivor.takeOver()
 		if s.runUntil(s.now+20*time.Second, isOwner) {
 			return
@@ -387,7 +389,7 @@ func (b *tenantBroker) keepOwnership() {
 		switch plan := b.keeper.Plan(b.image(), owners, b.Now()); {
 		case plan.Report != nil:
 			b.changeOwner(plan.Report, b.keepOwnership)
-		case plan.Heartbeat.Sequence > 0:
+		case plan.Heartbeat.Sequence > 0: // the committed heartbeat is missing in the bucket
 			b.put(remote.HeartbeatKey(plan.Heartbeat), b.keepOwnership)
 		case len(plan.Claims) > 0:
 			b.put(remote.ClaimKey(plan.Claims[0]), b.keepOwnership)

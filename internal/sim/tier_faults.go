@@ -19,7 +19,7 @@ type tieringPlan struct {
 	enabled                               bool
 	late                                  bool // dataTopic already has records when it becomes tiered
 	localRetentionBytes, localRetentionMs int
-	copyLagBytes                          int           // 0 or -1; used for remote.copy.lag.bytes and .ms
+	copyLag                               int           // remote.copy.lag.bytes and .ms: 0, or -1 for local retention
 	latencyMax                            time.Duration // of a request to the store
 	errorRate                             float64       // probability that a request fails
 }
@@ -37,7 +37,7 @@ func (p *plan) addTiering(s *scheduler) {
 		late:                s.chance(0.2),
 		localRetentionBytes: pick(s, 0, 256, 1024),
 		localRetentionMs:    pick(s, -2, -2, 500), // -2: the same as retention.ms
-		copyLagBytes:        pick(s, 0, 0, 0, -1),
+		copyLag:             pick(s, 0, 0, 0, -1),
 		latencyMax:          pick(s, 5*time.Millisecond, 100*time.Millisecond),
 		errorRate:           pick(s, 0, 0.02, 0.2),
 	}
@@ -45,6 +45,7 @@ func (p *plan) addTiering(s *scheduler) {
 	p.retention = s.chance(0.6)
 	if s.chance(0.25) {
 		p.lossy = true // the faults may lose committed records
+		// The checks of transactions, offset commits and compaction assume that none are lost.
 		p.coordinators = false
 		p.compaction = false
 		p.faults = append(p.faults, fault{emptyDiskFault, (*simulation).emptyDisk},
@@ -67,7 +68,7 @@ func (p *plan) addTiering(s *scheduler) {
 // trimmedRetentionBytes returns retention.bytes of trimmedTopic.
 func (p *plan) trimmedRetentionBytes() int64 {
 	if p.tiering.enabled {
-		return 2048
+		return 2048 // above every local.retention.bytes, so that some records are only remote
 	}
 	return 512
 }
@@ -84,8 +85,8 @@ func (t *tieringPlan) topicConfigs(topic string) (configs []kmsg.CreateTopicsReq
 	set("remote.log.delete.on.disable", "true")
 	set(localRetentionBytesKey, strconv.Itoa(t.localRetentionBytes))
 	set(localRetentionMsKey, strconv.Itoa(t.localRetentionMs))
-	set("remote.copy.lag.bytes", strconv.Itoa(t.copyLagBytes))
-	set("remote.copy.lag.ms", strconv.Itoa(t.copyLagBytes))
+	set("remote.copy.lag.bytes", strconv.Itoa(t.copyLag))
+	set("remote.copy.lag.ms", strconv.Itoa(t.copyLag))
 	return configs
 }
 

@@ -171,9 +171,9 @@ func (sim *simulation) checkTiers(r *localReplica) {
 		sim.failf("INV-S4: %v starts at offset %d on broker %d, although no records were deleted",
 			r.Name, r.LogStart(), id)
 	}
-	// Compare once per leader epoch; continuedIn is the epoch of the last comparison.
-	if r.Serving() && r.Epoch() != r.continuedIn && sim.isInCurrentEpoch(r) {
-		r.continuedIn = r.Epoch()
+	// Compare once per leader epoch.
+	if r.Serving() && r.Epoch() != r.comparedEpoch && sim.isInCurrentEpoch(r) {
+		r.comparedEpoch = r.Epoch()
 		sim.compareWithArchive(r)
 	}
 	if r.log.Start() == r.checkedStart {
