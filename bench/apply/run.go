@@ -39,7 +39,7 @@ const roundsPerRep = 5
 
 // Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
 func Run(args []string, stdout, stderr io.Writer) int {
-	flags := subject.NewFlags("apply", usage, "" /* subjects */, "short run: one repetition")
+	flags := subject.NewFlags("apply", usage, subject.OnlyMoldau, "short run: one repetition")
 	topics := flags.Int("topics", 3000, "number of topics")
 	code, ok := flags.ParseArgs(args, stdout, stderr, "-topics must be at least 1", func() bool { return *topics >= 1 })
 	if !ok {

@@ -43,13 +43,14 @@ type options struct {
 
 // Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
 func Run(args []string, stdout, stderr io.Writer) int {
-	o := &options{Flags: subject.NewFlags("clients", usage, "", // only Moldau is measured
+	o := &options{Flags: subject.NewFlags("clients", usage, subject.OnlyMoldau,
 		"short run: one repetition with an interval of 2 s")}
 	o.IntVar(&o.clients, "clients", 1000, "number of clients")
 	o.IntVar(&o.pushes, "pushes", 6, "number of pushes of each client")
 	o.DurationVar(&o.interval, "interval", 10*time.Second, "time between the pushes of a client")
 	isValid := func() bool { return o.clients >= 1 && o.pushes >= 1 && o.interval >= time.Second }
-	if code, ok := o.ParseArgs(args, stdout, stderr, "other numbers must be positive", isValid); !ok {
+	const constraints = "-clients and -pushes must be at least 1, -interval at least 1s"
+	if code, ok := o.ParseArgs(args, stdout, stderr, constraints, isValid); !ok {
 		return code
 	}
 	if o.Quick {

@@ -21,7 +21,7 @@ func (b *benchmark) compareWithBaseline(ctx context.Context) error {
 	return b.withOwnCluster(ctx, "current", subject.Options{}, func(current *subject.Cluster) error {
 		o := subject.Options{Moldau: b.baseline}
 		return b.withOwnCluster(ctx, "baseline", o, func(baseline *subject.Cluster) error {
-			baseline.Name = "baseline"
+			baseline.Name = "baseline" // both start as "moldau", the name of their broker
 			clusters := []*subject.Cluster{current, baseline}
 			if err := b.compareIdleCPU(ctx, clusters); err != nil {
 				return err

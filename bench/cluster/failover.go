@@ -85,7 +85,7 @@ func (b *benchmark) saturated(ctx context.Context) error {
 			Duration: time.Minute,
 			Stop:     busy.Done(),
 		}
-		report, err := c.Nodes[0].Cluster.Produce(ctx, spec)
+		report, err := c.Nodes[0].Endpoint.Produce(ctx, spec)
 		if err != nil {
 			return fmt.Errorf("a write failed, probably because of a false failover: %w", err)
 		}

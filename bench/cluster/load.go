@@ -25,7 +25,7 @@ func (b *benchmark) measureLoad(
 	if err != nil {
 		return nil, 0, err
 	}
-	report, err := l(c.Nodes[0].Cluster, topic)
+	report, err := l(c.Nodes[0].Endpoint, topic)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -43,7 +43,7 @@ func (b *benchmark) measureLoad(
 // deleteTopic deletes a topic and waits until its segments are gone, so that their removal is not
 // charged to the next run.
 func deleteTopic(ctx context.Context, c *subject.Cluster, topic string) error {
-	if err := c.Nodes[0].Cluster.DeleteTopic(ctx, topic); err != nil {
+	if err := c.Nodes[0].Endpoint.DeleteTopic(ctx, topic); err != nil {
 		return err
 	}
 	return subject.Retry(ctx, func() error {

@@ -111,10 +111,11 @@ func measureElections(
 	if err != nil {
 		return 0, err
 	}
+	survivor := c.Nodes[(victim+1)%len(c.Nodes)]
 	start := time.Now()
 	c.Nodes[victim].Crash()
 	for topic, partitions := range sizes {
-		if err := c.Nodes[(victim+1)%len(c.Nodes)].Cluster.AwaitLeaders(ctx, topic, partitions); err != nil {
+		if err := survivor.Endpoint.AwaitLeaders(ctx, topic, partitions); err != nil {
 			return 0, err
 		}
 	}

@@ -207,7 +207,7 @@ func (b *benchmark) createTopic(ctx context.Context, c *subject.Cluster, partiti
 		return "", err
 	}
 	config := map[string]string{"retention.ms": "-1", "file.delete.delay.ms": "0"}
-	if err := c.Nodes[0].Cluster.CreateTopic(ctx, name, partitions, config); err != nil {
+	if err := c.Nodes[0].Endpoint.CreateTopic(ctx, name, partitions, config); err != nil {
 		return "", err
 	}
 	return name, c.AwaitInSync(ctx)

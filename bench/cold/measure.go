@@ -88,7 +88,7 @@ func (b *bench) logf(format string, args ...any) {
 func (b *bench) prepare(ctx context.Context, s *subject.Subject) error {
 	config := map[string]string{"retention.ms": "-1"}
 	for _, topic := range [...]string{coldTopic, tailTopic} {
-		if err := s.Cluster.CreateTopic(ctx, topic, 1 /* partitions */, config); err != nil {
+		if err := s.Endpoint.CreateTopic(ctx, topic, 1 /* partitions */, config); err != nil {
 			return err
 		}
 	}
@@ -99,7 +99,7 @@ func (b *bench) prepare(ctx context.Context, s *subject.Subject) error {
 		return err
 	}
 	requests := max(int64(b.gib*(1<<30))/int64(batch.UncompressedBytes), 1)
-	if _, err := s.Cluster.Produce(ctx, loadgen.ProduceSpec{
+	if _, err := s.Endpoint.Produce(ctx, loadgen.ProduceSpec{
 		Topic:    coldTopic,
 		Batch:    batch,
 		InFlight: 5,
@@ -202,7 +202,7 @@ func (b *bench) run(ctx context.Context, s *subject.Subject, mode readMode, rep 
 	}
 	from := files
 	if mode.command == consume {
-		from = []string{s.Cluster.Address}
+		from = []string{s.Endpoint.Address}
 		if err := b.waitForReaderGap(ctx, s); err != nil {
 			return err
 		}
@@ -293,7 +293,7 @@ func (b *bench) tail(
 			cancel(err)
 		}
 	}()
-	report, err := s.Cluster.EndToEnd(ctx, loadgen.EndToEndSpec{
+	report, err := s.Endpoint.EndToEnd(ctx, loadgen.EndToEndSpec{
 		Topic:    tailTopic,
 		Rate:     b.rate,
 		Duration: d + tailWarmup,

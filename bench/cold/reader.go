@@ -50,7 +50,7 @@ func runReader(ctx context.Context, args []string, stdout io.Writer) error {
 	case consume:
 		var r *loadgen.Report
 		r, err = loadgen.Cluster{Address: args[2]}.Consume(ctx, loadgen.ConsumeSpec{Topic: coldTopic, Rate: rate})
-		n = r.Bytes
+		n = r.Bytes // there is a report even after an error
 	case plain:
 		n, err = readFiles(ctx, args[2:], rate)
 	default:

@@ -18,7 +18,7 @@ const moldauName = "moldau"
 // Components of metric names.
 const (
 	alone       = "alone"
-	withReader  = "with "
+	withReader  = "with " // precedes the way in which the cold topic is read
 	cachedAfter = "sealed segments in the page cache after "
 )
 
@@ -102,12 +102,15 @@ func (r *result) checkTargets() {
 				x.TimesAlone[s] = v / r.row(quantile + " " + alone).Median[s]
 			}
 		}
+		// The runs "with plain reads" read the segment files without the broker. They show what the
+		// disk alone costs, and have no target.
+		isWithColdConsumer := strings.HasPrefix(how, withReader+"a reader")
 		v, measured := x.Median[moldauName]
 		switch {
 		case !measured:
 		case strings.HasPrefix(x.Metric, cachedAfter):
 			x.checkTarget(v, cachedPercentMax)
-		case quantile == "p99" && strings.HasPrefix(how, withReader+"a reader"): // not the plain file reads
+		case quantile == "p99" && isWithColdConsumer:
 			x.checkTarget(x.TimesAlone[moldauName], timesAloneMax)
 		}
 	}

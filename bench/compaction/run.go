@@ -45,13 +45,13 @@ type options struct {
 
 // Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
 func Run(args []string, stdout, stderr io.Writer) int {
-	o := &options{Flags: subject.NewFlags("compaction", usage, "", // only Moldau is measured
+	o := &options{Flags: subject.NewFlags("compaction", usage, subject.OnlyMoldau,
 		"short run: one repetition, 1,000,000 keys")}
 	o.IntVar(&o.keys, "keys", 10_000_000,
 		"number of distinct keys; needs 2.5 * keys * size bytes of disk space, plus 4 GiB for the latency runs")
 	o.IntVar(&o.size, "size", 1024, "size of each random value, in bytes")
 	o.IntVar(&o.rate, "rate", 10_000, "1 KiB records per second sent by the producer")
-	code, ok := o.ParseArgs(args, stdout, stderr, "other numbers must be at least 1", func() bool {
+	code, ok := o.ParseArgs(args, stdout, stderr, "-keys, -size and -rate must be at least 1", func() bool {
 		return o.keys >= 1 && o.size >= 1 && o.rate >= 1
 	})
 	if !ok {
@@ -276,8 +276,8 @@ func (r *runner) measureProduceLatency(ctx context.Context, metrics *subject.Met
 	if err := c.CreateTopic(ctx, "beside", 1 /* partitions */, nil /* config */); err != nil {
 		return err
 	}
-	// The batch has ten records of 1 KiB.
-	batch, err := loadgen.NewBatch(10, 1024, 1<<16, "none", bytes.Repeat([]byte("moldau "), 2000))
+	fill := bytes.Repeat([]byte("moldau "), 2000)
+	batch, err := loadgen.NewBatch(10 /* records */, 1024 /* valueLen */, 0 /* no byte limit */, "none", fill)
 	if err != nil {
 		return err
 	}

@@ -21,8 +21,8 @@ const connectingClients = 10
 
 // measure runs the load against s, the broker under test.
 func (l connectionsLoad) measure(ctx context.Context, s *subject.Subject, topic string) (m *measurement, err error) {
-	// The batch has 16 KiB, with as many 1 KiB records of an access log as fit.
-	batch, err := loadgen.NewBatch(0, 1024, 16<<10, "none", sampleText())
+	// The records are lines of an access log.
+	batch, err := loadgen.NewBatch(0 /* as many records as fit */, 1024 /* valueLen */, 16<<10, "none", sampleText())
 	if err != nil {
 		return nil, err
 	}
@@ -33,7 +33,7 @@ func (l connectionsLoad) measure(ctx context.Context, s *subject.Subject, topic 
 	for first := range connectingClients {
 		wg.Go(func() {
 			for i := first; i < l.count && errs[first] == nil; i += connectingClients {
-				conns[i], errs[first] = s.Cluster.Connect(ctx, s.Cluster.Address)
+				conns[i], errs[first] = s.Endpoint.Connect(ctx, s.Endpoint.Address)
 				if errs[first] == nil {
 					errs[first] = produceOnce(conns[i], topic, batch)
 				}

@@ -10,5 +10,5 @@ import (
 // next measurement.
 func syncDisks() {
 	unix.Sync()
-	time.Sleep(200 * time.Millisecond)
+	time.Sleep(200 * time.Millisecond) // a rough margin for the machine to become idle
 }

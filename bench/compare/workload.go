@@ -253,14 +253,14 @@ func (w workload) measure(
 	if w.synced() {
 		config["flush.messages"] = "1"
 	}
-	if err := s.Cluster.CreateTopic(ctx, topic, partitions, config); err != nil {
+	if err := s.Endpoint.CreateTopic(ctx, topic, partitions, config); err != nil {
 		return nil, err
 	}
 	m, err := w.run(ctx, s, o, topic, d)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.Cluster.DeleteTopic(ctx, topic); err != nil {
+	if err := s.Endpoint.DeleteTopic(ctx, topic); err != nil {
 		return nil, err
 	}
 	return m, awaitDeletion(ctx, s, topic)
@@ -337,7 +337,7 @@ func (w workload) prepare(
 	case produceLoad:
 		batch, err := newTextBatch(l.codec)
 		return func(d time.Duration) (*loadgen.Report, error) {
-			return s.Cluster.Produce(ctx, l.produceSpec(o, topic, batch, d))
+			return s.Endpoint.Produce(ctx, l.produceSpec(o, topic, batch, d))
 		}, err
 	case fetchLoad:
 		batch, err := newTextBatch("none")
@@ -345,7 +345,7 @@ func (w workload) prepare(
 			return nil, err
 		}
 		fill := produceLoad{partitions: 1, clients: 1, codec: "none"}
-		if _, err := s.Cluster.Produce(ctx, fill.produceSpec(o, topic, batch, 0 /* by size */)); err != nil {
+		if _, err := s.Endpoint.Produce(ctx, fill.produceSpec(o, topic, batch, 0 /* by size */)); err != nil {
 			return nil, err
 		}
 		return func(d time.Duration) (*loadgen.Report, error) {
@@ -354,7 +354,7 @@ func (w workload) prepare(
 			if d > 0 {
 				c.Passes = 0
 			}
-			return s.Cluster.Consume(ctx, c)
+			return s.Endpoint.Consume(ctx, c)
 		}, nil
 	case acksLoad:
 		batch, err := loadgen.NewBatch(1 /* records */, 100 /* valueLen */, 0 /* no byte limit */, "none", sampleText())
@@ -370,7 +370,7 @@ func (w workload) prepare(
 			if d == 0 {
 				p.Duration = time.Duration(o.seconds) * time.Second
 			}
-			return s.Cluster.Produce(ctx, p)
+			return s.Endpoint.Produce(ctx, p)
 		}, err
 	case endToEndLoad:
 		return func(d time.Duration) (*loadgen.Report, error) {
@@ -379,7 +379,7 @@ func (w workload) prepare(
 			if d == 0 {
 				e.Duration = time.Duration(o.seconds) * time.Second
 			}
-			return s.Cluster.EndToEnd(ctx, e)
+			return s.Endpoint.EndToEnd(ctx, e)
 		}, nil
 	case transactionLoad:
 		return func(d time.Duration) (*loadgen.Report, error) {
@@ -387,7 +387,7 @@ func (w workload) prepare(
 			if d == 0 {
 				t.Duration = time.Duration(o.seconds) * time.Second
 			}
-			return s.Cluster.Transactions(ctx, t)
+			return s.Endpoint.Transactions(ctx, t)
 		}, nil
 	}
 	return nil, fmt.Errorf("unknown workload type %T", w.spec)

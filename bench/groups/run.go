@@ -53,7 +53,8 @@ func Run(args []string, stdout, stderr io.Writer) int {
 	o.DurationVar(&o.duration, "duration", 10*time.Second, "how long the groups commit")
 	o.DurationVar(&o.warmup, "warmup", subject.DefaultWarmupLimit, subject.WarmupUsage)
 	isValid := func() bool { return o.members >= 1 && o.groups >= 1 && o.rate > 0 && o.duration > 0 && o.delay >= 0 }
-	if code, ok := o.ParseArgs(args, stdout, stderr, "other numbers must be positive", isValid); !ok {
+	const constraints = "-members, -groups, -rate and -duration must be positive, -delay not negative"
+	if code, ok := o.ParseArgs(args, stdout, stderr, constraints, isValid); !ok {
 		return code
 	}
 	if o.Quick {
@@ -115,7 +116,7 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 			for group := range joins {
 				for _, r := range []*row{classic, consumer} {
 					// join returns the time until each member of a new group has its partition.
-					elapsed, err := join(ctx, s.Cluster, fmt.Sprintf("join-%d-%d", rep, group), o.members,
+					elapsed, err := join(ctx, s.Endpoint, fmt.Sprintf("join-%d-%d", rep, group), o.members,
 						r == consumer)
 					if err != nil {
 						return nil, fmt.Errorf("%s: %s: %w", s.Name, r.Metric, err)
@@ -124,7 +125,7 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 				}
 			}
 			topic := fmt.Sprintf("commits-%d", rep)
-			if err := s.Cluster.CreateTopic(ctx, topic, 10 /* partitions */, nil /* config */); err != nil {
+			if err := s.Endpoint.CreateTopic(ctx, topic, 10 /* partitions */, nil /* config */); err != nil {
 				return nil, fmt.Errorf("%s: commits: %w", s.Name, err)
 			}
 			report, used, err := commit(ctx, s, o, topic, o.duration)
@@ -153,7 +154,7 @@ func warmUpCommits(
 	progress io.Writer,
 ) error {
 	const topic = "commits-warmup" // one for all rounds, so that the number of stored offsets is constant
-	if err := s.Cluster.CreateTopic(ctx, topic, 10 /* partitions */, nil /* config */); err != nil {
+	if err := s.Endpoint.CreateTopic(ctx, topic, 10 /* partitions */, nil /* config */); err != nil {
 		return err
 	}
 	round := func(d time.Duration) (float64, error) {
@@ -180,7 +181,7 @@ func commit(
 	if err != nil {
 		return nil, 0, err
 	}
-	r, err := s.Cluster.Commit(ctx, loadgen.CommitSpec{
+	r, err := s.Endpoint.Commit(ctx, loadgen.CommitSpec{
 		Topic:      topic,
 		Groups:     o.groups,
 		Partitions: 10,
@@ -200,10 +201,11 @@ const targetRatio = 0.5
 
 // row is one metric.
 type row struct {
-	Metric       string  `json:"metric"`
-	Unit         string  `json:"unit"`
-	subject.Runs         // the samples and their median, by broker name
-	Target       float64 `json:"bar,omitempty"` // maximum ratio of Moldau's median to Kafka's; 0 if none
+	Metric       string `json:"metric"`
+	Unit         string `json:"unit"`
+	subject.Runs        // the samples and their median, by broker name
+	// Target is the bar to meet: the maximum ratio of Moldau's median to Kafka's, or 0 for none.
+	Target float64 `json:"bar,omitempty"`
 }
 
 func (r *row) ratio() float64 { return r.Ratio("moldau", "kafka") }

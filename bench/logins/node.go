@@ -168,7 +168,8 @@ const (
 // measure runs the operations in rotation beside a producer, and returns the 99th percentiles by name.
 // It fails if any of them fails.
 func (n *node) measure(ctx context.Context, d time.Duration) (map[string]time.Duration, error) {
-	batch, err := loadgen.NewBatch(1 /* records */, 1024 /* valueLen */, 0 /* no limit */, "none", []byte("0123456789"))
+	fill := []byte("0123456789")
+	batch, err := loadgen.NewBatch(1 /* records */, 1024 /* valueLen */, 0 /* no byte limit */, "none", fill)
 	if err != nil {
 		return nil, err
 	}

@@ -44,7 +44,7 @@ func Run(args []string, stdout, stderr io.Writer) int {
 	if spec := os.Getenv(floodVariable); spec != "" {
 		return runFlood(spec, os.Stdin, stdout, stderr)
 	}
-	o := &options{Flags: subject.NewFlags("logins", usage, "", // only Moldau is measured
+	o := &options{Flags: subject.NewFlags("logins", usage, subject.OnlyMoldau,
 		"short run: one repetition of 3 seconds")}
 	o.IntVar(&o.flood.Idle, "idle", 2000, "idle connections on each port; a closed one is opened again")
 	o.IntVar(&o.flood.Failing, "failing", 200, "clients on each port that repeat a failing login without a pause")

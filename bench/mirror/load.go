@@ -37,7 +37,7 @@ func (p *pair) copyCost(ctx context.Context, megabytes int64) (float64, error) {
 	if err != nil {
 		return 0, err
 	}
-	report, err := p.source.Cluster.Produce(ctx, loadgen.ProduceSpec{
+	report, err := p.source.Endpoint.Produce(ctx, loadgen.ProduceSpec{
 		Topic:    copiedTopic,
 		Batch:    batch,
 		InFlight: 5,
@@ -77,7 +77,7 @@ func (p *pair) awaitCopy(ctx context.Context, topic string, partitions int32) er
 }
 
 func endOffsets(ctx context.Context, node *subject.Subject, name string, partitions int32) ([]int64, error) {
-	conn, err := node.Cluster.Connect(ctx, node.Cluster.Address)
+	conn, err := node.Endpoint.Connect(ctx, node.Endpoint.Address)
 	if err != nil {
 		return nil, err
 	}
@@ -185,7 +185,7 @@ func (p *pair) sendOnSchedule(ctx context.Context, start time.Time, count int) e
 }
 
 func (p *pair) transactionRate(ctx context.Context, length time.Duration) (float64, error) {
-	report, err := p.source.Cluster.Transactions(ctx, loadgen.TransactionSpec{
+	report, err := p.source.Endpoint.Transactions(ctx, loadgen.TransactionSpec{
 		Topic:    transactionTopic,
 		Clients:  8,
 		Value:    make([]byte, 100),

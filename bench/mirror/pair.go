@@ -58,14 +58,14 @@ func (s *session) startPair(ctx context.Context) (_ *pair, err error) {
 		return nil, err
 	}
 	file := filepath.Join(p.dir, "source.properties")
-	if err := os.WriteFile(file, []byte("bootstrap.servers="+p.source.Cluster.Address+"\n"), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte("bootstrap.servers="+p.source.Endpoint.Address+"\n"), 0o600); err != nil {
 		return nil, err
 	}
 	options.Settings = append(options.Settings, "moldau.mirror.bench.config="+file)
 	if p.destination, err = subject.Start(ctx, "moldau", options, filepath.Join(p.dir, "destination")); err != nil {
 		return nil, err
 	}
-	return p, p.source.Cluster.CreateTopic(ctx, copiedTopic, partitions, nil /* config */)
+	return p, p.source.Endpoint.CreateTopic(ctx, copiedTopic, partitions, nil /* config */)
 }
 
 func (p *pair) close() {
@@ -82,7 +82,7 @@ func (p *pair) close() {
 
 // command runs a subcommand of moldau mirror on the destination.
 func (p *pair) command(ctx context.Context, args ...string) ([]byte, error) {
-	args = append([]string{"mirror", "-b", p.destination.Cluster.Address}, args...)
+	args = append([]string{"mirror", "-b", p.destination.Endpoint.Address}, args...)
 	out, err := exec.CommandContext(ctx, p.binary, args...).Output()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		return nil, fmt.Errorf("moldau %s: %w: %s", strings.Join(args, " "), err, exit.Stderr)
@@ -126,7 +126,7 @@ func (p *pair) awaitSnapshot(ctx context.Context, after time.Time) error {
 }
 
 func (p *pair) startMirrorMaker(ctx context.Context, heap string) error {
-	tool, err := subject.Build(filepath.Join(p.dir, "find-mirrormaker"), "test", "./peers/mirrormaker")
+	tool, err := subject.Build(filepath.Join(p.dir, "find-mirrormaker"), "test" /* module */, "./peers/mirrormaker")
 	if err != nil {
 		return err
 	}
@@ -135,7 +135,7 @@ func (p *pair) startMirrorMaker(ctx context.Context, heap string) error {
 		return fmt.Errorf("download MirrorMaker: %w", err)
 	}
 	file := filepath.Join(p.dir, "mirrormaker.properties")
-	properties := fmt.Sprintf(mirrorMakerProperties, p.source.Cluster.Address, p.destination.Cluster.Address)
+	properties := fmt.Sprintf(mirrorMakerProperties, p.source.Endpoint.Address, p.destination.Endpoint.Address)
 	if err := os.WriteFile(file, []byte(properties), 0o600); err != nil {
 		return err
 	}
@@ -151,7 +151,7 @@ func (p *pair) startMirrorMaker(ctx context.Context, heap string) error {
 	p.mirrorMaker = started
 	ctx, cancel := context.WithTimeout(ctx, subject.RecoveryTimeout)
 	defer cancel()
-	return p.destination.Cluster.AwaitLeaders(ctx, copiedTopic, partitions)
+	return p.destination.Endpoint.AwaitLeaders(ctx, copiedTopic, partitions)
 }
 
 // sum adds up a measure of the destination and, if it runs, of MirrorMaker.

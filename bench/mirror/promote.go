@@ -43,7 +43,7 @@ func (s *session) measurePromotion(ctx context.Context) error {
 
 // fillPromotedTopic creates the topic in the source, with one record in each partition.
 func (p *pair) fillPromotedTopic(ctx context.Context) error {
-	if err := p.source.Cluster.CreateTopic(ctx, promotedTopic, promotedPartitions, nil /* config */); err != nil {
+	if err := p.source.Endpoint.CreateTopic(ctx, promotedTopic, promotedPartitions, nil /* config */); err != nil {
 		return err
 	}
 	producer, err := connect(p.source)

@@ -179,7 +179,8 @@ func (s *session) measureCopier(ctx context.Context, name string) error {
 // warmUp runs both workloads at least once, and then until the CPU cost is stable or the limit has passed.
 func (s *session) warmUp(ctx context.Context, p *pair, limit time.Duration) error {
 	var costs []float64
-	for start, more := time.Now(), true; more; more = !subject.IsStable(costs) && time.Since(start) < limit {
+	start := time.Now()
+	for {
 		cost, err := p.copyCost(ctx, max(s.megabytes/4, 1))
 		if err != nil {
 			return err
@@ -189,6 +190,9 @@ func (s *session) warmUp(ctx context.Context, p *pair, limit time.Duration) erro
 		}
 		costs = append(costs, cost)
 		fmt.Fprintf(s.progress, "warming up: CPU per GB %s s\n", subject.FormatNumber(cost))
+		if subject.IsStable(costs) || time.Since(start) >= limit {
+			break
+		}
 	}
 	if limit > 0 && !subject.IsStable(costs) {
 		fmt.Fprintln(s.progress, "NOT STABLE: the warm-up has reached its limit, so the ratios may be too favourable")
@@ -205,7 +209,7 @@ func (s *session) measureSnapshots(ctx context.Context) error {
 		return err
 	}
 	defer p.close()
-	if err := p.source.Cluster.CreateTopic(ctx, transactionTopic, partitions, nil /* config */); err != nil {
+	if err := p.source.Endpoint.CreateTopic(ctx, transactionTopic, partitions, nil /* config */); err != nil {
 		return err
 	}
 	if _, err := p.transactionRate(ctx, s.duration/5); err != nil { // creates the coordinator's topic

@@ -80,15 +80,16 @@ func startSyncingNode(ctx context.Context, name string, o subject.Options, dir s
 	return &broker{
 		name:      name,
 		protocol:  kafka,
-		address:   node.Cluster.Address,
+		address:   node.Endpoint.Address,
 		processes: []*subject.Process{&node.Process},
 		stop:      node.Crash,
 	}, nil
 }
 
-// install returns the directory of a broker's programs, which it downloads on first use.
+// install returns the directory of a broker's programs. The program test/peers/queues downloads
+// them on first use.
 func (s *session) install(ctx context.Context, name string) (string, error) {
-	command := exec.CommandContext(ctx, s.clients, "install", name)
+	command := exec.CommandContext(ctx, s.peersProgram, "install", name)
 	command.Stderr = s.progress
 	out, err := command.Output()
 	return strings.TrimSpace(string(out)), err

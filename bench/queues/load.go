@@ -38,7 +38,7 @@ func (r round) microsPerRecord(cpu time.Duration) float64 {
 
 func (s *session) clientCommand(ctx context.Context, b *broker, queue string, args ...string) *exec.Cmd {
 	common := []string{"-protocol", b.protocol, "-address", b.address, "-queue", queue}
-	return exec.CommandContext(ctx, s.clients, append(common, args...)...)
+	return exec.CommandContext(ctx, s.peersProgram, append(common, args...)...)
 }
 
 // startLoad starts the clients and waits for the first acknowledgement. The caller must stop them.

@@ -85,10 +85,10 @@ func (o *options) excludes(name string) bool { return !slices.Contains(o.subject
 // session is one run of the benchmark.
 type session struct {
 	*options
-	dir      string
-	clients  string // the program test/peers/queues
-	progress io.Writer
-	result   *result
+	dir          string
+	peersProgram string // test/peers/queues, which runs the clients and installs the other brokers
+	progress     io.Writer
+	result       *result
 }
 
 func measure(ctx context.Context, o *options, progress io.Writer) (*result, error) {
@@ -98,7 +98,8 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 	}
 	defer os.RemoveAll(dir)
 	s := &session{options: o, dir: dir, progress: progress, result: &result{Reps: o.Reps}}
-	if s.clients, err = subject.Build(filepath.Join(dir, "queues"), "test", "./peers/queues"); err != nil {
+	s.peersProgram, err = subject.Build(filepath.Join(dir, "queues"), "test" /* module */, "./peers/queues")
+	if err != nil {
 		return nil, err
 	}
 	for _, c := range []*comparison{newClusterComparison(), newSingleNodeComparison()} {

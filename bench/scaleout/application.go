@@ -63,8 +63,10 @@ func scaleOut(ctx context.Context, o *options, broker *subject.Subject, name str
 	defer a.work.Wait()
 	defer a.fail(nil)
 	err := errors.Join(
-		broker.Cluster.CreateTopic(ctx, name+"-ticks", o.tasks, nil /* config */),
-		broker.Cluster.CreateTopic(ctx, name+"-idle", o.tasks/2, nil /* config */),
+		broker.Endpoint.CreateTopic(ctx, name+"-ticks", o.tasks, nil /* config */),
+		// This topic stays empty. It adds stateless tasks, half as many as the stateful ones, which
+		// the group must assign too.
+		broker.Endpoint.CreateTopic(ctx, name+"-idle", o.tasks/2, nil /* config */),
 	)
 	if err != nil {
 		return outcome{}, err
@@ -98,7 +100,7 @@ func scaleOut(ctx context.Context, o *options, broker *subject.Subject, name str
 // produceTicks writes a record to every partition in each tickInterval, until ctx ends.
 func (a *application) produceTicks(ctx context.Context) error {
 	producer, err := kgo.NewClient(
-		kgo.SeedBrokers(a.broker.Cluster.Address),
+		kgo.SeedBrokers(a.broker.Endpoint.Address),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerBatchCompression(kgo.NoCompression()),
 	)
@@ -124,7 +126,7 @@ func (a *application) produceTicks(ctx context.Context) error {
 func (a *application) runInstance(ctx context.Context, instance int) error {
 	state := filepath.Join(a.broker.Dir, fmt.Sprint(a.name, "-state", instance))
 	java := exec.CommandContext(ctx, "java", "-Xmx"+a.Heap, "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1",
-		"-cp", a.classPath, "ScaleOut", a.broker.Cluster.Address, a.name, strconv.Itoa(a.keys), state)
+		"-cp", a.classPath, "ScaleOut", a.broker.Endpoint.Address, a.name, strconv.Itoa(a.keys), state)
 	log, err := os.Create(state + ".log")
 	if err != nil {
 		return err
@@ -164,7 +166,7 @@ func (a *application) recordStatus(instance, tasks int, delay time.Duration) {
 
 // awaitSettled waits until the group has that many members, and they process all tasks undisturbed.
 func (a *application) awaitSettled(ctx context.Context, members int) error {
-	conn, err := a.broker.Cluster.Connect(ctx, a.broker.Cluster.Address)
+	conn, err := a.broker.Endpoint.Connect(ctx, a.broker.Endpoint.Address)
 	if err != nil {
 		return err
 	}

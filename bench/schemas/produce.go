@@ -53,7 +53,7 @@ func (s *session) alternate(ctx context.Context, workloads ...workload) (rates s
 }
 
 func (s *session) produceNatively(ctx context.Context, n *node, value []byte) (float64, error) {
-	batch, err := loadgen.NewBatch(batchBytes/len(value), len(value), 0 /* no limit */, "none" /* codec */, value)
+	batch, err := loadgen.NewBatch(batchBytes/len(value), len(value), 0 /* no byte limit */, "none", value)
 	if err != nil {
 		return 0, err
 	}
@@ -133,7 +133,7 @@ func newFramedValue(ctx context.Context, n *node, size int) ([]byte, error) {
 		return nil, err
 	}
 	defer c.Close()
-	id, err := r.register(c, topic+"-value", avroSchema(0))
+	id, err := r.register(c, topic+"-value", avroSchema(0 /* any of the variants */))
 	value := make([]byte, size)
 	binary.BigEndian.PutUint32(value[1:], id) // after the magic byte, which is 0
 	return value, err

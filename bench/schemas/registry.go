@@ -76,7 +76,7 @@ func (s *session) measureRegistry(ctx context.Context, r registry, warmup time.D
 	if err != nil {
 		return registryResult{}, err
 	}
-	defer func() { _ = c.Close() }() // closes the connection that c has by then
+	defer c.Close()
 	lookups := make([][]byte, s.schemas)
 	for n, i := range rand.Perm(s.schemas) { // the lookups are in another order than the registrations
 		id, err := r.register(c, fmt.Sprintf("topic%d-value", n), avroSchema(n))
@@ -135,7 +135,7 @@ func (s *session) compareRegistries(ctx context.Context) error {
 
 // startApicurio starts Apicurio Registry with its in-memory storage.
 func (s *session) startApicurio(ctx context.Context) (registry, error) {
-	installer, err := subject.Build(filepath.Join(s.dir, "apicurio"), "test", "./peers/apicurio")
+	installer, err := subject.Build(filepath.Join(s.dir, "apicurio"), "test" /* module */, "./peers/apicurio")
 	if err != nil {
 		return registry{}, err
 	}

@@ -58,7 +58,7 @@ type session struct {
 func Run(args []string, stdout, stderr io.Writer) int {
 	const quickHelp = "short run: one repetition of 1 second, and 200 schemas"
 	s := &session{
-		Flags:    subject.NewFlags("schemas", usage, "" /* subjects */, quickHelp),
+		Flags:    subject.NewFlags("schemas", usage, subject.OnlyMoldau, quickHelp),
 		progress: stderr,
 	}
 	s.StringVar(&s.parts, "parts", "registry,produce,validation,start", "the parts to run")

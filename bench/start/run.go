@@ -44,14 +44,16 @@ type options struct {
 // Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
 func Run(args []string, stdout, stderr io.Writer) int {
 	o := &options{
-		Flags: subject.NewFlags("start", usage, "", // only Moldau is measured
+		Flags: subject.NewFlags("start", usage, subject.OnlyMoldau,
 			"short run: one repetition, 1 GiB, 10,000 idle partitions"),
 	}
 	o.IntVar(&o.partitions, "partitions", 1000, "partitions to recover")
 	o.Float64Var(&o.gib, "gib", 10, "total GiB in those partitions; needs as much disk space")
+	// 63 records are the most that fit into a batch of 64 KiB.
 	o.IntVar(&o.records, "records", 63, "1 KiB records per batch; smaller batches give recovery more headers to read")
 	o.IntVar(&o.idle, "idle", 100_000, "partitions without records")
-	code, ok := o.ParseArgs(args, stdout, stderr, "other numbers must be positive", func() bool {
+	const constraints = "-partitions, -gib, -records and -idle must be positive"
+	code, ok := o.ParseArgs(args, stdout, stderr, constraints, func() bool {
 		return o.partitions >= 1 && o.gib > 0 && o.idle >= 1 && o.records >= 1
 	})
 	if !ok {
@@ -231,7 +233,8 @@ func fill(ctx context.Context, o *options, c loadgen.Cluster) error {
 	if err := c.CreateTopic(ctx, "full", o.partitions, nil /* config */); err != nil {
 		return err
 	}
-	batch, err := loadgen.NewBatch(o.records, 1024, 1<<16, "none", bytes.Repeat([]byte("moldau "), 10_000))
+	text := bytes.Repeat([]byte("moldau "), 10_000)
+	batch, err := loadgen.NewBatch(o.records, 1024 /* valueLen */, 0 /* no byte limit */, "none", text)
 	if err != nil {
 		return err
 	}

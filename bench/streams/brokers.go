@@ -33,7 +33,7 @@ func startBrokers(ctx context.Context, binary, dir string, replicated bool) (_ *
 	if err != nil {
 		return nil, fmt.Errorf("start the brokers: %w", err)
 	}
-	b.cluster = b.nodes.Nodes[0].Cluster
+	b.cluster = b.nodes.Nodes[0].Endpoint
 	if b.admin, err = newAdmin(b.cluster.Address); err != nil {
 		b.nodes.Stop()
 		return nil, err

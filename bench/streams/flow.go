@@ -53,9 +53,11 @@ func (f flow) measure(ctx context.Context, t *trial) (m measurement, err error) 
 	if err != nil {
 		return nil, err
 	}
-	if from.at, err = f.fill(ctx, t, warmup, warmup+t.records); err != nil {
+	producingSince, err := f.fill(ctx, t, warmup, warmup+t.records)
+	if err != nil {
 		return nil, err
 	}
+	from.at = producingSince // the time to generate the records does not count
 	if err := a.awaitCaughtUp(ctx, topics...); err != nil {
 		return nil, err
 	}

@@ -67,7 +67,9 @@ func (foreignKey) measure(ctx context.Context, t *trial) (m measurement, err err
 	}
 	m = measurement{peak: to.memory}
 	m.setCost(from, to, t.records)
-	a.Stop() // commits the last records, which awaitCaughtUp can mistake for transaction markers
+	// awaitCaughtUp tolerates a lag of two offsets per partition, for trailing transaction markers.
+	// If those were records, the time omits them, but the check needs them. Stop commits them.
+	a.Stop()
 	return m, tables.check(ctx, t)
 }
 

@@ -85,7 +85,9 @@ func joinBacklog(ctx context.Context, t *trial, months int) (_ time.Duration, er
 		return 0, err
 	}
 	elapsed := time.Since(started)
-	first.Stop() // commits the last records, which awaitCaughtUp can mistake for transaction markers
+	// awaitCaughtUp tolerates a lag of two offsets per partition, for trailing transaction markers.
+	// If those were records, the time omits them, but the check needs them. Stop commits them.
+	first.Stop()
 	second.Stop()
 	// The check counts the output. Each left record joins the right records of the hours before and
 	// after it.

@@ -170,7 +170,7 @@ func runWorkload(
 			name:      fmt.Sprintf("%s-%s-%d", w.name, library, runs),
 			records:   o.records,
 			seconds:   o.seconds,
-			full:      !o.Quick, // use the state size that the targets assume
+			fullState: !o.Quick,
 		}
 		timeout := 10 * time.Minute
 		if o.Quick {

@@ -19,10 +19,10 @@ type restore struct{}
 
 func (restore) measure(ctx context.Context, t *trial) (measurement, error) {
 	rows := 3_000_000
-	if t.full { // not a run with -quick
+	if t.fullState {
 		rows = 5_000_000
 	}
-	rows = min(rows, 10*t.records)
+	rows = min(rows, 10*t.records) // shrinks only if -records is far below its default
 	name := t.name
 	var both [2]resources // the time, CPU time and peak memory with the empty and the full changelog
 	var m measurement
@@ -89,8 +89,8 @@ func measureStartup(ctx context.Context, t *trial, rows int) (r resources, err e
 	r.broker -= brokerBefore
 	r.at = time.Time{}.Add(elapsed) // so that two results differ by their elapsed times
 	// The tally of the last counts in the output must equal the number of new words.
-	return r, flow{tally: func(last map[string]int64, _ int) int64 {
-		n := sumCounts(last, 0)
+	return r, flow{tally: func(last map[string]int64, outputRecords int) int64 {
+		n := sumCounts(last, outputRecords)
 		if rows > 0 {
 			n -= int64(len(last)) // subtract each word's restored count of 1
 		}
@@ -142,7 +142,7 @@ const takeoverRecords = 100
 
 func (takeover) measure(ctx context.Context, t *trial) (m measurement, err error) {
 	rows := 256 << 10 // of 1 KiB each
-	if t.full {
+	if t.fullState {
 		rows = 2 << 20
 	}
 	rows = min(rows, t.records)

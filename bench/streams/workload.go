@@ -33,7 +33,7 @@ type trial struct {
 	name      string // application ID
 	records   int    // number of records to measure
 	seconds   int    // duration of the soak workload
-	full      bool   // use the full state size that the targets assume
+	fullState bool   // build the large state stores, for which the targets are set
 }
 
 // generator returns record n of a topic and its partition.
@@ -127,6 +127,8 @@ var workloads = []workload{
 		},
 	},
 	{
+		// Events with three keys are joined with a stream that has a record per key and hour. The
+		// slowdown is the ratio of the two run times, at most 6 if time is linear in the input.
 		name: "hot-keys",
 		title: "two processes left-join a backlog with three keys and 340,000 records per year; " +
 			"compares twelve months with two",

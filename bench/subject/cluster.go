@@ -16,7 +16,7 @@ import (
 // three replicas and min.insync.replicas=2; all other settings are the defaults.
 type Cluster struct {
 	Name    string
-	Nodes   []*Subject    // node ID i+1 at index i
+	Nodes   []*Subject    // the brokers under test; node ID i+1 is at index i
 	Binary  string        // that runs a node
 	Proxies []NodeProxies // by node; nil unless Options.Proxied is set
 }
@@ -148,7 +148,7 @@ func (s *Subject) Crash() {
 // Addresses returns the host:port of every node.
 func (c *Cluster) Addresses() (all []string) {
 	for _, n := range c.Nodes {
-		all = append(all, n.Cluster.Address)
+		all = append(all, n.Endpoint.Address)
 	}
 	return all
 }

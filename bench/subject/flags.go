@@ -20,9 +20,12 @@ type Flags struct {
 	format string
 }
 
+// OnlyMoldau is the list of subjects of a command that measures no other broker.
+const OnlyMoldau = ""
+
 // NewFlags returns the flags for the command name. help is printed before the flag list. only is
-// the default list of subjects, which are the brokers to measure, or empty if the command measures
-// only Moldau. quick is the help text of -quick.
+// the default list of subjects, which are the brokers to measure, or OnlyMoldau. quick is the help
+// text of -quick.
 func NewFlags(name, help, only, quick string) *Flags {
 	f := &Flags{FlagSet: flag.NewFlagSet(name, flag.ContinueOnError)}
 	f.Usage = func() {
@@ -30,7 +33,7 @@ func NewFlags(name, help, only, quick string) *Flags {
 		f.PrintDefaults()
 	}
 	f.StringVar(&f.Moldau, "moldau", "", "path of the Moldau binary; built from source if empty")
-	if only != "" {
+	if only != OnlyMoldau {
 		f.StringVar(&f.Only, "only", only, "comma-separated subjects to measure")
 		f.StringVar(&f.Heap, "heap", "1g", "JVM heap size")
 	}

@@ -24,9 +24,9 @@ import (
 // Subject is a running broker under test.
 type Subject struct {
 	Process
-	Name    string
-	Cluster loadgen.Cluster
-	Dir     string // parent of the data directory
+	Name     string
+	Endpoint loadgen.Cluster // sends requests, with this broker as the bootstrap server
+	Dir      string          // parent of the data directory
 
 	newCommand func() (*exec.Cmd, error)
 }
@@ -64,7 +64,7 @@ func Start(ctx context.Context, name string, o Options, dir string) (*Subject, e
 		o.Settings = append(settings, o.Settings...)
 	}
 	s := newSubject(name, binary, ports[0], o, dir)
-	s.Cluster.Dial = dial
+	s.Endpoint.Dial = dial
 	return s, s.Launch(ctx)
 }
 
@@ -76,7 +76,7 @@ func buildSubject(name string, o Options, dir string) (string, error) {
 	case name == "moldau":
 		return Build(filepath.Join(dir, "moldau"), ".", "./cmd/moldau")
 	case name == "kafka":
-		return Build(filepath.Join(dir, "run-kafka"), "test", "./peers/kafka")
+		return Build(filepath.Join(dir, "run-kafka"), "test" /* module */, "./peers/kafka")
 	case name == "floor":
 		return Build(filepath.Join(dir, "floor"), ".", "./bench/floor")
 	}
@@ -88,17 +88,19 @@ func newSubject(name, binary, port string, o Options, dir string) *Subject {
 	address := "127.0.0.1:" + port
 	data := filepath.Join(dir, "data")
 	return &Subject{
-		Name:    name,
-		Cluster: loadgen.Cluster{Address: address},
-		Dir:     dir,
+		Name:     name,
+		Endpoint: loadgen.Cluster{Address: address},
+		Dir:      dir,
 		newCommand: func() (*exec.Cmd, error) {
 			switch name {
 			case "moldau":
 				return serveCommand(binary, address, data, append([]string{"moldau.http.listener="}, o.Settings...))
 			case "kafka":
 				args := []string{
-					"-dir", dir, "-port", port, "-heap", o.Heap, "log.segment.delete.delay.ms=1000",
-					"log.initial.task.delay.ms=1000",
+					"-dir", dir, "-port", port, "-heap", o.Heap,
+					// The workloads delete their topics, and these make Kafka free the space soon.
+					// Moldau skips its delay by itself if the disk is nearly full.
+					"log.segment.delete.delay.ms=1000", "log.initial.task.delay.ms=1000",
 				}
 				return exec.Command(binary, append(args, o.Settings...)...), nil
 			}
@@ -159,7 +161,7 @@ func (s *Subject) Launch(ctx context.Context) (err error) {
 		case <-ctx.Done():
 		}
 	}()
-	if err := s.Cluster.Await(ctx); err != nil {
+	if err := s.Endpoint.Await(ctx); err != nil {
 		s.Stop()
 		text, _ := os.ReadFile(log.Name())
 		return fmt.Errorf("%w; output:\n%s", err, text)

@@ -76,7 +76,7 @@ func Run(args []string, stdout, stderr io.Writer) int {
 		names = append(names, w.name)
 	}
 	b := &benchmark{progress: stderr, readMiB: 2048, duration: 15 * time.Second}
-	b.Flags = subject.NewFlags("tier", help, "", // only Moldau is measured
+	b.Flags = subject.NewFlags("tier", help, subject.OnlyMoldau,
 		"short run: one repetition and small workloads")
 	b.StringVar(&b.workloads, "workloads", strings.Join(names, ","), "comma-separated workloads to run")
 	b.StringVar(&b.server, "server", "minio", "S3 server: minio or seaweedfs")

@@ -37,7 +37,7 @@ func (b *benchmark) createTopic(ctx context.Context, topic string, replicas [][]
 	if err := b.cluster.AwaitInSync(ctx); err != nil {
 		return err
 	}
-	node := b.cluster.Nodes[0].Cluster
+	node := b.cluster.Nodes[0].Endpoint
 	conn, err := node.Connect(ctx, node.Address)
 	if err != nil {
 		return err
@@ -72,7 +72,7 @@ func (b *benchmark) fill(ctx context.Context, topic string, mib int) error {
 		Acks:     -1,
 		Requests: int64(mib) << 20 / int64(batch.UncompressedBytes),
 	}
-	_, err = b.cluster.Nodes[0].Cluster.Produce(ctx, spec)
+	_, err = b.cluster.Nodes[0].Endpoint.Produce(ctx, spec)
 	return err
 }
 
@@ -136,7 +136,7 @@ func localBytes(n *subject.Subject, topic string) (sum int64) {
 // deleteTopic deletes a topic and waits until it is gone from both tiers, so that its removal is not
 // charged to the next measurement.
 func (b *benchmark) deleteTopic(ctx context.Context, topic string) error {
-	if err := b.cluster.Nodes[0].Cluster.DeleteTopic(ctx, topic); err != nil {
+	if err := b.cluster.Nodes[0].Endpoint.DeleteTopic(ctx, topic); err != nil {
 		return err
 	}
 	err := subject.Retry(ctx, func() error {

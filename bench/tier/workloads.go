@@ -46,7 +46,7 @@ func (b *benchmark) read(ctx context.Context) error {
 		plain := float64(bytes) / 1e6 / time.Since(start).Seconds()
 		var report *loadgen.Report
 		cpu, err := b.cpuPerGB(bytes, func() (err error) {
-			report, err = b.cluster.Nodes[0].Cluster.Consume(ctx, loadgen.ConsumeSpec{Topic: topic})
+			report, err = b.cluster.Nodes[0].Endpoint.Consume(ctx, loadgen.ConsumeSpec{Topic: topic})
 			return err
 		})
 		if err != nil {
@@ -108,7 +108,7 @@ func (b *benchmark) produceLatency(ctx context.Context, topic string, tiered boo
 		Rate:     20e6 / recordBytes,
 		Duration: b.duration,
 	}
-	report, err := b.cluster.Nodes[0].Cluster.Produce(ctx, spec)
+	report, err := b.cluster.Nodes[0].Endpoint.Produce(ctx, spec)
 	if err != nil {
 		return 0, err
 	}

@@ -123,12 +123,14 @@ func build(topology, name string) (*streams.Topology, error) {
 		},
 			streams.Named("join")).ToStream().To(out)
 	case "hot-keys":
-		events := streams.SelectKey(streams.Source(b, in, serde.String, serde.String), func(_, key string) string {
-			return key
-		})
-		streams.LeftJoin(events.Repartition(streams.Named("by-value")),
-			streams.Source(b, with, serde.String, serde.String),
-			streams.Within(time.Hour, streams.Grace(24*time.Hour)),
+		// The value of an event is one of a few keys. The other side has a record per key and hour,
+		// so an event joins the one before it and the one after it. The grace period allows for
+		// events that the repartitioning has reordered.
+		keyFromValue := func(_, value string) string { return value }
+		events := streams.SelectKey(streams.Source(b, in, serde.String, serde.String), keyFromValue)
+		events = events.Repartition(streams.Named("by-value"))
+		hourlyRecords := streams.Source(b, with, serde.String, serde.String)
+		streams.LeftJoin(events, hourlyRecords, streams.Within(time.Hour, streams.Grace(24*time.Hour)),
 			func(event string, hourly streams.Opt[string]) string { return event + " " + hourly.String() }).To(out)
 	case "soak":
 		orders := streams.Source(b, in, serde.String, serde.String)
