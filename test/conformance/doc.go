@@ -1,6 +1,7 @@
-// Package conformance runs conformance plans on Apache Kafka Streams and records the results in
-// streams/internal/conformance, whose tests then need no Java. It also runs the Java programs in
-// streams/testdata, which generate their own cases, and records their output next to them.
+// Package conformance runs plans, which are descriptions of a topology and its input, on Apache
+// Kafka Streams. It records the results in streams/internal/conformance, whose tests then need no
+// Java. It also runs the Java programs in streams/testdata, which generate their own cases, and
+// records their output next to them.
 //
 //	go test ./conformance                     checks that the recorded results are current
 //	go test ./conformance -record             records them, after changing plans or upgrading Kafka

@@ -22,7 +22,7 @@ func StartApicurio(t testing.TB) string {
 	if err != nil {
 		SkipOrFail(t, err)
 	}
-	port, err := freePort(0)
+	port, err := freePort()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -29,9 +29,9 @@ type Options struct {
 	// Properties are additional "key=value" broker configs. The last value of a key wins, and
 	// "<address>" stands for the broker's Address.
 	Properties []string
-	// Production gives the JVM the flags of Kafka's start script, which a benchmark needs. Otherwise
-	// the JVM is tuned for a run of seconds.
-	Production bool
+	// ProductionJVMFlags gives the JVM the flags of Kafka's start script, which a benchmark needs.
+	// Otherwise the JVM is tuned for a run of seconds.
+	ProductionJVMFlags bool
 }
 
 // Broker is a running Apache Kafka process in combined broker and controller mode.
@@ -57,11 +57,11 @@ func Run(ctx context.Context, o Options) (*Broker, error) {
 	if err != nil {
 		return nil, err
 	}
-	port, err := freePort(o.Port)
+	port, err := portOrFreePort(o.Port)
 	if err != nil {
 		return nil, err
 	}
-	controller, err := freePort(0)
+	controller, err := freePort()
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +90,7 @@ func Run(ctx context.Context, o Options) (*Broker, error) {
 	}
 	heap := cmp.Or(o.Heap, "1g")
 	b.args = quickJVM()
-	if o.Production {
+	if o.ProductionJVMFlags {
 		b.args = []string{ // as in kafka-run-class.sh
 			"-server",
 			"-XX:+UseG1GC",
@@ -210,11 +210,15 @@ func serverProperties(b *Broker, controller int, overrides []string) []byte {
 	return out.Bytes()
 }
 
-// freePort returns port, or an unused port if port is 0.
-func freePort(port int) (int, error) {
+// portOrFreePort returns port, or an unused port if port is 0.
+func portOrFreePort(port int) (int, error) {
 	if port != 0 {
 		return port, nil
 	}
+	return freePort()
+}
+
+func freePort() (int, error) {
 	ports, err := freeport.Reserve(1)
 	if err != nil {
 		return 0, err

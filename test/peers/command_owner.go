@@ -8,7 +8,9 @@ import (
 	"slices"
 )
 
-// CommandOwner is the Owner for a command. A failure ends the process.
+// CommandOwner stands in for testing.TB when a command, instead of a test, starts one of this
+// package's servers. It owns the server and its directories until Close. A failure ends the
+// process.
 type CommandOwner struct {
 	ctx      context.Context
 	dir      string

@@ -34,7 +34,7 @@ func StartKeycloak(t testing.TB, name string, realm []byte) (issuer string) {
 	if err := os.WriteFile(filepath.Join(imports, name+"-realm.json"), realm, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	port, err := freePort(0)
+	port, err := freePort()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/moldau/moldau/examples/nexmark"
 )
@@ -187,12 +186,18 @@ func Difference(query int, records []Record, want []string) string {
 	got := lines(query, records)
 	for i := range max(len(got), len(want)) {
 		if i >= len(got) || i >= len(want) || got[i] != want[i] {
-			first := func(of []string) string { return strings.Join(of[min(i, len(of)):min(i+1, len(of))], "") }
 			return fmt.Sprintf("query %d: got %d lines, want %d; the first difference is\n%s\nwant\n%s",
-				query, len(got), len(want), first(got), first(want))
+				query, len(got), len(want), lineOrEmpty(got, i), lineOrEmpty(want, i))
 		}
 	}
 	return ""
+}
+
+func lineOrEmpty(lines []string, i int) string {
+	if i >= len(lines) {
+		return ""
+	}
+	return lines[i]
 }
 
 // lines formats a query's output as sorted lines. For a query that produces a table, it keeps only

@@ -55,10 +55,13 @@ func createTopic(admin *kadm.Client, topic Topic) error {
 		attempts++
 		response, err := admin.CreateTopic(ctx, int32(topic.Partitions), -1, /* default replication factor */
 			configs, topic.Name)
-		switch {
-		case response.Err == nil || kerr.IsRetriable(err):
-			return err
-		case attempts == 1 || !errors.Is(err, kerr.TopicAlreadyExists): // an earlier attempt may have succeeded
+		// err is the broker's error, as in response.Err, or a failure to get a response.
+		wasRejected := response.Err != nil && !kerr.IsRetriable(err)
+		if !wasRejected {
+			return err // await tries again unless it is nil
+		}
+		wasCreatedByEarlierAttempt := attempts > 1 && errors.Is(err, kerr.TopicAlreadyExists)
+		if !wasCreatedByEarlierAttempt {
 			rejection = fmt.Errorf("%w (%s)", err, response.ErrMessage)
 		}
 		return nil

@@ -13,6 +13,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
+// observerClient is the client name of the events for which the history itself queries a broker.
+const observerClient = "end"
+
 // RecordFinalState records the state of topics at the end of a test: the bounds of each partition,
 // every record visible to a read_committed consumer, and the producers' batch headers. sourceOf
 // maps the value of a copied record to the value of its source; it is nil if no records were
@@ -33,9 +36,8 @@ func (h *History) RecordFinalState(
 		fetches.EachRecord(func(r *kgo.Record) {
 			at := Location{r.Topic, r.Partition, r.Offset}
 			if !r.Attrs.IsControl() {
-				// A Log event is a record of the final log. The client name "end" marks the final
-				// state.
-				e := Event{Kind: Log, Client: "end", Location: at, Value: string(r.Value)}
+				// A Log event is a record of the final log.
+				e := Event{Kind: Log, Client: observerClient, Location: at, Value: string(r.Value)}
 				if sourceOf != nil {
 					e.Source = sourceOf(e.Value)
 				}
@@ -140,7 +142,7 @@ func (h *History) recordBatchHeaders(at Location, batches []byte) (next int64, e
 				}
 				stamp.CoordinatorEpoch = m.CoordinatorEpoch
 			}
-			h.Record(Event{Kind: Batch, Client: "end", Location: at, Until: next, Producer: stamp})
+			h.Record(Event{Kind: Batch, Client: observerClient, Location: at, Until: next, Producer: stamp})
 		}
 	}
 	if next == at.Offset {
@@ -185,7 +187,7 @@ func (h *History) recordBounds(ctx context.Context, admin *kadm.Client, topics [
 		at, _ := stable.Lookup(end.Topic, end.Partition)
 		p := Location{end.Topic, end.Partition, at.Offset}
 		// The location has the last stable offset, and Until the high watermark.
-		h.Record(Event{Kind: Bounds, Client: "end", From: from, Location: p, Until: end.Offset})
+		h.Record(Event{Kind: Bounds, Client: observerClient, From: from, Location: p, Until: end.Offset})
 		if at.Offset > 0 {
 			stableOffsets[p.partition()] = at.Offset
 		}
@@ -217,7 +219,8 @@ func (h *History) RecordPositions(ctx context.Context, address, group, topic str
 		if o, ok := offsets.Lookup(topic, p); ok {
 			at = o.At
 		}
-		h.Record(Event{Kind: Position, Client: "end", From: from, Group: group, Location: Location{topic, p, at}})
+		location := Location{topic, p, at}
+		h.Record(Event{Kind: Position, Client: observerClient, From: from, Group: group, Location: location})
 	}
 	return nil
 }

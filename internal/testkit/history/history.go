@@ -121,7 +121,8 @@ func (e *Event) String() string {
 
 // History collects the events of all clients. It is safe for concurrent use.
 type History struct {
-	// ClientOptions are added to the clients with which the Record methods query a broker.
+	// ClientOptions are added to the clients with which RecordFinalState, RecordBounds and
+	// RecordPositions query a broker.
 	ClientOptions []kgo.Opt
 
 	mu     sync.Mutex

@@ -114,7 +114,7 @@ func (h *History) RecordDrained(ctx context.Context, q Queue, opts ...kgo.Opt) e
 		fetches.EachRecord(func(r *kgo.Record) { letters = append(letters, deadLetterEvent(r)) })
 	}
 	h.Record(letters...)
-	h.Record(Event{Kind: Drained, Client: "end", Group: q.Name, Location: Location{Topic: q.Name}})
+	h.Record(Event{Kind: Drained, Client: observerClient, Group: q.Name, Location: Location{Topic: q.Name}})
 	return nil
 }
 
@@ -129,7 +129,7 @@ func deadLetterEvent(r *kgo.Record) Event {
 		}
 		return value
 	}
-	e := Event{Kind: DeadLetter, Client: "end", Group: header("group"), Value: string(r.Value)}
+	e := Event{Kind: DeadLetter, Client: observerClient, Group: header("group"), Value: string(r.Value)}
 	partition, badPartition := strconv.ParseInt(header("partition"), 10, 32)
 	offset, badOffset := strconv.ParseInt(header("offset"), 10, 64)
 	if badPartition == nil && badOffset == nil {

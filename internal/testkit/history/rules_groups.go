@@ -126,7 +126,7 @@ func checkEveryPartitionOwned(ix *index, report reportFunc) {
 func checkGenerationFencing(ix *index, report reportFunc) {
 	newest := map[string]*Event{} // per group, the commit with the highest generation
 	for _, e := range ix.byKind[Commit] {
-		if e.Result != OK || e.Generation == 0 {
+		if e.Result != OK || e.Generation == 0 { // 0: the client has not recorded its generation
 			continue
 		}
 		switch before := newest[e.Group]; {

@@ -103,6 +103,8 @@ func latestDelivery(deliveries []*Event, ack *Event) (latest *Event) {
 // acknowledgement below the start offset, so the record or a shortly preceding one must have been
 // unfinished.
 func wasChecked(ack *Event, deliveries, finishes map[queueRecord][]*Event) bool {
+	// Any earlier record would do. The limit only bounds the search, and at worst leaves an
+	// acknowledgement out of the comparison.
 	const lookBack = 100
 	record := ack.queueRecord()
 	for ; record.Offset >= ack.Offset-lookBack; record.Offset-- {

@@ -84,7 +84,9 @@ func checkNoLostWrites(ix *index, report reportFunc) {
 func checkNoPhantomRecords(ix *index, report reportFunc) {
 	for _, e := range ix.byKind[Log] {
 		sent := ix.sent[e.Value]
-		hasNoOrigin := sent == nil && e.Source == "" // a copy names the value that it was made from
+		// The output of a consume-transform-produce client has no Send event. Its Source is the
+		// value of the input record.
+		hasNoOrigin := sent == nil && e.Source == ""
 		wasRejected := sent != nil && sent.Result == Failed
 		if hasNoOrigin || wasRejected {
 			report("never sent, or rejected", e)

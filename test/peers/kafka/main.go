@@ -51,7 +51,7 @@ func run(args []string) int {
 		fmt.Fprint(flags.Output(), usage)
 		flags.PrintDefaults()
 	}
-	o := peers.Options{Production: true}
+	o := peers.Options{ProductionJVMFlags: true}
 	flags.StringVar(&o.Dir, "dir", "", "directory for the configuration, log and data; existing data is reused")
 	flags.IntVar(&o.Port, "port", 0, "port to listen on; 0 picks a free port")
 	flags.StringVar(&o.Heap, "heap", "1g", "size of the Java heap")

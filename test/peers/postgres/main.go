@@ -16,8 +16,8 @@ import (
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	owner := peers.NewCommandOwner(ctx, os.TempDir())
-	defer owner.Close()
+	owner := peers.NewCommandOwner(ctx, os.TempDir()) // stands in for testing.TB
+	defer owner.Close()                               // stops the server and removes its files
 	fmt.Println("ready", peers.StartPostgres(owner, os.Args[1:]...).URL("postgres"))
 	<-ctx.Done()
 }
