@@ -131,6 +131,35 @@ func TestStandbyKeepsItsRowsUntilTheRefillIsCommitted(t *testing.T) {
 	})
 }
 
+func TestStandbyThatAwaitsARefillDoesNotStopOthers(t *testing.T) {
+	f := newFixture(t)
+	engine := state.NewMemory()
+	f.commit(state.NewMemory(), "a", "b", "c")
+	f.pollStandby(engine)
+	f.check(f.cluster.Truncate(changelog, 2))
+
+	spec := Spec{Name: "other", Changelog: true}
+	f.check(f.cluster.CreateTopics(t.Context(), []cluster.Topic{{Name: spec.Name, Partitions: 1}}))
+	active := f.newStore(state.NewMemory()).manager.Store(spec, 0)
+	p, _ := f.open(active)
+	active.Set([]byte("x"), nil, 0)
+	_, err := p.Flush()
+	f.check(err)
+
+	waiting := f.newStore(engine)
+	other := waiting.manager.Store(spec, 0)
+	standbys := waiting.manager.NewStandbys(0)
+	standbys.Fail = f.check
+	standbys.pollAndRecover(t.Context(), []*standbyStore{
+		{Store: waiting, changelog: changelog},
+		{Store: other, changelog: other.Changelog()},
+	})
+	f.expect(engine, "abc", 0)
+	if _, _, found, err := other.Get([]byte("x"), nil); !found {
+		t.Errorf("the other standby has not applied its changelog; error %v", err)
+	}
+}
+
 // The offset of an input that was removed keeps a checkpoint from before the refills, with a higher end.
 func TestCheckpointFromBeforeARefillIsOutdated(t *testing.T) {
 	for name, entries := range map[string]int{"current checkpoint": 3, "checkpoint without a generation": 2} {

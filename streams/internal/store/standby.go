@@ -217,7 +217,8 @@ func markRetriable(err error) error {
 // poll fetches once for stores, which share a batch, and applies the records.
 func (s *Standbys) poll(ctx context.Context, stores []*standbyStore) error {
 	now := moldau.Timestamp(s.manager.now().UnixMilli())
-	if err := s.check(ctx, stores, now); err != nil {
+	stores, err := s.check(ctx, stores, now)
+	if err != nil || len(stores) == 0 {
 		return err
 	}
 	from := make([]cluster.Position, len(stores))
@@ -266,51 +267,57 @@ func (s *Standbys) poll(ctx context.Context, stores []*standbyStore) error {
 }
 
 // check prepares the stores that are due for it: it loads their positions, clears those that are
-// stale, and deletes expired entries.
-func (s *Standbys) check(ctx context.Context, stores []*standbyStore, now moldau.Timestamp) error {
+// stale, and deletes expired entries. It returns the stores that may fetch.
+func (s *Standbys) check(
+	ctx context.Context, stores []*standbyStore, now moldau.Timestamp,
+) (ready []*standbyStore, err error) {
 	var due []*standbyStore
 	var changelogs []moldau.TopicPartition
 	for _, store := range stores {
 		if !s.manager.now().Before(store.checkAt) {
 			due = append(due, store)
 			changelogs = append(changelogs, store.changelog)
+		} else {
+			ready = append(ready, store)
 		}
 	}
 	if len(due) == 0 {
-		return nil
+		return ready, nil
 	}
 	bounds, err := s.manager.config.Cluster.Bounds(ctx, changelogs)
 	if err != nil {
-		return markRetriable(err)
+		return nil, markRetriable(err)
 	}
 	for n, store := range due {
 		if err := store.loadPosition(); err != nil {
-			return err
+			return nil, err
 		}
 		store.verified = anchor{} // the changelog may have changed since a record was last found in it
 		isLastCopy, err := store.isLastCopy(ctx, bounds[n])
 		if cluster.CodeOf(err) == errcode.OffsetOutOfRange {
-			return errStandbyRetry
+			return nil, errStandbyRetry
 		}
 		if err != nil {
-			return err
+			return nil, err
 		}
-		if isLastCopy { // the changelog has lost these rows, so they must not be cleared
-			return errStandbyRetry
+		// The changelog has lost these rows, so they must not be cleared. The store stays due for a
+		// check until the task's owner has refilled the changelog, or has committed without them.
+		if isLastCopy {
+			continue
 		}
 		if store.isStale {
 			if err := store.rebuild(ctx, errCompacted.Error()); err != nil {
-				return err
+				return nil, err
 			}
 			store.isStale = false
 		}
 		// This clears the store if it cannot resume from its position.
 		err = store.prepareReplay(ctx, bounds[n], now)
 		if cluster.CodeOf(err) == errcode.OffsetOutOfRange {
-			return errStandbyRetry
+			return nil, errStandbyRetry
 		}
 		if err != nil {
-			return err
+			return nil, err
 		}
 		// A store that is empty, or was just cleared, is no longer caught up.
 		if store.position == 0 {
@@ -318,11 +325,12 @@ func (s *Standbys) check(ctx context.Context, stores []*standbyStore, now moldau
 		}
 		store.position = max(store.position, bounds[n].LogStart)
 		if err := store.expiry.deleteExpired(ctx, store.Store, bounds[n].LogStart); err != nil {
-			return err
+			return nil, err
 		}
 		store.checkAt = s.manager.now().Add(standbyCheckInterval)
+		ready = append(ready, store)
 	}
-	return nil
+	return ready, nil
 }
 
 // apply adds fetched records and the new position to the store's batch.
