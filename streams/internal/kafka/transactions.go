@@ -55,17 +55,26 @@ func (c *Cluster) AddPartitions(ctx context.Context, t cluster.Transaction, part
 		r.Topics = append(r.Topics, rt)
 	})
 	return requestCoordinator(ctx, c, transactionKey(t.ID), r, func(resp *kmsg.AddPartitionsToTxnResponse) error {
-		for _, rt := range resp.Topics {
-			for _, p := range rt.Partitions {
-				err := cluster.ErrorFor(errcode.Code(p.ErrorCode), "add %s-%d to the transaction of %s",
-					rt.Topic, p.Partition, t.ID)
-				if err != nil {
-					return err
-				}
+		return addPartitionsError(resp, t.ID)
+	})
+}
+
+// addPartitionsError returns the error in resp, if any. If one partition fails, the others get
+// OPERATION_NOT_ATTEMPTED, which says neither why nor whether a retry may help.
+func addPartitionsError(resp *kmsg.AddPartitionsToTxnResponse, transactionalID string) error {
+	var notAttempted error
+	for _, rt := range resp.Topics {
+		for _, p := range rt.Partitions {
+			code := errcode.Code(p.ErrorCode)
+			err := cluster.ErrorFor(code, "add %s-%d to the transaction of %s", rt.Topic, p.Partition, transactionalID)
+			if code == errcode.OperationNotAttempted {
+				notAttempted = err
+			} else if err != nil {
+				return err
 			}
 		}
-		return nil
-	})
+	}
+	return notAttempted
 }
 
 // AddOffsets adds a group to a version 1 transaction.
