@@ -147,17 +147,23 @@ func (c *Cluster) Sync(
 	ctx context.Context, by cluster.Member, assignments map[string]cluster.Assignment,
 ) (own cluster.Assignment, err error) {
 	err = c.serve(ctx, "SyncGroup", func() error {
+		g := c.group(by.Group)
+		if err := g.validateMember(by); err != nil {
+			return err
+		}
 		own = assignments[by.ID]
-		c.group(by.Group).described.Assignment = own
-		return c.group(by.Group).validateMember(by)
+		g.described.Assignment = own
+		return nil
 	})
 	return own, err
 }
 
-// Members describes the only member.
+// Members describes the only member, if there is one.
 func (c *Cluster) Members(ctx context.Context, name string) (all []cluster.MemberDescription, err error) {
 	err = c.serve(ctx, "DescribeGroups", func() error {
-		all = []cluster.MemberDescription{c.group(name).described}
+		if g := c.group(name); g.member != "" {
+			all = []cluster.MemberDescription{g.described}
+		}
 		return nil
 	})
 	return all, err

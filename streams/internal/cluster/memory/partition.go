@@ -99,9 +99,13 @@ func (p *partition) lastStableOffset() moldau.Offset {
 // epoch returns the current leader epoch.
 func (p *partition) epoch() ident.LeaderEpoch { return ident.LeaderEpoch(len(p.epochs) - 1) }
 
-// truncate removes the batches at and after an offset and starts a new leader epoch.
+// truncate removes the batches at and after an offset and starts a new leader epoch. The offset
+// must not be inside an aborted transaction, which would lose its marker. The sequence numbers of
+// producers stay, so that a running producer can go on writing.
 func (p *partition) truncate(at moldau.Offset) {
 	p.batches = slices.DeleteFunc(p.batches, func(b record.Batch) bool { return b.BaseOffset() >= at })
+	p.open = slices.DeleteFunc(p.open, func(a cluster.Aborted) bool { return a.First >= at })
+	p.aborted = slices.DeleteFunc(p.aborted, func(a abortedTxn) bool { return a.First >= at })
 	p.end = at
 	for i := range p.epochs {
 		p.epochs[i] = min(p.epochs[i], at)
