@@ -23,9 +23,9 @@ type Cluster interface {
 	// Partitions returns the partition count of each topic. Missing topics are omitted. It also
 	// updates the leaders that Leader returns.
 	Partitions(ctx context.Context, topics []string) (map[string]int32, error)
-	// Leader returns the last known leader of p, or NoBroker, without sending a request. A call
-	// with partitions of several leaders waits for all of them, so callers that must not wait for
-	// an idle or hung broker make one call per leader.
+	// Leader returns the last known leader of p, or NoBroker, without sending a request. Fetch,
+	// Produce and Bounds wait for the leaders of all their partitions, so callers that must not
+	// wait for an idle or hung broker make one call per leader.
 	Leader(p moldau.TopicPartition) ident.BrokerID
 	// TopicID returns the ID that Partitions last saw for a topic, without sending a request. It is
 	// zero if the brokers have no topic IDs.
@@ -53,9 +53,9 @@ type Cluster interface {
 	// requests, because it keeps the known LogStart if the log seems only to have grown.
 	UpdateBounds(ctx context.Context, known []Bounds) ([]Bounds, error)
 
-	// Produce appends at most one batch per partition with acks=all. The results are in the order
-	// of batches. With transaction version 2, the first batch adds its partition to the
-	// transaction.
+	// Produce appends at most one batch per partition with acks=all. There is a result for each
+	// batch, in order, even with an error. A batch that got no response has a retriable code. With
+	// transaction version 2, the first batch adds its partition to the transaction.
 	Produce(ctx context.Context, transactionalID string, batches []Batch) ([]Appended, error)
 	// InitProducer fences the previous holder of the transactional ID and completes or aborts its
 	// transaction. With an empty ID it returns an idempotent producer.

@@ -37,7 +37,9 @@
 //
 //   - Sources, which take a topic: stream, table, global.
 //   - Transformations: filter, filternot, mapvalues, selectkey, flatmapvalues, peek, merge,
-//     repartition, totable, groupbykey, groupby, tick.
+//     repartition, totable, groupbykey, groupby.
+//   - Punctuation: tick is a processor that forwards its input, and also emits a record at an
+//     interval of stream time or of wall-clock time.
 //   - Branching: x,y = split a p q. A result without a predicate is the default branch.
 //   - Aggregations: count, reduce, aggregate, cogroup. They accept emit=close and window=, with
 //     tumbling:SIZE:GRACE, hopping:SIZE:ADVANCE:GRACE, sliding:DIFFERENCE:GRACE, unlimited:START or

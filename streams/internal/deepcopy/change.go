@@ -13,9 +13,10 @@ import (
 // FindChange describes a difference between a value and its decoded form, or returns "". It is stricter
 // than FindLoss, and fast enough for each record.
 //
-// It compares unexported fields too, except those of Protobuf messages. It accepts nil for an empty slice
-// or map, and another representation of the same time, number or raw JSON. Of a time zone, only the
-// offset counts.
+// It compares unexported fields too, except those of Protobuf messages. It ignores the fields of
+// structs that stand for a resource, such as a connection pool, or for immutable data, such as a
+// Protobuf descriptor. It accepts nil for an empty slice or map, and another representation of the
+// same time, number or raw JSON. Of a time zone, only the offset counts.
 func FindChange[T any](original, decoded T) string {
 	values := [2]T{original, decoded}
 	a := reflect.ValueOf(&values[0]).Elem()
@@ -87,8 +88,8 @@ func (f *changeFinder) compareStructs(a, b reflect.Value) string {
 		return changedUnless(x.Cmp(y.(*big.Float)) == 0)
 	}
 	rule := structRuleOf(a.Type())
-	if rule.equal.IsValid() {
-		return changedUnless(rule.equal.Call([]reflect.Value{a, b})[0].Bool())
+	if rule.equalMethod.IsValid() {
+		return changedUnless(rule.equalMethod.Call([]reflect.Value{a, b})[0].Bool())
 	}
 	for _, i := range rule.fields {
 		if change := f.compare(readableField(a, i), readableField(b, i)); change != "" {
@@ -109,8 +110,8 @@ func readableField(of reflect.Value, index int) reflect.Value {
 
 // structRule says how the values of a struct type are compared.
 type structRule struct {
-	equal  reflect.Value // the Equal method of a type that hides its representation, such as a decimal
-	fields []int         // otherwise the indexes of the fields that have data
+	equalMethod reflect.Value // the Equal method of a type that hides its representation, such as a decimal
+	fields      []int         // otherwise the indexes of the fields that have data
 }
 
 // structRules holds the structRule of each type, which is derived on first use.
@@ -126,7 +127,7 @@ func structRuleOf(t reflect.Type) *structRule {
 	for i := range t.NumField() {
 		isExported := t.Field(i).IsExported()
 		isOpaque = isOpaque && !isExported
-		if !isShared(t) && (isExported || !isProtobuf) {
+		if !isImmutableOrResource(t) && (isExported || !isProtobuf) {
 			rule.fields = append(rule.fields, i)
 		}
 	}
@@ -134,7 +135,7 @@ func structRuleOf(t reflect.Type) *structRule {
 	method, ok := t.MethodByName("Equal")
 	hasEqual := ok && method.Type == signature
 	if isOpaque && hasEqual {
-		rule.equal = method.Func
+		rule.equalMethod = method.Func
 	}
 	structRules.Store(t, rule)
 	return rule

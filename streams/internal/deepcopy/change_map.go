@@ -9,12 +9,14 @@ import (
 	"time"
 )
 
-// A map finds its keys with ==, which is stricter than FindChange. A decoded key is not equal to the
-// original if it contains a time, a pointer or NaN. Such keys are matched by comparing them.
+// This file compares a map with its copy that a serde has encoded and decoded. A map finds its keys
+// with ==, which is too strict here: a decoded key is not equal to the original if it contains a
+// time, a pointer or NaN. Such keys are matched by comparing them.
 
 type mapEntry struct{ key, value reflect.Value }
 
-// compareEntries compares maps of the same size.
+// compareEntries compares the original a with the decoded b, which has the same size. It returns
+// the path to a difference with a description, or "" if there is none.
 func (f *changeFinder) compareEntries(a, b reflect.Value) string {
 	var unequal map[uint64][]mapEntry // the entries of b that have no match yet, by hashKey
 	for key, value := range a.Seq2() {
@@ -102,11 +104,11 @@ func hashStruct(v reflect.Value, depth int) (hash uint64) {
 	case *time.Time:
 		return uint64(x.UnixNano())
 	case *big.Rat, *big.Float:
-		return 0
+		return 0 // equal numbers may have different fields
 	}
 	rule := structRuleOf(v.Type())
-	if rule.equal.IsValid() {
-		return 0
+	if rule.equalMethod.IsValid() {
+		return 0 // the type's Equal method may accept values with different fields
 	}
 	for _, i := range rule.fields {
 		hash = mixHash(hash, hashKey(readableField(v, i), depth))

@@ -5,7 +5,7 @@
 // behind interfaces.
 //
 // Some references are not data, and a copy shares them: functions, channels, errors, map keys, and
-// the types that isShared describes.
+// the types that isImmutableOrResource describes.
 package deepcopy
 
 import (
@@ -87,12 +87,12 @@ func (c compiler) compile(t reflect.Type) detacher {
 
 func (c compiler) compileKind(t reflect.Type) detacher {
 	switch kind := t.Kind(); {
-	case isShared(t):
+	case isImmutableOrResource(t):
 	case kind == reflect.Struct:
 		return c.compileStruct(t)
 	case kind == reflect.Array:
 		return c.compileArray(t)
-	case kind == reflect.Pointer && !isShared(t.Elem()):
+	case kind == reflect.Pointer && !isImmutableOrResource(t.Elem()):
 		return c.compilePointer(t)
 	case kind == reflect.Slice:
 		return c.compileSlice(t)
@@ -104,11 +104,12 @@ func (c compiler) compileKind(t reflect.Type) detacher {
 	return nil
 }
 
-// isShared reports whether the references in a value of type t must not be followed, because they
-// lead to immutable data whose identity matters, such as a time zone or a Protobuf descriptor, or
-// to a resource such as a connection pool. A struct counts as a resource if it has a field from
-// package sync, a field that is a channel, function or interface, and no exported fields.
-func isShared(t reflect.Type) bool {
+// isImmutableOrResource reports whether the references in a value of type t must not be followed,
+// because they lead to immutable data whose identity matters, such as a time zone or a Protobuf
+// descriptor, or to a resource such as a connection pool. A struct counts as a resource if it has a
+// field from package sync, a field that is a channel, function or interface, and no exported
+// fields.
+func isImmutableOrResource(t reflect.Type) bool {
 	if t.Kind() != reflect.Struct {
 		return false
 	}
@@ -223,7 +224,7 @@ func (v *visited) add(t reflect.Type, original, copied unsafe.Pointer) {
 
 // mayReach reports whether a value of type from can contain a value of type to.
 func mayReach(from, to reflect.Type, done map[reflect.Type]bool) bool {
-	if done[from] || isShared(from) {
+	if done[from] || isImmutableOrResource(from) {
 		return false
 	}
 	done[from] = true

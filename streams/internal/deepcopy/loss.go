@@ -29,7 +29,7 @@ type comparison struct{ remaining int }
 func (c *comparison) compare(a, b reflect.Value) string {
 	c.remaining--
 	// A shared type, such as a time zone or a connection, is not data.
-	if c.remaining < 0 || isEmpty(a) || isShared(a.Type()) {
+	if c.remaining < 0 || isEmpty(a) || isImmutableOrResource(a.Type()) {
 		return ""
 	}
 	switch kind := a.Kind(); {

@@ -152,7 +152,9 @@ func (c *Cluster) Join(ctx context.Context, j cluster.JoinRequest) (cluster.Join
 // encodeSubscription encodes j in the consumer protocol's subscription format.
 func encodeSubscription(j cluster.JoinRequest) []byte {
 	m := kmsg.NewConsumerMemberMetadata()
-	m.Version = 3 // version 1 adds the owned partitions, and version 2 the generation
+	// Version 1 adds the owned partitions, version 2 the generation, and version 3 the rack, which
+	// stays null.
+	m.Version = 3
 	m.Topics = j.Topics
 	m.Generation = j.Generation
 	m.UserData = j.UserData

@@ -226,12 +226,13 @@ func (c *Cluster) UpdateBounds(ctx context.Context, known []cluster.Bounds) ([]c
 		bounds[i].HighWatermark = high.offset
 		isStable = isStable && b.LastStable == high.offset
 	}
-	if isStable {
+	if isStable { // nothing was appended, and no transaction is open
 		return bounds, nil
 	}
-	// List the last stable offsets of all partitions, including those that seemed unchanged.
-	// Callers rely on the order: a committed record that was appended before any record below a
-	// high watermark must be below the last stable offset of its own partition.
+	// List the last stable offsets of all partitions, including those that seemed unchanged. They
+	// must be listed after all the high watermarks. A caller that reads up to them then misses no
+	// committed record that is older than one below any high watermark, unless an open transaction
+	// precedes it.
 	ends, err := c.listOffsets(ctx, partitions, latest, readCommitted)
 	if err != nil {
 		return nil, err

@@ -179,7 +179,7 @@ func (p *Producer) Buffer(to moldau.TopicPartition) *Buffer {
 		b = &Buffer{
 			TopicPartition: to,
 			producer:       p,
-			builder:        record.NewBuilder(0),
+			builder:        record.NewBuilder(0 /* base offset */),
 			batchBytes:     maxBatchBytes,
 			written:        p.config.Written(to.Topic),
 		}
@@ -243,7 +243,7 @@ func (b *Buffer) sealBatch(send bool) {
 	// Sequence numbers wrap from the largest int32 to 0 (L-21).
 	b.buildSequence = (b.buildSequence + ident.Sequence(b.builder.Count())) & 0x7fffffff
 	b.written.Add(int64(b.builder.Count()))
-	b.builder.Reset(0)
+	b.builder.Reset(0 /* base offset */)
 	p.inTransaction = true
 
 	p.mu.Lock()
@@ -327,6 +327,8 @@ func (p *Producer) produce(buffers []*Buffer, batches []cluster.Batch) error {
 		return err
 	}
 	return p.retrier.Retry(p.ctx, func() error {
+		// Even with an error, there is a result for each batch, because some leaders may have
+		// responded.
 		results, err := p.cluster.Produce(p.ctx, p.id, batches)
 		if err != nil && !cluster.IsRetriable(err) {
 			return err

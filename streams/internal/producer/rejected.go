@@ -63,13 +63,14 @@ func (b *Buffer) splitRejected(batch record.Batch, recordErrors []cluster.Record
 			return err
 		}
 		r = r.Clone()
-		// Only the first of a writer's consecutive records has the headers that describe them all.
-		// Each record gets a copy, because the split may separate it from the first.
+		// A run is a sequence of records that one task has written in a row. Only its first record
+		// has the headers that describe them all, for example with the task's watermark. Each
+		// record gets a copy, because the split may separate it from the first.
 		if p.config.SpreadRunHeaders != nil {
 			runHeaders = p.config.SpreadRunHeaders(&r, runHeaders)
 		}
 		if reason, ok := reasons[at]; ok {
-			r.Headers = r.Headers[:len(r.Headers)-len(runHeaders)]
+			r.Headers = r.Headers[:len(r.Headers)-len(runHeaders)] // the user must not see them
 			bad = append(bad, Rejected{To: b.TopicPartition, Record: r, Err: fmt.Errorf("%w%s", cause, reason)})
 		} else {
 			rest = append(rest, r)
@@ -85,10 +86,11 @@ func (b *Buffer) splitRejected(batch record.Batch, recordErrors []cluster.Record
 		if len(part) == 0 {
 			continue
 		}
-		next := record.NewBuilder(0)
+		next := record.NewBuilder(0 /* base offset */)
 		for _, r := range part {
 			next.Add(r)
 		}
+		// The sequence number is provisional. It is corrected when the batch is sent.
 		built, err := p.build(next, b.sendSequence, &codecs)
 		if err != nil {
 			return err

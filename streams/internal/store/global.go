@@ -96,6 +96,8 @@ type Converter struct {
 	// Convert modifies r, and reports whether it is to be stored.
 	Convert func(r *record.Record) (bool, error)
 	// ResumeOffset returns where the next run must start to read, if this one has read up to next.
+	// That is an earlier offset if the next run must find a record again that could not be
+	// converted.
 	ResumeOffset func(next moldau.Offset) moldau.Offset
 }
 
@@ -134,6 +136,8 @@ func (g *Global) Apply(ctx context.Context, f *cluster.Fetched, c Converter, now
 }
 
 // OpenReader returns an open store for the lookups of one task. It is safe for concurrent use.
+// pending has the uncommitted writes of the task's worker. The store adds none, but
+// Store.RequestCommit and Store.NameRow use it.
 func (g *Global) OpenReader(pending *Pending) *Store {
 	s := g.manager.Store(g.spec, 0 /* partition */) // all rows have the key prefix of partition 0
 	s.pending = pending

@@ -128,8 +128,10 @@ func (m *Manager) now() time.Time { return m.config.Clock.Now() }
 
 // Pending is what the open stores of one worker have written since its last commit.
 type Pending struct {
-	batch           state.Batch
-	writeOnceBytes  int // of the entries that will never be updated, such as buffered join records
+	batch state.Batch
+	// writeOnceBytes is the size of the entries that will never be updated, such as buffered join
+	// records. Store.TrackWriteOnce requests a commit if it grows large, to free their memory.
+	writeOnceBytes  int
 	commitRequested bool
 	// rowName is the serialized key of the buffered table update that is emitted next. If that
 	// update fails downstream, the error names this row.

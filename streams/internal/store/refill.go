@@ -21,8 +21,10 @@ import (
 
 // refill is the work that Restore leaves for Refill.
 type refill struct {
-	cause    string // how the changelog has lost records, for the log
-	discards bool   // nothing is lost; the refill only empties an outdated changelog
+	cause string // how the changelog has lost records, for the log
+	// discards is set if nothing is lost. Store.Discard has deleted the outdated rows, so the
+	// refill writes only a tombstone for each key of the changelog.
+	discards bool
 	// obsolete has the keys that the changelog has and the store has not, with their timestamps.
 	obsolete map[string]moldau.Timestamp
 	now      moldau.Timestamp
@@ -88,7 +90,9 @@ func (s *Store) prepareRefill(ctx context.Context, bounds cluster.Bounds, r *ref
 	s.position = bounds.HighWatermark
 	s.start = bounds.LogStart  // the first offset that the store needs
 	s.purged = bounds.LogStart // the records below it need no DeleteRecords
-	s.endWhenEmpty = 0         // the store was not built up from this changelog
+	// A replay into an empty store may ignore the gaps that compaction leaves below endWhenEmpty.
+	// These rows do not come from such a replay, so any gap may hide a tombstone.
+	s.endWhenEmpty = 0
 	s.caughtUpAt = r.now
 	s.refill = r
 	return s.loadLatestTimestamp() // of the rows; it decides when the changelog may be purged

@@ -63,7 +63,9 @@ func (s *Store) restoreOnce(
 	ctx context.Context, committed checkpoint, bounds cluster.Bounds, now moldau.Timestamp,
 ) error {
 	s.batch = &state.Batch{}
-	s.verified = anchor{} // the changelog may have changed since a record was last found in it
+	// Forget which record was last confirmed to be in the changelog, which may have been truncated
+	// since.
+	s.verified = anchor{}
 	if err := s.loadPosition(); err != nil {
 		return err
 	}

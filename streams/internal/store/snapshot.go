@@ -42,7 +42,8 @@ func (s *Snapshot) Close() error {
 }
 
 // Selection selects entries of a store. In a store of windows or sessions, each key ends in a time
-// suffix, which has the bounds.
+// suffix, which has the bounds. A position is a key as the engine stores it, with the time or its
+// time slice first.
 type Selection struct {
 	// Key, if not nil, selects the entries of one serialized key, without its time suffix.
 	Key []byte
@@ -141,8 +142,9 @@ func (s *snapshotScan) rangeIn(bucket uint64) (start, end []byte) {
 	switch {
 	case s.Key == nil:
 		return start, binary.BigEndian.AppendUint64(nil, bucket+1)
-	// Without segments, a position is the time suffix and then the key. The bucket is the start of
-	// the suffix, and the rest is a sequence number of 0.
+	// Without segments, a position is the time suffix and then the key. The suffix has the time,
+	// which is the bucket, and a sequence number that tells duplicates of a key apart. Only window
+	// aggregations have no segments, and their sequence number is always 0.
 	case s.store.spec.SegmentInterval == 0:
 		start = slices.Concat(start, make([]byte, s.store.spec.TimeSuffixLen-bucketBytes), s.Key)
 		return start, successor(start)
@@ -177,7 +179,7 @@ func (s *snapshotScan) scanRange(start, end []byte) (more bool) {
 			return s.checkError()
 		}
 		e := Entry{Position: position}
-		e.Key, e.Suffix = s.store.splitPosition(position)
+		e.Key, e.Suffix = s.store.splitRowKey(position)
 		if !s.selects(e) {
 			continue
 		}
@@ -217,8 +219,8 @@ func (s *snapshotScan) selects(e Entry) bool {
 	return s.First <= at && at <= s.Last
 }
 
-// splitPosition returns the key and the time suffix in an engine key without its prefix.
-func (s *Store) splitPosition(position []byte) (key, suffix []byte) {
+// splitRowKey returns the key and the time suffix in an engine key without its prefix.
+func (s *Store) splitRowKey(position []byte) (key, suffix []byte) {
 	n := s.spec.TimeSuffixLen
 	if s.spec.SegmentInterval > 0 {
 		return position[bucketBytes : len(position)-n], position[len(position)-n:]

@@ -30,7 +30,7 @@ type Spec struct {
 	IndexesTimestamps bool
 	// Headers are added to each changelog record that is not a tombstone.
 	Headers []moldau.Header
-	Format  Format
+	Format  Format // of the changelog's keys and values; reveals an incompatible change of the topology
 }
 
 func (s *Spec) hasExpiryIndex() bool { return s.AppendExpiryKey != nil || s.IndexesTimestamps }

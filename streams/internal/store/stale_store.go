@@ -48,10 +48,10 @@ func (s *Store) LacksCheckpoint(byInput [][]CommittedEntry) bool {
 	return len(byInput) > 0 && s.findCheckpoint(byInput).format == ""
 }
 
-// Discard is like Restore, but leaves the store empty. It deletes the local rows, and prepares a
-// refill (a rewrite of the changelog from the local rows), which writes a tombstone for each of its
-// keys. The task commits the store's checkpoint only after that, so an interrupted attempt is
-// repeated.
+// Discard is like Restore, but leaves the store empty. It is for a store that has missed updates
+// while the topology did not have it. It deletes the local rows, and notes the keys that the
+// changelog has. Store.Refill then writes a tombstone for each of them. The task commits the
+// store's checkpoint only after that, so an interrupted attempt is repeated.
 func (s *Store) Discard(
 	ctx context.Context, entries [][]CommittedEntry, bounds cluster.Bounds, now moldau.Timestamp,
 ) error {

@@ -292,7 +292,9 @@ func (s *Standbys) check(
 		if err := store.loadPosition(); err != nil {
 			return nil, err
 		}
-		store.verified = anchor{} // the changelog may have changed since a record was last found in it
+		// Forget which record was last confirmed to be in the changelog, which may have been
+		// truncated since.
+		store.verified = anchor{}
 		isLastCopy, err := store.isLastCopy(ctx, bounds[n])
 		if cluster.CodeOf(err) == errcode.OffsetOutOfRange {
 			return nil, errStandbyRetry

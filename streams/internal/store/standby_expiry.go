@@ -32,6 +32,9 @@ type changelogSpan struct {
 	earliest moldau.Timestamp // the lowest key timestamp in it
 }
 
+// maxSpans limits the memory of standbyExpiry.spans.
+const maxSpans = 64
+
 // observe accounts for a changelog record that was added to s.
 func (e *standbyExpiry) observe(s *Store, r *record.Record) {
 	if r.Key == nil || r.Value == nil {
@@ -44,8 +47,9 @@ func (e *standbyExpiry) observe(s *Store, r *record.Record) {
 	}
 }
 
-// deleteExpired applies the deletions to the engine. It must be called whenever the position of s
-// has been loaded.
+// deleteExpired applies the deletions to the engine. It must be called whenever the changelog
+// position of s has been read from the engine, before the next call of observe, because it starts
+// the span that observe extends.
 func (e *standbyExpiry) deleteExpired(ctx context.Context, s *Store, logStart moldau.Offset) error {
 	if s.spec.TimeSuffixLen > 0 {
 		e.deleteWindows(s, logStart)
@@ -76,7 +80,7 @@ func (e *standbyExpiry) deleteWindows(s *Store, logStart moldau.Offset) {
 	for len(e.spans) > 1 && e.spans[1].start <= logStart {
 		e.spans = e.spans[1:]
 	}
-	if len(e.spans) > maxPrefixes { // limit the memory: merge the two neighbors that are shortest together
+	if len(e.spans) > maxSpans { // merge the two neighbors that are shortest together
 		at := 1
 		for n := 2; n < len(e.spans)-1; n++ {
 			if e.spans[n+1].start-e.spans[n-1].start < e.spans[at+1].start-e.spans[at-1].start {

@@ -54,13 +54,14 @@ type Store struct {
 	caughtUpAt  moldau.Timestamp // wall-clock time when position was last the changelog's end
 	changelogID ident.TopicID    // detects a recreated changelog
 
-	// Evidence that the entries belong to the changelog's current history.
+	// These detect and repair a changelog that has lost records, because it was truncated or
+	// recreated. Its end has then moved back, and it may have other records at the same offsets.
 	generation   uint32        // orders its checkpoints; it grows when the changelog's end may move back
 	last         anchor        // the offset and hash of the last changelog record below position
 	recent       recentRecord  // the newest record; it becomes last once its offset is known
 	verified     anchor        // a record that the current restore has found in the changelog
 	endWhenEmpty moldau.Offset // where the changelog ended when the store was last empty
-	refill       *refill       // nil unless the entries must be written to the changelog again
+	refill       *refill       // nil unless the entries must replace the lost records
 
 	// Expiry of the entries, by event time.
 	firstSegment  Segment          // earlier segments have been deleted
@@ -73,7 +74,7 @@ type Store struct {
 	purged   moldau.Offset     // the deletion of the records below it has been requested
 
 	loan   cacheLoan // the cache memory that the store lends to other stores
-	writes int       // counts the writes, of which a sample is verified
+	writes int       // to choose the values whose round trip through the serde is checked
 	key    []byte    // scratch
 	value  []byte    // scratch
 }
@@ -199,7 +200,7 @@ func (s *Store) scan(low, high []byte, backward bool, f Visitor) error {
 	var err error
 	for more := true; more && err == nil && rows.Next(); {
 		// Undo the rearrangement of rowKey, so that f gets the key followed by its time suffix.
-		inner, suffix := s.splitPosition(rows.Key()[len(s.prefix):])
+		inner, suffix := s.splitRowKey(rows.Key()[len(s.prefix):])
 		key = append(append(key[:0], inner...), suffix...)
 		var value []byte
 		var at moldau.Timestamp

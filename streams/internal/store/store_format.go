@@ -54,8 +54,8 @@ func (s *Store) IncompatibleError(cause error) error {
 }
 
 // engineLayout returns a hash of the settings that determine the store's keys and values in the
-// engine, the local key-value database. If they change, as with the grace period of sessions, the
-// store is rebuilt.
+// engine, the local key-value database. If they change, the store is rebuilt. For example, the
+// grace period of sessions determines their SegmentInterval.
 func (s *Spec) engineLayout() uint32 {
 	interval := int64(s.SegmentInterval)
 	settings := fmt.Append(nil, s.Timestamped, s.TimeSuffixLen, interval, s.hasExpiryIndex(), s.Format.Layout)

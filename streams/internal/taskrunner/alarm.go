@@ -38,10 +38,13 @@ func (a *Alarm) Set(at moldau.Timestamp) {
 // IsDue reports whether the alarm is set to now or an earlier time.
 func (a *Alarm) IsDue(now moldau.Timestamp) bool { return a.at <= now }
 
-// RunEarly calls f in the middle of a record as if the alarm had fired: without a current record, and
-// with its own failure handling. It returns false if the task has failed.
+// RunEarly calls f in the middle of a record as if the alarm had fired: without a current record,
+// and with its own failure handling. A processor's timer for a key uses it to fire before a later
+// record of that key. It returns false if the task has failed.
 func (a *Alarm) RunEarly(f func() error) bool {
 	t := a.task
+	// Resume runs f in the given context, which has no record here, and then returns to the current
+	// record.
 	t.Resume(SuspendedRecord{streamTime: t.StreamTime}, a.node, f)
 	return t.fatal == nil
 }

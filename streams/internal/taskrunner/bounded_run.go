@@ -22,10 +22,14 @@ import (
 //     finished.
 //  5. The run is complete when all partitions have finished.
 //
-// Step 4 has two parts in a task with an expiring table whose lookups may be held back by an operator.
-// The task first flushes the operators that depend on no expiry, and commits its partitions as
-// awaitingLookups. It flushes the others when the sources of the lookups have got that far too. The
-// first part never waits for the second, so the lookups may derive from the table's own input.
+// A Flow describes one source of a sub-topology.
+//
+// Step 4 has two parts in a task with a table whose rows expire, if an operator such as a
+// suppression may delay the records that look up those rows. A single jump would delete the rows
+// before those lookups. The task therefore first flushes the operators that neither delete expired
+// rows nor depend on such deletions, and commits its partitions as awaitingLookups. It flushes the
+// others when the sources of the delayed lookups (HeldLookups) have got that far too. The first
+// part never waits for the second, so the lookups may derive from the table's own input.
 
 // runState is the state of one input partition in a bounded run. A progressSnapshot has it for all
 // partitions, from one poll of the group's committed offsets.
@@ -220,8 +224,12 @@ func (t *Task) syncRun() {
 		p.run = runState{number: s.run, end: maxOffset}
 		if !p.source.Internal {
 			p.run.end = bounds.LastStable
-			p.clock.markEmpty(t.worker.now) // until a record is processed
-			if p.position < p.run.end || p.clock.activeAt == moldau.NoTimestamp {
+			// A run is usually shorter than the idle timeout, so two wall-clock times carry over to
+			// the next runs: since when the partition has had no record, which the next record
+			// resets, and when a run last found any.
+			p.clock.markEmpty(t.worker.now)
+			hasNewRecords := p.position < p.run.end
+			if hasNewRecords || p.clock.activeAt == moldau.NoTimestamp {
 				p.clock.activeAt = t.worker.now
 			}
 		}
@@ -247,13 +255,15 @@ func (p *inputPartition) isDrained(s *progressSnapshot) bool {
 	// Input topics whose records meet form a group with a common watermark. It is final only when
 	// all of them have reached the end.
 	flow := p.source.Flow
-	if !p.source.Internal && !s.groups[flow.Group].atRunEnd {
+	if !p.source.Internal && !s.sourceGroups[flow.Group].atRunEnd {
 		return false
 	}
 	feederStage := awaitingLookups
 	if flow.DependsOnExpiry {
 		feederStage = finished
 	}
+	// An operator that writes this topic may emit its last records only when other inputs of its
+	// task are drained, such as the table of a join. Those are in FlushedAfter.
 	if !s.haveAllReached(slices.Concat(flow.Feeders, flow.FlushedAfter), feederStage) {
 		return false
 	}
@@ -284,11 +294,12 @@ func (t *Task) finishRun(s *progressSnapshot) error {
 	if len(finishing) == 0 {
 		return nil
 	}
-	wasClean := !t.commitNeeded
+	// This runs right after a commit, so only the advance of event time can have set commitNeeded.
+	hasTimeAdvanced := t.commitNeeded
 	t.worker.commitAt = time.Time{} // commit at once
 	t.worker.progressed = true
 	t.commitNeeded = true
-	if !wasClean { // a clock has just advanced, which must be committed before the next step
+	if hasTimeAdvanced { // that must be committed before the next step
 		return nil
 	}
 	mayFlush := func(op *OperatorTime) bool {

@@ -149,7 +149,7 @@ func (t *Task) fitStoreEntries() (omitted []string) {
 			continue
 		}
 		required := spec.EntryNames()[:store.RequiredEntries]
-		if t.budget.add(required...) {
+		if t.budget.reserve(required...) {
 			t.checkpoint.fitting[s] = store.RequiredEntries
 		} else {
 			omitted = append(omitted, "the changelog of "+spec.Name)
@@ -158,15 +158,15 @@ func (t *Task) fitStoreEntries() (omitted []string) {
 	return omitted
 }
 
-// fitStoreExtras uses the remaining room for the one optional entry of each checkpoint.
-func (t *Task) fitStoreExtras() {
+// fitOptionalStoreEntries uses the remaining room for the one optional entry of each checkpoint.
+func (t *Task) fitOptionalStoreEntries() {
 	for _, s := range t.stores {
 		if t.checkpoint.fitting[s] == 0 {
 			continue
 		}
 		spec := s.Spec()
 		optional := spec.EntryNames()[store.RequiredEntries]
-		if t.budget.addExtra(optional) {
+		if t.budget.reserveOptional(optional) {
 			t.checkpoint.fitting[s]++
 		}
 	}
@@ -179,7 +179,7 @@ func (t *Task) fitTopicEntries() {
 	}
 	counts := t.worker.instance.topicsFeedingState()
 	for _, topic := range slices.Sorted(maps.Keys(counts)) {
-		if !t.budget.addExtra(topicEntry(topic)) {
+		if !t.budget.reserveOptional(topicEntry(topic)) {
 			delete(counts, topic)
 		}
 	}
@@ -260,7 +260,7 @@ func (w *Worker) recordCommittedTopics() {
 	if !slices.ContainsFunc(w.tasks, func(t *Task) bool { return len(t.checkpoint.uncommitted) > 0 }) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(w.ctx, advisoryTimeout)
+	ctx, cancel := context.WithTimeout(w.ctx, optionalRequestTimeout)
 	defer cancel()
 	offsets, err := w.instance.cluster.AllOffsets(ctx, w.instance.config.Application)
 	if err != nil {

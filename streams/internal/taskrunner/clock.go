@@ -25,12 +25,16 @@ type Clock struct {
 	now       *moldau.Timestamp // the time; like high, it points into the task's offset metadata
 	high      *moldau.Timestamp // the highest timestamp that the operator has seen
 	watermark watermark
-	readers   *readerTime  // nil unless the operator's store waits for its readers
+	// readers delays the deletion of expired entries from the operator's store until the joins and
+	// processors that read the store have passed them. It is nil if there are none.
+	readers   *readerTime
 	jump      clockJump    // the last large step, which may explain late records
 	onAdvance func() error // nil if the operator has no time-driven work
 	local     bool         // it advances only with the operator's own records
-	retimed   bool         // an upstream processor may set timestamps far behind the watermark
-	isNew     bool         // the offsets that the task started from had no entry for it
+	// mayGetLoweredTimestamps is set if an upstream processor may set timestamps far behind the
+	// watermark.
+	mayGetLoweredTimestamps bool
+	isNew                   bool // the offsets that the task started from had no entry for it
 }
 
 // Clock creates the clock of the operator node, which is committed under name. Other versions of the
@@ -39,12 +43,12 @@ func (t *Task) Clock(node, name string, lag moldau.Timestamp) *Clock {
 	c := &Clock{
 		OperatorTime: t.sub.Operators[node],
 		node:         node,
-		highEntry:    shortEntry(highEntryPrefix, name),
+		highEntry:    hashedEntry(highEntryPrefix, name),
 		lag:          lag,
 		now:          t.metadataEntry(name),
 		watermark:    watermark{time: moldau.NoTimestamp},
 	}
-	c.retimed = len(c.Processors) > 0
+	c.mayGetLoweredTimestamps = len(c.Processors) > 0
 	_, hasHigh := t.metadata[c.highEntry]
 	c.high = t.metadataEntry(c.highEntry)
 	c.isNew = !hasHigh && *c.now == moldau.NoTimestamp
@@ -105,9 +109,9 @@ const highEntryPrefix = "^"
 // legacyWatermarkEntry is a limit for all clocks of a task, which earlier versions committed.
 const legacyWatermarkEntry = "/watermark"
 
-// shortEntry returns prefix and a hash of name, as the name of a metadata entry. Brokers limit the
+// hashedEntry returns prefix and a hash of name, as the name of a metadata entry. Brokers limit the
 // size of offset metadata, so the full name would be too long.
-func shortEntry(prefix, name string) string {
+func hashedEntry(prefix, name string) string {
 	return fmt.Sprintf("%s%08x", prefix, crc32.ChecksumIEEE([]byte(name)))
 }
 
@@ -128,7 +132,7 @@ func (t *Task) CommittedTime(store string) *moldau.Timestamp {
 	return t.metadataEntry(committedTimeEntry(store))
 }
 
-func committedTimeEntry(store string) string { return shortEntry("*", store) }
+func committedTimeEntry(store string) string { return hashedEntry("*", store) }
 
 // Node returns the name of the operator.
 func (c *Clock) Node() string { return c.node }
@@ -157,7 +161,7 @@ func (c *Clock) OnAdvance(f func() error) { c.onAdvance = f }
 // so if it is local, or if the watermark says nothing about the operator's records.
 func (c *Clock) followsRecords() bool {
 	hasNoWatermark := len(c.watermark.inputs) == 0 || c.watermark.time == maxTimestamp
-	return c.local || c.retimed || hasNoWatermark
+	return c.local || c.mayGetLoweredTimestamps || hasNoWatermark
 }
 
 // outputWatermark returns the lowest timestamp that the operator may still emit for the records that
@@ -173,12 +177,13 @@ func (c *Clock) outputWatermark() moldau.Timestamp {
 // application have committed.
 func (t *Task) advanceClocks(s *progressSnapshot) error {
 	for _, c := range t.clocks {
-		c.retimed = slices.ContainsFunc(c.Processors, func(node string) bool { return !t.keepsTimestamps(node, s) })
+		mayLowerTimestamps := func(processor string) bool { return !t.keepsTimestamps(processor, s) }
+		c.mayGetLoweredTimestamps = slices.ContainsFunc(c.Processors, mayLowerTimestamps)
 		// Rows must not expire before the joins in other tasks have looked them up.
 		if c.RemoteLookups != nil {
 			c.watermark.limit = s.watermarkOfLookups(c.OperatorTime)
 		}
-		t.followActiveReaders(c, s)
+		t.followActiveReaders(c, s) // the store's deletions also wait for some readers unless they are idle
 		t.updateWatermarks()
 		target := c.watermark.time
 		if c.followsRecords() {
@@ -207,8 +212,9 @@ func (t *Task) highestTimestamp(c *Clock, s *progressSnapshot) moldau.Timestamp 
 	if high == moldau.NoTimestamp {
 		return high
 	}
-	// With Config.AdvanceWhenIdle, the time for which the input has been idle is added.
-	return saturate.Add(high, s.groups[inputs[0].source.Flow.Group].wallClockAdvance)
+	// With Config.AdvanceWhenIdle, the time for which the input has been idle is added. Sources
+	// whose records reach the same clock have the same Group, so any input will do.
+	return saturate.Add(high, s.sourceGroups[inputs[0].source.Flow.Group].wallClockAdvance)
 }
 
 // advanceClock sets c to the time now, if that is later, and lets its operator react.

@@ -72,8 +72,9 @@ func (w *Worker) commit() error {
 			cache.task.commitNeeded = true
 		}
 	}
-	// A task has a read position for each upstream task that writes its repartition partition. If
-	// those are too many for the offset metadata, they are written as a record.
+	// A task reads the records of each upstream task (a lane) of a repartition partition at their
+	// own pace, to merge them by timestamp. If those positions are too many for the offset
+	// metadata, they are appended to that partition as a record.
 	if err := w.saveLanePositions(); err != nil {
 		return err
 	}
@@ -82,7 +83,9 @@ func (w *Worker) commit() error {
 		if !t.commitNeeded {
 			continue
 		}
-		t.startStep() // the committed number then covers all that the task has written to its detours
+		// A task that sends records to itself through a topic (a detour) tags them with a counter,
+		// the step. Increment it, so that the committed value exceeds all tags written so far.
+		t.startStep()
 		// The checkpoint is the part of the offset metadata that says where the changelogs end.
 		if err := t.updateCheckpoint(); err != nil {
 			return err
@@ -92,8 +95,9 @@ func (w *Worker) commit() error {
 		for _, in := range t.inputs {
 			t.checkpointInput(in) // sets the entries of t.metadata that differ for each input
 			at := cluster.Position{TopicPartition: in.queue.TopicPartition, Offset: in.position, Epoch: in.epoch}
-			// publish encodes t.metadata with the input's event time, which other tasks read.
-			offsets = append(offsets, cluster.Offset{Position: at, Metadata: in.publish(t.metadata, t.budget.extras)})
+			// publish encodes t.metadata with the input's event time, which other tasks read. It
+			// may omit the optional entries to save space.
+			offsets = append(offsets, cluster.Offset{Position: at, Metadata: in.publish(t.metadata, t.budget.optional)})
 		}
 	}
 	if err := w.producer.Commit(w.committingMember, offsets); err != nil {
@@ -119,7 +123,9 @@ func (w *Worker) commit() error {
 		t.commitNeeded = false
 		t.onCommitted() // resets the counters of uncommitted work
 	}
-	w.early.observe(begun, w.instance.now(), &w.instance.config) // spaces the commits that precede the interval
+	// A worker that has processed all input commits before the interval ends. The duration of this
+	// commit decides how soon it may do so.
+	w.early.observe(begun, w.instance.now(), &w.instance.config)
 	w.instance.stats.commits.Observe(w.instance.now().Sub(begun))
 	w.instance.poller.committed.Notify() // there is new progress to poll for
 	w.maybePurge()
@@ -136,7 +142,7 @@ func (w *Worker) needsCommit() (needed bool) {
 }
 
 // flushCaches emits the buffered updates of all store caches and then writes their dirty entries.
-// Stores are written in engine key order, so that the batch does not need sorting.
+// Stores are written in the order of their keys in the engine, so that the batch needs no sorting.
 func (w *Worker) flushCaches() error {
 	// The pacer lowers the number of records per commit if emitting takes too long.
 	err := w.pacer.paceEmit(func() (total time.Duration, err error) {

@@ -29,7 +29,7 @@ func (i *Instance) checkDetourPartitions() error {
 			writers := Subtopology{Sources: slices.DeleteFunc(slices.Clone(sub.Sources), func(s Source) bool {
 				return !slices.Contains(detour.Flow.Feeders, s.Flow)
 			})}
-			want := i.taskCount(&writers, false /* ignoreUnknown */)
+			want := i.taskCount(&writers)
 			topic := i.topicName(detour.Topic, true /* internal */)
 			if has, _ := i.cachedPartitionCount(topic); has < want {
 				return i.partitionMismatchError(topic, has, want)

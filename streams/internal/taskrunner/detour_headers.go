@@ -9,8 +9,14 @@ import (
 	"github.com/moldau/moldau/streams/internal/producer"
 )
 
-// These headers follow those of the user, in this order. A step is a task's work on one input record, and
-// a copy is a record that results from such a step through repartition topics; see detour_order.go.
+// A detour is a topic through which a task sends the input of an operator to itself, so that the
+// sources of that input (its feeders) need not wait for the operator's other inputs. A step is a
+// task's work on one input record. A copy is a record that results from such a step and reaches the
+// task through repartition topics. It must not overtake what that step has written to the detour;
+// see detour_order.go.
+//
+// These headers follow those of the user, in this order. The header that names the writing task
+// comes after them.
 const (
 	// originHeaderKey tells from which input record a record in a detour results. The value is the
 	// partition and the offset as unsigned varints, followed by the topic. It is empty for the output
@@ -40,10 +46,11 @@ func (t *Task) NewDetourWriter(topic string) *DetourWriter {
 	return &DetourWriter{task: t, detour: t.detours[at]}
 }
 
-// IsBypassed reports whether records must go straight to the operator behind the detour.
+// IsBypassed reports whether records must go straight to the operator behind the detour. With
+// Config.ArrivalOrder, they do once the detour has been drained.
 func (w *DetourWriter) IsBypassed() bool { return w.detour.isBypassed }
 
-// Send copies r to the task's own partition of the detour's topic.
+// Send copies r to the task's own partition of the detour's topic, if it has one.
 func (w *DetourWriter) Send(to *Topic, r *record.Record) error {
 	t := w.task
 	w.origin.value = w.origin.value[:0]
@@ -57,7 +64,8 @@ func (w *DetourWriter) Send(to *Topic, r *record.Record) error {
 	w.detour.lastStep = t.step
 	tagged := w.step.tag(w.origin.tag(r, originHeaderKey), stepHeaderKey)
 	// A sub-topology without stores gets more tasks when its input grows, but the detour keeps its
-	// partitions. Any task can continue their records. For the others, see checkDetourPartitions.
+	// partitions. The new tasks then write to the partitions of others, which is harmless without
+	// state. checkDetourPartitions rules that out for a sub-topology with stores.
 	return to.SendTo(int(t.ID.Partition)%to.Partitions(), tagged)
 }
 
@@ -67,10 +75,12 @@ func (w *DetourWriter) inputTime(r *record.Record) moldau.Timestamp {
 	if in := w.task.inputAmong(w.detour.flow.Feeders); in != nil {
 		return in.Time
 	}
+	// No record of a feeder is being processed, as when a cache emits r at a commit. So r takes the
+	// time of the feeders' last record, if there has been one.
 	if w.detour.feederTime == moldau.NoTimestamp {
 		return r.Timestamp
 	}
-	return w.detour.feederTime // a cache emits r
+	return w.detour.feederTime
 }
 
 // inputAmong returns the input of the current record if it belongs to one of the sources, or else nil.
@@ -142,12 +152,12 @@ type detourHeaders struct {
 	causes     []byte
 }
 
-// cutDetourHeaders removes the runtime's headers from those of a record in the repartition topic f. The
-// writer header must have been removed.
+// cutDetourHeaders removes the runtime's headers from those of a record in the repartition topic f.
+// The header that names the writing task must have been removed.
 func cutDetourHeaders(headers []moldau.Header, f *Flow) (rest []moldau.Header, found detourHeaders) {
 	rest, found.causes = cutLastHeader(headers, causesHeaderKey)
 	if !f.IsDetour {
-		rest, _ = cutLastHeader(rest, endHeaderKey)
+		rest, _ = cutLastHeader(rest, endHeaderKey) // an empty header that may mark the end of the user's
 		return rest, found
 	}
 	rest, value := cutLastHeader(rest, stepHeaderKey)

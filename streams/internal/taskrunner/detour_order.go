@@ -7,15 +7,18 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// A task sends each record of a source (the feeder) through a detour, and may receive copies of that
-// record through repartition topics. The record must leave the detour before the task processes a copy
-// of it, or of a later record of the feeder. Otherwise a stream could find its own update in a table.
-// Timestamps do not ensure that, because they may decrease.
+// A detour is a topic through which a task sends the records of a source (the feeder) to itself, so
+// that the feeder need not wait for the task's other inputs. The task may also receive results of
+// those records through repartition topics. These are called copies. A record must leave the detour
+// before the task processes a copy of it, or of a later record of the feeder. Otherwise a stream
+// could find its own update in a table. Timestamps do not ensure that, because they may decrease.
 //
-// The task therefore numbers its steps: each record that it processes, and each commit. A record in a
-// detour and its copies carry the number of the step that wrote them (detour_headers.go). A copy is held
-// while the detour has a record of that step or an earlier one. The merge continues without the copy's
-// lane meanwhile, as if the copy were not written yet. The feeder waits for nothing.
+// The task therefore numbers its steps: each record that it processes, and each commit. A record in
+// a detour and its copies carry the number of the step that wrote them (detour_headers.go), which
+// is the copy's cause. A copy is held while the detour has a record of that step or an earlier one.
+// The task merges its inputs by timestamp, reading the records of each writing task (a lane)
+// separately. It continues without the copy's lane meanwhile, as if the copy were not written yet.
+// The feeder waits for nothing.
 //
 // With ArrivalOrder, the task holds the feeder until it has drained what an earlier run has left in the
 // detour, and then bypasses the detour.
@@ -70,7 +73,7 @@ func (t *Task) connectDetours() {
 		if at < 0 || t.inputs[at].split == nil { // it is split into lanes if its order matters
 			continue
 		}
-		ownLane := 1 + int(t.ID.Partition)
+		ownLane := 1 + int(t.ID.Partition) // lane 0 has the records that name no writing task
 		t.addLanes(t.inputs[at], ownLane+1)
 		d.lane = t.inputs[at].lanes[ownLane]
 		for _, p := range t.inputs {
@@ -126,7 +129,7 @@ func (t *Task) blockingDetour(in *Input) *detour {
 
 // hasPassed reports whether the task has processed all that the steps up to last have written to d.
 func (t *Task) hasPassed(d *detour, last step) bool {
-	if d.lane.ready {
+	if d.lane.ready { // its next record is decoded
 		return d.lane.detourStep > last
 	}
 	return t.hasReadBack(d, last)
@@ -141,8 +144,13 @@ func (t *Task) hasReadBack(d *detour, last step) bool {
 		return false
 	}
 	d.lane.refresh(latest) // sets known to the newest snapshot that the lane has caught up with
-	known := d.lane.known
-	return known != nil && known.partitions[d.lane.queue.TopicPartition].entries.get(detourStepEntry) > last
+	snapshot := d.lane.known
+	if snapshot == nil {
+		return false
+	}
+	committed := snapshot.partitions[d.lane.queue.TopicPartition]
+	firstUncommittedStep := committed.entries.get(detourStepEntry)
+	return last < firstUncommittedStep
 }
 
 // holdBlockedInputs removes the root of the merge's heap while a decoded record of a detour must precede

@@ -86,7 +86,7 @@ func (i *Instance) countGlobalNullKey(table string, at cluster.Position) {
 // to skip it.
 func (i *Instance) countSkipped(f Failure, now moldau.Timestamp) {
 	failed := &i.dropCounters(f.Node).failed
-	if isSkipped(f) {
+	if isSkippedBySerde(f) {
 		failed.count.Add(1)
 		return
 	}

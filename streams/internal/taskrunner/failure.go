@@ -38,7 +38,7 @@ func (i *Instance) decide(f Failure) FailureAction {
 	switch {
 	case isTemporary(f.Err):
 		return FailureAction{Retry: true}
-	case isSkipped(f):
+	case isSkippedBySerde(f):
 		return FailureAction{Skip: true}
 	case i.config.OnFailure == nil:
 		return FailureAction{}
@@ -50,15 +50,16 @@ func (i *Instance) decide(f Failure) FailureAction {
 	return action
 }
 
-// maySkip reports whether the current record can be at fault for f. It is not if a stored value cannot
-// be decoded, or if a lossless topic would change or lose it.
+// maySkip reports whether the current record can be at fault for f. It is not if a stored value
+// cannot be decoded, or if the record cannot pass an internal topic that must lose nothing, such as
+// one with the updates of a table.
 func maySkip(f Failure) bool {
 	return !errors.As(f.Err, new(*store.DecodeError)) && !errors.Is(f.Err, ErrInternalLoss)
 }
 
-// isSkipped reports whether the serde of an input has chosen to skip the record of f. The same
-// error from the serde of a store does not count, because it is not about that record.
-func isSkipped(f Failure) bool {
+// isSkippedBySerde reports whether the serde of an input has chosen to skip the record of f. The
+// same error from the serde of a store does not count, because it is not about that record.
+func isSkippedBySerde(f Failure) bool {
 	return f.In != nil && errors.Is(f.Err, serde.ErrSkip) && maySkip(f)
 }
 

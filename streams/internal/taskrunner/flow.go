@@ -58,8 +58,9 @@ type Flow struct {
 	ExtractsTimestamps bool
 	// IsDetour is set if each task sends the input of an operator through this topic to itself.
 	IsDetour bool
-	// Copies is set for a detour. It has the sources of the same task that deliver results of the
-	// Feeders' records, and that must stay in order with the detour.
+	// Copies is set for a detour. A record of the Feeders may also reach the task through
+	// repartition topics, as a copy. Copies has those sources. A copy must not overtake its
+	// original in the detour, or a stream could find its own update in a table.
 	Copies []*Flow
 	// CopyOf has the detours for which this repartition topic is one of the Copies, or leads to one.
 	CopyOf []*Flow
@@ -83,7 +84,9 @@ type Sink struct {
 
 // OperatorTime describes how the clock of an operator advances.
 type OperatorTime struct {
-	Label     string  // stands for a ProcessorClock in the status and the metrics
+	// Label is set for the clock that the user's processors share (a ProcessorClock), which belongs
+	// to no single operator. It names that clock in the status and the metrics.
+	Label     string
 	Index     int     // topological position
 	Sources   []*Flow // those of the task that a bounded run must drain before it flushes the operator
 	Watermark WatermarkInputs
@@ -101,9 +104,9 @@ type OperatorTime struct {
 	DependsOnExpiry bool
 	// MaxDelay is the time by which the operator's output may trail its input.
 	MaxDelay moldau.Timestamp
-	// CloseAfter returns how much further the clock must move for the operator to emit all that it
-	// holds. high is the highest timestamp that the operator has seen, and the distance counts from
-	// the clock's time for that timestamp. CloseAfter is nil if the operator holds nothing.
+	// CloseAfter returns how far the watermark must pass high, the highest timestamp that the
+	// operator has seen, for the operator to emit all that it holds. CloseAfter is nil if the
+	// operator holds nothing.
 	CloseAfter func(high moldau.Timestamp) moldau.Timestamp
 	// Processors has the names of the user's processors upstream, in any sub-topology. They may
 	// change the timestamps of records.

@@ -93,8 +93,8 @@ func (g *globals) load(ctx context.Context, now moldau.Timestamp) error {
 }
 
 func (g *globals) open(ctx context.Context, t *GlobalTable, now moldau.Timestamp) error {
-	// A new topic may be unknown to the broker that responds, so wait up to metadataLagMax for it.
-	n, err := g.instance.countPartitions(ctx, t.topic, metadataLagMax)
+	// A new topic may be unknown to the broker that responds.
+	n, err := g.instance.countPartitions(ctx, t.topic, missingTopicWait)
 	if err != nil {
 		return err
 	}
@@ -199,6 +199,7 @@ func (t *Task) Global(name string) (*GlobalTable, *Store) {
 	i := t.worker.instance
 	at := slices.IndexFunc(i.globals.tables, func(g *GlobalTable) bool { return g.spec.Name == name })
 	g := i.globals.tables[at]
+	// Like any open store, it refers to the worker's uncommitted writes, although it adds none.
 	s := g.rows.OpenReader(&t.worker.pending)
 	t.stores = append(t.stores, s)
 	return g, s

@@ -29,8 +29,8 @@ func (e *globalRecordError) Permanent() {}
 // convert turns r into a row of t, or handles its failure. It reports whether r is to be stored.
 //
 // During the initial load, a failure that would stop the application is only noted in t.failed, and
-// is forgotten if a later record has the same key. Otherwise producing a valid record could not
-// repair the table.
+// is forgotten if a later record with the same key is stored. A skipped record replaces nothing.
+// Producing a valid record can thus repair the table.
 func (g *globals) convert(
 	ctx context.Context, t *GlobalTable, from moldau.TopicPartition, r *record.Record,
 ) (ok bool, err error) {
@@ -87,7 +87,7 @@ func (g *globals) handleFailure(ctx context.Context, t *GlobalTable, f Failure, 
 // sendDeadLetter writes a dead letter without a transaction, because a global table has no
 // committed offsets that the write could be atomic with.
 func (g *globals) sendDeadLetter(ctx context.Context, topic string, letter *record.Record) error {
-	n, err := g.instance.countPartitions(ctx, topic, metadataLagMax)
+	n, err := g.instance.countPartitions(ctx, topic, missingTopicWait)
 	if err != nil {
 		return err
 	}

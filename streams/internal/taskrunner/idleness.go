@@ -29,6 +29,8 @@ func (s *progressSnapshot) markIdlePartitions(previous *progressSnapshot, config
 			p := s.partitions[id]
 			s.measureQuietTime(&p, before)
 			timedOut := p.hasCaughtUp(before) && p.quiet >= config.IdleTimeout
+			// A bounded run stops at the end of the input that existed when it started. Unless it
+			// must keep the last windows open, it expects no more records from there.
 			hasEnded := s.isAtRunEnd(p) && !config.KeepOpen
 			p.idle = hasEnded || (timedOut && !s.awaitsUpstream(p, source.Flow))
 			s.partitions[id] = p
@@ -41,6 +43,8 @@ func (s *progressSnapshot) markIdlePartitions(previous *progressSnapshot, config
 // If either application changes the timestamps, the time of p cannot follow the upstream watermark. It is
 // then enough that this watermark keeps advancing.
 func (s *progressSnapshot) awaitsUpstream(p partitionProgress, source *Flow) bool {
+	// The entries are the named values in p's offset metadata. Each of these names an upstream
+	// sink, and has the watermark that the task has reached for it.
 	for name, reached := range p.entries.withPrefix(producerEntryPrefix) {
 		sink, isSink := parseUpstreamSink(name)
 		upstream, isPolled := s.upstream[name]
@@ -48,7 +52,7 @@ func (s *progressSnapshot) awaitsUpstream(p partitionProgress, source *Flow) boo
 			continue
 		}
 		isAdvancing := s.at.Sub(upstream.advancedAt) < maxObservationGap
-		if !isAdvancing || !sink.isRetimedFor(source) {
+		if !isAdvancing || !sink.mayChangeTimestampsFor(source) {
 			return true
 		}
 	}
@@ -70,15 +74,16 @@ func (s *progressSnapshot) trackUpstreamAdvances(previous *progressSnapshot) {
 	}
 }
 
-// measureQuietTime sets p.quietSince, p.advancedTo and p.quiet. before is the partition in the
+// measureQuietTime sets since when and for how long p has had no record, and p.advancedTo, the
+// watermark that Config.AdvanceWhenIdle had reached by then. before is the partition in the
 // previous snapshot, or zero.
 func (s *progressSnapshot) measureQuietTime(p *partitionProgress, before partitionProgress) {
-	isUnchanged := p.isUnchangedSince(before, s.present)
+	isUnchanged := p.isUnchangedSince(before, s.futureThreshold)
 	p.quietSince = s.at
 	p.advancedTo = p.entries.get(advancedToEntry)
 	switch {
-	case isUnchanged && before.quietSince.Before(s.observedSince):
-		p.quietSince = s.observedSince
+	case isUnchanged && before.quietSince.Before(s.noOutageSince):
+		p.quietSince = s.noOutageSince
 	case isUnchanged:
 		p.quietSince = before.quietSince
 		p.advancedTo = before.advancedTo
@@ -86,18 +91,21 @@ func (s *progressSnapshot) measureQuietTime(p *partitionProgress, before partiti
 	p.quiet = s.at.Sub(p.quietSince)
 
 	// A bounded run is usually shorter than the timeout. If nothing follows its end, the quiet time
-	// therefore counts from the first run that found no records. It does not count from the run before
-	// that one, because the brokers may have been down in between.
+	// therefore spans several runs. It counts from emptySinceEntry, the wall-clock time at which
+	// the task began a run or skipped a record, and after which it has processed none. The time
+	// since the last record would not do, because the brokers may have been down between two runs.
 	emptySince, isEmpty := p.entries[emptySinceEntry]
 	if isEmpty && s.isAtRunEnd(*p) && p.run.end >= p.HighWatermark {
 		p.quiet = s.at.Sub(time.UnixMilli(int64(emptySince)))
 	}
 }
 
-// isUnchangedSince reports whether the partition has had no record to process since the previous poll.
-func (p partitionProgress) isUnchangedSince(before partitionProgress, now moldau.Timestamp) bool {
-	at, _ := p.eventTime(now)
-	earlier, _ := before.eventTime(now)
+// isUnchangedSince reports whether the partition has had no record to process since the previous
+// poll. Timestamps beyond futureThreshold, which is normally the wall clock, do not count as its
+// event time.
+func (p partitionProgress) isUnchangedSince(before partitionProgress, futureThreshold moldau.Timestamp) bool {
+	at, _ := p.eventTime(futureThreshold)
+	earlier, _ := before.eventTime(futureThreshold)
 	wasObserved := !before.quietSince.IsZero() && p.LeaderEpoch == before.LeaderEpoch
 	sameOffsets := p.HighWatermark == before.HighWatermark && p.offset == before.offset
 	return wasObserved && at == earlier && (sameOffsets || p.hasOnlySkippedSince(before))

@@ -24,8 +24,8 @@ type inputPartition struct {
 	time              moldau.Timestamp    // partition time: the highest timestamp processed (ST-4)
 	recent            [2]moldau.Timestamp // the timestamps of the last two records
 	committedProgress inputProgress       // what the last commit told other tasks
-	deployment        deployment          // that commits the position
-	fedSinks          moldau.Timestamp    // the value of fedSinksEntry
+	topologyVersion   topologyVersion     // committed with the position, for downstream applications
+	dependentSinks    moldau.Timestamp    // a bit for each output whose watermark depends on the partition
 	run               runState            // where a run to the end of the input stops
 	watermark         moldau.Timestamp    // the lowest timestamp that is still expected
 	lanesChanged      bool                // watermark must be derived again from those of the lanes
@@ -40,8 +40,11 @@ type inputPartition struct {
 	split *splitter // nil unless the partition is split into lanes
 	grant grant     // caches which records need not wait for other inputs
 
-	fedDetours    []*detour // through which the task sends the records of this partition
-	copiedDetours []*detour // whose records this partition has copies of
+	// A detour is a topic through which the task sends records to itself. fedDetours are those
+	// through which it sends the records of this partition. copiedDetours are those whose records
+	// also reach this partition, as copies that must not overtake them.
+	fedDetours    []*detour
+	copiedDetours []*detour
 }
 
 // Input is a sequence of records in one partition, positioned at its next record. It is either the
@@ -95,13 +98,10 @@ func (t *Task) loadNext(in *Input) error {
 		in.Offset = in.raw.Offset
 		in.Headers = in.raw.Headers
 		t.In = in
-		if err = t.decode(in); err != nil {
-			t.Fail("the source", err)
-		} else if err = t.checkTimestamp(in); err != nil {
-			t.Fail("the source", err)
-		} else if !t.markPoisonRecord(in) { // it fails a record that is known to break the commit
+		if t.decodeOrFail(in) {
 			if !in.source.Internal {
-				t.confirmTime(in) // this timestamp may confirm a jump by the previous record
+				// A timestamp far ahead moves the watermark only once the next record confirms it.
+				t.confirmTime(in)
 			}
 			// Timers may fire before the record is processed.
 			in.ready = true
@@ -121,15 +121,32 @@ func (t *Task) loadNext(in *Input) error {
 	return nil
 }
 
+// decodeOrFail decodes in.raw and reports whether the record may be processed. Otherwise it has
+// called Fail.
+func (t *Task) decodeOrFail(in *Input) bool {
+	err := t.decode(in)
+	if err == nil {
+		err = t.checkTimestamp(in)
+	}
+	if err != nil {
+		t.Fail("the source", err)
+		return false
+	}
+	isPoison := t.markPoisonRecord(in) // fails a record that is known to break the commit
+	return !isPoison
+}
+
 // decode decodes in.raw and sets in.Time. The failure handler may have the call repeated.
 func (t *Task) decode(in *Input) error {
 	t.worker.activity.at(in)
 	call := func() (err error) {
 		in.Time, err = in.handler.Decode(&in.raw)
-		in.Time += in.timeShift // a record in a detour takes the place of its input record
+		// A record that the task has sent to itself is merged at the time of the input record that
+		// caused it. timeShift is 0 for other records.
+		in.Time += in.timeShift
 		return err
 	}
-	if in.source.Lossless {
+	if in.source.Lossless { // its records must not be skipped, so mark a failure as unskippable
 		decode := call
 		call = func() error { return decodeLossless(decode) }
 	}
@@ -163,10 +180,13 @@ func (in *Input) readRecord() (bool, error) {
 			return false, nil
 		}
 		in.next, in.epoch = from.Offset, from.Epoch
-		in.clock.current = nil // the producer of the new batch is not known yet
+		// The partition's event time is tracked per producer. An upstream application names itself
+		// in a header of the batch's first record, which compaction may have removed.
+		in.clock.current = nil
 		in.clock.batchStart = b.BaseOffset()
 		in.clock.hasBatchStart = false
 		in.clock.hasAppendTime = b.IsLogAppendTime()
+		// With a large backlog, the watermark follows the records at once, so that windows close.
 		in.clock.backlog = in.queue.lastStableOffset()-from.Offset >= minBacklog
 		if err := in.openBatch(&in.cursor, b); err != nil {
 			return false, err

@@ -68,8 +68,9 @@ type Config struct {
 	IdleTimeout time.Duration
 	// AdvanceWhenIdle lets the watermark follow the wall clock while all partitions are idle.
 	AdvanceWhenIdle bool
-	// MaxTimestampLead, if not 0, limits how far a timestamp may be ahead of the wall clock. A
-	// larger step of the watermark also needs a series of records to confirm it.
+	// MaxTimestampLead, if not 0, limits how far a timestamp may be ahead of the wall clock. If
+	// timestamps leap ahead of a partition's earlier ones by more than this, the watermark follows
+	// only after several consecutive records have such timestamps.
 	MaxTimestampLead time.Duration
 	// UnrelatedClock means that the clock is simulated, and does not tell which timestamps lie in the
 	// future.
@@ -125,10 +126,12 @@ type Instance struct {
 	loggedCounts map[string]int32 // by topic, the partition count that was last warned about
 
 	// These are safe for concurrent use.
-	stuck           []atomic.Pointer[Task] // by worker, the task whose user code does not return
-	lostTasks       sync.Map               // the set of TaskIDs whose changelogs have lost records
-	splitPartitions atomic.Int64           // open input partitions whose records are separated by writer
-	hasStarted      atomic.Bool            // the partition counts of all inputs are known
+	stuck     []atomic.Pointer[Task] // by worker, the task whose user code does not return
+	lostTasks sync.Map               // the set of TaskIDs whose changelogs have lost records
+	// splitPartitions counts the open repartition partitions whose records are buffered per
+	// upstream task, to merge them by timestamp. They share a memory limit.
+	splitPartitions atomic.Int64
+	hasStarted      atomic.Bool // the partition counts of all inputs are known
 	// outputGrowths counts the times that an output topic has gained partitions.
 	outputGrowths atomic.Int64
 	shared        sync.Map       // values that tasks and queries share
@@ -317,7 +320,7 @@ func (i *Instance) tasksOf(partitions []moldau.TopicPartition) (tasks []TaskID) 
 	for _, p := range partitions {
 		for n := range i.plan.Subs {
 			sub := &i.plan.Subs[n]
-			if i.reads(sub, p.Topic) && p.Partition < i.taskCount(sub, false /* ignoreUnknown */) {
+			if i.reads(sub, p.Topic) && p.Partition < i.taskCount(sub) {
 				tasks = append(tasks, TaskID{Sub: n, Partition: p.Partition})
 			}
 		}

@@ -41,6 +41,8 @@ func (i *Instance) prepareTopics(ctx context.Context) error {
 	if err := i.checkNames(ctx); err != nil {
 		return err
 	}
+	// A detour is a topic through which a task sends records to itself. A changed topology must not
+	// drop one that has unprocessed records.
 	if err := i.checkRemovedDetours(ctx); err != nil {
 		return err
 	}
@@ -56,7 +58,7 @@ func (i *Instance) prepareTopics(ctx context.Context) error {
 	if err := i.checkDetourPartitions(); err != nil {
 		return err
 	}
-	if err := i.checkMetadataSizes(); err != nil {
+	if err := i.checkOffsetMetadataFits(); err != nil {
 		return err
 	}
 	i.tasks = i.allTasks()
@@ -68,7 +70,7 @@ func (i *Instance) prepareTopics(ctx context.Context) error {
 	}
 	i.hasStarted.Store(true)
 	i.logUnusedTopics(ctx)
-	i.logTurnTaking() // about tasks that wait for the results of their own records
+	i.logSelfFeedingSubtopologies() // their tasks wait for their own output, which is slow
 	return nil
 }
 
@@ -114,7 +116,7 @@ func (i *Instance) ensureSourceTopics(ctx context.Context) error {
 // createChangelogs creates the missing changelog topics, with one partition per task (ST-93).
 func (i *Instance) createChangelogs(ctx context.Context) error {
 	for _, sub := range i.plan.Subs {
-		tasks := i.taskCount(&sub, false /* ignoreUnknown */)
+		tasks := i.taskCount(&sub)
 		for _, s := range sub.Stores {
 			if !s.Changelog {
 				continue
@@ -142,7 +144,7 @@ func (i *Instance) checkExternalTopics(ctx context.Context) error {
 	}
 	slices.Sort(names)
 	names = slices.Compact(names)
-	counts, err := i.awaitTopics(ctx, names, metadataLagMax)
+	counts, err := i.awaitTopics(ctx, names, missingTopicWait)
 	if err != nil {
 		return err
 	}
@@ -155,9 +157,9 @@ func (i *Instance) checkExternalTopics(ctx context.Context) error {
 		strings.Join(missing, " "))
 }
 
-// metadataLagMax is how long a topic may be missing at startup. It may have just been created
+// missingTopicWait is how long a topic may be missing at startup. It may have just been created
 // through another broker than the one that responds.
-const metadataLagMax = 2 * time.Second
+const missingTopicWait = 2 * time.Second
 
 // awaitTopics returns the partition counts of the topics once they all exist, or when wait has passed.
 func (i *Instance) awaitTopics(
@@ -181,9 +183,15 @@ func (i *Instance) awaitTopics(
 	}
 }
 
-// taskCount returns the largest partition count among a sub-topology's sources. It returns 0 if a
-// count is unknown, unless ignoreUnknown is set.
-func (i *Instance) taskCount(sub *Subtopology, ignoreUnknown bool) (most int32) {
+// taskCount returns the number of tasks of a sub-topology, or 0 while the partition count of one
+// of its sources is unknown.
+func (i *Instance) taskCount(sub *Subtopology) int32 {
+	return i.largestPartitionCount(sub, false /* ignoreUnknown */)
+}
+
+// largestPartitionCount returns the largest partition count among a sub-topology's sources. It
+// returns 0 if a count is unknown, unless ignoreUnknown is set.
+func (i *Instance) largestPartitionCount(sub *Subtopology, ignoreUnknown bool) (most int32) {
 	for _, source := range sub.Sources {
 		for _, topic := range i.topicsOf(source) {
 			n, ok := i.cachedPartitionCount(topic)
@@ -196,12 +204,12 @@ func (i *Instance) taskCount(sub *Subtopology, ignoreUnknown bool) (most int32) 
 	return most
 }
 
-// upstreamTaskCount returns the largest taskCount among the writers of a repartition topic, with
-// the same handling of unknown counts.
+// upstreamTaskCount returns the highest largestPartitionCount among the writers of a repartition
+// topic, with the same handling of unknown counts.
 func (i *Instance) upstreamTaskCount(topic string, ignoreUnknown bool) (most int32) {
 	for n := range i.plan.Subs {
 		if _, feeds := i.plan.Subs[n].RepartitionSinks[topic]; feeds {
-			tasks := i.taskCount(&i.plan.Subs[n], ignoreUnknown)
+			tasks := i.largestPartitionCount(&i.plan.Subs[n], ignoreUnknown)
 			if tasks == 0 && !ignoreUnknown {
 				return 0
 			}
@@ -231,7 +239,7 @@ func (i *Instance) ensureSourceTopic(ctx context.Context, name string, source So
 		defaults := map[string]string{"segment.bytes": "52428800"}
 		return i.createInternalTopic(ctx, cluster.Topic{Name: name, Partitions: partitions, Config: defaults})
 	}
-	_, err := i.countPartitions(ctx, name, metadataLagMax)
+	_, err := i.countPartitions(ctx, name, missingTopicWait)
 	return err
 }
 

@@ -47,7 +47,7 @@ const maxFetchedKeys = 100
 // or at the log start if that is later. The keys only serve to explain an error, so it makes a
 // single fetch and ignores failures.
 func (t *Task) FetchKeys(topic string, offset moldau.Offset) (keys [][]byte) {
-	ctx, cancel := context.WithTimeout(t.worker.ctx, advisoryTimeout)
+	ctx, cancel := context.WithTimeout(t.worker.ctx, optionalRequestTimeout)
 	defer cancel()
 	p := moldau.TopicPartition{Topic: topic, Partition: t.ID.Partition}
 	from := cluster.At(p, max(offset, t.bounds[p].LogStart))

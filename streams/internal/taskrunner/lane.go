@@ -11,8 +11,8 @@ import (
 
 // The tasks that write a repartition partition advance at different speeds, so only the records of
 // each one are in timestamp order. The reader therefore splits the partition into lanes. Lane 1+n
-// has the records of the upstream task (writer) with partition number n, which a header names. Lane
-// 0 has the records without that header.
+// has the records of the upstream task (writer) with partition number n, which a header names. That
+// header also has the writer's watermark. Lane 0 has the records without that header.
 //
 // A writer can be any distance ahead of another. Its lane is then full, and the reader discards its
 // records while it searches for those of the other. Each lane remembers how far it has been filled,
@@ -77,7 +77,9 @@ func (t *Task) addLanes(p *inputPartition, n int) {
 		}
 		in.lane = lane{index: len(p.lanes), order: p.laneOrder(len(p.lanes)), lastBatch: -1 /* none */}
 		in.writerWatermark = moldau.NoTimestamp
-		p.lanesChanged = p.source.Internal // the partition's watermark must be derived again
+		if p.source.Internal { // its watermark is the lowest of its lanes, and must be derived again
+			p.lanesChanged = true
+		}
 		if p.split != nil {
 			in.scanned = p.split.scanned
 		}
@@ -262,7 +264,9 @@ func (t *Task) splitBatch(p *inputPartition, b record.Batch) error {
 		if more && len(r.Headers) > 0 {
 			if tag, ok := parseWriterHeader(r.Headers); ok {
 				next = 1 + tag.partition
-			} else if isLanePositions(&r) { // the reader's own record, with its positions in the lanes
+			} else if isLanePositions(&r) {
+				// The reader has appended this record itself at a commit, because its positions in
+				// the lanes were too many for the offset metadata.
 				next = noLane
 			}
 		}
@@ -339,7 +343,9 @@ func (in *Input) refresh(latest *progressSnapshot) {
 		}
 		in.known = in.awaited
 		in.awaited = nil
-		// If the lane has read beyond end, a record's header has given it a newer watermark.
+		// If the lane has read beyond end, a record's header has given it a newer watermark. A
+		// partition that is not split ignores those headers, because each speaks for only one
+		// writer.
 		if in.next <= end || in.split == nil {
 			in.setWriterWatermark(in.writerWatermarkIn(in.known)) // what the writer had committed
 		}

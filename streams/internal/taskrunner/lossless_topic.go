@@ -7,12 +7,16 @@ import (
 
 // Config.OnFailure can skip a record of a stream on its way through a repartition topic, as it can anywhere
 // else. The other internal topics must lose nothing; see Source.Lossless:
-//   - The operator behind a detour would have got the record without that detour.
-//   - A table or a view would stay wrong without a message between its operators: a change of a grouped
-//     table, a subscription or a response of a foreign-key join, or a marker.
+//   - A detour is a topic that Build adds unasked, through which a task sends the input of an
+//     operator to itself to keep records in timestamp order. The operator would have got the record
+//     without it. Config.ArrivalOrder gives up that order, and bypasses the detour.
+//   - A table would stay wrong without a message between its operators: a change of a grouped
+//     table, a subscription or a response of a foreign-key join, or the notice (a marker) that
+//     makes an update visible to delayed lookups.
 //
 // The operators that send and receive those messages must lose nothing either; see CallOperator.
-// For changelogs, see checkChangelogRejection, and for lane positions, saveLanePositions.
+// For changelogs, see checkChangelogRejection, and for the records that hold read positions,
+// saveLanePositions.
 
 // ErrInternalLoss means that a record cannot pass a lossless topic unchanged, because of its serde, because
 // a broker rejects it, or because an operator fails to send or apply it. Such a record is never skipped.

@@ -104,9 +104,11 @@ func (w *Worker) findWork(now time.Time) (busy bool, err error) {
 	return w.needsCommit(), nil
 }
 
-// PollOnce makes one attempt to read the progress of all tasks from the group's offsets. The idle
-// timeout of a partition counts only the time in which polls have succeeded. Here that includes the
-// time that a test skips between two polls, whereas Run treats a long gap as an outage.
+// PollOnce makes one attempt to read the positions and event times of all tasks from the group's
+// offsets. A partition without records stops holding back the watermark after Config.IdleTimeout.
+// Only the time in which polls have succeeded counts, because an outage says nothing about its
+// records. Here that includes the time that a test skips between two polls, whereas Run treats a
+// long gap as an outage.
 func (i *Instance) PollOnce(now time.Time) error {
 	return i.poller.poll(i.ctx, func() time.Time { return now })
 }

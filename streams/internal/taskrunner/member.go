@@ -42,11 +42,17 @@ func (m member) TasksOf(partitions []moldau.TopicPartition) []TaskID { return m.
 func (m member) HasChangelog(id TaskID) bool                         { return len(m.loggedStores(id)) > 0 }
 func (m member) Summary() membership.Summary                         { return m.summarizeTopology() }
 func (m member) Refresh(ctx context.Context) bool                    { return m.refreshMetadata(ctx) }
-func (m member) Adopt(ctx context.Context, counts map[string]int32)  { m.adoptAssigned(ctx, counts) }
 func (m member) IsApplied() bool                                     { return m.assignmentApplied() }
+
+// Adopt starts reading the partitions that the group's leader has seen before this instance.
+func (m member) Adopt(ctx context.Context, partitionCounts map[string]int32) {
+	m.adoptAssignedPartitions(ctx, partitionCounts)
+}
 
 // Assign hands an assignment to the workers and the standbys. A store has one writer at a time: the
 // standbys stop before the workers get their tasks, and start after those have closed theirs.
+// joined is false if the instance has been removed from the group, which the status and queries
+// then report.
 func (m member) Assign(ctx context.Context, a membership.Assignment, joined bool) {
 	var replicas []*Store
 	for _, id := range a.Replicated() {

@@ -23,7 +23,8 @@ type merge struct {
 	// wait. They stay out of the heap until the task's next round of records, so that they do not
 	// block the other sources.
 	parked []*Input
-	// held has the inputs whose next record must follow that of a detour; see detour_order.go.
+	// A detour is a topic through which a task sends records to itself. held has the inputs whose
+	// next record must not overtake one that is still in a detour; see detour_order.go.
 	held    []*Input
 	awaited *Input // the empty input for which the oldest record waits, or nil
 }
@@ -113,7 +114,11 @@ func (t *Task) searchNextInput() (*Input, error) {
 		if err != nil {
 			return nil, err
 		}
-		if !changed && !m.parkLagging(t) {
+		if changed {
+			continue
+		}
+		hasParked := m.parkLagging(t)
+		if !hasParked {
 			return nil, nil
 		}
 	}
@@ -127,9 +132,11 @@ func (m *merge) parkLagging(t *Task) bool {
 	if len(m.heads) == 0 || !m.heads[0].source.Flow.Lagging {
 		return false
 	}
-	for flow := m.heads[0].source.Flow; len(m.heads) > 0 && m.heads[0].source.Flow == flow; m.siftDown() {
+	flow := m.heads[0].source.Flow
+	for len(m.heads) > 0 && m.heads[0].source.Flow == flow {
 		m.parked = append(m.parked, m.heads[0])
 		m.removeRoot()
+		m.siftDown()
 	}
 	t.voidGrants()
 	return true

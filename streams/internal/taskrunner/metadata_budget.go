@@ -15,20 +15,22 @@ import (
 // decides which of them it commits when it opens, in this order (docs/adr/0083):
 //  1. Results depend on the required entries. An instance refuses to start if they do not fit.
 //  2. The checks notice a changed topology or lost state. A task logs a warning if it omits any.
-//  3. The extras make those checks more precise, or serve tools.
+//  3. The optional entries make those checks more precise, or serve tools.
 //
-// Metadata that is too large in the format of Kafka Streams is packed, but never just for extras.
+// Metadata that is too large in the format of Kafka Streams is packed into a denser one. Kafka
+// Streams and earlier versions cannot read packed entries, so optional entries are dropped if that
+// avoids it.
 
 // metadataBudget keeps track of the entries for which the offset metadata of a task has room.
 type metadataBudget struct {
-	limit   int             // of the bytes that are not reserved for the data of a partition
-	names   []string        // of the entries that have room
-	extras  []extra         // those that have room, from the most important one
-	hasRoom map[string]bool // for the first name of each extra that was offered
+	limit    int               // of the bytes that are not reserved for the data of a partition
+	names    []string          // of the entries that have room
+	optional []optionalEntries // those that have room, from the most important one
+	hasRoom  map[string]bool   // for the first name of each optionalEntries that was offered
 }
 
-// extra has the names of entries that are omitted together.
-type extra []string
+// optionalEntries has the names of entries that are omitted together.
+type optionalEntries []string
 
 // newMetadataBudget returns a budget with the entries that the plan requires of a sub-topology.
 func (i *Instance) newMetadataBudget(n int) (*metadataBudget, error) {
@@ -42,7 +44,7 @@ func (i *Instance) newMetadataBudget(n int) (*metadataBudget, error) {
 		reserved = max(reserved, maxPartitionBytes(source, lanes))
 	}
 	b := &metadataBudget{limit: offsetmeta.MaxBytes - reserved, hasRoom: make(map[string]bool)}
-	if !b.add(requiredEntries(sub)...) {
+	if !b.reserve(requiredEntries(sub)...) {
 		return nil, tooManyOperatorsError(n)
 	}
 	return b, nil
@@ -53,8 +55,8 @@ func tooManyOperatorsError(sub int) error {
 		"offsets: split it with Repartition, or give its stores shorter names", sub)
 }
 
-// checkMetadataSizes returns an error if the required entries of a sub-topology do not fit.
-func (i *Instance) checkMetadataSizes() error {
+// checkOffsetMetadataFits returns an error if the required entries of a sub-topology do not fit.
+func (i *Instance) checkOffsetMetadataFits() error {
 	for n := range i.plan.Subs {
 		if _, err := i.newMetadataBudget(n); err != nil {
 			return err
@@ -65,11 +67,18 @@ func (i *Instance) checkMetadataSizes() error {
 
 // requiredEntries returns the names of the required entries that a task of sub may have.
 func requiredEntries(sub *Subtopology) []string {
-	names := []string{offsetEntry, topicIDEntry, initialEndEntry, detourStepEntry}
+	names := []string{
+		offsetEntry,     // repeats the offset, to reveal that a tool has moved it
+		topicIDEntry,    // reveals a recreated input topic
+		initialEndEntry, // where the input ended at first; a new application may miss records below it
+		detourStepEntry, // orders the records that the task sends to itself
+	}
+	// A clock commits its time and the highest timestamp that it has seen. If other operators read
+	// its store, it also commits the time up to which that has deleted expired entries.
 	addClock := func(name string, hasReaders bool) {
-		names = append(names, name, shortEntry(highEntryPrefix, name))
+		names = append(names, name, hashedEntry(highEntryPrefix, name))
 		if hasReaders {
-			names = append(names, retainedEntry(name))
+			names = append(names, deletionTimeEntry(name))
 		}
 	}
 	for name, hasReaders := range sub.Clocks {
@@ -80,14 +89,15 @@ func requiredEntries(sub *Subtopology) []string {
 			addClock(name, true /* hasReaders */)
 		}
 	}
-	for _, storeName := range sub.CommittedTimes {
+	for _, storeName := range sub.CommittedTimes { // such as how far the rows of a table have expired
 		names = append(names, committedTimeEntry(storeName))
 	}
 	for _, sink := range sub.WatermarkSinks {
 		names = append(names, sinkEntry(sink.ID))
 	}
 	for _, spec := range sub.Stores {
-		// The next owner would empty an auxiliary store, which is valid when empty, if it had no checkpoint.
+		// An auxiliary store is emptied if it may have missed updates. The next owner would assume
+		// that if the store's checkpoint were omitted.
 		if spec.Changelog && spec.Auxiliary {
 			names = append(names, spec.EntryNames()[:store.RequiredEntries]...)
 		}
@@ -95,8 +105,8 @@ func requiredEntries(sub *Subtopology) []string {
 	return names
 }
 
-// add makes room for all of the entries or for none, and reports which.
-func (b *metadataBudget) add(names ...string) bool {
+// reserve makes room for all of the entries or for none, and reports which.
+func (b *metadataBudget) reserve(names ...string) bool {
 	all := sortEntryNames(slices.Concat(b.names, names))
 	if min(metadataBytes(all), offsetmeta.PackedBytes(all)) > b.limit {
 		return false
@@ -105,25 +115,27 @@ func (b *metadataBudget) add(names ...string) bool {
 	return true
 }
 
-// addExtra is like add for entries that avoidPacking may omit. It remembers its result.
-func (b *metadataBudget) addExtra(names ...string) bool {
+// reserveOptional is like reserve for entries that dropOptionalToAvoidPacking may omit. It
+// remembers its result.
+func (b *metadataBudget) reserveOptional(names ...string) bool {
 	if hasRoom, isDecided := b.hasRoom[names[0]]; isDecided {
 		return hasRoom
 	}
-	hasRoom := b.add(names...)
+	hasRoom := b.reserve(names...)
 	b.hasRoom[names[0]] = hasRoom
 	if hasRoom {
-		b.extras = append(b.extras, slices.Clone(names))
+		b.optional = append(b.optional, slices.Clone(names))
 	}
 	return hasRoom
 }
 
-// avoidPacking removes the least important extras from e, if the metadata then need not be packed. A budget
-// cannot decide that, because it reserves room for entries that most commits do not have.
-func (e entries) avoidPacking(extras []extra, progress inputProgress) {
+// dropOptionalToAvoidPacking removes the least important optional entries from e, if the metadata
+// then need not be packed. A budget cannot decide that, because it reserves room for entries that
+// most commits do not have.
+func (e entries) dropOptionalToAvoidPacking(optional []optionalEntries, progress inputProgress) {
 	excess := metadataBytes(slices.Collect(maps.Keys(e))) + len(progress.append(nil)) - offsetmeta.MaxBytes
 	var omitted []string
-	for _, names := range slices.Backward(extras) {
+	for _, names := range slices.Backward(optional) {
 		if excess <= 0 {
 			break
 		}
@@ -142,43 +154,47 @@ func (e entries) avoidPacking(extras []extra, progress inputProgress) {
 	}
 }
 
-// fitMetadata decides which entries the task commits. Its operators and inputs must be open.
-func (t *Task) fitMetadata() (err error) {
+// chooseMetadataEntries decides which entries the task commits. Its operators and inputs must be
+// open.
+func (t *Task) chooseMetadataEntries() (err error) {
 	i := t.worker.instance
 	t.budget, err = i.newMetadataBudget(int(t.ID.Sub))
 	if err != nil {
 		return err
 	}
-	var required, retimings, unused []string
+	var required, ofProcessors, unused []string
 	for _, name := range slices.Sorted(maps.Keys(t.metadata)) {
 		switch {
 		case slices.Contains(t.budget.names, name): // its operator may ask for it only later
 		case t.unusedEntries[name]:
 			unused = append(unused, name)
 		case strings.HasPrefix(name, retimingEntryPrefix):
-			retimings = append(retimings, name)
+			ofProcessors = append(ofProcessors, name)
 		default:
 			required = append(required, name)
 		}
 	}
-	if !t.budget.add(required...) { // the plan has missed some
+	if !t.budget.reserve(required...) { // the plan has missed some
 		return tooManyOperatorsError(int(t.ID.Sub))
 	}
-	// These come before the entries that only some tasks have, so that all tasks or none commit each.
+	// These say whether a processor has lowered timestamps. The highest value among all tasks
+	// counts, so all tasks or none must commit each. They therefore come before the entries that
+	// only some tasks have.
 	var omitted []string
-	for _, name := range retimings {
-		if !t.budget.add(name) {
+	for _, name := range ofProcessors {
+		if !t.budget.reserve(name) {
 			delete(t.metadata, name)
 			omitted = append(omitted, "the timestamps of a processor")
 		}
 	}
-	omitted = append(omitted, t.recordNames()...) // lets the next deployment check that they have not shifted
-	omitted = append(omitted, t.fitStoreEntries()...)
-	t.fitStoreExtras()
+	omittedNames := t.addGeneratedNames() // of stores and topics, to detect that a change has renamed them
+	omittedStores := t.fitStoreEntries()
+	omitted = slices.Concat(omitted, omittedNames, omittedStores)
+	t.fitOptionalStoreEntries()
 	t.fitTopicEntries()
 	t.fitWatermarkEntries()
 	for _, name := range unused {
-		if !t.budget.addExtra(name) {
+		if !t.budget.reserveOptional(name) {
 			delete(t.metadata, name)
 		}
 	}

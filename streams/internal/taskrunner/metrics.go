@@ -100,6 +100,7 @@ func (s *stats) collect(all *metrics) {
 	const late = "Records that came too late for some or all of their results, by cause."
 	for _, operator := range slices.Sorted(maps.Keys(s.mu.drops)) {
 		drops := s.mu.drops[operator]
+		// A jump is a large step of the watermark that has passed over the record's timestamp.
 		all.counter("late_records_total", late, &drops.lateAfterJump, "operator", operator, "cause", "watermark_jump")
 		all.counter("late_records_total", late, &drops.lateOtherwise, "operator", operator, "cause", "other")
 	}

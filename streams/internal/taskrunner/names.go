@@ -44,15 +44,15 @@ func stripIndex(name string) string {
 // (ST-6).
 const namePrefix = "#"
 
-// recordNames adds the generated names to the offset metadata of partition 0 of each sub-topology
-// and forces a commit, so that checkNames can compare the next deployment with this one. It returns
-// the names for which the metadata has no room.
-func (t *Task) recordNames() (omitted []string) {
+// addGeneratedNames adds the generated names to the offset metadata of partition 0 of each
+// sub-topology and forces a commit, so that checkNames can compare the next deployment with this
+// one. It returns the names for which the metadata has no room.
+func (t *Task) addGeneratedNames() (omitted []string) {
 	if t.ID.Partition != 0 {
 		return nil
 	}
 	for _, n := range t.sub.Names {
-		if !t.budget.add(namePrefix + n.Name) {
+		if !t.budget.reserve(namePrefix + n.Name) {
 			omitted = append(omitted, "the name of "+n.Name)
 			continue
 		}
@@ -74,6 +74,8 @@ func (t *Task) restoreEntry(name string, committed moldau.Timestamp) {
 	if !strings.HasPrefix(name, namePrefix) && !strings.HasPrefix(name, store.EntryPrefix) {
 		at := t.metadataEntry(name)
 		*at = max(*at, committed)
+		// The mark is removed when an operator asks for the entry. Otherwise the entry belongs to
+		// a removed operator, and is kept only if there is room.
 		t.unusedEntries[name] = true
 	}
 }
@@ -150,7 +152,9 @@ func shiftedNames(before map[string]Name, current []Name) (changes []string) {
 	return changes
 }
 
-// addedSuffix matches what the name of a delayed view or a detour adds to that of its operator.
+// addedSuffix matches what Build adds to the name of an operator for a store or topic of its own:
+// "-pending" for updates that lookups must not see yet, and "-detour" for a topic through which a
+// task sends records to itself. The digits tell several of one operator apart.
 var addedSuffix = regexp.MustCompile(`(-\d{1,2})?-(pending|detour)$`)
 
 // remedy returns a hint on how to keep using the old name.

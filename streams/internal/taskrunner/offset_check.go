@@ -22,8 +22,8 @@ import (
 // It checks the whole application before any task opens. A task upstream of a repartition topic has
 // no state of its own, and would otherwise pass on its input again before the error is noticed.
 func (i *Instance) checkOffsets(ctx context.Context) error {
-	topics := i.topicsFeedingState()
-	if len(topics) == 0 {
+	partitionCounts := i.topicsFeedingState()
+	if len(partitionCounts) == 0 {
 		return nil
 	}
 	var offsets []cluster.Offset
@@ -35,26 +35,29 @@ func (i *Instance) checkOffsets(ctx context.Context) error {
 		return err
 	}
 	own := make(map[moldau.TopicPartition]bool) // for each partition with an offset, whether a task has set it
-	committed := make(map[string]moldau.Timestamp)
+	// All values in the offset metadata have the type Timestamp, whatever they mean.
+	allEntries := make(map[string]moldau.Timestamp)
 	for _, o := range offsets {
-		if o.Offset < 0 || topics[o.Topic] == 0 {
+		feedsState := partitionCounts[o.Topic] > 0
+		if o.Offset < 0 || !feedsState {
 			continue
 		}
 		found, isOwn := checkpointEntries(o)
-		at, hasCheckpoint := found[offsetEntry]
-		if at == offsetmeta.MovedOffset {
+		checkpointed, hasCheckpoint := found[offsetEntry]
+		if checkpointed == offsetmeta.MovedOffset { // `moldau group seek` leaves this mark
 			return i.foreignOffsetError(o.TopicPartition, true /* exists */)
 		}
-		if hasCheckpoint && moldau.Offset(at) != o.Offset {
+		if hasCheckpoint && moldau.Offset(checkpointed) != o.Offset { // another tool has kept the metadata
 			return store.Mismatch(i.config.Application, "the state does not match the input position: the offset "+
-				"of %v was moved from %d to %d", o.TopicPartition, at, o.Offset)
+				"of %v was moved from %d to %d", o.TopicPartition, checkpointed, o.Offset)
 		}
 		own[o.TopicPartition] = isOwn
-		maps.Copy(committed, found)
+		maps.Copy(allEntries, found)
 	}
-	for _, topic := range slices.Sorted(maps.Keys(topics)) {
+	for _, topic := range slices.Sorted(maps.Keys(partitionCounts)) {
 		// These partitions are known to have had an own offset.
-		for n := range int32(committed[topicEntry(topic)]) {
+		committedPartitions := int32(allEntries[topicEntry(topic)])
+		for n := range committedPartitions {
 			p := moldau.TopicPartition{Topic: topic, Partition: n}
 			isOwn, exists := own[p]
 			mayBeNew := !exists && i.isMatchedByPattern(topic) // such topics come and go
@@ -102,7 +105,7 @@ func (i *Instance) checkChangelogsHaveOffsets(ctx context.Context, own map[molda
 	if len(taskOf) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, advisoryTimeout)
+	ctx, cancel := context.WithTimeout(ctx, optionalRequestTimeout)
 	defer cancel()
 	bounds, err := i.cluster.Bounds(ctx, sortedPartitions(taskOf))
 	if err != nil {
@@ -143,11 +146,11 @@ func (t *Task) checkStateHasOffsets() error {
 	return nil
 }
 
-// confirmMismatch returns err, which may be nil, unless it is a false alarm. A mismatch between
+// ruleOutTakeover returns err, which may be nil, unless it is a false alarm. A mismatch between
 // state and offsets is one if the offsets have changed since the restore began: this instance was
 // removed from the group, and another one runs the task. The result is then an error that causes a
 // rollback.
-func (t *Task) confirmMismatch(ctx context.Context, err error) error {
+func (t *Task) ruleOutTakeover(ctx context.Context, err error) error {
 	if !errors.As(err, new(*store.MismatchError)) {
 		return err
 	}

@@ -27,7 +27,8 @@ const (
 	valueBytes  = 8
 )
 
-// metadataBytes returns the size of unpacked metadata with the given entries, before base64 encoding.
+// metadataBytes returns the size of metadata in the format of Kafka Streams with the given entries,
+// before base64 encoding.
 func metadataBytes(names []string) int {
 	n := mapOffset + lengthBytes
 	for _, name := range names {
@@ -52,10 +53,12 @@ type inputProgress struct {
 	// not known. If it has reached the end of the partition, floor is not needed.
 	scanned moldau.Offset
 	// run is set while the application processes only the input that existed at its start
-	// (App.RunToEnd). It has the number of that run, its end offset, and the partition's stage.
+	// (App.RunToEnd). It has the number of that run, its end offset, and whether the partition has
+	// finished.
 	run runState
 	// lanes says how far the reader is ahead of the committed offset in the records of each
-	// upstream task.
+	// upstream task. It merges them by timestamp, so it passes the records of one task sooner than
+	// those of another.
 	lanes []moldau.Offset
 }
 
@@ -79,10 +82,12 @@ const progressFields = 6
 // maxPartitionBytes returns the space to reserve for the inputProgress and the entries of a partition
 // of source that has the given number of lanes.
 func maxPartitionBytes(source Source, lanes int) int {
-	// Room is kept for entries whose names are as short as that of confirmedTimeEntry. Three are
-	// offsetmeta.MarkerEntry, deploymentEntry and fedSinksEntry. Four locate the read positions of a
-	// repartition partition, or hold the times of a partition of an input topic, which has two more
-	// for idleness.
+	// Room is kept for entries whose names are as short as that of confirmedTimeEntry:
+	//   - Every partition has offsetmeta.MarkerEntry, topologyVersionEntry and dependentSinksEntry.
+	//   - A repartition partition may have laneCountEntry, laneEndEntry, laneRecordEntry and
+	//     laneChecksumEntry, which locate its read positions.
+	//   - A partition of an input topic has confirmedTimeEntry, latestTimeEntry, jumpTimeEntry and
+	//     activeAtEntry instead. For idleness, it also has emptySinceEntry and advancedToEntry.
 	const smallEntries = 7
 	const idlenessEntries = 2
 	const laneBytes = 5 // a varint with the position in the records of one upstream task
@@ -92,8 +97,8 @@ func maxPartitionBytes(source Source, lanes int) int {
 	}
 	// Upstream applications that write an input topic each advance in event time at their own pace,
 	// so the slowest few get an entry with their time. Its name is producerEntryPrefix and at most
-	// maxUpstreamSinkBytes that identify the writer. Without such writers, two more short entries
-	// may use this room.
+	// maxUpstreamSinkBytes that identify the writer. Without such writers, jumpStartEntry and
+	// jumpRecordsEntry may use this room.
 	n += idlenessEntries * entryBytes(emptySinceEntry)
 	return n + maxCommittedProducers*(entryBytes(producerEntryPrefix)+maxUpstreamSinkBytes)
 }
@@ -212,12 +217,14 @@ func decodeOffsets(offsets []cluster.Offset) []committedOffset {
 }
 
 // publish returns the metadata to commit with the partition's position. ofTask has the entries that
-// describe the task, including the extras.
-func (p *inputPartition) publish(ofTask map[string]*moldau.Timestamp, extras []extra) string {
+// describe the task, including the optional ones.
+func (p *inputPartition) publish(ofTask map[string]*moldau.Timestamp, optional []optionalEntries) string {
 	all := make(entries, len(ofTask)+3) // with room for a few entries of the partition
 	all[offsetmeta.MarkerEntry] = 0     // only its presence counts
-	all[deploymentEntry] = p.deployment.encode()
-	all[fedSinksEntry] = p.fedSinks
+	// These two tell a downstream application whether the offset belongs to the running topology,
+	// and which of its outputs depend on the partition.
+	all[topologyVersionEntry] = p.topologyVersion.encode()
+	all[dependentSinksEntry] = p.dependentSinks
 	for name, at := range ofTask {
 		all[name] = *at
 	}
@@ -229,7 +236,8 @@ func (p *inputPartition) publish(ofTask map[string]*moldau.Timestamp, extras []e
 		p.addClockEntries(all)
 	}
 	p.committedProgress = p.progress() // kept to tell whether there is anything new to commit
-	all.avoidPacking(extras, p.committedProgress)
+	// Metadata that is too large is packed into a format that Kafka Streams cannot read.
+	all.dropOptionalToAvoidPacking(optional, p.committedProgress)
 	return encodeMetadata(p.time, all, p.committedProgress)
 }
 

@@ -32,7 +32,7 @@ func (w *Worker) openTask(t *Task) error {
 	}
 	t.openSinks()           // creates the watermarks of the outputs
 	t.openProcessorClocks() // creates the event times of the user's processors
-	t.openDetours()
+	t.openDetours()         // prepares the topics through which the task sends records to itself
 	newHandlers := t.sub.Open(t)
 	w.activity.enter(nil)
 	if err := cmp.Or(t.fatal, t.lifecycleError()); err != nil {
@@ -51,9 +51,10 @@ func (w *Worker) openTask(t *Task) error {
 			t.seek(in, t.bounds[p])
 		}
 	}
-	t.connectDetours()
+	t.connectDetours()    // keeps other inputs from overtaking the records in those topics
 	t.connectWatermarks() // tells each clock and sink which inputs determine its watermark
-	if err := t.fitMetadata(); err != nil {
+	// Brokers limit the size of the offset metadata. This fails if the required entries exceed it.
+	if err := t.chooseMetadataEntries(); err != nil {
 		return err
 	}
 	// The checkpoint is the part of the offset metadata that ties the state to the offsets.
@@ -121,8 +122,10 @@ func (t *Task) seek(p *inputPartition, bounds cluster.Bounds) {
 			lacksOffset = false
 		}
 	}
-	p.deployment = deploymentOf(committed)
-	p.fedSinks = i.plan.sinksFedBy(p.source.Flow)
+	// Each commit includes these two, so that a downstream application can find the offsets that
+	// determine the watermark of an output.
+	p.topologyVersion = topologyVersionOf(committed)
+	p.dependentSinks = i.plan.dependentSinksOf(p.source.Flow)
 	// Commit a "latest" start position at once, because the task's next owner would see a different
 	// log end.
 	t.commitNeeded = t.commitNeeded || (lacksOffset && p.source.Latest)
@@ -163,6 +166,8 @@ func (t *Task) openLanes(p *inputPartition) {
 	if p.source.Internal && p.source.Flow.Ordered {
 		n = max(n, 1+t.worker.instance.writerLanes(p.source))
 	}
+	// offset and next say where reading and processing continue. scanned says up to where the
+	// records have been sorted into lanes. At the start, there is no difference.
 	if n > 1 {
 		p.split = &splitter{offset: p.position, scanned: p.position}
 		t.worker.instance.splitPartitions.Add(1)

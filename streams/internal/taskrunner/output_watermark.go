@@ -2,6 +2,8 @@ package taskrunner
 
 import (
 	"cmp"
+	"fmt"
+	"hash/crc32"
 	"slices"
 	"strconv"
 	"strings"
@@ -36,19 +38,21 @@ func WithoutWatermarkHeader(headers []moldau.Header) []moldau.Header {
 // upstreamSink says where to find the watermark of an output in the offset metadata of the
 // application that writes it.
 type upstreamSink struct {
-	application string
-	id          string // Sink.ID
-	retimed     bool   // an upstream processor may have changed the timestamps
+	application     string
+	id              string // Sink.ID
+	passedProcessor bool   // its records have passed a processor, which may have changed their timestamps
 }
 
-// isRetimedFor reports whether the timestamps that a source reads may differ from those that the
-// watermark of s describes.
-func (s upstreamSink) isRetimedFor(source *Flow) bool { return s.retimed || source.ExtractsTimestamps }
+// mayChangeTimestampsFor reports whether the timestamps that a source reads may differ from those
+// that the watermark of s describes.
+func (s upstreamSink) mayChangeTimestampsFor(source *Flow) bool {
+	return s.passedProcessor || source.ExtractsTimestamps
+}
 
-// String returns the fields separated by slashes, with "t" or "f" for retimed. Only earlier versions
-// use the second field.
+// String returns the fields separated by slashes, with "t" or "f" for passedProcessor. Only earlier
+// versions use the second field.
 func (s upstreamSink) String() string {
-	return s.id + "/0/" + strconv.FormatBool(s.retimed)[:1] + "/" + s.application
+	return s.id + "/0/" + strconv.FormatBool(s.passedProcessor)[:1] + "/" + s.application
 }
 
 // maxUpstreamSinkBytes limits the text of an upstreamSink, which is committed in offset metadata.
@@ -59,7 +63,7 @@ func parseUpstreamSink(text string) (upstreamSink, bool) {
 	if len(parts) != 4 || len(text) > maxUpstreamSinkBytes {
 		return upstreamSink{}, false
 	}
-	return upstreamSink{application: parts[3], id: parts[0], retimed: parts[2] != "f"}, true
+	return upstreamSink{application: parts[3], id: parts[0], passedProcessor: parts[2] != "f"}, true
 }
 
 // outputWriter is a task's output to an output topic.
@@ -72,11 +76,11 @@ type outputWriter struct {
 
 func (t *Task) newOutputWriter(topic string, sink *Sink) *outputWriter {
 	i := t.worker.instance
-	name := upstreamSink{application: i.config.Application, id: sink.ID, retimed: sink.Retimed}
+	name := upstreamSink{application: i.config.Application, id: sink.ID, passedProcessor: sink.Retimed}
 	return &outputWriter{sink: sink, latest: &i.poller.latest, suffix: " " + topicHash(topic) + " " + name.String()}
 }
 
-func topicHash(topic string) string { return shortEntry("" /* prefix */, topic) }
+func topicHash(topic string) string { return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(topic))) }
 
 // addTo copies r to a buffer, with a watermark header if r starts a batch. It also adds one if the last
 // header of r could be mistaken for it, by a reader or when the batch is split.
@@ -94,8 +98,8 @@ func (w *outputWriter) addTo(buffer *producer.Buffer, r *record.Record) {
 }
 
 // stripWatermarkHeader removes the watermark header from the current record of an input topic, and
-// records that the upstream application has reached that watermark. The rest of the batch counts as
-// that application's.
+// records that the upstream application has reached that watermark. The rest of the batch normally
+// counts as that application's.
 func (t *Task) stripWatermarkHeader(in *Input) {
 	value, ok := lastHeader(in.raw.Headers, watermarkHeaderKey)
 	if !ok {
@@ -120,8 +124,11 @@ func (t *Task) stripWatermarkHeader(in *Input) {
 	// The partition keeps a separate event time for each upstream sink that writes it.
 	upstream := in.upstreamProducer(sink, t.worker.now)
 	upstream.confirmed = max(upstream.confirmed, moldau.Timestamp(watermark)) // the time that this producer has reached
+	// current is the producer to which the rest of the batch belongs. If its timestamps may have
+	// been changed, they may be behind the upstream watermark. The records then also hold back the
+	// time, like those of the ordinary producers, which send no watermark.
 	in.clock.current = upstream
-	if upstream.isRetimed {
+	if upstream.mayChangeTimestamps {
 		in.clock.current = in.producer(ordinaryProducers, t.worker.now)
 	}
 }

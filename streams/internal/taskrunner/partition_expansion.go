@@ -42,8 +42,8 @@ func (i *Instance) refreshMetadata(ctx context.Context) bool {
 }
 
 // requestRefreshIfChanged makes the group check its inputs at once if a partition count has
-// changed. Until it has assigned new partitions or dropped a deleted topic, downstream tasks wait
-// for their progress.
+// changed. Until it has assigned new partitions or dropped a deleted topic, no task commits an
+// event time for them, which holds back the watermark of downstream tasks.
 func (i *Instance) requestRefreshIfChanged(topics []string, counts map[string]int32) {
 	for _, topic := range topics {
 		if known, _ := i.cachedPartitionCount(topic); counts[topic] != known {
@@ -96,9 +96,10 @@ func (i *Instance) adoptPartitions(counts map[string]int32) (changed bool) {
 	return changed
 }
 
-// adoptAssigned is like adoptPartitions for the counts that an assignment implies. They are too low if
-// other members got the last partitions. A sink that writes to a new topic needs its real count.
-func (i *Instance) adoptAssigned(ctx context.Context, counts map[string]int32) {
+// adoptAssignedPartitions is like adoptPartitions for the counts that an assignment implies. They
+// are too low if other members got the last partitions. A sink that writes to a new topic needs its
+// real count.
+func (i *Instance) adoptAssignedPartitions(ctx context.Context, counts map[string]int32) {
 	ctx, cancel := context.WithTimeout(ctx, metadataRefreshTimeout) // for all requests together
 	defer cancel()
 	for name, n := range counts {
@@ -188,7 +189,7 @@ func (i *Instance) isAddedPartition(p moldau.TopicPartition) bool {
 // allTasks returns the tasks of all sub-topologies.
 func (i *Instance) allTasks() (tasks []TaskID) {
 	for n, sub := range i.plan.Subs {
-		for p := range i.taskCount(&sub, false /* ignoreUnknown */) {
+		for p := range i.taskCount(&sub) {
 			tasks = append(tasks, TaskID{Sub: n, Partition: p})
 		}
 	}

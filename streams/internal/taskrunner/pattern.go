@@ -55,7 +55,7 @@ func (i *Instance) requiredPartitions(p *regexp.Regexp) int32 {
 	for _, sub := range i.plan.Subs {
 		hasPattern := slices.ContainsFunc(sub.Sources, func(s Source) bool { return s.Pattern == p })
 		if hasPattern && len(sub.Stores) > 0 {
-			return cmp.Or(i.taskCount(&sub, true /* ignoreUnknown */), i.changelogPartitions(&sub))
+			return cmp.Or(i.largestPartitionCount(&sub, true /* ignoreUnknown */), i.changelogPartitions(&sub))
 		}
 	}
 	return 0
@@ -88,7 +88,7 @@ func (i *Instance) resolvePatterns(ctx context.Context) error {
 		return err
 	}
 	for topic, p := range i.matchPatterns(topics) {
-		if _, err := i.countPartitions(ctx, topic, metadataLagMax); err != nil {
+		if _, err := i.countPartitions(ctx, topic, missingTopicWait); err != nil {
 			return err
 		}
 		i.setPattern(topic, p)

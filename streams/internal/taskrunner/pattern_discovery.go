@@ -10,17 +10,19 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// A new topic that matches a pattern must hold the watermark back, or its first records would be late.
-// Only a list of all topics reveals it, which is too costly to request all the time. The poller
-// therefore lists the topics when a watermark that depends on a pattern is about to advance, and
-// otherwise once per metadataRefreshInterval. That watermark stands still unless the list is at most
-// countInterval old and the snapshot, which is the result of the poll, has all its matching topics.
+// A new topic that matches a pattern must hold the watermark back, or its first records would be
+// late. Only a list of all topics reveals it, which is too costly to request all the time. The
+// poller therefore lists the topics when a watermark that depends on a pattern is about to advance,
+// and otherwise once per metadataRefreshInterval. That watermark stands still unless the list is at
+// most a second (partitionCountInterval) old and the snapshot, which is the result of the poll, has
+// all its matching topics.
 
 // listedTopicsPerSecond limits the load on a cluster with many topics. The list is requested less often
 // there, and the watermark advances in larger steps.
 const listedTopicsPerSecond = 500
 
-// maxListTimeout limits the wait for a list of all topics. The first wait is advisoryTimeout.
+// maxListTimeout limits the wait for a list of all topics. The first wait is
+// optionalRequestTimeout.
 const maxListTimeout = 30 * time.Second
 
 // adoptionWarningAge is how long a new topic may hold a watermark before that is logged.
@@ -39,6 +41,8 @@ type patternDiscovery struct {
 // holdForNewTopics keeps the watermarks that depend on a pattern from advancing beyond those of
 // previous, if next may lack a matching topic. previous is nil for the first poll.
 func (pp *progressPoller) holdForNewTopics(ctx context.Context, previous, next *progressSnapshot) {
+	// A Flow stands for one source. Sources whose records meet downstream share a watermark, and
+	// have the same Flow.Group.
 	sources := next.sourcesThatMeetPatterns()
 	if len(sources) == 0 {
 		return
@@ -48,7 +52,9 @@ func (pp *progressPoller) holdForNewTopics(ctx context.Context, previous, next *
 	}
 	d := &pp.discovery
 	isLive := !pp.instance.config.Bounded // a bounded run does not wait for input that appears after its start
-	advances := func(f *Flow) bool { return next.origins[f].watermark > previous.origins[f].watermark }
+	advances := func(f *Flow) bool {
+		return next.sourceWatermarks[f].watermark > previous.sourceWatermarks[f].watermark
+	}
 	needsList := isLive && (slices.ContainsFunc(sources, advances) || len(d.newTopics) > 0)
 	isListOld := next.at.Sub(d.listedAt) >= metadataRefreshInterval
 	if (needsList || isListOld) && !next.at.Before(d.nextListAt) {
@@ -58,14 +64,15 @@ func (pp *progressPoller) holdForNewTopics(ctx context.Context, previous, next *
 		return
 	}
 	for _, f := range sources {
-		origin := next.origins[f]
-		origin.watermark = min(origin.watermark, previous.origins[f].watermark)
-		next.origins[f] = origin
+		ofSource := next.sourceWatermarks[f]
+		ofSource.watermark = min(ofSource.watermark, previous.sourceWatermarks[f].watermark)
+		next.sourceWatermarks[f] = ofSource
 
-		group := next.groups[f.Group]
-		group.wallClockAdvance = min(group.wallClockAdvance, previous.groups[f.Group].wallClockAdvance)
+		// Config.AdvanceWhenIdle must not move the watermark of the sources either.
+		group := next.sourceGroups[f.Group]
+		group.wallClockAdvance = min(group.wallClockAdvance, previous.sourceGroups[f.Group].wallClockAdvance)
 		group.mayLackTopics = true
-		next.groups[f.Group] = group
+		next.sourceGroups[f.Group] = group
 	}
 }
 
@@ -85,8 +92,8 @@ func (s *progressSnapshot) sourcesThatMeetPatterns() (flows []*Flow) {
 	return flows
 }
 
-// hasAllMatchingTopics reports whether s has the matching topics of a recent list. If it lacks one, the
-// group is asked to assign that topic.
+// hasAllMatchingTopics reports whether s has the matching topics of a recent list. If it lacks one,
+// the consumer group is asked to assign that topic.
 func (pp *progressPoller) hasAllMatchingTopics(s *progressSnapshot) bool {
 	i := pp.instance
 	d := &pp.discovery
@@ -96,7 +103,7 @@ func (pp *progressPoller) hasAllMatchingTopics(s *progressSnapshot) bool {
 	})
 	if len(d.newTopics) == 0 {
 		d.warnAt = time.Time{}
-		return s.at.Sub(d.listedAt) < countInterval
+		return s.at.Sub(d.listedAt) < partitionCountInterval
 	}
 	i.group.RequestRefresh()
 	if d.warnAt.IsZero() {
@@ -113,7 +120,7 @@ func (pp *progressPoller) hasAllMatchingTopics(s *progressSnapshot) bool {
 func (pp *progressPoller) listTopics(ctx context.Context, at time.Time) {
 	i := pp.instance
 	d := &pp.discovery
-	d.listTimeout = max(d.listTimeout, advisoryTimeout)
+	d.listTimeout = max(d.listTimeout, optionalRequestTimeout)
 	limited, cancel := context.WithTimeout(ctx, d.listTimeout)
 	defer cancel()
 	begun := i.now()
@@ -121,7 +128,7 @@ func (pp *progressPoller) listTopics(ctx context.Context, at time.Time) {
 	took := i.now().Sub(begun)
 
 	// No poll runs during the request, so slow lists get at most a fifth of the time.
-	interval := max(countInterval, time.Duration(len(topics))*time.Second/listedTopicsPerSecond)
+	interval := max(partitionCountInterval, time.Duration(len(topics))*time.Second/listedTopicsPerSecond)
 	d.nextListAt = at.Add(max(min(interval, metadataRefreshInterval), 5*took))
 	if err != nil {
 		if errors.Is(err, context.DeadlineExceeded) || limited.Err() != nil {

@@ -71,10 +71,16 @@ type Subtopology struct {
 	// Operators says, by node name, how the event time of each operator advances. It also has an
 	// entry for each ProcessorClock.
 	Operators map[string]*OperatorTime
-	// Clocks has the names under which operators may commit a Clock, other than a ProcessorClock. The
-	// value is set if the clock may also wait for readers; see Clock.Retained.
+	// Clocks and CommittedTimes list what the operators may keep in the offset metadata, so that an
+	// instance can check at its start that it fits.
+	//
+	// Clocks has the names of their event times, other than the ones that the user's processors
+	// share (ProcessorClock). The value is set if joins or processors may read the operator's
+	// store. The time up to which it has deleted expired entries is then kept too; see
+	// Clock.Retained.
 	Clocks map[string]bool
-	// CommittedTimes has the stores for which operators may call Task.CommittedTime.
+	// CommittedTimes has the stores for which an operator keeps one more time, such as the highest
+	// expiry that it has applied; see Task.CommittedTime.
 	CommittedTimes []string
 	// ProcessorClocks has the name of the clock of each of the user's processors, and StoreClocks that
 	// of each of their stores whose entries expire.
@@ -84,10 +90,12 @@ type Subtopology struct {
 	// it. An auxiliary store is one that is valid when empty, so it is emptied if it has missed
 	// updates.
 	AuxiliaryInputs map[string][]*Flow
-	// WatermarkSinks are the sinks, internal or not, to which the sub-topology writes.
+	// WatermarkSinks says what the watermark of each output depends on, for repartition and output
+	// topics alike. A task commits one watermark for each, which its readers follow.
 	WatermarkSinks []*Sink
-	// HeldLookups are the sources, in any sub-topology, of the lookups in this one's expiring tables
-	// whose records an operator holds back. A bounded run flushes them before it flushes the tables.
+	// HeldLookups are the sources, in any sub-topology, whose records an operator delays before
+	// they look up an expiring table of this one. A run that stops at the end of the input releases
+	// those records before it lets the table's remaining rows expire.
 	HeldLookups []*Flow
 	// TakesTurns is set if a task waits for records that result from its own earlier ones, through
 	// a repartition topic. It then advances only after a commit and a poll of the group's offsets.

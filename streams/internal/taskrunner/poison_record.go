@@ -87,7 +87,9 @@ func (t *Task) markPoisonRecord(in *Input) bool {
 // recordBudget returns how many records the task may process before the worker turns to the next
 // task. 0 means that it must commit first, or wait for a retry.
 func (t *Task) recordBudget() int {
-	return min(t.searchBudget(), t.retryBudget(), t.worker.pacer.limit-t.worker.pacer.records)
+	// The pacer limits the worker's records per commit, so that a commit does not time out.
+	leftInCommit := t.worker.pacer.limit - t.worker.pacer.records
+	return min(t.searchBudget(), t.retryBudget(), leftInCommit)
 }
 
 // searchBudget returns how many records the search lets the task process before the next commit.

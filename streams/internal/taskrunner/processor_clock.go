@@ -42,7 +42,8 @@ func (t *Task) findProcessorClock(name string) *ProcessorClock {
 	return t.processorClocks[at]
 }
 
-// openProcessorClocks must run before the operators are built.
+// openProcessorClocks resumes the clocks from t.metadata, the named times in the offset metadata.
+// It must run before the operators are built.
 func (t *Task) openProcessorClocks() {
 	start := t.lowestProcessorTime()
 	maps.DeleteFunc(t.metadata, func(name string, _ *moldau.Timestamp) bool {
@@ -56,7 +57,11 @@ func (t *Task) openProcessorClocks() {
 		if t.metadata[name] == nil && start != maxTimestamp {
 			*t.metadataEntry(name) = start
 		}
-		c := &ProcessorClock{Clock: t.Clock(name, name, 0 /* lag */), nextTimer: maxTimestamp, nextAlarm: maxTimestamp}
+		c := &ProcessorClock{
+			Clock:     t.Clock(name /* node */, name /* metadata entry */, 0 /* lag */),
+			nextTimer: maxTimestamp,
+			nextAlarm: maxTimestamp,
+		}
 		c.OnAdvance(func() error {
 			t.StreamTime = max(t.StreamTime, c.Now())
 			if t.fatal == nil {
@@ -68,8 +73,10 @@ func (t *Task) openProcessorClocks() {
 	}
 }
 
-// lowestProcessorTime returns the lowest time that the task has committed for a ProcessorClock or for
-// the deletions of its stores. It returns maxTimestamp if there is none.
+// lowestProcessorTime returns the lowest time that the task has committed for a ProcessorClock or
+// for the deletions of its stores. It returns maxTimestamp if there is none. The deletions count
+// because those of a new clock start at its time, and must not pass what the readers of its stores
+// still need.
 func (t *Task) lowestProcessorTime() moldau.Timestamp {
 	lowest := maxTimestamp
 	for name, at := range t.metadata {
@@ -77,8 +84,8 @@ func (t *Task) lowestProcessorTime() moldau.Timestamp {
 			continue
 		}
 		lowest = min(lowest, *at)
-		if retained := t.metadata[retainedEntry(name)]; retained != nil {
-			lowest = min(lowest, *retained)
+		if deleted := t.metadata[deletionTimeEntry(name)]; deleted != nil {
+			lowest = min(lowest, *deleted)
 		}
 	}
 	return lowest

@@ -37,9 +37,11 @@ type producerTime struct {
 	last      moldau.Timestamp // of the last processed record
 	expected  moldau.Timestamp // the expected time of that record; NoTimestamp for the first
 	run       jumpRun
-	// isRetimed is set if either application has changed the timestamps. The upstream watermark may
-	// then be ahead of the records, so they also count as those of the ordinary producers.
-	isRetimed bool
+	// mayChangeTimestamps is set if a processor of the upstream application, or the timestamp
+	// extractor of this one, may have changed the timestamps. The upstream watermark may then be
+	// ahead of the records. Their timestamps therefore advance the time of the ordinary producers,
+	// and the partition has the lower of the two times.
+	mayChangeTimestamps bool
 
 	// Wall-clock times:
 	confirmedAt moldau.Timestamp // when the producer was last seen at the confirmed time
@@ -122,8 +124,9 @@ func (c *Config) exceedsMaxLead(expected, at moldau.Timestamp) bool {
 	return c.maxLead() > 0 && expected != moldau.NoTimestamp && at-expected > c.maxLead()
 }
 
-// present returns the latest timestamp that is not in the future at the wall-clock time now.
-func (c *Config) present(now moldau.Timestamp) moldau.Timestamp {
+// futureThreshold returns the latest timestamp that is not in the future at the wall-clock time
+// now. That is now itself, unless the clock is simulated.
+func (c *Config) futureThreshold(now moldau.Timestamp) moldau.Timestamp {
 	if c.UnrelatedClock {
 		return maxWatermark
 	}
@@ -131,14 +134,14 @@ func (c *Config) present(now moldau.Timestamp) moldau.Timestamp {
 }
 
 // Present returns the latest timestamp that is not in the future.
-func (t *Task) Present() moldau.Timestamp { return t.worker.instance.config.present(t.Now()) }
+func (t *Task) Present() moldau.Timestamp { return t.worker.instance.config.futureThreshold(t.Now()) }
 
 // plausibleTime returns the time of a partition that has no further record to confirm its last one.
 // That is latest, the time including the last record, unless latest is ahead of the wall clock,
-// now. Input that is unrelated to the wall clock is exempt from this check.
-func plausibleTime(confirmed, latest, now moldau.Timestamp) moldau.Timestamp {
-	isInFuture := latest > now+maxClockSkew
-	followsWallClock := confirmed <= now+UnrelatedClockLead
+// futureThreshold. Input that is unrelated to the wall clock is exempt from this check.
+func plausibleTime(confirmed, latest, futureThreshold moldau.Timestamp) moldau.Timestamp {
+	isInFuture := latest > futureThreshold+maxClockSkew
+	followsWallClock := confirmed <= futureThreshold+UnrelatedClockLead
 	if isInFuture && followsWallClock {
 		return confirmed
 	}

@@ -18,24 +18,26 @@ import (
 //
 // A snapshot is immutable once it is published.
 type progressSnapshot struct {
-	at      time.Time
-	present moldau.Timestamp // the latest timestamp that is not in the future
-	// observedSince is the start of the period in which this instance has seen all partitions without
-	// an interruption.
-	observedSince  time.Time
-	sources        []trackedSource // in rank order: feeders precede the topics that they feed
-	partitions     map[moldau.TopicPartition]partitionProgress
-	groups         map[int]groupProgress       // the watermarks of input topics whose records meet
-	origins        map[*Flow]inputWatermark    // each source's watermark, or the lowest one upstream
-	sinks          map[*Sink]sinkProgress      // the watermarks that the writing tasks have committed
-	upstream       map[string]upstreamProgress // of other applications that write our input
-	highestEntries map[int]entries             // by sub-topology, the maximum of each metadata entry
-	cuts           []cutProgress               // newest first
+	at              time.Time
+	futureThreshold moldau.Timestamp // later timestamps are in the future; normally the same as at
+	// noOutageSince is the start of the period in which this instance has seen all partitions
+	// without an interruption.
+	noOutageSince time.Time
+	sources       []trackedSource // in rank order: feeders precede the topics that they feed
+	partitions    map[moldau.TopicPartition]partitionProgress
+	// sourceGroups has, by Flow.Group, the common watermark of the input topics whose records reach
+	// the same operator or output topic.
+	sourceGroups     map[int]groupProgress
+	sourceWatermarks map[*Flow]inputWatermark    // each source's watermark, or the lowest one upstream
+	sinks            map[*Sink]sinkProgress      // the watermarks that the writing tasks have committed
+	upstream         map[string]upstreamProgress // of other applications that write our input
+	highestEntries   map[int]entries             // by sub-topology, the maximum of each metadata entry
+	cuts             []cutProgress               // newest first
 	// laneFloors has, for each lane of a repartition topic, the lowest timestamp that its writer
 	// may still send.
-	laneFloors map[*Flow][]moldau.Timestamp
-	run        int64      // the number of the bounded run, or 0
-	deployment deployment // of this instance
+	laneFloors      map[*Flow][]moldau.Timestamp
+	run             int64           // the number of the bounded run, or 0
+	topologyVersion topologyVersion // identifies this instance's sources and sinks
 }
 
 // trackedSource is a source with its partitions.

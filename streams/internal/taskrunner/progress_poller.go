@@ -50,9 +50,11 @@ type progressPoller struct {
 	countedAt   time.Time        // when counts was last requested
 	logStartsAt time.Time        // when the log start offsets were last fetched
 	discovery   patternDiscovery
-	// A cut is the input that existed at one moment. Its records do not wait for those that were
-	// appended later. The poller keeps cuts of several ages: each level keeps its cut four times as
-	// long as the level below.
+	// A task merges its inputs by timestamp, so a record waits while another input may still
+	// deliver an earlier one. A cut limits that wait. It is the input that existed at one moment,
+	// and its records do not wait for those that were appended later. A busy partition is never
+	// read to the end of the newest cut, so the poller keeps cuts of several ages: each level keeps
+	// its cut four times as long as the level below.
 	cuts           [cutLevels]*cutTracker
 	sequence       int64 // numbers the cuts
 	loggedOlder    bool  // offsets of an older version have been reported
@@ -136,9 +138,9 @@ func (p *Plan) takesTurns() bool {
 	return slices.ContainsFunc(p.Subs, func(s Subtopology) bool { return s.TakesTurns })
 }
 
-// logTurnTaking names the sub-topologies whose tasks take turns: they wait for records that result
-// from their own earlier ones, which costs a commit each time.
-func (i *Instance) logTurnTaking() {
+// logSelfFeedingSubtopologies names the sub-topologies whose tasks take turns: they wait for
+// records that result from their own earlier ones, which costs a commit each time.
+func (i *Instance) logSelfFeedingSubtopologies() {
 	if i.config.ArrivalOrder {
 		return
 	}
@@ -174,9 +176,10 @@ func (pp *progressPoller) poll(ctx context.Context, now func() time.Time) error 
 	if previous != nil && snapshot.run != previous.run {
 		pp.cuts = [cutLevels]*cutTracker{}
 	}
-	// Work out how early a record each upstream task may still send. This must wait while an older
-	// version may be in the group, because it could not take over a partition that is read in that
-	// order.
+	// Work out how early a record each upstream task may still send. A reader needs that to merge
+	// the records of those tasks (its lanes) by timestamp, and then has a position in each lane.
+	// This must wait while an older version may be in the group, because that knows only one
+	// position and would process records twice.
 	if !snapshot.hasOlderWriter() {
 		pp.advanceCuts(snapshot)
 		snapshot.deriveLaneFloors()
@@ -185,7 +188,7 @@ func (pp *progressPoller) poll(ctx context.Context, now func() time.Time) error 
 		pp.instance.log("some offsets were committed by an older version or by Kafka Streams; tasks that read a "+
 			"repartition topic in timestamp order wait until all tasks run on this version", nil)
 	}
-	snapshot.observedSince = pp.observedSince(previous, snapshot, now())
+	snapshot.noOutageSince = pp.noOutageSince(previous, snapshot, now())
 	snapshot.markIdlePartitions(previous, config)
 	snapshot.deriveWatermarks(config)
 	pp.holdForNewTopics(ctx, previous, snapshot)
@@ -194,9 +197,9 @@ func (pp *progressPoller) poll(ctx context.Context, now func() time.Time) error 
 	return nil
 }
 
-// observedSince returns next.observedSince. A producer that cannot reach one leader soon stops writing
-// to the others, so a partition without a leader interrupts the observation of all.
-func (pp *progressPoller) observedSince(previous, next *progressSnapshot, now time.Time) time.Time {
+// noOutageSince returns next.noOutageSince. A producer that cannot reach one leader soon stops
+// writing to the others, so a partition without a leader interrupts the observation of all.
+func (pp *progressPoller) noOutageSince(previous, next *progressSnapshot, now time.Time) time.Time {
 	wasInterrupted := pp.interrupted || previous == nil
 	pp.interrupted = !next.hasAllEnds()
 	if wasInterrupted || pp.interrupted {
@@ -206,7 +209,7 @@ func (pp *progressPoller) observedSince(previous, next *progressSnapshot, now ti
 	if !pp.instance.manual && now.Sub(previous.at) > maxObservationGap {
 		return now
 	}
-	return previous.observedSince
+	return previous.noOutageSince
 }
 
 // fetchSnapshot fetches the offsets before the partition bounds, so that the bounds cover all output
@@ -220,14 +223,15 @@ func (pp *progressPoller) fetchSnapshot(ctx context.Context, now time.Time) (*pr
 		return nil, err
 	}
 	offsets := decodeOffsets(all)
-	deployed := i.plan.deploymentAfter(offsets, len(partitions))
+	// Tasks commit this with their offsets. It gets a new number if the sources and sinks differ
+	// from the committed ones, and tells downstream applications how many offsets to expect.
+	version := i.plan.topologyVersionAfter(offsets, len(partitions))
 	offsets, err = pp.selectOffsets(ctx, offsets, partitions)
 	if err != nil {
 		return nil, err
 	}
-	// present is the latest timestamp that does not count as being in the future.
-	present := pp.instance.config.present(moldau.Timestamp(now.UnixMilli()))
-	upstream := pp.fetchUpstreamProgress(ctx, offsets, present) // of the applications that write our input
+	futureThreshold := pp.instance.config.futureThreshold(moldau.Timestamp(now.UnixMilli()))
+	upstream := pp.fetchUpstreamProgress(ctx, offsets, futureThreshold) // of the applications that write our input
 	previous := pp.latest.Load()
 	if now.Sub(pp.logStartsAt) >= logStartInterval {
 		previous = nil // fetch the log start offsets too
@@ -240,9 +244,9 @@ func (pp *progressPoller) fetchSnapshot(ctx context.Context, now time.Time) (*pr
 		pp.logStartsAt = now
 	}
 	snapshot := newProgressSnapshot(now, sources, offsets, bounds)
-	snapshot.present = present
+	snapshot.futureThreshold = futureThreshold
 	snapshot.upstream = upstream
-	snapshot.deployment = deployed
+	snapshot.topologyVersion = version
 	if i.config.Bounded {
 		err = snapshot.chooseRun(pp.latest.Load(), offsets, &i.config)
 	}
@@ -263,6 +267,8 @@ func (pp *progressPoller) selectOffsets(
 	offsets := slices.DeleteFunc(all, func(o committedOffset) bool { return !isInput[o.TopicPartition] })
 	// Only the first poll of a bounded instance that finds no run to resume starts a new run.
 	newest, unfinished := newestRun(offsets)
+	// A run is of the same kind if it agrees with this instance on whether to keep the last windows
+	// open.
 	mayResume := unfinished && i.config.isOwnKind(newest)
 	if !i.config.Bounded || pp.latest.Load() != nil || mayResume {
 		return offsets, nil
@@ -347,7 +353,8 @@ func updateBounds(ctx context.Context, c cluster.Cluster, partitions []moldau.To
 	return c.UpdateBounds(ctx, known)
 }
 
-// advanceCuts replaces the cuts that have served their time, and evaluates all of them.
+// advanceCuts replaces the cuts that have served their time, and works out for each how early a
+// record of it the upstream tasks may still send.
 func (pp *progressPoller) advanceCuts(snapshot *progressSnapshot) {
 	pp.sequence++
 	var fresh *cutTracker
@@ -368,14 +375,14 @@ func (pp *progressPoller) advanceCuts(snapshot *progressSnapshot) {
 	slices.SortFunc(snapshot.cuts, func(a, b cutProgress) int { return int(b.sequence - a.sequence) })
 }
 
-// countInterval is the shortest time between two requests for the partition counts.
-const countInterval = time.Second
+// partitionCountInterval is the shortest time between two requests for the partition counts.
+const partitionCountInterval = time.Second
 
 // countInputPartitions looks for added partitions that tasks are going to read, so that they hold the
 // watermark back until the group has assigned them.
 func (pp *progressPoller) countInputPartitions(ctx context.Context, now time.Time) {
 	i := pp.instance
-	if i.config.Bounded || now.Sub(pp.countedAt) < countInterval {
+	if i.config.Bounded || now.Sub(pp.countedAt) < partitionCountInterval {
 		return
 	}
 	pp.countedAt = now
@@ -391,7 +398,7 @@ func (pp *progressPoller) countInputPartitions(ctx context.Context, now time.Tim
 	if len(topics) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, countInterval)
+	ctx, cancel := context.WithTimeout(ctx, partitionCountInterval)
 	defer cancel()
 	if counts, err := i.cluster.Partitions(ctx, topics); err == nil { // otherwise the next call tries again
 		pp.counts = counts

@@ -43,7 +43,7 @@ func (w *Worker) maybePurge() {
 	if len(before) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(w.ctx, advisoryTimeout)
+	ctx, cancel := context.WithTimeout(w.ctx, optionalRequestTimeout)
 	defer cancel()
 	if err := w.instance.cluster.DeleteRecords(ctx, before); err != nil {
 		w.instance.log("failed to purge internal topics; will retry", err)

@@ -191,7 +191,7 @@ func (i *Instance) PartitionCount(store, topic string) (int32, error) {
 		return n, nil
 	}
 	// A store has one partition per task. The count is 0 while that of an input is unknown.
-	tasks := i.taskCount(&i.plan.Subs[sub], false /* ignoreUnknown */)
+	tasks := i.taskCount(&i.plan.Subs[sub])
 	if tasks > 0 && i.hasStarted.Load() {
 		return tasks, nil
 	}
@@ -251,7 +251,7 @@ func (i *Instance) refreshLocations(ctx context.Context, maxAge time.Duration) e
 		return errors.New("the instance is starting or has stopped")
 	}
 	defer i.queries.inProgress.Done()
-	ctx, cancel := context.WithTimeout(ctx, advisoryTimeout) // short, because a broker may be hung
+	ctx, cancel := context.WithTimeout(ctx, optionalRequestTimeout) // short, because a broker may be hung
 	defer cancel()
 	select {
 	case c.refreshing <- struct{}{}:

@@ -136,6 +136,8 @@ func (q *queue) pop() (record.Batch, cluster.Position) {
 	if wasAboveHalf && q.mu.bytes <= q.mu.half {
 		q.drained.Notify()
 	}
+	// The task commits the epoch of the last record that it has processed. That is this batch's
+	// epoch, whereas from has the one before the whole fetch response.
 	b.from.Epoch = b.LeaderEpoch()
 	return b.Batch, b.from
 }

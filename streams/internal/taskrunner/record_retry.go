@@ -183,17 +183,25 @@ func (t *Task) attempt(in *Input) int {
 }
 
 // retryBudget returns how many records the task may process before it must wait for a retry.
-// Without such a wait, that is maxRoundRecords, the limit of any one turn of a task.
+// Without such a wait, that is maxRoundRecords, the limit of any one turn of a task. It first ends
+// a wait that is over.
 func (t *Task) retryBudget() int {
+	t.resumeRetryIfDue()
+	r := t.retry
+	if r == nil || r.resumeAt == 0 {
+		return maxRoundRecords
+	}
+	return r.before - t.uncommitted.records
+}
+
+// resumeRetryIfDue ends the wait once the records before the failed one are committed and the
+// backoff has passed.
+func (t *Task) resumeRetryIfDue() {
 	r := t.retry
 	isAtFailure := r != nil && r.before <= 0 && t.uncommitted.records == 0
 	if isAtFailure && t.worker.now >= r.resumeAt {
 		r.resumeAt = 0
 	}
-	if r == nil || r.resumeAt == 0 {
-		return maxRoundRecords
-	}
-	return r.before - t.uncommitted.records
 }
 
 // advanceRetry accounts for a commit.

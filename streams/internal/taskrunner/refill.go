@@ -69,7 +69,10 @@ func (i *Instance) awaitRefills(ctx context.Context) {
 			_, isLost := i.lostTasks.Load(id)
 			return !isOpen && !isLost && len(i.changelogs([]TaskID{id})) > 0
 		}
-		if !slices.ContainsFunc(assigned, isPending) || backoff(ctx) != nil {
+		if !slices.ContainsFunc(assigned, isPending) {
+			return
+		}
+		if err := backoff(ctx); err != nil {
 			return
 		}
 	}

@@ -92,13 +92,17 @@ func (w *Worker) handleRejected(r *producer.Rejected) error {
 	}
 	f := Failure{Node: "topic " + r.To.Topic, Err: err, To: r.To, Raw: &r.Record, Attempt: 1}
 	if source := w.instance.repartitionSource(r.To.Topic); source != nil {
-		r.Record.Headers, _ = cutDetourHeaders(r.Record.Headers, source.Flow) // the producer has cut the writer's
+		// Remove the headers with which the runtime orders records, and then those that operators
+		// have added. The producer has already removed the one that names the writing task.
+		r.Record.Headers, _ = cutDetourHeaders(r.Record.Headers, source.Flow)
 		f.Raw = source.withUserHeaders(&r.Record)
-		if source.Lossless {
+		if source.Lossless { // a result would stay wrong without the record, as for a table's update
 			f.Err = losslessRejectionError(err, source)
 		}
 	}
-	action := w.instance.decide(f) // asks Config.OnFailure, if it is set
+	// Config.OnFailure, if it is set, learns of every failure. It cannot skip a record of a
+	// lossless source.
+	action := w.instance.decide(f)
 	if !maySkip(f) {
 		return f.Err
 	}

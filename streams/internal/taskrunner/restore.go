@@ -200,9 +200,9 @@ func (w *Worker) restoreTask(
 		worker:        w,
 		sub:           &w.instance.plan.Subs[id.Sub],
 		StreamTime:    moldau.NoTimestamp,
-		singletons:    make(map[any]any),
-		metadata:      make(map[string]*moldau.Timestamp),
-		unusedEntries: make(map[string]bool),
+		singletons:    make(map[any]any),                  // what operators create once per task
+		metadata:      make(map[string]*moldau.Timestamp), // the named values (entries) in the offset metadata
+		unusedEntries: make(map[string]bool),              // those for which no operator has asked yet
 	}
 	for _, p := range w.instance.inputs([]TaskID{id}) {
 		if o, ok := prior.offsets[p]; ok {
@@ -213,13 +213,17 @@ func (w *Worker) restoreTask(
 	for _, spec := range t.sub.Stores {
 		s := w.instance.stores.Store(spec, id.Partition)
 		if err := t.restoreStore(ctx, s, prior.changelogs[s.Changelog()], now); err != nil {
-			return nil, t.confirmMismatch(ctx, fmt.Errorf("restore store %s of task %v: %w", spec.Name, id, err))
+			// The state may only seem not to match the offsets, because another instance has taken
+			// over the task meanwhile. The error then becomes one that causes a rollback.
+			return nil, t.ruleOutTakeover(ctx, fmt.Errorf("restore store %s of task %v: %w", spec.Name, id, err))
 		}
 		if !spec.Changelog {
 			// The position of such a store is the sum of the input offsets, which reveals missed
 			// updates.
 			var consumed moldau.Offset
 			for _, o := range t.committed {
+				// The task may have read beyond the offset in the records of some upstream tasks.
+				// progress has those distances, which count too.
 				progress, _ := decodeProgress(o.Metadata)
 				consumed += offsetSum(max(o.Offset, 0), progress) // -1 means no committed offset
 			}
@@ -229,12 +233,12 @@ func (w *Worker) restoreTask(
 		}
 		t.stores = append(t.stores, s)
 	}
-	// Load the read positions that did not fit into the offset metadata.
+	// A task has a read position for each upstream task (a lane) of a repartition partition, to
+	// merge their records by timestamp. Load those that did not fit into the offset metadata.
 	if err := t.loadLanePositions(ctx); err != nil {
 		return nil, err
 	}
-	// confirmMismatch rules out that another instance has taken over the task meanwhile.
-	return t, t.confirmMismatch(ctx, t.checkStateHasOffsets())
+	return t, t.ruleOutTakeover(ctx, t.checkStateHasOffsets())
 }
 
 // progressLogInterval is how often a long restore logs its progress.

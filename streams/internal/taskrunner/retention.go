@@ -7,20 +7,24 @@ import (
 )
 
 // readerTime holds back the deletions of a store until the joins and processors that read it have
-// passed them. No watermark depends on it, so it can also wait for readers that wait for the store's
-// operator.
+// passed them. The operator's clock could not wait for them, because their records may be waiting
+// for that clock, for example for a window to close. Deletions emit nothing, so nothing waits for
+// them.
 type readerTime struct {
-	watermark watermark
-	lag       moldau.Timestamp  // by which the deletions trail the watermark
-	retained  *moldau.Timestamp // see Clock.Retained; it is committed, so that it never decreases
+	watermark    watermark
+	lag          moldau.Timestamp  // by which the deletions trail the watermark
+	deletionTime *moldau.Timestamp // see Clock.Retained; it is committed, so it never decreases
 }
 
-// retainedEntry returns the name under which Retained is committed for the clock with the given name.
-func retainedEntry(clock string) string { return shortEntry("&", clock) }
+// deletionTimeEntry returns the name under which the offset metadata has Retained for the clock
+// with the given name. The prefix is arbitrary, and only sets this kind of entry apart.
+func deletionTimeEntry(clock string) string { return hashedEntry("&", clock) }
 
 // openReaderTime gives c, which is committed under name, a readerTime if its operator has readers.
+// The store always waits for the inputs in c.Readers, and for the sources in c.ActiveReaders unless
+// they are idle.
 func (t *Task) openReaderTime(c *Clock, name string) {
-	entry := retainedEntry(name)
+	entry := deletionTimeEntry(name)
 	if len(c.Readers.Sources) == 0 && len(c.ActiveReaders) == 0 {
 		delete(t.metadata, entry)
 		return
@@ -29,9 +33,9 @@ func (t *Task) openReaderTime(c *Clock, name string) {
 		*t.metadataEntry(entry) = *c.now
 	}
 	c.readers = &readerTime{
-		watermark: watermark{time: moldau.NoTimestamp},
-		lag:       c.lag,
-		retained:  t.metadataEntry(entry),
+		watermark:    watermark{time: moldau.NoTimestamp},
+		lag:          c.lag,
+		deletionTime: t.metadataEntry(entry),
 	}
 }
 
@@ -60,13 +64,13 @@ func (c *Clock) Retained() moldau.Timestamp {
 	if c.readers == nil {
 		return *c.now
 	}
-	return *c.readers.retained
+	return *c.readers.deletionTime
 }
 
-// advanceRetained must be called when the clock or the watermark of its readers has changed.
-func (c *Clock) advanceRetained() {
+// advanceDeletionTime must be called when the clock or the watermark of its readers has changed.
+func (c *Clock) advanceDeletionTime() {
 	if r := c.readers; r != nil {
-		*r.retained = max(*r.retained, min(*c.now, r.watermark.time-r.lag))
+		*r.deletionTime = max(*r.deletionTime, min(*c.now, r.watermark.time-r.lag))
 	}
 }
 
@@ -82,7 +86,9 @@ func (t *Task) followActiveReaders(c *Clock, s *progressSnapshot) {
 		if !slices.Contains(c.ActiveReaders, flow) {
 			continue
 		}
-		if !s.origins[flow].isIdle() || !p.isQuiet(s) {
+		// The input topics of the source must be idle, and p must have no records left from them.
+		isIdle := s.sourceWatermarks[flow].isIdle() && p.isQuiet(s)
+		if !isIdle {
 			lowest = min(lowest, p.currentWatermark())
 		}
 	}

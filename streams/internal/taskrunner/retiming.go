@@ -20,9 +20,10 @@ const (
 // retimingEntryPrefix starts the name of a processor's entry. A hash of the processor's name follows.
 const retimingEntryPrefix = "%"
 
-func retimingEntry(node string) string { return shortEntry(retimingEntryPrefix, node) }
+func retimingEntry(node string) string { return hashedEntry(retimingEntryPrefix, node) }
 
-// Retiming returns the state of the processor node. If the offset metadata has no room for it, the
+// Retiming returns the state of the processor node. If the offset metadata has no room for it,
+// chooseMetadataEntries removes it from t.metadata. keepsTimestamps then finds no state, so the
 // processor counts as changing timestamps.
 func (t *Task) Retiming(node string) Retiming { return Retiming{t.metadataEntry(retimingEntry(node))} }
 

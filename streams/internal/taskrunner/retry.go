@@ -7,8 +7,8 @@ import (
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
-// advisoryTimeout limits a request that is not worth waiting for if a broker is hung.
-const advisoryTimeout = 2 * time.Second
+// optionalRequestTimeout limits a request that is not worth waiting for if a broker is hung.
+const optionalRequestTimeout = 2 * time.Second
 
 // retry calls do until it succeeds, it returns a non-retriable error, or ctx is done.
 func (i *Instance) retry(ctx context.Context, do func() error) error { return i.retrier.Retry(ctx, do) }

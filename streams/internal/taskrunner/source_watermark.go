@@ -23,10 +23,12 @@ import (
 //     thus follows the others, and nothing downstream needs to know that it is idle.
 //
 // A partition does not wait for step 3 if it is alone in its group, or if it has a large backlog,
-// for which the task would otherwise have to keep all windows open.
+// for which the task would otherwise have to keep all windows open. Nor does it with
+// Config.ArrivalOrder, where no input waits for another.
 //
 // A snapshot (progressSnapshot) is one poll of the committed offsets and end offsets of all
-// partitions. A bounded run stops at the end of the input that existed when it started.
+// partitions. A bounded run stops at the end of the input that existed when it started. A timestamp
+// beyond the futureThreshold, which is the wall clock unless that is simulated, lies in the future.
 
 // minBacklog is the number of unread offsets from which a partition has a large backlog.
 const minBacklog = 1000
@@ -93,8 +95,11 @@ func (p *inputPartition) producer(name string, now moldau.Timestamp) *producerTi
 // upstreamProducer is like producer for the output of another application.
 func (p *inputPartition) upstreamProducer(sink upstreamSink, now moldau.Timestamp) *producerTime {
 	upstream := p.producer(sink.String(), now)
-	if sink.isRetimedFor(p.source.Flow) {
-		upstream.isRetimed = true
+	if sink.mayChangeTimestampsFor(p.source.Flow) {
+		// An upstream processor or this source may set timestamps behind the upstream watermark.
+		// The records therefore advance the time of the ordinary producers, which is a second
+		// limit.
+		upstream.mayChangeTimestamps = true
 		p.producer(ordinaryProducers, now)
 	}
 	return upstream
@@ -183,7 +188,8 @@ func (t *Task) advanceSource(in *Input) {
 	}
 	if in.clock.alone && config.IdleTimeout == 0 { // the input is idle after each record
 		times := in.times()
-		in.watermark = max(in.watermark, plausibleTime(times.confirmed, times.latest, config.present(t.worker.now)))
+		reached := plausibleTime(times.confirmed, times.latest, config.futureThreshold(t.worker.now))
+		in.watermark = max(in.watermark, reached)
 	} else if in.clock.alone || in.clock.backlog || config.ArrivalOrder {
 		in.watermark = max(in.watermark, in.times().confirmed)
 	}
@@ -196,18 +202,25 @@ func (t *Task) followSource(p *inputPartition, s *progressSnapshot) {
 		return
 	}
 	// The group may have changed since the task was opened, for example by a new partition.
-	group := s.groups[p.source.Flow.Group]
+	group := s.sourceGroups[p.source.Flow.Group]
 	p.clock.alone = group.partitions == 1
 	p.clock.mayLackTopics = group.mayLackTopics
-	p.watermark = max(p.watermark, s.origins[p.source.Flow].watermark)
-	if group.wallClockAdvance > 0 && p.position == progress.offset {
-		p.clock.advancedTo = s.origins[p.source.Flow].watermark
+	p.watermark = max(p.watermark, s.sourceWatermarks[p.source.Flow].watermark)
+	// The snapshot has found the partition idle, which no longer holds if the task has read on
+	// since.
+	isStillIdle := p.position == progress.offset
+	if group.wallClockAdvance > 0 && isStillIdle {
+		p.clock.advancedTo = s.sourceWatermarks[p.source.Flow].watermark
 	}
+	// A producer is known to be quiet once the task has read all that is readable.
 	if p.position >= progress.LastStable {
 		t.forgetQuietProducers(p, s)
 	}
+	// The watermark that an upstream application has committed holds only after all its earlier
+	// records. An open transaction of another producer may keep some of them beyond the last stable
+	// offset.
 	if p.position >= progress.HighWatermark {
-		t.followUpstreamSinks(p, s) // takes over the watermarks that upstream applications have committed
+		t.followUpstreamSinks(p, s)
 	}
 }
 
@@ -221,14 +234,16 @@ func (t *Task) forgetQuietProducers(p *inputPartition, s *progressSnapshot) {
 	for _, producer := range p.clock.producers {
 		newest = max(newest, producer.heardAt)
 	}
-	observedSince := moldau.Timestamp(s.observedSince.UnixMilli())
-	isRetimed := func(producer *producerTime) bool { return producer.isRetimed }
-	hasRetimed := slices.ContainsFunc(p.clock.producers, isRetimed)
+	// Silence counts only while this instance could see all partitions.
+	noOutageSince := moldau.Timestamp(s.noOutageSince.UnixMilli())
+	// The time of the ordinary producers also tracks the records whose timestamps may have changed.
+	mayChangeTimestamps := func(producer *producerTime) bool { return producer.mayChangeTimestamps }
+	needsOrdinaryTime := slices.ContainsFunc(p.clock.producers, mayChangeTimestamps)
 	p.clock.producers = slices.DeleteFunc(p.clock.producers, func(producer *producerTime) bool {
-		quiet := saturate.Millis(newest - max(producer.heardAt, observedSince))
+		quiet := saturate.Millis(newest - max(producer.heardAt, noOutageSince))
 		isActive := producer == p.clock.current || s.upstream[producer.name].pending
-		limitsRetimed := hasRetimed && producer.name == ordinaryProducers
-		if isActive || limitsRetimed || quiet <= t.worker.instance.config.IdleTimeout {
+		isNeeded := needsOrdinaryTime && producer.name == ordinaryProducers
+		if isActive || isNeeded || quiet <= t.worker.instance.config.IdleTimeout {
 			return false
 		}
 		t.commitNeeded = true
@@ -353,19 +368,19 @@ type groupProgress struct {
 	atRunEnd         bool // all partitions have reached the end of the bounded run
 }
 
-// eventTime returns the time of a partition of an input topic at the wall-clock time now, without and
-// with a jump by its last record.
-func (p partitionProgress) eventTime(now moldau.Timestamp) (at, jump moldau.Timestamp) {
+// eventTime returns the time of a partition of an input topic, without and with a jump by its last
+// record.
+func (p partitionProgress) eventTime(futureThreshold moldau.Timestamp) (at, jump moldau.Timestamp) {
 	times := committedTimes(p.entries, p.time)
 	if p.offset < p.LastStable { // the unread records will confirm the last one or not
 		return times.confirmed, times.confirmed
 	}
 	// plausibleTime falls back to the confirmed time if the other one is in the future.
-	at = plausibleTime(times.confirmed, times.latest, now)
-	return at, max(at, plausibleTime(times.confirmed, times.jump, now))
+	at = plausibleTime(times.confirmed, times.latest, futureThreshold)
+	return at, max(at, plausibleTime(times.confirmed, times.jump, futureThreshold))
 }
 
-// deriveWatermarks sets s.groups and s.origins.
+// deriveWatermarks sets s.sourceGroups and s.sourceWatermarks.
 func (s *progressSnapshot) deriveWatermarks(config *Config) {
 	members := make(map[int][]moldau.TopicPartition)
 	for _, source := range s.sources {
@@ -373,29 +388,30 @@ func (s *progressSnapshot) deriveWatermarks(config *Config) {
 			members[source.Flow.Group] = append(members[source.Flow.Group], source.partitions...)
 		}
 	}
-	s.groups = make(map[int]groupProgress, len(members))
+	s.sourceGroups = make(map[int]groupProgress, len(members))
 	for group, partitions := range members {
-		s.groups[group] = s.groupProgressOf(partitions, config)
+		s.sourceGroups[group] = s.groupProgressOf(partitions, config)
 	}
-	s.origins = make(map[*Flow]inputWatermark, len(s.sources))
+	s.sourceWatermarks = make(map[*Flow]inputWatermark, len(s.sources))
 	for _, source := range s.sources { // sorted so that upstream sources come first
-		s.origins[source.Flow] = s.originOf(source, config)
+		s.sourceWatermarks[source.Flow] = s.sourceWatermarkOf(source, config)
 	}
 }
 
-// originOf returns the watermark of a source, or for a repartition topic the lowest one upstream.
-func (s *progressSnapshot) originOf(source trackedSource, config *Config) inputWatermark {
+// sourceWatermarkOf returns the watermark of a source, or for a repartition topic the lowest one
+// upstream.
+func (s *progressSnapshot) sourceWatermarkOf(source trackedSource, config *Config) inputWatermark {
 	if source.Internal {
 		lowest := inputWatermark{watermark: maxTimestamp}
 		for _, feeder := range source.Flow.Feeders { // the sources whose records are written to it
-			if s.origins[feeder].watermark < lowest.watermark {
-				lowest = s.origins[feeder]
+			if s.sourceWatermarks[feeder].watermark < lowest.watermark {
+				lowest = s.sourceWatermarks[feeder]
 			}
 		}
 		return lowest
 	}
 	own := s.watermarkOf(source.partitions, config)
-	group := s.groups[source.Flow.Group]
+	group := s.sourceGroups[source.Flow.Group]
 	if group.watermark > own.watermark || (own.isIdle() && group.watermark == own.watermark) {
 		return group.inputWatermark
 	}
@@ -409,7 +425,7 @@ func (s *progressSnapshot) watermarkOf(partitions []moldau.TopicPartition, confi
 	highest := moldau.NoTimestamp
 	for _, id := range partitions {
 		p := s.partitions[id]
-		at, _ := p.eventTime(s.present)
+		at, _ := p.eventTime(s.futureThreshold)
 		if !p.idle && at < active.watermark {
 			active = inputWatermark{watermark: at, heldBy: id}
 		}
@@ -436,7 +452,7 @@ func (s *progressSnapshot) commonJump(partitions []moldau.TopicPartition) (molda
 		if p.idle {
 			continue
 		}
-		at, jump := p.eventTime(s.present)
+		at, jump := p.eventTime(s.futureThreshold)
 		if jump == at {
 			return moldau.NoTimestamp, false
 		}
@@ -458,15 +474,17 @@ func (s *progressSnapshot) idleJump(partitions []moldau.TopicPartition, from mol
 	for _, id := range partitions {
 		quiet = min(quiet, s.partitions[id].quiet)
 	}
-	now := s.present
+	futureThreshold := s.futureThreshold
 	waited := moldau.Timestamp(quiet.Milliseconds())
-	if config.advancesWhenIdle() { // the caller adds the quiet time, which must not count twice
-		now -= waited
+	// The caller then adds the quiet time to the result. A jump that has become acceptable only
+	// through that time would count it twice, so judge the jumps as of when the input fell quiet.
+	if config.advancesWhenIdle() {
+		futureThreshold -= waited
 		waited = 0
 	}
 	highest := from
 	for _, id := range partitions {
-		_, jump := s.partitions[id].eventTime(now)
+		_, jump := s.partitions[id].eventTime(futureThreshold)
 		if !config.exceedsMaxLead(from, jump-waited) {
 			highest = max(highest, jump)
 		}

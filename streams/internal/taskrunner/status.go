@@ -11,7 +11,9 @@ type Status struct {
 	Joined             bool     // the instance has an assignment, which may be empty
 	Running, Restoring []TaskID // sorted
 	Stuck              []TaskID // running tasks whose user code does not return
-	Waiting            []TaskID // running tasks that have waited long for earlier records; sorted
+	// Waiting has the running tasks that have long processed nothing, because an empty input may
+	// still deliver a record with an earlier timestamp than those that they have. It is sorted.
+	Waiting            []TaskID
 	Standby, WarmingUp []TaskID // sorted; a warm-up is a standby that will take over its task
 	RemainingRecords   int64    // of the changelogs that are being restored or warmed up
 }
@@ -57,7 +59,8 @@ func (i *Instance) setAssigned(joined bool, a membership.Assignment) {
 	}
 }
 
-// waitsByTask returns how long each open task has been waiting for earlier records.
+// waitsByTask returns how long each open task has been waiting for an empty input that may still
+// deliver earlier timestamps.
 func (ft *Fetcher) waitsByTask() map[TaskID]time.Duration {
 	ft.mu.Lock()
 	defer ft.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 // SuspendedRecord is the context in which the rest of a record is processed.
 type SuspendedRecord struct {
 	in               *Input           // nil if there was no current record
-	step             step             // orders the record among those in the task's detours
+	step             step             // numbers the record, to order what the task sends to itself
 	update           bufferedUpdate   // set if a cache was emitting an update instead of a record
 	streamTime       moldau.Timestamp // the task's stream time at the suspension
 	emittingBuffered bool             // the task was emitting the updates that its operators had buffered
@@ -65,8 +65,10 @@ func (t *Task) Suspend() SuspendedRecord {
 			Time:           in.Time,
 			inputPartition: in.inputPartition,
 			raw:            in.raw.Clone(),
-			detourHeaders:  detourHeaders{origin: slices.Clone(in.origin), causes: slices.Clone(in.causes)},
-			suspended:      true,
+			// If the record has passed a topic through which the task sends records to itself (a
+			// detour), or repartition topics, these say from which input records it results.
+			detourHeaders: detourHeaders{origin: slices.Clone(in.origin), causes: slices.Clone(in.causes)},
+			suspended:     true,
 		}
 		s.in.Headers = s.in.raw.Headers
 	}

@@ -41,10 +41,12 @@ type Task struct {
 	wait   inputWait        // how long the task has waited for an empty input
 	sinks  []*sinkWatermark // the watermarks of the outputs
 
-	// A detour is a topic through which the task sends records to itself. A task that has any numbers
-	// its steps, to keep those records ahead of their copies; see detour_order.go.
+	// A detour is a topic through which the task sends records to itself. Results of the same
+	// records (copies) may also return through repartition topics, and must not overtake them. So a
+	// task that has detours numbers its steps, which are its records and commits; see
+	// detour_order.go.
 	detours  []*detour
-	lastStep *step // the latest step that has begun; it points into metadata, and is nil without detours
+	lastStep *step // the latest step that has begun; it is committed in metadata, and is nil without detours
 
 	// The state. A commit makes the stores, the metadata and the input positions durable together.
 	stores     []*Store
@@ -222,7 +224,7 @@ func (t *Task) process(limit int, startsRound bool) (failed *Input, n int, err e
 		if p := recover(); p != nil {
 			t.failWithPanic("a function", p)
 			failed = t.In
-			if failed == nil { // the panic came from a prefetch
+			if failed == nil { // the panic came from loading the state for a batch's keys in advance
 				err = t.handleFailure(nil /* input */)
 			}
 		}
@@ -274,7 +276,7 @@ func (t *Task) advanceToRecord(in *Input) error {
 	in.observe(in.Time)
 	t.startStep()
 	for _, d := range in.fedDetours {
-		d.feederTime = in.Time
+		d.feederTime = in.Time // the time for what caches later send through this detour
 	}
 	// Watermarks start at the input topics, so only their records move a source's time.
 	if !in.source.Internal {
@@ -294,10 +296,12 @@ func (t *Task) advanceToRecord(in *Input) error {
 	return nil
 }
 
-// StreamTimeOf returns StreamTime for the processor node. It leaves out the sources that run ahead of
-// the processor's own, because how far they have got depends on timing.
+// StreamTimeOf returns StreamTime for the processor node. It leaves out the sources that run ahead
+// of the processor's own, because how far they have got depends on timing. A source runs ahead if
+// its records reach the processor only after a commit, for example through a detour.
 func (t *Task) StreamTimeOf(node string) moldau.Timestamp {
 	own := t.sub.Operators[node].Sources
+	// Start from the event time that all the task's processors have in common.
 	highest := t.findProcessorClock(StreamTimeOperator).Now()
 	isTrailing := false
 	for _, p := range t.inputs {
@@ -309,7 +313,9 @@ func (t *Task) StreamTimeOf(node string) moldau.Timestamp {
 		}
 	}
 	switch {
-	case !isTrailing || t.worker.instance.config.ArrivalOrder: // which bypasses the detours
+	case !isTrailing:
+		return t.StreamTime
+	case t.worker.instance.config.ArrivalOrder: // records then skip the detours and arrive at once
 		return t.StreamTime
 	case t.In != nil && t.In.suspended: // the partitions have moved on since this record
 		return t.In.Time
@@ -363,6 +369,7 @@ func (t *Task) RunIsolated(node string, send func()) {
 	recordFailure := t.failure
 	outer := t.update
 	t.failure = operatorFailure{}
+	// The emitting cache has left the row's key with Store.NameRow, so that an error can name it.
 	t.update = bufferedUpdate{active: true, row: t.worker.pending.TakeRowName()}
 	callback := func(moldau.Timestamp) error {
 		send()

@@ -98,7 +98,7 @@ func (t *Task) runCallback(node string, f func(at moldau.Timestamp) error, now m
 	return t.handleFailure(nil /* input */)
 }
 
-// fireWallClock fires the due wall-clock timers and alarms.
+// fireWallClock fires the due wall-clock timers, and then the alarms, which are one-shot timers.
 func (t *Task) fireWallClock() error {
 	if t.isTimeSuspended() {
 		return nil

@@ -15,7 +15,9 @@ type Topic struct {
 	*topicBuffers
 	keyless int       // number of records sent with a null key
 	writer  runWriter // adds the headers that carry the watermark; nil if there are none
-	// end adds the endHeaderKey in a repartition topic. It is nil for other topics.
+	// end adds an empty header that marks the end of the user's headers, if the reader of a
+	// repartition topic could mistake the last of them for one of the runtime. It is nil for other
+	// topics.
 	end *headerBuffer
 }
 
@@ -40,12 +42,17 @@ func (t *Task) Topic(name string, internal bool) *Topic {
 	}
 	repartition := &Topic{topicBuffers: topic.topicBuffers, end: new(headerBuffer)}
 	// A reader that merges by timestamp must know which task wrote each record, and its watermark.
-	if f := t.sub.RepartitionSinks[name]; f != nil && f.Ordered {
-		repartition.writer = Once(t, f, func() *repartitionWriter {
-			return &repartitionWriter{partition: t.ID.Partition, watermark: t.sinkWatermark(f.Sink).entry}
+	reader := t.sub.RepartitionSinks[name] // describes the source that reads the topic
+	if reader != nil && reader.Ordered {
+		// All sink nodes of the task that write this topic share one writer.
+		repartition.writer = Once(t, reader, func() *repartitionWriter {
+			watermark := t.sinkWatermark(reader.Sink).entry // points to the value that the task commits
+			return &repartitionWriter{partition: t.ID.Partition, watermark: watermark}
 		})
-		if len(f.CopyOf) > 0 { // the reader keeps these records behind those in a detour
-			repartition.writer = t.newCopyWriter(f, repartition.writer)
+		// These records may be copies of ones that a task has also sent to itself through another
+		// topic. A further header then names the original, so that the copy does not overtake it.
+		if len(reader.CopyOf) > 0 {
+			repartition.writer = t.newCopyWriter(reader, repartition.writer)
 		}
 	}
 	return repartition

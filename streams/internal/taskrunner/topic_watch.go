@@ -105,7 +105,7 @@ func (w *topicWatch) lookUp(ctx context.Context) error {
 	if len(names) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, advisoryTimeout)
+	ctx, cancel := context.WithTimeout(ctx, optionalRequestTimeout)
 	defer cancel()
 	counts, err := w.instance.cluster.Partitions(ctx, names)
 	if err != nil {
@@ -171,13 +171,14 @@ func (w *topicWatch) check(topic string) error {
 	if !t.isRequired && len(w.instance.matchPatterns([]string{topic})) > 0 {
 		// A rebalance removes the topic from the tasks' inputs.
 		w.instance.group.RequestRefresh()
-		return deletedTopicError{fmt.Errorf("%w: %s", errMatchedTopicDeleted, topic)}
+		return deletedTopicError{fmt.Errorf("%w: %s", errPatternTopicDeleted, topic)}
 	}
 	return w.deletionError(topic, t.problem)
 }
 
-// errMatchedTopicDeleted dooms a transaction with offsets of that topic. Its tasks continue without it.
-var errMatchedTopicDeleted = errors.New("a topic that matches a pattern was deleted")
+// errPatternTopicDeleted dooms a transaction with offsets of that topic. Its tasks continue without
+// it.
+var errPatternTopicDeleted = errors.New("a topic that matches a pattern was deleted")
 
 func (w *topicWatch) deletionError(topic, problem string) error {
 	i := w.instance

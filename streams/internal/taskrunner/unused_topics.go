@@ -15,7 +15,7 @@ const changelogSuffix = "-changelog"
 // logUnusedTopics warns about internal topics that the topology no longer uses. These can reveal a
 // renamed store, which starts empty. The check is advisory and is not retried.
 func (i *Instance) logUnusedTopics(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, advisoryTimeout)
+	ctx, cancel := context.WithTimeout(ctx, optionalRequestTimeout)
 	defer cancel()
 	topics, err := i.unusedTopics(ctx)
 	if err != nil {

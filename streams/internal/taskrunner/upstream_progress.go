@@ -31,26 +31,26 @@ const upstreamTimeout = time.Second
 // upstreamPoll follows the applications upstream of this one during one poll.
 type upstreamPoll struct {
 	*progressPoller
-	now     moldau.Timestamp            // the latest timestamp that is not in the future
-	sinks   map[string]upstreamProgress // by the text of the upstreamSink
-	offsets map[string]upstreamOffsets  // by application
+	futureThreshold moldau.Timestamp            // the latest timestamp that is not in the future
+	sinks           map[string]upstreamProgress // by the text of the upstreamSink
+	offsets         map[string]upstreamOffsets  // by application
 }
 
-// upstreamOffsets is the result of currentOffsets for an application, or the error of the request.
+// upstreamOffsets has the offsets of an application, or the error of the request.
 type upstreamOffsets struct {
-	current    []committedOffset
-	isComplete bool
+	current    []committedOffset // without those that earlier versions of its topology have left
+	isComplete bool              // all tasks of the current version have committed
 	err        error
 }
 
 // fetchUpstreamProgress returns the progress of the upstream sinks that the given offsets name.
 func (pp *progressPoller) fetchUpstreamProgress(ctx context.Context, own []committedOffset,
-	now moldau.Timestamp) map[string]upstreamProgress {
+	futureThreshold moldau.Timestamp) map[string]upstreamProgress {
 	poll := upstreamPoll{
-		progressPoller: pp,
-		now:            now,
-		sinks:          make(map[string]upstreamProgress),
-		offsets:        make(map[string]upstreamOffsets),
+		progressPoller:  pp,
+		futureThreshold: futureThreshold,
+		sinks:           make(map[string]upstreamProgress),
+		offsets:         make(map[string]upstreamOffsets),
 	}
 	poll.followWriters(ctx, own, true /* isDirect */)
 	return poll.sinks
@@ -113,7 +113,7 @@ func (u *upstreamPoll) offsetsOf(ctx context.Context, application string) upstre
 	all, err := u.instance.cluster.AllOffsets(limited, application)
 	offsets := upstreamOffsets{err: err}
 	if err == nil {
-		offsets.current, offsets.isComplete = currentOffsets(decodeOffsets(all))
+		offsets.current, offsets.isComplete = offsetsOfNewestTopology(decodeOffsets(all))
 	} else if isPermanentError(ctx, err) && !u.loggedUpstream {
 		u.loggedUpstream = true
 		u.instance.log("cannot read the offsets of an upstream application, so its outages cannot be told from idle "+
@@ -133,7 +133,10 @@ func isPermanentError(ctx context.Context, err error) bool {
 // inputs. An operator or a slower input then may hold records back.
 func (u *upstreamPoll) holdsRecordsBack(inputs []committedOffset, watermark moldau.Timestamp) bool {
 	return slices.ContainsFunc(inputs, func(o committedOffset) bool {
-		return watermark < plausibleTime(o.entries.get(confirmedTimeEntry), o.entries.get(latestTimeEntry), u.now)
+		confirmed := o.entries.get(confirmedTimeEntry) // reached by two consecutive records
+		latest := o.entries.get(latestTimeEntry)       // with the last record
+		// The last record counts unless its timestamp is in the future.
+		return watermark < plausibleTime(confirmed, latest, u.futureThreshold)
 	})
 }
 
@@ -161,15 +164,16 @@ func (u *upstreamPoll) hasBacklog(ctx context.Context, inputs []committedOffset)
 	return slices.ContainsFunc(bounds, isBehind), err
 }
 
-// fedSinksEntry names the entry of the offset metadata that says which sinks have a watermark that
-// depends on the partition. That excludes a table that is only looked up. Each such sink sets its sinkBit.
-const fedSinksEntry = partitionEntryPrefix + "f"
+// dependentSinksEntry names the entry of the offset metadata that says which sinks have a watermark
+// that depends on the partition. That excludes a table that is only looked up. Each such sink sets
+// its sinkBit.
+const dependentSinksEntry = partitionEntryPrefix + "f"
 
 // sinkBit returns one of the 63 bits of a positive entry. If sinks share a bit, a reader waits for both.
 func sinkBit(sinkID string) moldau.Timestamp { return 1 << (crc32.ChecksumIEEE([]byte(sinkID)) % 63) }
 
-// sinksFedBy returns the value of fedSinksEntry for the partitions of a source.
-func (p *Plan) sinksFedBy(source *Flow) (bits moldau.Timestamp) {
+// dependentSinksOf returns the value of dependentSinksEntry for the partitions of a source.
+func (p *Plan) dependentSinksOf(source *Flow) (bits moldau.Timestamp) {
 	for _, sink := range p.Outputs {
 		upstream := slices.Clone(sink.Watermark.Sources)
 		for n := 0; n < len(upstream); n++ {
@@ -200,7 +204,7 @@ func (s upstreamSink) inputsIn(offsets []committedOffset) (inputs []committedOff
 	for _, o := range offsets {
 		_, writesSink := o.entries[sinkEntry(s.id)]
 		exists = exists || writesSink
-		if o.entries[fedSinksEntry]&sinkBit(s.id) != 0 {
+		if o.entries[dependentSinksEntry]&sinkBit(s.id) != 0 {
 			inputs = append(inputs, o)
 		}
 	}

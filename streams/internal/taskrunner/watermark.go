@@ -20,7 +20,9 @@ type watermark struct {
 	inputs    []*inputPartition
 	operators []*Clock          // of the upstream operators that hold records back
 	timers    []*ProcessorClock // of the upstream processors whose alarms may emit records too
-	limit     moldau.Timestamp  // maxTimestamp unless it waits for the readers of a store
+	// limit is an upper bound that keeps a store from deleting expired entries which further
+	// lookups may still need. It is maxTimestamp if there are none.
+	limit moldau.Timestamp
 }
 
 // newWatermark finds the given inputs in the task.
@@ -32,7 +34,8 @@ func (t *Task) newWatermark(of WatermarkInputs) watermark {
 		}
 	}
 	for _, c := range t.clocks {
-		if c.onAdvance != nil && slices.Contains(of.Operators, c.node) {
+		emitsAsTimePasses := c.onAdvance != nil // otherwise no record waits for this clock
+		if emitsAsTimePasses && slices.Contains(of.Operators, c.node) {
 			w.operators = append(w.operators, c)
 		}
 	}
@@ -103,8 +106,8 @@ func (t *Task) connectWatermarks() {
 	slices.SortStableFunc(t.clocks, func(a, b *Clock) int { return a.Index - b.Index })
 	for _, c := range t.clocks {
 		c.watermark = t.newWatermark(c.Watermark)
-		if c.RemoteLookups != nil {
-			c.watermark.limit = moldau.NoTimestamp
+		if c.RemoteLookups != nil { // joins in other tasks look up the expiring rows of this table
+			c.watermark.limit = moldau.NoTimestamp // no row expires until the time of those lookups is known
 		}
 		t.connectReaders(c)
 	}
@@ -116,18 +119,21 @@ func (t *Task) connectWatermarks() {
 	}
 }
 
-// watermarkOfLookups returns the time that the lookups of op's rows have reached in other tasks.
+// watermarkOfLookups returns the time that the lookups of op's rows have reached in other tasks. op
+// is a table whose rows expire. Those tasks receive its rows through a repartition topic, as for a
+// foreign-key join, and then a tombstone for each row that has expired.
 //
-// A run to the end of the existing input may finish before op sees their last committed watermark, so it
-// takes that of the input topics. The tasks merge the lookups in transit with the tombstones by timestamp.
-// That does not cover lookups that an operator holds back.
+// A run to the end of the existing input may finish before op sees their last committed watermark,
+// so it takes that of the input topics. Lookups may then still be in repartition topics. That is
+// safe, because the other tasks merge them with the tombstones by timestamp. It is not safe if an
+// operator delays the lookups.
 func (s *progressSnapshot) watermarkOfLookups(op *OperatorTime) moldau.Timestamp {
 	if s.run == 0 || op.HasDelayedLookups {
 		return s.sinks[op.RemoteLookups].lowest
 	}
 	lowest := maxTimestamp
 	for _, source := range op.RemoteLookups.Watermark.Sources {
-		lowest = min(lowest, s.origins[source].watermark)
+		lowest = min(lowest, s.sourceWatermarks[source].watermark)
 	}
 	return lowest
 }
@@ -137,9 +143,9 @@ func (s *progressSnapshot) watermarkOfLookups(op *OperatorTime) moldau.Timestamp
 func (t *Task) updateWatermarks() {
 	for _, c := range t.clocks {
 		c.watermark.update()
-		if c.readers != nil {
+		if c.readers != nil { // its store deletes only what the joins and processors that read it have passed
 			c.readers.watermark.update()
-			c.advanceRetained()
+			c.advanceDeletionTime()
 		}
 	}
 	for _, s := range t.sinks {
@@ -207,8 +213,10 @@ func (t *Task) advanceTime() error {
 		return nil
 	}
 	for _, p := range t.inputs {
-		if p.deployment != latest.deployment {
-			p.deployment = latest.deployment
+		// A downstream application trusts only the offsets that name the current topology, so even
+		// an idle task must commit a new version.
+		if p.topologyVersion != latest.topologyVersion {
+			p.topologyVersion = latest.topologyVersion
 			t.commitNeeded = true
 		}
 		if p.source.Internal {

@@ -24,14 +24,15 @@ type clockJump struct{ from, to moldau.Timestamp }
 func (j clockJump) covers(at moldau.Timestamp) bool { return j.from <= at && at < j.to }
 
 // moveTo sets the clock to now, if that is later. A large step replaces the remembered one if it
-// ends at least that one's length after it.
+// ends at least that one's length after it. The smaller steps that follow a jump thus do not hide
+// it at once, while records from the skipped time may still arrive.
 func (c *Clock) moveTo(now moldau.Timestamp) {
 	before := *c.now
 	if now <= before {
 		return
 	}
 	*c.now = now
-	c.advanceRetained()
+	c.advanceDeletionTime() // the operator's store may now delete more expired entries
 	isLarge := now-before >= minReportedJump && before != moldau.NoTimestamp
 	isFarPastLastJump := now-c.jump.to >= c.jump.to-c.jump.from
 	if isLarge && isFarPastLastJump {

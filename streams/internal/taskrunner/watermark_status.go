@@ -91,19 +91,21 @@ const (
 )
 
 func watermarkEntries(operator string) (timeName, heldByName string) {
-	return watermarkEntryPrefix + operator, shortEntry(heldByEntryPrefix, operator)
+	return watermarkEntryPrefix + operator, hashedEntry(heldByEntryPrefix, operator)
 }
 
-// fitWatermarkEntries makes room for the entries that setWatermarkEntries adds later.
+// fitWatermarkEntries reserves room for the entries that setWatermarkEntries adds later, if there
+// is any. The budget remembers the result.
 func (t *Task) fitWatermarkEntries() {
 	for _, c := range t.clocks {
-		t.budget.addExtra(watermarkEntries(c.reportedName()))
+		t.budget.reserveOptional(watermarkEntries(c.reportedName()))
 	}
 }
 
 func (t *Task) setWatermarkEntries(w OperatorWatermark) {
 	timeName, heldByName := watermarkEntries(w.Operator)
-	if !t.budget.addExtra(timeName, heldByName) {
+	hasRoom := t.budget.reserveOptional(timeName, heldByName) // repeats the earlier result
+	if !hasRoom {
 		return
 	}
 	*t.metadataEntry(timeName) = w.Time // the clock has requested a commit if this is new
@@ -138,7 +140,8 @@ func (w *watermark) heldBy(s *progressSnapshot) moldau.TopicPartition {
 	if lowest.source.Internal && s.partitions[id].LastStable-lowest.position >= minBacklog {
 		return id
 	}
-	return s.origins[lowest.source.Flow].heldBy
+	// For a repartition topic, this is the slowest of the input topics upstream of it.
+	return s.sourceWatermarks[lowest.source.Flow].heldBy
 }
 
 // collectWatermarks adds the metrics of the operators' watermarks.

@@ -37,7 +37,7 @@ type Worker struct {
 	producer      *producer.Producer
 	producerReady bool              // the producer has an ID
 	pending       store.Pending     // what the stores have written since the last commit
-	caches        []registeredCache // of all tasks, in engine key order; nil if it must be rebuilt
+	caches        []registeredCache // of all tasks, sorted so that writes are in key order; nil if outdated
 
 	// The output topics.
 	topics           map[string]*Topic
@@ -85,7 +85,8 @@ func newWorker(ctx context.Context, i *Instance, transactionalID string) *Worker
 		Compression:     i.config.Compression,
 		Written:         i.stats.writtenTo,
 		CheckTopic:      i.topicWatch.check,
-		// Only the first of consecutive records of a task names it in a header. If a batch must be
+		// Readers need to know which task has written a record, and its watermark. Only the first
+		// of a task's consecutive records (a run) has a header that says so. If a batch must be
 		// split, this copies the header to the others.
 		SpreadRunHeaders: spreadWriterHeader,
 	})
@@ -155,8 +156,8 @@ func isResolvedByReprocessing(err error) bool {
 }
 
 // runOnce is one iteration of the worker loop: it applies the assignment, lets each task process a
-// limited number of records (a round) and commits if a commit is due. busy reports whether any
-// record was processed.
+// limited number of records (a round) and commits if a commit is due. busy reports whether a task
+// has processed a record or done other work, so that there may be more.
 func (w *Worker) runOnce(now time.Time) (busy bool, err error) {
 	w.now = moldau.Timestamp(now.UnixMilli())
 	w.timeAdvanced = false
@@ -361,7 +362,9 @@ func (w *Worker) recoverFrom(err error) error {
 		w.scheduleRetry(&retryError{storeErr.task, f})
 	case storeErr != nil:
 		err = w.narrowSearch(storeErr) // bisect for the record that made the commit fail
-	case isTemporary(err): // a serde has failed while a task was being opened
+	case isTemporary(err):
+		// Records and commits report a temporary failure of a serde with the errors above. So this
+		// one has happened while a task was being opened.
 		err = w.awaitSerde(err)
 	case isAbortable(err):
 		w.instance.log("rolling back to the last commit", w.pacer.explainRollback(err))
@@ -391,7 +394,9 @@ func isAbortable(err error) bool {
 	case errcode.UnknownMemberID, errcode.FencedInstanceID, errcode.IllegalGeneration, errcode.RebalanceInProgress:
 		return true // the group has rejected the offsets
 	}
-	return errors.Is(err, errSlowCommit) || errors.Is(err, errMatchedTopicDeleted)
+	// A slow commit is repeated with fewer records. The tasks continue without a deleted topic that
+	// a source pattern has matched.
+	return errors.Is(err, errSlowCommit) || errors.Is(err, errPatternTopicDeleted)
 }
 
 // isAssigned reports whether t is in the worker's latest assignment.

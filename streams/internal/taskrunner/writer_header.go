@@ -108,7 +108,9 @@ func endsWithReservedKey(headers []moldau.Header) bool {
 func parseWriterHeader(headers []moldau.Header) (writerTag, bool) {
 	value, _ := lastHeader(headers, writerHeaderKey)
 	partition, n := binary.Uvarint(value)
-	if n <= 0 || partition >= maxLanes-1 { // more than a topic can have
+	// The reader keeps a sequence of records (a lane) per writer, and one for records without this
+	// header. No topic has enough partitions to exceed maxLanes, so such a header is not ours.
+	if n <= 0 || partition >= maxLanes-1 {
 		return writerTag{}, false
 	}
 	watermark, n := binary.Varint(value[n:])
@@ -123,7 +125,7 @@ func (in *Input) stripWriterHeader() {
 		return
 	}
 	in.raw.Headers = in.raw.Headers[:len(in.raw.Headers)-1]
-	if in.split != nil {
+	if in.split != nil { // the partition is split by writer, and in is one of the parts
 		in.setWriterWatermark(tag.watermark)
 	}
 }

@@ -155,8 +155,8 @@ func (p *partition) isAborted(b record.Batch) bool {
 	})
 }
 
-// compact keeps the last record of each key, unless it is a tombstone. The final batch is left
-// unchanged, as a broker never compacts the end of its log.
+// compact keeps the last record of each key, unless it is a tombstone. No transaction may be open.
+// The final batch is left unchanged, as a broker never compacts the end of its log.
 func (p *partition) compact() error {
 	if len(p.batches) == 0 {
 		return nil

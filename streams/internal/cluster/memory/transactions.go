@@ -2,7 +2,6 @@ package memory
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"time"
 
@@ -165,12 +164,10 @@ func (c *Cluster) CommitOffsets(
 		if err != nil {
 			return err
 		}
-		all := maps.Clone(p.offsets)
-		if all == nil {
-			all = make(map[string][]cluster.Offset)
+		if p.offsets == nil {
+			p.offsets = make(map[string][]cluster.Offset)
 		}
-		all[by.Group] = append(all[by.Group], offsets...)
-		p.offsets = all
+		p.offsets[by.Group] = append(p.offsets[by.Group], offsets...)
 		return nil
 	})
 }
