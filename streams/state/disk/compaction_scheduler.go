@@ -22,8 +22,8 @@ type compactionScheduler struct {
 		burstTimer *time.Timer // ends the burst; nil before the first ingestion
 		running    bool        // a compaction is running or being granted
 		denied     bool        // TrySchedule failed since the last call to Schedule began
-		granting   bool        // a call to Schedule is in progress
-		idle       sync.Cond   // signaled when granting becomes false
+		granting   int         // calls to Schedule in progress; Done can start a second one
+		idle       sync.Cond   // signaled when granting decreases
 	}
 }
 
@@ -53,13 +53,16 @@ func (c *compactionScheduler) grant() {
 			return
 		}
 		c.mu.running = true
-		c.mu.granting = true
+		c.mu.granting++
 		c.mu.denied = false
 		c.mu.Unlock()
 		started := c.db.Schedule(c)
 		c.mu.Lock()
-		c.mu.running = started
-		c.mu.granting = false
+		// If a compaction has started, only its Done clears running. That may have happened already.
+		if !started {
+			c.mu.running = false
+		}
+		c.mu.granting--
 		again := c.mu.denied && !started
 		c.mu.idle.Broadcast()
 		c.mu.Unlock()
@@ -113,7 +116,7 @@ func (c *compactionScheduler) Unregister() {
 	if c.mu.burstTimer != nil {
 		c.mu.burstTimer.Stop()
 	}
-	for c.mu.granting {
+	for c.mu.granting > 0 {
 		c.mu.idle.Wait()
 	}
 }

@@ -65,3 +65,30 @@ func TestCompactionsArePostponed(t *testing.T) {
 		fill()
 	}
 }
+
+// fastCompactionDB has one waiting compaction, which ends before Schedule returns.
+type fastCompactionDB struct {
+	pebble.DBForCompaction
+	hasCompacted bool
+}
+
+func (db *fastCompactionDB) Schedule(grant pebble.CompactionGrantHandle) bool {
+	if db.hasCompacted {
+		return false
+	}
+	db.hasCompacted = true
+	grant.Done()
+	return true
+}
+
+// TestCompactionEndsDuringSchedule checks that such a compaction does not block the later ones.
+func TestCompactionEndsDuringSchedule(t *testing.T) {
+	t.Parallel()
+	c := newCompactionScheduler()
+	c.Register(1, &fastCompactionDB{})
+	c.enable()
+	if granted, _ := c.TrySchedule(); !granted {
+		t.Error("a compaction was denied although none is running")
+	}
+	c.Unregister()
+}
