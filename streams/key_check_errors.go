@@ -89,10 +89,10 @@ func (k misplacedKey) findCause(t *taskrunner.Task) string {
 // fetchKeys returns the bytes that the producers may have hashed for some keys of the partition.
 func (c *checkedTopic) fetchKeys(t *taskrunner.Task, from moldau.Offset) [][]byte {
 	keys := t.FetchKeys(c.Topic, from)
-	// A windowed key is hashed without its window, which takes at most sessionLayout.size bytes.
-	windowed, ok := c.source.source.keys.unwrap().(keyPartitioner)
+	// A windowed key is hashed without its window.
+	windowed, isWindowed := c.source.source.keys.unwrap().(keyPartitioner)
 	for i, key := range keys {
-		if ok && len(key) >= sessionLayout.size {
+		if isWindowed && len(key) >= windowed.windowBytes() {
 			keys[i] = windowed.partitionKey(key)
 		}
 	}

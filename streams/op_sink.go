@@ -119,7 +119,8 @@ func newSinkWriter[K, V any](
 // keyPartitioner is implemented by key serdes whose records are partitioned by only a part of the
 // serialized key: windowed keys are hashed without their window.
 type keyPartitioner interface {
-	partitionKey(key []byte) []byte
+	partitionKey(key []byte) []byte // key must have at least windowBytes
+	windowBytes() int
 }
 
 // writeOrFail writes r for the sink n. A failed write has no effect, so it may be retried in place.

@@ -43,7 +43,9 @@ func (s timeWindowedSerde[K]) Decode(b []byte) (w Windowed[K], err error) {
 }
 
 // partitionKey returns the inner key, so that all windows of a key go to its partition (ST-90d).
-func (s timeWindowedSerde[K]) partitionKey(b []byte) []byte { return b[:len(b)-timestampBytes] }
+func (s timeWindowedSerde[K]) partitionKey(b []byte) []byte { return b[:len(b)-s.windowBytes()] }
+
+func (timeWindowedSerde[K]) windowBytes() int { return timestampBytes }
 
 // SessionWindowedSerde returns a serde for session keys in Kafka Streams' format: the key, then the
 // end and the start as eight big-endian bytes each (ST-90a).
@@ -72,7 +74,9 @@ func (s sessionWindowedSerde[K]) Decode(b []byte) (w Windowed[K], err error) {
 	return newWindowed(key, start, end), err
 }
 
-func (s sessionWindowedSerde[K]) partitionKey(b []byte) []byte { return b[:len(b)-2*timestampBytes] }
+func (s sessionWindowedSerde[K]) partitionKey(b []byte) []byte { return b[:len(b)-s.windowBytes()] }
+
+func (sessionWindowedSerde[K]) windowBytes() int { return 2 * timestampBytes }
 
 func (timeWindowedSerde[K]) isSession() bool    { return false }
 func (sessionWindowedSerde[K]) isSession() bool { return true }
