@@ -112,8 +112,8 @@ type Config struct {
 	//     ErrFutureTimestamp; see OnFailure.
 	//   - A record that is ahead of the earlier ones in its partition by more than this is
 	//     processed, but does not move the watermark at first. That takes ten such records in a row
-	//     whose timestamps span this duration, or a pause of the input as long as the jump exceeds
-	//     the limit.
+	//     whose timestamps span this duration. A jump of this duration plus d also counts once
+	//     the input has paused for d.
 	//
 	// Choose more than the usual gap between records. The default, 0, sets no limit; a single
 	// outlier then moves the watermark only if it is the last record of idle input.
@@ -268,7 +268,8 @@ func (a *App) run(ctx context.Context, mode runMode) error {
 	}
 	defer brokers.Close()
 	fillRandom := func(b []byte) { _, _ = rand.Read(b) } // rand.Read never fails
-	// The state engine keeps the instance's ID and the number of workers of its previous run.
+	// The state engine keeps the instance's ID and the number of workers of its previous run. If
+	// there are fewer now, the instance aborts the transactions that the others have left open.
 	instanceID, previousWorkers, err := taskrunner.LoadIdentity(c.State, c.Workers, fillRandom)
 	if err != nil {
 		return err

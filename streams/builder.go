@@ -53,15 +53,16 @@ func (b *Builder) Build() (*Topology, error) {
 	if !slices.ContainsFunc(b.nodes, func(n *node) bool { return n.kind == sourceNode && !n.global }) {
 		return nil, errors.New("topology has no source: add one with Source")
 	}
-	// A join's records may derive from its own table, through a repartition topic. Such a join gets
-	// a view that hides the table's latest updates, so that the table need not wait for those
-	// records.
+	// A task processes its inputs in timestamp order, so a table's update waits for the earlier
+	// records that a join or a processor looks up in it. That is slow if they have yet to return
+	// through a repartition topic. Such a join instead reads a view that hides the later updates.
 	b.addDelayedViews()
 	// Reject the operators whose results would depend on when rows with a time to live are deleted.
 	b.planExpiry()
-	// Reject the lookups whose table cannot wait for their records.
+	// Reject the reads of suppressed or expiring tables whose results would depend on timing.
 	b.checkLookups()
-	// An operator whose inputs would still wait for each other gets some of them through a topic.
+	// A stream may likewise wait for its own repartitioned results. If it passes a topic too, a
+	// detour, its source need not wait.
 	b.addDetours()
 	if len(b.errs) > 0 {
 		return nil, errors.Join(b.errs...)

@@ -99,7 +99,7 @@ func (n *node) describe(out *strings.Builder, predecessors, successors []*node) 
 	switch n.kind {
 	case sourceNode:
 		topics := "[" + n.topic + "]"
-		if n.source != nil && n.source.pattern != nil {
+		if n.sourceSettings != nil && n.sourceSettings.pattern != nil {
 			topics = n.topic // the text of the pattern
 		}
 		fmt.Fprintf(out, "    Source: %s (topics: %s)\n", n.name, topics)

@@ -2,19 +2,15 @@ package streams
 
 import "slices"
 
-// A source takes turns if it reads a repartition topic whose writers wait for that source. Each turn then
-// takes a commit. A detour can end this. It sends the input of an operator through a topic to the same
-// task, so that the source of that input no longer waits for the operator. This file chooses the detours
-// among those that the operators have offered.
+// A task processes its sources in timestamp order. If source A writes a repartition topic that
+// source B of the same task reads, each record of A waits until B has delivered the results of the
+// earlier ones, which takes a commit. A and B then take turns. A detour can end this: it sends an
+// operator's input from A through a topic to the same task, so that only the source of that topic
+// waits for B. This file chooses the detours among those that the operators have offered.
 //
 // In the graph, a detour is represented by the source of its topic, which has detourFrom set. The
-// feeders of a source are the sources whose records are written to its topic. The copies of a
-// detour's records are the results of the same input that reach the task through other topics.
-// g.meets has the sources of the task with which a source must stay in order.
-//
-// A node is custom if it runs a user's Processor, and has a maxDelay if its output may lag behind
-// its input. joinedWith has the tables that it reads. taskSources, taskAncestors and
-// taskDescendants follow the graph without crossing a topic.
+// copies of a detour's records are the results of the same input that reach the task through other
+// topics, such as that of B.
 
 // addDetours adds detours to each sub-topology that then no longer takes turns.
 func (b *Builder) addDetours() {
@@ -48,7 +44,7 @@ func (b *Builder) findUsefulDetours() []*detour {
 		}
 	}
 	useful = slices.DeleteFunc(useful, func(d *detour) bool {
-		return g.separatesUpdatesFromLookup(d) || !d.keepsRecords()
+		return g.separatesUpdatesFromLookup(d) || !d.serdesPreserveRecords()
 	})
 	for hasOmitted := len(useful) > 0; hasOmitted; {
 		hasOmitted = false
@@ -68,9 +64,9 @@ func (b *Builder) findUsefulDetours() []*detour {
 // separatesUpdatesFromLookup reports whether d lies between a table that changes by its clock and a lookup
 // in that table. Such a lookup must get each update at once, because the clock cannot wait for it.
 func (g *flowGraph) separatesUpdatesFromLookup(d *detour) bool {
-	return slices.ContainsFunc(taskAncestors(d.from), func(n *node) bool {
-		changesByClock := n.expiresRows || n.suppressesWindows()
-		return changesByClock && sharesNode(g.lookupsIn(n), taskDescendants(d.to))
+	return slices.ContainsFunc(ancestorsInTask(d.from), func(n *node) bool {
+		changesByClock := n.deletesExpiredRows || n.suppressesWindows()
+		return changesByClock && sharesNode(g.lookupsInStoreOf(n), descendantsInTask(d.to))
 	})
 }
 
@@ -108,9 +104,9 @@ func (g *flowGraph) mergesWithOwnOrigin(source *node) bool {
 		if n.detourFrom == nil {
 			return nil
 		}
-		return g.feeders(n)
+		return g.sourcesFeeding(n)
 	}
-	return sharesNode(reachable(beforeDetour, source), reachable(beforeDetour, g.meets[source]...))
+	return sharesNode(reachable(beforeDetour, source), reachable(beforeDetour, g.inOrderWith[source]...))
 }
 
 // cannotKeepOrder reports whether source is a detour that would change when records are processed.
@@ -119,24 +115,25 @@ func (g *flowGraph) cannotKeepOrder(source *node) bool {
 		return false
 	}
 	// A record that a timer or a clock emits is read and counted differently from an input record.
-	mayEmitByClock := func(n *node) bool { return n.custom || n.maxDelay > 0 || n.expiresRows }
-	// The processors of a task share a clock, which does not run ahead with the detour's feeders.
-	isProcessor := func(n *node) bool { return n.custom }
-	return slices.ContainsFunc(taskAncestors(source.detourFrom), mayEmitByClock) ||
+	mayEmitByClock := func(n *node) bool { return n.isUserProcessor || n.maxOutputDelay > 0 || n.deletesExpiredRows }
+	// The processors of a task share the event time that fires their timers. It waits for all their
+	// sources, whereas the sources that feed the detour do not wait.
+	isProcessor := func(n *node) bool { return n.isUserProcessor }
+	return slices.ContainsFunc(ancestorsInTask(source.detourFrom), mayEmitByClock) ||
 		slices.ContainsFunc(g.pathsOfCopies(source), isProcessor) ||
 		g.delaysTimers(source) ||
 		g.storesCopiesOnTheirWay(source)
 }
 
-// delaysTimers reports whether a source of one processor runs ahead of a source of another, and the
-// second source is the detour or has its copies. The clock that the processors share waits for both
-// sources, so the first processor's timers would fire late.
+// delaysTimers reports whether a source of one processor does not wait for a source of another, and
+// the second source is the detour or has its copies. The event time that the processors share waits
+// for both sources, so the first processor's timers would fire late.
 func (g *flowGraph) delaysTimers(detour *node) bool {
-	processors := filterNodes(g.nodes, func(n *node) bool { return n.custom && g.subOf[n] == g.subOf[detour] })
-	sources := taskSources(processors...)
+	processors := filterNodes(g.nodes, func(n *node) bool { return n.isUserProcessor && g.subOf[n] == g.subOf[detour] })
+	sources := upstreamSourcesInTask(processors...)
 	results := g.resultsOfFeeders(detour)
 	return slices.ContainsFunc(sources, func(source *node) bool {
-		runsAhead := func(other *node) bool { return slices.Contains(g.flows[other].RunsAheadOf, g.flows[source]) }
+		runsAhead := func(other *node) bool { return g.runsAheadOf(other, source) }
 		return slices.Contains(results, source) && slices.ContainsFunc(sources, runsAhead)
 	})
 }
@@ -147,16 +144,16 @@ func (g *flowGraph) storesCopiesOnTheirWay(detour *node) bool {
 	results := g.resultsOfFeeders(detour)
 	paths := g.pathsOfCopies(detour)
 	return slices.ContainsFunc(paths, func(n *node) bool {
-		isBehindTopic := sharesNode(taskSources(n), paths)
-		if g.isTableJoin(n) && n.maxDelay == 0 { // it stores nothing, but may read copies
+		isBehindTopic := sharesNode(upstreamSourcesInTask(n), paths)
+		if g.isStreamTableJoin(n) && n.maxOutputDelay == 0 { // it stores nothing, but may read copies
 			return isBehindTopic && sharesNode(n.joinedWith, results)
 		}
-		return isBehindTopic && (n.table || len(n.stores) > 0)
+		return isBehindTopic && (n.isTable || len(n.stores) > 0)
 	})
 }
 
-// describeCopies tells the runtime which topics have the copies of each detour's records.
-func (g *flowGraph) describeCopies() {
+// describeCopiesOfDetours tells the runtime which topics have the copies of each detour's records.
+func (g *flowGraph) describeCopiesOfDetours() {
 	for _, detour := range filterNodes(g.sources, func(n *node) bool { return n.detourFrom != nil }) {
 		flow := g.flows[detour]
 		for _, source := range g.copySources(detour) {
@@ -180,7 +177,7 @@ func (g *flowGraph) pathsOfCopies(detour *node) []*node {
 // resultsOfFeeders returns the nodes that the records of the sources before a detour reach, on any path.
 func (g *flowGraph) resultsOfFeeders(detour *node) []*node {
 	var children []*node
-	for _, feeder := range g.feeders(detour) {
+	for _, feeder := range g.sourcesFeeding(detour) {
 		children = append(children, feeder.children...)
 	}
 	return reachable(g.successors, children...)
@@ -190,5 +187,5 @@ func (g *flowGraph) resultsOfFeeders(detour *node) []*node {
 // stay in order with that detour.
 func (g *flowGraph) copySources(detour *node) []*node {
 	results := g.resultsOfFeeders(detour)
-	return filterNodes(g.meets[detour], func(source *node) bool { return slices.Contains(results, source) })
+	return filterNodes(g.inOrderWith[detour], func(source *node) bool { return slices.Contains(results, source) })
 }

@@ -152,10 +152,10 @@ func findKeySource(n *node, keyType reflect.Type) *node {
 	for i := 0; i < len(upstream); i++ {
 		// isPlacedByKey is true for a source whose partitions are chosen by key. That excludes
 		// internal topics whose records are sent back to the task that caused them.
-		if n := upstream[i]; n.isPlacedByKey() && n.source.keys.valueType() == keyType {
+		if n := upstream[i]; n.isPlacedByKey() && n.sourceSettings.keys.valueType() == keyType {
 			return n
 		}
-		for _, from := range slices.Concat(upstream[i].declaredParents(), upstream[i].joinedWith) {
+		for _, from := range slices.Concat(upstream[i].parentsWithoutDetours(), upstream[i].joinedWith) {
 			if !slices.Contains(upstream, from) {
 				upstream = append(upstream, from)
 			}
@@ -197,7 +197,7 @@ func (q *storeQuery) partitionOf(i *taskrunner.Instance, key any) (int32, error)
 		}
 		return 0, err
 	}
-	topic := taskrunner.TopicName(q.app.config.ApplicationID, q.source.topic, q.source.internal)
+	topic := taskrunner.TopicName(q.app.config.ApplicationID, q.source.topic, q.source.hasInternalTopic)
 	n, err := i.PartitionCount(q.spec.name, topic)
 	if err != nil {
 		return 0, err

@@ -14,13 +14,14 @@ import (
 // key, the sender escapes it with a suffix, and the receiver restores it.
 const headerEscape = "'"
 
-// internalHeaders has the values of those headers.
+// internalHeaders has the values of those headers. Each is None if its header is absent.
 type internalHeaders struct {
-	rowKey     Opt[[]byte]           // of rowKeyHeader
-	expiry     Opt[moldau.Timestamp] // of expiryHeader
-	rowTime    Opt[moldau.Timestamp] // of rowTimeHeader
-	foreignKey Opt[[]byte]           // of foreignKeyHeader or foreignKeyHeaderEmptyValue
-	isEmptyRow bool                  // it is the latter
+	rowKey           Opt[[]byte]           // the key of a regrouped row in its original table
+	deletedRowExpiry Opt[moldau.Timestamp] // for a tombstone, when the row's time to live ended
+	// These are in the response of a foreign-key join, which carries a row of the right table.
+	rowTime    Opt[moldau.Timestamp] // that row's timestamp; the record's own may be later
+	foreignKey Opt[[]byte]           // that row's encoded key
+	isEmptyRow bool                  // the row exists, but its value has no bytes, like an absent one
 }
 
 // take reports whether h is an internal header, and then keeps its value.
@@ -29,7 +30,7 @@ func (i *internalHeaders) take(h Header) bool {
 	case string(rowKeyHeader):
 		i.rowKey = Some(h.Value)
 	case string(expiryHeader):
-		i.expiry = decodeTimeHeader(h.Value)
+		i.deletedRowExpiry = decodeTimeHeader(h.Value)
 	case string(rowTimeHeader):
 		i.rowTime = decodeTimeHeader(h.Value)
 	case string(foreignKeyHeader), string(foreignKeyHeaderEmptyValue):
@@ -72,8 +73,9 @@ func userHeaders(headers []Header) []Header {
 	return user
 }
 
-// escapeHeaders prepares the application's headers for the addition of internal ones. It does not modify them.
-func escapeHeaders(headers []Header) []Header {
+// escapeReservedHeaders returns the application's headers with an escape after each key that the
+// receiver would take for that of an internal header. It does not modify its argument.
+func escapeReservedHeaders(headers []Header) []Header {
 	if !slices.ContainsFunc(headers, hasReservedKey) {
 		return headers
 	}
@@ -86,8 +88,9 @@ func escapeHeaders(headers []Header) []Header {
 	return escaped
 }
 
-// withEscapedHeaders returns a handler that passes each record to next after escapeHeaders.
-func withEscapedHeaders[K, V any](next func(*Record[K, V])) func(*Record[K, V]) {
+// withReservedHeadersEscaped returns a handler that passes each record to next after
+// escapeReservedHeaders.
+func withReservedHeadersEscaped[K, V any](next func(*Record[K, V])) func(*Record[K, V]) {
 	out := new(Record[K, V])
 	return func(r *Record[K, V]) {
 		if len(r.Headers) == 0 {
@@ -95,7 +98,7 @@ func withEscapedHeaders[K, V any](next func(*Record[K, V])) func(*Record[K, V]) 
 			return
 		}
 		*out = *r
-		out.Headers = escapeHeaders(r.Headers)
+		out.Headers = escapeReservedHeaders(r.Headers)
 		next(out)
 	}
 }

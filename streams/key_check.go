@@ -13,8 +13,6 @@ import (
 // A join or a query that looks for a key in the wrong partition finds nothing, and nothing fails. So
 // a task checks that the keys on which such results depend are where the declared partitioner places
 // them. Build gives a keyCheck to each node that emits such keys. See docs/adr/0054.
-//
-// The field source of a source node has its settings, such as its serdes.
 
 const (
 	// checkedStoredKeys is the number of a store's keys that a task checks when it opens. An earlier
@@ -57,7 +55,7 @@ func checkKeys[K, V any](t *taskrunner.Task, n *node, next func(*Record[K, V])) 
 // locatorOf returns nil if the keys of topic are not checked. That includes a source whose keys
 // have another type than K, because its partitioner could not take them.
 func locatorOf[K any](t *taskrunner.Task, topic *checkedTopic) *keyLocator[K] {
-	if topic.source == nil || topic.source.source.keys.valueType() != reflect.TypeFor[K]() {
+	if topic.source == nil || topic.source.sourceSettings.keys.valueType() != reflect.TypeFor[K]() {
 		return nil
 	}
 	if topic.locator == nil {
@@ -119,7 +117,7 @@ type checkedTopic struct {
 
 // shouldCheckNext reports whether the next key is to be checked, and counts it.
 func (c *checkedTopic) shouldCheckNext() bool {
-	if !c.source.internal {
+	if !c.source.hasInternalTopic {
 		return true
 	}
 	c.checked++
@@ -129,7 +127,7 @@ func (c *checkedTopic) shouldCheckNext() bool {
 // openKeyChecker returns the checker for the output of n, or nil if nothing depends on it.
 func openKeyChecker(t *taskrunner.Task, n *node) *keyChecker {
 	g := n.keyCheck.group
-	mayReadSeveralTopics := len(g.sources) > 1 || g.sources[0].source.pattern != nil
+	mayReadSeveralTopics := len(g.sources) > 1 || g.sources[0].sourceSettings.pattern != nil
 	meetsOtherTopics := n.keyCheck.joinedOrMerged && mayReadSeveralTopics
 	if !meetsOtherTopics && len(n.keyCheck.queried) == 0 {
 		return nil
@@ -163,7 +161,7 @@ func (c *keyChecker) addTopic(name string, source *node) *checkedTopic {
 	}
 	c.topics[name] = topic
 	canBeMisplaced := topic.Partitions > 1
-	if source != nil && canBeMisplaced && !source.source.skipKeyCheck {
+	if source != nil && canBeMisplaced && !source.sourceSettings.skipKeyCheck {
 		topic.source = source
 	}
 	return topic
@@ -172,8 +170,8 @@ func (c *keyChecker) addTopic(name string, source *node) *checkedTopic {
 // sourceOf returns the source that reads a topic, given its full name, or nil.
 func (g *keyGroup) sourceOf(t *taskrunner.Task, topic string) (found *node) {
 	for _, n := range g.sources {
-		switch pattern := n.source.pattern; {
-		case pattern == nil && t.TopicName(n.topic, n.internal) == topic:
+		switch pattern := n.sourceSettings.pattern; {
+		case pattern == nil && t.TopicName(n.topic, n.hasInternalTopic) == topic:
 			return n
 		case pattern != nil && found == nil && pattern.MatchString(topic):
 			found = n
@@ -185,16 +183,17 @@ func (g *keyGroup) sourceOf(t *taskrunner.Task, topic string) (found *node) {
 // storedTopic returns the topic to which the keys of c.store are attributed, or nil. If they came
 // from several, that is the store's changelog.
 func (c *keyChecker) storedTopic(changelog string) *checkedTopic {
-	if slices.ContainsFunc(c.storeSources, func(n *node) bool { return n.source.skipKeyCheck }) {
+	if slices.ContainsFunc(c.storeSources, func(n *node) bool { return n.sourceSettings.skipKeyCheck }) {
 		return nil
 	}
+	// Build has chosen the store because one of these sources has its key type.
 	at := slices.IndexFunc(c.storeSources, func(n *node) bool {
-		return n.source.keys.valueType() == c.storeKeys.valueType()
+		return n.sourceSettings.keys.valueType() == c.storeKeys.valueType()
 	})
 	source := c.storeSources[at]
 	switch {
-	case len(c.storeSources) == 1 && source.source.pattern == nil:
-		return c.topic(c.task.TopicName(source.topic, source.internal))
+	case len(c.storeSources) == 1 && source.sourceSettings.pattern == nil:
+		return c.topic(c.task.TopicName(source.topic, source.hasInternalTopic))
 	case c.topics[changelog] != nil:
 		return c.topics[changelog]
 	}
@@ -212,7 +211,7 @@ func (c *keyChecker) checkStoredKeys() error {
 	locator := openKeyLocator[any](c.task, topic.source)
 	n := 0
 	return store.Each(nil /* low */, nil /* high */, func(stored, _ []byte, _ moldau.Timestamp) (bool, error) {
-		key, err := keys.Decode(stored[:len(stored)-c.store.keySuffixSize])
+		key, err := keys.Decode(stored[:len(stored)-c.store.timeSuffixSize])
 		if err != nil {
 			return false, nil // the operator that reads the entry reports that
 		}

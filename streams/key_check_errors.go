@@ -11,7 +11,7 @@ import (
 )
 
 // These errors come from the check that keys are in the partitions where joins and queries look for
-// them. A checkedTopic is the task's partition of a topic, with the source node that reads it.
+// them.
 
 // Parts of the remedies.
 const (
@@ -55,7 +55,7 @@ func (k misplacedKey) explain(t *taskrunner.Task) error {
 // findCause examines the bytes of this key and those that follow it.
 func (k misplacedKey) findCause(t *taskrunner.Task) string {
 	topic := k.topic
-	if topic.source.internal { // a repartition topic, which this application wrote
+	if topic.source.hasInternalTopic { // a repartition topic, which this application wrote
 		return "an earlier run placed it with another partitioner or key encoding; restore that, or keep the new one"
 	}
 	keys := topic.fetchKeys(t, k.offset)
@@ -90,7 +90,7 @@ func (k misplacedKey) findCause(t *taskrunner.Task) string {
 func (c *checkedTopic) fetchKeys(t *taskrunner.Task, from moldau.Offset) [][]byte {
 	keys := t.FetchKeys(c.Topic, from)
 	// A windowed key is hashed without its window.
-	windowed, isWindowed := c.source.source.keys.unwrap().(keyPartitioner)
+	windowed, isWindowed := c.source.sourceSettings.keys.unwrap().(keyPartitioner)
 	for i, key := range keys {
 		if isWindowed && len(key) >= windowed.windowBytes() {
 			keys[i] = windowed.partitionKey(key)

@@ -8,9 +8,7 @@ import (
 )
 
 // Tasks check that keys are in the partitions where joins and queries look for them. This file
-// decides where. A node is custom if it runs a user's Processor, and internal if it reads or writes
-// a repartition topic. joinedWith has its join inputs other than its parents. declaredParents skips
-// the detours, which are topics that return each record to the task that wrote it.
+// decides where.
 
 // keyGroup is a set of sources whose records meet by key, in joins or after a merge.
 type keyGroup struct {
@@ -28,26 +26,30 @@ type keyCheck struct {
 	// table's, whose keys certainly are those of its input.
 	queried []string
 	ofTable bool
-	// store, if not nil, has keys that have passed this node. They came from storeSources.
+	// store, if not nil, has keys that have passed this node, and came from storeSources. When a
+	// task opens, it checks a sample of them, which an earlier run may have placed differently. One
+	// store is enough for a sample. It is never a processor's, which may store keys of its own
+	// choice.
 	store        *storeSpec
-	storeKeys    boxedSerde
+	storeKeys    boxedSerde // the key serde of store
 	storeSources []*node
 }
 
 // isKeyed reports whether n is a built-in operator that keeps or reads state by the key of its input.
 func (n *node) isKeyed() bool {
-	usesState := n.table || len(n.stores) > 0 || len(n.joinedWith) > 0
-	return usesState && !n.custom && !n.global
+	usesState := n.isTable || len(n.stores) > 0 || len(n.joinedWith) > 0
+	return usesState && !n.isUserProcessor && !n.global
 }
 
-// isPlacedByKey reports whether n is a source other than a detour or the responses of a foreign-key
-// join, which return to the partition that they came from.
+// isPlacedByKey reports whether n is a source whose records are partitioned by key. Those of a
+// detour, and the responses of a foreign-key join, instead return to the partition that they came
+// from.
 func (n *node) isPlacedByKey() bool {
-	if n.source == nil || n.detourFrom != nil {
+	if n.sourceSettings == nil || n.detourFrom != nil {
 		return false
 	}
 	// Only the topics whose records are sent to an explicit partition use this serde.
-	_, routed := n.source.keys.unwrap().(borrowedBytes)
+	_, routed := n.sourceSettings.keys.unwrap().(borrowedBytes)
 	return !routed
 }
 
@@ -58,8 +60,11 @@ func (n *node) needsCopartitioning() bool {
 	if len(n.joinedWith) > 0 {
 		return true
 	}
-	sources := filterNodes(reachable((*node).declaredParents, n), func(n *node) bool { return n.source != nil })
-	isChecked := slices.ContainsFunc(sources, func(n *node) bool { return n.internal || !n.source.skipKeyCheck })
+	ancestors := reachable((*node).parentsWithoutDetours, n)
+	sources := filterNodes(ancestors, func(n *node) bool { return n.sourceSettings != nil })
+	isChecked := slices.ContainsFunc(sources, func(n *node) bool {
+		return n.hasInternalTopic || !n.sourceSettings.skipKeyCheck
+	})
 	return n.isKeyed() && len(n.stores) > 0 && len(sources) > 1 && isChecked
 }
 
@@ -68,7 +73,7 @@ func (n *node) needsCopartitioning() bool {
 func (n *node) upstream() []*node {
 	all := []*node{n}
 	for i := 0; i < len(all); i++ {
-		for _, from := range slices.Concat(all[i].declaredParents(), all[i].joinedWith) {
+		for _, from := range slices.Concat(all[i].parentsWithoutDetours(), all[i].joinedWith) {
 			if !from.rekeyed && !slices.Contains(all, from) {
 				all = append(all, from)
 			}
@@ -84,7 +89,7 @@ func planKeyChecks(nodes []*node) {
 	groupOf := make(map[*node]*keyGroup)
 	meets := func(n *node) bool {
 		keepsStateByKey := n.isKeyed() && len(n.stores) > 0
-		return n.source != nil || len(n.joinedWith) > 0 || keepsStateByKey
+		return n.sourceSettings != nil || len(n.joinedWith) > 0 || keepsStateByKey
 	}
 	// Each group has the indexes of the sources that are connected through such nodes.
 	for _, indexes := range groupSources(nodes, meets) {
@@ -134,9 +139,9 @@ func (g *keyGroup) chooseEncodings() {
 	// The encoding is that of the source with the lowest rank: an input topic if there is one.
 	rank := func(n *node) int {
 		switch {
-		case n.internal:
+		case n.hasInternalTopic:
 			return 2
-		case n.source.pattern != nil: // its serde cannot be bound to one topic
+		case n.sourceSettings.pattern != nil: // its serde cannot be bound to one topic
 			return 1
 		}
 		return 0
@@ -144,32 +149,32 @@ func (g *keyGroup) chooseEncodings() {
 	encodings := make(map[reflect.Type]*keyEncoding)
 	byRank := func(a, b *node) int { return rank(a) - rank(b) }
 	for _, n := range slices.SortedStableFunc(slices.Values(g.sources), byRank) {
-		keyType := n.source.keys.valueType()
+		keyType := n.sourceSettings.keys.valueType()
 		e := encodings[keyType]
 		if e == nil {
 			// The key serde of the model is used. If it fails, that of the fallback is.
 			e = &keyEncoding{model: n}
 			encodings[keyType] = e
 		}
-		if n.internal && !e.model.internal && e.fallback == nil {
+		if n.hasInternalTopic && !e.model.hasInternalTopic && e.fallback == nil {
 			e.fallback = n
 		}
-		n.source.encoding = e
+		n.sourceSettings.encoding = e
 	}
 }
 
 // addKeyChecks adds the checks on which the results of n, and queries of its stores, depend.
 func addKeyChecks(n *node, stores []*storeSpec, groupOf map[*node]*keyGroup) {
-	if !n.isKeyed() && !n.custom {
+	if !n.isKeyed() && !n.isUserProcessor {
 		return
 	}
 	upstream := n.upstream()
 	sources := filterNodes(upstream, (*node).isPlacedByKey)
-	hasSeveralTopics := len(sources) > 1 || (len(sources) == 1 && sources[0].source.pattern != nil)
+	hasSeveralTopics := len(sources) > 1 || (len(sources) == 1 && sources[0].sourceSettings.pattern != nil)
 	// A site is an upstream node whose output is checked. upstream[0] is n itself.
 	for _, site := range upstream[1:] {
 		feedsState := slices.ContainsFunc(upstream, func(child *node) bool {
-			return slices.Contains(child.declaredParents(), site) && (child.isKeyed() || child == n)
+			return slices.Contains(child.parentsWithoutDetours(), site) && (child.isKeyed() || child == n)
 		})
 		source := site.findUncheckedSource()
 		if !feedsState || source == nil {
@@ -189,15 +194,15 @@ func addKeyChecks(n *node, stores []*storeSpec, groupOf map[*node]*keyGroup) {
 			if s.query != nil {
 				keys = s.query.keys
 			}
-			if keys == nil || keys.valueType() != source.source.keys.valueType() {
+			if keys == nil || keys.valueType() != source.sourceSettings.keys.valueType() {
 				continue
 			}
 			// The name has no generated operator index, so the user has named the store.
 			if s.query != nil && taskrunner.GeneratedPrefix(s.name) == "" {
 				c.queried = append(c.queried, s.name)
-				c.ofTable = c.ofTable || !n.custom
+				c.ofTable = c.ofTable || !n.isUserProcessor
 			}
-			if !n.custom && c.store == nil {
+			if !n.isUserProcessor && c.store == nil {
 				c.store = s
 				c.storeKeys = keys
 				c.storeSources = sources
@@ -215,7 +220,7 @@ func (n *node) findUncheckedSource() *node {
 		case at.isPlacedByKey():
 			return at
 		case !at.isKeyed() && !at.rekeyed:
-			pending = append(pending, filterNodes(at.declaredParents(), func(p *node) bool {
+			pending = append(pending, filterNodes(at.parentsWithoutDetours(), func(p *node) bool {
 				return !slices.Contains(pending, p)
 			})...)
 		}

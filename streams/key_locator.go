@@ -67,16 +67,15 @@ func dynamicKeyType(key any) reflect.Type {
 // queries of the instance share values.
 func newKeyLocator[K any](source *node, application string, shared *sync.Map) *keyLocator[K] {
 	bind := func(n *node) boxedSerde {
-		topic := taskrunner.TopicName(application, n.topic, n.internal)
-		c := topicContext(topic, n.internal, true /* key */, new([]Header))
+		topic := taskrunner.TopicName(application, n.topic, n.hasInternalTopic)
+		c := topicContext(topic, n.hasInternalTopic, true /* key */, new([]Header))
 		// A key of an input topic is encoded only to be hashed, so the serde must register no
 		// schema.
-		c.Locating = !n.internal
-		return n.source.keys.bind(c)
+		c.Locating = !n.hasInternalTopic
+		return n.sourceSettings.keys.bind(c)
 	}
-	// source.source has the settings of the source node. Sources that share an encoding also share
-	// its errors.
-	encoding := source.source.encoding
+	// Sources that share an encoding also share its errors.
+	encoding := source.sourceSettings.encoding
 	unknown, _ := shared.LoadOrStore(encoding, new(unknownEncodings))
 	keys := bind(encoding.model)
 	l := &keyLocator[K]{

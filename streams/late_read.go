@@ -14,8 +14,8 @@ import (
 type lateReads struct {
 	task *taskrunner.Task
 	last lateRead // several reads for one record count once
-	// viewTime is set during a lookup through a delayedView, to the time of the latest update that the
-	// view shows. The table runs ahead of such a lookup, and the view hides the later deletions.
+	// viewTime is set while a join reads a table that is ahead of it, through a view that hides the
+	// table's later updates and deletions. It is the time of the latest update that the view shows.
 	viewTime Opt[moldau.Timestamp]
 }
 
@@ -36,6 +36,8 @@ func taskLateReads(task *taskrunner.Task) *lateReads {
 // count counts a read at readTime that may have missed state of the given operator.
 func (l *lateReads) count(operator string, readTime moldau.Timestamp) {
 	in := l.task.In // nil unless the task is processing an input record
+	// Updates that were buffered until a commit or a window's close have no input record either,
+	// but they result from records, which may have been late.
 	isTimer := in == nil && !l.task.EmittingBuffered()
 	isExpiryTombstone := taskDeletionTime(l.task).ok // a table is emitting the deletion of an expired row
 	if isTimer || isExpiryTombstone {                // both trail the watermark without any late record
@@ -85,14 +87,15 @@ func (d *rowDeletions) mayAffect(ts moldau.Timestamp) bool {
 	if d == nil || d.clock == nil || ts == moldau.NoTimestamp {
 		return false
 	}
+	// For a read through a view, the view's time takes the place of the watermark.
 	if viewTime, ok := d.late.viewTime.Get(); ok && ts >= viewTime-d.grace {
 		return false
 	}
 	return ts < min(d.until, d.clock.Retained())
 }
 
-// countIfLate counts a read at readTime if the deletions may affect it.
-func (d *rowDeletions) countIfLate(readTime moldau.Timestamp) {
+// countIfLateRead counts a read at readTime if the deletions may affect it.
+func (d *rowDeletions) countIfLateRead(readTime moldau.Timestamp) {
 	if d.mayAffect(readTime) {
 		d.late.count(d.operator, readTime)
 	}
@@ -103,38 +106,40 @@ func (d *rowDeletions) countIfLate(readTime moldau.Timestamp) {
 // watermark has deleted therefore has an expiryHeader, whose value is the time of the expiry.
 var expiryHeader = []byte("__exp")
 
-// receivedExpiry returns the highest expiry among the rows whose deletion the task has applied to the
-// table with the given store.
-func receivedExpiry(task *taskrunner.Task, store *storeSpec) *moldau.Timestamp {
+// highestDeletedExpiry returns the highest expiry among the rows whose deletion the task has
+// applied to the table with the given store.
+func highestDeletedExpiry(task *taskrunner.Task, store *storeSpec) *moldau.Timestamp {
 	return task.CommittedTime(store.name)
 }
 
-// receiveExpiry records the value of a change's expiryHeader, if it has one, for the table with the given store.
-func receiveExpiry(task *taskrunner.Task, store *storeSpec, expiry Opt[moldau.Timestamp]) {
+// markReadsLateBefore makes later reads of the table with the given store count as late if they are
+// for a time before expiry, the value of a change's expiryHeader. It does nothing for None.
+func markReadsLateBefore(task *taskrunner.Task, store *storeSpec, expiry Opt[moldau.Timestamp]) {
 	if expiry.ok {
-		highest := receivedExpiry(task, store)
+		highest := highestDeletedExpiry(task, store)
 		*highest = max(*highest, expiry.value)
 	}
 }
 
-// lateCountingReader reads such a table, and counts each read that precedes its receivedExpiry.
+// lateCountingReader reads such a table, and counts each read that precedes its
+// highestDeletedExpiry.
 type lateCountingReader[K, V any] struct {
 	mappedReader[K, V, V]
-	late           *lateReads
-	operator       string
-	readTime       *moldau.Timestamp
-	receivedExpiry *moldau.Timestamp
+	late                 *lateReads
+	operator             string
+	readTime             *moldau.Timestamp
+	highestDeletedExpiry *moldau.Timestamp
 }
 
 func (r lateCountingReader[K, V]) countIfLate() {
-	if *r.readTime != moldau.NoTimestamp && *r.readTime < *r.receivedExpiry {
+	if *r.readTime != moldau.NoTimestamp && *r.readTime < *r.highestDeletedExpiry {
 		r.late.count(r.operator, *r.readTime)
 	}
 }
 
-func (r lateCountingReader[K, V]) get(key K, emitted bool) (Opt[V], moldau.Timestamp, error) {
+func (r lateCountingReader[K, V]) get(key K, which rowValue) (Opt[V], moldau.Timestamp, error) {
 	r.countIfLate()
-	return r.mappedReader.get(key, emitted)
+	return r.mappedReader.get(key, which)
 }
 
 func (r lateCountingReader[K, V]) all(yield func(KeyValue[K, V], error) bool) {
@@ -157,14 +162,15 @@ func countExpiredVersion(c AnyContext, at, retention moldau.Timestamp) {
 	}
 }
 
-// mayHaveReplacedRow reports whether the key may have had another row at ts than it has now.
-func (e *cacheEntry[K, V]) mayHaveReplacedRow(ts moldau.Timestamp) bool {
+// mayHaveHadOtherRowAt reports whether the key may have had another row at ts than it has now.
+func (e *cacheEntry[K, V]) mayHaveHadOtherRowAt(ts moldau.Timestamp) bool {
 	return !e.present || e.time > ts
 }
 
-// hasDeleted reports whether the window key is deleted, although it is retained at closeTime.
-// visibleFrom is the earliest window start that readers can still see. For a spanCache, which holds
-// windows as intervals, it is the earliest end.
+// hasDeleted reports whether the watermark has deleted the window key, although a reader that is
+// behind the watermark should still see it. closeTime is the reader's timestamp minus the grace
+// period. visibleFrom is the earliest window start that is not deleted. For a spanCache, which
+// holds windows as intervals, it is the earliest end.
 func (c *windowCache[K, V]) hasDeleted(key Windowed[K], closeTime moldau.Timestamp) bool {
 	return c.retains(key, closeTime) && key.start() < c.visibleFrom()
 }
@@ -182,7 +188,7 @@ func (c *windowCache[K, V]) hasDeletedIn(from, to, closeTime moldau.Timestamp) b
 
 func (s *spanCache[K, V]) hasDeletedIn(from, to, closeTime moldau.Timestamp) bool {
 	lastEnd := s.visibleFrom() - 1
-	if s.layout.timestamped { // time windows are selected by their start
+	if s.layout.isTimeWindow { // time windows are selected by their start
 		from = saturate.Add(from, s.layout.endOffset) // endOffset leads from a start to its end
 		lastEnd = min(lastEnd, saturate.Add(to, s.layout.endOffset))
 	}

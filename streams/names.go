@@ -33,7 +33,7 @@ func (t *Topology) numberedNames(sub []*node) (names []taskrunner.Name) {
 		names = append(names, entry)
 	}
 	for _, n := range sub {
-		if n.kind == sourceNode && n.internal {
+		if n.kind == sourceNode && n.hasInternalTopic {
 			add(n, strings.TrimSuffix(n.topic, "-repartition"))
 		}
 		for _, s := range n.stores {
@@ -59,11 +59,11 @@ func (t *Topology) reachableTopics(from *node, end nodeKind, next func(*node) []
 			return
 		}
 		seen[n] = true
-		if n.kind == end && !n.internal {
+		if n.kind == end && !n.hasInternalTopic {
 			topics = append(topics, n.topic)
 		}
 		for _, other := range t.nodes {
-			sharesInternalTopic := n.internal && other.internal && other.topic == n.topic
+			sharesInternalTopic := n.hasInternalTopic && other.hasInternalTopic && other.topic == n.topic
 			if sharesInternalTopic || slices.Contains(next(n), other) {
 				walk(other)
 			}

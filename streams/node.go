@@ -22,25 +22,25 @@ type node struct {
 	global     bool    // belongs to a global table, not to a task
 
 	// The topic of a source or a sink.
-	topic        string
-	internal     bool         // topic is internal and prefixed with the application ID
-	partitions   int32        // of an internal topic; 0 inherits the upstream count
-	partitioner  *partitioner // of a source's topic or an external sink; nil for murmur2
-	openRouter   any          // if set, opens the function that picks a sink's partitions
-	source       *source      // the settings of a source; nil for other nodes
-	keepNullKeys bool         // a join needs null keys from this repartition source
+	topic            string
+	hasInternalTopic bool            // such as a repartition topic; its name gets the application ID
+	partitions       int32           // of an internal topic; 0 inherits the upstream count
+	partitioner      *partitioner    // of a source's topic or an external sink; nil for murmur2
+	openRouter       any             // if set, opens the function that picks a sink's partitions
+	sourceSettings   *sourceSettings // nil unless it is a source
+	keepNullKeys     bool            // a join needs null keys from this repartition source
 
 	// What the operator is and what it emits. Build plans the order of records from these
 	// properties.
-	stores      []*storeSpec
-	onOpen      []func(*taskrunner.Task) // called before a processor is created
-	lateOutputs []any                    // for each input, the *lateOutput that gets its late records
-	table       bool                     // emits table changes
-	toStream    bool                     // turns table changes into records
-	custom      bool                     // runs a user's Processor
-	anyOrder    bool                     // its final result does not depend on the order of its input
-	async       bool                     // it is AsyncMapValues
-	synchronous bool                     // its asynchronous calls must not overlap, because order matters downstream
+	stores           []*storeSpec
+	onOpen           []func(*taskrunner.Task) // called before a processor is created
+	lateOutputs      []any                    // for each input, the *lateOutput that gets its late records
+	isTable          bool                     // emits table changes
+	convertsToStream bool                     // turns table changes into records
+	isUserProcessor  bool                     // added by Process or ProcessValues
+	ignoresOrder     bool                     // its final result does not depend on the order of its input
+	async            bool                     // it is AsyncMapValues
+	synchronous      bool                     // its calls must not overlap, because order matters downstream
 
 	// Its failures. Config.OnFailure cannot skip them if it needsEveryRecord.
 	needsEveryRecord bool // a table would stay wrong if it missed one
@@ -51,39 +51,44 @@ type node struct {
 	keyCheck *keyCheck // verifies the partitions of the keys that it emits; may be nil
 
 	// Its use of event time. The durations are in milliseconds.
-	grace           *moldau.Timestamp // from the end of its windows until they close; nil without windows
-	openFor         moldau.Timestamp  // maximum time from a window's last record until it closes
-	maxDelay        moldau.Timestamp  // how far its output may lag behind its stream time
-	zonedWindows    *Windows          // its windows, if their length depends on a time zone or the calendar
-	hasInclusiveEnd bool              // its windows include their end, as sessions do
-	awaitsWindows   bool              // it holds each row until the row's window closes
-	hasOwnClock     bool              // it commits a clock under its own name, and not that of a store
-	expiresRows     bool              // a table that deletes its rows by event time
+	windowGrace            *moldau.Timestamp // from the end of its windows until they close; nil without windows
+	openFor                moldau.Timestamp  // maximum time from a window's last record until it closes
+	maxOutputDelay         moldau.Timestamp  // how far its output may lag behind its stream time
+	zonedWindows           *Windows          // its windows, if their length depends on a time zone or the calendar
+	hasInclusiveEnd        bool              // its windows include their end, as sessions do
+	holdsUntilWindowCloses bool              // it holds each row until the row's window closes
+	hasOwnClock            bool              // it commits an event time under its name, not only its stores'
+	deletesExpiredRows     bool              // a table that deletes its rows by event time
 
 	// Its part in lookups of rows that have a time to live. A lookup must not find a row that has
 	// expired by its timestamp, even if the row's tombstone has not reached the table that it
 	// reads.
-	waitsForTombstones bool    // a table that keeps an expired upstream row until its tombstone arrives
-	dropsTombstones    bool    // an operator on streams whose result does not depend on tombstones
-	derivedFrom        []*node // the tables whose rows this table receives, if it has trackExpiry
-	trackExpiry        func()  // makes lookups in this table ignore expired rows; nil if it cannot
-	holdsExpiry        bool    // expired rows of joinedWith are kept until its input has passed their expiry
+	keepsRowsUntilTombstone bool    // a table that keeps an expired upstream row until its tombstone arrives
+	ignoresTombstones       bool    // an operator on streams, which emits nothing for an expired row's tombstone
+	derivedFrom             []*node // the tables whose rows this table receives, if it has trackExpiry
+	trackExpiry             func()  // makes lookups in this table ignore expired rows; nil if it cannot
+	holdsBackExpiry         bool    // joinedWith keeps expired rows until this node's input has passed them
 
 	// Its part in a delayedView, through which a join reads a table as it was before its latest
 	// updates. The table can then run ahead of the join. Each update sends a marker through a
 	// topic, and becomes visible to the join when that marker returns.
-	addView         func()       // lets the table of a join run ahead of it; nil for other nodes
-	viewStores      []*storeSpec // of the views of the stored tables that the join reads
-	computesRow     bool         // its table is derived, and it computes each row from the stored tables
-	readsHistory    bool         // it needs no view, because its versioned table keeps the history for it
-	emitsForMarkers bool         // each marker of its view causes output, so none may be lost
-	recordsForView  bool         // it writes the updates of its parent to a delayedView
-	advancesView    bool         // it applies the markers of a delayedView
+	addView             func()       // lets the table of a join run ahead of it; nil for other nodes
+	viewStores          []*storeSpec // of the views of the stored tables that the join reads
+	readsDerivedTable   bool         // its table is derived, and it computes each row from the stored tables
+	readsVersionHistory bool         // it needs no view, because its versioned table keeps the history for it
+	emitsForMarkers     bool         // each marker of its view causes output, so none may be lost
+	recordsViewUpdates  bool         // it writes the updates of its parent to a delayedView
+	appliesViewMarkers  bool         // it applies the markers of a delayedView
 
 	// Its part in a detour, which sends the input of an operator through a topic to the same task.
+	// That is needed if the operator also gets repartitioned results of that input. To keep both in
+	// timestamp order, the input's source would otherwise wait a commit after each record.
 	offeredDetours []*detour // for its inputs; Build adds those that are needed
 	detourFrom     *node     // for the source of a detour, the node whose records it continues
 }
+
+// aggregatesWindows reports whether n is a windowed aggregation or a TopNWindows.
+func (n *node) aggregatesWindows() bool { return n.windowGrace != nil }
 
 // connect adds an edge to the graph.
 func connect(from, to *node) {
@@ -101,7 +106,8 @@ func disconnectChild(from, to *node) {
 // except, which may be nil.
 func shareUpstreamTable(a, b, except *node) bool {
 	others := b.ancestors(except)
-	return slices.ContainsFunc(a.ancestors(except), func(n *node) bool { return n.table && slices.Contains(others, n) })
+	isSharedTable := func(n *node) bool { return n.isTable && slices.Contains(others, n) }
+	return slices.ContainsFunc(a.ancestors(except), isSharedTable)
 }
 
 // ancestors returns n and the nodes upstream of it, without crossing a topic or the node except.

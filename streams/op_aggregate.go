@@ -11,8 +11,9 @@ import (
 // counted.
 func (g GroupedStream[K, V]) Count(opts ...AggregateOption) Table[K, int64] {
 	t := aggregate(g, "KSTREAM-AGGREGATE-", serde.Int64, counter[K, V], opts)
-	// A count does not depend on the order of its records, so they need not wait for each other.
-	t.out.node.anyOrder = true
+	// A count does not depend on the order of its records, so the task need not merge those of
+	// different upstream tasks by timestamp.
+	t.out.node.ignoresOrder = true
 	return t
 }
 
@@ -77,7 +78,7 @@ func aggregate[K, V, A any](
 ) Table[K, A] {
 	b := g.builder()
 	o := parseOptions(opts)
-	// f receives and returns copies, except of the aggregate with the option InPlace.
+	// f gets copies, so that it cannot modify stored values. InPlace exempts the aggregate.
 	f = isolateAggregator(f, o)
 	a := g.addAggregation(prefix, o)
 	spec := &storeSpec{name: a.store, changelog: !o.loggingDisabled, timestamped: true}
@@ -139,8 +140,10 @@ type aggregatePlan[K, V any] struct {
 type aggregateInput[K, V any] struct {
 	stream Stream[K, V]
 	node   *node
-	// detour can send an input of a cogroup through a topic before its aggregator is bound to its
-	// values. It is nil for other inputs, and if the stream has no serdes.
+	// detour is set for an input of a cogroup, unless it has no serdes. It lets Build send the
+	// input through a topic, so that its source need not wait for another input that is
+	// repartitioned from it. The values of stream are closures by then, so the detour starts at the
+	// stream before that.
 	detour *detour
 }
 
@@ -153,11 +156,11 @@ func (a aggregatePlan[K, V]) connectInputs(spec *storeSpec, open func(*taskrunne
 	for i, in := range a.inputs {
 		in.stream.b.addStore(in.node, spec)
 		if in.node.cogroup == nil {
-			in.stream.addOrderedChild(in.node, spec.name, open)
+			in.stream.addOrderSensitiveChild(in.node, spec.name, open)
 			continue
 		}
 		in.stream.out.addChild(in.node, open)
-		in.detour.offer(in.node, fmt.Sprintf("%s-%d", spec.name, i+1))
+		in.detour.offerToBuild(in.node, fmt.Sprintf("%s-%d", spec.name, i+1))
 	}
 }
 

@@ -41,7 +41,7 @@ func AsyncMapValues[K, V, W any](
 			call:        call,
 			retries:     o.retries,
 			concurrency: concurrency,
-			keys:        transient(keys), // for bytes that never leave the process
+			keys:        bindForInProcessUse(keys),
 			next:        to.out.open(t),
 			byKey:       make(map[string][]*asyncCall[K, W]),
 		}
@@ -206,18 +206,18 @@ func orderAsyncNodes(nodes []*node) {
 			continue
 		}
 		for _, n := range nodes {
-			orderMatters := len(n.stores) > 0 || n.internal // internal marks a repartition topic
+			orderMatters := len(n.stores) > 0 || n.hasInternalTopic
 			if !orderMatters || !slices.Contains(n.ancestors(nil /* except */), async) {
 				continue
 			}
 			// A timer must not fire before an earlier record has been processed, so calls cannot
 			// overlap.
 			async.synchronous = async.synchronous || slices.ContainsFunc(n.stores, func(s *storeSpec) bool {
-				return s.timers
+				return s.holdsTimers
 			})
 			for _, source := range competingSources(nodes, n, async) {
 				// The task completes the calls in flight before each record of this source.
-				source.source.drainFirst = true
+				source.sourceSettings.drainFirst = true
 				// If the source feeds async too, each of its records takes both paths.
 				async.synchronous = async.synchronous || slices.Contains(async.ancestors(nil /* except */), source)
 			}
@@ -234,7 +234,7 @@ func competingSources(nodes []*node, n, async *node) (sources []*node) {
 			continue
 		}
 		for _, ancestor := range other.ancestors(async) {
-			if ancestor.source != nil {
+			if ancestor.sourceSettings != nil {
 				sources = append(sources, ancestor)
 			}
 		}

@@ -28,7 +28,10 @@ func Cogroup[K, V, A any](g GroupedStream[K, V], f func(K, V, A) A) CogroupedStr
 			func(name string) aggregateInput[K, boundAggregator[K, A]] {
 				s := g.maybeRepartition(name, false /* generated */)
 				bound := bindAggregator(s, f)
-				return aggregateInput[K, boundAggregator[K, A]]{stream: bound, detour: s.detourOfLastChild()}
+				// Build may put a topic before the handler that bindAggregator has just added to s,
+				// so that the source of s need not wait for the other inputs.
+				detour := s.detourOfLastChild()
+				return aggregateInput[K, boundAggregator[K, A]]{stream: bound, detour: detour}
 			},
 		},
 	}
@@ -76,7 +79,8 @@ func bindAggregator[K, V, A any](s Stream[K, V], f func(K, V, A) A) Stream[K, bo
 	to := &nodeOutput[K, boundAggregator[K, A]]{node: s.out.node}
 	s.out.children = append(s.out.children, func(t *taskrunner.Task) func(*Record[K, V]) {
 		var value V // of the current record
-		// Unlike open, this does not trace the records or check their keys, which s.out has done.
+		// to and s.out belong to one node. Opening to itself, and not only its children, would
+		// repeat what is done once per node: tracing each record and checking its partition.
 		next := to.openChildren(t)
 		out := new(Record[K, boundAggregator[K, A]])
 		copyValue := copier[V]()
@@ -109,9 +113,10 @@ func (c CogroupedStream[K, A]) addAggregation(prefix string, o *options) aggrega
 	p := aggregatePlan[K, boundAggregator[K, A]]{store: store}
 	for i, repartition := range c.inputs {
 		name := store
-		// An earlier input may have taken the name of the repartition topic.
+		// An earlier input may have taken the name of the repartition topic. Kafka Streams rejects
+		// such a topology, so there is no name to be compatible with.
 		if i > 0 && c.b.topics[store+"-repartition"] != nil {
-			name += "-" + strconv.Itoa(i) // Kafka Streams rejects two unnamed groupings
+			name += "-" + strconv.Itoa(i)
 		}
 		in := repartition(name)
 		p.inputs = append(p.inputs, in)

@@ -50,7 +50,7 @@ func Deduplicate[K, V, I any](
 	// router below chooses the partition of each record.
 	s.repartitionRequired = true
 	b.sinkOf(s.out.node).openRouter = func(*taskrunner.Task) router[K, V] {
-		ids := transient(ids) // for bytes that are only hashed
+		ids := bindForInProcessUse(ids) // for bytes that are only hashed
 		var buf []byte
 		return func(r *Record[K, V], to *taskrunner.Topic, raw *record.Record) (err error) {
 			if r.NullValue {
@@ -84,7 +84,7 @@ func (b *Builder) deduplicateName(o *options) (name string, generated bool) {
 // sinkOf returns the sink that writes the repartition topic of source.
 func (b *Builder) sinkOf(source *node) *node {
 	for _, n := range b.nodes {
-		if n.kind == sinkNode && n.internal && n.topic == source.topic {
+		if n.kind == sinkNode && n.hasInternalTopic && n.topic == source.topic {
 			return n
 		}
 	}
@@ -113,7 +113,7 @@ func deduplicate[K, V, I any](
 	spec := &storeSpec{
 		name:            store,
 		changelog:       !o.loggingDisabled,
-		keySuffixSize:   windowSuffixSize,
+		timeSuffixSize:  windowSuffixSize,
 		segmentInterval: max(within+grace, 1),
 	}
 	// The store's format names its layout and serdes. Only the keys matter: every value is true.
@@ -129,7 +129,7 @@ func deduplicate[K, V, I any](
 		// seen has an entry for each forwarded record, by ID and timestamp. It is a cache of spans
 		// (time intervals), which here all have zero length.
 		seen := openJoinBuffer(t, spec, serde.String, serde.Bool, within, closeTime)
-		ids := storeKeys(seen.store, ids) // binds the serde to the store's changelog topic
+		ids := bindForStoreKeys(seen.store, ids)
 		encoded := []byte(nil)
 		seen.register(t, n) // includes it in the task's commits
 		next := to.out.open(t)

@@ -20,12 +20,15 @@ type lookupOpener[K, V any] = func(*taskrunner.Task) rowLookup[K, V]
 func offerDelayedLookup[K, V any](t Table[K, V], reader *node) lookupOpener[K, V] {
 	// Build calls reader.addView if the join needs its table to run ahead.
 	if t.versions != nil {
-		reader.addView = func() { reader.readsHistory = true }
+		reader.addView = func() { reader.readsVersionHistory = true } // Build then lets t run ahead as it is
 		return func(task *taskrunner.Task) rowLookup[K, V] { return t.versions.openLookup(task, reader) }
 	}
-	reader.computesRow = t.parts != nil
+	// With views, the join reads only the stored tables that t derives from, so Build need not keep
+	// the updates of t itself in order.
+	reader.readsDerivedTable = t.derivation != nil
 	open := t.openRowLookup
 	reader.addView = func() {
+		// Without a view, the table keeps waiting for the join. That is correct, but slow.
 		if t.supportsViews() {
 			open = t.addDelayedViews(reader)
 		}
@@ -37,8 +40,8 @@ func offerDelayedLookup[K, V any](t Table[K, V], reader *node) lookupOpener[K, V
 // finds. They do not if a stored row combines expiring rows from other tasks, because a lookup then
 // subtracts the expired ones itself.
 func (t Table[K, V]) supportsViews() bool {
-	if t.parts != nil {
-		return t.parts.supportViews
+	if t.derivation != nil {
+		return t.derivation.supportViews
 	}
 	// trackExpiry is set for a GroupTable, TopN or foreign-key join of expiring rows. A view stores
 	// the old value of each change, so that must be exactly the value last emitted.
@@ -48,21 +51,22 @@ func (t Table[K, V]) supportsViews() bool {
 
 // addDelayedViews gives reader a view of each stored table that a lookup in t reads.
 func (t Table[K, V]) addDelayedViews(reader *node) lookupOpener[K, V] {
-	if t.parts != nil {
-		return t.parts.addViews(reader)
+	if t.derivation != nil {
+		return t.derivation.addViews(reader)
 	}
 	view := t.addDelayedView(reader)
 	return func(task *taskrunner.Task) rowLookup[K, V] { return view.openLookup(task, t.openRowLookup(task)) }
 }
 
-// tableParts describes the tables from which lookups compute the rows of a derived table.
-type tableParts[K, V any] struct {
+// tableDerivation gives a join views of the tables from which it computes the rows of a derived
+// table.
+type tableDerivation[K, V any] struct {
 	supportViews bool
 	addViews     func(reader *node) lookupOpener[K, V]
 }
 
-// mappedParts returns the parts of a table whose values f computes from those of parent.
-func mappedParts[K, V, W any](parent Table[K, V], f func(K, Opt[V]) Opt[W]) *tableParts[K, W] {
+// mappedDerivation is for a table whose values f computes from those of parent.
+func mappedDerivation[K, V, W any](parent Table[K, V], f func(K, Opt[V]) Opt[W]) *tableDerivation[K, W] {
 	addViews := func(reader *node) lookupOpener[K, W] {
 		openParent := parent.addDelayedViews(reader)
 		return func(task *taskrunner.Task) rowLookup[K, W] {
@@ -76,11 +80,13 @@ func mappedParts[K, V, W any](parent Table[K, V], f func(K, Opt[V]) Opt[W]) *tab
 			}
 		}
 	}
-	return &tableParts[K, W]{supportViews: parent.supportsViews(), addViews: addViews}
+	return &tableDerivation[K, W]{supportViews: parent.supportsViews(), addViews: addViews}
 }
 
-// joinedParts returns the parts of a table-table join.
-func joinedParts[K, L, R, O any](left Table[K, L], right Table[K, R], f func(Opt[L], Opt[R]) Opt[O]) *tableParts[K, O] {
+// joinedDerivation is for a table-table join.
+func joinedDerivation[K, L, R, O any](
+	left Table[K, L], right Table[K, R], f func(Opt[L], Opt[R]) Opt[O],
+) *tableDerivation[K, O] {
 	addViews := func(reader *node) lookupOpener[K, O] {
 		openLeft := left.addDelayedViews(reader)
 		openRight := right.addDelayedViews(reader)
@@ -100,5 +106,5 @@ func joinedParts[K, L, R, O any](left Table[K, L], right Table[K, R], f func(Opt
 			}
 		}
 	}
-	return &tableParts[K, O]{supportViews: left.supportsViews() && right.supportsViews(), addViews: addViews}
+	return &tableDerivation[K, O]{supportViews: left.supportsViews() && right.supportsViews(), addViews: addViews}
 }

@@ -57,11 +57,11 @@ func (t Table[K, V]) addDelayedView(reader *node) *delayedView[K, V] {
 	b.addStore(reader, spec)
 
 	recorder := b.addNamedNode(processorNode, name+"-recorder")
-	recorder.recordsForView = true
+	recorder.recordsViewUpdates = true
 	b.addStore(recorder, spec)
 	markers := &nodeOutput[[]byte, []byte]{node: recorder}
 	// With EmitFinal, lookups see the updates of open windows, which the table does not emit.
-	changes := cmp.Or(t.unemitted, t.out)
+	changes := cmp.Or(t.withheldUpdates, t.out)
 	changes.addChild(recorder, oncePerTask(recorder, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		// failOnError passes the handler's errors to the task.
 		return failOnError(task, recorder, v.open(task).recordTo(markers.open(task)))
@@ -77,21 +77,23 @@ func addMarkerConsumer(
 ) *nodeOutput[[]byte, []byte] {
 	topic := spec.name + "-topic"
 	if reader.emitsForMarkers {
-		topic = reader.name + taskrunner.DetourTopicSuffix // which must not be removed while it has records
+		// These markers cause output. An instance refuses to start if a topic with this suffix has
+		// unprocessed records and is no longer in its topology.
+		topic = reader.name + taskrunner.DetourTopicSuffix
 	}
 	sink := b.addNamedNode(sinkNode, spec.name+"-sink")
-	sink.internal = true
+	sink.hasInternalTopic = true
 	sink.openRouter = routeToOwnPartition
 	// borrowedBytes is the serde for bytes that are already serialized.
 	addSink(b, markers, sink, topic, borrowedBytes{}, borrowedBytes{})
 
 	source := b.addNamedNode(sourceNode, spec.name+"-source")
-	source.internal = true
+	source.hasInternalTopic = true
 	returned := newSourceOutput[[]byte, []byte](b, source, topic, borrowedBytes{}, borrowedBytes{}, &options{})
-	source.source.lossless = true
+	source.sourceSettings.mustNotLoseRecords = true
 
 	consumer := b.addNamedNode(processorNode, spec.name+"-consumer")
-	consumer.advancesView = true
+	consumer.appliesViewMarkers = true
 	consumer.joinedWith = []*node{table} // the topic needs the table's partition count
 	b.addStore(consumer, spec)
 	returned.addChild(consumer, func(task *taskrunner.Task) func(*Record[[]byte, []byte]) {
@@ -118,12 +120,15 @@ func (v *delayedView[K, V]) openLookup(task *taskrunner.Task, current rowLookup[
 	}
 	view := v.open(task)
 	// These count the late reads: those that may have missed a row that has expired since their
-	// timestamp. With viewTime, they disregard the deletions that the view still hides.
+	// timestamp.
 	late := taskLateReads(task)
 	deletions := taskRowDeletions(task, v.table.store.timeToLive)
 	return func(key K, ts moldau.Timestamp) (Opt[V], error) {
-		outer := late.viewTime
-		defer func() { late.viewTime = outer }()
+		// The table's deletions after the latest update that this view shows cannot make the read
+		// late. This lookup may be part of one through another view, whose time applies again
+		// later.
+		enclosingViewTime := late.viewTime
+		defer func() { late.viewTime = enclosingViewTime }()
 		late.viewTime = Some(*view.pending.visibleTime)
 		row, hasPending, err := view.replacedRow(key, ts)
 		if err != nil {
@@ -133,7 +138,7 @@ func (v *delayedView[K, V]) openLookup(task *taskrunner.Task, current rowLookup[
 			return current(key, ts)
 		}
 		if !row.ok { // the row may have been deleted before the pending update
-			deletions.countIfLate(ts)
+			deletions.countIfLateRead(ts)
 		}
 		return row, nil
 	}
@@ -186,13 +191,14 @@ type taskView[K, V any] struct {
 
 func (v *delayedView[K, V]) open(task *taskrunner.Task) *taskView[K, V] {
 	store := task.Store(v.store.name)
+	hasSessionKeys, _ := isSessionSerde(v.table.keys).Get()
+	hasKeyValueStore := v.table.supplier == nil // as after ToTable, whatever its keys are
 	return &taskView[K, V]{
-		task:    task,
-		pending: openPendingUpdates(task, v.store, v.reader),
-		keys:    storeKeys(store, v.table.keys),
-		values:  storeValues(store, *v.table.values),
-		// Session keys are not enough: only a table with a supplier reads a session store.
-		sessions:      isSessionSerde(v.table.keys).value && v.table.supplier != nil,
+		task:          task,
+		pending:       openPendingUpdates(task, v.store, v.reader),
+		keys:          bindForStoreKeys(store, v.table.keys),
+		values:        bindForStoreValues(store, *v.table.values),
+		sessions:      hasSessionKeys && !hasKeyValueStore,
 		keepsHeaders:  v.reader.emitsForMarkers,
 		effectiveTime: v.table.openEffectiveTime(task),
 		dueTime:       taskDueTime(task),

@@ -19,17 +19,20 @@ import (
 type detour struct {
 	name     string // starts the names of its nodes and its topic
 	from, to *node  // the edge of the graph that it replaces
-	// keepsRecords reports whether the serdes can carry the records unchanged. It may call them.
-	keepsRecords func() bool
+	// serdesPreserveRecords reports whether the serdes can carry the records unchanged. It may call
+	// them.
+	serdesPreserveRecords func() bool
 	// route makes the records of the edge pass sink and source. The edge must have been cut.
 	route func(sink, source *node)
 }
 
-// addOrderedChild is like addChild for an operator whose result can depend on the order between its
-// inputs. Build may give this input a detour, which is named after name.
-func (s Stream[K, V]) addOrderedChild(n *node, name string, open func(*taskrunner.Task) func(*Record[K, V])) {
+// addOrderSensitiveChild is like addChild for an operator whose result can depend on the order
+// between its inputs. Build may give this input a detour.
+func (s Stream[K, V]) addOrderSensitiveChild(
+	n *node, detourName string, open func(*taskrunner.Task) func(*Record[K, V]),
+) {
 	s.out.addChild(n, open)
-	s.detourOfLastChild().offer(n, name)
+	s.detourOfLastChild().offerToBuild(n, detourName)
 }
 
 // detourOfLastChild returns a detour for the handler that was last added to s. It returns nil if the
@@ -44,9 +47,12 @@ func (s Stream[K, V]) detourOfLastChild() *detour {
 	}
 	child := len(out.children) - 1
 	d := &detour{from: out.node}
-	hasKeySerde := s.keys != nil
-	hasValueSerde := s.values != nil
-	d.keepsRecords = func() bool { return keepsValues(keys, hasKeySerde) && keepsValues(values, hasValueSerde) }
+	// JSON as a mere default is not trusted with types that encode themselves, such as time.Time.
+	isKeySerdeDeclared := s.keys != nil
+	isValueSerdeDeclared := s.values != nil
+	d.serdesPreserveRecords = func() bool {
+		return survivesRoundTrip(keys, isKeySerdeDeclared) && survivesRoundTrip(values, isValueSerdeDeclared)
+	}
 	d.route = func(sink, source *node) {
 		sink.topic = d.name + taskrunner.DetourTopicSuffix
 		connect(out.node, sink)
@@ -54,7 +60,7 @@ func (s Stream[K, V]) detourOfLastChild() *detour {
 		// Both share one instance of the operator per task.
 		openOperator := oncePerTask(source, out.children[child])
 		returned := newSourceOutput(b, source, sink.topic, keys, values, &options{})
-		source.source.lossless = true
+		source.sourceSettings.mustNotLoseRecords = true
 		returned.children = append(returned.children, openOperator)
 		out.children[child] = func(t *taskrunner.Task) func(*Record[K, V]) {
 			return openDetourSink(t, sink, keys, values, openOperator(t))
@@ -70,8 +76,8 @@ func openDetourSink[K, V any](
 ) func(*Record[K, V]) {
 	detour := t.NewDetourWriter(sink.topic)
 	w := newSinkWriter(t, sink.topic, true /* internal */, keys, values)
-	w.keys = exactSerde[K]{w.keys, "key"}
-	w.values = exactSerde[V]{w.values, "value"}
+	w.keys = roundTripCheckingSerde[K]{Serde: w.keys, part: "key"}
+	w.values = roundTripCheckingSerde[V]{Serde: w.values, part: "value"}
 	w.route = func(_ *Record[K, V], to *taskrunner.Topic, raw *record.Record) error { return detour.Send(to, raw) }
 	return func(r *Record[K, V]) {
 		if detour.IsBypassed() {
@@ -82,8 +88,9 @@ func openDetourSink[K, V any](
 	}
 }
 
-// offer lets Build put d before the node to. It does nothing if d is nil or name is too long.
-func (d *detour) offer(to *node, name string) {
+// offerToBuild lets Build put d before the node to. It does nothing if d is nil or name is too
+// long.
+func (d *detour) offerToBuild(to *node, name string) {
 	if d == nil || ident.CheckTopicName(name+taskrunner.DetourTopicSuffix) != nil {
 		return
 	}
@@ -95,7 +102,7 @@ func (d *detour) offer(to *node, name string) {
 // add puts the nodes and the topic of d into the topology.
 func (d *detour) add(b *Builder) {
 	sink := b.addNamedNode(sinkNode, d.name+"-detour-sink")
-	sink.internal = true
+	sink.hasInternalTopic = true
 	source := b.addNamedNode(sourceNode, d.name+"-detour-source")
 	d.cutEdge(source)
 	d.route(sink, source)
@@ -104,7 +111,7 @@ func (d *detour) add(b *Builder) {
 
 // cutEdge makes source the parent of d.to, in place of d.from.
 func (d *detour) cutEdge(source *node) {
-	source.internal = true
+	source.hasInternalTopic = true
 	source.detourFrom = d.from
 	source.children = []*node{d.to}
 	d.to.parents = slices.Clone(d.to.parents)
@@ -117,8 +124,8 @@ func (d *detour) cutEdge(source *node) {
 func (d *detour) preview(firstIndex int) (added []*node, undo func()) {
 	children, parents := d.from.children, d.to.parents
 	topic := d.name + taskrunner.DetourTopicSuffix
-	sink := &node{kind: sinkNode, index: firstIndex, topic: topic, internal: true}
-	returned := &node{kind: sourceNode, index: firstIndex + 1, topic: topic, source: &source{}}
+	sink := &node{kind: sinkNode, index: firstIndex, topic: topic, hasInternalTopic: true}
+	returned := &node{kind: sourceNode, index: firstIndex + 1, topic: topic, sourceSettings: &sourceSettings{}}
 	d.cutEdge(returned)
 	connect(d.from, sink)
 	return []*node{sink, returned}, func() {
@@ -127,9 +134,9 @@ func (d *detour) preview(firstIndex int) (added []*node, undo func()) {
 	}
 }
 
-// declaredParents returns the parents that n had before Build added detours. A detour keeps each
-// record in its partition, so these determine how the input of n is partitioned.
-func (n *node) declaredParents() []*node {
+// parentsWithoutDetours returns the parents that n had before Build added detours. A detour keeps
+// each record in its partition, so these determine how the input of n is partitioned.
+func (n *node) parentsWithoutDetours() []*node {
 	parents := slices.Clone(n.parents)
 	for i, parent := range parents {
 		if parent.detourFrom != nil {

@@ -14,18 +14,21 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// The user has not asked for a detour, and expects an operator to get the very values that its parent
-// emits. A serde that is good enough for a source or a store may therefore not be enough for a detour.
+// A detour is an internal topic that Build puts before an operator, so that the operator's source
+// need not wait for its own repartitioned results. Config.ArrivalOrder, with which nothing waits,
+// bypasses it. The user has not asked for that topic, and expects the operator to get the very
+// values that its parent emits. A serde that is good enough for a source or a store may therefore
+// not be enough here.
 
-// exactSerde is a serde of a detour. It verifies that each value survives a round trip, because
-// Build can only predict that, with keepsValues.
-type exactSerde[T any] struct {
+// roundTripCheckingSerde is a serde of a detour. It verifies that each value survives a round trip,
+// because Build can only predict that, with survivesRoundTrip.
+type roundTripCheckingSerde[T any] struct {
 	serde.Serde[T]
 	part string // "key" or "value"
 }
 
 // Append fails in a way that Config.OnFailure cannot skip, because the operator would have got the record.
-func (s exactSerde[T]) Append(dst []byte, v T) (b []byte, err error) {
+func (s roundTripCheckingSerde[T]) Append(dst []byte, v T) (b []byte, err error) {
 	err = taskrunner.Try(func() (err error) { // turns a panic of the serde into an error
 		b, err = s.appendVerified(dst, v)
 		return err
@@ -38,7 +41,7 @@ func (s exactSerde[T]) Append(dst []byte, v T) (b []byte, err error) {
 		taskrunner.ErrInternalLoss, s.part, err)
 }
 
-func (s exactSerde[T]) appendVerified(dst []byte, v T) ([]byte, error) {
+func (s roundTripCheckingSerde[T]) appendVerified(dst []byte, v T) ([]byte, error) {
 	b, err := s.Serde.Append(dst, v)
 	if err != nil {
 		return b, fmt.Errorf("encode: %w", err)
@@ -53,16 +56,15 @@ func (s exactSerde[T]) appendVerified(dst []byte, v T) ([]byte, error) {
 	return b, nil
 }
 
-// keepsValues reports whether values can be expected to survive a round trip through s. isDeclared is
-// set if the user has chosen s for the stream, and not just JSON as the default.
-func keepsValues[T any](s serde.Serde[T], isDeclared bool) bool {
+// survivesRoundTrip reports whether values can be expected to survive a round trip through s.
+// isDeclared is set if the user has chosen s for the stream, and not just JSON as the default.
+func survivesRoundTrip[T any](s serde.Serde[T], isDeclared bool) bool {
 	if _, isJSON := s.(typeChecker); isJSON { // serde.JSON implements that interface
 		check := jsonRoundTrip{trustsMarshalers: isDeclared, seen: make(map[reflect.Type]bool)}
 		return check.keeps(reflect.TypeFor[T]())
 	}
-	// A serde whose encoding depends on its topic may need a schema registry, and the topology must
-	// not depend on reaching that.
-	if isBinder(s) {
+	// Such a serde may need a schema registry, and the topology must not depend on reaching that.
+	if dependsOnTopic(s) {
 		return true
 	}
 	// The serde of a source may only be able to decode.

@@ -107,10 +107,10 @@ func (s Stream[K, V]) repartition(name string, generated bool, partitions int32)
 		}
 	})
 	sink := b.addNamedNode(sinkNode, sinkName)
-	sink.internal = true // the topic's name gets the application ID as a prefix
+	sink.hasInternalTopic = true // the topic's name gets the application ID as a prefix
 	withKey.addSink(sink, topic)
 	source = b.addNamedNode(sourceNode, sourceName)
-	source.internal = true
+	source.hasInternalTopic = true
 	source.partitions = partitions
 	return newSourceStream(b, source, topic, s.keys, s.values, &options{})
 }

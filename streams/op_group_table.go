@@ -67,15 +67,16 @@ func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W
 			}
 		}
 		if *g.sendsRowKeys {
-			regroup = failOnError(task, n, addRowKeyHeader(transient(t.keys), regroup))
+			regroup = failOnError(task, n, addRowKeyHeader(bindForInProcessUse(t.keys), regroup))
 		}
 		if *g.isLookedUp {
-			// The tombstone of an expired row is stamped with the end of its grace period instead
-			// of its expiry. Lookups that are out of order by up to that period then still precede
-			// it.
-			regroup = atEffectiveTime(t, task, regroup)
+			// The tombstone of an expired row gets the time of its deletion, up to the Grace of its
+			// TimeToLive after the expiry. Lookups that are out of order by that much then still
+			// precede it. A header carries the expiry itself.
+			regroup = withTombstonesAtDeletion(t, task, regroup)
 		}
-		return withEscapedHeaders(regroup)
+		// The application's headers must not be mistaken for those that are added above.
+		return withReservedHeadersEscaped(regroup)
 	})
 	return g
 }
@@ -158,7 +159,7 @@ func aggregateTable[K, V, A any](
 ) Table[K, A] {
 	b := g.b
 	o := parseOptions(opts)
-	add = isolateAggregator(add, o) // it gets copies, except of the aggregate with InPlace
+	add = isolateAggregator(add, o) // it gets copies; InPlace exempts the aggregate
 	subtract = isolateAggregator(subtract, o)
 	name := o.store
 	if name == "" {
@@ -171,15 +172,14 @@ func aggregateTable[K, V, A any](
 		timestamped: true,
 	})
 	t.materialize() // adds the store to the topology
-	// An expired row stays in the aggregate until its tombstone arrives.
-	t.out.node.waitsForTombstones = true
+	t.out.node.keepsRowsUntilTombstone = true
 	openMembers := offerExpiryTracking(g, &t, subtract)
 	repartitioned.addChild(t.out.node, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		writer := t.openWriter(task, o)
 		members := openMembers(task)
 		return func(r *Record[K, Change[V]]) {
 			headers, internal := cutInternalHeaders(r.Headers)
-			receiveExpiry(task, t.store, internal.expiry)
+			markReadsLateBefore(task, t.store, internal.deletedRowExpiry)
 			row := writer.beginUpdate(r.Key)
 			if row == nil { // the task has failed
 				return
@@ -241,8 +241,7 @@ func offerExpiryTracking[K, V, A any](
 		}
 	}
 	copyAggregate := copier[A]()
-	// Lookups read t.computed instead of the stored aggregate.
-	t.computed = withoutExpired(*t, func(task *taskrunner.Task) rowWithoutExpired[K, A] {
+	t.lookupSupplier = withoutExpired(*t, func(task *taskrunner.Task) rowWithoutExpired[K, A] {
 		members := open(task)
 		return func(group K, stored A, now moldau.Timestamp) (Opt[A], error) {
 			expired, err := members.expiredBy(group, now)
@@ -269,9 +268,9 @@ func (g GroupedTable[K, V]) repartition(name string) (*nodeOutput[K, Change[V]],
 	keys := requireSerde(b, g.keys, "keys")
 	changes := changeSerde[V]{requireSerde(b, g.values, "values")}
 	sink := b.addNamedNode(sinkNode, b.generateName("KSTREAM-SINK-"))
-	sink.internal = true
+	sink.hasInternalTopic = true
 	addSink(b, g.changes, sink, topic, keys, changes)
 	source := b.addNamedNode(sourceNode, b.generateName("KSTREAM-SOURCE-"))
-	source.internal = true
+	source.hasInternalTopic = true
 	return newMessageSource(b, source, topic, keys, changes), keys
 }

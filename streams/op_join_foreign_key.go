@@ -90,8 +90,7 @@ func joinForeignKey[K, L, F, R, O any](
 ) Table[K, O] {
 	b := left.b
 	o := parseOptions(opts)
-	// A table's supplier says how its rows are read, and whether they come from a window store.
-	if left.supplierForChild().windowed || right.supplierForChild().windowed {
+	if left.isWindowed() || right.isWindowed() {
 		b.addError("cannot join a windowed table by foreign key, because its rows expire: use ToStream and " +
 			"ToTable, which keep the rows indefinitely")
 	}
@@ -114,8 +113,9 @@ func joinForeignKey[K, L, F, R, O any](
 	}
 	responses := j.addResponders(j.addSubscriber())
 	resolver := j.addNode(processorNode, "SUBSCRIPTION-RESPONSE-RESOLVER-PROCESSOR-", "-subscription-response-resolver")
-	// Build calls this if the left table should not wait for the responses. The view then hides the
-	// table's later updates from each response.
+	// If the order of the results matters, a task processes left updates and responses in timestamp
+	// order, so each update would wait a commit for the earlier responses. Build then calls this
+	// instead. The view hides the table's later updates from each response.
 	resolver.addView = func() { j.leftView = left.addDelayedView(resolver) }
 	resolved := newStream[K, O](b, resolver, left.keys, nil /* values */, false /* repartitionRequired */)
 	output := j.addNode(processorNode, "OUTPUT-", "-result")
@@ -124,7 +124,9 @@ func joinForeignKey[K, L, F, R, O any](
 		spec.name = b.generateName(foreignKeyPrefix + "OUTPUT-STATE-STORE-")
 	}
 	result := tableFromStream(resolved, output, spec, o)
-	output.offeredDetours = nil // the resolver reads the result, so no topic may come between them
+	// Build may put a topic before a table, to keep its input from waiting. It must not do so here,
+	// because the resolver reads the result and must find its own earlier updates.
+	output.offeredDetours = nil
 	// If a table has a time to live and the result is looked up, this sets rightTimes and
 	// isLookedUp.
 	j.offerExpiryTracking(&result)
@@ -153,7 +155,7 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addNode(kind nodeKind, prefix, suffix st
 		prefix = foreignKeyPrefix + prefix
 	}
 	n := j.left.b.addNamedNode(kind, j.generateName(prefix, suffix))
-	n.internal = kind != processorNode // sources and sinks use internal topics
+	n.hasInternalTopic = kind != processorNode // sources and sinks use internal topics
 	return n
 }
 
@@ -168,7 +170,7 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addSubscriber() *nodeOutput[F, subscript
 		s := &subscriber[K, L, F]{
 			foreignKeyCodec: j.openCodec(t),
 			leftJoin:        j.leftJoin,
-			values:          transient(*j.left.values),
+			values:          bindForInProcessUse(*j.left.values),
 			partition:       t.ID.Partition,
 			next:            sent.open(t),
 			dropped:         t.DropCounters(n.name),
@@ -178,12 +180,13 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addSubscriber() *nodeOutput[F, subscript
 		s.needsResponse = j.leftJoin || j.leftView != nil
 		subscribe := failOnError(t, n, s.process)
 		if j.isLookedUp {
-			// The tombstone of an expired row is stamped with the end of its grace period instead
-			// of its expiry. Lookups that are out of order by up to that period then still precede
-			// it.
-			subscribe = atEffectiveTime(j.left, t, subscribe)
+			// The tombstone of an expired row gets the time of its deletion, up to the Grace of its
+			// TimeToLive after the expiry. Lookups that are out of order by that much then still
+			// precede it.
+			subscribe = withTombstonesAtDeletion(j.left, t, subscribe)
 		}
-		return withEscapedHeaders(subscribe)
+		// The application's headers must not be mistaken for those that the join adds.
+		return withReservedHeadersEscaped(subscribe)
 	})
 	addSink(b, sent, j.addNode(sinkNode, "KTABLE-SINK-", "-subscription-registration-sink"), topic,
 		j.right.keys, subscriptionSerde{})
@@ -218,9 +221,9 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addResponders(
 		return func(t *taskrunner.Task) *responder[F, R] {
 			return &responder[F, R]{
 				view:          j.openRightView(t),
-				subscriptions: openSubscriptionStore(t, j.subscriptions, receive.index),
+				subscriptions: openSubscriptionStore(t, j.subscriptions, receive.index /* commitOrder */),
 				rows:          j.right.openReader(t),
-				keys:          storeKeys(t.Store(j.subscriptions.name), j.right.keys),
+				keys:          bindForStoreKeys(t.Store(j.subscriptions.name), j.right.keys),
 				values:        j.responseValues(t),
 				next:          sent.open(t),
 				sendsRowTimes: j.rightTimes != nil,
@@ -243,14 +246,14 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addResponders(
 	j.right.connectReader(lookup)
 	j.right.trackEmittedValues() // each later change of the row then causes another response
 	j.right.out.addChild(fanOut, func(t *taskrunner.Task) func(*Record[F, Change[R]]) {
-		if j.rightView != nil { // the markers of the view notify the subscribers instead
+		if j.rightView != nil { // the subscribers are notified later, when the view shows the update
 			return func(*Record[F, Change[R]]) {}
 		}
 		notify := failOnError(t, fanOut, openFanOut(t).notifySubscribers)
 		if j.isLookedUp {
-			notify = atEffectiveTime(j.right, t, notify)
+			notify = withTombstonesAtDeletion(j.right, t, notify)
 		}
-		return withEscapedHeaders(notify)
+		return withReservedHeadersEscaped(notify)
 	})
 	j.offerRightView(fanOut, openFanOut)
 	source := j.addNode(sourceNode, "KTABLE-SOURCE-", "-subscription-response-source")

@@ -28,15 +28,14 @@ func (j *foreignKeyJoin[K, L, F, R, O]) offerExpiryTracking(result *Table[K, O])
 		if !j.right.expires() || j.rightTimes != nil {
 			return
 		}
-		// An expired right row is kept until the requests for it have passed its expiry in event
+		// An expired right row is kept until the subscriptions have passed its expiry in event
 		// time.
-		j.responder.holdsExpiry = true
+		j.responder.holdsBackExpiry = true
 		// An auxiliary store starts empty again after a version of the topology has run without it.
 		j.rightTimes = newAuxiliaryStore(result.store.name+"-expiry", n)
 		j.left.b.addStore(n, j.rightTimes)
 	}
-	// Lookups read result.computed instead of the stored row.
-	result.computed = withoutExpired(*result, func(t *taskrunner.Task) rowWithoutExpired[K, O] {
+	result.lookupSupplier = withoutExpired(*result, func(t *taskrunner.Task) rowWithoutExpired[K, O] {
 		// The view, if the join has one, hides the left table's updates that are later than the
 		// lookup.
 		leftRow := j.leftView.openLookup(t, j.left.openRowLookup(t))
@@ -49,7 +48,7 @@ func (j *foreignKeyJoin[K, L, F, R, O]) offerExpiryTracking(result *Table[K, O])
 			if rightTimes == nil {
 				return Some(stored), nil
 			}
-			right, rightTime, err := rightTimes.get(key, false /* emitted */)
+			right, rightTime, err := rightTimes.get(key, currentValue)
 			if right.ok && j.right.store.timeToLive.hasExpired(rightTime, now) {
 				return j.join(left.value, None[R]()), nil
 			}
@@ -64,8 +63,7 @@ func (j *foreignKeyJoin[K, L, F, R, O]) openRightTimes(t *taskrunner.Task, n *no
 	if j.rightTimes == nil {
 		return nil
 	}
-	// At a commit, the caches of a task emit in the order of their nodes, n.index.
-	return openEntryCache(t, j.rightTimes, j.left.keys, serde.Bool, n.index)
+	return openEntryCache(t, j.rightTimes, j.left.keys, serde.Bool, n.index /* commitOrder */)
 }
 
 // openRightDeletions returns how far a task has deleted the right rows, or nil if no lookup depends on that.
@@ -76,13 +74,15 @@ func (j *foreignKeyJoin[K, L, F, R, O]) openRightDeletions(t *taskrunner.Task) *
 	return taskRowDeletions(t, j.right.store.timeToLive)
 }
 
-// countIfLate counts a subscription if the right row at its timestamp may have been deleted. row is what it
-// has found instead. The lookups that then miss the result cannot tell, because a tombstone and its
-// expiryHeader reach only the subscribers that the row had.
-func (res *responder[F, R]) countIfLate(r *Record[F, subscription], row Opt[R], rowTime moldau.Timestamp) {
+// countIfRowMayBeDeleted counts a subscription as a late record in the metrics if the right row at
+// its timestamp may have been deleted. row is what it has found instead. The lookups that then miss
+// the result cannot tell that they are late, because the tombstone of an expired row reaches only
+// the subscribers that the row had.
+func (res *responder[F, R]) countIfRowMayBeDeleted(r *Record[F, subscription], row Opt[R], rowTime moldau.Timestamp) {
+	// A plain unsubscribe gets no response, and so does not get here.
 	needsRow := r.Value.instruction != unsubscribeAndRespond
 	hasFoundRow := row.ok && rowTime <= r.Timestamp
 	if needsRow && !hasFoundRow {
-		res.deletions.countIfLate(r.Timestamp)
+		res.deletions.countIfLateRead(r.Timestamp)
 	}
 }

@@ -28,25 +28,28 @@ func (j *foreignKeyJoin[K, L, F, R, O]) openResolver(
 	t *taskrunner.Task, source *node, next func(*Record[K, O]), result Table[K, O],
 ) *responseResolver[K, L, F, R, O] {
 	rows := j.left.openReader(t)
+	// The left table's cache may have a newer row, for which no subscription has been sent yet.
 	emittedRow := func(key K, _ moldau.Timestamp) (Opt[L], error) {
-		row, _, err := rows.get(key, true /* emitted */)
+		row, _, err := rows.get(key, lastEmittedValue)
 		return row, err
 	}
+	// If the left table runs ahead of the responses, a view hides its updates after each response's
+	// timestamp. Without a view, this is emittedRow.
+	leftRow := j.leftView.openUpdateLookup(t, emittedRow)
 	s := &responseResolver[K, L, F, R, O]{
 		foreignKeyCodec: j.openCodec(t),
 		task:            t,
-		leftRow:         j.leftView.openUpdateLookup(t, emittedRow),
+		leftRow:         leftRow,
 		resultStore:     result.store,
 		rightTimes:      j.openRightTimes(t, result.out.node),
-		leftValues:      transient(*j.left.values),
+		leftValues:      bindForInProcessUse(*j.left.values),
 		rightValues:     j.responseValues(t),
 		join:            j.join,
 		next:            next,
 	}
 	// Load the left rows for a batch of responses at once. That needs equal key bytes in the topic
-	// and in the store, so it is skipped for a serde whose encoding depends on the topic (a
-	// binder).
-	if cache, ok := rows.(*entryCache[K, L]); ok && !isBinder(j.left.keys) {
+	// and in the store.
+	if cache, ok := rows.(*entryCache[K, L]); ok && !dependsOnTopic(j.left.keys) {
 		cache.enablePrefetch(t, source)
 	}
 	if result.isMaterialized() {
@@ -65,7 +68,9 @@ func (rr *responseResolver[K, L, F, R, O]) resolve(r *Record[[]byte, subscriptio
 		return err
 	}
 	headers, internal := cutInternalHeaders(r.Headers)
-	receiveExpiry(rr.task, rr.resultStore, internal.expiry)
+	// The response may result from the tombstone of an expired row. That row is gone even if the
+	// response is outdated.
+	markReadsLateBefore(rr.task, rr.resultStore, internal.deletedRowExpiry)
 	current, err := rr.isCurrent(key, left, internal.foreignKey, r.Value.hash)
 	if err != nil {
 		return err
@@ -91,7 +96,7 @@ func (rr *responseResolver[K, L, F, R, O]) resolve(r *Record[[]byte, subscriptio
 		}
 	}
 	if !result.ok && rr.results != nil {
-		previous, _, err := rr.results.get(key, false /* emitted */)
+		previous, _, err := rr.results.get(key, currentValue)
 		if err != nil {
 			return err
 		}

@@ -11,11 +11,15 @@ import (
 type responder[F, R any] struct {
 	subscriptions *subscriptionStore
 	rows          tableReader[F, R]
-	view          *taskView[F, R] // hides the latest updates of rows; may be nil
+	// view is set if the table runs ahead of the subscriptions. It hides each update, which is then
+	// pending, until they have reached its timestamp.
+	view          *taskView[F, R]
 	keys          serde.Serde[F]
 	values        serde.Serde[R]
-	sendsRowTimes bool          // a header has the right row's timestamp, from which the row expires
-	deletions     *rowDeletions // nil unless the rows expire and the result is looked up
+	sendsRowTimes bool // a header has the right row's timestamp, from which the row expires
+	// deletions tells how far expired rows are deleted. It is nil unless the rows have a time to
+	// live, and a stream or a processor reads the join's result.
+	deletions     *rowDeletions
 	next          func(*Record[[]byte, subscriptionResponse])
 	out           Record[[]byte, subscriptionResponse]
 	prefix, value []byte // scratch
@@ -41,7 +45,7 @@ func (res *responder[F, R]) subscribe(r *Record[F, subscription]) (err error) {
 		if row, rowTime, err = res.rowAt(r.Key, ts); err != nil {
 			return err
 		}
-		res.countIfLate(r, row, rowTime)
+		res.countIfRowMayBeDeleted(r, row, rowTime)
 		if row.ok {
 			ts = max(ts, rowTime)
 		} else if r.Value.instruction == subscribeIfPresent {
@@ -49,6 +53,8 @@ func (res *responder[F, R]) subscribe(r *Record[F, subscription]) (err error) {
 		}
 	}
 	if r.Value.instruction == unsubscribeAndRespond {
+		// The left row was deleted or has lost its foreign key. The left task accepts a response
+		// only for the row's current foreign key, which is now empty, and then deletes the result.
 		row = None[R]()
 		res.prefix = res.prefix[:0]
 	}
@@ -69,8 +75,8 @@ func (res *responder[F, R]) rowAt(key F, ts moldau.Timestamp) (Opt[R], moldau.Ti
 			return row, ts, err
 		}
 	}
-	// Read the value that the table last emitted, not a newer one in its cache.
-	return res.rows.get(key, true /* emitted */)
+	// A newer value in the table's cache causes another response when it is emitted.
+	return res.rows.get(key, lastEmittedValue)
 }
 
 // notifySubscribers sends a change of a right row to all of its subscribers.

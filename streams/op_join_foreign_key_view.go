@@ -18,6 +18,8 @@ func (j *foreignKeyJoin[K, L, F, R, O]) offerRightView(fanOut *node, open func(*
 	if !j.right.hasExactOldValues() || j.right.expires() {
 		return
 	}
+	// This takes effect only if Build calls addView. The markers then carry the updates' headers,
+	// and their topic is protected from being dropped with unprocessed records.
 	j.responder.emitsForMarkers = true
 	j.responder.addView = func() {
 		j.rightView = j.right.addDelayedView(j.responder)
@@ -51,7 +53,7 @@ func (res *responder[F, R]) notifyOfMarker(marker *Record[[]byte, []byte]) error
 		Key:       key,
 		Value:     Change[R]{New: row},
 		Timestamp: marker.Timestamp,
-		Headers:   escapeHeaders(marker.Headers),
+		Headers:   escapeReservedHeaders(marker.Headers), // a response gets headers of the join too
 	}
 	return res.notifySubscribers(&change)
 }

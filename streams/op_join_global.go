@@ -29,7 +29,9 @@ func joinGlobal[K, V, L, T, R any](
 	key, f = isolate2(key), isolate2(f) // they receive and return copies
 	// Kafka Streams uses this prefix for inner joins too.
 	n := s.b.addNode(processorNode, "KSTREAM-LEFTJOIN-", parseOptions(opts))
-	n.dropsTombstones = true // tells Build that tombstones of expired rows produce no output
+	// If the input is ToStream of a table with a time to live, Build must know that the result does
+	// not depend on when the tombstones of expired rows arrive.
+	n.ignoresTombstones = true
 	to := newStream[K, R](s.b, n, s.keys, nil /* values */, s.repartitionRequired)
 	s.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, V]) {
 		rows := t.open(task) // the task's cache of the table

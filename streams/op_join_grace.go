@@ -28,25 +28,30 @@ func addGraceBuffer[K, V, T any](s Stream[K, V], t Table[K, T], n *node, period 
 	}
 	keys := requireSerde(b, s.keys, "keys")
 	values := requireSerde(b, s.values, "values")
-	spec := &storeSpec{name: n.name + "-Buffer", changelog: true, appendExpiryKey: joinLookAhead{}.appendExpiryKey}
+	spec := &storeSpec{
+		name:            n.name + "-Buffer",
+		changelog:       true,
+		appendExpiryKey: joinLookAhead{}.appendExpiryKey, // indexes the records by when they are due
+	}
 	b.addStore(n, spec)
-	n.maxDelay = grace // how far the join's output may lag behind its input
+	n.maxOutputDelay = grace
 	return func(task *taskrunner.Task) func(*Record[K, V]) {
 		store := task.Store(spec.name)
 		g := &graceBuffer[K, V]{
 			task:   task,
 			node:   n.name,
-			keys:   storeKeys(store, keys),
-			values: storeValues(store, values),
+			keys:   bindForStoreKeys(store, keys),
+			values: bindForStoreValues(store, values),
 			join:   openJoin(task),
 			due:    task.Clock(n.name, spec.name, grace),
 		}
-		var err error
-		if g.records, err = openUnmatchedStore(store, joinLookAhead{}); err != nil {
+		g.records = newUnmatchedStore(store, joinLookAhead{})
+		if err := g.records.preload(); err != nil {
 			task.Fail(n.name, err)
 		}
 		g.records.emitBySide[leftSide] = g.release
 		task.RegisterCache(n.index, store, g.records)
+		// If the offsets have lost the committed event time, the buffered timestamps replace it.
 		task.RecoverClock(g.due, store, unmatchedEntryTime)
 		// Records are also released when g.due advances without a record, and before the table's
 		// history for their timestamps expires.

@@ -36,8 +36,10 @@ func joinTable[K, V, T, R any](
 	}
 	n := b.addNode(processorNode, prefix, o)
 	to := newStream[K, R](b, n, s.keys, nil /* values */, s.repartitionRequired)
-	// If the stream derives from the table, Build may switch this lookup to a view that hides the
-	// table's later updates. The table then need not wait for the stream.
+	// A task processes its inputs in timestamp order, so each update of the table waits for the
+	// stream's earlier records. That takes a commit if they have yet to return through a
+	// repartition topic. Build may then let the table run ahead, and hide from each lookup the
+	// updates after its timestamp.
 	openLookup := offerDelayedLookup(t, n)
 	open := func(task *taskrunner.Task) func(*Record[K, V]) {
 		lookup := openLookup(task)
@@ -76,7 +78,7 @@ func joinTable[K, V, T, R any](
 	if o.grace.ok {
 		open = addGraceBuffer(s, t, n, o.grace.value, open)
 	}
-	s.addOrderedChild(n, n.name, open)
+	s.addOrderSensitiveChild(n, n.name, open)
 	t.connectTo(b, n)
 	return to
 }

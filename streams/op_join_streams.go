@@ -131,7 +131,8 @@ func joinStreams[K, L, R, O any](
 	lateRight := offerLateOutput(p.merge, p.joins[1], rightInput, right)
 	open := func(t *taskrunner.Task) *streamJoin[K, L, R, O] {
 		return taskrunner.Once(t, p.merge, func() *streamJoin[K, L, R, O] {
-			closeTime := t.Clock(p.merge.name, p.stores[0].name, windows.grace)
+			committedAs := p.stores[0].name
+			closeTime := t.Clock(p.merge.name, committedAs, windows.grace)
 			l := openJoinBuffer(t, p.stores[0], keys, leftValues, windows.after, closeTime)
 			r := openJoinBuffer(t, p.stores[1], keys, rightValues, windows.before, closeTime)
 			l.register(t, p.windowed[0]) // includes it in the task's commits
@@ -144,7 +145,9 @@ func joinStreams[K, L, R, O any](
 				node:      p.merge.name,
 			}
 			if o.emitUnmatchedEarly {
-				m.streamTime = t.Clock(p.merge.name, p.merge.name, 0 /* lag */)
+				// A record whose window has already ended is emitted as unmatched without waiting
+				// for the grace period. That needs the time without it.
+				m.streamTime = t.Clock(p.merge.name, p.merge.name /* committed as */, 0 /* lag */)
 			}
 			j := &streamJoin[K, L, R, O]{
 				left: joinMatcher[K, L, R, O]{
@@ -171,17 +174,7 @@ func joinStreams[K, L, R, O any](
 				},
 			}
 			if p.unmatched != nil {
-				var err error
-				if m.unmatched, err = openUnmatchedStore(t.Store(p.unmatched.name), windows.spansBySide()); err != nil {
-					t.Fail(p.merge.name, err)
-				}
-				m.unmatched.emitBySide = [2]func(key, value []byte, at moldau.Timestamp){
-					rightSide: j.right.emitUnmatched,
-					leftSide:  j.left.emitUnmatched,
-				}
-				t.RegisterCache(p.merge.index, m.unmatched.store, m.unmatched)
-				t.RecoverClock(closeTime, m.unmatched.store, unmatchedEntryTime)
-				closeTime.OnAdvance(func() error { return m.unmatched.emitExpired(closeTime.Now()) })
+				j.openUnmatched(t, p, windows)
 			}
 			return j
 		})
@@ -199,6 +192,24 @@ func joinStreams[K, L, R, O any](
 type streamJoin[K, L, R, O any] struct {
 	left  joinMatcher[K, L, R, O]
 	right joinMatcher[K, R, L, O]
+}
+
+// openUnmatched opens the store in which a left or outer join keeps the records without a match.
+func (j *streamJoin[K, L, R, O]) openUnmatched(t *taskrunner.Task, p joinPlan, windows JoinWindows) {
+	unmatched := newUnmatchedStore(t.Store(p.unmatched.name), windows.spansBySide())
+	shared := j.left.joinOutput // of both sides
+	shared.unmatched = unmatched
+	if err := unmatched.preload(); err != nil {
+		t.Fail(p.merge.name, err)
+	}
+	unmatched.emitBySide = [2]func(key, value []byte, at moldau.Timestamp){
+		rightSide: j.right.emitUnmatched,
+		leftSide:  j.left.emitUnmatched,
+	}
+	t.RegisterCache(p.merge.index, unmatched.store, unmatched)
+	// If the offsets have lost the committed event time, the waiting records must still be emitted.
+	t.RecoverClock(shared.closeTime, unmatched.store, unmatchedEntryTime)
+	shared.closeTime.OnAdvance(func() error { return unmatched.emitExpired(shared.closeTime.Now()) })
 }
 
 // connectJoinSide routes s through the two nodes that Kafka Streams has per join side: one stores
@@ -260,17 +271,19 @@ func (p *joinPlan) addNodes(b *Builder, o *options, windows JoinWindows) {
 		b.addNamedNode(processorNode, nodeName(otherJoin, p.other.suffix)),
 	}
 	p.merge = b.addNamedNode(processorNode, nodeName(merge, "-merge"))
-	p.merge.hasOwnClock = o.emitUnmatchedEarly
-	p.merge.dropsTombstones = true // tells Build that tombstones of expired rows produce no output
+	p.merge.hasOwnClock = o.emitUnmatchedEarly // Build counts the times that a task must commit
+	// If an input is ToStream of a table with a time to live, Build must know that the result does
+	// not depend on when the tombstones of expired rows arrive.
+	p.merge.ignoresTombstones = true
 	for i, name := range []string{storeName(thisJoin, p.this.suffix), storeName(otherJoin, p.other.suffix)} {
 		// These are window stores: a timestamp follows each key, and entries expire in segments of
 		// time.
 		p.stores[i] = &storeSpec{
-			name:            name,
-			changelog:       !o.loggingDisabled,
-			keySuffixSize:   windowSuffixSize,
-			segmentInterval: max(windows.before+windows.after+windows.grace, 1),
-			sharesClock:     i > 0,
+			name:                name,
+			changelog:           !o.loggingDisabled,
+			timeSuffixSize:      windowSuffixSize,
+			segmentInterval:     max(windows.before+windows.after+windows.grace, 1),
+			usesOtherStoreClock: i > 0, // the join's close time is committed under the left store's name
 		}
 		b.addStore(p.windowed[i], p.stores[i])
 		connect(p.joins[i], p.merge)
@@ -284,16 +297,16 @@ func (p *joinPlan) addNodes(b *Builder, o *options, windows JoinWindows) {
 			name = o.store + p.sharedSuffix
 		}
 		p.unmatched = &storeSpec{
-			name:            name,
-			changelog:       !o.loggingDisabled,
-			appendExpiryKey: windows.spansBySide().appendExpiryKey,
-			sharesClock:     true,
+			name:                name,
+			changelog:           !o.loggingDisabled,
+			appendExpiryKey:     windows.spansBySide().appendExpiryKey,
+			usesOtherStoreClock: true,
 		}
 		b.addStore(p.joins[0], p.unmatched)
 		b.addStore(p.joins[1], p.unmatched)
 		// Unmatched records are emitted this much later. Even an empty window closes only with a
 		// later record.
-		p.merge.maxDelay = max(1, max(windows.before, windows.after)+windows.grace)
+		p.merge.maxOutputDelay = max(1, max(windows.before, windows.after)+windows.grace)
 	}
 	p.joins[0].joinedWith = []*node{p.joins[1]} // the inputs must be co-partitioned
 }
@@ -312,8 +325,8 @@ func openJoinBuffer[K, V any](
 	store := t.Store(s.name)
 	return &spanCache[K, V]{
 		store:     store,
-		keys:      storeKeys(store, keys),
-		values:    storeValues(store, values),
+		keys:      bindForStoreKeys(store, keys),
+		values:    bindForStoreValues(store, values),
 		layout:    timestampSeqLayout,
 		closeTime: closeTime,
 		retention: retention,

@@ -160,8 +160,8 @@ func (m *joinMatcher[K, A, B, O]) emitUnmatched(key, value []byte, ts moldau.Tim
 // distinguishes records with the same timestamp (section 1.9 of
 // docs/internals/streams-contract.md).
 var timestampSeqLayout = spanLayout{
-	size:        windowSuffixSize,
-	timestamped: true,
+	suffixSize:   windowSuffixSize,
+	isTimeWindow: true,
 	append: func(dst []byte, start, _ moldau.Timestamp, seq uint32) []byte {
 		return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(dst, uint64(start)), seq)
 	},

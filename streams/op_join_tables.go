@@ -99,17 +99,17 @@ func joinTables[K, L, R, O any](
 	sharedUpstream := shareUpstreamTable(left.out.node, right.out.node, nil /* except */)
 	// A supplier computes the joined row from both sides on each read. An unnamed or windowed
 	// result has no store, and all readers use the supplier. A stored result may combine rows of
-	// which one has expired, so lookups then use the supplier (as to.computed) instead of the
-	// store.
-	supplier := joinedSupplier(left.supplierForChild(), right.supplierForChild(), left.keys, sharedUpstream, f)
+	// which one has expired. Stream-table joins and processors, which must not see that row, then
+	// use the supplier, and the other readers use the store.
+	supplier := joinedSupplier(left.valueGetterSupplier(), right.valueGetterSupplier(), left.keys, sharedUpstream, f)
 	if o.store == "" || supplier.windowed {
 		to.supplier = supplier
-	} else if supplier.hasExpiringParts {
-		to.computed = supplier
+	} else if supplier.combinesExpiringRows {
+		to.lookupSupplier = supplier
 	}
-	if to.supplier != nil || to.computed != nil {
+	if to.supplier != nil || to.lookupSupplier != nil {
 		// This lets a stream-table join compute the row from earlier states of both sides.
-		to.parts = joinedParts(left, right, f)
+		to.derivation = joinedDerivation(left, right, f)
 	}
 	to.materializeIfNamed(o.store)
 	// Both sides may change in one commit, so each must join the value that the other has last
@@ -121,8 +121,7 @@ func joinTables[K, L, R, O any](
 		right.enableOldValues(true /* force */)
 	}
 	for _, s := range left.backingStores() {
-		hasSessionsOrSlidingWindows := s.segmentInterval > 0
-		if hasSessionsOrSlidingWindows && slices.Contains(right.backingStores(), s) {
+		if s.hasVariableWindows() && slices.Contains(right.backingStores(), s) {
 			s.emitEach = true // each side must see the effect of the same update on the other
 		}
 	}
@@ -161,7 +160,7 @@ func validateJoinSide[K, V, W any](side Table[K, V], other Table[K, W]) {
 			"then: remove the delay and put SuppressUntilWindowCloses after the join, or set a " +
 			"Retention on the other table that exceeds the longest pause between records")
 	}
-	if side.supplierForChild().mayVanish { // a readable row may disappear without a tombstone
+	if side.valueGetterSupplier().deletesWithoutTombstone {
 		side.b.addError("cannot join an EmitFinal table that is filtered or has sessions, because the join would " +
 			"keep open rows that are never emitted: remove EmitFinal and put SuppressUntilWindowCloses " +
 			"after the join")
@@ -189,8 +188,8 @@ func addTableJoinSide[K, V, W, O any](
 		next := openOutput(t)
 		out := new(Record[K, Change[O]])
 		return func(r *Record[K, Change[V]]) {
-			// Read the value that the other side last emitted, not a newer one in its cache.
-			other, otherTime, err := rows.get(r.Key, true /* emitted */)
+			// A newer value in the other side's cache will arrive as a change of its own.
+			other, otherTime, err := rows.get(r.Key, lastEmittedValue)
 			if err != nil {
 				t.Fail(name, err)
 				return

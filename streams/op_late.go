@@ -107,7 +107,7 @@ func (l *lateOutput[K, V]) stream() Stream[K, V] {
 	if !l.late.ok {
 		in := l.partitioned
 		n := in.b.addNamedNode(processorNode, l.from.name+"-late")
-		n.toStream = true // it emits plain records even if its parent is a table
+		n.convertsToStream = true // it emits plain records even if its parent is a table
 		connect(l.from, n)
 		l.late = Some(newStream(in.b, n, in.keys, in.values, in.repartitionRequired))
 	}

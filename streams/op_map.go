@@ -6,9 +6,8 @@ import (
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
-// The user's functions receive and return deep copies: isolate1, isolate2 and isolatePair wrap a
-// function for that, and copier returns a copy function. A nil serde in newStream means that the
-// new key or value type has none yet.
+// The isolate functions make the user's functions receive and return deep copies. A nil serde means
+// that the new key or value type has none yet.
 
 // MapValues replaces each value with the result of f. Records with a null value pass through.
 func MapValues[K, V, W any](s Stream[K, V], f func(V) W, opts ...Option) Stream[K, W] {

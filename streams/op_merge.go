@@ -16,7 +16,9 @@ func (s Stream[K, V]) mergeAt(n *node, other Stream[K, V]) Stream[K, V] {
 	to := newStream(s.b, n, s.keys, s.values, repartitionRequired)
 	// Both parents share one downstream handler in each task.
 	open := oncePerTask(n, func(t *taskrunner.Task) func(*Record[K, V]) { return to.out.open(t) })
-	s.addOrderedChild(n, n.name+"-1", open)
-	other.addOrderedChild(n, n.name+"-2", open)
+	// The task merges the inputs by timestamp, and downstream results may depend on that. Build may
+	// put a topic with one of these names before an input, so that its source need not wait.
+	s.addOrderSensitiveChild(n, n.name+"-1", open)
+	other.addOrderSensitiveChild(n, n.name+"-2", open)
 	return to
 }

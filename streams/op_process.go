@@ -44,7 +44,7 @@ type ProcessorContext[K, V any] struct {
 	fixedKey  bool // forwarded records keep the input record's key
 	key       K    // of the input record, for fixedKey
 	nullKey   bool // that key is null
-	inProcess bool // key is valid, because Process is running; its record may have been held upstream
+	inProcess bool // Process is running, and not a timer, so key is valid
 }
 
 // AnyContext is a ProcessorContext with any type arguments.
@@ -107,7 +107,8 @@ func (c *ProcessorContext[K, V]) RecordMetadata() (topic string, partition int32
 }
 
 // StreamTime returns the highest record timestamp that the task has seen, or the zero Time before
-// the first record. It does not count the inputs that run ahead of the processor's in a loop.
+// the first record. If the processor's records return to their task through an internal topic, it
+// leaves out the task's inputs that do not wait for them, because their progress depends on timing.
 func (c *ProcessorContext[K, V]) StreamTime() time.Time {
 	at := c.task.StreamTimeOf(c.node.name)
 	if at == moldau.NoTimestamp {
@@ -155,7 +156,7 @@ func Process[K, V, L, W any](
 ) Stream[L, W] {
 	n, connectStores := addProcessorNode(s, "KSTREAM-PROCESSOR-", opts)
 	to := newStream[L, W](s.b, n, nil /* keys */, nil /* values */, true /* repartitionRequired */)
-	s.addOrderedChild(n, n.name, func(t *taskrunner.Task) func(*Record[K, V]) {
+	s.addOrderSensitiveChild(n, n.name, func(t *taskrunner.Task) func(*Record[K, V]) {
 		c := &ProcessorContext[L, W]{task: t, node: n, next: to.out.open(t), copyRecord: recordCopier[L, W]()}
 		p := initProcessor(c, supplier)
 		copyRecord := recordCopier[K, V]()
@@ -182,7 +183,7 @@ func ProcessValues[K, V, W any](
 ) Stream[K, W] {
 	n, connectStores := addProcessorNode(s, "KSTREAM-PROCESSVALUES-", opts)
 	to := newStream[K, W](s.b, n, s.keys, nil /* values */, s.repartitionRequired)
-	s.addOrderedChild(n, n.name, func(t *taskrunner.Task) func(*Record[K, V]) {
+	s.addOrderSensitiveChild(n, n.name, func(t *taskrunner.Task) func(*Record[K, V]) {
 		c := &ProcessorContext[K, W]{
 			task:       t,
 			node:       n,
@@ -216,7 +217,7 @@ func ProcessValues[K, V, W any](
 func addProcessorNode[K, V any](s Stream[K, V], prefix string, opts []ProcessOption) (_ *node, connectStores func()) {
 	o := parseOptions(opts)
 	n := s.b.addNode(processorNode, prefix, o)
-	n.custom = true // it runs a user's Processor
+	n.isUserProcessor = true
 	return n, func() {
 		for _, used := range o.stores {
 			used.connectTo(s.b, n)

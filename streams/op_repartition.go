@@ -1,8 +1,8 @@
 package streams
 
 // Repartition routes the records through an internal topic that is partitioned by key. Use it with
-// Partitions to change the number of downstream tasks, or with WithPartitioner to choose the task
-// of each key. Records with a null key are dropped (ST-26).
+// Partitions to change the number of downstream tasks, or with WithPartitioner or HashPartitioner
+// to choose the task of each key. Records with a null key are dropped (ST-26).
 func (s Stream[K, V]) Repartition(opts ...RepartitionOption) Stream[K, V] {
 	o := parseOptions(opts)
 	name := o.name
@@ -10,6 +10,6 @@ func (s Stream[K, V]) Repartition(opts ...RepartitionOption) Stream[K, V] {
 		name = s.b.generateName("KSTREAM-REPARTITION-")
 	}
 	s = s.repartition(name, o.name == "" /* generated */, o.partitions)
-	s.b.applyHashPartitioner(s.out.node, o) // if that option was given
+	s.b.applyHashPartitioner(s.out.node, o) // if opts has HashPartitioner
 	return s
 }

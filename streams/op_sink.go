@@ -39,7 +39,7 @@ func (s Stream[K, V]) ToFunc(f func(*Record[K, V]) (topic string), opts ...SinkO
 		copied := new(Record[K, V])
 		writers := make(map[string]*sinkWriter[K, V])
 		return func(r *Record[K, V]) {
-			*copied = copyRecord(r)
+			*copied = copyRecord(r) // f may modify it, which must affect neither the output nor other nodes
 			name := f(copied)
 			var err error
 			w := writers[name]
@@ -87,7 +87,7 @@ func addSink[K, V any](
 ) {
 	n.topic = topic
 	from.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
-		w := newSinkWriter(t, n.topic, n.internal, keys, values)
+		w := newSinkWriter(t, n.topic, n.hasInternalTopic, keys, values)
 		w.setPartitioner(t, b, n)
 		return func(r *Record[K, V]) {
 			w.writeOrFail(t, n, r)

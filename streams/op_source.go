@@ -11,8 +11,8 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// source holds the settings of a source node.
-type source struct {
+// sourceSettings holds the settings of a source node.
+type sourceSettings struct {
 	keys         boxedSerde   // the key serde, for values of type any
 	encoding     *keyEncoding // says which bytes of a key are hashed; nil if keys do not choose the partition
 	skipKeyCheck bool         // do not verify that keys are in the partitions that they map to
@@ -20,10 +20,13 @@ type source struct {
 	extractTime  any          // a timestampExtractor, or nil
 	// drainFirst keeps its records from overtaking those that AsyncMapValues still works on.
 	drainFirst bool
-	// lossless is set for an internal topic that has anything but the records of a repartitioned stream.
-	lossless bool
-	// userHeaders is set if the topic has internalHeaders, and removes them for Config.OnFailure.
-	userHeaders func([]Header) []Header
+	// mustNotLoseRecords keeps Config.OnFailure from skipping a record that a broker rejects or
+	// that cannot be decoded. It is set for every internal topic but that of a repartitioned
+	// stream.
+	mustNotLoseRecords bool
+	// hideInternalHeaders is set if the topic has internalHeaders. Config.OnFailure must not see
+	// them.
+	hideInternalHeaders func([]Header) []Header
 	// pattern is nil if the node reads a single topic.
 	pattern *regexp.Regexp
 	// open opens the downstream handlers in a task. Its result creates one decoder per topic.
@@ -52,7 +55,7 @@ func SourcePattern[K, V any](
 	n.topic = pattern
 	s := Stream[K, V]{b: b, out: initSource(b, n, keys, values, o), keys: keys, values: values}
 	var err error
-	if n.source.pattern, err = regexp.Compile("^(?:" + pattern + ")$"); err != nil {
+	if n.sourceSettings.pattern, err = regexp.Compile("^(?:" + pattern + ")$"); err != nil {
 		b.addError("%v", err)
 	}
 	return s
@@ -81,8 +84,8 @@ func newMessageSource[K, V any](
 	b *Builder, n *node, topic string, keys serde.Serde[K], values serde.Serde[V],
 ) *nodeOutput[K, V] {
 	out := newSourceOutput(b, n, topic, keys, values, &options{})
-	n.source.lossless = true
-	n.source.userHeaders = userHeaders
+	n.sourceSettings.mustNotLoseRecords = true
+	n.sourceSettings.hideInternalHeaders = userHeaders
 	return out
 }
 
@@ -92,13 +95,13 @@ func initSource[K, V any](
 ) *nodeOutput[K, V] {
 	out := &nodeOutput[K, V]{node: n}
 	b.applyHashPartitioner(n, o)
-	n.source = &source{
+	n.sourceSettings = &sourceSettings{
 		keys:   boxSerde(keys),
 		latest: o.latest,
 		open: func(t *taskrunner.Task) func(topic string) taskrunner.SourceHandler {
 			next := out.open(t)
-			extract, _ := n.source.extractTime.(timestampExtractor[K, V])
-			if n.source.drainFirst {
+			extract, _ := n.sourceSettings.extractTime.(timestampExtractor[K, V])
+			if n.sourceSettings.drainFirst {
 				process := next
 				next = func(r *Record[K, V]) {
 					// Drain completes the asynchronous calls, and returns the task's fatal error,
@@ -113,17 +116,16 @@ func initSource[K, V any](
 			prefetch := taskrunner.Once(t, prefetchKey{n}, func() func([][]byte) error { return nil })
 			return func(topic string) taskrunner.SourceHandler {
 				in := &sourceDecoder[K, V]{task: t, extractTime: extract, next: next}
-				in.keys, in.values = topicSerdes(topic, n.internal, &in.record.Headers, keys, values)
-				// Prefetching needs equal key bytes in the topic and in the store. A binder is a
-				// serde whose encoding depends on the topic.
-				if !isBinder(keys) {
+				in.keys, in.values = topicSerdes(topic, n.hasInternalTopic, &in.record.Headers, keys, values)
+				// Prefetching needs equal key bytes in the topic and in the store.
+				if !dependsOnTopic(keys) {
 					in.prefetch = prefetch
 				}
 				return in
 			}
 		},
 	}
-	n.source.skipKeyCheck = o.skipKeyCheck
+	n.sourceSettings.skipKeyCheck = o.skipKeyCheck
 	return out
 }
 

@@ -20,7 +20,8 @@ type branch[K, V any] struct {
 
 // Split routes each record to the first branch whose predicate returns true. Other records go to
 // the DefaultBranch, or are dropped if there is none (ST-24). Predicates decide on tombstones as in
-// Filter, except that one that panics does not match. See PassNullValues.
+// Filter, except that one that panics does not match. With PassNullValues, tombstones bypass the
+// predicates and go to the DefaultBranch, if there is one.
 func (s Stream[K, V]) Split(opts ...SplitOption) BranchedStream[K, V] {
 	o := parseOptions(opts)
 	n := s.b.addNode(processorNode, "KSTREAM-BRANCH-", o)

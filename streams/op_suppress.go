@@ -31,8 +31,9 @@ func (t Table[K, V]) Suppress(d time.Duration, opts ...SuppressOption) Table[K, 
 // upstream join or Suppress, are emitted immediately. See Table.Suppress for how readers see the
 // result (ST-55), and EmitEarly for results before the close.
 //
-// A stream or a processor also finds a result that is due by its own timestamp, although the watermark
-// may not have got that far. Build rejects such a reader if its records are delayed.
+// A stream-table join or a processor that reads the result sees a window if the timestamp of its
+// own record has passed the window's close, even if the watermark has not. Build rejects such a
+// reader if an operator before it holds records back, as a left join or EmitFinal does.
 func SuppressUntilWindowCloses[K, V any](t Table[Windowed[K], V], opts ...SuppressWindowsOption) Table[Windowed[K], V] {
 	o := parseOptions(opts)
 	grace, open := t.out.node.upstreamGrace() // open is how long a window stays open
@@ -63,11 +64,11 @@ const (
 // never closes. Only the node of a windowed aggregation has a grace of its own.
 func (n *node) upstreamGrace() (grace, open moldau.Timestamp) {
 	// Sessions and sliding windows include their end, so they close one millisecond later.
-	if n.grace != nil && n.hasInclusiveEnd {
-		return *n.grace + 1, n.openFor + 1
+	if n.aggregatesWindows() && n.hasInclusiveEnd {
+		return *n.windowGrace + 1, n.openFor + 1
 	}
-	if n.grace != nil {
-		return *n.grace, n.openFor
+	if n.aggregatesWindows() {
+		return *n.windowGrace, n.openFor
 	}
 	grace = noWindows
 	for _, from := range n.parents {
@@ -87,7 +88,7 @@ func (n *node) timeUntilClosed(ts moldau.Timestamp) (d moldau.Timestamp) {
 	if w := n.zonedWindows; w != nil { // a time zone or the calendar makes their lengths vary
 		return w.boundaryAfter(ts, w.size) + w.grace - ts
 	}
-	if n.grace != nil {
+	if n.aggregatesWindows() {
 		_, d = n.upstreamGrace()
 		return d
 	}
@@ -100,24 +101,24 @@ func (n *node) timeUntilClosed(ts moldau.Timestamp) (d moldau.Timestamp) {
 // delaysWindows reports whether any operator from the windowed aggregation to n holds results until
 // a later record arrives.
 func (n *node) delaysWindows() bool {
-	return n.maxDelay > 0 || (n.grace == nil && slices.ContainsFunc(n.parents, (*node).delaysWindows))
+	return n.maxOutputDelay > 0 || (!n.aggregatesWindows() && slices.ContainsFunc(n.parents, (*node).delaysWindows))
 }
 
 // mayReorderWindows reports whether a window's updates can reach n after later updates have closed
 // it, because they were delayed or arrive by several paths.
 func (n *node) mayReorderWindows() bool {
-	if n.grace != nil {
+	if n.aggregatesWindows() {
 		return false
 	}
-	reordersItself := n.maxDelay > 0 || len(n.parents) > 1
+	reordersItself := n.maxOutputDelay > 0 || len(n.parents) > 1
 	return reordersItself || slices.ContainsFunc(n.parents, (*node).mayReorderWindows)
 }
 
 // suppress adds a suppress operator. Each buffered change has a buffer time: windowEnd(key) or, if
 // windowEnd is nil, the timestamp of the key's first buffered change. The change is emitted when
-// stream time reaches its buffer time plus wait. It is then at most maxDelay old.
+// stream time reaches its buffer time plus wait. It is then at most maxOutputDelay old.
 func suppress[K, V any](
-	t Table[K, V], wait, maxDelay moldau.Timestamp, windowEnd func(K) moldau.Timestamp, o *options,
+	t Table[K, V], wait, maxOutputDelay moldau.Timestamp, windowEnd func(K) moldau.Timestamp, o *options,
 ) Table[K, V] {
 	b := t.b
 	name := b.generateName("KTABLE-SUPPRESS-")
@@ -128,10 +129,9 @@ func suppress[K, V any](
 		name = o.name
 	}
 	n := b.addNamedNode(processorNode, name)
-	n.maxDelay = maxDelay
-	// An upstream row that has expired stays visible here until its tombstone arrives.
-	n.waitsForTombstones = true
-	n.awaitsWindows = windowEnd != nil
+	n.maxOutputDelay = maxOutputDelay
+	n.keepsRowsUntilTombstone = true
+	n.holdsUntilWindowCloses = windowEnd != nil
 	spec := &storeSpec{
 		name:            storeName,
 		changelog:       !o.loggingDisabled,
@@ -158,7 +158,7 @@ func suppress[K, V any](
 		*s = suppressBuffer[K, V]{
 			cache:          newEntryCache(store, keys, suppressedRecordSerde{}, false /* trackOldValues */),
 			expiry:         openExpiryIndex(store, "" /* from */),
-			values:         storeValues(store, values),
+			values:         bindForStoreValues(store, values),
 			wait:           wait,
 			windowEnd:      windowEnd,
 			mayReorder:     windowEnd != nil && t.out.node.mayReorderWindows(),
@@ -198,7 +198,7 @@ func suppress[K, V any](
 // emitted. That is correct only if each change of t is buffered before a reader can see it in t.
 // Otherwise to gets a store of its own, with the rows that it has emitted.
 func suppressedSupplier[K, V any](t, to Table[K, V], buffer *storeSpec) *readerSupplier[K, V] {
-	parent := t.supplierForChild()
+	parent := t.valueGetterSupplier()
 	buffer.onConnectReader = func(readerNode *node) {
 		// A reader can see an update of t before t has emitted it if t stores windows until they are
 		// final, or if t is a join whose sides change before the update reaches it (readsAhead). The
@@ -274,14 +274,14 @@ type suppressedReader[K, V any] struct {
 
 // get returns the row of key as the suppression has emitted it.
 //
-// A lookup has a timestamp, which decides whether a window is due or has expired. A join of tables has
-// none. It must see exactly the rows that it has received as changes, or its results would disagree with
-// each other. That includes expired windows, because the expiry of a window emits no change. The
-// tableReader interface calls this view "emitted".
-func (r *suppressedReader[K, V]) get(key K, forTableJoin bool) (value Opt[V], at moldau.Timestamp, err error) {
-	isLookup := !forTableJoin
+// A lookup has a timestamp, which decides whether a window is due or has expired. A join of tables
+// has none. It must see exactly the rows that it has received as changes, or its results would
+// disagree with each other. That includes expired windows, because the expiry of a window emits no
+// change.
+func (r *suppressedReader[K, V]) get(key K, which rowValue) (value Opt[V], at moldau.Timestamp, err error) {
+	isLookup := which == currentValue       // only a join of tables asks for lastEmittedValue
 	if isLookup && r.isPastRetention(key) { // the parent hides the expired window
-		return r.parent.get(key, false /* emitted */)
+		return r.parent.get(key, currentValue)
 	}
 	row, err := r.buffer.cache.find(key)
 	if err != nil {
@@ -296,10 +296,10 @@ func (r *suppressedReader[K, V]) get(key K, forTableJoin bool) (value Opt[V], at
 		return value, row.value.time, err
 	}
 	// Nothing is buffered, so the suppression has passed on the value that the parent emitted last.
-	value, at, err = r.parent.get(key, true /* emitted */)
+	value, at, err = r.parent.get(key, lastEmittedValue)
 	lookupMissesWindow := r.windowed && isLookup && !value.ok
 	if err == nil && lookupMissesWindow {
-		_, _, err = r.parent.get(key, false /* emitted */) // counts the lookup as late if the window is deleted
+		_, _, err = r.parent.get(key, currentValue) // counts the lookup as late if the window is deleted
 	}
 	return value, at, err
 }
@@ -354,7 +354,7 @@ func (r *suppressedReader[K, V]) asEmitted(yield func(KeyValue[K, V], error) boo
 	return func(row KeyValue[K, V], err error) bool {
 		var value Opt[V]
 		if err == nil {
-			value, _, err = r.get(row.Key, false /* forTableJoin */)
+			value, _, err = r.get(row.Key, currentValue)
 		}
 		if err == nil && !value.ok {
 			return true // the row is absent downstream
@@ -379,7 +379,7 @@ func (s *suppressBuffer[K, V]) fetch(
 	}
 	size, suffixSize := len(b), timestampBytes // the window start
 	if sessions.value {
-		suffixSize = sessionLayout.size
+		suffixSize = sessionLayout.suffixSize
 	}
 	inner := string(b[:size-suffixSize])
 	// expiryPrefix encodes a time. Times are not negative, so their first byte is below 0x80.
@@ -469,7 +469,7 @@ func (s *suppressBuffer[K, V]) process(r *Record[K, Change[V]]) error {
 		s.count++
 	}
 	buffered.new = updated
-	buffered.old = old
+	buffered.old = old // only stored, for Kafka Streams' format; prior is the value last emitted
 	buffered.time = r.Timestamp
 	buffered.headers = copyHeaders(r.Headers)
 	row.time = r.Timestamp

@@ -37,7 +37,7 @@ func MapTableWithKey[K, V, W any](t Table[K, V], f func(K, V) W, opts ...Derived
 
 // transformTable returns a table whose rows f computes from those of t. It is materialized only if
 // its store is named. A filter omits the tombstone for a row that is known to have been absent
-// already, unless the table is versioned, where its timestamp matters.
+// already, unless the result is versioned, where its timestamp matters.
 func transformTable[K, V, W any](
 	t Table[K, V],
 	prefix string,
@@ -61,21 +61,23 @@ func transformTable[K, V, W any](
 	}
 	to := newTable(t.b, n, t.keys, values, spec)
 	// A supplier computes a row from the parent's on each read. An unnamed or windowed table has no
-	// store, and all readers use the supplier. If the parent's rows combine others that expire, a
-	// stored row may be outdated, so lookups use the supplier (as to.computed) instead of the
-	// store.
-	if parent := t.supplierForChild(); o.store == "" || parent.windowed {
+	// store, and all readers use the supplier. If the parent joins or aggregates rows with a time
+	// to live, a stored row may include one that has expired. Stream-table joins and processors,
+	// which must not see that, then use the supplier instead of the store.
+	if parent := t.valueGetterSupplier(); o.store == "" || parent.windowed {
 		to.supplier = mappedSupplier(parent, transform)
-		// Readers see the open rows of an EmitFinal table, and a filter may remove one without a
-		// tombstone.
-		to.supplier.mayVanish = parent.mayVanish || (filter && parent.emitFinal)
+		// With EmitFinal, readers see windows that have not closed. If the filter rejects the final
+		// value of one, no tombstone follows, because nothing was emitted for it.
+		to.supplier.deletesWithoutTombstone = parent.deletesWithoutTombstone || (filter && parent.emitFinal)
+		// As in Kafka Streams, the result of a versioned table is versioned unless it is
+		// materialized.
 		to.versions = mappedVersions(t.versions, n, transform)
-	} else if parent.hasExpiringParts {
-		to.computed = mappedSupplier(parent, transform)
+	} else if parent.combinesExpiringRows {
+		to.lookupSupplier = mappedSupplier(parent, transform)
 	}
-	if to.supplier != nil || to.computed != nil {
+	if to.supplier != nil || to.lookupSupplier != nil {
 		// This lets a stream-table join compute the row from an earlier state of t.
-		to.parts = mappedParts(t, transform)
+		to.derivation = mappedDerivation(t, transform)
 	}
 	// A filter uses old values to omit needless tombstones, but only if t has them without a new
 	// store.
@@ -90,7 +92,8 @@ func transformTable[K, V, W any](
 	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		// An old value is exact if it is the value last emitted.
 		knowsOldValues := sendOldValues && (to.isMaterialized() || t.hasExactOldValues())
-		omitsRepeatedTombstones := filter && to.versions == nil && knowsOldValues
+		isVersioned := to.versions != nil
+		omitsRepeatedTombstones := filter && !isVersioned && knowsOldValues
 		// The forwarder also stores the changes if the table is materialized, and then fills in
 		// Old.
 		next := to.openForwarder(task, omitsRepeatedTombstones)

@@ -68,7 +68,8 @@ func versionedTableFromStream[K, V any](s Stream[K, V], n *node, latest *storeSp
 	}
 	// Table.Late returns the records that are sent here.
 	t.versions.late = &lateOutput[K, V]{input: s.out, partitioned: s, from: n}
-	s.addOrderedChild(n, latest.name, func(task *taskrunner.Task) func(*Record[K, V]) {
+	// The order decides which versions a lookup finds, and which updates are too late.
+	s.addOrderSensitiveChild(n, latest.name /* detourName */, func(task *taskrunner.Task) func(*Record[K, V]) {
 		writer := t.openWriter(task, o)
 		versions := openVersionCache(task, n, spec, t.keys, *t.values)
 		writer.cache.enablePrefetch(task, s.out.node) // loads the rows for a batch of records at once

@@ -33,8 +33,9 @@ func (s Stream[K, V]) ToTable(opts ...ToTableOption) Table[K, V] {
 
 // tableFromStream makes n a table with the latest value of each key in s.
 func tableFromStream[K, V any](s Stream[K, V], n *node, spec *storeSpec, o *options) Table[K, V] {
-	// An upstream row that has expired stays in this table until its tombstone arrives.
-	n.waitsForTombstones = true
+	// s may have the updates of a table with a time to live. Build must know that lookups could
+	// find an expired row of that table here.
+	n.keepsRowsUntilTombstone = true
 	if o.versioned.ok && o.timeToLive.ok {
 		s.b.addError("TimeToLive and Versioned exclude each other")
 	}
@@ -49,7 +50,7 @@ func tableFromStream[K, V any](s Stream[K, V], n *node, spec *storeSpec, o *opti
 	if o.store == "" && o.timeToLive.ok {
 		s.b.deferUntilBuild(t.markAuxiliaryIfUnread)
 	}
-	s.addOrderedChild(n, spec.name, func(task *taskrunner.Task) func(*Record[K, V]) {
+	s.addOrderSensitiveChild(n, spec.name, func(task *taskrunner.Task) func(*Record[K, V]) {
 		if !t.isMaterialized() {
 			return t.openPassThrough(task)
 		}
@@ -71,10 +72,10 @@ func tableFromStream[K, V any](s Stream[K, V], n *node, spec *storeSpec, o *opti
 	return t
 }
 
-// markAuxiliaryIfUnread marks the store of t as auxiliary if only the time to live requires it.
-// Such a store disappears when the option is removed, and misses updates. An auxiliary store then
-// starts empty when the option is added again. Otherwise its stale rows would expire, and emit
-// tombstones for keys that have been updated since.
+// markAuxiliaryIfUnread marks the store of t as auxiliary if only the time to live requires it. A
+// task empties an auxiliary store that has missed input. That happens if the application is
+// deployed without the option, and so without the store, and later with it again. The store's stale
+// rows would otherwise expire, and emit tombstones for keys that have been updated since.
 func (t Table[K, V]) markAuxiliaryIfUnread() {
 	reads := func(n *node) bool { return n != t.out.node && slices.Contains(n.stores, t.store) }
 	if !t.store.sendOldValues && !slices.ContainsFunc(t.b.nodes, reads) {

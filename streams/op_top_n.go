@@ -27,7 +27,7 @@ type Score interface {
 func TopN[K, V any, G comparable, S Score](
 	t Table[K, V], n int, rank func(K, V) (G, S), opts ...TopNOption,
 ) Table[G, []KeyValue[K, V]] {
-	if t.supplierForChild().windowed {
+	if t.isWindowed() {
 		t.b.addError("TopN would keep the rows of a windowed table forever: use TopNWindows")
 	}
 	rank = isolatePair(rank) // rank receives and returns copies
@@ -65,18 +65,18 @@ func TopNWindows[K, V any, G comparable, S Score](
 		group, _ := rank(key.Key, value)
 		return Windowed[G]{Key: group, Start: key.Start, End: key.End}, KeyValue[K, V]{key.Key, value}
 	})
-	grouped.keys = TimeWindowedSerde(requireSerde[G](b, nil, "groups"), keys.windows)
+	grouped.keys = TimeWindowedSerde(requireSerde[G](b, nil /* use the default */, "groups"), keys.windows)
 	o := parseOptions(opts)
 	o.emitEach = true // a cache would emit the windows out of order, and tombstones when they expire
 	top := newTopN(grouped, keys.keys, *t.values, n, rank, o)
 	result := top.result.out.node
 	// The result has the windows of t, which a downstream SuppressUntilWindowCloses must know.
-	result.grace = &grace
+	result.windowGrace = &grace
 	result.openFor = open
 	// Windows that close are deleted later, which needs an index of the rows by timestamp.
 	if grace >= 0 {
 		top.retention = max(2*open, milliseconds(o.retention))
-		result.expiresRows = true
+		result.deletesExpiredRows = true
 		top.result.store.indexesTimestamps = true
 		top.ranking.indexesTimestamps = true
 		top.hideExpiredWindows()
@@ -86,10 +86,9 @@ func TopNWindows[K, V any, G comparable, S Score](
 
 // hideExpiredWindows makes lookups ignore the windows whose retention has ended by their timestamp.
 func (t *topN[G, K, V]) hideExpiredWindows() {
-	// Lookups read through computed instead of the store. Each lookup first sets the task's read
-	// time to its own timestamp.
-	t.result.computed = &readerSupplier[G, []KeyValue[K, V]]{
-		prepare: func(bool) {}, // a new reader needs nothing from Build
+	// Each lookup first sets the task's read time to its own timestamp.
+	t.result.lookupSupplier = &readerSupplier[G, []KeyValue[K, V]]{
+		prepare: func(rowValue) {}, // a new reader needs nothing from Build
 		open: func(task *taskrunner.Task) tableReader[G, []KeyValue[K, V]] {
 			readTime := taskReadTime(task)
 			hasExpired := func(window G) bool { return windowStart(window)+t.retention <= *readTime }
@@ -99,10 +98,10 @@ func (t *topN[G, K, V]) hideExpiredWindows() {
 			reader.countLateGet = func(window G) {
 				lastAlive := windowStart(window) + t.retention - 1
 				if !hasExpired(window) && deletions.mayAffect(lastAlive) {
-					deletions.countIfLate(*readTime)
+					deletions.countIfLateRead(*readTime)
 				}
 			}
-			reader.countLateScan = func(_, _ moldau.Timestamp) { deletions.countIfLate(*readTime) }
+			reader.countLateScan = func(_, _ moldau.Timestamp) { deletions.countIfLateRead(*readTime) }
 			return reader
 		},
 	}
@@ -150,8 +149,7 @@ func newTopN[G, K, V, L any, S Score](
 	spec := &storeSpec{name: name, changelog: !o.loggingDisabled, timestamped: true}
 	top.result = newTable[G, []KeyValue[K, V]](b, node, groups, nil /* values */, spec)
 	top.result.materialize()
-	// An expired row stays in the stored top until its tombstone arrives.
-	node.waitsForTombstones = true
+	node.keepsRowsUntilTombstone = true
 	top.ranking = &storeSpec{name: name + "-ranking", changelog: !o.loggingDisabled, timestamped: true}
 	b.addStore(node, setStoreFormat(top.ranking, rankingLayoutName, serde.String, top.rows))
 	changes.addChild(node, func(task *taskrunner.Task) func(*Record[G, Change[KeyValue[K, V]]]) {
@@ -170,9 +168,9 @@ func (t *topN[G, K, V]) hideExpiredRows(ranked GroupedTable[G, KeyValue[K, V]]) 
 	// are out of order still precede them. The ranking has all else that lookups need.
 	n.trackExpiry = func() { *ranked.isLookedUp = true }
 	t.ranking.timeToLive = ranked.ttl
-	t.result.computed = withoutExpired(t.result, func(task *taskrunner.Task) rowWithoutExpired[G, []KeyValue[K, V]] {
+	openCurrentTop := func(task *taskrunner.Task) rowWithoutExpired[G, []KeyValue[K, V]] {
 		ranking := t.openRanking(task)
-		groups := transient(t.result.keys) // a serde that is bound to no topic
+		groups := bindForInProcessUse(t.result.keys)
 		return func(group G, _ []KeyValue[K, V], _ moldau.Timestamp) (Opt[[]KeyValue[K, V]], error) {
 			prefix, err := groupPrefix(groups, group)
 			if err != nil {
@@ -181,7 +179,8 @@ func (t *topN[G, K, V]) hideExpiredRows(ranked GroupedTable[G, KeyValue[K, V]]) 
 			top, err := t.readTop(ranking, prefix)
 			return Opt[[]KeyValue[K, V]]{top, len(top) > 0}, err
 		}
-	})
+	}
+	t.result.lookupSupplier = withoutExpired(t.result, openCurrentTop)
 }
 
 func (t *topN[G, K, V]) openRanking(task *taskrunner.Task) *entryCache[string, KeyValue[K, V]] {
@@ -200,7 +199,10 @@ func (t *topN[G, K, V]) readTop(
 	ranking *entryCache[string, KeyValue[K, V]], prefix []byte,
 ) (top []KeyValue[K, V], failed error) {
 	ranking.scan(prefixRange(prefix), func(row KeyValue[string, KeyValue[K, V]], err error) bool {
-		failed = err
+		if err != nil {
+			failed = err
+			return false
+		}
 		top = append(top, row.Value)
 		return len(top) < t.n
 	})
@@ -250,8 +252,8 @@ func (t *topN[G, K, V]) open(task *taskrunner.Task, o *options) *ranker[G, K, V]
 		top:      t.result.openWriter(task, o),
 		all:      t.openRanking(task),
 		readTime: taskReadTime(task),
-		groups:   transient(t.result.keys), // a serde that is bound to no topic
-		keys:     transient(t.rows.keys),
+		groups:   bindForInProcessUse(t.result.keys),
+		keys:     bindForInProcessUse(t.rows.keys),
 		dropped:  task.DropCounters(n.name),
 	}
 	if t.retention > 0 {
@@ -273,8 +275,9 @@ func (r *ranker[G, K, V]) removeExpired() error {
 
 func (r *ranker[G, K, V]) process(in *Record[G, Change[KeyValue[K, V]]]) error {
 	headers, internal := cutInternalHeaders(in.Headers)
-	// The tombstone of an expired row may carry its expiry. Reads for earlier times then count as late.
-	receiveExpiry(r.top.task, r.result.store, internal.expiry)
+	// Lookups for times before a deleted row's expiry miss that row. The metrics count them as
+	// late.
+	markReadsLateBefore(r.top.task, r.result.store, internal.deletedRowExpiry)
 	if r.retention > 0 {
 		now := r.clock.Observe(in.Timestamp)
 		if err := r.removeExpired(); err != nil {

@@ -29,8 +29,8 @@ func (s Stream[K, V]) TryForEach(f func(ctx context.Context, key K, value V) err
 	tryMapValues(s, "KSTREAM-FOREACH-", call, opts).countNullValues() // tombstones count as dropped
 }
 
-// Retries repeats a failed call up to n times before Config.OnFailure is asked. The backoff is that
-// of Retry.
+// Retries repeats a failed call up to n times before Config.OnFailure is asked. The backoff starts
+// at 100 ms and doubles up to 10 s, as with the FailureAction [Retry].
 func Retries(n int) CallOption {
 	return optionFunc(func(o *options) { o.retries = n })
 }

@@ -70,7 +70,8 @@ func aggregateSessions[K, V, A any](
 	o *options,
 ) Table[Windowed[K], A] {
 	b := g.builder()
-	// The functions receive and return copies, except of aggregates with the option InPlace.
+	// The functions get copies, so that they cannot modify stored values. InPlace exempts
+	// aggregates.
 	f = isolateAggregator(f, o)
 	merge = isolateMerger(merge, o)
 	countNulls = countNulls && !o.skipNullValues
@@ -84,7 +85,7 @@ func aggregateSessions[K, V, A any](
 	spec := &storeSpec{
 		name:            in.store,
 		changelog:       !o.loggingDisabled,
-		keySuffixSize:   sessionLayout.size,
+		timeSuffixSize:  sessionLayout.suffixSize,
 		segmentInterval: max(w.gap+w.grace, 1),
 	}
 	if o.emitFinal {
@@ -95,11 +96,11 @@ func aggregateSessions[K, V, A any](
 	// The supplier tells joins and processors how to read the sessions. With EmitFinal they see
 	// open ones, which may vanish in a merge without a tombstone.
 	t.supplier = &readerSupplier[Windowed[K], A]{
-		stores:    []*storeSpec{spec},
-		windowed:  true,
-		emitFinal: o.emitFinal,
-		mayVanish: o.emitFinal,
-		prepare:   spec.prepareWindowReader,
+		stores:                  []*storeSpec{spec},
+		windowed:                true,
+		emitFinal:               o.emitFinal,
+		deletesWithoutTombstone: o.emitFinal,
+		prepare:                 spec.prepareWindowReader,
 		open: func(task *taskrunner.Task) tableReader[Windowed[K], A] {
 			return hideExpiredWindows(task, taskSpanCache[K, A](task, spec), w.gap+w.grace)
 		},
@@ -109,16 +110,16 @@ func aggregateSessions[K, V, A any](
 		spec.query = sessionFormat(inner, values)
 		setStoreFormat(spec, sessionLayoutName, inner, values)
 	})
-	// A session closes this long after its last record. The node records that for Build and
-	// Suppress.
-	grace := w.gap + w.grace
-	n.grace = &grace
-	n.openFor = grace
+	// The node records for Build and Suppress when a session closes, counted from its end and from
+	// its last record. For a session, those are the same.
+	closesAfter := w.gap + w.grace
+	n.windowGrace = &closesAfter
+	n.openFor = closesAfter
 	n.hasInclusiveEnd = true
 	if o.emitFinal {
-		n.maxDelay = n.openFor // how far the output may lag behind the input
-		n.awaitsWindows = true
-		t.unemitted = &nodeOutput[Windowed[K], Change[A]]{node: n}
+		n.maxOutputDelay = n.openFor
+		n.holdsUntilWindowCloses = true
+		t.withheldUpdates = &nodeOutput[Windowed[K], Change[A]]{node: n}
 	}
 	late := in.offerLateOutput() // for GroupedStream.Late
 	in.connectInputs(spec, func(task *taskrunner.Task) func(*Record[K, V]) {
@@ -127,9 +128,9 @@ func aggregateSessions[K, V, A any](
 			f:              f,
 			merge:          merge,
 			late:           late.open(task),
-			announce:       openAnnouncer(t, task),
+			reportReplaced: openReplacedValueReporter(t, task),
 			emitEach:       (o.emitEach || spec.emitEach) && !o.emitFinal,
-			spanCache:      openSpanCache(task, t, inner, sessionLayout, grace, o),
+			spanCache:      openSpanCache(task, t, inner, sessionLayout, closesAfter, o),
 		}
 		if !o.emitFinal {
 			a.mergeableFor = w.gap // an on-time record can still extend such a session (ST-45)
@@ -154,12 +155,15 @@ func aggregateSessions[K, V, A any](
 type sessionAggregator[K, V, A any] struct {
 	SessionWindows
 	*spanCache[K, A]
-	f            func(K, V, Opt[A]) Opt[A] // adds a record to an aggregate
-	merge        func(K, Opt[A], Opt[A]) Opt[A]
-	late         func(*Record[K, V]) // handles a record that is too late
-	announce     announceFunc[K, A]  // nil unless a view needs the updates that EmitFinal withholds
-	emitEach     bool                // every update is emitted at once, not at the next commit
-	mergeableFor moldau.Timestamp    // how long a closed session can still be merged
+	f     func(K, V, Opt[A]) Opt[A] // adds a record to an aggregate
+	merge func(K, Opt[A], Opt[A]) Opt[A]
+	late  func(*Record[K, V]) // handles a record that is too late
+	// reportReplaced is set if a join that lags behind the table reads its open windows, whose
+	// updates EmitFinal withholds. It gets each value before its update, so that the join can still
+	// read it.
+	reportReplaced replacedValueFunc[K, A]
+	emitEach       bool             // every update is emitted at once, not at the next commit
+	mergeableFor   moldau.Timestamp // how long a closed session can still be merged
 }
 
 // process merges r and all sessions within the gap into one session. It drops r as late if the
@@ -201,12 +205,13 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 		a.dropped.PartlyLate() // it counts as late, but is still aggregated
 	}
 	overlapping := sessions.list[i:n]
-	if a.announce != nil {
+	if a.reportReplaced != nil {
 		for _, sp := range overlapping {
-			a.announce(r.Key, sp.start, sp.end, Some(sp.value), ts)
+			a.reportReplaced(r.Key, sp.start, sp.end, Some(sp.value), ts)
 		}
-		// If one of those has the same bounds, a view keeps its value and ignores this one.
-		a.announce(r.Key, start, end, None[A](), ts)
+		// The merged session did not exist so far. If one of those above has its bounds, the first
+		// report counts.
+		a.reportReplaced(r.Key, start, end, None[A](), ts)
 	}
 	sum := None[A]()
 	for _, sp := range overlapping {
@@ -254,7 +259,7 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 // sessionLayout is the key suffix of session stores: the end, then the start (section 1.9 of
 // docs/internals/streams-contract.md).
 var sessionLayout = spanLayout{
-	size: 2 * timestampBytes,
+	suffixSize: 2 * timestampBytes,
 	append: func(dst []byte, start, end moldau.Timestamp, _ uint32) []byte {
 		return appendSessionSuffix(dst, start, end)
 	},

@@ -31,10 +31,13 @@ func Sliding(difference time.Duration, opts ...WindowOption) Windows {
 type slidingAggregator[K, V, A any] struct {
 	Windows
 	*spanCache[K, A]
-	f        func(K, V, Opt[A]) Opt[A] // adds a record to an aggregate
-	late     func(*Record[K, V])       // handles a record that is too late
-	announce announceFunc[K, A]        // nil unless a view needs the updates that EmitFinal withholds
-	emitEach bool                      // every update is emitted at once, not at the next commit
+	f    func(K, V, Opt[A]) Opt[A] // adds a record to an aggregate
+	late func(*Record[K, V])       // handles a record that is too late
+	// reportReplaced is set if a join that lags behind the table reads its open windows, whose
+	// updates EmitFinal withholds. It gets each value before its update, so that the join can still
+	// read it.
+	reportReplaced replacedValueFunc[K, A]
+	emitEach       bool // every update is emitted at once, not at the next commit
 }
 
 func openSlidingAggregator[K, V, A any](
@@ -47,12 +50,12 @@ func openSlidingAggregator[K, V, A any](
 	o *options,
 ) func(*Record[K, V]) error {
 	a := &slidingAggregator[K, V, A]{
-		Windows:   w,
-		f:         f,
-		late:      late,
-		announce:  openAnnouncer(t, task),
-		emitEach:  (o.emitEach || t.store.emitEach) && !o.emitFinal,
-		spanCache: openSpanCache(task, t, keys, slidingLayout(w.size), w.grace, o),
+		Windows:        w,
+		f:              f,
+		late:           late,
+		reportReplaced: openReplacedValueReporter(t, task),
+		emitEach:       (o.emitEach || t.store.emitEach) && !o.emitFinal,
+		spanCache:      openSpanCache(task, t, keys, slidingLayout(w.size), w.grace, o),
 	}
 	a.retention = max(a.retention, 2*w.size) // new windows are seeded from windows this old
 	a.register(task, t.out.node)             // includes the cache in the task's commits
@@ -134,7 +137,7 @@ func (a *slidingAggregator[K, V, A]) process(r *Record[K, V]) error {
 	createRightWindow := func() { // starts just after this record
 		if value, ok := rightSeed.value.Get(); ok && !windows.hasStart(ts+1) {
 			right := a.newWindow(windows, ts+1)
-			a.announceUpdate(right, r)
+			a.reportBeforeUpdate(right, r)
 			a.set(right, value, rightSeed.time, r.Headers)
 		}
 	}
@@ -195,16 +198,16 @@ func (a *slidingAggregator[K, V, A]) add(sp *span[K, A], agg Opt[A], r *Record[K
 	if agg.ok {
 		ts = max(ts, sp.time)
 	}
-	a.announceUpdate(sp, r)
+	a.reportBeforeUpdate(sp, r)
 	a.saveOldValue(sp)
 	a.set(sp, a.f(r.Key, r.Value, agg).value, ts, r.Headers)
 }
 
-// announceUpdate must be called before r changes or creates the window sp.
-func (a *slidingAggregator[K, V, A]) announceUpdate(sp *span[K, A], r *Record[K, V]) {
-	if a.announce != nil {
+// reportBeforeUpdate must be called before r changes or creates the window sp.
+func (a *slidingAggregator[K, V, A]) reportBeforeUpdate(sp *span[K, A], r *Record[K, V]) {
+	if a.reportReplaced != nil {
 		exists := sp.owner.hasStart(sp.start)
-		a.announce(r.Key, sp.start, sp.end, Opt[A]{sp.value, exists}, r.Timestamp)
+		a.reportReplaced(r.Key, sp.start, sp.end, Opt[A]{sp.value, exists}, r.Timestamp)
 	}
 }
 
@@ -226,9 +229,9 @@ func (a *slidingAggregator[K, V, A]) set(sp *span[K, A], value A, ts moldau.Time
 // windows: the start, then a sequence number of 0. The end follows from endOffset.
 func slidingLayout(size moldau.Timestamp) spanLayout {
 	return spanLayout{
-		size:        windowSuffixSize,
-		timestamped: true,
-		endOffset:   size,
+		suffixSize:   windowSuffixSize,
+		isTimeWindow: true,
+		endOffset:    size,
 		append: func(dst []byte, start, _ moldau.Timestamp, _ uint32) []byte {
 			return appendWindowSuffix(dst, start)
 		},

@@ -38,13 +38,18 @@ func AggregateWindows[K, V, A any](
 func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string, values serde.Serde[A], countNulls bool,
 	f func(K, V, Opt[A]) Opt[A], o *options) Table[Windowed[K], A] {
 	b := g.builder()
-	// f receives and returns copies, except of the aggregate with the option InPlace.
+	// f gets copies, so that it cannot modify stored values. InPlace exempts the aggregate.
 	f = isolateAggregator(f, o)
 	countNulls = countNulls && !o.skipNullValues && !w.isSliding()
 	a := g.addAggregation(prefix, o)
 	n := a.node
 	inner := requireSerde(b, a.keys, "keys")
-	spec := &storeSpec{name: a.store, changelog: !o.loggingDisabled, timestamped: true, keySuffixSize: windowSuffixSize}
+	spec := &storeSpec{
+		name:           a.store,
+		changelog:      !o.loggingDisabled,
+		timestamped:    true,
+		timeSuffixSize: windowSuffixSize,
+	}
 	if w.isSliding() {
 		// The store expires its entries in time slices. Their length is the retention of sliding
 		// windows (ST-48).
@@ -56,10 +61,10 @@ func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string,
 	w.configure(b, n, spec, o)
 	t := newTable[Windowed[K], A](b, n, timeWindowedSerde[K]{inner, w}, values, spec)
 	if o.emitFinal {
-		t.unemitted = &nodeOutput[Windowed[K], Change[A]]{node: n}
+		t.withheldUpdates = &nodeOutput[Windowed[K], Change[A]]{node: n}
 	}
 	// The supplier tells joins and processors how to read the windows. Sliding windows depend on
-	// each key's records, so they have another cache, of spans.
+	// each key's records, so they have another cache, of spans: time intervals with a value.
 	t.supplier = &readerSupplier[Windowed[K], A]{
 		stores:    []*storeSpec{spec},
 		windowed:  true,
@@ -106,12 +111,14 @@ func (w Windows) configure(b *Builder, n *node, spec *storeSpec, o *options) {
 	}
 	switch {
 	case !w.unlimited:
-		n.grace = &w.grace
+		n.windowGrace = &w.grace
 		n.openFor = w.size + w.grace
 		n.hasInclusiveEnd = w.isSliding()
 		spec.setRetention(b, n.openFor, o)
 		if spec.retention > 0 {
-			spec.retention += w.maxShortfall() // a window of calendar months may be shorter than w.size
+			// The store keeps a closed window for retention minus openFor. A window of calendar
+			// months may end before w.size has passed, and would then be deleted too early.
+			spec.retention += w.maxShortfall()
 		}
 		if w.varyInLength() {
 			n.openFor += maxClockChange // daylight saving time can lengthen a window
@@ -123,21 +130,24 @@ func (w Windows) configure(b *Builder, n *node, spec *storeSpec, o *options) {
 		b.addError("Retention does not apply to an Unlimited window, which never expires")
 	default:
 		never := neverCloses
-		n.grace = &never
+		n.windowGrace = &never
 	}
 	if o.emitFinal {
-		n.maxDelay = n.openFor // how far the output may lag behind the input
-		n.awaitsWindows = true // it holds each row until its window closes
+		n.maxOutputDelay = n.openFor
+		n.holdsUntilWindowCloses = true
 	}
 }
 
 // windowAggregator runs a tumbling, hopping or unlimited window aggregation in one task.
 type windowAggregator[K, V, A any] struct {
 	Windows
-	cache               *windowCache[K, A]
-	f                   func(K, V, Opt[A]) Opt[A]
-	emit                func(*window[K, A], *cacheEntry[K, A], []Header)
-	announce            announceFunc[K, A] // nil unless a view needs the updates that EmitFinal withholds
+	cache *windowCache[K, A]
+	f     func(K, V, Opt[A]) Opt[A]
+	emit  func(*window[K, A], *cacheEntry[K, A], []Header)
+	// reportReplaced is set if a join that lags behind the table reads its open windows, whose
+	// updates EmitFinal withholds. It gets each value before its update, so that the join can still
+	// read it.
+	reportReplaced      replacedValueFunc[K, A]
 	late                func(*Record[K, V])
 	emitEach, emitFinal bool
 	dropped             *taskrunner.DropCounters
@@ -154,23 +164,23 @@ func openWindowAggregator[K, V, A any](
 ) func(*Record[K, V]) error {
 	n, spec := t.out.node, t.store
 	a := &windowAggregator[K, V, A]{
-		Windows:   w,
-		f:         f,
-		late:      late,
-		emitEach:  o.emitEach || spec.emitEach,
-		emitFinal: o.emitFinal,
-		emit:      openWindowEmitter(t, task),
-		announce:  openAnnouncer(t, task),
-		dropped:   task.DropCounters(n.name),
-		cache:     taskWindowCache[K, A](task, spec),
+		Windows:        w,
+		f:              f,
+		late:           late,
+		emitEach:       o.emitEach || spec.emitEach,
+		emitFinal:      o.emitFinal,
+		emit:           openWindowEmitter(t, task),
+		reportReplaced: openReplacedValueReporter(t, task),
+		dropped:        task.DropCounters(n.name),
+		cache:          taskWindowCache[K, A](task, spec),
 	}
 	store := task.Store(spec.name)
 	*a.cache = windowCache[K, A]{
 		Windows:       w,
 		task:          task,
 		store:         store,
-		keys:          storeKeys(store, keys),
-		values:        storeValues(store, *t.values),
+		keys:          bindForStoreKeys(store, keys),
+		values:        bindForStoreValues(store, *t.values),
 		retention:     spec.retentionAfterClose(),
 		sendOldValues: spec.sendOldValues && !o.emitFinal,
 		closeTime:     task.Clock(n.name, spec.name, w.grace),
@@ -187,6 +197,7 @@ func openWindowAggregator[K, V, A any](
 		a.cache.emit = func(w *window[K, A], row *cacheEntry[K, A]) { a.emit(w, row, w.headers.get(row.slot)) }
 	}
 	task.RegisterCache(n.index, a.cache.store, a.cache)
+	// If the offsets have lost the committed event time, the stored timestamps replace it.
 	task.RecoverClock(a.cache.closeTime, store, windowEntryTime)
 	if err := a.cache.loadOpenWindows(); err != nil {
 		task.Fail(n.name, err)
@@ -224,8 +235,8 @@ func (a *windowAggregator[K, V, A]) process(r *Record[K, V]) (err error) {
 		if err != nil {
 			return err
 		}
-		if a.announce != nil {
-			a.announce(r.Key, start, a.endOf(start), Opt[A]{row.value, row.present}, r.Timestamp)
+		if a.reportReplaced != nil {
+			a.reportReplaced(r.Key, start, a.endOf(start), Opt[A]{row.value, row.present}, r.Timestamp)
 		}
 		win.saveOldValue(row)
 		agg := a.f(r.Key, r.Value, Opt[A]{row.value, row.present})

@@ -185,7 +185,7 @@ func checkPartitionRange(partition, n int) error {
 // declaredPartition returns the partition that the partitioner of the source n chooses for a
 // serialized key. A windowed key is hashed without its window.
 func (n *node) declaredPartition(topic string, key []byte, partitions int32) (int32, error) {
-	keys := n.source.keys.bind(topicContext(topic, false /* internal */, true /* key */, new([]Header)))
+	keys := n.sourceSettings.keys.bind(topicContext(topic, false /* internal */, true /* key */, new([]Header)))
 	windowed, isWindowed := keys.unwrap().(keyPartitioner)
 	if !n.partitioner.isFunction() && !isWindowed {
 		return n.partitioner.keyHash().Partition(key, partitions), nil
@@ -228,7 +228,7 @@ func (b *Builder) requireDefaultPartitioner(n *node) {
 func (w *sinkWriter[K, V]) setPartitioner(t *taskrunner.Task, b *Builder, n *node) {
 	p := n.partitioner
 	var source *node
-	if n.internal { // the partitioner of a repartition topic is kept in the source that reads it
+	if n.hasInternalTopic { // the partitioner of a repartition topic is kept in the source that reads it
 		source = b.topics[n.topic]
 		p = source.partitioner
 	}
@@ -239,7 +239,7 @@ func (w *sinkWriter[K, V]) setPartitioner(t *taskrunner.Task, b *Builder, n *nod
 		w.route = functionRouter[K, V](p)
 	// Joined topics must hash the same bytes for a key, so they all use the key serde of one
 	// source, the model. Here the model is another topic than the one that is written.
-	case n.internal && source.source.encoding.model != source:
+	case n.hasInternalTopic && source.sourceSettings.encoding.model != source:
 		w.route = locatingRouter[K, V](openKeyLocator[K](t, source))
 	default:
 		w.hash = p.keyHash()
@@ -294,7 +294,7 @@ func (t *Topology) resolvePartitioners() error {
 			custom := sources[group[i]]
 			for _, at := range group {
 				other := sources[at]
-				if other.internal && other.partitioner == nil {
+				if other.hasInternalTopic && other.partitioner == nil {
 					other.partitioner = custom.partitioner
 				}
 				if !other.partitioner.equal(custom.partitioner) {

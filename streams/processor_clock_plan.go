@@ -12,13 +12,10 @@ import (
 // example in a left join or a final window. The expiry of a store must wait for those of all processors
 // that use it. This file gives each of them a clock that waits for those holders and no others. Equal
 // sets of holders share a clock, because each clock takes room in the offset metadata.
-//
-// A node is custom if it runs a user's Processor. taskSources and taskAncestors follow the graph
-// without crossing a topic. limitingNodes returns the nodes for which a node's clock waits.
 
 // describeProcessorClocks adds the clocks of the processors among the nodes to sub.
 func (g *flowGraph) describeProcessorClocks(sub *taskrunner.Subtopology, nodes []*node) {
-	processors := filterNodes(nodes, func(n *node) bool { return n.custom })
+	processors := filterNodes(nodes, func(n *node) bool { return n.isUserProcessor })
 	if len(processors) == 0 {
 		return
 	}
@@ -55,7 +52,7 @@ func usersOf(s *storeSpec, nodes []*node) []*node {
 
 // holdersBefore returns those of a task's nodes that hold records on their way to the processors.
 func holdersBefore(processors, nodes []*node) []*node {
-	upstream := taskAncestors(processors...)
+	upstream := ancestorsInTask(processors...)
 	return filterNodes(nodes, func(n *node) bool { return n.holdsRecords() && slices.Contains(upstream, n) })
 }
 
@@ -74,6 +71,8 @@ func processorClockName(holders []*node) string {
 // processorTime describes a clock that waits for holders, and for the sources of all processors among
 // the nodes of a task. first is the first processor that uses it.
 func (g *flowGraph) processorTime(nodes []*node, first *node, holders []*node) *taskrunner.OperatorTime {
+	// These are the sources that App.RunToEnd drains before it fires the remaining timers: those
+	// whose order matters downstream. The clock itself follows op.Watermark.
 	op := g.operatorTime(filterNodes(nodes, func(n *node) bool {
 		return n.kind == sourceNode && g.flows[n].Ordered
 	}))
@@ -82,10 +81,14 @@ func (g *flowGraph) processorTime(nodes []*node, first *node, holders []*node) *
 	if len(holders) > 0 {
 		op.Label += "-after-" + holders[len(holders)-1].name
 	}
-	sources := taskSources(filterNodes(nodes, func(n *node) bool { return n.custom })...)
-	// An operator behind a processor may be waiting for its timers. The clock then cannot wait for the
-	// records that this operator holds, and only the processors' stores do.
-	awaited := filterNodes(holders, func(n *node) bool { return len(g.processorsUpstreamOf(g.limitingNodes(n))) == 0 })
+	sources := upstreamSourcesInTask(filterNodes(nodes, func(n *node) bool { return n.isUserProcessor })...)
+	// A holder may itself wait for the output of some processor, and so for that one's timers. If
+	// the clock waited for such a holder, neither might advance. Only the deletions in the
+	// processors' stores wait for it.
+	waitsForNoProcessor := func(holder *node) bool {
+		return len(g.processorsUpstreamOf(g.nodesAwaitedByClock(holder))) == 0
+	}
+	awaited := filterNodes(holders, waitsForNoProcessor)
 	op.Watermark = g.watermarkInputs(slices.Concat(sources, awaited))
 	if len(awaited) < len(holders) {
 		// The stores delete nothing that these inputs may still need.

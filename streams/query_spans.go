@@ -15,12 +15,9 @@ import (
 //   - old is the value that they last received, if it has changed since.
 //   - stored has its bounds as of the last commit.
 //   - removed says that it was deleted or merged.
-//
-// s.layout.timestamped is set for windows of a fixed size, and not for sessions.
 
-// get returns the current value of a window or, if emitted is set, the value last emitted
-// downstream.
-func (s *spanCache[K, V]) get(key Windowed[K], emitted bool) (value Opt[V], ts moldau.Timestamp, err error) {
+// get returns the value of a window and its timestamp.
+func (s *spanCache[K, V]) get(key Windowed[K], which rowValue) (value Opt[V], ts moldau.Timestamp, err error) {
 	start, end := key.start(), s.endOfKey(key)
 	ks, i, found, err := s.find(key.Key, start, end)
 	if err != nil {
@@ -33,18 +30,18 @@ func (s *spanCache[K, V]) get(key Windowed[K], emitted bool) (value Opt[V], ts m
 	if found {
 		sp = ks.list[i]
 	}
-	if emitted {
+	if which == lastEmittedValue {
 		sp = ks.emittedSpan(sp, start, end)
 	}
 	if sp == nil {
 		return value, 0, nil
 	}
 	ts = end
-	if s.layout.timestamped {
+	if s.layout.isTimeWindow {
 		ts = sp.time
 	}
 	hasUnemittedChange := !sp.emitted || sp.old.ok
-	if emitted && !s.emitFinal && hasUnemittedChange {
+	if which == lastEmittedValue && !s.emitFinal && hasUnemittedChange {
 		return sp.old, ts, nil
 	}
 	return Some(sp.value), ts, nil
@@ -52,7 +49,7 @@ func (s *spanCache[K, V]) get(key Windowed[K], emitted bool) (value Opt[V], ts m
 
 // endOfKey returns the end of the span with the given key.
 func (s *spanCache[K, V]) endOfKey(key Windowed[K]) moldau.Timestamp {
-	if s.layout.timestamped { // fixed-size windows: the start determines the end
+	if s.layout.isTimeWindow { // fixed-size windows: the start determines the end
 		return key.start() + s.layout.endOffset
 	}
 	return key.end()
@@ -89,8 +86,8 @@ func (s *spanCache[K, V]) find(key K, start, end moldau.Timestamp) (ks *keySpans
 func (s *spanCache[K, V]) fetch(
 	key Windowed[K], from, to moldau.Timestamp, yield func(KeyValue[Windowed[K], V], error) bool,
 ) {
-	last := latestEnd         // no limit: a session that starts by to can end at any time
-	if s.layout.timestamped { // time windows are selected by their start
+	last := latestEnd          // no limit: a session that starts by to can end at any time
+	if s.layout.isTimeWindow { // time windows are selected by their start
 		// endOffset is the distance from a window's start to its end.
 		from = saturate.Add(from, s.layout.endOffset)
 		last = min(last, saturate.Add(to, s.layout.endOffset))
@@ -118,13 +115,14 @@ func (s *spanCache[K, V]) yieldSpans(
 	}
 	to = min(to, ks.list[len(ks.list)-1].start) // spans that yield appends must not prolong the iteration
 	for i := ks.searchEnd(from); i < len(ks.list) && ks.list[i].start <= to; {
-		next := min(to, ks.list[min(i+yieldBatch, len(ks.list))-1].start) + 1
-		for _, sp := range slices.Clone(ks.list[i:ks.search(next)]) {
+		lastOfBatch := ks.list[min(i+yieldBatch, len(ks.list))-1]
+		nextStart := min(to, lastOfBatch.start) + 1 // the batch has the spans that start before it
+		for _, sp := range slices.Clone(ks.list[i:ks.search(nextStart)]) {
 			if !sp.removed && sp.end >= from && !yield(spanKeyValue(ks, sp), nil) {
 				return false
 			}
 		}
-		i = ks.search(next)
+		i = ks.search(nextStart)
 	}
 	return true
 }
@@ -151,7 +149,7 @@ func (s *spanCache[K, V]) all(yield func(KeyValue[Windowed[K], V], error) bool) 
 	}
 	more := true // false once yield has stopped the iteration
 	err := s.store.Each(nil /* low */, nil /* high */, func(key, value []byte, _ moldau.Timestamp) (_ bool, err error) {
-		inner := key[:len(key)-s.layout.size]
+		inner := key[:len(key)-s.layout.suffixSize]
 		ks := s.index[string(inner)]
 		// New keys are appended to s.ring, and none is evicted before the commit. A key with a low
 		// index was therefore yielded above.
@@ -170,7 +168,7 @@ func (s *spanCache[K, V]) all(yield func(KeyValue[Windowed[K], V], error) bool) 
 		present := true
 		if ks != nil { // loaded during the iteration, and possibly modified
 			var current Opt[V]
-			current, _, err = s.get(r.Key, false /* emitted */)
+			current, _, err = s.get(r.Key, currentValue)
 			r.Value = current.value
 			present = current.ok
 		} else if r.Value, err = s.values.Decode(value); err != nil {

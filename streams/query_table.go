@@ -12,11 +12,19 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
+// rowValue says which value of a row a read returns. The two differ while the row's update waits in
+// the table's cache for the next commit.
+type rowValue int
+
+const (
+	currentValue     rowValue = iota // includes the updates that have not been emitted yet
+	lastEmittedValue                 // the value that downstream operators have received last
+)
+
 // tableReader reads the rows of a table in one task, for joins and processors.
 type tableReader[K, V any] interface {
-	// get returns the current value of key and its timestamp. If emitted is set, it returns the
-	// value last emitted downstream instead.
-	get(key K, emitted bool) (Opt[V], moldau.Timestamp, error)
+	// get returns the value of key and its timestamp.
+	get(key K, which rowValue) (Opt[V], moldau.Timestamp, error)
 	// all yields every row and stops after the first error.
 	all(yield func(KeyValue[K, V], error) bool)
 }
@@ -63,31 +71,34 @@ func scanReaderRange[K, V any](r tableReader[K, V], keys keyRange[K], yield func
 // A derived table that is not materialized computes its rows from its parents on each lookup
 // (ST-63).
 type readerSupplier[K, V any] struct {
-	stores           []*storeSpec       // the stores that it reads
-	windowed         bool               // derives from a windowed table; cannot be materialized
-	emitFinal        bool               // it uses EmitFinal, so readers see rows that have not been emitted yet
-	mayVanish        bool               // such a row can vanish without a tombstone, by a session merge or a filter
-	hasExpiringParts bool               // its rows combine others that have a time to live
-	prepare          func(emitted bool) // called at build time for each reader of the table
-	open             func(*taskrunner.Task) tableReader[K, V]
+	stores                  []*storeSpec         // the stores that it reads
+	windowed                bool                 // derives from a windowed table; cannot be materialized
+	emitFinal               bool                 // readers see rows that EmitFinal has not emitted yet
+	deletesWithoutTombstone bool                 // a session merge or a filter can do that to such a row
+	combinesExpiringRows    bool                 // it joins or aggregates rows with a time to live
+	prepare                 func(which rowValue) // called at build time for each reader
+	open                    func(*taskrunner.Task) tableReader[K, V]
 	// readsAhead is set for a join in which one side can read an update of the other side before
 	// that update has reached the join. This happens if both sides derive from one table, or if one
 	// uses EmitFinal. The old values in the join's changes may then be missing.
 	readsAhead bool
 }
 
-// supplierForChild returns the readerSupplier through which a derived table reads t.
-func (t Table[K, V]) supplierForChild() *readerSupplier[K, V] {
+// isWindowed reports whether the rows of t are in a window or session store, or derive from one.
+func (t Table[K, V]) isWindowed() bool { return t.supplier != nil && t.supplier.windowed }
+
+// valueGetterSupplier returns the readerSupplier through which a derived table reads t.
+func (t Table[K, V]) valueGetterSupplier() *readerSupplier[K, V] {
 	if t.supplier != nil {
 		return t.supplier
 	}
 	return &readerSupplier[K, V]{
-		stores:           t.backingStores(),
-		hasExpiringParts: t.computed != nil,
-		open:             t.openReader,
+		stores:               t.backingStores(),
+		combinesExpiringRows: t.lookupSupplier != nil,
+		open:                 t.openReader,
 		// A table join reads the values last emitted. Lookups and processors read the current ones.
-		prepare: func(emitted bool) {
-			if emitted {
+		prepare: func(which rowValue) {
+			if which == lastEmittedValue {
 				t.trackEmittedValues()
 			} else {
 				t.requireCurrentRows()
@@ -111,9 +122,9 @@ func (t Table[K, V]) connectReader(n *node) {
 
 // A table is read in one of three ways:
 //   - If t.supplier is set, the table has no key-value store of its own. All readers use the supplier.
-//   - If t.computed is set, the table has a store, but a stored row may have expired in whole or in
-//     part before it is updated or deleted. Lookups use t.computed, which leaves out what has expired
-//     by their timestamp. Table joins and interactive queries read the store.
+//   - If t.lookupSupplier is set, the table has a store, but a stored row may have expired in whole
+//     or in part before it is updated or deleted. Lookups use that supplier, which leaves out what
+//     has expired by their timestamp. Table joins and interactive queries read the store.
 //   - Otherwise all readers use the store.
 
 // backingStores returns the stores that hold the table's rows.
@@ -121,8 +132,8 @@ func (t Table[K, V]) backingStores() []*storeSpec {
 	if t.supplier != nil {
 		return t.supplier.stores
 	}
-	if t.computed != nil {
-		return append([]*storeSpec{t.store}, t.computed.stores...)
+	if t.lookupSupplier != nil {
+		return append([]*storeSpec{t.store}, t.lookupSupplier.stores...)
 	}
 	return []*storeSpec{t.store}
 }
@@ -137,8 +148,8 @@ func (t Table[K, V]) requireCurrentRows() {
 	if storesDerivedRows {
 		t.enableParentEmitEach()
 	}
-	if t.computed != nil {
-		t.computed.prepare(false /* emitted */)
+	if t.lookupSupplier != nil {
+		t.lookupSupplier.prepare(currentValue)
 	}
 }
 
@@ -147,10 +158,9 @@ func (t Table[K, V]) openReader(task *taskrunner.Task) tableReader[K, V] {
 	if t.supplier != nil {
 		return t.supplier.open(task)
 	}
-	if t.computed != nil {
-		// Table joins, which ask for emitted values, read the store. Lookups read the computed
-		// rows.
-		return expiringReader[K, V]{tableReader: t.computed.open(task), stored: t.openCache(task)}
+	if t.lookupSupplier != nil {
+		// Table joins, which ask for the last emitted values, read the store.
+		return expiringReader[K, V]{tableReader: t.lookupSupplier.open(task), stored: t.openCache(task)}
 	}
 	return t.openCache(task)
 }
@@ -164,22 +174,24 @@ func (t Table[K, V]) openRowLookup(task *taskrunner.Task) rowLookup[K, V] {
 	readTime := taskReadTime(task) // the task's readers skip the rows that have expired by this time
 	return func(key K, ts moldau.Timestamp) (Opt[V], error) {
 		*readTime = ts
-		found, _, err := rows.get(key, false /* emitted */)
+		found, _, err := rows.get(key, currentValue)
 		return found, err
 	}
 }
 
-func (c *entryCache[K, V]) get(key K, emitted bool) (value Opt[V], ts moldau.Timestamp, err error) {
+func (c *entryCache[K, V]) get(key K, which rowValue) (value Opt[V], ts moldau.Timestamp, err error) {
 	entry, err := c.find(key)
 	if err != nil {
 		return value, 0, err
 	}
-	if emitted {
+	if which == lastEmittedValue {
 		return c.emittedValue(entry), entry.time, nil
 	}
 	readTime := c.currentReadTime()
-	if entry.mayHaveReplacedRow(readTime) {
-		c.deletions.countIfLate(readTime)
+	// The row that the key had at the read time may have expired and been deleted since. The
+	// metrics then count the read as late.
+	if entry.mayHaveHadOtherRowAt(readTime) {
+		c.deletions.countIfLateRead(readTime)
 	}
 	if c.timeToLive.hasExpired(entry.time, readTime) {
 		return None[V](), entry.time, nil
@@ -192,13 +204,13 @@ func (c *entryCache[K, V]) all(yield func(KeyValue[K, V], error) bool) { c.scan(
 // mappedSupplier returns the supplier of a table whose values f computes from those of parent.
 func mappedSupplier[K, V, W any](parent *readerSupplier[K, V], f func(K, Opt[V]) Opt[W]) *readerSupplier[K, W] {
 	return &readerSupplier[K, W]{
-		stores:           parent.stores,
-		windowed:         parent.windowed,
-		readsAhead:       parent.readsAhead,
-		emitFinal:        parent.emitFinal,
-		mayVanish:        parent.mayVanish,
-		hasExpiringParts: parent.hasExpiringParts,
-		prepare:          parent.prepare,
+		stores:                  parent.stores,
+		windowed:                parent.windowed,
+		readsAhead:              parent.readsAhead,
+		emitFinal:               parent.emitFinal,
+		deletesWithoutTombstone: parent.deletesWithoutTombstone,
+		combinesExpiringRows:    parent.combinesExpiringRows,
+		prepare:                 parent.prepare,
 		open: func(task *taskrunner.Task) tableReader[K, W] {
 			return mappedReader[K, V, W]{parent.open(task), f}
 		},
@@ -210,8 +222,8 @@ type mappedReader[K, V, W any] struct {
 	f      func(K, Opt[V]) Opt[W]
 }
 
-func (m mappedReader[K, V, W]) get(key K, emitted bool) (Opt[W], moldau.Timestamp, error) {
-	v, ts, err := m.parent.get(key, emitted)
+func (m mappedReader[K, V, W]) get(key K, which rowValue) (Opt[W], moldau.Timestamp, error) {
+	v, ts, err := m.parent.get(key, which)
 	if err != nil {
 		return None[W](), 0, err
 	}
@@ -242,7 +254,8 @@ func (m mappedReader[K, V, W]) mapYield(yield func(KeyValue[K, W], error) bool) 
 }
 
 // joinedSupplier returns the supplier of a table-table join. sharedUpstream says that one update
-// can reach both sides.
+// can reach both sides. Neither side has deletesWithoutTombstone set, because Build rejects such a
+// join.
 func joinedSupplier[K, L, R, O any](
 	left *readerSupplier[K, L],
 	right *readerSupplier[K, R],
@@ -255,14 +268,14 @@ func joinedSupplier[K, L, R, O any](
 	stores := slices.Concat(left.stores, right.stores)
 	hasTimeToLive := slices.ContainsFunc(stores, func(s *storeSpec) bool { return s.timeToLive.length > 0 })
 	return &readerSupplier[K, O]{
-		stores:           stores,
-		windowed:         windowed,
-		readsAhead:       readsAhead,
-		emitFinal:        left.emitFinal || right.emitFinal,
-		hasExpiringParts: hasTimeToLive || left.hasExpiringParts || right.hasExpiringParts,
-		prepare: func(emitted bool) {
-			left.prepare(emitted)
-			right.prepare(emitted)
+		stores:               stores,
+		windowed:             windowed,
+		readsAhead:           readsAhead,
+		emitFinal:            left.emitFinal || right.emitFinal,
+		combinesExpiringRows: hasTimeToLive || left.combinesExpiringRows || right.combinesExpiringRows,
+		prepare: func(which rowValue) {
+			left.prepare(which)
+			right.prepare(which)
 		},
 		open: func(task *taskrunner.Task) tableReader[K, O] {
 			r := joinedReader[K, L, R, O]{left.open(task), right.open(task), f}
@@ -341,9 +354,9 @@ func (j *mergeJoinReader[K, L, R, O]) merge(
 	}
 }
 
-func (j *joinedReader[K, L, R, O]) get(key K, emitted bool) (Opt[O], moldau.Timestamp, error) {
-	l, ts, err1 := j.left.get(key, emitted)
-	r, rightTime, err2 := j.right.get(key, emitted)
+func (j *joinedReader[K, L, R, O]) get(key K, which rowValue) (Opt[O], moldau.Timestamp, error) {
+	l, ts, err1 := j.left.get(key, which)
+	r, rightTime, err2 := j.right.get(key, which)
 	if !l.ok || (r.ok && rightTime > ts) {
 		ts = rightTime
 	}
@@ -394,7 +407,7 @@ func (j *joinedReader[K, L, R, O]) join(
 	for row, err := range lefts {
 		var r Opt[R]
 		if err == nil {
-			r, _, err = j.right.get(row.Key, false /* emitted */)
+			r, _, err = j.right.get(row.Key, currentValue)
 		}
 		if !j.joinRow(row.Key, Some(row.Value), r, err, yield) {
 			return
@@ -403,7 +416,7 @@ func (j *joinedReader[K, L, R, O]) join(
 	for row, err := range rights {
 		var l Opt[L]
 		if err == nil {
-			l, _, err = j.left.get(row.Key, false /* emitted */)
+			l, _, err = j.left.get(row.Key, currentValue)
 		}
 		if !l.ok && !j.joinRow(row.Key, l, Some(row.Value), err, yield) {
 			return

@@ -76,8 +76,7 @@ func (t GlobalTable[K, V]) connectTo(*Builder, *node) {} // every task can alrea
 // Get returns the value of key. ok is false if the key is absent.
 func (v *TableView[K, V]) Get(key K) (value V, ok bool, err error) {
 	v.refresh()
-	// Read the current value, and not the one that was last emitted downstream.
-	found, _, err := v.reader.get(v.copyKey(key), false /* emitted */)
+	found, _, err := v.reader.get(v.copyKey(key), currentValue)
 	return v.copyValue(found.value), found.ok, err
 }
 

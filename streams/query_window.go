@@ -11,13 +11,13 @@ import (
 // This file reads a cache of fixed windows. c.open has the cached windows, ordered by start.
 // c.closeTime is the event time minus the grace period. Windows that end by then are closed, and
 // after the next commit they are only in the store. A store key is the record key, followed by a
-// suffix with the window's start.
+// suffix with the window's start. The store orders its entries by that suffix first, and the bounds
+// of a scan are suffixes.
 
-// prepareWindowReader records that a join or processor reads this windowed store. emitted says that
-// the reader needs the last emitted values.
-func (s *storeSpec) prepareWindowReader(emitted bool) {
+// prepareWindowReader records that a join or processor reads this windowed store.
+func (s *storeSpec) prepareWindowReader(which rowValue) {
 	s.hasReaders = true
-	s.sendOldValues = s.sendOldValues || emitted
+	s.sendOldValues = s.sendOldValues || which == lastEmittedValue
 }
 
 // setRetention records how long windows stay open and how long they are retained, and rejects a
@@ -56,7 +56,8 @@ func taskSpanCache[K, V any](task *taskrunner.Task, s *storeSpec) *spanCache[K, 
 	return taskrunner.Once(task, s, func() *spanCache[K, V] { return new(spanCache[K, V]) })
 }
 
-// oldestRetained returns the earliest window start that is within retention.
+// oldestRetained returns the earliest window start that is within retention. That counts from the
+// close time, or from an earlier time while joins or processors that read the store are behind it.
 func (c *windowCache[K, V]) oldestRetained() moldau.Timestamp {
 	return c.firstStartContaining(c.closeTime.Retained() - c.retention)
 }
@@ -71,7 +72,7 @@ func (c *windowCache[K, V]) visibleFrom() moldau.Timestamp {
 	return c.oldestRetained()
 }
 
-func (c *windowCache[K, V]) get(key Windowed[K], emitted bool) (value Opt[V], ts moldau.Timestamp, err error) {
+func (c *windowCache[K, V]) get(key Windowed[K], which rowValue) (value Opt[V], ts moldau.Timestamp, err error) {
 	start := key.start()
 	if start < c.visibleFrom() {
 		return value, 0, nil
@@ -85,7 +86,7 @@ func (c *windowCache[K, V]) get(key Windowed[K], emitted bool) (value Opt[V], ts
 		if err != nil {
 			return value, 0, err
 		}
-		if emitted {
+		if which == lastEmittedValue {
 			return w.emittedValue(entry), entry.time, nil
 		}
 		return Opt[V]{entry.value, entry.present}, entry.time, nil
@@ -160,7 +161,7 @@ func (c *windowCache[K, V]) fetch(
 	}
 	for start := c.firstStartFrom(from); start <= last; start = c.nextStart(start) {
 		key = newWindowed(key.Key, start, c.endOf(start))
-		value, _, err := c.get(key, false /* emitted */)
+		value, _, err := c.get(key, currentValue)
 		if !value.ok && err == nil {
 			continue
 		}

@@ -9,19 +9,20 @@ import (
 // this file, before it encodes or decodes anything. Binding tells a serde the topic and whether it
 // handles keys, for example to choose a schema subject.
 
-// storeKeys returns the serde for the keys of s.
-func storeKeys[K any](s *taskrunner.Store, keys serde.Serde[K]) serde.Serde[K] {
+// bindForStoreKeys returns the serde for the keys of s.
+func bindForStoreKeys[K any](s *taskrunner.Store, keys serde.Serde[K]) serde.Serde[K] {
 	return serde.Bind(keys, serde.Context{Topic: s.ChangelogTopic(), Key: true, Usage: serde.Store})
 }
 
-// storeValues returns the serde for the values of s. It also decodes a sample of what it encodes,
-// to detect a serde that loses data.
-func storeValues[V any](s *taskrunner.Store, values serde.Serde[V]) serde.Serde[V] {
+// bindForStoreValues returns the serde for the values of s. It also decodes a sample of what it
+// encodes, to detect a serde that loses data.
+func bindForStoreValues[V any](s *taskrunner.Store, values serde.Serde[V]) serde.Serde[V] {
 	return verifyingSerde[V]{serde.Bind(values, serde.Context{Topic: s.ChangelogTopic(), Usage: serde.Store}), s}
 }
 
-// transient returns the serde for bytes that never leave the process.
-func transient[T any](s serde.Serde[T]) serde.Serde[T] {
+// bindForInProcessUse returns the serde for bytes that never leave the process, and so need no
+// topic.
+func bindForInProcessUse[T any](s serde.Serde[T]) serde.Serde[T] {
 	return serde.Bind(s, serde.Context{Usage: serde.Transient})
 }
 
@@ -43,8 +44,8 @@ func topicContext(topic string, internal, key bool, headers *[]Header) serde.Con
 	return c
 }
 
-// isBinder reports whether the encoding of s depends on its context.
-func isBinder[T any](s serde.Serde[T]) bool {
+// dependsOnTopic reports whether the encoding of s depends on its context.
+func dependsOnTopic[T any](s serde.Serde[T]) bool {
 	_, ok := s.(serde.Binder[T])
 	return ok
 }

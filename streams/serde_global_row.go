@@ -10,14 +10,14 @@ import (
 )
 
 // A global table stores the records of its topic as they are. That needs two exceptions for a
-// binder, which is a serde that depends on the topic or the headers, as those of a schema registry
-// do. A key is converted to its store encoding, so that a lookup finds it whichever schema ID its
+// serde that depends on the topic or the headers, as those of a schema registry do.
+// A key is converted to its store encoding, so that a lookup finds it whichever schema ID its
 // producer used. A value is stored with its record's headers, which the serde may need to decode
 // it.
 
 // globalSerdes returns the serdes for the rows of a global table of topic.
 func globalSerdes[K, V any](topic string, keys serde.Serde[K], values serde.Serde[V]) (serde.Serde[K], serde.Serde[V]) {
-	if isBinder(values) { // the serde depends on its context
+	if dependsOnTopic(values) {
 		values = globalValueSerde[V]{topic, values}
 	}
 	return serde.Bind(keys, serde.Context{Topic: topic, Key: true, Usage: serde.Store}), values
@@ -30,7 +30,7 @@ func globalRowConverter[K, V any](topic string, keys serde.Serde[K], values serd
 	rowKeys, _ := globalSerdes(topic, keys, values)
 	return func(r *record.Record) error {
 		recordKeys, recordValues := topicSerdes(topic, false /* internal */, &r.Headers, keys, values)
-		if isBinder(keys) {
+		if dependsOnTopic(keys) {
 			key, err := recordKeys.Decode(r.Key)
 			if err == nil {
 				r.Key, err = rowKeys.Append([]byte{}, key)
@@ -45,7 +45,7 @@ func globalRowConverter[K, V any](topic string, keys serde.Serde[K], values serd
 		if _, err := recordValues.Decode(r.Value); err != nil {
 			return fmt.Errorf("deserialize value: %w", err)
 		}
-		if isBinder(values) {
+		if dependsOnTopic(values) {
 			r.Value = append(appendHeaders([]byte{globalValueOfRecord}, r.Headers), r.Value...)
 		}
 		return nil
@@ -66,13 +66,14 @@ const (
 
 var errInvalidGlobalValue = errors.New("the stored value was written for another serde: delete the state directory")
 
+// Append completes the Serde interface. The table's rows are written only from its topic's records.
 func (s globalValueSerde[V]) Append(dst []byte, v V) ([]byte, error) {
-	return transient(s.values).Append(append(dst, globalValueTransient), v)
+	return bindForInProcessUse(s.values).Append(append(dst, globalValueTransient), v)
 }
 
 func (s globalValueSerde[V]) Decode(b []byte) (v V, err error) {
 	if len(b) > 0 && b[0] == globalValueTransient {
-		return transient(s.values).Decode(b[1:])
+		return bindForInProcessUse(s.values).Decode(b[1:])
 	}
 	if len(b) == 0 || b[0] != globalValueOfRecord {
 		return v, errInvalidGlobalValue

@@ -14,11 +14,14 @@ import (
 type Status struct {
 	// Ready reports that the instance has joined the group, that all its assigned tasks, possibly
 	// none, are running, and that no task is stuck or warming up.
-	Ready            bool
-	Running          []string
-	Restoring        []string // assigned tasks whose state stores are being restored
-	Stuck            []string // running tasks with a call that has outlasted Config.TransactionTimeout
-	Waiting          []string // running tasks that have waited unusually long for earlier records
+	Ready     bool
+	Running   []string
+	Restoring []string // assigned tasks whose state stores are being restored
+	Stuck     []string // running tasks with a call that has outlasted Config.TransactionTimeout
+	// Waiting has the running tasks that process nothing because an empty input partition may still
+	// get records with earlier timestamps, and have done so for 10 s plus Config.MaxTaskIdle and
+	// four commit intervals.
+	Waiting          []string
 	Standby          []string // tasks of other instances whose stores this instance replicates
 	WarmingUp        []string // like Standby, but another instance hands them over once they are caught up
 	RemainingRecords int64    // changelog records still to be restored or warmed up
@@ -33,8 +36,10 @@ type Status struct {
 // Watermark is the event time that an operator has reached in one task.
 type Watermark struct {
 	Task string
-	// Operator is a name in Topology.Describe, or "processors" for the processors of the task. Those
-	// that also wait for the records that an operator holds are "processors-after-" and its name.
+	// Operator is a name in Topology.Describe, or "processors" for the processors of the task.
+	// Processors behind an operator that emits records later, such as a left join or a final
+	// window, have an earlier watermark, which is called "processors-after-" and that operator's
+	// name.
 	Operator string
 	Time     time.Time // zero while it is unknown
 	// HeldBy is the partition that the watermark waits for, such as "orders-3". It is empty if all

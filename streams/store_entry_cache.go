@@ -68,10 +68,10 @@ func (t Table[K, V]) openCache(task *taskrunner.Task) *entryCache[K, V] {
 	return openEntryCache(task, t.store, t.keys, *t.values, t.out.node.index)
 }
 
-// openEntryCache returns the task's cache for store s, creating it on first use. order is the index
-// of the owning node; a commit handles upstream caches, which have lower ones, first.
+// openEntryCache returns the task's cache for store s, creating it on first use. commitOrder is the
+// index of the owning node; a commit handles upstream caches, which have lower ones, first.
 func openEntryCache[K, V any](
-	task *taskrunner.Task, s *storeSpec, keys serde.Serde[K], values serde.Serde[V], order int,
+	task *taskrunner.Task, s *storeSpec, keys serde.Serde[K], values serde.Serde[V], commitOrder int,
 ) *entryCache[K, V] {
 	return taskrunner.Once(task, s, func() *entryCache[K, V] {
 		cache := newEntryCache(task.Store(s.name), keys, values, s.sendOldValues)
@@ -85,7 +85,7 @@ func openEntryCache[K, V any](
 		if cache.complete, err = cache.store.Empty(); err != nil {
 			task.Fail("store "+s.name, err)
 		}
-		task.RegisterCache(order, cache.store, &cache)
+		task.RegisterCache(commitOrder, cache.store, &cache)
 		return &cache
 	})
 }
@@ -95,8 +95,8 @@ func newEntryCache[K, V any](
 ) entryCache[K, V] {
 	cache := entryCache[K, V]{
 		store:     store,
-		keys:      storeKeys(store, keys),
-		values:    storeValues(store, values),
+		keys:      bindForStoreKeys(store, keys),
+		values:    bindForStoreValues(store, values),
 		copyKey:   copier[K](),
 		copyValue: copier[V](),
 		index:     make(map[string]int32),

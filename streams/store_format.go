@@ -60,7 +60,7 @@ func setStoreFormat[K, V any](s *storeSpec, layout string, keys serde.Serde[K], 
 		s.declErr = err.Error()
 	}
 	s.format.CheckRow = func(store *taskrunner.Store, key, value []byte) error {
-		if err := checkStoredKey(store, keys, key[:len(key)-s.keySuffixSize]); err != nil {
+		if err := checkStoredKey(store, keys, key[:len(key)-s.timeSuffixSize]); err != nil {
 			return err
 		}
 		return checkStoredFields(store, values, value)
@@ -98,7 +98,7 @@ func encodingOf(s any) string {
 // checkStoredKey returns an error unless keys reproduces a stored key. Lookups compare bytes, so they
 // would miss the existing rows.
 func checkStoredKey[K any](store *taskrunner.Store, keys serde.Serde[K], stored []byte) error {
-	bound := storeKeys(store, keys)
+	bound := bindForStoreKeys(store, keys)
 	key, err := bound.Decode(stored)
 	// A user's serde may be unable to decode at all, for example if it hashes the keys.
 	if err != nil && encodingOf(keys) == "" && !errors.Is(err, serde.ErrTemporary) {

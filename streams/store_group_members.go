@@ -34,11 +34,11 @@ const (
 func openGroupMembers[K, V any](
 	task *taskrunner.Task, n *node, spec *storeSpec, groups serde.Serde[K], values serde.Serde[V], ttl timeToLive,
 ) *groupMembers[K, V] {
-	cache := openEntryCache(task, spec, serde.String, serde.String, n.index)
+	cache := openEntryCache(task, spec, serde.String, serde.String, n.index /* commitOrder */)
 	return &groupMembers[K, V]{
 		cache:  cache,
-		groups: storeKeys(cache.store, groups),
-		values: storeValues(cache.store, values),
+		groups: bindForStoreKeys(cache.store, groups),
+		values: bindForStoreValues(cache.store, values),
 		ttl:    ttl,
 	}
 }
@@ -63,7 +63,7 @@ func (m *groupMembers[K, V]) apply(rowKey string, r *Record[K, Change[V]]) error
 			return err
 		}
 	}
-	previous, previousTime, err := m.cache.get(rowKeys+rowKey, false /* emitted */)
+	previous, previousTime, err := m.cache.get(rowKeys+rowKey, currentValue)
 	if err != nil {
 		return err
 	}

@@ -62,7 +62,9 @@ func (s KeyValueStore[K, V]) open(t *taskrunner.Task, n *node) *KeyValueHandle[K
 // the task has no such store.
 func (s *storeSpec) resolve(c AnyContext) (t *taskrunner.Task, n *node, ok bool) {
 	t, n = c.taskAndNode()
-	ok = slices.Contains(n.stores, s) // Build must know each user of a store, so that its expiry waits for them
+	// Build must know each user of a store, so that no entry is deleted while a processor may still
+	// get records from before its expiry.
+	ok = slices.Contains(n.stores, s)
 	if !ok {
 		t.Fail(n.name, fmt.Errorf("state store %s is not connected to this processor: pass it to WithStores", s.name))
 	}
@@ -78,7 +80,8 @@ type KeyValueHandle[K, V any] struct {
 	expiry  *rowExpiry[K, V] // nil without a time to live
 }
 
-// setReadTime makes the next read skip the entries that have expired by the processor's read time.
+// setReadTime makes the next read skip the entries that have expired by the timestamp of the
+// processor's record or timer. Init and wall-clock timers go by the watermark.
 func (h *KeyValueHandle[K, V]) setReadTime() {
 	if h.expiry != nil {
 		*h.cache.readTime = h.context.readTime()
@@ -88,8 +91,7 @@ func (h *KeyValueHandle[K, V]) setReadTime() {
 // Get returns a copy of the value of key. ok is false if the key is absent.
 func (h *KeyValueHandle[K, V]) Get(key K) (value V, ok bool, err error) {
 	h.setReadTime()
-	// Read the current value, and not the one that was last emitted downstream.
-	found, _, err := h.cache.get(h.cache.copyKey(key), false /* emitted */)
+	found, _, err := h.cache.get(h.cache.copyKey(key), currentValue)
 	if err != nil {
 		return value, false, err
 	}
@@ -118,6 +120,8 @@ func (h *KeyValueHandle[K, V]) set(key K, value V, present bool) error {
 	ts := changelogTimestamp(h.task)
 	expires := h.expiry != nil && present
 	if expires {
+		// The time to live starts at the timestamp of the processor's record or timer, but not
+		// after stream time.
 		ts = h.context.writeTime()
 		if entry.present && h.expiry.ttl.hasExpired(entry.time, ts) { // the write deletes the expired value
 			h.expiry.deletions.record(h.expiry.ttl.expiryOf(entry.time))

@@ -13,10 +13,9 @@ import (
 )
 
 // pendingUpdates holds, in one task, the updates of a table that a join must not see yet. The join
-// reads the table through a view that hides them. The view has a store of its own, whose viewOf is
-// the name of the table's store. For each key of the table, it has a queue of updates with
-// increasing timestamps. Each update is a row of its own, because a hot key can have more of them
-// than fit in one record.
+// reads the table through a view that hides them. The view has a store of its own. For each key of
+// the table, it has a queue of updates with increasing timestamps. Each update is a row of its own,
+// because a hot key can have more of them than fit in one record.
 //
 // A store key is a number of eight bytes, followed by the table's key. The row with number 0
 // (rangeRow) has the range of the numbers in the queue, and a tag that identifies the table. Each
@@ -41,7 +40,7 @@ const (
 )
 
 func openPendingUpdates(t *taskrunner.Task, spec *storeSpec, reader *node) *pendingUpdates {
-	cache := openEntryCache(t, spec, serde.String, serde.String, reader.index)
+	cache := openEntryCache(t, spec, serde.String, serde.String, reader.index /* commitOrder */)
 	return &pendingUpdates{cache: cache, tag: tagOfView(spec), visibleTime: t.CommittedTime(spec.name)}
 }
 
@@ -58,9 +57,10 @@ func checkPendingUpdates(spec *storeSpec, reader *node, key, value []byte) error
 		return nil
 	}
 	tag := value[rangeBytes:]
-	// Earlier versions wrote no tag, and kept the rows of the join's own table even if that was derived.
-	isOfOwnTable := len(tag) == 0 && !reader.computesRow // set if the join's table is derived
-	if isOfOwnTable || bytes.Equal(tag, tagOfView(spec)) {
+	// Earlier versions wrote no tag, and always kept the updates of the table that was passed to
+	// the join. If that is computed from others, as by MapTable, the views are now of those others.
+	isUntaggedViewOfSameTable := len(tag) == 0 && !reader.readsDerivedTable
+	if isUntaggedViewOfSameTable || bytes.Equal(tag, tagOfView(spec)) {
 		return nil
 	}
 	return fmt.Errorf("it has pending updates of another table than %s; to keep them, pause the producers "+

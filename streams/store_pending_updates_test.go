@@ -11,7 +11,7 @@ func TestPendingUpdatesWithoutTag(t *testing.T) {
 	if err := checkPendingUpdates(spec, &node{}, key, untagged); err != nil {
 		t.Errorf("the updates of a stored table are rejected: %v", err)
 	}
-	if err := checkPendingUpdates(spec, &node{computesRow: true}, key, untagged); err == nil {
+	if err := checkPendingUpdates(spec, &node{readsDerivedTable: true}, key, untagged); err == nil {
 		t.Error("the updates of a derived table are taken for those of its parent")
 	}
 }

@@ -12,8 +12,9 @@ import (
 // expire at once, as when a time to live is added to a large store.
 const maxRemovalsPerCommit = 20_000
 
-// rowExpiry removes the rows of a key-value store when a clock, the event time of its operator,
-// passes their expiry. The store must have an index of its rows by timestamp.
+// rowExpiry removes the rows of a key-value store when a clock passes their expiry. That is the
+// event time of its operator minus the grace period of the time to live, and is held back further
+// while readers of the store are behind it. The store must have an index of its rows by timestamp.
 //
 // Every row has a key in the index whose time is at most the row's timestamp. An update that makes
 // a row younger therefore costs nothing: the row is scheduled again when its old key comes up. An
@@ -52,7 +53,9 @@ func openRowExpiry[K, V any](
 	}
 	e.deletions.operator = n.name
 	e.deletions.clock = clock
-	e.deletions.record(min(clock.Retained(), task.Present())) // by earlier runs, but not for a future time
+	// Earlier runs may have deleted the rows that expired by the clock's time, unless that is ahead
+	// of the wall clock.
+	e.deletions.record(min(clock.Retained(), task.Present()))
 	e.resume = task.NewAlarm(n.name, true /* wallClock */, func(moldau.Timestamp) error { return e.removeDue() })
 	task.RegisterCache(n.index, cache.store, e)
 	if err := e.findNextDue(); err != nil {
@@ -129,6 +132,7 @@ func (e *rowExpiry[K, V]) earliestRemoval() moldau.Timestamp {
 	if rowTime := e.nextDue - e.ttl.length; rowTime > e.task.Now()+taskrunner.UnrelatedClockLead {
 		return 0 // the row is so far ahead that the input has a time of its own, as in a simulation
 	}
+	// Unlike e.clock, the wall clock does not have the grace period subtracted.
 	return saturate.Add(e.nextDue, e.ttl.grace) - maxRemovalLead
 }
 

@@ -86,26 +86,27 @@ type span[K, V any] struct {
 // spanLayout describes the suffix that encodes a span's bounds after the key in a store. The first
 // eight bytes of the suffix are the timestamp that places the entry in time.
 type spanLayout struct {
-	size        int
-	append      func(dst []byte, start, end moldau.Timestamp, seq uint32) []byte
-	parse       func(b []byte) (start, end moldau.Timestamp, seq uint32)
-	timestamped bool             // entries have their own timestamp instead of the span's end
-	endOffset   moldau.Timestamp // from the suffix's leading timestamp to the span's end
+	suffixSize   int // in bytes
+	append       func(dst []byte, start, end moldau.Timestamp, seq uint32) []byte
+	parse        func(b []byte) (start, end moldau.Timestamp, seq uint32)
+	isTimeWindow bool             // not a session: its start determines its end, and it has a timestamp of its own
+	endOffset    moldau.Timestamp // from the suffix's leading timestamp to the span's end
 }
 
 // appendExpiryKey appends the key of a store entry in the expiry index: its suffix, then its key.
 // The index thus has the spans in order of their ends.
 func (l spanLayout) appendExpiryKey(dst, key, _ []byte) []byte {
-	inner := max(0, len(key)-l.size)
+	inner := max(0, len(key)-l.suffixSize)
 	return append(append(dst, key[inner:]...), key[:inner]...)
 }
 
-// entryTime is the taskrunner.EntryTime of a store with this layout.
+// entryTime returns the event time of a store entry whose timestamp is at. An operator recovers its
+// event time from those if the offsets have lost it.
 func (l spanLayout) entryTime(key, _ []byte, at moldau.Timestamp) moldau.Timestamp {
-	if l.timestamped {
+	if l.isTimeWindow {
 		return at
 	}
-	_, end, _ := l.parse(key[len(key)-l.size:])
+	_, end, _ := l.parse(key[len(key)-l.suffixSize:])
 	return end
 }
 
@@ -133,12 +134,13 @@ func openSpanCache[K, V any](
 	*s = spanCache[K, V]{
 		task:      task,
 		store:     store,
-		keys:      storeKeys(store, keys),
-		values:    storeValues(store, *t.values),
+		keys:      bindForStoreKeys(store, keys),
+		values:    bindForStoreValues(store, *t.values),
 		layout:    layout,
 		copyValue: copier[V](),
 		closeTime: task.Clock(t.out.node.name, t.store.name, grace),
-		// A span's end is inclusive, so it closes 1 ms later than a fixed window.
+		// A span's end is inclusive, so it closes 1 ms later than a fixed window. To be kept
+		// equally long in total, it is kept 1 ms less after its close.
 		retention:       t.store.retentionAfterClose() - 1,
 		hasReaders:      t.store.hasReaders,
 		committedExpiry: moldau.NoTimestamp,
@@ -179,7 +181,7 @@ func (s *spanCache[K, V]) preload() error {
 	limit := s.store.CacheBytes() / 2
 	var low, high []byte // no bounds
 	err := s.store.Each(low, high, func(key, value []byte, ts moldau.Timestamp) (_ bool, err error) {
-		inner := key[:len(key)-s.layout.size]
+		inner := key[:len(key)-s.layout.suffixSize]
 		ks := s.index[string(inner)]
 		if ks == nil {
 			ks = s.newKeySpans(string(inner))
@@ -264,7 +266,9 @@ func (s *spanCache[K, V]) releaseSize(sp *span[K, V]) {
 }
 
 // expiredBefore returns a time such that the spans that end before it can be discarded. Readers may
-// need those that have expired since the last commit; see visibleFrom.
+// need those that have expired since the last commit; see visibleFrom. The retention counts from
+// the close time, or from an earlier time while joins or processors that read the store are behind
+// it.
 func (s *spanCache[K, V]) expiredBefore() moldau.Timestamp {
 	if s.hasReaders {
 		return s.committedExpiry
@@ -351,7 +355,7 @@ func (s *spanCache[K, V]) scheduleFinalEmit(sp *span[K, V]) {
 // emitSpan emits the current value of sp.
 func (s *spanCache[K, V]) emitSpan(sp *span[K, V], headers []Header) {
 	ts := sp.end
-	if s.layout.timestamped {
+	if s.layout.isTimeWindow {
 		ts = sp.time
 	}
 	change := Change[V]{New: Some(sp.value), Old: sp.old}
@@ -390,10 +394,10 @@ func (s *spanCache[K, V]) emitClosed() error {
 			continue
 		}
 		s.lastExpired = expiryKey
-		start, end, _ := s.layout.parse([]byte(expiryKey[:s.layout.size]))
-		ks := s.index[expiryKey[s.layout.size:]]
+		start, end, _ := s.layout.parse([]byte(expiryKey[:s.layout.suffixSize]))
+		ks := s.index[expiryKey[s.layout.suffixSize:]]
 		if ks == nil { // load the key temporarily, without caching it
-			ks = s.newKeySpans(expiryKey[s.layout.size:])
+			ks = s.newKeySpans(expiryKey[s.layout.suffixSize:])
 			if ks.key, err = s.keys.Decode([]byte(ks.rawKey)); err != nil {
 				return err
 			}

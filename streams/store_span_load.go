@@ -163,7 +163,7 @@ func (s *spanCache[K, V]) decodeSpan(
 ) (sp *span[K, V], err error) {
 	sp = &span[K, V]{owner: ks, time: time, emitted: true}
 	sp.size = sp.sizeWith(len(value))
-	sp.start, sp.end, sp.seq = s.layout.parse(key[len(key)-s.layout.size:])
+	sp.start, sp.end, sp.seq = s.layout.parse(key[len(key)-s.layout.suffixSize:])
 	sp.stored.start = sp.start
 	sp.stored.end = sp.end
 	sp.stored.exists = true

@@ -17,11 +17,13 @@ type subscriptionStore struct {
 	entryCache[string, string]
 }
 
-func openSubscriptionStore(t *taskrunner.Task, spec *storeSpec, order int) *subscriptionStore {
+// openSubscriptionStore returns the task's store. A commit saves the caches by ascending
+// commitOrder.
+func openSubscriptionStore(t *taskrunner.Task, spec *storeSpec, commitOrder int) *subscriptionStore {
 	return taskrunner.Once(t, spec, func() *subscriptionStore {
 		store := t.Store(spec.name)
 		s := &subscriptionStore{newEntryCache(store, serde.String, serde.String, false /* trackOldValues */)}
-		t.RegisterCache(order, s.store, s)
+		t.RegisterCache(commitOrder, s.store, s)
 		return s
 	})
 }

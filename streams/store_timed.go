@@ -8,10 +8,11 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// timedStore implements WindowStore and SessionStore in one task. An entry is deleted when its end is
-// more than the retention before the watermark (ST-48, ST-91). How far that trails a record depends on
-// timing, so a read also omits the entries that have expired by the processor's own time, now. The
-// cache holds each entry as a span: its bounds with its value.
+// timedStore implements WindowStore and SessionStore in one task. An entry is deleted when its end
+// is more than the retention before the watermark, the event time that all input has reached
+// (ST-48, ST-91). How far that trails a record depends on timing, so a read also omits the entries
+// that have expired by now, the timestamp of the processor's current record or timer. The cache
+// holds each entry as a span: its bounds with its value.
 type timedStore[K, V any] struct {
 	spanCache[K, V]
 	copyKey  func(K) K
@@ -43,8 +44,8 @@ func openTimedStore[K, V any](
 				copyValue: copier[V](),
 				task:      t,
 				store:     rows,
-				keys:      storeKeys(rows, keys),
-				values:    storeValues(rows, values),
+				keys:      bindForStoreKeys(rows, keys),
+				values:    bindForStoreValues(rows, values),
 				layout:    layout,
 				closeTime: t.StoreClock(s.name).Clock, // the watermark of the processors that use the store
 				retention: retention,
@@ -64,7 +65,7 @@ func (s *timedStore[K, V]) lookup(w Windowed[K], now moldau.Timestamp) (value V,
 		s.late.count(s.operator, now)
 	}
 	w.Key = s.copyKey(w.Key)
-	found, _, err := s.get(w, false /* emitted */)
+	found, _ /* timestamp */, err := s.get(w, currentValue)
 	return s.copyValue(found.value), found.ok, err
 }
 
@@ -98,8 +99,9 @@ func (s *timedStore[K, V]) withoutExpired(
 	}
 }
 
-// put sets the value of an entry, unless that is deleted or has expired by now. In the second case the
-// processor could not read the entry, and would overwrite what an earlier record may still read.
+// put sets the value of an entry, unless that is deleted or has expired by now. In the second case
+// the processor could not read the entry, and would overwrite what a record that arrives later with
+// an older timestamp may still read.
 func (s *timedStore[K, V]) put(key K, start, end moldau.Timestamp, value V, now moldau.Timestamp) error {
 	if start < 0 || end < start {
 		return fmt.Errorf("invalid window from %d to %d: the start must not be before 1970 or after the end",

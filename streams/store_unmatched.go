@@ -40,16 +40,16 @@ const (
 	unmatchedPrefixSize = sideIndex + 1
 )
 
-func openUnmatchedStore(store *taskrunner.Store, lookAhead joinLookAhead) (*unmatchedStore, error) {
-	u := &unmatchedStore{
+func newUnmatchedStore(store *taskrunner.Store, lookAhead joinLookAhead) *unmatchedStore {
+	return &unmatchedStore{
 		entryCache: newEntryCache(store, serde.String, valueListSerde{}, false /* trackOldValues */),
 		expiry:     openExpiryIndex(store, "" /* from */),
 		lookAhead:  lookAhead,
 	}
-	return u, u.preload() // fills the cache, so that lookups can skip a store that fits in it
 }
 
-// unmatchedEntryTime is the taskrunner.EntryTime of an unmatchedStore.
+// unmatchedEntryTime returns the event time of an entry. An operator recovers its event time from
+// those if the offsets have lost it.
 func unmatchedEntryTime(key, _ []byte, _ moldau.Timestamp) moldau.Timestamp {
 	if len(key) < unmatchedPrefixSize {
 		return moldau.NoTimestamp // malformed entry

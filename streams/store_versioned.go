@@ -33,7 +33,8 @@ func NewVersionedStore[K, V any](
 func (s VersionedStore[K, V]) connectTo(b *Builder, n *node) {
 	b.addStore(n, s.spec.latest)
 	b.addStore(n, s.spec.history)
-	// A clock gets its watermark only if it exists when the task opens, also if Open is called later.
+	// The processor may call Open later, but the cache must exist when the task opens. Only then is
+	// it connected to the watermark of the store's readers, for which its deletions wait.
 	n.onOpen = append(n.onOpen, func(t *taskrunner.Task) { openVersionCache(t, n, s.spec, s.keys, s.values) })
 }
 
@@ -135,7 +136,7 @@ func newVersionedSpec(latest *storeSpec, historyRetention time.Duration) version
 	s.history = &storeSpec{
 		name:            latest.name + "-history",
 		changelog:       latest.changelog,
-		keySuffixSize:   sessionLayout.size,
+		timeSuffixSize:  sessionLayout.suffixSize,
 		segmentInterval: max(s.retention, 1),
 	}
 	latest.history = s.history
@@ -160,7 +161,8 @@ type versionCache[K, V any] struct {
 	latest  *entryCache[K, V]
 	history *spanCache[string, Opt[any]] // by the encoded keys of latest; untyped, to compile it once
 	// due is the highest timestamp minus the retention. The history's clock follows it, but only
-	// after beforeExpiry has run. The history then also waits for its readers.
+	// after beforeExpiry has run. Versions are kept longer while the joins and processors that read
+	// them are behind.
 	due          *taskrunner.Clock
 	beforeExpiry []func(until moldau.Timestamp) error
 }
@@ -197,12 +199,14 @@ func openVersionCache[K, V any](
 				task:      t,
 				store:     store,
 				keys:      serde.String,
-				values:    optSerde{boxSerde(storeValues(store, values))},
+				values:    optSerde{boxSerde(bindForStoreValues(store, values))},
 				layout:    sessionLayout,
 				closeTime: t.LocalClock(n.name, s.history.name, 0 /* lag */),
 			},
 		}
-		// The history's clock is given times from which the retention has been subtracted already.
+		// The history's clock has no lag, because admit gives it times from which the retention has
+		// been subtracted. The readers' watermark still needs that, because they may read that far
+		// back.
 		c.history.closeTime.SetReaderLag(s.retention)
 		c.history.register(t, n)
 		return c
@@ -268,9 +272,6 @@ func (c *versionCache[K, V]) updateHistory(
 		end = ks.list[i].start
 	case row.present && ts < row.time: // it lasts until the latest version
 		end = row.time
-		if err := c.history.load(ks, end, end, 0 /* readAhead */); err != nil {
-			return false, err
-		}
 	case row.present && row.time < ts: // it moves the latest version to the history
 		c.addSpan(ks, row.time, ts, Some(row.value))
 	}

@@ -30,8 +30,10 @@ type WindowStore[K, V any] struct {
 }
 
 // NewWindowStore declares a store for windows of the given size. A window may start at any time;
-// size only determines its end. A window expires when its start is more than retention before
-// the watermark or the reading record. retention must be positive and at least size.
+// size only determines its end. A window is deleted when its start is more than retention before
+// the watermark, the event time that all input has reached. Even before that, it has expired for a
+// record or timer whose timestamp is that far after its start. retention must be positive and at
+// least size.
 func NewWindowStore[K, V any](
 	name string, keys serde.Serde[K], values serde.Serde[V], size, retention time.Duration,
 ) WindowStore[K, V] {
@@ -59,7 +61,7 @@ func newTimedStoreSpec(name string, suffixSize int, retention time.Duration) *st
 	s := &storeSpec{
 		name:            name,
 		changelog:       true,
-		keySuffixSize:   suffixSize,
+		timeSuffixSize:  suffixSize,
 		segmentInterval: max(milliseconds(retention), 1),
 	}
 	if retention <= 0 {
@@ -146,12 +148,13 @@ type SessionStore[K, V any] struct {
 	retention moldau.Timestamp
 }
 
-// NewSessionStore declares a session store. A session expires when its end is more than retention
-// before the watermark or the reading record.
+// NewSessionStore declares a session store. A session expires like a window of NewWindowStore,
+// but retention counts from its end.
 func NewSessionStore[K, V any](
 	name string, keys serde.Serde[K], values serde.Serde[V], retention time.Duration,
 ) SessionStore[K, V] {
-	spec := setStoreFormat(newTimedStoreSpec(name, sessionLayout.size, retention), sessionLayoutName, keys, values)
+	spec := newTimedStoreSpec(name, sessionLayout.suffixSize, retention)
+	setStoreFormat(spec, sessionLayoutName, keys, values)
 	spec.query = sessionFormat(keys, values)
 	return SessionStore[K, V]{store: spec, keys: keys, values: values, retention: milliseconds(retention)}
 }

@@ -76,8 +76,11 @@ func (c *windowCache[K, V]) loadOpenWindows() error {
 	}
 }
 
-// windowEntryTime is the taskrunner.EntryTime of a store of fixed windows.
-func windowEntryTime(_, _ []byte, at moldau.Timestamp) moldau.Timestamp { return at }
+// windowEntryTime returns the event time of a store entry, which is the highest timestamp of its
+// records. An aggregation recovers its event time from those if the offsets have lost it.
+func windowEntryTime(_ /* key */, _ /* value */ []byte, ts moldau.Timestamp) moldau.Timestamp {
+	return ts
+}
 
 // windowAt returns the window that begins at start, creating it if necessary.
 func (c *windowCache[K, V]) windowAt(start moldau.Timestamp) *window[K, V] {

@@ -13,7 +13,7 @@ import (
 type Table[K, V any] struct {
 	b                     *Builder
 	out                   *nodeOutput[K, Change[V]]
-	unemitted             *nodeOutput[K, Change[V]] // has the updates that EmitFinal withholds; nil without it
+	withheldUpdates       *nodeOutput[K, Change[V]] // those that EmitFinal does not emit; nil without it
 	keys                  serde.Serde[K]
 	values                *serde.Serde[V] // shared by all copies; WithValueSerde can change it until Build
 	source                *node           // nil unless TableSource returned the table
@@ -21,39 +21,50 @@ type Table[K, V any] struct {
 	enableParentOldValues func(force bool) bool // implements enableOldValues for a derived table; else nil
 	enableParentEmitEach  func()                // implements enableEmitEach for a derived table; else nil
 	supplier              *readerSupplier[K, V] // reads a table that has no key-value store; else nil
-	computed              *readerSupplier[K, V] // lets lookups skip what has expired in store; may be nil
-	parts                 *tableParts[K, V]     // the tables of the task that lookups compute it from; may be nil
 	versions              *tableVersions[K, V]  // nil unless the table is versioned
+	// lookupSupplier is set if store may hold rows that have expired in whole or in part.
+	// Stream-table joins and processors then read through it, and it leaves those out.
+	lookupSupplier *readerSupplier[K, V]
+	// derivation is set if readers compute the rows from other tables of the task. It lets a join
+	// that lags behind those tables compute them from their earlier rows.
+	derivation *tableDerivation[K, V]
 }
 
 // storeSpec describes a state store in the topology.
 type storeSpec struct {
-	name              string
-	changelog         bool                                // its changes are written to a changelog topic
-	timestamped       bool                                // each value is stored with a timestamp
-	sendOldValues     bool                                // a downstream operator needs old values (ST-12)
-	emitEach          bool                                // its table emits each update at once, not at the commit
-	keySuffixSize     int                                 // bytes of window bounds at the end of each key
-	hasReaders        bool                                // joins or processors read it, which extends retention
-	openFor           moldau.Timestamp                    // how long a window is open; 0 means forever
-	retention         moldau.Timestamp                    // total window retention; 0 if not set
-	viewOf            string                              // the store whose updates it hides from a join, or ""
-	auxiliaryOf       *node                               // its writer if it is auxiliary (see newAuxiliaryStore)
-	timers            bool                                // holds a processor's Timers
-	sharesClock       bool                                // it expires by the clock of another store
-	timeToLive        timeToLive                          // readers do not see rows that have expired
-	indexesTimestamps bool                                // an index has its rows by timestamp, for their expiry
-	segmentInterval   moldau.Timestamp                    // length of the time slices that expire together, or 0
-	appendExpiryKey   func(dst, key, value []byte) []byte // gives an entry's key in an index by time; may be nil
-	headers           []Header                            // added to changelog records
-	onConnectReader   func(reader *node)                  // optional; called for each node that reads the table
-	convertRow        func(*record.Record) error          // turns a record of a global table into its row
-	query             *queryFormat                        // nil unless interactive queries can read the store
-	joinKeys          boxedSerde                          // nil unless it buffers one side of a stream-stream join
-	history           *storeSpec                          // has the earlier versions of a versioned store
-	format            taskrunner.StoreFormat              // its layout and encodings, which later runs must keep
-	declErr           string                              // error in the declaration, reported by Build
+	name                string
+	changelog           bool                                // its changes are written to a changelog topic
+	timestamped         bool                                // each value is stored with a timestamp
+	sendOldValues       bool                                // a downstream operator needs old values (ST-12)
+	emitEach            bool                                // its table emits each update at once, not at the commit
+	timeSuffixSize      int                                 // bytes of window bounds at the end of each key
+	hasReaders          bool                                // joins or processors read it, which extends retention
+	openFor             moldau.Timestamp                    // how long a window is open; 0 means forever
+	retention           moldau.Timestamp                    // total window retention; 0 if not set
+	auxiliaryOf         *node                               // its writer if it is auxiliary (see newAuxiliaryStore)
+	holdsTimers         bool                                // of a processor
+	usesOtherStoreClock bool                                // it expires by the clock of another store
+	timeToLive          timeToLive                          // readers do not see rows that have expired
+	indexesTimestamps   bool                                // an index has its rows by timestamp, for their expiry
+	segmentInterval     moldau.Timestamp                    // length of the time slices that expire together, or 0
+	appendExpiryKey     func(dst, key, value []byte) []byte // gives an entry's key in an index by time; may be nil
+	headers             []Header                            // added to changelog records
+	onConnectReader     func(reader *node)                  // optional; called for each node that reads the table
+	convertRow          func(*record.Record) error          // turns a record of a global table into its row
+	query               *queryFormat                        // nil unless interactive queries can read the store
+	joinKeys            boxedSerde                          // nil unless it buffers one side of a stream-stream join
+	history             *storeSpec                          // has the earlier versions of a versioned store
+	format              taskrunner.StoreFormat              // its layout and encodings, which later runs must keep
+	declErr             string                              // error in the declaration, reported by Build
+	// viewOf, if not empty, names the store of a table that runs ahead of a join. This store keeps
+	// the values that the table's latest updates have replaced, so that the join can still read
+	// them.
+	viewOf string
 }
+
+// hasVariableWindows reports whether the store of an aggregation has sessions or sliding windows,
+// whose bounds depend on each key's records. Unlike fixed windows, those expire in segments.
+func (s *storeSpec) hasVariableWindows() bool { return s.segmentInterval > 0 }
 
 // newAuxiliaryStore returns an auxiliary store, which Build adds only while an operator needs it. A
 // version of the topology may thus run without it, so that it misses the updates of writer. It then
@@ -63,7 +74,7 @@ func newAuxiliaryStore(name string, writer *node) *storeSpec {
 }
 
 func newTable[K, V any](b *Builder, n *node, keys serde.Serde[K], values serde.Serde[V], s *storeSpec) Table[K, V] {
-	n.table = true
+	n.isTable = true
 	keys = serdeOrDefault(b, keys)
 	values = serdeOrDefault(b, values)
 	return Table[K, V]{b: b, out: &nodeOutput[K, Change[V]]{node: n}, keys: keys, values: &values, store: s}
@@ -96,7 +107,7 @@ func (t Table[K, V]) describeKeyValueStore(values serde.Serde[V]) {
 // supplier. A supplier reads a window store, or computes the rows from other tables.
 func (t Table[K, V]) materialize() {
 	if t.supplier != nil {
-		t.supplier.prepare(false /* emitted */)
+		t.supplier.prepare(currentValue)
 		return
 	}
 	t.materializeOwnStore()
@@ -162,7 +173,7 @@ func (t Table[K, V]) enableEmitEach() {
 // trackEmittedValues makes the table's store remember the last emitted value of each modified row.
 func (t Table[K, V]) trackEmittedValues() {
 	if t.supplier != nil {
-		t.supplier.prepare(true /* emitted */)
+		t.supplier.prepare(lastEmittedValue)
 		return
 	}
 	if t.enableParentOldValues == nil { // the store of a derived table already holds the emitted values
@@ -204,7 +215,7 @@ func (b *Builder) addStore(n *node, s *storeSpec) {
 // with a null value.
 func (t Table[K, V]) ToStream(opts ...Option) Stream[K, V] {
 	n := t.b.addNode(processorNode, "KTABLE-TOSTREAM-", parseOptions(opts))
-	n.toStream = true
+	n.convertsToStream = true
 	to := newStream(t.b, n, t.keys, *t.values, false /* repartitionRequired */)
 	open := oncePerTask(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		next := to.out.open(task)

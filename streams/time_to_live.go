@@ -27,7 +27,8 @@ import (
 //
 // Wrong timestamps can move the watermark into the future, so a deletion also waits until the wall
 // clock is within a minute of the time at which it is due. A row whose own timestamp is more than a
-// day ahead of the wall clock is exempt.
+// day ahead of the wall clock does not wait, because such input has its own time, as in a
+// simulation.
 //
 // The option can be added, changed and removed for an existing store. It then applies to the
 // existing rows by their timestamps. It cannot be combined with Versioned.
@@ -80,8 +81,10 @@ func (s *storeSpec) applyTimeToLive(o *options) {
 func (t Table[K, V]) applyTimeToLive(o *options) {
 	if ttl, ok := o.timeToLive.Get(); ok {
 		t.store.applyTimeToLive(o)
-		t.out.node.expiresRows = true
-		t.out.node.maxDelay = max(ttl.grace, 1) // the tombstones trail the input
+		t.out.node.deletesExpiredRows = true
+		// The tombstones trail the input. 0 would tell Build that the node emits nothing by its
+		// clock.
+		t.out.node.maxOutputDelay = max(ttl.grace, 1)
 	}
 }
 
@@ -119,7 +122,7 @@ func (w *tableWriter[K, V]) expireBy(entry *cacheEntry[K, V], nextUpdate moldau.
 // may have been deleted already. The key's entry is then absent, or holds a new row that is younger
 // than the record.
 func (w *tableWriter[K, V]) mayHaveMissedRow(entry *cacheEntry[K, V], ts moldau.Timestamp) bool {
-	return w.expiry != nil && w.expiry.deletions.mayAffect(ts) && entry.mayHaveReplacedRow(ts)
+	return w.expiry != nil && w.expiry.deletions.mayAffect(ts) && entry.mayHaveHadOtherRowAt(ts)
 }
 
 // beginUpdateAt is like beginUpdate for a record with timestamp ts. If the row has expired by then,
@@ -148,10 +151,11 @@ func (w *tableWriter[K, V]) removeDueRows() {
 // timers have no event time of their own. They use the watermark, because a single outlier can put
 // stream time so far ahead that everything would seem expired.
 func (c *ProcessorContext[K, V]) readTime() moldau.Timestamp {
+	hasInputRecord := c.task.In != nil
 	switch {
 	case c.task.InWallClockTimer():
 		return min(c.timestamp, c.clock.Now())
-	case c.task.In == nil && c.timestamp == 0: // as in Init
+	case !hasInputRecord && c.timestamp == 0: // as in Init
 		return c.clock.Now()
 	}
 	return c.writeTime()
@@ -161,7 +165,8 @@ func (c *ProcessorContext[K, V]) readTime() moldau.Timestamp {
 // the current record or timer, but at most stream time, because the time of a wall-clock timer may be
 // far ahead of the input.
 func (c *ProcessorContext[K, V]) writeTime() moldau.Timestamp {
-	if c.task.In != nil {
+	hasInputRecord := c.task.In != nil
+	if hasInputRecord {
 		return min(c.timestamp, c.task.StreamTime)
 	}
 	streamTime := c.task.StreamTimeOf(c.node.name)

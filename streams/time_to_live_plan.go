@@ -25,14 +25,7 @@ const (
 	updatesVary
 )
 
-// expiryPlan has the effect of expiry on each node of a topology. It reads these properties of a
-// node: table if it emits table changes, custom if it runs a user's Processor, dropsTombstones if
-// its result does not depend on them, and waitsForTombstones if it keeps an upstream row until the
-// tombstone arrives, as ToTable, GroupTable, TopN and Suppress do.
-//
-// The embedded flowGraph relates the nodes: predecessors crosses repartition topics,
-// receivesChanges says that a node's input is a table, and lookedUpBy returns the tables in which a
-// node looks up records.
+// expiryPlan has the effect of expiry on each node of a topology.
 type expiryPlan struct {
 	*flowGraph
 	b       *Builder
@@ -48,7 +41,7 @@ func (b *Builder) planExpiry() {
 	p := expiryPlan{flowGraph: newFlowGraph(splitSubtopologies(b.nodes)), b: b, effects: make(map[*node]expiryEffect)}
 	for _, n := range p.nodes {
 		p.checkAggregation(n)
-		for _, table := range p.lookedUpBy(n) {
+		for _, table := range p.tablesLookedUpBy(n) {
 			p.prepareLookup(n, table)
 		}
 	}
@@ -59,7 +52,8 @@ func (b *Builder) planExpiry() {
 
 // hasTimeToLive reports whether n writes a table that has the TimeToLive option.
 func (n *node) hasTimeToLive() bool {
-	return n.expiresRows && slices.ContainsFunc(n.stores, func(s *storeSpec) bool { return s.timeToLive.length > 0 })
+	expires := func(s *storeSpec) bool { return s.timeToLive.length > 0 }
+	return n.deletesExpiredRows && slices.ContainsFunc(n.stores, expires)
 }
 
 func (p expiryPlan) strongestEffect(nodes []*node) expiryEffect {
@@ -79,19 +73,19 @@ func (p expiryPlan) effectOf(n *node) expiryEffect {
 
 func (p expiryPlan) computeEffect(n *node) expiryEffect {
 	input := p.strongestEffect(p.predecessors(n))
-	joinsTables := n.table && p.receivesChanges(n) && len(n.parents) > 1
-	aggregatesStream := n.table && !p.receivesChanges(n) && !n.waitsForTombstones
+	isTableTableJoin := n.isTable && p.hasTableInput(n) && len(n.parents) > 1
+	aggregatesStream := n.isTable && !p.hasTableInput(n) && !n.keepsRowsUntilTombstone
 	hasSameUpdates := input == expiresByKey || input == copiedByKey
 	switch {
 	case hasSameUpdates && p.copiesTable(n):
 		return copiedByKey
-	case input != noExpiry && (n.waitsForTombstones || joinsTables):
+	case input != noExpiry && (n.keepsRowsUntilTombstone || isTableTableJoin):
 		return updatesVary
 	case n.hasTimeToLive():
 		return expiresByKey
 	case aggregatesStream:
 		return noExpiry
-	case hasSameUpdates && (n.dropsTombstones || p.isTableJoin(n)):
+	case hasSameUpdates && (n.ignoresTombstones || p.isStreamTableJoin(n)):
 		return noExpiry
 	}
 	return input
@@ -100,12 +94,13 @@ func (p expiryPlan) computeEffect(n *node) expiryEffect {
 // copiesTable reports whether n is a ToTable that receives the updates of one table with their keys, and
 // adds no expiry of its own.
 func (p expiryPlan) copiesTable(n *node) bool {
-	if !n.waitsForTombstones || p.receivesChanges(n) || n.hasTimeToLive() {
+	if !n.keepsRowsUntilTombstone || p.hasTableInput(n) || n.hasTimeToLive() {
 		return false
 	}
-	for len(n.parents) == 1 && !n.custom { // a new key would need a repartition topic, whose source has no parent
-		n = n.declaredParents()[0] // skips a detour, which keeps the keys
-		if n.table {
+	// A new key would need a repartition topic, whose source has no parent.
+	for len(n.parents) == 1 && !n.isUserProcessor {
+		n = n.parentsWithoutDetours()[0] // a topic that Build has added keeps the keys
+		if n.isTable {
 			return true
 		}
 	}
@@ -115,10 +110,10 @@ func (p expiryPlan) copiesTable(n *node) bool {
 // checkAggregation rejects n if it aggregates or stores a stream whose records differ from run to
 // run.
 func (p expiryPlan) checkAggregation(n *node) {
-	if p.receivesChanges(n) || p.strongestEffect(n.parents) != updatesVary {
+	if p.hasTableInput(n) || p.strongestEffect(n.parents) != updatesVary {
 		return
 	}
-	if len(n.stores) > 0 && !n.custom && !n.waitsForTombstones && !p.isTableJoin(n) {
+	if len(n.stores) > 0 && !n.isUserProcessor && !n.keepsRowsUntilTombstone && !p.isStreamTableJoin(n) {
 		p.b.addError("%s would give other results in a live run than in a replay, because it receives each update "+
 			"of a table whose updates depend on when the rows of %s are deleted, as they do behind a join, "+
 			"GroupTable, TopN, Suppress, or ToTable with new keys: aggregate that table with GroupTable instead "+
@@ -132,7 +127,7 @@ func (p expiryPlan) checkAggregation(n *node) {
 func (p expiryPlan) prepareLookup(reader, table *node) {
 	switch {
 	case p.effectOf(table) <= expiresByKey:
-	case !table.waitsForTombstones:
+	case !table.keepsRowsUntilTombstone:
 		for _, parent := range table.parents {
 			p.prepareLookup(reader, parent)
 		}
@@ -153,12 +148,12 @@ func (p expiryPlan) prepareLookup(reader, table *node) {
 // that expiry.
 func (p expiryPlan) checkExpiryCanAdvance(n *node) {
 	// Only the node of a foreign-key join that reads the right table holds back an expiry.
-	if !n.holdsExpiry {
+	if !n.holdsBackExpiry {
 		return
 	}
 	// A node waits for its input. A table's expiry also waits for the input of the lookups in it.
 	awaited := func(a *node) []*node { return slices.Concat(p.predecessors(a), p.inputsOfLookups(a)) }
-	held := filterNodes(taskAncestors(n.joinedWith...), (*node).hasTimeToLive)
+	held := filterNodes(ancestorsInTask(n.joinedWith...), (*node).hasTimeToLive)
 	if sharesNode(reachable(awaited, n), held) {
 		p.b.addError("a lookup in a foreign-key join would give other results in a live run than in a replay, "+
 			"because its left table depends on the right one, %s, which has TimeToLive: look the records up in "+

@@ -46,11 +46,11 @@ func (t Table[K, V]) openEffectiveTime(task *taskrunner.Task) func(*Record[K, Ch
 	}
 }
 
-// atEffectiveTime returns a handler that passes each change of t to next with its effective time as the
-// timestamp. Behind a repartition topic, the timestamp decides the order of changes and lookups. If the
-// watermark has deleted a row, its tombstone also gets a header with the expiry, by which the
-// receiving task recognizes late reads.
-func atEffectiveTime[K, V any](
+// withTombstonesAtDeletion returns a handler that passes each change of t to next with its
+// effective time as the timestamp. Behind a repartition topic, the timestamp decides the order of
+// changes and lookups. If the watermark has deleted a row, its tombstone also gets a header with
+// the expiry, by which the receiving task recognizes late reads.
+func withTombstonesAtDeletion[K, V any](
 	t Table[K, V], task *taskrunner.Task, next func(*Record[K, Change[V]]),
 ) func(*Record[K, Change[V]]) {
 	effectiveTime := t.openEffectiveTime(task)
@@ -76,12 +76,11 @@ type expiringReader[K, V any] struct {
 	stored tableReader[K, V]
 }
 
-func (r expiringReader[K, V]) get(key K, emitted bool) (Opt[V], moldau.Timestamp, error) {
-	// Only table joins ask for the value that was last emitted.
-	if emitted {
-		return r.stored.get(key, true /* emitted */)
+func (r expiringReader[K, V]) get(key K, which rowValue) (Opt[V], moldau.Timestamp, error) {
+	if which == lastEmittedValue { // only table joins ask for that
+		return r.stored.get(key, lastEmittedValue)
 	}
-	return r.tableReader.get(key, false /* emitted */)
+	return r.tableReader.get(key, currentValue)
 }
 
 func (r expiringReader[K, V]) scanRange(keys keyRange[K], yield func(KeyValue[K, V], error) bool) {
@@ -102,7 +101,7 @@ func withoutExpired[K, V any](
 	t Table[K, V], open func(*taskrunner.Task) rowWithoutExpired[K, V],
 ) *readerSupplier[K, V] {
 	return &readerSupplier[K, V]{
-		prepare: func(bool) {}, // a new reader needs nothing from Build
+		prepare: func(rowValue) {}, // a new reader needs nothing from Build
 		open: func(task *taskrunner.Task) tableReader[K, V] {
 			remainder := open(task)
 			readTime := taskReadTime(task)
@@ -120,11 +119,11 @@ func withoutExpired[K, V any](
 			rows := mappedReader[K, V, V]{t.openCache(task), withoutExpiredParts}
 			// A read is late if it precedes the highest expiry that a tombstone's header has brought.
 			return lateCountingReader[K, V]{
-				mappedReader:   rows,
-				late:           taskLateReads(task),
-				operator:       t.out.node.name,
-				readTime:       readTime,
-				receivedExpiry: receivedExpiry(task, t.store),
+				mappedReader:         rows,
+				late:                 taskLateReads(task),
+				operator:             t.out.node.name,
+				readTime:             readTime,
+				highestDeletedExpiry: highestDeletedExpiry(task, t.store),
 			}
 		},
 	}
@@ -186,8 +185,8 @@ func newRetentionReader[K, V any](windows tableReader[K, V], hasExpired func(K) 
 	return retentionReader[K, V]{mappedReader: visible, hasExpired: hasExpired}
 }
 
-func (r retentionReader[K, V]) get(key K, emitted bool) (Opt[V], moldau.Timestamp, error) {
-	row, ts, err := r.mappedReader.get(key, emitted)
+func (r retentionReader[K, V]) get(key K, which rowValue) (Opt[V], moldau.Timestamp, error) {
+	row, ts, err := r.mappedReader.get(key, which)
 	if err == nil && !row.ok {
 		r.countLateGet(key)
 	}

@@ -29,7 +29,7 @@ type Timers[K any] struct {
 
 // NewTimers declares stream-time timers that are kept in a store with the given name.
 func NewTimers[K any](name string, keys serde.Serde[K]) Timers[K] {
-	spec := &storeSpec{name: name, changelog: true, timers: true, appendExpiryKey: appendTimerExpiryKey}
+	spec := &storeSpec{name: name, changelog: true, holdsTimers: true, appendExpiryKey: appendTimerExpiryKey}
 	return Timers[K]{store: setStoreFormat(spec, timersLayoutName, keys, serde.Int64), keys: keys}
 }
 
@@ -239,6 +239,7 @@ func prepareTimers[K, V any](handles []streamTimers, r *Record[K, V]) error {
 // timerIndexCommitter enrolls the timers' expiry index in the task's commits.
 type timerIndexCommitter struct{ *expiryIndex }
 
+// Emit does nothing, because the index has no updates to forward at a commit.
 func (timerIndexCommitter) Emit() {}
 
 func (c timerIndexCommitter) Save() error {

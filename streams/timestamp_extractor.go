@@ -65,11 +65,11 @@ func extractFromRecords[K, V any](f func(Record[K, V], time.Time) time.Time) tim
 // install makes e the extractor of n, which must be the source of an input topic.
 func (e timestampExtractor[K, V]) install(b *Builder, n *node) {
 	switch {
-	case n == nil || n.source == nil || n.internal:
+	case n == nil || n.sourceSettings == nil || n.hasInternalTopic:
 		b.addError("a timestamp extractor must directly follow Source, SourcePattern or TableSource")
-	case n.source.extractTime != nil:
+	case n.sourceSettings.extractTime != nil:
 		b.addError("the source of topic %s already has a timestamp extractor", n.topic)
 	default:
-		n.source.extractTime = e
+		n.sourceSettings.extractTime = e
 	}
 }

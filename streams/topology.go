@@ -40,7 +40,9 @@ func splitSubtopologies(nodes []*node) (subs [][]*node) {
 		}
 		isStoreOfN := func(s *storeSpec) bool { return slices.Contains(n.stores, s) }
 		for _, other := range nodes {
-			isOnDetour := other.detourFrom == n || n.detourFrom == other // which stays within a task
+			// A detour is a topic that Build puts before an operator. It returns each record to the
+			// task that wrote it, so unlike a repartition topic it does not end a sub-topology.
+			isOnDetour := other.detourFrom == n || n.detourFrom == other
 			if isOnDetour || slices.ContainsFunc(other.stores, isStoreOfN) {
 				visit(other)
 			}
@@ -63,7 +65,7 @@ func splitSubtopologies(nodes []*node) (subs [][]*node) {
 // hasInternalTopics reports whether the topology has a repartition or changelog topic.
 func (t *Topology) hasInternalTopics() bool {
 	return slices.ContainsFunc(t.nodes, func(n *node) bool {
-		return n.internal || slices.ContainsFunc(n.stores, func(s *storeSpec) bool { return s.changelog })
+		return n.hasInternalTopic || slices.ContainsFunc(n.stores, func(s *storeSpec) bool { return s.changelog })
 	})
 }
 
@@ -84,7 +86,7 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 		// The sub-topology of a global table gets no sources, and so no tasks.
 		sub := taskrunner.Subtopology{RepartitionSinks: make(map[string]*taskrunner.Flow)}
 		graph.describeTime(&sub, nodes) // fills in how the clock of each operator advances
-		var sources []*source
+		var sources []*sourceSettings
 		for _, n := range nodes {
 			if n.global {
 				for _, s := range n.stores {
@@ -99,20 +101,20 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 			if n.kind == sourceNode {
 				sub.Sources = append(sub.Sources, taskrunner.Source{
 					Topic:       n.topic,
-					Pattern:     n.source.pattern,
-					Internal:    n.internal,
+					Pattern:     n.sourceSettings.pattern,
+					Internal:    n.hasInternalTopic,
 					Partitions:  n.partitions,
-					Latest:      n.source.latest,
+					Latest:      n.sourceSettings.latest,
 					Flow:        graph.flows[n],
-					Lossless:    n.source.lossless,
-					UserHeaders: n.source.userHeaders,
+					Lossless:    n.sourceSettings.mustNotLoseRecords,
+					UserHeaders: n.sourceSettings.hideInternalHeaders,
 					PartitionOf: n.declaredPartition,
 				})
-				sources = append(sources, n.source)
+				sources = append(sources, n.sourceSettings)
 			}
 			if n.kind == sinkNode && n.topic == "" {
 				sub.HasDynamicSink = true // ToFunc chooses the topic per record
-			} else if n.kind == sinkNode && !n.internal {
+			} else if n.kind == sinkNode && !n.hasInternalTopic {
 				sub.Sinks = append(sub.Sinks, n.topic)
 			}
 			for _, s := range n.stores {
@@ -124,7 +126,7 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 						Auxiliary:         s.auxiliaryOf != nil,
 						Timestamped:       s.timestamped,
 						IndexesTimestamps: s.indexesTimestamps,
-						TimeSuffixLen:     s.keySuffixSize,
+						TimeSuffixLen:     s.timeSuffixSize,
 						SegmentInterval:   s.segmentInterval,
 						AppendExpiryKey:   s.appendExpiryKey,
 						Headers:           s.headers,
@@ -158,7 +160,7 @@ func (g *flowGraph) auxiliaryInputs(nodes []*node) map[string][]*taskrunner.Flow
 			if s.auxiliaryOf == nil || byStore[s.name] != nil {
 				continue
 			}
-			for _, source := range taskSources(s.auxiliaryOf) {
+			for _, source := range upstreamSourcesInTask(s.auxiliaryOf) {
 				byStore[s.name] = append(byStore[s.name], g.flows[source])
 			}
 		}

@@ -12,14 +12,14 @@ import "slices"
 func (g *flowGraph) markUnskippableNodes() {
 	// An operator that computes its changes from those of another table passes on an old value even if it
 	// has failed to emit that value. The first table of such a chain takes old values from its own store.
-	derivedTables := func(n *node) []*node { return filterNodes(n.parents, g.receivesChanges) }
+	derivedTables := func(n *node) []*node { return filterNodes(n.parents, g.hasTableInput) }
 	for _, n := range g.nodes {
 		// A topic that only delays the records of a stream (a detour) is lossless too, but its reader
 		// may skip them.
-		readsMessages := n.source != nil && n.source.lossless && n.detourFrom == nil
+		readsMessages := n.sourceSettings != nil && n.sourceSettings.mustNotLoseRecords && n.detourFrom == nil
 		if readsMessages {
 			markUnskippable(n.children...)
-			for _, sink := range g.otherEnd(n, sinkNode) {
+			for _, sink := range g.otherEndOfTopic(n, sinkNode) {
 				markUnskippable(sink)
 				markUnskippable(sink.parents...)
 			}

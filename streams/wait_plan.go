@@ -13,15 +13,9 @@ import (
 // get a detour so that their stream need not. A view lets a join read its table as it was before the
 // latest updates. A detour is a topic that returns an operator's input to the same task.
 //
-// The feeders of a source are the sources whose records are written to its repartition topic. A
-// source is ordered if a downstream result depends on the order of its records. taskSources,
-// taskAncestors and taskDescendants follow the graph without crossing a topic. joinedWith has the
-// tables that a join reads, maxDelay is how far a node's output may lag, and grace is set if it
-// aggregates windows. lookedUpBy returns the tables in which a node looks up a stream's records,
-// and receivesChanges reports whether its input is a table.
-//
-// Each update of a table with a view sends a marker through a topic, and becomes visible to the
-// join when that marker returns. The node that applies the markers has advancesView set.
+// A source is ordered if a downstream result depends on the order of its records. Each update of a
+// table with a view sends a marker through a topic, and becomes visible to the join when that
+// returns.
 
 // addDelayedViews gives a view to each join that needs one.
 func (b *Builder) addDelayedViews() {
@@ -32,7 +26,7 @@ func (b *Builder) addDelayedViews() {
 }
 
 // needsView reports whether n waits for a repartition topic whose writers wait for the table of n.
-// That topic has the records that n joins, or another part of the table.
+// That topic has the records that n joins, or feeds one of the tables that n computes its row from.
 func (g *flowGraph) needsView(n *node) bool {
 	if n.addView == nil || n.letsTableRunAhead() { // addView is nil if n cannot have a view
 		return false
@@ -40,39 +34,42 @@ func (g *flowGraph) needsView(n *node) bool {
 	if ident.CheckTopicName(n.name+taskrunner.DetourTopicSuffix) != nil { // the name would be part of topic names
 		return false
 	}
-	inputs := taskSources(n)
-	tables := taskSources(n.joinedWith...)
-	if sharesNode(reachable(g.successors, inputs...), tables) { // the table could not run ahead
+	inputs := upstreamSourcesInTask(n)
+	tables := upstreamSourcesInTask(n.joinedWith...)
+	inputFeedsTable := sharesNode(reachable(g.successors, inputs...), tables)
+	if inputFeedsTable { // the table's updates then come after the join's records, and cannot run ahead
 		return false
 	}
-	mustMeet := func(table *node) bool { return sharesNode(g.meets[table], inputs) }
+	mustMeet := func(table *node) bool { return sharesNode(g.inOrderWith[table], inputs) }
 	if !slices.ContainsFunc(tables, mustMeet) {
 		return false
 	}
-	// tableSources returns the sources of the tables in which a source's records are looked up.
+	// The join's input also waits for the other tables in which its records are looked up, and so
+	// for the writers of their repartition topics.
 	otherTables := func(source *node) []*node {
 		return filterNodes(g.tableSources(source), func(table *node) bool { return !slices.Contains(tables, table) })
 	}
 	var writers []*node
 	for _, source := range reachable(otherTables, inputs...) {
-		writers = append(writers, g.feeders(source)...)
+		writers = append(writers, g.sourcesFeeding(source)...)
 	}
-	return sharesNode(reachable(g.dependencies, writers...), tables) || g.joinsTableWithItsGroups(n)
+	writersWaitForTable := sharesNode(reachable(g.dependencies, writers...), tables)
+	return writersWaitForTable || g.joinsTableWithItsGroups(n)
 }
 
 // joinsTableWithItsGroups reports whether n computes its row from several tables, of which one
-// receives the changes of another through a repartition topic.
+// receives the changes of another through a repartition topic, as the result of GroupTable does.
 func (g *flowGraph) joinsTableWithItsGroups(n *node) bool {
-	tables := taskSources(n.joinedWith...)
+	tables := upstreamSourcesInTask(n.joinedWith...)
 	regroupsAnother := func(table *node) bool {
-		return g.receivesChanges(table) && sharesNode(reachable(g.feeders, g.feeders(table)...), tables)
+		return g.hasTableInput(table) && sharesNode(reachable(g.sourcesFeeding, g.sourcesFeeding(table)...), tables)
 	}
-	return n.computesRow && slices.ContainsFunc(tables, regroupsAnother)
+	return n.readsDerivedTable && slices.ContainsFunc(tables, regroupsAnother)
 }
 
 // letsTableRunAhead reports whether n is a join that is not affected by later updates of its table.
 // It has views, or reads the history of a versioned table.
-func (n *node) letsTableRunAhead() bool { return len(n.viewStores) > 0 || n.readsHistory }
+func (n *node) letsTableRunAhead() bool { return len(n.viewStores) > 0 || n.readsVersionHistory }
 
 func sharesNode(a, b []*node) bool {
 	return slices.ContainsFunc(a, func(n *node) bool { return slices.Contains(b, n) })
@@ -88,21 +85,21 @@ func (g *flowGraph) orderedPeers(source *node) []*node {
 	})
 }
 
-// findMeetingSources sets g.meets: for each source, those of its task with which it must stay in
-// order.
+// findMeetingSources sets g.inOrderWith: for each source, those of its task with which it must stay
+// in order.
 func (g *flowGraph) findMeetingSources() {
-	g.meets = make(map[*node][]*node)
+	g.inOrderWith = make(map[*node][]*node)
 	for _, n := range g.sources {
-		g.meets[n] = filterNodes(g.orderedPeers(n), func(peer *node) bool { return !g.toleratesSkew(n, peer) })
+		g.inOrderWith[n] = filterNodes(g.orderedPeers(n), func(peer *node) bool { return !g.toleratesSkew(n, peer) })
 	}
 }
 
 // dependencies returns the sources for which a source has to wait.
 func (g *flowGraph) dependencies(source *node) []*node {
-	awaited := slices.Concat(g.feeders(source), g.meets[source])
-	for _, n := range taskDescendants(source) {
-		if n.readsHistory { // with a view, it would wait for the markers of the table instead
-			awaited = append(awaited, taskSources(n.joinedWith...)...)
+	awaited := slices.Concat(g.sourcesFeeding(source), g.inOrderWith[source])
+	for _, n := range descendantsInTask(source) {
+		if n.readsVersionHistory { // with a view, it would wait for the markers of the table instead
+			awaited = append(awaited, upstreamSourcesInTask(n.joinedWith...)...)
 		}
 	}
 	return awaited
@@ -115,7 +112,9 @@ func (g *flowGraph) markLaggingSources() {
 	for _, n := range g.sources {
 		awaited[n] = reachable(g.dependencies, n)
 	}
-	// A source trails those that it depends on and that do not depend on it.
+	// A source trails those that it depends on and that do not depend on it. It also trails all
+	// that they trail, so it has a higher count. Of two unrelated sources, the one with the higher
+	// count is taken to be behind too.
 	trailed := make(map[*node]int)
 	for _, n := range g.sources {
 		for _, peer := range g.orderedPeers(n) {
@@ -127,7 +126,7 @@ func (g *flowGraph) markLaggingSources() {
 	for _, n := range g.sources {
 		for _, peer := range g.orderedPeers(n) {
 			isBehind := trailed[peer] > trailed[n] || slices.Contains(g.downstream(n), peer)
-			if isBehind && !slices.Contains(g.meets[n], peer) {
+			if isBehind && !slices.Contains(g.inOrderWith[n], peer) {
 				g.flows[n].RunsAheadOf = append(g.flows[n].RunsAheadOf, g.flows[peer])
 				g.flows[peer].Lagging = true
 			}
@@ -142,8 +141,8 @@ func (g *flowGraph) toleratesSkew(a, b *node) bool {
 		return false
 	}
 	var common []*node
-	ofB := taskDescendants(b)
-	for _, n := range taskDescendants(a) {
+	ofB := descendantsInTask(b)
+	for _, n := range descendantsInTask(a) {
 		for _, other := range ofB {
 			if other == n || g.competeForStore(n, other) {
 				common = append(common, g.affectedByOrder(n, other)...)
@@ -151,10 +150,10 @@ func (g *flowGraph) toleratesSkew(a, b *node) bool {
 		}
 	}
 	return !slices.ContainsFunc(reachable(g.successors, common...), func(n *node) bool {
-		isPlainTable := n.table && n.grace == nil && (n.maxDelay == 0 || n.expiresRows)
-		isPartOfLookup := func() bool { return len(g.lookedUpBy(n)) > 0 || g.isLookedUpAsStored(n) }
-		// A user's Processor (custom) may depend on any order.
-		return n.custom || isPartOfLookup() || (isPlainTable && g.dependsOnOrder(n))
+		followsWatermark := n.aggregatesWindows() || n.holdsRecords()
+		appliesUpdatesAtOnce := n.isTable && !followsWatermark
+		isPartOfLookup := func() bool { return len(g.tablesLookedUpBy(n)) > 0 || g.isLookedUpAsStored(n) }
+		return n.isUserProcessor || isPartOfLookup() || (appliesUpdatesAtOnce && g.dependsOnOrder(n))
 	})
 }
 
@@ -162,7 +161,7 @@ func (g *flowGraph) toleratesSkew(a, b *node) bool {
 // store. A join of two tables only reads that of the other table.
 func (g *flowGraph) affectedByOrder(a, b *node) []*node {
 	pair := []*node{a, b}
-	joinsTables := func(n *node) bool { return len(n.joinedWith) > 0 && g.receivesChanges(n) && !n.advancesView }
+	joinsTables := func(n *node) bool { return len(n.joinedWith) > 0 && g.hasTableInput(n) && !n.appliesViewMarkers }
 	if readers := filterNodes(pair, joinsTables); len(readers) > 0 {
 		return readers
 	}
@@ -172,23 +171,23 @@ func (g *flowGraph) affectedByOrder(a, b *node) []*node {
 // isLookedUpAsStored reports whether a lookup reads table itself, instead of computing its row from the
 // views of the tables that it derives from.
 func (g *flowGraph) isLookedUpAsStored(table *node) bool {
-	return table.table && slices.ContainsFunc(g.nodes, func(n *node) bool {
-		combinesViews := n.computesRow && len(n.viewStores) > 0
-		return !combinesViews && slices.Contains(g.lookedUpBy(n), table)
+	return table.isTable && slices.ContainsFunc(g.nodes, func(n *node) bool {
+		combinesViews := n.readsDerivedTable && len(n.viewStores) > 0
+		return !combinesViews && slices.Contains(g.tablesLookedUpBy(n), table)
 	})
 }
 
 // looksUpDirectly reports whether the records of source are looked up, without a view, in a table that
 // the source table feeds.
 func (g *flowGraph) looksUpDirectly(source, table *node) bool {
-	return slices.ContainsFunc(taskDescendants(source), func(n *node) bool {
-		return !n.letsTableRunAhead() && slices.Contains(taskSources(g.lookedUpBy(n)...), table)
+	return slices.ContainsFunc(descendantsInTask(source), func(n *node) bool {
+		return !n.letsTableRunAhead() && slices.Contains(upstreamSourcesInTask(g.tablesLookedUpBy(n)...), table)
 	})
 }
 
 // competeForStore reports whether it matters in which order two nodes use a store.
 func (g *flowGraph) competeForStore(a, b *node) bool {
-	if g.isTableJoin(a) && g.isTableJoin(b) {
+	if g.isStreamTableJoin(a) && g.isStreamTableJoin(b) {
 		return false
 	}
 	ofB := b.orderedStores()
@@ -198,7 +197,7 @@ func (g *flowGraph) competeForStore(a, b *node) bool {
 // orderedStores returns the stores that n must use in timestamp order with other nodes.
 func (n *node) orderedStores() []*storeSpec {
 	switch {
-	case n.recordsForView: // it only appends the table's updates to a view
+	case n.recordsViewUpdates: // it only appends the table's updates to a view
 		return nil
 	case n.letsTableRunAhead():
 		return n.viewStores
@@ -206,14 +205,20 @@ func (n *node) orderedStores() []*storeSpec {
 	return n.stores
 }
 
+// runsAheadOf reports whether source does not wait for the earlier records of peer, another source
+// of its task.
+func (g *flowGraph) runsAheadOf(source, peer *node) bool {
+	return slices.Contains(g.flows[source].RunsAheadOf, g.flows[peer])
+}
+
 // takesTurns reports whether source reads a repartition topic whose writers wait for that source.
 func (g *flowGraph) takesTurns(source *node) bool {
-	if source.kind != sourceNode || !source.internal || !g.flows[source].Ordered {
+	if source.kind != sourceNode || !source.hasInternalTopic || !g.flows[source].Ordered {
 		return false
 	}
 	awaited := func(n *node) []*node {
-		isAwaited := func(peer *node) bool { return !slices.Contains(g.flows[n].RunsAheadOf, g.flows[peer]) }
-		return slices.Concat(g.feeders(n), filterNodes(g.orderedPeers(n), isAwaited))
+		isAwaited := func(peer *node) bool { return !g.runsAheadOf(n, peer) }
+		return slices.Concat(g.sourcesFeeding(n), filterNodes(g.orderedPeers(n), isAwaited))
 	}
-	return slices.Contains(reachable(awaited, g.feeders(source)...), source)
+	return slices.Contains(reachable(awaited, g.sourcesFeeding(source)...), source)
 }

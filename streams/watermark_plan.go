@@ -10,15 +10,6 @@ import (
 
 // An operator's clock is its event time. It follows the operator's watermark: the lowest timestamp
 // that any source or upstream operator may still deliver to it. This file finds those inputs.
-//
-// A node has a grace if it aggregates windows, a maxDelay if its output may lag behind its input,
-// expiresRows if it deletes rows by event time, and custom if it runs a user's Processor.
-// joinedWith has the tables that it reads, and lookedUpBy returns those in which it looks up a
-// stream's records. It receivesChanges if its input is a table.
-//
-// taskSources and taskAncestors follow the graph without crossing a topic. g.flows has the
-// runtime's description of each source, and a taskrunner.Sink says what the watermark of a topic
-// depends on.
 
 // watermarkInputs returns those of the nodes that a downstream watermark depends on.
 func (g *flowGraph) watermarkInputs(nodes []*node) taskrunner.WatermarkInputs {
@@ -30,7 +21,7 @@ func (g *flowGraph) watermarkInputs(nodes []*node) taskrunner.WatermarkInputs {
 		if f := g.flows[n]; f != nil {
 			inputs.Sources = append(inputs.Sources, f)
 		}
-		if n.maxDelay > 0 {
+		if n.maxOutputDelay > 0 {
 			inputs.Operators = append(inputs.Operators, n.name)
 		}
 		if hasTimers(n) {
@@ -40,75 +31,85 @@ func (g *flowGraph) watermarkInputs(nodes []*node) taskrunner.WatermarkInputs {
 	return inputs
 }
 
-// limitingNodes returns the nodes whose watermarks the clock of n must not pass.
-func (g *flowGraph) limitingNodes(n *node) []*node {
-	upstreamWindows := filterNodes(taskAncestors(n), func(a *node) bool { return a.grace != nil })
-	if g.receivesChanges(n) && n.grace == nil && len(upstreamWindows) > 0 {
+// sourceFlows returns the runtime's descriptions of the sources among the nodes.
+func (g *flowGraph) sourceFlows(nodes []*node) []*taskrunner.Flow {
+	return g.watermarkInputs(nodes).Sources
+}
+
+// nodesAwaitedByClock returns the nodes whose watermarks the clock of n must not pass.
+func (g *flowGraph) nodesAwaitedByClock(n *node) []*node {
+	upstreamWindows := filterNodes(ancestorsInTask(n), (*node).aggregatesWindows)
+	if g.hasTableInput(n) && !n.aggregatesWindows() && len(upstreamWindows) > 0 {
 		// A suppression has the time of the windows that it waits for.
 		var all []*node
 		for _, windows := range upstreamWindows {
-			all = append(all, g.limitingNodes(windows)...)
+			all = append(all, g.nodesAwaitedByClock(windows)...)
 		}
 		return all
 	}
 	// A delayed lookup also waits for its table, and windows must not close before a reader arrives.
-	others := slices.Concat(taskSources(g.lookedUpBy(n)...), g.inputsOfReaders(n), g.inputsOfLookups(n))
+	tableSources := upstreamSourcesInTask(g.tablesLookedUpBy(n)...)
+	others := slices.Concat(tableSources, g.inputsAwaitedToClose(n), g.inputsOfLookups(n))
 	// A lookup may derive from n itself. If its records are delayed, it may be waiting for the clock of n.
 	derived := g.downstream(n)
-	mayWaitForClock := func(other *node) bool { return slices.Contains(derived, other) && g.isDelayed(other) }
+	mayWaitForClock := func(other *node) bool { return slices.Contains(derived, other) && g.isDelayedUpstream(other) }
 	others = slices.DeleteFunc(others, mayWaitForClock)
-	return slices.Concat(taskAncestors(n.parents...), others)
+	return slices.Concat(ancestorsInTask(n.parents...), others)
 }
 
-// inputsOfReaders returns the nodes that deliver records to the joins that read the windows of n. It
-// omits sources whose records were delayed upstream, for which only the deletion of the windows waits.
-func (g *flowGraph) inputsOfReaders(n *node) []*node {
+// inputsAwaitedToClose returns the nodes that deliver records to the joins that read the windows of
+// n. The windows close only when those have passed them. It omits sources whose records were
+// delayed upstream, because they may be waiting for that close. Only the later deletion of the
+// windows waits for those.
+func (g *flowGraph) inputsAwaitedToClose(n *node) []*node {
 	var all []*node
 	for _, reader := range g.nodes {
-		if n.grace == nil || !slices.Contains(taskAncestors(reader.joinedWith...), n) {
+		if !n.aggregatesWindows() || !slices.Contains(ancestorsInTask(reader.joinedWith...), n) {
 			continue
 		}
-		all = append(all, filterNodes(taskSources(reader), func(source *node) bool { return !g.isDelayed(source) })...)
-		for _, windows := range filterNodes(taskAncestors(reader), func(a *node) bool { return a.grace != nil }) {
-			all = append(all, taskAncestors(windows.parents...)...)
+		all = append(all, slices.DeleteFunc(upstreamSourcesInTask(reader), g.isDelayedUpstream)...)
+		// The join also gets the updates of the windowed aggregations before it, so all their
+		// inputs count.
+		for _, windows := range filterNodes(ancestorsInTask(reader), (*node).aggregatesWindows) {
+			all = append(all, ancestorsInTask(windows.parents...)...)
 		}
 	}
 	return all
 }
 
-// localLookups returns the nodes of its own task for which n must keep its expired rows.
-func (g *flowGraph) localLookups(n *node) []*node {
+// lookupsInSameTask returns the nodes of its own task for which n must keep its expired rows.
+func (g *flowGraph) lookupsInSameTask(n *node) []*node {
 	return filterNodes(g.nodes, func(reader *node) bool {
-		// holdsExpiry marks the node of a foreign-key join that reads the right table.
-		needsRows := n.expiresRows && (reader.holdsExpiry || len(g.lookedUpBy(reader)) > 0)
-		return needsRows && slices.Contains(taskAncestors(reader.joinedWith...), n)
+		// Besides lookups, the node of a foreign-key join that reads the right table may need them.
+		needsRows := n.deletesExpiredRows && (reader.holdsBackExpiry || len(g.tablesLookedUpBy(reader)) > 0)
+		return needsRows && slices.Contains(ancestorsInTask(reader.joinedWith...), n)
 	})
 }
 
-// remoteLookups returns the lookups in a GroupTable, TopN or foreign-key join that receives the expiring
-// rows of n through a repartition topic.
-func (g *flowGraph) remoteLookups(n *node) []*node {
+// lookupsInOtherTasks returns the lookups in a GroupTable, TopN or foreign-key join that receives
+// the expiring rows of n through a repartition topic.
+func (g *flowGraph) lookupsInOtherTasks(n *node) []*node {
 	if !n.hasTimeToLive() {
 		return nil
 	}
 	// derivedFrom has the tables whose rows such an operator receives.
-	receivesRows := func(table *node) bool { return slices.Contains(taskAncestors(table.derivedFrom...), n) }
+	receivesRows := func(table *node) bool { return slices.Contains(ancestorsInTask(table.derivedFrom...), n) }
 	return filterNodes(g.nodes, func(reader *node) bool {
-		return slices.ContainsFunc(taskAncestors(g.lookedUpBy(reader)...), receivesRows)
+		return slices.ContainsFunc(ancestorsInTask(g.tablesLookedUpBy(reader)...), receivesRows)
 	})
 }
 
-// inputsOfLookups returns the nodes that deliver records to the localLookups of n. It omits tables whose
-// rows expire, which would otherwise wait for each other.
+// inputsOfLookups returns the nodes that deliver records to the lookupsInSameTask of n. It omits
+// tables whose rows expire, which would otherwise wait for each other.
 func (g *flowGraph) inputsOfLookups(n *node) []*node {
-	return filterNodes(taskAncestors(g.localLookups(n)...), func(a *node) bool { return !a.expiresRows })
+	return filterNodes(ancestorsInTask(g.lookupsInSameTask(n)...), func(a *node) bool { return !a.deletesExpiredRows })
 }
 
-// inputsOfRemoteLookups returns the nodes that deliver records to the remoteLookups of n. It omits those
-// whose watermarks may wait for an expiry themselves. Their records are still merged with the tombstones
-// by timestamp.
+// inputsOfRemoteLookups returns the nodes that deliver records to the lookupsInOtherTasks of n. It
+// omits those whose watermarks may wait for an expiry themselves, directly or through a processor's
+// timers. Their records are still merged with the tombstones by timestamp.
 func (g *flowGraph) inputsOfRemoteLookups(n *node) []*node {
-	return filterNodes(taskAncestors(g.remoteLookups(n)...), func(a *node) bool {
+	return filterNodes(ancestorsInTask(g.lookupsInOtherTasks(n)...), func(a *node) bool {
 		return !g.dependsOnExpiry(a) && !slices.ContainsFunc(g.awaitedBy(a), hasTimers)
 	})
 }
@@ -116,8 +117,8 @@ func (g *flowGraph) inputsOfRemoteLookups(n *node) []*node {
 // awaitedBy returns n and the nodes, in any task, on whose progress the output of n depends.
 func (g *flowGraph) awaitedBy(n *node) []*node {
 	awaited := func(a *node) []*node {
-		if a.maxDelay > 0 {
-			return slices.Concat(g.predecessors(a), g.limitingNodes(a))
+		if a.maxOutputDelay > 0 {
+			return slices.Concat(g.predecessors(a), g.nodesAwaitedByClock(a))
 		}
 		return g.predecessors(a)
 	}
@@ -126,23 +127,23 @@ func (g *flowGraph) awaitedBy(n *node) []*node {
 
 // dependsOnExpiry reports whether n deletes expired rows, or waits for a node that does.
 func (g *flowGraph) dependsOnExpiry(n *node) bool {
-	expiresRows := func(a *node) bool { return a.expiresRows }
-	return slices.ContainsFunc(g.nodes, expiresRows) && slices.ContainsFunc(g.awaitedBy(n), expiresRows)
+	deletesExpiredRows := func(a *node) bool { return a.deletesExpiredRows }
+	return slices.ContainsFunc(g.nodes, deletesExpiredRows) && slices.ContainsFunc(g.awaitedBy(n), deletesExpiredRows)
 }
 
-// isDelayed reports whether an operator upstream of n emits records after later ones.
-func (g *flowGraph) isDelayed(n *node) bool {
+// isDelayedUpstream reports whether an operator upstream of n emits records after later ones.
+func (g *flowGraph) isDelayedUpstream(n *node) bool {
 	return slices.ContainsFunc(reachable(g.predecessors, n), (*node).emitsByClock)
 }
 
 // emitsByClock reports whether n emits records when its clock advances.
-func (n *node) emitsByClock() bool { return n.maxDelay > 0 || hasTimers(n) }
+func (n *node) emitsByClock() bool { return n.maxOutputDelay > 0 || hasTimers(n) }
 
 // processorsUpstreamOf returns the names of the processors among the nodes and upstream of them.
 func (g *flowGraph) processorsUpstreamOf(nodes []*node) []string {
 	var names []string
 	for _, n := range reachable(g.predecessors, nodes...) {
-		if n.custom {
+		if n.isUserProcessor {
 			names = append(names, n.name)
 		}
 	}
@@ -154,7 +155,7 @@ func (g *flowGraph) sinksOfSameTopic(sink *node) []*node {
 	return filterNodes(g.nodes, func(n *node) bool {
 		choosesTopicPerRecord := n.topic == ""
 		mayWriteTopic := n.topic == sink.topic || choosesTopicPerRecord
-		return n.kind == sinkNode && n.internal == sink.internal && mayWriteTopic
+		return n.kind == sinkNode && n.hasInternalTopic == sink.hasInternalTopic && mayWriteTopic
 	})
 }
 
@@ -178,15 +179,15 @@ func (g *flowGraph) describeSinks() {
 		writers := g.sinksOfSameTopic(n)
 		// The records count as retimed if an upstream processor may have changed their timestamps.
 		sink := &taskrunner.Sink{
-			Watermark: g.watermarkInputs(taskAncestors(writers...)),
+			Watermark: g.watermarkInputs(ancestorsInTask(writers...)),
 			Retimed:   len(g.processorsUpstreamOf(writers)) > 0,
 		}
 		g.sinks[n] = share(sink)
-		if !n.internal {
+		if !n.hasInternalTopic {
 			g.outputs[n.topic] = g.sinks[n]
 		}
 		// These are the sources that read the repartition topic of n.
-		for _, reader := range g.otherEnd(n, sourceNode) {
+		for _, reader := range g.otherEndOfTopic(n, sourceNode) {
 			g.flows[reader].Sink = g.sinks[n]
 		}
 	}
@@ -238,15 +239,16 @@ func (g *flowGraph) groupSources() {
 		if n.kind == sinkNode {
 			g.mergeGroups(g.sinksOfSameTopic(n))
 		}
-		for _, reader := range g.otherEnd(n, sourceNode) { // if n writes a repartition topic
+		for _, reader := range g.otherEndOfTopic(n, sourceNode) { // if n writes a repartition topic
 			g.mergeGroups([]*node{reader})
 		}
-		if n.custom { // the clock of a processor waits for the sources of all processors of its task
-			isInTask := func(other *node) bool { return other.custom && g.subOf[other] == g.subOf[n] }
+		if n.isUserProcessor { // the clock of a processor waits for the sources of all processors of its task
+			isInTask := func(other *node) bool { return other.isUserProcessor && g.subOf[other] == g.subOf[n] }
 			g.mergeGroups(filterNodes(g.nodes, isInTask))
 		}
-		if len(n.parents) > 1 || n.grace != nil || n.maxDelay > 0 {
-			g.mergeGroups(slices.Concat(g.limitingNodes(n), g.inputsOfRemoteLookups(n), g.inputsOfWindowReaders(n)))
+		if len(n.parents) > 1 || n.aggregatesWindows() || n.maxOutputDelay > 0 {
+			awaited := slices.Concat(g.nodesAwaitedByClock(n), g.inputsOfRemoteLookups(n), g.inputsAwaitedToDelete(n))
+			g.mergeGroups(awaited)
 		}
 	}
 }

@@ -34,7 +34,7 @@ func (m *Memory) Get(key, dst []byte) ([]byte, bool, error) {
 	return dst, false, nil
 }
 
-// GetMany implements Engine.
+// GetMany implements Engine. The keys are sorted, so consecutive ones often share a leaf.
 func (m *Memory) GetMany(keys [][]byte, found func(i int, value []byte)) error {
 	var (
 		root = m.root.Load()

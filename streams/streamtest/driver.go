@@ -63,10 +63,10 @@ func StartAt(now time.Time) Option { return func(d *Driver) { d.now = now } }
 // Without it, a test need not advance the clock along with its records.
 func DetectFutureTimestamps() Option { return func(d *Driver) { d.config.UnrelatedClock = false } }
 
-// IdleTimeout sets streams.Config.IdleTimeout, which is measured on the driver's clock. By default, a
-// partition is idle as soon as its records have been processed, so a test need not write to all of
-// them for windows to close. With a timeout, a record that jumps ahead needs confirmation, as in an
-// application.
+// IdleTimeout sets streams.Config.IdleTimeout, which is measured on the driver's clock. By default,
+// a partition is idle as soon as its records have been processed, so a test need not write to all
+// of them for windows to close. With a timeout, as in an application, a record moves the watermark
+// only as far as the next record of its partition confirms, until that partition is idle.
 func IdleTimeout(timeout time.Duration) Option {
 	return func(d *Driver) { d.config.IdleTimeout = timeout }
 }

@@ -60,7 +60,7 @@ func Input[K, V any](d *Driver, topic string, keys serde.Serde[K], values serde.
 	in.parts = make([]*record.Builder, d.partitionCount(topic))
 	in.keys, in.values = bind(serde.Context{Topic: topic, Headers: &in.headers}, keys, values)
 	for i := range in.parts {
-		in.parts[i] = record.NewBuilder(0)
+		in.parts[i] = record.NewBuilder(0 /* base offset */)
 	}
 	d.flush = append(d.flush, in.flush)
 	return in
@@ -156,7 +156,7 @@ func (in *InputTopic[K, V]) flushPartition(i int) error {
 	if err == nil {
 		err = in.d.cluster.append(moldau.TopicPartition{Topic: in.topic, Partition: int32(i)}, batch)
 	}
-	b.Reset(0)
+	b.Reset(0 /* base offset */)
 	return err
 }
 

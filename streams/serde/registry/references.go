@@ -61,8 +61,8 @@ func (s Schema) AllReferences() (all []Reference) {
 }
 
 const (
-	// referenceMaxAge is how long schemas share the requests for a reference. It is short, because
-	// the version numbers of a subject start again after its permanent deletion.
+	// referenceMaxAge is how long a client caches a referenced schema and its version. It is short,
+	// because the version numbers of a subject start again after its permanent deletion.
 	referenceMaxAge = time.Minute
 	// maxReferences limits the schemas that one schema refers to, directly or not.
 	maxReferences = 10_000
@@ -118,7 +118,7 @@ func (c *Client) fetchReference(ctx context.Context, v subjectVersion) (*sr.Sche
 type resolution struct {
 	kind      sr.SchemaType
 	register  bool // register the schema unless it exists
-	normalize bool
+	normalize bool // the registry normalizes the schema; the requests get this from their context
 }
 
 // resolvedReference is the key under which a client caches the version of a reference.

@@ -192,6 +192,7 @@ func (u *unboundSerde[T]) newLocatingWriter(subject string) (*writer[T], error) 
 	}
 	w := &writer[T]{id: v.id}
 	if err == nil {
+		// The key is only hashed. external would add validation, and not change the bytes.
 		w.encode, err = u.format.Encoder(v.schema, false /* external */)
 	}
 	if err != nil {

@@ -72,7 +72,7 @@ func (s skippingSerde[T]) Bind(c serde.Context) serde.Serde[T] {
 	})
 }
 
-// member is the untyped view of an unboundSerde.
+// member is the untyped view of an unboundSerde, a serde that has not been given its topic yet.
 type member interface {
 	RecordType
 	goType() reflect.Type
@@ -122,6 +122,8 @@ func (u *union[T]) checkMember(m member) error {
 	return nil
 }
 
+// Append and Decode fail, because the subjects depend on the topic. The streams library first calls
+// Bind with the topic, and uses the serde that it returns.
 func (*union[T]) Append(dst []byte, _ T) ([]byte, error) { return dst, errUnbound }
 func (*union[T]) Decode([]byte) (v T, err error)         { return v, errUnbound }
 

@@ -46,7 +46,8 @@ var errTooDeep = fmt.Errorf("the value is nested more than %d levels deep", dept
 // large inputs only 32 MiB plus 8 times the input.
 func outputBytesMax(inputBytes int) int { return min(1<<20+64*inputBytes, 32<<20+8*inputBytes) }
 
-func (c jsonCodec) toJSON(payload []byte) (text []byte, message string, err error) {
+// toJSON returns no message name, which only Protobuf has.
+func (c jsonCodec) toJSON(payload []byte) (text []byte, messageName string, err error) {
 	if c.root.Type == "bytes" {
 		payload = withLength(payload) // Confluent's serdes omit the length of top-level bytes
 	}

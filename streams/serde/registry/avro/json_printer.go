@@ -159,7 +159,7 @@ func (p *printer) printBytes(n *node, b []byte) {
 			p.fail(err)
 		}
 		p.out = append(p.out, text...)
-	case "uuid":
+	case "uuid": // logical is set only if it is valid, so b is a fixed of 16 bytes
 		p.out = fmt.Appendf(p.out, `"%x-%x-%x-%x-%x"`, b[:4], b[4:6], b[6:8], b[8:10], b[10:])
 	case "duration":
 		p.out = appendQuoted(p.out, formatDuration(b))

@@ -15,7 +15,8 @@ import (
 // decimalDigitsMax limits decimals, because converting them takes more than linear time.
 const decimalDigitsMax = 2000
 
-// logicalTypeOf returns the logical type of s if JSON shows it, and otherwise "".
+// logicalTypeOf returns the logical type of s if NewJSONCodec converts it to a readable form, such
+// as an ISO 8601 date instead of the number in Avro's own JSON encoding. Otherwise it returns "".
 func logicalTypeOf(s *avro.SchemaNode) string {
 	// A logical type on a string, such as a UUID, is already text and needs no conversion.
 	if !s.OkLogicalType() || s.Type == "string" {

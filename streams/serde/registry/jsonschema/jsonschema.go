@@ -46,9 +46,14 @@ type format[T any] struct {
 	validate bool
 }
 
-func (format[T]) Type() string                  { return "JSON" }
-func (f format[T]) RecordName() string          { return f.schema.Title }
-func (format[T]) CheckKey() error               { return nil } // encoding/json sorts maps
+func (format[T]) Type() string         { return "JSON" }
+func (f format[T]) RecordName() string { return f.schema.Title }
+
+// CheckKey accepts any key type. Equal keys get equal bytes, because encoding/json sorts maps.
+func (format[T]) CheckKey() error { return nil }
+
+// CanWrite accepts any other schema for the payloads, because JSON text does not depend on its
+// schema.
 func (format[T]) CanWrite(registry.Schema) bool { return true }
 
 // Aliases returns the earlier names of the record type, which JSON Schema cannot declare.

@@ -167,7 +167,9 @@ func pathOf(file protoreflect.FileDescriptor, name string) (path []int) {
 func compile(s registry.Schema) (protoreflect.FileDescriptor, error) {
 	const root = "<schema>"
 	texts := map[string]string{root: s.Text}
-	for _, r := range append(s.AllReferences(), s.References...) { // the version that s itself names counts
+	// One name can be reached in several versions. The direct references come last, so that they
+	// win.
+	for _, r := range append(s.AllReferences(), s.References...) {
 		texts[r.Name] = r.Text
 	}
 	resolve := func(path string) (protocompile.SearchResult, error) {
