@@ -319,9 +319,9 @@ func (f *Follower) append(log Log, r FetchResponse) Action {
 // other topic the leader's log may be damaged, so the local records are set aside.
 func (f *Follower) restartAtGap(log Log, leaderStart moldau.Offset) Action {
 	a := f.restart(leaderStart, errCompacted)
-	isOnlyLocal := f.Remote.Len() == 0 // otherwise the remote log keeps a committed prefix of the records
-	hasCommitted := log.Start() < f.Committed
-	if !f.Compacted && isOnlyLocal && hasCommitted {
+	firstOnlyLocal := max(log.Start(), f.Remote.End()) // the remote log keeps the records before it
+	wouldLoseCommitted := firstOnlyLocal < f.Committed
+	if !f.Compacted && wouldLoseCommitted {
 		a.Discard = Discard{Cause: Committed, From: log.Start()}
 	}
 	return a

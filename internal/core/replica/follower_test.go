@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
@@ -200,6 +201,19 @@ func TestUnexplainedGapSetsTheLogAside(t *testing.T) {
 		a := f.HandleResponse(logOf(0, 1, 1), 2, gap)
 		if a.Kind != Restart || a.Discard.Cause != want {
 			t.Errorf("compacted=%t: got %+v, want a restart with the cause %q", compacted, a, want)
+		}
+	}
+}
+
+func TestGapInTieredTopicSetsAsideWhatIsNotUploaded(t *testing.T) {
+	gap := FetchResponse{Records: batchAt(4, 1, 1)}
+	for remoteEnd, want := range map[moldau.Offset]Cause{1: Committed, 2: Explained} {
+		uploaded := metadata.RemoteLogChange{Append: []metadata.RemoteSegment{{End: remoteEnd}}}
+		f := NewFollower(5)
+		f.Local = Local{Committed: 2, Remote: new(metadata.RemoteLog).With(uploaded)}
+		a := f.HandleResponse(logOf(0, 1, 1), 2, gap)
+		if a.Kind != Restart || a.Discard.Cause != want {
+			t.Errorf("uploaded to %d: got %+v, want a restart with the cause %q", remoteEnd, a, want)
 		}
 	}
 }
