@@ -274,5 +274,9 @@ func readLimited(path string) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	return io.ReadAll(io.LimitReader(f, tlsconfig.StoreBytesMax))
+	content, err := io.ReadAll(io.LimitReader(f, tlsconfig.StoreBytesMax+1))
+	if len(content) > tlsconfig.StoreBytesMax {
+		return nil, fmt.Errorf("%s is larger than the limit of %d bytes", path, tlsconfig.StoreBytesMax)
+	}
+	return content, err
 }
