@@ -63,7 +63,8 @@ func survivesRoundTrip[T any](s serde.Serde[T], isDeclared bool) bool {
 		check := jsonRoundTrip{trustsMarshalers: isDeclared, seen: make(map[reflect.Type]bool)}
 		return check.keeps(reflect.TypeFor[T]())
 	}
-	// Such a serde may need a schema registry, and the topology must not depend on reaching that.
+	// A serde whose encoding depends on its topic may need a schema registry, and the topology must not
+	// depend on reaching that.
 	if dependsOnTopic(s) {
 		return true
 	}

@@ -279,7 +279,8 @@ type suppressedReader[K, V any] struct {
 // disagree with each other. That includes expired windows, because the expiry of a window emits no
 // change.
 func (r *suppressedReader[K, V]) get(key K, which rowValue) (value Opt[V], at moldau.Timestamp, err error) {
-	isLookup := which == currentValue       // only a join of tables asks for lastEmittedValue
+	// A join of tables, or a suppression downstream, asks for lastEmittedValue instead.
+	isLookup := which == currentValue
 	if isLookup && r.isPastRetention(key) { // the parent hides the expired window
 		return r.parent.get(key, currentValue)
 	}

@@ -77,7 +77,7 @@ type expiringReader[K, V any] struct {
 }
 
 func (r expiringReader[K, V]) get(key K, which rowValue) (Opt[V], moldau.Timestamp, error) {
-	if which == lastEmittedValue { // only table joins ask for that
+	if which == lastEmittedValue { // table joins and suppressions ask for that
 		return r.stored.get(key, lastEmittedValue)
 	}
 	return r.tableReader.get(key, currentValue)

@@ -88,8 +88,10 @@ func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 	o.IntVar(&o.mib, "mib", 1024, "MiB written by each produce workload, before compression")
 	o.IntVar(&o.seconds, "seconds", 6, "duration of the time-based workloads, in seconds")
 	o.DurationVar(&o.warmup, "warmup", subject.DefaultWarmupLimit, subject.WarmupUsage)
-	code, ok := o.ParseArgs(args, stdout, stderr, "-mib must be at least 1, -seconds at least 2", func() bool {
-		return o.mib >= 1 && o.seconds >= 2
+	const limits = "-mib must be at least 1, -seconds at least 2, and the floor has no TLS"
+	code, ok := o.ParseArgs(args, stdout, stderr, limits, func() bool {
+		hasSubject := !o.tls || o.Only != "floor"
+		return o.mib >= 1 && o.seconds >= 2 && hasSubject
 	})
 	if !ok {
 		return nil, code

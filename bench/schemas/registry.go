@@ -76,7 +76,7 @@ func (s *session) measureRegistry(ctx context.Context, r registry, warmup time.D
 	if err != nil {
 		return registryResult{}, err
 	}
-	defer c.Close()
+	defer func() { _ = c.Close() }() // a request may replace the connection in c
 	lookups := make([][]byte, s.schemas)
 	for n, i := range rand.Perm(s.schemas) { // the lookups are in another order than the registrations
 		id, err := r.register(c, fmt.Sprintf("topic%d-value", n), avroSchema(n))

@@ -279,7 +279,7 @@ func (sim *simulation) stallMetadata(m *machine) bool {
 
 func (sim *simulation) stallSyncs(m *machine) bool {
 	m.node.diskStalledUntil = sim.now + sim.outage()
-	return m.isBroker // it delays only the syncs of partitions
+	return m.isBroker // it delays only the syncs and checkpoints of partitions
 }
 
 // randomPartition returns a partition of the newest metadata, or nil.

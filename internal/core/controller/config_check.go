@@ -98,7 +98,8 @@ func (a *alteration) checkThreads(name string, k *config.Key) *apiError {
 	if !slices.Contains(threadKeys, k.Name) {
 		return nil
 	}
-	value := cmp.Or(a.before[name], a.layers(a.before).Effective(k).Value)
+	layers := a.layers(a.before)
+	value := cmp.Or(layers.Broker[name], layers.Default[name], layers.Static[name], layers.Effective(k).Value)
 	current, err := strconv.Atoi(strings.TrimSpace(value))
 	if err != nil {
 		return nil // the current value is invalid, so allow replacing it

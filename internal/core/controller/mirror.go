@@ -248,7 +248,7 @@ func setMirrorState(im *metadata.Image, c *wire.MirrorChange, env Env, now time.
 		next.ChangedMs = now.UnixMilli()
 		batch.recs = append(batch.recs, &next)
 		// A topic that becomes writable with all its records no longer needs its snapshot.
-		if isSnapshotObsolete(t.Mirror, &next) {
+		if dropsSnapshot(t.Mirror, &next) {
 			batch.recs = append(batch.recs, &schema.TopicSnapshot{TopicID: t.ID, Remove: true})
 		}
 		for index := range t.Partitions {

@@ -125,10 +125,9 @@ func reportSnapshotDamage(im *metadata.Image, c *wire.MirrorChange) []schema.Rec
 	return []schema.Record{&damaged}
 }
 
-// isSnapshotObsolete reports whether a topic that gets the state next will never be truncated to
-// its snapshot. That is so after a promotion, and after a plain failover, which keeps all copied
-// records. A consistent failover sets Failover too, and then stores the snapshot again.
-func isSnapshotObsolete(m *metadata.TopicMirror, next *schema.MirrorTopic) bool {
+// dropsSnapshot reports whether a topic that gets the state next loses its snapshot. That is so after
+// a promotion or a failover. A consistent failover, which truncates to the snapshot, then stores it again.
+func dropsSnapshot(m *metadata.TopicMirror, next *schema.MirrorTopic) bool {
 	isFinal := next.Failover || next.State == schema.Promoted
 	return isFinal && m.Snapshot != nil && !m.FailedOverToSnapshot()
 }

@@ -25,8 +25,8 @@ func (c *consumerGroup) subscription(m *consumer) []string {
 	return slices.Compact(names)
 }
 
-// subscribedTopics returns the sorted topics of all members. all, which says that the list is
-// complete, is always true for a consumer group.
+// subscribedTopics returns the sorted topics of all members. For a consumer group, the list is always
+// complete.
 func (c *consumerGroup) subscribedTopics() (topics []string, isComplete bool) {
 	var distinct [][]string       // most members have the same subscription
 	for _, m := range c.members { // order does not matter: the names are sorted below

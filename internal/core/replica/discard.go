@@ -20,9 +20,9 @@ const (
 	// PossiblyCommitted means that the leader lacks records, and was elected when no replica was known
 	// to be complete. A replica learns of a commit late, and forgets the latest ones when it is killed.
 	PossiblyCommitted Cause = "possibly-committed"
-	// Unconfirmed means that the leader lacks records, and was elected from outside the ISR after
-	// the controller had compared the logs of two replicas that were last in sync (ADR 0024).
-	// Unless both disks were bad, the records were never committed.
+	// Unconfirmed means that the leader lacks records, and was elected from outside the ISR with
+	// a log that the controller believed to be complete (ADR 0024). Unless a disk was bad, the records
+	// were never committed.
 	Unconfirmed Cause = "unconfirmed"
 	// LostHistory means that the records depend on metadata that the cluster has lost.
 	LostHistory Cause = "lost-history"
@@ -96,7 +96,7 @@ func JudgeTail(t Tail, l Local) Discard {
 		cause = Committed
 	case l.Elections.Recovery > writtenIn: // no replica was known to have all committed records
 		cause = PossiblyCommitted
-	case l.Elections.OutsideISR > writtenIn: // the remaining kind, which has compared two logs
+	case l.Elections.OutsideISR > writtenIn: // the leader was believed to have them all
 		cause = Unconfirmed
 	default:
 		return Discard{}

@@ -103,7 +103,7 @@ func (h *Handlers) comparePassword(c *server.Call, im *metadata.Image, encoded [
 	if len(question.StoredKey) == 0 {
 		return json.Marshal(answer)
 	}
-	answer.Matches, answer.IsThrottled = h.keyComparer.compare(h.Env.Clock.Now(), stored.StoredKey, question.StoredKey)
+	answer.Matches, answer.IsThrottled = h.guessThrottle.compare(h.Env.Clock.Now(), stored.StoredKey, question.StoredKey)
 	mechanism := schema.ScramMechanismName(question.Mechanism)
 	switch {
 	case answer.IsThrottled:
@@ -119,8 +119,8 @@ func (h *Handlers) comparePassword(c *server.Call, im *metadata.Image, encoded [
 	return json.Marshal(answer)
 }
 
-// A keyComparer limits the wrong guesses of all clients of a node together.
-type keyComparer struct {
+// A guessThrottle limits the wrong guesses of all clients of a node together.
+type guessThrottle struct {
 	mu struct {
 		sync.Mutex
 		pausedUntil time.Time
@@ -128,7 +128,7 @@ type keyComparer struct {
 }
 
 // compare refuses right and wrong keys alike for wire.PasswordPause after a wrong one.
-func (k *keyComparer) compare(now time.Time, stored, guessed []byte) (matches, isThrottled bool) {
+func (k *guessThrottle) compare(now time.Time, stored, guessed []byte) (matches, isThrottled bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if now.Before(k.mu.pausedUntil) {

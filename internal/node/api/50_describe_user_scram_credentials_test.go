@@ -8,7 +8,7 @@ import (
 )
 
 func TestAWrongKeyPausesAllComparisons(t *testing.T) {
-	var comparer keyComparer
+	var comparer guessThrottle
 	for _, step := range []struct {
 		at                   time.Duration
 		key                  string

@@ -149,7 +149,8 @@ type Options struct {
 	Warnings func() []string
 	// MirrorStatus describes the partitions of a mirror, or of all, that this broker leads.
 	MirrorStatus func(mirror string) []wire.MirrorPartitionStatus
-	Snapshots    *snapshot.Server // gives the mirrors of other clusters consistent offsets
+	// Snapshots gives the mirrors of other clusters offsets of many partitions that split no transaction.
+	Snapshots *snapshot.Server
 	// Traffic reports the request counters and the clients of this node.
 	Traffic func(wire.TrafficRequest) wire.Traffic
 	// Controllers returns this node's controller listeners, if it has any.
@@ -160,7 +161,7 @@ type Options struct {
 	RemoveVoter func(context.Context, quorum.Voter) error
 	// ServeRegistry executes a request of the schema registry on this node's controller. Registry sends
 	// such a request to the active controller.
-	ServeRegistry func(cluster.RegistryRequest, time.Time, func(cluster.RegistryResponse))
+	ServeRegistry func(r cluster.RegistryRequest, now time.Time, done func(cluster.RegistryResponse))
 	Registry      *cluster.RegistryClient
 	NewUUID       func() ident.UUID
 	// ScheduleISRUpdate has the partition's pending ISR change sent to the controller. It does not
@@ -182,15 +183,15 @@ type Options struct {
 // Handlers serves the Kafka requests of one node. It implements server.Router.
 type Handlers struct {
 	Options
-	routes       []Route
-	byKey        [keyEnd]*Route // by API key; nil if the key is not served
-	serverRoutes [keyEnd]server.Route
-	sessions     *fetchsession.Cache
-	reads        logreader.Broker // see LogReader
-	keyComparer  keyComparer      // throttles guesses of SCRAM passwords
+	routes        []Route
+	byKey         [keyEnd]*Route // by API key; nil if the key is not served
+	serverRoutes  [keyEnd]server.Route
+	sessions      *fetchsession.Cache
+	reads         logreader.Broker // see LogReader
+	guessThrottle guessThrottle    // throttles guesses of SCRAM passwords
 
 	// These keep a warning that each retry of a client would repeat from flooding the log.
-	internalTopicWarnings, shareTaskWarnings warningLimiter
+	internalTopicWarnings, shareStateWarnings warningLimiter
 
 	// Shares serves share sessions. It needs LogReader, so the caller of New sets it before the
 	// first request.
@@ -216,7 +217,7 @@ func New(opt Options) *Handlers {
 		Logger:     opt.Logger,
 		Lanes:      h.regexLanes,
 		Image:      h.image,
-		AwaitGroup: h.awaitRegexCommand,
+		AwaitGroup: h.runOnGroupCoordinator,
 	})
 	h.sessions = fetchsession.NewCache(opt.Config.FetchSessions, opt.Env.Rand)
 	// The last two functions tell whether another replica has, or may have, taken over a partition

@@ -203,10 +203,10 @@ func (h *Handlers) authorizeGroup(c *server.Call, op access.Operation, id string
 	return errcode.None
 }
 
-// awaitRegexCommand runs a command of the resolver of regex subscriptions on a group's coordinator,
+// runOnGroupCoordinator runs a command of the resolver of regex subscriptions on a group's coordinator,
 // and waits for the reply. The reply is the answer to a query, such as whether an expression still
 // has a subscriber.
-func (h *Handlers) awaitRegexCommand(id string, command regex.GroupCommand) (reply bool, err error) {
+func (h *Handlers) runOnGroupCoordinator(id string, command regex.GroupCommand) (reply bool, err error) {
 	index, code := h.coordinatorPartition(ident.OffsetsTopic, id)
 	if code != errcode.None {
 		return false, coordinator.ErrNotCoordinator

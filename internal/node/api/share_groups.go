@@ -86,7 +86,7 @@ func (h *Handlers) finishShareTask(index int32, task *group.ShareTask, results [
 	}
 	failed := slices.IndexFunc(codes, func(code errcode.Code) bool { return code != errcode.None })
 	// due limits the warning, which each retry would repeat.
-	if failed >= 0 && h.shareTaskWarnings.due(task.Group, h.Env.Clock.Now()) {
+	if failed >= 0 && h.shareStateWarnings.due(task.Group, h.Env.Clock.Now()) {
 		h.Logger.Warn("could not initialize or delete the delivery state of a share group; retrying",
 			"group", task.Group, "share_partition", task.Requests[failed].Key.String(),
 			"error", codes[failed], "cause", results[failed].Message)

@@ -95,8 +95,8 @@ func (b *Broker) startTier(context.Context) error {
 	return nil
 }
 
-// stopTier may be called repeatedly. Several startup steps register it, because the startup may
-// fail after any of them.
+// stopTier may be called repeatedly. Several startup steps register it, so that the tier stops before
+// what each of them has started.
 func (b *Broker) stopTier() {
 	if b.tier != nil {
 		b.tier.Stop()

@@ -10,7 +10,7 @@ import (
 // internalSuffix matches what follows the application ID in the name of a streams application's
 // internal topic. Besides changelogs and repartition topics, there are the subscription topics of
 // foreign-key joins. Pending topics exist only in Moldau: a task sends itself a marker through one
-// for each update of a table, and a join sees the update once the marker has returned.
+// for each update of a table, and a join sees the update at the latest when the marker returns.
 var internalSuffix = regexp.MustCompile(`^-.+-(changelog|repartition|pending-topic|` +
 	`subscription-(registration|response)-topic|SUBSCRIPTION-(REGISTRATION|RESPONSE)-\d{10}-topic)$`)
 

@@ -315,7 +315,7 @@ func (l *Log) Discard() {
 func (l *Log) dropSegments() {
 	l.closed.Store(true)
 	// Include the deleted segments whose files still exist.
-	l.deletions.Load().allowDeletionBelow(math.MaxInt64 /* offset */)
+	l.deletions.Load().allowDeletionBelow(math.MaxInt64 /* start */)
 	for _, d := range l.deletions.Load().takeObsolete() {
 		d.drop()
 	}

@@ -136,7 +136,7 @@ func (l *Log) resetTo(producers producerTable) error {
 		defer s.release()
 	}
 	// First delete the files of the segments that retention has already removed.
-	l.deletions.Load().allowDeletionBelow(math.MaxInt64 /* offset */)
+	l.deletions.Load().allowDeletionBelow(math.MaxInt64 /* start */)
 	if err := l.finishPendingRenamesLocked(); err != nil {
 		return err
 	}

@@ -28,7 +28,7 @@ type comparison struct{ remaining int }
 // description of the loss. It returns "" if there is none.
 func (c *comparison) compare(a, b reflect.Value) string {
 	c.remaining--
-	// A shared type, such as a time zone or a connection, is not data.
+	// Immutable data or a resource, such as a time zone or a connection, is not compared.
 	if c.remaining < 0 || isEmpty(a) || isImmutableOrResource(a.Type()) {
 		return ""
 	}

@@ -65,8 +65,8 @@ func (s *Store) loadLatestTimestamp() error {
 	if s.spec.TimeSuffixLen == 0 {
 		return nil
 	}
-	// Unlike a key in the changelog, a key in the engine starts with its time, after the store's
-	// prefix. So the last row has the highest time.
+	// Unlike a key in the changelog, a key in the engine starts with its time or its segment, after
+	// the store's prefix. So the last row is in the latest one.
 	rows := s.engine.Scan(s.prefix, prefixEnd(s.prefix), true /* backward */)
 	if rows.Next() {
 		at := moldau.Timestamp(binary.BigEndian.Uint64(rows.Key()[len(s.prefix):]))

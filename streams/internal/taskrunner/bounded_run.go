@@ -294,12 +294,12 @@ func (t *Task) finishRun(s *progressSnapshot) error {
 	if len(finishing) == 0 {
 		return nil
 	}
-	// This runs right after a commit, so only the advance of event time can have set commitNeeded.
-	hasTimeAdvanced := t.commitNeeded
+	// This runs right after a commit, so only advanceTime can have changed something, such as a clock.
+	hasUncommittedChanges := t.commitNeeded
 	t.worker.commitAt = time.Time{} // commit at once
 	t.worker.progressed = true
 	t.commitNeeded = true
-	if hasTimeAdvanced { // that must be committed before the next step
+	if hasUncommittedChanges { // those must be committed before the next step
 		return nil
 	}
 	mayFlush := func(op *OperatorTime) bool {

@@ -12,8 +12,8 @@ import (
 // A detour is a topic through which a task sends the input of an operator to itself, so that the
 // sources of that input (its feeders) need not wait for the operator's other inputs. A step is a
 // task's work on one input record. A copy is a record that results from such a step and reaches the
-// task through repartition topics. It must not overtake what that step has written to the detour;
-// see detour_order.go.
+// task through repartition topics. It must not overtake what that step has written to the detour, or
+// a record that asks "seen before?" would find its own update; see detour_order.go.
 //
 // These headers follow those of the user, in this order. The header that names the writing task
 // comes after them.
@@ -46,8 +46,9 @@ func (t *Task) NewDetourWriter(topic string) *DetourWriter {
 	return &DetourWriter{task: t, detour: t.detours[at]}
 }
 
-// IsBypassed reports whether records must go straight to the operator behind the detour. With
-// Config.ArrivalOrder, they do once the detour has been drained.
+// IsBypassed reports whether records must go straight to the operator behind the detour. If the
+// application does not merge its inputs by timestamp (Config.ArrivalOrder), they do once the detour has
+// been drained.
 func (w *DetourWriter) IsBypassed() bool { return w.detour.isBypassed }
 
 // Send copies r to the task's own partition of the detour's topic, if it has one.
@@ -97,7 +98,7 @@ type copyWriter struct {
 	flow    *Flow     // of the topic
 	detours []*detour // those of the task whose feeders write to the topic too
 	headers headerBuffer
-	next    runWriter
+	next    runWriter // adds the header that names the writing task
 }
 
 func (t *Task) newCopyWriter(f *Flow, next runWriter) *copyWriter {
@@ -157,7 +158,8 @@ type detourHeaders struct {
 func cutDetourHeaders(headers []moldau.Header, f *Flow) (rest []moldau.Header, found detourHeaders) {
 	rest, found.causes = cutLastHeader(headers, causesHeaderKey)
 	if !f.IsDetour {
-		rest, _ = cutLastHeader(rest, endHeaderKey) // an empty header that may mark the end of the user's
+		// The writer adds this header if the user's last one could be mistaken for one of the runtime.
+		rest, _ = cutLastHeader(rest, endHeaderKey)
 		return rest, found
 	}
 	rest, value := cutLastHeader(rest, stepHeaderKey)

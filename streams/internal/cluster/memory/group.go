@@ -119,6 +119,7 @@ func (c *Cluster) Join(ctx context.Context, r cluster.JoinRequest) (joined clust
 		g := c.group(r.Group)
 		if r.ID == "" {
 			g.members++
+			g.described.Assignment = cluster.Assignment{} // it was that of the previous member
 			r.ID = "member-" + strconv.Itoa(g.members)
 		} else if r.ID != g.member {
 			return cluster.ErrorFor(errcode.UnknownMemberID, "join group %s", r.Group)
