@@ -33,18 +33,23 @@ func checkKeys[K, V any](t *taskrunner.Task, n *node, next func(*Record[K, V])) 
 	var topic *checkedTopic
 	var locator *keyLocator[K] // of topic; nil if its keys are not checked
 	return func(r *Record[K, V]) {
-		in := t.In // the position of the current input record; nil in a timer or a commit
-		if in == nil || r.NullKey {
+		// The record may have passed a topic that returns it to this task, a detour. Its origin is the
+		// position before that. A timer or a commit has none.
+		name, _, offset, hasOrigin := t.RecordOrigin()
+		if !hasOrigin || r.NullKey {
 			next(r)
 			return
 		}
-		if topic == nil || topic.Topic != in.Topic {
-			topic = c.topic(in.Topic)
+		if topic == nil || topic.Topic != name {
+			topic = c.topic(name)
 			locator = locatorOf[K](t, topic)
 		}
 		if locator != nil && topic.shouldCheckNext() {
-			checkKey(c, topic, locator, r.Key, in.Offset)
-			if t.Stopped() || t.Failed() { // the check has ended the task, or failed this record
+			if err := checkKey(c, topic, locator, r.Key, offset); err != nil {
+				t.Fail(n.name, err)
+				return
+			}
+			if t.Stopped() { // the key is misplaced
 				return
 			}
 		}
@@ -64,22 +69,22 @@ func locatorOf[K any](t *taskrunner.Task, topic *checkedTopic) *keyLocator[K] {
 	return topic.locator.(*keyLocator[K])
 }
 
-// checkKey checks a key that was read at offset, or from a store if offset is storedKey.
-func checkKey[K any](c *keyChecker, topic *checkedTopic, l *keyLocator[K], key K, offset moldau.Offset) {
+// checkKey checks a key that was read at offset, or from a store if offset is storedKey. It returns
+// only the temporary errors of the serde.
+func checkKey[K any](c *keyChecker, topic *checkedTopic, l *keyLocator[K], key K, offset moldau.Offset) error {
 	encoded, err := l.encode(key)
 	if err == nil && len(encoded) == 0 {
-		return // librdkafka treats an empty key as null
+		return nil // librdkafka treats an empty key as null
 	}
 	if errors.Is(err, serde.ErrTemporary) {
-		c.task.Fail(c.node, err)
-		return
+		return err
 	}
 	expected := l.partitioner.keyHash().Partition(encoded, topic.Partitions)
 	if l.partitioner.isFunction() {
 		expected, err = l.partitionOf(key, topic.Partitions)
 	}
 	if err == nil && expected == topic.Partition {
-		return
+		return nil
 	}
 	c.handleMisplaced(misplacedKey{
 		topic:    topic,
@@ -89,6 +94,7 @@ func checkKey[K any](c *keyChecker, topic *checkedTopic, l *keyLocator[K], key K
 		expected: expected,
 		err:      err,
 	})
+	return nil
 }
 
 // storedKey stands for the offset of a key that was found in a store.
@@ -215,9 +221,9 @@ func (c *keyChecker) checkStoredKeys() error {
 		if err != nil {
 			return false, nil // the operator that reads the entry reports that
 		}
-		checkKey(c, topic, locator, key, storedKey)
+		err = checkKey(c, topic, locator, key, storedKey)
 		n++
-		return n < checkedStoredKeys && !c.task.Stopped() && !c.task.Failed(), nil
+		return n < checkedStoredKeys && !c.task.Stopped(), err
 	})
 }
 

@@ -44,7 +44,7 @@ type node struct {
 
 	// Its failures. Config.OnFailure cannot skip them if it needsEveryRecord.
 	needsEveryRecord bool // a table would stay wrong if it missed one
-	undoesOldValues  bool // it takes back the old value of each table change, so it must have seen that value
+	storesMappedRows bool // it is a Filter or MapTable whose own store keeps the previous row after a skip
 
 	// Its keys.
 	rekeyed  bool      // the keys that it emits may not be those by which its input was partitioned

@@ -29,7 +29,6 @@ func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W
 	f = isolatePair(f)       // f receives and returns copies
 	requireExactOldValues(t) // the value that is subtracted must be the one that was added
 	n := t.b.addNode(processorNode, "KTABLE-SELECT-", parseOptions(opts))
-	n.undoesOldValues = true
 	g := GroupedTable[L, W]{
 		b:            t.b,
 		changes:      &nodeOutput[L, Change[W]]{node: n},

@@ -164,7 +164,6 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addSubscriber() *nodeOutput[F, subscript
 	b := j.left.b
 	topic := j.generateName(foreignKeyPrefix+"SUBSCRIPTION-REGISTRATION-", "-subscription-registration") + "-topic"
 	n := j.addNode(processorNode, "SUBSCRIPTION-REGISTRATION-", "-subscription-registration-processor")
-	n.undoesOldValues = true // it cancels the subscription of the old value
 	sent := &nodeOutput[F, subscription]{node: n}
 	j.left.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, Change[L]]) {
 		s := &subscriber[K, L, F]{

@@ -542,8 +542,7 @@ func taskDueTime(task *taskrunner.Task) *moldau.Timestamp {
 
 // emitChange decodes a buffered change and forwards it.
 func (s *suppressBuffer[K, V]) emitChange(key K, buffered suppressedRecord) {
-	// A failure here must not fail the current record, which only advanced the clock.
-	s.task.RunIsolated(s.node, func() {
+	forward := func() {
 		updated, err1 := s.decode(buffered.new)
 		prior, err2 := s.decode(buffered.prior)
 		if err := errors.Join(err1, err2); err != nil {
@@ -553,7 +552,9 @@ func (s *suppressBuffer[K, V]) emitChange(key K, buffered suppressedRecord) {
 		s.out = Record[K, Change[V]]{Key: key, Timestamp: buffered.time, Headers: buffered.headers}
 		s.out.Value = Change[V]{New: updated, Old: prior}
 		s.next(&s.out)
-	})
+	}
+	// A failure here must not fail the current record, which only advanced the clock.
+	s.task.RunIsolated(s.node, func() { s.task.CallOperator(s.node, true /* needsEveryRecord */, forward) })
 }
 
 func (s *suppressBuffer[K, V]) encode(v Opt[V]) ([]byte, error) {

@@ -75,6 +75,7 @@ func transformTable[K, V, W any](
 	} else if parent.combinesExpiringRows {
 		to.lookupSupplier = mappedSupplier(parent, transform)
 	}
+	n.storesMappedRows = to.supplier == nil
 	if to.supplier != nil || to.lookupSupplier != nil {
 		// This lets a stream-table join compute the row from an earlier state of t.
 		to.derivation = mappedDerivation(t, transform)

@@ -1,44 +1,19 @@
 package streams
 
-import "slices"
-
 // Config.OnFailure may skip a record for which an operator has failed. A stream then lacks that
-// record, and a table has an older row until the row's next update. Some operators would never
-// recover, though. If GroupTable misses the update of a row from 1 to 2, it later subtracts a 2 that
-// it has not added. A failure of such an operator therefore ends the application.
+// record, and a stored table keeps the previous row. Operators on tables would not recover, though.
+// If GroupTable misses the update of a row from 1 to 2, it later subtracts a 2 that it has not added.
+// A function that has failed for a value fails again when that value returns as the old one, and so
+// loses the row's deletion too. The failure of such an operator therefore ends the application.
 
-// markUnskippableNodes sets needsEveryRecord for the operators at both ends of each internal topic
-// that has the messages of a table, and for those that compute the old values of that table.
+// markUnskippableNodes sets needsEveryRecord for the operators on tables, and for the sinks of the
+// internal topics between them.
 func (g *flowGraph) markUnskippableNodes() {
-	// An operator that computes its changes from those of another table passes on an old value even if it
-	// has failed to emit that value. The first table of such a chain takes old values from its own store.
-	derivedTables := func(n *node) []*node { return filterNodes(n.parents, g.hasTableInput) }
 	for _, n := range g.nodes {
-		// A topic that only delays the records of a stream (a detour) is lossless too, but its reader
-		// may skip them.
-		readsMessages := n.sourceSettings != nil && n.sourceSettings.mustNotLoseRecords && n.detourFrom == nil
-		if readsMessages {
-			markUnskippable(n.children...)
-			for _, sink := range g.otherEndOfTopic(n, sinkNode) {
-				markUnskippable(sink)
-				markUnskippable(sink.parents...)
-			}
-		}
-		if n.undoesOldValues {
-			markUnskippable(reachable(derivedTables, n)...)
-		}
-	}
-}
-
-func markUnskippable(nodes ...*node) {
-	for _, n := range nodes {
-		n.needsEveryRecord = true
+		n.needsEveryRecord = g.hasTableInput(n) && !n.convertsToStream && !n.storesMappedRows
 	}
 }
 
 // separatesFailures reports whether it matters which child of n has failed. The failure of one must
 // then neither keep a record from another, nor count as that of n.
-func (n *node) separatesFailures() bool {
-	needsEveryRecord := func(n *node) bool { return n.needsEveryRecord }
-	return n.needsEveryRecord || slices.ContainsFunc(n.children, needsEveryRecord)
-}
+func (n *node) separatesFailures() bool { return n.isTable || n.needsEveryRecord }

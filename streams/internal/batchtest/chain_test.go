@@ -239,6 +239,51 @@ func TestRetimedPartitionIsIdleOnlyWhileItsWriterAdvances(t *testing.T) {
 	}
 }
 
+// The upstream application works through a backlog, and its filter drops all records for a long time.
+func TestRetimedWriterWithBacklogHoldsTheWatermark(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	r.createTopic("origin", 1)
+	b := streams.NewBuilder()
+	textSource(b, "origin").Filter(func(_, word string) bool { return word == "a" }).To("in")
+	first := r.startApplication("first", 1, build(t, b).Plan())
+	b = streams.NewBuilder()
+	same := func(r streams.Record[string, string], _ time.Time) time.Time {
+		return time.UnixMilli(int64(r.Timestamp))
+	}
+	writeFinalCounts(byValue(textSource(b, "in").WithRecordTimestampExtractor(same).Merge(textSource(b, "other"))))
+	second := r.startApplication(application, 1, build(t, b).Plan())
+	r.put("origin", 0, minute(0), "a")
+	r.put("origin", 0, minute(1), "dropped")
+	for m := 2; m <= 20; m++ {
+		first.settle()
+		r.put("origin", 0, minute(m), "dropped")
+		r.put("other", 0, minute(100+m), "b")
+		second.advance(idleTimeout / 4)
+	}
+	r.put("origin", 0, minute(21), "a")
+	first.settle()
+	second.runBounded(false)
+	second.expectCounted(2 + 19)
+}
+
+// The topic gets LogAppendTime while its writer, whose event time is far behind, keeps running.
+func TestChangeToAppendTimeReleasesTheWatermark(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	first := r.startApplication("first", 1, copyPlan(t, "other", "in"))
+	second := r.startApplication(application, 1, finalCounts(t, byKey).Plan())
+	for m := range 12 {
+		if m >= 2 {
+			first.instances[0].appendTime = minute(100 + m)
+		}
+		r.put("other", 0, minute(m), "a")
+		first.settle()
+		second.settle()
+	}
+	second.expectCounted(10)
+}
+
 // The broker replaces the timestamps, which are far behind the upstream watermark.
 func TestAppendTimeBetweenApplications(t *testing.T) {
 	t.Parallel()

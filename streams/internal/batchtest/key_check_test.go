@@ -48,3 +48,40 @@ func TestShortWindowedKeyIsMisplaced(t *testing.T) {
 		t.Errorf("got the error %s", message)
 	}
 }
+
+// The records of the source reach the merge through a detour, which has keys of any partition.
+func TestMisplacedKeyBehindDetour(t *testing.T) {
+	t.Parallel()
+	in := newLoopInput(1, 0)
+	s := in.stream()
+	merged := s.Merge(in.repartitionByNewKey(s).Stream)
+	r, plan := in.start(t, &generatedStream{Stream: merged.GroupByKey().Reduce(pair).ToStream()})
+	r.sendTo("in0", 1, event{keyOfPartition0(), newValue(1000, 1)}.record())
+	var err error
+	for range 5 {
+		for _, i := range r.instances {
+			if err == nil {
+				err = i.runner.RunUntilIdle(i.now())
+			}
+		}
+	}
+	if countDetours(plan) != 1 || !strings.Contains(fmt.Sprint(err), "at offset 0 of in0-1") {
+		t.Errorf("the plan has %d detours, and the error is %v", countDetours(plan), err)
+	}
+}
+
+// Another branch has failed for the record. That does not keep it from the operator behind the check.
+func TestCheckedRecordPassesAfterSkippedFailure(t *testing.T) {
+	t.Parallel()
+	in := newLoopInput(1, 0)
+	s := in.stream()
+	s.WithValueSerde(encodingRare(new(rareFailure).check)).To("out")
+	all := s.Filter(func(string, int64) bool { return true })
+	r, _ := in.start(t, &generatedStream{Stream: all.GroupByKey().Count(streams.Materialized("n")).ToStream()})
+	r.handleFailures(skipAll)
+	r.sendCounting()
+	r.settle()
+	if results := decodeEvents(r.read("out")); results[len(results)-1].value != 100 {
+		t.Errorf("the count is %d, want 100", results[len(results)-1].value)
+	}
+}

@@ -3,7 +3,9 @@ package batchtest
 import (
 	"errors"
 	"testing"
+	"time"
 
+	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/serde"
 )
@@ -108,6 +110,12 @@ func TestFailedUpdateOfDerivedTableStopsTheTask(t *testing.T) {
 		"join before the grouping": func(f *rareFailure, in loopInput, rows plainTable) plainTable {
 			return sumOfRows(streams.JoinTables(rows, in.table(0).Table, func(l, _ int64) int64 { return f.mustCheck(l) }))
 		},
+		"mapping of the right table": func(f *rareFailure, in loopInput, rows plainTable) plainTable {
+			return streams.JoinForeignKey(in.table(0).Table, streams.MapTable(rows, f.mustCheck), sameKey, second)
+		},
+		"filter": func(f *rareFailure, _ loopInput, rows plainTable) plainTable {
+			return rows.Filter(func(_ string, v int64) bool { return f.mustCheck(v) != 0 })
+		},
 		"rank": func(f *rareFailure, in loopInput, rows plainTable) plainTable {
 			in.b.UseJSON()
 			top := streams.TopN(rows, 1, func(key string, v int64) (string, int64) { return key, f.mustCheck(v) })
@@ -134,6 +142,20 @@ func TestFailedUpdateOfDerivedTableStopsTheTask(t *testing.T) {
 	}
 }
 
+// A suppression emits its changes apart from the record that it is processing.
+func TestUndecodableSuppressedChangeStopsTheTask(t *testing.T) {
+	t.Parallel()
+	in := newLoopInput(1, 0)
+	unchanged := streams.MapTable(in.table(0).Table, func(v int64) int64 { return v })
+	rows := unchanged.WithValueSerde(decodingRare(new(rareFailure).check))
+	r, _ := in.start(t, &generatedStream{Stream: sumOfRows(rows.Suppress(time.Millisecond)).ToStream()})
+	r.handleFailures(skipAll)
+	r.sendTo("in0", 0, event{keyOfPartition0(), newValue(1000, rare)}.record())
+	r.sendToAllPartitions("in0", 2000)
+	r.sendToAllPartitions("in0", 2001)
+	r.expectInternalLoss("accept the row")
+}
+
 // A failure of another operator can be skipped, and the aggregate still gets the update.
 func TestSkippedFailureBesideDerivedTable(t *testing.T) {
 	t.Parallel()
@@ -152,6 +174,9 @@ func TestSkippedFailureBesideDerivedTable(t *testing.T) {
 			failInBranch(mapped)
 			return sumOfRows(mapped)
 		},
+		"stored mapping": func(_ loopInput, rows plainTable) plainTable {
+			return sumOfRows(streams.MapTable(rows, f.mustCheck, streams.Materialized("mapped")))
+		},
 		"behind the aggregate": func(_ loopInput, rows plainTable) plainTable {
 			totals := sumOfRows(rows)
 			failInBranch(totals)
@@ -162,6 +187,25 @@ func TestSkippedFailureBesideDerivedTable(t *testing.T) {
 			t.Parallel()
 			startCounting(t, topology).expectLastRow()
 		})
+	}
+}
+
+// No later update would repair a deletion that a panic in another branch has kept from a table.
+func TestDeletionPassesBesideSkippedFailure(t *testing.T) {
+	t.Parallel()
+	r := startCounting(t, func(_ loopInput, rows plainTable) plainTable {
+		processWith(rows.ToStream(), func(_ *valueContext, r valueRecord) error {
+			if r.NullValue {
+				panic("unsupported")
+			}
+			return nil
+		})
+		return streams.MapTable(rows, func(v int64) int64 { return v }, streams.Materialized("mapped"))
+	})
+	r.sendTo("in0", 0, record.Record{Key: []byte(keyOfPartition0()), Timestamp: 2000})
+	r.settle()
+	if results := r.read("out"); results[len(results)-1].Value != nil {
+		t.Error("the row was not deleted")
 	}
 }
 

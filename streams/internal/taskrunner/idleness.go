@@ -32,7 +32,12 @@ func (s *progressSnapshot) markIdlePartitions(previous *progressSnapshot, config
 			// A bounded run stops at the end of the input that existed when it started. Unless it
 			// must keep the last windows open, it expects no more records from there.
 			hasEnded := s.isAtRunEnd(p) && !config.KeepOpen
-			p.idle = hasEnded || (timedOut && !s.awaitsUpstream(p, source.Flow))
+			isAwaited, limit := s.awaitsUpstream(p, source.Flow)
+			p.idle = hasEnded || (timedOut && !isAwaited)
+			p.upstreamLimit = limit
+			if hasEnded {
+				p.upstreamLimit = maxTimestamp
+			}
 			s.partitions[id] = p
 		}
 	}
@@ -41,8 +46,10 @@ func (s *progressSnapshot) markIdlePartitions(previous *progressSnapshot, config
 // awaitsUpstream reports whether p is quiet only because an application that writes it is behind or down.
 //
 // If either application changes the timestamps, the time of p cannot follow the upstream watermark. It is
-// then enough that this watermark keeps advancing.
-func (s *progressSnapshot) awaitsUpstream(p partitionProgress, source *Flow) bool {
+// then enough that this watermark keeps advancing. The application may still be behind, though, so p holds
+// the other partitions at that watermark, the limit. It is maxTimestamp if there is none.
+func (s *progressSnapshot) awaitsUpstream(p partitionProgress, source *Flow) (isAwaited bool, limit moldau.Timestamp) {
+	limit = maxTimestamp
 	// The entries are the named values in p's offset metadata. Each of these names an upstream
 	// sink, and has the watermark that the task has reached for it.
 	for name, reached := range p.entries.withPrefix(producerEntryPrefix) {
@@ -53,10 +60,23 @@ func (s *progressSnapshot) awaitsUpstream(p partitionProgress, source *Flow) boo
 		}
 		isAdvancing := s.at.Sub(upstream.advancedAt) < maxObservationGap
 		if !isAdvancing || !sink.mayChangeTimestampsFor(source) {
-			return true
+			return true, maxTimestamp
+		}
+		limit = min(limit, reached)
+	}
+	return false, limit
+}
+
+// upstreamLimitOf returns the lowest upstreamLimit among the idle partitions.
+func (s *progressSnapshot) upstreamLimitOf(partitions []moldau.TopicPartition) inputWatermark {
+	lowest := inputWatermark{watermark: maxTimestamp}
+	for _, id := range partitions {
+		p := s.partitions[id]
+		if p.idle && p.upstreamLimit < lowest.watermark {
+			lowest = inputWatermark{watermark: p.upstreamLimit, heldBy: id}
 		}
 	}
-	return false
+	return lowest
 }
 
 // trackUpstreamAdvances sets the advancedAt of each upstream sink.

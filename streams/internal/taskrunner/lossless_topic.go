@@ -14,7 +14,7 @@ import (
 //     table, a subscription or a response of a foreign-key join, or the notice (a marker) that
 //     makes an update visible to delayed lookups.
 //
-// The operators that send and receive those messages must lose nothing either; see CallOperator.
+// The operators on tables must lose nothing either; see CallOperator.
 // For changelogs, see checkChangelogRejection, and for the records that hold read positions,
 // saveLanePositions.
 
@@ -72,5 +72,5 @@ func skippedUpdateError(err error) error {
 		return err
 	}
 	return fmt.Errorf("%w: %w; a table would stay wrong if this update were skipped, so make the function or "+
-		"the serde accept the row, and restart the application", ErrInternalLoss, err)
+		"the serde accept the row, or give a Filter or MapTable a store with Materialized", ErrInternalLoss, err)
 }

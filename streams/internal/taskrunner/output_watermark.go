@@ -119,7 +119,11 @@ func (t *Task) stripWatermarkHeader(in *Input) {
 		return // the watermark would wait for itself
 	}
 	if in.clock.hasAppendTime && !in.source.Flow.ExtractsTimestamps {
-		return // the broker has replaced the timestamps, and its own are in order
+		// The broker has replaced the timestamps, and its own are in order. The sink may be known from
+		// before the topic had that setting.
+		isSink := func(p *producerTime) bool { return p.name == sink.String() }
+		in.clock.producers = slices.DeleteFunc(in.clock.producers, isSink)
+		return
 	}
 	// The partition keeps a separate event time for each upstream sink that writes it.
 	upstream := in.upstreamProducer(sink, t.worker.now)

@@ -62,6 +62,9 @@ type partitionProgress struct {
 	advancedTo moldau.Timestamp // the watermark that Config.AdvanceWhenIdle had reached by then
 	quiet      time.Duration    // how long it has had no records, including before a bounded run
 	idle       bool             // it has ended or timed out, and does not hold back the watermark
+	// upstreamLimit bounds the watermark even while the partition is idle: an application that writes it has
+	// got only that far. It is maxTimestamp if there is no such bound.
+	upstreamLimit moldau.Timestamp
 }
 
 // hasEnd reports whether the partition's leader has responded to the poll. If it has not, the

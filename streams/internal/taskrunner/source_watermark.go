@@ -358,6 +358,13 @@ type inputWatermark struct {
 
 func (w inputWatermark) isIdle() bool { return w.heldBy.Topic == "" }
 
+func (w inputWatermark) atMost(limit inputWatermark) inputWatermark {
+	if limit.watermark < w.watermark {
+		return limit
+	}
+	return w
+}
+
 // groupProgress is the state of the input partitions of one Flow.Group in a snapshot.
 type groupProgress struct {
 	inputWatermark
@@ -410,7 +417,7 @@ func (s *progressSnapshot) sourceWatermarkOf(source trackedSource, config *Confi
 		}
 		return lowest
 	}
-	own := s.watermarkOf(source.partitions, config)
+	own := s.watermarkOf(source.partitions, config).atMost(s.upstreamLimitOf(source.partitions))
 	group := s.sourceGroups[source.Flow.Group]
 	if group.watermark > own.watermark || (own.isIdle() && group.watermark == own.watermark) {
 		return group.inputWatermark
@@ -499,11 +506,13 @@ func (s *progressSnapshot) groupProgressOf(partitions []moldau.TopicPartition, c
 	if g.isIdle() {
 		g.watermark = s.idleJump(partitions, g.watermark, config)
 	}
+	limit := s.upstreamLimitOf(partitions)
+	g.inputWatermark = g.atMost(limit)
 	for _, id := range partitions {
 		g.atRunEnd = g.atRunEnd && s.isAtRunEnd(s.partitions[id])
 	}
 	if config.advancesWhenIdle() && g.isIdle() && g.watermark != moldau.NoTimestamp {
-		advanced := s.advanceWithWallClock(partitions, g.watermark)
+		advanced := min(s.advanceWithWallClock(partitions, g.watermark), limit.watermark)
 		g.wallClockAdvance = advanced - g.watermark
 		g.watermark = advanced
 	}
