@@ -103,7 +103,8 @@ func (h *Handlers) comparePassword(c *server.Call, im *metadata.Image, encoded [
 	if len(question.StoredKey) == 0 {
 		return json.Marshal(answer)
 	}
-	answer.Matches, answer.IsThrottled = h.guessThrottle.compare(h.Env.Clock.Now(), stored.StoredKey, question.StoredKey)
+	now := h.Env.Clock.Now()
+	answer.Matches, answer.IsThrottled = h.guessThrottle.compare(now, stored.StoredKey, question.StoredKey)
 	mechanism := schema.ScramMechanismName(question.Mechanism)
 	switch {
 	case answer.IsThrottled:
@@ -128,15 +129,15 @@ type guessThrottle struct {
 }
 
 // compare refuses right and wrong keys alike for wire.PasswordPause after a wrong one.
-func (k *guessThrottle) compare(now time.Time, stored, guessed []byte) (matches, isThrottled bool) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if now.Before(k.mu.pausedUntil) {
+func (g *guessThrottle) compare(now time.Time, stored, guessed []byte) (matches, isThrottled bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if now.Before(g.mu.pausedUntil) {
 		return false, true
 	}
 	matches = hmac.Equal(stored, guessed)
 	if !matches {
-		k.mu.pausedUntil = now.Add(wire.PasswordPause)
+		g.mu.pausedUntil = now.Add(wire.PasswordPause)
 	}
 	return matches, false
 }
