@@ -17,8 +17,8 @@ import (
 const (
 	repartitionRemedy = "call Repartition after Source, and then ToTable for a table"
 	resetRemedy       = "then reset the application, because its results so far may be wrong"
-	skipRemedy        = "if the topics that meet are all input topics with the same partitioner and key bytes, " +
-		"nothing is wrong, and the option SkipKeyCheck of their sources turns this check off"
+	skipRemedy        = "exception: if it meets only input topics with the same partitioner and key bytes, the " +
+		"results are right and need no reset; declare the partitioner for all of them, or give them SkipKeyCheck"
 )
 
 // misplacedKey is a key that is not in the partition that the application computes for it.

@@ -51,7 +51,8 @@ func (r *generatedRun) expectInternalLoss(remedy string) {
 		owner := r.instances[0]
 		err = owner.runner.RunUntilIdle(owner.now())
 	}
-	if !errors.Is(err, taskrunner.ErrInternalLoss) || !strings.Contains(err.Error(), remedy) {
+	isUnskippable := errors.Is(err, taskrunner.ErrInternalLoss) || errors.Is(err, taskrunner.ErrUnskippableUpdate)
+	if !isUnskippable || !strings.Contains(err.Error(), remedy) {
 		r.t.Fatalf("the task ends with the error %v, want one about an internal topic and %q", err, remedy)
 	}
 }

@@ -4,10 +4,12 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/internal/logtest"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/streams/state"
@@ -142,5 +144,42 @@ func TestLateOfSelfJoinShiftsNoNames(t *testing.T) {
 	}
 	if got, want := storesWith(2), storesWith(0); !slices.Equal(got, want) {
 		t.Errorf("with Late the stores are %v, want %v", got, want)
+	}
+}
+
+// A table that gets a store in a later version has no earlier rows in it.
+func TestNewStoreIsReported(t *testing.T) {
+	t.Parallel()
+	describe := func(opts ...streams.DerivedTableOption) *streams.Builder {
+		b := streams.NewBuilder()
+		rows := streams.TableSource(b, "in0", serde.String, serde.Int64, streams.Materialized("rows"))
+		rows.Filter(func(string, int64) bool { return false }, opts...).ToStream().To("out")
+		return b
+	}
+	in := newLoopInput(1, 0)
+	r, _ := in.start(t, in.stream())
+	var warnings atomic.Int32
+	for _, i := range r.instances {
+		i.config.Logger = logtest.To(func(msg string, _ error) {
+			if strings.HasPrefix(msg, "new store lacks") {
+				warnings.Add(1)
+			}
+		})
+	}
+	for step, c := range []struct {
+		topology     *streams.Builder
+		wantWarnings int32
+	}{
+		{describe(), 0},
+		{describe(streams.Materialized("none")), generatedPartitions},
+		{describe(streams.Materialized("none")), 0}, // the store is still empty
+	} {
+		warnings.Store(0)
+		r.deploy(c.topology)
+		r.sendToAllPartitions("in0", 1000+int64(step))
+		r.settle()
+		if got := warnings.Load(); got != c.wantWarnings {
+			t.Errorf("version %d has logged %d warnings, want %d", step, got, c.wantWarnings)
+		}
 	}
 }

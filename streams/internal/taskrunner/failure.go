@@ -54,7 +54,8 @@ func (i *Instance) decide(f Failure) FailureAction {
 // cannot be decoded, or if the record cannot pass an internal topic that must lose nothing, such as
 // one with the updates of a table.
 func maySkip(f Failure) bool {
-	return !errors.As(f.Err, new(*store.DecodeError)) && !errors.Is(f.Err, ErrInternalLoss)
+	isNeeded := errors.Is(f.Err, ErrInternalLoss) || errors.Is(f.Err, ErrUnskippableUpdate)
+	return !isNeeded && !errors.As(f.Err, new(*store.DecodeError))
 }
 
 // isSkippedBySerde reports whether the serde of an input has chosen to skip the record of f. The
@@ -178,6 +179,10 @@ func (t *Task) handleFailure(in *Input) error {
 	}
 	t.failure = operatorFailure{}
 	t.commitNeeded = true // to commit the offset after the skipped record
+	if action.DeadLetter != "" && in == nil {
+		f.Err = fmt.Errorf("no dead letter is written for a timer or a table's buffered update (key %.100q): %w",
+			f.Row, f.Err)
+	}
 	t.worker.instance.countSkipped(f, t.worker.now)
 	if action.DeadLetter == "" || in == nil {
 		return nil

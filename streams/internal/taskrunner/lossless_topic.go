@@ -18,8 +18,8 @@ import (
 // For changelogs, see checkChangelogRejection, and for the records that hold read positions,
 // saveLanePositions.
 
-// ErrInternalLoss means that a record cannot pass a lossless topic unchanged, because of its serde, because
-// a broker rejects it, or because an operator fails to send or apply it. Such a record is never skipped.
+// ErrInternalLoss means that a record cannot pass a lossless topic unchanged, because of its serde or because
+// a broker rejects it. Such a record is never skipped.
 var ErrInternalLoss = errors.New("an internal topic would change or lose a record")
 
 // decodeLossless calls decode for a record of a lossless topic. A failure other than a temporary one is an
@@ -66,11 +66,15 @@ func (t *Task) CallOperator(node string, needsEveryRecord bool, call func()) {
 	call()
 }
 
-// skippedUpdateError wraps the failure of an operator that needs every record.
+// ErrUnskippableUpdate means that an operator on tables has failed. Its update is never skipped.
+var ErrUnskippableUpdate = errors.New("OnFailure cannot skip this update, because a table would stay wrong")
+
+// skippedUpdateError wraps the failure of an operator that needs every record. err comes last, because it
+// may have a stack trace.
 func skippedUpdateError(err error) error {
 	if errors.Is(err, ErrInternalLoss) {
 		return err
 	}
-	return fmt.Errorf("%w: %w; a table would stay wrong if this update were skipped, so make the function or "+
-		"the serde accept the row, or give a Filter or MapTable a store with Materialized", ErrInternalLoss, err)
+	return fmt.Errorf("%w; make the function or the serde accept the row, and restart the application: %w",
+		ErrUnskippableUpdate, err)
 }

@@ -261,7 +261,13 @@ func (t *Task) restoreStore(ctx context.Context, s *Store, changelog cluster.Bou
 		return s.Discard(ctx, entries, changelog, now)
 	}
 	hasCheckpoint := slices.ContainsFunc(entries, func(input []store.CommittedEntry) bool { return len(input) > 0 })
-	if hasRecords && hasCheckpoint && s.LacksCheckpoint(entries) {
+	ranWithoutStore := spec.Changelog && hasCheckpoint && s.LacksCheckpoint(entries)
+	if ranWithoutStore && !hasRecords && !spec.Auxiliary {
+		t.worker.instance.log("new store lacks the input that was processed before", errors.New("lookups in it "+
+			"and aggregates of it miss the earlier rows; unless that is intended, reset the application"),
+			"task", t.ID, "store", spec.Name)
+	}
+	if ranWithoutStore && hasRecords {
 		t.worker.instance.log("store may have missed updates", errors.New("the task has last committed without "+
 			"it; if it was removed from the topology and added again, rename it or reset the application"),
 			"task", t.ID, "store", spec.Name)
