@@ -76,7 +76,8 @@ func (k misplacedKey) findCause(t *taskrunner.Task) string {
 		return "its producer encoded it differently than the application does now; " + repartitionRemedy
 	case hashes != 0:
 		return fmt.Sprintf("the keys that were examined (%d) fit %v; if that is the producers' hash, "+
-			"give the source the option %s", len(keys), hashes, optionFor(hashes))
+			"give the source the option %s; if the topics or their producers differ in it, %s",
+			len(keys), hashes, optionFor(hashes), repartitionRemedy)
 	case !declared.isFunction():
 		if n := declared.keyHash().FindOtherCount(keys, topic.Partition, topic.Partitions); n > 0 {
 			return fmt.Sprintf("the keys fit a topic of %d partitions, so partitions were added to it; %s",

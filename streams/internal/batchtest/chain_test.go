@@ -267,6 +267,36 @@ func TestRetimedWriterWithBacklogHoldsTheWatermark(t *testing.T) {
 	second.expectCounted(2 + 19)
 }
 
+// The reader's timestamps are earlier than those of the writer, whose watermark therefore says nothing about
+// them. The writer advances, but has a backlog.
+func TestRetimedWriterThatIsBehindIsNotIdle(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	r.createTopic("origin", 1)
+	b := streams.NewBuilder()
+	textSource(b, "origin").Filter(func(_, word string) bool { return word == "a" }).To("in")
+	first := r.startApplication("first", 1, build(t, b).Plan())
+	b = streams.NewBuilder()
+	earlier := func(r streams.Record[string, string], _ time.Time) time.Time {
+		return time.UnixMilli(int64(r.Timestamp)).Add(-time.Hour)
+	}
+	writeFinalCounts(byValue(textSource(b, "in").WithRecordTimestampExtractor(earlier).Merge(textSource(b, "other"))))
+	second := r.startApplication(application, 1, build(t, b).Plan())
+	second.instances[0].longerTopic = "origin"
+	r.put("origin", 0, minute(60), "a")
+	for m := 1; m <= 30; m++ {
+		r.put("origin", 0, minute(60+m), "dropped")
+		first.settle()
+		r.put("other", 0, minute(100+m), "b")
+		second.advance(idleTimeout / 4)
+	}
+	second.instances[0].longerTopic = ""
+	r.put("origin", 0, minute(91), "a")
+	first.settle()
+	second.runBounded(false)
+	second.expectCounted(2 + 30)
+}
+
 // The topic gets LogAppendTime while its writer, whose event time is far behind, keeps running.
 func TestChangeToAppendTimeReleasesTheWatermark(t *testing.T) {
 	t.Parallel()

@@ -42,6 +42,7 @@ type instance struct {
 	appendTime   time.Time // if set, the timestamp of all records that it writes, as with LogAppendTime
 	hiddenTopic  string    // its partition count cannot be fetched
 	stalledTopic string    // fetches return nothing for it
+	longerTopic  string    // its end offsets appear to be 1,000 higher
 	generation   int32
 	assigned     []moldau.TopicPartition // to all instances
 	runner       *taskrunner.Instance
@@ -159,4 +160,15 @@ func (i *instance) check(err error) {
 		i.t.Helper()
 		i.t.Fatal(err)
 	}
+}
+
+// Bounds adds to the end offsets of longerTopic.
+func (i *instance) Bounds(ctx context.Context, partitions []moldau.TopicPartition) ([]cluster.Bounds, error) {
+	all, err := i.Cluster.Bounds(ctx, partitions)
+	for n := range all {
+		if all[n].Topic == i.longerTopic {
+			all[n].HighWatermark += 1000
+		}
+	}
+	return all, err
 }

@@ -46,8 +46,9 @@ func (s *progressSnapshot) markIdlePartitions(previous *progressSnapshot, config
 // awaitsUpstream reports whether p is quiet only because an application that writes it is behind or down.
 //
 // If either application changes the timestamps, the time of p cannot follow the upstream watermark. It is
-// then enough that this watermark keeps advancing. The application may still be behind, though, so p holds
-// the other partitions at that watermark, the limit. It is maxTimestamp if there is none.
+// then enough that this watermark keeps advancing, and that the application keeps up with its input. That
+// input may itself be behind, so p still holds the other partitions at that watermark, the limit. It is
+// maxTimestamp if there is none.
 func (s *progressSnapshot) awaitsUpstream(p partitionProgress, source *Flow) (isAwaited bool, limit moldau.Timestamp) {
 	limit = maxTimestamp
 	// The entries are the named values in p's offset metadata. Each of these names an upstream
@@ -59,7 +60,8 @@ func (s *progressSnapshot) awaitsUpstream(p partitionProgress, source *Flow) (is
 			continue
 		}
 		isAdvancing := s.at.Sub(upstream.advancedAt) < maxObservationGap
-		if !isAdvancing || !sink.mayChangeTimestampsFor(source) {
+		keepsUp := s.at.Sub(upstream.caughtUpTo) < maxObservationGap
+		if !isAdvancing || !keepsUp || !sink.mayChangeTimestampsFor(source) {
 			return true, maxTimestamp
 		}
 		limit = min(limit, reached)
@@ -79,7 +81,7 @@ func (s *progressSnapshot) upstreamLimitOf(partitions []moldau.TopicPartition) i
 	return lowest
 }
 
-// trackUpstreamAdvances sets the advancedAt of each upstream sink.
+// trackUpstreamAdvances sets advancedAt, awaited and caughtUpTo for each upstream sink.
 func (s *progressSnapshot) trackUpstreamAdvances(previous *progressSnapshot) {
 	for name, before := range previous.upstream {
 		upstream, ok := s.upstream[name]
@@ -89,6 +91,13 @@ func (s *progressSnapshot) trackUpstreamAdvances(previous *progressSnapshot) {
 		upstream.advancedAt = before.advancedAt
 		if before.watermark != moldau.NoTimestamp && upstream.watermark > before.watermark {
 			upstream.advancedAt = s.at
+		}
+		upstream.awaited = before.awaited
+		upstream.caughtUpTo = before.caughtUpTo
+		isKnown := !upstream.inputs.polledAt.IsZero()
+		if isKnown && upstream.inputs.hasReachedEndsOf(upstream.awaited) {
+			upstream.caughtUpTo = upstream.awaited.polledAt
+			upstream.awaited = upstream.inputs
 		}
 		s.upstream[name] = upstream
 	}

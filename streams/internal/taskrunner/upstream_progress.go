@@ -23,6 +23,29 @@ type upstreamProgress struct {
 	pending bool
 	// advancedAt is the time of the last poll that found a higher watermark than the one before it.
 	advancedAt time.Time
+
+	inputs upstreamInputs
+	// awaited are the inputs at an earlier poll, whose end offsets the application has not been seen to
+	// reach yet. caughtUpTo is the time of the last poll whose end offsets it has reached.
+	awaited    upstreamInputs
+	caughtUpTo time.Time
+}
+
+// upstreamInputs has the input partitions of an upstream sink at one poll. It is zero if they are unknown.
+type upstreamInputs struct {
+	polledAt  time.Time
+	positions map[moldau.TopicPartition]moldau.Offset // committed, or the log start if that is later
+	ends      map[moldau.TopicPartition]moldau.Offset
+}
+
+// hasReachedEndsOf reports whether the application has processed all records that existed at another poll.
+func (in upstreamInputs) hasReachedEndsOf(other upstreamInputs) bool {
+	for id, position := range in.positions {
+		if position < other.ends[id] {
+			return false
+		}
+	}
+	return true
 }
 
 // upstreamTimeout limits each request about another application.
@@ -89,18 +112,17 @@ func (u *upstreamPoll) progressOf(
 	}
 	watermark := sink.watermarkIn(offsets.current)
 	inputs := sink.inputsIn(offsets.current)
-	if watermark > reached || u.holdsRecordsBack(inputs, watermark) {
-		return upstreamProgress{watermark: watermark, pending: true}
-	}
-	hasBacklog, err := u.hasBacklog(ctx, inputs)
+	positions, err := u.fetchInputs(ctx, inputs)
+	progress := upstreamProgress{watermark: watermark, inputs: positions}
+	hasBacklog := !positions.hasReachedEndsOf(positions)
 	isUnknown := err != nil && (isDirect || !isPermanentError(ctx, err))
-	if hasBacklog || isUnknown {
-		return upstreamProgress{watermark: watermark, pending: true}
+	progress.pending = watermark > reached || u.holdsRecordsBack(inputs, watermark) || hasBacklog || isUnknown
+	if !progress.pending {
+		// The application has nothing to do, but it may be waiting for another one that is down.
+		u.followWriters(ctx, inputs, false /* isDirect */)
+		progress.pending = slices.ContainsFunc(inputs, u.awaitsWriter)
 	}
-	// The application has nothing to do, but it may be waiting for another one that is down.
-	u.followWriters(ctx, inputs, false /* isDirect */)
-	waits := slices.ContainsFunc(inputs, u.awaitsWriter)
-	return upstreamProgress{watermark: watermark, pending: waits}
+	return progress
 }
 
 // offsetsOf fetches the offsets of an application, once per poll.
@@ -140,11 +162,11 @@ func (u *upstreamPoll) holdsRecordsBack(inputs []committedOffset, watermark mold
 	})
 }
 
-// hasBacklog reports whether any of the offsets is before the end of its partition. A sink without
-// inputs has been removed or reset.
-func (u *upstreamPoll) hasBacklog(ctx context.Context, inputs []committedOffset) (bool, error) {
+// fetchInputs compares the offsets with the ends of their partitions. A sink without inputs has been
+// removed or reset.
+func (u *upstreamPoll) fetchInputs(ctx context.Context, inputs []committedOffset) (upstreamInputs, error) {
 	if len(inputs) == 0 {
-		return false, nil
+		return upstreamInputs{}, nil
 	}
 	committed := make(map[moldau.TopicPartition]moldau.Offset, len(inputs))
 	var partitions []moldau.TopicPartition
@@ -160,8 +182,19 @@ func (u *upstreamPoll) hasBacklog(ctx context.Context, inputs []committedOffset)
 		u.instance.log("cannot read the end offsets of an upstream application's input, so its outages cannot be "+
 			"told from idle input; allow this application to describe those topics", err)
 	}
-	isBehind := func(b cluster.Bounds) bool { return max(committed[b.TopicPartition], b.LogStart) < b.HighWatermark }
-	return slices.ContainsFunc(bounds, isBehind), err
+	if err != nil {
+		return upstreamInputs{}, err
+	}
+	found := upstreamInputs{
+		polledAt:  u.instance.now(),
+		positions: make(map[moldau.TopicPartition]moldau.Offset, len(bounds)),
+		ends:      make(map[moldau.TopicPartition]moldau.Offset, len(bounds)),
+	}
+	for _, b := range bounds {
+		found.positions[b.TopicPartition] = max(committed[b.TopicPartition], b.LogStart)
+		found.ends[b.TopicPartition] = b.HighWatermark
+	}
+	return found, nil
 }
 
 // dependentSinksEntry names the entry of the offset metadata that says which sinks have a watermark
