@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/env/memfs"
 )
 
 func denial(topic string) Denial {
@@ -108,5 +109,34 @@ func TestFileRotates(t *testing.T) {
 		if got, _ := os.ReadFile(path + suffix); string(got) != want {
 			t.Errorf("audit.log%s contains %q, want %q", suffix, got, want)
 		}
+	}
+}
+
+func TestFailingRotationKeepsOldFiles(t *testing.T) {
+	const path = "/logs/audit.log"
+	disk := memfs.New()
+	f, err := OpenFile(disk, path, 4, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	for i := range 4 { // each line fills a file
+		if _, err := fmt.Fprintf(f, "%03d\n", i); err != nil {
+			t.Fatal(err)
+		}
+	}
+	disk.SetHook(func(op memfs.Op) error {
+		if op.Kind == "rename" && op.Name == path {
+			return os.ErrPermission
+		}
+		return nil
+	})
+	for range 2 * oldFilesMax {
+		if _, err := f.Write([]byte("new\n")); err == nil {
+			t.Fatal("the rotation has succeeded")
+		}
+	}
+	if files, err := disk.ReadDir("/logs"); err != nil || len(files) != 4 {
+		t.Errorf("%d of 4 files are left: %v", len(files), err)
 	}
 }

@@ -91,7 +91,9 @@ func (f *File) rotateLocked() error {
 	if err := f.closeFileLocked(); err != nil {
 		return err
 	}
-	for i := oldFilesMax; i > 0; i-- {
+	// Only the files up to the first free number are shifted. A rotation that keeps failing at its
+	// last step would otherwise overwrite one more old file at each attempt.
+	for i := f.firstFreeNumber(); i > 0; i-- {
 		newer := f.path
 		if i > 1 {
 			newer = fmt.Sprintf("%s.%d", f.path, i-1)
@@ -102,6 +104,16 @@ func (f *File) rotateLocked() error {
 		}
 	}
 	return f.openLocked()
+}
+
+// firstFreeNumber returns the lowest N for which PATH.N does not exist, but at most oldFilesMax.
+func (f *File) firstFreeNumber() int {
+	for n := 1; n < oldFilesMax; n++ {
+		if _, err := f.fsys.Stat(fmt.Sprintf("%s.%d", f.path, n)); errors.Is(err, fs.ErrNotExist) {
+			return n
+		}
+	}
+	return oldFilesMax
 }
 
 func (f *File) closeFileLocked() error {
