@@ -340,9 +340,11 @@ func (lm *Manager) promoteFutureLog(m *move, from *logDir, future *commitlog.Log
 		}
 		return err
 	}
+	isRenamed := false
 	finish := func(old *commitlog.Log) (*commitlog.Log, error) {
 		err := m.to.fs.Rename(dir, m.to.PartitionDir(p.Name))
 		if err == nil {
+			isRenamed = true
 			err = m.to.fs.SyncDir(m.to.path)
 		}
 		if err != nil {
@@ -363,7 +365,10 @@ func (lm *Manager) promoteFutureLog(m *move, from *logDir, future *commitlog.Log
 	// p takes over the checkpoint entries in the destination, or they are obsolete after a failure.
 	lm.claimCheckpoints(m.to, p, err == nil /* hasLog */)
 	if err != nil {
-		return fmt.Errorf("promote future log: %w", errors.Join(err, lm.rollBackMove(from, entry, m.to)))
+		if !isRenamed { // otherwise the next startup needs the entries to find the partition
+			err = errors.Join(err, lm.rollBackMove(from, entry, m.to))
+		}
+		return fmt.Errorf("promote future log: %w", err)
 	}
 	lm.markStale(from, p.Name) // its checkpoint entries in the source are obsolete
 	lm.assignDirectory(p, m.to)
@@ -469,8 +474,9 @@ func (lm *Manager) removeMoveEntry(from *logDir, entry logdir.Move) error {
 	return nil
 }
 
-// rollBackMove removes the move list entry and the manifest entry of a failed move. If the future
-// log was already renamed, it leaves both for the next startup to resolve.
+// rollBackMove removes the move list entry and the manifest entry of a failed move. If the rename
+// of the future log has taken effect despite its error, it leaves both for the next startup to
+// resolve.
 func (lm *Manager) rollBackMove(from *logDir, entry logdir.Move, to *logDir) error {
 	if _, err := to.fs.Stat(to.PartitionDir(entry.Partition)); err == nil {
 		return nil
