@@ -2,7 +2,9 @@ package logmanager
 
 import (
 	"errors"
+	"io/fs"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 
@@ -213,8 +215,10 @@ func (lm *Manager) ReleaseDamagedCopies(p *partition.Partition) {
 				lm.damaged.add(c.dir, logdir.DamagedCopy{TopicID: p.ID, Partition: c.partition, Dir: c.path})
 				return // the next change of the partition tries again
 			}
-			if err != nil {
-				end = 0 // nothing can be read from it
+			if err != nil && !errors.Is(err, fs.ErrNotExist) {
+				// Other segments may be readable, so the copy counts as having records that p lacks,
+				// from the earliest leader epoch.
+				epoch, end = 0, math.MaxInt64
 			}
 			local := p.Local(log)
 			// If the cluster has lost the metadata under which the directory's logs were written,
