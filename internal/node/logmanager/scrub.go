@@ -162,6 +162,8 @@ func (s *scrubber) scrubSegment(
 		return 0, false
 	case p.IsGone() || p.Log() != log: // deleted, replaced, or moved to another directory
 		return 0, false
+	case env.TooManyFiles(err): // that says nothing about the segment, which the next round reads again
+		return res.Base + 1, true
 	case err != nil: // treat a read error as corruption
 		res.Corruptions = append(res.Corruptions, commitlog.Corruption{
 			Offset: res.Base,
@@ -170,9 +172,8 @@ func (s *scrubber) scrubSegment(
 		})
 	}
 	s.recordFindings(p, res)
-	// A replica with a fault is replaced with a copy of another one. A lack of file descriptors
-	// says nothing about the segment.
-	if len(res.Corruptions) > 0 && !env.TooManyFiles(err) {
+	// A replica with a fault is replaced with a copy of another one.
+	if len(res.Corruptions) > 0 {
 		p.ReportFault(&res.Corruptions[0])
 	}
 	return res.Base + 1, true

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -102,5 +103,21 @@ func TestScrubPosition(t *testing.T) {
 		if p, ok := parseScrubPosition(text); ok {
 			t.Errorf("%q was parsed as %v", text, p)
 		}
+	}
+}
+
+func TestLackOfDescriptorsIsNoCorruption(t *testing.T) {
+	disk := memfs.New()
+	h := newHarness(t, disk, "/data")
+	p := h.addDirtyPartition("t", 12)
+	disk.SetHook(func(op memfs.Op) error {
+		if op.Kind == "open" || op.Kind == "read" {
+			return syscall.EMFILE
+		}
+		return nil
+	})
+	s := &scrubber{lm: h.Manager, dir: h.dirs[0]}
+	if _, ok := s.scrubSegment(t.Context(), p, 0, s.countRead); !ok || len(s.currentFindings()) > 0 {
+		t.Errorf("the round continues: %v, with the findings %v", ok, s.currentFindings())
 	}
 }
