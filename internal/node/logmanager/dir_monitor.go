@@ -108,7 +108,9 @@ func (lm *Manager) logSpaceChange(d *logDir, before, now partition.Space) {
 func (lm *Manager) retryOnNoSpace(d *logDir, tp moldau.TopicPartition, cause error, job func()) {
 	lm.monitor.noSpaceRetries.Lock()
 	defer lm.monitor.noSpaceRetries.Unlock()
-	if len(lm.monitor.noSpaceRetries.jobs) == 0 {
+	now := lm.env.Clock.Now()
+	if now.Sub(lm.monitor.noSpaceRetries.loggedAt) >= time.Minute { // a job may fail many times a second
+		lm.monitor.noSpaceRetries.loggedAt = now
 		lm.logger.Error("no disk space to open or remove log; will retry",
 			"directory", d.path, "partition", tp.String(), "error", cause)
 	}

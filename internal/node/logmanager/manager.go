@@ -38,6 +38,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
@@ -122,7 +123,8 @@ type Manager struct {
 		// noSpaceRetries holds the jobs that failed because the disk was full.
 		noSpaceRetries struct {
 			sync.Mutex
-			jobs []func()
+			jobs     []func()
+			loggedAt time.Time
 		}
 	}
 	failures taskFailures // the periodic tasks whose latest run has failed
