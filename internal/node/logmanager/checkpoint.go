@@ -229,6 +229,9 @@ func (d *logDir) loadCheckpoints() error {
 		if err != nil && c == firstDirty { // harmless: the cleaner treats all logs as dirty
 			continue
 		}
+		if err != nil && c == logStarts {
+			return fmt.Errorf("%w: restore the file, or remove it and deleted records may become readable again", err)
+		}
 		if err != nil {
 			return fmt.Errorf("%w: restore the file, or remove it and the next startup will scan more of the logs", err)
 		}
