@@ -283,7 +283,9 @@ func (p *Partition) truncateLocked(r *CheckpointRequest) (toNotify notifications
 			snapshot = r.logRestart.snapshot
 		}
 		err = log.RestartAt(r.to, snapshot)
-		hw = r.to // it must not stay below the new log start offset (KAFKA-9491)
+		if err == nil {
+			hw = r.to // it must not stay below the new log start offset (KAFKA-9491)
+		}
 	} else {
 		p.offsets.highWatermark.Store(int64(min(hw, r.to)))
 		_, err = log.TruncateTo(r.to, func() error {

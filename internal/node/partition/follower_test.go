@@ -138,3 +138,15 @@ func TestFollowerBacksOffWhileAppendsFail(t *testing.T) {
 		t.Errorf("got %+v and then %+v", first, second)
 	}
 }
+
+func TestFailedRestartKeepsTheHighWatermark(t *testing.T) {
+	h := newFollower(t, defaultSettings())
+	h.fetch(t, replica.FetchResponse{HighWatermark: 1, Records: h.batch(3, 10)})
+	restart := &remoteRestart{at: 100, snapshot: []byte("invalid")}
+	h.Partition.mu.Lock()
+	_, err := h.truncateLocked(h.restartRequest(restart, h.Log()))
+	h.Partition.mu.Unlock()
+	if end, hw := h.Log().End(), h.HighWatermark(); err != nil || end != 3 || hw != 1 {
+		t.Errorf("got %v, the log ends at offset %d, and the high watermark is %d", err, end, hw)
+	}
+}
