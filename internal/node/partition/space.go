@@ -61,7 +61,7 @@ func (s Space) next(total, free, reserve int64) Space {
 			break
 		}
 	}
-	if n.Level >= SpaceThrottled {
+	if n.Level >= SpaceThrottled && reserve > 0 {
 		// The delay grows linearly from 0 at the threshold to delayMax at the reserve.
 		shortfall := min(max(bounds[SpaceThrottled]-free, 0), reserve)
 		n.Delay = time.Duration(float64(delayMax) * float64(shortfall) / float64(reserve))

@@ -117,3 +117,10 @@ func TestSpaceAccountsForAppends(t *testing.T) {
 		t.Errorf("next measurement: got %+v after %+v", now, before)
 	}
 }
+
+// Appends since the last measurement can make the free space negative.
+func TestNoReserveMeansNoDelay(t *testing.T) {
+	if s := (Space{}).next(1<<30, -1, 0); s.Level != SpaceFull || s.Delay != 0 {
+		t.Errorf("got %+v", s)
+	}
+}
