@@ -115,12 +115,12 @@ func (f *Flusher) runBackground(stop <-chan struct{}, checkpoint func()) {
 	defer timer.Stop()
 	for {
 		due, wait := f.popDue(f.env.Clock.Now())
+		timer.Reset(wait) // first, because the syncs below count towards the wait
 		f.flushInBackground(due)
 		if f.syncedSinceCheckpoint.Load() >= f.unsyncedMax {
 			f.syncedSinceCheckpoint.Store(0)
 			checkpoint()
 		}
-		timer.Reset(wait)
 		select {
 		case <-timer.C():
 		case <-f.wake:
