@@ -35,6 +35,9 @@ type repairQueue struct {
 		// requested gives the partition epoch for which a request to the controller is in flight or
 		// has succeeded, or notRequested.
 		requested map[*partition.Partition]int32
+		// rejected holds the replicas whose request has failed since the last pass began. It is
+		// separate, because that pass may still store the epoch of the request in requested.
+		rejected []*partition.Partition
 	}
 	wake     env.Signal
 	reported chan struct{} // closed once the controller has answered the requests of the first pass
@@ -68,6 +71,10 @@ func (q *repairQueue) takeAll() map[*partition.Partition]int32 {
 	defer q.mu.Unlock()
 	all := maps.Clone(q.mu.requested)
 	clear(q.mu.requested)
+	for _, p := range q.mu.rejected {
+		all[p] = notRequested
+	}
+	q.mu.rejected = nil
 	return all
 }
 
@@ -75,6 +82,13 @@ func (q *repairQueue) put(p *partition.Partition, requested int32) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.mu.requested[p] = requested
+}
+
+// reject makes the next pass repeat the request for p.
+func (q *repairQueue) reject(p *partition.Partition) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.rejected = append(q.mu.rejected, p)
 }
 
 // RunRepairs replaces faulty replicas with copies from other brokers until ctx is done. It must
@@ -222,7 +236,7 @@ func (r *repairPass) assign(p *partition.Partition, state *metadata.Partition, d
 	r.requests++
 	r.manager.assignDirectory(p.ID, p.Name.Partition, dir, func(err error) {
 		if err != nil {
-			r.manager.repairs.put(p, notRequested)
+			r.manager.repairs.reject(p)
 		}
 		r.answered <- struct{}{}
 	})
