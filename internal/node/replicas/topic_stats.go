@@ -45,6 +45,8 @@ func (s *topicStats) all() map[string]*partition.TopicStats {
 	if all == nil {
 		all = make(map[string]*partition.TopicStats, 1)
 	}
-	all[""] = &s.deleted
+	// This is a copy. A topic that is retired while the caller reads would otherwise count twice.
+	all[""] = new(partition.TopicStats)
+	all[""].Add(&s.deleted)
 	return all
 }
