@@ -41,14 +41,16 @@ func (s *state) groups() []string { return slices.Sorted(maps.Keys(s.copied)) }
 // apply updates s with one record of the topic. A nil value is a tombstone.
 func (s *state) apply(key stateKey, value []byte) error {
 	if key.Group == nil {
-		delete(s.finalEnds, key.Topic)
 		if value == nil {
+			delete(s.finalEnds, key.Topic)
 			return nil
 		}
 		var ends []moldau.Offset
-		err := json.Unmarshal(value, &ends)
+		if err := json.Unmarshal(value, &ends); err != nil {
+			return err
+		}
 		s.finalEnds[key.Topic] = ends
-		return err
+		return nil
 	}
 	var stored map[int32]mirrortask.Position
 	if value != nil {
