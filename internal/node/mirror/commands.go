@@ -130,6 +130,9 @@ func (m *Manager) serveHere(ctx context.Context, c mirrorctl.Command) (reply mir
 		}
 		reply.Mirrors = append(reply.Mirrors, t.report(ctx))
 	}
+	if c.Mirror != "" && len(reply.Mirrors) == 0 { // it has just been deleted, which a retry reports
+		return failure(errNoHost)
+	}
 	return reply
 }
 
