@@ -35,7 +35,7 @@ var tierMutants = []mutant{
 		name:    "tier-deletes-before-manifest",
 		bug:     "objects are deleted while the newest manifest refers to them",
 		oldText: "if err := m.replaceManifests(l, im, d); err != nil {",
-		newText: "_ = m.deleteObjects(l.ctx, p.Stats(), droppedKeys(l.keys, cleaned, log)); " +
+		newText: "_ = m.deleteObjects(l.ctx, p.Stats(), droppedKeys(l.id, cleaned, log)); " +
 			"if err := m.replaceManifests(l, im, d); err != nil {",
 		tests: []string{"TestTierRetention"},
 	},

@@ -28,7 +28,9 @@ type Op string
 const (
 	// OpOpen creates a session and pins the logs that the broker leads. It returns Session.
 	OpOpen Op = "open"
-	// OpPause pauses the transaction markers of the broker's coordinators.
+	// OpPause pauses the transaction markers of the broker's coordinators. A marker would refer to
+	// an earlier Stage: the backup could have it without the commit or abort in
+	// __transaction_state.
 	OpPause Op = "pause"
 	// OpOffsets returns Logs and MetadataEnd for the partitions of Stage that the broker leads.
 	OpOffsets Op = "offsets"

@@ -77,11 +77,13 @@ func (s *session) pause() error {
 	deadline := clock.Now().Add(pauseMax)
 	timer := clock.NewTimer(pauseMax)
 	defer timer.Stop()
+	// A broker has one pause at a time, so this also waits for the end of an earlier one.
 	if !s.opt.Markers.PauseMarkers(timer.C()) {
 		return fmt.Errorf("the transaction markers in flight were not written within %v", pauseMax)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	// The timer also ends the pause of a session that has been closed meanwhile.
 	s.mu.pauseEnd = clock.AfterFunc(deadline.Sub(clock.Now()), func() { s.resume() })
 	return nil
 }

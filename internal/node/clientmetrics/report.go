@@ -51,7 +51,7 @@ func (r *Receiver) WriteMetrics(w *metric.Writer) {
 		}
 		labels := slices.Concat(identities[i],
 			[]string{"software_name", c.Software, "software_version", c.SoftwareVersion, "host", c.Host})
-		for _, name := range slices.Sorted(maps.Keys(in.Attributes)) {
+		for _, name := range slices.Sorted(maps.Keys(in.Attributes)) { // only those of KIP-714, such as group_id
 			labels = append(labels, name, in.Attributes[name])
 		}
 		w.Gauge("moldau_client_info", "A client that pushes metrics to this broker", 1, labels...)
@@ -76,6 +76,7 @@ func (r *Receiver) WriteMetrics(w *metric.Writer) {
 			series := instances[at.instance].Series[at.series]
 			labels = append(labels[:0], identities[at.instance]...)
 			labels = series.AppendLabels(labels)
+			// If clients disagree on the type of a metric, w declares that of the first sample.
 			if series.IsCounter {
 				w.FloatCounter(name, help, series.Value, labels...)
 			} else {

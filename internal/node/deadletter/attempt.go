@@ -41,9 +41,10 @@ type segmentError struct {
 	end moldau.Offset
 }
 
-// attemptReadable tries to write the dead letters of the waiting offsets. If the original records
-// of the first ones are in a remote segment that cannot be read, it writes the dead letters of the
-// offsets after that segment, and then returns that error.
+// attemptReadable tries to write the dead letters of the waiting offsets. They are those of one
+// share group in q.partition, whose delivery state is q.source. If the original records of the
+// first ones are in a remote segment that cannot be read, it writes the dead letters of the offsets
+// after that segment, and then returns that error.
 func (q *Queue) attemptReadable(ctx context.Context, waiting []share.DeadLetter) error {
 	// The loop ignores the dead letters that are added while it runs. It might otherwise never end
 	// and return the error.
@@ -98,7 +99,7 @@ func (q *Queue) attempt(ctx context.Context, waiting []share.DeadLetter) (err er
 	}
 	var originals logreader.Result
 	// A slot limits the attempts that hold records in memory. The download comes first, so that a
-	// slow object store delays no other queue.
+	// slow object store delays no other share partition.
 	if settings.Copy { // the dead letters contain the original records
 		if originals, err = q.locateAndDownload(ctx, waiting[0].First); err != nil {
 			return err
@@ -148,8 +149,8 @@ func (q *Queue) findOrCreate(
 		return to, err
 	}
 	replicas := 1
-	if source := im.Partition(q.partition.Name); source != nil {
-		replicas = source.ReplicationFactor()
+	if consumed := im.Partition(q.partition.Name); consumed != nil {
+		replicas = consumed.ReplicationFactor()
 	}
 	if err := q.writer.opt.CreateTopic(ctx, settings.Topic, replicas); err != nil {
 		return destination{}, configError{fmt.Errorf("the dead-letter topic %s cannot be created: %w",

@@ -159,7 +159,7 @@ func (f *fetcher) untilRetry(limit time.Duration) time.Duration {
 	return min(limit, max(f.retries[0].at.Sub(f.clock.Now()), 0))
 }
 
-// applyChange updates the session's entry for a partition. A change with replace sets the
+// applyChange updates the session's entry for a partition. A change with setsPartition carries the
 // partition, or nil to remove it, and its leader epoch. Any other only has the entry looked at
 // again.
 func (f *fetcher) applyChange(c change, now time.Time) {

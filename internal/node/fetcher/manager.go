@@ -104,6 +104,7 @@ func (m *Manager) followLocked(p *partition.Partition) {
 		return
 	}
 	m.mu.assigned[p] = assignment{a.fetcher, l.Epoch}
+	// Without setsPartition, a change would only resume a partition that the fetcher already has.
 	a.fetcher.inbox.add(change{key: keyOf(p), setsPartition: true, partition: p, epoch: l.Epoch})
 }
 

@@ -14,8 +14,8 @@ type responseWait struct {
 	mu struct {
 		sync.Mutex
 		due   time.Time  // zero unless the fetcher waits
-		conn  *peer.Conn // of the request in flight, or nil
-		reads uint64     // conn.Reads when due was set
+		conn  *peer.Conn // of the latest request; nil while connecting
+		reads uint64     // conn.Reads when it was last looked at
 	}
 }
 
@@ -47,6 +47,7 @@ func (w *responseWait) overdue(now time.Time) time.Duration {
 	}
 	if conn := w.mu.conn; conn != nil && conn.Reads() != w.mu.reads {
 		w.mu.reads = conn.Reads()
+		// The response has begun to arrive, so the long poll is over even if due is still ahead.
 		w.mu.due = now
 	}
 	return now.Sub(w.mu.due)

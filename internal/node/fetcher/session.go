@@ -85,6 +85,9 @@ func (s *session) fill(req *wire.ReplicaFetch, partitionMaxBytes int32) {
 			p.LastFetchedEpoch = e.pos.LastFetchedEpoch
 			p.LogStart = e.pos.LogStart
 			p.MaxBytes = partitionMaxBytes
+			// The leader compares this once with the last one that it has sent, to notice a
+			// response that the follower has discarded. A newer high watermark therefore needs no
+			// update.
 			p.HighWatermark = e.partition.HighWatermark()
 			if e.pos.DiskFull {
 				p.MaxBytes = 0 // tells the leader that the disk is full

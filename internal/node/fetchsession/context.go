@@ -89,7 +89,7 @@ func (s *session) resume(req wire.FetchRequest, resolve func(*Partition)) Contex
 				set.byKey[key] = p
 				resolve(p)
 			}
-			p.FetchPartition = normalizeEpochs(requested)
+			p.FetchPartition = normalizeEpochs(requested) // every negative leader epoch means none
 			// A follower may have discarded a response. What it reports counts as sent, so that it
 			// gets newer offsets again. Its log start is -1 if it does not report one.
 			if s.owner.isFollower() {

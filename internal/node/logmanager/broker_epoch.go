@@ -39,7 +39,8 @@ func (lm *Manager) findPreviousEpoch() ident.BrokerEpoch {
 }
 
 // recordEpoch writes to each directory the epoch that the next start reports as PreviousEpoch if
-// this process is killed. -1 removes it.
+// this process is killed. -1 removes it. The directories must agree, so a failure matters only if
+// all of them keep their old epoch.
 func (lm *Manager) recordEpoch(epoch ident.BrokerEpoch) {
 	for _, d := range lm.dirs {
 		if err := d.WriteBrokerEpoch(lm.env.FS, epoch); err != nil {

@@ -165,6 +165,8 @@ func (c *cleaner) runPass(ctx context.Context, p *partition.Partition, cfg confi
 		return
 	}
 	switch {
+	// The first four cases need no backoff. While a log is pinned, offline or not compacted,
+	// CleanableRange keeps it from being selected.
 	case ctx.Err() != nil || p.IsGone(): // the pass was interrupted on purpose
 	case errors.Is(err, partition.ErrNotCompacted) || errors.Is(err, commitlog.ErrTruncated): // the pass is obsolete
 	case errors.Is(err, commitlog.ErrPinned): // a backup is copying the log, which is selected again later
@@ -207,7 +209,8 @@ func (c *cleaner) recordUnreadableLocked(p *partition.Partition, batch *commitlo
 	c.mu.unreadable[p] = batch
 }
 
-// errNotDurable means that the log could not be flushed or checkpointed before a pass.
+// errNotDurable means that the log could not be flushed or checkpointed before a pass. A pass that
+// makes no progress up to the checkpointed recovery point counts as that too.
 var errNotDurable = errors.New("log could not be flushed and checkpointed before compaction")
 
 // compact flushes and checkpoints p's log, and then compacts it up to the checkpointed recovery
@@ -252,7 +255,7 @@ func (c *cleaner) compact(
 		return c.throttler.wait(ctx, ioBytes)
 	})
 	if err == nil && result.End <= result.From { // nothing was cleaned
-		return result, errNotDurable // the flush may have failed on a full disk; back off
+		return result, errNotDurable // for example, limit is too low; it would be selected again at once
 	}
 	if err == nil {
 		lm.checkpoint(firstDirty) // a failure is logged, and retried before the next pass

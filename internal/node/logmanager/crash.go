@@ -12,7 +12,7 @@ type Integrity struct {
 	Readable bool // the log is online, not corrupt and not about to restart from the remote log
 	Intact   bool // the log is readable and has every acknowledged record
 	// MayLackSynced means that the log may lack even records that were synced, because it is
-	// unreadable or its directory was restored, imported or repaired.
+	// unreadable, or because it is not intact and its directory was restored, imported or repaired.
 	MayLackSynced bool
 }
 
@@ -20,9 +20,9 @@ type Integrity struct {
 // (ADR 0019). It is meaningful after WaitLoaded.
 func (lm *Manager) Integrity(p *partition.Partition) Integrity {
 	d := lm.dirOf(p.LogDir())
-	// A leader is restarting while its log does not continue the remote log yet, or has a leader
+	// A leader is suspended while its log does not continue the remote log yet, or has a leader
 	// epoch that the metadata has not reached.
-	isServed := d != nil && p.Online() && !p.Leadership().Restarting
+	isServed := d != nil && p.Online() && !p.Leadership().Suspended
 	if !isServed || p.Corruption() != nil {
 		return Integrity{MayLackSynced: true}
 	}
@@ -80,7 +80,8 @@ func (lm *Manager) ForgetCrash() {
 func (lm *Manager) CrashForgotten() bool { return lm.crashForgotten.Load() }
 
 // moveHidesCrash reports whether moving p to the directory to would make p look intact, although it
-// may have lost records in a crash whose recovery has not finished.
+// may have lost records in a crash whose recovery has not finished. p must be online, so that it
+// has a directory.
 func (lm *Manager) moveHidesCrash(p *partition.Partition, to *logDir) bool {
 	return !lm.CrashForgotten() && lm.dirOf(p.LogDir()).lostPower() && !to.lostPower()
 }

@@ -20,7 +20,10 @@ func (lm *Manager) createLogs(d *logDir, partitions []*partition.Partition) {
 	}
 	err := lm.purgeStaleCheckpoints(d, ids)
 	if err == nil {
-		_, err = lm.saveMark(d) // records the metadata on which the new logs depend
+		// The mark is the position in the metadata log that this broker has applied. From it, a
+		// later startup tells a log whose topic was deleted from one whose metadata the cluster has
+		// lost. It is no error if the directory must keep an older mark for now.
+		_, err = lm.saveMark(d)
 	}
 	if err == nil {
 		// The new directories are also added to the manifest, the file that lists d's partitions.

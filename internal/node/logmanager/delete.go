@@ -46,7 +46,7 @@ func (lm *Manager) setAsideUnverified(d *logDir, p *partition.Partition) bool {
 	if !logdir.HasRecords(d.fs, path) {
 		return true
 	}
-	err := lm.setAsideDir(d.fs, path, lm.noteFor(p.Name, p.ID, replica.Discard{Cause: replica.LostHistory}))
+	err := lm.renameToStray(d.fs, path, lm.noteFor(p.Name, p.ID, replica.Discard{Cause: replica.LostHistory}))
 	if err != nil {
 		// The directory's mark names the newest metadata change on which its logs depend. Holding
 		// on to the old one makes the next startup detect the loss again, and retry.

@@ -73,6 +73,7 @@ func (lm *Manager) loadLog(d *logDir, batch *loadBatch, p *partition.Partition, 
 		err = lm.openLog(d, p, clean)
 	}
 	if env.NoSpace(err) && d.handle.Failure() == nil {
+		// The failed attempt may have changed files, so the retry does not count them as clean.
 		lm.retryOnNoSpace(d, p.Name, err, func() { lm.loadLog(d, batch, p, false /* clean */) })
 		return
 	}
@@ -126,8 +127,9 @@ func (lm *Manager) openLog(d *logDir, p *partition.Partition, clean bool) error 
 	o.LogStartKnown = saved[logStarts] >= 0
 	o.FirstDirty = max(saved[firstDirty], 0)
 	o.Progress = progress
-	// These segment files are hard-linked into a directory that keeps records for the operator. A
-	// truncation must replace them instead of shrinking them.
+	// An earlier truncation may have saved possibly committed records for the operator, by
+	// hard-linking these segment files into a stray directory. A truncation must replace them
+	// instead of shrinking them.
 	linked, err := lm.linkedSegments(d, p)
 	if err != nil {
 		return err
@@ -162,7 +164,9 @@ func (lm *Manager) openFutureLog(d *logDir, p *partition.Partition, dir string, 
 	o.Dir, o.Clean = dir, clean
 	if clean {
 		lm.checkpointMu.Lock()
-		saved := d.unclaimed[p.Name] // the checkpoint entries that the move has written ahead
+		// unclaimed holds the checkpoint entries of partitions that are not in d yet. The move has
+		// just stored both of these offsets there.
+		saved := d.unclaimed[p.Name]
 		o.LogStart = saved[logStarts]
 		o.LogStartKnown = true
 		o.RecoveryPoint = saved[recoveryPoints]
@@ -187,8 +191,8 @@ func (lm *Manager) LogRecoveryResult(partition, directory string, r commitlog.Re
 		"end", int64(r.TruncatedAt), "bytes", r.TruncatedBytes, "segments", r.SegmentsRemoved, "reason", r.Reason)
 }
 
-// automaticRepair precedes the manual remedy for a corrupt log.
-const automaticRepair = "none if another replica is in sync, which is then copied; otherwise "
+// noRemedyIfReplicated precedes the manual remedy for a corrupt log.
+const noRemedyIfReplicated = "none if another replica is in sync, which is then copied; otherwise "
 
 // logCorruption logs corruption that recovery must not repair by truncating.
 func (lm *Manager) logCorruption(partition string, c *commitlog.Corruption) {
@@ -196,7 +200,7 @@ func (lm *Manager) logCorruption(partition string, c *commitlog.Corruption) {
 		"partition", partition,
 		"offset", int64(c.Offset), "file", c.File, "byte", c.Byte, "reason", c.Reason,
 		"batches_after", c.HasLaterBatches,
-		"remedy", automaticRepair+"stop the broker and run: moldau log repair "+filepath.Dir(c.File))
+		"remedy", noRemedyIfReplicated+"stop the broker and run: moldau log repair "+filepath.Dir(c.File))
 }
 
 func (lm *Manager) closeLog(tp moldau.TopicPartition, log *commitlog.Log) {

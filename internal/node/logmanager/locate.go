@@ -25,7 +25,7 @@ import (
 func (lm *Manager) locatePartition(
 	tp moldau.TopicPartition, id ident.TopicID, assigned ident.DirectoryID,
 ) (d *logDir, hasLog bool, err error) {
-	lm.setAsideSuperseded(tp, id, assigned) // if several directories list the log, only one keeps it
+	lm.keepSupersededAsDamaged(tp, id, assigned) // if several directories list the log, only one keeps it
 	for _, d := range lm.dirs {
 		found, exists := d.found[tp]
 		delete(d.found, tp)
@@ -173,17 +173,19 @@ func (lm *Manager) removeLeftovers() {
 }
 
 // judgeLeftover decides whether to delete a log that the metadata does not assign to this broker.
-// The directory has a mark, which names the last metadata change on which its logs depend. It says
-// nothing about a log that the manifest does not list, which came from elsewhere. Only an Explained
-// log, whose topic was deleted or whose replica was moved, or which has no records, may be deleted.
-// Any other is set aside for the operator.
+// The directory's mark is the position in the metadata log that the previous run had applied, and
+// had saved before it created logs. It says nothing about a log that the manifest does not list,
+// which came from elsewhere. Only an Explained log may be deleted: a listed one whose topic was
+// deleted, whose replica was moved, or which has no records. Any other is set aside for the
+// operator.
 func (lm *Manager) judgeLeftover(d *logDir, found logdir.PartitionDir) replica.Cause {
 	id, listed := d.listed[found.Partition]
 	if !listed || (id != found.TopicID && !found.TopicID.IsZero()) {
 		return replica.UnknownLog
 	}
-	// The log is explained if the metadata includes the marked change, because it then once had the
-	// assignment. If that is unknown, it is enough that this broker has seen the topic's deletion.
+	// If the metadata includes the change at the mark, the cluster once assigned this replica to
+	// the broker and has removed it since. If that is unknown, it is enough that this broker has
+	// seen the topic's deletion.
 	cause := replica.JudgeUnassigned(lm.atStart.image, d.history.markAtStart.Position, lm.atStart.deletedTopics[id])
 	if cause != replica.Explained && !logdir.HasRecords(d.fs, found.Dir) {
 		return replica.Explained // there is nothing to keep
@@ -203,7 +205,7 @@ func (lm *Manager) removeLeftover(d *logDir, tp moldau.TopicPartition) {
 func (lm *Manager) setAsideLeftover(d *logDir, found logdir.PartitionDir, cause replica.Cause) error {
 	tp := found.Partition
 	note := lm.noteFor(tp, found.TopicID, replica.Discard{Cause: cause})
-	if err := lm.setAsideDir(d.fs, found.Dir, note); err != nil {
+	if err := lm.renameToStray(d.fs, found.Dir, note); err != nil {
 		d.history.oldMarkHolds.Add(1)
 		return err
 	}

@@ -218,8 +218,11 @@ func (lm *Manager) Start(opt StartOptions) {
 		// depend. If the metadata contradicts it, the cluster has lost that change.
 		d.history.lost = opt.Image.Lineage(d.history.markAtStart.Position) == metadata.Contradicts
 	}
-	clear(lm.previousRun.takenMarkers)     // from now on, closeLogs writes the markers
-	lm.recordEpoch(opt.Controller.Epoch()) // the next start may claim it if this process is killed
+	clear(lm.previousRun.takenMarkers) // from now on, closeLogs writes the markers
+
+	// A killed process loses no writes, because the page cache survives. The next start may then
+	// report this broker epoch to the controller, as after a clean shutdown (KIP-966).
+	lm.recordEpoch(opt.Controller.Epoch())
 	lm.syncedTopics = newSyncedTopics(lm, opt.Image)
 	lm.startWorkers(int(lm.config.RecoveryThreadsPerDir))
 	lm.tasks = env.NewTasks(context.Background(), lm.env)

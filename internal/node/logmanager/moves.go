@@ -156,6 +156,8 @@ func (lm *Manager) runMoveLoop(ctx context.Context) {
 		case errors.Is(err, errCancelled):
 			lm.logger.Info("replica move cancelled", "partition", m.partition.Name.String(), "to", m.to.path)
 		case err != nil:
+			// After a failure past the rename, the partition is offline, and the next startup finds
+			// it in the destination.
 			lm.logger.Error("replica move failed; the replica stays in its log directory",
 				"partition", m.partition.Name.String(), "to", m.to.path, "error", err)
 		default:
@@ -172,7 +174,9 @@ func (lm *Manager) resumeMoves(ctx context.Context) {
 			if p := lm.partitions.Get(f.TopicID, f.Partition.Partition); p != nil {
 				select {
 				case <-p.Loaded():
-					lm.MoveReplica(p, d.path) // an offline replica is not moved
+					// This replaces any move of p that was requested since the startup. If it is
+					// refused, as for an offline replica, p stays where it is.
+					lm.MoveReplica(p, d.path)
 				case <-ctx.Done():
 					return
 				}
@@ -200,6 +204,7 @@ func (lm *Manager) executeMove(ctx context.Context, m *move) (err error) {
 	}
 	from := lm.dirOf(m.partition.LogDir())
 	dir := filepath.Join(m.to.path, logdir.FutureName(m.partition.Name, ident.NewUUID(lm.env.Rand)))
+	// Only a log that has been flushed and closed is clean, so that it opens without recovery.
 	future, err := lm.openFutureLog(m.to, m.partition, dir, false /* clean */)
 	if err != nil {
 		return fmt.Errorf("create future log: %w", errors.Join(err, m.to.fs.RemoveAll(dir)))
@@ -210,7 +215,8 @@ func (lm *Manager) executeMove(ctx context.Context, m *move) (err error) {
 	}
 	if err != nil {
 		err = errors.Join(err, future.Close())
-		// At a shutdown the future log stays, so that the next startup restarts the move.
+		// At a shutdown the future log stays, so that the next startup restarts the move. That
+		// startup deletes it and copies from the beginning.
 		if _, statErr := m.to.fs.Stat(dir); statErr == nil && ctx.Err() == nil {
 			err = errors.Join(err, m.to.fs.RemoveAll(dir))
 		}

@@ -48,9 +48,12 @@ func (lm *Manager) Load(id logdir.Identity) error {
 			return err
 		}
 	}
-	lm.previousRun.epoch = lm.findPreviousEpoch() // -1 if the previous run may have lost writes
-	lm.recordEpoch(lm.previousRun.epoch)          // in case the process is killed before it registers
-	lm.disposeFutureLogs()                        // the unfinished copies of moves between directories
+	lm.previousRun.epoch = lm.findPreviousEpoch() // its broker epoch, or -1 if it may have lost writes
+	// The clean shutdown markers are gone now. If this process is killed before it registers, the
+	// next one learns from each directory's broker epoch file that no write was lost (KIP-966).
+	lm.recordEpoch(lm.previousRun.epoch)
+
+	lm.disposeFutureLogs() // the unfinished copies of moves between directories
 	return lm.recoverMoves()
 }
 
@@ -174,7 +177,7 @@ func (lm *Manager) metadataLogDirPath() string {
 func (lm *Manager) CheckUnused() error {
 	for _, d := range lm.dirs {
 		// d.listed has the partitions in the manifest, and d.found those on disk.
-		logs := maps.Clone(d.listed)
+		logs := maps.Clone(d.listed) // empty, and not nil, if the manifest is lost
 		for tp, found := range d.found {
 			logs[tp] = found.TopicID
 		}

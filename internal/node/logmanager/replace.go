@@ -65,7 +65,8 @@ func (lm *Manager) leastLoadedDir() (least *logDir) {
 	return least
 }
 
-// startEmptyLog sets aside any files that p has in d, and brings p online with an empty log.
+// startEmptyLog turns any files that p has in d into a damaged copy, and brings p online with an
+// empty log.
 func (lm *Manager) startEmptyLog(d *logDir, p *partition.Partition) {
 	if p.IsGone() {
 		return // its deletion removes the files
@@ -75,7 +76,7 @@ func (lm *Manager) startEmptyLog(d *logDir, p *partition.Partition) {
 		lm.wakeMonitor()
 		return
 	}
-	err := lm.setAside(d, p.Name, p.ID)
+	err := lm.keepAsDamagedCopy(d, p.Name, p.ID)
 	switch {
 	case env.NoSpace(err) && !lm.workers.stopping.Load():
 		lm.retryOnNoSpace(d, p.Name, err, func() { lm.startEmptyLog(d, p) })
@@ -89,9 +90,9 @@ func (lm *Manager) startEmptyLog(d *logDir, p *partition.Partition) {
 	}
 }
 
-// setAside turns the files of a partition in d into a damaged copy: it renames them, and keeps them
-// until the replacement is in sync. It runs on the partition's worker.
-func (lm *Manager) setAside(d *logDir, tp moldau.TopicPartition, id ident.TopicID) error {
+// keepAsDamagedCopy turns the files of a partition in d into a damaged copy: it renames them, and
+// keeps them until the replacement is in sync. It runs on the partition's worker.
+func (lm *Manager) keepAsDamagedCopy(d *logDir, tp moldau.TopicPartition, id ident.TopicID) error {
 	d.manifestMu.Lock()
 	path, err := d.SetAside(tp, id)
 	d.manifestMu.Unlock()
@@ -102,9 +103,9 @@ func (lm *Manager) setAside(d *logDir, tp moldau.TopicPartition, id ident.TopicI
 	return err
 }
 
-// setAsideSuperseded handles a partition that has logs in several directories, because it was
+// keepSupersededAsDamaged handles a partition that has logs in several directories, because it was
 // fetched again while one of them was offline. It keeps the assigned one.
-func (lm *Manager) setAsideSuperseded(tp moldau.TopicPartition, id ident.TopicID, assigned ident.DirectoryID) {
+func (lm *Manager) keepSupersededAsDamaged(tp moldau.TopicPartition, id ident.TopicID, assigned ident.DirectoryID) {
 	var holders []*logDir
 	for _, d := range lm.dirs {
 		if d.listed[tp] == id { // d's manifest lists the partition
@@ -120,7 +121,7 @@ func (lm *Manager) setAsideSuperseded(tp moldau.TopicPartition, id ident.TopicID
 		delete(d.found, tp)
 		delete(d.listed, tp)
 		d.submit(tp, func() {
-			if err := lm.setAside(d, tp, id); err != nil {
+			if err := lm.keepAsDamagedCopy(d, tp, id); err != nil {
 				lm.logger.Error("failed to set aside superseded log; the next startup retries",
 					"partition", tp.String(), "directory", d.path, "error", err)
 			}
@@ -158,8 +159,9 @@ func (lm *Manager) disposeFutureLog(d *logDir, future logdir.PartitionDir) error
 	return err
 }
 
-// damagedCopies holds the logs that were set aside. A copy may have the only readable instance of a
-// record if the leader turns out to be corrupt too, so it is kept until its replacement is in sync.
+// damagedCopies holds the faulty logs that have been replaced. A copy may have the only readable
+// instance of a record if the leader turns out to be corrupt too, so it is kept until its
+// replacement is in sync.
 type damagedCopies struct {
 	mu struct {
 		sync.Mutex
@@ -192,7 +194,7 @@ func (c *damagedCopies) add(d *logDir, found logdir.DamagedCopy) {
 	}
 }
 
-// HasDamagedCopy reports whether a log of p was set aside and still exists.
+// HasDamagedCopy reports whether a log that p has replaced still exists.
 func (lm *Manager) HasDamagedCopy(p *partition.Partition) bool {
 	lm.damaged.mu.Lock()
 	defer lm.damaged.mu.Unlock()
@@ -223,6 +225,7 @@ func (lm *Manager) ReleaseDamagedCopies(p *partition.Partition) {
 			local := p.Local(log)
 			// If the cluster has lost the metadata under which the directory's logs were written,
 			// the copy's leader epochs do not prove that its records were rightly removed.
+			// JudgeReplaced then keeps all that p lacks.
 			local.Unverified = c.dir.history.lost
 			lm.disposeDamaged(c, lm.noteFor(p.Name, p.ID, replica.JudgeReplaced(log, epoch, end, local)))
 		})
@@ -252,7 +255,8 @@ func (lm *Manager) removeUnhostedDamagedCopies() {
 			// is the newest metadata change on which the directory's logs depended at startup.
 			cause := replica.JudgeUnassigned(lm.atStart.image, c.dir.history.markAtStart.Position, isDeleted)
 			note := lm.noteFor(c.partition, id.topic, replica.Discard{Cause: cause})
-			// Until the copy is gone, the directory must remember on which metadata it depended.
+			// Until the copy is gone, markAtStart must not be overwritten on disk, because the next
+			// startup would need it for the same decision. A count above zero prevents that.
 			c.dir.history.oldMarkHolds.Add(1)
 			c.dir.submit(c.partition, func() {
 				if lm.disposeDamaged(c, note) {
@@ -290,7 +294,7 @@ func (lm *Manager) disposeDamaged(c damagedCopy, note logdir.StrayNote) bool {
 	if replica.Cause(note.Cause) == replica.Explained { // the empty cause: nothing needs to be kept
 		err = c.dir.fs.RemoveAll(c.path)
 	} else {
-		err = lm.setAsideDir(c.dir.fs, c.path, note)
+		err = lm.renameToStray(c.dir.fs, c.path, note)
 	}
 	if err != nil && c.dir.handle.Failure() == nil {
 		lm.logger.Error("failed to remove damaged copy of a log; the next startup retries",

@@ -219,7 +219,7 @@ func (s *scrubber) recordFindings(p *partition.Partition, res commitlog.ScrubRes
 			s.lm.logger.Error("found corruption in a segment; consumers can read only up to it",
 				"partition", p.Name.String(), "offset", int64(corruption.Offset),
 				"file", corruption.File, "byte", corruption.Byte, "reason", corruption.Reason,
-				"remedy", automaticRepair+"stop the broker, then restore the file from a backup or run: "+
+				"remedy", noRemedyIfReplicated+"stop the broker, then restore the file from a backup or run: "+
 					"moldau log repair "+logDirOf(p, corruption))
 		}
 	}

@@ -45,9 +45,9 @@ func (l *strayList) add(s logdir.Stray) {
 	if s.Cause == "" { // the note is missing
 		s.Cause = string(replica.UnknownLog) // a log that the metadata does not account for
 	}
-	l.remove(s.Dir)
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.mu.all = slices.DeleteFunc(l.mu.all, func(old logdir.Stray) bool { return old.Dir == s.Dir })
 	l.mu.all = append(l.mu.all, s)
 }
 
@@ -209,8 +209,8 @@ func (lm *Manager) linkedSegments(d *logDir, p *partition.Partition) (all []mold
 	return all, nil
 }
 
-// setAsideDir turns the closed log at path into a stray directory.
-func (lm *Manager) setAsideDir(fsys env.FS, path string, note logdir.StrayNote) error {
+// renameToStray turns the closed log at path into a stray directory.
+func (lm *Manager) renameToStray(fsys env.FS, path string, note logdir.StrayNote) error {
 	stray, err := logdir.RenameToStray(fsys, path, note, ident.NewUUID(lm.env.Rand))
 	if err == nil {
 		lm.reportStray(stray)
@@ -218,13 +218,14 @@ func (lm *Manager) setAsideDir(fsys env.FS, path string, note logdir.StrayNote) 
 	return err
 }
 
-// SetAsideMetadataLog turns the closed metadata log at path into a stray directory, because the
-// cluster's history contradicts it.
+// SetAsideMetadataLog turns the closed metadata log at path into a stray directory, because it has
+// diverged from the quorum's metadata log, for example after the quorum was recovered from an older
+// copy.
 func (lm *Manager) SetAsideMetadataLog(path string) error {
 	tp := moldau.TopicPartition{Topic: ident.MetadataTopic}
 	note := lm.noteFor(tp, ident.TopicID{}, replica.Discard{Cause: replica.LostHistory})
 	note.Time = lm.env.Clock.Now() // a dedicated controller does not follow the cluster's time
-	if err := lm.setAsideDir(lm.env.FS, path, note); err != nil {
+	if err := lm.renameToStray(lm.env.FS, path, note); err != nil {
 		return fmt.Errorf("%w; move %s elsewhere and start the node again", err, path)
 	}
 	return nil

@@ -95,8 +95,8 @@ func (t *syncedTopics) saveLocked() {
 	for _, d := range t.dirs {
 		old := t.mu.listed[d]
 		// The absence of the file tells recovery that the directory was restored, imported or
-		// repaired. Recovery asks that after a possible power loss, and another crash would repeat
-		// it, so the file is not created until it has finished.
+		// repaired. After a possible power loss, the file stays absent until recovery has finished.
+		// A second crash would otherwise start a recovery that no longer knows this.
 		mustStayAbsent := old == nil && d.lostPower() && t.mu.recovering != nil
 		if d.handle.Failure() != nil || mustStayAbsent {
 			continue

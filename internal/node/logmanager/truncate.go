@@ -88,14 +88,16 @@ func (lm *Manager) checkpointAndTruncate(partitions []*partition.Partition) (ok 
 	}
 	lm.forEachParallel(len(partitions), func(i int) {
 		p := partitions[i]
-		// This truncates the log if the checkpoints were written, and resumes fetching.
+		// This resumes fetching. It first truncates the log, if the checkpoints were written and p
+		// has no records left that setAsideTails has failed to copy.
 		if err := p.FinishCheckpoint(failed[p.LogDir()] == nil); err != nil {
 			lm.logger.Error("truncation failed; the partition is offline", "partition", p.Name.String(), "error", err)
 		}
 	})
 	if restarts {
 		// The first write has left out the log start offsets of the logs that were replaced.
-		// Recovery needs them to detect a missing first segment.
+		// Recovery needs them to detect a missing first segment. A failure is logged, and the next
+		// checkpoint repeats the write; no follower waits for it.
 		lm.checkpoint(logStarts)
 	}
 	return ok

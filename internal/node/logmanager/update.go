@@ -90,7 +90,9 @@ func (u *Update) AddPartition(tp moldau.TopicPartition, id ident.TopicID, assign
 }
 
 // DeletePartition unregisters a partition, if it exists, and deletes its log in the background. It
-// also forgets what ConfigureTopic recorded for the topic.
+// also forgets what ConfigureTopic recorded for the topic. That is safe for its other partitions
+// here: they keep flushing as they do, and the topic is just not listed as synced until it is
+// configured again.
 func (u *Update) DeletePartition(id ident.TopicID, index int32) {
 	if p := u.lm.partitions.Remove(id, index); p != nil {
 		u.lm.deleteLog(p)

@@ -56,7 +56,9 @@ type Fetch struct {
 	// Deadline ends the wait. Reads of the remote log may move it in either direction.
 	Deadline time.Time
 	// OffsetsDelay, unless it is 0, shortens the wait once there is a new high watermark or log
-	// start offset to return: the fetch then waits only this long for records. Followers need that.
+	// start offset to return: the fetch then waits only this long for records. Only a follower sets
+	// it, so that it learns those offsets promptly. It uses Wait, but never reads the remote log,
+	// so its Deadline does not move.
 	OffsetsDelay time.Duration
 
 	// ReadCommitted reads up to the last stable offset, and lists the aborted transactions.

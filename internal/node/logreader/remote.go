@@ -75,7 +75,7 @@ func (f *Fetch) readRemote(r *Result, p *partition.Partition, req partition.Read
 		f.read(r, p, req)
 	case err != nil:
 		res.Batches.Release()
-		if needsLocalMarkers {
+		if needsLocalMarkers { // otherwise the error is from Remote.Read, which has logged it
 			f.Broker.Logger.Error("cannot list aborted transactions for a remote read",
 				"partition", p.Name.String(), "error", err)
 		}
@@ -112,8 +112,9 @@ func (f *Fetch) extendWaitForRemote() bool {
 	return true
 }
 
-// RemoteSegmentEnd returns the offset at which a reader can continue that does not get the remote
-// segment with offset. r must be the result of a read at that offset, with Remote set.
+// RemoteSegmentEnd returns the end of the remote segment that holds offset, at most the local log
+// start offset. A share group can continue there while that segment cannot be downloaded. r must be
+// the result of a read at that offset, with Remote set.
 func (r *Result) RemoteSegmentEnd(offset moldau.Offset) moldau.Offset {
 	segments := r.Remote.Remote
 	if i := segments.Find(offset); i < segments.Len() {

@@ -89,7 +89,7 @@ func (m *Manager) create(ctx context.Context, c mirrorctl.Command) error {
 	defer cancel()
 	defer context.AfterFunc(ctx, client.Close)()
 	source, err := describeSource(ctx, client)
-	if err != nil {
+	if err != nil { // the address or the credentials may be wrong, so the operator sees this at once
 		return invalidError{err}
 	}
 	if source.id == m.opt.ClusterID {

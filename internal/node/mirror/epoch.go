@@ -84,7 +84,9 @@ func (t *task) raiseEpoch(ctx context.Context) (int64, error) {
 		TaskEpoch:   next,
 	})
 	result, isResult := errors.AsType[*wire.MirrorResult](err)
-	if isResult && result.Code == errcode.InvalidRequest { // the controller has an earlier build
+	// Only a controller of an earlier build, which lacks the operation, answers INVALID_REQUEST to
+	// it. Until that is upgraded, the task continues in the old epoch, without fencing (ADR 0081).
+	if isResult && result.Code == errcode.InvalidRequest {
 		return mirror.TaskEpoch, nil
 	}
 	return next, err

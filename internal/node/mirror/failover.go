@@ -29,7 +29,8 @@ func (t *task) failover(ctx context.Context, command mirrorctl.Command) error {
 		return err
 	}
 	hasBegun := func(topic *metadata.Topic) bool { return topic.Mirror.Failover }
-	if starting := slices.DeleteFunc(topics, hasBegun); len(starting) > 0 {
+	starting := slices.DeleteFunc(slices.Clone(topics), hasBegun)
+	if len(starting) > 0 {
 		if err := t.beginFailover(ctx, command, starting); err != nil {
 			return err
 		}
@@ -174,7 +175,8 @@ func (t *task) restoreSnapshot(
 }
 
 // snapshotGroups returns the groups of a snapshot. Those that were first copied after it have no
-// positions. A queue is a share group.
+// positions. They are not marked as queues (share groups) either; copyOffsets sees that from the
+// local group.
 func (t *task) snapshotGroups(s *schema.MirrorSnapshot) map[string]mirrortask.Group {
 	groups := map[string]mirrortask.Group{}
 	for _, name := range t.state.groups() {
@@ -194,7 +196,7 @@ func (t *task) snapshotGroups(s *schema.MirrorSnapshot) map[string]mirrortask.Gr
 
 // reportDamage notes in the metadata why the failover is not consistent.
 func (t *task) reportDamage(ctx context.Context, damage error) error {
-	reason := messages(damage)[0]
+	reason := messages(damage)[0] // of the joined errors, which may be one per group
 	t.logger.Error("the failover is not consistent", "reason", reason)
 	return t.change(ctx, wire.MirrorChange{Op: wire.ReportSnapshotDamage, Reason: reason})
 }

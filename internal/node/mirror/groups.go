@@ -72,6 +72,8 @@ func (r *groupReader) list(ctx context.Context, matches func(string) bool, expec
 	}
 	for _, name := range expected {
 		if _, ok := r.groups[name]; !ok && isComplete {
+			// This also adds a group whose state add has failed to read, which r.errs reports.
+			// readPositions still reads its offsets, so they do not look deleted.
 			r.groups[name] = mirrortask.Group{Positions: mirrortask.Positions{}}
 		}
 	}

@@ -142,8 +142,12 @@ func (t *task) writeOffsets(
 	ctx context.Context, group string, current mirrortask.Group, plan mirrortask.OffsetPlan,
 ) error {
 	if current.IsQueue {
+		// A deletion removes the start offsets of a whole topic, so those of its other partitions
+		// are committed again. That is also done after an error, which may leave them deleted.
 		plan = plan.ForQueue(current.Positions)
-		return cmp.Or(t.deleteQueueOffsets(ctx, group, plan.Delete), t.alterQueueOffsets(ctx, group, plan.Commit))
+		deleteErr := t.deleteQueueOffsets(ctx, group, plan.Delete)
+		alterErr := t.alterQueueOffsets(ctx, group, plan.Commit)
+		return cmp.Or(deleteErr, alterErr)
 	}
 	client := kadm.NewClient(t.local)
 	if len(plan.Delete) > 0 {

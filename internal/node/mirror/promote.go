@@ -57,6 +57,7 @@ func (t *task) promote(ctx context.Context, command mirrorctl.Command) error {
 	}
 	t.logger.Info("promoted topics", "topics", len(p.selected))
 	if source, err := t.connect(ctx); err == nil { // otherwise the next sync looks again
+		// The promotion has succeeded, and the next sync reports a group that cannot be read.
 		groups, _ := t.readSourceGroups(ctx, source.client, false /* requireStable */)
 		t.watchSource(ctx, source, groups)
 	}
@@ -195,8 +196,9 @@ func (t *task) saveFinalEnds(ctx context.Context, topics []*metadata.Topic, copi
 	return t.save(ctx, records)
 }
 
-// watchSource updates the warnings about clients that still use promoted topics in the source. They stay
-// as they are if the source cannot be read.
+// watchSource updates the warnings about clients that still use promoted topics in the source. They
+// stay as they are if the source's log end offsets cannot be read and there is no new warning.
+// There is none about a group that is missing from groups.
 func (t *task) watchSource(ctx context.Context, source *sourceCluster, groups map[string]mirrortask.Group) {
 	final := mirrortask.Ends{}
 	var watched []*metadata.Topic

@@ -24,11 +24,12 @@ func (r *groupReader) readQueueConfigs(ctx context.Context) {
 		if !queue.IsQueue {
 			continue
 		}
-		var err error
-		if queue.Configs, err = r.describeConfigs(ctx, name); err != nil {
+		configs, err := r.describeConfigs(ctx, name)
+		if err != nil { // the message names the usual cause, followed by the actual one
 			r.fail(name, fmt.Errorf("the configs of a queue need DESCRIBE_CONFIGS on the group: %w", err))
 			continue
 		}
+		queue.Configs = configs
 		r.groups[name] = queue
 	}
 }
@@ -91,7 +92,7 @@ func (t *task) alterGroupConfigs(ctx context.Context, name string, changes map[s
 	if err != nil {
 		return err
 	}
-	result := resp.Resources[0]
+	result := resp.Resources[0] // this cluster, unlike the source, is known to answer each resource
 	if result.ErrorCode != 0 && result.ErrorMessage != nil {
 		return errors.New(*result.ErrorMessage)
 	}

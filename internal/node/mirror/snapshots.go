@@ -21,8 +21,9 @@ import (
 // only in part. A failover can return to it. The keeper is the goroutine that regularly asks the
 // source for a snapshot, and commits it to the metadata once the copies have reached it.
 
-// snapshotSource is the keeper's client of the source. The keeper cannot share the task's client,
-// which is closed whenever a command interrupts an operation. Only the keeper's goroutine uses it.
+// snapshotSource is the keeper's client of the source. The keeper cannot share the client with
+// which the mirror's task copies topics and offsets. That one is closed whenever an operator's
+// command, such as a failover, interrupts the copying. Only the keeper's goroutine uses it.
 type snapshotSource struct {
 	task     *task
 	client   *kgo.Client // nil until it is needed

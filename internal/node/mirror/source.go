@@ -44,6 +44,8 @@ func describeSource(ctx context.Context, client *kgo.Client) (*sourceCluster, er
 		// A topic belongs to a cluster if it holds that cluster's own state, which means nothing in
 		// another.
 		if topic.Topic != nil && !topic.IsInternal && !mirrortask.BelongsToCluster(*topic.Topic) {
+			// A topic with an error code is kept too. If it lacks its ID, has is false for it,
+			// which only pauses the copying of its configs and offsets until the next response.
 			s.topics[*topic.Topic] = newSourceTopic(topic)
 		}
 	}
@@ -94,9 +96,10 @@ func (s *sourceCluster) has(local *metadata.Topic) bool {
 }
 
 // checkHidden returns an error unless the source's ACLs are known to hide none of the selected
-// topics. Metadata and ListGroups silently omit what a client may not describe. With DESCRIBE on
-// the cluster, however, ListGroups shows all groups and DescribeLogDirs all topics. Without that
-// permission, DescribeLogDirs returns no directories.
+// topics. It precedes a promotion, which ends the copying and makes the local topics writable, and
+// so would leave a hidden topic behind unnoticed. Metadata and ListGroups silently omit what a
+// client may not describe. With DESCRIBE on the cluster, however, ListGroups shows all groups and
+// DescribeLogDirs all topics. Without that permission, DescribeLogDirs returns no directories.
 func (s *sourceCluster) checkHidden(ctx context.Context, topics mirrortask.Filter) error {
 	var hidden []string
 	for _, shard := range s.client.RequestSharded(ctx, kmsg.NewPtrDescribeLogDirsRequest()) {

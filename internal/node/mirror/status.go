@@ -105,7 +105,7 @@ func (t *task) report(ctx context.Context) mirrorctl.Report {
 		TopicPatterns:   append([]string{}, t.mirror.Topics...),
 		GroupPatterns:   append([]string{}, t.mirror.Groups...),
 		LastSync:        found.lastSync,
-		Snapshot:        t.describeSnapshot(),
+		Snapshot:        t.describeSnapshot(), // the offsets to which a failover would truncate
 		Topics:          []mirrorctl.TopicReport{},
 		Groups:          append([]string{}, found.groups...),
 		Problems:        abridge(found.problems),

@@ -30,9 +30,13 @@ type task struct {
 	logger         *slog.Logger
 	mirror         *schema.Mirror
 	topics, groups mirrortask.Filter
-	assignment     assignment // the leadership of the state topic under which this broker runs the task
-	background     *env.Tasks
-	keeper         *snapshot.Keeper // commits the offsets to which a failover can return
+	// The task stores its progress in an internal topic, the state topic, and runs on the leader of
+	// that. assignment names this leadership.
+	assignment assignment
+	background *env.Tasks
+	// keeper regularly commits a snapshot: offsets at which no transaction is copied only in part.
+	// A failover can truncate the topics to it.
+	keeper *snapshot.Keeper
 
 	// turn is a lock: it holds a value while an operation runs. Only that operation uses state.
 	turn  chan struct{}
@@ -124,7 +128,9 @@ func (t *task) operate(p priority, operation func(context.Context) error) error 
 		return err
 	}
 	defer func() { <-t.turn }()
-	// A context does not interrupt the setup of a connection, but closing the client does.
+	// A context does not interrupt the setup of a connection, but closing the client does. The
+	// close may come so late that it fails the requests of the next operation. That one is then
+	// retried; a failover or a deletion sends none to the source.
 	defer context.AfterFunc(ctx, t.closeSource)()
 	err := t.ensureEpoch(ctx)
 	if err == nil {
@@ -278,7 +284,7 @@ func (t *task) sync(ctx context.Context) error {
 	topicsErr := t.copyTopics(ctx, source)
 	queuesErr := t.copyQueueConfigs(ctx, groups)
 	offsetsErr := t.syncOffsets(ctx, source, groups)
-	t.watchSource(ctx, source, groups)
+	t.watchSource(ctx, source, groups) // for clients that still use it although their topics are writable here
 	t.update(func(f *findings) { f.lastSync = t.opt.Env.Clock.Now() })
 	return errors.Join(unfinished, topicsErr, groupsErr, queuesErr, offsetsErr)
 }

@@ -64,6 +64,8 @@ func (t *task) copyNamedTopics(ctx context.Context, source *sourceCluster, names
 	}
 	configs := map[string]map[string]string{}
 	for _, resource := range described {
+		// Any other is left out, and copyTopic reports that with the usual cause, a missing
+		// permission.
 		if resource.Err == nil {
 			configs[resource.Name] = mirrortask.TopicConfigs(sourceConfigs(resource.Configs))
 		}
@@ -155,8 +157,9 @@ func (t *task) deleteTopics(ctx context.Context, topics []*metadata.Topic) error
 	})
 }
 
-// resync replaces topics with empty ones, which are copied from the start. It deletes nothing unless the
-// source has them all.
+// resync replaces topics with empty ones, which are copied from the start. It deletes nothing
+// unless the source has them all. If one cannot be created again now, the periodic sync keeps
+// trying.
 func (t *task) resync(ctx context.Context, topics []*metadata.Topic) error {
 	source, err := t.connect(ctx)
 	if err != nil {

@@ -97,7 +97,8 @@ func (c *copier) route() route {
 func (c *copier) setRoute(r route) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// Without topic IDs, the epochs of a recreated topic begin again.
+	// Without topic IDs, the epochs of a recreated topic begin again. With them, the caller notices
+	// the recreation and stops the copier instead.
 	if r.epoch >= c.mu.route.epoch || r.topicID.IsZero() {
 		c.mu.route = r
 	}

@@ -365,9 +365,14 @@ func (f *fetcher) handleRecords(
 	if a.HasGap {
 		c.noteGap(now)
 	}
+	// A run is a slice of consecutive batches. There are several if the decider has added batches
+	// of its own to those of the response, for example to fill a gap.
 	if len(a.Runs) > 0 {
 		if err := c.part.CheckMirrorAppend(c.localEpoch); err != nil {
-			return cmp.Or(c.followStart(a.LogStart), err) // nothing else frees space on a full disk
+			// Nothing else frees space on a full disk. A log start offset that must be committed
+			// first takes precedence over err, which the next round meets again.
+			startErr := c.followStart(a.LogStart)
+			return cmp.Or(startErr, err)
 		}
 		if err := f.append(ctx, c, a); err != nil {
 			return err

@@ -157,7 +157,8 @@ func (m *Manager) updateSources(ctx context.Context, im *metadata.Image, copiers
 	}
 	for name, s := range m.sources {
 		// Each mirror gets a random number at its creation, with which it masks the producer IDs
-		// that it copies. It also tells a recreated mirror from the old one of the same name.
+		// that it copies. It also tells a recreated mirror from the old one of the same name. A new
+		// address or new credentials need no restart, because Open reads them for each connection.
 		current := im.Mirror(name)
 		if byMirror[current] == nil || current.ProducerMask != s.mirror.ProducerMask {
 			s.tasks.Stop()

@@ -18,7 +18,9 @@ const (
 	// contactInterval is the age up to which a response of the source cluster counts as current.
 	// Even an idle partition gets a response after fetchWait, the maximum wait of a fetch.
 	contactInterval = 4 * fetchWait
-	// warnAfter keeps the errors of an ordinary leader change out of /healthz.
+	// warnAfter keeps the errors of an ordinary leader change in the source out of /healthz. It
+	// counts from the last response that was handled without an error. A local leader that has had
+	// none yet warns at once.
 	warnAfter = 10 * time.Second
 )
 
@@ -71,11 +73,13 @@ func (m *Manager) describe(mirror string, isSettled func(*partition.Partition) b
 			LogStart:      p.LogStart(),
 			HighWatermark: p.HighWatermark(),
 			LogEnd:        log.End(),
-			CopiedEnd:     p.CopiedEnd(),                              // LogEnd without the abort markers of a failover
-			IntactEnd:     p.IntactEnd(),                              // low if records were lost and copied again
-			SourceEnd:     -1,                                         // unknown
-			Skipped:       state.Partitions[p.Name.Partition].Skipped, // deleted before they were copied
-			Stopped:       state.StopReason(p.Name.Partition),
+			CopiedEnd:     p.CopiedEnd(), // LogEnd without the abort markers of a failover
+			// IntactEnd is the end of the leader epoch in which the mirror last saved offsets for a
+			// failover. If it is below the saved offset, the log has lost records since.
+			IntactEnd: p.IntactEnd(),
+			SourceEnd: -1,                                         // unknown
+			Skipped:   state.Partitions[p.Name.Partition].Skipped, // deleted before they were copied
+			Stopped:   state.StopReason(p.Name.Partition),
 		}
 		if c := copiers[p]; c != nil && state.ReadOnly() { // a writable topic is no longer copied
 			c.progress().describe(&s, time.UnixMilli(state.ChangedMs), now)

@@ -16,10 +16,10 @@ import (
 // limit.
 const unsyncedMax = 256 << 20
 
-// defaultFlushInterval is the longest that a record stays unsynced if flush.ms is not lower. It
+// flushIntervalMax is the longest that a record stays unsynced if flush.ms is not lower. It
 // bounds what an idle broker can lose in a power loss, and costs a busy broker an occasional sync
 // of the volume.
-const defaultFlushInterval = 10 * time.Second
+const flushIntervalMax = 10 * time.Second
 
 // resumePointIntervalBytes is the minimum number of bytes appended between two resume points, the
 // saved states from which recovery may start to scan the active segment.
@@ -84,7 +84,8 @@ func (f *Flusher) schedule(p *Partition, due time.Time) {
 	}
 }
 
-// scheduleIfEarlier schedules a flush of p at due unless an earlier one is scheduled.
+// scheduleIfEarlier schedules a flush of p at due unless an earlier one is scheduled. The caller
+// holds p.mu, as those of schedule do, so no other time is set in between.
 func (f *Flusher) scheduleIfEarlier(p *Partition, due time.Time) {
 	f.mu.Lock()
 	sooner := p.flushState.slot == 0 || due.Sub(f.startTime) < p.flushState.due
@@ -111,7 +112,7 @@ func (f *Flusher) wakeBackground() {
 // runBackground flushes logs as they become due, and calls checkpoint after every unsyncedMax
 // synced bytes, until stop is closed.
 func (f *Flusher) runBackground(stop <-chan struct{}, checkpoint func()) {
-	timer := f.env.Clock.NewTimer(defaultFlushInterval)
+	timer := f.env.Clock.NewTimer(flushIntervalMax)
 	defer timer.Stop()
 	for {
 		due, wait := f.popDue(f.env.Clock.Now())
@@ -145,7 +146,7 @@ func (f *Flusher) popDue(now time.Time) (due []*Partition, wait time.Duration) {
 		}
 		due = append(due, heap.Pop(&f.mu.due).(*Partition))
 	}
-	return due, defaultFlushInterval
+	return due, flushIntervalMax
 }
 
 // popLargestLocked removes partitions from the schedule in descending order of unsynced bytes until

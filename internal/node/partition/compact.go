@@ -99,7 +99,7 @@ func (p *Partition) commitCompactionLocked(c *commitlog.Compaction) error {
 		p.removals.count.Add(1)
 		defer p.removals.count.Add(1)
 	}
-	p.maybeKeepDeletionsLocked(c)
+	p.maybeKeepDeletionsLocked(c) // for the later segments of the pass; this one is already written
 	return c.Commit()
 }
 

@@ -44,8 +44,8 @@ func (p *Partition) FinishCreate(err error) {
 	case err == nil:
 		toNotify.logRestart = true // it can take its next step
 	default:
-		// A leader accepts no appends until then, so none would retry the creation. The end of a
-		// flush does.
+		// A leader accepts no appends until its log is replaced, so none would retry the creation.
+		// A flush serves as the timer instead, because its end continues a pending logRestart.
 		p.scheduleFlushLocked(flushRetryInterval)
 	}
 	p.mu.Unlock()

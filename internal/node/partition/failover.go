@@ -25,8 +25,9 @@ func (p *Partition) limitStable(stable moldau.Offset) moldau.Offset {
 	return stable
 }
 
-// LimitMirroredStart returns how far the log start offset may follow that of the source. The groups of
-// the snapshot may not have consumed the records that the source has deleted since.
+// LimitMirroredStart returns how far the log start offset may follow that of the source. A failover
+// also returns the consumer groups to their offsets at the time of the snapshot. They may then need
+// records that the source has deleted since, so those from s.Start on are kept.
 //
 // A full disk lifts the limit, because the mirror could otherwise never reach a later snapshot.
 func (p *Partition) LimitMirroredStart(source moldau.Offset) moldau.Offset {

@@ -51,7 +51,7 @@ func (p *Partition) Verify(offset moldau.Offset, maxBytes int) {
 	defer region.Release()
 	batches, err := region.Append(nil)
 	if err != nil {
-		return
+		return // as above: that fetch reads the same bytes
 	}
 	// run describes the leading batches that pass the checks. Their offsets must fit those of the
 	// region.

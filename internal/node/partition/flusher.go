@@ -31,9 +31,9 @@ const (
 // Flusher syncs the logs of one log directory.
 //
 // A log with waiting appends is synced immediately, using group commit: appends accumulate while a
-// sync is in progress, and the next sync covers them all. If several logs are waiting, a single
-// sync of the whole volume covers all of them; this is called a round. Other logs are synced in the
-// background on a schedule (see background_flush.go).
+// sync is in progress, and the next sync covers them all. A round syncs all waiting logs while the
+// other workers stay idle: several with a single sync of the whole volume, and one through its own
+// files. Other logs are synced in the background on a schedule (see background_flush.go).
 type Flusher struct {
 	env       env.Env
 	logger    *slog.Logger
@@ -264,7 +264,10 @@ func (f *Flusher) syncRound(ps []*Partition) {
 	elapsed := f.env.Clock.Now().Sub(start)
 
 	f.mu.Lock()
-	f.mu.inRound = false // the next round may start while this one notifies its waiters
+	// A worker that is awake may start the next round while this one notifies its waiters. The
+	// caller wakes the idle ones afterwards.
+	f.mu.inRound = false
+	// The sync of a single log says nothing about the cost of a volume sync.
 	if len(logs) > 1 && elapsed > roundDurationMax {
 		f.mu.noRoundsUntil = start.Add(elapsed + roundBackoff)
 	}

@@ -209,7 +209,7 @@ func TestAppendDuringBackgroundRound(t *testing.T) {
 		for _, lazy := range d.all[:2] {
 			lazy.append(lazy.batch(1, 10), false, nil, 0)
 		}
-		time.Sleep(defaultFlushInterval)
+		time.Sleep(flushIntervalMax)
 		var w outcomes
 		h.append(h.batch(1, 10), true, &w, 0)
 		synctest.Wait()
@@ -299,11 +299,11 @@ func TestBackgroundFlushTiming(t *testing.T) {
 		appends  int
 		want     time.Duration
 	}{
-		"an idle log":          {defaultSettings(), 1, defaultFlushInterval},
+		"an idle log":          {defaultSettings(), 1, flushIntervalMax},
 		"flush.ms":             {at(func(s *Settings) { s.FlushMs = 300 }), 1, 300 * time.Millisecond},
 		"flush.ms=0":           {at(func(s *Settings) { s.FlushMs = 0 }), 1, 0},
 		"flush.messages=3":     {at(func(s *Settings) { s.FlushMessages = 3 }), 2, 0}, // batches of two
-		"below flush.messages": {at(func(s *Settings) { s.FlushMessages = 5 }), 2, defaultFlushInterval},
+		"below flush.messages": {at(func(s *Settings) { s.FlushMessages = 5 }), 2, flushIntervalMax},
 		"a sealed segment":     {at(func(s *Settings) { s.Log.SegmentBytes = 100 }), 2, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -401,7 +401,7 @@ func TestBackgroundFlushSharesOneSync(t *testing.T) {
 		for _, h := range d.all {
 			h.append(h.batch(1, 10), false, nil, 0)
 		}
-		time.Sleep(defaultFlushInterval)
+		time.Sleep(flushIntervalMax)
 		synctest.Wait()
 		for i, h := range d.all {
 			if h.Log().RecoveryPoint() != 1 {

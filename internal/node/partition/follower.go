@@ -77,9 +77,10 @@ func (p *Partition) followerLocked(epoch ident.LeaderEpoch) (*replica.Follower, 
 // retain r.Records. The caller then waits for the action's delay and calls NextFetch.
 //
 // A response from an earlier leader epoch changes nothing (KAFKA-13207), and neither does one that
-// finds the disk full or the partition without files; the result is then a Retry. A Truncate, or a
-// Restart that replaces the log with an empty one at another offset, is only started: see
-// CheckpointRequest. An I/O error takes the partition offline.
+// finds the partition without files. One that finds the disk full appends nothing, and only
+// advances the log start offset and the high watermark. The result of all three is a Retry. A
+// Truncate, or a Restart that replaces the log with an empty one at another offset, is only
+// started: see CheckpointRequest. An I/O error takes the partition offline.
 func (p *Partition) HandleFetch(pos replica.FetchPosition, r replica.FetchResponse) replica.Action {
 	p.mu.Lock()
 	before := p.checkpointRequest.Load()

@@ -176,8 +176,8 @@ func (p *Partition) setSettingsLocked(s *Settings) {
 // finish, which returns the copy, opened at its final path. If finish fails, the partition goes
 // offline, because the copy may already be in place.
 //
-// The partition keeps its flusher until the broker restarts. The caller owns the old log, which
-// in-flight reads may still be using.
+// Each directory has a flusher that syncs its logs. The old directory's keeps syncing this one
+// until the broker restarts. The caller owns the old log, which in-flight reads may still be using.
 func (p *Partition) Move(
 	to *Directory,
 	prepare func(*commitlog.Log) error,

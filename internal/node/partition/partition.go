@@ -5,8 +5,9 @@
 // Reads do not take it: they use offsets that are published atomically. Code that holds the mutex
 // collects notifications, which are delivered after the mutex is released.
 //
-// A partition is loading until its log is opened, and then online. An I/O error takes it offline.
-// It becomes gone when it is removed from the broker.
+// A partition is loading until its log is opened, and then online. A new partition is online with
+// an empty log, whose files are created at the first write. An I/O error takes it offline. It
+// becomes gone when it is removed from the broker.
 //
 // Each log directory has one Flusher. For a durable topic (flush.messages=1), the high watermark
 // advances only after a sync, so records are neither acknowledged nor readable before they are on
@@ -53,7 +54,9 @@ const (
 	gone
 )
 
-// NumCheckpoints is the number of offset checkpoint files in a log directory.
+// NumCheckpoints is the number of offset checkpoint files in a log directory. In the order of
+// CheckpointedOffsets, they hold the recovery points, the high watermarks, the log start offsets
+// and the log cleaner's first dirty offsets.
 const NumCheckpoints = 4
 
 // CheckpointedOffsets holds a partition's offset in each checkpoint file of its log directory, or
@@ -71,7 +74,7 @@ var NotCheckpointed = CheckpointedOffsets{-1, -1, -1, -1}
 //   - An online partition has a log, and its high watermark lies between the start and the end of
 //     that log.
 //   - An online partition has mu.leader exactly if the leadership names this broker and is not
-//     Restarting, which means that the leader must replace or truncate its log, or get a higher
+//     Suspended, which means that the leader must replace or truncate its log, or get a higher
 //     epoch, before it serves. Both then have the same leader epoch.
 //   - Only an online leader has waiters. The step that ends this role also removes them.
 //   - A follower gets no fetch position while a checkpointRequest or mu.creating is pending. The
@@ -413,7 +416,7 @@ func (p *Partition) unavailableCode() errcode.Code {
 		if p.logDir.Load().Failure() != nil {
 			return errcode.KafkaStorageError
 		}
-		if p.Leadership().Restarting {
+		if p.Leadership().Suspended {
 			return errcode.NotLeaderOrFollower
 		}
 		return errcode.None
@@ -468,7 +471,9 @@ func (p *Partition) publishOffsetsLocked(hw moldau.Offset) notifications {
 	if first, open := p.log.Load().FirstUnstable(hw); open && first < hw {
 		stable = max(first, min(p.LogStart(), hw)) // it may lie in the remote log
 	}
-	stable = p.limitStable(stable) // a mirrored topic hides what a failover could still remove
+	// A topic that is copied from another cluster may be truncated when it fails over, to offsets
+	// at which no transaction is copied only in part. Later records are not stable yet.
+	stable = p.limitStable(stable)
 	if start, end := p.log.Load().Start(), p.log.Load().End(); hw < start || hw > end {
 		must.True(false, "partition %v: local log start %d ≤ high watermark %d ≤ log end %d (INV-R8)",
 			p.Name, start, hw, end)

@@ -14,7 +14,8 @@ import (
 // needs one if the leader has the next records only in tiered storage, and a leader if its log does
 // not continue the remote log. The steps are:
 //
-//  1. Directory.Tier is called, and the producer snapshot arrives through RestartFromRemote.
+//  1. notifyTier makes tiered storage download the segment's producer snapshot, which arrives
+//     through RestartFromRemote.
 //  2. The partition's files are created, if it has none.
 //  3. A CheckpointRequest lowers the offsets in the log directory's checkpoint files, so that they
 //     hold for both the old and the new log if the broker crashes.
@@ -100,7 +101,7 @@ func (p *Partition) suspendLeaderLocked(l Leadership) notifications {
 // suspendLocked makes the leader reject requests until r is finished.
 func (p *Partition) suspendLocked(l Leadership, r remoteRestart) notifications {
 	p.beginRestartLocked(r)
-	l.Restarting = true
+	l.Suspended = true
 	p.leadership.Store(&l)
 	p.mu.leader = nil
 	p.mu.verifications = nil
@@ -149,7 +150,10 @@ func (p *Partition) restartRequest(r *remoteRestart, log *commitlog.Log) *Checkp
 		return request
 	}
 	request.Restarts = true
-	request.discard = replica.JudgeRemoteRestart(log, p.Local(log)) // to copy for the operator first
+	// If the local log may have committed records that the remote log contradicts, they are first
+	// copied to a directory for the operator. Local is what this replica knows about that, such as
+	// its high watermark.
+	request.discard = replica.JudgeRemoteRestart(log, p.Local(log))
 	return request
 }
 

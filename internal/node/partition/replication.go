@@ -109,7 +109,7 @@ func (p *Partition) ISRAnswered(proposal replica.Proposal, code errcode.Code) {
 // ISRUnsettled reports whether ProposeISR should be called again soon.
 func (p *Partition) ISRUnsettled() (unsettled bool) {
 	// A leader does not serve yet while it loads, or while its log restarts from the remote log.
-	if l := p.Leadership(); p.Loading() || (l.Restarting && p.Online()) {
+	if l := p.Leadership(); p.Loading() || (l.Suspended && p.Online()) {
 		// Recovering is the state after an unclean election.
 		return l.isLeader() && l.Recovering // it must report its recovery once it serves (KIP-704)
 	}

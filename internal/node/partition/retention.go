@@ -29,6 +29,7 @@ func (p *Partition) retentionLocked(now time.Time) commitlog.Retention {
 
 // clockTrustedSince returns the earliest time from which records without a timestamp age. The times
 // of files come from the node's own clock, which may have been behind before the broker started.
+// Without a time of confirmation, the result lies far in the past and limits nothing.
 func (p *Partition) clockTrustedSince() moldau.Timestamp {
 	return moldau.Timestamp(p.clusterClock().ConfirmedAt().UnixMilli())
 }
@@ -37,7 +38,8 @@ func (p *Partition) clockTrustedSince() moldau.Timestamp {
 // producer.id.expiration.ms at the cluster's time now (L-26).
 func (p *Partition) ExpireProducers(now time.Time) {
 	clock := p.clusterClock()
-	// The log may have noted a producer's activity before the clock was confirmed.
+	// The log may have noted a producer's activity before the clock was confirmed. ConfirmedAt is
+	// zero on a single node, whose clock needs no confirmation, and while Confirms is still false.
 	observed := now.Sub(clock.ConfirmedAt())
 	tooEarly := !clock.ConfirmedAt().IsZero() && observed.Milliseconds() < p.Settings().Log.ProducerExpirationMs
 	if tooEarly || !clock.Confirms(now) {

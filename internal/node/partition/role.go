@@ -23,10 +23,10 @@ type Leadership struct {
 	Recovering     bool             // the leader was elected uncleanly and has not reported its recovery (KIP-704)
 	InELR          bool             // Self is an eligible leader replica (KIP-966)
 	Elections      schema.Elections // the last epochs whose leaders came from outside the ISR
-	// Restarting is not from the metadata. It is true while the leader rejects requests, because its
-	// log does not continue the remote log yet, has a leader epoch that the metadata has not reached, or
-	// has records that a failover has given up.
-	Restarting bool
+	// Suspended is not from the metadata. It is true while the leader rejects requests, because
+	// its log does not continue the remote log yet, has a leader epoch that the metadata has not
+	// reached, or is a copy from another cluster that must be truncated before it becomes writable.
+	Suspended bool
 }
 
 // LeadershipOf returns the leadership that the metadata s gives the replica on broker self.
@@ -85,7 +85,7 @@ func (p *Partition) becomeLeaderLocked(l Leadership) (notifications, error) {
 	if p.Unverified() && replica.IsEpochUsed(l.Epoch, p.log.Load().LatestEpoch()) {
 		// The lost metadata gave out this epoch before. The replica does not serve until the broker
 		// has got a higher one from the controller.
-		l.Restarting = true
+		l.Suspended = true
 		p.leadership.Store(&l)
 		return notifications{}, nil
 	}
@@ -97,7 +97,7 @@ func (p *Partition) becomeLeaderLocked(l Leadership) (notifications, error) {
 	if toNotify, suspended := p.suspendForFailoverLocked(l); suspended {
 		return toNotify, nil
 	}
-	l.Restarting = false
+	l.Suspended = false
 	p.mu.logRestart = nil
 	defer p.leadership.Store(&l)
 	newEpoch := p.mu.leader == nil || p.mu.leader.Epoch() != l.Epoch
@@ -194,14 +194,15 @@ func (p *Partition) HighWatermarkCaughtUp() bool {
 }
 
 // Check validates a client's current leader epoch (W-46), where NoEpoch is always valid. With
-// leaderOnly, it then returns NOT_LEADER_OR_FOLLOWER unless this replica is the leader.
+// leaderOnly, it then returns NOT_LEADER_OR_FOLLOWER unless this replica is the leader. A suspended
+// leader returns that code in any case.
 func (l *Leadership) Check(clientEpoch ident.LeaderEpoch, leaderOnly bool) errcode.Code {
 	switch {
 	case clientEpoch != ident.NoEpoch && clientEpoch < l.Epoch:
 		return errcode.FencedLeaderEpoch
 	case clientEpoch > l.Epoch:
 		return errcode.UnknownLeaderEpoch
-	case leaderOnly && !l.isLeader(), l.Restarting:
+	case leaderOnly && !l.isLeader(), l.Suspended:
 		return errcode.NotLeaderOrFollower
 	}
 	return errcode.None
@@ -212,5 +213,5 @@ func (l *Leadership) Check(clientEpoch ident.LeaderEpoch, leaderOnly bool) errco
 // rewritten during the read.
 func (p *Partition) InEpoch(l *Leadership) bool {
 	current := p.Leadership()
-	return current.Epoch == l.Epoch && current.Leader == l.Leader && current.Restarting == l.Restarting
+	return current.Epoch == l.Epoch && current.Leader == l.Leader && current.Suspended == l.Suspended
 }

@@ -10,7 +10,7 @@ import (
 // SetAside is the first step of a pending truncation, which a CheckpointRequest describes. If it
 // removes records that must not be destroyed, because they may be the last copy of committed ones,
 // SetAside calls keep to copy them, with the mutex held. FinishCheckpoint truncates only if that
-// has succeeded.
+// has succeeded. The partition must have a request, which only FinishCheckpoint removes.
 func (p *Partition) SetAside(keep func(*commitlog.Log, replica.Discard) error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -22,7 +22,7 @@ func (p *Partition) SetAside(keep func(*commitlog.Log, replica.Discard) error) e
 		return err
 	}
 	kept := *r
-	kept.discard = replica.Discard{}
+	kept.discard = replica.Discard{Cause: replica.Explained} // nothing is left to copy
 	p.checkpointRequest.Store(&kept)
 	return nil
 }

@@ -53,7 +53,8 @@ func (t ThrottledReplicas) Contains(partition int32) bool { return t != nil && t
 // durable reports whether each append must be synced before it is acknowledged or readable.
 func (s *Settings) durable() bool { return s.FlushMessages <= 1 }
 
-// flushInterval returns the longest time that a record may stay unsynced.
+// flushInterval returns the longest time that a record may stay unsynced. Unlike in Kafka, flush.ms
+// can only shorten it, which bounds what an idle broker loses in a power loss.
 func (s *Settings) flushInterval() time.Duration {
-	return time.Duration(min(s.FlushMs, defaultFlushInterval.Milliseconds())) * time.Millisecond
+	return time.Duration(min(s.FlushMs, flushIntervalMax.Milliseconds())) * time.Millisecond
 }

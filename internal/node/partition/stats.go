@@ -39,6 +39,7 @@ func (s *TopicStats) CountRejected(reason *record.Rejection, n int) {
 // CountFailed counts an append that failed with code.
 func (s *TopicStats) CountFailed(code errcode.Code) {
 	s.FailedProduce.Add(1)
+	// One metric covers both checks of the producer state: the sequence number and the epoch.
 	if code == errcode.OutOfOrderSequenceNumber || code == errcode.InvalidProducerEpoch {
 		s.InvalidSequence.Add(1)
 	}

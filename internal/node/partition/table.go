@@ -34,7 +34,7 @@ func (t *Table) Get(id ident.TopicID, partition int32) *Partition {
 	return t.byID[key{id, partition}]
 }
 
-// Add adds p to the table.
+// Add adds p to the table, which must not have a partition with the same topic ID and index.
 func (t *Table) Add(p *Partition) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -34,7 +34,7 @@ func (p *Partition) SetRemoteLog(remote *metadata.RemoteLog) {
 	restart := p.mu.logRestart // a pending restart of the local log at the end of a remote segment
 	switch {
 	case !p.Online():
-	case p.Leadership().Restarting: // the leader waits for a log that continues the remote log, which has changed
+	case p.Leadership().Suspended: // the leader waits for a log that continues the remote log, which has changed
 		toNotify, _ = p.becomeLeaderLocked(*p.Leadership()) // an error has taken the partition offline
 	case p.LogStart() != before:
 		p.applyRemoteStartLocked()

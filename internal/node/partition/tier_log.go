@@ -38,7 +38,8 @@ func (p *Partition) TierLog() (l tier.Log, epoch ident.LeaderEpoch, ok bool, err
 			l.RetentionBytes = s.Log.RetentionBytes
 		}
 		err = describeLocalPart(&l, log, p.clockTrustedSince())
-		// A concurrent commit could have been followed by local deletions, which would look like a gap.
+		// If an uploaded segment was added to the remote log meanwhile, its local copy may have
+		// been deleted, which would look like a gap.
 		if p.RemoteLog() == l.Remote && p.InEpoch(leadership) {
 			return l, leadership.Epoch, err == nil, err
 		}
@@ -52,7 +53,9 @@ func describeLocalPart(l *tier.Log, log *commitlog.Log, clockTrustedSince moldau
 	if from >= log.End() {
 		return nil
 	}
-	total := log.SizeFrom(from) // the sealed segments are subtracted below
+	// This counts whole segments, also the one that contains from. The sealed ones are subtracted
+	// below.
+	total := log.SizeFrom(from)
 	sealed, err := log.SealedSegments(from)
 	if err != nil {
 		return err
@@ -74,6 +77,7 @@ func describeLocalPart(l *tier.Log, log *commitlog.Log, clockTrustedSince moldau
 	}
 	var skipped int64 // bytes of the first segment that lie before from
 	startsInSealed := len(sealed) > 0 && sealed[0].Base < from
+	// Without a sealed segment there is nothing to upload, so only retention needs the size.
 	needsActiveSize := len(sealed) == 0 && l.RetentionBytes >= 0
 	if startsInSealed || needsActiveSize {
 		// The read only finds the position of from in its segment file.

@@ -166,8 +166,9 @@ func (p *Partition) clearVerificationsLocked(opts AppendOptions, b record.Batch)
 	}
 }
 
-// evictVerificationLocked makes room for a new verification of producer id. At a limit it evicts
-// the oldest entry, which invalidates that entry's guard.
+// evictVerificationLocked makes room for a new verification of producer id. At the limit of epochs
+// it evicts that producer's oldest entry. At the limit of producers it evicts all entries of the
+// one whose first entry is oldest. Their guards become invalid.
 func (p *Partition) evictVerificationLocked(id ident.ProducerID) {
 	if list := p.mu.verifications[id]; len(list) >= verifyingEpochsMax {
 		p.mu.verifications[id] = slices.Delete(list, 0, 1)

@@ -75,7 +75,8 @@ func (c *call) release() {
 func (c *call) awaitQuota() {
 	throttle := c.opt.Quotas.Charge(quota.Request, quota.Client{Principal: c.principal}, 0 /* amount */)
 	if throttle > 0 {
-		// It fails only if the client has gone.
+		// It fails if the client has gone or requestTimeout has passed. The listener would not
+		// allow a longer delay. The request's later waits then fail too.
 		_ = c.wait(func(ctx context.Context) error { return env.Sleep(ctx, c.opt.Clock, throttle) })
 	}
 }

@@ -50,7 +50,8 @@ func (c *call) inGroupOf(cand *candidate, versions []*schema.RegistryVersion) ([
 		return versions, nil
 	}
 	group := propertiesOf(&cand.content)[*cand.config.Group]
-	// Filtering a large subject waits for turns at the CPU, and only that wait can fail.
+	// Only a few expensive requests run at once. Filtering a large subject waits for the others,
+	// and only that wait can fail.
 	return c.filterVersions(versions, func(v *schema.RegistryVersion) bool {
 		return propertiesOf(&c.state.SchemaOf(v).SchemaContent)[*cand.config.Group] == group
 	})
@@ -134,6 +135,8 @@ func (c *call) testCompatibility() (any, error) {
 	if !c.flag("verbose") {
 		return verdictJSON{IsCompatible: len(problems) == 0}, err
 	}
+	// Only a verbose verdict has messages, and so can say that the schema is invalid. Without them
+	// that must be an error.
 	var rejection *registry.Error
 	if errors.As(err, &rejection) && rejection.Code == registry.InvalidSchema {
 		return verdictJSON{Messages: []string{rejection.Message}}, nil

@@ -61,6 +61,7 @@ func (c *call) addVersion(subject string, req *schemaRequest) (*schema.RegistryV
 		}
 		v, err = c.checkAndAdd(n)
 		// Stale means that another node has changed what the check relied on, so it is repeated.
+		// execute has waited until this node has that change, and fails at the request's timeout.
 		var rejection *registry.Error
 		if !errors.As(err, &rejection) || rejection.Code != registry.Stale {
 			return v, err
@@ -129,7 +130,7 @@ func (c *call) importVersion(subject string, req *schemaRequest) (*schema.Regist
 		Version: req.Version,
 		ID:      req.ID,
 		Deleted: req.Deleted,
-		Force:   c.flag("force"),
+		Force:   c.flag("force"), // allows the ID of another schema that was deleted permanently
 	}
 	if req.Schema != nil {
 		command.Content.Text = *req.Schema

@@ -99,6 +99,8 @@ func (c *call) findByID() (*schema.RegistrySchema, error) {
 	// IDs repeat across contexts, so an old state could yield the wrong schema, and not only none. Without
 	// the controller, a known ID is served only if there is no other context to search.
 	context, name := metadata.SplitSubject(hint)
+	// A subject without a context may be from a client that does not know contexts, so it is also
+	// looked for under the same name in the others.
 	searchesOthers := context == metadata.DefaultContext && name != ""
 	isAmbiguous := searchesOthers && len(c.state.Contexts()) > 1
 	known := c.state.Schema(context, int32(id))

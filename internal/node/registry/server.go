@@ -101,7 +101,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", contentType)
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.WriteHeader(status)
-	_ = writeBody(w, response) // fails only if the client has gone
+	// The responses hold only values that encode, so this fails only if the client has gone.
+	_ = writeBody(w, response)
 }
 
 // rawBody is a response that is not encoded as JSON.

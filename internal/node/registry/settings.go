@@ -38,7 +38,9 @@ func (c *call) openScope(changes bool) (string, error) {
 	return scope, c.refresh()
 }
 
-// wantsInherited reports whether a request for settings accepts those of an enclosing scope.
+// wantsInherited reports whether a request for settings accepts those of an enclosing scope. One
+// without an argument always does, also if its scope is a context from the prefix /contexts/NAME:
+// that prefix makes the context look like a whole registry.
 func (c *call) wantsInherited(scope string) bool {
 	return scope == "" || len(c.args) == 0 || c.flag("defaultToGlobal")
 }

@@ -91,9 +91,10 @@ func (c *call) openSubject(op access.Operation) (string, error) {
 	return subject, c.require(op, subject)
 }
 
-// topicOf returns the name of the topic whose ACLs apply to a subject. Subjects have no resource
-// type of their own, because Kafka's ACL requests cannot carry one, and Kafka's tools could then no
-// longer list the ACLs.
+// topicOf returns the name of the topic whose ACLs apply to a subject. A context stays part of it,
+// as in ":.staging:orders", which an ACL can name although no topic can (ADR 0059). Subjects have
+// no resource type of their own, because Kafka's ACL requests cannot carry one, and Kafka's tools
+// could then no longer list the ACLs.
 func topicOf(subject string) string {
 	if topic, ok := strings.CutSuffix(subject, "-value"); ok {
 		return topic

@@ -80,7 +80,8 @@ func (c *call) getVersionByMetadata() (any, error) {
 	if len(versions) == 0 {
 		return nil, registry.NoSubject(subject)
 	}
-	// Filtering a large subject waits for turns at the CPU, and only that wait can fail.
+	// Only a few expensive requests run at once. Filtering a large subject waits for the others,
+	// and only that wait can fail.
 	versions, err = c.filterVersions(versions, func(v *schema.RegistryVersion) bool {
 		properties := propertiesOf(&c.state.SchemaOf(v).SchemaContent)
 		hasValue := func(key, want string) bool {

@@ -72,8 +72,9 @@ func (r *Reader) borrowPiece(ctx context.Context, p *piece) (data []byte, err er
 	r.mu.Unlock()
 	if data == nil {
 		err = r.await(ctx, p.entry.item, func(e *entry) {
-			e.responses++
-			p.entry, data = e, e.borrow()
+			e.responses++ // the count of the evicted entry no longer protects anything
+			p.entry = e
+			data = e.borrow()
 		})
 	}
 	return data, err

@@ -249,7 +249,7 @@ func (r *Reader) publishLocked(e *entry, downloadedBytes uint32) {
 		e.moveTo(&r.mu.readAhead)
 	}
 	r.mu.stats.DownloadedBytes += int64(downloadedBytes)
-	r.clearFailuresLocked(e) // the reported failures that this download disproves
+	r.clearFailuresLocked(e) // /healthz no longer reports this item, or the store, as failing
 	e.wakeWaiters()
 }
 

@@ -124,7 +124,9 @@ func (r *Reader) selectLocked(l *Log, req Request, b *Batches, now time.Time) (R
 				b.addLocked(e, from, to)
 			}
 			res.Next = next
-			req.Waiter = nil // later chunks are read only if they are cached
+			// Later chunks are read only if they are cached. FindChunk has chosen one with a batch
+			// at or after the offset, so the read has taken that batch or ends here.
+			req.Waiter = nil
 			endsInChunk := to < len(e.data)
 			if endsInChunk || next >= min(l.End, req.UpTo) || b.Len() >= req.MaxBytes {
 				return res, nil

@@ -33,7 +33,7 @@ type streamKey struct {
 
 // stream is the read-ahead state of one reader of one partition.
 type stream struct {
-	window     int64 // bytes to download ahead; 0 until the reader has proved to be sequential
+	window     int64 // bytes to download ahead; 0 until a sequential reader has had to wait
 	sequential bool  // an earlier read ended at this position
 	waited     bool  // the reader has waited at this position
 	usedAt     time.Time

@@ -57,6 +57,8 @@ type Reader struct {
 		sync.Mutex
 		settings config.RemoteStorage
 		cache
+		// scheduler has the queued downloads, and the timer retry for those that wait for memory or
+		// quota.
 		scheduler
 		streams      map[streamKey]stream   // the readers, by the position at which they should continue
 		readingAhead int                    // the number of streams with read-ahead

@@ -80,6 +80,8 @@ func (r *Reader) ContinueAt(p remote.Partition, end, next moldau.Offset) {
 	s.window = max(s.window, r.takeStreamLocked(to).window)
 	r.mu.streams[to] = s
 	if s.window > 0 {
-		r.mu.readingAhead++ // takeStreamLocked has subtracted both
+		// This counts the streams with a window, which share the memory for read-ahead.
+		// takeStreamLocked has removed the two old ones from that count.
+		r.mu.readingAhead++
 	}
 }

@@ -84,6 +84,8 @@ func (r *Reader) MaxTimestamp(
 				if !canWin(b.MaxTimestamp(), b.BaseOffset()) {
 					return
 				}
+				// If the log starts inside b, after its record with the maximum timestamp, b's
+				// other records are not considered.
 				match, found := commitlog.SearchBatch(&r.codecs, b, b.MaxTimestamp(), start, s.End)
 				if found && canWin(match.Timestamp, match.Offset) {
 					best = match

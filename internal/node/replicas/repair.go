@@ -238,6 +238,8 @@ func (r *repairPass) assign(p *partition.Partition, state *metadata.Partition, d
 		if err != nil {
 			r.manager.repairs.reject(p)
 		}
+		// assignDirectory retries until the controller has answered, so an error is its rejection
+		// or the broker's shutdown.
 		r.answered <- struct{}{}
 	})
 }

@@ -73,7 +73,7 @@ func (f *fetch) acquireFrom(s *source, ignoresTurn bool) errcode.Code {
 			reads++
 		}
 	}
-	f.ready.Interrupt() // the next attempt continues
+	f.ready.Interrupt() // the next attempt continues, and finds a lasting error again
 	return errcode.None
 }
 
@@ -133,7 +133,8 @@ func (f *fetch) readAndAcquire(s *source, memory *scratch) (again bool, code err
 	}
 	// The read-ahead of the remote log continues after the acquired records.
 	f.reader.ContinueAt(sp.replica, &read, r.Acquired[len(r.Acquired)-1].Last+1)
-	f.op.session.noteCode(s.entry, errcode.None) // the next error is new to the client again
+	// A session reports an error of a partition only if it differs from the last outcome.
+	f.op.session.noteCode(s.entry, errcode.None)
 	return false, errcode.None
 }
 

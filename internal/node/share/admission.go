@@ -65,6 +65,8 @@ func (m *Manager) openSessionLocked(key sessionKey, req *Request) (s, evicted *s
 		m.mu.sessions[key] = s
 	}
 	s.connection = req.Connection
+	// owned counts the sessions of each owner, to choose one for eviction. A session that it
+	// already has becomes the newest, and is not counted twice.
 	m.mu.owned.Add(s, req.Owner, 1 /* size */)
 	return s, evicted
 }

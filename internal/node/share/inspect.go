@@ -208,6 +208,8 @@ func (sp *sharePartition) withBatch(
 		// log is loading, and a share partition is opened only on a loaded one.
 		read, _ = reader.Read(sp.replica, sp.positionAt(offset, 0 /* maxBytes */))
 		isDownloading = read.Remote != nil && read.Code == errcode.None && read.Bytes() == 0
+		// missingBytes matters only for an incomplete read. With 1, Wait blocks until the download
+		// ends, and with 0 it would spin.
 		return expired || !isDownloading, 1 /* missingBytes */
 	})
 	defer read.Release()

@@ -95,7 +95,9 @@ func (m *Manager) Begin(req *Request) (*Operation, errcode.Code) {
 		return nil, code
 	}
 	if code := s.advance(req, partitionsMax); code != errcode.None {
-		m.removeIfSingleUse(s) // a request without a session has one only while it runs
+		// Moldau extends KIP-932 with requests without a session, which have the epoch
+		// wire.NoShareSession. Such a request has a session only while it runs.
+		m.removeIfSingleUse(s)
 		return nil, code
 	}
 	op := &Operation{manager: m, session: s, request: req, results: make(map[PartitionID]*Result)}
@@ -160,7 +162,13 @@ func (op *Operation) acknowledge(r *Result, batches []share.Acknowledgement) {
 	}
 	r.AckCode = errcode.InvalidRecordState // nobody holds a lock in a share partition that is not loaded
 	sp := op.manager.lookUp(op.request.Group, r.Replica)
-	if sp == nil || !sp.markUsed(inspecting) {
+	if sp == nil {
+		return
+	}
+	// This postpones the unloading. Unlike consuming, inspecting chooses no start offset for the
+	// group.
+	isOpen := sp.markUsed(inspecting)
+	if !isOpen {
 		return
 	}
 	r.ackPartition = sp
@@ -184,6 +192,8 @@ func (op *Operation) Wait(ctx context.Context) {
 		if r.ackPartition != nil && r.AckCode == errcode.None {
 			r.AckCode = r.ackPartition.awaitWritten(ctx, r.ackVersion)
 		}
+		// After a timeout, the client gets no records and fetches again. If the share partition was
+		// closed, withholdStaleRecords sets the code.
 		if r.partition != nil && r.partition.awaitWritten(ctx, r.acquisition.Version) != errcode.None {
 			r.giveBack()
 		}

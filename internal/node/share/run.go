@@ -170,6 +170,7 @@ func (sp *sharePartition) closeIfUnused() {
 // startWrite stores the state, unless it has not changed.
 func (r *runner) startWrite() {
 	req := r.newRequest(schema.ReplaceShare)
+	// Unlike update, withState wakes no waiting fetch. Starting a write makes no records available.
 	r.withState(func(state *share.Partition, now time.Time) {
 		write, ok := state.NextWrite(now)
 		if !ok {

@@ -95,8 +95,9 @@ func (c *Client) Stop() {
 // block. done is called once, on any goroutine and possibly before Do returns, and must not block.
 // The caller bounds the number of its requests.
 //
-// Do sets req.Token.Sequence, so a request cannot take effect after a later one for the same key,
-// from the same writer. While the coordinator is unavailable, Do retries for ten seconds and then
+// Do sets req.Token.Sequence, so a request cannot take effect after a later one for the same key.
+// The token also has the caller's leader epoch, which orders the requests of different brokers and
+// across a restart. While the coordinator is unavailable, Do retries for ten seconds and then
 // reports COORDINATOR_NOT_AVAILABLE. The request may then still take effect.
 func (c *Client) Do(req schema.ShareRequest, done func(schema.ShareResult)) {
 	req.Token.Sequence = c.sequence.Add(1)
@@ -124,8 +125,8 @@ func (c *Client) DoAll(ctx context.Context, reqs []schema.ShareRequest) []schema
 	return results
 }
 
-// Find returns the share partitions that this broker coordinates and whose state matches. It
-// waits for the coordinator's event loops.
+// Find returns the share partitions that this broker coordinates and whose state matches. It waits
+// for the coordinator's event loops, one after another.
 func (c *Client) Find(matches func(*schema.ShareState) bool) (keys []schema.ShareKey) {
 	c.opt.Coordinator.Each(func(_ int32, s *sharestate.States) { keys = append(keys, s.Find(matches)...) })
 	return keys

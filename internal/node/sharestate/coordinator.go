@@ -48,6 +48,7 @@ func NewCoordinator(opt CoordinatorOptions) *Coordinator {
 		Name:   "share coordinator",
 		New:    sharestate.New,
 		Decode: schema.DecodeShareRecord,
+		// This is logged if records of __share_group_state cannot be read.
 		Remedy: "the affected share groups may receive records again, or start over as " +
 			"share.auto.offset.reset says; check their start offsets with moldau queue describe",
 		Prepare: c.prepare,
@@ -97,6 +98,7 @@ func (c *Coordinator) OnTopicsDeleted(im *metadata.Image) {
 			Internal: true, // exempt from the limits on waiting commands
 			Access:   coordinator.MostlyReads,
 			Execute: func(s *sharestate.States, _ time.Time, ticket rsm.Ticket) sharestate.Output {
+				// This only schedules the deletions. The next ticks write the tombstones.
 				s.DeleteOrphans(im)
 				return sharestate.Output{After: noDependency, Replies: []rsm.Reply{{To: ticket}}}
 			},

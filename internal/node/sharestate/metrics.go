@@ -8,7 +8,7 @@ import (
 )
 
 // WriteBlockingMetrics reports on the client and on this broker's coordinator, whose event loops it
-// waits for.
+// waits for, one after another.
 func (c *Client) WriteBlockingMetrics(w *metric.Writer) {
 	var stored int
 	c.opt.Coordinator.Each(func(_ int32, s *sharestate.States) { stored += s.Len() })

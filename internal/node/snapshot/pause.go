@@ -47,8 +47,8 @@ func (s *Server) beginPause(id ident.UUID, selects func(string) bool) error {
 		if role.Leader != s.opt.Self || !failover.IsReported(part.Name.Topic, selects) {
 			continue
 		}
-		// A restarting leader does not serve yet, because its log is being replaced or truncated.
-		if !part.Online() || role.Restarting {
+		// A suspended leader does not serve yet, because its log is being replaced or truncated.
+		if !part.Online() || role.Suspended {
 			return fmt.Errorf("%v is not online", part.Name)
 		}
 		p.led = append(p.led, part)

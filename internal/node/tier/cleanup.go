@@ -70,7 +70,7 @@ func (d description) configs() map[string]string {
 		"retention.ms":    strconv.FormatInt(d.retentionMs, 10),
 		"retention.bytes": strconv.FormatInt(d.retentionBytes, 10),
 	}
-	if !d.deletes {
+	if !d.deletes { // a restored topic must not get the default policy, which deletes
 		c["cleanup.policy"] = ""
 	}
 	maps.Copy(c, d.overrides)
@@ -88,13 +88,13 @@ func (d description) equal(o description) bool {
 // again is the delay until its next run, or notAgain.
 func (m *Manager) cleanUp(l *leadership) (again time.Duration, err error) {
 	im, now := m.image.Load(), m.Env.Clock.Now()
-	topic := im.TopicByID(l.keys.Topic)
-	p := m.Partitions.Get(l.keys.Topic, l.keys.Index)
-	if topic == nil || p == nil || topic.Partitions[l.keys.Index].LeaderEpoch != l.epoch {
+	topic := im.TopicByID(l.id.Topic)
+	p := m.Partitions.Get(l.id.Topic, l.id.Index)
+	if topic == nil || p == nil || topic.Partitions[l.id.Index].LeaderEpoch != l.epoch {
 		return notAgain, nil
 	}
-	log := im.RemoteLog(topic.ID, l.keys.Index)
-	d := m.describe(im, topic, l.keys.Index)
+	log := im.RemoteLog(topic.ID, l.id.Index)
+	d := m.describe(im, topic, l.id.Index)
 	isFirstRun := l.cleanup.described.partitions == 0 // a real description has at least one
 	cleaned := l.cleaned.Load()
 	// cleaned is the remote log as of the last deletions. If the log start has passed its end,
@@ -119,7 +119,7 @@ func (m *Manager) cleanUp(l *leadership) (again time.Duration, err error) {
 	case sweep || l.hasDeferredDeletions.Load():
 		err = m.sweep(l, p.Stats(), log)
 	default:
-		err = m.deleteObjects(l.ctx, p.Stats(), droppedKeys(l.keys, cleaned, log))
+		err = m.deleteObjects(l.ctx, p.Stats(), droppedKeys(l.id, cleaned, log))
 	}
 	if err != nil {
 		return notAgain, err
@@ -143,7 +143,7 @@ func (m *Manager) replaceManifests(l *leadership, im *metadata.Image, d descript
 		return err
 	}
 	own := remote.Key{
-		Partition: l.keys,
+		Partition: l.id,
 		Manifest:  true,
 		Version:   d.version,
 		Nonce:     uint64(l.epoch)<<32 | uint64(l.cleanup.manifests),
@@ -157,7 +157,7 @@ func (m *Manager) replaceManifests(l *leadership, im *metadata.Image, d descript
 		l.mu.Unlock()
 		if tiered {
 			_, err := remote.WriteManifest(l.ctx, m.Store, m.manifestHeader(l, im, d),
-				im.RemoteLog(l.keys.Topic, l.keys.Index), own.Nonce)
+				im.RemoteLog(l.id.Topic, l.id.Index), own.Nonce)
 			if err != nil {
 				return err
 			}
@@ -176,12 +176,12 @@ func (m *Manager) replaceManifests(l *leadership, im *metadata.Image, d descript
 }
 
 func (m *Manager) manifestHeader(l *leadership, im *metadata.Image, d description) *remote.ManifestHeader {
-	log := im.RemoteLog(l.keys.Topic, l.keys.Index)
+	log := im.RemoteLog(l.id.Topic, l.id.Index)
 	return &remote.ManifestHeader{
 		ClusterID:         m.ClusterID,
 		Topic:             l.name.Topic,
-		TopicID:           l.keys.Topic,
-		Partition:         l.keys.Index,
+		TopicID:           l.id.Topic,
+		Partition:         l.id.Index,
 		Partitions:        int32(d.partitions),
 		ReplicationFactor: d.replicas,
 		Configs:           d.configs(),
@@ -205,10 +205,10 @@ func droppedSegments(old, later *metadata.RemoteLog) iter.Seq[metadata.RemoteSeg
 	}
 }
 
-func droppedKeys(keys remote.Partition, old, later *metadata.RemoteLog) iter.Seq2[string, error] {
+func droppedKeys(id remote.Partition, old, later *metadata.RemoteLog) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		for s := range droppedSegments(old, later) {
-			if !yield(keys.SegmentKey(s), nil) {
+			if !yield(id.SegmentKey(s), nil) {
 				return
 			}
 		}
@@ -220,7 +220,7 @@ func (m *Manager) sweep(l *leadership, stats *partition.TopicStats, log *metadat
 	l.planNextSweep(m.Env.Clock.Now(), m.interval) // before the listing, so that a concurrent sweepBy is kept
 	orphans := 0                                   // garbage that the last cleaned remote log does not list either
 	cleaned := l.cleaned.Load()
-	err := m.deleteObjects(l.ctx, stats, m.listKeys(l.ctx, l.keys.SegmentsPrefix(), func(k remote.Key) bool {
+	err := m.deleteObjects(l.ctx, stats, m.listKeys(l.ctx, l.id.SegmentsPrefix(), func(k remote.Key) bool {
 		uploaded := metadata.RemoteSegment{Base: k.Base, End: k.End, Epoch: k.Epoch, Nonce: k.Nonce}
 		// An object is garbage if it is not in the remote log and can never be added to it.
 		if k.Manifest || !tier.IsGarbage(log, l.epoch, uploaded) {

@@ -57,7 +57,7 @@ func (m *Manager) copySegments(l *leadership) (again time.Duration, err error) {
 		}
 		// Wait until a recent listing of the store confirms that this cluster owns the topic. An upload
 		// would wait for that too, but with its files open.
-		if err := m.guard.await(l.ctx, l.keys.Topic, m.guard.interval); err != nil {
+		if err := m.guard.await(l.ctx, l.id.Topic, m.guard.interval); err != nil {
 			return notAgain, err
 		}
 		err = m.uploadSegments(l, due)
@@ -90,7 +90,7 @@ func (m *Manager) nextPoll(l *leadership, log *tier.Log) time.Duration {
 // unlessOvertaken returns err, unless retention or DeleteRecords has meanwhile deleted the offset at
 // which the upload began. The task then starts over.
 func (m *Manager) unlessOvertaken(l *leadership, base moldau.Offset, err error) (time.Duration, error) {
-	if p := m.Partitions.Get(l.keys.Topic, l.keys.Index); p == nil || p.LogStart() > base {
+	if p := m.Partitions.Get(l.id.Topic, l.id.Index); p == nil || p.LogStart() > base {
 		return atOnce, nil
 	}
 	return notAgain, err
@@ -99,7 +99,7 @@ func (m *Manager) unlessOvertaken(l *leadership, base moldau.Offset, err error) 
 // uploadSegments uploads the first few of the given segments in parallel. It adds them to
 // l.copy.uncommitted up to the first that failed, and returns the error of that one.
 func (m *Manager) uploadSegments(l *leadership, due []tier.LocalSegment) (err error) {
-	p := m.Partitions.Get(l.keys.Topic, l.keys.Index)
+	p := m.Partitions.Get(l.id.Topic, l.id.Index)
 	if p == nil {
 		return partition.ErrGone
 	}
@@ -126,7 +126,7 @@ func (m *Manager) uploadSegments(l *leadership, due []tier.LocalSegment) (err er
 			change.Epochs = appendEpochs(change.Epochs, u.epochs)
 		} else if u.started {
 			l.copy.leftOrphans = true
-			m.discard(l.keys, u.segment)
+			m.discard(l.id, u.segment)
 		}
 	}
 	l.copy.uncommitted = change
@@ -180,7 +180,7 @@ func (m *Manager) uploadSegment(l *leadership, p *partition.Partition, s tier.Lo
 	u.segment = object.Segment
 	u.epochs = e.Epochs
 	u.segment.Modified = s.Time // from which its records age if they have no timestamps
-	if err := remote.Upload(l.ctx, m.Store, l.keys, object); err != nil {
+	if err := remote.Upload(l.ctx, m.Store, l.id, object); err != nil {
 		return err
 	}
 	p.Stats().RemoteCopyBytes.Add(int64(e.Len))

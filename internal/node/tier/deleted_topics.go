@@ -16,8 +16,8 @@ import (
 // metadata until they are gone.
 type deletedTopic struct {
 	*schema.RemoteTombstone
-	// emptied is true if the previous run deleted all that it found while no broker was fenced. It is
-	// owned by the task.
+	// emptied is true if the previous run deleted all that it found, at a time when no former
+	// leader could still write. It is owned by the task.
 	emptied bool
 	// sequence is the number of the cluster's last heartbeat when this broker first saw the
 	// tombstone. Heartbeats are objects that the cluster writes periodically to show that it is
@@ -72,8 +72,8 @@ func (m *Manager) deletes(im *metadata.Image, id ident.TopicID) bool {
 // learn of the deletion, and writes its missing manifest again, so the tombstone also stays until
 // the store has heartbeats from after the deletion. Such a leader then sees that its metadata is
 // outdated, and stops writing. A leader of an earlier release ignores heartbeats, but is soon
-// fenced. again is the delay until the next run, and m.interval the usual one between runs of a
-// task.
+// fenced. again is the delay until the next run, unless an error causes a retry with backoff, and
+// m.interval is the usual one between runs of a task.
 func (m *Manager) deleteTopic(t *deletedTopic) (again time.Duration, err error) {
 	im := m.image.Load()
 	if !m.deletes(im, t.TopicID) {
@@ -91,7 +91,7 @@ func (m *Manager) deleteTopic(t *deletedTopic) (again time.Duration, err error) 
 	if m.guard.defersDeletions() {
 		return m.interval, nil
 	}
-	isKnownToAll := !hasFencedBroker(im) && m.guard.hasFencedOthers(t.sequence) // no former leader still writes
+	isKnownToAll := !hasFencedBroker(im) && m.guard.storeHasHeartbeatAfter(t.sequence) // no former leader still writes
 	prefix := remote.TopicPrefix(t.TopicID)
 	manifests, hasObjects, err := m.listManifests(prefix)
 	if err != nil {

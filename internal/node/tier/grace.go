@@ -41,6 +41,8 @@ func (g *guard) writeDispute() (mustRunAgain bool) {
 	if !isStarted {
 		return false
 	}
+	// These are the owner IDs of the clusters that have taken over and have no dispute in the store
+	// yet.
 	pending := g.m.image.Load().PendingDisputes()
 	if len(pending) == 0 {
 		return false
@@ -83,7 +85,7 @@ func (m *Manager) hasPendingDeletions(im *metadata.Image) bool {
 		return true
 	}
 	for _, l := range m.leaderships() {
-		if m.isReadOnly(l.keys.Topic) {
+		if m.isReadOnly(l.id.Topic) {
 			continue
 		}
 		if !im.Tiered(l.name.Topic) && l.hasDeferredDeletions.Load() { // tiered storage was turned off
@@ -92,7 +94,7 @@ func (m *Manager) hasPendingDeletions(im *metadata.Image) bool {
 		// cleaned is the remote log as of the last deletions. It is loaded before the image, which
 		// must not be older.
 		cleaned := l.cleaned.Load()
-		current := m.image.Load().RemoteLog(l.keys.Topic, l.keys.Index)
+		current := m.image.Load().RemoteLog(l.id.Topic, l.id.Index)
 		for range droppedSegments(cleaned, current) {
 			return true
 		}

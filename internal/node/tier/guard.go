@@ -18,7 +18,8 @@ import (
 // errReadOnly is the error of a write or deletion for a topic whose objects the cluster does not own.
 var errReadOnly = errors.New("this cluster does not own the objects of the topic")
 
-// guard is the store of all tasks. It lets them change only the objects that the cluster owns (ADR 0050).
+// guard wraps the object store for the background tasks of tiered storage, such as uploads and
+// cleanups. It lets them change only the objects that the cluster owns (ADR 0050).
 //
 // Each cluster keeps marker objects in the store: a claim for each of its topics, and periodic
 // heartbeats that show that it is running. A listing of them tells who owns a topic.

@@ -17,7 +17,9 @@ import (
 // A cluster shows with marker objects in the store which objects are its own (ADR 0050). A claim
 // names the owner of a topic, and periodic heartbeats show that the owner is running. A dispute
 // objects to another cluster's takeover. tier.Keeper decides from a listing of these markers what
-// to write, and this file carries that out.
+// to write, and this file carries that out. The guard, a wrapper of the store, holds the keeper and
+// refuses changes to other clusters' objects. The queue m.heartbeats runs a single task, whose key
+// is the empty struct.
 
 const (
 	// reportPause is the time that the metadata gets to catch up with a listing.
@@ -37,8 +39,8 @@ func (g *guard) start() {
 	g.m.heartbeats.schedule(struct{}{}, atOnce)
 }
 
-// setImage publishes the image. The keeper sees it in the same step.
-func (g *guard) setImage(im *metadata.Image) {
+// publishImage stores im in Manager.image. The keeper sees it in the same step.
+func (g *guard) publishImage(im *metadata.Image) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.m.image.Store(im)
@@ -89,7 +91,8 @@ func (g *guard) runPlan() (again time.Duration, err error) {
 	g.mu.Unlock()
 
 	if plan.Report != nil { // the listing shows another cluster
-		if isSupported, err := g.commitToMetadata(plan.Report); !isSupported {
+		isHandled, err := g.commitToMetadata(plan.Report)
+		if err != nil || !isHandled {
 			return g.interval, err
 		}
 		return reportPause, nil
@@ -107,7 +110,8 @@ func (g *guard) runPlan() (again time.Duration, err error) {
 		return notAgain, err
 	}
 	if plan.Advance { // the next heartbeat is due
-		if isSupported, err := g.advance(proposal, owners); !isSupported || err != nil {
+		isHandled, err := g.advance(proposal, owners)
+		if err != nil || !isHandled {
 			return g.interval, err
 		}
 	}
@@ -129,11 +133,11 @@ func needsHeartbeats(im *metadata.Image) bool {
 }
 
 // advance proposes a heartbeat. The broker whose proposal is committed writes it.
-func (g *guard) advance(change *schema.OwnerChange, owners listing) (isSupported bool, err error) {
-	isSupported, err = g.commitToMetadata(change)
+func (g *guard) advance(change *schema.OwnerChange, owners listing) (isHandled bool, err error) {
+	isHandled, err = g.commitToMetadata(change)
 	im := g.m.image.Load()
 	if err != nil || im.Heartbeat() != change.Next {
-		return isSupported, err
+		return isHandled, err
 	}
 	if err := g.putHeartbeat(change.Next); err != nil {
 		return true, err
@@ -160,9 +164,9 @@ func (g *guard) advance(change *schema.OwnerChange, owners listing) (isSupported
 	return true, nil
 }
 
-// commitToMetadata sends change to the controller. isSupported is false after an error, and if the
+// commitToMetadata sends change to the controller. isHandled is false after an error, and if the
 // controller is of a release without heartbeats.
-func (g *guard) commitToMetadata(change *schema.OwnerChange) (isSupported bool, err error) {
+func (g *guard) commitToMetadata(change *schema.OwnerChange) (isHandled bool, err error) {
 	err = g.m.Controller.ChangeOwner(g.m.ctx, change)
 	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
 		return false, fmt.Errorf("the controller has not confirmed a heartbeat for the remote store: %w", err)
@@ -186,14 +190,16 @@ func (g *guard) putMarker(key string) error {
 	return objectstore.PutBytes(g.m.ctx, g.Store, key, []byte("cluster "+g.m.ClusterID+"\n"))
 }
 
-// hasFencedOthers reports whether the bucket has had, for an interval, a heartbeat that follows the one
-// with the given sequence. A broker that is cut off finds it there, and stops writing.
-func (g *guard) hasFencedOthers(sequence int64) bool {
+// storeHasHeartbeatAfter reports whether the store has had, for an interval, a heartbeat that
+// follows the one with the given sequence. A broker that is cut off finds it there, and stops
+// writing.
+func (g *guard) storeHasHeartbeatAfter(sequence int64) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	own := g.m.image.Load().Heartbeat()
-	// The first later heartbeat is the one to find, and the second shows that an interval has passed.
-	// Under a controller without heartbeats, there is nothing to wait for.
+	// The first later heartbeat is the one to find. The second is proposed only once a listing has
+	// shown the first, and an interval has passed. Under a controller without heartbeats, there is
+	// nothing to wait for.
 	return g.mu.isUnsupported || own.Sequence >= sequence+2
 }
 

@@ -7,7 +7,8 @@ import (
 	"github.com/moldau/moldau/internal/store/remote"
 )
 
-// lateWritesMax limits the number of watched writes.
+// lateWritesMax limits the number of watched writes. Watching is a best effort: it ends after some
+// hours, and skips the writes beyond this limit.
 const lateWritesMax = 4096
 
 // lateWrite is a write that may take effect after its request has ended. While the topic exists,
@@ -18,11 +19,12 @@ const lateWritesMax = 4096
 type lateWrite struct {
 	key   remote.Key
 	owner ident.UUID    // the ID under which the cluster claimed its objects at the time of the request
-	gap   time.Duration // between the last run and the next; owned by the task
+	gap   time.Duration // between the last run and the next; only deleteLateWrite changes it
 }
 
 func (m *Manager) watchLateWrite(key remote.Key, owner ident.UUID) {
-	if m.lateWriteCount.Add(1) > lateWritesMax {
+	watched := m.lateWriteCount.Add(1)
+	if watched > lateWritesMax {
 		m.lateWriteCount.Add(-1)
 		return
 	}
@@ -30,7 +32,8 @@ func (m *Manager) watchLateWrite(key remote.Key, owner ident.UUID) {
 }
 
 // deleteLateWrite deletes the object if its topic is gone. It runs at doubling gaps, until they
-// exceed the longest gap between a leader's listings, which is sweepGapMax task intervals.
+// exceed the longest gap between a leader's listings, which is sweepGapMax times m.interval. A
+// write is not expected to arrive even later.
 func (m *Manager) deleteLateWrite(w *lateWrite) (again time.Duration, err error) {
 	im, topic := m.image.Load(), w.key.Partition.Topic
 	// A deleted topic has a tombstone in the metadata until its objects have been removed. Only
@@ -39,7 +42,7 @@ func (m *Manager) deleteLateWrite(w *lateWrite) (again time.Duration, err error)
 	if isGone && m.guard.isAbandoned(topic, w.owner) {
 		// The guard wraps the store, and lets through only changes to topics that the cluster owns.
 		// A forgotten topic cannot pass it, so this uses the store directly. After an error, the
-		// next run tries again.
+		// next run, if there is one, tries again.
 		_ = m.guard.Store.Delete(m.ctx, w.key.String())
 	}
 	w.gap *= 2
@@ -60,5 +63,5 @@ func (g *guard) isAbandoned(topic ident.TopicID, owner ident.UUID) bool {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.mu.keeper.IsAbandoned(g.m.image.Load(), owners.Owners, topic, owner) // the keeper judges listings
+	return g.mu.keeper.IsAbandoned(g.m.image.Load(), owners.Owners, topic, owner)
 }

@@ -25,7 +25,7 @@ const takeoverSpacing = 10 * time.Millisecond
 // leadership is the state of a partition that this broker leads, for one leader epoch. It exists if
 // the topic is tiered or has been, because objects may remain after tiering was disabled.
 type leadership struct {
-	keys   remote.Partition // names the partition's objects
+	id     remote.Partition // also determines the keys of the partition's objects
 	name   moldau.TopicPartition
 	epoch  ident.LeaderEpoch
 	ctx    context.Context // ends with the leadership
@@ -77,16 +77,16 @@ var errWrongStore = errors.New("the store has neither its manifest nor its last 
 // updatePartition starts or ends the leadership of a partition according to im, and schedules its
 // tasks.
 func (m *Manager) updatePartition(im *metadata.Image, id ident.TopicID, index int32) {
-	keys := remote.Partition{Topic: id, Index: index}
+	partitionID := remote.Partition{Topic: id, Index: index}
 	topic := im.TopicByID(id)
 	log := im.RemoteLog(id, index)
 	isLeader := topic != nil && topic.Partitions[index].Leader == m.Config.Static.NodeID
 	leadsTiered := isLeader && (log != nil || im.Tiered(topic.Name))
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	l := m.mu.leaderships[keys]
+	l := m.mu.leaderships[partitionID]
 	if l != nil && (!leadsTiered || l.epoch != topic.Partitions[index].LeaderEpoch) {
-		delete(m.mu.leaderships, keys)
+		delete(m.mu.leaderships, partitionID)
 		l.cancel()
 		m.copies.retry(l) // the tasks end at once, and their failures are forgotten
 		m.cleanups.retry(l)
@@ -98,7 +98,7 @@ func (m *Manager) updatePartition(im *metadata.Image, id ident.TopicID, index in
 	if l == nil {
 		now := m.Env.Clock.Now()
 		l = &leadership{
-			keys:  keys,
+			id:    partitionID,
 			name:  moldau.TopicPartition{Topic: topic.Name, Partition: index},
 			epoch: topic.Partitions[index].LeaderEpoch,
 		}
@@ -108,7 +108,7 @@ func (m *Manager) updatePartition(im *metadata.Image, id ident.TopicID, index in
 		delay := max(m.mu.lastFirstCleanup.Add(takeoverSpacing).Sub(now), 0)
 		l.mu.ownVersion = log.Version()
 		l.mu.nextSweep = now.Add(delay)
-		m.mu.leaderships[keys] = l
+		m.mu.leaderships[partitionID] = l
 		m.mu.lastFirstCleanup = now.Add(delay)
 		m.cleanups.schedule(l, delay)
 	} else if l.ownership() != unchecked { // otherwise the first cleanup is scheduled already
@@ -117,10 +117,10 @@ func (m *Manager) updatePartition(im *metadata.Image, id ident.TopicID, index in
 	m.copies.schedule(l, atOnce)
 }
 
-func (m *Manager) leadershipOf(keys remote.Partition) *leadership {
+func (m *Manager) leadershipOf(partitionID remote.Partition) *leadership {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.mu.leaderships[keys]
+	return m.mu.leaderships[partitionID]
 }
 
 func (m *Manager) leaderships() []*leadership {
@@ -133,7 +133,7 @@ func (m *Manager) leaderships() []*leadership {
 // whose objects this cluster does not own.
 func (m *Manager) whileLeading(run func(*leadership) (time.Duration, error)) func(*leadership) (time.Duration, error) {
 	return func(l *leadership) (again time.Duration, err error) {
-		isOver := func() bool { return l.ctx.Err() != nil || m.isReadOnly(l.keys.Topic) }
+		isOver := func() bool { return l.ctx.Err() != nil || m.isReadOnly(l.id.Topic) }
 		if !isOver() {
 			again, err = run(l)
 		}
@@ -147,7 +147,7 @@ func (m *Manager) whileLeading(run func(*leadership) (time.Duration, error)) fun
 // tierLog returns the state of both tiers. ok is false unless the partition is tiered and serves as
 // the leader in the epoch of l.
 func (m *Manager) tierLog(l *leadership) (log tier.Log, ok bool, err error) {
-	p := m.Partitions.Get(l.keys.Topic, l.keys.Index)
+	p := m.Partitions.Get(l.id.Topic, l.id.Index)
 	if p == nil {
 		return tier.Log{}, false, nil
 	}
@@ -157,7 +157,7 @@ func (m *Manager) tierLog(l *leadership) (log tier.Log, ok bool, err error) {
 
 // change returns a change that raises the log start offset to start.
 func (l *leadership) change(start moldau.Offset) metadata.RemoteLogChange {
-	return metadata.RemoteLogChange{Topic: l.keys.Topic, Partition: l.keys.Index, LeaderEpoch: l.epoch, Start: start}
+	return metadata.RemoteLogChange{Topic: l.id.Topic, Partition: l.id.Index, LeaderEpoch: l.epoch, Start: start}
 }
 
 // checkOwnership returns the partition's manifests, newest first. It returns errForeign if one of
@@ -167,7 +167,7 @@ func (l *leadership) change(start moldau.Offset) metadata.RemoteLogChange {
 // Earlier leaders wrote only versions that were committed before this leadership began. A later
 // leader also causes errForeign, until this broker learns of it.
 func (m *Manager) checkOwnership(l *leadership) ([]remote.Key, error) {
-	manifests, err := remote.ListManifests(l.ctx, m.Store, l.keys)
+	manifests, err := remote.ListManifests(l.ctx, m.Store, l.id)
 	if err == nil && len(manifests) == 0 {
 		err = m.checkStoreHasLog(l)
 	}
@@ -189,11 +189,11 @@ func (m *Manager) checkOwnership(l *leadership) ([]remote.Key, error) {
 // checkStoreHasLog returns errWrongStore if the store lacks the last segment of the remote log.
 // Uploads would split that log between two stores, and its local segments would then be deleted.
 func (m *Manager) checkStoreHasLog(l *leadership) error {
-	log := m.image.Load().RemoteLog(l.keys.Topic, l.keys.Index)
+	log := m.image.Load().RemoteLog(l.id.Topic, l.id.Index)
 	if log.Len() == 0 {
 		return nil
 	}
-	_, err := m.Store.Stat(l.ctx, l.keys.SegmentKey(log.At(log.Len()-1)))
+	_, err := m.Store.Stat(l.ctx, l.id.SegmentKey(log.At(log.Len()-1)))
 	if errors.Is(err, objectstore.ErrNotFound) {
 		return fmt.Errorf("%w. If the objects are lost, delete the records before offset %d", errWrongStore, log.End())
 	}

@@ -76,7 +76,7 @@ type Manager struct {
 	interval time.Duration   // between passes
 	ctx      context.Context // that of tasks, which ends with Stop
 	tasks    *env.Tasks
-	image    atomic.Pointer[metadata.Image] // the last one observed
+	image    atomic.Pointer[metadata.Image] // the last one observed; guard.publishImage stores it
 
 	copies, cleanups         queue[*leadership]
 	verifications, snapshots queue[*partition.Partition]
@@ -102,9 +102,11 @@ type Manager struct {
 	// mu is taken with a partition's mutex held; see Notify.
 	mu struct {
 		sync.Mutex
-		leaderships      map[remote.Partition]*leadership
-		deleted          map[ident.TopicID]*deletedTopic
-		lastFirstCleanup time.Time  // its due time for the newest leadership; they are spaced out
+		leaderships map[remote.Partition]*leadership
+		deleted     map[ident.TopicID]*deletedTopic
+		// A partition gets a cleanup when this broker becomes its leader. Those are spaced out, and
+		// lastFirstCleanup is when the latest is due.
+		lastFirstCleanup time.Time
 		lastWarning      time.Time  // about a failed task, for the rate limit
 		lastRepair       *repairJob // that an operator has requested
 	}
@@ -206,7 +208,7 @@ func (m *Manager) Stop() {
 // time, after the change has been applied to the partitions. It does not block.
 func (m *Manager) Observe(delta *metadata.Delta) {
 	im := delta.New
-	m.guard.setImage(im)
+	m.guard.publishImage(im)
 	for _, step := range delta.Steps(m.Config.Static.NodeID) {
 		switch s := step.(type) {
 		case metadata.BecomeLeader:
@@ -242,7 +244,7 @@ func (m *Manager) reconfigure(im *metadata.Image, r metadata.Resource) {
 	case r.Type == schema.BrokerResource:
 		m.setLimits(m.Config.Broker(im).RemoteStorage)
 		for _, l := range m.leaderships() { // the defaults of the topics may have changed
-			m.updatePartition(im, l.keys.Topic, l.keys.Index)
+			m.updatePartition(im, l.id.Topic, l.id.Index)
 		}
 	}
 }
@@ -251,12 +253,12 @@ func (m *Manager) reconfigure(im *metadata.Image, r metadata.Resource) {
 // It does not block, and may be called with the partition's mutex held.
 func (m *Manager) Notify(p *partition.Partition) {
 	m.snapshots.schedule(p, atOnce)
-	if l := m.leadershipOf(keysOf(p)); l != nil {
+	if l := m.leadershipOf(idOf(p)); l != nil {
 		m.copies.schedule(l, atOnce)
 	}
 }
 
-func keysOf(p *partition.Partition) remote.Partition {
+func idOf(p *partition.Partition) remote.Partition {
 	return remote.Partition{Topic: p.ID, Index: p.Name.Partition}
 }
 

@@ -207,14 +207,15 @@ func (q *queue[K]) failures() map[K]error {
 
 // QueueStatus describes the tasks of one kind.
 type QueueStatus struct {
-	Kind             string
-	Running, Waiting int // Waiting counts the tasks that are due and have no slot
+	Kind    string
+	Running int // slots in use, including those that running tasks have borrowed
+	Waiting int // tasks that are due and have no slot
 }
 
 func (q *queue[K]) status() QueueStatus {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return QueueStatus{q.name, q.mu.busy, len(q.mu.ready)}
+	return QueueStatus{Kind: q.name, Running: q.mu.busy, Waiting: len(q.mu.ready)}
 }
 
 // close drops the waiting tasks and waits for the running ones. Later calls of schedule do nothing.

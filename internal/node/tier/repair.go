@@ -20,9 +20,11 @@ import (
 var (
 	errNoRecords    = errors.New("this replica does not have all of its records")
 	errOtherRecords = errors.New("this replica's batches differ from those that were uploaded")
-	errOtherIndex   = errors.New("this replica has its records, but can upload them only as the leader, " +
+	// An object's index includes a producer snapshot. That differs between replicas which have
+	// expired idle producers at different times, and the metadata must then get the new index.
+	errIndexNeedsLeader = errors.New("this replica has its records, but can upload them only as the leader, " +
 		"because it has expired other producers; make it the preferred replica, and run 'moldau cluster elect'")
-	errForeignIndex = errors.New("this replica has its records, but would build another index, " +
+	errIndexNeedsOwner = errors.New("this replica has its records, but would build another index, " +
 		"which only the owner of the topic may commit")
 	errUnlisted = errors.New("no manifest in this broker's store lists it. " +
 		"Check that all brokers use the same store; if they do, run 'moldau tier verify --repair'")
@@ -38,11 +40,11 @@ func (m *Manager) checkOrRepair(p *partition.Partition, s metadata.RemoteSegment
 	if p.IsLeader() && m.verifyRecords.Load() {
 		check = remote.Verify
 	}
-	damage := check(m.ctx, m.Store, keysOf(p), s)
+	damage := check(m.ctx, m.Store, idOf(p), s)
 	if !remote.IsDamaged(damage) {
 		return damage
 	}
-	err := m.checkListed(keysOf(p), s)
+	err := m.checkListed(idOf(p), s)
 	if err == nil {
 		err = m.uploadAgain(p, s, damage)
 	}
@@ -55,8 +57,8 @@ func (m *Manager) checkOrRepair(p *partition.Partition, s metadata.RemoteSegment
 // checkListed returns errUnlisted unless the newest manifest, the store's own list of the partition's
 // segments, has s. That also keeps a replica with outdated metadata from replacing an object that
 // has got another index.
-func (m *Manager) checkListed(keys remote.Partition, s metadata.RemoteSegment) error {
-	manifest, err := m.newestManifest(keys)
+func (m *Manager) checkListed(id remote.Partition, s metadata.RemoteSegment) error {
+	manifest, err := m.newestManifest(id)
 	if err == nil && !slices.Contains(manifest.Segments, s) {
 		return errUnlisted
 	}
@@ -64,8 +66,8 @@ func (m *Manager) checkListed(keys remote.Partition, s metadata.RemoteSegment) e
 }
 
 // newestManifest returns an empty manifest if the partition has none.
-func (m *Manager) newestManifest(keys remote.Partition) (*remote.Manifest, error) {
-	manifests, err := remote.ListManifests(m.ctx, m.Store, keys)
+func (m *Manager) newestManifest(id remote.Partition) (*remote.Manifest, error) {
+	manifests, err := remote.ListManifests(m.ctx, m.Store, id)
 	if err != nil {
 		return nil, err
 	}
@@ -122,10 +124,10 @@ func (m *Manager) rebuildObject(
 	if err := m.awaitCopyQuota(m.ctx, batches.Size); err != nil {
 		return err
 	}
-	keys := keysOf(p)
-	err = remote.Upload(m.ctx, store, keys, object)
-	if m.image.Load().TopicByID(keys.Topic) == nil { // no cleanup looks at a deleted topic
-		m.discard(keys, s)
+	id := idOf(p)
+	err = remote.Upload(m.ctx, store, id, object)
+	if m.image.Load().TopicByID(id.Topic) == nil { // no cleanup looks at a deleted topic
+		m.discard(id, s)
 	}
 	if err != nil {
 		return err
@@ -156,11 +158,11 @@ func exportCommitted(p *partition.Partition, s metadata.RemoteSegment) (*commitl
 // snapshots of two replicas differ if they have expired idle producers at different times.
 func (m *Manager) commitIndex(p *partition.Partition, s metadata.RemoteSegment) error {
 	if m.isReadOnly(p.ID) { // another cluster owns the topic's objects
-		return errForeignIndex
+		return errIndexNeedsOwner
 	}
-	l := m.leadershipOf(keysOf(p))
+	l := m.leadershipOf(idOf(p))
 	if l == nil {
-		return errOtherIndex
+		return errIndexNeedsLeader
 	}
 	if _, err := m.checkOwnership(l); err != nil {
 		return err
@@ -188,8 +190,9 @@ type repairJob struct {
 }
 
 // Repair checks all of the object that holds an offset of p, and uploads it again if it is lost or
-// corrupt. Since that can take minutes, the caller repeats the call with the same unique id until it
-// reports that the repair has finished. A broker runs one repair at a time.
+// corrupt. Since that can take minutes, the caller repeats the call with the same unique id until
+// it reports that the repair has finished. A broker runs one repair at a time, and remembers only
+// the last result. A caller whose result another has displaced starts its repair again.
 func (m *Manager) Repair(id string, p *partition.Partition, offset moldau.Offset) (finished bool, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -228,7 +231,7 @@ func (m *Manager) runRepair(job *repairJob) (again time.Duration, err error) {
 		job.err = fmt.Errorf("offset %d is not in the remote log", job.offset)
 		return notAgain, nil
 	}
-	job.err = remote.Verify(m.ctx, m.Store, keysOf(p), log.At(i))
+	job.err = remote.Verify(m.ctx, m.Store, idOf(p), log.At(i))
 	if remote.IsDamaged(job.err) {
 		job.err = m.uploadAgain(p, log.At(i), job.err)
 		m.verifications.retry(p)
@@ -241,7 +244,7 @@ func (m *Manager) runRepair(job *repairJob) (again time.Duration, err error) {
 // the restored backup. It bypasses the ownership check, because it writes only the bytes that the
 // owner's newest manifest describes.
 func (m *Manager) repairForOwner(p *partition.Partition, offset moldau.Offset) error {
-	manifest, err := m.newestManifest(keysOf(p))
+	manifest, err := m.newestManifest(idOf(p))
 	if err != nil {
 		return err
 	}
@@ -250,7 +253,7 @@ func (m *Manager) repairForOwner(p *partition.Partition, offset moldau.Offset) e
 	if i < 0 {
 		return fmt.Errorf("no manifest lists offset %d, and %w", offset, errReadOnly)
 	}
-	damage := remote.Verify(m.ctx, m.Store, keysOf(p), listed[i])
+	damage := remote.Verify(m.ctx, m.Store, idOf(p), listed[i])
 	if !remote.IsDamaged(damage) {
 		return damage
 	}

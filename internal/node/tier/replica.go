@@ -48,7 +48,7 @@ func (m *Manager) downloadSnapshot(p *partition.Partition) (again time.Duration,
 		return notAgain, nil
 	}
 	p.Stats().RemoteSnapshotRequests.Add(1)
-	snapshot, err := remote.ReadSnapshot(m.ctx, m.Store, keysOf(p), s)
+	snapshot, err := remote.ReadSnapshot(m.ctx, m.Store, idOf(p), s)
 	if err == nil {
 		err = p.RestartFromRemote(s, snapshot)
 	}

@@ -19,19 +19,19 @@ const changesPerCommit = 1000
 // had in the metadata. A manifest with a higher version than this cluster has reached is foreign:
 // another cluster has taken the objects over. Each new log start offset raises this cluster's
 // version, and so could hide such a manifest from the next leader. Retention therefore waits until
-// the manifests have been checked, unless the store is down: the disks would then fill with expired
-// records.
+// the manifests have been checked, which mayExpire schedules, unless the store is down: the disks
+// would then fill with expired records.
 //
 // A read-only topic, whose objects this cluster does not own, writes no manifests and deletes no
 // objects. Its retention affects nobody else.
 func (m *Manager) mayExpire(l *leadership) bool {
-	if m.isReadOnly(l.keys.Topic) {
+	if m.isReadOnly(l.id.Topic) {
 		return true
 	}
 	o := l.ownership()
 	if o == unchecked {
-		// The cleanup task checks the manifests. A listing of the objects that is due now keeps it
-		// from returning early for lack of work.
+		// The cleanup task checks the manifests, but returns early if it has no work. A sweep,
+		// which lists the objects to delete the unreferenced ones, gives it some.
 		l.sweepBy(m.Env.Clock.Now())
 		m.cleanups.schedule(l, atOnce)
 		return m.storeFailure.Load() != nil
@@ -70,9 +70,10 @@ func (m *Manager) commitRetention(changes []metadata.RemoteLogChange) {
 }
 
 // DeleteRecords commits new log start offsets for partitions that this broker leads, and returns a
-// code for each change. It is REQUEST_TIMED_OUT if the outcome is unknown, and KAFKA_STORAGE_ERROR if
-// another cluster has taken over the partition's objects. The objects are deleted in the
-// background, unless the topic is read-only.
+// code for each change. It is REQUEST_TIMED_OUT if the outcome is unknown, and KAFKA_STORAGE_ERROR
+// if another cluster has taken over the partition's objects. The objects are deleted in the
+// background, unless the topic is read-only. Unlike retention, this explicit request is not held
+// back while the manifests are unchecked.
 func (m *Manager) DeleteRecords(changes []metadata.RemoteLogChange) []errcode.Code {
 	codes := make([]errcode.Code, len(changes))
 	var allowed []int // indexes into changes

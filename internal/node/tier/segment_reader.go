@@ -19,8 +19,9 @@ type segmentReader struct {
 	region  commitlog.Region
 	buffers *directBuffers
 
-	// turn has one slot and guards the other fields. An HTTP client may still read the body of a
-	// request after the request has failed.
+	// turn has one slot and guards the other fields. It is held during a sleep, and waiting for a
+	// mutex would stop the virtual clock of testing/synctest. An HTTP client may still read the
+	// body of a request after the request has failed.
 	turn     chan struct{}
 	closed   bool
 	yielder  *throttle.CPUYielder
@@ -66,7 +67,8 @@ func (r *segmentReader) ReadAt(p []byte, off int64) (n int, err error) {
 			continue
 		}
 		r.windowAt = at
-		if r.window, err = r.direct.Load(r.region.File(), r.region.Pos+at, r.region.Len-int(at)); err != nil {
+		r.window, err = r.direct.Load(r.region.File(), r.region.Pos+at, r.region.Len-int(at))
+		if err != nil { // also io.EOF for a short file, so a window is never empty
 			r.releaseBuffer() // direct I/O is unsupported, or the error recurs below
 		}
 	}

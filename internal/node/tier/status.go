@@ -49,7 +49,9 @@ func (m *Manager) checkListing(ctx context.Context) error {
 // timeout: a write may be slow, and the store limits its time.
 func (m *Manager) checkWriting(ctx context.Context) error {
 	name := fmt.Sprintf("%d-%016x", m.Config.Static.NodeID, randomUint64(m.Env))
-	return objectstore.Check(ctx, m.guard.Store, name) // the plain store: no topic owns this object
+	// The guard lets through only writes to topics that this cluster owns, so this uses the store
+	// that it wraps.
+	return objectstore.Check(ctx, m.guard.Store, name)
 }
 
 // probeStore tells an outage of the store from the failures of single tasks. It also tests writing
@@ -105,7 +107,7 @@ func (m *Manager) setStoreFailure(err error) {
 }
 
 func (m *Manager) retryFailedTasks() {
-	m.heartbeats.retryFailed()
+	m.heartbeats.retryFailed() // the objects that show other clusters that this one is running
 	m.copies.retryFailed()
 	m.cleanups.retryFailed()
 	m.verifications.retryFailed()
@@ -237,7 +239,7 @@ func (m *Manager) Status() Status {
 	}
 	for _, l := range m.leaderships() {
 		// foreign means that the store has a manifest that this cluster cannot have written.
-		if l.ownership() == foreign || m.isReadOnly(l.keys.Topic) {
+		if l.ownership() == foreign || m.isReadOnly(l.id.Topic) {
 			s.ForeignPartitions++
 		}
 		if t := s.Topics[l.name.Topic]; t != nil {
@@ -247,12 +249,12 @@ func (m *Manager) Status() Status {
 	failing := make(map[remote.Partition]bool)
 	for _, q := range []*queue[*leadership]{&m.copies, &m.cleanups} {
 		for l := range q.failures() {
-			failing[l.keys] = true
+			failing[l.id] = true
 		}
 	}
 	for _, q := range []*queue[*partition.Partition]{&m.verifications, &m.snapshots} {
 		for p := range q.failures() {
-			failing[keysOf(p)] = true
+			failing[idOf(p)] = true
 		}
 	}
 	m.mu.Lock()
@@ -266,10 +268,10 @@ func (m *Manager) addLeadership(t *TopicStatus, l *leadership) {
 	// cleaned is the remote log as of the last deletions. It is loaded before the image, which must
 	// not be older.
 	cleaned := l.cleaned.Load()
-	current := m.image.Load().RemoteLog(l.keys.Topic, l.keys.Index)
+	current := m.image.Load().RemoteLog(l.id.Topic, l.id.Index)
 	t.RemoteBytes += current.Bytes()
 	t.RemoteSegments += int64(current.Len())
-	if m.isReadOnly(l.keys.Topic) { // it neither deletes nor uploads, so it does not lag
+	if m.isReadOnly(l.id.Topic) { // it neither deletes nor uploads, so it does not lag
 		return
 	}
 	for s := range droppedSegments(cleaned, current) {

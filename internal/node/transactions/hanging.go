@@ -59,12 +59,13 @@ func (w *MarkerWriter) abortUnknown(
 	for _, p := range w.opt.Partitions.All() {
 		role := p.Leadership()
 		// If the only replica of a tiered partition has lost its files, an operator can let it
-		// continue from the remote log, whose producer state may have open transactions. That needs
-		// no election, which would start this search again, so it is waited for.
+		// continue from the remote log, whose producer state may have open transactions. No
+		// election follows that would start this search again, so found makes the caller repeat it.
+		// Such a partition may have no leader now, so this precedes the test for that.
 		isOnlyTieredReplica := len(role.Replicas) == 1 && p.RemoteLog().Len() > 0
-		// A restarting leader must replace or truncate its log, or get a higher epoch, before it
+		// A suspended leader must replace or truncate its log, or get a higher epoch, before it
 		// serves. Its open transactions are not known until it does.
-		if role.Restarting || (isOnlyTieredReplica && !p.Serving()) {
+		if role.Suspended || (isOnlyTieredReplica && !p.Serving()) {
 			found = true
 			continue
 		}

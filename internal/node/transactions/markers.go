@@ -214,7 +214,8 @@ func (w *MarkerWriter) appendMarker(
 		record.Marker{Commit: m.Commit, CoordinatorEpoch: m.CoordinatorEpoch})
 	appended, code, err := p.AppendWith(m.AppendOptions(), batch, true /* acksAll */, write, i)
 	// Only the abort of a hanging transaction sets IdleSince. The partition rejects that marker if
-	// the producer has been active since, which is expected.
+	// the producer has been active since, which is expected. The partition logs a storage error
+	// itself.
 	if err != nil && code != errcode.KafkaStorageError && m.IdleSince.IsZero() {
 		w.opt.Logger.Warn("transaction marker rejected", "partition", p.Name.String(), "error", err)
 	}

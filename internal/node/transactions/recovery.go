@@ -54,7 +54,7 @@ type suspectBatch struct {
 // pendingReport is a report that some coordinators have not acknowledged.
 type pendingReport struct {
 	// lossReport has the data partitions that may have lost records in Partitions, and those of
-	// __transaction_state in States.
+	// __transaction_state in States. A value there is true if even synced records may be missing.
 	lossReport
 	coordinators []int32 // by partition of __transaction_state; guarded by CrashRecovery.mu; only Run modifies it
 }
@@ -291,18 +291,19 @@ func (r *CrashRecovery) Prepare(
 }
 
 // firstReport returns the pending report that a coordinator must handle before any request, or nil.
-// A loss in the coordinator's own log takes precedence.
-func (r *CrashRecovery) firstReport(index int32) (first *pendingReport) {
+// That is the newest about a loss in the coordinator's own log, which fences all its producers, or
+// else the oldest. Run delivers the others.
+func (r *CrashRecovery) firstReport(index int32) (chosen *pendingReport) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, report := range r.mu.reports {
 		_, concernsOwnLog := report.States[index]
 		isPending := slices.Contains(report.coordinators, index)
-		if isPending && (concernsOwnLog || first == nil) {
-			first = report
+		if isPending && (concernsOwnLog || chosen == nil) {
+			chosen = report
 		}
 	}
-	return first
+	return chosen
 }
 
 // OnRecovered handles the effect txn.Recovered of one coordinator.

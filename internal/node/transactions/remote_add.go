@@ -33,8 +33,8 @@ type queuedAdd struct {
 
 // AddPartitions adds partitions to a transaction, or verifies them, at the coordinator on another
 // broker (KIP-890). It returns one code per partition, which is COORDINATOR_NOT_AVAILABLE if there
-// was no response. It waits for the markers of the previous transaction as a local coordinator
-// does.
+// was no response or the whole request was refused. It waits for the markers of the previous
+// transaction as a local coordinator does.
 //
 // It returns REQUEST_TIMED_OUT once closed or timeout is closed. The partitions may then still be
 // added. Either channel may be nil.
@@ -50,8 +50,11 @@ func (c *Cluster) AddPartitions(
 	defer entry.abandoned.Store(true)
 	var retry <-chan time.Time // nil unless a backoff is running
 	for backoff := minAddBackoff; ; {
-		if retry == nil && !c.adds.Add(coordinator, entry) {
-			return all(errcode.CoordinatorNotAvailable)
+		if retry == nil {
+			isQueued := c.adds.Add(coordinator, entry) // for sendAdds
+			if !isQueued {                             // the broker is stopping
+				return all(errcode.CoordinatorNotAvailable)
+			}
 		}
 		select {
 		case codes := <-entry.codes:
@@ -99,6 +102,7 @@ func (c *Cluster) sendAdds(to ident.BrokerID, batch []*queuedAdd) {
 		results = resp.(*kmsg.AddPartitionsToTxnResponse).Transactions
 	}
 	for i, e := range batch {
+		// A response with a top-level error has no results.
 		codes := partitionCodes{}
 		if len(results) == len(batch) { // in the order of the request; an ID may occur twice
 			for _, t := range results[i].Topics {
