@@ -23,7 +23,8 @@ func (jsonSerde[T]) Append(dst []byte, v T) ([]byte, error) {
 	b := bytes.NewBuffer(dst)
 	e := json.NewEncoder(b)
 	e.SetEscapeHTML(false)
-	if err := e.Encode(v); err != nil {
+	// encoding/json calls a marshaler with a pointer receiver only for an addressable value.
+	if err := e.Encode(&v); err != nil {
 		return dst, err
 	}
 	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), nil

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"math"
+	"math/big"
 	"net/netip"
 	"strings"
 	"testing"
@@ -221,5 +222,14 @@ func checkReencode[T any](t *testing.T, s Serde[T], b []byte) {
 	}
 	if again, err := s.Append(nil, v); err != nil || !bytes.Equal(again, b) {
 		t.Errorf("%T: %x became %v became %x, %v", s, b, v, again, err)
+	}
+}
+
+func TestJSONCallsMarshalerWithPointerReceiver(t *testing.T) {
+	t.Parallel()
+	type account struct{ Balance big.Int }
+	got, err := JSON[account]().Append(nil, account{Balance: *big.NewInt(7)})
+	if want := `{"Balance":7}`; err != nil || string(got) != want {
+		t.Errorf("got %s, %v; want %s", got, err, want)
 	}
 }
