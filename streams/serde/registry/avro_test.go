@@ -3,6 +3,7 @@ package registry_test
 import (
 	"encoding/hex"
 	"fmt"
+	"math/big"
 	"testing"
 
 	"github.com/moldau/moldau/streams/serde"
@@ -99,4 +100,28 @@ func TestAvroAllocations(t *testing.T) {
 	if n := testing.AllocsPerRun(100, func() { must(s.Decode(must(s.Append(dst, user{"name"})))) }); n > 3 {
 		t.Errorf("%v allocations for a round trip, want at most 3", n)
 	}
+}
+
+func TestAvroDecimalWithAnotherScale(t *testing.T) {
+	t.Parallel()
+	_, client := start(t)
+	type price struct {
+		Amount *big.Rat `avro:"amount"`
+	}
+	bind := func(scale int, c serde.Context) serde.Serde[price] {
+		const schema = `{"type":"record","name":"Price","fields":[{"name":"amount",
+			"type":{"type":"bytes","logicalType":"decimal","precision":9,"scale":%d}}]}`
+		return serde.Bind(must(avro.Serde[price](client, fmt.Sprintf(schema, scale))), c)
+	}
+	written := price{Amount: big.NewRat(3, 2)}
+	values := serde.Context{Topic: "prices"}
+	got, err := bind(3, values).Decode(must(bind(2, values).Append(nil, written)))
+	if err == nil && got.Amount.Cmp(written.Amount) != 0 {
+		t.Errorf("wrote %v and read %v", written.Amount, got.Amount)
+	}
+
+	keys := serde.Context{Topic: "by-price", Key: true, Usage: serde.Repartition}
+	must(bind(2, keys).Append(nil, written))
+	_, err = bind(3, keys).Append(nil, written)
+	expectError(t, err, "has changed", false)
 }

@@ -168,5 +168,11 @@ func (f format[T]) CheckKey() error {
 // CanWrite reports whether s describes the application's payloads as they are.
 func (f format[T]) CanWrite(s registry.Schema) bool {
 	other, err := parse(s)
-	return err == nil && bytes.Equal(other.Canonical(), f.schema.Canonical()) && checkUnits(other, f.schema) == nil
+	if err != nil || !bytes.Equal(other.Canonical(), f.schema.Canonical()) {
+		return false
+	}
+	// The canonical form omits logical types. resolve rejects another time unit, and a decimal with
+	// another scale or precision.
+	_, err = f.resolve(other)
+	return err == nil
 }
