@@ -110,3 +110,14 @@ func TestCrash(t *testing.T) {
 		}
 	})
 }
+
+func TestUnwritableLockFileIsNotReportedAsInUse(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	if err := vfs.Default.MkdirAll(vfs.Default.PathJoin(dir, "LOCK"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Open(dir, Options{}); err == nil || strings.Contains(err.Error(), "already in use") {
+		t.Errorf("got the error %v", err)
+	}
+}

@@ -1,9 +1,11 @@
 package disk
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
+	"os"
 	"sync"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -121,6 +123,9 @@ func (e *Engine) recoverFatal(err *error) {
 // Lock implements vfs.FS. It explains the operating system's error.
 func (fs *walFS) Lock(name string) (io.Closer, error) {
 	lock, err := fs.FS.Lock(name)
+	if _, cannotOpenFile := errors.AsType[*os.PathError](err); cannotOpenFile {
+		return nil, err
+	}
 	if err != nil {
 		return nil, fmt.Errorf("directory is already in use; each process needs its own directory: %w", err)
 	}
