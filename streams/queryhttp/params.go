@@ -111,13 +111,25 @@ func parseKey(text string, keyType reflect.Type) (*any, error) {
 	key := reflect.New(keyType)
 	if keyType.Kind() == reflect.String {
 		key.Elem().SetString(text)
-	} else if err := json.Unmarshal([]byte(text), key.Interface()); err != nil {
+	} else if err := unmarshalKey(text, key.Interface()); err != nil {
 		quoted, _ := json.Marshal(text) // a string cannot fail to marshal
 		if quotedErr := json.Unmarshal(quoted, key.Interface()); quotedErr != nil {
 			return nil, fmt.Errorf("it is not a %v: %w", keyType, err)
 		}
 	}
 	return new(key.Elem().Interface()), nil
+}
+
+// unmarshalKey is like json.Unmarshal into a pointer to a zero key. It rejects null unless that is
+// the encoding of the zero key, whereas json.Unmarshal accepts it for any type.
+func unmarshalKey(text string, key any) error {
+	if strings.TrimSpace(text) == "null" {
+		zero, err := json.Marshal(key)
+		if err != nil || string(zero) != "null" {
+			return errors.New("the type has no null")
+		}
+	}
+	return json.Unmarshal([]byte(text), key)
 }
 
 // cursor is a row's place in the order of all partitions. Its text sorts in that order.
