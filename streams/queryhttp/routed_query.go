@@ -107,10 +107,10 @@ func (q *routedQuery) readAnywhere(ctx context.Context, partition int32, maxAge 
 		err = fmt.Errorf("%w: partition %d of store %s is moving, or its instance has no QueryEndpoint",
 			streams.ErrStoreUnavailable, partition, q.store.Name)
 	}
+	endpoints = slices.DeleteFunc(endpoints, func(endpoint string) bool {
+		return endpoint == "" || endpoint == q.stores.Endpoint()
+	})
 	for n, endpoint := range endpoints {
-		if endpoint == "" || endpoint == q.stores.Endpoint() {
-			continue
-		}
 		timeout := queryTimeout
 		if n < len(endpoints)-1 {
 			timeout = staleOwnerTimeout
