@@ -264,11 +264,15 @@ func (out *OutputTopic[K, V]) decode(raw *record.Record) (r streams.Record[K, V]
 	return r, err
 }
 
-// Latest returns the topic as a table: the last value of each key, without deleted keys.
+// Latest returns the topic as a table: the last value of each key, without deleted keys. Like a
+// table, it ignores records with a null key.
 func Latest[K comparable, V any](out *OutputTopic[K, V]) map[K]V {
 	out.d.t.Helper()
 	rows := make(map[K]V)
 	for _, r := range out.All() {
+		if r.NullKey {
+			continue
+		}
 		if r.NullValue {
 			delete(rows, r.Key)
 		} else {
