@@ -373,6 +373,9 @@ func (s *spanCache[K, V]) emitTombstone(sp *span[K, V], start, end moldau.Timest
 	change := Change[V]{Old: sp.old}
 	sp.emitted = false
 	sp.old = None[V]()
+	if s.emitOnCommit {
+		s.store.NameRow(sp.owner.rawKey) // so that a downstream failure can name the key
+	}
 	s.forward(newWindowed(sp.owner.key, start, end), change, end, headers)
 }
 
