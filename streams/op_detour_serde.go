@@ -109,13 +109,20 @@ func (j jsonRoundTrip) keeps(t reflect.Type) bool {
 	case reflect.Pointer, reflect.Slice, reflect.Array:
 		return j.keeps(t.Elem())
 	case reflect.Map:
-		return j.keeps(t.Key()) && j.keeps(t.Elem())
+		return isJSONMapKey(t.Key()) && j.keeps(t.Key()) && j.keeps(t.Elem())
 	case reflect.Struct:
 		return j.keepsFields(t, make(map[string]bool))
 	case reflect.Interface, reflect.Func, reflect.Chan, reflect.Complex64, reflect.Complex128, reflect.UnsafePointer:
 		return false
 	}
 	return true
+}
+
+// isJSONMapKey reports whether encoding/json supports maps with keys of type t.
+func isJSONMapKey(t reflect.Type) bool {
+	zero := reflect.Zero(t)
+	isInteger := zero.CanInt() || zero.CanUint()
+	return t.Kind() == reflect.String || isInteger || t.Implements(reflect.TypeFor[encoding.TextMarshaler]())
 }
 
 // keepsFields checks the fields of a struct. names has those of the JSON object so far, because
