@@ -112,11 +112,12 @@ type Config struct {
 	//     ErrFutureTimestamp; see OnFailure.
 	//   - A record that is ahead of the earlier ones in its partition by more than this is
 	//     processed, but does not move the watermark at first. That takes ten such records in a row
-	//     whose timestamps span this duration. A jump of this duration plus d also counts once
-	//     the input has paused for d.
+	//     whose timestamps span this duration. The watermark also follows the jump once the
+	//     input has paused for as long as the jump exceeds this duration.
 	//
-	// Choose more than the usual gap between records. The default, 0, sets no limit; a single
-	// outlier then moves the watermark only if it is the last record of idle input.
+	// Choose more than the usual gap between records. The default, 0, sets no limit. Even then, a
+	// jump in the timestamps of a partition moves the watermark only once it is confirmed: by the
+	// next record, by the same jump in all active partitions, or by all input going idle.
 	MaxTimestampLead time.Duration
 	// RemainInGroup keeps the instance in the consumer group after a clean shutdown, so that its
 	// tasks wait for it to restart instead of being restored elsewhere. SessionTimeout must then be

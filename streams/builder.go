@@ -61,8 +61,10 @@ func (b *Builder) Build() (*Topology, error) {
 	b.planExpiry()
 	// Reject the reads of suppressed or expiring tables whose results would depend on timing.
 	b.checkLookups()
-	// A stream may likewise wait for its own repartitioned results. If it passes a topic too, a
-	// detour, its source need not wait.
+	// An operator may receive a stream both directly and through a repartition topic. Each direct
+	// record would then wait a commit for the repartitioned results of the earlier ones. So the
+	// direct input gets a topic too, a detour. The task writes both topics without waiting, and
+	// merges them by timestamp when it reads them back.
 	b.addDetours()
 	if len(b.errs) > 0 {
 		return nil, errors.Join(b.errs...)
@@ -87,6 +89,8 @@ func (b *Builder) deferUntilBuild(run func()) {
 	b.deferred = append(b.deferred, deferredStep{callerPosition(), run})
 }
 
+// runDeferredSteps keeps the steps, because Build may be called again. A step must therefore be
+// idempotent. It must not defer another.
 func (b *Builder) runDeferredSteps() {
 	for _, step := range b.deferred {
 		b.position = step.position

@@ -8,9 +8,12 @@ import "slices"
 // operator's input from A through a topic to the same task, so that only the source of that topic
 // waits for B. This file chooses the detours among those that the operators have offered.
 //
-// In the graph, a detour is represented by the source of its topic, which has detourFrom set. The
-// copies of a detour's records are the results of the same input that reach the task through other
-// topics, such as that of B.
+// In the graph, a detour is represented by the source of its topic, which has detourFrom set. An
+// operator's clock is its event time, by which it releases held records or deletes expired rows.
+// The copies of a detour's records are the results of the same input that reach the task through
+// other topics, such as that of B. Operators may have transformed them on the way. At equal
+// timestamps a copy must not overtake its original, or a stream could find its own update in a
+// table. A Flow describes a source to the runtime.
 
 // addDetours adds detours to each sub-topology that then no longer takes turns.
 func (b *Builder) addDetours() {
@@ -114,7 +117,9 @@ func (g *flowGraph) cannotKeepOrder(source *node) bool {
 	if source.detourFrom == nil {
 		return false
 	}
-	// A record that a timer or a clock emits is read and counted differently from an input record.
+	// A record that a timer or a clock emits has no input record. Behind a detour it would be an
+	// input record itself, which changes the time by which its reads find rows expired, and whether
+	// they count as late.
 	mayEmitByClock := func(n *node) bool { return n.isUserProcessor || n.maxOutputDelay > 0 || n.deletesExpiredRows }
 	// The processors of a task share the event time that fires their timers. It waits for all their
 	// sources, whereas the sources that feed the detour do not wait.
@@ -122,7 +127,7 @@ func (g *flowGraph) cannotKeepOrder(source *node) bool {
 	return slices.ContainsFunc(ancestorsInTask(source.detourFrom), mayEmitByClock) ||
 		slices.ContainsFunc(g.pathsOfCopies(source), isProcessor) ||
 		g.delaysTimers(source) ||
-		g.storesCopiesOnTheirWay(source)
+		g.copiesPassState(source)
 }
 
 // delaysTimers reports whether a source of one processor does not wait for a source of another, and
@@ -138,14 +143,16 @@ func (g *flowGraph) delaysTimers(detour *node) bool {
 	})
 }
 
-// storesCopiesOnTheirWay reports whether the copies of a detour's records pass state between two
+// copiesPassState reports whether the copies of a detour's records pass state between two
 // repartition topics. A header tells from which record a copy results, and state does not keep that.
-func (g *flowGraph) storesCopiesOnTheirWay(detour *node) bool {
+func (g *flowGraph) copiesPassState(detour *node) bool {
 	results := g.resultsOfFeeders(detour)
 	paths := g.pathsOfCopies(detour)
 	return slices.ContainsFunc(paths, func(n *node) bool {
 		isBehindTopic := sharesNode(upstreamSourcesInTask(n), paths)
-		if g.isStreamTableJoin(n) && n.maxOutputDelay == 0 { // it stores nothing, but may read copies
+		// A join without a grace period stores nothing, but its table (joinedWith) may store
+		// copies.
+		if g.isStreamTableJoin(n) && n.maxOutputDelay == 0 {
 			return isBehindTopic && sharesNode(n.joinedWith, results)
 		}
 		return isBehindTopic && (n.isTable || len(n.stores) > 0)

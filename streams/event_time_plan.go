@@ -9,6 +9,11 @@ import (
 
 // A watermark is the lowest timestamp that is still expected at a node. An operator that acts on
 // event time has a clock, which follows its watermark.
+//
+// If a source's records return to their own task through a repartition topic, waiting for them
+// takes a commit per record. Build avoids that in two ways. A detour sends the direct input of an
+// operator through a topic too, where it is merged with its repartitioned results, the copies. A
+// view hides each update of a table from a join until a marker for it has returned through a topic.
 
 // flowGraph is the operator graph with its repartition topics as edges. It derives what the runtime
 // needs to know to process records in event-time order: a Flow for each source, which says whose
@@ -208,9 +213,7 @@ func (g *flowGraph) rankSources() {
 			before[second] = append(before[second], first)
 		}
 	}
-	// A detour is a topic that returns an operator's input to the same task, so that it can be
-	// merged with its own repartitioned copies. At equal timestamps, the record must precede those
-	// copies.
+	// At equal timestamps, a record in a detour must precede its copies.
 	for _, n := range filterNodes(g.sources, func(n *node) bool { return n.detourFrom != nil }) {
 		for _, copies := range reachable(g.successors, g.sourcesFeeding(n)...) {
 			if copies.kind == sourceNode && copies.detourFrom == nil && g.subOf[copies] == g.subOf[n] {
@@ -298,7 +301,7 @@ func (g *flowGraph) describeTime(sub *taskrunner.Subtopology, nodes []*node) {
 	sub.Operators = make(map[string]*taskrunner.OperatorTime)
 	sub.Clocks = make(map[string]bool)
 	for _, n := range nodes {
-		// A delayed lookup also waits for its table.
+		// A stream-table join with a grace period also waits for its table.
 		op := g.operatorTime(slices.Concat(n.parents, g.tablesLookedUpBy(n)))
 		// App.RunToEnd makes the operator emit all that it holds once op.Sources are drained.
 		op.Sources = append(op.Sources, g.sourcesToDrainBeforeFlush(n)...)
@@ -308,7 +311,9 @@ func (g *flowGraph) describeTime(sub *taskrunner.Subtopology, nodes []*node) {
 		op.Watermark = g.watermarkInputs(g.nodesAwaitedByClock(n))
 		g.describeReaders(op, n)
 		if n.hasTimeToLive() {
-			// The expiry waits for the lookups in other tasks that need these rows.
+			// The expiry waits for the lookups in other tasks that need these rows. An operator may
+			// delay the records of a lookup: HasDelayedLookups says so for those in other tasks,
+			// and HeldLookups has the sources that App.RunToEnd must flush before the rows expire.
 			op.RemoteLookups = g.sinks[n]
 			op.HasDelayedLookups = slices.ContainsFunc(g.inputsOfRemoteLookups(n), g.isDelayedUpstream)
 			sub.HeldLookups = append(sub.HeldLookups, g.sourcesOfHeldLookups(n)...)
@@ -332,14 +337,17 @@ func (g *flowGraph) describeTime(sub *taskrunner.Subtopology, nodes []*node) {
 // instance can check at its start that they fit in the offset metadata. op describes n.
 func (n *node) describeCommittedTimes(sub *taskrunner.Subtopology, op *taskrunner.OperatorTime) {
 	// A clock commits one more time if its store's deletions wait for the joins and processors that
-	// read the store. The clocks of a processor are all counted as such.
+	// read the store. They always wait for Readers, and for ActiveReaders unless those are idle.
+	// The clocks of a processor are all counted as such.
 	hasReaders := n.isUserProcessor || len(op.Readers.Sources) > 0 || len(op.ActiveReaders) > 0
 	for _, name := range n.clockNames() {
 		sub.Clocks[name] = sub.Clocks[name] || hasReaders
 	}
 	// To recognize late records, these stores commit the highest time of an update that a join has
-	// seen, of a timer that has passed, or of an upstream row's expiry.
-	mayGetExpiryTombstones := n.trackExpiry != nil || n.keepsRowsUntilTombstone
+	// seen, of a timer that has passed, or of an upstream row's expiry. The last applies to tables
+	// such as those of ToTable, GroupTable and TopN. It is an upper bound, because it counts them
+	// even if no upstream row has a time to live.
+	mayGetExpiryTombstones := n.trackExpiry != nil || n.learnsExpiryFromTombstones
 	for _, s := range n.stores {
 		if s.viewOf != "" || s.holdsTimers || mayGetExpiryTombstones {
 			sub.CommittedTimes = append(sub.CommittedTimes, s.name)

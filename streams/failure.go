@@ -21,9 +21,9 @@ type Failure struct {
 
 	// The remaining fields hold the record as it was consumed. They are zero if there is no current
 	// input record: in a timer, or downstream of an operator that deferred its output until a
-	// commit or a deadline (EmitFinal, Suppress, unmatched join records). For a table's deferred
-	// update, Key is the row's key as its store has it. Key, Value and Headers are borrowed; clone
-	// them to retain them.
+	// commit or a deadline (EmitFinal, Suppress, unmatched join records). If Rejected is set, they
+	// hold the output record instead. For a table's deferred update, Key is the row's key as its
+	// store has it. Key, Value and Headers are borrowed; clone them to retain them.
 	Topic      string
 	Partition  int32
 	Offset     moldau.Offset

@@ -18,7 +18,7 @@ import (
 
 // A boxedSerde is a serde whose values have the type any. Binding a serde tells it its topic, for
 // example to choose a schema subject. The key of a window or session ends in a time suffix:
-// timestampSeqLayout parses a window's start and sequence number, and sessionLayout a session's end
+// windowLayout parses a window's start and sequence number, and sessionLayout a session's end
 // and start.
 
 // queryFormat describes the entries of a store that interactive queries can read.
@@ -42,7 +42,7 @@ func windowFormat[K, V any](
 		keys:   boxSerde(keys),
 		values: boxSerde(values),
 		window: func(suffix []byte) (start, end moldau.Timestamp) {
-			start, _, _ = timestampSeqLayout.parse(suffix)
+			start, _, _ = windowLayout.parse(suffix)
 			return start, endOf(start)
 		},
 	}
@@ -155,6 +155,8 @@ func findKeySource(n *node, keyType reflect.Type) *node {
 		if n := upstream[i]; n.isPlacedByKey() && n.sourceSettings.keys.valueType() == keyType {
 			return n
 		}
+		// A detour is a topic that Build adds to return records to their own task. It keeps their
+		// partitions, so the search continues before it.
 		for _, from := range slices.Concat(upstream[i].parentsWithoutDetours(), upstream[i].joinedWith) {
 			if !slices.Contains(upstream, from) {
 				upstream = append(upstream, from)
@@ -230,7 +232,8 @@ func (q *storeQuery) checkPartition(i *taskrunner.Instance) error {
 	return err
 }
 
-// partitionsFor returns the partitions that r reads. ok is false if the request does not limit them.
+// partitionsFor returns the partitions that r reads. ok is false, and err is nil, if the request
+// does not limit them.
 func (q *storeQuery) partitionsFor(i *taskrunner.Instance, r storeRequest) (partitions []int32, ok bool, err error) {
 	if !r.key.ok && !q.partition.ok { // neither a key nor InPartition was given
 		return nil, false, nil

@@ -77,8 +77,9 @@ type untypedQuery struct {
 }
 
 func (q *untypedQuery) Partitions() ([]int32, error) {
-	// ok is set if the request has a key or names a partition. Otherwise it reads all partitions of
-	// the store, which PartitionCount counts if it gets no topic.
+	// ok is set if the request has a key or names a partition, and only then can there be an error.
+	// Otherwise it reads all partitions of the store, which PartitionCount counts if it gets no
+	// topic.
 	partitions, ok, err := q.store.partitionsFor(q.instance, q.request)
 	if ok {
 		return partitions, err
@@ -130,7 +131,11 @@ func (q *untypedQuery) export(row storeRow) storequery.Row {
 	return r
 }
 
-func (q *untypedQuery) Locate(ctx context.Context, partition int32, maxAge time.Duration) (string, []string, error) {
+// Locate returns the query endpoints of the instances that have a partition. It may use a cached
+// assignment that is up to maxAge old.
+func (q *untypedQuery) Locate(
+	ctx context.Context, partition int32, maxAge time.Duration,
+) (active string, standbys []string, err error) {
 	location, err := q.instance.Locate(ctx, q.store.spec.name, partition, maxAge)
 	return location.Active, location.Standbys, err
 }

@@ -80,6 +80,8 @@ func checkKey[K any](c *keyChecker, topic *checkedTopic, l *keyLocator[K], key K
 		return err
 	}
 	expected := l.partitioner.keyHash().Partition(encoded, topic.Partitions)
+	// A user's function takes the key itself, so an encoding error does not matter. It calls no
+	// serde, so its own error is never temporary.
 	if l.partitioner.isFunction() {
 		expected, err = l.partitionOf(key, topic.Partitions)
 	}
@@ -108,7 +110,7 @@ type keyChecker struct {
 	// meetsOtherTopics is set if the keys meet those of another topic, in a join or in a store.
 	// Otherwise only queries depend on them.
 	meetsOtherTopics bool
-	topics           map[string]*checkedTopic // by name; shared by the task's checkers of a group
+	topics           map[string]*checkedTopic // by name; shared by the task's checkers whose keys meet
 	reported         []*checkedTopic          // topics whose misplaced key has made the queries fail
 }
 
@@ -132,7 +134,7 @@ func (c *checkedTopic) shouldCheckNext() bool {
 
 // openKeyChecker returns the checker for the output of n, or nil if nothing depends on it.
 func openKeyChecker(t *taskrunner.Task, n *node) *keyChecker {
-	g := n.keyCheck.group
+	g := n.keyCheck.group // the sources whose records meet by key, in joins or after a merge
 	mayReadSeveralTopics := len(g.sources) > 1 || g.sources[0].sourceSettings.pattern != nil
 	meetsOtherTopics := n.keyCheck.joinedOrMerged && mayReadSeveralTopics
 	if !meetsOtherTopics && len(n.keyCheck.queried) == 0 {
@@ -234,8 +236,9 @@ type misplacedStore struct{ name string }
 // instance depends on that, it stops the application. If only queries in this process do, it makes
 // those fail instead, because the application may never make one.
 func (c *keyChecker) handleMisplaced(key misplacedKey) {
-	// Other instances forward their queries to the partition that they compute, if they can.
-	isRouted := c.ofTable && c.task.HasQueryEndpoint() && key.err == nil
+	// Other instances forward their queries to the partition that they compute, if they can. Only a
+	// table is certain to have the keys of its input. A processor may store others.
+	isRouted := c.isQueriedAsTable && c.task.HasQueryEndpoint() && key.err == nil
 	if c.meetsOtherTopics || isRouted {
 		c.task.Stop(key.explain(c.task))
 		return

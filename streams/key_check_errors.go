@@ -13,7 +13,7 @@ import (
 // These errors come from the check that keys are in the partitions where joins and queries look for
 // them.
 
-// Parts of the remedies.
+// Parts of the remedies. Topics meet if they are joined, or merged into one store.
 const (
 	repartitionRemedy = "call Repartition after Source, and then ToTable for a table"
 	resetRemedy       = "then reset the application, because its results so far may be wrong"
@@ -67,7 +67,7 @@ func (k misplacedKey) findCause(t *taskrunner.Task) string {
 	// key.
 	isEncodedAlike := slices.ContainsFunc(keys, func(key []byte) bool { return bytes.Equal(key, k.encoded) })
 	switch {
-	case len(keys) == 0:
+	case len(keys) == 0: // nothing could be fetched, so only the general remedy below is known
 	case k.offset != storedKey && !isEncodedAlike && !declared.isFunction():
 		return fmt.Sprintf("the producer encodes it as %.100q and the application as %.100q, "+
 			"so no partitioner fits; %s",

@@ -8,7 +8,8 @@ import (
 )
 
 // Tasks check that keys are in the partitions where joins and queries look for them. This file
-// decides where.
+// decides where. A detour is a topic that Build adds to return records to their own task. It keeps
+// their partitions, so parentsWithoutDetours looks through it, to the node before it.
 
 // keyGroup is a set of sources whose records meet by key, in joins or after a merge.
 type keyGroup struct {
@@ -22,10 +23,10 @@ type keyCheck struct {
 	// joinedOrMerged is set if the keys are looked up in another input, or the reverse, or if they
 	// share a store with the keys of another topic.
 	joinedOrMerged bool
-	// queried has the named stores in which queries look these keys up. ofTable is set if one is a
-	// table's, whose keys certainly are those of its input.
-	queried []string
-	ofTable bool
+	// queried has the named stores in which queries look these keys up. isQueriedAsTable is set if
+	// one is a table's, whose keys certainly are those of its input.
+	queried          []string
+	isQueriedAsTable bool
 	// store, if not nil, has keys that have passed this node, and came from storeSources. When a
 	// task opens, it checks a sample of them, which an earlier run may have placed differently. One
 	// store is enough for a sample. It is never a processor's, which may store keys of its own
@@ -173,11 +174,13 @@ func addKeyChecks(n *node, stores []*storeSpec, groupOf map[*node]*keyGroup) {
 	hasSeveralTopics := len(sources) > 1 || (len(sources) == 1 && sources[0].sourceSettings.pattern != nil)
 	// A site is an upstream node whose output is checked. upstream[0] is n itself.
 	for _, site := range upstream[1:] {
-		feedsState := slices.ContainsFunc(upstream, func(child *node) bool {
+		// n counts even if it is a processor, which may keep state or look up a table by these
+		// keys.
+		feedsUserOfKeys := slices.ContainsFunc(upstream, func(child *node) bool {
 			return slices.Contains(child.parentsWithoutDetours(), site) && (child.isKeyed() || child == n)
 		})
 		source := site.findUncheckedSource()
-		if !feedsState || source == nil {
+		if !feedsUserOfKeys || source == nil {
 			continue
 		}
 		if site.keyCheck == nil {
@@ -200,7 +203,7 @@ func addKeyChecks(n *node, stores []*storeSpec, groupOf map[*node]*keyGroup) {
 			// The name has no generated operator index, so the user has named the store.
 			if s.query != nil && taskrunner.GeneratedPrefix(s.name) == "" {
 				c.queried = append(c.queried, s.name)
-				c.ofTable = c.ofTable || !n.isUserProcessor
+				c.isQueriedAsTable = c.isQueriedAsTable || !n.isUserProcessor
 			}
 			if !n.isUserProcessor && c.store == nil {
 				c.store = s

@@ -140,6 +140,9 @@ func (l *keyLocator[K]) encode(key K) (encoded []byte, err error) {
 	if err == nil || errors.Is(err, serde.ErrTemporary) {
 		return encoded, err
 	}
+	// A registry may get the missing schema later, so this error is remembered. Other errors are
+	// expected to recur for the same key. A query writes no keys, so it must not commit the tasks
+	// to the fallback.
 	if l.inTask && errors.Is(err, serde.ErrUnknownEncoding) {
 		l.unknown.add(key, err)
 	}

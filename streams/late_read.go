@@ -107,14 +107,15 @@ func (d *rowDeletions) countIfLateRead(readTime moldau.Timestamp) {
 var expiryHeader = []byte("__exp")
 
 // highestDeletedExpiry returns the highest expiry among the rows whose deletion the task has
-// applied to the table with the given store.
+// applied to the table with the given store. The task commits one time per store with its offsets.
+// Such a table keeps this value there, and updates it through the pointer.
 func highestDeletedExpiry(task *taskrunner.Task, store *storeSpec) *moldau.Timestamp {
 	return task.CommittedTime(store.name)
 }
 
-// markReadsLateBefore makes later reads of the table with the given store count as late if they are
+// recordDeletedExpiry makes later reads of the table with the given store count as late if they are
 // for a time before expiry, the value of a change's expiryHeader. It does nothing for None.
-func markReadsLateBefore(task *taskrunner.Task, store *storeSpec, expiry Opt[moldau.Timestamp]) {
+func recordDeletedExpiry(task *taskrunner.Task, store *storeSpec, expiry Opt[moldau.Timestamp]) {
 	if expiry.ok {
 		highest := highestDeletedExpiry(task, store)
 		*highest = max(*highest, expiry.value)
@@ -152,8 +153,10 @@ func (r lateCountingReader[K, V]) scanRange(keys keyRange[K], yield func(KeyValu
 	r.mappedReader.scanRange(keys, yield)
 }
 
-// countExpiredVersion counts a processor's read of a version that the history no longer has, unless the
-// time at is also beyond the retention for the processor's own record.
+// countExpiredVersion is called if a processor has asked a versioned store for the version at a
+// time that its history no longer covers. The read is late if that time is within the retention,
+// counted from the processor's own record. An older version would be missing for a punctual record
+// too.
 func countExpiredVersion(c AnyContext, at, retention moldau.Timestamp) {
 	readTime := c.readTime()
 	if at >= readTime-retention {

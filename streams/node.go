@@ -57,17 +57,17 @@ type node struct {
 	zonedWindows           *Windows          // its windows, if their length depends on a time zone or the calendar
 	hasInclusiveEnd        bool              // its windows include their end, as sessions do
 	holdsUntilWindowCloses bool              // it holds each row until the row's window closes
-	hasOwnClock            bool              // it commits an event time under its name, not only its stores'
+	hasOwnClock            bool              // it commits an event time with the offsets, besides its stores' times
 	deletesExpiredRows     bool              // a table that deletes its rows by event time
 
 	// Its part in lookups of rows that have a time to live. A lookup must not find a row that has
 	// expired by its timestamp, even if the row's tombstone has not reached the table that it
 	// reads.
-	keepsRowsUntilTombstone bool    // a table that keeps an expired upstream row until its tombstone arrives
-	ignoresTombstones       bool    // an operator on streams, which emits nothing for an expired row's tombstone
-	derivedFrom             []*node // the tables whose rows this table receives, if it has trackExpiry
-	trackExpiry             func()  // makes lookups in this table ignore expired rows; nil if it cannot
-	holdsBackExpiry         bool    // joinedWith keeps expired rows until this node's input has passed them
+	learnsExpiryFromTombstones bool    // as ToTable, GroupTable, TopN, Suppress and foreign-key joins do
+	ignoresTombstones          bool    // an operator on streams, which emits nothing for an expired row's tombstone
+	derivedFrom                []*node // the tables whose rows this table receives, if it has trackExpiry
+	trackExpiry                func()  // makes lookups in this table ignore expired rows; nil if it cannot
+	holdsBackExpiry            bool    // joinedWith keeps expired rows until this node's input has passed them
 
 	// Its part in a delayedView, through which a join reads a table as it was before its latest
 	// updates. The table can then run ahead of the join. Each update sends a marker through a
@@ -81,8 +81,10 @@ type node struct {
 	appliesViewMarkers  bool         // it applies the markers of a delayedView
 
 	// Its part in a detour, which sends the input of an operator through a topic to the same task.
-	// That is needed if the operator also gets repartitioned results of that input. To keep both in
-	// timestamp order, the input's source would otherwise wait a commit after each record.
+	// That is needed if the operator also gets repartitioned results of that input. Those can be
+	// read only after a commit, so to keep timestamp order each direct record would wait for one.
+	// With a detour, the task writes both topics without waiting, and merges them when it reads
+	// them back.
 	offeredDetours []*detour // for its inputs; Build adds those that are needed
 	detourFrom     *node     // for the source of a detour, the node whose records it continues
 }

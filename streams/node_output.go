@@ -16,7 +16,10 @@ func (o *nodeOutput[K, V]) addChild(n *node, open func(*taskrunner.Task) func(*R
 	connect(o.node, n)
 	o.children = append(o.children, func(t *taskrunner.Task) func(*Record[K, V]) {
 		handle := open(t)
-		if !o.node.separatesFailures() {
+		// A table's update must reach each child even if another one fails. CallOperator confines a
+		// failure to its child, and keeps Config.OnFailure from skipping it if that child
+		// needsEveryRecord.
+		if !o.node.isolatesChildFailures() {
 			return handle
 		}
 		return func(r *Record[K, V]) {

@@ -140,10 +140,10 @@ type aggregatePlan[K, V any] struct {
 type aggregateInput[K, V any] struct {
 	stream Stream[K, V]
 	node   *node
-	// detour is set for an input of a cogroup, unless it has no serdes. It lets Build send the
-	// input through a topic, so that its source need not wait for another input that is
-	// repartitioned from it. The values of stream are closures by then, so the detour starts at the
-	// stream before that.
+	// detour lets Build send an input of a cogroup through a topic, so that its source need not
+	// wait for another input that is repartitioned from it. A cogroup's stream has its aggregator
+	// as the value, which cannot be serialized, so the detour carries the user's original values.
+	// It is nil, and offerToBuild does nothing, if those have no serdes or this is no cogroup.
 	detour *detour
 }
 

@@ -87,6 +87,8 @@ func (m *asyncMapper[K, V, W]) process(r *Record[K, V]) {
 	if m.task.Failed() { // the current record has failed in another operator
 		return
 	}
+	// Keys and values may be retained, because operators never modify them and user code only gets
+	// copies. The memory of the headers is reused.
 	c := &asyncCall[K, W]{
 		SuspendedRecord: m.task.Suspend(),
 		done:            make(chan struct{}),

@@ -26,10 +26,14 @@ func Cogroup[K, V, A any](g GroupedStream[K, V], f func(K, V, A) A) CogroupedStr
 		b: g.stream.b,
 		inputs: []func(string) aggregateInput[K, boundAggregator[K, A]]{
 			func(name string) aggregateInput[K, boundAggregator[K, A]] {
+				// The topic's nodes are always named after the topic, even if name is that of a
+				// generated store.
 				s := g.maybeRepartition(name, false /* generated */)
 				bound := bindAggregator(s, f)
-				// Build may put a topic before the handler that bindAggregator has just added to s,
-				// so that the source of s need not wait for the other inputs.
+				// Another input may be repartitioned from s. To keep timestamp order, each record
+				// of s would then wait a commit for it. Build can avoid that with a detour: a topic
+				// before the handler that bindAggregator has just added, which the task writes
+				// without waiting.
 				detour := s.detourOfLastChild()
 				return aggregateInput[K, boundAggregator[K, A]]{stream: bound, detour: detour}
 			},

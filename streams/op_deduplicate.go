@@ -50,7 +50,9 @@ func Deduplicate[K, V, I any](
 	// router below chooses the partition of each record.
 	s.repartitionRequired = true
 	b.sinkOf(s.out.node).openRouter = func(*taskrunner.Task) router[K, V] {
-		ids := bindForInProcessUse(ids) // for bytes that are only hashed
+		// Binding tells a serde what its bytes are for. A schema registry serde then omits its
+		// schema ID, which must not affect the hash.
+		ids := bindForInProcessUse(ids)
 		var buf []byte
 		return func(r *Record[K, V], to *taskrunner.Topic, raw *record.Record) (err error) {
 			if r.NullValue {

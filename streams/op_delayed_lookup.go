@@ -23,8 +23,8 @@ func offerDelayedLookup[K, V any](t Table[K, V], reader *node) lookupOpener[K, V
 		reader.addView = func() { reader.readsVersionHistory = true } // Build then lets t run ahead as it is
 		return func(task *taskrunner.Task) rowLookup[K, V] { return t.versions.openLookup(task, reader) }
 	}
-	// With views, the join reads only the stored tables that t derives from, so Build need not keep
-	// the updates of t itself in order.
+	// If Build adds views, the join computes its row from the stored tables that t derives from.
+	// The updates of t itself then need not stay in timestamp order with the join's records.
 	reader.readsDerivedTable = t.derivation != nil
 	open := t.openRowLookup
 	reader.addView = func() {
@@ -37,8 +37,9 @@ func offerDelayedLookup[K, V any](t Table[K, V], reader *node) lookupOpener[K, V
 }
 
 // supportsViews reports whether the changes of the stored tables determine what a lookup in t
-// finds. They do not if a stored row combines expiring rows from other tasks, because a lookup then
-// subtracts the expired ones itself.
+// finds. They do not if a stored row aggregates, ranks or joins rows with a TimeToLive from other
+// tasks. A lookup then removes from the stored row those that have expired by its timestamp, and no
+// change shows that.
 func (t Table[K, V]) supportsViews() bool {
 	if t.derivation != nil {
 		return t.derivation.supportViews

@@ -32,7 +32,8 @@ type delayedView[K, V any] struct {
 	table  Table[K, V]
 	reader *node
 	store  *storeSpec
-	// markers has them as they return from their topic, after the view has applied them.
+	// markers emits each marker when it has returned from its topic and the view has applied it. A
+	// foreign-key join then sends the updated right row to its subscribers.
 	markers *nodeOutput[[]byte, []byte]
 }
 
@@ -77,8 +78,9 @@ func addMarkerConsumer(
 ) *nodeOutput[[]byte, []byte] {
 	topic := spec.name + "-topic"
 	if reader.emitsForMarkers {
-		// These markers cause output. An instance refuses to start if a topic with this suffix has
-		// unprocessed records and is no longer in its topology.
+		// A foreign-key join sends responses for these markers, so none may be lost. An instance
+		// refuses to start if a topic with this suffix has unprocessed records and is no longer in
+		// its topology.
 		topic = reader.name + taskrunner.DetourTopicSuffix
 	}
 	sink := b.addNamedNode(sinkNode, spec.name+"-sink")
@@ -124,9 +126,10 @@ func (v *delayedView[K, V]) openLookup(task *taskrunner.Task, current rowLookup[
 	late := taskLateReads(task)
 	deletions := taskRowDeletions(task, v.table.store.timeToLive)
 	return func(key K, ts moldau.Timestamp) (Opt[V], error) {
-		// The table's deletions after the latest update that this view shows cannot make the read
-		// late. This lookup may be part of one through another view, whose time applies again
-		// later.
+		// A read normally counts as late if it is behind the watermark by which the table deletes
+		// rows. This view hides the deletions after visibleTime, the latest update that it shows,
+		// so during the lookup that time replaces the watermark. The previous viewTime is restored
+		// afterwards, because this lookup may be nested in one through another view.
 		enclosingViewTime := late.viewTime
 		defer func() { late.viewTime = enclosingViewTime }()
 		late.viewTime = Some(*view.pending.visibleTime)
@@ -192,7 +195,9 @@ type taskView[K, V any] struct {
 func (v *delayedView[K, V]) open(task *taskrunner.Task) *taskView[K, V] {
 	store := task.Store(v.store.name)
 	hasSessionKeys, _ := isSessionSerde(v.table.keys).Get()
-	hasKeyValueStore := v.table.supplier == nil // as after ToTable, whatever its keys are
+	// Only a table without a key-value store has a supplier, through which it is read. ToTable has
+	// such a store even if its keys are sessions.
+	hasKeyValueStore := v.table.supplier == nil
 	return &taskView[K, V]{
 		task:          task,
 		pending:       openPendingUpdates(task, v.store, v.reader),

@@ -47,7 +47,9 @@ func (s Stream[K, V]) detourOfLastChild() *detour {
 	}
 	child := len(out.children) - 1
 	d := &detour{from: out.node}
-	// JSON as a mere default is not trusted with types that encode themselves, such as time.Time.
+	// Without a declared serde, Builder.UseJSON may supply JSON. A type that encodes itself can
+	// lose data that way, as time.Time loses its location. That is accepted only if the user has
+	// chosen the serde.
 	isKeySerdeDeclared := s.keys != nil
 	isValueSerdeDeclared := s.values != nil
 	d.serdesPreserveRecords = func() bool {
@@ -122,6 +124,7 @@ func (d *detour) cutEdge(source *node) {
 // preview changes the edges of the graph as add does, without affecting any handler. It returns the
 // new nodes, which get the indexes from firstIndex, and a function that undoes the change.
 func (d *detour) preview(firstIndex int) (added []*node, undo func()) {
+	// cutEdge replaces these slices instead of modifying them, so undo only needs to put them back.
 	children, parents := d.from.children, d.to.parents
 	topic := d.name + taskrunner.DetourTopicSuffix
 	sink := &node{kind: sinkNode, index: firstIndex, topic: topic, hasInternalTopic: true}

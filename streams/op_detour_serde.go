@@ -14,11 +14,12 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// A detour is an internal topic that Build puts before an operator, so that the operator's source
-// need not wait for its own repartitioned results. Config.ArrivalOrder, with which nothing waits,
-// bypasses it. The user has not asked for that topic, and expects the operator to get the very
-// values that its parent emits. A serde that is good enough for a source or a store may therefore
-// not be enough here.
+// An operator may receive a stream both directly and through a repartition topic. To keep timestamp
+// order, each direct record would wait a commit for the earlier repartitioned ones. Build therefore
+// sends the direct input through a topic too, a detour, which the task writes without waiting.
+// Config.ArrivalOrder, with which nothing waits, bypasses it. The user has not asked for that
+// topic, and expects the operator to get the very values that its parent emits. A serde that is
+// good enough for a source or a store may therefore not be enough here.
 
 // roundTripCheckingSerde is a serde of a detour. It verifies that each value survives a round trip,
 // because Build can only predict that, with survivesRoundTrip.

@@ -52,7 +52,8 @@ func (g GroupedStream[K, V]) WithValueSerde(values serde.Serde[V]) GroupedStream
 
 // maybeRepartition returns the stream partitioned by key. name names the repartition topic of an
 // unnamed grouping, and generated says whether name was generated. All aggregations of a named
-// grouping share one topic (ST-29).
+// grouping share one topic (ST-29), and so get the serdes that the grouping had at the first of
+// them.
 func (g GroupedStream[K, V]) maybeRepartition(name string, generated bool) Stream[K, V] {
 	if !g.stream.repartitionRequired {
 		return g.stream

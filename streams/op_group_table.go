@@ -20,7 +20,8 @@ type GroupedTable[K, V any] struct {
 	// row. It is a pointer, so that Build can set it for all copies of the GroupedTable.
 	sendsRowKeys *bool
 	// isLookedUp says that the rows have a time to live and that a join or processor looks up the
-	// result. Build sets it likewise.
+	// result. Build sets it likewise. A lookup in an aggregation needs both flags, and one in a
+	// TopN only this one.
 	isLookedUp *bool
 }
 
@@ -69,9 +70,10 @@ func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W
 			regroup = failOnError(task, n, addRowKeyHeader(bindForInProcessUse(t.keys), regroup))
 		}
 		if *g.isLookedUp {
-			// The tombstone of an expired row gets the time of its deletion, up to the Grace of its
-			// TimeToLive after the expiry. Lookups that are out of order by that much then still
-			// precede it. A header carries the expiry itself.
+			// An expired row is deleted when the Grace of its TimeToLive has passed, or at its next
+			// update if that is earlier. Its tombstone is sent with that time instead of the
+			// expiry. It would otherwise overtake the out-of-order lookups that must still find the
+			// row. A header carries the expiry itself.
 			regroup = withTombstonesAtDeletion(t, task, regroup)
 		}
 		// The application's headers must not be mistaken for those that are added above.
@@ -170,15 +172,17 @@ func aggregateTable[K, V, A any](
 		changelog:   !o.loggingDisabled,
 		timestamped: true,
 	})
-	t.materialize() // adds the store to the topology
-	t.out.node.keepsRowsUntilTombstone = true
+	t.materialize()                              // adds the store to the topology
+	t.out.node.learnsExpiryFromTombstones = true // if the grouped table has a time to live
 	openMembers := offerExpiryTracking(g, &t, subtract)
 	repartitioned.addChild(t.out.node, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		writer := t.openWriter(task, o)
 		members := openMembers(task)
 		return func(r *Record[K, Change[V]]) {
 			headers, internal := cutInternalHeaders(r.Headers)
-			markReadsLateBefore(task, t.store, internal.deletedRowExpiry)
+			// If the change deletes an expired row, a lookup for a time before the expiry now
+			// misses that row. The metrics count such a lookup as late.
+			recordDeletedExpiry(task, t.store, internal.deletedRowExpiry)
 			row := writer.beginUpdate(r.Key)
 			if row == nil { // the task has failed
 				return

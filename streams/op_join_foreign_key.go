@@ -113,9 +113,10 @@ func joinForeignKey[K, L, F, R, O any](
 	}
 	responses := j.addResponders(j.addSubscriber())
 	resolver := j.addNode(processorNode, "SUBSCRIPTION-RESPONSE-RESOLVER-PROCESSOR-", "-subscription-response-resolver")
-	// If the order of the results matters, a task processes left updates and responses in timestamp
-	// order, so each update would wait a commit for the earlier responses. Build then calls this
-	// instead. The view hides the table's later updates from each response.
+	// If a downstream operator, such as a lookup, depends on the order of the results, a task
+	// processes left updates and responses in timestamp order. Each update would then wait a commit
+	// for the earlier responses. Build avoids that by calling addView: the updates no longer wait,
+	// and a view hides the later ones from each response.
 	resolver.addView = func() { j.leftView = left.addDelayedView(resolver) }
 	resolved := newStream[K, O](b, resolver, left.keys, nil /* values */, false /* repartitionRequired */)
 	output := j.addNode(processorNode, "OUTPUT-", "-result")
@@ -179,9 +180,10 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addSubscriber() *nodeOutput[F, subscript
 		s.needsResponse = j.leftJoin || j.leftView != nil
 		subscribe := failOnError(t, n, s.process)
 		if j.isLookedUp {
-			// The tombstone of an expired row gets the time of its deletion, up to the Grace of its
-			// TimeToLive after the expiry. Lookups that are out of order by that much then still
-			// precede it.
+			// An expired row is deleted when the Grace of its TimeToLive has passed, or at its next
+			// update if that is earlier. Its tombstone is sent with that time instead of the
+			// expiry. It would otherwise overtake the out-of-order lookups that must still find the
+			// row.
 			subscribe = withTombstonesAtDeletion(j.left, t, subscribe)
 		}
 		// The application's headers must not be mistaken for those that the join adds.
@@ -220,7 +222,7 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addResponders(
 		return func(t *taskrunner.Task) *responder[F, R] {
 			return &responder[F, R]{
 				view:          j.openRightView(t),
-				subscriptions: openSubscriptionStore(t, j.subscriptions, receive.index /* commitOrder */),
+				subscriptions: openSubscriptionStore(t, j.subscriptions, receive /* owner */),
 				rows:          j.right.openReader(t),
 				keys:          bindForStoreKeys(t.Store(j.subscriptions.name), j.right.keys),
 				values:        j.responseValues(t),

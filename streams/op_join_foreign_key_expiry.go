@@ -58,12 +58,12 @@ func (j *foreignKeyJoin[K, L, F, R, O]) offerExpiryTracking(result *Table[K, O])
 }
 
 // openRightTimes returns the store that has an entry with the timestamp of the right row of each
-// result, or nil if no lookup needs it. n is the node of the result.
+// result, or nil if no lookup needs it. An entry's value is unused. n is the node of the result.
 func (j *foreignKeyJoin[K, L, F, R, O]) openRightTimes(t *taskrunner.Task, n *node) *entryCache[K, bool] {
 	if j.rightTimes == nil {
 		return nil
 	}
-	return openEntryCache(t, j.rightTimes, j.left.keys, serde.Bool, n.index /* commitOrder */)
+	return openEntryCache(t, j.rightTimes, j.left.keys, serde.Bool, n /* owner */)
 }
 
 // openRightDeletions returns how far a task has deleted the right rows, or nil if no lookup depends on that.
@@ -75,9 +75,9 @@ func (j *foreignKeyJoin[K, L, F, R, O]) openRightDeletions(t *taskrunner.Task) *
 }
 
 // countIfRowMayBeDeleted counts a subscription as a late record in the metrics if the right row at
-// its timestamp may have been deleted. row is what it has found instead. The lookups that then miss
-// the result cannot tell that they are late, because the tombstone of an expired row reaches only
-// the subscribers that the row had.
+// its timestamp may have been deleted. row is what it has found instead. The left task cannot count
+// this. It learns of an expiry only from the row's tombstone, which went to the subscribers that
+// the row had before this one.
 func (res *responder[F, R]) countIfRowMayBeDeleted(r *Record[F, subscription], row Opt[R], rowTime moldau.Timestamp) {
 	// A plain unsubscribe gets no response, and so does not get here.
 	needsRow := r.Value.instruction != unsubscribeAndRespond

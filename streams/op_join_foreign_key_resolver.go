@@ -68,9 +68,10 @@ func (rr *responseResolver[K, L, F, R, O]) resolve(r *Record[[]byte, subscriptio
 		return err
 	}
 	headers, internal := cutInternalHeaders(r.Headers)
-	// The response may result from the tombstone of an expired row. That row is gone even if the
+	// The response may result from the tombstone of an expired row. A lookup for a time before the
+	// expiry then misses that row, and the metrics count it as late. The row is gone even if the
 	// response is outdated.
-	markReadsLateBefore(rr.task, rr.resultStore, internal.deletedRowExpiry)
+	recordDeletedExpiry(rr.task, rr.resultStore, internal.deletedRowExpiry)
 	current, err := rr.isCurrent(key, left, internal.foreignKey, r.Value.hash)
 	if err != nil {
 		return err

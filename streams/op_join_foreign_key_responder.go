@@ -18,7 +18,8 @@ type responder[F, R any] struct {
 	values        serde.Serde[R]
 	sendsRowTimes bool // a header has the right row's timestamp, from which the row expires
 	// deletions tells how far expired rows are deleted. It is nil unless the rows have a time to
-	// live, and a stream or a processor reads the join's result.
+	// live, and a stream or a processor looks up the join's result. Only such a lookup depends on
+	// what a row was at a given time.
 	deletions     *rowDeletions
 	next          func(*Record[[]byte, subscriptionResponse])
 	out           Record[[]byte, subscriptionResponse]
@@ -45,7 +46,7 @@ func (res *responder[F, R]) subscribe(r *Record[F, subscription]) (err error) {
 		if row, rowTime, err = res.rowAt(r.Key, ts); err != nil {
 			return err
 		}
-		res.countIfRowMayBeDeleted(r, row, rowTime)
+		res.countIfRowMayBeDeleted(r, row, rowTime) // as a late record, in the metrics
 		if row.ok {
 			ts = max(ts, rowTime)
 		} else if r.Value.instruction == subscribeIfPresent {

@@ -2,11 +2,13 @@ package streams
 
 import "github.com/moldau/moldau/streams/internal/taskrunner"
 
-// The subscriptions of a foreign-key join may result from its right table, as when a table is joined
-// with itself. If the order of the results matters, each update of that table would wait for the earlier
-// subscriptions, which takes a commit. The join then reads the table through a delayedView, which hides
-// each update until a marker with its key and time has returned through a topic. The marker, and not the
-// update itself, notifies the subscribers.
+// The subscriptions of a foreign-key join may result from its right table, as when a table is
+// joined with itself. If a downstream operator depends on the order of the results, a task
+// processes updates and subscriptions in timestamp order. Each update would then wait until the
+// subscriptions of the earlier ones have been committed and read back. The join then reads the
+// table through a delayedView, which hides each update until a marker with its key and time has
+// returned through a topic. The task sends the markers without waiting, so one commit serves many
+// updates. The marker, and not the update itself, notifies the subscribers.
 //
 // The join still converges. A response can have an outdated row only while an update is pending, and the
 // marker of the last update finds none pending.
@@ -18,8 +20,9 @@ func (j *foreignKeyJoin[K, L, F, R, O]) offerRightView(fanOut *node, open func(*
 	if !j.right.hasExactOldValues() || j.right.expires() {
 		return
 	}
-	// This takes effect only if Build calls addView. The markers then carry the updates' headers,
-	// and their topic is protected from being dropped with unprocessed records.
+	// j.responder is the node that answers subscriptions. If Build calls addView, each marker
+	// causes responses. It therefore carries the headers of its update, and an instance refuses to
+	// start with a topology that lacks the markers' topic while that has unprocessed records.
 	j.responder.emitsForMarkers = true
 	j.responder.addView = func() {
 		j.rightView = j.right.addDelayedView(j.responder)
@@ -49,11 +52,13 @@ func (res *responder[F, R]) notifyOfMarker(marker *Record[[]byte, []byte]) error
 	if err != nil {
 		return err
 	}
+	// The join adds its own headers to a response, so the application's headers with the same keys
+	// are escaped.
 	change := Record[F, Change[R]]{
 		Key:       key,
 		Value:     Change[R]{New: row},
 		Timestamp: marker.Timestamp,
-		Headers:   escapeReservedHeaders(marker.Headers), // a response gets headers of the join too
+		Headers:   escapeReservedHeaders(marker.Headers),
 	}
 	return res.notifySubscribers(&change)
 }

@@ -51,7 +51,8 @@ func addGraceBuffer[K, V, T any](s Stream[K, V], t Table[K, T], n *node, period 
 		}
 		g.records.emitBySide[leftSide] = g.release
 		task.RegisterCache(n.index, store, g.records)
-		// If the offsets have lost the committed event time, the buffered timestamps replace it.
+		// The event time is committed in the metadata of the offsets. If that has expired or was
+		// erased, the highest buffered timestamp replaces it.
 		task.RecoverClock(g.due, store, unmatchedEntryTime)
 		// Records are also released when g.due advances without a record, and before the table's
 		// history for their timestamps expires.
@@ -125,7 +126,7 @@ func (g *graceBuffer[K, V]) release(key, value []byte, ts moldau.Timestamp) {
 // decode sets the key, value and headers of g.out. A buffered record is a list of fields: the
 // value, and then the key and value of each header.
 func (g *graceBuffer[K, V]) decode(key, encoded []byte) error {
-	fields, err := parseValues(encoded)
+	fields, err := parseValues(encoded) // rejects empty fields
 	if err != nil || len(fields)%2 != 1 {
 		return errors.New("invalid buffered record")
 	}

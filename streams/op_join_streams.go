@@ -34,8 +34,9 @@ func (w JoinWindows) spansBySide() joinLookAhead {
 }
 
 // Join is a windowed inner join: it calls f for each pair of records that have the same key and are
-// within the join window. Both inputs advance one stream time. A record remains joinable until
-// stream time passes the end of its window plus the grace period (ST-70).
+// within the join window. The join has one stream time: the highest timestamp of either input, but
+// at most the watermark that both have reached. A record remains joinable until stream time passes
+// the end of its window plus the grace period (ST-70).
 func Join[K, L, R, O any](
 	left Stream[K, L], right Stream[K, R], windows JoinWindows, f func(L, R) O, opts ...JoinOption,
 ) Stream[K, O] {
@@ -91,8 +92,8 @@ func OuterJoin[K, L, R, O any](
 // unmatched record of their side; if nil, such records produce no output.
 //
 // In a task, each side has a joinMatcher, which buffers its records and probes the other side's
-// buffer. They share closeTime, the event time that both inputs have reached minus the grace
-// period. Join windows that end before it are closed.
+// buffer. They share closeTime, the join's stream time minus the grace period. Join windows that
+// end before it are closed.
 //
 // offerLateOutput lets Stream.Late ask for a side's late records. setStoreFormat and joinKeys let
 // tasks verify the encoding and the partitions of stored keys.
@@ -110,6 +111,8 @@ func joinStreams[K, L, R, O any](
 	if windows.err != "" {
 		b.addError("%s", windows.err)
 	}
+	// The result is in fact partitioned by key. Clearing this flag would remove a downstream
+	// repartition topic from existing applications, and shift their generated names.
 	repartitionRequired := left.repartitionRequired || right.repartitionRequired
 	var leftName, rightName string
 	if o.name != "" {
@@ -207,7 +210,9 @@ func (j *streamJoin[K, L, R, O]) openUnmatched(t *taskrunner.Task, p joinPlan, w
 		leftSide:  j.left.emitUnmatched,
 	}
 	t.RegisterCache(p.merge.index, unmatched.store, unmatched)
-	// If the offsets have lost the committed event time, the waiting records must still be emitted.
+	// The event time is committed in the metadata of the offsets. If that has expired or was
+	// erased, the highest timestamp of the waiting records replaces it, so that they are still
+	// emitted.
 	t.RecoverClock(shared.closeTime, unmatched.store, unmatchedEntryTime)
 	shared.closeTime.OnAdvance(func() error { return unmatched.emitExpired(shared.closeTime.Now()) })
 }
@@ -271,7 +276,9 @@ func (p *joinPlan) addNodes(b *Builder, o *options, windows JoinWindows) {
 		b.addNamedNode(processorNode, nodeName(otherJoin, p.other.suffix)),
 	}
 	p.merge = b.addNamedNode(processorNode, nodeName(merge, "-merge"))
-	p.merge.hasOwnClock = o.emitUnmatchedEarly // Build counts the times that a task must commit
+	// That option commits one more timestamp in the offset metadata, whose size is checked at
+	// startup.
+	p.merge.hasOwnClock = o.emitUnmatchedEarly
 	// If an input is ToStream of a table with a time to live, Build must know that the result does
 	// not depend on when the tombstones of expired rows arrive.
 	p.merge.ignoresTombstones = true
@@ -327,7 +334,7 @@ func openJoinBuffer[K, V any](
 		store:     store,
 		keys:      bindForStoreKeys(store, keys),
 		values:    bindForStoreValues(store, values),
-		layout:    timestampSeqLayout,
+		layout:    windowLayout,
 		closeTime: closeTime,
 		retention: retention,
 	}

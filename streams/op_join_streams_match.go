@@ -50,7 +50,7 @@ type joinMatcher[K, A, B, O any] struct {
 
 // process joins r with the buffered records of the other side and buffers r for future matches. A
 // record whose own window has closed still matches buffered records but is not buffered. No record
-// is therefore emitted as both matched and unmatched (ST-70).
+// is therefore emitted as both matched and unmatched (ST-70), except with EmitUnmatchedEarly.
 func (m *joinMatcher[K, A, B, O]) process(r *Record[K, A]) error {
 	ts := r.Timestamp
 	if err := checkEventTime(ts); err != nil {
@@ -97,7 +97,7 @@ func (m *joinMatcher[K, A, B, O]) process(r *Record[K, A]) error {
 			value := m.joiner(r.Value, o.value) // if this panics, the other record stays unmatched
 			if m.unmatched != nil {
 				otherSide := leftSide + rightSide - m.side
-				if err := m.unmatched.markMatched(otherSide, o.start, own.rawKey, ts); err != nil {
+				if err := m.unmatched.markMatched(otherSide, o.start, own.rawKey, ts /* deletedAt */); err != nil {
 					return err
 				}
 			}
@@ -156,10 +156,10 @@ func (m *joinMatcher[K, A, B, O]) emitUnmatched(key, value []byte, ts moldau.Tim
 	})
 }
 
-// timestampSeqLayout is the key suffix of window stores: a timestamp and a sequence number that
+// windowLayout is the key suffix of window stores: a timestamp and a sequence number that
 // distinguishes records with the same timestamp (section 1.9 of
 // docs/internals/streams-contract.md).
-var timestampSeqLayout = spanLayout{
+var windowLayout = spanLayout{
 	suffixSize:   windowSuffixSize,
 	isTimeWindow: true,
 	append: func(dst []byte, start, _ moldau.Timestamp, seq uint32) []byte {

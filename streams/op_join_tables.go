@@ -76,7 +76,7 @@ func joinTables[K, L, R, O any](
 	f func(Opt[L], Opt[R]) Opt[O],
 	opts []DerivedTableOption,
 ) Table[K, O] {
-	f = isolate2(f)
+	f = isolate2(f) // f receives and returns copies
 	b := left.b
 	o := parseOptions(opts)
 	leftHasSessions := isSessionSerde(left.keys) // None unless the table is windowed

@@ -16,8 +16,9 @@ func (s Stream[K, V]) mergeAt(n *node, other Stream[K, V]) Stream[K, V] {
 	to := newStream(s.b, n, s.keys, s.values, repartitionRequired)
 	// Both parents share one downstream handler in each task.
 	open := oncePerTask(n, func(t *taskrunner.Task) func(*Record[K, V]) { return to.out.open(t) })
-	// The task merges the inputs by timestamp, and downstream results may depend on that. Build may
-	// put a topic with one of these names before an input, so that its source need not wait.
+	// The task merges the inputs by timestamp, and downstream results may depend on that. If one
+	// input is repartitioned from the other, each record of the other would wait a commit for it.
+	// Build then sends that input through a topic too, which gets one of these names.
 	s.addOrderSensitiveChild(n, n.name+"-1", open)
 	other.addOrderSensitiveChild(n, n.name+"-2", open)
 	return to

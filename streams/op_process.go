@@ -107,8 +107,9 @@ func (c *ProcessorContext[K, V]) RecordMetadata() (topic string, partition int32
 }
 
 // StreamTime returns the highest record timestamp that the task has seen, or the zero Time before
-// the first record. If the processor's records return to their task through an internal topic, it
-// leaves out the task's inputs that do not wait for them, because their progress depends on timing.
+// the first record. If the processor's input passes an internal topic of its own task, other inputs
+// of the task may be processed ahead of it. Their timestamps do not count, because their lead
+// depends on timing.
 func (c *ProcessorContext[K, V]) StreamTime() time.Time {
 	at := c.task.StreamTimeOf(c.node.name)
 	if at == moldau.NoTimestamp {

@@ -1,8 +1,9 @@
 package streams
 
 // Repartition routes the records through an internal topic that is partitioned by key. Use it with
-// Partitions to change the number of downstream tasks, or with WithPartitioner or HashPartitioner
-// to choose the task of each key. Records with a null key are dropped (ST-26).
+// Partitions to change the number of downstream tasks, or with HashPartitioner to choose the task
+// of each key. To choose it with a function, call [Stream.WithPartitioner] on the result. Records
+// with a null key are dropped (ST-26).
 func (s Stream[K, V]) Repartition(opts ...RepartitionOption) Stream[K, V] {
 	o := parseOptions(opts)
 	name := o.name

@@ -24,9 +24,9 @@ type sourceSettings struct {
 	// that cannot be decoded. It is set for every internal topic but that of a repartitioned
 	// stream.
 	mustNotLoseRecords bool
-	// hideInternalHeaders is set if the topic has internalHeaders. Config.OnFailure must not see
-	// them.
-	hideInternalHeaders func([]Header) []Header
+	// userHeaders is set if operators add headers of their own to the topic's records. It returns a
+	// record's headers without those, for Config.OnFailure.
+	userHeaders func([]Header) []Header
 	// pattern is nil if the node reads a single topic.
 	pattern *regexp.Regexp
 	// open opens the downstream handlers in a task. Its result creates one decoder per topic.
@@ -78,14 +78,15 @@ func newSourceOutput[K, V any](
 	return initSource(b, n, keys, values, o)
 }
 
-// newMessageSource is like newSourceOutput for an internal topic with the messages from one operator to
-// another. Those may have internalHeaders, and must not be skipped.
+// newMessageSource is like newSourceOutput for an internal topic with the messages from one
+// operator to another. Those may have headers that the application must not see, and must not be
+// skipped.
 func newMessageSource[K, V any](
 	b *Builder, n *node, topic string, keys serde.Serde[K], values serde.Serde[V],
 ) *nodeOutput[K, V] {
 	out := newSourceOutput(b, n, topic, keys, values, &options{})
 	n.sourceSettings.mustNotLoseRecords = true
-	n.sourceSettings.hideInternalHeaders = userHeaders
+	n.sourceSettings.userHeaders = userHeaders
 	return out
 }
 

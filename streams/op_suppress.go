@@ -130,7 +130,7 @@ func suppress[K, V any](
 	}
 	n := b.addNamedNode(processorNode, name)
 	n.maxOutputDelay = maxOutputDelay
-	n.keepsRowsUntilTombstone = true
+	n.learnsExpiryFromTombstones = true
 	n.holdsUntilWindowCloses = windowEnd != nil
 	spec := &storeSpec{
 		name:            storeName,
@@ -147,7 +147,7 @@ func suppress[K, V any](
 		timestamped: true,
 	})
 	to.supplier = suppressedSupplier(t, to, spec)
-	t.enableOldValues(true /* force */)
+	t.enableOldValues(true /* force */) // even if t needs a store for that
 	// A downstream operator can ask a table to add old values to its changes, or to emit each update
 	// at once instead of caching it. A suppression always does the first, and never the second.
 	to.enableParentOldValues = func(bool) bool { return true }
@@ -172,6 +172,8 @@ func suppress[K, V any](
 			next:           to.openForwarder(task, false /* skipNoOps */),
 		}
 		if interval, ok := o.earlyInterval.Get(); ok {
+			// EmitEarly also emits open windows at each interval. The buffer time is then the time
+			// at which a change is due, which already includes the grace period.
 			s.early = earlyResults{interval: milliseconds(interval), grace: wait}
 			s.wait = 0
 		}
@@ -258,8 +260,9 @@ func taskSuppressBuffer[K, V any](task *taskrunner.Task, s *storeSpec) *suppress
 	return taskrunner.Once(task, s, func() *suppressBuffer[K, V] { return new(suppressBuffer[K, V]) })
 }
 
-// isDueForReader reports whether a buffered window would have been emitted if the watermark were at the
-// timestamp of the current lookup. How far the watermark trails that depends on timing.
+// isDueForReader reports whether a buffered window would have been emitted if the watermark were at
+// the timestamp of the current lookup. The watermark may be behind that timestamp by an amount that
+// depends on timing, so a lookup that went by what has been emitted would not be repeatable.
 func (s *suppressBuffer[K, V]) isDueForReader(buffered suppressedRecord) bool {
 	return s.windowEnd != nil && buffered.bufferTime <= *s.readTime-s.wait
 }
@@ -554,6 +557,8 @@ func (s *suppressBuffer[K, V]) emitChange(key K, buffered suppressedRecord) {
 		s.next(&s.out)
 	}
 	// A failure here must not fail the current record, which only advanced the clock.
+	// Config.OnFailure cannot skip it, because downstream tables would keep a wrong row without the
+	// change.
 	s.task.RunIsolated(s.node, func() { s.task.CallOperator(s.node, true /* needsEveryRecord */, forward) })
 }
 

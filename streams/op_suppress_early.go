@@ -25,7 +25,8 @@ type earlyResults struct {
 }
 
 // dueTime returns when to emit a row that changed at time ts, in a window with the given end. That
-// is the next multiple of the interval, or the close of the window if that comes first.
+// is the next multiple of the interval, or the close of the window if that comes first. e must not
+// be the zero value. Build rejects an interval below 1 ms.
 func (e earlyResults) dueTime(ts, end moldau.Timestamp) moldau.Timestamp {
 	return min(ts-floorMod(ts, e.interval)+e.interval, end+e.grace)
 }

@@ -60,10 +60,11 @@ func transformTable[K, V, W any](
 		return f(k, v.value)
 	}
 	to := newTable(t.b, n, t.keys, values, spec)
-	// A supplier computes a row from the parent's on each read. An unnamed or windowed table has no
-	// store, and all readers use the supplier. If the parent joins or aggregates rows with a time
-	// to live, a stored row may include one that has expired. Stream-table joins and processors,
-	// which must not see that, then use the supplier instead of the store.
+	// A supplier computes a row from the parent's on each read. An unnamed table has no store, and
+	// all readers use the supplier. That also holds for a windowed table, for which
+	// materializeIfNamed rejects a name. If the parent joins or aggregates rows with a time to
+	// live, a stored row may include one that has expired. Stream-table joins and processors, which
+	// must not see that, then use the supplier instead of the store.
 	if parent := t.valueGetterSupplier(); o.store == "" || parent.windowed {
 		to.supplier = mappedSupplier(parent, transform)
 		// With EmitFinal, readers see windows that have not closed. If the filter rejects the final
@@ -75,6 +76,8 @@ func transformTable[K, V, W any](
 	} else if parent.combinesExpiringRows {
 		to.lookupSupplier = mappedSupplier(parent, transform)
 	}
+	// With a store, the previous row stays after a failure, so Config.OnFailure may skip the
+	// update.
 	n.storesMappedRows = to.supplier == nil
 	if to.supplier != nil || to.lookupSupplier != nil {
 		// This lets a stream-table join compute the row from an earlier state of t.

@@ -37,7 +37,8 @@ type tableVersions[K, V any] struct {
 }
 
 // versionReader reads the history of a table in one task. onExpiry registers f, which is called
-// with a time until just before the versions older than that are dropped.
+// just before the versions older than its argument are dropped. A join can thus process its
+// buffered records while their versions exist.
 type versionReader[K, V any] interface {
 	getAsOf(key K, ts moldau.Timestamp) (version[V], error)
 	onExpiry(f func(until moldau.Timestamp) error)
@@ -66,9 +67,11 @@ func versionedTableFromStream[K, V any](s Stream[K, V], n *node, latest *storeSp
 			return openVersionCache(task, n, spec, t.keys, *t.values)
 		},
 	}
-	// Table.Late returns the records that are sent here.
+	// Table.Late returns the records that are sent here. s is already partitioned by key, so it is
+	// both the operator's input and the stream whose serdes the late records keep.
 	t.versions.late = &lateOutput[K, V]{input: s.out, partitioned: s, from: n}
-	// The order decides which versions a lookup finds, and which updates are too late.
+	// The order decides which versions a lookup finds, and which updates are too late. To keep it
+	// without waiting, Build may send s through a topic named after the store, a detour.
 	s.addOrderSensitiveChild(n, latest.name /* detourName */, func(task *taskrunner.Task) func(*Record[K, V]) {
 		writer := t.openWriter(task, o)
 		versions := openVersionCache(task, n, spec, t.keys, *t.values)
@@ -157,7 +160,7 @@ func (v *TableView[K, V]) GetAsOf(key K, at time.Time) (_ Version[V], ok bool, e
 	}
 	found, err := v.versions.getAsOf(v.copyKey(key), timestamp(at))
 	if found.expired {
-		v.countExpired(timestamp(at))
+		v.countLateRead(timestamp(at))
 	}
 	return found.export(v.copyValue), found.value.ok, err
 }

@@ -33,9 +33,10 @@ func (s Stream[K, V]) ToTable(opts ...ToTableOption) Table[K, V] {
 
 // tableFromStream makes n a table with the latest value of each key in s.
 func tableFromStream[K, V any](s Stream[K, V], n *node, spec *storeSpec, o *options) Table[K, V] {
-	// s may have the updates of a table with a time to live. Build must know that lookups could
-	// find an expired row of that table here.
-	n.keepsRowsUntilTombstone = true
+	// s may have the updates of a table with a time to live. This table keeps an expired row of
+	// that one until its tombstone arrives, whether or not it has a time to live of its own. Build
+	// then rejects lookups in it, unless it can make them skip such rows.
+	n.learnsExpiryFromTombstones = true
 	if o.versioned.ok && o.timeToLive.ok {
 		s.b.addError("TimeToLive and Versioned exclude each other")
 	}
@@ -50,6 +51,8 @@ func tableFromStream[K, V any](s Stream[K, V], n *node, spec *storeSpec, o *opti
 	if o.store == "" && o.timeToLive.ok {
 		s.b.deferUntilBuild(t.markAuxiliaryIfUnread)
 	}
+	// The latest value depends on the timestamp order of the task's inputs. To keep that without
+	// waiting, Build may send s through a topic named after the store.
 	s.addOrderSensitiveChild(n, spec.name, func(task *taskrunner.Task) func(*Record[K, V]) {
 		if !t.isMaterialized() {
 			return t.openPassThrough(task)

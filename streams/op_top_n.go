@@ -92,7 +92,9 @@ func (t *topN[G, K, V]) hideExpiredWindows() {
 		open: func(task *taskrunner.Task) tableReader[G, []KeyValue[K, V]] {
 			readTime := taskReadTime(task)
 			hasExpired := func(window G) bool { return windowStart(window)+t.retention <= *readTime }
-			// A read is late if a window that was alive at its read time may be deleted already.
+			// The metrics count a read as late if a window that was alive at its read time may be
+			// deleted already. A get can tell whether the deletions have reached its own window. A
+			// scan may miss any.
 			deletions := taskRowDeletions(task, t.windowLifetime())
 			reader := newRetentionReader(t.result.openCache(task), hasExpired)
 			reader.countLateGet = func(window G) {
@@ -149,7 +151,7 @@ func newTopN[G, K, V, L any, S Score](
 	spec := &storeSpec{name: name, changelog: !o.loggingDisabled, timestamped: true}
 	top.result = newTable[G, []KeyValue[K, V]](b, node, groups, nil /* values */, spec)
 	top.result.materialize()
-	node.keepsRowsUntilTombstone = true
+	node.learnsExpiryFromTombstones = true // if the ranked table has a time to live
 	top.ranking = &storeSpec{name: name + "-ranking", changelog: !o.loggingDisabled, timestamped: true}
 	b.addStore(node, setStoreFormat(top.ranking, rankingLayoutName, serde.String, top.rows))
 	changes.addChild(node, func(task *taskrunner.Task) func(*Record[G, Change[KeyValue[K, V]]]) {
@@ -163,9 +165,10 @@ func newTopN[G, K, V, L any, S Score](
 func (t *topN[G, K, V]) hideExpiredRows(ranked GroupedTable[G, KeyValue[K, V]]) {
 	n := t.result.out.node
 	n.derivedFrom = []*node{ranked.table} // tells Build whose rows expire, across the repartition topic
-	// Build calls this if an operator looks up the result.
-	// isLookedUp delays the tombstones of expired rows by the grace period, so that lookups which
-	// are out of order still precede them. The ranking has all else that lookups need.
+	// Build calls this if an operator looks up the result. isLookedUp delays the tombstones of
+	// expired rows by the Grace of their TimeToLive, so that out-of-order lookups still find the
+	// rows. Unlike an aggregation, a TopN needs no further store, because the ranking has each
+	// row's timestamp.
 	n.trackExpiry = func() { *ranked.isLookedUp = true }
 	t.ranking.timeToLive = ranked.ttl
 	openCurrentTop := func(task *taskrunner.Task) rowWithoutExpired[G, []KeyValue[K, V]] {
@@ -184,7 +187,7 @@ func (t *topN[G, K, V]) hideExpiredRows(ranked GroupedTable[G, KeyValue[K, V]]) 
 }
 
 func (t *topN[G, K, V]) openRanking(task *taskrunner.Task) *entryCache[string, KeyValue[K, V]] {
-	return openEntryCache(task, t.ranking, serde.String, t.rows, t.result.out.node.index)
+	return openEntryCache(task, t.ranking, serde.String, t.rows, t.result.out.node /* owner */)
 }
 
 // groupPrefix returns what the keys of a group's rows in the ranking start with: the group's length
@@ -247,6 +250,8 @@ type ranker[G, K, V any] struct {
 
 func (t *topN[G, K, V]) open(task *taskrunner.Task, o *options) *ranker[G, K, V] {
 	n := t.result.out.node
+	// Groups and keys are only parts of a rank key. Bound for in-process use, a schema registry
+	// serde encodes them without a schema ID, which could change.
 	r := &ranker[G, K, V]{
 		topN:     t,
 		top:      t.result.openWriter(task, o),
@@ -277,7 +282,7 @@ func (r *ranker[G, K, V]) process(in *Record[G, Change[KeyValue[K, V]]]) error {
 	headers, internal := cutInternalHeaders(in.Headers)
 	// Lookups for times before a deleted row's expiry miss that row. The metrics count them as
 	// late.
-	markReadsLateBefore(r.top.task, r.result.store, internal.deletedRowExpiry)
+	recordDeletedExpiry(r.top.task, r.result.store, internal.deletedRowExpiry)
 	if r.retention > 0 {
 		now := r.clock.Observe(in.Timestamp)
 		if err := r.removeExpired(); err != nil {

@@ -70,8 +70,8 @@ func aggregateSessions[K, V, A any](
 	o *options,
 ) Table[Windowed[K], A] {
 	b := g.builder()
-	// The functions get copies, so that they cannot modify stored values. InPlace exempts
-	// aggregates.
+	// The functions get copies, so that they cannot modify stored values. With the option InPlace,
+	// aggregates are not copied.
 	f = isolateAggregator(f, o)
 	merge = isolateMerger(merge, o)
 	countNulls = countNulls && !o.skipNullValues
@@ -182,7 +182,7 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 	// Load the sessions that end within the gap, and the next one, which may start within it.
 	sessions, err := a.spansFor(r.Key, ts-a.gap, ts+a.gap)
 	if err == nil {
-		err = a.loadThrough(sessions, ts+a.gap)
+		err = a.loadFirstEndingAfter(sessions, ts+a.gap)
 	}
 	if err != nil {
 		return err
@@ -257,13 +257,13 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 }
 
 // sessionLayout is the key suffix of session stores: the end, then the start (section 1.9 of
-// docs/internals/streams-contract.md).
+// docs/internals/streams-contract.md). Unlike that of a window store, it has no sequence number.
 var sessionLayout = spanLayout{
 	suffixSize: 2 * timestampBytes,
-	append: func(dst []byte, start, end moldau.Timestamp, _ uint32) []byte {
+	append: func(dst []byte, start, end moldau.Timestamp, _ /* seq */ uint32) []byte {
 		return appendSessionSuffix(dst, start, end)
 	},
-	parse: func(b []byte) (start, end moldau.Timestamp, _ uint32) {
+	parse: func(b []byte) (start, end moldau.Timestamp, seq uint32) {
 		end = moldau.Timestamp(binary.BigEndian.Uint64(b))
 		start = moldau.Timestamp(binary.BigEndian.Uint64(b[timestampBytes:]))
 		return start, end, 0

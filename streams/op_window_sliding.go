@@ -103,7 +103,12 @@ func (a *slidingAggregator[K, V, A]) process(r *Record[K, V]) error {
 	if leftWindow != nil && leftWindow.time < ts {
 		previous = leftWindow.time
 	}
-	if i > 0 && start > 0 && windows.list[i-1].start >= ts-2*a.size {
+	// The last window that starts before the left window ends before ts, so its highest timestamp
+	// is that of the previous record. If that record is in the left window, the two windows have
+	// the same earlier records: a record between their starts would have defined a window between
+	// them.
+	hasEarlierWindow := i > 0 && start > 0 // no window starts before 0
+	if hasEarlierWindow && windows.list[i-1].start >= ts-2*a.size {
 		before := windows.list[i-1]
 		previous = before.time
 		if previous >= start {

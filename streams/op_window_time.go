@@ -61,6 +61,8 @@ func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string,
 	w.configure(b, n, spec, o)
 	t := newTable[Windowed[K], A](b, n, timeWindowedSerde[K]{inner, w}, values, spec)
 	if o.emitFinal {
+		// Lookups see open windows. A join that lags behind the table gets their updates from this
+		// output, and so can still read the values that they replace.
 		t.withheldUpdates = &nodeOutput[Windowed[K], Change[A]]{node: n}
 	}
 	// The supplier tells joins and processors how to read the windows. Sliding windows depend on
@@ -197,7 +199,8 @@ func openWindowAggregator[K, V, A any](
 		a.cache.emit = func(w *window[K, A], row *cacheEntry[K, A]) { a.emit(w, row, w.headers.get(row.slot)) }
 	}
 	task.RegisterCache(n.index, a.cache.store, a.cache)
-	// If the offsets have lost the committed event time, the stored timestamps replace it.
+	// The event time is committed in the metadata of the offsets. If that has expired or was
+	// erased, the highest stored timestamp replaces it.
 	task.RecoverClock(a.cache.closeTime, store, windowEntryTime)
 	if err := a.cache.loadOpenWindows(); err != nil {
 		task.Fail(n.name, err)
@@ -209,7 +212,7 @@ func openWindowAggregator[K, V, A any](
 }
 
 // process adds r to each window that contains it, in order of window start (ST-41), skipping closed
-// windows (ST-40).
+// windows (ST-40). If any has closed, r is also late, although the open ones have it.
 func (a *windowAggregator[K, V, A]) process(r *Record[K, V]) (err error) {
 	if err := checkEventTime(r.Timestamp); err != nil {
 		return err

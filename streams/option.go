@@ -18,7 +18,7 @@ type options struct {
 	partitions   int32
 	latest       bool // FromLatest
 	hash         Hash // HashPartitioner
-	skipKeyCheck bool
+	skipKeyCheck bool // SkipKeyCheck: do not verify that keys are in their expected partitions
 
 	// When results are emitted.
 	emitEach           bool
@@ -88,7 +88,7 @@ func Materialized(name string) interface {
 	return optionFunc(func(o *options) { o.store = name })
 }
 
-// Partitions sets the partition count of a repartition topic.
+// Partitions sets the partition count of a repartition topic. n must fit in an int32, as in Kafka.
 func Partitions(n int) interface {
 	GroupOption
 	RepartitionOption

@@ -19,8 +19,10 @@ import (
 // declares how the producers have partitioned the topic, and tasks verify that.
 //
 // Joined topics must be partitioned alike, so Build rejects a join whose inputs have different
-// functions. A repartition topic without a partitioner takes that of the topics that it is joined
-// with. Interactive queries use the partitioner to find a key (ST-26, ST-92).
+// functions. Closures of one function literal count as the same function; if they disagree about a
+// key, the tasks' verification reports it. A repartition topic without a partitioner takes that of
+// the topics that it is joined with. Interactive queries use the partitioner to find a key (ST-26,
+// ST-92).
 func (s Stream[K, V]) WithPartitioner(f func(key K, partitions int) int) Stream[K, V] {
 	n := s.out.node
 	if n.kind != sourceNode || len(n.children) > 0 {
@@ -183,7 +185,8 @@ func checkPartitionRange(partition, n int) error {
 }
 
 // declaredPartition returns the partition that the partitioner of the source n chooses for a
-// serialized key. A windowed key is hashed without its window.
+// serialized key. A windowed key is hashed without its window. The test driver uses it to place its
+// input.
 func (n *node) declaredPartition(topic string, key []byte, partitions int32) (int32, error) {
 	keys := n.sourceSettings.keys.bind(topicContext(topic, false /* internal */, true /* key */, new([]Header)))
 	windowed, isWindowed := keys.unwrap().(keyPartitioner)
@@ -192,7 +195,7 @@ func (n *node) declaredPartition(topic string, key []byte, partitions int32) (in
 	}
 	decoded, err := keys.Decode(key)
 	if err != nil {
-		return 0, nil // the source reports the error when it reads the record
+		return 0, nil // any partition will do: the source reports the error when it reads the record
 	}
 	if !n.partitioner.isFunction() {
 		return n.partitioner.keyHash().Partition(windowed.partitionKey(key), partitions), nil
@@ -207,6 +210,8 @@ func (b *Builder) applyHashPartitioner(n *node, o *options) {
 	if !hash.IsValid() {
 		b.addError("HashPartitioner was given the unknown hash %d", int(hash))
 	}
+	// Murmur2 is the zero value, so declaring it is the same as omitting the option. A repartition
+	// topic then still takes the partitioner of the topics that it is joined with.
 	if hash != partitioning.Murmur2 {
 		b.setPartitioner(n, &partitioner{hash: hash})
 	}

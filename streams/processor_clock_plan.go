@@ -71,8 +71,9 @@ func processorClockName(holders []*node) string {
 // processorTime describes a clock that waits for holders, and for the sources of all processors among
 // the nodes of a task. first is the first processor that uses it.
 func (g *flowGraph) processorTime(nodes []*node, first *node, holders []*node) *taskrunner.OperatorTime {
-	// These are the sources that App.RunToEnd drains before it fires the remaining timers: those
-	// whose order matters downstream. The clock itself follows op.Watermark.
+	// operatorTime sets op.Sources, which App.RunToEnd drains before it fires the remaining timers.
+	// These are all sources whose order matters downstream. The clock itself follows op.Watermark,
+	// which has only the sources upstream of a processor.
 	op := g.operatorTime(filterNodes(nodes, func(n *node) bool {
 		return n.kind == sourceNode && g.flows[n].Ordered
 	}))
@@ -91,7 +92,8 @@ func (g *flowGraph) processorTime(nodes []*node, first *node, holders []*node) *
 	awaited := filterNodes(holders, waitsForNoProcessor)
 	op.Watermark = g.watermarkInputs(slices.Concat(sources, awaited))
 	if len(awaited) < len(holders) {
-		// The stores delete nothing that these inputs may still need.
+		// These inputs deliver records to the processors that read the stores, so the stores delete
+		// nothing that they may still need.
 		op.Readers = g.watermarkInputs(slices.Concat(sources, holders))
 	}
 	return op

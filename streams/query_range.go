@@ -72,9 +72,12 @@ func (c *entryCache[K, V]) scan(keys rawRange, yield func(KeyValue[K, V], error)
 	if keys.reverse {
 		slices.Reverse(changed)
 	}
-	readTime := c.currentReadTime()       // entries that have expired by this time are skipped
-	c.deletions.countIfLateRead(readTime) // the watermark may have deleted entries that were alive then
-	more := true                          // false once yield has stopped the iteration
+	readTime := c.currentReadTime() // entries that have expired by this time are skipped
+	// Expired entries are deleted by the watermark, the event time that all input has reached. A
+	// scan that is behind it may miss some that were alive at readTime, so the metrics count it as
+	// late.
+	c.deletions.countIfLateRead(readTime)
+	more := true // false once yield has stopped the iteration
 	yieldSlot := func(slot int32) {
 		entry := &c.slots[slot]
 		entry.referenced = true // recently used, for eviction

@@ -40,6 +40,8 @@ func (s *spanCache[K, V]) get(key Windowed[K], which rowValue) (value Opt[V], ts
 	if s.layout.isTimeWindow {
 		ts = sp.time
 	}
+	// With EmitFinal, a span is emitted only when it closes and no old value is kept. Readers see
+	// its current value.
 	hasUnemittedChange := !sp.emitted || sp.old.ok
 	if which == lastEmittedValue && !s.emitFinal && hasUnemittedChange {
 		return sp.old, ts, nil

@@ -23,7 +23,8 @@ const (
 
 // tableReader reads the rows of a table in one task, for joins and processors.
 type tableReader[K, V any] interface {
-	// get returns the value of key and its timestamp.
+	// get returns the value of key and its timestamp. The timestamp is that of the row's latest
+	// update, even if that has not been emitted.
 	get(key K, which rowValue) (Opt[V], moldau.Timestamp, error)
 	// all yields every row and stops after the first error.
 	all(yield func(KeyValue[K, V], error) bool)
@@ -74,7 +75,7 @@ type readerSupplier[K, V any] struct {
 	stores                  []*storeSpec         // the stores that it reads
 	windowed                bool                 // derives from a windowed table; cannot be materialized
 	emitFinal               bool                 // readers see rows that EmitFinal has not emitted yet
-	deletesWithoutTombstone bool                 // a session merge or a filter can do that to such a row
+	deletesWithoutTombstone bool                 // a row that readers saw may vanish unemitted, by a merge or a filter
 	combinesExpiringRows    bool                 // it joins or aggregates rows with a time to live
 	prepare                 func(which rowValue) // called at build time for each reader
 	open                    func(*taskrunner.Task) tableReader[K, V]

@@ -22,8 +22,10 @@ import (
 type TableView[K, V any] struct {
 	reader   tableReader[K, V]
 	versions versionReader[K, V] // nil unless the table is versioned
-	// countExpired is called if the history no longer has the version at a time.
-	countExpired func(at moldau.Timestamp)
+	// countLateRead is called by GetAsOf if the version at a time has left the table's history. The
+	// metrics count the read as late, unless that time is too old for the processor's record
+	// anyway.
+	countLateRead func(at moldau.Timestamp)
 	// refresh runs before each read. For a Table, it sets the time by which rows count as expired.
 	// For a GlobalTable, it evicts the cached rows that have changed.
 	refresh   func()
@@ -35,7 +37,8 @@ type TableView[K, V any] struct {
 // the keys of the task's partitions; if the processor's stream was rekeyed, call Repartition on it
 // first.
 func (t Table[K, V]) Open(c AnyContext) *TableView[K, V] {
-	// resolve fails the task if the table was not connected with WithStores.
+	// resolve fails the task if the table was not connected with WithStores. A derived table reads
+	// the stores of its parents. WithStores connects all of them, so only the first is checked.
 	task, _, ok := t.backingStores()[0].resolve(c)
 	if !ok {
 		return nil
@@ -49,7 +52,7 @@ func (t Table[K, V]) Open(c AnyContext) *TableView[K, V] {
 	}
 	if t.versions != nil {
 		v.versions = t.versions.open(task)
-		v.countExpired = func(at moldau.Timestamp) { countExpiredVersion(c, at, t.versions.retention) }
+		v.countLateRead = func(at moldau.Timestamp) { countExpiredVersion(c, at, t.versions.retention) }
 	}
 	return v
 }

@@ -152,7 +152,9 @@ func (c *windowCache[K, V]) fetch(
 	if n := len(c.open); n > 0 {
 		last = max(last, c.open[n-1].start)
 	}
-	// The reader does not see what has expired by its own time, however far the watermark is behind.
+	// The read time is the timestamp of the reader's record. The reader that wraps this cache hides
+	// the windows that have expired by then, from get and all too. Here they are skipped in
+	// advance, because each window costs a lookup.
 	expiredByReadTime := *taskReadTime(c.task) - c.grace - c.retention
 	from = max(from, c.visibleFrom(), c.firstStartContaining(expiredByReadTime))
 	last = min(to, last)

@@ -64,6 +64,7 @@ func (o Opt[T]) MarshalJSON() ([]byte, error) {
 	if !o.ok {
 		return []byte("null"), nil
 	}
+	// This is encoding/json too, but unlike json.Marshal it does not escape <, > and &.
 	return serde.JSON[T]().Append(nil, o.value)
 }
 

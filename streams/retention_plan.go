@@ -6,11 +6,12 @@ import (
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
-// A store deletes windows and versions by its operator's clock. The joins and processors that read the
-// store can be any distance behind that clock, because their records were delayed or have yet to return
-// through a repartition topic. The clock cannot wait for them, because they may be waiting for the clock.
-// So only the deletion waits, which emits nothing. This file finds those readers, and rejects the
-// lookups for which waiting does not help. See docs/adr/0075.
+// A store deletes windows and versions by its operator's clock. The joins and processors that read
+// the store can be any distance behind that clock, because their records were delayed or have yet
+// to return through a repartition topic. The clock cannot wait for them, because they may be
+// waiting for the clock. So only the deletion waits, which emits nothing. This file finds those
+// readers, and rejects the lookups for which waiting does not help. A Flow describes a source to
+// the runtime. See docs/adr/0075.
 
 // describeReaders records in op for which readers n keeps its windows or its history.
 func (g *flowGraph) describeReaders(op *taskrunner.OperatorTime, n *node) {
@@ -19,10 +20,10 @@ func (g *flowGraph) describeReaders(op *taskrunner.OperatorTime, n *node) {
 	if !usesHistory || g.isStreamTableJoin(n) {
 		return
 	}
-	// An idle stream holds back the history, because moving its time along with the table's would
-	// make its next records late. That is needed only for a trailing stream, which the table does
-	// not wait for. A stream that is processed in order with the table has no records in transit
-	// while idle.
+	// A trailing stream is one that the table does not wait for: the table runs ahead of a join
+	// that reads its history, or an operator delays the stream's records. Such a stream holds back
+	// the deletion of the history even while it is idle, because it may have older records in
+	// transit. A stream that is processed in order with the table has none while it is idle.
 	var trailing, inOrder []*node
 	for _, reader := range g.readersOf(n) {
 		switch {
@@ -34,7 +35,9 @@ func (g *flowGraph) describeReaders(op *taskrunner.OperatorTime, n *node) {
 			inOrder = append(inOrder, reader)
 		}
 	}
-	// The store always waits for Readers, and for ActiveReaders unless they are idle.
+	// The store always waits for Readers, and for ActiveReaders unless they are idle. Readers also
+	// has the operators that delay records, whereas the streams in order have only sources. This
+	// replaces nothing: a node with a history aggregates no windows, so Readers is empty so far.
 	op.Readers = g.watermarkInputs(ancestorsInTask(trailing...))
 	op.ActiveReaders = g.sourceFlows(upstreamSourcesInTask(inOrder...))
 }

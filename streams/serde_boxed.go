@@ -16,12 +16,14 @@ type boxedSerde interface {
 	valueType() reflect.Type
 	// unwrap returns the typed serde, which may implement optional interfaces.
 	unwrap() any
+	// bind returns the serde for one topic's keys or values, for example with their schema subject.
 	bind(serde.Context) boxedSerde
 }
 
 func boxSerde[T any](s serde.Serde[T]) boxedSerde { return typedSerde[T]{s} }
 
-// unbox returns the T in v. A nil v yields the zero value.
+// unbox returns the T in v. v must be a T or nil, as when T is an interface. nil yields the zero
+// value.
 func unbox[T any](v any) T {
 	t, _ := v.(T)
 	return t

@@ -30,6 +30,7 @@ func (s changeSerde[V]) Bind(c serde.Context) serde.Serde[Change[V]] {
 	return changeSerde[V]{serde.Bind(s.values, c)}
 }
 
+// Append requires at least one of the two values. GroupTable sends no change without any.
 func (s changeSerde[V]) Append(dst []byte, c Change[V]) (_ []byte, err error) {
 	switch {
 	case !c.New.ok:

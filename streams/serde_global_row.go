@@ -58,23 +58,19 @@ type globalValueSerde[V any] struct {
 	values serde.Serde[V]
 }
 
-// The first byte of a value says what follows.
-const (
-	globalValueOfRecord  = 0xfe // the headers and the value of a record
-	globalValueTransient = 0xff // a value from Append, which never leaves the process
-)
+// globalValueOfRecord is the first byte of a stored value. The headers and the value of a record
+// follow.
+const globalValueOfRecord = 0xfe
 
 var errInvalidGlobalValue = errors.New("the stored value was written for another serde: delete the state directory")
 
-// Append completes the Serde interface. The table's rows are written only from its topic's records.
-func (s globalValueSerde[V]) Append(dst []byte, v V) ([]byte, error) {
-	return bindForInProcessUse(s.values).Append(append(dst, globalValueTransient), v)
+// Append only completes the Serde interface. The table's rows are written only from its topic's
+// records.
+func (s globalValueSerde[V]) Append(dst []byte, _ V) ([]byte, error) {
+	return dst, errors.ErrUnsupported
 }
 
 func (s globalValueSerde[V]) Decode(b []byte) (v V, err error) {
-	if len(b) > 0 && b[0] == globalValueTransient {
-		return bindForInProcessUse(s.values).Decode(b[1:])
-	}
 	if len(b) == 0 || b[0] != globalValueOfRecord {
 		return v, errInvalidGlobalValue
 	}

@@ -53,8 +53,11 @@ func appendSuppressExpiryKey(dst, key, value []byte) []byte {
 	return append(append(dst, value[len(value)-timestampBytes:]...), key...)
 }
 
-// suppressedEntryTime is the taskrunner.EntryTime of a suppress buffer. The time starts the value.
-func suppressedEntryTime(_, value []byte, _ moldau.Timestamp) moldau.Timestamp {
+// suppressedEntryTime returns the event time of a store entry: that of its latest change, which
+// starts the value. The buffer time may be a window's end, which the input has not reached. The
+// highest one restores the operator's event time if the offset metadata, in which that is
+// committed, has expired or was erased.
+func suppressedEntryTime(_ /* key */, value []byte, _ /* row timestamp */ moldau.Timestamp) moldau.Timestamp {
 	if len(value) < timestampBytes {
 		return moldau.NoTimestamp // malformed entry
 	}

@@ -65,19 +65,21 @@ type cacheEntry[K, V any] struct {
 // openCache returns the cache of the table's store in task. The operator that writes the table and
 // all readers share it.
 func (t Table[K, V]) openCache(task *taskrunner.Task) *entryCache[K, V] {
-	return openEntryCache(task, t.store, t.keys, *t.values, t.out.node.index)
+	return openEntryCache(task, t.store, t.keys, *t.values, t.out.node /* owner */)
 }
 
-// openEntryCache returns the task's cache for store s, creating it on first use. commitOrder is the
-// index of the owning node; a commit handles upstream caches, which have lower ones, first.
+// openEntryCache returns the task's cache for store s, creating it on first use. owner is the node
+// that the store belongs to. A commit handles the caches in the order of their owners, upstream
+// first.
 func openEntryCache[K, V any](
-	task *taskrunner.Task, s *storeSpec, keys serde.Serde[K], values serde.Serde[V], commitOrder int,
+	task *taskrunner.Task, s *storeSpec, keys serde.Serde[K], values serde.Serde[V], owner *node,
 ) *entryCache[K, V] {
 	return taskrunner.Once(task, s, func() *entryCache[K, V] {
 		cache := newEntryCache(task.Store(s.name), keys, values, s.sendOldValues)
 		if s.timeToLive.length > 0 {
 			cache.timeToLive = s.timeToLive
-			// All caches of the task share this time. Each lookup sets it to its own timestamp.
+			// All caches of the task share this time. Before it reads, a join or a processor sets
+			// it to the timestamp of its record.
 			cache.readTime = taskReadTime(task)
 			cache.deletions = taskRowDeletions(task, s.timeToLive)
 		}
@@ -85,7 +87,7 @@ func openEntryCache[K, V any](
 		if cache.complete, err = cache.store.Empty(); err != nil {
 			task.Fail("store "+s.name, err)
 		}
-		task.RegisterCache(commitOrder, cache.store, &cache)
+		task.RegisterCache(owner.index, cache.store, &cache)
 		return &cache
 	})
 }
@@ -93,6 +95,7 @@ func openEntryCache[K, V any](
 func newEntryCache[K, V any](
 	store *taskrunner.Store, keys serde.Serde[K], values serde.Serde[V], trackOldValues bool,
 ) entryCache[K, V] {
+	// Binding tells a serde the store's changelog topic, for example to choose a schema subject.
 	cache := entryCache[K, V]{
 		store:     store,
 		keys:      bindForStoreKeys(store, keys),
@@ -222,7 +225,8 @@ func (c *entryCache[K, V]) prefetch(keys [][]byte) error {
 }
 
 // preload loads entries until half of the cache is used. If the whole store fits, the cache is
-// complete and misses need no store lookup.
+// complete and misses need no store lookup. After an error the cache must not be used, so callers
+// fail the task as it opens.
 func (c *entryCache[K, V]) preload() error {
 	c.complete = true
 	var low, high []byte // no bounds

@@ -60,6 +60,8 @@ func setStoreFormat[K, V any](s *storeSpec, layout string, keys serde.Serde[K], 
 		s.declErr = err.Error()
 	}
 	s.format.CheckRow = func(store *taskrunner.Store, key, value []byte) error {
+		// A key without room for the suffix panics here. The runtime recovers, and reports the
+		// store as incompatible.
 		if err := checkStoredKey(store, keys, key[:len(key)-s.timeSuffixSize]); err != nil {
 			return err
 		}

@@ -34,7 +34,7 @@ const (
 func openGroupMembers[K, V any](
 	task *taskrunner.Task, n *node, spec *storeSpec, groups serde.Serde[K], values serde.Serde[V], ttl timeToLive,
 ) *groupMembers[K, V] {
-	cache := openEntryCache(task, spec, serde.String, serde.String, n.index /* commitOrder */)
+	cache := openEntryCache(task, spec, serde.String, serde.String, n /* owner */)
 	return &groupMembers[K, V]{
 		cache:  cache,
 		groups: bindForStoreKeys(cache.store, groups),
@@ -63,6 +63,7 @@ func (m *groupMembers[K, V]) apply(rowKey string, r *Record[K, Change[V]]) error
 			return err
 		}
 	}
+	// currentValue includes the writes since the last commit.
 	previous, previousTime, err := m.cache.get(rowKeys+rowKey, currentValue)
 	if err != nil {
 		return err

@@ -54,7 +54,7 @@ func (s KeyValueStore[K, V]) Open(c AnyContext) *KeyValueHandle[K, V] {
 }
 
 func (s KeyValueStore[K, V]) open(t *taskrunner.Task, n *node) *KeyValueHandle[K, V] {
-	cache := openEntryCache(t, s.store, s.keys, s.values, n.index)
+	cache := openEntryCache(t, s.store, s.keys, s.values, n /* owner */)
 	return &KeyValueHandle[K, V]{task: t, cache: cache, expiry: openStoreExpiry(t, n, s.store, cache)}
 }
 
@@ -123,7 +123,9 @@ func (h *KeyValueHandle[K, V]) set(key K, value V, present bool) error {
 		// The time to live starts at the timestamp of the processor's record or timer, but not
 		// after stream time.
 		ts = h.context.writeTime()
-		if entry.present && h.expiry.ttl.hasExpired(entry.time, ts) { // the write deletes the expired value
+		if entry.present && h.expiry.ttl.hasExpired(entry.time, ts) {
+			// The write deletes the expired value. A read for a time before its expiry may now miss
+			// it, and this lets the metrics count that read as late.
 			h.expiry.deletions.record(h.expiry.ttl.expiryOf(entry.time))
 		}
 		if entry.present {

@@ -20,7 +20,7 @@ import (
 // A store key is a number of eight bytes, followed by the table's key. The row with number 0
 // (rangeRow) has the range of the numbers in the queue, and a tag that identifies the table. Each
 // other row is an update: it has the update's timestamp, and the encoded value that it replaced,
-// which is never empty.
+// which is never empty: its first byte says whether the key had a row.
 type pendingUpdates struct {
 	cache *entryCache[string, string]
 	tag   []byte
@@ -40,7 +40,7 @@ const (
 )
 
 func openPendingUpdates(t *taskrunner.Task, spec *storeSpec, reader *node) *pendingUpdates {
-	cache := openEntryCache(t, spec, serde.String, serde.String, reader.index /* commitOrder */)
+	cache := openEntryCache(t, spec, serde.String, serde.String, reader /* owner */)
 	return &pendingUpdates{cache: cache, tag: tagOfView(spec), visibleTime: t.CommittedTime(spec.name)}
 }
 
@@ -50,7 +50,8 @@ func tagOfView(spec *storeSpec) []byte {
 }
 
 // checkPendingUpdates returns an error if the first row of a view's store belongs to another table.
-// That can happen because the store is named after the join, reader, whichever table that reads.
+// The store is named after the join, which is reader. It therefore keeps its name if a new version
+// of the topology joins another table.
 func checkPendingUpdates(spec *storeSpec, reader *node, key, value []byte) error {
 	isRange := len(key) >= numberBytes && binary.BigEndian.Uint64(key) == rangeRow
 	if !isRange || len(value) < rangeBytes {

@@ -12,9 +12,10 @@ import (
 // expire at once, as when a time to live is added to a large store.
 const maxRemovalsPerCommit = 20_000
 
-// rowExpiry removes the rows of a key-value store when a clock passes their expiry. That is the
-// event time of its operator minus the grace period of the time to live, and is held back further
-// while readers of the store are behind it. The store must have an index of its rows by timestamp.
+// rowExpiry removes the rows of a key-value store when a clock passes their expiry. The clock has
+// the event time of its operator minus the grace period of the time to live. Rows are removed by
+// clock.Retained, which is that time, or an earlier one while readers of the store are behind it.
+// The store must have an index of its rows by timestamp.
 //
 // Every row has a key in the index whose time is at most the row's timestamp. An update that makes
 // a row younger therefore costs nothing: the row is scheduled again when its old key comes up. An

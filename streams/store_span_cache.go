@@ -61,7 +61,7 @@ type keySpans[K, V any] struct {
 	key        K
 	unloaded   []timeRange   // spans that end in these ranges may be in the store only; ascending
 	resized    []*span[K, V] // spans that were emitted with other bounds, until the commit
-	ringIndex  int           // -1 if the key is not cached
+	ringIndex  int           // -1 until it is added to the cache; meaningless after its eviction
 	referenced bool          // CLOCK reference bit
 }
 
@@ -100,8 +100,9 @@ func (l spanLayout) appendExpiryKey(dst, key, _ []byte) []byte {
 	return append(append(dst, key[inner:]...), key[:inner]...)
 }
 
-// entryTime returns the event time of a store entry whose timestamp is at. An operator recovers its
-// event time from those if the offsets have lost it.
+// entryTime returns the event time of a store entry whose timestamp is at. The highest one restores
+// the operator's event time if the offset metadata, in which that is committed, has expired or was
+// erased.
 func (l spanLayout) entryTime(key, _ []byte, at moldau.Timestamp) moldau.Timestamp {
 	if l.isTimeWindow {
 		return at

@@ -66,9 +66,9 @@ func (s *spanCache[K, V]) use(ks *keySpans[K, V], from, last moldau.Timestamp) e
 	return nil
 }
 
-// loadThrough loads the first span of ks that ends after last. If the spans do not overlap, it is
-// the only one that can start by last and end later.
-func (s *spanCache[K, V]) loadThrough(ks *keySpans[K, V], last moldau.Timestamp) error {
+// loadFirstEndingAfter loads the first span of ks that ends after last. If the spans do not
+// overlap, it is the only one that can start by last and end later.
+func (s *spanCache[K, V]) loadFirstEndingAfter(ks *keySpans[K, V], last moldau.Timestamp) error {
 	for len(ks.unloaded) > 0 {
 		gap := ks.firstUnloaded(last + 1)
 		if gap == len(ks.unloaded) {

@@ -17,13 +17,13 @@ type subscriptionStore struct {
 	entryCache[string, string]
 }
 
-// openSubscriptionStore returns the task's store. A commit saves the caches by ascending
-// commitOrder.
-func openSubscriptionStore(t *taskrunner.Task, spec *storeSpec, commitOrder int) *subscriptionStore {
+// openSubscriptionStore returns the task's store. A commit saves the caches in the order of their
+// owners, upstream first.
+func openSubscriptionStore(t *taskrunner.Task, spec *storeSpec, owner *node) *subscriptionStore {
 	return taskrunner.Once(t, spec, func() *subscriptionStore {
 		store := t.Store(spec.name)
 		s := &subscriptionStore{newEntryCache(store, serde.String, serde.String, false /* trackOldValues */)}
-		t.RegisterCache(commitOrder, s.store, s)
+		t.RegisterCache(owner.index, s.store, s)
 		return s
 	})
 }

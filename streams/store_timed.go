@@ -17,7 +17,7 @@ type timedStore[K, V any] struct {
 	spanCache[K, V]
 	copyKey  func(K) K
 	late     *lateReads // counts the reads and writes that reach into what the watermark has deleted
-	operator string     // that late reads are counted for
+	operator string     // that late reads are counted for: the first processor that opened the store
 }
 
 // openTimedStore returns the task's instance of store s, which all its processors share. It returns
@@ -65,7 +65,7 @@ func (s *timedStore[K, V]) lookup(w Windowed[K], now moldau.Timestamp) (value V,
 		s.late.count(s.operator, now)
 	}
 	w.Key = s.copyKey(w.Key)
-	found, _ /* timestamp */, err := s.get(w, currentValue)
+	found, _ /* timestamp */, err := s.get(w, currentValue) // including the writes since the last commit
 	return s.copyValue(found.value), found.ok, err
 }
 

@@ -48,8 +48,8 @@ func newUnmatchedStore(store *taskrunner.Store, lookAhead joinLookAhead) *unmatc
 	}
 }
 
-// unmatchedEntryTime returns the event time of an entry. An operator recovers its event time from
-// those if the offsets have lost it.
+// unmatchedEntryTime returns the event time of an entry. The highest one restores the operator's
+// event time if the offset metadata, in which that is committed, has expired or was erased.
 func unmatchedEntryTime(key, _ []byte, _ moldau.Timestamp) moldau.Timestamp {
 	if len(key) < unmatchedPrefixSize {
 		return moldau.NoTimestamp // malformed entry
@@ -77,7 +77,7 @@ func (u *unmatchedStore) add(side byte, ts moldau.Timestamp, key string, value [
 }
 
 // markMatched removes all records with the given side, timestamp and key.
-func (u *unmatchedStore) markMatched(side byte, ts moldau.Timestamp, key string, now moldau.Timestamp) error {
+func (u *unmatchedStore) markMatched(side byte, ts moldau.Timestamp, key string, deletedAt moldau.Timestamp) error {
 	storeKey := unmatchedKey(side, ts, key)
 	// A complete cache has all entries of the store, so there is nothing to remove.
 	if _, cached := u.index[storeKey]; u.complete && !cached {
@@ -85,7 +85,7 @@ func (u *unmatchedStore) markMatched(side byte, ts moldau.Timestamp, key string,
 	}
 	row, err := u.find(storeKey)
 	if err == nil && row.present {
-		u.remove(row, now)
+		u.remove(row, deletedAt)
 	}
 	return err
 }
@@ -167,6 +167,7 @@ func parseValues(b []byte) (values [][]byte, err error) {
 			return nil, errInvalid
 		}
 		size := binary.BigEndian.Uint32(b)
+		// Each value starts with a byte of its own, such as the side, so none is empty.
 		if size == 0 || uint64(size) > uint64(len(b)-4) {
 			return nil, errInvalid
 		}

@@ -161,8 +161,9 @@ type versionCache[K, V any] struct {
 	latest  *entryCache[K, V]
 	history *spanCache[string, Opt[any]] // by the encoded keys of latest; untyped, to compile it once
 	// due is the highest timestamp minus the retention. The history's clock follows it, but only
-	// after beforeExpiry has run. Versions are kept longer while the joins and processors that read
-	// them are behind.
+	// after beforeExpiry has run. That clock is history.closeTime, and writes before its time are
+	// rejected. Reads go back to its Retained time, which is earlier while the joins and processors
+	// that read the versions are behind.
 	due          *taskrunner.Clock
 	beforeExpiry []func(until moldau.Timestamp) error
 }
@@ -192,7 +193,7 @@ func openVersionCache[K, V any](
 	return taskrunner.Once(t, s.history, func() *versionCache[K, V] {
 		store := t.Store(s.history.name)
 		c := &versionCache[K, V]{
-			latest: openEntryCache(t, s.latest, keys, values, n.index),
+			latest: openEntryCache(t, s.latest, keys, values, n /* owner */),
 			// A local clock advances only with the store's own writes, not with the watermark.
 			due: t.LocalClock(n.name, s.latest.name, s.retention),
 			history: &spanCache[string, Opt[any]]{
@@ -213,8 +214,8 @@ func openVersionCache[K, V any](
 	})
 }
 
-// onExpiry registers f, which is called with a time until just before the versions older than that
-// are dropped.
+// onExpiry registers f, which is called just before the versions older than its argument are
+// dropped. A join can thus process its buffered records while their versions exist.
 func (c *versionCache[K, V]) onExpiry(f func(until moldau.Timestamp) error) {
 	c.beforeExpiry = append(c.beforeExpiry, f)
 }
@@ -240,7 +241,7 @@ func (c *versionCache[K, V]) admit(ts moldau.Timestamp) (bool, error) {
 func (c *versionCache[K, V]) spansAround(key string, ts moldau.Timestamp) (*keySpans[string, Opt[any]], int, error) {
 	ks, err := c.history.spansFor(key, ts, ts)
 	if err == nil {
-		err = c.history.loadThrough(ks, ts) // also the first span that ends after ts
+		err = c.history.loadFirstEndingAfter(ks, ts)
 	}
 	if err != nil {
 		return nil, 0, err

@@ -75,7 +75,7 @@ func (s WindowStore[K, V]) connectTo(b *Builder, n *node) { b.addStore(n, s.stor
 // Open returns the store's handle for the processor's task. If the store was not connected with
 // WithStores, Open fails the task and returns nil.
 func (s WindowStore[K, V]) Open(c AnyContext) *WindowHandle[K, V] {
-	store := openTimedStore(c, s.store, s.keys, s.values, timestampSeqLayout, s.retention)
+	store := openTimedStore(c, s.store, s.keys, s.values, windowLayout, s.retention)
 	if store == nil {
 		return nil
 	}
@@ -87,7 +87,7 @@ func (s WindowStore[K, V]) Open(c AnyContext) *WindowHandle[K, V] {
 type WindowHandle[K, V any] struct {
 	store   *timedStore[K, V]
 	size    moldau.Timestamp
-	context AnyContext
+	context AnyContext // its readTime, normally the current record's timestamp, decides what has expired
 }
 
 // Get returns the value of key in the window that begins at start.

@@ -77,7 +77,8 @@ func (c *windowCache[K, V]) loadOpenWindows() error {
 }
 
 // windowEntryTime returns the event time of a store entry, which is the highest timestamp of its
-// records. An aggregation recovers its event time from those if the offsets have lost it.
+// records. The highest one restores the operator's event time if the offset metadata, in which that
+// is committed, has expired or was erased.
 func windowEntryTime(_ /* key */, _ /* value */ []byte, ts moldau.Timestamp) moldau.Timestamp {
 	return ts
 }

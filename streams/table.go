@@ -43,7 +43,7 @@ type storeSpec struct {
 	retention           moldau.Timestamp                    // total window retention; 0 if not set
 	auxiliaryOf         *node                               // its writer if it is auxiliary (see newAuxiliaryStore)
 	holdsTimers         bool                                // of a processor
-	usesOtherStoreClock bool                                // it expires by the clock of another store
+	usesOtherStoreClock bool                                // it expires by the event time committed for another store
 	timeToLive          timeToLive                          // readers do not see rows that have expired
 	indexesTimestamps   bool                                // an index has its rows by timestamp, for their expiry
 	segmentInterval     moldau.Timestamp                    // length of the time slices that expire together, or 0
@@ -234,7 +234,9 @@ func (t Table[K, V]) ToStream(opts ...Option) Stream[K, V] {
 		}
 	})
 	t.out.addChild(n, open)
-	t.versions.addConsumer(open) // the stream also gets the out-of-order updates of a versioned table
+	// The stream also gets the out-of-order updates of a versioned table. This does nothing if
+	// t.versions is nil.
+	t.versions.addConsumer(open)
 	return to
 }
 

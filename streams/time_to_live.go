@@ -65,7 +65,8 @@ func (t timeToLive) hasExpired(rowTime, now moldau.Timestamp) bool {
 	return t.length > 0 && rowTime >= 0 && t.expiryOf(rowTime) <= now
 }
 
-// applyTimeToLive applies the TimeToLive option, if it was given, to the store.
+// applyTimeToLive applies the TimeToLive option, if it was given, to a new store, which has no
+// declErr yet.
 func (s *storeSpec) applyTimeToLive(o *options) {
 	if ttl, ok := o.timeToLive.Get(); ok {
 		s.timeToLive = ttl
@@ -182,7 +183,7 @@ type storeExpiryKey struct{ *storeSpec }
 // openStoreExpiry returns the rowExpiry of a KeyValueStore, or nil if it has no time to live. Its
 // clock has the watermark of the processors that use the store.
 func openStoreExpiry[K, V any](t *taskrunner.Task, n *node, spec *storeSpec, cache *entryCache[K, V]) *rowExpiry[K, V] {
-	if !spec.indexesTimestamps {
+	if spec.timeToLive.length == 0 {
 		return nil
 	}
 	return taskrunner.Once(t, storeExpiryKey{spec}, func() *rowExpiry[K, V] {

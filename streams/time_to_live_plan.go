@@ -6,7 +6,9 @@ import "slices"
 // its expiry. The place of its tombstone among the updates of other rows thus depends on timing.
 // This file makes sure that no lookup and no aggregate depends on that. It makes lookups leave out
 // the expired rows themselves, and rejects the operators that would still give another result in a
-// live run than in a replay. See docs/adr/0062.
+// live run than in a replay. Filter, MapTable and table joins can compute their rows from those of
+// their parents. ToTable, GroupTable, TopN, Suppress and foreign-key joins cannot: they learn of an
+// expiry from its tombstone. See docs/adr/0062.
 
 // expiryEffect says how a time to live shows in the output of a node. A higher value guarantees
 // less.
@@ -74,12 +76,12 @@ func (p expiryPlan) effectOf(n *node) expiryEffect {
 func (p expiryPlan) computeEffect(n *node) expiryEffect {
 	input := p.strongestEffect(p.predecessors(n))
 	isTableTableJoin := n.isTable && p.hasTableInput(n) && len(n.parents) > 1
-	aggregatesStream := n.isTable && !p.hasTableInput(n) && !n.keepsRowsUntilTombstone
+	aggregatesStream := n.isTable && !p.hasTableInput(n) && !n.learnsExpiryFromTombstones
 	hasSameUpdates := input == expiresByKey || input == copiedByKey
 	switch {
 	case hasSameUpdates && p.copiesTable(n):
 		return copiedByKey
-	case input != noExpiry && (n.keepsRowsUntilTombstone || isTableTableJoin):
+	case input != noExpiry && (n.learnsExpiryFromTombstones || isTableTableJoin):
 		return updatesVary
 	case n.hasTimeToLive():
 		return expiresByKey
@@ -94,12 +96,14 @@ func (p expiryPlan) computeEffect(n *node) expiryEffect {
 // copiesTable reports whether n is a ToTable that receives the updates of one table with their keys, and
 // adds no expiry of its own.
 func (p expiryPlan) copiesTable(n *node) bool {
-	if !n.keepsRowsUntilTombstone || p.hasTableInput(n) || n.hasTimeToLive() {
+	if !n.learnsExpiryFromTombstones || p.hasTableInput(n) || n.hasTimeToLive() {
 		return false
 	}
 	// A new key would need a repartition topic, whose source has no parent.
 	for len(n.parents) == 1 && !n.isUserProcessor {
-		n = n.parentsWithoutDetours()[0] // a topic that Build has added keeps the keys
+		// A detour is a topic that Build adds to return records to their own task. Unlike a
+		// repartition topic it keeps the keys, so the walk continues before it.
+		n = n.parentsWithoutDetours()[0]
 		if n.isTable {
 			return true
 		}
@@ -113,7 +117,7 @@ func (p expiryPlan) checkAggregation(n *node) {
 	if p.hasTableInput(n) || p.strongestEffect(n.parents) != updatesVary {
 		return
 	}
-	if len(n.stores) > 0 && !n.isUserProcessor && !n.keepsRowsUntilTombstone && !p.isStreamTableJoin(n) {
+	if len(n.stores) > 0 && !n.isUserProcessor && !n.learnsExpiryFromTombstones && !p.isStreamTableJoin(n) {
 		p.b.addError("%s would give other results in a live run than in a replay, because it receives each update "+
 			"of a table whose updates depend on when the rows of %s are deleted, as they do behind a join, "+
 			"GroupTable, TopN, Suppress, or ToTable with new keys: aggregate that table with GroupTable instead "+
@@ -127,7 +131,7 @@ func (p expiryPlan) checkAggregation(n *node) {
 func (p expiryPlan) prepareLookup(reader, table *node) {
 	switch {
 	case p.effectOf(table) <= expiresByKey:
-	case !table.keepsRowsUntilTombstone:
+	case !table.learnsExpiryFromTombstones:
 		for _, parent := range table.parents {
 			p.prepareLookup(reader, parent)
 		}

@@ -9,9 +9,10 @@ import (
 )
 
 // Expired rows are deleted when the watermark, the event time that all input has reached, passes
-// them. When that happens depends on timing. A lookup or a processor therefore decides by its own
-// timestamp which rows have expired, whether or not they have been deleted yet. A read behind the
-// watermark may miss a deleted row that was alive at its timestamp. It is counted as a late read.
+// their expiry by a grace period. When that happens depends on timing. A lookup or a processor
+// therefore decides by its own timestamp which rows have expired, whether or not they have been
+// deleted yet. A read behind the watermark may miss a deleted row that was alive at its timestamp.
+// It is counted as a late read.
 
 // readTimeKey is the key under which a task holds its read time.
 type readTimeKey struct{}
@@ -26,7 +27,8 @@ func taskReadTime(task *taskrunner.Task) *moldau.Timestamp {
 type deletionTimeKey struct{}
 
 // taskDeletionTime returns a value that is set while a table of the task emits the tombstone of an
-// expired row. It is the end of the row's grace period, or the time of its next update if that is earlier.
+// expired row. It is the expiry plus the Grace of the TimeToLive option, or the time of the row's
+// next update if that is earlier.
 func taskDeletionTime(task *taskrunner.Task) *Opt[moldau.Timestamp] {
 	return taskrunner.Once(task, deletionTimeKey{}, func() *Opt[moldau.Timestamp] { return new(Opt[moldau.Timestamp]) })
 }

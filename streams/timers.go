@@ -18,9 +18,10 @@ import (
 //
 // By default a timer fires when the watermark (the event time that all input has reached) reaches
 // its time, so it does not fire while the input is idle, unless Config.AdvanceWhenIdle is set. It
-// fires earlier if the processor is about to receive a record with the timer's key and a timestamp
-// at or after its time. A record that is older than a deadline that the watermark has passed might have
-// cancelled that timer, so it is counted as late, and still processed. See also Timers.WallClock.
+// fires earlier if the processor is about to receive a record with the timer's key, of the same Go
+// type, and a timestamp at or after its time. A record that is older than a deadline that the
+// watermark has passed might have cancelled that timer, so it is counted as late, and still
+// processed. See also Timers.WallClock.
 type Timers[K any] struct {
 	store     *storeSpec
 	keys      serde.Serde[K]
@@ -70,7 +71,7 @@ func (t Timers[K]) Open(c AnyContext, f func(key K, at time.Time) error) *Timers
 	handle := &TimersHandle[K]{
 		deadlines: KeyValueHandle[K, int64]{
 			task:  task,
-			cache: openEntryCache(task, t.store, t.keys, serde.Int64, n.index),
+			cache: openEntryCache(task, t.store, t.keys, serde.Int64, n /* owner */),
 		},
 	}
 	handle.f = func(key K, at time.Time) error {
@@ -106,7 +107,7 @@ type TimersHandle[K any] struct {
 
 	// These are set only for timers on stream time.
 	passedDeadline *moldau.Timestamp // the latest deadline that the watermark has passed; it is committed
-	late           *lateReads
+	late           *lateReads        // counts late records, as it does late reads of a store
 	operator       string
 }
 
@@ -180,7 +181,9 @@ func (t *TimersHandle[K]) fireExpired(now moldau.Timestamp) (err error) {
 		if !ok {
 			return nil
 		}
-		// This includes outdated deadlines, because a record of their key may have fired them.
+		// This includes the deadlines of timers that no longer exist. The index cannot tell a
+		// cancelled timer from one that a record of its key has fired early, so a record may count
+		// as late needlessly.
 		if t.passedDeadline != nil {
 			*t.passedDeadline = max(*t.passedDeadline, expiryTime(expiryKey))
 		}

@@ -40,8 +40,10 @@ func splitSubtopologies(nodes []*node) (subs [][]*node) {
 		}
 		isStoreOfN := func(s *storeSpec) bool { return slices.Contains(n.stores, s) }
 		for _, other := range nodes {
-			// A detour is a topic that Build puts before an operator. It returns each record to the
-			// task that wrote it, so unlike a repartition topic it does not end a sub-topology.
+			// A detour is a topic that Build puts before an operator, so that its input can be
+			// merged with repartitioned results of that input without waiting a commit per record.
+			// It returns each record to the task that wrote it, so unlike a repartition topic it
+			// does not end a sub-topology.
 			isOnDetour := other.detourFrom == n || n.detourFrom == other
 			if isOnDetour || slices.ContainsFunc(other.stores, isStoreOfN) {
 				visit(other)
@@ -77,7 +79,7 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 	// The graph derives how records are ordered by event time. It has a Flow for each source, which
 	// says for which other sources its records wait.
 	graph := newFlowGraph(t.subs)
-	graph.markUnskippableNodes()
+	graph.markUnskippableNodes() // those whose failures Config.OnFailure cannot skip
 	plan := &taskrunner.Plan{AdaptFailureHandler: func(f any) func(taskrunner.Failure) taskrunner.FailureAction {
 		return adaptFailureHandler(f.(func(Failure) FailureAction))
 	}}
@@ -107,7 +109,7 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 					Latest:      n.sourceSettings.latest,
 					Flow:        graph.flows[n],
 					Lossless:    n.sourceSettings.mustNotLoseRecords,
-					UserHeaders: n.sourceSettings.hideInternalHeaders,
+					UserHeaders: n.sourceSettings.userHeaders, // removes the headers that operators add
 					PartitionOf: n.declaredPartition,
 				})
 				sources = append(sources, n.sourceSettings)

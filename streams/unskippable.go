@@ -7,13 +7,16 @@ package streams
 // loses the row's deletion too. The failure of such an operator therefore ends the application.
 
 // markUnskippableNodes sets needsEveryRecord for the operators on tables, and for the sinks of the
-// internal topics between them.
+// internal topics between them, whose input is a table's changes too. ToStream is exempt, because a
+// stream may lack a record. So is a materialized Filter or MapTable, whose store keeps the previous
+// row.
 func (g *flowGraph) markUnskippableNodes() {
 	for _, n := range g.nodes {
 		n.needsEveryRecord = g.hasTableInput(n) && !n.convertsToStream && !n.storesMappedRows
 	}
 }
 
-// separatesFailures reports whether it matters which child of n has failed. The failure of one must
-// then neither keep a record from another, nor count as that of n.
-func (n *node) separatesFailures() bool { return n.isTable || n.needsEveryRecord }
+// isolatesChildFailures reports whether each child of n is called on its own. The children of a
+// table may need every update. If one of them fails, the others must still get the record, and the
+// failure must count as that child's, because that decides whether it can be skipped.
+func (n *node) isolatesChildFailures() bool { return n.isTable || n.needsEveryRecord }

@@ -31,7 +31,9 @@ func (g *flowGraph) needsView(n *node) bool {
 	if n.addView == nil || n.letsTableRunAhead() { // addView is nil if n cannot have a view
 		return false
 	}
-	if ident.CheckTopicName(n.name+taskrunner.DetourTopicSuffix) != nil { // the name would be part of topic names
+	// The name becomes part of topic names, with this suffix for some views. A join that gets no
+	// view is still correct, but takes turns.
+	if ident.CheckTopicName(n.name+taskrunner.DetourTopicSuffix) != nil {
 		return false
 	}
 	inputs := upstreamSourcesInTask(n)
@@ -59,6 +61,8 @@ func (g *flowGraph) needsView(n *node) bool {
 
 // joinsTableWithItsGroups reports whether n computes its row from several tables, of which one
 // receives the changes of another through a repartition topic, as the result of GroupTable does.
+// Without views, the join reads the combined table, whose inputs must then stay in order. Each
+// update of the first table would wait a commit for its regrouped changes.
 func (g *flowGraph) joinsTableWithItsGroups(n *node) bool {
 	tables := upstreamSourcesInTask(n.joinedWith...)
 	regroupsAnother := func(table *node) bool {
@@ -114,7 +118,8 @@ func (g *flowGraph) markLaggingSources() {
 	}
 	// A source trails those that it depends on and that do not depend on it. It also trails all
 	// that they trail, so it has a higher count. Of two unrelated sources, the one with the higher
-	// count is taken to be behind too.
+	// count is taken to be behind too. A wrong guess is harmless, because sources that must stay in
+	// order are excluded below.
 	trailed := make(map[*node]int)
 	for _, n := range g.sources {
 		for _, peer := range g.orderedPeers(n) {
@@ -125,6 +130,9 @@ func (g *flowGraph) markLaggingSources() {
 	}
 	for _, n := range g.sources {
 		for _, peer := range g.orderedPeers(n) {
+			// A peer that receives the results of n, through any topics, is behind whatever the
+			// counts are. It may not trail n by the rule above, because the two may depend on each
+			// other.
 			isBehind := trailed[peer] > trailed[n] || slices.Contains(g.downstream(n), peer)
 			if isBehind && !slices.Contains(g.inOrderWith[n], peer) {
 				g.flows[n].RunsAheadOf = append(g.flows[n].RunsAheadOf, g.flows[peer])
@@ -150,6 +158,9 @@ func (g *flowGraph) toleratesSkew(a, b *node) bool {
 		}
 	}
 	return !slices.ContainsFunc(reachable(g.successors, common...), func(n *node) bool {
+		// holdsRecords means that n keeps its input until the watermark has passed it. A lookup or
+		// a processor anywhere downstream rules out a skew, because its result may depend on the
+		// exact order of the records.
 		followsWatermark := n.aggregatesWindows() || n.holdsRecords()
 		appliesUpdatesAtOnce := n.isTable && !followsWatermark
 		isPartOfLookup := func() bool { return len(g.tablesLookedUpBy(n)) > 0 || g.isLookedUpAsStored(n) }
@@ -161,6 +172,7 @@ func (g *flowGraph) toleratesSkew(a, b *node) bool {
 // store. A join of two tables only reads that of the other table.
 func (g *flowGraph) affectedByOrder(a, b *node) []*node {
 	pair := []*node{a, b}
+	// The node that applies a view's markers also has joinedWith, but it writes the view's store.
 	joinsTables := func(n *node) bool { return len(n.joinedWith) > 0 && g.hasTableInput(n) && !n.appliesViewMarkers }
 	if readers := filterNodes(pair, joinsTables); len(readers) > 0 {
 		return readers

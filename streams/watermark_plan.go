@@ -39,15 +39,17 @@ func (g *flowGraph) sourceFlows(nodes []*node) []*taskrunner.Flow {
 // nodesAwaitedByClock returns the nodes whose watermarks the clock of n must not pass.
 func (g *flowGraph) nodesAwaitedByClock(n *node) []*node {
 	upstreamWindows := filterNodes(ancestorsInTask(n), (*node).aggregatesWindows)
-	if g.hasTableInput(n) && !n.aggregatesWindows() && len(upstreamWindows) > 0 {
-		// A suppression has the time of the windows that it waits for.
+	receivesWindows := g.hasTableInput(n) && len(upstreamWindows) > 0
+	if receivesWindows && !n.aggregatesWindows() {
+		// An operator on a windowed table, such as a suppression, has the time of those windows.
 		var all []*node
 		for _, windows := range upstreamWindows {
 			all = append(all, g.nodesAwaitedByClock(windows)...)
 		}
 		return all
 	}
-	// A delayed lookup also waits for its table, and windows must not close before a reader arrives.
+	// A stream-table join with a grace period also waits for its table. Windows must not close, and
+	// rows must not expire, before the input of the joins that read them has got that far.
 	tableSources := upstreamSourcesInTask(g.tablesLookedUpBy(n)...)
 	others := slices.Concat(tableSources, g.inputsAwaitedToClose(n), g.inputsOfLookups(n))
 	// A lookup may derive from n itself. If its records are delayed, it may be waiting for the clock of n.
@@ -81,6 +83,7 @@ func (g *flowGraph) inputsAwaitedToClose(n *node) []*node {
 func (g *flowGraph) lookupsInSameTask(n *node) []*node {
 	return filterNodes(g.nodes, func(reader *node) bool {
 		// Besides lookups, the node of a foreign-key join that reads the right table may need them.
+		// It then has holdsBackExpiry. joinedWith has the tables that a node reads.
 		needsRows := n.deletesExpiredRows && (reader.holdsBackExpiry || len(g.tablesLookedUpBy(reader)) > 0)
 		return needsRows && slices.Contains(ancestorsInTask(reader.joinedWith...), n)
 	})
@@ -243,10 +246,13 @@ func (g *flowGraph) groupSources() {
 			g.mergeGroups([]*node{reader})
 		}
 		if n.isUserProcessor { // the clock of a processor waits for the sources of all processors of its task
-			isInTask := func(other *node) bool { return other.isUserProcessor && g.subOf[other] == g.subOf[n] }
+			subtopology := g.subOf[n]
+			isInTask := func(other *node) bool { return other.isUserProcessor && g.subOf[other] == subtopology }
 			g.mergeGroups(filterNodes(g.nodes, isInTask))
 		}
-		if len(n.parents) > 1 || n.aggregatesWindows() || n.maxOutputDelay > 0 {
+		combinesInputs := len(n.parents) > 1
+		actsOnEventTime := n.aggregatesWindows() || n.maxOutputDelay > 0
+		if combinesInputs || actsOnEventTime {
 			awaited := slices.Concat(g.nodesAwaitedByClock(n), g.inputsOfRemoteLookups(n), g.inputsAwaitedToDelete(n))
 			g.mergeGroups(awaited)
 		}

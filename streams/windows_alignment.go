@@ -13,7 +13,8 @@ import (
 // milliseconds since 1970-01-01 00:00 on the clock. Without a zone, the clock shows UTC.
 //
 // No window starts before timestamp 0. The window that would start last before 0 starts at 0
-// instead, so that every timestamp is in a window (ST-40).
+// instead, so that every timestamp is in a window (ST-40). An Unlimited window is the exception: it
+// is a single window that starts at w.from and never ends.
 
 const (
 	hourMillis moldau.Timestamp = 60 * 60 * 1000
@@ -26,9 +27,10 @@ const (
 // align applies an offset and a time zone, which may be nil, to windows with a valid advance.
 func (w *Windows) align(offset moldau.Timestamp, zone *time.Location) {
 	if zone != nil && hourMillis%w.advance == 0 {
-		// If the advance divides an hour, daylight saving time does not move the boundaries, so a
-		// constant offset replaces the zone. The hour that occurs twice is then divided like any
-		// other. The date is arbitrary but fixed, so that the boundaries never change.
+		// If the advance divides an hour, a clock change of a whole hour does not move the
+		// boundaries, so a constant offset replaces the zone. The rare change by half an hour is
+		// ignored. The hour that occurs twice is then divided like any other. The date is arbitrary
+		// but fixed, so that the boundaries never change.
 		offset -= utcOffset(zone, timestamp(time.Date(2025, time.January, 1, 0, 0, 0, 0, time.UTC)))
 		zone = nil
 	}

@@ -32,7 +32,9 @@ func Months(n int, opts ...MonthsOption) Windows {
 	default:
 		w.months = n
 		w.firstMonth = int(first-time.January) % n
-		w.size = moldau.Timestamp(n/12*366+n%12*31) * dayMillis // an upper bound: leap years and long months
+		// This is an upper bound on the local clock: it assumes leap years and long months. An
+		// aggregation adds maxClockChange to the time that such a window stays open.
+		w.size = moldau.Timestamp(n/12*366+n%12*31) * dayMillis
 		w.advance = w.size
 		w.offset = milliseconds(o.offset)
 		w.zone = o.zone.value

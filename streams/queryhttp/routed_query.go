@@ -166,6 +166,7 @@ func (q *routedQuery) forward(
 	var body []byte
 	response, err := q.client.Do(request)
 	if err == nil {
+		// A longer body is cut off, so parseResponse rejects it as an unexpected response.
 		body, err = io.ReadAll(io.LimitReader(response.Body, maxBodyBytes))
 		err = errors.Join(err, response.Body.Close())
 	}

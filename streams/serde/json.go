@@ -64,7 +64,9 @@ func checkJSONType(t reflect.Type, key bool, seen map[reflect.Type]bool) error {
 		isEmbeddedStruct := f.Anonymous && (f.Type.Kind() == reflect.Struct || f.Type.Kind() == reflect.Pointer)
 		switch {
 		case f.Tag.Get("json") == "-" || hasNoData:
-		case strings.HasPrefix(f.Type.PkgPath(), "google.golang.org/protobuf/"): // the state of a generated message
+		case strings.HasPrefix(f.Type.PkgPath(), "google.golang.org/protobuf/"):
+			// This is the first field of a generated message. Its other unexported fields, a size
+			// cache and the unknown fields, must not keep the message from being a key.
 			key = false
 			encoded = true
 		case f.IsExported() || isEmbeddedStruct:

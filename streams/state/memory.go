@@ -103,6 +103,8 @@ type memoryRows struct {
 	next      []byte // separator key of the next leaf in scan direction; nil if there is none
 }
 
+// Seek and SeekBackward do not clamp their argument. Rows requires it to be within the scan's
+// bounds.
 func (r *memoryRows) Seek(key []byte) {
 	r.backward = false
 	r.leaf, r.next = r.root.leafOf(key)

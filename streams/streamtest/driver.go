@@ -224,8 +224,9 @@ func (d *Driver) Restart() {
 func (d *Driver) Crash() {
 	d.t.Helper()
 	killed := errors.New("killed")
-	// The cluster calls Fail before each request, and an error replaces the response.
-	d.cluster.Fail = func(request string, _ bool) error {
+	// The cluster calls Fail before each request, and again with done set after it has taken
+	// effect. This fails the first call, so the transaction is not committed.
+	d.cluster.Fail = func(request string, _ /* done */ bool) error {
 		if request != "EndTxn" {
 			return nil
 		}

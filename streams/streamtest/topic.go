@@ -333,6 +333,8 @@ func (d *Driver) partitionCount(topic string) int32 {
 	if err != nil {
 		d.t.Fatal(err)
 	}
+	// Only an internal topic can be missing, because the others are created on first use. The usual
+	// cause is a wrong store name.
 	if counts[topic] == 0 {
 		d.t.Fatalf("topic %s does not exist: the topology has no store of that name with a changelog", topic)
 	}

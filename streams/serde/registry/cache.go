@@ -40,7 +40,9 @@ func (c *cache[K, V]) get(key K, load func() (*V, error)) (*V, error) {
 		return e.value, e.err
 	}
 	<-e.loaded
-	if errors.Is(e.err, context.Canceled) { // the other caller gave up
+	// The other caller gave up. A timeout is shared instead, like any failure of the registry, so
+	// that the callers do not wait for one timeout after another.
+	if errors.Is(e.err, context.Canceled) {
 		return c.get(key, load)
 	}
 	return e.value, e.err

@@ -166,7 +166,8 @@ func (c *Client) schemaByID(ctx context.Context, id schemaID) (*version, error) 
 }
 
 // fetchByID fetches a schema. A schema context is a namespace with its own IDs, so one ID can mean
-// several schemas. The registry prefers the context in which subject has the schema.
+// several schemas. The registry prefers the context in which subject has the schema. The result's
+// id is 0 for a GUID. Callers keep the schemaID instead.
 func (c *Client) fetchByID(ctx context.Context, id schemaID, subject string) (_ *version, err error) {
 	var found sr.SubjectSchema
 	if id.isGUID {
@@ -181,8 +182,9 @@ func (c *Client) fetchByID(ctx context.Context, id schemaID, subject string) (_ 
 	return &version{int(id.number), schema, found.Type}, err
 }
 
-// isDenied reports whether the registry has said that what a request names is absent or forbidden.
-func isDenied(err error) bool {
+// isAbsentOrForbidden reports whether the registry has said that what a request names is absent or
+// forbidden.
+func isAbsentOrForbidden(err error) bool {
 	response, ok := errors.AsType[*sr.ResponseError](err)
 	return ok && (response.StatusCode == http.StatusNotFound || response.StatusCode == http.StatusForbidden)
 }

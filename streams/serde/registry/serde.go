@@ -16,7 +16,7 @@ import (
 // applications do not need it. Its methods and their results must be safe for concurrent use.
 type Format[T any] interface {
 	// Serde is the encoding in the application's own schema, without any framing. It is used for
-	// store keys and copies.
+	// store keys, and for bytes that never leave the process.
 	serde.Serde[T]
 	// Type returns the registry's name for the language: AVRO, PROTOBUF or JSON.
 	Type() string
@@ -183,11 +183,13 @@ func (u *unboundSerde[T]) newLocatingWriter(subject string) (*writer[T], error) 
 	if !u.useLatest {
 		v.id, err = u.client.resolveID(ctx, subject, u.schema, resolution{kind: u.kind, normalize: u.normalize})
 	}
-	// isDenied means that the schema is absent from the subject, or access to it is forbidden.
-	if u.useLatest || isDenied(err) {
+	if u.useLatest || isAbsentOrForbidden(err) {
 		v, err = u.client.version(ctx, subject, latestVersion)
 	}
-	if errors.Is(err, serde.ErrTemporary) && !isDenied(err) {
+	// A missing permission normally counts as temporary, so that no record is skipped for it. Here
+	// it only means that the encoding is unknown, and the caller may have another way to encode the
+	// key.
+	if errors.Is(err, serde.ErrTemporary) && !isAbsentOrForbidden(err) {
 		return nil, err
 	}
 	w := &writer[T]{id: v.id}
@@ -196,7 +198,7 @@ func (u *unboundSerde[T]) newLocatingWriter(subject string) (*writer[T], error) 
 		w.encode, err = u.format.Encoder(v.schema, false /* external */)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w: %v", serde.ErrUnknownEncoding, err) // a denial is not temporary here
+		return nil, fmt.Errorf("%w: %v", serde.ErrUnknownEncoding, err) // %v drops ErrTemporary
 	}
 	return w, nil
 }

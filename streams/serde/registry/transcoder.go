@@ -153,7 +153,7 @@ func (t *Transcoder) checkReaders(ctx context.Context, s Selector, id schemaID, 
 		return nil
 	}
 	read, err := t.codecByID(ctx, subjectSchema{s.ReaderSubject, id})
-	if err != nil && !isDenied(err) { // denied means absent or forbidden
+	if err != nil && !isAbsentOrForbidden(err) {
 		return err
 	}
 	if err == nil && read.kind == written.kind && reflect.DeepEqual(read.schema, written.schema) {

@@ -41,8 +41,9 @@ type Engine struct {
 	files     *walFS                     // the file system, on which Pebble's syncs of the WAL do nothing
 	scheduler *compactionScheduler       // postpones compactions during Open and bursts of ingestions
 	fatal     atomic.Pointer[fatalError] // set once Pebble cannot go on, as after a failed WAL write
-	// ingestMu is held exclusively to ingest an sstable, and shared by the other calls of Apply. Each
-	// of those is thus either synced before the ingestion or ordered after it.
+	// ingestMu is held exclusively to ingest an sstable, and shared by the other calls of Apply. An
+	// ingestion first really syncs the WAL, and no batch can be written between that sync and the
+	// ingestion. A power loss therefore cannot keep the sstable and lose an earlier batch.
 	ingestMu  sync.RWMutex
 	ingestSeq atomic.Uint64 // numbers the temporary files of ingestions
 }

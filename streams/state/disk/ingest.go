@@ -15,7 +15,7 @@ import (
 // compaction. A restore consists of such batches. b must have no range deletions.
 func (e *Engine) ingest(b *state.Batch) error {
 	// Pebble takes over the file. The name follows its pattern for temporary files, so it removes a
-	// leftover after a crash.
+	// leftover when it next opens, after a crash or a failed ingestion.
 	name := e.files.PathJoin(e.dir, fmt.Sprintf("temporary.%06d.dbtmp", e.ingestSeq.Add(1)))
 	if err := e.writeSSTable(name, b); err != nil {
 		_ = e.files.Remove(name) // the file may not exist

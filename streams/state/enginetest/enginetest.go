@@ -170,7 +170,7 @@ func checkSeeks(t *rapid.T, e state.Engine, model Model) {
 	rows := e.Scan(nil, nil, false /* backward */)
 	for _, key := range rapid.SliceOfN(Keys(), 0, 4).Draw(t, "seeks") {
 		want := model.rows(key, "", false /* backward */)
-		if key != "" && rapid.Bool().Draw(t, "backward") {
+		if rapid.Bool().Draw(t, "backward") {
 			rows.SeekBackward([]byte(key))
 			want = model.rows("", key, true /* backward */)
 		} else {

@@ -12,8 +12,9 @@ import (
 	"github.com/twmb/avro"
 )
 
-// decimalDigitsMax limits decimals, because converting them takes more than linear time.
-const decimalDigitsMax = 2000
+// decimalLengthMax limits the bytes and the scale of a decimal, because converting them takes more
+// than linear time.
+const decimalLengthMax = 2000
 
 // logicalTypeOf returns the logical type of s if NewJSONCodec converts it to a readable form, such
 // as an ISO 8601 date instead of the number in Avro's own JSON encoding. Otherwise it returns "".
@@ -23,7 +24,7 @@ func logicalTypeOf(s *avro.SchemaNode) string {
 		return ""
 	}
 	isTime := timeUnit(s) != ""
-	isDecimal := s.LogicalType == "decimal" && max(s.Scale, s.Size) <= decimalDigitsMax
+	isDecimal := s.LogicalType == "decimal" && max(s.Scale, s.Size) <= decimalLengthMax
 	if isTime || isDecimal || s.LogicalType == "uuid" || s.LogicalType == "duration" {
 		return s.LogicalType
 	}
@@ -103,7 +104,7 @@ func parseTime(logical, text string) (int64, error) {
 
 // formatDecimal converts an integer in two's complement to a number with scale digits after the point.
 func formatDecimal(b []byte, scale int) (string, error) {
-	if len(b) > decimalDigitsMax {
+	if len(b) > decimalLengthMax {
 		return "", fmt.Errorf("the Avro value has a decimal of %d bytes", len(b))
 	}
 	return avro.RatFromBytes(b, scale).FloatString(scale), nil
@@ -112,8 +113,9 @@ func formatDecimal(b []byte, scale int) (string, error) {
 // parseDecimal returns the bytes of a decimal of type s. It never rounds.
 func parseDecimal(text string, s *avro.SchemaNode) ([]byte, error) {
 	_, exponent, _ := strings.Cut(strings.ToLower(text), "e")
-	// A long text or a large exponent would make the conversion slow.
-	isBounded := len(text) <= 3*decimalDigitsMax && len(strings.TrimLeft(exponent, "+-")) <= 3
+	// A long text or a large exponent would make the conversion slow. A byte holds fewer than three
+	// digits.
+	isBounded := len(text) <= 3*decimalLengthMax && len(strings.TrimLeft(exponent, "+-")) <= 3
 	number := new(big.Rat)
 	ok := isBounded && strings.Trim(text, "0123456789.eE+-") == ""
 	if ok {
@@ -140,7 +142,9 @@ func looksLikeNumber(text string) bool {
 	return !errors.Is(err, strconv.ErrSyntax) && strings.Trim(text, "0123456789.eE+-") == ""
 }
 
-// parseDurationBytes reads a duration in Avro's JSON encoding. Its shortest text has twelve characters too.
+// parseDurationBytes reads a duration in Avro's JSON encoding. That has a character for each of its
+// twelve bytes. The shortest text of a duration, such as P1M2DT3.000S, has twelve characters too,
+// so it is rejected as ambiguous.
 func parseDurationBytes(text string) ([]byte, error) {
 	if _, err := parseDuration(text); err == nil {
 		return nil, fmt.Errorf("%.40q looks like a duration, but %w", text, ErrAmbiguousString)

@@ -209,8 +209,8 @@ func addJSONNames(messages []*descriptorpb.DescriptorProto) {
 	}
 }
 
-// messageAt returns the message at path, or nil. Clients disagree on whether a path counts the entry
-// types of maps.
+// messageAt returns the message at path, or nil. No index may be negative, which cutIndexes
+// ensures. Clients disagree on whether a path counts the entry types of maps.
 func messageAt(file protoreflect.FileDescriptor, path []int, countEntries bool) (found protoreflect.MessageDescriptor) {
 	messages := file.Messages()
 	for _, index := range path {

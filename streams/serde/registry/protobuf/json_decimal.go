@@ -37,6 +37,7 @@ func isDecimal(m protoreflect.MessageDescriptor) bool {
 }
 
 // decimalToNumber converts the fields of a decimal to a JSON number with all digits of its scale.
+// text is never null, because the codec omits a message field that is not set.
 func decimalToNumber(text []byte) ([]byte, error) {
 	var d decimalFields
 	if err := json.Unmarshal(text, &d); err != nil {

@@ -128,7 +128,8 @@ func (f format[T]) Decoder(s registry.Schema, _ bool) (func([]byte) (T, error), 
 			return v, err
 		}
 		// The two paths count the messages without and with the entry types of maps. Clients use
-		// both.
+		// both. If a schema declares a map before nested messages, one path can thus stand for two
+		// of them, which the data cannot tell apart.
 		if !slices.Equal(path, paths[0]) && !slices.Equal(path, paths[1]) {
 			return v, fmt.Errorf("%w: the data is message %v of its schema, but %s is message %v",
 				registry.ErrUnknownType, slices.Clone(path), f.descriptor.FullName(), paths[0])

@@ -107,8 +107,8 @@ func findMessage(s registry.Schema, message protoreflect.MessageDescriptor) (pat
 }
 
 // nameAt returns the full name of the message at path in file, or "". A path has the index of a
-// top-level message, and then of each nested one. With countEntries, those indexes count the entry
-// types of maps.
+// top-level message, and then of each nested one. None may be negative, which cutIndexes ensures.
+// With countEntries, those indexes count the entry types of maps.
 func nameAt(file *descriptorpb.FileDescriptorProto, path []int, countEntries bool) string {
 	name := file.GetPackage()
 	messages := file.GetMessageType()
