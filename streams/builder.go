@@ -101,7 +101,7 @@ func (b *Builder) runDeferredSteps() {
 
 // addError records a build error, prefixed with the caller's position. Duplicates are ignored.
 func (b *Builder) addError(format string, args ...any) {
-	buildErr := fmt.Errorf(cmp.Or(b.position, callerPosition())+format, args...)
+	buildErr := fmt.Errorf("%s%w", cmp.Or(b.position, callerPosition()), fmt.Errorf(format, args...))
 	if !slices.ContainsFunc(b.errs, func(err error) bool { return err.Error() == buildErr.Error() }) {
 		b.errs = append(b.errs, buildErr)
 	}
