@@ -106,7 +106,11 @@ func (e *expiryIndex) loadMore() error {
 		e.add(string(key))
 		return true
 	})
-	return errors.Join(err, parseErr)
+	err = errors.Join(err, parseErr)
+	if err != nil { // Config.OnFailure may skip it, so the next call must read these keys again
+		e.hasUnloaded = true
+	}
+	return err
 }
 
 // maxBytes returns the memory limit of the index, a quarter of the store's cache size.
