@@ -137,7 +137,7 @@ func withoutSignedYear(text []byte) []byte {
 }
 
 // debeziumTime converts a number from Debezium: days for a date, and otherwise microseconds. Like
-// Debezium, it uses milliseconds for a timestamp with at most three fractional digits.
+// Debezium, it uses milliseconds for a time or a timestamp with at most three fractional digits.
 func (c *column) debeziumTime(value jsontext.Value) ([]byte, error) {
 	n, err := strconv.ParseInt(string(value), 10, 64)
 	if err != nil {
@@ -147,8 +147,7 @@ func (c *column) debeziumTime(value jsontext.Value) ([]byte, error) {
 	case c.BuiltInName == "interval":
 		return fmt.Appendf(nil, "%d microseconds", n), nil
 	case c.BuiltInName == "time":
-		const second, minute, hour = 1e6, 60e6, 3600e6 // in microseconds
-		return fmt.Appendf(nil, "%02d:%02d:%02d.%06d", n/hour, n/minute%60, n/second%60, n%second), nil
+		return c.debeziumTimeOfDay(n)
 	case c.BuiltInName == "date" && n == postgres.DebeziumInfiniteDate:
 		return []byte("infinity"), nil
 	case c.BuiltInName == "date" && n == postgres.DebeziumMinusInfiniteDate:
@@ -168,15 +167,31 @@ func (c *column) debeziumTime(value jsontext.Value) ([]byte, error) {
 	// misread milliseconds rarely yield one. Microseconds would be read as milliseconds after the
 	// year 9999.
 	hasOtherUnit := n >= 1e11 && n < 1e13 && t.Nanosecond() != 0
-	if c.Modifier >= 0 && c.Modifier <= 3 { // the column's number of fractional digits
+	if c.hasMilliseconds() {
 		t = time.UnixMilli(n)
 		hasOtherUnit = t.UTC().Year() > 9999
 	}
 	if hasOtherUnit {
-		return nil, errors.New("the number has another unit; give the column the precision that it has in the source")
+		return nil, errOtherUnit
 	}
 	return formatTime(t, "-01-02 15:04:05.999999"), nil
 }
+
+func (c *column) debeziumTimeOfDay(n int64) ([]byte, error) {
+	const millisecond, second, minute, hour = 1e3, 1e6, 60e6, 3600e6 // in microseconds
+	if c.hasMilliseconds() {
+		if n < 0 || n > 24*hour/millisecond {
+			return nil, errOtherUnit
+		}
+		n *= millisecond
+	}
+	return fmt.Appendf(nil, "%02d:%02d:%02d.%06d", n/hour, n/minute%60, n/second%60, n%second), nil
+}
+
+var errOtherUnit = errors.New("the number has another unit; give the column the precision that it has in the source")
+
+// hasMilliseconds reports whether a time or a timestamp has at most three fractional digits.
+func (c *column) hasMilliseconds() bool { return c.Modifier >= 0 && c.Modifier <= 3 }
 
 // formatTime writes the year as PostgreSQL counts it, and the rest in the given layout.
 func formatTime(t time.Time, layout string) []byte {
