@@ -202,9 +202,9 @@ func (d *decoder) checkKeyFields(ctx context.Context, records []*kgo.Record) err
 		if r.Attrs.IsControl() || r.Key == nil {
 			continue
 		}
-		extra := d.fieldsBeyondKey(ctx, r)
-		if len(extra) == 0 {
-			return nil
+		extra, err := d.fieldsBeyondKey(ctx, r)
+		if err != nil || len(extra) == 0 {
+			return err
 		}
 		remedy := "Add those columns to the primary key. If no two keys ever differ only in those fields, " +
 			"not even after an update or a deletion, use --ignore-key-fields " + strings.Join(extra, ",") + "."
@@ -217,13 +217,17 @@ func (d *decoder) checkKeyFields(ctx context.Context, records []*kgo.Record) err
 
 // fieldsBeyondKey returns the other fields of a record's key that has all columns of the primary key.
 // It returns none for any other key, which may only choose the partition and need not be readable.
-func (d *decoder) fieldsBeyondKey(ctx context.Context, r *kgo.Record) (extra []string) {
+func (d *decoder) fieldsBeyondKey(ctx context.Context, r *kgo.Record) (extra []string, err error) {
 	if !d.table.hasKey() {
-		return nil
+		return nil, nil
 	}
 	key, err := d.toJSON(ctx, r, true /* isKey */)
-	if err != nil {
-		return nil
+	isUnreadable := asBadRecord(err) != nil || postgres.IsPermanent(err)
+	if isUnreadable {
+		return nil, nil
+	}
+	if err != nil { // a retry may be able to read it
+		return nil, err
 	}
 	if d.options.IsDebezium {
 		key = withoutSchema(key)
@@ -240,9 +244,9 @@ func (d *decoder) fieldsBeyondKey(ctx context.Context, r *kgo.Record) (extra []s
 		return nil
 	})
 	if err != nil || keyColumns < len(d.table.key) {
-		return nil
+		return nil, nil
 	}
-	return extra
+	return extra, nil
 }
 
 // scalarKey reads a JSON string, or plain text.
