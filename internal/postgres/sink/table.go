@@ -117,10 +117,13 @@ func (c *column) isKey() bool { return c.KeyEquals != "" }
 // keyValue returns the SQL expression for a text as the primary key compares it.
 func (c *column) keyValue(text string) string {
 	// The stored key has been rounded to the precision of the column, which only BoundedType
-	// includes. For an array, BoundedType is the type of an element, so the text cannot be cast to
-	// it.
-	if c.Modifier == -1 || c.IsArray {
-		return fmt.Sprintf("(%s::%s%s)", text, c.Type, c.Collation)
+	// includes.
+	sqlType := c.BoundedType
+	switch {
+	case c.Modifier == -1:
+		sqlType = c.Type
+	case c.IsArray: // BoundedType is that of an element
+		sqlType += "[]"
 	}
-	return fmt.Sprintf("(%s::%s%s)", text, c.BoundedType, c.Collation)
+	return fmt.Sprintf("(%s::%s%s)", text, sqlType, c.Collation)
 }
