@@ -337,6 +337,7 @@ func TestSinkReadsDebeziumEvents(t *testing.T) {
 
 func TestSinkCheckPrintsFixes(t *testing.T) {
 	r := newSinkRig(t, `CREATE UNLOGGED TABLE t (id int PRIMARY KEY, v text UNIQUE, parent int REFERENCES t);
+		CREATE UNIQUE INDEX covering ON t (parent) INCLUDE (id);
 		CREATE UNLOGGED TABLE child (id int REFERENCES t ON DELETE CASCADE);
 		CREATE RULE nothing AS ON DELETE TO t DO INSTEAD NOTHING;
 		ALTER TABLE t ENABLE ROW LEVEL SECURITY;
@@ -347,7 +348,7 @@ func TestSinkCheckPrintsFixes(t *testing.T) {
 	r.noError(err)
 	r.startSink().awaitStop("unlogged")
 	r.fix("unlogged", "right to DELETE", "row-level security", "the rule", "arrive before", "ON DELETE action",
-		"t_v_key can reject", "temporary tables", "cannot create it")
+		"t_v_key can reject", "covering can reject", "temporary tables", "cannot create it")
 	r.produce(`{"id":1}`)
 	r.startSink()
 	r.await("SELECT id FROM t", "1")

@@ -142,7 +142,12 @@ func (s *session) queryProblems(ctx context.Context, query string, args ...any) 
 //
 // The catalog's codes: contype p, u and x are primary key, unique and exclusion constraints.
 // relpersistence p is a logged table. confdeltype a and r are NO ACTION and RESTRICT. attidentity a
-// is GENERATED ALWAYS.
+// is GENERATED ALWAYS. conparentid is 0 unless a constraint is inherited by a partition. indkey
+// starts at index 0, and its columns after the first indnkeyatts are those of INCLUDE.
+//
+// The order of the records does not matter to a unique index that contains the primary key, or an
+// identity column, which numbers the rows itself. Without a primary key, key is NULL and no index
+// is reported: rows are only added, so duplicates conflict in any order.
 const tableProblems = `
 WITH t AS (
   SELECT $1::text::regclass AS oid, $1 AS name,
@@ -181,8 +186,9 @@ UNION ALL SELECT format('the index %s can reject valid rows of %s, because the %
     indexrelid::regclass, name, $3::int),
   coalesce('ALTER TABLE ' || name || ' DROP CONSTRAINT ' || quote_ident(conname), 'DROP INDEX ' || indexrelid::regclass) || ';'
 FROM t JOIN pg_index ON indrelid = t.oid LEFT JOIN pg_constraint ON conindid = indexrelid AND contype IN ('u', 'x')
-WHERE $3 > 1 AND (indisunique OR indisexclusion) AND NOT key <@ indkey::int2[]
-  AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = t.oid AND attnum = ANY (indkey) AND attidentity = 'a')`
+WHERE $3 > 1 AND (indisunique OR indisexclusion) AND NOT key <@ (indkey::int2[])[:indnkeyatts - 1]
+  AND NOT EXISTS (SELECT FROM pg_attribute
+    WHERE attrelid = t.oid AND attnum = ANY ((indkey::int2[])[:indnkeyatts - 1]) AND attidentity = 'a')`
 
 // checkTable reads the definition of the feed's table, and checks it.
 func (s *session) checkTable(ctx context.Context, f *feed) (postgres.Findings, error) {
