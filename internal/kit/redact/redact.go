@@ -18,6 +18,8 @@ var (
 	scheme = regexp.MustCompile(`^\s*[A-Za-z][A-Za-z0-9+.-]*://`)
 	// nextURL matches the comma that ends an element of a list, and the scheme of the next one.
 	nextURL = regexp.MustCompile(`,\s*[A-Za-z][A-Za-z0-9+.-]*://`)
+	// laterUserInfo matches user:password@ in a later element of a list that has no scheme.
+	laterUserInfo = regexp.MustCompile(`,[^/,]*:.*@`)
 	// secretParameter matches a query or fragment parameter whose name suggests a secret.
 	secretParameter = regexp.MustCompile(
 		`(?i)([?&;#][^?&;#=]*(?:secret|pass|pwd|token|key|sig|auth|cred|code|assertion|jwt)[^?&;#=]*=)[^&]*`)
@@ -31,7 +33,8 @@ func URL(text string) string {
 	}
 	prefix := scheme.FindString(text)
 	rest := secretParameter.ReplaceAllString(text[len(prefix):], "${1}"+Hidden)
-	if !hasUserInfo(text[len(prefix):]) {
+	isFile := prefix == "" && strings.HasPrefix(rest, "file:") // as in file:/a@b, which is only a path
+	if isFile || !hasUserInfo(text[len(prefix):]) {
 		return prefix + rest
 	}
 	at := strings.LastIndexByte(rest, '@')
@@ -41,13 +44,13 @@ func URL(text string) string {
 	return prefix + Hidden + rest[at:]
 }
 
-// hasUserInfo reports whether a URL without its scheme may start with a user name or a password.
+// hasUserInfo reports whether a URL without its scheme may contain a user name or a password.
 func hasUserInfo(rest string) bool {
-	if !strings.Contains(rest, "@") || strings.HasPrefix(rest, "file:") {
+	if !strings.Contains(rest, "@") {
 		return false
 	}
 	authority, _, _ := strings.Cut(rest, "/")
-	return strings.ContainsAny(authority, "@:")
+	return strings.ContainsAny(authority, "@:") || laterUserInfo.MatchString(rest)
 }
 
 // WithoutURL returns the cause of an error of net/url or of an HTTP client, which would quote the

@@ -13,6 +13,8 @@ func TestURL(t *testing.T) {
 		"file:///a@b":                              "file:///a@b",
 		"file:/a@b":                                "file:/a@b",
 		"https://user:s3cret@idp/token":            "https://(hidden)@idp/token",
+		"https://file:s3cret@idp":                  "https://(hidden)@idp",
+		"one/a,user:s3cret@two":                    "(hidden)@two",
 		"https://s3cret@idp":                       "https://(hidden)@idp",
 		"https://user:s3/c#r@e,t@idp/token":        "https://(hidden)@idp/token",
 		"https://user:s3?key=cret@idp/token":       "https://(hidden)",

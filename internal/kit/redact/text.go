@@ -146,7 +146,8 @@ var (
 			{[]string{"curl "}, hideAfter(`(\s(?:-u *|--user[ =]))` + value)},
 			{nameWords, hideAfter(`(?i)(` + secretName + `(?:=|\\?["']\s*:\s*))` + value)},
 			{nameWords, hideAfter(`(?i)(--[\w-]*` + secretName + ` +)` + value)},
-			{[]string{"user_"}, hideAfter(`(\buser_[\w.-]+=)\\?".*?"`)}, // the accounts in a JAAS file
+			// The accounts in a JAAS file. If a logger has escaped the quotes, all up to the last is hidden.
+			{[]string{"user_"}, hideAfter(`(\buser_[\w.-]+=)(?:` + quotedPattern + `|\\?".*")`)},
 			// A JSON Web Token, and the ID of an AWS access key. The empty group keeps nothing.
 			{[]string{"eyj"}, hideAfter(`()\beyJ[\w-]+\.[\w-]+\.[\w-]*`)},
 			{[]string{"akia", "asia"}, hideAfter(`()\bA[KS]IA[A-Z0-9]{16}\b`)},

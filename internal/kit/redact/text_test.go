@@ -63,3 +63,11 @@ func TestScrubberKeepsOrdinaryText(t *testing.T) {
 		t.Errorf("got %s", got)
 	}
 }
+
+func TestJAASAccountWithEscapedQuote(t *testing.T) {
+	for _, line := range []string{`user_alice="ab\"SECRET"`, `user_alice=\"ab\\\"SECRET\"`} {
+		if got := NewScrubber(nil).Text(line); strings.Contains(got, "SECRET") {
+			t.Errorf("%s became %s", line, got)
+		}
+	}
+}
