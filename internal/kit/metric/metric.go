@@ -19,7 +19,8 @@ import (
 // and safe for concurrent use.
 type Histogram struct {
 	count   atomic.Int64
-	sum     atomic.Int64               // nanoseconds
+	sum     atomic.Uint64              // nanoseconds, modulo 2^64
+	carries atomic.Uint64              // how often sum has wrapped; 10,000 waiting requests take three weeks
 	buckets [bucketCount]atomic.Uint64 // 32 bits would overflow in half a day on a busy broker
 	window  atomic.Pointer[window]     // earlier counts, for recent quantiles; nil until the first summary
 }
@@ -56,7 +57,10 @@ func upperBound(i int) uint64 {
 func (h *Histogram) Observe(d time.Duration) {
 	d = max(d, 0)
 	h.count.Add(1)
-	h.sum.Add(int64(d))
+	sum := h.sum.Add(uint64(d))
+	if sum < uint64(d) {
+		h.carries.Add(1)
+	}
 	// Round up to microseconds, so that Quantile is an upper bound.
 	h.buckets[bucketOf(uint64((d+time.Microsecond-1)/time.Microsecond))].Add(1)
 }
@@ -64,8 +68,13 @@ func (h *Histogram) Observe(d time.Duration) {
 // Count returns the number of durations observed.
 func (h *Histogram) Count() int64 { return h.count.Load() }
 
-// Sum is the total of the durations observed.
+// Sum is the total of the durations observed. It overflows at 292 years.
 func (h *Histogram) Sum() time.Duration { return time.Duration(h.sum.Load()) }
+
+// sumIn is like Sum, as a multiple of unit, and does not overflow.
+func (h *Histogram) sumIn(unit time.Duration) float64 {
+	return (float64(h.carries.Load())*(1<<64) + float64(h.sum.Load())) / float64(unit)
+}
 
 // Buckets maps the upper bound of each bucket that is not empty, in microseconds, to its count.
 func (h *Histogram) Buckets() map[int64]int64 {
@@ -150,7 +159,7 @@ func (w *Writer) SparseSummary(name, help string, h *Histogram, count int64, lab
 			append(labels[:len(labels):len(labels)], "quantile", strconv.FormatFloat(q, 'g', -1, 64)))
 	}
 	w.writeSample(name, "summary", help, name+"_sum",
-		strconv.FormatFloat(float64(h.Sum())/float64(time.Millisecond), 'g', -1, 64), labels)
+		strconv.FormatFloat(h.sumIn(time.Millisecond), 'g', -1, 64), labels)
 	w.writeSample(name, "summary", help, name+"_count", strconv.FormatInt(max(count, h.Count()), 10), labels)
 }
 
@@ -175,7 +184,8 @@ func (w *Writer) Histogram(name, help string, h *Histogram, labels ...string) {
 		bucket(bucketOf(1<<exp), strconv.FormatFloat(float64(int(1)<<exp)/1e6, 'g', -1, 64))
 	}
 	bucket(bucketCount, "+Inf")
-	w.writeSample(name, "histogram", help, name+"_sum", strconv.FormatFloat(h.Sum().Seconds(), 'g', -1, 64), labels)
+	w.writeSample(name, "histogram", help, name+"_sum",
+		strconv.FormatFloat(h.sumIn(time.Second), 'g', -1, 64), labels)
 	w.writeSample(name, "histogram", help, name+"_count", strconv.FormatUint(count, 10), labels)
 }
 

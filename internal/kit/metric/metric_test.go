@@ -213,3 +213,15 @@ func TestHistogramBucketsAreCumulative(t *testing.T) {
 		}
 	}
 }
+
+func TestSumExceedsDuration(t *testing.T) {
+	var h Histogram
+	for range 5 {
+		h.Observe(5e9 * time.Second)
+	}
+	var out strings.Builder
+	NewWriter(&out).Histogram("h", "Help.", &h)
+	if !strings.Contains(out.String(), "h_sum 2.5e+10\n") {
+		t.Errorf("the sum is not 2.5e+10:\n%s", &out)
+	}
+}
