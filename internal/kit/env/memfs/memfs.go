@@ -230,6 +230,9 @@ func (f *FS) Rename(from, to string) error {
 	if err := checkReplace(fromDir.children[fromName], toDir.children[toName]); err != nil {
 		return pathError("rename", from, err)
 	}
+	if isBelow(split(to), split(from)) {
+		return pathError("rename", from, fs.ErrInvalid)
+	}
 	n := fromDir.children[fromName]
 	switch {
 	case fromDir != toDir: // the two directories persist their changes independently
@@ -239,6 +242,10 @@ func (f *FS) Rename(from, to string) error {
 		fromDir.changeEntries(dirChange{fromName: nil, toName: n})
 	}
 	return nil
+}
+
+func isBelow(path, dir []string) bool {
+	return len(path) > len(dir) && slices.Equal(path[:len(dir)], dir)
 }
 
 // checkReplace returns an error if a rename cannot replace old, which may be nil, with n.
@@ -469,21 +476,24 @@ func (v *volume) Close() error {
 	return nil
 }
 
-func (n *node) info(name string) fs.FileInfo { return info{n, name, int64(len(n.data))} }
+func (n *node) info(name string) fs.FileInfo {
+	return info{name: name, size: int64(len(n.data)), modified: n.modified, isDir: n.dir}
+}
 
 type info struct {
-	n    *node
-	name string
-	size int64
+	name     string
+	size     int64
+	modified time.Time
+	isDir    bool
 }
 
 func (i info) Name() string       { return i.name }
 func (i info) Size() int64        { return i.size }
-func (i info) ModTime() time.Time { return i.n.modified }
-func (i info) IsDir() bool        { return i.n.dir }
+func (i info) ModTime() time.Time { return i.modified }
+func (i info) IsDir() bool        { return i.isDir }
 func (i info) Sys() any           { return nil }
 func (i info) Mode() fs.FileMode {
-	if i.n.dir {
+	if i.isDir {
 		return fs.ModeDir | 0o755
 	}
 	return 0o600

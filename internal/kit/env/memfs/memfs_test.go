@@ -222,3 +222,32 @@ func TestTruncateIsAWrite(t *testing.T) {
 		t.Errorf("the modification time has not changed: %v", err)
 	}
 }
+
+func TestRenameIntoOwnSubtreeFails(t *testing.T) {
+	f := New()
+	if err := f.MkdirAll("/a/b"); err != nil {
+		t.Fatal(err)
+	}
+	if err := f.Rename("/a", "/a/b/c"); err == nil {
+		t.Error("a directory was moved into itself")
+	}
+}
+
+func TestStatIsASnapshot(t *testing.T) {
+	f := New()
+	created, err := f.Create("/f")
+	if err != nil {
+		t.Fatal(err)
+	}
+	before, err := f.Stat("/f")
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.Now = time.Now
+	if err := created.Truncate(1); err != nil {
+		t.Fatal(err)
+	}
+	if !before.ModTime().IsZero() {
+		t.Error("a later change has altered the result of Stat")
+	}
+}
