@@ -98,3 +98,7 @@ func WriteBack(f File) {
 
 func (v volume) Sync() error  { return withDescriptor(v.dir, "syncfs", unix.Syncfs) }
 func (v volume) Close() error { return v.dir.Close() }
+
+// blockBytes returns the unit of the block counts in st. Bsize is the preferred size of a transfer,
+// which is far larger on some file systems, such as virtiofs.
+func blockBytes(st *unix.Statfs_t) int64 { return int64(st.Frsize) }

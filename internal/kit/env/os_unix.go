@@ -70,7 +70,7 @@ func space(dir string) (total, free int64, err error) {
 	if err := unix.Statfs(dir, &st); err != nil {
 		return 0, 0, &os.PathError{Op: "statfs", Path: dir, Err: err}
 	}
-	return int64(st.Blocks) * int64(st.Bsize), int64(st.Bavail) * int64(st.Bsize), nil
+	return int64(st.Blocks) * blockBytes(&st), int64(st.Bavail) * blockBytes(&st), nil
 }
 
 // Refused reports whether err means that the remote host is up and nothing listens on the port.
