@@ -87,6 +87,9 @@ func (b Batch) excerpts(c *Codecs, read excerptReader) iter.Seq2[Excerpt, error]
 				return
 			}
 		}
+		if err := s.end(); err != nil {
+			yield(Excerpt{}, fmt.Errorf("%w: %v: %w", ErrUnreadable, b, err))
+		}
 	}
 }
 

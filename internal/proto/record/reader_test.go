@@ -264,3 +264,14 @@ func FuzzRecords(f *testing.F) {
 		}
 	})
 }
+
+func TestExcerptsRejectUncountedRecords(t *testing.T) {
+	b := kmsgBatch(Uncompressed, 1 /* count */, testNow, testNow+1, kmsgRecords(sample(2)))
+	var last error
+	for _, err := range b.Excerpts(new(Codecs), Limits{RecordBytes: math.MaxInt32}) {
+		last = err
+	}
+	if last == nil {
+		t.Error("the second record was dropped without an error")
+	}
+}
