@@ -50,16 +50,17 @@ func parseJSONSchema(documents []document, validate bool) (*jsonSchema, error) {
 	}
 	// A schema in the registry has no URL, so this one stands in as the base of relative ones.
 	base := &url.URL{Scheme: "registry", Path: "/schema"}
+	var root *resource
 	for i, d := range documents {
 		r, err := l.addDocument(d, base)
 		if err != nil {
 			return nil, d.wrap(err)
 		}
 		if i == 0 { // the names of the references are relative to the $id of the schema itself
+			root = r
 			base = r.base
 		}
 	}
-	root := l.byName[""] // only the references have names
 	s := &jsonSchema{document: root.root, root: l.shapeOf(root.root, root)}
 	for ; len(l.pending) > 0; l.pending = l.pending[1:] {
 		b := l.pending[0]

@@ -228,3 +228,10 @@ func FuzzParse(f *testing.F) {
 		}
 	})
 }
+
+func TestReferenceCannotReplaceTheSchema(t *testing.T) {
+	const text = `{"type":"string"}`
+	if s := mustParse(t, JSON, text, "./", `{"type":"number"}`); s.text != text {
+		t.Errorf("got %s, want %s", s.text, text)
+	}
+}
