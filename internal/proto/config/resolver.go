@@ -113,7 +113,7 @@ func (r *Resolver) resolveDynamic(value string) (string, error) {
 	for _, reference := range references {
 		_, declared := r.providers[reference[1]]
 		switch {
-		case declared && hasText:
+		case declared && (hasText || len(references) > 1): // another placeholder can supply text too
 			return "", errors.New("a dynamic value cannot combine a placeholder with other text")
 		// As in Kafka, a ${...} that names no provider is literal text, as it may be within a
 		// password. If it is the whole value, it was almost certainly meant as a placeholder.

@@ -150,3 +150,11 @@ func TestSecretsInURLsAreHidden(t *testing.T) {
 		t.Error("no key holds a URL")
 	}
 }
+
+// Other placeholders could supply the text around a secret.
+func TestDynamicValueHasOnePlaceholder(t *testing.T) {
+	r := Resolver{providers: providers{"p": func(_, key string) (string, error) { return key, nil }}}
+	if got, err := r.resolveDynamic("${p:begin}${p:secret}${p:end}"); err == nil {
+		t.Errorf("got %q, want an error", got)
+	}
+}
