@@ -1,6 +1,9 @@
 package schema
 
-import "errors"
+import (
+	"errors"
+	"fmt"
+)
 
 // The types of metadata records that only Apache Kafka's controllers write.
 const (
@@ -22,12 +25,12 @@ var apacheOnlyTypes = map[Type]func() Record{
 	EndTransactionType:       func() Record { return Boundary(EndTransactionType) },
 	AbortTransactionType:     func() Record { return Boundary(AbortTransactionType) },
 	registerControllerType:   func() Record { return new(NoOp) }, // controllers register again on every start
-	clearELRType:             func() Record { return new(NoOp) }, // a single replica has no eligible leader replicas
+	clearELRType:             func() Record { return new(ClearELR) },
 	unregisterControllerType: func() Record { return new(NoOp) }, // registrations of controllers are not imported
 }
 
 // DecodeApache is like Decode, but also accepts the record types that only Apache Kafka writes. It
-// ignores their fields. It returns the same errors as Decode.
+// reads the fields only of a ClearELR. It returns the same errors as Decode.
 func DecodeApache(value []byte) (Record, error) {
 	r, err := Decode(value)
 	if !errors.Is(err, ErrVersion) { // ErrVersion: the type or the version is unknown
@@ -36,13 +39,31 @@ func DecodeApache(value []byte) (Record, error) {
 	c := codec{buf: value}
 	frame := c.uvarint()
 	typ := Type(c.uvarint())
-	c.uvarint() // the version does not matter, because no field is read
+	c.uvarint() // the version does not matter, because at most the first field is read
 	newRecord, ok := apacheOnlyTypes[typ]
 	if c.failed || frame != frameVersion || !ok {
 		return nil, err
 	}
-	return newRecord(), nil
+	r = newRecord()
+	if clearing, ok := r.(*ClearELR); ok {
+		c.string(&clearing.Topic)
+	}
+	if c.failed {
+		return nil, fmt.Errorf("%w: a record of type %d is truncated", ErrCorrupt, typ)
+	}
+	return r, nil
 }
+
+// ClearELR empties the eligible leader replicas of the partitions of a topic. Kafka writes it when
+// min.insync.replicas changes, after which those replicas may lack committed records (KIP-966).
+type ClearELR struct {
+	Topic string // empty for all topics
+}
+
+// Type returns the type of Kafka's ClearElrRecord.
+func (*ClearELR) Type() Type { return clearELRType }
+
+func (r *ClearELR) fields(c *codec) { c.string(&r.Topic) }
 
 // Boundary begins, ends or aborts a metadata transaction, whose records apply atomically (KIP-868).
 type Boundary Type

@@ -26,7 +26,7 @@ func TestApacheRecords(t *testing.T) {
 		"abort":        Boundary(AbortTransactionType),
 		"controller":   &NoOp{},
 		"unregister":   &NoOp{},
-		"clear-elr":    &NoOp{},
+		"clear-elr":    &ClearELR{Topic: "t"},
 		"zk":           &NoOp{},
 	}
 	text, err := os.ReadFile("testdata/apache.txt")

@@ -242,7 +242,28 @@ func (c *sourceCluster) apply(rec schema.Record) {
 		c.tokens[r.ID] = r
 	case *schema.RemoveDelegationToken:
 		delete(c.tokens, r.ID)
+	case *schema.ClearELR:
+		for t := range c.image.Topics() {
+			if r.Topic == "" || r.Topic == t.Name {
+				c.clearELR(t)
+			}
+		}
 	default:
 		c.batch = append(c.batch, rec)
+	}
+}
+
+// clearELR empties the eligible leader replicas of a topic's partitions.
+func (c *sourceCluster) clearELR(t *metadata.Topic) {
+	for i, p := range t.Partitions {
+		if len(p.ReassignmentAndELR().ELR) == 0 {
+			continue
+		}
+		change := schema.NewPartitionChange()
+		change.TopicID = t.ID
+		change.Partition = int32(i)
+		change.ELR = []ident.BrokerID{}
+		change.LastKnownELR = []ident.BrokerID{}
+		c.batch = append(c.batch, change)
 	}
 }

@@ -191,3 +191,20 @@ func TestTopicWithRemoteRecordsIsSkipped(t *testing.T) {
 		}
 	}
 }
+
+func TestClearedELRProvesNothing(t *testing.T) {
+	for topic, want := range map[string]bool{"t": false, "": false, "other": true} {
+		c := replayBatch(t, &schema.Topic{Name: "t", ID: topicID}, &schema.Partition{
+			TopicID:  topicID,
+			Leader:   2,
+			Replicas: []ident.BrokerID{1, 2},
+			ISR:      []ident.BrokerID{2},
+			ELR:      []ident.BrokerID{1},
+		})
+		c.replay(&schema.ClearELR{Topic: topic})
+		image, _ := c.image.Apply(c.end, 0 /* epoch */, c.batch)
+		if got := hasAllCommitted(image.Topic("t").Partitions[0], 1); got != want {
+			t.Errorf("after clearing %q: the replica is complete: %v, want %v", topic, got, want)
+		}
+	}
+}
