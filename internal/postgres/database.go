@@ -55,7 +55,8 @@ func sessionSettings() map[string]string {
 }
 
 // Database opens connections with the DSN (connection string) in a file. It reads the file for each
-// connection, so a password can change while a connector runs.
+// connection, so a password can change while a connector runs. The file must be replaced
+// atomically: like a wrong password, a missing or incomplete file ends the connector.
 type Database struct {
 	dsnFile string
 	address string

@@ -69,5 +69,6 @@ func (f Findings) Err() error {
 	if len(problems) == 0 {
 		return nil
 	}
-	return Stopf(strings.Join(remedies, "\n        "), "%s", strings.Join(problems, "; "))
+	const hintIndent = "        " // as wide as the "  hint: " that is printed before the first remedy
+	return Stopf(strings.Join(remedies, "\n"+hintIndent), "%s", strings.Join(problems, "; "))
 }

@@ -9,9 +9,10 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// TakeLock takes a PostgreSQL advisory lock, identified by a name. It first ends the database
-// session that holds the lock, because that belongs to an earlier process of the same connector,
-// which may be frozen. The lock lasts until ReleaseLock or the end of the connection.
+// TakeLock takes a PostgreSQL advisory lock, identified by a name. conn must not hold it yet.
+// TakeLock first ends the database sessions that hold or await the lock, because those belong to
+// earlier processes (copies) of the same connector, which may be frozen. The lock lasts until
+// ReleaseLock or the end of the connection.
 func TakeLock(ctx context.Context, conn *pgx.Conn, name string) error {
 	// pg_locks shows a 64-bit key as its high half in classid and its low half in objid, with
 	// objsubid 1.

@@ -100,6 +100,7 @@ func (r *Runner) writeMetrics(w *metric.Writer) {
 	isActive := r.isActive.Load()
 	isRunning := isActive && (s.State == admin.ConnectorRunning || s.State == admin.ConnectorCopying)
 	labels := r.Labels()
+	// A copy here is one process of the connector. One is active, and the others stand by.
 	w.BoolGauge("moldau_pg_active", "Whether this copy is the active one.", isActive, labels...)
 	w.BoolGauge("moldau_pg_running", "Whether this copy is active and has no error.", isRunning, labels...)
 	w.Counter("moldau_pg_retries_total", "Restarts of the work after an error.", r.retries.Load(), labels...)

@@ -126,7 +126,8 @@ func (t *DiskTimer) beginOnName(name string) runningOp {
 	return t.begin(t.pickShard(), name, allowance)
 }
 
-// timeSync calls run, which must write the given number of bytes to the disk.
+// timeSync calls run, which syncs or deletes the given number of bytes. Operations on directory
+// entries share its allowance while it runs.
 func (t *DiskTimer) timeSync(name string, bytes int64, run func() error) error {
 	allowance := min(time.Duration(bytes)*syncTimePerByte, allowanceMax)
 	now := t.now()
@@ -183,8 +184,9 @@ func (t *DiskTimer) MkdirAll(dir string) error {
 	return t.FS.MkdirAll(dir)
 }
 
-// Remove implements FS. Unlike RemoveAll, it gets an allowance only for the size of the file,
-// because every WriteFile begins with a Remove, and a hang there must be noticed early.
+// Remove implements FS. Like a sync, it gets an allowance for the size of the file and for the
+// syncs in progress. It does not get allowanceMax like RemoveAll, because every WriteFile begins
+// with a Remove, and a hang there must be noticed early.
 func (t *DiskTimer) Remove(name string) error {
 	var size int64
 	if info, err := t.Stat(name); err == nil {

@@ -2,9 +2,9 @@ package env
 
 import "sync"
 
-// Parallel calls fn for each i in [0, n) on up to workers goroutines and waits for them. After an
-// error it starts no further calls and returns the first error. name identifies the goroutines in
-// profiles.
+// Parallel calls fn for each i in [0, n) on up to workers goroutines and waits for them. workers
+// must be positive unless n is 0. After an error it starts no further calls and returns the first
+// error. name identifies the goroutines in profiles.
 func (e Env) Parallel(name string, n, workers int, fn func(i int) error) error {
 	var mu sync.Mutex
 	var next int       // the next index to hand out; guarded by mu

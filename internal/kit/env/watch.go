@@ -12,7 +12,8 @@ import (
 //
 // Errors that do not indicate a disk problem are not reported: a name that is missing, exists
 // (including a non-empty directory) or is too long, a closed file, or too many open files. A sync
-// that fails on a full disk has lost data and counts as a failure.
+// that fails on a full disk has lost data and counts as a failure. Errors of Link are not reported
+// either, because a healthy file system may refuse a hard link.
 func Watch(fsys FS, onFailure, onFull func(error)) FS {
 	return watchedFS{fsys, watcher{onFailure, onFull}}
 }

@@ -166,8 +166,9 @@ type Exchange struct {
 // Begin starts a login.
 func (a *Acceptor) Begin() *Exchange { return &Exchange{a: a} }
 
-// Step processes a token of the client and returns the answer. An error ends the exchange. It contains
-// no secret, and wraps ErrUncertain if the client should try again.
+// Step processes a token of the client and returns the answer. The caller must not call Step again
+// after an error. The error contains no secret, and wraps ErrUncertain if the client should try
+// again.
 func (e *Exchange) Step(ctx context.Context, token []byte) (challenge []byte, done bool, err error) {
 	defer recoverAs(&err, errMalformed) // the Kerberos library panics on some malformed input
 	switch {
@@ -312,7 +313,7 @@ func (e *Exchange) offer() ([]byte, error) {
 // checkChoice verifies the client's last token, which has the chosen security layer and optionally
 // an authorization ID: the user as whom the client wants to act.
 func (e *Exchange) checkChoice(token []byte) error {
-	choice, err := e.signer.verify(token)
+	choice, err := e.signer.verify(token) // the result has at least layerBytes
 	if err != nil {
 		return err
 	}

@@ -84,6 +84,9 @@ func (c *ReplayCache) outlastRestart(ctx context.Context, a Authenticator) error
 }
 
 // copyFuture returns the authenticators whose time has not passed, and the count of all admissions.
+// A client's Floor is the time up to which its authenticators were evicted, and so are all
+// rejected. It is not above any time in Seen. For a client without future entries it has therefore
+// passed, and the floor of a new process covers it.
 func (c *ReplayCache) copyFuture() (future map[string]clientHistory, admitted int64) {
 	past := c.env.Clock.Now().UnixMicro() - 1
 	future = map[string]clientHistory{}

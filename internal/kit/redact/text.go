@@ -73,7 +73,9 @@ func hideForms(line string) string {
 	return line
 }
 
-// JSON applies Text to each string in a valid JSON document.
+// JSON applies Text to each string in a valid JSON document. It sees a name and its value
+// separately, so the caller must hide the value of a field such as "password" unless the Scrubber
+// knows it.
 func (s *Scrubber) JSON(document []byte) []byte {
 	return jsonString().ReplaceAllFunc(document, func(literal []byte) []byte {
 		text := string(literal[1 : len(literal)-1]) // without the quotes; only escapes need decoding

@@ -52,11 +52,11 @@ func (s *session) check(ctx context.Context) (postgres.Findings, error) {
 			return nil, err
 		}
 		findings = append(findings, ofTable...)
-		if !f.topic.exists {
+		if !f.topicInfo.exists {
 			problem := fmt.Sprintf("the topic %s does not exist, so the sink waits for it", f.Topic)
 			findings = append(findings, postgres.Finding{Problem: problem, IsWarning: true})
 		}
-		if ofTable.Err() != nil || !f.topic.exists || !canReadPositions {
+		if ofTable.Err() != nil || !f.topicInfo.exists || !canReadPositions {
 			continue
 		}
 		if other, isTaken := topicOfTable[f.table.name]; isTaken && f.table.hasKey() {
@@ -207,7 +207,7 @@ func (s *session) checkTable(ctx context.Context, f *feed) (postgres.Findings, e
 	for _, other := range s.feeds {
 		all = append(all, other.Table)
 	}
-	findings, err := s.queryProblems(ctx, tableProblems, f.table.name, all, len(f.topic.partitions))
+	findings, err := s.queryProblems(ctx, tableProblems, f.table.name, all, len(f.topicInfo.partitions))
 	return append(findings, f.checkKey()...), err
 }
 
@@ -215,7 +215,7 @@ func (s *session) checkTable(ctx context.Context, f *feed) (postgres.Findings, e
 // records of one row could then be in several partitions, and be applied in any order.
 func (f *feed) checkKey() (findings postgres.Findings) {
 	for _, c := range f.table.columns {
-		if len(f.topic.partitions) > 1 && c.isKey() && c.hasAmbiguousText() {
+		if len(f.topicInfo.partitions) > 1 && c.isKey() && c.hasAmbiguousText() {
 			findings = append(findings, postgres.Finding{
 				Problem: fmt.Sprintf("equal values of the key column %s of %s can have different texts, "+
 					"and so different partitions", c.Name, f.table.name),
@@ -257,9 +257,9 @@ func (s *session) hasRows(ctx context.Context, t *table) (bool, error) {
 func (s *session) checkLog(f *feed) (findings postgres.Findings) {
 	for _, partition := range slices.Sorted(maps.Keys(f.positions)) {
 		p := f.positions[partition]
-		log, exists := f.topic.partitions[partition]
+		log, exists := f.topicInfo.partitions[partition]
 		switch {
-		case p.topicID != "" && p.topicID != f.topic.id.String():
+		case p.topicID != "" && p.topicID != f.topicInfo.id.String():
 			return postgres.Findings{s.replacedTopic(f)}
 		case exists && p.next < log.start:
 			findings = append(findings, postgres.Finding{
@@ -272,7 +272,7 @@ func (s *session) checkLog(f *feed) (findings postgres.Findings) {
 			findings = append(findings, s.truncatedLog(f, partition, log.end))
 		}
 	}
-	if len(f.topic.partitions) > len(f.positions) {
+	if len(f.topicInfo.partitions) > len(f.positions) {
 		findings = append(findings, postgres.Finding{
 			Problem: fmt.Sprintf("%s has partitions without stored offsets: they are new, or the rows were deleted",
 				f.Topic),

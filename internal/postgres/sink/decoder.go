@@ -58,8 +58,8 @@ func (d *decoder) decode(ctx context.Context, r *kgo.Record) (change, error) {
 			"it is a deletion, but the table has no primary key")
 	}
 	isSet := make([]bool, len(d.table.columns))
-	// For a deletion, prefer the record's key to the old row in a Debezium event, which may be
-	// incomplete.
+	// A deletion takes its primary key from the record's key. The old row in a Debezium event may
+	// be incomplete, so it is used only if the record has no key.
 	if !c.isDeletion || (r.Key == nil && row != nil) {
 		if err := d.setFields(&c, isSet, row, c.isDeletion /* onlyKey */); err != nil {
 			return c, err

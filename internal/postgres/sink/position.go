@@ -114,10 +114,10 @@ func (s *session) initializePositions(ctx context.Context, f *feed) error {
 // insertPositions returns the statement that starts all partitions without a position at their start.
 func (s *session) insertPositions(f *feed) string {
 	var rows []string
-	for _, partition := range slices.Sorted(maps.Keys(f.topic.partitions)) {
+	for _, partition := range slices.Sorted(maps.Keys(f.topicInfo.partitions)) {
 		if _, isStored := f.positions[partition]; !isStored {
 			rows = append(rows, fmt.Sprintf("(%s, %s, %d, %d)",
-				quote(s.runner.Name), quote(f.Topic), partition, f.topic.partitions[partition].start))
+				quote(s.runner.Name), quote(f.Topic), partition, f.topicInfo.partitions[partition].start))
 		}
 	}
 	return fmt.Sprintf("INSERT INTO %s (sink, topic, partition, next_offset) VALUES %s;",
@@ -140,7 +140,9 @@ func (s *session) advancePositions(ctx context.Context, f *feed, records []*kgo.
 	stored = maps.Clone(f.positions)
 	for _, r := range records {
 		p := f.positions[r.Partition]
-		hasGap := r.Offset > p.next // compaction has removed records
+		// A gap is due to compaction or to an aborted transaction. The sink cannot tell which, and
+		// assumes compaction. Markers leave no gap, because they are among the records.
+		hasGap := r.Offset > p.next
 		if hasGap && f.mayMissTombstones(p) {
 			return postgres.Findings{s.expiredTombstones(f, p)}.Err()
 		}
@@ -175,30 +177,30 @@ func expectOneRow(tag pgconn.CommandTag) error {
 // of that listing, and the latest listing becomes the next target.
 func (f *feed) noteProgress() {
 	precision := caughtUpPrecision
-	if f.topic.tombstoneLifetime > 0 {
+	if f.topicInfo.tombstoneLifetime > 0 {
 		// caughtUp must stay well within delete.retention.ms, or mayMissTombstones would stop an
 		// idle sink.
-		precision = min(precision, f.topic.tombstoneLifetime/10)
+		precision = min(precision, f.topicInfo.tombstoneLifetime/10)
 	}
 	isCaughtUp := true
 	for partition, p := range f.positions {
 		isCaughtUp = isCaughtUp && p.next >= f.catchUpTarget.partitions[partition].stable
 	}
 	for partition, p := range f.positions {
-		p.topicID = f.topic.id.String()
+		p.topicID = f.topicInfo.id.String()
 		if isCaughtUp && f.catchUpTarget.listed.Sub(p.caughtUp) > precision {
 			p.caughtUp = f.catchUpTarget.listed
 		}
 		f.positions[partition] = p
 	}
 	if isCaughtUp {
-		f.catchUpTarget = f.topic
+		f.catchUpTarget = f.topicInfo
 	}
 }
 
 // mayMissTombstones reports whether compaction may have removed a tombstone that the sink has not
 // applied. Such a tombstone was written after the sink last caught up.
 func (f *feed) mayMissTombstones(p position) bool {
-	lifetime := f.topic.tombstoneLifetime // delete.retention.ms, or 0 without compaction
+	lifetime := f.topicInfo.tombstoneLifetime // delete.retention.ms, or 0 without compaction
 	return f.table.hasKey() && lifetime > 0 && time.Since(p.caughtUp) > lifetime
 }

@@ -44,7 +44,7 @@ func (f *field) changedByType(text string, allowRounding bool) string {
 		condition = f.itemChanged(allowRounding)
 	case kindMultirange:
 		condition = anyElement(splitMultirange, f.parts[0].changedByType("@", allowRounding))
-	case kindNestedArray:
+	case kindNestedArray: // an element that is itself an array, by way of a domain
 		condition = anyElement(splitArray, f.parts[0].changedByType("@", allowRounding))
 	default:
 		condition = f.scalarChanged(allowRounding)
@@ -95,9 +95,14 @@ func (f *field) scalarChanged(allowRounding bool) string {
 	switch f.BuiltInName {
 	case "name", "char": // these cut a long text without an error
 		conditions = append(conditions, "@::"+f.UnboundedType+"::text <> @")
-	case "float4": // the text may be the shortest for its value as a real or as a double
+	case "float4":
+		// A number passes if the real prints as the same number, like 0.1, or if it is that real
+		// widened to a double, like 0.10000000149011612.
 		conditions = append(conditions, "@::real::text::numeric <> @::numeric AND @::real <> @::float8")
-	case "float8": // some programs always print 17 digits
+	case "float8":
+		// A number passes if the double prints as the same number. One with a point or an exponent
+		// also passes with up to 17 significant digits, because some programs print every double
+		// with 17. One with neither is taken for an exact integer.
 		conditions = append(conditions, `@::float8::text::numeric <> @::numeric
 			AND (@ !~ '[.eE]' OR length(btrim(regexp_replace(@, '[eE].*|\D', '', 'g'), '0')) > 17)`)
 	case "money": // rounds to cents

@@ -99,15 +99,15 @@ type session struct {
 type feed struct {
 	Route
 	index     int
-	topic     topic
+	topicInfo topicInfo // the ID and the offsets of the topic, as of the last inspection
 	table     *table
 	positions map[int32]position // the next offsets, as stored in the database, by partition
 	// witness refers to one row of the table. It is stored with the offsets, and reveals that the
 	// table was emptied or replaced.
 	witness witness
-	// catchUpTarget is an earlier value of topic. Once the positions reach its last stable offsets,
-	// the sink has applied all records that were committed when those were listed.
-	catchUpTarget topic
+	// catchUpTarget is an earlier value of topicInfo. Once the positions reach its last stable
+	// offsets, the sink has applied all records that were committed when those were listed.
+	catchUpTarget topicInfo
 }
 
 func (s *Sink) open(ctx context.Context) (*session, error) {
@@ -172,7 +172,7 @@ func (s *session) start(ctx context.Context) error {
 		s.runner.Log.Warn(warning.Problem)
 	}
 	for _, f := range s.feeds {
-		if !f.topic.exists {
+		if !f.topicInfo.exists {
 			return fmt.Errorf("the topic %s does not exist", f.Topic)
 		}
 	}
@@ -233,7 +233,7 @@ func (s *session) sortByFeed(fetches kgo.Fetches) (batch, error) {
 	for _, fetch := range fetches {
 		for _, fetched := range fetch.Topics {
 			f := s.feedOf(fetched.Topic)
-			if fetched.TopicID != [16]byte{} && fetched.TopicID != f.topic.id {
+			if fetched.TopicID != [16]byte{} && fetched.TopicID != f.topicInfo.id {
 				return nil, fmt.Errorf("the ID of the topic %s has changed", f.Topic) // the restart will fail too
 			}
 			for _, partition := range fetched.Partitions {

@@ -15,8 +15,8 @@ import (
 	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
-// topic is what the brokers have said about a topic at one time.
-type topic struct {
+// topicInfo is what the brokers have said about a topic at one time.
+type topicInfo struct {
 	exists     bool
 	id         kadm.TopicID
 	partitions map[int32]bounds
@@ -43,14 +43,14 @@ func (s *session) describeTopics(ctx context.Context) error {
 	}
 	for _, f := range s.feeds {
 		detail, isListed := details[f.Topic]
-		f.topic = topic{id: detail.ID, partitions: map[int32]bounds{}, listed: listed}
+		f.topicInfo = topicInfo{id: detail.ID, partitions: map[int32]bounds{}, listed: listed}
 		if !isListed || errors.Is(detail.Err, kerr.UnknownTopicOrPartition) {
 			continue
 		}
 		if detail.Err != nil {
 			return fmt.Errorf("describe the topic %s: %w", f.Topic, detail.Err)
 		}
-		f.topic.exists = true
+		f.topicInfo.exists = true
 		existing = append(existing, f.Topic)
 	}
 	if len(existing) == 0 {
@@ -82,7 +82,7 @@ func (s *session) listBounds(ctx context.Context, requests *kadm.Client, topics 
 			if !hasStable || !hasEnd {
 				return fmt.Errorf("the brokers disagree on the partitions of %s", name)
 			}
-			s.feedOf(name).topic.partitions[partition] = bounds{start.Offset, stable.Offset, end.Offset}
+			s.feedOf(name).topicInfo.partitions[partition] = bounds{start.Offset, stable.Offset, end.Offset}
 		}
 	}
 	return nil
@@ -103,7 +103,7 @@ func (s *session) readTombstoneLifetimes(ctx context.Context, requests *kadm.Cli
 		}
 		millis, err := strconv.ParseInt(configs["delete.retention.ms"], 10, 64)
 		if err == nil && strings.Contains(configs["cleanup.policy"], "compact") {
-			s.feedOf(resource.Name).topic.tombstoneLifetime = saturate.Millis(max(millis, 1))
+			s.feedOf(resource.Name).topicInfo.tombstoneLifetime = saturate.Millis(max(millis, 1))
 		}
 	}
 	return nil
@@ -116,7 +116,7 @@ func (s *session) inspect(ctx context.Context) error {
 	}
 	all := batch{}
 	for _, f := range s.feeds {
-		if !f.topic.exists {
+		if !f.topicInfo.exists {
 			return fmt.Errorf("the topic %s does not exist", f.Topic)
 		}
 		if len(s.checkLog(f)) > 0 { // the sink restarts, checks again with fresh metadata, and stops
@@ -150,7 +150,7 @@ func (s *session) commitToGroup(ctx context.Context) error {
 
 func (f *feed) lag() (lag int64) {
 	for partition, p := range f.positions {
-		lag += max(f.topic.partitions[partition].stable-p.next, 0)
+		lag += max(f.topicInfo.partitions[partition].stable-p.next, 0)
 	}
 	return lag
 }

@@ -47,8 +47,9 @@ func asBadRecord(err error) *badRecord {
 	if !ok {
 		return nil
 	}
-	// Invalid data, a violated constraint, an exceeded limit, an exception of a trigger, and the syntax
-	// error of types such as tsquery.
+	// Invalid data, a violated constraint, an exceeded limit, an exception of a trigger, and the
+	// syntax error of types such as tsquery. The last has the code of any syntax error in SQL, so
+	// one in a trigger's statement is blamed on the records too.
 	for _, prefix := range []string{"22", "23", "54", "P0", "42601"} {
 		if strings.HasPrefix(failed.Code, prefix) {
 			return &badRecord{problem: failed.Message, remedy: "Change the table so that it accepts the record."}
@@ -78,10 +79,12 @@ type writer struct {
 	outcome
 }
 
+// write applies the records of one topic to its table. The feed f has the state of that pair.
 func (s *session) write(ctx context.Context, f *feed, records []*kgo.Record) (outcome, error) {
 	w := &writer{
 		session: s,
 		table:   f.table,
+		// It lasts as long as the connection, so a table that gains a column needs a new one.
 		staging: fmt.Sprintf("moldau_staging_%d_%d", f.index, len(f.table.columns)),
 	}
 	d := decoder{table: f.table, options: &s.options, schemas: s.schemas}

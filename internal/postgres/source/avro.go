@@ -30,6 +30,8 @@ type avroRecord struct {
 
 var notInAvroName = regexp.MustCompile(`[^A-Za-z0-9_]`)
 
+// avroName replaces the characters that Avro does not allow. If that gives two columns one name,
+// the schema is invalid, and the source stops when the registry rejects it.
 func avroName(name string) string {
 	if isDigit(name[0]) {
 		name = "_" + name

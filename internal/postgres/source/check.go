@@ -65,7 +65,7 @@ func (s *Source) Check(ctx context.Context) (postgres.Findings, error) {
 			t.Problem = t.Definition.incompatibility(now)
 			if t.Problem == "" {
 				// inspect has warned about the columns of the stored definition.
-				in.findings = append(in.findings, now.regTypeWarnings(t.Name, t.Definition)...)
+				in.findings = append(in.findings, now.objectNameWarnings(t.Name, t.Definition)...)
 			}
 		}
 		if t.Problem != "" {
@@ -76,8 +76,8 @@ func (s *Source) Check(ctx context.Context) (postgres.Findings, error) {
 }
 
 // rejectOtherDatabase fails if the connection string leads to another database than the stored
-// state. A standby process would otherwise show that only when it takes over. All other errors are
-// ignored, because the checks are repeated before any work.
+// state. An inactive process of the source would otherwise show that only when it takes over from
+// the active one. All other errors are ignored, because the checks are repeated before any work.
 func (s *Source) rejectOtherDatabase(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -142,7 +142,7 @@ func (in *inspection) inspect(ctx context.Context) error {
 		if t.Definition != nil {
 			// A type such as regclass shows the name of an object, and a rename is not replicated.
 			nothingKnown := &definition{}
-			in.findings = append(in.findings, t.Definition.regTypeWarnings(t.Name, nothingKnown)...)
+			in.findings = append(in.findings, t.Definition.objectNameWarnings(t.Name, nothingKnown)...)
 		}
 	}
 	if in.Encoding == Avro {
@@ -157,7 +157,7 @@ func (in *inspection) inspect(ctx context.Context) error {
 // slot.
 func (in *inspection) isStartingOver() bool { return in.stored.resyncs[""] }
 
-// needsSlot reports whether the session creates a slot. No table is streaming then.
+// needsSlot reports whether the source must create a slot. No table is streaming then.
 func (in *inspection) needsSlot() bool {
 	return in.isStartingOver() || in.stored.position == nil || in.stored.position.LSN == 0
 }
@@ -333,13 +333,13 @@ func (in *inspection) checkTopics(ctx context.Context) error {
 		}
 		isOwn := topic.id == t.TopicID // the source has written to this topic before
 		if t.Phase == phaseStreaming && !isOwn {
-			continue // the session stops the table
+			continue // the source stops the table when it opens the topic
 		}
 		in.findings = append(in.findings, topic.checkConfigs()...)
 		mayBeEmptied := isOwn || in.isStartingOver() || in.stored.resyncs[t.Name.String()]
 		switch {
 		case t.Phase == phaseStreaming:
-		case isOwn && len(topic.ends) != len(t.Starts):
+		case isOwn && len(topic.ends) != len(t.StartsAtCopy):
 			in.addProblem(deleteTopicHint,
 				"the topic %s has more partitions than before, so a key's records would have no order", t.topic)
 		case t.changedKeyTypesProblem(topic, in.Encoding) != "":

@@ -32,6 +32,7 @@ func requiredConfigs() map[string]*string {
 
 var notInTopicName = regexp.MustCompile(`[^A-Za-z0-9._-]`)
 
+// topicOf can give two tables the same topic. selectTables rejects that.
 func (s *Source) topicOf(table TableName) string {
 	return s.Runner.Name + "." + notInTopicName.ReplaceAllString(table.String(), "_")
 }
@@ -79,7 +80,7 @@ func (t *topicInfo) checkConfigs() (findings postgres.Findings) {
 	return findings
 }
 
-// describe returns those of the topics that exist.
+// describe returns those of the topics that exist. There must be a name, or Kafka lists all topics.
 func (c *cluster) describe(ctx context.Context, names ...string) (map[string]*topicInfo, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()

@@ -35,8 +35,9 @@ func (s *session) copyTables(ctx context.Context) error {
 	}
 	earlier := map[*table]*definition{}
 	for _, t := range tables {
-		// The snapshot waits for the open transactions, so all later changes are newer than the
-		// enum values and composite types of this definition.
+		// The source stops a table if a streamed change may be older than the last alteration of an
+		// enum or a composite type that it uses. The snapshot waits for the open transactions, so
+		// no streamed change is older than the alterations so far.
 		t.Definition.forgetTypeChanges()
 		earlier[t] = t.Definition
 		if err := s.emptyTopic(ctx, t, origin{lsn: s.position.LSN, time: time.Now()}, s.commit); err != nil {
@@ -54,11 +55,11 @@ func (s *session) copyTables(ctx context.Context) error {
 	if err := s.checkTablesToCopy(ctx); err != nil { // it replaces each t.Definition
 		return err
 	}
-	if err := s.findings.Err(); err != nil {
+	if err := s.findings.Err(); err != nil { // the problems that checkTablesToCopy has found
 		return err
 	}
 	for _, t := range tables {
-		// Only the types that were altered since the earlier definition still count as altered.
+		// Only the alterations since the earlier definition can still stop the table.
 		t.Definition.inheritTypeChanges(earlier[t])
 		if err := s.copyTable(ctx, t, snapshot); err != nil {
 			return fmt.Errorf("copy %s: %w", t.Name, err)
@@ -114,8 +115,10 @@ func (s *session) copyTable(ctx context.Context, t *table, snapshot pglogrepl.LS
 	if err := s.checkKeys(ctx, t); err != nil {
 		return err
 	}
-	t.KeyForm = d.keyForm(s.Encoding)
-	t.isDirty = true // it is stored with the first rows
+	// The types are committed with the first rows. If the copy is interrupted, the next one must
+	// know whether its keys still have the same bytes, and so go to the same partitions.
+	t.KeyTypes = d.describeKeyTypes(s.Encoding)
+	t.hasUnsavedState = true
 	var names []string
 	for _, c := range d.Columns {
 		names = append(names, pgx.Identifier{c.Name}.Sanitize())
@@ -129,7 +132,8 @@ func (s *session) copyTable(ctx context.Context, t *table, snapshot pglogrepl.LS
 
 	// The rows arrive in their text form, as in the stream. After an error, closing the connection ends them.
 	query := fmt.Sprintf("SELECT %s %s", strings.Join(names, ", "), d.from(t.Name))
-	rows := s.db.PgConn().ExecParams(ctx, query, nil, nil, nil, nil)
+	rows := s.db.PgConn().ExecParams(ctx, query,
+		nil /* values */, nil /* their types */, nil /* their formats */, nil /* result formats: text */)
 	c := change{op: opRead, origin: origin{lsn: snapshot, time: time.Now()}}
 	for rows.NextRow() {
 		c.after = rows.Values()
@@ -156,10 +160,10 @@ func (s *session) copyTable(ctx context.Context, t *table, snapshot pglogrepl.LS
 		return err
 	}
 	t.Phase = phaseStreaming
-	t.Snapshot = snapshot
+	t.SnapshotLSN = snapshot
 	t.Encoding = s.Encoding
 	t.KeySchemaID = e.keySchemaID
-	t.isDirty = true
+	t.hasUnsavedState = true
 	if err := s.commit(ctx); err != nil {
 		return err
 	}
@@ -227,7 +231,7 @@ func (s *session) describeOwnTopic(ctx context.Context, t *table) (*topicInfo, e
 		return nil, err
 	}
 	topic := topics[t.topic]
-	if topic == nil || topic.id != t.TopicID || len(topic.ends) != len(t.Starts) {
+	if topic == nil || topic.id != t.TopicID || len(topic.ends) != len(t.StartsAtCopy) {
 		return nil, fmt.Errorf("the topic %s has changed", t.topic)
 	}
 	return topic, nil

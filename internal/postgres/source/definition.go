@@ -76,8 +76,8 @@ type column struct {
 	HasInitialValue bool   `json:"hasInitialValue,omitempty"` // it was added with a default
 
 	// These describe the types within Type, at any depth. Altering one changes the text of stored values.
-	EnumValues map[string]enumValue `json:"enumValues,omitempty"` // by OID
-	Fields     string               `json:"fields,omitempty"`     // of composite types, also the dropped ones
+	EnumValues  map[string]enumValue `json:"enumValues,omitempty"` // by OID
+	FieldLayout string               `json:"fields,omitempty"`     // the numbers and types of composite fields
 	// FieldsAlteredBy and FieldsSeenAt are as LabeledBy and SeenAt of an enumValue, for the field
 	// that was altered last.
 	FieldsAlteredBy int64 `json:"fieldsSince,omitempty"`
@@ -90,14 +90,16 @@ type enumValue struct {
 	Type    uint32 `json:"type"`
 	Label   string `json:"label"`
 	Version string `json:"version"` // the transaction that added or last renamed it
-	// LabeledBy is Version as a 64-bit ID. A change with this label stops the table unless its
-	// transaction is higher, because the label may have named another value then. It is 0 if the
-	// value is as CREATE TYPE has written it, or older than the snapshot from which the table's
-	// rows were copied to the topic.
+	// LabeledBy is Version as a 64-bit ID. If a streamed row has this label and its transaction ID
+	// is not higher, the label may have named another value then. The source then stops the table:
+	// it skips its changes until an operator has it copied again. It is 0 if the value is as CREATE
+	// TYPE has written it, or older than the snapshot from which the table's rows were copied to
+	// the topic.
 	LabeledBy int64 `json:"since,omitempty"`
 	// SeenAt is the last transaction that had begun when the source first saw the value, or 0 if
-	// LabeledBy is 0. Transactions need not commit in the order of their IDs, so a change up to
-	// SeenAt may still have preceded the label. That can cause only a warning.
+	// LabeledBy is 0. Transactions need not commit in the order of their IDs, so a row from a
+	// transaction up to SeenAt may still be older than the label. For such a row, the source only
+	// logs a warning.
 	SeenAt int64 `json:"seen,omitempty"`
 }
 
@@ -232,13 +234,15 @@ func (d *definition) columnIncompatibility(next *definition) string {
 			return fmt.Sprintf("the column %s was dropped or renamed", c.Name)
 		}
 		now := next.Columns[i]
+		// Debezium's envelope has times of precision 3 or less in milliseconds, and others in
+		// microseconds. Crossing that boundary changes how the existing rows would be written.
 		if now.Type != c.Type || now.HasMilliseconds != c.HasMilliseconds {
 			return fmt.Sprintf("the type of the column %s was changed", c.Name)
 		}
 		if isRewritten && now.Version != c.Version {
 			return fmt.Sprintf("the column %s was altered and the table was rewritten", c.Name)
 		}
-		if now.Fields != c.Fields {
+		if now.FieldLayout != c.FieldLayout {
 			return fmt.Sprintf("a composite type in the column %s has gained or lost a field", c.Name)
 		}
 		for oid, value := range c.EnumValues {
@@ -312,9 +316,9 @@ func (d *definition) encodeWithoutCounters() []byte {
 	return encoded
 }
 
-// regTypeWarnings has a warning for each column with a type such as regclass, unless known has it
+// objectNameWarnings has a warning for each column with a type such as regclass, unless known has it
 // too. Such a column stores an OID and shows the object's current name.
-func (d *definition) regTypeWarnings(name TableName, known *definition) (warnings postgres.Findings) {
+func (d *definition) objectNameWarnings(name TableName, known *definition) (warnings postgres.Findings) {
 	for _, c := range d.Columns {
 		if !c.HasObjectNames || known.column(c.Number).HasObjectNames {
 			continue

@@ -19,7 +19,7 @@ func tableWith(c column) *definition {
 	}
 }
 
-func TestKeyForms(t *testing.T) {
+func TestKeyTypes(t *testing.T) {
 	t.Parallel()
 	numeric := func(precision, scale int32) column {
 		return column{Base: pgtype.NumericOID, Modifier: new(precision<<16 + scale + 4)}
@@ -39,17 +39,17 @@ func TestKeyForms(t *testing.T) {
 			before: column{Base: pgtype.TimeOID},
 			after:  column{Base: pgtype.TimeOID, HasMilliseconds: true},
 		},
-		"composite type": {before: column{Base: 20000, Fields: "1"}, after: column{Base: 30000, Fields: "2"}},
+		"composite type": {before: column{Base: 20000, FieldLayout: "1"}, after: column{Base: 30000, FieldLayout: "2"}},
 	} {
-		before := tableWith(c.before).keyForm(Debezium)
-		after := tableWith(c.after).keyForm(Debezium)
+		before := tableWith(c.before).describeKeyTypes(Debezium)
+		after := tableWith(c.after).describeKeyTypes(Debezium)
 		if (before == after) != c.isSame {
 			t.Errorf("%s: got the forms %s and %s", name, before, after)
 		}
 	}
 }
 
-func TestKeyFormOfAnEarlierBuild(t *testing.T) {
+func TestKeyTypesOfAnEarlierBuild(t *testing.T) {
 	t.Parallel()
 	d := tableWith(column{Base: pgtype.Int4OID})
 	stored, err := json.Marshal(table{Phase: phaseStopped, Encoding: JSON, Definition: d})
@@ -60,7 +60,7 @@ func TestKeyFormOfAnEarlierBuild(t *testing.T) {
 	if err := st.decode(tableKeyPrefix+"a", stored); err != nil {
 		t.Fatal(err)
 	}
-	if got := st.tables["a"].KeyForm; got != "json (id integer)" {
+	if got := st.tables["a"].KeyTypes; got != "json (id integer)" {
 		t.Errorf("got the form %q", got)
 	}
 }
@@ -94,7 +94,7 @@ func TestTypeChangesSurviveAWraparound(t *testing.T) {
 			EnumValues: map[string]enumValue{
 				"9": {Type: 1, Label: "x", Version: "100", LabeledBy: epochStart + 100},
 			},
-			Fields:          "1/1/23",
+			FieldLayout:     "1/1/23",
 			FieldsAlteredBy: epochStart + 100,
 		})
 		d.NextTransaction = epochStart + 101

@@ -50,12 +50,14 @@ type encoder struct {
 	// describeKey writes a key as JSON, for messages.
 	describeKey func([]byte, row) []byte
 	keyIndexes  []int
-	keySchemaID int32  // 0 without Avro
-	keyPrefix   []byte // with which all keys start
+	keySchemaID int32 // 0 without Avro
+	// keyPrefix starts all keys. A key in the topic that lacks it has another format or schema.
+	keyPrefix []byte
 }
 
-// newEncoder returns an encoder for rows with the given columns. Those of an old change are only
-// the first ones of the table.
+// newEncoder returns an encoder for rows with the given columns. They must include the primary key,
+// which every copied table has. A change from before an ADD COLUMN lacks the last columns of the
+// table.
 func (s *Source) newEncoder(ctx context.Context, t *table, database string, columns []column) (*encoder, error) {
 	all := make([]int, len(columns))
 	for i := range all {

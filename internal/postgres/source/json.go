@@ -98,8 +98,9 @@ func appendISOTimestamp(dst, text []byte) []byte {
 	return dst
 }
 
-// arrayAppender turns {{1,NULL},{"a b",2}} into nested JSON arrays. An array whose indexes do not start
-// at 1, such as [0:1]={1,2}, keeps its text form.
+// arrayAppender turns {{1,NULL},{"a b",2}} into nested JSON arrays. An array whose indexes do not
+// start at 1, such as [0:1]={1,2}, keeps its text form. An array with another delimiter than the
+// comma, such as box[], does not have column.IsArray set and is written as one string.
 func arrayAppender(element appender) appender {
 	unquoted := []byte{}
 	return func(dst, text []byte) []byte {

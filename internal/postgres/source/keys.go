@@ -85,17 +85,18 @@ func (t *topicInfo) canMoveKeys() bool { return len(t.ends) > 1 && !t.isEmpty() 
 // changedKeyTypesProblem says why the types of the table's keys forbid a new copy to its topic, or
 // returns "".
 func (t *table) changedKeyTypesProblem(topic *topicInfo, encoding Encoding) string {
-	form := t.Definition.keyForm(encoding)
-	areBothKnown := t.KeyForm != "" && form != ""
-	if !topic.canMoveKeys() || !areBothKnown || form == t.KeyForm {
+	form := t.Definition.describeKeyTypes(encoding)
+	areBothKnown := t.KeyTypes != "" && form != ""
+	if !topic.canMoveKeys() || !areBothKnown || form == t.KeyTypes {
 		return ""
 	}
 	return fmt.Sprintf("the keys of the topic %s would change from %s to %s, %s",
-		t.topic, t.KeyForm, form, noOrderReason)
+		t.topic, t.KeyTypes, form, noOrderReason)
 }
 
-// keyForm describes how the types of the primary key are written. It is empty if there is no usable key.
-func (d *definition) keyForm(encoding Encoding) string {
+// describeKeyTypes says how the types of the primary key are written. It is empty if there is no
+// usable key.
+func (d *definition) describeKeyTypes(encoding Encoding) string {
 	if d == nil || d.Key == nil || slices.Contains(d.keyIndexes(), -1) {
 		return ""
 	}
@@ -122,8 +123,8 @@ func (c *column) baseForm(encoding Encoding) string {
 		return "integer"
 	case c.Base == pgtype.TextOID || c.Base == pgtype.VarcharOID:
 		return "text"
-	case c.Fields != "":
-		return "composite " + c.Fields
+	case c.FieldLayout != "":
+		return "composite " + c.FieldLayout
 	case c.Base >= firstUserOID: // such as an enum or citext, whose OID changes with a dump and restore
 		return "text"
 	}

@@ -101,7 +101,9 @@ func (d *definition) inheritTypeChanges(earlier *definition) {
 		c := &d.Columns[i]
 		known := earlier.column(c.Number)
 		switch {
-		case known.Fields == c.Fields: // a field can only have been renamed
+		case known.FieldLayout == c.FieldLayout:
+			// The fields have the same numbers and types. At most their names have changed, which
+			// the text of a value does not show.
 			c.FieldsAlteredBy = known.FieldsAlteredBy
 			c.FieldsSeenAt = known.FieldsSeenAt
 		case c.FieldsAlteredBy != 0:
@@ -109,7 +111,7 @@ func (d *definition) inheritTypeChanges(earlier *definition) {
 		}
 		for oid, value := range c.EnumValues {
 			switch knownValue := known.EnumValues[oid]; {
-			case knownValue.Version == value.Version:
+			case knownValue.Version == value.Version: // the catalog's 32-bit form of LabeledBy
 				value.LabeledBy = knownValue.LabeledBy
 				value.SeenAt = knownValue.SeenAt
 			case value.LabeledBy != 0:
@@ -120,9 +122,10 @@ func (d *definition) inheritTypeChanges(earlier *definition) {
 	}
 }
 
-// newDoubtChecker returns a checker that assumes the worst order of commits. A transaction can begin
-// before a change and alter a type after it, so only a change that began after the source had seen the
-// type is beyond doubt. The checker passes all transactions above last.
+// newDoubtChecker returns a stricter checker than newTypeChecker, whose problems are only logged as
+// warnings and do not stop the table. It allows for transactions that commit out of the order of
+// their IDs: one can begin before a change and alter a type after it. So it passes only the changes
+// that began after the source had seen the type. That holds for all transactions above last.
 func newDoubtChecker(columns []column) (_ typeChecker, last int64) {
 	columns = slices.Clone(columns)
 	for i := range columns {
@@ -140,11 +143,11 @@ func newDoubtChecker(columns []column) (_ typeChecker, last int64) {
 	return newTypeChecker(columns), last
 }
 
-// lastDoubtfulUse returns the last transaction in which the label of an enum value may have named
-// another value, or 0. The source notices the renaming of a value that it has seen, so the other
-// value must have lost the label before it was first seen. No transaction above its SeenAt can have
-// used it under that label. A value that was first seen later than this one is no candidate,
-// because this one had the label by then.
+// lastDoubtfulUse returns the last transaction in which the label of the enum value V, which has
+// the given OID, may have named another value W, or 0. The source notices the renaming of a value
+// that it has seen, so W must have lost the label before the source first saw W. No transaction
+// above W's SeenAt can therefore have used the label for W. If W was first seen later than V, it is
+// no candidate, because V had the label by then.
 func (c *column) lastDoubtfulUse(oid string) (last int64) {
 	value := c.EnumValues[oid]
 	if value.SeenAt == 0 {

@@ -12,7 +12,8 @@ import (
 
 // verifyPartitions compares the partitions of a PostgreSQL table in its stored definition and in
 // the current one, next. It returns a problem if rows may have appeared or vanished without being
-// replicated: with an attached partition, or because a partition got a new data file.
+// replicated: with an attached partition, or because a partition got a new data file. The caller
+// has checked that next has all stored partitions.
 //
 // Replication sends a TRUNCATE of the whole table, but not that of a partition. Both create new
 // files. So next keeps the old file of each partition, and t.rewrittenAt notes the end of the WAL.
@@ -93,13 +94,17 @@ func (s *session) mayHaveBroughtRows(ctx context.Context, t *table, p *part) (ha
 		return false, nil
 	}
 	query := fmt.Sprintf("SELECT %s WHERE %s", t.Definition.from(t.Name), a.Bounds)
-	if a.IsNewTable { // only that transaction could see the table, and only between the two commands
+	if a.IsNewTable {
+		// Only the transaction p.AttachedBy could write rows before the attachment, and only
+		// between the two commands. cmin finds those of its savepoints, unless xmax is set. The
+		// test errs on the safe side: it also counts rows with that transaction's own xmin from
+		// after the attachment.
 		query += fmt.Sprintf(" AND (xmin = '%s' OR xmax <> 0 OR cmin::text::int8 BETWEEN %d AND %d)",
 			p.AttachedBy, a.CreateCommand+1, a.AttachCommand-1)
 	} else {
-		// Any row may be older, so the partition passes only if it is empty now. If the stream
-		// still has a change of it from before this point, the partition may have lost rows
-		// unnoticed.
+		// Any row may be older, so the partition passes only if it is empty now. A streamed change
+		// of it from before EmptyAt shows that it had rows earlier. Those may have been removed
+		// while it was detached, which is not replicated, so partitionProblem then stops the table.
 		p.EmptyAt, err = s.readWALEnd(ctx)
 		if err != nil {
 			return false, err
@@ -185,6 +190,6 @@ func (s *session) recordNewDataFiles(ctx context.Context, t *table, xid uint32) 
 		}
 	}
 	t.rewrittenAt = 0
-	t.isDirty = true
+	t.hasUnsavedState = true
 	return nil
 }

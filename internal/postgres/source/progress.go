@@ -67,7 +67,7 @@ func (p *progress) written(n int64) {
 func (p *progress) end(lsn pglogrepl.LSN) error {
 	p.isInTransaction = false
 	if p.current == p.position.Last {
-		p.received = lsn
+		p.received = lsn // ends expectsLast, or reach would take this transaction for missing
 	}
 	return p.reach(lsn)
 }

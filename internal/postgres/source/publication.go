@@ -80,7 +80,9 @@ func (in *inspection) checkMembership(name TableName, d *definition, p publicati
 			"the publication %s leaves out rows or columns of %s", in.publicationName(), name)
 	case d.Membership.Version != "", p.isOwned && d.IsOwned: // it is a member, or the role may add it
 	case p.isOwned && !p.exists:
-		const create = "DO $$ BEGIN %s EXCEPTION WHEN duplicate_object THEN END $$; " // for each such table
+		// The fix is printed once for each such table, so its CREATE PUBLICATION must be
+		// repeatable.
+		const create = "DO $$ BEGIN %s EXCEPTION WHEN duplicate_object THEN END $$; "
 		in.addFixable(fmt.Sprintf(create, in.createPublicationSQL())+in.addTableSQL(name),
 			"the role %s may not publish the table %s", in.server.role, name)
 	default:

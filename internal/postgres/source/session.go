@@ -69,6 +69,8 @@ func (s *Source) trySession(ctx context.Context) error {
 	if err := se.prepare(ctx); err != nil {
 		return err
 	}
+	// Only prepare replaces the slot or alters the publication. The rest writes to Kafka, which
+	// fences this process, and confirms only committed positions to the slot.
 	if err := postgres.ReleaseLock(ctx, in.db, s.slot()); err != nil {
 		return err
 	}
@@ -101,6 +103,8 @@ func (s *session) prepare(ctx context.Context) error {
 			return err
 		}
 	}
+	// inspect has put the tables of these requests into phaseCopying. The commit below stores that
+	// phase and deletes the requests atomically.
 	for name := range s.stored.resyncs {
 		isListed := slices.ContainsFunc(s.Tables, func(listed TableName) bool { return listed.String() == name })
 		isForAllTables := name == ""
@@ -149,15 +153,15 @@ func (s *session) openTopics(ctx context.Context) (err error) {
 		t.output = s.writer.open(topic)
 		if t.Phase == phaseCopying {
 			t.TopicID = topic.id
-			t.Starts = topic.starts
+			t.StartsAtCopy = topic.starts
 			t.VerifiedEnds = topic.ends
-			t.isDirty = true
+			t.hasUnsavedState = true
 		} else if problem := t.topicProblem(topic); problem != "" {
 			s.stop(t, problem)
 		} else {
-			// The source knows only up to these offsets that no other producer has written. The
-			// next check of the topic reads the records above them, because it expects the topic to
-			// end here.
+			// The records above VerifiedEnds may be from another producer. verifyRecords looks for
+			// those only in a partition that is longer than output.ends, so lowering that makes it
+			// read them.
 			copy(t.output.ends, t.VerifiedEnds)
 		}
 	}
@@ -167,7 +171,7 @@ func (s *session) openTopics(ctx context.Context) (err error) {
 // stop makes the source skip the changes of a table, until a resync.
 func (s *session) stop(t *table, problem string) {
 	t.Phase, t.Problem = phaseStopped, problem
-	t.isDirty = true
+	t.hasUnsavedState = true
 	s.logStopped(t)
 }
 
@@ -203,10 +207,10 @@ func (s *session) store(ctx context.Context, key string, value any) error {
 // commit ends the Kafka transaction, with the position and the tables' states in it.
 func (s *session) commit(ctx context.Context) error {
 	for _, t := range s.tables {
-		if !t.isDirty {
+		if !t.hasUnsavedState {
 			continue
 		}
-		t.isDirty = false
+		t.hasUnsavedState = false
 		if err := s.store(ctx, tableKeyPrefix+t.Name.String(), t); err != nil {
 			return err
 		}

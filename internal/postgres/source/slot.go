@@ -87,17 +87,17 @@ func (in *inspection) checkContinuity(ctx context.Context, slot *slotInfo) error
 	stored := in.stored.position
 	switch {
 	case in.isOtherDatabase():
-		in.addProblem("give each database's source its own name; if the database has moved, "+in.resyncHint(),
+		in.addProblem("give each database's source its own name; if the database has moved, "+in.resyncAllHint(),
 			"the source %s belongs to the database %s, not to %s", in.Runner.Name, stored.Database, in.server.database)
 	case slot != nil && !slot.isInThisDatabase:
 		in.addProblem("give the source another name", "the replication slot %s belongs to another database", in.slot())
 	case in.isStartingOver(): // the operator has asked to copy everything again
 	case stored == nil && (slot != nil || len(in.stored.tables) > 0):
-		in.addProblem("unless a source of this name writes to another cluster, "+in.resyncHint(),
+		in.addProblem("unless a source of this name writes to another cluster, "+in.resyncAllHint(),
 			"the source has run before, but the topic %s has no position", positionTopic(in.Runner.Name))
 	case in.needsSlot(): // there is no position to continue from
 	case slot.gapProblem(stored.LSN) != "":
-		in.addProblem(in.resyncHint(), "the replication slot %s %s", in.slot(), slot.gapProblem(stored.LSN))
+		in.addProblem(in.resyncAllHint(), "the replication slot %s %s", in.slot(), slot.gapProblem(stored.LSN))
 	case system.Timeline == stored.Timeline:
 		in.checkSharedWAL(system.XLogPos)
 	case system.Timeline < stored.Timeline:
@@ -116,11 +116,13 @@ func (in *inspection) checkContinuity(ctx context.Context, slot *slotInfo) error
 // which the server has the WAL of the stored timeline.
 func (in *inspection) checkSharedWAL(end pglogrepl.LSN) {
 	newest := in.stored.position.LSN
+	// A table's rows were copied from a snapshot, which the stream may not have reached yet. The
+	// tables that are not streaming do not count, because they are copied again before they stream.
 	for _, t := range in.tablesIn(phaseStreaming) {
-		newest = max(newest, t.Snapshot)
+		newest = max(newest, t.SnapshotLSN)
 	}
 	if newest > end {
-		in.addProblem(in.resyncHint(), "the database was restored or has failed over, and has lost changes: "+
+		in.addProblem(in.resyncAllHint(), "the database was restored or has failed over, and has lost changes: "+
 			"the topics are at %s of timeline %d, which the server has only up to %s",
 			newest, in.stored.position.Timeline, end)
 	}

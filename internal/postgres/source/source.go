@@ -41,12 +41,12 @@ type Source struct {
 
 	records           atomic.Int64 // committed
 	splitTransactions atomic.Int64 // database transactions that took several Kafka transactions
-	delay             atomic.Int64 // a time.Duration, from the database's last commit to Kafka's
+	commitDelay       atomic.Int64 // a time.Duration, from the database's last commit to Kafka's
 }
 
 // Run works until ctx ends, or returns an error that needs an operator.
 func (s *Source) Run(ctx context.Context) error {
-	// A standby would otherwise notice a wrong connection string only when it takes over.
+	// An inactive process would otherwise notice a wrong connection string only when it takes over.
 	if err := s.rejectOtherDatabase(ctx); err != nil {
 		return err
 	}
@@ -64,12 +64,12 @@ func (s *Source) slot() string { return "moldau_" + s.Runner.Name }
 
 func (s *Source) publicationName() string { return s.slot() }
 
-// resyncHint returns the remedy that copies some tables again, or all.
-func (s *Source) resyncHint(table ...TableName) string {
-	if len(table) == 0 {
-		return "to copy all tables again, run: moldau pg resync " + s.Runner.Name
-	}
-	return fmt.Sprintf("to copy the table again, run: moldau pg resync %s --tables %s", s.Runner.Name, table[0])
+func (s *Source) resyncAllHint() string {
+	return "to copy all tables again, run: moldau pg resync " + s.Runner.Name
+}
+
+func (s *Source) resyncHint(table TableName) string {
+	return fmt.Sprintf("to copy the table again, run: moldau pg resync %s --tables %s", s.Runner.Name, table)
 }
 
 // reportRetainedWAL keeps reporting how much WAL PostgreSQL retains for the slot. It runs outside
@@ -119,5 +119,5 @@ func (s *Source) writeMetrics(w *metric.Writer) {
 		s.splitTransactions.Load(), labels...)
 	w.Seconds("moldau_pg_source_delay_seconds",
 		"Time from the database's commit to Kafka's, for the last change. It is 0 when nothing changes.",
-		time.Duration(s.delay.Load()), labels...)
+		time.Duration(s.commitDelay.Load()), labels...)
 }

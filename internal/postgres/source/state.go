@@ -75,22 +75,22 @@ type table struct {
 	Phase    phase     `json:"phase"`
 	Problem  string    `json:"problem,omitempty"` // why it is stopped
 	Encoding Encoding  `json:"encoding"`
-	// Snapshot is the LSN of the copy, which has all transactions that commit before it.
-	Snapshot    pglogrepl.LSN `json:"snapshot"`
+	// SnapshotLSN is the LSN of the copy, which has all transactions that commit before it.
+	SnapshotLSN pglogrepl.LSN `json:"snapshot"`
 	Definition  *definition   `json:"definition"`
 	KeySchemaID int32         `json:"keySchemaId,omitempty"`
-	// KeyForm describes the types of the keys in the topic. It is empty before the first copy.
-	KeyForm string `json:"keyTypes,omitempty"`
+	// KeyTypes describes the types of the keys in the topic. It is empty before the first copy.
+	KeyTypes string `json:"keyTypes,omitempty"`
 
-	TopicID string  `json:"topicId"`
-	Starts  []int64 `json:"starts"` // the log start offsets at the time of the copy
+	TopicID      string  `json:"topicId"`
+	StartsAtCopy []int64 `json:"starts"` // the log start offsets at the time of the copy
 	// VerifiedEnds has for each partition the offset below which no other producer has written.
 	VerifiedEnds []int64 `json:"verified"`
 
-	topic   string
-	output  *output
-	isDirty bool  // the stored fields have changed since the last commit
-	rows    int64 // records written in this session
+	topic           string
+	output          *output
+	hasUnsavedState bool  // the stored fields have changed since the last commit
+	rows            int64 // records written in this session
 	// rewrittenAt is the end of the WAL when a PostgreSQL partition of the table was first seen
 	// with a new data file, or 0. The cause may be a TRUNCATE of that partition alone, which is not
 	// replicated. So the table stops unless the stream has a TRUNCATE of the whole table before
@@ -132,7 +132,7 @@ func (s *Source) readState(ctx context.Context, kafka *cluster) (*state, error) 
 	}
 	for key, value := range values {
 		if err := st.decode(key, value); err != nil {
-			hint := "if no newer release has written it, delete the topic; then, " + s.resyncHint()
+			hint := "if no newer release has written it, delete the topic; then, " + s.resyncAllHint()
 			return nil, postgres.Stopf(hint, "the record %q of the topic %s is invalid: %v", key, name, err)
 		}
 	}
@@ -153,8 +153,8 @@ func (st *state) decode(key string, value []byte) error {
 		if t.Phase == phaseStreaming && (t.Definition == nil || t.Definition.Key == nil) {
 			return fmt.Errorf("the table %s has no definition", name)
 		}
-		if t.KeyForm == "" && t.Encoding != "" { // an earlier build has copied the table
-			t.KeyForm = t.Definition.keyForm(t.Encoding) // empty if Definition is nil
+		if t.KeyTypes == "" && t.Encoding != "" { // an earlier build has copied the table
+			t.KeyTypes = t.Definition.describeKeyTypes(t.Encoding) // empty if Definition is nil
 		}
 		return nil
 	}

@@ -76,9 +76,9 @@ func (s *session) follow(ctx context.Context) error {
 	const undefinedObject = "42704"
 	switch {
 	case errors.Is(err, errDatabaseLostChanges):
-		return postgres.Stopf(s.resyncHint(), "%v", err)
+		return postgres.Stopf(s.resyncAllHint(), "%v", err)
 	case postgres.SQLState(err) == undefinedObject:
-		return postgres.Stopf(s.resyncHint(), "the publication %s was dropped: %v", s.publicationName(), err)
+		return postgres.Stopf(s.resyncAllHint(), "the publication %s was dropped: %v", s.publicationName(), err)
 	}
 	return err
 }
@@ -123,7 +123,7 @@ func (s *stream) tick(ctx context.Context) error {
 func (s *stream) settle(ctx context.Context) error {
 	s.isCommitDue = false
 	isIdleCommitDue := s.position != s.committed && time.Since(s.lastCommit) >= idleCommitInterval
-	if s.writer.isInTransaction() || isIdleCommitDue || s.hasDirtyTable() {
+	if s.writer.isInTransaction() || isIdleCommitDue || s.hasUnsavedTableState() {
 		if err := s.commitAndConfirm(ctx); err != nil {
 			return err
 		}
@@ -137,8 +137,10 @@ func (s *stream) settle(ctx context.Context) error {
 	return err
 }
 
-func (s *stream) hasDirtyTable() bool {
-	return slices.ContainsFunc(s.tables, func(t *table) bool { return t.isDirty })
+// hasUnsavedTableState reports whether the state of a table must be written to the position topic,
+// as after a verification that has stopped it or found a new definition.
+func (s *stream) hasUnsavedTableState() bool {
+	return slices.ContainsFunc(s.tables, func(t *table) bool { return t.hasUnsavedState })
 }
 
 // split commits within a database transaction.
@@ -156,9 +158,11 @@ func (s *stream) commitAndConfirm(ctx context.Context) error {
 		return err
 	}
 	s.lastCommit = time.Now()
-	s.delay.Store(0)
+	s.commitDelay.Store(0)
 	if hasChanges {
-		s.delay.Store(int64(max(s.lastCommit.Sub(time.UnixMicro(s.position.Last.Micros)), 0)))
+		databaseCommit := time.UnixMicro(s.position.Last.Micros) // of the last written change
+		delay := max(s.lastCommit.Sub(databaseCommit), 0)
+		s.commitDelay.Store(int64(delay)) // for a metric
 	}
 	s.confirm()
 	return nil

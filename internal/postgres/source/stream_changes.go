@@ -10,7 +10,7 @@ import (
 // This file handles the messages of PostgreSQL's logical replication. Their kind is 'I' (insert),
 // 'U' (update), 'D' (delete) or 'T' (truncate). A Relation message describes the columns of the
 // changes that follow it. A partition here is one of a PostgreSQL table. A table's copy is the
-// initial export of its rows, which includes all changes before table.Snapshot.
+// initial export of its rows, which includes all changes before table.SnapshotLSN.
 
 // A tableRelation is the last Relation message of a listed table.
 type tableRelation struct {
@@ -50,7 +50,9 @@ func (s *stream) handleRelation(m *cursor) error {
 			s.relations[r.oid] = &tableRelation{relation: r, table: t}
 		}
 	}
-	s.partitionRelation = &r // it is reset after the next change
+	// The message does not say whether it is a partition's. If the next change is in a partitioned
+	// table, the last message before it is. stream.handle resets the field after each change.
+	s.partitionRelation = &r
 	return nil
 }
 
@@ -68,6 +70,8 @@ func (s *stream) handleChange(ctx context.Context, kind byte, m *cursor) (err er
 	} else {
 		err = s.changeRow(ctx, kind, m)
 	}
+	// After an error, this position is never committed: the source aborts its transaction and
+	// restarts.
 	s.progress.written(s.progress.changesReceived)
 	return err
 }
@@ -75,13 +79,15 @@ func (s *stream) handleChange(ctx context.Context, kind byte, m *cursor) (err er
 // relationOf returns the relation for a change, or nil if the change is to be skipped.
 func (s *stream) relationOf(ctx context.Context, oid uint32) (*tableRelation, error) {
 	r := s.relations[oid]
-	if r == nil || r.table.Phase != phaseStreaming || s.change.lsn < r.table.Snapshot {
+	if r == nil || r.table.Phase != phaseStreaming || s.change.lsn < r.table.SnapshotLSN {
 		return nil, nil
 	}
 	if r.encoder != nil {
 		return r, nil
 	}
 	t := r.table
+	// Replication can send a transaction before queries see it. The definition must include what
+	// this one has altered.
 	if err := s.awaitVisible(ctx, s.change.xid); err != nil {
 		return nil, err
 	}
@@ -261,7 +267,7 @@ func (s *stream) readRows(kind byte, m *cursor, r *tableRelation) (isOldComplete
 	// row.
 	if marker := m.byte(); marker != 'N' {
 		isOldComplete = marker == 'O'
-		if s.old, err = m.tuple(s.old[:0], r.isKept, nil); err != nil {
+		if s.old, err = m.tuple(s.old[:0], r.isKept, nil /* source of omitted values */); err != nil {
 			return false, err
 		}
 		c.before = s.old

@@ -83,9 +83,8 @@ func (s *session) awaitMarkers(ctx context.Context, topics []string) (isStable b
 	return isStable, nil
 }
 
-// topicProblem says why a topic may lack records that were written to it, or returns "". t.Starts
-// has the log start offsets from when the table was copied, and t.VerifiedEnds the end offsets at
-// the last check.
+// topicProblem says why a topic may lack records that were written to it, or returns "".
+// t.VerifiedEnds has the end offsets at the last check.
 func (t *table) topicProblem(topic *topicInfo) string {
 	if topic.id != t.TopicID {
 		return fmt.Sprintf("its topic %s was deleted, or is a mirror's copy that may lack changes", t.topic)
@@ -94,7 +93,7 @@ func (t *table) topicProblem(topic *topicInfo) string {
 		return fmt.Sprintf("partitions were added to its topic %s, which must be deleted", t.topic)
 	}
 	for p := range topic.ends {
-		if topic.starts[p] > t.Starts[p] || topic.ends[p] < t.VerifiedEnds[p] {
+		if topic.starts[p] > t.StartsAtCopy[p] || topic.ends[p] < t.VerifiedEnds[p] {
 			return fmt.Sprintf("records were deleted from partition %d of its topic %s", p, t.topic)
 		}
 	}
@@ -124,7 +123,7 @@ func (s *session) verifyRecords(ctx context.Context, t *table, topic *topicInfo)
 	copy(t.output.ends, topic.ends)
 	if !slices.Equal(t.VerifiedEnds, topic.ends) {
 		t.VerifiedEnds = topic.ends
-		t.isDirty = true
+		t.hasUnsavedState = true
 	}
 	return "", nil
 }
@@ -152,16 +151,19 @@ func (s *session) verifyDefinition(ctx context.Context, t *table) error {
 		s.stop(t, problem)
 		return nil
 	}
-	// The transactions that altered known enum values and composite types are not taken from the
-	// catalog again, because its 32-bit IDs wrap around.
+	// A definition notes which transaction last altered each enum value and composite type, to
+	// reveal streamed rows that are older. The IDs that are already known are kept, because the
+	// catalog has only 32 bits of them, which wrap around.
 	next.inheritTypeChanges(t.Definition)
 	if t.Definition.isSame(next) {
 		return nil
 	}
-	s.logWarnings(next.regTypeWarnings(t.Name, t.Definition))
+	s.logWarnings(next.objectNameWarnings(t.Name, t.Definition))
 	t.Definition = next
-	t.KeyForm = next.keyForm(t.Encoding) // a modifier can change without changing the existing keys
-	t.isDirty = true
+	// The length or the precision of a key column may have changed without changing the existing
+	// keys. A later copy compares its key types with these, and must not report that difference.
+	t.KeyTypes = next.describeKeyTypes(t.Encoding)
+	t.hasUnsavedState = true
 	return nil
 }
 

@@ -47,7 +47,8 @@ type output struct {
 	isInTransaction []bool // by partition; the commit marker takes an offset there
 }
 
-// A writer is the transactional producer of a session. It is unusable after any error.
+// A writer is the transactional producer of a source. It is unusable after any error, and the
+// source restarts with a new one.
 type writer struct {
 	client      *kgo.Client
 	partitioner kgo.TopicPartitioner
@@ -74,8 +75,8 @@ func newWriter(ctx context.Context, runner *postgres.Runner) (*writer, error) {
 		kgo.TransactionalID(runner.ID()),
 		kgo.TransactionTimeout(transactionTimeout),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), // added partitions must not move a key
-		kgo.ProducerLinger(commitInterval),
-		kgo.MaxBufferedRecords(bufferBytesMax), // never reached, because write flushes first
+		kgo.ProducerLinger(commitInterval),             // consumers see nothing before the commit, which flushes
+		kgo.MaxBufferedRecords(bufferBytesMax),         // never reached, because write flushes first
 		kgo.ProducerBatchMaxBytesFn(w.batchBytesMax),
 	)
 	if err != nil {

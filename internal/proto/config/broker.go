@@ -283,11 +283,12 @@ func (r *reader) readTopicDefaults(b *Broker) {
 
 func (r *reader) readCoordinators(b *Broker) {
 	b.Groups = Groups{
-		Loops:                  r.threads("group.coordinator.threads"),
-		SessionTimeoutMin:      r.ms("group.min.session.timeout.ms"),
-		SessionTimeoutMax:      r.ms("group.max.session.timeout.ms"),
-		InitialDelay:           r.ms("group.initial.rebalance.delay.ms"),
-		MembersMax:             int(r.i32("group.max.size")),
+		Loops:             r.threads("group.coordinator.threads"),
+		SessionTimeoutMin: r.ms("group.min.session.timeout.ms"),
+		SessionTimeoutMax: r.ms("group.max.session.timeout.ms"),
+		InitialDelay:      r.ms("group.initial.rebalance.delay.ms"),
+		MembersMax:        int(r.i32("group.max.size")),
+		// A string of the protocol has at most MaxInt16 bytes.
 		OffsetMetadataBytesMax: min(int(r.i32("offset.metadata.max.bytes")), math.MaxInt16),
 		OffsetRetention:        saturate.Mul(r.i64("offsets.retention.minutes"), time.Minute),
 		OffsetRetentionCheck:   r.ms("offsets.retention.check.interval.ms"),

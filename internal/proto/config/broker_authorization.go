@@ -43,7 +43,7 @@ func (r *reader) readAuthorization(b *Broker) {
 		// Any other class is rejected later, because its rules would not be enforced.
 		Enabled:        strings.TrimSpace(r.get(authorizerKey)) == StandardAuthorizer,
 		SuperUsers:     SplitSuperUsers(r.get("super.users")),
-		AllowIfNoACL:   strings.EqualFold(r.get("allow.everyone.if.no.acl.found"), "true"),
+		AllowIfNoACL:   r.boolean("allow.everyone.if.no.acl.found"),
 		AuditFile:      strings.TrimSpace(r.get("moldau.audit.log.file")),
 		AuditFileBytes: r.i64("moldau.audit.log.file.bytes"),
 	}

@@ -1,7 +1,6 @@
 package config
 
 import (
-	"cmp"
 	"net"
 	"net/netip"
 	"net/url"
@@ -94,7 +93,7 @@ func passwordListener(b *Broker) (name string, secured bool) {
 		secured = secured || s.Authenticates()
 		acceptsPasswords := s.UsesSASL() && s.TLS.ClientAuth != ClientAuthRequired
 		// The inter-broker listener is the last choice, because it may accept only the nodes' users.
-		hasBetterChoice := cmp.Or(name, b.InterBrokerListener) != b.InterBrokerListener
+		hasBetterChoice := name != "" && name != b.InterBrokerListener
 		if acceptsPasswords && !hasBetterChoice {
 			name = l.Name
 		}

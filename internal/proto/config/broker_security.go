@@ -183,6 +183,7 @@ func (r *reader) checkClientAuth(b *Broker) {
 			"use an SSL listener, or remove the key", key)
 	}
 	httpKey := prefixOf(httpListenerName) + key
+	// A Kafka listener may be named HTTP too. If it uses TLS, the key protects that listener.
 	httpUsesTLS := b.HTTPSecurity.UsesTLS() || b.Security[httpListenerName].UsesTLS()
 	if strings.TrimSpace(values[httpKey]) == ClientAuthRequired && !httpUsesTLS {
 		r.fail("%s=required needs moldau.http.security.protocol=SSL", httpKey)

@@ -37,6 +37,7 @@ type Listener struct {
 func (l Listener) Addr() string { return net.JoinHostPort(l.Host, strconv.Itoa(int(l.Port))) }
 
 // ProtocolID returns the number that stands for the security protocol in a broker registration.
+// Parsing rejects unknown protocols, and an unset one counts as PLAINTEXT.
 func (l Listener) ProtocolID() int16 { return int16(max(slices.Index(protocols, l.Protocol), 0)) }
 
 // String returns the listener in configuration syntax, NAME://host:port.

@@ -16,7 +16,8 @@ type JAAS struct {
 
 // ParseJAAS parses `MODULE FLAG [NAME=VALUE]...;` as Kafka does. A name or value is a word, or a
 // string in single or double quotes with backslash escapes. A word does not start with a digit, and
-// its only punctuation is "._-$". Errors never quote the input, because it contains passwords.
+// its only punctuation is "._-$". Outside quotes, a slash starts a comment. Errors never quote the
+// input, because it contains passwords.
 func ParseJAAS(line string) (JAAS, error) {
 	s := newJAASScanner(line, false /* isFile */)
 	module, err := s.module()

@@ -86,6 +86,8 @@ func expandProperties(options, properties map[string]string) error {
 			defined = defined && ok
 			return replacement
 		})
+		// Like Java, treat a value that expands to nothing as an error, even if its properties are
+		// set.
 		if !defined || (expanded == "" && value != "") {
 			return errors.New("a value refers to a system property with ${...}, and KAFKA_OPTS does not set it with -D")
 		}

@@ -150,7 +150,7 @@ func (k *Key) Canonical(value string) (string, error) {
 	case hasURLSecret && !k.Sensitive(): // err may quote the secret
 		return "", fmt.Errorf("%s=%q: the value is invalid, and must not contain credentials",
 			k.Name, abbreviate(redact.URL(value)))
-	case err != nil && k.Sensitive():
+	case err != nil && k.Sensitive(): // no sensitive key has a rule whose error quotes the value
 		return "", fmt.Errorf("%s: %w", k.Name, err)
 	case err != nil:
 		return "", fmt.Errorf("%s=%q: %w", k.Name, abbreviate(value), err)

@@ -1,7 +1,9 @@
 package config
 
 // hiddenKeys are broker keys that are accepted but not listed by DescribeConfigs: Kafka's internal
-// keys, the replication throttles, which exist only as dynamic configs, and the pattern for the keys of mirrors.
+// keys, the replication throttles, which exist only as dynamic configs, and mirrorConfigKey. That
+// is moldau.mirror.name.config, which stands for one key for each mirror (a copy of topics from
+// another cluster).
 var hiddenKeys = []keyDef{
 	// Name, type, default, valid values, how it can be changed, whether it has an effect, and description.
 	{"controller.performance.always.log.threshold.ms", TypeLong, "2000", atLeast(0), static, noEffect,

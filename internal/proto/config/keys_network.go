@@ -30,6 +30,7 @@ var networkKeys = []keyDef{
 			"the protocols are PLAINTEXT, SSL, SASL_PLAINTEXT and SASL_SSL."},
 	{"listeners", TypeList, "PLAINTEXT://127.0.0.1:9092", endpoints, perBroker, implemented,
 		"Addresses on which the broker listens, as NAME://host:port; an empty host means every interface."},
+	// The range of the next two keys is Kafka's. CheckProtection rejects 0, with the reason.
 	{"max.connection.creation.rate", TypeInt, "2147483647", atLeast(0), clusterWide, implemented,
 		"Maximum new connections per second; 0 is rejected. The prefix listener.name.NAME. sets a " +
 			"limit for one listener."},
@@ -93,6 +94,7 @@ var networkKeys = []keyDef{
 	{"moldau.http.listener", TypeString, "127.0.0.1:9644", httpAddress, static, implemented,
 		"Address of the HTTP listener for the web console, metrics and health checks, as host:port; " +
 			"empty disables it."},
+	// The HTTP access is the REST API on moldau.rest.listener.
 	{"moldau.http.login.listener.name", TypeString, "", anyValue, static, implemented,
 		"Listener whose logins the schema registry and the HTTP access accept; by default one with SASL if there " +
 			"is any."},

@@ -62,10 +62,11 @@ type Contribution struct {
 // precedence first, with sensitive values hidden (C-31, C-32, C-38).
 //
 // A synonym is a broker key that supplies the value of k, and the primary name is the synonym with
-// the highest precedence, such as log.retention.ms. Kafka starts the list of broker synonyms at the
-// first entry with the primary name, so its retention.ms shows neither source nor synonyms for a
-// log.retention.hours in the file. Effective always shows explicitly set values. It omits the
-// synonyms only if they are all defaults and the primary name has no default.
+// the highest precedence, such as log.retention.ms. For a broker key, the list starts at the key's
+// own name, as in Kafka. For other keys, it has all synonyms that are set, and is empty if there
+// are only defaults and the primary name has none. That differs from Kafka, which starts at the
+// primary name there too, and so does not show that a topic's retention.ms comes from a
+// log.retention.hours in the file.
 func (l Layers) Effective(k *Key) Entry {
 	var e Entry
 	e.Value, e.Null, e.Source = l.value(k)
@@ -102,7 +103,8 @@ func (l Layers) brokerLayers() [3]layer {
 
 // value returns the value of k without hiding sensitive values. Layer precedence outranks synonym
 // order: a dynamic lower-priority synonym overrides a static higher-priority one. A broker key is
-// looked up by its own name only; synonyms apply to the keys of other scopes.
+// looked up by its own name only. Its Synonyms are the same setting in all units, including the key
+// itself, and are only listed by DescribeConfigs.
 func (l Layers) value(k *Key) (value string, isNull bool, source Source) {
 	if k.Scope == ScopeBroker {
 		for _, layer := range l.brokerLayers() {

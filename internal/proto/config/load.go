@@ -310,7 +310,7 @@ func (l *loader) reportUnknown(s Setting) {
 		l.warnAboutSetting(s, "%s belongs to a Java plug-in and has no effect", s.Key)
 	case isFlag:
 		l.rejectSetting(s, "%s", describeUnknown(s.Key))
-	case isMisspelledProtection(s):
+	case isMisspelledProtection(s): // to be safe, also a stray JAAS line that ends with "required"
 		l.rejectSetting(s, "ignoring this setting could leave the node open: %s", describeUnknown(s.Key))
 	case isStrayLine(s):
 		l.unknown = append(l.unknown, s.Where()+": "+strayLineMessage)

@@ -209,6 +209,8 @@ func (p providerFiles) content(dir, name string) (string, error) {
 	if !filepath.IsLocal(name) || filepath.Base(name) != name {
 		return "", errors.New("the key must be the name of a file directly in the directory")
 	}
+	// As in Kafka, only the directory is checked. A symbolic link in it is followed, because
+	// whoever fills an allowed directory decides what it offers.
 	return readFile(p.files, filepath.Join(dir, name))
 }
 

@@ -134,6 +134,8 @@ func (r *reader) checkPlugins(listener, mechanism string, jaas JAAS) error {
 	if validator := r.get(validatorKey); validator != "" && !slices.Contains(builtInValidators, validator) {
 		return fmt.Errorf(consequence, validatorKey)
 	}
+	// On Kafka, these options belong to the default handler. A handler that is set for the
+	// mechanism replaces it, so they have no effect there either.
 	if !mechanismHasHandler && optionsWithPrefix(jaas, "unsecuredValidator") != nil {
 		return errors.New("the unsecuredValidator options would not be enforced, because unsigned tokens are not " +
 			"supported; remove them")
@@ -160,7 +162,8 @@ func mechanismPrefix(listener, mechanism string) string {
 }
 
 // hasUnknownMechanism reports whether a key has something between its listener's name and its base
-// name that is not a supported mechanism in lower case.
+// name that is not a supported mechanism in lower case. The key must have the prefix of one of the
+// node's listeners.
 func (b *Broker) hasUnknownMechanism(name string) bool {
 	prefix := strings.TrimSuffix(name, baseName(name)) // the base name has no prefixes
 	for listener := range b.Security {

@@ -160,7 +160,9 @@ func (r *reader) readTier(t *Topic) {
 	}
 	t.Tier.CopyLagMs = resolve("remote.copy.lag.ms", sameAsLocalRetention, t.Tier.LocalRetentionMs)
 	t.Tier.CopyLagBytes = resolve("remote.copy.lag.bytes", sameAsLocalRetention, t.Tier.LocalRetentionBytes)
-	// The controller cannot prevent a restart with another log.cleanup.policy.
+	// The controller rejects this combination, but it still arises if a broker restarts with
+	// log.cleanup.policy=compact. The broker opens the log with t despite the error, so t must not
+	// have it compacted.
 	if t.Tier.Enabled && t.CleanupPolicy.Has(CleanupCompact) {
 		r.fail("%s=true: tiered storage does not support compacted topics; set cleanup.policy=delete on the topic",
 			RemoteStorageEnableKey)

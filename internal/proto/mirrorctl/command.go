@@ -45,7 +45,8 @@ type Command struct {
 	VisibleOnly bool `json:"visibleOnly,omitempty"`
 	// Inconsistent makes a failover keep all copied records, instead of returning to the snapshot.
 	Inconsistent bool `json:"inconsistent,omitempty"`
-	// AcceptStale lets a failover return to a snapshot after which the mirror has copied for a long time.
+	// AcceptStale lets a failover return to a snapshot although the mirror may have copied for more
+	// than a minute since. The records copied after the snapshot are removed.
 	AcceptStale bool `json:"acceptStale,omitempty"`
 	// DeleteTopics lets a deletion include the topics that are not promoted.
 	DeleteTopics bool `json:"deleteTopics,omitempty"`

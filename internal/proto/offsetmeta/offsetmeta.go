@@ -3,8 +3,9 @@
 //
 // The format is that of Kafka Streams: base64 of a version byte and the 8-byte partition time. In
 // version 2, a 4-byte count and that many entries follow, each with a 4-byte length, a name and an
-// 8-byte value. The streams library adds entries that are not counted, and then other data. It
-// packs metadata that would be too large in this format.
+// 8-byte value. The streams library adds entries that are not counted, and then other data, whose
+// first four bytes are too large to be the length of a name. It packs metadata that would be too
+// large in this format.
 package offsetmeta
 
 import (

@@ -37,8 +37,10 @@ const (
 // PackedBytes returns an upper bound for the size of packed metadata whose entries have the given
 // names in that order, without the data after them.
 func PackedBytes(names []string) int {
-	// Accept inserts one byte after the CheckpointPrefix of names. Those names are adjacent, so
-	// nearly all of them have that byte in the prefix that they share with the previous one.
+	// `moldau streams accept` later inserts one byte after the CheckpointPrefix of names, and the
+	// result must still fit. Those names are adjacent, so the byte is part of the shared prefix and
+	// takes no room. The exceptions are the first of them and the neighbours of MarkerEntry, which
+	// keeps its name.
 	const acceptBytes = 8
 	size := headerBytes + len(packedMarker) + 2*binary.MaxVarintLen16 + acceptBytes
 	var previous string

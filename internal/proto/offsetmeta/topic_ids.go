@@ -9,11 +9,14 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// The entries of a checkpoint with which an application notices that a topic was deleted and created again.
+// The metadata of a streams application's committed offset has entries, each a name and a 64-bit
+// value. Those that tie the offset to the application's state are its checkpoint. With the
+// following ones, it notices that a topic was deleted and created again.
 const (
 	// InputTopicEntry holds HashInputTopic of the topic that the offset belongs to.
 	InputTopicEntry = CheckpointPrefix + "t"
-	// ChangelogTopicPrefix starts the name of a store's entry whose lower 32 bits hold HashChangelogTopic.
+	// ChangelogTopicPrefix starts the name of a state store's entry. The lower 32 bits of the value
+	// hold HashChangelogTopic, and the upper ones the generation of the store's checkpoint.
 	ChangelogTopicPrefix = CheckpointPrefix + "@"
 )
 

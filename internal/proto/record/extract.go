@@ -72,6 +72,7 @@ func (b Batch) writeExtracted(w *bufio.Writer, c *Codecs, e Extraction) error {
 		return err
 	}
 	var s stream
+	// b is already stored, so it is read even if some consumers could not decompress it.
 	s.open(c, b, false /* checkClientSupport */)
 	defer s.close()
 	s.seek(b, e.Offset)

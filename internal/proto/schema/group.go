@@ -90,7 +90,8 @@ func AppendGroupKey(dst []byte, kind GroupKind, group, name string) []byte {
 	return dst
 }
 
-// appendString16 appends a string with an int16 length, as in non-flexible messages.
+// appendString16 appends a string with an int16 length, as in non-flexible messages. The strings of
+// a key come from requests, whose decoding rejects one that is too long for it.
 func appendString16(dst []byte, s string) []byte {
 	return append(binary.BigEndian.AppendUint16(dst, uint16(len(s))), s...)
 }
@@ -114,7 +115,7 @@ func DecodeGroupKey(key []byte) (kind GroupKind, group, name string, known bool,
 	return kind, group, name, true, nil
 }
 
-// readString16 reads a string with an int16 length.
+// readString16 reads a string with an int16 length. A negative length, which means null, yields "".
 func (c *codec) readString16() string {
 	var n int16
 	c.int16(&n)

@@ -82,7 +82,9 @@ type MirrorPartition struct {
 	// records. It is kept only for compacted topics, and is 0 if unknown.
 	NextSourceEpoch ident.LeaderEpoch
 	// CheckpointMs is a time at which a copy that reaches CheckpointEnd lacked none of the source's
-	// tombstones. It is kept only for compacted topics, and is 0 if unknown.
+	// tombstones. The source keeps later ones for delete.retention.ms, so a leader that continues
+	// the copy within that time misses none. It is kept only for compacted topics, and is 0 if
+	// unknown.
 	CheckpointMs  int64
 	CheckpointEnd moldau.Offset
 }

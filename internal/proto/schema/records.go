@@ -268,7 +268,8 @@ func (p *PartitionChange) fields(c *codec) {
 		tag{8, v1 && p.Directories != nil, func(c *codec) { c.nullableUUIDs(&p.Directories) }},
 		tag{moldauTag, v2 && p.Original != nil, func(c *codec) { c.nullableBrokers(&p.Original) }},
 		tag{uncleanTag, v2 && p.Unclean, func(c *codec) { c.bool(&p.Unclean) }},
-		// The number of this tag is shared with fields about tiered storage in other records.
+		// The tag is named after the ownership of objects in tiered storage. A cluster skips epochs
+		// when another one, such as its clone, may have written to those objects.
 		tag{ownerTag, v2 && p.SkippedEpochs != 0, func(c *codec) { int32Field(c, &p.SkippedEpochs) }},
 	)
 }

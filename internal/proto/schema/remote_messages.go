@@ -14,8 +14,8 @@ const RemoteTag = 10000
 // Message is a request or response about remote logs. It travels in the RemoteTag of the Kafka
 // request that already has the right route and permissions. A server that does not know the tag
 // leaves it out of its response. The fields method both reads and writes a message, depending on
-// the codec. There, a tag has its number, whether it is written, and its encoding. ownerTag is the
-// number of the fields about which cluster owns the objects.
+// the codec. In it, tag{number, isWritten, encode} is one tagged field. The one with the number
+// ownerTag says which cluster owns the objects.
 type Message interface{ fields(c *codec) }
 
 // EncodeMessage returns the encoding of m.

@@ -1,6 +1,7 @@
 package schema
 
-// The record types of streams groups (KIP-1071) in __consumer_offsets.
+// The record types of streams groups (KIP-1071) in __consumer_offsets. 18 is unused, and
+// DecodeGroupKey reports it as unknown.
 const (
 	StreamsGroupKind       GroupKind = 17 // the group's epoch
 	StreamsMemberKind      GroupKind = 19 // a member's metadata
@@ -12,9 +13,9 @@ const (
 
 // Moldau's tags are numbered far above Kafka's.
 const (
-	shutdownTag    = 10000
-	descriptionTag = 10000
-	wasReadyTag    = 10001
+	shutdownTag    = 10000 // of StreamsGroup
+	wasReadyTag    = 10001 // of StreamsGroup
+	descriptionTag = 10000 // of StreamsTopology
 )
 
 // IsStreams reports whether records of this kind belong to a streams group.

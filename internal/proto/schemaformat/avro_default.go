@@ -74,7 +74,9 @@ func (c *defaultChecker) fits(v *jsonValue, t *avroType, depth int) bool {
 	case avroRecord:
 		return v.is(jsonObject) && c.fitsRecord(v, t, depth)
 	}
-	return v.is(jsonString) // string, bytes, enum and fixed
+	// The rest are string, bytes, enum and fixed. Like Java's Avro, this checks neither that the
+	// string is a symbol of the enum nor that it has the length of the fixed.
+	return v.is(jsonString)
 }
 
 func (c *defaultChecker) fitsRecord(v *jsonValue, record *avroType, depth int) bool {

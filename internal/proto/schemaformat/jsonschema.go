@@ -227,7 +227,9 @@ func (b shapeBuilder) valueParts() (parts []*shape) {
 func newValueShape(kind shapeKind, values ...*jsonValue) *shape {
 	s := &shape{kind: kind, isValue: make(map[string]bool)}
 	for _, v := range values {
-		out := textBuffer{limit: 2 * maxExpandedBytes} // which is enough for any respelling of its numbers
+		// This is four times maxTotalBytes, the limit of the input. plainNumber grows a number at
+		// most fourfold, as from 1e15 to 16 digits.
+		out := textBuffer{limit: 2 * maxExpandedBytes}
 		jsonPrinter{sortKeys: true, number: plainNumber}.print(&out, v)
 		text := string(out.bytes)
 		s.values = append(s.values, text)
@@ -236,7 +238,9 @@ func newValueShape(kind shapeKind, values ...*jsonValue) *shape {
 	return s
 }
 
-// plainNumber gives equal numbers, such as 1, 1.0 and 1e0, one spelling. Integers stay exact.
+// plainNumber gives equal numbers, such as 1, 1.0 and 1e0, one spelling. Plain integers stay exact.
+// Any other number is read as a float64, and from 2^53 on it keeps an exponent, so it differs from
+// the equal plain integer.
 func plainNumber(text string) string {
 	f, err := strconv.ParseFloat(text, 64)
 	if err != nil || !strings.ContainsAny(text, ".eE") {
@@ -280,6 +284,8 @@ func (b shapeBuilder) hasAny(keywords ...string) bool {
 func (b shapeBuilder) typeParts() (parts []*shape) {
 	declared := b.keywords.get("type")
 	if declared == nil {
+		// The caller joins several implied types with allOf. That does not mean that a value has
+		// all of them: the check only pairs each type's keywords with those of the other schema.
 		for _, name := range b.impliedTypes() {
 			parts = append(parts, b.typeShape(name))
 		}

@@ -35,7 +35,8 @@ func (c shapeChecker) compare(reader, writer *shape, at *path) []problem {
 	}
 	reader, writer = reader.target(), writer.target()
 	bothAreRefs := reader.kind == refShape && writer.kind == refShape
-	// What lies behind a $ref to a $ref is not compared; see shapeChecker.
+	// What lies behind a $ref to a $ref is not compared; see shapeChecker. anyShape accepts every
+	// value. noShape is the schema false, with which the writer has no documents.
 	if bothAreRefs || reader.kind == anyShape || writer.kind == noShape {
 		return nil
 	}
@@ -270,6 +271,7 @@ func (c shapeChecker) compareNumbers(reader, writer *shape, at *path) []problem 
 	if reader.isInteger && !writer.isInteger {
 		return c.mismatch(reader, writer, at)
 	}
+	// steps is 0 for a nil number.
 	if reader.multipleOf == nil || !c.spend(reader.multipleOf.steps()+writer.multipleOf.steps()) {
 		return nil
 	}

@@ -12,6 +12,9 @@ import (
 // takes steps from the budget of the comparison. Once that is spent, the whole check fails as too
 // complex.
 
+// compareObjects compares the declared and the additional properties. It uses patternProperties
+// only for names that one side declares, and required only for names that the reader declares.
+// shapeChecker lists the harmful changes that pass as a result.
 func (c shapeChecker) compareObjects(reader, writer *shape, at *path) (problems []problem) {
 	for _, name := range reader.properties.names {
 		if !c.spend(1 + len(name)/bytesPerStep) {
@@ -112,7 +115,8 @@ func (c shapeChecker) compareAdditional(members string, reader, writer *shape, a
 }
 
 // undeclared returns the schema of a property that is not among the object's "properties", or nil
-// if it may have any value.
+// if it may have any value. JSON Schema applies all patterns that match the name, but this check
+// uses only the first.
 func (c shapeChecker) undeclared(object *shape, name string) *shape {
 	for _, pattern := range object.patternProperties.names {
 		if c.matches(pattern, name) {

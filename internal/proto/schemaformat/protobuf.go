@@ -46,7 +46,8 @@ type protoSchema struct {
 }
 
 // parseProtobuf parses documents[0], which is .proto text or a descriptor in base64. The other
-// documents are its references. Without validate, it does not compile the schema.
+// documents are its references. Without validate, it compiles only a descriptor with custom
+// options, which cannot be read otherwise.
 func parseProtobuf(documents []document, validate bool) (*protoSchema, error) {
 	s, err := loadProtoFiles(documents, validate)
 	if err != nil {

@@ -10,7 +10,8 @@ import (
 // reader must have each message of the writer.
 //
 // It accepts these changes although they can lose or misread values: renumbering a field, changing
-// its type while it moves into or out of a oneof, and making a field without a label repeated.
+// its type while it moves into or out of a oneof, making a field without a label repeated, and
+// changing the label of a string, bytes or message field, even to required.
 //
 // Each call of spend takes steps from a budget. Once that is spent, the whole check fails as too
 // complex.

@@ -42,9 +42,9 @@ func (p *protoPrinter) compactOptions(options protoOptions, first ...protoOption
 	return " [" + strings.Join(texts, ", ") + "]"
 }
 
-// listOptions returns first, followed by both kinds of options. In a compiled descriptor they are
-// interpreted: each is a field of the options message. In parsed text they are uninterpreted: each
-// is a name and a literal.
+// listOptions returns first, followed by both kinds of options, or all of them sorted by name if
+// p.sort is set. In a compiled descriptor they are interpreted: each is a field of the options
+// message. In parsed text they are uninterpreted: each is a name and a literal.
 func (p *protoPrinter) listOptions(options protoOptions, first ...protoOption) []protoOption {
 	if p.out.err != nil {
 		return nil

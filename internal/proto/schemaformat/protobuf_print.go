@@ -17,7 +17,9 @@ const (
 // A protoPrinter prints a file from its descriptor, which may be linked or not.
 //
 // Records name their message by its position, and some clients count the entry types of maps. The
-// printer therefore keeps each nested message at its position among those.
+// printer therefore keeps each nested message at its position among those. The exception is a group
+// in a oneof: oneofs are printed after the other fields, which can move the messages between such a
+// group and a later map or group.
 type protoPrinter struct {
 	out    *textBuffer
 	schema *protoSchema // needed only for qualify and omitUnknown
@@ -301,6 +303,8 @@ func scalarName(field *fieldProto) string {
 	return strings.ToLower(strings.TrimPrefix(field.GetType().String(), "TYPE_"))
 }
 
+// typeName takes the pointer in the descriptor, which is the key of fullNames, because the same
+// text can mean different types in different scopes.
 func (p *protoPrinter) typeName(name *string) string {
 	if name == nil {
 		return ""

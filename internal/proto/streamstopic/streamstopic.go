@@ -9,12 +9,17 @@ import (
 
 // internalSuffix matches what follows the application ID in the name of a streams application's
 // internal topic. Besides changelogs and repartition topics, there are the subscription topics of
-// foreign-key joins. Pending topics exist only in Moldau: a task sends itself a marker through one
-// for each update of a table, and a join sees the update at the latest when the marker returns.
+// foreign-key joins. Pending topics exist only in Moldau. If a join's stream passes through a
+// repartition topic back to the table's task, the join must not see the table's later updates, so
+// it reads a delayed view of the table (ADR 0055). The task sends itself a marker through the
+// pending topic for each update, and the view shows the update at the latest when the marker
+// returns.
 var internalSuffix = regexp.MustCompile(`^-.+-(changelog|repartition|pending-topic|` +
 	`subscription-(registration|response)-topic|SUBSCRIPTION-(REGISTRATION|RESPONSE)-\d{10}-topic)$`)
 
-// IsInternal reports whether topic is named like an internal topic of a streams application.
+// IsInternal reports whether topic is named like an internal topic of a streams application. The
+// topics of an application "orders-v2" also match "orders", so the name alone does not justify
+// deleting one.
 func IsInternal(application, topic string) bool {
 	suffix, ok := strings.CutPrefix(topic, application)
 	return ok && internalSuffix.MatchString(suffix)

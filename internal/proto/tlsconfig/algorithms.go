@@ -19,7 +19,8 @@ var defaultSuites = []uint16{
 var allSuites13 = []uint16{tls.TLS_AES_128_GCM_SHA256, tls.TLS_AES_256_GCM_SHA384, tls.TLS_CHACHA20_POLY1305_SHA256}
 
 // selectAlgorithms applies ssl.enabled.protocols and ssl.cipher.suites. As in Java, a version is
-// disabled if none of its cipher suites is listed.
+// disabled if none of its cipher suites is listed. Package config has removed the spaces around the
+// elements of both lists.
 func (c *Context) selectAlgorithms() error {
 	protocols := c.settings.Protocols
 	versions := strings.Split(protocols, ",")

@@ -125,7 +125,9 @@ func (c *Context) Warnings() []string { return c.warnings }
 // Server returns the configuration for accepting connections, which the caller must not modify.
 func (c *Context) Server() *tls.Config { return c.server }
 
-// Client returns the configuration for one connection to address (host:port).
+// Client returns the configuration for one connection to address (host:port). It offers and accepts
+// all suites of TLS 1.3, because crypto/tls cannot limit the offer. Warnings reports that if
+// ssl.cipher.suites lists only some.
 func (c *Context) Client(address string) *tls.Config {
 	cfg := c.base.Clone()
 	cfg.ServerName, _, _ = net.SplitHostPort(address)
@@ -199,7 +201,8 @@ func (c *Context) Principal(s *tls.ConnectionState) (string, error) {
 }
 
 // OwnPrincipal returns the principal that a server with these settings gives to a client with these
-// settings. It returns an error if no mapping rule matches.
+// settings, provided that it asks for a certificate. It returns an error if no mapping rule
+// matches.
 func (c *Context) OwnPrincipal() (string, error) {
 	if len(c.identities) == 0 {
 		return Anonymous, nil

@@ -43,8 +43,9 @@ func ExplainDial(err error) error {
 	return Explain(err)
 }
 
-// IsRejection reports whether err means that one side has rejected the other's certificate or
-// algorithms, so that another attempt will fail too.
+// IsRejection reports whether err means that this side has rejected the other's certificate, or
+// that the other has sent a TLS alert. An alert usually rejects a certificate or the algorithms,
+// but may be transient.
 func IsRejection(err error) bool { return describe(err) != "" }
 
 type explained struct {

@@ -90,6 +90,7 @@ func (c *Context) serverCertificate(hello *tls.ClientHelloInfo) (*tls.Certificat
 
 // clientCertificate returns the first certificate that the server asks for. If there is none, it
 // still returns one, so that the server reports an unknown issuer instead of a missing certificate.
+// Client installs it only if there is an identity.
 func (c *Context) clientCertificate(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
 	candidates := c.clientIdentities()
 	for _, id := range candidates {

@@ -51,7 +51,8 @@ var pbkdf2Hashes = map[string]func() hash.Hash{
 var pbes2Ciphers = []pkcs8.Cipher{pkcs8.AES128CBC, pkcs8.AES192CBC, pkcs8.AES256CBC, pkcs8.TripleDESCBC}
 
 // decryptPBES2 reads the parameters of PBES2 and passes them to the libraries. The result ends with
-// padding, and is garbage if the password is wrong.
+// padding, and is garbage if the password is wrong. The cipher panics on an IV or a ciphertext of
+// the wrong length, which decode turns into an error.
 func decryptPBES2(algorithm pkix.AlgorithmIdentifier, ciphertext []byte, password string) ([]byte, error) {
 	var parameters pbes2Parameters
 	if _, err := asn1.Unmarshal(algorithm.Parameters.FullBytes, &parameters); err != nil {

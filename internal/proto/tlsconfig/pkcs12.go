@@ -210,7 +210,9 @@ func describeSyntaxError(err error) error {
 }
 
 // checkMAC has the library decode the file. It checks the MAC first, so its errors about the
-// contents do not matter.
+// contents do not matter. They cannot be told from some errors before that check, such as malformed
+// parameters of the MAC, which therefore pass too. That helps no attacker, who could as well remove
+// the optional MAC.
 func checkMAC(file pfx, password string) error {
 	// RFC 7292 defines only version 3.
 	if file.Version != 3 || !file.AuthSafe.Type.Equal(oidData) || file.MAC.Iterations > iterationsMax {

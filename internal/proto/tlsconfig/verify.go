@@ -26,7 +26,9 @@ var (
 	oidNetscapeType       = asn1.ObjectIdentifier{2, 16, 840, 1, 113730, 1, 1}
 )
 
-// newRoots returns the pool of the trusted certificates, or nil if there are none.
+// newRoots returns the pool of the trusted certificates, or nil if no trust store is configured; an
+// empty one is rejected when it is loaded. With nil, servers are verified against the system's
+// roots, as in Java, and clients are not asked for a certificate.
 func newRoots(trusted []*x509.Certificate) *x509.CertPool {
 	if len(trusted) == 0 {
 		return nil

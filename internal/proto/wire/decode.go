@@ -146,8 +146,12 @@ func (v *validator) checkValue(f *field) {
 	case kindBytes:
 		v.readSized(v.count(), nullable)
 	case kindStruct:
-		if f.nullable != never && v.int8() == -1 { // a nullable struct starts with -1 if it is null
-			return
+		// kmsg reads a marker before a nullable struct in every version that has the field.
+		if f.nullable != never {
+			isNull := v.int8() == -1
+			if isNull {
+				return
+			}
 		}
 		v.charge(f.size)
 		v.checkStruct(f.layout)

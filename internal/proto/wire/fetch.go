@@ -14,7 +14,8 @@ var FetchVersions = Range{4, 18}
 
 // FetchRequest is a zero-copy view of a Fetch request body (key 1); its byte slices alias the
 // frame. ParseFetch validates the whole body, so iteration cannot fail. Fields that the version
-// lacks have Kafka's defaults.
+// lacks have Kafka's defaults. A known tagged field is read in every flexible version, even in one
+// that is too early for it.
 type FetchRequest struct {
 	// ClusterID is set by metadata quorum fetches since v12, and is nil otherwise.
 	ClusterID []byte

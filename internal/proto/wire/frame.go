@@ -32,10 +32,9 @@ var (
 	ErrFrameSize = errors.New("frame size out of bounds")
 )
 
-// FrameSize decodes a frame's four-byte size prefix and checks it against limit, which is
-// socket.request.max.bytes or, before authentication, sasl.server.max.receive.size. Most
-// invalid sizes come from clients of another protocol, so FrameSize tries to identify that
-// protocol. It returns ErrTLS, ErrHTTP or ErrFrameSize.
+// FrameSize decodes a frame's four-byte size prefix and checks it against limit, which follows from
+// socket.request.max.bytes. Most invalid sizes come from clients of another protocol, so FrameSize
+// tries to identify that protocol. It returns ErrTLS, ErrHTTP or ErrFrameSize.
 func FrameSize(prefix [4]byte, limit int32) (int, error) {
 	const tlsAlert, tlsHandshake, tlsMajorVersion = 0x15, 0x16, 3 // how a TLS record begins
 	size := int32(binary.BigEndian.Uint32(prefix[:]))

@@ -16,7 +16,8 @@ import (
 
 // A mirror copies topics from another cluster, the source, until a promotion or a failover makes
 // them writable. Its snapshot is a set of offsets at which no transaction is copied only in part. A
-// consistent failover truncates the topics to that snapshot.
+// consistent failover truncates the topics to that snapshot, and appends abort markers for the
+// transactions that are open there.
 
 const (
 	// MirrorChangeTag is the tagged field of UpdateFeatures that holds a MirrorChange, and in the
@@ -176,9 +177,10 @@ type MirrorPartitionStatus struct {
 	LogEnd        moldau.Offset `json:"logEndOffset"`
 	// CopiedEnd is LogEnd without the abort markers of a consistent failover.
 	CopiedEnd moldau.Offset `json:"copiedEndOffset"`
-	// IntactEnd is the end of the records that were copied up to the leader epoch in which the
-	// snapshot was committed. If it is below the snapshot's end, the log has lost records since. It
-	// is LogEnd if there is no snapshot.
+	// IntactEnd is the end offset of this cluster's leader epoch in which the snapshot was
+	// committed. The log reached the snapshot's end in that epoch, so a lower value means that it
+	// has lost records since, even if a later leader has copied them again. It is LogEnd if there
+	// is no snapshot.
 	IntactEnd moldau.Offset `json:"intactEndOffset"`
 	// Settled reports that all records of the log are committed, and no transaction is open.
 	Settled bool `json:"settled"`

@@ -11,7 +11,8 @@ import (
 // active controller. It holds milliseconds, as 4 bytes. The request has no timeout of its own.
 const quorumWaitTag = 10050
 
-// SetQuorumWait asks the broker to wait at most d for an active controller.
+// SetQuorumWait asks the broker to wait at most d for an active controller. d must be between 0 and
+// 49 days, to fit in the field.
 func SetQuorumWait(req *kmsg.DescribeQuorumRequest, d time.Duration) {
 	req.UnknownTags.Set(quorumWaitTag, binary.BigEndian.AppendUint32(nil, uint32(d.Milliseconds())))
 }

@@ -60,7 +60,8 @@ func (f *FS) Crash(keep Keep, seed uint64) *FS {
 
 // crash computes the nodes that survive. A node is a file or directory. It has a visible state
 // (data or children), a durable state (synced or durable), and the unsynced changes between them
-// (writes or dirChanges). A write without bytes sets the length of the file to off.
+// (writes or dirChanges). A write whose p is nil sets the length of the file to off. Any other has
+// at least one byte.
 type crash struct {
 	keep Keep
 	rand *rand.Rand
