@@ -3,6 +3,7 @@ package memory
 import (
 	"testing"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
@@ -72,5 +73,47 @@ func TestTruncateForgetsRemovedTransactions(t *testing.T) {
 	}
 	if got := p.lastStableOffset(); got != p.end {
 		t.Errorf("the last stable offset is %d, want %d", got, p.end)
+	}
+}
+
+func TestCompactKeepsTransactionsAfterAnAbort(t *testing.T) {
+	t.Parallel()
+	p := newPartition()
+	by := cluster.Identity{ID: 1}
+	for _, commit := range []bool{false, true} {
+		b := record.NewBuilder(0 /* base offset */)
+		b.ProducerID, b.ProducerEpoch = by.ID, by.Epoch
+		b.BaseSequence = 0
+		b.Transactional = true
+		b.Add(record.Record{Key: []byte("k"), Value: []byte("v")})
+		batch, err := b.Build(nil /* codecs */)
+		check(t, err)
+		_, code := p.append(batch)
+		check(t, cluster.ErrorFor(code, "append"))
+		p.appendMarker(by, 0 /* at */, commit)
+		by.Epoch++
+	}
+	check(t, p.compact())
+
+	from := cluster.At(moldau.TopicPartition{}, 0)
+	var f cluster.Fetched
+	p.read(from, &f)
+	batches, _, err := f.CommittedBatches(from)
+	check(t, err)
+	if len(batches) != 1 {
+		t.Errorf("read %d committed batches, want 1", len(batches))
+	}
+}
+
+func TestFencedProducerCannotAbort(t *testing.T) {
+	t.Parallel()
+	c := New()
+	fenced, err := c.InitProducer(t.Context(), "id", 0 /* timeout */)
+	check(t, err)
+	_, err = c.InitProducer(t.Context(), "id", 0 /* timeout */)
+	check(t, err)
+	next, err := c.EndTransaction(t.Context(), cluster.Transaction{ID: "id", Identity: fenced}, false /* commit */)
+	if err == nil {
+		t.Errorf("a fenced producer has got the identity %v", next)
 	}
 }

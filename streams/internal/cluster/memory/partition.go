@@ -189,5 +189,7 @@ func (p *partition) compact() error {
 		}
 	}
 	p.batches = append(kept, tail)
+	// Without its marker, an aborted transaction would hide the producer's later ones from readers.
+	p.aborted = slices.DeleteFunc(p.aborted, func(a abortedTxn) bool { return a.marker < tail.BaseOffset() })
 	return nil
 }

@@ -41,6 +41,7 @@ func (c *Cluster) InitProducer(
 			return cluster.ErrorFor(errcode.ConcurrentTransactions, "init producer %s", transactionalID)
 		}
 		c.completeTxn(p, false /* commit */)
+		p.last.Identity = cluster.Identity{} // an abort by the fenced producer must not pass for a retry
 		identity = p.Identity
 		return nil
 	})
