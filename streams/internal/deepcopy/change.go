@@ -32,9 +32,14 @@ const changed = " changes"
 
 // changeFinder compares two values.
 type changeFinder struct {
-	depth int                // of nested pointers
-	seen  map[reference]bool // the pointers below maxUntrackedDepth, which may be part of a cycle
+	depth int // of nested pointers
+	// seen has the pointers that were compared at maxUntrackedDepth or deeper, where they may be
+	// part of a cycle.
+	seen map[pointerPair]bool
 }
+
+// pointerPair is a pointer in the original value and its counterpart in the decoded one.
+type pointerPair struct{ original, decoded reference }
 
 const maxUntrackedDepth = 16
 
@@ -149,14 +154,14 @@ func (f *changeFinder) compareTargets(a, b reflect.Value) string {
 		return fmt.Sprintf(" changes from type %v to %v", a.Elem().Type(), b.Elem().Type())
 	}
 	if a.Kind() == reflect.Pointer && f.depth >= maxUntrackedDepth {
-		target := reference{a.Type(), a.UnsafePointer()}
-		if f.seen[target] {
+		pair := pointerPair{reference{a.Type(), a.UnsafePointer()}, reference{b.Type(), b.UnsafePointer()}}
+		if f.seen[pair] {
 			return ""
 		}
 		if f.seen == nil {
-			f.seen = make(map[reference]bool)
+			f.seen = make(map[pointerPair]bool)
 		}
-		f.seen[target] = true
+		f.seen[pair] = true
 	}
 	f.depth++
 	defer func() { f.depth-- }()

@@ -128,3 +128,18 @@ func BenchmarkFindChange(b *testing.B) {
 		}
 	})
 }
+
+func TestFindChangeBehindDeepSharedPointer(t *testing.T) {
+	t.Parallel()
+	nest := func(next, previous *ring) *ring {
+		r := &ring{next: next, previous: previous}
+		for range maxUntrackedDepth {
+			r = &ring{next: r}
+		}
+		return r
+	}
+	shared := &ring{label: "a"}
+	if FindChange(nest(shared, shared), nest(&ring{label: "a"}, &ring{label: "b"})) == "" {
+		t.Error("the change in the second copy of a shared value was missed")
+	}
+}
