@@ -141,15 +141,18 @@ func (g *Group) setMember(m cluster.Member) {
 	g.mu.member = m
 }
 
-// Reset forgets the member ID, so that the next Join is that of a new member.
+// Reset ends the session and forgets the member ID, so that the next Join is that of a new member.
 func (g *Group) Reset() {
-	g.setMember(cluster.Member{
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.mu.sessionEnd = time.Time{}
+	g.mu.member = cluster.Member{
 		Group:             g.config.Group,
 		InstanceID:        g.config.InstanceID,
 		Protocol:          protocol,
 		Generation:        -1,
 		DisconnectTimeout: g.disconnectTimeout(),
-	})
+	}
 }
 
 // disconnectTimeout returns how long the member may take to reconnect, or 0 for the session timeout.

@@ -190,3 +190,13 @@ func TestSessionEndsBeforeTheCoordinatorCanRemoveTheMember(t *testing.T) {
 		})
 	}
 }
+
+func TestResetEndsTheSession(t *testing.T) {
+	t.Parallel()
+	g := New(Config{Clock: env.Real().Clock, SessionTimeout: time.Hour})
+	g.extendSession(time.Now())
+	g.Reset()
+	if g.IsInSession() {
+		t.Error("a removed member is in session")
+	}
+}
