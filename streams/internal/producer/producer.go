@@ -189,9 +189,10 @@ func (p *Producer) Buffer(to moldau.TopicPartition) *Buffer {
 	return b
 }
 
-// Add copies r into the open batch.
+// Add copies r into the open batch, and ends the current run.
 func (b *Buffer) Add(r *record.Record) {
 	b.makeRoom(r)
+	b.writer = nil
 	b.builder.Add(*r)
 }
 
