@@ -210,6 +210,19 @@ func (c *Cluster) raiseDefaultReplication(ctx context.Context, r *kmsg.CreateTop
 		return err
 	}
 	want := int16(min(len(metadata.Brokers), minDefaultReplicas))
+	return applyDryRun(r, resp, want)
+}
+
+// applyDryRun gives want replicas to the topics of r that ask for the broker default, unless resp
+// shows that the default is at least as high. A broker reports no default if it predates KIP-525,
+// rejects the topic, or does not let the client describe configs.
+func applyDryRun(r *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopicsResponse, want int16) error {
+	for _, t := range resp.Topics {
+		// After a transient error, the next attempt can still find a default that is higher.
+		if err := cluster.ErrorFor(errcode.Code(t.ErrorCode), "validate topic %s", t.Topic); cluster.IsRetriable(err) {
+			return err
+		}
+	}
 	for n := range r.Topics {
 		t := &r.Topics[n]
 		hasEnoughReplicas := func(result kmsg.CreateTopicsResponseTopic) bool {

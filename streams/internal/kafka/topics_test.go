@@ -6,7 +6,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
 func TestOutdatedMetadataIsIgnored(t *testing.T) {
@@ -46,5 +48,19 @@ func TestOutdatedMetadataIsIgnored(t *testing.T) {
 		if got := c.Leader(p); err != nil || counts[p.Topic] != 1 || got != step.want {
 			t.Errorf("%s: leader %d, want %d; counts %v, error %v", step.name, got, step.want, counts, err)
 		}
+	}
+}
+
+func TestThrottledDryRunKeepsTheDefaultReplicationFactor(t *testing.T) {
+	t.Parallel()
+	r := &kmsg.CreateTopicsRequest{Topics: []kmsg.CreateTopicsRequestTopic{{Topic: "t", ReplicationFactor: -1}}}
+	resp := &kmsg.CreateTopicsResponse{Topics: []kmsg.CreateTopicsResponseTopic{{
+		Topic:             "t",
+		ErrorCode:         int16(errcode.ThrottlingQuotaExceeded),
+		ReplicationFactor: -1,
+	}}}
+	err := applyDryRun(r, resp, minDefaultReplicas)
+	if got := r.Topics[0].ReplicationFactor; got != -1 || !cluster.IsRetriable(err) {
+		t.Errorf("got the factor %d and the error %v, want -1 and a retriable error", got, err)
 	}
 }
