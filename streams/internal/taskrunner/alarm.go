@@ -36,7 +36,7 @@ func (a *Alarm) Set(at moldau.Timestamp) {
 }
 
 // IsDue reports whether the alarm is set to now or an earlier time.
-func (a *Alarm) IsDue(now moldau.Timestamp) bool { return a.at <= now }
+func (a *Alarm) IsDue(now moldau.Timestamp) bool { return a.at != maxTimestamp && a.at <= now }
 
 // RunEarly calls f in the middle of a record as if the alarm had fired: without a current record,
 // and with its own failure handling. A processor's timer for a key uses it to fire before a later
@@ -70,7 +70,7 @@ func (t *Task) fireAlarms(clock *ProcessorClock, now moldau.Timestamp) error {
 		return t.fatal
 	}
 	for _, a := range t.alarms {
-		for a.clock == clock && a.at <= now { // the callback may set the alarm to a time that is already due
+		for a.clock == clock && a.IsDue(now) { // the callback may set the alarm to a time that is already due
 			a.at = maxTimestamp
 			t.uncommitted.wallClockFired = t.uncommitted.wallClockFired || wallClock
 			if err := t.runCallback(a.node, a.f, now); err != nil {

@@ -352,7 +352,7 @@ func (t *Task) nextFlush(run int64, mayFlush func(*OperatorTime) bool) (flush fu
 func (t *Task) flushAlarm(a *Alarm, run int64) error {
 	a.flushedRun = run
 	last, err := a.Last()
-	for err == nil && a.at <= last {
+	for err == nil && a.IsDue(last) {
 		a.at = maxTimestamp // unset, unless the callback sets it again
 		err = t.runCallback(a.node, a.f, last)
 	}

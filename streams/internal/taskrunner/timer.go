@@ -2,6 +2,7 @@ package taskrunner
 
 import (
 	"math"
+	"slices"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -86,6 +87,8 @@ func (t *Task) fireTimers(clock *ProcessorClock, now moldau.Timestamp) error {
 			return err
 		}
 	}
+	// Stop cannot remove a timer, because a callback may call it during the loop above.
+	t.timers = slices.DeleteFunc(t.timers, func(timer *Timer) bool { return timer.next == maxTimestamp })
 	t.scheduleTimers()
 	return nil
 }
