@@ -77,3 +77,16 @@ func TestReadAheadIsBounded(t *testing.T) {
 		t.Errorf("fetches by partition = %v, want %v", c.fetches, want)
 	}
 }
+
+func TestResponseWithoutTopicIDDoesNotHideRecreation(t *testing.T) {
+	t.Parallel()
+	from := cluster.At(moldau.TopicPartition{Topic: "orders"}, 0)
+	q := newQueue(from.TopicPartition, TaskID{})
+	q.seek(from, ident.TopicID{1})
+	if _, err := q.push(from, &cluster.Fetched{TopicPartition: from.TopicPartition}); err != nil {
+		t.Fatal(err)
+	}
+	if !q.isRecreated(&cluster.Fetched{ID: ident.TopicID{2}}) {
+		t.Error("the queue has forgotten the topic ID")
+	}
+}

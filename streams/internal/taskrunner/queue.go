@@ -151,7 +151,9 @@ func (q *queue) push(from cluster.Position, f *cluster.Fetched) (bool, error) {
 		return false, nil // stale response: the position has changed
 	}
 	q.mu.next = next
-	q.mu.topic = f.ID
+	if f.ID != (ident.TopicID{}) { // old brokers send no topic IDs
+		q.mu.topic = f.ID
+	}
 	q.mu.end = f.LastStable
 	for _, b := range batches { // copy, so that one batch does not pin the whole response
 		q.mu.batches = append(q.mu.batches, queuedBatch{slices.Clone(b), from})
