@@ -152,6 +152,9 @@ func (t *Task) startRound() error {
 		if _, err := t.nextInput(); err != nil {
 			return err
 		}
+		if t.uncommitted.poisonHandled { // the root still has no record, so no input may pass it
+			return nil
+		}
 	}
 	t.merge.unpark()
 	arrivalOrder := t.worker.instance.config.ArrivalOrder
