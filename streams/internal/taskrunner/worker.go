@@ -299,9 +299,7 @@ func (w *Worker) revokeTasks(assigned []TaskID) error {
 		}
 		w.member = m
 	}
-	mustClose := func(t *Task) bool {
-		return !slices.Contains(assigned, t.ID) || len(t.inputs) != len(w.instance.inputs([]TaskID{t.ID}))
-	}
+	mustClose := func(t *Task) bool { return !slices.Contains(assigned, t.ID) || t.hasOutdatedInputs() }
 	if !slices.ContainsFunc(w.tasks, mustClose) {
 		return nil
 	}
@@ -318,6 +316,13 @@ func (w *Worker) revokeTasks(assigned []TaskID) error {
 		return true
 	})
 	return failed
+}
+
+// hasOutdatedInputs reports whether the partitions that the task must read have changed since it
+// was opened. Both lists are sorted by source and then by topic.
+func (t *Task) hasOutdatedInputs() bool {
+	isSame := func(in *inputPartition, p moldau.TopicPartition) bool { return in.queue.TopicPartition == p }
+	return !slices.EqualFunc(t.inputs, t.worker.instance.inputs([]TaskID{t.ID}), isSame)
 }
 
 // discardTasks closes all tasks without committing and aborts the transaction.
