@@ -1,9 +1,11 @@
 package taskrunner
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"slices"
 	"strconv"
 
 	"github.com/moldau/moldau"
@@ -190,13 +192,21 @@ func (t *Task) handleFailure(in *Input) error {
 	return t.worker.sendDeadLetter(action.DeadLetter, newDeadLetter(f))
 }
 
+// errorHeaderPrefix starts the keys of the headers that describe the failure in a dead letter.
+const errorHeaderPrefix = "__streams.errors."
+
+func hasErrorHeaders(r *record.Record) bool {
+	isErrorHeader := func(h moldau.Header) bool { return bytes.HasPrefix(h.Key, []byte(errorHeaderPrefix)) }
+	return slices.ContainsFunc(r.Headers, isErrorHeader)
+}
+
 // newDeadLetter returns the failed record with added error headers, which have the same names as in
 // Kafka Streams (ST-105).
 func newDeadLetter(f Failure) *record.Record {
 	r := *f.Raw
 	r.Headers = append([]moldau.Header(nil), r.Headers...)
 	add := func(name, value string) {
-		r.Headers = append(r.Headers, moldau.Header{Key: []byte("__streams.errors." + name), Value: []byte(value)})
+		r.Headers = append(r.Headers, moldau.Header{Key: []byte(errorHeaderPrefix + name), Value: []byte(value)})
 	}
 	cause := f.Err
 	for next := errors.Unwrap(cause); next != nil; next = errors.Unwrap(cause) {

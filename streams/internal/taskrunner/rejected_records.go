@@ -82,7 +82,7 @@ func (i *Instance) repartitionSource(topic string) *Source {
 // retried once without its value.
 func (w *Worker) handleRejected(r *producer.Rejected) error {
 	err := fmt.Errorf("record of %d bytes with key %.100q: %w", r.Size(), r.Record.Key, r.Err)
-	if w.deadLetterTopics[r.To.Topic] {
+	if w.deadLetterTopics[r.To.Topic] && hasErrorHeaders(&r.Record) { // a sink may write that topic too
 		if r.Record.Value == nil {
 			return fmt.Errorf("topic %s rejected a dead letter: %w", r.To.Topic, err)
 		}
