@@ -54,7 +54,8 @@ type reference struct {
 }
 
 // maxDepth limits nested interface values. A map or slice that contains itself through an interface
-// would otherwise overflow the stack, which cannot be recovered from.
+// would otherwise overflow the stack, which cannot be recovered from. One that contains itself
+// directly, through a recursive type, is not detected.
 const maxDepth = 10_000
 
 // detachers holds the detacher of each type, which is compiled on first use.
@@ -124,7 +125,9 @@ func isImmutableOrResource(t reflect.Type) bool {
 		kind := f.Type.Kind()
 		hasBehavior = hasBehavior || kind == reflect.Chan || kind == reflect.Func || kind == reflect.Interface
 	}
-	// The hidden state of these standard packages is a resource, or is immutable.
+	// The hidden state of these standard packages is mostly a resource, or immutable. The few
+	// mutable values among them, such as a strings.Builder or a sync.Map, must not be copied after
+	// their first use, so a pointer to one stays shared too.
 	switch t.PkgPath() {
 	case "context", "log/slog", "net", "net/http", "net/netip", "os", "reflect", "regexp", "strings",
 		"sync", "sync/atomic", "unique", "weak":

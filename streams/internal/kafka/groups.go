@@ -42,9 +42,7 @@ func (c *Cluster) Offsets(
 	ctx context.Context, group string, partitions []moldau.TopicPartition,
 ) ([]cluster.Offset, error) {
 	groupReq := kmsg.NewOffsetFetchRequestGroup()
-	// byTopic calls the function once per topic, with that topic's items. Its second argument
-	// returns the partition of an item, and is identity because these items are partitions.
-	byTopic(partitions, identity, func(topic string, all []moldau.TopicPartition) {
+	partitionsByTopic(partitions, func(topic string, all []moldau.TopicPartition) {
 		t := kmsg.NewOffsetFetchRequestGroupTopic()
 		t.Topic = topic
 		for _, p := range all {
@@ -84,6 +82,8 @@ func (c *Cluster) fetchOffsets(
 			}
 			offsets = append(offsets, cluster.Offset{Position: at, Metadata: stringOrEmpty(p.Metadata)})
 		}
+		// The response is as the broker sent it, so it has either Topics or, from version 8 on,
+		// Groups.
 		for _, t := range resp.Topics {
 			for _, p := range t.Partitions {
 				add(t.Topic, p)
@@ -158,7 +158,7 @@ func encodeSubscription(j cluster.JoinRequest) []byte {
 	m.Topics = j.Topics
 	m.Generation = j.Generation
 	m.UserData = j.UserData
-	byTopic(j.Owned, identity, func(topic string, all []moldau.TopicPartition) {
+	partitionsByTopic(j.Owned, func(topic string, all []moldau.TopicPartition) {
 		owned := kmsg.NewConsumerMemberMetadataOwnedPartition()
 		owned.Topic = topic
 		for _, p := range all {
@@ -261,7 +261,7 @@ func parseAssignment(member string, b []byte) (a cluster.Assignment, err error) 
 func encodeAssignment(assignment cluster.Assignment) []byte {
 	a := kmsg.NewConsumerMemberAssignment()
 	a.UserData = assignment.UserData
-	byTopic(assignment.Partitions, identity, func(topic string, all []moldau.TopicPartition) {
+	partitionsByTopic(assignment.Partitions, func(topic string, all []moldau.TopicPartition) {
 		t := kmsg.NewConsumerMemberAssignmentTopic()
 		t.Topic = topic
 		for _, p := range all {
@@ -289,7 +289,8 @@ func (c *Cluster) Heartbeat(ctx context.Context, by cluster.Member) error {
 	})
 }
 
-// Leave removes the member from the group.
+// Leave removes the member from the group. It ignores the error code of the member itself, which
+// only says that the member is already gone or has been replaced.
 func (c *Cluster) Leave(ctx context.Context, by cluster.Member) error {
 	r := kmsg.NewPtrLeaveGroupRequest()
 	r.Group, r.MemberID = by.Group, by.ID

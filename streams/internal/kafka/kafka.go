@@ -44,27 +44,37 @@ type Cluster struct {
 // Dial connects to the cluster and determines its transaction version, retrying until ctx is done.
 // It also fails if the options are invalid or authentication fails.
 func Dial(ctx context.Context, options ...kgo.Opt) (*Cluster, error) {
-	// A client's request versions are fixed when it is created, so version 1 needs a new client.
-	for _, version := range []int{2, 1} {
-		client, err := kgo.NewClient(append([]kgo.Opt{kgo.MaxVersions(versions(version))}, options...)...)
-		if err != nil {
-			return nil, fmt.Errorf("create client: %w", err)
-		}
-		c := newCluster(client, version)
-		supported, err := c.fetchTransactionVersion(ctx)
-		if err == nil && supported >= version {
-			c.pollClient, err = kgo.NewClient(client.Opts()...)
-			if err == nil {
-				return c, nil
-			}
-		}
+	c, err := connect(ctx, 2 /* transaction version */, options)
+	if errors.Is(err, errTransactionVersion) {
+		// A client's request versions are fixed when it is created, so version 1 needs a new
+		// client.
+		return connect(ctx, 1 /* transaction version */, options)
+	}
+	return c, err
+}
+
+var errTransactionVersion = errors.New("the cluster has a lower transaction version")
+
+// connect is Dial for one transaction version.
+func connect(ctx context.Context, version int, options []kgo.Opt) (*Cluster, error) {
+	client, err := kgo.NewClient(append([]kgo.Opt{kgo.MaxVersions(versions(version))}, options...)...)
+	if err != nil {
+		return nil, fmt.Errorf("create client: %w", err)
+	}
+	c := newCluster(client, version)
+	supported, err := c.fetchTransactionVersion(ctx)
+	if err == nil && supported < version {
+		err = errTransactionVersion
+	}
+	if err == nil {
+		c.pollClient, err = kgo.NewClient(client.Opts()...)
+	}
+	if err != nil {
 		client.Close()
 		c.hedged.Wait()
-		if err != nil {
-			return nil, err
-		}
+		return nil, err
 	}
-	return nil, errors.New("the cluster does not support transactions")
+	return c, nil
 }
 
 func newCluster(client *kgo.Client, version int) *Cluster {
@@ -106,7 +116,9 @@ func (c *Cluster) fetchTransactionVersion(ctx context.Context) (int, error) {
 
 // isAuthenticationFailure reports whether the broker and the client reject each other's credentials.
 func isAuthenticationFailure(err error) bool {
-	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" { // a TLS alert
+	// This is a TLS alert. All of them count, because brokers reject a client certificate with
+	// various alerts, and a wrong configuration must not be retried in silence.
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" {
 		return true
 	}
 	return errors.Is(err, kerr.SaslAuthenticationFailed) || errors.Is(err, kerr.UnsupportedSaslMechanism) ||
@@ -175,6 +187,11 @@ func byTopic[T any](all []T, partitionOf func(T) moldau.TopicPartition, add func
 	}
 }
 
-func identity(p moldau.TopicPartition) moldau.TopicPartition { return p }
+// partitionsByTopic calls add for each topic, with its partitions.
+func partitionsByTopic(all []moldau.TopicPartition, add func(topic string, partitions []moldau.TopicPartition)) {
+	byTopic(all, itself, add)
+}
+
+func itself(p moldau.TopicPartition) moldau.TopicPartition { return p }
 
 func positionPartition(p cluster.Position) moldau.TopicPartition { return p.TopicPartition }

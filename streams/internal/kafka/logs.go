@@ -165,6 +165,8 @@ func (c *Cluster) Produce(
 						Message: stringOrEmpty(r.ErrorMessage),
 					})
 				}
+				// The response has only the requested partitions. It names their topics, because
+				// the client does not use versions above 12, which have topic IDs instead.
 				appended[index[at]] = result
 			}
 		}
@@ -230,9 +232,9 @@ func (c *Cluster) UpdateBounds(ctx context.Context, known []cluster.Bounds) ([]c
 		return bounds, nil
 	}
 	// List the last stable offsets of all partitions, including those that seemed unchanged. They
-	// must be listed after all the high watermarks. A caller that reads up to them then misses no
-	// committed record that is older than one below any high watermark, unless an open transaction
-	// precedes it.
+	// must be listed after all the high watermarks. Suppose that a committed record A was appended
+	// before a record B of any partition, and B is below its high watermark. A is then below its
+	// last stable offset, unless an open transaction precedes it.
 	ends, err := c.listOffsets(ctx, partitions, latest, readCommitted)
 	if err != nil {
 		return nil, err
@@ -262,7 +264,7 @@ func (c *Cluster) listOffsets(
 ) (map[moldau.TopicPartition]listedOffset, error) {
 	var mu sync.Mutex
 	offsets := make(map[moldau.TopicPartition]listedOffset, len(partitions))
-	return offsets, fanOut(ctx, c, partitions, identity, func(to route, led []moldau.TopicPartition) error {
+	return offsets, fanOut(ctx, c, partitions, itself, func(to route, led []moldau.TopicPartition) error {
 		resp, err := requestBroker[*kmsg.ListOffsetsResponse](ctx, c.client, to,
 			newListOffsetsRequest(led, at, isolation))
 		if err != nil {
@@ -288,7 +290,7 @@ func newListOffsetsRequest(partitions []moldau.TopicPartition, at int64, isolati
 	r := kmsg.NewPtrListOffsetsRequest()
 	r.ReplicaID = -1 // a consumer
 	r.IsolationLevel = isolation
-	byTopic(partitions, identity, func(topic string, all []moldau.TopicPartition) {
+	partitionsByTopic(partitions, func(topic string, all []moldau.TopicPartition) {
 		t := kmsg.NewListOffsetsRequestTopic()
 		t.Topic = topic
 		for _, one := range all {

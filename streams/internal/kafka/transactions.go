@@ -45,8 +45,7 @@ func (c *Cluster) AddPartitions(ctx context.Context, t cluster.Transaction, part
 	r.TransactionalID = t.ID
 	r.ProducerID = int64(t.Identity.ID)
 	r.ProducerEpoch = int16(t.Epoch)
-	// byTopic calls the function once per topic, with that topic's partitions.
-	byTopic(partitions, identity, func(topic string, all []moldau.TopicPartition) {
+	partitionsByTopic(partitions, func(topic string, all []moldau.TopicPartition) {
 		rt := kmsg.NewAddPartitionsToTxnRequestTopic()
 		rt.Topic = topic
 		for _, p := range all {
@@ -96,7 +95,7 @@ func (c *Cluster) CommitOffsets(
 	ctx context.Context, t cluster.Transaction, by cluster.Member, offsets []cluster.Offset,
 ) error {
 	positionOf := func(o cluster.Offset) moldau.TopicPartition { return o.TopicPartition }
-	var firstErr error
+	var firstErr error // of the only response; the caller does the retries
 	check := func(topic string, partition int32, code int16) {
 		firstErr = cmp.Or(firstErr,
 			cluster.ErrorFor(errcode.Code(code), "commit the offset of %s-%d", topic, partition))

@@ -163,9 +163,10 @@ func (a *assignor) moveOneTask() bool {
 		to   *candidate
 		// How many more tasks the old target has than the new one: of the sub-topology, and in all.
 		subExcess, excess int
-		// The costs, in order of importance. lag is 0 if the new target's lag is acceptable. owns
-		// is 1 if the task would leave its owner. exactLag is the lag, whether acceptable or not.
-		lag, owns, exactLag moldau.Offset
+		// The costs, in order of importance.
+		lag         moldau.Offset // of the new target; 0 if it is acceptable
+		leavesOwner bool
+		exactLag    moldau.Offset // whether acceptable or not
 	}
 	// A move helps only if it beats this one: with an excess of 1, it would just reverse the
 	// imbalance. Its lag is the lowest possible, so that it also wins against any move with the
@@ -186,15 +187,13 @@ func (a *assignor) moveOneTask() bool {
 			}
 			m.lag = a.lag(to, t)
 			m.exactLag = t.end - to.position(t)
-			if t.owner == from {
-				m.owns = 1
-			}
+			m.leavesOwner = t.owner == from
 			if m.lag > 0 && to.position(t) == 0 {
 				m.lag = math.MaxInt64 // a warm-up in progress comes before a new one of a smaller task
 			}
 			cost := cmp.Or(
 				cmp.Compare(m.lag, best.lag),
-				cmp.Compare(m.owns, best.owns),
+				trueFirst(!m.leavesOwner, !best.leavesOwner),
 				cmp.Compare(m.exactLag, best.exactLag),
 			)
 			if gain > 0 || cost < 0 {
@@ -230,9 +229,9 @@ func (a *assignor) placeStandbys() {
 				// any state of the task, and then the fewest standbys.
 				m := slices.MinFunc(free, func(x, y *candidate) int {
 					return cmp.Or(
-						min(x.standby/share, 1)-min(y.standby/share, 1),
+						trueFirst(x.standby < share, y.standby < share),
 						cmp.Compare(a.lag(x, t), a.lag(y, t)),
-						cmp.Compare(min(y.position(t), 1), min(x.position(t), 1)),
+						trueFirst(x.position(t) > 0, y.position(t) > 0),
 						x.standby-y.standby,
 					)
 				})
@@ -246,6 +245,17 @@ func (a *assignor) placeStandbys() {
 			}
 		}
 	}
+}
+
+// trueFirst is a comparison function that orders true before false.
+func trueFirst(x, y bool) int {
+	switch {
+	case x == y:
+		return 0
+	case x:
+		return -1
+	}
+	return 1
 }
 
 // membersWithout returns the members that could hold another standby of t.

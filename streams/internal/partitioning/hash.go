@@ -48,8 +48,10 @@ func (h Hash) sum(key []byte) uint32 {
 const maxCountFactor = 4
 
 // FindOtherCount looks for a partition count other than n that explains why keys are in partition.
-// With that count, h must place the first key there, and also each key that it does not place there
-// with n. The result is 0 if there is no such count.
+// With that count, h must place keys[0] there, which is the key to be explained. Each later key
+// must fit that count or n, because partitions may have been added before it was written. A count
+// of 1 is not tried, because it would explain any keys in partition 0. The result is 0 if there is
+// no such count.
 func (h Hash) FindOtherCount(keys [][]byte, partition, n int32) int32 {
 	for count := max(2, partition+1); count <= maxCountFactor*n; count++ {
 		isMisplaced := func(key []byte) bool {

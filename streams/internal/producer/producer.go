@@ -51,8 +51,8 @@ type Config struct {
 	Compression     record.Compression
 	// Written returns the counter of the records that are written to a topic.
 	Written func(topic string) *atomic.Int64
-	// CheckTopic, if set, is called before a request for a topic is retried. An error, which must not
-	// be retriable, ends the attempts.
+	// CheckTopic, if set, is called before a request for a topic is retried. It ends the attempts
+	// with an error that has a Permanent method.
 	CheckTopic func(topic string) error
 	// SpreadRunHeaders, if set, is called for each record of a batch that must be split. A run is a
 	// sequence of records of one writer, of which only the first has the headers that describe them
@@ -146,11 +146,12 @@ func (p *Producer) Init(timeout time.Duration) error {
 	return nil
 }
 
-// errAborted stops the sender when the transaction is aborted.
+// errAborted keeps new produce calls from starting when the transaction is aborted.
 var errAborted = errors.New("transaction aborted")
 
 // Abort discards the queued batches and aborts the transaction. Otherwise read_committed consumers
-// would block until it timed out.
+// would block until it timed out. It first waits for the produce calls in flight, which retry until
+// they have an outcome or the worker's context ends.
 func (p *Producer) Abort() {
 	p.mu.Lock()
 	if p.mu.err == nil {
@@ -492,7 +493,8 @@ func isStaleGeneration(err error) bool {
 }
 
 // errStaleGeneration replaces a broker error that is not normally retriable, so that the offset
-// commit is tried again.
+// commit is tried again. An error without a code or a Permanent method is retriable, like that of a
+// lost connection.
 var errStaleGeneration = errors.New("stale group generation")
 
 // IsBlocked reports whether the worker may be waiting for brokers to acknowledge its output.

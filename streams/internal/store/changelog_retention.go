@@ -21,11 +21,11 @@ type changelogPrefix struct {
 // maxPrefixes limits Store.prefixes. Above the limit, every other prefix is dropped.
 const maxPrefixes = 64
 
-// PopExpiredPrefix records the current changelog position, and returns the offset below which the
-// changelog may be deleted. It returns 0 if that has not advanced. A task commits that offset with
-// its input offsets, in a checkpoint. The last checkpoint must have been committed, or the next
-// owner would report the deleted records as lost.
-func (s *Store) PopExpiredPrefix() moldau.Offset {
+// NextPurgeOffset records the current changelog position, and returns the offset below which the
+// changelog may be deleted. It returns 0 if that has not advanced since the last call. A task
+// commits that offset with its input offsets, in a checkpoint. The last checkpoint must have been
+// committed, or the next owner would report the deleted records as lost.
+func (s *Store) NextPurgeOffset() moldau.Offset {
 	// Only a windowed store has keys that end in a time.
 	if s.changelog == nil || s.spec.TimeSuffixLen == 0 {
 		return 0

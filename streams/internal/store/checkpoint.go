@@ -49,6 +49,8 @@ type checkpoint struct {
 	generation    uint32        // orders checkpoints whose end has moved back; 0 if unknown
 }
 
+func (c checkpoint) exists() bool { return c.format != "" }
+
 // hashTopicID returns 0 for an unknown ID.
 func hashTopicID(id ident.TopicID) uint32 { return offsetmeta.HashChangelogTopic(id) }
 
@@ -65,7 +67,9 @@ func (c checkpoint) nextGeneration(now moldau.Timestamp) uint32 {
 	return max(c.generation+1, uint32(max(now, 0)/1000))
 }
 
-// compare orders checkpoints from older to newer.
+// compare orders checkpoints from older to newer. One without a generation counts as the oldest,
+// which is right if an earlier version committed it. If the task had no room for its generation,
+// the older checkpoint of an input that was added back wins.
 func (c checkpoint) compare(other checkpoint) int {
 	return cmp.Or(
 		cmp.Compare(c.generation, other.generation),
@@ -148,7 +152,7 @@ func (s *Store) findCheckpoint(byInput [][]CommittedEntry) (newest checkpoint) {
 				c.topicHash = uint32(e.Value)
 			}
 		}
-		if c.compare(newest) > 0 || newest.format == "" { // an empty format means no checkpoint
+		if c.compare(newest) > 0 || !newest.exists() {
 			newest = c
 		}
 	}
@@ -156,7 +160,7 @@ func (s *Store) findCheckpoint(byInput [][]CommittedEntry) (newest checkpoint) {
 }
 
 // checkChangelog returns an error if the changelog lacks records that c assumes. It does not touch
-// the local rows, which may be the last copy.
+// the local rows, which may be the last copy. The caller decides what follows if c.isAccepted.
 func (s *Store) checkChangelog(ctx context.Context, c checkpoint, bounds cluster.Bounds, current ident.TopicID) error {
 	// An end of 0 means that there is no checkpoint, or that the changelog was empty.
 	if c.last.end == 0 {
@@ -211,6 +215,7 @@ func (s *Store) expectsNoLaterRecords(c checkpoint) bool {
 
 // checkRestored returns an error if the restore has found updates that c does not include. The
 // records below c.start do not count, because the owner that committed c may never have seen them.
+// If a mismatch was accepted, the caller passes an empty c, which allows everything.
 func (s *Store) checkRestored(c checkpoint) error {
 	if !s.expectsNoLaterRecords(c) || !s.last.isKnown() || s.last.end <= max(c.last.end, c.start) {
 		return nil

@@ -27,7 +27,7 @@ func (m *Manager) Global(topic string, spec Spec) *Global {
 
 // Open loads the positions of the topic's partitions, and clears the rows if they cannot be brought
 // up to date from there, for example because tombstones may have been removed since. It returns the
-// bounds of the partitions.
+// bounds of the partitions. It must be the first call of a method of g.
 func (g *Global) Open(ctx context.Context, count int32, now moldau.Timestamp) ([]cluster.Bounds, error) {
 	log, err := g.manager.describe(ctx, g.topic)
 	if err != nil {
@@ -136,12 +136,12 @@ func (g *Global) Apply(ctx context.Context, f *cluster.Fetched, c Converter, now
 }
 
 // OpenReader returns an open store for the lookups of one task. It is safe for concurrent use.
-// pending has the uncommitted writes of the task's worker. The store adds none, but
-// Store.RequestCommit and Store.NameRow use it.
+// pending has the uncommitted writes of the task's worker. The store adds none, but operators also
+// leave notes for the worker there, such as a request to commit.
 func (g *Global) OpenReader(pending *Pending) *Store {
 	s := g.manager.Store(g.spec, 0 /* partition */) // all rows have the key prefix of partition 0
 	s.pending = pending
 	s.globalTopic = g.topic
-	g.manager.caches.openStores.Add(1)
+	g.manager.caches.openStores.Add(1) // gives it a share of the cache memory, until Store.Close
 	return s
 }

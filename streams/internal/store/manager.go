@@ -36,7 +36,7 @@ type Cluster interface {
 // Observer learns which stores queries may read. Its methods must be safe for concurrent use.
 type Observer interface {
 	// SetReadable is called when a store is complete. Unless its task is running, it may be stale.
-	SetReadable(id ID, running bool)
+	SetReadable(id ID, isTaskRunning bool)
 	// SetUnreadable is called before a store is cleared.
 	SetUnreadable(id ID)
 }

@@ -22,8 +22,9 @@ import (
 // refill is the work that Restore leaves for Refill.
 type refill struct {
 	cause string // how the changelog has lost records, for the log
-	// discards is set if nothing is lost. Store.Discard has deleted the outdated rows, so the
-	// refill writes only a tombstone for each key of the changelog.
+	// discards is set if the refill empties the store instead, because it has missed updates while
+	// the topology did not have it. Store.Discard has deleted the rows, so the refill writes only a
+	// tombstone for each key of the changelog.
 	discards bool
 	// obsolete has the keys that the changelog has and the store has not, with their timestamps.
 	obsolete map[string]moldau.Timestamp
@@ -90,8 +91,9 @@ func (s *Store) prepareRefill(ctx context.Context, bounds cluster.Bounds, r *ref
 	s.position = bounds.HighWatermark
 	s.start = bounds.LogStart  // the first offset that the store needs
 	s.purged = bounds.LogStart // the records below it need no DeleteRecords
-	// A replay into an empty store may ignore the gaps that compaction leaves below endWhenEmpty.
-	// These rows do not come from such a replay, so any gap may hide a tombstone.
+	// endWhenEmpty is where the changelog ended when the store was last empty. A replay may ignore
+	// what compaction has removed below that offset, because a missed tombstone had no row to
+	// delete. This store keeps its rows, so a missed tombstone matters at any offset.
 	s.endWhenEmpty = 0
 	s.caughtUpAt = r.now
 	s.refill = r

@@ -82,20 +82,20 @@ func (s *Store) restoreOnce(
 	// A checkpoint with a higher generation is newer, even if its changelog ends at a lower offset.
 	// So the next checkpoints get a new generation whenever the end may have moved back.
 	s.generation = committed.generation
-	hasCheckpoint := committed.format != ""
 	switch {
 	// The local rows are still the committed state, so they can replace the lost records.
 	case hasLostRecords && s.canRefill(committed, bounds, log.ID):
 		s.generation = committed.nextGeneration(now)
 		s.changelogID = log.ID
-		return s.prepareRefill(ctx, bounds, &refill{cause: err.(*MismatchError).cause, now: now})
+		mismatch, _ := errors.AsType[*MismatchError](err)
+		return s.prepareRefill(ctx, bounds, &refill{cause: mismatch.cause, now: now})
 	case committed.isAccepted && (err == nil || hasLostRecords):
 		// The operator has run `moldau streams accept`, so the changelog counts as it is.
 		s.generation = committed.nextGeneration(now)
 		committed = checkpoint{}
 	case err != nil:
 		return err
-	case !hasCheckpoint:
+	case !committed.exists():
 		s.generation = committed.nextGeneration(now)
 	}
 	return s.replayAndCheck(ctx, committed, bounds, now)
@@ -152,7 +152,8 @@ func (s *Store) prepareReplay(ctx context.Context, bounds cluster.Bounds, now mo
 		return err
 	}
 	reason := s.staleReason(bounds, log, now)
-	losesRows := s.changelogID != log.ID || s.position > bounds.HighWatermark
+	hasRows := s.position > 0
+	losesRows := hasRows && (s.changelogID != log.ID || s.position > bounds.HighWatermark)
 	if reason == "" {
 		// s.last is an anchor: the offset and hash of the last record that the store has read. A
 		// changelog that was truncated and has grown again has another record at that offset.
@@ -326,7 +327,8 @@ func (br *batchReader) read(b record.Batch, from moldau.Offset, f func(*record.R
 	}
 }
 
-// WithRecords returns the changelogs in which one fetch finds a committed record.
+// WithRecords returns the changelogs in which one fetch finds a committed record. It omits those
+// whose fetch fails, so the result suits only an early check that is repeated after the restore.
 func (m *Manager) WithRecords(ctx context.Context, changelogs []cluster.Bounds) (with []moldau.TopicPartition) {
 	for _, b := range changelogs {
 		if b.LastStable <= b.LogStart {

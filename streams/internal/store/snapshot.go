@@ -53,7 +53,7 @@ type Selection struct {
 	// First and Last are inclusive limits for the first timestamp in the time suffix. They apply
 	// only to stores that have one.
 	First, Last moldau.Timestamp
-	// Backward reverses the order. It applies only to stores without a time suffix.
+	// Backward reverses the order. It must not be set for a store with a time suffix.
 	Backward bool
 }
 
@@ -106,7 +106,7 @@ const bucketBytes = 8
 // or the time itself if the store is not segmented.
 func (s *Store) bucketOf(at moldau.Timestamp) uint64 {
 	if s.spec.SegmentInterval > 0 {
-		return uint64(s.Segment(at))
+		return uint64(s.Segment(at)) // 0 for a negative time
 	}
 	return uint64(max(0, at)) // a negative time would sort last
 }

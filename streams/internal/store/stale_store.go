@@ -45,7 +45,7 @@ func (s *Store) staleReason(log cluster.Bounds, topic cluster.Description, now m
 // checkpoint: the entries in the offset metadata that describe its changelog. The task has then run
 // without the store.
 func (s *Store) LacksCheckpoint(byInput [][]CommittedEntry) bool {
-	return len(byInput) > 0 && s.findCheckpoint(byInput).format == ""
+	return len(byInput) > 0 && !s.findCheckpoint(byInput).exists()
 }
 
 // Discard is like Restore, but leaves the store empty. It is for a store that has missed updates
@@ -90,7 +90,9 @@ func (s *Store) rebuild(ctx context.Context, reason string) error {
 	return s.flush(ctx)
 }
 
-// describe returns a topic's description, which is cached for the lifetime of the instance.
+// describe returns a topic's description, which is cached for the lifetime of the instance. The ID
+// of a changelog stays valid, because the instance stops when it notices that an internal topic was
+// recreated.
 func (m *Manager) describe(ctx context.Context, topic string) (cluster.Description, error) {
 	m.mu.Lock()
 	d, ok := m.mu.described[topic]

@@ -295,6 +295,8 @@ func (s *Standbys) check(
 		// Forget which record was last confirmed to be in the changelog, which may have been
 		// truncated since.
 		store.verified = anchor{}
+		// isLastCopy and prepareReplay retry their own requests. Only outdated bounds need another
+		// poll.
 		isLastCopy, err := store.isLastCopy(ctx, bounds[n])
 		if cluster.CodeOf(err) == errcode.OffsetOutOfRange {
 			return nil, errStandbyRetry
@@ -387,12 +389,14 @@ func (s *standbyStore) updateCaughtUp(acceptableLag moldau.Offset) {
 	if !s.isStale && s.lag.Load() <= int64(acceptableLag) {
 		now := s.manager.now()
 		s.withinAt.Store(&now)
-		// Interactive queries that allow stale results may read the store from now on.
-		s.manager.config.Observer.SetReadable(s.ID(), false /* running */)
+		// Interactive queries that allow stale results may read the store from now on. The others
+		// may not, because the store's task is not running here.
+		s.manager.config.Observer.SetReadable(s.ID(), false /* isTaskRunning */)
 	}
 }
 
-// Lags returns the lag of each store, in changelog offsets.
+// Lags returns the lag of each store at its last successful fetch, in changelog offsets. It is 0
+// before the first.
 func (s *Standbys) Lags() map[ID]int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -47,9 +47,9 @@ func (e *standbyExpiry) observe(s *Store, r *record.Record) {
 	}
 }
 
-// deleteExpired applies the deletions to the engine. It must be called whenever the changelog
-// position of s has been read from the engine, before the next call of observe, because it starts
-// the span that observe extends.
+// deleteExpired applies the deletions to the local database, and starts the span that observe
+// extends. A standby calls it before its first fetch, after errors and at intervals, each time
+// after it has reloaded the store's changelog position.
 func (e *standbyExpiry) deleteExpired(ctx context.Context, s *Store, logStart moldau.Offset) error {
 	if s.spec.TimeSuffixLen > 0 {
 		e.deleteWindows(s, logStart)
@@ -110,6 +110,8 @@ func (e *standbyExpiry) trimIndex(s *Store) error {
 	var first, key []byte
 	e.written, e.live = 0, 0
 	err := s.Each(nil /* low */, nil /* high */, func(k, v []byte, at moldau.Timestamp) (bool, error) {
+		// The index orders entries either by their timestamps, as for a time to live, or by a time
+		// that the operator derives, such as the end of a session.
 		if s.spec.IndexesTimestamps {
 			key = append(key[:0], s.timestampIndexKey(k, at)[len(s.expiryPrefix):]...)
 		} else {

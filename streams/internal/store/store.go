@@ -44,9 +44,9 @@ type Store struct {
 	storedLayout uint32 // the layout with which the entries in the engine were written
 
 	// Where writes go. Those of a running task reach the engine only after its commit.
-	batch     *state.Batch     // that of pending while the task is running
-	pending   *Pending         // of the worker; nil unless the task is running
-	changelog *producer.Buffer // nil without one, and unless the task is running
+	batch     *state.Batch     // that of pending once the store is open
+	pending   *Pending         // of the worker; nil until the store is opened
+	changelog *producer.Buffer // nil without one, and until the store is opened
 
 	// How much of the changelog the entries reflect. The position is written in the same batch as the
 	// entries, so the two agree after a crash.
@@ -135,7 +135,7 @@ func (s *Store) Open(pending *Pending, p *producer.Producer) {
 	s.manager.caches.openStores.Add(1)
 }
 
-// Close returns the store's share of the cache memory.
+// Close returns the store's share of the cache memory. The store must not be used afterwards.
 func (s *Store) Close() {
 	s.manager.caches.openStores.Add(-1)
 	s.manager.caches.setLoan(&s.loan, 0)
@@ -175,8 +175,9 @@ func (s *Store) timeOf(key []byte) moldau.Timestamp {
 }
 
 // Each calls f for the committed entries in [low, high), in engine key order, until f returns false
-// or an error. The bounds are encoded times if the keys have a time suffix. A nil high means no
-// upper bound. The slices passed to f are valid only during the call.
+// or an error. If the keys have a time suffix, the bounds are encoded times, or segment numbers if
+// the store has segments. A nil high means no upper bound. The slices passed to f are valid only
+// during the call.
 func (s *Store) Each(low, high []byte, f Visitor) error {
 	return s.EachInDirection(low, high, false /* backward */, f)
 }
@@ -212,9 +213,9 @@ func (s *Store) scan(low, high []byte, backward bool, f Visitor) error {
 	return errors.Join(err, rows.Err(), rows.Close())
 }
 
-// Expire deletes the entries with times in [low, high), including those of the pending commit. No
-// entries may remain before low. It writes no tombstones; the changelog is truncated
-// instead (see PopExpiredPrefix).
+// Expire deletes the entries with times in [low, high), including those of the pending commit. The
+// store must not have segments, and no entries may remain before low. It writes no tombstones; the
+// changelog is truncated instead (see NextPurgeOffset).
 func (s *Store) Expire(low, high []byte) {
 	s.expiredBefore = max(s.expiredBefore, moldau.Timestamp(binary.BigEndian.Uint64(high)))
 	s.batch.DeleteRange(slices.Concat(s.prefix, low), slices.Concat(s.prefix, high))
@@ -344,7 +345,7 @@ func (s *Store) Set(key, value []byte, at moldau.Timestamp) {
 			Key:       notNull(key),
 			Value:     notNull(value),
 			Timestamp: at,
-			Headers:   s.spec.Headers,
+			Headers:   s.spec.Headers, // such as the format version of the value, so a tombstone has none
 		})
 		s.recent.set(key, notNull(value))
 	}

@@ -30,7 +30,9 @@ func (f Format) hashes() (hashes string) {
 func (f Format) compare(before string) error {
 	now := f.hashes()
 	if len(before) != len(now) {
-		return nil // another version wrote it
+		// Another release of this library has hashed other fields. That format is unknown, and so
+		// counts as compatible.
+		return nil
 	}
 	for i, what := range []string{
 		"it now holds " + f.Layout, "its keys are now encoded as " + f.Keys,

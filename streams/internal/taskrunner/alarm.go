@@ -66,12 +66,15 @@ func (t *Task) fireAlarms(clock *ProcessorClock, now moldau.Timestamp) error {
 	wallClock := clock == nil
 	// Records that asynchronous operators still hold precede the alarm, so they are completed
 	// first.
-	if !wallClock && t.Drain() != nil {
-		return t.fatal
+	if !wallClock {
+		if err := t.Drain(); err != nil {
+			return err
+		}
 	}
 	for _, a := range t.alarms {
 		for a.clock == clock && a.IsDue(now) { // the callback may set the alarm to a time that is already due
 			a.at = maxTimestamp
+			// If the next commit fails, this callback may be at fault instead of a record.
 			t.uncommitted.wallClockFired = t.uncommitted.wallClockFired || wallClock
 			if err := t.runCallback(a.node, a.f, now); err != nil {
 				return err

@@ -146,8 +146,8 @@ func (s *progressSnapshot) remainingRecords() (n int64) {
 	return n
 }
 
-// logNewerInput warns if the run that an instance joins ends before its input does.
-func (i *Instance) logNewerInput(s *progressSnapshot) {
+// warnIfResumedRunOmitsInput warns if the run that an instance joins ends before its input does.
+func (i *Instance) warnIfResumedRunOmitsInput(s *progressSnapshot) {
 	var newer int64
 	for _, p := range s.partitions {
 		if s.run != 0 && p.run.number == s.run && p.hasEnd() {
@@ -294,7 +294,8 @@ func (t *Task) finishRun(s *progressSnapshot) error {
 	if len(finishing) == 0 {
 		return nil
 	}
-	// This runs right after a commit, so only advanceTime can have changed something, such as a clock.
+	// The worker has just committed. Since then it has only advanced event time, which may have
+	// moved a clock and emitted records.
 	hasUncommittedChanges := t.commitNeeded
 	t.worker.commitAt = time.Time{} // commit at once
 	t.worker.progressed = true
@@ -335,6 +336,8 @@ func (t *Task) nextFlush(run int64, mayFlush func(*OperatorTime) bool) (flush fu
 			flush = func() error { return t.advanceClock(c, end) }
 		}
 	}
+	// An alarm is a one-shot timer that drives the timers which a processor has set for its keys.
+	// Last returns the latest of their deadlines. Without it, there is no time to flush up to.
 	for _, a := range t.alarms {
 		op := t.sub.Operators[a.node]
 		onStreamTime := a.clock != nil

@@ -84,6 +84,8 @@ func (i *Instance) topicsFeedingState() map[string]int32 {
 		}
 		for _, source := range i.plan.Subs[n].Sources {
 			for _, topic := range i.topicsOf(source) {
+				// Only a deleted topic of a pattern can be missing. Its count of 0 checks no
+				// partition.
 				counts[topic], _ = i.cachedPartitionCount(topic)
 			}
 		}
@@ -203,6 +205,7 @@ func (t *Task) guardInput(in *inputPartition) error {
 	if !hasCheckpoint && !in.source.Internal { // repartition topics have no retention
 		in.queue.guard.initialEnd = t.bounds[p].HighWatermark
 	}
+	// The fetcher does not have the queue yet, so this needs no lock.
 	in.queue.mu.topic = t.bounds[p].ID // lets the fetcher notice that the topic is recreated later
 	before := found[topicIDEntry]
 	now := hashTopicID(t.bounds[p].ID)

@@ -18,7 +18,8 @@ import (
 //
 // Between two commits, a clock advances only with the operator's records, and not beyond them.
 type Clock struct {
-	*OperatorTime
+	*OperatorTime // what the topology says about the operator, such as its inputs
+
 	node      string
 	highEntry string // the name under which high is committed
 	lag       moldau.Timestamp
@@ -48,7 +49,7 @@ func (t *Task) Clock(node, name string, lag moldau.Timestamp) *Clock {
 		now:          t.metadataEntry(name),
 		watermark:    watermark{time: moldau.NoTimestamp},
 	}
-	c.mayGetLoweredTimestamps = len(c.Processors) > 0
+	c.mayGetLoweredTimestamps = len(c.Processors) > 0 // the user's processors upstream
 	_, hasHigh := t.metadata[c.highEntry]
 	c.high = t.metadataEntry(c.highEntry)
 	c.isNew = !hasHigh && *c.now == moldau.NoTimestamp
@@ -170,7 +171,7 @@ func (c *Clock) outputWatermark() moldau.Timestamp {
 	if *c.high == moldau.NoTimestamp && c.followsRecords() {
 		return maxTimestamp
 	}
-	return *c.now + c.lag - c.MaxDelay
+	return *c.now + c.lag - c.MaxDelay // MaxDelay is how far its output may trail its input
 }
 
 // advanceClocks moves the clocks to their watermarks, upstream first. s has what all tasks of the
@@ -204,6 +205,7 @@ func (t *Task) advanceClocks(s *progressSnapshot) error {
 // left, the same operator in the other tasks counts too. Otherwise its windows would never close.
 func (t *Task) highestTimestamp(c *Clock, s *progressSnapshot) moldau.Timestamp {
 	inputs := c.watermark.inputs
+	// A partition is quiet if it is idle or, in a repartition topic, processed up to its end in s.
 	hasInput := slices.ContainsFunc(inputs, func(p *inputPartition) bool { return !p.isQuiet(s) })
 	if c.local || len(inputs) == 0 || hasInput {
 		return *c.high

@@ -67,7 +67,8 @@ func (w *Worker) commit() error {
 		return err
 	}
 	for _, cache := range w.caches {
-		// A task may write without processing anything, for example in a processor's Init.
+		// A task may write without processing anything, for example in a processor's Init. That
+		// causes no commit, but it is part of this one, so the task's checkpoint must be too.
 		if cache.store.NeedsCheckpoint() {
 			cache.task.commitNeeded = true
 		}
@@ -84,7 +85,8 @@ func (w *Worker) commit() error {
 			continue
 		}
 		// A task that sends records to itself through a topic (a detour) tags them with a counter,
-		// the step. Increment it, so that the committed value exceeds all tags written so far.
+		// the step. Increment it, because the task takes only the steps below the committed value
+		// for committed. Records that wait for a step would otherwise wait forever.
 		t.startStep()
 		// The checkpoint is the part of the offset metadata that says where the changelogs end.
 		if err := t.updateCheckpoint(); err != nil {
@@ -95,9 +97,9 @@ func (w *Worker) commit() error {
 		for _, in := range t.inputs {
 			t.checkpointInput(in) // sets the entries of t.metadata that differ for each input
 			at := cluster.Position{TopicPartition: in.queue.TopicPartition, Offset: in.position, Epoch: in.epoch}
-			// publish encodes t.metadata with the input's event time, which other tasks read. It
-			// may omit the optional entries to save space.
-			offsets = append(offsets, cluster.Offset{Position: at, Metadata: in.publish(t.metadata, t.budget.optional)})
+			// Other tasks read the input's event time from the metadata.
+			metadata := in.prepareMetadata(t.metadata, t.budget.optional)
+			offsets = append(offsets, cluster.Offset{Position: at, Metadata: metadata})
 		}
 	}
 	if err := w.producer.Commit(w.committingMember, offsets); err != nil {

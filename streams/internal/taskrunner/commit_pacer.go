@@ -62,7 +62,9 @@ func (p *commitPacer) start() (stop func() bool) {
 // suspend stops the timer of a started pacer until the next call of beginInterval.
 func (p *commitPacer) suspend() { p.timer.Stop() }
 
-// beginInterval is called after a commit, a rollback or an idle wait.
+// beginInterval is called after a commit, a rollback or an idle wait. It may clear due just after
+// the timer or a shutdown has set it. That only delays the commit until the end of the round of
+// records, when the worker checks the time and the shutdown itself.
 func (p *commitPacer) beginInterval() {
 	p.records = 0
 	if p.timer != nil {

@@ -33,7 +33,9 @@ func (i *Instance) repartitionCount(topic string, ignoreUnknown bool) int32 {
 					return other.Partitions
 				case isKnown:
 					// Computing it again could give another result, because in a cycle of
-					// sub-topologies it was chosen before all upstream counts were known.
+					// sub-topologies it was chosen before all upstream counts were known. If it
+					// differs from a fixed count in the group, checkCopartitioning rejects the
+					// topics whichever is taken.
 					return known
 				default:
 					n := i.upstreamTaskCount(other.Topic, ignoreUnknown)
@@ -48,7 +50,8 @@ func (i *Instance) repartitionCount(topic string, ignoreUnknown bool) int32 {
 	return largest
 }
 
-// checkCopartitioning verifies that joined topics have equal partition counts.
+// checkCopartitioning verifies that joined topics have equal partition counts. Like
+// repartitionCount, it runs at startup, when every pattern is known to match a topic.
 func (i *Instance) checkCopartitioning() error {
 	for _, sub := range i.plan.Subs {
 		for _, group := range sub.CopartitionGroups {

@@ -26,10 +26,15 @@ func (i *Instance) checkDetourPartitions() error {
 			if !detour.Flow.IsDetour || len(sub.Stores) == 0 {
 				continue
 			}
-			writers := Subtopology{Sources: slices.DeleteFunc(slices.Clone(sub.Sources), func(s Source) bool {
-				return !slices.Contains(detour.Flow.Feeders, s.Flow)
-			})}
-			want := i.taskCount(&writers)
+			// Only the tasks that have a partition of the detour's feeders write to it. Those are
+			// the sources whose records are sent through it.
+			var feeders []Source
+			for _, s := range sub.Sources {
+				if slices.Contains(detour.Flow.Feeders, s.Flow) {
+					feeders = append(feeders, s)
+				}
+			}
+			want := i.taskCount(&Subtopology{Sources: feeders})
 			topic := i.topicName(detour.Topic, true /* internal */)
 			if has, _ := i.cachedPartitionCount(topic); has < want {
 				return i.partitionMismatchError(topic, has, want)
@@ -56,7 +61,9 @@ func (i *Instance) checkRemovedDetours(ctx context.Context) error {
 		unfinished)
 }
 
-// findUnfinishedDetour returns such a topic, or "" if there is none.
+// findUnfinishedDetour returns such a topic, or "" if there is none. The group's offsets name every
+// detour with committed records, because the task that writes one also reads it, and commits all
+// its inputs together.
 func (i *Instance) findUnfinishedDetour(ctx context.Context) (string, error) {
 	offsets, err := i.cluster.AllOffsets(ctx, i.config.Application)
 	if err != nil {

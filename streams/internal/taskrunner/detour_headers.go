@@ -12,8 +12,9 @@ import (
 // A detour is a topic through which a task sends the input of an operator to itself, so that the
 // sources of that input (its feeders) need not wait for the operator's other inputs. A step is a
 // task's work on one input record. A copy is a record that results from such a step and reaches the
-// task through repartition topics. It must not overtake what that step has written to the detour, or
-// a record that asks "seen before?" would find its own update; see detour_order.go.
+// task through repartition topics. It must not overtake what that step has written to the detour.
+// For example, a stream may look up each record in a table that the same stream updates, to learn
+// whether the key is new. If the update came first, no key would be.
 //
 // These headers follow those of the user, in this order. The header that names the writing task
 // comes after them.
@@ -62,7 +63,7 @@ func (w *DetourWriter) Send(to *Topic, r *record.Record) error {
 	}
 	w.step.value = binary.AppendVarint(w.step.value[:0], int64(t.step))
 	w.step.value = binary.AppendVarint(w.step.value, int64(w.inputTime(r)-r.Timestamp))
-	w.detour.lastStep = t.step
+	w.detour.lastWriteStep = t.step
 	tagged := w.step.tag(w.origin.tag(r, originHeaderKey), stepHeaderKey)
 	// A sub-topology without stores gets more tasks when its input grows, but the detour keeps its
 	// partitions. The new tasks then write to the partitions of others, which is harmless without
@@ -98,7 +99,7 @@ type copyWriter struct {
 	flow    *Flow     // of the topic
 	detours []*detour // those of the task whose feeders write to the topic too
 	headers headerBuffer
-	next    runWriter // adds the header that names the writing task
+	next    runWriter // adds the header that names the writing task, and buffers the record
 }
 
 func (t *Task) newCopyWriter(f *Flow, next runWriter) *copyWriter {
@@ -153,9 +154,9 @@ type detourHeaders struct {
 	causes     []byte
 }
 
-// cutDetourHeaders removes the runtime's headers from those of a record in the repartition topic f.
-// The header that names the writing task must have been removed.
-func cutDetourHeaders(headers []moldau.Header, f *Flow) (rest []moldau.Header, found detourHeaders) {
+// cutOrderingHeaders removes the runtime's headers from those of a record in the repartition topic
+// f. The header that names the writing task must have been removed.
+func cutOrderingHeaders(headers []moldau.Header, f *Flow) (rest []moldau.Header, found detourHeaders) {
 	rest, found.causes = cutLastHeader(headers, causesHeaderKey)
 	if !f.IsDetour {
 		// The writer adds this header if the user's last one could be mistaken for one of the runtime.

@@ -7,11 +7,14 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// A detour is a topic through which a task sends the records of a source (the feeder) to itself, so
-// that the feeder need not wait for the task's other inputs. The task may also receive results of
-// those records through repartition topics. These are called copies. A record must leave the detour
-// before the task processes a copy of it, or of a later record of the feeder. Otherwise a stream
-// could find its own update in a table. Timestamps do not ensure that, because they may decrease.
+// A task processes its inputs in timestamp order. If one input results from another through a
+// repartition topic, each record would wait a whole commit for the result of its predecessor. The
+// task avoids that with a detour: a topic through which it sends the records of the source (the
+// feeder) to itself. It reads the feeder without waiting, and merges the detour with the other
+// inputs instead. The task thus also receives results of the feeder's records through repartition
+// topics. These are called copies. A record must leave the detour before the task processes a copy
+// of it, or of a later record of the feeder. Otherwise a stream could find its own update in a
+// table. Timestamps do not ensure that, because they may decrease.
 //
 // The task therefore numbers its steps: each record that it processes, and each commit. A record in
 // a detour and its copies carry the number of the step that wrote them (detour_headers.go), which
@@ -20,10 +23,13 @@ import (
 // separately. It continues without the copy's lane meanwhile, as if the copy were not written yet.
 // The feeder waits for nothing.
 //
-// With ArrivalOrder, the task holds the feeder until it has drained what an earlier run has left in the
-// detour, and then bypasses the detour.
+// With Config.ArrivalOrder, no input waits for another, so no detour is needed. The task holds the
+// feeder until it has drained what an earlier run has left in the detour, and then bypasses the
+// detour.
 
-// detourStepEntry names the entry of the offset metadata below which all steps are committed.
+// detourStepEntry names the entry of the offset metadata that holds Task.stepCounter. A commit
+// starts a step of its own, which writes nothing, so all steps below the committed value are
+// committed.
 const detourStepEntry = "/detour"
 
 // step is the number of a step. Like all values in the offset metadata, it has the type of a timestamp.
@@ -38,9 +44,9 @@ type detour struct {
 	id   uint32 // identifies the detour in the headers of copies
 	lane *Input // has the records that this task has written; nil if another task reads them
 	// feederTime is the timestamp of the feeders' last record.
-	feederTime moldau.Timestamp
-	lastStep   step // no later step has written to the detour
-	isBypassed bool
+	feederTime    moldau.Timestamp
+	lastWriteStep step // no later step has written to the detour
+	isBypassed    bool
 }
 
 // openDetours must run before the operators are built.
@@ -49,12 +55,12 @@ func (t *Task) openDetours() {
 		if !source.Flow.IsDetour {
 			continue
 		}
-		t.lastStep = t.metadataEntry(detourStepEntry)
+		t.stepCounter = t.metadataEntry(detourStepEntry)
 		t.detours = append(t.detours, &detour{
-			flow:       source.Flow,
-			id:         crc32.ChecksumIEEE([]byte(source.Topic)),
-			feederTime: moldau.NoTimestamp,
-			lastStep:   *t.lastStep - 1,
+			flow:          source.Flow,
+			id:            crc32.ChecksumIEEE([]byte(source.Topic)),
+			feederTime:    moldau.NoTimestamp,
+			lastWriteStep: *t.stepCounter - 1, // the last committed step
 		})
 		delete(t.metadata, detourStepEntry+"/"+source.Topic) // only earlier versions use it
 	}
@@ -89,26 +95,29 @@ func (t *Task) connectDetours() {
 
 // startStep is called before each record, and when a commit has flushed the output.
 func (t *Task) startStep() {
-	if t.lastStep != nil {
-		*t.lastStep++
-		t.step = *t.lastStep
+	if t.stepCounter != nil {
+		*t.stepCounter++
+		t.step = *t.stepCounter
 	}
 }
 
-// skipStepsUntil makes the next commit cover all steps up to last.
+// skipStepsUntil raises the counter to last. The next commit increments it again, so that step last
+// counts as committed too.
 func (t *Task) skipStepsUntil(last step) {
-	*t.lastStep = max(*t.lastStep, last)
+	*t.stepCounter = max(*t.stepCounter, last)
 	t.commitNeeded = true
 }
 
-// blockingDetour returns a detour that must deliver more records before that of in is processed, or nil.
+// blockingDetour returns a detour that must deliver more records before the next record of in may
+// be processed, or nil. It also takes the steps that end such a wait: it marks a drained detour as
+// bypassed, and requests a commit of steps that the task has not reached.
 func (t *Task) blockingDetour(in *Input) *detour {
 	if t.worker.instance.config.ArrivalOrder {
 		for _, d := range in.fedDetours {
 			if d.isBypassed {
 				continue
 			}
-			if !t.hasReadBack(d, d.lastStep) {
+			if !t.hasReadBack(d, d.lastWriteStep) {
 				return d
 			}
 			d.isBypassed = true
@@ -119,7 +128,7 @@ func (t *Task) blockingDetour(in *Input) *detour {
 		if !isCopy || t.hasPassed(d, cause) {
 			continue
 		}
-		if cause >= *t.lastStep { // a crashed owner with a faster wall clock has written the copy
+		if cause >= *t.stepCounter { // a crashed owner with a faster wall clock has written the copy
 			t.skipStepsUntil(cause)
 		}
 		return d

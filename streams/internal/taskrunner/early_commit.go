@@ -30,7 +30,8 @@ func (e *earlyCommits) observe(begun, ended time.Time, c *Config) {
 // advanceCommit moves the next commit forward if the worker, which has nothing to process, has
 // drained its input.
 func (w *Worker) advanceCommit() {
-	if w.instance.config.MinCommitInterval == 0 || !w.early.notBefore.Before(w.commitAt) {
+	isDisabled := w.instance.config.MinCommitInterval == 0
+	if isDisabled || !w.early.notBefore.Before(w.commitAt) {
 		return
 	}
 	if w.needsCommit() && !w.awaitsFetch() {

@@ -169,8 +169,11 @@ func (t *Task) handleFailure(in *Input) error {
 			action = t.worker.instance.decide(f)
 		}
 	}
+	// The flag is set if the failed operator needs every record, as those on tables do. The
+	// application then stops whatever the handler has chosen, and the error says why skipping is no
+	// remedy. The handler has seen the error without that addition.
 	if t.failure.isUnskippable && !action.Retry {
-		f.Err = skippedUpdateError(f.Err)
+		f.Err = unskippableUpdateError(f.Err)
 		action = FailureAction{}
 	}
 	switch {

@@ -208,7 +208,7 @@ func (ft *Fetcher) planFetches(now time.Time) (requests []*fetchRequest) {
 	ft.mu.Lock()
 	queuedBytes := 0
 	for _, q := range ft.mu.queues {
-		queuedBytes += q.sampleSize() // the queue wakes the fetcher when half of that is consumed
+		queuedBytes += q.wakeFetcherAtHalf()
 	}
 	for _, q := range ft.mu.queues {
 		request := requestFor(q.TopicPartition)

@@ -36,8 +36,9 @@ type Flow struct {
 	// Feeders is set for a repartition topic. It has the sources of the upstream tasks whose
 	// records are written directly to that topic.
 	Feeders []*Flow
-	// FlushedAfter are other sources of the feeders' task. At the end of a bounded run, an operator
-	// that writes this topic emits what it holds only when they are drained too.
+	// FlushedAfter are other sources of the feeders' task. A bounded run (App.RunToEnd) stops at
+	// the end of the existing input. At that end, an operator that writes this topic emits what it
+	// holds only when they are drained too.
 	FlushedAfter []*Flow
 	// DependsOnExpiry is set if the deletion of expired rows may result in records for this source.
 	DependsOnExpiry bool
@@ -57,6 +58,9 @@ type Flow struct {
 	// ExtractsTimestamps is set if the source replaces the timestamps of its records.
 	ExtractsTimestamps bool
 	// IsDetour is set if each task sends the input of an operator through this topic to itself.
+	// That helps if the operator gets the same records both directly and through a repartition
+	// topic, such as payments by payer and by payee. Each direct record would otherwise wait a
+	// commit for the repartitioned copy of the one before it.
 	IsDetour bool
 	// Copies is set for a detour. A record of the Feeders may also reach the task through
 	// repartition topics, as a copy. Copies has those sources. A copy must not overtake its
@@ -95,8 +99,8 @@ type OperatorTime struct {
 	Readers WatermarkInputs
 	// ActiveReaders are sources that count like Readers unless they are idle.
 	ActiveReaders []*Flow
-	// RemoteLookups has the watermark of the lookups in other tasks that need the operator's expiring
-	// rows. The clock waits for it. It is nil if there are none.
+	// RemoteLookups has the watermark of the lookups in other tasks that need the operator's
+	// expiring rows, as in a foreign-key join. The clock waits for it. It is nil if there are none.
 	RemoteLookups *Sink
 	// HasDelayedLookups is set if an operator holds records back on their way to those lookups.
 	HasDelayedLookups bool

@@ -86,7 +86,7 @@ func (g *globals) load(ctx context.Context, now moldau.Timestamp) error {
 			return fmt.Errorf("global table of topic %s: %w", t.topic, err)
 		}
 		g.tables = append(g.tables, t)
-		g.instance.queries.SetReadable(storeID{Name: spec.Store.Name}, true /* running */)
+		g.instance.queries.SetReadable(storeID{Name: spec.Store.Name}, true /* isTaskRunning */)
 	}
 	g.loaded = true
 	return nil
@@ -111,7 +111,9 @@ func (g *globals) open(ctx context.Context, t *GlobalTable, now moldau.Timestamp
 	return t.firstFailure()
 }
 
-// catchUp reads a table's partitions up to the last stable offsets in ends.
+// catchUp reads a table's partitions up to the last stable offsets in ends. It fails if records are
+// deleted before it has read them. The next start then rebuilds the table, which may have missed
+// tombstones.
 func (g *globals) catchUp(ctx context.Context, t *GlobalTable, ends []cluster.Bounds, now moldau.Timestamp) error {
 	lastLogged := g.instance.now()
 	for {
@@ -132,12 +134,15 @@ func (g *globals) catchUp(ctx context.Context, t *GlobalTable, ends []cluster.Bo
 		}
 		err := g.instance.retry(ctx, func() error {
 			fetched, err := g.instance.cluster.Fetch(ctx, from, fetchWait)
+			if err != nil {
+				return err
+			}
 			for i := range fetched {
-				if err = g.apply(ctx, t, &fetched[i], now); err != nil {
+				if err := g.apply(ctx, t, &fetched[i], now); err != nil {
 					return err
 				}
 			}
-			return err
+			return nil
 		})
 		if err != nil {
 			return err
@@ -160,6 +165,8 @@ func (g *globals) positions() (from []cluster.Position) {
 func (g *globals) handleFetch(ctx context.Context, f *cluster.Fetched) error {
 	at := slices.IndexFunc(g.tables, func(t *GlobalTable) bool { return t.topic == f.Topic })
 	t := g.tables[at]
+	// A position beyond the end, as after a truncation, also continues at the log start. Tasks then
+	// see older values until the table has caught up again.
 	if f.Code == errcode.OffsetOutOfRange {
 		bounds, err := g.instance.cluster.Bounds(ctx, []moldau.TopicPartition{f.TopicPartition})
 		if err == nil {

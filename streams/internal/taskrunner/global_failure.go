@@ -39,9 +39,13 @@ func (g *globals) convert(
 		g.instance.countGlobalNullKey(t.spec.Name, cluster.At(from, r.Offset))
 		return false, nil
 	}
-	for attempt := 1; t.convert != nil; attempt++ {
+	if t.convert == nil {
+		return true, nil
+	}
+	for attempt := 1; ; attempt++ {
 		*r = raw
-		if err = Try(func() error { return t.convert(r) }); err == nil {
+		err = Try(func() error { return t.convert(r) }) // a panic becomes an error
+		if err == nil {
 			break
 		}
 		if isTemporary(err) {
@@ -75,6 +79,7 @@ func (g *globals) handleFailure(ctx context.Context, t *GlobalTable, f Failure, 
 		return nil
 	case action.DeadLetter != "":
 		if err := g.sendDeadLetter(ctx, action.DeadLetter, newDeadLetter(f)); err != nil {
+			// If a shutdown has caused err, the instance ignores this error.
 			fatal.err = errors.Join(f.Err, fmt.Errorf("cannot write to the dead letter topic: %w", err))
 			return fatal
 		}

@@ -24,7 +24,9 @@ const (
 // previous one.
 //
 // A stable ID lets a restarted process abort the transactions of its previous run and get its tasks
-// back without waiting for the session timeout.
+// back without waiting for the session timeout. The previous number of workers is returned only
+// once. If this run fails before it has fenced the removed workers, their transactions stay open
+// until they time out.
 func LoadIdentity(e state.Engine, workers int, fill func([]byte)) (name string, previousWorkers int, err error) {
 	key := []byte{identitySpace}
 	row, found, err := e.Get(key, nil /* dst */)

@@ -7,8 +7,9 @@ import (
 	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
-// maxIdleWait is the longest time for which an idle worker waits. Records, assignments and each
-// poll of the group's offsets wake it earlier, so this matters only while those polls fail.
+// maxIdleWait is the longest time for which an idle worker waits. Records and assignments wake it
+// earlier. So does each poll of the group's offsets, from which the instance learns the event time
+// of other tasks. This limit therefore matters only while those polls fail.
 const maxIdleWait = 2 * idlePollInterval
 
 // awaitWork blocks a worker that has nothing to process until it is woken or its next commit is due.
@@ -46,7 +47,8 @@ func (w *Worker) isIdle() bool {
 	return !w.needsCommit()
 }
 
-// idleWait returns the time until the next wall-clock timer or alarm, but at most maxIdleWait.
+// idleWait returns the time until the next wall-clock timer (periodic) or alarm (one-shot), but at
+// most maxIdleWait.
 func (w *Worker) idleWait() time.Duration {
 	next := maxTimestamp
 	for _, t := range w.tasks {

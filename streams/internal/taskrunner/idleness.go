@@ -45,10 +45,13 @@ func (s *progressSnapshot) markIdlePartitions(previous *progressSnapshot, config
 
 // awaitsUpstream reports whether p is quiet only because an application that writes it is behind or down.
 //
-// If either application changes the timestamps, the time of p cannot follow the upstream watermark. It is
-// then enough that this watermark keeps advancing, and that the application keeps up with its input. That
-// input may itself be behind, so p still holds the other partitions at that watermark, the limit. It is
-// maxTimestamp if there is none.
+// Normally p is awaited as long as that application has output beyond the watermark that p has
+// reached for it. The application sends that watermark in record headers and commits it with its
+// offsets. If either application changes the timestamps, the time of p may never follow that
+// watermark, and p would be awaited forever. It is then not awaited while the application is
+// healthy: its watermark advances, and it keeps up with its input. That input may itself be behind,
+// so p still holds the other partitions at that watermark, the limit, for lack of a better
+// estimate. The limit is maxTimestamp if there is none.
 func (s *progressSnapshot) awaitsUpstream(p partitionProgress, source *Flow) (isAwaited bool, limit moldau.Timestamp) {
 	limit = maxTimestamp
 	// The entries are the named values in p's offset metadata. Each of these names an upstream
@@ -56,12 +59,15 @@ func (s *progressSnapshot) awaitsUpstream(p partitionProgress, source *Flow) (is
 	for name, reached := range p.entries.withPrefix(producerEntryPrefix) {
 		sink, isSink := parseUpstreamSink(name)
 		upstream, isPolled := s.upstream[name]
-		if !isSink || !isPolled || !upstream.hasMoreThan(reached) {
+		if !isSink || !isPolled || !upstream.hasOutputBeyond(reached) {
 			continue
 		}
+		// maxObservationGap is the longest normal time between two polls, so both mean "at about
+		// the last poll".
 		isAdvancing := s.at.Sub(upstream.advancedAt) < maxObservationGap
 		keepsUp := s.at.Sub(upstream.caughtUpTo) < maxObservationGap
-		if !isAdvancing || !keepsUp || !sink.mayChangeTimestampsFor(source) {
+		mayBeIdle := sink.mayChangeTimestampsFor(source) && isAdvancing && keepsUp
+		if !mayBeIdle {
 			return true, maxTimestamp
 		}
 		limit = min(limit, reached)

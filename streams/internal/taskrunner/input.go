@@ -8,9 +8,10 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// inputPartition is a partition that a task reads.
+// inputPartition is a partition that a task reads. Values for the offset metadata have the type
+// Timestamp, whatever they mean.
 type inputPartition struct {
-	source     Source
+	source     Source // source.Flow identifies it, and says how its records are ordered with others
 	queue      *queue
 	newHandler func(topic string) SourceHandler
 	prefetch   func(keys [][]byte) error // loads the state of a batch's keys; may be nil
@@ -25,7 +26,7 @@ type inputPartition struct {
 	recent            [2]moldau.Timestamp // the timestamps of the last two records
 	committedProgress inputProgress       // what the last commit told other tasks
 	topologyVersion   topologyVersion     // committed with the position, for downstream applications
-	dependentSinks    moldau.Timestamp    // a bit for each output whose watermark depends on the partition
+	dependentSinks    moldau.Timestamp    // a metadata value with a bit for each output that depends on it
 	run               runState            // where a run to the end of the input stops
 	watermark         moldau.Timestamp    // the lowest timestamp that is still expected
 	lanesChanged      bool                // watermark must be derived again from those of the lanes
@@ -88,7 +89,7 @@ func (t *Task) loadNext(in *Input) error {
 			t.stripWatermarkHeader(in)
 		}
 		if in.source.Internal {
-			in.raw.Headers, in.detourHeaders = cutDetourHeaders(in.raw.Headers, in.source.Flow)
+			in.raw.Headers, in.detourHeaders = cutOrderingHeaders(in.raw.Headers, in.source.Flow)
 		} else if in.raw.Offset == in.clock.batchStart {
 			in.clock.hasBatchStart = true
 		}
@@ -103,16 +104,19 @@ func (t *Task) loadNext(in *Input) error {
 				// A timestamp far ahead moves the watermark only once the next record confirms it.
 				t.confirmTime(in)
 			}
-			// Timers may fire before the record is processed.
 			in.ready = true
-			in.key = mergeKey{min(in.Time, maxMergeTime), in.order}
-			t.In = nil
+			// The task takes the record with the lowest key among its inputs. order breaks ties
+			// between inputs, and the highest time is reserved for an input without a record.
+			in.key = mergeKey{time: min(in.Time, maxMergeTime), order: in.order}
+			t.In = nil // timers that fire before the record is processed must not see it
 			return nil
 		}
 		if err := t.handleFailure(in); err != nil {
 			return err
 		}
 		in.advance() // skip the failed record
+		// A skipped record moves no watermark, so it must not keep the partition from becoming
+		// idle.
 		in.clock.markEmpty(t.worker.now)
 		if t.uncommitted.poisonHandled { // such a skip must be committed before the next record
 			return nil
@@ -151,7 +155,7 @@ func (t *Task) decode(in *Input) error {
 		call = func() error { return decodeLossless(decode) }
 	}
 	if err := call(); err != nil {
-		return t.Retrier("the source", 0 /* retries */).Retry(err, call)
+		return t.Retrier("the source", 0 /* retriesBeforeHandler */).Retry(err, call)
 	}
 	return nil
 }

@@ -131,22 +131,22 @@ type Instance struct {
 	// splitPartitions counts the open repartition partitions whose records are buffered per
 	// upstream task, to merge them by timestamp. They share a memory limit.
 	splitPartitions atomic.Int64
-	hasStarted      atomic.Bool // the partition counts of all inputs are known
+	areTopicsReady  atomic.Bool // all topics exist with known partition counts, which queries need
 	// outputGrowths counts the times that an output topic has gained partitions.
 	outputGrowths atomic.Int64
-	shared        sync.Map       // values that tasks and queries share
+	shared        sync.Map       // for package streams, such as the stores found with misplaced keys
 	watermarks    watermarkBoard // of the open tasks, for the status and the metrics
 	stats         stats
 
 	mu struct {
 		sync.Mutex
-		counts   map[string]int32          // partition counts by topic
-		matched  map[string]*regexp.Regexp // the source pattern that reads each topic
-		listed   []string                  // the topics that matched a pattern in the poller's last list
-		added    map[string]int32          // by topic, the first partition added since startup
-		draining bool                      // the shutdown has begun
-		joined   bool                      // an assignment has been received
-		assigned membership.Assignment
+		counts        map[string]int32          // partition counts by topic
+		matched       map[string]*regexp.Regexp // the source pattern that reads each topic
+		patternTopics []string                  // the matches in the last list of all topics, read or not
+		added         map[string]int32          // by topic, the first partition added since startup
+		draining      bool                      // the shutdown has begun
+		joined        bool                      // an assignment has been received
+		assigned      membership.Assignment
 	}
 }
 

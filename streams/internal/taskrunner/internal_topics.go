@@ -58,6 +58,8 @@ func (i *Instance) prepareTopics(ctx context.Context) error {
 	if err := i.checkDetourPartitions(); err != nil {
 		return err
 	}
+	// Tasks commit the event times of their operators in the offset metadata, whose size brokers
+	// limit. The room that is left for them depends on the number of upstream tasks.
 	if err := i.checkOffsetMetadataFits(); err != nil {
 		return err
 	}
@@ -68,7 +70,7 @@ func (i *Instance) prepareTopics(ctx context.Context) error {
 	if err := i.updateTopicConfigs(ctx); err != nil {
 		return err
 	}
-	i.hasStarted.Store(true)
+	i.areTopicsReady.Store(true)
 	i.logUnusedTopics(ctx)
 	i.logSelfFeedingSubtopologies() // their tasks wait for their own output, which is slow
 	return nil

@@ -12,7 +12,8 @@ import (
 // The tasks that write a repartition partition advance at different speeds, so only the records of
 // each one are in timestamp order. The reader therefore splits the partition into lanes. Lane 1+n
 // has the records of the upstream task (writer) with partition number n, which a header names. That
-// header also has the writer's watermark. Lane 0 has the records without that header.
+// header also has the writer's watermark. Only the first of the consecutive records of a writer in
+// a batch has it. Lane 0 has the records that no such header precedes in their batch.
 //
 // A writer can be any distance ahead of another. Its lane is then full, and the reader discards its
 // records while it searches for those of the other. Each lane remembers how far it has been filled,
@@ -229,7 +230,9 @@ func (p *inputPartition) truncateLanes(end moldau.Offset) {
 		if in.ready && in.Offset < end {
 			in.scanned++ // past the decoded record, which stays
 		} else if in.ready {
-			in.Offset = end - 1 // it is already decoded, and must not move the lane past end
+			// The merge has already queued the decoded record, so it is processed as if it had come
+			// just before the truncation. Its real offset would move the lane past end.
+			in.Offset = end - 1
 		}
 		in.next = min(in.next, end)
 		in.known = nil
@@ -260,7 +263,7 @@ func (t *Task) splitBatch(p *inputPartition, b record.Batch) error {
 		if err != nil {
 			return err
 		}
-		next := lane
+		next := lane // without a header, the record has the writer of the previous one
 		if more && len(r.Headers) > 0 {
 			if tag, ok := parseWriterHeader(r.Headers); ok {
 				next = 1 + tag.partition

@@ -11,12 +11,12 @@ import (
 //     operator to itself to keep records in timestamp order. The operator would have got the record
 //     without it. Config.ArrivalOrder gives up that order, and bypasses the detour.
 //   - A table would stay wrong without a message between its operators: a change of a grouped
-//     table, a subscription or a response of a foreign-key join, or the notice (a marker) that
-//     makes an update visible to delayed lookups.
+//     table, a subscription or a response of a foreign-key join, or the notice that lets the
+//     lookups of a stream see an update which was hidden from them until then.
 //
-// The operators on tables must lose nothing either; see CallOperator.
-// For changelogs, see checkChangelogRejection, and for the records that hold read positions,
-// saveLanePositions.
+// The operators on tables must lose nothing either; see CallOperator. For changelogs, see
+// checkChangelogRejection, and for the records in which the reader of a repartition topic saves its
+// position for each upstream task, saveLanePositions.
 
 // ErrInternalLoss means that a record cannot pass a lossless topic unchanged, because of its serde or because
 // a broker rejects it. Such a record is never skipped.
@@ -69,9 +69,9 @@ func (t *Task) CallOperator(node string, needsEveryRecord bool, call func()) {
 // ErrUnskippableUpdate means that an operator on tables has failed. Its update is never skipped.
 var ErrUnskippableUpdate = errors.New("OnFailure cannot skip this update, because a table would stay wrong")
 
-// skippedUpdateError wraps the failure of an operator that needs every record. err comes last, because it
-// may have a stack trace.
-func skippedUpdateError(err error) error {
+// unskippableUpdateError wraps the failure of an operator that needs every record. err comes last,
+// because it may have a stack trace.
+func unskippableUpdateError(err error) error {
 	if errors.Is(err, ErrInternalLoss) {
 		return err
 	}

@@ -68,7 +68,10 @@ func (i *Instance) RunUntilIdle(now time.Time) error {
 			if err := w.recoverFrom(err); err != nil {
 				return err
 			}
-			if w.instance.cluster.Heartbeat(w.ctx, i.group.Member()) != nil {
+			// The error may mean that the member was removed. Under Run, the next heartbeat would
+			// find that out. Joining as a new member is safe whatever the heartbeat's error is.
+			heartbeatErr := i.cluster.Heartbeat(w.ctx, i.group.Member())
+			if heartbeatErr != nil {
 				i.group.Reset()
 				if err := i.joinAndDistribute(w.ctx); err != nil {
 					return err

@@ -20,7 +20,7 @@ func (i *Instance) newGroup() *membership.Group {
 		Clock:       i.config.Clock,
 		Logger:      i.config.Logger,
 		Group:       i.config.Application,
-		Producers:   i.producers(),
+		Producers:   i.producers(), // transactional IDs, which the leader fences if this member dies
 		// The coordinator removes a member whose connection closes only if standbys can take over.
 		// Without them, waiting for a restart is faster than a restore on another instance.
 		LeaveOnDisconnect:     i.config.StandbyReplicas > 0 && !i.config.RemainInGroup,
@@ -96,6 +96,8 @@ func (m member) State(ctx context.Context) (*membership.State, error) {
 				s.Positions[id] += position
 			}
 		}
+		// A task opens only after its restore, so it is caught up. Without a position, it has no
+		// state to report.
 		_, running := open[id]
 		if (running && s.Positions[id] > 0) || m.IsCaughtUp(id) {
 			s.CaughtUp[id] = true

@@ -14,7 +14,8 @@ import (
 // split.
 //
 // An Input is one lane, or a whole partition that is not split. It is ready while it holds a
-// decoded record that has not been processed.
+// decoded record that has not been processed. Its source.Flow identifies its source, and says how
+// the records of that source are ordered with those of others.
 type merge struct {
 	heads []*Input // a min-heap of the inputs that have a record; only the root may be processed
 	empty []*Input // the inputs that have no record
@@ -68,7 +69,9 @@ func (t *Task) nextInput() (*Input, error) {
 			if err := t.loadNext(in); err != nil {
 				return nil, err
 			}
-			if t.uncommitted.poisonHandled { // a record that broke a commit was skipped; commit that first
+			// If a record that broke a commit was skipped, commit that first. The root has no
+			// record then, so the next call loads one and restores the heap order.
+			if t.uncommitted.poisonHandled {
 				return nil, nil
 			}
 			if !in.ready {

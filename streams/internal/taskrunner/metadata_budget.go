@@ -37,7 +37,10 @@ func (i *Instance) newMetadataBudget(n int) (*metadataBudget, error) {
 	sub := &i.plan.Subs[n]
 	reserved := 0
 	for _, source := range sub.Sources {
-		lanes := 1 // the sequences of records that have their own read positions
+		// If the order of a repartition topic matters, its reader merges the records of the
+		// upstream tasks by timestamp. It then commits one more read position (lane) for each of
+		// them.
+		lanes := 1
 		if source.Internal && source.Flow.Ordered {
 			lanes += i.writerLanes(source)
 		}
@@ -70,7 +73,7 @@ func requiredEntries(sub *Subtopology) []string {
 	names := []string{
 		offsetEntry,     // repeats the offset, to reveal that a tool has moved it
 		topicIDEntry,    // reveals a recreated input topic
-		initialEndEntry, // where the input ended at first; a new application may miss records below it
+		initialEndEntry, // the input's first end offset; only records below it may be deleted unread
 		detourStepEntry, // orders the records that the task sends to itself
 	}
 	// A clock commits its time and the highest timestamp that it has seen. If other operators read
@@ -96,8 +99,9 @@ func requiredEntries(sub *Subtopology) []string {
 		names = append(names, sinkEntry(sink.ID))
 	}
 	for _, spec := range sub.Stores {
-		// An auxiliary store is emptied if it may have missed updates. The next owner would assume
-		// that if the store's checkpoint were omitted.
+		// An auxiliary store is valid when empty, and is emptied if it may have missed updates. The
+		// next owner would assume that if the entries that describe its changelog (its checkpoint)
+		// were omitted.
 		if spec.Changelog && spec.Auxiliary {
 			names = append(names, spec.EntryNames()[:store.RequiredEntries]...)
 		}
@@ -165,8 +169,8 @@ func (t *Task) chooseMetadataEntries() (err error) {
 	var required, ofProcessors, unused []string
 	for _, name := range slices.Sorted(maps.Keys(t.metadata)) {
 		switch {
-		case slices.Contains(t.budget.names, name): // its operator may ask for it only later
-		case t.unusedEntries[name]:
+		case slices.Contains(t.budget.names, name): // it already has room, even if it is not used yet
+		case t.unusedEntries[name]: // it was restored from the last commit, but no operator uses it
 			unused = append(unused, name)
 		case strings.HasPrefix(name, retimingEntryPrefix):
 			ofProcessors = append(ofProcessors, name)

@@ -130,6 +130,8 @@ func shiftedNames(before map[string]Name, current []Name) (changes []string) {
 		func(old, n Name) bool { return old.From == n.From && old.Name == n.Name },
 		func(old, n Name) bool { return old.From == n.From },
 		func(old, n Name) bool { return old.Name == n.Name },
+		// The name and the sources have both changed. Replacing a store by an unrelated one of the
+		// same kind and outputs looks the same, and is rejected too, which is the safe error.
 		func(old, n Name) bool { return old.To == n.To },
 	} {
 		current = slices.DeleteFunc(current, func(n Name) bool {

@@ -52,6 +52,8 @@ func (i *Instance) checkOffsets(ctx context.Context) error {
 				"of %v was moved from %d to %d", o.TopicPartition, checkpointed, o.Offset)
 		}
 		own[o.TopicPartition] = isOwn
+		// Tasks may disagree on the partition count of a topic that has grown. Either count was
+		// true when it was committed, and the lower one only leaves the new partitions unchecked.
 		maps.Copy(allEntries, found)
 	}
 	for _, topic := range slices.Sorted(maps.Keys(partitionCounts)) {

@@ -56,9 +56,9 @@ type inputProgress struct {
 	// (App.RunToEnd). It has the number of that run, its end offset, and whether the partition has
 	// finished.
 	run runState
-	// lanes says how far the reader is ahead of the committed offset in the records of each
-	// upstream task. It merges them by timestamp, so it passes the records of one task sooner than
-	// those of another.
+	// A lane is the sequence of records that one upstream task has written to the partition. The
+	// reader merges the lanes by timestamp, so it has a position in each. lanes has those positions
+	// minus the committed offset.
 	lanes []moldau.Offset
 }
 
@@ -83,22 +83,23 @@ const progressFields = 6
 // of source that has the given number of lanes.
 func maxPartitionBytes(source Source, lanes int) int {
 	// Room is kept for entries whose names are as short as that of confirmedTimeEntry:
-	//   - Every partition has offsetmeta.MarkerEntry, topologyVersionEntry and dependentSinksEntry.
-	//   - A repartition partition may have laneCountEntry, laneEndEntry, laneRecordEntry and
-	//     laneChecksumEntry, which locate its read positions.
-	//   - A partition of an input topic has confirmedTimeEntry, latestTimeEntry, jumpTimeEntry and
-	//     activeAtEntry instead. For idleness, it also has emptySinceEntry and advancedToEntry.
+	//   - Every partition has three: a marker of this version, the topology version, and the sinks
+	//     that depend on it.
+	//   - A repartition partition may have four that locate the positions of its lanes; see
+	//     addLaneEntries.
+	//   - A partition of an input topic has four times for its watermark instead, and two more that
+	//     track its idleness; see addClockEntries.
 	const smallEntries = 7
 	const idlenessEntries = 2
-	const laneBytes = 5 // a varint with the position in the records of one upstream task
+	const laneBytes = 5 // a varint for each element of inputProgress.lanes
 	n := len(progressMarker) + progressFields*binary.MaxVarintLen64 + smallEntries*entryBytes(confirmedTimeEntry)
 	if source.Internal {
 		return n + laneBytes*min(lanes, maxInlineLanes)
 	}
 	// Upstream applications that write an input topic each advance in event time at their own pace,
 	// so the slowest few get an entry with their time. Its name is producerEntryPrefix and at most
-	// maxUpstreamSinkBytes that identify the writer. Without such writers, jumpStartEntry and
-	// jumpRecordsEntry may use this room.
+	// maxUpstreamSinkBytes that identify the writer. Without such writers, two entries about
+	// timestamps that leap ahead may use this room.
 	n += idlenessEntries * entryBytes(emptySinceEntry)
 	return n + maxCommittedProducers*(entryBytes(producerEntryPrefix)+maxUpstreamSinkBytes)
 }
@@ -216,9 +217,11 @@ func decodeOffsets(offsets []cluster.Offset) []committedOffset {
 	return all
 }
 
-// publish returns the metadata to commit with the partition's position. ofTask has the entries that
-// describe the task, including the optional ones.
-func (p *inputPartition) publish(ofTask map[string]*moldau.Timestamp, optional []optionalEntries) string {
+// prepareMetadata returns the metadata to commit with the partition's position. ofTask has the
+// entries that describe the task. optional names those that only serve tools or refine a check, and
+// that may be dropped to save space. The progress counts as committed at once, because a failed
+// commit discards the task.
+func (p *inputPartition) prepareMetadata(ofTask map[string]*moldau.Timestamp, optional []optionalEntries) string {
 	all := make(entries, len(ofTask)+3) // with room for a few entries of the partition
 	all[offsetmeta.MarkerEntry] = 0     // only its presence counts
 	// These two tell a downstream application whether the offset belongs to the running topology,

@@ -56,7 +56,7 @@ func TestPartitionEntriesNeedTheMarker(t *testing.T) {
 	t.Parallel()
 	p := &inputPartition{time: 20, clock: sourceClock{config: &Config{}}}
 	p.producer("", 0).confirmed = 10
-	own := p.publish(nil, nil)
+	own := p.prepareMetadata(nil, nil)
 	merged := encodeMetadata(p.time, entries{confirmedTimeEntry: 900, latestTimeEntry: 900}, noProgress())
 	for name, c := range map[string]struct {
 		metadata string

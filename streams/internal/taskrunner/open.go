@@ -100,11 +100,13 @@ func (t *Task) close() error {
 }
 
 // seek positions an input at its committed offset and restores its times from the metadata. Without
-// such an offset, the source decides between the start and the end of the partition.
+// such an offset, the source decides between the start and the end of the partition. A partition
+// that was added while the instance was running is always read from its start, because all its
+// records are new.
 func (t *Task) seek(p *inputPartition, bounds cluster.Bounds) {
 	i := t.worker.instance
 	from := cluster.At(p.queue.TopicPartition, bounds.LogStart)
-	if p.source.Latest && !i.isAddedPartition(p.queue.TopicPartition) {
+	if p.source.Latest && !i.wasAddedSinceStart(p.queue.TopicPartition) {
 		from.Offset = bounds.LastStable
 	}
 	p.time = moldau.NoTimestamp
@@ -122,8 +124,9 @@ func (t *Task) seek(p *inputPartition, bounds cluster.Bounds) {
 			lacksOffset = false
 		}
 	}
-	// Each commit includes these two, so that a downstream application can find the offsets that
-	// determine the watermark of an output.
+	// Each commit includes these two for downstream applications, which read this group's offsets
+	// to learn the watermark of an output. The version lets them ignore the offsets that an earlier
+	// topology has left. dependentSinks says which outputs the records of this source can reach.
 	p.topologyVersion = topologyVersionOf(committed)
 	p.dependentSinks = i.plan.dependentSinksOf(p.source.Flow)
 	// Commit a "latest" start position at once, because the task's next owner would see a different
@@ -158,11 +161,13 @@ func (t *Task) seek(p *inputPartition, bounds cluster.Bounds) {
 // per upstream task, after lane 0 for the records that name no writer. A partition that is no
 // longer ordered is still split if it was before, because its lanes may be at different offsets.
 func (t *Task) openLanes(p *inputPartition) {
-	positions := p.committedProgress.lanes
+	// distances says how far each lane is ahead of the committed offset. If there were too many for
+	// the offset metadata, the last commit has saved them in a record instead.
+	distances := p.committedProgress.lanes
 	if saved, ok := t.savedLanes[p.queue.TopicPartition]; ok {
-		positions = saved
+		distances = saved
 	}
-	n := max(1, len(positions)) // lane 0 always exists
+	n := max(1, len(distances)) // lane 0 always exists
 	if p.source.Internal && p.source.Flow.Ordered {
 		n = max(n, 1+t.worker.instance.writerLanes(p.source))
 	}
@@ -173,7 +178,7 @@ func (t *Task) openLanes(p *inputPartition) {
 		t.worker.instance.splitPartitions.Add(1)
 	}
 	t.addLanes(p, n)
-	for lane, ahead := range positions {
+	for lane, ahead := range distances {
 		p.lanes[lane].next = p.position + ahead
 		p.lanes[lane].scanned = p.position + ahead
 	}

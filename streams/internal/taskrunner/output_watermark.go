@@ -38,24 +38,26 @@ func WithoutWatermarkHeader(headers []moldau.Header) []moldau.Header {
 // upstreamSink says where to find the watermark of an output in the offset metadata of the
 // application that writes it.
 type upstreamSink struct {
-	application     string
-	id              string // Sink.ID
-	passedProcessor bool   // its records have passed a processor, which may have changed their timestamps
+	application  string
+	id           string // Sink.ID
+	mayBeRetimed bool   // an upstream processor may have changed the timestamps (Sink.Retimed)
 }
 
 // mayChangeTimestampsFor reports whether the timestamps that a source reads may differ from those
 // that the watermark of s describes.
 func (s upstreamSink) mayChangeTimestampsFor(source *Flow) bool {
-	return s.passedProcessor || source.ExtractsTimestamps
+	return s.mayBeRetimed || source.ExtractsTimestamps
 }
 
-// String returns the fields separated by slashes, with "t" or "f" for passedProcessor. Only earlier
+// String returns the fields separated by slashes, with "t" or "f" for mayBeRetimed. Only earlier
 // versions use the second field.
 func (s upstreamSink) String() string {
-	return s.id + "/0/" + strconv.FormatBool(s.passedProcessor)[:1] + "/" + s.application
+	return s.id + "/0/" + strconv.FormatBool(s.mayBeRetimed)[:1] + "/" + s.application
 }
 
 // maxUpstreamSinkBytes limits the text of an upstreamSink, which is committed in offset metadata.
+// It has room for an application ID that is as long as a topic name. A reader ignores the
+// watermarks of an application whose text is longer.
 const maxUpstreamSinkBytes = 280
 
 func parseUpstreamSink(text string) (upstreamSink, bool) {
@@ -63,7 +65,7 @@ func parseUpstreamSink(text string) (upstreamSink, bool) {
 	if len(parts) != 4 || len(text) > maxUpstreamSinkBytes {
 		return upstreamSink{}, false
 	}
-	return upstreamSink{application: parts[3], id: parts[0], passedProcessor: parts[2] != "f"}, true
+	return upstreamSink{application: parts[3], id: parts[0], mayBeRetimed: parts[2] != "f"}, true
 }
 
 // outputWriter is a task's output to an output topic.
@@ -76,7 +78,7 @@ type outputWriter struct {
 
 func (t *Task) newOutputWriter(topic string, sink *Sink) *outputWriter {
 	i := t.worker.instance
-	name := upstreamSink{application: i.config.Application, id: sink.ID, passedProcessor: sink.Retimed}
+	name := upstreamSink{application: i.config.Application, id: sink.ID, mayBeRetimed: sink.Retimed}
 	return &outputWriter{sink: sink, latest: &i.poller.latest, suffix: " " + topicHash(topic) + " " + name.String()}
 }
 
@@ -89,6 +91,8 @@ func (w *outputWriter) addTo(buffer *producer.Buffer, r *record.Record) {
 		return // r follows a record of this sink in the same batch
 	}
 	watermark := moldau.NoTimestamp
+	// lowest is maxTimestamp if the poll has found no input for the sink, as for a pattern without
+	// topics. Sending that would make all later records late.
 	if s := w.latest.Load(); s != nil && s.sinks[w.sink].lowest != maxTimestamp {
 		watermark = s.sinks[w.sink].lowest
 	}
@@ -141,7 +145,9 @@ func (t *Task) stripWatermarkHeader(in *Input) {
 func (p *Plan) feedsItself(source *Flow) bool {
 	upstream := []*Flow{source}
 	for n := 0; n < len(upstream); n++ {
-		// Find the sink of this application that may write the source's topic.
+		// Find the sink of this application that may write the source's topic: that of a
+		// repartition topic, of an output topic, or of the topics that are chosen per record. One
+		// is enough, because the Sink of an output topic includes the inputs of the last kind.
 		sink := cmp.Or(upstream[n].Sink, p.Outputs[upstream[n].Topic], p.Outputs[dynamicTopics])
 		if sink == nil {
 			continue

@@ -27,7 +27,8 @@ const (
 // partitions has changed.
 func (i *Instance) refreshMetadata(ctx context.Context) bool {
 	i.mu.Lock()
-	names := slices.AppendSeq(slices.Clone(i.mu.listed), maps.Keys(i.mu.counts))
+	// patternTopics may have new topics, whose counts are not known yet.
+	names := slices.AppendSeq(slices.Clone(i.mu.patternTopics), maps.Keys(i.mu.counts))
 	i.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, metadataRefreshTimeout)
 	defer cancel()
@@ -178,8 +179,8 @@ func (i *Instance) reads(sub *Subtopology, topic string) bool {
 	return slices.ContainsFunc(sub.Sources, func(s Source) bool { return slices.Contains(i.topicsOf(s), topic) })
 }
 
-// isAddedPartition reports whether p was added after this instance started.
-func (i *Instance) isAddedPartition(p moldau.TopicPartition) bool {
+// wasAddedSinceStart reports whether p was added after this instance started.
+func (i *Instance) wasAddedSinceStart(p moldau.TopicPartition) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	first, ok := i.mu.added[p.Topic]

@@ -13,7 +13,8 @@ import (
 
 // A pattern source reads all matching topics, including those created later. Each topic has one
 // reader in the application: the source that names it, or else the first matching pattern. Patterns
-// exclude the application's own output and internal topics, which would form a loop (ST-20).
+// exclude the application's own output and internal topics, which would form a loop (ST-20). A
+// topic that appears later is ignored if its partition count does not fit the pattern's stores.
 
 // matchPatterns returns the pattern that reads each of the topics. Topics without one are omitted.
 func (i *Instance) matchPatterns(topics []string) map[string]*regexp.Regexp {

@@ -38,9 +38,9 @@ type patternDiscovery struct {
 	warnAt      time.Time     // when newTopics is logged; zero while it is empty
 }
 
-// holdForNewTopics keeps the watermarks that depend on a pattern from advancing beyond those of
-// previous, if next may lack a matching topic. previous is nil for the first poll.
-func (pp *progressPoller) holdForNewTopics(ctx context.Context, previous, next *progressSnapshot) {
+// holdWatermarksForNewTopics keeps the watermarks that depend on a pattern from advancing beyond
+// those of previous, if next may lack a matching topic. previous is nil for the first poll.
+func (pp *progressPoller) holdWatermarksForNewTopics(ctx context.Context, previous, next *progressSnapshot) {
 	// A Flow stands for one source. Sources whose records meet downstream share a watermark, and
 	// have the same Flow.Group.
 	sources := next.sourcesThatMeetPatterns()
@@ -69,6 +69,7 @@ func (pp *progressPoller) holdForNewTopics(ctx context.Context, previous, next *
 		next.sourceWatermarks[f] = ofSource
 
 		// Config.AdvanceWhenIdle must not move the watermark of the sources either.
+		// wallClockAdvance is the amount that it has added.
 		group := next.sourceGroups[f.Group]
 		group.wallClockAdvance = min(group.wallClockAdvance, previous.sourceGroups[f.Group].wallClockAdvance)
 		group.mayLackTopics = true
@@ -145,5 +146,7 @@ func (pp *progressPoller) listTopics(ctx context.Context, at time.Time) {
 	d.newTopics = slices.Sorted(maps.Keys(i.matchPatterns(topics)))
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.mu.listed = slices.Clone(d.newTopics)
+	// The group goroutine starts to read the new ones among these. It gets a copy, because the
+	// poller removes topics from d.newTopics.
+	i.mu.patternTopics = slices.Clone(d.newTopics)
 }

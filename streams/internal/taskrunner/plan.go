@@ -74,10 +74,11 @@ type Subtopology struct {
 	// Clocks and CommittedTimes list what the operators may keep in the offset metadata, so that an
 	// instance can check at its start that it fits.
 	//
-	// Clocks has the names of their event times, other than the ones that the user's processors
-	// share (ProcessorClock). The value is set if joins or processors may read the operator's
-	// store. The time up to which it has deleted expired entries is then kept too; see
-	// Clock.Retained.
+	// A clock is the event time of an operator. Clocks has their names. It omits the clocks of the
+	// user's processors, which are listed in Operators: the processors of a task that wait for the
+	// same upstream operators share one (a ProcessorClock). The value is set if joins or processors
+	// may read the operator's store. The time up to which it has deleted expired entries is then
+	// kept too; see Clock.Retained.
 	Clocks map[string]bool
 	// CommittedTimes has the stores for which an operator keeps one more time, such as the highest
 	// expiry that it has applied; see Task.CommittedTime.
@@ -123,7 +124,8 @@ type Source struct {
 	Internal   bool
 	Partitions int32
 	Flow       *Flow // how the source's records are ordered with those of other sources
-	// Lossless marks a repartition topic whose records are not skipped if they are rejected or cannot be decoded.
+	// Lossless marks a repartition topic whose records Config.OnFailure cannot skip. If a broker
+	// rejects one, or if it cannot be decoded, the application stops.
 	Lossless bool
 	// UserHeaders is set if operators add headers of their own to a repartition topic. It returns those
 	// that the application has given a record, and does not modify its argument.

@@ -64,6 +64,8 @@ func (t *Task) openProcessorClocks() {
 		}
 		c.OnAdvance(func() error {
 			t.StreamTime = max(t.StreamTime, c.Now())
+			// The failure handler has already seen a timer's error, and would get it again if it
+			// were returned.
 			if t.fatal == nil {
 				t.fatal = t.fireStreamTime(c)
 			}
@@ -73,10 +75,10 @@ func (t *Task) openProcessorClocks() {
 	}
 }
 
-// lowestProcessorTime returns the lowest time that the task has committed for a ProcessorClock or
-// for the deletions of its stores. It returns maxTimestamp if there is none. The deletions count
-// because those of a new clock start at its time, and must not pass what the readers of its stores
-// still need.
+// lowestProcessorTime returns the lowest time that the task has committed for a ProcessorClock, or
+// maxTimestamp if there is none. A clock may also have committed an earlier time up to which its
+// stores have deleted expired entries, because joins or processors still look them up. That time
+// counts too, or the stores of a new clock would delete those entries at once.
 func (t *Task) lowestProcessorTime() moldau.Timestamp {
 	lowest := maxTimestamp
 	for name, at := range t.metadata {

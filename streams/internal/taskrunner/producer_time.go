@@ -39,8 +39,9 @@ type producerTime struct {
 	run       jumpRun
 	// mayChangeTimestamps is set if a processor of the upstream application, or the timestamp
 	// extractor of this one, may have changed the timestamps. The upstream watermark may then be
-	// ahead of the records. Their timestamps therefore advance the time of the ordinary producers,
-	// and the partition has the lower of the two times.
+	// ahead of the records. The runtime therefore tracks two times: the watermark here, and the
+	// records' own timestamps as if an ordinary producer had sent them. The partition has the lower
+	// of the two.
 	mayChangeTimestamps bool
 
 	// Wall-clock times:
@@ -125,7 +126,8 @@ func (c *Config) exceedsMaxLead(expected, at moldau.Timestamp) bool {
 }
 
 // futureThreshold returns the latest timestamp that is not in the future at the wall-clock time
-// now. That is now itself, unless the clock is simulated.
+// now. That is now itself, unless the clock is simulated. It is then the highest possible
+// watermark, 2^62, to which callers can add without an overflow.
 func (c *Config) futureThreshold(now moldau.Timestamp) moldau.Timestamp {
 	if c.UnrelatedClock {
 		return maxWatermark

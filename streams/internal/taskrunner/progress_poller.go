@@ -58,7 +58,7 @@ type progressPoller struct {
 	cuts           [cutLevels]*cutTracker
 	sequence       int64 // numbers the cuts
 	loggedOlder    bool  // offsets of an older version have been reported
-	loggedUpstream bool  // a failed request about an upstream application has been reported
+	loggedUpstream bool  // the first denied request about any upstream application has been reported
 }
 
 func (pp *progressPoller) init(i *Instance) {
@@ -70,7 +70,7 @@ func (pp *progressPoller) init(i *Instance) {
 // run polls until ctx is done, or until a bounded run is complete.
 func (pp *progressPoller) run(ctx context.Context) error {
 	i := pp.instance
-	logged := false
+	logged := false // only the first permanent error is logged, because polls repeat many times a second
 	reporter := runReporter{instance: i}
 	for {
 		begun := pp.instance.now()
@@ -166,8 +166,8 @@ func (pp *progressPoller) poll(ctx context.Context, now func() time.Time) error 
 		return err
 	}
 	previous := pp.latest.Load()
-	if previous == nil {
-		pp.instance.logNewerInput(snapshot)
+	if previous == nil { // the first poll decides which bounded run the instance joins
+		pp.instance.warnIfResumedRunOmitsInput(snapshot)
 	}
 	if previous == nil || !snapshot.hasSameProgress(previous) {
 		pp.changedAt = snapshot.at
@@ -191,7 +191,7 @@ func (pp *progressPoller) poll(ctx context.Context, now func() time.Time) error 
 	snapshot.noOutageSince = pp.noOutageSince(previous, snapshot, now())
 	snapshot.markIdlePartitions(previous, config)
 	snapshot.deriveWatermarks(config)
-	pp.holdForNewTopics(ctx, previous, snapshot)
+	pp.holdWatermarksForNewTopics(ctx, previous, snapshot)
 	snapshot.collectSinkWatermarks(pp.instance.plan)
 	pp.latest.Store(snapshot)
 	return nil
@@ -328,7 +328,10 @@ func (pp *progressPoller) fetchBounds(ctx context.Context, partitions []moldau.T
 	if len(reachable) == 0 { // the delay may be on this side
 		return updateBounds(ctx, c, partitions, previous)
 	}
-	bounds, err := fetch(reachable) // one call, so all high watermarks precede the last stable offsets
+	// Fetch them again in one call, which lists all high watermarks before any last stable offset.
+	// A task that reads up to the latter then misses no record that was appended before one below
+	// the former.
+	bounds, err := fetch(reachable)
 	return append(bounds, unknown...), err
 }
 

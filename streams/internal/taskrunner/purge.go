@@ -12,8 +12,9 @@ import (
 const purgeInterval = moldau.Timestamp(30_000)
 
 // maybePurge deletes repartition records below the committed offsets, and the start of each
-// windowed changelog as far as all its windows have expired. A failure is logged, and the next
-// purge tries again.
+// windowed changelog as far as all its windows have expired. A failure is logged. The next purge
+// tries again for a repartition topic. A changelog is purged again when more of its windows have
+// expired, which covers the earlier ones.
 func (w *Worker) maybePurge() {
 	if w.now < w.purgeAt {
 		return
@@ -35,7 +36,7 @@ func (w *Worker) maybePurge() {
 	}
 	if w.pending.IsEmpty() { // no store has uncommitted writes, so no expiry can be rolled back
 		for _, cache := range w.caches {
-			if offset := cache.store.PopExpiredPrefix(); offset > 0 {
+			if offset := cache.store.NextPurgeOffset(); offset > 0 {
 				before = append(before, cluster.At(cache.store.Changelog(), offset))
 			}
 		}

@@ -40,11 +40,11 @@ type queryState struct {
 }
 
 // SetReadable implements store.Observer.
-func (q *queryState) SetReadable(id storeID, running bool) {
+func (q *queryState) SetReadable(id storeID, isTaskRunning bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.mu.assigned == nil || q.mu.assigned[id] {
-		q.mu.readable[id] = running
+		q.mu.readable[id] = isTaskRunning
 	}
 }
 
@@ -180,8 +180,9 @@ func (i *Instance) LocalPartitions(store string) (partitions []int32, err error)
 	return partitions, nil
 }
 
-// PartitionCount returns the number of partitions of topic, an input of the store's tasks. If topic
-// is not the full name of an input, it returns that of the store. A global table has one partition.
+// PartitionCount returns the number of partitions of topic, an input of the store's tasks. The name
+// of an internal topic must include the application ID. If topic is empty or unknown, the result is
+// the number of partitions of the store. A global table has one partition.
 func (i *Instance) PartitionCount(store, topic string) (int32, error) {
 	_, sub := i.plan.findStore(store)
 	if sub < 0 {
@@ -192,7 +193,7 @@ func (i *Instance) PartitionCount(store, topic string) (int32, error) {
 	}
 	// A store has one partition per task. The count is 0 while that of an input is unknown.
 	tasks := i.taskCount(&i.plan.Subs[sub])
-	if tasks > 0 && i.hasStarted.Load() {
+	if tasks > 0 && i.areTopicsReady.Load() {
 		return tasks, nil
 	}
 	return 0, fmt.Errorf("query store %s: %w: the instance is starting", store, ErrStoreUnavailable)
@@ -247,7 +248,7 @@ func (i *Instance) refreshLocations(ctx context.Context, maxAge time.Duration) e
 	if c.isFresh(maxAge, i.now()) {
 		return nil
 	}
-	if !i.hasStarted.Load() || !i.queries.begin() {
+	if !i.areTopicsReady.Load() || !i.queries.begin() {
 		return errors.New("the instance is starting or has stopped")
 	}
 	defer i.queries.inProgress.Done()

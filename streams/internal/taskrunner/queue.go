@@ -57,9 +57,9 @@ func newQueue(p moldau.TopicPartition, task TaskID) *queue {
 	return q
 }
 
-// sampleSize returns the queued bytes, and arranges to wake the fetcher when half of them are
-// consumed.
-func (q *queue) sampleSize() int {
+// wakeFetcherAtHalf arranges to wake the fetcher when half of the bytes that are queued now have
+// been consumed.
+func (q *queue) wakeFetcherAtHalf() (queuedBytes int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.mu.half = q.mu.bytes / 2

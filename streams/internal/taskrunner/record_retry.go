@@ -47,26 +47,32 @@ func exponentialBackoff(attempt int) time.Duration {
 
 // Retrier repeats a failed call in place. Unlike its task, it may be used on another goroutine.
 type Retrier struct {
-	worker   *Worker
-	ctx      context.Context
-	failure  Failure
-	retries  int
-	deadline time.Time // waiting beyond it would endanger the transaction
+	worker               *Worker
+	ctx                  context.Context
+	failure              Failure
+	retriesBeforeHandler int
+	deadline             time.Time // waiting beyond it would endanger the transaction
 }
 
-// Retrier returns a Retrier for a call of the named operator on behalf of the current record.
-// It retries that many times before it asks Config.OnFailure.
-func (t *Task) Retrier(node string, retries int) Retrier {
-	return t.RetrierFor(t.recordContext(), node, retries)
+// Retrier returns a Retrier for a call of the named operator on behalf of the current record. It
+// asks Config.OnFailure only after retriesBeforeHandler retries.
+func (t *Task) Retrier(node string, retriesBeforeHandler int) Retrier {
+	return t.RetrierFor(t.recordContext(), node, retriesBeforeHandler)
 }
 
 // RetrierFor is like Retrier for a record that an asynchronous operator has put aside.
-func (t *Task) RetrierFor(s SuspendedRecord, node string, retries int) Retrier {
+func (t *Task) RetrierFor(s SuspendedRecord, node string, retriesBeforeHandler int) Retrier {
 	// blamed is the input record, or nil for a table's buffered update, which combines many
 	// records.
 	f := t.newFailure(node, s.blamed())
-	f.Row = s.update.row
-	return Retrier{worker: t.worker, ctx: t.ctx, failure: f, retries: retries, deadline: t.worker.pacer.waitDeadline()}
+	f.Row = s.update.row // the key of the table's row, which the error then names
+	return Retrier{
+		worker:               t.worker,
+		ctx:                  t.ctx,
+		failure:              f,
+		retriesBeforeHandler: retriesBeforeHandler,
+		deadline:             t.worker.pacer.waitDeadline(),
+	}
 }
 
 // Retry handles err, which call has returned. It returns nil once call succeeds. Otherwise the
@@ -74,8 +80,11 @@ func (t *Task) RetrierFor(s SuspendedRecord, node string, retries int) Retrier {
 func (r Retrier) Retry(err error, call func() error) error {
 	for f := r.failure; err != nil; f.Attempt++ {
 		f.Err = err
+		// The context ends when the task is closed or its final commit has timed out. Nothing is
+		// committed after that, so it is enough to give up. The zero action does so without asking
+		// the handler about an error that the cancellation may have caused.
 		action := FailureAction{Retry: r.ctx.Err() == nil}
-		if action.Retry && f.Attempt > r.retries {
+		if action.Retry && f.Attempt > r.retriesBeforeHandler {
 			action = r.worker.instance.decide(f)
 		}
 		if !action.Retry || !r.wait(f) {
@@ -102,7 +111,9 @@ func (r Retrier) wait(f Failure) bool {
 			return false
 		}
 	}
-	if r.worker.instance.stats.retries.Add(1) == 1 {
+	// A retry by rollback counts too, and has then logged its own message.
+	total := r.worker.instance.stats.retries.Add(1)
+	if total == 1 {
 		r.worker.instance.log("retrying a failed call; retries_total counts further retries", f.wrap())
 	}
 	return true
@@ -159,8 +170,8 @@ func (w *Worker) scheduleRetry(e *retryError) {
 		r.before = e.task.uncommitted.records
 	}
 	w.retries[f.Task] = r
-	// End any search for a record that made a commit fail, because the retry must process that
-	// record again.
+	// After a failed commit, a task bisects its records to find and skip the one at fault. End any
+	// such search, because the retry must process that record again.
 	delete(w.searches, f.Task)
 	w.instance.stats.retries.Add(1)
 	w.instance.log("attempt failed; the task resumes from the last commit and retries", e,

@@ -92,9 +92,10 @@ func (w *Worker) handleRejected(r *producer.Rejected) error {
 	}
 	f := Failure{Node: "topic " + r.To.Topic, Err: err, To: r.To, Raw: &r.Record, Attempt: 1}
 	if source := w.instance.repartitionSource(r.To.Topic); source != nil {
-		// Remove the headers with which the runtime orders records, and then those that operators
-		// have added. The producer has already removed the one that names the writing task.
-		r.Record.Headers, _ = cutDetourHeaders(r.Record.Headers, source.Flow)
+		// Remove the headers with which the runtime orders records, which depend on the topic's
+		// role (source.Flow), and then those that operators have added. The producer has already
+		// removed the one that names the writing task.
+		r.Record.Headers, _ = cutOrderingHeaders(r.Record.Headers, source.Flow)
 		f.Raw = source.withUserHeaders(&r.Record)
 		if source.Lossless { // a result would stay wrong without the record, as for a table's update
 			f.Err = losslessRejectionError(err, source)

@@ -255,7 +255,7 @@ func (t *Task) restoreStore(ctx context.Context, s *Store, changelog cluster.Bou
 	hasRecords := spec.Changelog && changelog.HighWatermark > 0
 	// Only the inputs that update the store count. Another input may be new to the task and never
 	// have had the checkpoint. An input that was removed and added again together with the store
-	// still has it.
+	// still has it, so the store is rightly kept: no update was processed meanwhile.
 	ownInputs := t.offsetsOf(t.sub.AuxiliaryInputs[spec.Name])
 	if hasRecords && spec.Auxiliary && s.LacksCheckpoint(committedEntries(ownInputs)) {
 		return s.Discard(ctx, entries, changelog, now)

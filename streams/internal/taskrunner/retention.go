@@ -6,10 +6,10 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// readerTime holds back the deletions of a store until the joins and processors that read it have
-// passed them. The operator's clock could not wait for them, because their records may be waiting
-// for that clock, for example for a window to close. Deletions emit nothing, so nothing waits for
-// them.
+// readerTime keeps a store from deleting expired entries that the joins and processors which read
+// it (its readers) may still look up. The operator's clock must not wait for the readers: their
+// input may be waiting for that clock, for example for a window to close, which would be a
+// deadlock. So only the deletion waits. It emits nothing, so no input depends on it.
 type readerTime struct {
 	watermark    watermark
 	lag          moldau.Timestamp  // by which the deletions trail the watermark
@@ -39,8 +39,9 @@ func (t *Task) openReaderTime(c *Clock, name string) {
 	}
 }
 
-// SetReaderLag sets how far before their own timestamps the readers of the operator's store may read.
-// The default is the lag of the clock.
+// SetReaderLag sets how far before their own timestamps the readers of the operator's store may
+// read. The default is the lag of the clock, by which the operator's time trails its watermark,
+// such as a grace period.
 func (c *Clock) SetReaderLag(lag moldau.Timestamp) {
 	if c.readers != nil {
 		c.readers.lag = lag

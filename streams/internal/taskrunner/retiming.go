@@ -37,7 +37,8 @@ func (r Retiming) Observe(input, output moldau.Timestamp) {
 }
 
 // keepsTimestamps reports whether a processor has forwarded records, and none with an earlier
-// timestamp. It considers t, and what all tasks had committed at the poll s.
+// timestamp. It considers t, and what all tasks had committed when their offsets were last fetched,
+// which s holds. The processor may be in any upstream sub-topology, so all are searched.
 func (t *Task) keepsTimestamps(node string, s *progressSnapshot) bool {
 	name := retimingEntry(node)
 	state := moldau.NoTimestamp

@@ -12,9 +12,10 @@ import (
 )
 
 // A watermark is the lowest timestamp that is still expected. Watermarks start at the input topics:
-//  1. The task that reads a partition tracks its time, and commits that with the offset. A record
-//     far ahead of the expected time (a jump) counts only once it is confirmed, for example by the
-//     next record.
+//  1. The task that reads a partition tracks its time, and commits that with the offset. The
+//     expected time of a record is the time that the partition had reached, plus the wall-clock
+//     time since. A record more than a second (maxClockSkew) ahead of that is a jump. It counts
+//     only once it is confirmed, for example by the next record.
 //  2. Each instance derives the watermark of each source from the committed times. It is the lowest
 //     time among the source's partitions that are not idle, or the highest time if all are idle.
 //     Sources whose records meet downstream form a group, whose watermark is defined likewise. An
@@ -326,6 +327,8 @@ func (t *Task) restoreClock(p *inputPartition, from entries) {
 		}
 		ordinary := p.producer(ordinaryProducers, now)
 		ordinary.confirmed = times.confirmed
+		// The expected time of the last record is not committed. These two reproduce the committed
+		// times: they are equal unless that record was a jump, which then remains one.
 		ordinary.last = times.jump
 		ordinary.expected = times.latest
 		ordinary.confirmedAt = seenAt

@@ -89,6 +89,8 @@ func (d *DropCounters) clock() *Clock {
 // describeLate names the current record and the operator's watermark.
 func (d *DropCounters) describeLate() error {
 	t := d.task
+	// There is no input record while the task emits an update that it has buffered, for example a
+	// table's at a commit, or while a timer runs.
 	which := "the first is a deferred update"
 	if in := t.In; in != nil {
 		which = fmt.Sprintf("the first is at offset %d of %s-%d and has timestamp %s",

@@ -45,8 +45,8 @@ type Task struct {
 	// records (copies) may also return through repartition topics, and must not overtake them. So a
 	// task that has detours numbers its steps, which are its records and commits; see
 	// detour_order.go.
-	detours  []*detour
-	lastStep *step // the latest step that has begun; it is committed in metadata, and is nil without detours
+	detours     []*detour
+	stepCounter *step // the latest step that has begun; it is committed in metadata, and is nil without detours
 
 	// The state. A commit makes the stores, the metadata and the input positions durable together.
 	stores     []*Store
@@ -138,7 +138,9 @@ type registeredCache struct {
 }
 
 // RegisterCache registers the single cache of store s. An upstream cache must have a lower order
-// than a downstream one. A processor may open its store at any time, also after commits.
+// than a downstream one. A processor may open its store at any time, also after commits. Such a
+// cache stays at the end of t.caches, which is harmless because nothing is downstream of a
+// processor's store.
 func (t *Task) RegisterCache(order int, s *Store, cache StoreCache) {
 	t.caches = append(t.caches, registeredCache{StoreCache: cache, store: s, task: t, order: order})
 	t.worker.caches = nil // the next commit collects them again
@@ -207,7 +209,7 @@ func (t *Task) runRound() (n int, err error) {
 			if err := t.handleFailure(failed); err != nil {
 				return n, err
 			}
-			failed.advance()
+			failed.advance() // handleFailure has set commitNeeded
 			n++
 		}
 		if t.worker.pacer.due.Load() { // it is time to commit
@@ -224,7 +226,9 @@ func (t *Task) process(limit int, startsRound bool) (failed *Input, n int, err e
 		if p := recover(); p != nil {
 			t.failWithPanic("a function", p)
 			failed = t.In
-			if failed == nil { // the panic came from loading the state for a batch's keys in advance
+			// Between records, timers recover from their own panics. That leaves the operators that
+			// prefetch state when nextInput opens a batch, for which no record is at fault.
+			if failed == nil {
 				err = t.handleFailure(nil /* input */)
 			}
 		}
@@ -298,22 +302,23 @@ func (t *Task) advanceToRecord(in *Input) error {
 
 // StreamTimeOf returns StreamTime for the processor node. It leaves out the sources that run ahead
 // of the processor's own, because how far they have got depends on timing. A source runs ahead if
-// its records reach the processor only after a commit, for example through a detour.
+// the task reads it at once, while the records that result from it reach the processor only after a
+// commit, through an internal topic. The processor's own sources are then those topics.
 func (t *Task) StreamTimeOf(node string) moldau.Timestamp {
 	own := t.sub.Operators[node].Sources
 	// Start from the event time that all the task's processors have in common.
 	highest := t.findProcessorClock(StreamTimeOperator).Now()
-	isTrailing := false
+	hasInputAhead := false
 	for _, p := range t.inputs {
-		trails := func(f *Flow) bool { return slices.Contains(p.source.Flow.RunsAheadOf, f) }
-		if slices.ContainsFunc(own, trails) {
-			isTrailing = true
+		isBehindInput := func(source *Flow) bool { return slices.Contains(p.source.Flow.RunsAheadOf, source) }
+		if slices.ContainsFunc(own, isBehindInput) {
+			hasInputAhead = true
 		} else {
 			highest = max(highest, p.time)
 		}
 	}
 	switch {
-	case !isTrailing:
+	case !hasInputAhead:
 		return t.StreamTime
 	case t.worker.instance.config.ArrivalOrder: // records then skip the detours and arrive at once
 		return t.StreamTime

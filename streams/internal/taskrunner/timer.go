@@ -72,14 +72,17 @@ func (t *Task) fireTimers(clock *ProcessorClock, now moldau.Timestamp) error {
 	wallClock := clock == nil
 	// Records that asynchronous operators still hold precede the timer, so they are completed
 	// first.
-	if !wallClock && t.Drain() != nil {
-		return t.fatal
+	if !wallClock {
+		if err := t.Drain(); err != nil {
+			return err
+		}
 	}
 	for i := 0; i < len(t.timers); i++ { // a callback may add timers
 		timer := t.timers[i]
 		if timer.clock != clock || timer.next > now || timer.next == maxTimestamp {
 			continue
 		}
+		// If the next commit fails, this callback may be at fault instead of a record.
 		t.uncommitted.wallClockFired = t.uncommitted.wallClockFired || wallClock
 		// Skip the deadlines that were missed, and keep the phase.
 		timer.next = saturate.Add(now-(now-timer.next)%timer.interval, timer.interval)

@@ -13,8 +13,10 @@ import (
 // Topic is a topic that tasks write to.
 type Topic struct {
 	*topicBuffers
-	keyless int       // number of records sent with a null key
-	writer  runWriter // adds the headers that carry the watermark; nil if there are none
+	keyless int // number of records sent with a null key
+	// writer adds a header with the watermark to the first of the consecutive records of a task in
+	// a batch (a run). It is nil if the topic has no such headers.
+	writer runWriter
 	// end adds an empty header that marks the end of the user's headers, if the reader of a
 	// repartition topic could mistake the last of them for one of the runtime. It is nil for other
 	// topics.
@@ -49,8 +51,10 @@ func (t *Task) Topic(name string, internal bool) *Topic {
 			watermark := t.sinkWatermark(reader.Sink).entry // points to the value that the task commits
 			return &repartitionWriter{partition: t.ID.Partition, watermark: watermark}
 		})
-		// These records may be copies of ones that a task has also sent to itself through another
-		// topic. A further header then names the original, so that the copy does not overtake it.
+		// An operator may get the same record twice: through this topic (the copy), and through one
+		// that its task writes to itself so as not to wait for the copies (the original). A further
+		// header then names the original, which must come first. Otherwise a stream's lookup could
+		// find the table update that results from the same record.
 		if len(reader.CopyOf) > 0 {
 			repartition.writer = t.newCopyWriter(reader, repartition.writer)
 		}

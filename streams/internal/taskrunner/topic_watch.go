@@ -135,7 +135,9 @@ func (w *topicWatch) findProblem(topic string, id ident.TopicID, n int32) string
 	return ""
 }
 
-// record stores the result of a lookup, and reports whether the topic is now known to be gone.
+// record stores the result of a lookup, and reports whether the topic is now known to be gone. A
+// topic that is not required is watched until it is usable again, so that check can report its
+// deletion to any later request.
 func (w *topicWatch) record(topic, problem string) (isGone bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

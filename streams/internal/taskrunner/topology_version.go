@@ -20,8 +20,9 @@ type topologyVersion struct {
 	partitions int64 // the number of offsets that its tasks commit
 }
 
-// topologyVersionEntry names the entry of the offset metadata that has the encoded topology
-// version.
+// The offset metadata is a map of named values (entries), which all have the type Timestamp.
+// topologyVersionEntry names the one with the encoded topology version. Its prefix keeps the next
+// owner from copying it to the offsets of other partitions, and the letter is arbitrary.
 const topologyVersionEntry = partitionEntryPrefix + "d"
 
 // Each field of an encoded topology version has 21 bits.
@@ -84,9 +85,9 @@ func (p *Plan) topologyVersionAfter(offsets []committedOffset, partitions int) t
 // or reset, so nothing is missing.
 func offsetsOfNewestTopology(all []committedOffset) (current []committedOffset, isComplete bool) {
 	newest := newestTopologyVersion(all)
-	// No offset names a version. A task learns its version from its first poll of the offsets, and
-	// earlier releases of this library commit none. Only offsets without any entries show that no
-	// such task has run.
+	// No offset names a version. Tasks may be running nevertheless: a task learns its version from
+	// its first poll of the offsets, and earlier releases of this library commit none. But each
+	// task commits some entries. If no offset has any, there is no task to wait for.
 	if newest.number == 0 {
 		return nil, !slices.ContainsFunc(all, func(o committedOffset) bool { return len(o.entries) > 0 })
 	}

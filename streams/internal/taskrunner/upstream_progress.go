@@ -51,7 +51,8 @@ func (in upstreamInputs) hasReachedEndsOf(other upstreamInputs) bool {
 // upstreamTimeout limits each request about another application.
 const upstreamTimeout = time.Second
 
-// upstreamPoll follows the applications upstream of this one during one poll.
+// upstreamPoll follows the applications upstream of this one during one poll. A denied request
+// repeats with each poll, so only the first of any kind is logged.
 type upstreamPoll struct {
 	*progressPoller
 	futureThreshold moldau.Timestamp            // the latest timestamp that is not in the future
@@ -79,8 +80,9 @@ func (pp *progressPoller) fetchUpstreamProgress(ctx context.Context, own []commi
 	return poll.sinks
 }
 
-// followWriters adds the sinks that write the partitions of the given offsets to u.sinks. isDirect is
-// set if this application reads those partitions itself.
+// followWriters adds the sinks that write the partitions of the given offsets to u.sinks. isDirect
+// is set if this application reads those partitions itself. A sink is evaluated once per poll, for
+// the first of its readers that is found, whether direct or not.
 func (u *upstreamPoll) followWriters(ctx context.Context, offsets []committedOffset, isDirect bool) {
 	for _, o := range offsets {
 		// Each such entry names a sink that writes the partition, and has the watermark that the
@@ -155,8 +157,10 @@ func isPermanentError(ctx context.Context, err error) bool {
 // inputs. An operator or a slower input then may hold records back.
 func (u *upstreamPoll) holdsRecordsBack(inputs []committedOffset, watermark moldau.Timestamp) bool {
 	return slices.ContainsFunc(inputs, func(o committedOffset) bool {
-		confirmed := o.entries.get(confirmedTimeEntry) // reached by two consecutive records
-		latest := o.entries.get(latestTimeEntry)       // with the last record
+		// One wrong timestamp must not advance an input's time, so a time is confirmed only when
+		// two consecutive records have reached it.
+		confirmed := o.entries.get(confirmedTimeEntry)
+		latest := o.entries.get(latestTimeEntry) // with the last record
 		// The last record counts unless its timestamp is in the future.
 		return watermark < plausibleTime(confirmed, latest, u.futureThreshold)
 	})
@@ -265,15 +269,15 @@ func (s upstreamSink) watermarkIn(offsets []committedOffset) moldau.Timestamp {
 // awaitsWriter reports whether an upstream application waits for one that writes its input o.
 func (u *upstreamPoll) awaitsWriter(o committedOffset) bool {
 	for name, reached := range o.entries.withPrefix(producerEntryPrefix) {
-		if writer, ok := u.sinks[name]; ok && writer.hasMoreThan(reached) {
+		if writer, ok := u.sinks[name]; ok && writer.hasOutputBeyond(reached) {
 			return true
 		}
 	}
 	return false
 }
 
-// hasMoreThan reports whether a sink has more records or a later watermark for a reader that has
-// reached the given one.
-func (p upstreamProgress) hasMoreThan(reached moldau.Timestamp) bool {
+// hasOutputBeyond reports whether a sink has more records or a later watermark for a reader that
+// has reached the given one.
+func (p upstreamProgress) hasOutputBeyond(reached moldau.Timestamp) bool {
 	return p.pending || p.watermark > reached
 }

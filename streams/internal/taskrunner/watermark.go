@@ -67,7 +67,7 @@ func (w *watermark) update() {
 type sinkWatermark struct {
 	sink      *Sink
 	input     watermark
-	entry     *moldau.Timestamp // the highest value that input has had
+	entry     *moldau.Timestamp // the highest value that input has had, other than a past maxTimestamp
 	committed moldau.Timestamp
 }
 
@@ -128,11 +128,13 @@ func (t *Task) connectWatermarks() {
 // safe, because the other tasks merge them with the tombstones by timestamp. It is not safe if an
 // operator delays the lookups.
 func (s *progressSnapshot) watermarkOfLookups(op *OperatorTime) moldau.Timestamp {
-	if s.run == 0 || op.HasDelayedLookups {
-		return s.sinks[op.RemoteLookups].lowest
+	lookupSink := op.RemoteLookups // the other tasks commit the watermark of their lookups like a sink's
+	runsToEnd := s.run != 0        // runs to the end of the input are numbered from 1
+	if !runsToEnd || op.HasDelayedLookups {
+		return s.sinks[lookupSink].lowest
 	}
 	lowest := maxTimestamp
-	for _, source := range op.RemoteLookups.Watermark.Sources {
+	for _, source := range lookupSink.Watermark.Sources {
 		lowest = min(lowest, s.sourceWatermarks[source].watermark)
 	}
 	return lowest
@@ -150,7 +152,9 @@ func (t *Task) updateWatermarks() {
 	}
 	for _, s := range t.sinks {
 		s.input.update()
-		if s.input.time > *s.entry || *s.entry == maxTimestamp { // a sink without inputs may get some
+		// maxTimestamp only says that the sink had no inputs, as when a pattern matches no topic.
+		// It must not remain once the sink has some.
+		if s.input.time > *s.entry || *s.entry == maxTimestamp {
 			*s.entry = s.input.time
 		}
 	}

@@ -140,7 +140,8 @@ func (w *watermark) heldBy(s *progressSnapshot) moldau.TopicPartition {
 	if lowest.source.Internal && s.partitions[id].LastStable-lowest.position >= minBacklog {
 		return id
 	}
-	// For a repartition topic, this is the slowest of the input topics upstream of it.
+	// A Flow identifies a source. For a repartition topic, this is the slowest of the input topics
+	// upstream of it.
 	return s.sourceWatermarks[lowest.source.Flow].heldBy
 }
 

@@ -354,18 +354,18 @@ func (w *Worker) recoverFrom(err error) error {
 		return w.ctx.Err()
 	}
 	defer w.pacer.beginInterval()
-	var retry *retryError
-	var storeErr *storeCommitError
+	retry, isRetry := errors.AsType[*retryError](err)
+	storeErr, isStoreErr := errors.AsType[*storeCommitError](err)
 	switch {
-	case errors.As(err, &retry):
+	case isRetry:
 		w.scheduleRetry(retry)
 		err = nil
-	case errors.As(err, &storeErr) && isTemporary(err):
+	case isStoreErr && isTemporary(err):
 		f := storeErr.task.newFailure("store "+storeErr.store, nil /* input */)
 		f.Err = storeErr.err
 		err = nil
 		w.scheduleRetry(&retryError{storeErr.task, f})
-	case storeErr != nil:
+	case isStoreErr:
 		err = w.narrowSearch(storeErr) // bisect for the record that made the commit fail
 	case isTemporary(err):
 		// Records and commits report a temporary failure of a serde with the errors above. So this

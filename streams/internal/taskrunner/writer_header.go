@@ -98,7 +98,11 @@ func endsWithReservedKey(headers []moldau.Header) bool {
 		return false
 	}
 	switch string(headers[len(headers)-1].Key) {
-	case writerHeaderKey, watermarkHeaderKey, causesHeaderKey, lanePositionsHeaderKey, endHeaderKey:
+	case writerHeaderKey,
+		watermarkHeaderKey,     // replaces the writer header in output topics, with the watermark of all tasks
+		causesHeaderKey,        // names the records that the reader must process before this one
+		lanePositionsHeaderKey, // marks a record in which a reader has saved its positions
+		endHeaderKey:
 		return true
 	}
 	return false

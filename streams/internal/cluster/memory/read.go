@@ -18,7 +18,7 @@ func (c *Cluster) Committed(
 
 // EachCommitted calls f for each committed record starting at from, until f returns an error. A
 // record is valid only during the call. f runs under the cluster's lock and must not call the
-// cluster.
+// cluster. from must not exceed the last stable offset, which is the next offset to read.
 func (c *Cluster) EachCommitted(
 	tp moldau.TopicPartition, from moldau.Offset, f func(*record.Record) error,
 ) (next moldau.Offset, err error) {
