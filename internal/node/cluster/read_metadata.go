@@ -142,11 +142,26 @@ func (r *logReader) readSegment(fsys env.FS, path string, active bool) error {
 	if err != nil {
 		return err
 	}
-	_, err = commitlog.Walk(f, 0 /* pos */, size, func(_ int64, b record.Batch) error { return r.add(b) })
-	if active && errors.Is(err, commitlog.ErrInvalidBatch) {
-		return nil
+	stoppedAt, err := commitlog.Walk(f, 0 /* pos */, size, func(_ int64, b record.Batch) error { return r.add(b) })
+	if !active || !errors.Is(err, commitlog.ErrInvalidBatch) {
+		return err
 	}
-	return err
+	// As at startup, the invalid data is no partial write if a later entry shows that it was synced.
+	isTorn, inspectErr := new(commitlog.Inspector).IsTornWrite(f,
+		commitlog.SegmentFile{Path: path, Size: size},
+		commitlog.CorruptRange{From: stoppedAt, Offset: r.end(), Epoch: ident.NoEpoch},
+		commitlog.RangeContext{
+			ShutdownKind: commitlog.ShutdownRebooted, // which can tear the most
+			LastSegment:  true,
+			LastRange:    true,
+			DurableAt:    quorum.DurableAt,
+		})
+	if isTorn || inspectErr != nil {
+		return inspectErr
+	}
+	return fmt.Errorf("%w. The corrupt entries may be committed. Use another node's metadata, restore the file from "+
+		"a backup, or discard them and all later entries with: moldau log repair %s --truncate --apply",
+		err, filepath.Dir(path))
 }
 
 func (r *logReader) add(b record.Batch) error {

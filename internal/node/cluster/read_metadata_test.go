@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"path/filepath"
 	"testing"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
 // voterPair delivers the Raft messages between voters 0 and 1, unless it is cut.
@@ -91,6 +93,25 @@ func TestReadMetadataCountsUnconfirmedEntries(t *testing.T) {
 	setLevel(3)
 	expect("/a:1", 3, 1)
 	expect("/b:1", 2, 1) // no later entry says that level 2 is committed
+
+	// A damaged last entry may be a partial write, unlike one that was synced before the next.
+	segment, err := e.FS.Open(filepath.Join("/a:1", MetadataDir, "00000000000000000000.log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer segment.Close()
+	size, _ := segment.Size()
+	damage := func(pos int64) {
+		if _, err := segment.WriteAt([]byte("damage"), pos); err != nil {
+			t.Fatal(err)
+		}
+	}
+	damage(size - 10)
+	expect("/a:1", 2, 1)
+	damage(30)
+	if _, err := ReadMetadata(e.FS, "/a:1"); !errors.Is(err, commitlog.ErrInvalidBatch) {
+		t.Errorf("reading a log whose first entry is corrupt: got %v", err)
+	}
 }
 
 type stoppedClock struct{ env.Clock }

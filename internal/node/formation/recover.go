@@ -86,7 +86,7 @@ func (m *Manager) Recover(ctx context.Context, dirs []*logdir.Directory, dryRun 
 			"and name it " +
 			"in the list of controllers on every node")
 	}
-	// A corrupt log is refused here. Reading it has stopped at the first invalid entry.
+	// Opening is stricter than reading: it refuses invalid data that any valid entry follows.
 	log, err := quorum.OpenLog(m.opt.Env, m.opt.Dir, commitlog.ShutdownUnknown)
 	if err != nil {
 		return nil, err
