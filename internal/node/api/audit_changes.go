@@ -92,8 +92,10 @@ func describeChanges(im *metadata.Image, recs []schema.Record) (changes []audit.
 				add(access.Topic, topicName(r.TopicID), "set the partition count to "+strconv.Itoa(int(r.Partition)+1))
 			}
 		case *schema.PartitionChange:
-			// A new leader epoch is also part of clearing the remote log.
-			if !changesMirror && !startsWithRemoteLog(recs[i+1:]) {
+			// A change of min.insync.replicas clears the ELR with such a record, and clearing the
+			// remote log raises the leader epoch. Elections are audited by their handler.
+			changesReplicas := r.Replicas != nil || r.Adding != nil || r.Removing != nil
+			if changesReplicas && !changesMirror && !startsWithRemoteLog(recs[i+1:]) {
 				add(access.Topic, topicName(r.TopicID),
 					fmt.Sprintf("reassign partition %d: replicas %v, removing %v", r.Partition, r.Replicas, r.Removing))
 			}
