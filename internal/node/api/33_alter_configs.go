@@ -39,7 +39,9 @@ func alterConfigs(h *Handlers, c *server.Call, req *kmsg.AlterConfigsRequest) se
 	})
 	env, err := h.forwarderEnv(c) // with the static config of the broker that received the request
 	if err != nil {
-		return respondNow(errorResponse(req, errcode.InvalidRequest, err.Error()), c.Version)
+		resp := errorResponse(req, errcode.InvalidRequest, err.Error()).(*kmsg.AlterConfigsResponse)
+		resp.Resources = append(resp.Resources, rejected...)
+		return respondNow(resp, c.Version)
 	}
 	// head is the active controller's latest metadata. The response waits until the records that
 	// the command returns are committed.

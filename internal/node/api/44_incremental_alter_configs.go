@@ -41,7 +41,9 @@ func incrementalAlterConfigs(h *Handlers, c *server.Call, req *kmsg.IncrementalA
 	})
 	env, err := h.forwarderEnv(c) // with the static config of the broker that received the request
 	if err != nil {
-		return respondNow(errorResponse(req, errcode.InvalidRequest, err.Error()), c.Version)
+		resp := errorResponse(req, errcode.InvalidRequest, err.Error()).(*kmsg.IncrementalAlterConfigsResponse)
+		resp.Resources = append(resp.Resources, rejected...)
+		return respondNow(resp, c.Version)
 	}
 	// head is the active controller's latest metadata. The response waits until the records that
 	// the command returns are committed.
