@@ -237,17 +237,23 @@ func (h *Handlers) isCordoned(dir logmanager.DirInfo) bool {
 	return self != nil && slices.Contains(self.CordonedLogDirs, dir.ID)
 }
 
-// addLogDirPartition adds a partition to dir. Partitions of the same topic must be added
-// consecutively.
+// addLogDirPartition adds a partition to dir. The current replicas must be added first, with those
+// of one topic in a row.
 func addLogDirPartition(
 	dir *kmsg.DescribeLogDirsResponseDir,
 	tp moldau.TopicPartition,
 	r logmanager.FutureReplica,
 	future bool,
 ) {
-	if n := len(dir.Topics); n == 0 || dir.Topics[n-1].Topic != tp.Topic {
+	isTopic := func(t kmsg.DescribeLogDirsResponseDirTopic) bool { return t.Topic == tp.Topic }
+	at := len(dir.Topics) - 1
+	if future {
+		at = slices.IndexFunc(dir.Topics, isTopic)
+	}
+	if at < 0 || !isTopic(dir.Topics[at]) {
 		t := kmsg.NewDescribeLogDirsResponseDirTopic()
 		t.Topic = tp.Topic
+		at = len(dir.Topics)
 		dir.Topics = append(dir.Topics, t)
 	}
 	p := kmsg.NewDescribeLogDirsResponseDirTopicPartition()
@@ -255,6 +261,6 @@ func addLogDirPartition(
 	p.Size = r.Size
 	p.OffsetLag = r.Lag
 	p.IsFuture = future
-	t := &dir.Topics[len(dir.Topics)-1]
+	t := &dir.Topics[at]
 	t.Partitions = append(t.Partitions, p)
 }
