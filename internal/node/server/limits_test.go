@@ -7,6 +7,7 @@ import (
 	"math"
 	"net"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -558,4 +559,32 @@ func TestDisconnectDuringRequest(t *testing.T) {
 	if n := h.Metrics().ConnectionsFailed.Load(); n != 2 {
 		t.Errorf("%d connections failed, want 2", n)
 	}
+}
+
+// After a wait for memory, a client has the time to send the whole rest of its request.
+func TestSlowRequestAfterAWaitForMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const memory = 64 << 20
+		r := routes{wire.Metadata: {Handle: func(*Call) Pending { return Now(func(*Reply) {}) }}}
+		h := overPipes(t, r, func(o *Options) {
+			o.Limits.RequestMemory = memory
+			o.Limits.RequestArrival = 2 * time.Second
+		})
+		budget := h.Metrics().Budgets()["PLAINTEXT"]
+		frame := request(wire.Metadata, 1, make([]byte, 8<<20))
+		const first = lengthBytes + frameInitialBytes
+		nc := h.dial()
+		send(t, nc, frame[:first-1])
+		budget.tryAcquire(memory)
+		send(t, nc, frame[first-1:first]) // fills the buffer, which cannot grow
+		synctest.Wait()
+		budget.release(memory)
+		for piece := range slices.Chunk(frame[first:], 1<<20) {
+			time.Sleep(900 * time.Millisecond)
+			send(t, nc, piece)
+		}
+		expect(t, nc, 1)
+		nc.Close()
+		h.Close()
+	})
 }

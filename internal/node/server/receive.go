@@ -52,7 +52,7 @@ func (c *conn) readFrame() (*Frame, error) {
 		}
 	}
 	// capacity rounds a size up to that of the pooled buffer.
-	if err := c.acquireMemory(capacity(initialBytes)); err != nil {
+	if err := c.acquireMemory(capacity(initialBytes), size); err != nil {
 		return nil, err
 	}
 	f := newFrame(initialBytes, c.budget)
@@ -103,7 +103,7 @@ func (c *conn) readRest(f *Frame, got, size int) error {
 		if got == len(f.bytes) {
 			n := min(size, 2*got)
 			// f.charged is what the frame has already acquired from the budget.
-			if err := c.acquireMemory(capacity(n) - f.charged); err != nil {
+			if err := c.acquireMemory(capacity(n)-f.charged, size-got); err != nil {
 				return err
 			}
 			f.grow(n)
@@ -127,8 +127,9 @@ func truncatedRequestError(err error, got, size int) error {
 }
 
 // acquireMemory acquires n bytes of the connection's budget, waiting if necessary. It times out,
-// which closes the connection, so that partially read requests cannot deadlock each other.
-func (c *conn) acquireMemory(n int) error {
+// which closes the connection, so that partially read requests cannot deadlock each other. missing
+// is the number of bytes of the request that are still to be read.
+func (c *conn) acquireMemory(n, missing int) error {
 	budget := c.budget
 	if budget.tryAcquire(n) {
 		return nil
@@ -139,7 +140,7 @@ func (c *conn) acquireMemory(n int) error {
 	}
 	if c.readDeadline.isArmed() { // this wait is not the client's fault
 		c.readDeadline.disarm()
-		defer c.readDeadline.arm(n)
+		defer c.readDeadline.arm(missing)
 	}
 	c.busy.Store(true) // so that the connection is not closed as idle
 	defer c.busy.Store(false)
