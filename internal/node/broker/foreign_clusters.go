@@ -61,6 +61,7 @@ func (b *Broker) meetForeignNode(address string, other peer.Identity) {
 // each cluster.
 func (b *Broker) reportForeignNode(address string, other peer.Identity) {
 	self := b.identity()
+	now := b.env.Clock.Now()
 	warningTime := foreignWarningTime
 	if self.Supersedes(other) {
 		warningTime = supersededWarningTime
@@ -68,11 +69,11 @@ func (b *Broker) reportForeignNode(address string, other peer.Identity) {
 	// ForeignRemedy has its own advice for nodes that a recovery has separated, and otherwise
 	// returns foreignRemedy.
 	contact := foreignContact{
-		warnUntil: b.env.Clock.Now().Add(warningTime),
+		warnUntil: now.Add(warningTime),
 		remedy:    formation.ForeignRemedy(self, other, foreignRemedy),
 	}
 	// Cluster names the other node's cluster in a way that distinguishes it from this node's.
-	if b.foreign.record(other.Cluster(self), contact) {
+	if b.foreign.record(other.Cluster(self), contact, now) {
 		b.logger.Error("this node is in contact with a node of another cluster; "+contact.remedy,
 			"cluster_id", self.ClusterID, "other_cluster_id", other.ClusterID,
 			"other_node_id", other.NodeID, "other_address", address)
@@ -80,7 +81,7 @@ func (b *Broker) reportForeignNode(address string, other peer.Identity) {
 }
 
 // record notes a contact with a cluster and reports whether it is the first.
-func (f *foreignClusters) record(cluster string, contact foreignContact) (first bool) {
+func (f *foreignClusters) record(cluster string, contact foreignContact, now time.Time) (first bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.mu.contacts == nil {
@@ -88,7 +89,11 @@ func (f *foreignClusters) record(cluster string, contact foreignContact) (first 
 	}
 	_, known := f.mu.contacts[cluster]
 	if !known && len(f.mu.contacts) == foreignClustersMax {
-		return false
+		// The clusters whose warnings have ended make room.
+		maps.DeleteFunc(f.mu.contacts, func(_ string, c foreignContact) bool { return !now.Before(c.warnUntil) })
+		if len(f.mu.contacts) == foreignClustersMax {
+			return false
+		}
 	}
 	f.mu.contacts[cluster] = contact
 	return !known
