@@ -26,7 +26,7 @@ func (m *Manager) WriteMetrics(w *metric.Writer) {
 	// A bucket tracks one client's usage of one quota. A series must appear only once, but two
 	// buckets can have equal labels. For example, client_id is empty both under a quota for a whole
 	// user and for a client of that user whose client ID is empty.
-	all = slices.CompactFunc(all, func(a, b Usage) bool { return slices.Equal(quotaLabels(a), quotaLabels(b)) })
+	all = mergeEqualLabels(all)
 	w.IntGauge("moldau_quota_buckets", "Pairs of a client and a quota whose usage is tracked", len(all))
 	const unit = "bytes, seconds of request time, partitions or connections"
 	for _, u := range all {
@@ -40,6 +40,21 @@ func (m *Manager) WriteMetrics(w *metric.Writer) {
 		w.FloatCounter("moldau_quota_throttle_seconds_total", "Throttle times given to the client",
 			u.ThrottledSeconds, quotaLabels(u)...)
 	}
+}
+
+// mergeEqualLabels adds up the adjacent buckets that have equal labels, and keeps their highest rate.
+func mergeEqualLabels(sorted []Usage) (merged []Usage) {
+	for _, u := range sorted {
+		if len(merged) == 0 || !slices.Equal(quotaLabels(merged[len(merged)-1]), quotaLabels(u)) {
+			merged = append(merged, u)
+			continue
+		}
+		last := &merged[len(merged)-1]
+		last.Rate = max(last.Rate, u.Rate)
+		last.Used += u.Used
+		last.ThrottledSeconds += u.ThrottledSeconds
+	}
+	return merged
 }
 
 // quotaLabels returns the labels of a bucket.

@@ -21,4 +21,8 @@ func TestInvalidClientIDsRepeatNoSeries(t *testing.T) {
 	if n := strings.Count(page.String(), "moldau_quota_limit{"); n != 2 {
 		t.Errorf("there are %d series of the limit, want 2:\n%s", n, &page)
 	}
+	const want = `moldau_quota_used_total{quota="consumer_byte_rate",user="",client_id="?",ip=""} 2`
+	if !strings.Contains(page.String(), want) {
+		t.Errorf("the usage of the two invalid IDs is not added up:\n%s", &page)
+	}
 }
