@@ -58,7 +58,9 @@ func (qs *BrokerQueues[T]) Add(to ident.BrokerID, entry T) bool {
 		qs.mu.byBroker[to] = q
 	}
 	q.entries = append(q.entries, entry)
-	if len(q.entries) == 1 && q.senders < sendersMax { // with more entries, a sender is about to take them
+	// Each batch gets a sender with its first entry, unless all senders are busy.
+	beginsBatch := len(q.entries)%batchEntriesMax == 1
+	if beginsBatch && q.senders < sendersMax {
 		q.senders++
 		qs.env.Spawn(&qs.senders, qs.name+" sender", func() { // exits when the queue is empty
 			for batch := qs.take(to); batch != nil; batch = qs.take(to) {

@@ -38,3 +38,27 @@ func TestBrokerQueues(t *testing.T) {
 		}
 	})
 }
+
+func TestBurstBeyondOneBatchGetsASecondSender(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		started, unblock := make(chan struct{}), make(chan struct{})
+		e := env.Real()
+		e.Go = func(_ string, sender func()) {
+			go func() {
+				<-started
+				sender()
+			}()
+		}
+		qs := NewBrokerQueues(e, "test", func(ident.BrokerID, []int) { <-unblock })
+		for i := range batchEntriesMax + 1 {
+			qs.Add(1, i)
+		}
+		close(started)
+		synctest.Wait()
+		if n := qs.Len(); n > 0 {
+			t.Errorf("%d entries wait behind one slow request", n)
+		}
+		close(unblock)
+		qs.Stop()
+	})
+}
