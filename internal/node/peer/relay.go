@@ -48,6 +48,9 @@ func relayRequest(client io.ReadWriter, remote *Conn) error {
 	if err != nil {
 		return err
 	}
+	if len(request) < int(size) { // the client has closed its connection
+		return io.ErrUnexpectedEOF
+	}
 	header, body, err := wire.ParseHeader(request)
 	if err != nil {
 		return err
