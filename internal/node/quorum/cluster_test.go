@@ -566,3 +566,13 @@ func TestVoterWithTruncatedLogStops(t *testing.T) {
 		t.Errorf("Step returned %v", err)
 	}
 }
+
+// A call has no timeout, so only its cancellation closes the connection to a silent host.
+func TestExpiredContactCancelsItsProbe(t *testing.T) {
+	canceled := false
+	q := &Quorum{contacts: map[uint64]*contact{7: {cancelProbe: func() { canceled = true }}}}
+	q.expireContacts(time.Unix(1e9, 0))
+	if !canceled || len(q.contacts) > 0 {
+		t.Errorf("canceled: %t; %d contacts remain", canceled, len(q.contacts))
+	}
+}

@@ -248,6 +248,9 @@ func (q *Quorum) recordContact(from Voter) *contact {
 func (q *Quorum) expireContacts(now time.Time) {
 	for id, c := range q.contacts {
 		if now.Sub(c.heardAt) > contactLifetime && indexOfVoter(q.state.voters, id) < 0 {
+			if c.cancelProbe != nil {
+				c.cancelProbe()
+			}
 			delete(q.contacts, id)
 			q.published.forgetObserver(c.Directory)
 		}
