@@ -57,6 +57,7 @@ func TestPaths(t *testing.T) {
 		{"/debug/pprof/profile?seconds=61", 400, "at most 1m0s"},
 		{"/debug/pprof/trace?seconds=11", 400, "at most 10s"},
 		{"/debug/pprof/block?seconds=x", 400, "more than 0"},
+		{"/debug/pprof/block?seconds=1m", 400, "more than 0"},
 		{"/debug/log", 200, "topic=orders"},
 		{"/debug/warnings", 200, "quoted (hidden), (hidden) and (hidden)"},
 		{"/debug/config", 200, "num.partitions=6"},

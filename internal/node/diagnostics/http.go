@@ -5,9 +5,11 @@ import (
 	"compress/gzip"
 	"errors"
 	"io"
+	"math"
 	"net"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -60,7 +62,8 @@ func (c *Collector) serveDiagnostic(w http.ResponseWriter, r *http.Request) {
 	}
 	duration := defaultDuration
 	if seconds := r.URL.Query().Get("seconds"); seconds != "" {
-		duration, _ = time.ParseDuration(seconds + "s") // Collect rejects zero
+		number, _ := strconv.ParseFloat(seconds, 64) // Collect rejects zero
+		duration = time.Duration(min(number, math.MaxInt32) * float64(time.Second))
 	}
 	compressed, err := c.Collect(r.Context(), d, duration)
 	var content io.Reader
