@@ -176,6 +176,7 @@ func (e *endpoints) metrics(w http.ResponseWriter, r *http.Request) {
 
 // acceptsGzip reports whether the Accept-Encoding header values allow gzip (RFC 9110, 12.5.3).
 func acceptsGzip(lines []string) bool {
+	acceptsAny := false // the wildcard counts only if gzip is not named
 	for coding := range strings.SplitSeq(strings.Join(lines, ","), ",") {
 		name, weight, _ := strings.Cut(coding, ";")
 		name = strings.TrimSpace(name)
@@ -184,11 +185,13 @@ func acceptsGzip(lines []string) bool {
 		}
 		_, q, given := strings.Cut(weight, "=")
 		quality, err := strconv.ParseFloat(strings.TrimSpace(q), 64)
-		if !given || (err == nil && quality > 0) {
-			return true
+		isAccepted := !given || (err == nil && quality > 0)
+		if name != "*" {
+			return isAccepted
 		}
+		acceptsAny = isAccepted
 	}
-	return false
+	return acceptsAny
 }
 
 // writeMetrics writes all metrics to w. Output stops at the first write error.

@@ -388,6 +388,7 @@ func TestMetricsHonorAcceptEncoding(t *testing.T) {
 	for accept, want := range map[string]bool{
 		"": false, "gzip": true, "identity, GZIP;q=0.5": true, "deflate": false, "gzip;q=0": false,
 		"gzip; q=0.0, br": false, "*": true, "*;q=0": false, "gzip;q=x": false,
+		"gzip;q=0, *": false, "*, gzip;q=0": false, "*;q=0, gzip": true,
 	} {
 		req := httptest.NewRequest(http.MethodGet, "/metrics", nil)
 		if accept != "" {
