@@ -139,9 +139,12 @@ func (s *scrape) writeLogs() {
 			value: func(p partitionInfo) int64 { return int64(p.log.End()) },
 		},
 		{
-			name:  "kafka_cluster_partition_laststableoffsetlag",
-			help:  "Offsets between the last stable offset and the high watermark",
-			value: func(p partitionInfo) int64 { return int64(p.HighWatermark() - p.LastStableOffset()) },
+			name: "kafka_cluster_partition_laststableoffsetlag",
+			help: "Offsets between the last stable offset and the high watermark",
+			value: func(p partitionInfo) int64 {
+				// Both offsets can advance between the two reads.
+				return int64(max(p.HighWatermark()-p.LastStableOffset(), 0))
+			},
 		},
 	} {
 		for _, p := range s.partitions {
