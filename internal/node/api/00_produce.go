@@ -169,7 +169,7 @@ func (p *produceOp) recycle() {
 		topics:     p.topics[:0],
 		results:    p.results[:0],
 		endpoints:  p.endpoints[:0],
-		unverified: p.unverified[:0],
+		unverified: p.unverified[:0], // cleared once verified
 		reply:      p.reply,
 	}
 	produceOpPool.Put(p)
@@ -195,7 +195,7 @@ func (p *produceOp) validateRequest(req *wire.ProduceRequest) errcode.Code {
 // countTxnProducers returns 0, 1 or a larger number if the request has transactional batches from
 // no, one or several producers. Different epochs count as different producers.
 func countTxnProducers(req *wire.ProduceRequest) (producers int) {
-	first := rsm.NoProducer()
+	previous := rsm.NoProducer()
 	for t := range req.Topics() {
 		for part := range t.Partitions() {
 			if len(part.Records) < record.HeaderLen {
@@ -203,8 +203,8 @@ func countTxnProducers(req *wire.ProduceRequest) (producers int) {
 			}
 			b := record.Batch(part.Records)
 			producer := rsm.Producer{ID: b.ProducerID(), Epoch: b.ProducerEpoch()}
-			if b.IsTransactional() && (producers == 0 || producer != first) {
-				first = producer
+			if b.IsTransactional() && (producers == 0 || producer != previous) {
+				previous = producer
 				producers++
 			}
 		}
@@ -235,9 +235,10 @@ func (p *produceOp) resolveTopic(t wire.ProduceTopic) (*metadata.Topic, errcode.
 		return nil, errcode.TopicAuthorizationFailed
 	case ident.IsInternalTopic(name):
 		return nil, errcode.InvalidTopicException
-	// This topic holds the progress of the mirrors, which copy topics from other clusters.
+	// This topic holds the progress of the mirrors, which copy topics from other clusters. Only
+	// nodes may write to it, because its records may use the space that a full disk has in reserve.
 	case name == ident.MirrorStateTopic && !p.handlers.authorizeCluster(p.call, access.ClusterAction):
-		return nil, errcode.TopicAuthorizationFailed // only nodes may write it, also into the reserve of a full disk
+		return nil, errcode.TopicAuthorizationFailed
 	case topic == nil:
 		return nil, errcode.UnknownTopicOrPartition
 	}
@@ -338,7 +339,10 @@ func (p *produceOp) writable(part *partition.Partition) <-chan struct{} {
 		p.filesRequested = true
 		req, _ := wire.ParseProduce(p.version, p.call.Body) // already parsed successfully
 		for t := range req.Topics() {
-			topic, _ := p.resolveTopic(t)
+			topic, code := p.resolveTopic(t) // the audit log drops a repeated denial
+			if code != errcode.None {
+				continue
+			}
 			for reqPartition := range t.Partitions() {
 				if other, code := p.handlers.leaderPartition(topic, reqPartition.Index); code == errcode.None {
 					other.Writable() // starts the creation

@@ -43,6 +43,7 @@ func (h *Handlers) fetch(c *server.Call) server.Pending {
 	}
 	f := h.newFetchOp(c, &req)
 	// A leader that has lost the controller keeps serving only while followers still fetch from it.
+	// A follower counts as fetching until its long poll ends.
 	if f.fromFollower() && h.Health != nil {
 		h.Health.Fetched(f.replica, f.reader.Deadline)
 	}
@@ -81,7 +82,9 @@ const readCommitted = 1
 // reader reads them and decides how long to wait.
 //
 // An incremental fetch reads only the partitions on the session's ready list. A partition joins
-// that list when its replica changes, and leaves it when an attempt drains the list.
+// that list when its replica changes, and leaves it when an attempt drains the list. The list holds
+// watches. Each entry of the session has one, which subscribes it to its replica. To mark a watch
+// or its entry is to put it on the list.
 type fetchOp struct {
 	handlers     *Handlers
 	version      int16

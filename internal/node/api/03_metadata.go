@@ -100,9 +100,9 @@ func (h *Handlers) topicsToAutoCreate(
 }
 
 // metadataBrokers returns a response with the brokers and the cluster's fields, but no topics.
-func (h *Handlers) metadataBrokers(c *server.Call, req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
-	// Unlike the applied image, this one stays current while a replica is blocked on its disk.
-	im := h.routingImage()
+func (h *Handlers) metadataBrokers(
+	c *server.Call, req *kmsg.MetadataRequest, im *metadata.Image,
+) *kmsg.MetadataResponse {
 	resp := kmsg.NewPtrMetadataResponse()
 	resp.ClusterID = kmsg.StringPtr(h.Config.ClusterID)
 	resp.ControllerID = int32(h.adminBroker(im, c.Listener))
@@ -154,8 +154,10 @@ func (h *Handlers) clusterOperations(c *server.Call) int32 {
 func (h *Handlers) metadataResponse(
 	c *server.Call, req *kmsg.MetadataRequest, createErrors map[string]errcode.Code,
 ) *kmsg.MetadataResponse {
-	im := h.routingImage() // current even while a replica is blocked on its disk
-	resp := h.metadataBrokers(c, req)
+	// This is the metadata that the broker has applied to its replicas, or the newest that it has
+	// received if it cannot keep up, as while a disk hangs.
+	im := h.routingImage()
+	resp := h.metadataBrokers(c, req, im)
 	if req.Topics == nil || (c.Version == 0 && len(req.Topics) == 0) {
 		for t := range im.Topics() {
 			if h.canSeeTopic(c, t.Name) {
@@ -182,7 +184,7 @@ func (h *Handlers) metadataResponse(
 		resp.Topics = append(resp.Topics, h.metadataByName(c, req, im, name, createErrors))
 	}
 	// An isolated broker that serves none of these partitions omits itself, so that clients ask
-	// another.
+	// another. It does not in a response for all topics, so that tools still find it.
 	h.referToOtherBrokers(resp)
 	return resp
 }

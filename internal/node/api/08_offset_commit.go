@@ -140,8 +140,9 @@ func (op *offsetCommitOp) execute(g *group.Groups, now time.Time, to rsm.Ticket)
 // setResult stores the coordinator's result in the response: either one code for each offset, or
 // commandCode for all of them if the command failed.
 func (op *offsetCommitOp) setResult(codes []errcode.Code, commandCode errcode.Code) {
+	// A coordinator fails a command with this code only if its records exceed max.message.bytes.
 	if commandCode == errcode.UnknownServerError {
-		commandCode = errcode.InvalidCommitOffsetSize // the offsets exceed the batch size limit
+		commandCode = errcode.InvalidCommitOffsetSize
 	}
 	for _, t := range op.resp.Topics {
 		for i := range t.Partitions {

@@ -8,9 +8,10 @@ package api
 // topic list requests all topics. v7 adds require_stable, which returns UNSTABLE_OFFSET_COMMIT if
 // an open transaction may replace the offset (KIP-447); v8 multiple groups; v9 member epochs
 // (KIP-848, G-27), which classic groups ignore; v10 topic IDs.
-// Differs from Apache: A group or partition that a request repeats is returned once. With
-// require_stable, a coordinator with several replicas first confirms that it is still the leader, by
-// writing a tombstone for the empty group ID (ADR 0042).
+// Differs from Apache: A partition that a request names twice for a group is returned once, and so
+// is a group for which it asks twice for all offsets. With require_stable, a coordinator with
+// several replicas first confirms that it is still the leader, by writing a tombstone for the empty
+// group ID (ADR 0042).
 
 import (
 	"time"

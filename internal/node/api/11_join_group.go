@@ -8,9 +8,9 @@ package api
 // then joins again (KIP-394). v5 adds static members (KIP-345). Since v9 a returning leader may be
 // told to skip the assignment (KIP-814). Versions 0 and 1 are served for old clients.
 // Differs from Apache: An empty group waits for group.initial.rebalance.delay.ms after the last
-// member joined, not for one or two such periods after the first. An assignment is delayed by up to
-// 100 ms for a client that has just received its member ID. Rejoining members wait one second for
-// such a pending member, not until its session expires.
+// member joined, not for one or two such periods after the first. JoinGroup responses wait up to
+// one second for a client that has just received its member ID, not until its session expires. If
+// that client appears after they were sent, the SyncGroup responses wait up to 100 ms for it.
 
 import (
 	"bytes"

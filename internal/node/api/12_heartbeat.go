@@ -60,7 +60,9 @@ func watchConnection(h *Handlers, c *server.Call, req *kmsg.HeartbeatRequest, ti
 	disconnect := func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 		return g.Disconnect(now, ticket, watch)
 	}
-	c.OnClose(func() { // if the command fails, the session timeout applies
+	// This replaces the function of the previous heartbeat, so only the last member on a connection
+	// is watched. For any other, and if the command fails, the session timeout applies.
+	c.OnClose(func() {
 		submitGroupCommand(h, watch.Group, coordinator.MostlyReads, disconnect, func(struct{}, errcode.Code) {})
 	})
 	return watch

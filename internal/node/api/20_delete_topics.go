@@ -6,8 +6,8 @@ package api
 // removed from the metadata. Their files are deleted after file.delete.delay.ms.
 // Version notes: v5 adds error messages; v6 topic IDs (KIP-516).
 // Differs from Apache: Results are returned in request order, except that topics rejected during
-// authorization come last. Apart from its position, a topic that the caller may not describe is
-// indistinguishable from one that does not exist.
+// authorization come last. Apart from its position, a topic name that the caller may not describe
+// gets the same result whether or not the topic exists.
 
 import (
 	"slices"

@@ -59,8 +59,8 @@ func deleteRecords(h *Handlers, c *server.Call, req *kmsg.DeleteRecordsRequest) 
 		resp.Topics = append(resp.Topics, out)
 	}
 	h.commitDeletions(c, tiered)
-	// The new log start offsets become durable here. The result has the error of each log
-	// directory.
+	// The new log start offsets become durable here. Nothing is written if none has changed. The
+	// result has the error of each log directory.
 	checkpointErrors := h.Logs.CheckpointLogStarts()
 	var waiting []pendingDeletion
 	for _, t := range resp.Topics {

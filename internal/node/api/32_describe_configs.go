@@ -6,9 +6,10 @@ package api
 // its value, source and synonyms (C-30, C-31).
 // Version notes: v0 has no sources or synonyms, and sets is_default if the source would be
 // DEFAULT_CONFIG; v3 adds types and documentation (KIP-569).
-// Differs from Apache: A resource or key that a request repeats is described once. A request
-// describes at most 10,000 groups and client-metrics resources that have no config. Further ones
-// get INVALID_REQUEST. The only broker logger is root.
+// Differs from Apache: A key that a request names twice for a resource is described once, and so is
+// a resource for which it asks twice for all keys. A request describes at most 10,000 groups and
+// client-metrics resources that have no config. Further ones get INVALID_REQUEST. The only broker
+// logger is root.
 
 import (
 	"slices"

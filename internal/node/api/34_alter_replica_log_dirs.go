@@ -62,6 +62,7 @@ func (h *Handlers) alterReplicaLogDir(
 			return errcode.ReplicaNotAvailable
 		}
 	}
+	// Another spelling of the path does not pass the cordon, because it gets LOG_DIR_NOT_FOUND.
 	if p != nil && p.LogDir().Path != dir && slices.Contains(cordoned, dir) {
 		return errcode.InvalidReplicaAssignment
 	}

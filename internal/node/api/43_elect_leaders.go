@@ -26,7 +26,7 @@ func electLeaders(h *Handlers, c *server.Call, req *kmsg.ElectLeadersRequest) se
 	for _, t := range req.Topics {
 		h.auditRequest(c, "topic", t.Topic, "elect the leaders of partitions %v, unclean=%t", t.Partitions, isUnclean)
 	}
-	// This node's controller executes the request. If it has no response, Fail passes the error to
-	// the handler of the Envelope in which the request was forwarded.
+	// This handler runs only on the active controller, inside an Envelope (KIP-590). If the change
+	// fails, as on a loss of leadership, Fail passes the error to the Envelope's handler.
 	return h.askController(c, req, (*server.Reply).Fail)
 }

@@ -21,6 +21,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
+// incrementalAlterConfigs runs on the active controller. The node that has received the request has
+// already applied and removed the changes of its logger, in alterLoggerAndForward.
 func incrementalAlterConfigs(h *Handlers, c *server.Call, req *kmsg.IncrementalAlterConfigsRequest) server.Pending {
 	var rejected []kmsg.IncrementalAlterConfigsResponseResource
 	req.Resources = slices.DeleteFunc(req.Resources, func(r kmsg.IncrementalAlterConfigsRequestResource) bool {

@@ -7,8 +7,9 @@ package api
 // Differs from Apache: A user name and a salt have at most 1,024 bytes. If a node's static config
 // has a password for the user too, a change to any other password and a deletion fail with
 // POLICY_VIOLATION, because that password would stay valid. The controller knows the static users
-// only of registered brokers and of nodes in the quorum. Any other node refuses a static password
-// once its metadata shows that the stored user has lost it.
+// only of registered brokers and of nodes in the quorum. Any other node refuses the password in its
+// static config once the user's SCRAM credentials have had that password and were changed or
+// deleted.
 
 import (
 	"maps"
@@ -42,7 +43,7 @@ func alterUserScramCredentials(h *Handlers, c *server.Call, req *kmsg.AlterUserS
 	env.StaticUsers = h.Config.StaticUsers
 	// The node that forwarded the request has listed the users whose new password is the one in its
 	// static config. The controller cannot compare the passwords itself.
-	env.ConfirmedUsers = c.ForwarderMatchingUsers
+	env.ConfirmedUsers = c.ForwarderConfirmedUsers
 	env.ConfirmedBy = c.ForwarderID
 	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.AlterUserSCRAMCredentialsResponse, []schema.Record) {
 		return controller.AlterUserScramCredentials(head, req, env)

@@ -131,7 +131,7 @@ func (h *Handlers) addQuorumNodes(resp *kmsg.DescribeQuorumResponse, status quor
 // known, and its name is the same on all nodes. A listener without an advertised host is reported at
 // the address that the other voters use, because they may be unable to resolve the host name.
 func (h *Handlers) voterListeners(v quorum.Voter) []config.Listener {
-	own := h.Controllers() // this node's advertised controller listeners
+	own := h.Controllers() // a copy of this node's advertised controller listeners
 	host, port, _ := net.SplitHostPort(v.Address)
 	if v.ID == h.Config.Self && host != "" {
 		for _, configured := range h.Config.Broker.AdvertisedControllers {

@@ -62,9 +62,10 @@ type origin struct {
 	Config   map[string]string `json:"config,omitempty"` // the node's static config, for a config change
 	// Rejection is why the node cannot apply the requested change of its own config, or "".
 	Rejection string `json:"rejection,omitempty"`
-	// MatchingUsers are the users whose password the request sets to the one in the node's static
-	// config. The controller rejects any other password for such a user, but knows only the names.
-	MatchingUsers []string `json:"confirmed_users,omitempty"`
+	// ConfirmedUsers are the users to whom the request gives the same password as the node's static
+	// config does. The controller rejects a password that differs from a static one, which would
+	// stay valid. It cannot compare them itself, because it knows only the names of static users.
+	ConfirmedUsers []string `json:"confirmed_users,omitempty"`
 	// NodeID names the node that has compared the passwords. Another node's config may have others.
 	NodeID ident.BrokerID `json:"node_id,omitempty"`
 	// EnforcesACLs is set if the forwarding node has an authorizer. It relies on the controller's.
@@ -94,7 +95,9 @@ func envelope(h *Handlers, c *server.Call, req *kmsg.EnvelopeRequest) server.Pen
 		if errors.Is(err, quorum.ErrUnknownOutcome) {
 			resp.UnknownTags.Set(repeatTag, []byte{1})
 		}
-		if errors.Is(err, net.ErrClosed) { // ctx has ended before the commit
+		// Here ctx has ended before the commit. The forwarder has then given up, and needs no
+		// repeatTag.
+		if errors.Is(err, net.ErrClosed) {
 			err = fmt.Errorf("a majority of the metadata quorum has not responded in time: %w",
 				quorum.ErrUnknownOutcome)
 		}
@@ -141,27 +144,30 @@ func (h *Handlers) openEnvelope(c *server.Call, req *kmsg.EnvelopeRequest) (*enc
 		return nil, errcode.UnsupportedVersion
 	}
 	from := origin{Listener: c.Listener.Name}
-	if tag := wire.TaggedField(&req.UnknownTags, envelopeTag); tag != nil && json.Unmarshal(tag, &from) != nil {
-		return nil, errcode.InvalidRequest
+	if tag := wire.TaggedField(&req.UnknownTags, envelopeTag); tag != nil {
+		if err := json.Unmarshal(tag, &from); err != nil {
+			return nil, errcode.InvalidRequest
+		}
 	}
 	if from.EnforcesACLs && !h.Config.Broker.Authorization.Enabled {
 		return nil, errcode.SecurityDisabled
 	}
 	// The principal stays SelfPrincipal, which needs no permissions, unless the Envelope names one.
 	client := &server.Peer{
-		Listener:               &server.Listener{Name: from.Listener, Kind: onBoth},
-		Remote:                 c.Remote,
-		Principal:              SelfPrincipal,
-		ForwarderConfig:        from.Config,
-		ForwarderRejection:     from.Rejection,
-		ForwarderMatchingUsers: from.MatchingUsers,
-		ForwarderID:            from.NodeID,
-		ForwarderTime:          from.Time,
+		Listener:                &server.Listener{Name: from.Listener, Kind: onBoth},
+		Remote:                  c.Remote,
+		Principal:               SelfPrincipal,
+		ForwarderConfig:         from.Config,
+		ForwarderRejection:      from.Rejection,
+		ForwarderConfirmedUsers: from.ConfirmedUsers,
+		ForwarderID:             from.NodeID,
+		ForwarderTime:           from.Time,
 	}
-	repeat := wire.TaggedField(&req.UnknownTags, repeatTag)
-	client.Repeated = repeat != nil
-	if client.Repeated && json.Unmarshal(repeat, &client.OriginalTopics) != nil {
-		return nil, errcode.InvalidRequest
+	if repeat := wire.TaggedField(&req.UnknownTags, repeatTag); repeat != nil {
+		client.Repeated = true
+		if err := json.Unmarshal(repeat, &client.OriginalTopics); err != nil {
+			return nil, errcode.InvalidRequest
+		}
 	}
 	if req.RequestPrincipal != nil {
 		var p kmsg.DefaultPrincipalData
@@ -216,7 +222,7 @@ func (h *Handlers) newEnvelope(c *server.Call, req kmsg.Request) *kmsg.EnvelopeR
 		from.Rejection = h.checkOwnConfig(c, req)
 	}
 	if change, ok := req.(*kmsg.AlterUserSCRAMCredentialsRequest); ok {
-		from.MatchingUsers = h.confirmStaticPasswords(c, change)
+		from.ConfirmedUsers = h.confirmStaticPasswords(c, change)
 		from.NodeID = h.Config.Self
 	}
 	tag, _ := json.Marshal(from) // strings always encode

@@ -21,7 +21,7 @@ func unregisterBroker(h *Handlers, c *server.Call, req *kmsg.UnregisterBrokerReq
 			"ALTER permission on the cluster is required"), c.Version)
 	}
 	h.auditRequest(c, "broker", strconv.Itoa(int(req.BrokerID)), "unregister")
-	// This node's controller executes the request. If it has no response, Fail passes the error to
-	// the handler of the Envelope in which the request was forwarded.
+	// This handler runs only on the active controller, inside an Envelope (KIP-590). If the change
+	// fails, as on a loss of leadership, Fail passes the error to the Envelope's handler.
 	return h.askController(c, req, (*server.Reply).Fail)
 }

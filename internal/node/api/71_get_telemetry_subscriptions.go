@@ -45,7 +45,7 @@ func getTelemetrySubscriptions(h *Handlers, c *server.Call, req *kmsg.GetTelemet
 // identifies the connection.
 func (h *Handlers) trackTelemetryClient(c *server.Call, id ident.UUID) telemetry.Client {
 	connection := c.Peer
-	c.OnClose(func() { h.ClientMetrics.Disconnect(connection) })
+	c.OnClose(func() { h.ClientMetrics.Disconnect(connection) }) // replaces that of an earlier request
 	return telemetry.Client{
 		InstanceID:      id,
 		ID:              c.ClientID,

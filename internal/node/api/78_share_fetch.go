@@ -14,9 +14,10 @@ package api
 // spend none either. Acquired ranges exclude transaction markers, aborted records and compacted
 // offsets, and are not split by batch_size. An acknowledgement at a former leader gets
 // NOT_LEADER_OR_FOLLOWER. A session cannot have many more partitions than the cluster. A connection
-// has at most 16 sessions. If all sessions are in use, the principal and address with the most lose one.
-// With the epoch -2147483648 a request counts as a session only while it runs, and its locks outlive
-// the connection.
+// has at most 16 sessions. If all sessions are in use, the principal and address with the most lose
+// one, if they have at least two more than the caller. Otherwise the response is
+// SHARE_SESSION_LIMIT_REACHED. With the epoch -2147483648 a request counts as a session only while
+// it runs, and its locks outlive the connection.
 
 import (
 	"time"
@@ -59,13 +60,13 @@ func shareFetch(h *Handlers, c *server.Call, req *kmsg.ShareFetchRequest) server
 	request.Fetch = h.shareFetchLimits(c, req)
 	throttle := f.applyQuota(c, request)
 	// Both epochs need a new session: NoShareSession (-2147483648) takes one while the request
-	// runs. If all are in use, the owner with the most loses one.
+	// runs. If all are in use, the owner with the most may lose one.
 	if request.Epoch == share.OpeningEpoch || request.Epoch == wire.NoShareSession {
 		request.Owner = c.Peer.Principal + " " + c.Peer.Remote
 	}
 	if request.Epoch == share.OpeningEpoch {
 		connection := request.Connection
-		c.OnClose(func() { h.Shares.Disconnect(connection) })
+		c.OnClose(func() { h.Shares.Disconnect(connection) }) // replaces that of an earlier request
 	}
 	f.operation, code = h.Shares.Begin(request)
 	switch code {
@@ -156,7 +157,8 @@ func (f *shareFetchOp) applyQuota(c *server.Call, request *share.Request) time.D
 		return min(throttle, shareThrottleMax)
 	}
 	f.payer = &client
-	// perWindow is in bytes. A tiny quota must not be rounded down to a limit of 0.
+	// perWindow is in bytes. A tiny quota must not be rounded down to a limit of 0. MinBytes may
+	// now be higher, but a read that MaxBytes cuts short ends the wait too.
 	request.Fetch.MaxBytes = int(min(float64(request.Fetch.MaxBytes), max(perWindow, 1)))
 	return 0
 }

@@ -59,8 +59,11 @@ func (h *Handlers) changeVoters(c *server.Call, req kmsg.Request, clusterID *str
 		defer cancel()
 		failure = change(ctx, v)
 		interrupted = errors.Is(failure, quorum.ErrUnknownOutcome) && ctx.Err() == nil
+		// Only a removal fails in this way. A leader that removes itself may step down before it
+		// responds, so the first attempt has probably succeeded. A repeated addition gets
+		// DUPLICATE_VOTER, as any second execution would.
 		if repeated && errors.Is(failure, quorum.ErrVoterNotFound) {
-			failure = nil // a leader that removes itself may step down before it responds
+			failure = nil
 		}
 	}, func(r *server.Reply) {
 		resp := req.ResponseKind()

@@ -62,7 +62,7 @@ func streamsGroupHeartbeat(h *Handlers, c *server.Call, req *kmsg.StreamsGroupHe
 			}, func(r group.StreamsResult, code errcode.Code) {
 				result = r
 				if code != errcode.None {
-					result.Response = reject(group.Outcome{Code: code})
+					result = group.StreamsResult{Response: reject(group.Outcome{Code: code})}
 				}
 				done()
 			})

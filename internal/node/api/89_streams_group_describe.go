@@ -43,7 +43,7 @@ func streamsGroupDescribe(h *Handlers, c *server.Call, req *kmsg.StreamsGroupDes
 			}, func(d group.StreamsDescription, code errcode.Code) {
 				g := d.Group
 				switch {
-				case ids[i] == "":
+				case ids[i] == "": // takes precedence over an error of the coordinator
 					g = undescribedStreamsGroup(ids[i], group.Outcome{Code: errcode.InvalidGroupID})
 				case code != errcode.None:
 					g = undescribedStreamsGroup(ids[i], group.Outcome{Code: code})

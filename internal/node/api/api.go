@@ -149,11 +149,12 @@ type Options struct {
 	Warnings func() []string
 	// MirrorStatus describes the partitions of a mirror, or of all, that this broker leads.
 	MirrorStatus func(mirror string) []wire.MirrorPartitionStatus
-	// Snapshots gives the mirrors of other clusters offsets of many partitions that split no transaction.
+	// Snapshots serves another cluster that copies this one. It asks for one offset per partition,
+	// chosen so that each transaction lies entirely below or entirely above them.
 	Snapshots *snapshot.Server
 	// Traffic reports the request counters and the clients of this node.
 	Traffic func(wire.TrafficRequest) wire.Traffic
-	// Controllers returns this node's controller listeners, if it has any.
+	// Controllers returns a copy of this node's controller listeners, if it has any.
 	Controllers func() []config.Listener
 	// Raft returns this node's replica of the metadata quorum, or nil until it is open.
 	Raft func() *quorum.Quorum

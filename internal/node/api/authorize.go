@@ -11,10 +11,11 @@ import (
 // Guard authorizes actions and records the denials in the audit log.
 type Guard struct {
 	Authorizer access.Authorizer
-	Audit      *audit.Log // nil if there is none
+	Audit      *audit.Log // a nil Log discards the denials
 }
 
-// Require reports whether an action is allowed without which the named request fails.
+// Require reports whether a is allowed, and audits a denial under the name of the request. Unlike
+// the handlers' checks, it leaves SelfPrincipal to the Authorizer too.
 func (g *Guard) Require(a access.Action, request string) bool {
 	d := g.Authorizer.Authorize(a)
 	if !d.Allowed {

@@ -46,7 +46,8 @@ func (h *Handlers) createWithDefaults(
 	return h.createAndAwait(ctx, c, topics)
 }
 
-// createAndAwait is createWithDefaults for topics with the given settings.
+// createAndAwait is createWithDefaults for topics with the given settings. Both the controller and
+// errorResponse add a message to every error code.
 func (h *Handlers) createAndAwait(
 	ctx context.Context, c *server.Call, topics []kmsg.CreateTopicsRequestTopic,
 ) (rejected []kmsg.CreateTopicsResponseTopic) {

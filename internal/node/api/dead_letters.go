@@ -46,7 +46,7 @@ func (h *Handlers) CreateDeadLetterTopic(ctx context.Context, name string, repli
 		{Name: "message.timestamp.type", Value: new("CreateTime")},
 	}
 	rejected := h.createAndAwait(ctx, nil /* caller */, []kmsg.CreateTopicsRequestTopic{t})
-	if len(rejected) > 0 {
+	if len(rejected) > 0 { // each has an ErrorMessage
 		return fmt.Errorf("%s: %s", errcode.Code(rejected[0].ErrorCode), *rejected[0].ErrorMessage)
 	}
 	return nil

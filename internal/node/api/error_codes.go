@@ -71,7 +71,8 @@ var responseLayouts = sync.OnceValue(func() map[reflect.Type]*errorCodeLayout {
 	return types
 })
 
-// forEachErrorCode calls fn with each error code in resp, including None.
+// forEachErrorCode calls fn with each field named ErrorCode in resp, including None. ShareFetch,
+// which also has AcknowledgeErrorCode, counts its codes itself.
 func forEachErrorCode(resp kmsg.Response, fn func(errcode.Code)) {
 	v := reflect.ValueOf(resp).Elem()
 	responseLayouts()[v.Type()].each(v, fn)

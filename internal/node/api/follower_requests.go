@@ -5,6 +5,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
+// The routing table admits these requests only from nodes of this cluster that have CLUSTER_ACTION.
+
 // wakeFetch handles Moldau's private request with which a follower makes its own Fetch complete
 // without waiting. The fetch session's ID and epoch identify that Fetch, which may not have arrived
 // yet.

@@ -77,10 +77,11 @@ func (h *Handlers) repeatUntilAnswered(
 		if err == nil {
 			err = errors.New("the active controller lost its leadership before the change was committed")
 		}
-		if !errors.Is(err, cluster.ErrNoController) {
-			outcome = "may or may not have been executed"
+		if errors.Is(err, cluster.ErrNoController) { // Request has already retried until ctx ended
+			return nil, fmt.Errorf("the request %s: %w", outcome, err)
 		}
-		if errors.Is(err, cluster.ErrNoController) || env.Sleep(ctx, h.Env.Clock, backoff) != nil {
+		outcome = "may or may not have been executed"
+		if env.Sleep(ctx, h.Env.Clock, backoff) != nil {
 			return nil, fmt.Errorf("the request %s: %w", outcome, err)
 		}
 		// With the original IDs, a repeated DeleteTopics spares a new topic of the same name.

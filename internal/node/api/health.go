@@ -33,7 +33,7 @@ func (h *Handlers) isSuspectedFollower(id ident.BrokerID) bool {
 }
 
 // suspects lists the brokers that the controller regards as unhealthy, and this one if its disk
-// hangs.
+// hangs. This broker can be listed twice, and the tools then use the later entry.
 func (h *Handlers) suspects() (all []wire.Suspect) {
 	if h.Health == nil {
 		return nil

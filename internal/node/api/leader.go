@@ -23,7 +23,10 @@ func (h *Handlers) openLog(
 	leaderOnly bool,
 	deadline time.Time,
 ) (*commitlog.Log, *partition.Leadership, errcode.Code) {
-	if p.Loading() && (!p.IsLeader() || !h.awaitLoaded(c, p, deadline)) {
+	if p.Loading() && !p.IsLeader() {
+		return nil, nil, errcode.NotLeaderOrFollower
+	}
+	if loaded := h.awaitLoaded(c, p, deadline); !loaded {
 		return nil, nil, errcode.NotLeaderOrFollower
 	}
 	log := p.Log()

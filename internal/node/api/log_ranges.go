@@ -24,8 +24,9 @@ const (
 // logRange holds the log start offset and the high watermark of a partition.
 type logRange struct{ start, end int64 }
 
-// logRanges asks the leaders of distinct partitions for their ranges. The result lacks the
-// partitions whose leader fails to answer in time.
+// logRanges asks the leaders of partitions for their ranges. The partitions must be distinct, and
+// their indexes must not be negative. The result lacks the partitions whose leader fails to answer
+// in time.
 func (h *Handlers) logRanges(
 	ctx context.Context, partitions []moldau.TopicPartition,
 ) map[moldau.TopicPartition]logRange {

@@ -10,9 +10,10 @@ import (
 )
 
 // The task of a mirror copies group offsets and configs from another cluster, as a client of this
-// one. Its client ID has an epoch, and a write with an outdated one is not executed (ADR 0081). The
-// task may have been paused and replaced, or the request may have been delayed until the operator
-// has ended the mirroring and moved the clients to this cluster.
+// one, and produces its progress to a topic. Its client ID has an epoch, and a write with an
+// outdated one is not executed (ADR 0081). The task may have been paused and replaced, or the
+// request may have been delayed until the operator has ended the mirroring and moved the clients to
+// this cluster.
 
 // isUnforwardedMirrorWrite reports whether the task writes with requests of this key that do not go
 // to the controller. changeMetadata checks those that do.
@@ -31,9 +32,10 @@ func fenceMirrorTasks(handle handler) handler {
 		if _, isTask := mirrorctl.ParseTaskID(c.ClientID); !isTask {
 			return handle(h, c)
 		}
+		closed := c.PrepareToBlock() // sends the buffered responses, and tells when the connection closes
 		// The client of the schema registry fetches all metadata that the controller has committed,
 		// not only the schemas.
-		im, err := h.Registry.Current(server.ContextUntil(c.PrepareToBlock()))
+		im, err := h.Registry.Current(server.ContextUntil(closed))
 		if err == nil {
 			err = checkMirrorEpoch(im, c.ClientID)
 		}

@@ -656,7 +656,9 @@ func (h *Handlers) Route(key wire.Key, version int16, kind server.Kind) (server.
 			Served:  wire.Range{Min: r.ServedFrom, Max: r.Advertised.Max},
 		}
 	}
-	if isOtherListener { // a node without a controller listener is a controller on its broker listener
+	// Every node serves a controller's requests on its broker listeners too, but only to other
+	// nodes, because a controller need not have a controller listener.
+	if isOtherListener {
 		return h.internalRoute(r.handle), nil
 	}
 	return h.serverRoutes[key], nil

@@ -63,7 +63,8 @@ func (h *Handlers) changeShareOffsets(
 
 // RunShareTask sends the requests of a task to the share coordinators, which initialize or delete
 // delivery state. The task is from the group coordinator that leads partition index of
-// __consumer_offsets in the given epoch, and that receives the results. It does not block.
+// __consumer_offsets in the given epoch, and that receives the results. A task has at least one
+// request. RunShareTask does not block.
 func (h *Handlers) RunShareTask(index int32, epoch ident.LeaderEpoch, task *group.ShareTask) {
 	results := make([]schema.ShareResult, len(task.Requests))
 	var pending atomic.Int64

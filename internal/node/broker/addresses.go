@@ -75,6 +75,9 @@ func (b *Broker) awaitingDNS() string {
 // The broker cannot tell whether they do, because it does not see the address that a client dials.
 func (b *Broker) logClientAddresses() {
 	self := metadata.Resource{Type: schema.BrokerResource, Name: strconv.Itoa(int(b.config.NodeID))}
+	// This dynamic config has the addresses at which a port mapping, such as that of a container,
+	// exposes the listeners. It is set after the start, once the ports are known, and outlasts a
+	// restart.
 	if mapped := b.cluster.Image().Config(self)[config.MappedListenersKey]; mapped != "" {
 		b.logger.Warn(config.MappedListenersKey+" from an earlier run replaces advertised.listeners; "+
 			"if the port mapping has changed, set or delete it with 'moldau config set broker "+self.Name+"'",

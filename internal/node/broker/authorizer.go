@@ -128,7 +128,8 @@ func (b *Broker) loadACLs(ctx context.Context) error {
 	}
 }
 
-// committedMetadataEnd asks the active controller for the high watermark of the metadata log.
+// committedMetadataEnd asks the active controller for the high watermark of the metadata log. That
+// is never stale, because a controller becomes active only once it has committed in its epoch.
 func (b *Broker) committedMetadataEnd(ctx context.Context) (moldau.Offset, error) {
 	req := &kmsg.DescribeQuorumRequest{
 		Version: 2,

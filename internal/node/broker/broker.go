@@ -5,8 +5,8 @@
 // passes the metadata to the replica manager (replicas) and admits clients (api). A dedicated
 // controller stops after the quorum. [Broker.Stop] first hands the node's leaderships to other nodes
 // and then undoes these steps in reverse order.
-// The package also creates the two coordinators, schedules the periodic tasks, and lists the
-// components for the status pages.
+// The package also creates the group, transaction and share coordinators, schedules the periodic
+// tasks, and lists the components for the status pages.
 //
 // Its tests run a whole broker and cover behaviour that spans several components.
 package broker
@@ -231,7 +231,7 @@ func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 		return nil, err
 	}
 	b.clock = cluster.NewClock(b.env.Clock, b.logger, b.config.Membership.HeartbeatInterval)
-	b.env.Cluster = b.clock
+	b.env.Cluster = b.clock // the components read the cluster's time with Env.ClusterClock
 	b.running, b.fail = context.WithCancelCause(context.Background())
 	b.router = router{b: b, nodesOpen: make(chan struct{}), clientsOpen: make(chan struct{})}
 	b.router.quorumAuthenticates = b.config.ControllerSecurity().Authenticates()

@@ -62,7 +62,7 @@ func (b *Broker) createComponents(context.Context) error {
 		ShareState:       b.shareState,
 		Markers:          b.markers,
 		ProducerIDs:      b.producerIDs,
-		Guard:            b.guard,
+		Guard:            b.guard, // the authorizer and the audit log
 		Backups:          backups,
 		Tier:             b.tier,
 		Controller:       b.controller,
@@ -71,7 +71,7 @@ func (b *Broker) createComponents(context.Context) error {
 		Remote:           b.remoteReader,
 		Diagnostics:      b.diagnostics,
 		SendToNode:       b.sendToNode,
-		LogLevel:         b.recentLog,
+		LogLevel:         b.recentLog, // which has the logger's level
 		KerberosReplays:  b.sasl.replays,
 		Warnings:         b.warnings,
 		MirrorStatus:     b.mirrorFetchers.Status,
@@ -82,7 +82,7 @@ func (b *Broker) createComponents(context.Context) error {
 		RemoveVoter:      b.cluster.RemoveVoter,
 		ServeRegistry:    b.cluster.ServeRegistry,
 		Registry:         b.registryClient,
-		RebalanceJournal: func(group string) []byte {
+		RebalanceJournal: func(group string) []byte { // the group's recent rebalances
 			return status.EncodeJournal(statusSource{b}, b.startedAt, group)
 		},
 		Controllers:       func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },

@@ -102,7 +102,7 @@ func (b *Broker) bootstrapForClients(consoleAddress string) string {
 	if b.config.Console.Listener != b.config.InterBrokerListener {
 		return consoleAddress
 	}
-	for _, l := range b.config.Listeners {
+	for _, l := range b.config.Listeners { // without the controller listeners
 		if l.Name != b.config.InterBrokerListener {
 			advertised, _, _ := b.accessTo(l.Name)
 			return advertised

@@ -52,7 +52,9 @@ func (b *Broker) meetForeignNode(address string, other peer.Identity) {
 		b.fail(err)
 		return
 	}
-	if !other.Supersedes(b.identity()) { // otherwise this node is starting, and about to rejoin
+	// A superseded node gets here only while it starts. It is about to rejoin, and needs no
+	// warning.
+	if !other.Supersedes(b.identity()) {
 		b.reportForeignNode(address, other)
 	}
 }

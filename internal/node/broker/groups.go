@@ -33,7 +33,7 @@ func (b *Broker) newGroupCoordinator() *api.GroupCoordinator {
 		Prepare:       b.prepareGroups,
 		Effect: func(index int32, epoch ident.LeaderEpoch, effect any) {
 			switch e := effect.(type) {
-			case group.Rebalance:
+			case group.Rebalance: // the recent ones are kept in memory for the operator
 				b.journal.add(e)
 			case *group.StaleRegex: // a regex subscription must be matched against the topics again
 				b.api.Regexes.Resolve(e)
@@ -41,7 +41,11 @@ func (b *Broker) newGroupCoordinator() *api.GroupCoordinator {
 				b.api.RunShareTask(index, epoch, e)
 			}
 		},
-	}, coordinator.Options{Env: b.env, Logger: b.logger, Loops: int(b.config.Groups.Loops)})
+	}, coordinator.Options{
+		Env:    b.env,
+		Logger: b.logger,
+		Loops:  int(b.config.Groups.Loops), // event loops; group.coordinator.threads
+	})
 }
 
 // deleteTopicOffsets makes the group coordinators of this broker delete the offsets of the topics

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau/internal/core/health"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/proto/ident"
 )
@@ -49,14 +50,15 @@ func (b *Broker) releaseWrites(topic ident.TopicID, index int32) {
 // probeDisks writes, syncs and removes a small file in each log directory. Only the duration matters:
 // a directory that is full or has failed is dealt with elsewhere.
 func (b *Broker) probeDisks() {
+	var timedFS env.FS = b.diskTimer // reports its slowest operation to the health monitor
 	for _, dir := range b.config.LogDirs {
 		name := filepath.Join(dir, probeFile)
-		if f, err := b.diskTimer.Create(name); err == nil {
+		if f, err := timedFS.Create(name); err == nil {
 			_, _ = f.WriteAt([]byte{0}, 0)
 			_ = f.Sync()
 			_ = f.Close()
 		}
-		_ = b.diskTimer.Remove(name) // also one that a crash has left
+		_ = timedFS.Remove(name) // also one that a crash has left
 	}
 }
 

@@ -113,6 +113,7 @@ func (b *Broker) apiLogin() httpserver.Login {
 	// can restrict such a client. Without them, it must not bypass the password that Kafka clients
 	// need.
 	login.Certificate = listener == "" || b.config.Authorization.Enabled
+	// The config never selects a listener that requires client certificates.
 	login.Anonymous = listener != "" && !b.config.Security[listener].UsesSASL()
 	login.JSONErrors = true
 	return login

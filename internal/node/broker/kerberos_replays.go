@@ -28,7 +28,9 @@ var errVoterSilent = errors.New("the voter has not answered")
 //
 // An eavesdropper can record a login on a plaintext listener, and replay it to any node that has
 // the same service key. So the replay caches of a majority of the metadata voters must admit the
-// login. Any two majorities have a voter in common, which rejects the second use.
+// login. Any two majorities have a voter in common, which rejects the second use. A node whose SASL
+// listeners all use TLS does not ask the voters, so it does not detect a login that was recorded at
+// another node.
 func (b *Broker) admitKerberosLogin(ctx context.Context, a kerberos.Authenticator, serviceHost string) error {
 	local := b.sasl.replays.Admit(ctx, a)
 	if errors.Is(local, kerberos.ErrReplay) || !b.sasl.hasPlaintextListener {
@@ -52,7 +54,7 @@ func (b *Broker) admitKerberosLogin(ctx context.Context, a kerberos.Authenticato
 	admitted := 0
 	var doubt error // from a voter that has answered, but cannot tell whether the login is new
 	for range voters {
-		err := <-answers
+		err := <-answers // every voter has a result after voterAnswerTimeout, also at shutdown
 		switch {
 		case err == nil:
 			admitted++

@@ -105,7 +105,8 @@ func connectionLimits(c *config.Broker) server.ConnectionLimits {
 	return l
 }
 
-// translateLimit maps Kafka's value for "no limit", math.MaxInt32, to the server's, which is 0.
+// translateLimit maps Kafka's value for "no limit", math.MaxInt32, to the server's, which is 0. The
+// config rejects 0 for max.connections and for the creation rates.
 func translateLimit(n int32) int {
 	if n == math.MaxInt32 {
 		return 0

@@ -14,7 +14,8 @@ type retentionSetting struct {
 	key, value string
 }
 
-// retentionSettingsOf returns the retention configs that the topics of im set.
+// retentionSettingsOf returns the retention configs that the topics of im set. It omits the
+// defaults, so there is no warning if a lost change had deleted a config.
 func retentionSettingsOf(im *metadata.Image) (settings []retentionSetting) {
 	for t := range im.Topics() {
 		configs := im.Config(metadata.Resource{Type: schema.TopicResource, Name: t.Name})

@@ -69,7 +69,9 @@ func (b *Broker) register(ctx context.Context) error {
 	for _, l := range b.advertised(b.config.AdvertisedListeners) {
 		at := len(r.Endpoints)
 		if l.Name == b.config.InterBrokerListener {
-			at = 0 // the controller watches the first endpoint
+			// A dedicated controller connects to the first endpoint to notice when the process
+			// exits.
+			at = 0
 		}
 		r.Endpoints = slices.Insert(r.Endpoints, at, schema.Endpoint{
 			Name:             l.Name,

@@ -112,13 +112,14 @@ func (r *router) serveWhenOpen(c *server.Call) server.Pending {
 	if c.Internal() || (onControllerListener && r.b.isAuthorizedEarly(c.Principal)) {
 		open = r.nodesOpen
 	}
+	closed := c.PrepareToBlock() // sends the buffered responses before the wait
 	timer := r.b.env.Clock.NewTimer(startupWaitMax)
 	defer timer.Stop()
 	select {
 	case <-open:
 	case <-timer.C():
 		return server.ResetConnection() // the node reports why it is waiting
-	case <-c.PrepareToBlock(): // the connection has closed
+	case <-closed: // the connection has closed
 		return server.NoResponse()
 	}
 	route, err := r.b.api.Route(c.Key, c.Version, c.Listener.Kind)

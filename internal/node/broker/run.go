@@ -8,7 +8,8 @@ import (
 )
 
 // Run runs a node until ctx is done or a fatal error occurs. If ready is not nil, Run calls it once
-// the node is serving. It returns nil if ctx ends, also during startup.
+// the node is serving. The end of ctx is no error, also during startup, but a failure of the
+// shutdown is.
 //
 // In two cases the node starts again within Run, and ready is not called a second time. Either the
 // cluster has lost metadata that this node has applied, and the node continues without its metadata

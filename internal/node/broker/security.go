@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"strings"
 	"time"
 
@@ -70,14 +71,12 @@ func (b *Broker) checkSecurityUpdate(next *config.Broker, dynamic map[string]str
 // checkTLSUpdate returns an error if this node could not use the TLS settings that result from a
 // change of its dynamic configs. changed lists the keys that it sets or deletes.
 func (b *Broker) checkTLSUpdate(next *config.Broker, changed []string) error {
-	return b.certs.CheckUpdate(next, func(listener string) bool {
-		for _, key := range changed {
-			if strings.HasPrefix(key, "listener.name."+strings.ToLower(listener)+".ssl.") {
-				return true
-			}
-		}
-		return false
-	})
+	// The controller rejects a broker's ssl.* key that has no listener prefix.
+	changesTLSOf := func(listener string) bool {
+		prefix := "listener.name." + strings.ToLower(listener) + ".ssl."
+		return slices.ContainsFunc(changed, func(key string) bool { return strings.HasPrefix(key, prefix) })
+	}
+	return b.certs.CheckUpdate(next, changesTLSOf)
 }
 
 // peerSecurity returns how this node secures its connections to a listener of other nodes.

@@ -7,10 +7,12 @@ import "github.com/moldau/moldau/internal/node/snapshot"
 // over.
 func (b *Broker) newSnapshotServer() *snapshot.Server {
 	return snapshot.NewServer(snapshot.Options{
-		Env:          b.env,
-		Self:         b.config.NodeID,
-		Image:        b.cluster.Image,
-		CurrentImage: b.registryClient.Current, // waits for all metadata that any node has acknowledged
+		Env:   b.env,
+		Self:  b.config.NodeID,
+		Image: b.cluster.Image,
+		// The schema registry's client waits for all metadata that any node has acknowledged, not
+		// only for schemas.
+		CurrentImage: b.registryClient.Current,
 		Partitions:   b.partitions,
 		Markers:      b.markers,
 		Transactions: b.transactions,

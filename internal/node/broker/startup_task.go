@@ -46,6 +46,8 @@ type NodeAccess struct {
 func (b *Broker) NodeAccess() NodeAccess {
 	listener := b.config.InterBrokerListener
 	quorum := b.config.Quorum
+	// A controller takes a single configured voter or bootstrap server for itself. Join has the
+	// addresses of --join, which are those of other nodes.
 	namesPeers := len(quorum.Voters) > 1 || len(quorum.BootstrapServers) > 1 || len(quorum.Join) > 0
 	a := NodeAccess{
 		ClusterID:     b.place.ClusterID,
@@ -56,7 +58,7 @@ func (b *Broker) NodeAccess() NodeAccess {
 			return b.cluster.Committed().Config(metadata.Resource{Type: schema.BrokerResource})[key]
 		},
 	}
-	a.Address, _, _ = b.accessTo(listener)
+	a.Address, _, _ = b.accessTo(listener) // Dial needs neither the local address nor the TLS settings
 	a.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 		if address == a.Address { // a single node may have no credentials, and an address that it cannot reach
 			return b.server.DialLocal(listener, api.SelfPrincipal)

@@ -22,8 +22,8 @@ func (b *Broker) openStatus() {
 		StartedAt:  b.startedAt,
 		Now:        b.env.Clock.Now,
 		Waiting:    b.waitReason, // of a node that does not serve yet
-		// A serving node is not ready until its DNS name is current, and until its startup task,
-		// which administers the cluster as a client such as to create topics, has run.
+		// A serving node is not ready until its startup task, such as the creation of topics, has
+		// run. Nor is it while other nodes may still resolve its name to its previous address.
 		AwaitingTask: func() string { return cmp.Or(b.startupTaskReason(), b.awaitingDNS()) },
 		Health:       b.health.Status,
 	})
@@ -70,7 +70,9 @@ func (b *Broker) reportingComponents() (c status.Components) {
 	if b.config.IsController() {
 		c.Add(b.controller)
 	}
-	c.Add(status.WarningsFunc(b.lostRetentionWarnings)) // retention configs in metadata that the cluster has lost
+	// These name the retention configs that were in this node's former metadata log, and that the
+	// cluster has lost because a voter's disk was rolled back.
+	c.Add(status.WarningsFunc(b.lostRetentionWarnings))
 	c.Add(b.cluster)
 	c.Add(b.server.Metrics())
 	c.Add(b.prelogin) // connections that have not logged in

@@ -42,7 +42,11 @@ func (b *Broker) newTxnCoordinator() *transactions.Coordinator {
 				b.txnRecovery.OnRecovered(partition, e)
 			}
 		},
-	}, coordinator.Options{Env: b.env, Logger: b.logger, Loops: int(b.config.Groups.Loops)})
+	}, coordinator.Options{
+		Env:    b.env,
+		Logger: b.logger,
+		Loops:  int(b.config.Groups.Loops), // event loops; group.coordinator.threads applies here too
+	})
 }
 
 // hangingTxnMargin returns how much longer than transaction.max.timeout.ms a producer must be idle

@@ -20,8 +20,10 @@ func (b *Broker) declareUsers(ctx context.Context) error {
 		// The declaration also says whether the config sets moldau.sasl.initial.users.
 		declaration = controller.NewUserDeclaration(b.config.NodeID, b.sasl.config.StaticUsers(), b.staticConfig)
 	}
-	listsOtherUsers := declaration.IsMissingFrom // for this node, in the given metadata
-	if b.config.IsBroker() && !listsOtherUsers(b.cluster.Committed()) {
+	// This reports whether an image lists other users for the node than the declaration does. An
+	// image without a declaration lists none.
+	differsFrom := declaration.IsMissingFrom
+	if b.config.IsBroker() && !differsFrom(b.cluster.Committed()) {
 		return nil
 	}
 	send := func(ctx context.Context) {
@@ -32,7 +34,7 @@ func (b *Broker) declareUsers(ctx context.Context) error {
 		send(ctx)
 	}
 	b.runTask("static users", func(ctx context.Context) {
-		for b.cluster.Await(ctx, listsOtherUsers) == nil {
+		for b.cluster.Await(ctx, differsFrom) == nil {
 			send(ctx)
 			if env.Sleep(ctx, b.env.Clock, declarationInterval) != nil {
 				return

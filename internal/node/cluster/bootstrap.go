@@ -111,7 +111,7 @@ func bootstrapMetadata(e env.Env, logger *slog.Logger, dir *logdir.Directory, re
 	if err != nil {
 		return err
 	}
-	id, _ := dir.Identity()
+	id, _ := dir.Identity() // the caller has formatted the directory
 	self := quorum.Voter{ID: id.NodeID, Directory: id.DirectoryID}
 	ctx, fail := context.WithCancelCause(context.Background())
 	defer fail(nil)

@@ -22,7 +22,7 @@ type Clock struct {
 	env.Clock // the node's own
 	logger    *slog.Logger
 	estimate  atomic.Pointer[clustertime.Estimate]
-	warned    bool // the current warnings have been logged
+	warned    bool // a warning has been logged; no other is until all have ended
 }
 
 // NewClock returns a clock that shows the time of own until the controller has responded.

@@ -127,7 +127,7 @@ func (c *ControllerClient) whileLeading(ctx context.Context, leader quorum.Voter
 		defer close(ended)
 		for ctx.Err() == nil {
 			current, changed := c.opt.Metadata.Raft().WatchLeader()
-			if current != nil && current.ID != leader.ID {
+			if current != nil && current.ID != leader.ID { // no two voters have the same ID
 				_ = env.Sleep(ctx, c.opt.Env.Clock, handoverGrace) // ends early with the request
 				cancel(fmt.Errorf("node %d has become the active controller", current.ID))
 			}

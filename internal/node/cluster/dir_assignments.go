@@ -70,7 +70,7 @@ func (m *Member) takeAssignments() []assignment {
 }
 
 // sendAssignments sends a batch until the controller processes it, and returns the error code of
-// each replica.
+// each replica. The controller responds for every one.
 func (m *Member) sendAssignments(batch []assignment) (map[replicaID]int16, error) {
 	for m.ctx.Err() == nil {
 		resp, err := m.request(m.assignmentRequest(batch))

@@ -13,8 +13,11 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// Health performs the I/O of a broker's health.Monitor. None of its methods waits for a disk or for a
-// lock that is held across a file operation. It is safe for concurrent use.
+// Health performs the I/O of a broker's health.Monitor, which turns the latency of the disks and
+// the overdue fetches into a Report for the heartbeats. The active controller responds with a
+// Verdict: the brokers that it suspects of being unable to work, and from which it moves work away.
+// None of its methods waits for a disk or for a lock that is held across a file operation. It is
+// safe for concurrent use.
 type Health struct {
 	opt           HealthOptions
 	status        atomic.Pointer[health.Status]

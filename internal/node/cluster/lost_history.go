@@ -25,6 +25,7 @@ func (m *Member) ReportLostHistory(ctx context.Context, h controller.LostHistory
 		if err == nil && resp.(*kmsg.AssignReplicasToDirsResponse).ErrorCode == 0 {
 			return nil
 		}
+		// The heartbeat loop logs why the controller cannot be reached or rejects this broker.
 		if env.Sleep(ctx, m.opt.Env.Clock, retryBackoffMax) != nil {
 			return context.Cause(ctx)
 		}

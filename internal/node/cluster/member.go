@@ -59,7 +59,8 @@ type MemberOptions struct {
 	ReportLog func(topic *metadata.Topic, partition int32) (controller.LogReport, bool)
 	// CordonedDirs returns the log directories that get no new replicas under the config in an image.
 	CordonedDirs func(*metadata.Image) []ident.DirectoryID
-	Health       *Health
+	// Health supplies the report on disks and unreachable leaders that each heartbeat carries.
+	Health *Health
 	// Fail is called if the broker cannot remain a member and must stop.
 	Fail func(error)
 }
@@ -231,7 +232,8 @@ func (m *Member) sendHeartbeats(lifecycle *controller.Lifecycle) error {
 			resp, err := m.request(req)
 			receive(resp)
 			lifecycle.HandleResponse(clock.Now(), resp)
-			if verdict, ok := controller.HeartbeatVerdict(resp); ok { // the brokers that the controller suspects
+			// The verdict lists the unfenced brokers that the controller regards as unable to work.
+			if verdict, ok := controller.HeartbeatVerdict(resp); ok {
 				m.opt.Health.answered(verdict)
 			}
 			failure = cmp.Or(err, lifecycle.Err())

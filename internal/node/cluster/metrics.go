@@ -137,7 +137,9 @@ func writeQuorum(w *metric.Writer, q quorum.Status, applied *metadata.Image, com
 	case !q.IsVoter:
 		state = "observer"
 	}
-	vote := -1 // only a leader's vote is known: it voted for itself
+	// The status lacks the vote, so only a leader, which voted for itself, reports one. Any other
+	// node reports -1 even if it has voted.
+	vote := -1
 	if q.Leading {
 		vote = leader
 	}

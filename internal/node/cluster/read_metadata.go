@@ -19,7 +19,8 @@ import (
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
-// HasMetadata reports whether a log directory holds the metadata log.
+// HasMetadata reports whether a log directory holds the metadata log. It is false if the directory
+// cannot be read.
 func HasMetadata(fsys env.FS, dir string) bool {
 	_, err := fsys.Stat(filepath.Join(dir, MetadataDir))
 	return err == nil

@@ -54,7 +54,8 @@ func (md *Metadata) ServeRegistry(req RegistryRequest, now time.Time, done func(
 	md.Change(func(head *metadata.Image) (recs []schema.Record) {
 		epoch := md.activeEpoch.load()
 		status := md.Quorum()
-		// idGap is how many schema IDs to skip, so that none is given out twice. This log may lack
+		// idGap is how many schema IDs to skip, so that none is given out twice. It is random, so
+		// that two histories that continue from the same state use different IDs. This log may lack
 		// IDs that are in use if the cluster has lost metadata. Until this controller has given out
 		// its first ID, it may also lack some that only an unresponsive voter has.
 		idGap := controller.LostSchemaIDGap(head, md.random())

@@ -58,9 +58,10 @@ func (m *Member) RemoveRemoteTombstones(ctx context.Context, topics []ident.Topi
 
 // ChangeOwner tells the active controller what this broker has found in the bucket about the
 // clusters that use it. A cluster shows that it uses the bucket by writing numbered heartbeats to
-// it. If change proposes the next heartbeat, Metadata.Image then has it or a competing one.
-// ChangeOwner waits for a few seconds at most, and returns errors.ErrUnsupported if the controller
-// is of an earlier release.
+// it under its owner ID, which the controller replaces if another cluster has the same. If change
+// proposes the next heartbeat, Metadata.Image then has it or a competing one. Otherwise Next is
+// zero, and the image is not awaited. ChangeOwner waits for a few seconds at most, and returns
+// errors.ErrUnsupported if the controller is of an earlier release.
 func (m *Member) ChangeOwner(ctx context.Context, change *schema.OwnerChange) error {
 	ctx, cancel := m.joinWithTimeout(ctx)
 	defer cancel()

@@ -40,7 +40,8 @@ func (md *Metadata) SetSeat(ctx context.Context, id ident.BrokerID, seat formati
 }
 
 // RemoveVoter removes a voter at an operator's request. It first records that the removal is
-// deliberate, so that the node is not promoted again. It returns the errors of quorum.RemoveVoter.
+// deliberate, so that the node is not promoted again. If the removal then fails, that record stays,
+// but has no effect while the node is a voter. It returns the errors of quorum.RemoveVoter.
 func (md *Metadata) RemoveVoter(ctx context.Context, v quorum.Voter) error {
 	voters := md.Quorum().Voters
 	i := slices.IndexFunc(voters, func(w quorum.VoterStatus) bool { return w.ID == v.ID && w.Directory == v.Directory })

@@ -12,8 +12,9 @@ import (
 // value.
 const recordOverhead = 40
 
-// encoder converts a machine's records to log records and batches, reusing its buffers. It keeps
-// none above batchFlushBytes, the size at which a coordinator appends a batch.
+// encoder converts the records of a coordinator's replicated state machine (package rsm) to log
+// records and batches, reusing its buffers. It keeps none above batchFlushBytes, the size at which
+// a coordinator appends a batch.
 type encoder[R rsm.Record] struct {
 	records []record.Record
 	bytes   []byte // backs the keys and values of records

@@ -11,7 +11,8 @@ import (
 // inboxMax is the queue length at which a loop rejects client commands.
 const inboxMax = 10_000
 
-// inbox is the job queue of a loop. Any goroutine may add jobs; only the loop removes them.
+// inbox is the job queue of a loop, the goroutine that runs the state machines of several
+// partitions. Any goroutine may add jobs; only the loop removes them.
 type inbox[M rsm.Machine[R], R rsm.Record] struct {
 	wake env.Signal
 
@@ -78,7 +79,7 @@ func (in *inbox[M, R]) queueLength() int {
 	return len(in.mu.jobs)
 }
 
-// hasWorkLocked reports whether the loop's goroutine should begin a round.
+// hasWorkLocked reports whether the loop's goroutine has jobs to run or must stop.
 func (in *inbox[M, R]) hasWorkLocked() bool {
 	return len(in.mu.jobs) > 0 || in.mu.closed
 }

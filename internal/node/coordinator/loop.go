@@ -196,7 +196,10 @@ func (l *loop[M, R]) appendTxnBatch(s *shard[M, R], ticket rsm.Ticket, build fun
 // command, or is rsm.NoTicket for a Tick. A command's output that exceeds max.message.bytes is
 // split if it is non-atomic, and rejected otherwise.
 func (l *loop[M, R]) applyOutput(s *shard[M, R], ticket rsm.Ticket, out rsm.Output[R]) {
-	limit, room := s.batchBytesMax(), math.MaxInt // the output of a Tick cannot be rejected
+	limit := s.batchBytesMax()
+	// A Tick has no client to reject, and would produce its records again forever. They may exceed
+	// the limit, because only the coordinator enforces it and the partition does not.
+	room := math.MaxInt
 	if ticket != rsm.NoTicket {
 		room = limit - record.HeaderLen
 	}
@@ -225,6 +228,8 @@ func (l *loop[M, R]) applyOutput(s *shard[M, R], ticket rsm.Ticket, out rsm.Outp
 		if !s.active {
 			return // the reload has already failed the ticket
 		}
+		// If s has stalled instead, the output joins the unwritten batch beyond the limit. Like the
+		// others in it, it is written later, although its client has been told to retry.
 	}
 	s.addToBatch(out, encoded)
 	if s.batch.Size() >= batchFlushBytes {
@@ -265,7 +270,7 @@ func (l *loop[M, R]) flushShard(s *shard[M, R]) {
 	}
 	defer l.recoverPanic(s)
 	now := l.now()
-	s.holdOutputs(now)
+	s.holdOutputs(now) // the open batch's replies wait for its commit, for commitTimeout from now
 	if s.isStalled() {
 		l.releaseCommitted(s)
 		l.expireReplies(s, now.Add(commitTimeout)) // all of them: no commit is expected soon

@@ -20,7 +20,9 @@ import (
 // stallRetryBackoff is the delay between the attempts to end a stall.
 const stallRetryBackoff = time.Second
 
-// isRetriable reports whether err stalls a shard.
+// isRetriable reports whether err stalls a shard. A partition reports a full disk as
+// NotEnoughReplicas too. The second code fails the wait for a commit. That batch is in the log and
+// no longer open, so the retry does not append it again.
 func isRetriable(err error) bool {
 	var rejection *AppendError
 	if !errors.As(err, &rejection) {
@@ -53,10 +55,12 @@ func (l *loop[M, R]) stallOrResign(s *shard[M, R]) {
 
 // stall schedules a retry. The waiting commands fail with ErrAppendFailed, so that clients retry.
 func (l *loop[M, R]) stall(s *shard[M, R], cause error) {
-	// Only the first stalled shard logs, because the cause usually affects all of them.
-	if !s.isStalled() && l.coordinator.stalled.Add(1) == 1 {
-		l.coordinator.opt.Logger.Warn("coordinator stalled: its log is rejecting appends; retrying automatically",
-			"partition", s.partition.Name.String(), "error", cause)
+	if !s.isStalled() {
+		stalledShards := l.coordinator.stalled.Add(1)
+		if stalledShards == 1 { // only the first logs, because the cause usually affects all of them
+			l.coordinator.opt.Logger.Warn("coordinator stalled: its log is rejecting appends; retrying automatically",
+				"partition", s.partition.Name.String(), "error", cause)
+		}
 	}
 	s.retryAt = l.now().Add(stallRetryBackoff)
 	l.tickets.failPartition(s.partition.Name.Partition, ErrAppendFailed)
@@ -76,7 +80,8 @@ func (l *loop[M, R]) retryStalled(s *shard[M, R]) {
 		return
 	}
 	s.retryAt = time.Time{}
-	if l.coordinator.stalled.Add(-1) == 0 {
+	stalledShards := l.coordinator.stalled.Add(-1)
+	if stalledShards == 0 {
 		l.coordinator.opt.Logger.Info("coordinator resumed: its log is accepting appends again",
 			"partition", s.partition.Name.String())
 	}

@@ -12,7 +12,7 @@ import (
 // postponed deadline causes a harmless early wakeup. A typical command therefore neither resets a
 // timer nor inspects other shards, the state machines of the loop's other partitions.
 type wakeupTimer struct {
-	clock env.Clock
+	clock env.Clock // shows the cluster's time, the median of the nodes' clocks, as loop.now does
 	fire  func()
 	timer env.Timer // nil if not set
 	at    time.Time
@@ -86,7 +86,7 @@ func (l *loop[M, R]) tick() {
 		}
 		l.expireReplies(s, now) // those whose records were not committed in time
 		for n := 0; n < ticksMax && s.needsTick(now) && l.checkAppendable(s); n++ {
-			l.applyOutput(s, rsm.NoTicket, s.machine.Tick(now))
+			l.applyOutput(s, rsm.NoTicket, s.machine.Tick(now)) // no client waits for this output
 		}
 	}
 }

@@ -92,8 +92,8 @@ type lineBuffer struct {
 func (b *lineBuffer) Write(p []byte) (int, error) {
 	line := string(p)
 	if len(p) > lineBytesMax {
-		// The line is cut between words. Collector redacts the known secrets from the log, and
-		// would miss half of one.
+		// The line is cut between words, because the known secrets are redacted only when the log
+		// is read, and half of one would be missed. That can still happen to a secret with a space.
 		line = string(p[:bytes.LastIndexByte(p[:lineBytesMax], ' ')+1]) + "[truncated]\n"
 	}
 	b.mu.Lock()

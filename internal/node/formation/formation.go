@@ -248,6 +248,8 @@ func (m *Manager) storeDirectoryID() error {
 		return nil
 	}
 	r.Directory = ident.NewUUID(m.opt.Env.Rand)
+	// The file must not have the configured cluster ID yet, or the next start would take the node
+	// for a member.
 	if err := writeRecord(m.opt.Env.FS, m.opt.Dir, record{Directory: r.Directory}); err != nil {
 		return err
 	}
@@ -313,7 +315,7 @@ func (m *Manager) checkNewAddress(ctx context.Context) error {
 // CheckControllers returns an error if most of the configured controllers belong to another cluster.
 // A member calls it while it cannot find the quorum's leader.
 func (m *Manager) CheckControllers(ctx context.Context) error {
-	if len(m.opt.Config.Quorum.Join) > 0 {
+	if len(m.opt.Config.Quorum.Join) > 0 { // the seeds are then any members, and not the controllers
 		return nil
 	}
 	return formation.CheckCluster(m.Identity(), m.probeSeeds(ctx, false /* dialBack */))
@@ -358,8 +360,8 @@ func (m *Manager) Attach(metadata *cluster.Metadata) {
 	m.mu.metadata = metadata
 }
 
-// attached returns the argument of Attach, or nil.
-func (m *Manager) attached() *cluster.Metadata {
+// runningMetadata returns the node's metadata with its running quorum, or nil before Attach.
+func (m *Manager) runningMetadata() *cluster.Metadata {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.mu.metadata

@@ -45,10 +45,10 @@ func (m *Manager) checkGeneration(ctx context.Context) error {
 	voters := m.storedVoters()
 	for {
 		results := m.probeKnown(ctx, generationTimeout, voters, nil /* brokers */)
-		isSoleVoter := len(voters) == 1
+		hasOneVoter := len(voters) == 1 // this node, or one that it observes
 		// successor is a node of a later generation. The error reports a rival: another recovery of
-		// the same cluster, while this node is the only voter of its own.
-		successor, err := formation.CheckGeneration(m.Identity(), isSoleVoter, results)
+		// the same cluster, while this node's own has a single voter.
+		successor, err := formation.CheckGeneration(m.Identity(), hasOneVoter, results)
 		switch {
 		case successor != nil:
 			return m.yieldTo(successor)
@@ -126,6 +126,8 @@ func (m *Manager) ObserveNode(other peer.Identity) error {
 		return nil
 	}
 	if err := m.markSuperseded(other.Generation); err != nil {
+		// This does not wrap ErrSuperseded, on which the node would start again. Without the
+		// record, it could then return to the old quorum.
 		return fmt.Errorf("%v, and that cannot be recorded: %w", ErrSuperseded, err)
 	}
 	return fmt.Errorf("%w, and node %d runs with the recovered metadata", ErrSuperseded, other.NodeID)
@@ -148,7 +150,8 @@ func (m *Manager) markSuperseded(generation int) error {
 }
 
 // AnnounceRecovery calls the voters from before a recovery while this node leads and they have not
-// rejoined. A superseded node stops when it gets the Hello. It returns when ctx ends.
+// rejoined. A superseded node stops when it gets the Hello. It must follow Attach, and returns when
+// ctx ends.
 func (m *Manager) AnnounceRecovery(ctx context.Context) {
 	r := m.currentRecord()
 	if r.Recovery == nil {
@@ -156,7 +159,7 @@ func (m *Manager) AnnounceRecovery(ctx context.Context) {
 	}
 	dialer := &peer.Dialer{Env: m.opt.Env, Self: m.Identity, Security: m.opt.ControllerSecurity}
 	for env.Sleep(ctx, m.opt.Env.Clock, announceInterval) == nil {
-		status := m.attached().Quorum()
+		status := m.runningMetadata().Quorum()
 		for _, former := range r.Recovery.FormerVoters {
 			isBack := func(v quorum.VoterStatus) bool { return v.Address == former.Address && v.Responding }
 			if status.Leading && !slices.ContainsFunc(status.Voters, isBack) {

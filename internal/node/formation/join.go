@@ -190,7 +190,7 @@ func (m *Manager) assignRequest(r record) assignRequest {
 // never get the same ID. The registration's incarnation is the requester's directory ID, so a node
 // that repeats the request, even after a crash, gets the same ID again.
 func (m *Manager) handleAssignNodeID(ctx context.Context, req assignRequest) (ident.BrokerID, error) {
-	md := m.attached()
+	md := m.runningMetadata()
 	if md == nil {
 		return 0, errStarting
 	}

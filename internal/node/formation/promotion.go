@@ -88,7 +88,7 @@ func (m *Manager) joiner(id ident.BrokerID) formation.Joiner {
 // isCandidate reports whether this node has a reason to ask for a promotion.
 func (m *Manager) isCandidate() bool {
 	r := m.currentRecord()
-	md := m.attached()
+	md := m.runningMetadata()
 	// The quorum expects a node if a voter has its node ID with another disk, or if its seat is
 	// reserved: the metadata records that this node ID is to become a voter again.
 	return r.Promotion != formation.Never || md.Membership().Expects(formation.Replica(md.Self()))
@@ -115,7 +115,7 @@ func (m *Manager) askUntilSettled(ctx context.Context) {
 
 // askLeader sends one PromoteVoter request, if there is a leader.
 func (m *Manager) askLeader(ctx context.Context) (settled bool, err error) {
-	md := m.attached()
+	md := m.runningMetadata()
 	leader := md.Quorum().Leader
 	if leader == nil {
 		return false, nil
@@ -153,7 +153,7 @@ func (m *Manager) recordSettled() {
 // handlePromote changes the voters for one candidate at a time, so that concurrent candidates do not
 // overfill the quorum.
 func (m *Manager) handlePromote(ctx context.Context, req promoteRequest) (settled bool, err error) {
-	md := m.attached()
+	md := m.runningMetadata()
 	switch {
 	case md == nil:
 		return false, errStarting
@@ -188,7 +188,9 @@ func (m *Manager) handlePromote(ctx context.Context, req promoteRequest) (settle
 		if err := md.Raft().AddVoter(ctx, quorum.Voter(req.Candidate)); err != nil {
 			return false, err
 		}
-		if err := md.SetSeat(ctx, req.Candidate.ID, formation.Unrecorded); err != nil { // ends a reservation
+		// This ends a reservation. One that remains after a failure has no effect while the node is
+		// a voter, and a removal replaces it.
+		if err := md.SetSeat(ctx, req.Candidate.ID, formation.Unrecorded); err != nil {
 			return false, err
 		}
 	case !change.Settled:
@@ -231,7 +233,7 @@ func (m *Manager) noteCandidate(req promoteRequest, status quorum.Status) format
 // a seat for that ID, so that the node becomes a voter even if the candidate or this leader fails
 // before the addition.
 func (m *Manager) removePredecessor(ctx context.Context, old, candidate formation.Replica) error {
-	md := m.attached()
+	md := m.runningMetadata()
 	m.opt.Logger.Warn("replacing a voter of the metadata quorum whose node runs with another disk",
 		"node_id", candidate.ID, "old_directory_id", old.Directory, "directory_id", candidate.Directory)
 	if err := md.SetSeat(ctx, candidate.ID, formation.Reserved); err != nil {

@@ -49,7 +49,8 @@ type Assessment struct {
 type Peer struct {
 	Address string `json:"address"`
 	State   string `json:"state"` // for people
-	// Newer is true if the node has more metadata than this one, and is thus the better survivor.
+	// Newer is true if the node has a longer metadata log than this one, and is thus probably the
+	// better survivor. Its report has no epoch, so the epochs of the last entries are not compared.
 	Newer bool `json:"newer_metadata"`
 }
 
@@ -78,6 +79,7 @@ func (m *Manager) Recover(ctx context.Context, dirs []*logdir.Directory, dryRun 
 		return nil, err
 	}
 	assessment := m.assess(local, survivor, results)
+	// A dry run compares the candidates, so it also assesses a node that is not a controller yet.
 	if dryRun || assessment.AlreadyRecovered {
 		return assessment, nil
 	}

@@ -11,7 +11,7 @@ import (
 // Warnings describes how the voters differ from the configured, running controllers, as far as this
 // node knows. Each line says how many failures the quorum can take and what to do.
 func (m *Manager) Warnings() []string {
-	md := m.attached() // nil until the quorum runs
+	md := m.runningMetadata() // nil until the quorum runs
 	if md == nil {
 		return nil
 	}

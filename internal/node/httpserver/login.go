@@ -22,7 +22,8 @@ type Login struct {
 	// Certificate accepts the principal of a client certificate.
 	Certificate bool
 	// BasicMechanism enables a user name and a password (RFC 7617), and names the SASL mechanism that
-	// checks them, such as SCRAM-SHA-256. Another takes its place for a user whom only that one knows.
+	// checks them, such as SCRAM-SHA-256. If that mechanism has no password of a user, another
+	// enabled mechanism that has one is used.
 	BasicMechanism string
 	// Bearer enables OAuth tokens (RFC 6750), which the mechanism OAUTHBEARER checks.
 	Bearer bool

@@ -32,12 +32,12 @@ const (
 // Conn is a connection to another node. It is safe for concurrent use: requests are pipelined, and
 // the other node responds in order.
 type Conn struct {
-	socket   net.Conn // closing it never blocks, unlike closing a TLS connection
-	stream   net.Conn // socket, or the TLS connection over it
-	addr     string
-	clientID string
-	remote   Identity
-	verified bool // both nodes knew their cluster ID when the connection was opened
+	socket           net.Conn // closing it never blocks, unlike closing a TLS connection
+	stream           net.Conn // socket, or the TLS connection over it
+	addr             string
+	clientID         string
+	remote           Identity
+	isClusterChecked bool // both nodes knew their cluster ID when the connection was opened
 
 	reads atomic.Uint64 // the number of reads from stream that returned bytes
 

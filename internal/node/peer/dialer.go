@@ -92,7 +92,9 @@ func (d *Dialer) dial(ctx context.Context, addr string, want ident.BrokerID) (*C
 		return nil, err
 	}
 	d.Paths.record(addr, remote, nc.LocalAddr()) // notes whether a proxy lies in between
-	c.verified = self.ClusterID != "" && c.remote.ClusterID != ""
+	// A node that is still finding its cluster passes the check for any, so a Pool does not reuse
+	// such a connection.
+	c.isClusterChecked = self.ClusterID != "" && c.remote.ClusterID != ""
 	return c, nil
 }
 
@@ -114,6 +116,8 @@ func hello(ctx context.Context, c *Conn, self Identity, want ident.BrokerID) (wi
 	case err != nil:
 		return wire.HelloMessage{}, err
 	case !self.SameCluster(remote.Identity):
+		// The IDs can be equal, as after a recovery, so each name says how it differs from the
+		// other.
 		return remote, fmt.Errorf("%w: that node belongs to %s, and this node to %s",
 			ErrWrongCluster, remote.Cluster(self), self.Cluster(remote.Identity))
 	case remote.Rejected != "":

@@ -121,7 +121,7 @@ func (p *Pool) takeIdle(t target) []*Conn {
 func (p *Pool) release(t target, c *Conn, reusable bool) {
 	p.mu.Lock()
 	delete(p.mu.busy, c)
-	keep := reusable && c.verified && !p.mu.closed && len(p.mu.idle[t]) < idleMax
+	keep := reusable && c.isClusterChecked && !p.mu.closed && len(p.mu.idle[t]) < idleMax
 	if keep {
 		p.mu.idle[t] = append(p.mu.idle[t], c)
 	}

@@ -12,7 +12,8 @@ import (
 
 // DialForClient connects a Kafka client library in this process to another node. It performs this
 // node's login and the Hello request with which nodes identify themselves, of which the library
-// knows nothing. The requests that it writes to the result go to the other node as those of this one.
+// knows nothing. The requests that it writes to the result go to the other node as those of this
+// one. Each must have a response, which rules out Produce with acks=0.
 func (d *Dialer) DialForClient(ctx context.Context, addr string) (net.Conn, error) {
 	remote, err := d.Dial(ctx, addr, ident.NoBroker) // accepts any node ID
 	if err != nil {

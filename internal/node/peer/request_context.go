@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// requestTimeout limits a request to another broker. It exceeds the time for which that broker
-	// waits for a commit.
+	// requestTimeout limits a request to another broker. It exceeds the 5 s for which that broker
+	// waits for a coordinator's records or a transaction marker to be replicated.
 	requestTimeout = 10 * time.Second
 	// fencingCheckInterval is how often a slow request checks whether its broker has been fenced.
 	fencingCheckInterval = 100 * time.Millisecond

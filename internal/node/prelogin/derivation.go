@@ -15,8 +15,9 @@ type Secret struct{ User, Password string }
 //
 // Secrets that were right the last time have turns of their own, so guesses from the same address
 // or for the same user cannot delay them. Those turns rotate among the users, so neither can a user
-// who logs in over and over. Such a secret is still verified in full. A nil Limiter limits nothing,
-// and calls derive at once.
+// who logs in over and over. Such a secret is still verified in full. The price is that, while the
+// other turns are congested, a prompt answer tells a guesser that it is right. A nil Limiter limits
+// nothing, and calls derive at once.
 func (l *Limiter) Derive(ctx context.Context, origin Origin, secret Secret, derive func()) error {
 	if l == nil {
 		derive()

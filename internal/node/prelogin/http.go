@@ -20,7 +20,8 @@ const (
 
 // Serve is like srv.Serve(ln), within the limits of l, which holds the connections that have not
 // logged in and evicts those of the owner (an address or a user) that has the most. It sets the
-// connection hooks of srv and wraps its handler. If settings is not nil, each connection is secured
+// connection hooks of srv and wraps its handler. Closing the listener cancels the requests in
+// flight, so srv.Shutdown does not drain them. If settings is not nil, each connection is secured
 // with its current result, so that no client resumes a session of a previous trust store.
 //
 // HTTP has no login for a whole connection, so a connection stays in the Limiter for its life. It has
@@ -116,7 +117,7 @@ type httpConnKey struct{}
 type httpConn struct {
 	Socket
 	place  *Conn           // its entry in the Limiter
-	ctx    context.Context // ends when the connection is closed
+	ctx    context.Context // ends when the connection or its listener is closed
 	cancel context.CancelFunc
 }
 

@@ -153,6 +153,7 @@ func (h *handshake) awaitTurn() error {
 	if h.conn == nil {
 		return nil
 	}
+	// The turns rotate among the owners: a listener with an IP address or an IPv6 subnet.
 	if h.conn.limiter.handshakes.Acquire(h.ctx, h.conn.origin.Owner()) != nil {
 		return net.ErrClosed
 	}

@@ -132,6 +132,8 @@ func removeCheckpoints(o Options, keep entryID) error {
 	for _, e := range entries {
 		if at, ok := parseCheckpointName(e.Name()); ok && at.index < keep.index {
 			path := filepath.Join(o.Dir, e.Name())
+			// As in Kafka, the file is renamed before it is removed. openCheckpoint removes a
+			// leftover.
 			err := o.Env.FS.Rename(path, path+deletedSuffix)
 			if env.NoSpace(err) {
 				continue // the next call retries
@@ -180,8 +182,7 @@ func (q *Quorum) maybeSnapshot() {
 	if !isDue || !hasNewEntries || q.snapshotting || isBackingOff {
 		return
 	}
-	// q.state.index is the entry that established q.state.voters.
-	if len(q.state.voters) == 0 || q.state.index > q.applied.index {
+	if len(q.state.voters) == 0 || q.state.votersIndex > q.applied.index {
 		return // the voters as of the applied entry are unknown
 	}
 	records := q.opt.Machine.Snapshot()
@@ -228,7 +229,8 @@ func (q *Quorum) compact() error {
 
 // applySnapshot replaces the log and the state machine's state with a snapshot from the leader. If
 // the process crashes after the checkpoint is written, openStorage finds that the log ends before
-// the checkpoint or conflicts with it, and resets the log. It may be repeated after an error.
+// the checkpoint or conflicts with it, and resets the log. It may be repeated after a write has
+// failed for lack of space. An error of the final restore stops the replica.
 func (q *Quorum) applySnapshot(snap *pb.Snapshot) error {
 	c, err := decodeCheckpoint(snap.GetData())
 	must.True(err == nil && !q.snapshotting, "a snapshot was installed without validation or during another: %v", err)
@@ -238,7 +240,7 @@ func (q *Quorum) applySnapshot(snap *pb.Snapshot) error {
 	if err := q.storage.reset(c.entryID); err != nil {
 		return err
 	}
-	q.state.index, q.state.voters = c.index, c.voters
+	q.state.votersIndex, q.state.voters = c.index, c.voters
 	if err := removeCheckpoints(q.opt, c.entryID); err != nil {
 		return err
 	}

@@ -452,7 +452,7 @@ func TestFollowerSyncsRecoveredEntriesBeforeAck(t *testing.T) {
 	r.propose("b")
 	r.stop()
 	log.durable = 0
-	st := state{self: o.Self.Directory, term: 1, index: 1, voters: []Voter{voter(1), voter(2), voter(3)}}
+	st := state{self: o.Self.Directory, term: 1, votersIndex: 1, voters: []Voter{voter(1), voter(2), voter(3)}}
 	if err := writeState(o, st); err != nil {
 		t.Fatal(err)
 	}

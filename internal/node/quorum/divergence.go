@@ -110,7 +110,8 @@ func (q *Quorum) hasAgreeingMajority() bool {
 }
 
 // rejectResponse handles a fetch response from a replica that has another history. That replica may
-// be the leader, so the next fetch goes to it again and tells it of the contradiction.
+// be the leader, so the next fetches tell it of the contradiction. If the rotation over the
+// replicas had chosen it, it is asked again at once, and otherwise in its turn.
 func (q *Quorum) rejectResponse(from Voter) {
 	f := &q.fetcher // the state of this replica's fetch requests
 	if id := raftID(from.Directory); f.contradicted != id {

@@ -70,8 +70,9 @@ func (q *Quorum) electionDeadline() time.Duration {
 	return q.now + idleWait // practically never: an observer does not campaign
 }
 
-// leaderSilenceMax is how long a follower waits for its leader. The last heartbeat may precede a
-// pause by a whole interval, so a pause of the election timeout needs that margin to be harmless.
+// leaderSilenceMax is how long a follower waits for its leader. A leader whose process pauses for
+// the election timeout must not be replaced. Its last heartbeat may precede the pause by a whole
+// interval, and a second interval lets the next one arrive.
 func (q *Quorum) leaderSilenceMax() time.Duration { return q.opt.ElectionTimeout + 2*q.heartbeat }
 
 // observeRole restarts the timers if Raft's leader, term or vote has changed.

@@ -90,7 +90,7 @@ func (q *Quorum) fetchDeadline() time.Duration {
 // sendFetch sends a fetch request to the leader, or else to the next voter or seed.
 func (q *Quorum) sendFetch() {
 	f := &q.fetcher
-	lastTerm, _ := q.storage.Term(q.storage.last()) // recoverError reports a failure
+	lastTerm, _ := q.storage.Term(q.storage.last()) // storage keeps a read error, and Step then fails with it
 	m := &message{kind: fetchRequest, term: q.election.term, last: entryID{q.storage.last(), lastTerm}}
 	// This tells a replica that has responded from another history that it was rejected.
 	m.contradicted = f.contradicted
@@ -196,7 +196,9 @@ func (q *Quorum) failFetcherCall(err error) {
 		f.next = max(0, slices.IndexFunc(q.candidates(), func(v Voter) bool { return v.Address == c.to.Address }))
 	}
 	if c.toLeader && timedOut {
-		f.timeouts++ // the leader may only be slow, so it is kept until another replica disagrees
+		// The leader may only be slow, so this replica still names it as the leader, until another
+		// replica contradicts that or cannot be reached either.
+		f.timeouts++
 	} else if f.suspect != nil {
 		f.leader = nil
 	}

@@ -61,6 +61,7 @@ func parseFileHeader(b []byte, magic string, size int64) (version uint32, err er
 	switch {
 	case string(b[:8]) != magic:
 		err = fmt.Errorf("%w: magic is %q, expected %q", errCorrupt, b[:8], magic)
+	// A later version may have another checksum, so a damaged version cannot be told from one.
 	case version < 1 || version > fileVersion:
 		err = fmt.Errorf("the file has version %d and this program reads up to version %d: "+
 			"use the program that wrote it or a later one",
@@ -79,7 +80,7 @@ func fileCRC(b []byte) uint32 {
 
 const (
 	voterLen      = 4 + 16 // without the address
-	addressLenMax = 1024
+	addressLenMax = 1024   // enforced by checkIDs, at Open and for every message
 )
 
 // appendVoters appends the number of voters (4) and each one's node ID (4), directory ID (16),
@@ -94,6 +95,10 @@ func appendVoters(b []byte, voters []Voter) []byte {
 	}
 	return b
 }
+
+// voterListVersion is the format of the voters in messages and log entries, which state no version.
+// It must not change with fileVersion.
+const voterListVersion = 2
 
 // readVoters decodes a list of voters in the given file version and returns the remaining bytes.
 func readVoters(b []byte, version uint32) (voters []Voter, rest []byte, err error) {

@@ -72,12 +72,12 @@ func fieldValue(t *testing.T, fields []docField, b []byte, name string) (n uint6
 func TestFormatOfFiles(t *testing.T) {
 	d := documentedLayouts(t)
 	state := encodeState(state{
-		self:    ident.DirectoryID{1, 2},
-		term:    7,
-		vote:    9,
-		index:   11,
-		applied: 13,
-		voters:  []Voter{{3, ident.DirectoryID{4}, "h:1"}},
+		self:        ident.DirectoryID{1, 2},
+		term:        7,
+		vote:        9,
+		votersIndex: 11,
+		applied:     13,
+		voters:      []Voter{{3, ident.DirectoryID{4}, "h:1"}},
 	})
 	check := encodeCheckpoint(checkpoint{
 		entryID: entryID{4711, 3},

@@ -52,8 +52,8 @@ func (q *Quorum) hearsMajority() bool {
 }
 
 // expectsObserver reports whether an observer has sent a message within the last stuckTimeouts
-// (five) election timeouts. A sole voter must then keep its loop running, to notice if that
-// observer falls silent.
+// (five) election timeouts. Only a sole voter may call it, whose contacts are all observers. It
+// must then keep its loop running, to notice if that observer falls silent.
 func (q *Quorum) expectsObserver() bool {
 	for _, c := range q.contacts {
 		if q.now-c.steppedAt < stuckTimeouts*q.opt.ElectionTimeout {

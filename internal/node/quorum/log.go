@@ -106,7 +106,7 @@ func (l *CommitLog) Read(at moldau.Offset, bytesMax int) ([]byte, error) {
 // Truncate implements Log. Only uncommitted entries are truncated, so the recovery point, which is
 // the end of the newest checkpoint, never has to be lowered.
 func (l *CommitLog) Truncate(to moldau.Offset) error {
-	end, err := l.log.TruncateTo(to, nil /* checkpoint */)
+	end, err := l.log.TruncateTo(to, nil /* no callback to save a lowered recovery point */)
 	if err == nil && end != to {
 		err = fmt.Errorf("the log ends at offset %d after it was truncated to %d", end, to)
 	}

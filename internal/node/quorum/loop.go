@@ -50,7 +50,7 @@ func (q *Quorum) saveCommitIndex() error {
 	if q.isSoleVoter() || q.stalled != nil || q.saved.applied >= q.applied.index {
 		return nil
 	}
-	if err := q.writeState(); err != nil && !isNoSpace(err) {
+	if err := q.writeState(); err != nil && !lacksSpaceOrFiles(err) {
 		return fmt.Errorf("quorum: %w", err)
 	}
 	return nil
@@ -206,7 +206,7 @@ func (q *Quorum) processReady() error {
 			rd = q.stalled.ready
 		}
 		err := q.handleReady(&rd)
-		if isNoSpace(err) {
+		if lacksSpaceOrFiles(err) {
 			q.stall(rd, err) // keeps rd for a retry
 			return nil
 		}
@@ -238,7 +238,7 @@ func (q *Quorum) handleReady(rd *raft.Ready) error {
 			return err
 		}
 	}
-	if q.state.index != q.saved.index { // the voters have changed
+	if q.state.votersIndex != q.saved.votersIndex { // the voters have changed
 		if err := q.saveState(); err != nil {
 			return err
 		}

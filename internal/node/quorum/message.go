@@ -148,7 +148,7 @@ func decodeMessage(b []byte) (*message, error) {
 		b = b[width:]
 	}
 	m.unpackHistory()
-	named, b, err := readVoters(b, fileVersion)
+	named, b, err := readVoters(b, voterListVersion)
 	if err != nil {
 		return nil, err
 	}
@@ -160,7 +160,7 @@ func decodeMessage(b []byte) (*message, error) {
 		return nil, fmt.Errorf("the message names %d senders and leaders", len(named))
 	}
 	m.from = named[0]
-	if m.voters, b, err = readVoters(b, fileVersion); err != nil {
+	if m.voters, b, err = readVoters(b, voterListVersion); err != nil {
 		return nil, err
 	}
 	switch {

@@ -124,9 +124,10 @@ func (n *network) runLink(l *link) {
 	delete(n.mu.links, l.to)
 	n.mu.Unlock()
 	if err == nil && ctx.Err() == nil {
-		// The other side has closed the connection. A process that is dying or has restarted is
-		// detected at once. If it is still alive, the timeout ends the wait. The incarnation
-		// identifies the process that had accepted the connection.
+		// The connection has ended: the other side has closed it, a write has failed, or a response
+		// was overdue. A process that is dying or has restarted is detected at once. If it is still
+		// alive, the timeout ends the wait. The incarnation identifies the process that had
+		// accepted the connection.
 		timeout.Reset(linkDialTimeout)
 		if n.dialer.AwaitExit(ctx, l.to.Address, l.to.ID, conn.Remote().Incarnation) == nil {
 			n.exited(l.to.ID)

@@ -25,9 +25,9 @@ type stalledReady struct {
 	retryAt time.Duration
 }
 
-// isNoSpace reports whether a write failed on a full disk or for lack of file descriptors, and may
-// be retried.
-func isNoSpace(err error) bool {
+// lacksSpaceOrFiles reports whether a write failed on a full disk or for lack of file descriptors,
+// and may be retried. Both are reported as ErrNoSpace, and the log has the cause.
+func lacksSpaceOrFiles(err error) bool {
 	isLogUsable := !errors.Is(err, commitlog.ErrPoisoned) // poisoned: it must be reopened after a failure
 	return commitlog.IsTransient(err) || (env.NoSpace(err) && isLogUsable)
 }
@@ -50,8 +50,8 @@ func (q *Quorum) stall(rd raft.Ready, cause error) {
 	if q.isSoleVoter() {
 		return
 	}
-	// The successor is the live voter with the most entries. MsgTimeoutNow makes it campaign at
-	// once.
+	// Only a leader has a successor: the live voter with the most entries. MsgTimeoutNow makes it
+	// campaign at once.
 	if successor := q.successor(); successor != raft.None {
 		q.send([]*pb.Message{{Type: pb.MsgTimeoutNow.Enum(), From: &q.id, To: &successor, Term: new(q.saved.term)}})
 	}

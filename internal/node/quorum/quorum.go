@@ -373,7 +373,9 @@ func (q *Quorum) startNode() (err error) {
 		}
 	}
 	// This is a lower bound; the leader knows the actual commit index.
-	recorded := max(q.storage.commit, q.state.applied) // in the last entry, and in quorum-state
+	// Each entry records the commit index at the time of its write, and quorum-state an applied
+	// index.
+	recorded := max(q.storage.commit, q.state.applied)
 	commit := max(q.storage.snap.index, min(recorded, q.storage.last()))
 	commit = max(commit, q.lastApplied()) // from Options.Applied
 	term, vote := q.state.term, q.state.vote

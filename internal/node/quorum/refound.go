@@ -14,6 +14,7 @@ import (
 // After a crash, Refound must be repeated before the replica is opened. It keeps the snapshot if that
 // has been written, and then does not use records.
 func Refound(o Options, end moldau.Offset, epoch ident.LeaderEpoch, records iter.Seq[[]byte]) error {
+	// An entry's index is its offset plus one, so end is the index of the last entry.
 	at := entryID{index: uint64(end), term: uint64(epoch)}
 	voters := []Voter{o.Self}
 	newest, err := newestCheckpoint(o.Env.FS, o.Dir)
@@ -32,6 +33,5 @@ func Refound(o Options, end moldau.Offset, epoch ident.LeaderEpoch, records iter
 	if err := o.Log.Flush(); err != nil {
 		return err
 	}
-	// In the quorum-state file, index is that of the entry that established the voters.
-	return writeState(o, state{self: o.Self.Directory, term: at.term, index: at.index, voters: voters})
+	return writeState(o, state{self: o.Self.Directory, term: at.term, votersIndex: at.index, voters: voters})
 }

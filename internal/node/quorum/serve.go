@@ -39,7 +39,8 @@ func (q *Quorum) handleFetch(c *contact, m *message, respond func([]byte)) error
 	if st.RaftState != raft.StateLeader {
 		return nil
 	}
-	if m.term > st.GetTerm() && q.stalled == nil { // stalled: the disk is full
+	isDiskFull := q.stalled != nil // Raft then gets no input, because its last write is unfinished
+	if m.term > st.GetTerm() && !isDiskFull {
 		// A former voter may have a later term and would ignore this leader. Raft drops messages
 		// from replicas that it does not track, so the leader passes the term on as its own.
 		return q.node.Step(&pb.Message{Type: pb.MsgHeartbeatResp.Enum(), From: &q.id, To: &q.id, Term: &m.term})
@@ -67,15 +68,19 @@ func (q *Quorum) serveFetches() (err error) {
 	leads := leader != nil && leader.Directory == q.opt.Self.Directory
 	responses := make(map[[2]entryID][]byte) // most observers are at the same position
 	q.parked = slices.DeleteFunc(q.parked, func(f parkedFetch) bool {
-		// f.leader is the leader that the fetching replica knows, or has failed to reach. The
-		// leader need not compare it: a replica that has not heard from this leader is behind.
-		learnsLeader := leader != nil && (f.leader == nil || (*f.leader != *leader && !leads))
+		// f.leader is the leader that the fetching replica knows, or has failed to reach. If this
+		// replica leads, it compares the terms instead, in isBehind.
+		knowsNoLeader := f.leader == nil
+		knowsOtherLeader := !leads && leader != nil && f.leader != nil && *f.leader != *leader
+		learnsLeader := (leader != nil && knowsNoLeader) || knowsOtherLeader
 		isBehind := leads && (f.term != term || f.applied.index < q.applied.index)
 		hasNews := learnsLeader || isBehind
 		if err != nil { // reading the log has failed for an earlier fetch
 			return false
 		}
-		if !hasNews && q.now < f.deadline && !q.isSidelined() { // a replica with a full disk will have no news
+		// A replica is sidelined if its disk is full and other voters can go on without it. It will
+		// have no news.
+		if !hasNews && q.now < f.deadline && !q.isSidelined() {
 			return false
 		}
 		if !leads || f.term > term {
@@ -126,7 +131,7 @@ func (q *Quorum) readForFetch(request *message, term uint64) ([]byte, error) {
 		kind:        fetchResponse,
 		term:        term,
 		voters:      q.currentVoters(),
-		votersIndex: q.state.index,
+		votersIndex: q.state.votersIndex,
 		raft:        m,
 	}), nil
 }

@@ -29,11 +29,11 @@ const (
 // bound of the commit index. With the voters of an old checkpoint, a former sole voter would elect
 // itself and ignore the voters added since.
 type state struct {
-	self   ident.DirectoryID
-	term   uint64
-	vote   uint64  // Raft ID, or 0 for no vote
-	index  uint64  // of the entry that established voters
-	voters []Voter // replaced, never modified
+	self        ident.DirectoryID
+	term        uint64
+	vote        uint64  // Raft ID, or 0 for no vote
+	votersIndex uint64  // of the entry that established voters
+	voters      []Voter // replaced, never modified
 	// applied is the index of an entry that is committed and durable in the local log. A change of
 	// this field alone is written only on shutdown.
 	applied uint64
@@ -41,7 +41,7 @@ type state struct {
 
 // equal compares the fields that must be durable before the replica acts on them.
 func (s state) equal(t state) bool {
-	return s.self == t.self && s.term == t.term && s.vote == t.vote && s.index == t.index &&
+	return s.self == t.self && s.term == t.term && s.vote == t.vote && s.votersIndex == t.votersIndex &&
 		slices.Equal(s.voters, t.voters)
 }
 
@@ -50,7 +50,7 @@ func encodeState(s state) []byte {
 	b = append(b, s.self[:]...)
 	b = binary.BigEndian.AppendUint64(b, s.term)
 	b = binary.BigEndian.AppendUint64(b, s.vote)
-	b = binary.BigEndian.AppendUint64(b, s.index)
+	b = binary.BigEndian.AppendUint64(b, s.votersIndex)
 	b = binary.BigEndian.AppendUint64(b, s.applied)
 	return fillFileHeader(appendVoters(b, s.voters), stateMagic)
 }
@@ -70,7 +70,7 @@ func decodeState(b []byte) (s state, err error) {
 	s.self = ident.DirectoryID(b[:16])
 	s.term = binary.BigEndian.Uint64(b[16:])
 	s.vote = binary.BigEndian.Uint64(b[24:])
-	s.index = binary.BigEndian.Uint64(b[32:])
+	s.votersIndex = binary.BigEndian.Uint64(b[32:])
 	if version > 1 {
 		s.applied = binary.BigEndian.Uint64(b[40:])
 	}
@@ -116,8 +116,8 @@ func openState(o Options, snap checkpoint) (state, error) {
 			"or directory.id was changed; %s, restore the files", path, s.self, o.Self.Directory, refetchAdvice(o.Dir))
 	}
 	// A snapshot from the leader is written before quorum-state, so it may have newer voters.
-	if snap.index > s.index {
-		s.index, s.voters = snap.index, snap.voters
+	if snap.index > s.votersIndex {
+		s.votersIndex, s.voters = snap.index, snap.voters
 	}
 	return s, nil
 }
@@ -138,7 +138,7 @@ func indexOfVoter(voters []Voter, id uint64) int {
 }
 
 func confState(voters []Voter) *pb.ConfState {
-	cs := &pb.ConfState{AutoLeave: new(bool)}
+	cs := &pb.ConfState{AutoLeave: new(bool)} // as Raft itself states it; nil would mean false too
 	for _, v := range voters {
 		cs.Voters = append(cs.Voters, raftID(v.Directory))
 	}

@@ -136,7 +136,9 @@ func (q *Quorum) stepMessage(from Voter, m *pb.Message) error {
 			return nil
 		}
 	case m.GetType() == pb.MsgAppResp && !m.GetReject() && m.GetIndex() > q.storage.last():
-		return nil // from a diverged replica of an older release, which states no applied entry
+		// The sender acknowledges entries that this log lacks, so it has diverged. An older release
+		// states no applied entry, from which compareHistory could tell. Raft must not count them.
+		return nil
 	case !fromLeader: // Raft gets the message unchanged
 	case m.GetType() == pb.MsgHeartbeat && m.GetCommit() > q.storage.last():
 		return fmt.Errorf("the metadata log in %s ends at offset %d, "+
@@ -211,7 +213,8 @@ type contact struct {
 	heardAt     time.Time // zero if its process has exited since
 	pushedIn    uint64    // the latest term in which it sent a Raft message
 	followedIn  uint64    // the term of its last response to a Raft message
-	// diverged is true while its history contradicts this replica's, and reportedDiverged once it has.
+	// diverged is true while its history contradicts this replica's, and reportedDiverged once that
+	// has been logged.
 	diverged, reportedDiverged bool
 	// steppedAt is the time of its last message on Quorum.now, the running time of the loop.
 	// listenedAt is the same on a clock that runs only while this replica leads a live majority.

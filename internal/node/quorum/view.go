@@ -36,9 +36,9 @@ func ViewState(fsys env.FS, path string) (StateView, error) {
 		Directory: s.self,
 		Term:      s.term,
 		Vote:      s.vote,
-		VotersAt:  s.index,
+		VotersAt:  s.votersIndex,
 		Voters:    s.voters,
-		Committed: moldau.Offset(s.applied),
+		Committed: moldau.Offset(s.applied), // an entry's index is its offset plus one
 	}, err
 }
 

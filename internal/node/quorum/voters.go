@@ -19,7 +19,8 @@ import (
 //
 // AddVoter first waits until v has caught up and answers at that address, and until other voter
 // changes are done. If ctx ends during that wait, it returns ErrVoterNotReady or ErrVoterChange.
-// Other errors are ErrDuplicateVoter, ErrInvalidVoterChange and those of a Command.
+// Other errors are ErrDuplicateVoter, ErrInvalidVoterChange and those of any proposal, such as
+// ErrNotLeader and ErrUnknownOutcome.
 func (q *Quorum) AddVoter(ctx context.Context, v Voter) error {
 	return q.retryUntilReady(ctx, func(done func(error)) { q.SubmitAddVoter(v, done) })
 }
@@ -118,7 +119,7 @@ func (q *Quorum) probe(c *contact) {
 // waits for the change to be applied (KIP-853). A leader that removes itself gets ErrUnknownOutcome
 // if it steps down first. RemoveVoter returns ErrVoterNotFound, ErrVoterChange,
 // ErrInvalidVoterChange for the last voter, ErrVoterNotReady if most remaining voters are down, or
-// an error of a Command.
+// an error of any proposal, such as ErrNotLeader.
 func (q *Quorum) RemoveVoter(ctx context.Context, directory ident.DirectoryID) error {
 	return await(ctx, func(done func(error)) { q.SubmitRemoveVoter(directory, done) })
 }
@@ -190,11 +191,11 @@ func (q *Quorum) applyConfChange(e *pb.Entry) error {
 	if err := proto.Unmarshal(e.GetData(), &change); err != nil {
 		return fmt.Errorf("decode voter change at offset %d: %w", at, err)
 	}
-	voters, rest, err := readVoters(change.GetContext(), fileVersion)
+	voters, rest, err := readVoters(change.GetContext(), voterListVersion)
 	if err != nil || len(rest) > 0 || len(voters) == 0 {
 		return errors.Join(fmt.Errorf("voter change at offset %d has no valid voter set", at), err)
 	}
-	if e.GetIndex() <= q.state.index { // the index of the entry that established the stored voters
+	if e.GetIndex() <= q.state.votersIndex {
 		return nil
 	}
 	q.setVoters(voters, e.GetIndex())
@@ -221,7 +222,7 @@ func (q *Quorum) adoptVoters(voters []Voter, index uint64) {
 
 func (q *Quorum) setVoters(voters []Voter, index uint64) {
 	before := q.state.voters
-	q.state.index, q.state.voters = index, voters
+	q.state.votersIndex, q.state.voters = index, voters
 	// On an existing replica the sets differ by one voter. A new replica starts with none and
 	// applies several changes. Additions come first because Raft rejects an empty configuration.
 	q.applyVoterDiff(pb.ConfChangeAddNode, voters, before)

@@ -27,7 +27,8 @@ type bucket struct {
 func newBucket(now time.Time) *bucket { return &bucket{tokens: math.Inf(1), updatedAt: now} }
 
 // refill adds the tokens that have accrued at rate, up to those of burst seconds. A debt is kept when
-// the quota changes, and is paid off at the new rate.
+// the quota changes, and is paid off at the new rate. now must not precede the last refill, so the
+// caller reads the clock under its lock.
 func (b *bucket) refill(now time.Time, rate, burst float64) {
 	b.rate, b.capacity = rate, rate*burst
 	b.tokens = b.tokensAt(now)

@@ -56,7 +56,8 @@ const (
 	idleMax = time.Hour
 )
 
-// Manager holds the buckets of one node. It is safe for concurrent use. A nil Manager has no quotas.
+// Manager holds the buckets of one node. It is safe for concurrent use. A nil Manager has no
+// quotas, and must not be asked for its usage or metrics.
 type Manager struct {
 	clock   env.Clock
 	image   func() *metadata.Image

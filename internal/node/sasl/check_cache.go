@@ -20,7 +20,8 @@ const (
 	rememberedMax = 10_000
 )
 
-// rememberedLogins holds successful logins, by a salted hash of their credentials and their origin.
+// rememberedLogins holds successful logins, by a salted hash of their credentials and the client's
+// address. Each Authenticator, and thus each SASL listener, has its own.
 type rememberedLogins struct {
 	salt [32]byte
 	mu   struct {

@@ -22,9 +22,10 @@ type plain struct {
 	opt    Options
 	config config.SASLMechanism
 	from   caller
-	// scramIDs are the mechanisms whose stored credentials count: those that the listener enables, or
-	// else both. A password must match all of them, and an operator who changes it would overlook a
-	// credential that no SCRAM client uses.
+	// scramIDs are the mechanisms whose stored credentials count: those that the listener enables,
+	// or both if it enables neither. A password must match all that count. An operator who changes
+	// it easily overlooks the credential of a mechanism that is not enabled, which would then lock
+	// the user out.
 	scramIDs []int8
 }
 

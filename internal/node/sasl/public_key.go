@@ -138,8 +138,9 @@ func (k publicKey) checkFits(header tokenHeader) error {
 	return nil
 }
 
-// hasThumbprint reports false if the token names a thumbprint, and the key declares another one or
-// has a certificate with another one.
+// hasThumbprint reports false if the token names a thumbprint, and the key has another one: the one
+// that it declares, or else that of its certificate. A declared one is compared as text, so a
+// malformed one fits only a token that repeats it.
 func (k publicKey) hasThumbprint(wanted *string, declared string, digest hash.Hash) bool {
 	switch {
 	case wanted == nil:

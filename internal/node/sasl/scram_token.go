@@ -62,7 +62,7 @@ func (m *scramMechanism) lookUpToken(ctx context.Context, id string) (scram.Stor
 	}
 	// The salt and the iteration count are the same on every attempt and every broker, even for an
 	// unknown ID.
-	factors := m.derivedFactors(id, defaultShape())
+	factors := m.derivedFactors(id, defaultShape()) // the default iteration count and salt length
 	t := im.DelegationToken(id)
 	if t == nil {
 		return scram.StoredCredentials{KeyFactors: factors}, nil

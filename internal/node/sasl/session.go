@@ -212,7 +212,8 @@ func (s *session) authenticate(c *server.Call) server.Pending {
 }
 
 // login completes the exchange and returns the lifetime of the session, or 0 if it has no limit.
-// As in Kafka, it is also 0 for a token that has expired within the clock skew, whose session has ended.
+// As in Kafka, it is also 0 for an OAuth token that has expired but is accepted within
+// sasl.oauthbearer.clock.skew.seconds. That session has already ended.
 func (s *session) login(c *server.Call, result stepResult) (lifetime time.Duration) {
 	now := s.auth.opt.Env.Clock.Now()
 	if s.user == "" {

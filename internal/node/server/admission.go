@@ -24,6 +24,8 @@ func (s *Server) admit(nc net.Conn, l Listener) {
 		// Connections that have not logged in have limits of their own, at which some are closed.
 		c.prelogin = s.opt.Prelogin.Add(c.origin(), c.closeBeforeLogin)
 	} else {
+		// This closes c if others have just taken the last places. Its reader then only cleans up,
+		// and it counts as both accepted and refused.
 		s.addClient(c)
 	}
 	s.startServing(c)

@@ -44,14 +44,15 @@ type Peer struct {
 	ForwarderConfig map[string]string
 	// ForwarderRejection is why that broker cannot apply the requested change of its own config, or "".
 	ForwarderRejection string
-	// ForwarderMatchingUsers are the users whose password the request sets to the one in that
-	// node's static config. The controller rejects any other password for such a user, but knows
-	// only the names.
-	ForwarderMatchingUsers []string
-	// ForwarderID is that node's ID. It is set only together with ForwarderMatchingUsers.
+	// ForwarderConfirmedUsers are the users to whom the request gives the same password as that
+	// node's static config does. The controller rejects a password that differs from a static one,
+	// which would stay valid. It cannot compare them itself.
+	ForwarderConfirmedUsers []string
+	// ForwarderID is that node's ID. It is set only together with ForwarderConfirmedUsers.
 	ForwarderID ident.BrokerID
-	// ForwarderTime is the time on which the nodes' clocks agree, as that broker knows it. It is
-	// set for a request about delegation tokens.
+	// ForwarderTime is the median of the nodes' clocks, as that broker knows it. It is set for a
+	// request about delegation tokens, so that their lifetimes do not depend on the controller's
+	// clock.
 	ForwarderTime time.Time
 	// Repeated is set if that broker has sent the request before, with an unknown outcome. For
 	// DeleteTopics, OriginalTopics then holds the IDs that the names had at the first attempt.

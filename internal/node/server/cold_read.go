@@ -30,6 +30,8 @@ const (
 // beyond the readahead window is not cached, and no other consumer has read the region recently.
 // Caching such data would evict pages that other consumers need (ADR 0014).
 func (c *conn) isColdRead(region Region) bool {
+	// Reads tracks the recent readers of a file. It is nil for an active segment, which many
+	// consumers read.
 	if region.Reads == nil || region.Len < coldReadMinBytes {
 		return false
 	}
@@ -79,12 +81,13 @@ func (c *conn) sendCold(region Region, write func([]byte) error) (left Region, e
 // coldBurst tracks the cold bytes that a connection has sent since it last considered pausing.
 type coldBurst struct {
 	bytes    int
-	produced int64 // Produce request count at the start of the burst
+	produced int64 // Produce request count at the end of the previous burst, or 0
 }
 
 // throttleColdRead pauses after each burst to leave disk and CPU to producers and tailing
-// consumers. It does not pause if no Produce request completed during the burst. It never pauses a
-// follower, which must read faster than producers write; the replication throttle limits those.
+// consumers. It does not pause if no Produce request completed since the connection's previous
+// burst. It never pauses a follower, which must read faster than producers write; the replication
+// throttle limits those.
 func (c *conn) throttleColdRead(bytes int) {
 	c.coldBurst.bytes += bytes
 	if c.internal.Load() || c.coldBurst.bytes < coldBurstBytes {

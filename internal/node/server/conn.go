@@ -35,7 +35,9 @@ type conn struct {
 
 	traffic connTraffic
 
-	prelogin *prelogin.Conn // its entry in the limits before a login; nil on a listener without one
+	// prelogin counts the connection among those that have not logged in, whose number and time are
+	// limited. It is nil on a listener that needs no login, and its methods then do nothing.
+	prelogin *prelogin.Conn
 
 	// Set by the handshake on a TLS listener.
 	tls       *tls.Conn
@@ -59,8 +61,9 @@ type conn struct {
 	waiting atomic.Int32 // responses queued or being written
 	writing sync.WaitGroup
 
-	// coldBurst counts the bytes that were sent from the disk and not from the page cache. The
-	// goroutine that is sending owns it.
+	// coldBurst counts the bytes that were sent from the disk and not from the page cache, so that
+	// the connection can pause now and then in favor of producers. The goroutine that is sending
+	// owns it.
 	coldBurst coldBurst
 
 	usedAt        atomic.Int64 // Unix nanoseconds of the last request or response

@@ -13,8 +13,8 @@ import (
 const Anonymous = tlsconfig.Anonymous
 
 const (
-	// loginFrameBytes is the request size up to which a login needs no shared memory. It fits every
-	// ordinary token.
+	// loginFrameBytes is the request size up to which a login does not count against
+	// largeLoginBytesMax. It fits every ordinary token.
 	loginFrameBytes = 16 << 10
 	// largeLoginBytesMax limits the memory of all larger requests before a login.
 	largeLoginBytesMax = 16 << 20
@@ -64,7 +64,7 @@ func (c *Call) SetPrincipal(principal string) {
 	first := c.awaitsLogin
 	c.Principal, c.awaitsLogin = principal, false
 	if first && c.conn != nil { // a call that is made within the process has no connection
-		c.conn.budget = c.Listener.Budget
+		c.conn.budget = c.Listener.Budget // its requests now use the listener's memory, not that for logins
 		c.conn.completeLogin()
 	}
 }

@@ -120,7 +120,8 @@ func (m *Metrics) addBudget(listener string, b *Budget) {
 	m.mu.budgets[listener] = b
 }
 
-// Request returns the counters of one key.
+// Request returns the counters of one key, which must not be negative. The parser of request
+// headers rejects unknown keys.
 func (m *Metrics) Request(key wire.Key) *RequestMetrics { return &m.requests[min(int(key), keysMax-1)] }
 
 // Budgets returns the memory budget of each listener by its name.

@@ -63,8 +63,10 @@ func (c *conn) isClosed() bool {
 	}
 }
 
-// CloseBlockedClients closes the connections of clients that have been waiting for a response for
-// longer than d. Their handlers may be blocked on a disk, where nothing can interrupt them.
+// CloseBlockedClients closes the connections of clients that have a request under way, and on which
+// no request has arrived in full and no response was sent for longer than d. Their handlers may be
+// blocked on a disk, where nothing can interrupt them. That cannot be told from a long poll or a
+// slow upload, which are closed too.
 func (s *Server) CloseBlockedClients(d time.Duration) {
 	since := s.opt.Env.Clock.Now().Add(-d).UnixNano()
 	var blocked []*conn

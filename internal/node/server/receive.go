@@ -46,8 +46,8 @@ func (c *conn) readFrame() (*Frame, error) {
 	initialBytes := min(size, max(frameInitialBytes, c.largestRequest))
 	if !c.peer.Authenticated() { // clients that have not logged in share a separate budget
 		initialBytes = min(size, readAhead)
-		c.budget = c.srv.loginBudget
-		if size > loginFrameBytes { // more than an ordinary token needs
+		c.budget = c.srv.loginBudget // until Call.SetPrincipal
+		if size > loginFrameBytes {  // more than an ordinary token needs
 			c.srv.addLargeLogin(c, size) // may close other such connections to make room
 		}
 	}
@@ -151,6 +151,8 @@ func (c *conn) acquireMemory(n, missing int) error {
 	for {
 		select {
 		case <-budget.freed:
+			// This fails only if the budget is exhausted again, whatever n is, so no other waiter
+			// fits.
 			if budget.tryAcquire(n) {
 				budget.wakeNext() // another waiter may fit too
 				return nil

@@ -33,7 +33,8 @@ type pendingResponse struct {
 	muted       time.Duration // throttle time after the response
 }
 
-// isReady reports whether the response can be encoded without waiting.
+// isReady reports whether the response can be encoded without waiting. A delayed one has either
+// ready, a channel that is closed when the wait ends, or poll, a function that blocks until then.
 func (p *pendingResponse) isReady() bool { return p.ready == nil && p.poll == nil }
 
 // awaitInline waits for a response on the reader goroutine, so that the next request does not start
@@ -228,7 +229,8 @@ func (c *conn) writeParked(reply *Reply, p *pendingResponse) error {
 	return err
 }
 
-// discard releases the resources of a response whose connection has closed.
+// discard releases the resources of a response whose connection has closed. A delayed response that
+// holds any, such as regions, must have a cancel function.
 func (c *conn) discard(p *pendingResponse) {
 	switch {
 	case p.cancel != nil:

@@ -145,7 +145,7 @@ func (c *conn) writev(batch *writeBatch, more bool) error {
 	if len(batch.pieces) == 1 {
 		return c.write(batch.pieces[0])
 	}
-	c.writeDeadline.arm(batch.size)
+	c.writeDeadline.arm(batch.size) // the base timeout covers the fields around the regions
 	defer c.writeDeadline.disarm()
 	pieces := batch.pieces // WriteTo consumes it
 	_, err := pieces.WriteTo(c.nc)

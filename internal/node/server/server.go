@@ -163,7 +163,7 @@ type Server struct {
 
 		// largeLogins has the connections that are sending a large request before their login. Some
 		// are closed if these take too much memory. A fair.Set tracks how much each owner holds.
-		largeLogins fair.Set[*conn] // by origin; the sizes are those of their current requests
+		largeLogins fair.Set[*conn] // by listener and address; the sizes are those of the requests
 
 		// Clients are the connections that have logged in or need not, except those of other nodes.
 		clients     fair.Set[*conn] // by principal and address
@@ -256,7 +256,7 @@ func (s *Server) Metrics() *Metrics { return &s.metrics }
 
 // Close closes all listeners and connections and waits for their goroutines. Requests without a
 // response have an unknown outcome, as after any disconnect. Blocked handlers are woken through
-// Call.PrepareToBlock.
+// Call.PrepareToBlock. Close must not run concurrently with Listen.
 func (s *Server) Close() {
 	s.CloseListeners()
 	s.cancel()

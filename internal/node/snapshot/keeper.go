@@ -182,7 +182,7 @@ func (k *Keeper) requestSnapshot(
 	if err != nil {
 		return nil, err
 	}
-	if resp.Snapshot == nil {
+	if resp.Snapshot == nil { // a malformed response: Moldau sends either a snapshot or an error
 		return nil, ErrUnsupported
 	}
 	resp.Snapshot.Offsets = append(resp.Snapshot.Offsets, queues...)

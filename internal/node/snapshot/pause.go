@@ -61,6 +61,8 @@ func (s *Server) beginPause(id ident.UUID, selects func(string) bool) error {
 	deadline := clock.Now().Add(pauseMax)
 	timer := clock.NewTimer(pauseMax)
 	defer timer.Stop()
+	// This waits for any other pause to end, so there is only one at a time. After a timeout,
+	// nothing is paused.
 	if !s.opt.Markers.PauseMarkers(timer.C()) {
 		return fmt.Errorf("the transaction markers in flight were not written within %v", pauseMax)
 	}

@@ -70,7 +70,7 @@ func call(
 	resp := untyped.(*kmsg.DescribeLogDirsResponse)
 	encoded = wire.TaggedField(&resp.UnknownTags, Tag)
 	switch {
-	case encoded == nil:
+	case encoded == nil: // a broker that takes snapshots sets the tag even when it refuses
 		return result, ErrUnsupported
 	case errcode.Code(resp.ErrorCode) == errcode.ClusterAuthorizationFailed:
 		return result, ErrNotAuthorized

@@ -94,6 +94,8 @@ func (s *scrape) writeLeaderOffsets() {
 // that the metadata shows, and each broker the others, so that the sum is right. Those are the
 // partitions whose replica has failed on the broker that the metadata still names as the leader.
 // isController means that the node has the controller role, whether or not it is the active one.
+// Only such a node has Kafka's metric, so with dedicated controllers only moldau_partitions_offline
+// adds up.
 func (s *scrape) writeOffline(isController bool) {
 	var offline causeCounts
 	if s.src.IsActiveController() {
