@@ -93,9 +93,10 @@ func (cl *Client) DeleteSetAside(ctx context.Context, s wire.SetAside) error {
 
 // ReadSetAside calls fn with each readable batch of s, in the order of their offsets. The first
 // batches may lie below s.From, the first offset that was removed from the partition. It returns a
-// description of each damaged range that it has skipped.
+// description of each damaged range that it has skipped, and calls onDamage, which may be nil, in
+// the place of its batches.
 func (cl *Client) ReadSetAside(
-	ctx context.Context, s wire.SetAside, fn func(record.Batch) error,
+	ctx context.Context, s wire.SetAside, onDamage func(), fn func(record.Batch) error,
 ) (damage []string, err error) {
 	for at := new(wire.SegmentPosition); at != nil; {
 		page, err := cl.operateOnSetAside(ctx, s.Broker, wire.SetAsideRequest{Name: s.Name, At: *at})
@@ -107,6 +108,9 @@ func (cl *Client) ReadSetAside(
 		}
 		if page.Damage != "" {
 			damage = append(damage, page.Damage)
+			if onDamage != nil {
+				onDamage()
+			}
 		}
 		at = page.Next
 	}

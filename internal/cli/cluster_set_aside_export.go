@@ -71,7 +71,7 @@ func (c *cli) exportSetAside(ctx context.Context, cl *client, s wire.SetAside, u
 		defer progress.clear()
 		var bytes int
 		shown := time.Now()
-		return cl.admin.ReadSetAside(ctx, s, func(b record.Batch) error {
+		return cl.admin.ReadSetAside(ctx, s, e.forgetOpenTransactions, func(b record.Batch) error {
 			bytes += len(b)
 			if time.Since(shown) >= time.Second {
 				shown = time.Now()
@@ -120,6 +120,10 @@ func (e *setAsideExport) trackTransaction(b record.Batch) error {
 	delete(e.open, producer)
 	return nil
 }
+
+// forgetOpenTransactions is called at a damaged range, which may hold their abort markers. A later
+// commit marker of the same producer must not commit their batches.
+func (e *setAsideExport) forgetOpenTransactions() { clear(e.open) }
 
 func (e *setAsideExport) writeBatch(b record.Batch) error {
 	// From is the first offset that was set aside. The files may also hold earlier records.

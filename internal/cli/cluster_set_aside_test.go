@@ -76,3 +76,45 @@ func TestSetAsideRecordsAreReplayedAndDeleted(t *testing.T) {
 	}
 	s.mustRun("", "cluster", "health")
 }
+
+func TestDamagedAbortMarkerDoesNotExportItsTransaction(t *testing.T) {
+	dir := t.TempDir()
+	_, stop := startBrokerInDir(t, dir)
+	stop()
+	transactional := func(offset moldau.Offset, value string) []byte {
+		b := record.NewBuilder(offset)
+		b.Transactional = true
+		b.ProducerID = 1
+		b.Add(record.Record{Timestamp: 1700000000000, Value: []byte(value)})
+		batch, err := b.Build(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return batch
+	}
+	abort := record.BuildMarker(1, 0, 1, 0, record.Marker{})
+	abort[len(abort)-1] ^= 0xff
+	commit := record.BuildMarker(3, 0, 1, 0, record.Marker{Commit: true})
+	logDir := filepath.Join(dir, "orders-0")
+	if err := os.Mkdir(logDir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for name, segment := range map[string][]byte{
+		"00000000000000000000.log": append(transactional(0, "aborted"), abort...),
+		"00000000000000000002.log": append(transactional(2, "committed"), commit...),
+	} {
+		if err := os.WriteFile(filepath.Join(logDir, name), segment, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s, _ := startBrokerInDir(t, dir)
+	var list admin.SetAsideList
+	err := json.Unmarshal([]byte(s.mustRun("", "cluster", "set-aside", "list", "-o", "json")), &list)
+	if err != nil || len(list.Logs) != 1 {
+		t.Fatalf("list: %+v, %v", list, err)
+	}
+	r := s.run("", "cluster", "set-aside", "export", list.Logs[0].Name)
+	if r.code != exitFailed || strings.Contains(r.stdout, "aborted") || !strings.Contains(r.stdout, "committed") {
+		t.Errorf("export: %+v", r)
+	}
+}

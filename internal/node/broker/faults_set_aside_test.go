@@ -145,7 +145,7 @@ func (r *faultRun) readSetAside() (all [][]byte) {
 			continue
 		}
 		err := r.withAdmin(func(ctx context.Context, cl *admin.Client) error {
-			_, err := cl.ReadSetAside(ctx, s, func(batch record.Batch) error {
+			_, err := cl.ReadSetAside(ctx, s, nil /* onDamage */, func(batch record.Batch) error {
 				all = append(all, slices.Clone(batch))
 				return nil
 			})
