@@ -65,12 +65,26 @@ func (cl *Client) moveOffsets(ctx context.Context, group string, to Offsets) err
 	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 		return GroupError(group, err)
 	}
-	moved := to.toCommitOffsets()
-	for _, o := range moved.Sorted() {
-		o.Metadata = offsetmeta.Move(committed[o.Topic][o.Partition].Metadata)
-		moved[o.Topic][o.Partition] = o
+	moved, err := to.withMetadataOf(committed)
+	if err != nil {
+		return GroupError(group, err)
 	}
 	return cl.commitOffsets(ctx, group, moved)
+}
+
+// withMetadataOf returns o for a commit, with the part of the committed metadata that describes the
+// state of a streams application. It fails if that is unknown, because the commit would erase it.
+func (o Offsets) withMetadataOf(committed kadm.OffsetResponses) (kadm.Offsets, error) {
+	moved := o.toCommitOffsets()
+	for _, offset := range moved.Sorted() {
+		old := committed[offset.Topic][offset.Partition]
+		if old.Err != nil {
+			return nil, TranslateFor(old.Err, offset.Topic)
+		}
+		offset.Metadata = offsetmeta.Move(old.Metadata)
+		moved[offset.Topic][offset.Partition] = offset
+	}
+	return moved, nil
 }
 
 // checkNoMembers returns the error that commitOffsets would meet in a group with active members.
