@@ -233,24 +233,30 @@ func withCreateTopicHint(err error, topic string) error {
 type explicitPartitioner struct{ fallback kgo.Partitioner }
 
 func (p explicitPartitioner) ForTopic(topic string) kgo.TopicPartitioner {
-	return explicitTopicPartitioner{p.fallback.ForTopic(topic)}
+	return &explicitTopicPartitioner{fallback: p.fallback.ForTopic(topic)}
 }
 
-type explicitTopicPartitioner struct{ fallback kgo.TopicPartitioner }
+type explicitTopicPartitioner struct {
+	fallback kgo.TopicPartitioner
+	// lastUnassigned is the latest record that came without a partition. If it would start a new
+	// batch, the client asks again, and by then has stored the first choice in the record.
+	lastUnassigned *kgo.Record
+}
 
-func (p explicitTopicPartitioner) RequiresConsistency(r *kgo.Record) bool {
+func (p *explicitTopicPartitioner) RequiresConsistency(r *kgo.Record) bool {
 	return r.Partition != anyPartition || p.fallback.RequiresConsistency(r)
 }
 
-func (p explicitTopicPartitioner) Partition(r *kgo.Record, n int) int {
-	if r.Partition != anyPartition {
+func (p *explicitTopicPartitioner) Partition(r *kgo.Record, n int) int {
+	if r.Partition != anyPartition && r != p.lastUnassigned {
 		return int(r.Partition)
 	}
+	p.lastUnassigned = r
 	return p.fallback.Partition(r, n)
 }
 
 // OnNewBatch lets the sticky partitioner switch partitions for records without a key.
-func (p explicitTopicPartitioner) OnNewBatch() {
+func (p *explicitTopicPartitioner) OnNewBatch() {
 	if fallback, ok := p.fallback.(kgo.TopicPartitionerOnNewBatch); ok {
 		fallback.OnNewBatch()
 	}
