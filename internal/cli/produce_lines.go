@@ -265,6 +265,11 @@ func (p *lineProducer) onDelivery(ctx context.Context, l line, r *kgo.Record, er
 // isDefiniteFailure reports whether err guarantees that the record was not written. After a timeout
 // or a lost connection the outcome is unknown.
 func isDefiniteFailure(err error) bool {
-	var ke *kerr.Error
-	return errors.As(err, &ke) && ke != kerr.RequestTimedOut && ke != kerr.NotEnoughReplicasAfterAppend
+	code, isFromBroker := errors.AsType[*kerr.Error](err)
+	switch code {
+	case kerr.RequestTimedOut, kerr.NotEnoughReplicasAfterAppend, kerr.NotLeaderForPartition,
+		kerr.KafkaStorageError, kerr.UnknownServerError:
+		return false // these can follow the append
+	}
+	return isFromBroker
 }

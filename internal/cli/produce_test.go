@@ -1,8 +1,10 @@
 package cli
 
 import (
+	"io"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -18,5 +20,20 @@ func TestRecordWithoutAPartitionIsPartitionedAgainForANewBatch(t *testing.T) {
 	}
 	if index := p.Partition(&kgo.Record{Partition: 2}, 3); index != 2 {
 		t.Errorf("a record for partition 2 went to %d", index)
+	}
+}
+
+func TestErrorsThatCanFollowAnAppendHaveAnUnknownOutcome(t *testing.T) {
+	for err, want := range map[error]bool{
+		kerr.MessageTooLarge:       true,
+		kerr.RequestTimedOut:       false,
+		kerr.NotLeaderForPartition: false,
+		kerr.KafkaStorageError:     false,
+		kerr.UnknownServerError:    false,
+		io.EOF:                     false,
+	} {
+		if got := isDefiniteFailure(err); got != want {
+			t.Errorf("%v: got %t", err, got)
+		}
 	}
 }
