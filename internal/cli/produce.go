@@ -182,6 +182,7 @@ func (c *cli) produce(cmd *cobra.Command, o produceOptions, topic string, files 
 		parse:         parse,
 		started:       time.Now(),
 		progress:      newProgress(c.stderr),
+		hasFailed:     make(chan struct{}),
 	}
 	details, err := cl.admin.TopicDetails(cmd.Context(), topic)
 	willBeCreated := o.autoCreate && errors.Is(err, kerr.UnknownTopicOrPartition)

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,6 +26,8 @@ type lineProducer struct {
 	started       time.Time
 	progress      *progress
 	warnings      io.Writer // for checkKeyPartition; nil if its warning is off or has been given
+
+	hasFailed chan struct{} // closed when mu.err is set
 
 	mu struct {
 		sync.Mutex
@@ -108,12 +111,13 @@ func (p *lineProducer) run(ctx context.Context, stdin io.Reader, files []string,
 	}
 	cancelSend(nil)
 	watcher.Wait()
+	return cmp.Or(p.firstError(), err) // a failed record precedes the line that was read last
+}
+
+func (p *lineProducer) firstError() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.mu.err != nil {
-		return p.mu.err // the produce error occurred first
-	}
-	return err
+	return p.mu.err
 }
 
 // monitor prints the progress every second. It cancels the in-flight records if none is
@@ -161,7 +165,7 @@ func (p *lineProducer) stalledFor(now time.Time) time.Duration {
 	return now.Sub(p.mu.lastProgress)
 }
 
-// produceAll produces the lines in order until the channel is closed.
+// produceAll produces the lines in order until the channel is closed or an error occurs.
 func (p *lineProducer) produceAll(ctx, sendCtx context.Context, lines <-chan line) error {
 	for {
 		select {
@@ -172,6 +176,10 @@ func (p *lineProducer) produceAll(ctx, sendCtx context.Context, lines <-chan lin
 			if err := p.produceLine(sendCtx, l); err != nil {
 				return err
 			}
+		case <-p.hasFailed:
+			return p.firstError()
+		case <-sendCtx.Done():
+			return context.Cause(sendCtx)
 		case <-ctx.Done():
 			return errors.New("interrupted before the end of the input")
 		}
@@ -259,6 +267,7 @@ func (p *lineProducer) onDelivery(ctx context.Context, l line, r *kgo.Record, er
 	}
 	if p.mu.err == nil {
 		p.mu.err = withLocation(l.location(), admin.TranslateFor(err, p.topic))
+		close(p.hasFailed)
 	}
 }
 

@@ -1,8 +1,11 @@
 package cli
 
 import (
+	"context"
 	"io"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -35,5 +38,19 @@ func TestErrorsThatCanFollowAnAppendHaveAnUnknownOutcome(t *testing.T) {
 		if got := isDefiniteFailure(err); got != want {
 			t.Errorf("%v: got %t", err, got)
 		}
+	}
+}
+
+func TestProduceEndsAfterAFailureWithoutFurtherInput(t *testing.T) {
+	s, topic := brokerShell(t)
+	s.mustRun("", "topic", "create", topic, "-c", "max.message.bytes=100")
+	idle, w := io.Pipe()
+	defer w.Close()
+	stdin := io.MultiReader(strings.NewReader(strings.Repeat("x", 200)+"\n"), idle)
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	code := Run(ctx, "", []string{"produce", topic}, s.env, stdin, io.Discard, io.Discard)
+	if code != exitFailed || ctx.Err() != nil {
+		t.Errorf("exit code %d, context error %v", code, ctx.Err())
 	}
 }
