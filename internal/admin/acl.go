@@ -123,13 +123,26 @@ func (cl *Client) DeleteACLs(ctx context.Context, acls []access.ACL) error {
 		if err != nil {
 			return Translate(err)
 		}
-		for _, r := range resp.Results {
-			if err := aclError(r.ErrorCode, r.ErrorMessage); err != nil {
+		if err := firstDeletionError(resp); err != nil {
+			return err
+		}
+	}
+	cl.AwaitPropagation(ctx)
+	return nil
+}
+
+// firstDeletionError returns the first error of a filter, or of an ACL that a filter has matched.
+func firstDeletionError(resp *kmsg.DeleteACLsResponse) error {
+	for _, filter := range resp.Results {
+		if err := aclError(filter.ErrorCode, filter.ErrorMessage); err != nil {
+			return err
+		}
+		for _, matched := range filter.MatchingACLs {
+			if err := aclError(matched.ErrorCode, matched.ErrorMessage); err != nil {
 				return err
 			}
 		}
 	}
-	cl.AwaitPropagation(ctx)
 	return nil
 }
 
