@@ -64,6 +64,8 @@ func (cl *Client) Apply(ctx context.Context, plan *Plan, o ApplyOptions) error {
 		rate:      o.BytesPerSecond,
 		running:   map[moldau.TopicPartition]*runningMove{},
 		throttled: map[string]throttledReplicas{},
+
+		hasPermanentThrottle: map[string]bool{},
 	}
 	for _, m := range plan.Moves {
 		if m.Running {
@@ -153,6 +155,8 @@ type applier struct {
 	running   map[moldau.TopicPartition]*runningMove
 	throttled map[string]throttledReplicas // the lists of throttled replicas that have been set, by topic
 	rateIsSet bool                         // the brokers have been given rate
+
+	hasPermanentThrottle map[string]bool // by topic: a list of its throttled replicas is "*"
 
 	movesDone int   // finished moves
 	bytesDone int64 // the size of the finished moves

@@ -52,6 +52,9 @@ func (a *applier) throttle(ctx context.Context, next []Move) error {
 		}
 		a.rateIsSet = true
 	}
+	if err := a.omitPermanentlyThrottled(ctx, wanted); err != nil {
+		return err
+	}
 	changed := map[throttledReplicas][]string{} // topics that need the same change share a request
 	for _, topic := range slices.Sorted(maps.Keys(union(wanted, a.throttled))) {
 		if wanted[topic] != a.throttled[topic] {
@@ -65,6 +68,30 @@ func (a *applier) throttle(ctx context.Context, next []Move) error {
 	}
 	a.throttled = wanted
 	return nil
+}
+
+// omitPermanentlyThrottled removes the topics whose lists are an operator's permanent setting.
+func (a *applier) omitPermanentlyThrottled(ctx context.Context, lists map[string]throttledReplicas) error {
+	var unchecked []string
+	for topic := range lists {
+		if _, isChecked := a.hasPermanentThrottle[topic]; !isChecked {
+			unchecked = append(unchecked, topic)
+		}
+	}
+	configs, err := a.cl.topicConfigs(ctx, unchecked, leaderReplicasKey, followerReplicasKey)
+	if err != nil {
+		return err
+	}
+	for _, topic := range unchecked {
+		a.hasPermanentThrottle[topic] = isPermanentThrottle(configs[topic])
+	}
+	maps.DeleteFunc(lists, func(topic string, _ throttledReplicas) bool { return a.hasPermanentThrottle[topic] })
+	return nil
+}
+
+// isPermanentThrottle reports whether a topic has the list "*", which no reassignment sets.
+func isPermanentThrottle(configs map[string]string) bool {
+	return configs[leaderReplicasKey] == "*" || configs[followerReplicasKey] == "*"
 }
 
 // throttleLists returns, by topic, the replicas that send and that receive the copies for moves.
@@ -121,7 +148,7 @@ func (cl *Client) removeThrottles(ctx context.Context) error {
 	var throttled []string
 	permanent := false
 	for topic, c := range configs {
-		if c[leaderReplicasKey] == "*" || c[followerReplicasKey] == "*" {
+		if isPermanentThrottle(c) {
 			permanent = true
 		} else if c[leaderReplicasKey]+c[followerReplicasKey] != "" {
 			throttled = append(throttled, topic)
