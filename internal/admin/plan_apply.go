@@ -168,6 +168,18 @@ type runningMove struct {
 	unlistedSince time.Time // since when the controller has not listed it; zero while it does
 }
 
+// measure updates the sizes of the move. Partial sizes lower neither, because Bytes also limits how
+// many further moves start.
+func (m *runningMove) measure(sizes logSizeSet, isPartial bool) {
+	needed, copied := sizes.progress(m.topicPartition(), without(m.To, m.From))
+	if isPartial {
+		needed = max(needed, m.Bytes)
+		copied = max(copied, m.copied)
+	}
+	m.Bytes = needed
+	m.copied = copied
+}
+
 // isComplete reports whether the metadata of a move that the controller no longer lists shows that it
 // has succeeded. The replicas alone do not: a move that only adds replicas has its target from the
 // start, and a broker may still report that after a cancellation. So the added replicas must be in
@@ -214,7 +226,7 @@ func (a *applier) observe(ctx context.Context) (settled bool, err error) {
 	}
 	sizing, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	sizes, _ := a.cl.replicaSizes(sizing, partitions) // only progress depends on it
+	sizes, sizesErr := a.cl.replicaSizes(sizing, partitions)
 	settled = true
 	for tp, m := range a.running {
 		topic := meta.Topics[tp.Topic]
@@ -224,7 +236,7 @@ func (a *applier) observe(ctx context.Context) (settled bool, err error) {
 		switch {
 		// The move is still running. without(a, b) is the elements of a that b lacks.
 		case isListed && slices.Equal(without(r.Replicas, r.Removing), m.To):
-			m.Bytes, m.copied = sizes.progress(tp, without(m.To, m.From))
+			m.measure(sizes, sizesErr != nil /* isPartial */)
 			m.unlistedSince = time.Time{}
 		case !isListed && m.isComplete(topic.Partitions[tp.Partition], isCurrent):
 			a.finish(m.Move)

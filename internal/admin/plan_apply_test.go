@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/moldau/moldau"
 )
 
 func TestMoveIsComplete(t *testing.T) {
@@ -21,5 +23,17 @@ func TestMoveIsComplete(t *testing.T) {
 		if got := m.isComplete(kadm.PartitionDetail{Replicas: c.replicas, ISR: c.isr}, c.isCurrent); got != c.want {
 			t.Errorf("%s: got %t", name, got)
 		}
+	}
+}
+
+func TestMissingSizesDoNotLiftTheLimitOfABroker(t *testing.T) {
+	running := &runningMove{Move: Move{From: []int32{1}, To: []int32{2}, Bytes: bytesPerBroker}}
+	a := &applier{
+		running: map[moldau.TopicPartition]*runningMove{running.topicPartition(): running},
+		pending: []Move{{Partition: 1, From: []int32{1}, To: []int32{2}}},
+	}
+	running.measure(logSizeSet{}, true /* isPartial */)
+	if next := a.nextMoves(); len(next) > 0 {
+		t.Errorf("broker 2 would also receive %+v", next)
 	}
 }
