@@ -124,7 +124,11 @@ func (s QueueSpec) missingConfigs(effective []ConfigEntry) (map[string]*string, 
 	current := ownConfigs(effective) // those set on the group, without the inherited ones
 	isQueue := configValue(current, topicsKey) != ""
 	missing := map[string]*string{}
-	for key, value := range s.defaultConfigs() {
+	withBackoff := s // the default limit depends on the backoff, which the group may already have
+	if s.Backoff == nil && configValue(current, backoffKey) != "" {
+		withBackoff.Backoff = new(time.Duration(configInt(current, backoffKey)) * time.Millisecond)
+	}
+	for key, value := range withBackoff.defaultConfigs() {
 		if !isQueue && configValue(current, key) == "" {
 			missing[key] = &value
 		}
