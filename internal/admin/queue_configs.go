@@ -51,7 +51,10 @@ func ParseQueueConfigs(group string, own map[string]string) QueueConfigs {
 	// CreateQueue itself writes the two keys, which list the topics and the IDs of those that it
 	// has created.
 	maps.DeleteFunc(q.Other, func(key, value string) bool {
-		return key == topicsKey || key == createdTopicsKey || value == given[key] || value == defaults[key]
+		givenValue, isGiven := given[key]
+		defaultValue, hasDefault := defaults[key]
+		isImplied := (isGiven && value == givenValue) || (hasDefault && value == defaultValue)
+		return key == topicsKey || key == createdTopicsKey || isImplied
 	})
 	return q
 }

@@ -16,3 +16,10 @@ func TestDefaultBackoffMaxCoversTheBackoffOfAnExistingGroup(t *testing.T) {
 		t.Errorf("the limit is %s ms", got)
 	}
 }
+
+func TestEmptyConfigOfAQueueIsKept(t *testing.T) {
+	q := ParseQueueConfigs("q", map[string]string{topicsKey: "q", "other": ""})
+	if _, isKept := q.Other["other"]; !isKept {
+		t.Errorf("the other configs are %v", q.Other)
+	}
+}
