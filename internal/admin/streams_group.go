@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -65,6 +66,12 @@ func (cl *Client) describeStreamsMembers(ctx context.Context, name string) (Grou
 	if err != nil {
 		return GroupDescription{}, nil, err
 	}
+	return cl.convertStreamsGroup(ctx, name, d, coordinator)
+}
+
+func (cl *Client) convertStreamsGroup(
+	ctx context.Context, name string, d streamsGroup, coordinator int32,
+) (_ GroupDescription, _ Assignments, err error) {
 	g := GroupDescription{
 		Name:         name,
 		State:        d.State,
@@ -83,13 +90,14 @@ func (cl *Client) describeStreamsMembers(ctx context.Context, name string) (Grou
 		sources[sub.SubtopologyID] = sourceTopics(sub)
 		topics = append(topics, sourceTopics(sub)...)
 	}
-	if len(topics) == 0 {
-		return g, Assignments{}, nil
-	}
+
 	// The topics of a sub-topology can differ in their numbers of partitions.
-	details, err := cl.topicMetadata(ctx, topics...)
-	if err != nil {
-		return g, nil, err
+	var details kadm.TopicDetails
+	if len(topics) > 0 { // an empty list would ask for all topics
+		details, err = cl.topicMetadata(ctx, topics...)
+		if err != nil {
+			return g, nil, err
+		}
 	}
 	assigned := make(Assignments)
 	for _, m := range d.Members {

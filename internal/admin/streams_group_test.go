@@ -49,3 +49,11 @@ func TestConvertTopology(t *testing.T) {
 		t.Errorf("with a description: got %+v, want %+v", got, want)
 	}
 }
+
+func TestStreamsGroupWithoutATopologyHasItsMembers(t *testing.T) {
+	group := streamsGroup{Members: []kmsg.StreamsGroupDescribeResponseGroupMember{{MemberID: "m"}}}
+	g, _, err := new(Client).convertStreamsGroup(t.Context(), "app", group, 1 /* coordinator */)
+	if err != nil || len(g.Members) != 1 {
+		t.Errorf("got the members %v, %v", g.Members, err)
+	}
+}
