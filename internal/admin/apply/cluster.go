@@ -67,6 +67,14 @@ func (c Cluster) readReassignments(ctx context.Context) (reassignments, error) {
 	if err != nil {
 		return nil, admin.Translate(err)
 	}
+	return newReassignments(resp)
+}
+
+func newReassignments(resp *kmsg.ListPartitionReassignmentsResponse) (reassignments, error) {
+	err := kerr.ErrorForCode(resp.ErrorCode)
+	if err != nil && !errors.Is(err, kerr.ClusterAuthorizationFailed) {
+		return nil, admin.Translate(err)
+	}
 	running := reassignments{}
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
