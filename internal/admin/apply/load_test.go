@@ -194,3 +194,14 @@ func TestReplicationFactorDuringReassignment(t *testing.T) {
 		t.Errorf("with a reassignment: %s", got)
 	}
 }
+
+func TestRepeatedMergesAreReadOnce(t *testing.T) {
+	_, err := loadText("x-a: &a {<<: [*a, *a, *a]}\ntopics: [*a]")
+	if n := len(mistakesIn(err)); n == 0 || n > 10 {
+		t.Errorf("a cycle caused %d mistakes", n)
+	}
+	const diamond = "x-a: &a {name: t}\nx-b: &b {<<: *a}\nx-c: &c {<<: *a}\ntopics: [{<<: [*b, *c]}]"
+	if _, err := loadText(diamond); err != nil {
+		t.Error(err)
+	}
+}

@@ -30,13 +30,17 @@ type field struct {
 	value *yaml.Node // nil if the mapping lacks the key
 }
 
-// mergeDepthMax ends a cycle of merge keys.
+// mergeDepthMax limits the nesting of merge keys.
 const mergeDepthMax = 8
 
 // fields returns the fields of a mapping, including those that it merges with "<<".
-func (d *decoder) fields(f field) []field { return d.mergedFields(f, 0 /* depth */) }
+func (d *decoder) fields(f field) []field {
+	return d.mergedFields(f, 0 /* depth */, map[*yaml.Node]bool{})
+}
 
-func (d *decoder) mergedFields(f field, depth int) []field {
+// mergedFields reads each mapping once, because repeated aliases could take exponential time.
+// isFinished has the mappings that it has entered, and is false for those that it is still in.
+func (d *decoder) mergedFields(f field, depth int, isFinished map[*yaml.Node]bool) []field {
 	if f.value == nil {
 		return nil
 	}
@@ -44,17 +48,22 @@ func (d *decoder) mergedFields(f field, depth int) []field {
 		d.mistakes.addf(f.at, "%s must consist of key: value pairs", f.name)
 		return nil
 	}
-	if depth > mergeDepthMax {
+	wasFinished, wasEntered := isFinished[f.value]
+	if wasFinished {
+		return nil // its fields have been merged, and the first occurrence of a key wins
+	}
+	if wasEntered || depth > mergeDepthMax {
 		d.mistakes.addf(f.at, "<< is nested too deeply, or merges a mapping into itself")
 		return nil
 	}
+	isFinished[f.value] = false
 	var fields, merged []field
 	for pair := range slices.Chunk(f.value.Content, 2) {
 		key := followAlias(pair[0])
 		next := field{at: d.at(pair[0]), name: key.Value, value: followAlias(pair[1])}
 		if key.Tag == "!!merge" {
 			for _, source := range d.oneOrMany(next) {
-				merged = append(merged, d.mergedFields(source, depth+1)...)
+				merged = append(merged, d.mergedFields(source, depth+1, isFinished)...)
 			}
 		} else if first := findField(fields, next.name); first.value != nil {
 			d.mistakes.addf(next.at, "%s is already set in line %d", next.name, first.at.line)
@@ -62,6 +71,7 @@ func (d *decoder) mergedFields(f field, depth int) []field {
 			fields = append(fields, next)
 		}
 	}
+	isFinished[f.value] = true
 	for _, next := range merged {
 		if findField(fields, next.name).value == nil {
 			fields = append(fields, next)
