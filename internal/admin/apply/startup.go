@@ -129,7 +129,8 @@ type brokerWatch struct {
 
 func (w *brokerWatch) isStable() bool {
 	brokers := w.node.ActiveBrokers()
-	if !slices.Equal(brokers, w.brokers) {
+	isFirstCall := w.changedAt.IsZero()
+	if isFirstCall || !slices.Equal(brokers, w.brokers) {
 		w.brokers = brokers
 		w.changedAt = time.Now()
 	}

@@ -78,3 +78,10 @@ func TestStartupWaitsWhileBrokersJoin(t *testing.T) {
 		}
 	})
 }
+
+func TestClusterWithoutBrokersIsNotStableAtOnce(t *testing.T) {
+	w := brokerWatch{node: Node{HasPeers: true, ActiveBrokers: func() []ident.BrokerID { return nil }}}
+	if w.isStable() {
+		t.Error("the node does not wait for its peers")
+	}
+}
