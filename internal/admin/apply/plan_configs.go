@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -206,7 +206,7 @@ func locateInvalidConfigs(rejection error, scope config.Scope, settings []settin
 		switch key, isKnown := config.Lookup(scope, s.key); {
 		case isKnown && key.Check(s.value) != nil:
 			found.add(s.at, key.Check(s.value))
-		case strings.Contains(rejection.Error(), s.key):
+		case namesKey(rejection.Error(), s.key):
 			found.add(s.at, rejection)
 		// A broker key may have a listener prefix, with which Lookup does not find it.
 		case !isKnown && scope != config.ScopeBroker:
@@ -217,4 +217,9 @@ func locateInvalidConfigs(rejection error, scope config.Scope, settings []settin
 		return rejection
 	}
 	return found.join()
+}
+
+// namesKey reports whether a message has a config key other than as a part of a longer one.
+func namesKey(message, key string) bool {
+	return regexp.MustCompile(`(^|[^\w.])` + regexp.QuoteMeta(key) + `\.?($|[^\w.])`).MatchString(message)
 }
