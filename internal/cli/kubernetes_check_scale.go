@@ -86,6 +86,10 @@ func (c *cli) neededNodes(ctx context.Context, first int32) ([]int32, error) {
 	if err != nil {
 		return nil, err
 	}
+	// Metadata silently omits the topics that the caller may not describe.
+	if err := cl.admin.CheckAllTopicsVisible(ctx); err != nil {
+		return nil, err
+	}
 	cluster, err := cl.kadm.Metadata(ctx)
 	if err != nil {
 		return nil, err

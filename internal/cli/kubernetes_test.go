@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/testkit/cluster"
 )
 
@@ -46,4 +47,13 @@ func TestConfigurePodWithoutTheAPI(t *testing.T) {
 	if want := "advertised.listeners=A://a:1,B://b:2,FORWARDED://localhost:19104\n"; err != nil || string(got) != want {
 		t.Errorf("got %q and %v, want %q", got, err, want)
 	}
+}
+
+func TestCheckScaleMustSeeAllTopics(t *testing.T) {
+	options := cluster.BrokerOptions(t, t.TempDir(),
+		"authorizer.class.name="+config.StandardAuthorizer, "allow.everyone.if.no.acl.found=true")
+	s := newShell(t, "MOLDAU_BOOTSTRAP="+cluster.StartBroker(t, options).Info().Bootstrap)
+	s.expect("kubernetes check-scale 4", exitOK, "safe")
+	s.expect("acl add --principal alice --operation read --topic hidden", exitOK, "added 1 ACL")
+	s.expect("kubernetes check-scale 4", exitFailed, "must see all topics")
 }
