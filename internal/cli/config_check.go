@@ -89,8 +89,8 @@ func checkConfig(flags *configFlags, env environ) configReport {
 
 // addErrors adds err, or each error that it joins. err may be nil.
 func (r *configReport) addErrors(err error) {
-	if joined, ok := err.(interface{ Unwrap() []error }); ok {
-		for _, err := range joined.Unwrap() {
+	if parts := joinedErrors(err); parts != nil {
+		for _, err := range parts {
 			r.addErrors(err)
 		}
 	} else if err != nil {

@@ -40,8 +40,8 @@ func (c *cli) reportError(err error) {
 
 // printError writes err and its hint to w. Joined errors are printed one by one.
 func printError(w io.Writer, err error) {
-	if joined, ok := err.(interface{ Unwrap() []error }); ok {
-		for _, err := range joined.Unwrap() {
+	if parts := joinedErrors(err); parts != nil {
+		for _, err := range parts {
 			printError(w, err)
 		}
 		return
@@ -51,4 +51,18 @@ func printError(w io.Writer, err error) {
 	if errors.As(err, &hinted) && hinted.Hint != "" {
 		fmt.Fprintf(w, "  hint: %s\n", hinted.Hint)
 	}
+}
+
+// joinedErrors returns the parts of an error from errors.Join, and nil for any other. An error from
+// fmt.Errorf with several %w also has parts, but they lack its own text.
+func joinedErrors(err error) []error {
+	wrapper, hasParts := err.(interface{ Unwrap() []error })
+	if !hasParts {
+		return nil
+	}
+	parts := wrapper.Unwrap()
+	if joined := errors.Join(parts...); joined == nil || joined.Error() != err.Error() {
+		return nil
+	}
+	return parts
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -370,5 +371,14 @@ func TestFormatBytes(t *testing.T) {
 		if got := formatBytes(n); got != want {
 			t.Errorf("formatBytes(%v) = %q, want %q", n, got, want)
 		}
+	}
+}
+
+func TestErrorWithSeveralCausesKeepsItsText(t *testing.T) {
+	a, b := errors.New("a"), errors.New("b")
+	var got strings.Builder
+	printError(&got, errors.Join(fmt.Errorf("read f: %w: %w", a, b), b))
+	if want := "moldau: read f: a: b\nmoldau: b\n"; got.String() != want {
+		t.Errorf("got %q, want %q", got.String(), want)
 	}
 }
