@@ -72,6 +72,9 @@ func (c *cli) readContexts() (contextFile, error) {
 			Err:     err,
 		}
 	}
+	if file.Contexts == nil { // the JSON has null
+		file.Contexts = map[string]namedContext{}
+	}
 	return file, nil
 }
 

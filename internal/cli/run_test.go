@@ -382,3 +382,12 @@ func TestErrorWithSeveralCausesKeepsItsText(t *testing.T) {
 		t.Errorf("got %q, want %q", got.String(), want)
 	}
 }
+
+func TestContextFileWithNull(t *testing.T) {
+	s := newShell(t)
+	_, dir, _ := strings.Cut(s.env[0], "=")
+	if err := os.WriteFile(filepath.Join(dir, "contexts.json"), []byte(`{"contexts": null}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s.mustRun("", "context", "set", "dev", "-b", "h:1")
+}
