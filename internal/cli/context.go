@@ -174,7 +174,6 @@ func newContextUse(c *cli) *cobra.Command {
 
 func newContextSet(c *cli) *cobra.Command {
 	return &cobra.Command{
-		// The first context that is created becomes the current one.
 		Use:   "set NAME --bootstrap-server host:port,…",
 		Short: "Create or update a context",
 		Long: `Store the brokers and the --registry, --command-config, --tls and --sasl flags under a name,
@@ -219,10 +218,11 @@ or keys. --bootstrap-server may be omitted if the properties file has bootstrap.
 			if err != nil {
 				return err
 			}
-			file.Contexts[args[0]] = namedContext{Bootstrap: addresses, Registry: registryURLs, credentials: stored}
-			if len(file.Contexts) == 1 {
+			if len(file.Contexts) == 0 { // the first context becomes the current one
 				file.Current = args[0]
 			}
+			file.Contexts[args[0]] = namedContext{Bootstrap: addresses, Registry: registryURLs, credentials: stored}
+
 			return c.writeContexts(file)
 		},
 	}

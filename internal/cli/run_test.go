@@ -391,3 +391,13 @@ func TestContextFileWithNull(t *testing.T) {
 	}
 	s.mustRun("", "context", "set", "dev", "-b", "h:1")
 }
+
+func TestUpdateOfTheOnlyContextDoesNotSelectIt(t *testing.T) {
+	s := newShell(t)
+	s.mustRun("", "context", "set", "prod", "-b", "h:1")
+	s.mustRun("", "context", "use", "-")
+	s.mustRun("", "context", "set", "prod", "-b", "h:2")
+	if got := s.mustRun("", "context", "list"); strings.Contains(got, "*") {
+		t.Errorf("the context is current again:\n%s", got)
+	}
+}
