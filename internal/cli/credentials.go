@@ -75,6 +75,11 @@ func (cs credentials) over(base credentials) credentials {
 		base.TokenFile = ""
 		base.Keytab = ""
 		base.IsDelegationToken = false
+		// A mechanism for passwords does not suit a token, nor OAUTHBEARER a user name.
+		baseUsesToken := strings.EqualFold(base.Mechanism, config.OAuthBearer)
+		if baseUsesToken != (cs.TokenFile != "") {
+			base.Mechanism = ""
+		}
 	}
 	return credentials{
 		CommandConfig: cmp.Or(cs.CommandConfig, base.CommandConfig),

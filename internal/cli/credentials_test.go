@@ -20,3 +20,18 @@ func TestOversizedCredentialFileIsRejected(t *testing.T) {
 		}
 	}
 }
+
+func TestAnotherIdentityInheritsOnlyASuitableMechanism(t *testing.T) {
+	for _, c := range []struct {
+		flags      credentials
+		base, want string
+	}{
+		{flags: credentials{TokenFile: "token"}, base: "SCRAM-SHA-512", want: ""},
+		{flags: credentials{Username: "bob"}, base: "OAUTHBEARER", want: ""},
+		{flags: credentials{Username: "bob"}, base: "PLAIN", want: "PLAIN"},
+	} {
+		if got := c.flags.over(credentials{Mechanism: c.base}).Mechanism; got != c.want {
+			t.Errorf("%+v: got %q", c, got)
+		}
+	}
+}
