@@ -220,7 +220,7 @@ func withoutClientFlags(cmd *cobra.Command) *cobra.Command {
 				return usagef("--%s is not supported: this command does not connect to a broker", name)
 			}
 		}
-		return nil
+		return checkNoEmptyLists(cmd) // cobra runs this function instead of the root's
 	}
 	return cmd
 }

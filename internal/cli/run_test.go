@@ -83,6 +83,7 @@ func TestExitCodesAndMessages(t *testing.T) {
 		{"topic move t -p 0 --log-dir /d", exitUsage, "--broker and --log-dir are needed together"},
 		{"topic move t -p 0 --replicas 1,1", exitUsage, "names a broker twice"},
 		{"group delete g --topic=", exitUsage, "--topic is empty"},
+		{"security issue none node-4 --hosts=", exitUsage, "--hosts is empty"},
 		{"group seek g --to end --topic=", exitUsage, "--topic is empty"},
 		{"topic create t -c retention.ms=7d", exitUsage, "write retention.ms=604800000"},
 		{"config set topic t retention.bytes=1GiB", exitUsage, "write retention.bytes=1073741824"},
