@@ -149,6 +149,8 @@ func (c *cli) runGroupDelete(ctx context.Context, o groupDeleteOptions) error {
 	switch {
 	case len(names) == 0 && !o.ifExists:
 		return o.groups.noMatch("group")
+	case o.dryRun && !o.ifExists:
+		return errors.Join(c.printDryRun("deleted", names, listNames(names)), o.groups.checkNamesExist("group", names))
 	case o.dryRun:
 		return c.printDryRun("deleted", names, listNames(names))
 	case len(names) == 0:

@@ -85,6 +85,17 @@ func (s *selection) filter(names []string) []string {
 	return slices.DeleteFunc(names, func(name string) bool { return !s.matches(name) })
 }
 
+// checkNamesExist returns an error if an argument is the name of a topic or group that is not among
+// the existing ones. It ignores patterns.
+func (s *selection) checkNamesExist(noun string, existing []string) error {
+	exists := func(name string) bool { return slices.Contains(existing, name) }
+	missing := slices.DeleteFunc(slices.Clone(s.args), exists)
+	if s.isRegex || len(missing) == 0 {
+		return nil
+	}
+	return (&selection{args: missing}).noMatch(noun)
+}
+
 // noMatch returns the error for arguments that select no topic or no group.
 func (s *selection) noMatch(noun string) error {
 	hint := fmt.Sprintf("see: moldau %s list", noun)

@@ -88,6 +88,8 @@ func (c *cli) runTopicDelete(ctx context.Context, o topicDeleteOptions) error {
 	switch {
 	case len(names) == 0 && !o.ifExists:
 		return o.topics.noMatch("topic")
+	case o.dryRun && !o.ifExists:
+		return errors.Join(c.printDryRun("deleted", names, preview), o.topics.checkNamesExist("topic", names))
 	case o.dryRun:
 		return c.printDryRun("deleted", names, preview)
 	case len(names) == 0:
