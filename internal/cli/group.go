@@ -258,7 +258,7 @@ func (c *cli) deleteOffsets(ctx context.Context, cl *client, groups, topics []st
 	}
 	err := c.print(deleted, func(w io.Writer) {
 		for _, o := range deleted {
-			fmt.Fprintf(w, "%s: deleted offset %d of %s-%d\n", o.Group, o.Offset, o.Topic, o.Partition)
+			fmt.Fprintf(w, "%s: deleted offset %d of %s-%d\n", printable(o.Group), o.Offset, o.Topic, o.Partition)
 		}
 	})
 	return errors.Join(append(errs, err)...)

@@ -145,7 +145,7 @@ func formatRecord(r logtool.RecordItem) string {
 		line += "  value of " + humanize.Plural(int64(r.Bytes), "byte")
 	}
 	for _, h := range r.Headers {
-		line += fmt.Sprintf("  %s=%s", h.Key, quoteOrNull(&h.Value))
+		line += fmt.Sprintf("  %s=%s", printable(string(h.Key)), quoteOrNull(&h.Value))
 	}
 	return line
 }

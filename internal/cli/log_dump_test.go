@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -13,5 +14,14 @@ func TestFormatBatchPrintsAttributesInFixedOrder(t *testing.T) {
 		if !strings.HasSuffix(got, "  transactional  control") {
 			t.Fatalf("got %q", got)
 		}
+	}
+}
+
+func TestHeaderKeyCannotForgeALine(t *testing.T) {
+	var r logtool.RecordItem
+	r.Headers = slices.Grow(r.Headers, 1)[:1]
+	r.Headers[0].Key = logtool.Content("a\nb")
+	if got := formatRecord(r); strings.Contains(got, "\n") {
+		t.Errorf("got %q", got)
 	}
 }

@@ -66,6 +66,7 @@ func TestPatterns(t *testing.T) {
 		{"group delete g1 --if-exists", exitOK, `^$`},
 		{"group seek \x1b[2J --topic a-2 --to end", exitOK, ``},
 		{"group list", exitOK, `\n"\\x1b\[2J" `},
+		{"group delete \x1b[2J --topic a-2", exitOK, `^"\\x1b\[2J": deleted`},
 		{"produce a-2 hello", exitFailed, `echo VALUE`},
 		{"topic delete -r .*", exitFailed, `(?s)ba-2.*--yes to delete 4 topics`},
 		{"topic delete a-2 absent --dry-run", exitFailed, `no topic matches absent`},
