@@ -44,7 +44,7 @@ delegation tokens, is listed and skipped.`,
 			o.Env = env.Real()
 			o.Logger = newLogger(c.stderr, "text", "warn")
 			// A broker that is started on an unfinished import shows this command line.
-			o.Command = "moldau import " + strings.Join(dirs, " ") + " --to " + o.To
+			o.Command = importCommand(dirs, o)
 			plan, err := importer.NewPlan(o.Env.FS, dirs)
 			if err != nil {
 				return err
@@ -61,6 +61,25 @@ delegation tokens, is listed and skipped.`,
 		"import after an unclean Kafka shutdown and run log recovery on the copy")
 	cmd.Flags().BoolVar(&o.Partial, "partial", false, "skip topics whose data in DIR is incomplete instead of failing")
 	return cmd
+}
+
+// importCommand returns the command line that repeats an import.
+func importCommand(dirs []string, o importer.Options) string {
+	command := "moldau import"
+	for _, dir := range dirs {
+		command += " " + humanize.ShellWord(dir)
+	}
+	command += " --to " + humanize.ShellWord(o.To)
+	if o.Link {
+		command += " --link"
+	}
+	if o.Recover {
+		command += " --recover"
+	}
+	if o.Partial {
+		command += " --partial"
+	}
+	return command
 }
 
 // importResult is the JSON output of `import`: the plan and, unless it is a dry run, the report.

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/moldau/moldau/internal/tools/importer"
 )
 
 // copyKafkaLogDir returns a temporary copy of a log directory written by Apache Kafka.
@@ -100,5 +102,12 @@ func TestServeRejectsKafkaLogDirWithoutModifyingIt(t *testing.T) {
 	}
 	if after := snapshotDir(t, dir); !slices.Equal(before, after) {
 		t.Errorf("%q became %q", before, after)
+	}
+}
+
+func TestImportCommandRepeatsTheImport(t *testing.T) {
+	got := importCommand([]string{"/a b", "/c"}, importer.Options{To: "/d", Link: true, Recover: true, Partial: true})
+	if want := "moldau import '/a b' /c --to /d --link --recover --partial"; got != want {
+		t.Errorf("got %s, want %s", got, want)
 	}
 }
