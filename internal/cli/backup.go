@@ -492,7 +492,7 @@ it upload and delete objects, start it and run 'moldau tier take-ownership'.`,
 // restoreCommand returns the command line that restores a node with the same backup and layout.
 func restoreCommand(cmd *cobra.Command, o backup.RestoreOptions, id string, plan backup.Plan, node string) string {
 	command := fmt.Sprintf("moldau backup restore %s %s --to %s --brokers %s",
-		o.Repo.Path(""), id, o.To, formatNodeIDs(plan.Brokers))
+		humanize.ShellWord(o.Repo.Path("")), id, humanize.ShellWord(o.To), formatNodeIDs(plan.Brokers))
 	for _, name := range []string{"endpoint", "region", "addressing-style", "s3-timeout"} {
 		if flag := cmd.Flag(name); flag.Changed {
 			command += fmt.Sprintf(" --%s %s", name, flag.Value)
@@ -531,6 +531,7 @@ func (c *cli) restoreBackup(
 	if err != nil {
 		return err
 	}
+	slices.Sort(open)
 	out := restoredBackup{
 		ID:         m.ID,
 		To:         o.To,
@@ -542,7 +543,7 @@ func (c *cli) restoreBackup(
 		Bytes:      nodePart.Bytes(),
 		Missing:    missingPartitions(m.Missing),
 		Corrupt:    nodePart.CorruptPartitions(),
-		Open:       slices.Sorted(slices.Values(open)),
+		Open:       open,
 		ReadOnly:   append([]string{}, nodePart.ReadOnlyTopics...),
 	}
 	err = c.print(out, func(w io.Writer) {

@@ -102,3 +102,18 @@ func TestRestoreReportsOpenTransactions(t *testing.T) {
 		t.Errorf("restored: %s", out)
 	}
 }
+
+func TestRestoreOutputIsUsableInScripts(t *testing.T) {
+	s, _ := startBrokerInDir(t, t.TempDir())
+	repo := t.TempDir()
+	s.mustRun("", "backup", "create", repo)
+	to := filepath.Join(t.TempDir(), "a b")
+	got := s.mustRun("", "backup", "restore", repo, "--to", to, "--dry-run", "-o", "json")
+	if !strings.Contains(got, `"open_transactions": []`) {
+		t.Errorf("the dry run has no empty list of transactions:\n%s", got)
+	}
+	got = s.mustRun("", "backup", "restore", repo, "--to", to, "--brokers", "1,2", "--node-id", "1")
+	if !strings.Contains(got, "--to '"+to+"'") {
+		t.Errorf("the suggested command does not quote the directory:\n%s", got)
+	}
+}
