@@ -187,27 +187,8 @@ func (r *tierRestorer) awaitClaims(ctx context.Context) error {
 	if !slices.ContainsFunc(r.topics, func(t *restoredTopic) bool { return t.takeover != nil }) {
 		return nil
 	}
-	deadline := time.Now().Add(r.wait)
-	// Two checks in a row must find the takeovers settled, so that a rival claim has time to
-	// appear.
-	for wasSettled := false; ; {
-		isSettled, err := r.checkClaims(ctx)
-		if err != nil {
-			return err
-		}
-		if isSettled && wasSettled {
-			break
-		}
-		if time.Now().After(deadline) {
-			return &admin.Error{
-				Message: "the brokers have not yet recorded the takeover in the bucket; they keep trying",
-				Hint:    "check that they can write to the bucket: moldau cluster health",
-			}
-		}
-		wasSettled = isSettled
-		if err := env.Sleep(ctx, env.Real().Clock, claimPollInterval); err != nil {
-			return err
-		}
+	if err := awaitSettledClaims(ctx, r.wait, r.checkClaims); err != nil {
+		return err
 	}
 	var errs []error
 	for _, t := range r.topics {
@@ -219,6 +200,32 @@ func (r *tierRestorer) awaitClaims(ctx context.Context) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// awaitSettledClaims repeats check until it is true twice in a row, or false after wait has passed.
+func awaitSettledClaims(ctx context.Context, wait time.Duration, check func(context.Context) (bool, error)) error {
+	deadline := time.Now().Add(wait)
+	// Two checks in a row must find the takeovers settled, so that a rival claim has time to
+	// appear.
+	for wasSettled := false; ; {
+		isSettled, err := check(ctx)
+		if err != nil {
+			return err
+		}
+		if isSettled && wasSettled {
+			return nil
+		}
+		if !isSettled && time.Now().After(deadline) {
+			return &admin.Error{
+				Message: "the brokers have not yet recorded the takeover in the bucket; they keep trying",
+				Hint:    "check that they can write to the bucket: moldau cluster health",
+			}
+		}
+		wasSettled = isSettled
+		if err := env.Sleep(ctx, env.Real().Clock, claimPollInterval); err != nil {
+			return err
+		}
+	}
 }
 
 // checkClaims updates ReadOnly of the topics, and reports whether each takeover has succeeded or failed.
